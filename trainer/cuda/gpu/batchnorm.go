@@ -20,38 +20,39 @@ const (
 	bnBatches
 )
 
-// batchNorm keeps its statistics on the GPU, as float64. If they are those of
-// all ranks, they go through the host, which waits for the GPU.
+// batchNorm is the GPU implementation of nn.BatchNorm. It keeps the batch statistics in GPU memory as float64 values.
+// Synchronizing them across ranks requires a copy to the host, which blocks until the GPU has caught up.
 type batchNorm struct {
 	*nn.BatchNorm
 	x          matrix
-	count      float64 // values of a channel in the batch, on all ranks
-	normalized bool    // the last forward pass used the batch's statistics
+	count      float64 // number of values per channel in the batch, summed over all synchronized ranks
+	normalized bool    // whether the last forward pass used batch statistics rather than running statistics
 
 	y, dx   pinned.Mem
-	partial pinned.Mem // sums of each plane
-	stats   pinned.Mem // lists of a float64 for each channel; see list
-	host    pinned.Mem // page-locked
+	partial pinned.Mem // partial sums, one per plane (one channel of one sample)
+	stats   pinned.Mem // arrays of per-channel float64 statistics; see statAddr
+	host    pinned.Mem // page-locked buffer for exchanging statistics with other ranks
 }
 
-// The lists in stats. listSums and listAllSums are two lists each: the sums of
-// dy, and the sums of dy·(x-mean).
+// Indices of the per-channel arrays in batchNorm.stats. statLocalSums and statGlobalSums each occupy two arrays: the
+// sums of dy, and the sums of dy·(x-mean).
 const (
 	listMean = iota
 	listM2   // sums of squared differences from the mean
 	listInvStd
-	listSums                   // of this rank
-	listAllSums = listSums + 2 // of all ranks
+	listSums                   // summed over this rank's batch
+	listAllSums = listSums + 2 // summed over all ranks
 	lists       = listAllSums + 2
 )
 
-// list returns the address of a list in stats.
+// statAddr returns the GPU address of the i-th per-channel array in l.stats.
 func (l *batchNorm) list(i int) uintptr { return l.stats.Addr + uintptr(8*i*l.Channels) }
 
-// value returns the address of a parameter's values.
+// paramAddr returns the GPU address of the values of the layer's i-th parameter.
 func (l *batchNorm) value(i int) uintptr { return l.Params()[i].Value.Addr() }
 
-// planes returns the number of planes in the batch, and the size of each.
+// planes returns the number of planes in the batch and the number of values per plane. A plane is one channel of one
+// sample.
 func (l *batchNorm) planes() (n, area int) { return l.x.rows * l.Channels, l.x.cols / l.Channels }
 
 func (l *batchNorm) forward(n *network, x matrix) matrix {
@@ -76,8 +77,8 @@ func (l *batchNorm) forward(n *network, x matrix) matrix {
 	return y
 }
 
-// moments computes count, mean and m2 of this rank's rows, and combines them
-// with those of the other ranks.
+// computeMoments computes each channel's value count, mean and sum of squared deviations over this rank's batch. If
+// the layer has a process group, it then merges these statistics with those of the other ranks.
 func (l *batchNorm) moments(n *network) {
 	planes, area := l.planes()
 	l.count = float64(l.x.rows * area)
@@ -104,8 +105,8 @@ func (l *batchNorm) moments(n *network) {
 	})
 }
 
-// exchange gives f the two lists that begin at from, and writes what it returns
-// to the lists that begin at to.
+// syncStats copies two per-channel arrays, starting at index src of l.stats, to the host and passes them to combine.
+// It schedules a copy of the result to the two arrays starting at index dst.
 func (l *batchNorm) exchange(n *network, from, to int, f func(mine []float64) (all []float64, err error)) {
 	host := n.hostMemory(&l.host, 8*2*l.Channels)
 	n.add(func(t *cuda.Thread) error { return t.CopyOut(t.Compute(), host, l.list(from)) })

@@ -23,25 +23,23 @@ var errHostBatch = errors.New("gpu: the batch is in host memory; use a pinned.Fe
 //
 // Evaluate, Predict and Logits are safe for concurrent use; the calls are serialized.
 type Classifier struct {
-	// Net is the layers, in order. The last one's outputs are the scores of the
-	// classes. Only layers of package nn run on a GPU. The program may change Net
-	// between calls, as it may with an nn.Classifier.
+	// Net lists the layers in order. The last layer outputs the class scores. Only layers from package nn can run on
+	// a GPU. As with an nn.Classifier, the program may change Net between calls.
 	Net []nn.Layer
-	// Image is the name of the column for the first layer: uint8, which is
-	// divided by 255, or float32. Other integers and float64 are slower, since the
-	// host converts them. "" means image. Convolutions need the channels first: set
-	// Images.Planar in the pipeline.
+	// Image is the name of the input column. The default is "image". The column should be float32, or uint8, which is
+	// divided by 255. Other integer types and float64 are slower, because they are converted on the host.
+	// Convolutions require a channels-first layout: set Images.Planar in the pipeline.
 	Image string
 	// Label is the name of the column with the class indices: one integer per row, starting
 	// at 0. The default is "label". A null without a fill value is an error.
 	Label string
-	// Engine is the GPU for a model that has no group, as in a server. Values that
-	// are in host memory, as after trainer.Load, move there at the first call.
-	// nil means the GPU that has the other values.
+	// Engine selects the GPU for a model that has no process group, as in an inference server. Parameters that are in
+	// host memory, as they are after trainer.Load, are moved there on the first call. If Engine is nil, they are
+	// moved to the GPU that holds the model's other parameters.
 	Engine *Engine
 
-	host nn.Classifier // has the same layers, for parameters and first values
-	// initialized has the parameters at the last Init. A DDP knows only these.
+	host nn.Classifier // CPU model with the same layers, used to list and initialize the parameters
+	// initializedParams is the parameter list as of the last Init. A DDP trains only these parameters.
 	initialized []*trainer.Param
 	seed        uint64
 	holder      claim.Holder
@@ -51,7 +49,7 @@ type Classifier struct {
 // Params returns the parameters of all layers, in order.
 func (c *Classifier) Params() []*trainer.Param {
 	same := len(c.Net) == len(c.host.Net) && (len(c.Net) == 0 || &c.Net[0] == &c.host.Net[0])
-	if !same { // other goroutines may read it
+	if !same { // write only when necessary, because other goroutines may be reading c.host.Net
 		c.host.Net = c.Net
 	}
 	return c.host.Params()
@@ -81,7 +79,7 @@ func (c *Classifier) Init(seed uint64) error {
 	return c.dropNetwork()
 }
 
-// draw computes the first values on the host, and writes them to params.
+// initParams generates the initial parameter values on the host from seed, and copies them to params.
 func (c *Classifier) draw(params []*trainer.Param, seed uint64) error {
 	places := make([]trainer.Floats, len(params))
 	for i, p := range params {
@@ -101,7 +99,7 @@ func (c *Classifier) draw(params []*trainer.Param, seed uint64) error {
 	return err
 }
 
-// dropNetwork frees the memory of the passes so far.
+// dropNetwork discards c.net and frees the buffers that its forward and backward passes allocated.
 func (c *Classifier) dropNetwork() error {
 	old := c.net
 	c.net = nil
@@ -111,13 +109,11 @@ func (c *Classifier) dropNetwork() error {
 	return old.e.release(old.held)
 }
 
-// Step adds scale times the gradient of the batch's mean cross-entropy, and
-// returns that mean; see trainer.Model. It calls ready when the work for a
-// gradient is queued.
+// Step accumulates scale times the gradient of the batch's mean cross-entropy, and returns that mean; see
+// trainer.Model. It calls ready for each trainable parameter once its gradient computation is queued.
 //
-// Step queues the backward pass before it knows the loss, so that the GPU
-// does not wait for the host. As a result, some gradients have already changed when
-// Step reports a null label or an out-of-range label (a *nn.LabelError).
+// Step queues the backward pass before it knows the loss, so that the GPU does not wait for the host. As a result,
+// some gradients have already changed when Step reports a null label or an out-of-range label (a *nn.LabelError).
 func (c *Classifier) Step(ctx context.Context, b *batch.Batch, scale float64, ready func(param int)) (loss float64, err error) {
 	if err := c.begin(ctx, b, true); err != nil {
 		return 0, err
@@ -140,8 +136,7 @@ func (c *Classifier) Step(ctx context.Context, b *batch.Batch, scale float64, re
 	return loss / float64(max(1, b.Rows())), nil
 }
 
-// StepEmpty takes part in a step of the other ranks, without rows; see
-// trainer.Model.
+// StepEmpty takes part in a training step for which this rank has no rows; see trainer.Model.
 func (c *Classifier) StepEmpty(ctx context.Context, ready func(param int)) error {
 	if err := c.begin(ctx, new(batch.Batch), true); err != nil {
 		return err
@@ -218,8 +213,8 @@ func (c *Classifier) Logits(ctx context.Context, b *batch.Batch, values []float3
 	return all, nil
 }
 
-// begin claims the model, and starts a pass of b through the net. Unless it
-// fails, the caller must end the claim.
+// beginPass acquires exclusive use of the model and sets up the network to process b. On success, the caller must
+// release the model with c.holder.End.
 func (c *Classifier) begin(ctx context.Context, b *batch.Batch, train bool) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
@@ -236,8 +231,8 @@ func (c *Classifier) begin(ctx context.Context, b *batch.Batch, train bool) erro
 	return nil
 }
 
-// prepare checks that the model can run, and makes its network if there is none
-// for the present layers.
+// prepare validates the parameters, moves them to the GPU if necessary, and rebuilds c.net if it is missing or out of
+// date.
 func (c *Classifier) prepare(train bool) error {
 	params := c.Params()
 	if train && c.initialized != nil && !slices.Equal(params, c.initialized) {
@@ -266,8 +261,8 @@ func (c *Classifier) prepare(train bool) error {
 	return err
 }
 
-// run queues the forward pass and the loss of a batch. The caller releases the
-// result's end, even if run fails.
+// queueForward queues the forward pass and the loss computation for b. The caller must release the result's done
+// event, even if an error is returned.
 func (c *Classifier) run(b *batch.Batch, labeled bool, scale float64) (result, error) {
 	if b.Addr == 0 && b.Bytes() > 0 {
 		return result{}, errHostBatch
@@ -290,7 +285,8 @@ func (c *Classifier) run(b *batch.Batch, labeled bool, scale float64) (result, e
 	return c.net.judge(c.net.forward(x, images.Shape), labels, scale)
 }
 
-// labels waits for the result of a batch and checks the labels.
+// waitForLabels waits until r has been copied to the host, and returns the labels of b. It returns an error if a
+// label is null or out of range.
 func (c *Classifier) labels(ctx context.Context, b *batch.Batch, r result) ([]int, error) {
 	if err := c.net.e.Device.Wait(ctx, r.end); err != nil {
 		return nil, err

@@ -7,28 +7,28 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/nn"
 )
 
-// sequential is layers that run one after the other: a whole net, an
-// nn.Sequential, or a path of an nn.Residual.
+// sequential runs a list of layers in order. It represents a whole network, an nn.Sequential, or one branch of an
+// nn.Residual.
 type sequential struct {
 	bare
 	nodes []node
 }
 
-// node is a layer at its place in the net.
+// node is a GPU layer together with its name and its position in the network.
 type node struct {
 	layer
-	name   string // for errors
-	number int    // its Pass.Layer
-	params int    // the number of its own parameters; 0 for a container
+	name   string // layer name for error messages
+	number int    // value of nn.Pass.Layer while the layer runs
+	params int    // number of parameter tensors; 0 for a container of other layers
 }
 
-// builder makes the layers of a net for the GPU.
+// builder converts layers from package nn to their GPU implementations.
 type builder struct {
-	nested int // the number of layers inside others so far
+	nested int // number of nested layers converted so far
 }
 
-// sequential returns the layers of net. It numbers them as package nn does, so
-// that Dropout draws the same masks.
+// buildSequential converts the layers in net to GPU layers. nested indicates that they are inside a container. The
+// layers are numbered as in package nn, so that Dropout generates the same masks as on the CPU.
 func (b *builder) sequential(net []nn.Layer, nested bool) (*sequential, error) {
 	s := new(sequential)
 	for number, l := range net {
@@ -62,8 +62,8 @@ func (s *sequential) forward(n *network, x matrix) matrix {
 	return x
 }
 
-// backward also accumulates the layers' gradients. Its result is valid only if
-// the pass goes on; see network.finished.
+// backward accumulates the layers' parameter gradients and returns the gradient with respect to the input. It stops
+// early once n.isBackwardDone is true, in which case the result is invalid.
 func (s *sequential) backward(n *network, dy matrix) matrix {
 	defer n.enter(n.running)
 	for _, l := range slices.Backward(s.nodes) {
@@ -108,7 +108,8 @@ func (l *residual) forward(n *network, x matrix) matrix {
 	return n.sum(&l.y, main, shortcut)
 }
 
-// backward starts with the shortcut, since its parameters are the last.
+// backward propagates dy through both branches and returns the sum of their input gradients. The shortcut runs first,
+// because gradients must be reported in reverse parameter order.
 func (l *residual) backward(n *network, dy matrix) matrix {
 	shortcut := l.shortcut.backward(n, dy)
 	main := l.main.backward(n, dy)
@@ -118,7 +119,7 @@ func (l *residual) backward(n *network, dy matrix) matrix {
 	return n.sum(&l.dx, main, shortcut)
 }
 
-// sum returns a + b, in m.
+// sum schedules the element-wise addition a + b, and returns the result matrix, which is stored in buf.
 func (n *network) sum(m *pinned.Mem, a, b matrix) matrix {
 	y := n.matrix(m, a.rows, a.cols)
 	n.launch("add", y.len(), y.addr, a.addr, b.addr)

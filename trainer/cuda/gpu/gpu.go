@@ -15,24 +15,24 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/cuda/internal/kernels"
 )
 
-// Engine is an open GPU for training. It is an optim.Device. All its work runs
-// in order on the device's compute stream.
+// Engine represents a GPU that has been opened for training. It implements optim.Device. All of its work runs in
+// order on the device's compute stream.
 type Engine struct {
-	// Device is the GPU itself, for a pinned.Feeder and a pinned.Pool.
+	// Device is the underlying CUDA device, for use with a pinned.Feeder and a pinned.Pool.
 	Device *cuda.Device
-	// BLAS names the library that multiplies matrices: "cuBLAS 12.4". Without
-	// cuBLAS it is "a plain kernel", which is slow.
+	// BLAS names the matrix multiplication library, such as "cuBLAS 12.4". If cuBLAS is unavailable, it is "a plain
+	// kernel", a slow fallback.
 	BLAS string
 
 	kernels *kernels.Set
 
 	mu     sync.Mutex
-	memory []*pinned.Mem // all that Close must free
-	flags  []*flag       // unused ones
+	memory []*pinned.Mem // allocations that Close must free
+	flags  []*flag       // idle result buffers for CheckFinite
 
 	copying sync.Mutex
 	staging pinned.Mem // page-locked memory for Read and Write
-	sums    pinned.Mem // scratch memory of Squares
+	sums    pinned.Mem // scratch buffer for Squares
 }
 
 // stagingSize is the number of bytes that Read and Write copy at a time.
@@ -64,7 +64,8 @@ func Count() (int, error) {
 	return len(first), err
 }
 
-// instances returns the first ordinal of each GPU, and the ordinals of further MIG instances.
+// listOrdinals returns the ordinals of the visible CUDA devices. primary contains the first device on each physical
+// GPU, and extra contains the remaining MIG instances.
 func instances() (first, others []int, err error) {
 	n, err := cuda.Count()
 	if err != nil {
@@ -86,7 +87,8 @@ func instances() (first, others []int, err error) {
 	return first, others, nil
 }
 
-// supported describes a GPU, and fails if the kernels can't run on it.
+// checkGPU returns information about the GPU with the given ordinal. It returns an error if the GPU's compute
+// capability is too low for the kernels.
 func supported(ordinal int) (cuda.Info, error) {
 	i, err := cuda.Describe(ordinal)
 	if err == nil && 10*i.Major+i.Minor < kernels.Capability {
@@ -97,8 +99,8 @@ func supported(ordinal int) (cuda.Info, error) {
 	return i, err
 }
 
-// Open opens a GPU by its number; see cuda.Open and [Choose]. The GPU needs
-// compute capability 7.0 or higher. The caller closes it.
+// Open opens the GPU with the given ordinal; see cuda.Open and [Choose]. The GPU must have compute capability 7.0 or
+// higher. The caller must close the Engine.
 func Open(ordinal int) (*Engine, error) {
 	if _, err := supported(ordinal); err != nil {
 		return nil, err
@@ -122,7 +124,7 @@ func Open(ordinal int) (*Engine, error) {
 	return e, nil
 }
 
-// Kernels returns the functions that run on the GPU. It is for package nccl.
+// Kernels returns the loaded CUDA kernels. It is intended for package nccl.
 func (e *Engine) Kernels() *kernels.Set { return e.kernels }
 
 // Close waits for the GPU, frees the Engine's memory and closes the Device. It
@@ -166,7 +168,7 @@ func (e *Engine) replace(m *pinned.Mem, n int, alloc func() (pinned.Mem, error))
 	if m.Len >= n {
 		return nil
 	}
-	if m.Len > 0 { // the GPU may still use it
+	if m.Len > 0 { // queued GPU work may still be using the old buffer
 		if err := e.Device.Sync(context.Background()); err != nil {
 			return err
 		}
@@ -202,7 +204,7 @@ func (e *Engine) free(m *pinned.Mem) (err error) {
 	return err
 }
 
-// release frees memory from Grow and GrowHost before Close does.
+// release waits for the GPU and then frees the given buffers, which must have been allocated by Grow or GrowHost.
 func (e *Engine) release(memory []*pinned.Mem) error {
 	if !slices.ContainsFunc(memory, func(m *pinned.Mem) bool { return m.Len > 0 }) {
 		return nil // the Engine may be closed
@@ -221,8 +223,8 @@ func (e *Engine) release(memory []*pinned.Mem) error {
 	return nil
 }
 
-// Alloc returns n zeros in the GPU's memory, which last until Close. If there
-// is too little memory, the error wraps cuda.OutOfMemory.
+// Alloc allocates n zeroed values in GPU memory, which remain valid until Close. If there is not enough memory, the
+// error wraps cuda.OutOfMemory.
 func (e *Engine) Alloc(n int) (trainer.Floats, error) {
 	if n < 0 || n > math.MaxInt/8 {
 		return trainer.Floats{}, fmt.Errorf("gpu: cannot allocate %d values: size is out of range", n)
@@ -238,8 +240,7 @@ func (e *Engine) Alloc(n int) (trainer.Floats, error) {
 	return trainer.OnDevice(e, m.Addr, n), nil
 }
 
-// Read copies the values at addr to dst. It waits for the compute queued so
-// far.
+// Read copies the values at the GPU address addr to dst. It waits for all previously queued computation.
 func (e *Engine) Read(dst []float32, addr uintptr) error { return e.read(bytesOf(dst), addr) }
 
 func (e *Engine) read(dst []byte, addr uintptr) error {
@@ -258,7 +259,7 @@ func (e *Engine) read(dst []byte, addr uintptr) error {
 	return nil
 }
 
-// Write copies src to addr, after the compute queued so far.
+// Write copies src to the GPU address addr. It waits for all previously queued computation.
 func (e *Engine) Write(addr uintptr, src []float32) error {
 	e.copying.Lock()
 	defer e.copying.Unlock()
@@ -275,8 +276,7 @@ func (e *Engine) Write(addr uintptr, src []float32) error {
 	return nil
 }
 
-// await runs queue on the Device's thread and waits for the compute queued so
-// far.
+// runAndWait calls enqueue on the device's thread, and then waits for all work on the compute stream to finish.
 func (e *Engine) await(ctx context.Context, queue func(t *cuda.Thread) error) error {
 	return e.Device.Await(ctx, func(t *cuda.Thread) (*cuda.Event, error) {
 		if err := queue(t); err != nil {
@@ -286,7 +286,7 @@ func (e *Engine) await(ctx context.Context, queue func(t *cuda.Thread) error) er
 	})
 }
 
-// flag is an int32 on the GPU, and a copy on the host.
+// scalarBuffer holds an int32 kernel result in GPU memory, and a page-locked host buffer to copy it to.
 type flag struct{ mem, host pinned.Mem }
 
 // CheckFinite queues a search for infinities and NaNs in the n values at addr. Work that
@@ -338,10 +338,10 @@ func (e *Engine) flag() (*flag, error) {
 	return f, e.GrowHost(&f.host, 4)
 }
 
-// bytesOf returns the memory of values.
+// bytesOf reinterprets values as a byte slice, without copying.
 func bytesOf[T batch.Element](values []T) []byte { return batch.Values("", values).Data }
 
-// view returns memory as values.
+// view reinterprets b as a slice of T, without copying.
 func view[T batch.Element](b []byte) []T {
 	return batch.View[T](batch.Column{Field: batch.Field{Type: batch.TypeOf[T]()}, Data: b})
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/nn"
 )
 
-// onGPU returns a layer for the GPU that does the same, and its name for
-// errors. Both have the same parameters.
+// buildLayer returns the GPU implementation of l, and a name for it to use in error messages. The GPU layer shares
+// its parameters with l.
 func (b *builder) onGPU(l nn.Layer) (on layer, name string, err error) {
 	if v := reflect.ValueOf(l); l == nil || v.Kind() == reflect.Pointer && v.IsNil() {
 		return nil, "", errors.New("gpu: the network contains a nil layer")
@@ -40,7 +40,7 @@ func (b *builder) onGPU(l nn.Layer) (on layer, name string, err error) {
 		on, err = b.residual(l)
 		return on, "Residual", err
 	case nn.Container:
-		// nn.SyncBatchNorm wraps some layers. Name the one that the program made.
+		// nn.SyncBatchNorm wraps certain layers in a container. Report the user's unsupported layer, not the wrapper.
 		_, err = b.sequential(l.Layers(), true)
 		if err != nil {
 			return nil, "", err
@@ -49,8 +49,8 @@ func (b *builder) onGPU(l nn.Layer) (on layer, name string, err error) {
 	return nil, "", fmt.Errorf("gpu: layer type %T is not supported on a GPU; use only layers from package nn", l)
 }
 
-// fits fails if the rows of x don't have cols values. It keeps kernels within
-// their memory if nn.Check can't tell the shape.
+// checkWidth records an error if x is not empty and does not have cols columns, and reports whether the network is
+// still error-free. This prevents out-of-bounds accesses in kernels when nn.Check cannot infer the shape.
 func (n *network) fits(x matrix, cols int) bool {
 	if x.rows > 0 && x.cols != cols {
 		n.fail(fmt.Errorf("expected %d input values per row, but got %d", cols, x.cols))
@@ -58,7 +58,8 @@ func (n *network) fits(x matrix, cols int) bool {
 	return n.err == nil
 }
 
-// affine is the part of a layer that multiplies by a weight and adds a bias.
+// affine holds the weight and bias of a linear or convolutional layer, and a scratch buffer for computing the bias
+// gradient.
 type affine struct {
 	weight, bias *trainer.Param // bias may be nil
 	partial      pinned.Mem
@@ -80,10 +81,10 @@ func (a *affine) biasAddr() uintptr {
 	return a.bias.Value.Addr()
 }
 
-// rowsPerSum is how many rows column_sums adds up in a thread.
+// rowsPerSum is the number of rows that each thread of the column_sums kernel adds up.
 const rowsPerSum = 256
 
-// addBias adds the sums of dy's columns to the gradient of the bias.
+// accumulateBiasGrad adds the column sums of dy to the bias gradient.
 func (a *affine) addBias(n *network, dy matrix) {
 	if dy.rows == 0 || a.bias == nil || !trained(a.bias) {
 		return
@@ -127,9 +128,9 @@ func (l *linear) backward(n *network, dy matrix) matrix {
 	return dx
 }
 
-// conv multiplies matrices: for each position of the filter in an image, lines
-// has a line with the values under the filter, and sides one with the outputs
-// there. It takes a group of images at a time, so that lines stays small.
+// conv implements nn.Conv2D as a matrix multiplication (im2col). The input is unfolded into a patch matrix with one
+// row per filter position, which is then multiplied by the weights. Images are processed in groups to keep the patch
+// matrix small.
 type conv struct {
 	*nn.Conv2D
 	affine
@@ -137,15 +138,16 @@ type conv struct {
 	y, dx pinned.Mem
 }
 
-// mostLines is the number of values in lines, unless a single image has more:
-// 64 MiB.
+// maxPatchValues limits the im2col patch matrix to 64 MiB of float32 values. The limit is exceeded only if a single
+// image needs more.
 const mostLines = 16 << 20
 
 func (l *conv) stride() int { return max(l.Stride, 1) }
 func (l *conv) inputs() int { return l.In * l.Kernel * l.Kernel }
 func (l *conv) area() int   { h, w := l.Size(); return h * w }
 
-// groups calls f for each group of rows, with room for its lines and sides.
+// forEachImageGroup splits a batch of numImages images into groups whose im2col patches fit in maxPatchValues. For
+// each group, it calls f with the index of the first image and scratch matrices for the patches and the outputs.
 func (l *conv) groups(n *network, rows int, f func(from int, lines, side matrix)) {
 	area := l.area()
 	most := min(rows, max(1, mostLines/(area*l.inputs())))
@@ -199,7 +201,7 @@ func (l *conv) backward(n *network, dy matrix) matrix {
 	return dx
 }
 
-// bare is the part of a layer that has no parameters of its own.
+// noParams provides a no-op gradient method. It is embedded in containers and in layers without parameters.
 type bare struct{}
 
 func (bare) gradient(*network, matrix) {}
@@ -221,12 +223,12 @@ func (l *relu) backward(n *network, dy matrix) matrix {
 	return dx
 }
 
-// dropout gets its masks from the host, which draws them as it does for its own
-// layers.
+// dropout is the GPU implementation of nn.Dropout. Its masks are generated on the host, by the same code as for CPU
+// training, and copied to the GPU.
 type dropout struct {
 	bare
 	*nn.Dropout
-	host        pinned.Mem // page-locked
+	host        pinned.Mem // page-locked buffer in which the mask is generated
 	mask, y, dx pinned.Mem
 }
 
@@ -238,8 +240,7 @@ func (l *dropout) forward(n *network, x matrix) matrix {
 	if n.err != nil {
 		return x
 	}
-	// The GPU doesn't read host any more: the loss of the last batch came after
-	// that.
+	// It is safe to overwrite host: the previous mask was copied before the previous batch's loss became available.
 	values := view[float32](host)
 	for row := range x.rows {
 		l.Mask(&n.Pass, row, values[row*x.cols:(row+1)*x.cols])

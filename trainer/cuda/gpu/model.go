@@ -50,7 +50,7 @@ func (m *Model) Step(ctx context.Context, b *batch.Batch, scale float64, ready f
 	return loss, n.backward(dy, ready)
 }
 
-// StepEmpty takes part in a step of the other ranks, without rows; see trainer.Model.
+// StepEmpty takes part in a training step for which this rank has no rows; see trainer.Model.
 func (m *Model) StepEmpty(ctx context.Context, ready func(param int)) error {
 	return m.body.StepEmpty(ctx, ready)
 }
@@ -86,7 +86,8 @@ func (m *Model) Predict(ctx context.Context, b *batch.Batch, values []float32) (
 	return append(values, y.Data...), nil
 }
 
-// run adds the forward pass to the network's list. The outputs are valid after its await.
+// scheduleForward schedules the forward pass for b and a copy of its outputs to the host. The returned matrix is
+// valid only after network.flushAndWait has succeeded.
 func (m *Model) run(b *batch.Batch) (nn.Matrix, error) {
 	if b.Addr == 0 && b.Bytes() > 0 {
 		return nn.Matrix{}, errHostBatch
@@ -102,7 +103,8 @@ func (m *Model) run(b *batch.Batch) (nn.Matrix, error) {
 	return nn.Matrix{Rows: y.rows, Cols: y.cols, Data: view[float32](host)}, nil
 }
 
-// lossAndGradient runs the net, and returns the mean loss and its gradient times scale.
+// lossAndGradient runs the forward pass and the loss function on b. It returns the mean loss, and the gradient of the
+// loss with respect to the outputs, multiplied by scale.
 func (m *Model) lossAndGradient(b *batch.Batch, scale float64) (loss float64, dy nn.Matrix, err error) {
 	if m.loss == nil {
 		return 0, dy, errors.New("gpu: the model has no loss function; pass one to Backend.Model or gpu.NewModel")
@@ -115,7 +117,7 @@ func (m *Model) lossAndGradient(b *batch.Batch, scale float64) (loss float64, dy
 	dy = nn.Matrix{Rows: y.Rows, Cols: y.Cols, Data: view[float32](n.hostMemory(&n.hostDy, 4*len(y.Data)))}
 	slab := n.hostMemory(&n.hostSlab, b.Bytes())
 	n.add(func(t *cuda.Thread) error { return t.CopyOut(t.Compute(), slab, b.Addr) })
-	if !n.await() { // this also ends the previous step's copy from dy
+	if !n.await() { // this also waits for the previous step's copy from dy
 		return 0, dy, n.err
 	}
 	defer func() {

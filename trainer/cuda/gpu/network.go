@@ -13,46 +13,45 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/nn"
 )
 
-// network is the layers of a net on one GPU.
+// network runs a model's layers on one GPU.
 //
-// Layers don't queue work on the GPU one piece at a time. They add it to a
-// list, and flush queues the list at once. After an error, which flush returns,
-// layers may go on: nothing more is queued.
+// Layers do not submit work to the GPU directly. They schedule tasks, which flush then submits all at once. Errors
+// are sticky, so layers need not check for them: after the first error, flush returns it and submits nothing.
 type network struct {
-	nn.Pass // the running one
+	nn.Pass // the current forward and backward pass
 	e       *Engine
 	net     []nn.Layer
-	outline []nn.Layer // of net when the network was made
+	outline []nn.Layer // flattened snapshot of net, used to detect changes
 	params  []*trainer.Param
-	held    []*pinned.Mem // the memory of the network and its layers
-	layers  *sequential   // net on the GPU
+	held    []*pinned.Mem // buffers to free when the network is discarded
+	layers  *sequential   // GPU implementation of net
 	running node
 	work    []task
 	err     error
 
 	booleans columns.BooleanCheck
 
-	// The backward pass.
-	pending []*trainer.Param // those that it hasn't reached
-	first   int              // the index of the first trained parameter
+	// State of the backward pass.
+	pending []*trainer.Param // parameters that the backward pass has not reached yet
+	first   int              // index of the first trainable parameter, or -1
 	ready   func(param int)
 
 	pixels, losses, dy pinned.Mem
-	lines, sides       pinned.Mem // scratch memory of all convolutions
-	answer             pinned.Mem // page-locked
-	raw, converted     pinned.Mem // page-locked; see convert
-	hostSlab, hostDy   pinned.Mem // page-locked; see Model.lossAndGradient
+	lines, sides       pinned.Mem // im2col scratch buffers shared by all convolutions
+	answer             pinned.Mem // page-locked buffer that receives outputs or losses
+	raw, converted     pinned.Mem // page-locked buffers for convertOnHost
+	hostSlab, hostDy   pinned.Mem // page-locked buffers for Model.lossAndGradient
 }
 
-// layer is a layer of package nn on a GPU; see nn.Layer. nn.Check has accepted
-// its fields and the shape of x.
+// layer is the GPU counterpart of nn.Layer. Implementations may assume that nn.Check has validated the layer's
+// configuration and the shape of the input x.
 type layer interface {
 	forward(n *network, x matrix) matrix
 	gradient(n *network, dy matrix)
 	backward(n *network, dy matrix) matrix
 }
 
-// matrix is rows of float32 values in the GPU's memory.
+// matrix is a row-major float32 matrix in GPU memory.
 type matrix struct {
 	rows, cols int
 	addr       uintptr
@@ -63,7 +62,7 @@ func (m matrix) len() int { return m.rows * m.cols }
 // row returns the address of row i.
 func (m matrix) row(i int) uintptr { return m.addr + uintptr(4*i*m.cols) }
 
-// task is a piece of work for the GPU.
+// task is a GPU operation that a layer has scheduled, but that has not been submitted yet.
 type task struct {
 	layer string
 	queue func(t *cuda.Thread) error
@@ -77,7 +76,8 @@ func newNetwork(e *Engine, net []nn.Layer, params []*trainer.Param) (*network, e
 	return &network{e: e, net: slices.Clone(net), outline: outlineOf(net), params: params, layers: layers}, nil
 }
 
-// outlineOf lists all layers of net, also the inner ones. nil ends each chain.
+// flattenLayers lists all layers in net depth-first, including nested layers. A nil entry marks the end of each
+// sequence of layers, so that the result also captures the nesting.
 func outlineOf(net []nn.Layer) []nn.Layer {
 	var all []nn.Layer
 	for _, l := range net {
@@ -93,17 +93,17 @@ func outlineOf(net []nn.Layer) []nn.Layer {
 	return append(all, nil)
 }
 
-// runs reports whether n is the network for these layers and parameters on e.
+// matches reports whether n was built for the given engine, layers and parameters.
 func (n *network) runs(e *Engine, net []nn.Layer, params []*trainer.Param) bool {
 	return n.e == e && slices.Equal(n.params, params) && slices.Equal(n.outline, outlineOf(net))
 }
 
-// anyShape stands for an input of unknown shape: nn.Check knows nothing about
-// the output of a layer from another package.
+// anyShape is a placeholder layer that disables nn.Check's validation of the input shape. This works because nn.Check
+// cannot infer the output shape of a layer type from another package.
 type anyShape struct{ nn.ReLU }
 
-// forward runs x through all layers. shape is the shape of a row. Without rows,
-// any shape fits.
+// forward schedules the forward pass of x through all layers and returns the output. shape is the shape of one input
+// row; it is not validated if x is empty.
 func (n *network) forward(x matrix, shape []int) matrix {
 	if x.rows == 0 {
 		n.fail(nn.Check(append([]nn.Layer{new(anyShape)}, n.net...), shape))
@@ -112,14 +112,15 @@ func (n *network) forward(x matrix, shape []int) matrix {
 	n.fail(nn.Check(n.net, shape))
 	scores := n.layers.forward(n, x)
 	if _, flat := n.net[len(n.net)-1].(*nn.Linear); !flat && n.err == nil {
-		// The loss takes the scores as a Linear would. Check tells if a BatchNorm disagrees.
+		// The loss treats the scores as flat rows, as a Linear layer does. Check that no BatchNorm expects a
+		// different shape.
 		n.fail(nn.Check(append(slices.Clip(n.net), &nn.Linear{In: scores.cols, Out: 1}), shape))
 	}
 	return scores
 }
 
-// backward queues the gradients of all trained parameters, and calls ready from
-// the last to the first. Below the first one nothing is computed.
+// backward queues the backward pass for the output gradient dy. It calls ready with the index of each trainable
+// parameter, in reverse order. Layers before the first trainable parameter are skipped.
 func (n *network) backward(dy matrix, ready func(param int)) error {
 	n.pending = n.params
 	n.first = slices.IndexFunc(n.params, trained)
@@ -128,8 +129,8 @@ func (n *network) backward(dy matrix, ready func(param int)) error {
 	return n.flush()
 }
 
-// report queues the list, which has the gradients of the last count pending
-// parameters, and calls ready for the trained ones.
+// reportGradients submits the scheduled tasks, removes count parameters from the end of n.pending, and calls n.ready
+// for those that are trainable. Their gradient computations must already be scheduled.
 func (n *network) report(count int) {
 	if count == 0 || n.flush() != nil {
 		return
@@ -143,19 +144,19 @@ func (n *network) report(count int) {
 	}
 }
 
-// finished reports whether the backward pass has failed, or has no trained
-// parameter left.
+// isBackwardDone reports whether the backward pass can stop, because it has failed or has reached every trainable
+// parameter.
 func (n *network) finished() bool {
 	return n.err != nil || n.first < 0 || len(n.pending) <= n.first
 }
 
-// enter makes l the running layer.
+// setCurrentLayer records that l is the layer being executed.
 func (n *network) enter(l node) {
 	n.running = l
 	n.Layer = l.number
 }
 
-// fail keeps the first error.
+// fail records err, annotated with the current layer's name, unless err is nil or an error is already recorded.
 func (n *network) fail(err error) {
 	if n.err == nil && err != nil {
 		n.err = named(n.running.name, err)
@@ -169,25 +170,27 @@ func named(layer string, err error) error {
 	return fmt.Errorf("gpu: layer %s: %w", layer, err)
 }
 
-// add adds work to the list.
+// schedule adds a task for the next flush, which will call enqueue on the device's thread.
 func (n *network) add(queue func(t *cuda.Thread) error) {
 	n.work = append(n.work, task{n.running.name, queue})
 }
 
-// launch adds a kernel; see kernels.Set.Launch.
+// launch schedules a launch of the named kernel; see kernels.Set.Launch.
 func (n *network) launch(kernel string, threads int, args ...any) {
 	n.add(func(t *cuda.Thread) error { return n.e.kernels.Launch(t, t.Compute(), kernel, threads, args...) })
 }
 
-// product is one of the products of matrices of a kernels.Set: NT, NN or TN.
+// matmulFunc is the type of the matrix multiplication methods of kernels.Set: NT, NN and TN.
 type product func(s *kernels.Set, t *cuda.Thread, c, a, b uintptr, m, n, k int) error
 
-// multiply adds a product of matrices.
+// multiply schedules the multiplication f of the matrices at GPU addresses a and b. The result at address c has shape
+// rows×cols, and k is the inner dimension.
 func (n *network) multiply(f product, c, a, b uintptr, rows, cols, k int) {
 	n.add(func(t *cuda.Thread) error { return f(n.e.kernels, t, c, a, b, rows, cols, k) })
 }
 
-// flush queues the list on the GPU.
+// flush submits the scheduled tasks to the GPU without waiting for them. It returns the first error of the current
+// pass.
 func (n *network) flush() error {
 	if n.err == nil && len(n.work) > 0 {
 		n.err = n.e.Device.Do(n.queue)
@@ -196,8 +199,8 @@ func (n *network) flush() error {
 	return n.err
 }
 
-// await queues the list and waits for the GPU. It reports whether that went
-// well.
+// flushAndWait submits the scheduled tasks and waits for the GPU to finish them. It reports whether it succeeded; if
+// not, the error is in n.err.
 func (n *network) await() bool {
 	if n.err == nil {
 		n.err = n.e.await(n.Context, n.queue)
@@ -215,17 +218,17 @@ func (n *network) queue(t *cuda.Thread) error {
 	return nil
 }
 
-// hold notes m before it grows, to free it with the network.
+// trackBuffer registers m to be freed with the network. It must be called before m is grown to size bytes.
 func (n *network) hold(m *pinned.Mem, bytes int) {
 	if m.Len < bytes && !slices.Contains(n.held, m) {
 		n.held = append(n.held, m)
 	}
 }
 
-// memory returns the address of m, which it makes large enough.
+// deviceBuffer grows the GPU buffer m to at least size bytes and returns its address.
 func (n *network) memory(m *pinned.Mem, bytes int) uintptr {
 	if 0 < m.Len && m.Len < bytes {
-		n.flush() // work in the list may use the memory that Grow frees
+		n.flush() // scheduled tasks may use the memory that Grow frees
 	}
 	if n.err == nil {
 		n.hold(m, bytes)
@@ -234,8 +237,8 @@ func (n *network) memory(m *pinned.Mem, bytes int) uintptr {
 	return m.Addr
 }
 
-// hostMemory returns the page-locked memory m, which it makes large enough, or
-// nil after an error.
+// hostBuffer grows the page-locked buffer m if necessary, and returns a slice of size bytes. It returns nil if the
+// network has recorded an error.
 func (n *network) hostMemory(m *pinned.Mem, bytes int) []byte {
 	if n.err == nil {
 		n.hold(m, bytes)
@@ -247,18 +250,19 @@ func (n *network) hostMemory(m *pinned.Mem, bytes int) []byte {
 	return m.Bytes[:bytes]
 }
 
-// matrix returns a matrix in m, with any content.
+// allocMatrix returns an uninitialized rows×cols matrix backed by m, which it grows if necessary.
 func (n *network) matrix(m *pinned.Mem, rows, cols int) matrix {
 	return matrix{rows, cols, n.memory(m, 4*rows*cols)}
 }
 
-// column is a column of a batch in the GPU's memory.
+// column describes a batch column that is stored in GPU memory.
 type column struct {
 	batch.Field
 	addr uintptr
 }
 
-// columnOf returns a column of b. field is the field of the model that names it.
+// findColumn returns the named column of b. If the column is missing, the error mentions setting, a description of
+// the model option that selects the column.
 func columnOf(b *batch.Batch, name, field string) (column, error) {
 	if err := columns.Require(b, name, field); err != nil {
 		return column{}, fmt.Errorf("gpu: %w", err)
@@ -267,7 +271,8 @@ func columnOf(b *batch.Batch, name, field string) (column, error) {
 	return column{f, b.Addr + uintptr(offset)}, nil
 }
 
-// image returns the column c of b without its padding, for the first layer.
+// inputMatrix returns column c of b as a float32 matrix for the first layer, excluding padding rows. It divides uint8
+// values by 255.
 func (n *network) image(b *batch.Batch, c column) matrix {
 	x := matrix{b.Rows(), c.Values(), c.addr}
 	switch {
@@ -285,8 +290,8 @@ func (n *network) image(b *batch.Batch, c column) matrix {
 	return x
 }
 
-// convert sets x to the values of c. They go through the host, which waits for
-// the GPU.
+// convertOnHost converts column c to float32 and stores it in x. The conversion runs on the CPU, so it blocks until
+// the GPU has finished all earlier work.
 func (n *network) convert(x matrix, c column) {
 	raw := n.hostMemory(&n.raw, x.len()*c.Type.Size())
 	converted := n.hostMemory(&n.converted, 4*x.len())
@@ -298,19 +303,19 @@ func (n *network) convert(x matrix, c column) {
 	n.add(func(t *cuda.Thread) error { return t.CopyIn(t.Compute(), x.addr, converted) })
 }
 
-// result is the outcome of a batch. All but the matrices comes to the host, until end is
-// done.
+// forwardResult holds the outputs and losses for one batch. The matrices stay on the GPU. losses, predictions and
+// labels are copied to the host asynchronously, and are valid once the done event has completed.
 type result struct {
 	scores matrix
 	dy     matrix // the gradient of the loss with respect to the scores
 	end    *cuda.Event
 	losses []float64
-	best   []int32 // the class with the highest score of each row
+	best   []int32 // the highest-scoring class for each row
 	labels batch.Column
 }
 
-// judge adds the loss and its gradient, and queues everything. Without labels,
-// the loss is 0.
+// queueLoss schedules the computation of the cross-entropy loss and its gradient, and submits all scheduled tasks to
+// the GPU. If labels is the zero value, the loss is 0.
 func (n *network) judge(scores matrix, labels column, scale float64) (r result, err error) {
 	rows, size, signed := scores.rows, labels.Type.Size(), 0
 	if labels.Type <= batch.Int64 {
@@ -336,6 +341,6 @@ func (n *network) judge(scores matrix, labels column, scale float64) (r result, 
 		r.end, err = t.Record(t.Compute())
 		return err
 	})
-	err = n.flush() // sets r.end
+	err = n.flush() // sets r.done
 	return r, err
 }

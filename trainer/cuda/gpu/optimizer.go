@@ -8,11 +8,11 @@ import (
 
 var _ optim.Device = (*Engine)(nil)
 
-// squaresPerSum is how many squares the kernel squares adds up in a thread.
+// squaresPerSum is the number of values that each thread of the "squares" kernel squares and adds up.
 const squaresPerSum = 1024
 
-// Squares returns the sum of the squares of each part's gradients. It waits for
-// them.
+// Squares returns the sum of the squared gradients in each of the given parameter ranges. It blocks until the GPU has
+// computed the sums.
 func (e *Engine) Squares(grad trainer.Floats, parts []trainer.ParamRange) ([]float64, error) {
 	partial := func(p trainer.ParamRange) int { return (p.To - p.From + squaresPerSum - 1) / squaresPerSum }
 	most := 0
@@ -42,7 +42,7 @@ func (e *Engine) Squares(grad trainer.Floats, parts []trainer.ParamRange) ([]flo
 	return sums, e.read(bytesOf(sums), e.sums.Addr)
 }
 
-// SGD makes an update and clears its gradients.
+// SGD queues one SGD update, which also zeroes the gradients that it applies.
 func (e *Engine) SGD(s optim.SGDStep) error {
 	nesterov := 0
 	if s.Nesterov {
@@ -64,7 +64,7 @@ func (e *Engine) SGD(s optim.SGDStep) error {
 	})
 }
 
-// AdamW makes an update and clears its gradients.
+// AdamW queues one AdamW update, which also zeroes the gradients that it applies.
 func (e *Engine) AdamW(s optim.AdamWStep) error {
 	return e.Device.Do(func(t *cuda.Thread) error {
 		for _, r := range s.Runs {

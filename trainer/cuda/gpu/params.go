@@ -13,7 +13,7 @@ var errNoParams = errors.New("gpu: the network has no parameters")
 
 func trained(p *trainer.Param) bool { return p.Role == trainer.Trained }
 
-// checkAllocated returns an error unless all params have memory for their values.
+// checkAllocated returns an error if any parameter's values have not been allocated.
 func checkAllocated(params []*trainer.Param) error {
 	for _, p := range params {
 		if p.Value.Len() != p.Len() {
@@ -24,8 +24,7 @@ func checkAllocated(params []*trainer.Param) error {
 	return nil
 }
 
-// checkGradients returns an error unless all trained params have memory for
-// their gradient on a GPU.
+// checkGradients returns an error if any trainable parameter lacks a gradient buffer on the GPU.
 func checkGradients(params []*trainer.Param) error {
 	for _, p := range params {
 		if trained(p) && (p.Grad.Device() == nil || p.Grad.Len() != p.Len()) {
@@ -36,15 +35,16 @@ func checkGradients(params []*trainer.Param) error {
 	return nil
 }
 
-// trainsOnHost reports whether all gradients are in host memory, as trainer.New
-// leaves them with a group on the CPU. trainer.Load allocates no gradients.
+// trainsOnHost reports whether params includes trainable parameters and all of their gradients are in host memory.
+// That is the case after trainer.New with a CPU process group, but not after trainer.Load, which allocates no
+// gradients.
 func trainsOnHost(params []*trainer.Param) bool {
 	elsewhere := func(p *trainer.Param) bool { return trained(p) && len(p.Grad.Host) == 0 }
 	return slices.ContainsFunc(params, trained) && !slices.ContainsFunc(params, elsewhere)
 }
 
-// moveToGPU moves the values that are in host memory to e. nil means the GPU of
-// the other values. It returns that GPU.
+// moveToGPU moves any parameters that are in host memory to the GPU e. If e is nil, it uses the GPU that already
+// holds the other parameters. It returns the Engine that it used.
 func moveToGPU(params []*trainer.Param, e *Engine) (*Engine, error) {
 	if len(params) == 0 {
 		return nil, errNoParams

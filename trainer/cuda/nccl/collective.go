@@ -14,26 +14,25 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/internal/collective"
 )
 
-// pendingCall is a collective on the GPU.
+// pendingCall tracks a collective operation that is in flight on the GPU.
 type pendingCall struct {
 	name   string
-	limit  time.Duration  // for its start, and again for its end; 0 means none
-	values trainer.Floats // of an all-reduce or a broadcast
-	ready  *cuda.Event    // the end of the compute before it; nil for an all-gather
+	limit  time.Duration  // applies separately to starting and to finishing; 0 means no timeout
+	values trainer.Floats // buffer to all-reduce or broadcast
+	ready  *cuda.Event    // completes when the input has been computed; nil for an all-gather
 	end    *cuda.Event
-	done   chan struct{} // closed when it has ended, with err
+	done   chan struct{} // closed when the operation has finished and err is set
 	err    error
 }
 
-// AllReduce starts to replace v by its sum over all ranks, after the compute
-// queued so far. v must lie in memory from Alloc. It belongs to the group until
-// wait has returned, which is when the GPU has finished. NCCL chooses the order
-// of the additions. All ranks get the same bits.
+// AllReduce starts replacing v with its sum over all ranks, after all previously queued computation. v must come from
+// Alloc, and must not be used until wait returns, which happens when the GPU has finished. NCCL chooses the order of
+// the additions, but the result is bitwise identical on all ranks.
 func (g *Group) AllReduce(ctx context.Context, v trainer.Floats) (wait func() error, err error) {
 	return g.begin(ctx, collective.Op{Kind: collective.AllReduce}, v)
 }
 
-// Broadcast replaces v by the root's values. v must lie in memory from Alloc.
+// Broadcast replaces v with the values from rank root. v must come from Alloc.
 func (g *Group) Broadcast(ctx context.Context, v trainer.Floats, root int) error {
 	if err := g.ranks.CheckRoot(root); err != nil {
 		return err
@@ -45,13 +44,14 @@ func (g *Group) Broadcast(ctx context.Context, v trainer.Floats, root int) error
 	return wait()
 }
 
-// begin starts a call with values on the GPU. wait waits for it, on the GPU too.
+// startCollective starts the all-reduce or broadcast op on the GPU buffer v. The returned function blocks until the
+// GPU has finished the operation.
 func (g *Group) begin(ctx context.Context, op collective.Op, v trainer.Floats) (wait func() error, err error) {
 	op.Length = uint64(v.Len())
 	if op.Offset, err = g.ranks.Offset(v); err != nil {
 		return nil, err
 	}
-	var ready *cuda.Event // the end of the compute before the call
+	var ready *cuda.Event // completes when the previously queued computation has finished
 	if g.comm != nil && v.Len() > 0 {
 		err := g.e.Device.Do(func(t *cuda.Thread) (err error) {
 			ready, err = t.RecordTime(t.Compute())
@@ -85,7 +85,7 @@ func (g *Group) begin(ctx context.Context, op collective.Op, v trainer.Floats) (
 	}, nil
 }
 
-// release releases the event of the compute before a call.
+// releaseEvent releases a CUDA event that startCollective recorded, and stops tracking it.
 func (g *Group) release(ready *cuda.Event) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -93,7 +93,8 @@ func (g *Group) release(ready *cuda.Event) {
 	ready.Release()
 }
 
-// perform gives a call to NCCL with launch, which records f.end. An error ends the group.
+// dispatch calls launch, which must submit op to NCCL and record call.end, and then hands call to the watch
+// goroutine. seq is the call's sequence number, for error messages. If launch fails, the group is aborted.
 func (g *Group) perform(op collective.Op, number uint64, f *pendingCall, launch func() error) error {
 	f.name = fmt.Sprintf("%v (call %d)", op, number)
 	f.done = make(chan struct{})
@@ -113,13 +114,14 @@ func (g *Group) perform(op collective.Op, number uint64, f *pendingCall, launch 
 	return nil
 }
 
-// launch queues an all-reduce or a broadcast on the group's stream, and records its end.
+// launch queues an all-reduce or a broadcast on the group's CUDA stream, and records its completion event in
+// call.end.
 func (g *Group) launch(ctx context.Context, op collective.Op, f *pendingCall) error {
 	v := f.values
 	n, narrow := v.Len(), g.cfg.BFloat16 && op.Kind != collective.Broadcast
 	if narrow && g.sent.Len < 2*n {
 		if g.last != nil {
-			<-g.last.done // it may use the memory that Grow replaces
+			<-g.last.done // the previous call may be using the buffers that Grow replaces
 		}
 		if err := cmp.Or(g.e.Grow(&g.sent, 2*n), g.e.Grow(&g.got, 2*n)); err != nil {
 			return err
@@ -155,8 +157,8 @@ func (g *Group) launch(ctx context.Context, op collective.Op, f *pendingCall) er
 	})
 }
 
-// submit runs queue, which gives a collective to NCCL, and then after, once the collective is on the
-// stream. Usually both fit into one turn of the device's thread.
+// submit calls enqueue to pass a collective operation to NCCL, waits until NCCL has placed it on the CUDA stream, and
+// then calls onStarted. Both callbacks run on the device's thread, usually within a single Device.Do call.
 func (g *Group) submit(ctx context.Context, f *pendingCall, queue, after func(*cuda.Thread) error) error {
 	started := false
 	err := g.e.Device.Do(func(t *cuda.Thread) (err error) {
@@ -177,8 +179,8 @@ func (g *Group) submit(ctx context.Context, f *pendingCall, queue, after func(*c
 	return g.e.Device.Do(after)
 }
 
-// settle waits until NCCL has put a collective on the stream. The first one may
-// take minutes, since NCCL connects the GPUs then.
+// waitForStart waits until NCCL has placed call on the CUDA stream. The first collective operation can take minutes
+// to start, because NCCL connects the GPUs at that point.
 func (g *Group) settle(ctx context.Context, f *pendingCall) error {
 	ctx, cancel := g.settling(ctx)
 	defer cancel()
@@ -189,15 +191,14 @@ func (g *Group) settle(ctx context.Context, f *pendingCall) error {
 	return g.comm.Settle(ctx, f.name)
 }
 
-// Overflows returns how many finite values of this rank have become infinite
-// because they were sent as bfloat16: when they were rounded, or in the sum. It
-// waits for the collectives on the GPU.
+// Overflows returns the number of finite values on this rank that overflowed to infinity because they were sent as
+// bfloat16, either during rounding or during summation. It waits for the collective operations running on the GPU.
 func (g *Group) Overflows(ctx context.Context) (int, error) {
 	if g.overflows.Len() == 0 {
 		return 0, nil
 	}
 	err := g.e.Device.Await(ctx, func(t *cuda.Thread) (*cuda.Event, error) { return t.Record(g.stream) })
-	var count [1]float32 // an int32
+	var count [1]float32 // holds the bits of an int32
 	if err == nil {
 		err = g.overflows.Read(count[:])
 	}
@@ -207,12 +208,12 @@ func (g *Group) Overflows(ctx context.Context) (int, error) {
 	return int(math.Float32bits(count[0])), nil
 }
 
-// grace is how long a collective on the GPU may still take when the group
-// breaks. It may succeed, if it has everything from the other ranks.
+// abortGracePeriod is how long an in-flight collective operation may keep running after the group has failed. It can
+// still succeed if it has already received all data from the other ranks.
 const grace = 200 * time.Millisecond
 
-// watch waits for the collectives on the GPU, in order. If the group breaks, it
-// aborts them.
+// watch waits for each collective operation in g.pending in turn, and signals its completion. If the group fails, it
+// aborts the NCCL communicator.
 func (g *Group) watch() {
 	defer close(g.watched)
 	for f := range g.pending {
@@ -229,7 +230,8 @@ func (g *Group) watch() {
 	}
 }
 
-// await waits for a collective. Those before it have ended.
+// waitForCompletion waits for call to finish on the GPU, while polling for NCCL errors and enforcing the timeout. All
+// earlier calls must have finished.
 func (g *Group) await(f *pendingCall) error {
 	begin := time.Now()
 	ended := make(chan error, 1)
@@ -245,7 +247,7 @@ func (g *Group) await(f *pendingCall) error {
 				err = fmt.Errorf("nccl: %s: %w", f.name, err)
 				g.ranks.Tell(err)
 			} else if g.comm.Gone() {
-				err = g.ranks.Err() // after an abort the values are wrong
+				err = g.ranks.Err() // the results of an aborted operation are invalid
 			}
 			return err
 		case <-failed:
@@ -266,13 +268,13 @@ func (g *Group) await(f *pendingCall) error {
 	}
 }
 
-// span is the time of a collective on the GPU's clock.
+// span holds the start and end times of a collective operation, measured with the GPU's clock.
 type span struct{ started, ended time.Time }
 
-// DeviceTimes returns when the GPU had computed v for its last collective, and when
-// that collective ended. Call it after the wait. The times are from the GPU's clock,
-// so only their differences have a meaning. They are zero if the GPU had no work, as
-// with a single rank. A trainer.DDP uses them for its Stats.
+// DeviceTimes returns the timing of the last collective operation on v: when the GPU finished computing v, and when
+// the operation ended. Call it after waiting for the operation. The times come from the GPU's clock, so only their
+// differences are meaningful. They are zero if the GPU had no work, as with a single rank. A trainer.DDP uses them
+// for its Stats.
 func (g *Group) DeviceTimes(v trainer.Floats) (started, ended time.Time) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -280,8 +282,8 @@ func (g *Group) DeviceTimes(v trainer.Floats) (started, ended time.Time) {
 	return s.started, s.ended
 }
 
-// measure notes the span of a collective that has ended. It counts on from the
-// collective before, since the driver's float32 is too coarse for a whole run.
+// recordTiming stores the start and end times of a finished call in g.spans. It measures them relative to the
+// previous call, because the CUDA driver reports elapsed time as a float32, which is too imprecise over a whole run.
 func (g *Group) measure(f *pendingCall) error {
 	var took time.Duration
 	gap, err := g.e.Device.Elapsed(cmp.Or(g.mark, f.ready), f.ready)

@@ -8,18 +8,19 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/internal/agreement"
 )
 
-// gatherPiece is the most bytes of a rank that NCCL gets at a time. The statistics
-// of a BatchNorm with 2,048 channels take half of it.
+// maxGatherBytes is the maximum number of bytes per rank in one NCCL all-gather; larger inputs are split. For
+// comparison, the statistics of a BatchNorm with 2,048 channels are half this size.
 const gatherPiece = 64 << 10
 
-// AllGather returns the data of all ranks, by rank. Their lengths may differ.
-// The caller owns the result. If the lengths are equal, and add up to more than
-// 1 KiB, NCCL moves the data. Otherwise it goes through the host of rank 0.
+// AllGather returns the data passed by every rank, indexed by rank. The lengths may differ. The caller owns the
+// result. If the lengths are equal and total more than 1 KiB, NCCL transfers the data. Otherwise rank 0 relays it
+// through host memory.
 func (g *Group) AllGather(ctx context.Context, mine []byte) (all [][]byte, err error) {
 	return g.ranks.AllGather(ctx, mine)
 }
 
-// gather performs an all-gather of equal lengths; see agreement.Group.Gather.
+// gather uses NCCL to all-gather c.Data, which has the same length on every rank, and returns the data concatenated
+// in rank order. It implements agreement.Group.Gather.
 func (g *Group) gather(c *agreement.Call, number uint64) ([]byte, error) {
 	joined := make([]byte, g.Size()*len(c.Data))
 	host := g.gatheredHost.Bytes
@@ -32,7 +33,7 @@ func (g *Group) gather(c *agreement.Call, number uint64) ([]byte, error) {
 		select {
 		case <-f.done:
 		case <-c.Ctx.Done():
-			g.ranks.Tell(fmt.Errorf("nccl: %s: %w", f.name, context.Cause(c.Ctx))) // which aborts it
+			g.ranks.Tell(fmt.Errorf("nccl: %s: %w", f.name, context.Cause(c.Ctx))) // this also aborts the call
 			<-f.done
 		}
 		if f.err != nil {
@@ -45,11 +46,11 @@ func (g *Group) gather(c *agreement.Call, number uint64) ([]byte, error) {
 	return joined, nil
 }
 
-// launchGather queues an all-gather of the first n bytes of gatheredHost, and records
-// its end. The bytes of all ranks replace them.
+// launchGather queues an all-gather of the first n bytes of g.gatherHostBuf, and records its completion event in
+// call.end. The gathered data overwrites the buffer.
 func (g *Group) launchGather(ctx context.Context, n int, f *pendingCall) error {
 	host := g.gatheredHost.Bytes[:g.Size()*n]
-	mine := g.gathered.Addr + uintptr(g.Rank()*n) // NCCL works in place only from here
+	mine := g.gathered.Addr + uintptr(g.Rank()*n) // an in-place all-gather requires the input at this offset
 	queue := func(t *cuda.Thread) error {
 		if err := t.CopyIn(g.stream, mine, host[:n]); err != nil {
 			return err

@@ -10,12 +10,12 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/internal/collective"
 )
 
-// Client posts the calls of one rank to the hub. Its methods may be called from
-// several goroutines.
+// Client announces one rank's collective calls to the Hub on rank 0, and receives the replies. It is safe for
+// concurrent use.
 type Client struct {
 	ranks int
 	out   *outbox
-	ended chan struct{} // closed when the connection has ended
+	ended chan struct{} // closed when the connection is closed or lost
 
 	mu      sync.Mutex
 	changed chan struct{} // closed and replaced when a field below changes
@@ -24,21 +24,21 @@ type Client struct {
 	broken  error
 }
 
-// BrokenError says why a group is broken. It is the same on all ranks.
+// BrokenError describes why a process group can no longer be used. All ranks receive the same error.
 type BrokenError struct{ Reason string }
 
 // Error returns the reason.
 func (e *BrokenError) Error() string { return e.Reason }
 
-// ErrLost means that the connection to the hub has ended: rank 0 has died, or
-// has closed before the others had left.
+// ErrLost indicates that the connection to the Hub was lost, because rank 0 either died or closed the group before
+// the other ranks had left.
 var ErrLost = errors.New("agreement: lost the connection to rank 0, which coordinates collective operations")
 
-// errUnequal means that an all-gather was posted without its data, and that the hub needs it.
+// errUnequal indicates that the ranks' all-gather inputs differ in length. The call must be posted again with its
+// data, so that the Hub can relay it.
 var errUnequal = errors.New("agreement: the ranks called all-gather with inputs of different lengths")
 
-// NewClient returns a client of the hub that serves the other end of c. The
-// client owns c.
+// NewClient returns a Client that communicates with a Hub over c. It takes ownership of c.
 func NewClient(c net.Conn, ranks int) *Client {
 	k := &Client{ranks: ranks, out: newOutbox(c), ended: make(chan struct{}), changed: make(chan struct{}), agreed: map[uint64]message{}, late: map[uint64][]int{}}
 	go func() {
@@ -73,15 +73,15 @@ func (k *Client) handle(m message) {
 	k.changed = make(chan struct{})
 }
 
-// Post tells the hub of a call, with this rank's data for an exchange. It doesn't
-// wait.
+// Post announces to the Hub that this rank has started op as call number seq. data is the rank's all-gather input, if
+// the Hub is to relay it. Post does not block.
 func (k *Client) Post(number uint64, p collective.Op, data []byte) {
 	k.out.put(message{kind: posted, number: number, post: p, payload: data})
 }
 
-// Await waits until all ranks have made the call, and returns the data of each
-// for an exchange, or nil if none has posted any. Call it once for each Post. It fails
-// with a *[BrokenError], with [ErrLost] or errUnequal, or when ctx has ended.
+// Await waits until all ranks have posted call number seq. It returns each rank's all-gather data, or nil if no rank
+// posted any. Call it once for each Post. On failure, it returns a *[BrokenError], [ErrLost], errUnequal or the
+// context's cause.
 func (k *Client) Await(ctx context.Context, number uint64) (all [][]byte, err error) {
 	answer, err := take(ctx, k, k.agreed, number)
 	if answer.kind == unequal {
@@ -93,18 +93,19 @@ func (k *Client) Await(ctx context.Context, number uint64) (all [][]byte, err er
 	return split(answer.payload, k.ranks)
 }
 
-// Late returns the ranks that haven't made the call.
+// MissingRanks asks the Hub which ranks have not yet posted call number seq.
 func (k *Client) Late(ctx context.Context, number uint64) (ranks []int, err error) {
 	k.out.put(message{kind: asked, number: number})
 	return take(ctx, k, k.late, number)
 }
 
-// take waits for the answer with this number and removes it from answers.
+// takeReply waits until replies contains an entry for call number seq, and then removes and returns it. It fails if
+// the group is broken, the connection is lost or ctx is done.
 func take[T any](ctx context.Context, k *Client, answers map[uint64]T, number uint64) (answer T, err error) {
 	for {
 		ended := false
 		select {
-		case <-k.ended: // looked at first, so that no answer comes after it
+		case <-k.ended: // checked first, so that a reply received just before the disconnect is not missed
 			ended = true
 		default:
 		}
@@ -130,14 +131,14 @@ func take[T any](ctx context.Context, k *Client, answers map[uint64]T, number ui
 	}
 }
 
-// Leave tells the hub that this rank makes no further calls. It returns when
-// that is sent, or when ctx has ended.
+// Leave notifies the Hub that this rank will make no more calls. It blocks until the message has been sent or ctx is
+// done.
 func (k *Client) Leave(ctx context.Context) {
 	k.out.put(message{kind: leave})
 	k.out.flush(ctx)
 }
 
-// Close ends the connection.
+// Close closes the connection and waits for the receiving goroutine to exit.
 func (k *Client) Close() {
 	k.out.close()
 	<-k.ended

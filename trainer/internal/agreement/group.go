@@ -15,60 +15,60 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
-// replyTimeout is how long a rank waits for an answer that should come at once.
+// replyTimeout is how long a rank waits for a reply that should normally arrive immediately.
 const replyTimeout = 5 * time.Second
 
-// hubLimit is the largest result of an all-gather, in bytes, that the hub sends if the library
-// could. Up to there the answer fits in about one packet, and saves a call of the library.
-// A step's report of 29 bytes stays on the hub up to 35 ranks.
+// maxRelayBytes is the size of the largest all-gather result for which the Hub is preferred over NCCL or MPI. A reply
+// of this size fits in about one packet, and saves a library call. For example, the trainer's 29-byte per-step report
+// is relayed by the Hub for up to 35 ranks.
 const hubLimit = 1024
 
-// Group is one rank of a group whose collectives a library performs. It is the
-// part of a trainer.Group that doesn't depend on the library. Its methods may be
-// called from several goroutines, if calls begin in the same order on all ranks.
+// Group is one rank's handle on a process group. It implements the parts of trainer.Group that do not depend on the
+// communication library (NCCL or MPI). Its methods may be called from several goroutines, provided that calls start
+// in the same order on all ranks.
 type Group struct {
-	// Gather performs a large all-gather with the library, once the hub has found the lengths
-	// equal. It runs as Call.Perform does, and returns the data of all ranks, one after the
-	// other. Set it when the library has started. While it is nil, the hub moves all data.
+	// Gather performs a large all-gather with the library, once the Hub has confirmed that all inputs have the same
+	// length. It is called in place of Call.Perform, and returns the data concatenated in rank order. Set it once the
+	// library is initialized. While it is nil, the Hub relays all data.
 	Gather func(c *Call, number uint64) ([]byte, error)
 
-	name       string // of the package, for errors
+	name       string // name of the calling package, used as an error prefix
 	timeout    time.Duration
 	rank, size int
 	store      *rendezvous.Store // nil for a single rank
-	hub        *Hub              // on rank 0
+	hub        *Hub              // nil except on rank 0
 	client     *Client           // nil for a single rank
 	calls      *collective.Queue[*Call]
-	alive      context.Context // ends when the group fails
-	end        func()          // ends alive
+	alive      context.Context // canceled when the group fails
+	end        func()          // cancels ctx
 	left       chan struct{}
 	working    sync.WaitGroup
 
-	start sync.Mutex // held to begin a call, so that queue and hub get the same order
+	start sync.Mutex // ensures that calls are queued locally and posted to the Hub in the same order
 
 	mu     sync.Mutex
 	memory []trainer.Floats
 }
 
-// Call is a collective that this rank has started.
+// Call is a collective operation that this rank has started.
 type Call struct {
 	collective.Op
 	Ctx  context.Context
-	Data []byte // of an all-gather
-	// Perform performs the call. It runs when all ranks have made the call, one at a
-	// time. number is 1 for the first call after the one that Join makes. An error ends the
-	// group on this rank.
+	Data []byte // this rank's all-gather input
+	// Perform executes the operation once all ranks have posted it. Operations are executed one at a time. seq is the
+	// sequence number: 0 for the all-gather made while joining, and 1 for the user's first call. An error makes the
+	// group fail on this rank.
 	Perform func(number uint64) error
 
-	all [][]byte // the result of an all-gather
+	all [][]byte // all-gather result, indexed by rank
 }
 
-// Join connects this rank with the others. It returns when all have joined, or
-// when ctx has ended. Errors begin with name, the name of the package that calls
-// Join. The first AllGather belongs to that package: it has the number 0.
+// Join connects this rank to the other ranks. It blocks until all have joined or ctx is done. name is the name of the
+// calling package, which is used as an error prefix. The first AllGather (sequence number 0) is reserved for that
+// package's setup.
 //
-// timeout limits every later wait for other ranks. With 0, Leave waits up to 5 s,
-// and a call until its context ends.
+// timeout limits every later wait for other ranks. If it is 0, Leave waits up to 5 s, and a collective call waits
+// until its context is done.
 func Join(ctx context.Context, name string, timeout time.Duration, w rendezvous.World) (*Group, error) {
 	g := &Group{name: name, timeout: timeout, rank: w.Rank, size: max(w.Size, 1), left: make(chan struct{})}
 	g.alive, g.end = context.WithCancel(context.Background())
@@ -96,7 +96,7 @@ func Join(ctx context.Context, name string, timeout time.Duration, w rendezvous.
 	return g, nil
 }
 
-// connect connects this rank with the hub on rank 0.
+// connect connects this rank to the Hub. On rank 0, it starts the Hub first.
 func (g *Group) connect(ctx context.Context) error {
 	if g.rank == 0 {
 		g.hub = NewHub(g.name, g.size)
@@ -104,7 +104,7 @@ func (g *Group) connect(ctx context.Context) error {
 			ctx, cancel := context.WithCancel(ctx)
 			defer cancel()
 			defer context.AfterFunc(g.alive, cancel)() // a rank that learns of a failure never connects
-			for range g.size {                         // all connect before any Join returns
+			for range g.size {                         // every rank connects while joining
 				rank, c, err := g.store.Accept(ctx)
 				if err != nil {
 					return
@@ -126,24 +126,23 @@ func (g *Group) Rank() int { return g.rank }
 // Size returns the number of ranks.
 func (g *Group) Size() int { return g.size }
 
-// Store returns the store of the ranks, or nil for a single rank.
+// Store returns the group's rendezvous store, or nil if there is only one rank.
 func (g *Group) Store() *rendezvous.Store { return g.store }
 
-// Failed returns a channel that is closed when the group fails. Err is the
-// reason.
+// Failed returns a channel that is closed when the group fails. Err then returns the cause.
 func (g *Group) Failed() <-chan struct{} { return g.calls.Failed() }
 
-// Err returns why the group has failed, or nil.
+// Err returns the cause of the group's failure, or nil if it has not failed.
 func (g *Group) Err() error { return g.calls.Err() }
 
-// Alive returns a context that ends when the group fails.
+// Context returns a context that is canceled when the group fails.
 func (g *Group) Alive() context.Context { return g.alive }
 
-// Intact reports whether the group hasn't failed.
+// IsHealthy reports whether the group has not failed.
 func (g *Group) Intact() bool { return g.alive.Err() == nil }
 
-// Alloc calls alloc and remembers the memory, so that ranks can compare where
-// the values of a call lie.
+// Alloc allocates n values by calling alloc. It records the allocation, so that ranks can check that they pass
+// corresponding buffers to a collective operation; see Offset.
 func (g *Group) Alloc(n int, alloc func(n int) (trainer.Floats, error)) (trainer.Floats, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -158,9 +157,8 @@ func (g *Group) Alloc(n int, alloc func(n int) (trainer.Floats, error)) (trainer
 	return f, nil
 }
 
-// Offset returns the distance of v from the beginning of the first Alloc, in
-// bytes, as if all memory from Alloc lay side by side. It returns an error if v
-// isn't from Alloc.
+// Offset returns the byte offset of v within the concatenation of all buffers that Alloc has returned. It returns an
+// error if v was not allocated by Alloc.
 func (g *Group) Offset(v trainer.Floats) (offset uint64, err error) {
 	if v.Len() == 0 {
 		return 0, nil
@@ -185,7 +183,7 @@ func address(v trainer.Floats) uintptr {
 	return v.Addr()
 }
 
-// CheckRoot returns an error unless root is a rank.
+// CheckRoot returns an error if root is not a valid rank for a broadcast.
 func (g *Group) CheckRoot(root int) error {
 	if root < 0 || root >= g.size {
 		return fmt.Errorf("%s: invalid broadcast root rank %d: must be between 0 and %d", g.name, root, g.size-1)
@@ -193,7 +191,7 @@ func (g *Group) CheckRoot(root int) error {
 	return nil
 }
 
-// Start queues a call and tells the hub.
+// Start queues c and announces it to the Hub on rank 0. It returns an ID to pass to Wait.
 func (g *Group) Start(c *Call) (number uint64, err error) {
 	g.start.Lock()
 	defer g.start.Unlock()
@@ -213,11 +211,11 @@ func (g *Group) Start(c *Call) (number uint64, err error) {
 	return number, nil
 }
 
-// Wait blocks until the call that Start has numbered is complete.
+// Wait blocks until the call with the given ID, as returned by Start, has completed.
 func (g *Group) Wait(number uint64) error { return g.calls.Wait(number) }
 
-// AllGather returns the data of all ranks, by rank. Their lengths may differ.
-// The caller owns the result.
+// AllGather returns the data passed by every rank, indexed by rank. The lengths may differ. The caller owns the
+// result.
 func (g *Group) AllGather(ctx context.Context, mine []byte) (all [][]byte, err error) {
 	c := &Call{Ctx: ctx, Op: collective.Op{Kind: collective.AllGather, Length: uint64(len(mine))}, Data: mine}
 	number, err := g.Start(c)
@@ -227,7 +225,8 @@ func (g *Group) AllGather(ctx context.Context, mine []byte) (all [][]byte, err e
 	return c.all, err
 }
 
-// perform performs a call when all ranks have made it.
+// execute waits until all ranks have reached the collective call c, whose sequence number is seq, and then runs it.
+// Any error marks the group as failed.
 func (g *Group) perform(c *Call, number uint64) (err error) {
 	defer func() { g.fail(err) }()
 	c.all = [][]byte{append([]byte{}, c.Data...)}
@@ -245,7 +244,8 @@ func (g *Group) perform(c *Call, number uint64) (err error) {
 	return err
 }
 
-// gatherEqual performs an all-gather of equal lengths, whose data the hub hasn't sent.
+// gatherEqualSizes uses g.Gather to run an all-gather whose input has the same size on every rank. It returns the
+// data indexed by rank.
 func (g *Group) gatherEqual(c *Call, number uint64) ([][]byte, error) {
 	if len(c.Data) == 0 {
 		return slices.Repeat([][]byte{{}}, g.size), nil
@@ -257,8 +257,8 @@ func (g *Group) gatherEqual(c *Call, number uint64) ([][]byte, error) {
 	return slices.Collect(slices.Chunk(joined, len(c.Data))), nil
 }
 
-// await waits until all ranks have made a call. For an all-gather, it returns the
-// data, if the hub has sent it.
+// waitForAllRanks waits until all ranks have reached the collective call c, whose sequence number is seq. If c is an
+// all-gather whose data rank 0 has relayed, it returns that data, indexed by rank.
 func (g *Group) await(c *Call, number uint64) (all [][]byte, err error) {
 	ctx, cancel := context.WithCancel(c.Ctx)
 	defer cancel()
@@ -287,11 +287,11 @@ func (g *Group) await(c *Call, number uint64) (all [][]byte, err error) {
 	soon, done := context.WithTimeout(context.Background(), replyTimeout)
 	defer done()
 	missing, unknown := g.client.Late(soon, number)
-	if err == late && errors.Is(unknown, ErrLost) { // rank 0 may have timed out first, and knows who is late
+	if err == late && errors.Is(unknown, ErrLost) { // rank 0 may have timed out first; its error names the missing ranks
 		return nil, g.lostHub(c, number)
 	}
 	if unknown != nil || len(missing) == 0 {
-		missing = []int{0} // which has the hub
+		missing = []int{0} // blame rank 0, which runs the Hub
 	}
 	if err == late {
 		err = fmt.Errorf("%s: timed out waiting for all ranks to reach collective operation %v (call %d): "+
@@ -308,14 +308,14 @@ func (g *Group) await(c *Call, number uint64) (all [][]byte, err error) {
 	return nil, err
 }
 
-// lostHub returns the error for a call that failed because the hub has ended.
+// connectionLostError returns the error to report when call c fails because the connection to rank 0 was lost.
 func (g *Group) lostHub(c *Call, number uint64) error {
 	return g.Reason(fmt.Errorf("%s: cannot complete collective operation %v (call %d): "+
 		"rank 0 has left the process group or is unreachable", g.name, c.Op, number))
 }
 
-// Reason returns why the group has failed. The store soon knows if a rank has
-// died; if it doesn't, Reason returns err.
+// WaitForCause waits up to replyTimeout for the group to fail, which happens promptly if a rank has died, and returns
+// the cause. If the group does not fail in time, it returns fallback.
 func (g *Group) Reason(err error) error {
 	select {
 	case <-g.calls.Failed():
@@ -325,17 +325,16 @@ func (g *Group) Reason(err error) error {
 	}
 }
 
-// Fail ends the group: calls of this rank return err, and those of the others an
-// error that names this rank and err. It does nothing if err is nil or the group
-// has failed before.
+// Fail aborts the group. Calls on this rank then return err, and calls on other ranks return an error that includes
+// this rank's number and err. Fail does nothing if err is nil or the group has already failed.
 func (g *Group) Fail(err error) {
 	if g.Tell(err) {
-		g.Err() // so that Leave doesn't return err again
+		g.Err() // mark err as reported, so that Leave doesn't return it again
 	}
 }
 
-// fail ends the group on this rank. It returns false if err is nil or the group
-// has failed before.
+// failLocally marks the group as failed on this rank, without notifying the other ranks. It returns false if err is
+// nil or the group has already failed.
 func (g *Group) fail(err error) bool {
 	first := g.calls.Fail(err)
 	if first {
@@ -344,8 +343,8 @@ func (g *Group) fail(err error) bool {
 	return first
 }
 
-// Tell is Fail for an error that no call has returned yet. It reports whether
-// err is the first error.
+// Abort makes the group fail on all ranks, and reports whether err is its first error. Unlike Fail, it does not
+// assume that the user has seen err, so Leave returns err if no other call does.
 func (g *Group) Tell(err error) bool {
 	first := g.fail(err)
 	if first && g.store != nil {
@@ -354,12 +353,12 @@ func (g *Group) Tell(err error) bool {
 	return first
 }
 
-// Leave ends the calls of this rank. If a call is pending, that ends the group
-// and is an error. If the group has failed, Leave returns the reason, unless a
-// call has returned it before. Calls of other ranks that need this rank fail from
-// then on. Rank 0 waits until the others have left, for Timeout or else 5 s, and
-// returns an error that names those that haven't. Call Leave once, and Close
-// after it.
+// Leave removes this rank from the group. From then on, calls on other ranks that need this rank fail. Rank 0 waits
+// for the other ranks to leave, up to the group's timeout (5 s by default), and returns an error that lists any that
+// remain.
+//
+// If a call is still pending, Leave aborts the group and returns an error. If the group has failed, Leave returns the
+// cause, unless an earlier call has returned it. Call Leave exactly once, followed by Close.
 func (g *Group) Leave() error {
 	var errs []error
 	if pending, _ := g.calls.Close(); pending > 0 {
@@ -378,8 +377,7 @@ func (g *Group) Leave() error {
 	return cmp.Or(errs...)
 }
 
-// leave tells the hub that this rank leaves. Rank 0 waits until the others have
-// left.
+// leave notifies the Hub that this rank is leaving. On rank 0, it also waits for the other ranks to leave.
 func (g *Group) leave() error {
 	wait := cmp.Or(g.timeout, replyTimeout)
 	ctx, cancel := context.WithTimeout(g.alive, wait)
@@ -397,7 +395,7 @@ func (g *Group) leave() error {
 	return nil
 }
 
-// Close ends the connections to the other ranks.
+// Close closes the connections to the other ranks.
 func (g *Group) Close() error {
 	if g.client != nil {
 		g.client.Close()

@@ -12,33 +12,33 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/internal/collective"
 )
 
-// Hub compares the calls of all ranks. It runs on rank 0.
+// Hub is the coordinator that runs on rank 0 and checks that all ranks make the same collective calls.
 type Hub struct {
-	name string // of the package that makes the calls, for errors
+	name string // name of the calling package, used as an error prefix
 
 	mu      sync.Mutex
 	changed sync.Cond
 	ranks   []member
-	calls   map[uint64]*call // that some ranks have made, but not all
-	last    collective.Op    // the last call that all have made
-	broken  string           // why the group is broken
+	calls   map[uint64]*call // calls that not all ranks have posted yet, by sequence number
+	last    collective.Op    // the last operation that all ranks agreed on
+	broken  string           // why the group failed, or "" if it has not
 	serving sync.WaitGroup
 }
 
-// member is the state of a rank.
+// member holds the connection state of one rank.
 type member struct {
-	out  *outbox // nil before it has connected
+	out  *outbox // nil until the rank connects
 	left bool
-	gone bool // it has left, or its connection has ended
+	gone bool // whether the rank has either left the group or lost its connection
 }
 
-// call is what the ranks have posted under one number.
+// pendingCall collects the messages in which the ranks announce one collective call.
 type call struct {
-	posts []*message // by rank
-	made  int        // how many ranks have made it
+	posts []*message // indexed by rank; nil until the rank has announced the call
+	made  int        // number of non-nil entries in posts
 }
 
-// NewHub returns a hub for a number of ranks. Errors begin with name.
+// NewHub returns a Hub for worldSize ranks. name is used as a prefix in error messages.
 func NewHub(name string, ranks int) *Hub {
 	h := &Hub{name: name, ranks: make([]member, ranks), calls: map[uint64]*call{}}
 	h.changed.L = &h.mu
@@ -66,7 +66,7 @@ func (h *Hub) Serve(rank int, c net.Conn) {
 	})
 }
 
-// enter adds a rank. It returns false if the rank is there already.
+// register stores the outgoing message queue for rank. It returns false if the rank is already registered.
 func (h *Hub) enter(rank int, out *outbox) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -108,8 +108,7 @@ func (h *Hub) handle(rank int, m message) error {
 	return nil
 }
 
-// made reports whether a rank has made a call. If no rank waits for the call,
-// it returns true.
+// hasPosted reports whether rank has announced call number seq. It also returns true if that call is not pending.
 func (h *Hub) made(rank int, number uint64) bool {
 	c := h.calls[number]
 	return c == nil || c.posts[rank] != nil
@@ -147,7 +146,9 @@ func (h *Hub) post(rank int, m message) error {
 	return nil
 }
 
-// gathered returns the answer to an all-gather that all ranks have posted.
+// allGatherReply builds the reply to an all-gather that every rank has announced. The payload is nil if all inputs
+// have the same length and no rank included its data. The reply is msgUnequal if the ranks must announce the call
+// again with their data.
 func (c *call) gathered() (answer kind, payload []byte) {
 	needsHub := func(m *message) bool { return len(m.payload) > 0 || m.post != c.posts[0].post }
 	if !slices.ContainsFunc(c.posts, needsHub) {
@@ -163,8 +164,8 @@ func (c *call) gathered() (answer kind, payload []byte) {
 	return agreed, join(all)
 }
 
-// checkLeft breaks the group if a rank has left without making a call that
-// others have made.
+// failIfRankLeft marks the group as failed if the pending call number seq can never complete, because a rank left
+// without making it.
 func (h *Hub) checkLeft(number uint64) {
 	var left []int
 	for r, m := range h.ranks {
@@ -190,7 +191,7 @@ func (h *Hub) fail(why string) {
 	}
 }
 
-// send sends a message to all ranks.
+// broadcast sends m to all connected ranks.
 func (h *Hub) send(m message) {
 	b := m.encode()
 	for _, r := range h.ranks {
@@ -200,8 +201,8 @@ func (h *Hub) send(m message) {
 	}
 }
 
-// Left waits until all ranks have left or lost their connection, or until ctx
-// has ended. It returns the ranks that are still there.
+// WaitForDepartures waits until every rank has left or disconnected, or until ctx is done. It returns the ranks that
+// are still connected.
 func (h *Hub) Left(ctx context.Context) (here []int) {
 	defer wake(ctx, &h.changed)()
 	h.mu.Lock()
@@ -220,7 +221,7 @@ func (h *Hub) Left(ctx context.Context) (here []int) {
 	}
 }
 
-// wake wakes those who wait on c when ctx ends, until stop is called.
+// broadcastOnDone arranges for c.Broadcast to be called when ctx is done. Calling stop cancels this.
 func wake(ctx context.Context, c *sync.Cond) (stop func() bool) {
 	return context.AfterFunc(ctx, func() {
 		c.L.Lock()
@@ -229,8 +230,7 @@ func wake(ctx context.Context, c *sync.Cond) (stop func() bool) {
 	})
 }
 
-// Close sends the queued messages, until ctx has ended, and ends all
-// connections.
+// Close waits until the queued messages have been sent or ctx is done, and then closes all connections.
 func (h *Hub) Close(ctx context.Context) {
 	h.mu.Lock()
 	ranks := slices.Clone(h.ranks)
@@ -248,7 +248,7 @@ func (h *Hub) Close(ctx context.Context) {
 	h.serving.Wait()
 }
 
-// outbox sends messages in order, in the background.
+// outbox queues outgoing messages for a connection, and writes them in order from a background goroutine.
 type outbox struct {
 	c       net.Conn
 	mu      sync.Mutex
@@ -293,13 +293,12 @@ func (o *outbox) send() {
 		o.writing = false
 		o.changed.Broadcast()
 		if err != nil {
-			o.closed = true // reading from the connection fails as well
+			o.closed = true // the reader will notice the failure too
 		}
 	}
 }
 
-// flush waits until all is sent or the outbox is closed, or until ctx has
-// ended.
+// flush waits until all queued messages have been written, the outbox is closed, or ctx is done.
 func (o *outbox) flush(ctx context.Context) {
 	defer wake(ctx, &o.changed)()
 	o.mu.Lock()
@@ -309,7 +308,7 @@ func (o *outbox) flush(ctx context.Context) {
 	}
 }
 
-// close ends the connection. What isn't sent is lost.
+// close closes the connection and discards any unsent messages.
 func (o *outbox) close() {
 	o.mu.Lock()
 	o.closed = true

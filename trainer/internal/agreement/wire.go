@@ -8,32 +8,32 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/internal/collective"
 )
 
-// kind is the kind of a message.
+// messageKind identifies the type of a protocol message.
 type kind uint8
 
 const (
-	posted  kind = 1 + iota // to the hub: a call, and this rank's data for an exchange
-	asked                   // to the hub: which ranks haven't made the call?
-	leave                   // to the hub: this rank makes no further calls
-	agreed                  // all ranks have made the call; payload: the data of all, if they have posted any
-	late                    // the answer to asked; payload: the ranks
-	broken                  // the group is broken; payload: the reason
-	unequal                 // the library can't perform this all-gather: post it again, with the data
+	posted  kind = 1 + iota // to the Hub: announces a call; payload: optional all-gather input
+	asked                   // to the Hub: asks which ranks have not posted the call
+	leave                   // to the Hub: this rank will make no more calls
+	agreed                  // from the Hub: all ranks have posted the call; payload: their data, if any
+	late                    // from the Hub: the reply to msgQueryMissing; payload: the ranks
+	broken                  // from the Hub: the group has failed; payload: the reason
+	unequal                 // from the Hub: the all-gather lengths differ, so post the call again with its data
 	kinds
 )
 
-// message is a message to or from the hub. It is sent as the length of the
-// rest, kind, number, post and payload. Numbers are big-endian.
+// message is a protocol message between a Client and the Hub. It is encoded as a 4-byte length prefix, followed by
+// the fields in order. Integers are big-endian.
 type message struct {
 	kind    kind
-	number  uint64 // of the call
+	number  uint64 // sequence number of the collective call
 	post    collective.Op
 	payload []byte
 }
 
 const (
 	head    = 4 + 1 + 8 + 4 + 4 + 8 + 8
-	maxSize = 1 << 30 // of a payload, which has the data of all ranks in an exchange
+	maxSize = 1 << 30 // in bytes; an all-gather reply contains the data of all ranks
 )
 
 func (m message) encode() []byte {
@@ -48,7 +48,7 @@ func (m message) encode() []byte {
 	return append(b, m.payload...)
 }
 
-// read reads a message. It fails if the payload has more than limit bytes.
+// readMessage reads one message from r. It returns an error if the payload exceeds limit bytes.
 func read(r io.Reader, limit int) (m message, err error) {
 	var b [head]byte
 	if _, err := io.ReadFull(r, b[:]); err != nil {
@@ -61,7 +61,7 @@ func read(r io.Reader, limit int) (m message, err error) {
 		return m, fmt.Errorf("agreement: internal error: received an invalid message header from another rank "+
 			"(kind %d, payload of %d bytes)", m.kind, n)
 	}
-	// Memory grows with the data that arrives, not with the announced length.
+	// Allocate memory as data arrives, instead of trusting the length in the header.
 	for m.payload = []byte{}; int64(len(m.payload)) < n; {
 		piece := make([]byte, min(n-int64(len(m.payload)), 1<<20))
 		if _, err := io.ReadFull(r, piece); err != nil {
@@ -72,7 +72,7 @@ func read(r io.Reader, limit int) (m message, err error) {
 	return m, nil
 }
 
-// join makes one payload of the data of all ranks.
+// joinPayloads concatenates the ranks' all-gather data, prefixing each rank's data with its length.
 func join(all [][]byte) []byte {
 	var b []byte
 	for _, theirs := range all {
@@ -82,7 +82,7 @@ func join(all [][]byte) []byte {
 	return b
 }
 
-// split reverses join.
+// splitPayloads decodes the output of joinPayloads into one slice per rank.
 func split(b []byte, ranks int) ([][]byte, error) {
 	all := make([][]byte, ranks)
 	for rank := range all {

@@ -1,22 +1,23 @@
-// Package builtin lets a DDP ask more of the optimizers of package optim than
-// the interface trainer.Optimizer has.
+// Package builtin gives trainer.DDP access to features of the built-in optimizers (package optim) that are not part
+// of the trainer.Optimizer interface.
 //
-// Optional methods wouldn't do. A user's type that embeds an SGD would inherit
-// them, although its own Update may choose another rate.
+// Optional interface methods would not work. A user-defined type that embeds an SGD would inherit them, even though
+// its Update method might use a different learning rate.
 package builtin
 
-// Optimizer is an SGD or an AdamW, as one DDP sees it. Its state belongs to the DDP that last
-// called Take, or to none if the program has restored it since.
+// Optimizer is one DDP's handle on a built-in SGD or AdamW optimizer. The optimizer's state is owned by the DDP that
+// last called ClaimState. It has no owner if the program has restored the state since then.
 type Optimizer interface {
-	// Take makes the state this DDP's. It drops another DDP's state, which may be for other
-	// parameters. It fails if that DDP took it from this one, since the two then alternate.
+	// ClaimState makes this DDP the owner of the optimizer's state. It discards another DDP's state, which may be for
+	// different parameters. It fails if the other DDP took over from this one, because the two are then sharing a
+	// stateful optimizer.
 	Take() error
-	// Taken reports whether the state belongs to another DDP.
+	// HasOtherOwner reports whether the optimizer's state is owned by another DDP.
 	Taken() bool
-	// FixRate returns the learning rate of a step, which the next Update then uses.
+	// PinRate returns the learning rate for step, and makes the next Update use that same value.
 	FixRate(step int) float64
 }
 
-// Of returns a new view of an optimizer, or nil if it is not exactly an SGD or an
-// AdamW. Package optim sets it, since it imports package trainer.
+// NewView returns a new handle on optimizer, or nil if its concrete type is not *optim.SGD or *optim.AdamW. Package
+// optim sets this variable, which avoids an import cycle with package trainer.
 var Of = func(optimizer any) Optimizer { return nil }

@@ -1,14 +1,12 @@
-// Package claim keeps goroutines from using a model or a layer at the same time.
+// Package claim prevents goroutines from using a model or a layer concurrently.
 //
-// Models and layers keep the values of the running pass in their own memory, so
-// two passes at once would give wrong results. Therefore a pass first claims its
-// model, and then all its layers at once. If another pass has one of them, it
-// waits for its turn.
+// A pass is one run of a batch through a model. Models and layers store the intermediate values of the current pass,
+// so concurrent passes would produce wrong results. Each pass therefore claims (locks) its model first, and then all
+// of its layers at once. If another pass holds any of them, it waits.
 //
-// The exception is a pass that trains. It may itself be waiting for other ranks,
-// as SyncBatchNorm does, so a rank that waited for it could deadlock. Meeting
-// such a pass is an error. Only a prediction of the same model waits for it,
-// since that can't come from another rank.
+// Training passes are an exception. They may be waiting for other ranks, as in SyncBatchNorm, so a rank that waited
+// for one could deadlock. A conflict with a training pass is therefore an error. Only inference on the same model
+// waits, because it cannot come from another rank.
 package claim
 
 import (
@@ -19,19 +17,19 @@ import (
 	"sync"
 )
 
-// Holder makes the claims of one model. The zero Holder is ready. It has no
-// lock of its own, so a model can be copied between passes.
+// Holder acquires exclusive use of one model and its layers. The zero value is ready to use. It contains no mutex, so
+// a model can be copied while it is idle.
 type Holder struct {
-	claimed []any // the layers of the running pass
+	claimed []any // layers held by the current forward and backward pass
 }
 
-// pass is a pass through a model.
+// pass identifies one training or inference run of a model on a batch.
 type pass struct {
 	holder *Holder
 	train  bool
 }
 
-// waiter is a pass that waits for its turn.
+// waiter is a training or inference pass that is blocked until the model or layers that it needs are free.
 type waiter struct {
 	pass
 	wanted []any
@@ -40,25 +38,25 @@ type waiter struct {
 
 var (
 	mu      sync.Mutex
-	owners  = map[any]pass{} // of the layers and Holders in use
-	waiters []*waiter        // in order of arrival
+	owners  = map[any]pass{} // maps each layer or Holder in use to the pass that holds it
+	waiters []*waiter        // blocked passes, in order of arrival
 )
 
-// Begin claims the model for a pass. Unless it fails, the caller must call End.
+// Begin acquires exclusive use of the model for a training or inference pass. On success, the caller must call End.
 func (h *Holder) Begin(ctx context.Context, train bool) error {
 	mu.Lock()
 	return pass{h, train}.takeAndUnlock(ctx, []any{h})
 }
 
-// Claim claims layers for the running pass. They must be pointers. A pass calls
-// it once, so that it never waits while it has layers.
+// Claim acquires exclusive use of layers, which must be pointers, until End is called. Call it only once after Begin,
+// so that it never blocks while already holding layers.
 func (h *Holder) Claim(ctx context.Context, layers []any) error {
 	mu.Lock()
 	return owners[h].takeAndUnlock(ctx, layers)
 }
 
-// TryClaim claims one more layer for the running pass. It fails instead of
-// waiting.
+// TryClaim acquires exclusive use of one additional layer. If another model is using the layer, it returns an error
+// instead of waiting.
 func (h *Holder) TryClaim(layer any) error {
 	mu.Lock()
 	defer mu.Unlock()
@@ -72,7 +70,7 @@ func (h *Holder) TryClaim(layer any) error {
 	return nil
 }
 
-// End ends the pass, and hands its model and layers to the passes that wait.
+// End releases the model and its layers, and hands them over to any goroutines waiting for them.
 func (h *Holder) End() {
 	mu.Lock()
 	defer mu.Unlock()
@@ -90,8 +88,8 @@ func (h *Holder) End() {
 	})
 }
 
-// takeAndUnlock claims all of wanted, and waits if it must. The caller has
-// locked mu.
+// acquireAndUnlock acquires all of the resources (layers or Holders) for p, waiting if necessary. The caller must
+// hold mu, which is unlocked on return.
 func (p pass) takeAndUnlock(ctx context.Context, wanted []any) error {
 	decided, err := p.try(wanted)
 	if decided {
@@ -110,13 +108,14 @@ func (p pass) takeAndUnlock(ctx context.Context, wanted []any) error {
 	defer mu.Unlock()
 	i := slices.Index(waiters, w)
 	if i < 0 {
-		return <-w.answer // its turn came first
+		return <-w.answer // End resolved the request before it could be withdrawn
 	}
 	waiters = slices.Delete(waiters, i, i+1)
 	return context.Cause(ctx)
 }
 
-// try claims all of wanted, or nothing. If the pass must wait, decided is false.
+// tryAcquire acquires either all of the resources (layers or Holders) or none. done is false if the caller must wait
+// and retry. A conflict with a training pass that is unsafe to wait for is returned as an error.
 func (p pass) try(wanted []any) (decided bool, err error) {
 	free := true
 	for _, thing := range wanted {
@@ -138,7 +137,7 @@ func (p pass) try(wanted []any) (decided bool, err error) {
 	return free, nil
 }
 
-// own makes p the owner of a layer or of its Holder.
+// takeOwnership records p as the owner of resource, which is either a layer or p.holder.
 func (p pass) own(thing any) {
 	owners[thing] = p
 	if thing != p.holder {

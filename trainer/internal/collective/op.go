@@ -13,23 +13,23 @@ import (
 // Op describes a collective operation to the other ranks.
 type Op struct {
 	Kind   Kind
-	Root   uint32 // of a broadcast
-	Length uint64 // in values; in bytes for an all-gather
-	Offset uint64 // of the values in the rank's memory, in bytes
+	Root   uint32 // source rank of a broadcast
+	Length uint64 // number of float32 values, or of bytes for an all-gather
+	Offset uint64 // byte offset of the buffer within the rank's allocated memory
 }
 
-// Kind is a kind of collective operation.
+// Kind identifies the type of a collective operation.
 type Kind uint32
 
 // The kinds of operations.
 const (
-	Join Kind = iota // the all-gather with which a group begins
+	Join Kind = iota // the initial all-gather that ranks perform while joining
 	AllGather
 	Broadcast
 	AllReduce
 )
 
-// String returns a text such as "broadcast of 7 values from rank 0".
+// String returns a description such as "broadcast of 7 values from rank 0".
 func (o Op) String() string {
 	switch o.Kind {
 	case Join:
@@ -43,17 +43,18 @@ func (o Op) String() string {
 	}
 }
 
-// matches reports whether one rank may call o while another one calls other.
+// matches reports whether o and other describe the same collective operation. All-gathers match even if their lengths
+// differ.
 func (o Op) matches(other Op) bool {
 	if o.Kind == AllGather {
-		o.Length = other.Length // may differ
+		o.Length = other.Length
 	}
 	return o == other
 }
 
-// Mismatch compares what the ranks called, with op(rank) for each. It returns
-// "" if the calls match, and otherwise a list of who called what. The smallest
-// group of ranks comes first, since it is likely the one at fault.
+// Mismatch compares the operations called by all ranks, as returned by op(rank). It returns "" if they match.
+// Otherwise it returns a message that groups the ranks by operation, starting with the smallest group, which is most
+// likely at fault.
 func Mismatch(ranks int, op func(rank int) Op) string {
 	first := op(0)
 	odd := 1
@@ -68,7 +69,7 @@ func Mismatch(ranks int, op func(rank int) Op) string {
 		ranks []int
 	}
 	var groups []group
-	offsets := false // whether some calls differ in their offset alone
+	offsets := false // whether any call differs from rank 0's only in its offset
 	for rank := range ranks {
 		o := op(rank)
 		i := slices.IndexFunc(groups, func(g group) bool { return g.matches(o) })
@@ -94,7 +95,7 @@ func Mismatch(ranks int, op func(rank int) Op) string {
 	return strings.Join(calls, ", ")
 }
 
-// Ranks returns a text such as "rank 1" or "ranks 1, 3".
+// FormatRanks formats a list of ranks for a message, as in "rank 1" or "ranks 1, 3".
 func Ranks(ranks []int) string {
 	list := strings.Trim(strings.ReplaceAll(fmt.Sprint(ranks), " ", ", "), "[]")
 	if len(ranks) == 1 {
@@ -103,7 +104,7 @@ func Ranks(ranks []int) string {
 	return "ranks " + list
 }
 
-// RanksHave returns a text such as "rank 1 has" or "ranks 1, 3 have".
+// FormatRanksWithVerb is like FormatRanks, but appends "has" or "have", as in "rank 1 has" or "ranks 1, 3 have".
 func RanksHave(ranks []int) string {
 	if len(ranks) == 1 {
 		return Ranks(ranks) + " has"

@@ -6,36 +6,36 @@ import (
 	"sync"
 )
 
-// ErrClosed is the error of Start after Close.
+// ErrClosed is returned by Start after the queue has been closed.
 var ErrClosed = errors.New("the process group is closed")
 
-// Queue runs the operations of one rank one at a time, in the order in which
-// they were started. It has no goroutine of its own: the caller of Wait
-// runs them. After the first error all later operations fail with it.
+// Queue runs a rank's collective operations one at a time, in the order in which they were started. There is no
+// background goroutine: operations run in the goroutine that calls Wait. After the first error, all later operations
+// fail with that error.
 type Queue[C any] struct {
 	run    func(c C, number uint64) error
 	failed chan struct{} // closed once err is set
 
 	mu       sync.Mutex
-	changed  sync.Cond // signals a change of the fields below
-	waiting  []C       // started, but not running yet
+	changed  sync.Cond // signaled when an operation finishes or the queue fails
+	waiting  []C       // operations that are queued but not yet running
 	started  uint64
-	finished uint64 // without an error
+	finished uint64 // number of operations that have completed successfully
 	running  bool
 	closed   bool
 	err      error
 	reported bool // whether a caller has seen err
 }
 
-// NewQueue returns an empty queue. run performs an operation; number counts
-// them from 1.
+// NewQueue returns an empty queue that calls run to execute each operation. seq is the operation's sequence number,
+// starting at 1.
 func NewQueue[C any](run func(c C, number uint64) error) *Queue[C] {
 	q := &Queue[C]{run: run, failed: make(chan struct{})}
 	q.changed.L = &q.mu
 	return q
 }
 
-// Start adds an operation to the queue and returns its number for Wait.
+// Start adds an operation to the queue and returns its sequence number, to be passed to Wait.
 func (q *Queue[C]) Start(c C) (number uint64, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -50,9 +50,8 @@ func (q *Queue[C]) Start(c C) (number uint64, err error) {
 	return q.started, nil
 }
 
-// Wait blocks until operation number completes. If no goroutine is running
-// operations, the caller runs them. When Wait returns an error, no operation is
-// running any more.
+// Wait blocks until the operation with sequence number seq completes. If no other goroutine is running operations,
+// the caller runs them. When Wait returns an error, no operation is still running.
 func (q *Queue[C]) Wait(number uint64) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -69,7 +68,7 @@ func (q *Queue[C]) Wait(number uint64) error {
 	return nil
 }
 
-// runNext runs the first waiting operation. The caller holds mu.
+// runNext runs the oldest queued operation. The caller must hold q.mu, which is released while the operation runs.
 func (q *Queue[C]) runNext() {
 	c, number := q.waiting[0], q.finished+1
 	q.waiting = slices.Delete(q.waiting, 0, 1)
@@ -107,14 +106,14 @@ func (q *Queue[C]) fail(err error) bool {
 // Failed returns a channel that is closed after the first error.
 func (q *Queue[C]) Failed() <-chan struct{} { return q.failed }
 
-// Err returns the first error.
+// Err returns the queue's first error, or nil, and marks the error as reported.
 func (q *Queue[C]) Err() error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.report()
 }
 
-// Unreported returns the first error if no method has returned it yet.
+// UnreportedErr returns the queue's first error if no other call has returned it yet, and nil otherwise.
 func (q *Queue[C]) Unreported() error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -124,7 +123,7 @@ func (q *Queue[C]) Unreported() error {
 	return q.report()
 }
 
-// report returns err and remembers that the caller has seen it.
+// reportErr returns q.err and records that a caller has seen it.
 func (q *Queue[C]) report() error {
 	q.reported = q.reported || q.err != nil
 	return q.err
@@ -150,7 +149,7 @@ func (q *Queue[C]) Closed() bool {
 	return q.closed
 }
 
-// WaitIdle blocks while an operation is running.
+// WaitIdle blocks until no operation is running.
 func (q *Queue[C]) WaitIdle() {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -8,8 +8,8 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// AppendClasses appends the class with the highest logit for each row of b, without
-// padding. It fails if a logit is NaN, since any class would then be a guess.
+// AppendClasses appends the class with the highest logit for each non-padding row of b. It returns an error if any
+// logit is NaN, because the prediction would be meaningless.
 func AppendClasses(classes []int, b *batch.Batch, logits []float32) ([]int, error) {
 	width := len(logits) / max(1, b.Rows())
 	if i := slices.IndexFunc(logits, func(x float32) bool { return math.IsNaN(float64(x)) }); i >= 0 {
@@ -22,8 +22,7 @@ func AppendClasses(classes []int, b *batch.Batch, logits []float32) ([]int, erro
 	return classes, nil
 }
 
-// Argmax returns the index of the highest value, the lowest one if there are
-// several.
+// Argmax returns the index of the largest value in v. Ties are resolved in favor of the lowest index.
 func Argmax(v []float32) int {
 	best := 0
 	for i, x := range v {

@@ -1,5 +1,4 @@
-// Package columns checks the columns of a batch for the models on the CPU and
-// on the GPU.
+// Package columns validates the batch columns that a model reads. It is shared by the CPU and GPU models.
 package columns
 
 import (
@@ -10,8 +9,9 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// Require returns an error unless b has the named column. field describes the field
-// that chooses it, and names its type, because a backend.Classifier has no fields.
+// Require returns an error unless b has the named column. The error mentions setting, a description of the struct
+// field that selects the column. The description should name the struct type, because the user may only have a
+// backend.Classifier, which has no fields.
 func Require(b *batch.Batch, name, field string) error {
 	for _, f := range b.Layout.Fields() {
 		if f.Name == name {
@@ -22,17 +22,16 @@ func Require(b *batch.Batch, name, field string) error {
 		"rename the intended column to %q, or put its name in %s", name, b.Layout.Fields(), name, field)
 }
 
-// Numeric reports whether batch.Append can convert a column to rows of equal
-// length.
+// IsDenseNumeric reports whether f describes a fixed-shape column whose type batch.Append can convert.
 func Numeric(f batch.Field) bool {
 	return !f.Ragged() && f.Type != batch.Float16 && f.Type != batch.BFloat16
 }
 
-// RefuseNulls returns an error if a null in the named column would count as 0.
-// values are those of the column, width in each row. Padding doesn't matter.
+// RejectNulls returns an error if a null in the named column would silently be treated as 0. values contains the
+// column's data, with width values per row. Padding rows are ignored.
 //
-// A batch also reports the nulls that Options.Fill or a transform has replaced.
-// If the value there is not 0, the program has chosen it, and it is no error.
+// b.Nulls also lists nulls that Options.Fill or a transform has replaced. A nonzero value must be a deliberate
+// replacement, so it is accepted.
 func RefuseNulls[T int | float64](b *batch.Batch, name string, values []T, width int) error {
 	nulls := b.Nulls[name]
 	for row, null := range nulls[:min(len(nulls), b.Rows())] {
@@ -48,11 +47,12 @@ func RefuseNulls[T int | float64](b *batch.Batch, name string, values []T, width
 	return nil
 }
 
-// BooleanCheck warns once if a model scales booleans as if they were pixels. Saved weights depend on that scale,
-// so it cannot be corrected.
+// BooleanCheck warns once if a model divides a boolean column by 255 as if it contained pixels. The scaling cannot be
+// fixed, because saved weights depend on it.
 type BooleanCheck struct{ warned bool }
 
-// BeforeScaling must be called when a model divides the named uint8 column of b by 255.
+// WarnIfBoolean logs a one-time warning if the named uint8 column of b contains booleans. Models must call it when
+// they divide the column by 255.
 func (c *BooleanCheck) BeforeScaling(b *batch.Batch, name string) {
 	hasBooleans := b.Kinds[name] == "bool" || b.Layout.IsBool(name) || slices.Contains(b.Traits.Booleans, name)
 	if c.warned || !hasBooleans {

@@ -9,8 +9,8 @@ import (
 	"runtime/debug"
 )
 
-// Catch calls f, which runs a model. If onGPU is set, it returns a panic of f as an
-// error. The error includes the stack, since the panic may have another cause.
+// Catch calls f, which runs a model. If onGPU is true, it converts a panic in f to an error. The error includes the
+// stack trace, because the panic may be unrelated to the GPU.
 func Catch(onGPU bool, f func() error) (err error) {
 	if !onGPU {
 		return f()

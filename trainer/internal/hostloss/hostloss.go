@@ -1,4 +1,4 @@
-// Package hostloss calls a custom loss function, for the models on the CPU and on the GPU.
+// Package hostloss runs a user-defined loss function on the host. It is shared by the CPU and GPU models.
 package hostloss
 
 import (
@@ -7,8 +7,8 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// Call clears dy, calls loss with b without its padding, and multiplies dy by scale.
-// slab is the memory of b on the host. If b has no rows, the loss is 0.
+// Call zeroes the gradient dy, calls loss on the non-padding rows of b, multiplies dy by scale, and returns the loss.
+// slab holds b's data in host memory. If b has no rows, Call returns 0 without calling loss.
 func Call(b *batch.Batch, slab []byte, dy []float32, scale float64, loss func(*batch.Batch) (float64, error)) (float64, error) {
 	if b.Rows() == 0 {
 		return 0, nil
@@ -28,7 +28,8 @@ func Call(b *batch.Batch, slab []byte, dy []float32, scale float64, loss func(*b
 	return mean, nil
 }
 
-// withoutPadding returns the real rows of b. It copies slab only if b has padding.
+// stripPadding returns a batch that contains only the non-padding rows of b. slab holds b's data in host memory; it
+// is copied only if b has padding.
 func withoutPadding(b *batch.Batch, slab []byte) (*batch.Batch, error) {
 	rows := b.Rows()
 	host := &batch.Batch{
@@ -67,5 +68,5 @@ func withoutPadding(b *batch.Batch, slab []byte) (*batch.Batch, error) {
 	return host, nil
 }
 
-// first returns at most n elements of s.
+// truncate returns the first n elements of s, or all of s if it is shorter.
 func first[T any](s []T, n int) []T { return s[:min(len(s), n)] }

@@ -12,7 +12,7 @@ import (
 
 // The cases in this file check that all ranks get the same, helpful error.
 
-// contains returns an error unless err contains all of the texts.
+// checkErrorContains returns an error unless err is non-nil and its message contains all of the substrings.
 func contains(err error, texts ...string) error {
 	if err == nil {
 		return fmt.Errorf("got no error, want an error that contains %q", texts)
@@ -25,7 +25,7 @@ func contains(err error, texts ...string) error {
 	return nil
 }
 
-// ranks returns a text such as "rank 1" or "ranks 1, 3".
+// formatRanks formats a list of ranks as in error messages: "rank 1" or "ranks 1, 3".
 func ranks(list []int) string {
 	if len(list) == 1 {
 		return fmt.Sprintf("rank %d", list[0])
@@ -33,7 +33,7 @@ func ranks(list []int) string {
 	return "ranks " + strings.Trim(strings.ReplaceAll(fmt.Sprint(list), " ", ", "), "[]")
 }
 
-// allBut returns the text of ranks for all but one rank.
+// formatRanksExcept formats all ranks in g other than the excluded one, as in "ranks 0, 2".
 func allBut(g Group, who int) string {
 	var others []int
 	for rank := range g.Size() {
@@ -44,8 +44,8 @@ func allBut(g Group, who int) string {
 	return ranks(others)
 }
 
-// awaitFailure waits until the group fails and checks that all calls return the
-// reason, which contains the texts.
+// awaitFailure waits until the group fails. It checks that the error contains all of the substrings, and that later
+// collective calls return the same error.
 func awaitFailure(ctx context.Context, g Group, texts ...string) error {
 	<-g.Failed()
 	if err := contains(g.Err(), texts...); err != nil {
@@ -65,7 +65,7 @@ func awaitFailure(ctx context.Context, g Group, texts ...string) error {
 	return nil
 }
 
-// closePending closes rank 0 while an all-reduce is pending.
+// testClosePending checks that all ranks get an error if rank 0 closes the group while an all-reduce is pending.
 func closePending(ctx context.Context, g Group) error {
 	if g.Rank() != 0 {
 		return awaitFailure(ctx, g, "rank 0", "pending")
@@ -130,8 +130,8 @@ func differentOffsets(ctx context.Context, g Group) error {
 	}, "50 values", "Alloc")
 }
 
-// mismatch makes a correct call and then one, second, that differs on the last
-// rank. The error must contain the texts.
+// testMismatch runs a valid all-reduce followed by secondCall, with isOutlier set on the last rank only. It checks
+// that secondCall fails with a mismatch error that contains all of the substrings.
 func mismatch(ctx context.Context, g Group, second func(v trainer.Floats, odd bool) error, texts ...string) error {
 	v, err := g.Alloc(100)
 	if err != nil {
@@ -144,8 +144,8 @@ func mismatch(ctx context.Context, g Group, second func(v trainer.Floats, odd bo
 	return checkMismatch(g, odd, second(v, g.Rank() == odd), func() error { return second(v, false) }, texts...)
 }
 
-// checkMismatch checks err, the error of the second call, in which rank odd
-// called something else. The next call must return the same error.
+// checkMismatch checks that err reports a mismatch between outlierRank and the other ranks at collective call 2, and
+// contains all of the substrings. It also checks that nextCall fails with the same error.
 func checkMismatch(g Group, odd int, err error, next func() error, texts ...string) error {
 	texts = append(texts, ranks([]int{odd})+" called", allBut(g, odd)+" called", "call 2:")
 	if wrong := contains(err, texts...); wrong != nil {
@@ -157,7 +157,7 @@ func checkMismatch(g Group, odd int, err error, next func() error, texts ...stri
 	return nil
 }
 
-// skipCall omits the second of three calls on one rank.
+// testSkippedCall checks that a mismatch is reported if faultyRank skips the second of three collective calls.
 func skipCall(ctx context.Context, g Group, who int) error {
 	v, err := g.Alloc(100)
 	if err != nil {
@@ -178,7 +178,8 @@ func skipCall(ctx context.Context, g Group, who int) error {
 	return checkMismatch(g, who, err, third, "all-gather of 5 bytes", "all-reduce of 100 values", "call 1 was broadcast of 7 values")
 }
 
-// extraCall makes a call on one rank when the others have already left.
+// testExtraCall checks that faultyRank gets an error if it makes an extra collective call while the other ranks leave
+// the group.
 func extraCall(ctx context.Context, g Group, who int) error {
 	if err := trainer.Barrier(ctx, g); err != nil {
 		return err
@@ -190,7 +191,7 @@ func extraCall(ctx context.Context, g Group, who int) error {
 	return contains(err, "all-gather of 9 bytes", "call 2", "left")
 }
 
-// leaveEarly ends one rank while the others go on.
+// testEarlyExit checks that an all-reduce fails with an error naming faultyRank if that rank leaves the group early.
 func leaveEarly(ctx context.Context, g Group, who int) error {
 	if err := trainer.Barrier(ctx, g); err != nil {
 		return err
@@ -205,7 +206,8 @@ func leaveEarly(ctx context.Context, g Group, who int) error {
 	return contains(reduce(ctx, g, v), fmt.Sprintf("rank %d has left", who))
 }
 
-// failRank ends one rank with an error while several calls are in flight.
+// testRankFailure makes faultyRank fail while several all-reduces are in flight, and checks that the other ranks
+// receive its error.
 func failRank(ctx context.Context, g Group, who int) error {
 	v, err := g.Alloc(1 << 20)
 	if err != nil {
@@ -231,7 +233,8 @@ func failRank(ctx context.Context, g Group, who int) error {
 	return awaitFailure(ctx, g, fmt.Sprintf("rank %d", who), ErrExpected.Error())
 }
 
-// deadline ends the context of rank 0 while it waits for the others.
+// testDeadline checks that the group fails on all ranks if rank 0's context expires while it is waiting for the other
+// ranks.
 func deadline(ctx context.Context, g Group) error {
 	if err := trainer.Barrier(ctx, g); err != nil {
 		return err

@@ -14,7 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer"
 )
 
-// Group is a group to test.
+// Group is the interface that a process group under test must implement.
 type Group interface {
 	trainer.Group
 	// Failed returns a channel that is closed when the group fails. Err returns
@@ -33,12 +33,12 @@ type unordered struct{ Group }
 type Case struct {
 	Name     string
 	MinRanks int
-	// Rank is what each rank does. Its error says what is wrong with the group;
-	// but a rank that must fail as part of the test returns [ErrExpected].
+	// Rank is the function that each rank runs. It returns an error if the group misbehaves, or [ErrExpected] on a
+	// rank that fails deliberately as part of the test.
 	Rank func(ctx context.Context, g Group) error
 }
 
-// ErrExpected is the error of a rank that fails on purpose.
+// ErrExpected is returned by a rank that fails on purpose.
 var ErrExpected = errors.New("simulated rank failure")
 
 // Run starts a group with size ranks, calls c.Rank on each and returns their
@@ -68,8 +68,8 @@ func TestGroup(t *testing.T, sizes []int, run Run) {
 	}
 }
 
-// Cases returns the cases of TestGroup. Ranks that are processes use it to find
-// their case by name.
+// Cases returns the test cases that TestGroup runs. Ranks that run in separate processes use it to look up their case
+// by name.
 func Cases() []Case {
 	first := func(Group) int { return 0 }
 	last := func(g Group) int { return g.Size() - 1 }
@@ -104,7 +104,7 @@ func Cases() []Case {
 	}
 }
 
-// on returns a case in which one rank, who, behaves differently.
+// withFaultyRank adapts test for use as a Case.Rank function. chooseRank selects the rank that will misbehave.
 func on(who func(Group) int, f func(ctx context.Context, g Group, who int) error) func(context.Context, Group) error {
 	return func(ctx context.Context, g Group) error { return f(ctx, g, who(g)) }
 }

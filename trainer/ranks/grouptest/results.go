@@ -17,10 +17,9 @@ import (
 
 // The cases in this file check the results of calls that succeed.
 
-// value returns what a rank contributes at index i of call number. The values
-// have both signs and magnitudes from 2^-20 to 2^20, so that adding them in
-// another order changes some bits. If g is [Unordered], they are small whole
-// numbers.
+// inputValue returns element i of the pseudorandom test vector for the given rank and seed. The values have mixed
+// signs and magnitudes from 2^-20 to 2^20, so their sum depends on the order of addition. If g is [Unordered], they
+// are small integers instead.
 func value(g Group, rank, number, i int) float32 {
 	x := uint64(rank+1)<<56 ^ uint64(number+1)<<40 ^ uint64(i)
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9 // the finalizer of SplitMix64
@@ -41,7 +40,7 @@ func values(g Group, rank, number, n int) []float32 {
 	return v
 }
 
-// sums returns the expected result of an all-reduce of values.
+// expectedSums returns the expected result of all-reducing the n-element test vectors generated from seed.
 func sums(g Group, number, n int) []float32 {
 	sum := values(g, 0, number, n)
 	for rank := 1; rank < g.Size(); rank++ {
@@ -52,7 +51,7 @@ func sums(g Group, number, n int) []float32 {
 	return sum
 }
 
-// allocValues allocates memory and writes this rank's values to it.
+// allocValues allocates n values from g and fills them with this rank's test vector for seed.
 func allocValues(g Group, number, n int) (trainer.Floats, error) {
 	v, err := g.Alloc(n)
 	if err == nil {
@@ -61,7 +60,7 @@ func allocValues(g Group, number, n int) (trainer.Floats, error) {
 	return v, err
 }
 
-// equal returns an error if v differs from want in any bit.
+// checkEqual returns an error unless v is bitwise identical to want.
 func equal(v trainer.Floats, want []float32) error {
 	got := make([]float32, v.Len())
 	if err := v.Read(got); err != nil {
@@ -95,7 +94,7 @@ func alloc(ctx context.Context, g Group) error {
 		if err := equal(v, make([]float32, n)); err != nil {
 			return fmt.Errorf("newly allocated memory is not zeroed: %w", err)
 		}
-		if err := v.Write(values(g, 0, 0, n)); err != nil { // shows if the next one overlaps
+		if err := v.Write(values(g, 0, 0, n)); err != nil { // if the next allocation overlaps this one, it will not be zeroed
 			return err
 		}
 		if len(v.Host) > 0 {
@@ -118,7 +117,7 @@ func allReduce(ctx context.Context, g Group) error {
 		return err
 	}
 	var sizes []int
-	for n := range 66 { // all remainders of cache lines and SIMD registers
+	for n := range 66 { // covers every remainder modulo the cache line and SIMD register sizes
 		sizes = append(sizes, n)
 	}
 	for number, n := range append(sizes, 4095, 1<<20+1) {
@@ -129,12 +128,11 @@ func allReduce(ctx context.Context, g Group) error {
 	return nil
 }
 
-// margin is the number of values before and after a vector that must not
-// change.
+// guardLen is the number of guard values placed on each side of a test vector to detect out-of-bounds writes.
 const margin = 5
 
-// allReduceOf checks the result of rank 0, and that all ranks have the same
-// bits.
+// checkAllReduce fills buf with a test vector surrounded by guard values, and all-reduces the vector. It checks that
+// rank 0 has the expected sums, and that all ranks have bitwise identical results.
 func allReduceOf(ctx context.Context, g Group, all trainer.Floats, number int) error {
 	n := all.Len() - 2*margin
 	mine := make([]float32, all.Len())
@@ -159,7 +157,7 @@ func allReduceOf(ctx context.Context, g Group, all trainer.Floats, number int) e
 	if err := all.Read(mine); err != nil {
 		return err
 	}
-	hash := uint64(14695981039346656037) // FNV-1a, of values instead of bytes
+	hash := uint64(14695981039346656037) // FNV-1a over 32-bit words instead of bytes
 	for _, x := range mine {
 		hash = (hash ^ uint64(math.Float32bits(x))) * 1099511628211
 	}
@@ -170,8 +168,8 @@ func allReduceOf(ctx context.Context, g Group, all trainer.Floats, number int) e
 	return err
 }
 
-// overlap starts many all-reduces, makes other calls in between, and waits for
-// the all-reduces in reverse order.
+// testOverlappingCalls starts many all-reduces with other collective calls in between, waits for them in reverse
+// order, and checks all results.
 func overlap(ctx context.Context, g Group) error {
 	const n = 9
 	var vectors []trainer.Floats
@@ -187,7 +185,7 @@ func overlap(ctx context.Context, g Group) error {
 		}
 		vectors, waits = append(vectors, v), append(waits, wait)
 		if k%3 == 1 {
-			all, err := g.AllGather(ctx, slices.Repeat([]byte{byte(g.Rank()), byte(k)}, k*k*k)) // small and large
+			all, err := g.AllGather(ctx, slices.Repeat([]byte{byte(g.Rank()), byte(k)}, k*k*k)) // covers both small and large inputs
 			if err != nil {
 				return err
 			}
@@ -216,8 +214,8 @@ func overlap(ctx context.Context, g Group) error {
 	return equal(last, values(g, g.Size()-1, n, 100))
 }
 
-// repeat starts three all-reduces of one vector. Each must use the result of
-// the one before.
+// testRepeatedAllReduce starts three all-reduces on the same vector, and checks that each operates on the result of
+// the previous one.
 func repeat(ctx context.Context, g Group) error {
 	const n = 3000
 	v, err := allocValues(g, 0, n)
@@ -262,17 +260,19 @@ func broadcast(ctx context.Context, g Group) error {
 	return nil
 }
 
-// allGather passes another length on each rank.
+// testAllGather tests AllGather with inputs whose length differs between ranks.
 func allGather(ctx context.Context, g Group) error {
 	return allGatherOf(ctx, g, func(rank, n int) int { return n * (rank + 1) / g.Size() })
 }
 
-// allGatherEqual passes the same length on all ranks. A group may move such data in another way.
+// testAllGatherEqual tests AllGather with inputs of the same length on all ranks, for which a group may use a
+// different code path.
 func allGatherEqual(ctx context.Context, g Group) error {
 	return allGatherOf(ctx, g, func(_, n int) int { return n })
 }
 
-// allGatherOf checks all-gathers of many sizes n, in which a rank passes length(rank, n) bytes.
+// checkAllGather runs and verifies all-gathers for a range of sizes. For size n, each rank contributes length(rank,
+// n) bytes.
 func allGatherOf(ctx context.Context, g Group, length func(rank, n int) int) error {
 	data := func(rank, k, n int) []byte {
 		b := make([]byte, length(rank, n))
@@ -300,7 +300,7 @@ func allGatherOf(ctx context.Context, g Group, length func(rank, n int) int) err
 	return nil
 }
 
-// barrier checks that no AllGather returns before the last rank has called it.
+// testBarrier checks that AllGather does not return on any rank until every rank has called it.
 func barrier(ctx context.Context, g Group) error {
 	for late := range g.Size() {
 		if g.Rank() == late {
@@ -325,7 +325,7 @@ func barrier(ctx context.Context, g Group) error {
 	return nil
 }
 
-// twoModels mixes the calls of two models, each with its own memory.
+// testTwoModels checks that the all-reduces of two models with separate buffers can be interleaved.
 func twoModels(ctx context.Context, g Group) error {
 	const n = 1000
 	var models [2]trainer.Floats
@@ -364,7 +364,8 @@ func twoModels(ctx context.Context, g Group) error {
 	return nil
 }
 
-// invalidArguments must not make the group fail.
+// testInvalidArguments checks that Broadcast rejects an invalid root rank, and that the group remains usable
+// afterwards.
 func invalidArguments(ctx context.Context, g Group) error {
 	v, err := allocValues(g, 0, 10)
 	if err != nil {

@@ -18,25 +18,26 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/launch/internal/process"
 )
 
-// keeper is a process that kills the ranks if the launcher dies. It notices
-// that when the pipe from the launcher closes. Before, it reads from the pipe,
-// a line each, the mark of every attempt and its process groups: a number,
-// which is negative once the group has ended.
+// keeper is a watchdog process that kills the ranks if the launcher dies, which it detects by EOF on a pipe. Until
+// then, the launcher sends it three kinds of lines:
+//
+//   - The SHARDFEED_LAUNCH=VALUE environment entry that marks the processes of a new attempt.
+//   - A process group ID, when a rank has started.
+//   - A negated process group ID, when a rank has exited.
 type keeper struct {
 	cmd  *exec.Cmd
 	pipe *os.File
 }
 
-// keeperName is the name of the process, which tells Init that it is the
-// keeper. An environment variable would be inherited by its children.
+// keeperName is the argv[0] by which Init recognizes that it is running in the watchdog process. An environment
+// variable is not used, because child processes would inherit it.
 const keeperName = "shardfeed-keeper"
 
 var initialized bool
 
-// Init must be the first call in the main function of a program that calls
-// [Run], and in the TestMain of its tests. Run starts the program a second
-// time, as the process that kills the ranks if the launcher dies; in that
-// process Init does this work and exits. Otherwise it returns at once.
+// Init must be the first call in the main function of a program that calls [Run], and in the TestMain of its tests.
+// Run starts a second copy of the program as a watchdog, which kills the ranks if the launcher dies. In that process,
+// Init runs the watchdog and then exits. Otherwise it returns immediately.
 func Init() {
 	initialized = true
 	if os.Args[0] != keeperName {
@@ -51,9 +52,8 @@ func Init() {
 	os.Exit(0)
 }
 
-// newKeeper starts the keeper in its own session, so that signals from a
-// terminal don't reach it. The keeper must not carry the mark of an outer
-// launch, which would kill it too early.
+// newKeeper starts the watchdog process in a new session, so that terminal signals do not reach it. It removes
+// SHARDFEED_LAUNCH from the watchdog's environment, because an enclosing launcher would otherwise kill it too early.
 func newKeeper() (*keeper, error) {
 	if !initialized {
 		return nil, errors.New("launch: launch.Init was not called; " +
@@ -80,22 +80,21 @@ func newKeeper() (*keeper, error) {
 	return &keeper{cmd, write}, nil
 }
 
-// These methods ignore errors: the launcher goes on without a keeper that was
-// killed.
+// These methods ignore write errors, so that the launcher keeps running if the watchdog has been killed.
 
 func (k *keeper) begin(mark string) { fmt.Fprintln(k.pipe, mark) }
 func (k *keeper) add(group int)     { fmt.Fprintln(k.pipe, group) }
 func (k *keeper) remove(group int)  { fmt.Fprintln(k.pipe, -group) }
 
-// stop ends the keeper. All groups have ended before.
+// stop kills the watchdog process and waits for it. All ranks must already have exited.
 func (k *keeper) stop() {
 	k.pipe.Close()
 	k.cmd.Process.Kill()
 	k.cmd.Wait()
 }
 
-// readGroups reads until the launcher ends. It returns the last mark and the
-// process groups that have not ended.
+// readGroups reads the launcher's messages from r until EOF. It returns the environment entry that marks the latest
+// attempt's processes, and the IDs of the process groups that are still running.
 func readGroups(r io.Reader) (mark string, groups map[int]bool) {
 	groups = map[int]bool{}
 	for lines := bufio.NewScanner(r); lines.Scan(); {

@@ -1,21 +1,17 @@
-// Package launch starts a program as several ranks on this machine, as torchrun does, and ends them
-// together. Call [Init] at the start of main, and then [Run] with a [Config]. The shardfeed launch
-// command does this for any program.
+// Package launch starts a program as several ranks on this machine, as torchrun does, and stops them together. Call
+// [Init] at the start of main, and then [Run] with a [Config]. The shardfeed launch command does this for any
+// program.
 //
-// [Run] sets torchrun's environment variables, so programs written for torchrun
-// work. With further variables, package rendezvous connects the ranks faster.
-// If a rank fails, Run ends the others, and starts all again if
-// [Config.MaxRestarts] allows it.
+// [Run] sets torchrun's environment variables, so programs written for torchrun work. It also sets variables that let
+// package rendezvous connect the ranks faster. If a rank fails, Run terminates the other ranks, and restarts all of
+// them if [Config.MaxRestarts] allows it. Each start is called an attempt.
 //
-// No process is left running. Each rank leads a process group, which Run kills
-// when the rank has ended. On Linux, Run also kills descendants that have left
-// the group, for example daemons. It finds them by the variable
-// SHARDFEED_LAUNCH in their environment, so it misses those that have replaced their
-// environment or run as a different user.
+// No process is left running. Each rank leads a process group, which Run kills when the rank exits. On Linux, Run
+// also kills descendants that have left the group, such as daemons. It finds them by the variable SHARDFEED_LAUNCH in
+// their environment, so it misses those that have replaced their environment or run as a different user.
 //
-// This also works if the launcher itself is killed: a second process of the
-// same program, named shardfeed-keeper, waits for that. So a program that calls
-// Run must call [Init] first in main.
+// Cleanup works even if the launcher (the process that calls Run) is killed, because a second copy of the program,
+// named shardfeed-keeper, acts as a watchdog. This is why main must call [Init] first.
 package launch
 
 import (
@@ -52,10 +48,10 @@ type Config struct {
 	// Call Run on each, with the same Nodes, Rendezvous and Secret; Nproc may
 	// differ. MaxRestarts is not supported with more than one machine.
 	Nodes int
-	// Node is the number of this machine, from 0.
+	// Node is the zero-based index of this machine.
 	Node int
-	// Rendezvous is host:port of node 0, where the launchers connect. If
-	// MasterAddr is "", the ranks also find rank 0 at this host.
+	// Rendezvous is the host:port on node 0 to which the launchers connect. If MasterAddr is "", the ranks also find
+	// rank 0 at this host.
 	Rendezvous string
 	// MeetTimeout limits how long the launchers wait for each other. 0 means 5
 	// minutes.
@@ -65,16 +61,15 @@ type Config struct {
 
 	// MaxRestarts is the maximum number of times that Run restarts all ranks after a failure.
 	MaxRestarts int
-	// Restarted, if not nil, is called before each restart with its number,
-	// from 1, and the *Error of the attempt before.
+	// Restarted, if not nil, is called before each restart with the restart count, starting at 1, and the *Error of
+	// the previous attempt.
 	Restarted func(attempt int, err error)
 
-	// Stdout and Stderr are the output of the ranks. nil means os.Stdout and
-	// os.Stderr. The standard input of the ranks is empty.
+	// Stdout and Stderr receive the output of the ranks. nil means os.Stdout and os.Stderr. The standard input of the
+	// ranks is empty.
 	//
-	// With Prefix or LogDir, Run copies the output line by line. Lines of
-	// different ranks don't mix, unless one is longer than 1 MiB. If writing
-	// fails, for example to a closed pipe, Run ends the ranks.
+	// With Prefix or LogDir, Run copies the output line by line. Lines from different ranks are never mixed, unless a
+	// line is longer than 1 MiB. If writing fails, for example to a closed pipe, Run terminates the ranks.
 	Stdout, Stderr *os.File
 	// Prefix puts the rank before each line: "[3] ".
 	Prefix bool
@@ -83,8 +78,8 @@ type Config struct {
 	// existing files.
 	LogDir string
 
-	// Timeout limits how long the other ranks may run after one has ended
-	// without an error. Ranks that exceed it count as failed. 0 means no limit.
+	// Timeout limits how long the remaining ranks may run after one has exited successfully. Ranks that exceed it
+	// count as failed. 0 means no limit.
 	Timeout time.Duration
 	// Grace is the time between SIGTERM and SIGKILL. 0 means 3 s; a negative
 	// Grace means none.
@@ -104,28 +99,27 @@ type Error struct {
 	// comes first, according to package rendezvous if the ranks use it. The
 	// others follow in the order in which they ended.
 	Failures []Failure
-	// Cause is the reason if Run ended the ranks before one failed: the cause
-	// of its context, or an error in writing their output. It is also set if a
-	// signal ended the context shortly after a rank failed, since the signal
-	// may have killed that rank.
+	// Cause is set if Run terminated the ranks before any of them failed. It is either the context's cause or an
+	// error from writing their output. It is also set if a signal canceled the context shortly after a rank failed,
+	// since the signal may have killed that rank.
 	Cause error
-	// Earlier are the errors of the attempts before a restart.
+	// Earlier contains the errors of previous attempts, if the ranks were restarted.
 	Earlier []*Error
 }
 
 // Failure describes how a rank ended.
 type Failure struct {
 	Rank, PID int
-	Exit      int    // exit status; -1 after a signal; 0 if the rank ended too early for the others
+	Exit      int    // exit status; -1 if killed by a signal; 0 if the rank exited while other ranks still needed it
 	Signal    string // the signal that killed the rank, such as "killed"
 	Told      bool   // whether Run had asked the rank to terminate
 
-	// Late is Config.Timeout if the rank was still running that long after
-	// another one had ended without an error.
+	// Late is set to Config.Timeout if the rank was still running that long after another rank had exited
+	// successfully.
 	Late time.Duration
 }
 
-// String returns a text such as "rank 1 (pid 4711): exit status 3".
+// String returns a description such as "rank 1 (pid 4711): exit status 3".
 func (f Failure) String() string {
 	how := fmt.Sprintf("exit status %d", f.Exit)
 	switch {
@@ -182,12 +176,13 @@ func (e *Error) attempt() string {
 // Unwrap returns Cause.
 func (e *Error) Unwrap() error { return e.Cause }
 
-// result returns the error of a run. ends are all ranks in the order in which
-// they ended. reported is the first rank to fail according to the ranks, or -1.
+// attemptError returns an *Error that summarizes how the ranks exited, or nil if the run succeeded. exits lists all
+// ranks in the order in which they exited. blamedRank is the rank reported to have failed first, or -1. cause becomes
+// Error.Cause.
 func result(ends []Failure, reported int, cause error) error {
 	failures := slices.DeleteFunc(slices.Clone(ends), func(f Failure) bool { return f.Exit == 0 && f.Late == 0 })
 	told := slices.ContainsFunc(ends, func(f Failure) bool { return f.Told })
-	// If none has failed but some were told to end, one has ended too early.
+	// If all ranks exited with status 0 but the launcher had to terminate any, one of them exited too early.
 	if cause == nil && len(failures) == 0 && !told {
 		return nil
 	}
@@ -198,9 +193,8 @@ func result(ends []Failure, reported int, cause error) error {
 	return &Error{Failures: failures, Cause: cause}
 }
 
-// environment returns the environment of a rank: the inherited variables
-// without those of an outer launch, the rank's own, and defaults for those not
-// set.
+// buildEnv returns the environment for a rank. It starts from inherited (or os.Environ, if that is nil), removes
+// variables set by an enclosing launcher, applies overrides, and adds defaults for variables that are unset or empty.
 func environment(inherited []string, own, defaults map[string]string) []string {
 	if inherited == nil {
 		inherited = os.Environ()
@@ -225,9 +219,8 @@ func environment(inherited []string, own, defaults map[string]string) []string {
 	return env
 }
 
-// outer are variables that a rank must not inherit from an outer launch,
-// besides those that begin with TORCHELASTIC_. Run sets all others for every
-// rank.
+// strippedVariables lists environment variables that a rank must not inherit from an enclosing launcher. Variables
+// starting with TORCHELASTIC_ are removed too, and Run overwrites the remaining launcher variables for every rank.
 var outer = map[string]bool{
 	launchVariable: true, "SHARDFEED_LISTEN_FD": true, "SHARDFEED_REPORT_FD": true,
 	secretVariable: true, // only launchers need it
@@ -236,5 +229,5 @@ var outer = map[string]bool{
 const (
 	tokenVariable  = "SHARDFEED_TOKEN"
 	secretVariable = "SHARDFEED_RDZV_SECRET"
-	launchVariable = "SHARDFEED_LAUNCH" // a random value for each launcher and attempt
+	launchVariable = "SHARDFEED_LAUNCH" // marks processes for cleanup; random for each launcher and attempt
 )

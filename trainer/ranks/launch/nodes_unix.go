@@ -20,21 +20,22 @@ import (
 )
 
 const (
-	meetTime     = 5 * time.Minute // the default of Config.MeetTimeout
-	nodeTime     = 2 * time.Second // to wait for the error of another node
+	meetTime     = 5 * time.Minute // default for Config.MeetTimeout
+	nodeTime     = 2 * time.Second // how long to wait for another node to report its error
 	maxNodeRanks = 1 << 16
 )
 
-// addresses is what node 0 decides for the ranks of all nodes.
+// connectionInfo holds the run ID, token and addresses that node 0 chooses and sends to the other nodes. The field
+// names are part of the JSON protocol between nodes.
 type addresses struct {
 	ID, Token       string
-	Ours            string // host:port of rank 0's store
-	Master, Foreign string // MASTER_ADDR and MASTER_PORT
+	Ours            string // host:port of shardfeed's rendezvous store on rank 0 (SHARDFEED_ADDR)
+	Master, Foreign string // values of MASTER_ADDR and MASTER_PORT, respectively
 }
 
-// listen opens the listener of rank 0's store, which stays open until rank 0
-// has it, so that no other program can take its port. For MASTER_PORT it can
-// only look for a free port: the program opens that itself.
+// listen opens the listening socket for rank 0's rendezvous store. The socket stays open until rank 0 inherits it, so
+// that no other program can take the port. listen also finds a free MASTER_PORT, but cannot reserve it, because the
+// launched program binds that port itself.
 func (cfg *Config) listen() (*net.TCPListener, addresses, error) {
 	rendezvousHost, _, _ := net.SplitHostPort(cfg.Rendezvous)
 	host := cmp.Or(cfg.MasterAddr, rendezvousHost, "127.0.0.1")
@@ -88,7 +89,7 @@ func (cfg *Config) checkNodes() error {
 	return nil
 }
 
-// runNode is Run for one of several machines.
+// runNode implements Run for one node of a multi-node job.
 func runNode(ctx context.Context, r *run) (err error) {
 	cfg := r.cfg
 	n, err := meetNodes(ctx, cfg.Node, cfg.Nodes, cfg.Rendezvous, cfg.Secret, cfg.Nproc, cmp.Or(cfg.MeetTimeout, meetTime))
@@ -111,7 +112,7 @@ func runNode(ctx context.Context, r *run) (err error) {
 	close(ended)
 	<-watched
 	if err == nil {
-		return n.leave(ctx) // the ranks of other nodes may go on
+		return n.leave(ctx) // ranks on other nodes may still be running
 	}
 	failed, ok := errors.AsType[*Error](err)
 	if ok && failed.Cause == nil && r.reported >= 0 && !slices.ContainsFunc(failed.Failures, func(f Failure) bool { return f.Rank == r.reported }) {
@@ -128,19 +129,19 @@ func runNode(ctx context.Context, r *run) (err error) {
 	return err
 }
 
-// nodes connects the launcher of this node with the others.
+// cluster is this launcher's connection to the launchers on the other nodes of a multi-node job.
 type nodes struct {
 	store      *rendezvous.Store
 	node, size int
-	world      int // the number of ranks on all nodes
-	first      int // the first rank of this node
+	world      int // total number of ranks across all nodes
+	first      int // global rank of the first process on this node
 }
 
-// nodeInfo is what each launcher tells the others.
+// nodeInfo is the information that each node's launcher publishes to the other nodes.
 type nodeInfo struct{ Nproc int }
 
-// meetNodes returns once the launchers of all nodes have connected to addr,
-// where node 0 listens. After timeout, the error names the missing ones.
+// joinCluster blocks until the launchers on all nodes have connected to node 0 at addr, and exchanges their rank
+// counts. If timeout expires first, the error lists the missing nodes.
 func meetNodes(ctx context.Context, node, size int, addr, secret string, nproc int, timeout time.Duration) (*nodes, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -186,7 +187,7 @@ func (n *nodes) get(ctx context.Context, key string, node int, v any) error {
 	return json.Unmarshal(text, v)
 }
 
-// share sends the addresses of node 0 to the others, and returns them.
+// broadcastConnectionInfo sends info from node 0 to the other nodes. It returns node 0's value on every node.
 func (n *nodes) share(ctx context.Context, a addresses) (addresses, error) {
 	if n.node == 0 {
 		return a, n.set(ctx, "run", 0, a)
@@ -194,7 +195,7 @@ func (n *nodes) share(ctx context.Context, a addresses) (addresses, error) {
 	return a, n.explain(n.get(ctx, "run", 0, &a))
 }
 
-// otherError returns the error that another node has reported first, or nil.
+// remoteError returns the job's first failure if it occurred on another node, and nil otherwise.
 func (n *nodes) otherError() error {
 	e := new(rendezvous.RankError)
 	if !errors.As(n.store.Err(), &e) || e.Rank == n.node {
@@ -207,7 +208,8 @@ func (n *nodes) otherError() error {
 	return fmt.Errorf("node %d (%s) has failed: %s", e.Rank, e.Host, e.Words)
 }
 
-// explain replaces err by the error of another node, if that is the reason.
+// preferRemoteError replaces a non-nil err with another node's failure, if there is one, because that is the root
+// cause.
 func (n *nodes) explain(err error) error {
 	if other := n.otherError(); err != nil && other != nil {
 		return fmt.Errorf("launch: %w", other)
@@ -215,11 +217,11 @@ func (n *nodes) explain(err error) error {
 	return err
 }
 
-// leave closes the connection after all nodes have ended without an error. If
-// one has failed, it returns that error.
+// leave reports that this node has finished successfully, and closes the connection. Node 0 first waits for all other
+// nodes to finish. If a node's failure interrupts this, leave returns that failure.
 func (n *nodes) leave(ctx context.Context) error {
 	err := n.set(ctx, "done", n.node, true)
-	for k := 0; k < n.size && n.node == 0 && err == nil; k++ { // the others depend on node 0
+	for k := 0; k < n.size && n.node == 0 && err == nil; k++ { // the other nodes need the store on node 0
 		var done bool
 		err = n.get(ctx, "done", k, &done)
 	}
@@ -229,7 +231,7 @@ func (n *nodes) leave(ctx context.Context) error {
 func (n *nodes) close() error {
 	err := n.store.Close()
 	if n.store.Err() != nil {
-		return nil // explain has returned it
+		return nil // the caller reports the store's failure
 	}
 	return err
 }

@@ -28,32 +28,28 @@ import (
 )
 
 const (
-	ownTime    = time.Second     // for the other ranks to end by themselves after a failure
-	graceTime  = 3 * time.Second // the default of Config.Grace
-	reportTime = time.Second     // to read the last reports
+	ownTime    = time.Second     // how long the other ranks get to exit by themselves after a failure
+	graceTime  = 3 * time.Second // default for Config.Grace
+	reportTime = time.Second     // how long to keep reading status reports after the ranks have exited
 )
 
-// Run starts the ranks and returns once none of their processes is left. The
-// program must have called [Init].
+// Run starts the ranks and returns once all of their processes have exited. The program must have called [Init].
 //
-// Each rank gets the variables of torchrun
-// (https://docs.pytorch.org/docs/stable/elastic/run.html), among them RANK,
-// WORLD_SIZE, MASTER_ADDR, MASTER_PORT and TORCHELASTIC_RESTART_COUNT. Several
-// ranks on a machine get OMP_NUM_THREADS=1 unless it is set. Package rendezvous
-// uses SHARDFEED_ADDR, SHARDFEED_TOKEN, SHARDFEED_LISTEN_FD, which is the open
-// listener of rank 0, and SHARDFEED_REPORT_FD, on which ranks tell Run who has
-// joined or failed.
+// Each rank gets torchrun's environment variables (https://docs.pytorch.org/docs/stable/elastic/run.html), including
+// RANK, WORLD_SIZE, MASTER_ADDR, MASTER_PORT and TORCHELASTIC_RESTART_COUNT. With several ranks on a machine,
+// OMP_NUM_THREADS defaults to 1. For package rendezvous, Run also sets SHARDFEED_ADDR, SHARDFEED_TOKEN,
+// SHARDFEED_LISTEN_FD (rank 0's listening socket) and SHARDFEED_REPORT_FD (a pipe on which ranks report joins and
+// failures).
 //
-// If a rank fails, the others have a second to end by themselves, so that they
-// can print an error. Then their process groups get SIGTERM, and SIGKILL after
-// Grace. If ranks wait for another one to join that has already ended, they get
-// SIGTERM at once.
+// If a rank fails, the other ranks get one second to print an error and exit by themselves. Then their process groups
+// receive SIGTERM, followed by SIGKILL after Grace. Ranks that are waiting to connect to a rank that has already
+// exited receive SIGTERM immediately.
 //
-// When ctx ends, the ranks get SIGTERM, or the signal that ended a context of
-// signal.NotifyContext. Run doesn't handle signals itself.
+// When ctx is done, the ranks receive SIGTERM or, if ctx comes from signal.NotifyContext, the signal that canceled
+// it. Run doesn't handle signals itself.
 //
-// If ranks have failed or ctx has ended, the error is an *[Error]. If Run
-// cannot start all ranks, it kills those that run and returns another error.
+// If a rank has failed or ctx is done, the error is an *[Error]. If Run cannot start all ranks, it kills those
+// already started and returns a different type of error.
 func Run(ctx context.Context, cfg Config) error {
 	switch {
 	case cfg.Nproc < 1:
@@ -115,33 +111,33 @@ func Run(ctx context.Context, cfg Config) error {
 	}
 }
 
-// run is one attempt to run all ranks.
+// supervisor starts and monitors the ranks on this node. Each restart uses a new supervisor.
 type run struct {
 	cfg         Config
 	program, id string
-	attempt     int // from 0
+	attempt     int // number of restarts so far
 	keeper      *keeper
 	nodes       *nodes       // nil on a single machine
-	output      *relay.Relay // nil if the ranks write to Stdout and Stderr themselves
-	ends        chan Failure // of each rank, also if it succeeds
+	output      *relay.Relay // nil if the ranks write directly to Stdout and Stderr
+	ends        chan Failure // receives every rank's exit status, even on success
 	awaiting    sync.WaitGroup
-	reading     sync.WaitGroup // of reports
+	reading     sync.WaitGroup // tracks the readReports goroutine
 
 	mu       sync.Mutex
-	running  map[int]int   // process groups by rank
-	told     bool          // whether the ranks were told to end
-	reported int           // the first rank to fail according to the ranks, or -1
-	report   *os.File      // to which the ranks write reports
-	joined   map[int]bool  // by rank: false while it waits for the others to join
-	early    []int         // ranks that ended before they joined
-	hopeless chan struct{} // closed if a rank waits for one of early
+	running  map[int]int   // process group IDs of the running ranks, by rank
+	told     bool          // whether the ranks have been signaled to terminate
+	reported int           // the rank reported to have failed first, or -1
+	report   *os.File      // write end of the pipe for the ranks' status reports
+	joined   map[int]bool  // by rank: false while waiting in rendezvous.Join, then true
+	early    []int         // ranks that exited without having joined
+	hopeless chan struct{} // closed if a rank is waiting for a rank in earlyExits
 }
 
 func (r *run) run(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return &Error{Cause: context.Cause(ctx)}
 	}
-	running, fail := context.WithCancelCause(ctx) // also ends if the output fails
+	running, fail := context.WithCancelCause(ctx) // also canceled if writing the ranks' output fails
 	defer fail(nil)
 	reports, report, err := os.Pipe()
 	if err != nil {
@@ -174,7 +170,7 @@ func (r *run) run(ctx context.Context) error {
 	r.awaiting.Wait()
 	report.Close()
 	process.KillMarked(mark)
-	reports.SetReadDeadline(time.Now().Add(reportTime)) // a process that escaped may hold the pipe open
+	reports.SetReadDeadline(time.Now().Add(reportTime)) // a surviving descendant may hold the pipe open
 	passed := r.output == nil || r.output.End(running.Done())
 	r.reading.Wait()
 	if err == nil {
@@ -186,8 +182,8 @@ func (r *run) run(ctx context.Context) error {
 	return err
 }
 
-// openOutput starts to copy the output of the ranks if the Config requires it.
-// It calls failed if writing fails.
+// openOutput sets up forwarding of the ranks' output if Config.Prefix or Config.LogDir is set. onError is called if a
+// later write fails.
 func (r *run) openOutput(failed func(error)) (err error) {
 	if !r.cfg.Prefix && r.cfg.LogDir == "" {
 		return nil
@@ -202,11 +198,11 @@ func (r *run) openOutput(failed func(error)) (err error) {
 	return nil
 }
 
-// nodeLayout describes the ranks of this node among all.
+// nodeLayout describes which ranks run on this node and how they reach rank 0.
 type nodeLayout struct {
 	addresses
-	listener     *net.TCPListener // for rank 0; nil if it runs on another node
-	world, first int              // the number of all ranks, and the first one here
+	listener     *net.TCPListener // socket for rank 0 to inherit; nil except on node 0
+	world, first int              // total number of ranks, and the lowest rank on this node
 }
 
 func (p *nodeLayout) close() {
@@ -215,8 +211,8 @@ func (p *nodeLayout) close() {
 	}
 }
 
-// layOut opens the listener of rank 0 on node 0, and gets the addresses from
-// there on others.
+// prepareLayout returns this node's rank range and the addresses of rank 0. Node 0 opens rank 0's listening socket
+// and chooses the addresses; the other nodes receive them from node 0.
 func (r *run) layOut(ctx context.Context) (*nodeLayout, error) {
 	p := &nodeLayout{world: r.cfg.Nproc}
 	if r.nodes != nil {
@@ -239,7 +235,8 @@ func (r *run) layOut(ctx context.Context) (*nodeLayout, error) {
 	return p, nil
 }
 
-// start starts the ranks of this node.
+// startRanks starts a process for each rank on this node. marker is a NAME=VALUE environment entry that identifies
+// the processes during cleanup.
 func (r *run) start(p *nodeLayout, mark string) error {
 	defaults := map[string]string{}
 	if r.cfg.Nproc > 1 {
@@ -276,7 +273,7 @@ func (r *run) start(p *nodeLayout, mark string) error {
 			}
 			defer file.Close()
 			cmd.ExtraFiles = []*os.File{file}
-			own["SHARDFEED_LISTEN_FD"] = "3" // the first after standard error
+			own["SHARDFEED_LISTEN_FD"] = "3" // the first descriptor after standard error
 		}
 		own["SHARDFEED_REPORT_FD"] = strconv.Itoa(3 + len(cmd.ExtraFiles))
 		cmd.ExtraFiles = append(cmd.ExtraFiles, r.report)
@@ -293,18 +290,19 @@ func (r *run) start(p *nodeLayout, mark string) error {
 	return nil
 }
 
-// await waits until a rank ends, and kills the rest of its process group.
+// waitForRank waits for a rank's process to exit, kills the rest of its process group, and sends its exit status to
+// r.exits.
 func (r *run) await(rank int, cmd *exec.Cmd) {
 	pid := cmd.Process.Pid
-	process.AwaitEnd(cmd) // does not reap it, so no other process gets its pid
+	process.AwaitEnd(cmd) // on Linux this does not reap the process, so its PID cannot be reused yet
 	r.mu.Lock()
 	delete(r.running, rank)
 	syscall.Kill(-pid, syscall.SIGKILL)
 	r.keeper.remove(pid)
 	told := r.told
 	r.mu.Unlock()
-	cmd.Wait()                            // ProcessState has its error
-	fmt.Fprintln(r.report, "ended", rank) // after the reports of the rank itself
+	cmd.Wait()                            // the outcome is read from cmd.ProcessState
+	fmt.Fprintln(r.report, "ended", rank) // sent through the pipe so that it follows the rank's reports
 	end := Failure{Rank: rank, PID: pid, Exit: cmd.ProcessState.ExitCode(), Told: told}
 	if end.Exit < 0 {
 		end.Signal = "unknown" // if other code in this process has reaped it
@@ -316,8 +314,8 @@ func (r *run) await(rank int, cmd *exec.Cmd) {
 	process.AwaitGroup(pid)
 }
 
-// signal tells the process groups of all running ranks to end. It also
-// continues stopped ones, which would not notice otherwise.
+// terminate sends the signal s to the process groups of all running ranks. It also sends SIGCONT, so that suspended
+// processes can handle the signal.
 func (r *run) signal(s syscall.Signal) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -328,8 +326,8 @@ func (r *run) signal(s syscall.Signal) {
 	}
 }
 
-// forward sends a signal to the running ranks, but not to their children, which
-// may not handle it and would die.
+// forwardSignal sends s to the running ranks, but not to their child processes, which might not handle it and would
+// be killed.
 func (r *run) forward(s syscall.Signal) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -338,22 +336,21 @@ func (r *run) forward(s syscall.Signal) {
 	}
 }
 
-// runningRanks returns the ranks that have not ended.
+// runningRanks returns the ranks that have not exited yet.
 func (r *run) runningRanks() []int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.Collect(maps.Keys(r.running))
 }
 
-// wait waits until all ranks have ended. It tells them to end if one fails or
-// is late, or when ctx ends. ends is in the order in which they ended.
+// wait blocks until all ranks have exited, and returns their statuses in order of exit. It terminates the ranks if
+// one of them fails, Config.Timeout expires or ctx is done.
 //
-// cause is set if ctx ended before a rank failed. If a signal ended ctx, it may
-// have killed a rank first: then cause is the signal, unless the ranks were
-// told to end before.
+// cause is the context's cause if ctx was canceled before any rank failed. A signal that cancels ctx may kill a rank
+// first, so a signal also counts as the cause after a failure, unless termination had already begun.
 func (r *run) wait(ctx context.Context) (ends []Failure, cause error) {
 	var terminate, kill, overdue <-chan time.Time
-	var late []int // ranks
+	var late []int // ranks that exceeded Config.Timeout
 	failed, cancelled, signals, hopeless := false, ctx.Done(), r.cfg.Signals, r.hopeless
 	for len(ends) < r.cfg.Nproc {
 		with := syscall.SIGTERM
@@ -405,8 +402,8 @@ func (r *run) wait(ctx context.Context) (ends []Failure, cause error) {
 	return ends, cause
 }
 
-// signalOf returns the signal that ended a context of signal.NotifyContext, or
-// SIGTERM and false. The cause of the context contains only its name.
+// contextSignal returns the signal that caused signal.NotifyContext to cancel ctx, or SIGTERM and false if there was
+// none. It matches the error text, because the context's cause exposes only the signal's name.
 func signalOf(ctx context.Context) (s syscall.Signal, ok bool) {
 	for _, s := range []syscall.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT} {
 		if fmt.Sprint(context.Cause(ctx)) == s.String()+" signal received" {
@@ -416,8 +413,8 @@ func signalOf(ctx context.Context) (s syscall.Signal, ok bool) {
 	return syscall.SIGTERM, false
 }
 
-// readReports reads the reports of the ranks, described at
-// rendezvous.World.ReportFD, and those of await, until all ranks have ended.
+// readReports reads status lines from the pipe until it is closed or times out, and records which ranks have joined,
+// failed or exited. The lines are written by the ranks (see rendezvous.World.ReportFD) and by waitForRank.
 func (r *run) readReports(reports *os.File) {
 	for lines := bufio.NewScanner(reports); lines.Scan(); {
 		var what string
@@ -428,7 +425,7 @@ func (r *run) readReports(reports *os.File) {
 		r.mu.Lock()
 		switch _, known := r.joined[rank]; what {
 		case "failed":
-			if !r.told && r.reported < 0 { // only the first counts, and none after the ranks were told to end
+			if !r.told && r.reported < 0 { // keep only the first failure, and ignore failures during termination
 				r.reported = rank
 			}
 		case "join":
@@ -449,8 +446,8 @@ func (r *run) readReports(reports *os.File) {
 	io.Copy(io.Discard, reports) // Scan stops at an overlong line, but writers must not block
 }
 
-// checkEarly closes hopeless if a rank waits for one that ended before it
-// joined. The caller holds mu.
+// detectStuckJoin closes r.joinStuck if a rank is waiting for another rank that exited without joining. The caller
+// must hold r.mu.
 func (r *run) checkEarly() {
 	for _, joined := range r.joined {
 		if !joined && len(r.early) > 0 && !r.told && r.reported < 0 {

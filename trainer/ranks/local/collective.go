@@ -15,12 +15,13 @@ import (
 type call struct {
 	ctx context.Context
 	collective.Op
-	vector []float32 // of an all-reduce or a broadcast
-	mine   []byte    // of an all-gather
-	all    *[][]byte // its result
+	vector []float32 // buffer to all-reduce or broadcast
+	mine   []byte    // this rank's all-gather input
+	all    *[][]byte // where to store the all-gather result
 }
 
-// startOn starts an operation on v, memory from Alloc.
+// startVectorOp queues the all-reduce or broadcast op on v, which must come from Alloc. It returns the operation's
+// sequence number.
 func (g *Group) startOn(ctx context.Context, v trainer.Floats, op collective.Op) (number uint64, err error) {
 	op.Length = uint64(v.Len())
 	if v.Len() > 0 {
@@ -43,8 +44,8 @@ func (g *Group) start(c call) (number uint64, err error) {
 	return number, err
 }
 
-// run performs a call. number is its number, for errors. An error ends the
-// group.
+// run executes the collective call c. seq is its sequence number, for error messages. Any error marks the group as
+// failed.
 func (g *Group) run(c call, number uint64) (err error) {
 	if c.Kind == collective.AllGather {
 		err = g.allGather(c, number)
@@ -56,9 +57,8 @@ func (g *Group) run(c call, number uint64) (err error) {
 	return err
 }
 
-// onVectors performs an all-reduce or a broadcast, between two rounds of the
-// barrier: ranks access each other's memory after all have arrived, and until
-// all have finished.
+// runVectorOp executes an all-reduce or a broadcast. Ranks access each other's buffers directly, so it waits at the
+// barrier both before and after the operation.
 func (g *Group) onVectors(c call, number uint64) error {
 	if err := g.wait(c.ctx, c.Op, number, false); err != nil {
 		return err
@@ -74,13 +74,13 @@ func (g *Group) onVectors(c call, number uint64) error {
 	} else if g.rank != int(c.Root) {
 		copy(c.vector, g.arenas[c.Root].At(c.Offset, c.Length))
 	}
-	// A goroutine always arrives here, so the others wait for it even if the
-	// group has failed: no rank gets its memory back while another one uses it.
-	// A process may have died.
+	// Goroutine ranks always reach this point, so wait for them even if the group has failed. That way, no rank
+	// reuses its buffer while another is accessing it. Processes cannot do this, because one of them may have died.
 	return cmp.Or(err, g.wait(c.ctx, c.Op, number, !g.processes))
 }
 
-// reducePart adds up this rank's part of the vectors of all ranks.
+// reducePart performs this rank's share of an all-reduce: it sums its assigned index range across all ranks' vectors,
+// and writes the result back to each vector.
 func (g *Group) reducePart(c call) error {
 	parts := g.size
 	if g.across != nil {
@@ -115,8 +115,8 @@ func (g *Group) reducePart(c call) error {
 	return nil
 }
 
-// allGather uses the message buffers of the barrier, in as many rounds as the
-// longest message needs.
+// allGather executes an all-gather through the barrier's fixed-size message buffers. It uses as many barrier rounds
+// as the longest message requires.
 func (g *Group) allGather(c call, number uint64) error {
 	var all [][]byte
 	for from, more := 0, true; more; from += barrier.BufferSize {
@@ -137,8 +137,8 @@ func (g *Group) allGather(c call, number uint64) error {
 	return nil
 }
 
-// checkOps returns an error if the ranks arrived at the last round with
-// different calls. All ranks return the same error.
+// checkOps returns an error if the ranks announced different operations in the last barrier round. All ranks get the
+// same error, which includes the call's sequence number seq.
 func (g *Group) checkOps(number uint64) error {
 	mismatch := g.barrier.Mismatch(g.round - 1)
 	if mismatch == "" {

@@ -11,13 +11,11 @@ import (
 
 // Config configures a group. The zero value is ready to use.
 type Config struct {
-	// Timeout limits every wait for other ranks: in Join, in a collective, and
-	// in the Close of rank 0. After it, the group fails on all ranks with a
-	// [*TimeoutError], which names the late ranks. Time in which the waiting
-	// process itself was stopped does not count.
+	// Timeout limits every wait for other ranks: in Join, in a collective, and in rank 0's Close. When it expires,
+	// the group fails on all ranks with a [*TimeoutError], which lists the late ranks. Time during which the waiting
+	// process was suspended does not count.
 	//
-	// If Timeout is 0, only their contexts limit collectives. Join waits for up
-	// to 60 s, and Close for up to 5 s.
+	// If Timeout is 0, collectives wait until their context is done, Join waits up to 60 s, and Close up to 5 s.
 	Timeout time.Duration
 }
 

@@ -31,7 +31,7 @@ func (c Config) joinProcesses(ctx context.Context, w rendezvous.World) (*Group, 
 		} else {
 			err = fmt.Errorf("local: rank %d: %w", w.Rank, err)
 			select {
-			case <-store.Failed(): // rank 0 has ended, and its memory with it
+			case <-store.Failed(): // the memory is unavailable because rank 0 has exited
 				err = store.Err()
 			case <-time.After(time.Second):
 			}
@@ -52,7 +52,7 @@ func (c Config) joinProcesses(ctx context.Context, w rendezvous.World) (*Group, 
 		}
 	})
 	if err = g.exchangePIDs(ctx); err == nil {
-		err = p.mem.CloseFile() // all ranks have mapped it
+		err = p.mem.CloseFile() // all ranks have mapped the memory by now
 	}
 	if err != nil {
 		g.Fail(err)
@@ -62,7 +62,7 @@ func (c Config) joinProcesses(ctx context.Context, w rendezvous.World) (*Group, 
 	return g, nil
 }
 
-// exchangePIDs is the first call of all ranks.
+// exchangePIDs gathers the process IDs of all ranks into g.pids. It is the group's first collective operation.
 func (g *Group) exchangePIDs(ctx context.Context) error {
 	var all [][]byte
 	mine := binary.LittleEndian.AppendUint64(nil, uint64(os.Getpid()))
@@ -78,7 +78,7 @@ func (g *Group) exchangePIDs(ctx context.Context) error {
 	return nil
 }
 
-// process is the backend of a rank that is a process.
+// processBackend implements backend for ranks that run as separate processes.
 type process struct {
 	*memory
 	store    *rendezvous.Store
@@ -86,8 +86,8 @@ type process struct {
 	watching sync.WaitGroup
 }
 
-// sendFailure sends err through the store. For a timeout, the launcher must report the
-// late rank and not this one.
+// sendFailure reports err to the other ranks through the rendezvous store. A timeout is attributed to the first late
+// rank, so that the launcher does not blame the rank that was waiting.
 func (p *process) sendFailure(err error) {
 	if late, ok := errors.AsType[*TimeoutError](err); ok {
 		p.store.FailRank(late.Ranks[0], err)

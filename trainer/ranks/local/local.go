@@ -14,55 +14,52 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/local/internal/barrier"
 )
 
-// Group is a [trainer.Group] in host memory, as one of its ranks sees it.
-// Several goroutines may use it if they start the same calls in the same order
-// on all ranks.
+// Group is one rank's handle on a [trainer.Group] in host memory. It may be used from several goroutines, provided
+// that the same calls start in the same order on all ranks.
 //
-// A call waits until all ranks have made it. The group fails if
+// A call waits until all ranks have made it. The group fails if:
 //
-//   - the context of a call ends, or [Config.Timeout] passes, before all ranks
-//     have made the call,
-//   - ranks make different calls,
-//   - a rank fails, dies, or leaves while others still need it.
+//   - a call's context is done, or [Config.Timeout] expires, before all ranks have made the call;
+//   - ranks make different calls; or
+//   - a rank fails, dies, or leaves while other ranks still need it.
 //
-// Then all current and later calls return an error with the reason, on all
-// ranks.
+// All current and later calls on all ranks then return an error that describes the cause.
 type Group struct {
 	rank, size int
 	barrier    barrier.Barrier
-	arenas     []arena.Arena // by rank
+	arenas     []arena.Arena // indexed by rank
 	backend    backend
 	timeout    time.Duration // Config.Timeout
 	processes  bool          // whether ranks are processes, which may die during a call
 	queue      *collective.Queue[call]
 
-	parts  int // arguments of ReduceAcross
+	parts  int // this field and the next are set by ReduceAcross
 	across func(ctx context.Context, part []float32) error
 
-	// These belong to the goroutine that runs calls.
-	round   uint64 // the next round of the barrier
+	// These fields are accessed only by the goroutine that is executing a call.
+	round   uint64 // number of the next barrier round
 	last    collective.Op
 	vectors [][]float32
 
-	mu       sync.Mutex // also for this rank's arena
-	left     bool       // the barrier must not be used any more
-	pids     []int      // by rank, for processes
-	closeErr error      // calls were pending when Close was called
+	mu       sync.Mutex // guards the fields below and this rank's arena
+	left     bool       // whether this rank has left, and so must no longer modify the barrier
+	pids     []int      // process IDs, indexed by rank; nil if the ranks are goroutines
+	closeErr error      // non-nil if calls were still pending when Close was called
 	sending  sync.WaitGroup
 }
 
-// backend is what differs between goroutines and processes.
+// backend abstracts the operations that depend on whether ranks are goroutines or separate processes.
 type backend interface {
-	// Wake ends the Sleep of all ranks.
+	// Wake wakes all ranks that are blocked in Sleep.
 	Wake()
-	// Wakes returns the argument for the next Sleep.
+	// WakeCount returns the value to pass to the next Sleep, so that no wake-up in between is missed.
 	Wakes() uint32
-	// Sleep returns once Wake has been called after Wakes, when ctx ends, or
-	// after d. It may also return earlier.
+	// Sleep blocks until Wake has been called since wakeCount was read, ctx is done, or d has elapsed. It may also
+	// return spuriously.
 	Sleep(ctx context.Context, wakes uint32, d time.Duration)
 	// Yield lets other ranks run on this processor.
 	Yield()
-	// sendFailure sends the reason why this rank ends to the others.
+	// sendFailure notifies the other ranks that this rank has failed with err.
 	sendFailure(err error)
 	close() error
 }
@@ -73,7 +70,7 @@ func newGroup(rank, size int, b barrier.Barrier, arenas []arena.Arena, with back
 	return g
 }
 
-// Rank returns the number of this rank, from 0.
+// Rank returns the zero-based index of this rank.
 func (g *Group) Rank() int { return g.rank }
 
 // Size returns the number of ranks.
@@ -86,9 +83,8 @@ func (g *Group) Failed() <-chan struct{} { return g.queue.Failed() }
 // the rank at fault; between processes it may be a *rendezvous.RankError.
 func (g *Group) Err() error { return g.queue.Err() }
 
-// Alloc returns n zero values, aligned to 64 bytes, for use in collectives. All
-// ranks must make the same calls of Alloc in the same order. The memory stays
-// valid after Close.
+// Alloc allocates n zeroed values, aligned to 64 bytes, for use in collectives. All ranks must make the same sequence
+// of Alloc calls. The memory stays valid after Close.
 func (g *Group) Alloc(n int) (trainer.Floats, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -117,16 +113,14 @@ func (g *Group) AllReduce(ctx context.Context, v trainer.Floats) (wait func() er
 	return func() error { return g.queue.Wait(n) }, nil
 }
 
-// ReduceAcross makes all-reduces include the groups of other machines. All groups
-// divide a vector into the same number of parts, at most one for each rank. Rank i
-// adds up part i of this group and calls sum, which replaces it by the sum over all
-// groups. Then it copies the result to the other ranks. Call ReduceAcross on all
-// ranks, before the first AllReduce.
+// ReduceAcross extends all-reduces to groups on other machines. Every group must split a vector into the same number
+// of parts, at most one per rank. Rank i sums part i within this group, calls sum to replace it with the sum over all
+// groups, and copies the result to the other local ranks. Call ReduceAcross on all ranks before the first AllReduce.
 func (g *Group) ReduceAcross(parts int, sum func(ctx context.Context, part []float32) error) {
 	g.parts, g.across = parts, sum
 }
 
-// Broadcast copies the root's v to all ranks. v is memory from Alloc.
+// Broadcast copies v from rank root to all other ranks. v must come from Alloc.
 func (g *Group) Broadcast(ctx context.Context, v trainer.Floats, root int) error {
 	if root < 0 || root >= g.size {
 		return fmt.Errorf("local: invalid broadcast root rank %d: must be between 0 and %d", root, g.size-1)
@@ -152,10 +146,9 @@ func (g *Group) AllGather(ctx context.Context, mine []byte) (all [][]byte, err e
 	return all, nil
 }
 
-// Fail ends the group because of err: calls on this rank return err, and calls
-// on the others an error that contains this rank and the text of err. A process
-// that fails must call Fail before Close; [Spawn] does it for its ranks. Fail
-// does nothing if err is nil or the group has failed before.
+// Fail aborts the group. Calls on this rank then return err, and calls on other ranks return an error that includes
+// this rank's number and err. A process that fails must call Fail before Close; [Spawn] does this for its ranks. Fail
+// does nothing if err is nil or the group has already failed.
 func (g *Group) Fail(err error) {
 	if err != nil && g.fail(err) {
 		g.Err() // marks the error as seen
@@ -163,15 +156,14 @@ func (g *Group) Fail(err error) {
 	}
 }
 
-// Close leaves the group. Other ranks that still need this one get an error.
-// Between processes, rank 0 waits until the others have left, for at most
-// Config.Timeout or 5 s. Close returns an error if
+// Close leaves the group. Other ranks that still need this one get an error. If the ranks are processes, rank 0 waits
+// up to Config.Timeout (5 s by default) for the others to leave. Close returns an error if:
 //
-//   - calls are pending,
-//   - the group has failed and no call has returned the reason,
-//   - the wait of rank 0 ends before all others have left.
+//   - calls are still pending;
+//   - the group has failed and no call has returned the cause; or
+//   - rank 0 times out waiting for the other ranks.
 //
-// A second Close does nothing.
+// Calling Close again does nothing.
 func (g *Group) Close() error {
 	pending, first := g.queue.Close()
 	if !first {
@@ -201,7 +193,7 @@ func (g *Group) Close() error {
 	return err
 }
 
-// leave tells the others that this rank will make no further calls.
+// leave notifies the other ranks that this rank will make no more collective calls.
 func (g *Group) leave() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -212,8 +204,8 @@ func (g *Group) leave() {
 	g.left = true
 }
 
-// awaitOthers blocks until all ranks have left. Rank 0 calls it, since the
-// others get their messages through it.
+// waitForDepartures blocks until all ranks have left the group, the group fails, or the timeout expires. Rank 0 calls
+// it before closing, because it relays messages between the other ranks.
 func (g *Group) awaitOthers() error {
 	timeout := cmp.Or(g.timeout, replyTimeout)
 	for waited := time.Duration(0); ; {
@@ -231,7 +223,7 @@ func (g *Group) awaitOthers() error {
 	}
 }
 
-// intact reports whether the group has not failed.
+// isHealthy reports whether the group has not failed.
 func (g *Group) intact() bool {
 	select {
 	case <-g.queue.Failed():
@@ -241,7 +233,8 @@ func (g *Group) intact() bool {
 	}
 }
 
-// fail ends the group because of err, and reports whether it was intact before.
+// fail marks the group as failed with err, and breaks the barrier to unblock the other ranks. It returns false if err
+// is nil or the group has already failed.
 func (g *Group) fail(err error) bool {
 	if !g.queue.Fail(err) {
 		return false

@@ -11,17 +11,18 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
-// memory is what the processes of a group share: the barrier, then the arena of
-// each rank.
+// sharedMemory is the memory region shared by a group's processes. It contains the barrier, followed by one arena per
+// rank.
 type memory struct {
 	barrier.Barrier
-	arenas []arena.Arena // by rank
+	arenas []arena.Arena // indexed by rank
 
 	mem  *shm.Memory
-	mine func() (from, to int) // the bytes that this rank has allocated
+	mine func() (from, to int) // returns the byte range that this rank has allocated
 }
 
-// shareMemory creates the memory on rank 0 and maps it on the others.
+// openSharedMemory creates the group's shared memory on rank 0, and maps it on the other ranks, which look it up in
+// store.
 func shareMemory(ctx context.Context, store *rendezvous.Store) (*memory, error) {
 	const key = "local/memory"
 	size, rank := store.World().Size, store.World().Rank
@@ -36,7 +37,7 @@ func shareMemory(ctx context.Context, store *rendezvous.Store) (*memory, error) 
 		}
 		return newMemory(mem, size, rank), nil
 	}
-	// Limits of the system may require smaller arenas.
+	// Resource limits may make creation fail, so retry with smaller arenas.
 	each := arena.MaxBytes
 	mem, err := shm.Create(arenasAt(size) + size*each)
 	for ; err != nil && each > 1<<20; mem, err = shm.Create(arenasAt(size) + size*each) {
@@ -51,7 +52,8 @@ func shareMemory(ctx context.Context, store *rendezvous.Store) (*memory, error) 
 	return newMemory(mem, size, rank), nil
 }
 
-// arenasAt returns the offset of the first arena, which begins at a huge page.
+// firstArenaOffset returns the byte offset of the first arena in shared memory: the barrier's size, rounded up to a
+// huge page.
 func arenasAt(size int) int { return (barrier.Size(size) + 2<<20 - 1) &^ (2<<20 - 1) }
 
 func newMemory(mem *shm.Memory, size, rank int) *memory {
@@ -68,8 +70,7 @@ func newMemory(mem *shm.Memory, size, rank int) *memory {
 	return m
 }
 
-// Sleep limits d by the deadline of ctx. It does not notice a cancellation
-// before d.
+// Sleep is like Barrier.Sleep, but does not sleep past the deadline of ctx. Canceling ctx does not interrupt it.
 func (m *memory) Sleep(ctx context.Context, wakes uint32, d time.Duration) {
 	if deadline, ok := ctx.Deadline(); ok {
 		d = max(0, min(d, time.Until(deadline)))
@@ -77,6 +78,6 @@ func (m *memory) Sleep(ctx context.Context, wakes uint32, d time.Duration) {
 	m.Barrier.Sleep(wakes, d)
 }
 
-// close unmaps the memory, except for what this rank has allocated: the program
-// may still use it.
+// close unmaps the shared memory, except for the buffers allocated by this rank, which the program may still be
+// using.
 func (m *memory) close() error { return m.mem.Close(m.mine()) }

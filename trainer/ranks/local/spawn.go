@@ -63,16 +63,15 @@ func (r *Ranks) Wait() error {
 // Done returns a channel that is closed when all ranks have ended.
 func (r *Ranks) Done() <-chan struct{} { return r.done }
 
-// Stop ends the contexts and collectives of all ranks with cause, or with
-// context.Canceled if cause is nil. It returns at once, and does nothing if a
-// rank has failed before.
+// Stop cancels the contexts and collectives of all ranks with cause, or with context.Canceled if cause is nil. It
+// returns immediately, and does nothing if a rank has already failed.
 func (r *Ranks) Stop(cause error) {
 	if r.shared != nil {
 		r.shared.stop(cmp.Or(cause, context.Canceled))
 	}
 }
 
-// rankError is the error of another rank.
+// rankError wraps an error with the rank on which it occurred.
 type rankError struct {
 	rank int
 	err  error
@@ -84,14 +83,14 @@ func (e *rankError) Error() string {
 
 func (e *rankError) Unwrap() error { return e.err }
 
-// sharedState is what the ranks of a group share if they are goroutines.
+// sharedState holds the state shared by all ranks of a group when they run as goroutines.
 type sharedState struct {
 	groups  []*Group
 	timeout time.Duration
-	wakes   []chan struct{} // by rank
+	wakes   []chan struct{} // wake-up channels, indexed by rank
 	cancel  context.CancelCauseFunc
 	stopped sync.Once
-	cause   error // of the first stop
+	cause   error // error passed to the first call to stop
 }
 
 func newSharedState(size int, timeout time.Duration) *sharedState {
@@ -110,7 +109,8 @@ func newSharedState(size int, timeout time.Duration) *sharedState {
 	return s
 }
 
-// run runs f on a rank and closes its group.
+// runRank calls f for the rank g and then closes g. If f returns an error, panics or calls runtime.Goexit, all ranks
+// are stopped.
 func (s *sharedState) run(ctx context.Context, g *Group, f func(context.Context, *Group) error) {
 	err := errors.New("the function passed to Spawn exited without returning because it called runtime.Goexit " +
 		"(for example, through t.Fatal in a test)")
@@ -131,7 +131,8 @@ func (s *sharedState) run(ctx context.Context, g *Group, f func(context.Context,
 	err = f(ctx, g)
 }
 
-// stop ends all ranks because of cause. Only the first call has an effect.
+// stop cancels the ranks' context and, if cause is not nil, makes their collective calls fail with it. Only the first
+// call has an effect.
 func (s *sharedState) stop(cause error) {
 	s.stopped.Do(func() {
 		s.cause = cause
@@ -142,7 +143,7 @@ func (s *sharedState) stop(cause error) {
 	})
 }
 
-// goroutine is the backend of a rank that is a goroutine.
+// goroutineBackend implements backend for ranks that run as goroutines in one process.
 type goroutine struct {
 	*sharedState
 	rank int
@@ -152,12 +153,12 @@ func (r goroutine) Wake() {
 	for _, wake := range r.wakes {
 		select {
 		case wake <- struct{}{}:
-		default: // the rank has not noticed the last one yet
+		default: // a wake-up is already pending
 		}
 	}
 }
 
-func (r goroutine) Wakes() uint32 { return 0 } // the channel remembers a Wake
+func (r goroutine) Wakes() uint32 { return 0 } // not needed: the channel buffers a pending wake-up
 
 func (r goroutine) Sleep(ctx context.Context, _ uint32, d time.Duration) {
 	var expired <-chan time.Time
@@ -175,7 +176,7 @@ func (r goroutine) Yield() { runtime.Gosched() }
 
 func (r goroutine) sendFailure(err error) {
 	if late, ok := errors.AsType[*TimeoutError](err); ok {
-		r.stop(late) // it names the late ranks itself
+		r.stop(late) // the error already identifies the late ranks
 	} else {
 		r.stop(&rankError{r.rank, err})
 	}

@@ -19,11 +19,11 @@ type TimeoutError struct {
 	Call  string        // the call that timed out, such as "all-gather of 8 bytes (call 3)"
 	After time.Duration // Config.Timeout
 
-	pids string // of Ranks
+	pids string // process IDs of the late ranks, formatted for the message
 }
 
-// Error returns a text such as "local: all-gather of 8 bytes (call 3): rank 1
-// has not arrived within 30s (pid 4711); …".
+// Error returns a message such as "local: all-gather of 8 bytes (call 3): rank 1 has not arrived within 30s (pid
+// 4711); …".
 func (e *TimeoutError) Error() string {
 	return fmt.Sprintf("local: %s: %s not arrived within %v%s; "+
 		"a rank may be suspended or hung, or the timeout may be too short",
@@ -34,19 +34,18 @@ func (e *TimeoutError) Error() string {
 func (e *TimeoutError) Unwrap() error { return context.DeadlineExceeded }
 
 const (
-	// maxSleep limits a sleep. After it a rank checks its timeout.
+	// maxSleep is the longest that a waiting rank sleeps before it checks for a timeout.
 	maxSleep = 50 * time.Millisecond
-	// sendTimeout limits how long a rank sends an error to the others before it
-	// returns that error.
+	// sendTimeout is how long a rank waits for its error to reach the other ranks before returning it to the caller.
 	sendTimeout = 4 * maxSleep
-	// replyTimeout limits the wait for the reason of a failure, and for the other
-	// ranks in Close, if Config.Timeout doesn't.
+	// replyTimeout is the longest that a rank waits to learn the cause of a failure. It is also the default for how
+	// long Close waits for the other ranks.
 	replyTimeout = 5 * time.Second
 )
 
-// wait arrives at the next round of the barrier and returns once it is
-// complete. With force it returns no error: the round completes even if the
-// group has failed.
+// waitAtBarrier announces op at the barrier and blocks until all ranks have arrived. seq is the call's sequence
+// number, for error messages. If force is set, it keeps waiting even if the group has failed, and never returns an
+// error.
 func (g *Group) wait(ctx context.Context, op collective.Op, number uint64, force bool) error {
 	round := g.round
 	g.barrier.Arrive(g.rank, round, op)
@@ -82,9 +81,8 @@ func (g *Group) wait(ctx context.Context, op collective.Op, number uint64, force
 	}
 }
 
-// spin waits for a round without sleeping, for about as long as it takes to
-// wake a thread: usually the others arrive soon. It yields in between, so that
-// it takes no time from ranks on the same processor.
+// spin busy-waits for the given barrier round, because the other ranks usually arrive soon. It gives up after roughly
+// the time needed to wake a sleeping thread, and yields regularly so that it does not starve ranks on the same CPU.
 func (g *Group) spin(round uint64) {
 	const yields, checks = 100, 3000 // 100 to 150 µs on an idle processor
 	for range yields {
@@ -97,17 +95,15 @@ func (g *Group) spin(round uint64) {
 	}
 }
 
-// sleep waits for a Wake for at most d, and returns for how long it slept. If
-// that is much more than maxSleep, the process was stopped, which doesn't
-// count.
+// sleep blocks until the rank is woken, for at most d or maxSleep, and returns the elapsed time. The result is capped
+// at 2*maxSleep, so that time during which the process was suspended does not count toward timeouts.
 func (g *Group) sleep(ctx context.Context, wakes uint32, d time.Duration) time.Duration {
 	began := time.Now()
 	g.backend.Sleep(ctx, wakes, min(d, maxSleep))
 	return min(time.Since(began), 2*maxSleep)
 }
 
-// failAndSend ends the group because of err, sends err to the others and
-// returns it.
+// failAndNotify marks the group as failed and, if err is its first error, notifies the other ranks. It returns err.
 func (g *Group) failAndSend(err error) error {
 	if g.fail(err) {
 		g.sending.Add(1)
@@ -119,8 +115,8 @@ func (g *Group) failAndSend(err error) error {
 	return err
 }
 
-// withSendTimeout runs f and returns after sendTimeout at the latest: f waits for rank 0,
-// which may be stopped.
+// withSendTimeout runs f in a goroutine and waits at most sendTimeout for it. It is used for calls that wait for rank
+// 0, which may be suspended.
 func withSendTimeout(f func()) {
 	done := make(chan struct{})
 	go func() {
@@ -133,10 +129,11 @@ func withSendTimeout(f func()) {
 	}
 }
 
-// reason returns why the barrier is broken.
+// brokenBarrierError determines why the barrier was broken, and returns the error to report for op, whose sequence
+// number is seq.
 func (g *Group) reason(op collective.Op, number uint64) error {
 	if err := g.timeoutError(); err != nil {
-		return g.failAndSend(err) // the rank that found it may have ended
+		return g.failAndSend(err) // the rank that detected the timeout may have exited
 	}
 	if err := g.Err(); err != nil {
 		return err
@@ -145,7 +142,7 @@ func (g *Group) reason(op collective.Op, number uint64) error {
 		return fmt.Errorf("local: cannot complete collective operation %v (call %d): %s left the group%s",
 			op, number, collective.RanksHave(left), g.pidsOf(left))
 	}
-	// The reason arrives by another way than the barrier's state.
+	// The cause is sent separately from the barrier's state, so it may not have arrived yet.
 	timeout := replyTimeout
 	if g.timeout > 0 {
 		timeout = min(g.timeout, replyTimeout)
@@ -160,8 +157,8 @@ func (g *Group) reason(op collective.Op, number uint64) error {
 	}
 }
 
-// timeoutError returns the error of all ranks if one of them has waited longer
-// than Config.Timeout, and nil otherwise.
+// timeoutError returns a timeout error if any rank aborted the barrier because Config.Timeout expired, and nil
+// otherwise.
 func (g *Group) timeoutError() error {
 	missing, op, r := g.barrier.Aborted()
 	if missing == nil || r.Timeout == 0 {
@@ -174,8 +171,8 @@ func (g *Group) timeoutError() error {
 	return err
 }
 
-// pidsOf returns a text such as " (pid 4711)" or " (pids 4711, 4713)", and ""
-// for goroutines.
+// formatPIDs formats the process IDs of ranks as a message suffix, such as " (pid 4711)" or " (pids 4711, 4713)". It
+// returns "" if the ranks are goroutines.
 func (g *Group) pidsOf(ranks []int) string {
 	g.mu.Lock()
 	defer g.mu.Unlock()

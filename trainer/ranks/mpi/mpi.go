@@ -27,37 +27,34 @@ import (
 
 // Config configures a group. The zero value is ready to use.
 type Config struct {
-	// Timeout limits every wait for other ranks: in Join, in a collective, and in
-	// Close. With 0, Join waits up to 60 s, Close up to 5 s, and a collective
-	// until its context ends.
+	// Timeout limits every wait for other ranks: in Join, in a collective, and in Close. If it is 0, Join waits up to
+	// 60 s, Close waits up to 5 s, and a collective waits until its context is done.
 	Timeout time.Duration
 }
 
-// Group is a trainer.Group in host memory. Its methods may be called from
-// several goroutines, if calls begin in the same order on all ranks.
+// Group implements trainer.Group for buffers in host memory. Its methods may be called from several goroutines,
+// provided that calls start in the same order on all ranks.
 type Group struct {
 	cfg      Config
 	ranks    *agreement.Group
-	machines [][]int      // the ranks of each machine
-	at       location     // of this rank
-	local    *local.Group // the ranks of this machine
-	lane     *comm.Comm   // see connect
-	world    *comm.Comm   // all ranks, for all-gathers; nil on one machine
-	started  bool         // whether this group has started MPI
+	machines [][]int      // global ranks, grouped by machine
+	at       location     // this rank's position in machines
+	local    *local.Group // shared-memory group for the ranks on this machine
+	lane     *comm.Comm   // connects ranks with the same local rank; see connect
+	world    *comm.Comm   // connects all ranks, for all-gathers; nil on a single machine
+	started  bool         // whether this group initialized MPI
 
 	closeOnce sync.Once
 }
 
-// location is the placement of a rank: its machine, and its number among the ranks there.
+// location identifies a rank by the index of its machine and its local rank on that machine.
 type location struct{ machine, number int }
 
-// Join joins the group of the ranks that w describes. It returns when all ranks
-// have joined, or when ctx has ended. If a rank fails, it calls Fail before
-// Close.
+// Join joins the process group described by w. It returns when all ranks have joined or ctx is done. A rank that
+// fails must call Fail before Close.
 //
-// If the ranks are on several machines, Join starts MPI, unless it runs already,
-// and Close ends it. MPI starts only once in a process: after Close, Join returns
-// an error.
+// If the ranks are on several machines and MPI is not initialized yet, Join initializes it and Close finalizes it.
+// MPI can be initialized only once per process, so a later Join returns an error.
 func (c Config) Join(ctx context.Context, w rendezvous.World) (*Group, error) {
 	wait := cmp.Or(c.Timeout, time.Minute)
 	ctx, cancel := context.WithTimeoutCause(ctx, wait, fmt.Errorf("mpi: not all ranks joined within %v: %w",
@@ -72,7 +69,7 @@ func (c Config) Join(ctx context.Context, w rendezvous.World) (*Group, error) {
 	defer done()
 	if err := g.join(ctx, w); err != nil {
 		g.Fail(err)
-		err = g.Err() // if another rank has failed before, its error
+		err = g.Err() // this is another rank's error if that rank failed first
 		g.Close()
 		return nil, err
 	}
@@ -88,13 +85,12 @@ func (g *Group) join(ctx context.Context, w rendezvous.World) error {
 		Machine   string
 		LocalRank int
 	}
-	all, err := trainer.Gather(ctx, g.ranks, address{machine(), w.LocalRank}) // call 0, before those of the user
+	all, err := trainer.Gather(ctx, g.ranks, address{machine(), w.LocalRank}) // this is call 0; the user's calls start at 1
 	if err != nil {
 		return err
 	}
-	// Containers on one machine, and machines that a test simulates, look like one
-	// machine on which some local ranks occur twice: the second ones are another
-	// machine.
+	// Containers on one machine, and machines simulated by a test, look like a single machine with duplicate local
+	// ranks. Treat each repetition of a local rank as belonging to a separate machine.
 	type key struct {
 		machine string
 		again   int
@@ -124,8 +120,7 @@ func (g *Group) join(ctx context.Context, w rendezvous.World) error {
 	return nil
 }
 
-// machine identifies the machine. Ranks that return the same text can share
-// memory.
+// machineID returns a string that identifies this host and PID namespace. Ranks with the same ID can share memory.
 func machine() string {
 	host, _ := os.Hostname()
 	boot, _ := os.ReadFile("/proc/sys/kernel/random/boot_id")
@@ -133,18 +128,17 @@ func machine() string {
 	return fmt.Sprintf("%s %s %s", host, boot, processes)
 }
 
-// lanes returns the number of parts into which an all-reduce is divided: the
-// smallest number of ranks on a machine.
+// numPartitions returns the number of pieces into which an all-reduce splits a vector. It equals the smallest number
+// of ranks on any machine.
 func (g *Group) lanes() int {
 	return len(slices.MinFunc(g.machines, func(a, b []int) int { return len(a) - len(b) }))
 }
 
-// connect starts MPI. It returns when all ranks have called it. A lane connects
-// the ranks that have the same number on their machines. Each lane adds up one
-// part of a vector.
+// connect initializes MPI and creates the communicators, blocking until all ranks have called it. Ranks with the same
+// local rank share a cross-machine communicator, which all-reduces one partition of each vector.
 func (g *Group) connect(ctx context.Context) error {
 	ended := make(chan error, 1)
-	go func() { // it hangs if a rank doesn't come
+	go func() { // these MPI calls hang if a rank never makes them
 		ended <- func() (err error) {
 			if g.started, err = comm.Init(); err != nil {
 				return err
@@ -175,7 +169,7 @@ func (g *Group) connect(ctx context.Context) error {
 	}
 }
 
-// share joins the group of the ranks on this machine.
+// joinLocalGroup joins the shared-memory group formed by the ranks on this machine.
 func (g *Group) share(ctx context.Context) (err error) {
 	size := len(g.machines[g.at.machine])
 	w := rendezvous.World{Rank: g.at.number, Size: size, LocalRank: g.at.number, LocalSize: size}
@@ -209,7 +203,7 @@ func (g *Group) share(ctx context.Context) (err error) {
 	return err
 }
 
-// duplicate returns a further file descriptor of l.
+// dupListenerFD returns a duplicate of l's file descriptor.
 func duplicate(l *net.TCPListener) (fd int, err error) {
 	raw, err := l.SyscallConn()
 	if err != nil {
@@ -226,24 +220,20 @@ func (g *Group) Rank() int { return g.ranks.Rank() }
 // Size returns the number of ranks.
 func (g *Group) Size() int { return g.ranks.Size() }
 
-// Failed returns a channel that is closed when the group fails. Err is the
-// reason.
+// Failed returns a channel that is closed when the group fails. Err then returns the cause.
 func (g *Group) Failed() <-chan struct{} { return g.ranks.Failed() }
 
-// Err returns why the group has failed, or nil.
+// Err returns the cause of the group's failure, or nil if it has not failed.
 func (g *Group) Err() error { return g.ranks.Err() }
 
-// Alloc returns n zeros, aligned to 64 bytes, for use in collectives. All ranks
-// must make the same calls of Alloc; collectives check that. The memory stays
-// valid after Close.
+// Alloc allocates n zeroed values, aligned to 64 bytes, for use in collectives. All ranks must make the same sequence
+// of Alloc calls, which collective operations verify. The memory stays valid after Close.
 func (g *Group) Alloc(n int) (trainer.Floats, error) { return g.ranks.Alloc(n, g.local.Alloc) }
 
-// AllReduce starts to replace v, which is memory from Alloc, by its sum over all
-// ranks. The function wait does the work. v belongs to the group until it
-// returns. If the group has failed, MPI may write to v even later.
+// AllReduce starts replacing v with its sum over all ranks. The wait function does the work. v must come from Alloc,
+// and must not be used until wait returns. If the group fails, MPI may write to v even after that.
 //
-// The sums of each machine are added up in an order that MPI chooses. All ranks
-// get the same bits.
+// MPI chooses the order in which the per-machine sums are added, but the result is bitwise identical on all ranks.
 func (g *Group) AllReduce(ctx context.Context, v trainer.Floats) (wait func() error, err error) {
 	return g.begin(ctx, collective.Op{Kind: collective.AllReduce}, v, func(ctx context.Context) error {
 		wait, err := g.local.AllReduce(ctx, v)
@@ -254,7 +244,7 @@ func (g *Group) AllReduce(ctx context.Context, v trainer.Floats) (wait func() er
 	})
 }
 
-// Broadcast copies the root's v to all ranks. v is memory from Alloc.
+// Broadcast copies v from rank root to all other ranks. v must come from Alloc.
 func (g *Group) Broadcast(ctx context.Context, v trainer.Floats, root int) error {
 	if err := g.ranks.CheckRoot(root); err != nil {
 		return err
@@ -282,14 +272,14 @@ func (g *Group) Broadcast(ctx context.Context, v trainer.Floats, root int) error
 	return wait()
 }
 
-// AllGather returns the bytes that each rank passed, by rank. Their lengths may
-// differ. The caller owns the result. If the lengths are equal, and add up to more than
-// 1 KiB, MPI moves the data. Otherwise it goes through rank 0.
+// AllGather returns the data passed by every rank, indexed by rank. The lengths may differ. The caller owns the
+// result. If the lengths are equal and total more than 1 KiB, MPI transfers the data. Otherwise rank 0 relays it.
 func (g *Group) AllGather(ctx context.Context, mine []byte) (all [][]byte, err error) {
 	return g.ranks.AllGather(ctx, mine)
 }
 
-// gather performs an all-gather of equal lengths; see agreement.Group.Gather.
+// gather all-gathers c.Data, which has the same length on every rank, and returns the data concatenated in rank
+// order. It implements agreement.Group.Gather.
 func (g *Group) gather(c *agreement.Call, number uint64) (joined []byte, err error) {
 	err = g.supervise(c.Op, number, func(ctx context.Context) error {
 		if g.world == nil {
@@ -304,7 +294,8 @@ func (g *Group) gather(c *agreement.Call, number uint64) (joined []byte, err err
 	return joined, err
 }
 
-// begin starts a call. perform runs when all ranks have made it.
+// startCollective starts the operation op on v, and returns a function that waits for it. perform does the actual
+// work, and is called once all ranks have started the same operation.
 func (g *Group) begin(ctx context.Context, op collective.Op, v trainer.Floats, perform func(context.Context) error) (wait func() error, err error) {
 	op.Length = uint64(v.Len())
 	if op.Offset, err = g.ranks.Offset(v); err != nil {
@@ -319,7 +310,8 @@ func (g *Group) begin(ctx context.Context, op collective.Op, v trainer.Floats, p
 	return func() error { return g.ranks.Wait(n) }, nil
 }
 
-// supervise performs a call that all ranks have made, within the timeout. An error ends the group.
+// runWithTimeout calls perform to execute op, subject to Config.Timeout. All ranks must have started op. seq is its
+// sequence number, for error messages. Any error aborts the group.
 func (g *Group) supervise(op collective.Op, number uint64, perform func(context.Context) error) error {
 	if !g.ranks.Intact() {
 		return g.ranks.Err()
@@ -339,12 +331,12 @@ func (g *Group) supervise(op collective.Op, number uint64, perform func(context.
 	return err
 }
 
-// grace is how long a call may still take when the group fails. It may succeed,
-// if all ranks take part in it.
+// abortGracePeriod is how long an in-flight collective operation may keep running after the group has failed. It can
+// still succeed if all ranks are taking part.
 const grace = 200 * time.Millisecond
 
-// outlast returns a context that ends soon after the group has failed, or at
-// once if a rank has died: mpirun kills the others soon.
+// withCancelOnFailure derives a context from ctx that is canceled once the group has failed and abortGracePeriod has
+// passed. If a rank has died, it is canceled immediately, because mpirun will soon kill the remaining ranks.
 func (g *Group) outlast(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	stop := context.AfterFunc(g.ranks.Alive(), func() {
@@ -360,8 +352,8 @@ func (g *Group) outlast(ctx context.Context) (context.Context, context.CancelFun
 	return ctx, func() { stop(); cancel() }
 }
 
-// blame ends the group because of err, the error of a call, and returns the
-// reason. If a rank has died, that is the reason for errors of the others.
+// failWithRootCause aborts the group after a collective operation has failed with err, and returns the group's error.
+// Unless err is a timeout, it first waits to learn whether a rank has died, and reports that instead.
 func (g *Group) blame(err error) error {
 	if !errors.Is(err, context.DeadlineExceeded) && g.Size() > 1 {
 		err = g.ranks.Reason(err)

@@ -10,11 +10,11 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous/internal/wire"
 )
 
-// agentKey returns the key for the address of rank 0. It is another one for each
-// restart, so that ranks don't read the address of the attempt before.
+// agentKey returns the key under which rank 0's address is stored in the torchrun agent's TCPStore. The key changes
+// with each restart, so that ranks never read a stale address.
 func (w World) agentKey() string { return "shardfeed/" + w.Job }
 
-// tellAgent stores the address of rank 0.
+// publishToAgent writes info, which contains rank 0's address and secret, to the torchrun agent's TCPStore.
 func (s *Store) tellAgent(ctx context.Context, own addrfile.File) error {
 	text, err := json.Marshal(own)
 	if err == nil {
@@ -27,8 +27,8 @@ func (s *Store) tellAgent(ctx context.Context, own addrfile.File) error {
 	return nil
 }
 
-// dialAgent tries once to connect to the address that rank 0 has stored. If it
-// makes sense to try again, the error is retry.
+// dialAgent looks up rank 0's address in the torchrun agent's TCPStore, makes one attempt to connect, and returns
+// rank 0's handshake reply. A transient failure is returned in retryErr, and a permanent one in err.
 func (s *Store) dialAgent(ctx context.Context) (first wire.Message, retry, err error) {
 	text, err := tcpstore.Get(ctx, s.world.Agent, s.world.agentKey())
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous/internal/wire"
 )
 
-// rankVariables are the variables with which torchrun describes a rank.
+// rankVariables lists the main environment variables that torchrun sets for each rank.
 var rankVariables = []string{"RANK", "WORLD_SIZE", "LOCAL_RANK", "LOCAL_WORLD_SIZE", "MASTER_ADDR", "MASTER_PORT"}
 
 // FromEnv returns the World that environment variables describe. It takes the
@@ -20,18 +20,18 @@ var rankVariables = []string{"RANK", "WORLD_SIZE", "LOCAL_RANK", "LOCAL_WORLD_SI
 // contradict each other:
 //
 //	RANK                  torchrun, shardfeed launch, and others like them
-//	OMPI_COMM_WORLD_RANK  mpirun of OpenMPI
-//	PMI_RANK              mpirun of MPICH and Intel MPI
+//	OMPI_COMM_WORLD_RANK  OpenMPI's mpirun
+//	PMI_RANK              mpirun from MPICH or Intel MPI
 //	SLURM_PROCID          srun
-//	PET_NODE_RANK         a pod of Kubeflow with a single rank
-//	JOB_COMPLETION_INDEX  an indexed job of Kubernetes; set WORLD_SIZE, MASTER_ADDR and MASTER_PORT
+//	PET_NODE_RANK         a Kubeflow pod with a single rank
+//	JOB_COMPLETION_INDEX  a Kubernetes indexed job; set WORLD_SIZE, MASTER_ADDR and MASTER_PORT
 //
 // If none is set, or the launcher has started a single process, this process is
 // the only rank. Empty variables count as not set. The error contains every
 // variable that is missing or wrong.
 //
-// These variables are torchrun's
-// (https://docs.pytorch.org/docs/stable/elastic/run.html) and ours:
+// FromEnv reads the following variables, defined by torchrun
+// (https://docs.pytorch.org/docs/stable/elastic/run.html) and by shardfeed:
 //
 //	RANK, WORLD_SIZE              required
 //	MASTER_ADDR, MASTER_PORT      the address of rank 0; required if WORLD_SIZE > 1
@@ -46,7 +46,7 @@ var rankVariables = []string{"RANK", "WORLD_SIZE", "LOCAL_RANK", "LOCAL_WORLD_SI
 // If TORCHELASTIC_USE_AGENT_STORE is True, torchrun itself listens on
 // MASTER_PORT, and the ranks connect with World.Agent.
 //
-// After mpirun and srun, ranks on one machine connect by World.Job. Between
+// Under mpirun and srun, ranks on one machine connect using World.Job. With several
 // machines, rank 0 is on the first machine of the Slurm job, unless MASTER_ADDR
 // names another. If neither is known, World.Addr is "", and Join fails.
 //
@@ -54,8 +54,8 @@ var rankVariables = []string{"RANK", "WORLD_SIZE", "LOCAL_RANK", "LOCAL_WORLD_SI
 // program. FromEnv uses it if LOCAL_RANK is not set.
 func FromEnv() (World, error) { return own(parseEnv(os.Getenv, os.Args[1:])) }
 
-// own prevents programs that this process starts from inheriting its
-// descriptors. It also names the job of MPICH, whose variables don't.
+// finalizeWorld marks w's inherited file descriptors close-on-exec. For a single-machine MPICH job, whose environment
+// contains no job name, it also derives w.Job from the launcher's PID. err is passed through unchanged.
 func own(w World, err error) (World, error) {
 	wire.CloseOnExec(w.ListenFD)
 	wire.CloseOnExec(w.ReportFD)
@@ -67,7 +67,7 @@ func own(w World, err error) (World, error) {
 	return w, err
 }
 
-// parseEnv implements FromEnv. args are the arguments of the program.
+// parseEnv implements FromEnv. args contains the program's command-line arguments.
 func parseEnv(getenv func(string) string, args []string) (World, error) {
 	v := newVariables(getenv)
 	w := World{Size: 1, LocalSize: 1}
@@ -85,15 +85,17 @@ func parseEnv(getenv func(string) string, args []string) (World, error) {
 	return w, nil
 }
 
-// variables reads torchrun's variables and collects errors.
+// envParser reads the environment variables that describe a rank, and collects validation errors. Variables are
+// always looked up by their torchrun names, even under a different launcher.
 type variables struct {
 	launcher *launcher
 	get      func(name string) string
-	name     func(name string) string // of the variable that get reads
+	name     func(name string) string // maps a torchrun variable name to the name that get actually reads
 	wrong    []string
 }
 
-// missing returns the name of a variable that should be set.
+// expectedName returns the current launcher's name for the given torchrun variable, for use in a "not set" error
+// message.
 func (v *variables) missing(name string) string {
 	if v.launcher != nil {
 		return cmp.Or(v.launcher.names[name], name)
@@ -105,8 +107,8 @@ func (v *variables) complain(format string, args ...any) {
 	v.wrong = append(v.wrong, fmt.Sprintf(format, args...))
 }
 
-// world reads a World. It calls address to set how it reaches rank 0, if there
-// are several ranks.
+// parseWorld builds a World from the environment and the command-line arguments args. Unless the world size is 1, it
+// calls setAddress to fill in rank 0's address.
 func (v *variables) world(args []string, address func(*World)) World {
 	argument := v.localRankArgument(args)
 	w := World{Token: v.get("SHARDFEED_TOKEN")}
@@ -146,13 +148,14 @@ func (v *variables) world(args []string, address func(*World)) World {
 }
 
 const (
-	unknown  = -1      // the value of a variable that is missing or wrong
-	required = -2      // as a default: there is none
-	maxRanks = 1 << 20 // limits the memory that a mistyped WORLD_SIZE costs
+	unknown  = -1      // returned for a variable that is missing or invalid
+	required = -2      // passed as the default value of a variable that must be set
+	maxRanks = 1 << 20 // limits the memory allocated for a mistyped WORLD_SIZE
 )
 
-// number returns the value of a variable, which must be from low to high, or
-// def if it is not set.
+// parseInt returns the integer value of the named variable, or defaultValue if it is unset. It records an error and
+// returns invalidValue if the value is not an integer in [low, high], or if the variable is unset and defaultValue is
+// noDefault.
 func (v *variables) number(name string, def, low, high int) int {
 	text := v.get(name)
 	if text == "" && def != required {
@@ -175,7 +178,8 @@ func (v *variables) number(name string, def, low, high int) int {
 	return unknown
 }
 
-// localRankArgument returns the value of the argument --local-rank, or unknown.
+// parseLocalRankFlag returns the value of the --local-rank flag in args, or invalidValue if the flag is absent or
+// malformed.
 func (v *variables) localRankArgument(args []string) int {
 	for i, arg := range args {
 		if arg == "--" {
@@ -197,14 +201,15 @@ func (v *variables) localRankArgument(args []string) int {
 	return unknown
 }
 
-// checkLocalRank compares the argument --local-rank with the local rank.
+// checkLocalRank records an error if flagValue, the value of the --local-rank flag, differs from localRank. Negative
+// values mean unknown, and are ignored.
 func (v *variables) checkLocalRank(argument, localRank int) {
 	if argument >= 0 && localRank >= 0 && argument != localRank {
 		v.complain("argument --local-rank=%d does not match LOCAL_RANK=%q", argument, v.get("LOCAL_RANK"))
 	}
 }
 
-// loopback reports whether an address is a loopback address.
+// isLoopback reports whether the host in addr (host:port) is localhost or a loopback IP address.
 func loopback(addr string) bool {
 	host, _, _ := net.SplitHostPort(addr)
 	return host == "localhost" || net.ParseIP(host).IsLoopback()

@@ -14,8 +14,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous/internal/wire"
 )
 
-// host returns the host at which the other ranks reach rank 0, if they don't
-// know it.
+// advertisedHost returns the host that rank 0 publishes for the other ranks to connect to, when they discover its
+// address through a file or the torchrun agent.
 func (w World) host() string {
 	if w.LocalSize == 0 || w.LocalSize == w.Size {
 		return "127.0.0.1"
@@ -26,13 +26,13 @@ func (w World) host() string {
 	return hostname()
 }
 
-// jobFile returns the path of a file that only the ranks of a job on this
-// machine use.
+// jobFile returns the path of the temporary rendezvous file for the named single-machine job.
 func jobFile(job string) string {
 	return filepath.Join(os.TempDir(), fmt.Sprintf("shardfeed-%d-%s", os.Getuid(), url.PathEscape(job)))
 }
 
-// checkFile returns an error if rank 0 must not replace the file.
+// checkFile returns an error if rank 0 must not overwrite w.File, because it is unreadable, is not a rendezvous file,
+// or belongs to a run that is still alive.
 func (w World) checkFile(ctx context.Context) error {
 	old, err := addrfile.Read(w.File)
 	switch {
@@ -45,7 +45,7 @@ func (w World) checkFile(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, replyTime)
 	defer cancel()
-	// Rank 0 of the other run never accepts a second rank 0, but it answers.
+	// Probe the run that wrote the file. If it is alive, it replies by rejecting us as a duplicate rank 0.
 	l, answer, err := wire.Dial(ctx, old.Addr, w.hello(), wire.Secrets{Run: old.Secret, Token: w.Token})
 	if err != nil {
 		return nil
@@ -58,8 +58,8 @@ func (w World) checkFile(ctx context.Context) error {
 		"use a separate file for each run and a unique rank for each process", w.File, old, old.Addr)
 }
 
-// writeFile writes the file of rank 0 and watches it until Close: if two runs
-// start at the same time, both may write it.
+// writeFile writes info, which contains rank 0's address, to the rendezvous file. Two runs that start at the same
+// time may both write the file, so a goroutine watches it and fails this run if it is replaced.
 func (s *Store) writeFile(ctx context.Context, own addrfile.File) error {
 	if err := own.Write(s.world.File); err != nil {
 		return fmt.Errorf("rendezvous: rank 0 cannot write the rendezvous file: %w; "+
@@ -77,13 +77,13 @@ func (s *Store) writeFile(ctx context.Context, own addrfile.File) error {
 	s.removeFile = func() {
 		cancel()
 		<-done
-		own.Remove(s.world.File) // after an error, the next run finds it stale
+		own.Remove(s.world.File) // if this fails, the next run detects that the file is stale
 	}
 	return nil
 }
 
-// dialFile tries once to connect to the address in the file. If it makes sense
-// to try again, the error is retry.
+// dialFile reads rank 0's address from the rendezvous file, makes one attempt to connect, and returns rank 0's
+// handshake reply. A transient failure is returned in retryErr, and a permanent one in err.
 func (s *Store) dialFile(ctx context.Context) (first wire.Message, retry, err error) {
 	n, err := addrfile.Read(s.world.File)
 	switch {
@@ -93,8 +93,8 @@ func (s *Store) dialFile(ctx context.Context) (first wire.Message, retry, err er
 	case err != nil:
 		return first, err, nil
 	}
-	// Give up only if the file is replaced: rank 0 may read the hello late, and
-	// would then think that this rank has died.
+	// Abandon the attempt early only if the file is replaced. Otherwise, a slow rank 0 could read our hello message
+	// from a closed connection and conclude that this rank has died.
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go func() {

@@ -1,12 +1,12 @@
-// Package rendezvous connects the ranks of a run, as torch.distributed's TCPStore does, and tells
-// them if one dies. Most programs need only [FromEnv], and pass its [World] to the Join of package
-// local, nccl or mpi.
+// Package rendezvous connects the ranks of a run, as torch.distributed's TCPStore does, and notifies them if a rank
+// dies. Most programs only call [FromEnv], and pass the resulting [World] to the Join function in package local, nccl
+// or mpi.
 //
-// FromEnv reads torchrun's environment variables, which say what rank this process is. [Join] waits
-// until all ranks have connected. It returns a [Store], in which they share small values by key.
+// FromEnv determines this process's rank from torchrun's environment variables. [Join] waits until all ranks have
+// connected, and returns a [Store] in which they can share small values by key.
 //
-// Rank 0 serves the others, each over one connection. If a connection ends
-// without Close, that rank has died, and rank 0 tells the others at once.
+// Rank 0 runs a server, to which each rank keeps one connection. If a connection drops without Close, that rank is
+// considered dead, and rank 0 notifies the other ranks immediately.
 package rendezvous
 
 import (
@@ -25,21 +25,20 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous/internal/wire"
 )
 
-// World describes this process among the ranks, and how to reach rank 0.
+// World describes this process's place in a distributed run, and how to reach rank 0.
 type World struct {
-	// Rank counts from 0 to Size-1 over all machines, LocalRank from 0 to
-	// LocalSize-1 on this one.
+	// Rank ranges from 0 to Size-1 across all machines. LocalRank ranges from 0 to LocalSize-1 on this machine.
 	Rank, Size, LocalRank, LocalSize int
 	// Addr is the host:port of rank 0. It is optional if Size is 1, or if File, Agent or
 	// Job is set, in which case rank 0 chooses a port.
 	Addr string
 	// File is a path that all ranks can see. Rank 0 writes its address there.
 	File string
-	// Agent is host:port of a TCPStore of PyTorch, such as torchrun's, where
-	// rank 0 stores its address under Job. Its host is the machine of rank 0.
+	// Agent is the host:port of a PyTorch TCPStore, such as torchrun's, in which rank 0 publishes its address under a
+	// key derived from Job. It must run on rank 0's machine.
 	Agent string
-	// Job is a name that no other run has at the same time. Ranks of another Job
-	// can't join. If all ranks are on one machine, it is enough to find rank 0.
+	// Job is a name that is unique among concurrent runs. Ranks with a different Job cannot join. If all ranks are on
+	// one machine, they can find rank 0 by Job alone.
 	Job string
 	// Token is a secret that must be the same on all ranks. Rank 0 rejects
 	// ranks that have a different token.
@@ -47,18 +46,17 @@ type World struct {
 	// ListenFD is a file descriptor of an open listener for Addr, which rank 0
 	// inherits from the launcher. If it is 0, rank 0 opens the port itself.
 	ListenFD int
-	// ReportFD is a file descriptor to which ranks write lines for the
-	// launcher, if it is not 0: "join 2" and "joined 2" when rank 2 begins and
-	// ends its Join, and "failed 1" when rank 1 has failed.
+	// ReportFD, if not 0, is a file descriptor to which ranks write status lines for the launcher: "join 2" and
+	// "joined 2" when rank 2 starts and completes Join, and "failed 1" when rank 1 has failed.
 	ReportFD int
 
 	joined *Store // set by Store.Handover
 }
 
 const (
-	joinTimeout = 60 * time.Second      // of Join if ctx has no deadline
-	replyTime   = time.Second           // for the reply to a rank's last message
-	retryPause  = 20 * time.Millisecond // between attempts to connect
+	joinTimeout = 60 * time.Second      // timeout for Join if its context has no deadline
+	replyTime   = time.Second           // how long to wait for rank 0 to reply to a rank's final message
+	retryPause  = 20 * time.Millisecond // delay between connection attempts
 )
 
 // Join connects this rank to rank 0 and returns once all ranks have joined.
@@ -124,12 +122,12 @@ func Join(ctx context.Context, w World) (*Store, error) {
 	s.link.Close()
 	<-s.ended
 	if s.server != nil {
-		s.shut() // ignores a further error
+		s.shut() // ignore its error in favor of err
 	}
 	return nil, err
 }
 
-// hello returns the first message of a rank.
+// helloMessage returns the handshake message with which this rank identifies itself to rank 0.
 func (w World) hello() wire.Message {
 	return wire.Message{Kind: "hello", Version: wire.Version, Size: w.Size, Rank: w.Rank, Host: hostname(), PID: os.Getpid()}
 }
@@ -139,8 +137,8 @@ func hostname() string {
 	return cmp.Or(host, "unknown host")
 }
 
-// wait waits until all ranks have joined. When ctx ends, it tells rank 0, which
-// ends the run, and waits for the reply.
+// waitForAllRanks waits until all ranks have joined. If ctx is done first, it asks rank 0 to fail the run, and waits
+// briefly for the reply. timeoutText describes the timeout in error messages, as in "within 30s".
 func (s *Store) wait(ctx context.Context, waited string) error {
 	select {
 	case <-s.started:
@@ -166,7 +164,8 @@ func (s *Store) wait(ctx context.Context, waited string) error {
 	}
 }
 
-// serve starts the server on rank 0 and connects rank 0 to it.
+// serve starts the rendezvous server on rank 0, connects to it in-process, and returns the handshake reply. The
+// unused parameter gives it the same signature as dial.
 func (s *Store) serve(ctx context.Context, _ string) (first wire.Message, err error) {
 	var own addrfile.File
 	if s.world.Size > 1 && s.world.File != "" {
@@ -190,8 +189,8 @@ func (s *Store) serve(ctx context.Context, _ string) (first wire.Message, err er
 	return first, err
 }
 
-// listen accepts the other ranks. If they don't know its address, it writes it to
-// the file or the agent.
+// listen starts accepting connections from the other ranks. If info contains a secret, it listens on a free port, and
+// publishes info with that address to the rendezvous file or the torchrun agent.
 func (s *Store) listen(ctx context.Context, own addrfile.File) error {
 	if own.Secret != "" {
 		s.world.Addr = net.JoinHostPort(s.world.host(), "0")
@@ -217,12 +216,13 @@ func (s *Store) listen(ctx context.Context, own addrfile.File) error {
 	return s.writeFile(ctx, own)
 }
 
-// listen returns the listener of rank 0, which it may have inherited.
+// listen returns rank 0's listening socket. It uses the inherited w.ListenFD if that is set, and otherwise opens the
+// port in w.Addr.
 func (w World) listen() (net.Listener, error) {
 	if w.ListenFD > 0 {
 		wire.CloseOnExec(w.ListenFD)
 		f := os.NewFile(uintptr(w.ListenFD), "listener")
-		defer f.Close() // the listener has a copy
+		defer f.Close() // net.FileListener duplicates the descriptor
 		l, err := net.FileListener(f)
 		if err != nil {
 			return nil, fmt.Errorf("rendezvous: file descriptor %d is not a listening socket: %w; "+
@@ -243,7 +243,8 @@ func (w World) listen() (net.Listener, error) {
 	return l, nil
 }
 
-// dial tries to connect to rank 0 until ctx ends.
+// dial connects to rank 0, retrying until ctx is done, and returns the handshake reply. timeoutText describes the
+// timeout in error messages, as in "within 30s".
 func (s *Store) dial(ctx context.Context, waited string) (first wire.Message, err error) {
 	dialOnce, zero := s.dialAddr, "rank 0 at "+s.world.Addr
 	advice := "check that rank 0 is running, and that MASTER_ADDR and MASTER_PORT, or the URL, are the same on all ranks"
@@ -276,8 +277,7 @@ func (s *Store) dial(ctx context.Context, waited string) (first wire.Message, er
 		if errors.Is(retry, wire.ErrSilent) || errors.Is(retry, syscall.ECONNRESET) {
 			droppedBy = s.world.Addr
 		}
-		// If the deadline has ended this attempt, the error of the one before
-		// says more.
+		// If the deadline cut this attempt short, the previous attempt's error is more informative.
 		timeout, ok := errors.AsType[net.Error](retry)
 		cut := ctx.Err() != nil || ok && timeout.Timeout()
 		if cause == nil || !cut || time.Since(began) > replyTime/2 {
@@ -298,8 +298,8 @@ func (s *Store) dial(ctx context.Context, waited string) (first wire.Message, er
 	return first, fmt.Errorf("rendezvous: rank %d could not connect to %s %s: %w; %s", s.world.Rank, zero, waited, cause, advice)
 }
 
-// dialAddr tries once to connect to Addr. If it makes sense to try again, the
-// error is retry.
+// dialAddr makes one attempt to connect to rank 0 at World.Addr, and returns the handshake reply. A transient failure
+// is returned in retryErr, and a permanent one in err.
 func (s *Store) dialAddr(ctx context.Context) (first wire.Message, retry, err error) {
 	s.secrets = wire.Secrets{Run: s.world.Job, Token: s.world.Token}
 	s.link, first, retry = wire.Dial(ctx, s.world.Addr, s.world.hello(), s.secrets)
@@ -311,7 +311,7 @@ func (s *Store) dialAddr(ctx context.Context) (first wire.Message, retry, err er
 	return first, retry, s.rejected(first)
 }
 
-// rejected returns an error if rank 0 has rejected this rank.
+// checkRejection closes the connection and returns an error if rank 0's handshake reply rejects this rank.
 func (s *Store) rejected(first wire.Message) error {
 	if first.Kind != "refused" && first.Kind != "stranger" {
 		return nil

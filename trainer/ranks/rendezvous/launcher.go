@@ -10,11 +10,11 @@ import (
 	"strings"
 )
 
-// launcher is a program other than torchrun that starts ranks.
+// launcher describes the environment variables set by a job launcher other than torchrun, such as mpirun or srun.
 type launcher struct {
-	// names are its names for torchrun's variables.
+	// names maps torchrun's variable names to this launcher's equivalents.
 	names map[string]string
-	// pods is true if each rank has a pod of its own.
+	// hasPodPerRank is true if each rank runs in a separate Kubernetes pod.
 	pods bool
 }
 
@@ -27,7 +27,7 @@ var (
 		"RANK": "MV2_COMM_WORLD_RANK", "WORLD_SIZE": "MV2_COMM_WORLD_SIZE",
 		"LOCAL_RANK": "MV2_COMM_WORLD_LOCAL_RANK", "LOCAL_WORLD_SIZE": "MV2_COMM_WORLD_LOCAL_SIZE",
 	}}
-	hydra = &launcher{names: map[string]string{ // of MPICH and Intel MPI
+	hydra = &launcher{names: map[string]string{ // the process manager used by MPICH and Intel MPI
 		"RANK": "PMI_RANK", "WORLD_SIZE": "PMI_SIZE",
 		"LOCAL_RANK": "MPI_LOCALRANKID", "LOCAL_WORLD_SIZE": "MPI_LOCALNRANKS",
 	}}
@@ -43,14 +43,14 @@ var (
 	indexed = &launcher{pods: true, names: map[string]string{"RANK": "JOB_COMPLETION_INDEX"}}
 )
 
-// findLauncher returns the launcher that has started this process. It returns
-// nil for torchrun, and if there is none.
+// findLauncher detects from the environment which launcher started this process. It returns nil if the process was
+// started by torchrun or without a launcher.
 func findLauncher(getenv func(string) string) *launcher {
 	set := func(name string) bool { return getenv(name) != "" }
-	step := set("SLURM_STEP_ID") && set("SLURM_STEP_NUM_TASKS") // not set in the script of sbatch
+	step := set("SLURM_STEP_ID") && set("SLURM_STEP_NUM_TASKS") // set by srun, but not in an sbatch script
 	switch {
 	case set("PET_NODE_RANK") && set("PET_NNODES") && !set("LOCAL_RANK") && !set("TORCHELASTIC_RUN_ID"):
-		return kubeflow // a PyTorchJob also sets RANK, to the number of the pod
+		return kubeflow // a PyTorchJob also sets RANK, but to the pod's index
 	case set("RANK"):
 		return nil
 	// MPI may run inside a Slurm job.
@@ -64,17 +64,16 @@ func findLauncher(getenv func(string) string) *launcher {
 		return slurm
 	case set("PMIX_RANK"):
 		return pmix
-	// Each pod of an indexed job may also be a run of its own. But the first one
-	// alone must not begin a run that others want to join.
+	// The pods of a Kubernetes indexed job may be independent runs. However, pod 0 must not run alone if WORLD_SIZE
+	// shows that other pods will try to join it.
 	case set("JOB_COMPLETION_INDEX") && (getenv("JOB_COMPLETION_INDEX") != "0" || set("WORLD_SIZE")):
 		return indexed
 	}
 	return nil
 }
 
-// newVariables returns torchrun's variables, translated from those of the
-// launcher. It complains if the variables of two launchers contradict each
-// other.
+// newEnvParser returns a parser that translates torchrun's variable names to those of the detected launcher. It
+// records an error if variables from different launchers conflict.
 func newVariables(getenv func(string) string) variables {
 	l := findLauncher(getenv)
 	v := variables{launcher: l}
@@ -120,9 +119,8 @@ func newVariables(getenv func(string) string) variables {
 	return v
 }
 
-// compareRanks complains if RANK contradicts the rank of mpirun or srun. They
-// may differ if a launcher has set RANK, since each of their processes may be a
-// launcher.
+// checkRankConflict records an error if RANK conflicts with the rank assigned by mpirun or srun. It skips the check
+// if RANK was set by a nested launcher such as torchrun, because the two may then legitimately differ.
 func (v *variables) compareRanks() {
 	rank, size := v.get("RANK"), v.get("WORLD_SIZE")
 	if rank == "" || v.get("TORCHELASTIC_RUN_ID") != "" {
@@ -143,9 +141,8 @@ func (v *variables) compareRanks() {
 	}
 }
 
-// RankVariable returns the variable from which [FromEnv] takes the rank, with
-// its value, such as "SLURM_PROCID=1". It returns "" if no launcher has made
-// this process a rank.
+// RankVariable returns the name and value of the environment variable from which [FromEnv] reads the rank, such as
+// "SLURM_PROCID=1". It returns "" if this process was not started as a rank by a launcher.
 func RankVariable() string { return rankVariable(os.Getenv) }
 
 func rankVariable(getenv func(string) string) string {
@@ -156,11 +153,10 @@ func rankVariable(getenv func(string) string) string {
 	return v.name("RANK") + "=" + v.get("RANK")
 }
 
-// alone reports whether a launcher other than torchrun has started only this
-// process.
+// isSingleProcess reports whether a launcher other than torchrun started this process with a world size of 1.
 func (v *variables) alone() bool { return v.launcher != nil && v.get("WORLD_SIZE") == "1" }
 
-// address sets how w reaches rank 0.
+// parseAddress determines from the environment how to reach rank 0, and sets w.Addr, w.Agent and w.Job accordingly.
 func (v *variables) address(w *World) {
 	if addr := v.get("SHARDFEED_ADDR"); addr != "" {
 		host, port, err := net.SplitHostPort(addr)
@@ -204,9 +200,8 @@ func (v *variables) address(w *World) {
 	}
 }
 
-// portOf returns a port for a job, so that jobs on one machine rarely have the
-// same. It is below those that systems give to outgoing connections. Without a
-// job it is torchrun's default.
+// defaultPort derives a port from a hash of the job name, so that jobs on the same machine rarely collide. The port
+// is below the ephemeral range. If job is empty, it returns torchrun's default port.
 func portOf(job string) int {
 	if job == "" {
 		return 29500
@@ -216,8 +211,7 @@ func portOf(job string) int {
 	return 15000 + int(h.Sum32()%17000)
 }
 
-// firstHost returns the first host of a list of Slurm, such as n01 of
-// "n[01-03,07],m1".
+// firstHost returns the first host in a Slurm node list. For example, it returns "n01" for "n[01-03,07],m1".
 func firstHost(list string) string {
 	var host strings.Builder
 	for list != "" && list[0] != ',' {
@@ -235,8 +229,8 @@ func firstHost(list string) string {
 	return host.String()
 }
 
-// tasksOf returns the number of tasks on a node from a list of Slurm: "2(x3),1"
-// stands for 2, 2, 2, 1. It returns "" if the list doesn't have the node.
+// tasksOnNode returns the task count for the given node index from a Slurm tasks-per-node list, in which "2(x3),1"
+// stands for 2, 2, 2, 1. It returns "" if the list has no entry for the node.
 func tasksOf(list, node string) string {
 	left, err := strconv.Atoi(node)
 	if err != nil {

@@ -15,28 +15,28 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous/internal/wire"
 )
 
-// Store connects the ranks of a run. They share values by key, and learn if one
-// of them fails. Several goroutines may use a Store.
+// Store is a key-value store shared by the ranks of a run. It also notifies them if a rank fails. It is safe for
+// concurrent use.
 type Store struct {
 	world      World
 	secrets    wire.Secrets
-	link       *wire.Link     // to rank 0
-	server     *server.Server // on rank 0
-	removeFile func()         // on rank 0, if World.File is set
+	link       *wire.Link     // connection to rank 0
+	server     *server.Server // nil except on rank 0
+	removeFile func()         // removes the rendezvous file; nil unless this rank wrote one
 
-	started chan struct{} // closed once all have joined
-	failed  chan struct{} // closed with failure
+	started chan struct{} // closed once all ranks have joined
+	failed  chan struct{} // closed once failure is set
 	ended   chan struct{} // closed once receive has returned
 
 	mu      sync.Mutex
-	zero    RankError // identifies rank 0
+	zero    RankError // error to report if the connection to rank 0 is lost
 	failure *RankError
 	closing bool
-	pass    string // proves to rank 0 that a further connection is of this rank
+	pass    string // authenticates this rank's additional connections to rank 0
 	gets    uint64
-	waiting map[uint64]*get // by number
+	waiting map[uint64]*get // unanswered Get calls, by request ID
 
-	replyTime atomic.Int64 // how long to wait for rank 0, a time.Duration
+	replyTime atomic.Int64 // how long to wait for a reply from rank 0, as a time.Duration
 	closeOnce sync.Once
 	closeErr  error
 }
@@ -47,7 +47,7 @@ func newStore(w World) *Store {
 	return s
 }
 
-// get is a running call of Get.
+// pendingGet is a Get call that is waiting for its value.
 type get struct {
 	key   string
 	done  chan struct{}
@@ -57,14 +57,14 @@ type get struct {
 // RankError describes the first rank that failed. All ranks receive it.
 type RankError struct {
 	Rank int
-	Host string // the machine of the rank
+	Host string // host name of the rank's machine
 	PID  int
 	// Words is the text of the error that the rank passed to Fail. It is "" if
 	// the rank died.
 	Words string
 }
 
-// Error returns a text such as "rank 1 (node7, pid 4711) failed: disk full".
+// Error returns a message such as "rank 1 (node7, pid 4711) failed: disk full".
 func (e *RankError) Error() string {
 	if e.Words == "" {
 		return fmt.Sprintf("rank %d (%s, pid %d) died or exited without calling Close: connection lost", e.Rank, e.Host, e.PID)
@@ -72,12 +72,12 @@ func (e *RankError) Error() string {
 	return fmt.Sprintf("rank %d (%s, pid %d) failed: %s", e.Rank, e.Host, e.PID, e.Words)
 }
 
-// rankError returns the rank that a message describes.
+// newRankError builds a RankError from the rank, host, PID and error text in m.
 func rankError(m wire.Message) RankError {
 	return RankError{Rank: m.Rank, Host: m.Host, PID: m.PID, Words: m.Words}
 }
 
-// receive handles messages from rank 0 until the connection ends.
+// receive handles m, and then all further messages from rank 0 until the connection is closed.
 func (s *Store) receive(m wire.Message) {
 	defer close(s.ended)
 	for err := error(nil); err == nil; m, err = wire.Read(s.link, wire.MaxMessage) {
@@ -104,7 +104,7 @@ func (s *Store) handle(m wire.Message) {
 	case "failed":
 		s.fail(rankError(m), m.Late)
 	case "value":
-		// The value answers get m.ID and all gets of the key before it.
+		// The value satisfies request m.ID and all earlier requests for the same key.
 		for id, a := range s.waiting {
 			if a.key == m.Key && id <= m.ID {
 				a.value = slices.Clone(m.Value)
@@ -115,8 +115,8 @@ func (s *Store) handle(m wire.Message) {
 	}
 }
 
-// fail records the first failure and reports the rank at fault to the launcher:
-// late-1, or the rank of failure if late is 0. The caller holds mu.
+// fail records failure if it is the first one, and reports the rank at fault to the launcher. culprit is that rank
+// plus one, or 0 to blame failure.Rank. The caller must hold s.mu.
 func (s *Store) fail(failure RankError, late int) {
 	if s.failure == nil {
 		s.failure = &failure
@@ -128,7 +128,7 @@ func (s *Store) fail(failure RankError, late int) {
 	}
 }
 
-// report writes a line to ReportFD.
+// report sends the launcher a status line, such as "joined 2", through w.ReportFD.
 func (w World) report(what string, rank int) { wire.Report(w.ReportFD, fmt.Sprintln(what, rank)) }
 
 // World returns the World that was passed to Join, with the Addr that Join
@@ -158,8 +158,8 @@ func (s *Store) Err() error {
 	return s.failure
 }
 
-// Set sets the value of a key for all ranks. The key is UTF-8 of at most 1 KiB,
-// the value at most 1 MiB. Set returns once the value is sent.
+// Set sets the value of a key for all ranks. The key must be valid UTF-8 and at most 1 KiB long, and the value at
+// most 1 MiB. Set returns once the value has been sent.
 func (s *Store) Set(ctx context.Context, key string, value []byte) error {
 	if len(value) > wire.MaxValue {
 		return fmt.Errorf("rendezvous: the value for key %q is too large (%d bytes, limit %d); "+
@@ -169,7 +169,7 @@ func (s *Store) Set(ctx context.Context, key string, value []byte) error {
 		return err
 	}
 	if err := s.link.Send(wire.Message{Kind: "set", Key: key, Value: value}); err != nil {
-		<-s.ended // then usable knows the reason
+		<-s.ended // wait until the cause has been recorded
 		return s.usable(ctx, key)
 	}
 	return nil
@@ -193,7 +193,7 @@ func (s *Store) Get(ctx context.Context, key string) ([]byte, error) {
 		defer s.mu.Unlock()
 		delete(s.waiting, id)
 	}()
-	s.link.Send(wire.Message{Kind: "get", ID: id, Key: key}) // if it fails, ended is closed
+	s.link.Send(wire.Message{Kind: "get", ID: id, Key: key}) // a failed send closes s.disconnected
 	select {
 	case <-a.done:
 		return a.value, nil
@@ -230,7 +230,7 @@ func (s *Store) Connect(ctx context.Context) (net.Conn, error) {
 		err = errors.New(answer.Words)
 	}
 	select {
-	case <-s.failed: // which may be why rank 0 has hung up
+	case <-s.failed: // a rank's failure may be why rank 0 closed the connection
 		return nil, s.Err()
 	case <-time.After(replyTime):
 	}
@@ -247,7 +247,7 @@ func (s *Store) Accept(ctx context.Context) (rank int, c net.Conn, err error) {
 	return l.Rank, l.Conn, err
 }
 
-// usable returns an error if the store or the key cannot be used.
+// checkRequest returns an error if a rank has failed, the store is closed, key is invalid or ctx is done.
 func (s *Store) usable(ctx context.Context, key string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -265,22 +265,22 @@ func (s *Store) usable(ctx context.Context, key string) error {
 	return nil
 }
 
-// Fail ends the run because of err: all ranks get a *[RankError] with this rank
-// and the text of err. It returns once rank 0 has answered, or after a second.
-// It does nothing if err is nil or a rank has failed before. The caller must
-// still call Close.
+// Fail aborts the run: all ranks receive a *[RankError] that contains this rank and err's message. It returns once
+// rank 0 has replied, or after one second. It does nothing if err is nil or a rank has already failed. The caller
+// must still call Close.
 func (s *Store) Fail(err error) { s.tell(err, 0) }
 
 // FailRank is like Fail, but blames a different rank, for example one that
 // doesn't answer. The launcher then reports that rank as the one that failed.
 func (s *Store) FailRank(rank int, err error) { s.tell(err, rank+1) }
 
-// tell implements Fail, with late = 0, and FailRank, with late = rank+1.
+// sendFailure reports err to rank 0 and waits briefly for confirmation. culprit is the rank at fault plus one, or 0
+// to blame the calling rank.
 func (s *Store) tell(err error, late int) {
 	if err == nil || s.usable(context.Background(), "") != nil {
 		return
 	}
-	if late > 0 { // now, since rank 0 may be stuck and not pass it on
+	if late > 0 { // notify the launcher directly, because rank 0 may be stuck and never relay the failure
 		s.world.report("failed", late-1)
 	}
 	s.link.Send(wire.Message{Kind: "fail", Words: wire.ErrorText(err.Error()), Late: late})
@@ -315,8 +315,8 @@ func (s *Store) Close() error {
 	return s.closeErr
 }
 
-// shut stops the server on rank 0. It removes the file first: while the file
-// exists, the server must answer, or another run would think the file is stale.
+// shutDownServer waits for the ranks to leave and stops rank 0's server. It removes the rendezvous file first,
+// because another run would consider the file stale if the server no longer responded.
 func (s *Store) shut() error {
 	err := s.server.Wait()
 	if s.removeFile != nil {

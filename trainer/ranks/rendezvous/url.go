@@ -31,7 +31,7 @@ import (
 // [Join]. Its name may contain percent-encoded bytes.
 func FromURL(url string) (World, error) { return own(parseURL(url, os.Getenv, os.Args[1:])) }
 
-// parseURL implements FromURL. args are the arguments of the program.
+// parseURL implements FromURL. args contains the program's command-line arguments.
 func parseURL(url string, getenv func(string) string, args []string) (World, error) {
 	if url == "" || url == "env://" {
 		return parseEnv(getenv, args)
@@ -56,7 +56,7 @@ func parseURL(url string, getenv func(string) string, args []string) (World, err
 		v.query(query)
 		w = v.world(args, func(w *World) { w.Addr = addr })
 		if !sameAddr(addr, getenv("SHARDFEED_ADDR")) {
-			w.ListenFD = 0 // the inherited listener has another address
+			w.ListenFD = 0 // the inherited listener is bound to a different address
 		}
 	case scheme == "file":
 		file := v.file(place)
@@ -77,7 +77,8 @@ func parseURL(url string, getenv func(string) string, args []string) (World, err
 	return w, nil
 }
 
-// query makes get return the values in the query of a URL, if there are any.
+// applyQuery parses the rank and world_size parameters in a URL query string, and makes v.get return them as RANK and
+// WORLD_SIZE. It records an error if they conflict with the environment.
 func (v *variables) query(text string) {
 	keys := map[string]string{"rank": "RANK", "world_size": "WORLD_SIZE"}
 	query, err := url.ParseQuery(text)
@@ -101,7 +102,8 @@ func (v *variables) query(text string) {
 	v.get = func(name string) string { return cmp.Or(given[name], env(name)) }
 }
 
-// hostPort returns the address in a tcp:// URL, or "" if it is wrong.
+// parseHostPort returns the host:port in location, the text between "tcp://" and the query in a URL. If it is
+// invalid, parseHostPort records an error and returns "".
 func (v *variables) hostPort(place string) string {
 	place, err := url.PathUnescape(place)
 	if err != nil {
@@ -124,7 +126,8 @@ func (v *variables) hostPort(place string) string {
 	return ""
 }
 
-// file returns the path in a file:// URL, or "" if it is wrong.
+// parseFilePath returns the file path in location, the text between "file://" and the query in a URL. If it is
+// invalid, parseFilePath records an error and returns "".
 func (v *variables) file(place string) string {
 	path, err := url.PathUnescape(place)
 	switch {
@@ -139,14 +142,14 @@ func (v *variables) file(place string) string {
 		v.complain("URL path %q is not a valid file name", path)
 	default:
 		if runtime.GOOS == "windows" {
-			path = strings.TrimPrefix(path, "/") // of /C:/run7
+			path = strings.TrimPrefix(path, "/") // turns /C:/run7 into C:/run7
 		}
 		return filepath.Clean(filepath.FromSlash(path))
 	}
 	return ""
 }
 
-// sameAddr reports whether two addresses are equal.
+// sameAddr reports whether two host:port addresses are equal, treating all loopback hosts as equivalent.
 func sameAddr(a, b string) bool {
 	_, portA, _ := net.SplitHostPort(a)
 	_, portB, _ := net.SplitHostPort(b)

@@ -13,21 +13,21 @@ import (
 	"github.com/shardfeed/shardfeed/pinned/cuda"
 )
 
-// blas is cuBLAS on one GPU.
+// blas holds the cuBLAS library and its handle for one GPU.
 type blas struct {
-	library *nvidia.Library // nil without cuBLAS
+	library *nvidia.Library // nil if cuBLAS is unavailable
 	handle  uintptr
 
-	// cuBLAS gets pointers to these.
+	// These fields are passed to cuBLAS by pointer.
 	one, zero float32
 	version   int32
 }
 
-// blasFunctions lists what the library must have.
+// blasFunctions lists the symbols that the cuBLAS library must export.
 var blasFunctions = []string{"cublasCreate_v2", "cublasDestroy_v2", "cublasSetStream_v2", "cublasGetVersion_v2", "cublasSgemm_v2", "cublasGetStatusString"}
 
-// open prepares the first cuBLAS that starts for the stream of compute. If there is none, or
-// SHARDFEED_CUBLAS is "none", the gemm kernel does the same, slower.
+// open loads the first cuBLAS library that initializes successfully, and binds it to t's compute stream. If there is
+// none, or SHARDFEED_CUBLAS is "none", matrix multiplication falls back to the slower gemm kernel.
 func (b *blas) open(t *cuda.Thread) error {
 	given := os.Getenv("SHARDFEED_CUBLAS")
 	if given == "none" {
@@ -59,7 +59,8 @@ func (b *blas) open(t *cuda.Thread) error {
 	return nil
 }
 
-// start creates the handle. The caller closes b, also after an error.
+// createHandle creates the cuBLAS handle and binds it to t's compute stream. The caller must close b, even if an
+// error is returned.
 func (b *blas) start(t *cuda.Thread) error {
 	if err := b.call("cublasCreate_v2", uintptr(unsafe.Pointer(&b.handle))); err != nil {
 		b.library = nil // there is no handle to destroy
@@ -90,7 +91,7 @@ func (b *blas) call(name string, args ...uintptr) error {
 	return fmt.Errorf("kernels: %s: %s (%d)", strings.TrimSuffix(name, "_v2"), b.library.Text("cublasGetStatusString", uintptr(status)), status)
 }
 
-// BLAS names what multiplies matrices: "cuBLAS 12.4" or "a plain kernel".
+// BLAS returns the name of the matrix multiplication implementation, such as "cuBLAS 12.4" or "a plain kernel".
 func (s *Set) BLAS() string {
 	if s.blas.library == nil {
 		return "a plain kernel"
@@ -98,25 +99,24 @@ func (s *Set) BLAS() string {
 	return fmt.Sprintf("cuBLAS %d.%d", s.blas.version/10000, s.blas.version/100%100)
 }
 
-// NT queues c = a·bᵀ on the stream of compute. c is m×n, a is m×k and b is n×k.
-// All are row-major float32 matrices, given by address. TF32 isn't used.
+// NT queues c = a·bᵀ on the compute stream. a, b and c are the GPU addresses of row-major float32 matrices: c is m×n,
+// a is m×k and b is n×k. TF32 is not used.
 func (s *Set) NT(t *cuda.Thread, c, a, b uintptr, m, n, k int) error {
 	return s.multiply(t, c, a, b, m, n, k, 0, 1, 0)
 }
 
-// NN queues c = a·b, as NT does. b is k×n.
+// NN is like NT, but queues c = a·b, where b is k×n.
 func (s *Set) NN(t *cuda.Thread, c, a, b uintptr, m, n, k int) error {
 	return s.multiply(t, c, a, b, m, n, k, 0, 0, 0)
 }
 
-// TN queues c += aᵀ·b, as NT does. a is k×m and b is k×n.
+// TN is like NT, but queues c += aᵀ·b, where a is k×m and b is k×n.
 func (s *Set) TN(t *cuda.Thread, c, a, b uintptr, m, n, k int) error {
 	return s.multiply(t, c, a, b, m, n, k, 1, 0, 1)
 }
 
-// multiply transposes a if ta is 1, and b if tb is 1. If accumulate is 1, it
-// adds the product to c. cuBLAS is column-major, so it sees each matrix
-// transposed, and computes cᵀ = op(b)ᵀ·op(a)ᵀ.
+// multiply queues c = op(a)·op(b), where op transposes a if transA is 1, and b if transB is 1. If accumulate is 1,
+// the product is added to c instead. Because cuBLAS is column-major, it is asked to compute cᵀ = op(b)ᵀ·op(a)ᵀ.
 func (s *Set) multiply(t *cuda.Thread, c, a, b uintptr, m, n, k, ta, tb, accumulate int) error {
 	l := &s.blas
 	if l.library == nil || m == 0 || n == 0 || k == 0 {

@@ -8,21 +8,20 @@ import (
 	"github.com/shardfeed/shardfeed/pinned/cuda"
 )
 
-// Set is the kernels, loaded on one GPU.
+// Set holds the CUDA kernels that are loaded on one GPU.
 type Set struct {
 	module  *cuda.Module
 	kernels map[string]kernel
-	args    []uint64 // scratch memory
+	args    []uint64 // argument buffer, reused between launches
 	blas    blas
 }
 
 type kernel struct {
 	*cuda.Kernel
-	types []string // of the parameters
+	types []string // PTX types of the kernel's parameters
 }
 
-// Load loads the kernels, and cuBLAS if it is installed. The caller unloads
-// them.
+// Load loads the kernels, and also cuBLAS if it is installed. The caller must call Unload.
 func Load(t *cuda.Thread) (s *Set, err error) {
 	s = &Set{kernels: map[string]kernel{}}
 	defer func() {
@@ -43,8 +42,7 @@ func Load(t *cuda.Thread) (s *Set, err error) {
 	return s, s.blas.open(t)
 }
 
-// Unload frees the kernels. They must have ended. If it fails, it may be called
-// again.
+// Unload frees the kernels, none of which may still be running. If it fails, it may be called again.
 func (s *Set) Unload(t *cuda.Thread) error {
 	if err := s.blas.close(); err != nil || s.module == nil {
 		return err
@@ -56,26 +54,26 @@ func (s *Set) Unload(t *cuda.Thread) error {
 	return err
 }
 
-// Threads of a block. Blocks of a two-dimensional kernel have columns and rows.
+// CUDA thread block dimensions: blockSize for one-dimensional kernels, and blockColumns×blockRows for two-dimensional
+// kernels.
 const (
 	blockSize    = 256
 	blockColumns = 32
 	blockRows    = 8
 )
 
-// maxGridY is CUDA's limit of blocks in Y. The limit in X is 2^31-1, which no
-// argument of a kernel exceeds.
+// maxGridY is CUDA's limit on the number of blocks in a grid's Y dimension. The limit for X is 2^31-1, which no
+// kernel argument can exceed.
 const maxGridY = 65535
 
-// Launch queues a one-dimensional kernel on n threads. args are its parameters
-// without the last one, which is n: uintptr for an address, int, float32 or
-// float64.
+// Launch queues the named one-dimensional kernel with n threads. The kernel receives args followed by n. Each
+// argument must be a uintptr (a GPU address), int, float32 or float64.
 func (s *Set) Launch(t *cuda.Thread, stream cuda.Stream, name string, n int, args ...any) error {
 	return s.launch(t, stream, name, cuda.Dim{X: blocks(n, blockSize)}, cuda.Dim{X: blockSize}, append(args, n))
 }
 
-// Launch2 queues a two-dimensional kernel. args are its parameters without the
-// last two, columns and rows.
+// Launch2 queues the named two-dimensional kernel with columns×rows threads. The kernel receives args followed by
+// columns and rows.
 func (s *Set) Launch2(t *cuda.Thread, stream cuda.Stream, name string, columns, rows int, args ...any) error {
 	y := blocks(rows, blockRows)
 	z := max(1, blocks(y, maxGridY))

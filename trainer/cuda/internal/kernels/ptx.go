@@ -1,6 +1,5 @@
-// Package kernels has the trainer's functions that run on a GPU: their source,
-// kernels.cu, and what the compiler made of it, kernels.ptx. cuBLAS multiplies
-// matrices if it is installed.
+// Package kernels loads and launches the trainer's CUDA kernels. Their source is in kernels.cu, and the compiled PTX
+// is embedded from kernels.ptx. Matrix multiplication uses cuBLAS if it is installed.
 package kernels
 
 import (
@@ -12,7 +11,7 @@ import (
 //go:embed kernels.ptx
 var ptx []byte
 
-// Capability is the lowest compute capability that runs the kernels: 70 is 7.0.
+// Capability is the minimum compute capability that the kernels require, encoded as 10*major + minor.
 const Capability = 70
 
 var (
@@ -20,8 +19,8 @@ var (
 	parameter = lazy.Regexp(`\.param \.(\w+)`)
 )
 
-// signatures returns the types of each kernel's parameters, as PTX names them:
-// u64, u32, f32 or f64.
+// parseSignatures parses the embedded PTX and returns a map from each kernel's name to its parameter types (u64, u32,
+// f32 or f64).
 func signatures() map[string][]string {
 	found := map[string][]string{}
 	for _, e := range entry().FindAllSubmatch(ptx, -1) {

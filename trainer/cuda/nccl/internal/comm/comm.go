@@ -1,5 +1,5 @@
-// Package comm calls the few functions of NCCL that a group needs. It loads the
-// library at run time and needs no header of it.
+// Package comm wraps the subset of the NCCL API that package nccl needs. It loads the library at run time, so
+// building it requires no NCCL headers.
 package comm
 
 import (
@@ -15,52 +15,53 @@ import (
 	"github.com/shardfeed/shardfeed/pinned/cuda"
 )
 
-// Error is a failed call of NCCL.
+// Error describes a failed NCCL call.
 type Error struct {
 	Call string // the name of the function
 	Code int    // an ncclResult_t
-	Text string // NCCL's text for it
+	Text string // NCCL's error message
 }
 
-// Error returns a text like "nccl: ncclAllReduce: unhandled cuda error (1)".
+// Error returns a message such as "nccl: ncclAllReduce: unhandled cuda error (1)".
 func (e *Error) Error() string { return fmt.Sprintf("nccl: %s: %s (%d)", e.Call, e.Text, e.Code) }
 
-// Comm is one rank's communicator. It doesn't block, so Abort can always be
-// called. Call Queue in cuda.Device.Do, since it needs the GPU's context.
+// Comm is one rank's NCCL communicator. It is non-blocking, so Abort can be called at any time. Queue needs the GPU's
+// CUDA context, so it must be called inside cuda.Device.Do.
 type Comm struct {
-	mu sync.Mutex // NCCL forbids to abort during another call
-	p  uintptr    // the ncclComm_t; 0 when it is gone
+	mu sync.Mutex // serializes calls, because NCCL forbids aborting during another call
+	p  uintptr    // the ncclComm_t; 0 after Abort or Close
 
-	// created is where NCCL stores the handle. It may write there until the communicator is gone.
+	// handleOut is the output parameter in which NCCL stores the handle. NCCL may write to it until the communicator
+	// is destroyed.
 	created *uintptr
 
-	// side is the rank's GPU, opened a second time for a thread with its context.
-	// On a thread without one, NCCL would open GPU 0. The first Device's thread
-	// won't do: it may be stuck behind the collective that Abort must end.
+	// controlDevice is the rank's GPU, opened a second time to get a separate thread with its CUDA context. On a
+	// thread without a context, NCCL would open GPU 0. The main Device's thread is unsuitable, because it may be
+	// blocked behind the very collective that Abort needs to cancel.
 	side *cuda.Device
 }
 
-// call calls a function of NCCL on the thread of side.
+// call invokes the named NCCL function with handle as its only argument, on the thread owned by c.controlDevice.
 func (c *Comm) call(name string, handle uintptr) error {
 	return c.side.Do(func(*cuda.Thread) error { return invoke(name, handle) })
 }
 
-// closeSide closes side. If that fails, it tries once more to free what is left,
-// since the communicator is gone and nobody else can.
+// closeControlDevice closes c.controlDevice. On failure it retries once, because the communicator has been destroyed
+// and there will be no later chance to free the device's resources.
 func (c *Comm) closeSide() error {
 	err := c.side.Close()
 	if err != nil {
-		_ = c.side.Close() // the first error says what went wrong
+		_ = c.side.Close() // report the first error instead
 	}
 	return err
 }
 
 var errAborted = errors.New("nccl: the communicator was aborted")
 
-// ID identifies a communicator. Rank 0 makes it and sends it to the others.
+// ID uniquely identifies an NCCL communicator. Rank 0 generates it and sends it to the other ranks.
 type ID [128]byte
 
-// NewID returns a new ID.
+// NewID generates a unique communicator ID.
 func NewID(dev *cuda.Device) (id ID, err error) {
 	if _, err := Version(); err != nil {
 		return id, err
@@ -69,8 +70,7 @@ func NewID(dev *cuda.Device) (id ID, err error) {
 	return id, err
 }
 
-// New joins a communicator. It returns when all ranks have joined, or when ctx
-// has ended.
+// New joins the communicator identified by id. It blocks until all ranks have joined or ctx is done.
 func New(ctx context.Context, dev *cuda.Device, ranks, rank int, id ID) (*Comm, error) {
 	if _, err := Version(); err != nil {
 		return nil, err
@@ -94,17 +94,17 @@ func New(ctx context.Context, dev *cuda.Device, ranks, rank int, id ID) (*Comm, 
 	return c, nil
 }
 
-// NCCL starts a collective in the background, usually within microseconds. An idle Go program
-// rounds each sleep up to a millisecond, which is longer than a small model's step. So we poll.
+// NCCL starts a collective in the background, usually within microseconds. We busy-poll for that, because an idle Go
+// program rounds each sleep up to a millisecond, which is longer than a small model's training step.
 const (
-	// briefly is how long Started polls. No kernel is launched in that time.
+	// shortPollDuration is how long Started polls. No kernel can be launched during that time.
 	briefly = 200 * time.Microsecond
-	// eagerly is how long Settle polls before it begins to sleep. Abort may have to wait that long.
+	// longPollDuration is how long WaitReady polls before it starts sleeping. Abort may be delayed by this much.
 	eagerly = 5 * time.Millisecond
 )
 
-// Started polls briefly, and reports whether the collectives of Queue are on their stream. If not,
-// call Settle. Call Started in the same cuda.Device.Do as Queue: it saves switching threads.
+// Started polls briefly and reports whether NCCL has placed the queued collective operations on their CUDA stream. If
+// it has not, call WaitReady. To avoid a thread switch, call Started in the same cuda.Device.Do as Queue.
 func (c *Comm) Started(call string) (bool, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -115,11 +115,11 @@ func (c *Comm) Started(call string) (bool, error) {
 	return !busy && err == nil, err
 }
 
-// Settle waits until NCCL has finished the last call in the background. After
-// AllReduce or Broadcast, only then is the collective on its stream.
+// WaitReady waits until NCCL has finished processing the last call in the background. Only then is an all-reduce or
+// broadcast guaranteed to be on its CUDA stream. callName is used in error messages.
 func (c *Comm) Settle(ctx context.Context, call string) error {
 	for patience := eagerly; ; patience = 0 {
-		ended := ctx.Err() != nil // before the poll, so that a finished call never fails
+		ended := ctx.Err() != nil // checked before polling, so that a finished call never fails
 		busy, err := c.busyAfter(call, patience)
 		if !busy || err != nil {
 			return err
@@ -131,11 +131,11 @@ func (c *Comm) Settle(ctx context.Context, call string) error {
 	}
 }
 
-// Busy reports whether NCCL still works on the last call. It returns an error
-// that has occurred in the background.
+// Busy reports whether NCCL is still processing the last call, and returns any asynchronous error. callName is used
+// in error messages.
 func (c *Comm) Busy(call string) (bool, error) { return c.busyAfter(call, 0) }
 
-// busyAfter runs poll on the thread of side.
+// pollOnControlThread locks c and runs poll on the thread owned by c.controlDevice.
 func (c *Comm) busyAfter(call string, patience time.Duration) (busy bool, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -149,8 +149,8 @@ func (c *Comm) busyAfter(call string, patience time.Duration) (busy bool, err er
 	return busy, err
 }
 
-// poll asks NCCL until it has finished the last call, or the patience is over. The caller holds mu,
-// and its thread has the GPU's context.
+// poll spins until NCCL has finished processing the last call or timeout expires, and reports whether NCCL is still
+// busy. The caller must hold c.mu and run on a thread that has the GPU's CUDA context.
 func (c *Comm) poll(call string, patience time.Duration) (busy bool, err error) {
 	var code int32
 	begin := time.Now()
@@ -159,14 +159,16 @@ func (c *Comm) poll(call string, patience time.Duration) (busy bool, err error) 
 		if err != nil || code != inProgress || time.Since(begin) >= patience {
 			return code == inProgress, cmp.Or(check(call, code), err)
 		}
-		// NCCL's thread may need this core. But on a busy machine, a yield costs a whole time slice.
+		// Yield, because NCCL's thread may need this core. Don't do so at first: on a busy machine it costs a whole
+		// time slice.
 		if time.Since(begin) > briefly {
 			nvidia.Process.Call("sched_yield")
 		}
 	}
 }
 
-// Queue queues the collectives that f calls, as one group.
+// Queue calls f between ncclGroupStart and ncclGroupEnd, so that the collective operations it issues are queued
+// together.
 func (c *Comm) Queue(f func() error) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -183,19 +185,20 @@ func (c *Comm) Queue(f func() error) error {
 	return err
 }
 
-// AllReduce queues a sum over all ranks. Call it in Queue.
+// AllReduce queues an operation that sums the n values at src across all ranks and stores the result at dst. It must
+// be called from the function passed to Queue.
 func (c *Comm) AllReduce(from, to uintptr, n, kind int, s cuda.Stream) error {
 	return invoke("ncclAllReduce", from, to, uintptr(n), uintptr(kind), sum, c.p, s.Handle())
 }
 
-// Broadcast queues a broadcast of float32 values. Call it in Queue.
+// Broadcast queues an in-place broadcast of the n float32 values at addr. It must be called from the function passed
+// to Queue.
 func (c *Comm) Broadcast(at uintptr, n, root int, s cuda.Stream) error {
 	return invoke("ncclBroadcast", at, at, uintptr(n), Float32, uintptr(root), c.p, s.Handle())
 }
 
-// Abort ends all collectives, also those that run on the GPU. Their results are
-// wrong, but work behind them on the stream still runs. Abort may be called at
-// any time, and again.
+// Abort cancels all collective operations, including those already running on the GPU. Their results are invalid, but
+// later work on the stream still runs. Abort may be called at any time, and more than once.
 func (c *Comm) Abort() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -208,14 +211,14 @@ func (c *Comm) Abort() error {
 	return cmp.Or(err, c.closeSide())
 }
 
-// Gone reports whether the communicator was aborted or closed.
+// IsClosed reports whether the communicator has been aborted or closed.
 func (c *Comm) Gone() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.p == 0
 }
 
-// Close ends the communicator after its collectives.
+// Close waits for outstanding collective operations and then destroys the communicator.
 func (c *Comm) Close(ctx context.Context) error {
 	c.mu.Lock()
 	if c.p == 0 {

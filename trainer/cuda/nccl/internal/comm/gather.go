@@ -4,7 +4,7 @@ import "github.com/shardfeed/shardfeed/pinned/cuda"
 
 const typeUint8 = 1 // ncclUint8
 
-// AllGather queues an all-gather of n bytes from each rank. Call it in Queue.
+// AllGather queues an all-gather of n bytes from each rank. It must be called from the function passed to Queue.
 func (c *Comm) AllGather(from, to uintptr, n int, s cuda.Stream) error {
 	return invoke("ncclAllGather", from, to, uintptr(n), typeUint8, c.p, s.Handle())
 }

@@ -1,4 +1,4 @@
-// Package process controls processes: it groups, finds and kills them.
+// Package process provides the OS-specific functions that package launch uses to start, find and kill processes.
 package process
 
 import (
@@ -15,31 +15,30 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// OwnGroup makes a process the leader of a new group. The kernel kills the
-// process when the thread that started it ends.
+// NewGroupAttr returns attributes that start a child process as the leader of a new process group. The kernel kills
+// the child when the thread that started it exits.
 func OwnGroup() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 }
 
-// AwaitEnd waits until a process has ended, but does not reap it.
+// WaitForExit waits until cmd's process has exited, but does not reap it.
 func AwaitEnd(cmd *exec.Cmd) {
 	for unix.Waitid(unix.P_PID, cmd.Process.Pid, nil, unix.WEXITED|unix.WNOWAIT, nil) == unix.EINTR {
 	}
 }
 
-// AwaitGroup does nothing, since KillMarked waits for the processes.
+// WaitForGroup is a no-op on Linux, where KillMarked waits for the remaining processes instead.
 func AwaitGroup(int) {}
 
-// Executable returns a path to the program of this process, which works even if
-// the file has been replaced.
+// Executable returns a path to the current executable that remains valid even if the file has been replaced.
 func Executable() (string, error) { return "/proc/self/exe", nil }
 
-const killTime = 5 * time.Second // the kernel may prevent a process from dying
+const killTime = 5 * time.Second // limits KillMarked, because a process stuck in the kernel may never die
 
-// KillMarked kills the processes of this user that were started with mark, a
-// NAME=VALUE, in their environment. It returns once none is left.
+// KillMarked kills all of the current user's processes whose initial environment contains marker, a NAME=VALUE entry.
+// It returns when none are left, or after killTimeout.
 func KillMarked(mark string) {
-	// The second pass finds children of processes that ended before the first.
+	// Require two clean scans in a row, because one scan can miss the child of a process that has just exited.
 	for clean, deadline := false, time.Now().Add(killTime); time.Now().Before(deadline); time.Sleep(time.Millisecond) {
 		before := clean
 		if clean = !killMarked(mark); clean && before {
@@ -48,7 +47,8 @@ func KillMarked(mark string) {
 	}
 }
 
-// killMarked reports whether there may be more to kill.
+// killMarkedOnce scans /proc once and kills the processes whose environment contains marker. It reports whether
+// another scan is needed.
 func killMarked(mark string) (again bool) {
 	dirs, _ := filepath.Glob("/proc/[0-9]*")
 	for _, dir := range dirs {
@@ -70,9 +70,9 @@ func killMarked(mark string) (again bool) {
 	return again
 }
 
-// Marked reports whether the process of a folder in /proc carries the mark. A
-// process that has ended doesn't. unsure is true during execve, when the new
-// environment is not visible yet.
+// HasMarker reports whether the process at dir (/proc/PID) belongs to the current user and has the entry marker in
+// its environment. It is false for a process that has exited. unsure is true during execve, when the new environment
+// is not visible yet.
 func Marked(dir, mark string) (found, unsure bool) {
 	if mark == "" { // the launcher died before its first attempt
 		return false, false
@@ -82,22 +82,21 @@ func Marked(dir, mark string) (found, unsure bool) {
 		all := append([]byte{0}, environ...)
 		return bytes.Contains(all, []byte("\x00"+mark+"\x00")) && ours(dir), false
 	}
-	// See proc_pid_stat(5); fields begins with the third field. The 23rd,
-	// vsize, is 0 for kernel threads and ended processes. The 26th, startcode,
-	// is 1 if we may not see the 51st, env_end.
+	// See proc_pid_stat(5); fields[0] is field 3. Field 23 (vsize) is 0 for kernel threads and exited processes.
+	// Field 26 (startcode) is 1 if we lack permission to see field 51 (env_end).
 	stat, _ := os.ReadFile(dir + "/stat")
 	fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
 	return false, len(fields) > 48 && fields[20] != "0" && fields[23] != "1" && fields[48] == "0"
 }
 
-// ours reports whether the process of a folder in /proc belongs to this user.
+// isOwnedByCurrentUser reports whether the process at dir (/proc/PID) belongs to the current user.
 func ours(dir string) bool {
 	info, err := os.Stat(dir)
 	return err == nil && int(info.Sys().(*syscall.Stat_t).Uid) == os.Geteuid()
 }
 
-// Owner returns the process that listens on a TCP port, such as "python3 (pid
-// 4711)", or "" if this user cannot see it.
+// PortOwner describes the process that is listening on a TCP port, as in "python3 (pid 4711)". It returns "" if the
+// process is not visible to the current user.
 func Owner(port int) string {
 	sockets := map[string]bool{}
 	for _, table := range []string{"/proc/net/tcp", "/proc/net/tcp6"} {

@@ -1,6 +1,6 @@
 //go:build unix && !linux
 
-// Package process controls processes: it groups, finds and kills them.
+// Package process provides the OS-specific functions that package launch uses to start, find and kill processes.
 package process
 
 import (
@@ -10,27 +10,27 @@ import (
 	"time"
 )
 
-const groupTime = time.Second // for a killed process group to disappear
+const groupTime = time.Second // how long to wait for a killed process group to disappear
 
-// OwnGroup makes a process the leader of a new group.
+// NewGroupAttr returns attributes that start a child process as the leader of a new process group.
 func OwnGroup() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }
 
-// AwaitEnd waits until a process has ended, and reaps it. Another process group may reuse its pid before
-// the caller kills the rest of the group.
+// WaitForExit waits until cmd's process has exited, and reaps it. Its PID may therefore be reused before the caller
+// kills the rest of the process group.
 func AwaitEnd(cmd *exec.Cmd) { cmd.Wait() }
 
-// AwaitGroup waits until a process group that was killed has ended.
+// WaitForGroup waits up to groupExitTimeout for the killed process group led by pid to disappear.
 func AwaitGroup(pid int) {
 	for deadline := time.Now().Add(groupTime); syscall.Kill(-pid, 0) == nil && time.Now().Before(deadline); {
 		time.Sleep(time.Millisecond)
 	}
 }
 
-// Executable returns the path of the program of this process.
+// Executable returns the path of the current executable.
 func Executable() (string, error) { return os.Executable() }
 
-// KillMarked does nothing: only Linux shows the environment of other processes.
+// KillMarked is a no-op on this platform, because it needs Linux's /proc to read the environment of other processes.
 func KillMarked(string) {}
 
-// Owner returns "": only Linux shows which process has opened a port.
+// PortOwner returns "" on this platform, because it needs Linux's /proc to find the process listening on a port.
 func Owner(int) string { return "" }

@@ -1,5 +1,5 @@
-// Package relay copies the output of several processes line by line, so that
-// their lines don't mix.
+// Package relay forwards the output of several processes line by line, so that their output is not interleaved within
+// a line.
 package relay
 
 import (
@@ -7,18 +7,17 @@ import (
 	"slices"
 )
 
-// maxLine limits how many bytes of an incomplete line are kept.
+// maxLine is the length in bytes at which an unterminated line is flushed instead of being buffered further.
 const maxLine = 1 << 20
 
-// lines splits a stream into lines and puts a prefix before each.
+// lineBuffer splits a byte stream into lines and adds a prefix to each line.
 type lines struct {
 	prefix string
-	buf    []byte // complete lines, which were returned, and the start of the next
-	whole  int    // bytes of complete lines
+	buf    []byte // the lines returned by the last call, followed by a partial line
+	whole  int    // length of the complete lines at the start of buf
 }
 
-// add adds b to the stream and returns the lines that are complete now. The
-// result is valid until the next call.
+// add appends b to the buffer and returns any newly completed lines. The result is valid until the next call.
 func (l *lines) add(b []byte) []byte {
 	l.buf = slices.Delete(l.buf, 0, l.whole)
 	l.whole = 0
@@ -37,7 +36,7 @@ func (l *lines) add(b []byte) []byte {
 	return l.buf[:l.whole]
 }
 
-// end ends an incomplete line and returns it.
+// flush terminates the buffered partial line, if any, with a newline and returns it.
 func (l *lines) end() []byte {
 	start := l.whole
 	if len(l.buf) > l.whole {

@@ -16,19 +16,19 @@ import (
 
 const (
 	pipeSize  = 64 << 10              // the capacity of a pipe, so that one read empties it
-	drainTime = time.Second           // how long End waits for other processes that hold a pipe
-	lastTime  = 10 * time.Millisecond // for the last read
+	drainTime = time.Second           // how long Drain waits for other processes that hold a pipe open
+	lastTime  = 10 * time.Millisecond // timeout for the final reads after drainTimeout has expired
 )
 
-// Relay copies what ranks write into pipes.
+// Relay reads the ranks' standard output and standard error from pipes, and forwards them line by line.
 type Relay struct {
-	// Prefix puts the rank before each line: "[3] ".
+	// Prefix enables a rank prefix on each line, such as "[3] ".
 	Prefix bool
-	// Dir, if not "", is a directory for further copies, rank-3/stdout.log and
-	// stderr.log. Existing files are appended to.
+	// Dir, if not empty, is a directory in which each rank's output is also logged, as in rank-3/stdout.log and
+	// rank-3/stderr.log. Existing files are appended to.
 	Dir string
 
-	outputs [2]*os.File // standard output and standard error, which may be equal
+	outputs [2]*os.File // standard output and standard error, which may be the same file
 	failed  func(error)
 	pipes   []*os.File
 	copying sync.WaitGroup
@@ -36,8 +36,8 @@ type Relay struct {
 
 var outputNames = [2]string{"stdout", "stderr"}
 
-// New returns a relay that writes to stdout and stderr, which the caller keeps.
-// It calls failed, perhaps several times, if it cannot write to them or to Dir.
+// New returns a Relay that writes to stdout and stderr. The caller retains ownership of both files. onError is called
+// each time a write to them or to a log file fails.
 func New(stdout, stderr *os.File, failed func(error)) (*Relay, error) {
 	r := &Relay{failed: failed}
 	for i, f := range []*os.File{stdout, stderr} {
@@ -61,8 +61,8 @@ func same(a, b *os.File) bool {
 	return errX == nil && errY == nil && os.SameFile(x, y)
 }
 
-// duplicate returns a copy of f with a descriptor above 2. If a pipe has no
-// reader, a write to the descriptors 1 and 2 would kill this process.
+// dupFile duplicates f onto a file descriptor above 2. This is needed because writing to a broken pipe through
+// descriptor 1 or 2 would kill the process with SIGPIPE.
 func duplicate(f *os.File) (*os.File, error) {
 	raw, err := f.SyscallConn()
 	if err != nil {
@@ -77,9 +77,8 @@ func duplicate(f *os.File) (*os.File, error) {
 	return os.NewFile(uintptr(fd), f.Name()), nil
 }
 
-// Open returns pipes for the standard output and standard error of a rank, and
-// starts to copy from them. The caller closes them once the rank has started,
-// and also after an error.
+// Open creates pipes for a rank's standard output and standard error, starts forwarding from them, and returns their
+// write ends. The caller must close these once the rank has started, or if Open returns an error.
 func (r *Relay) Open(rank int) (ends [2]*os.File, err error) {
 	for i, to := range r.outputs {
 		s := &outputCopier{to: to, failed: r.failed}
@@ -99,7 +98,7 @@ func (r *Relay) Open(rank int) (ends [2]*os.File, err error) {
 	return ends, nil
 }
 
-// log opens a file in Dir. It returns nil if Dir is "".
+// openLog opens the log file Dir/rank-<rank>/<name>.log for appending. It returns nil if Dir is empty.
 func (r *Relay) log(rank int, name string) (*os.File, error) {
 	if r.Dir == "" {
 		return nil, nil
@@ -111,10 +110,9 @@ func (r *Relay) log(rank int, name string) (*os.File, error) {
 	return os.OpenFile(filepath.Join(dir, name+".log"), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o666)
 }
 
-// End waits until everything is copied, and reports whether it is. The ranks
-// have ended, but other processes may hold their pipes open: End reads for at
-// most a second more. If the reader of our own output is slow, End gives up 2
-// seconds after hurry is closed.
+// Drain waits for the remaining output to be forwarded, and reports whether forwarding finished. Call it after the
+// ranks have exited. Other processes may still hold the pipes open, so it stops reading after one second. If writing
+// is blocked, Drain gives up two seconds after cancel is closed.
 func (r *Relay) End(hurry <-chan struct{}) (all bool) {
 	for _, pipe := range r.pipes {
 		pipe.SetReadDeadline(time.Now().Add(drainTime))
@@ -140,14 +138,14 @@ func (r *Relay) End(hurry <-chan struct{}) (all bool) {
 
 func (r *Relay) close() {
 	r.outputs[0].Close()
-	r.outputs[1].Close() // returns an error if both are equal
+	r.outputs[1].Close() // fails harmlessly if both outputs are the same file
 }
 
-// outputCopier copies one output of one rank.
+// outputCopier forwards either the standard output or the standard error of one rank.
 type outputCopier struct {
 	pipe   *os.File
-	log    *os.File // may be nil
-	to     *os.File // which writes one call at a time, so lines stay whole
+	log    *os.File // optional log file
+	to     *os.File // shared destination; os.File serializes writes, so lines stay intact
 	lines  lines
 	failed func(error)
 }
@@ -163,7 +161,7 @@ func (s *outputCopier) copy() {
 		switch {
 		case err == nil:
 		case errors.Is(err, os.ErrDeadlineExceeded) && !last:
-			// The pipe may still be full, if writing took until now.
+			// If a slow write used up the deadline, the pipe may still contain data.
 			last = true
 			s.pipe.SetReadDeadline(time.Now().Add(lastTime))
 		default:
@@ -173,8 +171,8 @@ func (s *outputCopier) copy() {
 	}
 }
 
-// write writes text to the log or the output. After an error copying goes on,
-// since a full pipe would block the rank.
+// write writes text to dst, unless dst is nil. Errors are passed to s.onError but do not stop the copier, because a
+// full pipe would block the rank.
 func (s *outputCopier) write(to *os.File, text []byte) {
 	if to == nil || len(text) == 0 {
 		return

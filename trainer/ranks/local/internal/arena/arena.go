@@ -1,5 +1,5 @@
-// Package arena allocates the memory of a rank so that all ranks of its group
-// can reach it. Ranks refer to memory by its offset in the arena.
+// Package arena allocates buffers that every rank in a group can access. Each rank allocates from a separate arena,
+// and ranks identify a buffer by its offset in the arena.
 package arena
 
 import (
@@ -9,30 +9,29 @@ import (
 	"unsafe"
 )
 
-// MaxBytes is the address space of an arena.
+// MaxBytes is the maximum size of a shared-memory arena, and of a single allocation from a Heap.
 const MaxBytes = min(16<<30, math.MaxInt/64)
 
-// Arena is one rank's memory, as seen by any rank. Only its owner calls Alloc
-// and Offset, and from one goroutine at a time.
+// Arena allocates buffers for one rank and makes them accessible to all ranks. Only the owning rank may call Alloc
+// and Offset, and only from one goroutine at a time.
 type Arena interface {
-	// Alloc returns n values that are zero, aligned to 64 bytes.
+	// Alloc allocates n zeroed values, aligned to 64 bytes.
 	Alloc(n int) ([]float32, error)
-	// Offset returns the offset of v in the arena, in bytes. ok is false if v is not memory
-	// that Alloc returned.
+	// Offset returns the byte offset of v in the arena. ok is false if v was not allocated by Alloc.
 	Offset(v []float32) (offset uint64, ok bool)
-	// At returns the n values at an offset that the owner got from Offset.
+	// At returns the n values starting at offset, which must have been returned by Offset.
 	At(offset, n uint64) []float32
 }
 
-// Heap is an arena for goroutines. It allocates blocks on the Go heap, which
-// the race detector watches. An offset is the number of the block and the
-// offset in it.
+// Heap is an Arena for ranks that run as goroutines. Each allocation is a separate block on the Go heap, where the
+// race detector can check it. An offset holds the block's index in its high bits, and the position within the block
+// in its low bits.
 type Heap struct {
 	mu     sync.RWMutex
 	blocks [][]float32
 }
 
-const blockShift = 36 // a block has at most MaxBytes
+const blockShift = 36 // number of offset bits for the position within a block; enough for MaxBytes
 
 // Alloc implements [Arena].
 func (h *Heap) Alloc(n int) ([]float32, error) {
@@ -71,15 +70,15 @@ func (h *Heap) At(offset, n uint64) []float32 {
 	return h.blocks[offset>>blockShift][from : from+n]
 }
 
-// Mapped is an arena for processes, in memory that they share.
+// Mapped is an Arena backed by shared memory, for ranks that run as separate processes.
 type Mapped struct {
 	mem     []byte
-	used    int // bytes that Alloc has returned
+	used    int // number of bytes allocated so far
 	reserve func(i, j int) error
 }
 
-// NewMapped returns an arena in mem, which is zero and aligned to 64 bytes.
-// Alloc calls reserve before it returns the bytes i to j-1 of mem.
+// NewMapped returns an arena backed by mem, which must be zeroed and aligned to 64 bytes. Alloc calls reserve(i, j)
+// before handing out mem[i:j].
 func NewMapped(mem []byte, reserve func(i, j int) error) *Mapped {
 	return &Mapped{mem: mem, reserve: reserve}
 }
@@ -98,7 +97,7 @@ func (m *Mapped) Alloc(n int) ([]float32, error) {
 	return v, nil
 }
 
-// Used returns the number of bytes that Alloc has returned.
+// Used returns the number of bytes allocated so far, including alignment padding.
 func (m *Mapped) Used() int { return m.used }
 
 // Offset implements [Arena].
@@ -110,7 +109,7 @@ func (m *Mapped) At(offset, n uint64) []float32 {
 	return unsafe.Slice((*float32)(unsafe.Pointer(unsafe.SliceData(mem))), n)
 }
 
-// within returns the offset of v in mem, in bytes, if v is a part of mem.
+// subsliceOffset returns the byte offset of v within mem. ok is false if v is not a subslice of mem.
 func within(v, mem []float32) (offset uint64, ok bool) {
 	offset, size := uint64(address(v)-address(mem)), 4*uint64(len(mem))
 	return offset, offset%4 == 0 && offset <= size && 4*uint64(len(v)) <= size-offset

@@ -1,10 +1,10 @@
-// Package barrier implements a barrier in shared memory, with a small message
-// buffer for each rank.
+// Package barrier implements a reusable barrier in shared memory, with a small message buffer for each rank.
 //
-// The barrier counts rounds from 0. In every round each rank writes its message
-// and arrives. Once the round is complete, it reads the messages of the others.
-// Each rank has two buffers, for even and odd rounds: a message stays until all
-// ranks have arrived at the next round, and so have read it.
+// Each use of the barrier is a round, numbered from 0. In every round, each rank writes its message and arrives. Once
+// all ranks have arrived, the round is complete and they read each other's messages. Each rank has two buffers, for
+// even and odd rounds, so a message stays intact until all ranks have read it and arrived at the next round.
+//
+// A rank that fails, times out or leaves breaks the barrier, which prevents further rounds from completing.
 //
 // The memory contains no pointers, so processes can share it.
 package barrier
@@ -17,61 +17,64 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/internal/collective"
 )
 
-// MaxRanks is the largest number of ranks.
+// MaxRanks is the maximum number of ranks that can share a barrier.
 const MaxRanks = 1024
 
-// BufferSize is the number of bytes that a rank can send in a round.
+// BufferSize is the maximum number of bytes that a rank can send in one barrier round.
 const BufferSize = 32 << 10
 
-// Barrier is one rank's view of the shared memory.
+// Barrier is a handle on a reusable barrier whose state is stored in shared memory.
 type Barrier struct {
 	*header
-	states  []rankState // by rank
-	buffers []byte      // two for each rank
+	states  []rankState // indexed by rank
+	buffers []byte      // message buffers, two per rank
 }
 
-// header and rankState fill whole cache lines.
+// header holds the barrier's global state. Like rankState, it is padded to a whole number of cache lines.
 type header struct {
-	state    atomic.Uint64 // complete rounds <<roundShift | broken | aborted | 1 + the rank that broke it
-	wakes    atomic.Uint32 // the number of calls of Wake
+	// state holds the number of completed rounds (shifted by roundShift), brokenFlag and abortedFlag. The bits in
+	// breakerMask hold 1 + the rank that broke the barrier.
+	state    atomic.Uint64
+	wakes    atomic.Uint32 // number of Wake calls so far; used as the futex word
 	sleepers atomic.Uint32
 	_        [48]byte
 }
 
 type rankState struct {
-	arrived atomic.Uint64 // rounds at which the rank has arrived
-	left    atomic.Uint32 // 0 while the rank is present, then leftWell or leftBroken
+	arrived atomic.Uint64 // number of rounds at which the rank has arrived
+	left    atomic.Uint32 // 0 while the rank is present, then leftCleanly or leftAfterFailure
 	_       [4]byte
 	ops     [2]collective.Op
 	abort   abort
 }
 
-// abort is valid if the state says that this rank aborted a round.
+// abortInfo records why a rank stopped waiting at the barrier. It is valid only if header.state identifies that rank
+// as the one that aborted.
 type abort struct {
 	Reason
-	missing [MaxRanks / 64]uint64 // a bit for each rank that had not arrived
+	missing [MaxRanks / 64]uint64 // bit set of the ranks that had not arrived
 	_       [48]byte
 }
 
-// Reason says why a rank aborted a round.
+// Reason describes why a rank stopped waiting at the barrier.
 type Reason struct {
-	Call    uint64        // the number of its call
-	Timeout time.Duration // 0 if the context of the call ended
+	Call    uint64        // sequence number of the collective call
+	Timeout time.Duration // the timeout that expired, or 0 if the call's context was done
 }
 
 const (
-	broken     = 1 << 15 // no further round completes, except with force
-	aborted    = 1 << 14 // a rank gave up waiting for others
+	broken     = 1 << 15 // no further round can complete, unless forced
+	aborted    = 1 << 14 // a rank gave up waiting for the other ranks
 	breaker    = aborted - 1
 	roundShift = 16
 )
 
 const (
 	leftWell   uint32 = 1 + iota
-	leftBroken        // the barrier was broken before
+	leftBroken        // the group had already failed when the rank left
 )
 
-// Size returns the number of bytes that a barrier needs.
+// Size returns the number of bytes of memory that a barrier needs for the given number of ranks.
 func Size(ranks int) int {
 	return int(unsafe.Sizeof(header{})) + ranks*(int(unsafe.Sizeof(rankState{}))+2*BufferSize)
 }
@@ -83,8 +86,8 @@ func New(ranks int) Barrier {
 	return At(mem[skip:], ranks)
 }
 
-// At returns the barrier in mem, which has Size(ranks) bytes and is aligned to
-// 64 bytes. The bytes must be zero before the first rank uses them.
+// FromMemory returns a Barrier backed by mem, which must be at least Size(ranks) bytes long and aligned to 64 bytes.
+// The memory must be zeroed before the first rank uses it.
 func At(mem []byte, ranks int) Barrier {
 	b := Barrier{header: (*header)(unsafe.Pointer(&mem[0]))}
 	mem = mem[unsafe.Sizeof(header{}):]
@@ -93,10 +96,11 @@ func At(mem []byte, ranks int) Barrier {
 	return b
 }
 
-// Op returns the operation with which a rank arrived at a round.
+// Op returns the operation that rank passed to Arrive in the given round.
 func (b Barrier) Op(rank int, round uint64) collective.Op { return b.states[rank].ops[round&1] }
 
-// Mismatch compares the operations of a round. See [collective.Mismatch].
+// Mismatch describes how the ranks' operations in the given round differ, or returns "" if they match. See
+// [collective.Mismatch].
 func (b Barrier) Mismatch(round uint64) string {
 	return collective.Mismatch(len(b.states), func(rank int) collective.Op { return b.Op(rank, round) })
 }
@@ -106,14 +110,14 @@ func (b Barrier) buffer(rank int, round uint64) []byte {
 	return b.buffers[at : at+BufferSize]
 }
 
-// Send copies data[from:] into the rank's buffer for a round, up to BufferSize
-// bytes. The rank calls it before Arrive.
+// Send copies up to BufferSize bytes of data[offset:] into rank's message buffer for the given round. It must be
+// called before Arrive.
 func (b Barrier) Send(rank int, round uint64, data []byte, from int) {
 	copy(b.buffer(rank, round), data[min(from, len(data)):])
 }
 
-// NewMessages returns memory for the messages of an all-gather, by rank. Their
-// lengths are those of the ranks' operations in its first round.
+// NewMessages allocates one receive buffer per rank for the all-gather that began in the given round. Each buffer has
+// the length that the rank announced in that round.
 func (b Barrier) NewMessages(round uint64) [][]byte {
 	total := 0
 	for rank := range b.states {
@@ -128,8 +132,8 @@ func (b Barrier) NewMessages(round uint64) [][]byte {
 	return messages
 }
 
-// Receive copies what the ranks sent in a round to messages, from byte from on.
-// It reports whether some message continues in the next round.
+// Receive copies the bytes that each rank sent in the given round to messages[rank][offset:]. It reports whether any
+// message continues in the next round.
 func (b Barrier) Receive(round uint64, messages [][]byte, from int) (more bool) {
 	for rank, m := range messages {
 		copy(m[min(from, len(m)):], b.buffer(rank, round))
@@ -138,17 +142,17 @@ func (b Barrier) Receive(round uint64, messages [][]byte, from int) (more bool) 
 	return more
 }
 
-// Arrive records that a rank has arrived at a round, with the operation that it
-// calls. The round is complete after a successful Complete.
+// Arrive records that rank has reached the given barrier round and is calling op. It neither blocks nor completes the
+// round; see TryComplete.
 func (b Barrier) Arrive(rank int, round uint64, op collective.Op) {
 	state := &b.states[rank]
 	state.ops[round&1] = op
 	state.arrived.Store(round + 1)
 }
 
-// Complete completes a round if all ranks have arrived, and reports whether it
-// did. Any rank may call it, since the last one to arrive may be stopped before
-// it does. On a broken barrier it does nothing unless force is set.
+// TryComplete marks the given round as complete if all ranks have arrived, and reports whether it did so. Any rank
+// may call it, because the last rank to arrive may be suspended before it can. If the barrier is broken, it does
+// nothing unless force is set.
 func (b Barrier) Complete(round uint64, force bool) bool {
 	for rank := range b.states {
 		if b.states[rank].arrived.Load() <= round {
@@ -172,8 +176,8 @@ func (b Barrier) State(round uint64) (complete, isBroken bool) {
 	return s>>roundShift > round, s&broken != 0
 }
 
-// Break breaks the barrier: no further round completes. Only the first rank
-// that does so becomes its Breaker.
+// Break marks the barrier as broken by rank, which prevents further rounds from completing. It does nothing if the
+// barrier is already broken.
 func (b Barrier) Break(rank int) {
 	for {
 		s := b.state.Load()
@@ -183,9 +187,9 @@ func (b Barrier) Break(rank int) {
 	}
 }
 
-// Abort breaks the barrier in a round at which some rank hasn't arrived. It
-// returns false if all have arrived or the barrier was broken before. So a
-// round completes either for all ranks or for none.
+// Abort breaks the barrier because rank has given up waiting, and records the reason and the missing ranks. It does
+// nothing and returns false if all ranks have arrived or the barrier is already broken. A round therefore completes
+// either for all ranks or for none.
 func (b Barrier) Abort(rank int, round uint64, r Reason) bool {
 	a := &b.states[rank].abort
 	for {
@@ -204,12 +208,11 @@ func (b Barrier) Abort(rank int, round uint64, r Reason) bool {
 	}
 }
 
-// Breaker returns the rank that broke the barrier, or -1.
+// BrokenBy returns the rank that broke the barrier, or -1 if it is not broken.
 func (b Barrier) Breaker() int { return int(b.state.Load()&breaker) - 1 }
 
-// Aborted returns the ranks that had not arrived when the Breaker called Abort,
-// the operation that it was waiting for, and its reason. If the barrier was not
-// broken by Abort, missing is nil.
+// AbortDetails returns the information recorded by Abort: the ranks that had not arrived, the operation being waited
+// for, and the reason. missing is nil if the barrier was not aborted.
 func (b Barrier) Aborted() (missing []int, op collective.Op, r Reason) {
 	s := b.state.Load()
 	if s&aborted == 0 {
@@ -225,8 +228,8 @@ func (b Barrier) Aborted() (missing []int, op collective.Op, r Reason) {
 	return missing, b.Op(rank, s>>roundShift), a.Reason
 }
 
-// Leave breaks the barrier because a rank will not arrive any more. well is
-// false if the rank leaves a group that had failed before.
+// Leave records that rank has left the group, and breaks the barrier. isClean is false if the group had already
+// failed.
 func (b Barrier) Leave(rank int, well bool) {
 	how := leftBroken
 	if well {
@@ -236,17 +239,17 @@ func (b Barrier) Leave(rank int, well bool) {
 	b.Break(rank)
 }
 
-// Left returns the ranks that have left well.
+// DepartedRanks returns the ranks that left the group cleanly, rather than after a failure.
 func (b Barrier) Left() []int {
 	return b.ranks(func(s *rankState) bool { return s.left.Load() == leftWell })
 }
 
-// Present returns the ranks that have not left.
+// RemainingRanks returns the ranks that have not called Leave.
 func (b Barrier) Present() []int {
 	return b.ranks(func(s *rankState) bool { return s.left.Load() == 0 })
 }
 
-// Missing returns the ranks that have not arrived at a round.
+// MissingRanks returns the ranks that have not yet arrived at the given barrier round.
 func (b Barrier) Missing(round uint64) []int {
 	return b.ranks(func(s *rankState) bool { return s.arrived.Load() <= round })
 }

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Wakes returns the number of calls of Wake so far.
+// WakeCount returns the number of times that Wake has been called.
 func (b Barrier) Wakes() uint32 { return b.wakes.Load() }
 
 // Wake wakes all sleeping ranks.
@@ -19,8 +19,7 @@ func (b Barrier) Wake() {
 	}
 }
 
-// Sleep returns once Wakes is not wakes any more, after d, or earlier without a
-// reason.
+// Sleep blocks until WakeCount differs from wakeCount or d has elapsed. It may also return spuriously.
 func (b Barrier) Sleep(wakes uint32, d time.Duration) {
 	timeout := unix.NsecToTimespec(int64(d))
 	b.sleepers.Add(1)
@@ -31,13 +30,13 @@ func (b Barrier) Sleep(wakes uint32, d time.Duration) {
 // Yield lets other threads run on this processor.
 func (b Barrier) Yield() { unix.RawSyscall(unix.SYS_SCHED_YIELD, 0, 0, 0) }
 
-// The operations of futex(2) that work between processes.
+// Operation codes for futex(2). They omit FUTEX_PRIVATE_FLAG, so they work across processes.
 const (
 	futexWait = 0
 	futexWake = 1
 )
 
-// futex ignores errors, since callers check their condition again anyway.
+// futex invokes the futex(2) system call. It ignores errors, because callers recheck their condition anyway.
 func futex(word *atomic.Uint32, op int, val uint32, timeout *unix.Timespec) {
 	unix.Syscall6(unix.SYS_FUTEX, uintptr(unsafe.Pointer(word)), uintptr(op), uintptr(val), uintptr(unsafe.Pointer(timeout)), 0, 0)
 }

@@ -1,10 +1,8 @@
-// Package shm provides memory that processes on one machine share. The memory
-// is a memfd, a file without a name, so nothing is left when the last process
-// ends, even if it was killed.
+// Package shm provides memory that is shared between processes on one machine. It is backed by a memfd (an anonymous
+// file), so nothing is left behind when the last process exits, even if it is killed.
 //
-// One process creates the memory and sends a ticket to the others, which open
-// it through /proc/PID/fd. All must run as the same user and see each other's
-// processes.
+// One process creates the memory and sends a ticket (a serialized handle) to the other processes, which open the
+// memfd through /proc/PID/fd. All of them must run as the same user and be able to see each other in /proc.
 package shm
 
 import (
@@ -18,33 +16,33 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Memory is shared memory, mapped into this process.
+// Memory is a shared memory region that is mapped into this process.
 type Memory struct {
-	// Bytes is the memory, aligned to a huge page. Pages need no physical
-	// memory until they are used or reserved.
+	// Bytes is the usable region, aligned to a huge page. Its pages consume no physical memory until they are used or
+	// reserved.
 	Bytes []byte
 
-	mapping []byte // a huge page that begins with the ticket's Check, then Bytes
+	mapping []byte // the whole mapping: one huge page that starts with ticket.Check, followed by Bytes
 	file    *os.File
 	ticket  ticket
 }
 
-// ticket tells another process how to open the shared memory.
+// ticket contains the information that another process needs to open the shared memory.
 type ticket struct {
-	PID   int    // of the process that created it
-	FD    int    // in that process
-	Size  int    // of Bytes
-	Check string // the beginning of the mapping, random
+	PID   int    // ID of the process that created the memfd
+	FD    int    // file descriptor of the memfd in that process
+	Size  int    // length of Memory.Bytes
+	Check string // random token that is also stored at the start of the mapping
 }
 
 const (
-	memfd = "shardfeed" // the name in /proc
-	huge  = 2 << 20     // the size of a huge page in bytes
-	// Truncated memory would crash the other processes.
+	memfd = "shardfeed" // the file's name as shown in /proc
+	huge  = 2 << 20     // in bytes
+	// seals prevents resizing, because truncating the file would crash the other processes.
 	seals = unix.F_SEAL_GROW | unix.F_SEAL_SHRINK | unix.F_SEAL_SEAL
 )
 
-// Create returns zeroed memory of size bytes. ulimit -v and -f limit the size.
+// Create returns size bytes of zeroed shared memory. The size is subject to ulimit -v and ulimit -f.
 func Create(size int) (m *Memory, err error) {
 	fd, err := unix.MemfdCreate(memfd, unix.MFD_CLOEXEC|unix.MFD_ALLOW_SEALING)
 	if err != nil {
@@ -64,24 +62,23 @@ func Create(size int) (m *Memory, err error) {
 	return m, nil
 }
 
-// Ticket returns the argument of Open for other processes. It is valid until
-// CloseFile or Close.
+// Ticket returns a serialized handle that other processes can pass to Open. It is valid until CloseFile or Close is
+// called.
 func (m *Memory) Ticket() []byte {
 	text, _ := json.Marshal(m.ticket) // cannot fail
 	return text
 }
 
-// Open maps the memory that another process has created. The ticket may come
-// from an attacker and name any file that this user can write. So Open opens
-// the file for writing only after it has checked that it is the memory of this
-// run: a sealed memfd of this user that begins with the ticket's Check.
+// Open maps shared memory created by another process, given the result of its Ticket method. The ticket is untrusted
+// and could refer to any file that this user can write. Before opening the file for writing, Open therefore verifies
+// that it is a sealed memfd, is owned by this user, and starts with the ticket's random token.
 func Open(text []byte) (m *Memory, err error) {
 	m = new(Memory)
 	if err := json.Unmarshal(text, &m.ticket); err != nil {
 		return nil, fmt.Errorf("received an invalid shared memory handle %.100q from another rank; check that all ranks run the same program", text)
 	}
 	path := fmt.Sprintf("/proc/%d/fd/%d", m.ticket.PID, m.ticket.FD)
-	// O_PATH has no effect on devices and does not block on pipes.
+	// Opening with O_PATH has no side effects on devices and does not block on pipes.
 	found, err := os.OpenFile(path, unix.O_PATH, 0)
 	if err != nil {
 		return nil, fmt.Errorf("failed to open shared memory: %w; run all ranks as the same user in the same container", err)
@@ -101,12 +98,10 @@ func Open(text []byte) (m *Memory, err error) {
 	return m, nil
 }
 
-// self returns a path to an open file, which works even if the file has no
-// name.
+// procFDPath returns the /proc/self/fd path of f, through which even an anonymous file can be reopened.
 func self(f *os.File) string { return fmt.Sprintf("/proc/self/fd/%d", f.Fd()) }
 
-// check returns an error if found, opened with O_PATH, is not the memory that
-// the ticket describes.
+// verifyFile returns an error unless file, which was opened with O_PATH, is the memfd that m.ticket describes.
 func (m *Memory) check(found *os.File) error {
 	var info unix.Stat_t
 	if err := unix.Fstat(int(found.Fd()), &info); err != nil {
@@ -150,8 +145,8 @@ func (m *Memory) mmap() (err error) {
 	return nil
 }
 
-// Reserve allocates physical memory for the bytes i to j-1. Without it, a lack
-// of memory would crash the process when it first uses them.
+// Reserve allocates physical memory for m.Bytes[i:j]. Without this, running out of memory would crash the process
+// when it first accesses those bytes.
 func (m *Memory) Reserve(i, j int) error {
 	if i == j {
 		return nil
@@ -159,23 +154,21 @@ func (m *Memory) Reserve(i, j int) error {
 	pages := m.Bytes[i&^(os.Getpagesize()-1) : j]
 	unix.Madvise(pages, unix.MADV_HUGEPAGE) // has an effect if shmem_enabled is "advise"
 	err := unix.Madvise(pages, unix.MADV_POPULATE_WRITE)
-	if err != nil && err != unix.EINVAL { // EINVAL: before Linux 5.14
+	if err != nil && err != unix.EINVAL { // Linux before 5.14 returns EINVAL
 		return fmt.Errorf("failed to allocate %d bytes of shared memory: %w", j-i, err)
 	}
 	return nil
 }
 
-// CloseFile closes the file. The mappings stay, but no further process can open
-// the memory.
+// CloseFile closes the memfd. Existing mappings remain valid, but no more processes can open the memory through it.
 func (m *Memory) CloseFile() error {
 	file := m.file
 	m.file = nil
 	return file.Close()
 }
 
-// Close unmaps the memory except for the bytes i to j-1. These become private
-// to this process, with their content, and stay until it ends, so that pointers
-// to them remain valid.
+// Close unmaps the memory except for m.Bytes[i:j]. That range is replaced with a private copy at the same address, so
+// that pointers into it remain valid until the process exits.
 func (m *Memory) Close(i, j int) (err error) {
 	if m.file != nil {
 		err = m.CloseFile()

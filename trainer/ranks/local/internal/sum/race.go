@@ -2,5 +2,5 @@
 
 package sum
 
-// The race detector does not see what assembly does to memory.
+// raceDetector selects the pure Go loop, because the race detector cannot see memory accesses in assembly code.
 const raceDetector = true

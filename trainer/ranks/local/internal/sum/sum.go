@@ -1,18 +1,17 @@
-// Package sum adds up vectors in the order of the ranks, so that the result has
-// the same bits whichever rank computes it.
+// Package sum adds vectors in rank order, so that the result is bitwise identical no matter which rank computes it.
 package sum
 
 import "github.com/viterin/vek/vek32"
 
-// blockLen is the number of values that are added at a time. A block of a few
-// vectors fits into the L1 cache.
+// blockLen is the number of values per vector that are summed at a time. It is small enough for blocks from several
+// vectors to fit in the L1 cache.
 const blockLen = 2048
 
-// lineLen is the number of values in a cache line.
+// valuesPerCacheLine is the number of float32 values in a 64-byte cache line.
 const lineLen = 16
 
-// Part returns which of n values a rank adds up: lo to hi-1. The parts have
-// about the same size, and no two ranks write to the same cache line.
+// Partition splits n values among numRanks ranks, and returns the range [lo, hi) that rank should sum. The ranges are
+// nearly equal in size, and no two ranks write to the same cache line.
 func Part(n, rank, size int) (lo, hi int) {
 	lines := (n + lineLen - 1) / lineLen
 	each, more := lines/size, lines%size
@@ -24,8 +23,8 @@ func Part(n, rank, size int) (lo, hi int) {
 	return min(lo*lineLen, n), min(hi*lineLen, n)
 }
 
-// Reduce writes the sum that AllReduce computes to one of the vectors, at index
-// to. It may change the first one.
+// Reduce computes the same sum as AllReduce, but stores it in vectors[dst]. It also overwrites vectors[0], which
+// serves as the accumulator.
 func Reduce(vectors [][]float32, to int) {
 	if to == 0 {
 		reduce(vectors, nil)
@@ -34,11 +33,11 @@ func Reduce(vectors [][]float32, to int) {
 	}
 }
 
-// AllReduce replaces every vector by ((v0 + v1) + v2) + …, rounded to float32
-// after each addition. The vectors have the same length.
+// AllReduce replaces every vector with the sum ((v0 + v1) + v2) + …, rounded to float32 after each addition. The
+// vectors must have the same length.
 func AllReduce(vectors [][]float32) { reduce(vectors, vectors[1:]) }
 
-// reduce replaces the first vector by the sum, and copies that to others.
+// reduce accumulates the element-wise sum of vectors in vectors[0], and copies it to each slice in outputs.
 func reduce(vectors, others [][]float32) {
 	n := len(vectors[0])
 	for i := 0; i < n; i += blockLen {
@@ -53,7 +52,8 @@ func reduce(vectors, others [][]float32) {
 	}
 }
 
-// add computes x += y. Both ways give the same bits.
+// add computes x += y element-wise. The SIMD code and the plain loop used under the race detector produce bitwise
+// identical results.
 func add(x, y []float32) {
 	if raceDetector {
 		addLoop(x, y)

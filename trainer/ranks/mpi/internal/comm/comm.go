@@ -1,6 +1,6 @@
 //go:build mpi
 
-// Package comm calls the few functions of MPI that a group needs.
+// Package comm wraps the subset of the MPI API that package mpi needs.
 package comm
 
 /*
@@ -113,18 +113,18 @@ func check(call string, code C.int) error {
 	return fmt.Errorf("%s: %s (%d)", call, C.GoStringN(&text[0], n), code)
 }
 
-// process is what MPI knows of this process. MPI can start only once.
+// lifecycle coordinates Init and Finalize. It is global because MPI can be initialized only once per process.
 var process struct {
 	sync.Mutex
-	end   chan struct{} // closed by Finalize
+	end   chan struct{} // closed by Finalize to trigger MPI_Finalize
 	ended chan error
 }
 
-// ErrEnded is the error of Init after Finalize.
+// ErrFinalized is returned by Init if MPI has already been finalized.
 var ErrEnded = errors.New("MPI was already finalized in this process and cannot be initialized again")
 
-// Init starts MPI. It blocks until all processes of the job have called it. It
-// returns false if MPI runs already: then the caller must not end it.
+// Init initializes MPI, blocking until all processes in the job have called it. It returns false if MPI was already
+// initialized, in which case the caller must not call Finalize.
 func Init() (first bool, err error) {
 	process.Lock()
 	defer process.Unlock()
@@ -140,7 +140,7 @@ func Init() (first bool, err error) {
 	begun := make(chan error)
 	process.end, process.ended = make(chan struct{}), make(chan error, 1)
 	go func() {
-		runtime.LockOSThread() // MPI ends on the thread on which it has begun
+		runtime.LockOSThread() // MPI must be finalized on the thread that initialized it
 		var provided C.int
 		err := check("MPI_Init_thread", C.init(&provided))
 		if err == nil && provided < C.serialized() {
@@ -154,8 +154,7 @@ func Init() (first bool, err error) {
 	return true, <-begun
 }
 
-// Finalize ends MPI. It blocks until all processes of the job have called it, or
-// until ctx has ended.
+// Finalize shuts down MPI. It blocks until all processes in the job have called it or ctx is done.
 func Finalize(ctx context.Context) error {
 	close(process.end)
 	select {
@@ -166,8 +165,7 @@ func Finalize(ctx context.Context) error {
 	}
 }
 
-// World returns the number of this process in the MPI job, and how many there
-// are.
+// World returns this process's rank in MPI_COMM_WORLD and the total number of processes.
 func World() (rank, size int) {
 	var r, n C.int
 	C.world_rank(&r)
@@ -175,15 +173,14 @@ func World() (rank, size int) {
 	return int(r), int(n)
 }
 
-// Comm connects some of the processes.
+// Comm wraps an MPI communicator and the state of its current transfer.
 type Comm struct {
 	comm C.MPI_Comm
 	at   C.transfer
 }
 
-// Split makes a communicator of all processes with the same color, in the order
-// of their keys. All processes of the job must call it. It returns nil if color
-// is negative.
+// Split creates a communicator for all processes that pass the same color, ranked by key. All processes in the job
+// must call it. It returns nil if color is negative.
 func Split(color, key int) (*Comm, error) {
 	c := new(Comm)
 	if err := check("MPI_Comm_split", C.split(C.int(color), C.int(key), &c.comm)); err != nil || C.is_null(c.comm) != 0 {
@@ -195,20 +192,19 @@ func Split(color, key int) (*Comm, error) {
 // Free frees the communicator. All of its processes must call it.
 func (c *Comm) Free() error { return check("MPI_Comm_free", C.MPI_Comm_free(&c.comm)) }
 
-// AllReduce replaces v by its sum over the processes. If it returns an error, for
-// instance because ctx has ended, MPI can't be used any more, and may still write
-// to v.
+// AllReduce replaces v with its sum over all processes in c. After an error, including cancellation of ctx, MPI can
+// no longer be used and may still write to v.
 func (c *Comm) AllReduce(ctx context.Context, v []float32) error {
 	return c.run(ctx, "MPI_Iallreduce", C.all_reduce, unsafe.Pointer(unsafe.SliceData(v)), len(v))
 }
 
-// Broadcast replaces v by the v of process root. Errors are as in AllReduce.
+// Broadcast replaces v with the values from process root. Errors have the same consequences as in AllReduce.
 func (c *Comm) Broadcast(ctx context.Context, v []float32, root int) error {
 	return c.run(ctx, "MPI_Ibcast", root, unsafe.Pointer(unsafe.SliceData(v)), len(v))
 }
 
-// AllGather fills all, which has n bytes for each process. The caller has put its own
-// in their place. Errors are as in AllReduce.
+// AllGather gathers n bytes from each process into buf, in place. The caller must first store its contribution at
+// offset rank*n. Errors have the same consequences as in AllReduce.
 func (c *Comm) AllGather(ctx context.Context, all []byte, n int) error {
 	if n > math.MaxInt32 {
 		return errors.New("an MPI all-gather must be smaller than 2 GiB per rank; send the data in smaller pieces")
@@ -216,8 +212,8 @@ func (c *Comm) AllGather(ctx context.Context, all []byte, n int) error {
 	return c.run(ctx, "MPI_Iallgather", C.all_gather, unsafe.Pointer(unsafe.SliceData(all)), n)
 }
 
-// run runs a transfer on another goroutine: if a process has died, calls of MPI
-// may never return.
+// run calls c.transfer and waits until it finishes or ctx is done. It uses a separate goroutine, because MPI calls
+// may never return if a process has died.
 func (c *Comm) run(ctx context.Context, call string, root int, values unsafe.Pointer, n int) error {
 	if n == 0 {
 		return nil
@@ -237,7 +233,7 @@ func (c *Comm) run(ctx context.Context, call string, root int, values unsafe.Poi
 	}
 }
 
-// lost keeps values to which MPI may still write.
+// abandonedBuffers keeps the buffers of failed transfers pinned forever, because MPI may still write to them.
 var lost struct {
 	sync.Mutex
 	pins []*runtime.Pinner
@@ -266,7 +262,7 @@ func (c *Comm) transfer(ctx context.Context, call string, root int, values unsaf
 	}
 }
 
-// AllReduceWhole is AllReduce by a single call of MPI_Allreduce, for comparison.
+// AllReduceWhole is like AllReduce, but uses a single blocking MPI_Allreduce call. It serves as a benchmark baseline.
 func (c *Comm) AllReduceWhole(v []float32) error {
 	return check("MPI_Allreduce", C.whole((*C.float)(unsafe.Pointer(&v[0])), C.int(len(v)), c.comm))
 }

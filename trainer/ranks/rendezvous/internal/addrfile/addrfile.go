@@ -1,5 +1,4 @@
-// Package addrfile reads and writes the file in which rank 0 tells the other
-// ranks its address.
+// Package addrfile reads and writes the rendezvous file, in which rank 0 publishes its address to the other ranks.
 package addrfile
 
 import (
@@ -19,22 +18,22 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/atomicdir"
 )
 
-// File is the content of the file, one line of JSON. Only its user can read it.
+// File holds the contents of a rendezvous file. It is stored as one line of JSON, readable only by the file's owner.
 type File struct {
-	Format string    // always format
+	Format string    // identifies the file format; always formatID
 	Addr   string    // host:port of rank 0
-	Secret string    // random, shared by the ranks of one run
-	Host   string    // the machine of rank 0
-	PID    int       // the process of rank 0
-	Time   time.Time // when it was written
+	Secret string    // random secret shared by the ranks of one run
+	Host   string    // host name of rank 0's machine
+	PID    int       // process ID of rank 0
+	Time   time.Time // creation time
 }
 
 const (
 	format  = "shardfeed rendezvous 1"
-	maxSize = 4 << 10 // bytes
+	maxSize = 4 << 10 // maximum file size in bytes
 )
 
-// ErrForeign is the error of Read if the path is not a rendezvous file.
+// ErrInvalid is returned by Read if the path does not refer to a valid rendezvous file.
 var ErrForeign = errors.New("not a valid rendezvous file")
 
 // New returns a File with a new secret. The caller sets Addr.
@@ -42,18 +41,16 @@ func New(host string, pid int) File {
 	return File{Format: format, Secret: rand.Text(), Host: host, PID: pid, Time: time.Now().UTC().Truncate(time.Second)}
 }
 
-// String returns who has written the file: "node7, pid 4711,
-// 2026-01-02T15:04:05Z".
+// String identifies the process that wrote the file, as in "node7, pid 4711, 2026-01-02T15:04:05Z".
 func (f File) String() string {
 	return fmt.Sprintf("%s, pid %d, %s", f.Host, f.PID, f.Time.Format(time.RFC3339))
 }
 
-// Read reads the file at path. The error is fs.ErrNotExist if there is none or
-// it is empty, as mktemp creates it. It is ErrForeign if the file is something
-// else, or belongs to another user: in a folder such as /tmp, anyone could send
-// the ranks to another address.
+// Read reads the rendezvous file at path. The error wraps fs.ErrNotExist if the file is missing or empty (as when
+// created by mktemp). It wraps ErrInvalid if the file is not a rendezvous file or is owned by another user. Without
+// the ownership check, anyone could redirect the ranks by planting a file in a shared directory such as /tmp.
 func Read(path string) (f File, err error) {
-	file, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // opening a pipe would block
+	file, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // without O_NONBLOCK, opening a FIFO would block
 	if err != nil {
 		return f, err
 	}
@@ -81,7 +78,7 @@ func Read(path string) (f File, err error) {
 	return f, nil
 }
 
-// Parse returns the File that Write has written as text.
+// Parse decodes and validates the JSON contents of a rendezvous file.
 func Parse(text []byte) (f File, err error) {
 	if len(text) > maxSize {
 		return f, fmt.Errorf("the rendezvous data exceeds the size limit of %d bytes", maxSize)
@@ -99,8 +96,7 @@ func Parse(text []byte) (f File, err error) {
 	return f, nil
 }
 
-// Write writes the file. Concurrent readers see either the old or the new
-// content.
+// Write writes f to path atomically, so that concurrent readers see either the old or the new contents.
 func (f File) Write(path string) error {
 	text, err := json.Marshal(f)
 	if err != nil {
@@ -111,8 +107,8 @@ func (f File) Write(path string) error {
 
 const pollInterval = 100 * time.Millisecond
 
-// Watch returns the file of another run once it has replaced f, or false when
-// ctx ends. With restore it writes f again if somebody removes it.
+// Watch polls path until another run overwrites f, and then returns the new contents and true. It returns false if
+// ctx is done first. If restore is set, it rewrites f whenever the file is deleted.
 func (f File) Watch(ctx context.Context, path string, restore bool) (other File, replaced bool) {
 	for {
 		select {
@@ -125,7 +121,7 @@ func (f File) Watch(ctx context.Context, path string, restore bool) (other File,
 			return now, true
 		}
 		if restore && errors.Is(err, fs.ErrNotExist) {
-			f.Write(path) // after an error the next round tries again
+			f.Write(path) // on failure, the next iteration retries
 		}
 	}
 }

@@ -4,6 +4,6 @@ package addrfile
 
 import "io/fs"
 
-// owner accepts every file. The permissions of the folder decide who can write
-// there.
+// fileOwner treats every file as owned by the current user. On non-Unix systems, only the directory's permissions
+// protect the rendezvous file.
 func owner(fs.FileInfo) (user int, ours bool) { return 0, true }

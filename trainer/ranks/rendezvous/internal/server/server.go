@@ -1,6 +1,6 @@
-// Package server implements the server that runs on rank 0. It accepts the
-// ranks, stores the values, and tells all ranks if one fails. Rank 0 is also a
-// client.
+// Package server implements the rendezvous server, which runs on rank 0. It authenticates the ranks, stores their
+// key-value pairs, and notifies all ranks if one fails. A rank that has joined is called a member. Rank 0 joins as a
+// client too.
 package server
 
 import (
@@ -20,36 +20,35 @@ import (
 )
 
 const (
-	retryPause = 20 * time.Millisecond // between attempts to accept a connection
-	// maxUnknown, plus one for each rank, limits the connections that have not
-	// been authenticated.
+	retryPause = 20 * time.Millisecond // delay before retrying a failed Accept
+	// maxUnauthenticated is the number of unauthenticated connections allowed at a time, in addition to one per rank.
 	maxUnknown = 64
 )
 
-// Server serves the ranks of one run.
+// Server is the rendezvous server for one run.
 type Server struct {
-	hello   wire.Message // of rank 0, which the others must match
+	hello   wire.Message // rank 0's handshake message; other ranks must match its version and size
 	secrets wire.Secrets
 	conns   chan Conn
 
 	mu       sync.Mutex
-	unknown  []net.Conn // not authenticated yet, the oldest first
-	members  []*member  // by rank; nil if it has not joined
+	unknown  []net.Conn // connections awaiting authentication, oldest first
+	members  []*member  // indexed by rank; nil until the rank has joined
 	gone     int        // number of members that have left or died
-	rejected string     // the last rank that was rejected, and why
+	rejected string     // describes the most recently rejected process, for error messages
 	values   map[string][]byte
-	waiting  map[string]map[*member]uint64 // by key, the last unanswered get of each member
-	failure  *wire.Message                 // the first one, of the kind failed
+	waiting  map[string]map[*member]uint64 // for each key, the ID of each member's latest unanswered "get"
+	failure  *wire.Message                 // the "failed" message for the run's first failure, or nil
 
-	ended   context.Context // done after a failure, or when all members are gone
+	ended   context.Context // canceled after a failure, or when all members have disconnected
 	end     func()
-	ctx     context.Context // of the listener and all connections
+	ctx     context.Context // canceled to close the listener and all connections
 	cancel  func()
-	telling sync.WaitGroup // calls of fail
-	running sync.WaitGroup // goroutines
+	telling sync.WaitGroup // tracks failure notifications that are being sent
+	running sync.WaitGroup // tracks the listener and connection goroutines
 }
 
-// member is a rank that has joined.
+// member holds the connection and identity of a rank that has joined the run.
 type member struct {
 	*wire.Link
 	hello wire.Message
@@ -57,15 +56,15 @@ type member struct {
 	left  atomic.Bool
 }
 
-// Conn is a further connection of a rank. It ends with the server at the
-// latest.
+// Conn is an additional connection opened by a rank that has already joined. It is closed automatically when the
+// server stops.
 type Conn struct {
 	net.Conn
 	Rank int
 }
 
-// New returns the server of a run. hello is the first message of rank 0, which
-// must join first. The caller must call Wait and Stop, or Abort.
+// New returns a rendezvous server. hello is the handshake message of rank 0, which must be the first rank to join. To
+// shut the server down, call either Wait followed by Stop, or Abort.
 func New(hello wire.Message, secrets wire.Secrets) *Server {
 	s := &Server{hello: hello, secrets: secrets, conns: make(chan Conn), members: make([]*member, hello.Size), values: map[string][]byte{}, waiting: map[string]map[*member]uint64{}}
 	s.ended, s.end = context.WithCancel(context.Background())
@@ -73,7 +72,7 @@ func New(hello wire.Message, secrets wire.Secrets) *Server {
 	return s
 }
 
-// Listen accepts ranks until Stop, which closes the listener.
+// Listen starts accepting connections on l in the background. Stop closes the listener.
 func (s *Server) Listen(l net.Listener) error {
 	cert, err := wire.Certificate()
 	if err != nil {
@@ -90,7 +89,7 @@ func (s *Server) Listen(l net.Listener) error {
 			switch {
 			case errors.Is(err, net.ErrClosed):
 				return
-			case err != nil: // for example, no file descriptor is left
+			case err != nil: // for example, the process has run out of file descriptors
 				time.Sleep(retryPause)
 			default:
 				s.addUnknown(c)
@@ -101,8 +100,8 @@ func (s *Server) Listen(l net.Listener) error {
 	return nil
 }
 
-// addUnknown adds a connection that is not authenticated yet. If there are too
-// many, it closes the oldest one, since a rank needs only milliseconds.
+// addUnauthenticated tracks c until it is authenticated. If too many connections are waiting, it closes the oldest,
+// because a genuine rank authenticates within milliseconds.
 func (s *Server) addUnknown(c net.Conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -113,22 +112,22 @@ func (s *Server) addUnknown(c net.Conn) {
 	s.unknown = append(s.unknown, c)
 }
 
-// removeUnknown removes a connection that was authenticated or has ended.
+// removeUnauthenticated stops tracking c once it has been authenticated or closed.
 func (s *Server) removeUnknown(c net.Conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.unknown = slices.DeleteFunc(s.unknown, func(n net.Conn) bool { return n == c })
 }
 
-// Pipe returns a connection to the server within this process.
+// Pipe returns an in-process connection to the server.
 func (s *Server) Pipe() *wire.Link {
 	ours, theirs := net.Pipe()
 	s.start(theirs, func() (*wire.Link, error) { return &wire.Link{Conn: theirs}, nil })
 	return &wire.Link{Conn: ours}
 }
 
-// start serves a connection, which the server owns from now on. link performs
-// the TLS handshake if there is one.
+// serveAsync takes ownership of c and serves it in a new goroutine. newLink wraps c in a Link, performing the TLS
+// handshake if one is needed.
 func (s *Server) start(c net.Conn, link func() (*wire.Link, error)) {
 	s.running.Go(func() {
 		defer s.removeUnknown(c)
@@ -140,8 +139,8 @@ func (s *Server) start(c net.Conn, link func() (*wire.Link, error)) {
 	})
 }
 
-// serve serves a connection until it ends or the rank leaves. It calls
-// authenticated once it knows that the client is a rank.
+// serve handles messages on l until the connection is closed or the rank leaves. It calls onAuthenticated once the
+// client has been accepted as a rank.
 func (s *Server) serve(l *wire.Link, authenticated func()) {
 	l.SetReadDeadline(time.Now().Add(wire.MessageTimeout))
 	hello, err := wire.Read(l, wire.MaxHello)
@@ -152,7 +151,7 @@ func (s *Server) serve(l *wire.Link, authenticated func()) {
 	m := &member{Link: l, hello: hello, pass: rand.Text()}
 	var answer wire.Message
 	var all bool
-	l.Answer(func() wire.Message { // first, since no other message has proofs
+	l.Answer(func() wire.Message { // this reply must be sent first, because only it authenticates the server
 		answer, all = s.admit(m)
 		return answer
 	})
@@ -181,8 +180,8 @@ func (s *Server) serve(l *wire.Link, authenticated func()) {
 	s.depart(m)
 }
 
-// announceStart tells all ranks that everyone has joined. Rank 0 learns it last, because its
-// process may exit as soon as Join returns, and the others must know by then whom they have lost.
+// announceStart notifies all ranks that everyone has joined. Rank 0 is notified last, because its process may exit as
+// soon as Join returns, and the other ranks need its host and PID to report that.
 func (s *Server) announceStart() {
 	s.mu.Lock()
 	zero := s.members[0]
@@ -192,9 +191,9 @@ func (s *Server) announceStart() {
 	zero.Send(start)
 }
 
-// admit adds a member or rejects it, and returns the answer. all reports
-// whether the last rank has joined. The answer proves that rank 0 knows a
-// secret only to a client that knows it.
+// admit authenticates m, accepts or rejects it, and returns the handshake reply. allJoined reports whether m was the
+// last rank to join. The reply includes the server's proof of a secret only if the client has proved that it knows
+// the same secret.
 func (s *Server) admit(m *member) (answer wire.Message, all bool) {
 	run, token := s.secrets.Check(m.Link, m.hello)
 	if !run {
@@ -223,7 +222,7 @@ func (s *Server) admit(m *member) (answer wire.Message, all bool) {
 	return answer, all
 }
 
-// rejection returns why a rank cannot join, or "". The caller holds mu.
+// rejectionReason returns the reason why the sender of hello cannot join, or "" if it can. The caller must hold s.mu.
 func (s *Server) rejection(hello wire.Message, token bool) string {
 	switch size := len(s.members); {
 	case !token:
@@ -266,7 +265,7 @@ func (s *Server) handle(m *member, msg wire.Message) {
 			if s.waiting[msg.Key] == nil {
 				s.waiting[msg.Key] = map[*member]uint64{}
 			}
-			s.waiting[msg.Key][m] = max(s.waiting[msg.Key][m], msg.ID) // its answer also answers earlier ones
+			s.waiting[msg.Key][m] = max(s.waiting[msg.Key][m], msg.ID) // one reply also satisfies all earlier requests
 		}
 		s.mu.Unlock()
 		if ok {
@@ -281,8 +280,8 @@ func (s *Server) handle(m *member, msg wire.Message) {
 	}
 }
 
-// expired ends the run after the deadline of a rank that waits for the others,
-// unless the last one has just joined.
+// handleJoinTimeout fails the run because m has given up waiting for the other ranks to join. It does nothing if all
+// ranks have joined in the meantime. timeoutText completes the error message, as in "within 30s".
 func (s *Server) expired(m *member, until string) {
 	missing := s.ranks(func(m *member) bool { return m == nil })
 	if missing == "" {
@@ -298,7 +297,8 @@ func (s *Server) expired(m *member, until string) {
 	s.fail(m, wire.ErrorText(words), late)
 }
 
-// depart handles the end of a connection: the rank has left or died.
+// handleDisconnect records that m's connection has closed. Unless m announced that it was leaving, it is presumed
+// dead and the run fails.
 func (s *Server) depart(m *member) {
 	if !m.left.Load() {
 		s.fail(m, "", 0)
@@ -311,7 +311,7 @@ func (s *Server) depart(m *member) {
 	}
 }
 
-// Fail tells all ranks that rank 0 has failed. Rank 0 must have joined.
+// Fail notifies all ranks that rank 0 has failed for the given reason. Rank 0 must have joined.
 func (s *Server) Fail(words string) {
 	s.mu.Lock()
 	zero := s.members[0]
@@ -319,9 +319,8 @@ func (s *Server) Fail(words string) {
 	s.fail(zero, words, 0)
 }
 
-// fail tells all ranks that a member has failed, if it is the first. late is
-// [wire.Message.Late]. Rank 0 learns it last, since it may then end, and the
-// server with it.
+// fail notifies all ranks that m has failed, unless the run has already failed. culprit is the rank at fault plus
+// one, or 0 to blame m. Rank 0 is notified last, because its process, which hosts the server, may then exit.
 func (s *Server) fail(m *member, words string, late int) {
 	s.mu.Lock()
 	if s.failure != nil {
@@ -339,8 +338,8 @@ func (s *Server) fail(m *member, words string, late int) {
 	s.telling.Done()
 }
 
-// tell sends a message to all members except some, in parallel, so that one
-// that doesn't read delays no other.
+// broadcast sends msg to all members except the excluded ones. It sends in parallel, so that an unresponsive member
+// does not delay delivery to the rest.
 func (s *Server) tell(msg wire.Message, but ...*member) {
 	s.mu.Lock()
 	members := slices.Clone(s.members)
@@ -354,7 +353,8 @@ func (s *Server) tell(msg wire.Message, but ...*member) {
 	sending.Wait()
 }
 
-// ranks returns the ranks of the members selected by of: "ranks 2, 3" or "".
+// formatRanks lists the ranks for which match returns true, as in "ranks 2, 3", or returns "" if there are none.
+// match receives nil for a rank that has not joined.
 func (s *Server) ranks(of func(*member) bool) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -370,8 +370,8 @@ func (s *Server) ranks(of func(*member) bool) string {
 	return collective.Ranks(ranks)
 }
 
-// Wait waits until all ranks have left or one has failed. After
-// wire.MessageTimeout it returns an error with those that have not left.
+// Wait blocks until all ranks have left or one has failed. If that takes longer than wire.MessageTimeout, it fails
+// the run and returns an error that lists the remaining ranks.
 func (s *Server) Wait() error {
 	select {
 	case <-s.ended.Done():
@@ -384,8 +384,8 @@ func (s *Server) Wait() error {
 		"%s did not disconnect within %v", late, wire.MessageTimeout)
 }
 
-// NextConn returns the next further connection that a rank has opened. It fails
-// when ctx or the server ends.
+// NextConn waits for a rank that has already joined to open an additional connection, and returns it. It fails if ctx
+// is done or the server stops.
 func (s *Server) NextConn(ctx context.Context) (Conn, error) {
 	select {
 	case l := <-s.conns:
@@ -397,8 +397,8 @@ func (s *Server) NextConn(ctx context.Context) (Conn, error) {
 	}
 }
 
-// Stop stops the server. It returns the failure of the run, or nil, after all
-// ranks have been told.
+// Stop waits until any failure notifications have been sent, and then stops the server. It returns the run's first
+// failure, or nil.
 func (s *Server) Stop() *wire.Message {
 	s.telling.Wait()
 	s.cancel()
@@ -406,7 +406,7 @@ func (s *Server) Stop() *wire.Message {
 	return s.failure
 }
 
-// Abort closes all connections without a message, as if the process had died.
+// Abort closes all connections without notifying the ranks, as if the process had died.
 func (s *Server) Abort() {
 	s.mu.Lock()
 	if s.failure == nil {

@@ -1,8 +1,8 @@
-// Package tcpstore is a client of PyTorch's TCPStore, in which torchrun's agent
-// keeps values for the ranks.
+// Package tcpstore implements a client for PyTorch's TCPStore, the key-value store that torchrun's agent provides to
+// the ranks.
 //
-// Numbers are little-endian. A request begins with a byte that says what it is.
-// A text is its length in 8 bytes, and its bytes.
+// Each request starts with a one-byte opcode. Integers are little-endian, and strings are prefixed with an 8-byte
+// length.
 package tcpstore
 
 import (
@@ -14,12 +14,12 @@ import (
 	"net"
 )
 
-// The requests that this client sends.
+// Opcodes of the TCPStore requests that this client sends, and other protocol constants.
 const (
-	set      = 1 // key, value; no answer
-	get      = 3 // key; the answer is the value
-	wait     = 6 // number of keys, keys; the answer is a 0 once all are set
-	validate = 0 // magic; no answer. It must come first.
+	set      = 1 // followed by a key and a value; there is no reply
+	get      = 3 // followed by a key; the reply is the value
+	wait     = 6 // followed by a count and that many keys; the reply is a 0 byte once all are set
+	validate = 0 // followed by magic; must be the first request, and has no reply
 
 	magic    = 0x3C85F7CE
 	maxValue = 1 << 20
@@ -36,7 +36,7 @@ func Set(ctx context.Context, addr, key string, value []byte) error {
 	})
 }
 
-// Get returns the value of a key. If there is none yet, it waits until ctx ends.
+// Get returns the value of key from the store at addr. It blocks until the key exists or ctx is done.
 func Get(ctx context.Context, addr, key string) (value []byte, err error) {
 	err = with(ctx, addr, func(c net.Conn) error {
 		// The store drops a client that asks for a missing key.
@@ -60,7 +60,8 @@ func Get(ctx context.Context, addr, key string) (value []byte, err error) {
 	return value, err
 }
 
-// with calls f with a connection to the store, which it closes when ctx ends.
+// withConn connects to the TCPStore at addr and calls f with the connection. The connection is closed when f returns
+// or ctx is done.
 func with(ctx context.Context, addr string, f func(net.Conn) error) error {
 	c, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
 	if err != nil {
@@ -80,7 +81,7 @@ func with(ctx context.Context, addr string, f func(net.Conn) error) error {
 	return err
 }
 
-// await waits until the store has a key.
+// waitForKey blocks until key exists in the store.
 func await(c net.Conn, key string) error {
 	message := binary.LittleEndian.AppendUint64([]byte{wait}, 1)
 	if _, err := c.Write(text(message, "/"+key)); err != nil {
@@ -96,8 +97,8 @@ func await(c net.Conn, key string) error {
 	return nil
 }
 
-// request begins a request about a key. The keys of clients begin with a slash,
-// unlike the store's own.
+// newRequest encodes an opcode followed by key. It prefixes the key with a slash, which distinguishes client keys
+// from the TCPStore's internal keys.
 func request(kind byte, key string) []byte { return text([]byte{kind}, "/"+key) }
 
 func text(b []byte, s string) []byte {

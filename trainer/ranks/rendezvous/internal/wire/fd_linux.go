@@ -5,17 +5,15 @@ import (
 	"syscall"
 )
 
-// CloseOnExec prevents programs that this process starts from inheriting fd. It
-// does nothing if fd is 0.
+// CloseOnExec prevents child processes from inheriting fd. It does nothing if fd is 0.
 func CloseOnExec(fd int) {
 	if fd > 0 {
 		syscall.CloseOnExec(fd)
 	}
 }
 
-// Report writes text to an inherited pipe. It does nothing if fd is 0 or no
-// pipe: a program between the launcher and this one may have closed it and
-// reused its number.
+// Report writes text to the pipe fd, which was inherited from the launcher. It does nothing if fd is 0 or not a pipe,
+// because a wrapper program may have closed the descriptor and reused its number.
 func Report(fd int, text string) {
 	var is syscall.Stat_t
 	if fd > 0 && syscall.Fstat(fd, &is) == nil && is.Mode&syscall.S_IFMT == syscall.S_IFIFO {
@@ -23,8 +21,8 @@ func Report(fd int, text string) {
 	}
 }
 
-// Peer returns a name for the process at the other end of an inherited socket of
-// this machine, such as "pid-4711". It returns "" if fd is none.
+// PeerName identifies the process at the other end of the Unix socket fd, as in "pid-4711". It returns "" if the peer
+// cannot be determined.
 func Peer(fd int) string {
 	peer, err := syscall.GetsockoptUcred(fd, syscall.SOL_SOCKET, syscall.SO_PEERCRED)
 	if err != nil || peer.Pid < 1 {

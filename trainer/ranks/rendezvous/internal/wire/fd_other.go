@@ -2,11 +2,11 @@
 
 package wire
 
-// CloseOnExec does nothing.
+// CloseOnExec is a no-op on systems other than Linux.
 func CloseOnExec(int) {}
 
-// Report does nothing.
+// Report is a no-op on systems other than Linux.
 func Report(int, string) {}
 
-// Peer returns "".
+// PeerName always returns "" on systems other than Linux.
 func Peer(int) string { return "" }

@@ -15,29 +15,28 @@ import (
 	"net"
 )
 
-// Secrets authenticate the ranks of a run to each other.
+// Secrets holds the shared secrets with which the ranks of a run authenticate each other.
 //
-// TLS encrypts the connection, but its certificates are self-signed and
-// identify nobody. So each side sends a proof for each secret: an HMAC, keyed
-// by the secret, of its role and of a value that only the two ends of this TLS
-// connection know. A proof is useless on another connection and does not reveal
-// the secret. But its receiver can guess secrets offline, so they must be long
-// and random.
+// TLS encrypts the connection, but its self-signed certificate provides no authentication. Each side therefore sends
+// a proof for each secret: an HMAC, keyed by the secret, over the sender's role and keying material exported from the
+// TLS session. A proof cannot be replayed on another connection and does not reveal the secret. It does allow offline
+// guessing, however, so secrets must be long and random.
 type Secrets struct {
-	Run   string // from the file of World.File, or ""
-	Token string // World.Token
+	Run   string // the secret that rank 0 published with its address, or else World.Job
+	Token string // the value of World.Token
 }
 
-// The roles of the two ends of a connection.
+// Role labels that distinguish the client's authentication proofs from the server's.
 const (
 	member = "rank"
 	zero   = "rank 0"
 )
 
-// Prove adds rank 0's proofs to its answer.
+// Prove returns rank 0's handshake reply with HMAC proofs added, which show that it knows both secrets.
 func (s Secrets) Prove(l *Link, answer Message) Message { return s.prove(l, zero, answer) }
 
-// Check reports whether a rank's hello has a valid proof of each of the two secrets.
+// Check verifies the HMAC proofs in a client's hello message, and reports whether they match s.Run and s.Token,
+// respectively.
 func (s Secrets) Check(l *Link, hello Message) (run, token bool) { return s.check(l, member, hello) }
 
 func (s Secrets) prove(l *Link, role string, m Message) Message {
@@ -56,10 +55,10 @@ func (l *Link) proof(secret, of, role string) []byte {
 	return h.Sum(nil)
 }
 
-// protocol makes TLS connections of other programs fail.
+// alpnProtocols is the ALPN protocol list. It makes TLS handshakes with unrelated programs fail.
 var protocol = []string{fmt.Sprint("shardfeed-rendezvous/", Version)}
 
-// Certificate returns a new certificate for [Accept].
+// Certificate generates a self-signed TLS certificate for use with [Accept].
 func Certificate() (tls.Certificate, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -69,20 +68,20 @@ func Certificate() (tls.Certificate, error) {
 	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}, err
 }
 
-// Accept performs the TLS handshake on rank 0. It fails if the other side uses
-// another protocol, or after [MessageTimeout]. The caller closes c.
+// Accept performs the server side of the TLS handshake on c. It fails if the peer uses a different protocol or takes
+// longer than [MessageTimeout]. The caller must close c.
 func Accept(c net.Conn, cert tls.Certificate) (*Link, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), MessageTimeout)
 	defer cancel()
 	return secure(ctx, tls.Server(c, &tls.Config{Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS13, NextProtos: protocol, SessionTicketsDisabled: true}))
 }
 
-// connect performs the TLS handshake on the other ranks.
+// connect performs the client side of the TLS handshake on c.
 func connect(ctx context.Context, c net.Conn) (*Link, error) {
 	return secure(ctx, tls.Client(c, &tls.Config{InsecureSkipVerify: true, MinVersion: tls.VersionTLS13, NextProtos: protocol}))
 }
 
-// secure performs a TLS handshake.
+// handshakeTLS runs the TLS handshake on c, verifies the negotiated protocol, and wraps c in a Link.
 func secure(ctx context.Context, c *tls.Conn) (*Link, error) {
 	if err := c.HandshakeContext(ctx); err != nil {
 		return nil, err
@@ -95,14 +94,14 @@ func secure(ctx context.Context, c *tls.Conn) (*Link, error) {
 	return &Link{Conn: abrupt{c}, session: session}, err
 }
 
-// abrupt is a TLS connection whose Close returns at once. That of tls.Conn can
-// take seconds if the other side doesn't read.
+// fastCloseConn is a TLS connection whose Close method closes the underlying socket directly. tls.Conn.Close can
+// block for seconds if the peer is not reading.
 type abrupt struct{ *tls.Conn }
 
 func (c abrupt) Close() error { return c.NetConn().Close() }
 
-// Handshake sends hello and returns rank 0's answer. If the answer has no valid
-// proofs, Handshake returns a rejection instead.
+// Handshake sends hello to rank 0 and returns the reply. If the reply does not prove knowledge of both secrets in s,
+// Handshake returns a rejection message instead.
 func (l *Link) Handshake(hello Message, s Secrets) (Message, error) {
 	if err := l.Send(s.prove(l, member, hello)); err != nil {
 		return Message{}, err
@@ -120,7 +119,7 @@ func (l *Link) Handshake(hello Message, s Secrets) (Message, error) {
 	return answer, nil
 }
 
-// The reasons for a rejection if a proof is invalid.
+// Rejection messages for a peer that fails authentication.
 const (
 	OtherRun   = "the joining rank belongs to a different run"
 	OtherToken = "the shared secret does not match; " +
@@ -128,12 +127,12 @@ const (
 		"all nodes), and use a separate port or file for each run"
 )
 
-// ErrSilent is the error of Dial if the other side does not answer.
+// ErrNoResponse is returned by Dial if the peer accepts the connection but does not respond.
 var ErrSilent = errors.New("the process at rank 0's address accepted the connection but did not respond")
 
-// Dial connects to rank 0 and returns the result of [Link.Handshake]. Its error
-// may be ErrForeign or ErrSilent. Only ctx limits how long it waits: the
-// listener may be open long before rank 0 answers.
+// Dial connects to rank 0 at addr, and returns the connection and the reply from [Link.Handshake]. Handshake failures
+// are reported as ErrProtocol or ErrNoResponse. There is no timeout other than ctx, because the port may be open long
+// before rank 0 starts responding.
 func Dial(ctx context.Context, addr string, hello Message, s Secrets) (*Link, Message, error) {
 	c, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
 	if err != nil {
@@ -152,8 +151,8 @@ func Dial(ctx context.Context, addr string, hello Message, s Secrets) (*Link, Me
 	return l, answer, nil
 }
 
-// classify returns ErrForeign if the other side uses another protocol, and
-// otherwise ErrSilent.
+// classifyHandshakeError converts err to an error that wraps ErrProtocol if the peer speaks a different protocol, and
+// to ErrNoResponse otherwise.
 func classify(err error) error {
 	var record tls.RecordHeaderError
 	remote := new(net.OpError)

@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// userTimeout limits how long sent bytes may stay unacknowledged. Meanwhile,
-// keepalive sends no probes.
+// setUserTimeout sets TCP_USER_TIMEOUT, so that c fails if sent data remains unacknowledged for d. Keepalive does not
+// cover this case, because it sends no probes while data is in flight.
 func userTimeout(c *net.TCPConn, d time.Duration) {
 	if raw, err := c.SyscallConn(); err == nil {
 		raw.Control(func(fd uintptr) {

@@ -7,4 +7,5 @@ import (
 	"time"
 )
 
-func userTimeout(*net.TCPConn, time.Duration) {} // only keepalive notices dead machines
+// setUserTimeout is a no-op on systems other than Linux, which rely on TCP keepalive alone to detect dead machines.
+func userTimeout(*net.TCPConn, time.Duration) {}

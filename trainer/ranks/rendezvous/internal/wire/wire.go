@@ -16,20 +16,20 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/printable"
 )
 
-// Message is a message of the protocol: its length in 4 bytes, big-endian, and
-// JSON.
+// Message is a rendezvous protocol message. It is encoded as JSON, with a 4-byte big-endian length prefix.
+// Kind determines which fields are set. Words holds human-readable text, such as an error message.
 //
-// A rank sends to rank 0:
+// Ranks send these kinds of messages to rank 0:
 //
 //	hello    Version, Size, Run, Token, and the rank's Rank, Host, PID
-//	connect  like hello, with Pass: opens a further connection of a rank that has joined
+//	connect  like hello, with Pass: opens an additional connection for a rank that has joined
 //	set      Key, Value
 //	get      ID, Key
-//	fail     Words: why the rank fails; Late
+//	fail     Words: why the rank failed; Late
 //	expired  Words: how long the rank has waited for the others to join
 //	leave
 //
-// Rank 0 sends to a rank, with Run and Token in its first answer:
+// Rank 0 sends these kinds, and includes Run and Token in its first reply:
 //
 //	accepted Host and PID of rank 0, Pass; the rank then waits for start
 //	refused  Words: why the rank cannot join
@@ -39,34 +39,34 @@ import (
 //	failed   Rank, Host, PID, Words, Late: the first rank that has failed
 type Message struct {
 	Kind, Host, Key, Words   string `json:",omitempty"`
-	Pass                     string `json:",omitempty"` // a secret of this rank and rank 0
+	Pass                     string `json:",omitempty"` // password that rank 0 issues to a rank for opening additional connections
 	Version, Size, Rank, PID int    `json:",omitempty"`
-	Late                     int    `json:",omitempty"` // 1 + the rank at fault, if it is not Rank; else 0
-	ID                       uint64 `json:",omitempty"` // number of a get
-	Run, Token, Value        []byte `json:",omitempty"` // Run and Token are proofs: see [Secrets]
+	// The rank at fault plus one, or 0 to blame the rank that reports the failure.
+	Late              int    `json:",omitempty"`
+	ID                uint64 `json:",omitempty"` // sequence number of a "get" request
+	Run, Token, Value []byte `json:",omitempty"` // Run and Token are authentication proofs; see [Secrets]
 }
 
 // Version is the version of the protocol.
 const Version = 2
 
-// Limits in bytes.
+// Size limits for messages and their fields, in bytes.
 const (
 	MaxKey     = 1 << 10
 	MaxValue   = 1 << 20
 	MaxWords   = 4 << 10
 	MaxHello   = 4 << 10
-	MaxMessage = 2 << 20 // fits a value in base64 and an escaped key
+	MaxMessage = 2 << 20 // large enough for a base64-encoded value and an escaped key
 )
 
-// MessageTimeout is how long the other side may take to read a message, and a
-// new connection to send hello.
+// MessageTimeout is the timeout for sending a message, and for receiving the hello message on a new connection.
 const MessageTimeout = 5 * time.Second
 
-// DeadTimeout is after how long a machine that doesn't answer counts as dead.
+// DeadTimeout is how long a machine may be unresponsive before it is considered dead.
 const DeadTimeout = 8 * time.Second
 
-// ErrorText makes the text of an error valid for a message: UTF-8, not empty
-// and not too long.
+// SanitizeErrorText prepares an error string for sending in a Message. The result is non-empty, valid UTF-8, and
+// truncated after MaxErrorText bytes.
 func ErrorText(text string) string {
 	text = strings.ToValidUTF8(cmp.Or(text, "no reason given"), "\uFFFD")
 	if len(text) > MaxWords {
@@ -75,11 +75,11 @@ func ErrorText(text string) string {
 	return text
 }
 
-// ErrForeign is the error of Read if the other side uses another protocol.
+// ErrProtocol indicates that the peer does not speak the rendezvous protocol.
 var ErrForeign = errors.New("invalid rendezvous protocol message")
 
-// Read reads a message. It rejects one of more than limit bytes without reading
-// it.
+// Read reads one message from r. If the message is longer than limit bytes, Read returns an error without reading its
+// body.
 func Read(r io.Reader, limit uint32) (m Message, err error) {
 	var head [4]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
@@ -96,23 +96,22 @@ func Read(r io.Reader, limit uint32) (m Message, err error) {
 	if err := json.Unmarshal(body, &m); err != nil {
 		return m, fmt.Errorf("%w: %w", ErrForeign, err)
 	}
-	m.Host, m.Words = printable.Line(m.Host), printable.Text(m.Words) // they may be printed on a terminal
+	m.Host, m.Words = printable.Line(m.Host), printable.Text(m.Words) // these fields may be printed to a terminal
 	return m, nil
 }
 
-// Link is a connection on which several goroutines may send.
+// Link is a rendezvous connection on which multiple goroutines may send messages concurrently.
 type Link struct {
 	net.Conn
-	session []byte // a secret of this connection; nil within a process
+	session []byte // keying material exported from the TLS session; nil for in-process connections
 	mu      sync.Mutex
 }
 
-// Send sends a message. If the other side doesn't read it in time, Send closes
-// the connection.
+// Send sends m. If the write fails or takes longer than MessageTimeout, Send closes the connection.
 func (l *Link) Send(m Message) error { return l.Answer(func() Message { return m }) }
 
-// Answer sends the message that f returns, before any message that others send
-// while f runs.
+// SendFunc sends the message returned by f. It holds the write lock while f runs, so no other goroutine can send a
+// message in between.
 func (l *Link) Answer(f func() Message) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -125,12 +124,12 @@ func (l *Link) Answer(f func() Message) error {
 		l.Close()
 		return err
 	}
-	l.SetWriteDeadline(time.Time{}) // the connection may have other uses later
+	l.SetWriteDeadline(time.Time{}) // the connection may later be used for other traffic
 	return nil
 }
 
-// Tune makes a connection fail if the other machine is dead or unreachable. A
-// stopped process doesn't count as dead, since its machine still answers.
+// EnableKeepAlive configures a TCP connection to fail if the remote machine is down or unreachable for DeadTimeout,
+// and returns c. A suspended process does not trigger this, because its kernel still responds.
 func Tune(c net.Conn) net.Conn {
 	if tcp, ok := c.(*net.TCPConn); ok {
 		tcp.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: DeadTimeout - 5*time.Second, Interval: time.Second, Count: 5})

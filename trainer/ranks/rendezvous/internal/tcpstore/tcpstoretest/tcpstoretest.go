@@ -1,4 +1,4 @@
-// Package tcpstoretest has a slow and simple TCPStore of PyTorch for tests.
+// Package tcpstoretest provides a minimal, unoptimized implementation of PyTorch's TCPStore server for tests.
 package tcpstoretest
 
 import (
@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// Serve starts a store, which ends with the test, and returns its address.
+// Serve starts a TCPStore server and returns its address. The server is stopped when the test finishes.
 func Serve(t *testing.T) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -40,7 +40,7 @@ func Serve(t *testing.T) string {
 			s.mu.Unlock()
 			conns.Go(func() {
 				defer c.Close()
-				defer func() { recover() }() // the client has closed the connection
+				defer func() { recover() }() // serve panics when the client closes the connection
 				s.serve(c)
 			})
 		}
