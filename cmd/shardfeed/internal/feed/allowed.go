@@ -7,11 +7,12 @@ import (
 	"github.com/shardfeed/shardfeed/internal/rows/skipping"
 )
 
-// allowed receives the samples that Python's sampler allows in the epoch of an iteration. Python may have
-// to run its sampler to the end to know them, so it sends them only if a step asks.
+// allowedSamples is the set of samples that a Python sampler may yield in the current epoch. Only these samples may
+// replace a bad one. Computing the set may require running the sampler to the end, so Python sends it only on
+// request.
 type allowed struct {
 	bits     skipping.Bits
-	complete chan struct{} // is closed after the last message
+	complete chan struct{} // closed once the whole set has been received
 }
 
 func (a *allowed) isComplete() bool {
@@ -23,7 +24,7 @@ func (a *allowed) isComplete() bool {
 	}
 }
 
-// add appends the words of an allowedMessage to the bit set.
+// add appends the 64-bit words of one allowedMessage to the bit set. If last is true, it marks the set as complete.
 func (a *allowed) add(words []int64, last bool) {
 	if a.isComplete() {
 		return
@@ -34,7 +35,8 @@ func (a *allowed) add(words []int64, last bool) {
 	}
 }
 
-// askingForAllowed returns a context for the reads of an iteration whose steps come from Python's sampler.
+// withLazyAllowedSamples returns a context that lets the pipeline look up which samples may replace a bad one, for an
+// iteration driven by a Python sampler. The set is requested from Python when it is first needed.
 func (s *server) askingForAllowed(ctx context.Context, it *iteration) context.Context {
 	ask := func(ctx context.Context, index int) (skipping.Bits, error) {
 		if !it.allowed.isComplete() {
@@ -52,13 +54,14 @@ func (s *server) askingForAllowed(ctx context.Context, it *iteration) context.Co
 	return skipping.WithSampler(ctx, &skipping.Sampler{Allowed: ask})
 }
 
-// withAllowed returns a context for a call that has Call.Allowed.
+// withAllowedSamples returns a context in which bad samples may be replaced only by the samples in bits.
 func withAllowed(ctx context.Context, bits skipping.Bits) context.Context {
 	known := func(context.Context, int) (skipping.Bits, error) { return bits, nil }
 	return skipping.WithSampler(ctx, &skipping.Sampler{Allowed: known})
 }
 
-// replacement returns the result of Call.Replacement.
+// findReplacement handles Call.Replacement. It returns, as JSON, the candidate at index r.Try among the replacements
+// for the bad sample r.Sample, or null if there are no more candidates.
 func (s *server) replacement(ctx context.Context, r Replacement) ([]byte, error) {
 	others, err := s.pipeline.Replacements(ctx, r.Epoch, r.Sample)
 	if err != nil {

@@ -12,50 +12,52 @@ import (
 // arena is a batch.Allocator for shared memory. It rounds sizes up to a power of 2, and keeps a list of
 // free buffers for each size. Get never waits for a buffer: if none is free, it maps more memory.
 type arena struct {
-	// Share passes new memory to Python: the file fd has count buffers of size bytes each. It is closed
-	// afterwards. Buffers are numbered from 0, in the order in which they are shared.
+	// Share sends a new shared memory file to Python. The file fd contains count buffers of size bytes each, and
+	// Share must not retain the descriptor. Buffers are numbered from 0, in the order in which they are shared.
 	Share func(fd, size, count int) error
-	// Extra is added to the capacity of each slab, for what server.read appends.
+	// ExtraBytes is added to the capacity of each slab, for the metadata that server.read appends to a batch.
 	Extra int
-	// Spare is the number of free buffers of each size that keep their pages.
+	// MaxSpare is the number of free buffers of each size that stay resident in memory.
 	Spare int
-	// Temporary names the files of the portable path.
+	// TempFile is the name used for the backing files where memfd_create is unavailable.
 	Temporary *temporaryName
 
-	// growing is held while memory is added. Share may wait until Python reads, while Python waits until Go has
-	// read its messages, which free buffers. So Put must never wait for Share.
+	// growMu serializes calls to grow. It is separate from mu because Put must never wait for Share. That could
+	// deadlock: Share may block until Python reads the socket, while Python is blocked sending messages that free
+	// buffers.
 	growing sync.Mutex
 
 	mu      sync.Mutex
-	buffers map[*byte]*buffer  // all buffers, by their first byte
-	classes map[int]*sizeClass // by the size of their buffers
+	buffers map[*byte]*buffer  // all buffers, keyed by start address
+	classes map[int]*sizeClass // keyed by buffer size
 }
 
-// temporaryName is the name that each file of shared memory has for a moment, on the portable path.
+// tempFileName is the path at which shared memory files are created, and then immediately unlinked, on systems
+// without memfd_create.
 type temporaryName struct {
-	path  string     // Request.Temporary; if it is "", each file gets a new name
-	inUse sync.Mutex // is held while a file has the name. The process must not exit then.
+	path  string     // from Request.Temporary; if empty, each file gets a random name
+	inUse sync.Mutex // held until the file is unlinked, so that the process cannot exit and leave it behind
 }
 
 type buffer struct {
 	memory []byte
 	number int
-	empty  bool // whether it has no pages
+	empty  bool // true if no physical pages are allocated
 
-	// These are for memory that is on a disk.
+	// The following fields are used only if the memory is backed by a file on disk.
 	file     *os.File
-	offset   int // of memory in file
-	reserved int // the bytes of memory that have room on the disk
+	offset   int // the buffer's byte offset in file
+	reserved int // number of bytes for which disk space has been reserved
 }
 
-// sizeClass has the buffers of one size.
+// sizeClass tracks the arena's buffers of one size.
 type sizeClass struct {
 	buffers int
-	free    []*buffer // the last was used most recently
+	free    []*buffer // stack of free buffers, with the most recently used on top
 }
 
-// maxFileSize limits the size of a file that has several buffers. Only the pages that
-// are used take memory.
+// maxFileSize is the maximum size of a shared memory file, unless a single buffer is larger. Only pages that are
+// touched consume memory.
 const maxFileSize = 1 << 30
 
 // Get returns a slab of n bytes.
@@ -75,8 +77,8 @@ func (a *arena) Get(n int) ([]byte, error) {
 	}
 }
 
-// reserve writes zeros to the file, for those of the first n bytes that were never used. If the disk were full
-// later, using them would be a fault.
+// reserve allocates disk space for the first n bytes of a disk-backed buffer, by writing zeros to any part that is
+// not yet allocated. Otherwise, writing to the mapped memory would crash the process if the disk were full.
 func (b *buffer) reserve(n int) error {
 	for b.file != nil && b.reserved < n {
 		written, err := b.file.WriteAt(make([]byte, min(n-b.reserved, 1<<20)), int64(b.offset+b.reserved))
@@ -88,7 +90,7 @@ func (b *buffer) reserve(n int) error {
 	return nil
 }
 
-// take returns a free buffer of a size, or nil.
+// popFree removes a buffer of the given size from the free list and returns it. It returns nil if none is free.
 func (a *arena) take(size int) *buffer {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -107,14 +109,14 @@ func (a *arena) take(size int) *buffer {
 	return b
 }
 
-// Put takes back a slab from Get.
+// Put returns a slab obtained from Get to the arena.
 func (a *arena) Put(slab []byte) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	b := a.buffers[&slab[:1][0]]
 	c := a.classes[len(b.memory)]
 	c.free = append(c.free, b)
-	// If Python has kept many batches and then frees them, their pages go back to the system.
+	// Release the pages of surplus buffers, so that memory usage drops after Python frees many batches.
 	if i := len(c.free) - 1 - a.Spare; i >= 0 && !c.free[i].empty {
 		c.free[i].empty = discard(c.free[i].memory)
 	}
@@ -130,8 +132,8 @@ func (a *arena) Number(slab []byte) int {
 	return a.buffers[&slab[:1][0]].number
 }
 
-// grow doubles the number of buffers of a size, so that a million buffers need few
-// files. It does nothing if one has become free.
+// grow allocates more buffers of the given size, unless one has been freed in the meantime. It doubles the buffer
+// count, within maxFileSize, so that even a million buffers need only a few files.
 func (a *arena) grow(size int) error {
 	a.growing.Lock()
 	defer a.growing.Unlock()

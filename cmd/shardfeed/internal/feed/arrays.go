@@ -10,20 +10,21 @@ import (
 	"strconv"
 )
 
-// largeArray is the length from which an array is most of the heap. By default, Go lets the heap grow to
-// twice its live size, so the process then collects sooner. That is cheap, since arrays have no pointers.
+// largeArrayLen is the length at which an array dominates the heap. By default, Go lets the heap grow to twice its
+// live size, so the process lowers its GC target when it receives an array this long. The extra collections are
+// cheap, because the arrays contain no pointers.
 const largeArray = 2 << 20
 
-// Array is an argument that may have a value for each row, such as the indices of a selection. As text, it
-// would take several times the memory of its values, so the Request has only its number and length. Go asks
-// for the values with an arrayAnswer, and Python sends them with 64 bits each, in the machine's byte order.
+// Array is a potentially large numeric argument, such as the row indices of a selection. Encoding it as JSON would
+// take several times the memory of its values, so the Request contains only its ID (Number) and length. Go requests
+// the values with an arrayAnswer, and Python sends them as 64-bit numbers in native byte order.
 type Array[T int | float64] struct {
 	Number, Len int
 
 	values []T
 }
 
-// receiveArrays gets the values of all arrays in the request from Python.
+// receiveArrays fetches from Python the values of every Array in r and in its nested requests.
 func (r *Request) receiveArrays(c caller) error {
 	op := r.Operation
 	if op == nil {
@@ -61,7 +62,8 @@ func (a *Array[T]) receive(c caller, fromBits func(uint64) T) error {
 	return nil
 }
 
-// take returns the values, or nil for a nil array. The request no longer keeps them in memory.
+// takeValues returns the array's values and drops its reference to them, so that they can be garbage collected after
+// use. It returns nil if a is nil.
 func (a *Array[T]) take() []T {
 	if a == nil {
 		return nil

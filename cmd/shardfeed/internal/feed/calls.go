@@ -15,14 +15,15 @@ import (
 var errUnknownCall = errors.New("feed: received an unknown request from Python; " +
 	"check that the Python package and the shardfeed command are the same version")
 
-// caller is Go's end of a call socket.
+// callConn is the Go end of a call socket, on which Python sends JSON requests and waits for the responses.
 type caller struct {
 	socket *net.UnixConn
 	calls  *json.Decoder
-	source *heldSource // of the last payload, in a write
+	source *heldSource // during shardfeed.write, the source rows most recently sent on this socket
 }
 
-// newCaller takes the call socket that came with the last message, and tells Python that it has arrived.
+// acceptCallConn opens the socket whose file descriptor was attached to the last message from Python, and sends an
+// acknowledgment on it.
 func newCaller(from *messageSocket) (c caller, err error) {
 	fd, err := from.descriptor()
 	if err != nil {
@@ -38,7 +39,7 @@ func newCaller(from *messageSocket) (c caller, err error) {
 	return c, nil
 }
 
-// answer sends the result of a call, or its error.
+// respond sends result to Python, or sends err as a Failure if it is not nil.
 func (s *server) answer(c caller, result []byte, err error) {
 	if err != nil {
 		c.fail(s.request.failure(err))
@@ -54,17 +55,18 @@ func (c caller) fail(f Failure) {
 
 func (c caller) warn(w warning) { c.send(w.answerKind(), []byte(w.text)) }
 
-// send sends one answer, whose content is the concatenation of parts.
+// send writes one response of the given kind to the socket. Its body is the concatenation of parts.
 func (c caller) send(kind int64, parts ...[]byte) {
 	size := 0
 	for _, part := range parts {
 		size += len(part)
 	}
 	message := append(net.Buffers{encode(nil, kind, int64(size))}, parts...)
-	_, _ = message.WriteTo(c.socket) // if Python has gone, the next read says so
+	_, _ = message.WriteTo(c.socket) // if Python has exited, the next read fails
 }
 
-// answerCalls passes each call to answer, until Python closes the socket or ctx ends.
+// serveCalls decodes JSON requests from c and calls handle for each, until Python closes the socket or ctx is
+// canceled.
 func answerCalls[C any](ctx context.Context, c caller, answer func(C)) {
 	defer c.socket.Close()
 	defer context.AfterFunc(ctx, func() { c.socket.Close() })()
@@ -82,7 +84,7 @@ func answerCalls[C any](ctx context.Context, c caller, answer func(C)) {
 	}
 }
 
-// answerCall answers a call, after the warnings that its caller should get.
+// handleCall executes a call from Python and sends the response, preceded by any pending warnings for that caller.
 func (s *server) answerCall(ctx context.Context, c caller, call Call) {
 	if call.Enlist != nil {
 		s.serveJobs(ctx, c, *call.Enlist)
@@ -93,7 +95,7 @@ func (s *server) answerCall(ctx context.Context, c caller, call Call) {
 		return
 	}
 	restore := func() {}
-	if call.Seek != nil || call.Describe { // the loop waits for this answer, and not for a batch
+	if call.Seek != nil || call.Describe { // the training loop is blocked on this call, so send warnings here
 		restore = s.warnings.redirect(c.warn)
 	}
 	result, isOfWrite, err := s.callOfWrite(ctx, c, call)
@@ -110,7 +112,7 @@ func (s *server) answerCall(ctx context.Context, c caller, call Call) {
 	s.answer(c, result, err)
 }
 
-// call returns the result of a call.
+// dispatch performs the operation that c requests, and returns the encoded result.
 func (s *server) call(ctx context.Context, c Call) ([]byte, error) {
 	if len(c.Allowed) > 0 {
 		ctx = withAllowed(ctx, c.Allowed)
@@ -178,7 +180,7 @@ func (s *server) call(ctx context.Context, c Call) ([]byte, error) {
 	return nil, errUnknownCall
 }
 
-// payload returns the result of Call.Rows.
+// readRows handles Call.Rows. It reads the requested rows and returns them encoded for Python.
 func (s *server) payload(ctx context.Context, c Call) ([]byte, error) {
 	s.reads.add(*c.Rows)
 	if c.Photos {
@@ -187,7 +189,8 @@ func (s *server) payload(ctx context.Context, c Call) ([]byte, error) {
 	return s.rows.Rows(ctx, *c.Rows, c.Files...)
 }
 
-// readCounter counts the steps whose rows were requested from the files, by an iteration or by Python's workers.
+// readCounter counts the steps and samples that have been requested from the dataset, whether for batches built in Go
+// or for Python workers.
 type readCounter struct{ steps, samples atomic.Int64 }
 
 func (c *readCounter) add(step batch.Step) {
@@ -195,12 +198,12 @@ func (c *readCounter) add(step batch.Step) {
 	c.samples.Add(int64(len(step.Samples)))
 }
 
-// meanSamples returns how many samples were requested at once, on average.
+// meanSamples returns the average number of samples per step.
 func (c *readCounter) meanSamples() float64 {
 	return float64(c.samples.Load()) / float64(max(1, c.steps.Load()))
 }
 
-// stats returns the result of Call.Stats, with times in seconds.
+// stats handles Call.Stats. It returns the pipeline's performance statistics as JSON, with durations in seconds.
 func (s *server) stats() ([]byte, error) {
 	all := s.pipeline.Stats()
 	if s.rows != nil {

@@ -10,18 +10,18 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline"
 )
 
-// Operation describes a pipeline.Dataset that is made of others. Its fields are the arguments
-// of the method or function with its name.
+// Operation describes a pipeline.Dataset that is derived from other datasets. Name selects the operation, such as
+// "mix" or "pack", and the remaining fields are its arguments.
 type Operation struct {
 	Name string
-	Of   []Request // with a Path and options for reading, or another Operation
+	Of   []Request // the input datasets; each has a Path and read options, or a nested Operation
 
-	pipeline.Packing          // other operations also use its Length and Column
-	Keep             []string // in place of Packing.Keep
-	Names            []string // of the sources of a mixture, or nil
+	pipeline.Packing          // arguments of "pack"; other operations also use Length and Column
+	Keep             []string // overrides Packing.Keep
+	Names            []string // source names for "mix", or nil
 	Seed             uint64
-	Rest             bool    // chooses the second result of a split
-	Size             float64 // of a bucket; 0 means Length
+	Rest             bool    // selects the second of the two datasets that a split returns
+	Size             float64 // bucket size limit; if 0, Length is used
 	Integers         *Array[int]
 	Floats           *Array[float64]
 }
@@ -31,11 +31,11 @@ func (r Request) hasSources() bool {
 	return op != nil && (op.Name == "concat" || op.Name == "mix" || slices.ContainsFunc(op.Of, Request.hasSources))
 }
 
-// keptGarbage is the percentage of garbage that a process with kept columns allows. Its heap may have gigabytes
-// of pixels, which cost a collection nothing.
+// keptColumnsGCPercent is the GC target percentage used when Packing.Keep is set. The heap may then hold gigabytes of
+// pixels, which the garbage collector does not need to scan, so frequent collections are cheap.
 const keptGarbage = 25
 
-// dataset returns the data that a request describes. packing has the settings of the enclosing pack
+// buildDataset recursively builds the dataset that r describes. packing holds the settings of the enclosing "pack"
 // operation, or is zero if there is none.
 func (s *server) dataset(r Request, packing pipeline.Packing) (d pipeline.Dataset, err error) {
 	op := r.Operation
@@ -92,7 +92,7 @@ func named(names []string, sets []pipeline.Dataset, weights []float64) (sources 
 	return sources
 }
 
-// side returns the chosen result of a split.
+// chooseSplit selects one of the two datasets produced by a split: rest if op.Rest is set, and first otherwise.
 func (op *Operation) side(some, rest pipeline.Dataset) pipeline.Dataset {
 	if op.Rest {
 		return rest

@@ -13,12 +13,13 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline"
 )
 
-// invalidRequest is an error in a Request or a Call. Python raises ValueError for it. A read of open data
-// fails with OSError instead, even if another option would avoid the error. For the exception to this rule,
-// see readingError.
+// invalidRequest marks an error as caused by invalid arguments, so that Python raises ValueError. Errors that occur
+// while reading an open dataset raise OSError instead, even if different options would avoid them. Streams are an
+// exception: see classifyReadError.
 type invalidRequest struct{ error }
 
-// openingError blames an error of opening the data on the request, unless a file is missing or unreadable.
+// classifyOpenError wraps an error from opening a dataset in invalidRequest, so that Python raises ValueError. Errors
+// about missing or unreadable files are returned unchanged.
 func openingError(err error) error {
 	if kind := fault.KindOf(err); kind == fault.Missing || kind == fault.Unreadable {
 		return err
@@ -26,7 +27,7 @@ func openingError(err error) error {
 	return invalidRequest{err}
 }
 
-// failure converts an error for Python.
+// toFailure converts err to a Failure, which tells Python the type and message of the exception to raise.
 func (r *Request) failure(err error) Failure {
 	if raised, ok := errors.AsType[*jobs.Exception](err); ok {
 		return Failure{Error: truncated(r.inPython(raised.Where)), Kind: "transform", Exception: raised.Pickle}
@@ -45,15 +46,17 @@ func (r *Request) failure(err error) Failure {
 	return f
 }
 
-// truncated returns the first 2 KiB of a text. Even with JSON's escapes, they fit into a message of 16 KiB.
+// truncate shortens text to at most 2 KiB of valid UTF-8, so that it fits in a 16 KiB message even after JSON
+// escaping.
 func truncated(text string) string { return strings.ToValidUTF8(text[:min(len(text), 2<<10)], "") }
 
-// inPython replaces Go's names of options in a message, such as Options.TokenType, by Python's.
+// translateOptionNames replaces the Go option names in message, such as Options.TokenType, with their Python
+// equivalents.
 func (r *Request) inPython(message string) string {
 	return fault.Respell(message, r.paths(), pythonName)
 }
 
-// paths returns all paths of a request. inPython leaves them as they are.
+// paths returns the dataset paths of r and of all its nested requests.
 func (r *Request) paths() []string {
 	paths := []string{r.Path}
 	if r.Operation != nil {
@@ -64,7 +67,8 @@ func (r *Request) paths() []string {
 	return paths
 }
 
-// owners are the types whose fields Python sets. Config embeds Options.
+// optionStructs maps the struct names that appear in error messages to the types whose fields Python sets. "Options"
+// maps to Config, which embeds it.
 var owners = map[string]reflect.Type{
 	"Options":   reflect.TypeFor[pipeline.Config](),
 	"Config":    reflect.TypeFor[pipeline.Config](),
@@ -73,7 +77,7 @@ var owners = map[string]reflect.Type{
 	"Packing":   reflect.TypeFor[pipeline.Packing](),
 }
 
-// otherNames has the options whose Python name isn't just the Go name in snake case.
+// pythonNameOverrides lists the options whose Python name is not simply the Go name in snake case.
 var otherNames = map[string]string{
 	"workers":             "num_workers",
 	"prefetch":            "prefetch_factor",
@@ -90,7 +94,8 @@ var otherNames = map[string]string{
 	"image_type":          "dtype",
 }
 
-// pythonName returns Python's name for a field, or "" if there is no such field.
+// pythonName returns the name of the Python argument that corresponds to the Go option structName.field, or "" if
+// there is no such option.
 func pythonName(owner, field string) string {
 	if owners[owner] == nil {
 		return ""

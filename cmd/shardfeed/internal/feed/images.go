@@ -20,56 +20,58 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/augment"
 )
 
-// ImageCall asks [ServeImages] for one thing.
+// ImageCall is a request to [ServeImages]. Exactly one field is set.
 type ImageCall struct {
-	// Share says how many processes share the cores. It is the first call.
+	// Share specifies how many processes share the CPU cores. It is the first call.
 	Share *Share
-	// Plan asks how many of these operations Go can run. The result is a [Plan].
+	// Plan asks how many of the listed operations Go supports. The result is a [Plan].
 	Plan *augment.List
-	// Files asks to decode and transform image files.
+	// Files decodes and transforms image files.
 	Files *FileImages `json:"Run"`
-	// Raw asks to transform images that are already decoded.
+	// Raw transforms images that are already decoded.
 	Raw *RawImages `json:"Series"`
-	// Deferred asks for the pixels of deferred images.
+	// Deferred computes the pixels of deferred images.
 	Deferred *DeferredImages `json:"Compute"`
-	// Photos asks for the pixels of JPEG files that package rows has left undecoded.
+	// Photos decodes JPEG files whose decoding package rows has deferred.
 	Photos []Photo
 }
 
-// Share says how many processes share the cores. Python starts the process with GOMAXPROCS=1, since
-// Go would make threads for all cores while it starts, and never ends them.
+// Share specifies how many processes share the CPU cores, which determines GOMAXPROCS. Python starts the image
+// process with GOMAXPROCS=1, because the Go runtime would otherwise create threads for all cores at startup and never
+// stop them.
 type Share struct {
 	LocalRanks   int
-	RanksOnCores float64 // as in a Request
-	Readers      int     // this rank's Python processes that each have a process like this one
-	Chosen       string  // the user's own GOMAXPROCS, if there is one
+	RanksOnCores float64 // see Request.RanksOnCores
+	Readers      int     // number of Python processes on this rank, each with one image process
+	Chosen       string  // the user's GOMAXPROCS environment variable, if set
 }
 
-// Plan describes the leading operations of a list that Go can run.
+// Plan describes the longest prefix of a list of image operations that Go supports.
 type Plan struct {
 	Count  int
-	Reason string        // why it can't run the next one
-	Shape  augment.Shape // of their result
+	Reason string        // why the next operation is unsupported
+	Shape  augment.Shape // output shape of the supported operations
 }
 
-// ByteRange names some bytes of the memory that Python has shared. Memory is the number in its shareMessage.
+// ByteRange is a range of bytes in a shared memory region owned by Python. Memory is the region's ID, as sent in a
+// shareMessage.
 type ByteRange struct{ Memory, Offset, Size int }
 
 // imageServer holds the state of ServeImages.
 type imageServer struct {
 	socket    *messageSocket
-	memories  map[int][]byte             // by the number that Python has given
-	files     sync.Pool                  // of *bytes.Buffer
-	parsedOps map[string]rawimage.Recipe // the cache of parse
+	memories  map[int][]byte             // mapped shared memory regions, keyed by the ID that Python assigned
+	files     sync.Pool                  // *bytes.Buffer values for reading image files
+	parsedOps map[string]rawimage.Recipe // cached results of parseTransform
 	replayer  images.Replayer
 	requests  *inflight.Limiter
 }
 
-// ServeImages decodes and augments images for one Python process, until Python closes the call socket or
-// ends. It takes ownership of the message socket.
+// ServeImages decodes and augments images for one Python process, until Python closes the call socket or exits. It
+// takes ownership of the message socket.
 //
-// The first message brings the call socket. Each later one is a shareMessage. Each result ends with
-// an int64: the nanoseconds that the process has computed so far.
+// The first message carries the call socket, and every later message is a shareMessage. Each result ends with the CPU
+// time that this process has used so far, as an int64 in nanoseconds.
 func ServeImages(socket, parent int) error {
 	messages, err := newMessageSocket(socket)
 	if err != nil {
@@ -98,7 +100,8 @@ func ServeImages(socket, parent int) error {
 	return nil
 }
 
-// call returns the parts of a result.
+// dispatch performs the operation that c requests. It returns the response body as a list of buffers to be
+// concatenated.
 func (s *imageServer) call(c ImageCall) ([][]byte, error) {
 	switch {
 	case c.Share != nil:
@@ -128,14 +131,16 @@ func (s *imageServer) call(c ImageCall) ([][]byte, error) {
 	return nil, errUnknownCall
 }
 
-// recoverInto is for defer statements. It turns a panic into an error: Python can still make that sample.
+// recoverInto recovers from a panic and stores it in *err, so that Python can fall back to processing the image
+// itself. It must be called with defer.
 func recoverInto(err *error) {
 	if cause := recover(); cause != nil {
 		*err = fmt.Errorf("panic: %v", cause)
 	}
 }
 
-// take gives this process its share of the cores that it would have had without Python's setting.
+// setGOMAXPROCS undoes the GOMAXPROCS=1 setting that the process was started with, and then limits the process to its
+// share of the available cores.
 func (s Share) take() error {
 	if err := os.Setenv("GOMAXPROCS", s.Chosen); err != nil {
 		return err
@@ -149,13 +154,14 @@ func (s Share) take() error {
 	return nil
 }
 
-// cores returns a reader's share of the cores, rounded up. cpus is as in Request.cores.
+// coresPerProcess returns the number of cores that one image process may use: the rank's cores divided by s.Readers,
+// rounded up. cpus is the number of CPUs that the process may run on.
 func (s Share) cores(cpus int) int {
 	return 1 + (cores.Share(s.LocalRanks, s.RanksOnCores, cpus)-1)/max(1, s.Readers)
 }
 
-// bytesOf returns the bytes in a range. If its memory is new, the shareMessage is waiting on the message
-// socket, because Python sends that before the call.
+// resolveRange returns the slice of shared memory that b refers to. If the region is not mapped yet, it first
+// receives the file descriptor, which Python always sends before a call that uses the region.
 func (s *imageServer) bytesOf(b ByteRange) ([]byte, error) {
 	if b.Size == 0 {
 		return nil, nil

@@ -9,14 +9,14 @@ import (
 	"github.com/shardfeed/shardfeed/internal/deferred"
 )
 
-// DeferredImages describes images whose operations Python has recorded. Package deferred explains
-// the fields. The result is a list of each [Refused], in JSON.
+// DeferredImages is a request to run the image operations that Python has recorded. See package deferred for the
+// meaning of the fields. The response is a JSON list of [RejectedResult] values.
 type DeferredImages struct {
 	WidthFirst bool            // whether Pillow is older than version 13, as in augment.Resize
 	Inputs     []DeferredInput `json:"Sources"`
 }
 
-// DeferredInput is a deferred.Input in Python's memory.
+// DeferredInput is the wire format of a deferred.Input. Its data is in shared memory.
 type DeferredInput struct {
 	Data          ByteRange
 	Depth         int
@@ -24,26 +24,27 @@ type DeferredInput struct {
 	Results       []DeferredResult
 }
 
-// DeferredResult is a deferred.Result in Python's memory.
+// DeferredResult is the wire format of a deferred.Result. Its lookup table and output are in shared memory.
 type DeferredResult struct {
-	Operations []deferred.Operation `json:"Steps"` // Pillow's calls, not training steps
+	Operations []deferred.Operation `json:"Steps"` // recorded Pillow calls, not training steps
 	Channels   int
 	Form       deferred.Form
 	Origin     int
 	Axes       []deferred.Axis
 	Table      ByteRange
 	Output     ByteRange
-	Fresh      bool // whether Output has no pages yet
+	Fresh      bool // true if the pages of Output have not been allocated yet
 }
 
-// Refused names a result that Python must compute.
+// RejectedResult identifies an output image that Go could not compute, so Python must compute it instead.
 type Refused struct {
-	Input  int `json:"Source"` // an index in DeferredImages.Inputs
-	Result int // an index in its Results
+	Input  int `json:"Source"` // index into DeferredImages.Inputs
+	Result int // index into that input's Results
 	Error  string
 }
 
-// runDeferred returns the result of ImageCall.Deferred.
+// runDeferred handles ImageCall.Deferred. It replays the recorded image operations into shared memory, and returns a
+// JSON list of the outputs that it could not compute.
 func (s *imageServer) runDeferred(d *DeferredImages) ([][]byte, error) {
 	inputs := make([]deferred.Input, len(d.Inputs))
 	for i := range inputs {
@@ -65,7 +66,8 @@ func (s *imageServer) runDeferred(d *DeferredImages) ([][]byte, error) {
 	return [][]byte{text}, err
 }
 
-// deferredInput checks an input, and finds its memory.
+// resolveDeferredInput validates d and converts it to a deferred.Input, resolving its byte ranges to slices of shared
+// memory.
 func (s *imageServer) deferredInput(d *DeferredInput) (input deferred.Input, err error) {
 	input = deferred.Input{Depth: d.Depth, Width: d.Width, Height: d.Height}
 	if input.Data, err = s.bytesOf(d.Data); err != nil {
@@ -89,7 +91,8 @@ func (s *imageServer) deferredInput(d *DeferredInput) (input deferred.Input, err
 	return input, nil
 }
 
-// deferredResult checks a result, and finds its memory.
+// resolveDeferredResult validates d and converts it to a deferred.Result, resolving its byte ranges to slices of
+// shared memory.
 func (s *imageServer) deferredResult(d *DeferredResult) (r deferred.Result, err error) {
 	r = deferred.Result{Operations: d.Operations, Channels: d.Channels, Form: d.Form, Origin: d.Origin, Axes: d.Axes}
 	if r.Table, err = s.bytesOf(d.Table); err != nil {

@@ -12,42 +12,43 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/augment"
 )
 
-// FileImages are image files to decode and transform. Each has a seed of its own, so they run in parallel,
-// and one may fail alone. Transform, Seeds, Sizes, Paths and Rows have a value for each file.
+// FileImages is a request to decode and transform image files. Each image has a separate seed, so the images are
+// processed in parallel and fail independently. Transform, Seeds, Sizes, Paths and Rows have one element per file.
 //
-// The result has five int64 for each file: channels, height, width, the number of random words drawn, and
-// the length of its attachment. The attachments follow. The numbers and each attachment are padded to a
-// multiple of 64 bytes. If an image has failed, its number of words is -1, and its attachment is the error.
-// Otherwise the attachment has the pixels, unless those are in the image's row of Output.
+// The response starts with five int64 values per file: channels, height, width, the number of random words consumed,
+// and the length of the file's attachment. The attachments follow. The header and each attachment are padded to a
+// multiple of 64 bytes. For a failed image, the word count is -1 and the attachment is the error message. Otherwise,
+// the attachment contains the pixels, unless they were written to the image's row of Output.
 type FileImages struct {
 	Transforms []images.Recipe `json:"Recipes"`
-	Transform  []int           `json:"Recipe"` // indices in Transforms
+	Transform  []int           `json:"Recipe"` // for each file, an index into Transforms
 	Seeds      []uint64
 
-	Input ByteRange // has the files, one after the other
-	Sizes []int     // of the files in Input
-	Paths []bool    // whether Input has the path of a file instead of its content
+	Input ByteRange // the concatenated files
+	Sizes []int     // length of each entry in Input
+	Paths []bool    // for each entry in Input, true if it is a path instead of file contents
 
-	Output ByteRange     // has rows of one Shape, and may be empty
-	Shape  augment.Shape // results of other shapes are attached
-	Rows   []int         // indices in Output
-	Fresh  bool          // whether Output has no pages yet
+	Output ByteRange     // destination array, with one image per row; may be empty
+	Shape  augment.Shape // shape of a row of Output; images of other shapes are sent as attachments
+	Rows   []int         // for each file, its destination row in Output
+	Fresh  bool          // true if the pages of Output have not been allocated yet
 }
 
-// fileJob is one of the FileImages, and its result.
+// fileJob holds the inputs and the result of decoding and transforming one image file.
 type fileJob struct {
 	transform images.Recipe
 	seed      uint64
 	input     []byte
 	isPath    bool
-	row       []byte // or nil
-	pages     []byte // the pages to allocate before the row is written, or nil
+	row       []byte // destination in the shared output array, or nil
+	pages     []byte // memory to prefault before writing outputRow, or nil
 
 	result   augment.Result
 	attached []byte
 }
 
-// runFiles returns the result of ImageCall.Files.
+// runFiles decodes and transforms the requested image files in parallel, and returns the response in the format
+// described at FileImages.
 func (s *imageServer) runFiles(all *FileImages) ([][]byte, error) {
 	jobs, err := s.fileJobs(all)
 	if err != nil {
@@ -80,7 +81,8 @@ func appendPadded(parts [][]byte, part []byte) [][]byte {
 	return append(parts, part, make([]byte, -len(part)&63))
 }
 
-// fileJobs checks the lists of the jobs, and finds their memory.
+// newFileJobs validates req and returns one job per image, with its input and output resolved to slices of shared
+// memory.
 func (s *imageServer) fileJobs(all *FileImages) ([]fileJob, error) {
 	n := len(all.Seeds)
 	if len(all.Transform) != n || len(all.Sizes) != n || len(all.Paths) != n || len(all.Rows) != n {
@@ -119,7 +121,9 @@ func (s *imageServer) fileJobs(all *FileImages) ([]fileJob, error) {
 	return jobs, nil
 }
 
-// runFile runs a job. Many jobs may wait for their files, so cores has an item for each that decodes.
+// runFile reads, decodes and transforms the image of job j. The pixels are written to j.outputRow if it is set and
+// they have the shape rowShape, and to j.attachment otherwise. cpuSlots is a semaphore that limits concurrent
+// decoding, but not file I/O.
 func (s *imageServer) runFile(ctx context.Context, j *fileJob, ofRows augment.Shape, cores chan struct{}) (err error) {
 	defer recoverInto(&err)
 	file := j.input
@@ -143,7 +147,8 @@ func (s *imageServer) runFile(ctx context.Context, j *fileJob, ofRows augment.Sh
 	return err
 }
 
-// readFile reads a file into a buffer. It refuses a pipe: if the image failed, Python couldn't read it again.
+// readFile reads the file at path into buffer and returns its contents. It accepts only regular files, because Python
+// must be able to read the file again if Go fails to process the image.
 func (s *imageServer) readFile(ctx context.Context, path string, buffer *bytes.Buffer) ([]byte, error) {
 	const largest = 1 << 30
 	info, err := s.requests.Stat(ctx, path)

@@ -9,13 +9,14 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/parallel"
 )
 
-// Photo has the arguments of rows.DecodePhoto.
+// DeferredJPEG locates the input and output of one rows.DecodeDeferredJPEG call in shared memory.
 type Photo struct {
 	Input, Output ByteRange
-	Fresh         bool // whether Output has no pages yet
+	Fresh         bool // true if the pages of Output have not been allocated yet
 }
 
-// decodePhotos returns the result of ImageCall.Photos: a list in JSON with the error of each photo, or "".
+// decodeJPEGs decodes the given files into shared memory, in parallel. It returns a JSON list with one error message
+// per file, where "" means success.
 func (s *imageServer) decodePhotos(photos []Photo) (_ [][]byte, err error) {
 	inputs := make([][]byte, len(photos))
 	outputs := make([][]byte, len(photos))

@@ -11,41 +11,43 @@ import (
 )
 
 const (
-	maxParsedTransforms = 256     // a schedule may change the transform for each batch
-	minParallelRow      = 1 << 16 // bytes. For smaller results, waking threads costs more than it saves.
+	maxParsedTransforms = 256     // bounds the cache, since a schedule may change the transform every batch
+	minParallelRow      = 1 << 16 // for smaller output images, waking threads costs more than it saves
 )
 
-// RawImages are decoded images to transform. They draw from one random generator, one after the other, as
-// in a Python loop. So Go stops at an image that fails. Python makes that one, and calls again with a later Start.
+// RawImages is a request to transform images that are already decoded. The images share one random number generator
+// and consume it in order, as they would in a Python loop. Go therefore stops at the first image that fails. Python
+// transforms that image itself, and repeats the call with a larger Start.
 //
-// The result has int64 values: the number of images that were made, and for each the number of
-// random words that it has drawn. If an image has failed, its error follows.
+// The response consists of int64 values: the number of images transformed, and then the number of random words that
+// each consumed. If an image failed, its error message follows.
 type RawImages struct {
 	Groups []RawImageGroup `json:"Sources"`
-	Order  []int           // for each image, an index in Groups. It may be empty if there is one group.
-	Start  int             // the first image to make
+	Order  []int           // for each image, an index into Groups; may be empty if there is only one group
+	Start  int             // index of the first image to transform
 
-	Generator ByteRange // has the result of torch.Generator.get_state. It is empty if no transform draws.
-	Output    ByteRange // has a row for each image
-	Count     int       // of the images
-	Fresh     bool      // whether Output has no pages yet
+	Generator ByteRange // the result of torch.Generator.get_state; empty if no transform is random
+	Output    ByteRange // destination array, with one image per row
+	Count     int       // total number of images
+	Fresh     bool      // true if the pages of Output have not been allocated yet
 }
 
-// RawImageGroup has the images of a [RawImages] that share a layout and a transform.
+// RawImageGroup describes the images in a [RawImages] request that share a memory layout and a transform.
 type RawImageGroup struct {
-	Ops    string // the JSON of an augment.List
+	Ops    string // a JSON-encoded augment.List
 	Layout rawimage.Layout
-	Input  ByteRange // has the images, one after the other
+	Input  ByteRange // the concatenated pixels of the images
 }
 
-// rawImage is one of the RawImages, and the memory for its result.
+// rawImage is a decoded image, together with the transform to apply and the destination buffer.
 type rawImage struct {
 	transform  rawimage.Recipe
 	layout     *rawimage.Layout
 	input, row []byte
 }
 
-// runRaw returns the result of ImageCall.Raw.
+// runRaw transforms the decoded images in req, stopping at the first failure. It returns the response in the format
+// described at RawImages.
 func (s *imageServer) runRaw(all *RawImages) ([][]byte, error) {
 	images, err := s.imagesOf(all)
 	if err != nil {
@@ -66,7 +68,7 @@ func (s *imageServer) runRaw(all *RawImages) ([][]byte, error) {
 		err := parallel.For(context.Background(), len(images), runtime.GOMAXPROCS(0), func(_ context.Context, i int) error {
 			return images[i].run(torchrand.New(0))
 		})
-		if err == nil { // otherwise the loop below finds the first that fails
+		if err == nil { // on error, the sequential loop below finds the first failing image
 			drawn = drawn[:len(images)]
 		}
 	}
@@ -82,13 +84,14 @@ func (s *imageServer) runRaw(all *RawImages) ([][]byte, error) {
 	return [][]byte{append(encode(encode(nil, int64(len(drawn))), drawn...), failure...)}, nil
 }
 
-// run makes the image.
+// run applies the transform to m.input and writes the result to m.output. A panic is returned as an error.
 func (m rawImage) run(rand *torchrand.MT19937) (err error) {
 	defer recoverInto(&err)
 	return m.transform(m.row, m.input, *m.layout, rand)
 }
 
-// imagesOf checks a request, and returns its images from Start.
+// resolveRawImages validates req and returns the images from index req.Start onward, with their inputs and outputs
+// resolved to slices of shared memory.
 func (s *imageServer) imagesOf(all *RawImages) ([]rawImage, error) {
 	output, err := s.bytesOf(all.Output)
 	if err != nil {
@@ -98,7 +101,7 @@ func (s *imageServer) imagesOf(all *RawImages) ([]rawImage, error) {
 		return nil, fmt.Errorf("feed: internal error: inconsistent sizes in a request for %d raw images "+
 			"(start index %d, %d output bytes, %d group indices)", all.Count, all.Start, len(output), len(all.Order))
 	}
-	groups := make([]rawImage, len(all.Groups)) // each with the input that is left
+	groups := make([]rawImage, len(all.Groups)) // each input shrinks as the group's images are consumed
 	for i := range all.Groups {
 		group := &all.Groups[i]
 		if !group.Layout.IsValid() {
@@ -133,7 +136,7 @@ func (s *imageServer) imagesOf(all *RawImages) ([]rawImage, error) {
 	return images[all.Start:], nil
 }
 
-// parse returns the transform for some operations. It caches the result, because parsing takes as long as
+// parseTransform parses ops, a JSON list of image operations. It caches the result, because parsing takes as long as
 // transforming dozens of small images.
 func (s *imageServer) parse(ops string) (rawimage.Recipe, error) {
 	if transform, ok := s.parsedOps[ops]; ok {

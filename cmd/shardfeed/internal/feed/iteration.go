@@ -12,16 +12,17 @@ import (
 	"github.com/shardfeed/shardfeed/loader"
 )
 
-// An iteration sends the batches of one or more epochs, one for each credit.
+// An iteration sends the batches of one or more epochs to Python. It uses credit-based flow control: sending a batch
+// costs one credit, which Python returns when it consumes the batch.
 type iteration struct {
 	id     int64
-	credit chan struct{} // has an element for each credit
+	credit chan struct{} // holds one token per available credit
 	ctx    context.Context
 	cancel context.CancelFunc
 
-	// These are for Request.OwnSampler.
-	steps   chan []int // Python sends at most Table.Prefetch steps ahead
-	samples []int      // of a step whose last message hasn't come yet
+	// The following fields are used only if a Python sampler chooses the samples (Request.OwnSampler).
+	steps   chan []int // sample indices of upcoming steps; Python sends at most Table.Prefetch ahead
+	samples []int      // sample indices of a partially received step
 	allowed allowed
 }
 
@@ -41,7 +42,8 @@ func (it *iteration) Epoch(epoch, skip int) iter.Seq[batch.Step] {
 	}
 }
 
-// handle carries out a message about an iteration.
+// handleMessage processes a control message from Python, such as one that starts or ends an iteration or frees
+// buffers. It ignores malformed messages.
 func (s *server) handle(ctx context.Context, m []int64) {
 	if len(m) < 2 {
 		return
@@ -69,14 +71,15 @@ func (s *server) handle(ctx context.Context, m []int64) {
 	}
 }
 
-// addCredit allows n more batches.
+// addCredit allows the iteration to send n more batches to Python.
 func (it *iteration) addCredit(n int64) {
 	for range min(n, int64(cap(it.credit)-len(it.credit))) {
 		it.credit <- struct{}{}
 	}
 }
 
-// addSamples adds samples to the next step, and queues the step if it is complete.
+// addSamples appends sample indices to the step that is being received from Python. If complete is true, it queues
+// the step for reading.
 func (it *iteration) addSamples(samples []int64, complete bool) {
 	for _, sample := range samples {
 		it.samples = append(it.samples, int(sample))
@@ -90,7 +93,7 @@ func (it *iteration) addSamples(samples []int64, complete bool) {
 	}
 }
 
-// free releases the batches in buffers that were lent to Python.
+// freeBuffers releases the batches that Python has finished using, given the IDs of their shared memory buffers.
 func (s *server) free(buffers []int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -102,7 +105,8 @@ func (s *server) free(buffers []int64) {
 	}
 }
 
-// run sends the batches of an iteration, until they end, a read fails, or Python ends it.
+// runIteration reads batches and sends them to Python, starting at batch skip of the given epoch and stopping before
+// endEpoch. It returns early if a read fails or Python cancels the iteration.
 func (s *server) run(it *iteration, epoch, skip, end int) {
 	plan := s.pipeline.Plan()
 	ctx, stop := s.jobs.Watch(it.ctx)
@@ -128,7 +132,7 @@ func (s *server) run(it *iteration, epoch, skip, end int) {
 	}
 }
 
-// fail ends an iteration, and sends the error. It does nothing if Python has ended the iteration.
+// failIteration cancels the iteration and sends err to Python. It does nothing if the iteration was already canceled.
 func (s *server) fail(it *iteration, err error) {
 	if it.ctx.Err() != nil {
 		return
@@ -138,15 +142,16 @@ func (s *server) fail(it *iteration, err error) {
 		err = fault.Optionf("%w (set or increase Options.SkipBad to skip bad rows)", err)
 	}
 	text, _ := json.Marshal(s.request.failure(err))
-	_ = s.socket.send(append(encode(nil, failureMessage, it.id), text...)) // Python has gone if it fails
+	_ = s.socket.send(append(encode(nil, failureMessage, it.id), text...)) // fails only if Python has exited
 }
 
-// read reads the batch of a step into a buffer. After the columns, in the capacity of the slab, it writes:
+// read reads the batch for step into shared memory. It writes the following metadata after the column data, in the
+// spare capacity of b.Slab. All integers are int64.
 //
-//	the number of each sample, as int64
-//	the source of each sample, as int64, if Table.Sources is set
-//	the size of the origins, as int64, and the origins, if Table.Origins is set: see appendOrigins
-//	the size of the dropped samples, as int64, and those samples, if Table.Dropped is set: see encodeDropped
+//   - The index of each sample.
+//   - If Table.Sources is set, the index of each sample's source dataset.
+//   - If Table.Origins is set, the output of appendOrigins, prefixed by its length.
+//   - If Table.Dropped is set, the output of encodeDropped, prefixed by its length.
 func (s *server) read(ctx context.Context, step batch.Step) (b *batch.Batch, err error) {
 	if s.request.hasColumns() {
 		s.reads.add(step)
@@ -167,14 +172,14 @@ func (s *server) read(ctx context.Context, step batch.Step) (b *batch.Batch, err
 	if s.table.Origins {
 		size += 8
 		room := b.Slab[min(size, cap(b.Slab)):cap(b.Slab)]
-		origins = s.appendOrigins(room[:0], b.Origins) // directly into the buffer, if they fit
+		origins = s.appendOrigins(room[:0], b.Origins) // encodes in place if there is enough space
 		size += len(origins)
 	}
 	droppedAt, dropped := size-len(b.Slab), encodeDropped(b.Dropped)
 	if s.table.Dropped {
 		size += 8 + len(dropped)
 	}
-	if size > cap(b.Slab) { // a bucket or a step of Python's sampler may have more samples than BatchSize
+	if size > cap(b.Slab) { // bucketing or a Python sampler may produce more than BatchSize samples
 		larger, err := s.arena.Get(size)
 		if err != nil {
 			b.Release()
@@ -202,7 +207,8 @@ func (s *server) read(ctx context.Context, step batch.Step) (b *batch.Batch, err
 	return b, nil
 }
 
-// encodeDropped returns a JSON list of pairs, each with a sample and its error. It returns nil if there are none.
+// encodeDropped encodes the dropped samples as a JSON list of [sample index, error message] pairs. It returns nil if
+// dropped is empty.
 func encodeDropped(dropped []*batch.SampleError) []byte {
 	if len(dropped) == 0 {
 		return nil
@@ -211,12 +217,12 @@ func encodeDropped(dropped []*batch.SampleError) []byte {
 	for _, bad := range dropped {
 		pairs = append(pairs, [2]any{bad.Sample, bad.Err.Error()})
 	}
-	text, _ := json.Marshal(pairs) // numbers and strings can't fail
+	text, _ := json.Marshal(pairs) // marshaling numbers and strings cannot fail
 	return text
 }
 
-// checkOneLength fails unless the ragged columns that Python gets as tensors have rows of one length.
-// Nulls and other sources may have another.
+// checkEqualRowLengths returns an error if a variable-length column that Python expects as a dense tensor has rows of
+// different lengths in b. Null values, or rows from a different source dataset, can cause this.
 func (s *server) checkOneLength(b *batch.Batch) error {
 	for i, f := range b.Layout.Fields() {
 		if !f.Ragged() || !s.table.Columns[i].Pad {
@@ -232,7 +238,8 @@ func (s *server) checkOneLength(b *batch.Batch) error {
 	return nil
 }
 
-// resolve returns the batch of a step without its columns.
+// resolveStep returns a batch that contains only the sample indices of step and the source dataset of each sample. It
+// does not read column data.
 func (s *server) resolve(ctx context.Context, step batch.Step, alloc batch.Allocator) (*batch.Batch, error) {
 	step, err := s.pipeline.Resolve(ctx, step)
 	if err != nil {
@@ -249,13 +256,14 @@ func (s *server) resolve(ctx context.Context, step batch.Step, alloc batch.Alloc
 	return b, err
 }
 
-// lend keeps a batch until Python frees its buffer, and appends the batch's message:
+// lendBatch retains b until Python frees its shared memory buffer. It appends the following description of b to
+// message, and returns the extended slice:
 //
-//	iteration, buffer, rows, padding rows, offset of the sample numbers, offset of each column…
+//	iteration ID, buffer ID, row count, padding row count, offset of the sample indices, offset of each column…
 //
-// Offsets count bytes from the start of the buffer. Two more numbers follow for each column that is ragged in
-// the data: the offset of its row offsets, and its number of items. If the batch pads that column, they are
-// 0 and the length of its rows. A column of the kind "kept" has the numbers of appendItem after these two.
+// Offsets are in bytes from the start of the buffer. Each variable-length column then adds two integers: the position
+// of its row offsets and its element count or, if the column is padded, 0 and the row length. For a column listed in
+// Packing.Keep, the output of appendItemType follows these two.
 func (s *server) lend(message []byte, id int64, b *batch.Batch) []byte {
 	buffer := int64(s.arena.Number(b.Slab))
 	b.Retain()
@@ -268,7 +276,7 @@ func (s *server) lend(message []byte, id int64, b *batch.Batch) []byte {
 		message = encode(message, int64(at))
 	}
 	for i, f := range b.Layout.Fields() {
-		if f.Ragged() && s.table.Columns[i].Pad { // see checkOneLength
+		if f.Ragged() && s.table.Columns[i].Pad { // all rows have the same length: see checkEqualRowLengths
 			_, items := b.Layout.Offsets(f.Name)
 			message = encode(message, 0, int64(items/max(1, len(b.Samples))))
 		} else if f.Ragged() {
@@ -284,10 +292,11 @@ func (s *server) lend(message []byte, id int64, b *batch.Batch) []byte {
 	return message
 }
 
-// itemAxes is the most axes that the item of a kept column can have: see keep.Check.
+// maxItemDims is the maximum number of dimensions of an element in a Packing.Keep column. See keep.Check.
 const itemAxes = 7
 
-// appendItem appends the type of an item, and the length of each axis. Zeros fill them up to itemAxes.
+// appendItemType appends the data type and shape of item to message. The shape is padded with zeros to maxItemDims
+// dimensions.
 func appendItem(message []byte, item batch.Field) []byte {
 	var axes [itemAxes]int64
 	for i, n := range item.Shape {

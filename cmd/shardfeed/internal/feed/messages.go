@@ -14,29 +14,30 @@ import (
 )
 
 const (
-	// lengthSize is the size of the number with which a frame begins: the length of its message, in bytes.
+	// lengthSize is the size in bytes of the length prefix that starts each frame.
 	lengthSize = 8
-	// maxFrame limits the frames from Python, so that each is written whole. The package comment says why.
+	// maxFrame is the maximum size of a frame from Python, which must be written atomically. See the package comment.
 	maxFrame = 32 << 10
 )
 
 var errNoDescriptor = errors.New("feed: message is missing a file descriptor; " +
 	"check that the Python package and the shardfeed command are the same version")
 
-// messageSocket is Go's end of the message socket. One goroutine receives, and any may send.
+// messageSocket exchanges length-prefixed messages and file descriptors with Python over a Unix socket. Only one
+// goroutine may receive, but any number may send.
 type messageSocket struct {
 	conn *net.UnixConn
 
-	buffer      []byte // for each read
-	rights      []byte // for its control messages
-	unread      []byte // the part of buffer that isn't decoded yet
-	descriptors []int  // that have arrived, and that nobody has taken yet
+	buffer      []byte // receive buffer
+	rights      []byte // receive buffer for socket control messages
+	unread      []byte // the part of buffer that has been received but not decoded
+	descriptors []int  // queue of received file descriptors
 
 	sending sync.Mutex
-	frame   []byte // the last that was sent, for its memory
+	frame   []byte // reusable buffer for outgoing frames
 }
 
-// newMessageSocket takes ownership of a socket.
+// newMessageSocket returns a messageSocket that takes ownership of the file descriptor socket.
 func newMessageSocket(socket int) (*messageSocket, error) {
 	conn, err := unixConn(socket)
 	if err != nil {
@@ -45,7 +46,8 @@ func newMessageSocket(socket int) (*messageSocket, error) {
 	return &messageSocket{conn: conn, buffer: make([]byte, 2*maxFrame), rights: make([]byte, 256)}, nil
 }
 
-// all yields the messages from Python, until Python closes the socket.
+// all returns an iterator over the messages from Python. It stops when Python closes the socket, or after yielding an
+// error.
 func (s *messageSocket) all() iter.Seq2[[]int64, error] {
 	return func(yield func([]int64, error) bool) {
 		for {
@@ -57,7 +59,8 @@ func (s *messageSocket) all() iter.Seq2[[]int64, error] {
 	}
 }
 
-// receive returns the next message from Python, which isn't empty. It returns io.EOF if Python has closed the socket.
+// receive returns the next message from Python. Messages are never empty. It returns io.EOF if Python has closed the
+// socket.
 func (s *messageSocket) receive() ([]int64, error) {
 	if err := s.fill(lengthSize); err != nil {
 		return nil, err
@@ -76,7 +79,8 @@ func (s *messageSocket) receive() ([]int64, error) {
 	return message, nil
 }
 
-// fill reads until n bytes are unread.
+// fill reads from the socket until at least n bytes are buffered in s.unread. It also queues any file descriptors
+// that it receives.
 func (s *messageSocket) fill(n int) error {
 	for len(s.unread) < n {
 		kept := copy(s.buffer, s.unread)
@@ -97,8 +101,9 @@ func (s *messageSocket) fill(n int) error {
 	return nil
 }
 
-// descriptor returns the descriptor of the last message, if that is of a kind that brings one. The caller owns it.
-// Descriptors arrive in the order of their messages, and none later than its message.
+// takeDescriptor removes the oldest received file descriptor from the queue and transfers its ownership to the
+// caller. Call it once after receiving each message that carries a descriptor. This pairs them correctly, because
+// descriptors arrive in order and never later than their messages.
 func (s *messageSocket) descriptor() (int, error) {
 	if len(s.descriptors) == 0 {
 		return 0, errNoDescriptor
@@ -117,14 +122,14 @@ func (s *messageSocket) send(message []byte) error {
 	return err
 }
 
-// sendWith sends a message and a descriptor to Python.
+// sendWithDescriptor sends a message to Python with the file descriptor fd attached.
 func (s *messageSocket) sendWith(message []byte, fd int) error {
 	s.sending.Lock()
 	defer s.sending.Unlock()
 	s.frame = appendFrame(s.frame[:0], message)
 	for {
 		sent, _, err := s.conn.WriteMsgUnix(s.frame, rightsOf(fd), nil)
-		if errors.Is(err, syscall.EMSGSIZE) { // macOS doesn't wait until a full socket has room for a descriptor
+		if errors.Is(err, syscall.EMSGSIZE) { // if the socket buffer is full, macOS fails instead of blocking
 			time.Sleep(time.Millisecond)
 			continue
 		}
@@ -135,13 +140,14 @@ func (s *messageSocket) sendWith(message []byte, fd int) error {
 	}
 }
 
-// appendFrame appends the length of a message, and the message.
+// appendFrame appends message to dst, prefixed by its length.
 func appendFrame(to, message []byte) []byte {
 	return append(encode(to, int64(len(message))), message...)
 }
 
-// unixConn takes ownership of a socket. Package net waits in the runtime's poller. A blocking system
-// call would keep a core from the pipeline's workers for some milliseconds.
+// newUnixConn takes ownership of the file descriptor socket and wraps it in a net.UnixConn, so that I/O waits in the
+// runtime's network poller. A blocking system call would take a core away from the pipeline's workers for several
+// milliseconds.
 func unixConn(socket int) (*net.UnixConn, error) {
 	f := os.NewFile(uintptr(socket), "socket")
 	defer f.Close()

@@ -22,7 +22,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// answerRequest reads the Request, opens the pipeline and answers. It reports whether all that succeeded.
+// handleOpenRequest reads the initial Request from c, opens the pipeline, and responds with the dataset's metadata or
+// an error. It reports whether it succeeded.
 func (s *server) answerRequest(ctx context.Context, c caller, show Show) bool {
 	r := &s.request
 	err := c.calls.Decode(r)
@@ -45,7 +46,7 @@ func (s *server) answerRequest(ctx context.Context, c caller, show Show) bool {
 	r.Warn = func(message string) { s.warnings.add(r.inPython(message)) }
 	r.WarnResume = func(message string) { s.warnings.deliver(warning{text: r.inPython(message), ofResume: true}) }
 	err = s.open(ctx, c)
-	if err == nil && r.hasColumns() { // Go makes the batches, so later warnings go on the message socket
+	if err == nil && r.hasColumns() { // Go builds the batches, so later warnings use the message socket
 		s.warnings.sendTo(func(w warning) {
 			_ = s.socket.send(append(encode(nil, warningMessage, w.answerKind()), truncated(w.text)...))
 		})
@@ -61,11 +62,12 @@ func (s *server) answerRequest(ctx context.Context, c caller, show Show) bool {
 	return err == nil
 }
 
-// hasColumns reports whether the batches have more than the numbers of their samples.
+// hasColumns reports whether the batches sent to Python contain column data, rather than only sample indices.
 func (r *Request) hasColumns() bool { return r.Length == nil && !r.AsRows && r.Scan == nil }
 
-// exitWith ends this process when its parent has ended. The socket may not show that, because forks of the
-// parent may keep it open. It calls the last functions first. It does nothing if parent is 0.
+// exitWithParent waits for the process with PID parent to exit, runs the cleanup functions, and then exits this
+// process. Waiting for the socket to close is not enough, because forks of the parent may keep it open. If parent is
+// 0, it returns immediately.
 func exitWith(parent int, last ...func()) {
 	if parent != 0 {
 		awaitExit(parent)
@@ -76,12 +78,12 @@ func exitWith(parent int, last ...func()) {
 	}
 }
 
-// open opens the pipeline and describes it in s.table. It tells the caller if it makes no progress for
-// Request.OpenTimeout.
+// open opens the pipeline for s.request and stores its metadata in s.table. If opening stalls for
+// Request.OpenTimeout, it notifies Python through c.
 func (s *server) open(ctx context.Context, c caller) error {
 	r, t := s.request, &s.table
 	share := r.cores(runtime.NumCPU())
-	if r.LocalRanks == 0 { // a Dataset knows no ranks
+	if r.LocalRanks == 0 { // a Dataset does not know the number of ranks
 		share = cores.OfRank(cores.LocalRanks())
 	}
 	ctx = cores.With(ctx, share)
@@ -103,15 +105,15 @@ func (s *server) open(ctx context.Context, c caller) error {
 		if data, err = s.dataset(r, pipeline.Packing{}); err != nil {
 			return err
 		}
-		s.arena.Extra += 8 * r.BatchSize // for the sources
+		s.arena.Extra += 8 * r.BatchSize // space for each sample's source index
 	}
-	cfg.Origins = r.Origins && r.hasColumns() // for other batches, Python asks with Call.Origins
+	cfg.Origins = r.Origins && r.hasColumns() // without columns, Python uses Call.Origins instead
 	if cfg.Origins {
 		s.arena.Extra += originBytes
 	}
-	cfg.DropBad = r.DropBad && r.hasColumns() // for other batches, Python's workers drop the rows
+	cfg.DropBad = r.DropBad && r.hasColumns() // without columns, the Python workers drop bad rows
 	if cfg.DropBad {
-		s.arena.Extra += 8 // for the size of an empty list
+		s.arena.Extra += 8 // space for the length prefix of the dropped samples
 	}
 	switch {
 	case r.Length != nil:
@@ -148,7 +150,7 @@ func (s *server) open(ctx context.Context, c caller) error {
 	t.Cores = r.cores(runtime.NumCPU())
 	t.MaxAhead = max(2, t.Prefetch/2)
 	if !r.hasColumns() {
-		t.MaxAhead = 64 // sample numbers take hardly any memory
+		t.MaxAhead = 64 // sample indices take very little memory
 	}
 	s.arena.Spare = 2*max(t.Prefetch, t.MaxAhead) + 8
 	s.setPace()
@@ -159,15 +161,16 @@ func (s *server) open(ctx context.Context, c caller) error {
 	return s.declare(ctx)
 }
 
-// samplerAhead is the number of steps that Python's sampler is read ahead with Config.AutoWorkers.
+// samplerPrefetchSteps is the number of steps to prefetch from a Python sampler when Config.AutoWorkers is set.
 const samplerAhead = 64
 
-// setPace makes the loader whose pace all iterations share.
+// initLoader creates s.loader, whose worker count and prefetch depth are shared by all iterations.
 func (s *server) setPace() {
 	r, t := s.request, &s.table
 	cfg := s.pipeline.LoaderConfig()
-	cfg.MinPrefetch = max(1, t.Prefetch-t.MaxAhead) // the batches that were sent count as prefetched
-	// Timing must not decide how far Python's sampler is read, since it may use the loop's random generators.
+	cfg.MinPrefetch = max(1, t.Prefetch-t.MaxAhead) // batches already sent to Python count as prefetched
+	// How far ahead a Python sampler is read must not depend on timing, because the sampler may share random number
+	// generators with the training loop.
 	if cfg.Prefetch != 0 || !r.hasColumns() || r.OwnSampler && !r.AutoWorkers {
 		cfg.Prefetch = cfg.MinPrefetch
 	} else if r.OwnSampler {
@@ -201,14 +204,16 @@ func (s *server) setColumns() (err error) {
 	return nil
 }
 
-// config returns the Config, with the values that follow from the other fields of the request.
+// config returns a copy of r.Config, completed with defaults and with settings derived from the other fields of r.
 func (r Request) config() (cfg pipeline.Config, err error) {
 	if cfg = r.Config; cfg.Workers == 0 {
 		cfg.Workers = r.cores(runtime.NumCPU())
 	}
 	cfg.Prefetch = cfg.Workers * min(r.PrefetchFactor, math.MaxInt/max(1, cfg.Workers))
-	cfg.ImageNames = r.Keep == rows.KeepSource && reflect.ValueOf(cfg.Images).IsZero() // those options look at the kinds of columns
-	if r.OwnSampler {                                                                  // Python's order isn't known in advance
+	// ImageNames changes the column kinds, which the image options depend on
+	cfg.ImageNames = r.Keep == rows.KeepSource && reflect.ValueOf(cfg.Images).IsZero()
+	// A Python sampler's order is not known in advance.
+	if r.OwnSampler {
 		cfg.Order, cfg.Sampler = "", func([]int) (sampler.Order, error) { return sampler.Sequential(0), nil }
 	}
 	cfg.Lists = slices.Sorted(maps.Keys(r.Pad))
@@ -218,10 +223,11 @@ func (r Request) config() (cfg pipeline.Config, err error) {
 	return cfg, err
 }
 
-// cores returns this rank's share of the cores. cpus is the number of CPUs that the process may run on.
+// coresPerRank returns the number of CPU cores that this rank may use. cpus is the number of CPUs that the process
+// may run on.
 func (r Request) cores(cpus int) int { return cores.Share(r.LocalRanks, r.RanksOnCores, cpus) }
 
-// numbers parses Request.Fill or Request.Pad. It leaves out nil values.
+// parseColumnValues parses the per-column values of Request.Fill or Request.Pad as floats, skipping nil entries.
 func numbers(texts map[string]*string) (values map[string]float64, err error) {
 	if len(texts) == 0 {
 		return nil, nil
@@ -238,8 +244,8 @@ func numbers(texts map[string]*string) (values map[string]float64, err error) {
 	return values, nil
 }
 
-// describe returns the columns of the batches. Python has no ragged arrays, so the user must say
-// what becomes of each column of lists.
+// describeColumns returns the descriptions of p's columns that Python needs to interpret a batch. Python has no
+// ragged arrays, so it returns an error if r.Pad does not specify how to handle a column of variable-length lists.
 func (r Request) describe(p *pipeline.Pipeline) (all []Column, err error) {
 	if p.Buckets() != "" || slices.ContainsFunc(p.Columns(), func(c shards.Column) bool { return c.Kind == "offsets" }) {
 		return r.describeGroups(p.Columns())
@@ -250,10 +256,12 @@ func (r Request) describe(p *pipeline.Pipeline) (all []Column, err error) {
 		case named && !list:
 			return nil, fmt.Errorf("cannot pad column %q because it does not contain variable-length lists of numbers "+
 				"or arrays that differ only in their first dimension; remove it from the pad argument", c.Name)
-		case !named && list && p.Table() != nil && slices.Contains(p.Table().OneLength(), c.Name): // max_length has made it ragged
+		// ragged only because of max_length
+		case !named && list && p.Table() != nil && slices.Contains(p.Table().OneLength(), c.Name):
 			all = append(all, Column{Field: c.Field, Kind: c.Kind, Pad: true})
 			continue
-		case !named && list && c.Kind == "number" && c.Type == batch.Uint8 && len(c.Shape) == 1: // as v0.3.0 gave most such lists
+		// For compatibility: v0.3.0 returned most uint8 lists as bytes.
+		case !named && list && c.Kind == "number" && c.Type == batch.Uint8 && len(c.Shape) == 1:
 			r.Warn(fmt.Sprintf("column %q contains lists of uint8, which are returned as bytes; "+
 				"to get a tensor, pass pad={%q: 0}", c.Name, c.Name))
 			c.Kind = "binary"
@@ -273,13 +281,14 @@ func (r Request) describe(p *pipeline.Pipeline) (all []Column, err error) {
 	return all, nil
 }
 
-// needsPad returns the error for a column of lists that Request.Pad doesn't name.
+// missingPadError returns the error for a variable-length column that has no entry in Request.Pad.
 func needsPad(column string) error {
 	return fmt.Errorf("column %q has a variable-length list type, so its rows cannot be stacked into an array; "+
 		"pass pad={%q: 0} to pad them, or pad={%q: None} to concatenate them", column, column, column)
 }
 
-// describeGroups is describe for buckets and packed rows, whose lists are all padded.
+// describePaddedColumns is the variant of describeColumns for bucketed or packed datasets, in which variable-length
+// numeric columns are always padded.
 func (r Request) describeGroups(columns []shards.Column) (all []Column, err error) {
 	for name, value := range r.Pad {
 		if value == nil {
@@ -293,7 +302,7 @@ func (r Request) describeGroups(columns []shards.Column) (all []Column, err erro
 	return all, nil
 }
 
-// noColumns is data whose batches have only the numbers of their samples.
+// indexOnlyData is a dataset without columns. Its batches contain only sample indices.
 type noColumns struct {
 	rows  int
 	alloc batch.Allocator

@@ -10,11 +10,12 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// originBytes is the room that each buffer has for the origins of a batch. A batch with more is moved to a
-// larger buffer. Pages that stay unused take no memory.
+// originBytes is the space reserved in each buffer for the origins (file and row) of a batch's samples. A batch that
+// needs more is moved to a larger buffer. Unused pages consume no memory.
 const originBytes = 256 << 10
 
-// origins returns the result of Call.Origins.
+// lookUpOrigins handles Call.Origins. It returns the file and row that each sample came from, encoded by
+// appendOrigins.
 func (s *server) origins(ctx context.Context, samples []int) ([]byte, error) {
 	ctx, stop := s.jobs.Watch(ctx)
 	defer stop()
@@ -25,16 +26,17 @@ func (s *server) origins(ctx context.Context, samples []int) ([]byte, error) {
 	return s.appendOrigins(nil, origins), nil
 }
 
-// appendOrigins appends the origins of some rows, for python/shardfeed/_batches/origins.py. A row has an
-// origin for each of its documents. If a stream's transform hasn't said which row has made a document, all
-// input rows of that call of the transform are its candidates. Numbers are int64:
+// appendOrigins appends to dst the origin (file and row number) of every document in rows, in the format that
+// python/shardfeed/_batches/origins.py reads. If a stream's transform did not report which input row produced a
+// document, the origin is instead a candidate list, which contains all input rows of that transform call. The format
+// is as follows, with int64 integers:
 //
-//	the number of rows, and the number of calls that have candidates
-//	for each row: the number of its documents, and two numbers for each
-//	for each call: a size, and its candidates, encoded as the origins of one row
-//	JSON with the source and the name of each file
+//	the number of rows, and the number of candidate lists
+//	for each row: its document count, and a pair of integers per document
+//	for each candidate list: its size in bytes, and the list, encoded in this format as a single row
+//	a JSON list with the source dataset and the name of each file
 //
-// The two numbers of a document are the index of a file and the row in it, or -1 and the index of a call.
+// A document's pair is either (file index, row number) or (-1, candidate list index).
 func (s *server) appendOrigins(to []byte, rows [][]batch.Origin) []byte {
 	e := originEncoder{server: s, data: encode(to, int64(len(rows)), 0), fileNumbers: map[sourceFile]int{}, callNumbers: map[*batch.Origin]int{}}
 	for _, row := range rows {
@@ -44,12 +46,12 @@ func (s *server) appendOrigins(to []byte, rows [][]batch.Origin) []byte {
 	for _, call := range e.calls {
 		e.data = append(encode(e.data, int64(len(call))), call...)
 	}
-	files, _ := json.Marshal(e.files) // numbers, text and bytes can't fail
+	files, _ := json.Marshal(e.files) // marshaling numbers, strings and bytes cannot fail
 	return append(e.data, files...)
 }
 
-// encodeCall encodes the candidates of a call of a transform. The documents of one call are spread over many
-// batches, so it caches the result until the candidates are garbage.
+// encodeCandidates encodes the origins of the input rows of one transform call. Many batches may contain output from
+// the same call, so the result is cached until candidates is garbage collected.
 func (s *server) encodeCall(candidates []batch.Origin) []byte {
 	key := weak.Make(&candidates[0])
 	if encoded, ok := s.encodedCalls.Load(key); ok {
@@ -61,7 +63,7 @@ func (s *server) encodeCall(candidates []batch.Origin) []byte {
 	return encoded
 }
 
-// sourceFile is a file of a source.
+// sourceFile identifies a file by the index of its source dataset and its name.
 type sourceFile struct {
 	source int
 	file   string
@@ -70,15 +72,15 @@ type sourceFile struct {
 type originEncoder struct {
 	server      *server
 	data        []byte
-	files       [][2]any // the name or number of the source, and the name as bytes, since it needn't be UTF-8
+	files       [][2]any // (source name or index, file name) pairs; file names are bytes, as they may not be UTF-8
 	fileNumbers map[sourceFile]int
 	calls       [][]byte
-	callNumbers map[*batch.Origin]int // by the first candidate
+	callNumbers map[*batch.Origin]int // indices into candidateLists, keyed by the address of the first candidate
 }
 
 func (e *originEncoder) addRow(origins []batch.Origin) {
 	e.data = encode(e.data, int64(len(origins)))
-	var last *batch.Origin // most neighbours have the same file
+	var last *batch.Origin // saves map lookups, since consecutive origins usually share a file
 	file := 0
 	for i := range origins {
 		o := &origins[i]

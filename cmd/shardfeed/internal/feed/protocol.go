@@ -12,41 +12,41 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// The messages from Python. Each begins with its kind, and the comment lists the numbers that follow. A long
-// step or set of samples takes several messages: more is 1 in all but the last.
+// Kinds of messages from Python. A message starts with its kind, followed by the integers listed in the comment. A
+// long list of samples is split into several messages, and "more" is 1 in all but the last.
 const (
 	startMessage   = 0 // iteration, first epoch, batches to skip, end epoch: start an iteration
-	endMessage     = 1 // iteration: end it
+	endMessage     = 1 // iteration: end the iteration
 	takenMessage   = 2 // iteration, n, buffers…: return n credits, and free these buffers
-	socketMessage  = 3 // a call socket comes with this message
+	socketMessage  = 3 // no arguments: a new call socket is attached
 	stepMessage    = 4 // iteration, more, samples…: the next step of Python's sampler
-	allowedMessage = 7 // iteration, more, words…: the bit set of the samples that it allows; no words mean all
+	allowedMessage = 7 // iteration, more, words…: bit set of the samples that the sampler may yield; empty means all
 
 	// Only for ServeTables:
-	openMessage  = 5 // table: open it; the call socket for its Request comes with this message
-	closeMessage = 6 // table: close it, or stop opening it
+	openMessage  = 5 // table ID: open a table; the call socket for its Request is attached
+	closeMessage = 6 // table ID: close the table, or cancel opening it
 
 	// Only for ServeImages:
-	shareMessage = 7 // number: the descriptor of the shared memory with this number comes with this message
+	shareMessage = 7 // region ID: the file descriptor of a shared memory region is attached
 )
 
-// The messages to Python. Their kinds are negative, because the message of a batch begins with the number of
-// its iteration: see server.lend.
+// Kinds of messages to Python. They are negative to distinguish them from batch messages, which start with an
+// iteration ID: see server.lendBatch.
 const (
-	memoryMessage  = -1 // size, count: there are count more buffers; their descriptor comes with this message
+	memoryMessage  = -1 // size, count: a file descriptor for count new buffers is attached
 	failureMessage = -2 // iteration, and then a Failure in JSON: the iteration has failed
 	warningMessage = -3 // warningAnswer or resumeWarningAnswer, and then the text of a warning
-	askMessage     = -4 // iteration, step: that step has a bad sample, and waits for an allowedMessage
+	askMessage     = -4 // iteration, step: the step has a bad sample, and needs an allowedMessage to replace it
 )
 
-// The kinds of answers on a call socket.
+// Kinds of responses on a call socket. Each comment describes the response body.
 const (
 	resultAnswer  = 0 // the result, which ends the call
 	failureAnswer = 1 // a Failure in JSON, which ends the call
-	warningAnswer = 2 // the text of a warning; another answer follows
-	arrayAnswer   = 3 // the number of an Array as text; Python sends its values, and another answer follows
-	stuckAnswer   = 4 // names what the opening has waited for during Request.OpenTimeout
-	arrivedAnswer = 5 // nothing: it is the first on each socket, and says that Go has the socket; another answer follows
+	warningAnswer = 2 // the text of a warning; another response follows
+	arrayAnswer   = 3 // Array.Number as text; Python sends the array's values, and another response follows
+	stuckAnswer   = 4 // the cause of a stall that exceeded Request.OpenTimeout
+	arrivedAnswer = 5 // empty; sent first on each socket, to acknowledge that Go has received the socket
 
 	resumeWarningAnswer = 6 // like warningAnswer, but warns that a resume may lose, repeat or reorder rows
 )
@@ -54,107 +54,108 @@ const (
 // Request describes a pipeline to open. Python sets the fields of Config by their names.
 type Request struct {
 	pipeline.Config
-	// Fill and Pad replace those of Config. Their numbers are text, because JSON has no infinity. Pad
-	// has nil for lists that stay ragged.
+	// Fill and Pad override the fields of Config. The numbers are sent as strings, because JSON cannot represent
+	// infinity. A nil entry in Pad leaves the column ragged.
 	Fill, Pad map[string]*string
 
 	Path string
-	// Stream is set beside Path to read the files as a pipeline.Stream.
+	// Stream, if set, causes the files at Path to be read as a pipeline.Stream.
 	Stream *Streaming
-	// Scan is set beside Path to read each row of some files once, without counting them.
+	// Scan, if set, causes the files at Path to be read once, sequentially, without counting their rows first.
 	Scan *Scanning
-	// Operation is set instead of Path for data that is made of other data.
+	// Operation is set instead of Path for a dataset that is derived from other datasets.
 	Operation *Operation
-	// Length is set instead of Path if Python has the data. Batches then have no columns.
+	// Length is set instead of Path for a user-defined Python Dataset. Batches then contain only sample indices.
 	Length *int
-	// AsRows is set if Python gets rows with Call.Rows. Batches then have no columns either.
+	// AsRows is set if Python fetches rows with Call.Rows. Batches then contain only sample indices.
 	AsRows bool
-	// OnlyListing is set if Python only wants the Table of streams. Their bad rows aren't reported then,
+	// OnlyListing is set if Python needs only the metadata (Table) of streams. Bad rows are then not reported,
 	// because the process that reads the streams will report them.
 	OnlyListing bool
-	// Declared is Table.Declared of an earlier process for the same files, or nil.
+	// Declared is the Table.Declared value that an earlier process returned for the same files, or nil.
 	Declared []byte
-	// Keep applies to the rows of Call.Rows, and to those that the transforms of streams get.
+	// Keep selects the storage details to preserve in rows sent to Python, for Call.Rows and for stream transforms.
 	Keep rows.Keep
-	// OwnSampler is set if Python says which samples to read.
+	// OwnSampler is set if a Python sampler chooses the samples to read.
 	OwnSampler bool
 
-	// RanksOnCores is the number of ranks that share the cores of this process. It decides the default of
-	// Workers. It is 1 for a rank that is bound to its own cores, and 0 means all LocalRanks.
+	// RanksOnCores is the number of ranks that share this process's cores, which determines the default for Workers.
+	// It is 1 if the rank is pinned to dedicated cores. 0 means LocalRanks.
 	RanksOnCores float64
 
-	// OpenTimeout is how long the opening may wait for a store or a stopped process. After that, Python
-	// gets a stuckAnswer, and gives up. 0 means no limit.
+	// OpenTimeout limits how long opening the dataset may wait for an object store or a stopped process. When it
+	// expires, Go sends a stuckAnswer and Python gives up. 0 means no limit.
 	OpenTimeout time.Duration
 
-	PrefetchFactor int // Config.Prefetch is this times the number of workers
-	Parent         int // the ID of Python's process; if it isn't 0, Serve exits when that process does
-	// Temporary is the path at which the portable path creates each file of shared memory, and removes it at once.
-	// Python removes it too, after it has killed the process.
+	PrefetchFactor int // batches to prefetch per worker
+	Parent         int // PID of the Python process; if nonzero, Serve exits when that process does
+	// Temporary is the path at which shared memory files are created, and immediately unlinked, on systems without
+	// memfd_create. Python also removes this path after killing the reader process.
 	Temporary string
 }
 
-// Streaming has the fields of pipeline.Streaming that aren't options for reading.
+// Streaming mirrors pipeline.Streaming, without the file reading options.
 type Streaming struct {
-	Transform             int // the index among the Loader's transforms, or -1 for none
+	Transform             int // index into the Loader's transforms, or -1 for none
 	Name                  string
 	Length, Lanes, Window int
 }
 
-// Scanning says what to do with the files of a path. If no field is set, the Table describes the files, with
-// their columns, Files and Known.
+// Scanning configures a sequential scan of the files at Request.Path. If no field is set, only metadata is returned:
+// the columns, Table.Files and Table.Known.
 type Scanning struct {
-	// OnlyList asks for nothing but Table.Listing.
+	// OnlyList requests only Table.Listing.
 	OnlyList bool
 	// Rows is set if Python will read the rows, with Call.Next.
 	Rows bool
-	// Known is Table.Known of an earlier process, and Files has the numbers of the files to read. If
+	// Known is the Table.Known value from an earlier process, and Files lists the indices of the files to read. If
 	// they are nil, all files are read.
 	Known []byte
 	Files []int
 }
 
-// Table is the result of a Request. It describes the data, and the batches of an epoch.
+// Table is the response to a Request. It contains metadata about the dataset and its batches.
 type Table struct {
-	Columns    []Column            `json:"columns"` // of the batches
-	Stored     []Column            `json:"stored"`  // of the pipeline, even if the batches have none
-	Names      []string            `json:"names"`   // the keys of a row, with Request.AsRows
+	Columns    []Column            `json:"columns"` // the columns included in batches
+	Stored     []Column            `json:"stored"`  // the pipeline's columns, even if batches omit them
+	Names      []string            `json:"names"`   // the keys of a row's dict, if Request.AsRows is set
 	Classes    map[string][]string `json:"classes"` // class names, by column
-	Version    string              `json:"version"` // changes if the rows do; for shardfeed.write
+	Version    string              `json:"version"` // changes when the data changes; for shardfeed.write
 	Rows       int                 `json:"rows"`
-	Batches    int                 `json:"batches"` // of this rank in an epoch
-	Order      string              `json:"order"`   // as in a sampler.Cursor
-	Samples    int                 `json:"samples"` // pipeline.Pipeline.Samples
-	Sources    bool                `json:"sources"` // whether a batch has the source of each sample
-	Origins    bool                `json:"origins"` // whether a batch has the file and row of each sample
+	Batches    int                 `json:"batches"` // batches per epoch on this rank
+	Order      string              `json:"order"`   // see sampler.Cursor.Order
+	Samples    int                 `json:"samples"` // exclusive upper bound of the sample indices
+	Sources    bool                `json:"sources"` // whether batches include each sample's source
+	Origins    bool                `json:"origins"` // whether batches include each sample's file and row
 	Dropped    bool                `json:"dropped"` // whether a batch lists its dropped samples
 	Contiguous bool                `json:"slots"`   // whether a rank gets consecutive rows of the global batch
-	Buckets    string              `json:"buckets"` // pipeline.Pipeline.Buckets
-	Streams    bool                `json:"streams"` // pipeline.Pipeline.HasStreams
-	Endless    bool                `json:"endless"` // pipeline.Pipeline.Endless
+	Buckets    string              `json:"buckets"` // see pipeline.Pipeline.Buckets
+	Streams    bool                `json:"streams"` // whether the dataset contains a stream
+	Endless    bool                `json:"endless"` // whether an epoch never ends
 	Workers    int                 `json:"workers"`
-	Cores      int                 `json:"cores"` // this rank's share
+	Cores      int                 `json:"cores"` // CPU cores available to this rank
 	Prefetch   int                 `json:"prefetch"`
-	MaxAhead   int                 `json:"window"` // the most batches that Go sends before the loop takes them
+	MaxAhead   int                 `json:"window"` // maximum number of batches sent but not yet consumed
 
-	// Snapshots are those of pipeline.Pipeline.Snapshots. Python sends them back in later requests.
+	// Snapshots is the result of pipeline.Pipeline.Snapshots. Python includes it in later requests, so that they read
+	// the same files.
 	Snapshots [][]byte `json:"snapshots"`
 
-	// Declared has the types that the source of a write declares, with rows.KeepSource.
+	// Declared contains the column types from the source's schema, as JSON. It is set only with rows.KeepSource.
 	Declared []byte `json:"declared,omitempty"`
 
-	// These answer Request.Scan.
+	// The following fields are set only in response to Request.Scan.
 	Listing *shards.Listing     `json:"listing,omitempty"`
 	Files   []shards.StreamFile `json:"files,omitempty"`
 	Known   []byte              `json:"known,omitempty"`
 }
 
-// Resumed is the result of Call.Resume.
+// ResumeResult is the response to Call.Resume: the position at which to continue.
 type Resumed struct {
 	Epoch    int
-	Skip     int    // the batches of that epoch that are done
+	Skip     int    // number of batches already consumed in Epoch
 	Order    string // the new value of Table.Order
-	Recorded bool   // as in pipeline.SavedOrder: a new process needs the cursor too
+	Recorded bool   // true if a new process needs the cursor to reproduce the order; see pipeline.SavedOrder
 }
 
 // Column describes a column of the batches.
@@ -163,102 +164,105 @@ type Column struct {
 	Kind string `json:"kind"` // as in pipeline.Pipeline.Columns
 	Pad  bool   `json:"pad"`  // rows are padded to the length of the longest in the batch
 
-	// See describeWhole for these.
-	Unit   time.Duration         `json:"unit,omitempty"`   // of times
-	Fields map[string]batch.Type `json:"fields,omitempty"` // of the numbers in objects, by flat name
+	// The following fields are set only for legacy writes: see setLegacyColumnTypes.
+	Unit   time.Duration         `json:"unit,omitempty"`   // unit of a time column
+	Fields map[string]batch.Type `json:"fields,omitempty"` // types of nested numeric fields, by flattened name
 }
 
-// Call asks an open pipeline for one thing. Results are JSON, unless a field says otherwise.
+// Call is a request from Python to an open pipeline. The field that is set selects the operation. Results are JSON,
+// unless noted otherwise.
 type Call struct {
-	// Table is the number of the table that the call is for, in [ServeTables].
+	// Table is the ID of the target table. Only [ServeTables] uses it.
 	Table int64
 
-	// Resume continues a run from a cursor. The result is a [Resumed].
+	// Resume resumes a run from a cursor. The result is a [ResumeResult].
 	Resume *sampler.Cursor
-	// ParseOrder asks for the pipeline.SavedOrder of a cursor's order.
+	// ParseOrder parses a cursor's Order string into a pipeline.SavedOrder.
 	ParseOrder *string
-	// Stats asks for the times of the pipeline's stages, and the pace of its workers.
+	// Stats requests the time spent in each pipeline stage, and the worker and prefetch statistics.
 	Stats bool
-	// Rows asks for the rows of a step, in the encoding of package rows.
+	// Rows requests the rows of a step, in the encoding of package rows.
 	Rows *batch.Step
-	// Replacement asks for a row that may replace a bad one. The result is null if none is left.
+	// Replacement requests a row to replace a bad one. The result is null if there are no more candidates.
 	Replacement *Replacement
-	// Allowed has the samples that Python's sampler allows, for Rows and Replacement. If it is empty, all are.
+	// Allowed restricts the samples that Rows and Replacement may use as replacements. Empty means no restriction.
 	Allowed skipping.Bits
-	// Next asks for the next rows of Request.Scan: see server.nextRows.
+	// Next requests the next rows of the scan opened by Request.Scan: see server.nextRows.
 	Next bool
 	// Files names the columns whose images Rows should leave undecoded.
 	Files []string
-	// Photos lets Rows leave JPEG files to the caller, in place of Files: see rows.Reader.RowsWithPhotos.
+	// Photos, an alternative to Files, lets Rows defer JPEG decoding: see rows.Reader.RowsWithDeferredJPEGs.
 	Photos bool
-	// Resolve asks for a step with its sources, and with rows in place of buckets.
+	// Resolve requests the samples of a step, with buckets expanded into rows, and the source of each sample.
 	Resolve *batch.Step
-	// Stamp asks for pipeline.Pipeline.Stamp.
+	// Stamp requests the result of pipeline.Pipeline.Stamp.
 	Stamp bool
-	// Units asks for pipeline.Pipeline.Units.
+	// Units requests the result of pipeline.Pipeline.Units.
 	Units bool
-	// Lost asks for pipeline.Pipeline.LostRows.
+	// Lost requests the result of pipeline.Pipeline.LostRows.
 	Lost bool
-	// Waiting asks what the reads are waiting for, for the message of a timeout. The result is a text.
+	// Waiting requests a string that describes what the pipeline is blocked on, for a timeout message.
 	Waiting bool
-	// Warnings asks only for the queued warnings. The loop calls it if a worker has seen one.
+	// Warnings only flushes the queued warnings. The main process sends it after a worker has seen a warning.
 	Warnings bool
 
-	// Seek says at which step a loop over streams begins. Go warns if it takes long to get there.
+	// Seek announces the step at which an iteration over streams starts. Go warns if reaching it is slow.
 	Seek *batch.Step
-	// Jump has the arguments of pipeline.Pipeline.Jump.
+	// Jump calls pipeline.Pipeline.Jump with these arguments.
 	Jump *[2]batch.Step
-	// Describe asks for the Table again, with the columns that the transforms of streams make. Go runs the
-	// transforms on a few rows, so a worker must have enlisted.
+	// Describe requests an updated Table that includes the columns produced by stream transforms. Go runs the
+	// transforms on a few rows, so a worker must already have registered with Enlist.
 	Describe bool
-	// Bookmarks asks for the bookmarks of the cursor that resumes with this step.
+	// Bookmarks requests the stream bookmarks needed to resume at this step.
 	Bookmarks *batch.Step
-	// Origin asks for pipeline.Pipeline.Origin of a sample.
+	// Origin requests the result of pipeline.Pipeline.Origin for this sample.
 	Origin *int
-	// Origins asks for pipeline.Pipeline.Origins of some samples, as appendOrigins encodes them.
+	// Origins requests the result of pipeline.Pipeline.Origins for these samples, encoded by appendOrigins.
 	Origins []int
-	// Enlist turns the socket into a job socket. The value is the worker's number, or jobs.Loop.
+	// Enlist registers a worker, which then receives transform jobs on this socket. The value is the worker's ID, or
+	// jobs.MainProcess.
 	Enlist *int
 
-	// The other calls are for shardfeed.write: see write.go.
+	// The remaining calls are used by shardfeed.write: see write.go.
 
-	// Scan opens some files, in place of those of the Scan before. The result is their Table.
+	// Scan closes the previous scan, and starts a sequential scan of the requested files. The result is a Table.
 	Scan *Request
-	// Advance holds the next rows of these files, and asks for a [scanned].
+	// Advance reads the next rows of the scan and holds them in memory. The result is a [scanResult].
 	Advance *Advance
-	// Held asks for the payload of the rows that an Advance has held under this number.
+	// Held requests the encoded rows that Advance has stored under this ID.
 	Held int64
-	// HeldFiles asks for rows.Held.Files of the socket's last payload.
+	// HeldFiles requests the image files omitted from the rows last sent on this socket: see rows.Held.Files.
 	HeldFiles bool
-	// Put is the size of a block that follows the call. The block refers to the rows of the socket's last
-	// payload. The result is its number.
+	// Put stores a block of transformed rows, which may refer to the rows last sent on this socket. The value is the
+	// size in bytes of the block, which follows the call. The result is the block's ID.
 	Put int64
-	// Digest asks for writing.Held.Digest.
+	// Digest requests the checksum of a stored block: see writing.BlockStore.Digest.
 	Digest *Digest
-	// Write turns the socket into the input and the answers of writing.Write.
+	// Write runs writing.Write, with this socket as its input and output.
 	Write *Writing
 }
 
-// Advance says how many rows to skip, and how many to hold after those at most. Block, a multiple of 64,
-// limits the rows that are held under one number.
+// Advance is a request to skip Skip rows of a scan, and then read up to Rows rows. The rows are split into blocks of
+// at most Block rows, which must be a multiple of 64.
 type Advance struct{ Skip, Rows, Block int }
 
-// Digest has the arguments of writing.Held.Digest.
+// Digest holds the arguments to writing.BlockStore.Digest.
 type Digest struct {
 	Block int64
 	Drop  bool
 }
 
-// Writing has the arguments of writing.Write.
+// Writing holds the arguments to writing.Write.
 type Writing struct {
 	Out          string
 	RowsPerShard int
 }
 
-// Replacement names one of the rows that pipeline.Pipeline.Replacements yields. Try counts from 0.
+// Replacement is a request for a row to replace the bad sample Sample. Try is a zero-based index into the candidates
+// that pipeline.Pipeline.Replacements yields.
 type Replacement struct{ Epoch, Sample, Try int }
 
-// Failure is an error, as Python receives it.
+// Failure is the wire format of an error sent to Python.
 type Failure struct {
 	Error string `json:"error"`
 	// Kind chooses the exception:
@@ -270,13 +274,13 @@ type Failure struct {
 	//	transform  a Stream's transform has raised an exception; Error names the transform and the row
 	//	worker     a worker of that transform has ended; Error names its job, if it had one
 	Kind string `json:"kind"`
-	// Exception is the pickle of the transform's exception.
+	// Exception is the pickled exception that the transform raised.
 	Exception []byte `json:"exception,omitempty"`
-	// OfRow is set if a bad row or a lost file is the cause, and not the machine or a store.
+	// OfRow is set if the cause is a bad row or a missing file, rather than a system or object store failure.
 	OfRow bool `json:"of_row,omitempty"`
 }
 
-// encode appends numbers to a message.
+// appendInt64s appends values to dst in native byte order.
 func encode(to []byte, values ...int64) []byte {
 	for _, v := range values {
 		to = binary.NativeEndian.AppendUint64(to, uint64(v))
@@ -284,7 +288,7 @@ func encode(to []byte, values ...int64) []byte {
 	return to
 }
 
-// decode returns the numbers of a message.
+// decodeInt64s decodes message as a sequence of int64 values in native byte order.
 func decode(message []byte) (values []int64) {
 	for ; len(message) >= 8; message = message[8:] {
 		values = append(values, int64(binary.NativeEndian.Uint64(message)))

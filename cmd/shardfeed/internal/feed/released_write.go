@@ -13,12 +13,12 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// describeWhole sets Column.Unit and Column.Fields in Table.Stored. shardfeed.write needs them to store times
-// and the numbers in objects with the types that its source has. Columns that are opened for whole rows don't
-// have those types, so describeWhole opens them again as flat columns.
+// setLegacyColumnTypes fills in Column.Unit and Column.Fields in s.table.Stored. When shardfeed.write resumes a job
+// from an old release, it needs them to preserve the source's time units and nested numeric types. Columns opened
+// with Options.Whole do not expose these types, so they are reopened as flattened columns.
 func (s *server) describeWhole(ctx context.Context) {
 	r := s.request
-	if r.Keep != rows.KeepAll || r.Scan != nil && r.Scan.Known != nil { // Python has them from an earlier process
+	if r.Keep != rows.KeepAll || r.Scan != nil && r.Scan.Known != nil { // an earlier process has already sent Python the types
 		return
 	}
 	var whole []string
@@ -39,8 +39,8 @@ func (s *server) describeWhole(ctx context.Context) {
 	}
 }
 
-// fieldTypes returns the types of the numbers in a column of objects. It leaves out fields whose
-// type differs between sources.
+// fieldTypes returns the types of the numeric fields nested in column, keyed by flattened name, such as "column.x".
+// flat lists the flattened columns of all source datasets. Fields whose type differs between sources are omitted.
 func fieldTypes(column string, flat []shards.Column) map[string]batch.Type {
 	types, differs := map[string]batch.Type{}, map[string]bool{}
 	for _, c := range flat {
@@ -57,8 +57,8 @@ func fieldTypes(column string, flat []shards.Column) map[string]batch.Type {
 	return types
 }
 
-// flatColumns opens some columns in each path of a request. It returns the finest time unit of each, and
-// all flat columns that they consist of. It leaves out paths that can't be opened so, and pipes, which can
+// inspectFlatColumns opens the named columns of every dataset in r, with nested fields flattened. It returns the
+// finest unit of each time column, and the flattened columns. It skips paths that fail to open, and pipes, which can
 // be read only once.
 func (r Request) flatColumns(ctx context.Context, columns []string) (units map[string]time.Duration, flat []shards.Column) {
 	if r.Operation != nil {
@@ -80,7 +80,7 @@ func (r Request) flatColumns(ctx context.Context, columns []string) (units map[s
 	opts.Matrices, opts.Fill, opts.FillText, opts.Pad, opts.Types, opts.Categories = nil, nil, nil, nil, nil, nil
 	opts.Alloc, opts.Unread, opts.Progress, opts.Skipped, opts.Warn = nil, nil, nil, nil, func(string) {}
 	opts.MaxLength, opts.Checksums = 0, false
-	stream, err := shards.OpenStream(r.Path, opts) // which reads only the first rows
+	stream, err := shards.OpenStream(r.Path, opts) // reads only the first few rows
 	if err != nil {
 		return nil, nil
 	}

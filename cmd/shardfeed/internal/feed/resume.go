@@ -11,7 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// resume returns the result of Call.Resume.
+// resume handles Call.Resume. It restores the pipeline from the cursor c, and returns a JSON-encoded ResumeResult.
 func (s *server) resume(c sampler.Cursor) ([]byte, error) {
 	epoch, skip, err := s.pipeline.Resume(c)
 	if err != nil {
@@ -21,8 +21,8 @@ func (s *server) resume(c sampler.Cursor) ([]byte, error) {
 	return json.Marshal(Resumed{Epoch: epoch, Skip: skip, Order: order, Recorded: pipeline.ParseOrder(order).Recorded})
 }
 
-// refusal returns the message for a state that doesn't fit. Python has no option for the global batch,
-// so the message says which options make it.
+// resumeErrorMessage formats an error about an incompatible saved state for Python users. Python has no global batch
+// size option, so if that size is the problem, the message explains how it is computed.
 func (r *Request) refusal(err error) string {
 	message := AboutState(err)
 	switch {
@@ -34,7 +34,7 @@ func (r *Request) refusal(err error) string {
 	return message + " (the global batch is batch_size * world_size)"
 }
 
-// AboutState returns the message of an error about a cursor in the words of Python, which calls that a state.
+// StateErrorMessage rewords an error about a cursor for Python users, who know a cursor as the "saved state".
 func AboutState(err error) string {
 	message := strings.TrimPrefix(strings.TrimPrefix(err.Error(), "pipeline: "), "sampler: ")
 	return strings.NewReplacer("sampler: the saved state", "the saved state", "the cursor", "the saved state").Replace(message)

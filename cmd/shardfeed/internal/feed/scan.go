@@ -15,41 +15,44 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// A sample number of a scan has the row in its low rowBits bits, and the file's number above them.
+// rowBits is the number of low bits that hold the row number in a scan's sample index. The higher bits hold the file
+// index.
 const rowBits = 36
 
-// scanWindow limits the rows of one call. Decoded images are much larger than their files.
+// scanWindow limits the data that one Call.Next reads. It is small because decoded images are much larger than their
+// files.
 var scanWindow = shards.WindowLimit{Rows: 256, Bytes: 4 << 20}
 
-// scan reads each row of some files once: see Request.Scan.
+// fileScan is the state of a single sequential pass over a list of files. It reads one window (a group of consecutive
+// rows) at a time. See Request.Scan.
 type scan struct {
 	cfg     pipeline.Config
 	stream  *shards.Stream
 	scanner *shards.Scanner
-	files   []int          // the numbers of the files that are left; the first is being read
-	first   *shards.Window // stays open, because the rows.Reader uses its table; may be nil
-	bad     atomic.Int64   // rows that were left out
+	files   []int          // indices of the remaining files, starting with the current one
+	first   *shards.Window // the first window, if kept open because the rows.Reader uses its table
+	bad     atomic.Int64   // number of bad rows skipped
 
 	limit    shards.WindowLimit
 	multiple int // see shards.Scanner.EndAtMultiples
 
-	// With Call.Advance, window has the next rows from row at on. It may be nil.
+	// window is the window that Call.Advance is consuming, or nil. nextRow is the index of its first unread row.
 	window *shards.Window
 	at     int
 }
 
-// scanned describes the result of Call.Next or Call.Advance.
+// scanResult is the metadata that Call.Next and Call.Advance return about the rows they have read.
 type scanned struct {
-	File  string   `json:"file"`  // all rows of a call are from this file; "" after the last file
-	Names []string `json:"names"` // the keys of the rows
-	Bad   int64    `json:"bad"`   // rows that were left out so far
+	File  string   `json:"file"`  // the file that all returned rows came from; "" at the end of the scan
+	Names []string `json:"names"` // the keys of a row's dict
+	Bad   int64    `json:"bad"`   // number of bad rows skipped so far
 
-	// These answer Call.Advance. Blocks is empty only after the last file.
+	// The following fields are set only by Call.Advance. Blocks is empty only at the end of the scan.
 	Skipped int         `json:"skipped"`
 	Blocks  []heldBlock `json:"blocks"`
 }
 
-// openScan opens the files of Request.Scan.
+// openScan opens the requested files for a sequential scan, and stores their metadata in s.table.
 func (s *server) openScan(ctx context.Context, cfg pipeline.Config) (err error) {
 	r, t := s.request, &s.table
 	c := &scan{cfg: cfg, files: r.Scan.Files, limit: scanWindow, multiple: 1}
@@ -91,7 +94,7 @@ func (s *server) openScan(ctx context.Context, cfg pipeline.Config) (err error) 
 	return nil
 }
 
-// readLike prepares to encode rows that have the columns of a table.
+// initRowReader sets up s.rows to encode rows with the same schema as t, and stores the column metadata in s.table.
 func (s *server) readLike(ctx context.Context, t *shards.Table) (err error) {
 	if s.rows, err = rows.Open(ctx, pipeline.Borrowed(t, s.request.Path), s.scan.cfg); err != nil {
 		return err
@@ -105,8 +108,9 @@ func (s *server) readLike(ctx context.Context, t *shards.Table) (err error) {
 	return s.declare(ctx)
 }
 
-// nextRows returns the result of Call.Next: the size of a scanned in JSON as an int64, that JSON, and
-// a payload of package rows unless all files are read. Its samples are file<<rowBits | row.
+// nextRows handles Call.Next by reading the next rows of the scan. It returns a JSON-encoded scanResult prefixed by
+// its int64 length, followed by the encoded rows unless the scan has ended. Each row's sample index is file<<rowBits
+// | row.
 func (s *server) nextRows(ctx context.Context) ([]byte, error) {
 	var result scanned
 	var payload []byte
@@ -127,8 +131,8 @@ func (s *server) nextRows(ctx context.Context) ([]byte, error) {
 	return append(append(encode(nil, int64(len(text))), text...), payload...), err
 }
 
-// encodeWindow returns the payload with the rows of a window of the current file, and closes the window,
-// unless it is the first.
+// encodeWindow encodes the rows of w for Python and closes w. If s.rows is not set up yet, it is initialized from w,
+// which then stays open.
 func (s *server) encodeWindow(ctx context.Context, w *shards.Window) ([]byte, error) {
 	c := s.scan
 	if s.rows == nil {
@@ -144,17 +148,17 @@ func (s *server) encodeWindow(ctx context.Context, w *shards.Window) ([]byte, er
 		return nil, err
 	}
 	defer b.Release()
-	for i := range b.Samples { // random crops depend on them
+	for i := range b.Samples { // sample indices seed the random crops
 		b.Samples[i] = c.files[0]<<rowBits | (w.Spans[0].Row + i)
 	}
 	return s.rows.Encode(ctx, b, false, w.File)
 }
 
-// name returns the name of the current file.
+// fileName returns the name of the file being read.
 func (c *scan) name() string { return c.stream.Files()[c.files[0]].Name }
 
-// next returns the next window, or io.EOF. A window has rows of one file, so that its rows don't depend on
-// which other files are read.
+// next returns the next window of rows, or io.EOF after the last file. A window never spans files, so its contents do
+// not depend on which other files are scanned.
 func (c *scan) next(ctx context.Context) (*shards.Window, error) {
 	for ; len(c.files) > 0; c.files = c.files[1:] {
 		if c.files[0] < 0 || c.files[0] >= len(c.stream.Files()) {
@@ -174,7 +178,7 @@ func (c *scan) next(ctx context.Context) (*shards.Window, error) {
 	return nil, io.EOF
 }
 
-// close may be called on nil.
+// close closes the scan's open windows and files. It does nothing if c is nil.
 func (c *scan) close() {
 	if c == nil || c.stream == nil {
 		return

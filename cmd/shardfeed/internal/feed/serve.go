@@ -12,11 +12,11 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Show sets the hooks that print progress and skipped rows. The caller calls done when
-// the data is open.
+// A ProgressFunc installs hooks in the options that print progress and skipped rows. Call done once the dataset is
+// open.
 type Show func(*shards.Options) (done func())
 
-// server holds the state of Serve.
+// server serves the batches and rows of one pipeline to Python.
 type server struct {
 	socket  *messageSocket
 	running sync.WaitGroup
@@ -24,29 +24,29 @@ type server struct {
 	request  Request
 	table    Table
 	pipeline *pipeline.Pipeline
-	loader   *loader.Loader[*batch.Batch] // holds the pace of all iterations
+	loader   *loader.Loader[*batch.Batch] // holds the worker and prefetch settings that iterations share
 	reads    readCounter
-	rows     *rows.Reader // nil without Request.AsRows
-	scan     *scan        // nil without Request.Scan
+	rows     *rows.Reader // encodes individual rows; nil unless Python reads rows
+	scan     *scan        // nil unless Request.Scan is set
 	writes   writeState
 	warnings warnings
-	// encodedCalls caches the results of encodeCall. The key is a weak pointer to the first candidate.
+	// candidateCache caches the results of encodeCandidates, keyed by a weak pointer to the first candidate.
 	encodedCalls sync.Map
 	stall        stallCause
 	jobs         jobs.Queue
 	arena        *arena
 	temporary    temporaryName
-	iterations   map[int64]*iteration // used by handle only
+	iterations   map[int64]*iteration // keyed by ID; accessed only by handleMessage
 
-	describing sync.Mutex // is held while the columns of streams are set
+	describing sync.Mutex // held while the output columns of stream transforms are stored in table
 	described  bool
 
 	mu   sync.Mutex
-	lent map[int64]*batch.Batch // the batches that Python has, by buffer
+	lent map[int64]*batch.Batch // batches in use by Python, keyed by buffer ID
 }
 
-// Serve runs the pipeline of a Loader, until Python closes the message socket or ends. It takes
-// ownership of the socket.
+// Serve runs the pipeline of a Loader, until Python closes the message socket or exits. It takes ownership of the
+// socket.
 func Serve(socket int, show Show) (err error) {
 	s := &server{iterations: map[int64]*iteration{}, lent: map[int64]*batch.Batch{}}
 	if s.socket, err = newMessageSocket(socket); err != nil {
@@ -82,7 +82,7 @@ func Serve(socket int, show Show) (err error) {
 	return nil
 }
 
-// share sends new memory to Python.
+// shareMemory sends Python the shared memory file fd, which contains count buffers of size bytes each.
 func (s *server) share(fd, size, count int) error {
 	return s.socket.sendWith(encode(nil, memoryMessage, int64(size), int64(count)), fd)
 }

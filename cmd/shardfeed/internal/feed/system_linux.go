@@ -8,7 +8,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/platform/portable"
 )
 
-// memoryFile returns an empty file without a name, which the kernel frees with its last user.
+// createMemoryFile creates an empty anonymous file for shared memory. The kernel frees it when the last reference is
+// dropped.
 func memoryFile(temporary *temporaryName) (*os.File, error) {
 	if portable.Chosen() {
 		return unlinkedFile(temporary)
@@ -20,20 +21,21 @@ func memoryFile(temporary *temporaryName) (*os.File, error) {
 	return os.NewFile(uintptr(fd), "memfd"), nil
 }
 
-// populate allocates the pages of shared memory, in a third less time than page faults would take.
-// Kernels before 5.14 refuse the call. The pages then come from faults.
+// prefault allocates the pages of memory up front, which takes a third less time than faulting them in individually.
+// It has no effect before Linux 5.14.
 func populate(memory []byte) {
 	if len(memory) > 0 && !portable.Chosen() {
 		_ = unix.Madvise(memory, unix.MADV_POPULATE_WRITE)
 	}
 }
 
-// discard gives the pages of shared memory back to the system, and reports whether it could.
+// releasePages returns the physical pages of a shared memory range to the operating system, and reports whether it
+// succeeded.
 func discard(memory []byte) bool {
 	return !portable.Chosen() && unix.Madvise(memory, unix.MADV_REMOVE) == nil
 }
 
-// awaitExit waits until the parent process has ended.
+// awaitExit blocks until the process with PID parent exits.
 func awaitExit(parent int) {
 	if portable.Chosen() {
 		pollExit(parent)
@@ -45,5 +47,5 @@ func awaitExit(parent int) {
 			return
 		}
 	}
-	pollExit(parent) // the kernel has no pidfds, or the process has gone
+	pollExit(parent) // the kernel does not support pidfds, or the process has already exited
 }

@@ -16,9 +16,9 @@ import (
 	"github.com/shardfeed/shardfeed/internal/platform/portable"
 )
 
-// sharedMemory maps new memory, and lends its descriptor to share. The memory has no name in the
-// file system: the kernel frees it when no process maps it any more. If it is on a disk, its file is
-// returned too, and the caller must reserve each part before its first use.
+// allocSharedMemory maps size bytes of anonymous shared memory, and calls share with its file descriptor. The kernel
+// frees the memory once no process maps it. If the memory is backed by a file on disk, that file is returned as
+// onDisk, and the caller must reserve disk space for each range before using it.
 func sharedMemory(temporary *temporaryName, size int, share func(fd int) error) (memory []byte, onDisk *os.File, err error) {
 	file, err := memoryFile(temporary)
 	if err != nil {
@@ -37,7 +37,7 @@ func sharedMemory(temporary *temporaryName, size int, share func(fd int) error) 
 	return memory, file, nil
 }
 
-// unlinkedFile creates a file, and removes its name.
+// createUnlinkedFile creates a temporary file, unlinks it, and returns the open file.
 func unlinkedFile(temporary *temporaryName) (*os.File, error) {
 	temporary.inUse.Lock()
 	defer temporary.inUse.Unlock()
@@ -52,7 +52,7 @@ func unlinkedFile(temporary *temporaryName) (*os.File, error) {
 	return file, nil
 }
 
-// mapShared maps all the memory of a descriptor, and closes the descriptor.
+// mapShared maps the entire file fd as shared, writable memory, and closes fd.
 func mapShared(fd int) ([]byte, error) {
 	defer unix.Close(fd)
 	var info unix.Stat_t
@@ -62,10 +62,11 @@ func mapShared(fd int) ([]byte, error) {
 	return unix.Mmap(fd, 0, int(info.Size), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
 }
 
-// rightsOf returns the control message that passes a descriptor.
+// unixRights returns an SCM_RIGHTS control message that passes fd to another process.
 func rightsOf(fd int) []byte { return unix.UnixRights(fd) }
 
-// descriptorsIn returns the descriptors that a read from a socket has brought. flags are those of the read.
+// parseDescriptors extracts the file descriptors from the socket control messages in rights. flags is the value that
+// ReadMsgUnix returned with them.
 func descriptorsIn(rights []byte, flags int) (fds []int, err error) {
 	if flags&unix.MSG_CTRUNC != 0 {
 		return nil, errors.New("failed to receive a file descriptor: too many open files; raise the limit with ulimit -n")
@@ -84,10 +85,10 @@ func descriptorsIn(rights []byte, flags int) (fds []int, err error) {
 	return fds, nil
 }
 
-// pollExit waits until the parent process has ended. Its number exists until its own parent asks for its status,
-// but this process gets a new parent at once.
+// pollExit polls until the process with PID parent exits. A zombie keeps its PID until it is reaped, so pollExit also
+// checks whether this process has been reparented, which happens immediately.
 func pollExit(parent int) {
-	first := os.Getppid() // a script that has started this process is between it and parent
+	first := os.Getppid() // differs from parent if a wrapper script started this process
 	for os.Getppid() == first && unix.Kill(parent, 0) == nil {
 		time.Sleep(200 * time.Millisecond)
 	}

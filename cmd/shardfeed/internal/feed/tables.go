@@ -6,25 +6,25 @@ import (
 	"sync"
 )
 
-// tables holds the state of ServeTables.
+// tableServer tracks the datasets that a Python process has opened through ServeTables.
 type tables struct {
 	running sync.WaitGroup
 
 	mu   sync.Mutex
-	open map[int64]*table // by the number that Python has given
+	open map[int64]*table // keyed by the ID that Python assigned
 }
 
-// table is a pipeline that answers calls until its context ends.
+// table is one dataset opened through ServeTables. It serves calls until its context is canceled.
 type table struct {
 	server
 	ctx   context.Context
 	close context.CancelFunc
-	using sync.RWMutex // is locked while the pipeline opens or closes, and read-locked during a call
+	using sync.RWMutex // write-locked while the pipeline opens or closes, and read-locked during a call
 	ready bool
 }
 
-// ServeTables reads rows for all Datasets of a Python process, until Python closes the message socket or
-// ends. It takes ownership of the socket.
+// ServeTables reads rows for all Datasets in a Python process, until Python closes the message socket or exits. It
+// takes ownership of the socket.
 func ServeTables(socket, parent int, show Show) error {
 	messages, err := newMessageSocket(socket)
 	if err != nil {
@@ -78,7 +78,8 @@ func (ts *tables) remove(number int64) {
 	}
 }
 
-// answer answers a call. A fork of Python may ask for a table that its parent has closed.
+// routeCall forwards call to the table that it addresses. It responds with an error if the table is not open, which
+// can happen when a forked Python process uses a Dataset that its parent has closed.
 func (ts *tables) answer(c caller, call Call) {
 	ts.mu.Lock()
 	t := ts.open[call.Table]
@@ -88,7 +89,8 @@ func (ts *tables) answer(c caller, call Call) {
 	}
 }
 
-// answerIfOpen answers a call, unless the table is closed before the result is complete.
+// respondIfOpen executes call and sends the response to c. It returns false without responding if the table is not
+// open, or is closed during the call.
 func (t *table) answerIfOpen(c caller, call Call) bool {
 	t.using.RLock()
 	var result []byte
@@ -105,9 +107,9 @@ func (t *table) answerIfOpen(c caller, call Call) bool {
 	return open
 }
 
-// serve opens the table for the Request of the caller, and closes it when its context ends.
+// serve reads a Request from c and opens the table. It then blocks until t.ctx is canceled, and closes the table.
 func (t *table) serve(c caller, show Show) {
-	stop := context.AfterFunc(t.ctx, func() { c.socket.Close() }) // Python may have been interrupted in its Request
+	stop := context.AfterFunc(t.ctx, func() { c.socket.Close() }) // Python may be interrupted while sending the Request
 	t.using.Lock()
 	t.ready = t.answerRequest(t.ctx, c, show)
 	t.using.Unlock()
@@ -123,7 +125,7 @@ func (t *table) serve(c caller, show Show) {
 	}
 	t.scan.close()
 	t.pipeline, t.rows, t.scan = nil, nil, nil
-	if t.request.Operation != nil { // its arrays may have been large
+	if t.request.Operation != nil { // the operation may have allocated large arrays
 		debug.FreeOSMemory()
 	}
 }

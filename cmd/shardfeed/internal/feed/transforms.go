@@ -12,13 +12,14 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// streamedData returns the Stream of a request, whose transform runs in Python.
+// buildStream returns the streaming dataset that r describes. Its transform, if any, runs in Python.
 func (s *server) streamedData(r Request, cfg pipeline.Config, packing pipeline.Packing) pipeline.Dataset {
 	st := r.Stream
 	streaming := pipeline.Streaming{Options: cfg.Options, Name: st.Name, Length: st.Length, Lanes: st.Lanes, Window: st.Window}
 	if s.request.OnlyListing {
 		streaming.Options.Skipped = func(error) {}
-		streaming.Options.LooseFill = cfg.LooseFill || st.Transform >= 0 // Fill may name a column that the transform makes for packing
+		// Fill may name a column that the transform creates for packing
+		streaming.Options.LooseFill = cfg.LooseFill || st.Transform >= 0
 	}
 	if st.Transform >= 0 {
 		t := &jobs.Transform{Queue: &s.jobs, Index: st.Transform, Name: st.Name, Packing: packing, Origins: s.request.Origins}
@@ -31,8 +32,9 @@ func (s *server) streamedData(r Request, cfg pipeline.Config, packing pipeline.P
 	return pipeline.Stream(r.Path, streaming)
 }
 
-// warnOfExceptions changes the hooks of opts, so that Python warns of each row whose transform has
-// raised an exception. Other skipped rows are printed as before, unless they have had a warning.
+// installExceptionWarnings wraps opts.Skipped so that Python gets a warning whenever a row is skipped because its
+// transform raised an exception. Other skipped rows are passed to the original hook, unless they have already caused
+// a warning.
 func (s *server) warnOfExceptions(opts *shards.Options) {
 	skipped := opts.Skipped
 	opts.Skipped = func(err error) {
@@ -44,8 +46,8 @@ func (s *server) warnOfExceptions(opts *shards.Options) {
 	}
 }
 
-// hideStallsInLoop wraps opts.Stalled, so that no progress is shown while the loop's process runs a transform.
-// That may be in a debugger, whose prompt is on the same line.
+// muteStallsDuringTransform wraps opts.Stalled to suppress progress output while the main Python process is running a
+// transform. The transform may be paused in a debugger, and the output would overwrite the prompt.
 func (s *server) hideStallsInLoop(opts *shards.Options) {
 	stalled := opts.Stalled
 	opts.Stalled = func(p shards.Progress, over bool) {
@@ -55,7 +57,8 @@ func (s *server) hideStallsInLoop(opts *shards.Options) {
 	}
 }
 
-// describe returns the result of Call.Describe.
+// describeStreams handles Call.Describe. It runs the stream transforms on a few rows to discover their output
+// columns, and returns the updated Table as JSON.
 func (s *server) describe(ctx context.Context) ([]byte, error) {
 	ctx, stop := s.jobs.Watch(ctx)
 	defer stop()
@@ -78,9 +81,9 @@ func (s *server) describe(ctx context.Context) ([]byte, error) {
 	return json.Marshal(s.table)
 }
 
-// readingError returns the error that Python should get for a failed read. ctx must come from
-// jobs.Queue.Watch. A stream notices a wrong option or transform only while it reads, so such an error
-// becomes an invalidRequest, as it would if the opening had found it.
+// classifyReadError returns the error to send to Python for a failed read. A stream detects invalid options and
+// transforms only while reading, so those errors are wrapped in invalidRequest, as they would be when opening a
+// dataset. ctx must come from jobs.Queue.Watch.
 func (s *server) readingError(ctx context.Context, err error) error {
 	err = jobs.Cause(ctx, err)
 	if _, bad := errors.AsType[*batch.SampleError](err); !bad && s.table.Streams && fault.KindOf(err) == fault.BadOption {
@@ -89,9 +92,9 @@ func (s *server) readingError(ctx context.Context, err error) error {
 	return err
 }
 
-// serveJobs answers Call.Enlist, and gives jobs to the socket until it is closed.
+// serveJobs registers the Python worker connected to c, and sends it transform jobs until the socket is closed.
 func (s *server) serveJobs(ctx context.Context, c caller, number int) {
-	_ = c.socket.SetWriteBuffer(1 << 20) // a job then needs one system call
+	_ = c.socket.SetWriteBuffer(1 << 20) // large enough to send a job in one system call
 	serve := s.jobs.Enlist(ctx, number, c.socket, func(job ...[]byte) { c.send(resultAnswer, job...) })
 	s.answer(c, []byte("null"), nil)
 	serve()

@@ -7,12 +7,12 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// stallCause remembers what the pipeline is waiting for, so that Python's timeout error can name it.
+// stallTracker records what the pipeline is currently blocked on, so that Python can include it in a timeout error.
 type stallCause struct {
 	current atomic.Pointer[string]
 }
 
-// follow wraps opts.Stalled, to learn of each stall.
+// installHook wraps the opts.Stalled callback so that w records the cause of each stall.
 func (w *stallCause) follow(opts *shards.Options) {
 	stalled := opts.Stalled
 	opts.Stalled = func(p shards.Progress, over bool) {
@@ -27,7 +27,7 @@ func (w *stallCause) follow(opts *shards.Options) {
 	}
 }
 
-// cause says what the reads are waiting for, or returns "".
+// cause returns a description of the current stall, or "" if the pipeline is not stalled.
 func (w *stallCause) cause() string {
 	if cause := w.current.Load(); cause != nil {
 		return *cause

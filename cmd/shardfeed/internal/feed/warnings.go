@@ -2,29 +2,29 @@ package feed
 
 import "sync"
 
-// warnings carries warnings to Python. Each must arrive before the batches that it concerns. There are
-// three routes:
+// warningRouter delivers warnings to Python, each before the batches that it concerns. It uses the first route that
+// applies:
 //
-//   - While the loop waits for a call that may warn, such as the Request, warnings go to that call's socket.
-//     See redirect.
-//   - Otherwise, if Go makes the batches, they go on the message socket, ahead of the batches. See sendTo.
-//   - Otherwise they are queued, until the loop's next call takes them. See flush. A worker must not take
-//     them, because the loop may use that worker's batch late, or never. A worker's call only gets a copy
-//     of the first, which tells the loop to call. See peek.
+//   - If the main Python process is blocked on a call that may warn, such as opening the dataset, warnings are sent
+//     on that call's socket. See redirect.
+//   - If Go builds the batches, warnings are sent on the message socket, ahead of the batches. See setSender.
+//   - Otherwise, warnings are queued until the main process makes its next call. See flush. Workers must not drain
+//     the queue, because a worker's batch may be consumed late or never. A worker only gets a copy of the first
+//     warning, which prompts the main process to fetch the queue. See peek.
 type warnings struct {
 	mu       sync.Mutex
-	send     func(warning) // set by sendTo, or nil
+	send     func(warning) // set by setSender, or nil
 	override func(warning) // set by redirect, or nil
 	queued   []warning
 }
 
-// warning is a message with its category.
+// warning is a warning message to be issued in Python.
 type warning struct {
 	text     string
-	ofResume bool // whether it comes from pipeline.Config.WarnResume, and becomes a ResumeWarning in Python
+	ofResume bool // true if it came from pipeline.Config.WarnResume, and becomes a Python ResumeWarning
 }
 
-// answerKind returns the kind of the answer that carries the warning on a call socket.
+// answerKind returns the protocol code that tells Python whether w is a ResumeWarning or an ordinary warning.
 func (w warning) answerKind() int64 {
 	if w.ofResume {
 		return resumeWarningAnswer
@@ -32,17 +32,17 @@ func (w warning) answerKind() int64 {
 	return warningAnswer
 }
 
-// add delivers an ordinary warning.
+// add sends or queues an ordinary warning with the given text.
 func (w *warnings) add(text string) { w.deliver(warning{text: text}) }
 
 func (w *warnings) deliver(message warning) {
 	if send := w.route(message); send != nil {
-		send(message) // without the mutex: it may block until the loop reads batches again
+		send(message) // must not hold the mutex, since this may block until Python reads more batches
 	}
 }
 
-// route sends a redirected warning, or queues the warning. If it does neither, it returns the function that
-// the caller must send it with.
+// route sends message to the active redirect, or queues it if no sender is set. In both cases, it returns nil.
+// Otherwise, it returns the sender, which may block, for the caller to invoke outside the lock.
 func (w *warnings) route(message warning) func(warning) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -57,15 +57,16 @@ func (w *warnings) route(message warning) func(warning) {
 	return nil
 }
 
-// sendTo sets the function that gets later warnings.
+// setSender causes future warnings to be passed to send instead of being queued.
 func (w *warnings) sendTo(send func(warning)) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.send = send
 }
 
-// redirect sends warnings to the socket of a call. When restore returns, all of them have been sent.
-// Call it before the answer, after which Python no longer reads that socket.
+// redirect passes all warnings to send until restore is called. restore waits for any send in progress. When
+// redirecting to a call's socket, call restore before sending the response, because Python then stops reading that
+// socket.
 func (w *warnings) redirect(send func(warning)) (restore func()) {
 	set := func(override func(warning)) {
 		w.mu.Lock()

@@ -21,39 +21,42 @@ import (
 	"github.com/shardfeed/shardfeed/shards/upload"
 )
 
-// If the source of shardfeed.write is files, the process that reads them also writes the shards. The values
-// that a transform doesn't change then never leave it.
+// When shardfeed.write reads from files, the reader process also writes the shards, so Python never has to send back
+// the values that a transform leaves unchanged.
 //
-// A worker asks for the payload of some rows, and the process holds those rows for the worker's socket. The
-// worker answers with Call.Put: a block that has the values which the transform has made, and refers to the held
-// rows for all others. It passes the block's number on to the program that has called write. That sends the
-// numbers in order to writing.Write, on the socket of Call.Write.
+// A worker requests a group of rows, and the reader process keeps them in memory ("holds" them) for that worker's
+// socket. The worker then sends Call.Put with a block, which contains the values that the transform created, and
+// refers to the held rows for the rest. The worker passes the block's ID to the Python process that called write.
+// That process sends the IDs, in order, to writing.Write over the Call.Write socket.
 //
-// Rows of counted files come by their numbers, with Call.Rows. Uncounted files are read in sequence, so the
-// calling program advances through them (writescan.go), and gives each worker the number of some held rows.
+// If the rows have been counted, workers request them by index with Call.Rows. Otherwise, the files must be read
+// sequentially, so the calling process drives a scan (writescan.go), and gives each worker the ID of a group of held
+// rows.
 
-// writeState is the part of a server that a write needs.
+// writeState is the server state used by shardfeed.write.
 type writeState struct {
-	declared []coltype.Type // of the server's own rows
+	declared []coltype.Type // column types from the source dataset's schema
 	blocks   writing.Held
 
 	mu      sync.Mutex
-	scan    *server // of the last Call.Scan, or nil
+	scan    *server // reads the files of the most recent Call.Scan; may be nil
 	last    int64
-	scanned map[int64]heldSource // by the number that Call.Advance has given them
-	sockets []caller             // of the calls of writing.Write
-	running sync.WaitGroup       // counts these
+	scanned map[int64]heldSource // rows read by Call.Advance and not yet transformed, keyed by ID
+	sockets []caller             // the connections on which writing.Write has been started
+	running sync.WaitGroup       // tracks the writing.Write calls in progress
 }
 
-// heldSource is some rows of a source, with its types. The zero heldSource has none.
+// heldSource is a group of source rows and their column types, kept in memory while a Python worker transforms them.
+// The zero value holds no rows.
 type heldSource struct {
 	rows     *rows.Held
 	declared []coltype.Type
-	number   int64 // if Call.Advance has held them
-	hasBlock bool  // whether Call.Put has come for them
+	number   int64 // key in writeState.pendingRows, or 0 if the rows were not read by Call.Advance
+	hasBlock bool  // whether the worker has returned the transformed rows with Call.Put
 }
 
-// declare finds the types that the source of a write declares.
+// loadDeclaredTypes determines the column types in the source dataset's schema, and stores them in s.writes and
+// s.table. It does nothing unless the dataset is being read for shardfeed.write.
 func (s *server) declare(ctx context.Context) (err error) {
 	r := s.request
 	if r.Keep != rows.KeepSource {
@@ -76,7 +79,8 @@ func (s *server) declare(ctx context.Context) (err error) {
 	return err
 }
 
-// declaredInFiles returns a function for each path of a request. outer has the options around it.
+// schemaLoaders returns one function per dataset path in r, which reads the column types from the files at that path.
+// outer holds the options of the enclosing request, which supply the default column selection.
 func (r Request) declaredInFiles(ctx context.Context, outer shards.Options) (all []func() []coltype.Type) {
 	opts := r.Options
 	opts.Context = ctx
@@ -92,7 +96,8 @@ func (r Request) declaredInFiles(ctx context.Context, outer shards.Options) (all
 	return all
 }
 
-// callOfWrite returns the result of a call, or false if that isn't one of a write.
+// dispatchWriteCall executes call if it is one of the calls specific to shardfeed.write, and returns the encoded
+// result. For any other call, handled is false.
 func (s *server) callOfWrite(ctx context.Context, c caller, call Call) (result []byte, is bool, err error) {
 	var answer any
 	switch w := &s.writes; {
@@ -131,7 +136,8 @@ func (s *server) callOfWrite(ctx context.Context, c caller, call Call) (result [
 	return result, true, err
 }
 
-// replace gives a socket other rows, and returns their payload. It releases the earlier ones.
+// replaceHeldRows releases the rows in *current and replaces them with next. It returns the new rows encoded for
+// Python.
 func (w *writeState) replace(ctx context.Context, h *heldSource, other heldSource) ([]byte, error) {
 	if h.rows != nil && h.rows != other.rows {
 		w.forget(h.number)
@@ -147,7 +153,8 @@ func (w *writeState) forget(number int64) {
 	delete(w.scanned, number)
 }
 
-// put reads a block of this size from a socket, and returns its number.
+// putBlock handles Call.Put. It reads size bytes of transformed rows from c, stores them as a block until they are
+// written, and returns the block's ID.
 func (w *writeState) put(c caller, size int64) (int64, error) {
 	held := *c.source
 	c.source.hasBlock = true
@@ -155,13 +162,13 @@ func (w *writeState) put(c caller, size int64) (int64, error) {
 
 	message := io.LimitReader(io.MultiReader(c.calls.Buffered(), c.socket), size)
 	defer func() {
-		_, _ = io.Copy(io.Discard, message)   // after an error
-		*c.calls = *json.NewDecoder(c.socket) // without the bytes that the old one has read ahead
+		_, _ = io.Copy(io.Discard, message)   // skip any bytes left unread after an error
+		*c.calls = *json.NewDecoder(c.socket) // drop the bytes that the old decoder has buffered
 	}()
 	if held.rows == nil || held.hasBlock {
 		return 0, errors.New("feed: internal error: Python sent transformed rows twice, or before reading the input rows")
 	}
-	held.rows.Retain() // the socket may still ask for their files
+	held.rows.Retain() // c keeps its reference, since the worker may still send Call.HeldFiles
 	source := writing.Source{Rows: held.rows.Len(), Declared: held.declared, Release: held.rows.Release}
 	source.Column = func(key string) (typed.Column, bool, error) {
 		return held.rows.Column(key, coltype.Find(held.declared, key, 0))
@@ -169,13 +176,14 @@ func (w *writeState) put(c caller, size int64) (int64, error) {
 	return w.blocks.Put(message, source)
 }
 
-// ended is the last answer on the socket of a write.
+// writeResult is the final message of a write, which tells Python whether it succeeded.
 type ended struct {
-	Error     string `json:"error"`     // "" after a success
-	Exception string `json:"exception"` // see writing.Exception
+	Error     string `json:"error"`     // error message, or "" on success
+	Exception string `json:"exception"` // Python exception type; see writing.ExceptionName
 }
 
-// serveWrite runs a write on a socket, and closes that.
+// serveWrite runs writing.Write on the data that Python sends over c. It then reports the outcome and closes the
+// socket.
 func (s *server) serveWrite(ctx context.Context, c caller, to Writing) {
 	w := &s.writes
 	w.mu.Lock()
@@ -189,17 +197,18 @@ func (s *server) serveWrite(ctx context.Context, c caller, to Writing) {
 	warn := func(message string) {
 		fmt.Fprintln(os.Stderr, "shardfeed.write:", printable.Text(redact.Text(message)))
 	}
-	ctx = upload.WithSession(context.WithoutCancel(ctx), warn) // the end of its input stops it, after it has saved its rows
+	// not cancelable: the write saves its rows and stops when its input ends
+	ctx = upload.WithSession(context.WithoutCancel(ctx), warn)
 	var result ended
 	if err := writing.Write(ctx, to.Out, to.RowsPerShard, c.socket, c.socket, &w.blocks); err != nil {
 		result = ended{printable.Text(redact.Text(cmp.Or(err.Error(), "the write failed"))), writing.Exception(err)}
 	}
-	_ = json.NewEncoder(c.socket).Encode(map[string]ended{"ended": result}) // Python may have gone
+	_ = json.NewEncoder(c.socket).Encode(map[string]ended{"ended": result}) // Python may have exited
 	_ = c.socket.CloseWrite()
-	_, _ = io.Copy(io.Discard, c.socket) // closing it with unread input would take the answer from Python
+	_, _ = io.Copy(io.Discard, c.socket) // closing with unread input could make Python lose the result
 }
 
-// end ends the input of all writes, and waits until they have saved their rows.
+// shutdown closes the input of every write in progress, and waits for the writes to save the rows received so far.
 func (w *writeState) end() {
 	w.mu.Lock()
 	sockets := slices.Clone(w.sockets)

@@ -10,21 +10,25 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// callRows is the number of rows that a batched transform of write gets at once. The calls begin anew with each file.
+// transformBatchSize is the number of rows that shardfeed.write passes to a batched transform in one call. Each file
+// starts a new batch.
 const callRows = 64
 
-// heldWindow limits the windows of a write. A block lies within one, and no call lies in two.
+// writeScanLimit limits the window of rows that a scan reads at once for shardfeed.write. Neither a block nor a
+// transform batch ever spans two windows.
 var heldWindow = shards.WindowLimit{Rows: 16 * callRows, Bytes: 2 << 20}
 
-// heldBlock describes some rows that Call.Advance has held. Their samples follow each other.
+// heldBlock describes a range of consecutive rows that Call.Advance has read and is keeping in memory for a Python
+// worker.
 type heldBlock struct {
 	Number int64  `json:"number"`
 	File   string `json:"file"`
-	First  int    `json:"first"` // file<<rowBits | row
+	First  int    `json:"first"` // sample index of the first row: file<<rowBits | row
 	Rows   int    `json:"rows"`
 }
 
-// beginScan answers Call.Scan.
+// beginScan handles Call.Scan. It closes any previous scan, opens the files of r for sequential reading, and returns
+// their metadata.
 func (s *server) beginScan(ctx context.Context, r *Request) (*Table, error) {
 	s.writes.closeScan()
 	r.Warn = s.request.Warn
@@ -39,7 +43,7 @@ func (s *server) beginScan(ctx context.Context, r *Request) (*Table, error) {
 	return &files.table, nil
 }
 
-// closeScan closes the files of the last Call.Scan. Rows that are held stay valid.
+// closeScan closes the files opened by the most recent Call.Scan. Rows that have already been read remain valid.
 func (w *writeState) closeScan() {
 	w.mu.Lock()
 	files := w.scan
@@ -54,7 +58,9 @@ func (w *writeState) closeScan() {
 	files.scan.close()
 }
 
-// advance answers Call.Advance. It stops early at an error, which the next call then gets again.
+// advance handles Call.Advance. It skips req.Skip rows of the current scan, and then reads up to req.Rows rows into
+// memory for the Python workers. If the scan fails after rows have been read, advance returns those rows, and the
+// next call reports the error.
 func (w *writeState) advance(ctx context.Context, by Advance) (result scanned, err error) {
 	w.mu.Lock()
 	files := w.scan
@@ -79,7 +85,7 @@ func (w *writeState) advance(ctx context.Context, by Advance) (result scanned, e
 			return result, err
 		}
 		block := heldBlock{File: redact.Text(c.stream.Path(c.name())), First: c.files[0]<<rowBits | (c.window.Spans[0].Row + c.at), Rows: n}
-		for i := range b.Samples { // random crops depend on them
+		for i := range b.Samples { // sample indices seed the random crops
 			b.Samples[i] = block.First + i
 		}
 		block.Number = w.hold(heldSource{rows: files.rows.HoldBatch(b, block.File), declared: files.writes.declared})
@@ -100,15 +106,17 @@ func (w *writeState) advance(ctx context.Context, by Advance) (result scanned, e
 	return result, err
 }
 
-// evenBlock returns a multiple of callRows that divides some rows into about equal blocks, none above most rows.
-// Workers get blocks in turn, so one of them would otherwise get all the large ones.
+// balancedBlockSize returns a block size that splits rows into roughly equal blocks of at most maxRows rows. The size
+// is a multiple of transformBatchSize. Blocks are assigned round-robin, so with uneven sizes one worker could get all
+// the large blocks.
 func evenBlock(rows, most int) int {
 	calls := (rows + callRows - 1) / callRows
 	blocks := (rows + most - 1) / most
 	return (calls + blocks - 1) / blocks * callRows
 }
 
-// hold keeps some rows until a worker has made their block, and returns their number.
+// addPendingRows stores source until a worker has transformed its rows. It returns the ID with which the worker
+// requests them.
 func (w *writeState) hold(source heldSource) int64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -121,7 +129,8 @@ func (w *writeState) hold(source heldSource) int64 {
 	return w.last
 }
 
-// nextWindow makes sure that the scan's window has more rows, or returns io.EOF.
+// ensureWindow loads the scan's next window of rows, unless the current window still has unread rows. It returns
+// io.EOF at the end of the scan.
 func (s *server) nextWindow(ctx context.Context) (err error) {
 	c := s.scan
 	if c.window != nil && c.at < c.window.Len() {

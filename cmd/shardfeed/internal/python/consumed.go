@@ -11,8 +11,8 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// newConsumed returns the command that Python's shardfeed.consumed starts. It reads a cursor, and
-// prints the result or the error of pipeline.Consumed, all as JSON.
+// newConsumedCommand returns the hidden command behind Python's shardfeed.consumed. It reads a JSON-encoded cursor
+// from standard input, calls pipeline.Consumed, and prints the result or error as JSON.
 func newConsumed() *cobra.Command {
 	return &cobra.Command{
 		Use:    "consumed",

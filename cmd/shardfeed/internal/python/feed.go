@@ -12,7 +12,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// newFeed returns the command that runs feed.Serve, or with a flag feed.ServeTables or feed.ServeImages.
+// newFeedCommand returns the hidden command that serves data to Python. It runs feed.Serve, unless a flag selects
+// feed.ServeTables or feed.ServeImages.
 func newFeed() *cobra.Command {
 	var tablesOf, imagesOf int
 	cmd := &cobra.Command{
@@ -44,16 +45,18 @@ func newFeed() *cobra.Command {
 	return cmd
 }
 
-// newBallast returns memory whose pages are never touched. With a tiny heap, the samples of the
-// steps would start a garbage collection every few milliseconds.
+// newBallast allocates a GC ballast: a large block that is never touched, and so uses no physical memory. Without it,
+// the heap would be so small that allocating sample indices would trigger a garbage collection every few
+// milliseconds.
 func newBallast() []byte { return make([]byte, 24<<20) }
 
-// laterBallast puts off the first collection until the heap has 32 MB, and makes the ballast then.
-// Making it starts a collection, which would take a third of the start of each worker's process.
+// newLazyBallast delays the first garbage collection until the heap reaches 32 MB, and only then allocates the GC
+// ballast. Allocating it immediately would trigger a collection, which would account for a third of the process's
+// startup time.
 func laterBallast() *[]byte {
 	ballast := new([]byte)
 	percent := debug.SetGCPercent(800)
-	garbage := new(*byte) // which the first collection frees
+	garbage := new(*byte) // its cleanup runs after the first collection
 	runtime.AddCleanup(garbage, func(percent int) {
 		*ballast = newBallast()
 		debug.SetGCPercent(percent)

@@ -1,9 +1,9 @@
-// Package python has the hidden commands that the Python package starts: feed for its
-// Loader, Dataset and image transforms (see package feed), write for shardfeed.write (see package
-// writing), and consumed for shardfeed.consumed.
+// Package python implements the hidden subcommands that the Python package runs: "feed" for Loader, Dataset and image
+// transforms (see package feed), "write" for shardfeed.write (see package writing), and "consumed" for
+// shardfeed.consumed.
 package python
 
 import "github.com/spf13/cobra"
 
-// Commands returns the commands of this package.
+// Commands returns the hidden subcommands that the Python package runs.
 func Commands() []*cobra.Command { return []*cobra.Command{newFeed(), newWrite(), newConsumed()} }

@@ -6,7 +6,7 @@ import (
 	"syscall"
 )
 
-// leaveSignalsToPython ignores the signals that a scheduler sends to each process of a job. Python
-// may want to save its state first, and this process ends with it. Go ignores SIGUSR1 and SIGUSR2
-// anyway.
+// ignoreTerminationSignals ignores the signals that a cluster scheduler sends to every process in a job, so that
+// Python can still save its state. This process exits when Python does. Go already ignores SIGUSR1 and SIGUSR2 by
+// default.
 func leaveSignalsToPython() { signal.Ignore(os.Interrupt, syscall.SIGTERM, syscall.SIGHUP) }

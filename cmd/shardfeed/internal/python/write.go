@@ -19,8 +19,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/upload"
 )
 
-// newWrite returns the command that Python's shardfeed.write starts. It writes the rows on
-// standard input as shards: see package writing.
+// newWriteCommand returns the hidden command behind Python's shardfeed.write. It reads rows from standard input and
+// writes them as shards: see package writing.
 func newWrite() *cobra.Command {
 	var rows, warnings int
 	var action string
@@ -74,8 +74,9 @@ func newWrite() *cobra.Command {
 	return cmd
 }
 
-// check checks that out can be written, and doesn't lie inside the source. The input has the source's paths,
-// as a list in JSON. With again, it answers with the version of the job.
+// checkOutput verifies that out is writable and is not inside any of the source paths, which it reads from input as a
+// JSON list. If allowFinished is true, out may already contain a finished write, and the job's format version is
+// written to responses.
 func check(ctx context.Context, out string, again bool, input io.Reader, answers io.Writer) error {
 	var sources []string
 	if err := json.NewDecoder(input).Decode(&sources); err != nil {
@@ -94,8 +95,8 @@ func check(ctx context.Context, out string, again bool, input io.Reader, answers
 	return json.NewEncoder(answers).Encode(map[string]int{"version": version})
 }
 
-// warnTo returns a function that prints warnings to a descriptor, or nowhere if that is 0. They can't go
-// to standard error, because Python reads that at the end, as the message of an error.
+// newWarningPrinter returns a function that prints warnings to the given file descriptor, or discards them if it is
+// 0. Standard error cannot be used, because Python reads it as the error message after the process exits.
 func warnTo(descriptor int) func(string) {
 	var w io.Writer = io.Discard
 	if descriptor != 0 {
@@ -104,7 +105,8 @@ func warnTo(descriptor int) func(string) {
 	return func(message string) { fmt.Fprintln(w, "shardfeed.write:", printable.Text(redact.Text(message))) }
 }
 
-// outputOf returns the URL or the absolute name of an output.
+// resolveOutput validates the output location name, and returns it as an absolute path or as a URL without a trailing
+// slash.
 func outputOf(name string) (string, error) {
 	if err := disk.CheckTarget(name); err != nil {
 		return "", cli.Usage(err)

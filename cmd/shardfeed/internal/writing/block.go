@@ -16,58 +16,62 @@ import (
 	"github.com/shardfeed/shardfeed/shards/typed"
 )
 
-// header is the line of JSON with which a message from Python begins. If it has rows, their data follows:
-// for each column its cells, and the data of its pieces. All numbers have the machine's byte order.
+// header is the JSON line that starts each message from Python. If the message contains rows, the binary data of each
+// column follows, in native byte order: see columnHeader.
 type header struct {
-	// Probe, if set, replaces the part's probe. Such a message has no rows.
+	// Probe, if set, is a new fingerprint of the transform's output, to be verified on resume. The message then
+	// contains no rows.
 	Probe json.RawMessage `json:"probe"`
-	// Held, if set, names a block that [Held.Put] has taken. It stands for all other fields.
+	// Held, if nonzero, is the ID of a block stored by [BlockStore.Put]. All other fields are then unused.
 	Held int64 `json:"held"`
 
 	sourceRows
-	// Tuples says that the rows have no names of their own, so none may lack a key.
+	// Tuples is true if the rows are tuples instead of dicts, so every row must have every column.
 	Tuples bool `json:"tuples"`
-	// Arrow is set if some rows of the source follow, as an Arrow stream. Then another header describes the
-	// block. The hash of a probe begins there, since equal rows may give different streams.
+	// Arrow is set if source rows follow as an Arrow stream. A second header after the stream describes the block.
+	// Fingerprints exclude the stream, because equal rows may be serialized differently.
 	Arrow *struct {
 		Rows, Bytes int
-		// All says that its columns are those of the rows, and Columns has only further ones.
+		// All is true if every column in the stream is part of the output. Columns then lists only additional ones.
 		All bool
 	} `json:"arrow"`
 	Columns []sentColumn `json:"columns"`
 }
 
-// sentColumn describes the values of a key.
+// columnHeader describes a column sent by Python. The column's values are taken from one or more arrays, called
+// pieces.
 type sentColumn struct {
 	Name   string      `json:"name"`
 	Pieces []sentPiece `json:"pieces"`
-	// Cells says that there are two int32 for each row: the index of its piece or -1, and its row there.
-	// Otherwise there is one piece, which has the rows in order.
+	// Cells is true if the data starts with two int32 values per row: a piece index (or -1 for no value), and a
+	// position within that piece. Otherwise, a single piece contains all rows in order.
 	Cells bool `json:"cells"`
 }
 
-// sentPiece describes a column of the source, or some values that Python has made. Those have their offsets
-// as int32 if they are ragged, and then their bytes.
+// pieceHeader describes one array of values in a column sent by Python. The array is either a reference to a column
+// of the source dataset, or new data. New data is sent as int32 offsets (only if it is ragged), followed by the raw
+// bytes.
 type sentPiece struct {
-	Source *string `json:"source"` // the name of that column
+	Source *string `json:"source"` // name of the referenced source column, or nil for new data
 
-	Kind  string     `json:"kind"` // as in a typed.Piece, or "tagged" for tagged JSON
+	Kind  string     `json:"kind"` // a typed.Piece kind, or "tagged" for JSON with type tags
 	Type  batch.Type `json:"type"`
 	Shape []int      `json:"shape"`
 	Rows  int        `json:"rows"`
-	// Array says that they are tensors or numpy's numbers, and no lists or numbers of Python.
+	// Array is true if the values are tensors or NumPy scalars, rather than Python lists or numbers.
 	Array bool `json:"array"`
-	// List says that they are lists, even if their numbers have a type.
+	// List is true if the values are lists, even if their elements have a fixed numeric type.
 	List bool `json:"list"`
-	// StoredTimes says that they have times of the source, with its units.
+	// StoredTimes is true if the values contain times copied from the source, in the source's units.
 	StoredTimes bool `json:"stored_times"`
-	// ClassesOf names the column of the source whose class numbers these are.
+	// ClassesOf, if set, names the source column whose class labels these values are.
 	ClassesOf *string `json:"classes_of"`
 }
 
-// Source has some rows of a write's source, to which a block can refer.
+// Source provides the input rows of a transform, so that an output block can refer to their values instead of copying
+// them.
 type Source struct {
-	// Column returns the values of a key, or false if there is no such key.
+	// Column returns the values of the named column, and reports whether it exists.
 	Column   func(key string) (typed.Column, bool, error)
 	Rows     int
 	Declared []coltype.Type
@@ -75,16 +79,17 @@ type Source struct {
 	Release func()
 }
 
-// block is what the transform has made of some rows of the source.
+// block is a group of transformed rows received from Python, ready to be written.
 type block struct {
 	sourceRows
 	values  typed.Rows
 	tuples  bool
-	types   []coltype.Type // nil if they clash
+	types   []coltype.Type // the type of each column; nil if the rows have incompatible types
 	release func()
 }
 
-// readBlock reads the data that follows a header. The block takes over the source.
+// readBlock reads the block of rows described by h. Columns may refer to the rows in source. The returned block takes
+// ownership of source.
 func readBlock(h header, in *bufio.Reader, source Source) (b *block, err error) {
 	b = &block{release: source.Release}
 	if h.Arrow != nil {
@@ -116,11 +121,12 @@ func readBlock(h header, in *bufio.Reader, source Source) (b *block, err error) 
 		}
 		b.values.Columns = append(b.values.Columns, c)
 	}
-	b.types, _ = b.values.Types(0, b.Rows) // part.append finds the row
+	b.types, _ = b.values.Types(0, b.Rows) // on error, part.widenSchema reports the offending row
 	return b, nil
 }
 
-// readColumn reads the data of a column. declared is the type of the source's key with its name, or nil.
+// readColumn reads the column described by desc, resolving any references to the columns of source. declared is the
+// type of the source column with the same name, or nil.
 func readColumn(sent sentColumn, rows int, in *bufio.Reader, source Source, declared *coltype.Type) (c typed.Column, err error) {
 	c = typed.Column{Name: sent.Name, Mixed: declared != nil && declared.Has(coltype.Mixed)}
 	if sent.Cells {
@@ -133,7 +139,7 @@ func readColumn(sent sentColumn, rows int, in *bufio.Reader, source Source, decl
 			c.Cells[i] = typed.Cell{Piece: cells[2*i], Row: cells[2*i+1]}
 		}
 	}
-	parts := make([]typed.Column, len(sent.Pieces)) // a column of the source may have several pieces itself
+	parts := make([]typed.Column, len(sent.Pieces)) // a source column may itself consist of several pieces
 	lengths, first := make([]int, len(parts)), make([]int32, len(parts))
 	for i, p := range sent.Pieces {
 		if p.Source == nil {
@@ -186,7 +192,7 @@ func sourceColumn(source Source, key string) (c typed.Column, err error) {
 	return c, err
 }
 
-// readNumbers reads n int32.
+// readInt32s reads n int32 values in native byte order.
 func readNumbers(in io.Reader, n int) ([]int32, error) {
 	numbers := make([]int32, n)
 	if _, err := io.ReadFull(in, batch.Values("", numbers).Data); err != nil {
@@ -195,7 +201,8 @@ func readNumbers(in io.Reader, n int) ([]int32, error) {
 	return numbers, nil
 }
 
-// readPiece reads values that Python has made.
+// readPiece reads the array of values described by desc. declared is the type of the corresponding source column, or
+// nil. sourceTypes is the source's whole schema, which is used to look up class names.
 func readPiece(sent sentPiece, in io.Reader, declared *coltype.Type, all []coltype.Type) (p typed.Piece, err error) {
 	p = typed.Piece{Kind: sent.Kind, IsList: sent.List, IsTensor: !sent.List, Origin: coltype.Origin{Facts: coltype.Made, Declared: declared}}
 	p.Column = batch.Column{Field: batch.Field{Type: sent.Type, Shape: sent.Shape}, Rows: sent.Rows}
@@ -230,14 +237,15 @@ func readPiece(sent sentPiece, in io.Reader, declared *coltype.Type, all []colty
 	return parsed, nil
 }
 
-// free releases the rows of the source.
+// free releases the source rows that b refers to.
 func (b *block) free() {
 	if b.release != nil {
 		b.release()
 	}
 }
 
-// digest returns a hash of the block's rows, for a probe. Unfinished writes store it.
+// digest returns a checksum of the block's rows. Unfinished writes store it, to verify on resume that the transform
+// still produces the same output.
 func (b *block) digest() string {
 	castagnoli := crc32.New(crc32.MakeTable(crc32.Castagnoli))
 	fmt.Fprint(castagnoli, b.Rows, b.Dropped, b.Continued)
@@ -248,7 +256,7 @@ func (b *block) digest() string {
 		fmt.Fprintf(castagnoli, "%q", c.Name)
 		for row := range b.Rows {
 			v := c.Value(row, &scratch)
-			castagnoli.Write(v) // it never fails
+			castagnoli.Write(v) // writing to a hash never fails
 			size += uint32(len(v))
 		}
 	}

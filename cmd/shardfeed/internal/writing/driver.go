@@ -11,15 +11,15 @@ import (
 	"github.com/shardfeed/shardfeed/shards/output"
 )
 
-// overview describes a job to the driver, which is the process that starts its parts.
+// jobSummary reports the settings and progress of a write job to the Python process that coordinates it.
 type overview struct {
 	Finished bool `json:"finished"`
-	Parts    int  `json:"parts"` // 0 if there is no job
+	Parts    int  `json:"parts"` // number of parts that the job is split into; 0 if there is no job
 	Version  int  `json:"version"`
 	job.Fingerprint
-	Progress map[int]partOverview `json:"progress"` // of the parts that have begun
+	Progress map[int]partOverview `json:"progress"` // keyed by part index; omits parts that have not started
 
-	dir string // the directory or URL that has the rows
+	dir string // the directory or URL where the rows are stored
 }
 
 type partOverview struct {
@@ -27,7 +27,8 @@ type partOverview struct {
 	Probe json.RawMessage `json:"probe,omitempty"`
 }
 
-// overviewOf returns an overview of the job for out.
+// loadJobSummary reads the stored settings and progress of the job that writes to out. If there is no such job, the
+// result has Parts == 0.
 func overviewOf(ctx context.Context, out string, target output.Target) (overview, error) {
 	status, err := target.Status(ctx)
 	if err != nil {
@@ -58,7 +59,7 @@ func overviewOf(ctx context.Context, out string, target output.Target) (overview
 	return o, nil
 }
 
-// describe copies the job's plan from a state, unless the overview has it already.
+// initSettings copies the job's part count, fingerprint and version from s, unless they are already set.
 func (o *overview) describe(s state) {
 	if o.Parts == 0 {
 		o.Parts, o.Fingerprint, o.Version = s.Parts, withoutSecrets(s.Fingerprint), s.Version
@@ -68,7 +69,7 @@ func (o *overview) describe(s state) {
 
 func (o *overview) add(part int, s state) {
 	o.describe(s)
-	s.Used = cmp.Or(s.Used, s.Rows) // earlier releases didn't store it
+	s.Used = cmp.Or(s.Used, s.Rows) // earlier releases did not store Used
 	o.Progress[part] = partOverview{s.progress, s.Probe}
 }
 
@@ -78,8 +79,8 @@ func (o overview) dropProbes() {
 	}
 }
 
-// Check fails if out can't be written, or has files. With again, a finished job is no error.
-// Check leaves no files behind.
+// Check returns an error if out is not writable or already contains files. If allowFinished is true, it accepts the
+// output of a finished job. Check leaves no files behind.
 func Check(ctx context.Context, out string, again bool) error {
 	finished, err := Job{}.outputJob(out, caller{}).Target().Check(ctx)
 	if err == nil && finished && !again {
@@ -88,14 +89,14 @@ func Check(ctx context.Context, out string, again bool) error {
 	return err
 }
 
-// Version returns the version of the job for out. If there is no job, it returns the version that new jobs get.
+// Version returns the format version of the job that writes to out, or the version for new jobs if there is none.
 func Version(ctx context.Context, out string) (int, error) {
 	o, err := overviewOf(ctx, out, Job{}.outputJob(out, caller{}).Target())
 	return cmp.Or(o.Version, typedVersion), err
 }
 
-// Watch answers each line of its input with an overview of the job, as a line of JSON. If the input
-// line has "probes", the overview includes the probes of the parts.
+// Watch responds to each line of input with a line of JSON that summarizes the job's progress. If the request sets
+// "probes", the summary includes each part's probe.
 func Watch(ctx context.Context, out string, input io.Reader, answers io.Writer) error {
 	c := newCaller(input, answers)
 	target := Job{}.outputJob(out, c).Target()
@@ -121,8 +122,8 @@ func Watch(ctx context.Context, out string, input io.Reader, answers io.Writer) 
 	}
 }
 
-// Begin prepares out for the Driven parts of the Job in the first line of its input. With Resume,
-// an earlier job must be the same. Otherwise Begin discards that first.
+// Begin reads a Job from the first line of input, and prepares out for parts that run with Job.Driven set. If
+// Job.Resume is set, any existing job must have the same settings. Otherwise, Begin discards the existing job.
 func Begin(ctx context.Context, out string, input io.Reader, answers io.Writer) error {
 	c := newCaller(input, answers)
 	var j Job
@@ -156,7 +157,8 @@ func Discard(ctx context.Context, out string, input io.Reader, answers io.Writer
 	return Job{}.outputJob(out, newCaller(input, answers)).Target().Discard(ctx)
 }
 
-// Join makes the output of a job whose parts are Driven and done. It answers with an overview.
+// Join combines the finished parts of a job that ran with Job.Driven set into the final dataset. It responds with a
+// JSON summary of the job.
 func Join(ctx context.Context, out string, answers io.Writer) error {
 	target := Job{}.outputJob(out, caller{}).Target()
 	o, err := overviewOf(ctx, out, target)

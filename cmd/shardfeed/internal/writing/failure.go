@@ -7,7 +7,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 )
 
-// Exception returns the name of the exception that Python raises for an error, or "" for OSError.
+// ExceptionName returns the name of the Python exception type to raise for err, or "" for OSError.
 func Exception(err error) string {
 	_, refused := errors.AsType[Refusal](err)
 	switch {

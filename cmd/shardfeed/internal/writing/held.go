@@ -7,16 +7,17 @@ import (
 	"sync"
 )
 
-// Held has the blocks that Python's workers have made of files, until the write takes them. It lives in the
-// process that reads the files, so their bytes never leave it. The zero Held is empty, and several goroutines
-// may use it.
+// BlockStore holds the blocks of transformed rows that Python workers have produced, until [Write] consumes them. It
+// lives in the reader process, so blocks can refer to the source data without copying it. The zero value is empty and
+// ready to use. It is safe for concurrent use.
 type Held struct {
 	mu     sync.Mutex
 	last   int64
 	blocks map[int64]*block
 }
 
-// Put reads a block that refers to a source, and returns its number. It takes over the source.
+// Put reads a block from message, stores it, and returns its ID. The block may refer to the rows in source, and takes
+// ownership of them.
 func (h *Held) Put(message io.Reader, source Source) (int64, error) {
 	in := bufio.NewReader(message)
 	var first header
@@ -37,7 +38,7 @@ func (h *Held) Put(message io.Reader, source Source) (int64, error) {
 	return h.last, nil
 }
 
-// Digest returns a hash of a block's rows. With drop, it also frees the block, which won't be written.
+// Digest returns a checksum of the block with the given ID. If drop is true, it also removes and frees the block.
 func (h *Held) Digest(number int64, drop bool) (string, error) {
 	b, err := h.find(number, drop)
 	if err != nil {
@@ -49,7 +50,8 @@ func (h *Held) Digest(number int64, drop bool) (string, error) {
 	return b.digest(), nil
 }
 
-// find returns a block. With remove, the caller frees it.
+// find returns the block with the given ID. If remove is true, it removes the block from the store, and the caller
+// must free it.
 func (h *Held) find(number int64, remove bool) (*block, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

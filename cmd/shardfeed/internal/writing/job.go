@@ -18,65 +18,66 @@ import (
 	"github.com/shardfeed/shardfeed/shards/upload"
 )
 
-// Job describes one part of a write.
+// Job holds the settings for writing one part of a dataset. A part is one process's share of the rows.
 type Job struct {
-	Version     int // see [Version]
+	Version     int // format version: see [Version]
 	Part, Parts int
-	First       int  // the part's first row in the source, for errors
+	First       int  // index of the part's first source row, for error messages
 	Resume      bool // whether to resume an unfinished part, instead of starting it again
-	Driven      bool // whether a driver calls Join; the part then ignores the other parts
+	Driven      bool // whether a coordinating process calls Join; if so, this part ignores the others
 	job.Fingerprint
 
-	// These are for the released version. Classes has the class names of columns that no transform has seen.
-	// SourceClasses has those of the source's columns, to which column.ClassesOf refers.
+	// These fields are used only by the legacy format. Classes maps untransformed columns to their class names.
+	// SourceClasses does the same for the source's columns, which column.ClassesOf refers to.
 	Classes, SourceClasses map[string][]string
 
 	rowsPerShard int
-	temporary    bool // whether the write can't be resumed, so that a failure leaves nothing
+	temporary    bool // if true, the write cannot be resumed, and a failure leaves no files behind
 
-	// These depend on the kind of output.
-	logs bool // whether the rows of an unfinished table are kept
+	logs bool // whether the rows of an unfinished shard are saved for resuming; false for object stores
 
-	// These are only set for the released version.
+	// These fields are set only for the legacy format.
 	arrow    bool // whether the input is in Arrow's IPC format, instead of rowBatches
 	oneTable bool // whether all shards go into one table, which can't be resumed
 }
 
-// status describes the progress of a part.
+// status is the message that tells Python how much of a part (one process's share of a write) is already stored.
 type status struct {
 	progress
-	// Probes has the last header.Probe of this part, and then of other parts. With them, Python
-	// checks that its code still gives the same rows.
+	// Probes contains saved fingerprints of the transform's output, first for this part and then for other parts.
+	// Python uses them to verify that the transform still produces the same rows.
 	Probes []json.RawMessage `json:"probes,omitempty"`
-	Dir    string            `json:"dir"` // the directory or URL that has the rows
-	// GiveUp is the name of a file. If Python won't resume, it creates that file before it ends the input, and
-	// Go then removes the part's work. If GiveUp is "", Python instead starts the part again, and sends no rows.
+	Dir    string            `json:"dir"` // the directory or URL where the rows are stored
+	// GiveUp is the path of a marker file. To abandon the write, Python creates this file before closing the input,
+	// and Go then deletes the partial output. If GiveUp is empty, Python instead restarts the part and sends no rows.
 	GiveUp string `json:"give_up,omitempty"`
 }
 
-// Refusal is an error in the user's rows or options.
+// InputError is an error caused by the user's rows or options. Python raises it as ValueError.
 type Refusal struct{ error }
 
 func refuse(format string, args ...any) error { return Refusal{fmt.Errorf(format, args...)} }
 
-// ErrOvertaken says that another attempt at the same part was faster. The part can resume from
-// what that one has stored.
+// ErrOvertaken indicates that another process is writing the same part, and committed its rows first. The caller can
+// resume from the rows that the other process has stored.
 var ErrOvertaken = errors.New("another process is writing the same rows")
 
-// Write writes its input to out, a directory or a URL, which is complete when the last part is done.
+// Write reads the rows of one part from input and writes them to out, a directory or URL. The output is complete once
+// all parts are done.
 //
-// The first line of the input is a JSON object. If it has a "job", the write can be resumed, and Write sends
-// a status as the package comment describes. It sends more lines before it joins several parts, and while it
-// waits for another process. Python must answer each with a line. Without a "job", it sends no status.
+// The first line of input is a JSON object. If it has a "job" key, the write is resumable, and Write sends a status
+// as described in the package comment; otherwise, it sends none. Write also sends a line before it joins several
+// parts, and while it waits for another process. Python must acknowledge each with a line.
 //
-// Unless the part is done, its rows follow as blocks. held has those that are only named there, and may be nil.
+// Unless the part is already done, its rows follow as blocks. Blocks that the input refers to by ID are looked up in
+// blocks, which may be nil.
 func Write(ctx context.Context, out string, rowsPerShard int, input io.Reader, answers io.Writer, held *Held) error {
 	p := &part{caller: newCaller(input, answers), out: out, held: held}
 	var request struct {
 		Job *Job
-		// Schema is an Arrow stream without rows, with the columns of a source that Python reads.
+		// Schema is an empty Arrow stream that carries the source's schema, if Python reads the source itself.
 		Schema []byte
-		Arrow  bool // see Job.arrow
+		Arrow  bool // see Job.isArrowInput
 	}
 	err := readLine(p.in, &request)
 	if err != nil {
@@ -101,7 +102,8 @@ func Write(ctx context.Context, out string, rowsPerShard int, input io.Reader, a
 	return err
 }
 
-// run runs the part with w.Write, and reports whether the output is complete.
+// run writes this part of the job using w.Write. If shouldJoin is true and all parts are done, it also combines them
+// into the final dataset. It reports whether that dataset is complete.
 func (p *part) run(ctx context.Context, w output.Writer, joins bool) (complete bool, err error) {
 	j := p.outputJob(p.out, p.caller)
 	p.work = work{dir: j.Target().Name(), inStore: upload.IsURL(p.out)}
@@ -123,8 +125,8 @@ func (p *part) run(ctx context.Context, w output.Writer, joins bool) (complete b
 	return complete, err
 }
 
-// givesUp reports whether nobody will resume after err, so that the work can be removed. An incomplete
-// input doesn't mean that: Python may have been killed.
+// shouldDiscard reports whether the partial output should be deleted after err, because the write will not be
+// resumed. Truncated input alone is no reason to delete it, because Python may have been killed.
 func (p *part) givesUp(err error) bool {
 	if _, missing := os.Stat(p.giveUp); missing == nil {
 		return true
@@ -133,27 +135,27 @@ func (p *part) givesUp(err error) bool {
 	return err != nil && begun && !p.Resume && !errors.Is(err, errIncomplete) && !errors.Is(err, upload.ErrOvertaken)
 }
 
-// part is the state of a running Job.
+// part writes one part of a job, that is, one process's share of the output rows.
 type part struct {
 	Job
 	caller
 	out         string
 	work        work
-	offered     bool            // whether Python has got a status
-	interrupted bool            // whether Python has sent rows, and not all were stored
-	giveUp      string          // see status.GiveUp
-	other       json.RawMessage // the probe of another part, or nil
+	offered     bool            // whether a status message has been sent to Python
+	interrupted bool            // true from the start of receiving rows until all are stored
+	giveUp      string          // marker file that Python creates to abandon the write
+	other       json.RawMessage // another part's fingerprint of the transform's output, or nil
 	state       state
 	saved       time.Time // when the state was last saved
-	probed      bool      // whether this process has saved a probe
-	all         totals    // of all rows of the part
+	probed      bool      // whether this process has saved a fingerprint of the transform's output
+	all         totals    // counts and column types of all rows written to the part
 	held        *Held
-	declared    []coltype.Type // by the source that Python reads
-	next        openTable      // takes the next rows
-	open        table          // does so in the released version
+	declared    []coltype.Type // the source's schema, if Python reads the source itself
+	next        openTable      // the shard being written
+	open        table          // replaces current in the legacy format
 }
 
-// caller is the Python process on the other side of the pipes.
+// pythonConn is the connection to the Python process that supplies the rows.
 type caller struct {
 	in      *bufio.Reader
 	answers *json.Encoder
@@ -163,10 +165,10 @@ func newCaller(input io.Reader, answers io.Writer) caller {
 	return caller{bufio.NewReaderSize(input, 1<<20), json.NewEncoder(answers)}
 }
 
-// errIncomplete says that Python has failed, or was killed.
+// errIncomplete indicates that the input ended early, because Python failed or was killed.
 var errIncomplete = errors.New("the input is incomplete because the Python process stopped sending data")
 
-// readLine reads a line of JSON.
+// readJSONLine reads one line and unmarshals it as JSON into v.
 func readLine(in *bufio.Reader, v any) error {
 	line, err := in.ReadBytes('\n')
 	if err != nil {
@@ -175,7 +177,7 @@ func readLine(in *bufio.Reader, v any) error {
 	return json.Unmarshal(line, v)
 }
 
-// confirm sends a line, and waits until Python answers with one.
+// sendAndWait sends message to Python as a line of JSON, and waits for an acknowledgment.
 func (c caller) confirm(line any) error {
 	if err := c.answers.Encode(line); err != nil {
 		return err
@@ -183,21 +185,25 @@ func (c caller) confirm(line any) error {
 	return readLine(c.in, new(struct{}))
 }
 
-// waiting tells Python which other process this one waits for. It fails if Python has given up.
+// reportWaiting tells Python that the write is blocked by another process, as described by reason. It returns an
+// error if Python has stopped waiting.
 func (c caller) waiting(why error) error {
 	return c.confirm(map[string]string{"waiting": why.Error()})
 }
 
-// offer sends a status to Python, and waits until Python has checked it.
+// sendStatus sends s to Python, and waits until Python has verified it. It does nothing if the write is not
+// resumable.
 func (p *part) offer(s status) error {
-	if p.temporary { // it has no stored rows to check
+	if p.temporary { // there are no stored rows to verify
 		return nil
 	}
 	p.offered = true
 	return p.confirm(s)
 }
 
-// accept checks the receipt of a finished output, and sends Python a status, unless it has one already.
+// verifyFinishedOutput checks that a finished output was written with the same settings as this job. receipt is the
+// completion record stored in the output. Unless a status was already sent, it then tells Python that the write is
+// done.
 func (p *part) accept(receipt []byte) error {
 	var states []state
 	if err := decode(p.out, receipt, &states); err != nil {
@@ -214,7 +220,8 @@ func (p *part) accept(receipt []byte) error {
 	return err
 }
 
-// takeProbe keeps the probe in the note of another part, and reports whether there is one.
+// loadPeerProbe parses text, the progress record of another part of the job, and stores its probe (a fingerprint of
+// the transform's output) in p.peerProbe. It reports whether the record contained a probe.
 func (p *part) takeProbe(text json.RawMessage) (bool, error) {
 	var n note
 	err := decode(p.work.dir, text, &n)
@@ -222,7 +229,8 @@ func (p *part) takeProbe(text json.RawMessage) (bool, error) {
 	return p.other != nil, err
 }
 
-// write restores what earlier attempts have stored, and receives the rest of the part.
+// write restores the progress saved by earlier attempts and reports it to Python. It then receives and stores the
+// remaining rows.
 func (p *part) write(ctx context.Context, a output.Attempt, recorded output.Part) (err error) {
 	defer p.open.abort()
 	defer p.next.suspend()
@@ -233,7 +241,8 @@ func (p *part) write(ctx context.Context, a output.Attempt, recorded output.Part
 	if err := p.restore(ctx, recorded); err != nil {
 		return err
 	}
-	stored := progress{Rows: p.all.Rows - p.all.Begun, Used: p.all.Used} // Python sends the begun rows again
+	// Python resends all output of a partially stored source row
+	stored := progress{Rows: p.all.Rows - p.all.Begun, Used: p.all.Used}
 	if p.state.Done {
 		stored = progress{Rows: p.state.Rows, Done: true}
 	}

@@ -9,8 +9,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/output"
 )
 
-// join checks the parts, gives their tables the same columns, and returns the receipt. It may be
-// repeated after a kill, and run in several processes at once.
+// join verifies that the finished parts of a job are consistent, and converts their shards to a common schema. It
+// returns the completion record to store with the output. It is safe to repeat after a crash, and to run in several
+// processes concurrently.
 func (p *part) join(ctx context.Context, a output.Attempt, parts []output.Part) (receipt []byte, err error) {
 	states := make([]state, len(parts))
 	for i, recorded := range parts {
@@ -23,7 +24,7 @@ func (p *part) join(ctx context.Context, a output.Attempt, parts []output.Part) 
 		return nil, err
 	}
 	hasRows := slices.ContainsFunc(states, func(s state) bool { return s.Tables > 0 })
-	if !hasRows && p.temporary { // it has no transform
+	if !hasRows && p.temporary { // a temporary write has no transform
 		return nil, refuse("nothing to write: the dataset has no rows")
 	}
 	if !hasRows {
@@ -45,8 +46,8 @@ func (p *part) join(ctx context.Context, a output.Attempt, parts []output.Part) 
 	return append(receipt, '\n'), err
 }
 
-// compare lets Python check the probes of the other parts. Parts that began at the same time couldn't
-// check each other's at their start.
+// verifyPeerProbes asks Python to check that the job's other parts used the same transform, by sending it their
+// probes (output fingerprints). Parts that started simultaneously could not do this check at startup.
 func (p *part) compare(states []state) error {
 	probes := []json.RawMessage{nil}
 	for i, s := range states {

@@ -16,17 +16,17 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Arrow data comes as one or more messages in Arrow's IPC stream format, each of which becomes a table. If the
-// job has a single table, one message has all rows of the part. Otherwise there is one for each shard.
+// Arrow input consists of one or more messages in the Arrow IPC stream format, each of which becomes a table. If the
+// job has a single table, one message contains all of the part's rows. Otherwise, there is one message per shard.
 //
-// A message is sent in frames, each with its size in 8 bytes before it, and ends with an empty frame. A line of
-// JSON with its arrowRows follows. A message with only an empty frame ends the input.
+// A message is split into frames, each with an 8-byte length prefix, and is terminated by an empty frame. A JSON line
+// with its arrowRows follows. A message that consists only of an empty frame ends the input.
 
-// arrowRows says how many rows a message has. Those before First aren't written: they only give
-// all tables the same types.
+// arrowRows gives the row count of an Arrow message, and the index of the first row to write. Earlier rows are
+// included only so that all messages have the same column types.
 type arrowRows struct{ Rows, First int }
 
-// receiveArrow writes a table for each message.
+// receiveArrow reads Arrow IPC streams from Python until the input ends, and commits each one as a separate table.
 func (p *part) receiveArrow(ctx context.Context) error {
 	for {
 		dir := p.work.Dir(p.state.Tables)
@@ -43,8 +43,8 @@ func (p *part) receiveArrow(ctx context.Context) error {
 	}
 }
 
-// receiveArrowTable writes the next message as a table below dir, and returns its number of rows. It
-// saves the message to a file and opens that, so it accepts the same types as shards.Open.
+// receiveArrowTable reads the next Arrow IPC stream from Python, writes it as a table under dir, and returns the
+// number of rows written. It goes through a temporary file, so that it supports the same types as shards.Open.
 func (p *part) receiveArrowTable(ctx context.Context, dir string) (rows int, err error) {
 	input := filepath.Join(dir, "input")
 	if err := os.MkdirAll(input, 0o777); err != nil {
@@ -65,14 +65,15 @@ func (p *part) receiveArrowTable(ctx context.Context, dir string) (rows int, err
 	return a.Rows - a.First, os.RemoveAll(input)
 }
 
-// saveFrames writes the frames of a message to a file, and returns its size.
+// saveFrames copies the contents of length-prefixed frames to the named file, until it reads an empty frame. It
+// returns the number of bytes written.
 func saveFrames(name string, in io.Reader) (size int64, err error) {
 	file, err := os.Create(name)
 	if err != nil {
 		return 0, err
 	}
 	defer func() { err = errors.Join(err, file.Close()) }()
-	out := bufio.NewWriterSize(struct{ io.Writer }{file}, 1<<20) // without ReadFrom, which would bypass the buffer
+	out := bufio.NewWriterSize(struct{ io.Writer }{file}, 1<<20) // hides ReadFrom, which would bypass the buffer
 	for {
 		var frame int64
 		if err := binary.Read(in, binary.LittleEndian, &frame); err != nil {
@@ -92,7 +93,8 @@ func saveFrames(name string, in io.Reader) (size int64, err error) {
 	}
 }
 
-// copyArrow copies rows of the Arrow file name to a new table in dir.
+// copyArrow copies rows [a.First, a.Rows) of the named Arrow file to a new table in dir. size is the file's size in
+// bytes.
 func (j Job) copyArrow(ctx context.Context, name string, size int64, a arrowRows, dir string) (err error) {
 	defer func() {
 		if _, system := errors.AsType[syscall.Errno](err); err != nil && !system {
@@ -113,7 +115,7 @@ func (j Job) copyArrow(ctx context.Context, name string, size int64, a arrowRows
 	}
 	defer w.Abort() // does nothing after Close
 
-	most := int(min(max(1, 4<<20*int64(a.Rows)/size), 4096)) // rows in about 4 MiB
+	most := int(min(max(1, 4<<20*int64(a.Rows)/size), 4096)) // copy about 4 MiB at a time
 	for first := a.First; first < a.Rows; first += most {
 		if err := w.Copy(ctx, table, stepOf(first, min(first+most, a.Rows))); err != nil {
 			return err

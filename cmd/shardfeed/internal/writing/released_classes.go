@@ -2,18 +2,20 @@ package writing
 
 import "slices"
 
-// classNames says whether a column still has the class numbers of the source after a transform. Only then
-// does it get the source's class names.
+// classNames tracks whether a transformed column still contains the class labels of a source column. Only then does
+// it inherit that column's class names.
 type classNames struct {
-	// ClassesOf names the column of the source whose numbers the transform has left unchanged in all rows.
+	// ClassesOf names the source column whose labels the transform has passed through unchanged in every row.
 	ClassesOf string `json:"classes_of,omitempty"`
-	// Recoded is set if it has done so only in some rows. The names would be wrong for the others.
+	// Recoded is true if only a subset of the rows kept their labels, so the class names no longer apply.
 	Recoded bool `json:"recoded,omitempty"`
-	// Names is set in the record of a finished table. The join needs it for tables that had only nulls.
+	// Names lists the class names. It is saved with each finished shard, so that the names can later be applied to
+	// shards in which the column was entirely null.
 	Names []string `json:"class_names,omitempty"`
 }
 
-// with combines the classNames of two sets of rows.
+// merge combines the class label information for two groups of rows. If they disagree, the result is marked as
+// Recoded.
 func (c classNames) with(other classNames) classNames {
 	if c.ClassesOf != other.ClassesOf || c.Recoded != other.Recoded {
 		return classNames{Recoded: true}
@@ -21,7 +23,8 @@ func (c classNames) with(other classNames) classNames {
 	return c
 }
 
-// withClassNames returns a copy of some columns, with their Names.
+// withClassNames returns a copy of columns in which each label column taken from the source has its class names
+// filled in.
 func (j Job) withClassNames(columns []column) []column {
 	columns = slices.Clone(columns)
 	for i, c := range columns {
@@ -32,7 +35,7 @@ func (j Job) withClassNames(columns []column) []column {
 	return columns
 }
 
-// classesOf returns the class names of some columns.
+// classNamesByColumn returns a map from column name to class names, omitting columns that have no valid class names.
 func (j Job) classesOf(columns []column) map[string][]string {
 	classes := map[string][]string{}
 	for _, c := range j.withClassNames(columns) {

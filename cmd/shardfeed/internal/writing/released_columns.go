@@ -8,25 +8,27 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// A column describes a column of some rows.
+// A column describes a column's type in the legacy write format, along with the properties of its values that
+// determine how the type can be widened.
 type column struct {
 	batch.Field
 	Kind  string `json:"kind,omitempty"`  // as in shards.Column, but "" for numbers
-	Empty bool   `json:"empty,omitempty"` // whether all rows are empty lists, which fit any type
-	// Large is one of the column's integers that float64 would round, or "". Such a column can't become float64.
+	Empty bool   `json:"empty,omitempty"` // true if all rows are empty lists, which match any element type
+	// Large is an example of an integer in the column that float64 cannot represent exactly, or "". If it is set, the
+	// column cannot be widened to float64.
 	Large    string `json:"large,omitempty"`
-	Negative bool   `json:"negative,omitempty"` // whether it has an int64 below 0
+	Negative bool   `json:"negative,omitempty"` // whether the column contains a negative int64
 	traits
 	classNames
 }
 
-// equal reports whether both columns are stored alike.
+// equal reports whether c and d have the same on-disk representation.
 func (c column) equal(d column) bool {
 	a, b := c.meaning(), d.meaning()
 	return c.Field.Equal(d.Field) && c.Kind == d.Kind && a.Bool == b.Bool && a.List == b.List && a.Unit == b.Unit && c.ClassesOf == d.ClassesOf
 }
 
-// holds describes the values of a column's key, for errors.
+// describeValueType describes the type of the column's original Python values, such as "a dict", for error messages.
 func (c column) holds() string {
 	if c.isPlain() {
 		return c.stores()
@@ -37,7 +39,7 @@ func (c column) holds() string {
 	return "a " + c.Holds
 }
 
-// stores describes the values of a flat column, for errors.
+// describeStoredType describes the column's storage type, such as "text" or "int64", for error messages.
 func (c column) stores() string {
 	return cmp.Or(map[string]string{"string": "text", "binary": "bytes", "image": "an image", "bool": "bool", jsonKind: "JSON"}[c.Kind], c.Type.String())
 }
@@ -49,8 +51,8 @@ func names(columns []column) (all []string) {
 	return all
 }
 
-// merge returns the columns that hold the rows of both, or an error if no columns can. The keys keep
-// their order in before.
+// mergeSchemas returns a schema that can represent the rows of both existing and incoming, or an error if the two are
+// incompatible. It preserves the order of existing.
 func merge(before, now []column) ([]column, error) {
 	if len(now) == 0 {
 		return before, nil
@@ -79,8 +81,8 @@ func merge(before, now []column) ([]column, error) {
 	return withoutClashes(keys), nil
 }
 
-// mergeColumn returns the flat column that holds the rows of both. Lists become ragged if their
-// lengths differ, and numbers of different types are widened.
+// mergeColumn returns a column type that can represent the values of both old and incoming. Lists of different
+// lengths become variable-length, and different numeric types are widened.
 func mergeColumn(old, now column) (merged column, err error) {
 	merged = old
 	typed := !old.Empty && !now.Empty
@@ -112,10 +114,10 @@ func mergeColumn(old, now column) (merged column, err error) {
 	return merged, nil
 }
 
-// isBytes reports whether the rows are text, bytes or images.
+// isBytes reports whether the column stores byte strings: text, binary data or image files.
 func (c column) isBytes() bool { return c.Kind == "string" || c.Kind == "binary" || c.Kind == "image" }
 
-// stepOf returns a step with the rows from first up to end.
+// stepForRange returns a batch.Step that selects rows [first, end).
 func stepOf(first, end int) batch.Step {
 	step := batch.Step{Samples: make([]int, end-first)}
 	for i := range step.Samples {

@@ -12,16 +12,17 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// stored is a column of some rows, before it is fitted to wider columns.
+// columnData holds a column's values and their original type, before conversion to a wider schema.
 type stored struct {
 	batch.Column
 	about column
-	null  []bool // which rows are null; nil if none is
-	// isWhole is set if the column is known to hold its key's complete values, as tagged JSON.
+	null  []bool // one flag per row; nil if no row is null
+	// isWhole is true if the column is known to hold complete Python values as type-tagged JSON, rather than one
+	// field of a dict.
 	isWhole bool
 }
 
-// value returns a row. Lists don't become tensors.
+// valueAt returns the value at the given row, in the encoding of package value. Lists are not converted to tensors.
 func (s stored) value(row int) (v value.Buffer) {
 	kind := s.about.Kind
 	if s.about.Bool {
@@ -40,14 +41,15 @@ func (s stored) value(row int) (v value.Buffer) {
 	return v
 }
 
-// rowSet has the rows of a rowBatch, or some rows of a table, for writing them with wider columns.
+// rowSet is a group of rows that can be written with a wider schema. The rows come either from Python or from an
+// existing table.
 type rowSet struct {
 	count   int
 	columns map[string]stored
 	value   func(key string, row int) []byte
 }
 
-// rows returns the rows of a batch.
+// toRowSet converts b to a rowSet, without copying the column data.
 func (b rowBatch) rows() rowSet {
 	r := rowSet{count: b.Rows, columns: make(map[string]stored, len(b.Data))}
 	for i, c := range b.Data {
@@ -67,7 +69,8 @@ func (b rowBatch) rows() rowSet {
 	return r
 }
 
-// write writes the rows to w with the given columns, which must come from merging their own with others.
+// write converts the rows to the schema given by columns, and writes them to w. The schema must be the rows' original
+// schema, or one widened from it by mergeSchemas.
 func (r rowSet) write(w *shards.Writer, columns []column) (err error) {
 	data, null := make([]batch.Column, len(columns)), make([][]bool, len(columns))
 	for i, want := range columns {
@@ -95,7 +98,8 @@ func (r rowSet) write(w *shards.Writer, columns []column) (err error) {
 	return w.WriteNulls(data, null)
 }
 
-// references returns the text, bytes and images that the flat columns of a key have in a row.
+// collectReferences returns the text, binary and image values in the given row of the columns that belong to key. The
+// JSON encoding of that dict entry can then refer to these values instead of duplicating them.
 func (r rowSet) references(columns []column, key string, row int) value.References {
 	known := value.References{}
 	for _, c := range columns {
@@ -106,7 +110,8 @@ func (r rowSet) references(columns []column, key string, row int) value.Referenc
 	return known
 }
 
-// tagged returns a column of tagged JSON, and its nulls.
+// buildJSONColumn builds the column described by want, by encoding valueAt(row) as type-tagged JSON for every row. It
+// also returns a null flag for each row.
 func (r rowSet) tagged(want column, at func(row int) ([]byte, value.References)) (c batch.Column, null []bool, err error) {
 	c, null = zeros(want.Field, r.count), make([]bool, r.count)
 	for row := range r.count {
@@ -125,7 +130,8 @@ func (r rowSet) tagged(want column, at func(row int) ([]byte, value.References))
 	return c, null, nil
 }
 
-// zeros returns rows that are zero or empty.
+// zeroColumn returns a column for f with the given number of rows. Its values are zero, or empty lists if f is
+// variable-length.
 func zeros(f batch.Field, rows int) batch.Column {
 	if f.Ragged() {
 		return batch.Column{Field: f, Rows: rows, Offsets: make([]int32, rows+1)}
@@ -133,7 +139,8 @@ func zeros(f batch.Field, rows int) batch.Column {
 	return batch.Column{Field: f, Rows: rows, Data: make([]byte, rows*f.RowBytes())}
 }
 
-// widened returns the column with a wider type, or with ragged rows.
+// convertTo returns the column converted to the field want, which may have a wider numeric type or variable-length
+// rows.
 func (s stored) widened(want batch.Field) (c batch.Column, err error) {
 	c = s.Column
 	if want.Ragged() && !c.Ragged() {
@@ -157,7 +164,7 @@ func (s stored) widened(want batch.Field) (c batch.Column, err error) {
 	return c, err
 }
 
-// copyTable writes the table in dir to w with these columns, which may be ragged or wider.
+// copyTable copies the table in dir to w, converting its rows to the wider schema given by columns.
 func copyTable(ctx context.Context, w *shards.Writer, dir string, columns []column) error {
 	flat, err := shards.Open(dir, shards.Options{Nulls: true})
 	if err != nil {
@@ -184,8 +191,9 @@ func copyTable(ctx context.Context, w *shards.Writer, dir string, columns []colu
 	return nil
 }
 
-// copyRows copies some rows of a table. flat and whole are that table, opened for flat columns and for whole
-// values. whole is nil if no column needs it.
+// copyRows copies the rows selected by step to w, converting them to the schema given by columns. flat and whole are
+// the same table, opened with and without flattening of nested values. whole may be nil if no column is stored as
+// JSON. units gives the unit of each time column.
 func copyRows(ctx context.Context, w *shards.Writer, flat, whole *shards.Table, units map[string]time.Duration, step batch.Step, columns []column) error {
 	b, err := flat.Read(ctx, step)
 	if err != nil {

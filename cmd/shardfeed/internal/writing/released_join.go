@@ -8,7 +8,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/output"
 )
 
-// fitTables gives the tables of all parts the same columns.
+// unifyLegacySchemas computes a common schema for the tables written by all parts of a job, and rewrites each table
+// whose schema differs.
 func fitTables(ctx context.Context, a output.Attempt, parts []output.Part) (err error) {
 	var all []column
 	tables := make([][][]column, len(parts))
@@ -39,14 +40,14 @@ func fitTables(ctx context.Context, a output.Attempt, parts []output.Part) (err 
 	return nil
 }
 
-// writeFittedCopy copies the table in from to a new one in to, with these columns.
+// convertTable copies the table in srcDir to a new table in dstDir, converting it to the schema given by columns.
 func writeFittedCopy(ctx context.Context, from, to string, columns []column) error {
 	table, err := shards.Open(from, shards.Options{Nulls: true})
 	if err != nil {
 		return err
 	}
 	defer table.Close()
-	j := Job{Classes: map[string][]string{}} // a driver doesn't know them
+	j := Job{Classes: map[string][]string{}} // take the class names from the table, since the driver does not know them
 	for _, c := range table.Columns() {
 		j.Classes[c.Name] = c.Classes
 	}

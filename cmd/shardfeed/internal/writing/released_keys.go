@@ -9,43 +9,44 @@ import (
 	"github.com/shardfeed/shardfeed/internal/value"
 )
 
-// A row from Python is a dict. Each of its keys is stored in one of three ways:
+// A row from Python is a dict. The legacy format stores the values of each key in one of three ways:
 //
-//   - Numbers, text, bytes and images are one flat column.
-//   - Times, decimals and dicts are the flat columns that batches need, and an additional exact column, from
-//     which a reader of rows restores the Python value: see value.Meaning.
-//   - Any other value is one column of tagged JSON, which is JSON with marks for the types that it lacks. Keys
-//     whose values fit no flat columns together may also widen to this.
+//   - Numbers, text, bytes and images are stored in one flat (non-nested) column.
+//   - Times, decimals and dicts are stored in the flat columns that batches need, plus an "exact" column, from which
+//     the original Python value is restored when individual rows are read: see value.Meaning.
+//   - Any other value is stored in one column of tagged JSON, which is JSON with tags for the types that JSON lacks.
+//     A key may also fall back to this form if its values have no common flat representation.
 
-// The kinds of columns that have tagged JSON.
+// Column kinds that are stored as type-tagged JSON.
 const (
 	jsonKind  = "json"
 	exactKind = "exact"
 )
 
-// maxFields limits the flat columns of a dict. The keys of a larger dict are probably data, so it stays JSON.
-// Python's _writing/columns.py has the same limit.
+// maxFields is the maximum number of columns that a dict is flattened into. The keys of a larger dict are probably
+// data rather than field names, so it is stored as JSON. Python's _writing/columns.py uses the same limit.
 const maxFields = 256
 
-// traits record what the stored type of a column doesn't tell about its Python values. For example, a
-// column of uint8 may hold booleans.
+// traits records properties of a column's Python values that the storage type does not capture. For example, a uint8
+// column may hold booleans.
 type traits struct {
-	Key   string `json:"key,omitempty"`   // of the rows, if that isn't the column's name
-	Holds string `json:"holds,omitempty"` // the key's type: int, list, dict, Decimal or one of datetime's; "" for others
-	Own   string `json:"own,omitempty"`   // like Holds, for a field of a dict
-	Bool  bool   `json:"bool,omitempty"`  // whether its uint8 are booleans
-	Mixed bool   `json:"mixed,omitempty"` // whether the source gives the key values of any type
-	Nulls bool   `json:"nulls,omitempty"` // in a batch: a byte for each row precedes the data, 1 for None
-	None  bool   `json:"none,omitempty"`  // whether all rows are None, which fits any type
+	Key   string `json:"key,omitempty"`   // the key in the row's dict, if it differs from the column name
+	Holds string `json:"holds,omitempty"` // Python type: int, list, dict, Decimal or a datetime type; otherwise ""
+	Own   string `json:"own,omitempty"`   // Python type of the field, if the column is a field of a nested dict
+	Bool  bool   `json:"bool,omitempty"`  // whether the uint8 values are booleans
+	Mixed bool   `json:"mixed,omitempty"` // whether the source allows values of any type under this key
+	Nulls bool   `json:"nulls,omitempty"` // whether the data is preceded by one byte per row, which is 1 for None
+	None  bool   `json:"none,omitempty"`  // whether all values are None, which is compatible with any type
 	timeUnits
 }
 
 func (c column) key() string { return cmp.Or(c.Key, c.Name) }
 
-// keyColumns are the columns of one key. An exact column is the last.
+// keyColumns lists the columns that together store one key of a row's dict. If there is a column of exactKind, which
+// holds a lossless copy of the value, it comes last.
 type keyColumns []column
 
-// byKey groups columns by their keys.
+// groupByKey groups consecutive columns that store the same dict key. It returns the groups and their key names.
 func byKey(columns []column) (keys []keyColumns, names []string) {
 	for first := 0; first < len(columns); {
 		end := first + 1
@@ -58,7 +59,8 @@ func byKey(columns []column) (keys []keyColumns, names []string) {
 	return keys, names
 }
 
-// split returns the flat columns, and the exact one if there is any.
+// split separates the ordinary columns of k from the trailing column of exactKind, which holds a lossless copy of the
+// value. exact is empty if there is no such column.
 func (k keyColumns) split() (flat, exact keyColumns) {
 	n := len(k)
 	if k[n-1].Kind == exactKind {
@@ -67,16 +69,19 @@ func (k keyColumns) split() (flat, exact keyColumns) {
 	return k[:n:n], k[n:]
 }
 
-// meaning returns how a reader of rows interprets a column. It leaves out the Columns of an exact one.
+// meaning returns the metadata that tells readers how to convert the column back to Python values. Fields that depend
+// on other columns are left for encodeMeanings to fill in.
 func (c column) meaning() value.Meaning {
 	if c.Kind == exactKind {
 		return value.Meaning{Exact: true, Key: c.Key}
 	}
-	isList := c.Holds == "list" && c.Kind == "" && (!c.Ragged() || c.Type == batch.Uint8) // other ragged rows are lists anyway
+	// other ragged columns are read as lists by default
+	isList := c.Holds == "list" && c.Kind == "" && (!c.Ragged() || c.Type == batch.Uint8)
 	return value.Meaning{Tagged: c.Kind == jsonKind, Bool: c.Bool, List: isList, Unit: c.unit()}
 }
 
-// nulls returns value.Meaning.Nulls.
+// nullPolicy returns the column's value.Meaning.Nulls setting, which tells readers how to treat nulls. isMember
+// indicates that the column is one of several that store a single Python value.
 func (c column) nulls(member bool) string {
 	holds := cmp.Or(c.Own, c.Holds)
 	switch {
@@ -88,7 +93,8 @@ func (c column) nulls(member bool) string {
 	return ""
 }
 
-// meanings returns WriterConfig.Meanings.
+// encodeMeanings returns the serialized value.Meaning of each column, keyed by column name, for
+// shards.WriterConfig.Meanings.
 func meanings(columns []column) map[string]string {
 	all := map[string]string{}
 	keys, _ := byKey(columns)
@@ -106,27 +112,29 @@ func meanings(columns []column) map[string]string {
 	return all
 }
 
-// asJSON returns a column of tagged JSON.
+// newJSONColumn returns the description of a column that stores its values as type-tagged JSON.
 func asJSON(name string, t traits) column {
 	field := batch.Field{Name: name, Type: batch.Uint8, Shape: []int{-1}}
 	return column{Field: field, Kind: jsonKind, traits: traits{Key: t.Key, Holds: t.Holds, Mixed: t.Mixed}}
 }
 
-// whole returns the key as one column of tagged JSON.
+// collapseToJSON returns a replacement for the columns in k: a single column that stores the whole value as
+// type-tagged JSON.
 func (k keyColumns) whole() keyColumns {
 	return keyColumns{asJSON(k[0].key(), traits{Holds: k[0].Holds, Mixed: k[0].Mixed})}
 }
 
-// clash is the error for a key whose values have incompatible types.
+// typeConflictError reports that different rows have incompatible types for the same dict key.
 type clash struct {
 	error
 	key string
 }
 
-// Unwrap returns the reason.
+// Unwrap returns the underlying error.
 func (c clash) Unwrap() error { return c.error }
 
-// mergeKey returns the columns that hold the values of both.
+// mergeKey merges two column layouts for the same dict key into one that can represent the values of both. It falls
+// back to a single JSON column where that is allowed, and otherwise returns a typeConflictError.
 func mergeKey(old, now keyColumns) (keyColumns, error) {
 	a, b := old[0], now[0]
 	oldFlat, oldExact := old.split()
@@ -164,16 +172,18 @@ func mergeKey(old, now keyColumns) (keyColumns, error) {
 	return nil, clash{err, a.key()}
 }
 
-// isPlain reports whether a key has numbers, lists of them, text, bytes or images.
+// isPlain reports whether the column's Python values can be stored directly: they are numbers, numeric lists, text,
+// bytes or images.
 func (c column) isPlain() bool {
 	return c.Kind != jsonKind && (c.Holds == "" || c.Holds == "int" || c.Holds == "list")
 }
 
 func (c column) isNested() bool { return c.Holds == "list" || c.Holds == "dict" }
 
-// mergeFields returns the flat columns of dicts. Those whose types clash become JSON.
+// mergeFields returns the union of the columns of two flattened dicts. A field whose types are incompatible becomes a
+// JSON column.
 func mergeFields(old, now keyColumns) keyColumns {
-	if old[0].None { // it stands in for the fields of empty dicts
+	if old[0].None { // a placeholder column: all earlier dicts were empty
 		return slices.Clone(now)
 	}
 	fields := slices.Clone(old)
@@ -194,8 +204,8 @@ func mergeFields(old, now keyColumns) keyColumns {
 	return fields
 }
 
-// withoutClashes returns the columns of some keys. A dict stays whole if one of its fields would
-// have the name of another key's column.
+// resolveNameConflicts concatenates the column groups in keys. If a flattened dict has a column whose name is also
+// used by another column, the dict is stored as a single JSON column instead.
 func withoutClashes(keys []keyColumns) (columns []column) {
 	if !slices.ContainsFunc(keys, func(k keyColumns) bool { return len(k) > 1 }) {
 		return slices.Concat(keys...)

@@ -11,16 +11,17 @@ import (
 	"slices"
 )
 
-// A log has the batches of an unfinished table. Each has a header with its size in 8 bytes and its
-// CRC-32 in 4. The log isn't synced to disk: what a crash damages is computed again.
+// A recoveryLog is an append-only file of the batches in an unfinished shard, used to resume a write. Each record
+// starts with an 8-byte length and a 4-byte CRC-32. The log is not synced to disk, because batches lost in a crash
+// can be recomputed.
 type log struct {
 	file   *os.File // nil before the first append
-	record []byte   // memory for append
+	record []byte   // reusable buffer for encoding a record
 }
 
 const logHeader = 12
 
-// append adds a batch to the log with this name.
+// append writes b to the end of the log. The first call opens the named file, creating it if necessary.
 func (l *log) append(name string, b rowBatch) (err error) {
 	if l.file == nil {
 		if err := os.MkdirAll(filepath.Dir(name), 0o777); err != nil {
@@ -48,8 +49,8 @@ func (l *log) close() error {
 	return l.file.Close()
 }
 
-// replay calls f for the batches of a log up to the first damaged one, and returns the offset at which
-// the intact ones end.
+// replayLog calls f for each batch in the named log file, stopping at the first corrupt or truncated record. It
+// returns the offset just past the last valid record.
 func replay(name string, f func(rowBatch) error) (end int64, err error) {
 	file, err := os.Open(name)
 	if err != nil {

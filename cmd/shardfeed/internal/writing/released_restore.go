@@ -8,7 +8,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/output"
 )
 
-// restoreReleased is the rest of part.restore in a folder, for the released version.
+// restoreLegacy restores the progress of a legacy-format write to a local directory, from its committed shards and
+// recovery logs. A single-table write cannot be resumed, so it is reset instead.
 func (p *part) restoreReleased(ctx context.Context, recorded output.Part) error {
 	if p.oneTable {
 		p.state, p.work.tables = p.newState(), 0
@@ -26,7 +27,8 @@ func (p *part) restoreReleased(ctx context.Context, recorded output.Part) error 
 	return p.replayLogs(ctx)
 }
 
-// replayLogs writes the unfinished tables of a folder again. It removes what comes after a damaged batch.
+// replayLogs rebuilds the uncommitted shards from their recovery logs. Everything after the first corrupt log record
+// is discarded.
 func (p *part) replayLogs(ctx context.Context) error {
 	for {
 		dir := p.work.Dir(p.state.Tables)
@@ -45,9 +47,10 @@ func (p *part) replayLogs(ctx context.Context) error {
 	}
 }
 
-// reopen writes the batches of the log in dir to the open table.
+// rebuildTable recreates the unfinished table in dir by replaying its recovery log, and truncates the log after the
+// last valid record.
 func (p *part) reopen(ctx context.Context, dir string) error {
-	for _, left := range []string{output.RecordName, tableName, oldName} { // by a killed run
+	for _, left := range []string{output.RecordName, tableName, oldName} { // may be left over from a killed run
 		if err := os.RemoveAll(filepath.Join(dir, left)); err != nil {
 			return err
 		}

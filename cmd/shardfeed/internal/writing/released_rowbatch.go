@@ -13,19 +13,20 @@ import (
 	"github.com/shardfeed/shardfeed/internal/value"
 )
 
-// A rowBatch is some rows from Python. It is sent as a line of JSON with these fields, and then the data of each
-// column: its null flags if it has any, its offsets if it is ragged, and its values.
+// A rowBatch is a batch of rows that Python sends in the legacy format. It is encoded as a JSON header line, followed
+// by each column's null flags (if any), offsets (if ragged) and values.
 //
-// Python sends the traits of the columns in a separate line before that. It hashes the rest for its probes, and
-// those hashes must equal the ones that earlier releases have stored, which had no traits.
+// Python sends the columns' traits (extra type information) on a separate, preceding line. This keeps them out of the
+// batch's hash, which must match the hashes saved by releases that had no traits.
 type rowBatch struct {
 	sourceRows
 	Columns []column `json:"columns"`
-	// Probe, if set, replaces the part's probe. Such a batch has no rows.
+	// Probe, if set, is a new fingerprint of the transform's output, to be verified on resume. The batch then has no
+	// rows.
 	Probe json.RawMessage `json:"probe,omitempty"`
 
 	Data []batch.Column    `json:"-"`
-	null map[string][]bool // for each column with None values, which rows are None
+	null map[string][]bool // per-row null flags, for each column that contains None
 }
 
 func (b rowBatch) totals() totals {
@@ -35,7 +36,7 @@ func (b rowBatch) totals() totals {
 	return t
 }
 
-// readRowBatch reads the next batch.
+// readRowBatch reads and decodes one batch in the legacy format.
 func readRowBatch(in *bufio.Reader) (b rowBatch, err error) {
 	var first struct {
 		*rowBatch
@@ -85,13 +86,13 @@ func readRowBatch(in *bufio.Reader) (b rowBatch, err error) {
 	return b, nil
 }
 
-// appendTo appends what readRowBatch reads.
+// appendTo appends the encoding of b to out, in the format that readRowBatch reads.
 func (b rowBatch) appendTo(out []byte) ([]byte, error) {
 	line, err := json.Marshal(b)
 	out = append(append(out, line...), '\n')
 	for _, c := range b.Data {
 		if null := b.null[c.Name]; null != nil {
-			out, _ = binary.Append(out, binary.NativeEndian, null) // booleans can't fail
+			out, _ = binary.Append(out, binary.NativeEndian, null) // encoding booleans cannot fail
 		}
 		for _, offset := range c.Offsets {
 			out = binary.NativeEndian.AppendUint32(out, uint32(offset))
@@ -101,7 +102,7 @@ func (b rowBatch) appendTo(out []byte) ([]byte, error) {
 	return out, err
 }
 
-// bytes returns the size of the values in the first rows.
+// prefixBytes returns the total size in bytes of the values in rows [0, rows).
 func (b rowBatch) bytes(rows int) (n int) {
 	for _, c := range b.Data {
 		n += bytesBefore(c, rows)
@@ -109,7 +110,7 @@ func (b rowBatch) bytes(rows int) (n int) {
 	return n
 }
 
-// firstValue returns the first row in which a key isn't None.
+// firstNonNullRow returns the index of the first row whose value for key is not None, or 0 if there is no such row.
 func (b rowBatch) firstValue(key string) int {
 	null, ok := b.null[key+value.ExactSuffix]
 	if !ok {
@@ -125,7 +126,7 @@ func bytesBefore(c batch.Column, row int) int {
 	return row * c.RowBytes()
 }
 
-// split returns the first n rows, and the others.
+// split splits b into its first n rows and the remaining rows.
 func (b rowBatch) split(n int) (head, tail rowBatch) {
 	if n == b.Rows {
 		return b, rowBatch{}

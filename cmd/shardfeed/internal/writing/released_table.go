@@ -17,14 +17,15 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// add is like count, and also merges the columns.
+// add adds the counts in delta to t, and merges their legacy schemas. It returns an error if the schemas are
+// incompatible.
 func (t *totals) add(more totals) (err error) {
 	t.count(more)
 	t.Columns, err = merge(t.Columns, more.Columns)
 	return err
 }
 
-// table is a table that is being written. Its columns may become ragged or wider with any batch.
+// legacyTable is a table being written in the legacy format. Any new batch may widen its schema.
 type table struct {
 	totals
 	dir    string
@@ -32,7 +33,8 @@ type table struct {
 	log    log
 }
 
-// shardRows returns the RowsPerShard of the writer of a table.
+// shardRows returns the value for shards.WriterConfig.RowsPerShard. Normally each table is a single shard, so there
+// is no limit unless j.isSingleTable is set.
 func (j Job) shardRows() int {
 	if j.oneTable {
 		return j.rowsPerShard
@@ -40,7 +42,7 @@ func (j Job) shardRows() int {
 	return math.MaxInt
 }
 
-// create returns a writer of a table with these columns.
+// newLegacyWriter creates a legacy-format table with the given columns in dir, and returns its writer.
 func (j Job) create(dir string, columns []column) (*shards.Writer, error) {
 	cfg := shards.WriterConfig{RowsPerShard: j.shardRows(), Kinds: map[string]string{}, Classes: j.classesOf(columns), Meanings: meanings(columns)}
 	for _, c := range columns {
@@ -53,8 +55,8 @@ func (j Job) create(dir string, columns []column) (*shards.Writer, error) {
 	return shards.Create(dir, cfg)
 }
 
-// receiveBatches writes batches until an empty one comes. A full table is finished while the
-// next one arrives, so that Python's workers don't wait for the disk.
+// receiveBatches reads legacy-format batches from Python and writes them, until an empty batch marks the end. Full
+// shards are committed in the background, so that the Python workers do not wait for the disk.
 func (p *part) receiveBatches(ctx context.Context) error {
 	finishing, ctx := errgroup.WithContext(ctx)
 	finishing.SetLimit(1)
@@ -85,13 +87,14 @@ func (p *part) receiveBatches(ctx context.Context) error {
 			if p.state.Probe != nil {
 				_ = p.save() // if this fails, an older probe is good enough
 			}
-			_ = finishing.Wait() // if that fails too, its log stays
+			_ = finishing.Wait() // if the commit also fails, the table's recovery log remains
 			return err
 		}
 	}
 }
 
-// append writes and logs a new batch, and calls finish whenever the open table is full.
+// appendBatch writes b to the current table and, if enabled, to its recovery log. It skips rows that an earlier
+// attempt has stored. Whenever the table becomes full, it calls finish to commit it and start a new one.
 func (p *part) append(ctx context.Context, b rowBatch, finish func()) error {
 	stored, err := p.storedOf(b.sourceRows)
 	if err != nil {
@@ -126,7 +129,8 @@ func (p *part) append(ctx context.Context, b rowBatch, finish func()) error {
 	return nil
 }
 
-// put writes a batch to the open table, with the columns that fit all rows so far.
+// writeBatch writes b to the current legacy table. If the schema has been widened since the last batch, it rewrites
+// the table first.
 func (p *part) put(ctx context.Context, b rowBatch) error {
 	t := &p.open
 	t.dir = p.work.Dir(p.state.Tables)
@@ -147,7 +151,7 @@ func (p *part) put(ctx context.Context, b rowBatch) error {
 	return b.rows().write(t.writer, t.Columns)
 }
 
-// rewrite copies the rows of the open table to one with the new columns.
+// rewriteLegacyTable rewrites the rows already in the current table with the widened schema, p.total.Columns.
 func (p *part) rewrite(ctx context.Context) (err error) {
 	t := &p.open
 	dir, old := filepath.Join(t.dir, tableName), filepath.Join(t.dir, oldName)
@@ -164,7 +168,7 @@ func (p *part) rewrite(ctx context.Context) (err error) {
 	return errors.Join(err, os.RemoveAll(old))
 }
 
-// nextTable returns the open table, and opens an empty one.
+// rotateLegacyTable replaces the current table with an empty one, and returns the previous table.
 func (p *part) nextTable() table {
 	t := p.open
 	p.open = table{}
@@ -172,7 +176,7 @@ func (p *part) nextTable() table {
 	return t
 }
 
-// finish closes a table, and records it. probe is the part's probe at its last row.
+// finishLegacyTable closes t and commits it together with probe, the latest fingerprint of the transform's output.
 func (p *part) finish(t table, probe json.RawMessage) error {
 	if err := errors.Join(t.log.close(), t.writer.Close()); err != nil {
 		return err
@@ -181,11 +185,11 @@ func (p *part) finish(t table, probe json.RawMessage) error {
 	return p.work.keep(t.dir, t.totals, probe)
 }
 
-// abort removes the rows of an unfinished table. Its log stays, if it has one.
+// abort deletes the partially written table, but keeps its recovery log so that the write can be resumed.
 func (t *table) abort() {
-	_ = t.log.close() // the next run checks it
+	_ = t.log.close() // the next run validates the log
 	if t.writer != nil {
-		_ = t.writer.Abort() // the next run removes what is left
+		_ = t.writer.Abort() // the next run removes any leftover files
 	}
-	_ = os.Remove(t.dir) // only if it is empty
+	_ = os.Remove(t.dir) // succeeds only if the directory is empty
 }

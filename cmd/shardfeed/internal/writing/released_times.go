@@ -7,18 +7,18 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// timeUnits has the unit of the integers in a column of times. That is the unit of the source's column
-// if it can represent all values, and otherwise the unit of Python's values.
+// timeUnits records the unit in which a time column is stored as integers. The source column's unit is used if it can
+// represent all values. Otherwise, the resolution of the Python type is used.
 type timeUnits struct {
-	Unit       time.Duration `json:"unit,omitempty"`        // of Python's values: a day or a microsecond
-	SourceUnit time.Duration `json:"source_unit,omitempty"` // 0 if they count in Unit
+	Unit       time.Duration `json:"unit,omitempty"`        // resolution of the Python type: a day or a microsecond
+	SourceUnit time.Duration `json:"source_unit,omitempty"` // the source column's unit, or 0 if Unit is used
 }
 
 // unit returns the unit of the stored integers, or 0 if they aren't times.
 func (u timeUnits) unit() time.Duration { return cmp.Or(u.SourceUnit, u.Unit) }
 
-// inUnit converts a column of times to another unit. The caller only converts to the unit that Python's values
-// had, so no digits are lost. If the units differ, the column must be int64.
+// convertTimeUnit rescales the time values in c from one unit to another. If the units differ, c must have type
+// int64. Callers only convert to the resolution of the original Python values, so no precision is lost.
 func inUnit(c batch.Column, from, to time.Duration) batch.Column {
 	if from == to || from == 0 || to == 0 {
 		return c

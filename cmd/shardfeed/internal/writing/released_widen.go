@@ -11,9 +11,9 @@ import (
 	"github.com/shardfeed/shardfeed/internal/encoding/float16"
 )
 
-// widen returns old with a type that also holds the values of now. Numbers of different types
-// become float64 if one is a float, and int64 otherwise, so the order of rows doesn't matter.
-// Python's _writing/column_types.py has the same rule for the rows of one batch.
+// widenType returns old with its element type widened to also represent the values of incoming. Different numeric
+// types are promoted to float64 if either is a float, and to a 64-bit integer otherwise, so the result does not
+// depend on row order. Python's _writing/column_types.py applies the same rule within a batch.
 func widen(old, now column) (column, error) {
 	old.Large = cmp.Or(old.Large, now.Large)
 	old.Negative = old.Negative || now.Negative
@@ -28,7 +28,8 @@ func widen(old, now column) (column, error) {
 		old.Type = batch.Float64
 	case numbers && old.Type != batch.Uint64 && now.Type != batch.Uint64:
 		old.Type = batch.Int64
-	case numbers && old.Holds != "" && !old.Negative && isWord(old.Type) && isWord(now.Type): // Python's integers have no type
+	// Python ints have no fixed width or signedness
+	case numbers && old.Holds != "" && !old.Negative && isWord(old.Type) && isWord(now.Type):
 		old.Type = batch.Uint64
 	default:
 		return old, fmt.Errorf("column %q contains %s, but contained %s in earlier rows; "+
@@ -42,7 +43,7 @@ func widen(old, now column) (column, error) {
 
 func isWord(t batch.Type) bool { return t == batch.Int64 || t == batch.Uint64 }
 
-// hasNegative reports whether a column has an int64 below 0.
+// hasNegative reports whether c is an int64 column that contains a negative value.
 func hasNegative(c batch.Column) bool {
 	return c.Type == batch.Int64 && slices.ContainsFunc(batch.View[int64](c), func(v int64) bool { return v < 0 })
 }
@@ -56,7 +57,8 @@ func tooLarge(column, integer string) error {
 		"use only integers, or convert the value with float()", column, integer)
 }
 
-// firstLarge returns the first integer of a column that float64 would round, or "".
+// firstInexactInt returns, in decimal, the first integer in c that float64 cannot represent exactly. It returns "" if
+// there is none.
 func firstLarge(c batch.Column) string {
 	rounded := func(v uint64) bool { return bits.Len64(v)-bits.TrailingZeros64(v) > 53 }
 	switch c.Type {
@@ -76,15 +78,15 @@ func firstLarge(c batch.Column) string {
 	return ""
 }
 
-// valuesAs returns the data of a column with a type that widen has chosen.
+// convertValues returns the raw data of c converted to the element type t, which must have been chosen by widenType.
 func valuesAs(c batch.Column, t batch.Type) ([]byte, error) {
-	if c.Type == t || len(c.Data) == 0 || t == batch.Uint64 { // an int64 that isn't negative has the same bits
+	if c.Type == t || len(c.Data) == 0 || t == batch.Uint64 { // a non-negative int64 has the same bits as a uint64
 		return c.Data, nil
 	}
 	if t == batch.Int64 {
 		return batch.Values(c.Name, batch.Append([]int64(nil), c)).Data, nil
 	}
-	large := firstLarge(c) // the totals of an earlier release lack column.Large
+	large := firstLarge(c) // check again, because earlier releases did not save column.Large
 	if large != "" {
 		return nil, tooLarge(c.Name, large)
 	}

@@ -5,24 +5,26 @@ import (
 	"sort"
 )
 
-// sourceRows maps between some stored rows and the rows of the source. Python sends all rows that one row of
-// the source gives in the same block, but a table may end between them. The package comment has an example.
+// sourceRows maps a range of output rows to the source rows that produced them. A transform may turn one source row
+// into any number of output rows. Python sends these in the same block, but a shard boundary may fall between them.
+// See the package comment for an example.
 type sourceRows struct {
 	Rows int `json:"rows"`
-	// Dropped has an index for each row of the source that gave no row. The indices count both the
-	// stored rows and the dropped ones: [1] means that one was dropped between rows 0 and 1.
+	// Dropped lists the positions of the source rows that produced no output. Positions count both output rows and
+	// dropped rows: [1] means that a source row was dropped between output rows 0 and 1.
 	Dropped []int `json:"dropped,omitempty"`
-	// Continued has the index of each row whose successor comes from the same row of the source.
+	// Continued lists each output row that is followed by another output row from the same source row.
 	Continued []int `json:"continued,omitempty"`
 }
 
-// empty reports whether there are no rows, not even dropped ones.
+// isEmpty reports whether s contains neither output rows nor dropped source rows.
 func (s sourceRows) empty() bool { return s.Rows == 0 && len(s.Dropped) == 0 }
 
-// used returns the number of rows of the source whose last row, if they have any, is among these.
+// numConsumed returns the number of source rows that are fully processed within s: they were either dropped, or their
+// last output row is in s.
 func (s sourceRows) used() int { return s.Rows + len(s.Dropped) - len(s.Continued) }
 
-// counts returns the totals, without bytes and types.
+// counts returns a totals value with only the row counts of s filled in.
 func (s sourceRows) counts() totals {
 	t := totals{Rows: s.Rows, Used: s.used()}
 	for i := len(s.Continued) - 1; i >= 0 && s.Continued[i] == s.Rows-1-t.Begun; i-- {
@@ -31,7 +33,8 @@ func (s sourceRows) counts() totals {
 	return t
 }
 
-// withDropped returns the index that a row has if the dropped rows are counted too.
+// indexWithDropped converts the index of an output row to its position in a sequence that also includes the dropped
+// source rows.
 func (s sourceRows) withDropped(row int) int {
 	for _, dropped := range s.Dropped {
 		if dropped <= row {
@@ -43,10 +46,11 @@ func (s sourceRows) withDropped(row int) int {
 
 func (s sourceRows) continuedBefore(row int) int { return sort.SearchInts(s.Continued, row) }
 
-// sourceRow returns the row of the source that gave a row, counted from the first.
+// sourceRow returns the index of the source row that produced the given output row. Both indices are relative to the
+// start of s.
 func (s sourceRows) sourceRow(row int) int { return s.withDropped(row) - s.continuedBefore(row) }
 
-// splitAt returns the first n rows, and the others.
+// splitAt splits s into its first n output rows and the remaining rows.
 func (s sourceRows) splitAt(n int) (head, tail sourceRows) {
 	if n == s.Rows {
 		return s, sourceRows{}
@@ -65,7 +69,9 @@ func minus[T int | int32](values []T, n T) []T {
 	return values
 }
 
-// storedOf returns how many of the next rows an earlier attempt has stored: see totals.Begun.
+// numAlreadyStored returns the number of leading rows in s that an earlier attempt has already written. It is nonzero
+// only when a write resumes partway through the output of one source row. It returns an error if that source row now
+// produces too few rows.
 func (p *part) storedOf(s sourceRows) (int, error) {
 	stored := p.all.Begun
 	if stored > 0 && (s.Rows <= stored || s.sourceRow(stored) > 0) {

@@ -10,30 +10,31 @@ import (
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 )
 
-// The versions of a job. A new one has typedVersion, and an unfinished one goes on with its own.
-// Versions 2 and 3 differ from it only in how Python reads some sources: see _writing/target.py.
+// Format versions of a write job. New jobs use currentVersion, and a resumed job keeps the version that it started
+// with. Versions 2 and 3 differ from version 4 only in how Python reads certain sources: see _writing/target.py.
 const (
-	releasedVersion = 1 // flat columns with exact ones beside them, in the files released_*.go
+	releasedVersion = 1 // the format of v0.2.0 and v0.3.0, implemented in released_*.go
 	typedVersion    = 4
 )
 
 func (j Job) isReleased() bool { return j.Version == releasedVersion }
 
-// executorKey is in the plan of a job whose parts are the tasks of a Python executor. Its value is the job's token.
+// executorKey is the key in Fingerprint.Plan that marks a job as run by a Python executor. Its value is a token that
+// identifies the job.
 const executorKey = "executor"
 
-// progressInterval is the time after which a part saves its state, so that a driver sees progress.
+// progressInterval is how often a writer saves its state, so that the coordinating process can report progress.
 const progressInterval = 2 * time.Second
 
-// progress says how far a part has come.
+// progress records how much of one process's share of a write has been completed.
 type progress struct {
-	Rows int  `json:"rows"` // that are written
-	Used int  `json:"used"` // rows of the source that are used up
+	Rows int  `json:"rows"` // number of output rows written
+	Used int  `json:"used"` // number of source rows fully consumed
 	Done bool `json:"done"`
 }
 
-// state describes a part. Until the part is done, the counts are only for display. A resume takes its
-// position from the recorded tables and the log.
+// state holds the settings and progress of one part of a write job. Until the part is done, the counts are only for
+// display: a resumed write derives its position from the rows actually saved.
 type state struct {
 	Version int `json:"version"`
 	Parts   int `json:"parts"`
@@ -43,7 +44,7 @@ type state struct {
 	Tables int `json:"shards"`
 }
 
-// newState returns the state of a part that has no rows yet.
+// newState returns the initial state for j, before any rows have been written.
 func (j Job) newState() state {
 	return state{Version: j.Version, Parts: j.Parts, Fingerprint: j.Fingerprint}
 }
@@ -60,9 +61,9 @@ func (p *part) save() error {
 	return p.work.Save(text)
 }
 
-// setProbe replaces the probe. Saving it takes a sync, so once the part has rows, that is skipped within a
-// second of the last save. The first probe of this process is always saved, because it identifies the code that
-// computes the next rows.
+// setProbe records a new probe (a fingerprint of the transform's output) and saves it. Saving requires an fsync, so
+// once rows have been written, it is skipped if the last save was under a second ago. A process's first probe is
+// always saved, because it identifies the code that produces the following rows.
 func (p *part) setProbe(probe json.RawMessage) error {
 	p.state.Probe = probe
 	if p.probed && p.all.Rows > 0 && time.Since(p.saved) < time.Second {
@@ -72,7 +73,7 @@ func (p *part) setProbe(probe json.RawMessage) error {
 	return p.save()
 }
 
-// withoutSecrets removes passwords and signatures from the URLs in a plan.
+// redactSecrets returns a copy of f with passwords and signatures removed from the URLs in f.Plan.
 func withoutSecrets(f job.Fingerprint) job.Fingerprint {
 	plan := map[string]string{}
 	for key, value := range f.Plan {
@@ -82,13 +83,14 @@ func withoutSecrets(f job.Fingerprint) job.Fingerprint {
 	return f
 }
 
-// check refuses a state from dir that belongs to another job.
+// checkCompatible returns an error if the state s, which was saved in dir, belongs to a job with different settings
+// than j.
 func (j Job) check(s state, dir string) error {
 	switch stored, own := s.Plan[executorKey], j.Plan[executorKey]; {
 	case stored != "" && own == "":
 		return refuse("cannot resume the write in %s without an executor, because it was started with one; "+
 			"pass an executor to write(), or %s", dir, job.StartAgain(dir))
-	case stored != "" && own != stored: // a resume takes the stored token
+	case stored != "" && own != stored: // a resumed write would have reused the stored token
 		return refuse("%s is in use by a more recent call to write(); "+
 			"let that call finish, or continue its work by calling write() again with resume=True", dir)
 	}
@@ -100,10 +102,11 @@ func (j Job) check(s state, dir string) error {
 		changes = append(changes, fmt.Sprintf("the number of parts changed from %d to %d", s.Parts, j.Parts))
 	}
 	fingerprint := j.Fingerprint
-	if changes != nil { // these explain why the hashes differ
+	if changes != nil { // these changes already explain why the hashes differ
 		fingerprint.Checks = nil
 	}
-	changes = append(changes, fingerprint.Changes(withoutSecrets(s.Fingerprint), "None")...) // an earlier release stored the secrets
+	// An earlier release saved URLs unredacted.
+	changes = append(changes, fingerprint.Changes(withoutSecrets(s.Fingerprint), "None")...)
 	if changes == nil {
 		return nil
 	}

@@ -16,25 +16,26 @@ import (
 	"github.com/shardfeed/shardfeed/shards/typed"
 )
 
-// listsAreTensors is the argument of coltype.Fields: lists that all have one length need no padding.
+// listsAreTensors tells coltype.Fields to store equal-length lists as tensors, so that they can be read without
+// padding.
 const listsAreTensors = true
 
-// saveInterval is the least time between two saves of the open table. A kill of this process loses the
-// blocks that have come since the last one.
+// saveInterval is the minimum time between checkpoints of the shard being written. If the process is killed, the rows
+// received since the last checkpoint are lost.
 const saveInterval = 200 * time.Millisecond
 
-// openTable is the table that takes the next rows. It has one shard.
+// openTable is the single-shard table that is currently being written.
 type openTable struct {
 	totals
-	dir    string        // of its segment
+	dir    string        // the working directory that contains the table
 	writer *typed.Writer // nil before the first row
 	saved  time.Time
 }
 
 func (t *openTable) table() string { return filepath.Join(t.dir, tableName) }
 
-// receiveBlocks writes blocks until an empty one comes. A full table is finished while the next one
-// arrives, so that Python's workers don't wait for the disk.
+// receiveBlocks reads blocks of rows from Python and writes them, until an empty block marks the end. Full shards are
+// committed in the background, so that the Python workers do not wait for the disk.
 func (p *part) receiveBlocks(ctx context.Context) error {
 	finishing, ctx := errgroup.WithContext(ctx)
 	finishing.SetLimit(1)
@@ -50,7 +51,7 @@ func (p *part) receiveBlocks(ctx context.Context) error {
 			if p.state.Probe != nil {
 				_ = p.save() // if this fails, an older probe is good enough
 			}
-			_ = finishing.Wait() // if that fails too, its rows are computed again
+			_ = finishing.Wait() // if the commit also fails, the table's rows are recomputed on resume
 			return err
 		}
 		if isLast {
@@ -62,7 +63,9 @@ func (p *part) receiveBlocks(ctx context.Context) error {
 	}
 }
 
-// receiveMessage handles the next message. After a refusal, or if Python has gone, the rows before it are saved.
+// receiveMessage reads and processes one message from Python, and reports whether it marks the end of the input. It
+// calls finish whenever the current shard is full. If the message is invalid or truncated, it saves the rows received
+// so far before returning the error.
 func (p *part) receiveMessage(ctx context.Context, finish func()) (isLast bool, err error) {
 	b, probe, err := p.readMessage()
 	if err == nil && b != nil {
@@ -91,8 +94,9 @@ func (p *part) receiveMessage(ctx context.Context, finish func()) (isLast bool, 
 	return false, err
 }
 
-// readMessage returns a block or a probe. It tells Python when it takes a held block, so that Python doesn't
-// let too many wait.
+// readMessage reads the next message from Python, which is either a block of rows or a probe (a fingerprint of the
+// transform's output). When it takes a block from p.blocks, it notifies Python, which limits the number of pending
+// blocks.
 func (p *part) readMessage() (b *block, probe json.RawMessage, err error) {
 	var h header
 	if err := readLine(p.in, &h); err != nil || h.Probe != nil {
@@ -102,12 +106,13 @@ func (p *part) readMessage() (b *block, probe json.RawMessage, err error) {
 		b, err = readBlock(h, p.in, Source{Declared: p.declared})
 		return b, nil, err
 	}
-	_ = p.answers.Encode(map[string]bool{"taken": true}) // if Python has gone, the input ends soon
+	_ = p.answers.Encode(map[string]bool{"taken": true}) // if Python has exited, a later read fails
 	b, err = p.held.find(h.Held, true)
 	return b, nil, err
 }
 
-// widen adds the types of a block to those of the part, or refuses its first row that doesn't fit.
+// widenSchema widens the output's column types so that they can also represent the rows of b. If that is impossible,
+// it returns an InputError that identifies the first incompatible row.
 func (p *part) widen(b *block) error {
 	if b.Rows == 0 {
 		return nil
@@ -134,7 +139,8 @@ func keyNames(keys []coltype.Type) (names []string) {
 	return names
 }
 
-// appendBlock writes a block, and calls finish whenever the open table is full.
+// appendBlock writes the rows of b, skipping any that an earlier attempt has stored. Whenever the current shard
+// becomes full, it calls finish to commit it and start a new one.
 func (p *part) appendBlock(ctx context.Context, b *block, finish func()) error {
 	first, err := p.storedOf(b.sourceRows)
 	if err != nil {
@@ -168,7 +174,7 @@ func (p *part) appendBlock(ctx context.Context, b *block, finish func()) error {
 	return nil
 }
 
-// writeRows writes some rows to the open table, with the fields that fit all rows so far.
+// writeRows writes rows [first, end) to the current shard, widening the shard's schema first if necessary.
 func (p *part) writeRows(ctx context.Context, rows typed.Rows, first, end int) error {
 	if first == end {
 		return nil
@@ -179,7 +185,7 @@ func (p *part) writeRows(ctx context.Context, rows typed.Rows, first, end int) e
 	return p.next.writer.Write(rows, first, end)
 }
 
-// fit gives the table a writer with the fields for some types.
+// ensureSchema prepares t.writer for the column types in keys, by creating the writer or widening its schema.
 func (t *openTable) fit(ctx context.Context, keys output.Keys) (err error) {
 	t.Keys = keys
 	fields := coltype.Fields(keys.Keys, listsAreTensors)
@@ -191,7 +197,8 @@ func (t *openTable) fit(ctx context.Context, keys output.Keys) (err error) {
 	return err
 }
 
-// saveTable lets a later attempt go on after the rows of the open table.
+// checkpointTable saves the rows in the unfinished shard, so that a later attempt can resume after them. It does
+// nothing unless p.savesPartialShards is set.
 func (p *part) saveTable() error {
 	t := &p.next
 	if !p.logs || t.dir == "" {
@@ -205,7 +212,7 @@ func (p *part) saveTable() error {
 	return typed.Save(t.table(), t.writer, note)
 }
 
-// finishTable closes a table, and records it. probe is the part's probe at its last row.
+// finishTable closes t and commits it together with probe, the latest fingerprint of the transform's output.
 func (p *part) finishTable(t openTable, probe json.RawMessage) error {
 	if err := t.writer.Close(); err != nil {
 		return err
@@ -216,17 +223,17 @@ func (p *part) finishTable(t openTable, probe json.RawMessage) error {
 	return typed.Forget(t.table())
 }
 
-// suspend removes the rows of an unfinished table, except for those that were saved.
+// suspend stops writing an unfinished table. It keeps the checkpointed rows for resuming, and discards the rest.
 func (t *openTable) suspend() {
 	if t.writer != nil {
-		_ = t.writer.Suspend() // the next attempt removes what is left
+		_ = t.writer.Suspend() // the next attempt removes any leftover files
 	}
 	if t.dir != "" {
-		_ = os.Remove(t.dir) // only if it is empty
+		_ = os.Remove(t.dir) // succeeds only if the directory is empty
 	}
 }
 
-// restore loads the progress that earlier attempts have made on the part.
+// restore loads the progress saved by earlier attempts, so that writing resumes where they stopped.
 func (p *part) restore(ctx context.Context, recorded output.Part) (err error) {
 	p.state, p.work.kept, err = stateOf(p.newState(), recorded)
 	p.work.tables = p.state.Tables
@@ -250,7 +257,8 @@ func (p *part) restore(ctx context.Context, recorded output.Part) (err error) {
 	return p.restoreTable(ctx)
 }
 
-// restoreTable opens the table after the recorded ones with its saved rows, and removes all later ones.
+// restoreTable reopens the first uncommitted shard from its last checkpoint, if it has one, and deletes all later
+// shards.
 func (p *part) restoreTable(ctx context.Context) error {
 	t := openTable{dir: p.work.Dir(p.state.Tables)}
 	saved, err := typed.Restore(t.table())

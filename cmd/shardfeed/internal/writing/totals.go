@@ -2,24 +2,26 @@ package writing
 
 import "github.com/shardfeed/shardfeed/shards/output"
 
-// shardBytes is the size of the values in a full shard. Tests change it.
+// shardBytes is the default amount of data per shard. It is a variable so that tests can change it.
 var shardBytes = 128 << 20
 
-// totals describes some rows: those of a block, a table or a part.
+// totals holds the row counts, byte size and column types of a range of output rows.
 type totals struct {
 	Rows  int `json:"rows"`
-	Used  int `json:"used"` // rows of the source that are used up
+	Used  int `json:"used"` // number of source rows fully consumed
 	Bytes int `json:"bytes"`
-	// Begun is set if the rows end in the middle of a row of the source. It is the number of rows that this
-	// row of the source has given so far. Used doesn't count that row yet.
+	// Begun is nonzero if the range ends partway through the output of one source row. It is the number of output
+	// rows written for that source row so far. Used does not include that source row.
 	Begun int `json:"begun,omitempty"`
 
-	// Keys has the types of all rows of the part up to these. A job of the released version has Columns instead.
+	// Keys holds the column types inferred from all rows up to the end of the range. The legacy format uses Columns
+	// instead.
 	output.Keys
 	Columns []column `json:"columns,omitempty"`
 }
 
-// count adds the numbers of the following rows, and leaves the types as they are.
+// addCounts adds the row and byte counts of next, which must describe the rows immediately after t. It does not
+// change the column types.
 func (t *totals) count(more totals) {
 	t.Rows += more.Rows
 	t.Used += more.Used
@@ -30,8 +32,8 @@ func (t *totals) count(more totals) {
 	t.Begun += more.Begun
 }
 
-// full reports whether a table of this size takes no more rows. The boundaries of blocks don't matter,
-// so a resumed run has the same shards.
+// isTableFull reports whether a table with the given row count and byte size has reached the shard size limit. The
+// result does not depend on how the input is batched, so a resumed run produces the same shards.
 func (j Job) full(rows, bytes int) bool {
 	switch {
 	case j.oneTable:

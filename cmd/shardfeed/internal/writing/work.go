@@ -9,19 +9,20 @@ import (
 	"github.com/shardfeed/shardfeed/shards/output"
 )
 
-// Each table of a part is a segment of package output. Its directory has these files.
+// Names of the entries in a table's working directory, which package output calls a segment.
 const (
 	tableName = output.TableName
 
-	// These are of the released version.
-	logName = "log" // the batches of the table, until that is full
-	oldName = "old" // the rows so far, while they are copied to wider columns
+	// These entries are used only by the legacy format.
+	logName = "log" // the recovery log, kept until the table is committed
+	oldName = "old" // the previous table, while it is being rewritten with a wider schema
 )
 
-// writtenName is the receipt of a finished output. It has the states of all parts.
+// receiptName is the name of the file that marks an output as finished. It contains the final state of every part.
 const writtenName = ".written"
 
-// outputJob returns the job for package output. Its plan is the state of a part without rows.
+// outputJob converts j to an output.Job that writes to out. For a resumable job, the settings of j are stored as the
+// job's Plan, and are checked against those of any earlier attempt.
 func (j Job) outputJob(out string, c caller) output.Job {
 	o := output.Job{Out: out, Suffix: ".writing", Receipt: writtenName, Waiting: c.waiting}
 	o.Part, o.Parts, o.Resume, o.Announced, o.Temporary = j.Part, j.Parts, j.Resume, j.Driven, j.temporary
@@ -29,7 +30,7 @@ func (j Job) outputJob(out string, c caller) output.Job {
 		return o
 	}
 	dir := o.Target().Name()
-	o.Plan, _ = json.Marshal(j.newState()) // it has only numbers and text
+	o.Plan, _ = json.Marshal(j.newState()) // marshaling numbers and strings cannot fail
 	o.Agree = func(plan json.RawMessage) error {
 		var stored state
 		if err := decode(dir, plan, &stored); err != nil {
@@ -40,14 +41,15 @@ func (j Job) outputJob(out string, c caller) output.Job {
 	return o
 }
 
-// note is recorded with each table and with each part. In a folder, a table's note counts only that
-// table's rows. All other notes have the totals of the part so far.
+// progressRecord is the metadata saved with each committed shard and with each part of a job. Its totals are
+// cumulative for the part, except that the record of a shard in a local directory counts only that shard's rows.
 type note struct {
 	totals
 	Probe json.RawMessage `json:"probe,omitempty"`
 }
 
-// decode reads JSON that was stored in dir. It leaves v as it is if there is none.
+// unmarshalSaved unmarshals the saved JSON in text into v, and leaves v unchanged if text is empty. dir is used only
+// in the error message.
 func decode(dir string, text []byte, v any) error {
 	if len(text) == 0 {
 		return nil
@@ -58,8 +60,8 @@ func decode(dir string, text []byte, v any) error {
 	return nil
 }
 
-// stateOf returns the state and the totals of a recorded part. blank is the state of a part
-// without rows, which supplies the job's plan.
+// decodePartState decodes the saved progress of p, and returns its state and totals. The job-wide settings are copied
+// from initial.
 func stateOf(blank state, p output.Part) (state, totals, error) {
 	var n note
 	err := decode(p.Name, p.Note, &n)
@@ -68,18 +70,19 @@ func stateOf(blank state, p output.Part) (state, totals, error) {
 	return blank, n.totals, err
 }
 
-// work records the tables of a part.
+// tableCommitter commits finished tables to the output in order, so that a resumed write can keep them.
 type work struct {
 	output.Attempt
-	dir     string // the directory or URL that has the unfinished work
+	dir     string // the directory or URL of the unfinished output
 	inStore bool
-	tables  int    // the number of recorded tables
-	kept    totals // of the recorded tables; only in a store
+	tables  int    // number of tables committed so far
+	kept    totals // cumulative totals of the committed tables; maintained only for object stores
 }
 
-// keep records the finished table in dir. It may run at the same time as part.save, unless the part is done.
+// commit adds the finished table in dir to the output, along with its totals and probe (a fingerprint of the
+// transform's output). It may run concurrently with part.saveState, except for the final save.
 func (w *work) keep(dir string, t totals, probe json.RawMessage) error {
-	if dir != w.Dir(w.tables) { // a resume would take its rows for those of the missing table
+	if dir != w.Dir(w.tables) { // a resumed write would mistake this table for the missing one
 		return fmt.Errorf("%s: cannot commit shard %s because writing the previous shard failed", w.dir, dir)
 	}
 	if w.inStore {

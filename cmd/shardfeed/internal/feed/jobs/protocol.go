@@ -1,36 +1,38 @@
-// Package jobs lets Python's workers run the transform of a stream, in the middle of Go's pipeline. Python's side
-// is python/shardfeed/_feed/jobs.py.
+// Package jobs runs a stream's transform in Python workers, as a stage of the Go pipeline. The Python side is
+// python/shardfeed/_feed/jobs.py.
 //
-// A job is one call of pipeline.Streaming.Transform. The pipeline calls [Transform.Run] with some raw rows. Run
-// encodes them, adds the job to the [Queue], and blocks until a worker has returned the result. The pipeline makes
-// several such calls at once, which keeps several workers busy.
+// A job is one call to pipeline.Streaming.Transform. The pipeline calls [Transform.Run] with a batch of raw rows. Run
+// encodes them, adds the job to the [Queue], and blocks until a worker returns the result. The pipeline makes several
+// calls concurrently, which keeps several workers busy.
 //
 // # Workers pull jobs
 //
-// A worker joins with [Queue.Enlist], and has a socket of its own. It sends a result, and gets the oldest waiting
-// job as the answer. So it has at most one job, and a slow worker simply gets fewer. Its first result is empty. A
-// Loader without workers enlists its own process as the worker [Loop], and does jobs while it waits for a batch.
+// Each worker registers with [Queue.Register], and has a dedicated socket. Whenever it sends a result, it receives
+// the oldest waiting job in response; its first result is empty. A worker thus has at most one job at a time, and a
+// slow worker simply gets fewer jobs. A Loader without workers registers its main process as the worker
+// [MainProcess], and runs jobs while it waits for a batch.
 //
-// A job is waiting, running or done. It doesn't matter which worker runs it, because the job has the seed of
-// each row. If its worker's socket closes, it goes back to the front of the queue. If the pipeline cancels the
-// call, a waiting job is dropped, and the result of a running one is ignored.
+// A job is waiting, running or done. Any worker can run it, because the job includes the seed of each row. If the
+// worker's socket closes, the job returns to the front of the queue. If the pipeline cancels the call, a waiting job
+// is dropped, and the result of a running job is ignored.
 //
-// The workers that Python starts together are a crew. When worker 0 of a new crew enlists, Go dismisses the old
-// crew by closing its sockets. If a worker ends by itself, Go dismisses the rest of its crew, and each read that
-// runs under [Queue.Watch] fails with an [EndedError], instead of waiting forever.
+// The workers that Python starts together form a pool. When worker 0 of a new pool registers, Go shuts down the old
+// pool by closing its sockets. If a worker exits unexpectedly, Go shuts down the rest of its pool, and every read
+// that uses a context from [Queue.Watch] fails with a [WorkerExitError] instead of blocking forever.
 //
-// For example, jobs A, B and C wait, and workers 0 and 1 take A and B. Worker 1 returns B, and gets C. Then worker
-// 0 is killed. Go dismisses worker 1, A and C wait again, and Python's loop gets an error that names the rows of A.
-// The next loop starts a new crew, which takes the jobs that are still wanted.
+// For example, jobs A, B and C are waiting, and workers 0 and 1 take A and B. Worker 1 returns B, and gets C. Then
+// worker 0 is killed. Go shuts down worker 1 and requeues A and C, and the training loop gets an error that
+// identifies the rows of A. The next iteration starts a new pool, which runs the jobs that are still needed.
 //
 // # Encoding
 //
-// Numbers are int64 in the machine's byte order. A worker sends the size of its result, and then the result. A job
-// is framed like the result of a call in package feed.
+// Integers are int64 in native byte order. A worker sends each result prefixed by its size. A job is framed like the
+// result of a call in package feed.
 //
-// Both consist of sections. A section has its size, its bytes, and zeros up to a multiple of 8 bytes. A job has
-// two: a [Job] in JSON, and the seed of each row. The rows follow, as a payload of package rows. A result has a
-// [Result] in JSON, and then two sections for each column: its offsets, as int32, and its values.
+// Jobs and results consist of sections. A section is a length-prefixed byte string, padded with zeros to a multiple
+// of 8 bytes. A job has two sections: a JSON-encoded [Job], and the seed of each row. The rows follow, encoded by
+// package rows. A result has one section with a JSON-encoded [Result], and then two per column: the int32 offsets and
+// the values.
 package jobs
 
 import (
@@ -45,35 +47,35 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// Job says what to do with some rows.
+// Job is the header sent to a worker with a batch of rows. It specifies which transform to run, and how.
 type Job struct {
-	Transform int      // the index among the Loader's transforms
-	Packed    bool     // as in pipeline.Rows
-	PerToken  []string // pipeline.Rows.Keep
-	Optional  []string // as in pipeline.Rows
-	Keep      []string // pipeline.Packing.Keep
-	Tokens    string   // pipeline.Packing.Column
-	Trial     bool     // whether the result only shows the columns: see AsTrial
-	Origins   bool     // whether a wrong __input__ is an error. Otherwise Result.Inputs calls it unknown.
+	Transform int      // index into the Loader's transforms
+	Packed    bool     // whether the output will be packed
+	PerToken  []string // the per-token columns, once known (pipeline.Rows.Keep)
+	Optional  []string // the per-token columns that a document may omit
+	Keep      []string // the columns listed in pipeline.Packing.Keep
+	Tokens    string   // the token column (pipeline.Packing.Column)
+	Trial     bool     // whether the job runs only to discover the output columns: see WithTrial
+	Origins   bool     // if true, an invalid __input__ is an error, instead of being reported as unknown
 }
 
-// Result describes what a worker has made of a job.
+// Result is the header of a worker's response to a job.
 type Result struct {
-	Columns   []batch.Field // all are ragged, and have the shape of an item
-	LeftOut   []string      // see pipeline.Rows.LeaveOut
-	Inputs    []byte        // the argument of pipeline.Rows.SetInputs as int32, or nil; a JSON list would be slow to parse
+	Columns   []batch.Field // the output columns; all are ragged, and Shape describes one element
+	LeftOut   []string      // columns omitted because they cannot be packed: see pipeline.Rows.LeaveOut
+	Inputs    []byte        // int32 indices for pipeline.Rows.SetInputs, or nil; a JSON list would be slow to parse
 	Bad       []Bad
-	Seconds   float64 // how long the job has taken
-	Computing float64 // for how many of those seconds it has needed a core
+	Seconds   float64 // elapsed time of the job
+	Computing float64 // the part of Seconds during which the job needed a CPU core
 	Warning   string
-	// Remembers is a warning that the transform remembers rows. Each worker may name another variable,
-	// so only the first is passed on.
+	// Remembers is a warning that the transform is stateful. Each worker may blame a different variable, so only the
+	// first warning is reported.
 	Remembers string
 	// Defer asks Go to leave JPEG files undecoded in later jobs. It is false if the transform needs their pixels.
 	Defer bool
 }
 
-// inputs decodes Inputs.
+// inputIndices decodes r.Inputs, which gives the index of the input row that produced each output row.
 func (r Result) inputs() []int {
 	if r.Inputs == nil {
 		return nil
@@ -85,18 +87,18 @@ func (r Result) inputs() []int {
 	return inputs
 }
 
-// Bad is an exception for a row of a job.
+// Bad describes an exception that the transform raised during a job.
 type Bad struct {
-	Row    int    // or -1 if no single row causes it
-	Why    string // its type and message
+	Row    int    // index of the failing row, or -1 if no single row is responsible
+	Why    string // the exception's type and message
 	Pickle []byte
-	Fatal  bool // if set, Options.SkipBad can't skip it
+	Fatal  bool // if true, the row cannot be skipped, regardless of Options.SkipBad
 }
 
 var errMalformed = errors.New("feed: a worker's result is malformed; " +
 	"check that the Python package and the shardfeed command are the same version")
 
-// readResult reads a worker's result, which is empty if it has had no job.
+// readResult reads one length-prefixed result from a worker. A worker sends an empty result to request its first job.
 func readResult(r io.Reader) ([]byte, error) {
 	var size int64
 	if err := binary.Read(r, binary.NativeEndian, &size); err != nil {
@@ -116,7 +118,8 @@ func appendSection(to, section []byte) []byte {
 	return append(to, make([]byte, -len(section)&7)...)
 }
 
-// nextSection returns the first section of a message, and what follows it.
+// nextSection splits off the first section of message: a length-prefixed byte string, padded to a multiple of 8
+// bytes. ok is false if message is malformed.
 func nextSection(message []byte) (section, rest []byte, ok bool) {
 	if len(message) < 8 || len(message)%8 != 0 {
 		return nil, nil, false
@@ -128,7 +131,8 @@ func nextSection(message []byte) (section, rest []byte, ok bool) {
 	return rest[:size:size], rest[size+-size&7:], true
 }
 
-// parseResult parses the result of a job that had the given number of rows. The columns refer to message.
+// parseResult parses a worker's response to a job with the given number of input rows. The data of the returned
+// columns aliases message.
 func parseResult(message []byte, rows int) (r Result, columns []batch.Column, err error) {
 	text, message, ok := nextSection(message)
 	if !ok {
@@ -153,7 +157,8 @@ func parseResult(message []byte, rows int) (r Result, columns []batch.Column, er
 	return r, columns, nil
 }
 
-// nextColumn returns the first column of a message, and what follows it.
+// nextColumn decodes the offsets and values of one column from the start of message, and returns the remaining bytes.
+// ok is false if message is malformed.
 func nextColumn(message []byte, field batch.Field) (c batch.Column, rest []byte, ok bool) {
 	offsets, rest, _ := nextSection(message)
 	if c.Data, rest, ok = nextSection(rest); !ok || len(offsets) < 4 || len(offsets)%4 != 0 {

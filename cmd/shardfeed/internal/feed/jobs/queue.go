@@ -10,45 +10,46 @@ import (
 	"time"
 )
 
-// Loop is the worker number of the Loader's own process, if that runs the transform.
+// MainProcess is the worker ID that the main Python process uses when it runs the transform itself.
 const Loop = -1
 
-// Queue gives jobs to workers, the oldest first. If a worker ends, its job waits for another.
-// The zero Queue is ready to use.
+// Queue distributes jobs to workers in FIFO order. If a worker exits, its job is requeued. The zero Queue is ready to
+// use.
 type Queue struct {
 	spent, computing atomic.Int64 // the sums of Result.Seconds and Result.Computing, in nanoseconds
 
 	mu      sync.Mutex
 	waiting []*job
 	running []*job
-	added   chan struct{}           // is closed when waiting grows
-	crew    context.Context         // ends when the current workers are dismissed
-	dismiss context.CancelFunc      // ends crew
-	healthy context.Context         // ends when a worker ends without being dismissed
-	fail    context.CancelCauseFunc // ends healthy, with an *EndedError
+	added   chan struct{}           // closed when a job is added to waiting
+	crew    context.Context         // canceled when the current worker pool is shut down
+	dismiss context.CancelFunc      // cancels poolCtx
+	healthy context.Context         // canceled when a worker exits unexpectedly
+	fail    context.CancelCauseFunc // cancels healthCtx with a *WorkerExitError
 }
 
-// job is a job that is waiting or running.
+// job is a transform call that is queued or running in a Python worker.
 type job struct {
 	ctx     context.Context
 	message [][]byte
-	doing   string // names the transform and the file
+	doing   string // identifies the transform and its input file in error messages
 	isTrial bool
-	worker  int         // that runs it
-	result  chan []byte // has room for the result
+	worker  int         // ID of the worker that is running the job
+	result  chan []byte // receives the worker's result; buffered, so sending never blocks
 }
 
-// EndedError reports that a worker has ended.
+// WorkerExitError reports that a worker exited unexpectedly.
 type EndedError struct {
-	Doing string // names its job, or is "" if it had none
+	Doing string // description of the job that the worker was running, or "" if it was idle
 }
 
-// Error says that a worker has ended.
+// Error implements the error interface.
 func (e *EndedError) Error() string {
 	return "feed: a stream transform worker exited unexpectedly"
 }
 
-// Watch returns a context that also ends when a worker does. Pass errors through [Cause].
+// Watch returns a child of ctx that is canceled if a worker exits unexpectedly. Use [Cause] to translate the
+// resulting errors, and call stop when done.
 func (q *Queue) Watch(ctx context.Context) (_ context.Context, stop func()) {
 	q.mu.Lock()
 	healthy := q.healthy
@@ -64,8 +65,8 @@ func (q *Queue) Watch(ctx context.Context) (_ context.Context, stop func()) {
 	}
 }
 
-// Cause returns an *EndedError if a worker's end has cancelled ctx, which comes from [Queue.Watch]. Otherwise, and
-// if err is nil, it returns err.
+// Cause returns a *WorkerExitError if err is not nil and ctx was canceled because a worker exited. Otherwise, it
+// returns err. ctx must come from [Queue.Watch].
 func Cause(ctx context.Context, err error) error {
 	if ended, ok := errors.AsType[*EndedError](context.Cause(ctx)); ok && err != nil {
 		return ended
@@ -73,12 +74,13 @@ func Cause(ctx context.Context, err error) error {
 	return err
 }
 
-// Time returns how long the workers have taken for all jobs, and for how much of that they have needed a core.
+// TotalTime returns the total time that the workers have spent on jobs, and the part of it during which they needed a
+// CPU core.
 func (q *Queue) Time() (spent, computing time.Duration) {
 	return time.Duration(q.spent.Load()), time.Duration(q.computing.Load())
 }
 
-// Waiting names the oldest job that isn't done, or returns "".
+// DescribePending describes the oldest unfinished job for a timeout message. It returns "" if there is none.
 func (q *Queue) Waiting() string {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -91,14 +93,15 @@ func (q *Queue) Waiting() string {
 	return ""
 }
 
-// RunsInLoop reports whether the [Loop] has a job.
+// IsMainProcessBusy reports whether the main Python process is currently running a job.
 func (q *Queue) RunsInLoop() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return slices.ContainsFunc(q.running, func(j *job) bool { return j.worker == Loop })
 }
 
-// do waits until a worker has done a job, and returns the result.
+// submitAndWait queues message as a job, and blocks until a worker returns the result or ctx is canceled. description
+// identifies the job in error messages.
 func (q *Queue) do(ctx context.Context, doing string, message ...[]byte) ([]byte, error) {
 	j := &job{ctx: ctx, message: message, doing: doing, isTrial: isTrial(ctx), result: make(chan []byte, 1)}
 	q.add(j, false)
@@ -117,7 +120,8 @@ func without(jobs []*job, j *job) []*job {
 	return slices.DeleteFunc(jobs, func(other *job) bool { return other == j })
 }
 
-// add queues a job: at the end, or at the front if a worker had already begun it.
+// enqueue adds j to the back of the queue, or to the front if isRetry is true, and wakes any idle workers. A canceled
+// job is dropped.
 func (q *Queue) add(j *job, again bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -136,8 +140,9 @@ func (q *Queue) add(j *job, again bool) {
 	}
 }
 
-// take returns the oldest job for a worker. If there is none, it returns a channel that is closed when there may be one.
-// Trial jobs go to one worker, since each that gets one starts a process for them.
+// tryDequeue assigns the oldest eligible job to worker and returns it. If there is none, it returns a channel that is
+// closed when a job is added. Trial jobs (see WithTrial) go only to worker 0 or the main process, because every
+// worker that runs one has to start an extra process.
 func (q *Queue) take(worker int) (*job, <-chan struct{}) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -162,10 +167,10 @@ func (q *Queue) finish(j *job, result []byte) {
 	j.result <- result
 }
 
-// Enlist adds a worker, and returns the function that gives it jobs until it ends or is dismissed.
-// That function reads results from the socket, sends jobs with send, and closes the socket.
+// Register adds a worker, and returns a function that serves it until it exits or is shut down. That function reads
+// results from socket, sends jobs with send, and finally closes socket.
 //
-// Worker 0 and the [Loop] dismiss all earlier workers.
+// Registering worker 0 or [MainProcess] shuts down all earlier workers.
 func (q *Queue) Enlist(ctx context.Context, number int, socket io.ReadCloser, send func(job ...[]byte)) (serve func()) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -181,7 +186,7 @@ func (q *Queue) Enlist(ctx context.Context, number int, socket io.ReadCloser, se
 	crew := q.crew
 	return func() {
 		left := q.serve(crew, number, socket, send)
-		if number != Loop { // the loop closes its socket after an interrupt, which is no failure
+		if number != Loop { // the main process closes its socket when interrupted, which is not a failure
 			q.ended(crew, left)
 		}
 		if left != nil {
@@ -190,7 +195,8 @@ func (q *Queue) Enlist(ctx context.Context, number int, socket io.ReadCloser, se
 	}
 }
 
-// ended dismisses the other workers after one has ended, and cancels the contexts from Watch.
+// handleWorkerExit shuts down the remaining workers after one has exited, and cancels the contexts returned by Watch.
+// j is the job that the worker was running, or nil. It does nothing if the worker's pool was already shut down.
 func (q *Queue) ended(crew context.Context, j *job) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -205,13 +211,13 @@ func (q *Queue) ended(crew context.Context, j *job) {
 	q.dismiss()
 }
 
-// serve sends a job for each result, until the socket is closed or ctx ends. It returns the worker's
-// unfinished job, or nil.
+// serve repeatedly reads a result from a worker and sends the worker its next job, until the socket is closed or ctx
+// is canceled. It returns the job that the worker left unfinished, or nil.
 func (q *Queue) serve(ctx context.Context, worker int, socket io.ReadCloser, send func(...[]byte)) (j *job) {
 	ctx, cancel := context.WithCancel(ctx)
 	context.AfterFunc(ctx, func() { socket.Close() })
 	results := make(chan []byte)
-	go func() { // it also notices the end of a worker that waits for a job
+	go func() { // reading in the background also detects the exit of an idle worker
 		defer close(results)
 		defer cancel()
 		for {
@@ -233,7 +239,7 @@ func (q *Queue) serve(ctx context.Context, worker int, socket io.ReadCloser, sen
 	return j
 }
 
-// next waits for a job. It returns nil if ctx ends first.
+// dequeue blocks until a job is available for worker, and returns it. It returns nil if ctx is canceled first.
 func (q *Queue) next(ctx context.Context, worker int) *job {
 	for ctx.Err() == nil {
 		j, added := q.take(worker)

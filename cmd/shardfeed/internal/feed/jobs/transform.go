@@ -17,9 +17,9 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline"
 )
 
-// Exception is an exception of a transform.
+// Exception is a Python exception raised by a transform.
 type Exception struct {
-	Where  string // names the transform, the file and the row
+	Where  string // identifies the transform, the file and the row
 	Why    string
 	Pickle []byte
 }
@@ -27,34 +27,35 @@ type Exception struct {
 // Error returns the exception's location and its cause.
 func (e *Exception) Error() string { return e.Where + ": " + e.Why }
 
-// Transform is the transform of one stream.
+// Transform runs a stream's Python transform by submitting jobs to a Queue.
 type Transform struct {
 	Queue   *Queue
-	Index   int // see Job
+	Index   int // index into the Loader's transforms
 	Name    string
-	Packing pipeline.Packing // or zero
-	Origins bool             // see Job
+	Packing pipeline.Packing // zero if the stream is not packed
+	Origins bool             // see Job.Origins
 	Keep    rows.Keep
-	// Config says how to read the rows. Its Warn also gets the warnings of the workers.
+	// Config configures how rows are read. Warnings from the workers are also passed to Config.Warn.
 	Config pipeline.Config
 
-	defers    atomic.Bool // the latest Result.Defer
-	remembers atomic.Bool // whether a result has had Remembers
+	defers    atomic.Bool // the most recent value of Result.Defer
+	remembers atomic.Bool // whether the warning about a stateful transform has been issued
 
 	mu     sync.Mutex
 	reader *rows.Reader
-	types  map[string]batch.Type // the first type of each column, if the rows are packed
+	types  map[string]batch.Type // the initial type of each output column; used only for packing
 }
 
 type trialKey struct{}
 
-// AsTrial returns a context whose jobs only serve to learn the columns. Their rows come again in
-// later jobs, so a worker must make sure that a transform with state doesn't count them twice.
+// WithTrial returns a context whose jobs are trials, which run only to discover the transform's output columns. The
+// same rows are sent again in later jobs, so the worker must ensure that a trial does not affect a stateful
+// transform.
 func AsTrial(ctx context.Context) context.Context { return context.WithValue(ctx, trialKey{}, true) }
 
 func isTrial(ctx context.Context) bool { return ctx.Value(trialKey{}) != nil }
 
-// Run is the pipeline.Streaming.Transform. It waits until a worker has transformed the rows.
+// Run implements pipeline.Streaming.Transform. It blocks until a worker has transformed the rows.
 func (t *Transform) Run(ctx context.Context, in pipeline.Rows) ([]batch.Column, error) {
 	if in.Len() == 0 {
 		return nil, nil
@@ -95,8 +96,9 @@ func (t *Transform) Run(ctx context.Context, in pipeline.Rows) ([]batch.Column, 
 	return columns, nil
 }
 
-// widen converts columns back to the float type that they had when the stream took them. Python infers types for each
-// job, so a column of floats may come as integers if a job's values all are. packed names the token columns so far.
+// restoreFloatTypes converts columns, in place, to the floating-point types that they had when the stream first saw
+// them. Python infers types separately for each job, so a float column may arrive as integers if all of a job's
+// values are integers. tokenColumns lists the per-token columns that the stream already knows.
 func (t *Transform) widen(columns []batch.Column, packed []string) {
 	t.mu.Lock()
 	if packed == nil {
@@ -124,7 +126,8 @@ func (t *Transform) widen(columns []batch.Column, packed []string) {
 	}
 }
 
-// encode returns the two sections of a job, and its rows.
+// encodeJob serializes a job for the given rows. head contains the Job header and the per-row seeds, and payload
+// contains the rows.
 func (t *Transform) encode(ctx context.Context, in pipeline.Rows) (head, payload []byte, err error) {
 	reader, err := t.open(ctx, in)
 	if err != nil {
@@ -150,7 +153,8 @@ func (t *Transform) encode(ctx context.Context, in pipeline.Rows) (head, payload
 	return appendSection(appendSection(nil, text), seeds), payload, nil
 }
 
-// open returns the reader that encodes the stream's rows. It has no files of its own to close.
+// rowReader returns the rows.Reader that encodes the stream's rows, creating it on first use. The reader owns no
+// files, so it does not need to be closed.
 func (t *Transform) open(ctx context.Context, in pipeline.Rows) (_ *rows.Reader, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -163,7 +167,8 @@ func (t *Transform) open(ctx context.Context, in pipeline.Rows) (_ *rows.Reader,
 	return t.reader, err
 }
 
-// skip counts a bad row for Options.SkipBad, or returns its exception.
+// skipBadRow skips a row for which the transform raised an exception. If the row cannot be skipped, for example
+// because the Options.SkipBad limit has been reached, it returns an *Exception.
 func (t *Transform) skip(in pipeline.Rows, bad Bad) error {
 	where := t.where(in, bad.Row)
 	if !bad.Fatal && bad.Row >= 0 {
@@ -175,7 +180,8 @@ func (t *Transform) skip(in pipeline.Rows, bad Bad) error {
 	return &Exception{Where: where, Why: bad.Why, Pickle: bad.Pickle}
 }
 
-// where names the transform and one of its rows, or all if i is negative.
+// describeLocation returns text for error messages, such as "the transform f on row 3 of a.jsonl". It describes input
+// row i, or the whole batch if i is negative.
 func (t *Transform) where(in pipeline.Rows, i int) string {
 	file, row := in.Origin(max(i, 0))
 	location := fmt.Sprintf("row %d of %s", row, redact.Text(file))

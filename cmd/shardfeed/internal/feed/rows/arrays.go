@@ -9,13 +9,13 @@ import (
 	"github.com/shardfeed/shardfeed/internal/value"
 )
 
-// isArray reports whether a mask is a tensor or has lists of numbers.
+// isArray reports whether the encoded value v may hold a numeric array: it is a tensor, JSON, or a list of numbers.
 func isArray(v []byte) bool {
 	tag, _, _, _ := value.Next(v)
 	return tag == value.Tensor || tag == value.JSON || tag != value.Null && value.IsNumeric(v, 0)
 }
 
-// mask adds a mask that is an array.
+// writeMask encodes a segmentation mask that is stored as a numeric array instead of an image file.
 func (e *encoder) mask(v []byte) error {
 	c, err := value.Array(v)
 	if err != nil {
@@ -29,11 +29,12 @@ func (e *encoder) mask(v []byte) error {
 	return e.array(c)
 }
 
-// array adds the only file or mask of a column, as a batch would have it.
+// writeImageArray decodes and transforms the single image or mask in c, exactly as for a batch, and encodes the
+// result as an array.
 func (e *encoder) array(c batch.Column) error {
 	defer e.addDecoding(time.Now())
 	d, columns := e.decoder, []batch.Column{c}
-	if d.Height == 0 && c.Ragged() { // gives the result a shape
+	if d.Height == 0 && c.Ragged() { // not resized, so take the output shape from the file
 		size, err := d.Size(c.Data)
 		if err != nil {
 			return err

@@ -13,8 +13,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/typed"
 )
 
-// Held has some rows of the source of a write. Python gets their payload, and answers with the values that its
-// transform has made. For all others, it names a key and a row here.
+// Held is a reference-counted group of source rows that stays in memory while Python transforms it for
+// shardfeed.write. Python sends back only the values that the transform created, and refers to unchanged values by
+// key and row index.
 type Held struct {
 	reader *Reader
 	batch  *batch.Batch
@@ -22,23 +23,25 @@ type Held struct {
 	epoch  int
 	fileOf func(row int, column string) string
 	files  heldFiles
-	others atomic.Int32 // owners besides the first
+	others atomic.Int32 // the reference count minus one
 }
 
-// heldFiles has the image files that a payload only refers to.
+// heldFiles collects the image files that are omitted from the rows sent to Python, so that Python can fetch them on
+// demand.
 type heldFiles struct {
 	each [][]byte
 	size int
 }
 
-// add returns the range that a file has in the result of Held.Files.
+// add appends file to the list, and returns its byte range within the concatenation of all files.
 func (f *heldFiles) add(file []byte) (begin, end int) {
 	f.each = append(f.each, file)
 	f.size += len(file)
 	return f.size - len(file), f.size
 }
 
-// KeyColumns describes the keys of a row. A struct that is put together from flat columns has the kind "value".
+// KeyColumns returns one column description per key of a row's dict. A struct that is reassembled from flattened
+// columns has the kind "value".
 func (r *Reader) KeyColumns() []shards.Column {
 	columns := make([]shards.Column, len(r.keys))
 	for i, k := range r.keys {
@@ -50,7 +53,7 @@ func (r *Reader) KeyColumns() []shards.Column {
 	return columns
 }
 
-// Hold reads the rows of a step. The caller releases them.
+// Hold reads the rows of step and keeps them in memory. The caller must call Release on the result.
 func (r *Reader) Hold(ctx context.Context, step batch.Step) (*Held, error) {
 	b, step, err := r.ReadReplaced(ctx, step)
 	if err != nil {
@@ -60,7 +63,8 @@ func (r *Reader) Hold(ctx context.Context, step batch.Step) (*Held, error) {
 	return &Held{reader: r, batch: b, step: step, epoch: r.ImageEpoch(step), fileOf: fileOf}, nil
 }
 
-// HoldBatch takes over a batch that has the Reader's columns, and whose rows are from one file.
+// HoldBatch wraps b in a Held, which takes ownership of it. b must have the Reader's columns, and all its rows must
+// come from file.
 func (r *Reader) HoldBatch(b *batch.Batch, file string) *Held {
 	return &Held{reader: r, batch: b, step: b.Step, epoch: b.Epoch, fileOf: func(int, string) string { return file }}
 }
@@ -68,24 +72,25 @@ func (r *Reader) HoldBatch(b *batch.Batch, file string) *Held {
 // Len returns the number of rows.
 func (h *Held) Len() int { return len(h.step.Samples) }
 
-// Retain adds an owner, who calls Release too.
+// Retain increments the reference count. Each call must be matched by a call to Release.
 func (h *Held) Retain() { h.others.Add(1) }
 
-// Release frees the rows, unless they have another owner.
+// Release decrements the reference count, and frees the rows when it reaches zero.
 func (h *Held) Release() {
 	if h.others.Add(-1) < 0 {
 		h.batch.Release()
 	}
 }
 
-// Files returns the image files that the last Payload has left out, end to end.
+// Files returns the concatenated image files that the last call to Payload omitted.
 func (h *Held) Files() []byte { return slices.Concat(h.files.each...) }
 
-// Payload returns what [Reader.Rows] does. Many transforms never open an image, so it may leave out their files.
+// Payload encodes the rows in the same format as [Reader.Rows]. It may omit image files, because many transforms
+// never open them: see [Held.Files].
 func (h *Held) Payload(ctx context.Context) ([]byte, error) {
 	e := encoder{Reader: h.reader, batch: h.batch, step: h.step, epoch: h.epoch}
 	h.files = heldFiles{}
-	if !e.changes.Any() { // otherwise the values don't stay where they are
+	if !e.changes.Any() { // changed values are in a reused buffer, so they cannot be retained
 		e.held = &h.files
 	}
 	e.fileOf = func(column string) string { return h.fileOf(e.k, column) }
@@ -96,7 +101,7 @@ func (h *Held) Payload(ctx context.Context) ([]byte, error) {
 	return e.finish(h.step.Samples, offsets), nil
 }
 
-// Column returns the values that the payload has for a key, or false if there is no such key.
+// Column returns the values of the named key, as they were sent to Python. found is false if there is no such key.
 func (h *Held) Column(name string, declared *coltype.Type) (c typed.Column, found bool, err error) {
 	r := h.reader
 	i := slices.IndexFunc(r.keys, func(k key) bool { return k.name == name })

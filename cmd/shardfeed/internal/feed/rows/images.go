@@ -15,20 +15,20 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images"
 )
 
-// maxPixels is the size above which an image that isn't resized travels as a file. The pixels of
-// a step of large photos would take gigabytes. Python's image_decoding.py has the same number.
+// maxPixels is the pixel count above which an image that is not resized is sent to Python undecoded. A batch of large
+// decoded images would take gigabytes. Python's image_decoding.py uses the same limit.
 const maxPixels = 1 << 20
 
 func isJPEG(file []byte) bool { return bytes.HasPrefix(file, []byte("\xff\xd8")) }
 
 func isPNG(file []byte) bool { return bytes.HasPrefix(file, []byte("\x89PNG")) }
 
-// has8Bits reports whether a file is a JPEG, or a PNG with up to 8 bits a channel.
+// has8Bits reports whether file is a JPEG, or a PNG with at most 8 bits per channel.
 func has8Bits(file []byte) bool {
 	return isJPEG(file) || isPNG(file) && len(file) > 24 && file[24] <= 8
 }
 
-// setDecoders makes the decoders of the columns.
+// initDecoders creates the per-column image decoders. Each decoder warns at most once about a lossy pixel conversion.
 func (r *Reader) setDecoders() (err error) {
 	r.decoders, err = r.cfg.Images.Decoders(r.cfg.Seed, r.Columns())
 	for name, d := range r.decoders {
@@ -45,7 +45,8 @@ func (r *Reader) setDecoders() (err error) {
 	return err
 }
 
-// imageIn returns the tag and the body of a value, without the name of an image's file.
+// unwrapNamed returns the tag and body of the encoded value v. If v is a value.Named, which attaches a file name to
+// an image, it returns those of the wrapped value.
 func imageIn(v []byte) (value.Tag, []byte) {
 	tag, body, _, _ := value.Next(v) // a malformed value has no tag
 	if tag == value.Named {
@@ -54,7 +55,7 @@ func imageIn(v []byte) (value.Tag, []byte) {
 	return tag, body
 }
 
-// withImages adds the value of a column in a table that has images.
+// writeImageOrValue encodes the column value v, applying the column's image options if v is an image or a mask.
 func (e *encoder) withImages(v []byte, at valuePath) error {
 	e.decoder = e.decoders[at.name]
 	own, named := e.cfg.Images.Columns[at.name]
@@ -74,11 +75,12 @@ func (e *encoder) withImages(v []byte, at valuePath) error {
 	return err
 }
 
-// pillowModes has Pillow's names, which have a letter for each channel.
+// pillowModes maps color modes to their Pillow names. The length of each name equals the number of channels.
 var pillowModes = map[images.Mode]string{"": "RGB", images.RGB: "RGB", images.RGBA: "RGBA", images.Gray: "L"}
 
-// image adds an image: its pixels, or the file if it keeps its mode. Pixels that Pillow can't hold
-// become an array.
+// writeImage encodes an image for Python, either as decoded pixels or as a file to be decoded later. If Pillow cannot
+// represent the requested pixel format, the image is sent as an array. rgb specifies whether the image is converted
+// to RGB by default, instead of keeping its color mode.
 func (e *encoder) image(file []byte, column string, rgb bool) error {
 	if len(file) == 0 {
 		return errors.New("the image data is empty; if this is a Hugging Face dataset that stores only image paths, " +
@@ -111,12 +113,12 @@ func (e *encoder) image(file []byte, column string, rgb bool) error {
 		if err != nil {
 			return err
 		}
-		if size.X*size.Y > maxPixels && mode == "RGB" && has8Bits(file) { // Pillow would clip others without a warning
+		if size.X*size.Y > maxPixels && mode == "RGB" && has8Bits(file) { // Pillow would silently clip higher bit depths
 			return e.file(file, column, true)
 		}
 		d.Width, d.Height = size.X, size.Y
 	}
-	if isUnchanged && images.LacksLibrary(file) { // a transform of write gets Pillow's pixels too
+	if isUnchanged && images.LacksLibrary(file) { // use Pillow, as transforms in shardfeed.write do
 		copy(e.attach("jpeg", len(file)), file)
 		e.text(e.where(column))
 		e.endObject()
@@ -138,8 +140,9 @@ func (e *encoder) image(file []byte, column string, rgb bool) error {
 	return e.rejected(file, column, mode, err)
 }
 
-// rejected adds a file that Go has failed to decode. Python raises that error, unless the program has set
-// Pillow's LOAD_TRUNCATED_IMAGES. If Pillow can't replace Go, rejected returns the error.
+// writeRejectedImage encodes an image file that Go failed to decode, together with decodeErr. Python raises the error
+// unless Pillow's LOAD_TRUNCATED_IMAGES is set, in which case it tries Pillow. If falling back to Pillow is not
+// possible, writeRejectedImage returns decodeErr.
 func (e *encoder) rejected(file []byte, column, mode string, why error) error {
 	wouldClip := isPNG(file) && !has8Bits(file)
 	if wouldClip || len(e.decoder.Augment) > 0 || errors.Is(why, fault.ErrNoLibrary) {
@@ -154,10 +157,10 @@ func (e *encoder) rejected(file []byte, column, mode string, why error) error {
 	return nil
 }
 
-// original adds a file that Python opens if the image is used, and returns true. It adds nothing, and
-// returns false, if Pillow wouldn't give the image that Go does.
+// tryWriteOriginal encodes an image as its original file, which Python decodes only if the image is used. It writes
+// nothing and returns false if Pillow would not decode the file the same way as Go.
 func (e *encoder) original(file []byte, column string, rgb bool) bool {
-	var size image.Point // stays zero if image would have left the file to Pillow
+	var size image.Point // stays zero if writeImage would have left decoding to Pillow
 	if rgb {
 		var err error
 		if size, err = e.decoder.Size(file); err != nil || isPNG(file) && !has8Bits(file) { // Pillow would clip it
@@ -181,15 +184,16 @@ func (e *encoder) original(file []byte, column string, rgb bool) bool {
 	if e.Keep == KeepAll {
 		e.ints(size.X, size.Y)
 	}
-	e.bool(e.cfg.SkipBad > 0) // damaged files must then be found, to leave them out
+	e.bool(e.cfg.SkipBad > 0) // Python must then detect corrupt files, so that they are skipped
 	e.endObject()
 	return true
 }
 
 func (e *encoder) addDecoding(began time.Time) { e.decoding.Add(int64(time.Since(began))) }
 
-// attach begins an object whose first argument is the range of a new attachment of n bytes. It returns those
-// bytes for the caller to fill.
+// beginAttachment reserves n bytes outside the pickle for binary data, and returns them for the caller to fill. It
+// also begins an object of the given kind, with that byte range as its first argument. The caller must call
+// endObject.
 func (e *encoder) attach(kind string, n int) []byte {
 	begin := len(e.payload)
 	e.payload = slices.Grow(e.payload, n)[:begin+n]
@@ -198,7 +202,8 @@ func (e *encoder) attach(kind string, n int) []byte {
 	return e.payload[begin:]
 }
 
-// file adds an image that Pillow decodes, crops and flips.
+// writeImageFile encodes an image as a file, with the parameters that Python needs to decode, crop and flip it using
+// Pillow.
 func (e *encoder) file(file []byte, column string, rgb bool) error {
 	if err := e.beginFile("file", file, column, rgb); err != nil {
 		return err
@@ -207,7 +212,8 @@ func (e *encoder) file(file []byte, column string, rgb bool) error {
 	return nil
 }
 
-// beginFile begins an object with the arguments of Python's image_from_file.
+// beginImageFile begins an object of the given kind, and writes the arguments of Python's image_from_file: the file,
+// and its crop, flip and resize parameters. The caller must call endObject.
 func (e *encoder) beginFile(kind string, file []byte, column string, rgb bool) (err error) {
 	d, frame := e.decoder, e.decoder.Frame
 	if d.Height > 0 && frame.X == 0 {
@@ -231,9 +237,10 @@ func (e *encoder) beginFile(kind string, file []byte, column string, rgb bool) (
 	return nil
 }
 
-// frame returns the image size to use for computing a file's crop, if the file shares no random crop with others.
-// That is normally the file's own size. It is the size of the row's photo if both have the same aspect ratio, so
-// that a mask of another resolution stays aligned. It is also the photo's if only Pillow can read the file.
+// cropReferenceSize returns the image size from which to compute the crop of file, when no crop is shared with other
+// images. This is normally the size of the image itself. The size of the row's main image is used instead if the
+// aspect ratios match, so that a mask with a different resolution stays aligned, or if Go cannot read the file's
+// size.
 func (e *encoder) frame(file []byte) (image.Point, error) {
 	own, err := e.decoder.Size(file)
 	photo := e.photo()
@@ -244,8 +251,8 @@ func (e *encoder) frame(file []byte) (image.Point, error) {
 	return own, err
 }
 
-// photo returns the size of the first JPEG image in the row's columns, or else of the largest
-// image. It is zero if there is none.
+// mainImageSize returns the dimensions of the first JPEG image in the current row, or of the largest image if there
+// is no JPEG. It returns zero if the row has no images.
 func (e *encoder) photo() (largest image.Point) {
 	for _, c := range e.columns {
 		tag, file := imageIn(c.Row(e.k).Data)

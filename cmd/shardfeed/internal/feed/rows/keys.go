@@ -9,14 +9,16 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// key is a key of a row: one column, or a struct whose fields are stored as columns.
+// rowKey maps a key of a row's Python dict to the columns that store its value: either a single column, or one column
+// per field of a flattened struct.
 type key struct {
 	name    string
 	columns []int
-	paths   [][]string // of the fields below the key, or nil for one column
+	paths   [][]string // each column's field path within the struct; nil if the value is not a flattened struct
 }
 
-// keysOf returns the keys of a row. paths are those of shards.Table.
+// groupColumnsByKey returns the keys of a row's dict, grouping the columns of each flattened struct under one key.
+// paths maps column names to field paths, as returned by shards.Table.Paths.
 func keysOf(columns []shards.Column, paths map[string][]string) (keys []key) {
 	taken, structs := map[string]bool{}, map[string]int{}
 	for _, c := range columns {
@@ -37,8 +39,9 @@ func keysOf(columns []shards.Column, paths map[string][]string) (keys []key) {
 	return keys
 }
 
-// key adds a key and its value in the current row. A struct is sent as a list of its fields, which
-// _feed/rows.py nests. Columns that the row's file lacks are left out, since Python code would take None for a value.
+// writeEntry encodes the dict entry for key k in the current row. A struct is sent as a flat list of fields, which
+// _feed/rows.py reassembles. Columns that are absent from the row's file are omitted, because Python code would
+// mistake None for a stored value.
 func (e *encoder) key(k key) error {
 	if !slices.ContainsFunc(k.columns, e.has) {
 		return nil
@@ -70,11 +73,12 @@ func (e *encoder) key(k key) error {
 	return nil
 }
 
-// has reports whether the file of the current row has column i.
+// hasColumn reports whether column i is present in the file that the current row came from.
 func (e *encoder) has(i int) bool { return !value.IsAbsent(e.columns[i].Row(e.k).Data) }
 
-// listType returns the type of a list of numbers in the current row, if e.Keep asks for it and Python
-// has none like it. Otherwise it returns 0.
+// listElementType returns the element type of the numeric list stored under k in the current row. It returns 0 if the
+// value is not a numeric list, if e.Keep does not require preserving the type, or if Python's built-in types already
+// imply it.
 func (e *encoder) listType(k key) batch.Type {
 	if e.Keep == "" || e.Keep == KeepSource || e.Keep == KeepFiles {
 		return 0
@@ -104,7 +108,8 @@ func (e *encoder) listType(k key) batch.Type {
 	return 0
 }
 
-// changesAt returns the changes for the flat column of a field. Lists of structs keep their length.
+// changesForField returns the null filling and truncation settings for the flattened struct field at path. Fields
+// inside a list of structs are never truncated.
 func (r *Reader) changesAt(path []string) value.Changes {
 	changes := r.changes
 	if slices.Contains(path, "") {

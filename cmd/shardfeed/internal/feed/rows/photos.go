@@ -11,8 +11,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images"
 )
 
-// A decodeSpec has all that DecodePhoto needs to make the pixels that the row would have had. It is attached as a
-// line of JSON before the file. Python doesn't read either, and sends both back to get the pixels.
+// A decodeSpec holds the parameters needed to decode a JPEG file later, with the same result as decoding it
+// immediately. It is prepended to the file as a line of JSON. Python treats both as opaque, and sends them back when
+// it needs the pixels.
 type decodeSpec struct {
 	Images        pipeline.Images
 	Seed          uint64
@@ -20,33 +21,36 @@ type decodeSpec struct {
 	Frame, Size   image.Point
 }
 
-// firstPixel is a cheap check of a JPEG file. Even for one pixel, the decoders read the file's whole
-// entropy-coded data, so they find any damage.
+// onePixelDecoder validates a JPEG file cheaply by decoding only its first pixel. The decoders still read all
+// entropy-coded data, so they detect any corruption.
 var firstPixel = images.Decoder{
 	Height: 1, Width: 1,
 	Crop: func(_, _ int, _, _ image.Point) image.Rectangle { return image.Rect(0, 0, 1, 1) },
 }
 
-// A deferral says which JPEG files stay undecoded. Its value is the kind of their object in a row.
+// A deferMode selects the JPEG files whose decoding is postponed until Python needs the pixels. Its string value
+// identifies these images in the encoded row.
 type deferral string
 
 const (
 	noPhotos deferral = ""
-	// intactPhotos are checked now, so DecodePhoto will succeed. A stream needs that, because a bad row changes its order.
+	// deferValidated defers only files that pass validation, so that DecodeDeferredJPEG will succeed. Streams require
+	// this, because a bad row changes their order.
 	intactPhotos deferral = "photo"
-	// uncheckedPhotos are all JPEG files with at least minUnchecked bytes of pixels.
+	// deferUnchecked defers, without validation, every JPEG file that decodes to at least minDeferredBytes.
 	uncheckedPhotos deferral = "unchecked"
 )
 
-// minUnchecked is the size of the pixels, in bytes, below which decoding at once is cheaper than deferring.
+// minDeferredBytes is the decoded image size below which decoding immediately is cheaper than deferring.
 const minUnchecked = 1 << 15
 
-// mayDefer reports whether e.defers covers a JPEG file.
+// canDefer reports whether e.deferMode allows decoding of the given JPEG file to be postponed. mode is the Pillow
+// color mode of the output.
 func (e *encoder) mayDefer(d images.Decoder, file []byte, mode string) bool {
 	if e.defers == uncheckedPhotos {
 		return len(mode)*d.Width*d.Height >= minUnchecked
 	}
-	const progressive = "\xff\xc2" // such a file takes as long to check as to decode
+	const progressive = "\xff\xc2" // a progressive JPEG takes as long to validate as to decode
 	if e.defers == noPhotos || !images.FastBaseline() || bytes.Contains(file, []byte(progressive)) {
 		return false
 	}
@@ -60,8 +64,8 @@ func (e *encoder) mayDefer(d images.Decoder, file []byte, mode string) bool {
 	return firstPixel.Decode(make([]byte, 3), file, 0, 0) == nil
 }
 
-// deferPhoto adds a decodeSpec and the file instead of the pixels that d would make. It returns false, and adds
-// nothing, if the file must be decoded now.
+// tryDeferJPEG encodes an image as its JPEG file plus the parameters of d, so that it can be decoded later. It writes
+// nothing and returns false if the image must be decoded now.
 func (e *encoder) deferPhoto(d images.Decoder, file []byte, mode string) bool {
 	if !isJPEG(file) || len(d.Augment) > 0 || !e.mayDefer(d, file, mode) {
 		return false
@@ -71,7 +75,7 @@ func (e *encoder) deferPhoto(d images.Decoder, file []byte, mode string) bool {
 		options = e.cfg.Images
 	}
 	options.Columns = nil
-	options.Type = batch.Uint8 // JSON has no name for the default
+	options.Type = batch.Uint8 // the zero Type has no JSON representation
 	line, err := json.Marshal(decodeSpec{options, e.cfg.Seed, e.epoch, e.sample(), d.Frame, image.Pt(d.Width, d.Height)})
 	if err != nil {
 		return false
@@ -86,7 +90,8 @@ func (e *encoder) deferPhoto(d images.Decoder, file []byte, mode string) bool {
 	return true
 }
 
-// DecodePhoto writes the pixels of a photo that Encode or RowsWithPhotos has deferred into dst.
+// DecodeDeferredJPEG decodes an image that Encode or RowsWithDeferredJPEGs left undecoded, and writes the pixels to
+// dst. data contains the decoding parameters, followed by the JPEG file.
 func DecodePhoto(dst, photo []byte) error {
 	line, file, _ := bytes.Cut(photo, []byte("\n"))
 	var t decodeSpec

@@ -9,7 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/value"
 )
 
-// pickle is data in Python's pickle format. None of these opcodes imports or calls anything.
+// pickle is a buffer for building data in Python's pickle format. It never uses opcodes that import modules or call
+// functions.
 type pickle []byte
 
 const (
@@ -26,13 +27,13 @@ const (
 	opFloat  = 'G'
 	opText   = 'X'
 	opBytes  = 'B'
-	opFrame  = 0x95 // says how many bytes to read at once
+	opFrame  = 0x95 // followed by the number of bytes that the unpickler can read at once
 	opStop   = '.'
 )
 
 func (p *pickle) op(codes ...byte) { *p = append(*p, codes...) }
 
-// sized adds text or bytes.
+// writeSized writes the opcode op, which is opText or opBytes, followed by the length of data and data itself.
 func (p *pickle) sized(op byte, data []byte) {
 	*p = append(binary.LittleEndian.AppendUint32(append(*p, op), uint32(len(data))), data...)
 }
@@ -55,7 +56,7 @@ func (p *pickle) int(n int64) {
 	}
 }
 
-// ints adds a tuple of integers.
+// writeIntTuple writes values as a Python tuple of integers.
 func (p *pickle) ints(all ...int) {
 	p.op(opMark)
 	for _, n := range all {
@@ -68,7 +69,8 @@ func (p *pickle) float(f float64) {
 	*p = binary.BigEndian.AppendUint64(append(*p, opFloat), math.Float64bits(f))
 }
 
-// object begins an object that _feed/rows.py makes. Add its arguments, and call endObject.
+// beginObject starts a value that pickle cannot represent directly, such as an image. Python's persistent_load (in
+// _feed/rows.py) constructs it from kind and a list of arguments. Write the arguments next, and then call endObject.
 func (p *pickle) object(kind string) {
 	p.op(opMark)
 	p.text(kind)
@@ -76,7 +78,7 @@ func (p *pickle) object(kind string) {
 
 func (p *pickle) endObject() { p.op(opTuple, opObject) }
 
-// number adds the first number of data.
+// writeNumber reads one value of type t from the start of data, and writes it as a Python bool, int or float.
 func (p *pickle) number(t batch.Type, data []byte) {
 	switch order := binary.NativeEndian; t {
 	case value.Bool:
@@ -95,7 +97,7 @@ func (p *pickle) number(t batch.Type, data []byte) {
 		p.int(int64(order.Uint16(data)))
 	case batch.Uint32:
 		p.int(int64(order.Uint32(data)))
-	case batch.Uint64: // a ninth byte has the sign
+	case batch.Uint64: // an extra zero byte keeps the value positive
 		*p = append(binary.LittleEndian.AppendUint64(append(*p, opLong, 9), order.Uint64(data)), 0)
 	case batch.Float16:
 		p.float(float64(float16.Float32(order.Uint16(data))))

@@ -1,47 +1,51 @@
-// Package rows encodes single rows for the user's Python code, which expects a dict for each row and not a batch of
-// columns. python/shardfeed/_feed/rows.py decodes them. A [Reader] serves a Dataset, the workers of a Loader, the
-// transform of a Stream, and shardfeed.write.
+// Package rows encodes individual rows for user-defined Python code, which expects one dict per row rather than a
+// batch of columns. python/shardfeed/_feed/rows.py decodes them. A [Reader] serves Datasets, Loader workers, Stream
+// transforms and shardfeed.write.
 //
 // # Pickles
 //
-// Each row is a Python pickle, because Python's unpickler is written in C, and builds dicts, lists and strings
-// fast. These pickles can't import or call anything (pickle.go). A value that pickle has no opcode for, such as a
-// date, a tensor or an image, is an object: a tuple of a kind and some arguments. The unpickler passes that to
-// persistent_load in rows.py, which makes the value. If a row has a bad value, its whole pickle is an object of
-// the kind "error". Python raises that when it unpickles the row, so the other rows stay usable.
+// Each row is encoded as a pickle, because Python's unpickler is written in C and builds dicts, lists and strings
+// quickly. These pickles cannot import or call anything (pickle.go). A value that has no pickle opcode, such as a
+// date, a tensor or an image, is encoded as an "object": a tuple that contains a kind followed by arguments. The
+// unpickler passes the tuple to persistent_load in rows.py, which constructs the value. If a row contains a bad
+// value, its whole pickle is an object of the kind "error". Python raises the error when it unpickles that row, so
+// the other rows remain usable.
 //
 // # The payload
 //
-// The rows of one call form a payload. For n rows, it has:
+// A payload is the encoding of all rows returned by one call. For n rows, it contains:
 //
-//	attachments   the bytes of images; their objects name them by start and end offset
-//	pickles       one for each row
-//	samples       n numbers: the samples of the step, or the replacements of lost ones
-//	offsets       n+1 numbers: the start of each pickle, and the end of the last
+//	attachments   image data, which objects refer to by start and end offset
+//	pickles       one per row
+//	samples       n integers: the step's sample indices, with lost samples replaced
+//	offsets       n+1 integers: the start of each pickle, and the end of the last
 //	n
 //
-// Numbers are int64 in the machine's byte order, and offsets count from the start of the payload. Python reads it
-// from the end. For example, take samples 7 and 3, each with an image of 32×32 RGB pixels, and a pickle of 100
-// bytes. The pixels fill bytes 0 to 6,144, and the first pickle has the object ("pixels", (0, 3072), "RGB",
-// (32, 32)). After the pickles come the numbers 7, 3, then 6144, 6244, 6344, and then 2.
+// Integers are int64 in native byte order, and offsets are relative to the start of the payload. Python parses the
+// payload from the end. For example, suppose that samples 7 and 3 each have a 32×32 RGB image and a 100-byte pickle.
+// The pixels occupy the first 6,144 bytes, and the first pickle contains the object ("pixels", (0, 3072), "RGB", (32,
+// 32)). The pickles are followed by 7, 3, then 6144, 6244, 6344, and then 2.
 //
-// If the data has streams, the payload of a step begins with a byte for each row. It is 1 if the pickle was made
-// by a stream's transform, and not by this package. Such a pickle may have any Python object.
+// If the dataset contains streams, the payload of a step starts with one flag byte per row. The flag is 1 if the
+// pickle was produced by a stream's transform instead of this package, in which case it may contain any Python
+// object.
 //
 // # Images
 //
-// The kind of an image's object says who decodes it (images.go):
+// The kind of an image object determines where the image is decoded (images.go):
 //
-//	pixels     Go has decoded it, and Python wraps the pixels in a PIL image
-//	array      the same, for a mask, or for a layout or type that Pillow can't hold
-//	file       Pillow decodes it, because it keeps its own mode or is very large
-//	rejected   Go has failed to decode it, and Pillow tries if LOAD_TRUNCATED_IMAGES is set
+//	pixels     decoded by Go; Python wraps the pixels in a PIL image
+//	array      decoded by Go; for masks, and for layouts or types that Pillow cannot represent
+//	file       decoded by Pillow, because the image keeps its color mode or is very large
+//	jpeg       decoded by Pillow, because a library that Go needs is not installed
+//	rejected   Go failed to decode it; Pillow tries if LOAD_TRUNCATED_IMAGES is set
 //	original   the stored file, which shardfeed.write can copy without decoding it
-//	released   the same, with the size of a small photo, for KeepAll
-//	remembered the stored file around the object of the decoded image, for KeepFiles
+//	held       like original, but the file stays in Go until Python requests it (held.go)
+//	released   like original, plus the dimensions of a small RGB image; for KeepAll
+//	remembered the stored file together with the object of the decoded image; for KeepFiles
 //	undecoded  a file for a native transform, which Python passes to feed.ServeImages (undecoded.go)
-//	photo      a JPEG file that Go has checked, and decodes later, when Python asks (photos.go)
-//	unchecked  the same, without the check
+//	photo      a JPEG file that Go has validated, and decodes later on request (photos.go)
+//	unchecked  like photo, but not validated
 package rows
 
 import (
@@ -63,23 +67,24 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images"
 )
 
-// Keep says what rows keep of the way their values were stored, so that Python can give batches or written
-// shards the same types. "" means nothing.
+// Keep selects which storage details, such as numeric types and original image files, are preserved in the rows sent
+// to Python. Python uses them to give batches and written shards the same types as the source. The empty string
+// preserves none.
 type Keep string
 
 const (
-	// KeepFloats gives fixed-size lists of narrow floats their type, which Python's floats don't have.
+	// KeepFloats preserves the element type of fixed-size float16 and float32 lists, which Python floats would lose.
 	KeepFloats Keep = "floats"
-	// KeepAll does so for all lists of numbers. It also gives an image its file, unless the options change it.
-	// It is for writes that a release has left unfinished.
+	// KeepAll preserves the element type of all numeric lists, and the original file of each image that the options
+	// leave unchanged. It is used to resume writes started by old releases.
 	KeepAll Keep = "all"
-	// KeepSource gives an image its file in the same way. The process holds the rows themselves: see [Held].
+	// KeepSource preserves image files like KeepAll. The rows themselves stay in the reader process: see [Held].
 	KeepSource Keep = "source"
-	// KeepFiles adds its file to a decoded image, in case the program writes the row.
+	// KeepFiles sends the original file along with each decoded image, in case the program writes the row.
 	KeepFiles Keep = "files"
 )
 
-// Reader reads rows. Several goroutines may use it at once.
+// Reader reads rows from a pipeline and encodes them for Python. It is safe for concurrent use.
 type Reader struct {
 	*pipeline.Pipeline
 	Keep Keep
@@ -87,15 +92,15 @@ type Reader struct {
 	cfg      pipeline.Config
 	changes  value.Changes
 	keys     []key
-	decoders map[string]images.Decoder // by column
-	decoding atomic.Int64              // nanoseconds
+	decoders map[string]images.Decoder // keyed by column name
+	decoding atomic.Int64              // total time spent decoding images
 }
 
-// Open opens a data set for its rows. It allows nulls, and ignores Pad and Alloc.
+// Open opens a dataset for reading individual rows. It allows nulls, and ignores cfg.Pad and cfg.Alloc.
 func Open(ctx context.Context, data pipeline.Dataset, cfg pipeline.Config) (*Reader, error) {
 	cfg.Options = Options(cfg.Options)
-	cfg.KeepDownloads = cfg.Sampler != nil // as for a Dataset, which a Loader may read in batches
-	p, err := data.Open(ctx, cfg)          // doesn't decode images: Rows does, since it also finds them in nested values
+	cfg.KeepDownloads = cfg.Sampler != nil // true for a Python Dataset, which a Loader may later read in batches
+	p, err := data.Open(ctx, cfg)          // leaves image decoding to Rows, which also handles nested images
 	if err != nil {
 		return nil, err
 	}
@@ -106,7 +111,8 @@ func Open(ctx context.Context, data pipeline.Dataset, cfg pipeline.Config) (*Rea
 	return r, nil
 }
 
-// Options returns the options with which a table has whole rows.
+// Options returns opts adjusted for reading individual rows: nested values are not flattened, nulls are allowed, and
+// nothing is padded.
 func Options(opts shards.Options) shards.Options {
 	opts.Whole = true
 	opts.Nulls = true
@@ -129,7 +135,7 @@ func (r *Reader) Prepare() error {
 	return cmp.Or(r.setDecoders(), r.check())
 }
 
-// check refuses options that can't have an effect.
+// validateFill returns an error if a numeric fill value is configured for a string or binary column.
 func (r *Reader) check() error {
 	for _, c := range r.Columns() {
 		if _, ok := r.cfg.Fill[c.Name]; ok && (c.Kind == "string" || c.Kind == "binary") {
@@ -139,7 +145,7 @@ func (r *Reader) check() error {
 	return nil
 }
 
-// Names returns the keys of a row.
+// Names returns the keys of the dict that represents a row.
 func (r *Reader) Names() (names []string) {
 	for _, k := range r.keys {
 		names = append(names, k.name)
@@ -147,7 +153,7 @@ func (r *Reader) Names() (names []string) {
 	return names
 }
 
-// Stats returns the statistics of the pipeline, with the time that Rows has decoded images.
+// Stats returns the pipeline's statistics, including the time that the Reader has spent decoding images.
 func (r *Reader) Stats() pipeline.Stats {
 	s := r.Pipeline.Stats()
 	s.Decode += time.Duration(r.decoding.Load())
@@ -155,15 +161,16 @@ func (r *Reader) Stats() pipeline.Stats {
 	return s
 }
 
-// Rows returns the payload with the rows of a step. A row with a bad value, such as a damaged
-// image, is no error here: it raises one in Python.
+// Rows reads the rows of step and encodes them as a payload. A bad value, such as a corrupt image, does not make Rows
+// fail; Python raises an exception when it decodes that row.
 //
-// The images of the columns in files come undecoded if possible, for a native transform.
+// Images in undecodedColumns are sent as files where possible, for a native transform to decode.
 func (r *Reader) Rows(ctx context.Context, step batch.Step, files ...string) ([]byte, error) {
 	return r.payload(ctx, step, files, noPhotos)
 }
 
-// RowsWithPhotos is like Rows, but JPEG files may stay undecoded and unchecked: see DecodePhoto.
+// RowsWithDeferredJPEGs is like Rows, but may send JPEG files without decoding or validating them. Use
+// DecodeDeferredJPEG to decode them later.
 func (r *Reader) RowsWithPhotos(ctx context.Context, step batch.Step) ([]byte, error) {
 	return r.payload(ctx, step, nil, uncheckedPhotos)
 }
@@ -183,7 +190,8 @@ func (r *Reader) payload(ctx context.Context, step batch.Step, files []string, d
 	return e.finish(e.step.Samples, offsets), nil
 }
 
-// read adds the rows of a step, and returns the offsets of their pickles.
+// readAndEncode reads the rows of step and pickles them. It returns the start offset of each row in e.pickle,
+// followed by the end offset of the last row.
 func (e *encoder) read(ctx context.Context, step batch.Step) (offsets []int, err error) {
 	if e.batch, e.step, err = e.ReadReplaced(ctx, step); err != nil {
 		return nil, err
@@ -194,7 +202,8 @@ func (e *encoder) read(ctx context.Context, step batch.Step) (offsets []int, err
 	return e.rows(ctx)
 }
 
-// rows adds the rows of e.batch, and returns the offsets of their pickles.
+// writeRows pickles the rows of e.batch. It returns the start offset of each row in e.pickle, followed by the end
+// offset of the last row.
 func (e *encoder) rows(ctx context.Context) ([]int, error) {
 	for i := range e.Columns() {
 		e.columns = append(e.columns, e.batch.Layout.At(e.batch.Slab, i))
@@ -207,18 +216,19 @@ func (e *encoder) rows(ctx context.Context) ([]int, error) {
 		}
 		e.row()
 		offsets = append(offsets, len(e.pickle))
-		if e.k == 0 { // the others are probably like it
+		if e.k == 0 { // the remaining rows are probably of similar size
 			e.reserve(n)
 		}
 	}
 	return offsets, nil
 }
 
-// reserve makes room for n rows, after the first has been added.
+// reserve preallocates the output buffers for n rows. It must be called right after encoding the first row, which it
+// uses to estimate the size.
 func (e *encoder) reserve(n int) {
-	const most, numbers = 64 << 20, 24 // numbers is the bytes that finish adds for a row, or more
+	const most, numbers = 64 << 20, 24 // trailerBytes is an upper bound on the bytes that finish appends per row
 	size := n * len(e.pickle)
-	if len(e.decoders) == 0 { // rows differ, and their pickles are hardly larger than their values
+	if len(e.decoders) == 0 { // row sizes vary, but a pickle is barely larger than the values it encodes
 		size = len(e.batch.Slab) + n*len(e.keys)*32
 	}
 	e.pickle = slices.Grow(e.pickle, min(most, size+n*numbers))
@@ -227,7 +237,8 @@ func (e *encoder) reserve(n int) {
 	}
 }
 
-// finish returns the payload. offsets are those of the pickles in e.pickle.
+// finish assembles the payload for Python from the image data, the pickled rows, and a trailer with the sample
+// indices and row offsets. offsets gives the row boundaries in e.pickle.
 func (e *encoder) finish(samples, offsets []int) []byte {
 	payload := []byte(e.pickle)
 	if len(e.payload) > 0 {
@@ -242,33 +253,34 @@ func (e *encoder) finish(samples, offsets []int) []byte {
 	return binary.NativeEndian.AppendUint64(payload, uint64(len(samples)))
 }
 
-// encoder makes the payload of one step.
+// encoder serializes one batch of rows for Python. Each row becomes a pickle, and image data is stored separately in
+// attachments.
 type encoder struct {
 	*Reader
 	pickle
-	payload []byte // the attachments so far
+	payload []byte // image data that the pickles refer to by byte range
 	step    batch.Step
 	epoch   int                        // seeds the crops and flips
-	fileOf  func(column string) string // names the file of the current row
-	files   []string                   // see Rows
+	fileOf  func(column string) string // returns the name of the current row's file
+	files   []string                   // columns whose images are sent as files
 	defers  deferral
-	held    *heldFiles // takes the files of KeepSource in place of the payload, unless it is nil
+	held    *heldFiles // if not nil, collects original image files instead of sending them
 	batch   *batch.Batch
-	columns []batch.Column  // of values
-	decoder images.Decoder  // of the current column
-	frames  pipeline.Frames // of the current row
-	k       int             // the current row of the batch
-	changed value.Buffer    // the current value, after Reader.changes
+	columns []batch.Column  // the columns of batch
+	decoder images.Decoder  // image decoder for the current column
+	frames  pipeline.Frames // aligns random crops across the current row's images
+	k       int             // index of the current row in batch
+	changed value.Buffer    // scratch buffer for applying Reader.changes to a value
 }
 
 func (e *encoder) sample() int { return e.step.Samples[e.k] }
 
-// where names the file of the current row, and a column.
+// describeLocation formats the current row's file name and the given column name for use in error messages.
 func (e *encoder) where(column string) string {
 	return fmt.Sprintf("%s: column %q", strings.ToValidUTF8(e.fileOf(column), "?"), column)
 }
 
-// row adds the pickle of the current row, or of its error.
+// writeRow pickles the current row. If the row cannot be encoded, it pickles an error for Python to raise instead.
 func (e *encoder) row() {
 	e.op(opFrame, 0, 0, 0, 0, 0, 0, 0, 0)
 	begin, attached := len(e.pickle), len(e.payload)
@@ -284,7 +296,7 @@ func (e *encoder) row() {
 }
 
 func (e *encoder) dict() error {
-	if e.batch.Samples[e.k] != e.sample() { // Options.SkipBad has replaced it, and Options.Skipped says why
+	if e.batch.Samples[e.k] != e.sample() { // the sample was bad and has been replaced; Options.Skipped reports why
 		return fmt.Errorf("dataset row %d cannot be read and was skipped", e.sample())
 	}
 	e.frames = e.Frames(e.batch, e.k)

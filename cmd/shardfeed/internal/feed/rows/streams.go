@@ -6,9 +6,9 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// Encode returns the payload with the rows of a batch that has the Reader's columns, such as those that a stream
-// gives its transform. If defers is set, intact JPEG files may stay undecoded: see DecodePhoto. fileOf names
-// the file of a row.
+// Encode encodes an existing batch, such as the input of a stream's transform, as a payload. The batch must have the
+// Reader's columns. If deferJPEGs is true, valid JPEG files may be left undecoded: see DecodeDeferredJPEG. fileOf
+// returns the name of the file that a row came from.
 func (r *Reader) Encode(ctx context.Context, rows *batch.Batch, defers bool, fileOf func(row int) string) ([]byte, error) {
 	e := encoder{Reader: r, batch: rows, step: rows.Step, epoch: rows.Epoch}
 	if defers {
@@ -22,8 +22,8 @@ func (r *Reader) Encode(ctx context.Context, rows *batch.Batch, defers bool, fil
 	return e.finish(rows.Samples, offsets), nil
 }
 
-// withStreams is Rows for data with streams. Rows that a transform has made are pickles already. It encodes
-// the other rows, and puts both kinds in the step's order.
+// readStreamRows implements Rows for datasets that contain streams. Rows produced by a Python transform are already
+// pickled, so it encodes only the remaining rows, and merges both kinds in the order of step.Samples.
 func (r *Reader) withStreams(ctx context.Context, step batch.Step, files []string) ([]byte, error) {
 	pickles, err := r.ForeignRows(ctx, step.Samples)
 	if err != nil {

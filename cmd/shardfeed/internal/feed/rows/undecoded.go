@@ -7,9 +7,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images"
 )
 
-// undecoded adds an image as a file that Python passes on to an images.Recipe, which must turn it
-// upright. The file decodes to the pixels that encoder.image would add. If there is no such file, or the
-// pixels aren't RGB, undecoded calls encoder.image.
+// writeUndecodedImage encodes an image as a file, which Python later passes to a Go image transform (images.Recipe).
+// The transform must apply the EXIF orientation, and then sees the same pixels that writeImage would produce. If that
+// cannot be guaranteed, or the output is not RGB, it falls back to writeImage.
 func (e *encoder) undecoded(file []byte, column string, rgb bool) error {
 	d := e.decoder
 	rgb = rgb || d.Mode == images.RGB
@@ -30,7 +30,7 @@ func (e *encoder) undecoded(file []byte, column string, rgb bool) error {
 		return e.image(file, column, rgb)
 	}
 
-	// The options crop or flip the image first. A PPM file is these pixels after a short header.
+	// The options crop or flip the image, so decode it now and send it as a PPM file: a short header plus raw pixels.
 	defer e.addDecoding(time.Now())
 	d.Frame = e.frames.Of(d.Column, file)
 	if d.Height == 0 {
@@ -49,9 +49,10 @@ func (e *encoder) undecoded(file []byte, column string, rgb bool) error {
 	return e.image(file, column, rgb) // Pillow may accept the file
 }
 
-// suitsRecipe returns false for PNG files that an images.Recipe would refuse, such as masks. Python would
-// have to read their rows again. rgb says whether the row has the image as RGB in any case.
-// It also returns false for JPEG files that encoder.image leaves to Pillow for lack of a library.
+// isSupportedByRecipe reports whether file can be sent undecoded to a Go image transform (images.Recipe). It returns
+// false for PNG files that the transform would reject, such as masks, because Python would then have to read the row
+// again. It also returns false for JPEG files that need a missing library. rgb specifies whether the image is
+// converted to RGB regardless of its color type.
 func suitsRecipe(file []byte, rgb bool) bool {
 	const colorType, trueColor = 25, 2
 	if !isPNG(file) {

@@ -8,20 +8,20 @@ import (
 	"github.com/shardfeed/shardfeed/internal/value"
 )
 
-// valuePath locates a nested value within a row.
+// valuePath records the column and the nesting depth of the value being encoded.
 type valuePath struct {
-	name  string // of the column
+	name  string
 	depth int
 }
 
-// objects has the kind of object for each value that pickle has no opcode for.
+// objectKinds maps each value type that has no pickle opcode to the name under which Python reconstructs it.
 var objects = map[value.Tag]string{
 	value.Tensor: "tensor", value.Decimal: "decimal", value.Integer: "integer",
 	value.Timestamp: "timestamp", value.Date: "date", value.Time: "time", value.Duration: "duration",
 }
 
-// value adds the first value in values to the pickle, and returns the rest. They are in the encoding of
-// package value.
+// writeValue pickles the first value in values, and returns the remaining bytes. values must use the binary encoding
+// of package value.
 func (e *encoder) value(values []byte, at valuePath) (rest []byte, err error) {
 	tag, body, rest, err := value.Next(values)
 	at.depth++
@@ -87,7 +87,7 @@ func (e *encoder) items(values []byte, at valuePath) (err error) {
 	return err
 }
 
-// fields adds a struct.
+// writeStruct pickles a struct as a Python dict. values contains alternating field names and field values.
 func (e *encoder) fields(values []byte, at valuePath) error {
 	e.op(opMark)
 	for len(values) > 0 {
@@ -104,7 +104,7 @@ func (e *encoder) fields(values []byte, at valuePath) error {
 	return nil
 }
 
-// numbers adds the body of a Number or Numbers.
+// writeNumbers pickles each number in body, which consists of a batch.Type byte followed by the packed values.
 func (e *encoder) numbers(body []byte) error {
 	if len(body) == 0 || batch.Type(body[0]) > batch.Float64 {
 		return value.ErrMalformed
