@@ -59,7 +59,8 @@ func (l *batchNorm) forward(n *network, x matrix) matrix {
 	l.x = x
 	y := n.matrix(&l.y, x.rows, x.cols)
 	n.memory(&l.stats, 8*lists*l.Channels)
-	if l.normalized = n.Train && !l.Frozen; l.normalized {
+	l.normalized = n.Train && !l.Frozen
+	if l.normalized {
 		l.moments(n)
 		if l.count == 1 {
 			n.fail(errors.New("expected more than 1 value per channel when training, " +

@@ -362,8 +362,9 @@ func (g *Group) Tell(err error) bool {
 func (g *Group) Leave() error {
 	var errs []error
 	if pending, _ := g.calls.Close(); pending > 0 {
-		if err := fmt.Errorf("%s: rank %d closed the process group while collective operations were still pending (%d unfinished)",
-			g.name, g.rank, pending); g.Tell(err) {
+		err := fmt.Errorf("%s: rank %d closed the process group while collective operations were still pending (%d unfinished)",
+			g.name, g.rank, pending)
+		if g.Tell(err) {
 			errs = append(errs, err)
 		}
 	}
@@ -406,7 +407,8 @@ func (g *Group) Close() error {
 		cancel()
 	}
 	if g.store != nil {
-		if err := g.store.Close(); g.Intact() {
+		err := g.store.Close()
+		if g.Intact() {
 			return err
 		}
 	}

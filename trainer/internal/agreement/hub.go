@@ -124,7 +124,8 @@ func (h *Hub) post(rank int, m message) error {
 		return errProtocol
 	}
 	c.posts[rank] = &m
-	if c.made++; c.made < len(h.ranks) {
+	c.made++
+	if c.made < len(h.ranks) {
 		h.checkLeft(m.number)
 		return nil
 	}

@@ -57,7 +57,9 @@ func read(r io.Reader, limit int) (m message, err error) {
 	n := int64(binary.BigEndian.Uint32(b[:])) - (head - 4)
 	m.kind, m.number = kind(b[4]), binary.BigEndian.Uint64(b[5:])
 	m.post = collective.Op{Kind: collective.Kind(binary.BigEndian.Uint32(b[13:])), Root: binary.BigEndian.Uint32(b[17:]), Length: binary.BigEndian.Uint64(b[21:]), Offset: binary.BigEndian.Uint64(b[29:])}
-	if n < 0 || n > int64(limit) || m.kind == 0 || m.kind >= kinds {
+	isValidSize := 0 <= n && n <= int64(limit)
+	isValidKind := 0 < m.kind && m.kind < kinds
+	if !isValidSize || !isValidKind {
 		return m, fmt.Errorf("agreement: internal error: received an invalid message header from another rank "+
 			"(kind %d, payload of %d bytes)", m.kind, n)
 	}

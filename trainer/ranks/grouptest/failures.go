@@ -140,8 +140,8 @@ func mismatch(ctx context.Context, g Group, second func(v trainer.Floats, odd bo
 	if err := reduce(ctx, g, v); err != nil {
 		return err
 	}
-	odd := g.Size() - 1
-	return checkMismatch(g, odd, second(v, g.Rank() == odd), func() error { return second(v, false) }, texts...)
+	lastRank := g.Size() - 1
+	return checkMismatch(g, lastRank, second(v, g.Rank() == lastRank), func() error { return second(v, false) }, texts...)
 }
 
 // checkMismatch checks that err reports a mismatch between outlierRank and the other ranks at collective call 2, and

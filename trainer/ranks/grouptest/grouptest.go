@@ -105,6 +105,6 @@ func Cases() []Case {
 }
 
 // withFaultyRank adapts test for use as a Case.Rank function. chooseRank selects the rank that will misbehave.
-func on(who func(Group) int, f func(ctx context.Context, g Group, who int) error) func(context.Context, Group) error {
+func on(who func(Group) int, f func(ctx context.Context, g Group, faultyRank int) error) func(context.Context, Group) error {
 	return func(ctx context.Context, g Group) error { return f(ctx, g, who(g)) }
 }

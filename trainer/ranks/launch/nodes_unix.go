@@ -115,18 +115,25 @@ func runNode(ctx context.Context, r *run) (err error) {
 		return n.leave(ctx) // ranks on other nodes may still be running
 	}
 	failed, ok := errors.AsType[*Error](err)
-	if ok && failed.Cause == nil && r.reported >= 0 && !slices.ContainsFunc(failed.Failures, func(f Failure) bool { return f.Rank == r.reported }) {
-		select { // the first rank to fail was on another node
+	isRankFailure := ok && failed.Cause == nil
+	if isRankFailure && r.blamesRemoteRank(failed.Failures) {
+		select { // give that rank's node time to report its error
 		case <-n.store.Failed():
 		case <-time.After(nodeTime):
 		}
 	}
 	n.store.Fail(err)
-	if other := n.otherError(); ok && other != nil && failed.Cause == nil {
+	if other := n.otherError(); isRankFailure && other != nil {
 		err = &Error{Failures: failed.Failures, Cause: other}
 	}
 	n.close()
 	return err
+}
+
+// blamesRemoteRank reports whether the first rank to fail is known and is not in localFailures, which means that
+// it ran on another node.
+func (r *run) blamesRemoteRank(localFailures []Failure) bool {
+	return r.reported >= 0 && !slices.ContainsFunc(localFailures, func(f Failure) bool { return f.Rank == r.reported })
 }
 
 // cluster is this launcher's connection to the launchers on the other nodes of a multi-node job.

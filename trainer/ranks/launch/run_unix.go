@@ -176,10 +176,14 @@ func (r *run) run(ctx context.Context) error {
 	if err == nil {
 		err = result(ends, r.reported, cause)
 	}
-	if err == nil && running.Err() != nil && (ctx.Err() == nil || !passed) { // the ranks succeeded, but their output is incomplete
-		err = &Error{Cause: context.Cause(running)}
+	if err != nil || running.Err() == nil {
+		return err
 	}
-	return err
+	// The ranks succeeded, but their output may be incomplete.
+	if writeFailed := ctx.Err() == nil; writeFailed || !passed {
+		return &Error{Cause: context.Cause(running)}
+	}
+	return nil
 }
 
 // openOutput sets up forwarding of the ranks' output if Config.Prefix or Config.LogDir is set. onError is called if a
@@ -449,8 +453,12 @@ func (r *run) readReports(reports *os.File) {
 // detectStuckJoin closes r.joinStuck if a rank is waiting for another rank that exited without joining. The caller
 // must hold r.mu.
 func (r *run) checkEarly() {
+	isAlreadyEnding := r.told || r.reported >= 0
+	if isAlreadyEnding || len(r.early) == 0 {
+		return
+	}
 	for _, joined := range r.joined {
-		if !joined && len(r.early) > 0 && !r.told && r.reported < 0 {
+		if !joined {
 			r.reported = r.early[0]
 			close(r.hopeless)
 			return

@@ -31,8 +31,10 @@ func Join(ctx context.Context, w rendezvous.World) (*Group, error) { return Conf
 //
 // If w.Size is 1, Join uses neither a rendezvous nor shared memory.
 func (c Config) Join(ctx context.Context, w rendezvous.World) (*Group, error) {
+	isValidSize := 1 <= w.Size && w.Size <= barrier.MaxRanks
+	isValidRank := 0 <= w.Rank && w.Rank < w.Size
 	switch {
-	case w.Size < 1 || w.Size > barrier.MaxRanks || w.Rank < 0 || w.Rank >= w.Size:
+	case !isValidSize || !isValidRank:
 		return nil, fmt.Errorf("local: invalid rank %d or world size %d: "+
 			"the world size must be between 1 and %d, and the rank must be in [0, world size)",
 			w.Rank, w.Size, barrier.MaxRanks)

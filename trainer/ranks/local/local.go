@@ -170,8 +170,9 @@ func (g *Group) Close() error {
 		return nil
 	}
 	if pending > 0 {
-		if err := fmt.Errorf("local: rank %d closed the process group while collective operations were still pending (%d unfinished)",
-			g.rank, pending); g.fail(err) {
+		err := fmt.Errorf("local: rank %d closed the process group while collective operations were still pending (%d unfinished)",
+			g.rank, pending)
+		if g.fail(err) {
 			g.closeErr = err
 		}
 	}
@@ -187,7 +188,8 @@ func (g *Group) Close() error {
 	case g.processes && g.rank == 0 && intact:
 		err = g.awaitOthers()
 	}
-	if closing := g.backend.close(); intact && err == nil {
+	closing := g.backend.close()
+	if intact && err == nil {
 		err = closing
 	}
 	return err

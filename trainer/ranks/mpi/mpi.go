@@ -384,7 +384,8 @@ func (g *Group) close() error {
 	errs := []error{g.ranks.Leave()}
 	intact := g.ranks.Intact()
 	if g.local != nil {
-		if err := g.local.Close(); intact {
+		err := g.local.Close()
+		if intact {
 			errs = append(errs, err)
 		}
 	}

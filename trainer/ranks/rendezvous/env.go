@@ -132,7 +132,9 @@ func (v *variables) world(args []string, address func(*World)) World {
 	if w.Size > 0 && w.Rank >= w.Size {
 		v.complain("%s (%d) must be less than %s (%d)", v.name("RANK"), w.Rank, v.name("WORLD_SIZE"), w.Size)
 	}
-	if w.LocalSize > 0 && w.LocalRank >= w.LocalSize && (w.LocalRank != w.Rank || w.LocalSize != w.Size) {
+	isLocalRankTooLarge := w.LocalSize > 0 && w.LocalRank >= w.LocalSize
+	isSameAsGlobal := w.LocalRank == w.Rank && w.LocalSize == w.Size // already checked above
+	if isLocalRankTooLarge && !isSameAsGlobal {
 		v.complain("%s (%d) must be less than %s (%d)",
 			v.name("LOCAL_RANK"), w.LocalRank, v.name("LOCAL_WORLD_SIZE"), w.LocalSize)
 	}

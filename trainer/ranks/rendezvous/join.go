@@ -81,7 +81,9 @@ func Join(ctx context.Context, w World) (*Store, error) {
 	if w.joined != nil {
 		return w.joined, nil
 	}
-	temporary := w.Addr+w.File+w.Agent == "" && w.Job != "" && w.Size > 1 && w.LocalSize == w.Size
+	hasOnlyJobName := w.Addr+w.File+w.Agent == "" && w.Job != ""
+	isLocalGroup := w.Size > 1 && w.LocalSize == w.Size
+	temporary := hasOnlyJobName && isLocalGroup
 	if temporary {
 		w.File = jobFile(w.Job)
 	}

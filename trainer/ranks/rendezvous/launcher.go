@@ -8,6 +8,8 @@ import (
 	"os"
 	"strconv"
 	"strings"
+
+	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous/internal/addrfile"
 )
 
 // launcher describes the environment variables set by a job launcher other than torchrun, such as mpirun or srun.
@@ -48,8 +50,10 @@ var (
 func findLauncher(getenv func(string) string) *launcher {
 	set := func(name string) bool { return getenv(name) != "" }
 	step := set("SLURM_STEP_ID") && set("SLURM_STEP_NUM_TASKS") // set by srun, but not in an sbatch script
+	inKubeflowPod := set("PET_NODE_RANK") && set("PET_NNODES")
+	hasLocalLauncher := set("LOCAL_RANK") || set("TORCHELASTIC_RUN_ID")
 	switch {
-	case set("PET_NODE_RANK") && set("PET_NNODES") && !set("LOCAL_RANK") && !set("TORCHELASTIC_RUN_ID"):
+	case inKubeflowPod && !hasLocalLauncher:
 		return kubeflow // a PyTorchJob also sets RANK, but to the pod's index
 	case set("RANK"):
 		return nil
@@ -109,8 +113,10 @@ func newVariables(getenv func(string) string) variables {
 		v.complain("this process is part of a distributed job (%s=%s)", v.name("RANK"), rank)
 	}
 	size, ours := v.get("WORLD_SIZE"), getenv("WORLD_SIZE")
-	switch each := getenv("PET_NPROC_PER_NODE"); {
-	case l == kubeflow && size != "1" && each != "" && each != "1":
+	each := getenv("PET_NPROC_PER_NODE")
+	needsSeveralRanks := each != "" && each != "1"
+	switch {
+	case l == kubeflow && size != "1" && needsSeveralRanks:
 		v.complain("PET_NPROC_PER_NODE is %s, so this pod must run several ranks; "+
 			"start the program with shardfeed launch -- PROGRAM, which reads this variable", each)
 	case ours != "" && ours != size:
@@ -133,7 +139,11 @@ func (v *variables) compareRanks() {
 		}
 		return env(name)
 	})
-	if outer == nil || outer.pods || size == "1" || env(outer.names["WORLD_SIZE"]) != size {
+	if outer == nil || outer.pods { // not running under mpirun or srun
+		return
+	}
+	isSameWorld := size != "1" && env(outer.names["WORLD_SIZE"]) == size
+	if !isSameWorld {
 		return
 	}
 	if name := outer.names["RANK"]; env(name) != "" && env(name) != rank {
@@ -159,8 +169,7 @@ func (v *variables) alone() bool { return v.launcher != nil && v.get("WORLD_SIZE
 // parseAddress determines from the environment how to reach rank 0, and sets w.Addr, w.Agent and w.Job accordingly.
 func (v *variables) address(w *World) {
 	if addr := v.get("SHARDFEED_ADDR"); addr != "" {
-		host, port, err := net.SplitHostPort(addr)
-		if n, e := strconv.Atoi(port); err != nil || e != nil || host == "" || n < 1 || n > 65535 {
+		if !addrfile.IsValidAddr(addr) {
 			v.complain("invalid SHARDFEED_ADDR %q: must be host:port", addr)
 			return
 		}

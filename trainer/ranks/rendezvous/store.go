@@ -322,7 +322,8 @@ func (s *Store) shut() error {
 	if s.removeFile != nil {
 		s.removeFile()
 	}
-	if failure := s.server.Stop(); err == nil && failure != nil {
+	failure := s.server.Stop()
+	if err == nil && failure != nil {
 		first := rankError(*failure)
 		err = &first
 	}

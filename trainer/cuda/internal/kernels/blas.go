@@ -119,7 +119,8 @@ func (s *Set) TN(t *cuda.Thread, c, a, b uintptr, m, n, k int) error {
 // the product is added to c instead. Because cuBLAS is column-major, it is asked to compute cᵀ = op(b)ᵀ·op(a)ᵀ.
 func (s *Set) multiply(t *cuda.Thread, c, a, b uintptr, m, n, k, ta, tb, accumulate int) error {
 	l := &s.blas
-	if l.library == nil || m == 0 || n == 0 || k == 0 {
+	isEmpty := m == 0 || n == 0 || k == 0
+	if l.library == nil || isEmpty {
 		return s.Launch2(t, t.Compute(), "gemm", n, m, c, a, b, k, ta, tb, accumulate)
 	}
 	lda, ldb, beta := k, n, &l.zero

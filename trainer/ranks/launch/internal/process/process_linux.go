@@ -41,7 +41,8 @@ func KillMarked(mark string) {
 	// Require two clean scans in a row, because one scan can miss the child of a process that has just exited.
 	for clean, deadline := false, time.Now().Add(killTime); time.Now().Before(deadline); time.Sleep(time.Millisecond) {
 		before := clean
-		if clean = !killMarked(mark); clean && before {
+		clean = !killMarked(mark)
+		if clean && before {
 			return
 		}
 	}
@@ -86,7 +87,11 @@ func Marked(dir, mark string) (found, unsure bool) {
 	// Field 26 (startcode) is 1 if we lack permission to see field 51 (env_end).
 	stat, _ := os.ReadFile(dir + "/stat")
 	fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
-	return false, len(fields) > 48 && fields[20] != "0" && fields[23] != "1" && fields[48] == "0"
+	if len(fields) <= 48 {
+		return false, false
+	}
+	vsize, startCode, envEnd := fields[20], fields[23], fields[48]
+	return false, vsize != "0" && startCode != "1" && envEnd == "0"
 }
 
 // isOwnedByCurrentUser reports whether the process at dir (/proc/PID) belongs to the current user.

@@ -86,14 +86,23 @@ func Parse(text []byte) (f File, err error) {
 	if json.Unmarshal(text, &f) != nil || f.Format != format {
 		return File{}, fmt.Errorf("unrecognized rendezvous data starting with %.40q", text)
 	}
-	host, port, err := net.SplitHostPort(f.Addr)
-	if number, e := strconv.Atoi(port); err != nil || e != nil || host == "" || number < 1 || number > 65535 {
+	if !IsValidAddr(f.Addr) {
 		return File{}, fmt.Errorf("invalid address %q: must be host:port", f.Addr)
 	}
 	if len(f.Secret) < 16 {
 		return File{}, fmt.Errorf("the rendezvous secret has %d bytes, but must have at least 16", len(f.Secret))
 	}
 	return f, nil
+}
+
+// IsValidAddr reports whether addr has the form host:port, with a non-empty host and a port from 1 to 65535.
+func IsValidAddr(addr string) bool {
+	host, port, err := net.SplitHostPort(addr)
+	if err != nil || host == "" {
+		return false
+	}
+	n, err := strconv.Atoi(port)
+	return err == nil && 1 <= n && n <= 65535
 }
 
 // Write writes f to path atomically, so that concurrent readers see either the old or the new contents.
