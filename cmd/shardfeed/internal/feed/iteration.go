@@ -106,7 +106,7 @@ func (s *server) free(buffers []int64) {
 }
 
 // runIteration reads batches and sends them to Python, starting at batch skip of the given epoch and stopping before
-// endEpoch. It returns early if a read fails or Python cancels the iteration.
+// epoch end. It returns early if a read fails or Python cancels the iteration.
 func (s *server) run(it *iteration, epoch, skip, end int) {
 	plan := s.pipeline.Plan()
 	ctx, stop := s.jobs.Watch(it.ctx)

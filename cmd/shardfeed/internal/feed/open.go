@@ -256,7 +256,7 @@ func (r Request) describe(p *pipeline.Pipeline) (all []Column, err error) {
 		case named && !list:
 			return nil, fmt.Errorf("cannot pad column %q because it does not contain variable-length lists of numbers "+
 				"or arrays that differ only in their first dimension; remove it from the pad argument", c.Name)
-		// ragged only because of max_length
+		// The column is ragged only because of max_length.
 		case !named && list && p.Table() != nil && slices.Contains(p.Table().OneLength(), c.Name):
 			all = append(all, Column{Field: c.Field, Kind: c.Kind, Pad: true})
 			continue

@@ -265,14 +265,14 @@ type Replacement struct{ Epoch, Sample, Try int }
 // Failure is the wire format of an error sent to Python.
 type Failure struct {
 	Error string `json:"error"`
-	// Kind chooses the exception:
+	// Kind selects the Python exception:
 	//
 	//	missing    there is no such file
 	//	value      an option is wrong
 	//	data       the data can't be read
 	//	closed     Call.Table isn't open
 	//	transform  a Stream's transform has raised an exception; Error names the transform and the row
-	//	worker     a worker of that transform has ended; Error names its job, if it had one
+	//	worker     a transform worker has exited; Error describes its job, if it had one
 	Kind string `json:"kind"`
 	// Exception is the pickled exception that the transform raised.
 	Exception []byte `json:"exception,omitempty"`

@@ -24,7 +24,7 @@ const (
 )
 
 // maxFields is the maximum number of columns that a dict is flattened into. The keys of a larger dict are probably
-// data rather than field names, so it is stored as JSON. Python's _writing/columns.py uses the same limit.
+// data rather than field names, so it is stored as JSON. Python's _writing/released/columns.py uses the same limit.
 const maxFields = 256
 
 // traits records properties of a column's Python values that the storage type does not capture. For example, a uint8

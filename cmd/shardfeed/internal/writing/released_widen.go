@@ -13,7 +13,7 @@ import (
 
 // widenType returns old with its element type widened to also represent the values of incoming. Different numeric
 // types are promoted to float64 if either is a float, and to a 64-bit integer otherwise, so the result does not
-// depend on row order. Python's _writing/column_types.py applies the same rule within a batch.
+// depend on row order. Python's _writing/released/column_types.py applies the same rule within a batch.
 func widen(old, now column) (column, error) {
 	old.Large = cmp.Or(old.Large, now.Large)
 	old.Negative = old.Negative || now.Negative
