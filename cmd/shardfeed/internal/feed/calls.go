@@ -104,12 +104,20 @@ func (s *server) answerCall(ctx context.Context, c caller, call Call) {
 	}
 	restore()
 	switch {
-	case call.Rows != nil || call.Replacement != nil || call.Origin != nil || call.Origins != nil || call.Held != 0 || call.Put != 0: // from a worker
+	case call.isFromWorker():
 		s.warnings.peek(c.warn)
 	case call.Bookmarks == nil: // state_dict must not fail if warnings are errors
 		s.warnings.flush(c.warn)
 	}
 	s.answer(c, result, err)
+}
+
+// isFromWorker reports whether c is one of the calls that Python worker processes make.
+func (c *Call) isFromWorker() bool {
+	readsRows := c.Rows != nil || c.Replacement != nil
+	readsOrigins := c.Origin != nil || c.Origins != nil
+	isForWrite := c.Held != 0 || c.Put != 0
+	return readsRows || readsOrigins || isForWrite
 }
 
 // dispatch performs the operation that c requests, and returns the encoded result.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"runtime"
+	"slices"
 
 	"github.com/shardfeed/shardfeed/shards/images"
 	"github.com/shardfeed/shardfeed/shards/images/augment"
@@ -85,7 +86,8 @@ func appendPadded(parts [][]byte, part []byte) [][]byte {
 // memory.
 func (s *imageServer) fileJobs(all *FileImages) ([]fileJob, error) {
 	n := len(all.Seeds)
-	if len(all.Transform) != n || len(all.Sizes) != n || len(all.Paths) != n || len(all.Rows) != n {
+	lengths := []int{len(all.Transform), len(all.Sizes), len(all.Paths), len(all.Rows)}
+	if slices.ContainsFunc(lengths, func(length int) bool { return length != n }) {
 		return nil, errors.New("feed: internal error: invalid image request: Seeds, Transform, Sizes, Paths and Rows must have the same length")
 	}
 	input, err := s.bytesOf(all.Input)
@@ -100,7 +102,9 @@ func (s *imageServer) fileJobs(all *FileImages) ([]fileJob, error) {
 	rowSize := all.Shape.Len()
 	for i := range jobs {
 		transform, size, row := all.Transform[i], all.Sizes[i], all.Rows[i]
-		if transform < 0 || transform >= len(all.Transforms) || size < 0 || size > len(input) {
+		isValidTransform := 0 <= transform && transform < len(all.Transforms)
+		isValidSize := 0 <= size && size <= len(input)
+		if !isValidTransform || !isValidSize {
 			return nil, fmt.Errorf("feed: internal error: the transform index (%d) or the file size (%d bytes) "+
 				"of image %d is out of range", transform, size, i)
 		}
@@ -114,7 +118,8 @@ func (s *imageServer) fileJobs(all *FileImages) ([]fileJob, error) {
 				"the row is out of range for a buffer of %d bytes with %d bytes per row", i, row, len(output), rowSize)
 		}
 		jobs[i].row = output[row*rowSize:][:rowSize:rowSize]
-		if start := row * rowSize; all.Fresh {
+		if all.Fresh {
+			start := row * rowSize
 			jobs[i].pages = output[start-start%os.Getpagesize() : start+rowSize]
 		}
 	}

@@ -64,7 +64,9 @@ func (s *imageServer) runRaw(all *RawImages) ([][]byte, error) {
 		}
 	}
 	drawn := make([]int64, 0, len(images))
-	if len(state) == 0 && len(images) > 1 && len(images[0].row) >= minParallelRow && runtime.GOMAXPROCS(0) > 1 {
+	isDeterministic := len(state) == 0
+	hasEnoughWork := len(images) > 1 && len(images[0].row) >= minParallelRow
+	if isDeterministic && hasEnoughWork && runtime.GOMAXPROCS(0) > 1 {
 		err := parallel.For(context.Background(), len(images), runtime.GOMAXPROCS(0), func(_ context.Context, i int) error {
 			return images[i].run(torchrand.New(0))
 		})
@@ -97,7 +99,9 @@ func (s *imageServer) imagesOf(all *RawImages) ([]rawImage, error) {
 	if err != nil {
 		return nil, err
 	}
-	if all.Start < 0 || all.Start >= all.Count || all.Count > len(output) || len(all.Order) != 0 && len(all.Order) != all.Count {
+	isValidStart := 0 <= all.Start && all.Start < all.Count
+	isValidOrder := len(all.Order) == 0 || len(all.Order) == all.Count
+	if !isValidStart || !isValidOrder || all.Count > len(output) {
 		return nil, fmt.Errorf("feed: internal error: inconsistent sizes in a request for %d raw images "+
 			"(start index %d, %d output bytes, %d group indices)", all.Count, all.Start, len(output), len(all.Order))
 	}

@@ -126,7 +126,8 @@ func (s *server) run(it *iteration, epoch, skip, end int) {
 		case <-it.ctx.Done():
 			return
 		}
-		if message = s.lend(message[:0], it.id, b); s.socket.send(message) != nil {
+		message = s.lend(message[:0], it.id, b)
+		if s.socket.send(message) != nil {
 			return
 		}
 	}

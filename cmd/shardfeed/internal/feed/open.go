@@ -171,7 +171,8 @@ func (s *server) setPace() {
 	cfg.MinPrefetch = max(1, t.Prefetch-t.MaxAhead) // batches already sent to Python count as prefetched
 	// How far ahead a Python sampler is read must not depend on timing, because the sampler may share random number
 	// generators with the training loop.
-	if cfg.Prefetch != 0 || !r.hasColumns() || r.OwnSampler && !r.AutoWorkers {
+	samplerNeedsFixedDepth := r.OwnSampler && !r.AutoWorkers
+	if cfg.Prefetch != 0 || !r.hasColumns() || samplerNeedsFixedDepth {
 		cfg.Prefetch = cfg.MinPrefetch
 	} else if r.OwnSampler {
 		t.Prefetch = max(t.Prefetch, samplerAhead)
@@ -206,7 +207,8 @@ func (s *server) setColumns() (err error) {
 
 // config returns a copy of r.Config, completed with defaults and with settings derived from the other fields of r.
 func (r Request) config() (cfg pipeline.Config, err error) {
-	if cfg = r.Config; cfg.Workers == 0 {
+	cfg = r.Config
+	if cfg.Workers == 0 {
 		cfg.Workers = r.cores(runtime.NumCPU())
 	}
 	cfg.Prefetch = cfg.Workers * min(r.PrefetchFactor, math.MaxInt/max(1, cfg.Workers))
@@ -251,21 +253,24 @@ func (r Request) describe(p *pipeline.Pipeline) (all []Column, err error) {
 		return r.describeGroups(p.Columns())
 	}
 	for _, c := range p.Columns() {
-		value, named := r.Pad[c.Name]
-		switch list := c.Ragged() && (c.Kind == "number" || c.Kind == "bool"); {
-		case named && !list:
+		value, hasPad := r.Pad[c.Name]
+		isList := c.Ragged() && (c.Kind == "number" || c.Kind == "bool")
+		isMissingPad := isList && !hasPad
+		isByteList := c.Kind == "number" && c.Type == batch.Uint8 && len(c.Shape) == 1
+		switch {
+		case hasPad && !isList:
 			return nil, fmt.Errorf("cannot pad column %q because it does not contain variable-length lists of numbers "+
 				"or arrays that differ only in their first dimension; remove it from the pad argument", c.Name)
 		// The column is ragged only because of max_length.
-		case !named && list && p.Table() != nil && slices.Contains(p.Table().OneLength(), c.Name):
+		case isMissingPad && p.Table() != nil && slices.Contains(p.Table().OneLength(), c.Name):
 			all = append(all, Column{Field: c.Field, Kind: c.Kind, Pad: true})
 			continue
 		// For compatibility: v0.3.0 returned most uint8 lists as bytes.
-		case !named && list && c.Kind == "number" && c.Type == batch.Uint8 && len(c.Shape) == 1:
+		case isMissingPad && isByteList:
 			r.Warn(fmt.Sprintf("column %q contains lists of uint8, which are returned as bytes; "+
 				"to get a tensor, pass pad={%q: 0}", c.Name, c.Name))
 			c.Kind = "binary"
-		case !named && list:
+		case isMissingPad:
 			return nil, needsPad(c.Name)
 		case r.Fill[c.Name] != nil && (c.Kind == "string" || c.Kind == "binary"):
 			return nil, fmt.Errorf("the fill value for text column %q must be a string, but got a number; "+

@@ -18,7 +18,8 @@ import (
 // with Options.Whole do not expose these types, so they are reopened as flattened columns.
 func (s *server) describeWhole(ctx context.Context) {
 	r := s.request
-	if r.Keep != rows.KeepAll || r.Scan != nil && r.Scan.Known != nil { // an earlier process has already sent Python the types
+	pythonHasTypes := r.Scan != nil && r.Scan.Known != nil // an earlier process has sent them
+	if r.Keep != rows.KeepAll || pythonHasTypes {
 		return
 	}
 	var whole []string
@@ -89,7 +90,9 @@ func (r Request) flatColumns(ctx context.Context, columns []string) (units map[s
 		flat = head.Columns()
 	}
 	units = stream.TimeUnits()
-	if len(units) == 0 || len(stream.Files()) == 1 || r.Scan != nil || r.Stream != nil {
+	unitsMayVary := len(units) > 0 && len(stream.Files()) != 1
+	isSequential := r.Scan != nil || r.Stream != nil
+	if !unitsMayVary || isSequential {
 		return units, flat
 	}
 	table, err := shards.Open(r.Path, opts) // later files may have finer units

@@ -62,7 +62,8 @@ func (s *server) declare(ctx context.Context) (err error) {
 	if r.Keep != rows.KeepSource {
 		return nil
 	}
-	if s.table.Declared = r.Declared; r.Declared != nil {
+	s.table.Declared = r.Declared
+	if r.Declared != nil {
 		return json.Unmarshal(r.Declared, &s.writes.declared)
 	}
 	columns := s.rows.KeyColumns()

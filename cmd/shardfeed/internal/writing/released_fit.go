@@ -116,7 +116,8 @@ func (r rowSet) tagged(want column, at func(row int) ([]byte, value.References))
 	c, null = zeros(want.Field, r.count), make([]bool, r.count)
 	for row := range r.count {
 		v, known := at(row)
-		if null[row] = value.Tag(v[0]) == value.Null; !null[row] {
+		null[row] = value.Tag(v[0]) == value.Null
+		if !null[row] {
 			if c.Data, err = value.AppendTagged(c.Data, v, known); err != nil {
 				return c, nil, fmt.Errorf("column %q: %w", want.key(), err)
 			}

@@ -84,10 +84,13 @@ func (c column) meaning() value.Meaning {
 // indicates that the column is one of several that store a single Python value.
 func (c column) nulls(member bool) string {
 	holds := cmp.Or(c.Own, c.Holds)
+	// An object is a time, a decimal or a dict.
+	isTopLevelObject := member && c.Name == c.key() && holds != "list"
+	isNestedObject := c.Own != "" && c.Own != "int" && c.Own != "list"
 	switch {
 	case c.Kind == jsonKind && holds == "list":
 		return value.NullsAreList
-	case member && c.Name == c.key() && holds != "list", c.Own != "" && c.Own != "int" && c.Own != "list": // a time, a decimal or a dict
+	case isTopLevelObject || isNestedObject:
 		return value.NullsStay
 	}
 	return ""
@@ -142,12 +145,14 @@ func mergeKey(old, now keyColumns) (keyColumns, error) {
 	if len(exact) == 0 {
 		exact = oldExact
 	}
+	bothDicts := a.Holds == "dict" && b.Holds == "dict"
+	bothHaveExact := len(oldFlat) < len(old) && len(nowFlat) < len(now)
 	switch {
 	case len(now) == 1 && b.None:
 		return old, nil
 	case len(old) == 1 && a.None:
 		return now, nil
-	case a.Holds == "dict" && b.Holds == "dict" && len(oldFlat) < len(old) && len(nowFlat) < len(now):
+	case bothDicts && bothHaveExact:
 		if fields := mergeFields(oldFlat, nowFlat); len(fields) <= maxFields {
 			return append(fields, exact...), nil
 		}
@@ -156,7 +161,9 @@ func mergeKey(old, now keyColumns) (keyColumns, error) {
 	mixed := a.Mixed || b.Mixed
 	err := fmt.Errorf("column %q contains %s, but contained %s in earlier rows; "+
 		"convert the values to a single type", a.key(), b.holds(), a.holds())
-	if a.isPlain() && b.isPlain() || a.Holds == b.Holds && a.Holds != "dict" && a.Kind == b.Kind {
+	bothPlain := a.isPlain() && b.isPlain()
+	sameNonDictType := a.Holds == b.Holds && a.Holds != "dict" && a.Kind == b.Kind
+	if bothPlain || sameNonDictType {
 		var c column
 		c, err = mergeColumn(a, b)
 		changes := !a.Empty && !b.Empty && (isFloat(a.Type) != isFloat(b.Type) || a.Bool != b.Bool)
@@ -164,7 +171,9 @@ func mergeKey(old, now keyColumns) (keyColumns, error) {
 			return append(keyColumns{c}, exact...), nil
 		}
 	}
-	if mixed || a.isNested() && b.isNested() || a.Holds == "int" && b.Holds == "int" {
+	bothNested := a.isNested() && b.isNested()
+	bothInts := a.Holds == "int" && b.Holds == "int"
+	if mixed || bothNested || bothInts {
 		whole := old.whole()
 		whole[0].Mixed = mixed
 		return whole, nil

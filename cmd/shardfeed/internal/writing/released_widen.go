@@ -13,7 +13,7 @@ import (
 
 // widenType returns old with its element type widened to also represent the values of incoming. Different numeric
 // types are promoted to float64 if either is a float, and to a 64-bit integer otherwise, so the result does not
-// depend on row order. Python's _writing/released/column_types.py applies the same rule within a batch.
+// depend on row order. Python's _writing/released/widening.py applies the same rule within a batch.
 func widen(old, now column) (column, error) {
 	old.Large = cmp.Or(old.Large, now.Large)
 	old.Negative = old.Negative || now.Negative
@@ -22,14 +22,15 @@ func widen(old, now column) (column, error) {
 		old.Holds = ""
 	}
 	numbers := old.Kind == "" && now.Kind == ""
+	arePythonNumbers := numbers && old.Holds != "" // these have no fixed width or signedness
+	fitsUint64 := !old.Negative && isWord(old.Type) && isWord(now.Type)
 	switch {
 	case old.stores() == now.stores():
 	case numbers && (isFloat(old.Type) || isFloat(now.Type)):
 		old.Type = batch.Float64
 	case numbers && old.Type != batch.Uint64 && now.Type != batch.Uint64:
 		old.Type = batch.Int64
-	// Python ints have no fixed width or signedness
-	case numbers && old.Holds != "" && !old.Negative && isWord(old.Type) && isWord(now.Type):
+	case arePythonNumbers && fitsUint64:
 		old.Type = batch.Uint64
 	default:
 		return old, fmt.Errorf("column %q contains %s, but contained %s in earlier rows; "+

@@ -119,9 +119,11 @@ func (p *part) widen(b *block) error {
 	}
 	before := p.all.Keys.Keys
 	rowOf := func(row int) int { return p.First + p.all.Used + b.sourceRow(row) }
-	if now := keyNames(b.types); b.tuples && before != nil && b.types != nil && !slices.Equal(now, keyNames(before)) {
+	blockKeys := keyNames(b.types)
+	needsSameKeys := b.tuples && before != nil && b.types != nil
+	if needsSameKeys && !slices.Equal(blockKeys, keyNames(before)) {
 		return refuse("row %d has columns %q, but earlier rows have %q; "+
-			"all rows must have the same columns", rowOf(0), now, keyNames(before))
+			"all rows must have the same columns", rowOf(0), blockKeys, keyNames(before))
 	}
 	keys, err := coltype.WidenKeys(before, b.types)
 	if err != nil || b.types == nil {

@@ -232,7 +232,8 @@ func (q *Queue) serve(ctx context.Context, worker int, socket io.ReadCloser, sen
 		if j != nil {
 			q.finish(j, result)
 		}
-		if j = q.next(ctx, worker); j != nil {
+		j = q.next(ctx, worker)
+		if j != nil {
 			send(j.message...)
 		}
 	}

@@ -245,7 +245,10 @@ func (e *encoder) frame(file []byte) (image.Point, error) {
 	own, err := e.decoder.Size(file)
 	photo := e.photo()
 	skew := own.X*photo.Y - own.Y*photo.X // rounding may have changed each side by a pixel
-	if (e.decoder.Crop != nil || e.decoder.Resize > 0) && photo.X > 0 && (err != nil || max(skew, -skew) < max(photo.X, photo.Y, own.X, own.Y)) {
+	hasSameAspect := max(skew, -skew) < max(photo.X, photo.Y, own.X, own.Y)
+	canUseMainSize := photo.X > 0 && (err != nil || hasSameAspect)
+	isCropped := e.decoder.Crop != nil || e.decoder.Resize > 0
+	if isCropped && canUseMainSize {
 		return photo, nil
 	}
 	return own, err

@@ -226,14 +226,14 @@ func (e *encoder) rows(ctx context.Context) ([]int, error) {
 // reserve preallocates the output buffers for n rows. It must be called right after encoding the first row, which it
 // uses to estimate the size.
 func (e *encoder) reserve(n int) {
-	const most, numbers = 64 << 20, 24 // trailerBytes is an upper bound on the bytes that finish appends per row
+	const maxBytes, trailerBytes = 64 << 20, 24 // trailerBytes is an upper bound on the bytes that finish appends per row
 	size := n * len(e.pickle)
 	if len(e.decoders) == 0 { // row sizes vary, but a pickle is barely larger than the values it encodes
 		size = len(e.batch.Slab) + n*len(e.keys)*32
 	}
-	e.pickle = slices.Grow(e.pickle, min(most, size+n*numbers))
+	e.pickle = slices.Grow(e.pickle, min(maxBytes, size+n*trailerBytes))
 	if len(e.payload) > 0 {
-		e.payload = slices.Grow(e.payload, min(most, n*len(e.payload)+cap(e.pickle)))
+		e.payload = slices.Grow(e.payload, min(maxBytes, n*len(e.payload)+cap(e.pickle)))
 	}
 }
 

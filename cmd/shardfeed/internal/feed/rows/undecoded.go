@@ -14,7 +14,8 @@ func (e *encoder) undecoded(file []byte, column string, rgb bool) error {
 	d := e.decoder
 	rgb = rgb || d.Mode == images.RGB
 	size, err := d.Size(file)
-	if err != nil || pillowModes[d.Mode] != "RGB" || d.Planar || d.Type.Size() > 1 {
+	isInterleavedRGB8 := pillowModes[d.Mode] == "RGB" && !d.Planar && d.Type.Size() <= 1
+	if err != nil || !isInterleavedRGB8 {
 		return e.image(file, column, rgb)
 	}
 	asStored := d.Height == 0 && d.Flip == nil
