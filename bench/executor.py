@@ -45,7 +45,7 @@ class Batches(torch.utils.data.Dataset[torch.Tensor]):
 
 @contextmanager
 def warm(dataset: Batches, executor: str | None, workers: int, step: float = 0) -> Iterator[Any]:
-    """Yield an iterator whose workers have all started."""
+    """Yield a DataLoader iterator after reading enough batches for all of its workers to have started."""
     with shardfeed.DataLoader(dataset, None, num_workers=workers, executor=executor) as loader:
         batches = iter(loader)
         waits(batches, 6 * workers, step)
@@ -53,7 +53,7 @@ def warm(dataset: Batches, executor: str | None, workers: int, step: float = 0) 
 
 
 def waits(batches: Iterator[object], count: int, step: float = 0) -> list[float]:
-    """Take some batches, and return the time that each took."""
+    """Return the wait in seconds for each of the next count batches, sleeping step seconds after each one."""
     seconds = []
     for _ in range(count):
         began = time.perf_counter()
@@ -64,7 +64,10 @@ def waits(batches: Iterator[object], count: int, step: float = 0) -> list[float]
 
 
 def cpu_seconds(batches: Any) -> tuple[float, float]:
-    """Return the CPU time of this process and of an iterator's first worker, which is the relay with an executor."""
+    """Return the CPU time of this process and of the iterator's first worker.
+
+    If the loader has an executor, that worker is the process that relays batches from the cluster.
+    """
     worker = psutil.Process(batches._workers[0].pid).cpu_times()
     return time.process_time(), worker.user + worker.system
 
@@ -106,7 +109,7 @@ def kill(scale: float) -> None:
 
 
 def shorten_cache_of_task_names() -> None:
-    """Make Dask cache 100 task names instead of 100,000. Unlike its logs, this cache has no setting."""
+    """Limit Dask's task name cache to 100 entries instead of 100,000. Dask has no setting for this."""
     original = dask.utils.key_split
     shortened = functools.lru_cache(100)(original.__wrapped__)
     for name, module in list(sys.modules.items()):
@@ -150,7 +153,9 @@ def main() -> None:
     if unknown := set(arguments.measures) - set(measures):
         parser.error(f"unknown measures {sorted(unknown)}; choose from {list(measures)}")
     distributed.utils._get_ip = HELPERS["own_address"]
-    gc.freeze()  # spares the forked scheduler from scanning PyTorch's objects, which a real one does not have
+    # Keep the forked scheduler's garbage collector from scanning PyTorch's objects, which a real scheduler would not
+    # have.
+    gc.freeze()
     for name in arguments.measures:
         measures[name](0.02 if arguments.smoke else 1)
 

@@ -16,15 +16,15 @@ import subprocess
 import tempfile
 from collections.abc import Iterable
 
-PIXELS = 224 * 32  # in each case of BenchmarkKernel
-START = "testing.(*B).loopSlowPath"  # b.Loop calls it before the first iteration
+PIXELS = 224 * 32  # pixels processed by each case of BenchmarkKernel
+START = "testing.(*B).loopSlowPath"  # called by b.Loop before the first iteration
 STOP = "testing.(*B).StopTimer"
 COUNTED = re.compile(r"shards/images(?!.*harshPixels)|runtime\.memmove|runtime\.memclrNoHeap")
-OVERHEAD = 100  # the timer stops twice for each case, with fewer instructions than this in between
+OVERHEAD = 100  # The timer stops twice per case, with fewer than this many instructions between the two stops.
 
 
 def logged_ranges(test: str) -> str:
-    """Return the addresses of the functions to log, in the form of qemu's -dfilter."""
+    """Return the address ranges of the test binary's functions to log, formatted for qemu's -dfilter."""
     symbols = subprocess.check_output(["go", "tool", "nm", "-size", test], text=True)
     ranges = []
     for start, size, name in re.findall(r"^ *(\w+) +([1-9]\d*) [Tt] (.*)", symbols, re.MULTILINE):
@@ -34,8 +34,8 @@ def logged_ranges(test: str) -> str:
 
 
 def counts_in(log: Iterable[str]) -> list[int]:
-    """Return the instructions that each case ran, from qemu's log."""
-    blocks: dict[int, list[int]] = {}  # the addresses of a block's instructions, by the first
+    """Parse qemu's log, and return the number of instructions that each benchmark case executed."""
+    blocks: dict[int, list[int]] = {}  # maps a block's start address to the addresses of its instructions
     block: list[int] = []
     counts = []
     timing = False
@@ -59,7 +59,7 @@ def counts_in(log: Iterable[str]) -> list[int]:
 
 
 def measure(test: str, cases: str, neon: bool) -> dict[str, float]:
-    """Return the instructions a pixel of each case whose name matches."""
+    """Return the instructions per pixel of each benchmark case that matches the regular expression cases."""
     read, write = os.pipe()
     qemu = ["qemu-aarch64", "-d", "in_asm,exec,nochain", "-D", f"/dev/fd/{write}", "-dfilter", logged_ranges(test)]
     benchmark = [test, "-test.run=^$", f"-test.bench=^BenchmarkKernel$/({cases})", "-test.benchtime=1x", "-test.cpu=1"]

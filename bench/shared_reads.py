@@ -39,7 +39,8 @@ def microseconds(read: Callable[[Any], object], arguments: Sequence[object]) -> 
 
 
 def compare(name: str, plain: Any, keys: Sequence[object]) -> None:
-    by_key = {key: pickle.dumps(plain[key], 5) for key in keys}  # in the items' order in memory, as in the container
+    # Pickle before shuffling, so that the pickles are laid out in memory in the same order as the container's items.
+    by_key = {key: pickle.dumps(plain[key], 5) for key in keys}
     keys = random.Random(0).sample(keys, len(keys))
     container = shared(plain)
     pickles = [by_key[key] for key in keys]

@@ -1,7 +1,7 @@
-"""One rank of the measure soak: a training loop that runs until it is killed.
+"""One rank of the soak benchmark: a training loop that runs until it is killed.
 
-The only argument is a soakJob of soak_rank.go, as JSON. After each step, the rank prints the step's
-number and the CRC-32 of its sample numbers. It resumes from its checkpoint if there is one.
+The only argument is a JSON-encoded soakJob (see soak_rank.go). After each step, the rank prints the step number
+and the CRC-32 of the batch's sample numbers. It resumes from its checkpoint if there is one.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ ACCELERATOR_SECONDS = 0.01
 
 
 def check_row(data: Any, label: int, sample: int, shard_rows: int) -> None:
-    """Fail unless a row is the sample with this number. shares_rows.go describes the rows."""
+    """Exit with an error unless data and label match the sample number. See shares_rows.go for the row format."""
     shard, row = divmod(sample, shard_rows)
     number = shard.to_bytes(4, "little")
     stamp = number + zlib.crc32(number).to_bytes(4, "little")
@@ -49,7 +49,7 @@ def save(file: Path, checkpoint: dict[str, Any]) -> None:
 
 
 class Validation:
-    """Reads some shards with and without workers, and keeps all labels for the life of the process."""
+    """Reads the validation shards with and without workers, and retains the labels to detect overwrites."""
 
     def __init__(self, job: dict[str, Any], options: dict[str, Any]) -> None:
         self.job = job
@@ -61,7 +61,7 @@ class Validation:
 
     def run(self) -> None:
         for loader in self.loaders:
-            next(iter(loader))  # a loop that ends early, as for a preview
+            next(iter(loader))  # abandon an iteration early, as a program does to preview a batch
             for batch in loader:
                 check_batch(batch, self.job["Rows"], self.job["ValidationStart"])
                 self.kept.append((batch["id"], batch["id"].tolist()))

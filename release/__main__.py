@@ -17,7 +17,7 @@ CLONE = Path(__file__).resolve().parents[1]
 
 
 def make(commit: Commit, work: Path) -> Path:
-    """Build and check the files under a temporary folder, and return the folder that contains them."""
+    """Build and check the release artifacts under the directory work, and return their output directory."""
     say(f"installing Python {' and '.join(commit.pythons)} with PyTorch, and the tools")
     pythons = {}
     for version in commit.pythons:
@@ -58,7 +58,7 @@ def make(commit: Commit, work: Path) -> Path:
 
 
 def main() -> None:
-    """Refuse what can't work, then make the release."""
+    """Check the prerequisites, then build the release into dist/."""
     argparse.ArgumentParser(prog="python3 -m release", description=__doc__).parse_args()
     if sys.platform != "linux":
         raise Failure("releases must be built on Linux, because the checks install and run the Linux wheels")

@@ -1,4 +1,4 @@
-"""Build the files. Each is made from the one before: commit, sdist, wheel, archive."""
+"""Build the release artifacts: the sdist from the commit, wheels from the sdist, and archives from the wheels."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from .tools import Failure, run
 
 
 def sdist(commit: Commit, tools: Path, work: Path, out: Path) -> Path:
-    """Build the sdist from a copy of the commit, which has no ignored files."""
+    """Build the sdist from a clean export of the commit, which excludes git-ignored files, and return its path."""
     source = work / "commit"
     source.mkdir()
     run("git", "archive", "--output", work / "commit.tar", commit.id, cwd=commit.clone)
@@ -36,7 +36,7 @@ def sdist(commit: Commit, tools: Path, work: Path, out: Path) -> Path:
 
 
 def wheel(commit: Commit, tools: Path, work: Path, sdist: Path, target: Target) -> Path:
-    """Build a wheel beside the sdist."""
+    """Build the wheel for target from the sdist, and return its path, which is in the sdist's directory."""
     folder = work / str(target)
     folder.mkdir()
     libraries.fetch(target, folder / "libraries")
@@ -68,7 +68,7 @@ def wheel(commit: Commit, tools: Path, work: Path, sdist: Path, target: Target) 
 
 
 def archive(commit: Commit, wheel: Path, target: Target, out: Path) -> Path:
-    """Pack a wheel's command, libraries and licenses into an archive in the folder out."""
+    """Pack a wheel's executable, libraries and licenses into a tarball in the directory out, and return its path."""
     name = f"shardfeed-{commit.version}-{target}"
     contents = {}
     with zipfile.ZipFile(wheel) as source:

@@ -1,4 +1,4 @@
-"""Check the files of a release."""
+"""Check the release artifacts."""
 
 from __future__ import annotations
 
@@ -18,10 +18,11 @@ from .clone import Commit
 from .libraries import GLIBC, MACOS, Target
 from .tools import Failure, new_venv, run, say
 
-# What the examples and the optional modules need, from conda-forge. Its PyTorch is much smaller than PyPI's.
+# The conda-forge packages that the examples and optional modules need. conda-forge's PyTorch is much smaller than
+# PyPI's.
 PACKAGES = ("pytorch-cpu", "libblas=*=*openblas", "pyarrow-core")
 
-# The libraries, by their names in shardfeed doctor.
+# Maps each probe name of `shardfeed doctor` to the library that it loads.
 _PROBES = {"turbojpeg": "libturbojpeg.so.0", "deflate": "libdeflate.so.0", "webp": "libwebp.so.7"}
 _OF_GLIBC = re.compile(r"(libc|libm|libdl|libpthread|ld-linux-[\w-]+)\.so\.\d")
 _OF_MACOS = ("/usr/lib/", "/System/Library/")
@@ -42,12 +43,12 @@ assert [n for batch in resumed for n in batch["n"]] == rows[30:], "The resumed L
 
 
 def is_native(target: Target) -> bool:
-    """Report whether this machine has the system and the CPU."""
+    """Report whether this machine can run binaries for target without an emulator."""
     return target.system == "linux" and platform.machine() == target.machine
 
 
 def metadata(tools: Path, files: list[Path]) -> None:
-    """Check that a package index would take the files."""
+    """Run twine to check that a package index would accept the files."""
     run(tools, "-m", "twine", "check", "--strict", *files)
 
 
@@ -65,7 +66,7 @@ def license_file(clone: Path, package: Path) -> None:
 
 
 def tag(tools: Path, work: Path, wheel: Path, target: Target) -> None:
-    """Check that the program and the libraries in a wheel need no more than its tag says."""
+    """Check that the executable and libraries in a wheel are compatible with the wheel's platform tag."""
     folder = Path(tempfile.mkdtemp(dir=work))
     shutil.unpack_archive(wheel, folder, "zip")
     binaries = {file.name: file for file in (folder / "shardfeed" / "bin").iterdir() if file.name != "LICENSES"}
@@ -80,9 +81,10 @@ def tag(tools: Path, work: Path, wheel: Path, target: Target) -> None:
 
 
 def _linux_problem(tools: Path, file: Path, target: Target, beside: Container[str]) -> str:
-    """Return why a binary is incompatible with its wheel, or "".
+    """Return the reason why a Linux binary is incompatible with its wheel, or "" if it is compatible.
 
-    auditwheel 6.8 cannot be used, because it fails on the Go program's .gnu.version_r section.
+    bundled contains the names of the wheel's binaries. auditwheel 6.8 cannot be used, because it fails on the Go
+    program's .gnu.version_r section.
     """
     content = file.read_bytes()
     if int.from_bytes(content[18:20], "little") != target.number:
@@ -96,7 +98,7 @@ def _linux_problem(tools: Path, file: Path, target: Target, beside: Container[st
 
 
 def _macos_problem(file: Path, target: Target, beside: Container[str]) -> str:
-    """Say why a binary doesn't fit its wheel, or return ""."""
+    """Return the reason why a macOS binary is incompatible with its wheel, or "" if it is compatible."""
     binary = macho.read(file.name, file.read_bytes())
     if binary.cpu != target.number:
         return "was built for a different CPU"
@@ -110,7 +112,7 @@ def _macos_problem(file: Path, target: Target, beside: Container[str]) -> str:
 
 
 def command(commit: Commit, work: Path, archive: Path, target: Target) -> None:
-    """Check that the command of an archive runs, and loads its own libraries."""
+    """Check that the shardfeed command in archive reports the right version and loads the bundled libraries."""
     if target.system != "linux":
         say(f"the command for {target} is untested: running it needs a Mac")
         return
@@ -123,7 +125,7 @@ def command(commit: Commit, work: Path, archive: Path, target: Target) -> None:
     printed = run(*emulator, folder / "shardfeed", "--version")
     if not printed.startswith(f"shardfeed v{commit.version} "):
         raise Failure(f"the shardfeed command in {archive.name} reports the wrong version: {printed}")
-    # The system's libraries come first, so hide them behind files that can't be loaded.
+    # System libraries take precedence over the bundled ones, so shadow them with files that can't be loaded.
     hiding = Path(tempfile.mkdtemp(dir=work))
     for probe, library in _PROBES.items():
         (hiding / library).write_text("not a library")
@@ -136,7 +138,7 @@ def command(commit: Commit, work: Path, archive: Path, target: Target) -> None:
 
 
 def installation(commit: Commit, work: Path, python: Path, requirement: str | Path) -> None:
-    """Install the package, and use it outside the clone, without Go."""
+    """Install requirement in a new virtual environment, and test it outside the clone, without Go on PATH."""
     folder = Path(tempfile.mkdtemp(dir=work))
     installed = new_venv(python, folder / "venv", requirement, inherits=True)
     env = {"PATH": str(installed.parent), "SHARDFEED_CACHE": str(folder / "cache")}

@@ -1,4 +1,4 @@
-"""The commit that is released."""
+"""Identify and validate the commit to release."""
 
 from __future__ import annotations
 
@@ -11,17 +11,17 @@ from .tools import Failure, run
 
 
 class Commit(NamedTuple):
-    """A commit of a clone."""
+    """A git commit to release, and the package metadata at that commit."""
 
     clone: Path
     id: str
     time: int
-    version: str  # without v
-    pythons: tuple[str, str]  # the oldest and the newest that the package names
+    version: str  # the package version, without the "v" prefix
+    pythons: tuple[str, str]  # the oldest and newest Python versions listed in pyproject.toml
 
 
 def releasable(clone: Path) -> Commit:
-    """Return the clone's commit. Raise Failure if it can't be released."""
+    """Return the clone's HEAD commit. Raise Failure if it can't be released."""
 
     def git(*arguments: str) -> str:
         return run("git", *arguments, cwd=clone).rstrip()

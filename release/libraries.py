@@ -1,6 +1,7 @@
-"""The image libraries of a release.
+"""The image libraries that are bundled with a release.
 
-conda-forge builds them for glibc 2.17, for old versions of macOS and for both CPUs, and keeps its old packages.
+They come from conda-forge, which builds them for glibc 2.17, old macOS versions and both CPU architectures, and
+keeps old packages available.
 """
 
 from __future__ import annotations
@@ -12,24 +13,24 @@ from typing import NamedTuple
 
 from .tools import Failure, from_conda_forge, sha256
 
-GLIBC = 17  # the wheels need glibc 2.17
-MACOS = 12  # and macOS 12, as Go does
+GLIBC = 17  # the Linux wheels require glibc 2.17
+MACOS = 12  # the macOS wheels require macOS 12, as Go does
 
 
 class Target(NamedTuple):
-    """The names of a system and a CPU."""
+    """A target platform, with the identifiers that different tools use for its OS and CPU architecture."""
 
     system: str  # GOOS
     cpu: str  # GOARCH
-    machine: str  # the CPU's name in the tag of a wheel
+    machine: str  # the architecture name in a wheel's platform tag
     conda: str
-    number: int  # of the CPU, in the header of a binary
+    number: int  # the architecture's ID in an ELF or Mach-O header
 
     def __str__(self) -> str:
         return f"{self.system}-{self.cpu}"
 
     def tag(self) -> str:
-        """Return the platform in the name of a wheel."""
+        """Return the platform tag for a wheel's file name."""
         return f"manylinux_2_{GLIBC}_{self.machine}" if self.system == "linux" else f"macosx_{MACOS}_0_{self.machine}"
 
 
@@ -38,7 +39,7 @@ LINUX_ARM64 = Target("linux", "arm64", "aarch64", "linux-aarch64", 183)
 MACOS_AMD64 = Target("darwin", "amd64", "x86_64", "osx-64", 0x1000007)
 MACOS_ARM64 = Target("darwin", "arm64", "arm64", "osx-arm64", 0x100000C)
 
-# For each package of conda-forge, the checksums of the files that we take from it.
+# For each target and conda-forge package, the files to bundle and their SHA-256 checksums.
 PACKAGES = {
     LINUX_AMD64: {
         "libjpeg-turbo=3.2.0=hb03c661_1": {
@@ -94,7 +95,7 @@ _CREDITS = {"libjpeg-turbo": ", which is based in part on the work of the Indepe
 
 
 def fetch(target: Target, folder: Path) -> None:
-    """Make a folder with the libraries and a file LICENSES, for python/hatch_build.py."""
+    """Download the libraries for target into a new folder, and add a LICENSES file, for python/hatch_build.py."""
     prefix = folder / "packages"
     folder.mkdir()
     from_conda_forge(prefix, "--platform", target.conda, "--no-deps", *PACKAGES[target])

@@ -10,23 +10,23 @@ from typing import NamedTuple
 
 from .tools import Failure
 
-_MAGIC = 0xFEEDFACF  # of a file for one 64-bit CPU
+_MAGIC = 0xFEEDFACF  # identifies a 64-bit, single-architecture Mach-O file
 _HEADER_SIZE = 32
 _LOAD_DYLIB, _CODE_SIGNATURE, _VERSION_MIN, _BUILD_VERSION, _RPATH = 0xC, 0x1D, 0x24, 0x32, 0x8000001C
 
 
 class Binary(NamedTuple):
-    """The needs of a file."""
+    """The runtime requirements of a Mach-O binary, and whether it is signed."""
 
     cpu: int
-    macos: tuple[int, int]  # the oldest version on which it runs
+    macos: tuple[int, int]  # the minimum macOS version, as (major, minor)
     libraries: list[str]
-    folders: list[str]  # what @rpath stands for in those names
+    folders: list[str]  # the directories substituted for @rpath in library names
     is_signed: bool
 
 
 def read(name: str, content: bytes) -> Binary:
-    """Return the needs of a file with this content."""
+    """Parse content as a Mach-O binary, and return its requirements. name is used in error messages."""
     magic, cpu, _, _, count = struct.unpack_from("<5I", content)
     if magic != _MAGIC:
         raise Failure(f"{name} is not a 64-bit Mach-O binary")

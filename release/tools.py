@@ -1,4 +1,4 @@
-"""Run programs, and install those that a release needs."""
+"""Helpers for running commands and installing the tools that a release needs."""
 
 from __future__ import annotations
 
@@ -8,7 +8,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-# These would make a check run the clone's code, or make the files depend on the caller.
+# Prefixes of environment variables that are not passed to subprocesses. They could make a check run the clone's
+# code, or make the artifacts depend on the caller's environment.
 _IGNORED = ("PYTHONPATH", "PYTHONHOME", "PYTHONOPTIMIZE", "SHARDFEED_", "GOOS", "GOARCH", "GOEXPERIMENT")
 _FIXED = {
     "GOFLAGS": "-trimpath -buildvcs=false",
@@ -21,16 +22,16 @@ _FIXED = {
 
 
 class Failure(Exception):
-    """The release can't be made. The message says why."""
+    """Raised when the release cannot be built or fails a check."""
 
 
 def say(text: str) -> None:
-    """Show progress."""
+    """Print a progress message to stderr."""
     print(f"--- {text}", file=sys.stderr, flush=True)
 
 
 def run(*command: str | Path, cwd: Path | None = None, env: dict[str, str] | None = None) -> str:
-    """Run a command with more environment variables, and return its output."""
+    """Run a command with env added to its environment, and return its stdout. Raise Failure if it fails."""
     inherited = {name: value for name, value in os.environ.items() if not name.startswith(_IGNORED)}
     done = subprocess.run(
         command, cwd=cwd, env={**inherited, **_FIXED, **(env or {})}, capture_output=True, errors="replace"
@@ -43,12 +44,12 @@ def run(*command: str | Path, cwd: Path | None = None, env: dict[str, str] | Non
 
 
 def sha256(file: Path) -> str:
-    """Return the checksum of a file."""
+    """Return the SHA-256 checksum of a file, in hexadecimal."""
     return hashlib.sha256(file.read_bytes()).hexdigest()
 
 
 def from_conda_forge(prefix: Path, *arguments: str) -> None:
-    """Install packages into a new folder."""
+    """Create a conda environment at prefix with packages from conda-forge. arguments are passed to micromamba."""
     run(
         "micromamba",
         "create",
@@ -66,7 +67,7 @@ def from_conda_forge(prefix: Path, *arguments: str) -> None:
 def new_venv(python: Path, folder: Path, *arguments: str | Path, inherits: bool = False) -> Path:
     """Create a virtual environment, install packages in it with the latest pip, and return its interpreter.
 
-    The environment may inherit the packages of python.
+    If inherits is true, the environment can also import the base interpreter's packages.
     """
     run(python, "-m", "venv", *(["--system-site-packages"] if inherits else []), folder)
     interpreter = folder / "bin" / "python"

@@ -50,7 +50,7 @@ GROUPS = {
     "waits": [recipe.name for recipe in waits.RECIPES + pace.RECIPES],
     "pace": [recipe.name for recipe in pace.RECIPES],
 }
-INCOMPLETE = 3  # the exit status if shardfeed itself has no result in a recipe
+INCOMPLETE = 3  # the exit status if shardfeed itself produced no result for a recipe
 OFFLINE = {
     "AWS_EC2_METADATA_DISABLED": "true",
     "ENABLE_PYGRAIN_PROMETHEUS_TELEMETRY": "false",
@@ -64,7 +64,7 @@ OFFLINE = {
 def load(file: Path) -> dict[str, Any]:
     try:
         results = json.loads(file.read_text())["recipes"]
-        report.markdown(results)  # which needs all fields
+        report.markdown(results)  # validates the results: formatting fails if a field is missing
         return {result["name"]: result for result in results}
     except (OSError, ValueError, KeyError, TypeError) as error:
         sys.exit(f"Cannot read recipe results from {file}: {error!r}")
@@ -83,11 +83,11 @@ def save(file: Path, results: dict[str, Any]) -> None:
 def run(args: argparse.Namespace) -> None:
     results = load(args.results) if args.results.exists() else {}
     args.root.mkdir(parents=True, exist_ok=True)
-    save(args.results, results)  # fail now if it can't be written
+    save(args.results, results)  # fail early if the results file is not writable
     (args.root / "log.txt").write_text("")
     os.environ.update(OFFLINE)
     measured_commit = commit()
-    for module in "torch", "torchvision.transforms.v2":  # once, for all forked processes
+    for module in "torch", "torchvision.transforms.v2":  # import once, so that forked processes inherit them
         importlib.import_module(module)
     for name in args.names or RECIPES:
         contest.say(f"{name}: {RECIPES[name].title}")
@@ -128,7 +128,8 @@ def main() -> None:
 
 
 def interrupt(number: int, frame: object) -> None:
-    for other in signal.SIGINT, signal.SIGTERM:  # a second signal must not leave processes suspended
+    # Ignore further signals, which would interrupt the cleanup and leave processes suspended.
+    for other in signal.SIGINT, signal.SIGTERM:
         signal.signal(other, signal.SIG_IGN)
     sys.exit(128 + number)
 

@@ -1,6 +1,6 @@
-"""Drives the other loaders. The recipes and bench/peers share these functions.
+"""Adapters for third-party loaders, shared by the recipes and bench/peers.
 
-An order yields the row numbers of each batch.
+Each order parameter is an iterable that yields the row numbers of one batch at a time.
 """
 
 from __future__ import annotations
@@ -14,7 +14,10 @@ from .recipe import CORES
 def torch_batches(
     order: Iterable[Any], read: Callable[[Any], Any], workers: int, batched: bool, collate: Any = None, **options: Any
 ) -> Iterator[Any]:
-    """Yield the batches of a DataLoader. read takes a row number, or with batched all those of a batch."""
+    """Yield batches from a PyTorch DataLoader whose Dataset calls read.
+
+    read receives one row number, or the row numbers of a whole batch if batched is true.
+    """
     from torch.utils.data import DataLoader, Dataset
 
     data = type("Rows", (Dataset,), {"__getitems__" if batched else "__getitem__": staticmethod(read)})()
@@ -28,7 +31,7 @@ def torch_batches(
 
 
 def grain_elements(keys: Any, read: Callable[[Any], Any], threads: int) -> Any:
-    """Return an endless IterDataset of read(key) for each key."""
+    """Return a Grain IterDataset that yields read(key) for each key, and repeats indefinitely."""
     import grain
 
     source = type("Source", (), {"__len__": lambda _: len(keys), "__getitem__": lambda _, i: read(keys[i])})()
@@ -47,11 +50,14 @@ def spdl_batches(
 
 
 def spdl_decoder(crop: str, width: int, height: int) -> Callable[[Iterable[bytes]], Any]:
-    """Return a function that crops and scales JPEG files to one array. crop has the arguments of FFmpeg's filter."""
+    """Return a function that decodes, crops and resizes JPEG files into a single array.
+
+    crop contains the arguments for FFmpeg's crop filter.
+    """
     import spdl.io
 
     steps = f"crop={crop},scale={width}:{height}:flags=bilinear,format=pix_fmts=rgb24"
-    kind = spdl.io.demux_config(format="jpeg_pipe")  # detecting it takes longer than decoding
+    kind = spdl.io.demux_config(format="jpeg_pipe")  # detecting the format takes longer than decoding
     single = spdl.io.decode_config(decoder_options={"threads": "1"})
 
     def decode(files: Iterable[bytes]) -> Any:

@@ -1,4 +1,4 @@
-"""The memory of a Dataset that keeps its annotations in a list of dicts, as vision-language Datasets do."""
+"""A memory benchmark for a Dataset that stores annotations in a list of dicts, as vision-language Datasets do."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ WORKERS = 8
 
 
 def conversations(count: int) -> list[dict[str, Any]]:
-    """Return rows as json.load would, so that no two of them share an object."""
+    """Generate count annotations, round-tripped through JSON so that they are allocated as if loaded from a file."""
     rng = random.Random(0)
 
     def conversation(row: int) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""Finds each system's best setting, lets the systems take turns, and pairs their results."""
+"""Runs a recipe: finds each system's best setting, measures the systems in turn, and compares their results."""
 
 from __future__ import annotations
 
@@ -24,7 +24,11 @@ def describe(setting: Setting) -> str:
 
 
 def cost(turn: Turn) -> float:
-    """Return what the best setting minimizes: the time for each sample, or else the first figure."""
+    """Return the score used to rank settings, where lower is better.
+
+    The score is the time per sample, summed over the turn's throughput figures. If there are none, it is the value
+    of the first figure.
+    """
     return (
         sum(1 / figure.value for figure in turn.values() if figure.unit.endswith("/s"))
         or next(iter(turn.values())).value
@@ -39,12 +43,12 @@ def take_turn(recipe: Recipe, runner: Runner) -> Turn:
 
 
 def release(version: str) -> list[int]:
-    """Return the first two numbers of a version."""
+    """Return the major and minor numbers of a version string."""
     return [int(number) for number in re.findall(r"\d+", version)[:2]]
 
 
 def lacking(needs: tuple[str, ...]) -> dict[str, str]:
-    """Import the modules that a recipe needs. Return a reason for each that is absent or too old."""
+    """Import the required modules, and return an error message for each one that is missing or too old."""
     reasons = {}
     for need in needs:
         name, _, least = need.partition(">=")
@@ -61,9 +65,10 @@ def lacking(needs: tuple[str, ...]) -> dict[str, str]:
 def enter(
     recipe: Recipe, system: System, job: Job, earlier: dict[str, Any], stack: ExitStack
 ) -> tuple[Runner, dict[str, Any]]:
-    """Return a runner with the system's best setting, and a record of the search.
+    """Try each of the system's settings, and return a Runner for the best one along with the search results.
 
-    An earlier record is reused if it still applies.
+    earlier is the result of a previous search. It is reused if the package version, the core count and the
+    candidate settings are unchanged.
     """
     try:
         version = "" if system.package == "shardfeed" else importlib.metadata.version(system.package)
@@ -97,7 +102,11 @@ def enter(
 
 
 def pair(turns: dict[str, list[Turn]]) -> list[dict[str, Any]]:
-    """Return a row for each figure. A ratio says how many times as good shardfeed was in the same round."""
+    """Return one report row per figure, containing each system's values and their median.
+
+    Ratios compare shardfeed with another system in the same round. A ratio above 1 means that shardfeed did
+    better.
+    """
     rows: dict[str, dict[str, Any]] = {}
     for system, own in turns.items():
         for name, first in own[0].items():
@@ -114,7 +123,7 @@ def pair(turns: dict[str, list[Turn]]) -> list[dict[str, Any]]:
 
 
 def measure(recipe: Recipe, job: Job, rounds: int, earlier: dict[str, Any]) -> dict[str, Any]:
-    """Run a recipe and return its result. earlier is its last result, or empty."""
+    """Run a recipe and return its result. earlier is the result of the previous run, or an empty dict."""
     runners, searches = {}, {}
     missing = lacking(recipe.needs)
     if missing:

@@ -1,4 +1,4 @@
-"""Recipes in which shardfeed.DataLoader and PyTorch's DataLoader get the same arguments."""
+"""Recipes that pass identical arguments to shardfeed.DataLoader and PyTorch's DataLoader."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from .pinning import pins
 from .recipe import CORES, Job, Recipe, System, Turn, require
 from .user_code import check, dataset, one_thread
 
-WORDS = 8000  # in the tokenizer's vocabulary, after its two special tokens
-SHORTEST, LONGEST = 32, 256  # words in a text
+WORDS = 8000  # the tokenizer's vocabulary size, excluding its two special tokens
+SHORTEST, LONGEST = 32, 256  # minimum and maximum number of words per text
 
 
 def texts(job: Job) -> list[str]:
-    """Return texts whose words count upward, so that their tokens can be checked."""
+    """Generate texts of consecutively numbered words, so that their token IDs are easy to verify."""
     rng = np.random.default_rng(0)
     words = [f"w{number}" for number in range(WORDS)]
     count = job.size(16000, 512)
@@ -31,7 +31,7 @@ def texts(job: Job) -> list[str]:
 
 
 def tokenizer_collator() -> Any:
-    """Return a function that tokenizes and pads texts, as BERT's tokenizer does."""
+    """Return a collate function that tokenizes and pads texts with BertTokenizer."""
     os.environ["TOKENIZERS_PARALLELISM"] = "false"  # the workers use all cores already
     transformers = importlib.import_module("transformers")
     tokens = ["[PAD]", "[UNK]", *(f"w{number}" for number in range(WORDS))]
@@ -63,7 +63,7 @@ def stream(samples: Any) -> Any:
 
 
 def speed(module: str, work: str, job: Job, workers: int) -> Iterator[Turn]:
-    """Measure the DataLoader of a module."""
+    """Measure the throughput of the named module's DataLoader on the given workload."""
     one_thread()
     arguments: dict[str, Any]
     if work == "text":

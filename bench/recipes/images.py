@@ -50,7 +50,10 @@ def training_loader(data: str | Path, **options: Any) -> Any:
 
 
 def training_transform(decoder: str = "torchvision") -> Callable[[bytes], Any]:
-    """Return the training recipe for the bytes of a JPEG file. It resizes uint8, as torchvision advises."""
+    """Return a function that decodes JPEG bytes and applies a random crop, a random flip and normalization.
+
+    The image is resized while it is still uint8, as torchvision recommends.
+    """
     import torch
     from torchvision.io import decode_jpeg
     from torchvision.transforms import v2
@@ -73,7 +76,7 @@ def train_shardfeed(job: Job, data: Callable[[Job], Path] = photos) -> Iterator[
 
 
 def folder_loader(module: str, folder: Path, work: str, workers: int) -> Any:
-    """Return the DataLoader of a module, as a program that was written for torchvision makes it."""
+    """Create the named module's DataLoader over an ImageFolder, as a typical torchvision program does."""
     from torchvision.datasets import ImageFolder
 
     data = ImageFolder(folder, transform(work))
@@ -83,7 +86,7 @@ def folder_loader(module: str, folder: Path, work: str, workers: int) -> Any:
 
 
 def natively(loader: Any, check: Callable[[Iterable[Any]], None], batches: Iterable[Any]) -> None:
-    """Check some batches of a loader, and that it has made nearly all samples natively, from start to end."""
+    """Call check on batches, then verify that loader computed nearly all samples entirely in native code."""
     check(batches)
     native = loader.stats()["native"]
     is_native = native and not native["reason"] and native["samples"] > 100 * native["python_samples"]
@@ -129,7 +132,7 @@ def dali_pairs(folder: Path, steps: Callable[[Any, Any], Any], conditionals: boo
 
 
 def dali_crops(fn: Any, files: Any, decodes: str) -> Any:
-    """Return random resized crops. decodes is "crop" or "all"."""
+    """Return DALI random resized crops. decodes selects whether to decode only the "crop" or "all" of the image."""
     if decodes == "crop":
         return fn.resize(fn.decoders.image_random_crop(files), size=(SIZE, SIZE))
     return fn.random_resized_crop(fn.decoders.image(files), size=(SIZE, SIZE))
@@ -148,7 +151,7 @@ def train_dali(job: Job, decodes: str, data: Callable[[Job], Path] = photos) -> 
 
 @kept
 def archive(job: Job, folder: Path) -> None:
-    """Write the photos into one tar file, which TurboLoader needs."""
+    """Write the images to a single tar file, which is the input format that TurboLoader requires."""
     with tarfile.open(folder / "photos.tar", "w", format=tarfile.USTAR_FORMAT) as tar:
         for file, _ in listing(job):
             tar.add(file, file.name)
@@ -201,7 +204,7 @@ def resize_dali(job: Job, decodes: str) -> Iterator[Turn]:
 
 
 def shuffled(length: int) -> Iterator[list[int]]:
-    """Yield the rows of each batch, in endless epochs."""
+    """Yield batches of indices from range(length) indefinitely, reshuffling for each epoch."""
     rng = np.random.default_rng(0)
     while True:
         yield from rng.permutation(length).reshape(-1, BATCH).tolist()
@@ -222,7 +225,7 @@ def icon_count(job: Job) -> int:
 
 @kept
 def icons(job: Job, folder: Path) -> None:
-    """Write JPEG files of 32×32 pixels in 200 classes. The mean of an image is its label plus 20."""
+    """Write 32×32 JPEG files in 200 classes. Each image's mean pixel value is its label plus 20."""
     rng = np.random.default_rng(0)
     for label in range(200):
         file = io.BytesIO()
@@ -268,7 +271,7 @@ def icons_torch(job: Job, workers: int) -> Iterator[Turn]:
 
 
 def in_format(name: str, data: Callable[[Job], Path]) -> Recipe:
-    """Return the training recipe for photos in another format. TurboLoader decodes only JPEG."""
+    """Return the training benchmark for a non-JPEG format. It omits TurboLoader, which decodes only JPEG."""
     systems = [
         ours(partial(train_shardfeed, data=data)),
         System("DataLoader", "torch", partial(of_torchvision, "training", data=data), [{"workers": CORES}]),

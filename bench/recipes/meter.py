@@ -19,11 +19,11 @@ from .recipe import CORES, Figure, Job, Turn
 
 try:
     import psutil
-except ImportError:  # python/bench.py and bench/peers run without it: they print no CPU times
+except ImportError:  # python/bench.py and bench/peers report no CPU times, so they don't need psutil
     psutil = None
 
-FileId = tuple[int, int]  # a device and an inode
-# The device's major and minor number, the inode and the PSS of a mapping in /proc/PID/smaps.
+FileId = tuple[int, int]  # device number and inode number
+# Matches a mapping in /proc/PID/smaps. Captures the major and minor device numbers, the inode and the PSS.
 MAPPING = re.compile(r"^\w+-\w+ \S+ \w+ (\w+):(\w+) (\d+).*?^Pss: +(\d+)", re.M | re.S)
 
 
@@ -35,7 +35,7 @@ def hardware() -> str:
 
 
 def commit(clone: Path = Path(__file__).parent) -> str:
-    """Return the commit of the measured sources, with "-dirty" if they were edited. Without git, return ""."""
+    """Return the clone's commit hash, with a "-dirty" suffix if it has local changes, or "" if git fails."""
     describe = ["git", "-C", str(clone), "describe", "--always", "--dirty", "--abbrev=8", "--exclude=*"]
     try:
         return subprocess.run(describe, capture_output=True, text=True, check=True).stdout.strip()
@@ -52,14 +52,15 @@ def cpu_seconds() -> float:
     total = 0.0
     for process in family() if psutil else []:
         with suppress(psutil.NoSuchProcess):
-            total += sum(process.cpu_times()[:4])  # user and system, also of children that have ended
+            total += sum(process.cpu_times()[:4])  # user and system time, including that of exited children
     return total
 
 
 def memory(processes: list[Any] | None = None) -> Figure:
-    """Return the anonymous and shared memory, with each page counted once. Mapped data files don't count.
+    """Return the anonymous and shared memory used by processes (by default, this one and its descendants).
 
-    An open shared-memory file counts in full, because PSS misses unmapped pages, such as PyTorch's queued batches.
+    Each page is counted once, and memory-mapped data files are excluded. An open shared-memory file counts in
+    full, because PSS misses unmapped pages, such as PyTorch's queued batches.
     """
     pids = [process.pid for process in processes or family()]
     files = {file: size for pid in pids for file, size in open_shared_memory(pid).items()}
@@ -84,7 +85,7 @@ def open_shared_memory(pid: int) -> dict[FileId, int]:
 
 
 def mapped_bytes(pid: int, files: Collection[FileId]) -> int:
-    """Return the part of a process's PSS that belongs to these files."""
+    """Return how many bytes of a process's proportional set size (PSS) come from mappings of the given files."""
     mappings = MAPPING.findall(Path(f"/proc/{pid}/smaps").read_text()) if files else []
     return sum(
         1024 * int(kib)
@@ -114,7 +115,7 @@ def epochs(loader: Iterable[Any]) -> Iterator[Any]:
 
 
 def timed(step: Callable[[], object], count: int) -> float:
-    """Return the seconds that count calls of step take."""
+    """Call step count times, and return the elapsed time in seconds."""
     began = time.perf_counter()
     for _ in range(count):
         step()
@@ -122,7 +123,7 @@ def timed(step: Callable[[], object], count: int) -> float:
 
 
 def consume(batches: Iterator[Any], seconds: float, burst: int = 1) -> int:
-    """Take batches for some time, and return their number, which is a multiple of burst."""
+    """Read batches in groups of burst for at least the given time, and return the number of batches read."""
     count = 0
     while not count or seconds > 0:
         seconds -= timed(batches.__next__, burst)
@@ -131,22 +132,22 @@ def consume(batches: Iterator[Any], seconds: float, burst: int = 1) -> int:
 
 
 def stretches(job: Job, batches: Iterator[Any], size: float, noun: str) -> Iterator[Turn]:
-    """Time an endless iterator for job.seconds per turn, and yield its speed.
+    """Repeatedly time an infinite batch iterator for job.seconds, and yield its throughput each time.
 
-    size is the number of items per batch, and noun is their unit.
+    size is the number of items per batch, and noun names the items in the reported unit, such as "images".
     """
     batches = pinned(batches)
-    consume(batches, job.seconds / 3)  # batches that are ready already don't count
+    consume(batches, job.seconds / 3)  # drain prefetched batches, which would inflate the result
     while True:
         consume(batches, job.seconds / 10)
         meter = Meter()
-        count = consume(batches, job.seconds, 2 * CORES)  # up to that many workers finish at about the same time
+        count = consume(batches, job.seconds, 2 * CORES)  # up to 2 * CORES workers finish at about the same time
         yield {"": meter.rate(size * count, noun)}
 
 
 def steady(
     job: Job, batches: Iterator[Any], size: int, noun: str, check: Callable[[Iterable[Any]], None]
 ) -> Iterator[Turn]:
-    """Check the first batches, and measure the rest."""
+    """Validate the first four batches with check, then measure the throughput of the remaining batches."""
     check(itertools.islice(batches, 4))
     return stretches(job, batches, size, noun)

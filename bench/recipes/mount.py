@@ -1,4 +1,4 @@
-"""Mounts a folder as slow storage, with bench/slowfs."""
+"""Simulates slow storage by mounting a directory through bench/slowfs."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from .recipe import Job
 from .runner import Failure
 
 FLAGS = os.environ.get("SHARDFEED_BENCH_MOUNT", "-latency 5ms")
-# bench/peers/setup puts versitygw there.
+# The search path for programs, including the directory in which bench/peers/setup installs versitygw.
 PATH = os.pathsep.join([*os.get_exec_path(), str(Path(sys.prefix).parent / "bin")])
 CLONE_NEWNS, MS_REC, MS_PRIVATE = 0x20000, 0x4000, 0x40000
 
@@ -32,10 +32,12 @@ def build(job: Job) -> None:
 
 @contextmanager
 def mounted(job: Job, folder: Path, flags: str = FLAGS) -> Iterator[tuple[Path, Callable[[], int]]]:
-    """Yield a cold view of a folder, and a function that returns the bytes read since its last call.
+    """Mount folder as slow storage with a cold cache, and yield the mount point and a byte counter.
 
-    This process moves to a mount namespace of its own. The kernel removes the namespace when its last process exits,
-    even if it is killed.
+    The counter is a function that returns the number of bytes read since it was last called.
+
+    This process moves to a private mount namespace. The kernel removes the namespace when its last process exits,
+    even if that process is killed.
     """
     libc = ctypes.CDLL(None, use_errno=True)
     if libc.unshare(CLONE_NEWNS) or libc.mount(None, b"/", None, ctypes.c_ulong(MS_REC | MS_PRIVATE), None):
@@ -60,4 +62,4 @@ def mounted(job: Job, folder: Path, flags: str = FLAGS) -> Iterator[tuple[Path, 
                 raise Failure(f"can't mount: {greeting}")
             yield Path(view), bytes_read
         finally:
-            server.kill()  # forked workers may hold its input open
+            server.kill()  # closing the server's stdin is not enough, because forked workers may hold it open

@@ -1,4 +1,4 @@
-"""The recipes of the group waits in which a loader must find its own depth, workers or memory."""
+"""Recipes in the "waits" group that test how a loader adapts its prefetch depth, worker count and memory use."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from .waits import WORKERS, Open, Work, local, scenario, wait_share
 
 SOURCE = Path(__file__).resolve().parents[2]
 LOADER, OURS, TORCH = "shardfeed:Loader", "shardfeed:DataLoader", "torch.utils.data:DataLoader"
-EPOCH = 24  # the steps of a short epoch
+EPOCH = 24  # number of steps in a short epoch
 FIXED_COUNTS = sorted({max(1, CORES // 2), CORES, 2 * CORES})
 
 
@@ -37,7 +37,7 @@ def shuffled(
 
 
 def warmed(job: Job, loader: Any, seconds: int, step: Callable[[Any], object]) -> Iterator[Any]:
-    """Take the first batch and then steps for some seconds, and return the following batches."""
+    """Call step on the first batch and then for the given number of seconds. Return the remaining batches."""
     batches = epochs(loader)
     step(next(batches))
     consume(map(step, batches), job.size(seconds, 0))
@@ -54,7 +54,10 @@ def loop(
     by_number: bool = False,
     **options: Any,
 ) -> Work:
-    """Return a training loop whose first warm seconds don't count. With by_number, it calls DataLoader.batches."""
+    """Return a function that runs a simulated training loop and measures its data stalls.
+
+    warm is the length of the untimed warm-up in seconds. If by_number is true, the loop uses DataLoader.batches.
+    """
 
     def work(job: Job, folder: Path, *_: object) -> Turn:
         loader = shuffled(kind, dataset(folder), **options)
@@ -65,9 +68,9 @@ def loop(
 
 
 def too_few_workers(dataset: Open, **options: Any) -> dict[str, Work]:
-    """Return each system's loop over an I/O-bound Dataset.
+    """Return a training loop over an I/O-bound Dataset for each system, keyed by system name.
 
-    Fixed worker counts need no time to adapt, so their loops are shorter.
+    Loaders with a fixed worker count need no time to adapt, so their loops are shorter.
     """
     return {
         "shardfeed": loop(dataset, OURS, 80, warm=10, workers="auto", **options),
@@ -93,7 +96,7 @@ def go_loops(ranks: int) -> dict[str, Work]:
 
 
 def best_speed(kind: str, counts: list[Any], warm: int, job: Job, *_: object) -> Turn:
-    """Return the speed of the best count of workers, for a Dataset that only computes."""
+    """Measure a CPU-bound Dataset with each worker count in counts, and return the highest throughput."""
 
     def speed(workers: int | str) -> Figure:
         batches = warmed(job, shuffled(kind, data.Numbers(data.compute), workers=workers), warm, data.check_numbers)
@@ -105,7 +108,10 @@ def best_speed(kind: str, counts: list[Any], warm: int, job: Job, *_: object) ->
 
 
 def idle_memory(kind: str, job: Job, folder: Path, *_: object) -> Turn:
-    """Measure the machine's shared memory, since that of a process leaves out the pages that it hasn't mapped."""
+    """Measure the shared memory that a loader holds while its persistent workers are idle.
+
+    This uses the system-wide total, because per-process statistics omit pages that are not mapped.
+    """
     before = psutil.virtual_memory().shared
     loader = shuffled(kind, data.image_folder(folder, 224), 16, job.size(16, 2), persistent_workers=True)
     for batch in loader:
@@ -115,7 +121,10 @@ def idle_memory(kind: str, job: Job, folder: Path, *_: object) -> Turn:
 
 
 def annotated(kind: str, workers: int | str, job: Job, *_: object) -> Turn:
-    """Measure the most memory of workers that read a list of dicts, with a budget of 200 MiB for "auto"."""
+    """Measure data stalls and peak worker memory for a Dataset backed by a list of dicts.
+
+    With workers="auto", the workers' memory is limited to 200 MiB.
+    """
     os.environ["SHARDFEED_WORKER_BYTES"] = str(200 << 20)
     notes: list[dict[str, Any]] = [
         {"file": f"{row}.jpg", "box": [row + 0.5, row + 1.5]} for row in range(job.size(160_000, 1600))
@@ -140,7 +149,7 @@ def annotated(kind: str, workers: int | str, job: Job, *_: object) -> Turn:
 
 
 def own_bytes(process: psutil.Process) -> int:
-    with suppress(psutil.Error):  # it has just been replaced
+    with suppress(psutil.Error):  # the worker may have just been replaced
         return int(process.memory_full_info().uss)
     return 0
 
@@ -173,7 +182,7 @@ def pinned(kind: str, job: Job, folder: Path, *_: object) -> Turn:
         raise Failure(
             f"no accelerator is available, and g++ failed to build the simulated accelerator: {error}"
         ) from error
-    os.environ["LD_PRELOAD"] = str(library)  # only a new interpreter loads it
+    os.environ["LD_PRELOAD"] = str(library)  # takes effect only in a newly started interpreter
     os.environ.pop("CUDA_VISIBLE_DEVICES", None)
     with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
         return {"on a stand-in for CUDA": pool.submit(pinned_speed, kind, job).result()}
@@ -184,7 +193,7 @@ def both(work: Callable[..., Turn]) -> dict[str, Work]:
 
 
 def no_files(job: Job, folder: Path) -> None:
-    """Write nothing, for a Dataset that makes its rows."""
+    """Do nothing. Used as the setup step for Datasets that generate their rows in memory."""
 
 
 # In these two loops, 4 workers are busy for 80 % of the time.

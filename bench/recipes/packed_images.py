@@ -1,4 +1,4 @@
-"""A recipe that streams chats with images, and packs them or pads each batch to its longest one."""
+"""A recipe that streams chats with images, and compares packing with padding to the longest chat in the batch."""
 
 from __future__ import annotations
 
@@ -18,15 +18,16 @@ from .recipe import CORES, Figure, Job, Recipe, System, Turn, ours, require
 from .store import kept
 from .user_code import one_thread
 
-LENGTH, ROWS, CHATS = 2048, 2, 16  # a packed batch has ROWS, and a padded one CHATS, with about as many tokens
-IMAGE = 10**6  # the token for four patches
-PATCH = 1176  # the values in a patch of Qwen2-VL
+# A packed batch has ROWS rows of LENGTH tokens. A padded batch has CHATS chats, which is about as many tokens.
+LENGTH, ROWS, CHATS = 2048, 2, 16
+IMAGE = 10**6  # the image placeholder token; each one represents four patches
+PATCH = 1176  # number of values in a Qwen2-VL patch
 KEEP = ["pixel_values", "image_grid_thw"]
 
 
 @kept
 def chats(job: Job, folder: Path) -> None:
-    """Write the sizes of chats. Three in four have an image of 16 to 100 tokens."""
+    """Write each chat's ID, image size and word count as JSON lines. 75% have an image of 16 to 100 tokens."""
     rng = np.random.default_rng(0)
     count = job.size(2000, 50)
     for file in range(8):
@@ -44,9 +45,9 @@ def processor() -> Any:
 
 
 def process(row: dict[str, int]) -> dict[str, Any]:
-    """Resize, normalize and split a chat's image into patches, as Qwen2-VL does.
+    """Generate a chat's tokens and image, and convert the image to patches with Qwen2-VL's processor.
 
-    Both the text tokens and the image's blue channel encode the chat's id.
+    Both the text tokens and the image's blue channel encode the chat's ID.
     """
     side = row["side"]
     images = {"pixel_values": np.zeros((0, PATCH), "float32"), "image_grid_thw": np.zeros((0, 3), "int64")}
@@ -65,7 +66,7 @@ def padded(rows: list[dict[str, Any]]) -> dict[str, Any]:
 
 
 def check(batch: Any) -> None:
-    """Check that each token of an image has four patches of the chat whose text follows it."""
+    """Check that each image token corresponds to four patches from the same chat as the text that follows it."""
     ids = np.asarray(batch["input_ids"]).ravel()
     texts = np.flatnonzero(ids != IMAGE)
     owners = ids[texts[np.searchsorted(texts, np.flatnonzero(ids == IMAGE))]]
@@ -74,7 +75,7 @@ def check(batch: Any) -> None:
 
 
 def speed(job: Job, batches: Iterator[Any]) -> Iterator[Turn]:
-    """Yield the tokens a second without the padding, and the share of the padding."""
+    """Yield the throughput in non-padding tokens per second, and the percentage of padding."""
     for batch in itertools.islice(batches, 4):
         check(batch)
     consume(batches, job.seconds)
@@ -113,14 +114,14 @@ def of_torch(job: Job, workers: int) -> Iterator[Turn]:
 
 def prepare(job: Job) -> None:
     chats(job)
-    processor()  # so that no worker has to import it
+    processor()  # load the processor now, so that workers don't have to import transformers
 
 
 SYSTEMS = [
     ours(partial(of_shardfeed, True)),
     System("shardfeed, padded", "shardfeed", partial(of_shardfeed, False), module="shardfeed"),
-    # These are separate systems, because a search would keep only the one without workers, which sends no pixels
-    # between processes.
+    # These are two systems rather than two settings, because the search for the best setting would keep only the
+    # variant without workers, which sends no pixels between processes.
     System("PyTorch with workers", "torch", of_torch, [{"workers": CORES}]),
     System("PyTorch without workers", "torch", of_torch, [{"workers": 0}]),
 ]

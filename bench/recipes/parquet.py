@@ -1,4 +1,4 @@
-"""Recipes that decode Parquet files of token lists and of chats into Arrow files."""
+"""Recipes that decode Parquet files containing token lists or chats into Arrow files."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from .meter import Meter
 from .recipe import Job, Recipe, System, Turn, ours, require
 from .wait_data import SCALE, command, repeat
 
-FILES = 6  # together below 256 MiB, so that shardfeed decodes all when it opens them
+FILES = 6  # the total size stays below 256 MiB, so that shardfeed decodes every file when it opens the dataset
 
 
 def tokens(rng: np.random.Generator) -> dict[str, Any]:
@@ -40,7 +40,7 @@ def write(make_row: Callable[[np.random.Generator], dict[str, Any]], job: Job) -
 
 
 def decoding(decode: Callable[[Path, Path], None], job: Job) -> Iterator[Turn]:
-    """Time decode, and count the rows of the Arrow files that it has written to this turn's cache."""
+    """Measure the throughput of decode, and verify that it wrote every row to Arrow files in the cache directory."""
     import pyarrow as pa
 
     out = Path(os.environ["SHARDFEED_CACHE"])

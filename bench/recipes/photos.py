@@ -1,7 +1,7 @@
-"""Generated photos whose pixels show what a loader has done to them.
+"""Synthetic images whose pixels reveal which transforms a loader has applied.
 
-Red rises from left to right, green from top to bottom, and blue with the class.
-All three have the same texture, which cancels in their differences.
+Red increases from left to right, green from top to bottom, and blue with the class label. All three channels share
+the same noise texture, which cancels out when one channel is subtracted from another.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ def photo(rng: np.random.Generator, label: int) -> Image.Image:
 
 
 def write_photos(folder: Path, count: int, extension: str, **options: int) -> None:
-    """Write files into a folder for each class. The options are for Pillow's save."""
+    """Write count images to folder, with one subdirectory per class. options are passed to Pillow's Image.save."""
     rng = np.random.default_rng(0)
     for i in range(count):
         (folder / str(i % CLASSES)).mkdir(exist_ok=True)
@@ -41,7 +41,7 @@ def write_photos(folder: Path, count: int, extension: str, **options: int) -> No
 
 @kept
 def photos(job: Job, folder: Path) -> None:
-    """Write JPEG files of about 90 KB, near the size in ImageNet."""
+    """Write JPEG files of about 90 KB each, close to the size of a typical ImageNet file."""
     write_photos(folder, job.size(4096, 256), "jpg", quality=90)
 
 
@@ -56,7 +56,7 @@ def webp_photos(job: Job, folder: Path) -> None:
 
 
 def transform(work: str) -> Any:
-    """Return torchvision's transforms for "training", "augmented" training or "evaluation"."""
+    """Return the torchvision transforms for a workload: "training", "augmented" or "evaluation"."""
     from torchvision import transforms as t
 
     crop = [t.RandomResizedCrop(SIZE), t.RandomHorizontalFlip()]
@@ -70,12 +70,15 @@ def transform(work: str) -> Any:
 
 
 def listing(job: Job) -> list[tuple[Path, int]]:
-    """Return the files and their labels, with the classes mixed."""
+    """Return a (path, label) pair for each JPEG file, ordered so that the classes are interleaved."""
     return [(file, int(file.parent.name)) for file in sorted(photos(job).glob("*/*.jpg"), key=lambda file: file.name)]
 
 
 def pixels(images: Any, normalized: bool) -> Any:
-    """Check the form of a batch, and return every fourth row and column as NHWC from 0 to 255."""
+    """Validate a batch's shape, dtype and value range, and return every fourth pixel row and column.
+
+    The result has NHWC layout and values from 0 to 255.
+    """
     images = np.asarray(images)
     form = ((BATCH, 3, SIZE, SIZE), "float32") if normalized else ((BATCH, SIZE, SIZE, 3), "uint8")
     require(
@@ -94,7 +97,10 @@ def pixels(images: Any, normalized: bool) -> Any:
 
 
 def crops(batches: Iterable[Any], normalized: bool, shuffled: bool = True) -> Any:
-    """Return the widths (negative if flipped), heights and horizontal centers of the crops, as shares of a photo."""
+    """Estimate each crop's width, height and horizontal center, as fractions of the original image size.
+
+    A negative width means that the image was flipped.
+    """
     found = []
     for images, labels in batches:
         red, green, blue = np.moveaxis((pixels(images, normalized) - LOW) / RISE, -1, 0)
@@ -108,7 +114,7 @@ def crops(batches: Iterable[Any], normalized: bool, shuffled: bool = True) -> An
 
 
 def check_training(batches: Iterable[Any]) -> None:
-    """Check about 256 images for torchvision's random resized crop, a random flip and normalization."""
+    """Check that the images were randomly cropped, flipped and normalized. Expects about 256 images."""
     width, height, _ = crops(batches, True)
     area, flipped = abs(width) * height, (width < 0).mean()
     require(
@@ -118,7 +124,10 @@ def check_training(batches: Iterable[Any]) -> None:
 
 
 def check_augmented(batches: Iterable[Any]) -> None:
-    """Check about 256 images for signs of RandAugment and RandomErasing, which hide the crop and the class."""
+    """Check that RandAugment and RandomErasing were applied. Expects about 256 images.
+
+    These augmentations make it impossible to verify the crop and the class label.
+    """
     erased, warped = [], []
     for images, labels in batches:
         images, labels = np.asarray(images), np.asarray(labels).reshape(-1)
@@ -126,7 +135,7 @@ def check_augmented(batches: Iterable[Any]) -> None:
         pixels(images, True)
         erased.append((images == 0).all(1).mean((1, 2)) > 0.01)
         corners = np.stack([images[:, :, y : y + 3, x : x + 3] for y in (0, SIZE - 3) for x in (0, SIZE - 3)], 1)
-        filled = (np.ptp(corners, axis=(3, 4)) == 0) & (corners[..., 0, 0] < -0.5)  # dark, and without texture
+        filled = (np.ptp(corners, axis=(3, 4)) == 0) & (corners[..., 0, 0] < -0.5)  # dark, uniform corners
         warped.append(filled.all(2).any(1))
     require(0.3 < np.mean(erased) < 0.7, f"{np.mean(erased):.0%} of the images have an erased box")
     require(0.3 < np.mean(warped) < 0.8, f"{np.mean(warped):.0%} of the images are warped")
@@ -151,4 +160,4 @@ CHECKS = {
     "training": check_training,
     "augmented": check_augmented,
     "evaluation": check_evaluation,
-}  # by the work of transform
+}  # keyed by the workload names that transform accepts

@@ -1,4 +1,4 @@
-"""Gives each system's batches to the loop in pinned memory if there is a GPU, as training programs have them."""
+"""Ensures that every system delivers its batches in pinned memory if there is a GPU, as in real training."""
 
 from __future__ import annotations
 
@@ -10,14 +10,20 @@ import numpy as np
 
 
 def pins() -> bool:
-    """Return the value for pin_memory. Call it only in a system's process, since later forks can't use the GPU."""
+    """Report whether an accelerator is available, for use as a loader's pin_memory argument.
+
+    Call this only in a system's child process, because processes forked after the call can't use the GPU.
+    """
     import torch
 
     return bool(getattr(torch, "accelerator", torch.cuda).is_available())  # older versions lack torch.accelerator
 
 
 def pinned(batches: Iterator[Any]) -> Iterator[Any]:
-    """Pin the batches in the loop, for a system that has no pin_memory. Batches that come pinned cost nothing more."""
+    """Return an iterator over batches in pinned memory, for loaders that have no pin_memory option.
+
+    The batches pass through unchanged if the first one is already pinned, or if there is no accelerator.
+    """
     if not pins():
         return batches
     first = next(batches)

@@ -1,4 +1,4 @@
-"""Recipes that prepare data: they read rows, drop or split some, and store the others as they are."""
+"""Data preparation recipes, which read rows, filter or split them, and write the result."""
 
 from __future__ import annotations
 
@@ -21,18 +21,18 @@ from .store import kept
 from .texts import MIN_SCORE, document, vocabulary
 
 FILES = 8
-COPIES = 3  # of each file, so that a turn takes seconds and the start of the processes hardly counts
+COPIES = 3  # copies of each file, so that a turn lasts several seconds and process startup is negligible
 DROPPED_CLASS = 3
-PIECE = 1000  # characters
+PIECE = 1000  # documents are split into pieces of this many characters
 MEMORY_FILES = 2
-GROWTH = 10  # of the rows, for the recipe that measures memory
+GROWTH = 10  # factor by which the memory recipe multiplies the number of rows
 
 Row = dict[str, Any]
 
 
 @kept
 def photo_parquet(job: Job, folder: Path) -> None:
-    """Write the photos with their class names, as datasets uploads them."""
+    """Write the images and their class names as Parquet files, in the format that Hugging Face datasets uploads."""
     import pyarrow as pa
     import pyarrow.parquet as pq
 
@@ -58,7 +58,7 @@ def photo_parquet(job: Job, folder: Path) -> None:
 
 @kept
 def web_text(job: Job, folder: Path) -> None:
-    """Write JSON lines whose metadata is an object."""
+    """Write documents as JSON lines, each with a nested metadata object."""
     rng, words, each = np.random.default_rng(0), vocabulary(), job.size(12_000, 200)
     for i in range(FILES):
         with open(folder / f"{i}.jsonl", "w") as file:
@@ -74,7 +74,7 @@ def web_text(job: Job, folder: Path) -> None:
 
 
 def link_copies(files: Sequence[Path], folder: Path, copies: int, link: Callable[[Path, Path], None]) -> None:
-    """Make a folder with several links to each file."""
+    """Create folder and fill it with the given number of links to each file. link is os.link or os.symlink."""
     folder.mkdir()
     for copy in range(copies):
         for file in files:
@@ -82,7 +82,7 @@ def link_copies(files: Sequence[Path], folder: Path, copies: int, link: Callable
 
 
 def link_source(job: Job, files: Path) -> None:
-    """Fill the folder that the timed systems read with COPIES hard links to each file."""
+    """Create the benchmark's input directory, with COPIES hard links to each file in the directory files."""
     link_copies(list(files.iterdir()), job.scratch / "source", COPIES, os.link)
 
 
@@ -107,7 +107,7 @@ def pieces_of_rows(rows: list[Row]) -> list[Row]:
 
 
 def pieces_of_columns(batch: dict[str, list[Any]]) -> dict[str, list[Any]]:
-    """Do the work of pieces in the form that datasets is fastest with."""
+    """Like split_document, but for a batch of columns, which is the fastest form for Hugging Face datasets."""
     ids, texts, metadata = [], [], []
     for number, text, about in zip(batch["id"], batch["text"], batch["metadata"]):
         if about["score"] >= MIN_SCORE:
@@ -139,7 +139,10 @@ def text_shardfeed(job: Job, folder: Path, workers: int, batched: bool = True) -
 
 
 def text_datasets(job: Job, folder: Path, workers: int) -> int:
-    """The result stays in the files that map has written."""
+    """Filter and split the documents with Hugging Face datasets, and return the number of output rows.
+
+    There is no separate save step: the output stays in the cache files that map writes.
+    """
     return len(
         loaded("json", job.scratch / "source", folder, workers).map(
             pieces_of_columns, batched=True, num_proc=workers or None
@@ -191,7 +194,10 @@ def piece_count(job: Job, folder: Path) -> None:
 
 
 def peak_memory(source: Path, copies: int, transform: Callable[[Row], Any], job: Job) -> Figure:
-    """Return the most memory that a write takes, if the source has the given number of links to some of its files."""
+    """Return the peak memory use of shardfeed.write.
+
+    The input consists of the first MEMORY_FILES files in source, each repeated copies times.
+    """
     import shardfeed
 
     folder = Path(tempfile.mkdtemp(dir=job.scratch))

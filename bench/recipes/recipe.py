@@ -1,4 +1,4 @@
-"""What a recipe consists of."""
+"""The types that describe a recipe, its systems and its measurements."""
 
 from __future__ import annotations
 
@@ -10,30 +10,30 @@ from pathlib import Path
 from typing import Any
 
 CORES = len(os.sched_getaffinity(0))
-COST, NATIVE = "CPU time", "native share"  # the figures of recipes that compare CPU times
+COST, NATIVE = "CPU time", "native share"  # names of the figures reported by recipes that compare CPU times
 
 
 @dataclass
 class Figure:
-    """A measured value. Higher is better if the unit ends in /s, and else lower."""
+    """A measured value. Higher is better if the unit ends in "/s"; otherwise lower is better."""
 
     value: float
     unit: str
-    cpu: float | None = None  # CPU seconds for each sample, summed over all processes
-    serial: float | None = None  # the share of cpu that the loop's thread spent
+    cpu: float | None = None  # CPU seconds per sample, summed over all processes
+    serial: float | None = None  # fraction of the CPU time spent on the training loop's thread
 
 
-Turn = dict[str, Figure]  # by name; a recipe's main figure may have the name ""
+Turn = dict[str, Figure]  # the figures of one timed run, keyed by name; the main figure's name may be ""
 Setting = dict[str, Any]
 
 
 @dataclass
 class Job:
-    """The folders and sizes for one run of a recipe. Each system gets the same."""
+    """The directories and size settings for one run of a recipe, shared by all systems."""
 
-    root: Path  # of all data sets
-    scratch: Path  # is empty at the start of a recipe, and removed at its end
-    seconds: float  # how long a turn is timed
+    root: Path  # parent directory of all generated datasets
+    scratch: Path  # temporary directory, created when the recipe starts and removed when it ends
+    seconds: float  # duration of each timed run
     tiny: bool
 
     def size(self, full: int, tiny: int) -> int:
@@ -42,28 +42,30 @@ class Job:
 
 @dataclass
 class System:
-    """One way to run a recipe. run(job, **setting) yields a Turn for each round."""
+    """One loader's implementation of a recipe. run(job, **setting) yields a Turn for each round."""
 
     name: str
-    package: str  # as pip knows it
+    package: str  # the pip distribution name
     run: Callable[..., Iterator[Turn]]
     settings: list[Setting] = field(default_factory=lambda: [{}])
-    module: str = ""  # is imported once, before the processes are forked
+    module: str = ""  # a module to import once, before the benchmark processes are forked
 
 
 @dataclass
 class Recipe:
-    """Work that several systems do. The first is shardfeed."""
+    """A benchmark workload and the systems that run it. The first system is shardfeed."""
 
     name: str
     title: str
     systems: list[System]
-    data: Callable[[Job], object] = lambda job: None  # writes what all systems read
-    around: Callable[[Job], AbstractContextManager[object]] = nullcontext  # a context for all rounds, such as a server
-    cold: bool = False  # each turn has a new process with an empty cache
-    spawn: bool = False  # processes inherit no memory, so that theirs can be measured
-    needs: tuple[str, ...] = ()  # modules without which the recipe is left out, such as "cv2" or "transformers>=5"
-    trials: int = 3  # turns for each setting, since a short one may fall into a slow moment
+    data: Callable[[Job], object] = lambda job: None  # writes the input data for all systems
+    # Returns a context manager that stays active during all rounds, for example to run a server.
+    around: Callable[[Job], AbstractContextManager[object]] = nullcontext
+    cold: bool = False  # run each turn in a new process with an empty cache
+    spawn: bool = False  # spawn instead of fork, so that inherited pages don't distort memory measurements
+    # Required modules, such as "cv2" or "transformers>=5"; the recipe is skipped if one is missing.
+    needs: tuple[str, ...] = ()
+    trials: int = 3  # turns per candidate setting, because a single short turn may coincide with a slowdown
 
 
 def ours(run: Callable[..., Iterator[Turn]]) -> System:
@@ -71,6 +73,6 @@ def ours(run: Callable[..., Iterator[Turn]]) -> System:
 
 
 def require(holds: object, otherwise: str) -> None:
-    """Reject a system that doesn't do the recipe's work."""
+    """Raise ValueError with message if condition is false, to disqualify a loader whose output is wrong."""
     if not holds:
         raise ValueError(f"not the same work: {otherwise}")

@@ -1,4 +1,4 @@
-"""The training recipe on photos from S3. Each system reads its own format, and starts with an empty cache."""
+"""The training recipe for images on S3. Each system reads its preferred format and starts with an empty cache."""
 
 from __future__ import annotations
 
@@ -62,18 +62,18 @@ def mds(job: Job, folder: Path) -> None:
 
 
 def bucket(job: Job, folder: Path) -> str:
-    """Link the files of a folder into a bucket, and return its URL."""
+    """Hard-link the files in folder into a bucket on the local S3 server, and return their s3:// URL prefix."""
     if not (job.scratch / folder.name).exists():
         shutil.copytree(folder, job.scratch / folder.name / "train", copy_function=os.link)
     return f"s3://{folder.name}/train"
 
 
 def two_epochs(job: Job, start: Callable[[], Iterable[Any]]) -> Iterator[Turn]:
-    """Measure from the call of start, which returns a loader, to the end of the second epoch."""
+    """Create a loader by calling start, and measure two epochs. The first epoch includes the startup time."""
     want = Counter(label for shard in shards(job) for _, label in shard)
     turn: Turn = {}
     if pins():
-        pin(range(1))  # the first allocation starts the GPU, which is not the work of a loader
+        pin(range(1))  # the first pinned allocation initializes the GPU, which should not count against the loader
     before, meter = s3.sent.value, Meter()
     loader = start()
     for epoch in "first epoch", "second epoch":
@@ -115,7 +115,7 @@ def of_webdataset(job: Job, workers: int, cache: bool) -> Iterator[Turn]:
     bucket(job, tars(job))
     sign = boto3.client(
         "s3", config=Config(signature_version="s3v4")
-    ).generate_presigned_url  # so that curl can fetch them
+    ).generate_presigned_url  # presigned URLs allow curl to fetch the objects
     urls = [sign("get_object", {"Bucket": "tars", "Key": f"train/{file.name}"}) for file in sorted(tars(job).iterdir())]
 
     def start() -> Any:

@@ -1,4 +1,4 @@
-"""Recipes in which one rank of many streams raw text from very many large files on S3."""
+"""Recipes in which a single rank of a large job streams raw text from thousands of large files on S3."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ from .texts import Free, check, files
 from .tokens import BATCH, LENGTH
 
 RANK, RANKS = 17, 64
-BUDGET = "256MB"  # of the cache: one file, or a third of its text
+BUDGET = "256MB"  # equal to one compressed file, or a third of its decompressed text
 
 
 @kept
 def large_text(job: Job, folder: Path) -> None:
-    """Write one file of 256 MB, in which the files of raw_text repeat."""
+    """Write a 256 MB file by repeatedly concatenating the raw_text files."""
     with open(folder / "text.jsonl.zst", "wb") as large:
         for file in itertools.cycle(files(job)):
             large.write(Path(file).read_bytes())
@@ -35,7 +35,7 @@ def large_text(job: Job, folder: Path) -> None:
 
 @contextmanager
 def served(job: Job) -> Iterator[None]:
-    """Serve hard links to the large file."""
+    """Run a local S3 server whose bucket contains many hard links to the large_text file."""
     folder, file = job.scratch / "corpus" / "web", large_text(job) / "text.jsonl.zst"
     folder.mkdir(parents=True)
     for i in range(job.size(10_000, 4 * RANKS)):
@@ -65,7 +65,7 @@ def start(job: Job) -> Iterator[Turn]:
 
 
 def cache_size() -> float:
-    """Return the MB that the cache has on disk."""
+    """Return the cache's disk usage in MB."""
     size = 0
     for folder, _, names in os.walk(os.environ["SHARDFEED_CACHE"]):
         for name in names:
@@ -75,7 +75,10 @@ def cache_size() -> float:
 
 
 def long_run(job: Job) -> Iterator[Turn]:
-    """Yield a rank's sizes at the start of its run and at the end of each round. The run goes on through all rounds."""
+    """Yield a rank's saved state size, memory use and cache size, both early in the run and after each round.
+
+    The same loader keeps running through all rounds.
+    """
     loader = open_rank()
     batches = epochs(loader)
     taken = 0

@@ -8,7 +8,7 @@ from typing import Any
 from .recipe import COST, NATIVE
 from .shapes import GROUPS
 
-# Samples a second that one B200 takes in MLPerf Storage 3.0, by our nearest recipe.
+# Maps a recipe to the closest MLPerf Storage 3.0 workload, and the samples per second that one B200 consumes in it.
 MLPERF = {"train": ("RetinaNet", 505), "matrix": ("DLRM", 43.7e6)}
 
 
@@ -34,7 +34,7 @@ def table(head: list[str], rows: list[list[str]]) -> str:
 
 
 def medians(results: list[dict[str, Any]], gains: dict[str, float]) -> str:
-    """Return a line for each group of shapes, and one that names the shapes without a ratio."""
+    """Return a Markdown list with the median speedup of each group in GROUPS, followed by the skipped recipes."""
     lines = []
     for group, names in GROUPS.items():
         if values := [gains[name] for name in names if name in gains]:
@@ -49,7 +49,7 @@ def medians(results: list[dict[str, Any]], gains: dict[str, float]) -> str:
 
 
 def costs(results: list[dict[str, Any]]) -> list[str]:
-    """Return a table of the recipes that compare two systems' CPU times, with the medians of the shape recipes."""
+    """Return two Markdown blocks: a table comparing PyTorch's and shardfeed's CPU times, and the group medians."""
     rows, gains = [], {}
     for result in results:
         figures = {row["figure"]: row["systems"] for row in result["rows"]}

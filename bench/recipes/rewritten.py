@@ -32,7 +32,11 @@ AREA, RATIO = (0.02, 0.33), (0.3, 3.3)  # RandomErasing's defaults
 
 
 def rand_augment_albumentations() -> Any:
-    """Return two of RandAugment's 14 operations, with replacement. Strengths are uniform up to torchvision's."""
+    """Return an Albumentations transform that approximates RandAugment.
+
+    It picks two of the 14 operations with replacement. Magnitudes are sampled uniformly, up to torchvision's
+    values.
+    """
     import albumentations as a
     import cv2
 
@@ -66,7 +70,10 @@ def rand_augment_albumentations() -> Any:
 
 
 def augmented_albumentations(job: Job, workers: int) -> Iterator[Turn]:
-    """Decode with OpenCV in PyTorch's DataLoader workers. Its bilinear filter saves time by not antialiasing."""
+    """Measure Albumentations with OpenCV decoding in PyTorch's DataLoader workers.
+
+    OpenCV's bilinear filter saves time by not antialiasing.
+    """
     import albumentations as a
     import cv2
     from torch.utils.data import DataLoader
@@ -93,7 +100,10 @@ def augmented_albumentations(job: Job, workers: int) -> Iterator[Turn]:
 
 
 def augmented_dali(job: Job, decodes: str) -> Iterator[Turn]:
-    """Use DALI's own RandAugment. Its color twist is one linear map, which is less work than ColorJitter."""
+    """Measure DALI with its built-in RandAugment.
+
+    DALI's color_twist is a single linear transform, so it does less work than ColorJitter.
+    """
     from nvidia.dali import math as elementwise
     from nvidia.dali import types
     from nvidia.dali.auto_aug.rand_augment import rand_augment
@@ -121,16 +131,17 @@ def evaluation_dali(job: Job, decodes: str) -> Iterator[Turn]:
     def steps(fn: Any, files: Any) -> Any:
         if decodes == "all":
             return dali_normalized(fn, fn.resize(fn.decoders.image(files), resize_shorter=RESIZE), crop=(SIZE, SIZE))
-        side = HEIGHT * SIZE // RESIZE  # all photos have the same size
+        side = HEIGHT * SIZE // RESIZE  # all images have the same size
         return dali_normalized(fn, fn.resize(fn.decoders.image_crop(files, crop=(side, side)), size=(SIZE, SIZE)))
 
     return steady(job, dali_pairs(photos(job), steps), BATCH, "images", check_evaluation)
 
 
 def evaluation_turboloader(job: Job, antialias: bool) -> Iterator[Turn]:
-    """Crop with numpy, since TurboLoader's fast path only resizes to a fixed size.
+    """Measure TurboLoader on the evaluation workload.
 
-    This works because all images have the same size.
+    Its fast path can only resize to a fixed size, so numpy does the cropping. This works because all images have
+    the same size.
     """
     width = WIDTH * RESIZE // HEIGHT
     top, left = (RESIZE - SIZE) // 2, (width - SIZE) // 2

@@ -1,4 +1,4 @@
-"""Runs a system in a process that is suspended while the others have their turn."""
+"""Runs each system in a child process, which is suspended while other systems are measured."""
 
 from __future__ import annotations
 
@@ -19,18 +19,18 @@ import psutil
 from .meter import family
 from .recipe import Job, Setting, Turn
 
-PATIENCE = 90.0  # seconds for a turn
+PATIENCE = 90.0  # base timeout for a turn, in seconds
 
 
 class Failure(Exception):
-    """A system gives no result. The others go on."""
+    """Raised when a system cannot produce a result. The benchmark continues with the remaining systems."""
 
 
 def serve(pipe: Any, run: Callable[..., Iterator[Turn]], job: Job, setting: Setting, cache: str) -> None:
-    os.setpgid(0, 0)  # Ctrl-C reaches only the parent, which ends this process
+    os.setpgid(0, 0)  # Ctrl-C then reaches only the parent, which terminates this process
     signal.signal(signal.SIGTERM, signal.SIG_DFL)
-    gc.freeze()  # or the first collection copies all inherited objects
-    atexit._clear()  # the parent's
+    gc.freeze()  # otherwise the first collection triggers copy-on-write for all inherited objects
+    atexit._clear()  # discard the exit handlers inherited from the parent
     with open(job.root / "log.txt", "a") as log:
         os.dup2(log.fileno(), 1)
         os.dup2(log.fileno(), 2)
@@ -46,11 +46,14 @@ def serve(pipe: Any, run: Callable[..., Iterator[Turn]], job: Job, setting: Sett
         pipe.send(f"{type(error).__name__}: {error}".splitlines()[0])
     del turns
     gc.collect()
-    atexit._run_exitfuncs()  # peers free their shared memory there, and multiprocessing skips it
+    atexit._run_exitfuncs()  # peers free their shared memory in exit handlers, which multiprocessing does not run
 
 
 class Runner:
-    """A system with one setting. Its process starts with the first turn, and again after close."""
+    """Runs one system with one setting in a child process.
+
+    The process starts on the first call to turn, and restarts if turn is called after close.
+    """
 
     def __init__(self, run: Callable[..., Iterator[Turn]], job: Job, setting: Setting, spawn: bool) -> None:
         self.run, self.job, self.setting = run, job, setting
@@ -69,7 +72,7 @@ class Runner:
     def send(self, number: int) -> None:
         for process in self.family:
             with suppress(psutil.NoSuchProcess):
-                # The tracker frees the shared memory of killed processes, and then ends by itself.
+                # Skip the resource tracker, which frees the shared memory of killed processes and then exits.
                 if "multiprocessing.resource_tracker" not in " ".join(process.cmdline()):
                     process.send_signal(number)
 

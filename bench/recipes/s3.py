@@ -25,7 +25,7 @@ from unittest import mock
 from .runner import Failure
 
 DELAY, HOST = 0.03, "127.0.0.1"
-sent: Any = multiprocessing.get_context("fork").Value("q")  # bytes to all clients
+sent: Any = multiprocessing.get_context("fork").Value("q")  # total bytes sent to all clients
 
 
 def forward(plain: socket.socket, tls: ssl.SSLContext, port: int) -> None:
@@ -52,7 +52,7 @@ def relay(listener: socket.socket, tls: ssl.SSLContext, port: int) -> None:
 
 
 def certify(certificate: Path) -> ssl.SSLContext:
-    """Write a self-signed certificate, and return a server's context for it. LitData needs HTTPS."""
+    """Write a self-signed certificate, and return a server TLS context that uses it. LitData requires HTTPS."""
     key = certificate.with_suffix(".key")
     command = f"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={HOST}".split()
     command += ["-addext", f"subjectAltName=IP:{HOST}", "-addext", "basicConstraints=critical,CA:FALSE"]
@@ -75,7 +75,7 @@ def wait_for(server: subprocess.Popen[bytes], port: int) -> None:
 
 
 def use_endpoint(endpoint: str, secret: str, **more: str) -> AbstractContextManager[object]:
-    """Return a context that replaces the user's AWS and proxy settings, so that no request goes elsewhere."""
+    """Return a context manager that overrides the AWS and proxy variables, so that all requests go to endpoint."""
     env = {name: value for name, value in os.environ.items() if not name.startswith("AWS_")}
     env = {name: value for name, value in env.items() if not name.lower().endswith("_proxy")}
     env.update(AWS_ENDPOINT_URL=endpoint, S3_ENDPOINT_URL=endpoint)

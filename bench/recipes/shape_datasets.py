@@ -1,4 +1,4 @@
-"""Datasets and transforms in the shapes that public training programs give them."""
+"""Datasets and transforms modeled on the code patterns ("shapes") found in public training programs."""
 
 from __future__ import annotations
 
@@ -22,9 +22,9 @@ MASKS = 64
 
 @dataclass
 class Rows:
-    """A Dataset that reads each row with a function."""
+    """A Dataset that builds each sample by calling read on its source."""
 
-    sources: Sequence[tuple[Any, int]]  # with their labels
+    sources: Sequence[tuple[Any, int]]  # (source, label) pairs
     read: Callable[[Any], dict[str, Any]]
 
     def __len__(self) -> int:
@@ -37,7 +37,7 @@ class Rows:
 
 @kept
 def masks(job: Job, folder: Path) -> None:
-    """Write PNG files with smooth regions of two classes."""
+    """Write segmentation masks as PNG files, each with smooth regions of two classes."""
     rng = np.random.default_rng(0)
     for number in range(MASKS):
         field = Image.fromarray(rng.integers(0, 256, (4, 6), "uint8")).resize((WIDTH, HEIGHT), Image.Resampling.BICUBIC)
@@ -45,7 +45,7 @@ def masks(job: Job, folder: Path) -> None:
 
 
 def normalized(*steps: Any) -> Any:
-    """Return a transform that runs the steps, and makes a normalized tensor."""
+    """Return a transform that applies steps, followed by ToTensor and Normalize."""
     from torchvision import transforms as t
 
     return t.Compose([*steps, t.ToTensor(), t.Normalize(MEAN, STD)])
@@ -70,7 +70,7 @@ def timm_recipe(job: Job) -> Any:
 
 
 def central_square(side: int, image: Image.Image) -> Image.Image:
-    """Resize with Pillow, and crop with numpy."""
+    """Resize the image's shorter edge to side with Pillow, then crop the central square with numpy."""
     width, height = (round(length * side / min(image.size)) for length in image.size)
     array = np.asarray(image.resize((width, height), Image.Resampling.BICUBIC))
     left, top = (width - side) // 2, (height - side) // 2
@@ -84,7 +84,7 @@ def function_first(job: Job) -> Any:
 
 
 def view(side: int, scale: tuple[float, float], blur: float, solarize: float = 0) -> Any:
-    """Return the transform of one view in self-supervised learning. blur and solarize are probabilities."""
+    """Return the augmentation for one view in self-supervised learning. blur and solarize are probabilities."""
     from torchvision import transforms as t
 
     def distort(image: Image.Image) -> Image.Image:
@@ -98,7 +98,7 @@ def view(side: int, scale: tuple[float, float], blur: float, solarize: float = 0
 
 
 def views(least_area: float, small: int, job: Job) -> Any:
-    """Return a Dataset with two large views of each photo, and some small ones."""
+    """Return a Dataset that produces two large views and num_small small views of each image."""
     steps = [view(SIZE, (least_area, 1), blur=1), view(SIZE, (least_area, 1), blur=0.1, solarize=0.2)]
     steps += [view(96, (0.05, 0.4), blur=0.5) for _ in range(small)]
     return image_folder(job, lambda image: [step(image) for step in steps])
@@ -140,7 +140,7 @@ def segmentation(job: Job) -> Any:
 
 
 def cifar(job: Job) -> Any:
-    """Return a CIFAR10 with random pixels. Its constructor would want the real files."""
+    """Return a CIFAR10 dataset with random pixels, bypassing the constructor, which requires the real files."""
     from torchvision import datasets
     from torchvision import transforms as t
 
@@ -170,7 +170,7 @@ def opencv(job: Job) -> Any:
 
 
 def text(job: Job) -> Any:
-    """Return a Dataset that looks up the words of a text, and pads them."""
+    """Return a Dataset that converts each text to word IDs, and pads them to a fixed length."""
     import torch
 
     from .drop_in import LONGEST, WORDS, texts
@@ -185,7 +185,7 @@ def text(job: Job) -> Any:
 
 
 def audio(job: Job) -> Any:
-    """Return a Dataset that decodes FLAC clips of 10 seconds at 16 kHz, which it keeps in memory."""
+    """Return a Dataset that decodes in-memory FLAC clips, each 10 seconds long at 16 kHz."""
     import soundfile
 
     def encode(seed: int) -> bytes:

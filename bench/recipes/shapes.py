@@ -26,7 +26,7 @@ from .user_code import one_thread
 
 @dataclass
 class Draws:
-    """A sampler of random rows, whose length may change between passes."""
+    """A sampler that draws random indices with replacement. Its length may be changed between epochs."""
 
     rows: int
     length: int
@@ -45,7 +45,7 @@ def leaves(batch: Any) -> list[Any]:
 
 
 def first_batches(module: str, dataset: Any, batch: int) -> list[Any]:
-    """Return the tensors of two batches, with fixed seeds."""
+    """Return the tensors in the first two batches from the named module's DataLoader, using fixed seeds."""
     import torch
 
     options = {
@@ -57,7 +57,7 @@ def first_batches(module: str, dataset: Any, batch: int) -> list[Any]:
 
 
 def check(dataset: Any, batch: int) -> None:
-    """Require that shardfeed's batches have the bits that Python alone computes from the same seeds."""
+    """Check that shardfeed's batches are identical to those computed in Python with the same seeds."""
     ours = first_batches("shardfeed", dataset, batch)
     with mock.patch.dict(os.environ, SHARDFEED_NATIVE="0"):
         has_same_seeds = os.environ.get("SHARDFEED_SEEDS") == "pytorch"
@@ -74,7 +74,7 @@ def native_share(loader: Any) -> Figure:
 
 
 def passes(module: str, make: Callable[[Job], Any], batch: int, seeds: str, job: Job) -> Iterator[Turn]:
-    """Measure whole epochs, so that all batches that the workers make are counted."""
+    """Yield the CPU time per sample, measured over whole epochs so that every batch the workers build is counted."""
     one_thread()
     if seeds:
         os.environ["SHARDFEED_SEEDS"] = seeds
@@ -92,8 +92,8 @@ def passes(module: str, make: Callable[[Job], Any], batch: int, seeds: str, job:
         require(sum(len(leaves(each)[0]) for each in loader) == sampler.length, "samples are missing")
         return meter.rate(sampler.length, "samples")
 
-    one_pass()  # which starts the workers
-    for share in 0.25, 1:  # a short pass tells the speed only roughly
+    one_pass()  # starts the workers
+    for share in 0.25, 1:  # calibrate the epoch length twice, because a short epoch gives only a rough speed
         sampler.length = step * max(1, round(one_pass().value * share * job.seconds / step))
     while True:
         turn = {COST: Figure(one_pass().cpu or 0, "s")}
@@ -139,7 +139,7 @@ TENSORS = [
     recipe("shape-small-views", "two views of a small image, blurred as tensors", tensors.small_views, 32),
     recipe("shape-numpy", "a Dataset that crops and scales with numpy", tensors.through_numpy, 16),
 ]
-GROUPS = {  # names that stand for several recipes
+GROUPS = {  # command-line aliases that each select several recipes
     "shapes": [each.name for each in CLASSIC + TENSORS],
     "classic-shapes": [each.name for each in CLASSIC],
     "tensor-shapes": [each.name for each in TENSORS],

@@ -1,4 +1,4 @@
-"""A recipe that compares the CPU time with which shardfeed.DataLoader and PyTorch's start an epoch."""
+"""Recipes that compare the CPU cost of starting an epoch in shardfeed.DataLoader and PyTorch's DataLoader."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def starts(module: str, size: int, job: Job) -> Iterator[Turn]:
         require(sum(len(leaves(batch)[0]) for batch in loader) == len(sampler), "samples are missing")
         return len(sampler)
 
-    one_epoch()  # in which shardfeed compares its results with Pillow's
+    one_epoch()  # not timed, because shardfeed verifies its results against Pillow's during this epoch
     while True:
         meter = Meter()
         samples = one_epoch()

@@ -1,4 +1,4 @@
-"""Keeps generated data between runs."""
+"""Caches generated datasets on disk between runs."""
 
 from __future__ import annotations
 
@@ -12,9 +12,10 @@ from .recipe import Job
 
 
 def kept(write: Callable[[Job, Path], None]) -> Callable[[Job], Path]:
-    """Turn a function that fills a folder into one that returns the folder, and fills it only once.
+    """Decorate a function that writes a dataset, so that the dataset is generated only once.
 
-    The folder has the function's name, so rename a function if its data changes.
+    The decorated function takes a Job and returns the dataset's directory. The directory is named after the
+    function, so rename the function if its data changes.
     """
 
     @functools.wraps(write)
@@ -33,7 +34,7 @@ def kept(write: Callable[[Job, Path], None]) -> Callable[[Job], Path]:
 
 
 def clean(root: Path) -> int:
-    """Remove the files that kept has written, and no others. Return their size."""
+    """Remove only the files that cached_on_disk generated under root, and return the number of bytes freed."""
     freed = 0
     for listing in root.glob("*.written"):
         folder, written = listing.with_suffix(""), {".", *listing.read_text().splitlines()}
@@ -44,9 +45,9 @@ def clean(root: Path) -> int:
                 freed += path.stat().st_size
                 path.unlink()
             else:
-                with suppress(OSError):  # it has other files
+                with suppress(OSError):  # the directory still contains unrelated files
                     path.rmdir()
-        if folder.exists():  # don't mistake the rest for data
+        if folder.exists():  # move leftover files aside, so that they are not mistaken for a cached dataset
             folder.rename(tempfile.mkdtemp(prefix=f"{folder.name}.kept-", dir=root))
         listing.unlink()
     return freed

@@ -1,4 +1,7 @@
-"""Recipes for images, tokens and tables as datasets and pyarrow store them. python/bench.py runs only these."""
+"""Recipes for images, tokens and tables saved by Hugging Face datasets or pyarrow.
+
+These are the only recipes that python/bench.py runs.
+"""
 
 from __future__ import annotations
 
@@ -75,7 +78,7 @@ def parquet(job: Job, folder: Path) -> None:
 
 
 def whole(meter: Meter, batches: Iterable[Any]) -> Figure:
-    """Return the meter's time after the last batch."""
+    """Consume all batches, and return the time elapsed since meter was created."""
     require(sum(1 for _ in batches), "the epoch is empty")
     return Figure(meter.seconds(), "s")
 

@@ -1,4 +1,4 @@
-"""Recipes that read compressed JSON lines, and filter, shuffle, tokenize and pack them as they go."""
+"""Recipes that read compressed JSON lines, and filter, shuffle, tokenize and pack them on the fly."""
 
 from __future__ import annotations
 
@@ -20,18 +20,20 @@ from .recipe import CORES, Figure, Job, Recipe, Setting, System, Turn, ours, req
 from .texts import GPT2, MIN_SCORE, Counted, Free, check, files, raw_text, read
 from .tokens import BATCH, LENGTH, finish
 
-CHUNK = 256  # documents for each call of the tokenizer
-MOST_AHEAD = 40_000_000  # tokens. A system with more than that between its tokenizer and the loop loses some.
+CHUNK = 256  # documents per tokenizer call
+# The maximum number of tokens in flight between the tokenizer and the training loop. A system that exceeds it is
+# assumed to be losing tokens.
+MOST_AHEAD = 40_000_000
 
 Tokenize = Callable[[list[str]], list[Any]]
 
 
 def speed(start: Callable[..., Iterator[Any]], tokenizer: Free | GPT2, job: Job, **setting: Any) -> Iterator[Turn]:
-    """Yield the speed of a system whose endless batches come from start.
+    """Yield the token throughput of the infinite batch iterator that start returns.
 
-    Systems work ahead in bursts of up to millions of tokens, so the batches of a few seconds say little. A turn
-    therefore counts the tokens as they leave the tokenizer, and lasts until the training loop has consumed all
-    prefetched tokens.
+    Loaders prefetch in bursts of up to millions of tokens, so counting batches for a few seconds is unreliable.
+    Each turn therefore counts tokens as they leave the tokenizer, and lasts until the training loop has consumed
+    all previously prefetched tokens.
     """
     counted = Counted(tokenizer, Path(os.environ["SHARDFEED_CACHE"]) / "tokens")
     batches = pinned(start(job, counted, **setting))
@@ -55,7 +57,7 @@ def speed(start: Callable[..., Iterator[Any]], tokenizer: Free | GPT2, job: Job,
 
 
 def allow_threads(allowed: bool) -> None:
-    """Say if the tokenizer may use all cores in each process."""
+    """Set whether the tokenizer in each process may use all cores."""
     os.environ["TOKENIZERS_PARALLELISM"] = str(allowed).lower()
 
 
@@ -64,7 +66,7 @@ def tokenize_rows(tokenize: Tokenize, rows: list[Any]) -> list[Any]:
 
 
 def tokenize_with_inputs(tokenize: Tokenize, rows: list[Any]) -> list[Any]:
-    """Like tokenize_rows, but say which row has made each document."""
+    """Like tokenize_rows, but also record the index of each document's input row under "__input__"."""
     good = [i for i, row in enumerate(rows) if row["score"] >= MIN_SCORE]
     return [{"input_ids": ids, "__input__": i} for i, ids in zip(good, tokenize([rows[i]["text"] for i in good]))]
 
@@ -83,7 +85,10 @@ def of_shardfeed(job: Job, tokenize: Tokenize) -> Iterator[Any]:
 
 
 def with_origins(transform: Callable[..., list[Any]], job: Job, tokenize: Tokenize) -> Iterator[Any]:
-    """Record the origins of all batches, and look at the first one's, as a run does for a few steps."""
+    """Return batches with origin tracking enabled, after checking the first batch's source files.
+
+    This mimics a training run, which records origins for every batch but inspects only a few.
+    """
     batches = epochs(packed_stream(raw_text(job), tokenize, transform, origins=True, pin_memory=pins()))
     first = next(batches)
     found = {origin.file for row in first.origins for origin in row}
@@ -92,7 +97,7 @@ def with_origins(transform: Callable[..., list[Any]], job: Job, tokenize: Tokeni
 
 
 def tokenize_records(tokenize: Tokenize, records: list[Any]) -> list[Any]:
-    """Tokenize Zephon's records. Its filter leaves tombstones, which must pass."""
+    """Tokenize Zephon records. Tombstones left by Zephon's filter must be passed through unchanged."""
     documents = iter(tokenize([record.payload["text"] for record in records if not record.meta.tombstone]))
     return [
         record if record.meta.tombstone else replace(record, payload={"input_ids": next(documents)})
@@ -101,9 +106,9 @@ def tokenize_records(tokenize: Tokenize, records: list[Any]) -> list[Any]:
 
 
 def in_workers(share: Callable[[int, int], Iterator[Any]], workers: int) -> Iterator[Any]:
-    """Yield batches of the tokens and positions from share(index, count).
+    """Yield batches built from the (tokens, positions) pairs that read_partition(index, count) yields.
 
-    share runs in the DataLoader's workers, or in this process if there are none.
+    read_partition runs in each DataLoader worker, or in this process if workers is 0.
     """
     import torch
 
@@ -113,7 +118,7 @@ def in_workers(share: Callable[[int, int], Iterator[Any]], workers: int) -> Iter
             return share(worker.id if worker else 0, workers)
 
     allow_threads(not workers)
-    # tuple keeps the arrays from becoming tensors, which take longer to send.
+    # collate_fn=tuple keeps the arrays from being converted to tensors, which are slower to send between processes.
     for ids, positions in (
         torch.utils.data.DataLoader(Rows(), None, num_workers=workers, collate_fn=tuple) if workers else share(0, 1)
     ):
@@ -130,7 +135,7 @@ def of_zephon(job: Job, tokenize: Tokenize, workers: int) -> Iterator[Any]:
     os.environ["ZEPHON_CATALOG_DIR"] = str(cache / "catalog")
 
     def share(index: int, count: int) -> Iterator[Any]:
-        folder = cache / f"text{index}"  # Zephon decompresses the files beside themselves
+        folder = cache / f"text{index}"  # Zephon writes decompressed copies next to the input files
         folder.mkdir()
         for file in files(job)[index::count]:
             os.link(file, folder / Path(file).name)
@@ -147,7 +152,8 @@ def of_zephon(job: Job, tokenize: Tokenize, workers: int) -> Iterator[Any]:
         )
         # first_fit and best_fit drop long documents.
         rows = rows.pack_flat(LENGTH, algorithm="wrap", tokens_field="input_ids")
-        # The runners "threads" and "process" are slower. The validation would call the tokenizer with texts of its own.
+        # The "threads" and "process" runners are slower. Automatic validation would call the tokenizer on extra
+        # texts.
         for batch in rows.batch(BATCH).options(runner="inline", auto_validation="off"):
             arrays = batch.to_training(dtype=np.int32)
             yield arrays["input_ids"], arrays["positions"]
@@ -156,7 +162,7 @@ def of_zephon(job: Job, tokenize: Tokenize, workers: int) -> Iterator[Any]:
 
 
 def good_texts(table: Any, rng: np.random.Generator) -> list[str]:
-    """Filter and shuffle the rows of an Arrow table."""
+    """Return the texts in an Arrow table that score at least MIN_SCORE, in random order."""
     good = np.flatnonzero(table["score"].to_numpy() >= MIN_SCORE)
     return list(table["text"].take(rng.permutation(good)).to_pylist())
 
@@ -169,7 +175,7 @@ def of_grain(job: Job, tokenize: Tokenize, packer: str, workers: int) -> Iterato
         transform = type("FlatMap", (grain.experimental.FlatMapTransform,), {"flat_map": staticmethod(function)})
         return grain.experimental.FlatMapIterDataset(data, transform())
 
-    def split(texts: list[str]) -> list[Any]:  # FirstFit refuses documents that are longer than a row
+    def split(texts: list[str]) -> list[Any]:  # FirstFit rejects documents that are longer than a row
         return [{"input_ids": ids[i : i + LENGTH]} for ids in tokenize(texts) for i in range(0, len(ids), LENGTH)]
 
     flags.FLAGS.mark_as_parsed()
@@ -191,7 +197,10 @@ def of_grain(job: Job, tokenize: Tokenize, packer: str, workers: int) -> Iterato
 
 
 def concatenate(tokenize: Tokenize, texts: list[str]) -> dict[str, Any]:
-    """Return packed rows for datasets, which has no packer: lay the documents end to end, and pad the last row."""
+    """Tokenize texts and concatenate them into rows of LENGTH tokens, padding the last row.
+
+    This is needed for Hugging Face datasets, which has no built-in packing.
+    """
     documents = [ids for i in range(0, len(texts), CHUNK) for ids in tokenize(texts[i : i + CHUNK])]
     lengths = np.array([len(ids) for ids in documents], np.int32)
     ids = np.concatenate([*documents, np.zeros(-lengths.sum() % LENGTH, np.int32)])
@@ -203,7 +212,7 @@ def concatenate(tokenize: Tokenize, texts: list[str]) -> dict[str, Any]:
 
 
 def by_rows(data: Any, tokenize: Tokenize) -> Iterator[Any]:
-    """Use the shuffle buffer, filter and batched map of datasets."""
+    """Yield packed tokens and positions, using the shuffle, filter and map methods of a Hugging Face dataset."""
     good = data.shuffle(0).filter(
         lambda scores: [score >= MIN_SCORE for score in scores], input_columns="score", batched=True
     )
@@ -215,7 +224,7 @@ def by_rows(data: Any, tokenize: Tokenize) -> Iterator[Any]:
 
 
 def by_tables(data: Any, tokenize: Tokenize) -> Iterator[Any]:
-    """Let datasets read Arrow tables, and do all the rest in one map."""
+    """Read a Hugging Face dataset as Arrow tables, and filter, shuffle, tokenize and pack them in a single map."""
     import pyarrow as pa
 
     def pack(table: Any) -> Any:
@@ -251,7 +260,7 @@ def tokenize_forever(tokenize: Tokenize, texts: list[str], chunk: int) -> None:
 
 
 def alone(tokenizer: GPT2, job: Job, processes: int, chunk: int) -> Iterator[Turn]:
-    """Yield the speed of the tokenizer on texts in memory. With one process, it uses its own threads."""
+    """Yield the tokenizer's throughput on in-memory texts. If processes is 1, the tokenizer is multithreaded."""
     allow_threads(processes == 1)
     counted = Counted(tokenizer, Path(os.environ["SHARDFEED_CACHE"]) / "tokens")
     for file in files(job)[:processes]:

@@ -1,4 +1,4 @@
-"""Recipes for a table of 40 numbers a row."""
+"""Recipes for a table with 40 numeric columns."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from .recipe import CORES, Job, Recipe, System, Turn, ours, require
 from .store import kept
 
 BATCH, NAMES = 4096, [f"c{i}" for i in range(40)]
-Groups = dict[str, list[str]]  # the columns of each matrix
+Groups = dict[str, list[str]]  # maps a matrix name to the columns that it combines
 
 
 def length(job: Job) -> int:
@@ -25,7 +25,7 @@ def length(job: Job) -> int:
 
 
 def values(rows: Any) -> dict[str, Any]:
-    """Return the columns of rows: the row number, 13 floats and 26 integers."""
+    """Generate the columns for the given row numbers: the row number itself, 13 floats and 26 integers."""
     columns = {"c0": rows.astype("int32")}
     for i, name in enumerate(NAMES[1:], 1):
         mixed = rows * (2654435761 + 81006 * i) % 1000003
@@ -35,7 +35,7 @@ def values(rows: Any) -> dict[str, Any]:
 
 @kept
 def table(job: Job, folder: Path) -> None:
-    """Write the table as Arrow files, as Parquet with float32 only, and its first half as CSV."""
+    """Write the table in three formats: Arrow, Parquet (cast to float32), and CSV (first half only)."""
     import pyarrow as pa
     from pyarrow import csv, parquet
 
@@ -63,7 +63,10 @@ def gathered(groups: Groups, job: Job, batches: Iterator[Any]) -> Iterator[Turn]
 
 
 def in_memory(groups: Groups, job: Job) -> tuple[dict[str, Any], Any]:
-    """Return what peers get for free: the columns and matrices in memory, and the rows of each batch."""
+    """Return the table's columns and matrices as in-memory arrays, and shuffled row indices for each batch.
+
+    The competing loaders start from these arrays, and the time to prepare them is not measured.
+    """
     import pyarrow as pa
 
     whole = pa.concat_tables(pa.ipc.open_file(file).read_all() for file in sorted(table(job).glob("arrow/*")))
@@ -111,7 +114,7 @@ def matrix_shardfeed(job: Job) -> Iterator[Turn]:
 
 
 def shuffled_rows(job: Job) -> Iterator[Any]:
-    """Yield the rows of each batch, and shuffle them anew for each epoch."""
+    """Yield batches of row indices indefinitely, reshuffling for each epoch."""
     rng = np.random.default_rng(0)
     while True:
         yield from rng.permutation(length(job)).reshape(-1, BATCH)
@@ -120,7 +123,7 @@ def shuffled_rows(job: Job) -> Iterator[Any]:
 def matrix_numpy(job: Job, output: str) -> Iterator[Turn]:
     arrays, _ = in_memory({"x": NAMES}, job)
     matrix = arrays["x"]
-    # "raise" would copy twice.
+    # The default mode="raise" would make np.take copy the data twice.
     options: dict[str, Any] = {"out": matrix[:BATCH].copy(), "mode": "clip"} if output == "reused" else {}
     return gathered({"x": NAMES}, job, ({"x": np.take(matrix, rows, 0, **options)} for rows in shuffled_rows(job)))
 
@@ -130,7 +133,7 @@ def csv_shardfeed(job: Job) -> Iterator[Turn]:
 
     meter = Meter()
     batches = iter(shardfeed.Loader(table(job) / "table.csv", BATCH, as_="numpy"))
-    first = next(batches)  # is shuffled, and so needs all parts of the file
+    first = next(batches)  # the batch is shuffled, so it requires decoding the whole file
     figure = meter.rate(length(job) // 2, "rows")
     check({}, [first])
     require(np.ptp(first["c0"]) > 0.49 * length(job), "the batch was sampled from only part of the file")

@@ -1,4 +1,4 @@
-"""Datasets in the shapes of programs that leave Pillow early, and go on with tensors or arrays."""
+"""Datasets modeled on programs that convert images to tensors or arrays early, and transform them in that form."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ SMALL_SIDE = 96
 
 
 def on_square(image: Image.Image) -> Image.Image:
-    """Return a square canvas with the image in its middle."""
+    """Return the image centered on a gray square canvas."""
     side = max(image.size)
     square = Image.new("RGB", (side, side), CLIP_GRAY)
     square.paste(image, ((side - image.width) // 2, (side - image.height) // 2))
@@ -35,21 +35,24 @@ def clip_rows(job: Job, processor_class: Any) -> Rows:
 
 
 def processor(job: Job) -> Any:
-    """Return a Dataset as in LLaVA, with the image processor that works on tensors."""
+    """Return a LLaVA-style Dataset that uses the tensor-based CLIP image processor."""
     import transformers
 
     return clip_rows(job, transformers.CLIPImageProcessor)
 
 
 def slow_processor(job: Job) -> Any:
-    """Return the same with the processor that uses Pillow and numpy. It has the plain name in transformers 4."""
+    """Return a LLaVA-style Dataset that uses the CLIP image processor based on Pillow and numpy.
+
+    In transformers 4, that processor is simply called CLIPImageProcessor.
+    """
     import transformers
 
     return clip_rows(job, getattr(transformers, "CLIPImageProcessorPil", transformers.CLIPImageProcessor))
 
 
 def patches(job: Job) -> Any:
-    """Return a Dataset as in Qwen-VL, whose processor cuts a photo into patches."""
+    """Return a Qwen-VL-style Dataset, whose processor splits each image into patches."""
     import transformers
 
     cut: Any = transformers.Qwen2VLImageProcessor()
@@ -57,7 +60,7 @@ def patches(job: Job) -> Any:
 
 
 def normalized(*steps: Any) -> Any:
-    """Return a transform that runs the steps, and normalizes the tensor of uint8 that they make."""
+    """Return a transform that applies steps, converts the resulting uint8 tensor to float32, and normalizes it."""
     import torch
     from torchvision.transforms import v2
 
@@ -65,7 +68,7 @@ def normalized(*steps: Any) -> Any:
 
 
 def cropped(*first: Any) -> Any:
-    """Return v2's stock transforms for training, after some first steps."""
+    """Return a transform that applies initial_steps, followed by the standard torchvision v2 training transforms."""
     from torchvision.transforms import v2
 
     return normalized(*first, v2.RandomResizedCrop(SIZE), v2.RandomHorizontalFlip())
@@ -93,7 +96,7 @@ def to_image_first(job: Job) -> Any:
 
 
 def blurred_view(side: int, scale: tuple[float, float]) -> Any:
-    """Return the transform of one view as in DINOv2. GaussianBlur makes a tensor, and then an image again."""
+    """Return a DINOv2-style augmentation for one view. GaussianBlur converts the image to a tensor and back."""
     from torchvision.transforms import InterpolationMode, v2
 
     crop = v2.RandomResizedCrop(side, scale, interpolation=InterpolationMode.BICUBIC)
@@ -108,7 +111,7 @@ def blurred_views(job: Job) -> Any:
 
 
 def small_views(job: Job) -> Any:
-    """Return a Dataset as in SimCLR on STL10: two views of a small image in memory, each blurred by a convolution."""
+    """Return a Dataset modeled on SimCLR for STL10: two views of a small in-memory image, blurred with conv2d."""
     import torch
     from torchvision import transforms as t
 
@@ -133,7 +136,7 @@ def small_views(job: Job) -> Any:
 
 
 def through_numpy(job: Job) -> Any:
-    """Return a Dataset as in much diffusion code, which crops and scales with numpy."""
+    """Return a Dataset that crops images and scales their values with numpy, as is common in diffusion code."""
     import torch
 
     def read(file: Path) -> dict[str, Any]:

@@ -1,7 +1,7 @@
-"""Raw text for the streaming recipes: the files, two tokenizers, and the check of packed batches.
+"""Raw text files, two tokenizers and a validator of packed batches, for the streaming recipes.
 
-A document's first line has a mark, its number, and the checksum of the rest.
-So a decoded batch shows if its documents are filtered, shuffled and whole.
+A document's first line contains a GOOD or BAD marker, the document number, and a checksum of the body. Decoding a
+batch therefore reveals whether its documents are filtered, shuffled and intact.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ from .runner import Failure
 from .store import kept
 from .tokens import LENGTH, check_layout
 
-MODEL = "distilbert/distilgpt2"  # has GPT-2's tokenizer
-MEDIAN_WORDS = 89  # with the first line, these are 150 of GPT-2's tokens
+MODEL = "distilbert/distilgpt2"  # a model that uses GPT-2's tokenizer
+MEDIAN_WORDS = 89  # equivalent to 150 GPT-2 tokens, including the first line
 MIN_SCORE = 0.1  # the filter drops a tenth of the documents
 GOOD, BAD = "#", "@"
 FIRST_LINE = re.compile(rf"([{GOOD}{BAD}])(\d+) (\d+)\n".encode())
-MANY = 20_000  # documents, of which about 10 are longer than a row
+MANY = 20_000  # a document count large enough to include about 10 documents that are longer than a row
 
 
 def vocabulary() -> Any:
@@ -46,7 +46,7 @@ def document(rng: np.random.Generator, words: Any, number: int) -> dict[str, Any
     body = " ".join(words[rng.integers(len(words), size=count)]).encode()
     score = round(rng.random(), 3)
     first = f"{GOOD if score >= MIN_SCORE else BAD}{number} {zlib.crc32(body.strip()) % 10_000}\n".encode()
-    spaces = b" " * (-len(first + body) % 4)  # for Free
+    spaces = b" " * (-len(first + body) % 4)  # TrivialTokenizer requires a multiple of 4 bytes
     return {"id": number, "score": score, "text": (first + body + spaces).decode()}
 
 
@@ -65,14 +65,14 @@ def files(job: Job) -> list[str]:
 
 
 def read(file: str) -> Any:
-    """Return a file's rows as an Arrow table."""
+    """Read a JSON lines file into an Arrow table."""
     from pyarrow.json import read_json
 
     return read_json(file)
 
 
 class Free:
-    """A tokenizer that costs next to nothing: each 4 bytes of UTF-8 are a token."""
+    """A tokenizer with negligible cost, which treats every 4 bytes of UTF-8 as one token."""
 
     def prepare(self) -> None:
         pass
@@ -92,7 +92,7 @@ def load_gpt2(file: str) -> Any:
 
 
 class GPT2:
-    """GPT-2's tokenizer, from Hugging Face's cache. Each process loads it at its first use."""
+    """GPT-2's tokenizer, which each process loads from the Hugging Face cache on first use."""
 
     file = ""
 
@@ -117,7 +117,7 @@ def appending(file: Path) -> int:
 
 
 class Counted:
-    """A tokenizer that counts its tokens in a file, which all of its copies in other processes share."""
+    """Wraps a tokenizer and counts the tokens that it produces, in a file shared by all processes."""
 
     def __init__(self, tokenizer: Free | GPT2, file: Path) -> None:
         self.tokenizer, self.file = tokenizer, file
@@ -133,14 +133,14 @@ class Counted:
 
 
 class Packing(NamedTuple):
-    """What check has found in some batches."""
+    """Statistics about packed batches, returned by check."""
 
     tokens: int
-    split: float  # the share of documents that lie in several rows
+    split: float  # fraction of documents that are split across rows
 
 
 def pieces(batch: Any) -> Iterator[tuple[Any, bool]]:
-    """Yield the tokens of each document or part of one, and whether they reach the end of their row."""
+    """Yield (tokens, reaches_row_end) for each document or document fragment in a packed batch."""
     for ids, positions in zip(np.asarray(batch["input_ids"]), np.asarray(batch["position_ids"])):
         size = np.count_nonzero(ids)
         starts = np.flatnonzero(positions[:size] == 0).tolist()
@@ -149,7 +149,10 @@ def pieces(batch: Any) -> Iterator[tuple[Any, bool]]:
 
 
 def check(tokenizer: Free | GPT2, batches: Iterable[Any], distinct: bool = True) -> Packing:
-    """Check that batches have the filtered and shuffled documents. With distinct, none may come twice."""
+    """Check that the documents in batches are filtered, shuffled and intact, and return packing statistics.
+
+    If distinct is true, also check that no document is duplicated and that long documents are not dropped.
+    """
     numbers: list[int] = []
     tokens = split = rests = 0
     for batch in batches:

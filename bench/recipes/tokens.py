@@ -1,7 +1,7 @@
 """Recipes that mix and pack tokenized documents.
 
-The tokens of a document count upward, and each source has its own range of them.
-So a batch shows its document boundaries and its mixture.
+Each document consists of consecutive token IDs, and each source uses a separate ID range. The document boundaries
+and the mixing ratio can therefore be recovered from a batch.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ def corpus(job: Job, folder: Path) -> None:
 
 
 class Source:
-    """The documents of a source, as views of memory-mapped files."""
+    """A map-style dataset that returns documents as views into a directory's memory-mapped Arrow files."""
 
     def __init__(self, folder: Path) -> None:
         import pyarrow as pa
@@ -75,7 +75,7 @@ class Source:
 
 
 def finish(ids: Any, positions: Any) -> dict[str, Any]:
-    """Complete a peer's packed rows to the batch that transformers takes."""
+    """Build the batch that transformers expects from packed tokens and positions, adding labels and lengths."""
     ids, positions = np.asarray(ids, "int64"), np.asarray(positions, "int64")
     padding, starts = ids == 0, positions == 0
     labels = np.where(padding | starts, -100, ids)
@@ -90,7 +90,7 @@ def finish(ids: Any, positions: Any) -> dict[str, Any]:
 
 
 def check_layout(batch: Any) -> Any:
-    """Check that the arrays of a packed batch agree with each other. Return its tokens."""
+    """Check that the arrays in a packed batch are consistent with each other, and return its input_ids."""
     ids, positions, labels = arrays = [np.asarray(batch[key]) for key in ("input_ids", "position_ids", "labels")]
     require(
         all(a.shape == (BATCH, LENGTH) and a.dtype == "int64" for a in arrays),
@@ -104,7 +104,10 @@ def check_layout(batch: Any) -> Any:
 
 
 def check(batches: Iterable[Any], share: float) -> float:
-    """Check packed batches and the first source's share of their tokens. Return the share of padding."""
+    """Validate packed batches, and return the fraction of positions that are padding.
+
+    share is the fraction of tokens that are expected to come from the first source.
+    """
     slots = tokens = first = 0
     for batch in batches:
         ids = check_layout(batch)
@@ -150,7 +153,7 @@ def pack_grain(job: Job, packer: str, workers: int) -> Iterator[Turn]:
 
 @kept
 def prepacked(job: Job, folder: Path) -> None:
-    """Mix, concatenate and split the documents, and save them with datasets."""
+    """Mix the documents, pack them into fixed-length rows, and save the rows as a Hugging Face dataset."""
     import datasets
     import pyarrow as pa
 
@@ -212,7 +215,7 @@ def pack_zephon(job: Job, runner: str) -> Iterator[Turn]:
 
 @kept
 def short_documents(job: Job, folder: Path) -> None:
-    """Write 5 and 50 million documents. They have a median of 6 tokens, to save disk space."""
+    """Write two datasets of 5 and 50 million documents. The median length is only 6 tokens, to save disk space."""
     rng = np.random.default_rng(0)
     for millions in 5, 50:
         for i in range(2 * millions):
@@ -224,7 +227,7 @@ def short_documents(job: Job, folder: Path) -> None:
 def start_packed(millions: int, job: Job) -> Iterator[Turn]:
     import shardfeed
 
-    os.environ["SHARDFEED_CACHE"] = str(job.scratch / "plan")  # outlives this process
+    os.environ["SHARDFEED_CACHE"] = str(job.scratch / "plan")  # this cache outlives the process
     meter = Meter()
     data = shardfeed.Dataset(short_documents(job) / str(millions)).pack(LENGTH)
     batches = epochs(shardfeed.Loader(data, BATCH, drop_last=True, as_="numpy"))

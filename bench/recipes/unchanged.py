@@ -1,4 +1,4 @@
-"""Recipes for unchanged PyTorch programs, beside loaders that need the program rewritten."""
+"""Recipes that compare unmodified PyTorch programs with versions rewritten for other loaders."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def check_table(batches: Iterable[Any]) -> None:
 
 
 def tensors_speed(module: str, job: Job) -> Iterator[Turn]:
-    """Measure the DataLoader of a module on a TensorDataset, without workers."""
+    """Measure the throughput of the named module's DataLoader on a TensorDataset, without workers."""
     import torch
 
     data = torch.utils.data.TensorDataset(*map(torch.from_numpy, table(job)))
@@ -74,7 +74,7 @@ RECIPES = [
         System("DALI", "nvidia-dali-cuda130", train_dali, DALI),
         System("TurboLoader", "turboloader", train_turboloader, TURBOLOADER),
     ),
-    # TurboLoader refuses to combine its random resized crop with other augmentation.
+    # TurboLoader is omitted, because it cannot combine its random resized crop with other augmentations.
     on_folder(
         "augment",
         "unchanged, with RandAugment",

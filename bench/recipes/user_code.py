@@ -22,7 +22,7 @@ SHAPES = {"small": (784,), "large": (3, SIZE, SIZE)}
 
 
 class Ready:
-    """Samples that cost next to nothing."""
+    """A Dataset of precomputed tensors, whose samples cost almost nothing to produce."""
 
     def __init__(self, length: int, shape: tuple[int, ...]) -> None:
         import torch
@@ -68,7 +68,7 @@ def as_numpy(sample: Any) -> Any:
 
 
 def one_thread(*_: int) -> None:
-    """Keep torch from starting threads in a worker, as DataLoader does."""
+    """Limit torch to one thread in this process, as DataLoader does in its workers."""
     import torch
 
     torch.set_num_threads(1)
@@ -89,7 +89,7 @@ def of_grain(job: Job, work: str, workers: int) -> Iterator[Any]:
     yield from samples.batch(BATCH).mp_prefetch(grain.MultiprocessingOptions(workers, 2), worker_init_fn=one_thread)
 
 
-inherited: Any = None  # the Dataset of SPDL's forked workers
+inherited: Any = None  # the Dataset that SPDL's forked workers inherit
 
 
 def read(rows: list[int]) -> Any:
@@ -111,7 +111,7 @@ def speed(batches: Callable[..., Iterator[Any]], work: str, job: Job, **setting:
 
 
 def footprint(batches: Callable[..., Iterator[Any]], job: Job, **setting: int) -> Iterator[Turn]:
-    """Yield the mean memory of a loop that reads its batches. A leak shows as growth from round to round."""
+    """Yield the mean memory use while batches are consumed. A leak shows up as growth from round to round."""
     one_thread()
     sums = (inputs.sum() for inputs, _ in batches(job, "large", **setting))
     while True:

@@ -1,6 +1,6 @@
-"""The data of the recipes in waits.py and pace.py, with checks, and readers for the peers.
+"""Data generators, Datasets and batch checks for the recipes in waits.py and pace.py.
 
-Most files are hard links, which the mount shows as separate files.
+Most files are hard links, which the slow mount presents as separate files.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ def repeat(file: Path, count: int) -> None:
 def write_photos(count: int, job: Job, folder: Path, padding: int = 0) -> None:
     """Write images so small that decoding them is almost free.
 
-    Two segments before the pixel data add a total of padding bytes.
+    padding is the number of filler bytes to add to each file, in two JPEG segments before the pixel data.
     """
     segment = b"\xff\xef" + (2 + padding // 2).to_bytes(2, "big") + np.random.default_rng(0).bytes(padding // 2)
     for label in range(CLASSES):
@@ -49,7 +49,7 @@ def write_photos(count: int, job: Job, folder: Path, padding: int = 0) -> None:
 
 
 def write_full_size_photos(job: Job, folder: Path) -> None:
-    """Write 4,096 photos of 500×375 pixels and about 90 KB."""
+    """Write 4,096 images, each 500×375 pixels and about 90 KB."""
     for label in range(CLASSES):
         file = folder / str(label) / "00000.jpg"
         file.parent.mkdir()
@@ -64,7 +64,7 @@ def check_photos(batch: Any, count: int = PHOTO_BATCH, side: int = SIDE) -> None
 
 
 def token_rows(count: int, length: int, dtype: str) -> Any:
-    """Return random rows that begin with their number and end with their checksum."""
+    """Return rows of random tokens. Each row starts with its row number and ends with a checksum."""
     rows = np.random.default_rng(0).integers(0, VOCABULARY, (count, length), np.dtype(dtype))
     rows[:, 0] = np.arange(count)
     rows[:, -1] = rows[:, :-1].sum(1) % VOCABULARY
@@ -85,7 +85,7 @@ def write_tokens(job: Job, folder: Path) -> None:
 
 
 def write_tables(extension: str, job: Job, folder: Path, files: int = 32) -> None:
-    """Write rows of 1 KiB as "parquet", or as "arrow" in the layout of datasets."""
+    """Write tables with 1 KiB rows. extension is "parquet", or "arrow" for the Hugging Face datasets layout."""
     import pyarrow as pa
     import pyarrow.parquet as pq
 
@@ -114,7 +114,7 @@ def image_folder(folder: Path, side: int = SIDE) -> Any:
 
 
 class OwnPhotos:
-    """A Dataset that opens its files itself, so that a loader can't read them ahead."""
+    """A custom Dataset that opens image files in __getitem__, so that a loader can't prefetch them."""
 
     def __init__(self, folder: Path) -> None:
         stock = image_folder(folder)
@@ -129,7 +129,7 @@ class OwnPhotos:
 
 
 class FilePhotos(OwnPhotos):
-    """A Dataset that accesses its storage only in read. With full_size, it has ImageNet's training transforms."""
+    """A Dataset that does all I/O in its read method. full_size selects the ImageNet training transforms."""
 
     def __init__(self, folder: Path, full_size: bool = False) -> None:
         super().__init__(folder)
@@ -149,7 +149,7 @@ class FilePhotos(OwnPhotos):
 
 
 class HTTPPhotos(FilePhotos):
-    """A Dataset that lists a local folder, and downloads each photo from s3.serve_minimal on a new connection."""
+    """A Dataset that lists a local folder, and downloads each image from s3.serve_minimal on a new connection."""
 
     def __init__(self, folder: Path, full_size: bool = False) -> None:
         super().__init__(folder, full_size)
@@ -164,33 +164,33 @@ class HTTPPhotos(FilePhotos):
 
 
 class S3Photos(HTTPPhotos):
-    """A Dataset that downloads its photos with boto3."""
+    """A Dataset that downloads its images with boto3."""
 
     def __init__(self, folder: Path, full_size: bool = False) -> None:
         import boto3
         from botocore.config import Config
 
         super().__init__(folder, full_size)
-        config = Config(max_pool_connections=64, s3={"addressing_style": "path"})  # one for each of Grain's threads
-        self.client = boto3.client("s3", endpoint_url=self.endpoint, config=config)  # it connects after the fork
+        config = Config(max_pool_connections=64, s3={"addressing_style": "path"})  # one connection per Grain thread
+        self.client = boto3.client("s3", endpoint_url=self.endpoint, config=config)  # connects only after the fork
 
     def read(self, index: int) -> bytes:
         return bytes(self.client.get_object(Bucket="photos", Key=self.key(index))["Body"].read())
 
 
 def with_read_ahead(dataset: type[FilePhotos], folder: Path, full_size: bool = False) -> Any:
-    """Return an instance of a Dataset class whose method read is marked with shardfeed.read_ahead."""
+    """Instantiate a subclass of dataset whose read method is decorated with shardfeed.read_ahead."""
     import shardfeed
 
     return type(dataset.__name__, (dataset,), {"read": shardfeed.read_ahead(dataset.read)})(folder, full_size)
 
 
 class ThreadPoolPhotos:
-    """A Dataset that reads the photos of a batch in a thread pool, and decodes them in order as they arrive."""
+    """A Dataset that reads a batch's images in a thread pool, and decodes them in order as they arrive."""
 
     def __init__(self, dataset: Callable[[Path], FilePhotos], folder: Path, threads: int) -> None:
         self.photos = dataset(folder)
-        self.pool = ThreadPoolExecutor(threads)  # its threads start on first use, so each worker has its own
+        self.pool = ThreadPoolExecutor(threads)  # threads start on first use, so each worker gets a separate set
 
     def __len__(self) -> int:
         return len(self.photos)
@@ -200,7 +200,7 @@ class ThreadPoolPhotos:
 
 
 class Numbers:
-    """A Dataset of numbers and their squares. Each row takes as long as spend(number)."""
+    """A Dataset of numbers and their squares. It calls simulate_work(index) for each sample."""
 
     def __init__(self, spend: Callable[[int], None], batches: int = 10_000) -> None:
         self.spend, self.batches = spend, batches
@@ -232,7 +232,7 @@ def check_numbers(batch: Any) -> None:
 
 
 class Rows:
-    """The rows of several arrays of numpy or Arrow."""
+    """A Dataset that concatenates the rows of several numpy or Arrow arrays."""
 
     def __init__(self, parts: list[Any]) -> None:
         self.parts = parts
@@ -252,7 +252,7 @@ def mapped_tokens(folder: Path) -> Rows:
 
 
 def mapped_arrow(opener: str, folder: Path) -> Rows:
-    """Map Arrow files with a function of pyarrow.ipc."""
+    """Return a Dataset over memory-mapped Arrow files. opener names the pyarrow.ipc function that opens them."""
     import pyarrow as pa
 
     tables = [getattr(pa.ipc, opener)(pa.memory_map(str(file))).read_all() for file in sorted(folder.glob("*.arrow"))]
@@ -260,7 +260,7 @@ def mapped_arrow(opener: str, folder: Path) -> Rows:
 
 
 def cached_parquet(folder: Path, num_proc: int = 0) -> Rows:
-    """Let datasets decode Parquet files into this turn's empty cache."""
+    """Decode the Parquet files into the empty cache directory with Hugging Face datasets, and return their rows."""
     from datasets import Dataset
 
     data = Dataset.from_parquet(

@@ -1,6 +1,6 @@
-"""Recipes that measure how long a training loop waits for its batches. A pause stands for the model.
+"""Recipes that measure how long a training loop waits for data. A sleep simulates the model's computation.
 
-To add one, add a scenario to RECIPES.
+To add a recipe, add a call to scenario to RECIPES.
 """
 
 from __future__ import annotations
@@ -27,7 +27,8 @@ from .user_code import one_thread
 WORKERS = 4
 STEPS, PAUSE = 64, 0.05
 BEST, THREAD_POOL = "DataLoader at its best", "DataLoader with a thread pool"
-# The settings that the peers choose from. With Parquet, what counts is how many processes decode it to the local disk.
+# The candidate settings for the peers. For Parquet, the setting that matters is the number of processes that decode
+# the files to local disk.
 FOR_MOUNT = {
     BEST: [{"workers": count} for count in (8, 16, 32)],
     "Grain": [{"threads": count} for count in (8, 16, 32, 64)],
@@ -36,11 +37,14 @@ FOR_PARQUET = {
     name: [{key: 2, "num_proc": count} for count in (0, 2, 4, 8)]
     for name, key in ((BEST, "workers"), ("Grain", "threads"))
 }
-PROGRAMS = {"sshfs": ("sshfs",), "rclone": ("rclone", "versitygw")}  # that a client needs
-PACKAGES = {"shardfeed": "shardfeed", "DataLoader": "torch", "Grain": "grain"}  # by the first word of a system's name
+PROGRAMS = {"sshfs": ("sshfs",), "rclone": ("rclone", "versitygw")}  # the programs that each mount client requires
+# Maps the first word of a system's name to its package.
+PACKAGES = {"shardfeed": "shardfeed", "DataLoader": "torch", "Grain": "grain"}
 
-Open = Callable[..., Any]  # returns a loader or a Dataset for a folder and a setting
-Work = Callable[..., Turn]  # gets the Job, a folder, a function that counts the bytes read from it, and a setting
+Open = Callable[..., Any]  # takes a folder and a setting, and returns a loader or a Dataset
+# A Work runs one turn. It takes the Job, a folder, a function that counts the bytes read from the folder, and a
+# setting.
+Work = Callable[..., Turn]
 
 
 def train(
@@ -57,7 +61,7 @@ def train(
 
     The total time lost is reported first, so that the search for the best setting minimizes it.
     """
-    parent = psutil.Process().parent()  # it shares the pages of the imports
+    parent = psutil.Process().parent()  # included because it shares the memory pages of imported modules
     of_mount = family()[1:]
     before = memory([parent, psutil.Process()]).value
     psutil.cpu_percent()
@@ -76,7 +80,7 @@ def train(
 
 
 def wait_share(batch: Any, batches: Iterator[Any], check: Callable[[Any], None], steps: int, pause: float) -> Figure:
-    """Take steps, the first with batch, and return the share of their time that the loop spends in next."""
+    """Simulate training steps starting with batch, and return the percentage of time spent waiting for data."""
     waited = 0.0
     began = time.perf_counter()
     for _ in range(steps):
@@ -129,9 +133,10 @@ def peers(dataset: Open, size: int) -> dict[str, Open]:
 def loops(
     dataset: Open, size: int, check: Callable[[Any], None], options: dict[str, Any] | None = None, **setting: Any
 ) -> dict[str, Work]:
-    """Return each system's loop over a Dataset.
+    """Return a training loop over dataset for each system, keyed by system name.
 
-    If options is set, shardfeed reads the files with a Loader instead. setting configures shardfeed's DataLoader.
+    If options is set, shardfeed reads the files directly, using a Loader with those options. Otherwise it uses its
+    DataLoader, configured by setting.
     """
     loaders: dict[str, Open] = {
         "shardfeed": partial(dataloader, "shardfeed", dataset, size, **setting)
@@ -143,7 +148,7 @@ def loops(
 
 
 def read_ahead_loops(dataset: type[data.FilePhotos], full_size: bool = False, pause: float = PAUSE) -> dict[str, Work]:
-    """Return each system's loop over a Dataset that has a method read. Only shardfeed gets it with read_ahead."""
+    """Return a training loop over dataset for each system. Only shardfeed's uses the read_ahead decorator."""
     plain, size = partial(dataset, full_size=full_size), data.PHOTO_BATCH
     marked = partial(data.with_read_ahead, dataset, full_size=full_size)
     pooled = partial(data.ThreadPoolPhotos, plain)
@@ -165,9 +170,10 @@ def scenario(
     mounted: bool = True,
     client: str = "",
 ) -> Recipe:
-    """Return a recipe in which each system uses the directory that write fills.
+    """Return a recipe that generates a directory with write, and runs each system in works on it.
 
-    client replaces the simulated mount.
+    If mounted is true, the directory is accessed through a slow mount. client selects a real file system client
+    ("sshfs" or "rclone") instead of the simulated one.
     """
     flags = mount.FLAGS
     if client:
@@ -208,11 +214,11 @@ def scenario(
 def download_scenario(
     name: str, title: str, write: Callable[[Job, Path], None], works: dict[str, Work], boto3: bool = False
 ) -> Recipe:
-    """Return a recipe in which an HTTP server on loopback serves the folder that write fills."""
+    """Return a recipe that generates a directory with write, and serves it from a local HTTP server."""
 
     def run(work: Work, job: Job, folder: Path, bytes_read: Callable[[], int], **setting: int) -> Turn:
         with s3.serve_minimal(folder):
-            # Like imports, the setup that a client library does once in a process isn't timed.
+            # Do the client libraries' one-time setup now, so that it is excluded from the timing, like imports.
             urllib.request.install_opener(urllib.request.build_opener())
             if boto3:
                 importlib.import_module("boto3").client("s3")
