@@ -104,7 +104,8 @@ def _macos_problem(file: Path, target: Target, beside: Container[str]) -> str:
         return "was built for a different CPU"
     looks_beside = "@loader_path/" in binary.folders
     for library in binary.libraries:
-        if not library.startswith(_OF_MACOS) and not (looks_beside and library.removeprefix("@rpath/") in beside):
+        is_bundled = looks_beside and library.removeprefix("@rpath/") in beside
+        if not library.startswith(_OF_MACOS) and not is_bundled:
             return f"requires {library}, which neither macOS nor the wheel provides"
     if target.cpu == "arm64" and not binary.is_signed:
         return "has no signature, so macOS would refuse it"

@@ -79,7 +79,8 @@ def enter(
     runners = {describe(setting): Runner(system.run, job, setting, recipe.spawn) for setting in system.settings}
     for runner in runners.values():
         stack.callback(runner.close)
-    if (earlier.get("version"), earlier.get("cores"), set(earlier.get("costs", ()))) == (version, CORES, set(runners)):
+    earlier_setup = (earlier.get("version"), earlier.get("cores"), set(earlier.get("costs", ())))
+    if earlier_setup == (version, CORES, set(runners)):
         return runners[earlier["setting"]], earlier
     costs: dict[str, float] = {}
     failed: dict[str, str] = {}
@@ -116,7 +117,9 @@ def pair(turns: dict[str, list[Turn]]) -> list[dict[str, Any]]:
             if first.cpu is not None:
                 entry.update({key: median(getattr(figure, key) for figure in figures) for key in ("cpu", "serial")})
             base = [turn[name].value for turn in turns.get("shardfeed", ()) if name in turn]
-            if system != "shardfeed" and base and all(base + values) and first.unit != "%":
+            has_baseline = system != "shardfeed" and bool(base)
+            is_ratio_meaningful = all(base + values) and first.unit != "%"
+            if has_baseline and is_ratio_meaningful:
                 entry["ratios"] = [a / b if first.unit.endswith("/s") else b / a for a, b in zip(base, values)]
             rows.setdefault(name, {"figure": name, "unit": first.unit, "systems": []})["systems"].append(entry)
     return list(rows.values())
