@@ -19,7 +19,7 @@ class Misfit(OSError):
 
 
 def check(program: str) -> None:
-    """Raise Misfit unless the program is shardfeed of this version, and runs on this machine."""
+    """Raise Misfit unless `program` is a working shardfeed executable with the same version as this package."""
     about = os.stat(program)
     _check(program, (about.st_ino, about.st_size, about.st_ctime_ns))
 

@@ -55,7 +55,7 @@ _STORED_MODULES: dict[object, str] = {
 
 
 def keep_names() -> None:
-    """Make the stored names importable."""
+    """Register the legacy module names that appear in stored pickles, so that those pickles still load."""
     sys.modules.update(_MOVED)
     for moved, module in _STORED_MODULES.items():
         moved.__module__ = module

@@ -1,6 +1,6 @@
-"""The version of shardfeed: of the Go module, the command and this package.
+"""The version number shared by shardfeed's Go module, command and Python package.
 
-The command embeds this file, and python/version.go reads the last line, so keep its form.
+The command embeds this file and python/version.go parses the last line, so do not change that line's format.
 """
 
 __version__ = "0.9.0"

@@ -29,7 +29,7 @@ _HUNG_UP = (errno.ENOTCONN, errno.EPROTOTYPE)  # what macOS may report while the
 
 
 def socket_pair() -> tuple[socket.socket, socket.socket]:
-    """Return two connected sockets that block, whatever default the program has set."""
+    """Return a pair of connected blocking sockets, regardless of socket.setdefaulttimeout."""
     pair = socket.socketpair()
     for end in pair:
         end.settimeout(None)
@@ -51,7 +51,7 @@ def has_hung_up(error: BaseException) -> bool:
 
 
 def frame_of(message: bytes) -> bytes:
-    """Return the frame of a message."""
+    """Return `message` prefixed with its length."""
     return _LENGTH.pack(len(message)) + message
 
 
@@ -69,7 +69,7 @@ def send(to: socket.socket, message: bytes, descriptors: Sequence[int] = ()) -> 
 
 
 def _send_with(to: socket.socket, frame: bytes, descriptors: Sequence[int]) -> int:
-    """Send descriptors with the start of a frame, and return how many bytes are sent."""
+    """Send file descriptors along with the first bytes of `frame`, and return the number of bytes sent."""
     control = [(socket.SOL_SOCKET, socket.SCM_RIGHTS, array.array("i", descriptors))]
     while True:
         try:
@@ -111,7 +111,7 @@ class Receiver:
         self.descriptors: deque[int] = deque()
         self._socket = end
         self._read_size = read_size
-        self._partial = bytearray()  # the bytes received so far of an incomplete frame
+        self._partial = bytearray()  # the start of a frame that has not fully arrived yet
 
     def read(self, flags: int = 0) -> None:
         """Read once, which may complete any number of messages. Raise EOFError if the other end is closed."""

@@ -17,11 +17,12 @@ _MAX_CHARACTERS = 200  # for each index in a message
 
 
 def row_key(index: Index) -> int | str:
-    """Return a value that identifies a row: an int for an integer of Python, NumPy or torch, or else a repr."""
+    """Return a key that identifies a row: an int for Python, NumPy and torch integers, and a repr otherwise."""
     with suppress(TypeError):
         return operator.index(index)
     text = repr(index)
-    if text == object.__repr__(index) and hasattr(index, "__dict__"):  # this text has an address, which varies
+    # The default repr contains an address, which varies between runs.
+    if text == object.__repr__(index) and hasattr(index, "__dict__"):
         return f"{type(index).__name__}({vars(index)})"
     return text
 
@@ -59,5 +60,5 @@ def format_rows(indices: list[Index]) -> str:
 
 
 def _name_of(index: Index) -> str:
-    """Return an index as text. write uses a subclass of int whose repr names the row's file."""
+    """Format an index for a message. shardfeed.write uses an int subclass whose repr includes the file name."""
     return repr(index) if isinstance(index, int) else str(row_key(index))

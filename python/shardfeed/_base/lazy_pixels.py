@@ -23,10 +23,10 @@ _PROMISE = "_shardfeed_pixels"  # the name of the attribute in which a lazy imag
 
 
 class Promise(Protocol):
-    """What a lazy image has in place of its core."""
+    """A placeholder that computes a lazy image's pixel data on demand."""
 
     def get(self) -> object:
-        """Return the core."""
+        """Return the image's core, the C object in which Pillow stores the pixels."""
 
 
 class _MissingCore:
@@ -62,7 +62,7 @@ def unknown_version() -> str:
 
 @functools.cache
 def knows_version() -> bool:
-    """Report whether images may be lazy. Pillow must be imported."""
+    """Report whether lazy images support the installed Pillow version. Pillow must already be imported."""
     return not unknown_version()
 
 

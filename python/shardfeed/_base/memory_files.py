@@ -13,7 +13,7 @@ from contextlib import suppress
 
 from .system import is_linux
 
-_ZEROS = 1 << 20  # bytes that reserve writes at once
+_ZEROS = 1 << 20  # the number of zero bytes that reserve writes per system call
 
 
 def memory_file(label: str) -> int:

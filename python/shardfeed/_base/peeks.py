@@ -9,9 +9,9 @@ def is_peek(batches: int, has_batches_left: bool, prefetched: int = 0) -> bool:
 
 
 def is_several_steps(batches: int, prefetched: int = 0) -> bool:
-    """Report whether a number of batches is more than one training step takes.
+    """Report whether `batches` exceeds the number of batches in one training step.
 
-    A step takes one batch, unless Accelerate's dispatcher reads one for each rank. Accelerate prefetches a whole step,
-    so `prefetched` is the size of a step if it is not 0.
+    A step uses one batch, unless Accelerate's dispatcher reads one for each rank. Accelerate prefetches a whole
+    step, so a nonzero `prefetched` is the number of batches per step.
     """
     return batches > max(1, prefetched)

@@ -21,12 +21,12 @@ _ENOUGH_FILES = 4096
 
 
 def is_unix() -> bool:
-    """Report whether the Go process and our own workers can run."""
+    """Report whether this is a Unix system, which the reader process and shardfeed's workers require."""
     return sys.platform != "win32"
 
 
 def is_linux() -> bool:
-    """Report whether to use the calls that only Linux has."""
+    """Report whether Linux-specific system calls should be used."""
     return sys.platform == "linux" and os.environ.get("SHARDFEED_PORTABLE") != "1"
 
 
@@ -62,7 +62,7 @@ def allow_more_files() -> None:
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = _ENOUGH_FILES if hard == resource.RLIM_INFINITY else min(_ENOUGH_FILES, hard)
     if soft != resource.RLIM_INFINITY and soft < wanted:
-        with suppress(OSError, ValueError):  # the kernel has a lower limit of its own
+        with suppress(OSError, ValueError):  # the kernel may enforce a lower limit
             resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
 
 

@@ -1,34 +1,46 @@
-"""Make Loader and DataLoader work with Accelerate, the Trainer of transformers, Lightning and JAX.
+"""Integrate Loader and DataLoader with Accelerate, the Hugging Face Trainer, Lightning and JAX.
 
-These frameworks assume PyTorch's DataLoader. They rebuild it to shard it, to skip batches or to stop its shuffling, and
-they have no hook through which another loader could do that itself. So this package wraps some of their functions.
-For loaders that aren't ours, the wrappers change nothing. No framework is imported unless the program imports it.
+The training frameworks assume PyTorch's DataLoader. They rebuild it in order to shard it, skip batches or disable
+shuffling, and they offer no hook through which a different loader could do those things itself. This package
+therefore wraps some of their functions. The wrappers have no effect on loaders from other libraries. A framework
+is never imported unless the user's program imports it.
 
-The table of patches
---------------------
+Terms
+-----
 
-patches.py lists every function that is wrapped, and nothing else may wrap one. A Patch has the function's owner and
-name, its first parameters, the wrapper, the reason, and the other attributes that the wrapper needs. A Feature is a
-list of patches that work only together, with a sentence about what is lost without them.
+- An iteration is one whole `for batch in loader` loop.
+- A wrapper, or hook, is a function decorated with @around. It runs in place of a framework function, which it
+  receives as the argument `original`.
+- An adapter is Accelerate's DataLoaderAdapter, the object that accelerator.prepare returns for a DataLoader.
+- A DataLoader's Record describes one iteration, and is the content of its saved state.
 
-installing.py applies the table. A Loader calls install whenever it is used, which applies FOR_LOADER to the frameworks
-that are imported by then. The first use of DataLoader calls hook_dataloaders, which applies FOR_DATALOADER now, or
-right after a framework's import (_base/importing.py). The import of shardfeed does the same for AT_IMPORT.
-wrapping.py replaces a function, once for each wrapper.
+The patch table
+---------------
 
-The version check
------------------
+patches.py lists every wrapped function, and no other module may wrap one. A Patch specifies the function's owner,
+name and leading parameters, the wrapper, the reason for it, and any other attributes that the wrapper needs. A
+Feature is a list of patches that only work together, plus a sentence that describes what breaks without them.
 
-Many of these functions are private, and any release of a framework may change them. So before installing.apply changes
-anything, versions.mismatch checks each patch of the feature against the imported library: the function must exist, it
-must take those parameters, and the needed attributes must exist. If one patch fails, none of that feature is applied,
-and the user gets one warning. The other features still apply. Version numbers matter only for a patch with `since`,
-which older versions don't need. The check can't see a function that keeps its signature and changes its behavior.
+installing.py applies the table. A Loader calls install whenever it is used, which applies FOR_LOADER to the
+frameworks imported so far. The first use of DataLoader calls hook_dataloaders, which applies FOR_DATALOADER
+immediately, or as soon as each framework is imported (_base/importing.py). Importing shardfeed does the same for
+AT_IMPORT. wrapping.py replaces the functions, and ensures that no wrapper is applied to a function twice.
+
+The compatibility check
+-----------------------
+
+Many of the wrapped functions are private, so any framework release may change them. Before installing.apply
+modifies anything, versions.find_mismatch checks each of a feature's patches against the imported library: the
+function must exist and accept the listed parameters, and the required attributes must exist. If any patch fails
+the check, the whole feature is skipped with a single warning. The other features are still applied. Version
+numbers matter only for patches that set `since`, which older versions don't need. The check cannot detect a
+function whose behavior changes while its signature stays the same.
 
 For example, Accelerate's skip_first_batches(dataloader, num_batches) would build a DataLoader from a Loader. Its
-wrapper, accelerate.skipping, returns a Rest instead, which starts the Loader's next iteration at that batch. If a new
-Accelerate renamed num_batches, the function would stay as it is, and the warning would begin: "shardfeed doesn't fit
-accelerate 2.0: data_loader.skip_first_batches has other parameters."
+wrapper, accelerate.on_skip_first_batches, returns a Rest object instead, which starts the Loader's next iteration
+at that batch. If a new Accelerate release renamed num_batches, the function would be left unpatched, and the
+warning would begin: "shardfeed is not compatible with accelerate 2.0: data_loader.skip_first_batches has an
+unexpected signature."
 
 The wrappers
 ------------
@@ -37,18 +49,19 @@ The wrappers
     Accelerate  accelerate.py                  accelerate_dataloader.py
     Lightning   lightning.py, strategies.py    lightning_dataloader.py, fabric.py
 
-accelerate_checkpoints.py and trainer_checkpoints.py keep the states of both loaders in the frameworks' checkpoints.
-lightning_gathering.py adds the states of the other ranks to those of Lightning and Fabric.
-lightning_cycles.py numbers a Loader's epochs. resumes.py, schedule.py and trainer.py only warn of mistakes. jax.py
-converts batches, and patches nothing.
+accelerate_checkpoints.py and trainer_checkpoints.py save the state of either loader type in the frameworks'
+checkpoints. lightning_gathering.py adds the other ranks' states to Lightning and Fabric checkpoints.
+lightning_cycles.py maps Lightning's epochs to a Loader's epochs. resumes.py, schedule.py and trainer.py only warn
+about mistakes. jax.py converts batches, and patches nothing.
 
-The types of the loaders
-------------------------
+Type checking
+-------------
 
-The wrappers use private members of Loader and DataLoader, but can't import those classes, whose packages import this
-one. So protocols.py declares these members, and is_loader and is_dataloader in wrapping.py narrow an object to its
-protocols. python/check_protocols.py makes mypy compare them with the real classes, so it fails if one of the members is
-renamed. To use another member, add it to its protocol. The frameworks' own objects are typed as Any.
+The wrappers use private members of Loader and DataLoader, but importing those classes would create an import
+cycle. protocols.py therefore declares the members, and is_loader and is_dataloader in wrapping.py narrow an object
+to those protocols. python/check_protocols.py makes mypy compare the protocols with the real classes, so type
+checking fails if a member is renamed. To use another member, add it to its protocol. Framework objects are typed
+as Any.
 """
 
 from . import resumes

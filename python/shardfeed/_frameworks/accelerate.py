@@ -1,4 +1,4 @@
-"""Let Accelerate, and so the Trainer of transformers, prepare a Loader, skip its batches and gather its rows."""
+"""Support Loader in Accelerate's prepare, skip_first_batches and gather_for_metrics, which Trainer also uses."""
 
 from __future__ import annotations
 
@@ -23,6 +23,7 @@ _MICRO_BATCH = "train_micro_batch_size_per_gpu"
 
 @around
 def preparing(original: Function, accelerator: Any, *objects: object, **kwargs: Any) -> object:
+    """Wrap Accelerator.prepare so that it also prepares any shardfeed Loaders among `objects`."""
     placements = kwargs.get("device_placement") or [None] * len(objects)
     for each, placement in zip(objects, placements):
         if is_loader(each):
@@ -33,6 +34,7 @@ def preparing(original: Function, accelerator: Any, *objects: object, **kwargs: 
 
 @around
 def preparing_one(original: Function, accelerator: Any, data_loader: object, *args: Any, **kwargs: Any) -> object:
+    """Wrap Accelerator.prepare_data_loader so that a Loader is configured in place instead of being rebuilt."""
     if not is_loader(data_loader):
         return original(accelerator, data_loader, *args, **kwargs)
     _prepare(accelerator, data_loader, args[0] if args else kwargs.get("device_placement"))
@@ -40,10 +42,13 @@ def preparing_one(original: Function, accelerator: Any, data_loader: object, *ar
 
 
 def _prepare(accelerator: Any, loader: LoaderLike, placement: bool | None) -> None:
+    """Check a Loader against the accelerator's settings, register it for checkpointing, and set its device."""
     if accelerator.split_batches and loader._reader.ranks.find().world_size > 1 and not loader._prepared:
         warn(SPLIT_BATCHES)
     steps = accelerator.gradient_accumulation_steps
-    if steps > 1 and loader._reader.accumulation() > 1:  # otherwise the loop may accumulate by itself, or evaluate
+    # If either value is 1, the training loop may be accumulating gradients manually, or the loader may be for
+    # evaluation.
+    if steps > 1 and loader._reader.accumulation() > 1:
         loader._compare_accumulation(steps, "the Accelerator's gradient_accumulation_steps")
     accelerate_checkpoints.keep(accelerator, loader)
     moves = accelerator.device_placement if placement is None else placement
@@ -51,7 +56,10 @@ def _prepare(accelerator: Any, loader: LoaderLike, placement: bool | None) -> No
 
 
 def _tell_deepspeed(accelerator: Any, objects: tuple[object, ...]) -> None:
-    """Fill in a micro-batch size of "auto", which Accelerate does only if it gets a DataLoader."""
+    """Resolve DeepSpeed's "auto" micro-batch size from the Loaders in `objects`.
+
+    Accelerate resolves it only when it prepares a PyTorch DataLoader.
+    """
     sizes = [each.batch_size for each in objects if is_loader(each) and each.batch_sampler is None and each.batch_size]
     if not sizes or accelerator.distributed_type != "DEEPSPEED":
         return
@@ -64,6 +72,7 @@ def _tell_deepspeed(accelerator: Any, objects: tuple[object, ...]) -> None:
 
 @around
 def stepping(original: Function, scheduler: Any, *args: object, **kwargs: object) -> object:
+    """Wrap AcceleratedScheduler.step to warn if the learning rate schedule will advance too fast."""
     state = scheduler.gradient_state
     current = state.active_dataloader
     for_each_process = scheduler.step_with_optimizer and not scheduler.split_batches
@@ -76,13 +85,14 @@ def stepping(original: Function, scheduler: Any, *args: object, **kwargs: object
 
 @around
 def skipping(original: Function, dataloader: object, num_batches: int = 0, *args: object, **kwargs: object) -> object:
+    """Wrap Accelerate's skip_first_batches so that a Loader seeks to the batch instead of being rebuilt."""
     if is_loader(dataloader):
         return Rest(dataloader, num_batches)
     return original(dataloader, num_batches, *args, **kwargs)
 
 
 class Rest:
-    """A Loader without the first batches of its next epoch, which aren't read."""
+    """A view of a Loader that skips the first `skip` batches of the next epoch without reading them."""
 
     def __init__(self, loader: LoaderLike, skip: int) -> None:
         self._loader, self._skip = loader, skip
@@ -103,8 +113,9 @@ class Rest:
 
 @around
 def gathering(original: Function, *args: object, **kwargs: object) -> object:
+    """Wrap Accelerate's gather functions so that gather_for_metrics removes a Loader's padding rows."""
     gathered = original(*args, **kwargs)
-    if sys._getframe(2).f_code.co_name != "gather_for_metrics":  # frame 1 is the function that wrap has made
+    if sys._getframe(2).f_code.co_name != "gather_for_metrics":  # frame 1 is wrap's forwarding function
         return gathered
     accelerate = sys.modules["accelerate"]
     current = getattr(_gradient_state(), "active_dataloader", None)
@@ -116,20 +127,21 @@ def gathering(original: Function, *args: object, **kwargs: object) -> object:
 
 
 class ActiveIteration:
-    """One iteration over a Loader. Within a with statement, it is Accelerate's active dataloader.
+    """One iteration over a Loader. As a context manager, it registers itself as Accelerate's active dataloader.
 
-    Accelerate asks that object whether the epoch ends, for accumulate. The wrapper of gather asks it for the true rows.
+    Accelerator.accumulate checks the active dataloader for the end of the epoch, and on_gather uses it to remove
+    padding rows.
     """
 
-    step: Step  # of the batch that the loop has
-    end_of_dataloader = False  # Accelerator.accumulate steps after the last batch
-    remainder = 0  # true_rows leaves nothing for Accelerate to remove
-    told_length: int | None = None  # what len(loader) has returned, if that is the share of one of several ranks
+    step: Step  # the step of the most recently yielded batch
+    end_of_dataloader = False  # true at the last batch, so that Accelerator.accumulate syncs the gradients
+    remainder = 0  # the number of padding rows for Accelerate to drop; remove_padding has already dropped them
+    told_length: int | None = None  # the last result of len(loader); None if unknown or if there is only one rank
 
     def __init__(self, request: Mapping[str, Any], table: Mapping[str, Any], world_size: int) -> None:
-        """request is what the Go process was asked for, and table its answer."""
+        """Initialize from the options sent to the reader process (`request`) and its response (`table`)."""
         rows, tail = table["rows"], request["Tail"]
-        self.world_size = 0 if request["OwnSampler"] else world_size  # its padding is unknown
+        self.world_size = 0 if request["OwnSampler"] else world_size  # a custom sampler's padding is unknown
         self._slots, self._buckets = table["slots"], table["buckets"]
         self._global_batch = request["BatchSize"] * world_size
         self._rows = rows - rows % world_size if tail == "drop" else rows
@@ -145,10 +157,10 @@ class ActiveIteration:
             self._state._remove_dataloader(self)
 
     def true_rows(self, gathered: Any) -> Any:
-        """Put a tensor or list with the rows of all ranks into the epoch's order, without padding.
+        """Remove the padding rows from a tensor or list gathered from all ranks, and restore the sampling order.
 
-        Each rank pads its own rows, so padding isn't only at the end. Values that don't
-        have an item for each row are returned unchanged.
+        Each rank pads its batch separately, so padding can also occur in the middle. A value that does not have
+        one item per row is returned unchanged.
         """
         if self._buckets:
             return self._without_repeated_buckets(gathered) if self._padding and self.step.last else gathered
@@ -171,7 +183,7 @@ class ActiveIteration:
         return _take(gathered, order)
 
     def _without_repeated_buckets(self, gathered: Any) -> Any:
-        rows = len(self.step.samples)  # only this rank knows
+        rows = len(self.step.samples)  # each rank knows only its local batch size
         true = sys.modules["accelerate"].utils.gather_object([k < rows - self.step.padded for k in range(rows)])
         if getattr(gathered, "ndim", 1) == 0 or len(gathered) != len(true):
             return gathered
@@ -183,7 +195,7 @@ def _take(rows: Any, order: list[int]) -> Any:
 
 
 def _gradient_state() -> Any:
-    """Return the GradientState of Accelerate, or None if Accelerate isn't imported or its patches don't fit."""
+    """Return Accelerate's GradientState, or None if Accelerate is not imported or could not be patched."""
     if not has_wrapper(getattr(sys.modules.get("accelerate.accelerator"), "gather_object", None), gathering):
         return None
     return sys.modules["accelerate.state"].GradientState()

@@ -1,9 +1,11 @@
-"""Keep the states of prepared loaders in Accelerate's checkpoints, for programs that don't register them.
+"""Save the states of prepared loaders in Accelerate's checkpoints, even if the program does not register them.
 
-Such a program calls load_state and skip_first_batches, and would skip the batches of a new shuffle.
-Each rank's states go into a file that Accelerate ignores. A state from the middle of an iteration is used only
-if the program skips batches: the loader may be one for evaluation, whose loop had stopped early.
-A Loader decides itself what to do with its state: see _loading/counting.py.
+A program that does not use register_for_checkpointing resumes by calling load_state and skip_first_batches.
+Without the loader's state, it would skip batches in a newly shuffled order.
+
+Each rank writes its states to a separate JSON file, which Accelerate ignores. A state that was saved mid-iteration
+is applied only if the program skips batches, because it could also belong to an evaluation loop that stopped
+early. A Loader makes that decision itself: see _loading/counting.py.
 """
 
 from __future__ import annotations
@@ -27,28 +29,32 @@ from .epochs import next_epoch
 from .protocols import Adapter, LoaderLike, Record
 from .wrapping import Function, around
 
-_offered: WeakKeyDictionary[object, object] = WeakKeyDictionary()  # by adapter, a state from the middle of an iteration
-# By Accelerator, its list of DataLoaders, which the wrapped functions get, and references to the Loaders that it has
-# prepared.
+# Maps an adapter to a state that was saved mid-iteration, and that is applied only if skip_first_batches is called.
+_offered: WeakKeyDictionary[object, object] = WeakKeyDictionary()
+# Maps each Accelerator to its list of DataLoaders and weak references to the Loaders that it has prepared. The
+# wrapped checkpoint functions receive only the list, so it serves to identify the Accelerator.
 _kept: WeakKeyDictionary[object, tuple[list[Adapter], list[ref[LoaderLike]]]] = WeakKeyDictionary()
 
 
 def keep(accelerator: object, loader: LoaderLike) -> None:
-    """Keep the state of a Loader in the checkpoints of an Accelerator."""
-    dataloaders = getattr(accelerator, "_dataloaders", [])  # free_memory makes a new list
+    """Register `loader` so that its state is saved in the accelerator's checkpoints."""
+    dataloaders = getattr(accelerator, "_dataloaders", [])  # Accelerator.free_memory replaces this list
     loaders = _kept_with(dataloaders)
     if loader not in loaders:
         _kept[accelerator] = dataloaders, [ref(each) for each in (*loaders, loader)]
 
 
 def _kept_with(dataloaders: list[Adapter]) -> list[LoaderLike]:
-    """Return the Loaders of the Accelerator that has this list of DataLoaders."""
+    """Return the Loaders registered with the Accelerator that owns the list `dataloaders`."""
     found = [reference() for theirs, references in _kept.values() if theirs is dataloaders for reference in references]
     return [loader for loader in found if loader is not None]
 
 
 def needs_state(loader: Adapter) -> bool:
-    """Report whether the file keeps a prepared loader's state. Accelerate reads an IterableDataset again by itself."""
+    """Report whether `loader` is a prepared DataLoader whose state shardfeed saves in the checkpoint.
+
+    Loaders over an IterableDataset are excluded, because Accelerate resumes them by reading the dataset again.
+    """
     if not is_a(loader, "DataLoaderShard") or not is_hooked(loader):
         return False
     return not isinstance(loader.dataset, sys.modules["torch.utils.data"].IterableDataset)
@@ -65,7 +71,7 @@ def _world_size() -> int:
 def save_states(
     folder: str, rank: int, dataloaders: list[Adapter], loaders: list[LoaderLike], accumulation: int = 1
 ) -> None:
-    """Write the states of a rank's prepared DataLoaders and of its Loaders into a checkpoint's folder."""
+    """Write the states of this rank's DataLoaders and Loaders to a JSON file in the checkpoint folder."""
     states = [_state_of(loader) if needs_state(loader) else None for loader in dataloaders]
     records = [loader._record(accumulation) for loader in loaders]
     progress = resumes.progress()
@@ -79,10 +85,12 @@ def save_states(
 
 
 def _state_of(adapter: Adapter) -> object:
-    """Return an adapter's state. Its iteration may be abandoned, because only skip_first_batches would continue it.
+    """Return the state of a prepared DataLoader, without requiring that its current iteration is finished later.
 
-    If training abandons it, however, the resumed run warns of a lost position. In strict mode, that warning would stop
-    the program after a crash, so the run that saves must complain first.
+    Abandoning the iteration is normally harmless, because a resumed run continues it only if skip_first_batches is
+    called. If a training iteration is abandoned, however, the resumed run warns that the position was lost. In
+    strict mode, that warning would prevent recovery after a crash, so the problem is reported in the run that
+    saves.
     """
     position = adapter.base_dataloader._position()
     check = position.save_check
@@ -93,7 +101,7 @@ def _state_of(adapter: Adapter) -> object:
 
 
 def stored_progress(folder: str, rank: int) -> dict[str, Any] | None:
-    """Read this rank's resumes.progress from a checkpoint's folder. If it saved none, read the first rank's."""
+    """Read the training progress saved by `rank`, falling back to the lowest rank if its file is missing."""
     own = _file(folder, rank)
     progress: dict[str, Any] | None = _read(own if own.exists() else _first_file(folder)).get("progress")
     return progress
@@ -104,12 +112,11 @@ def _first_file(folder: str) -> Path:
 
 
 def load_states(folder: str, rank: int, loaders: list[Adapter]) -> bool:
-    """Load the states of DataLoaders that save_states has written.
+    """Restore the DataLoader states that save_states wrote.
 
-    Report whether there are any from another number of ranks.
-
-    All ranks then get those of the first rank, so they all accept them or all refuse them. A machine may have only its
-    own ranks' files.
+    Return True if the checkpoint contains states from a different world size. In that case every rank loads the
+    states of the lowest rank, so that all ranks either accept or reject them. That may not be rank 0, because a
+    machine may have only the files of its local ranks.
     """
     saved = _read(_first_file(folder))
     other_ranks = saved.get("world_size") != _world_size()
@@ -125,9 +132,10 @@ def load_states(folder: str, rank: int, loaders: list[Adapter]) -> bool:
 
 
 def offer_states(folder: str, rank: int, loaders: list[LoaderLike], accumulation: int = 1) -> None:
-    """Give Loaders what save_states has written. On another number of ranks, all get that of rank 0.
+    """Pass each Loader its saved state, which it applies only if the program then skips batches or epochs.
 
-    A Stream then gets the bookmarks of all ranks, and so does one that has changed or may change.
+    If the world size has changed, every rank receives rank 0's state. A Stream also receives the bookmarks (read
+    positions) of all ranks if the world size has changed, or if the Stream has changed or is allowed to change.
     """
     if not loaders:
         return
@@ -151,14 +159,15 @@ def offer_states(folder: str, rank: int, loaders: list[LoaderLike], accumulation
 
 
 def _still_open(loaders: list[LoaderLike]) -> list[tuple[int, LoaderLike]]:
-    """Return the Loaders that aren't closed, each with its index."""
+    """Return an (index, loader) pair for each Loader that has not been closed."""
     return [(index, loader) for index, loader in enumerate(loaders) if not loader._reader.lifetime.closed]
 
 
 def _record_of(loader: LoaderLike, records: list[Any], index: int) -> Any:
-    """Return a Loader's record from a checkpoint: the one at its index, unless only another has its order and seed.
+    """Return the checkpoint record that belongs to `loader`, or None if there is none.
 
-    The index alone may be wrong, since a resumed program may prepare fewer Loaders.
+    This is records[index], unless only a different record matches the loader's sampling order and seed. The index
+    alone is unreliable, because the resumed program may prepare fewer Loaders.
     """
     at_index = records[index] if index < len(records) else None
     for record in filter(None, [at_index, *records]):
@@ -183,6 +192,7 @@ def saving(
     *args: object,
     **kwargs: object,
 ) -> object:
+    """Wrap Accelerate's save_accelerator_state so that it also saves the states of shardfeed's loaders."""
     result = original(output_dir, model_states, optimizers, schedulers, dataloaders, process_index, *args, **kwargs)
     save_states(output_dir, process_index, dataloaders, _kept_with(dataloaders))
     return result
@@ -200,6 +210,7 @@ def loading(
     *args: object,
     **kwargs: object,
 ) -> object:
+    """Wrap Accelerate's load_accelerator_state so that it also restores the states of shardfeed's loaders."""
     result = original(input_dir, models, optimizers, schedulers, dataloaders, process_index, *args, **kwargs)
     between_epochs = _switch_from_torchdata(input_dir, process_index, dataloaders)
     if optimizers:
@@ -210,16 +221,17 @@ def loading(
     loaders = _kept_with(dataloaders)
     offer_states(input_dir, process_index, loaders)
     if isinstance(result, dict) and "step" in result and (other_ranks or _has_other_accumulation(input_dir, loaders)):
-        result["step"] = (
-            0  # Accelerate ends an optimizer step at each multiple of this count of batches, which new ranks lack
-        )
+        # Accelerate derives the gradient accumulation boundaries from this batch counter. Newly added ranks have no
+        # saved value, so restart it on all ranks.
+        result["step"] = 0
     return result
 
 
 def _switch_from_torchdata(folder: str, rank: int, dataloaders: list[Adapter]) -> bool:
-    """Report whether a checkpoint has torchdata states saved between epochs. Warn if they were saved mid-epoch.
+    """Report whether the checkpoint contains torchdata loader states that were saved between epochs.
 
-    The states aren't loaded, since Accelerate changes their counts on several ranks.
+    Warn if they were saved mid-epoch. The states are never loaded, because Accelerate alters their counters when
+    there are several ranks.
     """
     adapters = list(filter(is_hooked, dataloaders))
     files = list(Path(folder).glob("dl_state_dict*.bin")) if adapters else []
@@ -240,7 +252,7 @@ def _switch_from_torchdata(folder: str, rank: int, dataloaders: list[Adapter]) -
 
 
 def _is_from_the_end_of_an_epoch(file: Path) -> bool:
-    """Report whether a state of torchdata has _iterator_finished set.
+    """Report whether the torchdata state in `file` has _iterator_finished set.
 
     This only scans the pickle's opcodes, and unpickles nothing.
     """
@@ -265,9 +277,9 @@ def _shuffles_with_default_generator(adapter: Adapter) -> bool:
 
 
 def _has_other_accumulation(folder: str, loaders: list[LoaderLike]) -> bool:
-    """Report whether a Loader accumulates another number of batches than in a checkpoint.
+    """Report whether any Loader's number of gradient accumulation steps differs from the checkpoint's.
 
-    It then begins an optimizer step.
+    If so, that Loader resumes at the start of an optimizer step. Loaders that do not accumulate are ignored.
     """
     accumulating = [(index, loader) for index, loader in _still_open(loaders) if loader._reader.accumulation() > 1]
     records = _read(_file(folder, 0)).get("loaders", []) if accumulating else []
@@ -276,9 +288,9 @@ def _has_other_accumulation(folder: str, loaders: list[LoaderLike]) -> bool:
 
 
 def _load(adapter: Adapter, state: object, other_ranks: bool) -> None:
-    """Set the epoch and the generators of a state.
+    """Restore a prepared DataLoader's epoch and random number generators from `state`.
 
-    If its iteration hadn't ended, keep the rest for skip_first_batches.
+    If the state was saved mid-iteration, the position is not restored until skip_first_batches is called.
     """
     adapter.load_state_dict(state)
     position = adapter.base_dataloader._position()
@@ -288,9 +300,9 @@ def _load(adapter: Adapter, state: object, other_ranks: bool) -> None:
         return
     torch = sys.modules["torch"]
     if other_ranks and loaded.seeds[0] == torch.initial_seed():
-        # New ranks have no file of generators. Ranks with one seed must stay in step, since their samplers may shuffle
-        # with this one.
-        assert loaded.now is not None and loaded.now.states.torch is not None  # every saved state has them
+        # Newly added ranks have no RNG state file. Ranks that share a seed must keep identical RNG states, because
+        # their samplers may shuffle with the default generator.
+        assert loaded.now is not None and loaded.now.states.torch is not None  # true of every saved state
         set_torch_state(torch.default_generator, loaded.now.states.torch)
     if not loaded.over:
         _offered[adapter] = state
@@ -298,12 +310,14 @@ def _load(adapter: Adapter, state: object, other_ranks: bool) -> None:
             resumes.positioned.discard(position.times)
         position.drop_loaded()
     elif other_ranks and loaded.length is not None and loaded.length != len(adapter):
-        position.drop_loaded()  # the program counts other batches now, so what it skips isn't the saved iteration
+        # The epoch length has changed, so the program's skip count no longer refers to the saved iteration.
+        position.drop_loaded()
 
 
 @around
 def skipping(original: Function, dataloader: Adapter, num_batches: int = 0, *args: object, **kwargs: object) -> object:
-    if num_batches:  # load_state may have come before our import
+    """Wrap Accelerate's skip_first_batches to restore a DataLoader's mid-epoch state before skipping."""
+    if num_batches:  # load_state may have run before shardfeed was imported
         resumes.expect(resumes.IN_ACCELERATE, has_own_loop=True)
     if is_a(dataloader, "DataLoaderShard") and is_hooked(dataloader):
         state = _offered.pop(dataloader, None)
@@ -322,15 +336,14 @@ def skipping(original: Function, dataloader: Adapter, num_batches: int = 0, *arg
 
 
 def _skips_the_saved_rows(adapter: Adapter, loaded: Record, skipped: int) -> bool:
-    """Report whether a new world size skips the saved rows in a different number of batches.
+    """Report whether, after a world size change, a different number of batches covers the rows already consumed.
 
-    This happens, for example, when the number of gradient accumulation steps changes too.
-
-    The state doesn't fit those batches, but a sampler with an epoch gives the right rows without it.
+    This happens, for example, if the number of gradient accumulation steps has changed too. The loaded state does
+    not match the new batches, but a sampler with an `epoch` attribute yields the correct rows without it.
     """
     if loaded.world_size == _world_size() or skipped == loaded.given or loaded.epoch is None:
         return False
-    if loaded.share is None:  # a state of v0.4.0 or earlier doesn't have its batch size
+    if loaded.share is None:  # v0.4.0 and earlier did not save the batch size
         return True
     return bool(
         loaded.share.kind != "unknown"
@@ -339,14 +352,15 @@ def _skips_the_saved_rows(adapter: Adapter, loaded: Record, skipped: int) -> boo
 
 
 def _try_state(adapter: Adapter, state: object, skipped: int) -> None:
-    """Load a state, so that its iteration goes on after the skipped batches.
+    """Load `state` so that the saved iteration resumes after `skipped` batches.
 
-    If the state is refused, drop it with a warning. The program hasn't asked for it, so it must not fail.
+    If the loader rejects the state, discard it with a warning. Raising an error would be wrong, because the
+    program did not ask for the state to be loaded.
     """
     adapter.load_state_dict(state)
     position = adapter.base_dataloader._position()
     loaded = position.loaded
-    assert loaded is not None  # _load has offered only a state with a record
+    assert loaded is not None  # _load_adapter_state defers only states that contain a Record
     if _skips_the_saved_rows(adapter, loaded, skipped):
         position.drop_loaded()
         return
@@ -356,7 +370,7 @@ def _try_state(adapter: Adapter, state: object, skipped: int) -> None:
     if skipped < loaded.given:
         position.rewind_loaded(skipped)
     try:
-        iter(adapter.base_dataloader)  # the state stays loaded until a batch is taken
+        iter(adapter.base_dataloader)  # validates the state, which stays loaded until a batch is consumed
     except ValueError as error:
         position.drop_loaded()
         warn(

@@ -1,6 +1,6 @@
-"""Keep the count of iterations that Accelerate and Fabric pass to set_epoch.
+"""Save and restore the epoch counter that Accelerate and Fabric pass to a sampler's set_epoch.
 
-In a new process, it would start at 0 again.
+Otherwise the counter would restart at 0 in a resumed run.
 """
 
 from __future__ import annotations
@@ -9,13 +9,16 @@ from .protocols import Record
 
 
 def note_epoch(record: Record | None, epoch: int | None) -> None:
-    """Record the epoch that a framework set before the first batch, if the sampler has no `epoch` attribute."""
+    """Store the framework's epoch number in `record`, unless the record already contains an epoch.
+
+    This is needed for samplers that have no `epoch` attribute.
+    """
     if record is not None and record.epoch is None and record.framework_epoch is None and epoch is not None:
         record.framework_epoch = int(epoch)
 
 
 def next_epoch(record: Record | None) -> int | None:
-    """Return the epoch in which a framework goes on from a loaded record, or None if it is unknown."""
+    """Return the epoch at which training resumes from the saved `record`, or None if it is unknown."""
     if record is None:
         return None
     epoch = record.next_epoch

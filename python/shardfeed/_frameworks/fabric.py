@@ -1,7 +1,7 @@
 """Resume a DataLoader exactly under Lightning Fabric.
 
-setup_dataloaders may rebuild a loader, and puts it into a wrapper. At each iteration, the wrapper gives the
-sampler its own count of iterations as the epoch.
+Fabric.setup_dataloaders may rebuild a loader, and wraps it in a _FabricDataLoader. That wrapper counts its
+iterations, and passes the count to the sampler as the epoch.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ LOSS = "A loader from setup_dataloaders may not resume with the same rows and au
 
 @around
 def rebuilding(original: Function, dataloader: object, *args: object, **kwargs: object) -> object:
+    """Wrap Fabric's _update_dataloader so that the rebuilt DataLoader takes over the original's state."""
     rebuilt = original(dataloader, *args, **kwargs)
     link(dataloader, rebuilt, with_state=True)
     return rebuilt
@@ -26,8 +27,9 @@ def rebuilding(original: Function, dataloader: object, *args: object, **kwargs: 
 
 @around
 def with_methods(original: Function, self: Any, dataloader: Any, *args: object, **kwargs: object) -> None:
-    # PyTorch's class has no such methods under python -m shardfeed. Its wrapper gets none either, so that a program
-    # saves what it always did.
+    """Wrap _FabricDataLoader.__init__ to expose a shardfeed DataLoader's state_dict, load_state_dict and stats."""
+    # Under python -m shardfeed, PyTorch's DataLoader lacks these methods. Don't add them to its wrapper either, so
+    # that the program's checkpoints are unchanged.
     original(self, dataloader, *args, **kwargs)
     if is_of_our_class(dataloader):
         self.state_dict = dataloader.state_dict
@@ -42,7 +44,8 @@ def _refuse_batches(*args: object, **kwargs: object) -> NoReturn:
 
 @around
 def following_loaded_epoch(original: Function, self: Any) -> Iterator[object]:
-    # Fabric.load bypasses the wrapper, so the count is set only when an iteration begins.
+    """Wrap _FabricDataLoader.__iter__ so that its epoch counter is saved and restored with the loader's state."""
+    # Fabric.load bypasses _FabricDataLoader, so the counter cannot be restored until an iteration starts.
     loader = self._dataloader
     if not is_dataloader(loader):
         yield from original(self)

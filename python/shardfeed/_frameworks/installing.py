@@ -1,4 +1,4 @@
-"""Apply the table of patches to the libraries that the program imports."""
+"""Apply the patch table to the libraries that the program imports."""
 
 from __future__ import annotations
 
@@ -10,14 +10,15 @@ from .patches import AT_IMPORT, FOR_DATALOADER, FOR_LOADER, Feature
 from .versions import find, mismatch, warn_of_version
 from .wrapping import wrap, wrap_in_place
 
-# By package and loss, the functions of a feature after it was last applied. A program may replace one later.
+# Maps (package, Feature.impact) to the feature's target functions as they were after it was last applied. Comparing
+# them detects a function that the program has replaced since.
 _applied: dict[tuple[str, str], list[object]] = {}
 
 
 def install() -> None:
-    """Patch the frameworks that are imported, for Loaders.
+    """Apply the patches that Loader needs to all frameworks imported so far.
 
-    A Loader calls this often, since a framework may be imported at any time.
+    A Loader calls this repeatedly, because a framework may be imported at any time.
     """
     for feature in FOR_LOADER:
         for package in feature.packages:
@@ -26,12 +27,12 @@ def install() -> None:
 
 
 def hook_dataloaders() -> None:
-    """Make the frameworks keep the iterator and the state of a DataLoader, whenever they are imported."""
+    """Apply the patches that DataLoader needs to each framework, either now or as soon as it is imported."""
     _hook(FOR_DATALOADER)
 
 
 def hook_checkpoints() -> None:
-    """Notice the checkpoints that the frameworks load, whenever they are imported."""
+    """Apply the patches that detect checkpoint loading to each framework, either now or as soon as it is imported."""
     _hook(AT_IMPORT)
 
 
@@ -46,7 +47,7 @@ def _apply_to_module(feature: Feature, package: str, module: object) -> None:
 
 
 def apply(feature: Feature, package: str) -> None:
-    """Apply all patches of a feature to an imported package, or warn of the first that doesn't fit it."""
+    """Apply the feature's patches to an imported package. If any patch is incompatible, warn and apply none."""
     key = package, feature.loss
     if _applied.get(key) == _functions(feature, package):
         return

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 def to_jax(batch: object) -> object:
-    """Replace the numpy arrays of a batch by arrays of JAX."""
+    """Convert the NumPy arrays in `batch` to JAX arrays. A dict is modified in place."""
     if not isinstance(batch, dict):
         return apply(functools.partial(_jax_array, "the batch"), batch, "__array__")
     for name, value in batch.items():
@@ -28,7 +28,7 @@ def _jax_array(name: str, array: ArrayLike) -> object:
 
     array = numpy.asarray(array)
     narrow = jax.dtypes.canonicalize_dtype(array.dtype)
-    copy = array.astype(narrow)  # JAX may use the memory that it gets for ever
+    copy = array.astype(narrow)  # always copy, because JAX may keep using the buffer indefinitely
     if array.dtype.kind in "iu" and narrow != array.dtype and (copy != array).any():
         warn(
             f"Some {array.dtype} values in {name} overflow when JAX converts them to {narrow}. "

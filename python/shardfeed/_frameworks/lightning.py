@@ -1,4 +1,4 @@
-"""Let Lightning turn off the shuffling of a Loader, and resume it from any checkpoint."""
+"""Let Lightning disable a Loader's shuffling, and resume the Loader from any checkpoint."""
 
 from __future__ import annotations
 
@@ -12,18 +12,20 @@ from .lightning_gathering import joined, needs_gathering, of_ranks
 from .protocols import LoaderLike
 from .wrapping import Function, around, is_loader
 
-# The states that were loaded between epochs, by fit loop.
+# Maps each fit loop to the end-of-epoch states that were already loaded, so that they are not loaded twice.
 _used: WeakKeyDictionary[object, list[object]] = WeakKeyDictionary()
 
 
 @around
 def overfitting(original: Function, dataloader: object, *args: object, **kwargs: object) -> object:
-    # For anything but a DataLoader, Lightning calls this only for overfit_batches.
+    """Wrap Lightning's _update_dataloader so that overfit_batches gets an unshuffled copy of a Loader."""
+    # Unless the loader is a DataLoader, Lightning calls this function only for overfit_batches.
     return dataloader._in_fixed_order() if is_loader(dataloader) else original(dataloader, *args, **kwargs)
 
 
 @around
 def without_prefetch(original: Function, fetcher: Any) -> object:
+    """Disable Lightning's prefetching for endless Streams, since a prefetched batch would be lost on resuming."""
     if any(is_loader(loader) and loader._endless for loader in fetcher.combined_loader.flattened):
         fetcher.prefetch_batches = 0
     return original(fetcher)
@@ -31,6 +33,7 @@ def without_prefetch(original: Function, fetcher: Any) -> object:
 
 @around
 def loading_between_epochs(original: Function, loop: Any, *args: object, **kwargs: object) -> None:
+    """Restore Loader states from an end-of-epoch checkpoint, which Lightning would otherwise ignore."""
     original(loop, *args, **kwargs)
     if loop._combined_loader is None:
         return
@@ -46,12 +49,13 @@ def loading_between_epochs(original: Function, loop: Any, *args: object, **kwarg
         saved = _as_list(states[index]) if len(states) == len(stateful) else []
         if saved and "global_batch" in saved[0]:
             _begin_epoch(loop, loader, saved)
-        else:  # the checkpoint is from other loaders
+        else:  # the checkpoint was saved with different loaders
             loader._offer(None, 1, "")
 
 
 @around
 def loading_late(original: Function, loop: Any, *args: object, **kwargs: object) -> None:
+    """Wrap _FitLoop.setup_data to restore Loader states even if it first ran before the checkpoint was read."""
     original(loop, *args, **kwargs)
     if loop._combined_loader is None:
         return
@@ -62,6 +66,7 @@ def loading_late(original: Function, loop: Any, *args: object, **kwargs: object)
 
 @around
 def saving_all_ranks(original: Function, loop: Any, *args: object, **kwargs: object) -> object:
+    """Wrap _FitLoop.on_save_checkpoint to gather the Loader states of all ranks into the checkpoint."""
     checkpoint = original(loop, *args, **kwargs)
     states = checkpoint.get("combined_loader")
     if states:
@@ -79,25 +84,26 @@ def saving_all_ranks(original: Function, loop: Any, *args: object, **kwargs: obj
 
 
 def _has_state(loader: object) -> bool:
-    """Report whether Lightning's own list of states has one for a loader."""
+    """Report whether Lightning's built-in checkpointing saves the state of `loader`."""
     return hasattr(loader, "state_dict") and hasattr(loader, "load_state_dict") and not is_ours(loader)
 
 
 def _as_list(state: object) -> list[Any]:
-    """Return a list of one state, or the states of all ranks that the program has put in its place."""
+    """Wrap a single state in a list. A list or tuple of per-rank states is returned as a list."""
     return list(state) if isinstance(state, (list, tuple)) else [state]
 
 
 def _begin_epoch(loop: Any, loader: LoaderLike, states: list[dict[str, Any]]) -> None:
-    """Load a state, moving its position to the start of Lightning's next epoch.
+    """Load `states` into the Loader, with the position moved to the start of Lightning's next epoch.
 
-    With limit_train_batches, the state is from the middle of the previous epoch. An endless Stream keeps its position.
+    With limit_train_batches, the saved position is in the middle of the previous epoch. An endless Stream keeps
+    its saved position.
     """
     start = {} if loader._endless else {"epoch": first_epoch(loop, loader, states[0]), "batch": 0}
     try:
         loader.load_state_dict([{**state, **start} for state in states])
     except ValueError as error:
-        if loop.trainer.reload_dataloaders_every_n_epochs:  # each epoch may have its own data
+        if loop.trainer.reload_dataloaders_every_n_epochs:  # each epoch may use different data
             return
         if loader._keeps_position():
             raise
@@ -112,10 +118,7 @@ def _begin_epoch(loop: Any, loader: LoaderLike, states: list[dict[str, Any]]) ->
 
 
 def _warn_of_the_rest(loop: Any, loader: LoaderLike, state: dict[str, Any]) -> None:
-    """Warn if Lightning had ended an epoch of a Stream early, as it does at max_steps.
-
-    The next epoch lacks the rest.
-    """
+    """Warn if a resumed Stream will skip batches because Lightning ended the epoch early, as with max_steps."""
     if not loader._reader.table["streams"] or loader._endless or loader._position.changed:
         return
     limits = loop._combined_loader.limits
@@ -130,9 +133,11 @@ def _warn_of_the_rest(loop: Any, loader: LoaderLike, state: dict[str, Any]) -> N
 
 @around
 def following(original: Function, loop: Any, *args: object, **kwargs: object) -> None:
-    # Lightning ends an epoch by the count of batches in its checkpoint. With another length of the mixture or
-    # another global batch size, that count isn't the Loader's, and the rest of the epoch would be left out.
-    # With max_steps, it also keeps the count of an epoch that has ended, and would leave out all of the next.
+    """Wrap _TrainingEpochLoop.reset to synchronize Lightning's batch counters with a resumed Loader."""
+    # Lightning uses the batch count in its checkpoint to decide when the epoch ends. If the mixture's length or the
+    # global batch size has changed, that count no longer matches the Loader's, and the rest of the epoch would be
+    # skipped. With max_steps, Lightning also keeps the count of a finished epoch, and would skip the whole next
+    # epoch.
     loaders: list[object] = loop.trainer.fit_loop._combined_loader.flattened
     for loader in filter(is_loader, loaders):
         loader._position.save_check.disable()
@@ -149,7 +154,11 @@ def following(original: Function, loop: Any, *args: object, **kwargs: object) ->
 
 
 def _follow_position(loop: Any, loaders: list[object]) -> None:
-    """Set the count of batches from the loaded position of the only Loader, if that has changed or begins an epoch."""
+    """Set Lightning's batch counters to the Loader's restored position, if there is only one training loader.
+
+    This is needed if the data or the global batch size has changed, if batches were skipped, or if the position is
+    at the start of an epoch.
+    """
     loader = loaders[0] if len(loaders) == 1 else None
     if not loop.restarting or not is_loader(loader):
         return
@@ -171,9 +180,10 @@ def _follow_position(loop: Any, loaders: list[object]) -> None:
 
 
 def _align_count(loop: Any, loader: LoaderLike) -> None:
-    """Make Lightning's optimizer steps those of an endless Stream.
+    """Adjust Lightning's batch counters so that its optimizer steps line up with those of an endless Stream.
 
-    It finds them by its count of batches, which is from the old shape.
+    Lightning derives the gradient accumulation boundaries from its batch count, which reflects the saved run's
+    settings.
     """
     accumulation = loader._reader.accumulation()
     if accumulation == 1 or not loader._position.changed:

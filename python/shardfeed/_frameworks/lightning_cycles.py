@@ -1,8 +1,9 @@
-"""Number the epochs of a training Loader under Lightning.
+"""Map Lightning's epoch numbers to those of a training Loader.
 
-With several training loaders, Lightning starts a short one again until the longest has ended. Each such cycle is an
-epoch of the Loader. If it takes 3 cycles, Lightning's epoch 0 has the Loader's epochs 0 to 2, and epoch 1 has 3 to 5.
-Beside a loader without a length, the number of cycles isn't known, so the Loader counts on by itself.
+With several training loaders, Lightning restarts the shorter ones until the longest is exhausted. Each of these
+cycles counts as one epoch of the Loader. With 3 cycles, for example, Lightning's epoch 0 covers the Loader's
+epochs 0 to 2, and its epoch 1 covers 3 to 5. If any loader has no length, the number of cycles is unknown, and the
+Loader simply keeps incrementing its epoch.
 """
 
 from __future__ import annotations
@@ -19,27 +20,30 @@ _loops: WeakKeyDictionary[object, ref[Any]] = WeakKeyDictionary()  # the fit loo
 
 
 def note_loaders(loop: Any) -> None:
-    """Note the training Loaders of a fit loop."""
+    """Record that the training Loaders of the Lightning fit loop `loop` belong to that loop."""
     for loader in filter(is_loader, loop._combined_loader.flattened):
         _loops[loader] = ref(loop)
 
 
 def _cycles(loop: Any, loader: LoaderLike) -> float:
-    """Return how often Lightning begins a Loader in one epoch, or infinity if that is unknown."""
+    """Return how many times Lightning iterates over `loader` per epoch, or infinity if that is unknown."""
     combined = loop._combined_loader
     if combined._mode != "max_size_cycle" or len(combined.flattened) == 1:
         return 1
     try:
         return int(max(1, math.ceil(max(combined.limits) / max(1, len(loader)))))
-    except (TypeError, OverflowError):  # this loader or another has no length
+    except (TypeError, OverflowError):  # one of the loaders has no length
         return math.inf
 
 
 def first_epoch(loop: Any, loader: LoaderLike, state: dict[str, Any]) -> int:
-    """Return the epoch with which a Loader begins Lightning's current one. state is from the end of the one before."""
+    """Return the Loader's epoch number at the start of Lightning's current epoch.
+
+    `state` is the Loader's state at the end of Lightning's previous epoch.
+    """
     epoch: int = loop.epoch_progress.current.processed
     cycles = _cycles(loop, loader)
-    if loader._sampler_epoch() is not None:  # the user's sampler gets Lightning's epoch, as with PyTorch's loader
+    if loader._sampler_epoch() is not None:  # a custom sampler receives Lightning's epoch, as in PyTorch
         return epoch
     if cycles == math.inf:
         return int(max(epoch, state["epoch"] + (state["batch"] > 0)))
@@ -48,6 +52,7 @@ def first_epoch(loop: Any, loader: LoaderLike, state: dict[str, Any]) -> int:
 
 @around
 def setting_epoch(original: Function, dataloader: object, epoch: int, *args: object, **kwargs: object) -> None:
+    """Wrap Lightning's _set_sampler_epoch so that it also sets the epoch of a shardfeed Loader."""
     original(dataloader, epoch, *args, **kwargs)
     if is_loader(dataloader) and not dataloader._endless:
         dataloader._position.set_epoch(epoch)
@@ -55,6 +60,7 @@ def setting_epoch(original: Function, dataloader: object, epoch: int, *args: obj
 
 @around
 def setting_training_epoch(original: Function, dataloader: object, epoch: int, *args: object, **kwargs: object) -> None:
+    """Set a training Loader's epoch, accounting for Lightning cycling through short loaders several times per epoch."""
     loop = _loops[dataloader]() if is_loader(dataloader) and dataloader in _loops else None
     if loop is None or not is_loader(dataloader) or dataloader._endless:
         setting_epoch(original)(dataloader, epoch, *args, **kwargs)
@@ -78,9 +84,10 @@ def setting_training_epoch(original: Function, dataloader: object, epoch: int, *
 
 
 def warn_of_old_cycles(loop: Any, loader: LoaderLike, saved_epoch: int) -> None:
-    """Warn if a loaded state has had fewer cycles than the run's batches take.
+    """Warn if the loaded state appears to use the epoch numbering of shardfeed v0.5.0.
 
-    v0.5.0 went back to Lightning's epoch each time.
+    That release reset the Loader's epoch to Lightning's at each epoch, so `saved_epoch` is lower than the total
+    number of trained batches implies.
     """
     cycles = _cycles(loop, loader)
     if not loader._position.is_loaded() or cycles in (1, math.inf) or loader._sampler_epoch() is not None:

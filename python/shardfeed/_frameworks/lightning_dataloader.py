@@ -1,11 +1,13 @@
 """Resume a DataLoader exactly under Lightning.
 
-Lightning starts its first iteration before it sets the epoch, and loads no state from the end of an epoch.
-So the hooks keep the states under a key of their own, load them just before the first batch, and start
-the iteration again. Lightning ignores that key, so its checkpoints also load without shardfeed.
+Lightning creates its first iterator before it sets the epoch, and ignores loader states that were saved at the end
+of an epoch. The hooks therefore store the states under a separate checkpoint key, load them just before the first
+batch, and restart the iteration. Lightning ignores that key, so the checkpoints also load without shardfeed. A
+loader whose state is stored this way is called "managed".
 
-On one rank, a checkpoint also has torch's CPU generator, which shuffles the later epochs. Each iteration of any
-DataLoader draws from it. So the hooks make up for those that only one of an unbroken and a resumed run would begin.
+With a single rank, the checkpoint also contains the state of torch's CPU generator, which determines the shuffle
+order of later epochs. Every new DataLoader iterator draws a seed from that generator. An uninterrupted run and a
+resumed run do not create exactly the same iterators, so the hooks compensate for the difference.
 """
 
 from __future__ import annotations
@@ -36,16 +38,17 @@ LOSS = "A run that resumes from a checkpoint may receive different rows and augm
 
 @dataclass
 class _Checkpoint:
-    """What a loaded checkpoint says about the training loaders."""
+    """The training loader states from a Lightning checkpoint that is being restored."""
 
-    ours: dict[str, Any] | None  # None if it was written without shardfeed
-    others: list[object]  # the states that Lightning keeps itself
-    epoch: int  # the last one that had started
-    loads_others: bool = True  # whether Lightning gives its states to other loaders than ours
-    is_loaded: bool = False  # whether the states were loaded early, before Lightning asked for new loaders
+    ours: dict[str, Any] | None  # the result of _collect_states, or None if saved without shardfeed
+    others: list[object]  # the loader states that Lightning itself saved
+    epoch: int  # the last epoch that had started
+    loads_others: bool = True  # whether Lightning restores the loaders that shardfeed does not manage
+    is_loaded: bool = False  # whether the states were loaded early, before Lightning recreated the loaders
 
 
-_pending: WeakKeyDictionary[object, _Checkpoint] = WeakKeyDictionary()  # by fit loop, until its first batch
+# The checkpoint that each fit loop has loaded. It is kept until the loop's first batch.
+_pending: WeakKeyDictionary[object, _Checkpoint] = WeakKeyDictionary()
 _seen: WeakSet[object] = WeakSet()  # the fit loops whose checkpoint the hooks have read
 
 
@@ -53,18 +56,20 @@ _seen: WeakSet[object] = WeakSet()  # the fit loops whose checkpoint the hooks h
 def rebuilding(
     original: Function, dataloader: object, sampler: object, mode: object = None, *args: object, **kwargs: object
 ) -> object:
+    """Wrap Lightning's _update_dataloader to link a rebuilt DataLoader to the one that the user created."""
     rebuilt = original(dataloader, sampler, mode, *args, **kwargs)
     link(dataloader, rebuilt, with_state=mode == "train")  # the same loader may also be rebuilt for validation
     return rebuilt
 
 
 def link(original: object, rebuilt: object, with_state: bool) -> None:
-    """Give a rebuilt loader the options of the original, and count its iterations in the original's stats.
+    """Make `rebuilt` use the options of `original`, and include its iterations in the original's statistics.
 
-    with_state also makes state_dict and load_state_dict of the original act on the rebuilt loader, and hands over a
-    loaded state. Lightning runs a copy with a DistributedSampler in place of the user's loader. The two can't share one
-    position: only the copy's sampler can say what a state holds, and taking a batch from the original must not move the
-    copy.
+    Lightning replaces the user's loader with a copy that has a DistributedSampler. If `with_state` is true, the
+    original's state_dict and load_state_dict are forwarded to the copy, and any loaded state is transferred to it.
+
+    The two loaders cannot simply share a position: the contents of a state depend on the copy's sampler, and
+    reading a batch from the original must not advance the copy.
     """
     if not is_dataloader(original) or not is_dataloader(rebuilt):
         return
@@ -82,33 +87,41 @@ def link(original: object, rebuilt: object, with_state: bool) -> None:
 
 
 def is_ours(loader: object) -> TypeGuard[DataLoaderLike]:
-    """Report whether the hooks keep a loader's state. If a subclass has its own state_dict, Lightning does."""
+    """Report whether shardfeed, rather than Lightning, saves and restores the state of `loader`.
+
+    This is true for any DataLoader that uses shardfeed's iterator and does not override state_dict.
+    """
     ours = dataloader_class(loader)
     return ours is not None and getattr(type(loader), "state_dict", ours.state_dict) is ours.state_dict
 
 
 @around
 def without_ours(original: Function, self: Any, *args: object, **kwargs: object) -> object:
+    """Wrap CombinedLoader._state_dicts to omit the DataLoaders whose states shardfeed saves separately."""
     return original(_others(self), *args, **kwargs)
 
 
 @around
 def loading_others(original: Function, self: Any, states: list[object], *args: object, **kwargs: object) -> object:
+    """Wrap CombinedLoader._load_state_dicts to skip the DataLoaders whose states shardfeed restores separately."""
     switched = _switched(self.flattened, states)
     states = [state for index, state in enumerate(states) if index not in switched]
     return original(_others(self), states, *args, **kwargs)
 
 
 def _others(combined: Any) -> Any:
-    """Return a CombinedLoader without our loaders."""
+    """Return a CombinedLoader that omits the DataLoaders whose states shardfeed saves separately."""
     others = [loader for loader in combined.flattened if not is_ours(loader)]
     return type(combined)(others) if len(others) < len(combined.flattened) else combined
 
 
 def _switched(loaders: list[object], states: list[object]) -> dict[int, DataLoaderLike]:
-    """Return our loaders that have replaced torchdata's since these states were saved, keyed by state index."""
+    """Find the shardfeed DataLoaders that have replaced torchdata loaders since `states` was saved.
+
+    The result maps an index in `states` to the loader that should receive that state.
+    """
     stateful = [loader for loader in loaders if hasattr(loader, "state_dict") and hasattr(loader, "load_state_dict")]
-    if len(stateful) != len(states):  # of ours, only a StatefulDataLoader can then have a state
+    if len(stateful) != len(states):  # then a managed loader can have a state only if it is a StatefulDataLoader
         stateful = [loader for loader in stateful if not is_ours(loader) or hasattr(loader, "snapshot_every_n_steps")]
     if len(stateful) != len(states):
         return {}
@@ -116,7 +129,7 @@ def _switched(loaders: list[object], states: list[object]) -> dict[int, DataLoad
 
 
 def _package(loop: object) -> str:
-    """Return the name under which a loop's Lightning is imported."""
+    """Return the name of the package that defines `loop`: "lightning.pytorch" or "pytorch_lightning"."""
     module = next(cls.__module__ for cls in type(loop).__mro__ if cls.__name__ == "_Loop")
     return module.partition(".loops")[0]
 
@@ -127,9 +140,10 @@ def _loaders(loop: Any) -> list[object]:
 
 @around
 def saving(original: Function, self: Any, *args: object, **kwargs: object) -> object:
+    """Wrap _FitLoop.on_save_checkpoint to add the states of shardfeed's DataLoaders to the checkpoint."""
     state = original(self, *args, **kwargs)
     pending = _pending.get(self)
-    if pending is not None:  # no batch has been taken since the checkpoint was loaded
+    if pending is not None:  # no batch has been consumed since the checkpoint was loaded
         return state if pending.ours is None else {**state, _KEY: pending.ours}
     loaders = list(filter(is_ours, _loaders(self)))
     if loaders:
@@ -138,17 +152,20 @@ def saving(original: Function, self: Any, *args: object, **kwargs: object) -> ob
 
 
 def batches_ahead(fit_loop: Any) -> int:
-    """Return the calls of next that Lightning has made after the last batch that it has trained on."""
+    """Return the number of batches that Lightning has requested from the loader but not yet trained on."""
     progress = fit_loop.epoch_loop.batch_progress.current
     fetcher = fit_loop._data_fetcher  # None after fit
     prefetched = 0
-    if fit_loop.max_batches == math.inf:  # without a length, it reads ahead to find the last batch
+    if fit_loop.max_batches == math.inf:  # if the length is unknown, Lightning prefetches to detect the last batch
         prefetched = 1 if fetcher is None else getattr(fetcher, "prefetch_batches", 0)
     return int(progress.ready - progress.processed + prefetched)
 
 
 def _collect(trainer: Any, loaders: list[DataLoaderLike], back: int) -> dict[str, object]:
-    """Return what a checkpoint keeps of our loaders. Every rank calls it, but only rank 0's result is written."""
+    """Return the checkpoint entry for `loaders`, with each position rewound by `back` batches.
+
+    Every rank calls this function, but only rank 0's result is written.
+    """
     states = [class_of(loader).state_dict(loader, back) for loader in loaders]
     ranks = [states]
     # For other kinds of loader, rank 0's state is valid on all ranks.
@@ -169,7 +186,7 @@ def _has_sampler_states(loader: DataLoaderLike) -> bool:
 
 
 def _generator_to_save(fit_loop: Any) -> object:
-    """Return the state of torch's generator, after the draws that a resumed run leaves out."""
+    """Return torch's RNG state, advanced past the validation seeds that a resumed run will not draw."""
     import torch
 
     generator = torch.Generator()
@@ -179,7 +196,10 @@ def _generator_to_save(fit_loop: Any) -> object:
 
 
 def _skipped_seeds(fit_loop: Any) -> int:
-    """Count the seeds drawn by the validation after this on_train_batch_end, which a resumed run does not draw."""
+    """Return how many seeds the upcoming validation draws from torch's RNG that a resumed run would not draw.
+
+    The result can be nonzero only for a checkpoint that is saved in on_train_batch_end.
+    """
     import torch
 
     loop = fit_loop.epoch_loop
@@ -188,7 +208,7 @@ def _skipped_seeds(fit_loop: Any) -> int:
         return 0
     in_mid_epoch = not loop._num_ready_batches_reached()
     is_old = is_before(_package(loop).partition(".")[0], (2, 5))
-    if is_old and in_mid_epoch:  # it validates after the generator is restored
+    if is_old and in_mid_epoch:  # these versions validate after the generator is restored
         return 0
     begins_first = not is_old and (in_mid_epoch or _sees_due_validation(fit_loop))
     loop.val_loop.setup_data()
@@ -207,10 +227,10 @@ def _skipped_seeds(fit_loop: Any) -> int:
 
 
 def _sees_due_validation(fit_loop: Any) -> bool:
-    """Report whether a run that resumes from an epoch's last batch finds out correctly whether a validation was due.
+    """Report whether Lightning can tell that validation was due, when it resumes from an epoch's last batch.
 
-    Lightning decides that by the next epoch's numbers. It skips the validation, but begins an iteration of its first
-    loader.
+    Lightning decides this from the next epoch's counters, so it can be wrong. It skips a validation that was due,
+    but still creates an iterator over the first validation loader.
     """
     epochs, batches = fit_loop.trainer.check_val_every_n_epoch, fit_loop.trainer.val_check_batch
     if batches in (None, math.inf):
@@ -220,6 +240,7 @@ def _sees_due_validation(fit_loop: Any) -> bool:
 
 @around
 def loading(original: Function, self: Any, state_dict: dict[str, Any], *args: object, **kwargs: object) -> None:
+    """Wrap _FitLoop.on_load_checkpoint to keep the saved loader states until training starts."""
     original(self, state_dict, *args, **kwargs)
     _note_checkpoint(self, state_dict)
 
@@ -233,6 +254,7 @@ def _note_checkpoint(loop: Any, state: dict[str, Any]) -> None:
 
 @around
 def catching_up(original: Function, self: Any, *args: object, **kwargs: object) -> None:
+    """Wrap _FitLoop._load_combined_loader_states to recover a checkpoint loaded before shardfeed was imported."""
     ours = list(filter(is_dataloader, _loaders(self)))
     for loader in ours:
         loader._position().note_framework()
@@ -244,10 +266,10 @@ def catching_up(original: Function, self: Any, *args: object, **kwargs: object) 
 
 
 def _has_dropped_checkpoint(loop: Any) -> bool:
-    """Report whether Lightning has restored a fit loop from a checkpoint, and no longer holds that.
+    """Report whether Lightning has restored `loop` from a checkpoint and already released that checkpoint.
 
-    Lightning holds none before it loads one either, or after it has refused one. Only the restored loop tells these
-    apart.
+    Lightning also holds no checkpoint before it loads one, or after it rejects one. Only loop.restarting
+    distinguishes those cases.
     """
     trainer = loop.trainer
     return bool(
@@ -256,7 +278,7 @@ def _has_dropped_checkpoint(loop: Any) -> bool:
 
 
 def _read_again(loop: Any) -> None:
-    """Read the checkpoint that Lightning has loaded and dropped before shardfeed was imported."""
+    """Read the checkpoint file again, because Lightning loaded and released it before shardfeed was imported."""
     trainer = loop.trainer
     try:
         checkpoint = _load_without_code(trainer)
@@ -275,7 +297,7 @@ def _read_again(loop: Any) -> None:
 def _load_without_code(trainer: Any) -> Any:
     """Load the trainer's checkpoint with weights_only=True.
 
-    Lightning doesn't keep the value that the program has passed.
+    Lightning does not store the weights_only argument that the program passed, so the safe value is used.
     """
     load = trainer.strategy.checkpoint_io.load_checkpoint
     if "weights_only" in inspect.signature(load).parameters:
@@ -287,8 +309,9 @@ def _load_without_code(trainer: Any) -> Any:
 
 @around
 def reloading(original: Function, self: Any, *args: object, **kwargs: object) -> None:
-    # Ask for new loaders in the same epochs as an unbroken run. The states belong to the old ones, and the new ones
-    # draw from the generator at once, so load both first.
+    """Wrap _FitLoop.setup_data so that a resumed run recreates its loaders in the same epochs as the original run."""
+    # Restore the loader states and the generator first: the states belong to the old loaders, and the new loaders
+    # draw from the generator immediately.
     pending = _pending.get(self)
     interval = self.trainer.reload_dataloaders_every_n_epochs
     loaders = list(filter(is_ours, _loaders(self)))
@@ -302,14 +325,16 @@ def reloading(original: Function, self: Any, *args: object, **kwargs: object) ->
 
 @around
 def starting_next_epoch(original: Function, self: Any, *args: object, **kwargs: object) -> None:
+    """Wrap _FitLoop.reset so that the next epoch starts normally after resuming from an epoch's last batch."""
     pending = _pending.get(self)
     batches = self.epoch_loop.batch_progress
     if pending is not None and pending.ours is not None and batches.current.processed == self.max_batches:
-        batches.is_last_batch = (
-            True  # with drop_last, the saved ranks may have had one more, and Lightning would repeat the epoch
-        )
-    # After a checkpoint from an epoch's last batch, Lightning ends that epoch, but treats the next as started. It would
-    # leave out on_train_epoch_start, and count one start too few, so that later checkpoints resume at the wrong batch.
+        # With drop_last, the epoch may have had one more batch at the saved world size. The flag is then unset, and
+        # Lightning would repeat the epoch.
+        batches.is_last_batch = True
+    # When resuming from an epoch's last batch, Lightning ends that epoch, but treats the next one as already
+    # started. It would skip on_train_epoch_start and undercount the started epochs, so later checkpoints would
+    # resume at the wrong batch.
     original(self, *args, **kwargs)
     epochs = self.epoch_progress.total
     has_ours = any(map(is_dataloader, _loaders(self)))
@@ -318,11 +343,11 @@ def starting_next_epoch(original: Function, self: Any, *args: object, **kwargs: 
 
 
 def lags_by_a_batch(epoch_loop: Any) -> bool:
-    """Report whether Lightning is about to count a batch again that the loaders' states have behind them.
+    """Report whether Lightning's restored batch count will be one batch behind the saved loader states.
 
-    A checkpoint from on_train_batch_end has that batch as processed, but not as completed. Before 2.5, the count goes
-    back to the completed ones. With limit_train_batches, the epoch would then get a batch more, and gradient
-    accumulation would be off by one.
+    A checkpoint saved in on_train_batch_end counts the current batch as processed but not completed. Before
+    version 2.5, Lightning resumes from the completed count. With limit_train_batches, the epoch would then run one
+    extra batch, and gradient accumulation would be off by one.
     """
     count = epoch_loop.batch_progress.current
     return bool(
@@ -334,6 +359,7 @@ def lags_by_a_batch(epoch_loop: Any) -> bool:
 
 @around
 def resetting(original: Function, self: Any, *args: object, **kwargs: object) -> None:
+    """Wrap _TrainingEpochLoop.reset to correct the batch count and suppress Lightning's mid-epoch resume warning."""
     fit_loop = self.trainer.fit_loop
     pending = _pending.get(fit_loop)
     has_states = pending is not None and pending.ours is not None
@@ -349,6 +375,7 @@ def resetting(original: Function, self: Any, *args: object, **kwargs: object) ->
 
 @around
 def resuming(original: Function, self: Any, data_fetcher: Any, *args: object, **kwargs: object) -> None:
+    """Wrap _TrainingEpochLoop.on_run_start to load the saved DataLoader states and recreate the iterators."""
     checkpoint = _take_checkpoint(self, data_fetcher)
     if checkpoint is None:
         original(self, data_fetcher, *args, **kwargs)
@@ -367,13 +394,13 @@ def resuming(original: Function, self: Any, data_fetcher: Any, *args: object, **
     _rewind(self, checkpoint)
     first_iterator = combined._iterator
     original(self, data_fetcher, *args, **kwargs)
-    if combined._iterator is not first_iterator:  # in later epochs, the original starts an iteration itself
+    if combined._iterator is not first_iterator:  # in later epochs, Lightning creates a new iterator itself
         return
     if not trained and checkpoint.ours is not None and self.trainer.world_size == 1:
         _skip_validation_first(self, data_fetcher)
     refusal = _try_states(self.trainer, data_fetcher, loaders)
     if refusal:
-        # The user can't leave a refused state out, so go on as Lightning does without one.
+        # The user cannot opt out of loading the rejected state, so continue as Lightning does without a state.
         _warn_of_repeats(refusal)
         for loader in loaders:
             loader._position().drop_loaded()
@@ -385,9 +412,10 @@ def resuming(original: Function, self: Any, data_fetcher: Any, *args: object, **
 
 
 def _skip_validation_first(loop: Any, fetcher: Any) -> None:
-    """If Lightning is about to skip a validation, do that now.
+    """If Lightning is about to skip a validation run, make it do so before the training iterator is created.
 
-    It draws a seed, which an unbroken run drew before that of the epoch.
+    Skipping draws a seed from torch's RNG, and an uninterrupted run draws that seed before the training epoch's
+    seed.
     """
     import torch
 
@@ -398,9 +426,9 @@ def _skip_validation_first(loop: Any, fetcher: Any) -> None:
 
 
 def _try_states(trainer: Any, fetcher: Any, loaders: list[DataLoaderLike]) -> str:
-    """Start the iteration, and return why any rank refuses its state, or "".
+    """Create the iterators from the loaded states. Return an error message if any rank rejects its state, or "".
 
-    If only some went on, they would end the epoch apart.
+    All ranks must agree, because otherwise they would reach the end of the epoch at different steps.
     """
     refusal = ""
     try:
@@ -414,7 +442,10 @@ def _try_states(trainer: Any, fetcher: Any, loaders: list[DataLoaderLike]) -> st
 
 
 def _rewind(epoch_loop: Any, checkpoint: _Checkpoint) -> None:
-    """Set the epoch, and load the states of other loaders again, since an earlier iteration has used them up."""
+    """Prepare the training loaders for a new iterator by setting their epoch.
+
+    Also reload the states that Lightning saved, because the previous iterator has consumed them.
+    """
     combined = epoch_loop.trainer.fit_loop._combined_loader
     if checkpoint.loads_others:
         combined._load_state_dicts(checkpoint.others)
@@ -427,7 +458,10 @@ def _rewind(epoch_loop: Any, checkpoint: _Checkpoint) -> None:
 
 
 def _keep_exhausted(combined: Any) -> None:
-    """Let a short loader that had ended give nothing more in this epoch. Its state would start the next iteration."""
+    """Make loaders that were exhausted when the checkpoint was saved yield no more batches in this epoch.
+
+    Their restored states would otherwise start the next epoch.
+    """
     for index, loader in enumerate(combined.flattened):
         loaded = loader._position().loaded if is_ours(loader) else None
         if loaded is not None and loaded.over:
@@ -435,7 +469,7 @@ def _keep_exhausted(combined: Any) -> None:
 
 
 def _take_checkpoint(epoch_loop: Any, fetcher: Any) -> _Checkpoint | None:
-    """Return the loaded checkpoint if the iteration must start again from it now."""
+    """Remove and return the pending checkpoint if the loaders must be restarted from it now. Otherwise return None."""
     fit_loop = epoch_loop.trainer.fit_loop
     checkpoint = _pending.pop(fit_loop, None)
     if checkpoint is None:
@@ -444,18 +478,19 @@ def _take_checkpoint(epoch_loop: Any, fetcher: Any) -> _Checkpoint | None:
     has_ours = any(map(is_ours, loaders))
     if not has_ours and not any(map(is_of_our_class, loaders)):
         return None
-    if checkpoint.is_loaded or epoch_loop.batch_progress.current.ready:  # these hooks restore them, or say why not
+    # These hooks will either restore the positions or warn, so resumes.py does not need to warn too.
+    if checkpoint.is_loaded or epoch_loop.batch_progress.current.ready:
         resumes.positioned.update(loader._position().times for loader in filter(is_ours, loaders))
-    if fit_loop._combined_loader_states_to_load:  # Lightning has chosen not to load them
+    if fit_loop._combined_loader_states_to_load:  # Lightning chose not to load its saved loader states
         checkpoint.loads_others = False
     epoch = epoch_loop.trainer.current_epoch
     after_last_batch = epoch_loop._num_ready_batches_reached()
     if after_last_batch and epoch > checkpoint.epoch:
-        # With max_steps, or data without a length, Lightning still counts the batches of the epoch before.
+        # With max_steps, or data of unknown length, Lightning still holds the previous epoch's batch count.
         epoch_loop.batch_progress.reset_on_run()
     elif after_last_batch:
-        # Lightning enters the epoch again to end it, and would train on one more batch. The states are for the next
-        # epoch.
+        # Lightning re-enters the epoch to finish it, and would train on one extra batch. Prevent that, and keep the
+        # states for the next epoch.
         fetcher.batches = []
         fetcher.done = True
         _pending[fit_loop] = checkpoint
@@ -471,7 +506,10 @@ def _take_checkpoint(epoch_loop: Any, fetcher: Any) -> _Checkpoint | None:
 
 
 def _load(trainer: Any, loaders: list[DataLoaderLike], saved: dict[str, Any], trained: int) -> None:
-    """Load the states of our loaders. trained is the number of batches that Lightning has had of the epoch."""
+    """Restore `loaders` and torch's RNG from the checkpoint entry `saved`, if it is compatible with this run.
+
+    `trained_batches` is the number of batches that Lightning has already consumed in the current epoch.
+    """
     import torch
 
     change = None
@@ -495,13 +533,13 @@ def _load(trainer: Any, loaders: list[DataLoaderLike], saved: dict[str, Any], tr
 def _load_state(loader: DataLoaderLike, state: object, trained: int) -> None:
     class_of(loader).load_state_dict(loader, state)
     if not trained:
-        loader._position().end_loaded()  # limit_train_batches ends an epoch before its iteration
+        loader._position().end_loaded()  # limit_train_batches ends an epoch before the loader is exhausted
 
 
 def _load_of_torchdata(loader: DataLoaderLike, state: object, trained: int) -> None:
-    """Load a state that Lightning has saved for torchdata's loader.
+    """Load a state that Lightning saved for torchdata's StatefulDataLoader.
 
-    The user can't leave it out, so a refusal is a warning.
+    An incompatible state causes a warning rather than an error, because the user cannot opt out of loading it.
     """
     try:
         _load_state(loader, state, trained)
@@ -518,9 +556,9 @@ def _load_of_torchdata(loader: DataLoaderLike, state: object, trained: int) -> N
 
 
 def _start_validation_workers(trainer: Any) -> None:
-    """Start the persistent workers that the saved run had for validation.
+    """Start the persistent validation workers that were already running when the checkpoint was saved.
 
-    Later, their seed would move the restored generator.
+    Starting them draws a seed from torch's RNG, so it must happen before the RNG is restored.
     """
     import torch
 

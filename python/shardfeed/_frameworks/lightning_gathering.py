@@ -1,8 +1,9 @@
-"""Put the states of all ranks into the checkpoints of Lightning and Fabric, which write only what rank 0 has.
+"""Add the loader states of all ranks to Lightning and Fabric checkpoints, which normally contain only rank 0's.
 
-All ranks call the functions that save, so the states can be gathered there. A Loader's state is replaced by that of all
-ranks, which has the same keys and loads in the same way. The program hasn't asked for that, so it keeps its checkpoint
-if the states don't fit together, or if an exception makes one rank save alone. It then gets a warning.
+Every rank calls the framework's save function, so the states can be gathered there. A Loader's state is replaced
+with a combined state, which has the same keys and is loaded in the same way. The program did not ask for this, so
+it must not lose its checkpoint if the states are inconsistent, or if an exception causes only one rank to save. In
+those cases, a single rank's state is saved with a warning.
 """
 
 from __future__ import annotations
@@ -19,12 +20,15 @@ if TYPE_CHECKING:
 
 _T = TypeVar("_T")
 
-_PATIENCE = 10  # seconds that a rank waits for the others after an exception, which they may not have
+_PATIENCE = 10  # seconds to wait for the other ranks after an exception, which may be local
 
 
 def of_ranks(trainer: Any, value: _T) -> dict[int, _T] | None:
-    """Return the value of each rank of a Trainer, or None if an exception has stopped only some ranks."""
-    if trainer.world_size == 1:  # a process group may be the program's own
+    """Gather `value` from all ranks into a dict keyed by rank.
+
+    If training was interrupted by an exception and the other ranks do not respond, warn and return None.
+    """
+    if trainer.world_size == 1:  # any process group may belong to the program rather than to Lightning
         return {0: value}
     try:
         return gather(value, timeout=_PATIENCE if trainer.interrupted else 0)
@@ -39,7 +43,7 @@ def of_ranks(trainer: Any, value: _T) -> dict[int, _T] | None:
 
 
 def joined(loader: LoaderLike, own: dict[str, Any], states: dict[int, dict[str, Any]] | None) -> dict[str, Any]:
-    """Return the state of all ranks of a Loader, or else this rank's own."""
+    """Merge the per-rank `states` into one. Return `local_state` if they are unavailable or inconsistent."""
     if states is None or len(states) == 1:
         return own
     try:
@@ -50,7 +54,7 @@ def joined(loader: LoaderLike, own: dict[str, Any], states: dict[int, dict[str, 
 
 
 def needs_gathering(loader: object) -> TypeGuard[LoaderLike]:
-    """Report whether an object is a Loader whose state is to be replaced by that of all ranks."""
+    """Report whether `loader` is a Loader whose state must be gathered from all ranks for a checkpoint."""
     return is_loader(loader) and bool(loader._needs_gathering)
 
 
@@ -58,6 +62,7 @@ def needs_gathering(loader: object) -> TypeGuard[LoaderLike]:
 def saving_in_fabric(
     original: Function, self: Any, path: object, state: dict[str, Any], *args: object, **kwargs: object
 ) -> object:
+    """Wrap Fabric.save to gather the Loader states of all ranks into the checkpoint."""
     if self.world_size > 1:
         state = {key: _state_in_fabric(value) if needs_gathering(value) else value for key, value in state.items()}
     return original(self, path, state, *args, **kwargs)

@@ -1,11 +1,12 @@
-"""The table of all functions of other libraries that shardfeed patches permanently.
+"""The table of all third-party functions that shardfeed patches permanently.
 
-The package's docstring explains its use.
+The package docstring explains how the table is used. If several patches wrap the same function, the one applied
+last is called first. In each patch's `why` text, "it" is the patched function.
 
-If several patches wrap one function, the later one is called first. python -m shardfeed applies its patch itself, since
-it runs before this table can be imported. _deferred diverts functions too, but only during a batch. Its handlers.py
-lists those of Pillow and torchvision. Those of transformers are declared here, so that a version that doesn't fit gets
-a warning.
+python -m shardfeed applies its patch itself, because it runs before this table can be imported. The _deferred
+package also intercepts functions, but only while a batch is being loaded. _deferred/handlers.py lists the
+intercepted Pillow and torchvision functions. The transformers functions are declared here, so that an incompatible
+version causes a warning.
 """
 
 from __future__ import annotations
@@ -31,13 +32,13 @@ from .versions import Patch
 
 
 class Feature(NamedTuple):
-    """Patches that are applied together."""
+    """A group of patches that depend on each other, so either all or none of them are applied."""
 
     packages: tuple[str, ...]  # the names under which the library can be imported
-    loss: str  # what goes wrong without the patches
+    loss: str  # a sentence for the incompatibility warning that says what breaks without the patches
     patches: list[Patch]
     module: str = ""  # the module to wait for, if the package doesn't import it
-    category: type[UserWarning] = UserWarning  # ResumeWarning if the loss concerns the rows of a resumed run
+    category: type[UserWarning] = UserWarning  # ResumeWarning if a resumed run could receive different rows
 
 
 # PyTorch and albumentations
@@ -299,7 +300,7 @@ _ACCELERATE_ADAPTS = Feature(
     category=ResumeWarning,
 )
 
-# The Trainer of transformers
+# Hugging Face Trainer
 
 _TRAINER_SAVES = Feature(
     ("transformers",),
@@ -332,7 +333,8 @@ _TRAINER_SAVES = Feature(
     category=ResumeWarning,
 )
 
-# The image processors of transformers. _deferred/processors.py diverts these, and each processor's method preprocess.
+# Hugging Face image processors. _deferred/processors.py intercepts these functions and each processor's preprocess
+# method.
 
 _STEPS = "image_transforms"
 _BACKENDS = "image_processing_backends"
@@ -669,7 +671,7 @@ _FABRIC_RESUMES = Feature(
     category=ResumeWarning,
 )
 
-# The check of resumes.py
+# Hooks for the position check in resumes.py
 
 _UNCHECKED = "shardfeed may not warn you if %s resumes without restoring the loader's position"
 
@@ -731,7 +733,8 @@ _FABRIC_CHECKS = Feature(
 
 _CHECKS = [_ACCELERATE_CHECKS, _LIGHTNING_CHECKS, _FABRIC_CHECKS]
 
-# These must see a checkpoint that is loaded before the program makes its first loader.
+# These features are applied when shardfeed is imported, because a program may load a checkpoint before it creates
+# its first loader.
 AT_IMPORT = [_ACCELERATE_SAVES, _LIGHTNING_RESUMES_DATALOADER, *_CHECKS]
 FOR_LOADER = [
     _ACCELERATE_PREPARES,

@@ -1,8 +1,10 @@
-"""Declare what the wrappers use of Loader and DataLoader, including their private members.
+"""Protocols for the members of Loader and DataLoader that the wrappers use, including private members.
 
-The packages of those classes import this one, so it can't import them. python/check_protocols.py makes mypy verify that
-the real classes satisfy these protocols. Their docstrings explain the members. A member that the wrappers only read is
-a property here, since mypy then accepts a more specific type. Any stands for a value that the wrappers only hand back.
+Importing the real classes would create an import cycle. python/check_protocols.py makes mypy verify that they
+satisfy these protocols. See the real classes for the documentation of each member.
+
+Members that the wrappers only read are declared as properties, so that mypy accepts a more specific type. Values
+that the wrappers only pass through are typed as Any.
 """
 
 from __future__ import annotations
@@ -14,24 +16,24 @@ from .._running.save_check import SaveCheck
 
 
 class LoaderTimes(Protocol):
-    """The Times of either loader, in _running/stats.py."""
+    """The timing statistics of a Loader or DataLoader. See Times in _running/stats.py."""
 
     batches: int  # the number of batches that the loader has yielded in this process
-    given_at: float  # the time of the last one
+    given_at: float  # the time at which the last batch was yielded
 
 
 # Loader
 
 
 class Place(Protocol):
-    """The Place of _running/ranks.py."""
+    """A rank and its world size. See Place in _running/ranks.py."""
 
     @property
     def world_size(self) -> int: ...
 
 
 class Ranks(Protocol):
-    """The Ranks of _running/ranks.py."""
+    """Determines a loader's rank and world size. See Ranks in _running/ranks.py."""
 
     of_strategy: tuple[int, int] | None
 
@@ -39,13 +41,13 @@ class Ranks(Protocol):
 
 
 class Lifetime(Protocol):
-    """The Lifetime of _running/lifetime.py."""
+    """Tracks whether a loader has been closed. See Lifetime in _running/lifetime.py."""
 
     closed: bool
 
 
 class Reader(Protocol):
-    """The Reader of _loading/reader.py."""
+    """Manages a Loader's reader process. See Reader in _loading/reader.py."""
 
     request: dict[str, Any]
     table: dict[str, Any]
@@ -58,7 +60,7 @@ class Reader(Protocol):
 
 
 class LoaderPosition(Protocol):
-    """The Position of _loading/position.py."""
+    """A Loader's current epoch and batch. See Position in _loading/position.py."""
 
     changed: bool
     has_skipped: bool
@@ -76,7 +78,7 @@ class LoaderPosition(Protocol):
 
 
 class LoaderLike(Protocol):
-    """A shardfeed.Loader. wrapping.is_loader recognizes one."""
+    """The interface of shardfeed.Loader. Use wrapping.is_loader to test for it."""
 
     batch_size: int | None
     batch_sampler: Any
@@ -116,7 +118,7 @@ class LoaderLike(Protocol):
 
 
 class Share(Protocol):
-    """The Share of _dataloader/state/record.py."""
+    """Describes how a sampler divides rows among ranks. See Share in _dataloader/state/record.py."""
 
     @property
     def kind(self) -> str: ...
@@ -125,21 +127,21 @@ class Share(Protocol):
 
 
 class GeneratorStates(Protocol):
-    """The States of _random/states.py."""
+    """The states of the global random number generators. See States in _random/states.py."""
 
     @property
     def torch(self) -> bytes | None: ...
 
 
 class Snapshot(Protocol):
-    """The Snapshot of _dataloader/state/sampler_stack.py."""
+    """The RNG states at one point in an iteration. See Snapshot in _dataloader/state/sampler_stack.py."""
 
     @property
     def states(self) -> GeneratorStates: ...
 
 
 class Record(Protocol):
-    """The Record of _dataloader/state/record.py, which is a dataclass."""
+    """The data needed to resume one DataLoader iteration. See Record in _dataloader/state/record.py."""
 
     world_size: int
     seeds: list[int]
@@ -163,7 +165,7 @@ class Record(Protocol):
 
 
 class IterationTracker(Protocol):
-    """The IterationTracker of _dataloader/tracking/iteration_tracker.py."""
+    """Tracks a DataLoader's current iteration and next() calls. See _dataloader/tracking/iteration_tracker.py."""
 
     @property
     def calls(self) -> int: ...
@@ -173,7 +175,7 @@ class IterationTracker(Protocol):
 
 
 class DataLoaderPosition(Protocol):
-    """The Position of _dataloader/tracking/position.py."""
+    """A DataLoader's current and loaded iteration states. See Position in _dataloader/tracking/position.py."""
 
     @property
     def save_check(self) -> SaveCheck: ...
@@ -198,9 +200,9 @@ class DataLoaderPosition(Protocol):
 
 
 class DataLoaderLike(Protocol):
-    """A loader with the iterator of shardfeed.DataLoader. wrapping.is_dataloader recognizes one.
+    """A DataLoader that uses shardfeed's iterator. Use wrapping.is_dataloader to test for it.
 
-    Under python -m shardfeed it may be of PyTorch's class, which lacks the methods of DataLoaderClass.
+    Under python -m shardfeed, this may be a plain PyTorch DataLoader, which lacks the methods of DataLoaderClass.
     """
 
     @property
@@ -218,7 +220,7 @@ class DataLoaderClass(Protocol):
 
 
 class Adapter(Protocol):
-    """An adapter of Accelerate around a DataLoaderLike. patches.py checks its other attributes at run time."""
+    """Accelerate's DataLoaderAdapter. Its other attributes are listed in patches.py and checked at run time."""
 
     @property
     def base_dataloader(self) -> DataLoaderLike: ...

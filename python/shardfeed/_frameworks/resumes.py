@@ -1,15 +1,18 @@
-"""Warn if a framework has resumed a run, and a loader begins in the wrong place.
+"""Warn if a framework resumes a run, but a loader starts at the wrong position.
 
-The hooks restore the loaders that a framework knows. But a program may hide one in a wrapper, make it after the
-checkpoint was loaded, or resume from a checkpoint that lacks its state. So the check doesn't look for loaders: they
-report here when they get a position, and when an iteration begins and ends. A framework's hook calls expect at a
-resume, and check at the first training step. That warns if a loader without a position has given batches in between.
+The hooks restore the loaders that a framework knows about. However, a program may hide a loader in a wrapper,
+create it after loading the checkpoint, or resume from a checkpoint that lacks its state. So instead of searching
+for loaders, this module relies on them to report when their position is restored, and when an iteration starts and
+ends. A framework hook calls begin_resume when the run resumes, and check_positions at the first training step. The
+check warns if a loader whose position was not restored has yielded batches in between.
 
-Such a resume can still be exact: between epochs, or if the program skips the trained batches itself. To recognize these
-cases, the hooks store a Progress in each checkpoint, if the framework lets them.
+Resuming without a position can still be exact: between epochs, or if the program itself skips the batches that it
+has already trained on. To recognize these cases, the hooks store a Progress in each checkpoint where the framework
+allows it.
 
-A run that only evaluates has no training step, and one that only loads weights doesn't call expect. Loaders are known
-by their Times, which a loader shares with the copies that frameworks make of it.
+Evaluation-only runs have no training step, and runs that only load weights don't call begin_resume, so neither
+causes a warning. A loader is identified by its timing statistics (LoaderTimes), because it shares that object with
+any copies that a framework makes.
 """
 
 from __future__ import annotations
@@ -47,59 +50,68 @@ _IN_FABRIC = (
 )
 
 _FABRIC_KEY = "shardfeed_progress"
-_KEPT_ORDERS = 8  # a loader that has lost its place begins with the first of them
+_KEPT_ORDERS = 8  # limits Progress.first_orders; a loader that lost its position repeats the first order
 
 
 @dataclass
 class Iteration:
-    """What a loader has reported about its latest iteration."""
+    """Information about a loader's most recent iteration."""
 
     epoch: int | None
-    batches_before: int  # LoaderTimes.batches at its start
-    skipped: int  # the batches that it has left out because of a loaded position
-    order: int | None  # a checksum that identifies its shuffle, or None if the loader doesn't shuffle
-    length: int | None  # its batches, if that is known and the next iteration needs no position
-    warning: str = ""  # to issue if a training step uses this iteration
-    is_finished: bool = False  # whether it has ended, so that the next iteration needs no position
-    ahead: int = 0  # the batches that Accelerate has read, and not yet passed to the training loop
+    batches_before: int  # the value of LoaderTimes.batches when the iteration started
+    skipped: int  # the number of batches skipped to reach a restored position
+    order: int | None  # a checksum of the shuffle order, or None if the loader doesn't shuffle
+    length: int | None  # the number of batches; None if unknown, or if the next iteration needs a saved position
+    warning: str = ""  # a warning to issue if a training step uses this iteration
+    is_finished: bool = False  # whether the iteration has ended, and the next one needs no saved position
+    ahead: int = 0  # the number of batches that Accelerate has prefetched but not yet yielded
 
 
 class Progress(NamedTuple):
-    """Where training was when a checkpoint was saved. Checkpoints store these fields as a dict."""
+    """The training position at the time of a checkpoint. Checkpoints store these fields as a dict."""
 
     between_epochs: bool
-    batches: int  # that the training loop had got of its last iteration
-    order: int | None  # of that iteration
-    first_orders: list[int]  # of the run's first training iterations
+    batches: int  # the number of batches consumed in the last training iteration
+    order: int | None  # the shuffle order checksum of the last training iteration
+    first_orders: list[int]  # the shuffle order checksums of the run's first training iterations
     rank: int
     world_size: int
 
 
 class _Resume(NamedTuple):
+    """Information about a resumed run, kept until the loader positions are checked at the first training step."""
+
     advice: str
-    has_own_loop: bool  # whether the program, and not the framework, has the training loop
+    has_own_loop: bool  # whether the training loop is written by the user rather than run by the framework
     between_epochs: bool
-    saved: Progress | None  # None if the checkpoint doesn't have it
-    is_own: bool  # whether this rank has saved it, so that its orders apply here
-    batches: dict[LoaderTimes, int]  # that each loader had given
-    unless_skipped: list[str]  # see warn_unless_loop_skips
+    saved: Progress | None  # None if the checkpoint has no Progress, or was saved with a different world size
+    is_own: bool  # whether this rank wrote `saved`, so that its shuffle checksums are comparable
+    batches: dict[LoaderTimes, int]  # the number of batches that each loader had yielded before resuming
+    unless_skipped: list[str]  # the messages passed to warn_unless_loop_skips
 
 
 _resume: _Resume | None = None
-_iterations: WeakKeyDictionary[LoaderTimes, Iteration] = WeakKeyDictionary()  # in the order of their starts
-# The iterations that have skipped batches since expect was called.
+# The most recent iteration of each loader, ordered by start time.
+_iterations: WeakKeyDictionary[LoaderTimes, Iteration] = WeakKeyDictionary()
+# The iterations that have started at a restored mid-epoch position since begin_resume was called.
 _resumed_at: WeakKeyDictionary[LoaderTimes, Iteration] = WeakKeyDictionary()
-_trained: tuple[Iteration, int] | None = None  # the iteration of the last training step, and Progress.batches
+# The iteration used by the last training step, and the number of its batches consumed so far.
+_trained: tuple[Iteration, int] | None = None
 _first_orders: list[int] = []
-_checked: WeakKeyDictionary[object, object] = WeakKeyDictionary()  # by Lightning's epoch loop, the path of a checkpoint
+# Maps each Lightning epoch loop to the path of the checkpoint that it has already been checked for.
+_checked: WeakKeyDictionary[object, object] = WeakKeyDictionary()
 _numbered: WeakSet[LoaderTimes] = WeakSet()  # the loaders that the program reads through batches()
-positioned: WeakSet[LoaderTimes] = WeakSet()  # the loaders that have got a position, or a warning that says why not
+# The loaders whose position has been restored, or for which a warning has already explained why it was not.
+positioned: WeakSet[LoaderTimes] = WeakSet()
 
 
 def note_start(
     times: LoaderTimes, epoch: int | None, skipped: int, order: int | None = None, length: int | None = None
 ) -> None:
-    """Note that a loader begins an iteration. The arguments are fields of Iteration."""
+    """Record that a loader has started an iteration.
+
+    `loader_stats` identifies the loader. See Iteration for the other arguments.
+    """
     _iterations.pop(times, None)
     iteration = _iterations[times] = Iteration(epoch, times.batches, skipped, order, length)
     if skipped:
@@ -107,41 +119,44 @@ def note_start(
 
 
 def note_numbered_batches(times: LoaderTimes) -> None:
-    """Note that the program reads a loader through batches(), whose `start` is its position."""
+    """Mark a loader as being read through loader.batches(start=...), so that it needs no restored position."""
     positioned.add(times)
     _numbered.add(times)
 
 
 def is_used_for_training(times: LoaderTimes) -> bool:
-    """Report whether the last training step has used a batch of this loader's latest iteration."""
+    """Report whether the last training step used a batch from the latest iteration of the given loader."""
     return _trained is not None and _trained[0] is _iterations.get(times)
 
 
 def warn_if_trained_on(times: LoaderTimes, message: str) -> None:
-    """Warn at the next training step that uses a loader's latest iteration. An evaluation has no such step."""
+    """Defer the warning `message` until a training step uses the loader's current iteration.
+
+    The warning is therefore never issued for an evaluation loop.
+    """
     _iterations[times].warning = message
 
 
 def note_first_batch(times: LoaderTimes, order: int | None, length: int | None) -> None:
-    """Note the facts about a loader's latest iteration that are known only after its first batch."""
+    """Record the current iteration's shuffle checksum and length, which are known only after its first batch."""
     _iterations[times].order = order
     _iterations[times].length = length
 
 
 def note_read_ahead(times: LoaderTimes, batches: int) -> None:
-    """Record how many batches of a loader's latest iteration a framework has prefetched but not yet delivered."""
+    """Record how many batches the framework has prefetched from a loader but not yet passed to the training loop."""
     if times in _iterations:
         _iterations[times].ahead = batches
 
 
 def note_end(times: LoaderTimes) -> None:
-    """Note that a loader's latest iteration has ended, and that the next one needs no position."""
+    """Record that a loader has finished its epoch, so that training could resume here without a saved position."""
     if times in _iterations:
         _iterations[times].is_finished = True
 
 
 def progress() -> dict[str, Any] | None:
-    """Return the Progress to store in a checkpoint, or None if no training step has used one of our loaders."""
+    """Return the training progress to save in a checkpoint, or None if training has not used a shardfeed loader."""
     if _trained is None:
         return None
     iteration, batches = _trained
@@ -154,11 +169,12 @@ def progress() -> dict[str, Any] | None:
 def expect(
     advice: str, between_epochs: bool = False, stored: dict[str, Any] | None = None, has_own_loop: bool = False
 ) -> None:
-    """Note that a framework resumes.
+    """Record that a framework is resuming, so that loader positions are checked at the first training step.
 
-    stored is the checkpoint's result of progress, which this rank or another has saved.
+    `advice` is appended to any warning about a missing position. `saved_progress` is the result of
+    current_progress that was stored in the checkpoint, possibly by a different rank.
 
-    Only the first call counts, because Trainer calls Accelerate afterwards.
+    Further calls before the check are ignored, because Trainer calls into Accelerate afterwards.
     """
     global _resume, _trained
     if _resume is not None:
@@ -166,7 +182,7 @@ def expect(
     saved = None if stored is None else Progress(*(stored[name] for name in Progress._fields))
     between_epochs = between_epochs or (saved is not None and saved.between_epochs)
     rank, world_size = ranks.rank_and_world_size()
-    if saved is not None and saved.world_size != world_size:  # its counts and orders don't apply to any rank
+    if saved is not None and saved.world_size != world_size:  # its counts and checksums no longer apply
         saved = None
     is_own = saved is not None and saved.rank == rank
     _resume = _Resume(
@@ -178,9 +194,9 @@ def expect(
 
 
 def warn_unless_loop_skips(message: str) -> None:
-    """Warn of a loader that begins before its saved batch.
+    """Warn that a loader is starting before its saved position, unless the training loop skips ahead by itself.
 
-    If the training loop may skip to that batch, wait for the check.
+    If the checkpoint contains a Progress, check_positions makes that decision later. Otherwise, warn immediately.
     """
     if _resume is None or _resume.saved is None:
         warn(message, ResumeWarning)
@@ -189,9 +205,9 @@ def warn_unless_loop_skips(message: str) -> None:
 
 
 def check(only_last: bool = False) -> None:
-    """Warn of a loader that is in the wrong place.
+    """Warn if a loader that has been used since the run resumed is at the wrong position.
 
-    only_last ignores all but the one that began last, since others may have evaluated.
+    If `only_last` is true, check only the most recently started loader, because the others may be for evaluation.
     """
     global _resume
     resume, _resume = _resume, None
@@ -211,7 +227,10 @@ def check(only_last: bool = False) -> None:
 
 
 def _precedes_numbered_batch(times: LoaderTimes) -> bool:
-    """Report whether batches() has yielded a batch since this loader's last one, which then was not for training."""
+    """Report whether any loader's batches() method has yielded a batch more recently than the given loader.
+
+    If so, the given loader's last batch is not the one being trained on.
+    """
     return any(numbered.given_at > times.given_at for numbered in _numbered)
 
 
@@ -220,12 +239,12 @@ def _has_skipped_itself(resume: _Resume, times: LoaderTimes) -> bool:
     iteration, saved = _iterations[times], resume.saved
     if saved is None:
         return False
-    has_saved_order = iteration.order == saved.order or not resume.is_own  # rank 0 checks the order for all
+    has_saved_order = iteration.order == saved.order or not resume.is_own  # rank 0 checks for all ranks
     return has_saved_order and _taken_since(iteration, times) == saved.batches + 1
 
 
 def _without_position(resume: _Resume, times: LoaderTimes) -> str:
-    """Say what is wrong with a loader that has begun without a position, or return "" if it needs none."""
+    """Return a warning for a loader whose position was not restored, or "" if resuming without it is harmless."""
     iteration, saved = _iterations[times], resume.saved
     if not resume.between_epochs:
         if _has_skipped_itself(resume, times):
@@ -235,7 +254,7 @@ def _without_position(resume: _Resume, times: LoaderTimes) -> str:
         )
     if iteration.order is None:
         return ""
-    # If the saved run had an order more than once, then repeating it is what the program does.
+    # If the saved run used the same order more than once, the program would repeat it even without resuming.
     repeats_an_epoch = not iteration.epoch if saved is None else _first_orders.count(iteration.order) == 1
     if not repeats_an_epoch:
         return ""
@@ -246,7 +265,7 @@ def _without_position(resume: _Resume, times: LoaderTimes) -> str:
 
 
 def _skipped_twice(resume: _Resume, times: LoaderTimes) -> str:
-    """Return a warning if the training loop appears to skip batches although the loader already did, or else ""."""
+    """Return a warning if both the loader and the training loop appear to have skipped batches to resume, or ""."""
     resumed = _resumed_at.get(times)
     if resumed is None or not resume.has_own_loop:
         return ""
@@ -265,12 +284,12 @@ def _skipped_twice(resume: _Resume, times: LoaderTimes) -> str:
 
 
 def _taken_since(iteration: Iteration, times: LoaderTimes) -> int:
-    """Return how many batches the training loop has got from a loader since one of its iterations began."""
+    """Return the number of batches that the training loop has consumed from a loader since `iteration` started."""
     return times.batches - _iterations[times].ahead - iteration.batches_before
 
 
 def _note_training_step() -> None:
-    """Note that the last batch that any loader has given is used for training."""
+    """Record a training step, and attribute it to the loader that most recently yielded a batch."""
     global _trained
     times = max(_iterations, key=lambda each: each.given_at, default=None)
     if times is None or times.batches == _iterations[times].batches_before:
@@ -280,7 +299,7 @@ def _note_training_step() -> None:
     if message:
         warn(message, ResumeWarning)
     is_new = _trained is None or _trained[0] is not iteration
-    is_noted = _trained is None and iteration.order in _first_orders  # by the run that this one resumes
+    is_noted = _trained is None and iteration.order in _first_orders  # restored from the checkpoint
     should_note = is_new and not is_noted and len(_first_orders) < _KEPT_ORDERS
     if should_note and iteration.order is not None:
         _first_orders.append(iteration.order)
@@ -289,6 +308,7 @@ def _note_training_step() -> None:
 
 @around
 def checking(original: Function, *args: object, **kwargs: object) -> object:
+    """Wrap a framework's backward method to record each training step and check loader positions after resuming."""
     check(only_last=True)
     _note_training_step()
     return original(*args, **kwargs)
@@ -302,8 +322,9 @@ def _has_optimizer(state: dict[str, object] | None) -> bool:
 def saving_in_fabric(
     original: Function, self: object, path: object, state: dict[str, object], *args: object, **kwargs: object
 ) -> object:
-    # A state with a loader needs no check. One without an optimizer may be a model's weights, which must not gain a
-    # key.
+    """Wrap Fabric.save to add the training progress to checkpoints that have an optimizer but no loader."""
+    # A state that includes a loader needs no check. A state without an optimizer may be a model's weights, so no key
+    # may be added to it.
     has_loader = any(hasattr(value, "stats") and hasattr(value, "state_dict") for value in state.values())
     if _has_optimizer(state) and not has_loader and (stored := progress()) is not None:
         state = {**state, _FABRIC_KEY: stored}
@@ -314,6 +335,7 @@ def saving_in_fabric(
 def loading_in_fabric(
     original: Function, self: object, path: object, state: Any = None, *args: object, **kwargs: object
 ) -> object:
+    """Wrap Fabric.load to detect that training is resuming, which is assumed if `state` contains an optimizer."""
     rest = original(self, path, state, *args, **kwargs)
     stored = rest.pop(_FABRIC_KEY, None) if isinstance(rest, dict) else None
     if _has_optimizer(state):
@@ -323,6 +345,7 @@ def loading_in_fabric(
 
 @around
 def advancing_in_lightning(original: Function, loop: Any, *args: object, **kwargs: object) -> object:
+    """Wrap _TrainingEpochLoop.advance to check loader positions at the first batch after resuming."""
     path, counts = loop.trainer.ckpt_path, loop.batch_progress
     taken = counts.total.ready
     if path is None or _checked.get(loop) == path:
@@ -333,5 +356,5 @@ def advancing_in_lightning(original: Function, loop: Any, *args: object, **kwarg
         return original(loop, *args, **kwargs)
     finally:
         check()
-        if counts.total.ready > taken:  # the first call may only lead to a validation
+        if counts.total.ready > taken:  # the first call may only trigger validation, without fetching a batch
             _checked[loop] = path

@@ -1,7 +1,7 @@
-"""Notice a learning rate schedule that Accelerate runs through too fast.
+"""Detect a learning rate schedule that Accelerate advances too fast.
 
-A prepared scheduler takes one step for each process, since programs size it from a DataLoader that
-isn't sharded yet. The length of a Loader is already that of one rank.
+A prepared scheduler steps once per process, because programs normally compute the schedule's length from a
+DataLoader that has not been sharded yet. A Loader's length, however, is already per rank.
 """
 
 from __future__ import annotations
@@ -13,24 +13,29 @@ from typing import Any
 
 from .._base.warning import warn
 
-_ENDS = ("T_max", "total_steps", "num_training_steps")  # settings that are the length of a whole schedule
+_ENDS = ("T_max", "total_steps", "num_training_steps")  # settings that hold a schedule's total length
 _COUNTERS = ("last_epoch", "T_cur")
 
-_longest: weakref.WeakKeyDictionary[object, tuple[int, str]] = weakref.WeakKeyDictionary()  # of each prepared scheduler
+# The value and name of each prepared scheduler's largest integer setting, which is assumed to be its total length.
+_longest: weakref.WeakKeyDictionary[object, tuple[int, str]] = weakref.WeakKeyDictionary()
 
 
 def check(prepared: Any, batches: int, processes: int, accumulation: int) -> None:
-    """Warn, once, if an AcceleratedScheduler that is about to step was sized from a Loader with so many batches."""
+    """Warn once if an AcceleratedScheduler's length appears to be computed from a Loader's per-rank length.
+
+    `batches` is len(loader). Call this function just before the scheduler steps.
+    """
     scheduler = prepared.scheduler
     if prepared not in _longest:
         _longest[prepared] = max(_settings(scheduler), default=(0, ""))
     steps, name = _longest[prepared]
-    # The ways in which programs count the steps in an epoch.
+    # Programs compute the number of steps per epoch in any of these ways.
     epochs = {batches, batches // accumulation, -(-batches // accumulation)} - {0}
     fitting = [epoch for epoch in epochs if steps % epoch == 0]
     if steps <= 0 or not fitting:
         return
-    # If the number of epochs is a multiple of the processes, the mistake shows only when the schedule runs out.
+    # If the number of epochs is a multiple of the process count, the mistake is detectable only when the schedule
+    # ends.
     multiplied = any(steps % (epoch * processes) == 0 for epoch in fitting) or min(fitting) == 1
     run_out = getattr(scheduler, "last_epoch", 0) >= steps and (name in _ENDS or not any(scheduler.get_last_lr()))
     if multiplied and not run_out:
@@ -44,7 +49,7 @@ def check(prepared: Any, batches: int, processes: int, accumulation: int) -> Non
 
 
 def _settings(scheduler: object) -> Iterator[tuple[int, str]]:
-    """Yield the integers that a scheduler was made with, and their names."""
+    """Yield a (value, name) pair for each integer setting of a learning rate scheduler."""
     values = [
         (name, value) for name, value in vars(scheduler).items() if name not in _COUNTERS and not name.startswith("_")
     ]
@@ -53,13 +58,13 @@ def _settings(scheduler: object) -> Iterator[tuple[int, str]]:
         values += _captured(function)
     yield from ((value, name) for name, value in values if type(value) is int)
     parts = getattr(scheduler, "_schedulers", ())
-    if parts:  # of SequentialLR, whose last part starts at the last milestone
+    if parts:  # a SequentialLR, whose last scheduler starts at the last milestone
         start = max(getattr(scheduler, "_milestones", ()), default=0)
         yield from ((start + steps, name) for steps, name in _settings(parts[-1]))
 
 
 def _captured(function: Any) -> list[tuple[str, object]]:
-    """Return the keywords of a partial, or the defaults, outer variables and globals that a function uses."""
+    """Return (name, value) pairs for a function's defaults, globals and closure variables, or a partial's keywords."""
     code = getattr(function, "__code__", None)
     if code is None:
         return list(getattr(function, "keywords", {}).items())

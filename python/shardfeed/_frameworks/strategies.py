@@ -1,4 +1,4 @@
-"""Tell the strategies of Lightning a Loader's batch size, and a Loader their data-parallel ranks."""
+"""Expose a Loader's batch size to Lightning's strategies, and pass their data-parallel rank to the Loader."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from .wrapping import Function, around, is_loader
 
 @around
 def sharding(original: Function, connector: Any, dataloader: object, *args: object, **kwargs: object) -> object:
+    """Wrap Lightning's _prepare_dataloader to pass the strategy's data-parallel rank and world size to a Loader."""
     # With tensor parallelism, a strategy shards by the data-parallel dimension of its mesh.
     if is_loader(dataloader):
         shard = connector.trainer.distributed_sampler_kwargs or {}
@@ -21,9 +22,10 @@ def sharding(original: Function, connector: Any, dataloader: object, *args: obje
 
 
 class NoBatchSampler:
-    """The attribute batch_sampler of a Loader that was given none. It is None, except for DeepSpeedStrategy.
+    """A descriptor for the default value of Loader.batch_sampler, which is None except for DeepSpeedStrategy.
 
-    That reads batch_sampler.batch_size in the call that makes the first Loader, so it is too late to wrap it.
+    DeepSpeedStrategy reads batch_sampler.batch_size in the same call that creates the first Loader. By then it is
+    too late to wrap that method, so the descriptor recognizes the caller instead.
     """
 
     def __get__(self, loader: LoaderLike | None, kind: type | None = None) -> SimpleNamespace | None:

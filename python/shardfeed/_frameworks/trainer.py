@@ -1,4 +1,4 @@
-"""Notice what goes wrong between a Loader and the Trainer of transformers that reads it."""
+"""Detect Hugging Face Trainer settings and models that do not work correctly with a Loader."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from .._base.oldest import is_before
 
 # Layers that carry a state from token to token, and need seq_idx to reset it.
 _RECURRENT = {"conv", "mamba", "linear_attention"}
-# Models that don't find the documents from position_ids, and the first version of transformers in which they do.
+# The first transformers version in which each model type detects document boundaries from position_ids.
 _APART_SINCE = {"bloom": (sys.maxsize, 0), "gpt_oss": (5, 0), "opt": (5, 0), "falcon": (5, 0)}
 _OTHERS_APART_SINCE = (4, 53)
 
 
 def calling_trainer() -> Any:
-    """Return the Trainer that is on the call stack, or None."""
+    """Return the nearest transformers.Trainer on the call stack, or None if there is none."""
     kind = getattr(sys.modules.get("transformers.trainer"), "Trainer", None)
     frame: FrameType | None = sys._getframe(1) if kind is not None else None
     while frame is not None:
@@ -30,17 +30,17 @@ def calling_trainer() -> Any:
 
 
 def trains_on(trainer: Any, loader: object) -> bool:
-    """Report whether a Loader has the Trainer's training data."""
+    """Report whether `loader` is the trainer's training dataloader."""
     return getattr(trainer.callback_handler, "train_dataloader", None) is loader
 
 
 def lost_groups(trainer: Any) -> str:
-    """Return a warning if the Trainer's own sampler would choose the rows of a batch, or else ""."""
+    """Return a warning if the Trainer is configured with a sampler that a Loader would ignore, or "" otherwise."""
     args = trainer.args
     stock = sys.modules["transformers.trainer"].Trainer
     if getattr(args, "group_by_length", False) or getattr(args, "train_sampling_strategy", "") == "group_by_length":
         lost = "group_by_length"
-    elif getattr(args, "batch_sampler", "batch_sampler") != "batch_sampler":  # of sentence-transformers
+    elif getattr(args, "batch_sampler", "batch_sampler") != "batch_sampler":  # a sentence-transformers option
         lost = "The Trainer's batch_sampler"
     elif getattr(type(trainer), "_get_train_sampler", None) is not getattr(stock, "_get_train_sampler", None):
         lost = f"The sampler of {type(trainer).__name__}"
@@ -54,7 +54,7 @@ def lost_groups(trainer: Any) -> str:
 
 
 def attention_leak(trainer: Any, batch: object) -> str:
-    """Return a warning if the Trainer's model lets the documents of a packed batch see each other, or else ""."""
+    """Return a warning if documents packed into the same row can attend to each other, or "" otherwise."""
     config = getattr(trainer.model, "config", None)
     if not hasattr(config, "get_text_config") or not isinstance(batch, Mapping) or "position_ids" not in batch:
         return ""
@@ -63,6 +63,7 @@ def attention_leak(trainer: Any, batch: object) -> str:
 
 
 def _remedy(trainer: Any, whole: Any, batch: Mapping[str, object]) -> str:
+    """Return advice on preventing attention across packed documents, or "" if no problem is detected."""
     config = whole.get_text_config()
     kind = config.model_type
     if _RECURRENT.intersection(getattr(config, "layer_types", None) or ()) and "seq_idx" not in batch:
@@ -70,7 +71,7 @@ def _remedy(trainer: Any, whole: Any, batch: Mapping[str, object]) -> str:
             f"Model type {kind} has recurrent or convolutional layers, so use pack(..., flatten=True) and install the "
             "model's kernels."
         )
-    if "flash" in str(getattr(config, "_attn_implementation", "")):  # which takes cu_seq_lens_q
+    if "flash" in str(getattr(config, "_attn_implementation", "")):  # FlashAttention uses cu_seq_lens_q
         return ""
     if getattr(batch["position_ids"], "shape", ())[:-2] == (3,):
         return (
@@ -83,8 +84,9 @@ def _remedy(trainer: Any, whole: Any, batch: Mapping[str, object]) -> str:
             f"In transformers {transformers.__version__}, model type {kind} does not detect document boundaries from "
             "position_ids. Use Dataset.bucket instead of pack."
         )
-    own_call = type(trainer).compute_loss is not transformers.Trainer.compute_loss  # which may turn the cache off
-    checkpointing = trainer.model.training and getattr(trainer.model, "is_gradient_checkpointing", False)  # which does
+    # Both a custom compute_loss and gradient checkpointing can disable the model's key-value cache.
+    own_call = type(trainer).compute_loss is not transformers.Trainer.compute_loss
+    checkpointing = trainer.model.training and getattr(trainer.model, "is_gradient_checkpointing", False)
     if batch.get("use_cache", getattr(config, "use_cache", False)) and not own_call and not checkpointing:
         return "Set model.config.use_cache = False after creating the Trainer."
     return ""

@@ -1,7 +1,7 @@
-"""Keep the state of the training loader in the checkpoints of the Trainer of transformers.
+"""Save the training loader's state in the checkpoints of the Hugging Face Trainer.
 
-Trainer resumes by setting the epoch and skipping batches. That fails for a sampler without set_epoch, as for
-group_by_length, and for a Loader whose mixture or ranks have changed.
+Trainer resumes by setting the epoch and skipping batches. That is not enough for a sampler without set_epoch, such
+as the one for group_by_length, or for a Loader whose mixture or world size has changed.
 """
 
 from __future__ import annotations
@@ -36,18 +36,22 @@ _resumed: WeakKeyDictionary[object, str] = WeakKeyDictionary()
 
 
 def _training_loaders(trainer: Any) -> list[Adapter]:
-    """Return a list of the training loader, which is the first that a run prepares."""
+    """Return a list containing the first DataLoader that the trainer prepared (its training loader), if any."""
     return list(getattr(trainer.accelerator, "_dataloaders", [])[:1])
 
 
 def _loaders(handler: object) -> list[LoaderLike]:
-    """Return a list of the training loader if it is a Loader, which Trainer doesn't prepare."""
+    """Return [handler.train_dataloader] if it is a shardfeed Loader, and [] otherwise.
+
+    Trainer does not prepare a Loader, so it is looked up through the callback handler.
+    """
     loader = getattr(handler, "train_dataloader", None)
     return [loader] if is_loader(loader) else []
 
 
 @around
 def saving(original: Function, self: Any, output_dir: str, *args: object, **kwargs: object) -> object:
+    """Wrap Trainer._save_rng_state, which runs on every rank, to also save the training loader's state."""
     result = original(self, output_dir, *args, **kwargs)
     loaders = _loaders(self.callback_handler)
     save_states(
@@ -58,6 +62,7 @@ def saving(original: Function, self: Any, output_dir: str, *args: object, **kwar
 
 @around
 def loading(original: Function, self: Any, checkpoint: str | None, *args: object, **kwargs: object) -> object:
+    """Wrap Trainer._load_optimizer_and_scheduler to also load the training DataLoader's state."""
     _resumed.pop(self.callback_handler, None)
     if checkpoint is not None and not self.args.ignore_data_skip:
         load_states(checkpoint, self.args.process_index, _training_loaders(self))
@@ -67,6 +72,7 @@ def loading(original: Function, self: Any, checkpoint: str | None, *args: object
 
 @around
 def beginning(original: Function, self: Any, args: Any, state: Any, *others: object, **kwargs: object) -> object:
+    """Wrap CallbackHandler.on_train_begin to pass a Loader its saved state and check the resume position."""
     checkpoint = _resumed.pop(self, None)
     for loader in _loaders(self):
         loader._compare_accumulation(args.gradient_accumulation_steps, "Trainer's gradient_accumulation_steps")
@@ -80,13 +86,15 @@ def beginning(original: Function, self: Any, args: Any, state: Any, *others: obj
 
 
 def _warn_of_shifted_position(loader: Any, state: Any, accumulation: int) -> None:
-    """Warn if Trainer will resume a DataLoader away from where the checkpoint was saved.
+    """Warn if Trainer will resume a DataLoader at a different position than the one in the checkpoint.
 
-    Trainer finds its position by dividing the saved step by the current number of steps per epoch. If an epoch had 7
-    steps and now has 6, a checkpoint from the end of the first epoch therefore skips the first step of the second.
+    Trainer finds its position by dividing the saved step by the current number of steps per epoch. If an epoch had
+    7 steps and now has 6, a checkpoint from the end of the first epoch therefore skips the first step of the
+    second.
 
-    Before version 4.52, Trainer omits an epoch's incomplete last step from that number, although it trains on those
-    batches. The position then shifts even if nothing has changed, and a shift of one batch is enough for a warning.
+    Before version 4.52, Trainer omits an epoch's incomplete last step from that number, although it trains on
+    those batches. The position then shifts even if nothing has changed, and a shift of one batch is enough for a
+    warning.
     """
     if not needs_state(loader):
         return
@@ -101,7 +109,7 @@ def _warn_of_shifted_position(loader: Any, state: Any, accumulation: int) -> Non
     saved_epoch = state.epoch or 0
     resumed_epoch = epoch + step * accumulation / batches
     shift_in_batches = round((resumed_epoch - saved_epoch) * batches, 3)
-    # With another batch size, an epoch may drop or pad almost one more step. The same row is then at a slightly
+    # With a different batch size, an epoch may drop or pad almost one more step. The same row is then at a slightly
     # different fraction of the epoch, and that difference grows from zero during the first epoch.
     tolerance = 1 if miscounts else max(1, accumulation * min(1, saved_epoch))
     if abs(shift_in_batches) >= tolerance:

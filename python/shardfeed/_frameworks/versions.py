@@ -1,4 +1,4 @@
-"""Check that a patch fits the installed version of a library, and warn if it doesn't."""
+"""Check that a patch is compatible with the installed version of a library, and warn if it is not."""
 
 from __future__ import annotations
 
@@ -16,27 +16,27 @@ _warned: set[tuple[str, str]] = set()
 
 
 class Patch(NamedTuple):
-    """A function of another library that we replace, and what we assume about it."""
+    """Describes a third-party function that shardfeed patches or relies on, and the assumptions made about it."""
 
-    owner: str  # "module" or "module:Class", within the package
+    owner: str  # where the function is defined: "module" or "module:Class", relative to the package
     name: str
-    parameters: str  # the first ones, with spaces between them. Any others must be optional.
+    parameters: str  # the leading parameter names, separated by spaces; any further parameters must be optional
     wrapper: Wrapper | None  # None if the function is only called or overridden, or is replaced elsewhere
     why: str
-    needs: Mapping[str, str] = {}  # by owner, the other attributes that the wrapper uses
-    in_place: bool = False  # whether programs may hold the function before it is patched: see wrap_in_place
-    since: tuple[int, ...] = ()  # older versions of the library don't need the patch
+    needs: Mapping[str, str] = {}  # maps an owner to the space-separated attributes that the wrapper uses
+    in_place: bool = False  # whether programs may hold a reference to the unpatched function: see wrap_in_place
+    since: tuple[int, ...] = ()  # the first library version that needs the patch
 
 
 def find(package: str, owner: str) -> object:
-    """Return a module or class of a package, or None if it is missing or isn't imported."""
+    """Look up `owner` ("module" or "module:Class") in `package`. Return None if it is missing or not imported."""
     module, _, cls = owner.partition(":")
     found = sys.modules.get(f"{package}.{module}")
     return getattr(found, cls, None) if cls else found
 
 
 def mismatch(package: str, patch: Patch) -> str:
-    """Describe the first assumption of a patch that doesn't hold, or return ""."""
+    """Return the reason why `patch` is incompatible with the installed package, or "" if it is compatible."""
     function = getattr(find(package, patch.owner), patch.name, None)
     if not callable(function):
         return f"{_title(patch.owner, patch.name)} is missing"
@@ -54,9 +54,9 @@ def _title(owner: str, name: str) -> str:
 
 
 def _takes(function: Function, expected: list[str]) -> bool:
-    """Report whether a function can be called with just these parameters.
+    """Report whether the leading parameters of `function` are named `expected`, and all others are optional.
 
-    Another library's wrapper may take them as *args.
+    A *args parameter matches any names, because another library may have wrapped the function.
     """
     try:
         signature = inspect.signature(function)
@@ -72,9 +72,10 @@ def _takes(function: Function, expected: list[str]) -> bool:
 
 
 def _has(owner: object, name: str) -> bool:
-    """Report whether a module, a class or its instances have an attribute.
+    """Report whether `name` is an attribute of the module or class `owner`, or of the class's instances.
 
-    There is no instance yet, so the class's code must tell.
+    No instance exists yet, so instance attributes are detected by searching the names that the class's methods
+    use.
     """
     if owner is not None and hasattr(owner, name):
         return True
@@ -90,11 +91,14 @@ def _methods(cls: type) -> Iterator[CodeType]:
 
 
 def warn_of_version(package: str, reason: str, loss: str, category: type[UserWarning] = UserWarning) -> None:
-    """Warn, once for each package and loss, that our patches don't fit it."""
+    """Warn that shardfeed cannot patch the installed version of `package`.
+
+    `impact` describes the consequence for the user. The warning is issued once per package and impact.
+    """
     if (package, loss) in _warned:
         return
     name = package.partition(".")[0]
     version = getattr(sys.modules.get(name), "__version__", "(unknown version)")
     advice = upgrade_advice(name) or f"Upgrade shardfeed, or install a different version of {name}"
     warn(f"shardfeed is not compatible with {name} {version}: {reason}. {loss}. {advice}.", category)
-    _warned.add((package, loss))  # a warning that is raised as an error is raised again next time
+    _warned.add((package, loss))  # not reached if warn raises, so that the error is raised again next time

@@ -1,4 +1,4 @@
-"""Wrap a function of a framework, once with each wrapper."""
+"""Wrap framework functions without applying any wrapper twice, and recognize shardfeed's loaders."""
 
 from __future__ import annotations
 
@@ -12,29 +12,29 @@ from .protocols import DataLoaderClass, DataLoaderLike, LoaderLike
 if TYPE_CHECKING:
     from typing_extensions import TypeGuard
 
-Function = Callable[..., Any]  # of a framework, or its replacement
+Function = Callable[..., Any]  # a framework function or its replacement
 
-# A wrapper takes a function and returns its replacement. It is recognized by identity, so define it at the top of a
-# module.
+# A Wrapper takes a function and returns its replacement. Wrappers are compared by identity, so define them at module
+# level.
 Wrapper = Callable[[Function], Function]
 
 
 def around(function: Function) -> Wrapper:
-    """Make a wrapper of a function that takes the original, and then the arguments of a call."""
+    """Turn function(original, *args, **kwargs) into a decorator that passes the decorated function as `original`."""
     return lambda original: functools.partial(function, original)
 
 
 def wrap(owner: object, name: str, wrapper: Wrapper) -> None:
-    """Replace a function of a module or class by wrapper(function).
+    """Replace the function `name` of the module or class `owner` with wrapper(function).
 
-    Do nothing if it is missing, or has this wrapper.
+    Do nothing if the function does not exist or is already wrapped with `wrapper`.
     """
     original = getattr(owner, name, None)
     if original is None or has_wrapper(original, wrapper):
         return
     replacement = wrapper(original)
 
-    def forward(*args: object, **kwargs: object) -> object:  # a partial can't be a method
+    def forward(*args: object, **kwargs: object) -> object:  # unlike a partial, a function binds as a method
         return replacement(*args, **kwargs)
 
     wrapped: Any = functools.wraps(original)(forward)
@@ -43,7 +43,7 @@ def wrap(owner: object, name: str, wrapper: Wrapper) -> None:
 
 
 def wrap_in_place(owner: object, name: str, wrapper: Wrapper) -> None:
-    """Like wrap, but replace the function's code, so that existing imports of the function get the wrapper too."""
+    """Wrap the function owner.<name> by replacing its code object, so that existing references are affected too."""
 
     def forward(*args: object, _to: Function, **kwargs: object) -> object:
         return _to(*args, **kwargs)
@@ -53,7 +53,7 @@ def wrap_in_place(owner: object, name: str, wrapper: Wrapper) -> None:
         function = function.__wrapped__
     if function is None or has_wrapper(function, wrapper):
         return
-    if getattr(function, "__closure__", True):  # its code can't be replaced
+    if getattr(function, "__closure__", True):  # a closure's code cannot be replaced with forward's
         wrap(owner, name, wrapper)
         return
     original = FunctionType(function.__code__, function.__globals__, name, function.__defaults__)
@@ -68,7 +68,7 @@ def wrap_in_place(owner: object, name: str, wrapper: Wrapper) -> None:
 
 
 def has_wrapper(function: object, wrapper: Wrapper) -> bool:
-    """Report whether a function has been wrapped with a wrapper."""
+    """Report whether `function` has already been wrapped with `wrapper`."""
     return wrapper in _wrappers(function)
 
 
@@ -77,32 +77,32 @@ def _wrappers(function: object) -> tuple[Wrapper, ...]:
 
 
 def is_loader(loader: object) -> TypeGuard[LoaderLike]:
-    """Report whether a framework's dataloader is a shardfeed.Loader."""
+    """Report whether `loader` is a shardfeed.Loader."""
     return hasattr(type(loader), "_skip_to")
 
 
 def is_dataloader(loader: object) -> TypeGuard[DataLoaderLike]:
-    """Report whether a loader has the iterator of shardfeed.DataLoader."""
+    """Report whether `loader` is a DataLoader that uses shardfeed's iterator."""
     return dataloader_class(loader) is not None
 
 
 def is_of_our_class(loader: object) -> bool:
-    """Report whether a loader is a shardfeed.DataLoader, and not one of PyTorch's class with our iterator."""
+    """Report whether `loader` is an instance of shardfeed.DataLoader, as opposed to a patched PyTorch DataLoader."""
     ours = dataloader_class(loader)
     return isinstance(ours, type) and isinstance(loader, ours)
 
 
 def class_of(loader: DataLoaderLike) -> DataLoaderClass:
-    """Return dataloader_class of a loader that is known to have our iterator."""
+    """Return the class shardfeed.DataLoader, asserting that `loader` uses shardfeed's iterator."""
     ours = dataloader_class(loader)
     assert ours is not None
     return ours
 
 
 def dataloader_class(loader: object) -> DataLoaderClass | None:
-    """Return the class shardfeed.DataLoader if a loader has its iterator, else None.
+    """Return the class shardfeed.DataLoader if `loader` uses shardfeed's iterator, and None otherwise.
 
-    Call its methods with the loader as self: under python -m shardfeed, PyTorch's class has our iterator but not our
-    methods.
+    Call the class's methods with the loader as an explicit self argument. Under python -m shardfeed, PyTorch's
+    DataLoader uses shardfeed's iterator but lacks its methods.
     """
     return getattr(getattr(type(loader), "_get_iterator", None), "_shardfeed", None)

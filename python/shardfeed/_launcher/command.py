@@ -1,4 +1,4 @@
-"""The command line of python -m shardfeed."""
+"""Parse the command line of python -m shardfeed, and start the user's program."""
 
 from __future__ import annotations
 
@@ -51,14 +51,14 @@ def main() -> NoReturn:
             "and run the program directly."
         )
     os.environ["PYTHONPATH"] = _python_path()
-    if os.name == "nt":  # exec would return to the shell at once
+    if os.name == "nt":  # on Windows, exec would return to the shell immediately
         signal.signal(signal.SIGINT, lambda *_: None)  # the program gets Ctrl-C too
         sys.exit(subprocess.call(command))
     os.execv(sys.executable, command)
 
 
 def _program(arguments: list[str]) -> list[str]:
-    """Check the arguments of python -m shardfeed, and return the arguments that make Python run the program."""
+    """Validate the arguments of `python -m shardfeed`, and return the Python arguments that run the user's program."""
     # torch.distributed.launch and DeepSpeed put the rank before all other arguments.
     rank = []
     if arguments and re.fullmatch(r"--local[-_]rank=\d+", arguments[0]):
@@ -86,7 +86,7 @@ def _program(arguments: list[str]) -> list[str]:
 
 
 def _take_options(arguments: list[str]) -> list[str]:
-    """Move our leading options into environment variables, which subprocesses inherit. Return the other arguments."""
+    """Export the leading --seeds and --workers options as environment variables, and return the remaining arguments."""
     name, has_value, choice = "".join(arguments[:1]).partition("=")
     if name not in _OPTIONS:
         return arguments
@@ -99,7 +99,7 @@ def _take_options(arguments: list[str]) -> list[str]:
 
 
 def _interpreter_options() -> list[str]:
-    """Return the options that this Python was started with."""
+    """Return the command-line options that the current Python interpreter was started with."""
     options: list[str] = subprocess._args_from_interpreter_flags()  # type: ignore[attr-defined]
     # That function, which multiprocessing also uses, omits the following options.
     if getattr(sys.__stdout__, "write_through", False):
@@ -112,7 +112,7 @@ def _interpreter_options() -> list[str]:
 
 
 def _python_path() -> str:
-    """Return the program's PYTHONPATH."""
+    """Return the PYTHONPATH for the user's program, starting with the directory of shardfeed's sitecustomize.py."""
     inherited = os.environ.get("PYTHONPATH")
     paths = inherited.split(os.pathsep) if inherited else []
     if sys.path[0] == str(_PACKAGE.parent) and sys.path[0] not in paths:

@@ -65,7 +65,10 @@ def _patch(module: Any) -> None:
 
 
 def _report_other_iterators(base: Any) -> None:
-    """Print a notice, once per class, for loaders that use their own iterator and therefore report no statistics."""
+    """Patch PyTorch's base iterator class to print a notice when a DataLoader bypasses shardfeed's iterator.
+
+    Those loaders report no statistics. The notice is printed once per loader class.
+    """
     from functools import wraps
 
     original = base.__init__
@@ -88,7 +91,10 @@ def _report_other_iterators(base: Any) -> None:
 
 
 def _connect() -> Any:
-    """Import shardfeed.DataLoader, link it to PyTorch's class, and return it. Return None if it is unavailable."""
+    """Import shardfeed.DataLoader and attach it to PyTorch's patched DataLoader class.
+
+    Return shardfeed's class, or None if it is unavailable.
+    """
     global _unavailable
     if _unavailable or _MODULE not in sys.modules:
         return None

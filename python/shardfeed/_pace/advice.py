@@ -25,7 +25,7 @@ _MANY_ROWS = 32  # with this many row reads in flight, more workers do not make 
 
 @dataclass
 class Report:
-    """What a loader has measured, as in Go's pace.Report. Times are seconds, and shares go from 0 to 1."""
+    """A loader's measurements, as in Go's pace.Report. Times are in seconds, and shares are fractions from 0 to 1."""
 
     workers: int = 0
     prefetch: int = 0  # the prefetch depth, in batches
@@ -84,7 +84,7 @@ def diagnose(report: Report) -> tuple[str, str]:
 
 
 def _main_cause(report: Report) -> str:
-    """Return the first cause whose test applies."""
+    """Return the most likely cause of the data stalls in `report`. Causes are tested in order of priority."""
     # The gaps are the main cause if they exceed the other waits, and are more than twice the part of those waits that
     # no prefetching could remove.
     unavoidable_wait = min(report.shortfall, report.wait)

@@ -13,7 +13,7 @@ class Footprint:
 
     def __init__(self) -> None:
         self._bytes_by_worker: dict[int, int] = {}
-        self._peak_bytes = 0  # of a single worker in any iteration, or 0 if all have stayed small
+        self._peak_bytes = 0  # the peak memory of any single worker so far, or 0 if all have stayed small
         self._describe_containers: Callable[[], str] = lambda: ""
 
     def begin(self, describe_containers: Callable[[], str]) -> None:
@@ -22,7 +22,7 @@ class Footprint:
         self._describe_containers = cache(describe_containers)
 
     def note(self, worker: int, private_bytes: int, batch_bytes: int = 0) -> None:
-        """Record a worker's memory. Up to batch_bytes of it may hold batches, which is no sign of copied objects."""
+        """Record a worker's private memory. Up to batch_bytes of it is attributed to batches, not to copied objects."""
         self._bytes_by_worker[worker] = private_bytes
         if private_bytes - batch_bytes > SMALL_WORKER_BYTES:
             self._peak_bytes = max(self._peak_bytes, private_bytes)
@@ -31,7 +31,7 @@ class Footprint:
         return sum(self._bytes_by_worker.values())
 
     def advice(self) -> str:
-        """Return a line to append to a message, or "" unless both a worker and a container are large."""
+        """Return advice to use shardfeed.shared if both a worker and a Dataset container are large, or else ""."""
         containers = self._describe_containers() if self._peak_bytes else ""
         if not containers:
             return ""

@@ -31,11 +31,11 @@ class Sums:
         return Sums(**{name: value + getattr(other, name) for name, value in vars(self).items()})
 
     def elapsed(self) -> float:
-        """Return how long the steps have lasted."""
+        """Return the total duration of the steps, in seconds."""
         return self.wait + self.work
 
     def share(self, part: float) -> float:
-        """Return a time as a share of elapsed."""
+        """Return the duration `part` as a fraction of the elapsed time."""
         return part / (self.elapsed() or 1)
 
     def need_of_step(self) -> float:

@@ -87,7 +87,7 @@ class Stopwatch:
         # The rows are this process and the reader process. The columns are the seconds running and waiting for a core.
         spent = (self._measure() - before).clip(1e-12)  # keep it positive, for the division below
         own_demand, reader_demand = spent.sum(axis=1).tolist()
-        running = float(spent[:, 0].sum())  # of both processes
+        running = float(spent[:, 0].sum())  # summed over both processes
         self._measured = Cost(
             seconds,
             computing=own_demand / seconds,
@@ -104,7 +104,7 @@ class Stopwatch:
             str(each.native_id) for each in threading.enumerate() if each.name == READ_AHEAD_THREAD
         }
         running, queued = _demand(os.getpid(), self._reading_threads)
-        running = running or cpu_time  # _demand returns 0 on systems that don't report it
+        running = running or cpu_time  # _cpu_demand returns 0 on systems that don't report it
         running = running + times.children_user + times.children_system  # add the children that have exited
         return numpy.array([(running, queued), _demand(self._reader_pid)])
 

@@ -45,7 +45,7 @@ def _redirect(variables: dict[str, Any]) -> None:
 
 @cache
 def _other_random() -> ModuleType:
-    """Return a second copy of the module random."""
+    """Return a private copy of the random module, which has a separate generator."""
     spec = random.__spec__
     assert spec is not None and spec.loader is not None
     module = module_from_spec(spec)

@@ -13,7 +13,7 @@ from . import twisters
 
 
 def reductions_by_id() -> dict[int, tuple[Any, ...]]:
-    """Return what a Pickler's reducer_override must return for each global generator."""
+    """Map the id() of each global generator to the value that Pickler.reducer_override should return for it."""
     names = ["random", "numpy", "numpy's bit generator"]
     if "torch" in sys.modules:
         names.append("torch")

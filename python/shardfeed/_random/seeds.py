@@ -38,7 +38,7 @@ _BORROWED = (
 _split = struct.Struct("<QQII").unpack  # splits a 24-byte hash into two 64-bit and two 32-bit seeds
 _seed_random = super(random.Random, RANDOM).seed  # like random.seed, but without its slow type checks
 _current: BySample[int] = BySample()  # the value that sample_seed returns
-_uses = 0  # the number of calls of sample_seed
+_uses = 0  # the number of calls to sample_seed
 
 
 def sample_seed() -> int:
@@ -66,7 +66,7 @@ def sample_seed() -> int:
 
 
 def seed_uses() -> int:
-    """Return how often sample_seed was called."""
+    """Return the number of times that sample_seed has been called."""
     return _uses
 
 
@@ -98,7 +98,7 @@ def seed_from(text: bytes, torch_mask: int = 2**64 - 1) -> None:
 
 
 def seed_generator(generator: Any, key: str) -> None:
-    """Seed a generator of random, numpy or torch from a key. Resumed runs rely on these exact values."""
+    """Seed a random, numpy or torch generator from `key`. Resumed runs rely on these exact values."""
     seed = int.from_bytes(blake2b(key.encode(), digest_size=4).digest(), "little")
     if isinstance(generator, numpy.random.Generator):
         generator.bit_generator.state = type(generator.bit_generator)(seed).state

@@ -104,10 +104,12 @@ def keep_states() -> Callable[[], None]:
 
 @contextmanager
 def keeping_cuda_states() -> Iterator[None]:
-    """Undo a replay's effect on the global CUDA generators. A sampler's torch.manual_seed would reset the dropout.
+    """Restore the global CUDA generators after a sampler is replayed.
+
+    Otherwise, a sampler that calls torch.manual_seed would also reset the random numbers used for dropout.
 
     There is one exception. If the replay draws from a generator that the program has evidently not restored, the
-    following rows depend on where the replay leaves that generator, so it stays there.
+    following rows depend on that generator's state after the replay, so it is left as it is.
     """
     generators = global_cuda_generators() if owns_generators() else []
     saved = [(each, each.get_state(), each.initial_seed(), each.get_offset()) for each in generators]

@@ -53,7 +53,7 @@ _thread = _GeneratorAccess()
 
 @after_fork
 def _after_fork() -> None:
-    """Make the thread that has forked the owner, since it is the main thread of the new process."""
+    """Make the forking thread the owner of the global generators, since it is the child's main thread."""
     _thread.owns = True
     _thread.claim_warning = ""
 
@@ -65,10 +65,10 @@ def owns_generators() -> bool:
 
 @contextmanager
 def claiming_generators(warning: str = "") -> Iterator[None]:
-    """Temporarily make this thread an owner of the global generators, for work that is only correct with its seeds.
+    """Temporarily let this thread seed the global generators, for work that is only correct if it is seeded.
 
-    Outside the main thread, that risks rewinding the training loop's generators. So if this thread was no owner before,
-    `warning` is stored, and a loader issues it when it runs user code here.
+    Outside the main thread, this risks rewinding the training loop's generators. So if the thread did not already
+    own them, `warning` is stored, and a loader issues it when it runs user code in this thread.
     """
     before = _thread.owns, _thread.claim_warning
     _thread.claim_warning = "" if owns_generators() else warning
@@ -80,7 +80,7 @@ def claiming_generators(warning: str = "") -> Iterator[None]:
 
 
 def claim_warning() -> str:
-    """Return the warning of the current claiming_generators, or ""."""
+    """Return the warning stored by the enclosing claiming_generators context, or "" if there is none."""
     return _thread.claim_warning
 
 
@@ -170,7 +170,7 @@ class BySample(Generic[_T]):
         return self._of_owner if value is None else value
 
     def replace(self, value: _T | None) -> _T | None:
-        """Set this thread's value, and return the one that it had."""
+        """Set this thread's value, and return the previous one."""
         before: _T | None = self._of_thread.value
         self._of_thread.value = value
         if _thread.owns:

@@ -52,7 +52,7 @@ def _random_as_bytes() -> bytes:
 
 
 def get_numpy() -> Any:
-    """Return numpy's state as the usual pair, or as a dict if its memory can't be copied."""
+    """Return numpy's state as (raw memory, cached normal), or as a dict if its memory can't be copied."""
     memory = memory_of_numpy(NUMPY._bit_generator)
     if memory is None:
         return without_arrays(NUMPY.get_state(legacy=False))
@@ -124,6 +124,6 @@ def memory_of_numpy(generator: numpy.random.BitGenerator) -> ctypes.Array[ctypes
 
 
 def _memory_if_equal(data: bytes, address: int) -> ctypes.Array[ctypes.c_char] | None:
-    """Return the memory at an address if it holds the data, or else None."""
+    """Return a writable view of the memory at `address` if its contents equal `data`, and None otherwise."""
     memory = (ctypes.c_char * len(data)).from_address(address)
     return memory if memory.raw == data else None

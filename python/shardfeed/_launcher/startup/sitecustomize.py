@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 def _load(*path):  # type: (str) -> dict[str, Any]
-    """Run a file of the package, and return its globals."""
+    """Execute one of shardfeed's source files without importing the package, and return its globals."""
     from importlib.machinery import SourceFileLoader
 
     file = os.path.join(os.path.dirname(os.path.dirname(_DIRECTORY)), *path)
