@@ -76,10 +76,11 @@ def stepping(original: Function, scheduler: Any, *args: object, **kwargs: object
     state = scheduler.gradient_state
     current = state.active_dataloader
     for_each_process = scheduler.step_with_optimizer and not scheduler.split_batches
-    if isinstance(current, ActiveIteration) and current.told_length and for_each_process and state.sync_gradients:
+    loader_length = current.told_length if isinstance(current, ActiveIteration) else None
+    if loader_length and for_each_process and state.sync_gradients:
         processes = sys.modules["accelerate"].PartialState().num_processes
         if processes > 1:
-            schedule.check(scheduler, current.told_length, processes, state.num_steps)
+            schedule.check(scheduler, loader_length, processes, state.num_steps)
     return original(scheduler, *args, **kwargs)
 
 

@@ -220,7 +220,8 @@ def loading(
     other_ranks = load_states(input_dir, process_index, dataloaders)
     loaders = _kept_with(dataloaders)
     offer_states(input_dir, process_index, loaders)
-    if isinstance(result, dict) and "step" in result and (other_ranks or _has_other_accumulation(input_dir, loaders)):
+    has_step = isinstance(result, dict) and "step" in result
+    if has_step and (other_ranks or _has_other_accumulation(input_dir, loaders)):
         # Accelerate derives the gradient accumulation boundaries from this batch counter. Newly added ranks have no
         # saved value, so restart it on all ranks.
         result["step"] = 0
@@ -325,7 +326,7 @@ def skipping(original: Function, dataloader: Adapter, num_batches: int = 0, *arg
         loaded = position.loaded
         if not position.has_loaded() and state is not None and num_batches:
             _try_state(dataloader, state, num_batches)
-        elif loaded is not None and loaded.over and 0 < num_batches < loaded.given and needs_state(dataloader):
+        elif loaded is not None and _is_inside_finished_epoch(loaded, num_batches) and needs_state(dataloader):
             warn(
                 f"skip_first_batches will skip the first {num_batches} batches of the next epoch, because the saved "
                 f"epoch was already complete ({loaded.given} batches). Pass num_batches=0 to train on the whole next "
@@ -333,6 +334,11 @@ def skipping(original: Function, dataloader: Adapter, num_batches: int = 0, *arg
                 ResumeWarning,
             )
     return original(dataloader, num_batches, *args, **kwargs)
+
+
+def _is_inside_finished_epoch(loaded: Record, num_batches: int) -> bool:
+    """Report whether the saved epoch was complete, but skipping `num_batches` would land in the middle of it."""
+    return loaded.over and 0 < num_batches < loaded.given
 
 
 def _skips_the_saved_rows(adapter: Adapter, loaded: Record, skipped: int) -> bool:

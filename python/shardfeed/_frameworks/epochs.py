@@ -13,7 +13,9 @@ def note_epoch(record: Record | None, epoch: int | None) -> None:
 
     This is needed for samplers that have no `epoch` attribute.
     """
-    if record is not None and record.epoch is None and record.framework_epoch is None and epoch is not None:
+    if record is None or epoch is None:
+        return
+    if record.epoch is None and record.framework_epoch is None:
         record.framework_epoch = int(epoch)
 
 

@@ -71,16 +71,18 @@ def saving_all_ranks(original: Function, loop: Any, *args: object, **kwargs: obj
     states = checkpoint.get("combined_loader")
     if states:
         for index, loader in enumerate(filter(_has_state, loop._combined_loader.flattened)):
-            if (
-                is_loader(loader)
-                and len(loop._combined_loader.flattened) > 1
-                and not loop.epoch_loop.batch_progress.is_last_batch
-                and loop._data_fetcher
-            ):
+            if is_loader(loader) and _may_have_prefetched(loop):
                 states[index] = loader._state_before(batches_ahead(loop)) or states[index]
             if needs_gathering(loader):
                 states[index] = joined(loader, states[index], of_ranks(loop.trainer, states[index]))
     return checkpoint
+
+
+def _may_have_prefetched(loop: Any) -> bool:
+    """Report whether the fit loop is mid-epoch with several loaders, in which case Lightning may have read ahead."""
+    if len(loop._combined_loader.flattened) <= 1:
+        return False
+    return not loop.epoch_loop.batch_progress.is_last_batch and bool(loop._data_fetcher)
 
 
 def _has_state(loader: object) -> bool:
@@ -171,7 +173,8 @@ def _follow_position(loop: Any, loaders: list[object]) -> None:
     epoch, batch, _ = position.start(loader._reader)
     if epoch > position._loaded["epoch"]:
         _warn_of_the_rest(loop.trainer.fit_loop, loader, position._loaded)
-    if (position.changed or position.has_skipped or batch == 0) and batch < loop.trainer.num_training_batches:
+    count_may_differ = position.changed or position.has_skipped or batch == 0
+    if count_may_differ and batch < loop.trainer.num_training_batches:
         count = loop.batch_progress.current
         count.ready = count.started = count.processed = count.completed = batch
         loop.batch_progress.is_last_batch = False

@@ -67,7 +67,8 @@ def setting_training_epoch(original: Function, dataloader: object, epoch: int, *
         return
     position, progress = dataloader._position, loop.epoch_loop.batch_progress
     trained = progress.current.processed
-    goes_on = loop.restarting and position.is_loaded() and 0 < trained < loop.max_batches and not progress.is_last_batch
+    is_resuming = loop.restarting and position.is_loaded()
+    goes_on = is_resuming and 0 < trained < loop.max_batches and not progress.is_last_batch
     if _cycles(loop, dataloader) > 1:
         saved_epoch, saved_batch = position.epoch_and_batch()
         first = first_epoch(loop, dataloader, {"epoch": saved_epoch, "batch": saved_batch})

@@ -315,7 +315,11 @@ def reloading(original: Function, self: Any, *args: object, **kwargs: object) ->
     pending = _pending.get(self)
     interval = self.trainer.reload_dataloaders_every_n_epochs
     loaders = list(filter(is_ours, _loaders(self)))
-    if interval and loaders and pending is not None and pending.ours is not None and not pending.is_loaded:
+    will_reload = interval and loaders
+    if pending is None or not will_reload:
+        original(self, *args, **kwargs)
+        return
+    if pending.ours is not None and not pending.is_loaded:
         self._last_train_dl_reload_epoch = max(0, pending.epoch) // interval * interval
         if self._should_reload_train_dl:
             _load(self.trainer, loaders, pending.ours, trained=0)

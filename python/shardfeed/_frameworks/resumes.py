@@ -326,7 +326,8 @@ def saving_in_fabric(
     # A state that includes a loader needs no check. A state without an optimizer may be a model's weights, so no key
     # may be added to it.
     has_loader = any(hasattr(value, "stats") and hasattr(value, "state_dict") for value in state.values())
-    if _has_optimizer(state) and not has_loader and (stored := progress()) is not None:
+    stored = progress() if _has_optimizer(state) and not has_loader else None
+    if stored is not None:
         state = {**state, _FABRIC_KEY: stored}
     return original(self, path, state, *args, **kwargs)
 

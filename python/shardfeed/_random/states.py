@@ -82,7 +82,9 @@ def keep_states() -> Callable[[], None]:
     numpy_memory = twisters.memory_of_numpy(bit_generator)
     # The fast path restores all three global generators, random and numpy through their raw memory.
     uses_global_generators = owns_generators() and private_generator() is None
-    if torch is None or not uses_global_generators or random_memory is None or numpy_memory is None:
+    if torch is None or not uses_global_generators:
+        return functools.partial(set_states, get_states())
+    if random_memory is None or numpy_memory is None:  # the raw memory is not accessible
         return functools.partial(set_states, get_states())
 
     random_data, random_normal = random_memory.raw, RANDOM.gauss_next
