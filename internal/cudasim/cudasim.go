@@ -1,7 +1,8 @@
-// Package cudasim simulates an NVIDIA GPU for tests. The script run builds C
-// libraries that replace NVIDIA's driver, NCCL, NVML and cuBLAS. With this
-// package, tests read what the simulated driver reports. It is stricter than a
-// GPU: it reports all work that CUDA doesn't order, even if nothing went wrong.
+// Package cudasim simulates an NVIDIA GPU for tests. The "run" script in this directory builds C libraries that
+// replace NVIDIA's driver, NCCL, NVML and cuBLAS, and tests use this package to query the simulated driver.
+//
+// A violation is a misuse of CUDA that the simulator has detected. The simulator is stricter than a real GPU: it
+// reports all operations whose order CUDA does not guarantee, even if the result was correct.
 package cudasim
 
 import (
@@ -14,13 +15,13 @@ import (
 	"github.com/shardfeed/shardfeed/internal/platform/nvidia"
 )
 
-// Stats has the counts of a process, and the resources that are allocated.
+// Stats holds the simulator's counters for this process, and the amounts of currently allocated resources.
 type Stats struct {
-	Violations, Calls, Operations, Launches                              uint64 // since the start
+	Violations, Calls, Operations, Launches                              uint64 // cumulative totals
 	Memories, MemoryBytes, Pinned, PinnedBytes, Streams, Events, Modules uint64
 }
 
-// Live lists the allocated resources; "" if there are none.
+// Live describes the resources that are still allocated. It returns "" if there are none.
 func (s Stats) Live() string {
 	if s.Memories+s.Pinned+s.Streams+s.Events+s.Modules == 0 {
 		return ""
@@ -38,8 +39,7 @@ type driver struct {
 	detector  func(string, int32) int32
 }
 
-// load starts the driver and returns it, or nil if it isn't a
-// simulated one.
+// load initializes and returns the simulated driver. It returns nil if the driver is missing or is a real one.
 var load = sync.OnceValue(func() *driver {
 	lib, err := nvidia.Driver()
 	if err != nil {
@@ -55,14 +55,14 @@ var load = sync.OnceValue(func() *driver {
 		}
 		lib.Bind(f, name)
 	}
-	lib.Call("cuInit", 0) // it reads the SIM_ variables, which must not undo a call of Detector
+	lib.Call("cuInit", 0) // cuInit reads the SIM_ variables; a later call could override Detector's settings
 	return d
 })
 
 // Present reports whether this process uses the simulated driver.
 func Present() bool { return load() != nil }
 
-// Now returns the current counts.
+// Now returns a snapshot of the simulator's statistics.
 func Now() (s Stats) {
 	if d := load(); d != nil {
 		d.stats(&s)
@@ -70,8 +70,7 @@ func Now() (s Stats) {
 	return s
 }
 
-// Violations returns the first 64 mistakes that were reported since the last
-// Reset.
+// Violations returns the messages of the first 64 violations since the last Reset.
 func Violations() (texts []string) {
 	d := load()
 	for d != nil {
@@ -85,8 +84,8 @@ func Violations() (texts []string) {
 	return texts
 }
 
-// Reset removes all violations, also from the report of the script run. A test
-// calls it after planting mistakes.
+// Reset clears all recorded violations, including those in the report file of the "run" script. Tests call it after
+// causing violations on purpose.
 func Reset() {
 	if d := load(); d != nil {
 		d.reset()
@@ -96,17 +95,15 @@ func Reset() {
 	}
 }
 
-// FailAt makes the n-th call of the driver from now fail with a code. With n =
-// 0, none fails. After a code from 700 to 719 all further calls fail, as if the
-// GPU was lost.
+// FailAt makes the nth driver call from now fail with the given error code. If n is 0, no call fails. After a code
+// from 700 to 719, all subsequent calls fail too, as if the GPU had been lost.
 func FailAt(n int, code int) {
 	if d := load(); d != nil {
 		d.failAt(uint64(n), int32(code))
 	}
 }
 
-// Failed returns the function that failed because of FailAt; "" if none has
-// yet.
+// Failed returns the name of the driver function that FailAt caused to fail, or "" if none has failed yet.
 func Failed() string {
 	if d := load(); d != nil {
 		return d.failed()
@@ -114,8 +111,8 @@ func Failed() string {
 	return ""
 }
 
-// Detector turns a detector on or off: clocks, guard, checksum, poison, leaks,
-// handles, addresses or strict. restore turns it back.
+// Detector enables or disables the named detector: clocks, guard, checksum, poison, leaks, handles, addresses or
+// strict. Calling restore reverts to the previous setting.
 func Detector(name string, on bool) (restore func()) {
 	d := load()
 	if d == nil {
@@ -135,8 +132,8 @@ func Detector(name string, on bool) (restore func()) {
 	return func() { set(was == 1) }
 }
 
-// Main runs the tests of a package. It fails if they leave a violation, or
-// anything on the simulated GPUs.
+// Main runs a package's tests and returns the exit code. It also reports failure if the tests leave violations
+// behind, or leak resources on the simulated GPUs.
 func Main(m *testing.M) int {
 	code := m.Run()
 	for _, v := range Violations() {

@@ -30,16 +30,16 @@
 // only costs time, because Python then runs the recorded calls in Pillow.
 package deferred
 
-// The values of [Input.Depth]. For pixels, the value is the number of bytes in one.
+// Values of [Input.Depth]. For decoded images, the value is the number of bytes per pixel.
 const (
 	File = 0 // an image file, which is decoded as by Image.open(file).convert("RGB")
-	Gray = 1 // one byte for each pixel
+	Gray = 1 // one byte per pixel
 	RGB  = 4 // red, green, blue, and an unused byte
 )
 
-// Input is an image, with all results that are made from it.
+// Input is a source image, together with all the results to compute from it.
 type Input struct {
-	Data          []byte // read-only; lines of pixels have no padding
+	Data          []byte // the file contents, or pixel rows without padding; read-only
 	Depth         int
 	Width, Height int // for a file, the size that Pillow has read from its header
 	Results       []Result
@@ -68,20 +68,20 @@ type Operation struct {
 // Form is the layout of the values in [Result.Output].
 type Form string
 
-// The forms.
+// The supported output layouts.
 const (
-	Image       Form = "image"       // as in Pillow's memory: a byte for gray, or red, green, blue and 255
+	Image       Form = "image"       // Pillow's layout: one byte per gray pixel, or red, green, blue and 255
 	Planes      Form = "planes"      // channels×height×width
 	Interleaved Form = "interleaved" // height×width×channels
-	Strided     Form = "strided"     // as [Result.Axes] say
+	Strided     Form = "strided"     // a custom layout, described by [Result.Axes]
 )
 
-// Axis is one of the nested loops that store a [Strided] result, such as the patches of an image, or
-// an image within a larger tensor. Each of its steps advances in the image, and in the output.
+// Axis describes one of the nested loops that write a [Strided] result, such as an image split into patches, or an
+// image within a larger tensor. Each iteration advances both the source and the output position.
 type Axis struct {
-	Length int // the number of steps
-	Source int // 1 is the next channel, 4 the next pixel, and 4×width the next line. It may be 0 or negative.
-	Target int // in values
+	Length int // number of iterations
+	Source int // source stride: 1 per channel, 4 per pixel, 4×width per row; may be 0 or negative
+	Target int // output stride, in elements
 }
 
 // Result is an image to compute from an [Input].
@@ -89,17 +89,17 @@ type Result struct {
 	Operations []Operation
 	Channels   int // 1 or 3
 	Form       Form
-	// Origin and Axes are for Strided. Origin is the place in the image of the first value of Output, in the
-	// unit of [Axis.Source]. The last axis is the innermost loop. Values that no step reaches aren't written.
+	// Origin and Axes apply only to Strided. Origin is the source offset of the first element of Output, in the same
+	// units as [Axis.Source]. The last axis is the innermost loop. Elements that the loops skip are not written.
 	Origin int
 	Axes   []Axis
-	// Table is an optional lookup table for all forms but Image. It has 256 values for each channel,
-	// of 1, 2, 4 or 8 bytes each. Output gets these values instead of the image's bytes.
+	// Table is an optional lookup table for all forms except Image. It contains 256 values per channel, each 1, 2, 4
+	// or 8 bytes long. These values are written to Output instead of the image's bytes.
 	Table  []byte
 	Output []byte
 	// Prepare, if not nil, is called just before Output is written.
 	Prepare func()
-	// Refusal is set if the result wasn't computed, and says why.
+	// Refusal is the reason why the result could not be computed, or nil on success.
 	Refusal error
 }
 

@@ -6,32 +6,32 @@ import (
 )
 
 const (
-	// The metadata of a chunk and of a table takes about this many bytes.
+	// Approximate size of the metadata per chunk and per table, in bytes.
 	chunkOverhead, tableOverhead = 2 << 10, 8 << 10
 
-	// Peak looks at this many samples for each chunk, within bounds.
+	// Peak simulates samplesPerChunk samples per chunk, within the limits below.
 	samplesPerChunk        = 64
 	minSamples, maxSamples = 1 << 14, 1 << 18
 	minSteps               = 8
 
-	// A chunk isn't needed during a gap between its reads that is this many times their mean
-	// distance. Chance makes no such gaps: there, one lane has finished and another will begin.
+	// A chunk is considered unneeded during a gap between reads that exceeds longGap times the mean gap. Such gaps do
+	// not occur by chance: one lane has finished with the chunk, and another has yet to start on it.
 	longGap = 16
-	// If chunks are read fewer times than this on average, the order hasn't come back to most yet.
+	// If chunks are read fewer than fewReads times on average, the sampling order has not yet revisited most of them.
 	fewReads = 8
 )
 
-// Meter measures orders over some tables.
+// Meter estimates how much cache space a sampling order needs for a set of tables.
 type Meter struct {
-	Total int64 // the bytes of all tables
+	Total int64 // total size of all tables, in bytes
 
-	fixed  int64   // the bytes that are never evicted
-	chunks []Chunk // of all tables; those that two tables share come once
-	ends   [][]int // for each table, the end of each chunk's rows
+	fixed  int64   // bytes of metadata that are never evicted
+	chunks []Chunk // the chunks of all tables, without duplicates
+	ends   [][]int // for each table, the exclusive end row of each chunk
 	ids    [][]int // for each table, the index of each chunk in chunks
 }
 
-// NewMeter returns a meter for some tables. Those that are nil take no room.
+// NewMeter returns a Meter for the given tables. Nil tables use no cache space.
 func NewMeter(tables []Table) *Meter {
 	m := &Meter{ends: make([][]int, len(tables)), ids: make([][]int, len(tables))}
 	byTable := make([][]Chunk, len(tables))
@@ -43,7 +43,7 @@ func NewMeter(tables []Table) *Meter {
 			count += len(byTable[i])
 		}
 	}
-	m.chunks = make([]Chunk, 0, count) // there may be 100,000, and the first batch waits for this
+	m.chunks = make([]Chunk, 0, count) // preallocate: there may be 100,000, and this delays the first batch
 	ids := make(map[string]int, count)
 	for i, chunks := range byTable {
 		m.ends[i] = make([]int, len(chunks))
@@ -67,14 +67,14 @@ func NewMeter(tables []Table) *Meter {
 	return m
 }
 
-// Rows calls visit with each row that some samples need, and with the index of its table.
+// Rows calls visit with the table index and row number of each row that the given samples need.
 type Rows func(samples []int, visit func(table, row int))
 
-// Peak returns the most bytes that must be in the cache at a time, so that no chunk is evicted while
-// it is being read. steps yields the samples of each step, for all ranks that share the cache. Peak
-// takes only the first steps of a long epoch.
+// Peak returns the cache size in bytes that is needed so that no chunk is evicted while it is being read. steps
+// yields the samples of each step, for all ranks that share the cache. For a long epoch, Peak examines only the first
+// steps.
 func (m *Meter) Peak(steps iter.Seq[[]int], rows Rows) int64 {
-	reads := make([][]int, len(m.chunks)) // the step of each read, by chunk
+	reads := make([][]int, len(m.chunks)) // for each chunk, the steps in which it is read
 	step, samples := 0, 0
 	record := func(table, row int) {
 		if i, _ := slices.BinarySearch(m.ends[table], row+1); i < len(m.ids[table]) {
@@ -95,7 +95,7 @@ func (m *Meter) Peak(steps iter.Seq[[]int], rows Rows) int64 {
 		step++
 	}
 
-	change := make([]int64, step+1) // of the needed bytes, at the start of each step
+	change := make([]int64, step+1) // change in the needed bytes at the start of each step
 	for id, steps := range reads {
 		for first, last := range runs(steps) {
 			change[first] += m.chunks[id].Bytes
@@ -110,7 +110,8 @@ func (m *Meter) Peak(steps iter.Seq[[]int], rows Rows) int64 {
 	return m.fixed + peak
 }
 
-// scattered reports whether the reads have only touched their chunks, as a shuffle of very many does.
+// isScattered reports whether only a few rows were read from each accessed chunk, which is typical of a shuffle over
+// very many chunks. reads[i] has one element per row read from chunk i.
 func (m *Meter) scattered(reads [][]int) bool {
 	touched, read, rows := 0, 0, 0
 	for id, steps := range reads {
@@ -123,7 +124,8 @@ func (m *Meter) scattered(reads [][]int) bool {
 	return read < fewReads*touched && 2*read < rows
 }
 
-// runs yields the first and the last of each run of ascending steps without a long gap.
+// splitAtGaps splits the sorted step numbers at unusually long gaps, and yields the first and last step of each
+// resulting run.
 func runs(steps []int) iter.Seq2[int, int] {
 	return func(yield func(first, last int) bool) {
 		if len(steps) == 0 {

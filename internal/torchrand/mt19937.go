@@ -7,22 +7,21 @@ package torchrand
 // MT19937RNGEngine.h. It is not safe for concurrent use.
 type MT19937 struct {
 	state [2 * words]uint32 // the previous 624 words, then the current ones
-	block [words]uint32     // the current words, tempered: the output
+	block [words]uint32     // the tempered form of the current words, which is the output
 	next  int               // index in block of the next word to draw
 	made  int               // number of words computed since seeding
 
 	seed          uint32
-	isSeedPending bool // state doesn't follow from seed yet. Many generators never draw.
+	isSeedPending bool // state is not yet initialized from seed; many generators are never used
 	hasNormal     bool
 }
 
 const (
 	words = 624
-	far   = 397 // a word depends on the words 624, 623 and 624-far before it
+	far   = 397 // each word depends on the words 624, 623 and 624-far positions before it
 )
 
-// New returns a generator after manual_seed(seed). Only the low 32 bits of the
-// seed matter, as in PyTorch.
+// New returns a generator seeded as by manual_seed(seed). As in PyTorch, only the low 32 bits of the seed are used.
 func New(seed uint64) *MT19937 {
 	m := new(MT19937)
 	m.Seed(seed)
@@ -38,7 +37,7 @@ func (m *MT19937) Seed(seed uint64) {
 	m.hasNormal = false
 }
 
-// expandSeed computes the state that follows from the seed.
+// expandSeed initializes the generator's state from m.seed.
 func (m *MT19937) expandSeed() {
 	m.isSeedPending = false
 	word := m.seed
@@ -61,8 +60,7 @@ func (m *MT19937) Uint64() uint64 {
 	return high<<32 | uint64(m.Uint32())
 }
 
-// Float64 returns a number from 0 up to but not including 1, as PyTorch's
-// uniform distribution of doubles does.
+// Float64 returns a random number in [0, 1), as PyTorch's uniform distribution does for float64.
 func (m *MT19937) Float64() float64 { return float64(m.Uint64()&(1<<53-1)) / (1 << 53) }
 
 // Fill fills dst with the next words.
@@ -72,7 +70,8 @@ func (m *MT19937) Fill(dst []uint32) {
 	}
 }
 
-// take draws between one and limit words. They are valid until the next draw.
+// nextWords returns the next 32-bit outputs of the generator: at least one, and at most limit. The slice is valid
+// until the generator is used again.
 func (m *MT19937) take(limit int) []uint32 {
 	if m.next == words {
 		if m.isSeedPending {
@@ -88,8 +87,8 @@ func (m *MT19937) take(limit int) []uint32 {
 	return m.block[first:m.next]
 }
 
-// renewPlain computes the second half of state from the first, and tempers it
-// into block.
+// renewGeneric is the pure Go implementation of the Mersenne Twister's state update. It computes the second half of
+// state from the first half, and writes the tempered outputs to block.
 func renewPlain(state *[2 * words]uint32, block *[words]uint32) {
 	for k := range words {
 		y := state[k]&0x80000000 | state[k+1]&0x7fffffff
@@ -99,7 +98,7 @@ func renewPlain(state *[2 * words]uint32, block *[words]uint32) {
 	}
 }
 
-// temper returns the output for a word of the state.
+// temper applies the Mersenne Twister's tempering transform, which turns a state word into an output value.
 func temper(y uint32) uint32 {
 	y ^= y >> 11
 	y ^= y << 7 & 0x9d2c5680

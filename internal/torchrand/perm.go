@@ -6,17 +6,16 @@ import (
 	"sync/atomic"
 )
 
-// wide is the length from which PyTorch 2 draws 64 bits for each position, to
-// keep the bias of the remainder small.
+// minLenFor64Bits is the permutation length at which PyTorch 2 switches to 64 random bits per position, to keep the
+// modulo bias small.
 const wide = math.MaxUint32 / 20
 
-// Perm returns torch.randperm(n, generator=m) on the CPU in PyTorch 2: at(pos)
-// is the number at pos. at is safe for concurrent use. From n = 214748364 on,
-// PyTorch 1 gives other permutations.
+// Perm returns the permutation that torch.randperm(n, generator=m) produces on the CPU in PyTorch 2, as a function
+// from position to value. The function is safe for concurrent use. For n >= 214748364, PyTorch 1 produces different
+// permutations.
 //
-// Below that length, the permutation is computed as it is read, and m must not
-// be used until the last position was read. Then m has drawn as many words as
-// PyTorch's generator.
+// For smaller n, the permutation is computed lazily, and m must not be used until the last position has been read. At
+// that point, m has consumed as many words as PyTorch's generator would have.
 func Perm(m *MT19937, n int) (at func(pos int) int) {
 	if n < wide {
 		return (&shuffle{m: m, moved: make([]int32, n)}).at
@@ -27,17 +26,16 @@ func Perm(m *MT19937, n int) (at func(pos int) int) {
 	return insideOut(m, make([]int64, n))
 }
 
-// Both shuffles compute the remainders for a few hundred positions ahead. Then
-// the loop that swaps doesn't wait for them, and the processor can load many
-// places at once.
+// Both shuffles compute the random offsets for a few hundred positions in advance. The swap loop then does not wait
+// for divisions, and the processor can overlap many memory loads.
 
-// shuffle swaps each position but the last with itself or a later one. So a
-// position is final once it was swapped.
+// lazyShuffle is a Fisher-Yates shuffle that is computed on demand. Each position is swapped with itself or a later
+// position, so its value is final after its swap.
 type shuffle struct {
-	done  atomic.Int64 // number of final positions
-	moved []int32      // the number at each position minus the position, so zeroed memory is the identity
+	done  atomic.Int64 // number of leading positions whose values are final
+	moved []int32      // deltas[i] is the value at position i minus i, so all zeros is the identity
 
-	making sync.Mutex // held while done grows
+	making sync.Mutex // held while advancing the shuffle
 	m      *MT19937
 }
 
@@ -48,7 +46,7 @@ func (s *shuffle) at(pos int) int {
 	return pos + int(s.moved[pos])
 }
 
-// upTo makes all positions up to pos final.
+// advanceTo continues the shuffle until the values at positions 0 through pos are final.
 func (s *shuffle) upTo(pos int) {
 	s.making.Lock()
 	defer s.making.Unlock()
@@ -65,16 +63,15 @@ func (s *shuffle) upTo(pos int) {
 	}
 }
 
-// remaindersPlain sets draws[k] to draws[k] % (n-k). All divisors are between 2
-// and 2^31-1.
+// remaindersGeneric sets draws[k] to draws[k] % (n-k). All divisors must be between 2 and 2^31-1.
 func remaindersPlain(draws []uint32, n uint32) {
 	for k := range draws {
 		draws[k] %= n - uint32(k)
 	}
 }
 
-// insideOut inserts the numbers one by one. Each takes the place of an earlier
-// one, which moves to the end.
+// shuffleInsideOut fills p with a random permutation, using the inside-out Fisher-Yates algorithm. It returns a
+// function that looks up the value at a position.
 func insideOut[T int32 | int64](m *MT19937, p []T) (at func(pos int) int) {
 	var places [words]uint64
 	for first := 0; first < len(p); first += len(places) {

@@ -6,7 +6,7 @@ import (
 	"fmt"
 )
 
-// The size of what torch.Generator.get_state returns, and the offsets of its fields.
+// The size and field offsets of the state returned by torch.Generator.get_state.
 const (
 	stateSize        = 5056
 	leftOffset       = 8    // int32: 1 more than the number of words that can be drawn before new ones are computed
@@ -16,7 +16,7 @@ const (
 	bytesOfStateWord = 8
 )
 
-// SetState makes the generator go on from a result of torch.Generator.get_state. Drawn starts at 0.
+// SetState restores the generator from a state returned by torch.Generator.get_state. It resets Drawn to 0.
 func (m *MT19937) SetState(state []byte) error {
 	if len(state) != stateSize {
 		return fmt.Errorf("torchrand: invalid random number generator state: expected %d bytes, but got %d", stateSize, len(state))
@@ -37,6 +37,6 @@ func (m *MT19937) SetState(state []byte) error {
 	return nil
 }
 
-// HasNormal reports whether the state that was set has kept a normal value of an earlier call.
-// PyTorch would use that value next, and this package doesn't.
+// HasNormal reports whether the state passed to SetState contained a cached normal sample from an earlier call.
+// PyTorch would use that sample next, but this package does not.
 func (m *MT19937) HasNormal() bool { return m.hasNormal }

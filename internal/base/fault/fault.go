@@ -1,8 +1,11 @@
-// Package fault gives errors a kind, and the option that causes or fixes them. Python chooses its
-// exception by the kind, so the text of a message, which may have any file name, never decides.
+// Package fault classifies errors by [Kind], and records the option that causes or fixes them. Python chooses its
+// exception type by the kind, never by the message, which may contain arbitrary file names.
 //
-// Messages name options as Go does, as in Options.SkipBad. [Respell] gives them the names that
-// the command or Python uses.
+// An error is transient if it is caused by the machine, the network or a cancellation rather than by the data: see
+// [IsTransient].
+//
+// Messages refer to options by their Go names, as in Options.SkipBad. [Respell] translates these to the names used by
+// the shardfeed command or by Python.
 package fault
 
 import (
@@ -14,38 +17,39 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 )
 
-// Kind says what the user has to change.
+// Kind classifies an error by its cause.
 type Kind int
 
 // The kinds of errors.
 const (
 	Other      Kind = iota
-	BadOption       // an option is wrong, or doesn't fit the data
-	Unreadable      // a file is damaged, or its disk or server fails
+	BadOption       // an option is invalid, or is incompatible with the data
+	Unreadable      // a file is corrupt, or its disk or server has failed
 	Missing         // a file doesn't exist
-	OtherBatch      // a saved position doesn't fit the size of the global batch
+	OtherBatch      // a saved position is incompatible with the global batch size
 )
 
-// ErrWarned is matched by an error for Options.Skipped that Options.Warn reports too.
+// ErrWarned marks errors that are passed to Options.Skipped and are also reported through Options.Warn.
 var ErrWarned = errors.New("part of a data file could not be read and was skipped")
 
-// ErrIncomplete is matched by the error for a sample of an archive that lacks a file.
+// ErrIncomplete indicates that a sample in an archive is missing a required file or field.
 var ErrIncomplete = errors.New("a sample in the archive is missing a required file or field")
 
-// Error is an error with a kind. It has the text of Err.
+// Error attaches a Kind to an error, without changing its message.
 type Error struct {
 	Kind   Kind
-	Option string // such as Options.SkipBad, if the kind is BadOption and the option is known
+	Option string // for BadOption, the name of the option if known, such as Options.SkipBad
 	Err    error
 }
 
-// Error returns the text of Err.
+// Error returns the message of e.Err.
 func (e *Error) Error() string { return e.Err.Error() }
 
 // Unwrap returns Err.
 func (e *Error) Unwrap() error { return e.Err }
 
-// MarkUnreadable returns err with the kind Unreadable, unless it is nil or blames an option.
+// MarkUnreadable wraps err with the kind Unreadable. It returns err unchanged if err is nil or has the kind
+// BadOption.
 func MarkUnreadable(err error) error {
 	if err == nil || KindOf(err) == BadOption {
 		return err
@@ -53,23 +57,24 @@ func MarkUnreadable(err error) error {
 	return &Error{Kind: Unreadable, Err: err}
 }
 
-// Option returns err with the kind BadOption.
+// Option wraps err with the kind BadOption. name is the option that caused the error.
 func Option(name string, err error) error { return &Error{BadOption, name, err} }
 
-// OtherBatchf is like fmt.Errorf for an error of the kind OtherBatch.
+// BatchMismatchf is like fmt.Errorf, but returns an error of the kind BatchMismatch.
 func OtherBatchf(format string, args ...any) error {
 	return &Error{Kind: OtherBatch, Err: fmt.Errorf(format, args...)}
 }
 
 var optionInText = lazy.Regexp(`\b(Options|Config|Images|Packing|Streaming)\.[A-Z]\w*`)
 
-// Optionf is like fmt.Errorf for an error of the kind BadOption. Its option is the first one that
-// format names.
+// Optionf is like fmt.Errorf, but returns an error of the kind BadOption. The error is attributed to the first option
+// name that appears in format.
 func Optionf(format string, args ...any) error {
 	return Option(optionInText().FindString(format), fmt.Errorf(format, args...))
 }
 
-// KindOf returns the kind of an error. An error of the system decides, or else the outermost [Error].
+// KindOf returns the kind of err. An operating system error in the chain takes precedence; otherwise the outermost
+// [Error] determines the kind.
 func KindOf(err error) Kind {
 	if errors.Is(err, fs.ErrNotExist) {
 		return Missing
@@ -83,5 +88,5 @@ func KindOf(err error) Kind {
 	return Other
 }
 
-// ErrShortened marks a saved position that lies beyond the end of its file.
+// ErrShortened indicates that a saved position is past the end of the file that it refers to.
 var ErrShortened = errors.New("the file or the read options have changed since the state was saved")

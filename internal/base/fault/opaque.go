@@ -2,8 +2,8 @@ package fault
 
 import "errors"
 
-// Opaque returns an error with the text of err, whose causes errors.Is finds and errors.As doesn't. It is for
-// an error whose fields would mislead the callers, such as a sample number that belongs to other data.
+// Opaque wraps err so that errors.Is still matches its causes, but errors.As does not. The message is unchanged. Use
+// it for an error whose fields would mislead callers, such as a sample index that refers to a different dataset.
 func Opaque(err error) error { return opaque{err} }
 
 type opaque struct{ error }

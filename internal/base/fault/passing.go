@@ -7,7 +7,7 @@ import (
 	"syscall"
 )
 
-// passingErrnos are the errors of the system that depend on the state of a machine or a network.
+// transientErrnos lists the system errors that depend on the current state of the machine or the network.
 var passingErrnos = []syscall.Errno{
 	syscall.ENOMEM, syscall.ENOBUFS, syscall.EAGAIN, syscall.EINTR, syscall.EBUSY, syscall.ECANCELED,
 	syscall.EMFILE, syscall.ENFILE, syscall.ENOLCK, syscall.ENOSPC, syscall.EDQUOT, syscall.EROFS,
@@ -17,19 +17,19 @@ var passingErrnos = []syscall.Errno{
 	syscall.ENETDOWN, syscall.ENETRESET, syscall.ENETUNREACH, syscall.EHOSTDOWN, syscall.EHOSTUNREACH,
 }
 
-// ErrNoLibrary is matched by the error for a file that only a missing library can read.
+// ErrNoLibrary indicates that reading a file requires a library that is not installed.
 var ErrNoLibrary = errors.New("a required library is missing on this machine")
 
-// passing is an error that MarkPassing has marked.
+// transientError wraps an error that was passed to MarkTransient.
 type passing struct{ error }
 
 func (p passing) Unwrap() error { return p.error }
 
-// MarkPassing wraps err so that IsPassing reports true. The text stays the same.
+// MarkTransient wraps err so that IsTransient reports true for it. The message is unchanged.
 func MarkPassing(err error) error { return passing{err} }
 
-// IsPassing reports whether an error comes from the machine, the network or a cancellation. It then
-// says nothing about the sample that was being read, which another try may read well.
+// IsTransient reports whether err was caused by the machine, the network or a cancellation. A transient error does
+// not mean that the sample being read is bad, and a retry may succeed.
 func IsPassing(err error) bool {
 	if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, ErrNoLibrary) {
 		return true
@@ -44,7 +44,7 @@ func IsPassing(err error) bool {
 	return ok && (network.Timeout() || network.Temporary())
 }
 
-// networkError is net.Error, without the import.
+// networkError is a copy of the net.Error interface, which avoids importing package net.
 type networkError interface {
 	error
 	Timeout() bool

@@ -2,5 +2,5 @@ package fault
 
 import "syscall"
 
-// systemErrnos are the passing errors that not every system has.
+// systemErrnos lists the transient errors that are specific to this operating system.
 var systemErrnos = []syscall.Errno{syscall.EREMOTEIO}

@@ -7,14 +7,14 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 )
 
-// tokens matches quoted text, or a whole word or path. Only the latter can be an option.
+// tokenPattern matches a quoted string, a whole word or a path. Quoted strings are never treated as option names.
 var tokens = lazy.Regexp(`"(?:[^"\\\n]|\\.)*"|[\pL\pN_/\\.'-]*[\pL\pN_/\\]`)
 
 var optionWord = lazy.Regexp(`^([A-Z][a-z]+)\.((?:[A-Z][a-z]+)+)$`)
 
-// Respell replaces the names of options in an error or a warning. It calls rename for each word of
-// the form Type.Field, and puts a result that isn't empty in its place. It skips the user's text:
-// quoted text, parts of paths, and the texts in keep.
+// Respell replaces the option names in an error or warning message. It calls rename for each word of the form
+// Type.Field, and substitutes the result unless it is empty. User-supplied text is left alone: quoted strings, path
+// components, and the strings in keep.
 func Respell(message string, keep []string, rename func(owner, field string) string) string {
 	var out strings.Builder
 	done := 0
@@ -33,14 +33,14 @@ func Respell(message string, keep []string, rename func(owner, field string) str
 	return out.String() + message[done:]
 }
 
-// covers reports whether the bytes from start to end-1 are part of an occurrence of text.
+// isWithinOccurrence reports whether message[start:end] lies within an occurrence of text in message.
 func covers(message, text string, start, end int) bool {
 	return len(text) >= end-start && strings.Contains(message[max(0, end-len(text)):min(len(message), start+len(text))], text)
 }
 
 var wordStart = lazy.Regexp(`\B[A-Z]`)
 
-// Words returns the words of a field in lower case, joined by a separator.
+// Words splits a CamelCase field name into lowercase words, and joins them with separator.
 func Words(field, separator string) string {
 	return strings.ToLower(wordStart().ReplaceAllString(field, separator+"$0"))
 }

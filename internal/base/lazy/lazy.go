@@ -1,5 +1,5 @@
-// Package lazy makes regular expressions and other values when they are first used. A process needs
-// few of ours, and making all would delay the start of each rank and each Loader.
+// Package lazy initializes regular expressions and other values on first use. A process needs only a few of them, and
+// initializing all of them eagerly would delay the startup of every rank and every Loader.
 package lazy
 
 import (
@@ -7,8 +7,8 @@ import (
 	"sync"
 )
 
-// Regexp returns a function that returns the compiled expression. Its first call compiles it, and
-// panics if it is malformed.
+// Regexp returns a function that compiles expr on its first call, and returns the cached result from then on. The
+// function panics if expr is malformed.
 func Regexp(expr string) func() *regexp.Regexp {
 	return sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(expr) })
 }

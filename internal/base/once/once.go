@@ -1,19 +1,20 @@
-// Package once runs a function once for each key, such as the warning about a column.
+// Package once runs a function once per key, for example to warn only once about each column.
 //
-// A flag that is set before the function runs doesn't suffice for warnings. Another goroutine would
-// see the flag, and deliver its batch before the user has been warned.
+// Setting a flag before the function runs is not enough for warnings: another goroutine would see the flag, and
+// deliver its batch before the user has been warned.
 package once
 
 import "sync"
 
-// Keys is the keys whose function has run. The zero value has none. Several goroutines may use it at once.
+// Keys records the keys for which a function has already run. The zero value is ready to use. It is safe for
+// concurrent use.
 type Keys struct {
-	mu   sync.Mutex // is held while a function runs
+	mu   sync.Mutex // held while a function runs
 	done sync.Map
 }
 
-// Do calls f if this is the first call with the key. Like sync.Once.Do, it returns only after that
-// first function has returned. One function runs at a time.
+// Do calls f if this is the first call with key. Like sync.Once.Do, it blocks until that first call has finished.
+// Only one function runs at a time, even for different keys.
 func (k *Keys) Do(key string, f func()) {
 	if k.Done(key) {
 		return
@@ -26,7 +27,7 @@ func (k *Keys) Do(key string, f func()) {
 	}
 }
 
-// Done reports whether the function of the key has returned.
+// Done reports whether the function passed to Do for key has returned.
 func (k *Keys) Done(key string) bool {
 	_, done := k.done.Load(key)
 	return done

@@ -1,4 +1,4 @@
-// Package parallel has the bounded parallel loop.
+// Package parallel provides parallel loops with bounded concurrency.
 package parallel
 
 import (
@@ -8,24 +8,25 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// Requests is the limit for calls that mostly wait for remote storage.
+// Requests is the concurrency limit for calls that mostly wait for remote storage.
 const Requests = 32
 
-// For calls f for each i from 0 to n-1, in that order, with at most limit calls at a time. The
-// first error, or the end of ctx, cancels the running calls, and no more are started. For waits for
-// all calls, and returns that error or the cause of ctx.
+// For calls f for each i from 0 to n-1, starting the calls in order and running at most limit of them at a time. When
+// a call fails or ctx is canceled, the running calls are canceled and no more are started. For waits for all calls,
+// and returns the first error or context.Cause(ctx).
 func For(ctx context.Context, n, limit int, f func(ctx context.Context, i int) error) error {
 	return Grow(ctx, n, limit, nil, f)
 }
 
-// Spare lends goroutines to loops.
+// GoroutineBudget limits the number of extra goroutines that loops may start.
 type Spare interface {
-	// Borrow reports whether a loop may start one more goroutine, which calls Return when it ends.
+	// Borrow reports whether the caller may start one more goroutine. If so, that goroutine must call Return when it
+	// exits.
 	Borrow() bool
 	Return()
 }
 
-// Grow is For, but before each call it adds as many goroutines as spare lends. spare may be nil.
+// Grow is like For, but before each call to f it starts as many extra goroutines as budget allows. budget may be nil.
 func Grow(ctx context.Context, n, limit int, spare Spare, f func(ctx context.Context, i int) error) error {
 	group, running := errgroup.WithContext(ctx)
 	var next, started atomic.Int64
@@ -49,7 +50,7 @@ func Grow(ctx context.Context, n, limit int, spare Spare, f func(ctx context.Con
 		}
 		return nil
 	}
-	for range started.Add(int64(min(n, max(1, limit)))) { // a goroutine for each call would grow a new stack
+	for range started.Add(int64(min(n, max(1, limit)))) { // reuse goroutines, since each new one must grow its stack
 		group.Go(work)
 	}
 	if err := group.Wait(); err != nil {

@@ -12,8 +12,8 @@ import (
 	"unicode/utf8"
 )
 
-// Text returns s with all characters escaped that are not graphic, except
-// newlines and tabs. It uses the escapes of Go, such as \x1b and \u202e.
+// Text escapes all non-graphic characters in s, except newlines and tabs. It uses Go escape sequences, such as \x1b
+// and \u202e.
 func Text(s string) string { return escape(s, "\n\t") }
 
 // Line is like [Text], but also escapes newlines and tabs.

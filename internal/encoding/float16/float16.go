@@ -1,10 +1,10 @@
-// Package float16 converts numbers of half precision. Arrow's conversion is wrong for subnormal ones.
+// Package float16 converts half-precision floating-point numbers. Arrow's conversion is wrong for subnormal numbers.
 package float16
 
 import "math"
 
-// Float32 returns the value of a float16: 1 sign bit, 5 exponent bits and 10 fraction bits.
-// float32 can represent all of them.
+// Float32 converts the bits of a float16 (1 sign bit, 5 exponent bits and 10 fraction bits) to a float32. The
+// conversion is exact.
 func Float32(half uint16) float32 {
 	b := uint32(half&0x7fff) << 13
 	if half&0x7c00 == 0x7c00 { // an infinity or NaN

@@ -1,8 +1,7 @@
-// Package jsonstream reads long JSON texts one value at a time.
+// Package jsonstream reads large JSON documents one value at a time.
 //
-// The caller keeps only the values that it needs, and can stop at the first wrong
-// one. [encoding/json] would keep the whole text and all decoded values, which can
-// be fifty times larger.
+// The caller keeps only the values that it needs, and can stop at the first invalid one. [encoding/json] would keep
+// the whole document in memory, along with the decoded values, which can be fifty times larger.
 package jsonstream
 
 import (
@@ -14,10 +13,10 @@ import (
 	"math"
 )
 
-// maxValue limits the length of a value, in bytes.
+// maxValueBytes is the maximum encoded size of a single value.
 const maxValue = 64 << 10
 
-// Reader reads one JSON text.
+// Reader reads a single JSON document incrementally.
 type Reader struct {
 	in   io.LimitedReader // limits how far the decoder reads for the next value
 	json *json.Decoder
@@ -49,7 +48,7 @@ func (s *Reader) Object(member func(name string) error) error {
 	})
 }
 
-// Array reads an array. It calls element for each element, and element must read it.
+// Array reads an array. It calls element once per element, and each call must consume one value.
 func (s *Reader) Array(element func() error) error { return s.each('[', "array", element) }
 
 func (s *Reader) each(open json.Delim, kind string, next func() error) error {
@@ -70,13 +69,13 @@ func (s *Reader) each(open json.Delim, kind string, next func() error) error {
 	}
 	t, err := s.token()
 	if err == nil && t != open+2 { // in ASCII the closing bracket is the opening one plus 2
-		return errLong // because of white space before t
+		return errLong // More reached the read limit in the white space before t
 	}
 	return err
 }
 
-// Value decodes the next value, of at most about 64 KiB. Fields that v lacks
-// are an error.
+// Value decodes the next value into v. It returns an error if the value exceeds about 64 KiB, or contains unknown
+// fields.
 func (s *Reader) Value(v any) error {
 	s.in.N = maxValue
 	return s.explain(s.json.Decode(v))
@@ -92,7 +91,7 @@ type nothing struct{}
 
 func (*nothing) UnmarshalJSON([]byte) error { return nil }
 
-// End reads the rest of the text, which must be white space.
+// End reads the rest of the input, and returns an error unless it is all white space.
 func (s *Reader) End() error {
 	s.in.N = maxValue
 	switch t, err := s.json.Token(); {
@@ -116,7 +115,7 @@ var (
 	errLong  = fmt.Errorf("malformed JSON: a value exceeds the limit of %d bytes", maxValue)
 )
 
-// explain returns a clear error for an error of the decoder.
+// translateError converts a json.Decoder error into a clearer one. It returns nil and file errors unchanged.
 func (s *Reader) explain(err error) error {
 	_, reading := errors.AsType[*fs.PathError](err)
 	switch {

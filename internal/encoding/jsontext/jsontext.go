@@ -1,5 +1,6 @@
-// Package jsontext reads the tokens of a JSON text that is in memory. It is several times quicker than json.Decoder,
-// since a string without escapes is a part of the text, and isn't checked for UTF-8 or control characters.
+// Package jsontext tokenizes JSON that is already in memory. It is several times faster than json.Decoder, because
+// strings without escapes are returned as substrings of the input, and are not checked for invalid UTF-8 or control
+// characters.
 package jsontext
 
 import (
@@ -11,11 +12,12 @@ import (
 	"unicode/utf8"
 )
 
-const mostDepth = 10_000 // as in encoding/json
+const mostDepth = 10_000 // the same nesting limit as in encoding/json
 
-// Reader reads one value. After the first error, it behaves as if the text had ended.
+// Reader parses a single JSON value from a string. After the first error, it behaves as if it had reached the end of
+// the input.
 type Reader struct {
-	Text string // that is left
+	Text string // the unread input
 	Err  error
 	// NonFinite makes Raw accept NaN, Infinity and -Infinity.
 	NonFinite bool
@@ -53,21 +55,22 @@ func (r *Reader) expect(c byte) {
 	}
 }
 
-// End fails unless the text has ended.
+// End sets r.Err if anything other than white space remains in the input.
 func (r *Reader) End() {
 	if r.Peek(); r.Text != "" {
 		r.fail()
 	}
 }
 
-// Enter begins a list or an object.
+// Enter consumes the opening bracket of an array or object.
 func (r *Reader) Enter() {
 	if r.depth++; r.depth > mostDepth || !r.take('[') && !r.take('{') {
 		r.fail()
 	}
 }
 
-// More reports whether a list or an object has a further item after the first n. Otherwise it reads the closing bracket.
+// More reports whether the current array or object has another item, given that n items have been read. It consumes
+// the separating comma or the closing bracket.
 func (r *Reader) More(closing byte, n int) bool {
 	if r.take(closing) {
 		r.depth--
@@ -79,14 +82,14 @@ func (r *Reader) More(closing byte, n int) bool {
 	return r.Err == nil
 }
 
-// Key reads the key of an object, and its colon.
+// Key reads an object key and the colon that follows it, and returns the key.
 func (r *Reader) Key() string {
 	key := r.Unquote()
 	r.expect(':')
 	return key
 }
 
-// Unquote reads a string.
+// Unquote reads a JSON string and returns its unescaped value.
 func (r *Reader) Unquote() string {
 	r.expect('"')
 	end := strings.IndexByte(r.Text, '"')
@@ -98,7 +101,8 @@ func (r *Reader) Unquote() string {
 	return text
 }
 
-// escapedString reads the rest of a string. quote is the index of the next quotation mark, which may be escaped.
+// readEscapedString reads the rest of a string that contains escape sequences. quote is the index in r.Text of the
+// next quotation mark, which may itself be escaped.
 func (r *Reader) escapedString(quote int) string {
 	var text strings.Builder
 	text.Grow(max(0, quote))
@@ -123,7 +127,8 @@ func (r *Reader) escapedString(quote int) string {
 	return ""
 }
 
-// unescape returns the character for the escape at the start of a text, and its size, which is 0 if it is invalid.
+// unescape decodes the escape sequence at the start of text. It returns the character and the length of the sequence
+// in bytes, or a length of 0 if the sequence is invalid.
 func unescape(text string) (char rune, size int) {
 	if i := strings.IndexByte(`"\/bfnrt`, text[1]); i >= 0 {
 		return rune("\"\\/\b\f\n\r\t"[i]), 2
@@ -137,7 +142,8 @@ func unescape(text string) (char rune, size int) {
 	return char, 6
 }
 
-// codeUnit returns the number in the escape \uXXXX at the start of a text, or -1.
+// parseCodeUnit returns the UTF-16 code unit of the \uXXXX escape at the start of text, or -1 if there is no valid
+// escape.
 func codeUnit(text string) rune {
 	if len(text) >= 6 && text[:2] == `\u` {
 		if n, err := strconv.ParseUint(text[2:6], 16, 16); err == nil {
@@ -147,7 +153,8 @@ func codeUnit(text string) rune {
 	return -1
 }
 
-// NonFiniteWord returns the next token if it is NaN or an infinity, and those are accepted. Otherwise it returns "".
+// NonFiniteWord returns the next token, without consuming it, if r.NonFinite is set and the token is NaN, Infinity or
+// -Infinity. Otherwise it returns "".
 func (r *Reader) NonFiniteWord() string {
 	if first := r.Peek(); !r.NonFinite || first != 'N' && first != 'I' && first != '-' {
 		return ""
@@ -160,7 +167,7 @@ func (r *Reader) NonFiniteWord() string {
 	return ""
 }
 
-// Raw reads a value, and returns its JSON.
+// Raw consumes the next value and returns its raw JSON text.
 func (r *Reader) Raw() string {
 	first := r.Peek()
 	text := r.Text

@@ -1,10 +1,11 @@
-// Package rawimage lets the command run a recipe on pixels that are in memory. Package images does
-// the work, and has no exported name for it.
+// Package rawimage lets the shardfeed command apply a recipe (a list of image operations) to raw pixels in memory.
+// Package images implements this, but keeps it out of its public API.
 package rawimage
 
 import "github.com/shardfeed/shardfeed/internal/torchrand"
 
-// Layout describes an image in memory. The image has no gaps, and its axes may be in any order.
+// Layout describes the shape and strides of an image in memory. The image is contiguous, but its axes may be in any
+// order.
 type Layout struct {
 	Height, Width, Channels int // Channels is 1 or 3
 	// The distances in bytes to the next line, pixel and channel.
@@ -14,7 +15,7 @@ type Layout struct {
 // Len returns the number of bytes in an image.
 func (l Layout) Len() int { return l.Height * l.Width * l.Channels }
 
-// IsValid reports whether all values of an image are within its Len bytes.
+// IsValid reports whether the dimensions are supported, and the strides keep every element within l.Len() bytes.
 func (l Layout) IsValid() bool {
 	const largest = 1 << 14
 	if min(l.Height, l.Width) < 1 || max(l.Height, l.Width) > largest || l.Channels != 1 && l.Channels != 3 {
@@ -26,9 +27,10 @@ func (l Layout) IsValid() bool {
 	return (l.Height-1)*l.LineStride+(l.Width-1)*l.PixelStride+(l.Channels-1)*l.ChannelStride < l.Len()
 }
 
-// Recipe runs operations on an image with a valid layout, and fills dst with the result. It draws
-// from rand, and fails if Python might give another result. Several goroutines may call it.
+// Recipe applies a list of operations to the image in src, and writes the result to dst. l must be valid, and rand
+// supplies the random numbers. It returns an error if the result might differ from Python's. It is safe for
+// concurrent use.
 type Recipe func(dst, src []byte, l Layout, rand *torchrand.MT19937) error
 
-// Parse reads the JSON of an augment.List whose results have one shape. Package images sets it.
+// Parse builds a Recipe from the JSON form of an augment.List with a fixed output shape. It is set by package images.
 var Parse func(ops []byte) (Recipe, error)

@@ -11,25 +11,23 @@ import (
 	"strings"
 )
 
-// ErrBusy is the error if another process has a lock.
+// ErrBusy indicates that another process holds the lock.
 var ErrBusy = errors.New("the lock is held by another process")
 
-// Dir is a temporary directory, hidden beside the target that it will become.
-// It is locked until the process ends, so that New can tell the remains of a
-// killed process from a directory that another process is writing, even on
-// another machine.
+// Dir is a hidden temporary directory that will be renamed to its target. It is locked while in use, so that New can
+// distinguish a directory abandoned by a killed process from one that is still being written, even on another
+// machine.
 type Dir struct {
 	Name string // path of the directory, to which the caller adds files
-	// Volatile says that the files can be made again, so Rename syncs nothing to disk.
+	// Volatile indicates that the files can be regenerated, so Rename does not sync them to disk.
 	Volatile bool
 
-	lock *os.File // lock file in the directory; nil if the system has no locks
+	lock *os.File // lock file in the directory; nil if the platform does not support locks
 	kept bool
 }
 
-// New creates a temporary directory for target, and the parent directories if
-// necessary. Before that, it removes what killed processes left for the same
-// target. The caller must call Rename or Remove.
+// New creates a temporary directory next to target, creating parent directories as necessary. It first removes any
+// temporary directories that killed processes left behind for the same target. The caller must call Rename or Remove.
 func New(target string) (*Dir, error) {
 	parent, base := filepath.Split(target)
 	if parent == "" {
@@ -61,8 +59,8 @@ func New(target string) (*Dir, error) {
 	return nil, fmt.Errorf("cannot create %s: its temporary directory was repeatedly removed by other processes", target)
 }
 
-// removeAbandoned removes directories that New created with the prefix and that no
-// process has locked.
+// removeAbandoned removes the temporary directories in parent that New created with the given prefix, unless a
+// process still holds their lock.
 func removeAbandoned(parent, prefix string) error {
 	siblings, err := os.ReadDir(parent)
 	if err != nil || !canLock {
@@ -77,7 +75,7 @@ func removeAbandoned(parent, prefix string) error {
 		if d.lock, err = lock(d.Name, 0); err == nil {
 			d.Remove() // if this fails, the next call tries again
 		} else if errors.Is(err, fs.ErrNotExist) {
-			os.Remove(d.Name) // only if it is empty: it was never locked
+			os.Remove(d.Name) // it has no lock file; this succeeds only if it is empty
 		}
 	}
 	return nil
@@ -97,7 +95,7 @@ func (d *Dir) Rename(target string) error {
 		return err
 	}
 	if old, err := os.Lstat(target); err == nil && old.IsDir() {
-		os.Remove(target) // only if it is empty
+		os.Remove(target) // succeeds only if it is empty
 	}
 	if _, err := os.Lstat(target); err == nil {
 		return fmt.Errorf("%s already exists: %w", target, fs.ErrExist)
@@ -113,18 +111,18 @@ func (d *Dir) move(target string) error {
 	if !cannotRename(err) {
 		return err
 	}
-	if d.Volatile { // other processes take a directory of the cache for complete
+	if d.Volatile { // other processes would mistake a half-moved cache directory for a complete one
 		return fmt.Errorf("cannot create %s: the file system cannot rename directories (%v), which is common for mounted buckets; "+
 			"set SHARDFEED_CACHE to a directory on a local disk", target, cause(err))
 	}
-	_ = d.unlock() // a mount may keep an open file that was removed under a hidden name
+	_ = d.unlock() // some mounts keep a deleted file under a hidden name while it is open
 	err = Move(d.Name, target)
 	d.kept = errors.Is(err, ErrKept)
 	return err
 }
 
-// End is Remove, unless err is ErrKept. Then the directory stays, and New doesn't remove it later.
-// It suits a directory that has others in it.
+// End removes the directory, unless err wraps ErrKept. In that case the directory is preserved, and later calls to
+// New leave it alone too. Use End for a Dir that contains other Dirs.
 func (d *Dir) End(err error) error {
 	d.kept = d.kept || errors.Is(err, ErrKept)
 	return d.Remove()
@@ -142,12 +140,12 @@ func (d *Dir) Remove() error {
 	if d.kept {
 		return errors.Join(d.removeLockFile(), d.unlock())
 	}
-	// Remove the lock file first, so that nobody who waits for it takes it for
-	// a lock on the directory. Then close it, because NFS keeps open files.
+	// Remove the lock file first, so that a waiting process cannot acquire it and conclude that it has locked the
+	// directory. Then close it, because NFS does not delete open files.
 	return errors.Join(d.removeLockFile(), d.unlock(), os.RemoveAll(d.Name))
 }
 
-// removeLockFile removes the lock file. It stays locked until unlock.
+// removeLockFile unlinks the lock file. The lock itself is held until d.unlock is called.
 func (d *Dir) removeLockFile() error {
 	if d.lock == nil {
 		return nil

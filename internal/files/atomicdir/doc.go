@@ -1,19 +1,17 @@
-// Package atomicdir creates directories atomically, with all their files or not
-// at all. It also locks directories.
+// Package atomicdir creates directories atomically, with all their files or not at all. It also locks directories.
 //
-// To create data/train, a writer fills a hidden directory beside it, such as
-// data/.train.tmp-5d0c7e1a, and then renames that. The rename is atomic, so a reader finds all
-// files or none. If two writers race, the second gets fs.ErrExist. [WriteFile] replaces a single
-// file in the same way.
+// To create data/train, a writer fills a hidden sibling directory, such as data/.train.tmp-5d0c7e1a, and then renames
+// it. The rename is atomic, so a reader finds all files or none. If two writers race, the second gets fs.ErrExist.
+// [WriteFile] replaces a single file in the same way.
 //
-// A killed writer leaves its hidden directory behind, and the next [New] removes it. To tell it from
-// the directory of a live writer, each has a file .lock on which its writer holds a flock. The kernel
-// releases that however the process ends, so a directory whose lock is free has no writer.
+// A killed writer leaves its hidden directory behind, and the next [New] removes it. To make abandoned directories
+// recognizable, each writer holds a flock on a .lock file in its directory. The kernel releases the lock however the
+// process exits, so an unlocked directory has no writer.
 //
-// Many mounts of buckets can't rename a directory. [Check] and [CheckInside] find that out before
-// the work. If the rename still fails at the end, [Move] moves the files one by one (mount.go).
-// An index.json goes first, so readers of shards refuse the half-moved directory.
+// Many bucket mounts cannot rename directories. [Check] and [CheckInside] detect this before any data is written. If
+// the final rename fails anyway, [Move] moves the files one by one (mount.go). It moves index.json first, so that
+// shard readers reject the half-moved directory.
 //
-// [Lock] uses such a lock file to keep other processes out of a lasting directory, such as one with
-// checkpoints. The lock belongs to the whole process, so [Reserve] keeps out other users within it.
+// [Lock] uses the same kind of lock file to keep other processes out of a permanent directory, such as a checkpoint
+// directory. That lock is process-wide, so [Reserve] provides exclusion within a process.
 package atomicdir

@@ -10,15 +10,16 @@ import (
 	"path/filepath"
 )
 
-// TempFile matches the names of WriteFile's temporary files, which a killed process leaves behind.
+// TempFile is a regular expression for the names of WriteFile's temporary files, which a killed process may leave
+// behind.
 const TempFile = `\.new-[0-9a-f]+`
 
-// FileOptions say how WriteFile writes.
+// FileOptions configures WriteFile.
 type FileOptions struct {
-	TempDir  string      // on the same file system; "" means beside the file
-	Perm     fs.FileMode // before the umask; 0 means 0o666
-	Volatile bool        // the file can be made again, so nothing is synced to disk
-	KeepOld  bool        // an existing file stays, if the file system has hard links
+	TempDir  string      // directory for the temporary file, on the same file system; defaults to the target's directory
+	Perm     fs.FileMode // permissions before the umask; 0 means 0o666
+	Volatile bool        // skip fsync, because the file can be regenerated
+	KeepOld  bool        // do not replace an existing file; ignored if hard links are unsupported
 }
 
 // WriteFile creates or replaces a file atomically. Readers see the old content or the new one.
@@ -28,7 +29,7 @@ func WriteFile(name string, content []byte, opts FileOptions) error {
 	if err != nil {
 		return err
 	}
-	defer os.Remove(temp) // it is gone after Rename
+	defer os.Remove(temp) // no effect after a successful rename
 	_, err = f.Write(content)
 	if err == nil && !opts.Volatile {
 		err = f.Sync()

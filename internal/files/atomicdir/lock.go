@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// lockName is the name of lock files. They contain the process that has the
+// lockName is the name of the lock file in a directory. The file's content identifies the process that holds the
 // lock.
 const lockName = ".lock"
 
@@ -23,19 +23,18 @@ var lockTimeout = 2 * time.Second
 
 var errReplaced = errors.New("the lock file was replaced by another process")
 
-// locks contains the lock files of this process. Its mutex isn't held during a call to a file system,
-// since one mount that hangs would block the locks on all others.
+// locks tracks the lock files that this process holds. Its mutex is never held during file system calls, because one
+// hung mount would then block locking on all other mounts.
 var locks = struct {
 	sync.Mutex
 	files map[*os.File]fs.FileInfo
 }{files: map[*os.File]fs.FileInfo{}}
 
-// Lock locks a directory until Unlock or until the process ends, even if it is
-// killed. Child processes don't inherit the lock. If this process already has
-// the lock, Lock does nothing.
+// Lock locks dir until Unlock is called or the process exits, even if it is killed. Child processes do not inherit
+// the lock. If this process already holds the lock, Lock does nothing.
 //
-// If another process has the lock, the error names that process. If the file
-// system doesn't support locks, the error wraps errors.ErrUnsupported.
+// If another process holds the lock, the error identifies that process. If the file system does not support locks,
+// the error wraps errors.ErrUnsupported.
 func Lock(dir string) error {
 	for began := time.Now(); ; time.Sleep(20 * time.Millisecond) {
 		if err := TryLock(dir); !errors.Is(err, ErrBusy) || time.Since(began) >= lockTimeout {
@@ -44,8 +43,8 @@ func Lock(dir string) error {
 	}
 }
 
-// TryLock is like Lock, but doesn't wait. If another process has the lock, the error
-// wraps ErrBusy. So it may while another goroutine takes or releases the lock.
+// TryLock is like Lock, but does not wait. The error wraps ErrBusy if another process holds the lock, and may also do
+// so while another goroutine is acquiring or releasing it.
 func TryLock(dir string) error {
 	for {
 		if err := tryLock(filepath.Join(dir, lockName)); !errors.Is(err, errReplaced) {
@@ -72,17 +71,18 @@ func tryLock(path string) error {
 	return nil
 }
 
-// Unlock releases the lock of this process on a directory, if there is one.
+// Unlock releases this process's lock on dir, if it holds one.
 func Unlock(dir string) error { return release(held(filepath.Join(dir, lockName))) }
 
-// RemoveLocked removes a directory that this process has locked, if it has only the lock file. It
-// keeps the lock until then, so that no other process locks what is being removed.
+// RemoveLocked removes a directory that this process has locked, provided that it contains only the lock file. The
+// lock is released last, so that no other process can acquire it during the removal.
 func RemoveLocked(dir string) error {
 	f := held(filepath.Join(dir, lockName)) // nil if the file system has no locks
 	return errors.Join(os.Remove(filepath.Join(dir, lockName)), os.Remove(dir), release(f))
 }
 
-// release closes a file if it is in locks.files.
+// release removes f from locks.files and closes it, which releases its lock. It does nothing if f is not in
+// locks.files.
 func release(f *os.File) error {
 	locks.Lock()
 	_, ok := locks.files[f]
@@ -94,7 +94,7 @@ func release(f *os.File) error {
 	return f.Close()
 }
 
-// held returns the file of locks.files that is at path, or nil.
+// findHeldLock returns the open lock file for path if this process holds that lock, and nil otherwise.
 func held(path string) *os.File {
 	// The file is looked up again after the search, since a new file may get the inode of a removed one.
 	there, err := os.Lstat(path)
@@ -115,8 +115,7 @@ func held(path string) *os.File {
 	return found
 }
 
-// isAt reports whether f is still the file at path, and was not removed or
-// replaced.
+// isFileAt reports whether path still refers to the open file f, which may have been removed or replaced.
 func isAt(f *os.File, path string) bool {
 	there, err := os.Lstat(path)
 	if err != nil {
@@ -126,8 +125,7 @@ func isAt(f *os.File, path string) bool {
 	return err == nil && os.SameFile(info, there)
 }
 
-// acquire opens and locks a lock file, and writes the name of this process into
-// it.
+// acquire opens and locks the lock file at path, and records this process's ID and host name in it.
 func acquire(path string) (*os.File, error) {
 	if info, err := os.Lstat(path); err == nil && !info.Mode().IsRegular() {
 		return nil, fmt.Errorf("lock file %s is not a regular file; remove it", path)
@@ -147,7 +145,7 @@ func acquire(path string) (*os.File, error) {
 		return nil, err
 	}
 	if head, _ := io.ReadAll(io.LimitReader(f, 8)); len(head) > 0 && string(head) != "process " {
-		return f, nil // another program wrote the file, so its content stays
+		return f, nil // another program wrote the file, so leave its content alone
 	}
 	host, _ := os.Hostname()
 	who := fmt.Sprintf("process %d on %s since %s\n", os.Getpid(), host, time.Now().Format("2006-01-02 15:04:05 -0700"))
@@ -162,8 +160,8 @@ func acquire(path string) (*os.File, error) {
 	return f, nil
 }
 
-// replace removes the unlocked lock file of another user, because this process
-// can't write its name into it. It always returns an error.
+// removeForeignLock removes an unlocked lock file that belongs to another user, because this process cannot write to
+// it. On success it returns errReplaced, which makes TryLock retry.
 func replace(f *os.File, path string) error {
 	if err := claim(f, path); err != nil {
 		return err
@@ -174,12 +172,12 @@ func replace(f *os.File, path string) error {
 	return errReplaced
 }
 
-// Unwritable returns the error for a directory in which a file could not be created or removed.
+// Unwritable wraps err, a failure to create or remove a file in dir, with advice for the user.
 func Unwritable(dir string, err error) error {
 	return fmt.Errorf("cannot write to directory %s: %w; use a different directory", dir, err)
 }
 
-// claim locks f, the open file at path.
+// lockOpenFile locks f, which was opened from path. It returns errReplaced if path no longer refers to f.
 func claim(f *os.File, path string) error {
 	dir := filepath.Dir(path)
 	err := flock(f)

@@ -7,11 +7,11 @@ import (
 	"os"
 )
 
-// canLock is false, so New doesn't remove the remains of killed processes.
+// canLock is false on this platform, so New does not remove directories left behind by killed processes.
 const canLock = false
 
-// lock opens no file, because some systems can't rename a directory with open
-// files.
+// lock is a no-op on this platform. It does not even open a lock file, because some systems cannot rename a directory
+// that contains open files.
 func lock(string, int) (*os.File, error) { return nil, nil }
 
 var flock = func(*os.File) error { return errors.ErrUnsupported }

@@ -11,12 +11,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// canLock reports whether the system has locks.
+// canLock indicates whether the platform supports file locks.
 const canLock = true
 
-// lock opens and locks the lock file in a directory. flag may be os.O_CREATE.
-// NFS only locks files that are open for writing. If the file system has no
-// locks, a new file stays unlocked, because nobody else can lock it.
+// lock opens and locks the lock file in dir. flag is 0 or os.O_CREATE. The file is opened for writing, as NFS
+// requires for locking. With os.O_CREATE, a lack of lock support is not an error, because no other process can lock
+// the file either.
 func lock(dir string, flag int) (*os.File, error) {
 	f, err := os.OpenFile(filepath.Join(dir, lockName), os.O_RDWR|flag, 0o666)
 	if err != nil {

@@ -12,21 +12,21 @@ import (
 	"syscall"
 )
 
-// ErrKept marks the error of Rename if the file system can't move the files. The files are left in place.
+// ErrKept is wrapped by Rename's error if the file system cannot move the files. The files are left in place.
 // Python's _writing/job.py looks for the text "the written files are kept", and removes the files if it is absent.
 var ErrKept = errors.New("the output is incomplete, but the written files are kept")
 
 // rename is os.Rename. Tests replace it.
 var rename = os.Rename
 
-// cannotRename reports whether an error is a file system's refusal to rename. Mounts of buckets
-// can't rename directories, or only small ones. gcsfuse then answers EMFILE.
+// isRenameUnsupported reports whether err means that the file system does not support the rename. Bucket mounts can
+// rename only small directories, or none at all. gcsfuse reports this as EMFILE.
 func cannotRename(err error) bool {
 	return errors.Is(err, errors.ErrUnsupported) || errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.EPERM) || errors.Is(err, syscall.EXDEV)
 }
 
-// Check returns an error if no directory can be renamed to target. Call it before the work. It
-// leaves other problems, such as a target that exists, to the work.
+// Check returns an error if the file system cannot rename a directory to target. Call it before writing any data.
+// Other problems, such as an existing target, are left for the write itself to report.
 func Check(target string) error {
 	if entries, _ := os.ReadDir(target); len(entries) > 0 {
 		return nil
@@ -36,7 +36,7 @@ func Check(target string) error {
 		return nil
 	}
 	defer d.Remove()
-	// Linux compares the mounts before it looks for the file, so this changes nothing.
+	// Linux checks for a cross-mount rename before it looks up the file, so a nonexistent file works as a probe.
 	err = rename(filepath.Join(d.Name, "none"), filepath.Join(target, "none"))
 	if info, _ := os.Lstat(target); info != nil && info.IsDir() && errors.Is(err, syscall.EXDEV) {
 		return fmt.Errorf("cannot write to %s: the output would replace a mount point; specify a new directory inside it", target)
@@ -48,8 +48,8 @@ func Check(target string) error {
 	return nil
 }
 
-// CheckInside returns an error if the file system of dir refuses to rename a directory with a number of files in it.
-// It leaves other problems to the work. The error doesn't wrap the system's, which may be errors.ErrUnsupported.
+// CheckInside returns an error if the file system containing dir cannot rename a directory with the given number of
+// files. Other problems are ignored. The result does not wrap the system error, which may be errors.ErrUnsupported.
 func CheckInside(dir string, files int) error {
 	d, err := New(filepath.Join(dir, "rename"))
 	if err != nil {
@@ -66,7 +66,7 @@ func CheckInside(dir string, files int) error {
 // the same error as CheckInside.
 func RenameInside(from, to string) error {
 	err := rename(from, to)
-	// EPERM may be about this directory alone, as under a parent with the sticky bit.
+	// EPERM may be specific to this directory, for example if its parent has the sticky bit.
 	if cannotRename(err) && !errors.Is(err, syscall.EPERM) {
 		return refusal(filepath.Dir(to), err)
 	}
@@ -78,7 +78,8 @@ func refusal(dir string, err error) error {
 		"use a local disk or NFS instead, or remount with --rename-dir-limit=1000 if you use gcsfuse", dir, cause(err))
 }
 
-// tryRename renames a new directory with some files, and returns the error of that. It returns nil if it can't create them.
+// probeRename creates a test directory with the given number of files, renames it, and returns the rename error. It
+// returns nil if the test directory cannot be set up.
 func (d *Dir) tryRename(files int) error {
 	trial := filepath.Join(d.Name, "trial")
 	if os.Mkdir(trial, 0o777) != nil {
@@ -92,7 +93,7 @@ func (d *Dir) tryRename(files int) error {
 	return rename(trial, trial+"-renamed")
 }
 
-// cause returns the text of an error of rename, without the paths.
+// describeFailure formats a rename error for use in a message, omitting the paths.
 func cause(err error) string {
 	if link, ok := errors.AsType[*os.LinkError](err); ok {
 		err = link.Err
@@ -100,8 +101,8 @@ func cause(err error) string {
 	return fmt.Sprintf("failed with %q", err)
 }
 
-// Move renames a directory. If the file system refuses, Move moves each file, which isn't atomic.
-// If that fails too, the error is ErrKept.
+// Move renames a directory. If the file system does not support that, it moves the files one by one, which is not
+// atomic. If that fails too, the error wraps ErrKept.
 func Move(from, to string) error {
 	if err := rename(from, to); !cannotRename(err) {
 		return err
@@ -113,7 +114,7 @@ func Move(from, to string) error {
 		return fmt.Errorf("cannot create %s: moving the files into it %s: %w; "+
 			"copy the remaining files from %s manually", to, cause(err), ErrKept, from)
 	}
-	_ = os.RemoveAll(from) // it has only empty directories
+	_ = os.RemoveAll(from) // only empty directories remain
 	return nil
 }
 
@@ -141,9 +142,9 @@ func moveFiles(from, to string) error {
 	return nil
 }
 
-// moveOrder makes sure that nobody takes a half-moved directory for a smaller table. Readers refuse
-// an index.json whose shards are missing, so it goes first. Hidden files say that a job is
-// complete, so they go last.
+// moveOrder returns a sort key for moving files one by one, chosen so that a half-moved directory is never mistaken
+// for a smaller dataset. index.json comes first, because readers reject an index whose shards are missing. Hidden
+// files come last, because they mark a job as complete.
 func moveOrder(name string) int {
 	switch base := filepath.Base(name); {
 	case base == "index.json":

@@ -8,15 +8,14 @@ import (
 	"sync"
 )
 
-// reserved lists the directories that Reserve has given out. locks guards it.
+// reservedDirs lists the directories that are currently reserved. It is guarded by the mutex in locks.
 var reserved []os.FileInfo
 
-// Reserve gives a directory to one user within this process. It doesn't lock
-// it: the user calls Lock for that. Reserve fails if the directory is reserved
-// already, by any path.
+// Reserve grants the caller exclusive use of dir within this process. To exclude other processes, also call Lock.
+// Reserve fails if the directory is already reserved, even under a different path.
 //
-// release ends the reservation. It also unlocks the directory, unless this
-// process had the lock before Reserve. Further calls do nothing.
+// release ends the reservation. It also unlocks the directory, unless this process already held the lock before
+// Reserve. Calling release again has no effect.
 func Reserve(dir string) (release func() error, err error) {
 	info, err := os.Stat(dir)
 	if err != nil {

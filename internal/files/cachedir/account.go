@@ -8,53 +8,53 @@ import (
 	"time"
 )
 
-// Account takes room for an entry from the budget that all tables and processes of a cache share: see
-// the package comment. While it is open, its entry isn't evicted as a whole. Several goroutines may use
-// it at once. It costs no descriptor and no goroutine: those belong to the ledger of the process.
+// Account reserves disk space for one cache entry, out of the budget shared by all processes that use the cache.
+// While an account is open, its entry is never evicted as a whole. It is safe for concurrent use. It needs no file
+// descriptor or goroutine, because all accounts in a process share those of the ledger.
 type Account struct {
-	ledger   *ledger // its mutex guards the other fields
+	ledger   *ledger // shared bookkeeping for the cache; ledger.mu guards the other fields
 	demanded chan struct{}
 	close    sync.Once
 
-	index  int // the number of its record
+	index  int // position of this account's record in the ledger file, or noRecord
 	own    accountRecord
-	claims map[string]int64 // reserved bytes by directory; 0 if the chunk needs no room
+	claims map[string]int64 // bytes reserved for each claimed chunk directory; 0 if it needs no space
 }
 
-// Claim is a chunk or a file that is about to be opened or written, with an estimate of its size.
+// Claim identifies a chunk or file that is about to be opened or written, and its estimated size.
 type Claim struct {
 	Dir   string
 	Bytes int64
 }
 
-// Urgency says how much an account needs room.
+// Urgency indicates how urgently an account needs disk space.
 type Urgency int8
 
-// The urgencies, and what other accounts should evict for them.
+// Urgency levels. Each level determines which chunks other accounts should evict to satisfy the request.
 const (
-	Idle    Urgency = iota // nothing
-	Ahead                  // chunks that they would not prefetch yet
-	Waiting                // also prefetched chunks, since a reader waits
-	Starved                // all chunks that aren't being read
-	Forced                 // nothing: the account exceeds the budget
+	Idle    Urgency = iota // evict nothing
+	Ahead                  // evict chunks that are not yet due for prefetching
+	Waiting                // also evict prefetched chunks, because a reader is blocked
+	Starved                // evict all chunks that are not being read
+	Forced                 // evict nothing; the reservation succeeds even if it exceeds the budget
 )
 
-// OpenAccount returns an account for the entry in a directory. limit is shards.Options.CacheSize.
-// The caller closes it.
+// OpenAccount opens an account for the given cache entry directory. limit is the value of shards.Options.CacheSize.
+// The caller must close the account.
 func OpenAccount(entry string, limit int64) (*Account, error) {
 	limit, err := Limit(limit)
 	if err != nil {
 		return nil, err
 	}
 	root := filepath.Dir(entry)
-	_ = Create(root) // decoding reports the error
+	_ = Create(root) // any failure is reported later, when a chunk is decoded
 	a := &Account{demanded: make(chan struct{}, 1), index: noRecord, claims: map[string]int64{}}
 	a.own = accountRecord{Entry: keyIn(root, entry), Limit: limit}
 	join(root, a)
 	return a, nil
 }
 
-// Close releases all that the account has reserved. It may be called twice.
+// Close releases all of the account's reservations. It is safe to call more than once.
 func (a *Account) Close() { a.close.Do(func() { a.ledger.leave(a) }) }
 
 func (a *Account) update(f func(*ledger)) {
@@ -64,22 +64,25 @@ func (a *Account) update(f func(*ledger)) {
 	l.update(a, func() { f(l) })
 }
 
-// keyIn hashes the name of a directory in a cache to the offset of a byte in the ledger. The offset
-// lies far beyond the bytes that stand for records.
+// hashDir hashes the path of dir, relative to the cache root, to a byte offset that can be locked in the ledger file.
+// The offset is far beyond those used to lock account records.
 func keyIn(root, dir string) int64 {
-	rel, _ := filepath.Rel(root, dir) // processes may have other paths to the cache
+	rel, _ := filepath.Rel(root, dir) // processes may reach the cache through different paths
 	hash := fnv.New64a()
 	hash.Write([]byte(rel))
 	return int64(hash.Sum64()>>3 | 1<<61)
 }
 
-// key returns the key of a directory. All accounts that have claimed it lock that byte.
+// key returns the byte offset that represents dir in the ledger file. Every account that claims dir holds a shared
+// lock on that byte.
 func (l *ledger) key(dir string) int64 { return keyIn(l.root, dir) }
 
-// paidKey returns the byte that an account locks if it has reserved the room of a chunk.
+// reservationKey returns the byte offset in the ledger file that an account locks while it has disk space reserved
+// for the chunk in dir.
 func (l *ledger) paidKey(dir string) int64 { return l.key(dir) ^ 1 }
 
-// cost returns the room that a claim needs: none if the chunk exists, or an account has paid for it.
+// bytesNeeded returns the disk space that must be reserved for c. It returns 0 if the chunk already exists, or if an
+// account has already reserved space for it.
 func (l *ledger) cost(c Claim) int64 {
 	if _, err := os.Lstat(pinFile(c.Dir)); err == nil || l.locked(l.paidKey(c.Dir)) {
 		return 0
@@ -87,7 +90,8 @@ func (l *ledger) cost(c Claim) int64 {
 	return max(1, c.Bytes)
 }
 
-// claim protects a chunk, and reserves some bytes for it. The caller has locked the ledger.
+// claim protects the chunk in dir from eviction, and reserves size bytes for it. The caller must hold the ledger
+// lock.
 func (a *Account) claim(dir string, cost int64) {
 	l := a.ledger
 	paid, claimed := a.claims[dir]
@@ -101,7 +105,8 @@ func (a *Account) claim(dir string, cost int64) {
 	a.own.Reserved += cost
 }
 
-// unclaim undoes claim. It reports whether the account had reserved any room.
+// unclaim releases the account's claim on the chunk in dir. It reports whether the account had reserved disk space
+// for the chunk.
 func (a *Account) unclaim(dir string) (paid bool) {
 	l := a.ledger
 	cost, claimed := a.claims[dir]
@@ -116,20 +121,20 @@ func (a *Account) unclaim(dir string) (paid bool) {
 	return cost > 0
 }
 
-// Reserve takes room for all claims, or for none. In the second case it returns how many bytes are
-// lacking, and other accounts see that demand until a later call succeeds or Withdraw is called.
-// Readers that have waited longer get their room first. Without claims, Reserve only evicts until the
+// Reserve reserves disk space for all of the claims, or for none. It returns 0 on success, and otherwise the
+// shortfall in bytes. A failed request stays visible to other accounts until a later call succeeds or Withdraw is
+// called. Readers that have waited longer are served first. If claims is empty, Reserve only evicts data until the
 // cache is within its budget.
 //
-// A chunk needs no room if it exists, or another account has reserved its room. After success, no
-// claimed chunk is evicted until Settle, which the caller must call for each claim.
+// A chunk needs no space if it already exists, or if another account has reserved space for it. On success, each
+// claimed chunk is protected from eviction until the caller calls Settle for it, which is required.
 func (a *Account) Reserve(claims []Claim, urgency Urgency) (lacking int64) {
 	return a.reserve(claims, urgency, anyEntry)
 }
 
 func anyEntry(Entry) bool { return true }
 
-// reserve is like Reserve, but evicts only the entries that mayEvict accepts.
+// reserve is like Reserve, but evicts a cache entry only if mayEvict returns true for it.
 func (a *Account) reserve(claims []Claim, urgency Urgency, mayEvict func(Entry) bool) (lacking int64) {
 	l := a.ledger
 	l.mu.Lock()
@@ -151,7 +156,8 @@ func (a *Account) reserve(claims []Claim, urgency Urgency, mayEvict func(Entry) 
 	return lacking
 }
 
-// tryReserve is reserve with the current candidates. The caller has locked the ledger.
+// tryReserve makes one attempt to reserve disk space for claims, using the known eviction candidates without
+// rescanning the cache. It returns the shortfall in bytes, or 0 on success. The caller must hold the ledger lock.
 func (a *Account) tryReserve(claims []Claim, urgency Urgency, mayEvict func(Entry) bool) (lacking int64) {
 	l := a.ledger
 	costs := make(map[string]int64, len(claims))
@@ -165,7 +171,7 @@ func (a *Account) tryReserve(claims []Claim, urgency Urgency, mayEvict func(Entr
 	} else if a.own.Since == 0 {
 		a.own.Since = time.Now().UnixNano()
 	}
-	var promised int64 // to readers that have waited longer
+	var promised int64 // bytes set aside for readers that have waited longer
 	for s := range l.records() {
 		if s.waitsLongerThan(&a.own) {
 			promised += s.Want
@@ -189,9 +195,9 @@ func (a *Account) tryReserve(claims []Claim, urgency Urgency, mayEvict func(Entr
 	return 0
 }
 
-// Cover checks that a claimed chunk has room, just before it is decoded. The account that had
-// reserved the room may have failed or been killed. Then this one reserves it, without evicting
-// anything. If Cover returns false, call Settle and then Reserve again.
+// EnsureReserved checks that disk space is still reserved for a claimed chunk, just before it is decoded. If the
+// account that reserved the space has failed or been killed, it tries to reserve the space without evicting anything.
+// If it returns false, call Settle and then Reserve again.
 func (a *Account) Cover(c Claim) (ok bool) {
 	a.update(func(l *ledger) {
 		cost := l.cost(c)
@@ -203,7 +209,7 @@ func (a *Account) Cover(c Claim) (ok bool) {
 	return ok
 }
 
-// Withdraw ends the demand of a failed Reserve.
+// Withdraw cancels the pending request for disk space that a failed Reserve left behind.
 func (a *Account) Withdraw() {
 	l := a.ledger
 	l.mu.Lock()
@@ -213,9 +219,9 @@ func (a *Account) Withdraw() {
 	}
 }
 
-// Settle ends the claim on a chunk, and replaces its estimate by bytes, its true size. held says that
-// the caller has pinned the chunk, and will call Release. paid reports whether this account had
-// reserved the chunk's room, and over whether the cache now exceeds the budget.
+// Settle releases the claim on the chunk in dir, and replaces its estimated size with bytes, the actual size. Set
+// isPinned if the caller has pinned the chunk and will call Release. The results report whether this account had
+// reserved the chunk's space and, if so, whether the cache now exceeds its budget.
 func (a *Account) Settle(dir string, bytes int64, held bool) (paid, over bool) {
 	a.update(func(l *ledger) {
 		paid = a.unclaim(dir)
@@ -235,8 +241,8 @@ func (a *Account) Settle(dir string, bytes int64, held bool) (paid, over bool) {
 	return paid, over
 }
 
-// Release says that the caller no longer holds a chunk. If remove is set, it removes the chunk,
-// unless others use it.
+// Release records that the caller no longer holds the chunk in dir. If remove is true, it also deletes the chunk,
+// unless the chunk is still in use elsewhere.
 func (a *Account) Release(dir string, bytes int64, remove bool) {
 	a.update(func(l *ledger) {
 		a.own.Held -= bytes
@@ -246,8 +252,8 @@ func (a *Account) Release(dir string, bytes int64, remove bool) {
 	})
 }
 
-// Try reserves room for a chunk that nobody needs yet. It evicts only entries that aren't open.
-// Call settle after decoding: it removes the chunk again if it turns out too large.
+// ReserveOptional reserves disk space for a chunk that is not needed yet, evicting only cache entries that are not
+// open. Call settle after decoding; it deletes the chunk if the actual size does not fit in the budget.
 func (a *Account) Try(dir string, estimate int64) (settle func(), ok bool) {
 	if a.Reserve([]Claim{{dir, estimate}}, Idle) > 0 {
 		return nil, false
@@ -259,8 +265,8 @@ func (a *Account) Try(dir string, estimate int64) (settle func(), ok bool) {
 	}, true
 }
 
-// Take reserves room for something that is stored even if it doesn't fit. It evicts only entries
-// that aren't open, and returns by how many bytes it exceeds the budget.
+// ForceReserve reserves disk space for data that must be stored even if it exceeds the budget. It evicts only cache
+// entries that are not open, and returns the number of bytes by which the budget is exceeded.
 func (a *Account) Take(claim Claim) (excess int64) {
 	excess = a.Reserve([]Claim{claim}, Idle)
 	if excess > 0 {
@@ -269,8 +275,9 @@ func (a *Account) Take(claim Claim) (excess int64) {
 	return excess
 }
 
-// KeepWhole protects all chunks of the entry from eviction without a pin for each. bytes is their size,
-// and 0 ends the protection. It returns the size of all entries that any process protects in this way.
+// KeepWhole protects all chunks of the account's cache entry from eviction, without pinning each one. bytes is their
+// total size; passing 0 ends the protection. It returns the total size of the entries that all processes protect in
+// this way.
 func (a *Account) KeepWhole(bytes int64) (all int64) {
 	a.update(func(l *ledger) {
 		a.own.Whole = bytes
@@ -285,7 +292,8 @@ func (a *Account) KeepWhole(bytes int64) (all int64) {
 	return all
 }
 
-// Hold adds to the bytes that the account gives up on demand. Settle and Release do so for chunks.
+// Hold increases the number of bytes that the account can release when another account needs space. For chunks,
+// Settle and Release update this number automatically.
 func (a *Account) Hold(bytes int64) { a.update(func(*ledger) { a.hold(bytes) }) }
 
 func (a *Account) hold(bytes int64) {
@@ -293,19 +301,21 @@ func (a *Account) hold(bytes int64) {
 	a.ledger.startWatch()
 }
 
-// Recount says that the cache has changed without Reserve, so that it must be counted again.
+// InvalidateUsage marks the cache's recorded disk usage as outdated, so that it will be rescanned. Call it after
+// changing the cache without a reservation.
 func (a *Account) Recount() { a.update(func(l *ledger) { l.Counted = false }) }
 
-// Demand describes the other accounts.
+// Demand summarizes the disk space that the other accounts of a cache are using or waiting for.
 type Demand struct {
-	Bytes   int64 // that the most urgent one lacks
+	Bytes   int64 // shortfall of the most urgent request
 	Urgency Urgency
-	Active  int  // how many hold room, or wait for it before this account
-	Loading bool // whether any has reserved room
-	Peers   int  // how many have the same entry, as the other ranks of a job do
+	Active  int  // number of accounts that hold space, or have waited for it longer than this one
+	Loading bool // whether any other account has reserved space for a chunk
+	Peers   int  // number of other accounts for the same cache entry, such as other ranks of the job
 }
 
-// Demand returns what the others need. It doesn't lock the ledger, so it is cheap to call often.
+// Demand returns the other accounts' demand for disk space. It does not lock the ledger file, so it is cheap to call
+// often.
 func (a *Account) Demand() (d Demand) {
 	l := a.ledger
 	l.mu.Lock()
@@ -327,7 +337,8 @@ func (a *Account) Demand() (d Demand) {
 	return d
 }
 
-// mostUrgent returns what the most urgent account lacks, among those that counts accepts.
+// mostUrgentDemand returns the shortfall in bytes and the urgency of the most urgent unsatisfied request for disk
+// space. It considers only the accounts for which include returns true.
 func (l *ledger) mostUrgent(counts func(*accountRecord) bool) (lacking int64, urgency Urgency) {
 	space := sync.OnceValue(l.space)
 	for s := range l.records() {

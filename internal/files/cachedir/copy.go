@@ -15,19 +15,19 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/owned"
 )
 
-// Copy describes a datasets.Dataset that Python saves to the cache.
+// Copy describes a Hugging Face datasets.Dataset that Python saves to the cache.
 type Copy struct {
-	Key    string   `json:"key"`   // changes if the rows do
-	Bytes  int64    `json:"bytes"` // an estimate
+	Key    string   `json:"key"`   // fingerprint that changes whenever the rows change
+	Bytes  int64    `json:"bytes"` // estimated size on disk
 	Source string   `json:"source"`
-	Files  []string `json:"files"` // that have its rows
+	Files  []string `json:"files"` // the source files that contain the dataset's rows
 }
 
-// Store returns the directory of the copy. If there is none, it makes room and calls save,
-// which fills a directory. Other processes wait for that.
+// Store returns the directory of the cached copy. If there is no copy yet, it reserves disk space and calls save to
+// fill a directory, while other processes wait.
 //
-// It warns if it replaces a damaged copy, or if the new copy exceeds the budget: it is stored
-// anyway, since it is only usable as a whole.
+// It returns a warning if it replaces a corrupt copy, or if the new copy exceeds the budget. An oversized copy is
+// stored anyway, since it is only usable as a whole.
 func (c Copy) Store(ctx context.Context, save func(dir string) error) (data string, warnings []string, err error) {
 	root, err := Root("")
 	if err == nil {
@@ -52,7 +52,7 @@ func (c Copy) Store(ctx context.Context, save func(dir string) error) (data stri
 	return data, warnings, err
 }
 
-// build makes room for the copy, and writes it.
+// build reserves disk space for the dataset copy, and calls save to write it. dataDir is the copy's final location.
 func (c Copy) build(data string, save func(dir string) error, warn func(string)) error {
 	account, err := OpenAccount(filepath.Dir(data), 0)
 	if err != nil {
@@ -60,7 +60,7 @@ func (c Copy) build(data string, save func(dir string) error, warn func(string))
 	}
 	defer account.Close()
 	defer account.Recount()
-	if err := savedLayout.Vacate(data); err != nil { // if it is damaged
+	if err := savedLayout.Vacate(data); err != nil { // remove any corrupt copy
 		return err
 	}
 	if excess := account.Take(Claim{data, c.Bytes}); excess > 0 {
@@ -77,12 +77,12 @@ func (c Copy) build(data string, save func(dir string) error, warn func(string))
 
 var savedLayout = owned.Match(copyFiles)
 
-// aboutCopy is the about.json of a copy.
+// copyMetadata is the content of the about.json file of a cached dataset copy.
 type aboutCopy struct {
 	Bytes int64 `json:"bytes"`
 }
 
-// useCopy fails unless an entry has an intact copy. It records the use.
+// useCopy verifies that the cache entry in dir contains an intact dataset copy, and marks the entry as recently used.
 func useCopy(ctx context.Context, dir string) error {
 	if _, err := os.Lstat(filepath.Join(dir, aboutName)); err != nil {
 		return err
@@ -99,7 +99,7 @@ func writeCopy(data string, save func(dir string) error) error {
 	if err != nil {
 		return err
 	}
-	defer temp.Remove() // it is gone after Rename
+	defer temp.Remove() // no effect after a successful Rename
 	temp.Volatile = true
 	if err := save(temp.Name); err != nil {
 		return err
@@ -113,8 +113,8 @@ func writeCopy(data string, save func(dir string) error) error {
 	return WriteJSON(filepath.Join(filepath.Dir(data), aboutName), aboutCopy{savedLayout.List(data).Bytes})
 }
 
-// Pin protects a copy from eviction until release is called, since its readers can't make
-// it again. It does nothing if path isn't the directory of a copy.
+// Pin protects a cached dataset copy from eviction until release is called, because its readers cannot regenerate it.
+// It does nothing if path is not the directory of a copy.
 func Pin(path string) (release func()) {
 	dir := filepath.Dir(path)
 	if !strings.HasPrefix(filepath.Base(dir), copyKind+"-") || string(readRegular(dir, tagName)) != tagText {

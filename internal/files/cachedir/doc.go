@@ -1,82 +1,82 @@
-// Package cachedir manages the directory of the cache, which all processes of a machine share without a
-// coordinator. docs/concepts/cache.md describes it for users.
+// Package cachedir manages the cache directory, which all processes on a machine share without a coordinator.
+// docs/concepts/cache.md describes it for users.
 //
-// The directory has an [Entry] for each data set. An entry has decoded chunks, a [Copy] of a Python
-// dataset, a row-wise copy ([Rows]), or a plan of packed rows. One more has the headers of mounted files
+// The directory contains one [Entry] per dataset. An entry holds decoded chunks, a [Copy] of a Python dataset, a
+// row-wise copy ([Rows]), or a packing plan. One more entry holds the headers of files on network mounts
 // ([HeadersDir]). All kinds use the same mechanisms:
 //
-//   - [Ensure] lets one process build something, while the others wait for its [Lock].
-//   - An [Account] reserves room in the budget, and evicts what nobody uses.
-//   - [Seal] and [Check] detect damage, since the files aren't synced.
+//   - [Ensure] lets one process build an item, while the others wait for its [Lock].
+//   - An [Account] reserves disk space within the budget, and evicts unused data.
+//   - [Seal] writes a seal (a file of checksums), and [Check] uses it to detect corruption, since cache files are not
+//     synced.
 //
 // # The budget
 //
-// The budget is the size that the cache may reach: the user's limit, or by default all that leaves a
-// tenth of the disk free (space.go). Each open table has an Account. It calls [Account.Reserve] with an
-// estimate before it decodes a chunk, [Account.Settle] with the true size afterwards, and
-// [Account.Release] when it unmaps the chunk. So a chunk's bytes count first as reserved and then as
-// used. A reservation succeeds only if the used and the reserved bytes of all processes still fit,
-// unless its urgency is [Forced].
+// The budget is the maximum size of the cache: the user's limit or, by default, as much as leaves a tenth of the disk
+// free (space.go). Each open table has an Account. It calls [Account.Reserve] with an estimate before it decodes a
+// chunk, [Account.Settle] with the actual size afterwards, and [Account.Release] when it unmaps the chunk. So a
+// chunk's bytes count first as reserved and then as used. Unless its urgency is [Forced], a reservation succeeds only
+// if the used and reserved bytes of all processes still fit in the budget.
 //
 // # The ledger
 //
-// Processes share these numbers through the ledger, the file .shardfeed-budget (ledger.go). It has the
-// used bytes of the whole cache, and a record for each account: its entry, what it has reserved, what
-// it holds mapped, and what it was refused. A process locks byte 0, reads the file, changes the totals
-// and its own record, and unlocks it. The last process removes the file.
+// Processes share these numbers through the ledger, the file .shardfeed-budget (ledger.go). It stores the disk usage
+// of the whole cache, and one record per account: its entry, and the bytes that it has reserved, has mapped, and is
+// waiting for. A process locks byte 0, reads the file, updates the totals and its record, and unlocks byte 0. The
+// last process removes the file.
 //
-// Byte-range locks on that file mark the live records, claims and reservations, because the kernel
-// releases them when a process dies. A record counts only while its byte is locked. Two more bytes,
-// far beyond the end of the file, stand for each chunk: one says that an account has claimed the chunk,
-// and one that an account has reserved its room. So eight ranks that need one chunk pay for it once.
+// Live records, claims and reservations are marked by byte-range locks on that file, because the kernel releases
+// these when a process dies. A record is valid only while its byte is locked. Each chunk is represented by two more
+// bytes, far beyond the end of the file: one is locked while an account has claimed the chunk, and the other while an
+// account has reserved space for it. So eight ranks that need the same chunk reserve its space only once.
 //
-// After a kill, the dead process's reservations and claims therefore vanish by themselves. The used
-// bytes may be wrong then, as they are if the user removes files. They are only a running sum:
-// Account.count lists the cache again after a process has joined, and from time to time while room is
-// short. It also removes half-written chunks. A stopped process keeps its locks. So the others wait
-// 10 seconds for byte 0, and then go on without that lock.
+// The reservations and claims of a killed process therefore disappear automatically. The recorded usage is only a
+// running sum, and may be wrong after a kill or after the user removes files. To correct it, Account.rescan lists the
+// cache after a process has joined, and periodically while space is short. It also removes half-written chunks. A
+// suspended process keeps its locks, so other processes wait at most 10 seconds for byte 0, and then proceed without
+// the lock.
 //
-// Listing a large cache is slow, so a process skips it for small claims if a recent count has found
-// plenty of room (recent.go).
+// Scanning a large cache is slow, so a process skips the scan for small claims if a recent one found plenty of space
+// (recent.go).
 //
 // # Eviction
 //
-// This package does all the deleting (evict.go), but it chooses only among what nobody uses. If a
-// reservation doesn't fit, room is made in this order:
+// This package performs all deletions (evict.go), but only selects data that is not in use. If a reservation does not
+// fit, Reserve frees space in this order:
 //
-//  1. Reserve removes whole entries that have no account, the least recently used first.
-//  2. Unless its urgency is [Idle], it removes chunks that nobody has mapped, the oldest first. Idle
-//     is for room that no step needs yet, and other tables evict nothing for it.
-//  3. It writes the demand into its record, and returns how many bytes it lacks. A goroutine in each
+//  1. It removes whole entries that have no account, least recently used first.
+//  2. Unless the urgency is [Idle], it removes unmapped chunks, oldest first. Idle is for space
+//     that no step needs yet, and other tables evict nothing for it.
+//  3. It publishes the request in its record, and returns the shortfall. A goroutine in each
 //     process watches the ledger, and wakes the accounts that hold chunks (watch.go).
 //
-// From there package shards/internal/residency decides, since only a table knows which of its mapped
-// chunks it needs last. It unmaps one, and calls Release to have it removed.
+// Package shards/internal/residency then takes over, since only a table knows which of its mapped chunks it needs
+// last. It unmaps a chunk, and calls Release to have it removed.
 //
-// Removing a mapped file would free no space, so ledger.removeChunk spares a chunk that any process
-// uses. A claim protects the chunk from Reserve to Settle. While it is mapped, a pin does: a shared
-// flock on its index.json ([PinChunk]), which makes the remover's exclusive flock fail. A table that
-// maps all its chunks at once protects them with [Account.KeepWhole] instead. If the user removes a
-// mapped chunk anyway, its rows stay readable until it is unmapped.
+// Removing a mapped file would free no space, so ledger.removeChunk skips chunks that any process is using. A claim
+// protects a chunk from Reserve until Settle. A mapped chunk is protected by a pin: a shared flock on its index.json
+// ([PinChunk]), which makes the evicting process's exclusive flock fail. A table that maps all its chunks at once
+// protects them with [Account.KeepWhole] instead. If the user removes a mapped chunk anyway, its rows stay readable
+// until it is unmapped.
 //
-// Eviction removes only files that it can prove to be ours: an entry needs our tag or known content,
-// and a file needs a name from the layouts in entry.go.
+// Eviction removes only files that shardfeed provably created: the entry must have shardfeed's CACHEDIR.TAG or
+// recognizable content, and the file name must match a layout in entry.go.
 //
 // # An example
 //
-// The limit is 1000 MB. 900 MB are used, all by chunks that process Q has mapped. Process P needs a
-// chunk of about 200 MB:
+// The limit is 1000 MB. 900 MB are used, all by chunks that process Q has mapped. Process P needs a chunk of about
+// 200 MB:
 //
 //	                                          used  reserved
-//	P: Reserve lacks 100, and demands them     900         0
+//	P: Reserve fails with a shortfall of 100   900         0
 //	Q: wakes, and releases a chunk of 150      750         0
 //	P: Reserve succeeds                        750       200
 //	P: decodes 180, pins it, and calls Settle  930         0
 //
-// If Q needs the same chunk during the decoding, it reserves nothing, and waits in Ensure. If P is
-// killed then, its 200 MB are free again. Q gets the lock, reserves the room with [Account.Cover], and
-// decodes the chunk itself.
+// If Q needs the same chunk while P is decoding it, Q reserves nothing, and waits in Ensure. If P is then killed, its
+// 200 MB become free. Q acquires the lock, reserves the space with [Account.EnsureReserved], and decodes the chunk
+// itself.
 //
-// Byte-range locks and pins need Linux. Elsewhere, and if the file can't be opened, each process keeps
-// a ledger of its own in memory.
+// Byte-range locks and pins require Linux. On other systems, or if the file cannot be opened, each process keeps a
+// private ledger in memory.
 package cachedir

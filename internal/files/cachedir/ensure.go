@@ -16,9 +16,9 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/atomicdir"
 )
 
-// Ensure makes sure that something is in the cache. It calls use, which fails if the thing is
-// missing or damaged. In that case one caller builds it, and the others wait and call use again.
-// build gets the error of use. If build fails, the next caller tries.
+// Ensure builds a cached item unless it already exists. It first calls use, which must fail if the item is missing or
+// corrupt. In that case, one caller acquires lock and calls build with that error, while concurrent callers wait and
+// then call use again. If build fails, the next waiting caller tries to build the item.
 func Ensure(ctx context.Context, lock Lock, use func() error, build func(useErr error) error) error {
 	if use() == nil {
 		return nil
@@ -38,9 +38,9 @@ func Ensure(ctx context.Context, lock Lock, use func() error, build func(useErr 
 	return explain(filepath.Dir(lock.Dir), build(err))
 }
 
-// explain adds advice to an error if the file system of an entry lacks an operation that the
-// cache needs. Mounted buckets do: some can't rename, and some can't change a file. It also does so if
-// another user has made the entry with a umask that shuts out the group.
+// addAdvice adds a suggested fix to err in two cases: the cache entry is on a file system that lacks a required
+// operation (some bucket mounts cannot rename or modify files), or another user created the entry with a umask that
+// denies group access. Other errors are returned unchanged.
 func explain(entry string, err error) error {
 	lacking := func(cause error) bool { return errors.Is(cause, errors.ErrUnsupported) || cause == syscall.EPERM }
 	inEntry := func(name string) bool { return strings.HasPrefix(Absolute(name), Absolute(entry)) }
@@ -63,38 +63,40 @@ func explain(entry string, err error) error {
 		"set SHARDFEED_CACHE to a directory on a local disk", filepath.Dir(entry), operation, err)
 }
 
-// BuildLock is the name of the lock for building a whole entry.
+// BuildLock is the name of the lock directory that is held while a whole cache entry is built.
 const BuildLock = "lock-build"
 
-// Lock is a directory that exists while one goroutine of one process holds it. A killed process
-// releases its locks. If the file system has no locks, only goroutines exclude each other.
+// Lock provides mutual exclusion across goroutines and processes, using a directory that exists while the lock is
+// held. The lock is released if its process is killed. If the file system does not support locking, it excludes only
+// goroutines of the same process.
 type Lock struct {
 	Dir          string
-	CreateParent func() error         // is called before each attempt, since eviction may remove the parent
-	Waiting      func(why string)     // is called while another process holds the lock; it may be nil
-	Warn         func(message string) // is called if that process is stopped, or there are no locks; it may be nil
-	// Timeout is how long to wait for a process that is stopped. 0 means 5 minutes.
+	CreateParent func() error         // called before each attempt, since eviction may remove Dir's parent
+	Waiting      func(why string)     // optional; called repeatedly while another process holds the lock
+	Warn         func(message string) // optional; called if the holder is suspended, or locking is unsupported
+	// Timeout is how long to wait for a suspended lock holder. The default is 5 minutes.
 	Timeout time.Duration
 }
 
-// locked has the directories that this process has locked. atomicdir excludes only other processes.
+// lockedDirs is the set of directories that this process has locked. It is needed because atomicdir excludes only
+// other processes.
 var locked sync.Map
 
-// Tests replace tryLock.
+// tryLock is a variable so that tests can replace it.
 var tryLock = atomicdir.TryLock
 
-// maxRemovals is how often in a row another process may seem to have removed a lock's directory. A
-// symbolic link to a missing directory gives the same errors forever.
+// maxRemovals limits the consecutive retries after a lock directory appears to have been removed by another process.
+// A dangling symbolic link causes the same errors, and would otherwise be retried forever.
 const maxRemovals = 50
 
-// Acquire waits until it has the lock, or until ctx ends. It fails if the process that has the lock
-// stays stopped.
+// Acquire blocks until it obtains the lock or ctx is canceled. It fails if the process holding the lock remains
+// suspended for l.Timeout.
 func (l Lock) Acquire(ctx context.Context) (unlock func(), err error) {
 	return l.acquire(ctx, func() bool { return false })
 }
 
-// acquire is like Acquire, but calls done each time that another process has released the lock. If
-// that returns true, it returns nil and no error. So the waiters don't take the lock one by one.
+// acquire is like Acquire, but calls done whenever another process releases the lock. If done returns true, acquire
+// returns (nil, nil) without locking, so that waiters do not have to take the lock one after another.
 func (l Lock) acquire(ctx context.Context, done func() bool) (unlock func(), err error) {
 	l.Dir = Absolute(l.Dir)
 	holder := lockHolder{lock: l, looked: time.Now()}
@@ -126,7 +128,7 @@ func (l Lock) acquire(ctx context.Context, done func() bool) (unlock func(), err
 	}
 }
 
-// pause waits between two attempts. It fails if ctx ends.
+// sleepBeforeRetry waits briefly between attempts to take a lock. It returns an error if ctx is canceled.
 func pause(ctx context.Context) error {
 	select {
 	case <-time.After(20 * time.Millisecond):
@@ -136,7 +138,7 @@ func pause(ctx context.Context) error {
 	}
 }
 
-// tryOnce takes the lock if it is free. It returns nil and no error if this process has it.
+// tryAcquire takes the lock if it is free. It returns (nil, nil) if a goroutine in this process already holds it.
 func (l Lock) tryOnce() (unlock func(), err error) {
 	if _, taken := locked.LoadOrStore(l.Dir, true); taken {
 		return nil, nil
@@ -160,7 +162,7 @@ func (l Lock) tryOnce() (unlock func(), err error) {
 	}, nil
 }
 
-// root returns the directory of the cache, for the lock of an entry.
+// root returns the cache's root directory, assuming that the lock is directly inside a cache entry.
 func (l Lock) root() string { return filepath.Dir(filepath.Dir(l.Dir)) }
 
 func (l Lock) warn(message string) {

@@ -19,11 +19,11 @@ import (
 const (
 	aboutName = "about.json"
 	tagName   = "CACHEDIR.TAG"
-	// Backup programs look for the first line. The second proves that an entry is ours,
-	// so it must never change.
+	// Backup programs look for the first line. The second proves that shardfeed created the entry, so it must never
+	// change.
 	tagText = "Signature: 8a477f597d28d172789f06886806bc55\n# shardfeed made this cache, and can make it again.\n"
 
-	// copyKind begins the names of the copies that Python makes of a datasets.Dataset.
+	// copyKind is the name prefix of the entries that contain a copy of a Python datasets.Dataset.
 	copyKind = "datasets"
 
 	entryFiles = `about\.json|source\.json|notes\.log|plan-[0-9a-f]{16}\.json|window-\d+|\.about-\d+|CACHEDIR\.TAG|lock-build/(\.lock)?|` + atomicdir.TempFile
@@ -32,7 +32,7 @@ const (
 	copyFiles  = `data-\d{5,}-of-\d{5,}\.arrow|state\.json|dataset_info\.json|\.seal`
 )
 
-// Eviction removes only the files of these layouts. Add every new kind of file here.
+// Eviction removes only files that match these layouts. Add every new kind of file here.
 var (
 	chunkLayout   = owned.Match(chunkFiles)
 	decodedLayout = owned.Match(entryFiles + `|\d{5,}(-\d+)?/|lock-(scan|\d{5,}(-\d+)?)/(\.lock)?|(` + chunkDirs + `)/(` + chunkFiles + `)?`)
@@ -45,22 +45,22 @@ var (
 	firstChunk = lazy.Regexp(`^00000/shards(-again)?$`)
 )
 
-// untaggedKinds are the kinds of entries of the first release, which wrote no tags.
+// legacyKinds lists the kinds of cache entries created by the first release, which did not write CACHEDIR.TAG files.
 var untaggedKinds = []string{copyKind, "arrow", "csv", "idx", "images", "jsonl", "mds", "npy", "npz", "parquet", "tfrecord", "tokens", "webdataset"}
 
-// Entry is a data set in the cache.
+// Entry describes the cache directory of one dataset.
 type Entry struct {
 	Dir      string
 	Bytes    int64
 	Used     time.Time
-	Complete bool // whether it has an about.json
+	Complete bool // whether about.json exists, which marks the entry as complete
 
-	list  func(dir string) owned.Contents // finds our files
-	files []string                        // that list has found
+	list  func(dir string) owned.Contents // lists the files in dir that shardfeed created
+	files []string                        // the files found by list
 }
 
-// List returns the entries of the cache, least recently used first. It leaves out
-// everything that isn't provably ours.
+// List returns the entries of the cache at root, least recently used first. It omits anything that shardfeed did not
+// provably create.
 func List(root string) (entries []Entry, err error) {
 	all, err := os.ReadDir(root)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -75,7 +75,8 @@ func List(root string) (entries []Entry, err error) {
 	return entries, nil
 }
 
-// entryAt returns the entry in a directory, if both its name and its content are ours.
+// readEntry returns the cache entry in dir. ok is true only if both the directory's name and its content show that
+// shardfeed created it.
 func entryAt(dir string) (e Entry, ok bool) {
 	name := entryName().FindStringSubmatch(filepath.Base(dir))
 	if name == nil {
@@ -103,8 +104,9 @@ func entryAt(dir string) (e Entry, ok bool) {
 	return e, string(readRegular(dir, tagName)) == tagText || slices.Contains(untaggedKinds, name[1]) && untagged(dir, c)
 }
 
-// isDecoded recognizes a decoded data set without a tag: by its about.json, or else by a
-// decoded chunk. A tree of empty directories has nothing to lose.
+// isLegacyDecodedEntry reports whether dir, which has no CACHEDIR.TAG, contains a decoded dataset. It checks
+// about.json or, if that is missing, looks for a decoded chunk. It also accepts a tree of empty directories, which is
+// safe to delete.
 func isDecoded(dir string, c owned.Contents) bool {
 	if slices.Contains(c.Files, filepath.Join(dir, aboutName)) {
 		var a struct{ Parts []struct{ Dir string } }
@@ -119,7 +121,8 @@ func isDecoded(dir string, c owned.Contents) bool {
 	})
 }
 
-// isCopy recognizes a copy without a tag: an empty about.json beside a saved datasets.Dataset.
+// isLegacyCopyEntry reports whether dir, which has no CACHEDIR.TAG, contains a dataset copy: a saved
+// datasets.Dataset, and an about.json that is an empty object.
 func isCopy(dir string, _ owned.Contents) bool {
 	var state struct {
 		Files []any `json:"_data_files"`
@@ -127,20 +130,20 @@ func isCopy(dir string, _ owned.Contents) bool {
 	return string(readRegular(dir, aboutName)) == "{}" && json.Unmarshal(readRegular(dir, "state.json"), &state) == nil && state.Files != nil
 }
 
-// is reports whether the entry is of some kind.
+// hasKind reports whether the entry's directory name starts with the given kind, such as "rows".
 func (e Entry) is(kind string) bool { return strings.HasPrefix(filepath.Base(e.Dir), kind+"-") }
 
-// Touch records that the entry in dir is used now, so that others are evicted first.
+// Touch marks the cache entry in dir as recently used, which postpones its eviction.
 func Touch(dir string) {
 	now := time.Now()
 	_ = os.Chtimes(filepath.Join(dir, aboutName), now, now) // the cache may be read-only
 }
 
-// abandoned reports whether the entry is incomplete, and nothing was added to it for a day.
+// isAbandoned reports whether the entry is incomplete and has not been modified for a day.
 func (e Entry) abandoned() bool { return !e.Complete && time.Since(e.Used) > 24*time.Hour }
 
-// Remove removes the entry, except for files that others have put there. A process
-// that reads it keeps what it has open, and decodes the rest again. A pinned copy stays.
+// Remove deletes the cache entry, except for files that shardfeed did not create. A process that is reading the entry
+// keeps its open files, and decodes the rest again. Remove fails for a pinned dataset copy.
 func (e Entry) Remove() error {
 	if e.is(copyKind) {
 		release, busy := tryFlock(filepath.Join(e.Dir, tagName), false)
@@ -150,7 +153,7 @@ func (e Entry) Remove() error {
 		}
 	}
 	c := e.list(e.Dir)
-	for _, proof := range []string{aboutName, tagName} { // last, in case this process is killed
+	for _, proof := range []string{aboutName, tagName} { // delete the identifying files last, in case this process is killed
 		proof = filepath.Join(e.Dir, proof)
 		if i := slices.Index(c.Files, proof); i >= 0 {
 			c.Files = append(slices.Delete(c.Files, i, i+1), proof)
@@ -159,7 +162,7 @@ func (e Entry) Remove() error {
 	return c.Remove()
 }
 
-// Retire removes an entry that a newer one replaces, unless it is open.
+// Retire removes the obsolete cache entry in dir, unless an account has it open.
 func (a *Account) Retire(dir string) {
 	a.update(func(l *ledger) {
 		if e, ok := entryAt(dir); ok && !l.inUse(dir) && e.Remove() == nil {
@@ -168,7 +171,7 @@ func (a *Account) Retire(dir string) {
 	})
 }
 
-// createEntry creates the directory of an entry, unless it exists, and tags it as ours.
+// createEntry creates the cache entry directory dir if necessary, and marks it with shardfeed's CACHEDIR.TAG.
 func createEntry(dir string) error {
 	if string(readRegular(dir, tagName)) == tagText {
 		return nil

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// candidates is what a process found when it last counted the cache, in the order of eviction.
+// evictionCandidates holds the entries and chunks found by the last scan of the cache, in eviction order.
 type candidates struct {
 	entries []Entry
 	chunks  []storedChunk
@@ -17,18 +17,18 @@ type candidates struct {
 	took      time.Duration
 }
 
-// storedChunk is a decoded chunk.
+// storedChunk describes a decoded chunk on disk.
 type storedChunk struct {
-	entry   int64 // the key of its entry
+	entry   int64 // ledger key of the cache entry that contains the chunk
 	dir     string
 	written time.Time
 }
 
-// pinFile returns the file of a chunk that its readers lock.
+// pinFile returns the path of the file that readers lock to protect the chunk in dir from eviction.
 func pinFile(dir string) string { return filepath.Join(dir, "index.json") }
 
-// stale reports whether it is time to count the cache again. Counting may take about 0.5% of the time,
-// or 10% while a reader is starved.
+// isStale reports whether the cache is due for another scan. Scans are spaced so that they take about 0.5% of wall
+// time, or 10% if urgency is at least Starved.
 func (c *candidates) stale(urgency Urgency) bool {
 	if urgency >= Starved {
 		return time.Since(c.countedAt) >= 10*c.took
@@ -36,17 +36,18 @@ func (c *candidates) stale(urgency Urgency) bool {
 	return time.Since(c.countedAt) >= reuseFactor*c.took
 }
 
-// expire makes the candidates stale.
+// expire marks the candidates as stale, so that the cache is rescanned when space is next needed.
 func (c *candidates) expire() { c.countedAt = time.Time{} }
 
-// count lists the cache, and corrects the ledger: processes get killed, and users remove files.
-// Other accounts go on meanwhile, so the result may be a little too large. The caller holds the ledger's mutex.
+// rescan lists the cache to rebuild the eviction candidates and correct the recorded disk usage, which drifts when
+// processes are killed or users delete files. Other processes keep writing during the scan, so the usage may be
+// slightly overestimated. The caller must hold a.ledger.mu.
 func (a *Account) count() {
 	l := a.ledger
 	began := time.Now()
 	l.update(a, func() {})
 	addedBefore := l.Added
-	entries, _ := List(l.root) // decoding reports the error
+	entries, _ := List(l.root) // any failure is reported later, when a chunk is decoded
 	l.candidates = candidates{}
 	var used int64
 	for _, e := range entries {
@@ -66,9 +67,9 @@ func (a *Account) count() {
 	l.noteRoom(a.own.Limit, len(entries))
 }
 
-// countEntry adds the chunks of an entry to the candidates. It returns the size of the entry
-// without the chunks that are being written, since these have reserved their room. It removes those
-// that killed processes were writing.
+// scanEntry adds the chunks of e to the eviction candidates, and deletes partial chunks left by killed processes. It
+// returns the entry's size, excluding chunks that are still being written, because their space is counted as
+// reserved.
 func (l *ledger) countEntry(e Entry) (bytes int64) {
 	key := l.key(e.Dir)
 	growing := map[string]bool{}
@@ -108,26 +109,26 @@ func (l *ledger) countEntry(e Entry) (bytes int64) {
 	return bytes
 }
 
-// removeAbandoned removes the temporary directory of a chunk if its writer was killed: it has a lock
-// file, which nobody has locked. See atomicdir.Dir.
+// removeAbandoned removes a chunk's temporary directory if its writer was killed, that is, if its lock file exists
+// but is not locked. See atomicdir.Dir.
 func removeAbandoned(dir string) {
 	release, locked := flockIfFree(filepath.Join(dir, lockFile))
 	defer release()
 	if locked {
-		_ = chunkLayout.List(dir).Remove() // or else the next count does
+		_ = chunkLayout.List(dir).Remove() // on failure, the next scan retries
 	}
 }
 
-// claimed reports whether any account has claimed a chunk.
+// isClaimed reports whether any account has claimed the chunk in dir.
 func (l *ledger) claimed(dir string) bool { return l.locked(l.key(dir)) }
 
-// inUse reports whether an entry has an account.
+// inUse reports whether any process has an open Account for the cache entry in dir.
 func (l *ledger) inUse(dir string) bool {
 	key := l.key(dir)
 	return l.anyRecord(func(s *accountRecord) bool { return s.Entry == key })
 }
 
-// anyRecord reports whether f is true of any account.
+// anyRecord reports whether f returns true for any account record in the ledger.
 func (l *ledger) anyRecord(f func(*accountRecord) bool) bool {
 	for s := range l.records() {
 		if f(s) {
@@ -137,8 +138,8 @@ func (l *ledger) anyRecord(f func(*accountRecord) bool) bool {
 	return false
 }
 
-// evictEntry removes the least recently used entry that isn't open, and that mayEvict accepts. It
-// returns false if there is none. The caller has locked the ledger.
+// evictEntry removes the least recently used cache entry that is not open and for which mayEvict returns true. It
+// reports whether it removed one. The caller must hold the ledger lock.
 func (l *ledger) evictEntry(mayEvict func(Entry) bool) bool {
 	for {
 		i := slices.IndexFunc(l.candidates.entries, mayEvict)
@@ -157,13 +158,13 @@ func (l *ledger) evictEntry(mayEvict func(Entry) bool) bool {
 	}
 }
 
-// evictChunk removes the oldest chunk that is neither in use nor wanted. It returns false if there
-// is none. The caller has locked the ledger.
+// evictChunk removes the oldest unused chunk whose directory is not a key in keep. It reports whether it removed one.
+// The caller must hold the ledger lock.
 func (l *ledger) evictChunk(wanted map[string]int64) bool {
 	for len(l.candidates.chunks) > 0 {
 		c := l.candidates.chunks[0]
 		l.candidates.chunks = l.candidates.chunks[1:]
-		if _, err := os.Lstat(pinFile(c.dir)); err != nil { // it is gone, and any other files there must stay
+		if _, err := os.Lstat(pinFile(c.dir)); err != nil { // already removed; leave any other files in its directory alone
 			continue
 		}
 		if _, ok := wanted[c.dir]; !ok && l.removeChunk(c.entry, c.dir) {
@@ -173,7 +174,8 @@ func (l *ledger) evictChunk(wanted map[string]int64) bool {
 	return false
 }
 
-// removeChunk removes a chunk of an entry, unless it is in use. The caller has locked the ledger.
+// removeChunk deletes the chunk in dir unless it is in use, and reports whether it did. entryKey identifies the cache
+// entry that contains the chunk. The caller must hold the ledger lock.
 func (l *ledger) removeChunk(entry int64, dir string) bool {
 	keepsWhole := func(s *accountRecord) bool { return s.Entry == entry && s.Whole > 0 }
 	if l.anyRecord(keepsWhole) || l.claimed(dir) {

@@ -7,11 +7,11 @@ import (
 	"os"
 )
 
-// owner returns the ID of the current user, because the owner is unknown.
+// owner returns the current user's ID, because file ownership is not available on this platform.
 func owner(fs.FileInfo) int { return os.Getuid() }
 
-// tryFlock does nothing, because the system has no locks.
+// tryFlock is a no-op, because this platform does not support flock.
 func tryFlock(string, bool) (release func(), busy bool) { return func() {}, false }
 
-// flockIfFree fails, because the system has no locks.
+// flockIfFree always reports failure, because this platform does not support flock.
 func flockIfFree(string) (release func(), locked bool) { return func() {}, false }

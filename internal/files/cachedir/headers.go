@@ -2,20 +2,22 @@ package cachedir
 
 import "path/filepath"
 
-// headersKind begins the name of the entry in which package source stores the headers of mounted files.
+// headersKind is the name prefix of the cache entry in which package source stores the headers of files on network
+// mounts.
 const headersKind = "headers"
 
-// HeadersDir returns the directory of the entry for headers. It is evicted as a whole, like any unused entry.
+// HeadersDir returns the directory of the cache entry that stores file headers. Like any unused entry, it is evicted
+// as a whole.
 func HeadersDir(root string) string { return filepath.Join(root, headersKind+"-0000000000000000") }
 
-// CreateHeadersDir creates that entry, unless it exists.
+// CreateHeadersDir creates the cache entry at [HeadersDir] if it does not exist.
 func CreateHeadersDir(root string) error {
 	return RecordEvictable(HeadersDir(root), "headers of files on network mounts", nil)
 }
 
 // Trim evicts entries that no process has open until the cache is within its budget. limit is shards.Options.CacheSize.
 func Trim(root string, limit int64) {
-	account, err := OpenAccount(filepath.Join(root, "trimming"), limit) // which is the name of no entry
+	account, err := OpenAccount(filepath.Join(root, "trimming"), limit) // a placeholder name that matches no entry
 	if err != nil {
 		return
 	}

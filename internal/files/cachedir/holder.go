@@ -13,27 +13,28 @@ import (
 )
 
 const (
-	lockFile = ".lock" // in a directory that package atomicdir locks
+	lockFile = ".lock" // name of the lock file that package atomicdir creates
 
-	// stoppedWarning is how long a process must be stopped to be named. Profilers stop one briefly.
+	// stoppedWarning is how long a lock holder must be suspended before a warning is issued. Profilers suspend
+	// processes briefly.
 	stoppedWarning = time.Second
 	stoppedTimeout = 5 * time.Minute
-	// holderInterval is the time between two looks at the process.
+	// holderPollInterval is how often the lock holder's process state is checked.
 	holderInterval = 250 * time.Millisecond
 )
 
-// lockHolder watches the process that has a lock. The wait has no limit while that process runs, and
-// ends at the lock's Timeout if it is stopped.
+// lockWaiter waits for a lock that another process holds. It waits indefinitely while that process is running, but
+// gives up once the process has been suspended for lock.Timeout.
 type lockHolder struct {
 	lock       Lock
 	looked     time.Time
-	pid        int           // 0 unless it was stopped at the last look
-	stoppedFor time.Duration // as seen by this process, which may have been stopped with it
+	pid        int           // the holder's process ID if it was suspended at the last poll; otherwise 0
+	stoppedFor time.Duration // how long the holder has been seen suspended; this process may have been suspended too
 	warned     bool
-	stalled    *stall.Wait // lasts while the process is stopped
+	stalled    *stall.Wait // reports a stall while the holder is suspended
 }
 
-// await waits until the lock seems free. busy is the error of the attempt to take it.
+// wait blocks until the lock appears to be free. busyErr is the error from the failed attempt to acquire it.
 func (h *lockHolder) await(ctx context.Context, busy error) error {
 	h.stalled = stall.NewWait(ctx)
 	defer h.stalled.End()
@@ -44,7 +45,7 @@ func (h *lockHolder) await(ctx context.Context, busy error) error {
 		if err := pause(ctx); err != nil {
 			return err
 		}
-		release, held := tryFlock(filepath.Join(h.lock.Dir, lockFile), true) // far cheaper than an attempt
+		release, held := tryFlock(filepath.Join(h.lock.Dir, lockFile), true) // much cheaper than tryAcquire
 		release()
 		if !held {
 			return nil
@@ -52,7 +53,8 @@ func (h *lockHolder) await(ctx context.Context, busy error) error {
 	}
 }
 
-// check reports the wait for the holder. It fails if that has been stopped for the lock's Timeout.
+// checkHolder reports the reason for the wait to the lock's callbacks. It returns an error if the process holding the
+// lock has been suspended for longer than the lock's Timeout.
 func (h *lockHolder) check(busy error) error {
 	if time.Since(h.looked) >= holderInterval {
 		h.look()
@@ -89,18 +91,19 @@ func (h *lockHolder) look() {
 	h.looked = time.Now()
 }
 
-// stoppedHolder returns the process that has locked a directory, if it is on this machine, and a
-// signal or a debugger has stopped it. Otherwise it returns 0.
+// stoppedHolder returns the ID of the process that holds the lock on dir, if that process is on this machine and has
+// been suspended by a signal or a debugger. Otherwise it returns 0.
 func stoppedHolder(dir string) (pid int) {
 	var host string
-	if _, err := fmt.Sscanf(string(readRegular(dir, lockFile)), "process %d on %s", &pid, &host); err != nil { // as atomicdir writes it
+	// Parse the format that package atomicdir writes.
+	if _, err := fmt.Sscanf(string(readRegular(dir, lockFile)), "process %d on %s", &pid, &host); err != nil {
 		return 0
 	}
 	if own, _ := os.Hostname(); host != own {
 		return 0
 	}
-	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))         // other systems have none
-	state := bytes.TrimSpace(stat[bytes.LastIndexByte(stat, ')')+1:]) // the name of the program comes before
+	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))         // exists only on Linux
+	state := bytes.TrimSpace(stat[bytes.LastIndexByte(stat, ')')+1:]) // the state follows the program name
 	if len(state) == 0 || state[0] != 'T' && state[0] != 't' {
 		return 0
 	}

@@ -15,95 +15,95 @@ const (
 	ledgerName  = ".shardfeed-budget"
 	ledgerMagic = "shardfeed budget 1\n"
 	maxRecords  = 1 << 16
-	// groupRecords is how many records a process locks at once. Each lock makes reading the ledger slower.
+	// recordsPerGroup is the number of records that a process covers with one lock. Each additional lock makes
+	// reading the ledger slower.
 	groupRecords = 32
 
-	headBytes   = len(ledgerMagic) + 17 // with the totals
+	headBytes   = len(ledgerMagic) + 17 // the magic string and the totals
 	recordBytes = 57
 
-	noRecord = -1 // the number of an account's record before it has one
-	toEnd    = 0  // the length of a lock on all further bytes
+	noRecord = -1 // Account.index before a record is assigned
+	toEnd    = 0  // a lock length that covers all following bytes
 )
 
-// ledger is a process's view of the ledger file, which the package comment explains. All accounts of
-// the process share its descriptor, its list of what can be evicted, and its watcher.
+// ledger is a process's view of the ledger file, through which processes share the cache's disk usage and
+// reservations. All accounts in the process share its file descriptor, eviction candidates and watcher goroutine.
 //
-// The file has ledgerMagic, the totals, and then an accountRecord for each account, in little-endian.
-// Released versions share it with this one, so its layout must not change. A lock on byte 0 guards the
-// content, and one on byte 1+i says that record i is in use. For the bytes of chunks, see key and
-// paidKey.
+// The file contains ledgerMagic, the totals, and one accountRecord per account, in little-endian byte order. Older
+// releases use the same file, so the layout must not change. A lock on byte 0 guards the content, and a lock on byte
+// 1+i marks record i as in use. For per-chunk locks, see key and reservationKey.
 type ledger struct {
 	root  string
-	users int // accounts that are open, or are being opened; ledgers.mu guards it
+	users int // number of accounts that are open or being opened; guarded by ledgers.mu
 
 	mu       mutex
-	name     string   // "" after close
-	file     *os.File // nil if it can't be shared, as in a read-only cache
-	text     []byte   // the buffer for reading it
+	name     string   // path of the ledger file; "" after close
+	file     *os.File // nil if the file cannot be used, as in a read-only cache
+	text     []byte   // buffer for reading the file
 	accounts []*Account
-	groups   []int         // the first record of each group that this process has locked
-	unused   []int         // the records in these groups that no account has
-	keyLocks map[int64]int // how many accounts of this process have locked the byte of a key
-	stuck    bool          // whether the last wait for byte 0 timed out
+	groups   []int         // first index of each group of records that this process has locked
+	unused   []int         // indexes of the unassigned records in those groups
+	keyLocks map[int64]int // number of local accounts that have locked each key
+	stuck    bool          // whether the last attempt to lock byte 0 timed out
 
 	totals
-	foreign []accountRecord // of other processes
+	foreign []accountRecord // the records of other processes
 
 	candidates candidates
-	stopWatch  func() // nil until an account holds room
+	stopWatch  func() // stops the watcher goroutine; nil until an account holds disk space
 }
 
-// mutex is a lock that may be held during a sleep. It is a channel, because a wait for a sync.Mutex
-// would stop the clock of testing/synctest, and the sleep would never end.
+// mutex is a channel-based lock that may be held while sleeping. With a sync.Mutex, a blocked goroutine would keep
+// the fake clock of testing/synctest from advancing, and the sleep would never end.
 type mutex chan struct{}
 
 func (m mutex) Lock()   { m <- struct{}{} }
 func (m mutex) Unlock() { <-m }
 
 type totals struct {
-	Used    int64 // bytes in the cache
-	Added   int64 // all bytes ever added to Used, so that a count can include those added meanwhile
-	Counted bool  // whether Used is known
+	Used    int64 // current size of the cache in bytes
+	Added   int64 // cumulative bytes added to Used, so that a scan can account for concurrent writes
+	Counted bool  // whether Used is valid
 }
 
-// accountRecord is what an account tells the other accounts. An unused record is zero.
+// accountRecord is the state that an Account publishes in the ledger file. An unused record is all zeros.
 type accountRecord struct {
-	Entry    int64 // the key of its entry
+	Entry    int64 // key of the account's cache entry
 	Limit    int64
-	Reserved int64 // bytes of the chunks that it is decoding
-	Held     int64 // bytes that it has pinned, and gives up on demand
-	Whole    int64 // the size of its table, if KeepWhole protects that
+	Reserved int64 // bytes reserved for chunks that are being decoded
+	Held     int64 // pinned bytes that can be released on request
+	Whole    int64 // bytes protected from eviction by KeepWhole
 
-	Want    int64 // bytes of the reservation that it was refused
+	Want    int64 // size of the reservation that could not be granted, in bytes
 	Urgency Urgency
-	Since   int64 // when its reader began to wait, in nanoseconds
+	Since   int64 // when the account's reader began to wait for space, in Unix nanoseconds; 0 if it is not waiting
 }
 
-// decodeRecord is binary.Decode for a record. That is too slow for the records of a large mixture.
+// decodeRecord decodes an accountRecord by hand, because binary.Decode is too slow when many datasets are open.
 func decodeRecord(text []byte) accountRecord {
 	at := func(offset int) int64 { return int64(binary.LittleEndian.Uint64(text[offset:])) }
 	return accountRecord{Entry: at(0), Limit: at(8), Reserved: at(16), Held: at(24), Whole: at(32), Want: at(40), Urgency: Urgency(text[48]), Since: at(49)}
 }
 
-// waitsLongerThan reports whether s's reader has waited longer than other's.
+// waitsLongerThan reports whether s has been waiting for disk space longer than other.
 func (s *accountRecord) waitsLongerThan(other *accountRecord) bool {
 	return s.Since != 0 && (other.Since == 0 || s.Since < other.Since)
 }
 
-// withdraw ends the demand for room.
+// withdraw clears the record's pending request for disk space.
 func (s *accountRecord) withdraw() {
 	s.Want = 0
 	s.Urgency = Idle
 	s.Since = 0
 }
 
-// ledgers has the ledgers of this process.
+// ledgers holds this process's open ledgers, keyed by cache directory.
 var ledgers = struct {
 	mu     sync.Mutex
 	byRoot map[string]*ledger
 }{byRoot: map[string]*ledger{}}
 
-// join adds an account to the ledger of a cache.
+// registerAccount adds a to the ledger of the cache at root, opening the ledger if necessary.
 func join(root string, a *Account) {
 	ledgers.mu.Lock()
 	l := ledgers.byRoot[root]
@@ -126,7 +126,7 @@ func join(root string, a *Account) {
 	})
 }
 
-// leave removes an account, with its claims. The last one closes the ledger.
+// unregisterAccount removes a from the ledger and releases its claims. Removing the last account closes the ledger.
 func (l *ledger) leave(a *Account) {
 	l.mu.Lock()
 	l.update(a, func() {
@@ -140,7 +140,7 @@ func (l *ledger) leave(a *Account) {
 		l.unused = append(l.unused, a.index)
 		a.index = noRecord
 	}
-	l.candidates.expire() // others may evict its entry now
+	l.candidates.expire() // the account's entry can now be evicted
 	l.mu.Unlock()
 
 	ledgers.mu.Lock()
@@ -155,7 +155,7 @@ func (l *ledger) leave(a *Account) {
 	}
 }
 
-// records yields the records of all accounts of all processes.
+// records yields the record of every account, in this process and in other processes.
 func (l *ledger) records() iter.Seq[*accountRecord] {
 	return func(yield func(*accountRecord) bool) {
 		for _, a := range l.accounts {
@@ -171,14 +171,14 @@ func (l *ledger) records() iter.Seq[*accountRecord] {
 	}
 }
 
-// update calls f with the current content, and stores the totals and the record of an account. The
-// caller holds l.mu.
+// update locks and reloads the ledger file, calls f, and writes back the totals and a's record. The caller must hold
+// l.mu.
 func (l *ledger) update(a *Account, f func()) {
 	l.lock()
 	f()
 	if l.file != nil {
 		head, _ := binary.Append([]byte(ledgerMagic), binary.LittleEndian, l.totals)
-		_, _ = l.file.WriteAt(head, 0) // if the disk is full, its free space stops the others
+		_, _ = l.file.WriteAt(head, 0) // if the disk is full, other processes see that from its free space
 		l.writeRecord(a)
 		lockBytes(l.file, 0, 1, unlocked)
 	}
@@ -187,13 +187,13 @@ func (l *ledger) update(a *Account, f func()) {
 func (l *ledger) writeRecord(a *Account) {
 	if a.index != noRecord {
 		text, _ := binary.Append(nil, binary.LittleEndian, a.own)
-		_, _ = l.file.WriteAt(text, recordOffset(a.index)) // as in update
+		_, _ = l.file.WriteAt(text, recordOffset(a.index)) // errors are ignored, as in update
 	}
 }
 
 func recordOffset(i int) int64 { return int64(headBytes + i*recordBytes) }
 
-// lock locks and reads the file. It opens a new one if the old one was removed.
+// lock locks and reads the ledger file, reopening it if it has been removed.
 func (l *ledger) lock() {
 	for {
 		if l.file == nil && !l.openFile() {
@@ -212,7 +212,8 @@ func (l *ledger) lock() {
 	}
 }
 
-// openFile opens the file, and locks the keys that the accounts hold. It returns false if it fails.
+// openFile opens the ledger file, and reacquires the byte-range locks recorded in l.keyLocks. It reports whether the
+// file could be opened.
 func (l *ledger) openFile() bool {
 	l.file = openLockable(l.name)
 	if l.file == nil {
@@ -224,7 +225,8 @@ func (l *ledger) openFile() bool {
 	return true
 }
 
-// assignRecords gives a record to each account without one. It returns false if there are too few.
+// assignRecords assigns a record in the ledger file to each account that lacks one. It returns false if the file has
+// no free records left.
 func (l *ledger) assignRecords() bool {
 	for _, a := range l.accounts {
 		if a.index != noRecord {
@@ -240,13 +242,15 @@ func (l *ledger) assignRecords() bool {
 	return true
 }
 
-// takeGroup locks the first free group of records. It returns false if there is none.
+// allocateGroup locks the first free group of ledger records for this process. It returns false if all groups are
+// taken.
 func (l *ledger) takeGroup() bool {
 	for first := 0; first < maxRecords; first += groupRecords {
 		if slices.Contains(l.groups, first) || !lockBytes(l.file, int64(1+first), groupRecords, exclusive) {
 			continue
 		}
-		_, _ = l.file.WriteAt(make([]byte, groupRecords*recordBytes), recordOffset(first)) // a killed process leaves its records
+		// Clear any records left by a killed process.
+		_, _ = l.file.WriteAt(make([]byte, groupRecords*recordBytes), recordOffset(first))
 		l.groups = append(l.groups, first)
 		for i := range groupRecords {
 			l.unused = append(l.unused, first+i)
@@ -256,7 +260,8 @@ func (l *ledger) takeGroup() bool {
 	return false
 }
 
-// lockContent locks byte 0. It goes on without the lock if a stopped process seems to have it.
+// lockContent locks byte 0, which guards the ledger file's content. After 10 seconds it assumes that the holder is
+// suspended, and proceeds without the lock.
 func (l *ledger) lockContent() {
 	began := time.Now()
 	for !lockBytes(l.file, 0, 1, exclusive) {
@@ -269,13 +274,14 @@ func (l *ledger) lockContent() {
 	l.stuck = false
 }
 
-// read reads the file, if there is one. It returns false if it isn't a ledger.
+// read loads the totals and the other processes' records from the ledger file, if it is open. It returns false if the
+// content is not a valid ledger.
 func (l *ledger) read() bool {
 	if l.file == nil {
 		return true
 	}
 	text := l.readAll()
-	// A crash may leave zeros, and so does a process that has written its record before the head.
+	// The header may be all zeros after a crash, or if a process wrote its record before the header.
 	head := text[:min(len(text), headBytes)]
 	ours := bytes.HasPrefix(head, []byte(ledgerMagic))
 	if !ours && slices.ContainsFunc(head, func(b byte) bool { return b != 0 }) {
@@ -286,8 +292,8 @@ func (l *ledger) read() bool {
 	if len(text) < headBytes {
 		return true
 	}
-	_, _ = binary.Decode(head[len(ledgerMagic):], binary.LittleEndian, &l.totals) // it is long enough
-	var lockedTo int64                                                            // the end of the lock that was found last
+	_, _ = binary.Decode(head[len(ledgerMagic):], binary.LittleEndian, &l.totals) // cannot fail: the length was checked
+	var lockedTo int64                                                            // end of the most recently found lock
 	for i := 0; recordOffset(i+1) <= int64(len(text)); i++ {
 		s := decodeRecord(text[recordOffset(i):])
 		if s.Entry == 0 || slices.Contains(l.groups, i-i%groupRecords) {
@@ -304,10 +310,10 @@ func (l *ledger) read() bool {
 	return true
 }
 
-// readAll returns the content of the file. It is valid until the next call.
+// readAll returns the content of the ledger file. The slice is valid until the next call.
 func (l *ledger) readAll() []byte {
 	for {
-		n, _ := l.file.ReadAt(l.text, 0) // what can't be read counts as empty
+		n, _ := l.file.ReadAt(l.text, 0) // treat a read error as the end of the file
 		if n < len(l.text) || int64(n) >= recordOffset(maxRecords) {
 			return l.text[:n]
 		}
@@ -315,12 +321,12 @@ func (l *ledger) readAll() []byte {
 	}
 }
 
-// locked reports whether any account has locked the byte of a key.
+// isKeyLocked reports whether an account in any process holds a lock on the ledger byte at offset key.
 func (l *ledger) locked(key int64) bool {
 	return l.keyLocks[key] > 0 || l.file != nil && lockEnd(l.file, key) > 0
 }
 
-// lockKey locks the byte of a key for an account. Others may lock it too.
+// lockKey takes a shared, reference-counted lock on the ledger byte at offset key.
 func (l *ledger) lockKey(key int64) {
 	l.keyLocks[key]++
 	if l.file != nil {
@@ -328,7 +334,7 @@ func (l *ledger) lockKey(key int64) {
 	}
 }
 
-// unlockKey undoes lockKey.
+// unlockKey drops one reference taken by lockKey, and releases the lock when none remain.
 func (l *ledger) unlockKey(key int64) {
 	l.keyLocks[key]--
 	if l.keyLocks[key] > 0 {
@@ -340,7 +346,8 @@ func (l *ledger) unlockKey(key int64) {
 	}
 }
 
-// close ends the watcher, and closes the file. No account is left.
+// close stops the watcher and closes the ledger file, deleting it if no other process is using it. All accounts must
+// already be closed.
 func (l *ledger) close() {
 	if l.stopWatch != nil {
 		l.stopWatch()
@@ -355,12 +362,12 @@ func (l *ledger) close() {
 	l.name = ""
 }
 
-// closeFile closes the file, which releases its locks.
+// closeFile releases all locks on the ledger file, and closes it.
 func (l *ledger) closeFile() {
 	if l.file == nil {
 		return
 	}
-	lockBytes(l.file, 0, toEnd, unlocked) // a child process that is starting shares the file
+	lockBytes(l.file, 0, toEnd, unlocked) // unlock explicitly, since a newly forked child may share the descriptor
 	l.file.Close()
 	l.file = nil
 	l.foreign = nil

@@ -11,13 +11,14 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/owned"
 )
 
-// listingsName is the directory in which package source stores listings and the first bytes
-// of remote files. It is never evicted: decoded data needs it to open offline.
+// listingsName is the directory in which package source stores remote directory listings and file headers. It is
+// never evicted, because it is needed to open cached datasets offline.
 const listingsName = "remote-listings"
 
 var listingsLayout = owned.Match(`[0-9a-f]+\.(list|head)`)
 
-// listings returns the stored listings as one entry, if there are any.
+// describeListings describes all cached remote directory listings as a single cache entry. ok is false if there are
+// none.
 func listings(root string) (d Described, ok bool) {
 	d.Source = "listings of remote data, for offline use"
 	d.Entry = Entry{Dir: filepath.Join(root, listingsName), Complete: true, list: listListings}
@@ -32,7 +33,8 @@ func listings(root string) (d Described, ok bool) {
 	return d, d.Bytes > 0
 }
 
-// listListings returns the files that are ours: their first line is the checksum of the rest.
+// findListingFiles returns the listing files in dir that shardfeed wrote. It recognizes them by their first line,
+// which is a checksum of the remaining content.
 func listListings(dir string) owned.Contents {
 	c := listingsLayout.List(dir)
 	c.Files = slices.DeleteFunc(c.Files, func(name string) bool {

@@ -11,12 +11,14 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/atomicdir"
 )
 
-// checksumField returns the start of a JSON object, with a checksum of the rest as its first field.
+// checksumField returns the opening brace of a JSON object, followed by a "crc32c" field. The field holds the
+// checksum of rest, the remainder of the object.
 func checksumField(rest []byte) []byte {
 	return fmt.Appendf(nil, `{"crc32c":"%08x",`, crc32.Checksum(rest, castagnoli))
 }
 
-// WriteJSON is WriteFile for a struct with at least one field. It adds a checksum for ReadJSON.
+// WriteJSON atomically writes value as JSON, with a checksum that ReadJSON verifies. value must be a struct with at
+// least one field.
 func WriteJSON(name string, value any) error {
 	text, err := json.Marshal(value)
 	if err != nil {
@@ -26,7 +28,7 @@ func WriteJSON(name string, value any) error {
 	return WriteFile(name, append(checksumField(rest), rest...))
 }
 
-// ReadJSON reads what WriteJSON has written. The error wraps ErrDamaged if the file differs from that.
+// ReadJSON decodes a file written by WriteJSON into value. The error wraps ErrDamaged if the checksum does not match.
 func ReadJSON(name string, value any) error {
 	text, err := os.ReadFile(name)
 	if err != nil {
@@ -39,12 +41,13 @@ func ReadJSON(name string, value any) error {
 	return json.Unmarshal(text, value)
 }
 
-// WriteFile replaces a file at the top of an entry atomically.
+// WriteFile atomically replaces a file in the top-level directory of a cache entry.
 func WriteFile(name string, text []byte) error {
 	return atomicdir.WriteFile(name, text, atomicdir.FileOptions{Volatile: true})
 }
 
-// readFile is os.ReadFile, but doesn't read links, pipes and huge files.
+// readFile is like os.ReadFile, but accepts only regular files of at most 256 MiB, and does not follow symbolic
+// links.
 func readFile(name string) ([]byte, error) {
 	info, err := os.Lstat(name)
 	if err != nil {
@@ -56,7 +59,7 @@ func readFile(name string) ([]byte, error) {
 	return os.ReadFile(name)
 }
 
-// readRegular returns the content of a file in dir, or nil if readFile fails.
+// readFileOrNil returns the content of the named file in dir, or nil if readFile fails.
 func readRegular(dir, name string) []byte {
 	text, _ := readFile(filepath.Join(dir, name))
 	return text

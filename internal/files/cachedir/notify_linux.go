@@ -10,14 +10,15 @@ import (
 	"github.com/shardfeed/shardfeed/internal/platform/portable"
 )
 
-// notifier reports changes of files. A nil notifier can't.
+// notifier watches files for changes, using inotify. A nil *notifier means that notifications are unavailable.
 type notifier struct {
 	fd     int
 	events *os.File
 }
 
-// newNotifier returns a notifier for the files in a directory, or nil. The user may have too many,
-// and the system doesn't see the changes that other machines make.
+// newNotifier returns a notifier for files in dir, or nil if inotify cannot be used. For example, the per-user
+// inotify limit may have been reached, or dir may be on a network file system, where inotify misses changes made by
+// other machines.
 func newNotifier(dir string) *notifier {
 	if portable.Chosen() || onNetwork(dir) || hasFakeClock() {
 		return nil
@@ -29,14 +30,14 @@ func newNotifier(dir string) *notifier {
 	return &notifier{fd, os.NewFile(uintptr(fd), "inotify")}
 }
 
-// hasFakeClock reports whether the caller runs under testing/synctest, whose times have no monotonic
-// reading. That clock stands still while any goroutine waits for a file.
+// hasFakeClock reports whether the caller is running under testing/synctest, which it detects by the missing
+// monotonic clock reading. The fake clock does not advance while any goroutine is blocked on a file.
 func hasFakeClock() bool {
 	now := time.Now()
 	return now == now.Round(0)
 }
 
-// add starts to report when a file is written or closed. It returns false if that is impossible.
+// add starts watching the named file for write and close events. It reports whether it succeeded.
 func (n *notifier) add(name string) bool {
 	if n == nil {
 		return false
@@ -45,12 +46,12 @@ func (n *notifier) add(name string) bool {
 	return err == nil
 }
 
-// wait blocks until a file has changed since the last call, or until ctx ends.
+// wait blocks until a watched file has changed since the previous call, or until ctx is canceled.
 func (n *notifier) wait(ctx context.Context) {
 	stop := context.AfterFunc(ctx, func() { _ = n.events.SetReadDeadline(time.Now()) })
 	defer stop()
 	var events [4096]byte
-	_, _ = n.events.Read(events[:]) // after an error, the caller looks at the files too
+	_, _ = n.events.Read(events[:]) // the caller rereads the files even after an error
 }
 
 func (n *notifier) close() {

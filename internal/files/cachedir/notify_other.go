@@ -4,7 +4,7 @@ package cachedir
 
 import "context"
 
-// notifier can't report changes of files on this system.
+// notifier is a stub, because file change notifications are implemented only on Linux.
 type notifier struct{}
 
 func newNotifier(string) *notifier     { return nil }

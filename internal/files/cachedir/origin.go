@@ -13,32 +13,32 @@ import (
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 )
 
-// Version must change if all formats are decoded or stored in another way. For a change in one
-// format, raise its format.Format.Version instead.
+// Version is the version of the cache format. Increment it when a change affects how all file formats are decoded or
+// stored. For a change to a single format, increment its format.Format.Version instead.
 const Version = 16
 
 const (
 	originName = "source.json"
-	maxSampled = 1000 // files in an origin
+	maxSampled = 1000 // maximum length of origin.Sample
 )
 
-// origin is the content of source.json. It says what an entry was made from.
+// origin describes the source data from which a cache entry was built. It is stored as source.json.
 type origin struct {
 	Source  string        `json:"source"`
 	Version int           `json:"version"`
-	Digest  string        `json:"digest,omitempty"` // of the names and versions of all files
-	Sample  []sampledFile `json:"sample,omitempty"` // of the local files
+	Digest  string        `json:"digest,omitempty"` // hash of the names and versions of all source files
+	Sample  []sampledFile `json:"sample,omitempty"` // a subset of the local source files, used to detect changes
 }
 
 type sampledFile struct {
 	Name     string `json:"name"`
 	Size     int64  `json:"size"`
-	Modified int64  `json:"modified"` // in nanoseconds
+	Modified int64  `json:"modified"` // modification time in Unix nanoseconds
 }
 
-// Record stores what the entry in dir is made from, unless it has that record. source is an
-// absolute path or a URL without secrets. local has the absolute paths of its local files.
-// digest changes if any file does; it may be "".
+// Record creates the cache entry in dir and writes its source.json, unless that file exists. source is an absolute
+// path, or a URL without credentials. digest is an optional hash that changes whenever a source file does. localFiles
+// lists the absolute paths of the local source files.
 func Record(dir, source, digest string, local []string) error {
 	if err := createEntry(dir); err != nil {
 		return err
@@ -49,15 +49,15 @@ func Record(dir, source, digest string, local []string) error {
 	}
 	o := origin{Source: source, Version: Version, Digest: digest}
 	for i := 0; i < len(local); i += (len(local) + maxSampled - 1) / maxSampled {
-		if info, err := os.Stat(local[i]); err == nil && utf8.ValidString(local[i]) { // JSON can't have other names
+		if info, err := os.Stat(local[i]); err == nil && utf8.ValidString(local[i]) { // JSON requires valid UTF-8
 			o.Sample = append(o.Sample, sampledFile{local[i], info.Size(), info.ModTime().UnixNano()})
 		}
 	}
 	return WriteJSON(filepath.Join(dir, originName), o)
 }
 
-// RecordEvictable is Record for an entry that fills gradually, and is useful at any stage. It counts as complete at
-// once, so it can be evicted whenever no account has it open.
+// RecordEvictable is like Record, but for a cache entry that is filled gradually and is usable at any stage. It marks
+// the entry as complete immediately, so the entry can be evicted whenever no account has it open.
 func RecordEvictable(dir, source string, local []string) error {
 	about := filepath.Join(dir, aboutName)
 	if _, err := os.Lstat(about); err == nil {
@@ -69,11 +69,11 @@ func RecordEvictable(dir, source string, local []string) error {
 	return WriteJSON(about, struct{}{})
 }
 
-// Described is an entry with its source.
+// EntryInfo describes a cache entry and the source from which it was built.
 type Described struct {
 	Entry
-	Source string // "" if it is unknown
-	Stale  string // why the entry is of no more use, or ""
+	Source string // path or URL of the source data; "" if unknown
+	Stale  string // the reason why the entry is obsolete, or "" if it is still usable
 }
 
 // Describe returns the entries of the cache, most recently used first. It doesn't use
@@ -106,7 +106,7 @@ func Describe(root string) (all []Described, err error) {
 	return all, err
 }
 
-// origin reads source.json. Entries of the first release have only an about.json.
+// origin reads the entry's source.json. For entries written by the first release, it falls back to about.json.
 func (e Entry) origin() (o origin) {
 	if json.Unmarshal(readRegular(e.Dir, originName), &o) == nil {
 		return o
@@ -117,7 +117,8 @@ func (e Entry) origin() (o origin) {
 	return o
 }
 
-// check says how the local files have changed, or returns "".
+// staleReason returns "source missing" or "source changed" if the local source files no longer match o. Otherwise it
+// returns "".
 func (o origin) check() string {
 	if filepath.IsAbs(o.Source) && !strings.ContainsAny(o.Source, "*?[{\uFFFD") {
 		if _, err := os.Stat(o.Source); errors.Is(err, fs.ErrNotExist) {
@@ -133,7 +134,7 @@ func (o origin) check() string {
 	return ""
 }
 
-// Absolute returns the absolute form of a local path or pattern. URLs stay as they are.
+// Absolute returns the absolute form of a local path or glob pattern. URLs are returned unchanged.
 func Absolute(path string) string {
 	abs, err := filepath.Abs(path)
 	if err != nil || strings.Contains(path, "://") || strings.HasPrefix(path, "{/") {

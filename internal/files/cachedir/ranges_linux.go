@@ -8,20 +8,21 @@ import (
 	"github.com/shardfeed/shardfeed/internal/platform/portable"
 )
 
-// The kinds of locks on a byte.
+// Byte-range lock types.
 const (
 	unlocked  = unix.F_UNLCK
 	shared    = unix.F_RDLCK
 	exclusive = unix.F_WRLCK
 )
 
-// lockBytes changes the lock that f has on n bytes, which may be beyond its end. It returns false if
-// another lock is in the way. The lock belongs to the open file, not to the process.
+// lockBytes locks or unlocks n bytes of f starting at offset, which may be past the end of the file. It returns false
+// if there is a conflicting lock. The lock belongs to the open file description, not to the process.
 func lockBytes(f *os.File, at, n int64, kind int16) bool {
 	return unix.FcntlFlock(f.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: kind, Start: at, Len: n}) == nil
 }
 
-// lockEnd returns the end of the lock that another open file has on a byte, or 0 if there is none.
+// lockEnd returns the end offset of a lock that covers the byte at offset, or 0 if there is none. Locks held through
+// f itself are ignored.
 func lockEnd(f *os.File, at int64) int64 {
 	lock := unix.Flock_t{Type: exclusive, Start: at, Len: 1}
 	if unix.FcntlFlock(f.Fd(), unix.F_OFD_GETLK, &lock) != nil || lock.Type == unlocked {
@@ -30,7 +31,8 @@ func lockEnd(f *os.File, at int64) int64 {
 	return max(at+1, lock.Start+lock.Len)
 }
 
-// openLockable opens or creates a file. It returns nil if that fails, or its bytes can't be locked.
+// openLockable opens or creates the named file. It returns nil on failure, or if the file does not support byte-range
+// locks.
 func openLockable(name string) *os.File {
 	if portable.Chosen() {
 		return nil
@@ -46,8 +48,8 @@ func openLockable(name string) *os.File {
 	return f
 }
 
-// PinChunk protects a decoded chunk from eviction until release is called. Removing a mapped chunk
-// would free no space. The lock lasts as long as a mapping of its file, so it takes no descriptor.
+// PinChunk protects the decoded chunk in dir from eviction until release is called, because deleting a mapped chunk
+// would free no space. The lock is kept alive by a memory mapping, so it does not use up a file descriptor.
 func PinChunk(dir string) (release func()) {
 	if portable.Chosen() {
 		return func() {}
@@ -57,7 +59,7 @@ func PinChunk(dir string) (release func()) {
 		return func() {}
 	}
 	defer unix.Close(fd)
-	_ = unix.Flock(fd, unix.LOCK_SH|unix.LOCK_NB) // rows stay readable without it
+	_ = unix.Flock(fd, unix.LOCK_SH|unix.LOCK_NB) // the rows stay readable even if locking fails
 	page, _ := unix.Mmap(fd, 0, 1, unix.PROT_NONE, unix.MAP_PRIVATE)
 	return func() { _ = unix.Munmap(page) }
 }

@@ -4,7 +4,7 @@ package cachedir
 
 import "os"
 
-// Without locks on bytes, each process has a ledger of its own.
+// Byte-range locks are not used on this platform, so each process keeps a private ledger.
 const (
 	unlocked = iota
 	shared

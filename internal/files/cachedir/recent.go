@@ -9,39 +9,43 @@ import (
 	"time"
 )
 
-// A service may open thousands of small data sets, and each leaves an entry. If each Open read the whole
-// cache, it would be slower than the one before. So a process remembers what it has seen of a large cache.
+// A service may open thousands of small datasets, each of which leaves a cache entry. If every Open scanned the whole
+// cache, each would be slower than the last. So a process memoizes the results of scanning a large cache.
 const (
-	// manyEntries is the size from which a cache is remembered. A smaller one is quickly read again.
+	// minMemoEntries is the minimum number of entries for which scan results are memoized. Smaller caches are cheap
+	// to rescan.
 	manyEntries = 32
-	// reuseFactor says how long a look at the cache stays valid, as a multiple of the time that it took.
-	// So looking takes about 0.5 % of the time, however large the cache is.
+	// reuseFactor is how long a scan result stays valid, as a multiple of the scan's duration. It limits scanning to
+	// about 0.5% of wall time, however large the cache is.
 	reuseFactor = 200
-	// entryOverhead is about the size of an entry's metadata, which no claim includes.
+	// entryOverhead is the approximate size of a cache entry's metadata, which claims do not include.
 	entryOverhead = 4 << 10
 
-	// OwnDigits is the number of digits at the end of an entry's name that tell related entries apart.
+	// SuffixDigits is the number of trailing digits in an entry's name that distinguish it from related entries.
 	OwnDigits  = 12
 	maxRelated = 8
 )
 
-// memories has the *memory of each large cache, by its directory. Unlike a ledger, it outlasts the accounts.
+// scanMemos maps the root directory of each large cache to its *scanMemo. Unlike a ledger, a memo outlives the
+// accounts.
 var memories sync.Map
 
-// memory is what this process has lately seen of a cache.
+// scanMemo holds the results of this process's most recent scans of a cache directory.
 type memory struct {
 	mu sync.Mutex
 
-	// families has the modification time of entries, by familyOf and directory. It is zero until it is needed.
+	// families maps each name prefix (see familyOf) to the entry directories with that prefix, and their modification
+	// times. A time is zero until it is first needed.
 	families    map[string]map[string]time.Time
 	listedUntil time.Time
 
-	spare      int64 // the bytes that may be reserved without counting the cache
-	limit      int64 // the cache limit that spare was computed with
+	spare      int64 // bytes that may still be reserved without rescanning the cache
+	limit      int64 // the cache size limit from which allowance was computed
 	spareUntil time.Time
 }
 
-// lockMemory returns the locked memory of a cache. A new one is forgotten unless keepIfLarge stores it.
+// lockScanMemo returns the scanMemo for the cache at root, with its mutex locked. A newly created memo is retained
+// only if keepIfLarge stores it.
 func lockMemory(root string) *memory {
 	stored, _ := memories.Load(root)
 	m, ok := stored.(*memory)
@@ -73,7 +77,8 @@ func (m *memory) add(dir string, changed time.Time) {
 	m.families[family][dir] = changed
 }
 
-// noteEntry tells Related of an entry that this process writes to.
+// rememberEntry records that this process is writing to the cache entry in dir, so that Related finds it without a
+// rescan.
 func noteEntry(dir string) {
 	m := lockMemory(filepath.Dir(dir))
 	defer m.mu.Unlock()
@@ -82,8 +87,9 @@ func noteEntry(dir string) {
 	}
 }
 
-// Related returns the newest few entries whose names differ from dir only in their OwnDigits, the newest
-// first. Unless fresh is set, it may miss those that other processes have just added to a large cache.
+// Related returns up to maxRelated cache entries whose names differ from dir only in the last SuffixDigits
+// characters, newest first. Unless forceRescan is set, it may miss entries that other processes have just added to a
+// large cache.
 func Related(dir string, fresh bool) []string {
 	root := filepath.Dir(dir)
 	m := lockMemory(root)
@@ -111,7 +117,7 @@ func Related(dir string, fresh bool) []string {
 }
 
 func (m *memory) list(root string) {
-	entries, _ := os.ReadDir(root) // related entries only save time
+	entries, _ := os.ReadDir(root) // errors are ignored, since related entries are only an optimization
 	m.families = map[string]map[string]time.Time{}
 	for _, e := range entries {
 		if e.IsDir() {
@@ -121,8 +127,9 @@ func (m *memory) list(root string) {
 	m.keepIfLarge(root, len(entries))
 }
 
-// noteRoom remembers the room that a count has just found. Other processes may fill the cache too, so this
-// one takes only a sixteenth of the room before it counts again. The caller holds l.mu.
+// resetAllowance is called after a scan, and sets how much disk space this process may reserve before it must scan
+// again. The allowance is only a sixteenth of the available space, because other processes may fill the cache too.
+// The caller must hold l.mu.
 func (l *ledger) noteRoom(limit int64, entries int) {
 	m := lockMemory(l.root)
 	defer m.mu.Unlock()
@@ -132,7 +139,8 @@ func (l *ledger) noteRoom(limit int64, entries int) {
 	m.keepIfLarge(l.root, entries)
 }
 
-// takeSpare reports whether some claims fit the room of noteRoom, and deducts them. The caller holds l.mu.
+// spendAllowance deducts claims from the disk space that may be reserved without rescanning the cache, and reports
+// whether they fit. The caller must hold l.mu.
 func (l *ledger) takeSpare(limit int64, claims []Claim) bool {
 	m := lockMemory(l.root)
 	defer m.mu.Unlock()

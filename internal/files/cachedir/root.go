@@ -11,13 +11,13 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 )
 
-// Tests replace these.
+// These are variables so that tests can replace them.
 var (
 	DiskFree  = disk.Free
 	onNetwork = disk.Shared
 )
 
-// Root returns the directory of the cache. option is shards.Options.Cache.
+// Root returns the cache directory. option is the value of shards.Options.Cache.
 func Root(option string) (string, error) {
 	if dir := disk.WithHome(cmp.Or(option, os.Getenv("SHARDFEED_CACHE"))); dir != "" {
 		if err := disk.CheckOutput(dir); err != nil {
@@ -35,13 +35,13 @@ func Root(option string) (string, error) {
 	return fallback(), Create(fallback())
 }
 
-// fallback returns the cache of a user whose home is on a network file system.
+// fallbackRoot returns the cache directory to use when the user's home directory is on a network file system.
 func fallback() string { return filepath.Join(os.TempDir(), fmt.Sprintf("shardfeed-%d", os.Getuid())) }
 
-// Create creates the directory of the cache, unless it exists. A new one is closed to other users,
-// since it gets the rows of private data. Another one keeps its mode, so a team can share it, and
-// what is in it follows the umask. Only a new directory gets a CACHEDIR.TAG: another one may have
-// files that need a backup.
+// Create creates the cache directory if it does not exist. A new directory is accessible only to its owner, since it
+// may store private data. An existing directory keeps its permissions, so that a team can share it, and files created
+// in it follow the umask. Only a new directory gets a CACHEDIR.TAG, because an existing one may contain files that
+// should be backed up.
 func Create(root string) error {
 	const mode = 0o700
 	root = filepath.Clean(root)
@@ -62,8 +62,8 @@ func Create(root string) error {
 	return nil
 }
 
-// CheckWritable returns an error if this process can't add an entry to the cache. It doesn't create
-// the cache, whose owner and mode would then depend on who has checked it.
+// CheckWritable returns an error if this process cannot add an entry to the cache. It does not create the cache
+// directory, because the owner and permissions would then depend on who ran the check.
 func CheckWritable(root string) error {
 	for dir := root; ; dir = filepath.Dir(dir) {
 		trial, err := os.MkdirTemp(dir, ".shardfeed-trial-")
@@ -84,8 +84,8 @@ func unwritable(root string, err error) error {
 	return fmt.Errorf("cannot write to cache directory %s: %w; %s", root, err, advice)
 }
 
-// makePrivate checks that a directory belongs to the user, and closes it to others.
-// In the temp directory, anyone could have created it, and filled it with other rows.
+// makePrivate verifies that uid owns dir and its entries, and denies access to all other users. This matters in the
+// shared temp directory, where anyone could have created dir and planted data in it.
 func makePrivate(dir string, uid int) error {
 	info, err := os.Lstat(dir)
 	if err != nil {
@@ -111,7 +111,8 @@ func makePrivate(dir string, uid int) error {
 	return err
 }
 
-// Limit returns the limit of the cache in bytes, or 0. option is shards.Options.CacheSize.
+// Limit returns the cache size limit in bytes, or 0 if none is set. option is the value of shards.Options.CacheSize,
+// and takes precedence over SHARDFEED_CACHE_SIZE.
 func Limit(option int64) (int64, error) {
 	text := os.Getenv("SHARDFEED_CACHE_SIZE")
 	if option != 0 || text == "" {

@@ -23,25 +23,25 @@ const (
 
 var (
 	rowsLayout = owned.Match(entryFiles + `|` + rowsFiles)
-	// rowsContent leaves out the tag and the lock, which other processes rely on.
+	// rowsContent excludes CACHEDIR.TAG and the lock, which other processes rely on.
 	rowsContent = owned.Match(`about\.json|source\.json|` + rowsFiles)
 )
 
 var errNoRoom = errors.New("the cache is too small to hold a faster copy of the Arrow files")
 
-// Rows describes a row-wise copy of local Arrow files. Readers can do without it, so it never
-// exceeds the budget, and evicts only other row-wise copies.
+// Rows describes a cached row-wise copy of local Arrow files. The copy is only an optimization, so it never exceeds
+// the cache budget, and evicts only other row-wise copies.
 type Rows struct {
-	Cache  string // shards.Options.Cache
-	Limit  int64  // shards.Options.CacheSize
+	Cache  string // cache directory, from shards.Options.Cache
+	Limit  int64  // cache size limit, from shards.Options.CacheSize
 	Source string
-	Files  []string // absolute paths
-	Layout string   // tells copies of the same files apart
+	Files  []string // absolute paths of the Arrow files
+	Layout string   // distinguishes different copies of the same files
 	Bytes  int64
 }
 
-// Load calls open with the file of the copy. If there is none or open refuses it, one process
-// calls write with a new file, and the others wait for that.
+// Load calls open with the file that contains the row-wise copy. If the file is missing or open fails, one process
+// calls write to create a new file, while the other processes wait.
 func (r Rows) Load(ctx context.Context, open, write func(context.Context, *os.File) error) error {
 	root, err := Root(r.Cache)
 	if err != nil {
@@ -72,7 +72,8 @@ func (r Rows) Load(ctx context.Context, open, write func(context.Context, *os.Fi
 	return err
 }
 
-// build replaces the content of an entry: a stale copy, or the file of a killed process.
+// build writes a new row-wise copy to the cache entry in dir. It first deletes any stale copy, or partial file left
+// by a killed process.
 func (r Rows) build(ctx context.Context, dir string, write func(context.Context, *os.File) error) error {
 	if err := rowsContent.List(dir).Remove(); err != nil {
 		return err
@@ -107,10 +108,10 @@ func (r Rows) build(ctx context.Context, dir string, write func(context.Context,
 	return os.Rename(f.Name(), filepath.Join(dir, rowsName))
 }
 
-// reserve removes the row-wise copies of files that have changed or gone, and reserves room for
-// the entry in dir. It evicts idle copies only if that makes enough room.
+// reserve reserves disk space for the row-wise copy in dir, and reports whether it succeeded. It first removes copies
+// whose source files have changed or been deleted. It evicts idle copies only if doing so frees enough space.
 func (r Rows) reserve(account *Account, dir string) bool {
-	entries, _ := List(account.ledger.root) // reserving works without it
+	entries, _ := List(account.ledger.root) // reserving also works without the list
 	var idleBytes int64
 	for _, e := range entries {
 		if e.is(rowsKind) && e.origin().check() != "" {
@@ -120,13 +121,13 @@ func (r Rows) reserve(account *Account, dir string) bool {
 		}
 	}
 	if free, size := DiskFree(account.ledger.root); account.own.Limit == 0 && free-r.Bytes < size/10-idleBytes {
-		return false // the last tenth of the disk is only for what readers can't do without
+		return false // the last tenth of the disk is kept for essential data
 	}
 	claims := []Claim{{dir, r.Bytes}}
 	lacking := account.reserve(claims, Idle, func(Entry) bool { return false })
 	return lacking == 0 || lacking <= idleBytes && account.reserve(claims, Idle, isIdleCopy) == 0
 }
 
-// isIdleCopy reports whether an entry is a row-wise copy that nobody has opened for an hour. The
-// tables of one run must not evict each other's copies.
+// isIdleCopy reports whether e is a row-wise copy that has not been opened for an hour. The delay keeps the datasets
+// of one run from evicting each other's copies.
 func isIdleCopy(e Entry) bool { return e.is(rowsKind) && time.Since(e.Used) > time.Hour }

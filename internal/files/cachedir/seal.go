@@ -20,21 +20,22 @@ import (
 	"github.com/shardfeed/shardfeed/internal/waiting/clock"
 )
 
-// The files of the cache aren't synced, so a crash can leave them with holes. A directory of rows
-// therefore has a seal. Its first line has the CRC-32C of each file, as JSON. Each further line is a
-// stamp: a hash of the first line, the boot ID, and the sizes and modification times that the files
-// had when they were found whole. If the current stamp is there, nobody reads the files again.
+// Cache files are not synced, so a crash can leave holes in them. Each data directory therefore has a seal file. Its
+// first line contains the CRC-32C of each file, as JSON. Each further line is a stamp, which records a successful
+// verification: it is a hash of the first line, the boot ID, and the files' sizes and modification times. If the seal
+// contains the current stamp, the files are not verified again.
 
 const (
 	sealName = ".seal"
-	// maxStamps is how many stamps a seal keeps. Machines that share a cache need one each.
+	// maxStamps is the maximum number of stamps in a seal file. Each machine that shares a cache needs a separate
+	// stamp.
 	maxStamps = 256
 )
 
-// ErrDamaged is the error for a file of the cache that differs from what was written.
+// ErrDamaged indicates that a cache file is corrupt.
 var ErrDamaged = errors.New("the cache file is corrupt")
 
-// Tests replace these.
+// These are variables so that tests can replace them.
 var (
 	BootID      = clock.BootID
 	OpenToCheck = os.Open
@@ -44,17 +45,17 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 func damaged(name string) error { return fmt.Errorf("%s: %w", name, ErrDamaged) }
 
-// seal is the content of a seal, with the current state of its files.
+// seal is a parsed .seal file, which stores the checksums of the files in a cache directory.
 type seal struct {
 	dir   string
 	text  []byte
-	sums  map[string]string // by file name
-	bytes int64             // of the files
-	stamp []byte            // of the files as they are, with a newline before it
+	sums  map[string]string // expected checksums, keyed by file name
+	bytes int64             // total size of the files
+	stamp []byte            // fingerprint of the files' current sizes and times, preceded by a newline
 }
 
-// Seal records the checksums of the files in dir, which the caller has just written. known has
-// those that the caller knows already, as 8 hexadecimal digits by file name.
+// Seal records the checksums of the files in dir, which the caller has just written. known maps file names to
+// checksums that the caller has already computed, as 8 hexadecimal digits.
 func Seal(dir string, known map[string]string) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -73,7 +74,7 @@ func Seal(dir string, known map[string]string) error {
 			}
 		}
 		sums[e.Name()] = sum
-		// Timestamps are coarse. With an earlier one, even a write at this moment changes the stamp.
+		// Timestamps are coarse. Backdate the file, so that even an immediate write changes the stamp.
 		_ = os.Chtimes(name, time.Time{}, time.Now().Add(-2*time.Second)) // not all file systems allow it
 	}
 	text, err := json.Marshal(sums)
@@ -87,7 +88,8 @@ func Seal(dir string, known map[string]string) error {
 	return os.WriteFile(filepath.Join(dir, sealName), append(text, s.stamp...), 0o666)
 }
 
-// readSeal reads the seal of dir. The error wraps fs.ErrNotExist if the seal or one of its files is missing.
+// readSeal reads and parses the .seal file in dir. The error wraps fs.ErrNotExist if the seal or a file listed in it
+// is missing.
 func readSeal(dir string) (*seal, error) {
 	text, err := readFile(filepath.Join(dir, sealName))
 	if err != nil {
@@ -125,21 +127,22 @@ func (s *seal) firstLine() []byte {
 	return line
 }
 
-// stamped reports whether the files were found whole as they are now.
+// isVerified reports whether the files' checksums have already been verified since the last modification and reboot.
 func (s *seal) stamped() bool {
 	if bytes.Contains(s.text, s.stamp) {
 		return true
 	}
-	spare, _ := readFile(spareStamps(s.dir)) // only a read-only cache has one
+	spare, _ := readFile(spareStamps(s.dir)) // exists only for a read-only cache
 	return bytes.Contains(spare, s.stamp)
 }
 
-// spareStamps returns the file that takes the stamps of dir if its seal can't be written.
+// fallbackStampsPath returns the path of the file that records successful verifications of dir when its .seal file is
+// not writable.
 func spareStamps(dir string) string {
 	return filepath.Join(fallback(), "stamps", fmt.Sprintf("%.8x", sha256.Sum256([]byte(Absolute(dir)))))
 }
 
-// Exists reports whether dir has a seal and all its files. They may be damaged.
+// Exists reports whether dir contains a seal and all the files listed in it. It does not verify their checksums.
 func Exists(dir string) bool {
 	_, err := readSeal(dir)
 	return err == nil || errors.Is(err, ErrDamaged)
@@ -151,9 +154,9 @@ func Checked(dir string) bool {
 	return err == nil && s.stamped()
 }
 
-// Check compares the files of dir with its seal, unless that was done since they were last modified
-// and since the machine was started. One process reads them, and the others wait for it. The error
-// wraps ErrDamaged if a file differs, and fs.ErrNotExist if one is missing.
+// Check verifies the files in dir against the checksums in its seal, unless they have been verified since the last
+// modification and reboot. One process reads the files, while the others wait for it. The error wraps ErrDamaged if a
+// file is corrupt, and fs.ErrNotExist if one is missing.
 func Check(ctx context.Context, dir string) error {
 	s, err := readSeal(dir)
 	if err != nil || s.stamped() {
@@ -164,7 +167,7 @@ func Check(ctx context.Context, dir string) error {
 		return s.compare(ctx)
 	}
 	defer stamps.Close()
-	const slowDisk = 20 << 20 // bytes a second
+	const slowDisk = 20 << 20 // bytes per second
 	release, err := flockWithin(ctx, stamps.Name(), time.Duration(10+s.bytes/slowDisk)*time.Second)
 	if err != nil {
 		return err
@@ -181,7 +184,8 @@ func Check(ctx context.Context, dir string) error {
 	return nil
 }
 
-// openStamps opens the file that takes the stamps of dir. It returns nil if none can be written.
+// openStamps opens the file that records successful verifications of dir: the .seal file, or a fallback file if that
+// is read-only. It returns nil if neither can be opened for writing.
 func openStamps(dir string) *os.File {
 	f, err := os.OpenFile(filepath.Join(dir, sealName), os.O_RDWR, 0)
 	if err == nil {
@@ -195,7 +199,8 @@ func openStamps(dir string) *os.File {
 	return f
 }
 
-// addStamp appends the current stamp to a file. That only saves time, so it ignores errors.
+// addStamp appends s.stamp to f, to record that the files have been verified. Errors are ignored, because the record
+// is only an optimization.
 func (s *seal) addStamp(f *os.File) {
 	text, err := io.ReadAll(f)
 	if err != nil {
@@ -209,8 +214,8 @@ func (s *seal) addStamp(f *os.File) {
 	_, _ = f.WriteAt(s.stamp, int64(end))
 }
 
-// flockWithin locks a file until release is called. After some patience it goes on without the lock,
-// since the process that has it may be stopped.
+// flockWithTimeout locks the named file until release is called. After timeout it returns without the lock and
+// without an error, because the process holding the lock may be suspended.
 func flockWithin(ctx context.Context, name string, patience time.Duration) (release func(), err error) {
 	began := time.Now()
 	for {
@@ -227,7 +232,7 @@ func flockWithin(ctx context.Context, name string, patience time.Duration) (rele
 	}
 }
 
-// compare reads all files, and compares their checksums.
+// verify reads every file listed in the seal, and returns an error if a checksum does not match.
 func (s *seal) compare(ctx context.Context) error {
 	for _, name := range s.names() {
 		sum, err := checksumOf(ctx, filepath.Join(s.dir, name))

@@ -6,14 +6,14 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 )
 
-// space is the state of the disk and of the cache on it.
+// diskUsage is a snapshot of the space on the disk that holds the cache. All values are in bytes.
 type space struct {
-	free, size int64 // of the disk; size is 0 if it is unknown
-	used       int64 // by the cache
-	reserved   int64 // by all accounts
+	free, size int64 // free and total disk space; size is 0 if unknown
+	used       int64 // space used by the cache
+	reserved   int64 // space reserved by all accounts
 }
 
-// space measures the disk. The caller holds l.mu.
+// diskUsage returns the current free, used and reserved disk space. The caller must hold l.mu.
 func (l *ledger) space() space {
 	s := space{used: l.Used}
 	s.free, s.size = DiskFree(l.root)
@@ -23,9 +23,9 @@ func (l *ledger) space() space {
 	return s
 }
 
-// keptFree returns how many bytes of the disk the cache leaves free. Without a limit, that is a tenth
-// of the disk. With one, it is at most a hundredth. It is never more than half of the space that other
-// programs leave.
+// minFree returns the number of bytes that the cache must leave free on the disk. That is 10% of the disk if the
+// cache size limit is 0 (unset), and at most 1% otherwise. It never exceeds half of the space not used by other
+// programs.
 func (s space) keptFree(limit int64) int64 {
 	usual := s.size / 10
 	if limit != 0 {
@@ -34,7 +34,7 @@ func (s space) keptFree(limit int64) int64 {
 	return min(usual, s.free/2+max(0, s.used)/2)
 }
 
-// surelyFit reports whether some claims fit the default budget, however large the cache is.
+// definitelyFits reports whether claims fit in the default budget regardless of the cache's current size.
 func (s space) surelyFit(claims []Claim) bool {
 	room := s.free - s.size/10 - s.reserved
 	for _, c := range claims {
@@ -43,7 +43,8 @@ func (s space) surelyFit(claims []Claim) bool {
 	return room >= 0
 }
 
-// room returns how many bytes can be reserved under a limit. It may be negative.
+// available returns the number of bytes that can still be reserved under the given cache size limit. It is negative
+// if the cache is over budget.
 func (s space) room(limit int64) int64 {
 	room := s.free - s.keptFree(limit)
 	if limit != 0 {
@@ -52,13 +53,13 @@ func (s space) room(limit int64) int64 {
 	return room - s.reserved
 }
 
-// Budget is how large a cache may become.
+// Budget is the maximum size of a cache.
 type Budget struct {
 	Bytes   int64
-	Reserve int64 // the bytes of the disk that stay free; 0 if the user has set Bytes
+	Reserve int64 // disk space that is kept free, in bytes; 0 if the user set the limit
 }
 
-// String returns the budget for a message, with its cause.
+// String formats the budget for a message, and mentions any disk space that is kept free.
 func (b Budget) String() string {
 	text := disk.FormatSize(max(0, b.Bytes))
 	if b.Reserve == 0 {
@@ -67,14 +68,15 @@ func (b Budget) String() string {
 	return fmt.Sprintf("%s (after reserving %s of free disk space)", text, disk.FormatSize(b.Reserve))
 }
 
-// HasRoomFor reports whether some bytes fit into the budget, with a margin for estimates and for other data.
+// HasSpaceFor reports whether the given number of bytes fits in the cache budget, with a margin for estimation errors
+// and other data.
 func (a *Account) HasRoomFor(bytes int64) bool {
 	bytes += bytes / 64
 	return bytes <= a.Budget(bytes).Bytes
 }
 
-// Budget returns how large the cache may become. The exact answer may need a count of the cache. To
-// avoid that, it returns a lower bound if that reaches enough bytes.
+// Budget returns the maximum size of the cache. Computing it exactly may require a scan, so Budget returns a lower
+// bound instead if that bound is at least neededBytes.
 func (a *Account) Budget(enough int64) Budget {
 	l := a.ledger
 	l.mu.Lock()
@@ -89,7 +91,8 @@ func (a *Account) Budget(enough int64) Budget {
 	return l.defaultBudget()
 }
 
-// defaultBudget returns the budget without a limit. It is too small if the cache isn't counted.
+// defaultBudget returns the budget that applies when no cache size limit is set. It is an underestimate if the cache
+// has not been scanned.
 func (l *ledger) defaultBudget() Budget {
 	free, size := DiskFree(l.root)
 	if !l.Counted {
@@ -98,8 +101,8 @@ func (l *ledger) defaultBudget() Budget {
 	return DefaultBudget(free, size, l.Used)
 }
 
-// DefaultBudget returns the budget without a limit. free and size are results of DiskFree, and used
-// is the size of the cache.
+// DefaultBudget returns the budget that applies when no cache size limit is set. free and size are the results of
+// DiskFree, and used is the current size of the cache.
 func DefaultBudget(free, size, used int64) Budget {
 	if size == 0 {
 		return Budget{Bytes: free}

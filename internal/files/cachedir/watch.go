@@ -7,21 +7,22 @@ import (
 )
 
 const (
-	// The watcher rests after each look at the ledger, and longer for each account that it has woken.
+	// After each read of the ledger, the watcher sleeps for pausePerHolder per account that it woke, but at least for
+	// watchPause.
 	watchPause     = 4 * time.Millisecond
 	pausePerHolder = 500 * time.Microsecond
 
-	// If the system can't report changes, the watcher polls. It does so without a further pause for
-	// alertPeriod after any account has lacked room.
+	// Without change notifications, the watcher polls every pollInterval. For alertPeriod after an account has run
+	// short of space, it uses the shorter pauses above.
 	pollInterval = 50 * time.Millisecond
 	alertPeriod  = 2 * time.Second
 )
 
-// Demanded returns a channel that tells an account with room to call Demand. It gets a value each
-// time that another account is refused room. Several refusals may give one value.
+// Demanded returns a channel that is signaled when another account's reservation fails while this account holds disk
+// space. The receiver should then call Demand. Signals may be coalesced.
 func (a *Account) Demanded() <-chan struct{} { return a.demanded }
 
-// startWatch starts the watcher, unless it runs. The caller holds l.mu.
+// startWatch starts the goroutine that watches the ledger, unless it is already running. The caller must hold l.mu.
 func (l *ledger) startWatch() {
 	if l.stopWatch != nil || l.name == "" {
 		return
@@ -38,11 +39,12 @@ func (l *ledger) startWatch() {
 	}()
 }
 
-// watch wakes the accounts that hold room when others lack it. It sleeps until the ledger changes.
+// watch monitors the ledger until ctx is canceled. Whenever an account is short of disk space, it wakes the local
+// accounts that could release some.
 func (l *ledger) watch(ctx context.Context) {
 	changes := newNotifier(l.root)
 	defer changes.close()
-	var watched *os.File // the file that changes reports on
+	var watched *os.File // the file that is registered with the notifier
 	var lastDemand time.Time
 	for ctx.Err() == nil {
 		l.mu.Lock()
@@ -71,7 +73,8 @@ func (l *ledger) watch(ctx context.Context) {
 	}
 }
 
-// wakeHolders wakes the accounts that hold room, if any account lacks room. It returns their number.
+// wakeHolders signals the local accounts that hold disk space, if any account is short of space. It returns the
+// number of accounts signaled.
 func (l *ledger) wakeHolders() (woken int) {
 	if lacking, _ := l.mostUrgent(func(*accountRecord) bool { return true }); lacking == 0 {
 		return 0

@@ -1,2 +1,3 @@
-// Package disk tells how much room a file system has, and whether it is a network's.
+// Package disk inspects file systems and local paths. It reports free space, identifies network mounts, detects
+// changes to files, and parses and formats sizes.
 package disk

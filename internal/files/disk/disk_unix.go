@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Free returns how many bytes can be written below a directory, and the size of its file
-// system. If that is unknown, they are math.MaxInt64 and 0.
+// Free returns the available and the total space, in bytes, of the file system that contains dir. If they are
+// unknown, it returns math.MaxInt64 and 0.
 func Free(dir string) (free, size int64) {
 	var s unix.Statfs_t
 	if unix.Statfs(dir, &s) != nil {
@@ -19,7 +19,8 @@ func Free(dir string) (free, size int64) {
 	return spaceOf(&s)
 }
 
-// spaceOf is Free for a result of statfs. Mounts of buckets report no blocks, or absurdly many.
+// spaceFromStatfs returns the available and total bytes in a statfs result. Bucket mounts report zero or implausibly
+// many blocks, in which case it returns math.MaxInt64 and 0.
 func spaceOf(s *unix.Statfs_t) (free, size int64) {
 	block := blockSize(s)
 	if s.Blocks == 0 || block <= 0 || max(s.Blocks, s.Bavail) > uint64(math.MaxInt64/2/block) {
@@ -28,8 +29,7 @@ func spaceOf(s *unix.Statfs_t) (free, size int64) {
 	return int64(s.Bavail) * block, int64(s.Blocks) * block
 }
 
-// Shared reports whether a directory, or the nearest one above it that exists, lies on a
-// network file system or a mounted bucket.
+// Shared reports whether dir, or its nearest existing ancestor, is on a network file system or a mounted bucket.
 func Shared(dir string) bool {
 	var s unix.Statfs_t
 	for unix.Statfs(dir, &s) != nil {

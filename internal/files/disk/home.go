@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// WithHome replaces a leading ~ in a path by the home directory. No shell does that for a variable
-// from a Dockerfile or from os.environ. A path that exists as it is written stays unchanged.
+// ExpandHome replaces a leading ~ in path with the home directory. This is needed for variables set in a Dockerfile
+// or through os.environ, which no shell expands. If the literal path exists, it is returned unchanged.
 func WithHome(path string) string {
 	home, err := os.UserHomeDir()
 	if err != nil || !strings.HasPrefix(path+"/", "~/") {

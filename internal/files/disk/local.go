@@ -13,17 +13,17 @@ import (
 )
 
 var (
-	// cleanedURL matches a URL that a path library has cleaned, as in s3:/bucket. A single
-	// letter is a drive of Windows.
+	// cleanedURL matches a URL that a path library has normalized, as in s3:/bucket. It excludes single-letter
+	// schemes, which are Windows drive letters.
 	cleanedURL = lazy.Regexp(`^([a-zA-Z][a-zA-Z0-9+.:-]*[a-zA-Z0-9]):(/|$)`)
-	// joinedURL matches a URL of a common store below a directory, as in /home/me/s3:/bucket.
+	// joinedURL matches a storage URL that was appended to a local directory, as in /home/me/s3:/bucket.
 	joinedURL = lazy.Regexp(`(?i)/(` + strings.Join(commonSchemes(), "|") + `):(/|$)`)
 )
 
 const lostSlash = "the URL is missing a slash or was joined to a local path, " +
 	"so pass it as a plain string instead of using a path library"
 
-// commonSchemes returns all spellings of the schemes that can be read, and a few that can't.
+// commonSchemes returns all supported URL schemes and their aliases, plus a few common unsupported schemes.
 func commonSchemes() []string {
 	names := []string{"hdfs", "r2", "oss"}
 	for _, s := range scheme.All {
@@ -33,13 +33,13 @@ func commonSchemes() []string {
 	return names
 }
 
-// CheckOutput returns an error if the name of a file or directory to write is a URL. The system
-// would take s3://bucket for a local directory called "s3:".
+// CheckOutput returns an error if the output path name is a URL. The operating system would treat s3://bucket as a
+// path in a local directory called "s3:".
 func CheckOutput(name string) error {
 	return checkLocal(name, "specify a local path or a path on a mounted file system, and upload the result afterwards")
 }
 
-// CheckTarget is CheckOutput for tables and indexes, which can also be written to an object store.
+// CheckTarget is like CheckOutput, but also accepts object store URLs. It is used when writing tables and indexes.
 func CheckTarget(name string) error {
 	if scheme.IsStore(name) && strings.HasSuffix(name, "://") { // without its last slash, it would be a local path
 		return checkLocal(name, "specify a bucket and a prefix")
@@ -57,8 +57,8 @@ func CheckTarget(name string) error {
 	return checkLocal(name, "specify a local path, or a URL that starts with s3://, gs:// or az://")
 }
 
-// ExplainMissing returns err, which is about a missing local path. If that path was made from a URL,
-// it returns an error that says so instead, without the URL's secrets.
+// ExplainMissing improves err, a not-found error for the local path name. If name is a mangled URL, it returns an
+// error that explains this, with credentials redacted. Otherwise it returns err.
 func ExplainMissing(name string, err error) error {
 	url := urlIn(filepath.ToSlash(name))
 	if url == "" {
@@ -78,7 +78,8 @@ func checkLocal(name, advice string) error {
 	return fmt.Errorf("cannot write to URL %s; %s", redact.Path(url), advice)
 }
 
-// urlIn returns the URL that a name is or was made from, or "".
+// recoverURL returns name if it is a URL, or the original URL if name is one that a path library has mangled. It
+// returns "" for an ordinary local path.
 func urlIn(name string) string {
 	if strings.Contains(name, "://") {
 		return name

@@ -1,20 +1,23 @@
 package disk
 
-// Mount says how a file system is best read. The zero Mount is a local disk.
+// Mount describes the properties of a file system that affect how it should be read. The zero value describes a local
+// disk.
 type Mount struct {
-	// Remote says that the files are on another machine.
+	// Remote is true if the files are stored on another machine.
 	Remote bool
-	// FUSE says that a program serves those files. By default, the kernel sends it only 12 reads ahead.
+	// FUSE is true if a FUSE daemon serves the remote files. By default, the kernel sends it at most 12 read-ahead
+	// requests at a time.
 	FUSE bool
-	// FewRequests says that the program serves no more than those at once, as sshfs does.
+	// FewRequests is true if the daemon cannot serve more than those 12 requests concurrently, as with sshfs.
 	FewRequests bool
-	// Bucket says that the files are objects in a store. A read at a new place starts a download of many megabytes.
+	// Bucket is true if the files are in an object store, where reading at a new offset starts a download of many
+	// megabytes.
 	Bucket bool
-	// Copy says that random reads of such a file are slower than copying all of it.
+	// Copy is true if random reads from a file are slower than copying the whole file.
 	Copy bool
-	// MayHideTimes says that the program can be told to give each file the modification time of its folder,
+	// MayHideTimes is true if the daemon can be configured to report the directory's modification time for each file,
 	// as with rclone's --no-modtime.
 	MayHideTimes bool
-	// Blobfuse says that the program is blobfuse2, which downloads whole files unless it is in streaming mode.
+	// Blobfuse is true if the daemon is blobfuse2, which downloads whole files unless it is in streaming mode.
 	Blobfuse bool
 }

@@ -2,8 +2,8 @@ package disk
 
 import "golang.org/x/sys/unix"
 
-// blockSize returns the unit of the block counts.
+// blockSize returns the size in bytes of the blocks that s counts.
 func blockSize(s *unix.Statfs_t) int64 { return int64(s.Bsize) }
 
-// isRemote returns false: only Linux's types of file systems are known.
+// isRemote always returns false, because network file systems are detected only on Linux.
 func isRemote(string, *unix.Statfs_t) bool { return false }

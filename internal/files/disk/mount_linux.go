@@ -13,7 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// blockSize returns the unit of the block counts. Bsize is only the best size for a transfer.
+// blockSize returns the size in bytes of the blocks that s counts. It prefers Frsize, because Bsize is only the
+// optimal transfer size.
 func blockSize(s *unix.Statfs_t) int64 {
 	if s.Frsize == 0 {
 		return int64(s.Bsize)
@@ -21,28 +22,30 @@ func blockSize(s *unix.Statfs_t) int64 {
 	return int64(s.Frsize)
 }
 
-// networkTypes has the network file systems in the kernel: their names in mountinfo, and their types in statfs.
+// networkTypes maps the mountinfo name of each in-kernel network file system to its statfs magic number.
 var networkTypes = map[string]uint32{
 	"nfs": 0x6969, "nfs4": 0x6969, "smbfs": 0x517b, "cifs": 0xff534d42, "smb3": 0xfe534d42,
 	"lustre": 0x0bd00bd0, "gpfs": 0x47504653, "ceph": 0x00c36400, "afs": 0x5346414f, "beegfs": 0x19830326,
 	"wekafs": 0x18031977, "9p": unix.V9FS_MAGIC, "virtiofs": unix.FUSE_SUPER_MAGIC,
 }
 
-// fusePrograms describes the FUSE programs that need their own handling. Any other counts as a client of a file server.
+// fuseDaemons describes the FUSE file systems that need special handling. All others are assumed to be network file
+// system clients.
 var fusePrograms = map[string]Mount{
-	"fuse-overlayfs": {}, "bindfs": {}, "mergerfs": {}, "gocryptfs": {}, "encfs": {}, // their files are on this machine
+	"fuse-overlayfs": {}, "bindfs": {}, "mergerfs": {}, "gocryptfs": {}, "encfs": {}, // backed by local files
 
 	"sshfs":         {Remote: true, FUSE: true, FewRequests: true},
 	"rclone":        {Remote: true, FUSE: true, Bucket: true, Copy: true, MayHideTimes: true},
 	"gcsfuse":       {Remote: true, FUSE: true, Bucket: true, Copy: true},
-	"s3fs":          {Remote: true, FUSE: true, Bucket: true}, // it keeps a copy of each open file itself
+	"s3fs":          {Remote: true, FUSE: true, Bucket: true}, // s3fs already caches each open file locally
 	"mountpoint-s3": {Remote: true, FUSE: true, Bucket: true},
 	"goofys":        {Remote: true, FUSE: true, Bucket: true},
 	"geesefs":       {Remote: true, FUSE: true, Bucket: true},
 	"blobfuse2":     {Remote: true, FUSE: true, Bucket: true, Blobfuse: true},
 }
 
-// isRemote reports whether the file system of a directory keeps its files on another machine.
+// isRemote reports whether dir is on a file system that stores its files on another machine. s is the statfs result
+// for dir.
 func isRemote(dir string, s *unix.Statfs_t) bool {
 	kind := uint32(s.Type)
 	if kind != unix.FUSE_SUPER_MAGIC && kind != unix.V9FS_MAGIC {
@@ -52,31 +55,32 @@ func isRemote(dir string, s *unix.Statfs_t) bool {
 	return err != nil || readMountTable().isRemote(Device(info), kind)
 }
 
-// Device returns the number of the device that has a file.
+// Device returns the ID of the device that contains the file.
 func Device(info fs.FileInfo) uint64 { return uint64(info.Sys().(*syscall.Stat_t).Dev) }
 
-// MountOf describes the file system that a device has now. It sends no request to any other mount, since that might hang.
+// MountOf describes the file system that is currently mounted from device. It never accesses other mounts, since they
+// might hang.
 func MountOf(device uint64) Mount { return readMountTable().mountOf(device, unix.Statfs) }
 
-// mountEntry is a line of proc_pid_mountinfo(5).
+// mountEntry is a parsed line of /proc/self/mountinfo. See proc_pid_mountinfo(5).
 type mountEntry struct {
 	device  uint64
-	point   string // where it is mounted
-	kind    string // the type of the file system, such as fuse
-	subtype string // what follows the dot in a type such as fuse.sshfs
+	point   string
+	kind    string // file system type, such as "fuse"
+	subtype string // the part of the type after the dot, such as "sshfs" in "fuse.sshfs"
 	source  string
-	options string // those of the file system, separated by commas
+	options string // comma-separated superblock options
 }
 
-// mountTable has the mounts of this process. A mount that covers another comes after it.
+// mountTable lists the mounts visible to this process. A later mount hides earlier ones at the same mount point.
 type mountTable []mountEntry
 
 func readMountTable() mountTable {
-	text, _ := os.ReadFile("/proc/self/mountinfo") // without it, all files are read as from a disk
+	text, _ := os.ReadFile("/proc/self/mountinfo") // on failure, all files are treated as local
 	return parseMountTable(string(text))
 }
 
-// pathEscapes restores the characters of a path that mountinfo writes as octal numbers.
+// pathEscapes decodes the octal escapes that mountinfo uses in paths.
 var pathEscapes = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
 
 func parseMountTable(mountinfo string) (table mountTable) {
@@ -99,7 +103,7 @@ func parseMountTable(mountinfo string) (table mountTable) {
 	return table
 }
 
-// mountOf implements MountOf. Tests pass their own statfs.
+// mountOf implements MountOf. statfs is a parameter so that tests can fake it.
 func (t mountTable) mountOf(device uint64, statfs func(string, *unix.Statfs_t) error) Mount {
 	e, known := t.find(device)
 	if !known {
@@ -112,16 +116,17 @@ func (t mountTable) mountOf(device uint64, statfs func(string, *unix.Statfs_t) e
 	return e.describe()
 }
 
-// isRemote reports whether a FUSE or 9p device keeps its files on another machine. kind is its type in statfs, which
-// isn't enough to tell, because both protocols also serve local files.
+// isRemote reports whether a FUSE or 9p device stores its files on another machine. magic is its statfs type, which
+// is not conclusive by itself, because both protocols can also serve local files.
 func (t mountTable) isRemote(device uint64, kind uint32) bool {
 	if e, known := t.find(device); known {
 		return e.describe().Remote
 	}
-	return kind == unix.FUSE_SUPER_MAGIC // it may be a bucket, also behind the virtiofs of a sandbox
+	return kind == unix.FUSE_SUPER_MAGIC // it may be a bucket, even behind a sandbox's virtiofs
 }
 
-// find returns the first mount of a device. It doesn't find the disks of a sandbox.
+// find returns the first mount of device. It returns false if there is none, or if the mount is a host disk exposed
+// to a sandbox.
 func (t mountTable) find(device uint64) (mountEntry, bool) {
 	i := slices.IndexFunc(t, func(e mountEntry) bool { return e.device == device })
 	if i < 0 || t.isSandboxDisk(t[i]) {
@@ -130,14 +135,15 @@ func (t mountTable) find(device uint64) (mountEntry, bool) {
 	return t[i], true
 }
 
-// isSandboxDisk reports whether a mount is how a sandbox reaches the disks of its host. Such a sandbox has no disk that
-// is more local, and its temporary directory may be in memory.
+// isSandboxDisk reports whether e is a 9p or virtiofs mount through which a sandbox, such as gVisor, accesses its
+// host's disks. These mounts are not treated as network mounts, because the sandbox has no other local disk, and its
+// temporary directory may be in memory.
 func (t mountTable) isSandboxDisk(e mountEntry) bool {
 	if e.kind != "9p" && e.kind != "virtiofs" {
 		return false
 	}
 	isRoot := t.deviceAt("/") == e.device
-	isGVisor := strings.Contains(e.options, ",dcache=") // gVisor shows every volume as 9p, with this option that Linux lacks
+	isGVisor := strings.Contains(e.options, ",dcache=") // gVisor shows every volume as 9p, with this nonstandard option
 	return isRoot || isGVisor
 }
 
@@ -151,7 +157,8 @@ func (t mountTable) deviceAt(point string) uint64 {
 	return 0
 }
 
-// isGCSFuse reports whether a device has the fixed sizes that gcsfuse reports.
+// isGCSFuse reports whether device is a gcsfuse mount, which it recognizes by the fixed block count and block size
+// that gcsfuse reports.
 func (t mountTable) isGCSFuse(device uint64, statfs func(string, *unix.Statfs_t) error) bool {
 	for _, e := range t {
 		if e.device != device || t.deviceAt(e.point) != device {
@@ -165,7 +172,7 @@ func (t mountTable) isGCSFuse(device uint64, statfs func(string, *unix.Statfs_t)
 	return false
 }
 
-// describe returns what the names of a mount say about it.
+// classify returns the properties of the mount, based on its file system type, subtype and source.
 func (e mountEntry) describe() Mount {
 	if e.kind != "fuse" {
 		return Mount{Remote: networkTypes[e.kind] != 0}

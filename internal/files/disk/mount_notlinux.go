@@ -4,8 +4,8 @@ package disk
 
 import "io/fs"
 
-// Device returns 0, since MountOf knows no device.
+// Device always returns 0, because MountOf ignores the device on this platform.
 func Device(fs.FileInfo) uint64 { return 0 }
 
-// MountOf returns a local disk: only Linux's types of file systems are known.
+// MountOf always reports a local disk, because file system types are detected only on Linux.
 func MountOf(uint64) Mount { return Mount{} }

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// ParseSize returns the number of bytes that a text such as 500MB or 1.5TB stands for.
+// ParseSize parses a size such as "500MB" or "1.5TB", and returns the number of bytes.
 func ParseSize(text string) (int64, error) {
 	digits := strings.TrimRight(text, "KMGTB ")
 	n, err := strconv.ParseFloat(digits, 64)
@@ -18,7 +18,7 @@ func ParseSize(text string) (int64, error) {
 	return int64(n * unit), nil
 }
 
-// FormatSize returns a number of bytes as a text such as 1.5 GB.
+// FormatSize formats a byte count as a human-readable string, such as "1.5 GB".
 func FormatSize(bytes int64) string {
 	n, units := float64(bytes), []string{"B", "KB", "MB", "GB", "TB", "PB", "EB"}
 	for n >= 999.5 {

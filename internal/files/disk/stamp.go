@@ -6,9 +6,9 @@ import (
 	"os"
 )
 
-// Stamp returns a hash of the sizes and times of files. On Linux and macOS it changes if a file is
-// written or replaced, even if its size and modification time are kept. It also changes with a file's
-// permissions. It is the same on all machines that mount the files, under any path.
+// Stamp returns a fingerprint of the sizes and timestamps of the named files. On Linux and macOS it changes when a
+// file is written or replaced, even if the size and modification time are preserved, and also when permissions
+// change. It is the same on all machines that mount the files, under any path.
 func Stamp(names ...string) (string, error) {
 	hash := sha256.New()
 	for _, name := range names {

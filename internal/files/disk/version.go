@@ -2,16 +2,16 @@ package disk
 
 import "time"
 
-// Version changes if a file is written or replaced. On Linux, it does so even if the file's size
-// and modification time are kept.
+// Version is the metadata used to detect that a file was written or replaced. On Linux, it changes even if the file's
+// size and modification time are preserved.
 type Version struct {
 	Size              int64
-	Modified, Changed int64 // in nanoseconds
+	Modified, Changed int64 // mtime and ctime, in Unix nanoseconds
 	Inode             uint64
 }
 
-// Unsettled returns for how long the file could still be written without getting another
-// timestamp. Some file systems store only seconds.
+// TimeUntilStable returns how much longer a write to the file could leave its timestamp unchanged, given the limited
+// timestamp resolution. Some file systems store only whole seconds.
 func (v Version) Unsettled() time.Duration {
 	modified, tick := time.Unix(0, v.Modified), 10*time.Millisecond
 	if modified.Nanosecond() == 0 {

@@ -8,14 +8,17 @@ import (
 )
 
 const (
-	fuseQueue  = 12           // the announcements that the kernel sends to a FUSE program at once, by default
-	mostFaults = 64           // the goroutines for one Load
-	shortPart  = 3 * pageSize // the most bytes that are fetched by page faults, which take a request for each page
+	fuseQueue  = 12           // default limit on concurrent read-ahead requests to a FUSE daemon
+	mostFaults = 64           // maximum number of goroutines per Load
+	shortPart  = 3 * pageSize // largest range to load through page faults, which cost one request per page
 )
 
-// passQueue loads parts from a FUSE mount. There, announcements wait in a short queue, which gives 2,400 parts a second
-// at 5 ms each. A page fault passes that queue if the file's read-ahead is off, but it brings only one page. So passQueue
-// uses both ways. A short part is announced with its whole block while the queue has room, and else fetched by faults.
+// prefetchFUSE loads byte ranges from a FUSE mount, using both MADV_WILLNEED and page faults.
+//
+// On FUSE, MADV_WILLNEED requests go through a short kernel queue, which limits throughput to 2,400 ranges per second
+// at 5 ms each. A page fault bypasses the queue if read-ahead is off, but loads only one page. So a small range is
+// expanded to blockSize and queued if the queue has space, and is faulted in otherwise. Large ranges are always
+// queued.
 func (l *Limiter) passQueue(ctx context.Context, parts []part, block int) error {
 	return parallel.For(ctx, len(parts), min(mostFaults, cap(l.slots)), func(ctx context.Context, i int) error {
 		if err := l.acquire(ctx); err != nil {
@@ -28,7 +31,7 @@ func (l *Limiter) passQueue(ctx context.Context, parts []part, block int) error 
 			mmap.WillNeed(p.bytes())
 		} else if trySend(l.queued) {
 			defer func() { <-l.queued }()
-			p = merged([]part{p}, block)[0] // the slot is held until all of it has come
+			p = merged([]part{p}, block)[0] // the slot is held until the whole block has been loaded
 			mmap.WillNeed(p.bytes())
 		}
 		mmap.Populate(p.bytes())

@@ -1,21 +1,21 @@
-// Package inflight decides how many requests to a file system are in flight.
+// Package inflight controls the number of concurrent requests to a file system.
 //
-// A warm disk answers in microseconds, so a few goroutines keep the cores busy, and more only cost time. A
-// network mount or a cold disk may take 5 ms for each stat, open and read. One goroutine then gets 200 answers a
-// second, while the cores idle. The fix is to send many requests at once, but not so many that the ranks
-// of a cluster flood their file server.
+// A warm disk responds in microseconds, so a few goroutines keep the cores busy, and more only add overhead. A
+// network mount or a cold disk may take 5 ms for each stat, open and read. One goroutine then completes 200 requests
+// per second, while the cores are idle. The fix is to send many requests at once, but not so many that the ranks of a
+// cluster overload their file server.
 //
-// Each pipeline has one [Limiter], which travels in its context. A request goes through [Limiter.Do], which takes a
-// slot and measures how long the answer takes. A loop over files goes through [Limiter.For]. It starts with the
-// goroutines that suit a warm disk, and adds more if recent requests were slow.
-// Only requests hold slots, and loops don't. So loops may be nested, even with a single slot.
+// Each pipeline has one [Limiter], which is carried in its context. A request goes through [Limiter.Do], which
+// acquires a slot (a permit for one request) and measures the latency. A loop over files goes through [Limiter.For],
+// which starts with enough goroutines for a warm disk, and adds more if recent requests were slow. Only requests hold
+// slots, so loops may be nested, even with a single slot.
 //
-// A memory-mapped file makes its requests by page faults, one at a time. [Pages] announces the parts that will be
-// read, with a slot for each, so that they arrive side by side.
+// A memory-mapped file is read through page faults, one at a time. [Pages] prefetches the byte ranges that will be
+// read, using one slot for each, so that they load concurrently.
 //
-// Timing tells how many requests to send. The kind of mount, from [Limiter.Mount], tells how to send them.
+// Latency determines how many requests to send. The type of mount, from [Limiter.Mount], determines how to send them.
 //
-// Object stores have limits of their own, in package source. [Local] gives each pipeline its own copy of any other limit.
+// Object stores have separate limits, in package source. [Local] provides a per-pipeline instance of any other limit.
 package inflight
 
 import (
@@ -43,25 +43,28 @@ const (
 	byteTime    = 2 * time.Nanosecond
 )
 
-// The score rises by slowWeight with a slow request, and falls by 1 with a quick one. So storage counts as slow
-// even if the system's caches answer two requests in three, and one delay on a busy machine doesn't count.
+// Limiter.slowness rises by slowWeight for each slow request, and falls by 1 for each fast one. Storage therefore
+// counts as slow even if the kernel's caches serve two out of three requests, but not after a single delay on a busy
+// machine.
 const (
 	slowWeight = 3
 	slowScore  = 8
 	maxScore   = 64
 )
 
-// Limiter bounds and measures the requests of one pipeline. Several goroutines may use it.
+// Limiter limits the concurrency of one pipeline's file system requests, and tracks their latency. It is safe for
+// concurrent use.
 type Limiter struct {
-	slots    chan struct{} // has an item for each request in flight
-	borrowed chan struct{} // has an item for each goroutine that loops have added
-	queued   chan struct{} // has an item for each block in the queue of a FUSE mount
+	slots    chan struct{} // semaphore for requests in flight
+	borrowed chan struct{} // semaphore for the extra goroutines that loops start
+	queued   chan struct{} // semaphore for blocks in the FUSE read-ahead queue
 	score    atomic.Int32
-	mounts   sync.Map // the disk.Mount of each device
-	locals   sync.Map // the value of each Local
+	mounts   sync.Map // caches the disk.Mount of each device
+	locals   sync.Map // maps each *Local to its value for this pipeline
 }
 
-// New returns the Limiter for one of some processes that share a pipeline's bound.
+// New returns a Limiter for one process. The pipeline's request limit is divided evenly among the given number of
+// processes.
 func New(processes int) (*Limiter, error) {
 	bound := maxRequests
 	if text := os.Getenv(variable); text != "" {
@@ -81,7 +84,7 @@ func newLimiter(bound int) *Limiter {
 
 type limiterKey struct{}
 
-// With returns a context that has a Limiter: its own if it has one, and else a new one.
+// With returns a context that carries a Limiter. It creates a new Limiter only if ctx does not already have one.
 func With(ctx context.Context) (context.Context, error) {
 	if ctx.Value(limiterKey{}) != nil {
 		return ctx, nil
@@ -93,12 +96,12 @@ func With(ctx context.Context) (context.Context, error) {
 	return l.In(ctx), nil
 }
 
-// In returns a context that has this Limiter.
+// NewContext returns a copy of ctx that carries l.
 func (l *Limiter) In(ctx context.Context) context.Context {
 	return context.WithValue(ctx, limiterKey{}, l)
 }
 
-// Of returns the Limiter of a context. Work that belongs to no pipeline gets a new one.
+// FromContext returns the Limiter in ctx, or a new Limiter if ctx has none.
 func Of(ctx context.Context) *Limiter {
 	if l, ok := ctx.Value(limiterKey{}).(*Limiter); ok {
 		return l
@@ -106,8 +109,8 @@ func Of(ctx context.Context) *Limiter {
 	return newLimiter(maxRequests)
 }
 
-// Do waits for a slot, and calls request, which reads about size bytes of a file. request may make several system
-// calls in turn, but must not use the Limiter.
+// Do waits for a free slot and then calls request, which is expected to read about size bytes of the named file.
+// request may make several sequential system calls, but must not use the Limiter.
 func (l *Limiter) Do(ctx context.Context, file string, size int, request func() error) error {
 	if err := l.acquire(ctx); err != nil {
 		return err
@@ -124,7 +127,7 @@ func (l *Limiter) Do(ctx context.Context, file string, size int, request func() 
 	return err
 }
 
-// Stat is os.Stat as a request.
+// Stat calls os.Stat, subject to the concurrency limit.
 func (l *Limiter) Stat(ctx context.Context, file string) (info os.FileInfo, err error) {
 	err = l.Do(ctx, file, 0, func() error {
 		info, err = os.Stat(file)
@@ -133,8 +136,8 @@ func (l *Limiter) Stat(ctx context.Context, file string) (info os.FileInfo, err 
 	return info, err
 }
 
-// Mount returns the kind of file system that has a file. The answer lasts only as long as the pipeline, since the system
-// gives the number of an unmounted device to the next one.
+// Mount describes the file system that contains a file. The result is cached per Limiter rather than globally,
+// because the kernel reuses device numbers after an unmount.
 func (l *Limiter) Mount(info os.FileInfo) disk.Mount {
 	device := disk.Device(info)
 	mount, known := l.mounts.Load(device)
@@ -144,7 +147,8 @@ func (l *Limiter) Mount(info os.FileInfo) disk.Mount {
 	return mount.(disk.Mount)
 }
 
-// waitFor begins a wait that a timeout can name, in case the mount hangs.
+// beginWait registers a wait for the file system that contains file, so that a timeout error can name the file if the
+// mount hangs. The caller must call End on the result.
 func waitFor(ctx context.Context, file string) *stall.Wait {
 	wait := stall.NewWait(ctx)
 	if wait != nil {
@@ -176,13 +180,15 @@ func trySend(c chan<- struct{}) bool {
 	}
 }
 
-// Slow reports whether recent requests have waited for the storage.
+// Slow reports whether recent requests have had high latency.
 func (l *Limiter) Slow() bool { return l.score.Load() >= slowScore }
 
-// For is parallel.For for calls that mostly make requests. It runs least calls at once, and more if the storage is slow.
+// For is like parallel.For, for calls that mostly do file I/O. It uses minWorkers goroutines, and adds more if the
+// storage is slow.
 func (l *Limiter) For(ctx context.Context, n, least int, f func(ctx context.Context, i int) error) error {
 	done := 0
-	for ; done < n && least <= 1 && !l.Slow() && ctx.Err() == nil; done++ { // waking another thread takes longer than a warm request
+	// Run inline while storage is fast: waking another thread takes longer than a cached request.
+	for ; done < n && least <= 1 && !l.Slow() && ctx.Err() == nil; done++ {
 		if err := f(ctx, done); err != nil {
 			return err
 		}
@@ -190,8 +196,8 @@ func (l *Limiter) For(ctx context.Context, n, least int, f func(ctx context.Cont
 	return parallel.Grow(ctx, n-done, least, l, func(ctx context.Context, i int) error { return f(ctx, done+i) })
 }
 
-// Borrow implements parallel.Spare.
+// Borrow implements parallel.GoroutineBudget.
 func (l *Limiter) Borrow() bool { return l.Slow() && trySend(l.borrowed) }
 
-// Return implements parallel.Spare.
+// Return implements parallel.GoroutineBudget.
 func (l *Limiter) Return() { <-l.borrowed }

@@ -2,20 +2,19 @@ package inflight
 
 import "context"
 
-// Local gives each pipeline a value of its own, such as a semaphore. A limit that is held while storage
-// answers must be a Local. If the process shared it, one stalled server would stop all pipelines.
+// Local holds a separate value for each pipeline, such as a semaphore. Any semaphore that is held while waiting for
+// storage must be a Local: if the whole process shared it, one stalled server would block all pipelines.
 type Local[T any] struct {
 	create   func(context.Context) T
 	fallback T
 }
 
-// NewLocal returns a Local whose values come from create.
+// NewLocal returns a Local that calls create to initialize each pipeline's value.
 func NewLocal[T any](create func(context.Context) T) *Local[T] {
 	return &Local[T]{create: create, fallback: create(context.Background())}
 }
 
-// Of returns the value of the pipeline whose Limiter is in ctx. All work that belongs to no pipeline
-// shares one value.
+// Get returns the value for the pipeline whose Limiter is in ctx. All contexts without a Limiter share one value.
 func (v *Local[T]) Of(ctx context.Context) T {
 	l, ok := ctx.Value(limiterKey{}).(*Limiter)
 	if !ok {

@@ -1,7 +1,7 @@
-// Package job runs work that several processes share, as with --part i/n. They need no
-// coordinator: each does its share and keeps the result hidden from readers, and the one that
-// finds all shares done makes the output. [Run] has the order of these steps. Package output fills
-// them in for tables, and explains them with an example. Package cache does so for an index.
+// Package job runs work that is split across several processes, as with --part i/n. No coordinator is needed: each
+// process does its share and keeps the result hidden from readers, and the process that finds all shares complete
+// assembles the output. [Run] defines the order of these steps. Package output implements them for tables, and
+// explains them with an example. Package cache implements them for an index.
 package job
 
 import (
@@ -13,26 +13,27 @@ import (
 	"strings"
 )
 
-// Dir returns the hidden directory beside an output, with a file extension such as ".parts".
+// Dir returns the path of the hidden working directory next to the output path out. Its name ends in extension, such
+// as ".parts".
 func Dir(out, extension string) string {
 	parent, name := filepath.Split(out)
 	return filepath.Join(parent, "."+name+extension)
 }
 
-// Steps are the steps of one process. Each can be repeated after a kill, and can run while other
-// processes run any other.
+// Steps holds the functions that each process of a job runs. Every step must be safe to repeat after a crash, and to
+// run concurrently with any step in other processes.
 type Steps struct {
-	// Finished reports whether the output is complete. It fails if another job has made it.
+	// Finished reports whether the output is complete. It returns an error if a different job created the output.
 	Finished func() (bool, error)
-	// Work does the share of this process.
+	// Work does this process's share of the job.
 	Work func() error
-	// Join makes the output if all shares are done, and reports whether they are.
+	// Join assembles the output if all processes have finished their shares, and reports whether they have.
 	Join func() (bool, error)
 	// Clean removes the hidden files, once the output is complete.
 	Clean func() error
 }
 
-// Run runs the steps that are left, and reports whether the output is complete.
+// Run runs the remaining steps of a job, and reports whether the output is complete.
 func Run(s Steps) (complete bool, err error) {
 	complete, err = s.Finished()
 	if err != nil {
@@ -53,15 +54,18 @@ func Run(s Steps) (complete bool, err error) {
 	return true, s.Clean()
 }
 
-// Fingerprint is what all processes of a job must agree on. Its keys are words for the user.
+// Fingerprint holds the settings that all processes of a job must agree on. Its map keys appear in messages to the
+// user.
 type Fingerprint struct {
-	// Plan has values that the user can read. A missing one is not set.
+	// Plan contains human-readable settings. A missing key means that the setting is unset.
 	Plan map[string]string `json:"plan"`
-	// Checks has hashes. One counts only if both sides have it, since earlier releases stored fewer.
+	// Checks contains hashes. A hash is compared only if both fingerprints have it, because older releases stored
+	// fewer.
 	Checks map[string]string `json:"checks,omitempty"`
 }
 
-// Changes says what differs from a stored fingerprint. unset stands for a missing value.
+// Changes describes the differences between f and a stored fingerprint. unset is the text to show for a missing
+// value.
 func (f Fingerprint) Changes(stored Fingerprint, unset string) (changes []string) {
 	keys := slices.AppendSeq(slices.Collect(maps.Keys(stored.Plan)), maps.Keys(f.Plan))
 	slices.Sort(keys)
@@ -70,7 +74,7 @@ func (f Fingerprint) Changes(stored Fingerprint, unset string) (changes []string
 			changes = append(changes, fmt.Sprintf("%s changed from %s to %s", key, cmp.Or(stored.Plan[key], unset), cmp.Or(f.Plan[key], unset)))
 		}
 	}
-	if changes != nil { // which also change the hashes
+	if changes != nil { // skip the hashes, which changed as a consequence
 		return changes
 	}
 	for _, key := range slices.Sorted(maps.Keys(f.Checks)) {
@@ -81,8 +85,8 @@ func (f Fingerprint) Changes(stored Fingerprint, unset string) (changes []string
 	return nil
 }
 
-// StartAgain advises how to get past the rows of another job in dir. Only a result of Dir is safe to
-// remove: a finished output may be the source of this job.
+// RestartAdvice returns advice for the user when dir contains the output of a different job. It suggests deletion
+// only for a hidden working directory (see Dir), because a finished output may be this job's input.
 func StartAgain(dir string) string {
 	if strings.HasPrefix(filepath.Base(dir), ".") {
 		return "remove " + dir + " to start again"

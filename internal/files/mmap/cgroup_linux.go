@@ -9,9 +9,8 @@ import (
 	"strings"
 )
 
-// cgroupLimit returns the lowest memory limit of this process's cgroup and its
-// ancestors, in cgroups v1 and v2. Slurm, for one, limits the job, and runs tasks
-// some levels below it.
+// cgroupLimit returns the lowest memory limit of this process's cgroup and its ancestors, in cgroups v1 and v2.
+// Ancestors matter because Slurm, for example, limits the job's cgroup but runs tasks in nested cgroups.
 func cgroupLimit(root fs.FS) int64 {
 	read := func(name string) string {
 		text, _ := fs.ReadFile(root, strings.TrimPrefix(name, "/")) // a missing file sets no limit
@@ -29,11 +28,11 @@ func cgroupLimit(root fs.FS) int64 {
 	return least
 }
 
-// cgroupDirs returns the directories of a process's memory cgroup and its visible
-// ancestors. cgroups(7) and proc_pid_mountinfo(5) describe the arguments.
+// cgroupDirs returns the directories of a process's memory cgroup and its visible ancestors. The arguments are the
+// contents of /proc/self/cgroup and /proc/self/mountinfo: see cgroups(7) and proc_pid_mountinfo(5).
 func cgroupDirs(cgroups, mountinfo string) []string {
 	hasMemory := func(list string) bool { return slices.Contains(strings.Split(list, ","), "memory") }
-	own := map[string]string{} // by type of file system
+	own := map[string]string{} // the process's cgroup path, keyed by file system type
 	for line := range strings.SplitSeq(cgroups, "\n") {
 		switch f := strings.SplitN(line, ":", 3); {
 		case len(f) < 3:
@@ -44,7 +43,7 @@ func cgroupDirs(cgroups, mountinfo string) []string {
 		}
 	}
 	unescape := strings.NewReplacer(`\040`, " ", `\011`, "\t", `\134`, `\`).Replace
-	dirs := []string{"/sys/fs/cgroup", "/sys/fs/cgroup/memory"} // a container's, even without /proc
+	dirs := []string{"/sys/fs/cgroup", "/sys/fs/cgroup/memory"} // the usual locations in a container, even without /proc
 	for line := range strings.SplitSeq(mountinfo, "\n") {
 		before, after, _ := strings.Cut(line, " - ")
 		mount, system := strings.Fields(before), strings.Fields(after)

@@ -7,20 +7,23 @@ import (
 	"sync"
 )
 
-// allocation is memory from Anonymous. It is freed when it becomes unreachable.
+// allocation is a block of off-heap memory obtained from Anonymous. It is freed when the allocation becomes
+// unreachable.
 type allocation struct {
 	bytes   []byte
 	cleanup runtime.Cleanup
 }
 
-// spareAllocations has the memory of closed copies. New pages cost more than filling them.
+// allocationPool recycles the memory of closed Files that Fill created, because allocating new pages costs more than
+// filling them.
 var spareAllocations sync.Pool
 
-// Fill returns a File with the bytes that write produces, which must be at least one. They are outside the Go heap,
-// so they don't let garbage grow. They are valid while the File is open and reachable.
+// Fill returns an in-memory File containing the output of write, which must not be empty. The bytes are stored
+// outside the Go heap, so they do not raise the garbage collector's heap target. They are valid while the File is
+// open and reachable.
 //
-// size is an estimate of their number. If it is too large, the rest of the memory is never touched. If it is too
-// small, the bytes are copied once more.
+// size is an estimate of the output's length. If it is too large, the excess memory is unused. If it is too small,
+// the bytes are copied once more.
 func Fill(size int, write func(io.Writer) error) (*File, error) {
 	k, err := allocate(size)
 	if err != nil {
@@ -42,7 +45,7 @@ func Fill(size int, write func(io.Writer) error) (*File, error) {
 	return &File{bytes: k.bytes[:n:n], copied: k}, nil
 }
 
-// allocate returns spare or new memory with at least size bytes.
+// allocate returns at least size bytes of off-heap memory, reusing a pooled allocation if possible.
 func allocate(size int) (*allocation, error) {
 	if k, ok := spareAllocations.Get().(*allocation); ok {
 		if size <= len(k.bytes) && len(k.bytes) <= 2*size {
@@ -50,7 +53,7 @@ func allocate(size int) (*allocation, error) {
 		}
 		k.free()
 	}
-	memory, err := Anonymous(size + size/32) // so that it fits the next, similar copy
+	memory, err := Anonymous(size + size/32) // leave headroom, so that it can be reused for a similar size
 	if err != nil {
 		return nil, err
 	}
@@ -61,5 +64,5 @@ func allocate(size int) (*allocation, error) {
 
 func (k *allocation) free() {
 	k.cleanup.Stop()
-	_ = Free(k.bytes) // it fails only for memory that Anonymous hasn't returned
+	_ = Free(k.bytes) // fails only for memory that did not come from Anonymous
 }

@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Memory returns how much memory the machine has.
+// Memory returns the machine's physical memory in bytes.
 func Memory() int64 {
 	size, err := unix.SysctlUint64("hw.memsize")
 	if err != nil {

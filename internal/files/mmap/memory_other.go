@@ -4,5 +4,5 @@ package mmap
 
 import "math"
 
-// Memory returns math.MaxInt64, because the amount is unknown.
+// Memory returns math.MaxInt64, because the memory size is unknown on this platform.
 func Memory() int64 { return math.MaxInt64 }

@@ -19,12 +19,12 @@ import (
 // hugePage is the size of a huge page. Smaller allocations don't use them.
 const hugePage = 2 << 20
 
-// File is a file mapped into memory, for reading only.
+// File is a read-only memory-mapped file.
 type File struct {
 	mu      sync.Mutex
 	bytes   []byte
 	version disk.Version
-	copied  *allocation // has the bytes, if Fill has made the File
+	copied  *allocation // the backing memory if Fill created the File; otherwise nil
 
 	// For files in a Space:
 	space  *Space
@@ -33,9 +33,8 @@ type File struct {
 	loaded atomic.Bool
 }
 
-// Map maps all of f, which may be closed afterwards. If the file is truncated
-// later, reading the lost part is a fault, which debug.SetPanicOnFault turns
-// into a panic.
+// Map maps all of f, which may be closed afterwards. If the file is truncated later, reading past its new end causes
+// a memory fault, which debug.SetPanicOnFault turns into a panic.
 func Map(f *os.File) (*File, error) {
 	info, err := f.Stat()
 	if err != nil {
@@ -68,15 +67,15 @@ func (m *File) Bytes() []byte {
 	return m.bytes
 }
 
-// Version describes the file at the time when it was mapped.
+// Version returns the version that the file had when it was mapped.
 func (m *File) Version() disk.Version { return m.version }
 
-// Remap maps f in place of the file, at the same address, so readers may go on meanwhile. f must have the same
-// content. If Remap fails, reading the bytes is a fault.
+// Remap replaces the mapping with a mapping of f at the same address, so concurrent readers are not interrupted. f
+// must have the same content. If Remap fails, reading the bytes causes a memory fault.
 func (m *File) Remap(f *os.File) error {
 	b := m.Bytes()
 	if err := mapAt(b, f); err != nil {
-		return errors.Join(err, vacate(b)) // or another mapping could take the address
+		return errors.Join(err, vacate(b)) // keep the addresses reserved, so that no other mapping takes them
 	}
 	return nil
 }
@@ -105,26 +104,26 @@ func (m *File) Close() error {
 	return nil
 }
 
-// Contains reports whether addr is the address of a byte of b.
+// Contains reports whether addr points into b.
 func Contains(b []byte, addr uintptr) bool { return addr-Address(b) < uintptr(len(b)) }
 
 // Address returns the address at which b begins.
 func Address(b []byte) uintptr { return uintptr(unsafe.Pointer(unsafe.SliceData(b))) }
 
-// Huge asks for huge pages for memory that was allocated and not used yet. They make the first
-// access about fifty times faster. Less than 4 MiB may have none. For a mapped file, it applies to
-// the pages that are read from the disk later.
+// Huge requests huge pages for b, which should not have been accessed yet. They make the first access about fifty
+// times faster. Slices under 4 MiB are ignored, since they may not contain a whole huge page. For a mapped file, the
+// request applies to pages that are read from disk later.
 func Huge(b []byte) {
 	if len(b) >= 2*hugePage {
 		adviseHuge(b)
 	}
 }
 
-// WillNeed starts to read a part of a mapped file into memory, without waiting.
+// WillNeed starts prefetching b, a range of a mapped file, without waiting for it.
 func WillNeed(b []byte) { advise(b, willNeed) }
 
-// Populate waits until a part of a mapped file is in memory, or has failed to come. It prefers a system call,
-// because Go runs other goroutines during that, and not during a page fault.
+// Populate blocks until b, a range of a mapped file, is in memory or has failed to load. It uses a system call where
+// possible, because the Go scheduler can run other goroutines during a system call, but not during a page fault.
 func Populate(b []byte) {
 	if populate(b) {
 		return
@@ -136,12 +135,11 @@ func Populate(b []byte) {
 	}
 }
 
-// touched keeps the compiler from removing the reads in Populate.
+// populateSink keeps the compiler from optimizing away the reads in Populate.
 var touched atomic.Uint32
 
-// ReadAhead turns the system's read-ahead on or off for a part of a mapped
-// file. It is on at first. That suits a program that reads the whole file, but
-// for a few rows it can read a thousand times too much.
+// ReadAhead turns kernel read-ahead on or off for b, a range of a mapped file. It is on by default, which suits
+// reading the whole file, but can read a thousand times too much when only a few rows are needed.
 func ReadAhead(b []byte, on bool) {
 	if on {
 		advise(b, normal)
@@ -150,9 +148,9 @@ func ReadAhead(b []byte, on bool) {
 	}
 }
 
-// Anonymous allocates n zeroed bytes, aligned to a page. The caller frees them
-// with Free. From 2 MiB on, it uses huge pages, which make the first access
-// about fifty times faster. All pages are present when Anonymous returns.
+// Anonymous allocates n zeroed, page-aligned bytes, which the caller must release with Free. Allocations of 2 MiB or
+// more use huge pages, which make the first access about fifty times faster. All pages are resident when Anonymous
+// returns.
 func Anonymous(n int) ([]byte, error) {
 	if n < 1 {
 		return nil, fmt.Errorf("mmap: invalid allocation size %d: must be positive", n)
@@ -181,7 +179,7 @@ func Free(b []byte) error {
 	return nil
 }
 
-// pages returns n rounded up to whole pages.
+// roundUpToPage rounds n up to a multiple of the page size.
 func pages(n int) int {
 	page := os.Getpagesize()
 	return (n + page - 1) / page * page

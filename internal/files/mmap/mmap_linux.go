@@ -14,8 +14,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/platform/portable"
 )
 
-// Memory returns how much memory this process can use: all of the machine's, or
-// less in a container or a scheduler's job.
+// Memory returns the number of bytes of memory available to this process: the machine's physical memory, or the
+// cgroup limit of its container or batch job if that is lower.
 func Memory() int64 {
 	least := int64(math.MaxInt64)
 	var info unix.Sysinfo_t
@@ -25,14 +25,15 @@ func Memory() int64 {
 	return min(least, ownLimit())
 }
 
-// ownLimit is read once, since that takes longer than opening a shard.
+// cachedCgroupLimit returns this process's cgroup memory limit. It is cached, because reading it takes longer than
+// opening a shard.
 var ownLimit = sync.OnceValue(func() int64 { return cgroupLimit(os.DirFS("/")) })
 
-// MaxFiles returns how many files a process can map. It leaves some mappings for
-// memory.
+// MaxFiles returns the number of files that a process can map at once. It leaves a sixteenth of the kernel's limit
+// for other mappings.
 func MaxFiles() int { return maxMaps() / 16 * 15 }
 
-// maxMaps returns the kernel's limit of mappings in a process. It is read once.
+// maxMaps returns the kernel's per-process limit on memory mappings. The value is cached.
 var maxMaps = sync.OnceValue(func() int {
 	text, err := os.ReadFile("/proc/sys/vm/max_map_count")
 	if n, wrong := strconv.Atoi(strings.TrimSpace(string(text))); err == nil && wrong == nil {
@@ -41,7 +42,7 @@ var maxMaps = sync.OnceValue(func() int {
 	return 65530 // the kernel's default
 })
 
-// explain adds the likely cause to ENOMEM: too many mappings, not too little
+// explainMapError adds the likely cause to an ENOMEM error from mmap: too many mappings, rather than too little
 // memory.
 func explain(err error) error {
 	if errors.Is(err, unix.ENOMEM) {
@@ -51,24 +52,25 @@ func explain(err error) error {
 	return err
 }
 
-// Collapse moves a part of a mapped file into huge pages, if the kernel can.
+// Collapse moves b, a range of a mapped file, into huge pages if the kernel supports it.
 func Collapse(b []byte) {
 	if !portable.Chosen() {
 		advise(b, unix.MADV_COLLAPSE)
 	}
 }
 
-// adviseHuge asks for huge pages. If they are switched off, memory is only
-// slower to touch.
+// adviseHuge requests transparent huge pages for b. Failure is ignored, since it affects only performance.
 func adviseHuge(b []byte) {
 	if !portable.Chosen() {
 		advise(b, unix.MADV_HUGEPAGE)
 	}
 }
 
-// populate implements Populate. It lets the kernel read a word of each page: rt_sigprocmask copies its argument before
-// it refuses an unknown operation. That is an ordinary page fault on every kernel. MADV_POPULATE_READ would need
-// Linux 5.14, and in 6.1 it counts no major fault, so callers couldn't tell that it has waited for storage.
+// populate faults in the pages of b from within a system call. It returns false if Linux-specific calls are disabled.
+//
+// It passes each page to rt_sigprocmask, which reads its argument before rejecting an invalid operation. This causes
+// an ordinary page fault on every kernel version. MADV_POPULATE_READ would require Linux 5.14, and on 6.1 it does not
+// count major faults, which callers use to detect waits for storage.
 func populate(b []byte) bool {
 	if portable.Chosen() {
 		return false

@@ -4,14 +4,14 @@ package mmap
 
 import "math"
 
-// MaxFiles returns the largest int: no limit is known.
+// MaxFiles returns math.MaxInt, because this platform has no known limit on mappings.
 func MaxFiles() int { return math.MaxInt }
 
 func explain(err error) error { return err }
 
 func adviseHuge([]byte) {}
 
-// Collapse does nothing: only Linux moves files into huge pages.
+// Collapse is a no-op, because only Linux can move mapped files into huge pages.
 func Collapse([]byte) {}
 
 func populate([]byte) bool { return false }

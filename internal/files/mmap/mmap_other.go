@@ -15,7 +15,7 @@ func mapFile(f *os.File, size int) ([]byte, error) {
 	return b, err
 }
 
-// On these systems MaxFiles is unlimited, so nobody needs a Space.
+// reserve is unsupported on this platform. MaxFiles is unlimited here, so a Space is never needed.
 func reserve(int) ([]byte, error) { return nil, errors.ErrUnsupported }
 
 func vacate([]byte) error { return errors.ErrUnsupported }

@@ -19,8 +19,8 @@ func mapFile(f *os.File, size int) (b []byte, err error) {
 	return b, err
 }
 
-// shareOrNot calls mmap with MAP_SHARED, and with MAP_PRIVATE if the file system refuses that, as
-// FUSE does with the option direct_io. Nothing is written, so both use the same pages.
+// mapSharedOrPrivate calls mmap with MAP_SHARED, and falls back to MAP_PRIVATE if the file system rejects that, as
+// FUSE does with direct_io. The mapping is read-only, so both modes use the same pages.
 func shareOrNot(mmap func(sharing int) error) error {
 	err := mmap(unix.MAP_SHARED)
 	if err == unix.ENODEV {
@@ -38,7 +38,7 @@ func reserve(n int) ([]byte, error) {
 	return unix.Mmap(-1, 0, n, unix.PROT_NONE, unix.MAP_ANON|unix.MAP_PRIVATE)
 }
 
-// vacate unmaps all files in b and keeps the address space.
+// clearMappings unmaps all files within b, but keeps the address range reserved.
 func vacate(b []byte) error {
 	_, err := unix.MmapPtr(-1, 0, unsafe.Pointer(unsafe.SliceData(b)), uintptr(len(b)), unix.PROT_NONE, unix.MAP_ANON|unix.MAP_PRIVATE|unix.MAP_FIXED)
 	return err
@@ -58,9 +58,9 @@ const (
 	random   = unix.MADV_RANDOM
 )
 
-// advise applies to all pages that contain a part of b. It only affects speed,
-// so most callers ignore its error. The start of b's first page may lie in a freed object of Go's
-// heap, and a pointer to that would crash the collector. So it stays a number.
+// advise calls madvise on all pages that overlap b. It affects only performance, so most callers ignore the error.
+// The page-aligned start address is kept as a uintptr, because it may point into a freed Go object, and such a
+// pointer would crash the garbage collector.
 func advise(b []byte, advice int) error {
 	if len(b) == 0 {
 		return nil
@@ -118,7 +118,7 @@ func lock(b []byte) error {
 
 func free(b []byte) error { return unmap(unsafe.Pointer(unsafe.SliceData(b)), pages(len(b))) }
 
-// unmap unmaps n bytes, if n is positive.
+// unmap unmaps n bytes starting at p. It does nothing if n is 0.
 func unmap(p unsafe.Pointer, n int) error {
 	if n == 0 {
 		return nil

@@ -11,25 +11,24 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 )
 
-// Space holds more files than a process can map at once. Each file keeps its
-// address. Load maps it there when it is needed, and Clear unmaps all files.
+// Space is a reserved address range for more files than a process can map at once. Each file is assigned a fixed
+// address. File.Load maps the file there on demand, and Clear unmaps all files.
 type Space struct {
-	// ReadAhead says whether files that Load maps use read-ahead: see the
-	// function ReadAhead.
+	// ReadAhead enables kernel read-ahead for the files that Load maps. See the [ReadAhead] function.
 	ReadAhead bool
 
-	limit func() int // of files mapped at once
-	all   []byte     // the reserved addresses
-	used  int        // how many of them are assigned to files
+	limit func() int // returns the maximum number of files mapped at once
+	all   []byte     // the reserved address range
+	used  int        // number of bytes of region assigned to files
 
 	mu     sync.Mutex
 	loaded []*File
 }
 
 var (
-	// ErrFull is the error of Load if too many files are mapped.
+	// ErrFull is returned by Load if too many files are mapped.
 	ErrFull = errors.New("too many files are memory-mapped; read fewer rows at a time, or increase vm.max_map_count")
-	// ErrChanged is the error of Load if the file was changed.
+	// ErrChanged is returned by Load if the file has changed since it was opened.
 	ErrChanged = errors.New("the file was truncated or replaced after it was opened")
 )
 
@@ -51,14 +50,14 @@ func NewSpace(files []string, limit func() int) (*Space, error) {
 	return &Space{limit: limit, all: all}, nil
 }
 
-// Map maps f, as the function Map does, and gives it an address in the Space. It
-// may unmap the other files: nobody may read them during the call.
+// Map is like the [Map] function, but assigns f an address within s. It may unmap the other files in s, so they must
+// not be read during the call.
 func (s *Space) Map(f *os.File) (*File, error) {
 	info, err := f.Stat()
 	if err != nil {
 		return nil, fmt.Errorf("mmap: %w", err)
 	}
-	name, err := filepath.Abs(f.Name()) // the process may change its directory
+	name, err := filepath.Abs(f.Name()) // the working directory may change later
 	if err != nil {
 		return nil, fmt.Errorf("mmap: %w", err)
 	}
@@ -80,8 +79,8 @@ func (s *Space) Map(f *os.File) (*File, error) {
 	return m, nil
 }
 
-// Load maps a file of a Space again, if it isn't mapped. If the error is ErrFull,
-// call Clear first.
+// Load maps a file that belongs to a Space, unless it is already mapped. If it returns ErrFull, call Space.Clear and
+// retry.
 func (m *File) Load() error {
 	if m.space == nil || m.loaded.Load() {
 		return nil
@@ -106,7 +105,8 @@ func (m *File) Load() error {
 	if err != nil {
 		return err
 	}
-	isSame := os.SameFile(info, m.info) || info.ModTime().Equal(m.info.ModTime()) && disk.Shared(m.name) // a remount gives it another inode
+	// Remounting a network file system may change the inode.
+	isSame := os.SameFile(info, m.info) || info.ModTime().Equal(m.info.ModTime()) && disk.Shared(m.name)
 	if !isSame || info.Size() != m.info.Size() {
 		return ErrChanged
 	}
@@ -128,7 +128,7 @@ func (s *Space) Loaded() int {
 	return len(s.loaded)
 }
 
-// Clear unmaps all files. Nobody may read them during the call.
+// Clear unmaps all files in s. They must not be read during the call.
 func (s *Space) Clear() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -1,6 +1,5 @@
-// Package owned removes the files that shardfeed wrote to a directory, and keeps
-// the files that others put there. It never follows or removes a symbolic link.
-// The caller must first make sure that shardfeed created the directory.
+// Package owned removes the files that shardfeed wrote to a directory, and keeps all other ("foreign") files. It
+// never follows or removes a symbolic link. The caller must first make sure that shardfeed created the directory.
 package owned
 
 import (
@@ -16,25 +15,25 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 )
 
-// Table matches the files of a shards.Writer.
+// Table is a regular expression for the names of the files that a shards.Writer creates.
 const Table = `part-\d{5,}\.arrow|index\.json|\.lengths`
 
 // Layout describes the files that shardfeed writes to a directory.
 type Layout struct{ paths func() *regexp.Regexp }
 
-// Match returns the layout whose relative paths match a regular expression. The
-// paths of subdirectories end in a slash, and must also match.
+// Match returns the Layout of all relative paths that match the regular expression expr. Subdirectories must match
+// too, with a trailing slash.
 func Match(expr string) Layout {
 	return Layout{lazy.Regexp(`^(?:` + expr + `)$`)}
 }
 
-// Contents lists the part of a directory that belongs to a Layout.
+// Contents lists the files in a directory that match a Layout.
 type Contents struct {
 	Files   []string
-	Bytes   int64 // of Files
-	Foreign bool  // whether the directory has anything else, or can't be read
+	Bytes   int64 // total size of Files
+	Foreign bool  // whether the directory contains other files, or could not be read
 
-	dirs []string // parents first
+	dirs []string // matching directories, parents before children
 }
 
 // List returns the contents of dir, which need not exist.
@@ -70,15 +69,16 @@ func (c Contents) Remove() error {
 		}
 	}
 	for _, dir := range slices.Backward(c.dirs) {
-		if err := os.Remove(dir); err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrExist) { // not empty
+		// ErrExist means that the directory is not empty.
+		if err := os.Remove(dir); err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrExist) {
 			return err
 		}
 	}
 	return nil
 }
 
-// Vacate removes dir, so that it can be written again. If it has foreign files, they
-// stay beside it, in NAME.kept-NUMBER.
+// Vacate removes dir, so that it can be recreated. Files that do not match the layout are preserved in a sibling
+// directory named NAME.kept-NUMBER.
 func (l Layout) Vacate(dir string) error {
 	c := l.List(dir)
 	if err := c.Remove(); err != nil || !c.Foreign {

@@ -6,12 +6,12 @@ import (
 	"sync"
 )
 
-// Mixture detects paths that suggest both training data and held-out data. Their names must have the
-// same other words, so seg_train matches seg_test, but train doesn't match test_tube.
-// The zero value is ready, and is safe for concurrent use.
+// Mixture detects when a set of paths appears to include both training data and held-out data. Apart from the split
+// keyword, the two names must have the same words: seg_train pairs with seg_test, but train does not pair with
+// test_tube. The zero value is ready to use. It is safe for concurrent use.
 type Mixture struct {
 	mu    sync.Mutex
-	paths map[kind]string // the latest of each kind, up to the element that names its split
+	paths map[kind]string // the latest path for each key, cut after the element that names the split
 	found bool
 }
 
@@ -20,8 +20,8 @@ type kind struct {
 	otherWords string
 }
 
-// Add records a slash-separated path, whose outermost element with a split decides. For the first
-// path that completes a pair, it returns that pair.
+// Add records a slash-separated path, classified by its first element that names a split. The first time that a
+// training path and a held-out path form a pair, it returns both, with found set to true.
 func (m *Mixture) Add(path string) (training, heldOut string, found bool) {
 	end := -1
 	for element := range strings.SplitSeq(path, "/") {
@@ -48,10 +48,11 @@ func (m *Mixture) add(k kind, path string) (training, heldOut string, found bool
 	return training, heldOut, m.found
 }
 
-// maxKinds bounds the memory if each sample has a name such as train_4fa9c.
+// maxKeys bounds memory use when every sample has a distinct name, such as train_4fa9c.
 const maxKinds = 1024
 
-// kindOf describes a name with exactly one split, such as val2017, seg_test, testset.csv or trainA.
+// parseSplitName classifies a file or directory name such as val2017, seg_test, testset.csv or trainA. ok is false
+// unless the name contains exactly one split keyword.
 func kindOf(name string) (k kind, ok bool) {
 	splits := 0
 	others := slices.DeleteFunc(Words(name), func(word string) bool {
@@ -68,7 +69,7 @@ func kindOf(name string) (k kind, ok bool) {
 	return k, splits == 1
 }
 
-// HasAny reports whether a name has a keyword of any split.
+// HasAny reports whether name contains a keyword for any split.
 func HasAny(name string) bool {
 	return slices.ContainsFunc(Words(name), func(word string) bool { return Keywords[word] != "" })
 }

@@ -1,4 +1,4 @@
-// Package splitname has the words that name the splits of a data set.
+// Package splitname recognizes dataset splits (train, validation and test) in file and directory names.
 package splitname
 
 import (
@@ -7,21 +7,21 @@ import (
 	"unicode"
 )
 
-// Keywords has the split that each word names. All but t10k are those of Python's datasets.
-// Callers must not change it.
+// Keywords maps each keyword to the split that it denotes. Except for t10k, the keywords are those of the Hugging
+// Face datasets library. Callers must not modify the map.
 var Keywords = map[string]string{
 	"train": "train", "training": "train",
 	"validation": "validation", "valid": "validation", "val": "validation", "dev": "validation",
 	"test": "test", "testing": "test", "eval": "test", "evaluation": "test", "t10k": "test",
 }
 
-// Words returns the runs of letters in a name, in lower case. t10k becomes test.
+// Words splits name into lowercase runs of letters. It replaces "t10k" with "test".
 func Words(name string) []string {
 	name = strings.ReplaceAll(strings.ToLower(name), "t10k", "test")
 	return strings.FieldsFunc(name, func(r rune) bool { return !unicode.IsLetter(r) })
 }
 
-// Has reports whether a name has a keyword of a split.
+// Has reports whether name contains a keyword for the given split.
 func Has(name, split string) bool {
 	return slices.ContainsFunc(Words(name), func(word string) bool { return Keywords[word] == split })
 }

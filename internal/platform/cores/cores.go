@@ -1,5 +1,5 @@
-// Package cores computes a rank's share of a machine's cores, and passes it to the code that decodes.
-// The share changes only how much is done at once, and never a result.
+// Package cores computes a rank's share of the machine's CPU cores, and passes it to the decoders through a context.
+// The share affects only parallelism, never results.
 package cores
 
 import (
@@ -9,8 +9,8 @@ import (
 	"strconv"
 )
 
-// Share returns a rank's share of GOMAXPROCS. The machine has local ranks, of which onCores run on this one's
-// cores; 0 means all. cpus is the number of CPUs that the process may run on.
+// Share returns a rank's share of GOMAXPROCS. localRanks is the number of ranks on the machine, and sharingRanks is
+// how many of them run on this rank's cores (0 means all). cpus is the number of CPUs that the process may run on.
 func Share(local int, onCores float64, cpus int) int {
 	usable := runtime.GOMAXPROCS(0)
 	// All ranks of a container share its CPU quota, even if each is bound to its own cores.
@@ -20,13 +20,14 @@ func Share(local int, onCores float64, cpus int) int {
 	return max(1, int(float64(usable)/onCores+1e-6))
 }
 
-// OfRank is Share for this process. If its launcher has more CPUs, the ranks are bound to parts of those.
+// RankShare returns the Share for this process. If the parent process may use more CPUs than this one, it assumes
+// that each rank is bound to a subset of them.
 func OfRank(local int) int {
 	cpus := runtime.NumCPU()
 	return Share(local, max(1, float64(local*cpus)/float64(max(cpus, cpusOfParent()))), cpus)
 }
 
-// LocalRanks returns the number of ranks on this machine that the launcher has named, or 0.
+// LocalRanks returns the number of ranks on this machine according to LOCAL_WORLD_SIZE, or 0 if that is unset.
 func LocalRanks() int {
 	n, _ := strconv.Atoi(os.Getenv("LOCAL_WORLD_SIZE"))
 	return n
@@ -34,7 +35,8 @@ func LocalRanks() int {
 
 type key struct{}
 
-// With returns a context that has a share, unless ctx has one already.
+// With returns a context that carries share, a number of cores. If ctx already carries a share, it is returned
+// unchanged.
 func With(ctx context.Context, share int) context.Context {
 	if ctx.Value(key{}) != nil {
 		return ctx
@@ -42,7 +44,7 @@ func With(ctx context.Context, share int) context.Context {
 	return context.WithValue(ctx, key{}, share)
 }
 
-// Of returns the share in a context, or else GOMAXPROCS.
+// FromContext returns the number of cores stored in ctx, or GOMAXPROCS if there is none.
 func Of(ctx context.Context) int {
 	if share, ok := ctx.Value(key{}).(int); ok {
 		return share

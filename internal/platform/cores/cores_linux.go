@@ -6,9 +6,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// cpusOfParent returns the number of CPUs that the parent process may run on, or 0.
+// parentCPUs returns the number of CPUs that the parent process may run on, or 0 if unknown.
 func cpusOfParent() int {
 	var set unix.CPUSet
-	_ = unix.SchedGetaffinity(os.Getppid(), &set) // after an error, it is empty
+	_ = unix.SchedGetaffinity(os.Getppid(), &set) // on error, the set stays empty
 	return set.Count()
 }

@@ -11,20 +11,21 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 )
 
-// NCCL returns the names and paths under which to try NCCL, in order.
+// NCCL returns the library names and paths to try when loading NCCL, in order of preference.
 func NCCL() []string { return candidates("SHARDFEED_NCCL", "libnccl.so.2", "libnccl.so") }
 
-// CuBLAS returns the names and paths under which to try cuBLAS, in order.
+// CuBLAS returns the library names and paths to try when loading cuBLAS, in order of preference.
 func CuBLAS() []string {
 	return candidates("SHARDFEED_CUBLAS", "libcublas.so.12", "libcublas.so.13", "libcublas.so.11")
 }
 
-// folders are the places of libraries below a root. pip's packages for CUDA 12 have a folder each,
-// such as nvidia/cublas, and most of those for CUDA 13 share nvidia/cu13. conda uses lib.
+// libraryDirs lists glob patterns for library directories, relative to a search root. Each pip package for CUDA 12
+// has a separate directory, such as nvidia/cublas, while most packages for CUDA 13 share nvidia/cu13. conda uses lib.
 var folders = []string{"nvidia/*/lib", "lib*/python3*/*-packages/nvidia/*/lib", "lib"}
 
-// candidates returns only the variable's path if it is set. Otherwise the names come first, for the
-// dynamic linker to search, and then the files that pip and conda have installed.
+// libraryCandidates returns the names and paths to try when loading a library. If the environment variable envVar is
+// set, its value is the only candidate. Otherwise the bare names come first, for the dynamic linker to resolve,
+// followed by matching files installed by pip or conda.
 func candidates(variable string, names ...string) []string {
 	if given := disk.WithHome(os.Getenv(variable)); given != "" {
 		return []string{given}
@@ -45,19 +46,19 @@ func candidates(variable string, names ...string) []string {
 	return found
 }
 
-// roots returns Python's environments and folders of packages, the most specific first.
+// searchRoots returns the Python environments and package directories to search for libraries, most specific first.
 func roots() []string {
 	list := []string{os.Getenv("VIRTUAL_ENV")}
-	program, _ := os.Executable() // after an error it is empty
+	program, _ := os.Executable() // empty on error
 	for dir := program; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
 		if name := filepath.Base(dir); name == "site-packages" || name == "dist-packages" {
-			list = append(list, dir) // the program comes from a wheel
+			list = append(list, dir) // the executable was installed from a wheel
 		}
 	}
 	list = append(list, os.Getenv("CONDA_PREFIX"))
 	list = append(list, filepath.SplitList(os.Getenv("PYTHONPATH"))...)
 	if python, err := exec.LookPath("python3"); err == nil {
-		list = append(list, filepath.Join(python, "../..")) // containers set PATH, and activate nothing
+		list = append(list, filepath.Join(python, "../..")) // containers set PATH without activating an environment
 	}
 	list = append(list, disk.WithHome("~/.local"), "/usr/local")
 	// A relative path would load code from whichever folder the program is started in.

@@ -1,5 +1,5 @@
-// Package nvidia finds and calls NVIDIA's libraries at run time, without cgo. It compiles on all
-// systems, so its users need no build constraints. If a build can't load libraries, Open says so.
+// Package nvidia finds and calls NVIDIA's libraries at run time, without cgo. It compiles on all platforms, so
+// callers need no build constraints. In builds that cannot load libraries, Open returns an error.
 package nvidia
 
 import (
@@ -9,18 +9,18 @@ import (
 	"sync"
 )
 
-// Library is a C library that is loaded. It stays so until the process ends.
+// Library is a loaded C shared library. It is never unloaded.
 type Library struct {
-	Path string // as it was given to Open
+	Path string // the name or path passed to Open
 
 	handle    uintptr
-	addresses sync.Map // of symbols, by name
+	addresses sync.Map // caches symbol addresses by name
 }
 
-// Process has the symbols of the program, which include those of C's standard library.
+// Process provides the symbols of the running program, including those of the C standard library.
 var Process = &Library{Path: "the program"} // the handle 0 is RTLD_DEFAULT
 
-// Driver loads NVIDIA's driver. It doesn't start it, which can take seconds.
+// Driver loads the NVIDIA driver library. It does not initialize the driver, which can take seconds.
 var Driver = sync.OnceValues(func() (*Library, error) { return Open("libcuda.so.1") })
 
 // Open loads a library. It fails if one of the functions is missing.
@@ -38,13 +38,13 @@ func Open(path string, functions ...string) (*Library, error) {
 	return l, nil
 }
 
-// Absent reports whether an error of Open only says that the library isn't installed. It is false
-// for a file that is damaged, or that needs a missing one.
+// IsNotInstalled reports whether err, returned by Open(path), means that the library is not installed. It returns
+// false if the library is corrupt or has a missing dependency.
 func Absent(path string, err error) bool {
 	return strings.HasPrefix(err.Error(), path+": cannot open shared object file")
 }
 
-// Address returns the address of a function or variable, or 0 if there is none of that name.
+// Address returns the address of the named function or variable, or 0 if it does not exist.
 func (l *Library) Address(name string) uintptr {
 	address, ok := l.addresses.Load(name)
 	if !ok {
@@ -62,23 +62,24 @@ func (l *Library) Call(name string, args ...uintptr) int32 {
 	return int32(call(l.Address(name), args))
 }
 
-// Bind makes the Go function that f points to call a C function, which must exist. It is for
-// functions with strings or structs. Its calls are slower than those of Call.
+// Bind sets the function variable that f points to, so that it calls the named C function, which must exist. Use it
+// for functions that take or return strings or structs. Such calls are slower than Call.
 func (l *Library) Bind(f any, name string) { bind(f, l.Address(name)) }
 
-// Text calls a function that returns a string.
+// Text calls the named C function with arg, and returns its string result.
 func (l *Library) Text(name string, arg uintptr) string {
 	var text func(uintptr) string
 	l.Bind(&text, name)
 	return text(arg)
 }
 
-// File returns the file that has a function, or Path if the system doesn't tell. Path may be a name that the linker has searched for.
+// File returns the path of the shared object that contains the named function. If that cannot be determined, it
+// returns l.Path, which may be a bare library name.
 func (l *Library) File(function string) string {
 	mappings, _ := os.ReadFile("/proc/self/maps")
 	for line := range strings.Lines(string(mappings)) {
 		var begin, end uintptr
-		_, _ = fmt.Sscanf(line, "%x-%x", &begin, &end) // after an error, the range is empty
+		_, _ = fmt.Sscanf(line, "%x-%x", &begin, &end) // on error, the range is empty
 		if at := strings.Index(line, "/"); at >= 0 && begin <= l.Address(function) && l.Address(function) < end {
 			return strings.TrimSpace(line[at:])
 		}

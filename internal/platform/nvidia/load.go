@@ -18,7 +18,7 @@ func dlopen(path string) (uintptr, error) {
 }
 
 func dlsym(library uintptr, name string) uintptr {
-	address, _ := purego.Dlsym(library, name) // the error only says that it is missing
+	address, _ := purego.Dlsym(library, name) // an error only means that the symbol is missing
 	return address
 }
 

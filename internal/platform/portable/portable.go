@@ -1,8 +1,8 @@
-// Package portable lets Linux run the code that other Unix systems run, such as macOS.
+// Package portable lets Linux run the fallback code for other Unix systems, such as macOS.
 //
-// Some calls exist only on Linux: memfd_create, pidfd_open, inotify, locks that belong to an open file, and
-// most kinds of madvise. Each use of one has a fallback for the other systems. With SHARDFEED_PORTABLE=1,
-// Linux takes those fallbacks too, so that they can be tested there. Python's twin is shardfeed/_base/system.py.
+// Some calls exist only on Linux: memfd_create, pidfd_open, inotify, open file description locks, and most kinds of
+// madvise. Every use of them has a fallback for other systems. With SHARDFEED_PORTABLE=1, Linux uses the fallbacks
+// too, so that they can be tested there. The Python counterpart is shardfeed/_base/system.py.
 package portable
 
 import (
@@ -10,8 +10,8 @@ import (
 	"runtime"
 )
 
-// Variable is the environment variable that chooses the fallbacks on Linux, if it is 1.
+// Variable is the environment variable that, when set to 1, enables the fallbacks on Linux.
 const Variable = "SHARDFEED_PORTABLE"
 
-// Chosen reports whether to do without the calls that only Linux has.
+// Enabled reports whether to use the portable fallbacks instead of Linux-specific system calls.
 func Chosen() bool { return runtime.GOOS != "linux" || os.Getenv(Variable) == "1" }

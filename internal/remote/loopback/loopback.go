@@ -1,8 +1,8 @@
-// Package loopback serves HTTP on 127.0.0.1, and records each request with the bytes sent for it.
+// Package loopback serves HTTP on 127.0.0.1, and records each request and the size of its response.
 //
-// The benchmarks use a [Server] in place of an object store, to count what a rank downloads. They are
-// part of the command, so this package must not import testing or net/http/httptest. Tests use package
-// testserver, which adds TLS and faults to a [Recorder].
+// The benchmarks use a [Server] in place of an object store, to measure how much a rank downloads. They are part of
+// the shardfeed command, so this package must not import testing or net/http/httptest. Tests use package testserver,
+// which adds TLS and fault injection to a [Recorder].
 package loopback
 
 import (
@@ -12,10 +12,10 @@ import (
 	"sync"
 )
 
-// Server is a running server.
+// Server is an HTTP server on the loopback interface that records its requests.
 type Server struct {
 	*Recorder
-	URL string // such as http://127.0.0.1:41234
+	URL string // base URL, such as http://127.0.0.1:41234
 
 	server http.Server
 }
@@ -45,21 +45,21 @@ type Recorder struct {
 	requests []*Request
 }
 
-// Request is the record of a request.
+// Request describes a recorded HTTP request.
 type Request struct {
 	Method, Path string
-	Range        string // the header
-	Bytes        int64  // of the answer's body, so far
+	Range        string // value of the Range header
+	Bytes        int64  // response body bytes written so far
 }
 
-// Hook runs before the handler. It returns the writer for the handler's answer, or nil if it has answered
-// the request itself. i counts the requests since SetHook or Reset, from 0.
+// Hook intercepts a request before the handler runs. It returns the ResponseWriter for the handler to use, or nil if
+// it has responded itself. i is the zero-based index of the request since the last SetHook or Reset.
 type Hook func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter
 
 // NewRecorder returns a Recorder that passes requests to h.
 func NewRecorder(h http.Handler) *Recorder { return &Recorder{handler: h} }
 
-// SetHook applies h to all later requests, and forgets the earlier ones. Nil means no hook.
+// SetHook installs h for all subsequent requests, and clears the recorded requests. A nil h removes the hook.
 func (rec *Recorder) SetHook(h Hook) {
 	rec.mu.Lock()
 	defer rec.mu.Unlock()
@@ -67,7 +67,7 @@ func (rec *Recorder) SetHook(h Hook) {
 	rec.requests = nil
 }
 
-// Reset forgets the requests so far.
+// Reset clears the recorded requests.
 func (rec *Recorder) Reset() {
 	rec.mu.Lock()
 	defer rec.mu.Unlock()
@@ -110,14 +110,14 @@ func (rec *Recorder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// counter adds the bytes of an answer to the request's record.
+// countingWriter is an http.ResponseWriter that adds the size of the response body to record.Bytes.
 type counter struct {
 	http.ResponseWriter
 	mu     *sync.Mutex
 	record *Request
 }
 
-// Write counts before it sends, so that the count includes all that a client has received.
+// Write updates the byte count before sending b, so that the count never lags behind what the client has received.
 func (c counter) Write(b []byte) (int, error) {
 	c.mu.Lock()
 	c.record.Bytes += int64(len(b))

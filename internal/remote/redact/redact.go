@@ -10,18 +10,18 @@ import (
 )
 
 var (
-	// userinfo matches the user and password. The first form is a password with an
-	// unescaped slash: it can't be a port, which ends at a slash or a query.
+	// userinfo matches a URL's user name and password. The first alternative matches a password with an unescaped
+	// slash. It does not match a port, whose digits are followed directly by a slash or a query.
 	userinfo = lazy.Regexp(`://(?:[^/:@?\[{]*:\d*[^\d/@?{][^@]*@(?:[^/?]*@)?|[^/?]*@)`)
-	// container matches the name of a container of Azure, as in abfss://box@account.
+	// azureContainer matches an Azure container name, as in abfss://box@account.
 	container = lazy.Regexp(`^://\$?[a-z0-9-]{1,63}@$`)
 	start     = lazy.Regexp(`^[a-zA-Z][a-zA-Z0-9]*://`)
 	inText    = lazy.Regexp(`\S*://\S*[^\s:;,.'")]`)
 )
 
-// Path returns the path of a data set without the user, password, query and fragment of its
-// URLs. The path may have braces, as in https://host/{a?sig=1,b?sig=2}. Local paths don't
-// change, and neither does the wildcard ? of the schemes that have patterns.
+// Path removes the user name, password, query and fragment from each URL in a dataset path. The path may contain
+// braces, as in https://host/{a?sig=1,b?sig=2}. Local paths are unchanged, as is the ? wildcard in schemes that
+// support glob patterns.
 func Path(path string) string {
 	if !strings.Contains(path, "://") {
 		return path
@@ -29,7 +29,7 @@ func Path(path string) string {
 	path = withoutUserinfo(path)
 	var out strings.Builder
 	kind := ""            // the scheme of the current URL
-	depth, query := 0, -1 // of the braces here, and at the start of the query if this is one
+	depth, query := 0, -1 // current brace depth, and the depth at which the query began (-1 outside a query)
 	for i := 0; i < len(path); i++ {
 		c := path[i]
 		if query < 0 {
@@ -43,7 +43,7 @@ func Path(path string) string {
 		case c == '{':
 			depth++
 		case c == '}' && depth > 0:
-			if depth--; query > depth { // the query may go on after the brace
+			if depth--; query > depth { // the query may continue after the brace
 				out.WriteByte(c)
 				query = depth
 			}
@@ -59,8 +59,8 @@ func Path(path string) string {
 	return out.String()
 }
 
-// withoutUserinfo removes the user and password of each URL. It keeps a container of Azure, which
-// stands in their place.
+// stripUserinfo removes the user name and password from each URL in path. It keeps Azure container names, which use
+// the same syntax (abfss://container@account).
 func withoutUserinfo(path string) string {
 	var out strings.Builder
 	done := 0
@@ -75,10 +75,11 @@ func withoutUserinfo(path string) string {
 	return out.String() + path[done:]
 }
 
-// parameter matches a query that isn't a pattern: one of its parameters is a secret, or signs it.
+// secretQuery matches a query string that contains a credential or signature, and so cannot be a glob pattern.
 var parameter = lazy.Regexp(`(?i)^\?([\w-]+=[^&]*&)*[\w-]*(x-(amz|goog)-[\w-]+|token|sig|signature|keyid|accessid|accountkey|secret|password)=`)
 
-// startsQuery reports whether the rest of a URL that begins with kind is its query or fragment.
+// startsQuery reports whether rest, the remainder of a URL, begins with a query or fragment rather than a ? wildcard
+// or other path text. schemePrefix is the URL's scheme, such as "s3://".
 func startsQuery(kind, rest string) bool {
 	if kind == "" || rest[0] != '?' && rest[0] != '#' {
 		return false

@@ -1,4 +1,4 @@
-// Package scheme has the table of the kinds of URLs.
+// Package scheme describes the URL schemes that shardfeed supports, such as s3 and https.
 package scheme
 
 import (
@@ -10,17 +10,17 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 )
 
-// Scheme is a kind of URL.
+// Scheme describes a supported URL scheme.
 type Scheme struct {
 	Name        string
-	Others      []string // what other programs call it
-	Patterns    bool     // whether ? is a wildcard, and doesn't begin a query
-	Form        string   // of a URL, if it names an object store; otherwise ""
-	Endpoint    string   // the variable that selects another server
-	Credentials string   // what to set in place of a password in the URL
+	Others      []string // names that other tools use for this scheme
+	Patterns    bool     // whether ? is a glob wildcard rather than the start of a query
+	Form        string   // example URL for messages; "" unless this is an object store
+	Endpoint    string   // environment variable that overrides the server
+	Credentials string   // environment variables to recommend instead of a password in the URL
 }
 
-// All has all kinds of URLs that can be read.
+// All lists the URL schemes that shardfeed can read.
 var All = []Scheme{
 	{
 		Name:        "s3",
@@ -51,8 +51,8 @@ var All = []Scheme{
 	{Name: "https"},
 }
 
-// Of returns the scheme that a URL means, or the zero Scheme. It reports whether the URL has its Name,
-// and no other spelling.
+// Lookup returns the scheme of url, or the zero Scheme if it is unknown. exact reports whether url uses the canonical
+// name, rather than an alias or different capitalization.
 func Of(url string) (s Scheme, exact bool) {
 	name, _, found := strings.Cut(url, "://")
 	if !found {
@@ -67,21 +67,22 @@ func Of(url string) (s Scheme, exact bool) {
 	return Scheme{}, false
 }
 
-// IsStore reports whether a URL lies in an object store: s3://, gs:// or az://.
+// IsStore reports whether url refers to an object store: s3://, gs:// or az://.
 func IsStore(url string) bool {
 	s, exact := Of(url)
 	return exact && s.Form != ""
 }
 
-// containerAtAccount matches how other programs name a container, an account and a path in Azure.
+// containerAtAccount matches the container@account form of Azure URLs that other tools use. It captures the
+// container, account and path.
 var containerAtAccount = lazy.Regexp(`^\w+://([^/:@]*)@([^/.@]*)[^/]*(/.*)?$`)
 
-// NamesAccount reports whether a URL of the scheme has an account of Azure, as in abfss://box@account/.
+// NamesAccount reports whether s is the Azure scheme and url includes a storage account, as in abfss://box@account/.
 func (s Scheme) NamesAccount(url string) bool {
 	return s.Name == "az" && containerAtAccount().MatchString(url)
 }
 
-// Advice says how to write a URL that means the scheme. The URL must have no secrets.
+// Advice returns a hint on how to rewrite url in the canonical form of s. url must already be redacted.
 func (s Scheme) Advice(url string) string {
 	advice := "use " + cmp.Or(s.Form, s.Name+"://")
 	if !s.NamesAccount(url) {

@@ -12,23 +12,23 @@ import (
 	"testing"
 )
 
-// Systems take the ports of outgoing connections from a higher range.
+// The range of ports to try. It lies below the ephemeral ports used for outgoing connections.
 const first, count = 10_000, 20_000
 
-// Each process starts at a random port, to avoid those of other tests.
+// portCounter selects the next port to try. It starts at a random value, to avoid collisions with other test
+// processes.
 var last atomic.Uint32
 
 func init() {
 	last.Store(rand.Uint32N(count))
-	// Package os once clones this process to check for pidfds, without taking
-	// the lock on which Port relies. FindProcess makes it do so now.
+	// Package os clones the process once to check for pidfd support, without taking syscall.ForkLock, on which Port
+	// relies. FindProcess triggers that check now.
 	if p, err := os.FindProcess(os.Getpid()); err == nil {
 		p.Release()
 	}
 }
 
-// Port returns a free port on 127.0.0.1. Each call in a process returns another
-// one.
+// Port returns a free port on 127.0.0.1. Successive calls return different ports.
 func Port(t testing.TB) int {
 	t.Helper()
 	// The lock prevents new processes, which would inherit the listener and keep

@@ -1,7 +1,7 @@
-// Package hubtest is a stand-in for the Hugging Face Hub, with the private data set user/set.
+// Package hubtest provides a fake Hugging Face Hub that serves one private dataset, user/set.
 //
-// It has commits, listings in pages, a rate limit, and a CDN with signed URLs.
-// python/tests/frameworks/test_hub.py shows that the Hub's own client understands it.
+// It supports commits, paginated listings, a rate limit, and a CDN with signed URLs.
+// python/tests/frameworks/test_hub.py verifies that the official Hub client works with it.
 package hubtest
 
 import (
@@ -28,33 +28,34 @@ import (
 )
 
 const (
-	// Token begins every valid token. Its rest tells clients apart.
+	// Token is the prefix of every valid token. The rest of a token identifies the client.
 	Token = "hf_secret"
-	// Signature is a part of every signed URL.
+	// Signature appears in every signed URL.
 	Signature = "secret-signature"
 
-	small = 50 // the size of the largest files that don't come from the CDN
+	small = 50 // files larger than this are served from the CDN
 )
 
-// Hub serves the Hub and its CDN. Set its fields before the first request.
+// Hub is an http.Handler that fakes the Hugging Face Hub and its CDN. Set its fields before the first request.
 type Hub struct {
-	CDN string // the URL of another host with this handler
-	// Limit is how long a client gets 429 after its first API call, and after its first resolve.
+	CDN string // base URL of the CDN: a second host name served by this handler
+	// Limit is how long a client receives 429 responses after its first request. API calls and file downloads are
+	// limited separately.
 	Limit time.Duration
 
 	mu       sync.Mutex
-	commits  []commit // the hash of a commit is its index
-	signings int      // URLs that were signed before the last call of Expire are invalid
+	commits  []commit // commit history; each commit's index serves as its hash
+	signings int      // incremented by Expire to invalidate previously signed URLs
 	first    map[string]time.Time
 	log      []Request
 }
 
 // Request is a request that the Hub has received.
 type Request struct {
-	Kind    string // api or resolve
-	Client  string // the rest of the token
+	Kind    string // "api" or "resolve"
+	Client  string // the client's token without the Token prefix
 	File    string
-	Limited bool // whether the answer was 429
+	Limited bool // whether the response was 429 Too Many Requests
 }
 
 type commit map[string]file
@@ -62,7 +63,7 @@ type commit map[string]file
 type file struct {
 	content []byte
 	git     string
-	lfs     string // "" for a small file
+	lfs     string // Git LFS object ID (SHA-256); "" for small files
 }
 
 // Put commits a file to all branches.
@@ -81,14 +82,14 @@ func (h *Hub) Put(name string, content []byte) {
 	h.commits = append(h.commits, c)
 }
 
-// Expire ends the validity of all signed URLs.
+// Expire invalidates all signed URLs issued so far.
 func (h *Hub) Expire() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.signings++
 }
 
-// Requests returns the requests so far, without those to the CDN.
+// Requests returns the requests received so far, excluding CDN requests.
 func (h *Hub) Requests() []Request {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -114,7 +115,7 @@ func Use(t testing.TB, endpoint string) {
 	}
 }
 
-// Certificate returns the certificate of a server, for a file that SSL_CERT_FILE names.
+// Certificate returns the PEM-encoded TLS certificate of s, for use with SSL_CERT_FILE.
 func Certificate(s *testserver.Server) []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.Certificate().Raw})
 }
@@ -177,7 +178,8 @@ func (h *Hub) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// limited logs a request, and refuses it if the client has to wait.
+// applyRateLimit logs a request, and responds with 429 if the client is currently rate-limited. It reports whether
+// the request was rejected.
 func (h *Hub) limited(w http.ResponseWriter, action, client, name string) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -201,7 +203,8 @@ func (h *Hub) limited(w http.ResponseWriter, action, client, name string) bool {
 	return wait > 0
 }
 
-// serveCDN refuses tokens, and other ranges than the one that a URL was signed for.
+// serveCDN serves a file from a signed URL. It rejects requests that have an Authorization header, an invalid
+// signature, or a byte range other than the signed one.
 func serveCDN(w http.ResponseWriter, r *http.Request, commits []commit, signature string) {
 	only := r.FormValue("range")
 	if r.Header.Get("Authorization") != "" || r.FormValue("Signature") != signature || only != "" && only != r.Header.Get("Range") {
@@ -213,7 +216,7 @@ func serveCDN(w http.ResponseWriter, r *http.Request, commits []commit, signatur
 	http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(commits[at][r.FormValue("file")].content))
 }
 
-// servePage sends three entries of a listing.
+// servePage serves one page of a directory listing, with up to three entries per page.
 func servePage(w http.ResponseWriter, r *http.Request, all []map[string]any) {
 	if len(all) == 0 {
 		refuse(w, http.StatusNotFound, "EntryNotFound", "Entry not found")
@@ -238,7 +241,7 @@ func refuse(w http.ResponseWriter, status int, code, message string) {
 	w.WriteHeader(status)
 }
 
-// entries describes what a directory contains.
+// listDir returns the entries of dir in the format of the Hub's tree API, sorted by path.
 func (c commit) entries(dir string, recursive bool) (all []map[string]any) {
 	seen := map[string]bool{}
 	for name, f := range c {
@@ -262,7 +265,7 @@ func (c commit) entries(dir string, recursive bool) (all []map[string]any) {
 	return all
 }
 
-// siblings describes all files, for the description of the data set.
+// siblings lists all files in the commit, in the format of the "siblings" field of the Hub's dataset info response.
 func (c commit) siblings() (all []map[string]any) {
 	for name, f := range c {
 		e := map[string]any{"rfilename": name, "size": len(f.content), "blobId": f.git}
@@ -274,7 +277,7 @@ func (c commit) siblings() (all []map[string]any) {
 	return all
 }
 
-// blob returns the name that git gives to a content.
+// gitBlobID returns the Git object ID of a blob with the given content.
 func blob(content []byte) string {
 	return fmt.Sprintf("%x", sha1.Sum(fmt.Appendf(nil, "blob %d\x00%s", len(content), content)))
 }

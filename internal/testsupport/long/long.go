@@ -1,10 +1,10 @@
 // Package long keeps slow tests out of a plain go test.
 //
-// A long test is the only test of some behavior, such as another build of the command. It runs with
-// SHARDFEED_TEST_LONG=1, which .ci/run sets. A nightly test repeats what others test, for example with
-// more seeds or for a longer time. It runs with SHARDFEED_TEST_NIGHTLY=1, which .ci/run --all sets too.
+// A long test provides the only coverage of a behavior, such as a different build of the command. It runs with
+// SHARDFEED_TEST_LONG=1, which .ci/run sets. A nightly test extends existing coverage, for example with more seeds or
+// a longer run. It runs with SHARDFEED_TEST_NIGHTLY=1, which .ci/run --all also sets.
 //
-// Whatever is left out is reported as skipped, with the variable's name. The gate finds these tests by that name.
+// Omitted tests are reported as skipped, with the variable's name in the message. CI uses that name to find them.
 package long
 
 import (
@@ -29,7 +29,7 @@ func Nightly(t testing.TB) {
 	skipWithout(t, nightlyVariable)
 }
 
-// Pick returns all if the long tests are enabled. Otherwise it returns some, and reports the rest as a skipped subtest.
+// Pick returns all if the long tests are enabled. Otherwise it returns subset, and reports a skipped subtest.
 func Pick[T any](t *testing.T, all, some T) T { return pick(t, longVariable, all, some) }
 
 // PickNightly is like [Pick], but returns all only if the nightly tests are enabled.

@@ -1,4 +1,4 @@
-// Package mutate makes damaged copies of valid files, for tests of parsers.
+// Package mutate generates corrupted copies of valid files, for testing parsers.
 package mutate
 
 import (
@@ -11,10 +11,10 @@ import (
 	"slices"
 )
 
-// Copies yields n damaged copies of a file of at least 8 bytes, each with a description
-// of the damage. The same seed gives the same copies. The caller may keep them.
+// Copies yields n corrupted copies of file, each with a description of the mutation. file must be at least 8 bytes
+// long. The copies are deterministic for a given seed, and the caller may retain them.
 //
-// Each copy differs from the file. It may still be valid: most formats have no checksum.
+// Each copy differs from file, but may still be valid, since most formats have no checksum.
 func Copies(file []byte, seed uint64, n int) iter.Seq2[string, []byte] {
 	return func(yield func(string, []byte) bool) {
 		r := rand.New(rand.NewPCG(seed, uint64(len(file))))
@@ -30,9 +30,10 @@ func Copies(file []byte, seed uint64, n int) iter.Seq2[string, []byte] {
 	}
 }
 
-// change damages a file in place.
+// corrupt applies one random mutation to file in place. It returns a description of the mutation, and the resulting
+// bytes.
 func change(r *rand.Rand, file []byte) (what string, damaged []byte) {
-	// Headers and footers have most of the sizes and offsets, so they get most of the damage.
+	// Favor the start and end of the file, because headers and footers contain most sizes and offsets.
 	edge := r.IntN(min(len(file), 1024))
 	at := pick(r, edge, len(file)-1-edge, r.IntN(len(file)))
 	switch r.IntN(12) {

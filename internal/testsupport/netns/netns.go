@@ -1,5 +1,5 @@
-// Package netns keeps the listeners of a test out of the reach of other machines. It is for
-// programs that listen on all interfaces and can't be told otherwise, such as mpirun and srun.
+// Package netns runs a test in a private network namespace, so that other machines cannot reach its listeners. It is
+// for programs that always listen on all interfaces, such as mpirun and srun.
 package netns
 
 import (
@@ -18,16 +18,14 @@ import (
 // childVariable is set in the process that Private starts.
 const childVariable = "SHARDFEED_TEST_NETNS"
 
-// Private reports whether loopback is the only network of this process. A top-level test
-// begins with it:
+// Private reports whether loopback is this process's only network. Call it at the start of a top-level test:
 //
 //	if !netns.Private(t) {
 //		return
 //	}
 //
-// If there is another network, Private runs the test in a new process, which has a network
-// namespace of its own. It gives t the result of that run, and returns false. If the system allows
-// no namespace, it skips the test.
+// If there is another network, Private reruns the test in a child process with a new network namespace, reports the
+// result to t, and returns false. It skips the test if a namespace cannot be created.
 func Private(t *testing.T) bool {
 	t.Helper()
 	if os.Getenv(childVariable) != "" {
@@ -49,7 +47,7 @@ func Private(t *testing.T) bool {
 		t.Skip("this test listens on all interfaces, and a private network namespace cannot be created:", err)
 	}
 	err := cmd.Wait()
-	// Without the prefix, go test -json would take these lines for its own.
+	// Without the prefix, go test -json would parse these lines as results of this process.
 	log := bytes.ReplaceAll(append([]byte("\n"), out.Bytes()...), []byte("\n"), []byte("\n| "))
 	switch {
 	case err == nil && bytes.Contains(log, []byte("| --- PASS: "+t.Name()+" (")):
@@ -64,9 +62,9 @@ func Private(t *testing.T) bool {
 
 // startLoopback brings up the loopback interface, which is down in a new namespace.
 //
-// It adds a second address. If 127.0.0.1 is the only one, glibc takes IPv4 for unconfigured, and
-// resolves no name for Slurm. That address needs a subnet of its own: otherwise connections to it
-// come from 127.0.0.1, and OpenMPI refuses them.
+// It also adds a second address, because with only 127.0.0.1, glibc considers IPv4 unconfigured and Slurm's name
+// lookups fail. The address must be in a separate subnet: otherwise connections to it originate from 127.0.0.1, and
+// OpenMPI rejects them.
 func startLoopback() error {
 	ip := exec.Command("ip", "-batch", "-")
 	ip.Stdin = strings.NewReader("link set lo up\naddress add 127.255.0.1/32 dev lo\n")

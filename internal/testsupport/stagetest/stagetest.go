@@ -14,8 +14,8 @@ import (
 	"testing/synctest"
 )
 
-// Seek checks that epoch(e, k) yields what epoch(e, 0) yields without the first
-// k items, for all k up to one more than the number of items.
+// Seek checks that epoch(e, k) yields the same items as epoch(e, 0) minus the first k, for every k up to one more
+// than the number of items.
 func Seek[T any](t *testing.T, epoch func(epoch, skip int) iter.Seq[T], epochs ...int) {
 	t.Helper()
 	for _, e := range epochs {
@@ -36,28 +36,25 @@ func Seek[T any](t *testing.T, epoch func(epoch, skip int) iter.Seq[T], epochs .
 	}
 }
 
-// Stage is a stage for one test of Endings.
+// Stage describes a pipeline stage under test. Endings creates one for each subtest.
 type Stage[T any] struct {
-	// Epoch is the stage's method.
+	// Epoch is the stage's Epoch method.
 	Epoch func(ctx context.Context, epoch, skip int) iter.Seq2[T, error]
 	// Close closes the stage. It may be nil.
 	Close func() error
-	// Left describes what is still allocated after the loop and Close, or
-	// returns "".
+	// Left describes any resources that are still allocated after Close. It returns "" if there are none.
 	Left func() string
 }
 
 // ErrInjected is the error that Endings injects.
 var ErrInjected = errors.New("injected")
 
-// Endings ends a loop over an epoch in every way, at every item: by break,
-// panic and runtime.Goexit in the body, by cancelling the context, and by an
-// error and a panic of the stage's source. Then it calls Close and Left. Each
-// test runs in a bubble of testing/synctest, which fails if a goroutine is
-// left.
+// Endings checks that a stage cleans up however an iteration ends. At every item, it tries a break, a panic and
+// runtime.Goexit in the loop body, context cancellation, and an error and a panic in the stage's source. It then
+// calls Close and Left. Each subtest runs in a testing/synctest bubble, which detects leaked goroutines.
 //
-// newStage returns a stage with the given number of items. The stage's source
-// must call fail before it makes an item, and return its error. fail may panic.
+// newStage must return a stage with the given number of items. The stage's source must call fail before producing
+// each item, and return any error from it. fail may panic.
 func Endings[T any](t *testing.T, items int, newStage func(t *testing.T, fail func(item int) error) Stage[T]) {
 	for _, how := range []string{"end", "break", "panic", "goexit", "cancel", "error", "panic below"} {
 		for at := range items {
@@ -92,7 +89,7 @@ func ending[T any](t *testing.T, how string, at, items int, newStage func(t *tes
 			t.Errorf("got %d items and error %v before the %s, want %d items and no error", n, last, how, at)
 		}
 	case "cancel":
-		// If the last body cancels, the loop may already be complete.
+		// If the context is canceled at the last item, the iteration may already be complete.
 		if !errors.Is(last, context.Canceled) && !(last == nil && at == items-1) {
 			t.Errorf("got error %v, want %v", last, context.Canceled)
 		}
@@ -118,10 +115,11 @@ func ending[T any](t *testing.T, how string, at, items int, newStage func(t *tes
 	}
 }
 
-// loop runs a loop over epoch 0 on another goroutine. It returns the number of
-// items before the loop was ended, and the last error.
+// runLoop iterates over epoch 0 of stage on a new goroutine, and interrupts the loop at item stopAt as specified by
+// mode, such as "break" or "cancel". It returns the number of items consumed and the last error yielded.
 func loop[T any](t *testing.T, stage Stage[T], how string, at int) (n int, last error) {
-	ctx, cancel := context.WithCancel(context.Background()) // only cancelled if the test says so: goroutines must end without it
+	// The context is canceled only in "cancel" mode, because goroutines must exit without cancellation too.
+	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -159,5 +157,5 @@ func loop[T any](t *testing.T, stage Stage[T], how string, at int) (n int, last 
 	return n, last
 }
 
-// errBody is the value with which the body panics.
+// errBody is the panic value used by the loop body.
 var errBody = errors.New("injected panic in the loop body")

@@ -24,8 +24,8 @@ const (
 	AzureKey     = "dGhlIGtleSBvZiB0aGUgdGVzdHMnIGFjY291bnQ="
 )
 
-// StartAzurite returns the URL of an empty container in Azure's emulator, such as az://bucket1.
-// It sets the environment, so the test can't be parallel.
+// StartAzurite creates an empty container in Azurite, the Azure Storage emulator, and returns its URL, such as
+// az://bucket1. It sets environment variables, so the test cannot be parallel.
 func StartAzurite(t testing.TB) string {
 	t.Helper()
 	UseAzure(t, AzuriteURL(t))
@@ -34,13 +34,13 @@ func StartAzurite(t testing.TB) string {
 	return "az://" + container
 }
 
-// UseAzure sends the requests for az:// to a server, with AzureKey, until the test ends.
+// UseAzure directs az:// requests to server, authenticated with AzureKey, until the test ends.
 func UseAzure(t T, server string) {
 	t.Setenv("AZURE_STORAGE_CONNECTION_STRING", fmt.Sprintf("AccountName=%s;AccountKey=%s;BlobEndpoint=%s/%[1]s", AzureAccount, AzureKey, server))
 }
 
-// AzuriteURL returns the address of Azurite. It takes seconds to start, so the tests of a process
-// share one.
+// AzuriteURL starts Azurite if necessary, and returns its URL. Startup takes seconds, so all tests in a process share
+// one instance.
 func AzuriteURL(t testing.TB) string {
 	t.Helper()
 	lookPath(t, "azurite-blob", "npm install --global azurite@3.35.0")
@@ -51,7 +51,8 @@ func AzuriteURL(t testing.TB) string {
 	return address
 }
 
-// azuriteInput closes when this process ends or is killed. The shell then stops Azurite.
+// azuriteInput is the standard input of the shell that runs Azurite. It closes when this process exits or is killed,
+// and the shell then stops Azurite.
 var azuriteInput io.Closer
 
 var azurite = sync.OnceValues(func() (string, error) {
@@ -98,8 +99,8 @@ func AzureSAS(permissions string, expiry time.Time) string {
 	return url.Values{"sp": {permissions}, "ss": {services}, "srt": {resources}, "se": {end}, "sv": {version}, "sig": {signature}}.Encode()
 }
 
-// PutAzurite sends a PUT request to Azurite. The path begins with a container, is escaped, and may
-// have a query.
+// PutAzurite sends a PUT request to Azurite. path must be URL-escaped and start with the container name. It may
+// include a query.
 func PutAzurite(t testing.TB, path string, header http.Header, content []byte) {
 	t.Helper()
 	req, err := http.NewRequest(http.MethodPut, AzuriteURL(t)+"/"+AzureAccount+"/"+path, bytes.NewReader(content))

@@ -15,14 +15,14 @@ import (
 	"github.com/shardfeed/shardfeed/internal/testsupport/freeport"
 )
 
-// StartVersityGW starts a real server of S3 with an empty bucket, and returns s3://bucket. It sets
-// the environment, so the test can't be parallel. It skips the test if versitygw is missing.
+// StartVersityGW starts a real S3 server with an empty bucket, and returns the bucket's s3:// URL. It sets
+// environment variables, so the test cannot be parallel. It skips the test if versitygw is not installed.
 func StartVersityGW(t testing.TB) string {
 	bucket, _ := StartVersityGWIn(t, t.TempDir())
 	return bucket
 }
 
-// StartVersityGWIn is StartVersityGW with the bucket as a folder of root. It also returns that folder.
+// StartVersityGWIn is like StartVersityGW, but stores the bucket in a subdirectory of root, which it also returns.
 func StartVersityGWIn(t testing.TB, root string) (bucket, dir string) {
 	program := lookPath(t, "versitygw", "go install github.com/versity/versitygw/cmd/versitygw@v1.8.0")
 	name, addr := newBucketName(), freeport.Addr(t)
@@ -37,7 +37,8 @@ func StartVersityGWIn(t testing.TB, root string) (bucket, dir string) {
 	return "s3://" + name, dir
 }
 
-// lookPath returns the path of a program, or skips the test and says how to install it.
+// lookPath returns the path of program. If the program is not found, it skips the test with a message that suggests
+// the install command.
 func lookPath(t testing.TB, program, install string) string {
 	path, err := exec.LookPath(program)
 	if err != nil {
@@ -46,7 +47,7 @@ func lookPath(t testing.TB, program, install string) string {
 	return path
 }
 
-// runServer runs a program until the test ends. It returns when the program listens on addr.
+// runServer starts cmd and waits until it accepts connections on addr. The process is killed when the test ends.
 func runServer(t testing.TB, cmd *exec.Cmd, addr string) {
 	var output bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &output, &output
@@ -75,7 +76,7 @@ func runServer(t testing.TB, cmd *exec.Cmd, addr string) {
 	}
 }
 
-// Proxy starts a server that passes requests on to another, so that a test can add faults.
+// Proxy starts a reverse proxy for endpoint, so that a test can inject faults.
 func Proxy(t T, endpoint string) *Server { return Start(t, proxyTo(endpoint)) }
 
 func proxyTo(endpoint string) *httputil.ReverseProxy {
@@ -86,8 +87,9 @@ func proxyTo(endpoint string) *httputil.ReverseProxy {
 	return &httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) {
 			r.SetURL(to)
-			r.Out.Host = r.In.Host // which is signed
+			r.Out.Host = r.In.Host // the Host header is part of the signature
 		},
-		ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelError), // clients cancel requests
+		// Discard the log messages about requests that clients cancel.
+		ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelError),
 	}
 }

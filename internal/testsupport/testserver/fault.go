@@ -7,8 +7,8 @@ import (
 	"net/http"
 )
 
-// Fault runs before the handler. It returns the writer for the handler's answer, or nil if it
-// has answered the request itself. i counts the requests since SetFault or Reset, from 0.
+// Fault intercepts a request before the handler runs. It returns the ResponseWriter for the handler to use, or nil if
+// it has responded itself. i is the zero-based index of the request since the last SetFault or Reset.
 type Fault func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter
 
 // First applies f to the first n requests.
@@ -21,7 +21,7 @@ func First(n int, f Fault) Fault {
 	}
 }
 
-// If applies f to the requests that match.
+// If applies f to the requests for which match returns true.
 func If(match func(*http.Request) bool, f Fault) Fault {
 	return func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
 		if !match(r) {
@@ -31,7 +31,7 @@ func If(match func(*http.Request) bool, f Fault) Fault {
 	}
 }
 
-// Hook calls f before the handler. It may block, or change the request or the answer's header.
+// Hook returns a Fault that calls f before the handler. f may block, or modify the request or the response headers.
 func Hook(f func(http.ResponseWriter, *http.Request)) Fault {
 	return func(_ int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
 		f(w, r)
@@ -39,20 +39,21 @@ func Hook(f func(http.ResponseWriter, *http.Request)) Fault {
 	}
 }
 
-// NoRanges ignores the header Range, so that the handler sends whole files.
+// NoRanges returns a Fault that removes the Range header, so that the handler sends whole files.
 func NoRanges() Fault {
 	return Hook(func(_ http.ResponseWriter, r *http.Request) { r.Header.Del("Range") })
 }
 
-// ETag gives all files this ETag, as if they had changed. A handler can override it.
+// ETag returns a Fault that sets the ETag of every response to tag, as if the files had changed. The handler can
+// override it.
 func ETag(tag string) Fault {
 	return Hook(func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("ETag", `"`+tag+`"`) })
 }
 
-// Status refuses requests. The body is an error of S3 with the given code.
+// Status returns a Fault that responds with the given HTTP status and S3 error code.
 func Status(status int, code string) Fault {
 	return func(_ int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
-		io.Copy(io.Discard, r.Body) // or a client that still sends may miss the answer
+		io.Copy(io.Discard, r.Body) // a client that is still sending could otherwise miss the response
 		refuse(w, status, code)
 		return nil
 	}
@@ -63,16 +64,17 @@ func refuse(w http.ResponseWriter, status int, code string) {
 	fmt.Fprintf(w, "<Error><Code>%s</Code><Message>a message</Message></Error>", code)
 }
 
-// Hang sends nothing until the client gives up.
+// Hang returns a Fault that never responds, and blocks until the client disconnects.
 func Hang() Fault {
 	return func(_ int, _ http.ResponseWriter, r *http.Request) http.ResponseWriter {
-		io.Copy(io.Discard, r.Body) // only then does the server notice a closed connection
+		io.Copy(io.Discard, r.Body) // the server detects a disconnect only after the body is read
 		<-r.Context().Done()
 		return nil
 	}
 }
 
-// LoseAnswer lets the handler do its work, and closes the connection in place of its answer.
+// DropResponse returns a Fault that lets the handler process the request, but closes the connection instead of
+// sending the response.
 func LoseAnswer() Fault {
 	return func(_ int, w http.ResponseWriter, _ *http.Request) http.ResponseWriter { return loser{w} }
 }
@@ -87,13 +89,13 @@ func (loser) WriteHeader(status int) {
 	}
 }
 
-// Damage flips a bit of the body's byte at an offset.
+// Damage returns a Fault that flips one bit of the response body at the given byte offset.
 func Damage(offset int) Fault { return spoil(offset, nil) }
 
-// Cut closes the connection after n bytes of the body.
+// Cut returns a Fault that closes the connection after n bytes of the response body.
 func Cut(n int) Fault { return spoil(n, func(*http.Request) {}) }
 
-// Stall sends n bytes of the body, and then nothing until the client gives up.
+// Stall returns a Fault that sends n bytes of the response body, and then blocks until the client disconnects.
 func Stall(n int) Fault { return spoil(n, func(r *http.Request) { <-r.Context().Done() }) }
 
 func spoil(offset int, beforeCut func(*http.Request)) Fault {
@@ -102,11 +104,12 @@ func spoil(offset int, beforeCut func(*http.Request)) Fault {
 	}
 }
 
-// spoiler ends a body at an offset. If beforeCut is nil, it flips a bit there instead.
+// faultyWriter is an http.ResponseWriter that injects a fault at a given offset in the body. It calls beforeCut and
+// aborts the response or, if beforeCut is nil, flips one bit.
 type spoiler struct {
 	http.ResponseWriter
 	request   *http.Request
-	offset    int // from the next byte to be written
+	offset    int // bytes remaining until the fault
 	beforeCut func(*http.Request)
 }
 

@@ -17,7 +17,7 @@ func StartGCS(t testing.TB) string {
 	name, port := newBucketName(), fmt.Sprint(freeport.Port(t))
 	addr := "127.0.0.1:" + port
 	cmd := exec.Command(program, "-scheme", "http", "-host", "127.0.0.1", "-port", port, "-backend", "memory", "-log-level", "error")
-	cmd.Env = []string{} // its variables could make it send events to Google
+	cmd.Env = []string{} // inherited variables could make it send events to Google
 	runServer(t, cmd, addr)
 	resp, err := http.Post("http://"+addr+"/storage/v1/b", "application/json", strings.NewReader(`{"name":"`+name+`"}`))
 	if err != nil {

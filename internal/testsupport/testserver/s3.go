@@ -19,18 +19,19 @@ import (
 	"time"
 )
 
-// Bucket is a handler that serves objects below /Name/, to clients of S3 and of plain HTTP.
-// It reads, lists, writes and deletes objects, with conditions and in parts. It checks no signatures.
+// Bucket is an in-memory S3 bucket that serves objects under /Name/ to S3 and plain HTTP clients. It supports
+// reading, listing, writing and deleting, including conditional requests and multipart uploads. It does not verify
+// signatures.
 type Bucket struct {
 	Name     string
-	PageSize int // the entries in a page of a listing; 0 means 1000
+	PageSize int // maximum entries per listing page; 0 means 1000
 
 	mu       sync.Mutex
 	objects  map[string]object
-	uploads  map[string]map[int]object // the parts of unfinished uploads, by their ID
-	begun    int                       // uploads
+	uploads  map[string]map[int]object // parts of unfinished multipart uploads, by upload ID and part number
+	begun    int                       // number of multipart uploads started
 	readOnly bool
-	capacity int // bytes; 0 means no limit
+	capacity int // maximum total size in bytes; 0 means no limit
 }
 
 type object struct {
@@ -124,7 +125,7 @@ type entry struct {
 	Size      int
 }
 
-// list returns the page that follows the key or prefix last.
+// list returns one page of an S3 object listing, starting after the key or common prefix startAfter.
 func (b *Bucket) list(prefix, delimiter, last string) (page listing) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -164,7 +165,7 @@ func S3Env(endpoint string) []string {
 	}
 }
 
-// UseS3 sets S3Env until the test ends.
+// UseS3 sets the environment variables from S3Env until the test ends.
 func UseS3(t T, endpoint string) {
 	for _, variable := range S3Env(endpoint) {
 		name, value, _ := strings.Cut(variable, "=")
@@ -172,12 +173,12 @@ func UseS3(t T, endpoint string) {
 	}
 }
 
-// The S3 client of a process keeps its first endpoint, so all buckets of StartS3 share one.
+// A process's S3 client keeps using its first endpoint, so all buckets from StartS3 share one server.
 var (
 	buckets     http.ServeMux
 	bucketCount atomic.Int64
 	endpoint    = sync.OnceValue(func() string {
-		buckets.Handle("/", new(Bucket)) // which knows no bucket
+		buckets.Handle("/", new(Bucket)) // responds with NoSuchBucket
 		return httptest.NewServer(&buckets).URL
 	})
 )
@@ -193,7 +194,8 @@ func StartS3(t T, b *Bucket) *Server {
 
 func newBucketName() string { return fmt.Sprint("bucket", bucketCount.Add(1)) }
 
-// routeS3 sends the requests for s3://bucket to serve.
+// routeS3 registers serve as the handler for the named bucket on the shared test server, and points the AWS SDK at
+// that server.
 func routeS3(t T, bucket string, serve http.HandlerFunc) {
 	buckets.HandleFunc("/"+bucket, serve)
 	buckets.HandleFunc("/"+bucket+"/", serve)

@@ -9,15 +9,15 @@ import (
 	"strconv"
 )
 
-// SetReadOnly makes the bucket answer 403 to all writes, or take them again.
+// SetReadOnly controls whether the bucket rejects all writes with status 403.
 func (b *Bucket) SetReadOnly(readOnly bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.readOnly = readOnly
 }
 
-// SetCapacity makes the bucket answer 507 to a write after which its objects and parts would have
-// more bytes than this. 0 means no limit.
+// SetCapacity limits the total size of the bucket's objects and uploaded parts. Writes that would exceed the limit
+// fail with status 507. Zero means no limit.
 func (b *Bucket) SetCapacity(bytes int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -31,7 +31,7 @@ func (b *Bucket) Uploads() int {
 	return len(b.uploads)
 }
 
-// write answers PUT, POST and DELETE.
+// serveWrite handles PUT, POST and DELETE requests for the object with the given key.
 func (b *Bucket) write(w http.ResponseWriter, r *http.Request, key string) {
 	content, err := io.ReadAll(r.Body)
 	if err != nil {
@@ -49,7 +49,8 @@ func (b *Bucket) write(w http.ResponseWriter, r *http.Request, key string) {
 	}
 }
 
-// apply carries out a write at once. It returns the code of an error, or the body of the answer.
+// applyWrite atomically performs a write request. It returns the HTTP status, and either an S3 error code or the
+// response body.
 func (b *Bucket) apply(h http.Header, r *http.Request, key string, body object) (status int, code, answer string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -58,7 +59,7 @@ func (b *Bucket) apply(h http.Header, r *http.Request, key string, body object) 
 	switch {
 	case b.readOnly:
 		return http.StatusForbidden, "AccessDenied", ""
-	case r.Header.Get("X-Amz-Trailer") != "": // as in many stores
+	case r.Header.Get("X-Amz-Trailer") != "": // many object stores reject trailers too
 		return http.StatusBadRequest, "InvalidArgument", ""
 	case sum != "" && sum != base64.StdEncoding.EncodeToString(body.md5):
 		return http.StatusBadRequest, "BadDigest", ""
@@ -104,7 +105,7 @@ func (b *Bucket) apply(h http.Header, r *http.Request, key string, body object) 
 	return http.StatusOK, "", answer
 }
 
-// begin returns the ID of a new upload.
+// startUpload creates a multipart upload and returns its ID.
 func (b *Bucket) begin() string {
 	if b.uploads == nil {
 		b.uploads = map[string]map[int]object{}
@@ -115,7 +116,7 @@ func (b *Bucket) begin() string {
 	return id
 }
 
-// used returns the bytes of all objects and parts.
+// usedBytes returns the total size of all objects and uploaded parts.
 func (b *Bucket) used() (sum int) {
 	for _, o := range b.objects {
 		sum += len(o.content)
@@ -128,7 +129,8 @@ func (b *Bucket) used() (sum int) {
 	return sum
 }
 
-// join returns the object that a request to complete an upload describes.
+// assembleParts concatenates the parts listed in a CompleteMultipartUpload request body. ok is false if the request
+// is malformed, or a part is missing or has the wrong ETag.
 func join(parts map[int]object, request []byte) (whole object, ok bool) {
 	var list struct {
 		Part []struct {

@@ -21,43 +21,44 @@ import (
 	"github.com/shardfeed/shardfeed/internal/remote/loopback"
 )
 
-// T is the part of testing.TB that this package needs. A server closes when its test ends.
-// A program passes nil, and calls Close.
+// T is the subset of testing.TB that this package needs. A server is closed when its test ends. Outside of tests,
+// pass nil and call Close explicitly.
 type T interface {
 	Cleanup(func())
 	Setenv(name, value string)
 }
 
-// Server is a running server. Its methods are safe for concurrent use.
+// Server is a test HTTP server that records requests and can inject faults. It is safe for concurrent use.
 type Server struct {
 	*httptest.Server
 	*loopback.Recorder
 }
 
-// Request is the record of a request.
+// Request describes a recorded HTTP request.
 type Request = loopback.Request
 
-// Start starts a server.
+// Start starts an HTTP server that serves h.
 func Start(t T, h http.Handler) *Server {
 	return start(t, h, (*httptest.Server).Start)
 }
 
-// Dir starts a server of the files in a directory.
+// Dir starts an HTTP server that serves the files in dir.
 func Dir(t T, dir string) *Server {
 	return Start(t, http.FileServer(http.Dir(dir)))
 }
 
-// StartTLS starts a server that prefers HTTP/2. All such servers have the same certificate.
+// StartTLS starts an HTTPS server that prefers HTTP/2. It always uses the same certificate.
 func StartTLS(t T, h http.Handler) *Server {
 	return start(t, h, func(s *httptest.Server) {
 		s.EnableHTTP2 = true
 		s.TLS = &tls.Config{NextProtos: []string{"h2", "http/1.1"}}
-		s.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError) // clients cancel handshakes
+		// Discard the log messages about handshakes that clients cancel.
+		s.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
 		s.StartTLS()
 	})
 }
 
-// StartOn starts a server on the caller's listener, such as one in memory for testing/synctest.
+// StartOn starts a server on l, which may be an in-memory listener for use with testing/synctest.
 func StartOn(t T, l net.Listener, h http.Handler) *Server {
 	return start(t, h, func(s *httptest.Server) {
 		s.Listener.Close()
@@ -76,5 +77,5 @@ func start(t T, h http.Handler, listen func(*httptest.Server)) *Server {
 	return s
 }
 
-// SetFault applies f to all later requests, and forgets the earlier ones. Nil means no fault.
+// SetFault applies f to all subsequent requests, and clears the recorded requests. A nil f removes the fault.
 func (s *Server) SetFault(f Fault) { s.SetHook(loopback.Hook(f)) }

@@ -19,7 +19,7 @@ func Regions(t testing.TB, run func()) (edges []string) {
 	if err := trace.Start(&recorded); err != nil {
 		t.Fatal(err)
 	}
-	defer trace.Stop() // if run fails the test
+	defer trace.Stop() // in case run calls t.Fatal
 	run()
 	trace.Stop()
 	reader, err := events.NewReader(&recorded)

@@ -1,7 +1,7 @@
-// Package normal draws the standard normal values of PyTorch's CPU generator.
+// Package normal generates standard normal samples in the same way as PyTorch's CPU generator.
 //
-// The values have the bits that PyTorch gives on x86-64 with AVX2. On other processors, PyTorch's
-// last bits differ.
+// The results are bit-identical to PyTorch's on x86-64 with AVX2. On other processors, PyTorch's results differ in
+// the last bits.
 package normal
 
 import (
@@ -10,14 +10,15 @@ import (
 	"github.com/shardfeed/shardfeed/internal/torchrand"
 )
 
-// block is the number of values that PyTorch computes together. The first half of their words
-// gives the radii of a Box-Muller transform, and the second half gives the angles.
+// block is the number of values that PyTorch computes together. The first half of a block's random words determines
+// the radii of a Box-Muller transform, and the second half determines the angles.
 const block = 16
 
-// Fill fills dst as Tensor.normal_ does for float32.
+// Fill fills dst with standard normal samples, as Tensor.normal_ does for float32. It reports whether m still matches
+// PyTorch's generator.
 //
-// If dst has an odd length below 16, PyTorch's generator keeps a value for a later call. Fill
-// discards that value, and returns false. It also returns false if PyTorch would use a kept value.
+// If len(dst) is odd and less than 16, PyTorch caches a sample for a later call. Fill discards that sample, and
+// returns false. It also returns false if PyTorch would have used a cached sample.
 func Fill(dst []float32, m *torchrand.MT19937) (sameState bool) {
 	if len(dst) < block {
 		fillFew(dst, m)
@@ -30,14 +31,14 @@ func Fill(dst []float32, m *torchrand.MT19937) (sameState bool) {
 		boxMuller(rest, words)
 		rest = rest[len(words):]
 	}
-	if len(dst)%block != 0 { // the last 16 values get new words
+	if len(dst)%block != 0 { // recompute the last 16 values from new random words
 		m.Fill(buffer[:block])
 		boxMuller(dst[len(dst)-block:], buffer[:block])
 	}
 	return true
 }
 
-// fillFew computes pairs of values in float64.
+// fillSmall implements Fill for fewer than 16 values. It computes one Box-Muller pair at a time, in float64.
 func fillFew(dst []float32, m *torchrand.MT19937) {
 	for i := 0; i < len(dst); i += 2 {
 		sin, cos := math.Sincos(2 * math.Pi * m.Float64())
@@ -46,13 +47,14 @@ func fillFew(dst []float32, m *torchrand.MT19937) {
 	}
 }
 
-// boxMullerPlain computes a value for each word. It ignores an incomplete last block.
+// boxMullerGeneric converts random 32-bit words to standard normal samples in dst, using the Box-Muller transform. It
+// works in blocks of 16, and ignores an incomplete last block.
 func boxMullerPlain(dst []float32, words []uint32) {
 	for ; len(words) >= block; dst, words = dst[block:], words[block:] {
 		for i := range block / 2 {
 			radius := float32(math.Sqrt(float64(-2 * log(1-torchrand.Fraction(words[i])))))
 			sin, cos := sincos(2 * math.Pi * torchrand.Fraction(words[i+block/2]))
-			dst[i] = float32(radius*cos) + 0 // makes -0 positive
+			dst[i] = float32(radius*cos) + 0 // adding 0 turns -0 into +0
 			dst[i+block/2] = float32(radius*sin) + 0
 		}
 	}
@@ -73,8 +75,8 @@ var (
 	quarterPiParts = [...]float32{0.78515625, 2.4187564849853515625e-4, 3.77489497744594108e-8}
 )
 
-// fma returns x*y+z. It rounds twice, so about 1 in 2^29 results differs from the
-// instruction's in the last bit. Correcting them would take several times as long.
+// fma approximates a fused multiply-add, x*y+z. It rounds twice, so about 1 in 2^29 results differs from the hardware
+// instruction in the last bit. An exact version would be several times slower.
 func fma(x, y, z float32) float32 { return float32(float64(x)*float64(y) + float64(z)) }
 
 func polynomial(terms []float32, x float32) float32 {
@@ -85,7 +87,7 @@ func polynomial(terms []float32, x float32) float32 {
 	return sum
 }
 
-// log returns the logarithm of a normal positive number.
+// log returns the natural logarithm of v, which must be positive and not subnormal.
 func log(v float32) float32 {
 	// v is (1+x) * 2^exponent, with 1+x from √½ to √2.
 	fraction, power := math.Frexp(float64(v))

@@ -2,7 +2,7 @@ package normal
 
 import "golang.org/x/sys/cpu"
 
-// boxMuller does what boxMullerPlain does.
+// boxMuller is like boxMullerGeneric, but uses AVX2 and FMA instructions if the CPU supports them.
 func boxMuller(dst []float32, words []uint32) {
 	if !cpu.X86.HasAVX2 || !cpu.X86.HasFMA {
 		boxMullerPlain(dst, words)

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// BootID returns a text that changes if the machine is restarted. On systems other than Linux it
-// may also change at other times, such as after a sleep.
+// BootID returns an identifier that changes when the machine reboots. On systems other than Linux, it may also change
+// at other times, such as after a sleep.
 func BootID() string { return bootID() }
 
 var bootID = sync.OnceValue(func() string {

@@ -4,5 +4,5 @@ package clock
 
 import "time"
 
-// sinceBoot uses the system clock, because there is no other.
+// sinceBoot falls back to the wall clock, because no system-wide monotonic clock is available on this platform.
 func sinceBoot() time.Duration { return time.Duration(time.Now().UnixNano()) }

@@ -8,11 +8,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// sinceBoot returns the time since a moment that is the same for all processes.
+// sinceBoot reads the system's monotonic clock, whose starting point is the same for all processes.
 func sinceBoot() time.Duration {
 	var t unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &t); err != nil {
-		panic(err) // all these systems have this clock
+		panic(err) // all of these platforms support CLOCK_MONOTONIC
 	}
 	return time.Duration(t.Nano())
 }

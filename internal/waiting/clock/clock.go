@@ -1,5 +1,5 @@
-// Package clock passes a time to another process on the same machine. Durations
-// stay right even if the system clock is changed.
+// Package clock passes timestamps between processes on the same machine. Durations remain correct even if the system
+// clock is adjusted.
 package clock
 
 import (
@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// Text encodes t for Parse.
+// Text encodes t as a string that another process can decode with Parse.
 func Text(t time.Time) string {
 	return strconv.FormatInt(int64(sinceBoot()-time.Since(t)), 10)
 }

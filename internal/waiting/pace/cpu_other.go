@@ -4,7 +4,7 @@ package pace
 
 import "time"
 
-// CPUTime returns 0, since these systems don't tell. So all workers seem to wait.
+// CPUTime returns 0, because CPU time is unavailable on this platform. As a result, workers appear to be I/O-bound.
 func CPUTime() time.Duration { return 0 }
 
 func contention() float64 { return 1 }

@@ -14,13 +14,13 @@ import (
 // CPUTime returns the CPU time of this process.
 func CPUTime() time.Duration {
 	var used syscall.Rusage
-	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &used) // it fails only for bad arguments
+	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &used) // fails only for invalid arguments
 	return time.Duration(used.Utime.Nano() + used.Stime.Nano())
 }
 
-// contention returns how many seconds this process has needed a core for each that it got. Without it,
-// workers that share their cores with other ranks would seem to sleep. Only Linux tells, so elsewhere it is 1.
-// It is 0 in a sandbox that hides it, such as gVisor.
+// cpuContention returns the ratio of this process's runnable time (running or waiting for a core) to its running
+// time. Without this correction, workers that compete with other ranks for cores would appear to be sleeping. It
+// returns 1 on systems other than Linux, and 0 in sandboxes that hide scheduler statistics, such as gVisor.
 func contention() float64 {
 	files, _ := filepath.Glob("/proc/self/task/*/schedstat")
 	if files == nil && runtime.GOOS == "linux" {
@@ -29,7 +29,7 @@ func contention() float64 {
 	ran, queued := 1.0, 0.0
 	for _, file := range files {
 		var running, waiting float64
-		text, _ := os.ReadFile(file) // a thread that has ended counts 0
+		text, _ := os.ReadFile(file) // a thread that has exited contributes 0
 		_, _ = fmt.Sscan(string(text), &running, &waiting)
 		ran += running
 		queued += waiting

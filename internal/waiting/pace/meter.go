@@ -6,13 +6,15 @@ import (
 	"time"
 )
 
-// times has the sums of some steps.
+// stepTimes accumulates timings over a number of training steps. wait is the time that the training loop waited for
+// data, work is the time that it spent on the batches, and load is the time taken to produce the batches, divided by
+// the number of workers.
 type times struct {
 	steps            int
 	wait, work, need time.Duration
-	shortfall        time.Duration // see Report
-	// cpu is the CPU time of the process during some of the waits, which lasted for watched. The loop
-	// doesn't compute then, so it belongs to the workers.
+	shortfall        time.Duration // wait that would remain even with the deepest prefetch queue
+	// cpu is the process's CPU time during the waits that were sampled, and sampledWait is the duration of those
+	// waits. The training loop is blocked during a wait, so this CPU time is attributed to the workers.
 	cpu, watched time.Duration
 }
 
@@ -34,26 +36,29 @@ func (t times) needOfStep() time.Duration { return t.need / time.Duration(max(1,
 
 func (t times) workOfStep() time.Duration { return t.work / time.Duration(max(1, t.steps)) }
 
-// hasIdled reports whether the time that the workers had to spare would have covered half of the wait.
+// hasSpareCapacity reports whether the workers' idle time exceeded half of the time that the training loop waited for
+// data.
 func (t times) hasIdled() bool { return t.elapsed()-t.need > t.wait/2 }
 
-// meter divides the wait into the start, the gaps between loops, and the other steps.
+// meter measures how long the training loop waits for data: at startup, at the start of each later iteration (gaps),
+// and in all other steps.
 type meter struct {
 	started      bool
 	start, gaps  time.Duration
-	lead         time.Duration // that the workers would have over the loop, with the deepest queue
-	all          times         // after the start
-	older, newer times         // the recent steps: up to half of the run, or a minute
+	lead         time.Duration // how far ahead the workers would be with the deepest prefetch queue
+	all          times         // totals, excluding the very first batch
+	older, newer times         // two windows of recent steps, covering up to half of the run or one minute
 
-	blocked   time.Time     // since when a loop has been waiting, if one is
-	cpuRead   time.Time     // at most briefly before that
-	cpuBefore time.Duration // of the process, at cpuRead
+	blocked   time.Time     // start of the current wait; zero if the training loop is not waiting
+	cpuRead   time.Time     // time of the last CPU sample; at most cpuSampleInterval before blockedSince
+	cpuBefore time.Duration // the process's CPU time at cpuSampledAt
 
-	awaitsSource bool      // whether the loop is waiting for the source of a Mapper
-	itemArrived  time.Time // when the last such wait ended with an item
+	awaitsSource bool      // whether the current wait is for a Mapper's input rather than for the workers
+	itemArrived  time.Time // when the Mapper's input last ended a wait by yielding an item
 }
 
-// briefly is the least time between two looks at the CPU time, which take longer than a quick batch.
+// cpuSampleInterval is the minimum interval between readings of the CPU time, since a reading takes longer than
+// loading a fast batch.
 const briefly = 500 * time.Microsecond
 
 func (m *meter) record(step times, first bool, workers int) {
@@ -63,7 +68,7 @@ func (m *meter) record(step times, first bool, workers int) {
 		return
 	}
 	m.all.add(step)
-	if m.all.steps == 2*workers { // two rounds since outdate
+	if m.all.steps == 2*workers { // two steps per worker have passed since markStale
 		m.older = times{}
 	}
 	if first {
@@ -80,13 +85,15 @@ func (m *meter) record(step times, first bool, workers int) {
 	m.newer.add(step)
 }
 
-// outdate notes that the steps so far had fewer workers. They count as recent only until two rounds of new ones are there.
+// markStale marks the measurements so far as outdated, because workers have been added. They still count as recent
+// until two new steps per worker have been recorded.
 func (m *meter) outdate() {
 	m.older.add(m.newer)
 	m.newer, m.all, m.gaps = times{}, times{}, 0
 }
 
-// stall returns the wait that hasn't ended yet.
+// currentWait returns the timings of the wait that is in progress. It returns zero if the training loop is not
+// waiting, or has only just begun to.
 func (m *meter) stall() times {
 	if m.blocked.IsZero() {
 		return times{}
@@ -109,7 +116,8 @@ func (m *meter) recent() times {
 	return t
 }
 
-// usedCores returns how many cores the workers use. Waits that were too short to watch count as computing.
+// usedCores returns the average number of cores that the workers used while the training loop waited. If too little
+// of the wait was sampled, it returns +Inf, so that the workers count as CPU-bound.
 func (t times) usedCores() float64 {
 	if t.watched <= t.wait/4 {
 		return math.Inf(1)
@@ -132,12 +140,12 @@ func (p *Pacer) ItemArrived() {
 	p.meter.itemArrived = time.Now()
 }
 
-// Block notes that a loop begins a wait for a batch.
+// Block records that a training loop started waiting for a batch at the given time.
 func (p *Pacer) Block(began time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	m := &p.meter
-	if !m.blocked.IsZero() { // another loop waits too
+	if !m.blocked.IsZero() { // another loop is already waiting
 		return
 	}
 	m.blocked = began
@@ -147,7 +155,8 @@ func (p *Pacer) Block(began time.Time) {
 	}
 }
 
-// Unblock ends that wait. If no batch has come, the wait is recorded here.
+// Unblock ends the wait started by Block. If hasBatch is false, it also records the wait's duration, which is
+// otherwise left to Record.
 func (p *Pacer) Unblock(hasBatch bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -160,9 +169,9 @@ func (p *Pacer) Unblock(hasBatch bool) {
 	p.meter.awaitsSource = false
 }
 
-// Report returns the current workers and depth, and the measured waits.
+// Report returns the current number of workers, the prefetch depth, and the measured wait times.
 func (p *Pacer) Report() Report {
-	slowdown := contention() // it reads files, so the loop must not wait for it
+	slowdown := contention() // reads files, so call it before taking the lock
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	m := &p.meter

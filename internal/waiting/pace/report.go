@@ -5,26 +5,26 @@ import (
 	"time"
 )
 
-// Report has the current setting of a loader, and what its loops have measured. Shares go from 0 to 1.
+// Report holds a loader's current settings and measurements. Fractions range from 0 to 1.
 type Report struct {
 	Workers, Prefetch int
-	Room              int // the greatest Prefetch that the options and the memory allow
+	Room              int // maximum Prefetch that the options and the memory budget allow
 
-	Start   time.Duration // the wait for the first batch
-	Stalled time.Duration // the wait for a batch that hasn't come yet
-	Gaps    float64       // the share of the time that later loops waited for their first batches
+	Start   time.Duration // time spent waiting for the first batch
+	Stalled time.Duration // duration of the wait that is currently in progress, if any
+	Gaps    float64       // fraction of time spent waiting for the first batch of later iterations
 
-	// These describe the recent steps, which include Stalled.
-	Recent    time.Duration // how long they have lasted
-	Wait      float64       // the share of that time that the loop waited
-	Shortfall float64       // the share that it would have waited with the deepest queue, since the workers are too slow
-	Fetch     time.Duration // the mean time for a batch
-	Computing float64       // the share of the workers' time that they needed a core
+	// The following fields describe the recent steps, including the wait in progress.
+	Recent    time.Duration // total duration of the recent steps
+	Wait      float64       // fraction of that time spent waiting for data
+	Shortfall float64       // fraction that would be spent waiting even with the deepest prefetch queue
+	Fetch     time.Duration // mean time to produce one batch
+	Computing float64       // fraction of the workers' time spent running or waiting for a core
 
-	hidesDemand bool // whether Computing lacks the time in which workers queue for a core
+	hidesDemand bool // whether Computing omits the time spent waiting for a core
 }
 
-// Cause says why a loop waits.
+// Cause describes why the training loop waits for data.
 type Cause string
 
 // The causes. Each completes "Training waited for data ..., because".
@@ -47,7 +47,7 @@ func Diagnose(r Report) (Cause, string) {
 		return None, text + ": data loading is not the bottleneck"
 	case r.Gaps > r.Wait && min(r.Shortfall, r.Wait) < r.Gaps/2:
 		cause = Gaps
-	case r.Shortfall < r.Wait/2 && r.Fetch > time.Millisecond: // with quicker batches, the wait is the time to hand them over
+	case r.Shortfall < r.Wait/2 && r.Fetch > time.Millisecond: // With faster batches, the wait is just handoff overhead.
 		cause = SlowSamples
 	case r.Computing < 0.5 && r.hidesDemand:
 		return Waiting, text + ", because of an unknown cause " +

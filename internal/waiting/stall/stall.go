@@ -1,6 +1,7 @@
-// Package stall notices when work is stuck in a wait for a store or for a stopped process.
+// Package stall detects when an operation is stuck waiting for storage or for a suspended process.
 //
-// Only such waits count, so work that is merely slow may take any time.
+// Only waits that are registered as a [Wait] count toward the timeout, so an operation that is merely slow may take
+// any amount of time.
 package stall
 
 import (
@@ -11,22 +12,22 @@ import (
 	"time"
 )
 
-// interval is the time between two looks at the waits.
+// pollInterval is how often Watch checks for progress.
 const interval = 50 * time.Millisecond
 
-// watch has the waits of some work.
+// watchdog tracks the active waits of an operation that is monitored by Watch.
 type watch struct {
 	limit    time.Duration
-	advanced atomic.Bool // since the last look
+	advanced atomic.Bool // whether there has been progress since the last poll
 
 	mu    sync.Mutex
-	waits []*Wait // the oldest first
+	waits []*Wait // active waits, oldest first
 }
 
 type watchKey struct{}
 
-// Watch returns a context for some work. If that waits for the limit without an advance, Watch
-// calls stuck once, with the cause of the oldest wait. It doesn't after stop has returned.
+// Watch returns a context whose waits are monitored. If they make no progress for the duration limit, Watch calls
+// onStall once, with the cause of the oldest wait. onStall is never called after stop returns.
 func Watch(ctx context.Context, limit time.Duration, stuck func(cause string)) (_ context.Context, stop func()) {
 	w := &watch{limit: limit}
 	watching, cancel := context.WithCancel(ctx)
@@ -34,7 +35,7 @@ func Watch(ctx context.Context, limit time.Duration, stuck func(cause string)) (
 	running.Go(func() {
 		ticker := time.NewTicker(interval)
 		defer ticker.Stop()
-		// It counts looks, since the clock goes on while a whole job is suspended.
+		// Count ticks rather than elapsed time, because the clock keeps running while the whole job is suspended.
 		for waited := time.Duration(0); ; {
 			select {
 			case <-watching.Done():
@@ -56,7 +57,8 @@ func Watch(ctx context.Context, limit time.Duration, stuck func(cause string)) (
 	}
 }
 
-// look returns the cause of the oldest wait, or "" if there is none or the work has advanced.
+// poll returns the cause of the oldest active wait. It returns "" if nothing is waiting, or if there has been
+// progress since the previous poll.
 func (w *watch) look() string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -66,7 +68,7 @@ func (w *watch) look() string {
 	return w.waits[0].cause
 }
 
-// Limit returns the limit of the context's Watch, if it has one.
+// Limit returns the timeout that was passed to Watch. ok is false if ctx is not being watched.
 func Limit(ctx context.Context) (limit time.Duration, ok bool) {
 	if w, ok := ctx.Value(watchKey{}).(*watch); ok {
 		return w.limit, true
@@ -74,13 +76,13 @@ func Limit(ctx context.Context) (limit time.Duration, ok bool) {
 	return 0, false
 }
 
-// Wait is something that work may wait for. Without a Watch it is nil, and its methods do nothing.
+// Wait represents a blocking operation that Watch monitors. A nil *Wait is valid, and its methods do nothing.
 type Wait struct {
 	watch *watch
-	cause string // is "" unless the work waits
+	cause string // description of what is being waited for; "" while inactive
 }
 
-// NewWait returns a Wait that hasn't begun.
+// NewWait returns an inactive Wait, or nil if ctx is not being watched.
 func NewWait(ctx context.Context) *Wait {
 	if w, ok := ctx.Value(watchKey{}).(*watch); ok {
 		return &Wait{watch: w}
@@ -88,7 +90,8 @@ func NewWait(ctx context.Context) *Wait {
 	return nil
 }
 
-// For begins the wait, or changes its cause, which must not be "".
+// For starts the wait with the given cause, or updates the cause if the wait is already active. cause must not be
+// empty.
 func (w *Wait) For(cause string) {
 	if w == nil {
 		return
@@ -101,14 +104,15 @@ func (w *Wait) For(cause string) {
 	w.cause = cause
 }
 
-// Advance starts the time anew, also for the other waits: they may share a slow link with this one.
+// Advance reports progress. This resets the timeout for all waits under the same Watch, since they may share a slow
+// connection.
 func (w *Wait) Advance() {
 	if w != nil {
 		w.watch.advanced.Store(true)
 	}
 }
 
-// End ends the wait if it has begun. That is an advance.
+// End ends the wait if it is active, which also counts as progress.
 func (w *Wait) End() {
 	if w == nil {
 		return

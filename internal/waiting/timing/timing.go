@@ -1,4 +1,5 @@
-// Package timing measures the work below a pipeline, as net/http/httptrace does for a request.
+// Package timing measures where a pipeline's storage layer spends its time. As in net/http/httptrace, the
+// instrumentation is carried in a context.
 package timing
 
 import (
@@ -7,13 +8,13 @@ import (
 	"time"
 )
 
-// Activity is something that takes time.
+// Activity identifies a category of work whose duration is measured.
 type Activity int
 
-// The activities.
+// The measured activities.
 const (
 	Opening     Activity = iota // Open waits for parts that aren't in the cache
-	Blocked                     // a batch waits for such parts
+	Blocked                     // a batch waits for parts that aren't in the cache
 	Filling                     // a part is fetched and decoded
 	Downloading                 // within Filling, the decoder waits for the network
 	activities
@@ -24,10 +25,11 @@ type Meter [activities]Clock
 
 type key struct{}
 
-// With returns a context whose activities the meter measures.
+// With returns a copy of ctx whose activities are recorded in m.
 func With(ctx context.Context, m *Meter) context.Context { return context.WithValue(ctx, key{}, m) }
 
-// Start begins an activity on the context's meter, if it has one.
+// Start starts timing a on the Meter in ctx, and returns the Clock to stop. If ctx has no Meter, the measurement is
+// discarded.
 func Start(ctx context.Context, a Activity) *Clock {
 	m, ok := ctx.Value(key{}).(*Meter)
 	if !ok {
@@ -38,34 +40,34 @@ func Start(ctx context.Context, a Activity) *Clock {
 
 var unread Meter
 
-// Sum returns the time of an activity so far.
+// Sum returns the total time spent on a so far.
 func (m *Meter) Sum(a Activity) time.Duration { return m[a].Sum() }
 
-// Clock sums the time of goroutines between Start and Stop. Those that haven't stopped count too,
-// so a stalled read shows.
+// Clock accumulates the time that goroutines spend between Start and Stop. Intervals that are still running are
+// included, so that a stalled read is visible.
 type Clock struct {
 	mu      sync.Mutex
 	running int
 	sum     time.Duration
-	last    time.Time // up to which sum counts
+	last    time.Time // when sum was last updated
 }
 
-// Start adds a goroutine, and returns c.
+// Start begins a timed interval, and returns c.
 func (c *Clock) Start() *Clock {
 	c.advance(1)
 	return c
 }
 
-// Stop undoes a Start.
+// Stop ends an interval begun by Start.
 func (c *Clock) Stop() { c.advance(-1) }
 
-// Sum returns the time so far.
+// Sum returns the total duration of all intervals so far.
 func (c *Clock) Sum() time.Duration { return c.advance(0) }
 
 func (c *Clock) advance(more int) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	now := time.Now() // under the lock, or an earlier time could come later and lower the sum
+	now := time.Now() // read under the lock, or out-of-order times could decrease the sum
 	c.sum += time.Duration(c.running) * now.Sub(c.last)
 	c.last = now
 	c.running += more
