@@ -58,7 +58,8 @@ def rebuilding(
 ) -> object:
     """Wrap Lightning's _update_dataloader to link a rebuilt DataLoader to the one that the user created."""
     rebuilt = original(dataloader, sampler, mode, *args, **kwargs)
-    link(dataloader, rebuilt, with_state=mode == "train")  # the same loader may also be rebuilt for validation
+    # The same loader may also be rebuilt for validation.
+    link(dataloader, rebuilt, with_state=mode == "train")
     return rebuilt
 
 
@@ -218,7 +219,8 @@ def _skipped_seeds(fit_loop: Any) -> int:
             continue
         is_begun = begins_first and index == 0
         shuffles = type(loader.sampler) is torch.utils.data.RandomSampler and loader.sampler.generator is None
-        if loader.generator is None and loader._iterator is None and not is_begun:  # persistent workers keep their seed
+        # Persistent workers that are already running keep their seed.
+        if loader.generator is None and loader._iterator is None and not is_begun:
             seeds += 1
         # Without workers, the sampler does not start until the first batch.
         if shuffles and not (is_begun and loader.num_workers):
