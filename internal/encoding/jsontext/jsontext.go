@@ -34,7 +34,9 @@ func (r *Reader) fail() {
 // Peek returns the first byte of the next token, or 0 at the end.
 func (r *Reader) Peek() byte {
 	for ; r.Text != ""; r.Text = r.Text[1:] {
-		if c := r.Text[0]; c != ' ' && c != '\n' && c != '\t' && c != '\r' {
+		switch c := r.Text[0]; c {
+		case ' ', '\n', '\t', '\r': // skip white space
+		default:
 			return c
 		}
 	}
@@ -57,14 +59,20 @@ func (r *Reader) expect(c byte) {
 
 // End sets r.Err if anything other than white space remains in the input.
 func (r *Reader) End() {
-	if r.Peek(); r.Text != "" {
+	r.Peek() // skips white space
+	if r.Text != "" {
 		r.fail()
 	}
 }
 
 // Enter consumes the opening bracket of an array or object.
 func (r *Reader) Enter() {
-	if r.depth++; r.depth > mostDepth || !r.take('[') && !r.take('{') {
+	r.depth++
+	if r.depth > mostDepth {
+		r.fail()
+		return
+	}
+	if !r.take('[') && !r.take('{') {
 		r.fail()
 	}
 }
@@ -119,7 +127,8 @@ func (r *Reader) escapedString(quote int) string {
 		}
 		text.WriteRune(char)
 		r.Text = r.Text[len(plain)+size:]
-		if quote -= len(plain) + size; quote < 0 {
+		quote -= len(plain) + size
+		if quote < 0 {
 			quote = strings.IndexByte(r.Text, '"')
 		}
 	}
@@ -133,7 +142,8 @@ func unescape(text string) (char rune, size int) {
 	if i := strings.IndexByte(`"\/bfnrt`, text[1]); i >= 0 {
 		return rune("\"\\/\b\f\n\r\t"[i]), 2
 	}
-	if char = codeUnit(text); char < 0 {
+	char = codeUnit(text)
+	if char < 0 {
 		return 0, 0
 	}
 	if pair := utf16.DecodeRune(char, codeUnit(text[6:])); pair != utf8.RuneError {
@@ -156,7 +166,12 @@ func codeUnit(text string) rune {
 // NonFiniteWord returns the next token, without consuming it, if r.NonFinite is set and the token is NaN, Infinity or
 // -Infinity. Otherwise it returns "".
 func (r *Reader) NonFiniteWord() string {
-	if first := r.Peek(); !r.NonFinite || first != 'N' && first != 'I' && first != '-' {
+	first := r.Peek()
+	if !r.NonFinite {
+		return ""
+	}
+	mayMatch := first == 'N' || first == 'I' || first == '-'
+	if !mayMatch {
 		return ""
 	}
 	for _, word := range [...]string{"NaN", "Infinity", "-Infinity"} {

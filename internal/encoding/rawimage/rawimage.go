@@ -18,7 +18,10 @@ func (l Layout) Len() int { return l.Height * l.Width * l.Channels }
 // IsValid reports whether the dimensions are supported, and the strides keep every element within l.Len() bytes.
 func (l Layout) IsValid() bool {
 	const largest = 1 << 14
-	if min(l.Height, l.Width) < 1 || max(l.Height, l.Width) > largest || l.Channels != 1 && l.Channels != 3 {
+	if min(l.Height, l.Width) < 1 || max(l.Height, l.Width) > largest {
+		return false
+	}
+	if l.Channels != 1 && l.Channels != 3 {
 		return false
 	}
 	if min(l.LineStride, l.PixelStride, l.ChannelStride) < 0 || max(l.LineStride, l.PixelStride, l.ChannelStride) > l.Len() {

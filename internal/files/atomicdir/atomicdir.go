@@ -68,7 +68,10 @@ func removeAbandoned(parent, prefix string) error {
 	}
 	for _, old := range siblings {
 		number, ours := strings.CutPrefix(old.Name(), prefix)
-		if _, err := strconv.ParseUint(number, 16, 32); err != nil || !ours || len(number) != 8 || !old.IsDir() {
+		if !ours || !old.IsDir() {
+			continue
+		}
+		if _, err := strconv.ParseUint(number, 16, 32); err != nil || len(number) != 8 {
 			continue
 		}
 		d := &Dir{Name: filepath.Join(parent, old.Name())}

@@ -148,7 +148,11 @@ func (a *Account) reserve(claims []Claim, urgency Urgency, mayEvict func(Entry) 
 			try()
 		}
 	})
-	if tried && (lacking == 0 || l.Counted && !l.candidates.stale(urgency)) {
+	if tried && lacking == 0 {
+		return 0
+	}
+	hasRecentScan := l.Counted && !l.candidates.stale(urgency)
+	if tried && hasRecentScan {
 		return lacking
 	}
 	a.count()

@@ -127,7 +127,8 @@ func (o origin) check() string {
 	}
 	for _, f := range o.Sample {
 		info, err := os.Stat(f.Name)
-		if errors.Is(err, fs.ErrNotExist) || err == nil && (info.Size() != f.Size || info.ModTime().UnixNano() != f.Modified) {
+		isModified := err == nil && (info.Size() != f.Size || info.ModTime().UnixNano() != f.Modified)
+		if isModified || errors.Is(err, fs.ErrNotExist) {
 			return "source changed"
 		}
 	}

@@ -78,7 +78,10 @@ func CheckWritable(root string) error {
 
 func unwritable(root string, err error) error {
 	advice := "set SHARDFEED_CACHE to a different directory"
-	if info, missing := os.Stat(root); missing == nil && errors.Is(err, fs.ErrPermission) && info.Mode().Perm() == 0o700 && root != fallback() {
+	info, statErr := os.Stat(root)
+	isPrivate := statErr == nil && info.Mode().Perm() == 0o700
+	ownerCanShare := isPrivate && root != fallback()
+	if ownerCanShare && errors.Is(err, fs.ErrPermission) {
 		advice += fmt.Sprintf(", or ask the cache's owner (user %d) to grant you access with chmod", owner(info))
 	}
 	return fmt.Errorf("cannot write to cache directory %s: %w; %s", root, err, advice)

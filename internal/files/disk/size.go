@@ -12,7 +12,9 @@ func ParseSize(text string) (int64, error) {
 	digits := strings.TrimRight(text, "KMGTB ")
 	n, err := strconv.ParseFloat(digits, 64)
 	unit, known := map[string]float64{"": 1, "B": 1, "KB": 1e3, "MB": 1e6, "GB": 1e9, "TB": 1e12}[strings.TrimSpace(text[len(digits):])]
-	if err != nil || !known || !(n*unit >= 1) || n*unit > math.MaxInt64/2 {
+	isWellFormed := err == nil && known
+	isInRange := n*unit >= 1 && n*unit <= math.MaxInt64/2 // false for NaN
+	if !isWellFormed || !isInRange {
 		return 0, fmt.Errorf("invalid size %q: must be a positive number with a unit, such as 500MB or 1.5TB", text)
 	}
 	return int64(n * unit), nil

@@ -47,11 +47,16 @@ func cgroupDirs(cgroups, mountinfo string) []string {
 	for line := range strings.SplitSeq(mountinfo, "\n") {
 		before, after, _ := strings.Cut(line, " - ")
 		mount, system := strings.Fields(before), strings.Fields(after)
-		if len(mount) < 5 || len(system) < 3 || own[system[0]] == "" || system[0] == "cgroup" && !hasMemory(system[2]) {
+		if len(mount) < 5 || len(system) < 3 {
+			continue
+		}
+		fsType, options := system[0], system[2]
+		isOtherController := fsType == "cgroup" && !hasMemory(options)
+		if own[fsType] == "" || isOtherController {
 			continue
 		}
 		// A container may mount only its own part of the hierarchy.
-		below, inside := strings.CutPrefix(own[system[0]]+"/", strings.TrimSuffix(unescape(mount[3]), "/")+"/")
+		below, inside := strings.CutPrefix(own[fsType]+"/", strings.TrimSuffix(unescape(mount[3]), "/")+"/")
 		if !inside || strings.HasPrefix(below, "../") {
 			continue
 		}

@@ -44,7 +44,8 @@ func (l Layout) List(dir string) (c Contents) {
 			return nil
 		}
 		rel, _ := filepath.Rel(dir, path) // path is below dir
-		switch rel = filepath.ToSlash(rel); {
+		rel = filepath.ToSlash(rel)
+		switch {
 		case e.IsDir() && (rel == "." || l.paths().MatchString(rel+"/")):
 			c.dirs = append(c.dirs, path)
 		case e.Type().IsRegular() && l.paths().MatchString(rel):
@@ -52,7 +53,8 @@ func (l Layout) List(dir string) (c Contents) {
 				c.Files, c.Bytes = append(c.Files, path), c.Bytes+info.Size()
 			}
 		default:
-			if c.Foreign = true; e.IsDir() {
+			c.Foreign = true
+			if e.IsDir() {
 				return fs.SkipDir
 			}
 		}

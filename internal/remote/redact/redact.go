@@ -43,7 +43,8 @@ func Path(path string) string {
 		case c == '{':
 			depth++
 		case c == '}' && depth > 0:
-			if depth--; query > depth { // the query may continue after the brace
+			depth--
+			if query > depth { // the query may continue after the brace
 				out.WriteByte(c)
 				query = depth
 			}

@@ -207,7 +207,9 @@ func (h *Hub) limited(w http.ResponseWriter, action, client, name string) bool {
 // signature, or a byte range other than the signed one.
 func serveCDN(w http.ResponseWriter, r *http.Request, commits []commit, signature string) {
 	only := r.FormValue("range")
-	if r.Header.Get("Authorization") != "" || r.FormValue("Signature") != signature || only != "" && only != r.Header.Get("Range") {
+	isRangeAllowed := only == "" || only == r.Header.Get("Range")
+	isSigned := r.FormValue("Signature") == signature && isRangeAllowed
+	if r.Header.Get("Authorization") != "" || !isSigned {
 		w.WriteHeader(http.StatusForbidden)
 		return
 	}
@@ -246,7 +248,9 @@ func (c commit) entries(dir string, recursive bool) (all []map[string]any) {
 	seen := map[string]bool{}
 	for name, f := range c {
 		for at := name; at != "."; at = path.Dir(at) {
-			if parent := path.Dir(at); dir != "" && !strings.HasPrefix(at, dir+"/") || !recursive && parent != path.Clean(dir) || seen[at] {
+			isOutside := dir != "" && !strings.HasPrefix(at, dir+"/")
+			isTooDeep := !recursive && path.Dir(at) != path.Clean(dir)
+			if isOutside || isTooDeep || seen[at] {
 				continue
 			}
 			seen[at] = true

@@ -23,7 +23,8 @@ func Copies(file []byte, seed uint64, n int) iter.Seq2[string, []byte] {
 			if bytes.Equal(damaged, file) {
 				continue
 			}
-			if left--; !yield(what, damaged) {
+			left--
+			if !yield(what, damaged) {
 				return
 			}
 		}

@@ -132,7 +132,8 @@ func loop[T any](t *testing.T, stage Stage[T], how string, at int) (n int, last 
 			if last != nil {
 				t.Errorf("the iterator yielded item %d after error %v", n, last)
 			}
-			if last = err; err != nil {
+			last = err
+			if err != nil {
 				if !reflect.ValueOf(&v).Elem().IsZero() {
 					t.Errorf("the iterator yielded non-zero value %v together with error %v", v, err)
 				}

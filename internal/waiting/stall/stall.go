@@ -45,7 +45,10 @@ func Watch(ctx context.Context, limit time.Duration, stuck func(cause string)) (
 			cause := w.look()
 			if cause == "" {
 				waited = 0
-			} else if waited += interval; waited >= limit {
+				continue
+			}
+			waited += interval
+			if waited >= limit {
 				stuck(cause)
 				return
 			}
