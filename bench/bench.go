@@ -52,12 +52,12 @@ type Config struct {
 
 type measure struct {
 	name, about string
-	on          string // a workload, everyWorkload or noWorkload
+	on          string // a workload name, everyWorkload or noWorkload
 	run         measureFunc
 }
 
-// measureFunc prepares comparisons, passes each to compare, and cleans up. If
-// compare fails, it returns that error.
+// A measureFunc implements a benchmark. It sets up one or more comparisons, calls compare to run each of them, and
+// cleans up. It returns any error from compare.
 type measureFunc func(ctx context.Context, c Config, d *workload.Data, compare func(comparison) error) error
 
 const (
@@ -83,7 +83,7 @@ var measures = []measure{
 	{"scale/cold", "reading an epoch with a cold page cache, compared with reading the files sequentially", "image", measureScaleCold},
 }
 
-// largeMeasures run only if Config.Measures names them.
+// largeMeasures are the expensive benchmarks, which run only if they are listed in Config.Measures.
 var largeMeasures = []measure{
 	{"shares", "the fraction of 1,024 indexed 2 MB shards that each of 6 to 256 machines downloads (only if named)", noWorkload, measureShares},
 	{"many-shards", "the time to the first batch on one of 1,000 ranks, for 100,000 indexed shards with 10 billion rows (only if named)", noWorkload, measureManyShards},
@@ -174,7 +174,7 @@ func (c Config) Run(ctx context.Context) iter.Seq2[Result, error] {
 
 var errStopped = errors.New("the benchmarks were canceled because the caller stopped reading their results")
 
-// job is a measure on a workload. data is nil if the measure needs no workload.
+// A job pairs a benchmark with the workload to run it on. data is nil if the benchmark needs no workload.
 type job struct {
 	measure measure
 	data    *workload.Workload
@@ -187,7 +187,7 @@ func (j job) String() string {
 	return j.data.Name + ": " + j.measure.name
 }
 
-// plan returns the selected jobs, grouped by workload.
+// plan validates c and returns the selected benchmark jobs, grouped by workload.
 func (c Config) plan() (work []job, err error) {
 	if err := disk.CheckOutput(c.Dir); err != nil {
 		return nil, fmt.Errorf("bench: %w", err)

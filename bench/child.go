@@ -8,11 +8,11 @@ import (
 	"time"
 )
 
-// A child is a process that a measure starts: a rank, or another system. Set the first group of fields,
-// and call start. The process is stopped when the context of start ends.
+// A child is a subprocess of a benchmark: either a rank or a baseline system, such as PyTorch. To use it, set the
+// first group of fields and call start. Canceling the context passed to start stops the process.
 type child struct {
 	args   []string  // the program and its arguments
-	env    []string  // added to the environment of this process
+	env    []string  // variables to add to the inherited environment
 	stdout io.Writer // nil discards the output
 	stderr io.Writer // nil means os.Stderr
 	// stopSignal is the signal that stops the process. nil means SIGKILL.
@@ -20,18 +20,18 @@ type child struct {
 	// waitDelay is as in exec.Cmd. It limits the wait for a process that ignores stopSignal, and for
 	// descendants that keep stdout open. 0 means no limit.
 	waitDelay time.Duration
-	// family, if not nil, gets the process as a member.
+	// tree, if not nil, tracks the resource usage of the process and its descendants.
 	family *family
 
-	// start sets these.
+	// These fields are set by start.
 	stdin  io.WriteCloser
 	cancel context.CancelFunc
-	ended  chan struct{} // is closed when the process has ended, and its output is written
+	ended  chan struct{} // closed once the process has exited and its output has been copied
 
-	// These are valid after ended is closed.
+	// These fields are valid once done is closed.
 	state   *os.ProcessState
-	err     error // of exec.Cmd.Wait
-	stopped bool  // whether it was told to end, by stop or by its context
+	err     error // result of exec.Cmd.Wait
+	stopped bool  // whether stop was called or the context was canceled before the exit
 }
 
 // start starts the process. If that fails, no other method may be called.
@@ -75,16 +75,16 @@ func (c *child) command(ctx context.Context) *exec.Cmd {
 	return cmd
 }
 
-// wait waits until the process has ended. It returns nil if the exit status is 0.
+// wait waits for the process to exit. It returns nil if the exit status is 0.
 func (c *child) wait() error {
 	<-c.ended
 	return c.err
 }
 
-// stop sends the stop signal, and waits until the process has ended.
+// stop sends the stop signal and waits for the process to exit.
 func (c *child) stop() {
 	if c.family != nil {
-		c.family.members() // finds its descendants while they still have a parent
+		c.family.members() // register the descendants before they are orphaned
 	}
 	c.cancel()
 	<-c.ended

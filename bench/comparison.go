@@ -9,22 +9,22 @@ import (
 	"time"
 )
 
-// comparison measures an operation and its baseline.
+// A comparison describes an operation to benchmark, and the baseline to compare it with.
 type comparison struct {
 	workload, measure, against string
 	metric                     metric
-	value, baseline            op  // baseline may be nil
-	minTimes                   int // least number of repetitions in a turn
+	value, baseline            op  // the measured operation and its baseline, which may be nil
+	minTimes                   int // minimum number of repetitions per round
 
-	// If the comparison is part of a series, size is the number of things that
-	// noun names, such as 10 shards.
+	// If the comparison is part of a scaling series, size and sizeUnit specify its problem size, such as 10 "shards".
 	size int
 	noun string
 
-	result *Result // replaces all other fields, if it was measured only once
+	result *Result // a precomputed result; if set, all other fields are ignored
 }
 
-// compareOnce passes on results that were measured once, and not in turns.
+// reportResults passes already measured results to compare, which reports them without running anything. It stops at
+// the first error.
 func compareOnce(compare func(comparison) error, results ...Result) error {
 	for _, r := range results {
 		if err := compare(comparison{result: &r}); err != nil {
@@ -34,8 +34,7 @@ func compareOnce(compare func(comparison) error, results ...Result) error {
 	return nil
 }
 
-// op repeats an operation n times and returns the total cost. It may leave out
-// the cost of setup and cleanup.
+// An op runs a benchmarked operation n times and returns the total cost, which may exclude setup and cleanup.
 type op func(n int) (cost, error)
 
 type cost struct {
@@ -43,7 +42,7 @@ type cost struct {
 	allocs float64 // allocations on the Go heap, by all goroutines
 }
 
-// timed returns an op that calls f and measures its cost.
+// timedOp returns an op that calls f, and measures its duration and heap allocations.
 func timed(f func(n int) error) op {
 	return func(n int) (cost, error) {
 		w := startWatch()
@@ -52,7 +51,8 @@ func timed(f func(n int) error) op {
 	}
 }
 
-// repeat returns a function that calls step n times. Work of a few nanoseconds needs its own loop.
+// repeat returns a function that calls step n times, stopping at the first error. The call overhead makes it
+// unsuitable for operations that take only a few nanoseconds.
 func repeat(step func() error) func(n int) error {
 	return func(n int) (err error) {
 		for i := 0; i < n && err == nil; i++ {
@@ -62,7 +62,7 @@ func repeat(step func() error) func(n int) error {
 	}
 }
 
-// summed returns an op whose repetitions measure their own cost.
+// sumCosts returns an op that calls step once per repetition, and adds up the costs that step reports.
 func summed(step func() (cost, error)) op {
 	return func(n int) (spent cost, err error) {
 		err = repeat(func() error {
@@ -86,36 +86,36 @@ func (w stopwatch) stop() cost {
 	return cost{seconds, float64(mallocs() - w.allocs)}
 }
 
-// metric converts the cost of one repetition to a value in some unit.
+// A metric converts the cost of one repetition (seconds or bytes) to the reported unit, such as samples/s.
 type metric struct {
 	unit  string
 	value func(amount float64) float64
 }
 
-// perSecond returns a metric for the speed of repetitions that process this
-// number of things.
+// throughputMetric returns a metric that reports items per second, given the number of items processed per
+// repetition.
 func perSecond(things float64, unit string) metric {
 	return metric{unit, func(s float64) float64 { return things / s }}
 }
 
-// timeEach returns a metric for the time per thing, if a repetition processes
-// this number of things.
+// timePerItem returns a metric that reports the time per item, given the number of items processed per repetition.
+// unit must be a key of secondsPerUnit.
 func timeEach(things int, unit string) metric {
 	seconds := secondsIn[unit]
 	return metric{unit, func(s float64) float64 { return s / float64(things) / seconds }}
 }
 
-// secondsIn has the length of each unit of time.
+// secondsPerUnit maps each time unit to its length in seconds.
 var secondsIn = map[string]float64{"ns": 1e-9, "µs": 1e-6, "ms": 1e-3, "s": 1}
 
-// rounds is how often value and baseline take turns. The turns are short, so
-// that a busy machine slows both.
+// maxRounds is the maximum number of times that a comparison alternates between an operation and its baseline. Rounds
+// are short, so that background load affects both equally.
 const rounds = 25
 
-// run measures value and baseline in turns, for about the duration budget. The
-// ratio in the result is the median over all rounds.
+// run alternates between measuring the operation and its baseline, for a total time of about budget. The result's
+// Ratio is the median over all rounds.
 //
-// Without a baseline, Ratio is 0, and Spread is the variation of the value.
+// Without a baseline, Ratio is 0, and Spread describes the variability of the measured value.
 func (c comparison) run(ctx context.Context, budget time.Duration) (Result, error) {
 	if c.result != nil {
 		c.result.compare()
@@ -147,7 +147,7 @@ func (c comparison) run(ctx context.Context, budget time.Duration) (Result, erro
 	begin := time.Now()
 	for k := 0; k < rounds && (k < 3 || time.Since(begin) < 2*budget); k++ {
 		for i := range ops {
-			i = (i + k) % len(ops) // take turns at being first
+			i = (i + k) % len(ops) // alternate which operation runs first
 			if ctx.Err() != nil {
 				return r, context.Cause(ctx)
 			}
@@ -175,8 +175,7 @@ func (c comparison) run(ctx context.Context, budget time.Duration) (Result, erro
 	return r, nil
 }
 
-// repetitions warms o up and returns how many repetitions fit into the time
-// slice, at least 1.
+// calibrate warms up o, and returns the number of repetitions that fit in timeSlice, which is at least 1.
 func repetitions(ctx context.Context, o op, slice time.Duration) (int, error) {
 	n, first := 1, time.Now()
 	for {
@@ -223,7 +222,7 @@ func spread(v []float64) float64 {
 	return (quantile(v, 0.75) - quantile(v, 0.25)) / 2 / m
 }
 
-// quantile returns 0 if v is empty.
+// quantile returns the q-quantile of v, using linear interpolation, or 0 if v is empty.
 func quantile(v []float64, q float64) float64 {
 	if len(v) == 0 {
 		return 0

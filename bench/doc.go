@@ -39,13 +39,14 @@
 // The recipes directory is not part of this package. It contains the Python programs for "shardfeed bench --recipes".
 package bench
 
-// comparison.go alternates an operation with its baseline, and peer.go runs the baselines that are in Python.
+// comparison.go alternates an operation with its baseline. peer.go runs the peers, which are the third-party Python
+// systems that serve as baselines.
 //
-// # Other processes, and remote data
+// # Subprocesses and remote data
 //
-// Measures of start-up, memory and several ranks need new processes. They start Config.Program, which
-// must call [Rank], and pass it a task in an environment variable (rank.go). child.go starts and stops
-// such processes, and process_tree.go reads their resource usage, including descendants, from /proc.
+// Benchmarks of startup time, memory usage and multiple ranks need fresh processes. They start Config.Program, which
+// must call [Rank], and pass it a task in an environment variable (rank.go). child.go starts and stops these
+// processes, and process_tree.go reads their resource usage, including that of their descendants, from /proc.
 //
-// Measures of remote data read from an HTTP server on loopback, and count the bytes that it sends
-// (shares_store.go). It keeps one file in memory, and serves it as any number of different shards.
+// Benchmarks of remote data read from a loopback HTTP server, and count the bytes that it sends (shares_store.go).
+// The server keeps one file in memory, and serves it as any number of distinct shards.

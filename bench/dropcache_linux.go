@@ -8,8 +8,7 @@ import (
 
 const canDropCache = true
 
-// dropCache removes the shards in dir from the page cache, unless they are
-// mapped.
+// dropCache evicts the shard files in dir from the page cache, except for pages that are memory-mapped.
 func dropCache(dir string) error {
 	names, err := shardFiles(dir)
 	if err != nil {

@@ -20,19 +20,19 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// A chain has the pipeline stages of one rank, from the shards of a workload to a
-// simulated device. Measures time it up to different stages.
+// A rankPipeline holds the data loading stages of one rank, from a workload's shard files to a simulated device. Each
+// benchmark times the pipeline up to a particular stage.
 type chain struct {
 	data     *workload.Data
 	dev      *pinned.Host
 	pool     *pinned.Pool
 	table    *shards.Table
 	plan     batch.Plan
-	fetch    loader.Fetch[*batch.Batch] // reads from table, and decodes files
-	cleanups []func() error             // for close, which calls the last one first
+	fetch    loader.Fetch[*batch.Batch] // reads a batch from table, and decodes any images
+	cleanups []func() error             // called by close, in reverse order
 }
 
-// openChain opens the pipeline of a rank. The caller closes it.
+// openRankPipeline opens the pipeline that loads d for the given rank and world size. The caller must close it.
 func openChain(c Config, d *workload.Data, rank, world int) (*chain, error) {
 	p := &chain{data: d, dev: pinned.NewHost()}
 	p.pool = pinned.NewPool(p.dev, pinned.PoolConfig{})
@@ -49,11 +49,11 @@ func openChain(c Config, d *workload.Data, rank, world int) (*chain, error) {
 		p.fetch = decoder.Fetch(p.table.Read)
 	}
 	order := sampler.Distributed{Order: sampler.Shuffled(p.table.Len()), Seed: c.Seed, Rank: rank, World: world, Tail: sampler.Drop}
-	p.plan = batch.Plan{Samples: order.Epoch, Size: min(d.Batch, order.Len())} // at least one full step
+	p.plan = batch.Plan{Samples: order.Epoch, Size: min(d.Batch, order.Len())} // ensure at least one full batch
 	return p, nil
 }
 
-// onChain returns a measureFunc that opens the pipeline of a single rank for f.
+// withPipeline returns a measureFunc that opens a single-rank pipeline, passes it to f, and closes it afterwards.
 func onChain(f func(context.Context, Config, *chain, func(comparison) error) error) measureFunc {
 	return func(ctx context.Context, c Config, d *workload.Data, compare func(comparison) error) (err error) {
 		p, err := openChain(c, d, 0, 1)
@@ -73,24 +73,24 @@ func (p *chain) close() error {
 	return errors.Join(errs...)
 }
 
-// all returns a source of all steps, including short ones.
+// allBatches returns a source that loads every batch, including a partial batch at the end of an epoch.
 func (p *chain) all() pinned.Source { return loader.New(p.plan, p.fetch, loader.Config{}).Epochs }
 
-// full returns a source of the full steps.
+// fullBatches returns a source that loads only full-size batches.
 func (p *chain) full() pinned.Source {
 	plan := p.plan
 	plan.DropLast = true
 	return loader.New(plan, p.fetch, loader.Config{}).Epochs
 }
 
-// steps returns the full steps of epoch 0.
+// fullSteps returns the steps of epoch 0, excluding a final step with a partial batch.
 func (p *chain) steps() []batch.Step {
 	plan := p.plan
 	plan.DropLast = true
 	return slices.Collect(plan.Epoch(0, 0))
 }
 
-// fixed returns a source that repeats the first batch forever.
+// repeatFirstBatch returns a source that yields the first batch over and over.
 func (p *chain) fixed(ctx context.Context) (pinned.Source, error) {
 	one, err := p.fetch(ctx, p.steps()[0])
 	if err != nil {
@@ -105,15 +105,14 @@ func (p *chain) fixed(ctx context.Context) (pinned.Source, error) {
 	}, nil
 }
 
-// device returns a source that copies the batches of another one to the device.
+// copyToDevice wraps source so that its batches are copied to the simulated device.
 func (p *chain) device(source pinned.Source) pinned.Source {
 	feeder := pinned.NewFeeder(source, p.dev, pinned.FeederConfig{})
 	p.cleanups = append(p.cleanups, feeder.Close)
 	return feeder.Epochs
 }
 
-// pull returns a function that returns the next batch of a source. It must not
-// be called concurrently.
+// pull starts iterating over source. Each call to next returns one batch. next is not safe for concurrent use.
 func (p *chain) pull(ctx context.Context, source pinned.Source) (next func() (*batch.Batch, error)) {
 	pull, stop := iter.Pull2(source(ctx, 0, 0, math.MaxInt))
 	p.cleanups = append(p.cleanups, func() error { stop(); return nil })
@@ -123,8 +122,8 @@ func (p *chain) pull(ctx context.Context, source pinned.Source) (next func() (*b
 	}
 }
 
-// verify passes one epoch through all stages. It checks every byte that reaches
-// the device, and that each sample arrives once.
+// verify loads one epoch of d through all pipeline stages. It checks every byte that reaches the device, and that
+// each sample arrives exactly once.
 func verify(ctx context.Context, c Config, d *workload.Data) (err error) {
 	p, err := openChain(c, d, 0, 1)
 	if err != nil {
@@ -150,8 +149,7 @@ func verify(ctx context.Context, c Config, d *workload.Data) (err error) {
 	return nil
 }
 
-// touch reads the full steps of epoch 0, so that measurements don't include the
-// page faults of the first read.
+// warmUp reads all full batches of epoch 0, so that measurements exclude the page faults of the first read.
 func (p *chain) touch(ctx context.Context) error {
 	for _, step := range p.steps() {
 		b, err := p.table.Read(ctx, step)
@@ -163,8 +161,8 @@ func (p *chain) touch(ctx context.Context) error {
 	return nil
 }
 
-// measureLoad returns a measure of the samples per second that a stage
-// delivers. The baseline is memcpy, or decoding if the samples are files.
+// measureLoad returns a benchmark that measures the throughput of a pipeline stage in samples per second. The
+// baseline is memcpy, or image decoding if the samples are encoded images.
 func measureLoad(measure string, stage func(ctx context.Context, p *chain) (op, error)) measureFunc {
 	return onChain(func(ctx context.Context, _ Config, p *chain, compare func(comparison) error) error {
 		if err := p.touch(ctx); err != nil {
@@ -188,8 +186,7 @@ func measureLoad(measure string, stage func(ctx context.Context, p *chain) (op, 
 	})
 }
 
-// fromShards returns an op that reads batches from the shards, in one
-// goroutine.
+// gatherOp returns an op that reads batches directly from the shards, in a single goroutine.
 func fromShards(ctx context.Context, p *chain) (op, error) {
 	steps, next := p.steps(), 0
 	return timed(repeat(func() error {
@@ -208,8 +205,7 @@ func fromDevice(ctx context.Context, p *chain) (op, error) {
 	return drain(ctx, p.device(p.full())), nil
 }
 
-// memcpy returns an op that copies the samples of a step, one by one, from
-// ordinary memory to page-locked memory.
+// memcpyOp returns an op that copies the samples of a batch, one by one, from ordinary memory to page-locked memory.
 func memcpy(p *chain) (op, error) {
 	steps, next, largest := p.steps(), 0, 0
 	for _, step := range steps {
@@ -234,7 +230,7 @@ func memcpy(p *chain) (op, error) {
 	})), nil
 }
 
-// decode returns an op that decodes the files of a step, on all CPUs.
+// decodeOp returns an op that decodes one batch of images per repetition, using all CPUs.
 func decode(p *chain) op {
 	steps, next := p.steps(), 0
 	cpus := runtime.GOMAXPROCS(0)
@@ -258,13 +254,12 @@ func decode(p *chain) op {
 	})
 }
 
-// drain returns an op that gets n batches from an endless source. The first
-// batches don't count, because the loader must read ahead first: 2·GOMAXPROCS
-// batches, or up to 16·GOMAXPROCS if they are fast.
+// drainOp returns an op that times how long it takes to receive n batches from an infinite source. To let the loader
+// start prefetching, timing begins after 2·GOMAXPROCS batches, or up to 16·GOMAXPROCS if they arrive quickly.
 func drain[T any](ctx context.Context, source func(ctx context.Context, first, skip, end int) iter.Seq2[T, error]) op {
-	epoch, procs := 0, runtime.GOMAXPROCS(0) // not in the op, since GOMAXPROCS takes a lock
+	epoch, procs := 0, runtime.GOMAXPROCS(0) // called outside the op, because GOMAXPROCS takes a lock
 	return func(n int) (cost, error) {
-		epoch++ // the CPU's caches may still hold the last samples
+		epoch++ // use a new order, because the CPU caches may still hold the previous samples
 		var w stopwatch
 		begin, taken, last := time.Now(), 0, 0
 		for _, err := range source(ctx, epoch, 0, math.MaxInt) {
@@ -274,7 +269,7 @@ func drain[T any](ctx context.Context, source func(ctx context.Context, first, s
 			taken++
 			switch {
 			case last > 0 && taken == last:
-				return w.stop(), nil // ending the loop doesn't count
+				return w.stop(), nil // exclude the loader's shutdown from the timing
 			case last == 0 && taken > 2*procs && (taken > 16*procs || time.Since(begin) > 2*time.Millisecond):
 				w, last = startWatch(), taken+n
 			}
@@ -283,8 +278,8 @@ func drain[T any](ctx context.Context, source func(ctx context.Context, first, s
 	}
 }
 
-// measureWait measures the share of time that a device waits for data. The
-// device only simulates compute: it sleeps. The baseline uses one fixed batch.
+// measureWait measures the fraction of time that a device spends waiting for data. The device simulates computation
+// by sleeping. The baseline repeats one fixed batch.
 func measureWait(ctx context.Context, _ Config, p *chain, compare func(comparison) error) error {
 	load, err := fromDevice(ctx, p)
 	if err != nil {
@@ -327,7 +322,7 @@ func measureWait(ctx context.Context, _ Config, p *chain, compare func(compariso
 	})
 }
 
-// empty is a plan with endless epochs of empty steps.
+// emptyPlan is a batch plan whose epochs are infinite sequences of steps without samples.
 type empty struct{}
 
 func (empty) Epoch(epoch, skip int) iter.Seq[batch.Step] {
@@ -337,8 +332,8 @@ func (empty) Epoch(epoch, skip int) iter.Seq[batch.Step] {
 	}
 }
 
-// measureLoop measures the time that the loader itself takes for a batch: steps
-// are empty, and fetch does nothing. The baseline is a plain loop.
+// measureLoop measures the loader's overhead per batch, using empty steps and a no-op fetch function. The baseline is
+// a plain loop.
 func measureLoop(ctx context.Context, _ Config, _ *workload.Data, compare func(comparison) error) error {
 	fetch := func(context.Context, batch.Step) (*batch.Batch, error) { return nil, nil }
 	plain := func(ctx context.Context, epoch, skip, _ int) iter.Seq2[*batch.Batch, error] {

@@ -147,12 +147,13 @@ const (
 		"To try them, increase Config.Workers."
 )
 
-// lackOfTime returns the note for settings that are missing. The caller holds m.mu.
+// timeoutNote returns the Report.Note to use when there was not enough time to try all settings. The caller must hold
+// m.mu.
 func (m *measurement) lackOfTime() string {
-	// Each of ten turns takes about five times the wait for the first batch, and the turns get less than
-	// half of the time.
+	// Each of the ten trials takes about five times as long as the first batch, and less than half of the time limit
+	// is available for trials.
 	needed := 120 * m.report.FirstBatch
-	if m.StepTime > 0 { // readStream then waits for one more burst
+	if m.StepTime > 0 { // readStream then discards one more burst of batches
 		needed = 200 * m.report.FirstBatch
 	}
 	needed = needed.Truncate(time.Minute) + time.Minute
@@ -164,52 +165,54 @@ func (m *measurement) lackOfTime() string {
 		m.report.FirstBatch.Round(time.Millisecond), needed, startSooner)
 }
 
-// startSooner is the advice for a stream whose first batch is late.
+// slowStartAdvice tells the user how to shorten the wait for a stream's first batch.
 const startSooner = "reduce Streaming.Lanes or Streaming.Window"
 
-// Options.Time divided by these gives the durations.
+// Each phase of a measurement lasts for Options.Time divided by one of these divisors.
 const (
-	firstEpochDivisor = 5  // for the first epoch, after its first batch
-	turnDivisor       = 36 // for a turn
+	firstEpochDivisor = 5  // the first epoch, timed from its first batch
+	turnDivisor       = 36 // a single trial
 )
 
-// If a setting is faster in its second turn, a cache may have filled in between.
+// Thresholds for the speedup between a setting's first and second trial, which may indicate that a cache was still
+// warming up.
 const (
-	slightRise = 1.1 // its first turn is left out
-	clearRise  = 1.3 // more than noise: the comparison is repeated
+	slightRise = 1.1 // discard the first trial
+	clearRise  = 1.3 // too large to be noise: repeat the comparison
 )
 
-// clearGain is how much faster than the best setting another must be to replace it.
+// minImprovement is the factor by which a setting must outperform the best setting so far in order to replace it.
 const clearGain = 1.05
 
-// measurement is a call of Measure.
+// A measurement holds the state of one call to Measure.
 type measurement struct {
 	Options
 	open func(context.Context, pipeline.Config) (*pipeline.Pipeline, error)
 	cfg  pipeline.Config
-	next int // the step at which the next turn starts, counted over all epochs
+	next int // step at which the next trial starts, counted across epochs
 
 	mu      sync.Mutex
-	warm    bool   // whether readFirstEpoch has reached the end of the epoch
-	streams bool   // whether the data has streams; readFirstEpoch sets it
+	warm    bool   // whether the first epoch was read completely, warming the caches
+	streams bool   // whether the dataset includes a pipeline.Stream; set by readFirstEpoch
 	report  Report // the results so far
 }
 
-// update changes the report.
+// update calls change on the report while holding m.mu.
 func (m *measurement) update(change func(*Report)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	change(&m.report)
 }
 
-// current returns the results so far.
+// currentReport returns a snapshot of the results so far.
 func (m *measurement) current() Report {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.report
 }
 
-// noteFailure sets the note for a setting whose turn has failed, unless the time was up.
+// noteFailure records in Report.Note that the trial with the given setting failed. It does nothing if the deadline of
+// ctx has passed.
 func (m *measurement) noteFailure(ctx context.Context, setting loader.Config) {
 	if timeLeft(ctx) <= 0 {
 		return
@@ -222,7 +225,7 @@ func (m *measurement) noteFailure(ctx context.Context, setting loader.Config) {
 	})
 }
 
-// noBatch returns the error for a measurement whose time ended before the first batch.
+// firstBatchTimeoutError returns the error to report when the time limit expires before the first batch arrives.
 func (m *measurement) noBatch() error {
 	first := m.report.FirstPass
 	if first.Workers == 0 {
@@ -245,7 +248,7 @@ func (m *measurement) noBatch() error {
 	return errors.New(message)
 }
 
-// run reads the first epoch, and compares the settings.
+// run reads the first epoch to warm up, and then compares different worker counts and prefetch depths.
 func (m *measurement) run(ctx context.Context) error {
 	m.Progress("reading the first epoch")
 	first, err := m.readFirstEpoch(ctx)
@@ -266,8 +269,9 @@ func (m *measurement) run(ctx context.Context) error {
 	return m.addWorkers(ctx, batchBytes)
 }
 
-// addWorkers doubles the workers of the best setting, until a setting with more of them is no faster.
-// The best setting has a turn between the two of the new one, so that a trend favors neither.
+// tryMoreWorkers keeps doubling the best setting's worker count until throughput stops improving or a limit is
+// reached. Each candidate is measured both before and after the best setting, so that a gradual change in speed
+// favors neither.
 func (m *measurement) addWorkers(ctx context.Context, batchBytes int64) error {
 	for {
 		report := m.current()
@@ -280,7 +284,7 @@ func (m *measurement) addWorkers(ctx context.Context, batchBytes int64) error {
 			m.update(func(r *Report) { r.Note = noRoomForWorkers })
 			return nil
 		}
-		m.update(func(r *Report) { r.Note = noTimeForWorkers }) // in case the time ends
+		m.update(func(r *Report) { r.Note = noTimeForWorkers }) // remains if the time runs out
 		var turns []turn
 		for _, setting := range []loader.Config{more, best, more} {
 			m.Progress(fmt.Sprintf("trying more workers: workers %d, prefetch %d", setting.Workers, setting.Prefetch))
@@ -302,8 +306,9 @@ func (m *measurement) addWorkers(ctx context.Context, batchBytes int64) error {
 	}
 }
 
-// compare gives each setting two turns, in the order A B C C B A, so that a trend favors none. It
-// leaves out the settings for which there is no time, and reports whether the speed was steady.
+// compare runs two trials of each setting, in the order A B C C B A, so that a gradual change in speed favors none of
+// them. It omits settings that would exceed the time limit. steady is false if the first setting was much faster in
+// its second trial.
 func (m *measurement) compare(ctx context.Context, all []loader.Config) (steady bool, err error) {
 	turns := make([][]turn, len(all))
 	n := len(all)
@@ -318,7 +323,7 @@ func (m *measurement) compare(ctx context.Context, all []loader.Config) (steady 
 		}
 		turns[i] = append(turns[i], t)
 		if k == 0 {
-			fit := 1 + 0.8*float64(timeLeft(ctx))/float64(time.Since(began)) // other settings may be slower
+			fit := 1 + 0.8*float64(timeLeft(ctx))/float64(time.Since(began)) // leave a margin for slower settings
 			n = max(1, min(n, int(fit/2)))
 		}
 		m.update(func(r *Report) {
@@ -335,11 +340,12 @@ func (m *measurement) compare(ctx context.Context, all []loader.Config) (steady 
 	return rise(turns[0]) < clearRise, nil
 }
 
-// rise returns the speed of the last turn divided by the speed of the first.
+// speedup returns the throughput of the last trial divided by that of the first.
 func rise(turns []turn) float64 { return turns[len(turns)-1].rate() / turns[0].rate() }
 
-// fairTurns returns the turns of each setting, without those that would be unfair to the first
-// setting, because its first turn ran with colder caches. warm says that the caches were full from the start.
+// comparableTrials filters trials, which are grouped by setting, to remove the bias from cache warm-up. If the first
+// setting was slightly faster in its second trial, its first trial is dropped. If it was much faster, or has run only
+// once, only its latest trial is returned. If warm is true, the caches were already warm, and all trials are kept.
 func fairTurns(turns [][]turn, warm bool) [][]turn {
 	first := turns[0]
 	latest := [][]turn{first[len(first)-1:]}
@@ -354,7 +360,7 @@ func fairTurns(turns [][]turn, warm bool) [][]turn {
 	return turns
 }
 
-// setSettings sets Settings and Best from the turns of each setting.
+// setSettings computes r.Settings and r.Best from the given trials, which are grouped by setting.
 func (r *Report) setSettings(settings [][]turn) {
 	r.Settings = nil
 	toBeat := 0.0
@@ -364,14 +370,15 @@ func (r *Report) setSettings(settings [][]turn) {
 		}
 		r.Settings = append(r.Settings, speedOf(turns...))
 		one, other := turns[0].rate(), turns[len(turns)-1].rate()
-		if i == 0 || min(one, other) > toBeat { // in both turns, so it is hardly noise
+		if i == 0 || min(one, other) > toBeat { // winning both trials is unlikely to be noise
 			r.Best = r.Settings[i]
 			toBeat = clearGain * max(one, other)
 		}
 	}
 }
 
-// settingsAround returns the given setting and those to compare it with, the most promising first.
+// candidateSettings returns the initial loader setting, followed by the alternatives to compare it with, most
+// promising first.
 func settingsAround(given loader.Config, batchBytes int64) []loader.Config {
 	all := []loader.Config{given}
 	for _, other := range []loader.Config{
@@ -387,12 +394,15 @@ func settingsAround(given loader.Config, batchBytes int64) []loader.Config {
 	return all
 }
 
-// withWorkers returns a setting with more workers, and enough prefetch for them.
+// withWorkers returns a loader setting with the given number of workers. It keeps the prefetch depth of setting,
+// raised if necessary to two batches per worker.
 func withWorkers(setting loader.Config, workers int) loader.Config {
 	return loader.Config{Workers: workers, Prefetch: max(setting.Prefetch, 2*workers)}
 }
 
-// fits reports whether a setting reads little enough ahead, or as much as one that has run.
+// isWithinLimits reports whether setting is small enough to benchmark. It may use at most 4,096 workers, and prefetch
+// at most 4,096 batches and 2 GiB. The prefetch limits are waived if the prefetch depth equals that of tried, a
+// setting that has already run.
 func fits(setting, tried loader.Config, batchBytes int64) bool {
 	const mostBatches, mostBytes = 4096, 2 << 30
 	small := setting.Prefetch <= mostBatches && int64(setting.Prefetch)*batchBytes <= mostBytes
@@ -404,8 +414,8 @@ func timeLeft(ctx context.Context) time.Duration {
 	return time.Until(end)
 }
 
-// withoutRepeats returns a Config whose hooks get each message once, although each turn opens the
-// data again.
+// deduplicateWarnings returns a copy of cfg whose Warn and Skipped callbacks receive each message only once, even
+// though every trial reopens the dataset.
 func withoutRepeats(cfg pipeline.Config) pipeline.Config {
 	var said sync.Map
 	isNew := func(message string) bool {

@@ -8,19 +8,19 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline"
 )
 
-// readStream is the loop of a turn over streams. It begins with the first step, since a new pipeline
-// would have to transform all rows before a later one again.
+// readStream runs one timed trial on a streaming pipeline, and stores the results in t. It always starts at step 0,
+// because starting later would require transforming all earlier rows again.
 //
-// Lanes make many rows at a time, and tend to finish together, so batches come in bursts. The clock
-// starts and stops where a burst ends, or anywhere once the long waits have ended. So each burst
-// counts together with the wait in which it was made. That matters because bursts differ: if one lane
-// gets a worker late, the loop waits twice as long, and then gets twice the batches.
+// A stream's lanes (parallel file readers) produce many rows at a time and tend to finish together, so batches arrive
+// in bursts. Timing starts and stops at the end of a burst, or at any batch once there are no more long waits. Each
+// burst is thus counted together with the wait that preceded it. This matters because bursts vary in size: if one
+// lane is scheduled late, the consumer waits twice as long, and then receives twice as many batches.
 //
-// The first burst is left out, since its wait includes the start of the lanes. With training steps, so
-// is the second: the lanes have only begun to work ahead, so the loop waits even if they can keep up.
+// The first burst is excluded, because its wait includes startup. If training steps are simulated, the second burst
+// is excluded too: prefetching has only just begun, so the consumer waits even if the lanes are fast enough.
 func (m *measurement) readStream(ctx context.Context, p *pipeline.Pipeline, t *turn) error {
 	var began, burst time.Time
-	var longest time.Duration // of the waits
+	var longest time.Duration
 	var before pipeline.Stats
 	bursts, leftOut := 0, 1
 	if m.StepTime > 0 {
@@ -40,7 +40,7 @@ func (m *measurement) readStream(ctx context.Context, p *pipeline.Pipeline, t *t
 			bursts++
 		}
 		mayClock := (beginsBurst && bursts > leftOut) || now.Sub(burst) > 2*longest
-		// Only the wait shows that a burst had ended, so the clock reads the time before the wait.
+		// The end of a burst is detected only by the wait that follows it, so use the time from before that wait.
 		switch {
 		case mayClock && began.IsZero():
 			began = asked
@@ -49,7 +49,7 @@ func (m *measurement) readStream(ctx context.Context, p *pipeline.Pipeline, t *t
 		case mayClock && asked.Sub(began) > m.Time/turnDivisor:
 			t.elapsed = asked.Sub(began)
 			t.stats = addStats(p.Stats(), before, -1)
-			t.stats.Wait = t.elapsed - t.stats.Work // with the first wait, and without the last
+			t.stats.Wait = t.elapsed - t.stats.Work // includes the first wait, but not the last
 			return nil
 		}
 		if !began.IsZero() {

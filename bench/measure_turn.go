@@ -13,21 +13,22 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline"
 )
 
-// turn is what one loop over a pipeline has measured.
+// A trial holds the measurements from one timed run of a pipeline, with one worker count and prefetch depth.
 type turn struct {
 	setting loader.Config
 	stats   pipeline.Stats
 	elapsed time.Duration
-	due     time.Duration // what the training steps should have taken
-	stepped time.Duration // what they took
+	due     time.Duration // total intended duration of the simulated training steps
+	stepped time.Duration // total actual duration of the simulated training steps
 	batches int
-	waits   []float64 // in nanoseconds; a random sample if there are many
+	waits   []float64 // wait for each batch, in nanoseconds; randomly sampled in long runs
 	memory  int64
 }
 
 func (t *turn) rate() float64 { return float64(t.stats.Samples) / t.elapsed.Seconds() }
 
-// addWait counts a batch. Reservoir sampling keeps the waits out of the measured memory.
+// addWait counts one batch and records the time spent waiting for it. It uses reservoir sampling, so that the stored
+// wait times do not inflate the measured memory usage.
 func (t *turn) addWait(wait time.Duration) {
 	const most = 20_000
 	t.batches++
@@ -41,8 +42,8 @@ func (t *turn) addWait(wait time.Duration) {
 	}
 }
 
-// step sleeps for the length of a training step, unless ctx ends. Timers fire late, most of all if the
-// cores are busy, so later steps sleep less to make up for that.
+// simulateStep simulates a training step by sleeping for duration, or until ctx is canceled. Timers fire late,
+// especially when the CPUs are busy, so later steps sleep less to compensate.
 func (t *turn) step(ctx context.Context, length time.Duration) {
 	t.due += length
 	if t.due <= t.stepped {
@@ -56,8 +57,8 @@ func (t *turn) step(ctx context.Context, length time.Duration) {
 	t.stepped += time.Since(began)
 }
 
-// readFirstEpoch opens the data and reads the first epoch, or a part of it. It updates the
-// report even if it fails.
+// readFirstEpoch opens the dataset and reads as much of the first epoch as time allows. It updates the report even if
+// reading fails.
 func (m *measurement) readFirstEpoch(ctx context.Context) (t turn, err error) {
 	peak := watchMemory()
 	began := time.Now()
@@ -75,8 +76,8 @@ func (m *measurement) readFirstEpoch(ctx context.Context) (t turn, err error) {
 	t.elapsed = time.Since(began)
 	t.memory = peak()
 	err = errors.Join(err, p.Close())
-	t.stats = p.Stats()                     // work in the background counts once it has ended
-	t.stats.Wait = t.elapsed - t.stats.Work // with all of open, and a wait that was interrupted
+	t.stats = p.Stats()                     // read after Close, because background work is counted when it finishes
+	t.stats.Wait = t.elapsed - t.stats.Work // includes opening the dataset, and any interrupted wait
 	m.next = t.batches + t.setting.Prefetch
 	m.update(func(r *Report) {
 		m.warm = t.batches == p.Steps()
@@ -86,7 +87,9 @@ func (m *measurement) readFirstEpoch(ctx context.Context) (t turn, err error) {
 	return t, err
 }
 
-// firstEpochLoop is the loop of readFirstEpoch.
+// firstEpochLoop consumes the batches of epoch 0 and records their timing in t. It stops early when the time allotted
+// to the first epoch expires, unless files are still being downloaded into the cache. began is the time at which
+// opening the dataset started.
 func (m *measurement) firstEpochLoop(ctx context.Context, p *pipeline.Pipeline, t *turn, began time.Time) error {
 	if p.Steps() == 0 {
 		return errors.New("bench: the epoch has no batches: the dataset is empty or has too few samples for one step")
@@ -104,7 +107,7 @@ func (m *measurement) firstEpochLoop(ctx context.Context, p *pipeline.Pipeline, 
 			end = now.Add(m.Time / firstEpochDivisor)
 			t.elapsed = max(1, now.Sub(began))
 			t.stats = p.Stats()
-			m.update(func(r *Report) { // in case the loop never ends
+			m.update(func(r *Report) { // publish now, in case the loop hangs
 				r.FirstBatch = t.elapsed
 				r.FirstPass = speedOf(*t)
 				r.Best = r.FirstPass
@@ -115,9 +118,10 @@ func (m *measurement) firstEpochLoop(ctx context.Context, p *pipeline.Pipeline, 
 		}
 		t.step(ctx, m.StepTime)
 		if now.After(end) {
-			// Files arrive in bursts, so short turns would say nothing about a download.
+			// Keep reading while downloads are the bottleneck: files arrive in bursts, so short trials would be
+			// meaningless.
 			stage, _ := addStats(p.Stats(), started, -1).Bottleneck()
-			if stage != "download" || m.streams { // a stream fills no cache
+			if stage != "download" || m.streams { // streams do not fill the cache
 				break
 			}
 		}
@@ -126,7 +130,7 @@ func (m *measurement) firstEpochLoop(ctx context.Context, p *pipeline.Pipeline, 
 	return nil
 }
 
-// turn opens the data with a setting, and measures it for a part of the time.
+// runTrial opens the pipeline with the given setting, measures it for a fraction of the time limit, and closes it.
 func (m *measurement) turn(ctx context.Context, setting loader.Config) (t turn, err error) {
 	peak := watchMemory()
 	defer func() { t.memory = peak() }()
@@ -152,9 +156,9 @@ func (m *measurement) turn(ctx context.Context, setting loader.Config) (t turn, 
 
 var errNoMoreBatches = errors.New("bench: the reopened dataset has no batches; the open function must return the same data on every call")
 
-// read is the loop of a turn. Its clock starts when the workers have settled, and the batches that
-// they read ahead meanwhile are used up. Workers tend to finish together, so the clock starts and
-// stops at the same position in such a group.
+// read runs one timed trial on a non-streaming pipeline, and stores the results in t. Timing starts once the workers
+// have warmed up and the batches prefetched in the meantime have been consumed. Workers tend to deliver their batches
+// together, so the trial measures a whole number of batches per worker where possible.
 func (m *measurement) read(ctx context.Context, p *pipeline.Pipeline, t *turn) error {
 	var fetched atomic.Int64
 	fetch := func(ctx context.Context, step batch.Step) (*batch.Batch, error) {
@@ -184,7 +188,7 @@ func (m *measurement) read(ctx context.Context, p *pipeline.Pipeline, t *turn) e
 		taken++
 		if began.IsZero() {
 			ready := int(fetched.Load()) - taken
-			drained := ready < group || taken > 4*inFlight // the workers may be faster than even an empty loop, and never drain
+			drained := ready < group || taken > 4*inFlight // The backlog never drains if the workers outpace even an empty loop.
 			if taken <= group || !drained {
 				continue
 			}
@@ -197,7 +201,7 @@ func (m *measurement) read(ctx context.Context, p *pipeline.Pipeline, t *turn) e
 		wholeGroups := t.batches%group == 0 || t.due > 2*length // with long steps, whole groups would take too long
 		if t.elapsed > length && wholeGroups {
 			t.stats = addStats(stats(), before, -1)
-			m.next += taken + inFlight // the rows that were read ahead are in the caches
+			m.next += taken + inFlight // skip the prefetched rows too, because they are now cached
 			return nil
 		}
 		t.step(ctx, m.StepTime)
@@ -206,7 +210,7 @@ func (m *measurement) read(ctx context.Context, p *pipeline.Pipeline, t *turn) e
 	return errNoMoreBatches
 }
 
-// speedOf sums up turns with the same setting.
+// summarizeTrials combines the results of trials that used the same setting into one Speed.
 func speedOf(turns ...turn) Speed {
 	s := Speed{Workers: turns[0].setting.Workers, Prefetch: turns[0].setting.Prefetch}
 	var elapsed, stepped time.Duration
@@ -225,7 +229,7 @@ func speedOf(turns ...turn) Speed {
 	s.BytesPerSecond = float64(s.Stats.Bytes) / elapsed.Seconds()
 	s.MedianWait = time.Duration(median(waits))
 	s.P99Wait = time.Duration(quantile(waits, 0.99))
-	s.Busy = float64(stepped) / float64(max(1, stepped+s.Stats.Wait)) // elapsed would count late timers as idle time
+	s.Busy = float64(stepped) / float64(max(1, stepped+s.Stats.Wait)) // Dividing by elapsed would count timer delays as idle time.
 	return s
 }
 
@@ -246,7 +250,7 @@ func addStats(a, b pipeline.Stats, sign int) pipeline.Stats {
 	a.Images += factor * b.Images
 	a.Gather += factor * b.Gather
 	a.Transform += factor * b.Transform
-	a.Pace.Wait = a.WaitShare() // the advice is for all of these steps
+	a.Pace.Wait = a.WaitShare() // recomputed so that the advice reflects the combined steps
 	a.Pace.Shortfall = max(0, a.Pace.Wait-float64(a.Idle)/float64(max(1, a.Fetch+a.Idle)))
 	return a
 }

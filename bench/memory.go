@@ -11,21 +11,22 @@ import (
 	"time"
 )
 
-// peakMemory returns the most bytes of this process that were resident. Other systems than
-// Linux give the memory that the Go runtime has asked for.
+// peakMemory returns the peak resident set size of this process in bytes. On systems other than Linux, it returns the
+// memory that the Go runtime has obtained from the OS.
 func peakMemory() int64 {
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return cmp.Or(statusBytes("VmHWM"), int64(m.Sys))
 }
 
-// statusBytes returns a size that Linux reports for this process, or 0.
+// statusBytes returns the named field of /proc/self/status in bytes, or 0 if it is unavailable.
 func statusBytes(name string) int64 {
 	status, _ := os.ReadFile("/proc/self/status")
 	return sizeIn(status, name)
 }
 
-// sizeIn returns the bytes of a line such as "VmHWM: 12 kB" in a file of /proc, or 0.
+// parseProcSize finds the named field, such as "VmHWM: 12 kB", in the contents of a /proc file. It returns the value
+// in bytes, or 0 if the field is missing.
 func sizeIn(file []byte, name string) int64 {
 	_, rest, _ := strings.Cut(string(file), name+":")
 	var kilobytes int64
@@ -33,8 +34,8 @@ func sizeIn(file []byte, name string) int64 {
 	return kilobytes << 10
 }
 
-// ownMemory returns the resident bytes of this process without mapped files, which the system
-// can drop at any time. Other systems than Linux give the memory of the Go runtime.
+// anonymousMemory returns the resident memory of this process in bytes, excluding memory-mapped files, which the OS
+// can evict at any time. On systems other than Linux, it returns the memory held by the Go runtime.
 func ownMemory() int64 {
 	resident := statusBytes("RssAnon")
 	if resident > 0 {
@@ -45,9 +46,10 @@ func ownMemory() int64 {
 	return int64(samples[0].Value.Uint64() - samples[1].Value.Uint64())
 }
 
-// watchMemory frees the memory of earlier work, and samples ownMemory until peak is called.
+// watchMemory releases unused memory to the OS, and starts sampling the process's memory usage. Calling peak stops
+// the sampling, and returns the highest value in bytes.
 func watchMemory() (peak func() int64) {
-	runtime.GC() // a sync.Pool keeps its slabs for one collection
+	runtime.GC() // an extra collection, because buffers in a sync.Pool survive the first one
 	debug.FreeOSMemory()
 	stop := make(chan struct{})
 	result := make(chan int64)

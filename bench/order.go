@@ -14,11 +14,10 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// orderLen is the number of samples in an order. Tests reduce it.
+// orderLen is the dataset size, in samples, for the sampling order benchmarks. Tests reduce it.
 var orderLen = 1_000_000
 
-// measureEpoch measures the time until an order returns the first sample of an
-// epoch.
+// measureEpoch measures how long each sampling order takes to return the first sample of a new epoch.
 func measureEpoch(_ context.Context, c Config, _ *workload.Data, compare func(comparison) error) error {
 	for _, order := range orders(orderLen) {
 		if err := compare(comparison{
@@ -35,8 +34,7 @@ func measureEpoch(_ context.Context, c Config, _ *workload.Data, compare func(co
 	return nil
 }
 
-// measureIndex measures the time that an order takes for each sample of an
-// epoch.
+// measureIndex measures the average time that each sampling order takes to compute a sample index.
 func measureIndex(_ context.Context, c Config, _ *workload.Data, compare func(comparison) error) error {
 	stored := rand.Perm(orderLen)
 	for _, order := range orders(orderLen) {
@@ -58,8 +56,8 @@ func measureIndex(_ context.Context, c Config, _ *workload.Data, compare func(co
 	return nil
 }
 
-// errNegative is returned if a sample is negative. Checking that keeps the
-// compiler from removing the measured code.
+// errNegative is returned if a sample index is negative. The check exists to keep the compiler from optimizing away
+// the measured code.
 var errNegative = errors.New("bench: the sampler returned a negative sample index")
 
 func orders(n int) []sampler.Order {
@@ -67,7 +65,7 @@ func orders(n int) []sampler.Order {
 	return []sampler.Order{sampler.Shuffled(n), sampler.Interleaved(shards, 0), sampler.Torch(n), sampler.Sequential(n)}
 }
 
-// newEpoch returns an op that starts an epoch and gets its first sample.
+// newEpochOp returns an op that starts a new epoch and computes its first sample index.
 func newEpoch(order sampler.Order, seed uint64) op {
 	epoch := 0
 	return timed(func(n int) error {
@@ -81,9 +79,9 @@ func newEpoch(order sampler.Order, seed uint64) op {
 	})
 }
 
-// comparePeerOrders compares how long sampler.Torch and PyTorch's randperm take
-// for a whole order. sampler.Torch computes an epoch up to the position that is
-// read, so the op reads the last one.
+// comparePeerOrders compares how long sampler.Torch and PyTorch's randperm take to generate a complete permutation.
+// sampler.Torch computes the permutation only up to the requested position, so the benchmark requests the last
+// position.
 func comparePeerOrders(ctx context.Context, c Config, _ *workload.Data, compare func(comparison) error) error {
 	for _, n := range c.upTo(orderLen, []int{orderLen, 10 * orderLen, 100 * orderLen}) {
 		order, epoch := sampler.Torch(n), 0
@@ -108,10 +106,10 @@ func comparePeerOrders(ctx context.Context, c Config, _ *workload.Data, compare 
 	return nil
 }
 
-// indicesPerOp is the number of samples in one repetition of index.
+// indicesPerOp is the number of sample indices that indexOp computes per repetition.
 const indicesPerOp = 1000
 
-// index returns an op that gets the samples of an order, epoch by epoch.
+// indexOp returns an op that computes successive sample indices from order, continuing from one epoch to the next.
 func index(order sampler.Order, seed uint64) op {
 	at, epoch, next := order.Epoch(seed, 0), 0, 0
 	return timed(func(n int) error {
@@ -120,7 +118,7 @@ func index(order sampler.Order, seed uint64) op {
 				return errNegative
 			}
 			if next++; next == order.Len() {
-				epoch++ // some orders are computed when an epoch is first read
+				epoch++ // a new epoch, so that any per-epoch setup is measured too
 				at, next = order.Epoch(seed, epoch), 0
 			}
 		}

@@ -19,37 +19,38 @@ import (
 //go:embed peers/*.py recipes/__init__.py recipes/adapters.py recipes/meter.py recipes/pinning.py recipes/recipe.py
 var scripts embed.FS
 
-// peerGrace is how long a peer may take to end: after its input has ended, and again after SIGTERM.
+// peerGracePeriod is how long to wait for a baseline subprocess to exit after its stdin is closed, and again after
+// SIGTERM.
 const peerGrace = 5 * time.Second
 
-// peer is a process that runs another system. It reads and writes lines, as
-// peers/run.py describes.
+// A peer is a Python subprocess that runs a baseline system, such as PyTorch. It uses the line-based protocol
+// described in peers/run.py.
 type peer struct {
-	answer         // the first one
-	dir     string // has a copy of the scripts
+	answer         // the initial response, which identifies the system and its setting
+	dir     string // temporary directory containing the Python scripts
 	timeout time.Duration
 	process *child
 	output  *io.PipeReader
-	lines   *bufio.Reader // of output
-	stderr  tail          // read it after the process has ended
+	lines   *bufio.Reader // buffers output, the process's stdout
+	stderr  tail          // safe to read only after the process has exited
 }
 
-// answer is a line that a peer writes.
+// A peerResponse is one line of JSON output from a baseline subprocess.
 type answer struct {
 	Peer, Version, Setting string
 	Digest                 string  // CRC-32 of the delivered samples
-	Seconds                float64 // for one repetition in the first answer, later for all
+	Seconds                float64 // total time of the requested repetitions; in the initial response, time per repetition
 	Error                  string
 }
 
-// peerError is an error of a peer. The comparison with this peer is left out,
-// and the others continue.
+// A peerError reports the failure of a baseline system. The affected comparison is skipped, and the remaining
+// benchmarks continue.
 type peerError struct{ error }
 
 func (e peerError) Unwrap() error { return e.error }
 
-// start starts a peer and waits until it has found its best setting. The caller
-// closes it. All errors are peerErrors.
+// start launches the named baseline system for the given benchmark, and waits until it has found its fastest setting.
+// The caller must close the returned peer. All errors are of type peerError.
 func (c *Peers) start(ctx context.Context, work, name string, args ...string) (*peer, error) {
 	p := &peer{timeout: cmp.Or(c.Patience, 5*time.Minute)}
 	if err := p.start(ctx, c.Python, append([]string{work, name}, args...)); err != nil {
@@ -79,7 +80,7 @@ func (p *peer) start(ctx context.Context, python string, args []string) (err err
 		args:       append([]string{python, filepath.Join(p.dir, "peers", "run.py")}, args...),
 		stdout:     stdout,
 		stderr:     &p.stderr,
-		stopSignal: syscall.SIGTERM, // mpirun then ends its ranks
+		stopSignal: syscall.SIGTERM, // lets mpirun terminate its ranks
 		waitDelay:  peerGrace,
 	}
 	if err := p.process.start(ctx); err != nil {
@@ -92,15 +93,16 @@ func (p *peer) start(ctx context.Context, python string, args []string) (err err
 	return nil
 }
 
-// stop ends the process by a signal, and waits for it.
+// stop sends SIGTERM to the process and waits for it to exit.
 func (p *peer) stop() {
 	p.output.Close() // so that unread output doesn't block the process
 	p.process.stop()
 }
 
-// close lets the process end by itself if it does so soon, and removes its files.
+// close asks the process to exit, terminates it if it is still running after a grace period, and removes its
+// temporary directory.
 func (p *peer) close() {
-	p.process.stdin.Close() // the process ends at the end of its input
+	p.process.stdin.Close() // the process exits on EOF
 	select {
 	case <-p.process.ended:
 	case <-time.After(peerGrace):
@@ -109,8 +111,8 @@ func (p *peer) close() {
 	os.RemoveAll(p.dir)
 }
 
-// readAnswer waits for the next answer. If there is none within the timeout, it
-// stops the peer.
+// readResponse reads the next response from the subprocess. If the response is invalid or does not arrive within
+// p.timeout, it stops the subprocess and returns an error.
 func (p *peer) readAnswer() (a answer, err error) {
 	timer := time.AfterFunc(p.timeout, p.stop)
 	line, err := p.lines.ReadSlice('\n')
@@ -131,7 +133,7 @@ func (p *peer) readAnswer() (a answer, err error) {
 	return a, nil
 }
 
-// tail is a writer that keeps the end of the text, at least 4 KiB.
+// A tailBuffer is an io.Writer that discards old data, but retains at least the last 4 KiB.
 type tail struct{ text []byte }
 
 func (t *tail) Write(b []byte) (int, error) {
@@ -147,8 +149,7 @@ func (t *tail) lastLine() []byte {
 	return text[bytes.LastIndexByte(text, '\n')+1:]
 }
 
-// op has the peer repeat its work n times. The cost is the time that the peer
-// measured.
+// op asks the subprocess to run its benchmark n times, and returns the time that the subprocess reports.
 func (p *peer) op(n int) (cost, error) {
 	if _, err := fmt.Fprintln(p.process.stdin, n); err != nil {
 		p.stop()

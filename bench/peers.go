@@ -19,7 +19,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/nn"
 )
 
-// peerMeasures are the measures that other systems support.
+// peerMeasures are the benchmarks that can use a third-party system as their baseline.
 var peerMeasures = []measure{
 	{"load/loader", "", everyWorkload, onChain(comparePeerLoaders)},
 	{"ddp", "", "mnist", onChain(comparePeerDDP)},
@@ -54,8 +54,8 @@ type Peers struct {
 	LeftOut func(what string, why error)
 }
 
-// prepare sets the default of Python and checks that the interpreter exists and
-// the names are known.
+// prepare fills in the default for p.Python, and checks that the interpreter exists and that p.Names contains only
+// known systems.
 func (p *Peers) prepare() error {
 	if p.Python == "" {
 		cache, err := os.UserCacheDir()
@@ -75,9 +75,9 @@ func (p *Peers) prepare() error {
 	return nil
 }
 
-// compareWith runs compare with a peer as the baseline. If the peer fails or
-// delivers the wrong samples, compareWith calls LeftOut and returns nil. It
-// does nothing if the peer isn't selected.
+// compareWith runs comp with the named third-party system as its baseline. If that system fails, or the checksum of
+// its output differs from digest, compareWith calls p.LeftOut and returns nil. It does nothing if p.Names excludes
+// the system.
 func (p *Peers) compareWith(ctx context.Context, one comparison, compare func(comparison) error, digest, work, name string, args ...string) error {
 	if p.Names != nil && !slices.Contains(p.Names, name) {
 		return nil
@@ -96,7 +96,7 @@ func (p *Peers) compareWith(ctx context.Context, one comparison, compare func(co
 		return err
 	}
 	if ctx.Err() != nil {
-		return context.Cause(ctx) // the peer was killed because ctx ended
+		return context.Cause(ctx) // the peer was killed because ctx was canceled
 	}
 	p.leaveOut(name, one.measure, one.workload, err)
 	return nil
@@ -108,11 +108,11 @@ func (p *Peers) leaveOut(name, measure, workload string, why error) {
 	}
 }
 
-// checkedBatches is the number of batches in a peer's checksum.
+// checkedBatches is the number of batches covered by the checksum that verifies a baseline system's output.
 const checkedBatches = 32
 
-// digest returns the CRC-32 that a peer must report: of the samples in its
-// first batches.
+// expectedChecksum returns the hexadecimal CRC-32 of the samples in the first checkedBatches batches. A baseline
+// system must report the same value.
 func digest(d *workload.Data, steps []batch.Step) string {
 	crc := crc32.NewIEEE()
 	for k := range checkedBatches {
@@ -123,8 +123,8 @@ func digest(d *workload.Data, steps []batch.Step) string {
 	return fmt.Sprintf("%08x", crc.Sum32())
 }
 
-// peerArgs returns the arguments that tell a peer which samples to deliver. It
-// writes their order to a file, which is removed when p is closed.
+// peerArgs returns the command-line arguments that make a baseline system load the same samples as p. It writes the
+// sample order to a temporary file, which is removed when p is closed.
 func peerArgs(p *chain) (args []string, err error) {
 	dir, err := os.MkdirTemp("", "shardfeed-bench-")
 	if err != nil {
@@ -141,8 +141,8 @@ func peerArgs(p *chain) (args []string, err error) {
 	return []string{"--data", p.data.Dir, "--order", name, "--batch", strconv.Itoa(p.plan.Size), "--check", strconv.Itoa(checkedBatches)}, os.WriteFile(name, order, 0o666)
 }
 
-// photoArgs returns the arguments that tell a peer how to scale photos. All have the
-// same size.
+// imageArgs returns the command-line arguments that tell a baseline system how to crop and resize the images in d,
+// which all have the same size.
 func photoArgs(d *workload.Data) ([]string, error) {
 	size, err := d.Decoder.Size(d.File(0))
 	if err != nil {
@@ -163,7 +163,7 @@ func comparePeerLoaders(ctx context.Context, c Config, p *chain, compare func(co
 	}
 	one := comparison{
 		workload: d.Name, measure: "load/loader", metric: perSecond(float64(d.Batch), "samples/s"),
-		value: drain(ctx, p.full()), minTimes: 16, // so that batches that were read ahead matter little
+		value: drain(ctx, p.full()), minTimes: 16, // enough to make prefetched batches negligible
 	}
 	work, systems := "load", []string{"np.take", "torch", "torch batched", "spdl", "grain", "grain batched", "streaming", "dali"}
 	if d.Decoder != nil {
@@ -182,7 +182,7 @@ func comparePeerLoaders(ctx context.Context, c Config, p *chain, compare func(co
 	return nil
 }
 
-// comparePeerDDP compares training, once with a loader and once on a fixed
+// comparePeerDDP compares data-parallel training throughput with PyTorch's, both with a data loader and on a fixed
 // batch.
 func comparePeerDDP(ctx context.Context, c Config, p *chain, compare func(comparison) error) error {
 	d := p.data
@@ -208,7 +208,7 @@ func comparePeerDDP(ctx context.Context, c Config, p *chain, compare func(compar
 		}
 		one := comparison{
 			workload: d.Name + ", " + name, measure: "ddp", metric: perSecond(float64(world*d.Batch), "samples/s"), value: ranks.op(0),
-			minTimes: 100, // threads of one system still spin when the other's turn begins
+			minTimes: 100, // one system's threads are still spinning when the other's round begins
 		}
 		err = c.Peers.compareWith(ctx, one, compare, want, "train", "torch", args...)
 		if err == nil {
@@ -222,8 +222,8 @@ func comparePeerDDP(ctx context.Context, c Config, p *chain, compare func(compar
 	return nil
 }
 
-// comparePeerAllReduce compares all-reduces on two ranks, as processes if
-// possible.
+// comparePeerAllReduce compares all-reduce throughput on two ranks with OpenMPI and Gloo. The ranks are processes if
+// c.Program is set, and goroutines otherwise.
 func comparePeerAllReduce(ctx context.Context, c Config, _ *workload.Data, compare func(comparison) error) error {
 	var ranks *rankPool
 	kind := "processes"

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// needProc fails on systems on which a family can't be measured.
+// checkProcFS returns an error if the system lacks the /proc files needed to measure resource usage.
 func needProc() error {
 	if _, err := os.Stat("/proc/self/smaps_rollup"); err != nil {
 		return fmt.Errorf("this benchmark requires Linux: %w", err)
@@ -17,13 +17,13 @@ func needProc() error {
 	return nil
 }
 
-// A family is some children with their descendants. It reads their CPU time, memory and descriptors from
-// /proc. A process that it has seen once stays a member if its parent dies, so orphans count too.
+// A processTree tracks a set of subprocesses and their descendants, and reads their CPU time, memory usage and file
+// descriptor counts from /proc. Once seen, a process remains tracked even if its parent exits.
 type family struct {
-	started map[int]int64 // the start time of each member, since process IDs are reused
+	started map[int]int64 // start time by process ID, to detect reused IDs
 }
 
-// procStat has some fields of /proc/PID/stat. Times are in ticks.
+// procStat holds selected fields of /proc/PID/stat. Times are in clock ticks.
 type procStat struct {
 	pid, parent  int
 	cpu, started int64
@@ -31,14 +31,14 @@ type procStat struct {
 
 const ticksPerSecond = 100
 
-// readProcStat returns false if the process has ended.
+// readProcStat parses /proc/PID/stat. It returns false if the process has exited.
 func readProcStat(pid int) (procStat, bool) {
 	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:])) // after the name
+	fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:])) // the fields after the command name
 	if len(fields) < 20 || fields[0] == "Z" {
 		return procStat{}, false
 	}
-	field := func(number int) int64 { // as proc(5) counts them
+	field := func(number int) int64 { // fields are numbered as in proc(5)
 		n, _ := strconv.ParseInt(fields[number-3], 10, 64)
 		return n
 	}
@@ -54,7 +54,7 @@ func (f *family) add(pid int) {
 	}
 }
 
-// members returns the processes that are alive.
+// scan adds any new descendants to the tree, and returns all tracked processes that are still running.
 func (f *family) members() (found []procStat) {
 	children := map[int][]procStat{}
 	entries, _ := os.ReadDir("/proc")
@@ -78,7 +78,7 @@ func (f *family) members() (found []procStat) {
 	return found
 }
 
-// awaitEnd waits until all members have ended.
+// waitForExit waits for all tracked processes to exit. It returns an error if any are still running after timeout.
 func (f *family) awaitEnd(patience time.Duration) error {
 	for began := time.Now(); ; time.Sleep(10 * time.Millisecond) {
 		left := f.members()
@@ -92,7 +92,7 @@ func (f *family) awaitEnd(patience time.Duration) error {
 	}
 }
 
-// cpuSeconds returns the CPU time of the members that are alive.
+// cpuSeconds returns the total CPU time of the tracked processes that are still running.
 func (f *family) cpuSeconds() float64 {
 	var ticks int64
 	for _, p := range f.members() {
@@ -101,8 +101,8 @@ func (f *family) cpuSeconds() float64 {
 	return float64(ticks) / ticksPerSecond
 }
 
-// holdings returns the open descriptors of all members, and the bytes of their anonymous and shared
-// memory. Each page counts once, and mapped files don't count.
+// resourceUsage returns the number of open file descriptors, and the bytes of anonymous and shared memory, summed
+// over all tracked processes. Shared pages are counted once, and memory-mapped files are excluded.
 func (f *family) holdings() (descriptors int, memory int64) {
 	for _, p := range f.members() {
 		open, _ := os.ReadDir(fmt.Sprintf("/proc/%d/fd", p.pid))

@@ -15,20 +15,20 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
-// taskVariable is the environment variable with the task of a rank.
+// taskVariable is the environment variable that passes a JSON-encoded task to a subprocess.
 const taskVariable = "SHARDFEED_BENCH"
 
-// task says what a process that calls Rank does. At most one of the first four fields is set.
-// If none is, the process loads one batch of the workload.
+// A task describes the work of a benchmark subprocess, which executes it by calling Rank. At most one of the first
+// four fields is set. If none is set, the process loads one batch of Workload.
 type task struct {
-	File    string       `json:",omitempty"` // run all-reduces with the rank that this file leads to
-	First   *firstBatch  `json:",omitempty"` // load the first batch from a store
+	File    string       `json:",omitempty"` // join the parent through this rendezvous file, and run all-reduces
+	First   *firstBatch  `json:",omitempty"` // load the first batch of a remote dataset
 	Table   *readTable   `json:",omitempty"` // read a generated table
-	Mixture *mixtureRank `json:",omitempty"` // read an epoch of a mixture
+	Mixture *mixtureRank `json:",omitempty"` // read one epoch of a mixture of datasets
 
 	Workload, Dir string `json:",omitempty"`
 	Seed          uint64
-	Empty         bool // load nothing and end at once
+	Empty         bool // exit immediately, without loading anything
 }
 
 // env returns the task as an environment variable, NAME=value.
@@ -40,18 +40,18 @@ func (t task) env() string {
 	return taskVariable + "=" + string(text)
 }
 
-// child returns a process for the task, which isn't started yet. program must call Rank.
+// newChild returns an unstarted subprocess that will execute t. program must be a command that calls Rank.
 func (t task) child(program []string) *child {
 	return &child{args: program, env: []string{t.env()}}
 }
 
-// usage is what a child process needed.
+// usage describes the resources consumed by a subprocess.
 type usage struct {
-	seconds, megabytes float64 // the time and the peak memory until it called reportToParent
-	cpu                float64 // seconds, until it ended
+	seconds, megabytes float64 // elapsed time and peak memory when the process called reportToParent
+	cpu                float64 // total CPU time in seconds
 }
 
-// runChild runs a task in a new process.
+// runChild runs t in a subprocess, waits for it to exit, and returns its resource usage.
 func (c Config) runChild(ctx context.Context, t task) (usage, error) {
 	var report bytes.Buffer
 	process := t.child(c.Program)
@@ -71,12 +71,11 @@ func (c Config) runChild(ctx context.Context, t task) (usage, error) {
 	return usage{time.Unix(0, at).Sub(began).Seconds(), float64(peak) / 1e6, cpu.Seconds()}, nil
 }
 
-// reportToParent prints what runChild reads. The child measures its own peak memory, because
-// the figure that the parent gets from Linux includes the parent's peak.
+// reportToParent prints the current time and this process's peak memory usage, for runChild to parse. The subprocess
+// measures its memory itself, because the value that Linux reports to the parent includes the parent's peak.
 func reportToParent() { fmt.Println(time.Now().UnixNano(), peakMemory()) }
 
-// Rank runs a rank that is a separate process. The command in Config.Program
-// must call it.
+// Rank is the entry point of a benchmark subprocess. The command in Config.Program must call it.
 func Rank(ctx context.Context) error {
 	started := time.Now()
 	var t task
@@ -106,8 +105,7 @@ func Rank(ctx context.Context) error {
 	return nil
 }
 
-// joinAndLoad joins the other ranks and loads one batch. It calls ready when
-// the loop has the batch.
+// joinAndLoad connects to the other ranks and loads one batch. It calls ready as soon as the batch arrives.
 func (t task) joinAndLoad(ctx context.Context, ready func()) (err error) {
 	world, err := rendezvous.FromEnv()
 	if err != nil {

@@ -12,25 +12,25 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
-// rankPool runs operations on a group of ranks, on request.
+// A rankPool keeps a group of ranks running, and executes benchmark operations on them on request.
 type rankPool struct {
 	requests chan request
 	ended    chan struct{}
-	err      error // set before ended is closed
+	err      error // error returned by the ranks; set before done is closed
 }
 
-// request tells the ranks which operation to run, and how often. If Times is 0,
-// they end.
+// A request tells the ranks which operation to run (Work, an index) and how many times (Times). If Times is 0, the
+// ranks exit.
 type request struct {
 	Work, Times int
 	cost        chan cost
 }
 
-// setupFunc prepares the operations of a rank. All ranks of a group run the
-// same operation together. When the rank ends, it calls free.
+// A setupFunc prepares the benchmark operations of one rank. All ranks in g run the same operation together. The rank
+// calls cleanup when it exits.
 type setupFunc func(ctx context.Context, g *local.Group) (work []func(n int) error, free func() error, err error)
 
-// startGoroutines starts ranks in this process.
+// startGoroutines starts a pool with the given number of ranks, each running as a goroutine in this process.
 func startGoroutines(ctx context.Context, ranks int, setup setupFunc) *rankPool {
 	p := &rankPool{requests: make(chan request), ended: make(chan struct{})}
 	group := local.Spawn(ctx, ranks, func(ctx context.Context, g *local.Group) error { return p.serve(ctx, g, setup) })
@@ -70,7 +70,7 @@ func (p *rankPool) runProcesses(ctx context.Context, program []string, setup set
 	return errors.Join(err, other.wait())
 }
 
-// joinPair runs f as one of two ranks. They find each other through a file.
+// joinPair joins a two-rank group through the given rendezvous file, calls f, and closes the group.
 func joinPair(ctx context.Context, file string, rank int, f func(context.Context, *local.Group) error) error {
 	g, err := local.Join(ctx, rendezvous.World{Rank: rank, Size: 2, LocalRank: rank, LocalSize: 2, File: file})
 	if err != nil {
@@ -82,7 +82,7 @@ func joinPair(ctx context.Context, file string, rank int, f func(context.Context
 	return errors.Join(err, g.Close())
 }
 
-// serve runs a rank. Rank 0 receives the requests and passes them on.
+// serve is the main loop of a rank. Rank 0 receives each request and broadcasts it, and then all ranks execute it.
 func (p *rankPool) serve(ctx context.Context, g *local.Group, setup setupFunc) (err error) {
 	work, free, err := setup(ctx, g)
 	if err != nil {
@@ -120,8 +120,8 @@ func (p *rankPool) serve(ctx context.Context, g *local.Group, setup setupFunc) (
 	}
 }
 
-// op returns an op that runs one of the operations on all ranks. If a rank
-// fails, it returns the error of that rank.
+// op returns an op that runs the operation with the given index on all ranks. If a rank fails, the op returns that
+// rank's error.
 func (p *rankPool) op(work int) op {
 	return func(n int) (cost, error) {
 		r := request{work, n, make(chan cost, 1)}
@@ -139,7 +139,7 @@ func (p *rankPool) op(work int) op {
 	}
 }
 
-// failure returns the reason why the ranks ended before stop was called.
+// exitError returns the error to report when the ranks have exited before stop was called.
 func (p *rankPool) failure() error {
 	if p.err != nil {
 		return p.err
@@ -147,7 +147,7 @@ func (p *rankPool) failure() error {
 	return errors.New("the ranks exited unexpectedly during the measurement")
 }
 
-// stop ends the ranks and returns their error. It must be called once.
+// stop shuts down the ranks and returns any error that they reported. It must be called exactly once.
 func (p *rankPool) stop() error {
 	close(p.requests)
 	<-p.ended

@@ -14,11 +14,10 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 )
 
-// vectorSizes are the sizes of all-reduces, in bytes. Tests leave out the two
-// largest.
+// vectorSizes lists the vector sizes, in bytes, for the all-reduce benchmarks. Tests omit the two largest.
 var vectorSizes = []int{1 << 10, 16 << 10, 256 << 10, 1 << 20, 4 << 20, 64 << 20}
 
-// prepareAllReduce is a setupFunc with an all-reduce for each of vectorSizes.
+// prepareAllReduce is a setupFunc that returns one all-reduce operation for each size in vectorSizes.
 func prepareAllReduce(ctx context.Context, g *local.Group) (work []func(int) error, free func() error, err error) {
 	for _, size := range vectorSizes {
 		v, err := g.Alloc(size / 4)
@@ -33,8 +32,8 @@ func prepareAllReduce(ctx context.Context, g *local.Group) (work []func(int) err
 	return work, func() error { return nil }, nil
 }
 
-// allReduce sums v over the ranks n times. The values grow to infinity. This
-// doesn't change the speed.
+// allReduce sums v across all ranks, n times in a row. The values eventually overflow to infinity, which does not
+// affect the speed.
 func allReduce(ctx context.Context, g *local.Group, v trainer.Floats, n int) error {
 	for range n {
 		wait, err := g.AllReduce(ctx, v)
@@ -82,7 +81,7 @@ func measureAllReduceOn(ranks *rankPool, kind string, compare func(comparison) e
 	return nil
 }
 
-// sizeName formats a power of two from 1 KiB on, such as 64 MiB.
+// formatSize formats a byte count as a string such as "64 MiB". n must be a power of two, and at least 1 KiB.
 func sizeName(n int) string {
 	if n >= 1<<20 {
 		return fmt.Sprintf("%d MiB", n>>20)
@@ -90,8 +89,8 @@ func sizeName(n int) string {
 	return fmt.Sprintf("%d KiB", n>>10)
 }
 
-// measureDDP measures training of the model 784-512-10. The baseline trains on
-// one fixed batch.
+// measureDDP measures the data-parallel training throughput of a 784-512-10 MLP on one and two ranks. The baseline
+// trains on one fixed batch.
 func measureDDP(ctx context.Context, c Config, d *workload.Data, compare func(comparison) error) error {
 	defer nn.SetBLAS("", 1)
 	for world, name := range []string{"1 rank", "2 ranks"} {
@@ -102,7 +101,7 @@ func measureDDP(ctx context.Context, c Config, d *workload.Data, compare func(co
 		err = compare(comparison{
 			workload: d.Name + ", " + name, measure: "ddp", against: "a fixed batch", metric: perSecond(float64((world+1)*d.Batch), "samples/s"),
 			value: ranks.op(0), baseline: ranks.op(1),
-			minTimes: 16, // so that batches that were read ahead matter little
+			minTimes: 16, // enough to make prefetched batches negligible
 		})
 		if err := errors.Join(err, ranks.stop()); err != nil {
 			return err
@@ -111,8 +110,8 @@ func measureDDP(ctx context.Context, c Config, d *workload.Data, compare func(co
 	return nil
 }
 
-// startTraining starts ranks that train. They share the CPUs for matrix
-// products.
+// startTraining starts a pool of ranks for the training benchmark, and divides the CPUs evenly among them for matrix
+// multiplication.
 func startTraining(ctx context.Context, c Config, d *workload.Data, ranks int) (*rankPool, error) {
 	if err := nn.SetBLAS("", runtime.GOMAXPROCS(0)/ranks); err != nil {
 		return nil, err
@@ -122,8 +121,8 @@ func startTraining(ctx context.Context, c Config, d *workload.Data, ranks int) (
 	}), nil
 }
 
-// prepareTraining prepares two operations for a setupFunc: a training step on
-// the next batch of the shards, and one on a fixed batch.
+// prepareTraining sets up two benchmark operations for a rank: a training step on the next batch from d, and a
+// training step on a fixed batch.
 func prepareTraining(ctx context.Context, c Config, d *workload.Data, g *local.Group) (work []func(int) error, free func() error, err error) {
 	p, err := openChain(c, d, g.Rank(), g.Size())
 	if err != nil {

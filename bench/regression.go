@@ -53,21 +53,23 @@ func Worse(before, after []Result) (worse []Change, compared int) {
 	return worse, compared
 }
 
-// The relative differences between runs of the same program that Worse always allows.
+// Worse always attributes relative differences below these thresholds to noise.
 const (
 	minNoise     = 0.1
-	unknownNoise = 0.4 // without enoughRuns; as a factor, halfway to twice the time
+	unknownNoise = 0.4 // used with fewer than enoughRuns runs; 1.4x is geometrically halfway to 2x
 	enoughRuns   = 3
 )
 
-// noise returns how much a result varies, within its runs or between them.
+// estimateNoise returns the relative noise of a benchmark result: twice its spread within a run or between runs,
+// whichever is larger.
 func noise(runs []Result) float64 {
 	within := median(each(runs, func(r Result) float64 { return r.Spread }))
 	between := spread(each(runs, func(r Result) float64 { return r.Value }))
 	return 2 * max(within, between)
 }
 
-// closest returns the pair of runs in which the later one looks best.
+// mostFavorableChange compares every run in before with every run in after, and returns the pair with the highest
+// Change.Factor.
 func closest(before, after []Result, machine float64) (best Change) {
 	best.Factor = -1
 	for _, was := range before {
@@ -80,10 +82,11 @@ func closest(before, after []Result, machine float64) (best Change) {
 	return best
 }
 
-// factor returns Change.Factor. machine is the result of machineFactor.
+// changeFactor returns the performance of after relative to before, where values below 1 indicate a regression.
+// machineFactor is the relative speed of the machine, as returned by machineSpeedup.
 func factor(was, now Result, machine float64) float64 {
 	if now.Against == Target && now.Value < now.AgainstValue/10 {
-		return 1 // such as the CPU time of idle ranks, which is a few ticks or none
+		return 1 // too small to compare; idle ranks, for example, use a few CPU ticks or none
 	}
 	value := gain(was.Value, now.Value, now.Unit)
 	adjusted := value
@@ -99,7 +102,8 @@ func factor(was, now Result, machine float64) float64 {
 	return max(value, now.Ratio/was.Ratio)
 }
 
-// gain returns how good a value is, compared with an earlier one.
+// improvement returns the factor by which the value after is better than the value before. unit determines whether
+// higher or lower values are better.
 func gain(was, now float64, unit string) float64 {
 	if was == now || now == 0 && !higherIsBetter(unit) || was == 0 && higherIsBetter(unit) {
 		return 1
@@ -109,8 +113,8 @@ func gain(was, now float64, unit string) float64 {
 	return r.Ratio
 }
 
-// machineFactor returns how fast the machine is, compared with the earlier runs: the median over the
-// baselines that don't depend on our code. Without any, it returns 1.
+// machineSpeedup estimates the machine's speed in the later runs relative to the earlier runs. It returns the median
+// speedup of the baselines that do not depend on shardfeed's code, or 1 if there are none.
 func machineFactor(earlier, later map[Result][]Result) float64 {
 	baseline := func(r Result) float64 { return r.AgainstValue }
 	var gains []float64
@@ -129,20 +133,20 @@ func machineFactor(earlier, later map[Result][]Result) float64 {
 	return median(gains)
 }
 
-// hasOwnBaseline reports whether the baseline of r runs code of shardfeed.
+// baselineUsesShardfeed reports whether the baseline of r runs shardfeed's code, and so can regress along with it.
 func hasOwnBaseline(r Result) bool {
 	return slices.Contains([]string{"a fixed batch", "a tenth of it", "an empty program", "decoding alone", "the smallest"}, r.Against)
 }
 
-// isSpeed reports whether values in this unit follow the speed of the machine.
+// dependsOnMachineSpeed reports whether unit measures throughput or time.
 func isSpeed(unit string) bool { return higherIsBetter(unit) || secondsIn[unit] > 0 }
 
-// key returns the fields that identify a result in all runs.
+// resultKey returns a copy of r with only the fields that identify the benchmark, for use as a map key.
 func key(r Result) Result {
 	return Result{Workload: r.Workload, Measure: r.Measure, Unit: r.Unit, Against: r.Against}
 }
 
-// byKey returns the runs of each result.
+// groupByKey groups together the results from different runs of the same benchmark.
 func byKey(results []Result) map[Result][]Result {
 	runs := map[Result][]Result{}
 	for _, r := range results {
@@ -151,7 +155,7 @@ func byKey(results []Result) map[Result][]Result {
 	return runs
 }
 
-// each returns a field of each run.
+// fieldValues calls field on each element of runs, and returns the values.
 func each(runs []Result, field func(Result) float64) (values []float64) {
 	for _, r := range runs {
 		values = append(values, field(r))

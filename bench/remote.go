@@ -11,11 +11,11 @@ import (
 	pipe "github.com/shardfeed/shardfeed/pipeline"
 )
 
-// remoteShape describes the Parquet shards in a store, and the ranks that read them.
+// remoteShape specifies the size of a simulated remote Parquet dataset, and of the training job that reads it.
 type remoteShape struct {
-	sources, shards int // shards of each source
-	rows, rowBytes  int // of each shard
-	ranks, batch    int // batch of each rank
+	sources, shards int // number of source datasets, and shards per source
+	rows, rowBytes  int // rows per shard, and bytes per row
+	ranks, batch    int // world size, and batch size per rank
 }
 
 func (shape remoteShape) newStore(ctx context.Context, dir string) (*store, error) {
@@ -26,7 +26,7 @@ func (shape remoteShape) newStore(ctx context.Context, dir string) (*store, erro
 	return newStore(ctx, dir, file, shape.sources, shape.shards)
 }
 
-// middleRank returns the settings of one rank.
+// middleRankConfig returns the pipeline configuration for rank number shape.ranks/2.
 func (shape remoteShape) middleRank(c Config) pipe.Config {
 	return pipe.Config{Order: c.remoteOrder(), Seed: c.Seed, BatchSize: shape.batch, Rank: shape.ranks / 2, World: shape.ranks}
 }
@@ -42,8 +42,8 @@ func measureRemoteStart(ctx context.Context, c Config, _ *workload.Data, compare
 	return compareOnce(compare, r)
 }
 
-// firstStep measures the bytes that are served until a rank has its first batch. To spare the
-// disk, it gives up once twice the limit has been served.
+// measureFirstBatch measures how many bytes a rank downloads before its first batch, and compares that with limit. To
+// save disk space, it stops once twice that limit has been downloaded.
 func (shape remoteShape) firstStep(ctx context.Context, c Config, limit int64) (Result, error) {
 	s, err := shape.newStore(ctx, c.Dir)
 	if err != nil {
@@ -75,7 +75,7 @@ func (shape remoteShape) firstStep(ctx context.Context, c Config, limit int64) (
 
 func (s *store) bytesUntilFirstBatch(ctx context.Context, cfg pipe.Config) (int64, error) {
 	cfg.Cache = s.cache()
-	cfg.CacheSize = 2 * int64(s.copies) * int64(len(s.data)) // so that no order is refused, however full the disk is
+	cfg.CacheSize = 2 * int64(s.copies) * int64(len(s.data)) // large enough for any sampling order, regardless of free disk space
 	p, err := pipe.Open(ctx, s.index(0), cfg)
 	if err != nil {
 		return 0, err
@@ -100,7 +100,8 @@ func measureRemoteEpoch(ctx context.Context, c Config, _ *workload.Data, compare
 	return compareOnce(compare, results...)
 }
 
-// epochShares measures the share of the data that a machine with one rank fetches in an epoch.
+// measureEpochDownloads measures the percentage of the dataset that one single-rank machine downloads in an epoch. It
+// returns one result for each cluster size in machines.
 func (shape remoteShape) epochShares(ctx context.Context, c Config, machines ...int) (results []Result, err error) {
 	s, err := shape.newStore(ctx, c.Dir)
 	if err != nil {

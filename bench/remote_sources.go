@@ -19,13 +19,13 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// sourcesRun is the measure remote/sources: the ranks of one machine read a mixture of many
-// sources. Each rank is a process, and they share a cache.
+// sourcesRun configures the "remote/sources" benchmark, in which the ranks on one machine read a mixture of many
+// remote datasets. The ranks are separate processes that share a cache.
 type sourcesRun struct {
 	remoteShape
-	descriptors int           // ulimit -n of a rank
-	patience    time.Duration // for the first batch
-	window      time.Duration // of each measurement of the idle ranks
+	descriptors int           // file descriptor limit of each rank (ulimit -n)
+	patience    time.Duration // maximum wait for the first batch
+	window      time.Duration // duration of each measurement of idle CPU usage
 }
 
 func measureRemoteSources(ctx context.Context, c Config, _ *workload.Data, compare func(comparison) error) error {
@@ -51,8 +51,9 @@ func measureRemoteSources(ctx context.Context, c Config, _ *workload.Data, compa
 	return nil
 }
 
-// measure starts the ranks with an empty cache. They pause after their first batch, and then read
-// the rest of the epoch.
+// measure runs the benchmark with an empty cache. The ranks pause after their first batch, so that their idle CPU
+// usage can be measured, and then finish the epoch. If indexed is true, they open the datasets through index files
+// instead of URL patterns.
 func (run sourcesRun) measure(ctx context.Context, c Config, s *store, indexed bool) ([]Result, error) {
 	if err := errors.Join(needProc(), s.reset()); err != nil {
 		return nil, err
@@ -126,7 +127,7 @@ func (run sourcesRun) measure(ctx context.Context, c Config, s *store, indexed b
 	}, nil
 }
 
-// onWrite is a writer that calls the function, and discards the bytes.
+// notifyWriter is an io.Writer that calls the underlying function on every write, and discards the data.
 type onWrite func()
 
 func (f onWrite) Write(b []byte) (int, error) {
@@ -134,13 +135,13 @@ func (f onWrite) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// localRank returns the variables with which torchrun says that ranks share a machine.
+// localRankEnv returns the environment variables that torchrun sets for ranks on the same machine.
 func localRank(rank, ranks int) []string {
 	return []string{fmt.Sprint("LOCAL_RANK=", rank), fmt.Sprint("LOCAL_WORLD_SIZE=", ranks)}
 }
 
-// idleCores returns the cores that paused ranks use: the median of three windows without downloads.
-// If the ranks never stop downloading, the last windows count.
+// measureIdleCPU returns the CPU usage of the paused ranks, in cores. It takes the median over three intervals in
+// which nothing is downloaded. If the downloads never stop, it uses the last three of ten intervals.
 func (run sourcesRun) idleCores(ctx context.Context, s *store, ranks *family) (float64, error) {
 	const windows, mostWindows = 3, 10
 	var cores []float64
@@ -158,7 +159,7 @@ func (run sourcesRun) idleCores(ctx context.Context, s *store, ranks *family) (f
 	return median(cores), nil
 }
 
-// sleep waits for some time, or until ctx ends.
+// sleep pauses for duration d. If ctx is canceled first, it returns the cause.
 func sleep(ctx context.Context, d time.Duration) error {
 	select {
 	case <-time.After(d):
@@ -168,12 +169,12 @@ func sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// mixtureRank is the task of a process that reads an epoch of a mixture from a store. After the
-// first batch, it prints a line and pauses until its standard input ends.
+// A mixtureTask tells a subprocess to read one epoch from a mixture of remote datasets. After the first batch, the
+// process prints a line and pauses until its standard input is closed.
 type mixtureRank struct {
 	Sources            []string
 	Order, Cache       string
-	Rows               int // of a shard
+	Rows               int // rows per shard
 	Batch, Rank, World int
 }
 

@@ -12,7 +12,7 @@ import (
 
 // Result is a measured value, with its baseline.
 type Result struct {
-	Workload     string  `json:"workload"` // name of a workload, or what else was measured
+	Workload     string  `json:"workload"` // workload name, or a description of the measured case
 	Measure      string  `json:"measure"`
 	Value        float64 `json:"value"`
 	Unit         string  `json:"unit"`    // unit of Value and AgainstValue
@@ -38,14 +38,14 @@ func withTarget(measure, workload string, value, target float64, unit string) Re
 
 func higherIsBetter(unit string) bool { return strings.HasSuffix(unit, "/s") }
 
-// compare sets Ratio.
+// computeRatio sets r.Ratio from r.Value and r.AgainstValue, so that a higher ratio is always better.
 func (r *Result) compare() {
 	switch {
 	case r.Against == "" || r.Value == 0 || r.AgainstValue == 0:
 		r.Ratio = 0
 	case higherIsBetter(r.Unit):
 		r.Ratio = r.Value / r.AgainstValue
-	case strings.HasPrefix(r.Unit, "%"): // idle time: compare the busy time
+	case strings.HasPrefix(r.Unit, "%"): // convert idle percentages to busy percentages
 		r.Ratio = (100 - r.Value) / (100 - r.AgainstValue)
 	default:
 		r.Ratio = r.AgainstValue / r.Value

@@ -15,14 +15,13 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 )
 
-// series compares an operation at growing sizes with the same operation at the
-// smallest size.
+// A series benchmarks an operation at increasing problem sizes, using the smallest size as the baseline.
 type series struct {
-	name     string // such as "index, keyed"
-	noun     string // what a size counts, such as "samples"
+	name     string // label for the results, such as "index, keyed"
+	noun     string // unit of the problem size, such as "samples"
 	metric   metric
 	op       func(size int) op
-	minTimes int // of each comparison
+	minTimes int // minimum number of repetitions per round
 }
 
 func (s series) run(measure string, sizes []int, compare func(comparison) error) error {
@@ -40,14 +39,14 @@ func (s series) run(measure string, sizes []int, compare func(comparison) error)
 
 type growths []growth
 
-// growth holds the sizes of a series and their values, relative to the smallest
-// size.
+// A scalingCurve holds the problem sizes of a scaling benchmark, and the value measured at each size relative to the
+// value at the smallest size.
 type growth struct {
-	result        Result // without its value
+	result        Result // template for the final result; Value is not yet set
 	sizes, values []float64
 }
 
-// add adds the result of a comparison, if it belongs to a series.
+// add appends r to the curve for the workload of c. It does nothing if c is not part of a scaling series.
 func (all *growths) add(c comparison, r Result) {
 	if c.size == 0 {
 		return
@@ -56,7 +55,7 @@ func (all *growths) add(c comparison, r Result) {
 		*all = append(*all, growth{result: Result{Workload: c.workload, Measure: c.measure, Unit: fmt.Sprintf("growth of %s with %s", r.Unit, c.noun)}})
 	}
 	g := &(*all)[len(*all)-1]
-	value := 1. // the smallest size
+	value := 1. // the smallest size has no baseline, and is the reference
 	if r.Ratio > 0 {
 		value = 1 / r.Ratio
 		if higherIsBetter(r.Unit) {
@@ -66,8 +65,8 @@ func (all *growths) add(c comparison, r Result) {
 	g.sizes, g.values = append(g.sizes, float64(c.size)), append(g.values, value)
 }
 
-// results returns the exponent of each series: 0 if the value doesn't depend on
-// the size, 1 if it grows in proportion.
+// results returns the fitted growth exponent of each curve. An exponent of 0 means that the value is independent of
+// the problem size, and 1 means that it grows linearly.
 func (all growths) results() (exponents []Result) {
 	for _, g := range all {
 		g.result.Value = exponent(g.sizes, g.values)
@@ -76,7 +75,7 @@ func (all growths) results() (exponents []Result) {
 	return exponents
 }
 
-// exponent fits values to a·size^b and returns b.
+// fitExponent fits the power law a·size^b to values, and returns the exponent b.
 func exponent(sizes, values []float64) float64 {
 	var x, y, xx, xy float64
 	for i, size := range sizes {
@@ -88,7 +87,7 @@ func exponent(sizes, values []float64) float64 {
 	return (n*xy - x*y) / (n*xx - x*x)
 }
 
-// measureScaleOrder measures orders of a thousand to a billion samples.
+// measureScaleOrder benchmarks sampling orders on datasets ranging from a thousand to a billion samples.
 func measureScaleOrder(_ context.Context, c Config, _ *workload.Data, compare func(comparison) error) error {
 	for _, order := range []struct {
 		name  string
@@ -113,13 +112,13 @@ func measureScaleOrder(_ context.Context, c Config, _ *workload.Data, compare fu
 	return nil
 }
 
-// upTo returns the sizes up to limit, or all sizes if Long is set.
+// limitSizes removes the elements of sizes that exceed limit, unless c.Long is set, and returns the modified slice.
 func (c Config) upTo(limit int, sizes []int) []int {
 	return slices.DeleteFunc(sizes, func(n int) bool { return n > limit && !c.Long })
 }
 
-// measureScaleShards measures the same rows in few large files and in many
-// small ones.
+// measureScaleShards measures how open time, memory usage and read throughput change as the same rows are split into
+// more files.
 func measureScaleShards(ctx context.Context, c Config, d *workload.Data, compare func(comparison) error) (err error) {
 	pipelines, gathers := map[int]*chain{}, map[int]op{}
 	defer func() {
@@ -163,8 +162,8 @@ func measureScaleShards(ctx context.Context, c Config, d *workload.Data, compare
 	return nil
 }
 
-// openTable returns an op that opens the shards. Its cost is the time or, if
-// memory is set, the memory of the open table on the Go heap.
+// openTableOp returns an op that opens and closes the shards of d. The reported cost is the time to open them or, if
+// measureMemory is true, the Go heap memory used by the open table.
 func openTable(d *workload.Data, memory bool) op {
 	return summed(func() (cost, error) {
 		before, w := uint64(0), startWatch()
@@ -190,9 +189,8 @@ func heap() uint64 {
 	return m.HeapAlloc
 }
 
-// measureScaleRanks measures more and more ranks on the same CPUs. Ideally, all
-// ranks together load as fast as one, and the time of an all-reduce grows in
-// proportion to their number.
+// measureScaleRanks benchmarks 1 to 16 ranks that share the same CPUs. Ideally, their combined loading throughput
+// stays constant, and the all-reduce time grows linearly with the number of ranks.
 func measureScaleRanks(ctx context.Context, c Config, d *workload.Data, compare func(comparison) error) (err error) {
 	sizes := []int{1, 2, 4, 8, 16}
 	pools := map[int]*rankPool{}
@@ -204,11 +202,11 @@ func measureScaleRanks(ctx context.Context, c Config, d *workload.Data, compare 
 	}
 	loads := series{
 		name: "load", noun: "ranks", metric: perSecond(float64(d.Batch), "samples/s"),
-		minTimes: 2048, // so that batches that were read ahead matter little
+		minTimes: 2048, // enough to make prefetched batches negligible
 		op: func(ranks int) op {
 			work := pools[ranks].op(0)
 			return func(n int) (cost, error) {
-				steps := (n + ranks - 1) / ranks // of each rank
+				steps := (n + ranks - 1) / ranks // steps per rank
 				spent, err := work(steps)
 				share := float64(n) / float64(steps*ranks)
 				return cost{spent.amount * share, spent.allocs * share}, err
@@ -243,9 +241,8 @@ func prepareLoadAndReduce(ctx context.Context, c Config, d *workload.Data, g *lo
 	}, p.close, nil
 }
 
-// measureScaleCold measures an epoch in random order if no shard is in the page
-// cache, as with data that is larger than the memory. The baseline reads the
-// files from start to end.
+// measureScaleCold measures the throughput of a shuffled epoch with a cold page cache, as when the dataset does not
+// fit in memory. The baseline reads the files sequentially.
 func measureScaleCold(ctx context.Context, c Config, d *workload.Data, compare func(comparison) error) error {
 	if !canDropCache {
 		return nil

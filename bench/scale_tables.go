@@ -58,7 +58,8 @@ func measureGrowth(ctx context.Context, c Config, _ *workload.Data, compare func
 	return nil
 }
 
-// costOfTable writes a table, and returns the lowest costs of reading it with an empty cache.
+// measureTableRead generates a table with the given format and size, and reads it repeatedly with an empty cache. It
+// returns the lowest CPU time and the lowest peak memory usage of those runs.
 func (c Config) costOfTable(ctx context.Context, format string, size tableSize) (least usage, err error) {
 	dir, err := tempDir(c.Dir, "growth-")
 	if err != nil {
@@ -83,7 +84,7 @@ func (c Config) costOfTable(ctx context.Context, format string, size tableSize) 
 	return least, nil
 }
 
-// readTable is the task of a process that reads all rows of a table.
+// A readTableTask tells a subprocess to read all rows of a generated table.
 type readTable struct {
 	Data, Cache string
 	tableSize

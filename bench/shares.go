@@ -30,7 +30,8 @@ func measureShares(ctx context.Context, c Config, _ *workload.Data, compare func
 	return nil
 }
 
-// shares measures what one machine downloads, for each number of machines.
+// measureShares measures the percentage of the dataset that a single machine downloads, for each cluster size in
+// machines.
 func (s *store) shares(ctx context.Context, cfg pipe.Config, machines ...int) (results []Result, err error) {
 	add := func(what string, percent, target float64) {
 		r := Result{Workload: fmt.Sprintf("%s, 1 of %d, %s", s.suffix, cfg.World, what), Measure: "shares", Value: percent, Unit: "percent"}
@@ -46,7 +47,7 @@ func (s *store) shares(ctx context.Context, cfg pipe.Config, machines ...int) (r
 			return nil, err
 		}
 		target := 115 / float64(n)
-		if s.copies/n < 14 { // in a small share, the partly used shards at its ends weigh more
+		if s.copies/n < 14 { // with few shards per machine, the partly used first and last shards matter more
 			target = 200 / float64(n)
 		}
 		add("before the first batch", d.first, 5)
@@ -69,15 +70,16 @@ func (s *store) shares(ctx context.Context, cfg pipe.Config, machines ...int) (r
 	return results, nil
 }
 
-// downloads says what a rank has fetched, in percent of all shards.
+// downloadStats records how much data a rank downloaded, as percentages of the dataset's size.
 type downloads struct {
-	first  float64   // until the first batch
-	epochs []float64 // until the end of each epoch
-	unread float64   // of the shards that no batch came from
-	steps  int       // in an epoch
+	first  float64   // downloaded before the first batch
+	epochs []float64 // cumulative total at the end of each epoch
+	unread float64   // downloaded from shards that contributed no rows to any batch
+	steps  int       // number of steps per epoch
 }
 
-// download reads some epochs into an empty cache, each without its first skip batches.
+// measureDownloads clears the cache, reads the given number of epochs, and returns how much data was downloaded. It
+// omits the first skip batches of each epoch.
 func (s *store) download(ctx context.Context, cfg pipe.Config, skip, epochs int) (d downloads, err error) {
 	if err := s.reset(); err != nil {
 		return d, err

@@ -8,7 +8,8 @@ import (
 	pipe "github.com/shardfeed/shardfeed/pipeline"
 )
 
-// measureManyShards measures a new process with an empty cache, up to its first batch.
+// measureManyShards measures the time and memory that a new process with an empty cache needs to load its first batch
+// from 100,000 remote shards.
 func measureManyShards(ctx context.Context, c Config, _ *workload.Data, compare func(comparison) error) error {
 	if c.Program == nil {
 		return nil
@@ -44,10 +45,10 @@ func measureManyShards(ctx context.Context, c Config, _ *workload.Data, compare 
 	return nil
 }
 
-// firstBatch is the task of a process that reads one batch from a store.
+// A firstBatchTask tells a subprocess to read one batch from a remote dataset.
 type firstBatch struct {
 	Index, Cache string
-	Rows         int // of a shard
+	Rows         int // rows per shard
 	Resume       bool
 }
 

@@ -12,27 +12,29 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// A store keeps one file in memory, and serves it as many shards. The column id numbers the rows
-// of a shard. A value of the column data has three parts:
+// A store keeps one template file in memory, and serves it as many shards. The "id" column holds the row's index
+// within its shard. Each value in the "data" column consists of:
 //
-//   - A stamp with the number of the shard, which the store fills in as it serves the file.
+//   - A stamp containing the shard number, which the store fills in as it serves the file.
 //   - Random bytes.
-//   - The CRC-32 of the random bytes, started with the row's id.
+//   - The CRC-32 of the random bytes, seeded with the row's id.
 //
-// So any process can check a row by its sample number alone. soak.py does the same in Python.
+// Any process can therefore verify a row from its sample index alone. soak.py does the same in Python.
 const (
 	stampSize = 8
-	unstamped = 0x5AFEC0DE // the shard number in the file in memory
+	unstamped = 0x5AFEC0DE // shard number in the template file's stamps
 )
 
-// stamp returns a shard's number, followed by the CRC-32 of that number. Replacing one such stamp
-// with another keeps the CRC-32 of any text around it, so Parquet's page checksums stay valid.
+// makeStamp returns the 8-byte marker that identifies a shard: its number, followed by the CRC-32 of that number.
+// Replacing one stamp with another does not change the CRC-32 of the enclosing data, so Parquet page checksums stay
+// valid.
 func stamp(shard int) []byte {
 	number := binary.LittleEndian.AppendUint32(nil, uint32(shard))
 	return binary.LittleEndian.AppendUint32(number, crc32.ChecksumIEEE(number))
 }
 
-// rowData returns a value of the column data. size is at least 12.
+// makeRowData generates size bytes for the "data" column of row id: a placeholder for the shard number, random bytes,
+// and a checksum. size must be at least 12.
 func rowData(random *rand.ChaCha8, id, size int) []byte {
 	body := make([]byte, size-stampSize-crc32.Size)
 	random.Read(body)
@@ -40,7 +42,7 @@ func rowData(random *rand.ChaCha8, id, size int) []byte {
 	return binary.LittleEndian.AppendUint32(append(stamp(unstamped), body...), sum)
 }
 
-// isRowData reports whether data is the value of a row in a shard.
+// isValidRowData reports whether data contains the expected shard number and checksum for row id of the given shard.
 func isRowData(data []byte, shard, id int) bool {
 	end := len(data) - crc32.Size
 	if end < stampSize || !bytes.HasPrefix(data, stamp(shard)) {
@@ -49,7 +51,7 @@ func isRowData(data []byte, shard, id int) bool {
 	return crc32.Update(uint32(id), crc32.IEEETable, data[stampSize:end]) == binary.LittleEndian.Uint32(data[end:])
 }
 
-// checkRows fails unless a batch has the right rows of shards with this many rows.
+// checkRows returns an error if the contents of any row in b do not match its sample index.
 func checkRows(b *batch.Batch, rows int) error {
 	ids := batch.View[int64](b.Column("id"))
 	hasData := slices.ContainsFunc(b.Layout.Fields(), func(f batch.Field) bool { return f.Name == "data" })
@@ -64,7 +66,7 @@ func checkRows(b *batch.Batch, rows int) error {
 	return nil
 }
 
-// findStamps returns the offsets of the stamps in a file.
+// findStamps returns the byte offsets of all shard number placeholders in file.
 func findStamps(file []byte) (offsets []int64) {
 	blank := stamp(unstamped)
 	for at := 0; ; at += stampSize {
@@ -77,10 +79,11 @@ func findStamps(file []byte) (offsets []int64) {
 	}
 }
 
-// stampedFile is an io.ReaderAt of one shard.
+// A stampedFile is an io.ReaderAt that presents a template file as one specific shard, by replacing each placeholder
+// with stamp, the encoded shard number.
 type stampedFile struct {
 	file    []byte
-	offsets []int64 // from findStamps
+	offsets []int64 // sorted positions of the placeholders in file
 	stamp   []byte
 }
 

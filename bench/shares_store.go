@@ -14,19 +14,20 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// store is a loopback server with many copies of a shard, which differ by a stamp: see shares_rows.go.
-// They are divided evenly among
-// some sources, in order, and each source has an index.
+// A store simulates an object store with a loopback HTTP server. It serves many copies of one shard file, which
+// differ only in an embedded shard number (see shares_rows.go). The shards are divided into equal consecutive ranges,
+// called sources, each with its own index file.
 type store struct {
 	shardFile
-	stamps  []int64 // offsets in the file
+	stamps  []int64 // positions of the embedded shard numbers in the file
 	server  *loopback.Server
-	dir     string // for the indexes and for caches
-	copies  int    // in all sources together
+	dir     string // temporary directory for index files and caches
+	copies  int    // total number of shards in all sources
 	sources int
 }
 
-// newStore starts a store, with a temporary directory below dir. The caller closes it.
+// newStore starts a server for sources*shardsPerSource copies of file, and writes their index files to a temporary
+// subdirectory of dir. The caller must close the store.
 func newStore(ctx context.Context, dir string, file shardFile, sources, shardsEach int) (*store, error) {
 	dir, err := tempDir(dir, "shares-")
 	if err != nil {
@@ -48,18 +49,18 @@ func newStore(ctx context.Context, dir string, file shardFile, sources, shardsEa
 	return s, nil
 }
 
-// pattern returns the URL that names all shards of a source.
+// sourceURL returns a URL pattern that matches all shards of the given source dataset.
 func (s *store) pattern(source int) string {
 	each := s.copies / s.sources
 	return s.shardRange(source*each, (source+1)*each)
 }
 
-// shardRange returns the URL that names the shards from first to end-1.
+// shardRangeURL returns a URL pattern that matches the shards numbered first to end-1.
 func (s *store) shardRange(first, end int) string {
 	return fmt.Sprintf("%s/{%06d..%06d}.%s", s.server.URL, first, end-1, s.suffix)
 }
 
-// index returns the URL of a source's index.
+// indexURL returns the URL of the index file for the given source dataset.
 func (s *store) index(source int) string { return fmt.Sprintf("%s/%d.index", s.server.URL, source) }
 
 func (s *store) cache() string { return filepath.Join(s.dir, "cache") }
@@ -69,7 +70,7 @@ func (s *store) close() {
 	os.RemoveAll(s.dir)
 }
 
-// shardAt returns the number of the shard at a path, if there is one.
+// parseShardPath extracts the shard number from a URL path. ok is false if path does not refer to an existing shard.
 func (s *store) shardAt(path string) (i int, ok bool) {
 	_, err := fmt.Sscanf(path, "/%d."+s.suffix+"\n", &i)
 	return i, err == nil && i >= 0 && i < s.copies
@@ -89,13 +90,14 @@ func (s *store) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// reset empties the cache, and forgets what was sent.
+// reset deletes the cache directory and clears the server's request log.
 func (s *store) reset() error {
 	s.server.Reset()
 	return os.RemoveAll(s.cache())
 }
 
-// fetches returns how often each shard was sent, by its number: the bytes sent over its size.
+// downloadCounts returns how many times each shard was downloaded, indexed by shard number. Partial downloads count
+// as fractions.
 func (s *store) fetches() []float64 {
 	times := make([]float64, s.copies)
 	for _, r := range s.server.Requests("") {
@@ -106,7 +108,8 @@ func (s *store) fetches() []float64 {
 	return times
 }
 
-// percent returns what was sent, in percent of all shards. It leaves out some shards.
+// percentDownloaded returns the bytes served as a percentage of the dataset's size. Downloads of the shards in
+// exclude are not counted.
 func (s *store) percent(except map[int]bool) float64 {
 	sum := 0.0
 	for i, times := range s.fetches() {

@@ -26,13 +26,13 @@ type Soak struct {
 //go:embed soak.py
 var soakScript string
 
-// soakRun describes a run of the measure soak.
+// soakRun holds the parameters of a soak test, which checks a long training run for resource leaks.
 type soakRun struct {
 	remoteShape
 	script                   string
 	cacheSize                int64
-	saveEvery, validateEvery int // steps
-	lives                    int // how often rank 1 is started
+	saveEvery, validateEvery int // checkpoint and validation intervals, in steps
+	lives                    int // number of times that rank 1 is started, including restarts
 	readingsPerLife          int
 }
 
@@ -53,7 +53,8 @@ func measureSoak(ctx context.Context, c Config, _ *workload.Data, compare func(c
 	return compareOnce(compare, results...)
 }
 
-// soakPatience limits the wait for a step, and for the processes of a killed rank to end.
+// soakTimeout limits how long the soak test waits for a training step, and for the processes of a killed rank to
+// exit.
 const soakPatience = 5 * time.Minute
 
 func (run soakRun) measure(ctx context.Context, c Config) (_ []Result, err error) {
@@ -101,7 +102,7 @@ func (run soakRun) measure(ctx context.Context, c Config) (_ []Result, err error
 			}
 			resume.Value = max(resume.Value, seconds)
 		}
-		// From here on, each rank has a checkpoint from its current process.
+		// Wait until each rank's current process has saved a checkpoint.
 		for _, rank := range ranks {
 			if err := rank.awaitSteps(ctx, run.saveEvery+1); err != nil {
 				return nil, err
@@ -124,9 +125,9 @@ func (run soakRun) measure(ctx context.Context, c Config) (_ []Result, err error
 	return append(run.judge(readings), speed, resume), nil
 }
 
-// reading is the resources that the ranks use at one moment.
+// A resourceSnapshot records the combined resource usage of all ranks at one point in time.
 type reading struct {
-	memory, cache float64 // MB
+	memory, cache float64 // memory usage and disk cache size, in MB
 	descriptors   float64
 }
 
@@ -135,11 +136,11 @@ func takeReading(processes *family, cache string) reading {
 	return reading{memory: float64(memory) / 1e6, cache: float64(diskUsage(cache)) / 1e6, descriptors: float64(descriptors)}
 }
 
-// diskUsage returns the bytes below a directory. Each entry counts as at least 4 KiB, so that
-// a leak of empty files shows.
+// diskUsage returns the total size of the directory tree at dir. Each entry counts as at least 4 KiB, so that leaked
+// empty files are noticed too.
 func diskUsage(dir string) (bytes int64) {
 	filepath.Walk(dir, func(_ string, info fs.FileInfo, err error) error {
-		if err == nil { // files are evicted meanwhile
+		if err == nil { // files may be evicted during the walk
 			bytes += max(info.Size(), 4096)
 		}
 		return nil
@@ -147,8 +148,9 @@ func diskUsage(dir string) (bytes int64) {
 	return bytes
 }
 
-// judge checks that nothing grows. It divides the readings into six equal periods, and skips the first as
-// the warm-up. The median in the last period may be at most 5 % above the median in the second.
+// checkForLeaks returns results that show whether resource usage grew over time, and whether the cache stayed within
+// its size limit. It divides the snapshots into six equal periods, and ignores the first as warm-up. The median of
+// the last period should be at most 5% above the median of the second.
 func (run soakRun) judge(readings []reading) []Result {
 	const tolerance = 1.05
 	sixth := len(readings) / 6

@@ -16,13 +16,13 @@ import (
 	pipe "github.com/shardfeed/shardfeed/pipeline"
 )
 
-// soakJob is the argument of soak.py.
+// soakJob is the training configuration that is passed to soak.py as JSON.
 type soakJob struct {
 	Sources                  []string
 	Weights                  []float64
 	Validation               string
-	ValidationStart          int // the number of the first sample of Validation in the store
-	Rows                     int // of a shard
+	ValidationStart          int // index of the first validation sample within the whole dataset
+	Rows                     int // rows per shard
 	Order                    string
 	Seed                     uint64
 	Batch, Rank, World       int
@@ -30,27 +30,27 @@ type soakJob struct {
 	Checkpoint               string
 }
 
-// soakRank starts and kills the Python process of one rank. It compares each step that the process
-// prints with the step of an unbroken run.
+// A soakRank manages the Python process of one rank in the soak test. It verifies that each training step reported by
+// the process uses the same samples as an uninterrupted run.
 type soakRank struct {
 	number    int
 	args, env []string
 	processes *family
-	fail      context.CancelCauseFunc // ends the measure
+	fail      context.CancelCauseFunc // aborts the soak test with an error
 
-	unbroken *pipe.Pipeline // for its plan only
-	expected []uint32       // the CRC-32 of each step's samples
-	epochs   int            // in expected
+	unbroken *pipe.Pipeline // used only to compute the steps of an uninterrupted run
+	expected []uint32       // expected CRC-32 of each step's sample indices
+	epochs   int            // number of epochs covered by expected
 
-	// These belong to the current process.
+	// State of the currently running process.
 	process *child // nil before the first start
 	output  bytes.Buffer
 	steps   atomic.Int64
 	stepped chan struct{}
 }
 
-// newRank returns a rank that mixes all sources of a store, and validates on some of their shards.
-// The caller closes it.
+// newRank prepares a rank that trains on a mixture of all datasets in s, and validates on the last two shards. The
+// caller must close it.
 func (run soakRun) newRank(ctx context.Context, c Config, s *store, number int) (*soakRank, error) {
 	const validationShards = 2
 	job := soakJob{
@@ -91,26 +91,27 @@ func (run soakRun) newRank(ctx context.Context, c Config, s *store, number int) 
 	return r, err
 }
 
-// start starts a process, which resumes from the rank's checkpoint.
+// start launches the training process, which resumes from the rank's checkpoint if there is one.
 func (r *soakRank) start(ctx context.Context) error {
 	r.output.Reset()
 	r.steps.Store(0)
 	process := &child{args: r.args, env: r.env, stdout: r, family: r.processes}
-	process.waitDelay = time.Second // its forks have the pipe too
+	process.waitDelay = time.Second // forked workers may keep the stdout pipe open
 	if err := process.start(ctx); err != nil {
 		return fmt.Errorf("%w; set --python to an interpreter that has the shardfeed package installed", err)
 	}
 	r.process = process
 	go func() {
 		<-process.ended
-		if !process.stopped { // it never ends by itself, so any status is a failure
+		if !process.stopped { // the script runs forever, so any other exit is a failure
 			r.fail(fmt.Errorf("rank %d exited unexpectedly (%v); see its output above", r.number, process.state))
 		}
 	}()
 	return nil
 }
 
-// restart kills the process and starts another. It returns the seconds until the new one has taken a step.
+// restart kills the training process and starts a new one. It returns the time in seconds from the kill to the new
+// process's first training step.
 func (r *soakRank) restart(ctx context.Context) (float64, error) {
 	began := time.Now()
 	r.process.stop()
@@ -128,7 +129,7 @@ func (r *soakRank) close() {
 	r.unbroken.Close()
 }
 
-// Write takes the output of the process, and checks each complete line.
+// Write receives the standard output of the training process, and verifies each complete line.
 func (r *soakRank) Write(text []byte) (int, error) {
 	r.output.Write(text)
 	for bytes.Contains(r.output.Bytes(), []byte("\n")) {
@@ -167,7 +168,8 @@ func (r *soakRank) check(line string) error {
 	return nil
 }
 
-// awaitSteps waits for the next step, and until the current process has taken at least n.
+// awaitSteps blocks until the current process has completed at least one more training step, and at least n steps in
+// total.
 func (r *soakRank) awaitSteps(ctx context.Context, n int) error {
 	goal := max(int64(n), r.steps.Load()+1)
 	for r.steps.Load() < goal {

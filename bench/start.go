@@ -14,8 +14,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/launch"
 )
 
-// measureOpen measures the time to open the shards and load the first batch.
-// The baseline opens the files and reads the size of a batch.
+// measureOpen measures the time to open the shards and load the first batch. The baseline opens the files and reads
+// one batch's worth of bytes.
 func measureOpen(ctx context.Context, c Config, d *workload.Data, compare func(comparison) error) error {
 	return compare(comparison{
 		workload: d.Name, measure: "start/open", against: "open and read", metric: timeEach(1, "ms"),
@@ -28,7 +28,7 @@ func measureOpen(ctx context.Context, c Config, d *workload.Data, compare func(c
 	})
 }
 
-// readBatch opens all shards, and reads the size of a batch from the first one.
+// readRawBatch opens every shard file, and reads one batch's worth of bytes from the first file.
 func readBatch(d *workload.Data) error {
 	names, err := shardFiles(d.Dir)
 	if err != nil {
@@ -60,8 +60,8 @@ func shardFiles(dir string) (names []string, err error) {
 	return names, err
 }
 
-// measureLaunch measures the time from the start of the launcher until both of
-// its ranks have a batch. The baseline launches ranks that do nothing.
+// measureLaunch measures the time from launching two ranks until both have loaded a batch. The baseline launches
+// ranks that do nothing.
 func measureLaunch(ctx context.Context, c Config, d *workload.Data, compare func(comparison) error) error {
 	if c.Program == nil {
 		return nil
@@ -78,8 +78,8 @@ func measureLaunch(ctx context.Context, c Config, d *workload.Data, compare func
 	})
 }
 
-// launchTime returns the seconds from the start of the launcher until the last
-// rank was ready. Ranks print when that was.
+// launchTime launches two ranks that execute t, and returns the time in seconds until both are ready, according to
+// the timestamps that they print.
 func launchTime(ctx context.Context, program []string, t task) (seconds float64, err error) {
 	out, in, err := os.Pipe()
 	if err != nil {
@@ -92,8 +92,7 @@ func launchTime(ctx context.Context, program []string, t task) (seconds float64,
 	if err != nil {
 		return 0, err
 	}
-	// The output of the ranks fits into the buffer of the pipe, so it can be
-	// read now.
+	// The ranks' output fits in the pipe buffer, so it is safe to read it only after they exit.
 	for lines := bufio.NewScanner(out); lines.Scan(); {
 		at, err := clock.Parse(lines.Text())
 		if err != nil {

@@ -19,14 +19,15 @@ import (
 	"github.com/parquet-go/parquet-go"
 )
 
-// shardFile is the content of a shard.
+// A shardFile is a generated shard file that is held in memory.
 type shardFile struct {
 	suffix string
 	rows   int
 	data   []byte
 }
 
-// parquetShard returns a shard with rows of some bytes, for a store: see checkRows.
+// parquetShard generates a Parquet file with the given number of rows. Each row contains an ID and rowBytes bytes of
+// data, which checkRows can verify.
 func parquetShard(rows, size int) (shardFile, error) {
 	type row struct {
 		ID   int64  `parquet:"id"`
@@ -46,7 +47,7 @@ func parquetOf[T any](n int, row func(id int64) T) (shardFile, error) {
 	return shardFile{"parquet", n, file.Bytes()}, err
 }
 
-// tarShard is like parquetShard, for WebDataset.
+// tarShard is like parquetShard, but generates a tar file in WebDataset format.
 func tarShard(rows, size int) (shardFile, error) {
 	var file bytes.Buffer
 	var err error
@@ -68,7 +69,7 @@ func tarShard(rows, size int) (shardFile, error) {
 	return shardFile{"tar", rows, file.Bytes()}, err
 }
 
-// tempDir creates a new directory in parent, and parent if it is missing.
+// tempDir creates a temporary directory in parent, first creating parent if necessary.
 func tempDir(parent, prefix string) (string, error) {
 	if err := os.MkdirAll(parent, 0o777); err != nil {
 		return "", err
@@ -76,8 +77,9 @@ func tempDir(parent, prefix string) (string, error) {
 	return os.MkdirTemp(parent, prefix)
 }
 
-// tableSize describes a table of equal files. If Keys isn't 0, each row also has a map with one
-// of that many keys.
+// tableSize specifies the dimensions of a generated table that consists of identical files. Rows is the row count per
+// file. If Keys is not 0, the table also has a map column with one entry per row, and up to Keys distinct keys
+// overall.
 type tableSize struct{ Rows, Columns, Keys, Files int }
 
 // write writes the table to dir as jsonl, csv or parquet.
@@ -97,7 +99,8 @@ func (s tableSize) write(ctx context.Context, dir, format, python string) (err e
 	return err
 }
 
-// row returns a row with integers, and text in every fourth column.
+// row generates row i of the table. Every fourth column contains text, and the rest contain integers, apart from the
+// optional map column.
 func (s tableSize) row(i int) map[string]any {
 	row := map[string]any{}
 	for c := range s.Columns {
@@ -123,10 +126,10 @@ func writeJSON(to io.Writer, s tableSize) error {
 	return nil
 }
 
-// writeCSV writes maps as text.
+// writeCSV writes one file of the generated table to dst as CSV. Map values are formatted as text.
 func writeCSV(to io.Writer, s tableSize) error {
 	w, names := csv.NewWriter(to), slices.Sorted(maps.Keys(s.row(0)))
-	_ = w.Write(names) // w keeps its error
+	_ = w.Write(names) // errors are reported by w.Error below
 	cells := make([]string, len(names))
 	for i := range s.Rows {
 		row := s.row(i)
@@ -139,7 +142,7 @@ func writeCSV(to io.Writer, s tableSize) error {
 	return w.Error()
 }
 
-// toParquet converts JSON lines.
+// jsonToParquetScript is a Python script that converts JSON Lines on stdin to Parquet on stdout.
 const toParquet = `
 import json, sys
 import pyarrow as pa, pyarrow.parquet as pq
@@ -149,7 +152,8 @@ table = pa.table({name: pa.array([row[name] for row in rows], types.get(name)) f
 pq.write_table(table, sys.stdout.buffer)
 `
 
-// writeParquet lets pyarrow write the file, since most of the Parquet that users read comes from it.
+// writeParquet writes one file of the generated table to dst as Parquet. It uses pyarrow, which produces most of the
+// Parquet files that users read.
 func writeParquet(ctx context.Context, to io.Writer, s tableSize, python string) error {
 	var rows bytes.Buffer
 	if err := writeJSON(&rows, s); err != nil {

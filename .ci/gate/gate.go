@@ -13,57 +13,58 @@ import (
 	"time"
 )
 
-// A gate runs steps, and keeps their results. Several goroutines may run steps at once.
+// A gate runs CI steps and collects their results. Multiple goroutines may run steps concurrently.
 type gate struct {
 	ctx     context.Context
 	out     io.Writer
-	logs    string // the folder of the logs
-	records string // the folder of the records of green steps
-	ci      bool   // whether steps run even if they have a record
+	logs    string // directory for the steps' log files
+	records string // directory for the cached results of successful steps
+	ci      bool   // whether this is a CI run, which ignores cached results
 	started time.Time
 
-	files   tree          // as they were at the start; nil if git can't list them
-	machine func() string // describes everything outside the clone that a step may depend on
+	files   tree          // snapshot of the repository at startup; nil if git cannot list the files
+	machine func() string // returns a hash of the environment outside the repository
 
 	mu       sync.Mutex
-	passed   map[string]bool // by the name of a step that has ended
-	leftOut  []string        // the optional steps that have failed
+	passed   map[string]bool // names of the steps that passed
+	leftOut  []string        // names of the optional steps that failed
 	failures []failure
-	notes    notes            // of all steps
-	notesOf  map[string]notes // by the name of a step that has ended
+	notes    notes            // skipped checks and executed tests, merged over all steps
+	notesOf  map[string]notes // notes of each finished step, by step name
 }
 
-// A step is a command that must succeed.
+// A step is a shell command that must succeed for the CI run to pass.
 type step struct {
 	name    string
-	command string   // for bash, with -euo pipefail
-	needs   []string // steps that have ended before this one starts, and must have passed
-	inputs  filter   // the files that it may read; nil means that it always runs
+	command string   // executed by bash with -euo pipefail
+	needs   []string // names of the steps that must have passed before this step starts
+	inputs  filter   // selects the files that the step may read; nil disables result caching
 
-	// If optional is set, a failure only adds this text to the list of skipped checks, except in CI.
+	// optional, if not empty, describes the checks that depend on this step. Outside CI, a failure of the step then
+	// lists those checks as skipped instead of failing the run.
 	optional string
-	// runner runs the command in place of (*job).execute.
+	// runner, if not nil, runs the command instead of (*job).execute.
 	runner func(*job) error
-	// verbose prints the log also if the step passes.
+	// verbose causes the log to be printed even if the step passes.
 	verbose bool
 
 	nightly bool  // whether the step runs only with --all
-	phase   phase // when the queue runs the step
+	phase   phase // when the step runs, relative to the other queued steps
 }
 
-// atNight returns the step as one that runs only with --all.
+// nightlyOnly returns a copy of s that runs only with --all.
 func (s step) atNight() step {
 	s.nightly = true
 	return s
 }
 
-// in returns the step as one that runs in the given phase.
+// withPhase returns a copy of s that runs in the given phase.
 func (s step) in(phase phase) step {
 	s.phase = phase
 	return s
 }
 
-// A job is one run of a step.
+// A job holds the state of one execution of a CI step.
 type job struct {
 	step
 	gate  *gate
@@ -71,7 +72,8 @@ type job struct {
 	notes notes
 	cpu   time.Duration
 
-	// These are known only for a step that has inputs. The first record that is saved reads the last two.
+	// These fields detect changes to the machine or the repository while the step runs. They are set only if the step
+	// declares inputs. The first call to record.save fills in the last two.
 	machine      string
 	machineAfter string
 	filesAfter   tree
@@ -79,13 +81,14 @@ type job struct {
 
 type failure struct {
 	step, why string
-	log       string // empty if the step didn't run
+	log       string // path of the step's log file; empty if the step did not run
 }
 
-// notes say what a step has left out. A record keeps them, so that a rerun lists the same.
+// notes lists the checks that a step skipped and the tests that it ran. The notes are stored with the step's cached
+// result, so that a later run can report the same skipped checks.
 type notes struct {
 	Skipped map[string]string // maps each skipped check to the reason
-	Ran     []string          // Go's tests; a test that one step skips may run in another
+	Ran     []string          // Go tests that ran; a test skipped by one step may run in another
 }
 
 func (n *notes) skip(what, why string) {
@@ -102,7 +105,7 @@ func (n *notes) add(other notes) {
 	n.Ran = append(n.Ran, other.Ran...)
 }
 
-// open prepares the folders, and reads the files of the clone.
+// open creates the log and record directories, deletes expired records, and takes a snapshot of the repository.
 func (g *gate) open() error {
 	g.passed = map[string]bool{}
 	g.notesOf = map[string]notes{}
@@ -119,14 +122,14 @@ func (g *gate) open() error {
 	return nil
 }
 
-// run runs a step, unless it is green already. It reports whether the step has passed.
+// run runs step s, unless it has already passed with the same inputs. It reports whether the step passed.
 func (g *gate) run(s step) bool {
 	if g.ctx.Err() != nil {
 		return false
 	}
 	for _, name := range s.needs {
 		if g.wasLeftOut(name) {
-			return false // the list of skipped checks says so already
+			return false // already reported in the list of skipped checks
 		}
 		if !g.hasPassed(name) {
 			g.fail(failure{step: s.name, why: "not run, because it needs " + name})
@@ -183,7 +186,7 @@ func (j *job) runWithLog(path string) (err error) {
 		return j.runner(j)
 	}
 	err = j.execute(j.command, j.log)
-	// A script says what it leaves out with a line "SKIPPED what: why", as pytest does.
+	// Scripts report a skipped check by printing "SKIPPED check: reason", as pytest does.
 	for line := range strings.Lines(readLog(path)) {
 		if note, ok := strings.CutPrefix(strings.TrimSpace(line), "SKIPPED "); ok {
 			what, why, _ := strings.Cut(note, ": ")
@@ -207,7 +210,8 @@ func (g *gate) wasLeftOut(name string) bool {
 	return slices.Contains(g.leftOut, name)
 }
 
-// hasEnded reports whether a step has run or was green, even if it has failed.
+// hasFinished reports whether the named step has passed, possibly with a cached result, or has run and failed. It
+// returns false for an optional step whose failure was tolerated.
 func (g *gate) hasEnded(name string) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -243,14 +247,14 @@ func (f failure) String() string {
 	return f.step + ": " + f.why + "; see " + f.log
 }
 
-// skip notes something that is left out.
+// skip adds a check to the list of skipped checks, along with the reason.
 func (g *gate) skip(what, why string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.notes.skip(what, why)
 }
 
-// require is skip, but a failure in CI.
+// skipOrFail reports a check that cannot run on this machine. It counts as a failure in CI, and as skipped elsewhere.
 func (g *gate) require(what, why string) {
 	if g.ci {
 		g.fail(failure{step: what, why: "not run, because " + why})
@@ -265,7 +269,8 @@ func (g *gate) printf(format string, args ...any) {
 	fmt.Fprintf(g.out, "--- [%.0f s] %s\n", time.Since(g.started).Seconds(), fmt.Sprintf(format, args...))
 }
 
-// finish prints the output of the failed steps and the final lists. It reports whether the gate has passed.
+// finish prints the logs of the failed steps, followed by the lists of skipped and failed checks. It returns true if
+// nothing failed.
 func (g *gate) finish() bool {
 	if g.ctx.Err() != nil {
 		g.failures = append(g.failures, failure{step: "all later steps", why: "not run, because the gate was interrupted"})

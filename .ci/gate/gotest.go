@@ -15,7 +15,7 @@ import (
 
 const module = "github.com/shardfeed/shardfeed"
 
-// A goPackage is a package of the main module.
+// A goPackage describes a package of the main module, as reported by go list.
 type goPackage struct {
 	ImportPath                         string
 	Imports, TestImports, XTestImports []string
@@ -37,17 +37,18 @@ func listPackages() (packages []goPackage, err error) {
 	return packages, nil
 }
 
-// folder returns the folder of a package as go test takes it, such as ./loader.
+// packageDir converts an import path to a relative directory that go test accepts, such as ./loader.
 func folder(importPath string) string {
 	return "." + strings.TrimPrefix(importPath, module)
 }
 
-// startsPrograms reports whether the package's tests start other programs.
+// startsSubprocesses reports whether the package's tests import os/exec, and so may start subprocesses.
 func (p goPackage) startsPrograms() bool {
 	return slices.Contains(p.TestImports, "os/exec") || slices.Contains(p.XTestImports, "os/exec")
 }
 
-// goInputs selects the files that the tests of some packages may read: all but the tests of Python and of other packages.
+// goInputs returns a filter for the files that can affect the tests of the packages matched by patterns, a
+// space-separated list. The filter accepts every file except Python tests and the tests of other Go packages.
 func goInputs(patterns string) filter {
 	return func(file string) bool {
 		if !strings.HasSuffix(file, "_test.go") {
@@ -64,8 +65,9 @@ func goInputs(patterns string) filter {
 	}
 }
 
-// uncachedGoTest returns a step that runs a command of go test without Go's cache of results, and has one record.
-// That cache wouldn't notice a change to the simulated GPU, or to a file outside the module that it tests.
+// uncachedGoTest returns a step that runs a go test command with Go's test cache disabled, because that cache would
+// miss changes to the GPU simulator or to files outside the tested module. The result of the step as a whole is still
+// cached, based on inputs.
 func uncachedGoTest(name, command string, inputs filter) step {
 	return step{name: name, command: command, inputs: inputs, verbose: true, runner: func(j *job) error {
 		_, err := j.goTest(command + " -count=1")
@@ -73,14 +75,16 @@ func uncachedGoTest(name, command string, inputs filter) step {
 	}}
 }
 
-// cachedGoTest returns a step that tests packages of the main module. Go's cache skips those that are green.
+// cachedGoTest returns a step that tests the main module's packages that match patterns, using Go's test cache to
+// skip unchanged packages.
 //
-// That cache knows the code of a test, and the variables and files of the module that its own process reads.
-// It doesn't know the machine, what a wrapper hides, or the test data that a child reads. It always includes GODEBUG in
-// its keys, though, so a hash of these goes there. The runtime ignores a setting that it doesn't know.
+// Go's cache tracks a test's code, and the environment variables and module files that the test process reads. It
+// does not track the machine, the effects of wrapper scripts, or test data read by subprocesses. Its keys always
+// include GODEBUG, however, so the step adds a hash of those inputs to GODEBUG. The runtime ignores unknown settings.
 //
-// A test that starts programs may also build the command, or run Python. For such a package, a result from
-// the cache counts only if the package has a record for all source files. Otherwise it runs again.
+// A test that starts subprocesses may also build the shardfeed command or run Python. Go's cached result for its
+// package is therefore trusted only if the package is recorded as having passed with the current versions of all
+// source files. Otherwise the package is tested again.
 func cachedGoTest(name, command, patterns string, packages []goPackage) step {
 	runner := func(j *job) error {
 		testData := j.gate.files.hash(func(file string) bool { return strings.Contains(file, "testdata/") && !isPythonTest(file) })
@@ -126,7 +130,7 @@ func cachedGoTest(name, command, patterns string, packages []goPackage) step {
 	return step{name: name, command: command + " " + patterns, inputs: everything, verbose: true, runner: runner}
 }
 
-// A result is how the tests of a package have ended.
+// A testOutcome is the result of running one package's tests.
 type result int
 
 const (
@@ -135,7 +139,8 @@ const (
 	cached
 )
 
-// goTest runs a command that ends with the arguments of go test. It returns the results by import path.
+// goTest runs command, which must end with a go test invocation, with the -json flag appended. It returns the outcome
+// of each package, keyed by import path.
 func (j *job) goTest(command string) (map[string]result, error) {
 	events, err := os.Create(strings.TrimSuffix(j.log.Name(), ".log") + ".json")
 	if err != nil {
@@ -150,10 +155,12 @@ func (j *job) goTest(command string) (map[string]result, error) {
 	return results, errors.Join(runErr, err)
 }
 
-// report reads the output of go test -json. It prints the result of each package, and the output of tests that didn't pass.
+// reportTestEvents parses the output of go test -json from events. It writes the package summaries and the output of
+// failed or unfinished tests to out, and adds the skipped and executed tests to n. It returns the outcome of each
+// package, keyed by import path.
 func report(events io.Reader, out io.Writer, n *notes) (map[string]result, error) {
 	results := map[string]result{}
-	running := map[string]string{} // the output of each test
+	running := map[string]string{} // buffered output of each unfinished test
 	lines := bufio.NewScanner(events)
 	lines.Buffer(nil, 1<<30)
 	for lines.Scan() {
@@ -186,7 +193,7 @@ func report(events io.Reader, out io.Writer, n *notes) (map[string]result, error
 			delete(running, name)
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(running)) { // after a crash or a timeout
+	for _, name := range slices.Sorted(maps.Keys(running)) { // tests cut short by a crash or a timeout
 		fmt.Fprintf(out, "--- %s did not end\n%s", name, running[name])
 	}
 	return results, lines.Err()

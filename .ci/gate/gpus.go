@@ -1,20 +1,24 @@
 package main
 
 const (
-	// gpuPackages have the tests that need the simulated driver, besides the command and the examples.
+	// gpuPackages lists the packages whose tests need the simulated CUDA driver, apart from the shardfeed command and
+	// the examples.
 	gpuPackages = "./pinned/cuda/... ./trainer/cuda/... ./trainer/backend ./internal/cudasim"
-	// taggedPackages have code that only the tag cuda compiles. The usual steps lint all other code for GPUs.
+	// taggedPackages lists the packages with files that require the cuda build tag. The regular lint steps cover all
+	// other GPU code.
 	taggedPackages = "./pinned/cuda/... ./trainer/backend"
 )
 
-// testGPUs runs the same tests with both bindings, on a simulated driver. The pass with the tag cuda is nightly.
+// testGPUs queues the steps that test and lint the GPU code. The tests run on a simulated CUDA driver, once with the
+// default binding and, in nightly runs, again with the binding selected by the cuda build tag.
 func (p *plan) testGPUs() {
 	if !p.has("test $(uname) = Linux && command -v gcc && command -v g++") {
 		p.skip("the tests of GPUs", "the simulated driver needs Linux, gcc and g++")
 		return
 	}
-	// Each binding shares its compiled packages with another step: the first with the wheel, and the
-	// second with the race detector. They differ in when queued work runs, so both policies are tried.
+	// Each binding reuses the build cache of another step: the wheel build for the first, and the race tests for the
+	// second. The two runs use different simulator policies for when queued GPU work executes, so that both are
+	// covered.
 	for _, binding := range []struct {
 		name, test string
 		nightly    bool
@@ -35,7 +39,7 @@ func (p *plan) testGPUs() {
 
 	tagged := " -tags cuda " + taggedPackages
 	if p.nightlySteps {
-		tagged += " ./cmd/shardfeed" // only a test has the tag, and its imports take minutes to analyze
+		tagged += " ./cmd/shardfeed" // only one of its tests uses the tag, and its imports take minutes to analyze
 	}
 	prefix := p.inMemory + "nice -n 5 " + withCgo
 	p.addBuilt(step{name: "gpu-vet", command: prefix + "go vet" + tagged, inputs: compiled})
@@ -43,7 +47,8 @@ func (p *plan) testGPUs() {
 	p.compareWithNVIDIA()
 }
 
-// compareWithNVIDIA checks what the simulator can't, with NVIDIA's own compilers and headers.
+// compareWithNVIDIA queues steps that use NVIDIA's compilers and headers to verify the parts of the GPU code that the
+// simulator cannot check.
 func (p *plan) compareWithNVIDIA() {
 	const install = "install-nvidia"
 	p.add(step{name: install, command: ".ci/install.sh nvidia", optional: "the checks with NVIDIA's compilers and headers"}.in(aloneFirst))

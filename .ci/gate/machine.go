@@ -11,15 +11,17 @@ import (
 	"strings"
 )
 
-// ignoredVariables differ between terminals, and change no test. CI only turns skips into failures.
+// ignoredVariables matches the environment variables that are excluded from the machine fingerprint, because they
+// vary between terminals without affecting any test. The CI variable only turns skips into failures.
 var ignoredVariables = regexp.MustCompile(`^(_|CI|OLDPWD|PWD|SHLVL|STY|WINDOW|WINDOWID|GPG_TTY|` +
 	`(SSH|TMUX|TERM_SESSION|ITERM|VSCODE|XDG_SESSION|GNOME_TERMINAL|KITTY|DBUS)\w*)=`)
 
-// describeMachine returns a function that describes what steps may depend on outside the clone: the
-// variables, the system, Go, the programs in PATH, shared libraries, Python's packages, and downloads.
-// So a test that was skipped for a missing tool runs once the tool is there.
+// newMachineFingerprinter returns a function that hashes everything outside the repository that a CI step may depend
+// on: environment variables, the operating system, the Go toolchain, programs in PATH, shared libraries, Python
+// packages, and downloaded files. Installing a missing tool changes the hash, so the tests that were skipped without
+// it then run.
 func describeMachine(python, cache string) func() string {
-	// A missing program gives an empty answer, which describes the machine too.
+	// Errors are ignored: the empty output of a missing program is a valid part of the fingerprint.
 	system, _ := output("uname", "-srm")
 	golang, _ := output("go", "env", "GOVERSION", "GOOS", "GOARCH", "GOAMD64", "GOARM64", "GOEXPERIMENT", "GOWORK", "CGO_ENABLED", "CC")
 	importPath, _ := output(python, "-c", "import os, sys; print(os.pathsep.join(sys.path[1:]))")
@@ -49,7 +51,7 @@ func describeMachine(python, cache string) func() string {
 				continue
 			}
 			facts = append(facts, variable)
-			// These may name test data, as SHARDFEED_CORPUS does.
+			// SHARDFEED_* variables, such as SHARDFEED_CORPUS, may point to test data.
 			if name, value, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "SHARDFEED_") && name != "SHARDFEED_CACHE" {
 				facts = append(facts, describeTrees(value)...)
 			}
@@ -58,8 +60,9 @@ func describeMachine(python, cache string) func() string {
 	}
 }
 
-// describeFiles returns the sizes and times of the files that match a pattern, and the names of the folders.
-// The name of a folder is enough for a Python package, since the one with its metadata includes the version.
+// describeFiles returns one string for each path that matches the glob pattern. A file is described by its path, size
+// and modification time, and a directory only by its path. That is enough to detect an upgraded Python package,
+// because the name of its metadata directory includes the version.
 func describeFiles(pattern string) (facts []string) {
 	paths, _ := filepath.Glob(pattern)
 	for _, path := range paths {
@@ -74,7 +77,8 @@ func describeFiles(pattern string) (facts []string) {
 	return facts
 }
 
-// describeTrees describes all files that match a pattern, or are below a folder that does.
+// describeTrees returns the result of describeFile for each path that matches the glob pattern, and recursively for
+// the contents of matching directories.
 func describeTrees(pattern string) (facts []string) {
 	roots, _ := filepath.Glob(pattern)
 	for _, root := range roots {

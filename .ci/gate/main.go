@@ -1,11 +1,13 @@
-// Gate is the program behind .ci/run. It runs all steps, also after a failure, keeps their
-// logs, and ends with lists of the skipped and the failed checks.
+// Gate implements .ci/run, which runs the checks that every change must pass. Each check is a shell command, called a
+// step. Gate continues after a step fails, saves each step's log, and finally lists the skipped and the failed
+// checks.
 //
-// A step that passes leaves a record, which is named by a hash of its command, the machine, and
-// the files that it may read. Unless CI is set, a step that has a record doesn't run again.
-// Python's tests have a record for each folder. Go's tests use Go's own cache for each package.
+// A successful step is cached as a record: a file named after a hash of the step's command, the machine, and the
+// files that the step may read. Unless the CI environment variable is set, a step with a matching record is not run
+// again. The Python tests have one record per directory. The Go tests use Go's test cache for each package.
 //
-// parts.go divides the steps into parts, queue.go runs them side by side, and quick.go has the steps of --quick.
+// A part is a group of steps that can run as a separate CI job (see parts.go). queue.go runs steps concurrently, and
+// quick.go defines the steps for --quick.
 package main
 
 import (
@@ -70,7 +72,7 @@ func cacheHome() string {
 	return cmp.Or(os.Getenv("XDG_CACHE_HOME"), filepath.Join(os.Getenv("HOME"), ".cache"))
 }
 
-// setVariables sets the environment of all steps.
+// setEnvironment sets the environment variables that all steps inherit.
 func setVariables(ci bool, cache string) error {
 	own, err := output("go", "env", "GOFLAGS")
 	if err != nil {
@@ -80,7 +82,7 @@ func setVariables(ci bool, cache string) error {
 	// that changes how packages are compiled, so it shares Go's build cache with a plain go test.
 	flags := []string{"-ldflags=-w"}
 	if ci {
-		flags = append(flags, "-trimpath") // so that the cache serves a clone in another folder
+		flags = append(flags, "-trimpath") // lets checkouts in different directories share the build cache
 		os.Setenv("CGO_ENABLED", "0")      // the default build needs no C compiler
 	}
 	for flag := range strings.FieldsSeq(own) {
@@ -93,14 +95,14 @@ func setVariables(ci bool, cache string) error {
 	os.Setenv("GOGC", "400")
 	// By default, a process with the race detector sleeps for a second before it exits.
 	os.Setenv("GORACE", "atexit_sleep_ms=10 "+os.Getenv("GORACE"))
-	// Tests bring their own credentials. If one forgets to, no chain of credentials asks a metadata server.
+	// Tests supply their own cloud credentials. If a test fails to, keep the SDKs from querying a metadata server.
 	os.Setenv("AWS_EC2_METADATA_DISABLED", "true")
 	os.Setenv("NO_GCE_CHECK", "true")
 	os.Setenv("AZURE_TOKEN_CREDENTIALS", "EnvironmentCredential")
 	os.Setenv("PATH", fmt.Sprintf("%s:%s/bin", os.Getenv("PATH"), cache))
-	// Without byte code, each import of torch takes 4 seconds.
+	// Without cached bytecode, each import of torch takes 4 seconds.
 	os.Unsetenv("PYTHONDONTWRITEBYTECODE")
-	// These variables could replace this clone's package or command, or leave tests out.
+	// These variables could override this checkout's Python package or executable, or deselect tests.
 	os.Unsetenv("PYTHONPATH")
 	os.Unsetenv("SHARDFEED_COMMAND")
 	os.Unsetenv("PYTEST_ADDOPTS")

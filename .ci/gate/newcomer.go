@@ -9,15 +9,16 @@ import (
 	"strings"
 )
 
-// These steps stand in for the machine of a newcomer, which has nothing that the gate installs.
+// The steps in this file simulate a new user's machine, which lacks the tools and libraries that the gate installs.
 
-// reaches98 is a suffix for the command train. It fails unless the summary has the accuracy that the README promises.
+// accuracyCheck is a shell pipeline stage to append to "shardfeed train". It fails if the reported test accuracy is
+// below the 98% that the README promises.
 const reaches98 = ` | awk '{ print } /^test accuracy/ { accuracy = $3 + 0 } END { if (accuracy < 98) { print "want 98 % or more"; exit 1 } }'`
 
-// usesLibraries has the packages that load an optional library, and those whose results depend most on one.
+// usesLibraries matches the packages that load an optional native library, or whose results depend heavily on one.
 var usesLibraries = regexp.MustCompile(`^\./(shards/images(/augment)?|pipeline/internal/imaging|trainer/nn(/.*)?|cmd/shardfeed/internal/(doctor|probe))$`)
 
-// testREADME runs the README's commands as a newcomer, with temporary files on the disk.
+// testREADME queues steps that run the README's commands in a new user's environment, with temporary files on disk.
 func (p *plan) testREADME() {
 	prefix := p.onLoopback + p.asNewcomer
 	emptyCache := `cache=$(mktemp -d); trap 'rm -rf "$cache"' EXIT; `
@@ -31,7 +32,8 @@ func (p *plan) testREADME() {
 	p.addBuilt(cachedGoTest("go", prefix+p.checkCache+"go test", "./...", p.packages).in(aloneFirst))
 }
 
-// testAsRoot runs the README's tests as root in a container. Without --all, it runs only the packages whose tests depend on the user.
+// testAsRoot queues a step that runs the Go tests as root in a simulated container. Without --all, it covers only the
+// packages whose tests depend on the user's ID or privileges.
 func (p *plan) testAsRoot() {
 	if p.asRoot == "" {
 		return
@@ -47,11 +49,12 @@ func (p *plan) testAsRoot() {
 // dependsOnUser matches test code that checks the user ID, changes permissions, or needs privileges.
 var dependsOnUser = regexp.MustCompile(`\.Gete?uid\(|user\.Current\(|\.Ch(mod|own)\(|\.Mount\(|CLONE_NEW|netns\.`)
 
-// userDependentPackages returns the folders of the packages that have a test file which matches dependsOnUser.
+// userDependentPackages returns the directories of the packages whose tests check the user ID, change permissions, or
+// need privileges.
 func userDependentPackages(packages []goPackage) (folders []string) {
 	matches := func(file string) bool {
 		text, err := os.ReadFile(file)
-		return err != nil || dependsOnUser.Match(text) // go test reports a file that can't be read
+		return err != nil || dependsOnUser.Match(text) // let go test report an unreadable file
 	}
 	for _, pkg := range packages {
 		tests, _ := filepath.Glob(folder(pkg.ImportPath) + "/*_test.go")
@@ -62,7 +65,8 @@ func userDependentPackages(packages []goPackage) (folders []string) {
 	return folders
 }
 
-// testSkipped tests what a newcomer can't, with all that this machine has. That includes the long tests, which testREADME skips.
+// rerunSkippedTests queues steps that cover the Go tests that testREADME skips in its minimal environment, including
+// the long tests. These steps can use all tools and libraries installed on this machine.
 func (p *plan) testSkipped() {
 	if p.asNewcomer == "" {
 		return
@@ -76,8 +80,9 @@ func (p *plan) testSkipped() {
 	}
 	p.addBuilt(cachedGoTest("go-libraries", again, strings.Join(whole, " "), p.packages))
 
-	// The list of tests is known only after the step go, which runs in an earlier phase. So this step has no
-	// inputs, and always starts. Go's cache and the records of the packages spare the tests that are green.
+	// The tests to run are known only after the "go" step, which runs in an earlier phase. This step therefore
+	// declares no inputs and always starts. Go's test cache and the per-package records still skip tests that already
+	// passed.
 	runSkipped := func(j *job) error {
 		if !p.hasEnded("go") {
 			return errors.New("the step go hasn't ended, so its skipped tests aren't known")
@@ -95,8 +100,8 @@ func (p *plan) testSkipped() {
 	p.addBuilt(step{name: "go-skipped", command: command, verbose: true, runner: runSkipped})
 }
 
-// skippedTests returns the top-level tests of Go that a step has skipped in whole or in part, and their packages.
-// It omits the packages in except, and tests that are postponed to the nightly run. Both lists are sorted.
+// skippedTests returns the top-level Go tests that the named step skipped, fully or in part, and the directories of
+// their packages. It omits the packages in except, and tests that run only nightly. Both lists are sorted.
 func (p *plan) skippedTests(step string, except []string) (packages, tests []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -113,15 +118,17 @@ func (p *plan) skippedTests(step string, except []string) (packages, tests []str
 	return slices.Compact(packages), slices.Compact(tests)
 }
 
-// ofImages has the tests of Python that depend most on the decoders of images.
+// imageTestPattern is a shell pattern for the Python tests that depend most on the image decoders.
 const ofImages = "{images/test_{images*,loader_native,untouched_photos},write/test_write_{images,untouched},deferred/test_{decoders,will_load}}.py"
 
-// testWithoutLibraries repeats Python's tests of images with the built-in decoders.
+// testWithoutLibraries queues a nightly step that repeats the Python image tests with the built-in decoders instead
+// of the optional native libraries.
 func (p *plan) testWithoutLibraries() {
 	if p.asNewcomer == "" {
 		return
 	}
-	// The installed program would load the libraries beside it, so the tests get a copy in another folder.
+	// The installed executable would load the libraries bundled with it, so the tests use a copy in another
+	// directory.
 	const program = `"$PWD/.ci/logs/shardfeed"`
 	installed := `"$(` + quote(p.python) + ` -c 'from shardfeed import _command; print(_command.path())')"`
 	s := p.pythonStep("python-without-libraries", "SHARDFEED_COMMAND="+program+" .ci/without-libraries ", ofImages, allButGoTests)

@@ -9,13 +9,14 @@ import (
 	"strings"
 )
 
-// A part is a group of steps that needs no other part. The workflow ci.yml has a job for each.
+// A part is a self-contained group of CI steps. The ci.yml workflow runs each part as a separate job.
 type part struct {
 	name     string
 	addSteps func(*plan)
 }
 
-// The queue starts steps in this order. Python's folders come first, because each uses few cores for a long time.
+// parts lists the groups of steps in the order in which they are queued. The Python tests come first, because each of
+// their steps runs for a long time on few cores.
 var parts = []part{
 	{"frameworks", func(p *plan) {
 		p.testFolders(true)
@@ -45,7 +46,7 @@ var parts = []part{
 	}},
 }
 
-// chooseParts returns the parts that an argument of .ci/run stands for.
+// chooseParts returns the groups of steps selected by the command-line argument of .ci/run.
 func chooseParts(argument string) ([]part, error) {
 	var names []string
 	for _, each := range parts {
@@ -60,7 +61,7 @@ func chooseParts(argument string) ([]part, error) {
 	return parts, nil
 }
 
-// runParts installs what the tests need, and runs the steps of some parts.
+// runParts installs the test dependencies, builds the project, and runs the chosen groups of steps.
 func (p *plan) runParts(chosen []part) {
 	// See internal/testsupport/long.
 	os.Setenv(longVariable, "1")
@@ -85,7 +86,7 @@ func (p *plan) runParts(chosen []part) {
 	}
 }
 
-// runSteps runs the steps that were added. Without --all, it lists the nightly ones as skipped.
+// runSteps runs the queued steps. Without --all, it reports nightly steps as skipped.
 func (p *plan) runSteps() {
 	var steps []step
 	for _, s := range p.steps {
@@ -97,29 +98,31 @@ func (p *plan) runSteps() {
 	}
 	workers := workersFor(runtime.GOMAXPROCS(0))
 	if p.inMemory == "" {
-		workers = 1 // steps would share /dev/shm, where Go's tests look for leaks
+		workers = 1 // concurrent steps would share /dev/shm, which the Go tests check for leaks
 	}
 	p.runQueue(steps, workers)
 }
 
-// These variables enable the tests of Go that a plain go test skips. A test names its variable when it skips.
+// These environment variables enable Go tests that are skipped by default. A test's skip message names the variable
+// that enables it.
 const (
 	longVariable    = "SHARDFEED_TEST_LONG"
 	nightlyVariable = "SHARDFEED_TEST_NIGHTLY"
 )
 
-// isPostponed reports whether a Go test that was skipped for this reason is left to the nightly run.
+// isPostponed reports whether reason is the skip message of a nightly Go test, and this run excludes nightly tests.
 func (p *plan) isPostponed(reason string) bool {
 	return !p.nightlyTests && strings.Contains(reason, nightlyVariable)
 }
 
 var (
 	topLevelGoTest = regexp.MustCompile(`^\S+ (Test|Fuzz|Example)\w*$`)
-	// excusedSkips matches the reasons of tests that need files from outside the project, or that are another test's child process.
+	// allowedSkipReasons matches the skip messages of tests that need external files, or that run only as a
+	// subprocess of another test.
 	excusedSkips = regexp.MustCompile(`SHARDFEED_CORPUS|Test\w+ starts it`)
 )
 
-// testsLeftOut returns the tests of Go that were due in this run, but that every step has skipped.
+// missedTests returns the Go tests that should have run, but were skipped by every step.
 func (p *plan) testsLeftOut() (tests []string) {
 	for test, reason := range p.notes.Skipped {
 		if p.isDue(test, reason) && !slices.Contains(p.notes.Ran, test) {
@@ -130,7 +133,8 @@ func (p *plan) testsLeftOut() (tests []string) {
 	return tests
 }
 
-// isDue reports whether a test that was skipped for this reason must run in some other step.
+// mustRunElsewhere reports whether a test that one step skipped with the given reason is required to run in another
+// step.
 func (p *plan) isDue(test, reason string) bool {
 	if p.isPostponed(reason) {
 		return false
@@ -138,20 +142,21 @@ func (p *plan) isDue(test, reason string) bool {
 	if strings.Contains(reason, longVariable) || strings.Contains(reason, nightlyVariable) {
 		return true
 	}
-	// The nightly run in CI has all steps and installs all tools, so a test that it skips never runs.
+	// The nightly CI run includes all steps and installs all tools, so a test that it skips would never run at all.
 	runsEverything := p.nightlySteps && p.ci
 	return runsEverything && topLevelGoTest.MatchString(test) && !excusedSkips.MatchString(reason)
 }
 
-// testStacks runs Python's tests with other versions of the libraries.
+// testStacks queues nightly steps that run the Python tests against old, new and arm64 builds of their dependencies.
 func (p *plan) testStacks() {
 	p.addBuilt(step{name: "old-stack", command: ".ci/stack old", inputs: allButGoTests, verbose: true}.atNight().in(aloneLast))
 	p.testArm64Stack()
-	// It has no record, since a library may have a new release.
+	// This result is never cached, because a dependency may have a new release.
 	p.addBuilt(step{name: "new-stack", command: ".ci/stack new", verbose: true}.atNight().in(aloneLast))
 }
 
-// tryBenchmarks runs each benchmark of Go once.
+// smokeTestBenchmarks queues a nightly step that runs one iteration of each Go benchmark in the bench and
+// trainer/ranks/local packages.
 func (p *plan) tryBenchmarks() {
 	const packages = "./bench ./trainer/ranks/local"
 	command := p.onLoopback + "go test -run '^$' -bench . -benchtime 1x " + packages

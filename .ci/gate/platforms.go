@@ -1,30 +1,35 @@
 package main
 
-// These steps stand in for machines that the gate doesn't run on: Macs, and those with arm64 processors.
+// The steps in this file cover platforms that the gate does not run on: macOS and arm64.
 
-// ofLoader has the Loader's main tests. test_portable.py chooses the portable path itself.
+// loaderTestPattern is a shell pattern for the main tests of the Python Loader. It omits test_portable.py, which
+// already selects the portable code path.
 const ofLoader = "{test_loader{,_datasets},loader/test_{close,dataset,samplers,workers},stream/test_stream}.py"
 
-// testPortable repeats tests on the path that macOS takes. conftest.py then hides what macOS lacks.
+// testPortable queues nightly steps that repeat Python tests with the portable code path, which macOS uses. In that
+// mode, conftest.py hides the features that macOS lacks.
 func (p *plan) testPortable() {
 	const portable = "SHARDFEED_PORTABLE=1 "
 	p.addPython(p.pythonStep("python-portable", portable, ofLoader, allButGoTests).atNight())
 	p.addPython(p.pythonStep("portable-baselines", portable+"SHARDFEED_TEST_START=spawn ", "compat/test_*.py", allButGoTests).atNight())
 }
 
-// vetDarwin vets the command and the assembly for Macs. For every change, the step other-systems checks that they compile.
+// vetDarwin queues a nightly step that runs go vet for macOS on the shardfeed command and the image packages,
+// including their assembly. The "other-systems" step checks on every change that they compile.
 func (p *plan) vetDarwin() {
 	p.addBuilt(step{name: "darwin-vet", command: "GOOS=darwin GOARCH=arm64 CGO_ENABLED=0 go vet ./cmd/shardfeed/... ./shards/images/...", inputs: compiled}.atNight())
 }
 
 const (
-	// arm64Kernels are the packages with assembly for arm64, which only the emulator can test.
+	// arm64KernelPackages lists the packages with arm64 assembly, which can only be tested in the emulator.
 	arm64Kernels = "./shards/images/internal/..."
-	// arm64Repeats are the packages that use those kernels, or compute orders with floats.
+	// arm64NightlyPackages lists the packages that call the arm64 assembly, or that use floating-point arithmetic to
+	// compute sampling orders.
 	arm64Repeats = "./shards/images ./shards/images/augment ./sampler ./batch ./internal/torchrand/..."
 )
 
-// testArm64 looks for arithmetic that the compiler fuses there, and runs short tests in an emulator.
+// testArm64 queues steps that check for fused floating-point operations in arm64 builds, and run the short tests
+// under QEMU.
 func (p *plan) testArm64() {
 	p.addBuilt(uncachedGoTest("arm64-fused", p.onLoopback+"go test ./internal/lint -run Fused -fused", compiled))
 	const libraries = "/usr/aarch64-linux-gnu"
@@ -39,7 +44,8 @@ func (p *plan) testArm64() {
 	p.addBuilt(uncachedGoTest("arm64-baselines", command+"-run 'Cursors|Mixtures|Shards|Lengths' ./internal/compat", goInputs("./internal/compat")).atNight())
 }
 
-// testArm64Stack runs Python's tests in the emulator, with the libraries that are built for arm64.
+// testArm64Stack queues a nightly step that runs the Python tests under QEMU, with arm64 builds of their
+// dependencies.
 func (p *plan) testArm64Stack() {
 	if !p.has("command -v qemu-aarch64 && command -v aarch64-linux-gnu-gcc && grep -q bookworm /etc/os-release") {
 		p.skip("Python on arm64", "it needs Debian 12 with qemu-user and gcc-aarch64-linux-gnu")

@@ -17,7 +17,8 @@ const grace = 3 * time.Second
 
 var errInterrupted = errors.New("interrupted")
 
-// execute runs a command in a new shell and process group. If the gate is interrupted, it ends all processes of the command.
+// execute runs command with bash in a new process group, and sends its output to out. If the CI run is interrupted,
+// execute terminates the command and all its descendants.
 func (j *job) execute(command string, out *os.File) error {
 	ctx := j.gate.ctx
 	if ctx.Err() != nil {
@@ -43,7 +44,7 @@ func (j *job) execute(command string, out *os.File) error {
 	case <-ctx.Done():
 	}
 
-	// Tests start processes in other groups too. Those can be found only while their parents live.
+	// Tests also start processes in other process groups, which can be found only while their parents are alive.
 	started := descendants(group)
 	syscall.Kill(-group, syscall.SIGINT)
 	select {
@@ -57,11 +58,11 @@ func (j *job) execute(command string, out *os.File) error {
 	return errInterrupted
 }
 
-// descendants returns the processes below one, on systems that have /proc.
+// descendants returns all direct and indirect children of process pid. It returns nil on systems without /proc.
 func descendants(pid int) (all []*os.Process) {
 	lists, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid))
 	for _, list := range lists {
-		text, _ := os.ReadFile(list) // the thread may have ended
+		text, _ := os.ReadFile(list) // the thread may have exited
 		for field := range strings.FieldsSeq(string(text)) {
 			child, _ := strconv.Atoi(field)
 			if process, err := os.FindProcess(child); err == nil {
@@ -73,7 +74,7 @@ func descendants(pid int) (all []*os.Process) {
 	return all
 }
 
-// output returns what a short command prints.
+// commandOutput runs program and returns its standard output, without leading or trailing white space.
 func output(program string, args ...string) (string, error) {
 	var stderr strings.Builder
 	cmd := exec.Command(program, args...)
@@ -85,13 +86,13 @@ func output(program string, args ...string) (string, error) {
 	return strings.TrimSpace(string(out)), nil
 }
 
-// succeeds reports whether a short command of the shell succeeds.
+// commandSucceeds runs command with bash, and reports whether it exited with status 0.
 func succeeds(command string) bool {
 	_, err := output("bash", "-c", command)
 	return err == nil
 }
 
-// quote returns a word for the shell.
+// shellQuote quotes word so that the shell treats it as a single literal argument.
 func quote(word string) string {
 	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
 }

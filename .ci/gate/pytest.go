@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// pytestStep returns a step that runs the test files that match a pattern of the shell, all in one process.
-// Each file must appear in pytest's report, since a test that ends the process may leave the status 0.
+// pytestStep returns a step that runs the test files matching a shell pattern in a single pytest process. The step
+// fails if a file is missing from pytest's report, because a test could make the process exit early with status 0.
 func pytestStep(name, command, pattern string, inputs filter) step {
 	runner := func(j *job) error {
 		files, err := output("bash", "-c", "LC_ALL=C ls "+pattern)
@@ -44,7 +44,8 @@ func pytestStep(name, command, pattern string, inputs filter) step {
 	return step{name: name, command: command + " " + pattern, inputs: inputs, verbose: true, runner: runner}
 }
 
-// hasWholeNightlyTest reports whether nightly.txt postpones all variants of a test in a file. That may be its only test.
+// hasNightlyOnlyTest reports whether file contains a test whose variants all run only nightly, according to
+// nightly.txt. If so, a regular run may execute no tests from that file.
 func hasWholeNightlyTest(file string) bool {
 	prefix := strings.TrimPrefix(file, pythonTests) + "::"
 	for line := range strings.Lines(readLog(pythonTests + "nightly.txt")) {
@@ -55,10 +56,11 @@ func hasWholeNightlyTest(file string) bool {
 	return false
 }
 
-// noTests is the exit status of pytest if all files are skipped, as for a missing library.
+// exitNoTests is pytest's exit status when every file is skipped, for example because a library is missing.
 const noTests = 5
 
-// A testCase is a test in pytest's report, or a file that was skipped or couldn't be imported.
+// A testCase is an entry in pytest's JUnit report. It represents either a test, or a file that was skipped or failed
+// to import.
 type testCase struct {
 	Class   string    `xml:"classname,attr"`
 	Name    string    `xml:"name,attr"`
@@ -82,7 +84,8 @@ func readJUnit(path string) ([]testCase, error) {
 	return report.Cases, err
 }
 
-// summarize returns what a file has skipped, how many of its tests the report has, and how many have failed.
+// summarize examines the test cases that belong to file. It returns notes that list the skipped cases, the total
+// number of cases, and the number that failed.
 func summarize(cases []testCase, file string) (n notes, found, failures int) {
 	prefix := strings.ReplaceAll(strings.TrimSuffix(file, ".py"), "/", ".") + "."
 	for _, c := range cases {

@@ -8,15 +8,16 @@ import (
 	"strings"
 )
 
-// Each folder of Python's tests runs in a process of its own. Most tests fork workers, and that takes
-// twice as long in a process that has imported the frameworks.
+// Each Python test directory runs in a separate process. Most tests fork workers, and forking takes twice as long
+// once a process has imported the training frameworks.
 
 const pythonTests = "python/tests/"
 
-// frameworkFolders has the folders in which most tests import Lightning, transformers or torchvision, or run whole programs.
+// frameworkDirs lists the test directories in which most tests import Lightning, transformers or torchvision, or run
+// complete programs.
 var frameworkFolders = []string{"frameworks", "images", "deferred", "gpu", "manual", "bench", "."}
 
-// pythonFolders returns the folders in python/tests that have tests. "." stands for the files directly in it.
+// pythonTestDirs returns the subdirectories of python/tests that contain tests, plus "." for python/tests itself.
 func pythonFolders() []string {
 	folders := []string{"."}
 	tests, _ := filepath.Glob(pythonTests + "*/test_*.py")
@@ -26,7 +27,8 @@ func pythonFolders() []string {
 	return slices.Compact(folders)
 }
 
-// folderOfTest returns the folder in python/tests that a file is in or below.
+// pythonTestDir returns the top-level subdirectory of python/tests that contains file, or "." if file is directly in
+// python/tests.
 func folderOfTest(file string) string {
 	folder, _, _ := strings.Cut(path.Dir(strings.TrimPrefix(file, pythonTests)), "/")
 	return folder
@@ -40,32 +42,35 @@ func isPage(file string) bool {
 	return path.Ext(file) == ".md" && !strings.Contains(file, "testdata/")
 }
 
-// foldersThatRunPrograms has the folders whose tests run the manual, the examples, the benchmarks or the release script.
+// endToEndDirs lists the test directories that run code from the manual, the examples, the benchmarks or the release
+// script.
 var foldersThatRunPrograms = []string{".", "bench", "frameworks", "manual", "package"}
 
-// A limitedInput is a group of files that only some folders of Python's tests read.
+// A limitedInput describes a set of files that affect only the listed Python test directories.
 type limitedInput struct {
 	paths   *regexp.Regexp
 	readers []string
 }
 
-// limitedInputs is searched from the top. Files that match no entry are inputs of all folders.
+// limitedInputs lists the files that affect only specific Python test directories. The first matching entry applies.
+// Source files that match no entry affect all directories.
 var limitedInputs = []limitedInput{
 	{regexp.MustCompile(`^docs/guides/frameworks\.md$`), []string{".", "frameworks", "images", "manual"}},
 	{regexp.MustCompile(`^docs/`), []string{".", "frameworks", "manual"}},
 	{regexp.MustCompile(`^bench/`), append([]string{"gpu", "images"}, foldersThatRunPrograms...)},
-	// Python's loaders use none of this code, although the command that they start contains some of it.
+	// The Python loaders never run this code, although parts of it are linked into the executable that they start.
 	{regexp.MustCompile(`^(trainer|adapters|examples|release|\.github|cmd/shardfeed/internal/(bench|chart|launch|mnist|train))/`), foldersThatRunPrograms},
 }
 
-// pythonInputs selects the files that the tests of a folder may read.
+// pythonInputs returns a filter for the files that the Python tests in dir may read.
 func pythonInputs(folder string) filter {
 	return func(file string) bool {
 		if !allButGoTests(file) {
 			return false
 		}
 		if isPythonTest(file) {
-			// These are the tests that the folder can import: see pythonpath in python/pyproject.toml.
+			// A test can import only from its own directory and python/tests: see pythonpath in
+			// python/pyproject.toml.
 			return slices.Contains([]string{folder, "."}, folderOfTest(file))
 		}
 		for _, input := range limitedInputs {
@@ -79,7 +84,8 @@ func pythonInputs(folder string) filter {
 
 func stepOfFolder(folder string) string { return "python-" + strings.Replace(folder, ".", "top", 1) }
 
-// testFolders adds a step for each folder in frameworkFolders, or for each of the other folders.
+// testPythonDirs queues one step per Python test directory. It covers the directories in frameworkDirs if frameworks
+// is true, and all remaining directories otherwise.
 func (p *plan) testFolders(ofFrameworks bool) {
 	for _, folder := range pythonFolders() {
 		if slices.Contains(frameworkFolders, folder) == ofFrameworks {
@@ -90,13 +96,14 @@ func (p *plan) testFolders(ofFrameworks bool) {
 	}
 }
 
-// withoutNightlyTests makes pytest omit the tests in python/tests/nightly.txt.
+// withoutNightlyTests is the pytest option that deselects the tests listed in python/tests/nightly.txt.
 const withoutNightlyTests = " -m 'not nightly'"
 
-// pythonStep returns a step that runs the files in python/tests that match a pattern of the shell.
-// The prefix has more variables, and may end with a wrapper.
+// pythonStep returns a step that runs pytest on the files in python/tests that match a shell pattern. prefix is
+// inserted before the Python command. It may contain environment variable assignments, followed by a wrapper script.
 func (p *plan) pythonStep(name, prefix, pattern string, inputs filter) step {
-	// The command runs with its default heap. By default, PyTorch's idle threads spin, and take the core of Go's tests.
+	// Unset GOGC, so that the shardfeed command runs with its default heap size. Set OMP_WAIT_POLICY, because
+	// PyTorch's idle threads would otherwise spin and take CPU time from the Go tests.
 	command := p.isolated() + "env -u GOGC OMP_WAIT_POLICY=passive " + asInWheel + prefix +
 		quote(p.python) + " -m pytest -q -rfE --durations 10 -p no:cacheprovider"
 	if !p.nightlyTests {
@@ -107,7 +114,7 @@ func (p *plan) pythonStep(name, prefix, pattern string, inputs filter) step {
 	return s
 }
 
-// addPython appends a step of pythonStep, if this machine has the tests' Python.
+// addPython queues the Python test step s if the Python test environment is installed.
 func (p *plan) addPython(s step) {
 	if p.hasPython {
 		p.add(s)

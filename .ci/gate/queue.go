@@ -2,20 +2,21 @@ package main
 
 import "sync"
 
-// A phase says when a step runs, relative to the other steps of the queue.
+// A phase determines when a step runs, relative to the other queued steps.
 type phase int
 
 const (
-	// shared steps run side by side.
+	// Steps in phaseParallel run concurrently.
 	shared phase = iota
-	// aloneFirst steps run one at a time, before all others. They start so many threads that they would starve other steps.
+	// Steps in phaseSerialFirst run one at a time, before all other steps, which their many threads would starve.
 	aloneFirst
-	// aloneLast steps run one at a time, after all others. Their tests have deadlines on the real clock.
+	// Steps in phaseSerialLast run one at a time, after all other steps, because their tests have wall-clock
+	// deadlines.
 	aloneLast
 )
 
-// workersFor returns how many steps run side by side on a machine with the given number of cores.
-// A step keeps up to two cores busy, but often waits for child processes, which the extra workers make up for.
+// maxParallelSteps returns how many steps to run concurrently on a machine with the given number of cores. A step
+// uses up to two cores. Two extra steps are allowed because steps often wait for subprocesses.
 func workersFor(cores int) int { return cores/2 + 2 }
 
 // runQueue runs the steps phase by phase. Within a phase, they start in the order of the slice.

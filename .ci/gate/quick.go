@@ -7,14 +7,14 @@ import (
 	"strings"
 )
 
-// These always run with --quick.
+// The Go packages and Python test files that --quick always tests, regardless of which files changed.
 var (
 	corePackages = []string{"./internal/lint", "./batch", "./loader", "./sampler", "./pipeline"}
 	coreTests    = []string{"test_loader.py", "test_write.py", "dataloader/test_dataloader.py", "stream/test_stream.py", "package/test_packages.py"}
 )
 
-// testFoldersOf maps each package in python/shardfeed to the folders in python/tests that test it.
-// The modules directly in python/shardfeed serve all packages, and the core's tests cover them.
+// testDirsByPackage maps each package in python/shardfeed to the directories in python/tests that test it. The
+// top-level modules of python/shardfeed are shared by all packages, and are covered by coreTests.
 var testFoldersOf = map[string][]string{
 	"_base":       {"dataloader", "package"},
 	"_batches":    {"loader"},
@@ -37,15 +37,17 @@ var testFoldersOf = map[string][]string{
 	"_writing":    {"write"},
 }
 
-// alsoTestedBy maps a Go package to another one that has many of its tests.
+// alsoTestedBy maps a Go package to a second package that contains many of its tests.
 var alsoTestedBy = map[string]string{"batch": "./pipeline/internal/structtest"}
 
-// fromThisTree makes Python's tests import the package from this tree, so that nothing has to be installed.
+// sourceTreeEnv is a command prefix that makes the Python tests use shardfeed from the source tree, so that it need
+// not be installed.
 const fromThisTree = `PYTHONPATH="$PWD/python" SHARDFEED_COMMAND="$PWD/.ci/logs/shardfeed" `
 
-// quick runs the lint, the short tests of the core, and the tests of the changed code. They need no emulator.
+// runQuick implements --quick. It runs the linters, the short tests of the core packages, and the tests of the
+// changed code. No storage emulator is required.
 func (p *plan) quick() {
-	os.Unsetenv("CI") // so that the tests of missing emulators and models are skipped
+	os.Unsetenv("CI") // skip, rather than fail, tests that need a missing emulator or model
 	p.skip("most tests", "they need .ci/run without --quick")
 	changed, err := changedFiles()
 	if err != nil {
@@ -78,8 +80,8 @@ func (p *plan) quick() {
 	p.runSteps()
 }
 
-// changedFiles returns the files that differ from the commit at which this branch has left main,
-// committed or not. If there are none, it returns those of the last commit.
+// changedFiles returns the files that have changed since this branch diverged from main, including uncommitted
+// changes. If there are none, it returns the files changed by the last commit.
 func changedFiles() ([]string, error) {
 	text, err := output("bash", "-c", `
 		base=$(git merge-base HEAD main || git merge-base HEAD origin/main || echo HEAD)
@@ -88,9 +90,11 @@ func changedFiles() ([]string, error) {
 	return strings.Split(text, "\n"), err
 }
 
-// quickPackages returns the Go packages to test plainly, and those to test with the race detector.
-// The first are the core, the changed packages, and all above those, since a package in an
-// internal folder is often tested only through its parent. The second have a changed Go file.
+// quickPackages selects the Go packages that --quick tests, given the changed files.
+//
+// plain lists the packages to test without the race detector: the core packages, the changed packages, and their
+// ancestors, because an internal package is often tested only through its parent. withRace lists the packages with a
+// changed Go file, which are also tested with the race detector.
 func quickPackages(packages []goPackage, changed []string) (plain, raced []string) {
 	for _, p := range packages {
 		name := folder(p.ImportPath)
@@ -107,8 +111,9 @@ func quickPackages(packages []goPackage, changed []string) (plain, raced []strin
 	return plain, raced
 }
 
-// testedAs returns the folder that a folder counts as for quickPackages. Package source and those below it
-// count as one, because much of their shared code is tested only by the tests of the stores.
+// testGroupDir maps a package directory to the root of the group of packages that are tested together, which is
+// normally dir itself. shards/internal/source and its subpackages form one group, because much of their shared code
+// is covered only by the object store tests.
 func testedAs(dir string) string {
 	const source = "shards/internal/source"
 	dir = path.Clean(dir)
@@ -118,7 +123,7 @@ func testedAs(dir string) string {
 	return dir
 }
 
-// quickFolders returns the folders in python/tests that test the changed packages of Python.
+// quickTestDirs returns the directories in python/tests that test the Python packages containing the changed files.
 func quickFolders(changed []string) (folders []string) {
 	for _, file := range changed {
 		if inPackage, ok := strings.CutPrefix(file, "python/shardfeed/"); ok {
@@ -130,8 +135,8 @@ func quickFolders(changed []string) (folders []string) {
 	return slices.Compact(folders)
 }
 
-// quickTests returns the test files of Python's core, and the changed ones, as paths in python/tests.
-// It omits the files in the given folders, which run as a whole.
+// quickTests returns the core Python test files plus any changed test files, as paths relative to python/tests. It
+// omits the files in coveredDirs, because those directories are tested in full.
 func quickTests(changed, wholeFolders []string) []string {
 	tests := slices.Clone(coreTests)
 	for _, file := range changed {

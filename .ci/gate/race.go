@@ -7,20 +7,23 @@ import (
 )
 
 var (
-	// racedOnEveryChange has the core, apart from package pipeline itself: see ofPipelineWithRaces.
+	// coreRacePackages matches the packages that are tested with the race detector on every change. Package pipeline
+	// is handled separately: see pipelineRaceTests.
 	racedOnEveryChange = regexp.MustCompile(`^\./(batch|loader|pinned|pipeline/internal|internal/(base|waiting)|cmd/shardfeed/internal/feed)(/|$)`)
-	// The tests of these packages have deadlines on the real clock, which the race detector makes tight.
+	// timingSensitivePackages matches the packages whose tests have wall-clock deadlines, which are hard to meet
+	// under the race detector.
 	hasDeadlines = regexp.MustCompile(`/(bench|cmd/shardfeed|shards/internal/source(/.*)?|trainer/ranks/.*)$`)
 )
 
-// ofPipelineWithRaces matches the tests of package pipeline that are about its goroutines. The others check orders,
-// counts and advice, and take four times as long under the race detector.
+// pipelineRaceTests matches the concurrency tests of package pipeline. Its remaining tests check sampling orders,
+// counts and advice messages, and take four times as long under the race detector.
 const ofPipelineWithRaces = `Parallel|Cancel|Contract|Workers|Stages|Close|Break|StreamResumesWithAnyBatchSize|LostShardIsReplaced`
 
 // withCgo is a prefix for a command that needs cgo.
 const withCgo = ".ci/with-cgo "
 
-// testConcurrentPackages runs the race detector on the core for every change, and on the other concurrent packages at night.
+// testConcurrentPackages queues the race detector steps. The core packages are tested on every change, and the other
+// concurrent packages nightly.
 func (p *plan) testConcurrentPackages() {
 	var core, relaxed, timed []string
 	for _, pkg := range p.packages {
@@ -37,27 +40,30 @@ func (p *plan) testConcurrentPackages() {
 	if p.canDetectRaces() {
 		p.addBuilt(p.raceStep("race", shared, "", core))
 		p.addBuilt(p.raceStep("race-pipeline", shared, " -run "+quote(ofPipelineWithRaces), []string{"./pipeline"}))
-		// Beside other steps on a slow machine, packages pipeline and shards exceed Go's default of 10 minutes.
+		// When they share a slow machine with other steps, the pipeline and shards tests exceed the default timeout
+		// of 10 minutes.
 		p.addBuilt(p.raceStep("race-others", shared, " -timeout 30m", relaxed).atNight())
 		p.addBuilt(p.raceStep("race-timed", aloneLast, "", timed).atNight())
 	}
 }
 
-// isConcurrent reports whether the tests of a package reach code that starts goroutines.
+// isConcurrent reports whether the package's tests are likely to exercise concurrent code, judging mainly by its
+// imports.
 func (p goPackage) isConcurrent() bool {
 	name := folder(p.ImportPath)
 	if name == "./cmd/shardfeed" {
-		return true // its tests reach the goroutines of all other packages
+		return true // its tests exercise the goroutines of all other packages
 	}
 	if strings.HasPrefix(name, "./shards/internal/source/") {
-		return true // the tests of a store reach the goroutines of package source
+		return true // the object store tests exercise the goroutines of package source
 	}
 	return slices.ContainsFunc(p.Imports, func(imported string) bool {
 		return slices.Contains(strings.Split(imported, "/"), "sync")
 	})
 }
 
-// canDetectRaces reports whether the race detector works here. If it doesn't, that is listed as skipped.
+// canDetectRaces reports whether the C compiler that the race detector requires is installed. If not, it adds the
+// race detector to the list of skipped checks.
 func (p *plan) canDetectRaces() bool {
 	ok := p.has(`command -v "${CC:-gcc}"`)
 	if !ok {
@@ -66,11 +72,12 @@ func (p *plan) canDetectRaces() bool {
 	return ok
 }
 
-// raceStep returns a step that runs the short tests of some packages with the race detector. Another step runs vet on them.
+// raceStep returns a step that runs the short tests of the given packages with the race detector. It disables go vet,
+// which a different step runs.
 func (p *plan) raceStep(name string, phase phase, flags string, packages []string) step {
 	prefix := p.isolated()
 	if phase == shared {
-		prefix += "nice -n 5 " // so that it doesn't starve the steps beside it
+		prefix += "nice -n 5 " // avoid starving concurrent steps
 	}
 	s := cachedGoTest(name, prefix+withCgo+"go test -vet=off -race -short"+flags, strings.Join(packages, " "), p.packages)
 	s.inputs = allButPythonTests

@@ -12,11 +12,11 @@ import (
 	"time"
 )
 
-// A tree has the files of the clone that git doesn't ignore, by their paths.
+// A snapshot maps each path in the repository to the state of that file. It excludes files that git ignores.
 type tree map[string]file
 
 type file struct {
-	content  string // a hash of the mode and the bytes
+	content  string // hash of the file's mode and contents
 	modified time.Time
 }
 
@@ -32,7 +32,7 @@ func readTree() (tree, error) {
 	for path := range strings.SplitSeq(paths, "\x00") {
 		info, err := os.Stat(path)
 		if err != nil || info.IsDir() {
-			continue // it was deleted, or is another repository
+			continue // a deleted file or a nested repository
 		}
 		text, err := os.ReadFile(path)
 		if err != nil {
@@ -46,12 +46,12 @@ func readTree() (tree, error) {
 	return files, nil
 }
 
-// paths returns the selected paths in order.
+// paths returns the sorted paths of the files that match the filter.
 func (t tree) paths(selected filter) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(t)), func(path string) bool { return !selected(path) })
 }
 
-// hash returns a hash of the names and contents of the selected files.
+// hash returns a hash of the names and contents of the files that match the filter.
 func (t tree) hash(selected filter) string {
 	var texts []string
 	for _, path := range t.paths(selected) {
@@ -60,7 +60,8 @@ func (t tree) hash(selected filter) string {
 	return hash(texts...)
 }
 
-// untouched reports whether the selected files are the same in a later tree. An edit counts even if it was undone.
+// isUnmodified reports whether the files that match the filter have the same contents and modification times in t and
+// in the later snapshot. An edit therefore counts as a modification even if it was undone.
 func (t tree) untouched(later tree, selected filter) bool {
 	for _, path := range t.paths(selected) {
 		if !t[path].modified.Equal(later[path].modified) {
@@ -78,14 +79,16 @@ func hash(texts ...string) string {
 	return fmt.Sprintf("%x", sum.Sum(nil))
 }
 
-// A record says that a step, or a part of one, has passed with certain inputs. The zero record is never found or saved.
+// A record refers to a cache file whose presence shows that a CI step, or one package within it, has passed with
+// specific inputs. The zero value disables caching: loading it fails, and saving it does nothing.
 type record struct {
 	job    *job
 	inputs filter
 	path   string
 }
 
-// record returns the record for the inputs as they were when the gate started. The part of a whole step is "".
+// record returns the cache record for this job, keyed by its command, the machine, and the contents of the input
+// files at startup. pkg selects the record of a single package, and is empty for the whole step.
 func (j *job) record(part string, inputs filter) record {
 	g := j.gate
 	if inputs == nil || g.files == nil {
@@ -94,7 +97,8 @@ func (j *job) record(part string, inputs filter) record {
 	return record{j, inputs, filepath.Join(g.records, hash(j.command, part, j.machine, g.files.hash(inputs)))}
 }
 
-// load returns the notes of the record, and whether it may stand for a run.
+// load returns the notes stored in the cache record. ok is true if the record is valid, so that the step need not run
+// again. It is always false in CI.
 func (r record) load() (n notes, ok bool) {
 	if r.job == nil || r.job.gate.ci {
 		return notes{}, false
@@ -106,21 +110,23 @@ func (r record) load() (n notes, ok bool) {
 	return n, true
 }
 
-// remove deletes the record before a run, so that a failure in CI leaves none.
+// remove deletes the cache record. It is called before a step runs, so that a failure in CI does not leave an earlier
+// success cached.
 func (r record) remove() {
 	if r.job != nil {
 		os.Remove(r.path)
 	}
 }
 
-// save writes the record, unless an input has changed since the gate started: the run may have seen either version.
+// save writes the cache record with notes n. It does nothing if an input file or the machine has changed during the
+// run, because the step may have seen either version.
 func (r record) save(n notes) {
 	if r.job == nil {
 		return
 	}
 	j := r.job
 	if j.filesAfter == nil {
-		j.filesAfter, _ = readTree() // after an error it is empty, and so differs
+		j.filesAfter, _ = readTree() // on error, the snapshot is empty, which counts as a change
 		j.machineAfter = j.gate.machine()
 	}
 	if j.machine != j.machineAfter || !j.gate.files.untouched(j.filesAfter, r.inputs) {
@@ -135,7 +141,7 @@ func (r record) save(n notes) {
 	}
 }
 
-// removeOldRecords deletes the records of more than a week ago.
+// removeOldRecords deletes cached step results that are more than a week old.
 func (g *gate) removeOldRecords() {
 	entries, _ := os.ReadDir(g.records)
 	for _, entry := range entries {

@@ -8,37 +8,39 @@ import (
 	"sync"
 )
 
-// A plan chooses the steps that this machine can run, and their order.
+// A plan selects and orders the CI steps that this machine can run.
 type plan struct {
 	*gate
-	cache        string // the folder of what the gate installs
+	cache        string // directory in which test dependencies are installed
 	python       string
 	nightlySteps bool // whether to run the nightly steps too, as --all does
 	nightlyTests bool // whether each step also runs its nightly tests
-	// has reports whether the machine has a tool. Its argument is a shell command that looks for the tool.
+	// hasTool runs a shell command that looks for a tool, and reports whether the tool was found.
 	has   func(command string) bool
 	steps []step // the steps that runSteps will run
 
-	// survey sets these, after the installation.
-	onLoopback string // a prefix for a command that other machines can't reach, and that can't reach them
-	inMemory   string // a prefix for a command that gets its own /dev/shm, with its temporary files there
-	asNewcomer string // a prefix for a command that gets neither root nor anything that the gate installs
-	asRoot     string // a prefix for a command that runs as root does in a default container
-	checkCache string // a prefix for a command that fails if it leaves anything in the user's cache
+	// The remaining fields are set once the dependencies are installed. The strings are shell command prefixes, and
+	// are empty if the machine does not support them.
+	onLoopback string // runs a command in a network namespace with only a loopback interface
+	inMemory   string // runs a command with a private /dev/shm, which holds its temporary files
+	asNewcomer string // runs a command without root privileges or the installed test dependencies
+	asRoot     string // runs a command as root, with the privileges of a default container
+	checkCache string // fails if the command leaves files in the user's shardfeed cache
 	hasPython  bool
 	packages   []goPackage
 }
 
 func everything(string) bool { return true }
 
-// allButPythonTests and the filters below select the inputs of steps.
+// allButPythonTests is a filter that accepts every file except the Python tests.
 func allButPythonTests(file string) bool { return !isPythonTest(file) }
 func allButGoTests(file string) bool     { return !strings.HasSuffix(file, "_test.go") }
 
-// compiled leaves out what no compiler reads.
+// isBuildInput reports whether file can affect a build, which is assumed for everything except Python tests and
+// documentation.
 func compiled(file string) bool { return !isPythonTest(file) && !isPage(file) }
 
-// together runs functions at the same time.
+// runConcurrently calls each function in its own goroutine, and waits for all of them to return.
 func together(functions ...func()) {
 	var group sync.WaitGroup
 	for _, function := range functions {
@@ -47,10 +49,11 @@ func together(functions ...func()) {
 	group.Wait()
 }
 
-// asInWheel sets Go's flags as a wheel's build does by default. With them, the cache also serves a wheel that a test builds in a new folder.
+// wheelBuildEnv is a command prefix that applies the default Go build settings of the Python wheel. These let a test
+// that builds a wheel in a new directory reuse Go's build cache.
 const asInWheel = `GOFLAGS="-trimpath $GOFLAGS" CGO_ENABLED=0 `
 
-// install gets what the tests need, since they have no network.
+// install downloads and installs the test dependencies in advance, because the tests run without network access.
 func (p *plan) install() {
 	if p.ci && succeeds("command -v apt-get") {
 		command := ".ci/install.sh system"
@@ -99,13 +102,14 @@ func (p *plan) installPython() {
 	p.run(step{name: "install-python", command: ".ci/install.sh python", optional: "the tests of Python's frameworks"})
 	p.hasPython = succeeds(quote(p.python) + " -c 'import numpy, safetensors, pytest, PIL, pyarrow, hatchling, ruff, mypy'")
 	if p.hasPython {
-		os.Setenv("SHARDFEED_PYTHON", p.python) // for Go's tests
+		os.Setenv("SHARDFEED_PYTHON", p.python) // used by the Go tests
 	} else {
 		p.require("the tests of Python, ruff and mypy", "they need python3 with venv, and the packages in python/tests/requirements.txt")
 	}
 }
 
-// survey finds what the machine allows, and what there is to test.
+// probeMachine detects which sandbox scripts work on this machine, sets up the machine fingerprint, and lists the Go
+// packages to test.
 func (p *plan) survey() {
 	if succeeds(".ci/on-loopback true") {
 		p.onLoopback = ".ci/on-loopback "
@@ -136,13 +140,14 @@ func (p *plan) survey() {
 // add appends a step to the queue.
 func (p *plan) add(s step) { p.steps = append(p.steps, s) }
 
-// addBuilt appends a step that needs the module to compile.
+// addAfterBuild queues s with a dependency on the "build" step, so that s runs only if the module compiles.
 func (p *plan) addBuilt(s step) {
 	s.needs = append(s.needs, "build")
 	p.add(s)
 }
 
-// isolated returns the prefix for tests that run beside other steps. They get their own network and their own /dev/shm.
+// isolationPrefix returns a command prefix that gives a test a private network and a private /dev/shm, where
+// supported, so that it can run concurrently with other steps.
 func (p *plan) isolated() string { return p.onLoopback + p.inMemory }
 
 func (p *plan) lintPython() {
@@ -154,15 +159,16 @@ func (p *plan) lintPython() {
 func (p *plan) lintGo() {
 	p.add(step{name: "tidy", command: "go mod tidy -diff", inputs: compiled})
 	p.addBuilt(step{name: "staticcheck", command: ".ci/staticcheck ./... ./.ci/gate", inputs: compiled})
-	// The tag changes only these packages.
+	// The nocloud tag affects only these packages.
 	p.addBuilt(step{name: "nocloud", command: "go build -tags nocloud ./shards/internal/source/...", inputs: compiled})
 	p.addBuilt(uncachedGoTest("other-systems", p.onLoopback+"go test ./internal/lint -run OtherSystems -systems darwin,windows", compiled))
 	p.addBuilt(step{name: "core-32-bit", command: "GOARCH=386 CGO_ENABLED=0 go build ./sampler ./batch ./loader ./pinned", inputs: compiled})
-	// It has no record, since the database grows.
+	// This result is never cached, because the vulnerability database changes.
 	p.addBuilt(step{name: "vulnerabilities", command: ".ci/vulnerabilities"})
 }
 
-// testGo runs the tests that the README's command skips, and those of the other modules and of the gate.
+// testGo queues the Go tests that a plain "go test ./..." misses: skipped tests, tests in other modules, and the
+// tests of this program.
 func (p *plan) testGo() {
 	p.testSkipped()
 	p.addBuilt(uncachedGoTest("gomlx", p.isolated()+p.checkCache+"go -C adapters/gomlx test ./...", goInputs("./adapters/gomlx/...")))
@@ -173,7 +179,8 @@ func (p *plan) testGo() {
 	p.testGate()
 }
 
-// testTrainedResNet compares the trainer's layers with PyTorch's, on the real weights that the step downloads has fetched.
+// testTrainedResNet queues a nightly step that compares the trainer's layers with PyTorch's, using the pretrained
+// ResNet-18 weights fetched by the "downloads" step.
 func (p *plan) testTrainedResNet() {
 	if p.hasPython {
 		command := p.isolated() + "trainer/nn/testdata/with-resnet18 " + quote(p.python) + " go test -run TestTrainedResNet18 ./trainer/nn"
@@ -181,24 +188,26 @@ func (p *plan) testTrainedResNet() {
 	}
 }
 
-// testMount tests the readers on a slow FUSE mount, and on sshfs and rclone. With --all, it adds s3fs and gcsfuse.
+// testMount queues steps that test the file readers on a slow FUSE mount, sshfs and rclone. With --all, they also
+// cover s3fs and gcsfuse.
 func (p *plan) testMount() {
 	if runtime.GOOS != "linux" {
 		p.skip("the tests on a mount", "they need Linux")
 		return
 	}
 	p.addBuilt(step{name: "mount-staticcheck", command: "cd bench/slowfs && ../../.ci/staticcheck ./...", inputs: compiled})
-	// This is the only step of the shared phase that uses the machine's /dev/shm.
+	// This is the only step in the parallel phase that uses the machine's /dev/shm.
 	command := fmt.Sprintf("%sgo -C bench/slowfs test ./... -s3fs=%[2]t -gcsfuse=%[2]t", p.onLoopback, p.nightlySteps)
 	p.addBuilt(uncachedGoTest("mount", command, goInputs("./bench/slowfs/...")))
 }
 
-// testGate runs the gate's own tests. One of them checks that each test of the repository is in some step.
+// testGate queues the tests of this program. One of them verifies that every test in the repository is covered by a
+// CI step.
 func (p *plan) testGate() {
 	p.add(uncachedGoTest("gate", p.isolated()+"go test ./.ci/gate", func(file string) bool { return !isPage(file) }))
 }
 
-// testMPI tests ranks on the CPUs of several machines, which are simulated.
+// testMPI queues steps that lint and test the MPI backend, using CPU ranks on several simulated machines.
 func (p *plan) testMPI() {
 	if !p.has("command -v mpicc && command -v mpirun") {
 		p.require("the tests of MPI", "mpicc or mpirun is missing")

@@ -1,5 +1,5 @@
-// Package gomlx feeds GoMLX from a pipeline or a loader. Its one type, [Dataset], is a
-// train.Dataset.
+// Package gomlx supplies GoMLX with batches from a shardfeed pipeline or loader. Its only type, [Dataset], implements
+// GoMLX's train.Dataset interface.
 package gomlx
 
 import (
@@ -26,16 +26,15 @@ import (
 //
 // A batch without rows, which Config.DropBad or a Transform can produce, is skipped.
 type Dataset struct {
-	// Context ends the iteration. nil means context.Background.
+	// Context stops the iteration when it is canceled. nil means context.Background.
 	Context context.Context
-	// Epoch yields the batches of an epoch: pass the method Epoch of a
-	// pipeline.Pipeline or a loader.Loader.
+	// Epoch yields the batches of an epoch. Set it to the Epoch method of a pipeline.Pipeline or a loader.Loader.
 	Epoch func(ctx context.Context, epoch, skip int) iter.Seq2[*batch.Batch, error]
 	// Inputs and Labels are the names of the columns for the model and for the loss.
 	// Trainer.Eval computes the loss too, so its Dataset needs the same Labels, LabelAxis, Mask and MaskAxes.
 	Inputs, Labels []string
-	// LabelAxis adds a last axis of length 1 to the first of Labels. GoMLX's losses need it
-	// if a label is one number, such as a class: n of them must have the shape [n, 1].
+	// LabelAxis appends an axis of length 1 to the first column in Labels. GoMLX's losses require this for scalar
+	// labels, such as class indices: a batch of n labels must have the shape [n, 1].
 	LabelAxis bool
 	// Mask appends a boolean label that is false for padding rows, which exist only to give all ranks
 	// the same number of rows (see batch.Step.Padded). GoMLX's losses ignore these rows if the mask has
@@ -55,8 +54,8 @@ type Dataset struct {
 	//   - the binary cross-entropies, MeanAbsoluteError, and the Huber and adaptive power losses:
 	//     all axes, so 2 for a label of the shape [n, 1].
 	MaskAxes int
-	// Endless makes Iter continue into the next epoch. Each call of Iter continues the previous call.
-	// Set it for Loop.RunSteps, but not for Loop.RunEpochs or Trainer.Eval, which wouldn't end.
+	// Endless makes Iter continue into the next epoch, and each call to Iter resume where the previous one stopped.
+	// Set it for Loop.RunSteps, but not for Loop.RunEpochs or Trainer.Eval, which would never return.
 	Endless bool
 	// Next is the epoch that the next call to Iter reads, and Skip is the number of batches that it
 	// skips. To resume, set them to the epoch and step that the Resume method of a pipeline or a sampler
@@ -80,7 +79,7 @@ func (d *Dataset) Last() (step batch.Step, ok bool) {
 	return *d.last, true
 }
 
-// Iter yields the batches of the next epoch, or with Endless those of all further epochs.
+// Iter yields the batches of the next epoch. If Endless is set, it continues through all later epochs.
 func (d *Dataset) Iter() iter.Seq2[train.Batch, error] {
 	if d.Endless {
 		return d.endless
@@ -91,7 +90,7 @@ func (d *Dataset) Iter() iter.Seq2[train.Batch, error] {
 	return batches
 }
 
-// endless yields all further batches, and keeps Next and Skip at the one that comes next.
+// iterEndless yields batches from one epoch after another, and updates d.Next and d.Skip to point to the next batch.
 func (d *Dataset) endless(yield func(train.Batch, error) bool) {
 	for {
 		empty := d.Skip == 0
@@ -111,8 +110,8 @@ func (d *Dataset) endless(yield func(train.Batch, error) bool) {
 	}
 }
 
-// epoch yields the batches of an epoch without the first skip. An error comes last.
-// It calls count before it yields a batch, and for each one that it skips.
+// iterEpoch yields the batches of an epoch, omitting the first skip batches, and stops after yielding an error. It
+// calls advance before yielding each batch, and also for each batch that it drops for lack of usable rows.
 func (d *Dataset) epoch(epoch, skip int, count func()) iter.Seq2[train.Batch, error] {
 	ctx := d.Context
 	if ctx == nil {
@@ -145,7 +144,7 @@ func (d *Dataset) epoch(epoch, skip int, count func()) iter.Seq2[train.Batch, er
 	}
 }
 
-// skips reports whether a batch has no rows that GoMLX could train on.
+// shouldSkip reports whether b has no rows that GoMLX could train on.
 func (d *Dataset) skips(b *batch.Batch) bool {
 	if d.Mask {
 		return b.Padded == b.Layout.Rows()
@@ -167,7 +166,8 @@ func (d *Dataset) check(epoch, skip int) error {
 	return nil
 }
 
-// convert copies the columns of a batch to tensors, which GoMLX frees.
+// convert copies the input and label columns of b into new tensors, and appends the padding mask if d.Mask is set.
+// GoMLX is responsible for freeing the tensors.
 func (d *Dataset) convert(b *batch.Batch) (train.Batch, error) {
 	var all []*tensors.Tensor
 	for i, name := range slices.Concat(d.Inputs, d.Labels) {
@@ -192,7 +192,8 @@ func (d *Dataset) convert(b *batch.Batch) (train.Batch, error) {
 	return out, nil
 }
 
-// mask returns a mask with these dimensions, whose last rows are padding.
+// newPaddingMask returns a boolean tensor with the given dimensions. It is false in the last paddedRows rows, and
+// true elsewhere.
 func mask(dimensions []int, padded int) *tensors.Tensor {
 	shape := shapes.Make(dtypes.Bool, dimensions...)
 	values := make([]bool, shape.Size())
@@ -210,7 +211,8 @@ var types = map[batch.Type]dtypes.DType{
 	batch.BFloat16: dtypes.BFloat16,
 }
 
-// copyColumn copies a column to a tensor. addAxis adds a last axis of length 1.
+// copyColumn copies the named column of b into a new tensor. If addAxis is true, the tensor gets a trailing axis of
+// length 1.
 func copyColumn(b *batch.Batch, name string, addAxis bool) (*tensors.Tensor, error) {
 	fields := b.Layout.Fields()
 	if !slices.ContainsFunc(fields, func(f batch.Field) bool { return f.Name == name }) {

@@ -1,5 +1,5 @@
-// Command gpu runs shardfeed doctor --gpus, which tests and measures copies, kernels, NCCL and training.
-// Start it in a clone:
+// Command gpu runs "shardfeed doctor --gpus", which tests and benchmarks memory copies, kernels, NCCL and training.
+// Run it from a checkout of the repository:
 //
 //	go run ./bench/gpu
 package main

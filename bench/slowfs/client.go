@@ -14,8 +14,8 @@ import (
 	"time"
 )
 
-// The servers have no authentication worth the name, so a real mount gets a network namespace that has only
-// loopback. Its ports are always free there, and no client can reach another host.
+// The test servers have no meaningful authentication, so real clients and servers run in a network namespace with
+// only a loopback interface. There, these ports are always free, and no client can reach another host.
 const (
 	isolated     = "SLOWFS_ISOLATED"
 	linkPort     = "7000"
@@ -23,7 +23,8 @@ const (
 	bucketServer = "127.0.0.1:" + serverPort
 )
 
-// runClient mounts the folder with a real client, until the input ends.
+// runClient mounts the directory of s with a real file system client, such as sshfs, and keeps it mounted until
+// standard input is closed.
 func runClient(s *storage, mountpoint, client string) error {
 	if os.Getenv(isolated) == "" {
 		namespaces := "--net"
@@ -93,7 +94,7 @@ func runClient(s *storage, mountpoint, client string) error {
 	})
 }
 
-// checkOnlyLoopback returns an error if a client could reach another host.
+// checkOnlyLoopback returns an error if any network interface other than loopback is up.
 func checkOnlyLoopback() error {
 	interfaces, err := net.Interfaces()
 	for _, i := range interfaces {
@@ -105,7 +106,8 @@ func checkOnlyLoopback() error {
 	return err
 }
 
-// command returns a program that has only test credentials, and ends with this one.
+// newCommand returns a command whose environment contains only test credentials. Its process is killed when this
+// process exits.
 func command(name string, arguments ...string) *exec.Cmd {
 	cmd := exec.Command(name, arguments...)
 	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "AWS_ACCESS_KEY_ID=test", "AWS_SECRET_ACCESS_KEY=test", "AWS_EC2_METADATA_DISABLED=true",
@@ -114,7 +116,8 @@ func command(name string, arguments ...string) *exec.Cmd {
 	return cmd
 }
 
-// start starts a program, and waits until it is ready.
+// startAndWait starts cmd, and polls isReady until it returns true. After 30 seconds, it kills the process and
+// returns an error.
 func start(cmd *exec.Cmd, isReady func() bool) error {
 	var said strings.Builder
 	cmd.Stderr = &said
@@ -142,6 +145,6 @@ func serverAnswers() bool {
 
 func deviceOf(path string) uint64 {
 	var stat syscall.Stat_t
-	_ = syscall.Stat(path, &stat) // a broken mount shows at the first read
+	_ = syscall.Stat(path, &stat) // a broken mount is detected by the first read
 	return uint64(stat.Dev)
 }

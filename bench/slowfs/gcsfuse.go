@@ -13,7 +13,8 @@ import (
 
 func isGCSFuse(client string) bool { return strings.HasPrefix(client, "gcsfuse") }
 
-// gcsfuseArguments returns the arguments for a server's URL. The first four keep gcsfuse from asking a metadata server.
+// gcsfuseArguments returns the gcsfuse arguments for connecting to the server at url, followed by extra. The first
+// four flags keep gcsfuse from querying a cloud metadata server.
 func gcsfuseArguments(url string, more ...string) []string {
 	return append([]string{
 		"--anonymous-access", "--disable-autoconfig", "--machine-type=none", "--enable-hns=false",
@@ -21,14 +22,15 @@ func gcsfuseArguments(url string, more ...string) []string {
 	}, more...)
 }
 
-// gcsServer returns a server with a writable copy of the folder in memory. Each folder beside it becomes a bucket too.
+// gcsServer returns a command that runs a fake GCS server, which serves a writable in-memory copy of dir as a bucket.
+// Sibling directories become buckets too.
 func gcsServer(folder string) *exec.Cmd {
 	return command("fake-gcs-server", "-scheme", "http", "-host", "127.0.0.1", "-port", serverPort, "-public-host", "127.0.0.1",
 		"-external-url", "http://"+bucketServer, "-log-level", "error", "-backend", "memory", "-data", filepath.Dir(folder))
 }
 
-// mountAsOnGKE does what GKE's CSI driver does. It mounts the type fuse without a subtype, with the bucket's name as the
-// source, and passes the device to gcsfuse.
+// mountLikeGKE mounts bucket in the same way as GKE's CSI driver. It creates a mount of type "fuse", with no subtype
+// and the bucket name as its source, and passes the open /dev/fuse descriptor to gcsfuse.
 func mountAsOnGKE(gcsfuse *exec.Cmd, bucket, mountpoint string) error {
 	fd, err := syscall.Open("/dev/fuse", syscall.O_RDWR|syscall.O_CLOEXEC, 0) // os.Open would make it non-blocking
 	if err != nil {
@@ -40,11 +42,11 @@ func mountAsOnGKE(gcsfuse *exec.Cmd, bucket, mountpoint string) error {
 		gcsfuse.ExtraFiles = []*os.File{device}
 		err = gcsfuse.Start()
 	}
-	device.Close() // so that requests fail if gcsfuse ends
+	device.Close() // so that requests fail if gcsfuse exits
 	if err != nil {
 		return fmt.Errorf("cannot create FUSE mount: %w", err)
 	}
-	if _, err := os.Stat(mountpoint); err != nil { // it waits until gcsfuse answers
+	if _, err := os.Stat(mountpoint); err != nil { // blocks until gcsfuse responds
 		return fmt.Errorf("gcsfuse failed to start: %w", err)
 	}
 	return nil

@@ -11,19 +11,20 @@ import (
 	"sync"
 )
 
-// link is the network between a real client and its server. It delays requests, and counts the bytes of the answers. Only
-// SFTP's requests are told apart: those of HTTP all count as metadata.
+// A link is a TCP proxy that simulates a slow network between a file system client and its server. It delays requests
+// and counts response bytes. SFTP requests are classified as reads or metadata requests, while all HTTP requests
+// count as metadata.
 type link struct {
 	*storage
 	isSFTP  bool
-	clients sync.Map // its keys are the open connections
+	clients sync.Map // set of open client connections
 }
 
 const (
 	sftpServer = "/usr/lib/openssh/sftp-server"
-	sftpRead   = 5 // the type of a packet
+	sftpRead   = 5 // packet type SSH_FXP_READ
 
-	socketBuffer = 128 << 10 // on loopback, the default would take megabytes that the client never reads
+	socketBuffer = 128 << 10 // the loopback default would buffer megabytes that the client never reads
 )
 
 func (l *link) listen() error {
@@ -39,14 +40,15 @@ func (l *link) listen() error {
 	return nil
 }
 
-// cut ends all connections.
+// disconnectAll closes all client connections.
 func (l *link) cut() {
 	for client := range l.clients.Range {
 		client.(net.Conn).Close()
 	}
 }
 
-// serve connects a client with the server. After any error it hangs up, which the client reports.
+// serve proxies traffic between client and the server. On any error, it closes the connection and leaves it to the
+// client to report the failure.
 func (l *link) serve(client *net.TCPConn) {
 	defer client.Close()
 	l.clients.Store(client, nil)
@@ -66,7 +68,7 @@ func (l *link) serve(client *net.TCPConn) {
 	}
 }
 
-// Write counts the bytes of answers.
+// Write adds len(b) to the count of response bytes, and discards the data.
 func (l *link) Write(b []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -74,7 +76,7 @@ func (l *link) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// forward passes the requests on in their order, each after the latency.
+// forward copies requests from client to server in order, delaying each by the simulated latency.
 func (l *link) forward(server io.WriteCloser, client io.Reader) {
 	defer server.Close()
 	requests := bufio.NewScanner(client)
@@ -97,7 +99,8 @@ func (l *link) forward(server io.WriteCloser, client io.Reader) {
 	}
 }
 
-// split returns the next packet of SFTP, which begins with its length, or all that has come of HTTP.
+// split is a bufio.SplitFunc. For SFTP, it returns the next length-prefixed packet. For HTTP, it returns all data
+// received so far.
 func (l *link) split(data []byte, _ bool) (int, []byte, error) {
 	size := len(data)
 	if l.isSFTP && size > 4 {

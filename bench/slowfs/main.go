@@ -1,25 +1,22 @@
 //go:build linux
 
-// Slowfs mounts a read-only view of a directory with the latency of a network
-// file system, and counts the requests.
+// Slowfs mounts a read-only view of a directory with the latency of a network file system, and counts the requests.
 //
 //	slowfs [-latency 5ms] [-limit 16] [-readahead BYTES] [-queue 12] DIR MOUNTPOINT
 //	slowfs [-latency 5ms] -client sshfs|rclone|s3fs|gcsfuse DIR MOUNTPOINT
 //
-// The first form simulates the file system. The second starts a real client with
-// its defaults, and a real server, and delays the link between them.
-// The client gcsfuse-gke is mounted as on GKE, and gcsfuse-renames can rename
-// directories. All gcsfuse variants use a writable in-memory copy of DIR.
+// The first form simulates the file system. The second starts a real server and a real client with default settings,
+// and adds latency to the connection between them. The gcsfuse-gke client is mounted as on GKE, and gcsfuse-renames
+// can rename directories. All gcsfuse variants use a writable in-memory copy of DIR.
 //
-// It prints a line when the mount is ready. Then it answers each line of its
-// input with the counts since the last one, as JSON. That line is {}, or names a
-// byte that can't be read from now on: {"File": "a.jpg", "Offset": 9, "Errno": 5}.
-// For a real client, it may instead be {"Reconnect": true} or {"Remount": true}.
+// Slowfs prints a line when the mount is ready. For each line of standard input, it then prints the request counts
+// since the previous line, as JSON. An input line is either {}, or makes one byte of a file unreadable: {"File":
+// "a.jpg", "Offset": 9, "Errno": 5}. With a real client, it may instead be {"Reconnect": true} or {"Remount": true}.
 //
-// It unmounts at the end of its input. Start it in a private mount namespace,
-// so that nothing stays mounted after a kill either.
+// Slowfs unmounts the directory when its standard input is closed. Run it in a private mount namespace, so that the
+// mount also disappears if the process is killed.
 //
-// It is a module of its own, so that shardfeed doesn't depend on a FUSE library.
+// It is a separate module, so that shardfeed does not depend on a FUSE library.
 package main
 
 import (
@@ -67,10 +64,10 @@ func simulate(s *storage, mountpoint, name string, readAhead, queue int) error {
 		DirectMountStrict:        true,
 		DirectMountFlags:         syscall.MS_RDONLY | syscall.MS_NOSUID | syscall.MS_NODEV,
 		MaxBackground:            queue,
-		DisableReadDirPlus:       true, // so each file needs a stat of its own
+		DisableReadDirPlus:       true, // require a separate stat request for each file
 		MaxReadAhead:             readAhead,
 		DisableXAttrs:            true,
-		ExplicitDataCacheControl: true, // so a read needs no stat
+		ExplicitDataCacheControl: true, // avoid a stat request for each read
 	})
 	if err != nil {
 		return fmt.Errorf("cannot create FUSE mount (requires root and /dev/fuse): %w", err)
@@ -86,7 +83,8 @@ func simulate(s *storage, mountpoint, name string, readAhead, queue int) error {
 	})
 }
 
-// answer calls cause with each line of the input, and prints the counts.
+// serveCommands reads JSON-encoded failures from standard input until EOF, and passes each to inject. It prints the
+// request counts at the start, and after each input.
 func (s *storage) answer(cause func(failure) error) error {
 	input := json.NewDecoder(os.Stdin)
 	output := json.NewEncoder(os.Stdout)
@@ -106,9 +104,10 @@ func (s *storage) answer(cause func(failure) error) error {
 	}
 }
 
-// A failure is the error for all reads that include one byte of a file, or the end of a real client's connections.
+// A failure describes a fault to inject. It either makes all reads that cover byte Offset of File fail with Errno, or
+// forces a real file system client to reconnect or remount.
 type failure struct {
-	File   string // relative to the folder
+	File   string // path relative to the mounted directory
 	Offset int64
 	Errno  syscall.Errno
 

@@ -14,25 +14,25 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
 
-// A node is a file or a folder. Unlike in the library's loopback file system, each
-// name has its own inode and page cache. So hard links can stand for a large data set.
+// A node is a file or directory in the simulated file system. Unlike in go-fuse's loopback file system, each path has
+// its own inode and page cache, so hard links can be used to simulate a large dataset.
 type node struct {
 	fs.Inode
 	storage *storage
-	name    string // relative to the storage's folder
+	name    string // path relative to the mounted directory
 }
 
 func (n *node) path() string { return filepath.Join(n.storage.folder, n.name) }
 
-// stat fills in the attributes, and returns how long they are valid. The times are
-// within NFS's defaults.
+// stat stores the node's attributes in out, and returns how long the kernel may cache them. The durations are within
+// the default ranges of NFS.
 func (n *node) stat(out *fuse.Attr) (time.Duration, syscall.Errno) {
 	var stat syscall.Stat_t
 	if err := syscall.Stat(n.path(), &stat); err != nil {
 		return 0, fs.ToErrno(err)
 	}
 	out.FromStat(&stat)
-	out.Ino = 0 // the library chooses one
+	out.Ino = 0 // let go-fuse assign the inode number
 	if out.IsDir() {
 		return time.Minute, fs.OK
 	}

@@ -9,31 +9,34 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
 
-// storage delays and counts the requests that would cross a network.
+// storage wraps a FUSE file system. It delays and counts the requests that a network file system would send to its
+// server.
 type storage struct {
 	fuse.RawFileSystem
 	folder   string
 	latency  time.Duration
-	slots    chan struct{} // limits the requests that are served at once, unless its capacity is 0
-	failures sync.Map      // a failure by file
+	slots    chan struct{} // semaphore that limits concurrent requests; capacity 0 means no limit
+	failures sync.Map      // injected failures, keyed by file path
 
 	mu     sync.Mutex
 	counts counts
 }
 
-// counts keeps reads apart from stats, opens and listings, since the kernel adds reads of its own.
+// counts holds request statistics. Reads are counted separately from metadata requests (stat, open and directory
+// listings), because the kernel issues additional reads for read-ahead.
 type counts struct {
 	Reads, Metadata requests
 	Bytes           int
 }
 
-// requests counts one kind of request. Those that wait for a slot are in flight too.
+// requests holds the counters for one kind of request. Requests that are blocked by the concurrency limit also count
+// as in flight.
 type requests struct {
 	Total, MostInFlight int
 	inFlight            int
 }
 
-// takeCounts returns the counts since its last call.
+// takeCounts returns the request statistics collected since the previous call, and resets them.
 func (s *storage) takeCounts() counts {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -44,7 +47,8 @@ func (s *storage) takeCounts() counts {
 	return taken
 }
 
-// delay counts a request for some bytes, and blocks until its answer is due.
+// delay blocks for the simulated latency of one request. It records the request in counter, and adds size to the
+// number of bytes transferred.
 func (s *storage) delay(kind *requests, bytes int) {
 	s.mu.Lock()
 	kind.Total++
@@ -76,7 +80,7 @@ func (s *storage) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *fuse.
 
 func (s *storage) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
 	s.delay(&s.counts.Metadata, 0)
-	out.OpenFlags = fuse.FOPEN_KEEP_CACHE | fuse.FOPEN_NOFLUSH // nodes read without a handle
+	out.OpenFlags = fuse.FOPEN_KEEP_CACHE | fuse.FOPEN_NOFLUSH // node.Read needs no file handle
 	return fuse.OK
 }
 

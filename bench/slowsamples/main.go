@@ -1,8 +1,8 @@
-// Command slowsamples prints the percentage of time that a training loop waits if 1 % of the
-// samples are slow. The recipes wait-go-1 and wait-go-8 run it.
+// Command slowsamples prints the percentage of time that a training loop spends waiting for data when 1% of the
+// samples are slow to load. It is run by the benchmark recipes wait-go-1 and wait-go-8.
 //
-// Sleeps stand for the samples and the model, and keep a rank's 16 workers 80 % busy. The ranks are
-// pipelines in one process. Each step waits for all of them, as an all-reduce does.
+// Loading and training are simulated by sleeping, for durations that keep each rank's 16 workers 80% busy. The ranks
+// are pipelines in a single process. Each step waits for all ranks, as an all-reduce would.
 package main
 
 import (
@@ -23,7 +23,8 @@ const (
 	pause     = 10 * time.Millisecond
 )
 
-// numbers is data whose samples are their own numbers. Every hundredth takes 200 ms, and the others 2 ms.
+// slowDataset is a dataset in which each sample's value is its index. Every hundredth sample takes 200 ms to read,
+// and the rest take 2 ms.
 type numbers struct{}
 
 func (numbers) Len() int { return 1 << 24 }
@@ -41,7 +42,7 @@ func (numbers) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
 
 type rank func() (*batch.Batch, error, bool)
 
-// train takes some steps, and returns the percentage of their time that it has waited.
+// train simulates the given number of training steps, and returns the percentage of time spent waiting for data.
 func train(ranks []rank, steps int) float64 {
 	var waited time.Duration
 	began := time.Now()
@@ -77,7 +78,7 @@ func main() {
 		if err != nil {
 			log.Fatal(err)
 		}
-		next, _ := iter.Pull2(p.Epoch(context.Background(), 0, 0)) // it ends with the process
+		next, _ := iter.Pull2(p.Epoch(context.Background(), 0, 0)) // never stopped; runs until the process exits
 		ranks = append(ranks, next)
 	}
 	train(ranks, *warm)

@@ -20,13 +20,13 @@ import (
 // Data holds the samples of a workload for one seed, both in shards and in memory.
 type Data struct {
 	Workload
-	Dir string // the directory of the shards
+	Dir string // directory that contains the shard files
 
-	rows []byte // all samples, one after the other
-	size int    // bytes of a sample, or 0 if a column is ragged
-	ends []int  // if size is 0, the end of each sample in rows
+	rows []byte // the bytes of all samples, concatenated
+	size int    // bytes per sample, or 0 if samples vary in length
+	ends []int  // end offset of each sample in rows; used only if rowSize is 0
 
-	images [][]byte // the decoded photos; sample i has photo i%photos
+	images [][]byte // decoded images; sample i uses image i%numImages
 }
 
 // Dir returns the default directory for the data: shardfeed/bench in the user's cache
@@ -39,7 +39,8 @@ func Dir() (string, error) {
 	return filepath.Join(cache, "shardfeed", "bench"), nil
 }
 
-// version must change if the samples of a seed change.
+// version is part of the data directory's name. It must be incremented whenever the samples generated for a given
+// seed change.
 const version = 1
 
 // Make generates the samples in memory, and writes them as shards to a subdirectory of dir, unless
@@ -75,8 +76,9 @@ func (w Workload) Make(ctx context.Context, dir string, seed uint64) (*Data, err
 	return d, nil
 }
 
-// checkSpace fails if the disk is too small for the shards, or if the memory is too
-// small for the samples and for the cached shards.
+// checkSpace returns an error if there is not enough disk space or memory for a dataset of size bytes. Memory must
+// hold both the generated samples and the cached shard files. The disk check is skipped if the shards are already
+// written.
 func (w Workload) checkSpace(dir string, size int, written bool) error {
 	const spare = 256 << 20
 	need, at := int64(size+size/10+spare), existingParent(dir)
@@ -144,7 +146,7 @@ func (d *Data) generate(ctx context.Context, seed uint64) error {
 	return nil
 }
 
-// decode decodes each photo once.
+// decodeImages decodes each distinct image into d.images. It does nothing if the workload has no encoded images.
 func (d *Data) decode() error {
 	if d.Decoder == nil {
 		return nil
@@ -194,13 +196,13 @@ func (d *Data) write(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := out.Close(); !errors.Is(err, fs.ErrExist) { // otherwise another process has written the same data
+	if err := out.Close(); !errors.Is(err, fs.ErrExist) { // ErrExist means that another process wrote the same data
 		return err
 	}
 	return nil
 }
 
-// splitRow splits a row after its first column, which is f.
+// splitRow splits row into the bytes of its first column, which f describes, and the remaining bytes.
 func splitRow(f batch.Field, row []byte) (column, rest []byte) {
 	n := f.RowBytes()
 	if f.Ragged() {
@@ -209,8 +211,7 @@ func splitRow(f batch.Field, row []byte) (column, rest []byte) {
 	return row[:n:n], row[n:]
 }
 
-// Row returns the bytes of a sample, one column after the other. The caller must not
-// change them.
+// Row returns the concatenated bytes of a sample's columns. The caller must not modify them.
 func (d *Data) Row(sample int) []byte {
 	begin, end := sample*d.size, (sample+1)*d.size
 	if d.size == 0 {
@@ -222,7 +223,7 @@ func (d *Data) Row(sample int) []byte {
 	return d.rows[begin:end:end]
 }
 
-// File returns the last column of a sample.
+// File returns the last column of a sample, which is the encoded image in workloads that have a Decoder.
 func (d *Data) File(sample int) []byte {
 	row := d.Row(sample)
 	for _, f := range d.Fields[:len(d.Fields)-1] {
@@ -234,7 +235,7 @@ func (d *Data) File(sample int) []byte {
 // Bytes returns the total size of all samples in bytes.
 func (d *Data) Bytes() int { return len(d.rows) }
 
-// Open opens the shards. The caller closes the table.
+// Open opens the shards. The caller must close the table.
 func (d *Data) Open(alloc batch.Allocator) (*shards.Table, error) {
 	return shards.Open(d.Dir, shards.Options{Alloc: alloc})
 }

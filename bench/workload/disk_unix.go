@@ -4,7 +4,7 @@ package workload
 
 import "golang.org/x/sys/unix"
 
-// freeDisk returns how many bytes can be written below dir.
+// freeDisk returns the available space, in bytes, on the file system that contains dir. ok is false if it is unknown.
 func freeDisk(dir string) (n int64, ok bool) {
 	var s unix.Statfs_t
 	if err := unix.Statfs(dir, &s); err != nil {

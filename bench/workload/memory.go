@@ -8,8 +8,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/mmap"
 )
 
-// freeMemory returns how many bytes can be allocated without swapping, within the
-// container's limit. It is only known on Linux.
+// availableMemory returns how many bytes can be allocated without swapping or exceeding the container's limit. ok is
+// false on systems other than Linux.
 func freeMemory() (n int64, ok bool) {
 	text, err := os.ReadFile("/proc/meminfo")
 	if err != nil {
@@ -27,11 +27,11 @@ func freeMemory() (n int64, ok bool) {
 	if limited {
 		n = min(n, limit-used+cached)
 	}
-	return min(n, mmap.Memory()), ok // which knows the limits of nested cgroups
+	return min(n, mmap.Memory()), ok // mmap.Memory also accounts for nested cgroup limits
 }
 
-// number returns the number in a file of the kernel. If there is a name, number returns
-// the one after that name.
+// readCgroupValue reads an integer from a cgroup file. If name is given, it reads the value on the line that starts
+// with that name. ok is false if there is no numeric value.
 func number(file string, name ...string) (n int64, ok bool) {
 	text, err := os.ReadFile(file)
 	if err != nil {
@@ -46,7 +46,7 @@ func number(file string, name ...string) (n int64, ok bool) {
 			}
 		}
 		k, _ := fmt.Sscan(line, &n)
-		return n, k == 1 // false if the file says "max"
+		return n, k == 1 // false if the value is "max"
 	}
 	return 0, false
 }

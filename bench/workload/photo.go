@@ -10,11 +10,11 @@ import (
 	"sync"
 )
 
-// photos is the number of different images.
+// numImages is the number of distinct images in the JPEG workload.
 const photos = 16
 
-// files generates a label and a JPEG file of photo index%photos. A comment with the
-// seed and the index makes each file different.
+// jpegGenerator returns a function that appends one sample, a label and a JPEG file, to a row. The images repeat
+// every numImages samples, but a JPEG comment containing the seed and the sample index makes each file unique.
 func files(seed uint64) func(int, []byte) []byte {
 	all := album()
 	return func(index int, row []byte) []byte {
@@ -28,7 +28,7 @@ func files(seed uint64) func(int, []byte) []byte {
 	}
 }
 
-// album returns the photos. It generates them once.
+// jpegFiles returns the encoded images, which are generated on the first call.
 var album = sync.OnceValue(func() (all [photos][]byte) {
 	var making sync.WaitGroup
 	for i := range all {
@@ -38,8 +38,8 @@ var album = sync.OnceValue(func() (all [photos][]byte) {
 	return all
 })
 
-// photo returns a JPEG file that takes as long to decode as a photograph: it has strong
-// large shapes and faint details.
+// generateJPEG returns a synthetic JPEG file that takes as long to decode as a photograph. Like a photograph, it has
+// high-contrast large shapes and faint details.
 func photo(seed uint64) []byte {
 	r := rand.New(rand.NewPCG(seed, 0))
 	m := image.NewYCbCr(image.Rect(0, 0, 500, 375), image.YCbCrSubsampleRatio420)
@@ -53,8 +53,8 @@ func photo(seed uint64) []byte {
 	return file.Bytes()
 }
 
-// fractal fills a plane with the sum of random patterns. Each is half as large as the
-// one before, and has half its power.
+// fillFractalNoise fills an image plane with the sum of several octaves of random noise. Each octave has half the
+// feature size and half the power of the previous one.
 func fractal(r *rand.Rand, plane []byte, width int, strength float64) {
 	values := make([]float64, len(plane))
 	for cell := 64; cell > 0; cell /= 2 {

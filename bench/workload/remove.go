@@ -13,7 +13,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/owned"
 )
 
-// layout matches the shards, and the copy that the benchmark makes for MosaicML Streaming.
+// layout matches the files in a workload directory: the shards, and the copy that the benchmark makes for MosaicML
+// Streaming.
 var layout = owned.Match(owned.Table + `|mds/(index\.json|shard\.\d{5,}\.mds)?`)
 
 // Remove removes all shards that Make has written below dir, and returns their size
@@ -32,10 +33,11 @@ func Remove(dir string) (freed int64, err error) {
 	return freed, err
 }
 
-// directories matches the names of Make's directories.
+// dirNamePattern matches the names of the directories that Make creates.
 var directories = lazy.Regexp(`^(\w+)-v\d+-seed\d+-\d+(-in-\d+)?$`)
 
-// made reports whether a directory has the name of a workload, and its index.json the columns.
+// isWorkloadDir reports whether dir was created by Make: its name must match a workload, and its index.json must list
+// that workload's columns.
 func made(dir string) bool {
 	parts := directories().FindStringSubmatch(filepath.Base(dir))
 	if parts == nil {

@@ -21,13 +21,13 @@ type Workload struct {
 	Fields      []batch.Field
 	Rows        int // number of samples
 	Batch       int // batch size per rank
-	Shards      int // number of files; if 0, files have about 128 MiB
+	Shards      int // number of files; 0 means files of about 128 MiB each
 	// Decoder decodes the images. It is nil if the samples have none.
 	Decoder *images.Decoder
 
-	// samples returns a function for one goroutine that appends a sample, one column
-	// after the other, to row. Only the last column may be ragged. If it is, mean is the
-	// average size of a sample in bytes.
+	// newGenerator returns a function that appends the columns of the sample at index to row. That function is not
+	// safe for concurrent use. Only the last column may vary in length. If it does, meanRowSize is the average size
+	// of a sample in bytes.
 	samples func(seed uint64) func(index int, row []byte) []byte
 	mean    int
 }
@@ -80,8 +80,8 @@ func All() []Workload {
 	}
 }
 
-// pixels generates n bytes and a label. The first 8 bytes are the sample's index, and
-// the others are random.
+// pixelGenerator returns a generator factory for samples that consist of n pixel bytes and a label. The first 8 bytes
+// hold the sample index, and the rest are random.
 func pixels(n int, label func(row []byte, class uint32) []byte) func(seed uint64) func(int, []byte) []byte {
 	return func(seed uint64) func(int, []byte) []byte {
 		var r rand.PCG
@@ -98,10 +98,11 @@ func pixels(n int, label func(row []byte, class uint32) []byte) func(seed uint64
 
 const (
 	vocabulary = 50_000
-	longest    = 2048 // tokens of a sample
+	longest    = 2048 // maximum number of tokens per sample
 )
 
-// tokens generates tokens whose frequencies follow Zipf's law, like those of words.
+// tokenGenerator returns a generator factory for token sequences. Token frequencies follow Zipf's law, like words in
+// natural text. length chooses the length of each sequence.
 func tokens(length func(*rand.Rand) int) func(seed uint64) func(int, []byte) []byte {
 	return func(seed uint64) func(int, []byte) []byte {
 		var pcg rand.PCG
@@ -135,7 +136,7 @@ func clickFields() []batch.Field {
 	return fields
 }
 
-// clicks generates rows like those of Criteo's logs.
+// clickGenerator returns a function that generates rows resembling the Criteo click logs.
 func clicks(seed uint64) func(int, []byte) []byte {
 	var pcg rand.PCG
 	r := rand.New(&pcg)
