@@ -270,7 +270,9 @@ func drain[T any](ctx context.Context, source func(ctx context.Context, first, s
 			switch {
 			case last > 0 && taken == last:
 				return w.stop(), nil // exclude the loader's shutdown from the timing
-			case last == 0 && taken > 2*procs && (taken > 16*procs || time.Since(begin) > 2*time.Millisecond):
+			case last != 0: // still timing
+			case taken <= 2*procs: // still in the minimum warm-up
+			case taken > 16*procs || time.Since(begin) > 2*time.Millisecond:
 				w, last = startWatch(), taken+n
 			}
 		}

@@ -127,7 +127,9 @@ func Measure(ctx context.Context, open func(context.Context, pipeline.Config) (*
 		m.report.Note = m.lackOfTime()
 	}
 	stage, _ := m.report.FirstPass.Stats.Bottleneck()
-	if stage == "download" && !m.warm && !m.streams && m.report.Settings == nil {
+	isFillingCache := !m.warm && !m.streams
+	isStillDownloading := stage == "download" && isFillingCache
+	if isStillDownloading && m.report.Settings == nil {
 		m.report.Note = downloading
 	}
 	return m.report, nil
@@ -241,7 +243,9 @@ func (m *measurement) noBatch() error {
 		_, advice := first.Stats.Bottleneck()
 		message += ". " + advice
 	}
-	if !m.streams && m.cfg.Sampler == nil && slices.Contains([]string{"", "shuffled", "keyed", "torch"}, m.cfg.Order) && first.Stats.Transform == 0 {
+	usesBuiltinOrder := !m.streams && m.cfg.Sampler == nil
+	isFullyShuffled := usesBuiltinOrder && slices.Contains([]string{"", "shuffled", "keyed", "torch"}, m.cfg.Order)
+	if isFullyShuffled && first.Stats.Transform == 0 {
 		message += ` A fully shuffled batch reads from most of the files; ` +
 			`set Config.Order to "interleaved" or "streaming" to start with only a few`
 	}

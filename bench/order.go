@@ -117,7 +117,8 @@ func index(order sampler.Order, seed uint64) op {
 			if at(next) < 0 {
 				return errNegative
 			}
-			if next++; next == order.Len() {
+			next++
+			if next == order.Len() {
 				epoch++ // a new epoch, so that any per-epoch setup is measured too
 				at, next = order.Epoch(seed, epoch), 0
 			}

@@ -123,7 +123,9 @@ func (p *peer) readAnswer() (a answer, err error) {
 		status := p.process.wait()
 		return a, fmt.Errorf("the benchmark subprocess exited (%v); last line of stderr: %q", status, p.stderr.lastLine())
 	}
-	if json.Unmarshal(line, &a) != nil || a.Error == "" && a.Seconds <= 0 {
+	parseErr := json.Unmarshal(line, &a)
+	isIncomplete := a.Error == "" && a.Seconds <= 0
+	if parseErr != nil || isIncomplete {
 		p.stop()
 		return a, fmt.Errorf("invalid response %.80q from the benchmark subprocess: expected a JSON object with a positive \"seconds\" field", line)
 	}

@@ -64,9 +64,12 @@ func (f *family) members() (found []procStat) {
 			continue
 		}
 		p, alive := readProcStat(pid)
-		if started, known := f.started[pid]; alive && known && started == p.started {
+		if !alive {
+			continue
+		}
+		if started, known := f.started[pid]; known && started == p.started {
 			found = append(found, p)
-		} else if alive {
+		} else {
 			children[p.parent] = append(children[p.parent], p)
 		}
 	}

@@ -105,7 +105,11 @@ func factor(was, now Result, machine float64) float64 {
 // improvement returns the factor by which the value after is better than the value before. unit determines whether
 // higher or lower values are better.
 func gain(was, now float64, unit string) float64 {
-	if was == now || now == 0 && !higherIsBetter(unit) || was == 0 && higherIsBetter(unit) {
+	divisor := now
+	if higherIsBetter(unit) {
+		divisor = was
+	}
+	if was == now || divisor == 0 {
 		return 1
 	}
 	r := Result{Value: now, AgainstValue: was, Unit: unit, Against: "before"}
@@ -119,7 +123,9 @@ func machineFactor(earlier, later map[Result][]Result) float64 {
 	baseline := func(r Result) float64 { return r.AgainstValue }
 	var gains []float64
 	for k, now := range later {
-		if k.Against == "" || k.Against == Target || hasOwnBaseline(k) || !isSpeed(k.Unit) {
+		hasMeasuredBaseline := k.Against != "" && k.Against != Target
+		hasIndependentBaseline := hasMeasuredBaseline && !hasOwnBaseline(k)
+		if !hasIndependentBaseline || !isSpeed(k.Unit) {
 			continue
 		}
 		was, is := median(each(earlier[k], baseline)), median(each(now, baseline))

@@ -57,7 +57,11 @@ func goInputs(patterns string) filter {
 		for pattern := range strings.FieldsSeq(patterns) {
 			root, below := strings.CutSuffix(pattern, "/...")
 			root = path.Clean(root)
-			if path.Dir(file) == root || below && (root == "." || strings.HasPrefix(file, root+"/")) {
+			if path.Dir(file) == root {
+				return true
+			}
+			isUnderRoot := root == "." || strings.HasPrefix(file, root+"/")
+			if below && isUnderRoot {
 				return true
 			}
 		}

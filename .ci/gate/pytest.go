@@ -32,7 +32,8 @@ func pytestStep(name, command, pattern string, inputs filter) step {
 			n, found, failures := summarize(cases, file)
 			j.notes.add(n)
 			mayBeMissing := strings.Contains(j.command, withoutNightlyTests) && hasWholeNightlyTest(file)
-			if failures > 0 || found == 0 && !mayBeMissing {
+			isUnexpectedlyMissing := found == 0 && !mayBeMissing
+			if failures > 0 || isUnexpectedlyMissing {
 				red = append(red, file)
 			}
 		}

@@ -245,7 +245,8 @@ func (d *Data) Open(alloc batch.Allocator) (*shards.Table, error) {
 func (d *Data) Verify(step batch.Step, column func(name string) batch.Column) error {
 	columns := make([]batch.Column, len(d.Fields))
 	for i, f := range d.Fields {
-		if columns[i] = column(f.Name); columns[i].Rows != len(step.Samples) {
+		columns[i] = column(f.Name)
+		if columns[i].Rows != len(step.Samples) {
 			return fmt.Errorf("workload %s: step %d of epoch %d: column %s has %d rows, want %d", d.Name, step.Index, step.Epoch, f.Name, columns[i].Rows, len(step.Samples))
 		}
 	}
