@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# install.sh WHAT installs something that the gate needs. The last lines list the choices.
-# All but the system's packages stay in the user's cache directory for the next run.
+# install.sh WHAT installs a dependency of .ci/run. The case statement at the end lists the choices. Everything except
+# system packages is kept in the user's cache directory for the next run.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -28,13 +28,13 @@ packages=python/tests/requirements.txt
 venv=${XDG_CACHE_HOME:-$HOME/.cache}/shardfeed/python
 python=${SHARDFEED_PYTHON:-$venv/bin/python}
 install_python() {
-	# The list is copied last. If it is missing, an earlier run was interrupted.
+	# The requirements file is copied last. If the copy is missing, an earlier run was interrupted.
 	if cmp -s "$packages" "$venv/requirements.txt" && "$python" -c ''; then
 		return
 	fi
 	python3 -m venv --clear "$venv"
 	if ! "$venv/bin/pip" install --no-compile --no-deps -r "$packages"; then
-		# Many tests run without the frameworks, which some systems don't have.
+		# The frameworks are unavailable on some systems, but many tests can run without them.
 		grep -Ev '^(torch|jax|nvidia|lightning|accelerate|timm)' "$packages" |
 			"$venv/bin/pip" install --no-compile --no-deps -r /dev/stdin
 		return 1
@@ -44,7 +44,8 @@ install_python() {
 	cp "$packages" "$venv"
 }
 
-# The tests load a tokenizer and a ResNet from Hugging Face's cache. Without them, two are skipped, or fail in CI.
+# The tests load a tokenizer and a ResNet from the Hugging Face cache. Without them, two tests are skipped (or fail in
+# CI).
 fetch_models() {
 	timeout 240 "$python" - <<-'EOF' || echo "the models could not be fetched" >&2
 		from huggingface_hub import hf_hub_download, try_to_load_from_cache
@@ -56,7 +57,7 @@ fetch_models() {
 		        try_to_load_from_cache(model, name) or hf_hub_download(model, name)
 	EOF
 }
-# The wheel is tried on the oldest and the newest Python of the machine, with these versions of numpy.
+# fetch_numpy downloads the numpy versions used to test the wheel on the machine's oldest and newest Python.
 fetch_numpy() {
 	local pin folder
 	for pin in 3.{9,10}:2.0.2 3.{11,12,13,14}:2.4.6; do
@@ -69,7 +70,7 @@ fetch_numpy() {
 
 # Emulators of S3, Google Cloud Storage and Azure. The first download of each takes 3 or 4 minutes.
 bin=${XDG_CACHE_HOME:-$HOME/.cache}/shardfeed/bin
-# install_go PACKAGE VERSION builds a program, unless bin has that version.
+# install_go PACKAGE VERSION builds a program into $bin, unless that version is already there.
 install_go() {
 	go version -m "$bin/${1##*/}" | grep -E "^\s+mod\s+\S+\s+$2\s" || GOBIN=$bin go install "$1@$2"
 }
@@ -87,7 +88,7 @@ install_azurite() {
 	ln -sf ../azurite/node_modules/.bin/azurite-blob "$bin"
 }
 
-# Debian has no gcsfuse. conda-forge's package with this number has gcsfuse 3.0.
+# Debian does not package gcsfuse. Despite its version number, this conda-forge package contains gcsfuse 3.0.
 install_gcsfuse() {
 	local version=40.0.0
 	local folder=${bin%/*}/gcsfuse-$version
@@ -100,11 +101,11 @@ install_gcsfuse() {
 	fi
 }
 
-# install_nvidia unpacks NVIDIA's compilers and headers, and prints their folder. They stay out of the
-# tests' Python, and NCCL and cuBLAS themselves are left out, so that no test finds a real library.
+# install_nvidia unpacks NVIDIA's compilers and headers, and prints their directory. They are kept outside the Python
+# test environment, and the NCCL and cuBLAS libraries are omitted, so that no test finds a real library.
 install_nvidia() {
 	local folder=${bin%/*}/nvidia
-	# The list is copied last. If it is missing, an earlier run was interrupted.
+	# The requirements file is copied last. If the copy is missing, an earlier run was interrupted.
 	if ! cmp -s .ci/nvidia.txt "$folder/installed"; then
 		rm -rf "$folder"
 		[ -x "$python" ] || python=python3

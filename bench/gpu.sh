@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs shardfeed doctor --gpus, also on a machine that has no Go.
+# Runs shardfeed doctor --gpus, either here or on a machine without Go.
 #
 #	bench/gpu.sh              run it here
 #	bench/gpu.sh build DIR    put the command and this script into DIR

@@ -1,7 +1,6 @@
 #!/usr/bin/env bash
-# Measures an all-reduce between two machines beside MPI's own. The machines are
-# network namespaces, so it needs root, iproute2 and OpenMPI. The argument is the
-# number of ranks on each machine.
+# Compares shardfeed's all-reduce with MPI_Allreduce across two simulated machines. The machines are network
+# namespaces, so this requires root, iproute2 and OpenMPI. The argument is the number of ranks per machine.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 each=${1:-1}
@@ -19,18 +18,17 @@ for i in 0 1; do
 	ip -n "${!node}" link set lo up
 	ip -n "${!node}" link set eth0 up
 done
-# Runs a command on a machine, with its address as the host's name.
+# The script "on" runs a command on a simulated machine, with the host name set to the machine's address.
 cat >"$dir/on" <<'END'
 #!/bin/sh
 exec ip netns exec "$1" unshare --uts sh -c 'hostname "$2" && shift 2 && exec "$@"' sh "$@"
 END
-# mpirun starts its daemon on the second machine with this, as with ssh. It gives
-# a program named ssh further options.
+# mpirun uses this script in place of ssh to start its daemon on the second machine. If the script were named ssh,
+# mpirun would pass it extra options.
 printf '#!/bin/sh\nshift\nexec "%s/on" %s 10.0.0.2 sh -c "$*"\n' "$dir" $node1 >"$dir/start"
 chmod +x "$dir/on" "$dir/start"
 
-# Without mpi_yield_when_idle, MPI_Allreduce takes the processor from its own peers
-# if there are few.
+# Without mpi_yield_when_idle, MPI_Allreduce takes CPU time away from the other ranks when there are few cores.
 export OMPI_ALLOW_RUN_AS_ROOT=1 OMPI_ALLOW_RUN_AS_ROOT_CONFIRM=1 OMPI_MCA_mpi_yield_when_idle=1
 "$dir/on" $node0 10.0.0.1 mpirun --mca plm_rsh_agent "$dir/start" --mca btl_tcp_if_include eth0 --mca oob_tcp_if_include eth0 \
 	--bind-to none --host "10.0.0.1:$each,10.0.0.2:$each" \

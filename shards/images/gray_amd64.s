@@ -1,6 +1,6 @@
 #include "textflag.h"
 
-// The weights of luma. That of green is halved, to fit into 16 bits with a sign.
+// The luma weights. The green weight is halved so that it fits in an int16.
 DATA luma<>+0(SB)/2, $19595 // red
 DATA luma<>+2(SB)/2, $7471  // blue
 DATA luma<>+4(SB)/4, $19235 // green, and 0 for alpha

@@ -1,7 +1,7 @@
 #include "textflag.h"
 
-// low brings the channels of the first two pixels of four together, as words: r0 r1 g0
-// g1 b0 b1 x0 x1. high does so with the last two.
+// low is a shuffle mask that interleaves the first two of four pixels as 16-bit words: r0 r1 g0 g1 b0 b1
+// x0 x1. high does the same for the last two pixels.
 DATA low<>+0(SB)/8, $0x8005800180048000
 DATA low<>+8(SB)/8, $0x8007800380068002
 DATA low<>+16(SB)/8, $0x8005800180048000
@@ -14,11 +14,11 @@ DATA high<>+16(SB)/8, $0x800d8009800c8008
 DATA high<>+24(SB)/8, $0x800f800b800e800a
 GLOBL high<>(SB), RODATA|NOPTR, $32
 
-// coarse is coarseBits.
+// coarse must equal the Go constant coarseBits.
 DATA coarse<>+0(SB)/4, $13
 GLOBL coarse<>(SB), RODATA|NOPTR, $4
 
-// HALF sets half to what rounds a sum that is then shifted by places.
+// HALF sets half to 1<<(places-1), the rounding term for a right shift by places.
 #define HALF(places, half) \
 	VPCMPEQD half, half, half   \
 	VPSRLD   $31, half, half    \
@@ -30,13 +30,14 @@ GLOBL coarse<>(SB), RODATA|NOPTR, $4
 	VPMADDWD weights, values, Y14 \
 	VPADDD   Y14, sum, sum
 
-// JOIN adds the sums of the weights' low parts to those of their coarse parts.
+// JOIN adds rest, computed from the low bits of the weights, to sum, computed from their high bits.
 #define JOIN(rest, sum) \
 	VPSRLD $9, rest, rest \
 	VPADDD rest, sum, sum
 
-// The two versions of scaleLine compute four pixels at a time, from four source pixels of each at
-// a time. Y0 has the sums of the first and the third, Y1 those of the others.
+// Both versions of scaleLine compute four output pixels at a time. Each inner iteration reads four
+// source pixels per output pixel. Y0 accumulates the first and third output pixels, and Y1 the second
+// and fourth.
 
 #define BEGIN_LINE(places) \
 	LEAQ         (R8)(CX*4), CX \
@@ -54,7 +55,7 @@ GLOBL coarse<>(SB), RODATA|NOPTR, $4
 	MOVQ SI, BX      \
 	MOVQ R10, AX
 
-// LOAD_SOURCES loads pairs of sources into Y4 to Y7.
+// LOAD_SOURCES loads interleaved pairs of source pixels into Y4 to Y7.
 #define LOAD_SOURCES \
 	VMOVDQU     (BX)(R11*4), X2         \
 	VMOVDQU     (BX)(R12*4), X3         \
@@ -66,7 +67,8 @@ GLOBL coarse<>(SB), RODATA|NOPTR, $4
 	VPSHUFB     Y9, Y3, Y7              \
 	ADDQ        $16, BX
 
-// WEIGH adds the sources to two sums, with the next block of weights.
+// WEIGH multiplies the source pixels by the next block of weights, and adds the products to the
+// accumulators even and odd.
 #define WEIGH(even, odd) \
 	ACCUMULATE((R9), Y4, even)   \
 	ACCUMULATE(32(R9), Y5, even) \
@@ -74,7 +76,7 @@ GLOBL coarse<>(SB), RODATA|NOPTR, $4
 	ACCUMULATE(96(R9), Y7, odd)  \
 	ADDQ $128, R9
 
-// WEIGH_FIRST is WEIGH for sums that are not yet set.
+// WEIGH_FIRST is like WEIGH, but initializes the accumulators instead of adding to them.
 #define WEIGH_FIRST(even, odd) \
 	VPMADDWD (R9), Y4, even      \
 	VPMADDWD 64(R9), Y6, odd     \
@@ -158,8 +160,8 @@ store:
 	VZEROUPPER
 	RET
 
-// The two versions of sumLines compute 32 bytes at a time, from two lines at a time. Y0 to Y3 have
-// the sums.
+// Both versions of sumLines compute 32 output bytes at a time, reading two lines per inner iteration. Y0
+// to Y3 are the accumulators.
 
 #define BEGIN_SUM(places) \
 	ADDQ         SI, R9         \
@@ -189,7 +191,7 @@ store:
 	VPUNPCKLBW Y13, Y7, Y6      \
 	VPUNPCKHBW Y13, Y7, Y7
 
-// WEIGH_LINES adds the lines to four sums, with a pair of weights.
+// WEIGH_LINES multiplies the two lines by a pair of weights, and adds the products to a, b, c and d.
 #define WEIGH_LINES(pair, a, b, c, d) \
 	VPBROADCASTD pair, Y12 \
 	ACCUMULATE(Y12, Y4, a) \
@@ -197,7 +199,7 @@ store:
 	ACCUMULATE(Y12, Y6, c) \
 	ACCUMULATE(Y12, Y7, d)
 
-// STORE_BLOCK shifts the sums by Y8.
+// STORE_BLOCK shifts the accumulators right by Y8, and stores them as 32 saturated bytes.
 #define STORE_BLOCK \
 	VPSRAVD   Y8, Y0, Y0  \
 	VPSRAVD   Y8, Y1, Y1  \

@@ -1,13 +1,14 @@
 #include "go_asm.h"
 #include "textflag.h"
 
-// SPREAD repeats 4 bytes in a vector register, which has the names x and y.
+// SPREAD broadcasts a 4-byte constant. x and y are the XMM and YMM names of the destination register.
 #define SPREAD(bytes, x, y) \
 	MOVL         $bytes, AX \
 	VMOVD        AX, x      \
 	VPBROADCASTD x, y
 
-// MARK compares the block in Y0 and Y1 with a character, and stores the bits in a field of marks.
+// MARK compares the 64 bytes in Y0 and Y1 with character, and stores the bit mask of matches in the
+// given field of the struct at DI.
 #define MARK(character, field) \
 	VPCMPEQB  Y0, character, Y2 \
 	VPCMPEQB  Y1, character, Y3 \
@@ -50,11 +51,11 @@ DATA  tail<>+48(SB)/8, $-1
 DATA  tail<>+56(SB)/8, $-1
 GLOBL tail<>(SB), RODATA|NOPTR, $64
 
-// The other functions have their results in DI, the text in SI, the start of the next field at
-// R8, the stride in R9, and the number of results so far in R10.
+// In the remaining functions, DI points to the results, SI to the text, and R8 to the next field's start
+// offset. R9 holds the stride, and R10 the number of results so far.
 
-// FIELD sets AX and BX to the start and the end of the next field, without quotes around it or
-// the \r of a line end. It leaves an empty field to the caller.
+// FIELD sets AX and BX to the start and end offsets of the next field, excluding enclosing quotes and
+// the \r of a CRLF. If the field is empty, it jumps to done, so that the Go caller handles it.
 #define FIELD \
 	MOVL (R8), AX              \
 	MOVL 4(R8), BX             \
@@ -71,14 +72,14 @@ GLOBL tail<>(SB), RODATA|NOPTR, $64
 	ADDQ CX, AX                \
 	SUBQ CX, BX
 
-// SIGN moves AX behind a minus, and sets R12 to 1 if there is one, or else to 0.
+// SIGN advances AX past a leading minus sign. It sets R12 to 1 if there was one, and to 0 otherwise.
 #define SIGN \
 	XORL  R12, R12          \
 	CMPB  (SI)(AX*1), $0x2d \
 	SETEQ R12               \
 	ADDQ  R12, AX
 
-// WHOLE checks that the n digits at AX are from 1 to 15, and have no leading zero.
+// WHOLE jumps to done unless the n-digit integer part at AX has 1 to 15 digits and no leading zero.
 #define WHOLE(n) \
 	LEAQ    -1(n), R13     \
 	CMPQ    R13, $15       \
@@ -89,8 +90,8 @@ GLOBL tail<>(SB), RODATA|NOPTR, $64
 	CMPL    AX, $15        \
 	JB      done
 
-// DIGITS loads the zeros, a number that makes all but digits negative, and the factors that join
-// 2, 4 and 8 digits.
+// DIGITS loads the constants for parsing digits: ASCII '0', an addend that sets the sign bit of every
+// non-digit, and the multipliers that combine groups of 2, 4 and 8 digits.
 #define DIGITS \
 	LEAQ tail<>(SB), R11       \
 	SPREAD(0x30303030, X4, Y4) \
@@ -154,7 +155,7 @@ next:
 	FIELD
 	SIGN
 
-	// R14 is the index in powers. An exponent has a sign and two digits.
+	// R14 is the index into powers. Only exponents with a sign and two digits are recognized.
 	MOVL    $const_maxPower, R14
 	MOVL    -4(SI)(BX*1), CX
 	SUBL    $0x30302b45, CX  // E+00
@@ -170,13 +171,13 @@ next:
 	MOVBLZX DX, DX
 	ADDQ    DX, R14
 	SHRL    $8, CX
-	ANDL    $2, CX           // if the sign is a minus
+	ANDL    $2, CX           // 2 if the exponent is negative, otherwise 0
 	IMULL   CX, DX
 	SUBQ    DX, R14
 	SUBQ    $4, BX
 
 mantissa:
-	// CX becomes the number of digits, and DX the number of those before the mark.
+	// Set CX to the total number of digits, and DX to the number of digits before the decimal mark.
 	MOVQ      BX, CX
 	SUBQ      AX, CX
 	CMPQ      CX, $25
@@ -202,7 +203,7 @@ mantissa:
 	SUBQ      R13, R14
 	VMOVDQU   (R11)(R13*1), Y2
 	VMOVDQU   -33(SI)(BX*1), Y1
-	VPBLENDVB Y2, Y0, Y1, Y0   // the digits before the mark move over it
+	VPBLENDVB Y2, Y0, Y1, Y0   // remove the decimal mark by shifting the digits before it
 
 join:
 	WHOLE(DX)
@@ -224,7 +225,7 @@ join:
 	ADDQ         CX, AX
 	JZ           store
 
-	// This is Scale.
+	// The following is an inlined version of the Go function Scale.
 	CMPQ  R14, $(2*const_maxPower)
 	JA    done
 	SHLQ  $4, R14
@@ -238,7 +239,7 @@ join:
 	MOVQ  DX, CX
 	SHRQ  $63, CX
 	LEAQ  (10+52+1023-63-1)(BX)(CX*1), BX
-	SHRXQ CX, DX, AX           // has 63 bits
+	SHRXQ CX, DX, AX           // normalize to 63 significant bits
 	ADDQ  $512, AX
 	LEAL  1(AX), DX
 	TESTL $1022, DX
@@ -273,7 +274,7 @@ TEXT ·textsVector(SB), NOSPLIT, $0-80
 
 next:
 	FIELD
-	SUBQ AX, BX                // the bytes that are left
+	SUBQ AX, BX                // remaining bytes in the field
 	JLE  done
 	LEAQ 64(R12)(BX*1), CX
 	CMPQ CX, data_cap+64(FP)
@@ -292,7 +293,7 @@ copy:
 	ORQ       DX, CX
 	XORL      DX, DX
 	TZCNTQ    CX, CX
-	SETCC     DX               // if there is a quote, it stays, and the next one is dropped
+	SETCC     DX               // 1 if a quote was found; keep it, and skip the second quote of the pair
 	CMPQ      CX, BX
 	JGE       end
 	ADDQ      DX, CX

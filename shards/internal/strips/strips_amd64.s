@@ -1,7 +1,6 @@
 #include "textflag.h"
 
-// TRANSPOSE4 turns Y0 to Y3, each of which has four values in each half, so that the first
-// values of all come first.
+// TRANSPOSE4 transposes two 4×4 matrices of 32-bit values, one in each 128-bit half of Y0 to Y3.
 #define TRANSPOSE4 \
 	VUNPCKLPS Y1, Y0, Y4 \
 	VUNPCKHPS Y1, Y0, Y5 \
@@ -12,8 +11,8 @@
 	VUNPCKLPD Y7, Y5, Y2 \
 	VUNPCKHPD Y7, Y5, Y3
 
-// AHEAD prefetches up to DX rows of a size from the list that goes from R12 to R14, and advances
-// R12. It changes AX, DX and R15.
+// AHEAD prefetches up to DX rows of size bytes each. It reads the row pointers from R12 up to R14, and
+// advances R12. It clobbers AX, DX and R15.
 #define AHEAD(size) \
 nextRow: \
 	CMPQ R12, R14 \
@@ -32,7 +31,7 @@ nextLine: \
 	JNZ  nextRow \
 fetched:
 
-// ARGUMENTS loads the arguments that the functions with an Ahead share.
+// ARGUMENTS loads the arguments that are common to the copy, conversion and split functions.
 #define ARGUMENTS \
 	MOVQ rows_base+16(FP), SI \
 	MOVQ from+40(FP), R13 \
@@ -41,8 +40,8 @@ fetched:
 	MOVQ ahead_Rows_len+64(FP), R14 \
 	LEAQ (R12)(R14*8), R14
 
-// ROWS applies MOVE to the vectors of each row, which have width values. MOVE goes from the row at
-// R9 to the row at DI, at value BX. The last vector may overlap the one before it.
+// ROWS applies MOVE to each row, width values at a time. MOVE copies the values at index BX from the row
+// at R9 to the row at DI. The last vector in a row may overlap the previous one.
 #define ROWS(width, MOVE) \
 	ARGUMENTS \
 	MOVQ dst+0(FP), DI \
@@ -72,7 +71,8 @@ vector: \
 #define FROMINT64 VCVTQQ2PSY (R9)(BX*8), X0; VMOVUPS X0, (DI)(BX*4)
 #define FROMFLOAT64 VCVTPD2PSY (R9)(BX*8), X0; VMOVUPS X0, (DI)(BX*4)
 
-// PAIR loads the strips of two rows of the list at SI into the halves of a register.
+// PAIR loads 16 bytes at offset R13 from each of the rows low and high into the two halves of Y. SI
+// points to the list of row pointers.
 #define PAIR(low, high, X, Y) \
 	MOVQ (8*low)(SI), AX \
 	MOVQ (8*high)(SI), DX \

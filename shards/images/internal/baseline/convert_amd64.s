@@ -1,6 +1,7 @@
 #include "textflag.h"
 
-// The factors of JFIF, less a whole number. For all inputs, they round as those of libjpeg do.
+// The JFIF color conversion coefficients, offset by an integer where needed to fit in 16 bits. They
+// round the same way as libjpeg's for all inputs.
 DATA factors<>+0(SB)/2, $13172  // Cr in red: (1.402-1) × 2¹⁵
 DATA factors<>+2(SB)/2, $25297  // Cb in blue: (1.772-1) × 2¹⁵
 DATA factors<>+4(SB)/2, $-22554 // Cb in green: -0.34414 × 2¹⁶
@@ -17,8 +18,9 @@ GLOBL factors<>(SB), RODATA|NOPTR, $16
 	VPBROADCASTD factors<>+8(SB), Y14 \
 	VPBROADCASTW factors<>+12(SB), Y15
 
-// COLORS converts 16 pixels with their luma in Y4, and chroma around 0. Each half of cr then has
-// 8 bytes of red and of blue, and each half of cb those of green and of alpha.
+// COLORS converts 16 pixels to RGB, given luma in Y4 and zero-centered chroma in cb and cr. Afterwards,
+// each 128-bit half of cr holds 8 red and 8 blue bytes, and each half of cb holds 8 green and 8 alpha
+// bytes.
 #define COLORS(cb, cr) \
 	VPUNPCKLWD cr, cb, Y5  \
 	VPUNPCKHWD cr, cb, Y6  \
@@ -40,7 +42,8 @@ GLOBL factors<>(SB), RODATA|NOPTR, $16
 	VPACKUSWB  cb, cr, cr  \
 	VPACKUSWB  Y15, Y5, cb
 
-// WEAVE makes pixels of the result of COLORS: the first four of each half in a, the others in b.
+// WEAVE interleaves the output of COLORS into RGBA pixels. In each 128-bit half, a receives the first
+// four pixels and b the last four.
 #define WEAVE(a, b) \
 	VPUNPCKLBW a, b, Y4  \
 	VPUNPCKHBW a, b, Y5  \
@@ -55,8 +58,8 @@ GLOBL factors<>(SB), RODATA|NOPTR, $16
 	VMOVDQU    Y6, (at)(DI)      \
 	VMOVDQU    Y7, (at+64)(DI)
 
-// PIXELS stores 32 pixels, and counts them. The even ones have their chroma in Y0 and Y1, the odd
-// ones in Y2 and Y3.
+// PIXELS converts and stores 32 pixels, and subtracts 32 from CX. The chroma is in Y0 and Y1 for even
+// pixels, and in Y2 and Y3 for odd pixels.
 #define PIXELS \
 	VPAND   (SI), Y15, Y4 \
 	COLORS(Y0, Y1)        \
@@ -97,7 +100,7 @@ pixels:
 	VZEROUPPER
 	RET
 
-// COLUMNS adds three times the near line to the far one.
+// COLUMNS interpolates chroma vertically: sum = 3*(nearer line) + (farther line).
 #define COLUMNS(from, at, sum) \
 	VPMOVZXBW at(from), sum      \
 	VPMOVZXBW at(from)(DX*1), Y5 \
@@ -117,7 +120,7 @@ pixels:
 	VPSRAW  $4, right, right  \
 	ADDQ    $16, from
 
-// ROUNDING fills a vector with R8, less 128 in sixteenths.
+// ROUNDING broadcasts R8 - 16*128, which combines the rounding term with the chroma offset of 128.
 #define ROUNDING(X, Y) \
 	SUBL         $(16*128), R8 \
 	VMOVD        R8, X         \

@@ -1,13 +1,13 @@
 #include "go_asm.h"
 #include "textflag.h"
 
-// mirror reverses the second four samples of two rows.
+// mirror is a shuffle mask that reverses the last four samples in each of two rows.
 DATA mirror<>+0(SB)/8, $0x0405060703020100
 DATA mirror<>+8(SB)/8, $0x0c0d0e0f0b0a0908
 GLOBL mirror<>(SB), RODATA|NOPTR, $16
 
-// The transforms to fewer samples have SCALE more bits in their sums. WIDEN adds them to the first
-// frequency, whose weight would not fit into 16 bits.
+// The reduced-size transforms keep SCALE extra bits in their sums. WIDEN applies that scale to the first
+// frequency, whose scaled weight would not fit in 16 bits.
 #define SCALE 0
 #define WIDEN(sum)
 
@@ -16,8 +16,8 @@ GLOBL mirror<>(SB), RODATA|NOPTR, $16
 	VPMULLW (32*i)(BX), Y, Y \
 	VMOVDQU Y8, (32*i)(SI)
 
-// BUTTERFLY weighs four vectors with those at w(AX). It leaves even + odd frequencies in sum, and
-// even - odd in difference.
+// BUTTERFLY multiplies four vectors by the weights at w(AX). It sets sum to the even-frequency terms
+// plus the odd-frequency terms, and difference to the even terms minus the odd terms.
 #define BUTTERFLY(a, b, c, d, w, round, shift, sum, difference) \
 	VPMADDWD (w)(AX), a, sum             \
 	VPMADDWD (w+32)(AX), b, difference   \
@@ -32,7 +32,7 @@ GLOBL mirror<>(SB), RODATA|NOPTR, $16
 	VPSRAD   $(shift+SCALE), sum, sum    \
 	VPSRAD   $(shift+SCALE), difference, difference
 
-// ACROSS transforms a row.
+// ACROSS applies the horizontal pass of the IDCT to one row.
 #define ACROSS(row) \
 	VPSHUFD   $0x55, row, Y10 \
 	VPSHUFD   $0xaa, row, Y12 \
@@ -41,7 +41,8 @@ GLOBL mirror<>(SB), RODATA|NOPTR, $16
 	BUTTERFLY(row, Y10, Y12, Y13, weights_across, Y15, 18, row, Y10) \
 	VPACKSSDW Y10, row, row
 
-// WATCH sets an odd bit of R10 if the magnitudes of two values in Y8 and Y9 add up to 2¹⁴.
+// WATCH detects extreme values. It sets an odd-numbered bit of R10 if the magnitudes of corresponding
+// values in Y8 and Y9 add up to 2¹⁴ or more.
 #define WATCH \
 	VPABSW    Y8, Y12       \
 	VPABSW    Y9, Y13       \
@@ -75,7 +76,8 @@ GLOBL mirror<>(SB), RODATA|NOPTR, $16
 	VMOVD        R9, X        \
 	VPBROADCASTD X, Y
 
-// BEGIN loads the arguments. Y14 rounds the first pass, and Y15 the second, with the level shift of 128.
+// BEGIN loads the arguments, and dequantizes the blocks. Y14 is the rounding term for the first pass.
+// Y15 is the term for the second pass, and includes the level shift of 128.
 #define BEGIN \
 	MOVQ  dst_base+0(FP), DI \
 	MOVQ  second+24(FP), CX  \

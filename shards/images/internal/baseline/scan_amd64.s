@@ -1,19 +1,19 @@
 #include "go_asm.h"
 #include "textflag.h"
 
-#define INDEX AX   // of an entry
-#define BITS BX    // the next bits, from the highest on
+#define INDEX AX   // index of the current Huffman table entry
+#define BITS BX    // bit buffer, most significant bit first
 #define LENGTH CX
-#define COUNT DX   // how many of BITS lie before NEXT
+#define COUNT DX   // number of bits in BITS that come from bytes before NEXT
 #define NEXT SI
 #define BLOCK DI
 #define TABLE R8
-#define K R9       // the last coefficient, in zigzag order
+#define K R9       // zigzag index of the last decoded coefficient
 #define POSITIONS R10
 #define CODER R11
-#define FIRST R12  // K after the first coefficient of an entry
+#define FIRST R12  // zigzag index of the current entry's first coefficient
 
-// REFILL makes all BITS valid, and COUNT at least 56.
+// REFILL fills all 64 bits of BITS, and raises COUNT to at least 56.
 #define REFILL \
 	MOVBEQ (NEXT), R13     \
 	SHRXQ  COUNT, R13, R13 \
@@ -32,14 +32,14 @@
 	SHLXQ LENGTH, BITS, BITS \
 	SUBL  LENGTH, COUNT
 
-// VALUE sets R14 to the last value of the entry.
+// VALUE sets R14 to the value of the current entry's last coefficient.
 #define VALUE \
 	XORL  R14, R14       \
 	SUBL  LENGTH, R14    \
 	SHRXQ R14, BITS, R14 \
 	ADDW  6(TABLE)(INDEX*8), R14
 
-// LONG follows an entry for codes that are longer than an index of n bits.
+// LONG sets INDEX to the second-level table entry for a code that is longer than n bits.
 #define LONG(n) \
 	MOVWLZX 6(TABLE)(INDEX*8), R13              \
 	TESTL   R13, R13                            \
@@ -48,7 +48,8 @@
 	ANDL    $((1<<(const_longBits-n))-1), INDEX \
 	ADDL    R13, INDEX
 
-// STORE stores the coefficients of the entry. It consumes them, unless they reach the block's end.
+// STORE stores the current entry's coefficients and consumes their bits. If they reach the end of the
+// block, it jumps to end without consuming the bits.
 #define STORE \
 	MOVBLZX (TABLE)(INDEX*8), LENGTH \
 	MOVBLZX 2(TABLE)(INDEX*8), FIRST \
@@ -67,8 +68,8 @@
 
 // func readUnit(to *int16, coders []coder, data []byte, position int, positions *[256]byte) int
 //
-// Each lookup waits for the one before, so as little as possible lies between them. Two entries
-// consume at most 27+21 bits. The next index is thus known before a refill.
+// Each table lookup depends on the previous one, so the work between lookups is kept to a minimum. Two
+// entries consume at most 27+21 bits, so the next index is available before the refill.
 TEXT ·readUnit(SB), NOSPLIT, $0-80
 	MOVQ to+0(FP), BLOCK
 	MOVQ coders_base+8(FP), CODER
@@ -117,13 +118,13 @@ end:
 	TESTL LENGTH, LENGTH
 	JEQ   longAC
 
-	// If the first coefficient ends the block, the other bits belong to the next one.
+	// If the first coefficient ends the block, the entry's remaining bits belong to the next block.
 	MOVBLZX 1(TABLE)(INDEX*8), R13
 	CMPL    FIRST, $63
 	CMOVLCC R13, LENGTH
 	CMOVLCC FIRST, K
 	CONSUME
-	TESTL   $64, K // a run of zeros has left the block
+	TESTL   $64, K // set if a run of zeros went past the end of the block
 	JNE     bad
 
 	ADDQ $(2*const_pairValues), BLOCK

@@ -1,7 +1,8 @@
 #include "textflag.h"
 
-// A pixel depends on the one to its left, so all filters but "up" compute one pixel at a time, with a
-// lane for each channel. They store 4 bytes. If a pixel has fewer, the next one overwrites the rest.
+// In every filter except "up", a pixel depends on its left neighbor, so those filters compute one pixel
+// at a time, with one vector lane per channel. They always store 4 bytes. If pixels are smaller than
+// that, the next pixel overwrites the excess.
 
 // func subAVX2(dst, src *byte, n, step int)
 TEXT ·subAVX2(SB), NOSPLIT, $0-32
@@ -38,7 +39,7 @@ bytes:
 	VZEROUPPER
 	RET
 
-// VPAVGB rounds up, and the filter rounds down. So the loop works on complements.
+// VPAVGB rounds up, but the filter must round down, so the loop operates on bitwise complements.
 //
 // func averageAVX2(dst, src, above *byte, n, step int)
 TEXT ·averageAVX2(SB), NOSPLIT, $0-40
@@ -62,7 +63,7 @@ pixel:
 	JLT    pixel
 	RET
 
-// The lanes have 16 bits. The names are those of the function predict.
+// The vector lanes are 16 bits wide. The comments use the variable names from the Go function predict.
 //
 // func paethAVX2(dst, src, above *byte, n, step int)
 TEXT ·paethAVX2(SB), NOSPLIT, $0-40

@@ -24,7 +24,7 @@ values:
 	BGT    values
 	RET
 
-// ADD_TAP adds the weighted sum of two vectors to a third. V31 has the weight.
+// ADD_TAP adds (before + after) * V31 to sum.
 #define ADD_TAP(before, after, sum) \
 	FADD_4S(after, before, before) \
 	FMUL_4S(31, before, before)    \

@@ -1,8 +1,8 @@
 #include "textflag.h"
 #include "instructions.h"
 
-// WEIGH replaces eight sums in near by the high 16 bits of near*inner + far*outer. V30 has inner,
-// and V31 has outer.
+// WEIGH replaces the eight sums in near with the high 16 bits of near*inner + far*outer. V30 holds
+// inner, and V31 holds outer.
 #define WEIGH(near, far) \
 	VUXTL  near.H4, V4.S4        \
 	VUXTL2 near.H8, V5.S4        \
@@ -14,7 +14,7 @@
 	MLA_4S(31, 7, 5)             \
 	VUZP2  V5.H8, V4.H8, near.H8
 
-// ADD_NEXT adds the next neighbors to the sums of the box.
+// ADD_NEXT loads the 16 bytes at the next position in the box, and adds them to V0 and V1.
 #define ADD_NEXT \
 	VLD1.P  (R6)(R3), [V4.B16]   \
 	VUADDW  V4.B8, V0.H8, V0.H8  \
@@ -22,8 +22,8 @@
 
 // func BoxPass(dst, src []byte, step, radius int, inner, outer uint32)
 //
-// It computes 16 bytes at a time. V0 and V1 have the sums of the box, and V2 and V3 have those of
-// the two neighbors outside it.
+// It computes 16 bytes at a time. V0 and V1 hold the sums over the box, and V2 and V3 hold the sums of
+// the two pixels just outside it.
 TEXT ·BoxPass(SB), NOSPLIT, $0-72
 	MOVD  dst_base+0(FP), R0
 	MOVD  dst_len+8(FP), R1

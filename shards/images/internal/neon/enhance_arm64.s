@@ -10,7 +10,7 @@
 	MOVD $7471, R3  \
 	VDUP R3, V30.H8
 
-// GRAY widens the colors of eight pixels from V0 to V2 into V4 to V6, and puts their gray values into V7.
+// GRAY widens the RGB channels of eight pixels from V0-V2 into V4-V6, and sets V7 to their luma.
 #define GRAY \
 	VUXTL V0.B8, V4.H8   \
 	VUXTL V1.B8, V5.H8   \
@@ -43,15 +43,15 @@ pixels:
 	MOVD R0, ret+24(FP)
 	RET
 
-// BASE_TO_FLOATS converts eight values of 16 bits from V7 to floats in V16 and V17.
+// BASE_TO_FLOATS converts the eight 16-bit values in V7 to floats in V16 and V17.
 #define BASE_TO_FLOATS \
 	VUXTL  V7.H4, V16.S4 \
 	VUXTL2 V7.H8, V17.S4 \
 	UCVTF_4S(16, 16)     \
 	UCVTF_4S(17, 17)
 
-// BLEND blends eight values of 16 bits with the base in V7, and sets eight bytes. V16 and V17 have
-// the base as floats, and V31 has the factor. The conversions saturate.
+// BLEND computes base + (values-base)*factor for eight 16-bit values, and saturates the results to
+// bytes. V7 holds the base, V16 and V17 hold the base as floats, and V31 holds the factor.
 #define BLEND(values, bytes) \
 	USUBL_4S(7, values, 18)      \
 	USUBL2_4S(7, values, 19)     \
@@ -87,8 +87,8 @@ pixels:
 	BGT    pixels
 	RET
 
-// ADD_THREE adds three neighbors in a line to the sums in V4 and V5, and leaves the middle one in
-// V1. It moves the line's pointer on by four pixels.
+// ADD_THREE adds three horizontally adjacent pixels to each sum in V4 and V5, and leaves the middle
+// pixels in V1. It advances the pointer in line by four pixels.
 #define ADD_THREE(line) \
 	FMOVQ   8(line), F2          \
 	FMOVQ   4(line), F1          \
@@ -100,7 +100,7 @@ pixels:
 	VUADDW  V2.B8, V4.H8, V4.H8  \
 	VUADDW2 V2.B16, V5.H8, V5.H8
 
-// BLEND_MEAN adds eight centers four more times to their sums, and blends them with the means.
+// BLEND_MEAN computes eight weighted means as (sums + 4*centers)/13, and blends centers with them.
 #define BLEND_MEAN(centers, sums, bytes) \
 	MLA_8H(29, centers, sums) \
 	SQDMULH_8H(30, sums, 7)   \
@@ -109,7 +109,7 @@ pixels:
 
 // func BlendSmooth(dst, src []byte, stride int, factor float32)
 //
-// It computes four pixels at a time, and treats their 16 bytes alike.
+// It computes four pixels at a time, applying the same operations to all 16 bytes.
 TEXT ·BlendSmooth(SB), NOSPLIT, $0-60
 	MOVD  dst_base+0(FP), R0
 	MOVD  dst_len+8(FP), R1
@@ -121,7 +121,7 @@ TEXT ·BlendSmooth(SB), NOSPLIT, $0-60
 	VDUP  R5, V28.H8
 	MOVD  $4, R5
 	VDUP  R5, V29.H8
-	MOVD  $2521, R5           // 1/13 with 15 binary places, rounded up
+	MOVD  $2521, R5           // 1/13 with 15 fractional bits, rounded up
 	VDUP  R5, V30.H8
 	FMOVS factor+56(FP), F31
 	VDUP  V31.S[0], V31.S4
@@ -142,7 +142,8 @@ pixels:
 	RET
 
 // LOOK_UP_QUARTER looks up the indices below 64 in the next quarter of the table at R5, and then
-// subtracts 64 from all. TBL sets the other results to 0, and TBX keeps them.
+// subtracts 64 from every index. For an out-of-range index, TBL writes 0, and TBX leaves the result
+// unchanged.
 #define LOOK_UP_QUARTER(LOOK_UP, indices, results) \
 	VLD1.P  64(R5), [V16.B16, V17.B16, V18.B16, V19.B16]                   \
 	LOOK_UP indices.B16, [V16.B16, V17.B16, V18.B16, V19.B16], results.B16 \

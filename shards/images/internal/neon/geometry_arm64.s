@@ -31,14 +31,15 @@ pixels:
 	BHI    pixels
 	RET
 
-// neighbors holds the distances of the four pixels around a point from the one before it.
+// neighbors holds the offsets of the four pixels around a point, relative to its rounded-down position.
 DATA neighbors<>+0(SB)/4, $-1
 DATA neighbors<>+4(SB)/4, $0
 DATA neighbors<>+8(SB)/4, $1
 DATA neighbors<>+12(SB)/4, $2
 GLOBL neighbors<>(SB), RODATA|NOPTR, $16
 
-// NEIGHBORS sets four registers to the columns or lines around a coordinate, between 0 and last.
+// NEIGHBORS sets a, b, c and d to the four column or line indices around coordinate, clamped to [0,
+// last].
 #define NEIGHBORS(coordinate, last, a, b, c, d) \
 	VDUP coordinate, V0.S4      \
 	VADD V23.S4, V0.S4, V0.S4   \
@@ -49,7 +50,7 @@ GLOBL neighbors<>(SB), RODATA|NOPTR, $16
 	VMOV V0.S[2], c             \
 	VMOV V0.S[3], d
 
-// HORNER evaluates the cubic of a line for the two channels that WIDEN converts to float64.
+// HORNER evaluates one line's cubic polynomial for the two channels that WIDEN converts to float64.
 #define HORNER(WIDEN, result, number) \
 	WIDEN(3, 4)                    \
 	WIDEN(0, 5)                    \
@@ -59,9 +60,9 @@ GLOBL neighbors<>(SB), RODATA|NOPTR, $16
 	VFMLA V16.D2, V5.D2, V6.D2     \
 	VFMLA V16.D2, V6.D2, result.D2
 
-// ACROSS interpolates within line y. It takes the names and the numbers of two registers for the
-// result: one for red and green, and one for blue. The coefficients are small whole numbers, so
-// float32 holds them exactly.
+// ACROSS interpolates horizontally within line y. It writes red and green to one register and blue to
+// another; each register is passed both by name and by number. The coefficients are small integers, so
+// float32 represents them exactly.
 #define ACROSS(y, redGreen, redGreenNumber, blue, blueNumber) \
 	MADD  R3, R2, y, R13                            \
 	FMOVS (R13)(R5<<2), F0                          \
@@ -84,8 +85,8 @@ GLOBL neighbors<>(SB), RODATA|NOPTR, $16
 	HORNER(FCVTL_2D, redGreen, redGreenNumber)      \
 	HORNER(FCVTL2_2D, blue, blueNumber)
 
-// DOWN interpolates between four lines, in the order of the function cubic. It replaces b, whose
-// name it also takes, by the truncated result.
+// DOWN interpolates vertically between four lines, with the same order of operations as the Go function
+// cubic. The truncated result replaces register number b, and result must be that register's name.
 #define DOWN(a, b, c, d, result) \
 	FSUB_2D(a, b, 0)                       \
 	FSUB_2D(c, 0, 0)                       \
@@ -102,7 +103,7 @@ GLOBL neighbors<>(SB), RODATA|NOPTR, $16
 
 // func Bicubic(line, pix []byte, width, height int32, p *[6]float64, fill uint32)
 //
-// It computes one pixel at a time. A vector holds a point's x and y, or some channels of a pixel.
+// It computes one pixel at a time. A vector holds either a point's x and y, or channels of one pixel.
 TEXT ·Bicubic(SB), NOSPLIT, $0-68
 	MOVD  line_base+0(FP), R0
 	MOVD  line_len+8(FP), R1
@@ -146,8 +147,8 @@ pixel:
 	FSUB_2D(29, 0, 0)
 	FRINTM_2D(0, 1)
 	FSUB_2D(1, 0, 0)
-	VDUP V0.D[0], V16.D2 // the fraction of x
-	VDUP V0.D[1], V17.D2 // of y
+	VDUP V0.D[0], V16.D2 // the fractional part of x
+	VDUP V0.D[1], V17.D2 // the fractional part of y
 	FCVTZS_2D(1, 1)
 	NEIGHBORS(V1.S[0], V20, R5, R6, R7, R8)
 	NEIGHBORS(V1.S[2], V21, R9, R10, R11, R12)

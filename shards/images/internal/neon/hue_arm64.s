@@ -1,16 +1,16 @@
 #include "textflag.h"
 #include "instructions.h"
 
-// laneStarts holds the offsets of eight lanes of 16 bits.
+// laneStarts holds the byte offsets of eight 16-bit lanes.
 DATA laneStarts<>+0(SB)/8, $"\x00\x02\x04\x06\x08\x0a\x0c\x0e"
 GLOBL laneStarts<>(SB), RODATA|NOPTR, $8
 
-// factors holds the factors of h and s.
+// factors holds the scale factors for hue and saturation.
 DATA factors<>+0(SB)/4, $(42.5) // 255/6
 DATA factors<>+4(SB)/4, $(255.0)
 GLOBL factors<>(SB), RODATA|NOPTR, $8
 
-// REPEAT fills a vector with a number.
+// REPEAT broadcasts a constant to all lanes of vector.
 #define REPEAT(number, vector) \
 	MOVD $number, R2 \
 	VDUP R2, vector
@@ -34,8 +34,8 @@ GLOBL factors<>(SB), RODATA|NOPTR, $8
 	FCVTZU_4S(13, 13)                  \
 	VUZP1  V13.H8, V12.H8, quotient.H8
 
-// CHOOSE sets a channel to the largest, middle or smallest value, from V4 to V6. V9 has the offset
-// of the channel's entry in sectorOrders, and moves on to the next channel.
+// CHOOSE sets channel to the largest (V4), middle (V5) or smallest (V6) value. V9 holds the offset of
+// the channel's entry in sectorOrders, and is advanced to the next channel.
 #define CHOOSE(channel) \
 	VTBL V9.B8, [V18.B16, V19.B16], V12.B8            \
 	VADD V20.B8, V12.B8, V12.B8                       \
@@ -44,7 +44,7 @@ GLOBL factors<>(SB), RODATA|NOPTR, $8
 
 // func ShiftHue(pix []byte, shift byte, shortHues, sectorOrders *[8]uint32)
 //
-// It follows toHSV and fromHSV for eight pixels at a time, with a lane of 16 bits for each.
+// It mirrors toHSV and fromHSV for eight pixels at a time, with one 16-bit lane per pixel.
 TEXT ·ShiftHue(SB), NOSPLIT, $0-48
 	MOVD  pix_base+0(FP), R0
 	MOVD  pix_len+8(FP), R1
@@ -65,7 +65,7 @@ TEXT ·ShiftHue(SB), NOSPLIT, $0-48
 	REPEAT(7, V26.H8)
 	REPEAT(255, V27.H8)
 	REPEAT(85, V28.H8)
-	REPEAT(772, V29.H8)                  // 6/255 with 15 binary places, rounded up
+	REPEAT(772, V29.H8)                  // 6/255 with 15 fractional bits, rounded up
 	REPEAT(((1<<46)/(255*255)), V30.S4)
 	VMOVI $1, V31.B16
 
@@ -85,21 +85,21 @@ pixels:
 	VADD  V0.H8, V6.H8, V6.H8
 	VSUB  V1.H8, V6.H8, V6.H8    // the angle if b is the largest
 	VADD  V2.H8, V10.H8, V7.H8
-	VSUB  V0.H8, V7.H8, V7.H8    // if g is
+	VSUB  V0.H8, V7.H8, V7.H8    // the angle if g is the largest
 	VCMEQ V4.H8, V1.H8, V8.H8
 	VBIT  V8.B16, V7.B16, V6.B16
-	VSUB  V2.H8, V1.H8, V7.H8    // if r is
+	VSUB  V2.H8, V1.H8, V7.H8    // the angle if r is the largest
 	VCMEQ V4.H8, V0.H8, V8.H8
 	VBIT  V8.B16, V7.B16, V6.B16
 	MUL_8H(25, 5, 7)
 	VADD  V6.H8, V7.H8, V7.H8
-	VUMIN V7.H8, V6.H8, V6.H8    // angle: a turn is added if it was negative
+	VUMIN V7.H8, V6.H8, V6.H8    // the angle, plus a full turn if it was negative
 
 	DIVIDE(V6, 22, V5, V7) // h
 	DIVIDE(V5, 23, V4, V8) // s
 
-	// The exact h is whole if 85*angle equals 2*chroma*h. Their difference is small, so their low
-	// 16 bits decide.
+	// The exact h is an integer if 85*angle equals 2*chroma*h. The difference is small, so comparing the low
+	// 16 bits is enough.
 	MUL_8H(28, 6, 6)
 	MUL_8H(10, 7, 10)
 	VCMEQ  V10.H8, V6.H8, V6.H8
@@ -108,7 +108,7 @@ pixels:
 	VAND   V26.B16, V7.B16, V10.B16
 	USHL_8H(10, 24, 10)                       // the bit in it
 	VAND   V6.B16, V10.B16, V10.B16
-	VCMTST V10.H8, V9.H8, V9.H8               // -1 if Pillow's h is short
+	VCMTST V10.H8, V9.H8, V9.H8               // -1 if Pillow's h is one below the exact value
 	VADD   V9.H8, V7.H8, V7.H8
 	VADD   V21.H8, V7.H8, V7.H8
 	VAND   V27.B16, V7.B16, V7.B16            // the new h
@@ -122,7 +122,7 @@ pixels:
 	MUL_8H(4, 8, 8)           // v*s
 	UMULL_4S(7, 8, 12)
 	UMULL2_4S(7, 8, 13)
-	SQDMULH_4S(30, 12, 12)    // divided by 255*255, with 15 binary places
+	SQDMULH_4S(30, 12, 12)    // divided by 255*255, with 15 fractional bits
 	SQDMULH_4S(30, 13, 13)
 	RSHRN_4H(15, 12, 5)
 	RSHRN2_8H(15, 13, 5)

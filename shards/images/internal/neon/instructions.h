@@ -1,9 +1,9 @@
-// These macros encode the instructions that Go's assembler lacks. A macro has the instruction's name
-// in Arm's manual, and the arrangement of its result. Its operands are the numbers of vector
-// registers, in Go's order: the result comes last, and FSUB_4S(1, 2, 3) is V3 = V2 - V1.
+// These macros encode the instructions that Go's assembler lacks. Each is named after the mnemonic in
+// Arm's manual and the arrangement of the result. The operands are vector register numbers in Go's
+// order, with the destination last: FSUB_4S(1, 2, 3) is V3 = V2 - V1.
 //
-// The comment after each macro is the instruction in Arm's syntax. TestEncodings checks it against
-// a disassembler. To add an instruction, take the word that it has with V0 as all operands.
+// The comment after each macro is the instruction in Arm's syntax. TestEncodings checks it against a
+// disassembler. To add an instruction, use its encoding with V0 for every operand.
 
 // Instructions with one source.
 #define UNARY(word, n, d) WORD $((word) | (n)<<5 | (d))
@@ -60,7 +60,7 @@
 
 #define MLA_4S_LANE(m, i, n, d) BY_LANE(0x6f800000, m, i, n, d) // mla Vd.4s, Vn.4s, Vm.s[i]
 
-// Instructions that shift right by s. One field holds s and the bits in a lane of the result.
+// Instructions that shift right by s. A single field encodes both s and the result's lane width.
 #define SHIFT(word, bits, s, n, d) UNARY((word) | (2*(bits)-(s))<<16, n, d)
 
 #define RSHRN2_16B(s, n, d)     SHIFT(0x4f008c00, 8, s, n, d)  // rshrn2 Vd.16b, Vn.8h, #s

@@ -1,7 +1,7 @@
 #include "textflag.h"
 
-// widening holds the indices with which four TBL instructions widen 16 bytes to 32 bits each. An
-// index that is out of range gives a zero.
+// widening holds the index vectors for four TBL instructions that zero-extend 16 bytes to 32 bits each.
+// An out-of-range index produces a zero.
 DATA ·widening+0(SB)/8, $"\x00\xff\xff\xff\x01\xff\xff\xff"
 DATA ·widening+8(SB)/8, $"\x02\xff\xff\xff\x03\xff\xff\xff"
 DATA ·widening+16(SB)/8, $"\x04\xff\xff\xff\x05\xff\xff\xff"

@@ -1,8 +1,8 @@
 #include "textflag.h"
 #include "instructions.h"
 
-// WIDEN puts the four pixels in a vector into V16 to V19, with 32 bits for each channel. V28 to V31
-// hold widening.
+// WIDEN expands four pixels into V16 to V19, with 32 bits per channel. V28 to V31 must hold the widening
+// table.
 #define WIDEN(pixels) \
 	VTBL V28.B16, [pixels.B16], V16.B16 \
 	VTBL V29.B16, [pixels.B16], V17.B16 \
@@ -16,15 +16,15 @@
 	VMOVI $0, c.B16 \
 	VMOVI $0, d.B16
 
-// ROUND rounds the sums in four vectors to 16 bytes in another. It drops 16 of the 22 binary places
-// first, which doesn't change the result, and rounds off the other 6 with saturation.
+// ROUND converts the fixed-point sums in four vectors to 16 bytes. It first drops 16 of the 22
+// fractional bits, which doesn't change the result, and then rounds off the other 6 with saturation.
 #define ROUND(a, b, c, d, bytes) \
 	VUZP2 b.H8, a.H8, V16.H8    \
 	VUZP2 d.H8, c.H8, V17.H8    \
 	SQRSHRUN_8B(6, 16, bytes)   \
 	SQRSHRUN2_16B(6, 17, bytes)
 
-// WEIGH_PIXELS adds the next four sources of a pixel to its sum.
+// WEIGH_PIXELS multiplies the next four source pixels by their weights, and adds the products to sum.
 #define WEIGH_PIXELS(sources, weights, sum) \
 	VLD1.P 16(sources), [V4.B16] \
 	VLD1.P 16(weights), [V5.S4]  \
@@ -36,8 +36,8 @@
 
 // func ScaleLine(dst, src []byte, first, weights []int32, n int)
 //
-// It computes four pixels at a time. R6 to R9 point to their sources, R10 to R13 to their weights,
-// and V0 to V3 have their sums.
+// It computes four output pixels at a time. R6 to R9 point to their source pixels, R10 to R13 point to
+// their weights, and V0 to V3 are the accumulators.
 TEXT ·ScaleLine(SB), NOSPLIT, $0-104
 	MOVD dst_base+0(FP), R0
 	MOVD src_base+24(FP), R1
@@ -76,7 +76,8 @@ taps:
 	BGT    results
 	RET
 
-// WEIGH_VECTOR adds four pixels to their sums, with the weight in a lane of V22.
+// WEIGH_VECTOR multiplies four pixels by the weight in the given lane of V22, and adds the products to
+// a, b, c and d.
 #define WEIGH_VECTOR(pixels, lane, a, b, c, d) \
 	WIDEN(pixels)                \
 	MLA_4S_LANE(22, lane, 16, a) \
@@ -92,7 +93,8 @@ taps:
 
 // func SumLines(dst, lines []byte, weights []int32)
 //
-// It computes eight pixels at a time, from two lines at a time. V0 to V7 have the sums.
+// It computes eight pixels at a time, reading two lines per inner iteration. V0 to V7 are the
+// accumulators.
 TEXT ·SumLines(SB), NOSPLIT, $0-72
 	MOVD dst_base+0(FP), R0
 	MOVD dst_len+8(FP), R1

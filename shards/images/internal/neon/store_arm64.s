@@ -73,8 +73,9 @@ block:
 	BGT    block
 	RET
 
-// TO_FLOATS replaces four pixels by the floats of one channel. It takes the name and the number of
-// their register. V27 has the channel's indices, and V28 to V31 have high, low, mean and std.
+// TO_FLOATS replaces four pixels with the normalized floats of one channel. The register is passed both
+// by name and by number. V27 holds the channel's byte indices, and V28 to V31 hold high, low, mean and
+// std.
 #define TO_FLOATS(pixels, number) \
 	VTBL  V27.B16, [pixels.B16], V4.B16 \
 	UCVTF_4S(4, 4)                      \
@@ -114,8 +115,9 @@ block:
 	BGT    block
 	RET
 
-// COMPUTE_FOUR replaces four pixels by the floats of their first channel. It takes the name and the
-// number of their register. V27 has the channel's mask, and V28 to V31 have extra, mean, high and low.
+// COMPUTE_FOUR replaces four pixels with the normalized floats of their first channel. The register is
+// passed both by name and by number. V27 holds the channel mask, and V28 to V31 hold extra, mean, high
+// and low.
 #define COMPUTE_FOUR(pixels, number) \
 	VAND  V27.B16, pixels.B16, V4.B16 \
 	UCVTF_4S_FIXED(8, 4, 4)           \
@@ -171,7 +173,7 @@ blocks:
 	SUBS   $8, R2                    \
 	BLE    done
 
-// NORMALIZE_PERIOD normalizes 24 values. V16 to V21 have the factors, and V22 to V27 the addends.
+// NORMALIZE_PERIOD normalizes 24 values. V16 to V21 hold the factors, and V22 to V27 the addends.
 #define NORMALIZE_PERIOD(STORE) \
 	NORMALIZE_EIGHT(16, 22, STORE) \
 	NORMALIZE_EIGHT(18, 24, STORE) \
@@ -184,9 +186,9 @@ blocks:
 	FCVTN2_8H(1, 0)        \
 	VST1.P [V0.H8], 16(R0)
 
-// STORE_BFLOAT16 keeps the high half of each float, and adds 1 if the low half is above a tie. Ties
-// round to even, since the low half first gets the last bit of the high half. V28 has the tie, and
-// V29 has ones.
+// STORE_BFLOAT16 keeps the high half of each float, and adds 1 if the low half exceeds 0x8000. Ties
+// round to even, because the lowest bit of the high half is first ORed into the low half. Each lane of
+// V28 holds 0x8000, and each lane of V29 holds 1.
 #define STORE_BFLOAT16 \
 	VUZP1  V1.H8, V0.H8, V2.H8     \
 	VUZP2  V1.H8, V0.H8, V0.H8     \

@@ -1,6 +1,6 @@
 #include "textflag.h"
 
-// REPEAT repeats the low 16 bits of AX in a vector.
+// REPEAT broadcasts the low 16 bits of AX to all lanes of Y.
 #define REPEAT(X, Y) \
 	VMOVD        AX, X \
 	VPBROADCASTW X, Y
@@ -11,9 +11,10 @@
 	VPAND   Y15, odd, even \
 	VPSRLW  $8, odd, odd
 
-// WEIGH replaces near by the high 16 bits of near*inner + far*outer + 1<<23. Y10 and Y11 have the low
-// and the high word of inner, and Y12 and Y13 those of outer. The sum of the products' low words
-// carries unless it equals their saturated sum. The comparison gives -1 then, and Y14 has 1 more for it.
+// WEIGH replaces near with the high 16 bits of near*inner + far*outer + 1<<23. Y10 and Y11 hold the low
+// and high words of inner, and Y12 and Y13 those of outer. Adding the products' low words produces a
+// carry unless the sum equals the saturated sum. The constant in Y14 assumes a carry, and the comparison
+// yields -1 to cancel it if there is none.
 #define WEIGH(near, far) \
 	VPMULLW  Y10, near, Y4   \
 	VPMULLW  Y12, far, Y5    \
@@ -32,8 +33,8 @@
 
 // func boxPassAVX2(dst, src []byte, step, length int, inner, outer uint32)
 //
-// It computes 32 bytes at a time. Y0 and Y1 have the sums of the box, and Y2 and Y3 those of its two
-// neighbors, of which src begins with the first.
+// It computes 32 bytes at a time. Y0 and Y1 hold the sums over the box, and Y2 and Y3 hold the sums of
+// the two pixels just outside it. src starts at the pixel before the box.
 TEXT ·boxPassAVX2(SB), NOSPLIT, $0-72
 	MOVQ dst_base+0(FP), DI
 	MOVQ dst_len+8(FP), CX

@@ -26,7 +26,7 @@ GLOBL weights<>(SB), RODATA|NOPTR, $18
 	VPBROADCASTD weights<>+8(SB), Y9; \
 	VPBROADCASTW weights<>+12(SB), Y10
 
-// GRAY sets Y1 to the grays of the pixels in Y0, as integers of 32 bits.
+// GRAY sets Y1 to the luma of the pixels in Y0, as 32-bit integers.
 #define GRAY \
 	VPAND    Y10, Y0, Y1; \
 	VPSRLW   $8, Y0, Y2;  \
@@ -37,7 +37,7 @@ GLOBL weights<>(SB), RODATA|NOPTR, $18
 	VPADDD   Y2, Y1, Y1;  \
 	VPSRLD   $16, Y1, Y1
 
-// PREPARE_BLEND leaves Y15 for the factor.
+// PREPARE_BLEND loads the shuffle masks. The caller loads the blend factor into Y15.
 #define PREPARE_BLEND \
 	VBROADCASTI128 shuffles<>+0(SB), Y11;  \
 	VBROADCASTI128 shuffles<>+16(SB), Y12; \
@@ -121,7 +121,7 @@ pixels:
 	VZEROUPPER
 	RET
 
-// ADD_PIXELS adds words to Y1, and their high bytes to Y2.
+// ADD_PIXELS loads eight pixels, adds them to Y1 as 16-bit words, and adds each word's high byte to Y2.
 #define ADD_PIXELS(from) \
 	VMOVDQU from, Y3;   \
 	VPADDW  Y3, Y1, Y1; \
@@ -155,7 +155,7 @@ pixels:
 	ADD_PIXELS(4(SI)(DX*2))
 	ADD_PIXELS(8(SI)(DX*2))
 	VPSLLW  $8, Y2, Y3
-	VPSUBW  Y3, Y1, Y1 // without the high bytes, the sums of red and blue remain
+	VPSUBW  Y3, Y1, Y1 // subtracting the high bytes leaves the red and blue sums
 
 	VPADDW    Y7, Y1, Y1
 	VPADDW    Y7, Y2, Y2

@@ -26,12 +26,13 @@ pixels:
 	VZEROUPPER
 	RET
 
-// REPEAT fills a vector with AX.
+// REPEAT broadcasts the low 32 bits of AX to all lanes of Y.
 #define REPEAT(X, Y) \
 	VMOVD        AX, X \
 	VPBROADCASTD X, Y
 
-// WALK loads a coordinate of 8 points, and its step to the next 8. Y0 has the numbers 0 to 7.
+// WALK sets points to one coordinate of the first 8 points, and steps to the increment that advances
+// them by 8 points. Y0 must hold the numbers 0 to 7.
 #define WALK(start, step, points, steps) \
 	VPBROADCASTD start, points      \
 	VPBROADCASTD step, steps        \
@@ -64,7 +65,7 @@ pixels:
 	VPCMPGTD   Y1, Y9, Y3
 	VPAND      Y3, Y2, Y2
 	VPOR       Y0, Y1, Y3
-	VPANDN     Y2, Y3, Y2 // the sign is set if the point is inside
+	VPANDN     Y2, Y3, Y2 // the sign bit is set if the point is inside the image
 	VPMULLD    Y8, Y1, Y1
 	VPADDD     Y1, Y0, Y0
 	VMOVDQA    Y10, Y3
@@ -78,8 +79,9 @@ pixels:
 	VZEROUPPER
 	RET
 
-// The interpolating functions repeat Pillow's operations on float64, in the same order. They locate
-// four points at a time. Then they compute each point, with its channels in one vector.
+// The interpolation functions perform the same float64 operations as Pillow, in the same order. They
+// compute the coordinates of four points at a time, and then interpolate each point with all of its
+// channels in one vector.
 
 DATA centers<>+0(SB)/8, $0.5
 DATA centers<>+8(SB)/8, $1.5
@@ -90,21 +92,22 @@ GLOBL centers<>(SB), RODATA|NOPTR, $32
 DATA four<>+0(SB)/8, $4.0
 GLOBL four<>(SB), RODATA|NOPTR, $8
 
-// channels keeps one channel of a pixel in each float64.
+// channels is a mask that selects a different color channel in each 64-bit lane.
 DATA channels<>+0(SB)/8, $0xff
 DATA channels<>+8(SB)/8, $0xff00
 DATA channels<>+16(SB)/8, $0xff0000
 DATA channels<>+24(SB)/8, $0
 GLOBL channels<>(SB), RODATA|NOPTR, $32
 
-// bias has the powers of two in whose mantissa the lowest bit of each channel is worth 1.
+// bias holds a float64 power of two for each channel, chosen so that inserting the channel's byte into
+// the mantissa adds exactly the channel's value.
 DATA bias<>+0(SB)/8, $0x4330000000000000
 DATA bias<>+8(SB)/8, $0x42b0000000000000
 DATA bias<>+16(SB)/8, $0x4230000000000000
 DATA bias<>+24(SB)/8, $0x4230000000000000
 GLOBL bias<>(SB), RODATA|NOPTR, $32
 
-// The frame has these arrays, with an element for each of four points.
+// Offsets of arrays in the stack frame. Each array has one element for each of the four points.
 #define DX_AT 0       // float64: the distance from the column on the left
 #define DY_AT 32      // float64: the distance from the line above
 #define COLUMNS_AT 64 // up to four arrays of int32: the columns around the point
@@ -112,7 +115,7 @@ GLOBL bias<>(SB), RODATA|NOPTR, $32
 #define WIDTH_AT 192  // int32
 #define HEIGHT_AT 208 // int32
 
-// BEGIN loads the constants. R8 has the width, and R9 the height.
+// BEGIN loads the constants. R8 must hold the image width, and R9 the height.
 #define BEGIN \
 	VMOVD        R8, X0             \
 	VPBROADCASTD X0, X0             \
@@ -127,8 +130,9 @@ GLOBL bias<>(SB), RODATA|NOPTR, $32
 	VMOVDQU      channels<>(SB), Y14 \
 	VMOVDQU      bias<>(SB), Y15
 
-// LOCATE computes a coordinate of four points. It stores their fractions, and leaves the whole
-// parts in X0. It sets the bits of inside for those in the image, and X1 to the last valid index.
+// LOCATE computes one coordinate of four points. It stores the fractional parts, and leaves the integer
+// parts in X0. It sets inside to a bit mask of the points that are within bounds, and X1 to the last
+// valid index.
 #define LOCATE(terms, size, sizes, fractions, inside) \
 	VBROADCASTSD terms(DX), Y0      \
 	VBROADCASTSD (terms+8)(DX), Y1  \
@@ -149,7 +153,7 @@ GLOBL bias<>(SB), RODATA|NOPTR, $32
 	VCVTTPD2DQY  Y1, X0             \
 	VPADDD       sizes(SP), X13, X1
 
-// NEIGHBOR limits X0 to the image, leaves that in X2, and then adds 1 to X0.
+// NEIGHBOR sets X2 to X0 clamped to the image bounds, and then increments X0.
 #define NEIGHBOR \
 	VPMAXSD X3, X0, X2 \
 	VPMINSD X1, X2, X2 \
@@ -169,21 +173,21 @@ GLOBL bias<>(SB), RODATA|NOPTR, $32
 	VBROADCASTSD four<>(SB), Y0 \
 	VADDPD       Y0, Y12, Y12
 
-// In the following macros, BX is the number of the point.
+// In the following macros, BX is the index of the current point, from 0 to 3.
 
 #define COLUMN(k, to) MOVL (COLUMNS_AT+16*k)(SP)(BX*4), to
 
-// LINE points AX to a line.
+// LINE sets AX to the address of the point's kth neighboring line.
 #define LINE(k) \
 	MOVL (LINES_AT+16*k)(SP)(BX*4), AX \
 	LEAQ (SI)(AX*4), AX
 
-// PIXEL loads the channels of a pixel in that line, plus bias.
+// PIXEL loads a pixel from the line at AX, as one float64 per channel with bias added.
 #define PIXEL(column, to) \
 	VPBROADCASTD (AX)(column*4), to \
 	VPBLENDVB    Y14, to, Y15, to
 
-// LINEAR interpolates in a line. Y8 has the fraction.
+// LINEAR interpolates horizontally within line k. Y8 holds the fractional part of x.
 #define LINEAR(k, to) \
 	LINE(k)            \
 	PIXEL(R8, Y0)      \
@@ -193,7 +197,8 @@ GLOBL bias<>(SB), RODATA|NOPTR, $32
 	VMULPD Y8, Y1, Y1  \
 	VADDPD Y1, Y0, to
 
-// CUBIC is like LINEAR. The coefficients are whole numbers, so their order of operations is free.
+// CUBIC is the cubic version of LINEAR. The coefficients are integers, so they are exact regardless of
+// the order of operations.
 #define CUBIC(k, to) \
 	LINE(k)            \
 	PIXEL(R8, Y0)      \

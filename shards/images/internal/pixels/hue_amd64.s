@@ -14,9 +14,9 @@ DATA starts<>+0(SB)/8, $0x0404040400000000
 DATA starts<>+8(SB)/8, $0x0c0c0c0c08080808
 GLOBL starts<>(SB), RODATA|NOPTR, $16
 
-// Each lane of 32 bits holds one pixel, and follows toHSV and fromHSV. All dividends are exact in
-// float32, and no quotient is close enough to a boundary to round across it. A gray pixel
-// divides 0 by 0, but its hue has no effect, since v*s is 0.
+// This mirrors toHSV and fromHSV, with one pixel per 32-bit lane. All dividends are exact in float32,
+// and no quotient is close enough to a boundary to round across it. A gray pixel divides 0 by 0, but its
+// hue has no effect, since v*s is 0.
 //
 // func shiftHueAVX2(pix []byte, shift byte)
 TEXT ·shiftHueAVX2(SB), NOSPLIT, $0-25
@@ -50,17 +50,17 @@ pixels:
 	VPSLLD    $2, Y4, Y5
 	VPADDD    Y0, Y5, Y5
 	VPSUBD    Y1, Y5, Y5     // the angle if b is the largest
-	VPSUBD    Y2, Y1, Y6     // if r is
+	VPSUBD    Y2, Y1, Y6     // the angle if r is the largest
 	VPSUBD    Y0, Y2, Y2
 	VPADDD    Y4, Y2, Y2
-	VPADDD    Y4, Y2, Y2     // if g is
+	VPADDD    Y4, Y2, Y2     // the angle if g is the largest
 	VPCMPEQD  Y3, Y1, Y1
 	VPCMPEQD  Y3, Y0, Y0
 	VBLENDVPS Y1, Y2, Y5, Y5
 	VBLENDVPS Y0, Y6, Y5, Y5
 	VPMULLW   Y10, Y4, Y0
 	VPADDD    Y5, Y0, Y0
-	VPMINUD   Y0, Y5, Y5     // angle: a turn is added if it was negative
+	VPMINUD   Y0, Y5, Y5     // the angle, plus a full turn if it was negative
 
 	VCVTDQ2PS  Y3, Y2
 	VCVTDQ2PS  Y4, Y4
@@ -73,7 +73,7 @@ pixels:
 	VCVTTPS2DQ Y4, Y4      // s
 
 	VCVTDQ2PS Y0, Y1
-	VCMPPS    $0, Y1, Y5, Y5         // whether h is whole
+	VCMPPS    $0, Y1, Y5, Y5         // whether h is an exact integer
 	VPSRLD    $5, Y0, Y1
 	VPERMD    ·shortHues(SB), Y1, Y2
 	VPSLLD    $5, Y1, Y1

@@ -41,9 +41,10 @@ DATA lookup<>+16(SB)/1, $16
 DATA lookup<>+17(SB)/1, $128
 GLOBL lookup<>(SB), RODATA|NOPTR, $18
 
-// VPSHUFB looks up in a row of 16 entries, and gives 0 for a negative index. Each ROW lowers the
-// index by 16, so a value collects all rows up to its own. A row of changes is the XOR of two
-// neighboring rows of the table, so the earlier rows cancel out.
+// ROW looks up index in one 16-entry row of changes, XORs the result into out, and subtracts 16 from
+// index. VPSHUFB returns 0 for a negative index, so each value accumulates all rows up to the one that
+// contains it. Each row of changes is the XOR of two adjacent rows of the lookup table, so the earlier
+// rows cancel out.
 #define ROW(offset, index, out) \
 	VBROADCASTI128 offset(AX), Y4;  \
 	VPSHUFB        index, Y4, Y4;   \
@@ -75,7 +76,7 @@ pixels:
 	VPUNPCKHQDQ Y6, Y4, Y1 // green
 	VPUNPCKLQDQ Y7, Y5, Y2 // blue
 
-	// Values from 128 on are negative. They have their own indexes and rows.
+	// Values of 128 and above are negative as signed bytes, so they use separate indexes and rows.
 	VPXOR Y15, Y0, Y5
 	VPXOR Y15, Y1, Y6
 	VPXOR Y15, Y2, Y7

@@ -1,6 +1,6 @@
 #include "textflag.h"
 
-// WORDS loads eight bytes into the words of a vector, with the help of AX.
+// WORDS zero-extends eight constant bytes into the 32-bit lanes of Y. It clobbers AX.
 #define WORDS(bytes, X, Y) \
 	MOVQ      $bytes, AX \
 	VMOVQ     AX, X      \
@@ -41,7 +41,7 @@ pixels:
 	VZEROUPPER
 	RET
 
-// colors has the places of the colors of four pixels.
+// colors is a shuffle mask that selects the RGB bytes of four pixels.
 DATA colors<>+0(SB)/8, $0x0908060504020100
 DATA colors<>+8(SB)/8, $0x000000000e0d0c0a
 GLOBL colors<>(SB), RODATA|NOPTR, $16

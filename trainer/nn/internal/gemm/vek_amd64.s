@@ -1,6 +1,6 @@
 #include "textflag.h"
 
-// Both functions have 2×4 sums in Y0 to Y7.
+// Both functions use Y0 to Y7 as accumulators: two vectors for each of four rows.
 
 // CLEAR sets the sums to 0.
 #define CLEAR \
@@ -75,7 +75,7 @@ TEXT ·dotTile(SB), NOSPLIT, $0-32
 	MOVQ $4, R10
 
 quarter:
-	// Every fourth group of 8 values.
+	// Each of the four passes processes every fourth group of 8 values.
 	CLEAR
 	MOVQ k+24(FP), CX
 
