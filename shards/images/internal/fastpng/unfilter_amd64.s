@@ -63,7 +63,7 @@ pixel:
 	JLT    pixel
 	RET
 
-// The vector lanes are 16 bits wide. The comments use the variable names from the Go function predict.
+// The vector lanes are 16 bits wide. The comments use the variable names from paethPredict.
 //
 // func paethAVX2(dst, src, above *byte, n, step int)
 TEXT ·paethAVX2(SB), NOSPLIT, $0-40
