@@ -115,7 +115,7 @@ func badSampleIn(ctx context.Context, err error, n int) *SampleError {
 	if !ok || e.Sample < 0 || e.Sample >= n {
 		return nil
 	}
-	if isTransient := cancelled(ctx, err) || fault.IsPassing(err); isTransient {
+	if isTransient := cancelled(ctx, err) || fault.IsTransient(err); isTransient {
 		return nil
 	}
 	return e

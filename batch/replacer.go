@@ -53,7 +53,7 @@ func (r *replacer) repair(ctx context.Context, step Step) (_ Step, err error) {
 	}
 	step.Samples = slices.Clone(step.Samples)
 	// A step's Groups are its packed rows or bucketed batches. The caller may have limited the length of each one.
-	limit := grouplimit.Of(ctx)
+	limit := grouplimit.FromContext(ctx)
 	if limit != nil && step.Groups != nil {
 		return r.replaceWithinLimit(step, limit)
 	}

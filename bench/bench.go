@@ -51,9 +51,9 @@ type Config struct {
 }
 
 type measure struct {
-	name, about string
-	on          string // a workload name, everyWorkload or noWorkload
-	run         measureFunc
+	name, description string
+	workload          string // a workload name, everyWorkload or noWorkload
+	run               measureFunc
 }
 
 // A measureFunc implements a benchmark. It sets up one or more comparisons, calls compare to run each of them, and
@@ -66,10 +66,10 @@ const (
 )
 
 var measures = []measure{
-	{"load/gather", "single-threaded copying of rows from shards to page-locked memory, compared with memcpy of the same bytes", everyWorkload, measureLoad("load/gather", fromShards)},
-	{"load/loader", "like load/gather, but using the loader's workers", everyWorkload, measureLoad("load/loader", fromLoader)},
-	{"load/device", "like load/loader, but also copying the batches to a simulated device", everyWorkload, measureLoad("load/device", fromDevice)},
-	{"wait", "the fraction of time that a device waits for data when a training step is slower than loading", everyWorkload, onChain(measureWait)},
+	{"load/gather", "single-threaded copying of rows from shards to page-locked memory, compared with memcpy of the same bytes", everyWorkload, measureLoad("load/gather", gatherOp)},
+	{"load/loader", "like load/gather, but using the loader's workers", everyWorkload, measureLoad("load/loader", loaderOp)},
+	{"load/device", "like load/loader, but also copying the batches to a simulated device", everyWorkload, measureLoad("load/device", deviceOp)},
+	{"wait", "the fraction of time that a device waits for data when a training step is slower than loading", everyWorkload, withPipeline(measureWait)},
 	{"start/open", "the time to open the shards and get the first batch", everyWorkload, measureOpen},
 	{"start/launch", "like start/open, but for two processes, including the time to launch them", "mnist", measureLaunch},
 	{"ddp", "training an MLP (784-512-10) on 1 and 2 ranks, compared with training on one fixed batch", "mnist", measureDDP},
@@ -104,7 +104,7 @@ func List() (workloads, kinds []Entry) {
 		workloads = append(workloads, Entry{w.Name, w.About})
 	}
 	for _, m := range slices.Concat(measures, largeMeasures) {
-		kinds = append(kinds, Entry{m.name, m.about})
+		kinds = append(kinds, Entry{m.name, m.description})
 	}
 	return workloads, kinds
 }
@@ -120,7 +120,7 @@ func (c Config) Validate() error {
 // measured. If a benchmark fails, Run yields the error and stops.
 func (c Config) Run(ctx context.Context) iter.Seq2[Result, error] {
 	return func(yield func(Result, error) bool) {
-		work, err := c.plan()
+		jobs, err := c.plan()
 		if err != nil {
 			yield(Result{}, err)
 			return
@@ -133,9 +133,9 @@ func (c Config) Run(ctx context.Context) iter.Seq2[Result, error] {
 			}
 		}
 		var data *workload.Data
-		for k, j := range work {
+		for k, j := range jobs {
 			if c.Progress != nil {
-				c.Progress(k, len(work))
+				c.Progress(k, len(jobs))
 			}
 			if j.data != nil && (data == nil || data.Name != j.data.Name) {
 				data = nil // free its memory before Make allocates more
@@ -147,16 +147,16 @@ func (c Config) Run(ctx context.Context) iter.Seq2[Result, error] {
 					return
 				}
 			}
-			var all growths
-			err := j.measure.run(ctx, c, data, func(one comparison) error {
-				r, err := one.run(ctx, c.Time)
+			var curves scalingCurves
+			err := j.measure.run(ctx, c, data, func(comp comparison) error {
+				r, err := comp.run(ctx, c.Time)
 				if err == nil && !yield(r, nil) {
 					err = errStopped
 				}
-				all.add(one, r)
+				curves.add(comp, r)
 				return err
 			})
-			for _, growth := range all.results() {
+			for _, growth := range curves.results() {
 				if err == nil && !yield(growth, nil) {
 					err = errStopped
 				}
@@ -188,20 +188,20 @@ func (j job) String() string {
 }
 
 // plan validates c and returns the selected benchmark jobs, grouped by workload.
-func (c Config) plan() (work []job, err error) {
+func (c Config) plan() (jobs []job, err error) {
 	if err := disk.CheckOutput(c.Dir); err != nil {
 		return nil, fmt.Errorf("bench: %w", err)
 	}
 	known, _ := List()
 	for _, name := range c.Workloads {
 		if !slices.ContainsFunc(known, func(e Entry) bool { return e.Name == name }) {
-			return nil, fmt.Errorf("bench: unknown workload %q; valid workloads are %s", name, names(known))
+			return nil, fmt.Errorf("bench: unknown workload %q; valid workloads are %s", name, joinNames(known))
 		}
 	}
 	_, known = List()
 	for _, name := range c.Measures {
 		if !slices.ContainsFunc(known, func(e Entry) bool { return inGroup(e.Name, name) }) {
-			return nil, fmt.Errorf("bench: unknown measure %q; valid measures are %s (see shardfeed bench --list)", name, names(known))
+			return nil, fmt.Errorf("bench: unknown measure %q; valid measures are %s (see shardfeed bench --list)", name, joinNames(known))
 		}
 	}
 	var wanted []measure
@@ -229,27 +229,27 @@ func (c Config) plan() (work []job, err error) {
 			w.Batch = min(w.Batch, max(1, w.Rows/16))
 		}
 		for _, m := range wanted {
-			if m.on == everyWorkload || m.on == w.Name {
-				work = append(work, job{m, &w})
+			if m.workload == everyWorkload || m.workload == w.Name {
+				jobs = append(jobs, job{m, &w})
 			}
 		}
 	}
 	for _, m := range wanted {
-		if m.on == noWorkload && (c.Workloads == nil || c.Measures != nil) {
-			work = append(work, job{measure: m})
+		if m.workload == noWorkload && (c.Workloads == nil || c.Measures != nil) {
+			jobs = append(jobs, job{measure: m})
 		}
 	}
-	if work == nil {
+	if jobs == nil {
 		return nil, errors.New("bench: none of the selected measures supports the selected workloads, " +
 			"so there are no benchmarks to run; see shardfeed bench --list")
 	}
-	return work, nil
+	return jobs, nil
 }
 
 // inGroup reports whether name equals group or starts with group and a slash.
 func inGroup(name, group string) bool { return name == group || strings.HasPrefix(name, group+"/") }
 
-func names(entries []Entry) string {
+func joinNames(entries []Entry) string {
 	var list []string
 	for _, e := range entries {
 		list = append(list, e.Name)

@@ -57,12 +57,12 @@ func (j job) benchmark(b *testing.B, c Config, d *workload.Data) {
 				if err != nil {
 					b.Fatal(err)
 				}
-				b.ReportMetric(one.metric.value(spent.amount/float64(b.N)), strings.ReplaceAll(one.metric.unit, " ", "-"))
+				b.ReportMetric(one.metric.convert(spent.amount/float64(b.N)), strings.ReplaceAll(one.metric.unit, " ", "-"))
 			})
 		}
-		measure("shardfeed", one.value)
+		measure("shardfeed", one.subject)
 		if one.baseline != nil {
-			measure(one.against, one.baseline)
+			measure(one.baselineName, one.baseline)
 		}
 		return nil
 	})

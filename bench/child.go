@@ -21,17 +21,17 @@ type child struct {
 	// descendants that keep stdout open. 0 means no limit.
 	waitDelay time.Duration
 	// tree, if not nil, tracks the resource usage of the process and its descendants.
-	family *family
+	tree *processTree
 
 	// These fields are set by start.
 	stdin  io.WriteCloser
 	cancel context.CancelFunc
-	ended  chan struct{} // closed once the process has exited and its output has been copied
+	done   chan struct{} // closed once the process has exited and its output has been copied
 
 	// These fields are valid once done is closed.
-	state   *os.ProcessState
-	err     error // result of exec.Cmd.Wait
-	stopped bool  // whether stop was called or the context was canceled before the exit
+	state      *os.ProcessState
+	err        error // result of exec.Cmd.Wait
+	wasStopped bool  // whether stop was called or the context was canceled before the exit
 }
 
 // start starts the process. If that fails, no other method may be called.
@@ -46,16 +46,16 @@ func (c *child) start(ctx context.Context) (err error) {
 		c.cancel()
 		return err
 	}
-	if c.family != nil {
-		c.family.add(cmd.Process.Pid)
+	if c.tree != nil {
+		c.tree.add(cmd.Process.Pid)
 	}
-	c.ended = make(chan struct{})
+	c.done = make(chan struct{})
 	go func() {
 		c.err = cmd.Wait()
 		c.state = cmd.ProcessState
-		c.stopped = ctx.Err() != nil
+		c.wasStopped = ctx.Err() != nil
 		c.cancel()
-		close(c.ended)
+		close(c.done)
 	}()
 	return nil
 }
@@ -77,15 +77,15 @@ func (c *child) command(ctx context.Context) *exec.Cmd {
 
 // wait waits for the process to exit. It returns nil if the exit status is 0.
 func (c *child) wait() error {
-	<-c.ended
+	<-c.done
 	return c.err
 }
 
 // stop sends the stop signal and waits for the process to exit.
 func (c *child) stop() {
-	if c.family != nil {
-		c.family.members() // register the descendants before they are orphaned
+	if c.tree != nil {
+		c.tree.scan() // register the descendants before they are orphaned
 	}
 	c.cancel()
-	<-c.ended
+	<-c.done
 }

@@ -11,21 +11,21 @@ import (
 
 // A comparison describes an operation to benchmark, and the baseline to compare it with.
 type comparison struct {
-	workload, measure, against string
-	metric                     metric
-	value, baseline            op  // the measured operation and its baseline, which may be nil
-	minTimes                   int // minimum number of repetitions per round
+	workload, measure, baselineName string
+	metric                          metric
+	subject, baseline               op  // the measured operation and its baseline, which may be nil
+	minReps                         int // minimum number of repetitions per round
 
 	// If the comparison is part of a scaling series, size and sizeUnit specify its problem size, such as 10 "shards".
-	size int
-	noun string
+	size     int
+	sizeUnit string
 
 	result *Result // a precomputed result; if set, all other fields are ignored
 }
 
 // reportResults passes already measured results to compare, which reports them without running anything. It stops at
 // the first error.
-func compareOnce(compare func(comparison) error, results ...Result) error {
+func reportResults(compare func(comparison) error, results ...Result) error {
 	for _, r := range results {
 		if err := compare(comparison{result: &r}); err != nil {
 			return err
@@ -43,9 +43,9 @@ type cost struct {
 }
 
 // timedOp returns an op that calls f, and measures its duration and heap allocations.
-func timed(f func(n int) error) op {
+func timedOp(f func(n int) error) op {
 	return func(n int) (cost, error) {
-		w := startWatch()
+		w := startStopwatch()
 		err := f(n)
 		return w.stop(), err
 	}
@@ -63,7 +63,7 @@ func repeat(step func() error) func(n int) error {
 }
 
 // sumCosts returns an op that calls step once per repetition, and adds up the costs that step reports.
-func summed(step func() (cost, error)) op {
+func sumCosts(step func() (cost, error)) op {
 	return func(n int) (spent cost, err error) {
 		err = repeat(func() error {
 			one, err := step()
@@ -79,7 +79,7 @@ type stopwatch struct {
 	begin  time.Time
 }
 
-func startWatch() stopwatch { return stopwatch{mallocs(), time.Now()} }
+func startStopwatch() stopwatch { return stopwatch{mallocs(), time.Now()} }
 
 func (w stopwatch) stop() cost {
 	seconds := time.Since(w.begin).Seconds()
@@ -88,29 +88,29 @@ func (w stopwatch) stop() cost {
 
 // A metric converts the cost of one repetition (seconds or bytes) to the reported unit, such as samples/s.
 type metric struct {
-	unit  string
-	value func(amount float64) float64
+	unit    string
+	convert func(amount float64) float64
 }
 
 // throughputMetric returns a metric that reports items per second, given the number of items processed per
 // repetition.
-func perSecond(things float64, unit string) metric {
-	return metric{unit, func(s float64) float64 { return things / s }}
+func throughputMetric(items float64, unit string) metric {
+	return metric{unit, func(s float64) float64 { return items / s }}
 }
 
 // timePerItem returns a metric that reports the time per item, given the number of items processed per repetition.
 // unit must be a key of secondsPerUnit.
-func timeEach(things int, unit string) metric {
-	seconds := secondsIn[unit]
-	return metric{unit, func(s float64) float64 { return s / float64(things) / seconds }}
+func timePerItem(items int, unit string) metric {
+	seconds := secondsPerUnit[unit]
+	return metric{unit, func(s float64) float64 { return s / float64(items) / seconds }}
 }
 
 // secondsPerUnit maps each time unit to its length in seconds.
-var secondsIn = map[string]float64{"ns": 1e-9, "µs": 1e-6, "ms": 1e-3, "s": 1}
+var secondsPerUnit = map[string]float64{"ns": 1e-9, "µs": 1e-6, "ms": 1e-3, "s": 1}
 
 // maxRounds is the maximum number of times that a comparison alternates between an operation and its baseline. Rounds
 // are short, so that background load affects both equally.
-const rounds = 25
+const maxRounds = 25
 
 // run alternates between measuring the operation and its baseline, for a total time of about budget. The result's
 // Ratio is the median over all rounds.
@@ -118,54 +118,54 @@ const rounds = 25
 // Without a baseline, Ratio is 0, and Spread describes the variability of the measured value.
 func (c comparison) run(ctx context.Context, budget time.Duration) (Result, error) {
 	if c.result != nil {
-		c.result.compare()
+		c.result.computeRatio()
 		return *c.result, nil
 	}
 	switch c.size {
 	case 0:
 	case 1:
-		c.workload += ", 1 " + strings.TrimSuffix(c.noun, "s")
+		c.workload += ", 1 " + strings.TrimSuffix(c.sizeUnit, "s")
 	default:
-		c.workload += fmt.Sprintf(", %d %s", c.size, c.noun)
+		c.workload += fmt.Sprintf(", %d %s", c.size, c.sizeUnit)
 	}
-	r := Result{Workload: c.workload, Measure: c.measure, Unit: c.metric.unit, Against: c.against}
-	ops := []op{c.value}
+	r := Result{Workload: c.workload, Measure: c.measure, Unit: c.metric.unit, Against: c.baselineName}
+	ops := []op{c.subject}
 	if c.baseline != nil {
 		ops = append(ops, c.baseline)
 	}
-	slice := budget / rounds / time.Duration(len(ops))
-	times := make([]int, len(ops))
+	timeSlice := budget / maxRounds / time.Duration(len(ops))
+	reps := make([]int, len(ops))
 	for i, o := range ops {
-		n, err := repetitions(ctx, o, slice)
+		n, err := calibrate(ctx, o, timeSlice)
 		if err != nil {
 			return r, err
 		}
-		times[i] = max(n, c.minTimes)
+		reps[i] = max(n, c.minReps)
 	}
 	var values [2][]float64
 	var ratios, allocs []float64
 	begin := time.Now()
-	for k := 0; k < rounds && (k < 3 || time.Since(begin) < 2*budget); k++ {
+	for k := 0; k < maxRounds && (k < 3 || time.Since(begin) < 2*budget); k++ {
 		for i := range ops {
 			i = (i + k) % len(ops) // alternate which operation runs first
 			if ctx.Err() != nil {
 				return r, context.Cause(ctx)
 			}
-			cost, err := ops[i](times[i])
+			cost, err := ops[i](reps[i])
 			if err != nil {
 				return r, err
 			}
 			if i == 0 {
-				allocs = append(allocs, cost.allocs/float64(times[i]))
+				allocs = append(allocs, cost.allocs/float64(reps[i]))
 			}
-			values[i] = append(values[i], c.metric.value(max(cost.amount, 1e-9)/float64(times[i])))
+			values[i] = append(values[i], c.metric.convert(max(cost.amount, 1e-9)/float64(reps[i])))
 		}
-		one := Result{Unit: r.Unit, Against: r.Against, Value: last(values[0]), AgainstValue: last(values[1])}
+		round := Result{Unit: r.Unit, Against: r.Against, Value: last(values[0]), AgainstValue: last(values[1])}
 		if c.baseline == nil {
-			one.Against, one.AgainstValue = "itself", values[0][0]
+			round.Against, round.AgainstValue = "itself", values[0][0]
 		}
-		one.compare()
-		ratios = append(ratios, one.Ratio)
+		round.computeRatio()
+		ratios = append(ratios, round.Ratio)
 	}
 	r.Value, r.AgainstValue, r.Allocs = median(values[0]), median(values[1]), median(allocs)
 	r.Ratio, r.Spread = median(ratios), spread(ratios)
@@ -176,24 +176,24 @@ func (c comparison) run(ctx context.Context, budget time.Duration) (Result, erro
 }
 
 // calibrate warms up o, and returns the number of repetitions that fit in timeSlice, which is at least 1.
-func repetitions(ctx context.Context, o op, slice time.Duration) (int, error) {
+func calibrate(ctx context.Context, o op, timeSlice time.Duration) (int, error) {
 	n, first := 1, time.Now()
 	for {
 		if ctx.Err() != nil {
 			return 0, context.Cause(ctx)
 		}
-		cold, begin := time.Since(first) < slice, time.Now()
+		cold, begin := time.Since(first) < timeSlice, time.Now()
 		if _, err := o(n); err != nil {
 			return 0, err
 		}
-		fits := slice.Seconds() / max(time.Since(begin).Seconds(), 1e-9)
+		scale := timeSlice.Seconds() / max(time.Since(begin).Seconds(), 1e-9)
 		switch {
 		case cold:
 			n *= 2
-		case fits < 2:
-			return max(1, int(float64(n)*fits)), nil
+		case scale < 2:
+			return max(1, int(float64(n)*scale)), nil
 		default:
-			n *= int(min(fits, 100))
+			n *= int(min(scale, 100))
 		}
 	}
 }

@@ -23,11 +23,11 @@ func TestComparison(t *testing.T) {
 		metric                 metric
 		value, against, better float64
 	}{
-		{perSecond(10, "samples/s"), 5, 20, 0.25},
-		{timeEach(2, "ms"), 1000, 250, 0.25},
+		{throughputMetric(10, "samples/s"), 5, 20, 0.25},
+		{timePerItem(2, "ms"), 1000, 250, 0.25},
 		{metric{"% idle", func(s float64) float64 { return 10 * s }}, 20, 5, 80. / 95},
 	} {
-		r, err := comparison{metric: c.metric, against: "a baseline", value: fixedCost(2, 3), baseline: fixedCost(0.5, 7)}.run(t.Context(), time.Millisecond)
+		r, err := comparison{metric: c.metric, baselineName: "a baseline", subject: fixedCost(2, 3), baseline: fixedCost(0.5, 7)}.run(t.Context(), time.Millisecond)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -40,10 +40,10 @@ func TestComparison(t *testing.T) {
 func TestComparisonFails(t *testing.T) {
 	broken := errors.New("broken")
 	for _, c := range []comparison{
-		{value: func(int) (cost, error) { return cost{}, broken }, baseline: fixedCost(1, 0)},
-		{value: fixedCost(1, 0), baseline: func(n int) (cost, error) { return cost{}, broken }},
+		{subject: func(int) (cost, error) { return cost{}, broken }, baseline: fixedCost(1, 0)},
+		{subject: fixedCost(1, 0), baseline: func(n int) (cost, error) { return cost{}, broken }},
 	} {
-		c.metric = timeEach(1, "s")
+		c.metric = timePerItem(1, "s")
 		if _, err := c.run(t.Context(), time.Millisecond); !errors.Is(err, broken) {
 			t.Errorf("error %v, want %v", err, broken)
 		}
@@ -67,7 +67,7 @@ func TestExponent(t *testing.T) {
 		for _, s := range sizes {
 			values = append(values, 7*math.Pow(s, b))
 		}
-		if got := exponent(sizes, values); math.Abs(got-b) > 1e-9 {
+		if got := fitExponent(sizes, values); math.Abs(got-b) > 1e-9 {
 			t.Errorf("exponent of 7·size^%v is %v", b, got)
 		}
 	}

@@ -22,7 +22,7 @@ import (
 
 // A rankPipeline holds the data loading stages of one rank, from a workload's shard files to a simulated device. Each
 // benchmark times the pipeline up to a particular stage.
-type chain struct {
+type rankPipeline struct {
 	data     *workload.Data
 	dev      *pinned.Host
 	pool     *pinned.Pool
@@ -33,8 +33,8 @@ type chain struct {
 }
 
 // openRankPipeline opens the pipeline that loads d for the given rank and world size. The caller must close it.
-func openChain(c Config, d *workload.Data, rank, world int) (*chain, error) {
-	p := &chain{data: d, dev: pinned.NewHost()}
+func openRankPipeline(c Config, d *workload.Data, rank, world int) (*rankPipeline, error) {
+	p := &rankPipeline{data: d, dev: pinned.NewHost()}
 	p.pool = pinned.NewPool(p.dev, pinned.PoolConfig{})
 	p.cleanups = []func() error{p.dev.Close, p.pool.Close}
 	var err error
@@ -54,9 +54,9 @@ func openChain(c Config, d *workload.Data, rank, world int) (*chain, error) {
 }
 
 // withPipeline returns a measureFunc that opens a single-rank pipeline, passes it to f, and closes it afterwards.
-func onChain(f func(context.Context, Config, *chain, func(comparison) error) error) measureFunc {
+func withPipeline(f func(context.Context, Config, *rankPipeline, func(comparison) error) error) measureFunc {
 	return func(ctx context.Context, c Config, d *workload.Data, compare func(comparison) error) (err error) {
-		p, err := openChain(c, d, 0, 1)
+		p, err := openRankPipeline(c, d, 0, 1)
 		if err != nil {
 			return err
 		}
@@ -65,55 +65,57 @@ func onChain(f func(context.Context, Config, *chain, func(comparison) error) err
 	}
 }
 
-func (p *chain) close() error {
+func (p *rankPipeline) close() error {
 	var errs []error
-	for _, end := range slices.Backward(p.cleanups) {
-		errs = append(errs, end())
+	for _, cleanup := range slices.Backward(p.cleanups) {
+		errs = append(errs, cleanup())
 	}
 	return errors.Join(errs...)
 }
 
 // allBatches returns a source that loads every batch, including a partial batch at the end of an epoch.
-func (p *chain) all() pinned.Source { return loader.New(p.plan, p.fetch, loader.Config{}).Epochs }
+func (p *rankPipeline) allBatches() pinned.Source {
+	return loader.New(p.plan, p.fetch, loader.Config{}).Epochs
+}
 
 // fullBatches returns a source that loads only full-size batches.
-func (p *chain) full() pinned.Source {
+func (p *rankPipeline) fullBatches() pinned.Source {
 	plan := p.plan
 	plan.DropLast = true
 	return loader.New(plan, p.fetch, loader.Config{}).Epochs
 }
 
 // fullSteps returns the steps of epoch 0, excluding a final step with a partial batch.
-func (p *chain) steps() []batch.Step {
+func (p *rankPipeline) fullSteps() []batch.Step {
 	plan := p.plan
 	plan.DropLast = true
 	return slices.Collect(plan.Epoch(0, 0))
 }
 
 // repeatFirstBatch returns a source that yields the first batch over and over.
-func (p *chain) fixed(ctx context.Context) (pinned.Source, error) {
-	one, err := p.fetch(ctx, p.steps()[0])
+func (p *rankPipeline) repeatFirstBatch(ctx context.Context) (pinned.Source, error) {
+	first, err := p.fetch(ctx, p.fullSteps()[0])
 	if err != nil {
 		return nil, err
 	}
-	p.cleanups = append(p.cleanups, func() error { one.Release(); return nil })
+	p.cleanups = append(p.cleanups, func() error { first.Release(); return nil })
 	return func(context.Context, int, int, int) iter.Seq2[*batch.Batch, error] {
 		return func(yield func(*batch.Batch, error) bool) {
-			for yield(one, nil) {
+			for yield(first, nil) {
 			}
 		}
 	}, nil
 }
 
 // copyToDevice wraps source so that its batches are copied to the simulated device.
-func (p *chain) device(source pinned.Source) pinned.Source {
+func (p *rankPipeline) copyToDevice(source pinned.Source) pinned.Source {
 	feeder := pinned.NewFeeder(source, p.dev, pinned.FeederConfig{})
 	p.cleanups = append(p.cleanups, feeder.Close)
 	return feeder.Epochs
 }
 
 // pull starts iterating over source. Each call to next returns one batch. next is not safe for concurrent use.
-func (p *chain) pull(ctx context.Context, source pinned.Source) (next func() (*batch.Batch, error)) {
+func (p *rankPipeline) pull(ctx context.Context, source pinned.Source) (next func() (*batch.Batch, error)) {
 	pull, stop := iter.Pull2(source(ctx, 0, 0, math.MaxInt))
 	p.cleanups = append(p.cleanups, func() error { stop(); return nil })
 	return func() (*batch.Batch, error) {
@@ -125,13 +127,13 @@ func (p *chain) pull(ctx context.Context, source pinned.Source) (next func() (*b
 // verify loads one epoch of d through all pipeline stages. It checks every byte that reaches the device, and that
 // each sample arrives exactly once.
 func verify(ctx context.Context, c Config, d *workload.Data) (err error) {
-	p, err := openChain(c, d, 0, 1)
+	p, err := openRankPipeline(c, d, 0, 1)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, p.close()) }()
 	seen := make([]int, d.Rows)
-	for b, err := range p.device(p.all())(ctx, 0, 0, 1) {
+	for b, err := range p.copyToDevice(p.allBatches())(ctx, 0, 0, 1) {
 		if err != nil {
 			return err
 		}
@@ -150,8 +152,8 @@ func verify(ctx context.Context, c Config, d *workload.Data) (err error) {
 }
 
 // warmUp reads all full batches of epoch 0, so that measurements exclude the page faults of the first read.
-func (p *chain) touch(ctx context.Context) error {
-	for _, step := range p.steps() {
+func (p *rankPipeline) warmUp(ctx context.Context) error {
+	for _, step := range p.fullSteps() {
 		b, err := p.table.Read(ctx, step)
 		if err != nil {
 			return err
@@ -163,33 +165,33 @@ func (p *chain) touch(ctx context.Context) error {
 
 // measureLoad returns a benchmark that measures the throughput of a pipeline stage in samples per second. The
 // baseline is memcpy, or image decoding if the samples are encoded images.
-func measureLoad(measure string, stage func(ctx context.Context, p *chain) (op, error)) measureFunc {
-	return onChain(func(ctx context.Context, _ Config, p *chain, compare func(comparison) error) error {
-		if err := p.touch(ctx); err != nil {
+func measureLoad(measure string, stage func(ctx context.Context, p *rankPipeline) (op, error)) measureFunc {
+	return withPipeline(func(ctx context.Context, _ Config, p *rankPipeline, compare func(comparison) error) error {
+		if err := p.warmUp(ctx); err != nil {
 			return err
 		}
 		value, err := stage(ctx, p)
 		if err != nil {
 			return err
 		}
-		one := comparison{workload: p.data.Name, measure: measure, metric: perSecond(float64(p.data.Batch), "samples/s"), value: value}
+		comp := comparison{workload: p.data.Name, measure: measure, metric: throughputMetric(float64(p.data.Batch), "samples/s"), subject: value}
 		if p.data.Decoder != nil {
-			one.against, one.minTimes = "decoding alone", 4
-			one.baseline = decode(p)
+			comp.baselineName, comp.minReps = "decoding alone", 4
+			comp.baseline = decodeOp(p)
 		} else {
-			one.against, one.minTimes = "memcpy", 16
-			if one.baseline, err = memcpy(p); err != nil {
+			comp.baselineName, comp.minReps = "memcpy", 16
+			if comp.baseline, err = memcpyOp(p); err != nil {
 				return err
 			}
 		}
-		return compare(one)
+		return compare(comp)
 	})
 }
 
 // gatherOp returns an op that reads batches directly from the shards, in a single goroutine.
-func fromShards(ctx context.Context, p *chain) (op, error) {
-	steps, next := p.steps(), 0
-	return timed(repeat(func() error {
+func gatherOp(ctx context.Context, p *rankPipeline) (op, error) {
+	steps, next := p.fullSteps(), 0
+	return timedOp(repeat(func() error {
 		b, err := p.fetch(ctx, steps[next])
 		if err == nil {
 			b.Release()
@@ -199,15 +201,17 @@ func fromShards(ctx context.Context, p *chain) (op, error) {
 	})), nil
 }
 
-func fromLoader(ctx context.Context, p *chain) (op, error) { return drain(ctx, p.full()), nil }
+func loaderOp(ctx context.Context, p *rankPipeline) (op, error) {
+	return drainOp(ctx, p.fullBatches()), nil
+}
 
-func fromDevice(ctx context.Context, p *chain) (op, error) {
-	return drain(ctx, p.device(p.full())), nil
+func deviceOp(ctx context.Context, p *rankPipeline) (op, error) {
+	return drainOp(ctx, p.copyToDevice(p.fullBatches())), nil
 }
 
 // memcpyOp returns an op that copies the samples of a batch, one by one, from ordinary memory to page-locked memory.
-func memcpy(p *chain) (op, error) {
-	steps, next, largest := p.steps(), 0, 0
+func memcpyOp(p *rankPipeline) (op, error) {
+	steps, next, largest := p.fullSteps(), 0, 0
 	for _, step := range steps {
 		size := 0
 		for _, sample := range step.Samples {
@@ -220,7 +224,7 @@ func memcpy(p *chain) (op, error) {
 		return nil, err
 	}
 	p.cleanups = append(p.cleanups, func() error { p.pool.Put(slab); return nil })
-	return timed(repeat(func() error {
+	return timedOp(repeat(func() error {
 		at := 0
 		for _, sample := range steps[next].Samples {
 			at += copy(slab[at:], p.data.Row(sample))
@@ -231,10 +235,10 @@ func memcpy(p *chain) (op, error) {
 }
 
 // decodeOp returns an op that decodes one batch of images per repetition, using all CPUs.
-func decode(p *chain) op {
-	steps, next := p.steps(), 0
+func decodeOp(p *rankPipeline) op {
+	steps, next := p.fullSteps(), 0
 	cpus := runtime.GOMAXPROCS(0)
-	return timed(func(n int) error {
+	return timedOp(func(n int) error {
 		var workers errgroup.Group
 		for k := range cpus {
 			workers.Go(func() error {
@@ -256,24 +260,24 @@ func decode(p *chain) op {
 
 // drainOp returns an op that times how long it takes to receive n batches from an infinite source. To let the loader
 // start prefetching, timing begins after 2·GOMAXPROCS batches, or up to 16·GOMAXPROCS if they arrive quickly.
-func drain[T any](ctx context.Context, source func(ctx context.Context, first, skip, end int) iter.Seq2[T, error]) op {
+func drainOp[T any](ctx context.Context, source func(ctx context.Context, first, skip, end int) iter.Seq2[T, error]) op {
 	epoch, procs := 0, runtime.GOMAXPROCS(0) // called outside the op, because GOMAXPROCS takes a lock
 	return func(n int) (cost, error) {
 		epoch++ // use a new order, because the CPU caches may still hold the previous samples
 		var w stopwatch
-		begin, taken, last := time.Now(), 0, 0
+		begin, received, stopAt := time.Now(), 0, 0
 		for _, err := range source(ctx, epoch, 0, math.MaxInt) {
 			if err != nil {
 				return cost{}, err
 			}
-			taken++
+			received++
 			switch {
-			case last > 0 && taken == last:
+			case stopAt > 0 && received == stopAt:
 				return w.stop(), nil // exclude the loader's shutdown from the timing
-			case last != 0: // still timing
-			case taken <= 2*procs: // still in the minimum warm-up
-			case taken > 16*procs || time.Since(begin) > 2*time.Millisecond:
-				w, last = startWatch(), taken+n
+			case stopAt != 0: // still timing
+			case received <= 2*procs: // still in the minimum warm-up
+			case received > 16*procs || time.Since(begin) > 2*time.Millisecond:
+				w, stopAt = startStopwatch(), received+n
 			}
 		}
 		return cost{}, errors.New("bench: internal error: the loader ran out of batches before the measurement finished")
@@ -282,8 +286,8 @@ func drain[T any](ctx context.Context, source func(ctx context.Context, first, s
 
 // measureWait measures the fraction of time that a device spends waiting for data. The device simulates computation
 // by sleeping. The baseline repeats one fixed batch.
-func measureWait(ctx context.Context, _ Config, p *chain, compare func(comparison) error) error {
-	load, err := fromDevice(ctx, p)
+func measureWait(ctx context.Context, _ Config, p *rankPipeline, compare func(comparison) error) error {
+	load, err := deviceOp(ctx, p)
 	if err != nil {
 		return err
 	}
@@ -294,15 +298,15 @@ func measureWait(ctx context.Context, _ Config, p *chain, compare func(compariso
 	}
 	// Compute takes twice as long as loading, and at least 10 ms.
 	compute := max(10*time.Millisecond, time.Duration(2*spent.amount/steps*float64(time.Second)))
-	fixed, err := p.fixed(ctx)
+	fixed, err := p.repeatFirstBatch(ctx)
 	if err != nil {
 		return err
 	}
 	var ops [2]op
-	for i, source := range []pinned.Source{p.full(), fixed} {
-		next := p.pull(ctx, p.device(source))
+	for i, source := range []pinned.Source{p.fullBatches(), fixed} {
+		next := p.pull(ctx, p.copyToDevice(source))
 		ops[i] = func(n int) (cost, error) {
-			w, computed := startWatch(), time.Duration(0)
+			w, computed := startStopwatch(), time.Duration(0)
 			for range n {
 				if _, err := next(); err != nil {
 					return cost{}, err
@@ -319,15 +323,15 @@ func measureWait(ctx context.Context, _ Config, p *chain, compare func(compariso
 		}
 	}
 	return compare(comparison{
-		workload: p.data.Name, measure: "wait", against: "a fixed batch", value: ops[0], baseline: ops[1],
+		workload: p.data.Name, measure: "wait", baselineName: "a fixed batch", subject: ops[0], baseline: ops[1],
 		metric: metric{"% idle", func(idle float64) float64 { return 100 * idle / (idle + compute.Seconds()) }},
 	})
 }
 
 // emptyPlan is a batch plan whose epochs are infinite sequences of steps without samples.
-type empty struct{}
+type emptyPlan struct{}
 
-func (empty) Epoch(epoch, skip int) iter.Seq[batch.Step] {
+func (emptyPlan) Epoch(epoch, skip int) iter.Seq[batch.Step] {
 	return func(yield func(batch.Step) bool) {
 		for k := skip; yield(batch.Step{Epoch: epoch, Index: k}); k++ {
 		}
@@ -340,7 +344,7 @@ func measureLoop(ctx context.Context, _ Config, _ *workload.Data, compare func(c
 	fetch := func(context.Context, batch.Step) (*batch.Batch, error) { return nil, nil }
 	plain := func(ctx context.Context, epoch, skip, _ int) iter.Seq2[*batch.Batch, error] {
 		return func(yield func(*batch.Batch, error) bool) {
-			for step := range (empty{}).Epoch(epoch, skip) {
+			for step := range (emptyPlan{}).Epoch(epoch, skip) {
 				if b, err := fetch(ctx, step); !yield(b, err) {
 					return
 				}
@@ -349,8 +353,8 @@ func measureLoop(ctx context.Context, _ Config, _ *workload.Data, compare func(c
 	}
 	for workers, name := range []string{"1 worker", "2 workers"} {
 		if err := compare(comparison{
-			workload: name, measure: "loop", against: "a plain loop", metric: timeEach(1, "µs"),
-			value: drain(ctx, loader.New(empty{}, fetch, loader.Config{Workers: workers + 1}).Epochs), baseline: drain(ctx, plain),
+			workload: name, measure: "loop", baselineName: "a plain loop", metric: timePerItem(1, "µs"),
+			subject: drainOp(ctx, loader.New(emptyPlan{}, fetch, loader.Config{Workers: workers + 1}).Epochs), baseline: drainOp(ctx, plain),
 		}); err != nil {
 			return err
 		}

@@ -98,15 +98,15 @@ func Measure(ctx context.Context, open func(context.Context, pipeline.Config) (*
 	if opts.Progress == nil {
 		opts.Progress = func(string) {}
 	}
-	limited, cancel := context.WithTimeout(ctx, opts.Time)
+	timeoutCtx, cancel := context.WithTimeout(ctx, opts.Time)
 	defer cancel()
-	m := &measurement{Options: opts, open: open, cfg: withoutRepeats(cfg)}
+	m := &measurement{Options: opts, open: open, cfg: deduplicateWarnings(cfg)}
 	done := make(chan error, 1)
-	go func() { done <- m.run(limited) }()
+	go func() { done <- m.run(timeoutCtx) }()
 	var err error
 	select {
 	case err = <-done:
-	case <-limited.Done():
+	case <-timeoutCtx.Done():
 		select {
 		case err = <-done:
 		case <-time.After(2 * time.Second):
@@ -118,40 +118,40 @@ func Measure(ctx context.Context, open func(context.Context, pipeline.Config) (*
 	switch {
 	case ctx.Err() != nil:
 		return m.report, fmt.Errorf("bench: %w", context.Cause(ctx))
-	case limited.Err() == nil:
+	case timeoutCtx.Err() == nil:
 		return m.report, err
 	case m.report.FirstBatch == 0:
-		return m.report, m.noBatch()
+		return m.report, m.firstBatchTimeoutError()
 	}
-	if m.report.Note != noTimeForWorkers {
-		m.report.Note = m.lackOfTime()
+	if m.report.Note != noteNoTimeForWorkers {
+		m.report.Note = m.timeoutNote()
 	}
 	stage, _ := m.report.FirstPass.Stats.Bottleneck()
-	isFillingCache := !m.warm && !m.streams
+	isFillingCache := !m.isWarm && !m.hasStreams
 	isStillDownloading := stage == "download" && isFillingCache
 	if isStillDownloading && m.report.Settings == nil {
-		m.report.Note = downloading
+		m.report.Note = noteDownloading
 	}
 	return m.report, nil
 }
 
 // The values of Report.Note.
 const (
-	shortOfTime = "There was not enough time to compare all settings. Increase Options.Time."
-	downloading = "The settings were not compared because the data was still downloading when the time ran out. " +
+	noteTimeout     = "There was not enough time to compare all settings. Increase Options.Time."
+	noteDownloading = "The settings were not compared because the data was still downloading when the time ran out. " +
 		"To measure later epochs, increase Options.Time."
-	warmingUp = "The settings were not compared because throughput was still rising as the caches warmed up. " +
+	noteWarmingUp = "The settings were not compared because throughput was still rising as the caches warmed up. " +
 		"Run the benchmark again, or increase Options.Time."
 
-	noTimeForWorkers = "More workers may be faster, but there was not enough time to try them. " +
+	noteNoTimeForWorkers = "More workers may be faster, but there was not enough time to try them. " +
 		"Increase Options.Time, or start with a higher Config.Workers."
-	noRoomForWorkers = "More workers may be faster, but they would prefetch more than 4,096 batches or 2 GiB. " +
+	notePrefetchLimit = "More workers may be faster, but they would prefetch more than 4,096 batches or 2 GiB. " +
 		"To try them, increase Config.Workers."
 )
 
 // timeoutNote returns the Report.Note to use when there was not enough time to try all settings. The caller must hold
 // m.mu.
-func (m *measurement) lackOfTime() string {
+func (m *measurement) timeoutNote() string {
 	// Each of the ten trials takes about five times as long as the first batch, and less than half of the time limit
 	// is available for trials.
 	needed := 120 * m.report.FirstBatch
@@ -159,44 +159,44 @@ func (m *measurement) lackOfTime() string {
 		needed = 200 * m.report.FirstBatch
 	}
 	needed = needed.Truncate(time.Minute) + time.Minute
-	if !m.streams || needed <= m.Time {
-		return shortOfTime
+	if !m.hasStreams || needed <= m.Time {
+		return noteTimeout
 	}
 	return fmt.Sprintf("There was not enough time to compare all settings, because each trial restarts the stream "+
 		"and waits %v for the first batch. Increase Options.Time to %v, or %s.",
-		m.report.FirstBatch.Round(time.Millisecond), needed, startSooner)
+		m.report.FirstBatch.Round(time.Millisecond), needed, slowStartAdvice)
 }
 
 // slowStartAdvice tells the user how to shorten the wait for a stream's first batch.
-const startSooner = "reduce Streaming.Lanes or Streaming.Window"
+const slowStartAdvice = "reduce Streaming.Lanes or Streaming.Window"
 
 // Each phase of a measurement lasts for Options.Time divided by one of these divisors.
 const (
 	firstEpochDivisor = 5  // the first epoch, timed from its first batch
-	turnDivisor       = 36 // a single trial
+	trialDivisor      = 36 // a single trial
 )
 
 // Thresholds for the speedup between a setting's first and second trial, which may indicate that a cache was still
 // warming up.
 const (
-	slightRise = 1.1 // discard the first trial
-	clearRise  = 1.3 // too large to be noise: repeat the comparison
+	smallSpeedup = 1.1 // discard the first trial
+	largeSpeedup = 1.3 // too large to be noise: repeat the comparison
 )
 
 // minImprovement is the factor by which a setting must outperform the best setting so far in order to replace it.
-const clearGain = 1.05
+const minImprovement = 1.05
 
 // A measurement holds the state of one call to Measure.
 type measurement struct {
 	Options
-	open func(context.Context, pipeline.Config) (*pipeline.Pipeline, error)
-	cfg  pipeline.Config
-	next int // step at which the next trial starts, counted across epochs
+	open     func(context.Context, pipeline.Config) (*pipeline.Pipeline, error)
+	cfg      pipeline.Config
+	nextStep int // step at which the next trial starts, counted across epochs
 
-	mu      sync.Mutex
-	warm    bool   // whether the first epoch was read completely, warming the caches
-	streams bool   // whether the dataset includes a pipeline.Stream; set by readFirstEpoch
-	report  Report // the results so far
+	mu         sync.Mutex
+	isWarm     bool   // whether the first epoch was read completely, warming the caches
+	hasStreams bool   // whether the dataset includes a pipeline.Stream; set by readFirstEpoch
+	report     Report // the results so far
 }
 
 // update calls change on the report while holding m.mu.
@@ -207,7 +207,7 @@ func (m *measurement) update(change func(*Report)) {
 }
 
 // currentReport returns a snapshot of the results so far.
-func (m *measurement) current() Report {
+func (m *measurement) currentReport() Report {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.report
@@ -228,22 +228,22 @@ func (m *measurement) noteFailure(ctx context.Context, setting loader.Config) {
 }
 
 // firstBatchTimeoutError returns the error to report when the time limit expires before the first batch arrives.
-func (m *measurement) noBatch() error {
+func (m *measurement) firstBatchTimeoutError() error {
 	first := m.report.FirstPass
 	if first.Workers == 0 {
 		return fmt.Errorf("bench: timed out after %v while opening the dataset; "+
 			"increase Options.Time, or run shardfeed index or shardfeed convert first", m.Time)
 	}
-	sooner := "reduce Config.BatchSize"
-	if m.streams {
-		sooner = startSooner
+	remedy := "reduce Config.BatchSize"
+	if m.hasStreams {
+		remedy = slowStartAdvice
 	}
-	message := fmt.Sprintf("bench: timed out after %v while waiting for the first batch; increase Options.Time, or %s", m.Time, sooner)
+	message := fmt.Sprintf("bench: timed out after %v while waiting for the first batch; increase Options.Time, or %s", m.Time, remedy)
 	if first.Stats.Wait > 0 {
 		_, advice := first.Stats.Bottleneck()
 		message += ". " + advice
 	}
-	usesBuiltinOrder := !m.streams && m.cfg.Sampler == nil
+	usesBuiltinOrder := !m.hasStreams && m.cfg.Sampler == nil
 	isFullyShuffled := usesBuiltinOrder && slices.Contains([]string{"", "shuffled", "keyed", "torch"}, m.cfg.Order)
 	if isFullyShuffled && first.Stats.Transform == 0 {
 		message += ` A fully shuffled batch reads from most of the files; ` +
@@ -260,50 +260,50 @@ func (m *measurement) run(ctx context.Context) error {
 		return err
 	}
 	batchBytes := first.stats.Bytes / int64(first.stats.Steps)
-	all := settingsAround(first.setting, batchBytes)
-	all = slices.DeleteFunc(all, func(s loader.Config) bool { return s.Workers > max(m.MaxWorkers, first.setting.Workers) })
+	settings := candidateSettings(first.setting, batchBytes)
+	settings = slices.DeleteFunc(settings, func(s loader.Config) bool { return s.Workers > max(m.MaxWorkers, first.setting.Workers) })
 	began := time.Now()
-	steady, err := m.compare(ctx, all)
+	steady, err := m.compare(ctx, settings)
 	if err == nil && !steady && timeLeft(ctx) >= time.Since(began)*5/4 {
-		_, err = m.compare(ctx, all)
+		_, err = m.compare(ctx, settings)
 	}
-	if err != nil || m.current().Note != "" {
+	if err != nil || m.currentReport().Note != "" {
 		return err
 	}
-	return m.addWorkers(ctx, batchBytes)
+	return m.tryMoreWorkers(ctx, batchBytes)
 }
 
 // tryMoreWorkers keeps doubling the best setting's worker count until throughput stops improving or a limit is
 // reached. Each candidate is measured both before and after the best setting, so that a gradual change in speed
 // favors neither.
-func (m *measurement) addWorkers(ctx context.Context, batchBytes int64) error {
+func (m *measurement) tryMoreWorkers(ctx context.Context, batchBytes int64) error {
 	for {
-		report := m.current()
+		report := m.currentReport()
 		if report.Best.Workers >= m.MaxWorkers || slices.ContainsFunc(report.Settings, func(s Speed) bool { return s.Workers > report.Best.Workers }) {
 			return nil
 		}
 		best := loader.Config{Workers: report.Best.Workers, Prefetch: report.Best.Prefetch}
-		more := withWorkers(best, min(2*best.Workers, m.MaxWorkers))
-		if !fits(more, best, batchBytes) {
-			m.update(func(r *Report) { r.Note = noRoomForWorkers })
+		candidate := withWorkers(best, min(2*best.Workers, m.MaxWorkers))
+		if !isWithinLimits(candidate, best, batchBytes) {
+			m.update(func(r *Report) { r.Note = notePrefetchLimit })
 			return nil
 		}
-		m.update(func(r *Report) { r.Note = noTimeForWorkers }) // remains if the time runs out
-		var turns []turn
-		for _, setting := range []loader.Config{more, best, more} {
+		m.update(func(r *Report) { r.Note = noteNoTimeForWorkers }) // remains if the time runs out
+		var trials []trial
+		for _, setting := range []loader.Config{candidate, best, candidate} {
 			m.Progress(fmt.Sprintf("trying more workers: workers %d, prefetch %d", setting.Workers, setting.Prefetch))
-			t, err := m.turn(ctx, setting)
+			t, err := m.runTrial(ctx, setting)
 			if err != nil {
 				m.noteFailure(ctx, setting)
 				return err
 			}
-			turns = append(turns, t)
+			trials = append(trials, t)
 		}
 		m.update(func(r *Report) {
-			speed := speedOf(turns[0], turns[2])
+			speed := summarizeTrials(trials[0], trials[2])
 			r.Settings = append(r.Settings, speed)
 			r.Note = ""
-			if min(turns[0].rate(), turns[2].rate()) > clearGain*max(turns[1].rate(), r.Best.SamplesPerSecond) {
+			if min(trials[0].rate(), trials[2].rate()) > minImprovement*max(trials[1].rate(), r.Best.SamplesPerSecond) {
 				r.Best = speed
 			}
 		})
@@ -313,85 +313,85 @@ func (m *measurement) addWorkers(ctx context.Context, batchBytes int64) error {
 // compare runs two trials of each setting, in the order A B C C B A, so that a gradual change in speed favors none of
 // them. It omits settings that would exceed the time limit. steady is false if the first setting was much faster in
 // its second trial.
-func (m *measurement) compare(ctx context.Context, all []loader.Config) (steady bool, err error) {
-	turns := make([][]turn, len(all))
-	n := len(all)
+func (m *measurement) compare(ctx context.Context, settings []loader.Config) (steady bool, err error) {
+	trials := make([][]trial, len(settings))
+	n := len(settings)
 	for k := 0; k < 2*n; k++ {
 		i := min(k, 2*n-1-k)
-		m.Progress(fmt.Sprintf("trial %d of %d: workers %d, prefetch %d", k+1, 2*n, all[i].Workers, all[i].Prefetch))
+		m.Progress(fmt.Sprintf("trial %d of %d: workers %d, prefetch %d", k+1, 2*n, settings[i].Workers, settings[i].Prefetch))
 		began := time.Now()
-		t, err := m.turn(ctx, all[i])
+		t, err := m.runTrial(ctx, settings[i])
 		if err != nil {
-			m.noteFailure(ctx, all[i])
+			m.noteFailure(ctx, settings[i])
 			return false, err
 		}
-		turns[i] = append(turns[i], t)
+		trials[i] = append(trials[i], t)
 		if k == 0 {
-			fit := 1 + 0.8*float64(timeLeft(ctx))/float64(time.Since(began)) // leave a margin for slower settings
-			n = max(1, min(n, int(fit/2)))
+			maxTrials := 1 + 0.8*float64(timeLeft(ctx))/float64(time.Since(began)) // leave a margin for slower settings
+			n = max(1, min(n, int(maxTrials/2)))
 		}
 		m.update(func(r *Report) {
 			r.Note = ""
-			if n < len(all) {
-				r.Note = m.lackOfTime()
+			if n < len(settings) {
+				r.Note = m.timeoutNote()
 			}
-			r.setSettings(fairTurns(turns, m.warm))
-			if !m.warm && rise(turns[0]) >= clearRise {
-				r.Note = warmingUp
+			r.setSettings(comparableTrials(trials, m.isWarm))
+			if !m.isWarm && speedup(trials[0]) >= largeSpeedup {
+				r.Note = noteWarmingUp
 			}
 		})
 	}
-	return rise(turns[0]) < clearRise, nil
+	return speedup(trials[0]) < largeSpeedup, nil
 }
 
 // speedup returns the throughput of the last trial divided by that of the first.
-func rise(turns []turn) float64 { return turns[len(turns)-1].rate() / turns[0].rate() }
+func speedup(trials []trial) float64 { return trials[len(trials)-1].rate() / trials[0].rate() }
 
 // comparableTrials filters trials, which are grouped by setting, to remove the bias from cache warm-up. If the first
 // setting was slightly faster in its second trial, its first trial is dropped. If it was much faster, or has run only
 // once, only its latest trial is returned. If warm is true, the caches were already warm, and all trials are kept.
-func fairTurns(turns [][]turn, warm bool) [][]turn {
-	first := turns[0]
-	latest := [][]turn{first[len(first)-1:]}
+func comparableTrials(trials [][]trial, warm bool) [][]trial {
+	first := trials[0]
+	latest := [][]trial{first[len(first)-1:]}
 	switch {
 	case warm:
-		return turns
-	case len(first) == 1, rise(first) >= clearRise:
+		return trials
+	case len(first) == 1, speedup(first) >= largeSpeedup:
 		return latest
-	case rise(first) >= slightRise:
-		return append(latest, turns[1:]...)
+	case speedup(first) >= smallSpeedup:
+		return append(latest, trials[1:]...)
 	}
-	return turns
+	return trials
 }
 
 // setSettings computes r.Settings and r.Best from the given trials, which are grouped by setting.
-func (r *Report) setSettings(settings [][]turn) {
+func (r *Report) setSettings(trialsBySetting [][]trial) {
 	r.Settings = nil
 	toBeat := 0.0
-	for i, turns := range settings {
-		if len(turns) == 0 {
+	for i, trials := range trialsBySetting {
+		if len(trials) == 0 {
 			break
 		}
-		r.Settings = append(r.Settings, speedOf(turns...))
-		one, other := turns[0].rate(), turns[len(turns)-1].rate()
-		if i == 0 || min(one, other) > toBeat { // winning both trials is unlikely to be noise
+		r.Settings = append(r.Settings, summarizeTrials(trials...))
+		firstRate, lastRate := trials[0].rate(), trials[len(trials)-1].rate()
+		if i == 0 || min(firstRate, lastRate) > toBeat { // winning both trials is unlikely to be noise
 			r.Best = r.Settings[i]
-			toBeat = clearGain * max(one, other)
+			toBeat = minImprovement * max(firstRate, lastRate)
 		}
 	}
 }
 
 // candidateSettings returns the initial loader setting, followed by the alternatives to compare it with, most
 // promising first.
-func settingsAround(given loader.Config, batchBytes int64) []loader.Config {
-	all := []loader.Config{given}
+func candidateSettings(initial loader.Config, batchBytes int64) []loader.Config {
+	all := []loader.Config{initial}
 	for _, other := range []loader.Config{
-		withWorkers(given, 2*given.Workers),
-		withWorkers(given, 4*given.Workers),
-		{Workers: given.Workers, Prefetch: 4 * given.Prefetch},
-		{Workers: given.Workers / 2, Prefetch: given.Prefetch},
+		withWorkers(initial, 2*initial.Workers),
+		withWorkers(initial, 4*initial.Workers),
+		{Workers: initial.Workers, Prefetch: 4 * initial.Prefetch},
+		{Workers: initial.Workers / 2, Prefetch: initial.Prefetch},
 	} {
-		if other.Workers > 0 && fits(other, given, batchBytes) {
+		if other.Workers > 0 && isWithinLimits(other, initial, batchBytes) {
 			all = append(all, other)
 		}
 	}
@@ -407,10 +407,10 @@ func withWorkers(setting loader.Config, workers int) loader.Config {
 // isWithinLimits reports whether setting is small enough to benchmark. It may use at most 4,096 workers, and prefetch
 // at most 4,096 batches and 2 GiB. The prefetch limits are waived if the prefetch depth equals that of tried, a
 // setting that has already run.
-func fits(setting, tried loader.Config, batchBytes int64) bool {
-	const mostBatches, mostBytes = 4096, 2 << 30
-	small := setting.Prefetch <= mostBatches && int64(setting.Prefetch)*batchBytes <= mostBytes
-	return setting.Workers <= mostBatches && (small || setting.Prefetch == tried.Prefetch)
+func isWithinLimits(setting, tried loader.Config, batchBytes int64) bool {
+	const maxBatches, maxBytes = 4096, 2 << 30
+	small := setting.Prefetch <= maxBatches && int64(setting.Prefetch)*batchBytes <= maxBytes
+	return setting.Workers <= maxBatches && (small || setting.Prefetch == tried.Prefetch)
 }
 
 func timeLeft(ctx context.Context) time.Duration {
@@ -420,10 +420,10 @@ func timeLeft(ctx context.Context) time.Duration {
 
 // deduplicateWarnings returns a copy of cfg whose Warn and Skipped callbacks receive each message only once, even
 // though every trial reopens the dataset.
-func withoutRepeats(cfg pipeline.Config) pipeline.Config {
-	var said sync.Map
+func deduplicateWarnings(cfg pipeline.Config) pipeline.Config {
+	var reported sync.Map
 	isNew := func(message string) bool {
-		_, seen := said.LoadOrStore(message, true)
+		_, seen := reported.LoadOrStore(message, true)
 		return !seen
 	}
 	warn, skipped := cfg.Warn, cfg.Skipped

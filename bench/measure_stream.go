@@ -18,36 +18,36 @@ import (
 //
 // The first burst is excluded, because its wait includes startup. If training steps are simulated, the second burst
 // is excluded too: prefetching has only just begun, so the consumer waits even if the lanes are fast enough.
-func (m *measurement) readStream(ctx context.Context, p *pipeline.Pipeline, t *turn) error {
-	var began, burst time.Time
-	var longest time.Duration
+func (m *measurement) readStream(ctx context.Context, p *pipeline.Pipeline, t *trial) error {
+	var began, burstStart time.Time
+	var longestWait time.Duration
 	var before pipeline.Stats
-	bursts, leftOut := 0, 1
+	bursts, warmUpBursts := 0, 1
 	if m.StepTime > 0 {
-		leftOut = 2
+		warmUpBursts = 2
 	}
-	asked := time.Now()
+	requestedAt := time.Now()
 	for _, err := range p.Epochs(ctx, 0, 0, math.MaxInt) {
 		if err != nil {
 			return err
 		}
 		now := time.Now()
-		wait := now.Sub(asked)
-		longest = max(longest, wait)
-		beginsBurst := wait >= longest/2
+		wait := now.Sub(requestedAt)
+		longestWait = max(longestWait, wait)
+		beginsBurst := wait >= longestWait/2
 		if beginsBurst {
-			burst = now
+			burstStart = now
 			bursts++
 		}
-		mayClock := (beginsBurst && bursts > leftOut) || now.Sub(burst) > 2*longest
+		isBoundary := (beginsBurst && bursts > warmUpBursts) || now.Sub(burstStart) > 2*longestWait
 		// The end of a burst is detected only by the wait that follows it, so use the time from before that wait.
 		switch {
-		case mayClock && began.IsZero():
-			began = asked
+		case isBoundary && began.IsZero():
+			began = requestedAt
 			before = p.Stats()
-			t.due, t.stepped = 0, 0
-		case mayClock && asked.Sub(began) > m.Time/turnDivisor:
-			t.elapsed = asked.Sub(began)
+			t.targetStepTime, t.actualStepTime = 0, 0
+		case isBoundary && requestedAt.Sub(began) > m.Time/trialDivisor:
+			t.elapsed = requestedAt.Sub(began)
 			t.stats = addStats(p.Stats(), before, -1)
 			t.stats.Wait = t.elapsed - t.stats.Work // includes the first wait, but not the last
 			return nil
@@ -55,8 +55,8 @@ func (m *measurement) readStream(ctx context.Context, p *pipeline.Pipeline, t *t
 		if !began.IsZero() {
 			t.addWait(wait)
 		}
-		t.step(ctx, m.StepTime)
-		asked = time.Now()
+		t.simulateStep(ctx, m.StepTime)
+		requestedAt = time.Now()
 	}
 	return errNoMoreBatches
 }

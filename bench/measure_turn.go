@@ -14,52 +14,52 @@ import (
 )
 
 // A trial holds the measurements from one timed run of a pipeline, with one worker count and prefetch depth.
-type turn struct {
-	setting loader.Config
-	stats   pipeline.Stats
-	elapsed time.Duration
-	due     time.Duration // total intended duration of the simulated training steps
-	stepped time.Duration // total actual duration of the simulated training steps
-	batches int
-	waits   []float64 // wait for each batch, in nanoseconds; randomly sampled in long runs
-	memory  int64
+type trial struct {
+	setting        loader.Config
+	stats          pipeline.Stats
+	elapsed        time.Duration
+	targetStepTime time.Duration // total intended duration of the simulated training steps
+	actualStepTime time.Duration // total actual duration of the simulated training steps
+	batches        int
+	waits          []float64 // wait for each batch, in nanoseconds; randomly sampled in long runs
+	peakMemory     int64
 }
 
-func (t *turn) rate() float64 { return float64(t.stats.Samples) / t.elapsed.Seconds() }
+func (t *trial) rate() float64 { return float64(t.stats.Samples) / t.elapsed.Seconds() }
 
 // addWait counts one batch and records the time spent waiting for it. It uses reservoir sampling, so that the stored
 // wait times do not inflate the measured memory usage.
-func (t *turn) addWait(wait time.Duration) {
-	const most = 20_000
+func (t *trial) addWait(wait time.Duration) {
+	const maxSamples = 20_000
 	t.batches++
-	if len(t.waits) < most {
+	if len(t.waits) < maxSamples {
 		t.waits = append(t.waits, float64(wait))
 		return
 	}
 	i := rand.IntN(t.batches)
-	if i < most {
+	if i < maxSamples {
 		t.waits[i] = float64(wait)
 	}
 }
 
 // simulateStep simulates a training step by sleeping for duration, or until ctx is canceled. Timers fire late,
 // especially when the CPUs are busy, so later steps sleep less to compensate.
-func (t *turn) step(ctx context.Context, length time.Duration) {
-	t.due += length
-	if t.due <= t.stepped {
+func (t *trial) simulateStep(ctx context.Context, duration time.Duration) {
+	t.targetStepTime += duration
+	if t.targetStepTime <= t.actualStepTime {
 		return
 	}
 	began := time.Now()
 	select {
-	case <-time.After(t.due - t.stepped):
+	case <-time.After(t.targetStepTime - t.actualStepTime):
 	case <-ctx.Done():
 	}
-	t.stepped += time.Since(began)
+	t.actualStepTime += time.Since(began)
 }
 
 // readFirstEpoch opens the dataset and reads as much of the first epoch as time allows. It updates the report even if
 // reading fails.
-func (m *measurement) readFirstEpoch(ctx context.Context) (t turn, err error) {
+func (m *measurement) readFirstEpoch(ctx context.Context) (t trial, err error) {
 	peak := watchMemory()
 	began := time.Now()
 	p, err := m.open(ctx, m.cfg)
@@ -69,19 +69,19 @@ func (m *measurement) readFirstEpoch(ctx context.Context) (t turn, err error) {
 	}
 	t.setting = p.Prefetch()
 	m.update(func(r *Report) {
-		m.streams = p.HasStreams()
-		r.FirstPass = speedOf(t)
+		m.hasStreams = p.HasStreams()
+		r.FirstPass = summarizeTrials(t)
 	})
 	err = m.firstEpochLoop(ctx, p, &t, began)
 	t.elapsed = time.Since(began)
-	t.memory = peak()
+	t.peakMemory = peak()
 	err = errors.Join(err, p.Close())
 	t.stats = p.Stats()                     // read after Close, because background work is counted when it finishes
 	t.stats.Wait = t.elapsed - t.stats.Work // includes opening the dataset, and any interrupted wait
-	m.next = t.batches + t.setting.Prefetch
+	m.nextStep = t.batches + t.setting.Prefetch
 	m.update(func(r *Report) {
-		m.warm = t.batches == p.Steps()
-		r.FirstPass = speedOf(t)
+		m.isWarm = t.batches == p.Steps()
+		r.FirstPass = summarizeTrials(t)
 		r.Best = r.FirstPass
 	})
 	return t, err
@@ -90,50 +90,50 @@ func (m *measurement) readFirstEpoch(ctx context.Context) (t turn, err error) {
 // firstEpochLoop consumes the batches of epoch 0 and records their timing in t. It stops early when the time allotted
 // to the first epoch expires, unless files are still being downloaded into the cache. began is the time at which
 // opening the dataset started.
-func (m *measurement) firstEpochLoop(ctx context.Context, p *pipeline.Pipeline, t *turn, began time.Time) error {
+func (m *measurement) firstEpochLoop(ctx context.Context, p *pipeline.Pipeline, t *trial, began time.Time) error {
 	if p.Steps() == 0 {
 		return errors.New("bench: the epoch has no batches: the dataset is empty or has too few samples for one step")
 	}
 	var end time.Time
-	var started pipeline.Stats
-	asked := time.Now()
+	var startupStats pipeline.Stats
+	requestedAt := time.Now()
 	for _, err := range p.Epoch(ctx, 0, 0) {
 		if err != nil {
 			return err
 		}
 		now := time.Now()
-		t.addWait(now.Sub(asked))
+		t.addWait(now.Sub(requestedAt))
 		if t.batches == 1 {
 			end = now.Add(m.Time / firstEpochDivisor)
 			t.elapsed = max(1, now.Sub(began))
 			t.stats = p.Stats()
 			m.update(func(r *Report) { // publish now, in case the loop hangs
 				r.FirstBatch = t.elapsed
-				r.FirstPass = speedOf(*t)
+				r.FirstPass = summarizeTrials(*t)
 				r.Best = r.FirstPass
 			})
 		}
 		if t.batches <= t.setting.Workers { // these batches have all waited for the first files
-			started = p.Stats()
+			startupStats = p.Stats()
 		}
-		t.step(ctx, m.StepTime)
+		t.simulateStep(ctx, m.StepTime)
 		if now.After(end) {
 			// Keep reading while downloads are the bottleneck: files arrive in bursts, so short trials would be
 			// meaningless.
-			stage, _ := addStats(p.Stats(), started, -1).Bottleneck()
-			if stage != "download" || m.streams { // streams do not fill the cache
+			stage, _ := addStats(p.Stats(), startupStats, -1).Bottleneck()
+			if stage != "download" || m.hasStreams { // streams do not fill the cache
 				break
 			}
 		}
-		asked = time.Now()
+		requestedAt = time.Now()
 	}
 	return nil
 }
 
 // runTrial opens the pipeline with the given setting, measures it for a fraction of the time limit, and closes it.
-func (m *measurement) turn(ctx context.Context, setting loader.Config) (t turn, err error) {
+func (m *measurement) runTrial(ctx context.Context, setting loader.Config) (t trial, err error) {
 	peak := watchMemory()
-	defer func() { t.memory = peak() }()
+	defer func() { t.peakMemory = peak() }()
 	cfg := m.cfg
 	cfg.Workers, cfg.Prefetch = setting.Workers, setting.Prefetch
 	p, err := m.open(ctx, cfg)
@@ -146,7 +146,7 @@ func (m *measurement) turn(ctx context.Context, setting loader.Config) (t turn, 
 		return t, errors.New("bench: the pipeline was not opened with the requested Config.Workers and Config.Prefetch; " +
 			"the callback that opens the pipeline must not change these settings")
 	}
-	if m.streams {
+	if m.hasStreams {
 		err = m.readStream(ctx, p, &t)
 	} else {
 		err = m.read(ctx, p, &t)
@@ -159,7 +159,7 @@ var errNoMoreBatches = errors.New("bench: the reopened dataset has no batches; t
 // read runs one timed trial on a non-streaming pipeline, and stores the results in t. Timing starts once the workers
 // have warmed up and the batches prefetched in the meantime have been consumed. Workers tend to deliver their batches
 // together, so the trial measures a whole number of batches per worker where possible.
-func (m *measurement) read(ctx context.Context, p *pipeline.Pipeline, t *turn) error {
+func (m *measurement) read(ctx context.Context, p *pipeline.Pipeline, t *trial) error {
 	var fetched atomic.Int64
 	fetch := func(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 		defer fetched.Add(1)
@@ -174,52 +174,52 @@ func (m *measurement) read(ctx context.Context, p *pipeline.Pipeline, t *turn) e
 	}
 	inFlight := t.setting.Prefetch + 1
 	group := min(t.setting.Workers, inFlight)
-	length := m.Time / turnDivisor
+	duration := m.Time / trialDivisor
 	steps := max(1, p.Steps())
 
-	var began, asked time.Time
+	var began, requestedAt time.Time
 	var before pipeline.Stats
-	taken := 0
-	for _, err := range batches.Epochs(ctx, m.next/steps, m.next%steps, math.MaxInt) {
+	received := 0
+	for _, err := range batches.Epochs(ctx, m.nextStep/steps, m.nextStep%steps, math.MaxInt) {
 		if err != nil {
 			return err
 		}
 		now := time.Now()
-		taken++
+		received++
 		if began.IsZero() {
-			ready := int(fetched.Load()) - taken
-			drained := ready < group || taken > 4*inFlight // The backlog never drains if the workers outpace even an empty loop.
-			if taken <= group || !drained {
+			ready := int(fetched.Load()) - received
+			drained := ready < group || received > 4*inFlight // The backlog never drains if the workers outpace even an empty loop.
+			if received <= group || !drained {
 				continue
 			}
 			began = now
 			before = stats()
 		} else {
-			t.addWait(now.Sub(asked))
+			t.addWait(now.Sub(requestedAt))
 			t.elapsed = now.Sub(began)
 		}
-		wholeGroups := t.batches%group == 0 || t.due > 2*length // with long steps, whole groups would take too long
-		if t.elapsed > length && wholeGroups {
+		wholeGroups := t.batches%group == 0 || t.targetStepTime > 2*duration // with long steps, whole groups would take too long
+		if t.elapsed > duration && wholeGroups {
 			t.stats = addStats(stats(), before, -1)
-			m.next += taken + inFlight // skip the prefetched rows too, because they are now cached
+			m.nextStep += received + inFlight // skip the prefetched rows too, because they are now cached
 			return nil
 		}
-		t.step(ctx, m.StepTime)
-		asked = time.Now()
+		t.simulateStep(ctx, m.StepTime)
+		requestedAt = time.Now()
 	}
 	return errNoMoreBatches
 }
 
 // summarizeTrials combines the results of trials that used the same setting into one Speed.
-func speedOf(turns ...turn) Speed {
-	s := Speed{Workers: turns[0].setting.Workers, Prefetch: turns[0].setting.Prefetch}
-	var elapsed, stepped time.Duration
+func summarizeTrials(trials ...trial) Speed {
+	s := Speed{Workers: trials[0].setting.Workers, Prefetch: trials[0].setting.Prefetch}
+	var elapsed, stepTime time.Duration
 	var waits []float64
-	for _, t := range turns {
+	for _, t := range trials {
 		s.Stats = addStats(t.stats, s.Stats, 1)
-		s.PeakMemory = max(s.PeakMemory, t.memory)
+		s.PeakMemory = max(s.PeakMemory, t.peakMemory)
 		elapsed += t.elapsed
-		stepped += min(t.stepped, t.due)
+		stepTime += min(t.actualStepTime, t.targetStepTime)
 		waits = append(waits, t.waits...)
 	}
 	if len(waits) == 0 || elapsed == 0 {
@@ -229,7 +229,7 @@ func speedOf(turns ...turn) Speed {
 	s.BytesPerSecond = float64(s.Stats.Bytes) / elapsed.Seconds()
 	s.MedianWait = time.Duration(median(waits))
 	s.P99Wait = time.Duration(quantile(waits, 0.99))
-	s.Busy = float64(stepped) / float64(max(1, stepped+s.Stats.Wait)) // Dividing by elapsed would count timer delays as idle time.
+	s.Busy = float64(stepTime) / float64(max(1, stepTime+s.Stats.Wait)) // Dividing by elapsed would count timer delays as idle time.
 	return s
 }
 

@@ -22,13 +22,13 @@ func peakMemory() int64 {
 // statusBytes returns the named field of /proc/self/status in bytes, or 0 if it is unavailable.
 func statusBytes(name string) int64 {
 	status, _ := os.ReadFile("/proc/self/status")
-	return sizeIn(status, name)
+	return parseProcSize(status, name)
 }
 
 // parseProcSize finds the named field, such as "VmHWM: 12 kB", in the contents of a /proc file. It returns the value
 // in bytes, or 0 if the field is missing.
-func sizeIn(file []byte, name string) int64 {
-	_, rest, _ := strings.Cut(string(file), name+":")
+func parseProcSize(contents []byte, name string) int64 {
+	_, rest, _ := strings.Cut(string(contents), name+":")
 	var kilobytes int64
 	_, _ = fmt.Sscan(rest, &kilobytes)
 	return kilobytes << 10
@@ -36,7 +36,7 @@ func sizeIn(file []byte, name string) int64 {
 
 // anonymousMemory returns the resident memory of this process in bytes, excluding memory-mapped files, which the OS
 // can evict at any time. On systems other than Linux, it returns the memory held by the Go runtime.
-func ownMemory() int64 {
+func anonymousMemory() int64 {
 	resident := statusBytes("RssAnon")
 	if resident > 0 {
 		return resident
@@ -54,13 +54,13 @@ func watchMemory() (peak func() int64) {
 	stop := make(chan struct{})
 	result := make(chan int64)
 	go func() {
-		var most int64
+		var highest int64
 		for {
 			select {
 			case <-time.After(100 * time.Millisecond):
-				most = max(most, ownMemory())
+				highest = max(highest, anonymousMemory())
 			case <-stop:
-				result <- max(most, ownMemory())
+				result <- max(highest, anonymousMemory())
 				return
 			}
 		}

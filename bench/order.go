@@ -21,9 +21,9 @@ var orderLen = 1_000_000
 func measureEpoch(_ context.Context, c Config, _ *workload.Data, compare func(comparison) error) error {
 	for _, order := range orders(orderLen) {
 		if err := compare(comparison{
-			workload: order.String(), measure: "order/epoch", against: "rand.Perm", metric: timeEach(1, "µs"),
-			value: newEpoch(order, c.Seed),
-			baseline: timed(repeat(func() error {
+			workload: order.String(), measure: "order/epoch", baselineName: "rand.Perm", metric: timePerItem(1, "µs"),
+			subject: newEpochOp(order, c.Seed),
+			baseline: timedOp(repeat(func() error {
 				rand.Perm(orderLen)
 				return nil
 			})),
@@ -39,9 +39,9 @@ func measureIndex(_ context.Context, c Config, _ *workload.Data, compare func(co
 	stored := rand.Perm(orderLen)
 	for _, order := range orders(orderLen) {
 		if err := compare(comparison{
-			workload: order.String(), measure: "order/index", against: "rand.Perm, stored", metric: timeEach(indicesPerOp, "ns"),
-			value: index(order, c.Seed),
-			baseline: timed(func(n int) error {
+			workload: order.String(), measure: "order/index", baselineName: "rand.Perm, stored", metric: timePerItem(indicesPerOp, "ns"),
+			subject: indexOp(order, c.Seed),
+			baseline: timedOp(func(n int) error {
 				for k := range n * indicesPerOp {
 					if stored[k%orderLen] < 0 {
 						return errNegative
@@ -66,9 +66,9 @@ func orders(n int) []sampler.Order {
 }
 
 // newEpochOp returns an op that starts a new epoch and computes its first sample index.
-func newEpoch(order sampler.Order, seed uint64) op {
+func newEpochOp(order sampler.Order, seed uint64) op {
 	epoch := 0
-	return timed(func(n int) error {
+	return timedOp(func(n int) error {
 		for range n {
 			if at := order.Epoch(seed, epoch); at(0) < 0 {
 				return errNegative
@@ -83,7 +83,7 @@ func newEpoch(order sampler.Order, seed uint64) op {
 // sampler.Torch computes the permutation only up to the requested position, so the benchmark requests the last
 // position.
 func comparePeerOrders(ctx context.Context, c Config, _ *workload.Data, compare func(comparison) error) error {
-	for _, n := range c.upTo(orderLen, []int{orderLen, 10 * orderLen, 100 * orderLen}) {
+	for _, n := range c.limitSizes(orderLen, []int{orderLen, 10 * orderLen, 100 * orderLen}) {
 		order, epoch := sampler.Torch(n), 0
 		crc, at := crc32.NewIEEE(), order.Epoch(c.Seed, 0)
 		number := make([]byte, 8)
@@ -91,15 +91,15 @@ func comparePeerOrders(ctx context.Context, c Config, _ *workload.Data, compare 
 			binary.NativeEndian.PutUint64(number, uint64(at(pos)))
 			crc.Write(number)
 		}
-		one := comparison{
-			workload: order.String(), measure: "order/epoch", metric: timeEach(1, "µs"),
-			value: timed(repeat(func() error {
+		comp := comparison{
+			workload: order.String(), measure: "order/epoch", metric: timePerItem(1, "µs"),
+			subject: timedOp(repeat(func() error {
 				order.Epoch(c.Seed, epoch)(n - 1)
 				epoch++
 				return nil
 			})),
 		}
-		if err := c.Peers.compareWith(ctx, one, compare, fmt.Sprintf("%08x", crc.Sum32()), "order", "torch", "--samples", strconv.Itoa(n), "--seed", strconv.FormatUint(c.Seed, 10)); err != nil {
+		if err := c.Peers.compareWith(ctx, comp, compare, fmt.Sprintf("%08x", crc.Sum32()), "order", "torch", "--samples", strconv.Itoa(n), "--seed", strconv.FormatUint(c.Seed, 10)); err != nil {
 			return err
 		}
 	}
@@ -110,9 +110,9 @@ func comparePeerOrders(ctx context.Context, c Config, _ *workload.Data, compare 
 const indicesPerOp = 1000
 
 // indexOp returns an op that computes successive sample indices from order, continuing from one epoch to the next.
-func index(order sampler.Order, seed uint64) op {
+func indexOp(order sampler.Order, seed uint64) op {
 	at, epoch, next := order.Epoch(seed, 0), 0, 0
-	return timed(func(n int) error {
+	return timedOp(func(n int) error {
 		for range n * indicesPerOp {
 			if at(next) < 0 {
 				return errNegative

@@ -21,22 +21,22 @@ var scripts embed.FS
 
 // peerGracePeriod is how long to wait for a baseline subprocess to exit after its stdin is closed, and again after
 // SIGTERM.
-const peerGrace = 5 * time.Second
+const peerGracePeriod = 5 * time.Second
 
 // A peer is a Python subprocess that runs a baseline system, such as PyTorch. It uses the line-based protocol
 // described in peers/run.py.
 type peer struct {
-	answer         // the initial response, which identifies the system and its setting
-	dir     string // temporary directory containing the Python scripts
-	timeout time.Duration
-	process *child
-	output  *io.PipeReader
-	lines   *bufio.Reader // buffers output, the process's stdout
-	stderr  tail          // safe to read only after the process has exited
+	peerResponse        // the initial response, which identifies the system and its setting
+	dir          string // temporary directory containing the Python scripts
+	timeout      time.Duration
+	process      *child
+	output       *io.PipeReader
+	lines        *bufio.Reader // buffers output, the process's stdout
+	stderr       tailBuffer    // safe to read only after the process has exited
 }
 
 // A peerResponse is one line of JSON output from a baseline subprocess.
-type answer struct {
+type peerResponse struct {
 	Peer, Version, Setting string
 	Digest                 string  // CRC-32 of the delivered samples
 	Seconds                float64 // total time of the requested repetitions; in the initial response, time per repetition
@@ -51,14 +51,14 @@ func (e peerError) Unwrap() error { return e.error }
 
 // start launches the named baseline system for the given benchmark, and waits until it has found its fastest setting.
 // The caller must close the returned peer. All errors are of type peerError.
-func (c *Peers) start(ctx context.Context, work, name string, args ...string) (*peer, error) {
+func (c *Peers) start(ctx context.Context, benchmark, name string, args ...string) (*peer, error) {
 	p := &peer{timeout: cmp.Or(c.Patience, 5*time.Minute)}
-	if err := p.start(ctx, c.Python, append([]string{work, name}, args...)); err != nil {
+	if err := p.start(ctx, c.Python, append([]string{benchmark, name}, args...)); err != nil {
 		os.RemoveAll(p.dir)
 		return nil, peerError{err}
 	}
 	var err error
-	p.answer, err = p.readAnswer()
+	p.peerResponse, err = p.readResponse()
 	if err != nil {
 		p.close()
 		return nil, peerError{err}
@@ -81,13 +81,13 @@ func (p *peer) start(ctx context.Context, python string, args []string) (err err
 		stdout:     stdout,
 		stderr:     &p.stderr,
 		stopSignal: syscall.SIGTERM, // lets mpirun terminate its ranks
-		waitDelay:  peerGrace,
+		waitDelay:  peerGracePeriod,
 	}
 	if err := p.process.start(ctx); err != nil {
 		return err
 	}
 	go func() {
-		<-p.process.ended
+		<-p.process.done
 		stdout.Close()
 	}()
 	return nil
@@ -104,8 +104,8 @@ func (p *peer) stop() {
 func (p *peer) close() {
 	p.process.stdin.Close() // the process exits on EOF
 	select {
-	case <-p.process.ended:
-	case <-time.After(peerGrace):
+	case <-p.process.done:
+	case <-time.After(peerGracePeriod):
 	}
 	p.stop()
 	os.RemoveAll(p.dir)
@@ -113,32 +113,32 @@ func (p *peer) close() {
 
 // readResponse reads the next response from the subprocess. If the response is invalid or does not arrive within
 // p.timeout, it stops the subprocess and returns an error.
-func (p *peer) readAnswer() (a answer, err error) {
+func (p *peer) readResponse() (resp peerResponse, err error) {
 	timer := time.AfterFunc(p.timeout, p.stop)
 	line, err := p.lines.ReadSlice('\n')
 	if !timer.Stop() {
-		return a, fmt.Errorf("the benchmark subprocess did not respond within %v", p.timeout)
+		return resp, fmt.Errorf("the benchmark subprocess did not respond within %v", p.timeout)
 	}
 	if err == io.EOF {
 		status := p.process.wait()
-		return a, fmt.Errorf("the benchmark subprocess exited (%v); last line of stderr: %q", status, p.stderr.lastLine())
+		return resp, fmt.Errorf("the benchmark subprocess exited (%v); last line of stderr: %q", status, p.stderr.lastLine())
 	}
-	parseErr := json.Unmarshal(line, &a)
-	isIncomplete := a.Error == "" && a.Seconds <= 0
+	parseErr := json.Unmarshal(line, &resp)
+	isIncomplete := resp.Error == "" && resp.Seconds <= 0
 	if parseErr != nil || isIncomplete {
 		p.stop()
-		return a, fmt.Errorf("invalid response %.80q from the benchmark subprocess: expected a JSON object with a positive \"seconds\" field", line)
+		return resp, fmt.Errorf("invalid response %.80q from the benchmark subprocess: expected a JSON object with a positive \"seconds\" field", line)
 	}
-	if a.Error != "" {
-		return a, errors.New(a.Error)
+	if resp.Error != "" {
+		return resp, errors.New(resp.Error)
 	}
-	return a, nil
+	return resp, nil
 }
 
 // A tailBuffer is an io.Writer that discards old data, but retains at least the last 4 KiB.
-type tail struct{ text []byte }
+type tailBuffer struct{ text []byte }
 
-func (t *tail) Write(b []byte) (int, error) {
+func (t *tailBuffer) Write(b []byte) (int, error) {
 	t.text = append(t.text, b...)
 	if keep := 4096; len(t.text) > 2*keep {
 		t.text = append(t.text[:0], t.text[len(t.text)-keep:]...)
@@ -146,7 +146,7 @@ func (t *tail) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-func (t *tail) lastLine() []byte {
+func (t *tailBuffer) lastLine() []byte {
 	text := bytes.TrimSpace(t.text)
 	return text[bytes.LastIndexByte(text, '\n')+1:]
 }
@@ -157,11 +157,11 @@ func (p *peer) op(n int) (cost, error) {
 		p.stop()
 		return cost{}, peerError{fmt.Errorf("the benchmark subprocess exited (%v)", p.process.wait())}
 	}
-	a, err := p.readAnswer()
+	resp, err := p.readResponse()
 	if err != nil {
 		return cost{}, peerError{err}
 	}
-	return cost{amount: a.Seconds}, nil
+	return cost{amount: resp.Seconds}, nil
 }
 
 func (p *peer) String() string { return fmt.Sprintf("%s %s, %s", p.Peer, p.Version, p.Setting) }

@@ -21,8 +21,8 @@ import (
 
 // peerMeasures are the benchmarks that can use a third-party system as their baseline.
 var peerMeasures = []measure{
-	{"load/loader", "", everyWorkload, onChain(comparePeerLoaders)},
-	{"ddp", "", "mnist", onChain(comparePeerDDP)},
+	{"load/loader", "", everyWorkload, withPipeline(comparePeerLoaders)},
+	{"ddp", "", "mnist", withPipeline(comparePeerDDP)},
 	{"order/epoch", "", noWorkload, comparePeerOrders},
 	{"allreduce", "", noWorkload, comparePeerAllReduce},
 }
@@ -69,7 +69,7 @@ func (p *Peers) prepare() error {
 	}
 	for _, name := range p.Names {
 		if known := Systems(); !slices.ContainsFunc(known, func(e Entry) bool { return e.Name == name }) {
-			return fmt.Errorf("bench: unknown baseline system %q; valid systems are %s", name, names(known))
+			return fmt.Errorf("bench: unknown baseline system %q; valid systems are %s", name, joinNames(known))
 		}
 	}
 	return nil
@@ -78,19 +78,19 @@ func (p *Peers) prepare() error {
 // compareWith runs comp with the named third-party system as its baseline. If that system fails, or the checksum of
 // its output differs from digest, compareWith calls p.LeftOut and returns nil. It does nothing if p.Names excludes
 // the system.
-func (p *Peers) compareWith(ctx context.Context, one comparison, compare func(comparison) error, digest, work, name string, args ...string) error {
+func (p *Peers) compareWith(ctx context.Context, comp comparison, compare func(comparison) error, digest, benchmark, name string, args ...string) error {
 	if p.Names != nil && !slices.Contains(p.Names, name) {
 		return nil
 	}
-	other, err := p.start(ctx, work, name, args...)
+	baseline, err := p.start(ctx, benchmark, name, args...)
 	if err == nil {
-		if other.Digest == digest {
-			one.against, one.baseline = other.String(), other.op
-			err = compare(one)
+		if baseline.Digest == digest {
+			comp.baselineName, comp.baseline = baseline.String(), baseline.op
+			err = compare(comp)
 		} else {
-			err = peerError{fmt.Errorf("the baseline system returned incorrect or reordered samples: CRC-32 is %q, expected %q", other.Digest, digest)}
+			err = peerError{fmt.Errorf("the baseline system returned incorrect or reordered samples: CRC-32 is %q, expected %q", baseline.Digest, digest)}
 		}
-		other.close()
+		baseline.close()
 	}
 	if fault := (peerError{}); !errors.As(err, &fault) {
 		return err
@@ -98,13 +98,13 @@ func (p *Peers) compareWith(ctx context.Context, one comparison, compare func(co
 	if ctx.Err() != nil {
 		return context.Cause(ctx) // the peer was killed because ctx was canceled
 	}
-	p.leaveOut(name, one.measure, one.workload, err)
+	p.reportSkipped(name, comp.measure, comp.workload, err)
 	return nil
 }
 
-func (p *Peers) leaveOut(name, measure, workload string, why error) {
+func (p *Peers) reportSkipped(name, measure, workload string, reason error) {
 	if p.LeftOut != nil {
-		p.LeftOut(fmt.Sprintf("%s (%s, %s)", name, measure, workload), why)
+		p.LeftOut(fmt.Sprintf("%s (%s, %s)", name, measure, workload), reason)
 	}
 }
 
@@ -113,7 +113,7 @@ const checkedBatches = 32
 
 // expectedChecksum returns the hexadecimal CRC-32 of the samples in the first checkedBatches batches. A baseline
 // system must report the same value.
-func digest(d *workload.Data, steps []batch.Step) string {
+func expectedChecksum(d *workload.Data, steps []batch.Step) string {
 	crc := crc32.NewIEEE()
 	for k := range checkedBatches {
 		for _, sample := range steps[k%len(steps)].Samples {
@@ -125,7 +125,7 @@ func digest(d *workload.Data, steps []batch.Step) string {
 
 // peerArgs returns the command-line arguments that make a baseline system load the same samples as p. It writes the
 // sample order to a temporary file, which is removed when p is closed.
-func peerArgs(p *chain) (args []string, err error) {
+func peerArgs(p *rankPipeline) (args []string, err error) {
 	dir, err := os.MkdirTemp("", "shardfeed-bench-")
 	if err != nil {
 		return nil, err
@@ -143,39 +143,39 @@ func peerArgs(p *chain) (args []string, err error) {
 
 // imageArgs returns the command-line arguments that tell a baseline system how to crop and resize the images in d,
 // which all have the same size.
-func photoArgs(d *workload.Data) ([]string, error) {
+func imageArgs(d *workload.Data) ([]string, error) {
 	size, err := d.Decoder.Size(d.File(0))
 	if err != nil {
 		return nil, err
 	}
-	part := d.Decoder.Crop(0, 0, size, image.Pt(d.Decoder.Width, d.Decoder.Height))
+	crop := d.Decoder.Crop(0, 0, size, image.Pt(d.Decoder.Width, d.Decoder.Height))
 	return []string{
-		"--part", fmt.Sprintf("%d,%d,%d,%d", part.Min.X, part.Min.Y, part.Max.X, part.Max.Y),
+		"--part", fmt.Sprintf("%d,%d,%d,%d", crop.Min.X, crop.Min.Y, crop.Max.X, crop.Max.Y),
 		"--size", fmt.Sprintf("%d,%d", d.Decoder.Height, d.Decoder.Width),
 	}, nil
 }
 
-func comparePeerLoaders(ctx context.Context, c Config, p *chain, compare func(comparison) error) error {
+func comparePeerLoaders(ctx context.Context, c Config, p *rankPipeline, compare func(comparison) error) error {
 	d := p.data
 	args, err := peerArgs(p)
 	if err != nil {
 		return err
 	}
-	one := comparison{
-		workload: d.Name, measure: "load/loader", metric: perSecond(float64(d.Batch), "samples/s"),
-		value: drain(ctx, p.full()), minTimes: 16, // enough to make prefetched batches negligible
+	comp := comparison{
+		workload: d.Name, measure: "load/loader", metric: throughputMetric(float64(d.Batch), "samples/s"),
+		subject: drainOp(ctx, p.fullBatches()), minReps: 16, // enough to make prefetched batches negligible
 	}
-	work, systems := "load", []string{"np.take", "torch", "torch batched", "spdl", "grain", "grain batched", "streaming", "dali"}
+	benchmark, systems := "load", []string{"np.take", "torch", "torch batched", "spdl", "grain", "grain batched", "streaming", "dali"}
 	if d.Decoder != nil {
-		work, systems = "photos", []string{"pillow", "torch", "spdl", "dali"}
-		more, err := photoArgs(d)
+		benchmark, systems = "photos", []string{"pillow", "torch", "spdl", "dali"}
+		more, err := imageArgs(d)
 		if err != nil {
 			return err
 		}
 		args = append(args, more...)
 	}
 	for _, name := range systems {
-		if err := c.Peers.compareWith(ctx, one, compare, digest(d, p.steps()), work, name, args...); err != nil {
+		if err := c.Peers.compareWith(ctx, comp, compare, expectedChecksum(d, p.fullSteps()), benchmark, name, args...); err != nil {
 			return err
 		}
 	}
@@ -184,7 +184,7 @@ func comparePeerLoaders(ctx context.Context, c Config, p *chain, compare func(co
 
 // comparePeerDDP compares data-parallel training throughput with PyTorch's, both with a data loader and on a fixed
 // batch.
-func comparePeerDDP(ctx context.Context, c Config, p *chain, compare func(comparison) error) error {
+func comparePeerDDP(ctx context.Context, c Config, p *rankPipeline, compare func(comparison) error) error {
 	d := p.data
 	args, err := peerArgs(p)
 	if err != nil {
@@ -193,11 +193,11 @@ func comparePeerDDP(ctx context.Context, c Config, p *chain, compare func(compar
 	defer nn.SetBLAS("", 1)
 	for world, name := range []string{"1 rank", "2 ranks"} {
 		world++
-		rank0, err := openChain(c, d, 0, world)
+		rank0, err := openRankPipeline(c, d, 0, world)
 		if err != nil {
 			return err
 		}
-		want := digest(d, rank0.steps())
+		want := expectedChecksum(d, rank0.fullSteps())
 		if err := rank0.close(); err != nil {
 			return err
 		}
@@ -206,14 +206,14 @@ func comparePeerDDP(ctx context.Context, c Config, p *chain, compare func(compar
 		if err != nil {
 			return err
 		}
-		one := comparison{
-			workload: d.Name + ", " + name, measure: "ddp", metric: perSecond(float64(world*d.Batch), "samples/s"), value: ranks.op(0),
-			minTimes: 100, // one system's threads are still spinning when the other's round begins
+		comp := comparison{
+			workload: d.Name + ", " + name, measure: "ddp", metric: throughputMetric(float64(world*d.Batch), "samples/s"), subject: ranks.op(0),
+			minReps: 100, // one system's threads are still spinning when the other's round begins
 		}
-		err = c.Peers.compareWith(ctx, one, compare, want, "train", "torch", args...)
+		err = c.Peers.compareWith(ctx, comp, compare, want, "train", "torch", args...)
 		if err == nil {
-			one.workload, one.value = one.workload+", a fixed batch", ranks.op(1)
-			err = c.Peers.compareWith(ctx, one, compare, want, "train", "torch", append(args, "--fixed")...)
+			comp.workload, comp.subject = comp.workload+", a fixed batch", ranks.op(1)
+			err = c.Peers.compareWith(ctx, comp, compare, want, "train", "torch", append(args, "--fixed")...)
 		}
 		if err := errors.Join(err, ranks.stop()); err != nil {
 			return err
@@ -240,11 +240,11 @@ func comparePeerAllReduce(ctx context.Context, c Config, _ *workload.Data, compa
 		for i := range size / 4 {
 			sums = binary.NativeEndian.AppendUint32(sums, math.Float32bits(float32(3+2*(i%5))))
 		}
-		one := comparison{
-			workload: fmt.Sprintf("2 %s, %s", kind, sizeName(size)), measure: "allreduce", metric: perSecond(float64(size)/1e9, "GB/s"), value: ranks.op(i),
+		comp := comparison{
+			workload: fmt.Sprintf("2 %s, %s", kind, formatSize(size)), measure: "allreduce", metric: throughputMetric(float64(size)/1e9, "GB/s"), subject: ranks.op(i),
 		}
 		for _, name := range []string{"openmpi", "gloo"} {
-			err := c.Peers.compareWith(ctx, one, compare, fmt.Sprintf("%08x", crc32.ChecksumIEEE(sums)), "allreduce", name, "--bytes", strconv.Itoa(size))
+			err := c.Peers.compareWith(ctx, comp, compare, fmt.Sprintf("%08x", crc32.ChecksumIEEE(sums)), "allreduce", name, "--bytes", strconv.Itoa(size))
 			if err != nil {
 				return errors.Join(err, ranks.stop())
 			}

@@ -10,7 +10,7 @@ import (
 )
 
 // checkProcFS returns an error if the system lacks the /proc files needed to measure resource usage.
-func needProc() error {
+func checkProcFS() error {
 	if _, err := os.Stat("/proc/self/smaps_rollup"); err != nil {
 		return fmt.Errorf("this benchmark requires Linux: %w", err)
 	}
@@ -19,14 +19,14 @@ func needProc() error {
 
 // A processTree tracks a set of subprocesses and their descendants, and reads their CPU time, memory usage and file
 // descriptor counts from /proc. Once seen, a process remains tracked even if its parent exits.
-type family struct {
-	started map[int]int64 // start time by process ID, to detect reused IDs
+type processTree struct {
+	startTimes map[int]int64 // start time by process ID, to detect reused IDs
 }
 
 // procStat holds selected fields of /proc/PID/stat. Times are in clock ticks.
 type procStat struct {
-	pid, parent  int
-	cpu, started int64
+	pid, parent        int
+	cpuTime, startTime int64
 }
 
 const ticksPerSecond = 100
@@ -42,20 +42,20 @@ func readProcStat(pid int) (procStat, bool) {
 		n, _ := strconv.ParseInt(fields[number-3], 10, 64)
 		return n
 	}
-	return procStat{pid: pid, parent: int(field(4)), cpu: field(14) + field(15), started: field(22)}, true
+	return procStat{pid: pid, parent: int(field(4)), cpuTime: field(14) + field(15), startTime: field(22)}, true
 }
 
-func (f *family) add(pid int) {
-	if f.started == nil {
-		f.started = map[int]int64{}
+func (t *processTree) add(pid int) {
+	if t.startTimes == nil {
+		t.startTimes = map[int]int64{}
 	}
 	if p, ok := readProcStat(pid); ok {
-		f.started[pid] = p.started
+		t.startTimes[pid] = p.startTime
 	}
 }
 
 // scan adds any new descendants to the tree, and returns all tracked processes that are still running.
-func (f *family) members() (found []procStat) {
+func (t *processTree) scan() (found []procStat) {
 	children := map[int][]procStat{}
 	entries, _ := os.ReadDir("/proc")
 	for _, entry := range entries {
@@ -67,51 +67,51 @@ func (f *family) members() (found []procStat) {
 		if !alive {
 			continue
 		}
-		if started, known := f.started[pid]; known && started == p.started {
+		if started, known := t.startTimes[pid]; known && started == p.startTime {
 			found = append(found, p)
 		} else {
 			children[p.parent] = append(children[p.parent], p)
 		}
 	}
-	clear(f.started)
+	clear(t.startTimes)
 	for i := 0; i < len(found); i++ {
-		f.started[found[i].pid] = found[i].started
+		t.startTimes[found[i].pid] = found[i].startTime
 		found = append(found, children[found[i].pid]...)
 	}
 	return found
 }
 
 // waitForExit waits for all tracked processes to exit. It returns an error if any are still running after timeout.
-func (f *family) awaitEnd(patience time.Duration) error {
+func (t *processTree) waitForExit(timeout time.Duration) error {
 	for began := time.Now(); ; time.Sleep(10 * time.Millisecond) {
-		left := f.members()
-		if len(left) == 0 {
+		running := t.scan()
+		if len(running) == 0 {
 			return nil
 		}
-		if time.Since(began) > patience {
+		if time.Since(began) > timeout {
 			return fmt.Errorf("%d child processes are still running %v after the training process exited "+
-				"(including PID %d)", len(left), patience, left[0].pid)
+				"(including PID %d)", len(running), timeout, running[0].pid)
 		}
 	}
 }
 
 // cpuSeconds returns the total CPU time of the tracked processes that are still running.
-func (f *family) cpuSeconds() float64 {
+func (t *processTree) cpuSeconds() float64 {
 	var ticks int64
-	for _, p := range f.members() {
-		ticks += p.cpu
+	for _, p := range t.scan() {
+		ticks += p.cpuTime
 	}
 	return float64(ticks) / ticksPerSecond
 }
 
 // resourceUsage returns the number of open file descriptors, and the bytes of anonymous and shared memory, summed
 // over all tracked processes. Shared pages are counted once, and memory-mapped files are excluded.
-func (f *family) holdings() (descriptors int, memory int64) {
-	for _, p := range f.members() {
+func (t *processTree) resourceUsage() (descriptors int, memory int64) {
+	for _, p := range t.scan() {
 		open, _ := os.ReadDir(fmt.Sprintf("/proc/%d/fd", p.pid))
 		descriptors += len(open)
 		sizes, _ := os.ReadFile(fmt.Sprintf("/proc/%d/smaps_rollup", p.pid))
-		memory += sizeIn(sizes, "Pss_Anon") + sizeIn(sizes, "Pss_Shmem")
+		memory += parseProcSize(sizes, "Pss_Anon") + parseProcSize(sizes, "Pss_Shmem")
 	}
 	return descriptors, memory
 }

@@ -21,10 +21,10 @@ const taskVariable = "SHARDFEED_BENCH"
 // A task describes the work of a benchmark subprocess, which executes it by calling Rank. At most one of the first
 // four fields is set. If none is set, the process loads one batch of Workload.
 type task struct {
-	File    string       `json:",omitempty"` // join the parent through this rendezvous file, and run all-reduces
-	First   *firstBatch  `json:",omitempty"` // load the first batch of a remote dataset
-	Table   *readTable   `json:",omitempty"` // read a generated table
-	Mixture *mixtureRank `json:",omitempty"` // read one epoch of a mixture of datasets
+	File    string          `json:",omitempty"` // join the parent through this rendezvous file, and run all-reduces
+	First   *firstBatchTask `json:",omitempty"` // load the first batch of a remote dataset
+	Table   *readTableTask  `json:",omitempty"` // read a generated table
+	Mixture *mixtureTask    `json:",omitempty"` // read one epoch of a mixture of datasets
 
 	Workload, Dir string `json:",omitempty"`
 	Seed          uint64
@@ -41,7 +41,7 @@ func (t task) env() string {
 }
 
 // newChild returns an unstarted subprocess that will execute t. program must be a command that calls Rank.
-func (t task) child(program []string) *child {
+func (t task) newChild(program []string) *child {
 	return &child{args: program, env: []string{t.env()}}
 }
 
@@ -54,7 +54,7 @@ type usage struct {
 // runChild runs t in a subprocess, waits for it to exit, and returns its resource usage.
 func (c Config) runChild(ctx context.Context, t task) (usage, error) {
 	var report bytes.Buffer
-	process := t.child(c.Program)
+	process := t.newChild(c.Program)
 	process.stdout = &report
 	began := time.Now()
 	if err := process.start(ctx); err != nil {
@@ -122,18 +122,18 @@ func (t task) joinAndLoad(ctx context.Context, ready func()) (err error) {
 			d.Workload = w
 		}
 	}
-	return loadFirst(ctx, Config{Seed: t.Seed}, d, world.Rank, world.Size, ready)
+	return loadFirstBatch(ctx, Config{Seed: t.Seed}, d, world.Rank, world.Size, ready)
 }
 
-// loadFirst opens the pipeline of a rank, calls ready when the first batch
+// loadFirstBatch opens the pipeline of a rank, calls ready when the first batch
 // arrives, and closes the pipeline.
-func loadFirst(ctx context.Context, c Config, d *workload.Data, rank, world int, ready func()) (err error) {
-	p, err := openChain(c, d, rank, world)
+func loadFirstBatch(ctx context.Context, c Config, d *workload.Data, rank, world int, ready func()) (err error) {
+	p, err := openRankPipeline(c, d, rank, world)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, p.close()) }()
-	for _, err := range p.all()(ctx, 0, 0, 1) {
+	for _, err := range p.allBatches()(ctx, 0, 0, 1) {
 		ready()
 		return err
 	}

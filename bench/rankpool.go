@@ -15,7 +15,7 @@ import (
 // A rankPool keeps a group of ranks running, and executes benchmark operations on them on request.
 type rankPool struct {
 	requests chan request
-	ended    chan struct{}
+	done     chan struct{}
 	err      error // error returned by the ranks; set before done is closed
 }
 
@@ -28,15 +28,15 @@ type request struct {
 
 // A setupFunc prepares the benchmark operations of one rank. All ranks in g run the same operation together. The rank
 // calls cleanup when it exits.
-type setupFunc func(ctx context.Context, g *local.Group) (work []func(n int) error, free func() error, err error)
+type setupFunc func(ctx context.Context, g *local.Group) (ops []func(n int) error, cleanup func() error, err error)
 
 // startGoroutines starts a pool with the given number of ranks, each running as a goroutine in this process.
 func startGoroutines(ctx context.Context, ranks int, setup setupFunc) *rankPool {
-	p := &rankPool{requests: make(chan request), ended: make(chan struct{})}
+	p := &rankPool{requests: make(chan request), done: make(chan struct{})}
 	group := local.Spawn(ctx, ranks, func(ctx context.Context, g *local.Group) error { return p.serve(ctx, g, setup) })
 	go func() {
 		p.err = group.Wait()
-		close(p.ended)
+		close(p.done)
 	}()
 	return p
 }
@@ -44,10 +44,10 @@ func startGoroutines(ctx context.Context, ranks int, setup setupFunc) *rankPool 
 // startProcesses starts two ranks: one in this process, and one in a process
 // that runs program.
 func startProcesses(ctx context.Context, program []string, setup setupFunc, t task) *rankPool {
-	p := &rankPool{requests: make(chan request), ended: make(chan struct{})}
+	p := &rankPool{requests: make(chan request), done: make(chan struct{})}
 	go func() {
 		p.err = p.runProcesses(ctx, program, setup, t)
-		close(p.ended)
+		close(p.done)
 	}()
 	return p
 }
@@ -59,7 +59,7 @@ func (p *rankPool) runProcesses(ctx context.Context, program []string, setup set
 	}
 	defer os.RemoveAll(dir)
 	t.File = filepath.Join(dir, "ranks")
-	other := t.child(program)
+	other := t.newChild(program)
 	if err := other.start(ctx); err != nil {
 		return err
 	}
@@ -84,11 +84,11 @@ func joinPair(ctx context.Context, file string, rank int, f func(context.Context
 
 // serve is the main loop of a rank. Rank 0 receives each request and broadcasts it, and then all ranks execute it.
 func (p *rankPool) serve(ctx context.Context, g *local.Group, setup setupFunc) (err error) {
-	work, free, err := setup(ctx, g)
+	ops, cleanup, err := setup(ctx, g)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, free()) }()
+	defer func() { err = errors.Join(err, cleanup()) }()
 	for {
 		var r request
 		var message []byte
@@ -110,8 +110,8 @@ func (p *rankPool) serve(ctx context.Context, g *local.Group, setup setupFunc) (
 		if r.Times == 0 {
 			return nil
 		}
-		w := startWatch()
-		if err := work[r.Work](r.Times); err != nil {
+		w := startStopwatch()
+		if err := ops[r.Work](r.Times); err != nil {
 			return err
 		}
 		if g.Rank() == 0 {
@@ -122,25 +122,25 @@ func (p *rankPool) serve(ctx context.Context, g *local.Group, setup setupFunc) (
 
 // op returns an op that runs the operation with the given index on all ranks. If a rank fails, the op returns that
 // rank's error.
-func (p *rankPool) op(work int) op {
+func (p *rankPool) op(index int) op {
 	return func(n int) (cost, error) {
-		r := request{work, n, make(chan cost, 1)}
+		r := request{index, n, make(chan cost, 1)}
 		select {
 		case p.requests <- r:
-		case <-p.ended:
-			return cost{}, p.failure()
+		case <-p.done:
+			return cost{}, p.exitError()
 		}
 		select {
 		case spent := <-r.cost:
 			return spent, nil
-		case <-p.ended:
-			return cost{}, p.failure()
+		case <-p.done:
+			return cost{}, p.exitError()
 		}
 	}
 }
 
 // exitError returns the error to report when the ranks have exited before stop was called.
-func (p *rankPool) failure() error {
+func (p *rankPool) exitError() error {
 	if p.err != nil {
 		return p.err
 	}
@@ -150,6 +150,6 @@ func (p *rankPool) failure() error {
 // stop shuts down the ranks and returns any error that they reported. It must be called exactly once.
 func (p *rankPool) stop() error {
 	close(p.requests)
-	<-p.ended
+	<-p.done
 	return p.err
 }

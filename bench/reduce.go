@@ -18,7 +18,7 @@ import (
 var vectorSizes = []int{1 << 10, 16 << 10, 256 << 10, 1 << 20, 4 << 20, 64 << 20}
 
 // prepareAllReduce is a setupFunc that returns one all-reduce operation for each size in vectorSizes.
-func prepareAllReduce(ctx context.Context, g *local.Group) (work []func(int) error, free func() error, err error) {
+func prepareAllReduce(ctx context.Context, g *local.Group) (ops []func(int) error, cleanup func() error, err error) {
 	for _, size := range vectorSizes {
 		v, err := g.Alloc(size / 4)
 		if err != nil {
@@ -27,9 +27,9 @@ func prepareAllReduce(ctx context.Context, g *local.Group) (work []func(int) err
 		for i := range v.Host {
 			v.Host[i] = float32(i%1000) / 1000
 		}
-		work = append(work, func(n int) error { return allReduce(ctx, g, v, n) })
+		ops = append(ops, func(n int) error { return allReduce(ctx, g, v, n) })
 	}
-	return work, func() error { return nil }, nil
+	return ops, func() error { return nil }, nil
 }
 
 // allReduce sums v across all ranks, n times in a row. The values eventually overflow to infinity, which does not
@@ -66,9 +66,9 @@ func measureAllReduceOn(ranks *rankPool, kind string, compare func(comparison) e
 			src[k] = byte(k * 7)
 		}
 		if err := compare(comparison{
-			workload: fmt.Sprintf("2 %s, %s", kind, sizeName(size)), measure: "allreduce", against: "memcpy", metric: perSecond(float64(size)/1e9, "GB/s"),
-			value: ranks.op(i),
-			baseline: timed(func(n int) error {
+			workload: fmt.Sprintf("2 %s, %s", kind, formatSize(size)), measure: "allreduce", baselineName: "memcpy", metric: throughputMetric(float64(size)/1e9, "GB/s"),
+			subject: ranks.op(i),
+			baseline: timedOp(func(n int) error {
 				for range n {
 					copy(dst, src)
 				}
@@ -82,7 +82,7 @@ func measureAllReduceOn(ranks *rankPool, kind string, compare func(comparison) e
 }
 
 // formatSize formats a byte count as a string such as "64 MiB". n must be a power of two, and at least 1 KiB.
-func sizeName(n int) string {
+func formatSize(n int) string {
 	if n >= 1<<20 {
 		return fmt.Sprintf("%d MiB", n>>20)
 	}
@@ -99,9 +99,9 @@ func measureDDP(ctx context.Context, c Config, d *workload.Data, compare func(co
 			return err
 		}
 		err = compare(comparison{
-			workload: d.Name + ", " + name, measure: "ddp", against: "a fixed batch", metric: perSecond(float64((world+1)*d.Batch), "samples/s"),
-			value: ranks.op(0), baseline: ranks.op(1),
-			minTimes: 16, // enough to make prefetched batches negligible
+			workload: d.Name + ", " + name, measure: "ddp", baselineName: "a fixed batch", metric: throughputMetric(float64((world+1)*d.Batch), "samples/s"),
+			subject: ranks.op(0), baseline: ranks.op(1),
+			minReps: 16, // enough to make prefetched batches negligible
 		})
 		if err := errors.Join(err, ranks.stop()); err != nil {
 			return err
@@ -123,8 +123,8 @@ func startTraining(ctx context.Context, c Config, d *workload.Data, ranks int) (
 
 // prepareTraining sets up two benchmark operations for a rank: a training step on the next batch from d, and a
 // training step on a fixed batch.
-func prepareTraining(ctx context.Context, c Config, d *workload.Data, g *local.Group) (work []func(int) error, free func() error, err error) {
-	p, err := openChain(c, d, g.Rank(), g.Size())
+func prepareTraining(ctx context.Context, c Config, d *workload.Data, g *local.Group) (ops []func(int) error, cleanup func() error, err error) {
+	p, err := openRankPipeline(c, d, g.Rank(), g.Size())
 	if err != nil {
 		return nil, nil, err
 	}
@@ -133,18 +133,18 @@ func prepareTraining(ctx context.Context, c Config, d *workload.Data, g *local.G
 			err = errors.Join(err, p.close())
 		}
 	}()
-	fixed, err := p.fixed(ctx)
+	fixed, err := p.repeatFirstBatch(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
-	for _, source := range []pinned.Source{p.full(), fixed} {
+	for _, source := range []pinned.Source{p.fullBatches(), fixed} {
 		next := p.pull(ctx, source)
 		model := &nn.Classifier{Net: nn.MLP(784, 512, 10)}
 		ddp, err := trainer.New(ctx, g, model, &optim.SGD{LR: optim.Constant(0.01), Momentum: 0.9}, trainer.Config{})
 		if err != nil {
 			return nil, nil, err
 		}
-		work = append(work, repeat(func() error {
+		ops = append(ops, repeat(func() error {
 			b, err := next()
 			if err == nil {
 				_, err = ddp.Step(ctx, b)
@@ -152,5 +152,5 @@ func prepareTraining(ctx context.Context, c Config, d *workload.Data, g *local.G
 			return err
 		}))
 	}
-	return work, p.close, nil
+	return ops, p.close, nil
 }

@@ -27,26 +27,26 @@ type Change struct {
 // noise: twice the Spread of either side, or twice the spread between that side's runs. The threshold is
 // at least 10%, or 40% if before has fewer than three runs, since those may have been unusually fast.
 func Worse(before, after []Result) (worse []Change, compared int) {
-	earlier, later := byKey(before), byKey(after)
-	machine := machineFactor(earlier, later)
+	earlier, later := groupByKey(before), groupByKey(after)
+	machine := machineSpeedup(earlier, later)
 	for _, r := range after {
-		was, now := earlier[key(r)], later[key(r)]
-		delete(later, key(r))
-		if was == nil || now == nil || strings.HasPrefix(r.Unit, "growth") {
+		oldRuns, newRuns := earlier[resultKey(r)], later[resultKey(r)]
+		delete(later, resultKey(r))
+		if oldRuns == nil || newRuns == nil || strings.HasPrefix(r.Unit, "growth") {
 			continue
 		}
 		compared++
-		least := minNoise
-		if len(was) < enoughRuns {
-			least = unknownNoise
+		noiseFloor := minNoise
+		if len(oldRuns) < enoughRuns {
+			noiseFloor = unknownNoise
 		}
-		c := closest(was, now, machine)
-		if len(now) > 1 {
-			best := slices.Index(now, c.After)
-			now = slices.Delete(now, best, best+1)
-			c = closest(was, now, machine)
+		c := mostFavorableChange(oldRuns, newRuns, machine)
+		if len(newRuns) > 1 {
+			best := slices.Index(newRuns, c.After)
+			newRuns = slices.Delete(newRuns, best, best+1)
+			c = mostFavorableChange(oldRuns, newRuns, machine)
 		}
-		if c.Factor*(1+max(least, noise(was), noise(now))) < 1 {
+		if c.Factor*(1+max(noiseFloor, estimateNoise(oldRuns), estimateNoise(newRuns))) < 1 {
 			worse = append(worse, c)
 		}
 	}
@@ -62,19 +62,19 @@ const (
 
 // estimateNoise returns the relative noise of a benchmark result: twice its spread within a run or between runs,
 // whichever is larger.
-func noise(runs []Result) float64 {
-	within := median(each(runs, func(r Result) float64 { return r.Spread }))
-	between := spread(each(runs, func(r Result) float64 { return r.Value }))
+func estimateNoise(runs []Result) float64 {
+	within := median(fieldValues(runs, func(r Result) float64 { return r.Spread }))
+	between := spread(fieldValues(runs, func(r Result) float64 { return r.Value }))
 	return 2 * max(within, between)
 }
 
 // mostFavorableChange compares every run in before with every run in after, and returns the pair with the highest
 // Change.Factor.
-func closest(before, after []Result, machine float64) (best Change) {
+func mostFavorableChange(before, after []Result, machineFactor float64) (best Change) {
 	best.Factor = -1
 	for _, was := range before {
 		for _, now := range after {
-			if f := factor(was, now, machine); f > best.Factor {
+			if f := changeFactor(was, now, machineFactor); f > best.Factor {
 				best = Change{was, now, f}
 			}
 		}
@@ -84,53 +84,53 @@ func closest(before, after []Result, machine float64) (best Change) {
 
 // changeFactor returns the performance of after relative to before, where values below 1 indicate a regression.
 // machineFactor is the relative speed of the machine, as returned by machineSpeedup.
-func factor(was, now Result, machine float64) float64 {
-	if now.Against == Target && now.Value < now.AgainstValue/10 {
+func changeFactor(before, after Result, machineFactor float64) float64 {
+	if after.Against == Target && after.Value < after.AgainstValue/10 {
 		return 1 // too small to compare; idle ranks, for example, use a few CPU ticks or none
 	}
-	value := gain(was.Value, now.Value, now.Unit)
+	value := improvement(before.Value, after.Value, after.Unit)
 	adjusted := value
-	if isSpeed(now.Unit) {
-		adjusted /= machine
+	if dependsOnMachineSpeed(after.Unit) {
+		adjusted /= machineFactor
 	}
 	switch {
-	case was.Ratio == 0 || now.Ratio == 0:
+	case before.Ratio == 0 || after.Ratio == 0:
 		return max(value, adjusted)
-	case hasOwnBaseline(now):
-		return max(value, min(adjusted, now.Ratio/was.Ratio))
+	case baselineUsesShardfeed(after):
+		return max(value, min(adjusted, after.Ratio/before.Ratio))
 	}
-	return max(value, now.Ratio/was.Ratio)
+	return max(value, after.Ratio/before.Ratio)
 }
 
 // improvement returns the factor by which the value after is better than the value before. unit determines whether
 // higher or lower values are better.
-func gain(was, now float64, unit string) float64 {
-	divisor := now
+func improvement(before, after float64, unit string) float64 {
+	divisor := after
 	if higherIsBetter(unit) {
-		divisor = was
+		divisor = before
 	}
-	if was == now || divisor == 0 {
+	if before == after || divisor == 0 {
 		return 1
 	}
-	r := Result{Value: now, AgainstValue: was, Unit: unit, Against: "before"}
-	r.compare()
+	r := Result{Value: after, AgainstValue: before, Unit: unit, Against: "before"}
+	r.computeRatio()
 	return r.Ratio
 }
 
 // machineSpeedup estimates the machine's speed in the later runs relative to the earlier runs. It returns the median
 // speedup of the baselines that do not depend on shardfeed's code, or 1 if there are none.
-func machineFactor(earlier, later map[Result][]Result) float64 {
+func machineSpeedup(earlier, later map[Result][]Result) float64 {
 	baseline := func(r Result) float64 { return r.AgainstValue }
 	var gains []float64
-	for k, now := range later {
+	for k, runs := range later {
 		hasMeasuredBaseline := k.Against != "" && k.Against != Target
-		hasIndependentBaseline := hasMeasuredBaseline && !hasOwnBaseline(k)
-		if !hasIndependentBaseline || !isSpeed(k.Unit) {
+		hasIndependentBaseline := hasMeasuredBaseline && !baselineUsesShardfeed(k)
+		if !hasIndependentBaseline || !dependsOnMachineSpeed(k.Unit) {
 			continue
 		}
-		was, is := median(each(earlier[k], baseline)), median(each(now, baseline))
-		if was > 0 && is > 0 {
-			gains = append(gains, gain(was, is, k.Unit))
+		before, after := median(fieldValues(earlier[k], baseline)), median(fieldValues(runs, baseline))
+		if before > 0 && after > 0 {
+			gains = append(gains, improvement(before, after, k.Unit))
 		}
 	}
 	if gains == nil {
@@ -140,29 +140,29 @@ func machineFactor(earlier, later map[Result][]Result) float64 {
 }
 
 // baselineUsesShardfeed reports whether the baseline of r runs shardfeed's code, and so can regress along with it.
-func hasOwnBaseline(r Result) bool {
+func baselineUsesShardfeed(r Result) bool {
 	return slices.Contains([]string{"a fixed batch", "a tenth of it", "an empty program", "decoding alone", "the smallest"}, r.Against)
 }
 
 // dependsOnMachineSpeed reports whether unit measures throughput or time.
-func isSpeed(unit string) bool { return higherIsBetter(unit) || secondsIn[unit] > 0 }
+func dependsOnMachineSpeed(unit string) bool { return higherIsBetter(unit) || secondsPerUnit[unit] > 0 }
 
 // resultKey returns a copy of r with only the fields that identify the benchmark, for use as a map key.
-func key(r Result) Result {
+func resultKey(r Result) Result {
 	return Result{Workload: r.Workload, Measure: r.Measure, Unit: r.Unit, Against: r.Against}
 }
 
 // groupByKey groups together the results from different runs of the same benchmark.
-func byKey(results []Result) map[Result][]Result {
+func groupByKey(results []Result) map[Result][]Result {
 	runs := map[Result][]Result{}
 	for _, r := range results {
-		runs[key(r)] = append(runs[key(r)], r)
+		runs[resultKey(r)] = append(runs[resultKey(r)], r)
 	}
 	return runs
 }
 
 // fieldValues calls field on each element of runs, and returns the values.
-func each(runs []Result, field func(Result) float64) (values []float64) {
+func fieldValues(runs []Result, field func(Result) float64) (values []float64) {
 	for _, r := range runs {
 		values = append(values, field(r))
 	}

@@ -10,7 +10,7 @@ import (
 // speed returns a result with a baseline, or with none if against is "".
 func speed(measure, against string, value, baseline, spread float64) Result {
 	r := Result{Workload: "mnist", Measure: measure, Unit: "samples/s", Against: against, Value: value, AgainstValue: baseline, Spread: spread}
-	r.compare()
+	r.computeRatio()
 	return r
 }
 
@@ -98,8 +98,8 @@ func TestWorseCountsSharedResultsOnce(t *testing.T) {
 
 func TestWorseBesideTarget(t *testing.T) {
 	idle := func(cores float64) []Result {
-		r := withTarget("remote/sources", "idle", cores, 0.1, "cores")
-		r.compare()
+		r := resultWithTarget("remote/sources", "idle", cores, 0.1, "cores")
+		r.computeRatio()
 		return []Result{r}
 	}
 	for _, c := range []struct {

@@ -27,7 +27,7 @@ func (shape remoteShape) newStore(ctx context.Context, dir string) (*store, erro
 }
 
 // middleRankConfig returns the pipeline configuration for rank number shape.ranks/2.
-func (shape remoteShape) middleRank(c Config) pipe.Config {
+func (shape remoteShape) middleRankConfig(c Config) pipe.Config {
 	return pipe.Config{Order: c.remoteOrder(), Seed: c.Seed, BatchSize: shape.batch, Rank: shape.ranks / 2, World: shape.ranks}
 }
 
@@ -35,16 +35,16 @@ func (c Config) remoteOrder() string { return cmp.Or(c.Order, "streaming:auto") 
 
 func measureRemoteStart(ctx context.Context, c Config, _ *workload.Data, compare func(comparison) error) error {
 	shape := remoteShape{sources: 1, shards: 1024, rows: 1024, rowBytes: 128 << 10, ranks: 8, batch: 256}
-	r, err := shape.firstStep(ctx, c, 2e9)
+	r, err := shape.measureFirstBatch(ctx, c, 2e9)
 	if err != nil {
 		return err
 	}
-	return compareOnce(compare, r)
+	return reportResults(compare, r)
 }
 
 // measureFirstBatch measures how many bytes a rank downloads before its first batch, and compares that with limit. To
 // save disk space, it stops once twice that limit has been downloaded.
-func (shape remoteShape) firstStep(ctx context.Context, c Config, limit int64) (Result, error) {
+func (shape remoteShape) measureFirstBatch(ctx context.Context, c Config, limit int64) (Result, error) {
 	s, err := shape.newStore(ctx, c.Dir)
 	if err != nil {
 		return Result{}, err
@@ -55,28 +55,28 @@ func (shape remoteShape) firstStep(ctx context.Context, c Config, limit int64) (
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	tooMuch := errors.New("the benchmark was stopped because it downloaded too much data before the first batch")
+	errLimitExceeded := errors.New("the benchmark was stopped because it downloaded too much data before the first batch")
 	s.server.SetHook(func(_ int, w http.ResponseWriter, _ *http.Request) http.ResponseWriter {
 		if s.server.Bytes("") > 2*limit {
-			cancel(tooMuch)
+			cancel(errLimitExceeded)
 		}
 		return w
 	})
-	what := "served before step 1"
-	served, err := s.bytesUntilFirstBatch(ctx, shape.middleRank(c))
-	if err != nil && errors.Is(context.Cause(ctx), tooMuch) {
-		what = "served when the run was stopped, before step 1"
+	label := "served before step 1"
+	served, err := s.bytesUntilFirstBatch(ctx, shape.middleRankConfig(c))
+	if err != nil && errors.Is(context.Cause(ctx), errLimitExceeded) {
+		label = "served when the run was stopped, before step 1"
 		served = s.server.Bytes("")
 	} else if err != nil {
 		return Result{}, err
 	}
-	return withTarget("remote/start", what, float64(served)/1e9, float64(limit)/1e9, "GB"), nil
+	return resultWithTarget("remote/start", label, float64(served)/1e9, float64(limit)/1e9, "GB"), nil
 }
 
 func (s *store) bytesUntilFirstBatch(ctx context.Context, cfg pipe.Config) (int64, error) {
-	cfg.Cache = s.cache()
-	cfg.CacheSize = 2 * int64(s.copies) * int64(len(s.data)) // large enough for any sampling order, regardless of free disk space
-	p, err := pipe.Open(ctx, s.index(0), cfg)
+	cfg.Cache = s.cacheDir()
+	cfg.CacheSize = 2 * int64(s.numShards) * int64(len(s.data)) // large enough for any sampling order, regardless of free disk space
+	p, err := pipe.Open(ctx, s.indexURL(0), cfg)
 	if err != nil {
 		return 0, err
 	}
@@ -93,16 +93,16 @@ func (s *store) bytesUntilFirstBatch(ctx context.Context, cfg pipe.Config) (int6
 
 func measureRemoteEpoch(ctx context.Context, c Config, _ *workload.Data, compare func(comparison) error) error {
 	shape := remoteShape{sources: 1, shards: 1024, rows: 1024, rowBytes: 2 << 10, batch: 256}
-	results, err := shape.epochShares(ctx, c, 7, 8, 24)
+	results, err := shape.measureEpochDownloads(ctx, c, 7, 8, 24)
 	if err != nil {
 		return err
 	}
-	return compareOnce(compare, results...)
+	return reportResults(compare, results...)
 }
 
 // measureEpochDownloads measures the percentage of the dataset that one single-rank machine downloads in an epoch. It
 // returns one result for each cluster size in machines.
-func (shape remoteShape) epochShares(ctx context.Context, c Config, machines ...int) (results []Result, err error) {
+func (shape remoteShape) measureEpochDownloads(ctx context.Context, c Config, machines ...int) (results []Result, err error) {
 	s, err := shape.newStore(ctx, c.Dir)
 	if err != nil {
 		return nil, err
@@ -110,12 +110,12 @@ func (shape remoteShape) epochShares(ctx context.Context, c Config, machines ...
 	defer s.close()
 	for _, n := range machines {
 		shape.ranks = n
-		d, err := s.download(ctx, shape.middleRank(c), 0, 1)
+		d, err := s.measureDownloads(ctx, shape.middleRankConfig(c), 0, 1)
 		if err != nil {
 			return nil, err
 		}
-		what := fmt.Sprintf("fetched by 1 of %d machines", n)
-		results = append(results, withTarget("remote/epoch", what, d.epochs[0], 115/float64(n), "percent"))
+		label := fmt.Sprintf("fetched by 1 of %d machines", n)
+		results = append(results, resultWithTarget("remote/epoch", label, d.epochs[0], 115/float64(n), "percent"))
 	}
 	return results, nil
 }

@@ -60,14 +60,14 @@ func TestFamilyCountsOrphans(t *testing.T) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	var f family
+	var f processTree
 	f.add(cmd.Process.Pid)
 	bufio.NewScanner(output).Scan()
-	before := len(f.members())
+	before := len(f.scan())
 	cmd.Process.Kill()
 	cmd.Wait()
-	descriptors, memory := f.holdings()
-	if after, cpu := len(f.members()), f.cpuSeconds(); before != 2 || after != 1 || cpu < 0.1 || descriptors < 4 || memory == 0 {
+	descriptors, memory := f.resourceUsage()
+	if after, cpu := len(f.scan()), f.cpuSeconds(); before != 2 || after != 1 || cpu < 0.1 || descriptors < 4 || memory == 0 {
 		t.Errorf("%d processes, then %d with %v s of CPU time, %d descriptors and %d bytes", before, after, cpu, descriptors, memory)
 	}
 }

@@ -23,9 +23,9 @@ import (
 // remote datasets. The ranks are separate processes that share a cache.
 type sourcesRun struct {
 	remoteShape
-	descriptors int           // file descriptor limit of each rank (ulimit -n)
-	patience    time.Duration // maximum wait for the first batch
-	window      time.Duration // duration of each measurement of idle CPU usage
+	maxOpenFiles int           // file descriptor limit of each rank (ulimit -n)
+	timeout      time.Duration // maximum wait for the first batch
+	idleInterval time.Duration // duration of each measurement of idle CPU usage
 }
 
 func measureRemoteSources(ctx context.Context, c Config, _ *workload.Data, compare func(comparison) error) error {
@@ -33,7 +33,7 @@ func measureRemoteSources(ctx context.Context, c Config, _ *workload.Data, compa
 		return nil
 	}
 	shape := remoteShape{sources: 100, shards: 8, rows: 512, rowBytes: 2 << 10, ranks: 8, batch: 256}
-	run := sourcesRun{remoteShape: shape, descriptors: 1024, patience: 30 * time.Second, window: 2 * time.Second}
+	run := sourcesRun{remoteShape: shape, maxOpenFiles: 1024, timeout: 30 * time.Second, idleInterval: 2 * time.Second}
 	s, err := shape.newStore(ctx, c.Dir)
 	if err != nil {
 		return err
@@ -44,7 +44,7 @@ func measureRemoteSources(ctx context.Context, c Config, _ *workload.Data, compa
 		if err != nil {
 			return err
 		}
-		if err := compareOnce(compare, results...); err != nil {
+		if err := reportResults(compare, results...); err != nil {
 			return err
 		}
 	}
@@ -55,14 +55,14 @@ func measureRemoteSources(ctx context.Context, c Config, _ *workload.Data, compa
 // usage can be measured, and then finish the epoch. If indexed is true, they open the datasets through index files
 // instead of URL patterns.
 func (run sourcesRun) measure(ctx context.Context, c Config, s *store, indexed bool) ([]Result, error) {
-	if err := errors.Join(needProc(), s.reset()); err != nil {
+	if err := errors.Join(checkProcFS(), s.reset()); err != nil {
 		return nil, err
 	}
-	name, urlOf := "indexed", s.index
+	name, urlOf := "indexed", s.indexURL
 	if !indexed {
-		name, urlOf = "no index", s.pattern
+		name, urlOf = "no index", s.sourceURL
 	}
-	rank := mixtureRank{Order: c.remoteOrder(), Cache: s.cache(), Rows: run.rows, Batch: run.batch, World: run.ranks}
+	rank := mixtureTask{Order: c.remoteOrder(), Cache: s.cacheDir(), Rows: run.rows, Batch: run.batch, World: run.ranks}
 	for source := range run.sources {
 		rank.Sources = append(rank.Sources, urlOf(source))
 	}
@@ -71,16 +71,16 @@ func (run sourcesRun) measure(ctx context.Context, c Config, s *store, indexed b
 	group, ctx := errgroup.WithContext(ctx)
 	defer group.Wait()
 	defer cancel()
-	program := slices.Concat([]string{"sh", "-c", `ulimit -n "$0" && exec "$@"`, strconv.Itoa(run.descriptors)}, c.Program)
+	program := slices.Concat([]string{"sh", "-c", `ulimit -n "$0" && exec "$@"`, strconv.Itoa(run.maxOpenFiles)}, c.Program)
 	paused := make(chan io.Closer, run.ranks)
-	var ranks family
+	var ranks processTree
 	began := time.Now()
 	for i := range run.ranks {
 		rank.Rank = i
-		process := task{Mixture: &rank, Seed: c.Seed}.child(program)
-		process.env = append(process.env, localRank(i, run.ranks)...)
-		process.family = &ranks
-		process.stdout = onWrite(sync.OnceFunc(func() { paused <- process.stdin }))
+		process := task{Mixture: &rank, Seed: c.Seed}.newChild(program)
+		process.env = append(process.env, localRankEnv(i, run.ranks)...)
+		process.tree = &ranks
+		process.stdout = notifyWriter(sync.OnceFunc(func() { paused <- process.stdin }))
 		if err := process.start(ctx); err != nil {
 			return nil, cmp.Or(context.Cause(ctx), err) // an earlier rank may have failed
 		}
@@ -93,21 +93,21 @@ func (run sourcesRun) measure(ctx context.Context, c Config, s *store, indexed b
 	}
 
 	const measure = "remote/sources"
-	giveUp := time.After(run.patience)
+	timeout := time.After(run.timeout)
 	var inputs []io.Closer
 	for range run.ranks {
 		select {
 		case stdin := <-paused:
 			inputs = append(inputs, stdin)
-		case <-giveUp:
-			return []Result{withTarget(measure, name+", stopped before the first batch", run.patience.Seconds(), 5, "s")}, nil
+		case <-timeout:
+			return []Result{resultWithTarget(measure, name+", stopped before the first batch", run.timeout.Seconds(), 5, "s")}, nil
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)
 		}
 	}
 	firstBatch := time.Since(began).Seconds()
 	startCPU := ranks.cpuSeconds()
-	idle, err := run.idleCores(ctx, s, &ranks)
+	idle, err := run.measureIdleCPU(ctx, s, &ranks)
 	if err != nil {
 		return nil, err
 	}
@@ -119,40 +119,40 @@ func (run sourcesRun) measure(ctx context.Context, c Config, s *store, indexed b
 	}
 
 	return []Result{
-		withTarget(measure, name+", first batch on all ranks", firstBatch, 5, "s"),
+		resultWithTarget(measure, name+", first batch on all ranks", firstBatch, 5, "s"),
 		{Measure: measure, Workload: name + ", CPU time until then", Value: startCPU, Unit: "s"},
-		withTarget(measure, name+", idle", idle, 0.1, "cores"),
-		withTarget(measure, name+", fetches of a shard", s.percent(nil)/100, 1.15, "times"),
-		{Measure: measure, Workload: name + ", most fetches of a shard", Value: slices.Max(s.fetches()), Unit: "times"},
+		resultWithTarget(measure, name+", idle", idle, 0.1, "cores"),
+		resultWithTarget(measure, name+", fetches of a shard", s.percentDownloaded(nil)/100, 1.15, "times"),
+		{Measure: measure, Workload: name + ", most fetches of a shard", Value: slices.Max(s.downloadCounts()), Unit: "times"},
 	}, nil
 }
 
 // notifyWriter is an io.Writer that calls the underlying function on every write, and discards the data.
-type onWrite func()
+type notifyWriter func()
 
-func (f onWrite) Write(b []byte) (int, error) {
+func (f notifyWriter) Write(b []byte) (int, error) {
 	f()
 	return len(b), nil
 }
 
 // localRankEnv returns the environment variables that torchrun sets for ranks on the same machine.
-func localRank(rank, ranks int) []string {
+func localRankEnv(rank, ranks int) []string {
 	return []string{fmt.Sprint("LOCAL_RANK=", rank), fmt.Sprint("LOCAL_WORLD_SIZE=", ranks)}
 }
 
 // measureIdleCPU returns the CPU usage of the paused ranks, in cores. It takes the median over three intervals in
 // which nothing is downloaded. If the downloads never stop, it uses the last three of ten intervals.
-func (run sourcesRun) idleCores(ctx context.Context, s *store, ranks *family) (float64, error) {
-	const windows, mostWindows = 3, 10
+func (run sourcesRun) measureIdleCPU(ctx context.Context, s *store, ranks *processTree) (float64, error) {
+	const intervals, maxIntervals = 3, 10
 	var cores []float64
-	for i := 0; len(cores) < windows; i++ {
+	for i := 0; len(cores) < intervals; i++ {
 		served := s.server.Bytes("")
 		cpu := ranks.cpuSeconds()
 		began := time.Now()
-		if err := sleep(ctx, run.window); err != nil {
+		if err := sleep(ctx, run.idleInterval); err != nil {
 			return 0, err
 		}
-		if s.server.Bytes("") == served || i >= mostWindows-windows {
+		if s.server.Bytes("") == served || i >= maxIntervals-intervals {
 			cores = append(cores, (ranks.cpuSeconds()-cpu)/time.Since(began).Seconds())
 		}
 	}
@@ -171,17 +171,17 @@ func sleep(ctx context.Context, d time.Duration) error {
 
 // A mixtureTask tells a subprocess to read one epoch from a mixture of remote datasets. After the first batch, the
 // process prints a line and pauses until its standard input is closed.
-type mixtureRank struct {
+type mixtureTask struct {
 	Sources            []string
 	Order, Cache       string
 	Rows               int // rows per shard
 	Batch, Rank, World int
 }
 
-func (m *mixtureRank) run(ctx context.Context, seed uint64) error {
+func (m *mixtureTask) run(ctx context.Context, seed uint64) error {
 	cfg := pipe.Config{Order: m.Order, Seed: seed, BatchSize: m.Batch, Rank: m.Rank, World: m.World}
 	cfg.Cache = m.Cache
-	p, err := mixtureOf(m.Sources, slices.Repeat([]float64{1}, len(m.Sources))).Open(ctx, cfg)
+	p, err := newMixture(m.Sources, slices.Repeat([]float64{1}, len(m.Sources))).Open(ctx, cfg)
 	if err != nil {
 		return err
 	}
@@ -203,7 +203,7 @@ func (m *mixtureRank) run(ctx context.Context, seed uint64) error {
 	return p.Close()
 }
 
-func mixtureOf(urls []string, weights []float64) pipe.Dataset {
+func newMixture(urls []string, weights []float64) pipe.Dataset {
 	var sets []pipe.Dataset
 	for _, url := range urls {
 		sets = append(sets, pipe.Files(url, shards.Options{}))

@@ -23,10 +23,10 @@ func missed(results ...Result) (names []string) {
 }
 
 func TestStampedFile(t *testing.T) {
-	blank := stamp(unstamped)
+	blank := makeStamp(placeholderShard)
 	file := slices.Concat(blank, blank, []byte("between"), blank, []byte("end"))
-	shard := stampedFile{file, findStamps(file), stamp(7)}
-	if err := iotest.TestReader(io.NewSectionReader(shard, 0, int64(len(file))), bytes.ReplaceAll(file, blank, stamp(7))); err != nil {
+	shard := stampedFile{file, findStamps(file), makeStamp(7)}
+	if err := iotest.TestReader(io.NewSectionReader(shard, 0, int64(len(file))), bytes.ReplaceAll(file, blank, makeStamp(7))); err != nil {
 		t.Error(err)
 	}
 }
@@ -37,13 +37,13 @@ func TestRowsOfAnotherShardAreNoticed(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer s.close()
-	if len(s.stamps) != s.rows {
-		t.Errorf("%d rows have %d stamps: copies of values in statistics make a shard larger than its shape", s.rows, len(s.stamps))
+	if len(s.stampOffsets) != s.rows {
+		t.Errorf("%d rows have %d stamps: copies of values in statistics make a shard larger than its shape", s.rows, len(s.stampOffsets))
 	}
 	if err := os.Rename(s.dir+"/1.index", s.dir+"/0.index"); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.download(t.Context(), pipe.Config{}, 0, 1); err == nil || !strings.Contains(err.Error(), "does not contain the expected data") {
+	if _, err := s.measureDownloads(t.Context(), pipe.Config{}, 0, 1); err == nil || !strings.Contains(err.Error(), "does not contain the expected data") {
 		t.Errorf("error %v, want wrong data", err)
 	}
 }
@@ -60,7 +60,7 @@ func TestRemoteStart(t *testing.T) {
 		{"streaming", 1_300_000, "served before step 1"},
 		{"streaming", 20_000, "served when the run was stopped, before step 1"},
 	} {
-		r, err := shape.firstStep(t.Context(), Config{Order: c.order, Dir: t.TempDir()}, c.target)
+		r, err := shape.measureFirstBatch(t.Context(), Config{Order: c.order, Dir: t.TempDir()}, c.target)
 		if err != nil || r.Value == 0 || strings.Join(missed(r), "") != c.missed {
 			t.Errorf("%+v: got %+v, %v", c, r, err)
 		}
@@ -70,7 +70,7 @@ func TestRemoteStart(t *testing.T) {
 func TestRemoteEpoch(t *testing.T) {
 	shape := remoteShape{sources: 1, shards: 64, rows: 64, rowBytes: 2000, batch: 16}
 	for order, misses := range map[string]int{"": 0, "shuffled": 1} {
-		results, err := shape.epochShares(t.Context(), Config{Order: order, Dir: t.TempDir()}, 4)
+		results, err := shape.measureEpochDownloads(t.Context(), Config{Order: order, Dir: t.TempDir()}, 4)
 		if err != nil || len(missed(results...)) != misses || results[0].Value < 24 {
 			t.Errorf("order %q: got %+v, %v", order, results, err)
 		}

@@ -32,14 +32,14 @@ type Result struct {
 // AgainstValue is then the highest acceptable Value.
 const Target = "the target"
 
-func withTarget(measure, workload string, value, target float64, unit string) Result {
+func resultWithTarget(measure, workload string, value, target float64, unit string) Result {
 	return Result{Measure: measure, Workload: workload, Value: value, Unit: unit, Against: Target, AgainstValue: target}
 }
 
 func higherIsBetter(unit string) bool { return strings.HasSuffix(unit, "/s") }
 
 // computeRatio sets r.Ratio from r.Value and r.AgainstValue, so that a higher ratio is always better.
-func (r *Result) compare() {
+func (r *Result) computeRatio() {
 	switch {
 	case r.Against == "" || r.Value == 0 || r.AgainstValue == 0:
 		r.Ratio = 0

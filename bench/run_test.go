@@ -54,7 +54,7 @@ func TestEverything(t *testing.T) {
 	}
 	alone := c
 	for _, m := range measures {
-		if m.on == noWorkload {
+		if m.workload == noWorkload {
 			alone.Measures = append(alone.Measures, m.name)
 		}
 	}
@@ -71,7 +71,7 @@ func TestEverything(t *testing.T) {
 			t.Errorf("%s was not measured", m.name)
 		}
 		for _, w := range c.Workloads {
-			if m.on == everyWorkload && !taken[m.name+" "+w] {
+			if m.workload == everyWorkload && !taken[m.name+" "+w] {
 				t.Errorf("%s was not measured on %s", m.name, w)
 			}
 		}

@@ -40,14 +40,14 @@ func measureGrowth(ctx context.Context, c Config, _ *workload.Data, compare func
 				continue
 			}
 			var large usage
-			small, err := c.costOfTable(ctx, format, sizes.small)
+			small, err := c.measureTableRead(ctx, format, sizes.small)
 			if err == nil {
-				large, err = c.costOfTable(ctx, format, sizes.large)
+				large, err = c.measureTableRead(ctx, format, sizes.large)
 			}
 			if err != nil {
 				return fmt.Errorf("%s: %w", name, err)
 			}
-			err = compareOnce(compare,
+			err = reportResults(compare,
 				Result{Workload: name, Measure: "growth", Against: "a tenth of it", Value: large.cpu, AgainstValue: small.cpu, Unit: "s"},
 				Result{Workload: name, Measure: "growth", Against: "a tenth of it", Value: large.megabytes, AgainstValue: small.megabytes, Unit: "MB"})
 			if err != nil {
@@ -60,10 +60,10 @@ func measureGrowth(ctx context.Context, c Config, _ *workload.Data, compare func
 
 // measureTableRead generates a table with the given format and size, and reads it repeatedly with an empty cache. It
 // returns the lowest CPU time and the lowest peak memory usage of those runs.
-func (c Config) costOfTable(ctx context.Context, format string, size tableSize) (least usage, err error) {
+func (c Config) measureTableRead(ctx context.Context, format string, size tableSize) (lowest usage, err error) {
 	dir, err := tempDir(c.Dir, "growth-")
 	if err != nil {
-		return least, err
+		return lowest, err
 	}
 	defer os.RemoveAll(dir)
 	data, err := tempDir(dir, "data")
@@ -71,26 +71,26 @@ func (c Config) costOfTable(ctx context.Context, format string, size tableSize) 
 		err = size.write(ctx, data, format, cmp.Or(c.Growth.Python, "python3"))
 	}
 	if err != nil {
-		return least, err
+		return lowest, err
 	}
-	least = usage{cpu: math.Inf(1), megabytes: math.Inf(1)}
+	lowest = usage{cpu: math.Inf(1), megabytes: math.Inf(1)}
 	for i := range max(1, cmp.Or(c.Growth.Runs, 5)) {
-		u, err := c.runChild(ctx, task{Table: &readTable{data, filepath.Join(dir, fmt.Sprint("cache", i)), size}})
+		u, err := c.runChild(ctx, task{Table: &readTableTask{data, filepath.Join(dir, fmt.Sprint("cache", i)), size}})
 		if err != nil {
-			return least, err
+			return lowest, err
 		}
-		least = usage{cpu: min(least.cpu, u.cpu), megabytes: min(least.megabytes, u.megabytes)}
+		lowest = usage{cpu: min(lowest.cpu, u.cpu), megabytes: min(lowest.megabytes, u.megabytes)}
 	}
-	return least, nil
+	return lowest, nil
 }
 
 // A readTableTask tells a subprocess to read all rows of a generated table.
-type readTable struct {
+type readTableTask struct {
 	Data, Cache string
 	tableSize
 }
 
-func (t *readTable) run(ctx context.Context) error {
+func (t *readTableTask) run(ctx context.Context) error {
 	table, err := shards.Open(t.Data, shards.Options{Cache: t.Cache})
 	if err != nil {
 		return err

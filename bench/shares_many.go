@@ -18,7 +18,7 @@ func measureManyShards(ctx context.Context, c Config, _ *workload.Data, compare 
 		ID    int64   `parquet:"id"`
 		Value float64 `parquet:"value"`
 	}
-	file, err := parquetOf(100_000, func(id int64) row { return row{id, 1 / float64(1+id)} })
+	file, err := encodeParquet(100_000, func(id int64) row { return row{id, 1 / float64(1+id)} })
 	if err != nil {
 		return err
 	}
@@ -31,13 +31,13 @@ func measureManyShards(ctx context.Context, c Config, _ *workload.Data, compare 
 		if err := s.reset(); err != nil {
 			return err
 		}
-		u, err := c.runChild(ctx, task{First: &firstBatch{s.index(0), s.cache(), s.rows, i == 1}, Seed: c.Seed})
+		u, err := c.runChild(ctx, task{First: &firstBatchTask{s.indexURL(0), s.cacheDir(), s.rows, i == 1}, Seed: c.Seed})
 		if err != nil {
 			return err
 		}
-		err = compareOnce(compare,
-			withTarget("many-shards", name, u.seconds, 2, "s"),
-			withTarget("many-shards", name, u.megabytes, 300, "MB"))
+		err = reportResults(compare,
+			resultWithTarget("many-shards", name, u.seconds, 2, "s"),
+			resultWithTarget("many-shards", name, u.megabytes, 300, "MB"))
 		if err != nil {
 			return err
 		}
@@ -46,13 +46,13 @@ func measureManyShards(ctx context.Context, c Config, _ *workload.Data, compare 
 }
 
 // A firstBatchTask tells a subprocess to read one batch from a remote dataset.
-type firstBatch struct {
+type firstBatchTask struct {
 	Index, Cache string
 	Rows         int // rows per shard
 	Resume       bool
 }
 
-func (f *firstBatch) run(ctx context.Context, seed uint64) error {
+func (f *firstBatchTask) run(ctx context.Context, seed uint64) error {
 	cfg := pipe.Config{Order: "streaming", BatchSize: 16, Rank: 500, World: 1000, Seed: seed}
 	cfg.Cache = f.Cache
 	p, err := pipe.Open(ctx, f.Index, cfg)

@@ -21,45 +21,45 @@ import (
 //
 // Any process can therefore verify a row from its sample index alone. soak.py does the same in Python.
 const (
-	stampSize = 8
-	unstamped = 0x5AFEC0DE // shard number in the template file's stamps
+	stampSize        = 8
+	placeholderShard = 0x5AFEC0DE // shard number in the template file's stamps
 )
 
 // makeStamp returns the 8-byte marker that identifies a shard: its number, followed by the CRC-32 of that number.
 // Replacing one stamp with another does not change the CRC-32 of the enclosing data, so Parquet page checksums stay
 // valid.
-func stamp(shard int) []byte {
+func makeStamp(shard int) []byte {
 	number := binary.LittleEndian.AppendUint32(nil, uint32(shard))
 	return binary.LittleEndian.AppendUint32(number, crc32.ChecksumIEEE(number))
 }
 
 // makeRowData generates size bytes for the "data" column of row id: a placeholder for the shard number, random bytes,
 // and a checksum. size must be at least 12.
-func rowData(random *rand.ChaCha8, id, size int) []byte {
+func makeRowData(random *rand.ChaCha8, id, size int) []byte {
 	body := make([]byte, size-stampSize-crc32.Size)
 	random.Read(body)
 	sum := crc32.Update(uint32(id), crc32.IEEETable, body)
-	return binary.LittleEndian.AppendUint32(append(stamp(unstamped), body...), sum)
+	return binary.LittleEndian.AppendUint32(append(makeStamp(placeholderShard), body...), sum)
 }
 
 // isValidRowData reports whether data contains the expected shard number and checksum for row id of the given shard.
-func isRowData(data []byte, shard, id int) bool {
+func isValidRowData(data []byte, shard, id int) bool {
 	end := len(data) - crc32.Size
-	if end < stampSize || !bytes.HasPrefix(data, stamp(shard)) {
+	if end < stampSize || !bytes.HasPrefix(data, makeStamp(shard)) {
 		return false
 	}
 	return crc32.Update(uint32(id), crc32.IEEETable, data[stampSize:end]) == binary.LittleEndian.Uint32(data[end:])
 }
 
 // checkRows returns an error if the contents of any row in b do not match its sample index.
-func checkRows(b *batch.Batch, rows int) error {
+func checkRows(b *batch.Batch, rowsPerShard int) error {
 	ids := batch.View[int64](b.Column("id"))
 	hasData := slices.ContainsFunc(b.Layout.Fields(), func(f batch.Field) bool { return f.Name == "data" })
 	for i, sample := range b.Samples {
-		if int(ids[i]) != sample%rows {
-			return fmt.Errorf("the benchmark read the wrong row for sample %d: its id column is %d, expected %d", sample, ids[i], sample%rows)
+		if int(ids[i]) != sample%rowsPerShard {
+			return fmt.Errorf("the benchmark read the wrong row for sample %d: its id column is %d, expected %d", sample, ids[i], sample%rowsPerShard)
 		}
-		if hasData && !isRowData(b.Column("data").Row(i).Data, sample/rows, sample%rows) {
+		if hasData && !isValidRowData(b.Column("data").Row(i).Data, sample/rowsPerShard, sample%rowsPerShard) {
 			return fmt.Errorf("sample %d does not contain the expected data", sample)
 		}
 	}
@@ -68,9 +68,9 @@ func checkRows(b *batch.Batch, rows int) error {
 
 // findStamps returns the byte offsets of all shard number placeholders in file.
 func findStamps(file []byte) (offsets []int64) {
-	blank := stamp(unstamped)
+	placeholder := makeStamp(placeholderShard)
 	for at := 0; ; at += stampSize {
-		next := bytes.Index(file[at:], blank)
+		next := bytes.Index(file[at:], placeholder)
 		if next < 0 {
 			return offsets
 		}

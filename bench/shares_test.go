@@ -24,7 +24,7 @@ func TestShares(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer s.close()
-		results, err := s.shares(t.Context(), pipe.Config{Order: "streaming", BatchSize: 2, Workers: 2, Prefetch: 4}, machines...)
+		results, err := s.measureShares(t.Context(), pipe.Config{Order: "streaming", BatchSize: 2, Workers: 2, Prefetch: 4}, machines...)
 		if err != nil || len(results) < 4*len(machines) {
 			t.Fatal(results, err)
 		}

@@ -32,33 +32,33 @@ type soakRun struct {
 	script                   string
 	cacheSize                int64
 	saveEvery, validateEvery int // checkpoint and validation intervals, in steps
-	lives                    int // number of times that rank 1 is started, including restarts
-	readingsPerLife          int
+	launches                 int // number of times that rank 1 is started, including restarts
+	snapshotsPerLaunch       int
 }
 
 func measureSoak(ctx context.Context, c Config, _ *workload.Data, compare func(comparison) error) error {
 	run := soakRun{
-		remoteShape:     remoteShape{sources: 4, shards: 128, rows: 256, rowBytes: 4 << 10, ranks: 2, batch: 32},
-		script:          soakScript,
-		cacheSize:       256e6, // about half of the data
-		saveEvery:       50,
-		validateEvery:   500,
-		lives:           12,
-		readingsPerLife: 30,
+		remoteShape:        remoteShape{sources: 4, shards: 128, rows: 256, rowBytes: 4 << 10, ranks: 2, batch: 32},
+		script:             soakScript,
+		cacheSize:          256e6, // about half of the data
+		saveEvery:          50,
+		validateEvery:      500,
+		launches:           12,
+		snapshotsPerLaunch: 30,
 	}
 	results, err := run.measure(ctx, c)
 	if err != nil {
 		return err
 	}
-	return compareOnce(compare, results...)
+	return reportResults(compare, results...)
 }
 
 // soakTimeout limits how long the soak test waits for a training step, and for the processes of a killed rank to
 // exit.
-const soakPatience = 5 * time.Minute
+const soakTimeout = 5 * time.Minute
 
 func (run soakRun) measure(ctx context.Context, c Config) (_ []Result, err error) {
-	if err := needProc(); err != nil {
+	if err := checkProcFS(); err != nil {
 		return nil, err
 	}
 	s, err := run.newStore(ctx, c.Dir)
@@ -68,8 +68,8 @@ func (run soakRun) measure(ctx context.Context, c Config) (_ []Result, err error
 	defer s.close()
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	var processes family
-	defer func() { err = errors.Join(err, processes.awaitEnd(soakPatience)) }()
+	var processes processTree
+	defer func() { err = errors.Join(err, processes.waitForExit(soakTimeout)) }()
 	// If a rank fails while another is being started, the start fails too, with a less useful error.
 	defer func() {
 		if err != nil {
@@ -93,9 +93,9 @@ func (run soakRun) measure(ctx context.Context, c Config) (_ []Result, err error
 
 	began := time.Now()
 	resume := Result{Measure: "soak", Workload: "longest time from a kill to the next step", Unit: "s"}
-	var readings []reading
-	for life := range run.lives {
-		if life > 0 {
+	var snapshots []resourceSnapshot
+	for launch := range run.launches {
+		if launch > 0 {
 			seconds, err := ranks[len(ranks)-1].restart(ctx)
 			if err != nil {
 				return nil, err
@@ -108,13 +108,13 @@ func (run soakRun) measure(ctx context.Context, c Config) (_ []Result, err error
 				return nil, err
 			}
 		}
-		lifetime := cmp.Or(c.Soak.Time, 30*time.Minute) / time.Duration(run.lives)
-		end := began.Add(lifetime * time.Duration(life+1))
-		for left := run.readingsPerLife; left > 0; left-- {
+		lifetime := cmp.Or(c.Soak.Time, 30*time.Minute) / time.Duration(run.launches)
+		end := began.Add(lifetime * time.Duration(launch+1))
+		for left := run.snapshotsPerLaunch; left > 0; left-- {
 			if err := sleep(ctx, time.Until(end)/time.Duration(left)); err != nil {
 				return nil, err
 			}
-			readings = append(readings, takeReading(&processes, s.cache()))
+			snapshots = append(snapshots, takeSnapshot(&processes, s.cacheDir()))
 		}
 	}
 	if err := context.Cause(ctx); err != nil {
@@ -122,18 +122,18 @@ func (run soakRun) measure(ctx context.Context, c Config) (_ []Result, err error
 	}
 	speed := Result{Measure: "soak", Workload: "speed of rank 0", Unit: "steps/s"}
 	speed.Value = float64(ranks[0].steps.Load()) / time.Since(began).Seconds()
-	return append(run.judge(readings), speed, resume), nil
+	return append(run.checkForLeaks(snapshots), speed, resume), nil
 }
 
 // A resourceSnapshot records the combined resource usage of all ranks at one point in time.
-type reading struct {
+type resourceSnapshot struct {
 	memory, cache float64 // memory usage and disk cache size, in MB
 	descriptors   float64
 }
 
-func takeReading(processes *family, cache string) reading {
-	descriptors, memory := processes.holdings()
-	return reading{memory: float64(memory) / 1e6, cache: float64(diskUsage(cache)) / 1e6, descriptors: float64(descriptors)}
+func takeSnapshot(processes *processTree, cache string) resourceSnapshot {
+	descriptors, memory := processes.resourceUsage()
+	return resourceSnapshot{memory: float64(memory) / 1e6, cache: float64(diskUsage(cache)) / 1e6, descriptors: float64(descriptors)}
 }
 
 // diskUsage returns the total size of the directory tree at dir. Each entry counts as at least 4 KiB, so that leaked
@@ -151,23 +151,23 @@ func diskUsage(dir string) (bytes int64) {
 // checkForLeaks returns results that show whether resource usage grew over time, and whether the cache stayed within
 // its size limit. It divides the snapshots into six equal periods, and ignores the first as warm-up. The median of
 // the last period should be at most 5% above the median of the second.
-func (run soakRun) judge(readings []reading) []Result {
+func (run soakRun) checkForLeaks(snapshots []resourceSnapshot) []Result {
 	const tolerance = 1.05
-	sixth := len(readings) / 6
-	flat := func(name, unit string, of func(reading) float64) Result {
+	sixth := len(snapshots) / 6
+	checkGrowth := func(name, unit string, field func(resourceSnapshot) float64) Result {
 		var values []float64
-		for _, r := range readings {
-			values = append(values, of(r))
+		for _, r := range snapshots {
+			values = append(values, field(r))
 		}
 		early := median(values[sixth : 2*sixth])
 		late := median(values[len(values)-sixth:])
-		return withTarget("soak", name+", flat after the warm-up", late, tolerance*early, unit)
+		return resultWithTarget("soak", name+", flat after the warm-up", late, tolerance*early, unit)
 	}
-	cache := flat("cache", "MB", func(r reading) float64 { return r.cache })
+	cache := checkGrowth("cache", "MB", func(r resourceSnapshot) float64 { return r.cache })
 	return []Result{
-		flat("memory", "MB", func(r reading) float64 { return r.memory }),
-		flat("descriptors", "open", func(r reading) float64 { return r.descriptors }),
+		checkGrowth("memory", "MB", func(r resourceSnapshot) float64 { return r.memory }),
+		checkGrowth("descriptors", "open", func(r resourceSnapshot) float64 { return r.descriptors }),
 		cache,
-		withTarget("soak", "cache, within its budget", cache.Value, tolerance*float64(run.cacheSize)/1e6, "MB"),
+		resultWithTarget("soak", "cache, within its budget", cache.Value, tolerance*float64(run.cacheSize)/1e6, "MB"),
 	}
 }

@@ -24,13 +24,13 @@ func tinySoak(t *testing.T, validateEvery int, part, replacement string) ([]Resu
 		t.Fatalf("soak.py doesn't contain %q", part)
 	}
 	run := soakRun{
-		remoteShape:     remoteShape{sources: 2, shards: 2, rows: 4, rowBytes: 100, ranks: 2, batch: 2},
-		script:          strings.Replace(soakScript, part, replacement, 1),
-		cacheSize:       2e6,
-		saveEvery:       5, // an epoch has 4 steps
-		validateEvery:   validateEvery,
-		lives:           2,
-		readingsPerLife: 3,
+		remoteShape:        remoteShape{sources: 2, shards: 2, rows: 4, rowBytes: 100, ranks: 2, batch: 2},
+		script:             strings.Replace(soakScript, part, replacement, 1),
+		cacheSize:          2e6,
+		saveEvery:          5, // an epoch has 4 steps
+		validateEvery:      validateEvery,
+		launches:           2,
+		snapshotsPerLaunch: 3,
 	}
 	return run.measure(t.Context(), Config{Dir: t.TempDir(), Soak: Soak{Time: time.Nanosecond, Python: python}})
 }

@@ -35,18 +35,18 @@ type soakJob struct {
 type soakRank struct {
 	number    int
 	args, env []string
-	processes *family
+	processes *processTree
 	fail      context.CancelCauseFunc // aborts the soak test with an error
 
-	unbroken *pipe.Pipeline // used only to compute the steps of an uninterrupted run
-	expected []uint32       // expected CRC-32 of each step's sample indices
-	epochs   int            // number of epochs covered by expected
+	reference *pipe.Pipeline // used only to compute the steps of an uninterrupted run
+	expected  []uint32       // expected CRC-32 of each step's sample indices
+	epochs    int            // number of epochs covered by expected
 
 	// State of the currently running process.
-	process *child // nil before the first start
-	output  bytes.Buffer
-	steps   atomic.Int64
-	stepped chan struct{}
+	process  *child // nil before the first start
+	output   bytes.Buffer
+	steps    atomic.Int64
+	stepDone chan struct{}
 }
 
 // newRank prepares a rank that trains on a mixture of all datasets in s, and validates on the last two shards. The
@@ -54,8 +54,8 @@ type soakRank struct {
 func (run soakRun) newRank(ctx context.Context, c Config, s *store, number int) (*soakRank, error) {
 	const validationShards = 2
 	job := soakJob{
-		Validation:      s.shardRange(s.copies-validationShards, s.copies),
-		ValidationStart: (s.copies - validationShards) * s.rows,
+		Validation:      s.shardRangeURL(s.numShards-validationShards, s.numShards),
+		ValidationStart: (s.numShards - validationShards) * s.rows,
 		Rows:            s.rows,
 		Order:           c.remoteOrder(),
 		Seed:            c.Seed,
@@ -67,27 +67,27 @@ func (run soakRun) newRank(ctx context.Context, c Config, s *store, number int) 
 		Checkpoint:      filepath.Join(s.dir, fmt.Sprintf("checkpoint-%d.json", number)),
 	}
 	for source := range run.sources {
-		job.Sources = append(job.Sources, s.index(source))
+		job.Sources = append(job.Sources, s.indexURL(source))
 		job.Weights = append(job.Weights, float64(source+1))
 	}
 	text, err := json.Marshal(job)
 	if err != nil {
 		return nil, err
 	}
-	r := &soakRank{number: number, stepped: make(chan struct{}, 1)}
+	r := &soakRank{number: number, stepDone: make(chan struct{}, 1)}
 	script := filepath.Join(s.dir, fmt.Sprintf("soak_%d.py", number))
 	if err := os.WriteFile(script, []byte(run.script), 0o666); err != nil {
 		return nil, err
 	}
 	r.args = []string{cmp.Or(c.Soak.Python, "python3"), script, string(text)}
-	r.env = []string{"SHARDFEED_CACHE=" + s.cache(), fmt.Sprint("SHARDFEED_CACHE_SIZE=", run.cacheSize)}
-	r.env = append(r.env, localRank(number, run.ranks)...)
+	r.env = []string{"SHARDFEED_CACHE=" + s.cacheDir(), fmt.Sprint("SHARDFEED_CACHE_SIZE=", run.cacheSize)}
+	r.env = append(r.env, localRankEnv(number, run.ranks)...)
 	if c.Soak.Command != "" {
 		r.env = append(r.env, "SHARDFEED_COMMAND="+c.Soak.Command)
 	}
 	cfg := pipe.Config{Order: job.Order, Seed: job.Seed, BatchSize: job.Batch, Rank: job.Rank, World: job.World}
 	cfg.Cache = filepath.Join(s.dir, "plan-cache")
-	r.unbroken, err = mixtureOf(job.Sources, job.Weights).Open(ctx, cfg)
+	r.reference, err = newMixture(job.Sources, job.Weights).Open(ctx, cfg)
 	return r, err
 }
 
@@ -95,15 +95,15 @@ func (run soakRun) newRank(ctx context.Context, c Config, s *store, number int) 
 func (r *soakRank) start(ctx context.Context) error {
 	r.output.Reset()
 	r.steps.Store(0)
-	process := &child{args: r.args, env: r.env, stdout: r, family: r.processes}
+	process := &child{args: r.args, env: r.env, stdout: r, tree: r.processes}
 	process.waitDelay = time.Second // forked workers may keep the stdout pipe open
 	if err := process.start(ctx); err != nil {
 		return fmt.Errorf("%w; set --python to an interpreter that has the shardfeed package installed", err)
 	}
 	r.process = process
 	go func() {
-		<-process.ended
-		if !process.stopped { // the script runs forever, so any other exit is a failure
+		<-process.done
+		if !process.wasStopped { // the script runs forever, so any other exit is a failure
 			r.fail(fmt.Errorf("rank %d exited unexpectedly (%v); see its output above", r.number, process.state))
 		}
 	}()
@@ -126,7 +126,7 @@ func (r *soakRank) close() {
 	if r.process != nil {
 		r.process.stop()
 	}
-	r.unbroken.Close()
+	r.reference.Close()
 }
 
 // Write receives the standard output of the training process, and verifies each complete line.
@@ -140,7 +140,7 @@ func (r *soakRank) Write(text []byte) (int, error) {
 		}
 		r.steps.Add(1)
 		select {
-		case r.stepped <- struct{}{}:
+		case r.stepDone <- struct{}{}:
 		default:
 		}
 	}
@@ -153,7 +153,7 @@ func (r *soakRank) check(line string) error {
 		return fmt.Errorf("unexpected output %q from the training process: each line must contain a step number and a checksum", line)
 	}
 	for int(step) >= len(r.expected) {
-		for planned := range r.unbroken.Plan().Epoch(r.epochs, 0) {
+		for planned := range r.reference.Plan().Epoch(r.epochs, 0) {
 			var samples []byte
 			for _, sample := range planned.Samples {
 				samples = binary.LittleEndian.AppendUint64(samples, uint64(sample))
@@ -174,9 +174,9 @@ func (r *soakRank) awaitSteps(ctx context.Context, n int) error {
 	goal := max(int64(n), r.steps.Load()+1)
 	for r.steps.Load() < goal {
 		select {
-		case <-r.stepped:
-		case <-time.After(soakPatience):
-			return fmt.Errorf("rank %d has made no progress for %v", r.number, soakPatience)
+		case <-r.stepDone:
+		case <-time.After(soakTimeout):
+			return fmt.Errorf("rank %d has made no progress for %v", r.number, soakTimeout)
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}

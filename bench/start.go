@@ -18,18 +18,18 @@ import (
 // one batch's worth of bytes.
 func measureOpen(ctx context.Context, c Config, d *workload.Data, compare func(comparison) error) error {
 	return compare(comparison{
-		workload: d.Name, measure: "start/open", against: "open and read", metric: timeEach(1, "ms"),
-		value: summed(func() (spent cost, err error) {
-			w := startWatch()
-			err = loadFirst(ctx, c, d, 0, 1, func() { spent = w.stop() })
+		workload: d.Name, measure: "start/open", baselineName: "open and read", metric: timePerItem(1, "ms"),
+		subject: sumCosts(func() (spent cost, err error) {
+			w := startStopwatch()
+			err = loadFirstBatch(ctx, c, d, 0, 1, func() { spent = w.stop() })
 			return spent, err
 		}),
-		baseline: timed(repeat(func() error { return readBatch(d) })),
+		baseline: timedOp(repeat(func() error { return readRawBatch(d) })),
 	})
 }
 
 // readRawBatch opens every shard file, and reads one batch's worth of bytes from the first file.
-func readBatch(d *workload.Data) error {
+func readRawBatch(d *workload.Data) error {
 	names, err := shardFiles(d.Dir)
 	if err != nil {
 		return err
@@ -67,14 +67,14 @@ func measureLaunch(ctx context.Context, c Config, d *workload.Data, compare func
 		return nil
 	}
 	op := func(t task) op {
-		return summed(func() (cost, error) {
+		return sumCosts(func() (cost, error) {
 			seconds, err := launchTime(ctx, c.Program, t)
 			return cost{amount: seconds}, err
 		})
 	}
 	return compare(comparison{
-		workload: d.Name + ", 2 processes", measure: "start/launch", against: "an empty program", metric: timeEach(1, "ms"),
-		value: op(task{Workload: d.Name, Dir: d.Dir, Seed: c.Seed}), baseline: op(task{Empty: true}),
+		workload: d.Name + ", 2 processes", measure: "start/launch", baselineName: "an empty program", metric: timePerItem(1, "ms"),
+		subject: op(task{Workload: d.Name, Dir: d.Dir, Seed: c.Seed}), baseline: op(task{Empty: true}),
 	})
 }
 

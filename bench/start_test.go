@@ -21,7 +21,7 @@ func TestSpecialCharacters(t *testing.T) {
 		t.Skip(err)
 	}
 	for name, read := range map[string]func() error{
-		"readBatch": func() error { return readBatch(&workload.Data{Dir: dir}) },
+		"readBatch": func() error { return readRawBatch(&workload.Data{Dir: dir}) },
 		"readFiles": func() error { return readFiles(dir) },
 		"dropCache": func() error { return dropCache(dir) },
 	} {

@@ -28,16 +28,16 @@ type shardFile struct {
 
 // parquetShard generates a Parquet file with the given number of rows. Each row contains an ID and rowBytes bytes of
 // data, which checkRows can verify.
-func parquetShard(rows, size int) (shardFile, error) {
+func parquetShard(rows, rowBytes int) (shardFile, error) {
 	type row struct {
 		ID   int64  `parquet:"id"`
 		Data []byte `parquet:"data"`
 	}
 	random := rand.NewChaCha8([32]byte{})
-	return parquetOf(rows, func(id int64) row { return row{id, rowData(random, int(id), size)} })
+	return encodeParquet(rows, func(id int64) row { return row{id, makeRowData(random, int(id), rowBytes)} })
 }
 
-func parquetOf[T any](n int, row func(id int64) T) (shardFile, error) {
+func encodeParquet[T any](n int, row func(id int64) T) (shardFile, error) {
 	rows := make([]T, n)
 	for i := range rows {
 		rows[i] = row(int64(i))
@@ -48,7 +48,7 @@ func parquetOf[T any](n int, row func(id int64) T) (shardFile, error) {
 }
 
 // tarShard is like parquetShard, but generates a tar file in WebDataset format.
-func tarShard(rows, size int) (shardFile, error) {
+func tarShard(rows, rowBytes int) (shardFile, error) {
 	var file bytes.Buffer
 	var err error
 	w := tar.NewWriter(&file)
@@ -63,7 +63,7 @@ func tarShard(rows, size int) (shardFile, error) {
 	}
 	for i := range rows {
 		add(fmt.Sprintf("%06d.id", i), fmt.Append(nil, i))
-		add(fmt.Sprintf("%06d.data", i), rowData(random, i, size))
+		add(fmt.Sprintf("%06d.data", i), makeRowData(random, i, rowBytes))
 	}
 	err = errors.Join(err, w.Close())
 	return shardFile{"tar", rows, file.Bytes()}, err
@@ -116,8 +116,8 @@ func (s tableSize) row(i int) map[string]any {
 	return row
 }
 
-func writeJSON(to io.Writer, s tableSize) error {
-	w := json.NewEncoder(to)
+func writeJSON(dst io.Writer, s tableSize) error {
+	w := json.NewEncoder(dst)
 	for i := range s.Rows {
 		if err := w.Encode(s.row(i)); err != nil {
 			return err
@@ -127,8 +127,8 @@ func writeJSON(to io.Writer, s tableSize) error {
 }
 
 // writeCSV writes one file of the generated table to dst as CSV. Map values are formatted as text.
-func writeCSV(to io.Writer, s tableSize) error {
-	w, names := csv.NewWriter(to), slices.Sorted(maps.Keys(s.row(0)))
+func writeCSV(dst io.Writer, s tableSize) error {
+	w, names := csv.NewWriter(dst), slices.Sorted(maps.Keys(s.row(0)))
 	_ = w.Write(names) // errors are reported by w.Error below
 	cells := make([]string, len(names))
 	for i := range s.Rows {
@@ -143,7 +143,7 @@ func writeCSV(to io.Writer, s tableSize) error {
 }
 
 // jsonToParquetScript is a Python script that converts JSON Lines on stdin to Parquet on stdout.
-const toParquet = `
+const jsonToParquetScript = `
 import json, sys
 import pyarrow as pa, pyarrow.parquet as pq
 rows = [json.loads(line) for line in sys.stdin]
@@ -154,13 +154,13 @@ pq.write_table(table, sys.stdout.buffer)
 
 // writeParquet writes one file of the generated table to dst as Parquet. It uses pyarrow, which produces most of the
 // Parquet files that users read.
-func writeParquet(ctx context.Context, to io.Writer, s tableSize, python string) error {
+func writeParquet(ctx context.Context, dst io.Writer, s tableSize, python string) error {
 	var rows bytes.Buffer
 	if err := writeJSON(&rows, s); err != nil {
 		return err
 	}
-	cmd := exec.CommandContext(ctx, python, "-c", toParquet)
-	cmd.Stdin, cmd.Stdout = &rows, to
+	cmd := exec.CommandContext(ctx, python, "-c", jsonToParquetScript)
+	cmd.Stdin, cmd.Stdout = &rows, dst
 	cmd.Stderr = os.Stderr
 	if err := cmd.Run(); err != nil {
 		return fmt.Errorf("failed to write a Parquet file with pyarrow: %w; check that pyarrow is installed for the Python interpreter %s", err, python)

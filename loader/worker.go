@@ -66,7 +66,7 @@ func (r *run[T]) complete(ctx context.Context, t *task[T], idle time.Duration, b
 		return res
 	}
 	// The pacer uses the sizes of batches to keep prefetching within its memory limit.
-	r.pacer.Made(t.size(&r.loader.cfg, res.value, itemSize))
+	r.pacer.RecordBatchSize(t.size(&r.loader.cfg, res.value, itemSize))
 	if r.isMap() { // the steps of Map list no samples, so count those in the batch
 		res.rows = rowsOf(res.value)
 	}

@@ -156,7 +156,7 @@ func (s *skipper) tryRead(ctx context.Context, step batch.Step, losses *view.Los
 	// These errors are not the fault of one sample, so they must not lead to a replacement.
 	isNewLoss := s.reader.Loss(err) != nil      // skipper.read records the loss, and restarts the step
 	outOfRange := bad.Sample >= s.reader.Rows() // the step asks for a row that does not exist
-	isTransient := fault.IsPassing(err)         // such as a network timeout
+	isTransient := fault.IsTransient(err)       // such as a network timeout
 	if isNewLoss || outOfRange || isTransient {
 		return nil, notBadSample{err}
 	}

@@ -75,7 +75,7 @@ func (s Stats) adviceFor(cause pace.Cause, stage string) string {
 
 // slowSamplesAdvice applies if occasional slow samples empty the prefetch queue.
 func (s Stats) slowSamplesAdvice() string {
-	largestAutoPrefetch := pace.MostAhead * s.Pace.Workers // MostAhead is in batches per worker
+	largestAutoPrefetch := pace.MaxDepthPerWorker * s.Pace.Workers // MostAhead is in batches per worker
 	if s.Pace.Prefetch >= largestAutoPrefetch {
 		return "the prefetch queue is large, but starts empty in each loop, so iterate with Epochs or speed up the slowest samples"
 	}
@@ -90,7 +90,7 @@ const manyRows = 32
 // blockedWorkersAdvice applies if the workers are blocked, usually on I/O.
 func (s Stats) blockedWorkersAdvice(stage string) string {
 	// Estimate the workers that would eliminate the wait: if the loop waits half of the time, twice as many.
-	neededWorkers := int(min(pace.MostWorkers, float64(max(1, s.Pace.Workers))/(1-s.Pace.Wait)))
+	neededWorkers := int(min(pace.MaxWorkers, float64(max(1, s.Pace.Workers))/(1-s.Pace.Wait)))
 	// The rows in flight are Workers * Samples/Steps. Both sides are multiplied by Steps to avoid the division.
 	manyRowsInFlight := s.Pace.Workers*s.Samples >= manyRows*max(1, s.Steps)
 	switch {
@@ -110,7 +110,7 @@ func (s Stats) blockedWorkersAdvice(stage string) string {
 // cpuAdvice applies if the workers are short of CPU time.
 func (s Stats) cpuAdvice(stage string) string {
 	moreWorkers := "use more cores and increase Config.Workers to match"
-	if rankCores := cores.OfRank(s.localRanks); s.Pace.Workers < rankCores {
+	if rankCores := cores.RankShare(s.localRanks); s.Pace.Workers < rankCores {
 		moreWorkers = fmt.Sprintf("increase Config.Workers to %d", rankCores)
 	}
 	switch {

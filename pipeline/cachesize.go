@@ -32,7 +32,7 @@ func (d *openData) schedulePrefetch(p *plan) error {
 		table.OnShortage(advisor.warnOfShortage)
 	}
 	err := d.reader.Follow(p.lookAhead())
-	if refusal, ok := errors.AsType[*footprint.Refusal](err); ok { // the first steps do not fit in the cache
+	if refusal, ok := errors.AsType[*footprint.CacheTooSmallError](err); ok { // the first steps do not fit in the cache
 		needed := advisor.measure(footprint.NewMeter(advisor.tables), d.cfg.localRanks())
 		err = fmt.Errorf("%s; %s", refusal.Problem, advisor.advice(needed))
 	}

@@ -149,7 +149,7 @@ const maxPrefetch = 4096
 
 // prepare sets defaults and validates the options, except the batch size, ranks and order: see checkPlanOptions.
 func (c *Config) prepare() error {
-	c.Workers = cmp.Or(c.Workers, cores.OfRank(c.localRanks()))
+	c.Workers = cmp.Or(c.Workers, cores.RankShare(c.localRanks()))
 	if c.Warn == nil {
 		c.Warn = func(message string) { slog.Warn(message) }
 	}

@@ -26,7 +26,7 @@ func TestRanksDivideTheCores(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer p.Close()
-		if got := p.Prefetch().Workers; got != want || cores.Of(t.Context()) != 32 {
+		if got := p.Prefetch().Workers; got != want || cores.FromContext(t.Context()) != 32 {
 			t.Errorf("Workers %d gives %d, want %d; GOMAXPROCS is %d", given, got, want, runtime.GOMAXPROCS(0))
 		}
 	}

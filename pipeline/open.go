@@ -33,7 +33,7 @@ func (d Dataset) Open(ctx context.Context, cfg Config) (*Pipeline, error) {
 	if ctx, err = inflight.With(ctx); err != nil { // all sources share one limit on downloads in flight
 		return nil, err
 	}
-	ctx = cores.With(ctx, cores.OfRank(cfg.localRanks())) // decode with only this rank's share of the cores
+	ctx = cores.With(ctx, cores.RankShare(cfg.localRanks())) // decode with only this rank's share of the cores
 	ctx, p.cancel = context.WithCancel(ctx)
 	if p.set, err = p.openDataset(ctx, d); err != nil {
 		p.cancel()

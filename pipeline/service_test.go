@@ -116,7 +116,7 @@ func TestOpenCostsTheSameInALargeCache(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		related := entries[0].Dir[:len(entries[0].Dir)-cachedir.OwnDigits]
+		related := entries[0].Dir[:len(entries[0].Dir)-cachedir.SuffixDigits]
 		for i := range 1000 {
 			if err := os.Mkdir(fmt.Sprintf("%s%012x", related, i), 0o777); err != nil {
 				t.Fatal(err)

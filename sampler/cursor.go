@@ -90,7 +90,7 @@ func (d Distributed) Resume(c Cursor) (Cursor, error) {
 	// checkCursor accepts one change to the order: an order such as Streaming may have been rebuilt
 	// for a new global batch size. That rearranges its samples, so the epoch must not have started.
 	if orderRebuilt := c.Order != d.name(); orderRebuilt && c.Step > 0 {
-		return Cursor{}, fault.OtherBatchf("sampler: the saved state is at step %d of epoch %d, "+
+		return Cursor{}, fault.BatchMismatchf("sampler: the saved state is at step %d of epoch %d, "+
 			"and the global batch size cannot change from %d to %d mid-epoch with this sampling order; "+
 			"keep the original size until the epoch ends", c.Step, c.Epoch, c.Global, d.Global)
 	}

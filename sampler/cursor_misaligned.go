@@ -11,7 +11,7 @@ import (
 // batch size, d.Global. The error suggests other checkpoints and other batch sizes that would work.
 func (d Distributed) misalignedError(c Cursor, epochLength int) error {
 	position := c.Step * c.Global
-	return fault.OtherBatchf("sampler: the saved state is at position %d of epoch %d (step %d with global batch size %d), "+
+	return fault.BatchMismatchf("sampler: the saved state is at position %d of epoch %d (step %d with global batch size %d), "+
 		"but that position is not a multiple of the new global batch size %d; resume from a checkpoint at %s%s",
 		position, c.Epoch, c.Step, c.Global, d.Global,
 		d.suggestCheckpoints(c, epochLength), d.suggestBatchSizes(position))

@@ -13,8 +13,8 @@ import (
 
 // warnIfModTimeUnknown reports whether the dataset is on a mount that does not provide real modification times. If
 // so, it warns that cached rows may be stale.
-func warnOfUnknownTime(ctx context.Context, found *discover.Found, warn func(string)) bool {
-	first := firstFileOf(found)
+func warnIfModTimeUnknown(ctx context.Context, found *discover.Found, warn func(string)) bool {
+	first := firstFileName(found)
 	if !source.HasUnknownTime(ctx, first) {
 		return false
 	}
@@ -25,8 +25,8 @@ func warnOfUnknownTime(ctx context.Context, found *discover.Found, warn func(str
 }
 
 // firstFileName returns the name of the dataset's first file, or "" if it has no files.
-func firstFileOf(found *discover.Found) string {
-	if x := found.Index; x != nil && x.Listed() > 0 {
+func firstFileName(found *discover.Found) string {
+	if x := found.Index; x != nil && x.NumListed() > 0 {
 		return x.Located.Dir() + x.Files.Names[0]
 	}
 	if len(found.Files) > 0 {
@@ -37,28 +37,28 @@ func firstFileOf(found *discover.Found) string {
 
 // useBucketCopies configures o.Context to read the dataset from local copies, if it is on a mounted bucket that would
 // otherwise download the files repeatedly. Call release when the copies are no longer needed.
-func (o *Options) useBucketCopies(path string, found *discover.Found, use purpose) (release func()) {
+func (o *Options) useBucketCopies(path string, found *discover.Found, mode openMode) (release func()) {
 	release = func() {}
-	first := firstFileOf(found)
+	first := firstFileName(found)
 	if !source.MountOf(o.Context, first).Copy {
 		return release
 	}
 	listed, kind := found.Files, found.Format
-	if x := found.Index; x != nil && x.Listed() > 0 {
-		listed, kind = []source.File{x.File}, all.Named(x.Format)
+	if x := found.Index; x != nil && x.NumListed() > 0 {
+		listed, kind = []source.File{x.File}, all.Lookup(x.Format)
 	}
 	hasUnknownTime := source.HasUnknownTime(o.Context, first)
 	mapsTokens := o.Tokens > 0 && hasUnknownTime // if modification times are known, tokens are decoded into the cache instead
-	if !mapsTokens && !readsRepeatedly(found, kind, use) {
+	if !mapsTokens && !readsRepeatedly(found, kind, mode) {
 		return release
 	}
 	entry := filecopy.New(redact.Path(path), listed, o.Cache, o.CacheSize)
 	if entry == nil {
 		return release
 	}
-	if use == forStream { // a stream reads each byte once, so it only uses existing copies
+	if mode == forStream { // a stream reads each byte once, so it only uses existing copies
 		if !hasUnknownTime {
-			o.Context = source.WithCopies(o.Context, entry.Open)
+			o.Context = source.WithMountCopies(o.Context, entry.Open)
 		}
 		return release
 	}
@@ -66,23 +66,23 @@ func (o *Options) useBucketCopies(path string, found *discover.Found, use purpos
 		entry.RemoveIfUnused()
 	}
 	var bytes int64
-	for _, size := range filesOf(found) {
+	for _, size := range listFiles(found) {
 		bytes += size
 	}
-	if open := entry.OnDemand(o.Context, bytes); open != nil {
-		o.Context = source.WithCopies(o.Context, open)
+	if open := entry.CopyOnDemand(o.Context, bytes); open != nil {
+		o.Context = source.WithMountCopies(o.Context, open)
 	}
 	return func() { entry.Close() }
 }
 
 // readsRepeatedly reports whether the dataset's files will be read more than once or at random offsets. fileFormat is
 // nil for Arrow files that are memory-mapped directly.
-func readsRepeatedly(found *discover.Found, kind *format.Format, use purpose) bool {
+func readsRepeatedly(found *discover.Found, fileFormat *format.Format, mode openMode) bool {
 	if found.Shards != nil {
 		return true
 	}
-	if kind == nil || kind.Folder {
+	if fileFormat == nil || fileFormat.Folder {
 		return false
 	}
-	return kind.Refs || use == forIndex // indexing reads the files again to compute their checksums
+	return fileFormat.Refs || mode == forIndex // indexing reads the files again to compute their checksums
 }

@@ -18,23 +18,23 @@ import (
 
 // inheritTrainingCategories fills the empty entries of categories with the category names of the training split, so
 // that all splits use the same codes. It does nothing unless path or opts.Split selects a non-training split.
-func useTrainingCodes(categories map[string][]string, path string, opts Options) {
+func inheritTrainingCategories(categories map[string][]string, path string, opts Options) {
 	if !slices.ContainsFunc(slices.Collect(maps.Values(categories)), func(names []string) bool { return len(names) == 0 }) {
 		return
 	}
-	paths, train, sure := trainingSplit(path, opts)
+	paths, train, isCertain := trainingSplit(path, opts)
 	train.Columns = slices.Sorted(maps.Keys(categories))
 	warn := func(err error) {
 		opts.Warn(fmt.Sprintf("%s: category codes may differ between splits: %v; "+
 			"specify the category names explicitly (see docs/formats/columns.md)", redact.Path(path), err))
 	}
 	for _, other := range paths {
-		found, err := find(other, &train)
+		found, err := findFiles(other, &train)
 		defer source.Release(train.Context)
 		if err != nil {
 			continue
 		}
-		rows, err := openRetyped(other, found, train, opts.retyping())
+		rows, err := openRetyped(other, found, train, opts.retypeOptions())
 		if err != nil {
 			warn(err)
 			return
@@ -47,15 +47,15 @@ func useTrainingCodes(categories map[string][]string, path string, opts Options)
 		_ = rows.Close() // nothing was read
 		return
 	}
-	if sure {
-		warn(errNoTraining)
+	if isCertain {
+		warn(errNoTrainingSplit)
 	}
 }
 
 // trainingSplit returns candidate paths for the dataset's training split, and options that read all of its columns
 // without warnings. paths is empty unless path or opts.Split appears to select a non-training split. isCertain
 // reports whether it definitely does.
-func trainingSplit(path string, opts Options) (paths []string, train Options, sure bool) {
+func trainingSplit(path string, opts Options) (paths []string, train Options, isCertain bool) {
 	train = opts
 	train.Warn = func(string) {}
 	train.Skipped = nil
@@ -71,19 +71,19 @@ func trainingSplit(path string, opts Options) (paths []string, train Options, su
 	switch opts.Split {
 	case "train", discover.EveryFile:
 	case "":
-		paths, sure = trainingPaths(path)
+		paths, isCertain = trainingPaths(path)
 		train.Snapshot = nil
 	default:
-		paths, sure = []string{path}, true
+		paths, isCertain = []string{path}, true
 		train.Split = "train"
 	}
-	return paths, train, sure
+	return paths, train, isCertain
 }
 
 var (
-	errNoTraining = errors.New("the dataset has no training split")
-	heldOut       = lazy.Regexp(`(?i)(?:^|[^a-z])(` + strings.Join(heldOutWords(), "|") + `)(?:$|[^a-z])`)
-	partNumbers   = lazy.Regexp(`-\d+-of-\d+[^./]*`)
+	errNoTrainingSplit = errors.New("the dataset has no training split")
+	heldOutPattern     = lazy.Regexp(`(?i)(?:^|[^a-z])(` + strings.Join(heldOutWords(), "|") + `)(?:$|[^a-z])`)
+	partNumberPattern  = lazy.Regexp(`-\d+-of-\d+[^./]*`)
 )
 
 // heldOutWords returns the keywords that identify non-training splits in file names, such as "test".
@@ -95,7 +95,7 @@ func heldOutWords() []string {
 // trainingPaths derives candidate paths for the training split by replacing a split keyword, such as "test", in the
 // last two elements of path. isCertain reports whether the keyword was an entire path element, ignoring its
 // extension.
-func trainingPaths(path string) (paths []string, sure bool) {
+func trainingPaths(path string) (paths []string, isCertain bool) {
 	names := strings.Split(strings.TrimSuffix(filepath.ToSlash(path), "/"), "/")
 	first := max(0, len(names)-2)
 	if strings.HasPrefix(path, "hf://") { // never treat a host, bucket or repository name as a split
@@ -107,14 +107,14 @@ func trainingPaths(path string) (paths []string, sure bool) {
 		other := slices.Clone(names)
 		for i := len(names) - 1; i >= first; i-- {
 			name := names[i]
-			if at := heldOut().FindStringSubmatchIndex(name); at != nil {
+			if at := heldOutPattern().FindStringSubmatchIndex(name); at != nil {
 				other[i] = name[:at[2]] + word + name[at[3]:]
-				paths = append(paths, partNumbers().ReplaceAllString(strings.Join(other, "/"), "-*"))
-				sure = sure || at[2] == 0 && (at[3] == len(name) || name[at[3]] == '.')
+				paths = append(paths, partNumberPattern().ReplaceAllString(strings.Join(other, "/"), "-*"))
+				isCertain = isCertain || at[2] == 0 && (at[3] == len(name) || name[at[3]] == '.')
 			} else if strings.Contains(strings.ToLower(name), "train") {
 				break
 			}
 		}
 	}
-	return paths, sure
+	return paths, isCertain
 }

@@ -44,8 +44,8 @@ func integersIn(t *testing.T, table *shards.Table, column string, rows ...int) [
 // Data that is decoded while it is read can't change its types.
 func TestLateFault(t *testing.T) {
 	defer shards.SetSmall(0)()
-	defer func(old int64) { cache.MaxSettled = old }(cache.MaxSettled)
-	cache.MaxSettled = 0
+	defer func(old int64) { cache.MaxResolveBytes = old }(cache.MaxResolveBytes)
+	cache.MaxResolveBytes = 0
 	type item struct{ X []int64 }
 	name, dir := filepath.Join(t.TempDir(), "a.parquet"), t.TempDir()
 	writeValues(t, name, []item{{[]int64{1, 2}}}, []item{{[]int64{3}}})

@@ -41,7 +41,7 @@ func Declare(columns []Column, classes map[string][]string, inFiles ...func() []
 			switch {
 			case t == nil:
 			case isKnown[i]:
-				dropOtherNotes(&types[i], t)
+				dropConflictingNotes(&types[i], t)
 			case isNested(c) || mayBeNull(c) && t.Kind == coltype.Null || c.Kind == "binary" && t.Kind == coltype.Bytes:
 				types[i] = *t
 				isKnown[i] = true
@@ -55,7 +55,7 @@ func isNested(c Column) bool { return c.Kind == "value" || c.Kind == "json" }
 
 // dropConflictingNotes recursively clears the metadata of t, such as class names, wherever other has different
 // metadata.
-func dropOtherNotes(t, other *coltype.Type) {
+func dropConflictingNotes(t, other *coltype.Type) {
 	if t.Kind != other.Kind {
 		return
 	}
@@ -64,9 +64,9 @@ func dropOtherNotes(t, other *coltype.Type) {
 	}
 	for i := range t.Of {
 		if t.Kind != coltype.Struct {
-			dropOtherNotes(&t.Of[i], &other.Of[i])
+			dropConflictingNotes(&t.Of[i], &other.Of[i])
 		} else if field := coltype.Find(other.Of, t.Of[i].Name, i); field != nil {
-			dropOtherNotes(&t.Of[i], field)
+			dropConflictingNotes(&t.Of[i], field)
 		}
 	}
 }
@@ -106,7 +106,7 @@ func DeclaredInFiles(path string, opts Options) []coltype.Type {
 	units := flat.TimeUnits()
 	for _, key := range whole.head.columns {
 		if isUnknown(key) && flat.head != nil {
-			types = append(types, guess(key.Name, flat.head.columns, columnsOfKey(key.Name, flat.head.columns, whole.head.columns), units))
+			types = append(types, inferKeyType(key.Name, flat.head.columns, flatColumnIndices(key.Name, flat.head.columns, whole.head.columns), units))
 		}
 	}
 	return types
@@ -120,12 +120,12 @@ func isPipe(path string) bool {
 
 // inferKeyType reconstructs the possibly nested type of the top-level field key from its flattened columns. indices
 // lists the positions of those columns in flat, and units maps column names to time units.
-func guess(key string, flat []Column, own []int, units map[string]time.Duration) coltype.Type {
+func inferKeyType(key string, flat []Column, indices []int, units map[string]time.Duration) coltype.Type {
 	root := coltype.Type{Base: coltype.Base{Name: key}}
-	if len(own) == 0 {
+	if len(indices) == 0 {
 		root.Facts = coltype.Hidden
 	}
-	for _, i := range own {
+	for _, i := range indices {
 		c, t := flat[i], &root
 		for _, name := range strings.Split(c.Name[len(key):], ".")[1:] {
 			if t.Kind != coltype.Struct {

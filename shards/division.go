@@ -29,21 +29,21 @@ type Listing struct {
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func List(path string, opts Options) (Listing, error) {
-	found, err := find(path, &opts)
+	found, err := findFiles(path, &opts)
 	defer source.Release(opts.Context)
 	if err != nil {
 		return Listing{}, err
 	}
-	l := Listing{Snapshot: found.Snapshot, Version: versionOf(nil, found.Files, opts)}
+	l := Listing{Snapshot: found.Snapshot, Version: computeVersion(nil, found.Files, opts)}
 	if found.Index != nil {
 		l.Version = found.Index.Sum
 	}
 	l.Uncounted = found.Format != nil && found.Format.Uncounted && found.Counts == nil
-	for _, size := range filesOf(found) {
+	for _, size := range listFiles(found) {
 		l.Files++
 		l.Bytes += size
 	}
-	l.Stamp, err = originOf(found, opts)().Stamp()
+	l.Stamp, err = lazyOrigin(found, opts)().Stamp()
 	return l, err
 }
 
@@ -57,7 +57,7 @@ func List(path string, opts Options) (Listing, error) {
 func OpenExact(path string, opts Options, known []byte) (*Stream, error) {
 	cfg := scan.Config{Exact: true}
 	if known != nil {
-		if err := json.Unmarshal(known, &cfg.Known); err != nil {
+		if err := json.Unmarshal(known, &cfg.SavedSchema); err != nil {
 			return nil, fault.Optionf("shards: failed to parse the saved schema passed to OpenExact: %w", err)
 		}
 	}
@@ -71,7 +71,7 @@ func OpenExact(path string, opts Options, known []byte) (*Stream, error) {
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (s *Stream) Known() ([]byte, error) {
-	known, err := json.Marshal(s.inner.Learned())
+	known, err := json.Marshal(s.inner.SaveSchema())
 	if err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
 	}

@@ -22,13 +22,13 @@ import (
 // exactCopier copies a table while preserving details that batches lose, such as decimal digits, time zones, and
 // which fields an object has. It reopens the files with Options.Whole, and writes an additional "exact" column with
 // the original values of each affected top-level field. See value.Meaning.
-type exactRows struct {
-	path string
-	opts Options // reads the original values, without filling, padding or truncation
-	flat Options // the options of the table being copied
+type exactCopier struct {
+	path      string
+	wholeOpts Options // reads the original values, without filling, padding or truncation
+	flatOpts  Options // the options of the table being copied
 
 	mu       sync.Mutex
-	known    bool
+	isOpen   bool
 	whole    *Table // provides the original values of keys; nil if keys is empty
 	keys     []exactKey
 	meanings map[string]string
@@ -39,25 +39,25 @@ type exactRows struct {
 // into batch columns loses information.
 type exactKey struct {
 	name    string
-	columns []int           // the indices of the field's batch columns
-	fills   map[string]fill // the columns whose nulls are filled, by name
+	columns []int                   // the indices of the field's batch columns
+	fills   map[string]filledColumn // the columns whose nulls are filled, by name
 }
 
 // filledColumn identifies a batch column whose nulls are replaced through Options.Fill or FillText.
-type fill struct {
-	column int
-	named  bool // whether the option lists the column by name, rather than through "*"
+type filledColumn struct {
+	column     int
+	isExplicit bool // whether the option lists the column by name, rather than through "*"
 }
 
 // newExactCopier returns an exactCopier for t. It returns nil if none is needed, because the batches of t already
 // preserve the original values.
-func exactRowsOf(t *Table, path string, found *discover.Found, opts Options) *exactRows {
+func newExactCopier(t *Table, path string, found *discover.Found, opts Options) *exactCopier {
 	typed := found.Shards != nil || found.Index != nil || found.Format != nil && found.Format.RichTypes
 	nested := slices.ContainsFunc(t.columns, func(c Column) bool { return strings.Contains(c.Name, ".") })
 	if !typed && !nested || opts.Whole {
 		return nil
 	}
-	return &exactRows{path: path, opts: t.wholeOptions(opts), flat: opts}
+	return &exactCopier{path: path, wholeOpts: t.wholeOptions(opts), flatOpts: opts}
 }
 
 // wholeOptions derives from opts the options for reopening the files of t with Options.Whole, which reads the
@@ -73,54 +73,54 @@ func (t *Table) wholeOptions(opts Options) Options {
 
 // open determines which fields of the table flat lose information in batches, and reopens the files to read their
 // original values. After one successful call, it does nothing.
-func (x *exactRows) open(ctx context.Context, flat *Table) error {
+func (x *exactCopier) open(ctx context.Context, flat *Table) error {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if x.known {
+	if x.isOpen {
 		return nil
 	}
-	all, err := Open(x.path, x.opts)
+	all, err := Open(x.path, x.wholeOpts)
 	if err != nil {
 		return err
 	}
 	defer all.Close()
 	x.keys, x.meanings = nil, map[string]string{}
 	if all.Len() != flat.Len() { // SkipBad skipped different rows in the two tables
-		x.warnOfLoss(all)
-		x.known = true
+		x.warnIfLossy(all)
+		x.isOpen = true
 		return nil
 	}
-	opts := x.opts
+	opts := x.wholeOpts
 	opts.Columns, opts.Matrices = nil, nil
 	for i, c := range all.columns {
-		key := exactKey{name: c.Name, columns: columnsOfKey(c.Name, flat.columns, all.columns)}
-		if slices.ContainsFunc(key.columns, func(k int) bool { return x.padsOrCuts(flat.columns[k]) }) {
+		key := exactKey{name: c.Name, columns: flatColumnIndices(c.Name, flat.columns, all.columns)}
+		if slices.ContainsFunc(key.columns, func(k int) bool { return x.padsOrTruncates(flat.columns[k]) }) {
 			continue
 		}
-		key.fills = x.fillsOf(key.columns, flat.columns)
-		alone := len(key.columns) == 1 && flat.columns[key.columns[0]].Name == c.Name
-		isUnchangedJSON := c.Kind == "json" && alone && len(key.fills) == 0
+		key.fills = x.filledColumns(key.columns, flat.columns)
+		isSingleColumn := len(key.columns) == 1 && flat.columns[key.columns[0]].Name == c.Name
+		isUnchangedJSON := c.Kind == "json" && isSingleColumn && len(key.fills) == 0
 		if !isNested(c) || isUnchangedJSON {
 			continue
 		}
-		if alone && flat.columns[key.columns[0]].Kind != "json" {
-			own := flat.columns[key.columns[0]]
-			t, numbers, err := firstNumberType(ctx, all, i)
+		if isSingleColumn && flat.columns[key.columns[0]].Kind != "json" {
+			flatColumn := flat.columns[key.columns[0]]
+			t, isNumeric, err := inferNumberType(ctx, all, i)
 			if err != nil {
 				return err
 			}
-			isList := len(own.Shape) > 0 && (numbers || own.Kind == "number" || own.Kind == "bool")
-			isBool := numbers && t == value.Bool && own.Kind != "bool"
-			if own.Ragged() && own.Type != batch.Uint8 && numbers { // ragged rows are read back as lists anyway
+			isList := len(flatColumn.Shape) > 0 && (isNumeric || flatColumn.Kind == "number" || flatColumn.Kind == "bool")
+			isBool := isNumeric && t == value.Bool && flatColumn.Kind != "bool"
+			if flatColumn.Ragged() && flatColumn.Type != batch.Uint8 && isNumeric { // ragged rows are read back as lists anyway
 				continue
 			}
 			x.meanings[c.Name] = value.Meaning{List: isList, Bool: isBool}.String()
-			if numbers {
+			if isNumeric {
 				continue
 			}
 		}
 		exact := value.Meaning{Exact: true, Key: c.Name}
-		nulls, err := nullsOfFields(ctx, all, i)
+		nulls, err := inferNullHandling(ctx, all, i)
 		if err != nil {
 			return err
 		}
@@ -135,14 +135,14 @@ func (x *exactRows) open(ctx context.Context, flat *Table) error {
 		x.keys, opts.Columns = append(x.keys, key), append(opts.Columns, c.Name)
 	}
 	if len(x.keys) > 0 {
-		if len(x.opts.Matrices)+len(opts.Types)+len(opts.Categories) > 0 { // these options may refer to other columns
-			opts = x.opts
+		if len(x.wholeOpts.Matrices)+len(opts.Types)+len(opts.Categories) > 0 { // these options may refer to other columns
+			opts = x.wholeOpts
 		}
 		if x.whole, err = Open(x.path, opts); err != nil {
 			return err
 		}
 	}
-	x.known = true
+	x.isOpen = true
 	if x.whole == nil || x.epoch == nil {
 		return nil
 	}
@@ -151,39 +151,39 @@ func (x *exactRows) open(ctx context.Context, flat *Table) error {
 
 // warnIfLossy warns that the copy will not preserve times, decimals and nested objects, if the given table has
 // columns that may contain them.
-func (x *exactRows) warnOfLoss(whole *Table) {
-	if !slices.ContainsFunc(whole.columns, func(c Column) bool { return c.Kind == "value" || c.Kind == "json" }) {
+func (x *exactCopier) warnIfLossy(table *Table) {
+	if !slices.ContainsFunc(table.columns, func(c Column) bool { return c.Kind == "value" || c.Kind == "json" }) {
 		return
 	}
 	message := redact.Path(x.path) + ": some rows cannot be read into batches, so the copy uses the column types of batches: " +
 		"times and decimals become numbers, and objects are flattened; to keep the original types, repair or remove the bad rows"
-	if x.flat.Warn == nil {
+	if x.flatOpts.Warn == nil {
 		slog.Warn(message)
 	} else {
-		x.flat.Warn(message)
+		x.flatOpts.Warn(message)
 	}
 }
 
 // padsOrTruncates reports whether the table's options may pad or truncate the lists in column c.
-func (x *exactRows) padsOrCuts(c Column) bool {
-	_, padded := x.flat.Pad[c.Name]
-	_, allPadded := x.flat.Pad["*"]
+func (x *exactCopier) padsOrTruncates(c Column) bool {
+	_, padded := x.flatOpts.Pad[c.Name]
+	_, allPadded := x.flatOpts.Pad["*"]
 	isList := c.Ragged() && (c.Kind == "number" || c.Kind == "bool")
-	return padded || isList && (allPadded || x.flat.MaxLength > 0)
+	return padded || isList && (allPadded || x.flatOpts.MaxLength > 0)
 }
 
 // filledColumns returns the columns at the given indices whose nulls are replaced through Options.Fill or FillText,
 // keyed by name.
-func (x *exactRows) fillsOf(columns []int, about []Column) map[string]fill {
+func (x *exactCopier) filledColumns(indices []int, columnInfo []Column) map[string]filledColumn {
 	has := func(name string) bool {
-		_, number := x.flat.Fill[name]
-		_, text := x.flat.FillText[name]
+		_, number := x.flatOpts.Fill[name]
+		_, text := x.flatOpts.FillText[name]
 		return number || text
 	}
-	fills := map[string]fill{}
-	for _, i := range columns {
-		if name := about[i].Name; has(name) || has("*") {
-			fills[name] = fill{column: i, named: has(name)}
+	fills := map[string]filledColumn{}
+	for _, i := range indices {
+		if name := columnInfo[i].Name; has(name) || has("*") {
+			fills[name] = filledColumn{column: i, isExplicit: has(name)}
 		}
 	}
 	return fills
@@ -191,17 +191,17 @@ func (x *exactRows) fillsOf(columns []int, about []Column) map[string]fill {
 
 // inferNullHandling samples the first rows of a nested column to determine how the nulls in its fields should be
 // filled. The returned function maps a field's dotted path to its value.Meaning.Nulls setting.
-func nullsOfFields(ctx context.Context, whole *Table, column int) (func(name string) string, error) {
+func inferNullHandling(ctx context.Context, table *Table, column int) (func(name string) string, error) {
 	nulls := map[string]string{}
 	isJSON := false
-	note := func(name string, v []byte) []byte {
+	record := func(name string, v []byte) []byte {
 		tag, body, _, _ := value.Next(v) // a malformed value has no tag
 		if tag == value.Null && len(body) > 0 {
 			tag = value.Tag(body[0]) // the type of the missing value
 		}
 		switch tag {
 		case value.JSON:
-			isJSON = isJSON || name == whole.columns[column].Name
+			isJSON = isJSON || name == table.columns[column].Name
 			nulls[name] = value.NullsStay
 		case value.Null, value.Struct, value.Image, value.Decimal, value.Timestamp, value.Date, value.Time, value.Duration:
 			nulls[name] = value.NullsStay
@@ -210,15 +210,15 @@ func nullsOfFields(ctx context.Context, whole *Table, column int) (func(name str
 		}
 		return nil
 	}
-	for row := range min(whole.Len(), 64) {
-		b, err := whole.Read(ctx, batch.Step{Index: row, Samples: []int{row}})
+	for row := range min(table.Len(), 64) {
+		b, err := table.Read(ctx, batch.Step{Index: row, Samples: []int{row}})
 		if err != nil {
 			return nil, err
 		}
-		if whole.columns[column].Kind == "json" {
+		if table.columns[column].Kind == "json" {
 			isJSON = true
 		} else {
-			new(value.Buffer).ReplaceFields(b.Layout.At(b.Slab, column).Data, whole.columns[column].Name, note)
+			new(value.Buffer).ReplaceFields(b.Layout.At(b.Slab, column).Data, table.columns[column].Name, record)
 		}
 		b.Release()
 	}
@@ -232,10 +232,10 @@ func nullsOfFields(ctx context.Context, whole *Table, column int) (func(name str
 
 // flatColumnIndices returns the indices in flat of the columns that the top-level field key was flattened into. whole
 // lists all top-level fields, so that a field named "a.b" is not mistaken for a child of "a".
-func columnsOfKey(key string, flat, whole []Column) (columns []int) {
+func flatColumnIndices(key string, flat, whole []Column) (columns []int) {
 	for i, c := range flat {
-		within := strings.HasPrefix(c.Name, key+".") && !slices.ContainsFunc(whole, func(w Column) bool { return w.Name == c.Name })
-		if c.Name == key || within {
+		isChild := strings.HasPrefix(c.Name, key+".") && !slices.ContainsFunc(whole, func(w Column) bool { return w.Name == c.Name })
+		if c.Name == key || isChild {
 			columns = append(columns, i)
 		}
 	}
@@ -244,15 +244,15 @@ func columnsOfKey(key string, flat, whole []Column) (columns []int) {
 
 // inferNumberType samples the first rows of a column, and reports whether it contains plain numbers rather than, for
 // example, times or decimals. If so, t is their type.
-func firstNumberType(ctx context.Context, whole *Table, column int) (t batch.Type, numbers bool, err error) {
-	for row := range min(whole.Len(), 64) {
-		b, err := whole.Read(ctx, batch.Step{Index: row, Samples: []int{row}})
+func inferNumberType(ctx context.Context, table *Table, column int) (t batch.Type, isNumeric bool, err error) {
+	for row := range min(table.Len(), 64) {
+		b, err := table.Read(ctx, batch.Step{Index: row, Samples: []int{row}})
 		if err != nil {
 			return 0, false, err
 		}
-		t, found, only := value.NumberType(b.Layout.At(b.Slab, column).Data)
+		t, found, onlyNumbers := value.NumberType(b.Layout.At(b.Slab, column).Data)
 		b.Release()
-		if found || !only {
+		if found || !onlyNumbers {
 			return t, found, nil
 		}
 	}
@@ -261,7 +261,7 @@ func firstNumberType(ctx context.Context, whole *Table, column int) (t batch.Typ
 
 // follow forwards the read order given to Table.Follow to the reopened table, for prefetching. If that table is not
 // open yet, the order is applied when it opens.
-func (x *exactRows) follow(epoch func(epoch, skip int) iter.Seq[batch.Step]) error {
+func (x *exactCopier) follow(epoch func(epoch, skip int) iter.Seq[batch.Step]) error {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.epoch = epoch
@@ -271,7 +271,7 @@ func (x *exactRows) follow(epoch func(epoch, skip int) iter.Seq[batch.Step]) err
 	return x.whole.Follow(epoch)
 }
 
-func (x *exactRows) close() error {
+func (x *exactCopier) close() error {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if x.whole == nil {
@@ -282,11 +282,11 @@ func (x *exactRows) close() error {
 
 // copy implements Writer.Copy. Along with the batch columns for step, it writes extra columns that preserve the
 // original values.
-func (x *exactRows) copy(ctx context.Context, w *mapped.Writer, from *Table, step batch.Step) error {
+func (x *exactCopier) copy(ctx context.Context, w *mapped.Writer, from *Table, step batch.Step) error {
 	if err := x.open(ctx, from); err != nil {
 		return err
 	}
-	return w.CopyWith(ctx, from.rows, step, from.meaningsOfCopy, func(flat []batch.Column) (exact []batch.Column, err error) {
+	return w.CopyWith(ctx, from.rows, step, from.metadataForCopy, func(flat []batch.Column) (exact []batch.Column, err error) {
 		if x.whole == nil {
 			return nil, nil
 		}
@@ -297,7 +297,7 @@ func (x *exactRows) copy(ctx context.Context, w *mapped.Writer, from *Table, ste
 		defer b.Release()
 		for _, key := range x.keys {
 			i := slices.IndexFunc(x.whole.columns, func(c Column) bool { return c.Name == key.name })
-			c, err := key.column(b.Layout.At(b.Slab, i), flat, from.columns)
+			c, err := key.buildColumn(b.Layout.At(b.Slab, i), flat, from.columns)
 			if err != nil {
 				return nil, fmt.Errorf("shards: column %q: %w", key.name, err)
 			}
@@ -309,16 +309,16 @@ func (x *exactRows) copy(ctx context.Context, w *mapped.Writer, from *Table, ste
 
 // buildColumn returns a column that stores the original values in whole as tagged JSON. A row is left empty if it can
 // be recovered from the flattened columns in flat, which columnInfo describes.
-func (k exactKey) column(whole batch.Column, flat []batch.Column, about []Column) (c batch.Column, err error) {
+func (k exactKey) buildColumn(whole batch.Column, flat []batch.Column, columnInfo []Column) (c batch.Column, err error) {
 	c = batch.Column{Field: batch.Field{Name: k.name + value.ExactSuffix, Type: batch.Uint8, Shape: []int{-1}}, Rows: whole.Rows, Offsets: []int32{0}}
 	for row := range whole.Rows {
-		if v := k.filled(whole.Row(row).Data, flat, about, row); !k.flatSuffices(v, flat, about, row) {
+		if v := k.fillNulls(whole.Row(row).Data, flat, columnInfo, row); !k.isRecoverable(v, flat, columnInfo, row) {
 			known := value.References{}
 			for _, i := range k.columns {
-				if kind := about[i].Kind; kind != "number" && kind != "bool" {
-					var own value.Buffer
-					own.Row(flat[i], kind, row, nil)
-					known.Add(flat[i].Name, own)
+				if kind := columnInfo[i].Kind; kind != "number" && kind != "bool" {
+					var flatValue value.Buffer
+					flatValue.Row(flat[i], kind, row, nil)
+					known.Add(flat[i].Name, flatValue)
 				}
 			}
 			if c.Data, err = value.AppendTagged(c.Data, v, known); err != nil {
@@ -335,43 +335,43 @@ func (k exactKey) column(whole batch.Column, flat []batch.Column, about []Column
 
 // fillNulls returns the encoded value v with its null fields replaced by their fill values, matching the rows that
 // Python reads. The fill values are taken from the given row of the flattened columns in flat.
-func (k exactKey) filled(v []byte, flat []batch.Column, about []Column, row int) []byte {
+func (k exactKey) fillNulls(v []byte, flat []batch.Column, columnInfo []Column, row int) []byte {
 	if len(k.fills) == 0 {
 		return v
 	}
 	var filled value.Buffer
 	filled.ReplaceFields(v, k.name, func(name string, v []byte) []byte {
-		var own value.Buffer
+		var replacement value.Buffer
 		null, typed := value.IsNull(v)
 		f, ok := k.fills[name]
 		switch {
-		case !ok || !null || !typed && !f.named:
+		case !ok || !null || !typed && !f.isExplicit:
 		case typed && batch.Type(v[len(v)-1]) == value.Bool: // the flattened column may have been converted to float64
-			own.Bool(slices.ContainsFunc(flat[f.column].Row(row).Data, func(b byte) bool { return b != 0 }))
-		case about[f.column].Kind == "json" && len(flat[f.column].Row(row).Data) == 0:
-			own.Add(value.List, nil)
+			replacement.Bool(slices.ContainsFunc(flat[f.column].Row(row).Data, func(b byte) bool { return b != 0 }))
+		case columnInfo[f.column].Kind == "json" && len(flat[f.column].Row(row).Data) == 0:
+			replacement.Add(value.List, nil)
 		default:
-			own.Row(flat[f.column], about[f.column].Kind, row, nil)
+			replacement.Row(flat[f.column], columnInfo[f.column].Kind, row, nil)
 		}
-		return own
+		return replacement
 	})
 	return filled
 }
 
 // isRecoverable reports whether the original value v can be recovered exactly from the given row of the flattened
 // columns in flat, so that it need not be stored separately.
-func (k exactKey) flatSuffices(v []byte, flat []batch.Column, about []Column, row int) bool {
+func (k exactKey) isRecoverable(v []byte, flat []batch.Column, columnInfo []Column, row int) bool {
 	if null, _ := value.IsNull(v); null {
 		_, isFilled := k.fills[k.name]
 		return !isFilled
 	}
-	if len(k.columns) != 1 || about[k.columns[0]].Name != k.name {
+	if len(k.columns) != 1 || columnInfo[k.columns[0]].Name != k.name {
 		return false
 	}
-	switch i := k.columns[0]; about[i].Kind {
+	switch i := k.columns[0]; columnInfo[i].Kind {
 	case "number":
-		t, found, only := value.NumberType(v)
-		return only && (!found || t == flat[i].Type)
+		t, found, isNumeric := value.NumberType(v)
+		return isNumeric && (!found || t == flat[i].Type)
 	case "json":
 		text, err := value.AppendTagged(nil, v, nil)
 		return err == nil && bytes.Equal(text, flat[i].Row(row).Data) && !bytes.Contains(text, []byte(`{"$$`))

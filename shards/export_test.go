@@ -31,16 +31,16 @@ func SetMaxFiles(n int) (restore func()) {
 
 // SetSmall replaces the size of data that Open decodes at once until restore is called.
 func SetSmall(n int64) (restore func()) {
-	before := cache.Small
-	cache.Small = n
-	return func() { cache.Small = before }
+	before := cache.MaxEagerBytes
+	cache.MaxEagerBytes = n
+	return func() { cache.MaxEagerBytes = before }
 }
 
 // SetJoinedParts replaces the number of parts that joining leaves until restore is called.
 func SetJoinedParts(n int64) (restore func()) {
-	before := cache.JoinedParts
-	cache.JoinedParts = n
-	return func() { cache.JoinedParts = before }
+	before := cache.MinJoinedChunks
+	cache.MinJoinedChunks = n
+	return func() { cache.MinJoinedChunks = before }
 }
 
 // AwaitCopy waits for the row-wise copy of Arrow files, and reports whether it is read.

@@ -14,12 +14,12 @@ import (
 // to the directory of the first match.
 func (t *Table) Files() iter.Seq2[string, int64] { return t.files }
 
-func filesOf(found *discover.Found) iter.Seq2[string, int64] {
-	if x := found.Index; x != nil && x.Listed() > 0 {
+func listFiles(found *discover.Found) iter.Seq2[string, int64] {
+	if x := found.Index; x != nil && x.NumListed() > 0 {
 		inventory := x.Files
 		elements := strings.Split(inventory.Names[0], "/")
-		below := path.Join(elements[max(0, len(elements)-max(1, inventory.Depths[0])):]...)
-		return relativeFiles(x.Listed(), below, func(i int) (string, int64) { return inventory.Names[i], inventory.Sizes[i] })
+		firstRelative := path.Join(elements[max(0, len(elements)-max(1, inventory.Depths[0])):]...)
+		return relativeFiles(x.NumListed(), firstRelative, func(i int) (string, int64) { return inventory.Names[i], inventory.Sizes[i] })
 	}
 	files := found.Files
 	if len(files) == 0 {
@@ -30,20 +30,20 @@ func filesOf(found *discover.Found) iter.Seq2[string, int64] {
 
 // relativeFiles yields the name and size of n files, with each name made relative to the dataset root. file returns
 // the full name and size of the i'th file. firstRelative is the relative name of file 0, which determines the root.
-func relativeFiles(n int, below string, file func(i int) (name string, size int64)) iter.Seq2[string, int64] {
+func relativeFiles(n int, firstRelative string, file func(i int) (name string, size int64)) iter.Seq2[string, int64] {
 	return func(yield func(string, int64) bool) {
 		if n == 0 {
 			return
 		}
 		first, _ := file(0)
-		firstDir, belowDir := filepath.Dir(first), filepath.Dir(below)
+		firstDir, relativeDir := filepath.Dir(first), filepath.Dir(firstRelative)
 		for i := range n {
 			name, size := file(i)
 			relative, err := filepath.Rel(firstDir, name)
 			if err != nil { // one path is absolute and the other is relative
 				relative = filepath.Base(name)
 			}
-			if !yield(filepath.ToSlash(filepath.Join(belowDir, relative)), size) {
+			if !yield(filepath.ToSlash(filepath.Join(relativeDir, relative)), size) {
 				return
 			}
 		}

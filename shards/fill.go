@@ -39,13 +39,13 @@ func (t *Table) checkNestedFill(path string, opts Options) {
 	}
 	defer stream.Close()
 	if stream.head != nil {
-		stream.head.warnOfUnknownFields(path, opts)
+		stream.head.warnUnknownFillKeys(path, opts)
 	}
 }
 
 // warnUnknownFillKeys warns about each nested field that opts.Fill or opts.FillText refers to, but that does not
 // exist in t. The table t holds the first rows of a stream.
-func (t *Table) warnOfUnknownFields(path string, opts Options) {
+func (t *Table) warnUnknownFillKeys(path string, opts Options) {
 	keys := t.nestedFillKeys(opts)
 	if keys == nil {
 		return

@@ -116,8 +116,8 @@ func TestBytesAfterTheEndOfAnArchive(t *testing.T) {
 
 // The warning comes before any row is read, from a cold and a warm cache and from an index, and verification fails.
 func TestEveryStartReportsIncompleteData(t *testing.T) {
-	defer func(size int64) { cache.Small = size }(cache.Small)
-	cache.Small = 0 // so that opening loads no chunk
+	defer func(size int64) { cache.MaxEagerBytes = size }(cache.MaxEagerBytes)
+	cache.MaxEagerBytes = 0 // so that opening loads no chunk
 	archive := archiveOf(t, "0.txt", "1.txt")
 	for name, c := range map[string]struct {
 		files         map[string]string

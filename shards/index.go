@@ -73,18 +73,18 @@ func WriteIndex(path, file string, opts IndexOptions) (complete bool, err error)
 	}
 	o := opts.Options
 	if source.IsRemote(file) {
-		if job.Work, err = prepareUpload(file, o); err != nil {
+		if job.WorkDir, err = prepareUpload(file, o); err != nil {
 			return false, fmt.Errorf("shards: %w", err)
 		}
 	}
-	defer o.monitor(path)()
+	defer o.startProgressMonitor(path)()
 	o.Columns = nil
 	o.Matrices = nil
 	o.Whole = false
-	found, err := findFor(path, &o, forIndex)
+	found, err := findFilesFor(path, &o, forIndex)
 	if err == nil && source.IsRemote(file) {
 		if !source.IsRemote(path) {
-			err = o.connect()
+			err = o.prepareRemoteAccess()
 		}
 		source.AssumeReachable(o.Context, file) // prepareUpload has already reached the server
 	}
@@ -93,14 +93,14 @@ func WriteIndex(path, file string, opts IndexOptions) (complete bool, err error)
 		return false, err
 	} else if found.Index != nil {
 		return false, fmt.Errorf("shards: %s is already an index; specify the path of the data files instead", job.Path)
-	} else if found.WouldRead(file) {
+	} else if found.WouldReadAsData(file) {
 		return false, fmt.Errorf("shards: index file %s would be mistaken for a data file of %s; "+
 			"use the extension .index, or a different directory", file, job.Path)
 	} else if slices.ContainsFunc(found.Files, source.File.HasSecret) {
 		o.Warn(job.Path + ": the data URL has a password or query string, which will not be saved in the index; " +
 			"upload the index to the same host as the data, and open it with the same password or query string")
 	}
-	if source.IsRemote(file) && len(found.Files) > 0 && !strings.HasPrefix(found.Files[0].Name, bucketOf(file)) {
+	if source.IsRemote(file) && len(found.Files) > 0 && !strings.HasPrefix(found.Files[0].Name, bucketPrefix(file)) {
 		advice := "upload the data next to the index"
 		if source.IsRemote(found.Files[0].Name) { // copying the files changes their ETags
 			advice = "copy the data to that bucket and index the copy"
@@ -112,17 +112,17 @@ func WriteIndex(path, file string, opts IndexOptions) (complete bool, err error)
 			"because the server sends no ETag or Last-Modified header; " +
 			"to record checksums, index a local copy of the data and upload that index")
 	}
-	warnOfUnknownTime(o.Context, found, o.Warn)
+	warnIfModTimeUnknown(o.Context, found, o.Warn)
 	defer source.TrimCache(o.Context, o.CacheSize)
 	defer o.useBucketCopies(path, found, forIndex)()
-	r := o.retyping()
-	useTrainingCodes(r.Categories, path, o)
+	r := o.retypeOptions()
+	inheritTrainingCategories(r.Categories, path, o)
 	job.Format = found.Format
 	job.Files = found.Files
 	job.Numbering = found.Numbering
-	job.Options = retypedOptions(found, o, r)
+	job.Options = retypedCacheOptions(found, o, r)
 	if found.Shards != nil {
-		t, err := describeShards(o.Context, &job, found)
+		t, err := configureArrowJob(o.Context, &job, found)
 		if t != nil {
 			defer t.Close()
 		}
@@ -130,7 +130,7 @@ func WriteIndex(path, file string, opts IndexOptions) (complete bool, err error)
 			return false, err
 		}
 	}
-	if job.Stored, err = discover.Histograms(o.Context, found.ArrowFiles()); err != nil {
+	if job.StoredLengths, err = discover.Histograms(o.Context, found.ArrowFiles()); err != nil {
 		return false, err
 	}
 	if complete, err = job.Run(o.Context); err != nil && !strings.HasPrefix(err.Error(), "shards: ") {
@@ -156,17 +156,17 @@ func prepareUpload(url string, o Options) (dir string, err error) {
 }
 
 // bucketPrefix returns the scheme and bucket of url with a trailing slash, such as "s3://bucket/".
-func bucketOf(url string) string { return strings.Join(strings.SplitAfter(url, "/")[:3], "") }
+func bucketPrefix(url string) string { return strings.Join(strings.SplitAfter(url, "/")[:3], "") }
 
 // configureArrowJob sets up job to index local Arrow files with the same order and shard boundaries that Open uses
 // when it memory-maps them. The caller must close any returned table, even on error. While the table is open, an s3fs
 // mount keeps the data that it has fetched.
-func describeShards(ctx context.Context, job *indexing.Job, found *discover.Found) (*mapped.Table, error) {
+func configureArrowJob(ctx context.Context, job *indexing.Job, found *discover.Found) (*mapped.Table, error) {
 	job.Format = arrow.Format
-	if err := errors.Join(found.Indexes.Missing(found.Shards)...); err != nil {
+	if err := errors.Join(found.Manifests.CheckComplete(found.Shards)...); err != nil {
 		return nil, err
 	}
-	t, err := mapped.Open(ctx, mapped.Files{Names: found.Shards, Indexes: found.Indexes, Partial: true}, mapped.Options{Selection: schema.Selection{Nulls: true}})
+	t, err := mapped.Open(ctx, mapped.Files{Names: found.Shards, Indexes: found.Manifests, Partial: true}, mapped.Options{Selection: schema.Selection{Nulls: true}})
 	if errors.Is(err, ipcfile.ErrEncoding) || errors.Is(err, ErrUnsupported) {
 		return nil, nil
 	} else if err != nil {
@@ -174,7 +174,7 @@ func describeShards(ctx context.Context, job *indexing.Job, found *discover.Foun
 	} else if job.Options.Retype.Any() { // Open also decodes these files instead of mapping them
 		return t, nil
 	}
-	job.Files, job.Shards = filesNamed(found, found.Shards), t.Rows()
+	job.Files, job.Shards = lookUpFiles(found, found.Shards), t.Rows()
 	if found.Counts != nil {
 		job.Options.Counts = job.Shards
 	}
@@ -183,8 +183,8 @@ func describeShards(ctx context.Context, job *indexing.Job, found *discover.Foun
 			return t, fmt.Errorf("shards: cannot index hidden file %s; rename the file", name)
 		}
 		if found.Counts != nil {
-			sum, _ := strconv.ParseUint(found.Indexes.ByDir[filepath.Dir(name)].Find(name).CRC32C, 16, 32) // already validated
-			job.Sums = append(job.Sums, uint32(sum))
+			sum, _ := strconv.ParseUint(found.Manifests.ByDir[filepath.Dir(name)].Find(name).CRC32C, 16, 32) // already validated
+			job.Checksums = append(job.Checksums, uint32(sum))
 		}
 	}
 	return t, nil

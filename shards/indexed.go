@@ -18,7 +18,7 @@ import (
 
 // openIndex opens the dataset that the index x describes.
 func openIndex(path string, x *index.Index, opts Options, r retype.Options) (mapped.Reader, error) {
-	o, err := indexedOptions(path, x, opts, r)
+	o, err := cacheOptionsForIndex(path, x, opts, r)
 	if err != nil {
 		return nil, err
 	}
@@ -27,16 +27,16 @@ func openIndex(path string, x *index.Index, opts Options, r retype.Options) (map
 
 // retypeOptionsForIndex returns the settings for categorical columns, combining the categories in o with those stored
 // in the index x.
-func (o Options) retypingOf(x *index.Index) retype.Options {
+func (o Options) retypeOptionsForIndex(x *index.Index) retype.Options {
 	given := o.Categories
 	o.Categories = map[string][]string{}
 	maps.Copy(o.Categories, x.Options.Categories)
 	for column, names := range given {
-		if has, ok := o.Categories[column]; !ok || !slices.Equal(names, has[:min(len(has), len(names))]) {
+		if stored, ok := o.Categories[column]; !ok || !slices.Equal(names, stored[:min(len(stored), len(names))]) {
 			o.Categories[column] = names
 		}
 	}
-	r := o.retyping()
+	r := o.retypeOptions()
 	for column, name := range x.Options.Missing {
 		_, number := o.Fill[column]
 		if _, text := r.Missing[column]; !text && !number {
@@ -48,12 +48,12 @@ func (o Options) retypingOf(x *index.Index) retype.Options {
 
 // cacheOptionsForIndex merges opts with the options stored in the index x, and returns the resulting decoding
 // options. It returns an error if they conflict.
-func indexedOptions(path string, x *index.Index, opts Options, r retype.Options) (cache.Options, error) {
-	if name, stored := opts.conflict(x); name != "" {
+func cacheOptionsForIndex(path string, x *index.Index, opts Options, r retype.Options) (cache.Options, error) {
+	if name, stored := opts.findIndexConflict(x); name != "" {
 		return cache.Options{}, fmt.Errorf("shards: %s: Options.%s differs from the index, which was built with %q; "+
 			"omit the option, or rebuild the index with the new value", path, name, fmt.Sprint(stored))
 	}
-	o := retypedOptions(&discover.Found{Files: []source.File{{Name: x.Files.Base + x.Files.Names[0]}}}, opts, r)
+	o := retypedCacheOptions(&discover.Found{Files: []source.File{{Name: x.Files.Base + x.Files.Names[0]}}}, opts, r)
 	types := o.Format.Types
 	maps.Copy(types, x.Options.Types)
 	o.Format, o.SkipBad = x.Options.Options, x.Options.SkipBad
@@ -66,8 +66,8 @@ func indexedOptions(path string, x *index.Index, opts Options, r retype.Options)
 
 // findIndexConflict returns the name of the first option in o that conflicts with how the index x was built, and the
 // value stored in the index. name is "" if there is no conflict.
-func (o Options) conflict(x *index.Index) (name string, stored any) {
-	s, f := x.Options, all.Named(x.Format)
+func (o Options) findIndexConflict(x *index.Index) (name string, stored any) {
+	s, f := x.Options, all.Lookup(x.Format)
 	contradicts := func(given, stored map[string]string) bool {
 		for key, value := range given {
 			if value != stored[key] && value != "category" {
@@ -81,15 +81,15 @@ func (o Options) conflict(x *index.Index) (name string, stored any) {
 		differs bool
 		stored  any
 	}{
-		{"Split", differs(o.Split, s.Split) && (s.Split != "" || !slices.Contains([]string{"train", "all", discover.EveryFile}, o.Split)), s.Split},
-		{"Config", differs(o.Config, s.Config), s.Config},
-		{"Tokens", differs(o.Tokens, s.Tokens) && (s.Tokens != 0 || o.Tokens != f.DefaultTokens), s.Tokens},
-		{"TokenType", differs(o.TokenType, s.TokenType) && o.TokenType != x.Flat.Columns[0].Type, x.Flat.Columns[0].Type},
-		{"Documents", differs(o.Documents, s.Documents), s.Documents},
-		{"EndOfText", differs(o.EndOfText, s.EndOfText), s.EndOfText},
-		{"Marker", differs(o.Marker, s.Marker), s.Marker},
-		{"Field", differs(o.Field, s.Field), s.Field},
-		{"Orient", differs(o.Orient, s.Orient), s.Orient},
+		{"Split", conflicts(o.Split, s.Split) && (s.Split != "" || !slices.Contains([]string{"train", "all", discover.EveryFile}, o.Split)), s.Split},
+		{"Config", conflicts(o.Config, s.Config), s.Config},
+		{"Tokens", conflicts(o.Tokens, s.Tokens) && (s.Tokens != 0 || o.Tokens != f.DefaultTokens), s.Tokens},
+		{"TokenType", conflicts(o.TokenType, s.TokenType) && o.TokenType != x.Flat.Columns[0].Type, x.Flat.Columns[0].Type},
+		{"Documents", conflicts(o.Documents, s.Documents), s.Documents},
+		{"EndOfText", conflicts(o.EndOfText, s.EndOfText), s.EndOfText},
+		{"Marker", conflicts(o.Marker, s.Marker), s.Marker},
+		{"Field", conflicts(o.Field, s.Field), s.Field},
+		{"Orient", conflicts(o.Orient, s.Orient), s.Orient},
 		{"CSV", contradicts(o.CSV, s.CSV), s.CSV},
 		{"Types", contradicts(o.Types, s.Types), s.Types},
 	} {
@@ -101,11 +101,11 @@ func (o Options) conflict(x *index.Index) (name string, stored any) {
 }
 
 // conflicts reports whether the option value given is set (nonzero) and differs from stored.
-func differs[T comparable](given, stored T) bool { return given != *new(T) && given != stored }
+func conflicts[T comparable](given, stored T) bool { return given != *new(T) && given != stored }
 
 // verifyIndex reads every data file listed in the index x, and checks that it matches the index.
 func verifyIndex(ctx context.Context, path string, x *index.Index, opts Options, decode func([]byte) error, report func(Problem)) (Verified, error) {
-	o, err := indexedOptions(path, x, opts, retype.Options{})
+	o, err := cacheOptionsForIndex(path, x, opts, retype.Options{})
 	if err != nil {
 		return Verified{}, err
 	}
@@ -114,6 +114,6 @@ func verifyIndex(ctx context.Context, path string, x *index.Index, opts Options,
 		return Verified{}, err
 	}
 	v := newVerifier(len(x.Files.Names), report)
-	v.read(ctx, x.Located.Dir(), parts, decode)
+	v.verifyParts(ctx, x.Located.Dir(), parts, decode)
 	return v.Verified, nil
 }

@@ -35,7 +35,7 @@ func join(dir string, tables []string) error {
 	if err := os.MkdirAll(dir, 0o777); err != nil {
 		return err
 	}
-	if err := checkVacant(dir, tables); err != nil {
+	if err := checkNoOverwrite(dir, tables); err != nil {
 		return err
 	}
 	all := manifest.Manifest{}
@@ -47,10 +47,10 @@ func join(dir string, tables []string) error {
 		}
 		if i == 0 {
 			all.Version, all.Schema = index.Version, index.Schema
-		} else if err := schema.SameFields(tables[0], all.Schema, table, index.Schema); err != nil {
+		} else if err := schema.CheckSameFields(tables[0], all.Schema, table, index.Schema); err != nil {
 			return err
 		}
-		stored, err := histogramsIn(table, index)
+		stored, err := readHistograms(table, index)
 		if err != nil {
 			return err
 		}
@@ -93,8 +93,8 @@ func join(dir string, tables []string) error {
 
 // readHistograms returns the stored sequence-length histograms for each shard in tableDir. If none are stored, it
 // returns one empty placeholder per shard.
-func histogramsIn(table string, index *manifest.Manifest) ([]histogram.Shard, error) {
-	stored, err := histogram.Read(table, len(index.Shards))
+func readHistograms(tableDir string, index *manifest.Manifest) ([]histogram.Shard, error) {
+	stored, err := histogram.Read(tableDir, len(index.Shards))
 	if stored != nil || err != nil {
 		return stored, err
 	}
@@ -105,16 +105,16 @@ func histogramsIn(table string, index *manifest.Manifest) ([]histogram.Shard, er
 }
 
 // checkNoOverwrite returns an error if joining the tables would overwrite a file in dir.
-func checkVacant(dir string, tables []string) error {
-	taken := func(name string) error {
+func checkNoOverwrite(dir string, tables []string) error {
+	overwriteError := func(name string) error {
 		return fmt.Errorf("joining the tables would overwrite %s: %w; move the file, or use a different output "+
 			"directory", filepath.Join(dir, name), fs.ErrExist)
 	}
 	if _, err := manifest.Read(dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return taken(manifest.Name)
+		return overwriteError(manifest.Name)
 	}
 	if _, err := histogram.Read(dir, 0); err != nil {
-		return taken(histogram.FileName)
+		return overwriteError(histogram.FileName)
 	}
 	n := 0
 	for _, table := range tables {
@@ -126,7 +126,7 @@ func checkVacant(dir string, tables []string) error {
 			// Check the destination before the source, because another process may move the shard in between.
 			if to, err := os.Lstat(filepath.Join(dir, mapped.ShardName(n))); err == nil {
 				if from, err := os.Lstat(filepath.Join(table, s.Name)); err == nil && !os.SameFile(from, to) {
-					return taken(mapped.ShardName(n))
+					return overwriteError(mapped.ShardName(n))
 				}
 			}
 			n++

@@ -14,7 +14,7 @@ import (
 // LengthsIn returns the lengths of rows first to end-1 in a list column, after truncation to Options.MaxLength
 // and before padding. It accesses only the shards that contain these rows, and may be called concurrently with Read.
 func (t *Table) LengthsIn(ctx context.Context, column string, first, end int) ([]int, error) {
-	i, err := t.listColumn(column)
+	i, err := t.listColumnIndex(column)
 	if err != nil {
 		return nil, err
 	}
@@ -26,7 +26,7 @@ func (t *Table) LengthsIn(ctx context.Context, column string, first, end int) ([
 	}
 	lengths := make([]int, end-first)
 	if err := t.rows.ReadLengths(ctx, i, first, lengths); err != nil {
-		return nil, t.explain(ctx, err)
+		return nil, t.wrapLostError(ctx, err)
 	}
 	if t.maxLength > 0 {
 		for k, n := range lengths {
@@ -40,14 +40,14 @@ func (t *Table) LengthsIn(ctx context.Context, column string, first, end int) ([
 // from length to row count. Shards are numbered as in [Table.Rows], and lengths are defined as in [Table.LengthsIn].
 // The function is safe for concurrent use. No data file is read, so counts is nil if the lengths were not stored.
 func (t *Table) StoredLengths(ctx context.Context, column string) (counts func(shard int) (map[int]int, error), err error) {
-	i, err := t.listColumn(column)
+	i, err := t.listColumnIndex(column)
 	if err != nil {
 		return nil, err
 	}
 	c, rows := t.columns[i], t.Rows()
 	var groups [][]histogram.Shard
 	if c.Ragged() {
-		stored, err := t.histograms(ctx)
+		stored, err := t.loadHistograms(ctx)
 		groups = histogram.Group(stored, rows)
 		if err != nil || groups == nil || !slices.Contains(histogram.Columns(stored), column) {
 			return nil, err
@@ -72,14 +72,14 @@ func (t *Table) StoredLengths(ctx context.Context, column string) (counts func(s
 }
 
 // histogramLoader reads the stored sequence-length histograms of a table. It returns nil if there are none.
-type histograms func(context.Context) ([]histogram.Shard, error)
+type histogramLoader func(context.Context) ([]histogram.Shard, error)
 
 // newHistogramLoader returns a function that reads the dataset's sequence-length histograms on demand. openCtx
 // supplies the settings for remote files; its cancellation is ignored.
-func histogramsOf(opened context.Context, found *discover.Found) histograms {
+func newHistogramLoader(openCtx context.Context, found *discover.Found) histogramLoader {
 	files, index := found.ArrowFiles(), found.Index
 	return func(caller context.Context) ([]histogram.Shard, error) {
-		ctx, cancel := context.WithCancelCause(context.WithoutCancel(opened))
+		ctx, cancel := context.WithCancelCause(context.WithoutCancel(openCtx))
 		defer cancel(nil)
 		defer context.AfterFunc(caller, func() { cancel(context.Cause(caller)) })()
 		if index != nil {
@@ -91,7 +91,7 @@ func histogramsOf(opened context.Context, found *discover.Found) histograms {
 
 // listColumnIndex returns the index of the named column, or an error if the column is missing or does not contain
 // lists of numbers or booleans.
-func (t *Table) listColumn(name string) (int, error) {
+func (t *Table) listColumnIndex(name string) (int, error) {
 	var lists []string
 	for i, c := range t.columns {
 		if len(c.Shape) == 0 || c.Kind != "number" && c.Kind != "bool" {

@@ -36,7 +36,7 @@ func (s *Stream) Locate(name string, row int) (file string, rowThere int) {
 
 // newLocator returns a function that maps a row index to its file and its position in that file. All setup is
 // deferred until the function is first called.
-func locatorOf(rows mapped.Reader) locator {
+func newLocator(rows mapped.Reader) locator {
 	if l := cache.NewLocator(rows); l != nil {
 		return l.Locate
 	}

@@ -41,7 +41,7 @@ func (e *LostError) Unwrap() error { return e.Err }
 
 // wrapLostError wraps the read error err in a *LostError if it was caused by a missing file. It returns other errors
 // unchanged.
-func (t *Table) explain(ctx context.Context, err error) error {
+func (t *Table) wrapLostError(ctx context.Context, err error) error {
 	if err == nil {
 		return nil
 	}
@@ -57,11 +57,11 @@ func (t *Table) explain(ctx context.Context, err error) error {
 // detectLostFile wraps the read error err in a *cache.LostError if the file that contains row no longer exists, and
 // otherwise returns err. Deleting a memory-mapped file causes errors only if the file must be mapped again, or is on
 // a network file system.
-func (t *Table) mappedLoss(ctx context.Context, row int, err error) error {
+func (t *Table) detectLostFile(ctx context.Context, row int, err error) error {
 	switch t.rows.(type) {
-	case *mapped.Table, *mapped.Joined, *gapped:
+	case *mapped.Table, *mapped.Joined, *sparseReader:
 	default:
-		return cache.Loss(ctx, t.rows, row, err)
+		return cache.WrapIfLost(ctx, t.rows, row, err)
 	}
 	name := t.File(row)
 	if _, missing := os.Stat(name); !errors.Is(missing, fs.ErrNotExist) {
@@ -69,11 +69,11 @@ func (t *Table) mappedLoss(ctx context.Context, row int, err error) error {
 	}
 	shards := mapped.NewSubtables(t.Rows())
 	var witnesses []source.File
-	for _, i := range source.Witnesses(shards.At(row), len(shards.All)) {
+	for _, i := range source.FilesToProbe(shards.At(row), len(shards.All)) {
 		witnesses = append(witnesses, source.File{Name: t.File(shards.All[i].First)})
 	}
 	if source.ConfirmLost(ctx, source.File{Name: name}, witnesses) != nil {
 		return err
 	}
-	return &cache.LostError{File: name, First: shards.Of(row).First, End: shards.Of(row).End, Err: err}
+	return &cache.LostError{File: name, First: shards.ForRow(row).First, End: shards.ForRow(row).End, Err: err}
 }

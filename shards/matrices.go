@@ -14,7 +14,7 @@ import (
 // compares the columns with those of the training split, and their order with that of types, which lists the decoded
 // columns in the order that earlier releases used (see format.Key).
 func (t *Table) checkMatrix(path string, types []format.Column, opts Options) {
-	name := opts.reading().MatrixOfOthers()
+	name := opts.readOptions().CatchAllMatrix()
 	members := t.traits.Members[name]
 	if members == nil {
 		return
@@ -28,17 +28,17 @@ func (t *Table) checkMatrix(path string, types []format.Column, opts Options) {
 	for _, c := range types {
 		stored = append(stored, c.Name)
 	}
-	if old := otherOrder(members, stored); old != nil {
+	if old := reorderLike(members, stored); old != nil {
 		t.version += "-keys" // prevents an unfinished write from resuming with a different column order
 		warn("the column order in shardfeed v0.5.0 and earlier", old)
 	}
-	trained, found := trainingMembers(path, name, opts)
+	trained, found := trainingMatrixColumns(path, name, opts)
 	if !found {
 		return
 	}
 	if extra := namesNotIn(members, trained); len(extra) > 0 {
-		opts.Warn(otherColumnsWarning(path, name, extra, namesNotIn(trained, members)))
-	} else if order := otherOrder(members, trained); order != nil {
+		opts.Warn(extraColumnsWarning(path, name, extra, namesNotIn(trained, members)))
+	} else if order := reorderLike(members, trained); order != nil {
 		warn("the column order of the training split", order)
 	}
 }
@@ -46,10 +46,10 @@ func (t *Table) checkMatrix(path string, types []format.Column, opts Options) {
 // extraColumnsWarning returns the warning for a feature matrix that has columns which the training split lacks.
 // Missing columns alone cause no warning: they are usually labels, and otherwise the model rejects the narrower
 // matrix.
-func otherColumnsWarning(path, matrix string, extra, missing []string) string {
-	difference := fmt.Sprintf("has the columns %s, which are not in the first rows of the training split", shortList(extra))
+func extraColumnsWarning(path, matrix string, extra, missing []string) string {
+	difference := fmt.Sprintf("has the columns %s, which are not in the first rows of the training split", abbreviateList(extra))
 	if len(missing) > 0 {
-		difference += fmt.Sprintf(", and is missing the training columns %s", shortList(missing))
+		difference += fmt.Sprintf(", and is missing the training columns %s", abbreviateList(missing))
 	}
 	const text = "%s: matrix %q %s, so its features may differ from those used in training; " +
 		"use the same columns in both splits, and list them in Options.Matrices"
@@ -57,17 +57,17 @@ func otherColumnsWarning(path, matrix string, extra, missing []string) string {
 }
 
 // abbreviateList formats up to ten names, followed by "and N more" if the list is longer.
-func shortList(names []string) string {
-	const most = 10
-	if len(names) <= most {
+func abbreviateList(names []string) string {
+	const maxNames = 10
+	if len(names) <= maxNames {
 		return printable.List(names)
 	}
-	return fmt.Sprintf("%s and %d more", printable.List(names[:most]), len(names)-most)
+	return fmt.Sprintf("%s and %d more", printable.List(names[:maxNames]), len(names)-maxNames)
 }
 
 // namesNotIn returns the elements of names that are not in exclude.
-func namesNotIn(names, others []string) []string {
-	sorted := slices.Sorted(slices.Values(others))
+func namesNotIn(names, exclude []string) []string {
+	sorted := slices.Sorted(slices.Values(exclude))
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool {
 		_, found := slices.BinarySearch(sorted, name)
 		return found
@@ -76,22 +76,22 @@ func namesNotIn(names, others []string) []string {
 
 // reorderLike returns members in the order in which they appear in columns. It returns nil if members is already in
 // that order, or if columns lacks a member. It overwrites columns.
-func otherOrder(members, columns []string) []string {
+func reorderLike(members, columns []string) []string {
 	sorted := slices.Sorted(slices.Values(members))
-	other := slices.DeleteFunc(columns, func(name string) bool {
+	reordered := slices.DeleteFunc(columns, func(name string) bool {
 		_, isMember := slices.BinarySearch(sorted, name)
 		return !isMember
 	})
-	if len(other) != len(members) || slices.Equal(other, members) {
+	if len(reordered) != len(members) || slices.Equal(reordered, members) {
 		return nil
 	}
-	return other
+	return reordered
 }
 
 // trainingMatrixColumns returns the columns that the named matrix would contain in the training split, based on that
 // split's first rows. found is true only if path or opts.Split selects a non-training split and the training split
 // can be read.
-func trainingMembers(path, matrix string, opts Options) (members []string, found bool) {
+func trainingMatrixColumns(path, matrix string, opts Options) (members []string, found bool) {
 	paths, train, _ := trainingSplit(path, opts)
 	train.Types = nil
 	train.Categories = nil
@@ -106,7 +106,7 @@ func trainingMembers(path, matrix string, opts Options) (members []string, found
 		for _, c := range stream.head.columns {
 			names = append(names, c.Name)
 		}
-		_, matrices, err := opts.reading().Names(nil, func() ([]string, error) { return names, nil })
+		_, matrices, err := opts.readOptions().Names(nil, func() ([]string, error) { return names, nil })
 		return matrices[matrix], err == nil
 	}
 	return nil, false

@@ -12,7 +12,7 @@ import (
 
 // columnPermutation returns the mapping from the batch column order, given by columns, back to the stored column
 // order, given by types. It returns nil if the two orders are the same.
-func movesOf(columns []schema.Column, types []format.Column, opts Options) *traits.Moves {
+func columnPermutation(columns []schema.Column, types []format.Column, opts Options) *traits.Moves {
 	stored := map[string]int{}
 	for i, c := range types {
 		stored[c.Name] = i
@@ -21,17 +21,17 @@ func movesOf(columns []schema.Column, types []format.Column, opts Options) *trai
 	var places []int
 	// Columns are reordered only within a group. A group consists of the columns selected by one name in
 	// Options.Columns or, without that option, of all columns except matrices.
-	run, object := 0, ""
+	group, object := 0, ""
 	for _, c := range columns {
 		isMatrix := c.Members != nil
 		startsSelection := len(opts.Columns) > 0 && (!strings.HasPrefix(c.Name, object+".") || slices.Contains(opts.Columns, c.Name))
 		if isMatrix || startsSelection {
-			run++
+			group++
 			for object = c.Name; object != "" && !slices.Contains(opts.Columns, object); {
 				object = object[:max(0, strings.LastIndexByte(object, '.'))]
 			}
 		}
-		moves.Places[c.Name] = run*len(types) + stored[c.Name]
+		moves.Places[c.Name] = group*len(types) + stored[c.Name]
 		places = append(places, moves.Places[c.Name])
 		if c.Members == nil || len(opts.Matrices[c.Name]) > 0 {
 			continue

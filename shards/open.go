@@ -55,10 +55,10 @@ import (
 //   - The files of a media directory are fetched in groups of 128 MiB.
 func Open(path string, opts Options) (*Table, error) {
 	given := opts
-	defer opts.monitor(path)()
+	defer opts.startProgressMonitor(path)()
 	pinned := cachedir.Pin(path)
 	var rows mapped.Reader
-	found, err := find(path, &opts)
+	found, err := findFiles(path, &opts)
 	releaseCopies := func() {}
 	unpin := func() {
 		pinned()
@@ -67,28 +67,28 @@ func Open(path string, opts Options) (*Table, error) {
 	}
 	hasUnknownTime := false
 	if err == nil {
-		hasUnknownTime = warnOfUnknownTime(opts.Context, found, opts.Warn)
+		hasUnknownTime = warnIfModTimeUnknown(opts.Context, found, opts.Warn)
 		releaseCopies = opts.useBucketCopies(path, found, forTable)
-		rows, err = openTyped(path, found, opts)
+		rows, err = openReader(path, found, opts)
 		source.TrimCache(opts.Context, opts.CacheSize)
 	}
 	if err != nil {
 		unpin()
 		return nil, err
 	}
-	t := &Table{unpin: unpin, oldRows: strings.Join(found.OldRows, ", and "), snapshot: found.Snapshot}
-	t.version, t.maxLength = versionOf(rows, found.Files, opts), opts.MaxLength
-	t.origin = originOf(found, opts)
-	t.findLoss = (*Table).mappedLoss
-	t.locate = locatorOf(rows)
-	t.files = filesOf(found)
-	if lazy, ok := lazyOf(rows); ok {
+	t := &Table{unpin: unpin, oldRowsHint: strings.Join(found.LegacyRowHints, ", and "), snapshot: found.Snapshot}
+	t.version, t.maxLength = computeVersion(rows, found.Files, opts), opts.MaxLength
+	t.origin = lazyOrigin(found, opts)
+	t.findLoss = (*Table).detectLostFile
+	t.locate = newLocator(rows)
+	t.files = listFiles(found)
+	if lazy, ok := lazyReader(rows); ok {
 		t.footprint = lazy
 	}
 	if slices.ContainsFunc(rows.Columns(), schema.Column.Ragged) { // only if needed, because the loader retains the file list
-		t.histograms = histogramsOf(opts.Context, found)
+		t.loadHistograms = newHistogramLoader(opts.Context, found)
 	}
-	t.remote = isRemote(found)
+	t.isRemote = isRemote(found)
 	t.categories = cache.Categories(rows)
 	t.setRows(rows)
 	if err := t.setTraits(path, found, given); err != nil {
@@ -98,7 +98,7 @@ func Open(path string, opts Options) (*Table, error) {
 	t.traits.HasUnknownTime = hasUnknownTime
 	hasClasses := slices.ContainsFunc(t.columns, func(c Column) bool { return len(c.Classes) > 0 })
 	t.byClass = hasClasses && found.Format != nil && found.Format.ImageFolder
-	t.exact = exactRowsOf(t, path, found, given)
+	t.exact = newExactCopier(t, path, found, given)
 	if t.exact == nil && cache.MayLackKeys(rows) {
 		t.openWhole = func() (*Table, error) { return Open(path, t.wholeOptions(given)) }
 	}
@@ -111,18 +111,20 @@ func isRemote(found *discover.Found) bool {
 }
 
 // findFiles discovers the data files at path for opening as a Table. It also fills in the defaults of opts.
-func find(path string, opts *Options) (*discover.Found, error) { return findFor(path, opts, forTable) }
+func findFiles(path string, opts *Options) (*discover.Found, error) {
+	return findFilesFor(path, opts, forTable)
+}
 
 // openMode specifies whether a dataset is opened as a Table, for indexing, or as a Stream.
-type purpose int
+type openMode int
 
 const (
-	forTable purpose = iota
+	forTable openMode = iota
 	forIndex
 	forStream
 )
 
-func findFor(path string, opts *Options, use purpose) (*discover.Found, error) {
+func findFilesFor(path string, opts *Options, mode openMode) (*discover.Found, error) {
 	if opts.Timeout < 0 {
 		return nil, fault.Optionf("shards: invalid Options.Timeout %v: must not be negative", opts.Timeout)
 	}
@@ -132,25 +134,25 @@ func findFor(path string, opts *Options, use purpose) (*discover.Found, error) {
 		return nil, err
 	}
 	if source.IsRemote(path) {
-		if err := opts.connect(); err != nil {
+		if err := opts.prepareRemoteAccess(); err != nil {
 			return nil, err
 		}
 	} else {
 		root, _ := cachedir.Root(opts.Cache) // files that are read in place need no cache directory
 		opts.Context = source.With(opts.Context, root, opts.Warn)
 	}
-	finding := opts.finding()
-	finding.Indexing = use == forIndex
-	finding.Reading = use != forIndex
-	finding.Streaming = use == forStream
-	finding.SkipBad = opts.SkipBad
-	found, err := discover.Find(opts.Context, path, finding)
+	discoverOpts := opts.discoverOptions()
+	discoverOpts.Indexing = mode == forIndex
+	discoverOpts.Reading = mode != forIndex
+	discoverOpts.Streaming = mode == forStream
+	discoverOpts.SkipBad = opts.SkipBad
+	found, err := discover.Find(opts.Context, path, discoverOpts)
 	isLocalIndex := err == nil && found.Index != nil && !source.IsRemote(path)
 	if isLocalIndex && source.IsRemote(found.Index.Files.Base) {
-		err = opts.connect()
+		err = opts.prepareRemoteAccess()
 	}
-	if err == nil && use != forStream { // a stream counts missing files itself
-		err = opts.skipLost(found.Lost)
+	if err == nil && mode != forStream { // a stream counts missing files itself
+		err = opts.skipLostFiles(found.Lost)
 	}
 	if split, ok := errors.AsType[*discover.SplitError](err); ok {
 		err = (*SplitError)(split)
@@ -160,7 +162,7 @@ func findFor(path string, opts *Options, use purpose) (*discover.Found, error) {
 
 // skipLostFiles reports each missing file as one skipped row. It returns an error if more than o.SkipBad files are
 // missing.
-func (o *Options) skipLost(lost []discover.Lost) error {
+func (o *Options) skipLostFiles(lost []discover.Lost) error {
 	if len(lost) == 0 {
 		return nil
 	}
@@ -177,7 +179,7 @@ func (o *Options) skipLost(lost []discover.Lost) error {
 }
 
 // prepareRemoteAccess creates the cache directory and configures o.Context for reading remote files.
-func (o *Options) connect() error {
+func (o *Options) prepareRemoteAccess() error {
 	root, err := cachedir.Root(o.Cache)
 	if err == nil {
 		_ = cachedir.Create(root) // also tags the directory as a cache; any error is reported during decoding
@@ -188,57 +190,57 @@ func (o *Options) connect() error {
 
 // mapOrDecode memory-maps the dataset's files, or decodes them into the cache if they cannot be mapped. path is used
 // only in messages and metadata.
-func openRows(path string, found *discover.Found, opts Options) (mapped.Reader, error) {
+func mapOrDecode(path string, found *discover.Found, opts Options) (mapped.Reader, error) {
 	names := found.Shards
 	if names == nil {
-		return cache.Open(opts.Context, path, found.Format, found.Files, opts.decodingOf(found))
+		return cache.Open(opts.Context, path, found.Format, found.Files, opts.cacheOptionsFor(found))
 	}
-	if err := errors.Join(found.Indexes.Missing(names)...); err != nil {
+	if err := errors.Join(found.Manifests.CheckComplete(names)...); err != nil {
 		return nil, err
 	}
 	lost := lostShards(found)
-	left := slices.DeleteFunc(slices.Clone(names), func(name string) bool { _, ok := lost[name]; return ok })
-	local := mapped.Files{Names: left, Indexes: found.Indexes, Partial: true}
+	present := slices.DeleteFunc(slices.Clone(names), func(name string) bool { _, ok := lost[name]; return ok })
+	local := mapped.Files{Names: present, Indexes: found.Manifests, Partial: true}
 	if opts.Whole {
 		local.Prepare = func(file *ipcfile.File) error {
-			index, _ := found.Indexes.Beside(file.Name)
-			return arrow.KeepWhole(file, opts.reading().WholeColumns(), index != nil, opts.ImageNames)
+			index, _ := found.Manifests.ForFile(file.Name)
+			return arrow.KeepWhole(file, opts.readOptions().WholeColumns(), index != nil, opts.ImageNames)
 		}
 	}
-	t, err := mapped.Open(opts.Context, local, opts.reading())
+	t, err := mapped.Open(opts.Context, local, opts.readOptions())
 	if err == nil {
 		t.AllowCopy(opts.Context, cachedir.Rows{Cache: opts.Cache, Limit: opts.CacheSize, Source: cachedir.Absolute(path)})
-		rows, err := withRest(t, path, filesNamed(found, left), opts)
+		rows, err := addDecodedColumns(t, path, lookUpFiles(found, present), opts)
 		if err != nil || len(lost) == 0 {
 			return rows, err
 		}
-		return withGaps(rows, names, lost), nil
+		return newSparseReader(rows, names, lost), nil
 	}
 	if !errors.Is(err, ipcfile.ErrEncoding) || opts.Checksums {
 		return nil, err
 	}
 	// At least one file is compressed, or has types that cannot be read in place. Files with a checksum were written
 	// by this package, so in their case this indicates corruption.
-	if index, _ := found.Indexes.Beside(names[0]); index != nil && index.Version == manifest.Plain && !errors.Is(err, mapped.ErrMeaning) {
+	if index, _ := found.Manifests.ForFile(names[0]); index != nil && index.Version == manifest.VersionPlain && !errors.Is(err, mapped.ErrMixedTypes) {
 		return nil, err
 	}
-	f, files, err := discover.Format(opts.Context, path, found.Files, opts.decoding().Format)
+	f, files, err := discover.DetectFormat(opts.Context, path, found.Files, opts.cacheOptions().Format)
 	if err != nil {
 		return nil, err
 	}
-	decoding := opts.decoding()
+	decoding := opts.cacheOptions()
 	decoding.Format.ImageNames = opts.ImageNames
 	return cache.Open(opts.Context, path, f, files, decoding)
 }
 
 // addDecodedColumns returns a reader that combines the memory-mapped columns of t with any remaining columns, which
 // it decodes from files. On error, it closes t.
-func withRest(t *mapped.Table, path string, files []source.File, opts Options) (mapped.Reader, error) {
-	rest, ok := t.Rest()
+func addDecodedColumns(t *mapped.Table, path string, files []source.File, opts Options) (mapped.Reader, error) {
+	rest, ok := t.DecodedSelection()
 	if !ok {
 		return t, nil
 	}
-	decoding := opts.decoding()
+	decoding := opts.cacheOptions()
 	decoding.Format.ImageNames = opts.ImageNames
 	decoding.Read = mapped.Options{Selection: rest}
 	decoded, err := cache.Open(opts.Context, path, arrow.Format, files, decoding)
@@ -254,7 +256,7 @@ func withRest(t *mapped.Table, path string, files []source.File, opts Options) (
 
 // lookUpFiles returns the entry of found.Files for each of the given names, in the same order. An unknown name yields
 // a zero File.
-func filesNamed(found *discover.Found, names []string) []source.File {
+func lookUpFiles(found *discover.Found, names []string) []source.File {
 	byName := map[string]source.File{}
 	for _, f := range found.Files {
 		byName[f.Name] = f
@@ -267,7 +269,7 @@ func filesNamed(found *discover.Found, names []string) []source.File {
 }
 
 // lazyReader returns the *cache.Lazy that underlies rows. ok is false if no columns are decoded on demand.
-func lazyOf(rows mapped.Reader) (_ *cache.Lazy, ok bool) {
+func lazyReader(rows mapped.Reader) (_ *cache.Lazy, ok bool) {
 	if joined, ok := rows.(*mapped.Joined); ok {
 		rows = joined.Decoded
 	}

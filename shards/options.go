@@ -196,19 +196,19 @@ func (o Options) withDefaults() Options {
 }
 
 // discoverOptions returns the subset of o that determines which files are read.
-func (o Options) finding() discover.Options {
-	return discover.Options{Split: o.Split, Config: o.Config, Format: o.decoding().Format, Unread: o.Unread, Snapshot: o.Snapshot, Columns: o.Columns}
+func (o Options) discoverOptions() discover.Options {
+	return discover.Options{Split: o.Split, Config: o.Config, Format: o.cacheOptions().Format, Unread: o.Unread, Snapshot: o.Snapshot, Columns: o.Columns}
 }
 
 // cacheOptionsFor is like cacheOptions, but adds the settings that depend on the discovered files, such as row counts
 // and class names.
-func (o Options) decodingOf(found *discover.Found) cache.Options {
-	opts := o.decoding()
+func (o Options) cacheOptionsFor(found *discover.Found) cache.Options {
+	opts := o.cacheOptions()
 	opts.Counts = found.Counts
 	opts.Format.Classes, opts.Format.EveryIndex = found.Classes, o.Split == discover.EveryFile
 	opts.Format.Required = found.Required
 	opts.Format.ImageNames = o.ImageNames && found.Index == nil && (found.Shards != nil || found.Format != nil && found.Format.RichTypes)
-	if found.Format != nil && found.Format.Takes&format.TakesCSV != 0 && o.namesSpaces() {
+	if found.Format != nil && found.Format.Takes&format.TakesCSV != 0 && o.hasUntrimmedColumnName() {
 		opts.Format.CSV = map[string]string{"skipinitialspace": "false"}
 		maps.Copy(opts.Format.CSV, o.CSV)
 	}
@@ -217,7 +217,7 @@ func (o Options) decodingOf(found *discover.Found) cache.Options {
 
 // hasUntrimmedColumnName reports whether any option refers to a column name with leading or trailing spaces, such as
 // " age".
-func (o Options) namesSpaces() bool {
+func (o Options) hasUntrimmedColumnName() bool {
 	names := slices.Concat(o.Columns, slices.Collect(maps.Keys(o.Types)), slices.Collect(maps.Keys(o.Fill)), slices.Collect(maps.Keys(o.FillText)))
 	for _, of := range o.Matrices {
 		names = append(names, of...)
@@ -226,7 +226,7 @@ func (o Options) namesSpaces() bool {
 }
 
 // readOptions returns the subset of o that controls how rows are read from memory-mapped shards.
-func (o Options) reading() mapped.Options {
+func (o Options) readOptions() mapped.Options {
 	return mapped.Options{
 		Selection: schema.Selection{Columns: o.Columns, AsLists: slices.Concat(o.Lists, o.Optional), Optional: o.Optional, Matrices: o.Matrices, Fill: o.Fill, FillText: o.FillText, LooseFill: o.LooseFill, Pad: o.Pad, PadMultiple: o.PadMultiple, MaxLength: o.MaxLength, Nulls: o.Nulls, Whole: o.Whole},
 		Checksums: o.Checksums,
@@ -241,12 +241,12 @@ func (o Options) reading() mapped.Options {
 }
 
 // cacheOptions returns the subset of o that controls how files are decoded into the cache.
-func (o Options) decoding() cache.Options {
+func (o Options) cacheOptions() cache.Options {
 	return cache.Options{
 		Dir:           o.Cache,
 		Size:          o.CacheSize,
 		Format:        format.Options{Tokens: o.Tokens, TokenType: o.TokenType, Documents: o.Documents, EndOfText: o.EndOfText, Marker: o.Marker, Types: o.Types, CSV: o.CSV, Field: o.Field, Orient: o.Orient},
-		Read:          o.reading(),
+		Read:          o.readOptions(),
 		Split:         o.Split,
 		Config:        o.Config,
 		SkipBad:       o.SkipBad,

@@ -51,18 +51,18 @@ func (o Origin) Stamp() (string, error) {
 
 // lazyOrigin returns a function that builds the dataset's Origin on demand, because an Origin can be large and is
 // rarely needed.
-func originOf(found *discover.Found, opts Options) func() Origin {
+func lazyOrigin(found *discover.Found, opts Options) func() Origin {
 	options := opts.describe()
 	if found.Index != nil {
 		index := OriginFile{Name: "index", Version: found.Index.Sum}
 		return func() Origin { return Origin{options, []OriginFile{index}} }
 	}
-	set := format.Set{Files: found.Files, Options: opts.decodingOf(found).Format}
+	set := format.Set{Files: found.Files, Options: opts.cacheOptionsFor(found).Format}
 	kind := found.Format
 	dir, _ := os.Getwd() // if this fails, no relative path could have been opened
 	return func() Origin {
 		o := Origin{Options: options}
-		for _, f := range slices.Concat(set.Files, sidecars(opts.Context, kind, set)) {
+		for _, f := range slices.Concat(set.Files, findSidecars(opts.Context, kind, set)) {
 			file := OriginFile{Name: f.Below(), Size: f.Size}
 			switch {
 			case source.IsRemote(f.Name) || f.Absent():
@@ -80,13 +80,13 @@ func originOf(found *discover.Found, opts Options) func() Origin {
 
 // findSidecars returns the auxiliary files, such as label files, that format f reads in addition to the data files in
 // set.
-func sidecars(ctx context.Context, f *format.Format, set format.Set) (files []source.File) {
-	if f == nil || !f.Beside {
+func findSidecars(ctx context.Context, f *format.Format, set format.Set) (files []source.File) {
+	if f == nil || !f.ReadsSiblings {
 		return nil
 	}
 	var mu sync.Mutex
 	byName := map[string]source.File{}
-	ctx = source.WatchBeside(format.WithWarn(ctx, func(string) {}), func(file source.File) {
+	ctx = source.WatchSiblings(format.WithWarn(ctx, func(string) {}), func(file source.File) {
 		mu.Lock()
 		defer mu.Unlock()
 		byName[file.Name] = file

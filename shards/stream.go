@@ -21,12 +21,12 @@ import (
 // Stream is a dataset that is read sequentially, without counting or caching its rows. It is not an io.Reader,
 // and it does not shuffle; for training, use pipeline.Stream, which builds on it. It is safe for concurrent use.
 type Stream struct {
-	inner   *scan.Stream
-	files   []StreamFile
-	head    *Table
-	model   Table // the fields shared by the tables of all windows
-	byClass bool
-	release func()
+	inner    *scan.Stream
+	files    []StreamFile
+	head     *Table
+	template Table // the fields shared by the tables of all windows
+	byClass  bool
+	release  func()
 	// next is Scanner.next. A direct call would link the decoders into programs that open no files.
 	next func(*Scanner) (*Window, error)
 }
@@ -62,20 +62,20 @@ func OpenStream(path string, opts Options) (*Stream, error) {
 }
 
 // newStream implements OpenStream and OpenExact. It fills in the remaining fields of cfg from path and opts.
-func newStream(path string, opts Options, use purpose, cfg scan.Config) (_ *Stream, err error) {
+func newStream(path string, opts Options, mode openMode, cfg scan.Config) (_ *Stream, err error) {
 	if opts.Checksums {
 		return nil, fault.Optionf("shards: Options.Checksums is not supported for streams because verifying checksums " +
 			"requires reading all files up front; run shardfeed verify instead")
 	}
 	given := opts
-	found, err := findFor(path, &opts, use)
+	found, err := findFilesFor(path, &opts, mode)
 	s := &Stream{next: (*Scanner).next, release: func() {
 		source.TrimCache(opts.Context, opts.CacheSize) // reading a file may cache its header
 		source.Release(opts.Context)
 	}}
 	if err == nil {
 		opts.useBucketCopies(path, found, forStream) // there is nothing to release for a stream
-		s.inner, err = openStream(redact.Path(path), found, opts, cfg)
+		s.inner, err = openScanStream(redact.Path(path), found, opts, cfg)
 		source.TrimCache(opts.Context, opts.CacheSize)
 	}
 	if err != nil {
@@ -85,70 +85,70 @@ func newStream(path string, opts Options, use purpose, cfg scan.Config) (_ *Stre
 	for _, u := range s.inner.Units {
 		s.files = append(s.files, StreamFile{u.Name, u.Bytes})
 	}
-	s.model = Table{
-		traits:     opts.traitsOf(formatNameOf(found), s.inner.Types(), traits.Traits{}),
-		unpin:      func() {},
-		findLoss:   (*Table).mappedLoss,
-		remote:     isRemote(found),
-		origin:     originOf(found, opts),
-		files:      filesOf(found),
-		snapshot:   found.Snapshot,
-		maxLength:  opts.MaxLength,
-		histograms: func(context.Context) ([]histogram.Shard, error) { return nil, nil },
-		categories: s.inner.Categories(),
+	s.template = Table{
+		traits:         opts.buildTraits(sourceFormatName(found), s.inner.Types(), traits.Traits{}),
+		unpin:          func() {},
+		findLoss:       (*Table).detectLostFile,
+		isRemote:       isRemote(found),
+		origin:         lazyOrigin(found, opts),
+		files:          listFiles(found),
+		snapshot:       found.Snapshot,
+		maxLength:      opts.MaxLength,
+		loadHistograms: func(context.Context) ([]histogram.Shard, error) { return nil, nil },
+		categories:     s.inner.Categories(),
 	}
 	s.byClass = s.inner.Format.Folder && len(found.Classes) > 1
 	if s.inner.Head != nil {
-		s.model.setColumnTraits(s.inner.Head)
+		s.template.setColumnTraits(s.inner.Head)
 		if s.inner.Format.JSON != nil {
-			s.model.traits.Moves = movesOf(s.inner.Head.Columns(), s.inner.Types(), opts)
+			s.template.traits.Moves = columnPermutation(s.inner.Head.Columns(), s.inner.Types(), opts)
 		}
-		s.head = s.table(s.inner.Head)
+		s.head = s.newWindowTable(s.inner.Head)
 		s.head.checkMatrix(path, s.inner.Types(), given.withDefaults())
-		s.head.warnOfUnknownFields(path, opts)
+		s.head.warnUnknownFillKeys(path, opts)
 	}
 	return s, nil
 }
 
 // openScanStream opens the discovered files for sequential reading. If a column's type cannot represent its fill
 // value, it warns and retries with that column converted to float64.
-func openStream(path string, found *discover.Found, opts Options, cfg scan.Config) (_ *scan.Stream, err error) {
+func openScanStream(path string, found *discover.Found, opts Options, cfg scan.Config) (_ *scan.Stream, err error) {
 	cfg.Path = path
 	cfg.Format = found.Format
 	cfg.Files = found.Files
 	cfg.Index = found.Index
-	cfg.Names = filesOf(found)
+	cfg.Names = listFiles(found)
 	cfg.Declared = opts.Types
 	cfg.Lost = found.Lost
 	switch {
 	case found.Index != nil:
-		cfg.Format = all.Named(found.Index.Format)
-		if cfg.Options, err = indexedOptions(path, found.Index, opts, opts.retypingOf(found.Index)); err != nil {
+		cfg.Format = all.Lookup(found.Index.Format)
+		if cfg.Options, err = cacheOptionsForIndex(path, found.Index, opts, opts.retypeOptionsForIndex(found.Index)); err != nil {
 			return nil, err
 		}
 		cfg.Options.SkipBad = max(cfg.Options.SkipBad, opts.SkipBad)
 	case found.Shards != nil:
-		if err := errors.Join(found.Indexes.Missing(found.Shards)...); err != nil {
+		if err := errors.Join(found.Manifests.CheckComplete(found.Shards)...); err != nil {
 			return nil, err
 		}
 		cfg.Format = arrow.Format
-		cfg.Files = inOrderOf(found.Shards, found.Files)
-		cfg.Names = filesOf(&discover.Found{Files: cfg.Files})
+		cfg.Files = sortFilesLike(found.Shards, found.Files)
+		cfg.Names = listFiles(&discover.Found{Files: cfg.Files})
 		fallthrough
 	default:
-		cfg.Options = retypedOptions(found, opts, opts.retyping())
+		cfg.Options = retypedCacheOptions(found, opts, opts.retypeOptions())
 	}
 	s, err := scan.Open(opts.Context, cfg)
-	if need, ok := errors.AsType[*mapped.NeedsFloat](err); ok {
-		cfg.Options.Retype.Floats = need.Columns
-		opts.Warn(becomeFloat(need.Columns))
+	if needsFloat, ok := errors.AsType[*mapped.NeedsFloat](err); ok {
+		cfg.Options.Retype.Floats = needsFloat.Columns
+		opts.Warn(floatConversionWarning(needsFloat.Columns))
 		return scan.Open(opts.Context, cfg)
 	}
 	return s, err
 }
 
 // sortFilesLike returns a copy of files, sorted by the position of each file's name in names.
-func inOrderOf(names []string, files []source.File) []source.File {
+func sortFilesLike(names []string, files []source.File) []source.File {
 	positions := make(map[string]int, len(names))
 	for i, name := range names {
 		positions[name] = i
@@ -156,8 +156,8 @@ func inOrderOf(names []string, files []source.File) []source.File {
 	return slices.SortedStableFunc(slices.Values(files), func(a, b source.File) int { return positions[a.Name] - positions[b.Name] })
 }
 
-func (s *Stream) table(w *scan.Window) *Table {
-	t := s.model
+func (s *Stream) newWindowTable(w *scan.Window) *Table {
+	t := s.template
 	t.setRows(w)
 	return &t
 }
@@ -180,7 +180,7 @@ func (s *Stream) OmitOddColumns() { s.inner.OmitOddColumns() }
 
 // Need makes it an error for the column to first appear after the head. By default, such a column is skipped
 // with a warning. Call it before Scan.
-func (s *Stream) Need(column string) { s.inner.Need(column) }
+func (s *Stream) Need(column string) { s.inner.RequireColumn(column) }
 
 // Path returns the full name of a file, without credentials, for use in messages.
 func (s *Stream) Path(name string) string { return s.inner.FullName(name) }
@@ -237,7 +237,7 @@ func (s *Scanner) next() (*Window, error) {
 	if err != nil {
 		return nil, err
 	}
-	window := &Window{Table: s.stream.table(w), Size: w.Size, Gaps: w.Gaps, Omitted: w.Omitted}
+	window := &Window{Table: s.stream.newWindowTable(w), Size: w.Size, Gaps: w.Gaps, Omitted: w.Omitted}
 	for _, span := range w.Spans {
 		window.Spans = append(window.Spans, Span(span))
 	}

@@ -51,15 +51,15 @@ type Column struct {
 
 // Table provides random access to the rows of a dataset in one or more shards. It is safe for concurrent use.
 type Table struct {
-	rows    mapped.Reader
-	columns []Column
-	kinds   map[string]string // the Kind of each column by name, for batch.Batch.Kinds
-	traits  traits.Traits
-	unpin   func() // releases the table's cache and storage resources; see cachedir.Pin
-	oldRows string
-	remote  bool
-	byClass bool       // whether the images are stored in one directory per class
-	exact   *exactRows // may be nil
+	rows        mapped.Reader
+	columns     []Column
+	kinds       map[string]string // the Kind of each column by name, for batch.Batch.Kinds
+	traits      traits.Traits
+	unpin       func() // releases the table's cache and storage resources; see cachedir.Pin
+	oldRowsHint string
+	isRemote    bool
+	byClass     bool         // whether the images are stored in one directory per class
+	exact       *exactCopier // may be nil
 	// openWhole opens the files again with Options.Whole. It is set if rows may have keys that batches lack.
 	openWhole func() (*Table, error)
 
@@ -68,14 +68,14 @@ type Table struct {
 	findLoss  func(t *Table, ctx context.Context, row int, err error) error // always detectLostFile
 	footprint footprint.Table                                               // may be nil
 
-	version    string
-	origin     func() Origin
-	locate     locator // nil for the rows of a stream
-	files      iter.Seq2[string, int64]
-	snapshot   []byte
-	maxLength  int
-	histograms histograms
-	categories map[string][]string
+	version        string
+	origin         func() Origin
+	locate         locator // nil for the rows of a stream
+	files          iter.Seq2[string, int64]
+	snapshot       []byte
+	maxLength      int
+	loadHistograms histogramLoader
+	categories     map[string][]string
 }
 
 // setRows sets the underlying reader of a new table, and initializes the column metadata from it.
@@ -100,7 +100,7 @@ func (t *Table) Read(ctx context.Context, step batch.Step) (*batch.Batch, error)
 		b.Kinds = t.kinds
 		b.Traits = t.traits
 	}
-	return b, t.explain(ctx, err)
+	return b, t.wrapLostError(ctx, err)
 }
 
 // Len returns the number of rows.
@@ -118,7 +118,7 @@ func (t *Table) Rows() []int { return t.rows.Rows() }
 func (t *Table) Units() []int { return cache.Units(t.rows) }
 
 // Remote reports whether the files have to be downloaded.
-func (t *Table) Remote() bool { return t.remote }
+func (t *Table) Remote() bool { return t.isRemote }
 
 // File returns the name of the file that contains a row, for error messages. It returns "" if the row does not exist.
 func (t *Table) File(row int) string { return t.rows.File(row) }
@@ -127,10 +127,10 @@ func (t *Table) File(row int) string { return t.rows.File(row) }
 // path or options that select the rows that an earlier release read from these files. It is "" if all releases
 // read the same rows.
 func (t *Table) OldRows() string {
-	if t.oldRows == "" {
+	if t.oldRowsHint == "" {
 		return ""
 	}
-	return "an earlier version of shardfeed may have read different rows from these files; to read the same rows, " + t.oldRows
+	return "an earlier version of shardfeed may have read different rows from these files; to read the same rows, " + t.oldRowsHint
 }
 
 // Follow tells the table the order in which its rows will be read, so that it can prefetch and cache the rows that
@@ -145,7 +145,7 @@ func (t *Table) Follow(epoch func(epoch, skip int) iter.Seq[batch.Step]) error {
 			return err
 		}
 	}
-	if lazy, ok := lazyOf(t.rows); ok {
+	if lazy, ok := lazyReader(t.rows); ok {
 		return lazy.Follow(epoch)
 	}
 	return nil

@@ -9,9 +9,9 @@ import (
 )
 
 func TestLostShardsRenumberAllFailures(t *testing.T) {
-	g := &gapped{shards: mapped.NewSubtables([]int{10, 10}), firsts: []int{-1, 0}}
+	g := &sparseReader{shards: mapped.NewSubtables([]int{10, 10}), firstRows: []int{-1, 0}}
 	step := batch.Step{Samples: []int{11, 12}}
-	_, err := g.renumbered(step, func(inner batch.Step) (*batch.Batch, error) {
+	_, err := g.readRemapped(step, func(inner batch.Step) (*batch.Batch, error) {
 		attempt := partial.Attempt{Samples: inner.Samples, Others: []error{&batch.SampleError{Sample: 2}}}
 		return nil, partial.Attach[batch.SampleError](&batch.SampleError{Sample: 1}, attempt)
 	})

@@ -17,7 +17,7 @@ func (t *Table) TimeUnits() (map[string]time.Duration, error) {
 
 // metadataForCopy returns the per-column metadata (WriterConfig.Meanings) that a copy of t needs to preserve the
 // original types and time units. If t.exact is not nil, it must be open.
-func (t *Table) meaningsOfCopy() (map[string]string, error) {
+func (t *Table) metadataForCopy() (map[string]string, error) {
 	units, err := t.TimeUnits()
 	if err != nil {
 		return nil, err

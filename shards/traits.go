@@ -20,7 +20,7 @@ import (
 func (t *Table) Traits() traits.Traits { return t.traits }
 
 // Traits is like [Table.Traits].
-func (s *Stream) Traits() traits.Traits { return s.model.traits }
+func (s *Stream) Traits() traits.Traits { return s.template.traits }
 
 // structTags maps a format name to the struct tag key that Go libraries use for that format.
 var structTags = map[string]string{"jsonl": "json", "parquet": "parquet", "csv": "csv"}
@@ -33,45 +33,45 @@ var scanFormats = map[string]traits.Format{
 
 // sourceFormatName returns the name of the dataset's file format. It returns "" for shards written by shardfeed,
 // whose columns record their original format.
-func formatNameOf(found *discover.Found) string {
+func sourceFormatName(found *discover.Found) string {
 	name := "arrow"
 	if found.Index != nil {
 		name = found.Index.Format
 	} else if found.Format != nil {
 		name = found.Format.Name
 	}
-	if scanFormats[name] == traits.Binary && areOwnShards(found) {
+	if scanFormats[name] == traits.Binary && isWrittenByShardfeed(found) {
 		return ""
 	}
 	return name
 }
 
 // shardNamePattern matches the names of the shard files that shardfeed writes or uploads.
-var ownShardName = lazy.Regexp(`^part-\d{5,}(-\d{6,}-` + manifest.Token + `)?\.arrow$`)
+var shardNamePattern = lazy.Regexp(`^part-\d{5,}(-\d{6,}-` + manifest.TokenPattern + `)?\.arrow$`)
 
 // isWrittenByShardfeed reports whether the dataset's Arrow files were written by shardfeed. The files contain no
 // marker, so it looks for an index.json. It also checks the first file's name, because opening through an index file
 // or glob pattern bypasses index.json.
-func areOwnShards(found *discover.Found) bool {
-	for _, index := range found.Indexes.ByDir {
+func isWrittenByShardfeed(found *discover.Found) bool {
+	for _, index := range found.Manifests.ByDir {
 		if index != nil {
 			return true
 		}
 	}
-	return ownShardName().MatchString(filepath.Base(firstFileOf(found)))
+	return shardNamePattern().MatchString(filepath.Base(firstFileName(found)))
 }
 
 // buildTraits returns the batch metadata for a dataset in the named format. types describes the decoded columns, and
 // mappedTraits describes the columns that are memory-mapped directly.
-func (o Options) traitsOf(formatName string, types []format.Column, others traits.Traits) traits.Traits {
+func (o Options) buildTraits(formatName string, types []format.Column, mappedTraits traits.Traits) traits.Traits {
 	t := traits.New()
 	t.Tag = structTags[formatName]
 	t.Format = scanFormats[formatName]
 	for _, c := range types {
 		t.Add(c.Name, c.Unit, c.Encodings)
 	}
-	maps.Copy(t.Units, others.Units)
-	maps.Copy(t.Encodings, others.Encodings)
+	maps.Copy(t.Units, mappedTraits.Units)
+	maps.Copy(t.Encodings, mappedTraits.Encodings)
 	for name := range o.Fill {
 		t.Filled[name] = true
 	}
@@ -84,26 +84,26 @@ func (o Options) traitsOf(formatName string, types []format.Column, others trait
 // setTraits initializes t.traits, the metadata attached to every batch, for a table opened from files.
 func (t *Table) setTraits(path string, found *discover.Found, opts Options) error {
 	rows := t.rows
-	if g, ok := rows.(*gapped); ok {
+	if g, ok := rows.(*sparseReader); ok {
 		rows = g.Reader
 	}
-	types, others, err := cache.TypesOf(rows)
-	t.traits = opts.traitsOf(formatNameOf(found), types, others)
+	types, mappedTraits, err := cache.TypesOf(rows)
+	t.traits = opts.buildTraits(sourceFormatName(found), types, mappedTraits)
 	t.setColumnTraits(rows)
 	t.checkMatrix(path, types, opts.withDefaults())
 	if t.traits.Tag == "json" && opts.Nulls && len(opts.Columns)+len(opts.Matrices) == 0 {
-		t.traits.HasKey = keysOfHead(path, t.wholeOptions(opts))
+		t.traits.HasKey = newHasKeyFunc(path, t.wholeOptions(opts))
 	}
 	if t.traits.Tag == "csv" {
-		t.traits.HasText = textInHead(path, t.wholeOptions(opts))
+		t.traits.HasText = newHasTextFunc(path, t.wholeOptions(opts))
 	}
 	return err
 }
 
 // newHasTextFunc returns a function that reports whether the first rows of a CSV column contain any text. The result
 // for each column is computed on first use and cached.
-func textInHead(path string, opts Options) func(string) bool {
-	look := func(column string) bool {
+func newHasTextFunc(path string, opts Options) func(string) bool {
+	hasText := func(column string) bool {
 		if isPipe(path) {
 			return false
 		}
@@ -120,15 +120,15 @@ func textInHead(path string, opts Options) func(string) bool {
 	}
 	var known sync.Map
 	return func(column string) bool {
-		answer, _ := known.LoadOrStore(column, sync.OnceValue(func() bool { return look(column) }))
+		answer, _ := known.LoadOrStore(column, sync.OnceValue(func() bool { return hasText(column) }))
 		return answer.(func() bool)()
 	}
 }
 
 // newHasKeyFunc returns a function that reports whether the first rows of a JSON dataset contain a given top-level
 // key, ignoring case. The function returns false if the files cannot be read again.
-func keysOfHead(path string, whole Options) func(string) bool {
-	keys := sync.OnceValue(func() []coltype.Type { return DeclaredInFiles(path, whole) })
+func newHasKeyFunc(path string, opts Options) func(string) bool {
+	keys := sync.OnceValue(func() []coltype.Type { return DeclaredInFiles(path, opts) })
 	return func(name string) bool {
 		return slices.ContainsFunc(keys(), func(key coltype.Type) bool { return strings.EqualFold(key.Name, name) })
 	}

@@ -22,10 +22,10 @@ type TypedReader struct {
 
 // typedKey describes where a TypedReader reads one top-level field from.
 type typedKey struct {
-	declared coltype.Type // the field's type in the source schema
-	isWhole  bool         // read from TypedReader.whole instead of TypedReader.flat
-	column   int          // the column index in that table
-	isPhoto  bool         // the dataset stores its images in one directory per class
+	declared     coltype.Type // the field's type in the source schema
+	isWhole      bool         // read from TypedReader.whole instead of TypedReader.flat
+	column       int          // the column index in that table
+	isClassImage bool         // the dataset stores its images in one directory per class
 }
 
 // TypedReader returns a reader for the table, which the caller must close. It returns nil if the table's options modify
@@ -37,12 +37,12 @@ func (t *Table) TypedReader() (_ *TypedReader, err error) {
 	r := &TypedReader{flat: t}
 	if t.exact == nil {
 		for i, declared := range Declare(t.columns, t.categories) {
-			r.add(typedKey{declared: declared, column: i, isPhoto: t.byClass})
+			r.addKey(typedKey{declared: declared, column: i, isClassImage: t.byClass})
 		}
 		return r, nil
 	}
 	x := t.exact
-	opts := x.opts
+	opts := x.wholeOpts
 	opts.ImageNames = true
 	if r.whole, err = Open(x.path, opts); err != nil {
 		return nil, err
@@ -50,7 +50,7 @@ func (t *Table) TypedReader() (_ *TypedReader, err error) {
 	if r.whole.Len() != t.Len() {
 		return nil, r.Close()
 	}
-	selectsStructFields := len(r.whole.Paths()) > 0 && r.hasFields()
+	selectsStructFields := len(r.whole.Paths()) > 0 && r.hasFlattenedFields()
 	if selectsStructFields || !r.chooseKeys(x) {
 		return nil, r.Close()
 	}
@@ -77,13 +77,13 @@ func (t *Table) TypedReader() (_ *TypedReader, err error) {
 	}
 	for i := range r.keys {
 		if key := &r.keys[i]; key.isWhole {
-			key.column = indexOf(r.whole.columns, key.declared.Name)
+			key.column = columnIndex(r.whole.columns, key.declared.Name)
 		}
 	}
 	return r, nil
 }
 
-func (r *TypedReader) add(key typedKey) {
+func (r *TypedReader) addKey(key typedKey) {
 	if slices.Contains(r.flat.PandasIndex(), key.declared.Name) {
 		key.declared.Facts |= coltype.Index
 	}
@@ -103,7 +103,7 @@ func (r *TypedReader) AddHiddenKeys() (err error) {
 		return r.Close()
 	}
 	for i, c := range r.whole.columns {
-		if indexOf(r.flat.columns, c.Name) < 0 {
+		if columnIndex(r.flat.columns, c.Name) < 0 {
 			hidden := coltype.Type{Base: coltype.Base{Name: c.Name}, Facts: coltype.Hidden}
 			r.keys = slices.Insert(r.keys, min(i, len(r.keys)), typedKey{declared: hidden, isWhole: true, column: i})
 		}
@@ -111,27 +111,27 @@ func (r *TypedReader) AddHiddenKeys() (err error) {
 	return nil
 }
 
-func indexOf(columns []Column, name string) int {
+func columnIndex(columns []Column, name string) int {
 	return slices.IndexFunc(columns, func(c Column) bool { return c.Name == name })
 }
 
 // hasFlattenedFields reports whether any column of r.whole is an individual struct field rather than a top-level
 // value.
-func (r *TypedReader) hasFields() bool {
+func (r *TypedReader) hasFlattenedFields() bool {
 	paths := r.whole.Paths()
 	return slices.ContainsFunc(r.whole.columns, func(c Column) bool { return paths[c.Name] != nil })
 }
 
 // chooseKeys populates r.keys, deciding for each top-level field whether to read it from r.flat or r.whole. It
 // returns false if the table's options fill, pad or truncate a nested field, which TypedReader does not support.
-func (r *TypedReader) chooseKeys(x *exactRows) bool {
+func (r *TypedReader) chooseKeys(x *exactCopier) bool {
 	flat, whole := r.flat.columns, r.whole.columns
 	hasImages := slices.ContainsFunc(flat, func(c Column) bool { return c.Kind == "image" }) // avoid decoding images in both tables
-	inFiles := func() []coltype.Type { return DeclaredInFiles(x.path, x.opts) }
+	inFiles := func() []coltype.Type { return DeclaredInFiles(x.path, x.wholeOpts) }
 	for i, declared := range Declare(whole, r.flat.categories, inFiles) {
-		own := columnsOfKey(declared.Name, flat, whole)
-		isChanged := len(x.fillsOf(own, flat)) > 0 || slices.ContainsFunc(own, func(k int) bool { return x.padsOrCuts(flat[k]) })
-		key := typedKey{declared: declared, column: indexOf(flat, declared.Name)}
+		indices := flatColumnIndices(declared.Name, flat, whole)
+		isChanged := len(x.filledColumns(indices, flat)) > 0 || slices.ContainsFunc(indices, func(k int) bool { return x.padsOrTruncates(flat[k]) })
+		key := typedKey{declared: declared, column: columnIndex(flat, declared.Name)}
 		isPlain := !isNested(whole[i]) && key.column >= 0 && declared.Kind != coltype.Null
 		isImage := key.column >= 0 && flat[key.column].Kind == "image"
 		if isChanged && !isPlain && !isImage {
@@ -141,7 +141,7 @@ func (r *TypedReader) chooseKeys(x *exactRows) bool {
 		if !key.isWhole && declared.Kind != coltype.Bytes { // options may have changed its shape
 			key.declared = typed.Declare(flat[key.column].Field, flat[key.column].Kind, flat[key.column].Classes)
 		}
-		r.add(key)
+		r.addKey(key)
 	}
 	return true
 }
@@ -190,7 +190,7 @@ func (r *TypedReader) Read(ctx context.Context, step batch.Step, use func(typed.
 // parsed into encoded values.
 func (k *typedKey) flatColumn(p typed.Piece) typed.Column {
 	p.Origin.Declared = &k.declared
-	if k.isPhoto && p.Kind == "image" {
+	if k.isClassImage && p.Kind == "image" {
 		p.Kind = "photo"
 	}
 	c := typed.Column{Name: k.declared.Name, Pieces: []typed.Piece{p}, Mixed: true}

@@ -18,29 +18,29 @@ import (
 
 // openReader opens the dataset, converting categorical columns to integer codes. If a column's type cannot represent
 // its fill value, it warns and retries with that column converted to float64.
-func openTyped(path string, found *discover.Found, opts Options) (mapped.Reader, error) {
-	r := opts.retyping()
+func openReader(path string, found *discover.Found, opts Options) (mapped.Reader, error) {
+	r := opts.retypeOptions()
 	if found.Index != nil {
-		r = opts.retypingOf(found.Index)
+		r = opts.retypeOptionsForIndex(found.Index)
 	}
-	useTrainingCodes(r.Categories, path, opts)
+	inheritTrainingCategories(r.Categories, path, opts)
 	rows, err := openRetyped(path, found, opts, r)
-	if need, ok := errors.AsType[*mapped.NeedsFloat](err); ok {
-		r.Floats = need.Columns
-		opts.Warn(becomeFloat(r.Floats))
+	if needsFloat, ok := errors.AsType[*mapped.NeedsFloat](err); ok {
+		r.Floats = needsFloat.Columns
+		opts.Warn(floatConversionWarning(r.Floats))
 		return openRetyped(path, found, opts, r)
 	}
 	return rows, err
 }
 
 // floatConversionWarning returns the warning that columns are converted to float64 to represent their fill value.
-func becomeFloat(columns []string) string {
+func floatConversionWarning(columns []string) string {
 	return fmt.Sprintf("Options.Fill: the columns %q are converted to float64 because their types cannot represent "+
 		"the fill value", columns)
 }
 
 // retypeOptions returns the settings for converting categorical columns to integer codes.
-func (o Options) retyping() retype.Options {
+func (o Options) retypeOptions() retype.Options {
 	r := retype.Options{Categories: map[string][]string{}, Missing: map[string]string{}}
 	for name, typ := range o.Types {
 		if typ == "category" {
@@ -52,7 +52,7 @@ func (o Options) retyping() retype.Options {
 		_, number := o.Fill[name]
 		if text, ok := o.FillText[name]; ok {
 			r.Missing[name] = text
-		} else if text, ok := o.FillText[schema.Others]; ok && !number {
+		} else if text, ok := o.FillText[schema.Wildcard]; ok && !number {
 			r.Missing[name] = text
 		}
 	}
@@ -66,15 +66,15 @@ func openRetyped(path string, found *discover.Found, opts Options, r retype.Opti
 	if found.Index != nil {
 		return openIndex(path, found.Index, opts, r)
 	} else if !r.Any() {
-		return openRows(path, found, opts)
+		return mapOrDecode(path, found, opts)
 	}
-	o := retypedOptions(found, opts, r)
+	o := retypedCacheOptions(found, opts, r)
 	f, files := found.Format, found.Files
 	if found.Shards != nil {
 		if err := checkShards(path, found, opts); err != nil {
 			return nil, err
 		}
-		if f, files, err = discover.Format(opts.Context, path, files, o.Format); err != nil {
+		if f, files, err = discover.DetectFormat(opts.Context, path, files, o.Format); err != nil {
 			return nil, err
 		}
 	}
@@ -82,8 +82,8 @@ func openRetyped(path string, found *discover.Found, opts Options, r retype.Opti
 }
 
 // retypedCacheOptions returns the options for decoding the dataset with the column type conversions in r.
-func retypedOptions(found *discover.Found, opts Options, r retype.Options) cache.Options {
-	o := opts.decodingOf(found)
+func retypedCacheOptions(found *discover.Found, opts Options, r retype.Options) cache.Options {
+	o := opts.cacheOptionsFor(found)
 	o.Retype, o.Read.Categories = r, slices.Sorted(maps.Keys(r.Categories))
 	o.Read.Types = maps.Clone(opts.Types)
 	o.Read.FillText = maps.Clone(opts.FillText)
@@ -102,10 +102,10 @@ func retypedOptions(found *discover.Found, opts Options, r retype.Options) cache
 
 // checkShards validates the shard files against their index.json, a check that decoding does not perform.
 func checkShards(path string, found *discover.Found, opts Options) error {
-	if index, err := found.Indexes.Beside(found.Shards[0]); index == nil && !opts.Checksums {
+	if index, err := found.Manifests.ForFile(found.Shards[0]); index == nil && !opts.Checksums {
 		return err
 	}
-	rows, err := openRows(path, found, Options{Context: opts.Context, Cache: opts.Cache, Warn: opts.Warn, Checksums: opts.Checksums, Nulls: true})
+	rows, err := mapOrDecode(path, found, Options{Context: opts.Context, Cache: opts.Cache, Warn: opts.Warn, Checksums: opts.Checksums, Nulls: true})
 	if err != nil {
 		return err
 	}

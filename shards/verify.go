@@ -54,44 +54,44 @@ func VerifyWith(path string, opts Options, decode func(image []byte) error, repo
 	if opts.Context, err = inflight.With(opts.Context); err != nil {
 		return sum, err
 	}
-	ctx, warnings := format.Collect(source.With(opts.Context, "", opts.Warn))
+	ctx, warnings := format.CollectWarnings(source.With(opts.Context, "", opts.Warn))
 	defer source.Release(ctx)
 	warn := opts.Warn
 	opts.Warn = func(message string) { format.Warn(ctx, message) }
 	isBad := map[string]bool{}
-	note := func(p Problem) {
+	record := func(p Problem) {
 		isBad[p.File] = true
 		report(p)
 	}
-	finding := opts.finding()
-	finding.Verifying = true
-	all, err := discover.FindAll(ctx, path, finding)
+	discoverOpts := opts.discoverOptions()
+	discoverOpts.Verifying = true
+	all, err := discover.FindAll(ctx, path, discoverOpts)
 	for _, found := range all {
-		warnOfUnknownTime(ctx, found, opts.Warn) // the cache may be stale even if the files are intact
+		warnIfModTimeUnknown(ctx, found, opts.Warn) // the cache may be stale even if the files are intact
 		if found.Index != nil {
 			if _, err = found.Index.ReadLengths(ctx); err == nil {
-				sum, err = verifyIndex(ctx, redact.Path(path), found.Index, opts, decode, note)
+				sum, err = verifyIndex(ctx, redact.Path(path), found.Index, opts, decode, record)
 			}
 			break
 		}
-		v := verifyFound(ctx, redact.Path(path), found, opts.decodingOf(found).Format, decode, note)
+		v := verifySubset(ctx, redact.Path(path), found, opts.cacheOptionsFor(found).Format, decode, record)
 		listed := 0
 		for _, rows := range found.Counts {
 			listed += rows
 		}
 		if found.Counts != nil && v.Bad == 0 && v.Rows != listed {
-			format.WarnOfMismatch(ctx, redact.Path(path), "the row counts in the dataset's shard list", fmt.Sprintf("found %d rows instead of %d", v.Rows, listed))
+			format.WarnMismatch(ctx, redact.Path(path), "the row counts in the dataset's shard list", fmt.Sprintf("found %d rows instead of %d", v.Rows, listed))
 		}
-		if _, err := histogramsOf(ctx, found)(ctx); err != nil {
+		if _, err := newHistogramLoader(ctx, found)(ctx); err != nil {
 			v.Files, v.Bad = v.Files+1, v.Bad+1
-			report(problemOf(path, err))
+			report(newArrowProblem(path, err))
 		}
 		sum = Verified{sum.Files + v.Files, sum.Bad + v.Bad, sum.Rows + v.Rows}
 	}
 	for _, message := range warnings() {
-		if file, ok := format.Mismatched(message); ok && !isBad[file] {
+		if file, ok := format.ParseMismatch(message); ok && !isBad[file] {
 			sum.Bad++
-			note(problemIn(file, errors.New(message)))
+			record(newFileProblem(file, errors.New(message)))
 		} else {
 			warn(message)
 		}
@@ -100,51 +100,51 @@ func VerifyWith(path string, opts Options, decode func(image []byte) error, repo
 }
 
 // verifySubset verifies the files of one dataset config (subset), and calls report for each problem.
-func verifyFound(ctx context.Context, path string, found *discover.Found, opts format.Options, decode func([]byte) error, report func(Problem)) Verified {
+func verifySubset(ctx context.Context, path string, found *discover.Found, opts format.Options, decode func([]byte) error, report func(Problem)) Verified {
 	names := found.Shards
 	if names == nil {
-		return verifyPlanned(ctx, path, found.Format, &format.Set{Files: found.Files, Options: opts}, decode, report)
+		return verifyWithInference(ctx, path, found.Format, &format.Set{Files: found.Files, Options: opts}, decode, report)
 	}
 	files := map[string][]source.File{}
 	for i, f := range found.Files {
 		files[f.Name] = found.Files[i : i+1]
 	}
 	v := Verified{Files: len(names)}
-	bad := func(name string, err error) {
+	reportBad := func(name string, err error) {
 		v.Bad++
-		report(problemOf(name, err))
+		report(newArrowProblem(name, err))
 	}
-	for _, err := range found.Indexes.Missing(names) {
-		bad(path, err)
+	for _, err := range found.Manifests.CheckComplete(names) {
+		reportBad(path, err)
 	}
 	for _, u := range found.Unlisted {
 		if filepath.Ext(u.File) == ".arrow" && filepath.Dir(u.File) == filepath.Dir(u.Index) {
 			v.Files++
-			bad(u.File, fmt.Errorf("file is not listed in %s, so its rows are not part of the dataset; "+
+			reportBad(u.File, fmt.Errorf("file is not listed in %s, so its rows are not part of the dataset; "+
 				"move the file to a different directory, or remove the index file", u.Index))
 		}
 	}
 	var first string       // the first good shard
 	var want []batch.Field // the columns of the first good shard
 	for _, name := range names {
-		fields, rows, partial, err := mapped.Check(name, found.Indexes, decode)
+		fields, rows, partial, err := mapped.Check(name, found.Manifests, decode)
 		if err == nil && partial {
-			verifyDecoded(ctx, name, arrow.Format, &format.Set{Files: files[name], Options: opts}, nil, func(p Problem) { err = p.Err })
+			verifyByDecoding(ctx, name, arrow.Format, &format.Set{Files: files[name], Options: opts}, nil, func(p Problem) { err = p.Err })
 		}
-		if errors.Is(err, ipcfile.ErrEncoding) && mapped.NeedsDecoding(name, found.Indexes) {
-			if f, file, unknown := discover.Format(ctx, name, files[name], opts); unknown == nil {
-				if d := verifyDecoded(ctx, name, f, &format.Set{Files: file, Options: opts}, decode, func(Problem) {}); d.Bad == 0 && d.Rows > 0 {
+		if errors.Is(err, ipcfile.ErrEncoding) && mapped.NeedsDecoding(name, found.Manifests) {
+			if f, file, unknown := discover.DetectFormat(ctx, name, files[name], opts); unknown == nil {
+				if d := verifyByDecoding(ctx, name, f, &format.Set{Files: file, Options: opts}, decode, func(Problem) {}); d.Bad == 0 && d.Rows > 0 {
 					v.Rows += d.Rows
 					continue
 				}
 			}
 		}
 		if err == nil && first != "" {
-			err = schema.SameFields(first, want, name, fields)
+			err = schema.CheckSameFields(first, want, name, fields)
 		}
 		v.Rows += rows
 		if err != nil {
-			bad(name, err)
+			reportBad(name, err)
 		} else if first == "" {
 			first, want = name, fields
 		}
@@ -152,7 +152,7 @@ func verifyFound(ctx context.Context, path string, found *discover.Found, opts f
 	return v
 }
 
-func problemOf(file string, err error) Problem {
+func newArrowProblem(file string, err error) Problem {
 	var at *ipcfile.Error
 	if errors.As(err, &at) {
 		return Problem{at.File, at.Batch, at.Err}

@@ -19,10 +19,10 @@ import (
 
 // verifyWithInference is like verifyByDecoding. If files that contain JSON fail, it infers a schema from all rows and
 // tries again, as Open does, because the rows may simply differ in structure.
-func verifyPlanned(ctx context.Context, path string, f *format.Format, set *format.Set, decodeImage func([]byte) error, report func(Problem)) Verified {
+func verifyWithInference(ctx context.Context, path string, f *format.Format, set *format.Set, decodeImage func([]byte) error, report func(Problem)) Verified {
 	if f.HasJSON(set.Files) {
-		first, warnings := format.Collect(ctx)
-		if v := verifyDecoded(first, path, f, set, decodeImage, func(Problem) {}); v.Bad == 0 {
+		first, warnings := format.CollectWarnings(ctx)
+		if v := verifyByDecoding(first, path, f, set, decodeImage, func(Problem) {}); v.Bad == 0 {
 			for _, message := range warnings() {
 				format.Warn(ctx, message)
 			}
@@ -30,12 +30,12 @@ func verifyPlanned(ctx context.Context, path string, f *format.Format, set *form
 		}
 		plan, err := json.NewPlan(ctx, f, *set, nil)
 		if plan == nil && errors.Is(err, format.ErrInColumn) {
-			report(problemIn(path, err))
+			report(newFileProblem(path, err))
 			return Verified{Files: len(set.Files), Bad: 1}
 		}
 		set = &format.Set{Files: set.Files, Options: set.Options, Mode: format.Mode{Plan: plan}}
 	}
-	return verifyDecoded(ctx, path, f, set, decodeImage, report)
+	return verifyByDecoding(ctx, path, f, set, decodeImage, report)
 }
 
 // verifier counts files and rows, and reports each problem once.
@@ -49,59 +49,59 @@ func newVerifier(files int, report func(Problem)) *verifier {
 	return &verifier{Verified{Files: files}, report, map[string]bool{}}
 }
 
-func (v *verifier) bad(name string, err error) {
+func (v *verifier) reportBad(name string, err error) {
 	if !v.seen[err.Error()] { // related files can fail with the same error
 		v.seen[err.Error()] = true
 		v.Bad++
-		v.report(problemIn(name, err))
+		v.report(newFileProblem(name, err))
 	}
 }
 
 // verifyByDecoding verifies files that cannot be memory-mapped by decoding all their rows. It calls report for each
 // problem.
-func verifyDecoded(ctx context.Context, path string, f *format.Format, set *format.Set, decodeImage func([]byte) error, report func(Problem)) Verified {
+func verifyByDecoding(ctx context.Context, path string, f *format.Format, set *format.Set, decodeImage func([]byte) error, report func(Problem)) Verified {
 	files := set.Files
 	v := newVerifier(len(files), report)
 	open := func(files ...source.File) ([]format.Part, error) {
-		return f.Open(source.Peeking(ctx), &format.Set{Files: files, Options: set.Options, Mode: set.Mode})
+		return f.Open(source.WithPeeking(ctx), &format.Set{Files: files, Options: set.Options, Mode: set.Mode})
 	}
 	for _, file := range files {
-		if discover.IsEmptied(file) {
-			v.bad(file.Name, fmt.Errorf("%s: %w", file.Name, discover.ErrEmpty))
+		if discover.IsUnexpectedlyEmpty(file) {
+			v.reportBad(file.Name, fmt.Errorf("%s: %w", file.Name, discover.ErrEmpty))
 		}
 	}
-	if !f.Listed { // files that a manifest refers to must stay in the set
-		files = source.Filter(files, func(file *source.File) bool { return !discover.IsEmptied(*file) })
+	if !f.HasManifest { // files that a manifest refers to must stay in the set
+		files = source.Filter(files, func(file *source.File) bool { return !discover.IsUnexpectedlyEmpty(*file) })
 	}
 	if len(files) == 0 {
 		return v.Verified
 	}
-	emptied := v.Bad
+	emptyFiles := v.Bad
 	parts, err := open(files...)
 	if err != nil { // find the files that fail to open, and verify the rest
 		var good []source.File
 		for _, file := range files {
 			if _, err := open(file); err != nil {
-				v.bad(file.Name, err)
+				v.reportBad(file.Name, err)
 			} else {
 				good = append(good, file)
 			}
 		}
 		parts = nil
-		if v.Bad > emptied && len(good) > 0 {
+		if v.Bad > emptyFiles && len(good) > 0 {
 			parts, err = open(good...)
 		}
-		if err != nil && v.Bad == emptied {
-			v.bad(path, err)
+		if err != nil && v.Bad == emptyFiles {
+			v.reportBad(path, err)
 		}
 	}
-	v.read(ctx, path, parts, decodeImage)
+	v.verifyParts(ctx, path, parts, decodeImage)
 	return v.Verified
 }
 
 // verifyParts decodes parts in parallel, counts their rows, and reports decoding errors, incompatible schemas and
 // corrupt images.
-func (v *verifier) read(ctx context.Context, path string, parts []format.Part, decodeImage func([]byte) error) {
+func (v *verifier) verifyParts(ctx context.Context, path string, parts []format.Part, decodeImage func([]byte) error) {
 	type result struct {
 		types  []format.Column
 		rows   int
@@ -116,7 +116,7 @@ func (v *verifier) read(ctx context.Context, path string, parts []format.Part, d
 	// Cancellation is recorded as the error of each part, so the loop itself must not be canceled.
 	_ = parallel.For(context.WithoutCancel(ctx), len(parts), cache.Workers(ctx, path, len(parts), size), func(_ context.Context, i int) error {
 		r := &results[i]
-		r.types, r.rows, r.err = decode.Survey(ctx, parts[i], func(columns []format.Column, first int) {
+		r.types, r.rows, r.err = decode.InferSchema(ctx, parts[i], func(columns []format.Column, first int) {
 			if first == 0 {
 				r.images = nil
 			}
@@ -146,7 +146,7 @@ func (v *verifier) read(ctx context.Context, path string, parts []format.Part, d
 		}
 		switch {
 		case r.err != nil:
-			v.bad(parts[i].Name, r.err)
+			v.reportBad(parts[i].Name, r.err)
 		case parts[i].FileOf != nil: // each image is a file
 			for _, image := range r.images {
 				v.Bad++
@@ -154,7 +154,7 @@ func (v *verifier) read(ctx context.Context, path string, parts []format.Part, d
 				v.report(Problem{file, -1, image.Err})
 			}
 		case r.images != nil:
-			v.bad(parts[i].Name, r.images.Sum())
+			v.reportBad(parts[i].Name, r.images.Err())
 		}
 	}
 	if warning := schemas.Warning(); warning != "" {
@@ -164,7 +164,7 @@ func (v *verifier) read(ctx context.Context, path string, parts []format.Part, d
 
 // newFileProblem converts err to a Problem for the named file, removing any redundant file name prefix from the
 // message. For a *format.RowError, it uses the file recorded in the error.
-func problemIn(name string, err error) Problem {
+func newFileProblem(name string, err error) Problem {
 	if row, ok := errors.AsType[*format.RowError](err); ok {
 		return Problem{row.File, -1, fmt.Errorf("row %d: %w", row.Row, row.Err)}
 	}

@@ -21,11 +21,11 @@ func (t *Table) Version() string { return t.version }
 // file, or more for a stream. Its format may change between releases. The caller must not modify it.
 func (t *Table) Snapshot() []byte { return t.snapshot }
 
-func versionOf(rows mapped.Reader, files []source.File, opts Options) string {
+func computeVersion(rows mapped.Reader, files []source.File, opts Options) string {
 	hash, key := sha256.New(), cache.Identity(rows)
 	fmt.Fprintf(hash, "%q %d %v %q %q\n", key, opts.MaxLength, opts.Fill, opts.FillText, opts.Matrices)
 	// MaxLength also truncates these columns
-	if lists := opts.reading().AsLists; opts.MaxLength > 0 && len(lists) > 0 && !opts.Whole {
+	if lists := opts.readOptions().AsLists; opts.MaxLength > 0 && len(lists) > 0 && !opts.Whole {
 		fmt.Fprintf(hash, "%q\n", slices.Compact(slices.Sorted(slices.Values(lists))))
 	}
 	if key == "" {

@@ -66,7 +66,7 @@ func Create(dir string, cfg WriterConfig) (*Writer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
 	}
-	local.Take = func(table string) error { return attempt.Add("", table, nil) }
+	local.OnShard = func(table string) error { return attempt.Add("", table, nil) }
 	w, err := mapped.Create(filepath.Join(attempt.Dir(), "table"), local)
 	if err != nil {
 		return nil, errors.Join(err, attempt.Close())
@@ -117,7 +117,7 @@ func (w *Writer) Copy(ctx context.Context, from *Table, step batch.Step) error {
 	if from.exact != nil {
 		return from.exact.copy(ctx, w.shards, from, step)
 	}
-	return w.shards.CopyWith(ctx, from.rows, step, from.meaningsOfCopy, nil)
+	return w.shards.CopyWith(ctx, from.rows, step, from.metadataForCopy, nil)
 }
 
 // Close writes the remaining rows and index.json, syncs all files to disk, and

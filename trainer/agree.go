@@ -41,7 +41,7 @@ func Barrier(ctx context.Context, g AllGatherer) error {
 }
 
 // describeSettings returns one line of text for each setting and parameter that must be identical on all ranks.
-func settings(world int, params []*Param, cfg Config) []string {
+func describeSettings(world int, params []*Param, cfg Config) []string {
 	lines := []string{
 		fmt.Sprintf("world size %d", world),
 		fmt.Sprintf("seed %d", cfg.Seed),
@@ -58,7 +58,7 @@ func settings(world int, params []*Param, cfg Config) []string {
 
 // checkRanksAgree gathers lines from every rank. If any rank's lines differ from rank 0's, it returns the same error
 // on all ranks.
-func compare(ctx context.Context, g AllGatherer, lines []string) error {
+func checkRanksAgree(ctx context.Context, g AllGatherer, lines []string) error {
 	all, err := g.AllGather(ctx, []byte(strings.Join(append(lines, "nothing more"), "\n")))
 	if err != nil {
 		return err

@@ -24,10 +24,10 @@ func TestPlan(t *testing.T) {
 		{[]int{100, 100, 100, 3, 0}, 256, 128, [][2]int{{2, 4}, {1, 1}, {0, 0}}},
 		{[]int{0, 0, 3}, 4, 4, [][2]int{{2, 2}, {0, 1}}},
 	} {
-		var params []gradient
+		var params []gradientRange
 		at := 0
 		for _, n := range c.values {
-			params = append(params, gradient{ParamRange{From: at, To: at + n}, true}, gradient{ParamRange{From: 1000, To: 1007}, false})
+			params = append(params, gradientRange{ParamRange{From: at, To: at + n}, true}, gradientRange{ParamRange{From: 1000, To: 1007}, false})
 			at += n
 		}
 		var got [][2]int
@@ -55,11 +55,11 @@ func TestTimes(t *testing.T) {
 		{"two, with a gap", [][2]int{{0, 10}, {20, 30}}, 22, 20, 8},
 		{"two, the second waits for the first", [][2]int{{0, 10}, {2, 20}}, 12, 20, 8},
 	} {
-		var r reduction
+		var r reducer
 		for _, b := range c.buckets {
-			r.buckets = append(r.buckets, bucket{started: at(b[0]), ended: at(b[1])})
+			r.buckets = append(r.buckets, bucket{startTime: at(b[0]), endTime: at(b[1])})
 		}
-		all, after := r.Times(at(c.computed))
+		all, after := r.Durations(at(c.computed))
 		if all.Milliseconds() != int64(c.all) || after.Milliseconds() != int64(c.after) {
 			t.Errorf("%s: %v on their way, %v of it after", c.name, all, after)
 		}

@@ -78,30 +78,30 @@ func (c *Config) setDefaults() {
 // ranks step them in the same order. The methods of a DDP are not safe for
 // concurrent use.
 type DDP[B any] struct {
-	group       Group
-	model       Model[B]
-	opt         Optimizer
-	builtin     builtin.Optimizer // extended interface of opt; nil unless opt is an optim.SGD or optim.AdamW
-	cfg         Config
-	params      []*Param
-	roles       []Role       // each parameter's role at the time New was called
-	ranges      []ParamRange // each parameter's range in value and, if it is trainable, in grad
-	trained     []int        // indices of the trainable parameters
-	value, grad Floats
-	buffers     Floats    // the part of value that holds the parameters with role Buffer
-	before      []float32 // copy of buffers from before the current update
-	reduction   *reduction
-	message     []byte // scratch buffer for exchangeReports
-	stats       Stats
-	steps       int
-	stopping    bool
+	group        Group
+	model        Model[B]
+	opt          Optimizer
+	builtin      builtin.Optimizer // extended interface of opt; nil unless opt is an optim.SGD or optim.AdamW
+	cfg          Config
+	params       []*Param
+	roles        []Role       // each parameter's role at the time New was called
+	ranges       []ParamRange // each parameter's range in value and, if it is trainable, in grad
+	trained      []int        // indices of the trainable parameters
+	value, grad  Floats
+	buffers      Floats    // the part of value that holds the parameters with role Buffer
+	savedBuffers []float32 // copy of buffers from before the current update
+	reducer      *reducer
+	message      []byte // scratch buffer for exchangeReports
+	stats        Stats
+	steps        int
+	stopping     bool
 
 	sharesOptimizer bool // whether another rank uses the same optimizer instance
 	droppedWeights  bool // whether New overwrote existing weights and the warning is still pending
 	rateWasZero     bool // whether the previous update had a learning rate of 0
-	warnedOfRate    bool
+	warnedZeroRate  bool
 	comparedSamples bool
-	samples         sampleSums // checksums of this rank's batches during the first updates
+	samples         sampleChecksums // checksums of this rank's batches during the first updates
 
 	// Ranks scale gradients by rows/expectedRows before the sum. apply corrects the sum
 	// once the true number of rows is known.
@@ -127,19 +127,19 @@ type DDP[B any] struct {
 // state. The parameters remain valid after g.Close.
 func New[B any](ctx context.Context, g Group, m Model[B], opt Optimizer, cfg Config) (*DDP[B], error) {
 	cfg.setDefaults()
-	d := &DDP[B]{group: g, model: m, opt: opt, builtin: builtin.Of(opt), cfg: cfg, expectedRows: float64(cfg.GlobalBatch)}
+	d := &DDP[B]{group: g, model: m, opt: opt, builtin: builtin.NewView(opt), cfg: cfg, expectedRows: float64(cfg.GlobalBatch)}
 	if cfg.GlobalBatch <= 0 {
 		d.expectedRows = float64(g.Size() * cfg.Accumulate)
 	}
 	settings, release := d.register()
 	defer release()
-	if err := compare(ctx, g, settings); err != nil {
+	if err := checkRanksAgree(ctx, g, settings); err != nil {
 		return nil, err
 	}
 	if err := d.checkSharing(); err != nil {
 		return nil, err
 	}
-	kept, err := d.keptWeights()
+	kept, err := d.weightsToKeep()
 	if err != nil {
 		return nil, err
 	}
@@ -161,40 +161,40 @@ func New[B any](ctx context.Context, g Group, m Model[B], opt Optimizer, cfg Con
 // allocate allocates memory for the parameters and their gradients, and divides the gradients into all-reduce
 // buckets.
 func (d *DDP[B]) allocate() error {
-	trained, unchanged, size, err := d.layout()
+	trainedEnd, frozenEnd, size, err := d.assignRanges()
 	if err != nil {
 		return err
 	}
 	if d.value, err = d.group.Alloc(size); err != nil {
 		return fmt.Errorf("trainer: failed to allocate memory for the parameters: %w", err)
 	}
-	if d.grad, err = d.group.Alloc(trained); err != nil {
+	if d.grad, err = d.group.Alloc(trainedEnd); err != nil {
 		return fmt.Errorf("trainer: failed to allocate memory for the gradients: %w", err)
 	}
-	d.buffers = d.value.Slice(unchanged, size)
-	d.before = make([]float32, size-unchanged)
+	d.buffers = d.value.Slice(frozenEnd, size)
+	d.savedBuffers = make([]float32, size-frozenEnd)
 	d.used = make([]byte, len(d.params))
-	gradients := make([]gradient, len(d.params))
+	gradients := make([]gradientRange, len(d.params))
 	for i, p := range d.params {
 		at := d.ranges[i]
 		d.roles = append(d.roles, p.Role)
-		gradients[i] = gradient{at, p.Role == Trained}
+		gradients[i] = gradientRange{at, p.Role == Trained}
 		p.Value = d.value.Slice(at.From, at.To)
 		p.Grad = Floats{}
 		if p.Role == Trained {
 			p.Grad = d.grad.Slice(at.From, at.To)
 		}
 	}
-	d.reduction = newReduction(gradients, d.grad, d.cfg.FirstBucket, d.cfg.Bucket, d.group.AllReduce)
+	d.reducer = newReducer(gradients, d.grad, d.cfg.FirstBucket, d.cfg.Bucket, d.group.AllReduce)
 	return nil
 }
 
 // assignRanges assigns each parameter a range in one flat vector: trainable parameters first, then frozen parameters,
 // then buffers. It returns the end offset of each of the three sections.
-func (d *DDP[B]) layout() (trained, unchanged, size int, err error) {
+func (d *DDP[B]) assignRanges() (trainedEnd, frozenEnd, size int, err error) {
 	d.ranges = make([]ParamRange, len(d.params))
 	names, end := map[string]bool{}, 0
-	for role, ends := range []*int{Trained: &trained, Frozen: &unchanged, Buffer: &size} {
+	for role, ends := range []*int{Trained: &trainedEnd, Frozen: &frozenEnd, Buffer: &size} {
 		for i, p := range d.params {
 			if p.Role != Role(role) {
 				continue
@@ -215,11 +215,11 @@ func (d *DDP[B]) layout() (trained, unchanged, size int, err error) {
 	case len(names) < len(d.params):
 		return 0, 0, 0, fmt.Errorf("trainer: %d of the model's parameters have an unknown Role; "+
 			"set Param.Role to Trained, Frozen or Buffer", len(d.params)-len(names))
-	case trained == 0:
+	case trainedEnd == 0:
 		return 0, 0, 0, errors.New("trainer: the model has no trainable parameters; " +
 			"set the Role of at least one parameter to Trained")
 	}
-	return trained, unchanged, size, nil
+	return trainedEnd, frozenEnd, size, nil
 }
 
 // Steps returns the number of updates so far, not of calls to Step: with
@@ -245,7 +245,7 @@ func (d *DDP[B]) Step(ctx context.Context, b B) (loss float64, err error) {
 		return d.NoSync(ctx, b)
 	}
 	return d.update(ctx, func() error {
-		_, err := d.compute(ctx, b, func(param int) { d.reduction.Ready(ctx, param) })
+		_, err := d.computeGradients(ctx, b, func(param int) { d.reducer.Ready(ctx, param) })
 		return err
 	})
 }
@@ -254,8 +254,8 @@ func (d *DDP[B]) Step(ctx context.Context, b B) (loss float64, err error) {
 // communicates, even if it is the last of Accumulate steps. It returns the loss
 // of b.
 func (d *DDP[B]) NoSync(ctx context.Context, b B) (loss float64, err error) {
-	d.reduction.Reset()
-	if loss, err = d.compute(ctx, b, d.reduction.ReadyNoSync); err != nil {
+	d.reducer.Reset()
+	if loss, err = d.computeGradients(ctx, b, d.reducer.ReadyNoSync); err != nil {
 		return 0, err
 	}
 	d.pending++
@@ -284,7 +284,7 @@ func (d *DDP[B]) StepEmpty(ctx context.Context) (loss float64, err error) {
 		d.pending++
 		return 0, err
 	}
-	return d.update(ctx, func() error { return step(func(param int) { d.reduction.Ready(ctx, param) }) })
+	return d.update(ctx, func() error { return step(func(param int) { d.reducer.Ready(ctx, param) }) })
 }
 
 // Flush applies the gradients accumulated by any pending steps, for example at the
@@ -302,11 +302,11 @@ func (d *DDP[B]) beginStep() error {
 	if err := d.checkParams(); err != nil {
 		return err
 	}
-	d.warnOfDroppedWeights()
-	if d.pending > 0 || len(d.before) == 0 {
+	d.warnIfWeightsDropped()
+	if d.pending > 0 || len(d.savedBuffers) == 0 {
 		return nil
 	}
-	if err := d.buffers.Read(d.before); err != nil {
+	if err := d.buffers.Read(d.savedBuffers); err != nil {
 		return fmt.Errorf("trainer: failed to read the model's buffers before step %d: %w", d.steps, err)
 	}
 	return nil
@@ -314,14 +314,14 @@ func (d *DDP[B]) beginStep() error {
 
 // computeGradients runs the forward and backward passes on b, adds the batch's row count and loss to the totals for
 // the current update, and returns its mean loss.
-func (d *DDP[B]) compute(ctx context.Context, b B, ready func(param int)) (loss float64, err error) {
+func (d *DDP[B]) computeGradients(ctx context.Context, b B, ready func(param int)) (loss float64, err error) {
 	if err := d.beginStep(); err != nil {
 		return 0, err
 	}
-	if d.comparesSamples() {
+	if d.shouldCompareSamples() {
 		d.samples.add(b)
 	}
-	n := rows(b)
+	n := batchRows(b)
 	err = d.callModel(func() (err error) {
 		loss, err = d.model.Step(ctx, b, float64(n)/d.expectedRows, ready)
 		return err
@@ -329,12 +329,12 @@ func (d *DDP[B]) compute(ctx context.Context, b B, ready func(param int)) (loss 
 	if err != nil {
 		return 0, err
 	}
-	if err := d.reduction.misuse; err != nil || n == 0 {
+	if err := d.reducer.err; err != nil || n == 0 {
 		return loss, err
 	}
 	d.rows += n
 	d.loss += loss * float64(n)
-	return loss, d.noteUsed()
+	return loss, d.recordUsedParams()
 }
 
 // callModel calls f, which invokes a method of the model. If the parameters are on a GPU, it converts a panic in f
@@ -343,7 +343,7 @@ func (d *DDP[B]) callModel(f func() error) error { return gpupanic.Catch(d.value
 
 // batchRows returns the number of rows in b, or 1 if b has no Rows method. The result is the batch's weight when
 // gradients are averaged.
-func rows[B any](b B) int {
+func batchRows[B any](b B) int {
 	if r, ok := any(b).(interface{ Rows() int }); ok {
 		return r.Rows()
 	}
@@ -352,10 +352,10 @@ func rows[B any](b B) int {
 
 // recordUsedParams records which trainable parameters received a gradient in the latest step. It returns an error if
 // any did not, unless Config.FindUnused is set.
-func (d *DDP[B]) noteUsed() error {
+func (d *DDP[B]) recordUsedParams() error {
 	var missing []string
 	for _, i := range d.trained {
-		if d.reduction.done[i] {
+		if d.reducer.isReady[i] {
 			d.used[i] = 1
 		} else if !d.cfg.FindUnused {
 			missing = append(missing, d.params[i].Name)

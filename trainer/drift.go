@@ -22,13 +22,13 @@ import (
 // need no checksum, because they are broadcast after each update.
 
 // maxDigestInterval is the maximum number of updates between two comparisons of parameter checksums across ranks.
-const digestEvery = 128
+const maxDigestInterval = 128
 
 // isDigestDue reports whether the ranks compare parameter checksums in the current update. They do so in each of the
 // first three updates, after which the interval doubles until it reaches maxDigestInterval.
-func (d *DDP[B]) digestDue() bool {
+func (d *DDP[B]) isDigestDue() bool {
 	n := d.stats.Updates
-	return d.group.Size() > 1 && (bits.OnesCount(uint(n)) == 1 || n%digestEvery == 0)
+	return d.group.Size() > 1 && (bits.OnesCount(uint(n)) == 1 || n%maxDigestInterval == 0)
 }
 
 // Compare returns an error on all ranks if a trained or frozen parameter differs
@@ -86,21 +86,21 @@ func (d *DDP[B]) appendDigest(digest []byte) ([]byte, error) {
 // compareDigests compares the parameter checksums of rank 0 with those of the given rank, and returns an error that
 // lists the parameters that differ. If any frozen parameters differ, it lists only those, because they cannot have
 // diverged as a result of other parameters.
-func (d *DDP[B]) compareDigests(first, other []byte, rank int) error {
-	if bytes.Equal(first, other) {
+func (d *DDP[B]) compareDigests(rank0Digest, digest []byte, rank int) error {
+	if bytes.Equal(rank0Digest, digest) {
 		return nil
 	}
-	var differ [Buffer][]string // names of the parameters that differ, indexed by role
+	var diverged [Buffer][]string // names of the parameters that differ, indexed by role
 	for i, at := range d.ranges {
-		if !bytes.Equal(first[4*i:4*i+4], other[4*i:4*i+4]) {
-			differ[d.roles[i]] = append(differ[d.roles[i]], at.Name)
+		if !bytes.Equal(rank0Digest[4*i:4*i+4], digest[4*i:4*i+4]) {
+			diverged[d.roles[i]] = append(diverged[d.roles[i]], at.Name)
 		}
 	}
-	names := differ[Trained]
+	names := diverged[Trained]
 	advice := "use a separate optimizer with the same settings and schedule on each rank, " +
 		"and do not modify parameters on only some ranks"
-	if differ[Frozen] != nil {
-		names = differ[Frozen]
+	if diverged[Frozen] != nil {
+		names = diverged[Frozen]
 		advice = "these parameters were modified although their Role is Frozen; " +
 			"if the model updates them, set their Role to Buffer"
 	}
@@ -109,10 +109,10 @@ func (d *DDP[B]) compareDigests(first, other []byte, rank int) error {
 }
 
 // checkDivergence returns an error if the ranks report different parameter checksums or different learning rates.
-func (d *DDP[B]) checkDrift(all []report) error {
+func (d *DDP[B]) checkDivergence(reports []report) error {
 	first := -1 // the lowest rank that reported a learning rate
-	for rank, r := range all {
-		if err := d.compareDigests(all[0].digest, r.digest, rank); err != nil {
+	for rank, r := range reports {
+		if err := d.compareDigests(reports[0].digest, r.digest, rank); err != nil {
 			return err
 		}
 		if math.IsNaN(r.rate) {
@@ -121,10 +121,10 @@ func (d *DDP[B]) checkDrift(all []report) error {
 		if first < 0 {
 			first = rank
 		}
-		if float32(r.rate) != float32(all[first].rate) {
+		if float32(r.rate) != float32(reports[first].rate) {
 			return fmt.Errorf("trainer: learning rate mismatch at step %d: rank %d has %v, but rank %d has %v; "+
 				"use the same schedule and total number of updates on all ranks (see loop.Run.Updates or sampler.Distributed.Steps)",
-				d.steps, rank, float32(r.rate), first, float32(all[first].rate))
+				d.steps, rank, float32(r.rate), first, float32(reports[first].rate))
 		}
 	}
 	return nil

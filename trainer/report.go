@@ -9,28 +9,28 @@ import (
 
 // report is the status message that each rank sends to all other ranks at every optimizer update.
 type report struct {
-	loss   float64 // sum of the per-row losses
-	rows   int
-	rate   float64 // the learning rate; NaN if it is unknown
-	bad    int     // 1-based index of a parameter with a NaN or infinite gradient, or 0
-	stop   bool    // whether Config.Stop is closed
-	used   []byte  // 1 for each parameter that had a gradient; empty without FindUnused
-	digest []byte  // parameter checksums from before the update; empty in most updates
+	loss           float64 // sum of the per-row losses
+	rows           int
+	rate           float64 // the learning rate; NaN if it is unknown
+	nonFiniteParam int     // 1-based index of a parameter with a NaN or infinite gradient, or 0
+	stop           bool    // whether Config.Stop is closed
+	used           []byte  // 1 for each parameter that had a gradient; empty without FindUnused
+	digest         []byte  // parameter checksums from before the update; empty in most updates
 
-	samples sampleSums // checksums of the rank's batches; set only in the first few updates
+	samples sampleChecksums // checksums of the rank's batches; set only in the first few updates
 }
 
 // exchangeReports sends this rank's status report for the current update, including the given learning rate, and
 // returns the reports of all ranks in rank order.
-func (d *DDP[B]) exchange(ctx context.Context, rate float64) ([]report, error) {
-	bad, err := d.reduction.NonFiniteParam()
+func (d *DDP[B]) exchangeReports(ctx context.Context, rate float64) ([]report, error) {
+	nonFiniteParam, err := d.reducer.NonFiniteParam()
 	if err != nil {
 		return nil, err
 	}
 	msg := binary.LittleEndian.AppendUint64(d.message[:0], math.Float64bits(d.loss))
 	msg = binary.LittleEndian.AppendUint64(msg, uint64(d.rows))
 	msg = binary.LittleEndian.AppendUint64(msg, math.Float64bits(rate))
-	msg = binary.LittleEndian.AppendUint32(msg, uint32(bad))
+	msg = binary.LittleEndian.AppendUint32(msg, uint32(nonFiniteParam))
 	select {
 	case <-d.cfg.Stop:
 		msg = append(msg, 1)
@@ -38,7 +38,7 @@ func (d *DDP[B]) exchange(ctx context.Context, rate float64) ([]report, error) {
 		msg = append(msg, 0)
 	}
 	samplesAt := len(msg)
-	if d.comparesSamples() {
+	if d.shouldCompareSamples() {
 		if msg, err = binary.Append(msg, binary.LittleEndian, &d.samples); err != nil {
 			return nil, err
 		}
@@ -48,7 +48,7 @@ func (d *DDP[B]) exchange(ctx context.Context, rate float64) ([]report, error) {
 		msg = append(msg, d.used...)
 	}
 	digestAt := len(msg)
-	if d.digestDue() {
+	if d.isDigestDue() {
 		if msg, err = d.appendDigest(msg); err != nil {
 			return nil, err
 		}
@@ -61,15 +61,15 @@ func (d *DDP[B]) exchange(ctx context.Context, rate float64) ([]report, error) {
 	all := make([]report, len(texts))
 	for rank, text := range texts {
 		all[rank] = report{
-			loss:   math.Float64frombits(binary.LittleEndian.Uint64(text)),
-			rows:   int(binary.LittleEndian.Uint64(text[8:])),
-			rate:   math.Float64frombits(binary.LittleEndian.Uint64(text[16:])),
-			bad:    int(binary.LittleEndian.Uint32(text[24:])),
-			stop:   text[28] != 0,
-			used:   text[usedAt:digestAt],
-			digest: text[digestAt:],
+			loss:           math.Float64frombits(binary.LittleEndian.Uint64(text)),
+			rows:           int(binary.LittleEndian.Uint64(text[8:])),
+			rate:           math.Float64frombits(binary.LittleEndian.Uint64(text[16:])),
+			nonFiniteParam: int(binary.LittleEndian.Uint32(text[24:])),
+			stop:           text[28] != 0,
+			used:           text[usedAt:digestAt],
+			digest:         text[digestAt:],
 		}
-		if d.comparesSamples() {
+		if d.shouldCompareSamples() {
 			if _, err := binary.Decode(text[samplesAt:], binary.LittleEndian, &all[rank].samples); err != nil {
 				return nil, err
 			}
@@ -80,16 +80,16 @@ func (d *DDP[B]) exchange(ctx context.Context, rate float64) ([]report, error) {
 
 // allGatherSameLength is like Group.AllGather, but returns an error unless all ranks send messages of the same
 // length.
-func (d *DDP[B]) allGatherSameLength(ctx context.Context, mine []byte) ([][]byte, error) {
-	all, err := d.group.AllGather(ctx, mine)
+func (d *DDP[B]) allGatherSameLength(ctx context.Context, msg []byte) ([][]byte, error) {
+	all, err := d.group.AllGather(ctx, msg)
 	if err != nil {
 		return nil, err
 	}
 	for rank, theirs := range all {
-		if len(theirs) != len(mine) {
+		if len(theirs) != len(msg) {
 			return nil, fmt.Errorf("the ranks are out of sync: rank %d sent %d bytes in an all-gather, but this rank sent %d; "+
 				"check that all ranks make the same collective calls in the same order",
-				rank, len(theirs), len(mine))
+				rank, len(theirs), len(msg))
 		}
 	}
 	return all, nil

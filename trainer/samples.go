@@ -18,23 +18,23 @@ import (
 
 // minSamplesToCompare is the number of samples per rank needed to conclude that the ranks train on the same data,
 // rather than matching by chance. It is also the maximum number of updates for which samples are checksummed.
-const enoughSamples = 8
+const minSamplesToCompare = 8
 
 // sampleChecksums holds running checksums of a rank's batches, used to detect ranks that train on identical samples.
-type sampleSums struct {
+type sampleChecksums struct {
 	Rows    uint32
 	Numbers uint32
 	Columns [8]uint32 // checksums of the first 8 columns; 0 for absent columns
 }
 
 // shouldCompareSamples reports whether the ranks exchange sample checksums in the current update.
-func (d *DDP[B]) comparesSamples() bool {
-	return d.group.Size() > 1 && !d.comparedSamples && d.stats.Updates < enoughSamples
+func (d *DDP[B]) shouldCompareSamples() bool {
+	return d.group.Size() > 1 && !d.comparedSamples && d.stats.Updates < minSamplesToCompare
 }
 
 // add updates the checksums with batch b. It does nothing unless b is a batch.Step or a struct whose Step field has
 // that type.
-func (s *sampleSums) add(b any) {
+func (s *sampleChecksums) add(b any) {
 	step := stepOf(b)
 	s.Rows += uint32(step.Rows())
 	for _, sample := range step.Samples {
@@ -67,7 +67,7 @@ func stepOf(b any) batch.Step {
 
 // matches reports whether s and other describe the same samples: the sample indices must be equal, and so must at
 // least one column, if any columns were checksummed.
-func (s sampleSums) same(other sampleSums) bool {
+func (s sampleChecksums) matches(other sampleChecksums) bool {
 	if s.Rows != other.Rows || s.Numbers != other.Numbers {
 		return false
 	}
@@ -81,17 +81,17 @@ func (s sampleSums) same(other sampleSums) bool {
 
 // warnIfSameSamples logs a warning if the reports show that all ranks are training on the same samples. The check
 // runs once, as soon as enough samples have been seen.
-func (d *DDP[B]) compareSamples(all []report) {
-	if !d.comparesSamples() || all[0].samples.Rows < enoughSamples {
+func (d *DDP[B]) warnIfSameSamples(reports []report) {
+	if !d.shouldCompareSamples() || reports[0].samples.Rows < minSamplesToCompare {
 		return
 	}
 	d.comparedSamples = true
-	for _, r := range all[1:] {
-		if !r.samples.same(all[0].samples) {
+	for _, r := range reports[1:] {
+		if !r.samples.matches(reports[0].samples) {
 			return
 		}
 	}
 	d.warn("all ranks are training on the same sample indices; "+
 		"if the ranks share a dataset, split it by setting Rank and World in the sampler or pipeline",
-		"ranks", len(all))
+		"ranks", len(reports))
 }

@@ -15,13 +15,13 @@ import (
 // another rank registered the same pointer.
 var registry = struct {
 	sync.Mutex
-	of map[any]*users // keyed by *Param or optimizer pointer
-}{of: map[any]*users{}}
+	of map[any]*registryEntry // keyed by *Param or optimizer pointer
+}{of: map[any]*registryEntry{}}
 
 // registryEntry counts the ranks that have registered a particular parameter or optimizer.
-type users struct {
-	ranks  int
-	shared bool // whether the count has ever exceeded one
+type registryEntry struct {
+	numRanks int
+	isShared bool // whether the count has ever exceeded one
 }
 
 var errSharedOptimizer = errors.New("trainer: multiple ranks share the same optimizer; " +
@@ -33,30 +33,30 @@ func (d *DDP[B]) register() (lines []string, release func()) {
 	registry.Lock() // also guards Params, which may create the parameters on its first call
 	defer registry.Unlock()
 	d.params = d.model.Params()
-	mine := map[any]bool{}
+	pointers := map[any]bool{}
 	for _, p := range d.params {
-		mine[p] = true
+		pointers[p] = true
 	}
 	if isPointer(d.opt) {
-		mine[d.opt] = true
+		pointers[d.opt] = true
 	}
-	lines = settings(d.group.Size(), d.params, d.cfg)
-	for thing := range mine {
-		if registry.of[thing] == nil {
-			registry.of[thing] = new(users)
+	lines = describeSettings(d.group.Size(), d.params, d.cfg)
+	for ptr := range pointers {
+		if registry.of[ptr] == nil {
+			registry.of[ptr] = new(registryEntry)
 		}
-		u := registry.of[thing]
-		u.ranks++
-		u.shared = u.shared || u.ranks > 1
+		u := registry.of[ptr]
+		u.numRanks++
+		u.isShared = u.isShared || u.numRanks > 1
 	}
 	return lines, func() {
 		registry.Lock()
 		defer registry.Unlock()
-		for thing := range mine {
-			u := registry.of[thing]
-			u.ranks--
-			if u.ranks == 0 {
-				delete(registry.of, thing)
+		for ptr := range pointers {
+			u := registry.of[ptr]
+			u.numRanks--
+			if u.numRanks == 0 {
+				delete(registry.of, ptr)
 			}
 		}
 	}
@@ -68,12 +68,12 @@ func (d *DDP[B]) checkSharing() error {
 	registry.Lock()
 	defer registry.Unlock()
 	for _, p := range d.params {
-		if registry.of[p].shared {
+		if registry.of[p].isShared {
 			return fmt.Errorf("trainer: multiple ranks share the same model or layer (parameter %s); "+
 				"create the model and its layers inside the function that each rank runs", p.Name)
 		}
 	}
-	d.sharesOptimizer = isPointer(d.opt) && registry.of[d.opt].shared
+	d.sharesOptimizer = isPointer(d.opt) && registry.of[d.opt].isShared
 	if d.sharesOptimizer && d.builtin != nil {
 		return errSharedOptimizer
 	}

@@ -23,7 +23,7 @@ func (d *DDP[B]) Save() ([]Tensor, error) {
 	if err != nil {
 		return nil, err
 	}
-	if d.builtin != nil && d.builtin.Taken() { // the state belongs to another DDP, such as that of the previous stage
+	if d.builtin != nil && d.builtin.HasOtherOwner() { // the state belongs to another DDP, such as that of the previous stage
 		return tensors, nil
 	}
 	state := d.opt.State()
@@ -33,7 +33,7 @@ func (d *DDP[B]) Save() ([]Tensor, error) {
 				"but the model has %d trainable values",
 				name, n, d.grad.Len())
 		}
-		more, err := d.stateTensors(statePrefix+name+".", state[name])
+		more, err := d.stateTensors(optimizerPrefix+name+".", state[name])
 		if err != nil {
 			return nil, err
 		}
@@ -43,11 +43,11 @@ func (d *DDP[B]) Save() ([]Tensor, error) {
 }
 
 // optimizerPrefix is the name prefix of checkpoint tensors that hold optimizer state.
-const statePrefix = "optimizer."
+const optimizerPrefix = "optimizer."
 
 // hasOptimizerState reports whether checkpoints include optimizer state for the parameter at the given index.
 // Parameters that were frozen after New are excluded, so that the next training stage can restore the checkpoint.
-func (d *DDP[B]) trains(param int) bool {
+func (d *DDP[B]) hasOptimizerState(param int) bool {
 	return d.roles[param] == Trained && d.params[param].Role == Trained
 }
 
@@ -64,11 +64,11 @@ func (d *DDP[B]) currentValue(param int) Floats {
 // paramTensors returns a copy of every parameter's values. During gradient accumulation, buffers are returned as they
 // were after the last update.
 func (d *DDP[B]) paramTensors() (tensors []Tensor, err error) {
-	firstBuffer := d.value.Len() - len(d.before)
+	firstBuffer := d.value.Len() - len(d.savedBuffers)
 	for i, at := range d.ranges {
 		value := d.currentValue(i)
 		if d.roles[i] == Buffer && d.pending > 0 {
-			value = Floats{Host: d.before[at.From-firstBuffer : at.To-firstBuffer]}
+			value = Floats{Host: d.savedBuffers[at.From-firstBuffer : at.To-firstBuffer]}
 		}
 		t, err := readTensor(at.Name, at.Shape, value)
 		if err != nil {
@@ -83,7 +83,7 @@ func (d *DDP[B]) paramTensors() (tensors []Tensor, err error) {
 // tensor is named prefix followed by the parameter's name.
 func (d *DDP[B]) stateTensors(prefix string, state Floats) (tensors []Tensor, err error) {
 	for i, at := range d.ranges {
-		if !d.trains(i) {
+		if !d.hasOptimizerState(i) {
 			continue
 		}
 		t, err := readTensor(prefix+at.Name, at.Shape, state.Slice(at.From, at.To))
@@ -109,9 +109,9 @@ func readTensor(name string, shape []int, values Floats) (Tensor, error) {
 // that is missing, unknown or has the wrong shape. To load only the weights, for a
 // new run or for predictions, use [Load].
 func (d *DDP[B]) Restore(ctx context.Context, updates int, tensors []Tensor) error {
-	value, state, err := d.match(tensors)
-	differ := compare(ctx, d.group, []string{fmt.Sprintf("restored step %d", updates), fmt.Sprintf("restored values %08x", checksum(tensors))})
-	if err := errors.Join(err, differ); err != nil {
+	value, state, err := d.flattenTensors(tensors)
+	mismatchErr := checkRanksAgree(ctx, d.group, []string{fmt.Sprintf("restored step %d", updates), fmt.Sprintf("restored values %08x", checksum(tensors))})
+	if err := errors.Join(err, mismatchErr); err != nil {
 		return err
 	}
 	for i, at := range d.ranges {
@@ -122,7 +122,7 @@ func (d *DDP[B]) Restore(ctx context.Context, updates int, tensors []Tensor) err
 	if err := d.restoreOptimizer(state); err != nil {
 		return fmt.Errorf("trainer: failed to restore the optimizer state: %w", err)
 	}
-	if err := zero(d.grad); err != nil {
+	if err := fillZeros(d.grad); err != nil {
 		return fmt.Errorf("trainer: failed to clear the accumulated gradients: %w", err)
 	}
 	d.reset()
@@ -133,24 +133,24 @@ func (d *DDP[B]) Restore(ctx context.Context, updates int, tensors []Tensor) err
 
 // restoreOptimizer loads state into the optimizer, and makes d the owner of that state.
 func (d *DDP[B]) restoreOptimizer(state map[string][]float32) error {
-	if err := d.takeOptimizer(); err != nil { // first discard any state from another DDP, whose length may differ
+	if err := d.claimOptimizer(); err != nil { // first discard any state from another DDP, whose length may differ
 		return err
 	}
 	if err := d.opt.Restore(state); err != nil {
 		return err
 	}
-	return d.takeOptimizer()
+	return d.claimOptimizer()
 }
 
 // flattenTensors copies checkpoint tensors into flat vectors: one for all parameter values, and one for each named
 // optimizer state. It returns an error if a tensor is unknown, is missing or has the wrong shape.
-func (d *DDP[B]) match(tensors []Tensor) (value []float32, state map[string][]float32, err error) {
+func (d *DDP[B]) flattenTensors(tensors []Tensor) (value []float32, state map[string][]float32, err error) {
 	var errs []error
 	value, state = make([]float32, d.value.Len()), map[string][]float32{}
 	found := map[string]bool{}
 	for _, t := range tensors {
 		name, dst := t.Name, value
-		rest, isState := strings.CutPrefix(t.Name, statePrefix)
+		rest, isState := strings.CutPrefix(t.Name, optimizerPrefix)
 		if isState {
 			var s string
 			s, name, _ = strings.Cut(rest, ".")
@@ -164,10 +164,10 @@ func (d *DDP[B]) match(tensors []Tensor) (value []float32, state map[string][]fl
 		case i < 0:
 			errs = append(errs, fmt.Errorf("trainer: the checkpoint contains tensor %s, but the model has no such parameter",
 				t.Name))
-		case isState && !d.trains(i):
+		case isState && !d.hasOptimizerState(i):
 			errs = append(errs, fmt.Errorf("trainer: the checkpoint contains optimizer state %s, "+
 				"but parameter %s is not trainable in this model", t.Name, name))
-		case !t.fits(d.params[i]):
+		case !t.matchesShape(d.params[i]):
 			errs = append(errs, fmt.Errorf("trainer: tensor %s has shape %v in the checkpoint, but shape %v in the model",
 				t.Name, t.Shape, d.params[i].Shape))
 		default:
@@ -180,11 +180,11 @@ func (d *DDP[B]) match(tensors []Tensor) (value []float32, state map[string][]fl
 	}
 	prefixes := []string{""}
 	for _, s := range slices.Sorted(maps.Keys(state)) {
-		prefixes = append(prefixes, statePrefix+s+".")
+		prefixes = append(prefixes, optimizerPrefix+s+".")
 	}
 	for _, prefix := range prefixes {
 		for i, p := range d.params {
-			if !found[prefix+p.Name] && (prefix == "" || d.trains(i)) {
+			if !found[prefix+p.Name] && (prefix == "" || d.hasOptimizerState(i)) {
 				errs = append(errs, fmt.Errorf("trainer: the checkpoint is missing tensor %s", prefix+p.Name))
 			}
 		}

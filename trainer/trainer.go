@@ -54,7 +54,7 @@ func (f Floats) Slice(i, j int) Floats {
 }
 
 // isSameMemory reports whether f and other refer to the same range of memory.
-func (f Floats) is(other Floats) bool {
+func (f Floats) isSameMemory(other Floats) bool {
 	if f.Len() != other.Len() || f.addr != other.addr {
 		return false
 	}
@@ -95,10 +95,10 @@ func (f Floats) CheckFinite() (verdict func() (last int, err error), err error) 
 	// Fast path: if the sum of squares is finite, so is every value. If the sum merely overflowed, the search below
 	// finds nothing.
 	last := len(f.Host) - 1
-	if last < 0 || finite(vek32.Dot(f.Host, f.Host)) {
+	if last < 0 || isFinite(vek32.Dot(f.Host, f.Host)) {
 		return allFinite, nil
 	}
-	for last >= 0 && finite(f.Host[last]) {
+	for last >= 0 && isFinite(f.Host[last]) {
 		last--
 	}
 	return func() (int, error) { return last, nil }, nil
@@ -106,7 +106,7 @@ func (f Floats) CheckFinite() (verdict func() (last int, err error), err error) 
 
 func allFinite() (int, error) { return -1, nil }
 
-func finite(x float32) bool { return math.Float32bits(x)&0x7f800000 != 0x7f800000 }
+func isFinite(x float32) bool { return math.Float32bits(x)&0x7f800000 != 0x7f800000 }
 
 // AllGatherer is the part of a Group that works on bytes. It needs no memory
 // from Alloc.
@@ -152,8 +152,8 @@ func Run(g Group, f func() error) (err error) {
 			err = fmt.Errorf("panic: %v", p)
 		}
 		g.Fail(err)
-		if closed := g.Close(); err == nil {
-			err = closed
+		if closeErr := g.Close(); err == nil {
+			err = closeErr
 		}
 		if p != nil {
 			panic(p)
@@ -180,7 +180,7 @@ type Param struct {
 	Role        Role // New reads it: to change it later, call New again
 	Value, Grad Floats
 
-	loaded bool // whether Load has set this parameter's values
+	isLoaded bool // whether Load has set this parameter's values
 }
 
 // Len returns the number of values: the product of the shape.

@@ -14,36 +14,36 @@ import (
 // update calls compute to produce this rank's gradients, averages them across ranks, and runs the optimizer. It
 // returns the mean loss over the rows of all ranks.
 func (d *DDP[B]) update(ctx context.Context, compute func() error) (loss float64, err error) {
-	defer func() { err = explainLeaving(err) }()
-	d.reduction.Reset()
+	defer func() { err = addUnevenBatchesHint(err) }()
+	d.reducer.Reset()
 	// If compute fails, other ranks may already be blocked in an all-reduce. They are released when the caller calls
 	// Group.Fail.
 	if err := compute(); err != nil {
 		return 0, err
 	}
-	computed := time.Now()
-	if err := d.reduction.Finish(ctx); err != nil {
+	backwardEnd := time.Now()
+	if err := d.reducer.Finish(ctx); err != nil {
 		return 0, err
 	}
-	if err := d.takeOptimizer(); err != nil {
+	if err := d.claimOptimizer(); err != nil {
 		return 0, fmt.Errorf("trainer: step %d: %w", d.steps, err)
 	}
-	reports, err := d.exchange(ctx, d.fixRate())
-	if err := d.reduction.Wait(); err != nil { // takes precedence, because it explains why the exchange failed
+	reports, err := d.exchangeReports(ctx, d.pinLearningRate())
+	if err := d.reducer.Wait(); err != nil { // takes precedence, because it explains why the exchange failed
 		return 0, err
 	}
 	if err != nil {
 		return 0, fmt.Errorf("trainer: failed to exchange losses between ranks at step %d: %w", d.steps, err)
 	}
-	if err := d.checkDrift(reports); err != nil {
+	if err := d.checkDivergence(reports); err != nil {
 		return 0, err
 	}
-	d.compareSamples(reports)
+	d.warnIfSameSamples(reports)
 	if clock, ok := d.group.(deviceClock); ok {
-		computed = d.reduction.UseClock(clock)
+		backwardEnd = d.reducer.UseDeviceClock(clock)
 	}
-	all, exposed := d.reduction.Times(computed)
-	d.stats.AllReduce += all
+	total, exposed := d.reducer.Durations(backwardEnd)
+	d.stats.AllReduce += total
 	d.stats.Exposed += exposed
 	loss, err = d.apply(ctx, reports)
 	d.reset()
@@ -52,36 +52,36 @@ func (d *DDP[B]) update(ctx context.Context, compute func() error) (loss float64
 
 // addUnevenBatchesHint adds advice about uneven batch counts to err if it reports that a rank has left the group. It
 // matches the message, because errors travel between ranks as text.
-func explainLeaving(err error) error {
-	if err == nil || !rankLeft().MatchString(err.Error()) {
+func addUnevenBatchesHint(err error) error {
+	if err == nil || !rankLeftPattern().MatchString(err.Error()) {
 		return err
 	}
 	return fmt.Errorf("%w; a rank may have run out of batches before the others; "+
 		"call DDP.StepEmpty on that rank for each remaining step, or set DropLast", err)
 }
 
-var rankLeft = lazy.Regexp(`\(call \d+\): ranks? .* (has|have) left`)
+var rankLeftPattern = lazy.Regexp(`\(call \d+\): ranks? .* (has|have) left`)
 
 // claimOptimizer makes d the owner of a built-in optimizer's state, discarding any state left by another DDP. It does
 // nothing for custom optimizers.
-func (d *DDP[B]) takeOptimizer() error {
+func (d *DDP[B]) claimOptimizer() error {
 	if d.builtin == nil {
 		return nil
 	}
-	return d.builtin.Take()
+	return d.builtin.ClaimState()
 }
 
 // pinLearningRate determines and returns the learning rate that the current update will use. It returns NaN for
 // custom optimizers. It warns once if the rate is 0 in two consecutive updates; a single 0 is normal during warm-up.
-func (d *DDP[B]) fixRate() float64 {
+func (d *DDP[B]) pinLearningRate() float64 {
 	if d.builtin == nil {
 		return math.NaN()
 	}
-	rate := d.builtin.FixRate(d.steps)
-	if rate == 0 && d.rateWasZero && !d.warnedOfRate {
+	rate := d.builtin.PinRate(d.steps)
+	if rate == 0 && d.rateWasZero && !d.warnedZeroRate {
 		d.warn("the learning rate is 0, so the model is not learning; "+
 			"check that the schedule covers the total number of updates in the run", "update", d.steps)
-		d.warnedOfRate = true
+		d.warnedZeroRate = true
 	}
 	d.rateWasZero = rate == 0
 	return rate
@@ -102,9 +102,9 @@ func (d *DDP[B]) reset() {
 
 // apply runs the optimizer on the averaged gradients, synchronizes the model's buffers, and returns the mean loss. If
 // any rank reports a NaN or infinite value, it fails, or skips the update if Config.SkipNonFinite is set.
-func (d *DDP[B]) apply(ctx context.Context, all []report) (loss float64, err error) {
+func (d *DDP[B]) apply(ctx context.Context, reports []report) (loss float64, err error) {
 	total, firstWithRows := 0, 0
-	for rank, r := range all {
+	for rank, r := range reports {
 		if total == 0 && r.rows > 0 {
 			firstWithRows = rank
 		}
@@ -113,15 +113,15 @@ func (d *DDP[B]) apply(ctx context.Context, all []report) (loss float64, err err
 		d.stopping = d.stopping || r.stop
 	}
 	loss /= max(1, float64(total))
-	switch bad := d.nonFinite(all); {
+	switch bad := d.findNonFinite(reports); {
 	case bad != nil && d.cfg.SkipNonFinite:
 		d.stats.Skipped++
 		d.stats.Reason = bad
-		err = errors.Join(zero(d.grad), d.buffers.Write(d.before))
+		err = errors.Join(fillZeros(d.grad), d.buffers.Write(d.savedBuffers))
 	case bad != nil:
 		err = bad
 	case total > 0:
-		u := Update{Step: d.steps, Value: d.value.Slice(0, d.grad.Len()), Grad: d.grad, Scale: d.expectedRows / float64(total), Params: d.usedParams(all)}
+		u := Update{Step: d.steps, Value: d.value.Slice(0, d.grad.Len()), Grad: d.grad, Scale: d.expectedRows / float64(total), Params: d.usedParams(reports)}
 		if err = d.opt.Update(u); err != nil {
 			err = fmt.Errorf("trainer: step %d: %w", d.steps, err)
 		} else if d.sharesOptimizer && len(d.opt.State()) > 0 {
@@ -143,10 +143,10 @@ func (d *DDP[B]) apply(ctx context.Context, all []report) (loss float64, err err
 }
 
 // usedParams returns the ranges of the trainable parameters that received a gradient on at least one rank.
-func (d *DDP[B]) usedParams(all []report) []ParamRange {
+func (d *DDP[B]) usedParams(reports []report) []ParamRange {
 	ranges := make([]ParamRange, 0, len(d.trained))
 	for _, i := range d.trained {
-		if !d.cfg.FindUnused || slices.ContainsFunc(all, func(r report) bool { return r.used[i] != 0 }) {
+		if !d.cfg.FindUnused || slices.ContainsFunc(reports, func(r report) bool { return r.used[i] != 0 }) {
 			ranges = append(ranges, d.ranges[i])
 		}
 	}
@@ -172,14 +172,14 @@ func (e *NonFiniteError) Error() string {
 
 // findNonFinite returns an error for the lowest rank that reported a NaN or infinite loss or gradient, or nil if no
 // rank did.
-func (d *DDP[B]) nonFinite(all []report) *NonFiniteError {
-	for rank, r := range all {
-		if r.bad == 0 && !math.IsNaN(r.loss) && !math.IsInf(r.loss, 0) {
+func (d *DDP[B]) findNonFinite(reports []report) *NonFiniteError {
+	for rank, r := range reports {
+		if r.nonFiniteParam == 0 && !math.IsNaN(r.loss) && !math.IsInf(r.loss, 0) {
 			continue
 		}
 		e := &NonFiniteError{Step: d.steps, Rank: rank, Loss: r.loss / float64(max(1, r.rows))}
-		if r.bad > 0 {
-			e.Param = d.params[r.bad-1].Name
+		if r.nonFiniteParam > 0 {
+			e.Param = d.params[r.nonFiniteParam-1].Name
 		}
 		return e
 	}
@@ -187,7 +187,7 @@ func (d *DDP[B]) nonFinite(all []report) *NonFiniteError {
 }
 
 // fillZeros sets every element of v to 0.
-func zero(v Floats) error {
+func fillZeros(v Floats) error {
 	zeros := make([]float32, min(v.Len(), 1<<16))
 	for i := 0; i < v.Len(); i += len(zeros) {
 		j := min(i+len(zeros), v.Len())

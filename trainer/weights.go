@@ -20,13 +20,13 @@ import (
 // shape, Load returns an error and leaves the model unchanged.
 func Load[B any](m Model[B], tensors []Tensor, except ...string) error {
 	params := m.Params()
-	given, err := weightsOf(params, withUncompiledNames(tensors, params), except)
+	given, err := matchWeights(params, stripCompilePrefix(tensors, params), except)
 	if err != nil {
 		return err
 	}
-	fresh := slices.DeleteFunc(slices.Clone(params), (*Param).hasValues)
-	if len(fresh) > 0 {
-		if err := allocateOnHost(m, params, fresh); err != nil {
+	unallocated := slices.DeleteFunc(slices.Clone(params), (*Param).hasValues)
+	if len(unallocated) > 0 {
+		if err := allocateOnHost(m, params, unallocated); err != nil {
 			return err
 		}
 	}
@@ -34,10 +34,10 @@ func Load[B any](m Model[B], tensors []Tensor, except ...string) error {
 		return err
 	}
 	for p := range given {
-		p.loaded = true
+		p.isLoaded = true
 	}
-	for _, p := range fresh {
-		if !p.loaded && !optional(p) {
+	for _, p := range unallocated {
+		if !p.isLoaded && !isOptional(p) {
 			p.Value = Floats{}
 		}
 	}
@@ -46,7 +46,7 @@ func Load[B any](m Model[B], tensors []Tensor, except ...string) error {
 
 // stripCompilePrefix removes the "_orig_mod." that torch.compile inserts into tensor names. If the model's parameter
 // names also contain it, the tensors are returned unchanged.
-func withUncompiledNames(tensors []Tensor, params []*Param) []Tensor {
+func stripCompilePrefix(tensors []Tensor, params []*Param) []Tensor {
 	const component = "._orig_mod."
 	isCompiled := func(name string) bool { return strings.Contains("."+name, component) }
 	if slices.ContainsFunc(params, func(p *Param) bool { return isCompiled(p.Name) }) {
@@ -62,17 +62,17 @@ func withUncompiledNames(tensors []Tensor, params []*Param) []Tensor {
 
 // allocateOnHost allocates host memory for the parameters in unallocated, and calls m.Init to initialize them. All
 // other parameters keep their values.
-func allocateOnHost[B any](m Model[B], params, fresh []*Param) error {
+func allocateOnHost[B any](m Model[B], params, unallocated []*Param) error {
 	kept, err := readWeights(params)
 	if err != nil {
 		return err
 	}
-	for _, p := range fresh {
+	for _, p := range unallocated {
 		p.Value = Floats{Host: make([]float32, p.Len())}
 		p.Grad = Floats{}
 	}
 	if err := m.Init(0); err != nil {
-		for _, p := range fresh {
+		for _, p := range unallocated {
 			p.Value = Floats{}
 		}
 		return errors.Join(fmt.Errorf("trainer: %w", err), kept.write())
@@ -85,9 +85,9 @@ type weights map[*Param][]float32
 
 // matchWeights matches tensors to params by name, skipping the layers listed in except. It returns an error if a
 // tensor is unknown, duplicated, missing or has the wrong shape. See [Load].
-func weightsOf(params []*Param, tensors []Tensor, except []string) (weights, error) {
+func matchWeights(params []*Param, tensors []Tensor, except []string) (weights, error) {
 	matched := map[string]bool{}
-	excepted := func(name string) bool {
+	isExcluded := func(name string) bool {
 		found := false
 		for _, layer := range except {
 			if name == layer || strings.HasPrefix(name, strings.TrimSuffix(layer, ".")+".") {
@@ -111,13 +111,13 @@ func weightsOf(params []*Param, tensors []Tensor, except []string) (weights, err
 	for _, t := range tensors {
 		p := byName[t.Name]
 		switch {
-		case excepted(t.Name):
-		case p == nil && strings.HasPrefix(t.Name, statePrefix):
+		case isExcluded(t.Name):
+		case p == nil && strings.HasPrefix(t.Name, optimizerPrefix):
 		case p == nil:
 			unknown = append(unknown, t.Name)
 		case seen[t.Name]:
 			repeated = append(repeated, t.Name)
-		case !t.fits(p):
+		case !t.matchesShape(p):
 			misshapen = append(misshapen, fmt.Sprintf("%s (got %d values with shape %v, expected shape %v)",
 				t.Name, len(t.Data), t.Shape, p.Shape))
 		default:
@@ -126,29 +126,29 @@ func weightsOf(params []*Param, tensors []Tensor, except []string) (weights, err
 		seen[t.Name] = true
 	}
 	for _, p := range params {
-		if !excepted(p.Name) && !seen[p.Name] && !optional(p) {
+		if !isExcluded(p.Name) && !seen[p.Name] && !isOptional(p) {
 			missing = append(missing, p.Name)
 		}
 	}
 	unused := slices.DeleteFunc(slices.Clone(except), func(layer string) bool { return matched[layer] })
 
-	var faults []string
-	note := func(format string, names []string) {
+	var problems []string
+	addProblem := func(format string, names []string) {
 		if len(names) > 0 {
-			faults = append(faults, fmt.Sprintf(format, joinNames(names)))
+			problems = append(problems, fmt.Sprintf(format, joinNames(names)))
 		}
 	}
-	note("unexpected tensors: %s", unknown)
-	note("duplicate tensors: %s", repeated)
-	note("shape mismatch for %s", misshapen)
-	note("missing tensors: %s", missing)
-	note("excluded layers not found in the model or the tensors: %s", unused)
-	if faults != nil {
+	addProblem("unexpected tensors: %s", unknown)
+	addProblem("duplicate tensors: %s", repeated)
+	addProblem("shape mismatch for %s", misshapen)
+	addProblem("missing tensors: %s", missing)
+	addProblem("excluded layers not found in the model or the tensors: %s", unused)
+	if problems != nil {
 		advice := "to skip a layer, such as a new head, pass its name as an extra argument to Load"
 		if len(unused) > 0 {
 			advice = "check the layer names passed to Load"
 		}
-		return nil, fmt.Errorf("trainer: cannot load the given weights into the model: %s; %s", strings.Join(faults, "; "), advice)
+		return nil, fmt.Errorf("trainer: cannot load the given weights into the model: %s; %s", strings.Join(problems, "; "), advice)
 	}
 	if len(given) == 0 {
 		return nil, errors.New("trainer: cannot load weights: no model tensors were provided, or all of them were excluded")
@@ -158,10 +158,12 @@ func weightsOf(params []*Param, tensors []Tensor, except []string) (weights, err
 
 // isOptional reports whether p may be missing from pretrained weights. This applies only to BatchNorm's
 // num_batches_tracked, which many published weight files predate.
-func optional(p *Param) bool { return strings.HasSuffix(p.Name, ".num_batches_tracked") }
+func isOptional(p *Param) bool { return strings.HasSuffix(p.Name, ".num_batches_tracked") }
 
 // matchesShape reports whether t has the same shape and number of values as p.
-func (t Tensor) fits(p *Param) bool { return slices.Equal(t.Shape, p.Shape) && len(t.Data) == p.Len() }
+func (t Tensor) matchesShape(p *Param) bool {
+	return slices.Equal(t.Shape, p.Shape) && len(t.Data) == p.Len()
+}
 
 func (p *Param) hasValues() bool { return p.Value.Len() > 0 && p.Value.Len() == p.Len() }
 
@@ -192,8 +194,8 @@ func (w weights) write() error {
 
 // weightsToKeep returns a copy of the weights that New must preserve, or nil if the model is to be reinitialized. In
 // the latter case, it sets d.droppedWeights if existing weights will be lost.
-func (d *DDP[B]) keptWeights() (weights, error) {
-	if d.cfg.KeepWeights || d.loaded() {
+func (d *DDP[B]) weightsToKeep() (weights, error) {
+	if d.cfg.KeepWeights || d.hasLoadedWeights() {
 		return readWeights(d.params)
 	}
 	d.droppedWeights = slices.ContainsFunc(d.params, func(p *Param) bool {
@@ -203,14 +205,14 @@ func (d *DDP[B]) keptWeights() (weights, error) {
 }
 
 // hasLoadedWeights reports whether Load has set any of the model's parameters.
-func (d *DDP[B]) loaded() bool {
-	return slices.ContainsFunc(d.params, func(p *Param) bool { return p.loaded })
+func (d *DDP[B]) hasLoadedWeights() bool {
+	return slices.ContainsFunc(d.params, func(p *Param) bool { return p.isLoaded })
 }
 
 // warnIfWeightsDropped logs a warning if New overwrote the model's existing weights. It runs in the first step rather
 // than in New, because the program may still call Restore or Load in between.
-func (d *DDP[B]) warnOfDroppedWeights() {
-	if d.droppedWeights && !d.loaded() {
+func (d *DDP[B]) warnIfWeightsDropped() {
+	if d.droppedWeights && !d.hasLoadedWeights() {
 		d.warn("the model already had weights, but trainer.New reinitialized them; " +
 			"to keep them, set trainer.Config.KeepWeights (Run.DDP.KeepWeights if you use loop.Run)")
 	}
@@ -221,16 +223,16 @@ func (d *DDP[B]) warnOfDroppedWeights() {
 func (d *DDP[B]) checkParams() error {
 	for i, p := range d.params {
 		at := d.ranges[i]
-		was := d.roles[i]
-		unfrozen := p.Role == Trained && was != Trained
-		frozen := p.Role != Trained && was == Trained && !d.cfg.FindUnused
+		originalRole := d.roles[i]
+		unfrozen := p.Role == Trained && originalRole != Trained
+		frozen := p.Role != Trained && originalRole == Trained && !d.cfg.FindUnused
 		if unfrozen || frozen {
 			return fmt.Errorf("trainer: the Role of parameter %s changed after trainer.New; "+
 				"to freeze or unfreeze parameters, call New or Run.Train again with KeepWeights set in trainer.Config",
 				p.Name)
 		}
-		moved := was != Frozen && !p.Value.is(d.value.Slice(at.From, at.To))
-		if moved || was == Trained && !p.Grad.is(d.grad.Slice(at.From, at.To)) {
+		moved := originalRole != Frozen && !p.Value.isSameMemory(d.value.Slice(at.From, at.To))
+		if moved || originalRole == Trained && !p.Grad.isSameMemory(d.grad.Slice(at.From, at.To)) {
 			return fmt.Errorf("trainer: the weight or gradient buffer of parameter %s was replaced after trainer.New; "+
 				"modify weights in place with Value.Write; if you called trainer.New again, use only the DDP from the latest call",
 				p.Name)

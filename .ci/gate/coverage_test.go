@@ -14,7 +14,7 @@ import (
 // in a new module or folder, or behind a new build tag. It reads the commands of .ci/run --all.
 func TestEveryTestIsInSomeStep(t *testing.T) {
 	t.Chdir("../..")
-	files, err := readTree()
+	files, err := takeSnapshot()
 	if err != nil {
 		t.Skip("it needs git:", err)
 	}
@@ -23,7 +23,7 @@ func TestEveryTestIsInSomeStep(t *testing.T) {
 		t.Fatal(err)
 	}
 	hasEveryTool := func(string) bool { return true }
-	p := &plan{gate: &gate{}, nightlySteps: true, nightlyTests: true, has: hasEveryTool, hasPython: true, packages: packages}
+	p := &plan{gate: &gate{}, nightlySteps: true, nightlyTests: true, hasTool: hasEveryTool, hasPython: true, packages: packages}
 	for _, each := range parts {
 		each.addSteps(p)
 	}
@@ -51,7 +51,7 @@ func TestTestsInNoStepAreFound(t *testing.T) {
 		"python/tests/a/suffix_test.py": "",
 		"python/tests/b/test_b.py":      "",
 	})
-	files, err := readTree()
+	files, err := takeSnapshot()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -84,7 +84,7 @@ var (
 )
 
 // testsInNoStep returns Go's test functions and Python's test files that none of the steps selects.
-func testsInNoStep(t *testing.T, files tree, steps []step) (tests []string) {
+func testsInNoStep(t *testing.T, files snapshot, steps []step) (tests []string) {
 	var selections []goSelection
 	var pythonFiles []string
 	for _, s := range steps {
@@ -93,7 +93,7 @@ func testsInNoStep(t *testing.T, files tree, steps []step) (tests []string) {
 		}
 		if strings.Contains(s.command, "-m pytest") && !strings.Contains(s.command, withoutNightlyTests) {
 			words := strings.Fields(s.command)
-			listed, err := output("bash", "-c", "ls "+words[len(words)-1])
+			listed, err := commandOutput("bash", "-c", "ls "+words[len(words)-1])
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -161,7 +161,7 @@ func parseGoTest(command string) (s goSelection, ok bool) {
 }
 
 // selects reports whether the command runs a test function of a file.
-func (s goSelection) selects(files tree, file, test string) bool {
+func (s goSelection) selects(files snapshot, file, test string) bool {
 	dir := path.Dir(file)
 	if moduleOf(files, dir) != s.module || !s.run.MatchString(test) {
 		return false
@@ -184,7 +184,7 @@ func (s goSelection) selects(files tree, file, test string) bool {
 }
 
 // moduleOf returns the nearest folder at or above dir that has a go.mod.
-func moduleOf(files tree, dir string) string {
+func moduleOf(files snapshot, dir string) string {
 	for ; dir != "."; dir = path.Dir(dir) {
 		if _, ok := files[path.Join(dir, "go.mod")]; ok {
 			break

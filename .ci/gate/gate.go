@@ -15,22 +15,22 @@ import (
 
 // A gate runs CI steps and collects their results. Multiple goroutines may run steps concurrently.
 type gate struct {
-	ctx     context.Context
-	out     io.Writer
-	logs    string // directory for the steps' log files
-	records string // directory for the cached results of successful steps
-	ci      bool   // whether this is a CI run, which ignores cached results
-	started time.Time
+	ctx       context.Context
+	out       io.Writer
+	logDir    string // directory for the steps' log files
+	recordDir string // directory for the cached results of successful steps
+	isCI      bool   // whether this is a CI run, which ignores cached results
+	started   time.Time
 
-	files   tree          // snapshot of the repository at startup; nil if git cannot list the files
-	machine func() string // returns a hash of the environment outside the repository
+	files              snapshot      // snapshot of the repository at startup; nil if git cannot list the files
+	fingerprintMachine func() string // returns a hash of the environment outside the repository
 
-	mu       sync.Mutex
-	passed   map[string]bool // names of the steps that passed
-	leftOut  []string        // names of the optional steps that failed
-	failures []failure
-	notes    notes            // skipped checks and executed tests, merged over all steps
-	notesOf  map[string]notes // notes of each finished step, by step name
+	mu             sync.Mutex
+	passed         map[string]bool // names of the steps that passed
+	failedOptional []string        // names of the optional steps that failed
+	failures       []failure
+	notes          notes            // skipped checks and executed tests, merged over all steps
+	notesByStep    map[string]notes // notes of each finished step, by step name
 }
 
 // A step is a shell command that must succeed for the CI run to pass.
@@ -53,13 +53,13 @@ type step struct {
 }
 
 // nightlyOnly returns a copy of s that runs only with --all.
-func (s step) atNight() step {
+func (s step) nightlyOnly() step {
 	s.nightly = true
 	return s
 }
 
 // withPhase returns a copy of s that runs in the given phase.
-func (s step) in(phase phase) step {
+func (s step) withPhase(phase phase) step {
 	s.phase = phase
 	return s
 }
@@ -67,21 +67,21 @@ func (s step) in(phase phase) step {
 // A job holds the state of one execution of a CI step.
 type job struct {
 	step
-	gate  *gate
-	log   *os.File
-	notes notes
-	cpu   time.Duration
+	gate    *gate
+	log     *os.File
+	notes   notes
+	cpuTime time.Duration
 
 	// These fields detect changes to the machine or the repository while the step runs. They are set only if the step
 	// declares inputs. The first call to record.save fills in the last two.
-	machine      string
-	machineAfter string
-	filesAfter   tree
+	machineHash      string
+	machineHashAfter string
+	filesAfter       snapshot
 }
 
 type failure struct {
-	step, why string
-	log       string // path of the step's log file; empty if the step did not run
+	step, reason string
+	log          string // path of the step's log file; empty if the step did not run
 }
 
 // notes lists the checks that a step skipped and the tests that it ran. The notes are stored with the step's cached
@@ -91,16 +91,16 @@ type notes struct {
 	Ran     []string          // Go tests that ran; a test skipped by one step may run in another
 }
 
-func (n *notes) skip(what, why string) {
+func (n *notes) skip(check, reason string) {
 	if n.Skipped == nil {
 		n.Skipped = map[string]string{}
 	}
-	n.Skipped[what] = why
+	n.Skipped[check] = reason
 }
 
 func (n *notes) add(other notes) {
-	for what, why := range other.Skipped {
-		n.skip(what, why)
+	for check, reason := range other.Skipped {
+		n.skip(check, reason)
 	}
 	n.Ran = append(n.Ran, other.Ran...)
 }
@@ -108,15 +108,15 @@ func (n *notes) add(other notes) {
 // open creates the log and record directories, deletes expired records, and takes a snapshot of the repository.
 func (g *gate) open() error {
 	g.passed = map[string]bool{}
-	g.notesOf = map[string]notes{}
-	for _, folder := range []string{g.logs, g.records} {
+	g.notesByStep = map[string]notes{}
+	for _, folder := range []string{g.logDir, g.recordDir} {
 		if err := os.MkdirAll(folder, 0o777); err != nil {
 			return err
 		}
 	}
 	g.removeOldRecords()
 	var err error
-	if g.files, err = readTree(); err != nil {
+	if g.files, err = takeSnapshot(); err != nil {
 		g.printf("all steps run, because git can't list the files: %v", err)
 	}
 	return nil
@@ -128,51 +128,51 @@ func (g *gate) run(s step) bool {
 		return false
 	}
 	for _, name := range s.needs {
-		if g.wasLeftOut(name) {
+		if g.isFailedOptionalStep(name) {
 			return false // already reported in the list of skipped checks
 		}
 		if !g.hasPassed(name) {
-			g.fail(failure{step: s.name, why: "not run, because it needs " + name})
+			g.fail(failure{step: s.name, reason: "not run, because it needs " + name})
 			return false
 		}
 	}
 	j := &job{step: s, gate: g}
 	if s.inputs != nil {
-		j.machine = g.machine()
+		j.machineHash = g.fingerprintMachine()
 	}
-	green := j.record("", s.inputs)
-	if kept, ok := green.load(); ok {
+	rec := j.record("", s.inputs)
+	if cachedNotes, ok := rec.load(); ok {
 		g.printf("%s: skipped, since it was green with the same inputs", s.name)
-		g.pass(s.name, kept)
+		g.pass(s.name, cachedNotes)
 		return true
 	}
-	green.remove()
+	rec.remove()
 
 	g.printf("%s: %s", s.name, s.command)
 	started := time.Now()
-	path := filepath.Join(g.logs, s.name+".log")
+	path := filepath.Join(g.logDir, s.name+".log")
 	err := j.runWithLog(path)
-	took := fmt.Sprintf("%.0f s, with %.0f s of CPU time", time.Since(started).Seconds(), j.cpu.Seconds())
+	took := fmt.Sprintf("%.0f s, with %.0f s of CPU time", time.Since(started).Seconds(), j.cpuTime.Seconds())
 	switch {
 	case err == nil:
-		green.save(j.notes)
+		rec.save(j.notes)
 		printed := ""
 		if s.verbose {
 			printed = "\n" + readLog(path)
 		}
 		g.printf("%s: ok after %s%s", s.name, took, printed)
 		g.pass(s.name, j.notes)
-	case s.optional != "" && !g.ci:
+	case s.optional != "" && !g.isCI:
 		g.mu.Lock()
-		g.leftOut = append(g.leftOut, s.name)
+		g.failedOptional = append(g.failedOptional, s.name)
 		g.mu.Unlock()
 		g.skip(s.optional, fmt.Sprintf("%s has failed; see %s", s.name, path))
 	default:
 		g.mu.Lock()
 		g.notes.add(j.notes)
-		g.notesOf[s.name] = j.notes
+		g.notesByStep[s.name] = j.notes
 		g.mu.Unlock()
-		g.fail(failure{step: s.name, why: fmt.Sprintf("%v, after %s", err, took), log: path})
+		g.fail(failure{step: s.name, reason: fmt.Sprintf("%v, after %s", err, took), log: path})
 	}
 	return err == nil
 }
@@ -189,8 +189,8 @@ func (j *job) runWithLog(path string) (err error) {
 	// Scripts report a skipped check by printing "SKIPPED check: reason", as pytest does.
 	for line := range strings.Lines(readLog(path)) {
 		if note, ok := strings.CutPrefix(strings.TrimSpace(line), "SKIPPED "); ok {
-			what, why, _ := strings.Cut(note, ": ")
-			j.notes.skip(what, why)
+			check, reason, _ := strings.Cut(note, ": ")
+			j.notes.skip(check, reason)
 		}
 	}
 	return err
@@ -204,18 +204,18 @@ func readLog(path string) string {
 	return strings.TrimRight(string(text), "\n")
 }
 
-func (g *gate) wasLeftOut(name string) bool {
+func (g *gate) isFailedOptionalStep(name string) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return slices.Contains(g.leftOut, name)
+	return slices.Contains(g.failedOptional, name)
 }
 
 // hasFinished reports whether the named step has passed, possibly with a cached result, or has run and failed. It
 // returns false for an optional step whose failure was tolerated.
-func (g *gate) hasEnded(name string) bool {
+func (g *gate) hasFinished(name string) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	_, ok := g.notesOf[name]
+	_, ok := g.notesByStep[name]
 	return ok
 }
 
@@ -230,7 +230,7 @@ func (g *gate) pass(name string, n notes) {
 	defer g.mu.Unlock()
 	g.passed[name] = true
 	g.notes.add(n)
-	g.notesOf[name] = n
+	g.notesByStep[name] = n
 }
 
 func (g *gate) fail(f failure) {
@@ -242,25 +242,25 @@ func (g *gate) fail(f failure) {
 
 func (f failure) String() string {
 	if f.log == "" {
-		return f.step + ": " + f.why
+		return f.step + ": " + f.reason
 	}
-	return f.step + ": " + f.why + "; see " + f.log
+	return f.step + ": " + f.reason + "; see " + f.log
 }
 
 // skip adds a check to the list of skipped checks, along with the reason.
-func (g *gate) skip(what, why string) {
+func (g *gate) skip(check, reason string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.notes.skip(what, why)
+	g.notes.skip(check, reason)
 }
 
 // skipOrFail reports a check that cannot run on this machine. It counts as a failure in CI, and as skipped elsewhere.
-func (g *gate) require(what, why string) {
-	if g.ci {
-		g.fail(failure{step: what, why: "not run, because " + why})
+func (g *gate) skipOrFail(check, reason string) {
+	if g.isCI {
+		g.fail(failure{step: check, reason: "not run, because " + reason})
 		return
 	}
-	g.skip(what, why)
+	g.skip(check, reason)
 }
 
 func (g *gate) printf(format string, args ...any) {
@@ -273,7 +273,7 @@ func (g *gate) printf(format string, args ...any) {
 // nothing failed.
 func (g *gate) finish() bool {
 	if g.ctx.Err() != nil {
-		g.failures = append(g.failures, failure{step: "all later steps", why: "not run, because the gate was interrupted"})
+		g.failures = append(g.failures, failure{step: "all later steps", reason: "not run, because the gate was interrupted"})
 	}
 	var failed []string
 	for _, f := range g.failures {
@@ -286,16 +286,16 @@ func (g *gate) finish() bool {
 		delete(g.notes.Skipped, test)
 	}
 	var skipped []string
-	for _, what := range slices.Sorted(maps.Keys(g.notes.Skipped)) {
-		skipped = append(skipped, what+": "+g.notes.Skipped[what])
+	for _, check := range slices.Sorted(maps.Keys(g.notes.Skipped)) {
+		skipped = append(skipped, check+": "+g.notes.Skipped[check])
 	}
-	g.printf("the logs are in %s", g.logs)
-	g.printf("skipped, and why:%s", list(skipped))
-	g.printf("failed:%s", list(failed))
+	g.printf("the logs are in %s", g.logDir)
+	g.printf("skipped, and why:%s", formatList(skipped))
+	g.printf("failed:%s", formatList(failed))
 	return len(failed) == 0
 }
 
-func list(lines []string) string {
+func formatList(lines []string) string {
 	if len(lines) == 0 {
 		return " nothing"
 	}

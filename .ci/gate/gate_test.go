@@ -24,7 +24,7 @@ func newClone(t *testing.T, files map[string]string) *clone {
 	c := &clone{T: t, outside: t.TempDir(), ctx: t.Context()}
 	t.Chdir(t.TempDir())
 	t.Setenv("TRACE", filepath.Join(c.outside, "trace"))
-	if _, err := output("git", "init", "-q"); err != nil {
+	if _, err := commandOutput("git", "init", "-q"); err != nil {
 		t.Skip("it needs git:", err)
 	}
 	c.write(".gitignore", "__pycache__/\n")
@@ -60,13 +60,13 @@ func (c *clone) checkRun(wantPassed bool, wantTrace string, run func(*gate)) str
 	c.write(os.Getenv("TRACE"), "")
 	var out strings.Builder
 	g := &gate{
-		ctx:     c.ctx,
-		out:     &out,
-		logs:    filepath.Join(c.outside, "logs"),
-		records: filepath.Join(c.outside, "green"),
-		ci:      c.ci,
-		started: time.Now(),
-		machine: describeMachine(filepath.Join(c.outside, "python"), c.outside),
+		ctx:                c.ctx,
+		out:                &out,
+		logDir:             filepath.Join(c.outside, "logs"),
+		recordDir:          filepath.Join(c.outside, "green"),
+		isCI:               c.ci,
+		started:            time.Now(),
+		fingerprintMachine: newMachineFingerprinter(filepath.Join(c.outside, "python"), c.outside),
 	}
 	if err := g.open(); err != nil {
 		c.Fatal(err)
@@ -193,7 +193,7 @@ func TestWithoutGitAllStepsRun(t *testing.T) {
 }
 
 func TestAnInterruptLeavesNoProcess(t *testing.T) {
-	if !succeeds("command -v setsid && test -e /proc/$$/task/$$/children") {
+	if !commandSucceeds("command -v setsid && test -e /proc/$$/task/$$/children") {
 		t.Skip("it needs setsid and /proc")
 	}
 	c := newClone(t, nil)

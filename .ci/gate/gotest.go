@@ -23,7 +23,7 @@ type goPackage struct {
 
 // listPackages returns the packages of the main module, including those that don't compile.
 func listPackages() (packages []goPackage, err error) {
-	text, err := output("go", "list", "-e", "-json=ImportPath,Imports,TestImports,XTestImports", "./...")
+	text, err := commandOutput("go", "list", "-e", "-json=ImportPath,Imports,TestImports,XTestImports", "./...")
 	if err != nil {
 		return nil, err
 	}
@@ -38,12 +38,12 @@ func listPackages() (packages []goPackage, err error) {
 }
 
 // packageDir converts an import path to a relative directory that go test accepts, such as ./loader.
-func folder(importPath string) string {
+func packageDir(importPath string) string {
 	return "." + strings.TrimPrefix(importPath, module)
 }
 
 // startsSubprocesses reports whether the package's tests import os/exec, and so may start subprocesses.
-func (p goPackage) startsPrograms() bool {
+func (p goPackage) startsSubprocesses() bool {
 	return slices.Contains(p.TestImports, "os/exec") || slices.Contains(p.XTestImports, "os/exec")
 }
 
@@ -55,13 +55,13 @@ func goInputs(patterns string) filter {
 			return !isPythonTest(file)
 		}
 		for pattern := range strings.FieldsSeq(patterns) {
-			root, below := strings.CutSuffix(pattern, "/...")
+			root, isRecursive := strings.CutSuffix(pattern, "/...")
 			root = path.Clean(root)
 			if path.Dir(file) == root {
 				return true
 			}
 			isUnderRoot := root == "." || strings.HasPrefix(file, root+"/")
-			if below && isUnderRoot {
+			if isRecursive && isUnderRoot {
 				return true
 			}
 		}
@@ -92,60 +92,60 @@ func uncachedGoTest(name, command string, inputs filter) step {
 func cachedGoTest(name, command, patterns string, packages []goPackage) step {
 	runner := func(j *job) error {
 		testData := j.gate.files.hash(func(file string) bool { return strings.Contains(file, "testdata/") && !isPythonTest(file) })
-		salted := fmt.Sprintf("GODEBUG=${GODEBUG:+$GODEBUG,}gate=%.16s %s", hash(j.machine, command, testData), command)
+		salted := fmt.Sprintf("GODEBUG=${GODEBUG:+$GODEBUG,}gate=%.16s %s", hash(j.machineHash, command, testData), command)
 		if j.gate.files == nil {
 			salted = command + " -count=1"
 		}
 		results, err := j.goTest(salted + " " + patterns)
 
-		var again []string
+		var rerunDirs []string
 		records := map[string]record{}
 		for _, p := range packages {
 			result, tested := results[p.ImportPath]
-			if !tested || !p.startsPrograms() {
+			if !tested || !p.startsSubprocesses() {
 				continue
 			}
-			inputs := goInputs(folder(p.ImportPath))
-			green := j.record(p.ImportPath, func(file string) bool { return inputs(file) && !isPage(file) })
-			if _, ok := green.load(); ok && result == cached {
+			inputs := goInputs(packageDir(p.ImportPath))
+			rec := j.record(p.ImportPath, func(file string) bool { return inputs(file) && !isDocPage(file) })
+			if _, ok := rec.load(); ok && result == cached {
 				continue
 			}
-			green.remove()
-			records[p.ImportPath] = green
+			rec.remove()
+			records[p.ImportPath] = rec
 			if result == cached {
-				again = append(again, folder(p.ImportPath))
+				rerunDirs = append(rerunDirs, packageDir(p.ImportPath))
 			}
 		}
-		if len(again) > 0 {
+		if len(rerunDirs) > 0 {
 			fmt.Fprintln(j.log, "These run again, since Go's cache doesn't know the programs that they start:")
-			second, secondErr := j.goTest(command + " -count=1 " + strings.Join(again, " "))
+			second, secondErr := j.goTest(command + " -count=1 " + strings.Join(rerunDirs, " "))
 			maps.Copy(results, second)
 			if err == nil {
 				err = secondErr
 			}
 		}
-		for importPath, green := range records {
+		for importPath, rec := range records {
 			if results[importPath] == passed {
-				green.save(notes{})
+				rec.save(notes{})
 			}
 		}
 		return err
 	}
-	return step{name: name, command: command + " " + patterns, inputs: everything, verbose: true, runner: runner}
+	return step{name: name, command: command + " " + patterns, inputs: allFiles, verbose: true, runner: runner}
 }
 
 // A testOutcome is the result of running one package's tests.
-type result int
+type testOutcome int
 
 const (
-	failed result = iota
+	failed testOutcome = iota
 	passed
 	cached
 )
 
 // goTest runs command, which must end with a go test invocation, with the -json flag appended. It returns the outcome
 // of each package, keyed by import path.
-func (j *job) goTest(command string) (map[string]result, error) {
+func (j *job) goTest(command string) (map[string]testOutcome, error) {
 	events, err := os.Create(strings.TrimSuffix(j.log.Name(), ".log") + ".json")
 	if err != nil {
 		return nil, err
@@ -155,15 +155,15 @@ func (j *job) goTest(command string) (map[string]result, error) {
 	if _, err := events.Seek(0, io.SeekStart); err != nil {
 		return nil, err
 	}
-	results, err := report(events, j.log, &j.notes)
+	results, err := reportTestEvents(events, j.log, &j.notes)
 	return results, errors.Join(runErr, err)
 }
 
 // reportTestEvents parses the output of go test -json from events. It writes the package summaries and the output of
 // failed or unfinished tests to out, and adds the skipped and executed tests to n. It returns the outcome of each
 // package, keyed by import path.
-func report(events io.Reader, out io.Writer, n *notes) (map[string]result, error) {
-	results := map[string]result{}
+func reportTestEvents(events io.Reader, out io.Writer, n *notes) (map[string]testOutcome, error) {
+	results := map[string]testOutcome{}
 	running := map[string]string{} // buffered output of each unfinished test
 	lines := bufio.NewScanner(events)
 	lines.Buffer(nil, 1<<30)

@@ -12,7 +12,7 @@ const (
 // testGPUs queues the steps that test and lint the GPU code. The tests run on a simulated CUDA driver, once with the
 // default binding and, in nightly runs, again with the binding selected by the cuda build tag.
 func (p *plan) testGPUs() {
-	if !p.has("test $(uname) = Linux && command -v gcc && command -v g++") {
+	if !p.hasTool("test $(uname) = Linux && command -v gcc && command -v g++") {
 		p.skip("the tests of GPUs", "the simulated driver needs Linux, gcc and g++")
 		return
 	}
@@ -23,14 +23,14 @@ func (p *plan) testGPUs() {
 		name, test string
 		nightly    bool
 	}{
-		{"gpu", "SIM_POLICY=lazy " + asInWheel + "go test", false},
+		{"gpu", "SIM_POLICY=lazy " + wheelBuildEnv + "go test", false},
 		{"gpu-tagged", "go test -tags cuda -race", true},
 	} {
 		test := func(suffix, devices, flags, packages string) {
-			command := p.isolated() + "internal/cudasim/run env SIM_DEVICES=" + devices + " " + binding.test + " -vet=off " + flags + packages
+			command := p.isolationPrefix() + "internal/cudasim/run env SIM_DEVICES=" + devices + " " + binding.test + " -vet=off " + flags + packages
 			s := uncachedGoTest(binding.name+suffix, command, goInputs(packages))
 			s.nightly = binding.nightly
-			p.addBuilt(s)
+			p.addAfterBuild(s)
 		}
 		test("", "2", "", gpuPackages)
 		test("-command", "2", "-run GPU ", "./cmd/shardfeed")
@@ -42,8 +42,8 @@ func (p *plan) testGPUs() {
 		tagged += " ./cmd/shardfeed" // only one of its tests uses the tag, and its imports take minutes to analyze
 	}
 	prefix := p.inMemory + "nice -n 5 " + withCgo
-	p.addBuilt(step{name: "gpu-vet", command: prefix + "go vet" + tagged, inputs: compiled})
-	p.addBuilt(step{name: "gpu-staticcheck", command: prefix + ".ci/staticcheck" + tagged, inputs: compiled})
+	p.addAfterBuild(step{name: "gpu-vet", command: prefix + "go vet" + tagged, inputs: isBuildInput})
+	p.addAfterBuild(step{name: "gpu-staticcheck", command: prefix + ".ci/staticcheck" + tagged, inputs: isBuildInput})
 	p.compareWithNVIDIA()
 }
 
@@ -51,13 +51,13 @@ func (p *plan) testGPUs() {
 // simulator cannot check.
 func (p *plan) compareWithNVIDIA() {
 	const install = "install-nvidia"
-	p.add(step{name: install, command: ".ci/install.sh nvidia", optional: "the checks with NVIDIA's compilers and headers"}.in(aloneFirst))
+	p.add(step{name: install, command: ".ci/install.sh nvidia", optional: "the checks with NVIDIA's compilers and headers"}.withPhase(phaseSerialFirst))
 	for _, s := range []step{
-		{name: "gpu-ptx", command: "trainer/cuda/internal/kernels/make.sh --check", inputs: compiled},
-		{name: "gpu-header", command: "internal/cudasim/check-header", inputs: compiled},
-		uncachedGoTest("gpu-calls", `go test ./internal/cudasim -run Headers -nvidia "$(.ci/install.sh nvidia)"`, compiled),
+		{name: "gpu-ptx", command: "trainer/cuda/internal/kernels/make.sh --check", inputs: isBuildInput},
+		{name: "gpu-header", command: "internal/cudasim/check-header", inputs: isBuildInput},
+		uncachedGoTest("gpu-calls", `go test ./internal/cudasim -run Headers -nvidia "$(.ci/install.sh nvidia)"`, isBuildInput),
 	} {
 		s.needs = []string{install}
-		p.addBuilt(s)
+		p.addAfterBuild(s)
 	}
 }

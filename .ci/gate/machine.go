@@ -20,11 +20,11 @@ var ignoredVariables = regexp.MustCompile(`^(_|CI|OLDPWD|PWD|SHLVL|STY|WINDOW|WI
 // on: environment variables, the operating system, the Go toolchain, programs in PATH, shared libraries, Python
 // packages, and downloaded files. Installing a missing tool changes the hash, so the tests that were skipped without
 // it then run.
-func describeMachine(python, cache string) func() string {
+func newMachineFingerprinter(python, cache string) func() string {
 	// Errors are ignored: the empty output of a missing program is a valid part of the fingerprint.
-	system, _ := output("uname", "-srm")
-	golang, _ := output("go", "env", "GOVERSION", "GOOS", "GOARCH", "GOAMD64", "GOARM64", "GOEXPERIMENT", "GOWORK", "CGO_ENABLED", "CC")
-	importPath, _ := output(python, "-c", "import os, sys; print(os.pathsep.join(sys.path[1:]))")
+	system, _ := commandOutput("uname", "-srm")
+	golang, _ := commandOutput("go", "env", "GOVERSION", "GOOS", "GOARCH", "GOAMD64", "GOARM64", "GOEXPERIMENT", "GOWORK", "CGO_ENABLED", "CC")
+	importPath, _ := commandOutput(python, "-c", "import os, sys; print(os.pathsep.join(sys.path[1:]))")
 	home := os.Getenv("HOME")
 	hub := cmp.Or(os.Getenv("HF_HOME"), filepath.Join(cacheHome(), "huggingface"))
 	patterns := []string{
@@ -63,7 +63,7 @@ func describeMachine(python, cache string) func() string {
 // describeFiles returns one string for each path that matches the glob pattern. A file is described by its path, size
 // and modification time, and a directory only by its path. That is enough to detect an upgraded Python package,
 // because the name of its metadata directory includes the version.
-func describeFiles(pattern string) (facts []string) {
+func describeFiles(pattern string) (descriptions []string) {
 	paths, _ := filepath.Glob(pattern)
 	for _, path := range paths {
 		name := filepath.Base(path)
@@ -71,26 +71,26 @@ func describeFiles(pattern string) (facts []string) {
 			continue
 		}
 		if info, err := os.Stat(path); err == nil {
-			facts = append(facts, describeFile(path, info))
+			descriptions = append(descriptions, describeFile(path, info))
 		}
 	}
-	return facts
+	return descriptions
 }
 
 // describeTrees returns the result of describeFile for each path that matches the glob pattern, and recursively for
 // the contents of matching directories.
-func describeTrees(pattern string) (facts []string) {
+func describeTrees(pattern string) (descriptions []string) {
 	roots, _ := filepath.Glob(pattern)
 	for _, root := range roots {
 		root, _ = filepath.EvalSymlinks(root)
 		filepath.WalkDir(root, func(path string, _ fs.DirEntry, _ error) error {
 			if info, err := os.Stat(path); err == nil {
-				facts = append(facts, describeFile(path, info))
+				descriptions = append(descriptions, describeFile(path, info))
 			}
 			return nil
 		})
 	}
-	return facts
+	return descriptions
 }
 
 func describeFile(path string, info fs.FileInfo) string {

@@ -37,29 +37,29 @@ func main() {
 
 	cache := filepath.Join(cacheHome(), "shardfeed")
 	g := &gate{
-		ctx:     ctx,
-		out:     os.Stdout,
-		logs:    ".ci/logs",
-		records: filepath.Join(cache, "green"),
-		ci:      os.Getenv("CI") != "",
-		started: time.Now(),
+		ctx:       ctx,
+		out:       os.Stdout,
+		logDir:    ".ci/logs",
+		recordDir: filepath.Join(cache, "green"),
+		isCI:      os.Getenv("CI") != "",
+		started:   time.Now(),
 	}
 	p := &plan{
 		gate:         g,
-		cache:        cache,
-		has:          succeeds,
+		cacheDir:     cache,
+		hasTool:      commandSucceeds,
 		nightlySteps: option == "--all",
 		nightlyTests: option == "--all" || os.Getenv(nightlyVariable) == "1",
 		python:       cmp.Or(os.Getenv("SHARDFEED_PYTHON"), filepath.Join(cache, "python/bin/python")),
 	}
-	if err := setVariables(g.ci, cache); err != nil {
+	if err := setEnvironment(g.isCI, cache); err != nil {
 		log.Fatal(err)
 	}
 	if err := g.open(); err != nil {
 		log.Fatal(err)
 	}
 	if option == "--quick" {
-		p.quick()
+		p.runQuick()
 	} else {
 		p.runParts(chosen)
 	}
@@ -73,8 +73,8 @@ func cacheHome() string {
 }
 
 // setEnvironment sets the environment variables that all steps inherit.
-func setVariables(ci bool, cache string) error {
-	own, err := output("go", "env", "GOFLAGS")
+func setEnvironment(ci bool, cacheDir string) error {
+	userFlags, err := commandOutput("go", "env", "GOFLAGS")
 	if err != nil {
 		return err
 	}
@@ -85,7 +85,7 @@ func setVariables(ci bool, cache string) error {
 		flags = append(flags, "-trimpath") // lets checkouts in different directories share the build cache
 		os.Setenv("CGO_ENABLED", "0")      // the default build needs no C compiler
 	}
-	for flag := range strings.FieldsSeq(own) {
+	for flag := range strings.FieldsSeq(userFlags) {
 		if !slices.Contains(flags, flag) {
 			flags = append(flags, flag)
 		}
@@ -99,7 +99,7 @@ func setVariables(ci bool, cache string) error {
 	os.Setenv("AWS_EC2_METADATA_DISABLED", "true")
 	os.Setenv("NO_GCE_CHECK", "true")
 	os.Setenv("AZURE_TOKEN_CREDENTIALS", "EnvironmentCredential")
-	os.Setenv("PATH", fmt.Sprintf("%s:%s/bin", os.Getenv("PATH"), cache))
+	os.Setenv("PATH", fmt.Sprintf("%s:%s/bin", os.Getenv("PATH"), cacheDir))
 	// Without cached bytecode, each import of torch takes 4 seconds.
 	os.Unsetenv("PYTHONDONTWRITEBYTECODE")
 	// These variables could override this checkout's Python package or executable, or deselect tests.

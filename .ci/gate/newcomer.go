@@ -13,7 +13,7 @@ import (
 
 // accuracyCheck is a shell pipeline stage to append to "shardfeed train". It fails if the reported test accuracy is
 // below the 98% that the README promises.
-const reaches98 = ` | awk '{ print } /^test accuracy/ { accuracy = $3 + 0 } END { if (accuracy < 98) { print "want 98 % or more"; exit 1 } }'`
+const accuracyCheck = ` | awk '{ print } /^test accuracy/ { accuracy = $3 + 0 } END { if (accuracy < 98) { print "want 98 % or more"; exit 1 } }'`
 
 // usesLibraries matches the packages that load an optional native library, or whose results depend heavily on one.
 var usesLibraries = regexp.MustCompile(`^\./(shards/images(/augment)?|pipeline/internal/imaging|trainer/nn(/.*)?|cmd/shardfeed/internal/(doctor|probe))$`)
@@ -22,14 +22,14 @@ var usesLibraries = regexp.MustCompile(`^\./(shards/images(/augment)?|pipeline/i
 func (p *plan) testREADME() {
 	prefix := p.onLoopback + p.asNewcomer
 	emptyCache := `cache=$(mktemp -d); trap 'rm -rf "$cache"' EXIT; `
-	p.addBuilt(step{
+	p.addAfterBuild(step{
 		name:    "train",
-		command: emptyCache + prefix + `env SHARDFEED_CACHE="$cache" go run ./cmd/shardfeed train` + reaches98,
-		inputs:  compiled,
+		command: emptyCache + prefix + `env SHARDFEED_CACHE="$cache" go run ./cmd/shardfeed train` + accuracyCheck,
+		inputs:  isBuildInput,
 		verbose: true,
-		phase:   aloneFirst,
+		phase:   phaseSerialFirst,
 	})
-	p.addBuilt(cachedGoTest("go", prefix+p.checkCache+"go test", "./...", p.packages).in(aloneFirst))
+	p.addAfterBuild(cachedGoTest("go", prefix+p.checkCache+"go test", "./...", p.packages).withPhase(phaseSerialFirst))
 }
 
 // testAsRoot queues a step that runs the Go tests as root in a simulated container. Without --all, it covers only the
@@ -43,7 +43,7 @@ func (p *plan) testAsRoot() {
 		patterns = strings.Join(userDependentPackages(p.packages), " ")
 	}
 	command := p.onLoopback + p.asRoot + p.checkCache + "go test -vet=off " + patterns
-	p.addBuilt(uncachedGoTest("go-root", command, goInputs(patterns)))
+	p.addAfterBuild(uncachedGoTest("go-root", command, goInputs(patterns)))
 }
 
 // dependsOnUser matches test code that checks the user ID, changes permissions, or needs privileges.
@@ -51,53 +51,53 @@ var dependsOnUser = regexp.MustCompile(`\.Gete?uid\(|user\.Current\(|\.Ch(mod|ow
 
 // userDependentPackages returns the directories of the packages whose tests check the user ID, change permissions, or
 // need privileges.
-func userDependentPackages(packages []goPackage) (folders []string) {
+func userDependentPackages(packages []goPackage) (dirs []string) {
 	matches := func(file string) bool {
 		text, err := os.ReadFile(file)
 		return err != nil || dependsOnUser.Match(text) // let go test report an unreadable file
 	}
 	for _, pkg := range packages {
-		tests, _ := filepath.Glob(folder(pkg.ImportPath) + "/*_test.go")
+		tests, _ := filepath.Glob(packageDir(pkg.ImportPath) + "/*_test.go")
 		if slices.ContainsFunc(tests, matches) {
-			folders = append(folders, folder(pkg.ImportPath))
+			dirs = append(dirs, packageDir(pkg.ImportPath))
 		}
 	}
-	return folders
+	return dirs
 }
 
 // rerunSkippedTests queues steps that cover the Go tests that testREADME skips in its minimal environment, including
 // the long tests. These steps can use all tools and libraries installed on this machine.
-func (p *plan) testSkipped() {
+func (p *plan) rerunSkippedTests() {
 	if p.asNewcomer == "" {
 		return
 	}
-	again := p.isolated() + p.checkCache + "go test -vet=off"
-	var whole []string
+	testCommand := p.isolationPrefix() + p.checkCache + "go test -vet=off"
+	var libraryPackages []string
 	for _, pkg := range p.packages {
-		if name := folder(pkg.ImportPath); usesLibraries.MatchString(name) {
-			whole = append(whole, name)
+		if name := packageDir(pkg.ImportPath); usesLibraries.MatchString(name) {
+			libraryPackages = append(libraryPackages, name)
 		}
 	}
-	p.addBuilt(cachedGoTest("go-libraries", again, strings.Join(whole, " "), p.packages))
+	p.addAfterBuild(cachedGoTest("go-libraries", testCommand, strings.Join(libraryPackages, " "), p.packages))
 
 	// The tests to run are known only after the "go" step, which runs in an earlier phase. This step therefore
 	// declares no inputs and always starts. Go's test cache and the per-package records still skip tests that already
 	// passed.
 	runSkipped := func(j *job) error {
-		if !p.hasEnded("go") {
+		if !p.hasFinished("go") {
 			return errors.New("the step go hasn't ended, so its skipped tests aren't known")
 		}
-		packages, tests := p.skippedTests("go", whole)
+		packages, tests := p.skippedTests("go", libraryPackages)
 		if len(tests) == 0 {
 			return nil
 		}
-		only := " -run " + quote("^("+strings.Join(tests, "|")+")$")
-		j.step = cachedGoTest(j.name, again+only, strings.Join(packages, " "), p.packages)
-		j.machine = p.machine()
+		runFlag := " -run " + shellQuote("^("+strings.Join(tests, "|")+")$")
+		j.step = cachedGoTest(j.name, testCommand+runFlag, strings.Join(packages, " "), p.packages)
+		j.machineHash = p.fingerprintMachine()
 		return j.runner(j)
 	}
-	command := again + " # the tests that the step go has skipped"
-	p.addBuilt(step{name: "go-skipped", command: command, verbose: true, runner: runSkipped})
+	command := testCommand + " # the tests that the step go has skipped"
+	p.addAfterBuild(step{name: "go-skipped", command: command, verbose: true, runner: runSkipped})
 }
 
 // skippedTests returns the top-level Go tests that the named step skipped, fully or in part, and the directories of
@@ -105,7 +105,7 @@ func (p *plan) testSkipped() {
 func (p *plan) skippedTests(step string, except []string) (packages, tests []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for name, reason := range p.notesOf[step].Skipped {
+	for name, reason := range p.notesByStep[step].Skipped {
 		pkg, test, _ := strings.Cut(name, " ")
 		if !slices.Contains(except, "./"+pkg) && !p.isPostponed(reason) {
 			topLevel, _, _ := strings.Cut(test, "/")
@@ -119,7 +119,7 @@ func (p *plan) skippedTests(step string, except []string) (packages, tests []str
 }
 
 // imageTestPattern is a shell pattern for the Python tests that depend most on the image decoders.
-const ofImages = "{images/test_{images*,loader_native,untouched_photos},write/test_write_{images,untouched},deferred/test_{decoders,will_load}}.py"
+const imageTestPattern = "{images/test_{images*,loader_native,untouched_photos},write/test_write_{images,untouched},deferred/test_{decoders,will_load}}.py"
 
 // testWithoutLibraries queues a nightly step that repeats the Python image tests with the built-in decoders instead
 // of the optional native libraries.
@@ -130,8 +130,8 @@ func (p *plan) testWithoutLibraries() {
 	// The installed executable would load the libraries bundled with it, so the tests use a copy in another
 	// directory.
 	const program = `"$PWD/.ci/logs/shardfeed"`
-	installed := `"$(` + quote(p.python) + ` -c 'from shardfeed import _command; print(_command.path())')"`
-	s := p.pythonStep("python-without-libraries", "SHARDFEED_COMMAND="+program+" .ci/without-libraries ", ofImages, allButGoTests)
+	installed := `"$(` + shellQuote(p.python) + ` -c 'from shardfeed import _command; print(_command.path())')"`
+	s := p.pythonStep("python-without-libraries", "SHARDFEED_COMMAND="+program+" .ci/without-libraries ", imageTestPattern, allButGoTests)
 	s.command = "cp " + installed + " " + program + "; " + s.command
-	p.addPython(s.atNight())
+	p.addPython(s.nightlyOnly())
 }

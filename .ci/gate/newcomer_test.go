@@ -15,7 +15,7 @@ func TestReaches98(t *testing.T) {
 		"test accuracy  9.90 % of 10,000 images":   false,
 		"something else":                           false,
 	} {
-		if got := succeeds("echo " + quote(summary) + reaches98); got != want {
+		if got := commandSucceeds("echo " + shellQuote(summary) + accuracyCheck); got != want {
 			t.Errorf("%q passes: %v, want %v", summary, got, want)
 		}
 	}
@@ -37,7 +37,7 @@ func TestWhatANewcomerLacksIsTestedAgain(t *testing.T) {
 	run := func(g *gate) {
 		g.pass("build", notes{})
 		p := &plan{gate: g, packages: packages, asNewcomer: "env NEWCOMER=1 "}
-		p.testSkipped() // added first, so that only the phases give the right order
+		p.rerunSkippedTests() // added first, so that only the phases give the right order
 		p.testREADME()
 		p.runSteps()
 	}
@@ -50,7 +50,7 @@ func TestWhatANewcomerLacksIsTestedAgain(t *testing.T) {
 
 // A library that the gate installs but doesn't hide would again make it test a machine that no newcomer has.
 func TestANewcomerHasNothingThatTheGateInstalls(t *testing.T) {
-	if _, err := output("../as-newcomer", "true"); err != nil {
+	if _, err := commandOutput("../as-newcomer", "true"); err != nil {
 		t.Skip(err)
 	}
 	script, err := os.ReadFile("../install.sh")
@@ -64,7 +64,7 @@ func TestANewcomerHasNothingThatTheGateInstalls(t *testing.T) {
 		checks = append(checks, "LD_PRELOAD="+library+" /bin/true 2>&1 | grep 'cannot open shared object file'")
 	}
 	for _, check := range checks {
-		if _, err := output("../as-newcomer", "bash", "-c", check); err != nil {
+		if _, err := commandOutput("../as-newcomer", "bash", "-c", check); err != nil {
 			t.Errorf("%s: %v", check, err)
 		}
 	}
@@ -100,10 +100,10 @@ func TestContainerRootMatchesDockerDefaults(t *testing.T) {
 		test -e go.mod
 		test ! -e .git
 		grep ' ' <<<"$PWD"`
-	if !succeeds(`test "$EUID" = 0 && ../without-libraries setpriv --version`) {
+	if !commandSucceeds(`test "$EUID" = 0 && ../without-libraries setpriv --version`) {
 		t.Skip("it needs root, overlays and setpriv")
 	}
-	if _, err := output("../as-container-root", "bash", "-ec", checks); err != nil {
+	if _, err := commandOutput("../as-container-root", "bash", "-ec", checks); err != nil {
 		t.Error(err)
 	}
 }
@@ -115,7 +115,7 @@ func TestEntriesInTheUsersCacheFailAStep(t *testing.T) {
 		"false": false,
 		`mkdir -p "$XDG_CACHE_HOME/shardfeed/data/entry"`: false,
 	} {
-		if got := succeeds("../leaves-no-cache sh -c " + quote(command)); got != want {
+		if got := commandSucceeds("../leaves-no-cache sh -c " + shellQuote(command)); got != want {
 			t.Errorf("%q passes: %v, want %v", command, got, want)
 		}
 	}

@@ -19,19 +19,19 @@ type part struct {
 // their steps runs for a long time on few cores.
 var parts = []part{
 	{"frameworks", func(p *plan) {
-		p.testFolders(true)
+		p.testPythonDirs(true)
 		p.testWithoutLibraries()
 		p.testStacks()
 	}},
 	{"python", func(p *plan) {
-		p.testFolders(false)
+		p.testPythonDirs(false)
 		p.testPortable()
 	}},
 	{"go", func(p *plan) {
 		p.testREADME()
 		p.testAsRoot()
 		p.testGo()
-		p.tryBenchmarks()
+		p.smokeTestBenchmarks()
 	}},
 	{"platforms", func(p *plan) {
 		p.testGPUs()
@@ -69,10 +69,10 @@ func (p *plan) runParts(chosen []part) {
 		os.Setenv(nightlyVariable, "1")
 	}
 	p.install()
-	p.survey()
+	p.probeMachine()
 	p.build()
 	if p.hasPython {
-		pip := asInWheel + quote(p.python) + " -m pip"
+		pip := wheelBuildEnv + shellQuote(p.python) + " -m pip"
 		p.run(step{name: "install-shardfeed", command: pip + " install -q --force-reinstall --no-deps --no-build-isolation ./python"})
 	}
 	for _, each := range chosen {
@@ -80,8 +80,8 @@ func (p *plan) runParts(chosen []part) {
 	}
 	p.runSteps()
 	if len(chosen) == len(parts) {
-		for _, test := range p.testsLeftOut() {
-			p.fail(failure{step: test, why: "every step has skipped this test: " + p.notes.Skipped[test]})
+		for _, test := range p.missedTests() {
+			p.fail(failure{step: test, reason: "every step has skipped this test: " + p.notes.Skipped[test]})
 		}
 	}
 }
@@ -96,7 +96,7 @@ func (p *plan) runSteps() {
 		}
 		steps = append(steps, s)
 	}
-	workers := workersFor(runtime.GOMAXPROCS(0))
+	workers := maxParallelSteps(runtime.GOMAXPROCS(0))
 	if p.inMemory == "" {
 		workers = 1 // concurrent steps would share /dev/shm, which the Go tests check for leaks
 	}
@@ -119,13 +119,13 @@ var (
 	topLevelGoTest = regexp.MustCompile(`^\S+ (Test|Fuzz|Example)\w*$`)
 	// allowedSkipReasons matches the skip messages of tests that need external files, or that run only as a
 	// subprocess of another test.
-	excusedSkips = regexp.MustCompile(`SHARDFEED_CORPUS|Test\w+ starts it`)
+	allowedSkipReasons = regexp.MustCompile(`SHARDFEED_CORPUS|Test\w+ starts it`)
 )
 
 // missedTests returns the Go tests that should have run, but were skipped by every step.
-func (p *plan) testsLeftOut() (tests []string) {
+func (p *plan) missedTests() (tests []string) {
 	for test, reason := range p.notes.Skipped {
-		if p.isDue(test, reason) && !slices.Contains(p.notes.Ran, test) {
+		if p.mustRunElsewhere(test, reason) && !slices.Contains(p.notes.Ran, test) {
 			tests = append(tests, test)
 		}
 	}
@@ -135,7 +135,7 @@ func (p *plan) testsLeftOut() (tests []string) {
 
 // mustRunElsewhere reports whether a test that one step skipped with the given reason is required to run in another
 // step.
-func (p *plan) isDue(test, reason string) bool {
+func (p *plan) mustRunElsewhere(test, reason string) bool {
 	if p.isPostponed(reason) {
 		return false
 	}
@@ -143,22 +143,22 @@ func (p *plan) isDue(test, reason string) bool {
 		return true
 	}
 	// The nightly CI run includes all steps and installs all tools, so a test that it skips would never run at all.
-	runsEverything := p.nightlySteps && p.ci
-	return runsEverything && topLevelGoTest.MatchString(test) && !excusedSkips.MatchString(reason)
+	runsEverything := p.nightlySteps && p.isCI
+	return runsEverything && topLevelGoTest.MatchString(test) && !allowedSkipReasons.MatchString(reason)
 }
 
 // testStacks queues nightly steps that run the Python tests against old, new and arm64 builds of their dependencies.
 func (p *plan) testStacks() {
-	p.addBuilt(step{name: "old-stack", command: ".ci/stack old", inputs: allButGoTests, verbose: true}.atNight().in(aloneLast))
+	p.addAfterBuild(step{name: "old-stack", command: ".ci/stack old", inputs: allButGoTests, verbose: true}.nightlyOnly().withPhase(phaseSerialLast))
 	p.testArm64Stack()
 	// This result is never cached, because a dependency may have a new release.
-	p.addBuilt(step{name: "new-stack", command: ".ci/stack new", verbose: true}.atNight().in(aloneLast))
+	p.addAfterBuild(step{name: "new-stack", command: ".ci/stack new", verbose: true}.nightlyOnly().withPhase(phaseSerialLast))
 }
 
 // smokeTestBenchmarks queues a nightly step that runs one iteration of each Go benchmark in the bench and
 // trainer/ranks/local packages.
-func (p *plan) tryBenchmarks() {
+func (p *plan) smokeTestBenchmarks() {
 	const packages = "./bench ./trainer/ranks/local"
 	command := p.onLoopback + "go test -run '^$' -bench . -benchtime 1x " + packages
-	p.addBuilt(step{name: "benchmarks", command: command, inputs: goInputs(packages)}.atNight().in(aloneLast))
+	p.addAfterBuild(step{name: "benchmarks", command: command, inputs: goInputs(packages)}.nightlyOnly().withPhase(phaseSerialLast))
 }

@@ -30,7 +30,7 @@ func TestTheGateNoticesALongTestThatNoStepHasRun(t *testing.T) {
 	p := &plan{gate: &gate{}}
 	check := func(want string) {
 		t.Helper()
-		if got := strings.Join(p.testsLeftOut(), " "); got != want {
+		if got := strings.Join(p.missedTests(), " "); got != want {
 			t.Errorf("with --all=%v, these tests are left out: %q, want %q", p.nightlyTests, got, want)
 		}
 	}
@@ -47,7 +47,7 @@ func TestTheGateNoticesALongTestThatNoStepHasRun(t *testing.T) {
 	p.notes.skip("a TestHuge", "it needs -huge")
 	p.notes.skip("a TestCorpus", "SHARDFEED_CORPUS is not set")
 	check("")
-	p.nightlySteps, p.ci = true, true
+	p.nightlySteps, p.isCI = true, true
 	check("a TestHuge")
 }
 
@@ -56,7 +56,7 @@ func TestNightlyStepsRunOnlyWithAll(t *testing.T) {
 	c.ci = true
 	run := func(all bool) func(*gate) {
 		return func(g *gate) {
-			p := &plan{gate: g, nightlySteps: all, steps: []step{traced("always", "true"), traced("nightly", "true").atNight()}}
+			p := &plan{gate: g, nightlySteps: all, steps: []step{traced("always", "true"), traced("nightly", "true").nightlyOnly()}}
 			p.runSteps()
 		}
 	}

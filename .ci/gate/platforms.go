@@ -4,52 +4,52 @@ package main
 
 // loaderTestPattern is a shell pattern for the main tests of the Python Loader. It omits test_portable.py, which
 // already selects the portable code path.
-const ofLoader = "{test_loader{,_datasets},loader/test_{close,dataset,samplers,workers},stream/test_stream}.py"
+const loaderTestPattern = "{test_loader{,_datasets},loader/test_{close,dataset,samplers,workers},stream/test_stream}.py"
 
 // testPortable queues nightly steps that repeat Python tests with the portable code path, which macOS uses. In that
 // mode, conftest.py hides the features that macOS lacks.
 func (p *plan) testPortable() {
 	const portable = "SHARDFEED_PORTABLE=1 "
-	p.addPython(p.pythonStep("python-portable", portable, ofLoader, allButGoTests).atNight())
-	p.addPython(p.pythonStep("portable-baselines", portable+"SHARDFEED_TEST_START=spawn ", "compat/test_*.py", allButGoTests).atNight())
+	p.addPython(p.pythonStep("python-portable", portable, loaderTestPattern, allButGoTests).nightlyOnly())
+	p.addPython(p.pythonStep("portable-baselines", portable+"SHARDFEED_TEST_START=spawn ", "compat/test_*.py", allButGoTests).nightlyOnly())
 }
 
 // vetDarwin queues a nightly step that runs go vet for macOS on the shardfeed command and the image packages,
 // including their assembly. The "other-systems" step checks on every change that they compile.
 func (p *plan) vetDarwin() {
-	p.addBuilt(step{name: "darwin-vet", command: "GOOS=darwin GOARCH=arm64 CGO_ENABLED=0 go vet ./cmd/shardfeed/... ./shards/images/...", inputs: compiled}.atNight())
+	p.addAfterBuild(step{name: "darwin-vet", command: "GOOS=darwin GOARCH=arm64 CGO_ENABLED=0 go vet ./cmd/shardfeed/... ./shards/images/...", inputs: isBuildInput}.nightlyOnly())
 }
 
 const (
 	// arm64KernelPackages lists the packages with arm64 assembly, which can only be tested in the emulator.
-	arm64Kernels = "./shards/images/internal/..."
+	arm64KernelPackages = "./shards/images/internal/..."
 	// arm64NightlyPackages lists the packages that call the arm64 assembly, or that use floating-point arithmetic to
 	// compute sampling orders.
-	arm64Repeats = "./shards/images ./shards/images/augment ./sampler ./batch ./internal/torchrand/..."
+	arm64NightlyPackages = "./shards/images ./shards/images/augment ./sampler ./batch ./internal/torchrand/..."
 )
 
 // testArm64 queues steps that check for fused floating-point operations in arm64 builds, and run the short tests
 // under QEMU.
 func (p *plan) testArm64() {
-	p.addBuilt(uncachedGoTest("arm64-fused", p.onLoopback+"go test ./internal/lint -run Fused -fused", compiled))
+	p.addAfterBuild(uncachedGoTest("arm64-fused", p.onLoopback+"go test ./internal/lint -run Fused -fused", isBuildInput))
 	const libraries = "/usr/aarch64-linux-gnu"
-	if !p.has("command -v qemu-aarch64 && test -e " + libraries + "/lib/libc.so.6") {
-		p.require("the tests for arm64", "they need qemu-user and libc6-arm64-cross")
+	if !p.hasTool("command -v qemu-aarch64 && test -e " + libraries + "/lib/libc.so.6") {
+		p.skipOrFail("the tests for arm64", "they need qemu-user and libc6-arm64-cross")
 		return
 	}
-	command := p.isolated() + "env GOARCH=arm64 CGO_ENABLED=0 QEMU_LD_PREFIX=" + libraries + " go test -vet=off -short -exec qemu-aarch64 "
-	p.addBuilt(uncachedGoTest("arm64", command+arm64Kernels, goInputs(arm64Kernels)))
-	p.addBuilt(uncachedGoTest("arm64-resizing", command+"-run Kernel ./shards/images", goInputs("./shards/images")))
-	p.addBuilt(uncachedGoTest("arm64-repeats", command+arm64Repeats, goInputs(arm64Repeats)).atNight())
-	p.addBuilt(uncachedGoTest("arm64-baselines", command+"-run 'Cursors|Mixtures|Shards|Lengths' ./internal/compat", goInputs("./internal/compat")).atNight())
+	command := p.isolationPrefix() + "env GOARCH=arm64 CGO_ENABLED=0 QEMU_LD_PREFIX=" + libraries + " go test -vet=off -short -exec qemu-aarch64 "
+	p.addAfterBuild(uncachedGoTest("arm64", command+arm64KernelPackages, goInputs(arm64KernelPackages)))
+	p.addAfterBuild(uncachedGoTest("arm64-resizing", command+"-run Kernel ./shards/images", goInputs("./shards/images")))
+	p.addAfterBuild(uncachedGoTest("arm64-repeats", command+arm64NightlyPackages, goInputs(arm64NightlyPackages)).nightlyOnly())
+	p.addAfterBuild(uncachedGoTest("arm64-baselines", command+"-run 'Cursors|Mixtures|Shards|Lengths' ./internal/compat", goInputs("./internal/compat")).nightlyOnly())
 }
 
 // testArm64Stack queues a nightly step that runs the Python tests under QEMU, with arm64 builds of their
 // dependencies.
 func (p *plan) testArm64Stack() {
-	if !p.has("command -v qemu-aarch64 && command -v aarch64-linux-gnu-gcc && grep -q bookworm /etc/os-release") {
+	if !p.hasTool("command -v qemu-aarch64 && command -v aarch64-linux-gnu-gcc && grep -q bookworm /etc/os-release") {
 		p.skip("Python on arm64", "it needs Debian 12 with qemu-user and gcc-aarch64-linux-gnu")
 		return
 	}
-	p.addBuilt(step{name: "arm64-stack", command: ".ci/arm64", inputs: allButGoTests, verbose: true}.atNight().in(aloneLast))
+	p.addAfterBuild(step{name: "arm64-stack", command: ".ci/arm64", inputs: allButGoTests, verbose: true}.nightlyOnly().withPhase(phaseSerialLast))
 }

@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// grace is how long an interrupted command may take to clean up.
-const grace = 3 * time.Second
+// gracePeriod is how long an interrupted command may take to clean up.
+const gracePeriod = 3 * time.Second
 
 var errInterrupted = errors.New("interrupted")
 
@@ -38,7 +38,7 @@ func (j *job) execute(command string, out *os.File) error {
 	select {
 	case err := <-ended:
 		if state := cmd.ProcessState; state != nil {
-			j.cpu += state.UserTime() + state.SystemTime()
+			j.cpuTime += state.UserTime() + state.SystemTime()
 		}
 		return err
 	case <-ctx.Done():
@@ -49,7 +49,7 @@ func (j *job) execute(command string, out *os.File) error {
 	syscall.Kill(-group, syscall.SIGINT)
 	select {
 	case <-ended:
-	case <-time.After(grace):
+	case <-time.After(gracePeriod):
 		started = append(started, descendants(group)...)
 	}
 	for _, process := range started {
@@ -75,7 +75,7 @@ func descendants(pid int) (all []*os.Process) {
 }
 
 // commandOutput runs program and returns its standard output, without leading or trailing white space.
-func output(program string, args ...string) (string, error) {
+func commandOutput(program string, args ...string) (string, error) {
 	var stderr strings.Builder
 	cmd := exec.Command(program, args...)
 	cmd.Stderr = &stderr
@@ -87,12 +87,12 @@ func output(program string, args ...string) (string, error) {
 }
 
 // commandSucceeds runs command with bash, and reports whether it exited with status 0.
-func succeeds(command string) bool {
-	_, err := output("bash", "-c", command)
+func commandSucceeds(command string) bool {
+	_, err := commandOutput("bash", "-c", command)
 	return err == nil
 }
 
 // shellQuote quotes word so that the shell treats it as a single literal argument.
-func quote(word string) string {
+func shellQuote(word string) string {
 	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
 }

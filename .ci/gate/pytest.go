@@ -13,32 +13,32 @@ import (
 // fails if a file is missing from pytest's report, because a test could make the process exit early with status 0.
 func pytestStep(name, command, pattern string, inputs filter) step {
 	runner := func(j *job) error {
-		files, err := output("bash", "-c", "LC_ALL=C ls "+pattern)
+		files, err := commandOutput("bash", "-c", "LC_ALL=C ls "+pattern)
 		if err != nil {
 			return err
 		}
 		junit := strings.TrimSuffix(j.log.Name(), ".log") + ".xml"
 		os.Remove(junit)
-		err = j.execute(j.command+" --continue-on-collection-errors --rootdir=. --junit-xml="+quote(junit), j.log)
-		if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == noTests {
+		err = j.execute(j.command+" --continue-on-collection-errors --rootdir=. --junit-xml="+shellQuote(junit), j.log)
+		if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == exitNoTests {
 			err = nil
 		}
 		cases, readErr := readJUnit(junit)
 		if readErr != nil {
 			return errors.Join(err, readErr)
 		}
-		var red []string
+		var failedFiles []string
 		for file := range strings.FieldsSeq(files) {
 			n, found, failures := summarize(cases, file)
 			j.notes.add(n)
-			mayBeMissing := strings.Contains(j.command, withoutNightlyTests) && hasWholeNightlyTest(file)
+			mayBeMissing := strings.Contains(j.command, withoutNightlyTests) && hasNightlyOnlyTest(file)
 			isUnexpectedlyMissing := found == 0 && !mayBeMissing
 			if failures > 0 || isUnexpectedlyMissing {
-				red = append(red, file)
+				failedFiles = append(failedFiles, file)
 			}
 		}
-		if len(red) > 0 {
-			return fmt.Errorf("tests failed or are missing in %s", strings.Join(red, ", "))
+		if len(failedFiles) > 0 {
+			return fmt.Errorf("tests failed or are missing in %s", strings.Join(failedFiles, ", "))
 		}
 		return err
 	}
@@ -47,7 +47,7 @@ func pytestStep(name, command, pattern string, inputs filter) step {
 
 // hasNightlyOnlyTest reports whether file contains a test whose variants all run only nightly, according to
 // nightly.txt. If so, a regular run may execute no tests from that file.
-func hasWholeNightlyTest(file string) bool {
+func hasNightlyOnlyTest(file string) bool {
 	prefix := strings.TrimPrefix(file, pythonTests) + "::"
 	for line := range strings.Lines(readLog(pythonTests + "nightly.txt")) {
 		if strings.HasPrefix(line, prefix) && strings.Contains(line, " covered-by ") {
@@ -58,7 +58,7 @@ func hasWholeNightlyTest(file string) bool {
 }
 
 // exitNoTests is pytest's exit status when every file is skipped, for example because a library is missing.
-const noTests = 5
+const exitNoTests = 5
 
 // A testCase is an entry in pytest's JUnit report. It represents either a test, or a file that was skipped or failed
 // to import.

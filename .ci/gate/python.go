@@ -15,21 +15,21 @@ const pythonTests = "python/tests/"
 
 // frameworkDirs lists the test directories in which most tests import Lightning, transformers or torchvision, or run
 // complete programs.
-var frameworkFolders = []string{"frameworks", "images", "deferred", "gpu", "manual", "bench", "."}
+var frameworkDirs = []string{"frameworks", "images", "deferred", "gpu", "manual", "bench", "."}
 
 // pythonTestDirs returns the subdirectories of python/tests that contain tests, plus "." for python/tests itself.
-func pythonFolders() []string {
+func pythonTestDirs() []string {
 	folders := []string{"."}
 	tests, _ := filepath.Glob(pythonTests + "*/test_*.py")
 	for _, test := range tests {
-		folders = append(folders, folderOfTest(test))
+		folders = append(folders, pythonTestDir(test))
 	}
 	return slices.Compact(folders)
 }
 
 // pythonTestDir returns the top-level subdirectory of python/tests that contains file, or "." if file is directly in
 // python/tests.
-func folderOfTest(file string) string {
+func pythonTestDir(file string) string {
 	folder, _, _ := strings.Cut(path.Dir(strings.TrimPrefix(file, pythonTests)), "/")
 	return folder
 }
@@ -38,18 +38,18 @@ func isPythonTest(file string) bool {
 	return strings.HasPrefix(file, pythonTests) && strings.HasPrefix(path.Base(file), "test_") && path.Ext(file) == ".py"
 }
 
-func isPage(file string) bool {
+func isDocPage(file string) bool {
 	return path.Ext(file) == ".md" && !strings.Contains(file, "testdata/")
 }
 
 // endToEndDirs lists the test directories that run code from the manual, the examples, the benchmarks or the release
 // script.
-var foldersThatRunPrograms = []string{".", "bench", "frameworks", "manual", "package"}
+var endToEndDirs = []string{".", "bench", "frameworks", "manual", "package"}
 
 // A limitedInput describes a set of files that affect only the listed Python test directories.
 type limitedInput struct {
-	paths   *regexp.Regexp
-	readers []string
+	paths    *regexp.Regexp
+	testDirs []string
 }
 
 // limitedInputs lists the files that affect only specific Python test directories. The first matching entry applies.
@@ -57,13 +57,13 @@ type limitedInput struct {
 var limitedInputs = []limitedInput{
 	{regexp.MustCompile(`^docs/guides/frameworks\.md$`), []string{".", "frameworks", "images", "manual"}},
 	{regexp.MustCompile(`^docs/`), []string{".", "frameworks", "manual"}},
-	{regexp.MustCompile(`^bench/`), append([]string{"gpu", "images"}, foldersThatRunPrograms...)},
+	{regexp.MustCompile(`^bench/`), append([]string{"gpu", "images"}, endToEndDirs...)},
 	// The Python loaders never run this code, although parts of it are linked into the executable that they start.
-	{regexp.MustCompile(`^(trainer|adapters|examples|release|\.github|cmd/shardfeed/internal/(bench|chart|launch|mnist|train))/`), foldersThatRunPrograms},
+	{regexp.MustCompile(`^(trainer|adapters|examples|release|\.github|cmd/shardfeed/internal/(bench|chart|launch|mnist|train))/`), endToEndDirs},
 }
 
 // pythonInputs returns a filter for the files that the Python tests in dir may read.
-func pythonInputs(folder string) filter {
+func pythonInputs(dir string) filter {
 	return func(file string) bool {
 		if !allButGoTests(file) {
 			return false
@@ -71,25 +71,25 @@ func pythonInputs(folder string) filter {
 		if isPythonTest(file) {
 			// A test can import only from its own directory and python/tests: see pythonpath in
 			// python/pyproject.toml.
-			return slices.Contains([]string{folder, "."}, folderOfTest(file))
+			return slices.Contains([]string{dir, "."}, pythonTestDir(file))
 		}
 		for _, input := range limitedInputs {
 			if input.paths.MatchString(file) {
-				return slices.Contains(input.readers, folder)
+				return slices.Contains(input.testDirs, dir)
 			}
 		}
-		return !isPage(file) || slices.Contains(foldersThatRunPrograms, folder)
+		return !isDocPage(file) || slices.Contains(endToEndDirs, dir)
 	}
 }
 
-func stepOfFolder(folder string) string { return "python-" + strings.Replace(folder, ".", "top", 1) }
+func pythonStepName(dir string) string { return "python-" + strings.Replace(dir, ".", "top", 1) }
 
 // testPythonDirs queues one step per Python test directory. It covers the directories in frameworkDirs if frameworks
 // is true, and all remaining directories otherwise.
-func (p *plan) testFolders(ofFrameworks bool) {
-	for _, folder := range pythonFolders() {
-		if slices.Contains(frameworkFolders, folder) == ofFrameworks {
-			s := p.pythonStep(stepOfFolder(folder), "", path.Join(folder, "test_*.py"), pythonInputs(folder))
+func (p *plan) testPythonDirs(frameworks bool) {
+	for _, folder := range pythonTestDirs() {
+		if slices.Contains(frameworkDirs, folder) == frameworks {
+			s := p.pythonStep(pythonStepName(folder), "", path.Join(folder, "test_*.py"), pythonInputs(folder))
 			s.nightly = folder == "bench"
 			p.addPython(s)
 		}
@@ -104,8 +104,8 @@ const withoutNightlyTests = " -m 'not nightly'"
 func (p *plan) pythonStep(name, prefix, pattern string, inputs filter) step {
 	// Unset GOGC, so that the shardfeed command runs with its default heap size. Set OMP_WAIT_POLICY, because
 	// PyTorch's idle threads would otherwise spin and take CPU time from the Go tests.
-	command := p.isolated() + "env -u GOGC OMP_WAIT_POLICY=passive " + asInWheel + prefix +
-		quote(p.python) + " -m pytest -q -rfE --durations 10 -p no:cacheprovider"
+	command := p.isolationPrefix() + "env -u GOGC OMP_WAIT_POLICY=passive " + wheelBuildEnv + prefix +
+		shellQuote(p.python) + " -m pytest -q -rfE --durations 10 -p no:cacheprovider"
 	if !p.nightlyTests {
 		command += withoutNightlyTests
 	}

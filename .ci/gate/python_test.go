@@ -17,8 +17,8 @@ func pythonTestFile(name, statement string) string {
 }
 
 func TestPytestRunsOnlyFilesThatAreNotGreen(t *testing.T) {
-	python := quote(cmp.Or(os.Getenv("SHARDFEED_PYTHON"), "python3"))
-	if !succeeds(python + " -c 'import pytest'") {
+	python := shellQuote(cmp.Or(os.Getenv("SHARDFEED_PYTHON"), "python3"))
+	if !commandSucceeds(python + " -c 'import pytest'") {
 		t.Skip("SHARDFEED_PYTHON may name a Python that has pytest")
 	}
 	c := newClone(t, map[string]string{
@@ -53,8 +53,8 @@ func TestPytestRunsOnlyFilesThatAreNotGreen(t *testing.T) {
 }
 
 func TestAFileMayHaveOnlyNightlyTests(t *testing.T) {
-	python := quote(cmp.Or(os.Getenv("SHARDFEED_PYTHON"), "python3"))
-	if !succeeds(python + " -c 'import pytest'") {
+	python := shellQuote(cmp.Or(os.Getenv("SHARDFEED_PYTHON"), "python3"))
+	if !commandSucceeds(python + " -c 'import pytest'") {
 		t.Skip("SHARDFEED_PYTHON may name a Python that has pytest")
 	}
 	c := newClone(t, map[string]string{"python/tests/test_a.py": "import pytest\n@pytest.mark.nightly\ndef test(): ..."})
@@ -96,8 +96,8 @@ func TestTestsOfAChange(t *testing.T) {
 	if len(got) != len(coreTests)+1 || !slices.Contains(got, "write/test_write_rows.py") {
 		t.Errorf("got %v, want the core's tests and the changed one", got)
 	}
-	for _, pattern := range append(got, ofLoader, ofImages) {
-		if _, err := output("bash", "-c", "ls "+pythonTests+pattern); err != nil {
+	for _, pattern := range append(got, loaderTestPattern, imageTestPattern) {
+		if _, err := commandOutput("bash", "-c", "ls "+pythonTests+pattern); err != nil {
 			t.Error(err)
 		}
 	}
@@ -107,12 +107,12 @@ func TestQuickRunsTheTestsOfAChangedPackage(t *testing.T) {
 	t.Chdir("../..")
 	modules, _ := filepath.Glob("python/shardfeed/*/__init__.py")
 	for _, module := range modules {
-		folders := quickFolders([]string{module})
+		folders := quickTestDirs([]string{module})
 		if len(folders) == 0 {
 			t.Errorf("--quick runs no tests for %s; add its package to testFoldersOf", module)
 		}
 		for _, folder := range folders {
-			if !slices.Contains(pythonFolders(), folder) {
+			if !slices.Contains(pythonTestDirs(), folder) {
 				t.Errorf("testFoldersOf maps %s to the folder %s, which has no tests", module, folder)
 			}
 		}
@@ -157,7 +157,7 @@ func TestNightlyListNamesTestsThatExist(t *testing.T) {
 
 func TestEveryTestIsInAFolderThatRuns(t *testing.T) {
 	t.Chdir("../..")
-	folders := pythonFolders()
+	folders := pythonTestDirs()
 	err := filepath.WalkDir(pythonTests, func(file string, _ fs.DirEntry, err error) error {
 		if isPythonTest(file) && !slices.Contains(folders, path.Dir(strings.TrimPrefix(file, pythonTests))) {
 			t.Errorf("the gate doesn't run %s: move it into one of %v", file, folders)

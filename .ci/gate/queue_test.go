@@ -20,7 +20,7 @@ func TestTheQueueRunsPhasesInOrderAndSharedStepsSideBySide(t *testing.T) {
 			running++
 			peak[kind] = max(peak[kind], running)
 			mu.Unlock()
-			if phase == shared {
+			if phase == phaseParallel {
 				allStarted.Done()
 				allStarted.Wait() // returns only if the steps run at the same time
 			}
@@ -30,11 +30,11 @@ func TestTheQueueRunsPhasesInOrderAndSharedStepsSideBySide(t *testing.T) {
 			return nil
 		}}
 	}
-	steps := []step{noted("last", "y", aloneLast), noted("last", "z", aloneLast)}
+	steps := []step{noted("last", "y", phaseSerialLast), noted("last", "z", phaseSerialLast)}
 	for _, name := range strings.Fields("a b c d e") {
-		steps = append(steps, noted("shared", name, shared))
+		steps = append(steps, noted("shared", name, phaseParallel))
 	}
-	steps = append(steps, noted("first", "f", aloneFirst))
+	steps = append(steps, noted("first", "f", phaseSerialFirst))
 	newClone(t, nil).checkRun(true, "", func(g *gate) { g.runQueue(steps, workers) })
 
 	if got, want := strings.Join(order, " "), "first shared shared shared shared shared last last"; got != want {
@@ -47,7 +47,7 @@ func TestTheQueueRunsPhasesInOrderAndSharedStepsSideBySide(t *testing.T) {
 
 func TestALargeMachineRunsAllFoldersOfPythonAtOnce(t *testing.T) {
 	t.Chdir("../..")
-	if workers, folders := workersFor(64), len(pythonFolders()); workers < folders {
+	if workers, folders := maxParallelSteps(64), len(pythonTestDirs()); workers < folders {
 		t.Errorf("64 cores run %d steps at a time, but Python has %d folders", workers, folders)
 	}
 }

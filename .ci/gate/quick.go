@@ -15,7 +15,7 @@ var (
 
 // testDirsByPackage maps each package in python/shardfeed to the directories in python/tests that test it. The
 // top-level modules of python/shardfeed are shared by all packages, and are covered by coreTests.
-var testFoldersOf = map[string][]string{
+var testDirsByPackage = map[string][]string{
 	"_base":       {"dataloader", "package"},
 	"_batches":    {"loader"},
 	"_data":       {"dataset", "stream"},
@@ -42,40 +42,40 @@ var alsoTestedBy = map[string]string{"batch": "./pipeline/internal/structtest"}
 
 // sourceTreeEnv is a command prefix that makes the Python tests use shardfeed from the source tree, so that it need
 // not be installed.
-const fromThisTree = `PYTHONPATH="$PWD/python" SHARDFEED_COMMAND="$PWD/.ci/logs/shardfeed" `
+const sourceTreeEnv = `PYTHONPATH="$PWD/python" SHARDFEED_COMMAND="$PWD/.ci/logs/shardfeed" `
 
 // runQuick implements --quick. It runs the linters, the short tests of the core packages, and the tests of the
 // changed code. No storage emulator is required.
-func (p *plan) quick() {
+func (p *plan) runQuick() {
 	os.Unsetenv("CI") // skip, rather than fail, tests that need a missing emulator or model
 	p.skip("most tests", "they need .ci/run without --quick")
 	changed, err := changedFiles()
 	if err != nil {
 		p.skip("the tests of changed files", "git can't tell which have changed")
 	}
-	together(p.installPython, func() {
+	runConcurrently(p.installPython, func() {
 		p.run(step{name: "build", command: "go build -o .ci/logs/shardfeed ./cmd/shardfeed"})
 	})
-	p.survey()
-	plain, raced := quickPackages(p.packages, changed)
+	p.probeMachine()
+	plain, withRace := quickPackages(p.packages, changed)
 	addTests := func(name, pattern string, inputs filter) {
-		s := p.pythonStep(name, fromThisTree, pattern, inputs)
+		s := p.pythonStep(name, sourceTreeEnv, pattern, inputs)
 		s.needs = []string{"build"}
 		p.addPython(s)
 	}
-	folders := quickFolders(changed)
+	folders := quickTestDirs(changed)
 	for _, folder := range folders {
-		addTests("quick-"+stepOfFolder(folder), folder+"/test_*.py", pythonInputs(folder))
+		addTests("quick-"+pythonStepName(folder), folder+"/test_*.py", pythonInputs(folder))
 	}
 	addTests("quick-python", "{"+strings.Join(quickTests(changed, folders), ",")+"}", allButGoTests)
-	p.addBuilt(cachedGoTest("quick-go", p.isolated()+"go test -vet=off -short", strings.Join(plain, " "), p.packages))
-	p.addBuilt(step{name: "quick-vet", command: "go vet " + strings.Join(plain, " "), inputs: compiled})
+	p.addAfterBuild(cachedGoTest("quick-go", p.isolationPrefix()+"go test -vet=off -short", strings.Join(plain, " "), p.packages))
+	p.addAfterBuild(step{name: "quick-vet", command: "go vet " + strings.Join(plain, " "), inputs: isBuildInput})
 	p.lintPython()
 	if slices.ContainsFunc(changed, func(file string) bool { return strings.HasPrefix(file, ".ci/") }) {
 		p.testGate()
 	}
-	if len(raced) > 0 && p.canDetectRaces() {
-		p.addBuilt(p.raceStep("quick-race", aloneLast, "", raced))
+	if len(withRace) > 0 && p.canDetectRaces() {
+		p.addAfterBuild(p.raceStep("quick-race", phaseSerialLast, "", withRace))
 	}
 	p.runSteps()
 }
@@ -83,7 +83,7 @@ func (p *plan) quick() {
 // changedFiles returns the files that have changed since this branch diverged from main, including uncommitted
 // changes. If there are none, it returns the files changed by the last commit.
 func changedFiles() ([]string, error) {
-	text, err := output("bash", "-c", `
+	text, err := commandOutput("bash", "-c", `
 		base=$(git merge-base HEAD main || git merge-base HEAD origin/main || echo HEAD)
 		{ git diff --no-renames --name-only "$base" && git ls-files --others --exclude-standard; } | grep . ||
 			git diff --no-renames --name-only HEAD~1 HEAD`)
@@ -95,26 +95,28 @@ func changedFiles() ([]string, error) {
 // plain lists the packages to test without the race detector: the core packages, the changed packages, and their
 // ancestors, because an internal package is often tested only through its parent. withRace lists the packages with a
 // changed Go file, which are also tested with the race detector.
-func quickPackages(packages []goPackage, changed []string) (plain, raced []string) {
+func quickPackages(packages []goPackage, changed []string) (plain, withRace []string) {
 	for _, p := range packages {
-		name := folder(p.ImportPath)
-		isBelow := func(file string) bool { return strings.HasPrefix(file, testedAs(name)+"/") }
-		isOwn := func(file string) bool { return path.Ext(file) == ".go" && testedAs(path.Dir(file)) == testedAs(name) }
+		name := packageDir(p.ImportPath)
+		isBelow := func(file string) bool { return strings.HasPrefix(file, testGroupDir(name)+"/") }
+		isPackageSource := func(file string) bool {
+			return path.Ext(file) == ".go" && testGroupDir(path.Dir(file)) == testGroupDir(name)
+		}
 		isTestedHere := func(file string) bool { return isBelow(file) || alsoTestedBy[path.Dir(file)] == name }
 		if slices.Contains(corePackages, name) || slices.ContainsFunc(changed, isTestedHere) {
 			plain = append(plain, name)
 		}
-		if slices.ContainsFunc(changed, isOwn) {
-			raced = append(raced, name)
+		if slices.ContainsFunc(changed, isPackageSource) {
+			withRace = append(withRace, name)
 		}
 	}
-	return plain, raced
+	return plain, withRace
 }
 
 // testGroupDir maps a package directory to the root of the group of packages that are tested together, which is
 // normally dir itself. shards/internal/source and its subpackages form one group, because much of their shared code
 // is covered only by the object store tests.
-func testedAs(dir string) string {
+func testGroupDir(dir string) string {
 	const source = "shards/internal/source"
 	dir = path.Clean(dir)
 	if strings.HasPrefix(dir, source+"/") {
@@ -124,27 +126,27 @@ func testedAs(dir string) string {
 }
 
 // quickTestDirs returns the directories in python/tests that test the Python packages containing the changed files.
-func quickFolders(changed []string) (folders []string) {
+func quickTestDirs(changed []string) (dirs []string) {
 	for _, file := range changed {
 		if inPackage, ok := strings.CutPrefix(file, "python/shardfeed/"); ok {
 			name, _, _ := strings.Cut(inPackage, "/")
-			folders = append(folders, testFoldersOf[name]...)
+			dirs = append(dirs, testDirsByPackage[name]...)
 		}
 	}
-	slices.Sort(folders)
-	return slices.Compact(folders)
+	slices.Sort(dirs)
+	return slices.Compact(dirs)
 }
 
 // quickTests returns the core Python test files plus any changed test files, as paths relative to python/tests. It
 // omits the files in coveredDirs, because those directories are tested in full.
-func quickTests(changed, wholeFolders []string) []string {
+func quickTests(changed, coveredDirs []string) []string {
 	tests := slices.Clone(coreTests)
 	for _, file := range changed {
 		if _, err := os.Stat(file); err == nil && isPythonTest(file) {
 			tests = append(tests, strings.TrimPrefix(file, pythonTests))
 		}
 	}
-	tests = slices.DeleteFunc(tests, func(test string) bool { return slices.Contains(wholeFolders, path.Dir(test)) })
+	tests = slices.DeleteFunc(tests, func(test string) bool { return slices.Contains(coveredDirs, path.Dir(test)) })
 	slices.Sort(tests)
 	return slices.Compact(tests)
 }

@@ -9,15 +9,15 @@ import (
 var (
 	// coreRacePackages matches the packages that are tested with the race detector on every change. Package pipeline
 	// is handled separately: see pipelineRaceTests.
-	racedOnEveryChange = regexp.MustCompile(`^\./(batch|loader|pinned|pipeline/internal|internal/(base|waiting)|cmd/shardfeed/internal/feed)(/|$)`)
+	coreRacePackages = regexp.MustCompile(`^\./(batch|loader|pinned|pipeline/internal|internal/(base|waiting)|cmd/shardfeed/internal/feed)(/|$)`)
 	// timingSensitivePackages matches the packages whose tests have wall-clock deadlines, which are hard to meet
 	// under the race detector.
-	hasDeadlines = regexp.MustCompile(`/(bench|cmd/shardfeed|shards/internal/source(/.*)?|trainer/ranks/.*)$`)
+	timingSensitivePackages = regexp.MustCompile(`/(bench|cmd/shardfeed|shards/internal/source(/.*)?|trainer/ranks/.*)$`)
 )
 
 // pipelineRaceTests matches the concurrency tests of package pipeline. Its remaining tests check sampling orders,
 // counts and advice messages, and take four times as long under the race detector.
-const ofPipelineWithRaces = `Parallel|Cancel|Contract|Workers|Stages|Close|Break|StreamResumesWithAnyBatchSize|LostShardIsReplaced`
+const pipelineRaceTests = `Parallel|Cancel|Contract|Workers|Stages|Close|Break|StreamResumesWithAnyBatchSize|LostShardIsReplaced`
 
 // withCgo is a prefix for a command that needs cgo.
 const withCgo = ".ci/with-cgo "
@@ -27,30 +27,30 @@ const withCgo = ".ci/with-cgo "
 func (p *plan) testConcurrentPackages() {
 	var core, relaxed, timed []string
 	for _, pkg := range p.packages {
-		switch name := folder(pkg.ImportPath); {
+		switch name := packageDir(pkg.ImportPath); {
 		case !pkg.isConcurrent():
-		case racedOnEveryChange.MatchString(name):
+		case coreRacePackages.MatchString(name):
 			core = append(core, name)
-		case hasDeadlines.MatchString(name):
+		case timingSensitivePackages.MatchString(name):
 			timed = append(timed, name)
 		default:
 			relaxed = append(relaxed, name)
 		}
 	}
 	if p.canDetectRaces() {
-		p.addBuilt(p.raceStep("race", shared, "", core))
-		p.addBuilt(p.raceStep("race-pipeline", shared, " -run "+quote(ofPipelineWithRaces), []string{"./pipeline"}))
+		p.addAfterBuild(p.raceStep("race", phaseParallel, "", core))
+		p.addAfterBuild(p.raceStep("race-pipeline", phaseParallel, " -run "+shellQuote(pipelineRaceTests), []string{"./pipeline"}))
 		// When they share a slow machine with other steps, the pipeline and shards tests exceed the default timeout
 		// of 10 minutes.
-		p.addBuilt(p.raceStep("race-others", shared, " -timeout 30m", relaxed).atNight())
-		p.addBuilt(p.raceStep("race-timed", aloneLast, "", timed).atNight())
+		p.addAfterBuild(p.raceStep("race-others", phaseParallel, " -timeout 30m", relaxed).nightlyOnly())
+		p.addAfterBuild(p.raceStep("race-timed", phaseSerialLast, "", timed).nightlyOnly())
 	}
 }
 
 // isConcurrent reports whether the package's tests are likely to exercise concurrent code, judging mainly by its
 // imports.
 func (p goPackage) isConcurrent() bool {
-	name := folder(p.ImportPath)
+	name := packageDir(p.ImportPath)
 	if name == "./cmd/shardfeed" {
 		return true // its tests exercise the goroutines of all other packages
 	}
@@ -65,7 +65,7 @@ func (p goPackage) isConcurrent() bool {
 // canDetectRaces reports whether the C compiler that the race detector requires is installed. If not, it adds the
 // race detector to the list of skipped checks.
 func (p *plan) canDetectRaces() bool {
-	ok := p.has(`command -v "${CC:-gcc}"`)
+	ok := p.hasTool(`command -v "${CC:-gcc}"`)
 	if !ok {
 		p.skip("the race detector", "there is no C compiler")
 	}
@@ -75,11 +75,11 @@ func (p *plan) canDetectRaces() bool {
 // raceStep returns a step that runs the short tests of the given packages with the race detector. It disables go vet,
 // which a different step runs.
 func (p *plan) raceStep(name string, phase phase, flags string, packages []string) step {
-	prefix := p.isolated()
-	if phase == shared {
+	prefix := p.isolationPrefix()
+	if phase == phaseParallel {
 		prefix += "nice -n 5 " // avoid starving concurrent steps
 	}
 	s := cachedGoTest(name, prefix+withCgo+"go test -vet=off -race -short"+flags, strings.Join(packages, " "), p.packages)
 	s.inputs = allButPythonTests
-	return s.in(phase)
+	return s.withPhase(phase)
 }

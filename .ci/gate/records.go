@@ -13,22 +13,22 @@ import (
 )
 
 // A snapshot maps each path in the repository to the state of that file. It excludes files that git ignores.
-type tree map[string]file
+type snapshot map[string]fileState
 
-type file struct {
-	content  string // hash of the file's mode and contents
-	modified time.Time
+type fileState struct {
+	hash    string // hash of the file's mode and contents
+	modTime time.Time
 }
 
 // A filter selects files by their paths.
 type filter func(path string) bool
 
-func readTree() (tree, error) {
-	paths, err := output("git", "ls-files", "-z", "--cached", "--others", "--exclude-standard")
+func takeSnapshot() (snapshot, error) {
+	paths, err := commandOutput("git", "ls-files", "-z", "--cached", "--others", "--exclude-standard")
 	if err != nil {
 		return nil, err
 	}
-	files := tree{}
+	files := snapshot{}
 	for path := range strings.SplitSeq(paths, "\x00") {
 		info, err := os.Stat(path)
 		if err != nil || info.IsDir() {
@@ -38,7 +38,7 @@ func readTree() (tree, error) {
 		if err != nil {
 			return nil, err
 		}
-		files[path] = file{hash(info.Mode().String(), string(text)), info.ModTime()}
+		files[path] = fileState{hash(info.Mode().String(), string(text)), info.ModTime()}
 	}
 	if len(files) == 0 {
 		return nil, fmt.Errorf("it lists none")
@@ -47,28 +47,28 @@ func readTree() (tree, error) {
 }
 
 // paths returns the sorted paths of the files that match the filter.
-func (t tree) paths(selected filter) []string {
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(t)), func(path string) bool { return !selected(path) })
+func (t snapshot) paths(match filter) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(t)), func(path string) bool { return !match(path) })
 }
 
 // hash returns a hash of the names and contents of the files that match the filter.
-func (t tree) hash(selected filter) string {
+func (t snapshot) hash(match filter) string {
 	var texts []string
-	for _, path := range t.paths(selected) {
-		texts = append(texts, path, t[path].content)
+	for _, path := range t.paths(match) {
+		texts = append(texts, path, t[path].hash)
 	}
 	return hash(texts...)
 }
 
 // isUnmodified reports whether the files that match the filter have the same contents and modification times in t and
 // in the later snapshot. An edit therefore counts as a modification even if it was undone.
-func (t tree) untouched(later tree, selected filter) bool {
-	for _, path := range t.paths(selected) {
-		if !t[path].modified.Equal(later[path].modified) {
+func (t snapshot) isUnmodified(later snapshot, match filter) bool {
+	for _, path := range t.paths(match) {
+		if !t[path].modTime.Equal(later[path].modTime) {
 			return false
 		}
 	}
-	return t.hash(selected) == later.hash(selected)
+	return t.hash(match) == later.hash(match)
 }
 
 func hash(texts ...string) string {
@@ -89,18 +89,18 @@ type record struct {
 
 // record returns the cache record for this job, keyed by its command, the machine, and the contents of the input
 // files at startup. pkg selects the record of a single package, and is empty for the whole step.
-func (j *job) record(part string, inputs filter) record {
+func (j *job) record(pkg string, inputs filter) record {
 	g := j.gate
 	if inputs == nil || g.files == nil {
 		return record{}
 	}
-	return record{j, inputs, filepath.Join(g.records, hash(j.command, part, j.machine, g.files.hash(inputs)))}
+	return record{j, inputs, filepath.Join(g.recordDir, hash(j.command, pkg, j.machineHash, g.files.hash(inputs)))}
 }
 
 // load returns the notes stored in the cache record. ok is true if the record is valid, so that the step need not run
 // again. It is always false in CI.
 func (r record) load() (n notes, ok bool) {
-	if r.job == nil || r.job.gate.ci {
+	if r.job == nil || r.job.gate.isCI {
 		return notes{}, false
 	}
 	text, err := os.ReadFile(r.path)
@@ -126,10 +126,10 @@ func (r record) save(n notes) {
 	}
 	j := r.job
 	if j.filesAfter == nil {
-		j.filesAfter, _ = readTree() // on error, the snapshot is empty, which counts as a change
-		j.machineAfter = j.gate.machine()
+		j.filesAfter, _ = takeSnapshot() // on error, the snapshot is empty, which counts as a change
+		j.machineHashAfter = j.gate.fingerprintMachine()
 	}
-	if j.machine != j.machineAfter || !j.gate.files.untouched(j.filesAfter, r.inputs) {
+	if j.machineHash != j.machineHashAfter || !j.gate.files.isUnmodified(j.filesAfter, r.inputs) {
 		return
 	}
 	text, err := json.Marshal(n)
@@ -143,10 +143,10 @@ func (r record) save(n notes) {
 
 // removeOldRecords deletes cached step results that are more than a week old.
 func (g *gate) removeOldRecords() {
-	entries, _ := os.ReadDir(g.records)
+	entries, _ := os.ReadDir(g.recordDir)
 	for _, entry := range entries {
 		if info, err := entry.Info(); err == nil && time.Since(info.ModTime()) > 7*24*time.Hour {
-			os.Remove(filepath.Join(g.records, entry.Name()))
+			os.Remove(filepath.Join(g.recordDir, entry.Name()))
 		}
 	}
 }

@@ -11,13 +11,13 @@ import (
 // A plan selects and orders the CI steps that this machine can run.
 type plan struct {
 	*gate
-	cache        string // directory in which test dependencies are installed
+	cacheDir     string // directory in which test dependencies are installed
 	python       string
 	nightlySteps bool // whether to run the nightly steps too, as --all does
 	nightlyTests bool // whether each step also runs its nightly tests
 	// hasTool runs a shell command that looks for a tool, and reports whether the tool was found.
-	has   func(command string) bool
-	steps []step // the steps that runSteps will run
+	hasTool func(command string) bool
+	steps   []step // the steps that runSteps will run
 
 	// The remaining fields are set once the dependencies are installed. The strings are shell command prefixes, and
 	// are empty if the machine does not support them.
@@ -30,7 +30,7 @@ type plan struct {
 	packages   []goPackage
 }
 
-func everything(string) bool { return true }
+func allFiles(string) bool { return true }
 
 // allButPythonTests is a filter that accepts every file except the Python tests.
 func allButPythonTests(file string) bool { return !isPythonTest(file) }
@@ -38,10 +38,10 @@ func allButGoTests(file string) bool     { return !strings.HasSuffix(file, "_tes
 
 // isBuildInput reports whether file can affect a build, which is assumed for everything except Python tests and
 // documentation.
-func compiled(file string) bool { return !isPythonTest(file) && !isPage(file) }
+func isBuildInput(file string) bool { return !isPythonTest(file) && !isDocPage(file) }
 
 // runConcurrently calls each function in its own goroutine, and waits for all of them to return.
-func together(functions ...func()) {
+func runConcurrently(functions ...func()) {
 	var group sync.WaitGroup
 	for _, function := range functions {
 		group.Go(function)
@@ -51,11 +51,11 @@ func together(functions ...func()) {
 
 // wheelBuildEnv is a command prefix that applies the default Go build settings of the Python wheel. These let a test
 // that builds a wheel in a new directory reuse Go's build cache.
-const asInWheel = `GOFLAGS="-trimpath $GOFLAGS" CGO_ENABLED=0 `
+const wheelBuildEnv = `GOFLAGS="-trimpath $GOFLAGS" CGO_ENABLED=0 `
 
 // install downloads and installs the test dependencies in advance, because the tests run without network access.
 func (p *plan) install() {
-	if p.ci && succeeds("command -v apt-get") {
+	if p.isCI && commandSucceeds("command -v apt-get") {
 		command := ".ci/install.sh system"
 		if p.nightlySteps {
 			command += " all"
@@ -67,7 +67,7 @@ func (p *plan) install() {
 			p.run(step{name: "install-" + name, command: ".ci/install.sh " + name, optional: "the tests of " + store})
 		}
 	}
-	together(
+	runConcurrently(
 		emulator("versitygw", "S3"),
 		emulator("fake-gcs-server", "Google Cloud Storage"),
 		emulator("azurite", "Azure"),
@@ -94,46 +94,46 @@ func (p *plan) build() {
 	p.run(step{
 		name:    "build",
 		command: "go version; go list -export ./... >/dev/null; go build -o /dev/null " + untested,
-		inputs:  compiled,
+		inputs:  isBuildInput,
 	})
 }
 
 func (p *plan) installPython() {
 	p.run(step{name: "install-python", command: ".ci/install.sh python", optional: "the tests of Python's frameworks"})
-	p.hasPython = succeeds(quote(p.python) + " -c 'import numpy, safetensors, pytest, PIL, pyarrow, hatchling, ruff, mypy'")
+	p.hasPython = commandSucceeds(shellQuote(p.python) + " -c 'import numpy, safetensors, pytest, PIL, pyarrow, hatchling, ruff, mypy'")
 	if p.hasPython {
 		os.Setenv("SHARDFEED_PYTHON", p.python) // used by the Go tests
 	} else {
-		p.require("the tests of Python, ruff and mypy", "they need python3 with venv, and the packages in python/tests/requirements.txt")
+		p.skipOrFail("the tests of Python, ruff and mypy", "they need python3 with venv, and the packages in python/tests/requirements.txt")
 	}
 }
 
 // probeMachine detects which sandbox scripts work on this machine, sets up the machine fingerprint, and lists the Go
 // packages to test.
-func (p *plan) survey() {
-	if succeeds(".ci/on-loopback true") {
+func (p *plan) probeMachine() {
+	if commandSucceeds(".ci/on-loopback true") {
 		p.onLoopback = ".ci/on-loopback "
 	} else {
 		p.skip("a network namespace for each step", "it needs root, unshare and ip")
 	}
-	if succeeds(".ci/in-memory true") {
+	if commandSucceeds(".ci/in-memory true") {
 		p.inMemory = ".ci/in-memory "
 	}
-	if _, err := output(".ci/as-newcomer", "sh", "-c", `touch .ci "$(go env GOCACHE)"`); err == nil {
+	if _, err := commandOutput(".ci/as-newcomer", "sh", "-c", `touch .ci "$(go env GOCACHE)"`); err == nil {
 		p.asNewcomer = ".ci/as-newcomer "
 	} else {
 		p.skip("the tests as a newcomer", "they need user namespaces, overlays, and a clone and a build cache of this user: "+err.Error())
 	}
-	if _, err := output(".ci/as-container-root", "true"); err == nil {
+	if _, err := commandOutput(".ci/as-container-root", "true"); err == nil {
 		p.asRoot = ".ci/as-container-root "
 	} else {
-		p.require("the tests as root in a container", "they need root, unshare, overlays and setpriv: "+err.Error())
+		p.skipOrFail("the tests as root in a container", "they need root, unshare, overlays and setpriv: "+err.Error())
 	}
 	p.checkCache = ".ci/leaves-no-cache "
-	p.machine = describeMachine(p.python, p.cache)
+	p.fingerprintMachine = newMachineFingerprinter(p.python, p.cacheDir)
 	var err error
 	if p.packages, err = listPackages(); err != nil {
-		p.fail(failure{step: "the list of Go's packages", why: err.Error()})
+		p.fail(failure{step: "the list of Go's packages", reason: err.Error()})
 	}
 }
 
@@ -141,39 +141,39 @@ func (p *plan) survey() {
 func (p *plan) add(s step) { p.steps = append(p.steps, s) }
 
 // addAfterBuild queues s with a dependency on the "build" step, so that s runs only if the module compiles.
-func (p *plan) addBuilt(s step) {
+func (p *plan) addAfterBuild(s step) {
 	s.needs = append(s.needs, "build")
 	p.add(s)
 }
 
 // isolationPrefix returns a command prefix that gives a test a private network and a private /dev/shm, where
 // supported, so that it can run concurrently with other steps.
-func (p *plan) isolated() string { return p.onLoopback + p.inMemory }
+func (p *plan) isolationPrefix() string { return p.onLoopback + p.inMemory }
 
 func (p *plan) lintPython() {
 	if p.hasPython {
-		p.add(step{name: "lint-python", command: ".ci/lint-python " + quote(p.python), inputs: allButGoTests})
+		p.add(step{name: "lint-python", command: ".ci/lint-python " + shellQuote(p.python), inputs: allButGoTests})
 	}
 }
 
 func (p *plan) lintGo() {
-	p.add(step{name: "tidy", command: "go mod tidy -diff", inputs: compiled})
-	p.addBuilt(step{name: "staticcheck", command: ".ci/staticcheck ./... ./.ci/gate", inputs: compiled})
+	p.add(step{name: "tidy", command: "go mod tidy -diff", inputs: isBuildInput})
+	p.addAfterBuild(step{name: "staticcheck", command: ".ci/staticcheck ./... ./.ci/gate", inputs: isBuildInput})
 	// The nocloud tag affects only these packages.
-	p.addBuilt(step{name: "nocloud", command: "go build -tags nocloud ./shards/internal/source/...", inputs: compiled})
-	p.addBuilt(uncachedGoTest("other-systems", p.onLoopback+"go test ./internal/lint -run OtherSystems -systems darwin,windows", compiled))
-	p.addBuilt(step{name: "core-32-bit", command: "GOARCH=386 CGO_ENABLED=0 go build ./sampler ./batch ./loader ./pinned", inputs: compiled})
+	p.addAfterBuild(step{name: "nocloud", command: "go build -tags nocloud ./shards/internal/source/...", inputs: isBuildInput})
+	p.addAfterBuild(uncachedGoTest("other-systems", p.onLoopback+"go test ./internal/lint -run OtherSystems -systems darwin,windows", isBuildInput))
+	p.addAfterBuild(step{name: "core-32-bit", command: "GOARCH=386 CGO_ENABLED=0 go build ./sampler ./batch ./loader ./pinned", inputs: isBuildInput})
 	// This result is never cached, because the vulnerability database changes.
-	p.addBuilt(step{name: "vulnerabilities", command: ".ci/vulnerabilities"})
+	p.addAfterBuild(step{name: "vulnerabilities", command: ".ci/vulnerabilities"})
 }
 
 // testGo queues the Go tests that a plain "go test ./..." misses: skipped tests, tests in other modules, and the
 // tests of this program.
 func (p *plan) testGo() {
-	p.testSkipped()
-	p.addBuilt(uncachedGoTest("gomlx", p.isolated()+p.checkCache+"go -C adapters/gomlx test ./...", goInputs("./adapters/gomlx/...")))
-	p.addBuilt(uncachedGoTest("stream-example", p.isolated()+p.checkCache+"go -C examples/stream test ./...", goInputs("./examples/stream/...")))
-	p.addBuilt(uncachedGoTest("sqlite-example", p.isolated()+p.checkCache+"go -C examples/sqlite test ./...", goInputs("./examples/sqlite/...")))
+	p.rerunSkippedTests()
+	p.addAfterBuild(uncachedGoTest("gomlx", p.isolationPrefix()+p.checkCache+"go -C adapters/gomlx test ./...", goInputs("./adapters/gomlx/...")))
+	p.addAfterBuild(uncachedGoTest("stream-example", p.isolationPrefix()+p.checkCache+"go -C examples/stream test ./...", goInputs("./examples/stream/...")))
+	p.addAfterBuild(uncachedGoTest("sqlite-example", p.isolationPrefix()+p.checkCache+"go -C examples/sqlite test ./...", goInputs("./examples/sqlite/...")))
 	p.testMount()
 	p.testTrainedResNet()
 	p.testGate()
@@ -183,8 +183,8 @@ func (p *plan) testGo() {
 // ResNet-18 weights fetched by the "downloads" step.
 func (p *plan) testTrainedResNet() {
 	if p.hasPython {
-		command := p.isolated() + "trainer/nn/testdata/with-resnet18 " + quote(p.python) + " go test -run TestTrainedResNet18 ./trainer/nn"
-		p.addBuilt(uncachedGoTest("trained-resnet", command, goInputs("./trainer/nn")).atNight())
+		command := p.isolationPrefix() + "trainer/nn/testdata/with-resnet18 " + shellQuote(p.python) + " go test -run TestTrainedResNet18 ./trainer/nn"
+		p.addAfterBuild(uncachedGoTest("trained-resnet", command, goInputs("./trainer/nn")).nightlyOnly())
 	}
 }
 
@@ -195,27 +195,27 @@ func (p *plan) testMount() {
 		p.skip("the tests on a mount", "they need Linux")
 		return
 	}
-	p.addBuilt(step{name: "mount-staticcheck", command: "cd bench/slowfs && ../../.ci/staticcheck ./...", inputs: compiled})
+	p.addAfterBuild(step{name: "mount-staticcheck", command: "cd bench/slowfs && ../../.ci/staticcheck ./...", inputs: isBuildInput})
 	// This is the only step in the parallel phase that uses the machine's /dev/shm.
 	command := fmt.Sprintf("%sgo -C bench/slowfs test ./... -s3fs=%[2]t -gcsfuse=%[2]t", p.onLoopback, p.nightlySteps)
-	p.addBuilt(uncachedGoTest("mount", command, goInputs("./bench/slowfs/...")))
+	p.addAfterBuild(uncachedGoTest("mount", command, goInputs("./bench/slowfs/...")))
 }
 
 // testGate queues the tests of this program. One of them verifies that every test in the repository is covered by a
 // CI step.
 func (p *plan) testGate() {
-	p.add(uncachedGoTest("gate", p.isolated()+"go test ./.ci/gate", func(file string) bool { return !isPage(file) }))
+	p.add(uncachedGoTest("gate", p.isolationPrefix()+"go test ./.ci/gate", func(file string) bool { return !isDocPage(file) }))
 }
 
 // testMPI queues steps that lint and test the MPI backend, using CPU ranks on several simulated machines.
 func (p *plan) testMPI() {
-	if !p.has("command -v mpicc && command -v mpirun") {
-		p.require("the tests of MPI", "mpicc or mpirun is missing")
+	if !p.hasTool("command -v mpicc && command -v mpirun") {
+		p.skipOrFail("the tests of MPI", "mpicc or mpirun is missing")
 		return
 	}
 	mpicc := withCgo + "env CC=mpicc "
-	p.addBuilt(step{name: "mpi-staticcheck", command: mpicc + ".ci/staticcheck -tags mpi ./trainer/ranks/mpi/... ./trainer/backend", inputs: compiled})
+	p.addAfterBuild(step{name: "mpi-staticcheck", command: mpicc + ".ci/staticcheck -tags mpi ./trainer/ranks/mpi/... ./trainer/backend", inputs: isBuildInput})
 	test := p.onLoopback + mpicc + "go test -tags mpi "
-	p.addBuilt(uncachedGoTest("mpi", test+"./trainer/ranks/mpi", goInputs("./trainer/ranks/mpi")).in(aloneLast))
-	p.addBuilt(uncachedGoTest("mpi-command", test+"-run 'MPI|Launchers/machines' ./cmd/shardfeed", goInputs("./cmd/shardfeed")).in(aloneLast))
+	p.addAfterBuild(uncachedGoTest("mpi", test+"./trainer/ranks/mpi", goInputs("./trainer/ranks/mpi")).withPhase(phaseSerialLast))
+	p.addAfterBuild(uncachedGoTest("mpi-command", test+"-run 'MPI|Launchers/machines' ./cmd/shardfeed", goInputs("./cmd/shardfeed")).withPhase(phaseSerialLast))
 }

@@ -29,7 +29,7 @@ type Dataset struct {
 	// Context stops the iteration when it is canceled. nil means context.Background.
 	Context context.Context
 	// Epoch yields the batches of an epoch. Set it to the Epoch method of a pipeline.Pipeline or a loader.Loader.
-	Epoch func(ctx context.Context, epoch, skip int) iter.Seq2[*batch.Batch, error]
+	Epoch func(ctx context.Context, iterEpoch, skip int) iter.Seq2[*batch.Batch, error]
 	// Inputs and Labels are the names of the columns for the model and for the loss.
 	// Trainer.Eval computes the loss too, so its Dataset needs the same Labels, LabelAxis, Mask and MaskAxes.
 	Inputs, Labels []string
@@ -82,19 +82,19 @@ func (d *Dataset) Last() (step batch.Step, ok bool) {
 // Iter yields the batches of the next epoch. If Endless is set, it continues through all later epochs.
 func (d *Dataset) Iter() iter.Seq2[train.Batch, error] {
 	if d.Endless {
-		return d.endless
+		return d.iterEndless
 	}
-	batches := d.epoch(d.Next, d.Skip, func() {})
+	batches := d.iterEpoch(d.Next, d.Skip, func() {})
 	d.Next++
 	d.Skip = 0
 	return batches
 }
 
 // iterEndless yields batches from one epoch after another, and updates d.Next and d.Skip to point to the next batch.
-func (d *Dataset) endless(yield func(train.Batch, error) bool) {
+func (d *Dataset) iterEndless(yield func(train.Batch, error) bool) {
 	for {
 		empty := d.Skip == 0
-		for b, err := range d.epoch(d.Next, d.Skip, func() { d.Skip++ }) {
+		for b, err := range d.iterEpoch(d.Next, d.Skip, func() { d.Skip++ }) {
 			empty = false
 			if !yield(b, err) || err != nil {
 				return
@@ -112,7 +112,7 @@ func (d *Dataset) endless(yield func(train.Batch, error) bool) {
 
 // iterEpoch yields the batches of an epoch, omitting the first skip batches, and stops after yielding an error. It
 // calls advance before yielding each batch, and also for each batch that it drops for lack of usable rows.
-func (d *Dataset) epoch(epoch, skip int, count func()) iter.Seq2[train.Batch, error] {
+func (d *Dataset) iterEpoch(epoch, skip int, advance func()) iter.Seq2[train.Batch, error] {
 	ctx := d.Context
 	if ctx == nil {
 		ctx = context.Background()
@@ -123,8 +123,8 @@ func (d *Dataset) epoch(epoch, skip int, count func()) iter.Seq2[train.Batch, er
 			return
 		}
 		for b, err := range d.Epoch(ctx, epoch, skip) {
-			if err == nil && d.skips(b) {
-				count()
+			if err == nil && d.shouldSkip(b) {
+				advance()
 				continue
 			}
 			var out train.Batch
@@ -135,7 +135,7 @@ func (d *Dataset) epoch(epoch, skip int, count func()) iter.Seq2[train.Batch, er
 				step := b.Step
 				step.Samples, step.Groups = slices.Clone(step.Samples), slices.Clone(step.Groups)
 				d.last = &step
-				count()
+				advance()
 			}
 			if !yield(out, err) || err != nil {
 				return
@@ -145,7 +145,7 @@ func (d *Dataset) epoch(epoch, skip int, count func()) iter.Seq2[train.Batch, er
 }
 
 // shouldSkip reports whether b has no rows that GoMLX could train on.
-func (d *Dataset) skips(b *batch.Batch) bool {
+func (d *Dataset) shouldSkip(b *batch.Batch) bool {
 	if d.Mask {
 		return b.Padded == b.Layout.Rows()
 	}
@@ -188,17 +188,17 @@ func (d *Dataset) convert(b *batch.Batch) (train.Batch, error) {
 			axes, d.Labels[0], label, len(label))
 		return train.Batch{}, errors.Join(err, out.Finalize())
 	}
-	out.Labels = append(out.Labels, mask(label[:axes], b.Padded))
+	out.Labels = append(out.Labels, newPaddingMask(label[:axes], b.Padded))
 	return out, nil
 }
 
 // newPaddingMask returns a boolean tensor with the given dimensions. It is false in the last paddedRows rows, and
 // true elsewhere.
-func mask(dimensions []int, padded int) *tensors.Tensor {
+func newPaddingMask(dimensions []int, paddedRows int) *tensors.Tensor {
 	shape := shapes.Make(dtypes.Bool, dimensions...)
 	values := make([]bool, shape.Size())
 	perRow := len(values) / dimensions[0]
-	for i := range (dimensions[0] - padded) * perRow {
+	for i := range (dimensions[0] - paddedRows) * perRow {
 		values[i] = true
 	}
 	return tensors.FromFlatDataAndDimensions(values, shape.Dimensions...)

@@ -39,9 +39,9 @@ func main() {
 }
 
 func check(g bench.Growth) (failed error) {
-	none := errors.New("no benchmark cases were run; check the -only and -runs flags")
+	errNoCases := errors.New("no benchmark cases were run; check the -only and -runs flags")
 	if g.Runs < 1 {
-		return none
+		return errNoCases
 	}
 	self, err := os.Executable()
 	if err != nil {
@@ -65,7 +65,7 @@ func check(g bench.Growth) (failed error) {
 		}
 	}
 	if cpu.Unit == "" {
-		return none
+		return errNoCases
 	}
 	return failed
 }

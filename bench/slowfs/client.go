@@ -17,22 +17,22 @@ import (
 // The test servers have no meaningful authentication, so real clients and servers run in a network namespace with
 // only a loopback interface. There, these ports are always free, and no client can reach another host.
 const (
-	isolated     = "SLOWFS_ISOLATED"
-	linkPort     = "7000"
-	serverPort   = "7001"
-	bucketServer = "127.0.0.1:" + serverPort
+	isolatedVariable = "SLOWFS_ISOLATED"
+	linkPort         = "7000"
+	serverPort       = "7001"
+	bucketServer     = "127.0.0.1:" + serverPort
 )
 
 // runClient mounts the directory of s with a real file system client, such as sshfs, and keeps it mounted until
 // standard input is closed.
 func runClient(s *storage, mountpoint, client string) error {
-	if os.Getenv(isolated) == "" {
+	if os.Getenv(isolatedVariable) == "" {
 		namespaces := "--net"
 		if isGCSFuse(client) {
 			namespaces += " --pid --fork --kill-child"
 		}
 		script := "exec unshare " + namespaces + ` sh -ec 'ip link set lo up; exec "$@"' sh "$@"`
-		return syscall.Exec("/bin/sh", append([]string{"sh", "-c", script, "sh"}, os.Args...), append(os.Environ(), isolated+"=1"))
+		return syscall.Exec("/bin/sh", append([]string{"sh", "-c", script, "sh"}, os.Args...), append(os.Environ(), isolatedVariable+"=1"))
 	}
 	if err := checkOnlyLoopback(); err != nil {
 		return err
@@ -51,41 +51,41 @@ func runClient(s *storage, mountpoint, client string) error {
 		"rclone-no-modtime": append(rclone, "--no-modtime"),
 		"gcsfuse":           gcsfuseArguments(url, bucket, mountpoint),
 		"gcsfuse-renames":   gcsfuseArguments(url, "--rename-dir-limit=1000", bucket, mountpoint),
-		"gcsfuse-gke":       gcsfuseArguments(url, bucket, "/dev/fd/3"), // see mountAsOnGKE
+		"gcsfuse-gke":       gcsfuseArguments(url, bucket, "/dev/fd/3"), // see mountLikeGKE
 	}[client]
 	if !ok {
 		return fmt.Errorf("invalid -client %s: must be sshfs, rclone, rclone-no-modtime, s3fs, gcsfuse, gcsfuse-renames or gcsfuse-gke", client)
 	}
 	l := &link{storage: s, isSFTP: client == "sshfs"}
 	if !l.isSFTP {
-		server := command("versitygw", "-a", "test", "-s", "test", "-p", bucketServer, "-q", "--keep-alive", "posix", "--default-etag", `"1-1"`, filepath.Dir(folder))
+		server := newCommand("versitygw", "-a", "test", "-s", "test", "-p", bucketServer, "-q", "--keep-alive", "posix", "--default-etag", `"1-1"`, filepath.Dir(folder))
 		if isGCSFuse(client) {
 			server = gcsServer(folder)
 		}
-		if err := start(server, serverAnswers); err != nil {
+		if err := startAndWait(server, isServerListening); err != nil {
 			return err
 		}
 	}
 	if err := l.listen(); err != nil {
 		return err
 	}
-	unmounted := deviceOf(mountpoint)
+	unmounted := deviceID(mountpoint)
 	var mounter *exec.Cmd
 	mount := func() error {
 		program, _, _ := strings.Cut(client, "-")
-		mounter = command(program, arguments...)
+		mounter = newCommand(program, arguments...)
 		if client == "gcsfuse-gke" {
-			return mountAsOnGKE(mounter, bucket, mountpoint)
+			return mountLikeGKE(mounter, bucket, mountpoint)
 		}
-		return start(mounter, func() bool { return deviceOf(mountpoint) != unmounted })
+		return startAndWait(mounter, func() bool { return deviceID(mountpoint) != unmounted })
 	}
 	if err := mount(); err != nil {
 		return err
 	}
 	defer syscall.Unmount(mountpoint, syscall.MNT_DETACH)
-	return s.answer(func(f failure) error {
+	return s.serveCommands(func(f failure) error {
 		if f.Reconnect {
-			l.cut()
+			l.disconnectAll()
 		}
 		if f.Remount {
 			return errors.Join(syscall.Unmount(mountpoint, syscall.MNT_DETACH), kill(mounter), mount())
@@ -100,7 +100,7 @@ func checkOnlyLoopback() error {
 	for _, i := range interfaces {
 		if i.Flags&net.FlagUp != 0 && i.Flags&net.FlagLoopback == 0 {
 			return fmt.Errorf("-client requires an isolated network, but interface %s is up; "+
-				"unset environment variable %s so that slowfs creates its own network namespace", i.Name, isolated)
+				"unset environment variable %s so that slowfs creates its own network namespace", i.Name, isolatedVariable)
 		}
 	}
 	return err
@@ -108,7 +108,7 @@ func checkOnlyLoopback() error {
 
 // newCommand returns a command whose environment contains only test credentials. Its process is killed when this
 // process exits.
-func command(name string, arguments ...string) *exec.Cmd {
+func newCommand(name string, arguments ...string) *exec.Cmd {
 	cmd := exec.Command(name, arguments...)
 	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "AWS_ACCESS_KEY_ID=test", "AWS_SECRET_ACCESS_KEY=test", "AWS_EC2_METADATA_DISABLED=true",
 		"NO_GCE_CHECK=true", "GCE_METADATA_HOST=127.0.0.1:7002"}
@@ -118,16 +118,16 @@ func command(name string, arguments ...string) *exec.Cmd {
 
 // startAndWait starts cmd, and polls isReady until it returns true. After 30 seconds, it kills the process and
 // returns an error.
-func start(cmd *exec.Cmd, isReady func() bool) error {
-	var said strings.Builder
-	cmd.Stderr = &said
+func startAndWait(cmd *exec.Cmd, isReady func() bool) error {
+	var stderr strings.Builder
+	cmd.Stderr = &stderr
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("cannot create FUSE mount: %w", err)
 	}
 	for began := time.Now(); !isReady(); time.Sleep(10 * time.Millisecond) {
 		if time.Since(began) > 30*time.Second {
 			_ = kill(cmd)
-			return fmt.Errorf("%s failed to start: %s", cmd.Path, &said)
+			return fmt.Errorf("%s failed to start: %s", cmd.Path, &stderr)
 		}
 	}
 	return nil
@@ -138,12 +138,12 @@ func kill(cmd *exec.Cmd) error {
 	return cmd.Process.Kill()
 }
 
-func serverAnswers() bool {
+func isServerListening() bool {
 	c, err := net.Dial("tcp", bucketServer)
 	return err == nil && c.Close() == nil
 }
 
-func deviceOf(path string) uint64 {
+func deviceID(path string) uint64 {
 	var stat syscall.Stat_t
 	_ = syscall.Stat(path, &stat) // a broken mount is detected by the first read
 	return uint64(stat.Dev)

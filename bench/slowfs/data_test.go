@@ -53,7 +53,7 @@ func (d dataset) create(t *testing.T) string {
 	dir := filepath.Join(t.TempDir(), "data")
 	d.write(t, dir)
 	files, _ := filepath.Glob(dir + "/*")
-	for _, file := range files { // opening waits for new files: see disk.Version.Unsettled
+	for _, file := range files { // opening waits for new files: see disk.Version.TimeUntilStable
 		must(t, os.Chtimes(file, time.Time{}, time.Now().Add(-time.Hour)))
 	}
 	return dir

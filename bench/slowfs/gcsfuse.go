@@ -15,23 +15,23 @@ func isGCSFuse(client string) bool { return strings.HasPrefix(client, "gcsfuse")
 
 // gcsfuseArguments returns the gcsfuse arguments for connecting to the server at url, followed by extra. The first
 // four flags keep gcsfuse from querying a cloud metadata server.
-func gcsfuseArguments(url string, more ...string) []string {
+func gcsfuseArguments(url string, extra ...string) []string {
 	return append([]string{
 		"--anonymous-access", "--disable-autoconfig", "--machine-type=none", "--enable-hns=false",
 		"--custom-endpoint=" + url + "/storage/v1/", "--foreground", "--implicit-dirs", "--temp-dir=" + os.TempDir(),
-	}, more...)
+	}, extra...)
 }
 
 // gcsServer returns a command that runs a fake GCS server, which serves a writable in-memory copy of dir as a bucket.
 // Sibling directories become buckets too.
-func gcsServer(folder string) *exec.Cmd {
-	return command("fake-gcs-server", "-scheme", "http", "-host", "127.0.0.1", "-port", serverPort, "-public-host", "127.0.0.1",
-		"-external-url", "http://"+bucketServer, "-log-level", "error", "-backend", "memory", "-data", filepath.Dir(folder))
+func gcsServer(dir string) *exec.Cmd {
+	return newCommand("fake-gcs-server", "-scheme", "http", "-host", "127.0.0.1", "-port", serverPort, "-public-host", "127.0.0.1",
+		"-external-url", "http://"+bucketServer, "-log-level", "error", "-backend", "memory", "-data", filepath.Dir(dir))
 }
 
 // mountLikeGKE mounts bucket in the same way as GKE's CSI driver. It creates a mount of type "fuse", with no subtype
 // and the bucket name as its source, and passes the open /dev/fuse descriptor to gcsfuse.
-func mountAsOnGKE(gcsfuse *exec.Cmd, bucket, mountpoint string) error {
+func mountLikeGKE(gcsfuse *exec.Cmd, bucket, mountpoint string) error {
 	fd, err := syscall.Open("/dev/fuse", syscall.O_RDWR|syscall.O_CLOEXEC, 0) // os.Open would make it non-blocking
 	if err != nil {
 		return fmt.Errorf("cannot create FUSE mount: %w", err)

@@ -41,7 +41,7 @@ func (l *link) listen() error {
 }
 
 // disconnectAll closes all client connections.
-func (l *link) cut() {
+func (l *link) disconnectAll() {
 	for client := range l.clients.Range {
 		client.(net.Conn).Close()
 	}
@@ -54,17 +54,17 @@ func (l *link) serve(client *net.TCPConn) {
 	l.clients.Store(client, nil)
 	defer l.clients.Delete(client)
 	client.SetWriteBuffer(socketBuffer)
-	answers := io.MultiWriter(l, client)
+	responses := io.MultiWriter(l, client)
 	if l.isSFTP {
-		server := command(sftpServer, "-R")
-		server.Stdout = answers
+		server := newCommand(sftpServer, "-R")
+		server.Stdout = responses
 		if requests, err := server.StdinPipe(); err == nil {
 			go l.forward(requests, client)
 			server.Run()
 		}
 	} else if server, err := net.Dial("tcp", bucketServer); err == nil {
 		go l.forward(server, client)
-		io.Copy(answers, server)
+		io.Copy(responses, server)
 	}
 }
 
@@ -81,11 +81,11 @@ func (l *link) forward(server io.WriteCloser, client io.Reader) {
 	defer server.Close()
 	requests := bufio.NewScanner(client)
 	requests.Split(l.split)
-	earlier := make(chan struct{})
-	close(earlier)
+	lastSent := make(chan struct{})
+	close(lastSent)
 	for requests.Scan() {
-		request, turn, sent := slices.Clone(requests.Bytes()), earlier, make(chan struct{})
-		earlier = sent
+		request, previousSent, sent := slices.Clone(requests.Bytes()), lastSent, make(chan struct{})
+		lastSent = sent
 		kind := &l.counts.Metadata
 		if l.isSFTP && request[4] == sftpRead {
 			kind = &l.counts.Reads
@@ -93,7 +93,7 @@ func (l *link) forward(server io.WriteCloser, client io.Reader) {
 		go func() {
 			defer close(sent)
 			l.delay(kind, 0)
-			<-turn
+			<-previousSent
 			server.Write(request)
 		}()
 	}

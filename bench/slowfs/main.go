@@ -77,7 +77,7 @@ func simulate(s *storage, mountpoint, name string, readAhead, queue int) error {
 	if err := server.WaitMount(); err != nil {
 		return err
 	}
-	return s.answer(func(f failure) error {
+	return s.serveCommands(func(f failure) error {
 		s.failures.Store(f.File, f)
 		return nil
 	})
@@ -85,7 +85,7 @@ func simulate(s *storage, mountpoint, name string, readAhead, queue int) error {
 
 // serveCommands reads JSON-encoded failures from standard input until EOF, and passes each to inject. It prints the
 // request counts at the start, and after each input.
-func (s *storage) answer(cause func(failure) error) error {
+func (s *storage) serveCommands(inject func(failure) error) error {
 	input := json.NewDecoder(os.Stdin)
 	output := json.NewEncoder(os.Stdout)
 	for {
@@ -98,7 +98,7 @@ func (s *storage) answer(cause func(failure) error) error {
 		} else if err != nil {
 			return err
 		}
-		if err := cause(f); err != nil {
+		if err := inject(f); err != nil {
 			return err
 		}
 	}

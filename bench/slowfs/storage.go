@@ -49,11 +49,11 @@ func (s *storage) takeCounts() counts {
 
 // delay blocks for the simulated latency of one request. It records the request in counter, and adds size to the
 // number of bytes transferred.
-func (s *storage) delay(kind *requests, bytes int) {
+func (s *storage) delay(counter *requests, size int) {
 	s.mu.Lock()
-	kind.Total++
-	kind.inFlight++
-	kind.MostInFlight = max(kind.MostInFlight, kind.inFlight)
+	counter.Total++
+	counter.inFlight++
+	counter.MostInFlight = max(counter.MostInFlight, counter.inFlight)
 	s.mu.Unlock()
 
 	if cap(s.slots) > 0 {
@@ -63,8 +63,8 @@ func (s *storage) delay(kind *requests, bytes int) {
 	time.Sleep(s.latency)
 
 	s.mu.Lock()
-	kind.inFlight--
-	s.counts.Bytes += bytes
+	counter.inFlight--
+	s.counts.Bytes += size
 	s.mu.Unlock()
 }
 

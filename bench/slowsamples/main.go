@@ -20,16 +20,16 @@ import (
 
 const (
 	batchSize = 32
-	pause     = 10 * time.Millisecond
+	stepTime  = 10 * time.Millisecond
 )
 
 // slowDataset is a dataset in which each sample's value is its index. Every hundredth sample takes 200 ms to read,
 // and the rest take 2 ms.
-type numbers struct{}
+type slowDataset struct{}
 
-func (numbers) Len() int { return 1 << 24 }
+func (slowDataset) Len() int { return 1 << 24 }
 
-func (numbers) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
+func (slowDataset) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
 	millis := 2 * len(step.Samples)
 	for _, sample := range step.Samples {
 		if sample%100 == 0 {
@@ -48,9 +48,9 @@ func train(ranks []rank, steps int) float64 {
 	began := time.Now()
 	for range steps {
 		for _, next := range ranks {
-			asked := time.Now()
+			requestedAt := time.Now()
 			b, err, ok := next()
-			waited += time.Since(asked)
+			waited += time.Since(requestedAt)
 			if !ok || err != nil {
 				log.Fatalf("failed to read the next batch: %v", err)
 			}
@@ -59,7 +59,7 @@ func train(ranks []rank, steps int) float64 {
 				log.Fatal("batch verification failed: the rows are incorrect or not shuffled")
 			}
 		}
-		time.Sleep(pause)
+		time.Sleep(stepTime)
 	}
 	return 100 * waited.Seconds() / time.Since(began).Seconds()
 }
@@ -74,7 +74,7 @@ func main() {
 
 	var ranks []rank
 	for cfg.Rank = range cfg.World {
-		p, err := pipeline.New(numbers{}, cfg)
+		p, err := pipeline.New(slowDataset{}, cfg)
 		if err != nil {
 			log.Fatal(err)
 		}

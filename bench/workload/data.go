@@ -22,9 +22,9 @@ type Data struct {
 	Workload
 	Dir string // directory that contains the shard files
 
-	rows []byte // the bytes of all samples, concatenated
-	size int    // bytes per sample, or 0 if samples vary in length
-	ends []int  // end offset of each sample in rows; used only if rowSize is 0
+	rows    []byte // the bytes of all samples, concatenated
+	rowSize int    // bytes per sample, or 0 if samples vary in length
+	ends    []int  // end offset of each sample in rows; used only if rowSize is 0
 
 	images [][]byte // decoded images; sample i uses image i%numImages
 }
@@ -48,9 +48,9 @@ const version = 1
 func (w Workload) Make(ctx context.Context, dir string, seed uint64) (*Data, error) {
 	d := &Data{Workload: w}
 	for _, f := range w.Fields {
-		d.size += f.RowBytes()
+		d.rowSize += f.RowBytes()
 		if f.Ragged() {
-			d.size = 0 // only the last column can be ragged
+			d.rowSize = 0 // only the last column can be ragged
 		}
 	}
 	d.Dir = filepath.Join(dir, fmt.Sprintf("%s-v%d-seed%d-%d", w.Name, version, seed, w.Rows))
@@ -59,13 +59,13 @@ func (w Workload) Make(ctx context.Context, dir string, seed uint64) (*Data, err
 	}
 	_, err := os.Stat(d.Dir)
 	written := err == nil
-	if err := w.checkSpace(dir, max(d.size, w.mean)*w.Rows, written); err != nil {
+	if err := w.checkSpace(dir, max(d.rowSize, w.meanRowSize)*w.Rows, written); err != nil {
 		return nil, err
 	}
 	if err := d.generate(ctx, seed); err != nil {
 		return nil, err
 	}
-	if err := d.decode(); err != nil {
+	if err := d.decodeImages(); err != nil {
 		return nil, err
 	}
 	if !written {
@@ -80,15 +80,15 @@ func (w Workload) Make(ctx context.Context, dir string, seed uint64) (*Data, err
 // hold both the generated samples and the cached shard files. The disk check is skipped if the shards are already
 // written.
 func (w Workload) checkSpace(dir string, size int, written bool) error {
-	const spare = 256 << 20
-	need, at := int64(size+size/10+spare), existingParent(dir)
-	if free, ok := freeDisk(at); ok && !written && free < need {
+	const margin = 256 << 20
+	required, parent := int64(size+size/10+margin), existingParent(dir)
+	if free, ok := freeDisk(parent); ok && !written && free < required {
 		return fmt.Errorf("workload %s requires %d MB of disk space, but %s has only %d MB free; "+
-			"use a different directory or a smaller workload", w.Name, need/1e6, at, free/1e6)
+			"use a different directory or a smaller workload", w.Name, required/1e6, parent, free/1e6)
 	}
-	if free, ok := freeMemory(); ok && free < need+int64(size) {
+	if free, ok := availableMemory(); ok && free < required+int64(size) {
 		return fmt.Errorf("workload %s requires %d MB of memory, but only %d MB is available; use a smaller workload",
-			w.Name, (need+int64(size))/1e6, free/1e6)
+			w.Name, (required+int64(size))/1e6, free/1e6)
 	}
 	return nil
 }
@@ -97,18 +97,18 @@ func (w Workload) checkSpace(dir string, size int, written bool) error {
 func existingParent(dir string) string {
 	for {
 		_, err := os.Stat(dir)
-		above := filepath.Dir(dir)
-		if err == nil || above == dir {
+		parent := filepath.Dir(dir)
+		if err == nil || parent == dir {
 			return dir
 		}
-		dir = above
+		dir = parent
 	}
 }
 
 // generate generates the samples in parallel.
 func (d *Data) generate(ctx context.Context, seed uint64) error {
-	d.rows = make([]byte, d.Rows*d.size)
-	if d.size == 0 {
+	d.rows = make([]byte, d.Rows*d.rowSize)
+	if d.rowSize == 0 {
 		d.ends = make([]int, d.Rows)
 	}
 	workers, ctx := errgroup.WithContext(ctx)
@@ -116,42 +116,42 @@ func (d *Data) generate(ctx context.Context, seed uint64) error {
 	for k := range parts {
 		first, end := d.Rows*k/len(parts), d.Rows*(k+1)/len(parts)
 		workers.Go(func() error {
-			sample, part := d.samples(seed), d.rows[first*d.size:first*d.size:end*d.size]
+			sample, part := d.newGenerator(seed), d.rows[first*d.rowSize:first*d.rowSize:end*d.rowSize]
 			for i := first; i < end; i++ {
 				if ctx.Err() != nil {
 					return context.Cause(ctx)
 				}
 				part = sample(i, part)
-				if d.size == 0 {
+				if d.rowSize == 0 {
 					d.ends[i] = len(part)
 				}
 			}
-			if d.size > 0 && len(part) != (end-first)*d.size {
-				panic(fmt.Sprintf("workload %s: generated %d samples totaling %d bytes, expected %d bytes per sample", d.Name, end-first, len(part), d.size))
+			if d.rowSize > 0 && len(part) != (end-first)*d.rowSize {
+				panic(fmt.Sprintf("workload %s: generated %d samples totaling %d bytes, expected %d bytes per sample", d.Name, end-first, len(part), d.rowSize))
 			}
 			parts[k] = part
 			return nil
 		})
 	}
-	if err := workers.Wait(); err != nil || d.size > 0 {
+	if err := workers.Wait(); err != nil || d.rowSize > 0 {
 		return err
 	}
-	for k, before := 0, 0; k < len(parts); k++ {
+	for k, offset := 0, 0; k < len(parts); k++ {
 		for i := d.Rows * k / len(parts); i < d.Rows*(k+1)/len(parts); i++ {
-			d.ends[i] += before
+			d.ends[i] += offset
 		}
-		before += len(parts[k])
+		offset += len(parts[k])
 	}
 	d.rows = slices.Concat(parts...)
 	return nil
 }
 
 // decodeImages decodes each distinct image into d.images. It does nothing if the workload has no encoded images.
-func (d *Data) decode() error {
+func (d *Data) decodeImages() error {
 	if d.Decoder == nil {
 		return nil
 	}
-	for i := range min(photos, d.Rows) {
+	for i := range min(numImages, d.Rows) {
 		image := make([]byte, 3*d.Decoder.Height*d.Decoder.Width)
 		if err := d.Decoder.Decode(image, d.File(i), 0, i); err != nil {
 			return err
@@ -213,8 +213,8 @@ func splitRow(f batch.Field, row []byte) (column, rest []byte) {
 
 // Row returns the concatenated bytes of a sample's columns. The caller must not modify them.
 func (d *Data) Row(sample int) []byte {
-	begin, end := sample*d.size, (sample+1)*d.size
-	if d.size == 0 {
+	begin, end := sample*d.rowSize, (sample+1)*d.rowSize
+	if d.rowSize == 0 {
 		end = d.ends[sample]
 		if sample > 0 {
 			begin = d.ends[sample-1]
@@ -256,7 +256,7 @@ func (d *Data) Verify(step batch.Step, column func(name string) batch.Column) er
 		for i, f := range d.Fields {
 			want, rest = splitRow(f, rest)
 			if d.Decoder != nil && f.Name == d.Decoder.Column {
-				want = d.images[sample%photos]
+				want = d.images[sample%numImages]
 			}
 			if got := columns[i].Row(k).Data; !bytes.Equal(got, want) {
 				return fmt.Errorf("workload %s: step %d of epoch %d: data mismatch in column %s of sample %d (batch row %d): "+

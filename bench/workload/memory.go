@@ -10,7 +10,7 @@ import (
 
 // availableMemory returns how many bytes can be allocated without swapping or exceeding the container's limit. ok is
 // false on systems other than Linux.
-func freeMemory() (n int64, ok bool) {
+func availableMemory() (n int64, ok bool) {
 	text, err := os.ReadFile("/proc/meminfo")
 	if err != nil {
 		return 0, false
@@ -21,9 +21,9 @@ func freeMemory() (n int64, ok bool) {
 			n, ok = kB<<10, true
 		}
 	}
-	limit, limited := number("/sys/fs/cgroup/memory.max")
-	used, _ := number("/sys/fs/cgroup/memory.current")
-	cached, _ := number("/sys/fs/cgroup/memory.stat", "inactive_file")
+	limit, limited := readCgroupValue("/sys/fs/cgroup/memory.max")
+	used, _ := readCgroupValue("/sys/fs/cgroup/memory.current")
+	cached, _ := readCgroupValue("/sys/fs/cgroup/memory.stat", "inactive_file")
 	if limited {
 		n = min(n, limit-used+cached)
 	}
@@ -32,7 +32,7 @@ func freeMemory() (n int64, ok bool) {
 
 // readCgroupValue reads an integer from a cgroup file. If name is given, it reads the value on the line that starts
 // with that name. ok is false if there is no numeric value.
-func number(file string, name ...string) (n int64, ok bool) {
+func readCgroupValue(file string, name ...string) (n int64, ok bool) {
 	text, err := os.ReadFile(file)
 	if err != nil {
 		return 0, false

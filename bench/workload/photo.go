@@ -11,15 +11,15 @@ import (
 )
 
 // numImages is the number of distinct images in the JPEG workload.
-const photos = 16
+const numImages = 16
 
 // jpegGenerator returns a function that appends one sample, a label and a JPEG file, to a row. The images repeat
 // every numImages samples, but a JPEG comment containing the seed and the sample index makes each file unique.
-func files(seed uint64) func(int, []byte) []byte {
-	all := album()
+func jpegGenerator(seed uint64) func(int, []byte) []byte {
+	all := jpegFiles()
 	return func(index int, row []byte) []byte {
 		row = binary.NativeEndian.AppendUint32(row, uint32(index))
-		file := all[index%photos]
+		file := all[index%numImages]
 		row = append(row, file[:2]...) // the start-of-image marker; a comment may follow
 		row = append(row, 0xFF, 0xFE, 0, 2+16)
 		row = binary.BigEndian.AppendUint64(row, seed)
@@ -29,23 +29,23 @@ func files(seed uint64) func(int, []byte) []byte {
 }
 
 // jpegFiles returns the encoded images, which are generated on the first call.
-var album = sync.OnceValue(func() (all [photos][]byte) {
-	var making sync.WaitGroup
+var jpegFiles = sync.OnceValue(func() (all [numImages][]byte) {
+	var wg sync.WaitGroup
 	for i := range all {
-		making.Go(func() { all[i] = photo(uint64(i)) })
+		wg.Go(func() { all[i] = generateJPEG(uint64(i)) })
 	}
-	making.Wait()
+	wg.Wait()
 	return all
 })
 
 // generateJPEG returns a synthetic JPEG file that takes as long to decode as a photograph. Like a photograph, it has
 // high-contrast large shapes and faint details.
-func photo(seed uint64) []byte {
+func generateJPEG(seed uint64) []byte {
 	r := rand.New(rand.NewPCG(seed, 0))
 	m := image.NewYCbCr(image.Rect(0, 0, 500, 375), image.YCbCrSubsampleRatio420)
-	fractal(r, m.Y, m.YStride, 18)
-	fractal(r, m.Cb, m.CStride, 6)
-	fractal(r, m.Cr, m.CStride, 6)
+	fillFractalNoise(r, m.Y, m.YStride, 18)
+	fillFractalNoise(r, m.Cb, m.CStride, 6)
+	fillFractalNoise(r, m.Cr, m.CStride, 6)
 	var file bytes.Buffer
 	if err := jpeg.Encode(&file, m, &jpeg.Options{Quality: 95}); err != nil {
 		panic(err) // writing to a buffer can't fail
@@ -55,19 +55,19 @@ func photo(seed uint64) []byte {
 
 // fillFractalNoise fills an image plane with the sum of several octaves of random noise. Each octave has half the
 // feature size and half the power of the previous one.
-func fractal(r *rand.Rand, plane []byte, width int, strength float64) {
+func fillFractalNoise(r *rand.Rand, plane []byte, width int, strength float64) {
 	values := make([]float64, len(plane))
 	for cell := 64; cell > 0; cell /= 2 {
-		across := width/cell + 2
-		corners := make([]float64, across*(len(plane)/width/cell+2))
+		gridWidth := width/cell + 2
+		corners := make([]float64, gridWidth*(len(plane)/width/cell+2))
 		for i := range corners {
 			corners[i] = strength * math.Sqrt(float64(cell)) * (r.Float64() - 0.5)
 		}
 		for i := range values {
 			x, y := i%width, i/width
-			at := y/cell*across + x/cell
+			at := y/cell*gridWidth + x/cell
 			u, v := float64(x%cell)/float64(cell), float64(y%cell)/float64(cell)
-			values[i] += (corners[at]*(1-u)+corners[at+1]*u)*(1-v) + (corners[at+across]*(1-u)+corners[at+across+1]*u)*v
+			values[i] += (corners[at]*(1-u)+corners[at+1]*u)*(1-v) + (corners[at+gridWidth]*(1-u)+corners[at+gridWidth+1]*u)*v
 		}
 	}
 	for i, v := range values {

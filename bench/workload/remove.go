@@ -25,7 +25,7 @@ func Remove(dir string) (freed int64, err error) {
 		return 0, nil
 	}
 	for _, e := range entries {
-		if name := filepath.Join(dir, e.Name()); e.IsDir() && made(name) {
+		if name := filepath.Join(dir, e.Name()); e.IsDir() && isWorkloadDir(name) {
 			freed += layout.List(name).Bytes
 			err = errors.Join(err, layout.Vacate(name))
 		}
@@ -34,12 +34,12 @@ func Remove(dir string) (freed int64, err error) {
 }
 
 // dirNamePattern matches the names of the directories that Make creates.
-var directories = lazy.Regexp(`^(\w+)-v\d+-seed\d+-\d+(-in-\d+)?$`)
+var dirNamePattern = lazy.Regexp(`^(\w+)-v\d+-seed\d+-\d+(-in-\d+)?$`)
 
 // isWorkloadDir reports whether dir was created by Make: its name must match a workload, and its index.json must list
 // that workload's columns.
-func made(dir string) bool {
-	parts := directories().FindStringSubmatch(filepath.Base(dir))
+func isWorkloadDir(dir string) bool {
+	parts := dirNamePattern().FindStringSubmatch(filepath.Base(dir))
 	if parts == nil {
 		return false
 	}

@@ -28,8 +28,8 @@ type Workload struct {
 	// newGenerator returns a function that appends the columns of the sample at index to row. That function is not
 	// safe for concurrent use. Only the last column may vary in length. If it does, meanRowSize is the average size
 	// of a sample in bytes.
-	samples func(seed uint64) func(index int, row []byte) []byte
-	mean    int
+	newGenerator func(seed uint64) func(index int, row []byte) []byte
+	meanRowSize  int
 }
 
 // All returns the workloads.
@@ -37,29 +37,29 @@ func All() []Workload {
 	return []Workload{
 		{
 			Name: "image", About: "3×224×224 uint8 and a label", Rows: 2048, Batch: 64,
-			Fields:  []batch.Field{{Name: "image", Type: batch.Uint8, Shape: []int{3, 224, 224}}, {Name: "label", Type: batch.Int32}},
-			samples: pixels(3*224*224, func(row []byte, class uint32) []byte { return binary.NativeEndian.AppendUint32(row, class%1000) }),
+			Fields:       []batch.Field{{Name: "image", Type: batch.Uint8, Shape: []int{3, 224, 224}}, {Name: "label", Type: batch.Int32}},
+			newGenerator: pixelGenerator(3*224*224, func(row []byte, class uint32) []byte { return binary.NativeEndian.AppendUint32(row, class%1000) }),
 		},
 		{
 			Name: "tokens", About: "2048 int32, Zipf-distributed like words", Rows: 8192, Batch: 32,
-			Fields:  []batch.Field{{Name: "tokens", Type: batch.Int32, Shape: []int{longest}}},
-			samples: tokens(func(*rand.Rand) int { return longest }),
+			Fields:       []batch.Field{{Name: "tokens", Type: batch.Int32, Shape: []int{maxTokens}}},
+			newGenerator: tokenGenerator(func(*rand.Rand) int { return maxTokens }),
 		},
 		{
 			Name: "ragged", About: "16 to 2048 int32, with a median length of 245", Rows: 50_000, Batch: 32,
-			Fields:  []batch.Field{{Name: "tokens", Type: batch.Int32, Shape: []int{-1}}},
-			samples: tokens(func(r *rand.Rand) int { return min(max(16, int(math.Exp(5.5+r.NormFloat64()))), longest) }),
-			mean:    4 * 390,
+			Fields:       []batch.Field{{Name: "tokens", Type: batch.Int32, Shape: []int{-1}}},
+			newGenerator: tokenGenerator(func(r *rand.Rand) int { return min(max(16, int(math.Exp(5.5+r.NormFloat64()))), maxTokens) }),
+			meanRowSize:  4 * 390,
 		},
 		{
 			Name: "mnist", About: "28×28 uint8 and a label", Rows: 60_000, Batch: 128,
-			Fields:  []batch.Field{{Name: "image", Type: batch.Uint8, Shape: []int{28, 28}}, {Name: "label", Type: batch.Uint8}},
-			samples: pixels(28*28, func(row []byte, class uint32) []byte { return append(row, byte(class%10)) }),
+			Fields:       []batch.Field{{Name: "image", Type: batch.Uint8, Shape: []int{28, 28}}, {Name: "label", Type: batch.Uint8}},
+			newGenerator: pixelGenerator(28*28, func(row []byte, class uint32) []byte { return append(row, byte(class%10)) }),
 		},
 		{
 			Name: "table", About: "a label, 13 float32 and 26 int32 in 40 columns, as in the Criteo click logs", Rows: 500_000, Batch: 2048,
-			Fields:  clickFields(),
-			samples: clicks,
+			Fields:       clickFields(),
+			newGenerator: clickGenerator,
 		},
 		{
 			Name: "grouped", About: "the same samples as the table workload, grouped into 3 columns", Rows: 500_000, Batch: 2048,
@@ -68,21 +68,21 @@ func All() []Workload {
 				{Name: "i", Type: batch.Float32, Shape: []int{len(missingNumbers)}},
 				{Name: "c", Type: batch.Int32, Shape: []int{len(missingCategories)}},
 			},
-			samples: clicks,
+			newGenerator: clickGenerator,
 		},
 		{
 			Name: "jpeg", About: "500×375 JPEG files of about 110 KB, center-cropped to 224×224×3 uint8", Rows: 2048, Batch: 16,
-			Fields:  []batch.Field{{Name: "label", Type: batch.Int32}, {Name: "image", Type: batch.Uint8, Shape: []int{-1}}},
-			Decoder: &images.Decoder{Column: "image", Height: 224, Width: 224, Crop: images.Center(256)},
-			samples: files,
-			mean:    110_000,
+			Fields:       []batch.Field{{Name: "label", Type: batch.Int32}, {Name: "image", Type: batch.Uint8, Shape: []int{-1}}},
+			Decoder:      &images.Decoder{Column: "image", Height: 224, Width: 224, Crop: images.Center(256)},
+			newGenerator: jpegGenerator,
+			meanRowSize:  110_000,
 		},
 	}
 }
 
 // pixelGenerator returns a generator factory for samples that consist of n pixel bytes and a label. The first 8 bytes
 // hold the sample index, and the rest are random.
-func pixels(n int, label func(row []byte, class uint32) []byte) func(seed uint64) func(int, []byte) []byte {
+func pixelGenerator(n int, label func(row []byte, class uint32) []byte) func(seed uint64) func(int, []byte) []byte {
 	return func(seed uint64) func(int, []byte) []byte {
 		var r rand.PCG
 		return func(index int, row []byte) []byte {
@@ -97,17 +97,17 @@ func pixels(n int, label func(row []byte, class uint32) []byte) func(seed uint64
 }
 
 const (
-	vocabulary = 50_000
-	longest    = 2048 // maximum number of tokens per sample
+	vocabularySize = 50_000
+	maxTokens      = 2048 // maximum number of tokens per sample
 )
 
 // tokenGenerator returns a generator factory for token sequences. Token frequencies follow Zipf's law, like words in
 // natural text. length chooses the length of each sequence.
-func tokens(length func(*rand.Rand) int) func(seed uint64) func(int, []byte) []byte {
+func tokenGenerator(length func(*rand.Rand) int) func(seed uint64) func(int, []byte) []byte {
 	return func(seed uint64) func(int, []byte) []byte {
 		var pcg rand.PCG
 		r := rand.New(&pcg)
-		words := rand.NewZipf(r, 1.1, 1, vocabulary-1)
+		words := rand.NewZipf(r, 1.1, 1, vocabularySize-1)
 		return func(index int, row []byte) []byte {
 			pcg.Seed(seed, uint64(index))
 			for range length(r) {
@@ -137,7 +137,7 @@ func clickFields() []batch.Field {
 }
 
 // clickGenerator returns a function that generates rows resembling the Criteo click logs.
-func clicks(seed uint64) func(int, []byte) []byte {
+func clickGenerator(seed uint64) func(int, []byte) []byte {
 	var pcg rand.PCG
 	r := rand.New(&pcg)
 	var categories []*rand.Zipf

@@ -28,7 +28,7 @@ func TestSamplesAreFunctionsOfSeedAndIndex(t *testing.T) {
 		t.Run(w.Name, func(t *testing.T) {
 			d := small(t, w, t.TempDir(), 3)
 			// Generate them in reverse order, to see that samples don't depend on each other.
-			again, other := w.samples(3), w.samples(4)
+			again, other := w.newGenerator(3), w.newGenerator(4)
 			for i := d.Rows - 1; i >= 0; i-- {
 				if !bytes.Equal(again(i, nil), d.Row(i)) {
 					t.Fatalf("sample %d depends on more than the seed and its index", i)

@@ -43,7 +43,7 @@ func writeNPZ(t *testing.T, path string, rows map[string]int) string {
 // A first attempt either works, or its error names a fix that the command offers.
 func TestAdvice(t *testing.T) {
 	t.Parallel()
-	photos, arrays, badFirst := t.TempDir(), t.TempDir(), testimages.WritePhotos(t)
+	photos, arrays, badFirst := t.TempDir(), t.TempDir(), testimages.WriteImageDir(t)
 	for _, folder := range []string{"train/cat", "train/dog", "test/dog"} {
 		testimages.WriteClass(t, filepath.Join(photos, folder), 0, false)
 	}
@@ -67,7 +67,7 @@ func TestAdvice(t *testing.T) {
 		{"inspect", photos, 0, "2 splits: test, train\n"},
 		{"bench --time 2s --data", photos, 0, "measuring the train split"},
 		{"sample --data", photos, 1, "open one of them, such as"},
-		{"train --nproc 1 --data", testimages.WritePhotos(t, 7), 1, "use --skip-bad N"},
+		{"train --nproc 1 --data", testimages.WriteImageDir(t, 7), 1, "use --skip-bad N"},
 		{"train --nproc 1 --data", badFirst, 1, "use --skip-bad N"},
 		{"train --nproc 1 --data", photos, 0, "(lowest: class dog, "},
 		{"train --nproc 1 --data", keras, 1, `requires columns named "image" and "label"`},

@@ -16,7 +16,7 @@ import (
 
 // userCommands returns the commands that the help lists, in its order, without those that Cobra adds.
 func userCommands() []*cobra.Command {
-	return slices.DeleteFunc(newRoot(noFailpoint).Commands(), func(c *cobra.Command) bool { return !c.IsAvailableCommand() })
+	return slices.DeleteFunc(newRootCommand(noFailpoint).Commands(), func(c *cobra.Command) bool { return !c.IsAvailableCommand() })
 }
 
 func TestReferenceListsEveryCommand(t *testing.T) {

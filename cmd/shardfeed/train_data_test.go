@@ -87,7 +87,7 @@ func TestTrainImageFiles(t *testing.T) {
 // --skip-bad limits the bad images that all ranks find together.
 func TestSkipBadOnRanks(t *testing.T) {
 	t.Parallel()
-	data := testimages.WritePhotos(t, 3, 7, 20, 31, 40, 50)
+	data := testimages.WriteImageDir(t, 3, 7, 20, 31, 40, 50)
 	for _, ranks := range []string{"1", "2", "3"} {
 		for limit, want := range map[string]int{"5": 1, "6": 0} {
 			_, stderr, status := shardfeed(t, nil, "train", "--data", data, "--epochs", "1", "--global-batch", "6", "--nproc", ranks, "--skip-bad", limit)
@@ -101,7 +101,7 @@ func TestSkipBadOnRanks(t *testing.T) {
 // Images of several sizes can be scaled. The error names one.
 func TestImageSizes(t *testing.T) {
 	t.Parallel()
-	data := testimages.WritePhotos(t)
+	data := testimages.WriteImageDir(t)
 	name := filepath.Join(data, "b", "45.png")
 	var file bytes.Buffer
 	if err := errors.Join(png.Encode(&file, image.NewGray(image.Rect(0, 0, 9, 8))), os.WriteFile(name, file.Bytes(), 0o666)); err != nil {

@@ -31,7 +31,7 @@ type Chunk struct {
 const Slow = "reading is slow because the cache is too small for the shards that this machine reads concurrently"
 
 // CacheTooSmallError reports that the data for a table's first steps does not fit in the cache.
-type Refusal struct{ Problem, Advice string }
+type CacheTooSmallError struct{ Problem, Advice string }
 
 // Error returns the problem, followed by the advice.
-func (r *Refusal) Error() string { return r.Problem + ": " + r.Advice }
+func (r *CacheTooSmallError) Error() string { return r.Problem + ": " + r.Advice }

@@ -25,10 +25,10 @@ const (
 type Meter struct {
 	Total int64 // total size of all tables, in bytes
 
-	fixed  int64   // bytes of metadata that are never evicted
-	chunks []Chunk // the chunks of all tables, without duplicates
-	ends   [][]int // for each table, the exclusive end row of each chunk
-	ids    [][]int // for each table, the index of each chunk in chunks
+	fixedBytes int64   // bytes of metadata that are never evicted
+	chunks     []Chunk // the chunks of all tables, without duplicates
+	ends       [][]int // for each table, the exclusive end row of each chunk
+	ids        [][]int // for each table, the index of each chunk in chunks
 }
 
 // NewMeter returns a Meter for the given tables. Nil tables use no cache space.
@@ -38,7 +38,7 @@ func NewMeter(tables []Table) *Meter {
 	count := 0
 	for i, t := range tables {
 		if t != nil {
-			m.fixed += tableOverhead
+			m.fixedBytes += tableOverhead
 			byTable[i] = t.Chunks()
 			count += len(byTable[i])
 		}
@@ -63,7 +63,7 @@ func NewMeter(tables []Table) *Meter {
 			m.ids[i][k] = id
 		}
 	}
-	m.Total += m.fixed
+	m.Total += m.fixedBytes
 	return m
 }
 
@@ -82,22 +82,22 @@ func (m *Meter) Peak(steps iter.Seq[[]int], rows Rows) int64 {
 			reads[id] = append(reads[id], step)
 		}
 	}
-	enough := min(max(samplesPerChunk*len(m.chunks), minSamples), maxSamples)
-	for some := range steps {
-		if step >= minSteps && samples >= enough {
-			if m.scattered(reads) {
+	sampleLimit := min(max(samplesPerChunk*len(m.chunks), minSamples), maxSamples)
+	for stepSamples := range steps {
+		if step >= minSteps && samples >= sampleLimit {
+			if m.isScattered(reads) {
 				return m.Total
 			}
 			break
 		}
-		rows(some, record)
-		samples += len(some)
+		rows(stepSamples, record)
+		samples += len(stepSamples)
 		step++
 	}
 
 	change := make([]int64, step+1) // change in the needed bytes at the start of each step
 	for id, steps := range reads {
-		for first, last := range runs(steps) {
+		for first, last := range splitAtGaps(steps) {
 			change[first] += m.chunks[id].Bytes
 			change[last+1] -= m.chunks[id].Bytes
 		}
@@ -107,12 +107,12 @@ func (m *Meter) Peak(steps iter.Seq[[]int], rows Rows) int64 {
 		needed += bytes
 		peak = max(peak, needed)
 	}
-	return m.fixed + peak
+	return m.fixedBytes + peak
 }
 
 // isScattered reports whether only a few rows were read from each accessed chunk, which is typical of a shuffle over
 // very many chunks. reads[i] has one element per row read from chunk i.
-func (m *Meter) scattered(reads [][]int) bool {
+func (m *Meter) isScattered(reads [][]int) bool {
 	touched, read, rows := 0, 0, 0
 	for id, steps := range reads {
 		if len(steps) > 0 {
@@ -126,15 +126,15 @@ func (m *Meter) scattered(reads [][]int) bool {
 
 // splitAtGaps splits the sorted step numbers at unusually long gaps, and yields the first and last step of each
 // resulting run.
-func runs(steps []int) iter.Seq2[int, int] {
+func splitAtGaps(steps []int) iter.Seq2[int, int] {
 	return func(yield func(first, last int) bool) {
 		if len(steps) == 0 {
 			return
 		}
 		first, last := steps[0], steps[len(steps)-1]
-		long := max(minSteps, longGap*(last-first)/len(steps))
+		maxGap := max(minSteps, longGap*(last-first)/len(steps))
 		for i, step := range steps[1:] {
-			if previous := steps[i]; step-previous > long {
+			if previous := steps[i]; step-previous > maxGap {
 				if !yield(first, previous) {
 					return
 				}

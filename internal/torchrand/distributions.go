@@ -45,9 +45,9 @@ func fma(x, y, z float32) float32 {
 	// Rounding to float64 and then to float32 can differ from rounding once. To prevent that, round an inexact sum to
 	// odd: move it to the neighbor whose last bit is 1.
 	part := sum - product
-	lost := (product - (sum - part)) + (float64(z) - part)
-	if lost != 0 && math.Float64bits(sum)&1 == 0 {
-		sum = math.Nextafter(sum, math.Copysign(math.Inf(1), lost))
+	roundingError := (product - (sum - part)) + (float64(z) - part)
+	if roundingError != 0 && math.Float64bits(sum)&1 == 0 {
+		sum = math.Nextafter(sum, math.Copysign(math.Inf(1), roundingError))
 	}
 	return float32(sum)
 }

@@ -6,10 +6,10 @@ package torchrand
 // Matsumoto and Nishimura (1998) with their init_genrand, as in ATen's
 // MT19937RNGEngine.h. It is not safe for concurrent use.
 type MT19937 struct {
-	state [2 * words]uint32 // the previous 624 words, then the current ones
-	block [words]uint32     // the tempered form of the current words, which is the output
-	next  int               // index in block of the next word to draw
-	made  int               // number of words computed since seeding
+	state     [2 * words]uint32 // the previous 624 words, then the current ones
+	block     [words]uint32     // the tempered form of the current words, which is the output
+	next      int               // index in block of the next word to draw
+	generated int               // number of words computed since seeding
 
 	seed          uint32
 	isSeedPending bool // state is not yet initialized from seed; many generators are never used
@@ -31,7 +31,7 @@ func New(seed uint64) *MT19937 {
 // Seed resets the generator as manual_seed(seed) does.
 func (m *MT19937) Seed(seed uint64) {
 	m.next = words
-	m.made = 0
+	m.generated = 0
 	m.seed = uint32(seed)
 	m.isSeedPending = true
 	m.hasNormal = false
@@ -48,10 +48,10 @@ func (m *MT19937) expandSeed() {
 }
 
 // Drawn returns the number of words drawn since seeding.
-func (m *MT19937) Drawn() int { return m.made - (words - m.next) }
+func (m *MT19937) Drawn() int { return m.generated - (words - m.next) }
 
 // Uint32 returns the next word, as PyTorch's random() does.
-func (m *MT19937) Uint32() uint32 { return m.take(1)[0] }
+func (m *MT19937) Uint32() uint32 { return m.nextWords(1)[0] }
 
 // Uint64 returns the next two words, high half first, as PyTorch's random64()
 // does.
@@ -66,13 +66,13 @@ func (m *MT19937) Float64() float64 { return float64(m.Uint64()&(1<<53-1)) / (1 
 // Fill fills dst with the next words.
 func (m *MT19937) Fill(dst []uint32) {
 	for len(dst) > 0 {
-		dst = dst[copy(dst, m.take(len(dst))):]
+		dst = dst[copy(dst, m.nextWords(len(dst))):]
 	}
 }
 
 // nextWords returns the next 32-bit outputs of the generator: at least one, and at most limit. The slice is valid
 // until the generator is used again.
-func (m *MT19937) take(limit int) []uint32 {
+func (m *MT19937) nextWords(limit int) []uint32 {
 	if m.next == words {
 		if m.isSeedPending {
 			m.expandSeed()
@@ -80,7 +80,7 @@ func (m *MT19937) take(limit int) []uint32 {
 		copy(m.state[:words], m.state[words:])
 		renew(&m.state, &m.block)
 		m.next = 0
-		m.made += words
+		m.generated += words
 	}
 	first := m.next
 	m.next += min(limit, words-first)
@@ -89,7 +89,7 @@ func (m *MT19937) take(limit int) []uint32 {
 
 // renewGeneric is the pure Go implementation of the Mersenne Twister's state update. It computes the second half of
 // state from the first half, and writes the tempered outputs to block.
-func renewPlain(state *[2 * words]uint32, block *[words]uint32) {
+func renewGeneric(state *[2 * words]uint32, block *[words]uint32) {
 	for k := range words {
 		y := state[k]&0x80000000 | state[k+1]&0x7fffffff
 		y = state[k+far] ^ y>>1 ^ -(y&1)&0x9908b0df

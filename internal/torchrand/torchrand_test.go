@@ -148,7 +148,7 @@ func TestConsecutivePerms(t *testing.T) {
 // TestInsideOut checks the algorithm for n ≥ 214748364 at a small length. The
 // numbers come from a C++ program with PyTorch's loop and std::mt19937.
 func TestInsideOut(t *testing.T) {
-	p := read[int64](insideOut(New(42), make([]int32, 10)), 10)
+	p := read[int64](shuffleInsideOut(New(42), make([]int32, 10)), 10)
 	if want := []int64{6, 0, 5, 8, 7, 2, 3, 1, 9, 4}; !slices.Equal(p, want) {
 		t.Errorf("got %v, want %v", p, want)
 	}
@@ -267,12 +267,12 @@ func TestVectors(t *testing.T) {
 	for range 3 {
 		state, block := m.state, m.block
 		renew(&m.state, &m.block)
-		if renewPlain(&state, &block); m.state != state || m.block != block {
+		if renewGeneric(&state, &block); m.state != state || m.block != block {
 			t.Fatal("renew and renewPlain differ")
 		}
 		copy(m.state[:words], m.state[words:])
 	}
-	for _, n := range []uint32{words + 1, 1000, 1 << 17, 1_000_003, 1 << 24, wide - 1} {
+	for _, n := range []uint32{words + 1, 1000, 1 << 17, 1_000_003, 1 << 24, minLenFor64Bits - 1} {
 		for trial := range uint32(3000) {
 			draws := m.block[:words-trial%5]
 			for k := range draws {
@@ -282,7 +282,7 @@ func TestVectors(t *testing.T) {
 			}
 			block := m.block
 			remainders(draws, n)
-			if remaindersPlain(block[:len(draws)], n); m.block != block {
+			if remaindersGeneric(block[:len(draws)], n); m.block != block {
 				t.Fatalf("n %d: remainders and remaindersPlain differ for %d draws", n, len(draws))
 			}
 		}
@@ -306,7 +306,7 @@ func FuzzPerm(f *testing.F) {
 		if !slices.Equal(got, want) {
 			t.Fatalf("swap: seed %d, length %d, after %d words: %v, want %v", seed, n, before, got, want)
 		}
-		got, want = read[int64](insideOut(m, make([]int32, n)), int(n)), make([]int64, n)
+		got, want = read[int64](shuffleInsideOut(m, make([]int32, n)), int(n)), make([]int64, n)
 		w.insideOut(want)
 		if !slices.Equal(got, want) {
 			t.Fatalf("inside out: seed %d, length %d, after %d words: %v, want %v", seed, n, before, got, want)
@@ -350,6 +350,6 @@ func BenchmarkWords(b *testing.B) {
 	b.SetBytes(4 * words)
 	b.ReportAllocs()
 	for b.Loop() {
-		m.take(words)
+		m.nextWords(words)
 	}
 }

@@ -2,6 +2,6 @@
 
 package torchrand
 
-func renew(state *[2 * words]uint32, block *[words]uint32) { renewPlain(state, block) }
+func renew(state *[2 * words]uint32, block *[words]uint32) { renewGeneric(state, block) }
 
-func remainders(draws []uint32, n uint32) { remaindersPlain(draws, n) }
+func remainders(draws []uint32, n uint32) { remaindersGeneric(draws, n) }

@@ -22,47 +22,47 @@ func (c Changes) Apply(to *Buffer, v []byte, column string) { c.apply(to, v, col
 
 // apply implements Apply recursively. name is the dotted path of v, such as "meta.score", and depth is its nesting
 // depth.
-func (c Changes) apply(to *Buffer, v []byte, name string, depth int) {
+func (c Changes) apply(dst *Buffer, v []byte, name string, depth int) {
 	tag, body, _, _ := Next(v) // a malformed value has no tag
 	var parsed Buffer
 	switch {
 	case depth >= MaxDepth:
-		*to = append(*to, v...)
-	case tag == Null && c.fill(to, body, name):
+		*dst = append(*dst, v...)
+	case tag == Null && c.appendFill(dst, body, name):
 	case tag == JSON && parsed.Parse(body) == nil:
-		c.apply(to, parsed, name, depth+1)
+		c.apply(dst, parsed, name, depth+1)
 	case tag == Numbers && len(body) > 0 && c.MaxLength > 0:
 		size := max(1, batch.Type(body[0]).Size())
-		to.Add(Numbers, body[:1+size*min(c.MaxLength, (len(body)-1)/size)])
+		dst.Add(Numbers, body[:1+size*min(c.MaxLength, (len(body)-1)/size)])
 	case tag == Struct:
-		defer to.End(to.Begin(Struct))
+		defer dst.End(dst.Begin(Struct))
 		for len(body) > 0 {
 			var key, field []byte
 			_, key, body, _ = Next(body)
 			field, body = Split(body)
-			to.Add(Text, key)
-			c.apply(to, field, name+"."+string(key), depth+1)
+			dst.Add(Text, key)
+			c.apply(dst, field, name+"."+string(key), depth+1)
 		}
 	case tag == List || tag == Fixed || tag == Pair || tag == Map:
-		defer to.End(to.Begin(tag))
-		most := math.MaxInt
+		defer dst.End(dst.Begin(tag))
+		maxItems := math.MaxInt
 		if tag == List && c.MaxLength > 0 && IsNumeric(body, depth) {
-			most = c.MaxLength
+			maxItems = c.MaxLength
 		}
 		c.MaxLength = 0 // inner lists are not truncated
-		for n := 0; len(body) > 0 && n < most; n++ {
+		for n := 0; len(body) > 0 && n < maxItems; n++ {
 			var item []byte
 			item, body = Split(body)
-			c.apply(to, item, name, depth+1)
+			c.apply(dst, item, name, depth+1)
 		}
 	default:
-		*to = append(*to, v...)
+		*dst = append(*dst, v...)
 	}
 }
 
 // appendFill appends the fill value that replaces a null in the named field, and reports whether a fill value
 // applies. body is the payload of the encoded null, which holds the type of the missing value, if known.
-func (c Changes) fill(to *Buffer, body []byte, name string) bool {
+func (c Changes) appendFill(dst *Buffer, body []byte, name string) bool {
 	missing := byte(batch.Int64)
 	if len(body) > 0 {
 		missing = body[0]
@@ -81,19 +81,19 @@ func (c Changes) fill(to *Buffer, body []byte, name string) bool {
 	case !hasText && !hasNumber:
 		return false
 	case tag == List:
-		to.Add(List, nil)
+		dst.Add(List, nil)
 	case tag == Bytes:
-		to.Add(Bytes, []byte(text))
+		dst.Add(Bytes, []byte(text))
 	case tag == Text || hasText:
-		to.Text(text)
+		dst.Text(text)
 	case t == Bool:
-		to.Bool(number != 0)
-	case t <= batch.Float64 && Holds(t, number):
-		to.Typed(Number, t, Of(t, number))
+		dst.Bool(number != 0)
+	case t <= batch.Float64 && CanRepresent(t, number):
+		dst.Typed(Number, t, EncodeNumber(t, number))
 	case t < batch.Float16 && isInteger:
-		to.Int(int64(number))
+		dst.Int(int64(number))
 	default:
-		to.Float(number)
+		dst.Float(number)
 	}
 	return true
 }

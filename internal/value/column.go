@@ -27,10 +27,10 @@ func (b *Buffer) Row(c batch.Column, kind string, k int, null Nulls) {
 	case len(c.Shape) == 0:
 		b.Typed(Number, t, row.Data)
 	case c.Ragged():
-		b.list(row, t, 0, null)
+		b.addList(row, t, 0, null)
 	case null != nil:
 		defer b.End(b.Begin(Fixed))
-		b.list(row, t, 0, null)
+		b.addList(row, t, 0, null)
 	default:
 		defer b.End(b.Begin(Tensor))
 		b.Text(name)
@@ -44,9 +44,9 @@ func (b *Buffer) Row(c batch.Column, kind string, k int, null Nulls) {
 // List appends all rows of items, a numeric or boolean column, as one list.
 func (b *Buffer) List(items batch.Column, kind string) {
 	if kind == "bool" {
-		b.list(items, Bool, 0, nil)
+		b.addList(items, Bool, 0, nil)
 	} else {
-		b.list(items, items.Type, 0, nil)
+		b.addList(items, items.Type, 0, nil)
 	}
 }
 
@@ -57,7 +57,7 @@ func (b *Buffer) Numbers(t batch.Type, shape []int, data []byte) {
 		return
 	}
 	items := batch.Column{Field: batch.Field{Type: max(t, batch.Int8), Shape: shape[1:]}, Rows: shape[0], Data: data} // a boolean has the size of an int8
-	b.list(items, t, 0, nil)
+	b.addList(items, t, 0, nil)
 }
 
 // Null appends a null for a column whose shards.Column.Kind is kind.
@@ -73,7 +73,7 @@ func (b *Buffer) Null(kind string) {
 
 // addList appends the rows of items as a possibly nested list with element type t. If null is not nil, it identifies
 // the null items, and first is the element index at which to start querying it.
-func (b *Buffer) list(items batch.Column, t batch.Type, first int, null Nulls) {
+func (b *Buffer) addList(items batch.Column, t batch.Type, first int, null Nulls) {
 	if len(items.Shape) == 0 && null == nil {
 		b.Typed(Numbers, t, items.Data)
 		return
@@ -86,7 +86,7 @@ func (b *Buffer) list(items batch.Column, t batch.Type, first int, null Nulls) {
 		case len(items.Shape) == 0:
 			b.Typed(Number, t, items.Row(i).Data)
 		default:
-			b.list(items.Row(i), t, first+i*n, null)
+			b.addList(items.Row(i), t, first+i*n, null)
 		}
 	}
 }

@@ -14,10 +14,10 @@ var (
 
 // Joined is a nested value that is rebuilt from the flattened columns of its fields. The zero Joined is null.
 type Joined struct {
-	tag   Tag      // List or Struct, or 0 for a leaf
-	leaf  []byte   // the encoded value of a leaf, or nil for null
-	names []string // for a Struct, the field name of each child
-	parts []Joined
+	tag      Tag      // List or Struct, or 0 for a leaf
+	leaf     []byte   // the encoded value of a leaf, or nil for null
+	names    []string // for a Struct, the field name of each child
+	children []Joined
 }
 
 // Set inserts v, the value of a flattened column. path lists the field names from the outermost inward, with "" for
@@ -42,35 +42,35 @@ func (j *Joined) Set(path []string, v []byte) error {
 
 func (j *Joined) setField(path []string, v []byte) error {
 	if j.leaf != nil || j.tag == List {
-		return j.keepAgainst(v)
+		return j.checkConflict(v)
 	}
 	j.tag = Struct
 	i := slices.Index(j.names, path[0])
 	if i < 0 {
 		i = len(j.names)
 		j.names = append(j.names, path[0])
-		j.parts = append(j.parts, Joined{})
+		j.children = append(j.children, Joined{})
 	}
-	return j.parts[i].Set(path[1:], v)
+	return j.children[i].Set(path[1:], v)
 }
 
 func (j *Joined) setItems(path []string, list []byte) error {
-	items, err := itemsOf(list)
+	items, err := listItems(list)
 	if err != nil {
 		return err
 	}
 	if j.leaf != nil || j.tag == Struct {
-		return j.keepAgainst(list)
+		return j.checkConflict(list)
 	}
 	j.tag = List
-	if len(j.parts) == 0 {
-		j.parts = make([]Joined, len(items))
+	if len(j.children) == 0 {
+		j.children = make([]Joined, len(items))
 	}
-	if len(items) > 0 && len(items) != len(j.parts) { // a field that is missing from the row's file is an empty list
+	if len(items) > 0 && len(items) != len(j.children) { // a field that is missing from the row's file is an empty list
 		return errLengths
 	}
 	for i, item := range items {
-		if err := j.parts[i].Set(path, item); err != nil {
+		if err := j.children[i].Set(path, item); err != nil {
 			return err
 		}
 	}
@@ -79,7 +79,7 @@ func (j *Joined) setItems(path []string, list []byte) error {
 
 // checkConflict handles a value v whose structure does not match j. It returns an error, unless v can be ignored
 // because it is null or because j is already marked as unreadable.
-func (j *Joined) keepAgainst(v []byte) error {
+func (j *Joined) checkConflict(v []byte) error {
 	if Tag(v[0]) == Null || j.leaf != nil && Tag(j.leaf[0]) == Bad {
 		return nil
 	}
@@ -88,26 +88,26 @@ func (j *Joined) keepAgainst(v []byte) error {
 
 // listItems splits an encoded list into its items. It accepts every list representation, including tensors and JSON
 // arrays.
-func itemsOf(list []byte) ([][]byte, error) {
+func listItems(list []byte) ([][]byte, error) {
 	tag, body, _, err := Next(list)
 	var other Buffer // the same list in another encoding
 	switch {
 	case err != nil:
 		return nil, err
 	case tag == List:
-		return split(body)
+		return splitAll(body)
 	case tag == Fixed:
-		return itemsOf(body)
+		return listItems(body)
 	case tag == Numbers && len(body) > 0:
 		t := batch.Type(body[0])
 		for number := range slices.Chunk(body[1:], max(1, t.Size())) {
 			other.Typed(Number, t, number)
 		}
-		return split(other)
+		return splitAll(other)
 	case tag == JSON:
 		err = other.Parse(body)
 	case tag == Tensor:
-		err = other.tensorAsList(list)
+		err = other.addTensorAsList(list)
 	case tag == Null:
 		return nil, nil
 	default:
@@ -116,25 +116,25 @@ func itemsOf(list []byte) ([][]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return itemsOf(other)
+	return listItems(other)
 }
 
 // addTensorAsList appends an encoded Tensor to b as nested lists.
-func (b *Buffer) tensorAsList(tensor []byte) error {
+func (b *Buffer) addTensorAsList(tensor []byte) error {
 	c, err := Array(tensor)
 	if err != nil {
 		return err
 	}
 	t := c.Type
-	if _, name, _, _ := Next(tensor[header:]); string(name) == "bool" {
+	if _, name, _, _ := Next(tensor[headerSize:]); string(name) == "bool" {
 		t = Bool
 	}
-	b.list(c.Row(0), t, 0, nil)
+	b.addList(c.Row(0), t, 0, nil)
 	return nil
 }
 
 // splitAll splits a sequence of encoded values into one slice per value.
-func split(values []byte) (all [][]byte, err error) {
+func splitAll(values []byte) (all [][]byte, err error) {
 	for len(values) > 0 {
 		_, _, rest, err := Next(values)
 		if err != nil {
@@ -155,11 +155,11 @@ func (b *Buffer) Join(j *Joined) {
 		b.Add(Null, nil)
 	default:
 		defer b.End(b.Begin(j.tag))
-		for i := range j.parts {
+		for i := range j.children {
 			if j.tag == Struct {
 				b.Text(j.names[i])
 			}
-			b.Join(&j.parts[i])
+			b.Join(&j.children[i])
 		}
 	}
 }
@@ -175,9 +175,9 @@ func Keys(v []byte, path []string, found func(path []string)) {
 	if tag != Struct {
 		return
 	}
-	parts, _ := split(body)
+	parts, _ := splitAll(body)
 	for i := 0; i+1 < len(parts); i += 2 {
-		field := append(path, string(parts[i][header:]))
+		field := append(path, string(parts[i][headerSize:]))
 		found(field)
 		Keys(parts[i+1], field, found)
 	}

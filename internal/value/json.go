@@ -12,14 +12,14 @@ import (
 // Parse parses JSON text and appends its value. Unlike encoding/json, it preserves the order of object members, and
 // accepts NaN and Infinity, which Python writes.
 func (b *Buffer) Parse(text []byte) error {
-	p := parser{to: b, text: text}
-	return p.all()
+	p := parser{out: b, text: text}
+	return p.parseDocument()
 }
 
 // parseDocument parses the entire input, which must contain exactly one JSON value.
-func (p *parser) all() error {
+func (p *parser) parseDocument() error {
 	size := len(p.text)
-	if !p.value(0) || len(bytes.TrimSpace(p.text)) > 0 {
+	if !p.parseValue(0) || len(bytes.TrimSpace(p.text)) > 0 {
 		return fmt.Errorf("invalid JSON at byte %d", size-len(p.text))
 	}
 	return nil
@@ -27,15 +27,15 @@ func (p *parser) all() error {
 
 // parser converts JSON text to encoded values. Its methods that return a bool report whether they succeeded.
 type parser struct {
-	to   *Buffer
+	out  *Buffer
 	text []byte // the unparsed input
 
-	tagged bool                // whether the input is tagged JSON: see ParseTagged
-	fields Fields              // resolves references to other columns; may be nil
-	leaves map[string][][]byte // caches the Leaves of each referenced column
+	isTagged bool                // whether the input is tagged JSON: see ParseTagged
+	fields   Fields              // resolves references to other columns; may be nil
+	leaves   map[string][][]byte // caches the Leaves of each referenced column
 }
 
-func (p *parser) skip(c byte) bool {
+func (p *parser) consume(c byte) bool {
 	for len(p.text) > 0 && p.text[0] <= ' ' {
 		p.text = p.text[1:]
 	}
@@ -46,34 +46,34 @@ func (p *parser) skip(c byte) bool {
 	return true
 }
 
-func (p *parser) value(depth int) bool {
+func (p *parser) parseValue(depth int) bool {
 	switch {
 	case depth > MaxDepth:
 		return false
-	case p.skip('"'):
-		return p.string()
-	case p.skip('['):
-		return p.items(List, ']', depth)
-	case p.skip('{'):
-		if rest, ok := bytes.CutPrefix(p.text, []byte(`"`+tagPrefix)); ok && p.tagged {
+	case p.consume('"'):
+		return p.parseString()
+	case p.consume('['):
+		return p.parseItems(List, ']', depth)
+	case p.consume('{'):
+		if rest, ok := bytes.CutPrefix(p.text, []byte(`"`+tagPrefix)); ok && p.isTagged {
 			p.text = rest
-			return p.tag(depth)
+			return p.parseTaggedValue(depth)
 		}
-		return p.items(Struct, '}', depth)
+		return p.parseItems(Struct, '}', depth)
 	}
-	return p.word()
+	return p.parseLiteral()
 }
 
-func (p *parser) items(tag Tag, end byte, depth int) bool {
-	defer p.to.End(p.to.Begin(tag))
-	for first := true; !p.skip(end); first = false {
-		if !first && !p.skip(',') {
+func (p *parser) parseItems(tag Tag, end byte, depth int) bool {
+	defer p.out.End(p.out.Begin(tag))
+	for first := true; !p.consume(end); first = false {
+		if !first && !p.consume(',') {
 			return false
 		}
 		if tag == Struct && !p.parseKey() {
 			return false
 		}
-		if !p.value(depth + 1) {
+		if !p.parseValue(depth + 1) {
 			return false
 		}
 	}
@@ -81,10 +81,10 @@ func (p *parser) items(tag Tag, end byte, depth int) bool {
 }
 
 // parseKey parses an object key and the colon after it, and reports whether it succeeded.
-func (p *parser) parseKey() bool { return p.skip('"') && p.string() && p.skip(':') }
+func (p *parser) parseKey() bool { return p.consume('"') && p.parseString() && p.consume(':') }
 
 // parseString parses a JSON string whose opening quote has been consumed, and reports whether it succeeded.
-func (p *parser) string() bool {
+func (p *parser) parseString() bool {
 	n, escaped := 0, false
 	for ; n < len(p.text) && p.text[n] != '"'; n++ {
 		if p.text[n] == '\\' {
@@ -99,32 +99,32 @@ func (p *parser) string() bool {
 		if json.Unmarshal(append([]byte{'"'}, p.text[:n+1]...), &s) != nil {
 			return false
 		}
-		p.to.Text(s)
+		p.out.Text(s)
 	} else {
-		p.to.Add(Text, p.text[:n])
+		p.out.Add(Text, p.text[:n])
 	}
 	p.text = p.text[n+1:]
 	return true
 }
 
 // parseLiteral parses null, a boolean or a number, and reports whether it succeeded.
-func (p *parser) word() bool {
+func (p *parser) parseLiteral() bool {
 	n := bytes.IndexAny(p.text, ",]} \t\r\n")
 	if n < 0 {
 		n = len(p.text)
 	}
 	if word := string(p.text[:n]); word == "null" {
-		p.to.Add(Null, nil)
+		p.out.Add(Null, nil)
 	} else if word == "true" || word == "false" {
-		p.to.Bool(word == "true")
+		p.out.Bool(word == "true")
 	} else if i, err := strconv.ParseInt(word, 10, 64); err == nil {
-		p.to.Int(i)
+		p.out.Int(i)
 	} else if errors.Is(err, strconv.ErrRange) && strings.Trim(word[1:], "0123456789") == "" {
-		begin := p.to.Begin(Integer)
-		p.to.Text(word)
-		p.to.End(begin)
+		begin := p.out.Begin(Integer)
+		p.out.Text(word)
+		p.out.End(begin)
 	} else if f, err := strconv.ParseFloat(word, 64); err == nil || errors.Is(err, strconv.ErrRange) {
-		p.to.Float(f)
+		p.out.Float(f)
 	} else {
 		return false
 	}

@@ -25,7 +25,7 @@ func AppendJSON(to, v []byte) ([]byte, error) {
 	case JSON:
 		return append(to, body...), nil
 	case Integer:
-		return append(to, body[header:]...), nil
+		return append(to, body[headerSize:]...), nil
 	case Number:
 		return appendNumber(to, batch.Type(body[0]), body[1:]), nil
 	case Text:
@@ -36,32 +36,32 @@ func AppendJSON(to, v []byte) ([]byte, error) {
 		to = base64.StdEncoding.AppendEncode(append(to, '"'), body)
 		return append(to, '"'), nil
 	case Struct:
-		parts, err := split(body)
+		parts, err := splitAll(body)
 		if err != nil {
 			return nil, err
 		}
-		return appendParts(to, parts, "{:,}")
+		return appendContainer(to, parts, "{:,}")
 	}
-	items, err := itemsOf(v)
+	items, err := listItems(v)
 	if err != nil {
 		return nil, err
 	}
-	return appendParts(to, items, "[,,]")
+	return appendContainer(to, items, "[,,]")
 }
 
 // appendContainer appends elements to dst as a JSON object or array. punctuation is "{:,}" or "[,,]": the opening
 // bracket, two separators that are used alternately, and the closing bracket.
-func appendParts(to []byte, parts [][]byte, marks string) (_ []byte, err error) {
-	to = append(to, marks[0])
-	for i, part := range parts {
+func appendContainer(dst []byte, elements [][]byte, punctuation string) (_ []byte, err error) {
+	dst = append(dst, punctuation[0])
+	for i, element := range elements {
 		if i > 0 {
-			to = append(to, marks[2-i%2])
+			dst = append(dst, punctuation[2-i%2])
 		}
-		if to, err = AppendJSON(to, part); err != nil {
+		if dst, err = AppendJSON(dst, element); err != nil {
 			return nil, err
 		}
 	}
-	return append(to, marks[3]), nil
+	return append(dst, punctuation[3]), nil
 }
 
 func appendText(to, text []byte) []byte {
@@ -89,7 +89,7 @@ func appendNumber(to []byte, t batch.Type, data []byte) []byte {
 	case t < batch.Uint64:
 		return strconv.AppendInt(to, batch.Append([]int64(nil), number)[0], 10)
 	}
-	f := floatOf(number)
+	f := firstFloat(number)
 	switch {
 	case math.IsInf(f, 1):
 		return append(to, "Infinity"...)
@@ -105,7 +105,7 @@ func appendNumber(to []byte, t batch.Type, data []byte) []byte {
 }
 
 // firstFloat returns the first element of the floating-point column c as a float64.
-func floatOf(c batch.Column) float64 {
+func firstFloat(c batch.Column) float64 {
 	switch c.Type {
 	case batch.Float16:
 		return float64(float16.Float32(binary.NativeEndian.Uint16(c.Data)))

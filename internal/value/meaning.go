@@ -113,7 +113,7 @@ func Blobs(v []byte) (list Buffer) {
 		case Text, Bytes, Image:
 			list = append(list, leaf...)
 		case Photo:
-			list.Add(Image, leaf[header:])
+			list.Add(Image, leaf[headerSize:])
 		}
 	}
 	list.End(begin)
@@ -122,12 +122,12 @@ func Blobs(v []byte) (list Buffer) {
 
 // NumberType returns the type of the numbers in v, which may be nested in lists. found reports whether there is a
 // number, and isNumeric whether v contains nothing but numbers and nulls. If isNumeric is false, so is found.
-func NumberType(v []byte) (t batch.Type, found, only bool) {
+func NumberType(v []byte) (t batch.Type, found, isNumeric bool) {
 	for len(v) > 0 {
 		tag, body, rest, _ := Next(v) // a malformed value has no tag
 		switch {
 		case tag == List || tag == Fixed:
-			rest = v[header:] // continue with the list's items
+			rest = v[headerSize:] // continue with the list's items
 		case (tag == Number || tag == Numbers) && len(body) > 0:
 			t, found = batch.Type(body[0]), true
 		case tag != Null:

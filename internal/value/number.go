@@ -11,7 +11,7 @@ import (
 
 // EncodeNumber returns the native-endian bytes of v as type t. It returns nil if v is out of range, or if t is an
 // integer type and v is not an integer.
-func Of(t batch.Type, v float64) []byte {
+func EncodeNumber(t batch.Type, v float64) []byte {
 	order := binary.NativeEndian
 	switch t {
 	case batch.Float16:

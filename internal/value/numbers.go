@@ -54,29 +54,29 @@ func Float64(t batch.Type, data []byte) float64 {
 }
 
 // CanRepresent reports whether type t can represent v exactly.
-func Holds(t batch.Type, v float64) bool {
-	data := Of(t, v)
+func CanRepresent(t batch.Type, v float64) bool {
+	data := EncodeNumber(t, v)
 	return data != nil && (math.IsNaN(v) || Float64(t, data) == v)
 }
 
 // AppendAs converts the numbers in data from srcType to dstType, and appends them to dst. dstType must be able to
 // represent them.
-func AppendAs(to []byte, t, from batch.Type, data []byte) []byte {
-	if t == from {
-		return append(to, data...)
+func AppendAs(dst []byte, dstType, srcType batch.Type, data []byte) []byte {
+	if dstType == srcType {
+		return append(dst, data...)
 	}
 	order := binary.NativeEndian
-	for size := SizeOf(from); len(data) >= size; data = data[size:] {
+	for size := SizeOf(srcType); len(data) >= size; data = data[size:] {
 		switch {
-		case t == batch.Float64:
-			to = order.AppendUint64(to, math.Float64bits(Float64(from, data)))
-		case t == batch.Int64 || t == batch.Uint64:
-			to = order.AppendUint64(to, Bits(from, data))
-		case SizeOf(t) == 1:
-			to = append(to, byte(Bits(from, data)))
+		case dstType == batch.Float64:
+			dst = order.AppendUint64(dst, math.Float64bits(Float64(srcType, data)))
+		case dstType == batch.Int64 || dstType == batch.Uint64:
+			dst = order.AppendUint64(dst, Bits(srcType, data))
+		case SizeOf(dstType) == 1:
+			dst = append(dst, byte(Bits(srcType, data)))
 		default:
-			to = append(to, Of(t, Float64(from, data))...)
+			dst = append(dst, EncodeNumber(dstType, Float64(srcType, data))...)
 		}
 	}
-	return to
+	return dst
 }

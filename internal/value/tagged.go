@@ -21,11 +21,11 @@ const tagPrefix = "$$"
 
 // fieldRef tags a reference to a value in another column of the same row. Its body is the column name and an index
 // into the Leaves of that column's value. It occurs only in tagged JSON.
-const field Tag = 'f'
+const fieldRef Tag = 'f'
 
 var tagNames = map[Tag]string{
 	Bytes: "bytes", Image: "image", Photo: "photo", Bad: "bad", Pair: "tuple", Map: "dict", Tensor: "tensor", Decimal: "decimal",
-	Timestamp: "timestamp", Date: "date", Time: "time", Duration: "duration", field: "field",
+	Timestamp: "timestamp", Date: "date", Time: "time", Duration: "duration", fieldRef: "field",
 }
 
 // Fields returns the value of column in the current row, or nil if the column does not exist.
@@ -35,8 +35,8 @@ type Fields func(column string) []byte
 // if text contains none. If text is malformed, a Bad value is appended.
 func (b *Buffer) ParseTagged(text []byte, fields Fields) {
 	begin := len(*b)
-	p := parser{to: b, text: text, tagged: true, fields: fields}
-	if err := p.all(); err != nil {
+	p := parser{out: b, text: text, isTagged: true, fields: fields}
+	if err := p.parseDocument(); err != nil {
 		*b = (*b)[:begin]
 		b.Add(Bad, []byte(err.Error()+", or the value refers to a column that is missing from the file"))
 	}
@@ -44,7 +44,7 @@ func (b *Buffer) ParseTagged(text []byte, fields Fields) {
 
 // parseTaggedValue parses an object such as {"$$decimal":["1.50"]}, whose prefix `{"$$` has been consumed. It reports
 // whether it succeeded.
-func (p *parser) tag(depth int) bool {
+func (p *parser) parseTaggedValue(depth int) bool {
 	name, rest, _ := bytes.Cut(p.text, []byte{'"'})
 	p.text = rest
 	var tag Tag
@@ -53,31 +53,31 @@ func (p *parser) tag(depth int) bool {
 			tag = t
 		}
 	}
-	begin := len(*p.to)
+	begin := len(*p.out)
 	if tag == 0 {
 		return false
 	}
-	if !p.skip(':') || !p.skip('[') {
+	if !p.consume(':') || !p.consume('[') {
 		return false
 	}
-	if !p.items(tag, ']', depth) || !p.skip('}') {
+	if !p.parseItems(tag, ']', depth) || !p.consume('}') {
 		return false
 	}
-	_, first, others, err := Next((*p.to)[begin+header:])
+	_, first, remaining, err := Next((*p.out)[begin+headerSize:])
 	switch tag {
 	case Bytes, Image, Bad:
-		data, malformed := base64.StdEncoding.AppendDecode(nil, first)
-		*p.to = (*p.to)[:begin]
-		p.to.Add(tag, data)
-		return err == nil && malformed == nil
+		data, decodeErr := base64.StdEncoding.AppendDecode(nil, first)
+		*p.out = (*p.out)[:begin]
+		p.out.Add(tag, data)
+		return err == nil && decodeErr == nil
 	case Photo:
 		image := bytes.Clone(first)
-		*p.to = (*p.to)[:begin]
-		p.to.Add(Photo, image)
+		*p.out = (*p.out)[:begin]
+		p.out.Add(Photo, image)
 		return err == nil
-	case field:
-		leaf := p.leaf(string(first), others)
-		*p.to = append((*p.to)[:begin], leaf...)
+	case fieldRef:
+		leaf := p.resolveReference(string(first), remaining)
+		*p.out = append((*p.out)[:begin], leaf...)
 		return leaf != nil
 	}
 	return true
@@ -85,7 +85,7 @@ func (p *parser) tag(depth int) bool {
 
 // resolveReference returns a leaf value from the given column of the current row. index is the position of the leaf,
 // as an encoded Number. It returns nil if the reference is invalid.
-func (p *parser) leaf(column string, index []byte) []byte {
+func (p *parser) resolveReference(column string, index []byte) []byte {
 	_, number, _, _ := Next(index)
 	if p.fields == nil || len(number) != 1+8 {
 		return nil
@@ -103,7 +103,7 @@ func (p *parser) leaf(column string, index []byte) []byte {
 }
 
 // minReferencedSize is the size in bytes at which a reference to a value becomes shorter than a copy of it.
-const shortest = 32
+const minReferencedSize = 32
 
 // References indexes the values already stored in a row's columns, so that tagged JSON can refer to them instead of
 // repeating them.
@@ -117,7 +117,7 @@ type reference struct {
 // Add indexes the large leaves of v, the value of the given column.
 func (r References) Add(column string, v []byte) {
 	for i, leaf := range Leaves(v) {
-		if len(leaf) >= header+shortest && Tag(leaf[0]) != Numbers {
+		if len(leaf) >= headerSize+minReferencedSize && Tag(leaf[0]) != Numbers {
 			r[string(leaf)] = reference{column, i}
 		}
 	}
@@ -125,110 +125,110 @@ func (r References) Add(column string, v []byte) {
 
 // AppendTagged appends v as tagged JSON. Values found in known are written as references. known may be nil.
 func AppendTagged(to, v []byte, known References) ([]byte, error) {
-	w := tagger{text: to, known: known}
-	w.value(v, 0)
+	w := taggedEncoder{text: to, references: known}
+	w.writeValue(v, 0)
 	return w.text, w.err
 }
 
 // taggedEncoder writes tagged JSON, in which objects such as {"$$decimal":["1.50"]} represent non-JSON types.
-type tagger struct {
-	text  []byte     // the output so far
-	known References // values to write as references to other columns
-	err   error
+type taggedEncoder struct {
+	text       []byte     // the output so far
+	references References // values to write as references to other columns
+	err        error
 }
 
-func (w *tagger) add(text string) { w.text = append(w.text, text...) }
+func (w *taggedEncoder) write(text string) { w.text = append(w.text, text...) }
 
 // writeValue writes the first encoded value in values as JSON, and returns the remaining values.
-func (w *tagger) value(values []byte, depth int) []byte {
+func (w *taggedEncoder) writeValue(values []byte, depth int) []byte {
 	tag, body, rest, err := Next(values)
 	if err != nil || depth > MaxDepth {
 		w.err = ErrMalformed
 		return nil
 	}
-	if to, ok := w.known[string(values[:header+len(body)])]; ok {
-		w.begin(field)
-		w.quote([]byte(to.column))
-		w.add("," + strconv.Itoa(to.index) + "]}")
+	if to, ok := w.references[string(values[:headerSize+len(body)])]; ok {
+		w.beginTag(fieldRef)
+		w.writeQuoted([]byte(to.column))
+		w.write("," + strconv.Itoa(to.index) + "]}")
 		return rest
 	}
 	switch tag {
 	case Null:
-		w.add("null")
+		w.write("null")
 	case Number:
-		w.numbers(body)
+		w.writeNumbers(body)
 	case Numbers:
-		w.add("[")
-		w.numbers(body)
-		w.add("]")
+		w.write("[")
+		w.writeNumbers(body)
+		w.write("]")
 	case Text:
 		if utf8.Valid(body) {
-			w.quote(body)
+			w.writeQuoted(body)
 		} else {
-			w.base64(Bad, []byte("the text isn't UTF-8: convert it, or store it as bytes"))
+			w.writeBase64(Bad, []byte("the text isn't UTF-8: convert it, or store it as bytes"))
 		}
 	case Bytes, Image, Bad:
-		w.base64(tag, body)
+		w.writeBase64(tag, body)
 	case Photo:
 		var image Buffer
 		image.Add(Image, body)
-		w.begin(Photo)
-		w.value(image, depth+1)
-		w.add("]}")
+		w.beginTag(Photo)
+		w.writeValue(image, depth+1)
+		w.write("]}")
 	case Named:
-		w.value(body, depth+1)
+		w.writeValue(body, depth+1)
 	case JSON:
 		var parsed Buffer
 		if err := parsed.Parse(body); err != nil {
-			w.base64(Bad, []byte(err.Error()))
+			w.writeBase64(Bad, []byte(err.Error()))
 		} else {
-			w.value(parsed, depth+1)
+			w.writeValue(parsed, depth+1)
 		}
 	case Integer:
 		_, digits, _, _ := Next(body)
 		w.text = append(w.text, digits...)
 	case Fixed:
-		w.value(body, depth+1)
+		w.writeValue(body, depth+1)
 	case List:
-		w.add("[")
-		w.items(body, ",", depth)
-		w.add("]")
+		w.write("[")
+		w.writeItems(body, ",", depth)
+		w.write("]")
 	case Struct:
 		if !hasTagKey(body) {
-			w.add("{")
-			w.items(body, ":,", depth)
-			w.add("}")
+			w.write("{")
+			w.writeItems(body, ":,", depth)
+			w.write("}")
 			break
 		}
 		tag = Map
 		fallthrough
 	default:
-		w.begin(tag)
-		w.items(body, ",", depth)
-		w.add("]}")
+		w.beginTag(tag)
+		w.writeItems(body, ",", depth)
+		w.write("]}")
 	}
 	return rest
 }
 
 // beginTag writes the opening of a tagged value, such as `{"$$decimal":[`.
-func (w *tagger) begin(tag Tag) {
+func (w *taggedEncoder) beginTag(tag Tag) {
 	if tagNames[tag] == "" {
 		w.err = ErrMalformed
 	}
-	w.add(`{"` + tagPrefix + tagNames[tag] + `":[`)
+	w.write(`{"` + tagPrefix + tagNames[tag] + `":[`)
 }
 
 // writeItems writes a sequence of encoded values, cycling through the characters of separators between them. A value
 // that precedes a colon is written as an object key.
-func (w *tagger) items(values []byte, separators string, depth int) {
+func (w *taggedEncoder) writeItems(values []byte, separators string, depth int) {
 	for i := 0; len(values) > 0; i++ {
 		separator := separators[i%len(separators)]
 		if separator == ':' {
 			var key []byte
 			_, key, values, _ = Next(values)
-			w.quote(key)
+			w.writeQuoted(key)
 		} else {
-			values = w.value(values, depth+1)
+			values = w.writeValue(values, depth+1)
 		}
 		if len(values) > 0 {
 			w.text = append(w.text, separator)
@@ -249,17 +249,17 @@ func hasTagKey(fields []byte) bool {
 	return false
 }
 
-func (w *tagger) base64(tag Tag, data []byte) {
-	w.begin(tag)
-	w.add(`"`)
+func (w *taggedEncoder) writeBase64(tag Tag, data []byte) {
+	w.beginTag(tag)
+	w.write(`"`)
 	w.text = base64.StdEncoding.AppendEncode(w.text, data)
-	w.add(`"]}`)
+	w.write(`"]}`)
 }
 
 // writeQuoted writes text as a JSON string, using the same escape sequences as Python's json module.
-func (w *tagger) quote(text []byte) {
+func (w *taggedEncoder) writeQuoted(text []byte) {
 	const escaped, letters = "\"\\\b\f\n\r\t", `"\bfnrt`
-	w.add(`"`)
+	w.write(`"`)
 	for _, c := range text {
 		if c >= ' ' && c != '"' && c != '\\' {
 			w.text = append(w.text, c)
@@ -269,11 +269,11 @@ func (w *tagger) quote(text []byte) {
 			w.text = fmt.Appendf(w.text, `\u%04x`, c)
 		}
 	}
-	w.add(`"`)
+	w.write(`"`)
 }
 
 // writeNumbers writes the elements in body, the payload of a Number or Numbers value, separated by commas.
-func (w *tagger) numbers(body []byte) {
+func (w *taggedEncoder) writeNumbers(body []byte) {
 	if len(body) == 0 || batch.Type(body[0]) > batch.Float64 {
 		w.err = ErrMalformed
 		return
@@ -282,27 +282,27 @@ func (w *tagger) numbers(body []byte) {
 	size := max(1, t.Size())
 	for data := body[1:]; len(data) >= size; data = data[size:] {
 		if len(data) < len(body)-1 {
-			w.add(",")
+			w.write(",")
 		}
-		w.number(t, data[:size])
+		w.writeNumber(t, data[:size])
 	}
 }
 
-func (w *tagger) number(t batch.Type, data []byte) {
+func (w *taggedEncoder) writeNumber(t batch.Type, data []byte) {
 	switch {
 	case t == Bool:
 		w.text = strconv.AppendBool(w.text, data[0] != 0)
 	case IsSigned(t):
 		w.text = strconv.AppendInt(w.text, int64(Bits(t, data)), 10)
 	case IsFloat(t):
-		w.float(Float64(t, data))
+		w.writeFloat(Float64(t, data))
 	default:
 		w.text = strconv.AppendUint(w.text, Bits(t, data), 10)
 	}
 }
 
 // writeFloat writes f, adding ".0" if it would otherwise be parsed as an integer.
-func (w *tagger) float(f float64) {
+func (w *taggedEncoder) writeFloat(f float64) {
 	text := strconv.FormatFloat(f, 'g', -1, 64)
 	switch {
 	case math.IsInf(f, 0):
@@ -310,5 +310,5 @@ func (w *tagger) float(f float64) {
 	case !strings.ContainsAny(text, ".eN"):
 		text += ".0"
 	}
-	w.add(text)
+	w.write(text)
 }

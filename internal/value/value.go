@@ -63,7 +63,7 @@ const Bool batch.Type = 0
 // MaxDepth limits how deeply values are nested.
 const MaxDepth = 1024
 
-const header = 5
+const headerSize = 5
 
 // ErrMalformed is returned for bytes that are not a valid encoded value.
 var ErrMalformed = errors.New("a value in a nested column is corrupt, either in the data file or in its cached copy; " +
@@ -71,10 +71,10 @@ var ErrMalformed = errors.New("a value in a nested column is corrupt, either in 
 
 // Next returns the tag and body of the first encoded value in values, and the remaining values.
 func Next(values []byte) (tag Tag, body, rest []byte, err error) {
-	if len(values) < header {
+	if len(values) < headerSize {
 		return 0, nil, nil, ErrMalformed
 	}
-	n, rest := binary.NativeEndian.Uint32(values[1:]), values[header:]
+	n, rest := binary.NativeEndian.Uint32(values[1:]), values[headerSize:]
 	if uint64(n) > uint64(len(rest)) {
 		return 0, nil, nil, ErrMalformed
 	}
@@ -125,19 +125,19 @@ func (b *Buffer) Absent() { b.Add(Null, []byte(absent)) }
 
 // IsAbsent reports whether v was written by Buffer.Absent.
 func IsAbsent(v []byte) bool {
-	return len(v) == header+len(absent) && Tag(v[0]) == Null && string(v[header:]) == absent
+	return len(v) == headerSize+len(absent) && Tag(v[0]) == Null && string(v[headerSize:]) == absent
 }
 
 // Text appends a string.
 func (b *Buffer) Text(s string) { b.Add(Text, []byte(s)) }
 
 // Int appends an integer.
-func (b *Buffer) Int(n int64) { b.word(batch.Int64, uint64(n)) }
+func (b *Buffer) Int(n int64) { b.addNumber64(batch.Int64, uint64(n)) }
 
 // Float appends a floating-point number.
-func (b *Buffer) Float(f float64) { b.word(batch.Float64, math.Float64bits(f)) }
+func (b *Buffer) Float(f float64) { b.addNumber64(batch.Float64, math.Float64bits(f)) }
 
-func (b *Buffer) word(t batch.Type, bits uint64) {
+func (b *Buffer) addNumber64(t batch.Type, bits uint64) {
 	b.Typed(Number, t, binary.NativeEndian.AppendUint64(make([]byte, 0, 8), bits))
 }
 

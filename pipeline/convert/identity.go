@@ -145,7 +145,7 @@ func (id identity) check(stored []byte, dir string) error {
 		return nil
 	}
 	return fmt.Errorf("directory %s contains output from a different conversion: %s; "+
-		"run all parts with the same source and options, or %s", dir, changes[0], job.StartAgain(dir))
+		"run all parts with the same source and options, or %s", dir, changes[0], job.RestartAdvice(dir))
 }
 
 // fingerprint returns the fields that must match, keyed by the phrases that name them in error messages. Plan has

@@ -12,7 +12,7 @@ import (
 )
 
 // hasArrayMasks reports whether column f stores segmentation masks as numeric arrays rather than as image files.
-func (d Decoder) hasArrays(f batch.Field) bool { return d.Mode == Labels && len(f.Shape) > 1 }
+func (d Decoder) hasArrayMasks(f batch.Field) bool { return d.Mode == Labels && len(f.Shape) > 1 }
 
 // heightAxis returns the index of the height dimension in the shape of a mask array. The width is the next dimension.
 func (d Decoder) heightAxis(shape []int) int {
@@ -23,7 +23,7 @@ func (d Decoder) heightAxis(shape []int) int {
 }
 
 // arrayOutputField returns the type and shape that column f, which contains mask arrays, has after resizing.
-func (d Decoder) arrayField(f batch.Field) (batch.Field, error) {
+func (d Decoder) arrayOutputField(f batch.Field) (batch.Field, error) {
 	out := batch.Field{Name: f.Name, Type: cmp.Or(d.Type, f.Type), Shape: slices.Clone(f.Shape)}
 	switch {
 	case out.Type != f.Type && isFloat(f.Type) && f.Type.Size() == 2:
@@ -42,70 +42,70 @@ func (d Decoder) arrayField(f batch.Field) (batch.Field, error) {
 
 // inspectRow returns the size of the image or mask in the given row of c. If the row contains an array or nested JSON
 // lists, it also returns the values as a single-row column. For an image file, array is the zero Column.
-func (d Decoder) row(c batch.Column, row int) (a batch.Column, size image.Point, err error) {
-	a = c.Row(row)
+func (d Decoder) inspectRow(c batch.Column, row int) (array batch.Column, size image.Point, err error) {
+	array = c.Row(row)
 	switch {
-	case d.hasArrays(c.Field):
-		a.Shape, a.Rows = append([]int{a.Rows}, a.Shape...), 1
-	case d.Mode == Labels && bytes.HasPrefix(a.Data, []byte("[")):
+	case d.hasArrayMasks(c.Field):
+		array.Shape, array.Rows = append([]int{array.Rows}, array.Shape...), 1
+	case d.Mode == Labels && bytes.HasPrefix(array.Data, []byte("[")):
 		var lists value.Buffer
-		if err = lists.Parse(a.Data); err == nil {
-			a, err = value.Array(lists)
+		if err = lists.Parse(array.Data); err == nil {
+			array, err = value.Array(lists)
 		}
-		if err == nil && len(a.Shape) != 2 {
+		if err == nil && len(array.Shape) != 2 {
 			err = fmt.Errorf("invalid mask shape %v: variable-size masks must have exactly two dimensions (height and width)",
-				a.Shape)
+				array.Shape)
 		}
 	default:
-		size, err = d.Size(a.Data)
+		size, err = d.Size(array.Data)
 		return batch.Column{}, size, err
 	}
-	if err == nil && len(a.Data) == 0 {
-		err = fmt.Errorf("mask with shape %v is empty", a.Shape)
+	if err == nil && len(array.Data) == 0 {
+		err = fmt.Errorf("mask with shape %v is empty", array.Shape)
 	}
 	if err != nil {
-		return a, size, wrong(err)
+		return array, size, wrapDecodeError(err)
 	}
-	sides := a.Shape[d.heightAxis(a.Shape):]
-	return a, image.Pt(sides[1], sides[0]), nil
+	sides := array.Shape[d.heightAxis(array.Shape):]
+	return array, image.Pt(sides[1], sides[0]), nil
 }
 
 // resizeArray crops, resizes and flips a segmentation mask of the given size, and writes the result to dst. It uses
 // nearest-neighbor interpolation. epoch and sample determine the random crop and flip.
-func (d Decoder) resizeArray(dst, a batch.Column, size image.Point, epoch, sample int) error {
-	part, to, err := d.target(size, epoch, sample)
+func (d Decoder) resizeArray(dst, mask batch.Column, size image.Point, epoch, sample int) error {
+	region, out, err := d.planResize(size, epoch, sample)
 	if err != nil {
 		return err
 	}
-	planes, pixel := 1, len(a.Data)/(size.X*size.Y)
+	planes, pixelBytes := 1, len(mask.Data)/(size.X*size.Y)
 	if d.Planar {
-		planes, pixel = pixel/a.Type.Size(), a.Type.Size()
+		planes, pixelBytes = pixelBytes/mask.Type.Size(), mask.Type.Size()
 	}
 	picked := dst.Data[:0]
-	if dst.Type != a.Type {
-		picked = make([]byte, 0, planes*pixel*d.Width*d.Height)
+	if dst.Type != mask.Type {
+		picked = make([]byte, 0, planes*pixelBytes*d.Width*d.Height)
 	}
-	columns, lines := to.nearest(part)
+	columns, lines := out.nearestIndices(region)
 	for plane := range planes {
 		for _, y := range lines {
-			line := a.Data[((plane*size.Y+part.Min.Y+y)*size.X+part.Min.X)*pixel:]
+			line := mask.Data[((plane*size.Y+region.Min.Y+y)*size.X+region.Min.X)*pixelBytes:]
 			for _, x := range columns {
-				picked = append(picked, line[x*pixel:][:pixel]...)
+				picked = append(picked, line[x*pixelBytes:][:pixelBytes]...)
 			}
 		}
 	}
-	a.Data = picked
+	mask.Data = picked
 	switch {
-	case dst.Type == a.Type:
-	case isFloat(a.Type):
-		err = putLabels(dst.Data, batch.Append[float64](nil, a), dst.Type)
-	case a.Type == batch.Uint64:
-		err = putLabels(dst.Data, batch.View[uint64](a), dst.Type)
+	case dst.Type == mask.Type:
+	case isFloat(mask.Type):
+		err = putLabels(dst.Data, batch.Append[float64](nil, mask), dst.Type)
+	case mask.Type == batch.Uint64:
+		err = putLabels(dst.Data, batch.View[uint64](mask), dst.Type)
 	default:
-		err = putLabels(dst.Data, batch.Append[int64](nil, a), dst.Type)
+		err = putLabels(dst.Data, batch.Append[int64](nil, mask), dst.Type)
 	}
 	if err != nil {
-		return wrong(err)
+		return wrapDecodeError(err)
 	}
 	return nil
 }

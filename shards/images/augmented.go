@@ -51,16 +51,16 @@ func (d Decoder) validateAugment() error {
 // validateAugmentedShape checks that the operations in d.Augment can be applied to a decoded image, and that they
 // preserve its size and number of channels.
 func (d Decoder) validateAugmentedShape() error {
-	var plain augment.List // placeholder operations that produce the shape of the decoded image
+	var prefix augment.List // placeholder operations that produce the shape of the decoded image
 	if d.Mode == Gray {
-		plain = append(plain, augment.Grayscale{})
+		prefix = append(prefix, augment.Grayscale{})
 	}
 	if d.Height > 0 {
-		plain = append(plain, augment.CenterCrop{Height: d.Height, Width: d.Width})
+		prefix = append(prefix, augment.CenterCrop{Height: d.Height, Width: d.Width})
 	}
 	before, conversion, after := d.augmentStages()
-	all := slices.Concat(plain, before, conversion, after)
-	if n, err := all.Supported(); n >= len(plain)+len(before) && err != nil {
+	all := slices.Concat(prefix, before, conversion, after)
+	if n, err := all.Supported(); n >= len(prefix)+len(before) && err != nil {
 		return fmt.Errorf("images: RandomErasing must be the last operation in Decoder.Augment: %w", err)
 	} else if err != nil {
 		return fmt.Errorf("images: Decoder.Augment: %w", err)
@@ -106,45 +106,45 @@ func (d Decoder) augmentSeed(epoch, sample int) uint64 {
 
 // decodeAugmented decodes a region of image s to 8-bit pixels, applies d.Augment with the given random seed, and
 // writes the result to dst.
-func (d Decoder) decodeAugmented(dst []byte, s source, part image.Rectangle, to target, seed uint64) error {
-	if isFloat(to.typ) && isGray16(s) {
+func (d Decoder) decodeAugmented(dst []byte, s source, region image.Rectangle, out target, seed uint64) error {
+	if isFloat(out.typ) && isGray16(s) {
 		return errors.New("images: Augment does not support 16-bit grayscale images; convert the image to 8 bits, or omit Augment")
 	}
-	w := recipeRuns.Get().(*recipeRun)
+	w := recipeWorkerPool.Get().(*recipeWorker)
 	defer w.release()
-	plain := to
-	plain.planar = false
-	plain.typ = batch.Uint8
-	channels := to.mode.channels()
-	w.plain = resized(w.plain, channels*to.width*to.height+1) // expandPixels reads one extra byte
-	if err := w.codec.decode(w.plain[:len(w.plain)-1], s, part, plain); err != nil {
-		return wrong(err)
+	byteTarget := out
+	byteTarget.planar = false
+	byteTarget.typ = batch.Uint8
+	channels := out.mode.channels()
+	w.unaugmented = ensureLen(w.unaugmented, channels*out.width*out.height+1) // expandPixels reads one extra byte
+	if err := w.codec.decode(w.unaugmented[:len(w.unaugmented)-1], s, region, byteTarget); err != nil {
+		return wrapDecodeError(err)
 	}
 
 	c := &w.canvas
-	c.Reset(w, image.Pt(to.width, to.height), seed, false)
+	c.Reset(w, image.Pt(out.width, out.height), seed, false)
 	c.Channels = channels
-	expand(c.Blank(), w.plain, channels)
+	expandPixels(c.Blank(), w.unaugmented, channels)
 	before, conversion, after := d.augmentStages()
 	for _, stage := range []augment.List{before, conversion, after} {
 		if err := stage.Apply(c); err != nil {
-			return wrong(err)
+			return wrapDecodeError(err)
 		}
 	}
 	m, err := c.Pixels()
 	if err != nil {
-		return wrong(err)
+		return wrapDecodeError(err)
 	}
-	if m.Size() != image.Pt(to.width, to.height) {
+	if m.Size() != image.Pt(out.width, out.height) {
 		return errAugmentResizes
 	}
 
-	w.codec.storer.begin(to)
+	w.codec.lineWriter.begin(out)
 	for y := range m.Height {
-		w.codec.storer.store(dst, y, m.Line(y))
+		w.codec.lineWriter.writeLine(dst, y, m.Line(y))
 	}
 	for _, p := range c.Patches() {
-		erase(dst, p, to)
+		writePatch(dst, p, out)
 	}
 	return nil
 }
@@ -160,7 +160,7 @@ func isGray16(s source) bool {
 
 // expandPixels copies the 1- or 3-channel pixels in src to m, which has 4 bytes per pixel. src must have one byte of
 // padding after the last pixel.
-func expand(m *pixels.Image, src []byte, channels int) {
+func expandPixels(m *pixels.Image, src []byte, channels int) {
 	dst := m.Pix
 	if channels == 1 {
 		for i, v := range src[:len(dst)/4] {
@@ -182,15 +182,15 @@ func expand(m *pixels.Image, src []byte, channels int) {
 
 // writePatch overwrites the rectangle that RandomErasing chose, p.Box, with p.Values. dst is a floating-point image
 // in the format described by out.
-func erase(dst []byte, p canvas.Patch, to target) {
-	channels, typ := to.mode.channels(), to.typ
+func writePatch(dst []byte, p canvas.Patch, out target) {
+	channels, typ := out.mode.channels(), out.typ
 	pixelStride, channelStride := channels, 1
-	if to.planar {
-		pixelStride, channelStride = 1, to.width*to.height
+	if out.planar {
+		pixelStride, channelStride = 1, out.width*out.height
 	}
 	for channel := range channels {
 		for y := range p.Box.Dy() {
-			first := channel*channelStride + ((p.Box.Min.Y+y)*to.width+p.Box.Min.X)*pixelStride
+			first := channel*channelStride + ((p.Box.Min.Y+y)*out.width+p.Box.Min.X)*pixelStride
 			values := p.Line(channel, y)
 			for x := range p.Box.Dx() {
 				at, v := first+x*pixelStride, values[min(x, len(values)-1)]

@@ -86,7 +86,7 @@ func TestAugmentSeeds(t *testing.T) {
 		if changed(same) {
 			t.Fatalf("sample %d: Identity changes the image", sample)
 		}
-		seen[[3]bool{heads(bySample(0, sample)), changed(first), changed(second)}] = true
+		seen[[3]bool{tossCoin(bySample(0, sample)), changed(first), changed(second)}] = true
 	}
 	if len(seen) != 8 {
 		t.Errorf("the flip and the choices of two columns depend on each other: %v", seen)

@@ -15,10 +15,10 @@ import (
 
 const (
 	// weightBits is the number of fractional bits in a fixed-point resize weight. Pillow uses the same precision.
-	shift = 22
+	weightBits = 22
 	// unitWeight is 1.0 as a fixed-point weight. The weights of one output pixel sum to unitWeight, apart from
 	// rounding.
-	whole = 1 << shift
+	unitWeight = 1 << weightBits
 	// coarseBits is the number of fractional bits that axis.set keeps. Such weights fit in an int16,
 	// which halves the number of SIMD multiplications.
 	coarseBits = 13
@@ -40,7 +40,7 @@ type axis struct {
 
 	// These buffers are kept to avoid allocations.
 	taps   []float64 // the unnormalized floating-point weights of one output pixel
-	pixels []pixel   // the source line, used by scaleLineSlowly
+	pixels []pixel   // the source line, used by scaleLineGeneric
 	pairs  []uint32  // the weights, rearranged for SIMD instructions
 }
 
@@ -50,8 +50,8 @@ func (a *axis) reset(count, span int, coarse bool) {
 	a.coarse = coarse
 	a.bits = coarseBits
 	a.n = roundUpTo4(span)
-	a.first = resized(a.first, roundUpTo4(count)) // scaleLine computes four pixels at a time
-	a.weights = resized(a.weights, len(a.first)*a.n)
+	a.first = ensureLen(a.first, roundUpTo4(count)) // scaleLine computes four pixels at a time
+	a.weights = ensureLen(a.weights, len(a.first)*a.n)
 	clear(a.first)
 	clear(a.weights)
 }
@@ -69,9 +69,9 @@ func (a *axis) weightsOf(i, first int, flip bool) []int32 {
 	return a.weights[i*a.n:][:a.n]
 }
 
-// used returns the number of weights that output pixel i needs, ignoring trailing pairs of zeros.
+// numWeights returns the number of weights that output pixel i needs, ignoring trailing pairs of zeros.
 // The result is even and at least 2.
-func (a *axis) used(i int) int {
+func (a *axis) numWeights(i int) int {
 	weights := a.weights[i*a.n:]
 	n := a.n
 	for n > 2 && weights[n-1] == 0 && weights[n-2] == 0 {
@@ -83,10 +83,10 @@ func (a *axis) used(i int) int {
 // set computes the weights of filter f, rounded to coarseBits fractional bits. If flip is true, the
 // output is mirrored.
 func (a *axis) set(f filter, flip bool) {
-	span := int(math.Ceil(2 * f.reach()))
+	span := int(math.Ceil(2 * f.radius()))
 	a.reset(f.count, span, true)
-	begin, _ := f.sources()
-	f.weights(func(i, first int, weights []float64, sum float64) {
+	begin, _ := f.sourceRange()
+	f.visitWeights(func(i, first int, weights []float64, sum float64) {
 		// Rounding each weight separately could make the total differ from 1. Instead, round the
 		// running sum, and store the differences between consecutive rounded sums.
 		rounded := a.weightsOf(i, first-begin, flip)
@@ -97,7 +97,7 @@ func (a *axis) set(f filter, flip bool) {
 			// The conversion prevents a fused multiply-add, which would round differently.
 			fixedPoint := float64(runningSum / sum * (1 << coarseBits))
 			current := int(math.Floor(fixedPoint + 0.5))
-			rounded[k] = int32(current-previous) << (shift - coarseBits)
+			rounded[k] = int32(current-previous) << (weightBits - coarseBits)
 			previous = current
 		}
 	})
@@ -112,19 +112,19 @@ func (a *axis) set(f filter, flip bool) {
 func (a *axis) setExact(k *kernel, flip, tensor bool) (certain bool) {
 	// A rounding error above nearTie counts as almost halfway. The margin is 7e-15 of a weight of 1.0.
 	const nearTie = 0.5 - 0x1p-25
-	a.reset(k.count, k.span(), k.filter == pixels.Nearest)
+	a.reset(k.count, k.maxTaps(), k.filter == pixels.Nearest)
 	if k.filter == pixels.Nearest {
 		a.setNearest(k, flip, tensor)
 		return true
 	}
-	a.taps = resized(a.taps, a.n+2)
-	bits := shift
+	a.taps = ensureLen(a.taps, a.n+2)
+	bits := weightBits
 	if tensor {
 		bits = a.tensorBits(k)
 	}
-	begin, _ := k.sources()
-	one := float64(int(1) << bits)         // 1.0 at the precision that weights are rounded to
-	toStored := int32(1) << (shift - bits) // the factor from that precision to the stored precision
+	begin, _ := k.sourceRange()
+	one := float64(int(1) << bits)              // 1.0 at the precision that weights are rounded to
+	toStored := int32(1) << (weightBits - bits) // the factor from that precision to the stored precision
 	certain = true
 	allFitInt16 := true // always stays true for PyTorch's weights
 	usesSines := k.usesSines()
@@ -158,7 +158,7 @@ func (a *axis) setExact(k *kernel, flip, tensor bool) (certain bool) {
 // search includes pixels that are cropped from our output.
 func (a *axis) tensorBits(k *kernel) int {
 	largest := 0.0
-	for i := range k.scaled {
+	for i := range k.scaledSize {
 		_, taps, sum := k.taps(a.taps, i)
 		for _, w := range taps {
 			if w > largest*sum {
@@ -166,7 +166,7 @@ func (a *axis) tensorBits(k *kernel) int {
 			}
 		}
 	}
-	bits := shift
+	bits := weightBits
 	for math.Round(math.Ldexp(largest, bits)) > math.MaxInt16 {
 		bits--
 	}
@@ -176,7 +176,7 @@ func (a *axis) tensorBits(k *kernel) int {
 // setNearest implements setExact for nearest-neighbor interpolation, where each output pixel copies one
 // source pixel. Pillow and PyTorch choose that pixel differently.
 func (a *axis) setNearest(k *kernel, flip, tensor bool) {
-	begin, end := k.sources()
+	begin, end := k.sourceRange()
 	// Pillow maps the center of each output pixel to the source by adding the scale repeatedly.
 	// A multiplication would round differently.
 	center := k.start + float64(k.scale/2)
@@ -187,12 +187,12 @@ func (a *axis) setNearest(k *kernel, flip, tensor bool) {
 		nearest := int(center)
 		if tensor {
 			// PyTorch maps the left edge of the output pixel instead, and computes in float32.
-			scale := float32(k.size) / float32(k.scaled)
+			scale := float32(k.size) / float32(k.scaledSize)
 			nearest = int(float32(k.offset+i) * scale)
 		}
 		first := clamp(nearest-begin, end-begin)
 		weights := a.weightsOf(i, first, flip)
-		weights[0] = whole
+		weights[0] = unitWeight
 		center += k.scale
 	}
 }

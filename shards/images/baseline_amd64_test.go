@@ -178,7 +178,7 @@ func TestBaselineDamaged(t *testing.T) {
 			continue
 		}
 		for what, file := range mutate.Copies(good, 1, 150) {
-			if !c.fast.Decode(file, image.Rect(0, 0, 1, 1), 1) {
+			if !c.baseline.Decode(file, image.Rect(0, 0, 1, 1), 1) {
 				continue
 			}
 			size, _, _ := library.header(file)
@@ -201,7 +201,7 @@ func FuzzBaseline(f *testing.F) {
 		if !used.Decode(file, image.Rect(0, 0, 1, 1), reduced) {
 			return
 		}
-		s, err := open(file)
+		s, err := openSource(file)
 		if err == nil && s.turbo != nil {
 			_, err = s.turbo.decode(make([]byte, 4*s.size.X*s.size.Y+1), file, s.size, false)
 		}

@@ -11,45 +11,45 @@ import (
 // codec decodes and resizes images, reusing its buffers from one image to the next.
 type codec struct {
 	scaler
-	fast  baseline.Decoder
-	png   fastpng.Decoder
-	sums  []uint64 // the vertically interpolated chroma samples of one line
-	line  []uint64 // the packed YCbCr pixels of one line
-	pix   []byte   // the output buffer for libjpeg-turbo and libwebp
-	small []byte   // the resized image, before the EXIF orientation is applied
+	baseline  baseline.Decoder
+	png       fastpng.Decoder
+	chroma    []uint64 // the vertically interpolated chroma samples of one line
+	line      []uint64 // the packed YCbCr pixels of one line
+	pix       []byte   // the output buffer for libjpeg-turbo and libwebp
+	unrotated []byte   // the resized image, before the EXIF orientation is applied
 }
 
-var codecs = sync.Pool{New: func() any { return new(codec) }}
+var codecPool = sync.Pool{New: func() any { return new(codec) }}
 
 // decode decodes a region of image s, resizes it as described by out, and writes it to dst. The region's coordinates
 // refer to the image after its EXIF orientation is applied.
-func (c *codec) decode(dst []byte, s source, part image.Rectangle, to target) error {
-	if to.mode == Labels {
-		return c.decodeLabels(dst, s, part, to)
+func (c *codec) decode(dst []byte, s source, region image.Rectangle, out target) error {
+	if out.mode == Labels {
+		return c.decodeLabels(dst, s, region, out)
 	}
-	stored, small := s.turn.storedPart(part, s.size), s.turn.storedTarget(to)
-	reduced := s.reduction(stored, small)
-	m, read, reduced, err := c.pixels(s, small.sources(stored, reduced), reduced, to.mode == RGBA)
+	stored, storedOut := s.orientation.storedRect(region, s.size), s.orientation.storedTarget(out)
+	downscale := s.downscaleFactor(stored, storedOut)
+	m, read, downscale, err := c.decodePixels(s, storedOut.sourceRegion(stored, downscale), downscale, out.mode == RGBA)
 	if err != nil {
 		return err
 	}
-	if deep := deepPixels(m); deep != nil && to.typ.Size() > 1 {
-		scaleDeep(dst, deep, s, part, to)
+	if deep := newPixelReader16(m); deep != nil && out.typ.Size() > 1 {
+		resize16(dst, deep, s, region, out)
 		return nil
 	}
-	if s.warn != nil && clipped(m) {
+	if s.warn != nil && needsClipping(m) {
 		s.warn("16-bit pixel values above 255 are clipped to 255 when the image is converted to 8 bits")
 	}
-	if to.mode == Gray {
-		read = inGray(read)
+	if out.mode == Gray {
+		read = withGrayscale(read)
 	}
-	if s.turn <= 1 {
-		c.scale(dst, read, part, reduced, to)
+	if s.orientation <= 1 {
+		c.scale(dst, read, region, downscale, out)
 		return nil
 	}
-	c.small = resized(c.small, to.mode.channels()*to.width*to.height)
-	c.scale(c.small, read, stored, reduced, small)
-	c.turn(dst, c.small, small, to)
+	c.unrotated = ensureLen(c.unrotated, out.mode.channels()*out.width*out.height)
+	c.scale(c.unrotated, read, stored, downscale, storedOut)
+	c.applyOrientation(dst, c.unrotated, storedOut, out)
 	return nil
 }
 
@@ -59,22 +59,22 @@ func (c *codec) decode(dst []byte, s source, part image.Rectangle, to target) er
 //
 // downscale asks the decoder to shrink the image by that factor. The returned factor equals downscale, or is 1 if the
 // decoder does not support downscaling.
-func (c *codec) pixels(s source, used image.Rectangle, reduced int, alpha bool) (m image.Image, read readLine, factor int, err error) {
-	if s.strict && (reduced > 1 || !s.isPlain()) {
-		return nil, nil, 1, s.doubt(errNotPlain)
+func (c *codec) decodePixels(s source, needed image.Rectangle, downscale int, needAlpha bool) (m image.Image, read lineReader, factor int, err error) {
+	if s.strict && (downscale > 1 || !s.isPillowCompatible()) {
+		return nil, nil, 1, s.wrapStrictError(errIncompatibleFile)
 	}
-	if s.format == jpegFormat && c.decodeBaseline(s.file, used, reduced, s.strict) {
-		return nil, c.fastLine, reduced, nil
+	if s.format == jpegFormat && c.decodeBaseline(s.file, needed, downscale, s.strict) {
+		return nil, c.readBaselineLine, downscale, nil
 	}
 	if s.turbo != nil {
-		read, err = c.decodeTurbo(s, reduced)
-		return nil, read, reduced, s.doubt(err)
+		read, err = c.decodeTurbo(s, downscale)
+		return nil, read, downscale, s.wrapStrictError(err)
 	}
 	switch s.format {
 	case pngFormat:
-		m = c.fastPNG(s.file, used)
+		m = c.decodeFastPNG(s.file, needed)
 	case webpFormat:
-		m = c.fastWebP(s, used, alpha)
+		m = c.decodeWithLibwebp(s, needed, needAlpha)
 	}
 	if m != nil {
 		read, err = c.lines(m)
@@ -83,13 +83,13 @@ func (c *codec) pixels(s source, used image.Rectangle, reduced int, alpha bool) 
 	// Go's JPEG decoder rounds differently from Pillow's. Go's WebP decoder differs from Pillow's on corrupt files,
 	// and WebP has no checksum to detect them.
 	if s.strict && (s.format == jpegFormat || s.format == webpFormat) {
-		return nil, nil, 1, s.doubt(errNeedsLibrary)
+		return nil, nil, 1, s.wrapStrictError(errNeedsLibrary)
 	}
 	if m, err = s.format.decode(s.file); err != nil {
-		return nil, nil, 1, s.doubt(err)
+		return nil, nil, 1, s.wrapStrictError(err)
 	}
-	if read, err = c.lines(m); err == nil && alpha && s.format == webpFormat {
-		read, err = webpAlpha(s.file, read)
+	if read, err = c.lines(m); err == nil && needAlpha && s.format == webpFormat {
+		read, err = withWebPAlpha(s.file, read)
 	}
 	return m, read, 1, err
 }
@@ -97,14 +97,16 @@ func (c *codec) pixels(s source, used image.Rectangle, reduced int, alpha bool) 
 // decodeBaseline tries the built-in baseline JPEG decoder on a region of file, and reports whether it succeeded.
 // If strict is true, it also fails if the pixels might differ from libjpeg-turbo's.
 func (c *codec) decodeBaseline(file []byte, region image.Rectangle, downscale int, strict bool) bool {
-	if !c.fast.Decode(file, region, downscale) {
+	if !c.baseline.Decode(file, region, downscale) {
 		return false
 	}
-	return !strict || !c.fast.Extreme()
+	return !strict || !c.baseline.HasExtremeCoefficients()
 }
 
 // readBaselineLine is a lineReader that returns pixels from the built-in baseline JPEG decoder.
-func (c *codec) fastLine(line []byte, x, y int) []byte { return c.fast.Line(x, y, len(line)/4) }
+func (c *codec) readBaselineLine(line []byte, x, y int) []byte {
+	return c.baseline.Line(x, y, len(line)/4)
+}
 
 // FastBaseline reports whether the built-in decoder for baseline JPEG files is available on this CPU.
 // The decoder requires x86-64 with AVX2, and does not depend on an external library.

@@ -27,7 +27,7 @@ func Center(shorter int) Crop {
 		if shorter > 0 {
 			scale = min(scale, float64(min(from.X, from.Y))/float64(shorter))
 		}
-		return middle(from, scale*float64(to.X), scale*float64(to.Y))
+		return centeredRect(from, scale*float64(to.X), scale*float64(to.Y))
 	}
 }
 
@@ -61,14 +61,14 @@ func RandomWithin(source func(epoch, sample int) *rand.Rand, scale, ratio [2]flo
 			}
 		}
 		// No attempt fit, so fall back to the largest centered region with an allowed aspect ratio.
-		return middle(from, min(float64(from.X), float64(from.Y)*ratio[1]), min(float64(from.Y), float64(from.X)/ratio[0]))
+		return centeredRect(from, min(float64(from.X), float64(from.Y)*ratio[1]), min(float64(from.Y), float64(from.X)/ratio[0]))
 	}
 }
 
 // centeredRect returns a width×height rectangle at the center of an image. The dimensions are rounded to whole
 // pixels, and clamped between 1 and imageSize.
-func middle(from image.Point, width, height float64) image.Rectangle {
-	size := image.Pt(min(max(int(math.Round(width)), 1), from.X), min(max(int(math.Round(height)), 1), from.Y))
-	at := from.Sub(size).Div(2)
+func centeredRect(imageSize image.Point, width, height float64) image.Rectangle {
+	size := image.Pt(min(max(int(math.Round(width)), 1), imageSize.X), min(max(int(math.Round(height)), 1), imageSize.Y))
+	at := imageSize.Sub(size).Div(2)
 	return image.Rectangle{at, at.Add(size)}
 }

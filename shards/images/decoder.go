@@ -99,17 +99,17 @@ func (d Decoder) Decode(dst, file []byte, epoch, sample int) error {
 	if err != nil {
 		return err
 	}
-	part, to, err := d.target(f.turn.size(f.size), epoch, sample)
+	region, out, err := d.planResize(f.orientation.size(f.size), epoch, sample)
 	if err != nil {
 		return err
 	}
 	if len(d.Augment) > 0 {
-		return d.decodeAugmented(dst, f, part, to, d.augmentSeed(epoch, sample))
+		return d.decodeAugmented(dst, f, region, out, d.augmentSeed(epoch, sample))
 	}
-	c := codecs.Get().(*codec)
-	defer codecs.Put(c)
-	if err := c.decode(dst, f, part, to); err != nil {
-		return wrong(err)
+	c := codecPool.Get().(*codec)
+	defer codecPool.Put(c)
+	if err := c.decode(dst, f, region, out); err != nil {
+		return wrapDecodeError(err)
 	}
 	return nil
 }
@@ -118,58 +118,58 @@ func (d Decoder) Decode(dst, file []byte, epoch, sample int) error {
 // it. Use Part to transform masks or bounding boxes in the same way. If Resize or Frame is set, the
 // region is rounded to whole pixels.
 func (d Decoder) Part(size image.Point, epoch, sample int) (part image.Rectangle, flip bool, err error) {
-	exact, flip, err := d.exactPart(size, epoch, sample)
-	return touched(exact), flip, err
+	exact, flip, err := d.subpixelRegion(size, epoch, sample)
+	return roundOutToPixels(exact), flip, err
 }
 
 // subpixelRegion returns the region to crop from an image of the given size, in units of 1/256 pixel, and whether to
 // flip it.
-func (d Decoder) exactPart(size image.Point, epoch, sample int) (part image.Rectangle, flip bool, err error) {
-	part = scaled(image.Rectangle{Max: size}, fine)
+func (d Decoder) subpixelRegion(size image.Point, epoch, sample int) (region image.Rectangle, flip bool, err error) {
+	region = scaleRect(image.Rectangle{Max: size}, subpixels)
 	if d.Crop != nil {
-		part, err = d.cropped(size, epoch, sample)
+		region, err = d.chooseCrop(size, epoch, sample)
 	} else if d.Resize > 0 {
-		part = scaled(Center(d.Resize)(epoch, sample, size, image.Pt(d.Width, d.Height)), fine)
+		region = scaleRect(Center(d.Resize)(epoch, sample, size, image.Pt(d.Width, d.Height)), subpixels)
 	} else if size != image.Pt(d.Width, d.Height) {
 		err = fmt.Errorf("images: image size is %d×%d, expected %d×%d; set Crop to resize images",
 			size.X, size.Y, d.Width, d.Height)
 	}
 	if err != nil {
-		return part, false, err
+		return region, false, err
 	}
-	return part, d.Flip != nil && heads(d.Flip(epoch, sample)), nil
+	return region, d.Flip != nil && tossCoin(d.Flip(epoch, sample)), nil
 }
 
 // Size returns the size in pixels of the image in a file. It reads only the header.
 func (d Decoder) Size(file []byte) (image.Point, error) {
 	f, err := d.open(file)
-	return f.turn.size(f.size), err
+	return f.orientation.size(f.size), err
 }
 
 // open parses the header of an image file, including the EXIF orientation if it is needed. It returns an error if the
 // image is invalid or exceeds the decoder's limits.
 func (d Decoder) open(file []byte) (source, error) {
-	f, err := open(file)
+	f, err := openSource(file)
 	if err != nil {
-		return f, wrong(err)
+		return f, wrapDecodeError(err)
 	}
 	f.warn = d.Warn
-	if f.exif != nil && (d.Upright || f.upright) {
-		f.turn = orientationIn(f.exif(file))
+	if f.exif != nil && (d.Upright || f.alwaysUpright) {
+		f.orientation = parseOrientation(f.exif(file))
 	}
-	return f, d.check(f)
+	return f, d.checkLimits(f)
 }
 
 // tossCoin returns true with probability 0.5. Decoder.Crop may see the same random numbers as r, so they are hashed
 // to make the result independent of the crop.
-func heads(r *rand.Rand) bool { return rand.New(rand.NewPCG(r.Uint64(), r.Uint64())).IntN(2) == 0 }
+func tossCoin(r *rand.Rand) bool { return rand.New(rand.NewPCG(r.Uint64(), r.Uint64())).IntN(2) == 0 }
 
 // wrapDecodeError converts a decoding error into a user-facing error, with advice where possible.
-func wrong(err error) error {
+func wrapDecodeError(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return errors.New("images: the file is truncated")
 	}
-	if errors.Is(err, errWideTIFF) {
+	if errors.Is(err, errTIFFSampleFormat) {
 		return fmt.Errorf("images: cannot decode the image: %w; remove the column's mode, type and layout options, "+
 			"and decode it yourself in a transform", err)
 	}
@@ -182,15 +182,15 @@ func wrong(err error) error {
 const (
 	// maxTypicalScans is the number of scans above which a JPEG file is considered suspicious. For a progressive
 	// image, libjpeg writes up to 10 scans, or 18 for CMYK.
-	manyScans = 32
+	maxTypicalScans = 32
 	// maxScannedPixels limits pixels × scans for JPEG files with more than maxTypicalScans scans. Even a scan that is
 	// only a few bytes long can take 3 ns per pixel to decode.
-	scanned = 1 << 28
+	maxScannedPixels = 1 << 28
 )
 
 // checkLimits returns an error if image s is empty, or would take far more memory or time to decode than a normal
 // image.
-func (d Decoder) check(s source) error {
+func (d Decoder) checkLimits(s source) error {
 	limit := cmp.Or(d.MaxPixels, 1<<27)
 	size, pixels := s.size, s.size.X*s.size.Y
 	switch {
@@ -198,13 +198,13 @@ func (d Decoder) check(s source) error {
 		return errors.New("images: the image has no pixels")
 	case pixels > limit:
 		return fmt.Errorf("images: image size %d×%d exceeds the limit of %d pixels (MaxPixels)", size.X, size.Y, limit)
-	case pixels/s.dense > len(s.file):
+	case pixels/s.maxPixelsPerByte > len(s.file):
 		return fmt.Errorf("images: the file is truncated or corrupt: %d bytes is too small for a %d×%d image",
 			len(s.file), size.X, size.Y)
 	case s.format != jpegFormat:
 		return nil
 	}
-	if n := scans(s.file); n > manyScans && n > scanned/pixels {
+	if n := countScans(s.file); n > maxTypicalScans && n > maxScannedPixels/pixels {
 		return fmt.Errorf("images: JPEG file has too many scans (%d) for a %d×%d image; re-encode the image", n, size.X, size.Y)
 	}
 	return nil

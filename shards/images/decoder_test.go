@@ -319,7 +319,7 @@ func testScans(t *testing.T) {
 	if n := after.TotalAlloc - before.TotalAlloc; n > 2<<20 {
 		t.Errorf("499 scans: %d bytes allocated", n)
 	}
-	for _, scans := range []int{1, manyScans} {
+	for _, scans := range []int{1, maxTypicalScans} {
 		if err := d.Decode(make([]byte, 3), blank(2048, 1024, scans), 0, 0); err != nil {
 			t.Errorf("%d scans: %v", scans, err)
 		}
@@ -327,7 +327,7 @@ func testScans(t *testing.T) {
 	if err := d.Decode(make([]byte, 3), blank(100, 100, 499), 0, 0); err != nil {
 		t.Errorf("499 scans of a small image: %v", err)
 	}
-	if err := d.check(source{format: jpegFormat, size: image.Pt(11648, 8736), file: blank(11648, 8736, 18)}); err != nil {
+	if err := d.checkLimits(source{format: jpegFormat, size: image.Pt(11648, 8736), file: blank(11648, 8736, 18)}); err != nil {
 		t.Errorf("a photo of 100 megapixels: %v", err)
 	}
 }
@@ -338,7 +338,7 @@ func TestOtherScans(t *testing.T) {
 	marks := bytes.Repeat([]byte{0xff, 0xda, 0, 2}, 10_000)
 	comment := append([]byte{0xff, 0xfe, 0x9c, 0x42}, marks...) // 2+40,000 bytes
 	file = slices.Concat(file[:2], comment, file[2:], marks)
-	if n := scans(file); n != 10 {
+	if n := countScans(file); n != 10 {
 		t.Errorf("%d scans, want 10", n)
 	}
 	if err := (Decoder{Width: 150, Height: 103}).Decode(make([]byte, 3*150*103), file, 0, 0); err != nil {

@@ -7,11 +7,11 @@ import (
 )
 
 // A pixelReader16 returns the 16-bit red, green, blue and alpha values of the pixel at a point.
-type readDeep func(image.Point) [4]uint32
+type pixelReader16 func(image.Point) [4]uint32
 
 // newPixelReader16 returns a function that reads the pixels of m, or nil if m does not have 16 bits per channel.
-func deepPixels(m image.Image) readDeep {
-	colors := func(pix []byte, stride int) readDeep {
+func newPixelReader16(m image.Image) pixelReader16 {
+	colors := func(pix []byte, stride int) pixelReader16 {
 		return func(p image.Point) [4]uint32 {
 			v := binary.BigEndian.Uint64(pix[p.Y*stride+8*p.X:])
 			return [4]uint32{uint32(v >> 48), uint32(v >> 32 & 0xffff), uint32(v >> 16 & 0xffff), uint32(v & 0xffff)}
@@ -33,15 +33,15 @@ func deepPixels(m image.Image) readDeep {
 
 // resize16 resizes a region of a 16-bit image without reducing its bit depth, and writes the result to dst. It also
 // applies the EXIF orientation of s. Like Pillow, it rounds after each of the two resize passes.
-func scaleDeep(dst []byte, read readDeep, s source, part image.Rectangle, to target) {
+func resize16(dst []byte, read pixelReader16, s source, region image.Rectangle, out target) {
 	const white = math.MaxUint16
-	across, down := to.filters(part, 1)
-	used, channels, blend := to.sources(part, 1), to.mode.channels(), to.blendsAlpha(part)
+	horizontal, vertical := out.filters(region, 1)
+	used, channels, blend := out.sourceRegion(region, 1), out.mode.channels(), out.needsPremultiply(region)
 	// Transpose the image, so that both passes compute weighted sums of whole lines.
 	columns := make([]uint16, 0, used.Dx()*used.Dy()*channels)
 	for x := used.Min.X; x < used.Max.X; x++ {
 		for y := used.Min.Y; y < used.Max.Y; y++ {
-			p := read(s.turn.stored(image.Pt(x, y), s.size))
+			p := read(s.orientation.storedPoint(image.Pt(x, y), s.size))
 			if channels == 1 {
 				p[0] = luma(p[0], p[1], p[2])
 			}
@@ -53,34 +53,34 @@ func scaleDeep(dst []byte, read readDeep, s source, part image.Rectangle, to tar
 			}
 		}
 	}
-	narrow := transposed(sumDeep(columns, used.Dy()*channels, across), used.Dy(), channels)
-	pixels := sumDeep(narrow, to.width*channels, down)
+	narrow := transpose16(resampleLines16(columns, used.Dy()*channels, horizontal), used.Dy(), channels)
+	pixels := resampleLines16(narrow, out.width*channels, vertical)
 	for c := range channels {
-		factor, addend := to.norm(c, white)
-		for i := range to.width * to.height {
+		factor, addend := out.normCoefficients(c, white)
+		for i := range out.width * out.height {
 			p := pixels[i*channels:]
 			v := uint32(p[c])
 			if blend && c < 3 && p[3] > 0 {
 				v = min(v*white/uint32(p[3]), white)
 			}
-			if to.flip {
-				i += to.width - 1 - i%to.width*2
+			if out.flip {
+				i += out.width - 1 - i%out.width*2
 			}
 			at := i*channels + c
-			if to.planar {
-				at = c*to.width*to.height + i
+			if out.planar {
+				at = c*out.width*out.height + i
 			}
-			putValue(dst, at, float32(float32(v)*factor)+addend, to.typ)
+			putValue(dst, at, float32(float32(v)*factor)+addend, out.typ)
 		}
 	}
 }
 
 // resampleLines16 resizes a 16-bit image vertically with filter f, and returns the output lines. Each line contains
 // n values. The input must start at the first line that f reads (see filter.sourceRange).
-func sumDeep(lines []uint16, n int, f filter) []uint16 {
+func resampleLines16(lines []uint16, n int, f filter) []uint16 {
 	out, sums := make([]uint16, 0, n*f.count), make([]float64, n)
-	begin, _ := f.sources()
-	f.weights(func(_, first int, weights []float64, sum float64) {
+	begin, _ := f.sourceRange()
+	f.visitWeights(func(_, first int, weights []float64, sum float64) {
 		clear(sums)
 		for k, w := range weights {
 			w /= sum
@@ -96,7 +96,7 @@ func sumDeep(lines []uint16, n int, f filter) []uint16 {
 }
 
 // transpose16 returns a copy of a 16-bit image with its rows and columns swapped.
-func transposed(values []uint16, width, channels int) []uint16 {
+func transpose16(values []uint16, width, channels int) []uint16 {
 	out := make([]uint16, 0, len(values))
 	for x := range width {
 		for at := x * channels; at < len(values); at += width * channels {

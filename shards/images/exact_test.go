@@ -76,7 +76,7 @@ func TestDecodeResized(t *testing.T) {
 	r := rand.New(rand.NewPCG(5, 6))
 	var c codec
 	for _, name := range []string{"baseline/420.q90.jpeg", "good/q50.420.progressive.jpeg", "good/rgb8.png", "good/palette.gif"} {
-		s, err := open(read(t, name))
+		s, err := openSource(read(t, name))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -84,11 +84,11 @@ func TestDecodeResized(t *testing.T) {
 		if err := (Decoder{Width: s.size.X, Height: s.size.Y}).Decode(stored, s.file, 0, 0); err != nil {
 			t.Fatal(err)
 		}
-		for s.turn = 0; s.turn <= 8; s.turn++ {
+		for s.orientation = 0; s.orientation <= 8; s.orientation++ {
 			var upright, got, want pixels.Image
-			upright.Reset(s.turn.size(s.size).X, s.turn.size(s.size).Y)
+			upright.Reset(s.orientation.size(s.size).X, s.orientation.size(s.size).Y)
 			for i := range upright.Width * upright.Height {
-				p := s.turn.stored(image.Pt(i%upright.Width, i/upright.Width), s.size)
+				p := s.orientation.storedPoint(image.Pt(i%upright.Width, i/upright.Width), s.size)
 				copy(upright.Pix[4*i:][:3], stored[3*(p.Y*s.size.X+p.X):])
 			}
 			for i := range 24 {
@@ -103,7 +103,7 @@ func TestDecodeResized(t *testing.T) {
 				}
 				c.resize(&want, &upright, to)
 				if !bytes.Equal(interleaved(&got), interleaved(&want)) {
-					t.Fatalf("%s with orientation %d: wrong pixels for %+v", name, s.turn, to)
+					t.Fatalf("%s with orientation %d: wrong pixels for %+v", name, s.orientation, to)
 				}
 			}
 		}
@@ -129,7 +129,7 @@ func TestResizeReusesMemory(t *testing.T) {
 
 // BenchmarkExact does the work of BenchmarkDecode's "training" with Pillow's bits, and parts of it.
 func BenchmarkExact(b *testing.B) {
-	s, err := open(photo(b))
+	s, err := openSource(photo(b))
 	if err != nil {
 		b.Fatal(err)
 	}

@@ -51,7 +51,7 @@ func (d Decoder) Batches(limit int) func(context.Context, *batch.Batch) (*batch.
 // [Decoder.Frame] for each row. If that slice is nil, d.Frame applies to all rows.
 func (d Decoder) FramedBatches(limit int) func(context.Context, *batch.Batch, []image.Point) (*batch.Batch, error) {
 	// Only the batch that holds startLock may acquire decoders, so earlier batches finish first.
-	turn, decoders := make(semaphore, 1), make(semaphore, max(1, limit))
+	startLock, decoders := make(semaphore, 1), make(semaphore, max(1, limit))
 	var store partial.Store[rowKey, []byte]
 	return func(ctx context.Context, in *batch.Batch, frames []image.Point) (*batch.Batch, error) {
 		if frames != nil && len(frames) != len(in.Samples) {
@@ -62,69 +62,69 @@ func (d Decoder) FramedBatches(limit int) func(context.Context, *batch.Batch, []
 		if err != nil {
 			return nil, err
 		}
-		j := &job{decoder: d, in: in, out: out, frames: frames, errs: make([]error, len(in.Samples))}
+		j := &decodeJob{decoder: d, in: in, out: out, frames: frames, errs: make([]error, len(in.Samples))}
 		j.isDecoded = make([]bool, len(in.Samples))
-		j.kept = store.Take(in.Epoch, in.Index)
+		j.cachedRows = store.Take(in.Epoch, in.Index)
 		var running sync.WaitGroup
-		if turn.acquire(ctx) {
-			for n := 0; n < min(cap(decoders), len(in.Samples)) && !j.taken() && decoders.acquire(ctx); n++ {
+		if startLock.acquire(ctx) {
+			for n := 0; n < min(cap(decoders), len(in.Samples)) && !j.allRowsClaimed() && decoders.acquire(ctx); n++ {
 				running.Go(func() {
 					defer decoders.release()
-					j.work(ctx)
+					j.decodeRows(ctx)
 				})
 			}
-			turn.release()
+			startLock.release()
 		}
 		running.Wait()
 		if err := j.err(ctx, &store); err != nil {
 			out.Release()
 			return nil, err
 		}
-		for _, pixels := range j.kept {
-			spareRows.Put(&pixels)
+		for _, pixels := range j.cachedRows {
+			rowBufferPool.Put(&pixels)
 		}
 		return out, nil
 	}
 }
 
 // decodeJob is the state shared by the goroutines that decode one batch. They claim its rows in order.
-type job struct {
+type decodeJob struct {
 	decoder Decoder
 	in, out *batch.Batch
 	frames  []image.Point // the Decoder.Frame for each row; nil if all rows use decoder.Frame
 	next    atomic.Int64  // the index of the next unclaimed row
 	errs    []error       // the decoding error for each row, if any
 
-	isDecoded []bool            // whether each row was decoded successfully
-	kept      map[rowKey][]byte // rows decoded by earlier, failed attempts to read this batch; may be nil
+	isDecoded  []bool            // whether each row was decoded successfully
+	cachedRows map[rowKey][]byte // rows decoded by earlier, failed attempts to read this batch; may be nil
 }
 
 // rowKey is the cache key for a decoded row. It includes a hash of the image file, because reading the same sample
 // again may return different data.
 type rowKey struct {
-	sample int
-	frame  image.Point
-	file   uint64
+	sample   int
+	frame    image.Point
+	fileHash uint64
 }
 
 var fileSeed = maphash.MakeSeed()
 
-func (j *job) key(files batch.Column, row int) rowKey {
-	key := rowKey{sample: j.in.Samples[row], file: maphash.Bytes(fileSeed, files.Row(row).Data)}
+func (j *decodeJob) key(files batch.Column, row int) rowKey {
+	key := rowKey{sample: j.in.Samples[row], fileHash: maphash.Bytes(fileSeed, files.Row(row).Data)}
 	if j.frames != nil {
 		key.frame = j.frames[row]
 	}
 	return key
 }
 
-var errExit = errors.New("the Crop function called runtime.Goexit instead of returning, so the image was not decoded")
+var errGoexit = errors.New("the Crop function called runtime.Goexit instead of returning, so the image was not decoded")
 
 // allRowsClaimed reports whether every row has been claimed by a decoding goroutine.
-func (j *job) taken() bool { return int(j.next.Load()) >= len(j.errs) }
+func (j *decodeJob) allRowsClaimed() bool { return int(j.next.Load()) >= len(j.errs) }
 
 // decodeRows claims and decodes rows until none are left, ctx is canceled, or decoding panics. It continues after an
 // error, so that all bad rows are found in one attempt.
-func (j *job) work(ctx context.Context) {
+func (j *decodeJob) decodeRows(ctx context.Context) {
 	row := 0
 	defer func() {
 		if p := recover(); p != nil {
@@ -138,7 +138,7 @@ func (j *job) work(ctx context.Context) {
 		if row >= len(j.errs) {
 			return
 		}
-		j.errs[row] = errExit // overwritten below, unless Decode calls runtime.Goexit
+		j.errs[row] = errGoexit // overwritten below, unless Decode calls runtime.Goexit
 		j.errs[row] = j.decode(pixels.Row(row), files, row)
 		j.isDecoded[row] = j.errs[row] == nil
 	}
@@ -146,9 +146,9 @@ func (j *job) work(ctx context.Context) {
 
 // decode decodes the image in the given row of files into dst. If an earlier attempt already decoded that row, it
 // copies the cached pixels instead.
-func (j *job) decode(dst, files batch.Column, row int) error {
-	if j.kept != nil {
-		if pixels, ok := j.kept[j.key(files, row)]; ok && len(pixels) == len(dst.Data) {
+func (j *decodeJob) decode(dst, files batch.Column, row int) error {
+	if j.cachedRows != nil {
+		if pixels, ok := j.cachedRows[j.key(files, row)]; ok && len(pixels) == len(dst.Data) {
 			copy(dst.Data, pixels)
 			return nil
 		}
@@ -158,14 +158,14 @@ func (j *job) decode(dst, files batch.Column, row int) error {
 		d.Frame = j.frames[row]
 	}
 	if d.Mode == Labels || d.Photo != "" || d.keepsSize() {
-		array, size, err := d.row(files, row)
+		array, size, err := d.inspectRow(files, row)
 		if err != nil {
 			return err
 		}
 		if d.Photo != "" { // a corrupt image is reported by the image column's decoder
-			if photo, err := d.Size(j.in.Column(d.Photo).Row(row).Data); err == nil && photo != size {
+			if imageSize, err := d.Size(j.in.Column(d.Photo).Row(row).Data); err == nil && imageSize != size {
 				return fmt.Errorf("images: mask size %d×%d does not match the size of the image in column %q (%d×%d); "+
-					"store both at the same size", size.X, size.Y, d.Photo, photo.X, photo.Y)
+					"store both at the same size", size.X, size.Y, d.Photo, imageSize.X, imageSize.Y)
 			}
 		}
 		if d.keepsSize() {
@@ -181,7 +181,7 @@ func (j *job) decode(dst, files batch.Column, row int) error {
 // err returns the error of the first row that failed, or context.Cause(ctx) if none did. To make a retry cheap, a
 // row's error also carries the errors of the remaining rows, and a callback that saves the successfully decoded rows
 // in store.
-func (j *job) err(ctx context.Context, store *partial.Store[rowKey, []byte]) error {
+func (j *decodeJob) err(ctx context.Context, store *partial.Store[rowKey, []byte]) error {
 	var failures []error
 	for row, err := range j.errs {
 		if err != nil {
@@ -191,25 +191,25 @@ func (j *job) err(ctx context.Context, store *partial.Store[rowKey, []byte]) err
 	if failures == nil {
 		return context.Cause(ctx)
 	}
-	j.keepDecoded()
-	keep := store.Offer(j.in.Epoch, j.in.Index, j.kept)
+	j.cacheDecodedRows()
+	keep := store.Offer(j.in.Epoch, j.in.Index, j.cachedRows)
 	return partial.Attach[batch.SampleError](failures[0], partial.Attempt{Samples: j.in.Samples, Others: failures[1:], Keep: keep})
 }
 
 // rowBufferPool recycles the buffers in decodeJob.cachedRows, because allocating a buffer costs several times as much
 // as copying a row into it.
-var spareRows = sync.Pool{New: func() any { return new([]byte) }}
+var rowBufferPool = sync.Pool{New: func() any { return new([]byte) }}
 
 // cacheDecodedRows copies the successfully decoded rows to j.cachedRows, so that a retry can reuse them. The output
 // batch itself cannot be retained, because its memory may come from a limited pool.
-func (j *job) keepDecoded() {
-	if j.kept == nil {
-		j.kept = map[rowKey][]byte{}
+func (j *decodeJob) cacheDecodedRows() {
+	if j.cachedRows == nil {
+		j.cachedRows = map[rowKey][]byte{}
 	}
 	files, pixels := j.in.Column(j.decoder.Column), j.out.Column(j.decoder.Column)
 	for row, isDecoded := range j.isDecoded {
-		if key := j.key(files, row); isDecoded && j.kept[key] == nil {
-			j.kept[key] = append((*spareRows.Get().(*[]byte))[:0], pixels.Row(row).Data...)
+		if key := j.key(files, row); isDecoded && j.cachedRows[key] == nil {
+			j.cachedRows[key] = append((*rowBufferPool.Get().(*[]byte))[:0], pixels.Row(row).Data...)
 		}
 	}
 }

@@ -21,33 +21,33 @@ type format struct {
 	decode func(file []byte) (image.Image, error)
 	// maxPixelsPerByte is the format's highest possible compression ratio, or math.MaxInt if there is no fixed bound.
 	// It is used to reject headers that declare an impossibly large image.
-	dense int
+	maxPixelsPerByte int
 	// exif returns a file's EXIF data, if any. The field is nil for formats without EXIF support.
 	exif func(file []byte) []byte
 	// alwaysUpright makes the decoder apply the EXIF orientation even if Decoder.Upright is not set, as Pillow does
 	// for TIFF files.
-	upright bool
+	alwaysUpright bool
 	// hasRGBMode reports whether Pillow opens a file in mode "RGB". A nil function counts as false.
-	rgb func(file []byte) bool
+	hasRGBMode func(file []byte) bool
 	// isCompatible reports whether Pillow is certain to accept a file's headers and metadata, and to interpret them
 	// as this package does. It does not check the pixel data. A nil function counts as false.
-	plain func(file []byte) bool
+	isCompatible func(file []byte) bool
 }
 
 var (
 	jpegFormat = &format{
-		magic: "\xff\xd8", header: readingJPEG(jpeg.DecodeConfig), decode: readingJPEG(jpeg.Decode),
-		dense: 8 * 64, // an 8×8 block takes at least one bit
-		exif:  jpegEXIF, rgb: jpegIsRGB, plain: plainJPEG,
+		magic: "\xff\xd8", header: adaptJPEGReader(jpeg.DecodeConfig), decode: adaptJPEGReader(jpeg.Decode),
+		maxPixelsPerByte: 8 * 64, // an 8×8 block takes at least one bit
+		exif:             jpegEXIF, hasRGBMode: jpegIsRGB, isCompatible: isCompatibleJPEG,
 	}
 	pngFormat = &format{
-		magic: fastpng.Signature, header: reading(png.DecodeConfig), decode: reading(png.Decode),
-		dense: 8 * 1032, // a pixel takes at least one bit, and deflate compresses at most 1032:1
-		exif:  pngEXIF, rgb: pngIsRGB, plain: plainPNG,
+		magic: fastpng.Signature, header: adaptReader(png.DecodeConfig), decode: adaptReader(png.Decode),
+		maxPixelsPerByte: 8 * 1032, // a pixel takes at least one bit, and deflate compresses at most 1032:1
+		exif:             pngEXIF, hasRGBMode: pngIsRGB, isCompatible: isCompatiblePNG,
 	}
 	webpFormat = &format{
-		magic: "RIFF????WEBP", header: webpHeader, decode: decodeWebP, dense: math.MaxInt,
-		exif: webpEXIF, rgb: webpIsRGB, plain: plainWebP,
+		magic: "RIFF????WEBP", header: webpHeader, decode: decodeWebP, maxPixelsPerByte: math.MaxInt,
+		exif: webpEXIF, hasRGBMode: webpIsRGB, isCompatible: isCompatibleWebP,
 	}
 
 	formats = []*format{
@@ -55,13 +55,13 @@ var (
 		pngFormat,
 		webpFormat,
 		// An LZW code is longer than a byte, and expands to at most 4096 pixels.
-		{magic: "GIF8", header: gifHeader, decode: decodeGIF, dense: 4096},
-		{magic: "BM", header: reading(bmp.DecodeConfig), decode: reading(bmp.Decode), dense: 8, rgb: bmpIsRGB},
-		{magic: "II*\x00", header: tiffHeader, decode: decodeTIFF, dense: math.MaxInt, exif: tiffEXIF, upright: true, rgb: tiffIsRGB},
-		{magic: "MM\x00*", header: tiffHeader, decode: decodeTIFF, dense: math.MaxInt, exif: tiffEXIF, upright: true, rgb: tiffIsRGB},
-		{magic: "P4", header: netpbmHeader, decode: decodeBitmap, dense: 8},
-		{magic: "P5", header: netpbmHeader, decode: decodeNetpbm, dense: 1},
-		{magic: "P6", header: netpbmHeader, decode: decodeNetpbm, dense: 1, rgb: func([]byte) bool { return true }, plain: plainPPM},
+		{magic: "GIF8", header: gifHeader, decode: decodeGIF, maxPixelsPerByte: 4096},
+		{magic: "BM", header: adaptReader(bmp.DecodeConfig), decode: adaptReader(bmp.Decode), maxPixelsPerByte: 8, hasRGBMode: bmpIsRGB},
+		{magic: "II*\x00", header: tiffHeader, decode: decodeTIFF, maxPixelsPerByte: math.MaxInt, exif: tiffEXIF, alwaysUpright: true, hasRGBMode: tiffIsRGB},
+		{magic: "MM\x00*", header: tiffHeader, decode: decodeTIFF, maxPixelsPerByte: math.MaxInt, exif: tiffEXIF, alwaysUpright: true, hasRGBMode: tiffIsRGB},
+		{magic: "P4", header: netpbmHeader, decode: decodeBitmap, maxPixelsPerByte: 8},
+		{magic: "P5", header: netpbmHeader, decode: decodeNetpbm, maxPixelsPerByte: 1},
+		{magic: "P6", header: netpbmHeader, decode: decodeNetpbm, maxPixelsPerByte: 1, hasRGBMode: func([]byte) bool { return true }, isCompatible: isCompatiblePPM},
 	}
 )
 
@@ -89,6 +89,6 @@ func (f *format) matches(file []byte) bool {
 }
 
 // adaptReader converts a function that takes an io.Reader, such as png.Decode, into one that takes a byte slice.
-func reading[T any](read func(io.Reader) (T, error)) func([]byte) (T, error) {
+func adaptReader[T any](read func(io.Reader) (T, error)) func([]byte) (T, error) {
 	return func(file []byte) (T, error) { return read(bytes.NewReader(file)) }
 }

@@ -33,19 +33,19 @@ func TestFrame(t *testing.T) {
 		if err := png.Encode(&file, m); err != nil {
 			t.Fatal(err)
 		}
-		s, err := open(file.Bytes())
+		s, err := openSource(file.Bytes())
 		if err != nil {
 			t.Fatal(err)
 		}
 		for sample := range 160 {
-			s.turn = orientation(1 + sample%8)
-			size := s.turn.size(stored)
+			s.orientation = orientation(1 + sample%8)
+			size := s.orientation.size(stored)
 			d := Decoder{Width: side, Height: side, Crop: Random(random), Type: batch.Uint16, Frame: size.Mul(7)}
 			tolerance := 0.15
 			if sample >= 80 {
 				d.Interpolation, tolerance = Nearest, 0.51
 			}
-			part, to, err := d.target(size, 0, sample)
+			part, to, err := d.planResize(size, 0, sample)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -53,10 +53,10 @@ func TestFrame(t *testing.T) {
 			if err := new(codec).decode(got, s, part, to); err != nil {
 				t.Fatal(err)
 			}
-			want := s.turn.storedPart(d.Crop(0, sample, d.Frame, image.Point{}), stored.Mul(7))
+			want := s.orientation.storedRect(d.Crop(0, sample, d.Frame, image.Point{}), stored.Mul(7))
 			for y := 1; y < side-1; y++ { // filters are one-sided at the edges
 				for x := 1; x < side-1; x++ {
-					at := s.turn.stored(image.Pt(x, y), image.Pt(side, side))
+					at := s.orientation.storedPoint(image.Pt(x, y), image.Pt(side, side))
 					wantX := (float64(want.Min.X)+(float64(at.X)+0.5)*float64(want.Dx())/side)/7 - 0.5
 					wantY := (float64(want.Min.Y)+(float64(at.Y)+0.5)*float64(want.Dy())/side)/7 - 0.5
 					pixel := got[(y*side+x)*6:]

@@ -13,14 +13,14 @@ import (
 // gifFrame is the first frame of a GIF file, parsed but not yet decompressed. Package image/gif is not used, because
 // it discards the color of transparent pixels.
 type gifFrame struct {
-	canvas     image.Point
-	area       image.Rectangle // the frame's position on the canvas
-	around     byte            // the palette index that fills the canvas outside the frame
-	clear      bool            // whether the background color is transparent
-	colors     []byte
-	interlaced bool
-	bits       int    // the LZW minimum code size, in bits
-	data       []byte // the rest of the file, starting at the compressed pixels
+	canvasSize    image.Point
+	bounds        image.Rectangle // the frame's position on the canvas
+	background    byte            // the palette index that fills the canvas outside the frame
+	isTransparent bool            // whether the background color is transparent
+	palette       []byte
+	interlaced    bool
+	bits          int    // the LZW minimum code size, in bits
+	data          []byte // the rest of the file, starting at the compressed pixels
 }
 
 func openGIF(file []byte) (f gifFrame, err error) {
@@ -38,11 +38,11 @@ func openGIF(file []byte) (f gifFrame, err error) {
 	}
 	colors := func(flags byte) {
 		if flags&0x80 != 0 {
-			f.colors = next(6 << (flags & 7))
+			f.palette = next(6 << (flags & 7))
 		}
 	}
 	screen := next(13)
-	f.canvas = point(screen[6:])
+	f.canvasSize = point(screen[6:])
 	colors(screen[10])
 	for err == nil {
 		switch next(1)[0] {
@@ -51,14 +51,14 @@ func openGIF(file []byte) (f gifFrame, err error) {
 			kind := next(1)[0]
 			for b := block(); len(b) > 0; b = block() {
 				if kind == graphicControl && len(b) >= 4 && b[0]&1 != 0 {
-					f.around, f.clear = b[3], true
+					f.background, f.isTransparent = b[3], true
 				}
 			}
 		case ',':
 			head := next(9)
 			at := point(head)
-			f.area = image.Rectangle{at, at.Add(point(head[4:]))}
-			f.canvas = image.Pt(max(f.canvas.X, f.area.Max.X), max(f.canvas.Y, f.area.Max.Y))
+			f.bounds = image.Rectangle{at, at.Add(point(head[4:]))}
+			f.canvasSize = image.Pt(max(f.canvasSize.X, f.bounds.Max.X), max(f.canvasSize.Y, f.bounds.Max.Y))
 			f.interlaced = head[8]&0x40 != 0
 			colors(head[8])
 			f.bits = int(next(1)[0])
@@ -73,7 +73,7 @@ func openGIF(file []byte) (f gifFrame, err error) {
 
 func gifHeader(file []byte) (image.Config, error) {
 	f, err := openGIF(file)
-	return image.Config{Width: f.canvas.X, Height: f.canvas.Y}, err
+	return image.Config{Width: f.canvasSize.X, Height: f.canvasSize.Y}, err
 }
 
 func decodeGIF(file []byte) (image.Image, error) {
@@ -81,22 +81,22 @@ func decodeGIF(file []byte) (image.Image, error) {
 	if err != nil {
 		return nil, err
 	}
-	m := image.NewPaletted(image.Rectangle{Max: f.canvas}, make(color.Palette, 256))
+	m := image.NewPaletted(image.Rectangle{Max: f.canvasSize}, make(color.Palette, 256))
 	for i := range m.Palette {
 		switch {
-		case 3*i < len(f.colors):
-			m.Palette[i] = color.RGBA{f.colors[3*i], f.colors[3*i+1], f.colors[3*i+2], 255}
-		case f.colors == nil:
+		case 3*i < len(f.palette):
+			m.Palette[i] = color.RGBA{f.palette[3*i], f.palette[3*i+1], f.palette[3*i+2], 255}
+		case f.palette == nil:
 			m.Palette[i] = color.RGBA{byte(i), byte(i), byte(i), 255}
 		default:
 			m.Palette[i] = color.RGBA{A: 255}
 		}
 	}
-	if c := m.Palette[f.around].(color.RGBA); f.clear {
-		m.Palette[f.around] = color.NRGBA{c.R, c.G, c.B, 0}
+	if c := m.Palette[f.background].(color.RGBA); f.isTransparent {
+		m.Palette[f.background] = color.NRGBA{c.R, c.G, c.B, 0}
 	}
 	for i := range m.Pix {
-		m.Pix[i] = f.around
+		m.Pix[i] = f.background
 	}
 	var data []byte // the LZW stream, without the length prefix of each block
 	for rest := f.data; len(rest) > 0 && rest[0] > 0; {
@@ -110,8 +110,8 @@ func decodeGIF(file []byte) (image.Image, error) {
 		passes = [][2]int{{0, 8}, {4, 8}, {2, 4}, {1, 2}}
 	}
 	for _, p := range passes {
-		for y := f.area.Min.Y + p[0]; y < f.area.Max.Y; y += p[1] {
-			if _, err := io.ReadFull(r, m.Pix[m.PixOffset(f.area.Min.X, y):][:f.area.Dx()]); err != nil {
+		for y := f.bounds.Min.Y + p[0]; y < f.bounds.Max.Y; y += p[1] {
+			if _, err := io.ReadFull(r, m.Pix[m.PixOffset(f.bounds.Min.X, y):][:f.bounds.Dx()]); err != nil {
 				return nil, err
 			}
 		}

@@ -10,7 +10,7 @@ func grayPixels(dst, src []byte) {
 		done = len(dst) &^ 31
 		grayPixelsAVX2(dst[:done], src[:done])
 	}
-	grayPixelsSlowly(dst[done:], src[done:])
+	grayPixelsGeneric(dst[done:], src[done:])
 }
 
 // grayPixelsAVX2 is the AVX2 implementation of grayPixels. The number of pixels must be a positive multiple of 8.

@@ -2,4 +2,4 @@
 
 package images
 
-func grayPixels(dst, src []byte) { grayPixelsSlowly(dst, src) }
+func grayPixels(dst, src []byte) { grayPixelsGeneric(dst, src) }

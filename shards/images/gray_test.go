@@ -11,7 +11,7 @@ func TestGraySlowly(t *testing.T) {
 	for n := range 200 {
 		line, want := make([]byte, 4*n), make([]byte, 4*n)
 		random.Read(line)
-		grayPixelsSlowly(want, line)
+		grayPixelsGeneric(want, line)
 		grayPixels(line, line)
 		for i := 0; i < len(line); i += 4 {
 			if line[i] != want[i] {

@@ -25,13 +25,13 @@ func LacksLibrary(file []byte) bool {
 // adaptJPEGReader adapts jpeg.Decode or jpeg.DecodeConfig to take a byte slice. These are the fallbacks for when
 // libjpeg-turbo is missing. If read fails because the file uses a feature that only libjpeg-turbo supports, the error
 // reports the missing library rather than a corrupt file.
-func readingJPEG[T any](read func(io.Reader) (T, error)) func([]byte) (T, error) {
+func adaptJPEGReader[T any](read func(io.Reader) (T, error)) func([]byte) (T, error) {
 	return func(file []byte) (T, error) {
 		result, err := read(bytes.NewReader(file))
 		if err == nil {
 			return result, nil
 		}
-		if feature := featureForTurbo(file, err); feature != "" {
+		if feature := turboOnlyFeature(file, err); feature != "" {
 			_, missing := findTurbo()
 			err = fmt.Errorf("%w: decoding a JPEG file with %s requires libjpeg-turbo: %v", fault.ErrNoLibrary, feature, missing)
 		}
@@ -41,10 +41,10 @@ func readingJPEG[T any](read func(io.Reader) (T, error)) func([]byte) (T, error)
 
 // turboOnlyFeature returns the name of a feature in a JPEG file that libjpeg-turbo supports but image/jpeg does not,
 // or "" if there is none. err is the error that image/jpeg returned for the file.
-func featureForTurbo(file []byte, err error) string {
+func turboOnlyFeature(file []byte, err error) string {
 	header := map[byte][]byte{} // the segments up to the first scan; later markers may just be corrupt pixel data
 	var fromLastScan []byte
-	for marker, data := range segments(file) {
+	for marker, data := range jpegSegments(file) {
 		if fromLastScan == nil {
 			header[marker] = data
 		}
@@ -62,7 +62,7 @@ func featureForTurbo(file []byte, err error) string {
 		return "unusual chroma subsampling"
 	case unsupported == "unknown color model: 4-component JPEG doesn't have Adobe APP14 metadata":
 		return "four channels and no Adobe segment"
-	case miscountsRestarts(header):
+	case stdlibMiscountsRestarts(header):
 		return "restart markers in several scans"
 	case header[baselineFrame] != nil && header[huffmanTables] == nil: // as in a Motion JPEG frame
 		return "no Huffman tables"
@@ -73,7 +73,7 @@ func featureForTurbo(file []byte, err error) string {
 // stdlibMiscountsRestarts reports whether image/jpeg would look for a file's restart markers in the wrong places.
 // This happens if the chroma is subsampled and the luma is stored in separate scans. header maps each marker to its
 // segment's data.
-func miscountsRestarts(header map[byte][]byte) bool {
+func stdlibMiscountsRestarts(header map[byte][]byte) bool {
 	const components, lumaSampling = 5, 7 // byte offsets in the frame header
 	frame := header[progressiveFrame]
 	if frame == nil && bytes.HasPrefix(header[startOfScan], []byte{1}) { // a single-component scan

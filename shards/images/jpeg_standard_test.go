@@ -28,7 +28,7 @@ func testRareJPEG(t *testing.T) {
 		if missing == nil && err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
-		if missing != nil && (!fault.IsPassing(err) || !strings.HasSuffix(err.Error(), "requires libjpeg-turbo: "+missing.Error())) {
+		if missing != nil && (!fault.IsTransient(err) || !strings.HasSuffix(err.Error(), "requires libjpeg-turbo: "+missing.Error())) {
 			t.Errorf("%s without the library: %v", name, err)
 		}
 		if err := odd(t, d, file[:len(file)/2]); err == nil || errors.Is(err, fault.ErrNoLibrary) {

@@ -14,50 +14,50 @@ type kernel struct {
 	size   int // the length of the source image in pixels
 	// start is the source coordinate at which the interval to resize begins. The interval is resized to scaledSize
 	// pixels, and the output is then cropped to [offset, offset+count).
-	start                 float64
-	scaled, offset, count int
+	start                     float64
+	scaledSize, offset, count int
 
-	scale, reach float64 // the width of an output pixel and the filter radius, both in source pixels
-	shrink       float64 // converts a distance in source pixels to the argument of the filter function
+	scale, radius float64 // the width of an output pixel and the filter radius, both in source pixels
+	distanceScale float64 // converts a distance in source pixels to the argument of the filter function
 }
 
 // filterRadii contains the radius (support) of each filter, before it is widened for downscaling.
-var supports = [...]float64{pixels.Nearest: 1, pixels.Bilinear: 1, pixels.Bicubic: 2, pixels.Lanczos: 3, pixels.Box: 0.5, pixels.Hamming: 1}
+var filterRadii = [...]float64{pixels.Nearest: 1, pixels.Bilinear: 1, pixels.Bicubic: 2, pixels.Lanczos: 3, pixels.Box: 0.5, pixels.Hamming: 1}
 
 // newKernels returns the horizontal and vertical resize kernels for r.
-func kernelsOf(r pixels.Resizing) (across, down kernel) {
-	across = kernel{filter: r.Filter, size: r.Part.Dx(), scaled: r.Size.X, offset: r.Window.Min.X, count: r.Window.Dx()}
-	down = kernel{filter: r.Filter, size: r.Part.Dy(), scaled: r.Size.Y, offset: r.Window.Min.Y, count: r.Window.Dy()}
+func newKernels(r pixels.Resizing) (horizontal, vertical kernel) {
+	horizontal = kernel{filter: r.Filter, size: r.Part.Dx(), scaledSize: r.Size.X, offset: r.Window.Min.X, count: r.Window.Dx()}
+	vertical = kernel{filter: r.Filter, size: r.Part.Dy(), scaledSize: r.Size.Y, offset: r.Window.Min.Y, count: r.Window.Dy()}
 	if a := r.Area; a != (pixels.Area{}) {
-		across.cover(float64(a.Left), float64(a.Right-a.Left))
-		down.cover(float64(a.Top), float64(a.Bottom-a.Top))
+		horizontal.setInterval(float64(a.Left), float64(a.Right-a.Left))
+		vertical.setInterval(float64(a.Top), float64(a.Bottom-a.Top))
 	} else {
-		across.cover(0, float64(across.size))
-		down.cover(0, float64(down.size))
+		horizontal.setInterval(0, float64(horizontal.size))
+		vertical.setInterval(0, float64(vertical.size))
 	}
-	return across, down
+	return horizontal, vertical
 }
 
 // setInterval sets the interval of the source image to resize, and derives the scale and filter radius from it.
-func (k *kernel) cover(start, length float64) {
+func (k *kernel) setInterval(start, length float64) {
 	k.start = start
-	k.scale = length / float64(k.scaled)
-	k.shrink = 1 / max(k.scale, 1)
-	k.reach = supports[k.filter] * max(k.scale, 1)
+	k.scale = length / float64(k.scaledSize)
+	k.distanceScale = 1 / max(k.scale, 1)
+	k.radius = filterRadii[k.filter] * max(k.scale, 1)
 	if k.filter == pixels.Nearest {
-		k.reach = 1
+		k.radius = 1
 	}
 }
 
 // sourceRange returns the range [first, end) of source pixels that can affect the output.
-func (k *kernel) sources() (first, end int) {
-	return max(int(k.start+float64(float64(k.offset)*k.scale)-k.reach), 0),
-		min(int(math.Ceil(k.start+float64(float64(k.offset+k.count)*k.scale)+k.reach)), k.size)
+func (k *kernel) sourceRange() (first, end int) {
+	return max(int(k.start+float64(float64(k.offset)*k.scale)-k.radius), 0),
+		min(int(math.Ceil(k.start+float64(float64(k.offset+k.count)*k.scale)+k.radius)), k.size)
 }
 
 // maxTaps returns the maximum number of source pixels that contribute to one output pixel.
-func (k *kernel) span() int {
-	n := int(math.Ceil(2 * k.reach))
+func (k *kernel) maxTaps() int {
+	n := int(math.Ceil(2 * k.radius))
 	if k.filter == pixels.Box {
 		n++ // rounding can include one more source pixel, which the other filters weight with 0
 	}
@@ -72,11 +72,11 @@ func (k *kernel) usesSines() bool { return k.filter == pixels.Lanczos || k.filte
 // source pixel first+j. The weights are not normalized, so the caller must divide them by sum.
 func (k *kernel) taps(buffer []float64, i int) (first int, weights []float64, sum float64) {
 	center := pixels.MulAdd(float64(i)+0.5, k.scale, k.start)
-	first = max(int(center-k.reach+0.5), 0)
-	weights = buffer[:min(int(center+k.reach+0.5), k.size)-first]
+	first = max(int(center-k.radius+0.5), 0)
+	weights = buffer[:min(int(center+k.radius+0.5), k.size)-first]
 	source := float64(first)
 	for j := range weights {
-		signed := float64((source - center + 0.5) * k.shrink)
+		signed := float64((source - center + 0.5) * k.distanceScale)
 		x, w := math.Abs(signed), 0.0
 		switch f := k.filter; {
 		case f == pixels.Bilinear && x < 1:

@@ -12,7 +12,7 @@ import (
 // instructions in an emulator. The source has 375 pixels on each side.
 func BenchmarkKernel(b *testing.B) {
 	const from, width, height = 375, 224, 32
-	src := kerneltest.HarshPixels(rand.New(rand.NewPCG(1, 2)), width*height)
+	src := kerneltest.HighContrastPixels(rand.New(rand.NewPCG(1, 2)), width*height)
 	dst := make([]byte, 4*width)
 	run := func(name string, line func(y int)) {
 		b.Run(name, func(b *testing.B) {
@@ -24,18 +24,18 @@ func BenchmarkKernel(b *testing.B) {
 		})
 	}
 	for name, filter := range map[string]pixels.Filter{"bilinear": pixels.Bilinear, "bicubic": pixels.Bicubic} {
-		k := kernel{filter: filter, size: from, scaled: width, count: width}
-		k.cover(0, from)
+		k := kernel{filter: filter, size: from, scaledSize: width, count: width}
+		k.setInterval(0, from)
 		var across, down axis
 		across.setExact(&k, false, false)
-		across.prepareAcross()
+		across.prepareHorizontal()
 		down.setExact(&k, false, false)
-		down.prepareDown()
+		down.prepareVertical()
 		run("scaleLine_"+name, func(int) { scaleLine(dst, src[:4*(from+across.n)], &across) })
-		run("sumLines_"+name, func(y int) { sumLines(dst, src[:len(dst)*down.used(y)], &down, y) })
+		run("sumLines_"+name, func(y int) { sumLines(dst, src[:len(dst)*down.numWeights(y)], &down, y) })
 	}
 	var n norm
-	for i := range period {
+	for i := range normPeriod {
 		n.factor[i] = 1.0 / 255
 	}
 	for _, typ := range pixelTypes {

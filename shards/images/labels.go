@@ -14,29 +14,29 @@ import (
 // nearestIndices returns the source column for each output column, and the source line for each output line, for a
 // nearest-neighbor resize of region. The indices are relative to the region's top-left corner, after the EXIF
 // orientation is applied.
-func (t target) nearest(part image.Rectangle) (columns, lines []int) {
-	x, y := t.filters(part, 1)
-	columns = x.nearest()
+func (t target) nearestIndices(region image.Rectangle) (columns, lines []int) {
+	x, y := t.filters(region, 1)
+	columns = x.nearestIndices()
 	if t.flip {
 		slices.Reverse(columns)
 	}
-	return columns, y.nearest()
+	return columns, y.nearestIndices()
 }
 
 // decodeLabels decodes the segmentation mask s, applies its EXIF orientation, and resizes the given region into dst
 // with nearest-neighbor interpolation.
-func (c *codec) decodeLabels(dst []byte, s source, part image.Rectangle, to target) error {
-	label, err := c.labels(s)
+func (c *codec) decodeLabels(dst []byte, s source, region image.Rectangle, out target) error {
+	label, err := c.newLabelReader(s)
 	if err != nil {
 		return err
 	}
-	columns, lines := to.nearest(part)
-	values := make([]int64, to.width)
+	columns, lines := out.nearestIndices(region)
+	values := make([]int64, out.width)
 	for i, y := range lines {
 		for k, x := range columns {
-			values[k] = label(s.turn.stored(part.Min.Add(image.Pt(x, y)), s.size))
+			values[k] = label(s.orientation.storedPoint(region.Min.Add(image.Pt(x, y)), s.size))
 		}
-		if err := putLabels(dst[i*to.width*to.typ.Size():], values, to.typ); err != nil {
+		if err := putLabels(dst[i*out.width*out.typ.Size():], values, out.typ); err != nil {
 			return err
 		}
 	}
@@ -45,23 +45,23 @@ func (c *codec) decodeLabels(dst []byte, s source, part image.Rectangle, to targ
 
 // newLabelReader decodes the segmentation mask s, and returns a function that looks up the label of a pixel. It
 // returns an error for a color image without a palette.
-func (c *codec) labels(s source) (func(image.Point) int64, error) {
-	m, read, _, err := c.pixels(s, image.Rectangle{Max: s.size}, 1, false)
+func (c *codec) newLabelReader(s source) (func(image.Point) int64, error) {
+	m, read, _, err := c.decodePixels(s, image.Rectangle{Max: s.size}, 1, false)
 	if err != nil {
 		return nil, err
 	}
-	most := byte(255)
-	if s.bilevel() {
-		most = 1
+	maxLabel := byte(255)
+	if s.isBilevel() {
+		maxLabel = 1
 	}
 	switch m := m.(type) {
 	case *image.Paletted:
 		return func(p image.Point) int64 { return int64(m.Pix[p.Y*m.Stride+p.X]) }, nil
 	case *image.Gray:
-		return func(p image.Point) int64 { return int64(min(m.Pix[p.Y*m.Stride+p.X], most)) }, nil
+		return func(p image.Point) int64 { return int64(min(m.Pix[p.Y*m.Stride+p.X], maxLabel)) }, nil
 	}
 	// Check every pixel, so that whether a color mask is rejected does not depend on the crop.
-	deep, buffer := deepPixels(m), make([]byte, 4*s.size.X)
+	deep, buffer := newPixelReader16(m), make([]byte, 4*s.size.X)
 	values := make([]uint16, 0, s.size.X*s.size.Y)
 	for y := range s.size.Y {
 		line := read(buffer, 0, y)
@@ -75,7 +75,7 @@ func (c *codec) labels(s source) (func(image.Point) int64, error) {
 					"save the mask as a palette or grayscale image, or use mode rgb with nearest interpolation "+
 					"and the same size, crop and flip options as its image", p[:3])
 			}
-			if most == 1 {
+			if maxLabel == 1 {
 				p[0] = min(p[0], 1)
 			}
 			values = append(values, uint16(p[0]))
@@ -85,12 +85,12 @@ func (c *codec) labels(s source) (func(image.Point) int64, error) {
 }
 
 // isBilevel reports whether s is a 1-bit image. When used as a mask, a 1-bit image has the labels 0 and 1.
-func (s source) bilevel() bool {
+func (s source) isBilevel() bool {
 	switch s.magic[:2] {
 	case "\x89P":
 		return bytes.HasPrefix(s.file[24:], []byte{1, 0})
 	case "II", "MM":
-		return tiffTag(s.file, tagBits) <= 1 && tiffTag(s.file, tagSamples) <= 1
+		return tiffTag(s.file, tagBitsPerSample) <= 1 && tiffTag(s.file, tagSamplesPerPixel) <= 1
 	}
 	return s.magic == "P4"
 }

@@ -44,7 +44,7 @@ func (d Decoder) layout(files batch.Layout, values int) (batch.Layout, error) {
 			}
 			continue
 		}
-		f, err := d.field(f)
+		f, err := d.outputField(f)
 		if err != nil {
 			return batch.Layout{}, err
 		}
@@ -58,10 +58,10 @@ func (d Decoder) layout(files batch.Layout, values int) (batch.Layout, error) {
 }
 
 // outputField returns the type and shape that the image column f has after decoding.
-func (d Decoder) field(f batch.Field) (batch.Field, error) {
+func (d Decoder) outputField(f batch.Field) (batch.Field, error) {
 	switch {
-	case d.hasArrays(f):
-		return d.arrayField(f)
+	case d.hasArrayMasks(f):
+		return d.arrayOutputField(f)
 	case !f.Ragged() || f.Type != batch.Uint8 || len(f.Shape) != 1:
 		return f, fmt.Errorf("images: column %v does not contain image files: expected a variable-length binary column", f)
 	case d.keepsSize():
@@ -89,7 +89,7 @@ func (d Decoder) newBatch(in *batch.Batch) (*batch.Batch, error) {
 		files, values := in.Column(d.Column), 0
 		var failures []error
 		for i, sample := range in.Samples {
-			_, size, err := d.row(files, i)
+			_, size, err := d.inspectRow(files, i)
 			if err != nil {
 				failures = append(failures, &batch.SampleError{Sample: sample, Err: err})
 				continue

@@ -11,12 +11,12 @@ import (
 )
 
 var webpLibrary = library{
-	name:    "libwebp",
-	linux:   "libwebp.so.7",
-	darwin:  "libwebp.dylib",
-	formula: "webp",
-	install: "libwebp7 (Debian, Ubuntu), libwebp (Fedora, Arch) or webp (Homebrew)",
-	needs:   "libsharpyuv.so.0",
+	name:       "libwebp",
+	linux:      "libwebp.so.7",
+	darwin:     "libwebp.dylib",
+	formula:    "webp",
+	packages:   "libwebp7 (Debian, Ubuntu), libwebp (Fedora, Arch) or webp (Homebrew)",
+	dependency: "libsharpyuv.so.0",
 }
 
 // Constants from webp/decode.h.
@@ -49,18 +49,18 @@ type webpConfig struct {
 
 func loadWebP() (*libwebp, error) {
 	var initialize, decompress uintptr
-	name, err := webpLibrary.load(functions{"WebPInitDecoderConfigInternal": &initialize, "WebPDecode": &decompress})
+	name, err := webpLibrary.load(symbolTable{"WebPInitDecoderConfigInternal": &initialize, "WebPDecode": &decompress})
 	if err != nil {
 		return nil, err
 	}
 	// WebPInitDecoderConfigInternal only checks the ABI version and zeroes the config, so one call is enough.
 	if ok, _, _ := purego.SyscallN(initialize, uintptr(unsafe.Pointer(new(webpConfig))), webpABI); int32(ok) == 0 {
-		return nil, fmt.Errorf("library %s is not compatible with libwebp version 1; install %s", name, webpLibrary.install)
+		return nil, fmt.Errorf("library %s is not compatible with libwebp version 1; install %s", name, webpLibrary.packages)
 	}
-	decode := func(dst []byte, stride int, chunks []byte, part image.Rectangle) bool {
+	decode := func(dst []byte, stride int, chunks []byte, region image.Rectangle) bool {
 		config := &webpConfig{
 			colorspace: webpRGBA, external: 1, pix: &dst[0], stride: int32(stride), size: uintptr(len(dst)),
-			crop: 1, left: int32(part.Min.X), top: int32(part.Min.Y), width: int32(part.Dx()), height: int32(part.Dy()),
+			crop: 1, left: int32(region.Min.X), top: int32(region.Min.Y), width: int32(region.Dx()), height: int32(region.Dy()),
 		}
 		status, _, _ := purego.SyscallN(decompress, uintptr(unsafe.Pointer(&chunks[0])), uintptr(len(chunks)), uintptr(unsafe.Pointer(config)))
 		return int32(status) == 0

@@ -24,7 +24,7 @@ func TestLibwebp(t *testing.T) {
 	}
 	for name, file := range files {
 		t.Run(name, func(t *testing.T) {
-			s, err := open(file)
+			s, err := openSource(file)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -43,7 +43,7 @@ func TestLibwebp(t *testing.T) {
 				}
 				return all
 			}
-			if new(codec).fastWebP(s, parts[1], true) == nil {
+			if new(codec).decodeWithLibwebp(s, parts[1], true) == nil {
 				t.Fatal("the library is not used")
 			}
 			got := decode()

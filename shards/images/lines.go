@@ -8,40 +8,42 @@ import (
 
 // lines returns a function that reads the lines of m as 8-bit RGBA. As in Pillow, 16-bit color values are
 // reduced to their upper 8 bits, while 16-bit grayscale values are clipped to 255.
-func (c *codec) lines(m image.Image) (readLine, error) {
+func (c *codec) lines(m image.Image) (lineReader, error) {
 	switch m := m.(type) {
 	case *image.YCbCr:
-		return func(line []byte, x, y int) []byte { return toRGB(line, c.ycbcr(m, x, y, len(line)/4, 7)) }, nil
+		return func(line []byte, x, y int) []byte { return toRGB(line, c.readYCbCr(m, x, y, len(line)/4, 7)) }, nil
 	case lossyWebP:
-		return func(line []byte, x, y int) []byte { return videoToRGB(line, c.ycbcr(m.YCbCr, x, y, len(line)/4, 8)) }, nil
+		return func(line []byte, x, y int) []byte {
+			return limitedRangeToRGB(line, c.readYCbCr(m.YCbCr, x, y, len(line)/4, 8))
+		}, nil
 	case *image.Gray:
-		return grayLine(m), nil
+		return grayReader(m), nil
 	case *image.Gray16:
 		return func(line []byte, x, y int) []byte {
 			for i := 0; i < len(line); i += 4 {
-				fill(line[i:], byte(min(m.Gray16At(x+i/4, y).Y, 255)))
+				setGray(line[i:], byte(min(m.Gray16At(x+i/4, y).Y, 255)))
 			}
 			return line
 		}, nil
 	case *image.Paletted:
-		return palettedLine(m), nil
+		return palettedReader(m), nil
 	case *image.RGBA:
-		return rgbLine(m.Pix, m.Stride), nil
+		return rgbaReader(m.Pix, m.Stride), nil
 	case *image.NRGBA:
-		return rgbLine(m.Pix, m.Stride), nil
+		return rgbaReader(m.Pix, m.Stride), nil
 	case *image.RGBA64:
-		return rgb16Line(m.Pix, m.Stride), nil
+		return rgba16Reader(m.Pix, m.Stride), nil
 	case *image.NRGBA64:
-		return rgb16Line(m.Pix, m.Stride), nil
+		return rgba16Reader(m.Pix, m.Stride), nil
 	case *image.CMYK:
 		return func(line []byte, x, y int) []byte {
 			pix := m.Pix[y*m.Stride+4*x:]
 			for i := 0; i < len(line); i += 4 {
-				cmyk(line[i:], 255-pix[i], 255-pix[i+1], 255-pix[i+2], 255-pix[i+3])
+				setCMYK(line[i:], 255-pix[i], 255-pix[i+1], 255-pix[i+2], 255-pix[i+3])
 			}
 			return line
 		}, nil
-	case onCanvas:
+	case positionedFrame:
 		read, err := c.lines(m.Image)
 		return m.line(read), err
 	}
@@ -50,7 +52,7 @@ func (c *codec) lines(m image.Image) (readLine, error) {
 
 // needsClipping reports whether m is a 16-bit grayscale image with values above 255, which are clipped in the
 // conversion to 8 bits.
-func clipped(m image.Image) bool {
+func needsClipping(m image.Image) bool {
 	gray, ok := m.(*image.Gray16)
 	for i := 0; ok && i < len(gray.Pix); i += 2 {
 		if gray.Pix[i] != 0 {
@@ -62,22 +64,22 @@ func clipped(m image.Image) bool {
 
 // line wraps read, which reads the lines of the frame, in a lineReader for the whole canvas. Pixels outside
 // the frame are black.
-func (p onCanvas) line(read readLine) readLine {
+func (p positionedFrame) line(read lineReader) lineReader {
 	return func(line []byte, x, y int) []byte {
 		clear(line)
 		for i := 3; p.opaque && i < len(line); i += 4 {
 			line[i] = 255
 		}
-		first, end := max(x, p.area.Min.X), min(x+len(line)/4, p.area.Max.X)
-		if p.area.Min.Y <= y && y < p.area.Max.Y && first < end {
+		first, end := max(x, p.bounds.Min.X), min(x+len(line)/4, p.bounds.Max.X)
+		if p.bounds.Min.Y <= y && y < p.bounds.Max.Y && first < end {
 			part := line[4*(first-x) : 4*(end-x)]
-			copy(part, read(part, first-p.area.Min.X, y-p.area.Min.Y))
+			copy(part, read(part, first-p.bounds.Min.X, y-p.bounds.Min.Y))
 		}
 		return line
 	}
 }
 
-func palettedLine(m *image.Paletted) readLine {
+func palettedReader(m *image.Paletted) lineReader {
 	var colors [256][4]byte
 	for i, c := range m.Palette {
 		switch c := c.(type) {
@@ -98,12 +100,12 @@ func palettedLine(m *image.Paletted) readLine {
 }
 
 // rgbaReader returns a lineReader for 8-bit RGBA pixels whose lines are stride bytes apart.
-func rgbLine(pix []byte, stride int) readLine {
+func rgbaReader(pix []byte, stride int) lineReader {
 	return func(_ []byte, x, y int) []byte { return pix[y*stride+4*x:] }
 }
 
 // rgba16Reader returns a lineReader for big-endian 16-bit RGBA pixels. It keeps the upper 8 bits of each value.
-func rgb16Line(pix []byte, stride int) readLine {
+func rgba16Reader(pix []byte, stride int) lineReader {
 	return func(line []byte, x, y int) []byte {
 		pix := pix[y*stride+8*x:]
 		for i := range line {
@@ -113,14 +115,14 @@ func rgb16Line(pix []byte, stride int) readLine {
 	}
 }
 
-func grayLine(m *image.Gray) readLine {
+func grayReader(m *image.Gray) lineReader {
 	return func(line []byte, x, y int) []byte {
 		for i, v := range m.Pix[y*m.Stride+x:][:len(line)/4] {
-			fill(line[4*i:], v)
+			setGray(line[4*i:], v)
 		}
 		return line
 	}
 }
 
 // setGray sets an RGBA pixel to opaque gray with brightness v.
-func fill(pixel []byte, v byte) { pixel[0], pixel[1], pixel[2], pixel[3] = v, v, v, 255 }
+func setGray(pixel []byte, v byte) { pixel[0], pixel[1], pixel[2], pixel[3] = v, v, v, 255 }

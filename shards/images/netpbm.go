@@ -11,29 +11,29 @@ import (
 
 // splitNetpbm splits a PBM, PGM or PPM file into its header and its pixel data. The header consists of the width, the
 // height and the maximum pixel value.
-func splitNetpbm(file []byte) (numbers [3]int, pixels []byte, err error) {
+func splitNetpbm(file []byte) (header [3]int, pixels []byte, err error) {
 	rest := file[2:]
-	for i := range numbers {
+	for i := range header {
 		if i == 2 && file[1] == '4' { // PBM omits the maximum, which is always 1
-			numbers[i] = 1
+			header[i] = 1
 			break
 		}
 		for comment := false; len(rest) > 0 && (comment || rest[0] <= ' ' || rest[0] == '#'); rest = rest[1:] {
 			comment = rest[0] == '#' || comment && rest[0] != '\n'
 		}
-		for ; len(rest) > 0 && '0' <= rest[0] && rest[0] <= '9' && numbers[i] < 1<<24; rest = rest[1:] {
-			numbers[i] = 10*numbers[i] + int(rest[0]-'0')
+		for ; len(rest) > 0 && '0' <= rest[0] && rest[0] <= '9' && header[i] < 1<<24; rest = rest[1:] {
+			header[i] = 10*header[i] + int(rest[0]-'0')
 		}
 	}
-	switch most := numbers[2]; {
+	switch maxValue := header[2]; {
 	case len(rest) == 0:
-		return numbers, nil, io.ErrUnexpectedEOF
-	case most < 1 || rest[0] > ' ':
-		return numbers, nil, errors.New("netpbm: malformed header")
-	case most > 255:
-		return numbers, nil, fmt.Errorf("netpbm: unsupported maximum pixel value %d", most)
+		return header, nil, io.ErrUnexpectedEOF
+	case maxValue < 1 || rest[0] > ' ':
+		return header, nil, errors.New("netpbm: malformed header")
+	case maxValue > 255:
+		return header, nil, fmt.Errorf("netpbm: unsupported maximum pixel value %d", maxValue)
 	}
-	return numbers, rest[1:], nil
+	return header, rest[1:], nil
 }
 
 func netpbmHeader(file []byte) (image.Config, error) {
@@ -42,7 +42,7 @@ func netpbmHeader(file []byte) (image.Config, error) {
 }
 
 // isCompatiblePPM reports whether file is an 8-bit PPM image whose header is formatted exactly as Pillow writes it.
-func plainPPM(file []byte) bool {
+func isCompatiblePPM(file []byte) bool {
 	n, _, err := splitNetpbm(file)
 	return err == nil && bytes.HasPrefix(file, fmt.Appendf(nil, "P6\n%d %d\n255\n", n[0], n[1]))
 }

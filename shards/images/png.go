@@ -9,7 +9,7 @@ import (
 
 // libdeflate wraps the dynamically loaded library that decompresses PNG data.
 type libdeflate struct {
-	name    string // the path of the shared library
+	path    string // the path of the shared library
 	inflate fastpng.Inflater
 }
 
@@ -23,16 +23,16 @@ func PNGLibrary() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return l.name, nil
+	return l.path, nil
 }
 
 // decodeFastPNG decodes the needed rectangle of a PNG file, using libdeflate if it is available. It returns nil if
 // the file is corrupt, or is a PNG variant that package fastpng does not support.
-func (c *codec) fastPNG(file []byte, used image.Rectangle) image.Image {
+func (c *codec) decodeFastPNG(file []byte, needed image.Rectangle) image.Image {
 	if l, err := findDeflate(); err == nil {
-		return c.png.Decode(file, used, l.inflate)
+		return c.png.Decode(file, needed, l.inflate)
 	}
-	return c.png.Decode(file, used, fastpng.Inflate)
+	return c.png.Decode(file, needed, fastpng.Inflate)
 }
 
 // Byte offsets of header fields in a PNG file, assuming that IHDR is the first chunk.

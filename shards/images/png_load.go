@@ -9,16 +9,16 @@ import (
 )
 
 var deflateLibrary = library{
-	name:    "libdeflate",
-	linux:   "libdeflate.so.0",
-	darwin:  "libdeflate.dylib",
-	formula: "libdeflate",
-	install: "libdeflate0 (Debian, Ubuntu) or libdeflate (Fedora, Arch, Homebrew)",
+	name:     "libdeflate",
+	linux:    "libdeflate.so.0",
+	darwin:   "libdeflate.dylib",
+	formula:  "libdeflate",
+	packages: "libdeflate0 (Debian, Ubuntu) or libdeflate (Fedora, Arch, Homebrew)",
 }
 
 func loadDeflate() (*libdeflate, error) {
 	var create, destroy, decompress uintptr
-	name, err := deflateLibrary.load(functions{
+	name, err := deflateLibrary.load(symbolTable{
 		"libdeflate_alloc_decompressor": &create,
 		"libdeflate_free_decompressor":  &destroy,
 		"libdeflate_zlib_decompress_ex": &decompress,

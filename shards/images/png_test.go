@@ -92,7 +92,7 @@ func TestFastPNG(t *testing.T) {
 		for i := range 500 {
 			file, size := randomPNG(r)
 			part := randomPart(r, size)
-			m := c.fastPNG(file, part)
+			m := c.decodeFastPNG(file, part)
 			if m == nil {
 				t.Fatalf("file %d is declined", i)
 			}
@@ -154,9 +154,9 @@ func FuzzPNG(f *testing.F) {
 		if err != nil || s.format != pngFormat {
 			return
 		}
-		s.isPlain() // must not panic
+		s.isPillowCompatible() // must not panic
 		part := randomPart(rand.New(rand.NewPCG(seed, 0)), s.size)
-		if m := c.fastPNG(file, part); m != nil {
+		if m := c.decodeFastPNG(file, part); m != nil {
 			samePNG(t, m, file, part)
 		}
 		if m := c.png.Decode(file, part, fastpng.Inflate); m != nil {

@@ -48,30 +48,30 @@ func (r Recipe) Run(file []byte, seed uint64, alloc func(augment.Shape) []byte) 
 	if r.OnlyRGB && !s.isRGB() {
 		return augment.Result{}, errors.New("images: the image is not in RGB mode, but Recipe.OnlyRGB accepts only RGB images")
 	}
-	if r.OnlyJPEG && (s.format != jpegFormat || s.cmyk) {
+	if r.OnlyJPEG && (s.format != jpegFormat || s.isCMYK) {
 		return augment.Result{}, errors.New("images: the file is not a grayscale or RGB JPEG image")
 	}
-	if r.Strict && r.Upright && !s.turnsAsPillow() {
+	if r.Strict && r.Upright && !s.orientationMatchesPillow() {
 		return augment.Result{}, fmt.Errorf("images: the image has nonstandard orientation metadata: %w", ErrNotAsPillow)
 	}
 	s.strict = r.Strict
 
-	w := recipeRuns.Get().(*recipeRun)
+	w := recipeWorkerPool.Get().(*recipeWorker)
 	defer w.release()
 	w.source = s
-	w.canvas.Reset(w, s.turn.size(s.size), seed, r.Strict)
-	return w.finish(r.Ops, alloc)
+	w.canvas.Reset(w, s.orientation.size(s.size), seed, r.Strict)
+	return w.applyAndStore(r.Ops, alloc)
 }
 
 // applyAndStore applies ops to the image on w.canvas, and writes the result to the buffer that alloc returns.
-func (w *recipeRun) finish(ops augment.List, alloc func(augment.Shape) []byte) (augment.Result, error) {
+func (w *recipeWorker) applyAndStore(ops augment.List, alloc func(augment.Shape) []byte) (augment.Result, error) {
 	c := &w.canvas
 	if err := ops.Apply(c); err != nil {
-		return augment.Result{}, wrong(err)
+		return augment.Result{}, wrapDecodeError(err)
 	}
 	m, err := c.Pixels()
 	if err != nil {
-		return augment.Result{}, wrong(err)
+		return augment.Result{}, wrapDecodeError(err)
 	}
 	shape := augment.Shape{Form: formOf(c), Channels: c.Channels, Height: m.Height, Width: m.Width}
 	dst := alloc(shape)
@@ -83,7 +83,7 @@ func (w *recipeRun) finish(ops augment.List, alloc func(augment.Shape) []byte) (
 	case augment.Picture:
 		pixels.Interleave(dst, m, c.Channels)
 	case augment.Bytes:
-		pixels.Planes(dst, m, c.Channels)
+		pixels.StorePlanar(dst, m, c.Channels)
 	case augment.Floats:
 		c.StoreFloats(dst)
 	}
@@ -102,22 +102,22 @@ func formOf(c *canvas.Canvas) augment.Form {
 
 // recipeWorker holds the reusable buffers for decoding and augmenting one image at a time. It implements
 // canvas.Scaler.
-type recipeRun struct {
-	codec  codec
-	canvas canvas.Canvas
-	source source
-	plain  []byte // the decoded 8-bit image, before Decoder.Augment is applied
+type recipeWorker struct {
+	codec       codec
+	canvas      canvas.Canvas
+	source      source
+	unaugmented []byte // the decoded 8-bit image, before Decoder.Augment is applied
 }
 
-var recipeRuns = sync.Pool{New: func() any { return new(recipeRun) }}
+var recipeWorkerPool = sync.Pool{New: func() any { return new(recipeWorker) }}
 
-func (w *recipeRun) release() {
+func (w *recipeWorker) release() {
 	w.source = source{}
-	recipeRuns.Put(w)
+	recipeWorkerPool.Put(w)
 }
 
-func (w *recipeRun) Decode(dst *pixels.Image, r pixels.Resizing) error {
+func (w *recipeWorker) Decode(dst *pixels.Image, r pixels.Resizing) error {
 	return w.codec.decodeResized(dst, w.source, r)
 }
 
-func (w *recipeRun) Resize(dst, src *pixels.Image, r pixels.Resizing) { w.codec.resize(dst, src, r) }
+func (w *recipeWorker) Resize(dst, src *pixels.Image, r pixels.Resizing) { w.codec.resize(dst, src, r) }

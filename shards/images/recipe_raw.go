@@ -24,13 +24,13 @@ func parseRawRecipe(text []byte) (rawimage.Recipe, error) {
 	}
 	expected := ops.Shape()
 	return func(dst, src []byte, l rawimage.Layout, rand *torchrand.MT19937) error {
-		w := recipeRuns.Get().(*recipeRun)
+		w := recipeWorkerPool.Get().(*recipeWorker)
 		defer w.release()
 		c := &w.canvas
 		c.Reset(w, image.Pt(l.Width, l.Height), 0, true)
 		c.Rand = *rand
 		fillFromRaw(c.Blank(), src, l)
-		_, err := w.finish(ops, func(shape augment.Shape) []byte {
+		_, err := w.applyAndStore(ops, func(shape augment.Shape) []byte {
 			if shape != expected {
 				return nil
 			}
@@ -44,22 +44,22 @@ func parseRawRecipe(text []byte) (rawimage.Recipe, error) {
 // fillFromRaw copies the uncompressed image src, whose memory layout is l, into m. Both images must have the same
 // dimensions.
 func fillFromRaw(m *pixels.Image, src []byte, l rawimage.Layout) {
-	isByLine := l.LineStride == l.Width*l.PixelStride
+	hasContiguousLines := l.LineStride == l.Width*l.PixelStride
 	isInterleaved := l.PixelStride == l.Channels && (l.Channels == 1 || l.ChannelStride == 1)
 	switch {
-	case isByLine && isInterleaved && cap(src) > len(src): // expandPixels reads one extra byte
-		expand(m, src[:len(src)+1], l.Channels)
-	case isByLine:
-		joinChannels(m.Pix, src, l)
+	case hasContiguousLines && isInterleaved && cap(src) > len(src): // expandPixels reads one extra byte
+		expandPixels(m, src[:len(src)+1], l.Channels)
+	case hasContiguousLines:
+		gatherPixels(m.Pix, src, l)
 	default:
 		for y := range l.Height {
-			joinChannels(m.Line(y), src[y*l.LineStride:], l)
+			gatherPixels(m.Line(y), src[y*l.LineStride:], l)
 		}
 	}
 }
 
 // gatherPixels fills dst with 4-byte pixels, reading their channels from src at the pixel and channel strides in l.
-func joinChannels(dst, src []byte, l rawimage.Layout) {
+func gatherPixels(dst, src []byte, l rawimage.Layout) {
 	red, green, blue := src, src, src
 	if l.Channels == 3 {
 		green = src[l.ChannelStride:]

@@ -47,7 +47,7 @@ type Replayer struct {
 
 const (
 	// maxRetainedPixels is the size of the largest image whose buffers an idle worker keeps for reuse.
-	keptPixels = 1 << 24
+	maxRetainedPixels = 1 << 24
 	// maxForks limits how deeply branches nest, because each level stores an intermediate image.
 	maxForks = 4
 )
@@ -56,9 +56,9 @@ const (
 // the result was rejected. widthFirst has the same meaning as [augment.Resize.WidthFirst].
 func (r *Replayer) Replay(inputs []deferred.Input, widthFirst bool) {
 	replay := func(_ context.Context, i int) error {
-		w := r.take()
+		w := r.acquire()
 		w.widthFirst = widthFirst
-		w.alone = len(inputs) == 1
+		w.isOnlyInput = len(inputs) == 1
 		w.replay(&inputs[i])
 		r.release(w)
 		return nil
@@ -72,7 +72,7 @@ func (r *Replayer) Replay(inputs []deferred.Input, widthFirst bool) {
 	}
 }
 
-func (r *Replayer) take() *replayWorker {
+func (r *Replayer) acquire() *replayWorker {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if len(r.idle) == 0 {
@@ -84,7 +84,7 @@ func (r *Replayer) take() *replayWorker {
 }
 
 func (r *Replayer) release(w *replayWorker) {
-	if max(w.largest, w.canvas.Capacity(), cap(w.codec.scaler.lines)/4) > keptPixels {
+	if max(w.peakPixels, w.canvas.Capacity(), cap(w.codec.scaler.lines)/4) > maxRetainedPixels {
 		*w = replayWorker{}
 		debug.FreeOSMemory() // little else is allocated, so the next garbage collection may be minutes away
 	}
@@ -96,32 +96,32 @@ func (r *Replayer) release(w *replayWorker) {
 // replayWorker applies recorded Pillow operations to one input image at a time, reusing its buffers. It implements
 // canvas.Scaler.
 type replayWorker struct {
-	widthFirst bool
-	alone      bool // whether the current Replay call has only one input
+	widthFirst  bool
+	isOnlyInput bool // whether the current Replay call has only one input
 
-	codec     codec
-	canvas    canvas.Canvas
-	read      readLine // reads the canvas's input image
-	doubtful  bool     // whether a resize may have used different weights than Pillow would
-	forks     [maxForks]pixels.Image
-	largest   int // the size of the largest input or intermediate image so far
-	last      decodedFile
-	converted pixels.Image // an RGBA copy of the decoded region, shared by results with overlapping crops
+	codec        codec
+	canvas       canvas.Canvas
+	read         lineReader // reads the canvas's input image
+	mayDiffer    bool       // whether a resize may have used different weights than Pillow would
+	forks        [maxForks]pixels.Image
+	peakPixels   int // the size of the largest input or intermediate image so far
+	lastFile     decodedFile
+	sharedRegion pixels.Image // an RGBA copy of the decoded region, shared by results with overlapping crops
 }
 
 // decodedFile describes the most recently decoded image file, so that its pixels can be reused.
 type decodedFile struct {
-	file     []byte
-	size     image.Point
-	part     image.Rectangle
-	read     readLine
-	repeated bool // whether the file was requested more than once in a row
+	file       []byte
+	size       image.Point
+	region     image.Rectangle
+	read       lineReader
+	isRepeated bool // whether the file was requested more than once in a row
 }
 
 // A branch is a group of requested output images whose remaining operations start with a common prefix, which only
 // needs to be computed once.
 type branch struct {
-	common  []deferred.Operation
+	prefix  []deferred.Operation
 	results []*deferred.Result
 }
 
@@ -136,24 +136,24 @@ func (w *replayWorker) replay(in *deferred.Input) {
 	defer func() {
 		if cause := recover(); cause != nil {
 			*w = replayWorker{}
-			refuse(results, fmt.Errorf("panic: %v", cause))
+			rejectAll(results, fmt.Errorf("panic: %v", cause))
 		}
 	}()
 	slices.SortFunc(results, func(a, b *deferred.Result) int {
 		return slices.CompareFunc(a.Operations, b.Operations, compareOperations)
 	})
-	branches := branchesOf(results, 0, true)
+	branches := splitIntoBranches(results, 0, true)
 	read, err := w.open(in, branches)
 	if err != nil {
-		refuse(results, err)
+		rejectAll(results, err)
 		return
 	}
 	for _, b := range branches {
-		w.follow(b, read, image.Pt(in.Width, in.Height), 0, 0)
+		w.runBranch(b, read, image.Pt(in.Width, in.Height), 0, 0)
 	}
 }
 
-func refuse(results []*deferred.Result, err error) {
+func rejectAll(results []*deferred.Result, err error) {
 	for _, r := range results {
 		r.Refusal = err
 	}
@@ -165,12 +165,12 @@ func compareOperations(a, b deferred.Operation) int {
 
 // splitIntoBranches groups results whose operation lists continue with a common prefix after the first numApplied
 // operations. The results must be sorted by their operations. If share is false, every result gets a separate branch.
-func branchesOf(results []*deferred.Result, done int, share bool) []branch {
+func splitIntoBranches(results []*deferred.Result, numApplied int, share bool) []branch {
 	var branches []branch
 	for len(results) > 0 {
-		common, n := results[0].Operations[done:], 1
+		common, n := results[0].Operations[numApplied:], 1
 		for ; share && n < len(results); n++ {
-			other, same := results[n].Operations[done:], 0
+			other, same := results[n].Operations[numApplied:], 0
 			for same < min(len(common), len(other)) && compareOperations(common[same], other[same]) == 0 {
 				same++
 			}
@@ -189,31 +189,31 @@ func branchesOf(results []*deferred.Result, done int, share bool) []branch {
 // and recurses for the rest. read and size describe the input image, to which the first numApplied operations have
 // already been applied. depth is the recursion depth; the callers are still using the intermediate images in
 // w.forks[:depth].
-func (w *replayWorker) follow(b branch, read readLine, size image.Point, done, forks int) {
+func (w *replayWorker) runBranch(b branch, read lineReader, size image.Point, numApplied, depth int) {
 	w.read = read
-	w.doubtful = false
-	m, err := w.apply(w, size, b.common)
-	if err == nil && w.doubtful {
+	w.mayDiffer = false
+	m, err := w.apply(w, size, b.prefix)
+	if err == nil && w.mayDiffer {
 		err = errors.New("cannot reproduce Pillow's resize exactly: the result depends on platform-specific " +
 			"floating-point rounding")
 	}
 	if err != nil {
-		refuse(b.results, err)
+		rejectAll(b.results, err)
 		return
 	}
-	done += len(b.common)
+	numApplied += len(b.prefix)
 	rest := b.results
-	for ; len(rest) > 0 && len(rest[0].Operations) == done; rest = rest[1:] {
+	for ; len(rest) > 0 && len(rest[0].Operations) == numApplied; rest = rest[1:] {
 		rest[0].Refusal = operations.Store(rest[0], m)
 	}
 	if len(rest) == 0 {
 		return
 	}
-	fork := &w.forks[forks]
+	fork := &w.forks[depth]
 	*fork, *m = *m, *fork // swapping is safe, because the canvas is reset before its next use
-	w.largest = max(w.largest, cap(fork.Pix)/4)
-	for _, next := range branchesOf(rest, done, forks+1 < maxForks) {
-		w.follow(next, linesOf(fork.Pix, fork.Width), fork.Size(), done, forks+1)
+	w.peakPixels = max(w.peakPixels, cap(fork.Pix)/4)
+	for _, next := range splitIntoBranches(rest, numApplied, depth+1 < maxForks) {
+		w.runBranch(next, contiguousReader(fork.Pix, fork.Width), fork.Size(), numApplied, depth+1)
 	}
 }
 
@@ -229,30 +229,30 @@ func (w *replayWorker) apply(s canvas.Scaler, size image.Point, list []deferred.
 
 func (w *replayWorker) Decode(dst *pixels.Image, r pixels.Resizing) error {
 	exact := w.codec.resizeLines(dst, w.read, r)
-	w.doubtful = w.doubtful || !exact
+	w.mayDiffer = w.mayDiffer || !exact
 	return nil
 }
 
 func (w *replayWorker) Resize(dst, src *pixels.Image, r pixels.Resizing) {
-	exact := w.codec.resizeLines(dst, linesOf(src.Pix, src.Width), r)
-	w.doubtful = w.doubtful || !exact
+	exact := w.codec.resizeLines(dst, contiguousReader(src.Pix, src.Width), r)
+	w.mayDiffer = w.mayDiffer || !exact
 }
 
 // contiguousReader returns a lineReader for an image with 4 bytes per pixel and no padding between lines.
-func linesOf(pix []byte, width int) readLine {
+func contiguousReader(pix []byte, width int) lineReader {
 	return func(_ []byte, x, y int) []byte { return pix[4*(y*width+x):] }
 }
 
 // open returns a reader for the pixels of the input image, decoding it if necessary. Only the region that the
 // operations in branches read is guaranteed to be valid.
-func (w *replayWorker) open(in *deferred.Input, branches []branch) (readLine, error) {
+func (w *replayWorker) open(in *deferred.Input, branches []branch) (lineReader, error) {
 	size := image.Pt(in.Width, in.Height)
 	if err := operations.CheckSize(size); err != nil {
 		return nil, err
 	}
 	switch in.Depth {
 	case deferred.RGB:
-		return linesOf(slices.Clip(in.Data), in.Width), nil
+		return contiguousReader(slices.Clip(in.Data), in.Width), nil
 	case deferred.Gray:
 		return func(line []byte, x, y int) []byte {
 			pixels.SpreadGray(line, in.Data[y*in.Width+x:][:len(line)/4])
@@ -261,35 +261,35 @@ func (w *replayWorker) open(in *deferred.Input, branches []branch) (readLine, er
 	}
 	var needed regionFinder
 	for _, b := range branches {
-		_, _ = w.apply(&needed, size, b.common) // runBranch reports any errors later
+		_, _ = w.apply(&needed, size, b.prefix) // runBranch reports any errors later
 	}
-	if needed.part.Empty() {
+	if needed.region.Empty() {
 		return nil, nil // every branch fails before it reads any pixels
 	}
-	read, err := w.decode(in.Data, size, needed.part)
-	part := needed.part
-	if err != nil || needed.pixels < 3*part.Dx()*part.Dy()/2 {
+	read, err := w.decode(in.Data, size, needed.region)
+	region := needed.region
+	if err != nil || needed.totalPixels < 3*region.Dx()*region.Dy()/2 {
 		return read, err
 	}
 	// The branches overlap heavily, and the decoder would repeat the color conversion each time a line is read.
 	// Convert the region once instead.
-	m := &w.converted
-	w.codec.resizeLines(m, read, pixels.Resizing{Part: part, Size: part.Size(), Window: image.Rectangle{Max: part.Size()}})
-	return func(_ []byte, x, y int) []byte { return m.Line(y - part.Min.Y)[4*(x-part.Min.X):] }, nil
+	m := &w.sharedRegion
+	w.codec.resizeLines(m, read, pixels.Resizing{Part: region, Size: region.Size(), Window: image.Rectangle{Max: region.Size()}})
+	return func(_ []byte, x, y int) []byte { return m.Line(y - region.Min.Y)[4*(x-region.Min.X):] }, nil
 }
 
 // regionFinder is a canvas.Scaler for dry runs. It records which source pixels are requested, without decoding them.
 type regionFinder struct {
-	part   image.Rectangle
-	pixels int // the total area of all requests, counting overlaps repeatedly
+	region      image.Rectangle
+	totalPixels int // the total area of all requests, counting overlaps repeatedly
 }
 
 var errRegionOnly = errors.New("images: internal error: attempted to decode pixels while computing the crop region")
 
 func (s *regionFinder) Decode(_ *pixels.Image, r pixels.Resizing) error {
-	sources := sourcesOf(r)
-	s.part = s.part.Union(sources)
-	s.pixels += sources.Dx() * sources.Dy()
+	sources := sourceRegion(r)
+	s.region = s.region.Union(sources)
+	s.totalPixels += sources.Dx() * sources.Dy()
 	return errRegionOnly
 }
 
@@ -297,31 +297,31 @@ func (s *regionFinder) Resize(_, _ *pixels.Image, _ pixels.Resizing) {}
 
 // decode decodes at least the given region of an image file, and returns a reader for its pixels. It reuses the
 // previous call's pixels if possible. It returns an error if the image does not have the given size.
-func (w *replayWorker) decode(file []byte, size image.Point, part image.Rectangle) (readLine, error) {
-	last := &w.last
+func (w *replayWorker) decode(file []byte, size image.Point, region image.Rectangle) (lineReader, error) {
+	last := &w.lastFile
 	same := size == last.size && bytes.Equal(file, last.file)
-	if same && part.In(last.part) {
-		last.repeated = true
+	if same && region.In(last.region) {
+		last.isRepeated = true
 		return last.read, nil
 	}
-	if w.alone && (same || last.repeated) {
-		part = image.Rectangle{Max: size}
+	if w.isOnlyInput && (same || last.isRepeated) {
+		region = image.Rectangle{Max: size}
 	}
-	*last = decodedFile{file: append(last.file[:0], file...), repeated: same || last.repeated && !w.alone}
-	w.largest = max(w.largest, size.X*size.Y, len(file)/4)
+	*last = decodedFile{file: append(last.file[:0], file...), isRepeated: same || last.isRepeated && !w.isOnlyInput}
+	w.peakPixels = max(w.peakPixels, size.X*size.Y, len(file)/4)
 	s, err := Decoder{}.open(last.file)
 	if err != nil {
 		return nil, err
 	}
-	if s.size != size || s.turn > 1 {
+	if s.size != size || s.orientation > 1 {
 		return nil, fmt.Errorf("image size %d×%d (orientation %d) does not match the size reported by Pillow (%d×%d)",
-			s.size.X, s.size.Y, s.turn, size.X, size.Y)
+			s.size.X, s.size.Y, s.orientation, size.X, size.Y)
 	}
 	s.strict = true
-	if _, last.read, _, err = w.codec.pixels(s, part, 1, false); err != nil {
+	if _, last.read, _, err = w.codec.decodePixels(s, region, 1, false); err != nil {
 		return nil, err
 	}
 	last.size = size
-	last.part = part
+	last.region = region
 	return last.read, nil
 }

@@ -59,7 +59,7 @@ func (c *replayCase) input(t testing.TB) deferred.Input {
 	case c.Gray:
 		s.Depth = deferred.Gray
 		s.Data = make([]byte, s.Width*s.Height)
-		pixels.Planes(s.Data, m, 1)
+		pixels.StorePlanar(s.Data, m, 1)
 	default:
 		s.Depth = deferred.RGB
 		s.Data = m.Pix
@@ -174,7 +174,7 @@ func TestReplayMixesResizes(t *testing.T) {
 
 // fileInput returns an input with one result of width×height pixels.
 func fileInput(t testing.TB, file []byte, width, height int, operations ...deferred.Operation) deferred.Input {
-	s, err := open(file)
+	s, err := openSource(file)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -206,8 +206,8 @@ func TestReplayKeepsTheLastFile(t *testing.T) {
 		if r := got.Results[0]; r.Refusal != nil || !bytes.Equal(r.Output, want.Results[0].Output) {
 			t.Errorf("call %d has wrong pixels: %v", i, r.Refusal)
 		}
-		if last := replayer.idle[0].last; (last.part.Size() == last.size) != c.whole {
-			t.Errorf("call %d has left %v decoded", i, last.part)
+		if last := replayer.idle[0].lastFile; (last.region.Size() == last.size) != c.whole {
+			t.Errorf("call %d has left %v decoded", i, last.region)
 		}
 	}
 }
@@ -340,7 +340,7 @@ func BenchmarkReplay(b *testing.B) {
 			sources[0].Results = results
 			for b.Loop() {
 				replayer.Replay(sources, false)
-				replayer.idle[0].last.size = image.Point{} // as if the next file were another
+				replayer.idle[0].lastFile.size = image.Point{} // as if the next file were another
 			}
 			if why := results[0].Refusal; why != nil {
 				b.Fatal(why)

@@ -4,8 +4,8 @@ import "golang.org/x/sys/cpu"
 
 // splitWeights splits two fixed-point weights for 16-bit SIMD multiplication. high contains both weights truncated to
 // a.bits fractional bits, and low contains their remaining bits. Each result is a packed pair of int16 values.
-func (a *axis) split(first, second int32) (high, low uint32) {
-	bits := uint(shift - a.bits)
+func (a *axis) splitWeights(first, second int32) (high, low uint32) {
+	bits := uint(weightBits - a.bits)
 	high = uint32(uint16(first>>bits)) | uint32(second>>bits)<<16
 	low = uint32(first&(1<<bits-1)) | uint32(second&(1<<bits-1))<<16
 	return high, low
@@ -14,23 +14,23 @@ func (a *axis) split(first, second int32) (high, low uint32) {
 // prepareHorizontal rearranges the weights into a.pairs, in the layout that scaleLine's AVX2 code expects. Each block
 // contains four weights for each of four output pixels, with every pair of weights repeated for the four channels. If
 // the weights do not fit in 16 bits, each block is followed by a block with their low bits.
-func (a *axis) prepareAcross() {
+func (a *axis) prepareHorizontal() {
 	const block = 32
 	step := 2 * block
 	if a.coarse {
 		step = block
 	}
-	a.pairs = resized(a.pairs, len(a.weights)/16*step)
+	a.pairs = ensureLen(a.pairs, len(a.weights)/16*step)
 	pairs := a.pairs
 	for i := 0; i < len(a.first); i += 4 {
 		for k := 0; k < a.n; k += 4 {
 			for pixel, at := range [4]int{0, 16, 4, 20} {
 				w := (*[4]int32)(a.weights[(i+pixel)*a.n+k:])
-				high, low := a.split(w[0], w[1])
-				nextHigh, nextLow := a.split(w[2], w[3])
-				repeat((*[12]uint32)(pairs[at:]), high, nextHigh)
+				high, low := a.splitWeights(w[0], w[1])
+				nextHigh, nextLow := a.splitWeights(w[2], w[3])
+				broadcastPairs((*[12]uint32)(pairs[at:]), high, nextHigh)
 				if !a.coarse {
-					repeat((*[12]uint32)(pairs[block+at:]), low, nextLow)
+					broadcastPairs((*[12]uint32)(pairs[block+at:]), low, nextLow)
 				}
 			}
 			pairs = pairs[step:]
@@ -40,16 +40,16 @@ func (a *axis) prepareAcross() {
 
 // broadcastPairs sets dst[0:4] to first and dst[8:12] to second. This fills the same 128-bit half of two consecutive
 // AVX2 vectors.
-func repeat(to *[12]uint32, first, second uint32) {
-	to[0], to[1], to[2], to[3] = first, first, first, first
-	to[8], to[9], to[10], to[11] = second, second, second, second
+func broadcastPairs(dst *[12]uint32, first, second uint32) {
+	dst[0], dst[1], dst[2], dst[3] = first, first, first, first
+	dst[8], dst[9], dst[10], dst[11] = second, second, second, second
 }
 
 // prepareVertical rearranges the weights into a.pairs, in the layout that the AVX2 code in sumLines expects.
-func (a *axis) prepareDown() {
-	a.pairs = resized(a.pairs, len(a.weights))
+func (a *axis) prepareVertical() {
+	a.pairs = ensureLen(a.pairs, len(a.weights))
 	for k := 0; k < len(a.weights); k += 2 {
-		a.pairs[k], a.pairs[k+1] = a.split(a.weights[k], a.weights[k+1])
+		a.pairs[k], a.pairs[k+1] = a.splitWeights(a.weights[k], a.weights[k+1])
 	}
 }
 
@@ -58,7 +58,7 @@ func (a *axis) prepareDown() {
 func scaleLine(dst, src []byte, a *axis) {
 	switch {
 	case !cpu.X86.HasAVX2:
-		scaleLineSlowly(dst, src, a)
+		scaleLineGeneric(dst, src, a)
 	case a.coarse:
 		scaleLineCoarseAVX2(dst, src, a.first, a.pairs, a.n, a.bits)
 	default:
@@ -71,7 +71,7 @@ func scaleLine(dst, src []byte, a *axis) {
 func sumLines(dst, lines []byte, a *axis, y int) {
 	switch {
 	case !cpu.X86.HasAVX2:
-		sumLinesSlowly(dst, lines, a, y)
+		sumLinesGeneric(dst, lines, a, y)
 	case a.coarse:
 		sumLinesCoarseAVX2(dst, lines, a.pairs[y*a.n:], a.bits)
 	default:

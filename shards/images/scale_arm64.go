@@ -3,14 +3,14 @@ package images
 import "github.com/shardfeed/shardfeed/shards/images/internal/neon"
 
 // prepareHorizontal and prepareVertical do nothing on arm64, because the NEON code needs no special weight layout.
-func (a *axis) prepareAcross() {}
-func (a *axis) prepareDown()   {}
+func (a *axis) prepareHorizontal() {}
+func (a *axis) prepareVertical()   {}
 
 // scaleLine resizes one line of pixels horizontally, using the weights in a. It may read up to a.n pixels past the
 // last source pixel, so src must be padded. The padding does not affect the result.
 func scaleLine(dst, src []byte, a *axis) {
 	if !neon.Enabled() {
-		scaleLineSlowly(dst, src, a)
+		scaleLineGeneric(dst, src, a)
 		return
 	}
 	neon.ScaleLine(dst[:4*len(a.first)], src, a.first, a.weights, a.n)
@@ -20,7 +20,7 @@ func scaleLine(dst, src []byte, a *axis) {
 // must contain an even number of lines of len(dst) bytes each, and len(dst) must be a multiple of 32.
 func sumLines(dst, lines []byte, a *axis, y int) {
 	if !neon.Enabled() {
-		sumLinesSlowly(dst, lines, a, y)
+		sumLinesGeneric(dst, lines, a, y)
 		return
 	}
 	neon.SumLines(dst, lines, a.weights[y*a.n:][:len(lines)/len(dst)])

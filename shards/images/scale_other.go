@@ -2,8 +2,8 @@
 
 package images
 
-func (a *axis) prepareAcross() {}
-func (a *axis) prepareDown()   {}
+func (a *axis) prepareHorizontal() {}
+func (a *axis) prepareVertical()   {}
 
-func scaleLine(dst, src []byte, a *axis)         { scaleLineSlowly(dst, src, a) }
-func sumLines(dst, lines []byte, a *axis, y int) { sumLinesSlowly(dst, lines, a, y) }
+func scaleLine(dst, src []byte, a *axis)         { scaleLineGeneric(dst, src, a) }
+func sumLines(dst, lines []byte, a *axis, y int) { sumLinesGeneric(dst, lines, a, y) }

@@ -15,11 +15,11 @@ func randomAxis(r *rand.Rand, from, to int) *axis {
 	flip := r.IntN(2) == 0
 	if r.IntN(3) == 0 {
 		kind := []Interpolation{Bilinear, Bicubic}[r.IntN(2)]
-		a.set(filter{kind: kind, margin: r.Float64(), size: float64(from) - r.Float64()/2, scaled: to, count: to}, flip)
+		a.set(filter{kind: kind, margin: r.Float64(), size: float64(from) - r.Float64()/2, scaledSize: to, count: to}, flip)
 		return a
 	}
-	k := kernel{filter: pixels.Filter(r.IntN(6)), size: from, scaled: to, count: to}
-	k.cover(0, float64(from))
+	k := kernel{filter: pixels.Filter(r.IntN(6)), size: from, scaledSize: to, count: to}
+	k.setInterval(0, float64(from))
 	a.setExact(&k, flip, r.IntN(2) == 0)
 	return a
 }
@@ -40,8 +40,8 @@ func TestScaleLineKernel(t *testing.T) {
 	for from := 1; from <= 300; from++ {
 		for _, to := range []int{1, 1 + from%13, 1 + r.IntN(60)} {
 			a := randomAxis(r, from, to)
-			a.prepareAcross()
-			line := kerneltest.HarshPixels(r, int(slices.Max(a.first))+a.n)
+			a.prepareHorizontal()
+			line := kerneltest.HighContrastPixels(r, int(slices.Max(a.first))+a.n)
 			call := func() []byte {
 				dst := kerneltest.Place(m, make([]byte, 4*len(a.first)))
 				scaleLine(dst, kerneltest.Place(m, line), placeAxis(m, a))
@@ -59,10 +59,10 @@ func TestSumLinesKernel(t *testing.T) {
 	for from := 1; from <= 150; from++ {
 		for _, to := range []int{1, 1 + r.IntN(12)} {
 			a := randomAxis(r, from, to)
-			a.prepareDown()
+			a.prepareVertical()
 			width := 8 * (1 + r.IntN(5))
 			for y := range to {
-				lines := kerneltest.HarshPixels(r, width*a.used(y))
+				lines := kerneltest.HighContrastPixels(r, width*a.numWeights(y))
 				call := func() []byte {
 					dst := kerneltest.Place(m, make([]byte, 4*width))
 					sumLines(dst, kerneltest.Place(m, lines), placeAxis(m, a), y)

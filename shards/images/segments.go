@@ -27,7 +27,7 @@ const (
 
 // jpegSegments yields the marker and payload of each segment in a JPEG file, skipping compressed pixel data and
 // restart markers. It stops at the end-of-image marker, because some cameras append a video to the file.
-func segments(file []byte) iter.Seq2[byte, []byte] {
+func jpegSegments(file []byte) iter.Seq2[byte, []byte] {
 	return func(yield func(byte, []byte) bool) {
 		for rest := file[min(2, len(file)):]; ; {
 			i := bytes.IndexByte(rest, 0xff)
@@ -55,8 +55,8 @@ func segments(file []byte) iter.Seq2[byte, []byte] {
 }
 
 // countScans returns the number of scans in a JPEG file, excluding those in embedded thumbnails.
-func scans(file []byte) (n int) {
-	for marker := range segments(file) {
+func countScans(file []byte) (n int) {
+	for marker := range jpegSegments(file) {
 		if marker == startOfScan {
 			n++
 		}
@@ -67,7 +67,7 @@ func scans(file []byte) (n int) {
 // jpegIsRGB reports whether a JPEG file has three color components, in which case Pillow opens it in RGB mode.
 func jpegIsRGB(file []byte) bool {
 	const extension, conditioning = 0xc8, 0xcc
-	for marker, data := range segments(file) {
+	for marker, data := range jpegSegments(file) {
 		switch marker {
 		case huffmanTables, extension, conditioning: // numbered like start-of-frame markers, but unrelated
 			continue

@@ -11,18 +11,18 @@ import (
 // source is an encoded image file whose header has been parsed.
 type source struct {
 	*format
-	file  []byte
-	size  image.Point // the width and height in pixels, before the EXIF orientation is applied
-	turn  orientation
-	cmyk  bool   // whether the file is a CMYK JPEG
-	turbo *turbo // libjpeg-turbo; nil if it is unavailable or the file is not a JPEG
-	warn  func(string)
+	file        []byte
+	size        image.Point // the width and height in pixels, before the EXIF orientation is applied
+	orientation orientation
+	isCMYK      bool   // whether the file is a CMYK JPEG
+	turbo       *turbo // libjpeg-turbo; nil if it is unavailable or the file is not a JPEG
+	warn        func(string)
 	// strict makes decoding fail with ErrNotAsPillow unless Pillow is certain to decode the file to the same pixels.
 	strict bool
 }
 
 // openSource detects the format of an image file and parses its header.
-func open(file []byte) (s source, err error) {
+func openSource(file []byte) (s source, err error) {
 	s.file = file
 	if len(file) == 0 {
 		return s, errors.New("the file is empty")
@@ -36,15 +36,15 @@ func open(file []byte) (s source, err error) {
 	if s.format == jpegFormat {
 		s.turbo, _ = findTurbo()
 		if s.turbo != nil {
-			s.size, s.cmyk, err = s.turbo.header(file)
+			s.size, s.isCMYK, err = s.turbo.header(file)
 			return s, err
 		}
 	}
 	c, err := s.header(file)
 	s.size = image.Pt(c.Width, c.Height)
-	s.cmyk = s.format == jpegFormat && c.ColorModel == color.CMYKModel
+	s.isCMYK = s.format == jpegFormat && c.ColorModel == color.CMYKModel
 	return s, err
 }
 
 // isRGB reports whether Pillow's Image.open would open the file in mode "RGB".
-func (s source) isRGB() bool { return s.rgb != nil && s.rgb(s.file) }
+func (s source) isRGB() bool { return s.hasRGBMode != nil && s.hasRGBMode(s.file) }

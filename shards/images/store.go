@@ -10,21 +10,21 @@ import (
 
 // normPeriod is the number of values after which the normalization coefficients repeat. It is a multiple of every
 // channel count (1, 3 and 4), and of the SIMD vector length.
-const period = 24
+const normPeriod = 24
 
 // norm contains the coefficients for normalizing a line of pixels. The value v at index i becomes
 // factor[i%normPeriod]*v + addend[i%normPeriod].
-type norm struct{ factor, addend [period]float32 }
+type norm struct{ factor, addend [normPeriod]float32 }
 
 // apply normalizes the value at index i of a line.
-func (n *norm) of(value byte, i int) float32 {
-	k := uint(i) % period
+func (n *norm) apply(value byte, i int) float32 {
+	k := uint(i) % normPeriod
 	return float32(float32(value)*n.factor[k]) + n.addend[k] // the conversion prevents a fused multiply-add
 }
 
 // lineWriter converts lines of RGBA pixels to the layout and element type of the output image. It can be reused for
 // many images.
-type storer struct {
+type lineWriter struct {
 	typ           batch.Type
 	planes, depth int // the number of output planes, and the number of interleaved channels per plane
 	width, height int
@@ -33,26 +33,26 @@ type storer struct {
 }
 
 // begin prepares s to write an image with the size, layout, type and normalization in out.
-func (s *storer) begin(to target) {
-	s.typ, s.width, s.height = to.typ, to.width, to.height
-	s.planes, s.depth = 1, to.mode.channels()
-	if to.planar {
+func (s *lineWriter) begin(out target) {
+	s.typ, s.width, s.height = out.typ, out.width, out.height
+	s.planes, s.depth = 1, out.mode.channels()
+	if out.planar {
 		s.planes, s.depth = s.depth, 1
 	}
 	if s.typ.Size() < 2 {
 		return
 	}
-	s.values = resized(s.values, s.width*s.depth)
+	s.values = ensureLen(s.values, s.width*s.depth)
 	for plane := range s.planes {
 		n := &s.norms[plane]
-		for i := range period {
-			n.factor[i], n.addend[i] = to.norm(plane+i%s.depth, 255)
+		for i := range normPeriod {
+			n.factor[i], n.addend[i] = out.normCoefficients(plane+i%s.depth, 255)
 		}
 	}
 }
 
 // writeLine converts a line of RGBA pixels to the output format, and writes it to line y of the image dst.
-func (s *storer) store(dst []byte, y int, line []byte) {
+func (s *lineWriter) writeLine(dst []byte, y int, line []byte) {
 	size := max(1, s.typ.Size())
 	n := s.width * s.depth * size
 	for plane := range s.planes {
@@ -76,15 +76,15 @@ func (s *storer) store(dst []byte, y int, line []byte) {
 }
 
 // normalizeGeneric is the portable implementation of normalize. It processes only values[first:].
-func normalizeSlowly(dst, values []byte, n *norm, t batch.Type, first int) {
+func normalizeGeneric(dst, values []byte, n *norm, t batch.Type, first int) {
 	if t == batch.Float32 { // a loop without calls keeps its variables in registers
 		for i := first; i < len(values); i++ {
-			binary.NativeEndian.PutUint32(dst[4*i:4*i+4:4*i+4], math.Float32bits(n.of(values[i], i)))
+			binary.NativeEndian.PutUint32(dst[4*i:4*i+4:4*i+4], math.Float32bits(n.apply(values[i], i)))
 		}
 		return
 	}
 	for i := first; i < len(values); i++ {
-		putValue(dst, i, n.of(values[i], i), t)
+		putValue(dst, i, n.apply(values[i], i), t)
 	}
 }
 

@@ -13,7 +13,7 @@ func normalize(dst, values []byte, n *norm, t batch.Type) {
 		done = len(values) &^ 7
 		normalizeAVX2(dst[:done*t.Size()], values[:done], n, t == batch.Float16, t == batch.BFloat16)
 	}
-	normalizeSlowly(dst, values, n, t, done)
+	normalizeGeneric(dst, values, n, t, done)
 }
 
 //go:noescape

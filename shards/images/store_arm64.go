@@ -12,5 +12,5 @@ func normalize(dst, values []byte, n *norm, t batch.Type) {
 		done = len(values) &^ 7
 		neon.Normalize(dst[:done*t.Size()], values[:done], &n.factor, &n.addend, t == batch.Float16, t == batch.BFloat16)
 	}
-	normalizeSlowly(dst, values, n, t, done)
+	normalizeGeneric(dst, values, n, t, done)
 }

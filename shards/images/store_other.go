@@ -4,4 +4,4 @@ package images
 
 import "github.com/shardfeed/shardfeed/batch"
 
-func normalize(dst, values []byte, n *norm, t batch.Type) { normalizeSlowly(dst, values, n, t, 0) }
+func normalize(dst, values []byte, n *norm, t batch.Type) { normalizeGeneric(dst, values, n, t, 0) }

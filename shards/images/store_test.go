@@ -16,7 +16,7 @@ func TestNormalizeKernel(t *testing.T) {
 		values := make([]byte, count)
 		_, _ = source.Read(values)
 		var n norm
-		for i := range period { // with ties, subnormal numbers and overflows
+		for i := range normPeriod { // with ties, subnormal numbers and overflows
 			scale := math.Ldexp(1, r.IntN(44)-36)
 			n.factor[i] = float32(scale * float64(r.IntN(99)))
 			n.addend[i] = float32(scale * float64(-r.IntN(9999)))
@@ -31,7 +31,7 @@ func TestNormalizeKernel(t *testing.T) {
 				return dst
 			}
 			m.Compare(call, "%d values as %v", count, typ)
-			if count == period && isFloat(typ) {
+			if count == normPeriod && isFloat(typ) {
 				m.RequireKernel(call, "normalize")
 			}
 		}

@@ -8,25 +8,25 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/internal/fastpng"
 )
 
-var xmpTurn = lazy.Regexp(`tiff:Orientation(="|>)[2-8]`)
+var xmpOrientation = lazy.Regexp(`tiff:Orientation(="|>)[2-8]`)
 
 // orientationMatchesPillow reports whether Pillow's ImageOps.exif_transpose is certain to find the same orientation
 // in the file as this package.
-func (s source) turnsAsPillow() bool {
-	if s.format == pngFormat && hasOtherEXIF(s.file) {
+func (s source) orientationMatchesPillow() bool {
+	if s.format == pngFormat && hasExtraEXIF(s.file) {
 		return false
 	}
 	var exif []byte
 	if s.exif != nil {
 		exif = s.exif(s.file)
 	}
-	has, plain := plainOrientation(exif)
-	return plain && (has || !xmpTurn().Match(s.file)) // Pillow checks XMP only if EXIF has no orientation
+	hasTag, isWellFormed := checkOrientationTag(exif)
+	return isWellFormed && (hasTag || !xmpOrientation().Match(s.file)) // Pillow checks XMP only if EXIF has no orientation
 }
 
 // hasExtraEXIF reports whether a PNG file may store an orientation outside its first eXIf chunk: in a second eXIf
 // chunk, in a text chunk, or after the end of the image.
-func hasOtherEXIF(file []byte) bool {
+func hasExtraEXIF(file []byte) bool {
 	for _, keyword := range []string{"XML:com.adobe.xmp", "Raw profile type exif", "Xtexif\x00"} {
 		if bytes.Contains(file, []byte(keyword)) {
 			return true
@@ -44,10 +44,10 @@ func hasOtherEXIF(file []byte) bool {
 // checkOrientationTag reports whether the EXIF data contains an orientation tag, and whether the data is well formed.
 // It is well formed if it is nil, or if its first directory is complete and has at most one orientation tag, which
 // holds a single 16-bit value.
-func plainOrientation(exif []byte) (has, plain bool) {
+func checkOrientationTag(exif []byte) (hasTag, isWellFormed bool) {
 	const short = 3
-	order, entries, whole := tiffDirectory(exif)
-	if !whole {
+	order, entries, isComplete := tiffDirectory(exif)
+	if !isComplete {
 		return false, exif == nil
 	}
 	size := uint64(len(exif))
@@ -57,13 +57,13 @@ func plainOrientation(exif []byte) (has, plain bool) {
 			return false, false // Pillow stops parsing at an out-of-bounds value
 		}
 		if order.Uint16(entry) == tagOrientation {
-			if has || kind != short || count != 1 {
+			if hasTag || kind != short || count != 1 {
 				return false, false
 			}
-			has = true
+			hasTag = true
 		}
 	}
-	return has, true
+	return hasTag, true
 }
 
 // exifValueSize returns the size in bytes of one value of the given TIFF field type. For types above the known range,

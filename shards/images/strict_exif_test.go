@@ -35,8 +35,8 @@ func TestStrictOrientation(t *testing.T) {
 		"a cut directory":     {with(firstEntry-2, 0, 3), false},
 		"a header of no TIFF": {with(12, 'X', 'X'), false},
 	} {
-		s, err := open(test.file)
-		if err != nil || s.turnsAsPillow() != test.plain {
+		s, err := openSource(test.file)
+		if err != nil || s.orientationMatchesPillow() != test.plain {
 			t.Errorf("%s: want plain %v; the error is %v", name, test.plain, err)
 		}
 		_, err = Recipe{Upright: true, Strict: true}.Run(test.file, 0, func(s augment.Shape) []byte { return make([]byte, s.Len()) })
@@ -49,8 +49,8 @@ func TestStrictOrientation(t *testing.T) {
 func FuzzPlainOrientation(f *testing.F) {
 	f.Add(jpegEXIF(exif([]byte("\xff\xd8\xff\xda"), binary.BigEndian, 6)))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		if has, plain := plainOrientation(data); plain && !has && orientationIn(data) != 1 {
-			t.Errorf("found no orientation, and it is %d", orientationIn(data))
+		if has, plain := checkOrientationTag(data); plain && !has && parseOrientation(data) != 1 {
+			t.Errorf("found no orientation, and it is %d", parseOrientation(data))
 		}
 	})
 }
@@ -61,7 +61,7 @@ func TestStrictOrientationAfterTheEnd(t *testing.T) {
 	file := read(t, "good/rgb8.png")
 	end := len(file) - len(pngChunk("IEND", nil))
 	for plain, file := range map[bool][]byte{true: slices.Concat(file[:end], chunk, file[end:]), false: slices.Concat(file, chunk)} {
-		if s, err := open(file); err != nil || s.turnsAsPillow() != plain {
+		if s, err := openSource(file); err != nil || s.orientationMatchesPillow() != plain {
 			t.Errorf("want plain %v; the error is %v", plain, err)
 		}
 	}

@@ -12,30 +12,30 @@ import (
 
 // pillowMaxTextSize is Pillow's limit on the decompressed size of a PNG text chunk or color profile. This package
 // applies the limit to their combined size.
-const pillowText = 1 << 20
+const pillowMaxTextSize = 1 << 20
 
 // minChunkLengths maps PNG chunk types to the minimum data length that Pillow accepts.
-var shortestChunks = map[string]int{"gAMA": 4, "cHRM": 32, "sRGB": 1, "pHYs": 9}
+var minChunkLengths = map[string]int{"gAMA": 4, "cHRM": 32, "sRGB": 1, "pHYs": 9}
 
 // pillowReservedKeys lists the PNG text keywords that change how Pillow decodes or converts an image. They have this
 // effect because Pillow stores text chunks and its internal settings in the same dictionary.
-var pillowKeys = []string{"bbox", "default_image", "interlace", "transparency"}
+var pillowReservedKeys = []string{"bbox", "default_image", "interlace", "transparency"}
 
 // isCompatiblePNG reports whether file is a non-animated PNG image whose chunks Pillow accepts. Validating the
 // checksums, the order of the critical chunks and the pixel data is left to the decoders.
-func plainPNG(file []byte) bool {
-	budget := pillowText
+func isCompatiblePNG(file []byte) bool {
+	budget := pillowMaxTextSize
 	previous := ""
-	ended := false // whether another chunk type has followed the IDAT chunks
+	isAfterPixels := false // whether another chunk type has followed the IDAT chunks
 	for chunk := range fastpng.Chunks(file) {
 		kind, data := chunk.Type(), chunk.Data()
-		ended = ended || previous == "IDAT" && kind != "IDAT"
+		isAfterPixels = isAfterPixels || previous == "IDAT" && kind != "IDAT"
 		ok := (previous == "") == (kind == "IHDR")
 		switch kind {
 		case "IHDR":
 			ok = ok && len(data) == 13
 		case "IDAT":
-			ok = ok && !ended
+			ok = ok && !isAfterPixels
 		case "acTL", "fcTL", "fdAT", "DDAT": // animations
 			ok = false
 		case "tRNS":
@@ -43,11 +43,11 @@ func plainPNG(file []byte) bool {
 			// 255.
 			ok = ok && (file[pngDepth] != 16 || file[pngColorType] != fastpng.Gray)
 		case "tEXt", "zTXt", "iTXt", "iCCP":
-			size, plain := textSize(kind, data)
+			size, isValid := textSize(kind, data)
 			budget -= size
-			ok = ok && plain && budget > 0
+			ok = ok && isValid && budget > 0
 		default:
-			ok = ok && len(data) >= shortestChunks[kind] && !strings.ContainsFunc(kind, notLetter)
+			ok = ok && len(data) >= minChunkLengths[kind] && !strings.ContainsFunc(kind, notLetter)
 		}
 		if !ok {
 			return false
@@ -64,7 +64,7 @@ func notLetter(r rune) bool { return (r < 'A' || r > 'Z') && (r < 'a' || r > 'z'
 func textSize(kind string, data []byte) (size int, ok bool) {
 	zero := []byte{0}
 	key, text, ok := bytes.Cut(data, zero)
-	if !ok || slices.Contains(pillowKeys, string(key)) {
+	if !ok || slices.Contains(pillowReservedKeys, string(key)) {
 		return 0, false
 	}
 	switch {
@@ -85,6 +85,6 @@ func textSize(kind string, data []byte) (size int, ok bool) {
 	if err != nil {
 		return 0, false
 	}
-	n, err := io.Copy(io.Discard, io.LimitReader(r, pillowText))
+	n, err := io.Copy(io.Discard, io.LimitReader(r, pillowMaxTextSize))
 	return int(n), err == nil
 }

@@ -49,7 +49,7 @@ func pillowCases(tb testing.TB) (cases []pillowCase) {
 
 // partOf decodes a part of an image, and returns its pixels with 3 or 4 channels.
 func partOf(c *codec, s source, part image.Rectangle, channels int) ([]byte, error) {
-	_, read, _, err := c.pixels(s, part, 1, channels == 4)
+	_, read, _, err := c.decodePixels(s, part, 1, channels == 4)
 	if err != nil {
 		return nil, err
 	}
@@ -106,7 +106,7 @@ func TestStrict(t *testing.T) {
 func TestIsRGB(t *testing.T) {
 	compared := 0
 	for _, want := range pillowCases(t) {
-		s, err := open(want.File)
+		s, err := openSource(want.File)
 		if err != nil || want.Error != "" {
 			continue
 		}
@@ -123,22 +123,22 @@ func TestIsRGB(t *testing.T) {
 func TestStrictRefuses(t *testing.T) {
 	refused := func(s source, reduced int) bool {
 		s.strict = true
-		_, _, _, err := new(codec).pixels(s, image.Rect(0, 0, 1, 1), reduced, false)
+		_, _, _, err := new(codec).decodePixels(s, image.Rect(0, 0, 1, 1), reduced, false)
 		return errors.Is(err, ErrNotAsPillow)
 	}
 	for _, c := range pillowCases(t) {
 		if !strings.HasSuffix(c.Name, "with two images") && !strings.HasPrefix(c.Name, "GIF") {
 			continue
 		}
-		if s, err := open(c.File); err != nil || !refused(s, 1) {
+		if s, err := openSource(c.File); err != nil || !refused(s, 1) {
 			t.Errorf("%s: not refused: %v", c.Name, err)
 		}
 	}
-	s, err := open(read(t, "good/q50.420.jpeg"))
+	s, err := openSource(read(t, "good/q50.420.jpeg"))
 	if err != nil || !refused(s, 2) {
 		t.Error("a lower resolution is not refused:", err)
 	}
-	if s.size = image.Pt(pillowPixels+1, 1); s.isPlain() {
+	if s.size = image.Pt(pillowMaxPixels+1, 1); s.isPillowCompatible() {
 		t.Error("an image that Pillow takes for a bomb is plain")
 	}
 }

@@ -10,11 +10,11 @@ import (
 
 // stillWebPChunks matches the concatenated chunk types of a non-animated WebP file, in the order that the
 // specification requires.
-var stillWebP = lazy.Regexp(`^(VP8[ L]|VP8X(ICCP)?(VP8[ L]|ALPHVP8 )(EXIF|XMP |PSAI)*)$`)
+var stillWebPChunks = lazy.Regexp(`^(VP8[ L]|VP8X(ICCP)?(VP8[ L]|ALPHVP8 )(EXIF|XMP |PSAI)*)$`)
 
 // isCompatibleWebP reports whether file is a non-animated WebP image with a strictly valid RIFF container. The check
 // is needed because Pillow validates the container with a library that this package does not load.
-func plainWebP(file []byte) bool {
+func isCompatibleWebP(file []byte) bool {
 	const stillFlags = 0x3c // color profile, alpha, EXIF and XMP
 	if 8+uint64(binary.LittleEndian.Uint32(file[4:])) != uint64(len(file)) {
 		return false
@@ -39,10 +39,10 @@ func plainWebP(file []byte) bool {
 	if err != nil {
 		return false
 	}
-	fillsCanvas := w.area == image.Rectangle{Max: w.canvas}
+	fillsCanvas := w.bounds == image.Rectangle{Max: w.canvasSize}
 	hasUndeclaredAlpha := w.opaque && w.alpha != nil
 	if !fillsCanvas || hasUndeclaredAlpha {
 		return false
 	}
-	return stillWebP().MatchString(kinds.String())
+	return stillWebPChunks().MatchString(kinds.String())
 }

@@ -19,7 +19,7 @@ const tiffEntrySize = 12
 // tiffDirectory returns the byte order of a TIFF file, and the raw entries of its first image file directory (IFD).
 // If the directory is truncated, it returns the entries that are present. isComplete is false in that case, or if the
 // file lacks the TIFF signature.
-func tiffDirectory(file []byte) (order binary.ByteOrder, entries []byte, whole bool) {
+func tiffDirectory(file []byte) (order binary.ByteOrder, entries []byte, isComplete bool) {
 	if len(file) < 8 {
 		return nil, nil, false
 	}
@@ -58,51 +58,53 @@ func tiffIsRGB(file []byte) bool {
 	if photometric := tiffTag(file, tagPhotometric); photometric != rgb && photometric != ycbcr {
 		return false
 	}
-	return tiffTag(file, tagSamples) == 3
+	return tiffTag(file, tagSamplesPerPixel) == 3
 }
 
 // TIFF tag numbers.
 const (
-	tagBits        = 258
-	tagCompression = 259
-	tagPhotometric = 262 // the color space
-	tagFillOrder   = 266
-	tagSamples     = 277
-	tagPlanes      = 284
+	tagBitsPerSample   = 258
+	tagCompression     = 259
+	tagPhotometric     = 262 // the color space
+	tagFillOrder       = 266
+	tagSamplesPerPixel = 277
+	tagPlanes          = 284
 )
 
 // maxCompressionRatios maps each supported TIFF compression scheme to its highest possible compression ratio. The
 // CCITT fax schemes have no limit.
-var expansions = map[uint16]int{0: 1, 1: 1, 3: math.MaxInt, 4: math.MaxInt, 5: 4096, 8: 1032, 32773: 64, 32946: 1032}
+var maxCompressionRatios = map[uint16]int{0: 1, 1: 1, 3: math.MaxInt, 4: math.MaxInt, 5: 4096, 8: 1032, 32773: 64, 32946: 1032}
 
-func isFax(file []byte) bool { return expansions[tiffTag(file, tagCompression)] == math.MaxInt }
+func isFax(file []byte) bool {
+	return maxCompressionRatios[tiffTag(file, tagCompression)] == math.MaxInt
+}
 
 // errTIFFSampleFormat is returned for unsupported TIFF sample types that PNG cannot store either, so converting the
 // file would not help.
-var errWideTIFF = errors.New("TIFF files with floats, signed integers or more than 16 bits per sample are not supported")
+var errTIFFSampleFormat = errors.New("TIFF files with floats, signed integers or more than 16 bits per sample are not supported")
 
 func tiffHeader(file []byte) (image.Config, error) {
 	c, err := tiff.DecodeConfig(bytes.NewReader(file))
 	unsupported, _ := errors.AsType[tiff.UnsupportedError](err)
 	if slices.Contains([]tiff.UnsupportedError{"sample format", "BitsPerSample of 32", "BitsPerSample of 64"}, unsupported) {
-		return c, errWideTIFF
+		return c, errTIFFSampleFormat
 	}
 	if err != nil {
 		return c, err
 	}
 	size := c.Width * c.Height // a lower bound on the uncompressed size in bytes
-	if tiffTag(file, tagBits) <= 1 {
+	if tiffTag(file, tagBitsPerSample) <= 1 {
 		size /= 8
 	}
 	compression := tiffTag(file, tagCompression)
-	switch expansion := expansions[compression]; {
+	switch expansion := maxCompressionRatios[compression]; {
 	case expansion == 0:
 		return c, tiff.UnsupportedError(fmt.Sprint("compression ", compression))
 	case size/expansion > len(file):
 		return c, io.ErrUnexpectedEOF
 	case tiffTag(file, tagFillOrder) == 2 && !isFax(file):
 		return c, tiff.UnsupportedError("reversed bits")
-	case tiffTag(file, tagPlanes) == 2 && tiffTag(file, tagSamples) > 1:
+	case tiffTag(file, tagPlanes) == 2 && tiffTag(file, tagSamplesPerPixel) > 1:
 		return c, tiff.UnsupportedError("separate planes")
 	}
 	return c, nil
@@ -116,9 +118,9 @@ func decodeTIFF(file []byte) (image.Image, error) {
 	}
 	switch m := m.(type) {
 	case *image.RGBA:
-		divide(m.Pix, 1)
+		unpremultiply(m.Pix, 1)
 	case *image.RGBA64:
-		divide(m.Pix, 2)
+		unpremultiply(m.Pix, 2)
 	case *image.Gray:
 		if isFax(file) && tiffTag(file, tagPhotometric) == 1 { // package tiff swaps black and white in this case
 			for i := range m.Pix {
@@ -131,13 +133,13 @@ func decodeTIFF(file []byte) (image.Image, error) {
 
 // unpremultiply divides the color channels of each RGBA pixel by its alpha, in place, as Pillow does. Each channel is
 // bytesPerValue bytes wide, but only its first (most significant) byte is used.
-func divide(pix []byte, size int) {
-	for ; len(pix) > 0; pix = pix[4*size:] {
-		alpha := int(pix[3*size])
+func unpremultiply(pix []byte, bytesPerValue int) {
+	for ; len(pix) > 0; pix = pix[4*bytesPerValue:] {
+		alpha := int(pix[3*bytesPerValue])
 		if alpha == 255 {
 			continue
 		}
-		for i := 0; i < 3*size; i += size {
+		for i := 0; i < 3*bytesPerValue; i += bytesPerValue {
 			if alpha == 0 {
 				pix[i] = 0
 			} else {

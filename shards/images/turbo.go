@@ -9,7 +9,7 @@ import (
 
 // turbo wraps the dynamically loaded libjpeg-turbo library.
 type turbo struct {
-	name string // the path of the shared library
+	path string // the path of the shared library
 	// header returns the size of a JPEG image, and whether its pixels are CMYK.
 	header func(file []byte) (size image.Point, cmyk bool, err error)
 	// decode decodes a JPEG file into dst as 4-byte CMYK or RGBA pixels. size is the output size: either the full
@@ -28,22 +28,22 @@ func Library() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return t.name, nil
+	return t.path, nil
 }
 
 // downscaleFactor returns the factor (1, 2, 4 or 8) by which the JPEG decoder should shrink the image before region
 // is resized. Downscaling in the decoder is faster but less accurate than Pillow's resize, so the factor leaves at
 // least 10 source pixels per output pixel in each dimension. Values then differ by at most 2 out of 255; with 5
 // source pixels, they would differ by up to 8 in sharp images.
-func (s source) reduction(part image.Rectangle, to target) int {
-	if s.format != jpegFormat || to.scaled.X > 0 {
+func (s source) downscaleFactor(region image.Rectangle, out target) int {
+	if s.format != jpegFormat || out.scaledSize.X > 0 {
 		return 1
 	}
-	if to.interpolation == Bicubic || to.interpolation == Nearest {
+	if out.interpolation == Bicubic || out.interpolation == Nearest {
 		return 1
 	}
 	factor := 1
-	for !s.cmyk && factor < 8 && min(part.Dx()/to.width, part.Dy()/to.height) >= 10*2*factor {
+	for !s.isCMYK && factor < 8 && min(region.Dx()/out.width, region.Dy()/out.height) >= 10*2*factor {
 		factor *= 2
 	}
 	return factor
@@ -51,11 +51,11 @@ func (s source) reduction(part image.Rectangle, to target) int {
 
 // decodeTurbo decodes the JPEG image s with libjpeg-turbo, shrinking it by the factor downscale. It returns a reader
 // for the decoded pixels.
-func (c *codec) decodeTurbo(s source, reduced int) (readLine, error) {
-	size := s.size.Add(image.Pt(reduced-1, reduced-1)).Div(reduced)
+func (c *codec) decodeTurbo(s source, downscale int) (lineReader, error) {
+	size := s.size.Add(image.Pt(downscale-1, downscale-1)).Div(downscale)
 	stride := 4 * size.X
-	c.pix = resized(c.pix, stride*size.Y)
-	warned, err := s.turbo.decode(c.pix, s.file, size, s.cmyk)
+	c.pix = ensureLen(c.pix, stride*size.Y)
+	warned, err := s.turbo.decode(c.pix, s.file, size, s.isCMYK)
 	if warned && s.strict {
 		return nil, ErrNotAsPillow
 	}
@@ -67,13 +67,13 @@ func (c *codec) decodeTurbo(s source, reduced int) (readLine, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !s.cmyk {
-		return rgbLine(c.pix, stride), nil
+	if !s.isCMYK {
+		return rgbaReader(c.pix, stride), nil
 	}
 	return func(line []byte, x, y int) []byte {
 		pix := c.pix[y*stride+4*x:]
 		for i := 0; i < len(line); i += 4 {
-			cmyk(line[i:], pix[i], pix[i+1], pix[i+2], pix[i+3])
+			setCMYK(line[i:], pix[i], pix[i+1], pix[i+2], pix[i+3])
 		}
 		return line
 	}, nil

@@ -20,29 +20,29 @@ const (
 )
 
 var turboLibrary = library{
-	name:    "libjpeg-turbo",
-	linux:   "libturbojpeg.so.0",
-	darwin:  "libturbojpeg.dylib",
-	formula: "jpeg-turbo",
-	install: "libturbojpeg0 (Debian), libturbojpeg (Ubuntu), turbojpeg (Fedora), libjpeg-turbo (Arch) or jpeg-turbo (Homebrew)",
+	name:     "libjpeg-turbo",
+	linux:    "libturbojpeg.so.0",
+	darwin:   "libturbojpeg.dylib",
+	formula:  "jpeg-turbo",
+	packages: "libturbojpeg0 (Debian), libturbojpeg (Ubuntu), turbojpeg (Fedora), libjpeg-turbo (Arch) or jpeg-turbo (Homebrew)",
 }
 
 func loadTurbo() (*turbo, error) {
 	var create, destroy, readHeader, decompress, errorCode, errorText uintptr
-	name, err := turboLibrary.load(functions{
+	name, err := turboLibrary.load(symbolTable{
 		"tjInitDecompress": &create, "tjDestroy": &destroy, "tjDecompressHeader3": &readHeader,
 		"tjDecompress2": &decompress, "tjGetErrorCode": &errorCode, "tjGetErrorStr2": &errorText,
 	})
 	if err != nil {
 		return nil, err
 	}
-	t := &turbo{name: name}
+	t := &turbo{path: name}
 	var message func(uintptr) string
 	purego.RegisterFunc(&message, errorText)
 
 	// Create a new handle for each call, which takes a microsecond. A reused handle would apply the previous file's
 	// tables to a file whose tables are missing.
-	with := func(call func(handle uintptr) uintptr) (warned bool, err error) {
+	withHandle := func(call func(handle uintptr) uintptr) (warned bool, err error) {
 		handle, _, _ := purego.SyscallN(create)
 		if handle == 0 {
 			return false, errors.New("libjpeg-turbo failed to allocate memory")
@@ -58,7 +58,7 @@ func loadTurbo() (*turbo, error) {
 	}
 	t.header = func(file []byte) (image.Point, bool, error) {
 		var width, height, subsampling, space int32
-		warned, err := with(func(handle uintptr) uintptr {
+		warned, err := withHandle(func(handle uintptr) uintptr {
 			rc, _, _ := purego.SyscallN(readHeader, handle, uintptr(unsafe.Pointer(&file[0])), uintptr(len(file)),
 				uintptr(unsafe.Pointer(&width)), uintptr(unsafe.Pointer(&height)), uintptr(unsafe.Pointer(&subsampling)), uintptr(unsafe.Pointer(&space)))
 			return rc
@@ -75,7 +75,7 @@ func loadTurbo() (*turbo, error) {
 		if cmyk {
 			format = pixelsCMYK
 		}
-		return with(func(handle uintptr) uintptr {
+		return withHandle(func(handle uintptr) uintptr {
 			rc, _, _ := purego.SyscallN(decompress, handle, uintptr(unsafe.Pointer(&file[0])), uintptr(len(file)),
 				uintptr(unsafe.Pointer(&dst[0])), uintptr(size.X), 0, uintptr(size.Y), format, 0)
 			return rc

@@ -19,7 +19,7 @@ func (o orientation) size(p image.Point) image.Point {
 
 // storedPoint maps pixel p of the upright image to its position in the image as it is stored in the file, before
 // orientation o is applied. size is the size of the stored image.
-func (o orientation) stored(p, size image.Point) image.Point {
+func (o orientation) storedPoint(p, size image.Point) image.Point {
 	p = o.size(p)
 	switch o {
 	case 2, 3, 7, 8:
@@ -34,37 +34,37 @@ func (o orientation) stored(p, size image.Point) image.Point {
 
 // storedRect maps rectangle r of the upright image to its position in the image as it is stored in the file, before
 // orientation o is applied. size is the size of the stored image.
-func (o orientation) storedPart(r image.Rectangle, size image.Point) image.Rectangle {
+func (o orientation) storedRect(r image.Rectangle, size image.Point) image.Rectangle {
 	one := image.Pt(1, 1)
-	r = image.Rectangle{o.stored(r.Min, size), o.stored(r.Max.Sub(one), size)}.Canon()
+	r = image.Rectangle{o.storedPoint(r.Min, size), o.storedPoint(r.Max.Sub(one), size)}.Canon()
 	r.Max = r.Max.Add(one)
 	return r
 }
 
 // storedTarget converts out, which describes the upright output image, into the equivalent resize of the image as it
 // is stored in the file. Resizing before applying orientation o leaves fewer pixels to rotate.
-func (o orientation) storedTarget(to target) target {
+func (o orientation) storedTarget(out target) target {
 	if o <= 1 {
-		return to
+		return out
 	}
-	r := o.storedPart(image.Rect(0, 0, to.width, to.height).Add(to.offset), o.size(to.resizedTo()))
-	stored := target{width: r.Dx(), height: r.Dy(), scaled: o.size(to.scaled), offset: r.Min, interpolation: to.interpolation, mode: to.mode, turn: o}
-	if !to.box.Empty() {
-		stored.box = o.storedPart(to.box, o.size(touched(to.box).Size().Mul(fine)))
+	r := o.storedRect(image.Rect(0, 0, out.width, out.height).Add(out.offset), o.size(out.sizeAfterResize()))
+	stored := target{width: r.Dx(), height: r.Dy(), scaledSize: o.size(out.scaledSize), offset: r.Min, interpolation: out.interpolation, mode: out.mode, orientation: o}
+	if !out.subpixelBox.Empty() {
+		stored.subpixelBox = o.storedRect(out.subpixelBox, o.size(roundOutToPixels(out.subpixelBox).Size().Mul(subpixels)))
 	}
 	return stored
 }
 
 // applyOrientation rotates or mirrors an already resized image according to in.orientation, and writes it to dst in
 // the format described by out. in describes the input pixels, and must be the result of storedTarget(out).
-func (s *scaler) turn(dst, pixels []byte, small, to target) {
-	n := to.mode.channels()
+func (s *scaler) applyOrientation(dst, pixels []byte, in, out target) {
+	n := out.mode.channels()
 	at := func(x, y int) int {
-		p := small.turn.stored(image.Pt(x, y), image.Pt(small.width, small.height))
-		return n * (p.Y*small.width + p.X)
+		p := in.orientation.storedPoint(image.Pt(x, y), image.Pt(in.width, in.height))
+		return n * (p.Y*in.width + p.X)
 	}
-	to.scaled, to.offset = image.Point{}, image.Point{}
-	to.box = image.Rectangle{}
+	out.scaledSize, out.offset = image.Point{}, image.Point{}
+	out.subpixelBox = image.Rectangle{}
 	s.scale(dst, func(line []byte, x, y int) []byte {
 		from, step := at(x, y), at(x+1, y)-at(x, y)
 		for i := 0; i < len(line); i += 4 {
@@ -72,7 +72,7 @@ func (s *scaler) turn(dst, pixels []byte, small, to target) {
 			from += step
 		}
 		return line
-	}, image.Rect(0, 0, to.width, to.height), 1, to)
+	}, image.Rect(0, 0, out.width, out.height), 1, out)
 }
 
 const (
@@ -111,7 +111,7 @@ func pngEXIF(file []byte) []byte {
 }
 
 // parseOrientation returns the orientation stored in the EXIF data, or 1 (upright) if it is missing or invalid.
-func orientationIn(exif []byte) orientation {
+func parseOrientation(exif []byte) orientation {
 	if v := tiffTag(exif, tagOrientation); 1 <= v && v <= 8 {
 		return orientation(v)
 	}

@@ -28,7 +28,7 @@ func TestStored(t *testing.T) {
 	for o, rows := range upright {
 		for y, row := range rows {
 			for x, want := range row {
-				if p := orientation(o).stored(image.Pt(x, y), image.Pt(3, 2)); 3*p.Y+p.X != want {
+				if p := orientation(o).storedPoint(image.Pt(x, y), image.Pt(3, 2)); 3*p.Y+p.X != want {
 					t.Errorf("orientation %d: pixel (%d, %d) is %v of the file, want pixel %d", o, x, y, p, want)
 				}
 			}
@@ -69,7 +69,7 @@ func testUpright(t *testing.T) {
 		}
 		for y := range turned.Rect.Dy() {
 			for x := range turned.Rect.Dx() {
-				p := orientation(o).stored(image.Pt(x, y), size)
+				p := orientation(o).storedPoint(image.Pt(x, y), size)
 				at := 3 * (p.Y*size.X + p.X)
 				turned.SetRGBA(x, y, color.RGBA{pixels[at], pixels[at+1], pixels[at+2], 255})
 			}

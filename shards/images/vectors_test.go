@@ -19,7 +19,7 @@ func TestKernels(t *testing.T) {
 	if got := Kernels(); got != want {
 		t.Errorf("Kernels() = %q, want %q", got, want)
 	}
-	kerneltest.Portably(func() {
+	kerneltest.WithoutSIMD(func() {
 		if got := Kernels(); got != "scalar" {
 			t.Errorf("Kernels() = %q without vector instructions", got)
 		}

@@ -22,22 +22,22 @@ type Clash struct{ error }
 // narrower fields. tensors is passed to coltype.Fields, and rowsPerShard to typed.Config.
 func Fit(ctx context.Context, a Attempt, parts []Part, tensors bool, rowsPerShard int) error {
 	var all []coltype.Type
-	each := func(use func(part, segment int, keys []coltype.Type) error) error {
+	forEachSegment := func(use func(part, segment int, keys []coltype.Type) error) error {
 		for i, part := range parts {
 			for k, note := range part.Segments {
-				var own Keys
-				if err := json.Unmarshal(note, &own); err != nil {
+				var segmentKeys Keys
+				if err := json.Unmarshal(note, &segmentKeys); err != nil {
 					return fmt.Errorf("output part %s contains corrupt progress records: %w; "+
 						"remove that part so that it can be written again", part.Name, err)
 				}
-				if err := use(i, k, own.Keys); err != nil {
+				if err := use(i, k, segmentKeys.Keys); err != nil {
 					return err
 				}
 			}
 		}
 		return nil
 	}
-	err := each(func(part, _ int, keys []coltype.Type) (err error) {
+	err := forEachSegment(func(part, _ int, keys []coltype.Type) (err error) {
 		if all, err = coltype.WidenKeys(all, keys); err != nil {
 			return Clash{fmt.Errorf("the column types in part %d of the output conflict with those written earlier: %w; "+
 				"remove %s so that this part can be written again",
@@ -49,7 +49,7 @@ func Fit(ctx context.Context, a Attempt, parts []Part, tensors bool, rowsPerShar
 		return err
 	}
 	cfg := typed.Config{Keys: coltype.Fields(all, tensors), RowsPerShard: rowsPerShard}
-	return each(func(part, segment int, keys []coltype.Type) error {
+	return forEachSegment(func(part, segment int, keys []coltype.Type) error {
 		if coltype.Equal(coltype.Fields(keys, tensors), cfg.Keys) {
 			return nil
 		}

@@ -44,7 +44,7 @@ type record struct {
 }
 
 func readRecord(name string) (r record, err error) {
-	r.text, err = optional(os.ReadFile(name))
+	r.text, err = ignoreNotExist(os.ReadFile(name))
 	if r.text == nil || err != nil {
 		return record{}, err
 	}
@@ -58,16 +58,16 @@ func readRecord(name string) (r record, err error) {
 // folder implements Target for an output directory on a file system.
 type folder struct {
 	Job
-	dir  string         // the hidden work directory next to the output
-	seen map[int]record // the records read by the last call to Status, by part
+	dir           string         // the hidden work directory next to the output
+	cachedRecords map[int]record // the records read by the last call to Status, by part
 }
 
 // writeRecord merges objects and r into one JSON object, and writes it atomically to the file name. For duplicate
 // keys, later objects override earlier ones, and r overrides them all.
 func (f *folder) writeRecord(name string, r record, objects ...json.RawMessage) error {
-	own, err := json.Marshal(r)
+	encoded, err := json.Marshal(r)
 	all := map[string]json.RawMessage{}
-	for _, object := range append(objects, own) {
+	for _, object := range append(objects, encoded) {
 		if err == nil && object != nil {
 			err = json.Unmarshal(object, &all)
 		}
@@ -94,11 +94,11 @@ func (f *folder) segmentDir(part, segment int) string {
 
 // readReceipt returns the content of the receipt file, which identifies the job that wrote the output. It returns nil
 // if the output is unfinished or the job is temporary.
-func (f *folder) receipt() ([]byte, error) {
+func (f *folder) readReceipt() ([]byte, error) {
 	if f.Temporary {
 		return nil, nil
 	}
-	return optional(os.ReadFile(filepath.Join(f.Out, f.Receipt)))
+	return ignoreNotExist(os.ReadFile(filepath.Join(f.Out, f.Receipt)))
 }
 
 func (f *folder) Check(context.Context) (finished bool, err error) {
@@ -107,7 +107,7 @@ func (f *folder) Check(context.Context) (finished bool, err error) {
 		if errors.Is(err, fs.ErrPermission) {
 			return false, err
 		}
-		if receipt, _ := f.receipt(); receipt != nil {
+		if receipt, _ := f.readReceipt(); receipt != nil {
 			return true, nil
 		}
 		if !info.IsDir() || len(entries) > 0 {
@@ -127,7 +127,7 @@ func (f *folder) Check(context.Context) (finished bool, err error) {
 }
 
 func (f *folder) Status(context.Context) (Status, error) {
-	numbers, err := numbersIn(f.dir)
+	numbers, err := listNumberedEntries(f.dir)
 	if err != nil {
 		return Status{}, err
 	}
@@ -137,7 +137,7 @@ func (f *folder) Status(context.Context) (Status, error) {
 	}
 	status, seen := Status{Plan: plan.text, Parts: map[int]Part{}}, map[int]record{}
 	for _, i := range numbers {
-		seen[i], err = f.latest(i)
+		seen[i], err = f.loadPartRecord(i)
 		if err != nil {
 			return Status{}, err
 		}
@@ -148,16 +148,16 @@ func (f *folder) Status(context.Context) (Status, error) {
 			status.Plan = seen[i].text
 		}
 	}
-	f.seen = seen
-	status.Receipt, err = f.receipt() // read last, because a join writes the receipt before it removes the records
+	f.cachedRecords = seen
+	status.Receipt, err = f.readReceipt() // read last, because a join writes the receipt before it removes the records
 	return status, err
 }
 
 // loadPartRecord returns the progress record of part. It reuses the record cached by Status if the part is done and
 // its file is unchanged.
-func (f *folder) latest(part int) (record, error) {
+func (f *folder) loadPartRecord(part int) (record, error) {
 	file, _ := os.Stat(f.partFile(part)) // readRecord reports the error
-	if old := f.seen[part]; old.Done && os.SameFile(old.file, file) && old.file.ModTime().Equal(file.ModTime()) {
+	if old := f.cachedRecords[part]; old.Done && os.SameFile(old.file, file) && old.file.ModTime().Equal(file.ModTime()) {
 		return old, nil
 	}
 	r, err := readRecord(f.partFile(part))
@@ -195,7 +195,7 @@ func (f *folder) Discard(context.Context) error {
 	if err := os.RemoveAll(filepath.Join(f.dir, planName)); err != nil { // prevent more parts from starting
 		return err
 	}
-	numbers, err := numbersIn(f.dir)
+	numbers, err := listNumberedEntries(f.dir)
 	if err != nil {
 		return err
 	}
@@ -203,7 +203,7 @@ func (f *folder) Discard(context.Context) error {
 		if err := f.lock(i, f.Waiting); err != nil {
 			return err
 		}
-		if err := f.empty(i); err != nil {
+		if err := f.clearPart(i); err != nil {
 			return errors.Join(err, atomicdir.Unlock(f.partDir(i)))
 		}
 		_ = atomicdir.RemoveLocked(f.partDir(i)) // RemoveAll below removes any leftovers
@@ -213,7 +213,7 @@ func (f *folder) Discard(context.Context) error {
 
 // lock acquires the lock on part's directory. While another process holds the lock, it calls wait between retries,
 // and gives up if wait returns an error.
-func (f *folder) lock(part int, waiting func(why error) error) error {
+func (f *folder) lock(part int, wait func(why error) error) error {
 	for {
 		err := os.MkdirAll(f.partDir(part), 0o777)
 		if err == nil {
@@ -223,7 +223,7 @@ func (f *folder) lock(part int, waiting func(why error) error) error {
 		case err == nil, errors.Is(err, errors.ErrUnsupported):
 			return nil
 		case errors.Is(err, atomicdir.ErrBusy):
-			err = waiting(err)
+			err = wait(err)
 		case errors.Is(err, fs.ErrNotExist) && exists(filepath.Dir(f.dir)): // another process removed the directory
 			err = nil
 		}
@@ -235,7 +235,7 @@ func (f *folder) lock(part int, waiting func(why error) error) error {
 
 // clearPart removes the progress record and segments of part. The record is removed first, so that a crash cannot
 // leave it referring to missing segments.
-func (f *folder) empty(part int) error {
+func (f *folder) clearPart(part int) error {
 	if err := os.RemoveAll(f.partFile(part)); err != nil {
 		return err
 	}
@@ -243,7 +243,7 @@ func (f *folder) empty(part int) error {
 }
 
 func (f *folder) removeSegments(part, first int) error {
-	segments, err := numbersIn(f.partDir(part))
+	segments, err := listNumberedEntries(f.partDir(part))
 	for _, segment := range segments {
 		if segment >= first {
 			err = errors.Join(err, os.RemoveAll(f.segmentDir(part, segment)))
@@ -253,7 +253,7 @@ func (f *folder) removeSegments(part, first int) error {
 }
 
 // listNumberedEntries returns the numeric entry names in dir as integers. It returns nil if dir does not exist.
-func numbersIn(dir string) (numbers []int, err error) {
+func listNumberedEntries(dir string) (numbers []int, err error) {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil

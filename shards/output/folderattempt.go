@@ -16,16 +16,16 @@ import (
 // all parts are joined.
 type folderAttempt struct {
 	*folder
-	ctx      context.Context
-	temp     *atomicdir.Dir    // the work directory of a temporary job; otherwise nil
-	done     bool              // whether the part is recorded as done
-	segments int               // the number of segments recorded so far
-	joined   [][]joinedSegment // the segments to join, indexed by part
+	ctx         context.Context
+	temp        *atomicdir.Dir // the work directory of a temporary job; otherwise nil
+	done        bool           // whether the part is recorded as done
+	numSegments int            // the number of segments recorded so far
+	joinInputs  [][]joinInput  // the segments to join, indexed by part
 }
 
 // joinInput is a segment to be joined into the output. dir contains its shards, and table names the destination in
 // Job.Tables.
-type joinedSegment struct{ dir, table string }
+type joinInput struct{ dir, table string }
 
 func (f *folder) begin(ctx context.Context) (_ attempt, err error) {
 	if err := atomicdir.Check(f.Out); err != nil {
@@ -42,19 +42,19 @@ func (f *folder) begin(ctx context.Context) (_ attempt, err error) {
 	return a, nil
 }
 
-func (a *folderAttempt) finished() (bool, []byte, error) {
-	receipt, err := a.receipt()
+func (a *folderAttempt) checkFinished() (bool, []byte, error) {
+	receipt, err := a.readReceipt()
 	return receipt != nil && err == nil, receipt, err
 }
 
-func (a *folderAttempt) work(write func(Part) error) (err error) {
+func (a *folderAttempt) writePart(write func(Part) error) (err error) {
 	dir := a.partDir(a.Part)
 	switch {
 	case a.Temporary:
 	case a.Repeatable:
 		err = a.Announce(a.ctx)
 	default:
-		if err := a.claim(); err != nil {
+		if err := a.lockPart(); err != nil {
 			return err
 		}
 		defer func() {
@@ -79,7 +79,7 @@ func (a *folderAttempt) work(write func(Part) error) (err error) {
 
 // lockPart acquires the lock on this attempt's part. If another process holds the lock, lockPart waits, except in a
 // single-part job without Announced, where it returns an error.
-func (a *folderAttempt) claim() error {
+func (a *folderAttempt) lockPart() error {
 	if a.Announced {
 		if err := a.checkPlan(); err != nil {
 			return err
@@ -100,7 +100,7 @@ func (a *folderAttempt) resume() (Part, error) {
 	r, err := readRecord(a.partFile(a.Part))
 	a.done = r.Done
 	if err == nil {
-		err = a.admit(r)
+		err = a.checkSameJob(r)
 	}
 	if err != nil {
 		return Part{}, err
@@ -110,8 +110,8 @@ func (a *folderAttempt) resume() (Part, error) {
 		return part, nil
 	}
 	if a.Repeatable || a.Resume && r.text != nil {
-		for ; ; a.segments++ {
-			segment, err := readRecord(filepath.Join(a.Dir(a.segments), RecordName))
+		for ; ; a.numSegments++ {
+			segment, err := readRecord(filepath.Join(a.Dir(a.numSegments), RecordName))
 			if segment.text == nil {
 				return part, err
 			}
@@ -119,7 +119,7 @@ func (a *folderAttempt) resume() (Part, error) {
 		}
 	}
 	a.done = false
-	err = a.empty(a.Part)
+	err = a.clearPart(a.Part)
 	if a.Parts == 1 {
 		err = errors.Join(err, os.RemoveAll(filepath.Join(a.dir, joinedName)))
 	}
@@ -131,13 +131,13 @@ func (a *folderAttempt) resume() (Part, error) {
 
 // checkSameJob returns an error if the existing progress of this or another part was written by a different job. r is
 // this part's progress record.
-func (a *folderAttempt) admit(r record) error {
+func (a *folderAttempt) checkSameJob(r record) error {
 	if a.Announced { // check again: the driver may have restarted the job while this attempt waited
 		if err := a.checkPlan(); err != nil {
 			return err
 		}
 	}
-	if finished, _, _ := a.finished(); finished && r.text == nil { // the previous lock holder finished the output
+	if finished, _, _ := a.checkFinished(); finished && r.text == nil { // the previous lock holder finished the output
 		return Occupied(a.Out)
 	}
 	replaces := a.Parts == 1 && r.Parts == 1 && !a.Resume
@@ -149,7 +149,7 @@ func (a *folderAttempt) admit(r record) error {
 	if a.Compare == nil {
 		return nil
 	}
-	numbers, err := numbersIn(a.dir)
+	numbers, err := listNumberedEntries(a.dir)
 	for _, i := range numbers {
 		other, _ := readRecord(a.partFile(i)) // completedParts reports unreadable records later
 		if i == a.Part || other.text == nil {
@@ -168,7 +168,7 @@ func (a *folderAttempt) admit(r record) error {
 func (a *folderAttempt) Dir(segment int) string { return a.segmentDir(a.Part, segment) }
 
 func (a *folderAttempt) Add(segment int, table string, note json.RawMessage) error {
-	a.segments = segment + 1
+	a.numSegments = segment + 1
 	return a.writeRecord(filepath.Join(a.Dir(segment), RecordName), record{Table: table}, note)
 }
 
@@ -181,15 +181,15 @@ func (a *folderAttempt) Done(note json.RawMessage) error {
 		return nil
 	}
 	a.done = true
-	return a.writeRecord(a.partFile(a.Part), record{Parts: a.Parts, Done: true, Segments: a.segments}, a.Plan, note)
+	return a.writeRecord(a.partFile(a.Part), record{Parts: a.Parts, Done: true, Segments: a.numSegments}, a.Plan, note)
 }
 
 func (a *folderAttempt) Truncate(segment int) error {
-	a.segments = min(a.segments, segment)
+	a.numSegments = min(a.numSegments, segment)
 	return a.removeSegments(a.Part, segment)
 }
 
-func (a *folderAttempt) parts() ([]Part, error) {
+func (a *folderAttempt) completedParts() ([]Part, error) {
 	parts := make([]Part, a.Parts)
 	for i := range parts {
 		r, err := readRecord(a.partFile(i))
@@ -201,7 +201,7 @@ func (a *folderAttempt) parts() ([]Part, error) {
 		}
 		parts[i] = Part{Name: a.partDir(i), Done: true, Note: r.text, Segments: make([]json.RawMessage, r.Segments)}
 	}
-	a.joined = make([][]joinedSegment, a.Parts)
+	a.joinInputs = make([][]joinInput, a.Parts)
 	for i, part := range parts {
 		for k := range part.Segments {
 			r, err := readRecord(filepath.Join(a.segmentDir(i, k), RecordName))
@@ -213,26 +213,26 @@ func (a *folderAttempt) parts() ([]Part, error) {
 					a.segmentDir(i, k), RecordName, part.Name)
 			}
 			part.Segments[k] = r.text
-			a.joined[i] = append(a.joined[i], joinedSegment{filepath.Join(a.segmentDir(i, k), TableName), r.Table})
+			a.joinInputs[i] = append(a.joinInputs[i], joinInput{filepath.Join(a.segmentDir(i, k), TableName), r.Table})
 		}
 	}
 	return parts, nil
 }
 
 func (a *folderAttempt) Rewrite(part, segment int, write func(from, to string) error) error {
-	from, to := a.joined[part][segment].dir, filepath.Join(a.segmentDir(part, segment), fittedName)
+	from, to := a.joinInputs[part][segment].dir, filepath.Join(a.segmentDir(part, segment), fittedName)
 	err := write(from, to)
 	if err != nil && !exists(to) { // if to exists, another attempt has written it
 		return err
 	}
-	a.joined[part][segment].dir = to
+	a.joinInputs[part][segment].dir = to
 	_ = os.RemoveAll(from) // only to free disk space
 	return nil
 }
 
 func (a *folderAttempt) join(receipt []byte) error {
 	tables := map[string][]string{}
-	for _, segments := range a.joined {
+	for _, segments := range a.joinInputs {
 		for _, segment := range segments {
 			tables[segment.table] = append(tables[segment.table], segment.dir)
 		}

@@ -117,12 +117,12 @@ type Attempt interface {
 type attempt interface {
 	Attempt
 	// checkFinished reports whether the output is complete, and returns its receipt.
-	finished() (finished bool, receipt []byte, err error)
+	checkFinished() (checkFinished bool, receipt []byte, err error)
 	// writePart claims the part, resumes or discards its recorded progress, and calls write with the progress that
 	// remains.
-	work(write func(Part) error) error
+	writePart(write func(Part) error) error
 	// completedParts returns all parts, or nil if any part is not done.
-	parts() ([]Part, error)
+	completedParts() ([]Part, error)
 	// join assembles the output from the segments found by completedParts.
 	join(receipt []byte) error
 	// close ends the attempt. If abort is set, an object store target also removes the segments that no other attempt
@@ -150,7 +150,7 @@ func (j Job) Run(ctx context.Context, w Writer) (complete bool, err error) {
 	}
 	defer func() { a.close(err, w.GivesUp != nil && w.GivesUp(err)) }()
 	finished := func() (bool, error) {
-		finished, receipt, err := a.finished()
+		finished, receipt, err := a.checkFinished()
 		if finished && !j.Temporary {
 			err = w.Accept(receipt)
 		}
@@ -160,13 +160,13 @@ func (j Job) Run(ctx context.Context, w Writer) (complete bool, err error) {
 		if w.Write == nil {
 			return nil
 		}
-		return a.work(func(recorded Part) error { return w.Write(a, recorded) })
+		return a.writePart(func(recorded Part) error { return w.Write(a, recorded) })
 	}
 	join := func() (bool, error) {
 		if w.Join == nil {
 			return false, nil
 		}
-		parts, err := a.parts()
+		parts, err := a.completedParts()
 		if parts == nil || err != nil {
 			return false, err
 		}
@@ -199,7 +199,7 @@ func (Occupied) Unwrap() error { return fs.ErrExist }
 
 // ignoreNotExist passes through the result of reading a file, except that it returns nil, nil if the file does not
 // exist.
-func optional(content []byte, err error) ([]byte, error) {
+func ignoreNotExist(content []byte, err error) ([]byte, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}

@@ -26,7 +26,7 @@ func (s *store) Name() string { return s.Out }
 
 // readReceipt reads the receipt file, which identifies the job that wrote a finished output. It returns an Occupied
 // error if there is no receipt.
-func (s *store) receipt(ctx context.Context) ([]byte, error) {
+func (s *store) readReceipt(ctx context.Context) ([]byte, error) {
 	text, err := upload.ReadFile(ctx, s.Out, s.Receipt)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, Occupied(s.Out)
@@ -37,7 +37,7 @@ func (s *store) receipt(ctx context.Context) ([]byte, error) {
 func (s *store) Check(ctx context.Context) (bool, error) {
 	finished, err := upload.Check(ctx, s.Out, s.Config)
 	if err == nil && finished && !s.Temporary {
-		_, err = s.receipt(ctx)
+		_, err = s.readReceipt(ctx)
 	}
 	return finished, err
 }
@@ -50,7 +50,7 @@ func (s *store) Status(ctx context.Context) (Status, error) {
 	status := Status{Plan: plan, Parts: map[int]Part{}}
 	for i, p := range parts {
 		if p.Note != nil {
-			status.Parts[i] = s.partOf(p)
+			status.Parts[i] = s.convertPart(p)
 		}
 	}
 	first := "" // the table whose manifest marks the output as finished
@@ -58,14 +58,14 @@ func (s *store) Status(ctx context.Context) (Status, error) {
 		first = slices.Min(s.Tables)
 	}
 	// Read the manifest last, because a join writes it before removing the records.
-	index, err := optional(upload.ReadFile(ctx, s.Out, path.Join(first, "index.json")))
+	index, err := ignoreNotExist(upload.ReadFile(ctx, s.Out, path.Join(first, "index.json")))
 	if index != nil {
-		status.Receipt, err = s.receipt(ctx)
+		status.Receipt, err = s.readReceipt(ctx)
 	}
 	return status, err
 }
 
-func (s *store) partOf(p upload.Part) Part {
+func (s *store) convertPart(p upload.Part) Part {
 	part := Part{Name: s.Out, Done: p.Done, Note: p.Note}
 	for _, shard := range p.Shards {
 		part.Segments = append(part.Segments, shard.Note)
@@ -94,21 +94,21 @@ func (s *store) begin(ctx context.Context) (attempt, error) {
 // segments are on the local disk at a time.
 type storeAttempt struct {
 	*store
-	ctx    context.Context
-	upload *upload.Attempt
-	joined []upload.Part
+	ctx        context.Context
+	upload     *upload.Attempt
+	joinInputs []upload.Part
 }
 
-func (a *storeAttempt) finished() (bool, []byte, error) {
+func (a *storeAttempt) checkFinished() (bool, []byte, error) {
 	finished, err := a.upload.Finished()
 	if !finished || a.Temporary {
 		return finished, nil, err
 	}
-	receipt, err := a.receipt(a.ctx)
+	receipt, err := a.readReceipt(a.ctx)
 	return err == nil, receipt, err
 }
 
-func (a *storeAttempt) work(write func(Part) error) error {
+func (a *storeAttempt) writePart(write func(Part) error) error {
 	if a.Compare != nil {
 		note, err := a.upload.OtherNote()
 		if err == nil {
@@ -118,7 +118,7 @@ func (a *storeAttempt) work(write func(Part) error) error {
 			return err
 		}
 	}
-	return write(a.partOf(a.upload.Part()))
+	return write(a.convertPart(a.upload.Part()))
 }
 
 func (a *storeAttempt) Dir(segment int) string {
@@ -142,23 +142,23 @@ func (a *storeAttempt) Done(note json.RawMessage) error { return a.upload.Done(n
 
 func (a *storeAttempt) Truncate(int) error { return errors.ErrUnsupported }
 
-func (a *storeAttempt) parts() (parts []Part, err error) {
-	a.joined, err = a.upload.Parts()
-	for _, p := range a.joined {
-		parts = append(parts, a.partOf(p))
+func (a *storeAttempt) completedParts() (parts []Part, err error) {
+	a.joinInputs, err = a.upload.Parts()
+	for _, p := range a.joinInputs {
+		parts = append(parts, a.convertPart(p))
 	}
 	return parts, err
 }
 
 func (a *storeAttempt) Rewrite(part, segment int, write func(from, to string) error) error {
-	return a.upload.Rewrite(&a.joined[part].Shards[segment], write)
+	return a.upload.Rewrite(&a.joinInputs[part].Shards[segment], write)
 }
 
 func (a *storeAttempt) join(receipt []byte) error {
 	if a.Temporary {
-		return a.upload.Join(a.joined, nil)
+		return a.upload.Join(a.joinInputs, nil)
 	}
-	return a.upload.Join(a.joined, map[string][]byte{a.Receipt: receipt})
+	return a.upload.Join(a.joinInputs, map[string][]byte{a.Receipt: receipt})
 }
 
 func (a *storeAttempt) Clean() error {

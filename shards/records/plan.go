@@ -36,7 +36,7 @@ type planEntry struct {
 }
 
 // getOrCreate returns the cache entry for schema s and opts, creating it if necessary.
-func (c *planCache) find(s *arrow.Schema, opts shards.Options) *planEntry {
+func (c *planCache) getOrCreate(s *arrow.Schema, opts shards.Options) *planEntry {
 	opts.Alloc, opts.Context, opts.Warn = nil, nil, nil // these options do not affect the values
 	options := fmt.Sprintf("%#v", opts)
 	c.mu.Lock()
@@ -65,7 +65,7 @@ func sameSchema(a, b *arrow.Schema) bool {
 // buildPlan derives a conversion plan from record and from b, the batch that readAsTable produced for it, and stores
 // the plan in e. It stores nothing if the plan cannot convert record, because the column types of b may then be
 // specific to that record's values.
-func (e *planEntry) learn(record arrow.Record, b *batch.Batch, opts shards.Options) {
+func (e *planEntry) buildPlan(record arrow.Record, b *batch.Batch, opts shards.Options) {
 	flattener, err := e.flattener()
 	if err != nil {
 		return
@@ -74,7 +74,7 @@ func (e *planEntry) learn(record arrow.Record, b *batch.Batch, opts shards.Optio
 	fixed := flattener.FixedColumns()
 	for _, f := range p.fields {
 		names := b.Traits.Members[f.Name]
-		p.members = append(p.members, len(names))
+		p.memberCounts = append(p.memberCounts, len(names))
 		if names == nil {
 			names = []string{f.Name}
 		}
@@ -92,8 +92,8 @@ func (e *planEntry) learn(record arrow.Record, b *batch.Batch, opts shards.Optio
 		if c.Kind == "" { // Arrow's null type
 			return false
 		}
-		fill, err := selection.Filling(schema.Column{Field: c.Field, Kind: string(c.Kind)})
-		if fill.Value == nil && fill.Misfit == nil && opts.Nulls {
+		fill, err := selection.NullFill(schema.Column{Field: c.Field, Kind: string(c.Kind)})
+		if fill.Value == nil && fill.TypeErr == nil && opts.Nulls {
 			fill.Value = make([]byte, c.Type.Size())
 		}
 		if fill.Text != "" {
@@ -120,7 +120,7 @@ type plan struct {
 	kinds        map[string]string
 	traits       traits.Traits
 	reportsNulls bool     // Options.Nulls
-	members      []int    // for each field, the number of source columns if it is a matrix, and otherwise 0
+	memberCounts []int    // for each field, the number of source columns if it is a matrix, and otherwise 0
 	sources      []int    // the flattener's index of each source column, in field order
 	fills        [][]byte // the fill value for each source column, or nil if the plan cannot fill its nulls
 }
@@ -141,12 +141,12 @@ func (p *plan) read(record arrow.Record) ([]sourceColumn, bool) {
 			return false
 		}
 		columns[k].Column = c.Column
-		if !hasAllBytes(&c.Column, rows) {
+		if !hasExpectedSize(&c.Column, rows) {
 			return false
 		}
 		if hasNulls {
 			columns[k].null = c.Null
-			columns[k].Data = filled(&c.Column, c.Null, p.fills[k])
+			columns[k].Data = fillNulls(&c.Column, c.Null, p.fills[k])
 		}
 		return true
 	})
@@ -154,7 +154,7 @@ func (p *plan) read(record arrow.Record) ([]sourceColumn, bool) {
 		return nil, false
 	}
 	rest := columns
-	for i, n := range p.members {
+	for i, n := range p.memberCounts {
 		if n == 0 && !rest[0].Equal(p.fields[i]) || slices.ContainsFunc(rest[:n], cannotInterleave) {
 			return nil, false
 		}
@@ -171,7 +171,7 @@ func cannotInterleave(c sourceColumn) bool {
 }
 
 // hasExpectedSize reports whether c has the given number of rows, with data and offsets of exactly the matching size.
-func hasAllBytes(c *batch.Column, rows int) bool {
+func hasExpectedSize(c *batch.Column, rows int) bool {
 	if c.Rows != rows {
 		return false
 	}
@@ -183,13 +183,13 @@ func hasAllBytes(c *batch.Column, rows int) bool {
 
 // fillNulls returns the data of c with value written to each row that null marks. Those rows must be zero or empty.
 // Ragged columns are returned unchanged, and c is never modified.
-func filled(c *batch.Column, null []bool, value []byte) []byte {
+func fillNulls(c *batch.Column, null []bool, value []byte) []byte {
 	if c.Ragged() || !slices.ContainsFunc(value, func(b byte) bool { return b != 0 }) {
 		return c.Data
 	}
 	data, size := slices.Clone(c.Data), c.RowBytes()
-	for row, is := range null {
-		for at := 0; is && at < size; at += len(value) {
+	for row, isNull := range null {
+		for at := 0; isNull && at < size; at += len(value) {
 			copy(data[row*size+at:], value)
 		}
 	}
@@ -214,7 +214,7 @@ func (p *plan) assemble(columns []sourceColumn, alloc batch.Allocator) (*batch.B
 		return nil, err
 	}
 	b.Kinds, b.Traits = p.kinds, p.traits
-	for i, n := range p.members {
+	for i, n := range p.memberCounts {
 		to, from := layout.At(b.Slab, i), columns[:max(n, 1)]
 		if n > 0 {
 			interleave(to, from)
@@ -256,8 +256,8 @@ func interleave(matrix batch.Column, members []sourceColumn) {
 func setNulls(b *batch.Batch, name string, sources []sourceColumn) {
 	var nulls []batch.Null
 	for k := range sources {
-		for row, is := range sources[k].null {
-			if !is {
+		for row, isNull := range sources[k].null {
+			if !isNull {
 				continue
 			}
 			if nulls == nil {

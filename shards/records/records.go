@@ -38,7 +38,7 @@ func Open(records []arrow.Record, opts shards.Options) (*shards.Table, error) {
 				i, record.Schema().Fields(), records[0].Schema().Fields())
 		}
 	}
-	part, err := arrowfile.PartOf(context.Background(), "records", records)
+	part, err := arrowfile.PartFromRecords(context.Background(), "records", records)
 	if err != nil {
 		return nil, fmt.Errorf("records: %w", err)
 	}
@@ -51,7 +51,7 @@ func Open(records []arrow.Record, opts shards.Options) (*shards.Table, error) {
 // OpenIPC reads r up to the stream's end marker, and no further. A stream without that marker may have lost rows, so
 // it is an error. Until OpenIPC returns, the rows are in memory twice.
 func OpenIPC(r io.Reader, opts shards.Options) (*shards.Table, error) {
-	part, err := arrowfile.PartOfStream(cmp.Or(opts.Context, context.Background()), "IPC stream", r)
+	part, err := arrowfile.PartFromStream(cmp.Or(opts.Context, context.Background()), "IPC stream", r)
 	if err != nil {
 		return nil, fmt.Errorf("records: failed to read the IPC stream: %w", err)
 	}
@@ -72,7 +72,7 @@ func ToBatch(record arrow.Record, opts shards.Options) (*batch.Batch, error) {
 	if record == nil {
 		return nil, errors.New("records: ToBatch called with a nil record")
 	}
-	entry := cachedPlans.find(record.Schema(), opts)
+	entry := cachedPlans.getOrCreate(record.Schema(), opts)
 	known := entry.plan.Load()
 	isCancelled := opts.Context != nil && opts.Context.Err() != nil
 	if known != nil && !isCancelled {
@@ -82,7 +82,7 @@ func ToBatch(record arrow.Record, opts shards.Options) (*batch.Batch, error) {
 	}
 	b, err := readAsTable(record, opts)
 	if err == nil && known == nil {
-		entry.learn(record, b, opts)
+		entry.buildPlan(record, b, opts)
 	}
 	return b, err
 }

@@ -22,13 +22,13 @@ import (
 // builder accumulates the buffers of an Arrow array. It converts values to the numeric types, time units and struct
 // field order of field. It accepts only values that were included when field was inferred.
 type builder struct {
-	field   coltype.Field
-	typ     arrow.DataType
-	null    []bool  // whether each value is null
-	offsets []int32 // value boundaries, for variable-length text, bytes and lists
-	data    []byte  // the raw values, with one byte per boolean
-	of      []*builder
-	scratch value.Buffer
+	field    coltype.Field
+	typ      arrow.DataType
+	null     []bool  // whether each value is null
+	offsets  []int32 // value boundaries, for variable-length text, bytes and lists
+	data     []byte  // the raw values, with one byte per boolean
+	children []*builder
+	scratch  value.Buffer
 }
 
 func newBuilder(f coltype.Field, typ arrow.DataType) *builder {
@@ -36,14 +36,14 @@ func newBuilder(f coltype.Field, typ arrow.DataType) *builder {
 	switch typ := typ.(type) {
 	case *arrow.MapType:
 		pair := coltype.Field{Base: coltype.Base{Kind: coltype.Struct}, Of: f.Of}
-		b.of = []*builder{newBuilder(pair, typ.Elem())}
+		b.children = []*builder{newBuilder(pair, typ.Elem())}
 	case arrow.NestedType:
-		below := f.Of
+		childFields := f.Of
 		if f.Kind == coltype.Image {
-			below = []coltype.Field{{Base: coltype.Base{Kind: coltype.Bytes}}, {Base: coltype.Base{Kind: coltype.Text}}}
+			childFields = []coltype.Field{{Base: coltype.Base{Kind: coltype.Bytes}}, {Base: coltype.Base{Kind: coltype.Text}}}
 		}
 		for i, field := range typ.Fields() {
-			b.of = append(b.of, newBuilder(below[i], field.Type))
+			b.children = append(b.children, newBuilder(childFields[i], field.Type))
 		}
 	}
 	b.reset()
@@ -58,20 +58,20 @@ func (b *builder) reset() {
 	case arrow.STRING, arrow.BINARY, arrow.LIST, arrow.MAP:
 		b.offsets = append(b.offsets[:0], 0)
 	}
-	for _, below := range b.of {
-		below.reset()
+	for _, child := range b.children {
+		child.reset()
 	}
 }
 
 // finishValue records the null flag and end offset of the value whose data was just appended.
-func (b *builder) end(isNull bool) error {
+func (b *builder) finishValue(isNull bool) error {
 	b.null = append(b.null, isNull)
 	if b.offsets == nil {
 		return nil
 	}
 	size := len(b.data)
-	if b.of != nil {
-		size = len(b.of[0].null)
+	if b.children != nil {
+		size = len(b.children[0].null)
 	}
 	b.offsets = append(b.offsets, int32(size))
 	if size > math.MaxInt32 {
@@ -86,20 +86,20 @@ func (b *builder) addZero(isNull bool) {
 	switch typ := b.typ.(type) {
 	case *arrow.FixedSizeListType:
 		for range typ.Len() {
-			b.of[0].addZero(false)
+			b.children[0].addZero(false)
 		}
 	case *arrow.StructType:
-		for _, field := range b.of {
+		for _, field := range b.children {
 			field.addZero(true)
 		}
 	case *arrow.NullType:
 	case arrow.FixedWidthDataType:
 		b.data = append(b.data, make([]byte, max(1, typ.BitWidth()/8))...)
 	}
-	_ = b.end(isNull) // cannot fail, because the offset has not grown
+	_ = b.finishValue(isNull) // cannot fail, because the offset has not grown
 }
 
-var errMisfit = errors.New("cannot write a value whose type differs from the type of its column")
+var errTypeMismatch = errors.New("cannot write a value whose type differs from the type of its column")
 
 func (b *builder) add(v []byte) (err error) {
 	tag, body, _, err := value.Next(v)
@@ -126,17 +126,17 @@ func (b *builder) add(v []byte) (err error) {
 	case b.offsets != nil || len(body) == b.field.Size && kind == coltype.Bytes:
 		b.data = append(b.data, body...)
 	default:
-		err = errMisfit
+		err = errTypeMismatch
 	}
 	if err != nil {
 		return err
 	}
-	return b.end(false)
+	return b.finishValue(false)
 }
 
 // addItems appends the items of an encoded list or tensor to the child builder.
 func (b *builder) addItems(list []byte) error {
-	items := b.of[0]
+	items := b.children[0]
 	before := len(items.null)
 	tag, body, _, _ := value.Next(list)
 	var err error
@@ -158,10 +158,10 @@ func (b *builder) addItems(list []byte) error {
 			err = items.add(item)
 		}
 	default:
-		err = errMisfit
+		err = errTypeMismatch
 	}
 	if err == nil && b.field.Size > 0 && len(items.null)-before != b.field.Size {
-		return errMisfit
+		return errTypeMismatch
 	}
 	return err
 }
@@ -178,7 +178,7 @@ func (b *builder) addArrays(t batch.Type, shape []int, data []byte) (err error) 
 		size := len(data) / shape[0]
 		item := data[i*size:][:size]
 		if b.field.Kind == coltype.List && len(shape) > 1 {
-			err = errors.Join(b.of[0].addArrays(t, shape[1:], item), b.end(false))
+			err = errors.Join(b.children[0].addArrays(t, shape[1:], item), b.finishValue(false))
 			continue
 		}
 		b.scratch = b.scratch[:0]
@@ -192,18 +192,18 @@ func (b *builder) addArrays(t batch.Type, shape []int, data []byte) (err error) 
 func (b *builder) addFields(tag value.Tag, body []byte) error {
 	if tag == value.Pair {
 		key, item := value.Split(body)
-		return errors.Join(b.of[0].add(key), b.of[1].add(item))
+		return errors.Join(b.children[0].add(key), b.children[1].add(item))
 	}
 	if tag != value.Struct {
-		return errMisfit
+		return errTypeMismatch
 	}
 	next := body // usually the fields are in order
-	for _, field := range b.of {
+	for _, field := range b.children {
 		var v []byte
 		if _, key, rest, _ := value.Next(next); len(next) > 0 && string(key) == field.field.Name {
 			v, next = value.Split(rest)
 		} else if v = value.Field(body, field.field.Name); v == nil {
-			v = null
+			v = encodedNull
 		}
 		if err := field.add(v); err != nil {
 			return err
@@ -213,13 +213,13 @@ func (b *builder) addFields(tag value.Tag, body []byte) error {
 }
 
 func (b *builder) addImage(tag value.Tag, body []byte) error {
-	files, names := b.of[0], b.of[1]
-	name := []byte(null)
+	files, names := b.children[0], b.children[1]
+	name := []byte(encodedNull)
 	if tag == value.Named {
 		_, body, name, _ = value.Next(body)
 	}
 	files.data = append(files.data, body...)
-	return errors.Join(files.end(len(body) == 0 && tag == value.Named), names.add(name))
+	return errors.Join(files.finishValue(len(body) == 0 && tag == value.Named), names.add(name))
 }
 
 func (b *builder) addNumber(tag value.Tag, body []byte) error {
@@ -238,7 +238,7 @@ func (b *builder) addNumber(tag value.Tag, body []byte) error {
 		}
 		b.data = binary.NativeEndian.AppendUint64(b.data, math.Float64bits(f))
 	default:
-		return errMisfit
+		return errTypeMismatch
 	}
 	return nil
 }
@@ -248,7 +248,7 @@ func (b *builder) addDecimal(body []byte) error {
 	digits, scale, _ := value.ParseDecimal(string(text))
 	n, ok := new(big.Int).SetString(digits, 10)
 	if !ok || scale > b.field.Scale {
-		return errMisfit
+		return errTypeMismatch
 	}
 	if scale < b.field.Scale {
 		n.Mul(n, new(big.Int).Exp(big.NewInt(10), big.NewInt(int64(b.field.Scale-scale)), nil))
@@ -285,7 +285,7 @@ func (b *builder) addTime(body []byte) {
 
 // arrayData returns the accumulated values as Arrow array data. The result shares the builder's memory, and is valid
 // until the next reset.
-func (b *builder) array() arrow.ArrayData {
+func (b *builder) arrayData() arrow.ArrayData {
 	n := len(b.null)
 	if b.typ.ID() == arrow.NULL {
 		return array.NewData(b.typ, n, []*memory.Buffer{nil}, nil, n, 0)
@@ -300,12 +300,12 @@ func (b *builder) array() arrow.ArrayData {
 		buffers = append(buffers, memory.NewBufferBytes(arrow.Int32Traits.CastToBytes(b.offsets)))
 	}
 	var children []arrow.ArrayData
-	for _, below := range b.of {
-		children = append(children, below.array())
+	for _, child := range b.children {
+		children = append(children, child.arrayData())
 	}
 	if b.typ.ID() == arrow.BOOL {
 		buffers = append(buffers, memory.NewBufferBytes(bitmap(n, func(i int) bool { return b.data[i] != 0 })))
-	} else if b.of == nil {
+	} else if b.children == nil {
 		buffers = append(buffers, memory.NewBufferBytes(b.data))
 	}
 	return array.NewData(b.typ, n, buffers, children, nulls, 0)
@@ -321,10 +321,10 @@ func bitmap(n int, bit func(i int) bool) []byte {
 
 // batchColumn returns the accumulated values as a batch column. The field must have a type that batches can store
 // directly. The result shares the builder's memory, and is valid until the next reset.
-func (b *builder) flat() batch.Column {
+func (b *builder) batchColumn() batch.Column {
 	c := batch.Column{Field: b.field.Flat(), Rows: len(b.null), Offsets: b.offsets}
-	for b.of != nil {
-		b = b.of[0]
+	for b.children != nil {
+		b = b.children[0]
 	}
 	c.Data = b.data
 	if c.Offsets == nil && c.Ragged() { // an image column: use the offsets of its bytes field

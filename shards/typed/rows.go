@@ -59,7 +59,7 @@ func Values(rows int, add func(to *value.Buffer, row int)) Piece {
 func Whole(c batch.Column, changes value.Changes, declared *coltype.Type) Piece {
 	p := Piece{Column: c, Kind: "value", Origin: coltype.Origin{Declared: declared}}
 	isText := declared != nil && declared.Kind == coltype.JSON && !changes.Any()
-	isJSON := func(row int) bool { return !isText && value.Tag(p.bytes(row)[0]) == value.JSON }
+	isJSON := func(row int) bool { return !isText && value.Tag(p.rowData(row)[0]) == value.JSON }
 	hasJSON := false
 	for row := 0; row < c.Rows && !hasJSON; row++ {
 		hasJSON = isJSON(row)
@@ -73,9 +73,9 @@ func Whole(c batch.Column, changes value.Changes, declared *coltype.Type) Piece 
 			*to = slices.Grow(*to, 2*len(c.Data))
 		}
 		if changes.Any() {
-			changes.Apply(to, p.bytes(row), c.Name)
-		} else if _, text, _, _ := value.Next(p.bytes(row)); !isJSON(row) || to.Parse(text) != nil {
-			*to = append((*to)[:begin], p.bytes(row)...)
+			changes.Apply(to, p.rowData(row), c.Name)
+		} else if _, text, _, _ := value.Next(p.rowData(row)); !isJSON(row) || to.Parse(text) != nil {
+			*to = append((*to)[:begin], p.rowData(row)...)
 		}
 	})
 	parsed.Origin = p.Origin
@@ -95,7 +95,7 @@ func FromArrow(stream []byte, rows int) (Rows, error) {
 			}
 		}
 		if columns != nil {
-			chunks = append(chunks, rowsOf(columns, declared))
+			chunks = append(chunks, rowsFromColumns(columns, declared))
 		}
 		return nil
 	})
@@ -126,7 +126,7 @@ func appendCells(cells []Cell, piece, rows int) []Cell {
 
 // rowsFromColumns wraps decoded, unflattened columns in a Rows value. declared holds their types in the source
 // schema, and may be nil.
-func rowsOf(columns []format.Column, declared []coltype.Type) Rows {
+func rowsFromColumns(columns []format.Column, declared []coltype.Type) Rows {
 	rows := Rows{Len: columns[0].Rows}
 	for i, c := range columns {
 		p := Piece{Column: c.Column, Kind: string(c.Kind), Null: c.Null, NullValues: c.NullValues}
@@ -148,7 +148,7 @@ func (c *Column) Cell(row int) Cell {
 }
 
 // encodedNull is the value of a cell that refers to no piece.
-var null = func() (v value.Buffer) {
+var encodedNull = func() (v value.Buffer) {
 	v.Add(value.Null, nil)
 	return v
 }()
@@ -157,13 +157,13 @@ var null = func() (v value.Buffer) {
 func (c *Column) Value(row int, scratch *value.Buffer) []byte {
 	cell := c.Cell(row)
 	if cell.Piece < 0 {
-		return null
+		return encodedNull
 	}
 	return c.Pieces[cell.Piece].value(int(cell.Row), scratch)
 }
 
 // rowData returns the bytes of the given row. p must be a ragged uint8 column.
-func (p *Piece) bytes(row int) []byte { return p.Data[p.Offsets[row]:p.Offsets[row+1]] }
+func (p *Piece) rowData(row int) []byte { return p.Data[p.Offsets[row]:p.Offsets[row+1]] }
 
 func (p *Piece) isNull(row int) bool { return p.Kind == "" || p.Null != nil && p.Null[row] }
 
@@ -175,19 +175,19 @@ func (p *Piece) isDenseArray() bool {
 	return p.hasNumbers() && !hasNullMask && !p.Ragged()
 }
 
-var tags = map[string]value.Tag{"string": value.Text, "binary": value.Bytes, "image": value.Image, "photo": value.Photo, "json": value.JSON}
+var tagByKind = map[string]value.Tag{"string": value.Text, "binary": value.Bytes, "image": value.Image, "photo": value.Photo, "json": value.JSON}
 
 func (p *Piece) value(row int, scratch *value.Buffer) []byte {
 	*scratch = (*scratch)[:0]
 	switch {
 	case p.isNull(row):
-		return null
+		return encodedNull
 	case p.Kind == "value":
-		return p.bytes(row)
+		return p.rowData(row)
 	case !p.hasNumbers():
-		scratch.Add(tags[p.Kind], p.bytes(row))
+		scratch.Add(tagByKind[p.Kind], p.rowData(row))
 	case p.NullValues != nil:
-		first, n := p.valuesOf(row)
+		first, n := p.elementRange(row)
 		nulls := p.NullValues[first : first+n]
 		if !slices.Contains(nulls, true) {
 			scratch.Row(p.Column, p.Kind, row, nil)
@@ -204,12 +204,12 @@ func (p *Piece) value(row int, scratch *value.Buffer) []byte {
 
 // elementRange returns the index of the row's first element in the column data, and the number of elements in the
 // row.
-func (p *Piece) valuesOf(row int) (first, n int) {
+func (p *Piece) elementRange(row int) (first, n int) {
 	if !p.Ragged() {
 		return row * p.Values(), p.Values()
 	}
-	each := p.Item().Values()
-	return int(p.Offsets[row]) * each, int(p.Offsets[row+1]-p.Offsets[row]) * each
+	perItem := p.Item().Values()
+	return int(p.Offsets[row]) * perItem, int(p.Offsets[row+1]-p.Offsets[row]) * perItem
 }
 
 // RowBytes returns the approximate size of a row's values. The result does not depend on the other rows.
@@ -221,9 +221,9 @@ func (r Rows) RowBytes(row int) (n int) {
 			continue
 		}
 		if p := &c.Pieces[cell.Piece]; p.Kind == "value" {
-			n += value.Size(p.bytes(int(cell.Row)))
+			n += value.Size(p.rowData(int(cell.Row)))
 		} else {
-			_, values := p.valuesOf(int(cell.Row))
+			_, values := p.elementRange(int(cell.Row))
 			n += values * p.Type.Size()
 		}
 	}
@@ -235,7 +235,7 @@ func (r Rows) Types(first, end int) ([]coltype.Type, error) {
 	types := make([]coltype.Type, len(r.Columns))
 	for i := range r.Columns {
 		var err error
-		if types[i], err = r.Columns[i].typeOf(first, end); err != nil {
+		if types[i], err = r.Columns[i].inferType(first, end); err != nil {
 			return nil, err
 		}
 		types[i].Facts |= coltype.Revised
@@ -246,9 +246,9 @@ func (r Rows) Types(first, end int) ([]coltype.Type, error) {
 // FirstClash returns the first row whose types conflict with the given types or with earlier rows, and the conflict.
 func (r Rows) FirstClash(types []coltype.Type) (row int, err error) {
 	for row := range r.Len {
-		own, err := r.Types(row, row+1)
+		rowTypes, err := r.Types(row, row+1)
 		if err == nil {
-			types, err = coltype.WidenKeys(types, own)
+			types, err = coltype.WidenKeys(types, rowTypes)
 		}
 		if err != nil {
 			return row, err
@@ -258,12 +258,12 @@ func (r Rows) FirstClash(types []coltype.Type) (row int, err error) {
 		"but the writer could not identify the row that caused the conflict", r.Len)
 }
 
-func (c *Column) typeOf(first, end int) (all coltype.Type, err error) {
+func (c *Column) inferType(first, end int) (all coltype.Type, err error) {
 	types := make([]coltype.Type, len(c.Pieces))
 	p := &c.Pieces[0]
 	coversPiece := c.Cells == nil && first == 0 && end == p.Rows
 	if coversPiece && end > 0 && p.isDenseArray() {
-		p.addArray(&types[0], p.Column) // all rows at once
+		p.addArrayType(&types[0], p.Column) // all rows at once
 		end = 0
 	}
 	var scratch value.Buffer
@@ -274,14 +274,14 @@ func (c *Column) typeOf(first, end int) (all coltype.Type, err error) {
 			continue
 		}
 		last = cell
-		c.Pieces[cell.Piece].addTo(&types[cell.Piece], int(cell.Row), &scratch)
+		c.Pieces[cell.Piece].addRowType(&types[cell.Piece], int(cell.Row), &scratch)
 	}
 	all.Name = c.Name
 	if c.Mixed {
 		all.Facts = coltype.Mixed
 	}
 	for i := range types {
-		if all, err = coltype.Widen(all, c.Pieces[i].completed(types[i], c.Name)); err != nil {
+		if all, err = coltype.Widen(all, c.Pieces[i].completeType(types[i], c.Name)); err != nil {
 			return all, err
 		}
 	}
@@ -289,17 +289,17 @@ func (c *Column) typeOf(first, end int) (all coltype.Type, err error) {
 }
 
 // addRowType widens t so that it can represent the given row of p.
-func (p *Piece) addTo(t *coltype.Type, row int, scratch *value.Buffer) {
+func (p *Piece) addRowType(t *coltype.Type, row int, scratch *value.Buffer) {
 	switch {
 	case p.hasNumbers() && p.NullValues == nil && !p.isNull(row):
-		p.addArray(t, p.array(row))
+		p.addArrayType(t, p.rowAsArray(row))
 	case p.Kind != "string" || t.Kind != coltype.Text: // another string cannot change a Text type
 		t.Add(p.value(row, scratch), p.Origin)
 	}
 }
 
 // rowAsArray returns the given numeric row as a fixed-shape column with a single row.
-func (p *Piece) array(row int) batch.Column {
+func (p *Piece) rowAsArray(row int) batch.Column {
 	numbers := p.Row(row)
 	if len(p.Shape) > 0 {
 		numbers.Shape = append([]int{numbers.Rows}, numbers.Shape...)
@@ -309,7 +309,7 @@ func (p *Piece) array(row int) batch.Column {
 }
 
 // addArrayType widens t so that it can represent rows, a fixed-shape numeric or boolean column taken from p.
-func (p *Piece) addArray(t *coltype.Type, rows batch.Column) {
+func (p *Piece) addArrayType(t *coltype.Type, rows batch.Column) {
 	if p.Kind == "bool" {
 		rows.Type = value.Bool
 	}
@@ -322,9 +322,9 @@ func (p *Piece) addArray(t *coltype.Type, rows batch.Column) {
 
 // completeType returns t, a type inferred from the values of p, with the given name and with the details that only
 // p.Origin provides, such as the source's declared type.
-func (p *Piece) completed(t coltype.Type, name string) coltype.Type {
+func (p *Piece) completeType(t coltype.Type, name string) coltype.Type {
 	t.Facts |= p.Origin.Facts
-	if p.Origin.Facts&coltype.Made == 0 {
+	if p.Origin.Facts&coltype.FromPython == 0 {
 		t.Complete(p.Origin.Declared)
 	}
 	// In JSON files, only objects are flattened; other nested values stay JSON.

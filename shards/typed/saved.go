@@ -23,9 +23,9 @@ import (
 // The names of the checkpoint files, which are stored next to the directory of an unfinished table.
 const (
 	// checkpointName contains a Saved as one line of JSON, followed by the pending rows and a CRC-32C of both.
-	savedName = "saved"
+	checkpointName = "saved"
 	// partialShardName is the unfinished shard, after it has been moved out of its Writer's directory.
-	keptName = "kept.arrow"
+	partialShardName = "kept.arrow"
 )
 
 // Saved is a checkpoint of the rows in an unfinished single-shard table. It is not synced to disk, so it is protected
@@ -61,30 +61,30 @@ func Save(table string, w *Writer, note json.RawMessage) (err error) {
 	}
 	content := append(append(line, '\n'), rows.Pending...)
 	content = binary.LittleEndian.AppendUint32(content, crc32.Checksum(content, ipcfile.CRC32C))
-	next := filepath.Join(dir, savedName+".next")
+	next := filepath.Join(dir, checkpointName+".next")
 	if err := os.WriteFile(next, content, 0o666); err != nil {
 		return err
 	}
-	if err := os.Rename(next, filepath.Join(dir, savedName)); err != nil {
+	if err := os.Rename(next, filepath.Join(dir, checkpointName)); err != nil {
 		return err
 	}
-	return os.RemoveAll(filepath.Join(dir, keptName))
+	return os.RemoveAll(filepath.Join(dir, partialShardName))
 }
 
 // Suspend is like Abort, but keeps the rows recorded by the last Save.
 func (w *Writer) Suspend() error {
-	_, err := take(filepath.Dir(w.dir))
+	_, err := claimCheckpoint(filepath.Dir(w.dir))
 	return errors.Join(err, w.Abort())
 }
 
 // Restore returns a table's saved state, or nil if there is no intact one. Call it before Create,
 // which removes the files of earlier Writers.
 func Restore(table string) (*Saved, error) {
-	s, err := take(filepath.Dir(table))
+	s, err := claimCheckpoint(filepath.Dir(table))
 	if s == nil || err != nil || s.File == "" {
 		return s, err
 	}
-	file, err := os.Open(filepath.Join(s.dir, keptName))
+	file, err := os.Open(filepath.Join(s.dir, partialShardName))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -102,8 +102,8 @@ func Restore(table string) (*Saved, error) {
 
 // claimCheckpoint reads the checkpoint in dir, and moves the unfinished shard out of the Writer's directory so that
 // cleanup does not remove it. It returns nil if the checkpoint is missing or corrupt.
-func take(dir string) (*Saved, error) {
-	content, err := os.ReadFile(filepath.Join(dir, savedName))
+func claimCheckpoint(dir string) (*Saved, error) {
+	content, err := os.ReadFile(filepath.Join(dir, checkpointName))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -124,7 +124,7 @@ func take(dir string) (*Saved, error) {
 		return s, nil
 	}
 	// The file may already have been moved.
-	if err := os.Rename(filepath.Join(dir, s.File), filepath.Join(dir, keptName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Rename(filepath.Join(dir, s.File), filepath.Join(dir, partialShardName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
 	return s, nil
@@ -133,13 +133,13 @@ func take(dir string) (*Saved, error) {
 // Forget removes a table's saved state.
 func Forget(table string) error {
 	dir := filepath.Dir(table)
-	return errors.Join(os.RemoveAll(filepath.Join(dir, savedName)), os.RemoveAll(filepath.Join(dir, savedName+".next")), os.RemoveAll(filepath.Join(dir, keptName)))
+	return errors.Join(os.RemoveAll(filepath.Join(dir, checkpointName)), os.RemoveAll(filepath.Join(dir, checkpointName+".next")), os.RemoveAll(filepath.Join(dir, partialShardName)))
 }
 
 // CopyTo appends the saved rows to a Writer, whose keys may be wider.
 func (s *Saved) CopyTo(ctx context.Context, w *Writer) error {
 	rows := s.Unfinished
-	rows.File = filepath.Join(s.dir, keptName)
+	rows.File = filepath.Join(s.dir, partialShardName)
 	return w.copyUnfinished(ctx, rows)
 }
 
@@ -164,19 +164,19 @@ func (w *Writer) copyShard(ctx context.Context, name string, rows int) error {
 
 // copyFile appends the first numRows rows of an Arrow file created by a Writer. The file may be unfinished, because
 // its footer is not read.
-func (w *Writer) copyFile(ctx context.Context, name string, file io.Reader, rows int) error {
-	if rows == 0 {
+func (w *Writer) copyFile(ctx context.Context, name string, file io.Reader, numRows int) error {
+	if numRows == 0 {
 		return nil
 	}
 	in := bufio.NewReader(file)
 	if _, err := in.Discard(len("ARROW1\x00\x00")); err != nil {
 		return err
 	}
-	return arrowfile.ReadWhole(name, in, rows, func(columns []format.Column, _ []coltype.Type) error {
+	return arrowfile.ReadWhole(name, in, numRows, func(columns []format.Column, _ []coltype.Type) error {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		some := rowsOf(columns, nil)
-		return w.Write(some, 0, some.Len)
+		block := rowsFromColumns(columns, nil)
+		return w.Write(block, 0, block.Len)
 	})
 }

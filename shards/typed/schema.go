@@ -15,7 +15,7 @@ import (
 
 // withExactColumns returns the columns to store for the given top-level fields. Each field that has Exact set is
 // followed by a text column for the values that its Arrow type cannot represent.
-func withExact(keys []coltype.Field) (columns []coltype.Field) {
+func withExactColumns(keys []coltype.Field) (columns []coltype.Field) {
 	for _, key := range keys {
 		columns = append(columns, key)
 		if key.Exact {
@@ -29,16 +29,16 @@ func withExact(keys []coltype.Field) (columns []coltype.Field) {
 }
 
 // arrowSchema returns the Arrow schema for a shard with the given columns.
-func schemaOf(columns []coltype.Field) (*arrow.Schema, error) {
+func arrowSchema(columns []coltype.Field) (*arrow.Schema, error) {
 	fields := make([]arrow.Field, len(columns))
 	features := map[string]any{}
 	for i, c := range columns {
 		fields[i] = arrowField(c, c.Name)
 		if needsFeature(c) {
-			features[c.Name] = featureOf(c)
+			features[c.Name] = huggingFaceFeature(c)
 		}
 	}
-	pairs, err := ipcfile.Describe(features)
+	pairs, err := ipcfile.EncodeFeatures(features)
 	metadata := arrow.MetadataFrom(pairs)
 	return arrow.NewSchema(fields, &metadata), err
 }
@@ -59,7 +59,7 @@ func arrowField(f coltype.Field, name string) arrow.Field {
 	return arrow.Field{Name: name, Type: arrowType(f), Nullable: true, Metadata: arrow.NewMetadata(keys, values)}
 }
 
-var units = map[time.Duration]arrow.TimeUnit{
+var arrowTimeUnits = map[time.Duration]arrow.TimeUnit{
 	time.Second: arrow.Second, time.Millisecond: arrow.Millisecond, time.Microsecond: arrow.Microsecond, time.Nanosecond: arrow.Nanosecond,
 }
 
@@ -68,7 +68,7 @@ func arrowType(f coltype.Field) arrow.DataType {
 	case coltype.Bool:
 		return arrow.FixedWidthTypes.Boolean
 	case coltype.Number:
-		return ipcfile.Numbers[f.Number]
+		return ipcfile.NumericTypes[f.Number]
 	case coltype.Text, coltype.JSON, coltype.Tagged:
 		return arrow.BinaryTypes.String
 	case coltype.Bytes:
@@ -84,9 +84,9 @@ func arrowType(f coltype.Field) arrow.DataType {
 		}
 		return &arrow.Decimal128Type{Precision: int32(f.Precision), Scale: int32(f.Scale)}
 	case coltype.Timestamp:
-		return &arrow.TimestampType{Unit: units[f.Unit], TimeZone: f.Zone}
+		return &arrow.TimestampType{Unit: arrowTimeUnits[f.Unit], TimeZone: f.Zone}
 	case coltype.Duration:
-		return &arrow.DurationType{Unit: units[f.Unit]}
+		return &arrow.DurationType{Unit: arrowTimeUnits[f.Unit]}
 	case coltype.Date:
 		if f.Unit == time.Millisecond {
 			return arrow.FixedWidthTypes.Date64
@@ -94,9 +94,9 @@ func arrowType(f coltype.Field) arrow.DataType {
 		return arrow.FixedWidthTypes.Date32
 	case coltype.Time:
 		if f.Unit >= time.Millisecond {
-			return &arrow.Time32Type{Unit: units[f.Unit]}
+			return &arrow.Time32Type{Unit: arrowTimeUnits[f.Unit]}
 		}
-		return &arrow.Time64Type{Unit: units[f.Unit]}
+		return &arrow.Time64Type{Unit: arrowTimeUnits[f.Unit]}
 	case coltype.List:
 		if f.Size > 0 {
 			return arrow.FixedSizeListOfField(int32(f.Size), arrowField(f.Of[0], "item"))
@@ -123,7 +123,7 @@ func needsFeature(f coltype.Field) bool {
 
 // huggingFaceFeature returns the Hugging Face datasets feature that describes f, ready for JSON encoding. The result
 // is compatible with datasets 2.0 and later, except for the newer Json feature.
-func featureOf(f coltype.Field) any {
+func huggingFaceFeature(f coltype.Field) any {
 	switch {
 	case f.Feature != "":
 		return json.RawMessage(f.Feature)
@@ -133,13 +133,13 @@ func featureOf(f coltype.Field) any {
 		return map[string]string{"_type": "Json"}
 	// datasets would read a Sequence of structs as a struct of lists
 	case f.Kind == coltype.List && f.Size > 0 && f.Of[0].Kind != coltype.Struct:
-		return map[string]any{"_type": "Sequence", "feature": featureOf(f.Of[0]), "length": f.Size}
+		return map[string]any{"_type": "Sequence", "feature": huggingFaceFeature(f.Of[0]), "length": f.Size}
 	case f.Kind == coltype.List:
-		return []any{featureOf(f.Of[0])}
+		return []any{huggingFaceFeature(f.Of[0])}
 	case f.Kind == coltype.Struct:
 		return fieldFeatures(f.Of)
 	}
-	return map[string]string{"_type": "Value", "dtype": typeName(arrowType(f))}
+	return map[string]string{"_type": "Value", "dtype": huggingFaceDtype(arrowType(f))}
 }
 
 // fieldFeatures marshals struct fields as a JSON object of Hugging Face features, preserving their order.
@@ -149,7 +149,7 @@ type fieldFeatures []coltype.Field
 func (fields fieldFeatures) MarshalJSON() ([]byte, error) {
 	text := []byte{'{'}
 	for i, f := range fields {
-		member, err := json.Marshal(map[string]any{f.Name: featureOf(f)})
+		member, err := json.Marshal(map[string]any{f.Name: huggingFaceFeature(f)})
 		if err != nil {
 			return nil, err
 		}
@@ -163,7 +163,7 @@ func (fields fieldFeatures) MarshalJSON() ([]byte, error) {
 
 // huggingFaceDtype returns the dtype name that Hugging Face datasets uses for t. Maps and fixed-size binary have no
 // dtype and are reported as "binary"; the library then derives their features from the Arrow type.
-func typeName(t arrow.DataType) string {
+func huggingFaceDtype(t arrow.DataType) string {
 	switch t := t.(type) {
 	case *arrow.StringType:
 		return "string"

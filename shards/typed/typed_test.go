@@ -87,7 +87,7 @@ func must(t *testing.T, err error) {
 // rowsOf returns rows with one key, whose values Python has made.
 func rowsOf(texts []string) typed.Rows {
 	piece := typed.Values(len(texts), func(to *value.Buffer, row int) { to.ParseTagged([]byte(texts[row]), nil) })
-	piece.Origin.Facts = coltype.Made
+	piece.Origin.Facts = coltype.FromPython
 	return typed.Rows{Len: len(texts), Columns: []typed.Column{{Name: "x", Pieces: []typed.Piece{piece}}}}
 }
 

@@ -35,33 +35,33 @@ type Writer struct {
 	dir     string
 	config  Config
 	shards  *mapped.Writer
-	columns []output
+	columns []outputColumn
 }
 
 // outputColumn holds the buffers for writing one column of a shard.
-type output struct {
+type outputColumn struct {
 	*builder
-	exact *exact // non-nil if this column preserves the exact values of the previous column
+	exact *exactEncoder // non-nil if this column preserves the exact values of the previous column
 	// If isEncoded is true, rows are passed to mapped.Writer as encoded values, buffered in values and offsets.
 	isEncoded bool
 	values    value.Buffer
-	ends      []int32
+	offsets   []int32
 }
 
 // Create returns a Writer for a new table. The caller must call Close or Abort.
 func Create(dir string, cfg Config) (*Writer, error) {
-	fields := slices.Clone(withExact(cfg.Keys))
+	fields := slices.Clone(withExactColumns(cfg.Keys))
 	for i := range fields {
 		meaning := &fields[i].Meaning
 		meaning.Encodings = meaning.Encodings.WithFormat(cfg.Format)
 	}
-	schema, err := schemaOf(fields)
+	schema, err := arrowSchema(fields)
 	if err != nil {
 		return nil, err
 	}
-	w := &Writer{dir: dir, config: cfg, columns: make([]output, len(fields))}
+	w := &Writer{dir: dir, config: cfg, columns: make([]outputColumn, len(fields))}
 	shards := mapped.WriterConfig{RowsPerShard: cfg.RowsPerShard, Kinds: map[string]string{}, Meanings: map[string]string{}}
-	shards.Typed = &ipcfile.Typed{Schema: schema, Data: w.arrayOf}
+	shards.Typed = &ipcfile.Typed{Schema: schema, Data: w.buildArray}
 	if cfg.RowsPerShard == 0 {
 		shards.RowsPerShard = math.MaxInt
 	}
@@ -77,8 +77,8 @@ func Create(dir string, cfg Config) (*Writer, error) {
 			shards.Index = append(shards.Index, f.Name)
 		}
 		if f.Meaning.Exact {
-			c.exact = &exact{trial: newBuilder(fields[i-1], schema.Field(i-1).Type)}
-			if c.exact.read, err = arrowfile.ValuesOf(schema, i-1); err != nil {
+			c.exact = &exactEncoder{roundTrip: newBuilder(fields[i-1], schema.Field(i-1).Type)}
+			if c.exact.read, err = arrowfile.NewValueEncoder(schema, i-1); err != nil {
 				return nil, err
 			}
 		}
@@ -105,7 +105,7 @@ func (w *Writer) Widen(ctx context.Context, keys []coltype.Field) (*Writer, erro
 	if err != nil {
 		return w, err
 	}
-	err = w.shards.Finished(func(file string, rows int) error { return wider.copyShard(ctx, file, rows) })
+	err = w.shards.ForEachShard(func(file string, rows int) error { return wider.copyShard(ctx, file, rows) })
 	if err == nil {
 		err = wider.copyUnfinished(ctx, rows)
 	}
@@ -124,7 +124,7 @@ func (w *Writer) Write(rows Rows, first, end int) (err error) {
 	for i := range w.columns {
 		to := &w.columns[i]
 		if to.exact == nil {
-			from = rows.column(to.field.Name, next)
+			from = rows.findColumn(to.field.Name, next)
 			next++
 		}
 		if columns[i], null[i].Rows, err = to.convert(from, first, end); err != nil {
@@ -135,9 +135,9 @@ func (w *Writer) Write(rows Rows, first, end int) (err error) {
 }
 
 // findColumn returns the named column, or an all-null column if it does not exist. hint is the index to check first.
-func (r Rows) column(name string, guess int) *Column {
-	if guess < len(r.Columns) && r.Columns[guess].Name == name {
-		return &r.Columns[guess]
+func (r Rows) findColumn(name string, hint int) *Column {
+	if hint < len(r.Columns) && r.Columns[hint].Name == name {
+		return &r.Columns[hint]
 	}
 	if i := slices.IndexFunc(r.Columns, func(c Column) bool { return c.Name == name }); i >= 0 {
 		return &r.Columns[i]
@@ -147,32 +147,32 @@ func (r Rows) column(name string, guess int) *Column {
 
 // convert returns rows [first, end) of c and their null mask, in the form that mapped.Writer expects. The results are
 // valid until the next call.
-func (o *output) convert(c *Column, first, end int) (_ batch.Column, null []bool, err error) {
+func (o *outputColumn) convert(c *Column, first, end int) (_ batch.Column, null []bool, err error) {
 	switch {
 	case o.exact != nil:
 		o.reset()
-		err = o.exact.fill(o.builder, c, first, end)
-		return o.flat(), nil, err
+		err = o.exact.encodeRows(o.builder, c, first, end)
+		return o.batchColumn(), nil, err
 	case o.isEncoded:
-		return o.encoded(c, first, end)
+		return o.encodeRows(c, first, end)
 	}
 	flat := o.field.Flat()
-	if p := &c.Pieces[0]; c.Cells == nil && p.isStoredAs(o.field, flat) {
+	if p := &c.Pieces[0]; c.Cells == nil && p.matchesLayout(o.field, flat) {
 		if p.Null != nil {
 			null = p.Null[first:end]
 		}
-		return o.slice(p.Column, flat, first, end), null, nil
+		return o.sliceRows(p.Column, flat, first, end), null, nil
 	}
-	err = o.addRows(c, first, end)
+	err = o.setRows(c, first, end)
 	if slices.Contains(o.null, true) {
 		null = o.null
 	}
-	return o.flat(), null, err
+	return o.batchColumn(), null, err
 }
 
 // matchesLayout reports whether p can be written to field f without conversion, because it already has the element
 // type and shape of flat, the batch representation of f.
-func (p *Piece) isStoredAs(f coltype.Field, flat batch.Field) bool {
+func (p *Piece) matchesLayout(f coltype.Field, flat batch.Field) bool {
 	needsConversion := p.Kind == "" || p.Kind == "value" || f.Kind == coltype.Tagged
 	if needsConversion || p.NullValues != nil {
 		return false
@@ -181,40 +181,40 @@ func (p *Piece) isStoredAs(f coltype.Field, flat batch.Field) bool {
 }
 
 // sliceRows returns rows [first, end) of c as a column described by f. The result shares its data with c.
-func (o *output) slice(c batch.Column, f batch.Field, first, end int) batch.Column {
-	some := batch.Column{Field: f, Rows: end - first}
+func (o *outputColumn) sliceRows(c batch.Column, f batch.Field, first, end int) batch.Column {
+	result := batch.Column{Field: f, Rows: end - first}
 	if !c.Ragged() {
-		some.Data = c.Data[first*c.RowBytes() : end*c.RowBytes()]
-		return some
+		result.Data = c.Data[first*c.RowBytes() : end*c.RowBytes()]
+		return result
 	}
-	o.ends = o.ends[:0]
+	o.offsets = o.offsets[:0]
 	for _, offset := range c.Offsets[first : end+1] {
-		o.ends = append(o.ends, offset-c.Offsets[first])
+		o.offsets = append(o.offsets, offset-c.Offsets[first])
 	}
 	size := c.Item().RowBytes()
-	some.Offsets = o.ends
-	some.Data = c.Data[int(c.Offsets[first])*size : int(c.Offsets[end])*size]
-	return some
+	result.Offsets = o.offsets
+	result.Data = c.Data[int(c.Offsets[first])*size : int(c.Offsets[end])*size]
+	return result
 }
 
 // encodeRows returns rows [first, end) of c as a byte column with one encoded value per row. The null mask is always
 // nil, because nulls are encoded in the values.
-func (o *output) encoded(c *Column, first, end int) (batch.Column, []bool, error) {
+func (o *outputColumn) encodeRows(c *Column, first, end int) (batch.Column, []bool, error) {
 	o.values = o.values[:0]
-	o.ends = append(o.ends[:0], 0)
+	o.offsets = append(o.offsets[:0], 0)
 	for row := first; row < end; row++ {
 		o.values = append(o.values, c.Value(row, &o.scratch)...)
-		o.ends = append(o.ends, int32(len(o.values)))
+		o.offsets = append(o.offsets, int32(len(o.values)))
 	}
 	if len(o.values) > math.MaxInt32 {
 		return batch.Column{}, nil, fmt.Errorf("the total size of %d rows exceeds the 2 GiB limit; store less data in each row", end-first)
 	}
 	field := batch.Field{Name: o.field.Name, Type: batch.Uint8, Shape: []int{-1}}
-	return batch.Column{Field: field, Rows: end - first, Data: o.values, Offsets: o.ends}, nil, nil
+	return batch.Column{Field: field, Rows: end - first, Data: o.values, Offsets: o.offsets}, nil, nil
 }
 
 // setRows replaces the builder's contents with rows [first, end) of c.
-func (b *builder) addRows(c *Column, first, end int) error {
+func (b *builder) setRows(c *Column, first, end int) error {
 	b.reset()
 	var scratch value.Buffer
 	for row := first; row < end; row++ {
@@ -227,15 +227,15 @@ func (b *builder) addRows(c *Column, first, end int) error {
 
 // buildArray converts the encoded values in rows to an Arrow array for the given column. It returns nil if the column
 // does not use encoded values. It is the callback for ipcfile.Typed.Data.
-func (w *Writer) arrayOf(column int, rows batch.Column) (arrow.ArrayData, error) {
+func (w *Writer) buildArray(column int, rows batch.Column) (arrow.ArrayData, error) {
 	o := &w.columns[column]
 	if !o.isEncoded {
 		return nil, nil
 	}
-	if err := o.addRows(&Column{Pieces: []Piece{{Column: rows, Kind: "value"}}}, 0, rows.Rows); err != nil {
+	if err := o.setRows(&Column{Pieces: []Piece{{Column: rows, Kind: "value"}}}, 0, rows.Rows); err != nil {
 		return nil, fmt.Errorf("shards: column %q: %w", o.field.Name, err)
 	}
-	return o.array(), nil
+	return o.arrayData(), nil
 }
 
 // Close completes the table, as shards.Writer.Close does.

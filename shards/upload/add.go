@@ -36,14 +36,14 @@ func (a *Attempt) Add(table, dir string, note json.RawMessage) error {
 	if err != nil {
 		return err
 	}
-	r, err := a.next(shard, note)
+	r, err := a.newRecord(shard, note)
 	if err != nil {
 		return err
 	}
 	result := make(chan error, 1)
-	a.adding = result
+	a.pendingAdd = result
 	go func() {
-		err := a.record(r, file)
+		err := a.appendRecord(r, file)
 		result <- cmp.Or(err, os.RemoveAll(dir))
 	}()
 	return nil
@@ -55,19 +55,19 @@ func (a *Attempt) Done(note json.RawMessage) error {
 	if err := a.wait(); err != nil || isDone(a.steps) {
 		return err
 	}
-	r, err := a.next(nil, note)
+	r, err := a.newRecord(nil, note)
 	if err != nil {
 		return err
 	}
-	a.err = a.record(r, "")
+	a.err = a.appendRecord(r, "")
 	return a.err
 }
 
 // wait waits for the background upload started by Add, if any, and returns the attempt's first error.
 func (a *Attempt) wait() error {
-	if a.adding != nil {
-		a.err = <-a.adding
-		a.adding = nil
+	if a.pendingAdd != nil {
+		a.err = <-a.pendingAdd
+		a.pendingAdd = nil
 	}
 	return a.err
 }
@@ -84,7 +84,7 @@ func readTable(table, dir string) (shard *storedShard, file string, err error) {
 			"write it with RowsPerShard: math.MaxInt", dir, len(index.Shards))
 	}
 	shard = &storedShard{Table: table, Shard: index.Shards[0], Schema: index.Schema}
-	if index.Version != manifest.Plain {
+	if index.Version != manifest.VersionPlain {
 		shard.Version = index.Version
 	}
 	lengths, err := histogram.Read(dir, 1)
@@ -98,11 +98,11 @@ func (s *storedShard) path() string { return path.Join(s.Table, s.Name) }
 
 // newRecord builds the log record that appends shard to the part, and assigns the shard its object name. If shard is
 // nil, the record marks the part as done.
-func (a *Attempt) next(shard *storedShard, note json.RawMessage) (r record, err error) {
+func (a *Attempt) newRecord(shard *storedShard, note json.RawMessage) (r record, err error) {
 	r = record{Token: a.token, Step: len(a.steps), Plan: a.plan(), Shard: shard}
 	switch {
 	case a.finished:
-		return r, a.overtaken()
+		return r, a.overtakenError()
 	case isDone(a.steps):
 		return r, fmt.Errorf("%s: cannot add a shard because part %d is already complete", a.out, a.cfg.Part)
 	case r.Step >= manifest.MaxPartShards && shard != nil:
@@ -114,14 +114,14 @@ func (a *Attempt) next(shard *storedShard, note json.RawMessage) (r record, err 
 		shard.Name = manifest.UploadName(a.cfg.Part, r.Step, a.token)
 		r.Rows += shard.Rows
 	}
-	r.Note, err = normalize(note)
+	r.Note, err = normalizeJSON(note)
 	if err != nil {
 		return r, fmt.Errorf("%s: the upload's progress metadata is not valid JSON: %w", a.out, err)
 	}
 	return r, nil
 }
 
-func (a *Attempt) overtaken() error {
+func (a *Attempt) overtakenError() error {
 	if a.cfg.Temporary {
 		return fmt.Errorf("cannot write to %s: %w: %w", a.out, errExists, ErrOvertaken)
 	}
@@ -132,13 +132,13 @@ func (a *Attempt) overtaken() error {
 // appendRecord uploads r's shard, if any, from the local file and appends r to the part's log. If another attempt has
 // already logged an equivalent record, that record is adopted instead. Whenever another attempt appends first,
 // appendRecord checks r against the updated log and retries.
-func (a *Attempt) record(r record, file string) error {
+func (a *Attempt) appendRecord(r record, file string) error {
 	uploaded := false
 	for {
-		accepted, err := a.compareWithLog(r)
-		if accepted || err != nil {
+		adopted, err := a.compareWithLog(r)
+		if adopted || err != nil {
 			if uploaded {
-				a.discard(r.Shard.path())
+				a.removeUnusedShard(r.Shard.path())
 			}
 			return err
 		}
@@ -154,11 +154,11 @@ func (a *Attempt) record(r record, file string) error {
 		}
 		if err := a.checkRegistered(); err != nil {
 			if uploaded {
-				a.discard(r.Shard.path())
+				a.removeUnusedShard(r.Shard.path())
 			}
 			return err
 		}
-		r.After = a.log.last
+		r.After = a.log.lastToken
 		name := recordName(a.cfg.Part, a.log.count)
 		winner := r
 		err = a.out.createJSON(a.ctx, name, r)
@@ -170,7 +170,7 @@ func (a *Attempt) record(r record, file string) error {
 			return err
 		}
 		if err := a.log.apply(winner); err != nil {
-			return a.out.damaged(name, err)
+			return a.out.corruptError(name, err)
 		}
 		if winner.Token == a.token {
 			a.steps = append(a.steps, a.log.steps[r.Step])
@@ -182,25 +182,25 @@ func (a *Attempt) record(r record, file string) error {
 // compareWithLog checks r against the log records read so far. If the log already has an equivalent record at r.Step,
 // the attempt adopts it and adopted is true. If r may be appended, either as a new step or to replace a step recorded
 // before Begin, adopted is false. Otherwise the error wraps ErrOvertaken.
-func (a *Attempt) compareWithLog(r record) (accepted bool, err error) {
+func (a *Attempt) compareWithLog(r record) (adopted bool, err error) {
 	steps := a.log.steps
 	switch {
 	case a.cfg.Temporary:
 		return false, nil
 	case len(steps) < r.Step || r.Step > 0 && steps[r.Step-1].number != a.steps[r.Step-1].number:
 		// Another attempt restarted the part and replaced this attempt's last step. Continuing would mix their rows.
-		return false, a.overtaken()
+		return false, a.overtakenError()
 	case len(steps) == r.Step:
 		return false, nil
 	}
 	other := steps[r.Step]
-	final := other.number >= a.recordsAtBegin || a.sealed() // whether other can't be replaced
-	if r.same(other) && (final || bytes.Equal(r.Note, other.Note)) {
+	final := other.number >= a.recordsAtBegin || a.isSealed() // whether other can't be replaced
+	if r.isEquivalent(other) && (final || bytes.Equal(r.Note, other.Note)) {
 		a.steps = append(a.steps, other)
 		return true, nil
 	}
 	if final {
-		return false, a.overtaken()
+		return false, a.overtakenError()
 	}
 	return false, nil
 }
@@ -210,7 +210,7 @@ func (a *Attempt) compareWithLog(r record) (accepted bool, err error) {
 func (a *Attempt) checkRegistered() error {
 	_, err := a.out.get(a.ctx, attemptName(a.token))
 	if errors.Is(err, fs.ErrNotExist) {
-		return a.overtaken()
+		return a.overtakenError()
 	}
 	return err
 }
@@ -222,11 +222,11 @@ func (a *Attempt) upload(s *storedShard, file string) error {
 		return err
 	}
 	defer f.Close()
-	a.ownShards[s.path()] = true // the object may be created even if the request returns an error
+	a.uploadedShards[s.path()] = true // the object may be created even if the request returns an error
 	err = source.Create(a.ctx, a.out.url(s.path()), io.NewSectionReader(f, 0, s.Bytes))
 	if errors.Is(err, fs.ErrExist) {
-		delete(a.ownShards, s.path())
-		return a.out.errForeign(s.path())
+		delete(a.uploadedShards, s.path())
+		return a.out.unrelatedObjectError(s.path())
 	}
 	a.cancelled = err != nil && a.ctx.Err() != nil
 	return err
@@ -234,9 +234,9 @@ func (a *Attempt) upload(s *storedShard, file string) error {
 
 // removeUnusedShard deletes a shard that this attempt uploaded but did not record in the log. Errors are ignored,
 // because Clean removes any leftovers.
-func (a *Attempt) discard(name string) {
+func (a *Attempt) removeUnusedShard(name string) {
 	if a.out.remove(a.ctx, name) == nil {
-		delete(a.ownShards, name)
+		delete(a.uploadedShards, name)
 	}
 }
 
@@ -251,7 +251,7 @@ func (a *Attempt) Rewrite(s *Shard, write func(from, to string) error) error {
 	from, to := filepath.Join(dir, "from"), filepath.Join(dir, "to")
 	if err := a.download(s.stored, from); err != nil {
 		if a.checkFinished() == nil && a.finished { // Clean has removed the shard
-			return a.overtaken()
+			return a.overtakenError()
 		}
 		return err
 	}
@@ -273,7 +273,7 @@ func (a *Attempt) Rewrite(s *Shard, write func(from, to string) error) error {
 // download copies the shard s into dir, verifies its checksum, and writes a manifest so that dir can be opened as a
 // table.
 func (a *Attempt) download(s *storedShard, dir string) error {
-	remote, err := source.Beside(a.ctx, source.File{Name: a.out.url(s.path())}, s.Name)
+	remote, err := source.Sibling(a.ctx, source.File{Name: a.out.url(s.path())}, s.Name)
 	if err != nil {
 		return err
 	}
@@ -294,8 +294,8 @@ func (a *Attempt) download(s *storedShard, dir string) error {
 	if err := errors.Join(err, f.Close()); err != nil {
 		return err
 	}
-	if manifest.Checksum(sum.Sum32()) != s.CRC32C {
-		return a.out.damaged(s.path(), errors.New("checksum mismatch"))
+	if manifest.FormatChecksum(sum.Sum32()) != s.CRC32C {
+		return a.out.corruptError(s.path(), errors.New("checksum mismatch"))
 	}
 	index := manifest.Manifest{Version: s.Version, Schema: s.Schema, Shards: []manifest.Shard{s.Shard}}
 	return index.Write(dir, false)

@@ -34,15 +34,15 @@ func (a *Attempt) clean(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	shards := slices.DeleteFunc(found.others, func(name string) bool { return !found.isShard(name) && !a.ownShards[name] })
-	unlisted, err := a.out.unlisted(ctx, shards)
+	shards := slices.DeleteFunc(found.others, func(name string) bool { return !found.isShard(name) && !a.uploadedShards[name] })
+	unlisted, err := a.out.findUnlistedShards(ctx, shards)
 	if err != nil {
 		return err
 	}
 	if err := a.out.remove(ctx, append(unlisted, found.planAndRecords...)...); err != nil {
 		return err
 	}
-	if err := a.out.removeProofs(ctx, found); err != nil {
+	if err := a.out.removeMarkers(ctx, found); err != nil {
 		return err
 	}
 	a.registered = false
@@ -51,7 +51,7 @@ func (a *Attempt) clean(ctx context.Context) error {
 
 // removeMarkers removes the objects that identify which files belong to the upload: first the attempt registrations,
 // then the commits.
-func (o output) removeProofs(ctx context.Context, found *contents) error {
+func (o output) removeMarkers(ctx context.Context, found *listing) error {
 	var attempts, commits []string
 	for token := range found.attempts {
 		attempts = append(attempts, attemptName(token))
@@ -66,14 +66,14 @@ func (o output) removeProofs(ctx context.Context, found *contents) error {
 }
 
 // removeCommitFiles removes the files written by commits, except for manifests and the files named in keep.
-func (o output) removeFiles(ctx context.Context, commits []*commit, keep map[string][]byte) error {
+func (o output) removeCommitFiles(ctx context.Context, commits []*commit, keep map[string][]byte) error {
 	for _, c := range commits {
 		for name := range c.Files {
-			if keep[name] != nil || isIndex(name) {
+			if keep[name] != nil || isManifest(name) {
 				continue
 			}
 			content, err := o.get(ctx, name)
-			if err == nil && wrote(commits, name, content) {
+			if err == nil && anyCommitContains(commits, name, content) {
 				err = o.remove(ctx, name)
 			}
 			if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -91,15 +91,15 @@ func Discard(ctx context.Context, url string) error {
 	if err != nil {
 		return err
 	}
-	ctx = connect(ctx)
+	ctx = sourceContext(ctx)
 	found, err := out.list(ctx, "")
-	if err != nil || slices.ContainsFunc(found.others, isIndex) {
+	if err != nil || slices.ContainsFunc(found.others, isManifest) {
 		return err
 	}
 	return out.discard(ctx, found)
 }
 
-func (o output) discard(ctx context.Context, found *contents) error {
+func (o output) discard(ctx context.Context, found *listing) error {
 	if err := o.removeRecords(ctx, found); err != nil {
 		return err
 	}
@@ -107,19 +107,19 @@ func (o output) discard(ctx context.Context, found *contents) error {
 	if err != nil {
 		return err
 	}
-	if err := o.removeFiles(ctx, commits, nil); err != nil {
+	if err := o.removeCommitFiles(ctx, commits, nil); err != nil {
 		return err
 	}
 	shards := slices.DeleteFunc(found.others, func(name string) bool { return !found.isShard(name) })
 	if err := o.remove(ctx, shards...); err != nil {
 		return err
 	}
-	return o.removeProofs(ctx, found)
+	return o.removeMarkers(ctx, found)
 }
 
 // removeRecords removes the log records of every part, and then the plan. Each log is removed from newest to oldest,
 // so that a crash leaves no gap in it.
-func (o output) removeRecords(ctx context.Context, found *contents) error {
+func (o output) removeRecords(ctx context.Context, found *listing) error {
 	parts := slices.Collect(maps.Keys(found.records))
 	err := parallel.For(ctx, len(parts), parallel.Requests, func(ctx context.Context, i int) error {
 		prefix := recordPrefix(parts[i])
@@ -140,7 +140,7 @@ func (o output) removeRecords(ctx context.Context, found *contents) error {
 }
 
 // findUnlistedShards returns the names in shards that are not listed in their directory's manifest.
-func (o output) unlisted(ctx context.Context, shards []string) (names []string, err error) {
+func (o output) findUnlistedShards(ctx context.Context, shards []string) (names []string, err error) {
 	byDir := map[string][]string{}
 	for _, name := range shards {
 		byDir[path.Dir(name)] = append(byDir[path.Dir(name)], name)
@@ -157,7 +157,7 @@ func (o output) unlisted(ctx context.Context, shards []string) (names []string, 
 		}
 		index, err := manifest.Parse(name, text)
 		if err != nil {
-			return nil, o.errForeign(name)
+			return nil, o.unrelatedObjectError(name)
 		}
 		names = append(names, slices.DeleteFunc(shards, func(shard string) bool { return index.Find(shard) != nil })...)
 	}
@@ -167,7 +167,7 @@ func (o output) unlisted(ctx context.Context, shards []string) (names []string, 
 // cleanUpOnClose removes the objects of this attempt that a later attempt cannot resume from. If abort is set and
 // there are no other attempts, it also removes resumable progress. The attempt stays registered as long as any of its
 // shards may exist.
-func (a *Attempt) withdraw(ctx context.Context, abort bool) error {
+func (a *Attempt) cleanUpOnClose(ctx context.Context, abort bool) error {
 	switch {
 	case !a.registered:
 		return nil
@@ -176,22 +176,22 @@ func (a *Attempt) withdraw(ctx context.Context, abort bool) error {
 	case a.committing: // the request that creates the manifest may still take effect
 		return nil
 	case a.cfg.Temporary:
-		if err := a.out.remove(ctx, slices.Collect(maps.Keys(a.ownShards))...); err != nil || a.cancelled {
+		if err := a.out.remove(ctx, slices.Collect(maps.Keys(a.uploadedShards))...); err != nil || a.cancelled {
 			return err
 		}
 		return a.out.remove(ctx, commitName(a.token), attemptName(a.token))
 	}
-	if abort && !a.sealed() && !a.cancelled {
+	if abort && !a.isSealed() && !a.cancelled {
 		found, err := a.out.list(ctx, "")
 		if err != nil {
 			return err
 		}
-		alone := len(found.attempts) == 1 && found.attempts[a.token] && len(found.records) == min(1, found.records[a.cfg.Part])
-		if alone && !found.has(a.firstIndex()) {
+		isOnlyAttempt := len(found.attempts) == 1 && found.attempts[a.token] && len(found.records) == min(1, found.records[a.cfg.Part])
+		if isOnlyAttempt && !found.has(a.firstManifest()) {
 			return a.out.discard(ctx, found)
 		}
 	}
-	if len(a.ownShards) > 0 {
+	if len(a.uploadedShards) > 0 {
 		return nil
 	}
 	if err := a.out.remove(ctx, commitName(a.token), attemptName(a.token)); err != nil {

@@ -14,7 +14,7 @@ func ReadFile(ctx context.Context, url, name string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return out.get(connect(ctx), name)
+	return out.get(sourceContext(ctx), name)
 }
 
 // Size is the size of a table.
@@ -29,7 +29,7 @@ func SizeOf(ctx context.Context, url string) (Size, error) {
 	if err != nil {
 		return Size{}, err
 	}
-	ctx = connect(ctx)
+	ctx = sourceContext(ctx)
 	text, err := out.get(ctx, manifest.Name)
 	if err != nil {
 		return Size{}, err

@@ -31,11 +31,11 @@ type commit struct {
 
 // firstManifest returns the manifest path of the table whose name sorts first. The output is finished once this
 // object exists.
-func (a *Attempt) firstIndex() string { return path.Join(slices.Min(a.cfg.Tables), manifest.Name) }
+func (a *Attempt) firstManifest() string { return path.Join(slices.Min(a.cfg.Tables), manifest.Name) }
 
-func isIndex(name string) bool { return path.Base(name) == manifest.Name }
+func isManifest(name string) bool { return path.Base(name) == manifest.Name }
 
-func (o output) readCommits(ctx context.Context, found *contents) ([]*commit, error) {
+func (o output) readCommits(ctx context.Context, found *listing) ([]*commit, error) {
 	commits := make([]*commit, len(found.commits))
 	err := parallel.For(ctx, len(commits), 4, func(ctx context.Context, i int) error {
 		commits[i] = new(commit)
@@ -49,7 +49,7 @@ func (o output) readCommits(ctx context.Context, found *contents) ([]*commit, er
 }
 
 // loadCommits lists and reads all commit objects stored under the output prefix.
-func (o output) commits(ctx context.Context) ([]*commit, error) {
+func (o output) loadCommits(ctx context.Context) ([]*commit, error) {
 	found, err := o.list(ctx, manifest.UploadDir+"commit-")
 	if err != nil {
 		return nil, err
@@ -81,7 +81,7 @@ func (a *Attempt) Join(parts []Part, hidden map[string][]byte) error {
 	if err != nil {
 		return err
 	}
-	a.joined = shards
+	a.joinedShards = shards
 	failure := a.commit(c, shards)
 	finished, err := a.Finished()
 	isConflict := errors.Is(err, fs.ErrExist) || errors.Is(err, ErrOvertaken)
@@ -96,7 +96,7 @@ func (a *Attempt) Join(parts []Part, hidden map[string][]byte) error {
 }
 
 func (a *Attempt) newCommit(shards []*storedShard, hidden map[string][]byte) (*commit, error) {
-	c := &commit{Token: a.token, Plan: a.cfg.Plan, First: a.firstIndex(), Files: map[string][]byte{}}
+	c := &commit{Token: a.token, Plan: a.cfg.Plan, First: a.firstManifest(), Files: map[string][]byte{}}
 	for name, content := range hidden {
 		isHiddenName := strings.HasPrefix(name, ".") && fs.ValidPath(name) && !strings.Contains(name, "/")
 		if !isHiddenName || name == histogram.FileName || len(content) == 0 {
@@ -117,7 +117,7 @@ func (a *Attempt) newCommit(shards []*storedShard, hidden map[string][]byte) (*c
 				first = a.out.url(s.path())
 				index.Version, index.Schema = s.Version, s.Schema
 			}
-			if err := schema.SameFields(first, index.Schema, a.out.url(s.path()), s.Schema); err != nil {
+			if err := schema.CheckSameFields(first, index.Schema, a.out.url(s.path()), s.Schema); err != nil {
 				return nil, err
 			}
 			index.Shards = append(index.Shards, s.Shard)
@@ -160,7 +160,7 @@ func (a *Attempt) commit(c *commit, shards []*storedShard) error {
 	}
 	a.committing = true
 	for _, name := range c.names() {
-		if !isIndex(name) {
+		if !isManifest(name) {
 			if err := a.putFile(name, c.Files[name], false); err != nil {
 				return err
 			}
@@ -173,7 +173,7 @@ func (a *Attempt) commit(c *commit, shards []*storedShard) error {
 func (c *commit) names() []string {
 	var others, indexes []string
 	for _, name := range slices.Sorted(maps.Keys(c.Files)) {
-		if isIndex(name) {
+		if isManifest(name) {
 			indexes = append(indexes, name)
 		} else {
 			others = append(others, name)
@@ -185,17 +185,17 @@ func (c *commit) names() []string {
 // checkCommit returns an error if c conflicts with existing objects or another commit, or if any of shards is
 // missing. It must run after c is stored, so that when two attempts commit concurrently, at least one detects the
 // conflict.
-func (a *Attempt) checkCommit(c *commit, shards []*storedShard, found *contents) error {
+func (a *Attempt) checkCommit(c *commit, shards []*storedShard, found *listing) error {
 	if !found.attempts[a.token] {
-		return a.overtaken()
+		return a.overtakenError()
 	}
 	existing := map[string][]byte{}
 	for name := range c.Files {
 		if !found.has(name) {
 			continue
 		}
-		if isIndex(name) {
-			return a.out.errForeign(name)
+		if isManifest(name) {
+			return a.out.unrelatedObjectError(name)
 		}
 		content, err := a.out.get(a.ctx, name)
 		if err != nil {
@@ -205,16 +205,16 @@ func (a *Attempt) checkCommit(c *commit, shards []*storedShard, found *contents)
 	}
 	for _, s := range shards {
 		if found.files[s.path()].Size != s.Bytes {
-			return a.out.damaged(s.path(), errors.New("the uploaded shard was removed or replaced"))
+			return a.out.corruptError(s.path(), errors.New("the uploaded shard was removed or replaced"))
 		}
 	}
-	commits, err := a.out.commits(a.ctx)
+	commits, err := a.out.loadCommits(a.ctx)
 	if err != nil {
 		return err
 	}
 	for name, content := range existing {
-		if !wrote(commits, name, content) {
-			return a.out.errForeign(name)
+		if !anyCommitContains(commits, name, content) {
+			return a.out.unrelatedObjectError(name)
 		}
 	}
 	for _, other := range commits {
@@ -238,20 +238,20 @@ func (a *Attempt) putFile(name string, content []byte, replace bool) error {
 	if err != nil || bytes.Equal(old, content) {
 		return err
 	}
-	commits, err := a.out.commits(a.ctx)
+	commits, err := a.out.loadCommits(a.ctx)
 	if err != nil {
 		return err
 	}
-	if !wrote(commits, name, old) {
+	if !anyCommitContains(commits, name, old) {
 		if now, err := a.out.get(a.ctx, name); err != nil || bytes.Equal(now, content) { // another attempt has replaced it
 			return err
 		}
-		return a.out.errForeign(name)
+		return a.out.unrelatedObjectError(name)
 	}
 	if !replace {
 		return nil
 	}
-	err = source.Replace(a.ctx, file, section(content))
+	err = source.Replace(a.ctx, file, newSectionReader(content))
 	if err != nil {
 		if now, _ := a.out.get(a.ctx, name); bytes.Equal(now, content) {
 			return nil
@@ -261,7 +261,7 @@ func (a *Attempt) putFile(name string, content []byte, replace bool) error {
 }
 
 // anyCommitContains reports whether any of commits includes a file with the given name and content.
-func wrote(commits []*commit, name string, content []byte) bool {
+func anyCommitContains(commits []*commit, name string, content []byte) bool {
 	return len(content) > 0 && slices.ContainsFunc(commits, func(c *commit) bool { return bytes.Equal(c.Files[name], content) })
 }
 
@@ -279,22 +279,22 @@ func (a *Attempt) Finished() (bool, error) {
 	w := a.winner
 	same := w != nil && (w.Token == a.token || w.Plan != nil && bytes.Equal(w.Plan, a.cfg.Plan))
 	if a.cfg.Temporary && !same {
-		return false, a.out.errTaken()
+		return false, a.out.alreadyExistsError()
 	}
-	err := a.checkRows()
+	err := a.checkSameShards()
 	return err == nil, err
 }
 
 // checkSameShards returns an error if the shards in the finished output differ from those that this attempt recorded.
 // That can happen only in a single-part upload, where another attempt may restart the part even after it is done.
-func (a *Attempt) checkRows() error {
+func (a *Attempt) checkSameShards() error {
 	isWinner := a.winner != nil && a.winner.Token == a.token
 	if a.cfg.Parts > 1 || !isDone(a.steps) || isWinner {
 		return nil
 	}
-	shards := a.joined // these reflect any calls to Rewrite
+	shards := a.joinedShards // these reflect any calls to Rewrite
 	if shards == nil {
-		for _, s := range partOf(a.steps).Shards {
+		for _, s := range partFromSteps(a.steps).Shards {
 			shards = append(shards, s.stored)
 		}
 	}
@@ -302,23 +302,23 @@ func (a *Attempt) checkRows() error {
 		name := path.Join(table, manifest.Name)
 		text, err := a.out.get(a.ctx, name)
 		if errors.Is(err, fs.ErrNotExist) { // the winning attempt wrote different tables
-			return a.overtaken()
+			return a.overtakenError()
 		}
 		if err != nil {
 			return err
 		}
 		index, err := manifest.Parse(name, text)
 		if err != nil {
-			return a.out.errForeign(name)
+			return a.out.unrelatedObjectError(name)
 		}
-		var own []manifest.Shard
+		var recorded []manifest.Shard
 		for _, s := range shards {
 			if s.Table == table {
-				own = append(own, s.Shard)
+				recorded = append(recorded, s.Shard)
 			}
 		}
-		if !slices.EqualFunc(own, index.Shards, sameBytes) {
-			return a.overtaken()
+		if !slices.EqualFunc(recorded, index.Shards, sameContent) {
+			return a.overtakenError()
 		}
 	}
 	return nil
@@ -330,7 +330,7 @@ func (a *Attempt) checkFinished() error {
 	if a.finished {
 		return nil
 	}
-	first := a.firstIndex()
+	first := a.firstManifest()
 	text, err := a.out.get(a.ctx, first)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -338,7 +338,7 @@ func (a *Attempt) checkFinished() error {
 	if err != nil {
 		return err
 	}
-	commits, err := a.out.commits(a.ctx)
+	commits, err := a.out.loadCommits(a.ctx)
 	if err != nil {
 		return err
 	}
@@ -350,9 +350,9 @@ func (a *Attempt) checkFinished() error {
 		}
 	}
 	if winner == nil { // Clean removes a commit only after all its files are written
-		err = a.checkUploaded(first, text)
+		err = a.checkUploadedManifest(first, text)
 	} else {
-		err = a.complete(winner, commits)
+		err = a.completeCommit(winner, commits)
 	}
 	if err != nil {
 		return err
@@ -363,31 +363,31 @@ func (a *Attempt) checkFinished() error {
 
 // checkUploadedManifest returns an error unless text, the content of the object name, is the manifest of a finished
 // upload.
-func (a *Attempt) checkUploaded(name string, text []byte) error {
+func (a *Attempt) checkUploadedManifest(name string, text []byte) error {
 	index, err := manifest.Parse(name, text)
-	if err != nil || len(index.Shards) == 0 || manifest.TokenOf(index.Shards[0].Name) == "" {
-		return a.out.errForeign(name)
+	if err != nil || len(index.Shards) == 0 || manifest.ParseToken(index.Shards[0].Name) == "" {
+		return a.out.unrelatedObjectError(name)
 	}
-	_, err = source.Beside(a.ctx, source.File{Name: a.out.url(name)}, index.Shards[0].Name)
+	_, err = source.Sibling(a.ctx, source.File{Name: a.out.url(name)}, index.Shards[0].Name)
 	if errors.Is(err, fs.ErrNotExist) {
-		return a.out.errForeign(name)
+		return a.out.unrelatedObjectError(name)
 	}
 	return err
 }
 
 // completeCommit writes the remaining files of the winning commit, and removes files that belong only to the losing
 // commits.
-func (a *Attempt) complete(winner *commit, commits []*commit) error {
-	if err := a.out.removeFiles(a.ctx, commits, winner.Files); err != nil {
+func (a *Attempt) completeCommit(winner *commit, commits []*commit) error {
+	if err := a.out.removeCommitFiles(a.ctx, commits, winner.Files); err != nil {
 		return err
 	}
 	for _, name := range winner.names() {
 		// A lone commit wrote its other files before the first manifest.
-		written := name == winner.First || !isIndex(name) && len(commits) == 1
+		written := name == winner.First || !isManifest(name) && len(commits) == 1
 		if written {
 			continue
 		}
-		if err := a.putFile(name, winner.Files[name], !isIndex(name)); err != nil {
+		if err := a.putFile(name, winner.Files[name], !isManifest(name)); err != nil {
 			return err
 		}
 	}

@@ -33,7 +33,7 @@ func recordName(part, number int) string {
 }
 
 var hiddenName = lazy.Regexp(`^` + regexp.QuoteMeta(manifest.UploadDir) +
-	`(?:plan\.json|attempt-(` + manifest.Token + `)|commit-(` + manifest.Token + `)\.json|record-(\d{5})-(\d{6,9})\.json)$`)
+	`(?:plan\.json|attempt-(` + manifest.TokenPattern + `)|commit-(` + manifest.TokenPattern + `)\.json|record-(\d{5})-(\d{6,9})\.json)$`)
 
 // existsError is an error with a custom message that wraps fs.ErrExist.
 type existsError string
@@ -58,21 +58,21 @@ func parseOutput(url string) (output, error) {
 func (o output) url(name string) string { return string(o) + "/" + name }
 
 // alreadyExistsError returns the error for an output that was already finished by another write.
-func (o output) errTaken() error {
+func (o output) alreadyExistsError() error {
 	return fmt.Errorf("cannot write to %s: %w; choose a different prefix", o, errExists)
 }
 
 // unrelatedObjectError returns the error for an object under the output prefix that does not belong to the upload.
-func (o output) errForeign(name string) error {
+func (o output) unrelatedObjectError(name string) error {
 	return fmt.Errorf("found unrelated object %s: %w; choose a different prefix, or move the object elsewhere", o.url(name), errExists)
 }
 
-func section(content []byte) *io.SectionReader {
+func newSectionReader(content []byte) *io.SectionReader {
 	return io.NewSectionReader(bytes.NewReader(content), 0, int64(len(content)))
 }
 
 func (o output) create(ctx context.Context, name string, content []byte) error {
-	return source.Create(ctx, o.url(name), section(content))
+	return source.Create(ctx, o.url(name), newSectionReader(content))
 }
 
 func (o output) createJSON(ctx context.Context, name string, value any) error {
@@ -94,12 +94,12 @@ func (o output) getJSON(ctx context.Context, name string, value any) error {
 		return err
 	}
 	if err := json.Unmarshal(text, value); err != nil {
-		return o.damaged(name, err)
+		return o.corruptError(name, err)
 	}
 	return nil
 }
 
-func (o output) damaged(name string, cause error) error {
+func (o output) corruptError(name string, cause error) error {
 	return fmt.Errorf("%s is corrupt or missing: %v; delete all objects under the output prefix %s to start again", o.url(name), cause, o)
 }
 
@@ -116,7 +116,7 @@ func (o output) registerToken(ctx context.Context, token string) error {
 }
 
 // listing contains the objects under an output prefix, classified by their role in the upload.
-type contents struct {
+type listing struct {
 	files          map[string]source.File // all objects, by relative name
 	attempts       map[string]bool        // the tokens of the registered attempts
 	commits        []string               // the tokens of the attempts that stored a commit
@@ -126,12 +126,12 @@ type contents struct {
 }
 
 // list lists the objects whose names begin with prefix.
-func (o output) list(ctx context.Context, prefix string) (*contents, error) {
+func (o output) list(ctx context.Context, prefix string) (*listing, error) {
 	files, err := source.Objects(ctx, o.url(prefix))
 	if err != nil {
 		return nil, err
 	}
-	c := &contents{files: map[string]source.File{}, attempts: map[string]bool{}, records: map[int]int{}}
+	c := &listing{files: map[string]source.File{}, attempts: map[string]bool{}, records: map[int]int{}}
 	for _, f := range files {
 		name := strings.TrimPrefix(f.Name, o.url(""))
 		if f.Size == 0 && strings.HasSuffix(f.Name, "/") { // skip the folder markers that cloud consoles create
@@ -157,17 +157,17 @@ func (o output) list(ctx context.Context, prefix string) (*contents, error) {
 	return c, nil
 }
 
-func (c *contents) has(name string) bool {
+func (c *listing) has(name string) bool {
 	_, ok := c.files[name]
 	return ok
 }
 
 // isShard reports whether name is a shard uploaded by a registered attempt.
-func (c *contents) isShard(name string) bool { return c.attempts[manifest.TokenOf(path.Base(name))] }
+func (c *listing) isShard(name string) bool { return c.attempts[manifest.ParseToken(path.Base(name))] }
 
 // inspect lists the objects under the output prefix, and returns an error if any of them does not belong to the
 // upload. If the output is already finished, it sets a.finished and returns nil.
-func (a *Attempt) inspect() (*contents, error) {
+func (a *Attempt) inspect() (*listing, error) {
 	found, unknown, err := a.listUnknown()
 	if err != nil {
 		return nil, err
@@ -191,19 +191,19 @@ func (a *Attempt) inspect() (*contents, error) {
 		}
 	}
 	if len(unknown) > 0 {
-		return nil, a.out.errForeign(unknown[0])
+		return nil, a.out.unrelatedObjectError(unknown[0])
 	}
-	return found, a.out.checkName(a.ctx)
+	return found, a.out.checkNotObject(a.ctx)
 }
 
 // listUnknown returns a listing of the output, and the names of the objects that no attempt accounts for. If the
 // manifest that finishes the output already exists, unknown is nil.
-func (a *Attempt) listUnknown() (found *contents, unknown []string, err error) {
+func (a *Attempt) listUnknown() (found *listing, unknown []string, err error) {
 	found, err = a.out.list(a.ctx, "")
 	if err != nil {
 		return nil, nil, err
 	}
-	if found.has(a.firstIndex()) {
+	if found.has(a.firstManifest()) {
 		return found, nil, nil
 	}
 	commits, err := a.out.readCommits(a.ctx, found)
@@ -212,7 +212,7 @@ func (a *Attempt) listUnknown() (found *contents, unknown []string, err error) {
 	}
 	for _, name := range found.others {
 		planned := slices.ContainsFunc(commits, func(c *commit) bool { return c.Files[name] != nil })
-		if !found.isShard(name) && (!planned || isIndex(name)) {
+		if !found.isShard(name) && (!planned || isManifest(name)) {
 			unknown = append(unknown, name)
 		}
 	}
@@ -221,11 +221,11 @@ func (a *Attempt) listUnknown() (found *contents, unknown []string, err error) {
 
 // checkNotObject returns an error if an object has the same name as the output prefix, because readers would open
 // that object instead of the dataset.
-func (o output) checkName(ctx context.Context) error {
+func (o output) checkNotObject(ctx context.Context) error {
 	if strings.Count(string(o), "/") == 2 { // the output is a whole bucket
 		return nil
 	}
-	_, err := source.Beside(ctx, source.File{Name: string(o)}, path.Base(string(o)))
+	_, err := source.Sibling(ctx, source.File{Name: string(o)}, path.Base(string(o)))
 	if err == nil {
 		return fmt.Errorf("cannot write to %s, which is an object rather than a prefix: %w; choose a different prefix",
 			o, errExists)

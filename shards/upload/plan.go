@@ -21,12 +21,12 @@ type plan struct {
 func (a *Attempt) plan() plan { return plan{version, a.cfg.Parts, a.cfg.Plan} }
 
 // maxPlanTries limits how often storePlan tries when the store reports that the plan exists, but then cannot find it.
-const planTries = 20
+const maxPlanTries = 20
 
 // storePlan stores this attempt's plan. If another attempt has already stored a plan, it checks that the two are
 // compatible.
 func (a *Attempt) storePlan() error {
-	for range planTries {
+	for range maxPlanTries {
 		err := a.out.createJSON(a.ctx, planName, a.plan())
 		if !errors.Is(err, fs.ErrExist) {
 			return err
@@ -38,9 +38,9 @@ func (a *Attempt) storePlan() error {
 		case err != nil:
 			return err
 		case a.cfg.Parts == 1 && !a.cfg.Announced: // a single part may restart with a different plan, which is stored in its records
-			return a.checkParts(&stored)
+			return a.checkVersionAndParts(&stored)
 		default:
-			return a.agree(&stored)
+			return a.checkCompatible(&stored)
 		}
 	}
 	return fmt.Errorf("object storage reports that %s already exists, but the object cannot be found; "+
@@ -49,7 +49,7 @@ func (a *Attempt) storePlan() error {
 
 // checkPlan checks that the stored plan is compatible with this attempt, without writing anything. A missing plan is
 // an error only if Config.Announced is set.
-func (a *Attempt) checkPlan(found *contents) error {
+func (a *Attempt) checkPlan(found *listing) error {
 	var stored plan
 	err := fs.ErrNotExist
 	if found.has(planName) {
@@ -64,12 +64,12 @@ func (a *Attempt) checkPlan(found *contents) error {
 	case err != nil:
 		return err
 	case a.cfg.Announced:
-		return a.agree(&stored)
+		return a.checkCompatible(&stored)
 	}
-	return a.checkParts(&stored)
+	return a.checkVersionAndParts(&stored)
 }
 
-func (a *Attempt) checkParts(stored *plan) error {
+func (a *Attempt) checkVersionAndParts(stored *plan) error {
 	switch {
 	case stored.Version != version:
 		return fmt.Errorf("%s: %w: the earlier write was started by a different version of shardfeed; finish it with "+
@@ -81,8 +81,8 @@ func (a *Attempt) checkParts(stored *plan) error {
 	return nil
 }
 
-func (a *Attempt) agree(stored *plan) error {
-	if err := a.checkParts(stored); err != nil {
+func (a *Attempt) checkCompatible(stored *plan) error {
+	if err := a.checkVersionAndParts(stored); err != nil {
 		return err
 	}
 	if a.cfg.Agree != nil {
@@ -97,7 +97,7 @@ func (a *Attempt) agree(stored *plan) error {
 
 // normalizeJSON re-encodes text as json.Marshal would store it, so that it can be compared byte for byte with a
 // stored copy.
-func normalize(text json.RawMessage) (json.RawMessage, error) {
+func normalizeJSON(text json.RawMessage) (json.RawMessage, error) {
 	if len(text) == 0 {
 		return nil, nil
 	}

@@ -60,7 +60,7 @@ type record struct {
 
 // isEquivalent reports whether r and other add identical shards, or both mark the part as done. Their Note fields are
 // ignored. In a single-part upload, the plans must also be equal, because a restart may change the plan.
-func (r record) same(other record) bool {
+func (r record) isEquivalent(other record) bool {
 	if r.Plan.Parts == 1 && !bytes.Equal(r.Plan.Plan, other.Plan.Plan) {
 		return false
 	}
@@ -68,10 +68,10 @@ func (r record) same(other record) bool {
 	if s == nil || t == nil {
 		return s == t
 	}
-	return s.Table == t.Table && sameBytes(s.Shard, t.Shard)
+	return s.Table == t.Table && sameContent(s.Shard, t.Shard)
 }
 
-func sameBytes(s, t manifest.Shard) bool {
+func sameContent(s, t manifest.Shard) bool {
 	return s.Rows == t.Rows && s.Bytes == t.Bytes && s.CRC32C == t.CRC32C
 }
 
@@ -82,7 +82,7 @@ func (r record) progress() Part {
 
 func isDone(steps []record) bool { return len(steps) > 0 && steps[len(steps)-1].Shard == nil }
 
-func partOf(steps []record) (p Part) {
+func partFromSteps(steps []record) (p Part) {
 	for _, r := range steps {
 		p.Rows, p.Done, p.Note = r.Rows, r.Shard == nil, r.Note
 		if r.Shard != nil {
@@ -93,35 +93,35 @@ func partOf(steps []record) (p Part) {
 }
 
 // partLog is the state of one part of an upload, built by replaying its log records.
-type log struct {
-	count int      // the number of records applied
-	last  string   // the Token of the last record
-	steps []record // the records that have not been superseded by a restart
+type partLog struct {
+	count     int      // the number of records applied
+	lastToken string   // the Token of the last record
+	steps     []record // the records that have not been superseded by a restart
 }
 
 // apply validates r and appends it to the log, discarding any steps that it supersedes.
-func (l *log) apply(r record) error {
+func (l *partLog) apply(r record) error {
 	switch {
-	case r.After != l.last || r.Step < 0 || r.Step > len(l.steps) || isDone(l.steps[:r.Step]):
+	case r.After != l.lastToken || r.Step < 0 || r.Step > len(l.steps) || isDone(l.steps[:r.Step]):
 		return fmt.Errorf("the upload's saved progress is corrupt: the record for step %d is out of order", r.Step)
-	case r.Shard != nil && manifest.TokenOf(r.Shard.Name) == "":
+	case r.Shard != nil && manifest.ParseToken(r.Shard.Name) == "":
 		return fmt.Errorf("the upload's progress record has an invalid shard name %q", r.Shard.Name)
 	}
 	r.number = l.count
 	l.steps = append(l.steps[:r.Step], r)
-	l.last = r.Token
+	l.lastToken = r.Token
 	l.count++
 	return nil
 }
 
 // readLog reads and replays the first count log records of part.
-func (o output) readLog(ctx context.Context, part, count int) (log, error) {
+func (o output) readLog(ctx context.Context, part, count int) (partLog, error) {
 	logs, err := o.readLogs(ctx, map[int]int{part: count})
 	return logs[part], err
 }
 
 // readLogs reads and replays the logs of several parts. counts maps each part to the number of records to read.
-func (o output) readLogs(ctx context.Context, counts map[int]int) (map[int]log, error) {
+func (o output) readLogs(ctx context.Context, counts map[int]int) (map[int]partLog, error) {
 	type recordID struct{ part, number int }
 	var ids []recordID
 	for part, count := range counts {
@@ -134,18 +134,18 @@ func (o output) readLogs(ctx context.Context, counts map[int]int) (map[int]log, 
 		name := recordName(ids[i].part, ids[i].number)
 		err := o.getJSON(ctx, name, &records[i])
 		if errors.Is(err, fs.ErrNotExist) {
-			return o.damaged(name, errors.New("the upload's progress file is missing from object storage"))
+			return o.corruptError(name, errors.New("the upload's progress file is missing from object storage"))
 		}
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	logs := map[int]log{}
+	logs := map[int]partLog{}
 	for i, at := range ids {
 		l := logs[at.part]
 		if err := l.apply(records[i]); err != nil {
-			return nil, o.damaged(recordName(at.part, at.number), err)
+			return nil, o.corruptError(recordName(at.part, at.number), err)
 		}
 		logs[at.part] = l
 	}
@@ -158,13 +158,13 @@ func (a *Attempt) Parts() ([]Part, error) {
 		return nil, err
 	}
 	if a.cfg.Parts == 1 {
-		return []Part{partOf(a.steps)}, nil
+		return []Part{partFromSteps(a.steps)}, nil
 	}
 	found, err := a.out.list(a.ctx, manifest.UploadDir)
 	if err != nil || len(found.records) < a.cfg.Parts {
 		return nil, err
 	}
-	parts, err := new(Watcher).latest(a.ctx, a.out, found, a.cfg.Parts)
+	parts, err := new(Watcher).readProgress(a.ctx, a.out, found, a.cfg.Parts)
 	if err != nil {
 		return nil, err
 	}
@@ -182,10 +182,10 @@ func (a *Attempt) Parts() ([]Part, error) {
 		if !isDone(steps) { // Clean has removed the part's final record
 			return nil, nil
 		}
-		if err := a.agree(&steps[0].Plan); err != nil {
+		if err := a.checkCompatible(&steps[0].Plan); err != nil {
 			return nil, err
 		}
-		parts[i] = partOf(steps)
+		parts[i] = partFromSteps(steps)
 	}
 	return parts, nil
 }

@@ -29,13 +29,15 @@ func WithSession(ctx context.Context, warn func(message string)) context.Context
 }
 
 // AssumeReachable tells the session in ctx that the bucket of url has already responded to another process.
-func AssumeReachable(ctx context.Context, url string) { source.AssumeReachable(connect(ctx), url) }
+func AssumeReachable(ctx context.Context, url string) {
+	source.AssumeReachable(sourceContext(ctx), url)
+}
 
 func hasSession(ctx context.Context) bool { return ctx.Value(sessionKey{}) != nil }
 
 // sourceContext returns a context for calls to package source. It applies the settings of the session in ctx, or of a
 // new session if ctx has none.
-func connect(ctx context.Context) context.Context {
+func sourceContext(ctx context.Context) context.Context {
 	session := WithSession(ctx, nil).Value(sessionKey{}).(context.Context)
-	return source.WithSettingsOf(ctx, session)
+	return source.WithSessionOf(ctx, session)
 }

@@ -57,15 +57,15 @@ type Attempt struct {
 	token string
 	temp  *atomicdir.Dir
 
-	log            log      // the part's log, as read so far
+	log            partLog  // the part's log, as read so far
 	recordsAtBegin int      // the length of the log at the time of Begin
 	steps          []record // the records that this attempt has written or adopted
 	start          Part     // the part's progress at the time of Begin
 	otherRecord    string   // the object name of another part's record, or ""; see OtherNote
 
-	adding    chan error      // receives the result of the background upload; nil if there is none
-	err       error           // the error from an earlier Add or Done
-	ownShards map[string]bool // the names of the shards that this attempt may have created
+	pendingAdd     chan error      // receives the result of the background upload; nil if there is none
+	err            error           // the error from an earlier Add or Done
+	uploadedShards map[string]bool // the names of the shards that this attempt may have created
 
 	// These flags determine what Close may remove; see cleanUpOnClose. A request can take effect even if its
 	// response is lost, so registered and committing are set before their requests are sent.
@@ -78,12 +78,12 @@ type Attempt struct {
 	//
 	// cancelled is independent of this sequence. If an upload was interrupted, its shard may appear after
 	// Close. The token then stays registered, so that a later attempt can recognize the shard and remove it.
-	registered bool           // whether the attempt's registration object may exist
-	cancelled  bool           // whether a shard upload was cancelled but may still complete
-	committing bool           // whether Join may have written a file of the output
-	finished   bool           // whether any attempt has finished the output
-	winner     *commit        // the commit that finished the output; nil if Clean has removed it
-	joined     []*storedShard // the shards passed to Join
+	registered   bool           // whether the attempt's registration object may exist
+	cancelled    bool           // whether a shard upload was cancelled but may still complete
+	committing   bool           // whether Join may have written a file of the output
+	finished     bool           // whether any attempt has finished the output
+	winner       *commit        // the commit that finished the output; nil if Clean has removed it
+	joinedShards []*storedShard // the shards passed to Join
 }
 
 func newAttempt(ctx context.Context, url string, cfg Config) (*Attempt, error) {
@@ -112,15 +112,15 @@ func newAttempt(ctx context.Context, url string, cfg Config) (*Attempt, error) {
 	if len(cfg.Tables) == 0 {
 		cfg.Tables = []string{""}
 	}
-	cfg.Plan, err = normalize(cfg.Plan)
+	cfg.Plan, err = normalizeJSON(cfg.Plan)
 	if err != nil {
 		return nil, fmt.Errorf("%s: the upload plan is not valid JSON: %w", out, err)
 	}
-	ctx = connect(ctx)
+	ctx = sourceContext(ctx)
 	if cfg.Announced {
 		source.AssumeReachable(ctx, url)
 	}
-	return &Attempt{ctx: ctx, cfg: cfg, out: out, token: manifest.NewToken(), ownShards: map[string]bool{}}, nil
+	return &Attempt{ctx: ctx, cfg: cfg, out: out, token: manifest.NewToken(), uploadedShards: map[string]bool{}}, nil
 }
 
 // Check verifies that url can be written, and reports whether the output is already finished. It returns the errors
@@ -139,7 +139,7 @@ func Check(ctx context.Context, url string, cfg Config) (finished bool, err erro
 	}
 	if a.finished {
 		if cfg.Temporary && a.winner == nil {
-			return true, a.out.errTaken()
+			return true, a.out.alreadyExistsError()
 		}
 		return true, nil
 	}
@@ -227,7 +227,7 @@ func (a *Attempt) begin() error {
 
 // register announces the attempt by storing its token and plan, and then loads the part's log so that the attempt can
 // resume. found is the current listing of the output.
-func (a *Attempt) register(found *contents) (err error) {
+func (a *Attempt) register(found *listing) (err error) {
 	if err := a.checkPlan(found); err != nil {
 		return err
 	}
@@ -253,17 +253,17 @@ func (a *Attempt) register(found *contents) (err error) {
 		return err
 	}
 	a.recordsAtBegin = a.log.count
-	if a.recordsAtBegin == 0 || !a.cfg.Resume && !a.sealed() {
+	if a.recordsAtBegin == 0 || !a.cfg.Resume && !a.isSealed() {
 		return nil
 	}
 	a.steps = append(a.steps, a.log.steps...)
-	a.start = partOf(a.steps)
-	return a.agree(&a.steps[0].Plan)
+	a.start = partFromSteps(a.steps)
+	return a.checkCompatible(&a.steps[0].Plan)
 }
 
 // isSealed reports whether the part can no longer be restarted. A completed part of a multi-part upload is sealed,
 // because other attempts may be joining it into the output.
-func (a *Attempt) sealed() bool { return a.cfg.Parts > 1 && isDone(a.log.steps) }
+func (a *Attempt) isSealed() bool { return a.cfg.Parts > 1 && isDone(a.log.steps) }
 
 // Dir returns an empty local directory in which to write tables for Add. Close removes it. If the process is killed,
 // the next Begin on the same machine removes it.
@@ -294,5 +294,5 @@ func (a *Attempt) close(abort bool) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(a.ctx), closeTimeout)
 	defer cancel()
 	defer source.Release(ctx)
-	return errors.Join(err, a.withdraw(ctx, abort))
+	return errors.Join(err, a.cleanUpOnClose(ctx, abort))
 }

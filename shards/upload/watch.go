@@ -17,14 +17,14 @@ import (
 type Watcher struct {
 	URL string
 
-	seen sync.Map // maps a part number to its cachedProgress
+	cache sync.Map // maps a part number to its cachedProgress
 
 	once    sync.Once
 	session context.Context // the session used when the caller's context has none
 }
 
 // cachedProgress caches the progress read from a part's most recent log record.
-type lastRecord struct {
+type cachedProgress struct {
 	version string // the record's object name and ETag
 	part    Part
 }
@@ -36,7 +36,7 @@ func (w *Watcher) Status(ctx context.Context) (planned json.RawMessage, parts []
 	if err != nil {
 		return nil, nil, err
 	}
-	ctx = w.connect(ctx)
+	ctx = w.sourceContext(ctx)
 	found, err := out.list(ctx, manifest.UploadDir)
 	if err != nil || !found.has(planName) {
 		return nil, nil, err
@@ -50,7 +50,7 @@ func (w *Watcher) Status(ctx context.Context) (planned json.RawMessage, parts []
 		return nil, nil, err
 	}
 	if stored.Parts < 1 || stored.Parts > manifest.MaxParts {
-		return nil, nil, out.damaged(planName, fmt.Errorf("invalid number of parts (%d) in the upload's saved settings: "+
+		return nil, nil, out.corruptError(planName, fmt.Errorf("invalid number of parts (%d) in the upload's saved settings: "+
 			"must be between 1 and %d", stored.Parts, manifest.MaxParts))
 	}
 	if stored.Parts == 1 && found.records[0] > 0 { // a restart may have changed the plan
@@ -61,32 +61,32 @@ func (w *Watcher) Status(ctx context.Context) (planned json.RawMessage, parts []
 		}
 		return last.Plan.Plan, []Part{last.progress()}, nil
 	}
-	parts, err = w.latest(ctx, out, found, stored.Parts)
+	parts, err = w.readProgress(ctx, out, found, stored.Parts)
 	return stored.Plan, parts, err
 }
 
 // sourceContext returns a context for calls to package source. If ctx has no session, it uses one that is shared by
 // all calls to w.Status.
-func (w *Watcher) connect(ctx context.Context) context.Context {
+func (w *Watcher) sourceContext(ctx context.Context) context.Context {
 	if hasSession(ctx) {
-		return connect(ctx)
+		return sourceContext(ctx)
 	}
-	w.once.Do(func() { w.session = connect(context.Background()) })
-	return source.WithSettingsOf(ctx, w.session)
+	w.once.Do(func() { w.session = sourceContext(context.Background()) })
+	return source.WithSessionOf(ctx, w.session)
 }
 
 // readProgress returns the progress of each part, taken from its most recent log record in found. Records that are
 // unchanged since the previous call are not downloaded again.
-func (w *Watcher) latest(ctx context.Context, out output, found *contents, parts int) ([]Part, error) {
-	all := make([]Part, parts)
-	err := parallel.For(ctx, parts, parallel.Requests, func(ctx context.Context, part int) error {
+func (w *Watcher) readProgress(ctx context.Context, out output, found *listing, numParts int) ([]Part, error) {
+	all := make([]Part, numParts)
+	err := parallel.For(ctx, numParts, parallel.Requests, func(ctx context.Context, part int) error {
 		if found.records[part] == 0 {
 			return nil
 		}
 		name := recordName(part, found.records[part]-1)
 		version := name + " " + found.files[name].Tag
-		if last, ok := w.seen.Load(part); ok && last.(lastRecord).version == version {
-			all[part] = last.(lastRecord).part
+		if last, ok := w.cache.Load(part); ok && last.(cachedProgress).version == version {
+			all[part] = last.(cachedProgress).part
 			return nil
 		}
 		var r record
@@ -98,7 +98,7 @@ func (w *Watcher) latest(ctx context.Context, out output, found *contents, parts
 			return err
 		}
 		all[part] = r.progress()
-		w.seen.Store(part, lastRecord{version, all[part]})
+		w.cache.Store(part, cachedProgress{version, all[part]})
 		return nil
 	})
 	return all, err

@@ -13,12 +13,12 @@ import (
 
 // joinGPUs opens this rank's GPU, and connects to the other ranks through NCCL.
 func (c Config) joinGPUs(ctx context.Context, world rendezvous.World) (*Backend, error) {
-	mine, err := gpu.Choose(world.LocalRank)
+	device, err := gpu.Choose(world.LocalRank)
 	if err != nil {
 		return nil, fmt.Errorf("backend: no GPU is available for rank %d: %w; "+
 			"to train on the CPU, set Config.CPU instead of Config.GPU", world.Rank, err)
 	}
-	engine, err := gpu.Open(mine.Ordinal)
+	engine, err := gpu.Open(device.Ordinal)
 	if err != nil {
 		return nil, err
 	}

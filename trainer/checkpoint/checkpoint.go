@@ -60,7 +60,7 @@ const (
 )
 
 // formatVersion is the version of state.json that Save writes, and the newest version that Load can read.
-const format = 1
+const formatVersion = 1
 
 // stateFile is the content of state.json.
 type stateFile struct {
@@ -74,10 +74,10 @@ type stateFile struct {
 }
 
 const (
-	modelName = "model.safetensors"
-	stateName = "state.json"
-	temporary = ".tmp-"      // prefix of files and directories that are being written or removed
-	replaced  = ".replaced-" // prefix of a checkpoint that is being replaced
+	modelFileName  = "model.safetensors"
+	stateFileName  = "state.json"
+	tempPrefix     = ".tmp-"      // prefix of files and directories that are being written or removed
+	replacedPrefix = ".replaced-" // prefix of a checkpoint that is being replaced
 )
 
 // Load reads the named checkpoint in dir. It decodes the program's state into
@@ -91,8 +91,8 @@ const (
 func Load(dir, name string, state any) (Checkpoint, error) {
 	c, path, err := peek(dir, name, state)
 	if err == nil {
-		if c.Tensors, err = readModel(filepath.Join(path, modelName), readTensors); err != nil {
-			err = damaged(dir, name, err)
+		if c.Tensors, err = readModel(filepath.Join(path, modelFileName), readTensors); err != nil {
+			err = corruptionError(dir, name, err)
 		}
 	}
 	if err != nil {
@@ -127,7 +127,7 @@ func Peek(dir, name string, state any) (Checkpoint, error) {
 // Steps returns the steps of the checkpoints in dir, in ascending order. It
 // omits corrupt checkpoints. If dir does not exist, the result is empty.
 func Steps(dir string) ([]int, error) {
-	all, err := intact(dir)
+	all, err := listValid(dir)
 	if err != nil {
 		return nil, fmt.Errorf("checkpoint: %w", err)
 	}
@@ -140,23 +140,23 @@ func Steps(dir string) ([]int, error) {
 
 // listValid returns the parsed state.json of each checkpoint in dir, skipping corrupt checkpoints. It validates the
 // header and size of each tensor file, but does not read the tensor data.
-func intact(dir string) (all []stateFile, err error) {
-	steps, err := list(dir)
+func listValid(dir string) (states []stateFile, err error) {
+	steps, err := listSteps(dir)
 	for _, step := range steps {
-		path := pathOf(dir, step)
-		file, err := readState(filepath.Join(path, stateName), step)
+		path := checkpointPath(dir, step)
+		file, err := readState(filepath.Join(path, stateFileName), step)
 		if err == nil {
-			_, err = readModel(filepath.Join(path, modelName), readHeader)
+			_, err = readModel(filepath.Join(path, modelFileName), readHeader)
 		}
 		if err == nil {
-			all = append(all, file)
+			states = append(states, file)
 		}
 	}
-	return all, err
+	return states, err
 }
 
 // listSteps returns the step numbers of the step-N subdirectories of dir, in ascending order.
-func list(dir string) ([]int, error) {
+func listSteps(dir string) ([]int, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
@@ -164,7 +164,7 @@ func list(dir string) ([]int, error) {
 	var steps []int
 	for _, e := range entries {
 		// Include a checkpoint that was being replaced when the process was killed.
-		if step, ok := parseName(strings.TrimPrefix(e.Name(), replaced)); ok && e.IsDir() {
+		if step, ok := parseStepName(strings.TrimPrefix(e.Name(), replacedPrefix)); ok && e.IsDir() {
 			steps = append(steps, step)
 		}
 	}
@@ -175,56 +175,56 @@ func list(dir string) ([]int, error) {
 func stepName(step int) string { return fmt.Sprintf("step-%d", step) }
 
 // parseStepName extracts the step number from a directory name such as "step-500". It is the inverse of stepName.
-func parseName(name string) (step int, ok bool) {
+func parseStepName(name string) (step int, ok bool) {
 	step, err := strconv.Atoi(strings.TrimPrefix(name, "step-"))
 	return step, err == nil && step >= 0 && stepName(step) == name
 }
 
-func isStep(name string) bool {
-	_, ok := parseName(name)
+func isStepName(name string) bool {
+	_, ok := parseStepName(name)
 	return ok
 }
 
 // checkpointPath returns the directory of the checkpoint for step. If step-N does not exist, it returns the backup
 // path that Save uses while replacing a checkpoint.
-func pathOf(dir string, step int) string {
+func checkpointPath(dir string, step int) string {
 	path := filepath.Join(dir, stepName(step))
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
-		return filepath.Join(dir, replaced+stepName(step))
+		return filepath.Join(dir, replacedPrefix+stepName(step))
 	}
 	return path
 }
 
 // noStep is used in place of a step number when there is no matching checkpoint.
-const none = -1
+const noStep = -1
 
 // resolveName returns the step number of the checkpoint in dir that name refers to. The name is "latest", "best" or
 // of the form "step-N".
-func find(dir, name string) (step int, err error) {
-	steps, err := list(dir)
+func resolveName(dir, name string) (step int, err error) {
+	steps, err := listSteps(dir)
 	if err != nil {
-		return none, err
+		return noStep, err
 	}
-	step, numbered := parseName(name)
+	step, numbered := parseStepName(name)
 	switch {
 	case numbered && !slices.Contains(steps, step):
-		step = none
+		step = noStep
 	case numbered:
 	case name == Latest:
-		step, err = latest(dir, steps)
+		step, err = latestStep(dir, steps)
 	case name == Best:
-		step, err = best(dir, steps)
+		step, err = findBestStep(dir, steps)
 	default:
 		err = fmt.Errorf("invalid checkpoint name %q: must be latest, best, or a name such as step-500", name)
 	}
 	if err != nil {
 		return step, err
 	}
-	if len(steps) == 0 && isStep(filepath.Base(dir)) && hasState(dir) {
-		return none, fmt.Errorf("expected a directory of checkpoints, but %s is a single checkpoint; "+
+	if len(steps) == 0 && isStepName(filepath.Base(dir)) && hasStateFile(dir) {
+		return noStep, fmt.Errorf("expected a directory of checkpoints, but %s is a single checkpoint; "+
 			"pass its parent directory instead, and use %s as the checkpoint name", dir, filepath.Base(dir))
 	}
-	if step == none {
+	if step == noStep {
 		err = fmt.Errorf("directory %s has no checkpoint %q (available steps: %v): %w", dir, name, steps, fs.ErrNotExist)
 	}
 	return step, err
@@ -232,39 +232,39 @@ func find(dir, name string) (step int, err error) {
 
 // latestStep returns the step number recorded in dir's "latest" file. If that file is missing, it returns the highest
 // of steps, or noStep if steps is empty.
-func latest(dir string, steps []int) (step int, err error) {
-	step, err = readName(filepath.Join(dir, Latest))
+func latestStep(dir string, steps []int) (step int, err error) {
+	step, err = readPointerFile(filepath.Join(dir, Latest))
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && len(steps) == 0:
-		return none, nil
+		return noStep, nil
 	case errors.Is(err, fs.ErrNotExist): // the process was killed during the first Save
 		return steps[len(steps)-1], nil
 	case err == nil && !slices.Contains(steps, step):
 		err = fmt.Errorf("file %s refers to checkpoint %s, which is missing", filepath.Join(dir, Latest), stepName(step))
 	}
 	if err != nil {
-		return none, damaged(dir, Latest, err)
+		return noStep, corruptionError(dir, Latest, err)
 	}
 	return step, nil
 }
 
 // readPointerFile returns the step number recorded in the "latest" or "best" file at path.
-func readName(path string) (step int, err error) {
-	text, err := read(path, 64)
+func readPointerFile(path string) (step int, err error) {
+	text, err := readFileLimited(path, 64)
 	if err != nil {
-		return none, err
+		return noStep, err
 	}
-	step, ok := parseName(strings.TrimSpace(string(text)))
+	step, ok := parseStepName(strings.TrimSpace(string(text)))
 	if !ok {
-		return none, fmt.Errorf("file %s contains %q, which is not a checkpoint name such as step-500", path, text)
+		return noStep, fmt.Errorf("file %s contains %q, which is not a checkpoint name such as step-500", path, text)
 	}
 	return step, nil
 }
 
 // corruptionError returns the error to report when the named checkpoint is corrupt: the text of err, followed by a
 // list of the valid checkpoints in dir. It does not wrap err, so the result never matches fs.ErrNotExist.
-func damaged(dir, name string, err error) error {
-	all, _ := intact(dir)
+func corruptionError(dir, name string, err error) error {
+	all, _ := listValid(dir)
 	if len(all) == 0 {
 		return fmt.Errorf("%v; directory %s contains no valid checkpoint to fall back to; use a different directory", err, dir)
 	}
@@ -281,40 +281,40 @@ func damaged(dir, name string, err error) error {
 
 // findBestStep reads the metrics of the given checkpoints in dir, and returns the step with the highest metric, or
 // noStep if there are no metrics. It fails if a state.json exists but is unreadable.
-func best(dir string, steps []int) (step int, err error) {
+func findBestStep(dir string, steps []int) (step int, err error) {
 	var all []stateFile
 	for _, s := range steps {
-		file, err := readState(filepath.Join(pathOf(dir, s), stateName), s)
+		file, err := readState(filepath.Join(checkpointPath(dir, s), stateFileName), s)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue // the directory is not a checkpoint
 		}
 		if err != nil {
-			return none, fmt.Errorf("cannot determine the best checkpoint because %s is unreadable: %w; "+
+			return noStep, fmt.Errorf("cannot determine the best checkpoint because %s is unreadable: %w; "+
 				"repair or remove that checkpoint", stepName(s), err)
 		}
 		all = append(all, file)
 	}
-	return bestOf(all), nil
+	return bestStep(all), nil
 }
 
 // bestStep returns the step of the best checkpoint, judged by the most recently used metric, or noStep if no
 // checkpoint has a metric. The states must be sorted by step.
-func bestOf(all []stateFile) int {
-	for _, c := range slices.Backward(all) {
+func bestStep(states []stateFile) int {
+	for _, c := range slices.Backward(states) {
 		if c.Metric != nil {
-			return bestBy(all, c.MetricName)
+			return bestStepByMetric(states, c.MetricName)
 		}
 	}
-	return none
+	return noStep
 }
 
 // bestStepByMetric returns the step with the highest value of the named metric, or noStep if no checkpoint has that
 // metric. Ties go to the earliest step.
-func bestBy(all []stateFile, name string) int {
-	step, most := none, math.Inf(-1)
-	for _, c := range all {
-		if c.Metric != nil && c.MetricName == name && *c.Metric > most {
-			step, most = c.Step, *c.Metric
+func bestStepByMetric(states []stateFile, name string) int {
+	step, highest := noStep, math.Inf(-1)
+	for _, c := range states {
+		if c.Metric != nil && c.MetricName == name && *c.Metric > highest {
+			step, highest = c.Step, *c.Metric
 		}
 	}
 	return step
@@ -322,33 +322,33 @@ func bestBy(all []stateFile, name string) int {
 
 // peek implements Peek, and also returns the path of the checkpoint's directory.
 func peek(dir, name string, state any) (c Checkpoint, path string, err error) {
-	step, err := find(dir, name)
+	step, err := resolveName(dir, name)
 	if err != nil {
 		return Checkpoint{}, "", err
 	}
-	path = pathOf(dir, step)
-	file, err := readState(filepath.Join(path, stateName), step)
+	path = checkpointPath(dir, step)
+	file, err := readState(filepath.Join(path, stateFileName), step)
 	if err != nil {
-		return Checkpoint{}, "", damaged(dir, name, err)
+		return Checkpoint{}, "", corruptionError(dir, name, err)
 	}
 	if state != nil {
-		if err := strict(file.State, state); err != nil {
+		if err := unmarshalStrict(file.State, state); err != nil {
 			return Checkpoint{}, "", fmt.Errorf("the saved state in %s does not match this program's state type: %w",
-				filepath.Join(path, stateName), err)
+				filepath.Join(path, stateFileName), err)
 		}
 	}
 	return Checkpoint{Step: step, Metric: file.Metric, State: state, MetricName: file.MetricName, Notes: file.Notes}, path, nil
 }
 
 // hasStateFile reports whether dir contains a state.json file.
-func hasState(dir string) bool {
-	_, err := os.Stat(filepath.Join(dir, stateName))
+func hasStateFile(dir string) bool {
+	_, err := os.Stat(filepath.Join(dir, stateFileName))
 	return err == nil
 }
 
 // openRegularFile opens path, and returns the file and its size. It rejects anything but a regular file, because
 // opening a named pipe could block.
-func open(path string) (f *os.File, size int64, err error) {
+func openRegularFile(path string) (f *os.File, size int64, err error) {
 	info, err := os.Stat(path)
 	if err != nil {
 		return nil, 0, err
@@ -361,8 +361,8 @@ func open(path string) (f *os.File, size int64, err error) {
 }
 
 // readFileLimited returns the contents of the file at path, or an error if the file is larger than limit bytes.
-func read(path string, limit int64) ([]byte, error) {
-	f, size, err := open(path)
+func readFileLimited(path string, limit int64) ([]byte, error) {
+	f, size, err := openRegularFile(path)
 	if err != nil {
 		return nil, err
 	}
@@ -376,7 +376,7 @@ func read(path string, limit int64) ([]byte, error) {
 // readState reads the state.json file at path, and verifies that it was saved at the given step. It leaves the State
 // field as raw JSON.
 func readState(path string, step int) (file stateFile, err error) {
-	text, err := read(path, 1<<28)
+	text, err := readFileLimited(path, 1<<28)
 	if err != nil {
 		return stateFile{}, err
 	}
@@ -384,11 +384,11 @@ func readState(path string, step int) (file stateFile, err error) {
 	if err := json.Unmarshal(text, &version); err != nil {
 		return stateFile{}, fmt.Errorf("%s: %w", path, err)
 	}
-	if version.Format < 1 || version.Format > format {
+	if version.Format < 1 || version.Format > formatVersion {
 		return stateFile{}, fmt.Errorf("file %s has format version %d, "+
-			"but this version of shardfeed supports only versions 1 to %d; upgrade shardfeed", path, version.Format, format)
+			"but this version of shardfeed supports only versions 1 to %d; upgrade shardfeed", path, version.Format, formatVersion)
 	}
-	if err := errors.Join(unique(text), strict(text, &file)); err != nil {
+	if err := errors.Join(checkUniqueKeys(text), unmarshalStrict(text, &file)); err != nil {
 		return stateFile{}, fmt.Errorf("%s: %w", path, err)
 	}
 	if file.Step != step {
@@ -399,7 +399,7 @@ func readState(path string, step int) (file stateFile, err error) {
 }
 
 // unmarshalStrict decodes the JSON in text into v, treating unknown fields as errors.
-func strict(text []byte, v any) error {
+func unmarshalStrict(text []byte, v any) error {
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.DisallowUnknownFields()
 	return d.Decode(v)
@@ -407,13 +407,13 @@ func strict(text []byte, v any) error {
 
 // checkUniqueKeys returns an error if any JSON object in text has a duplicate key, because decoders disagree on which
 // value to use. The text must be valid JSON.
-func unique(text []byte) error {
+func checkUniqueKeys(text []byte) error {
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.UseNumber()
-	return uniqueIn(d)
+	return checkUniqueKeysInValue(d)
 }
 
-func uniqueIn(d *json.Decoder) error {
+func checkUniqueKeysInValue(d *json.Decoder) error {
 	opened, err := d.Token()
 	if _, ok := opened.(json.Delim); err != nil || !ok {
 		return err
@@ -430,7 +430,7 @@ func uniqueIn(d *json.Decoder) error {
 			}
 			names[name] = true
 		}
-		if err := uniqueIn(d); err != nil {
+		if err := checkUniqueKeysInValue(d); err != nil {
 			return err
 		}
 	}
@@ -441,7 +441,7 @@ func uniqueIn(d *json.Decoder) error {
 // readModel opens the safetensors file at path and parses it with read. Pass readTensors to load the whole file, or
 // readHeader to load only its header.
 func readModel[T any](path string, read func(r io.Reader, size int64) ([]T, error)) ([]T, error) {
-	f, size, err := open(path)
+	f, size, err := openRegularFile(path)
 	if err != nil {
 		return nil, err
 	}

@@ -111,7 +111,7 @@ func TestSaveAndLoad(t *testing.T) {
 func TestPeek(t *testing.T) {
 	dir := t.TempDir()
 	save(t, dir, measured(3, 0.5), 0)
-	if err := os.Remove(filepath.Join(dir, "step-3", modelName)); err != nil {
+	if err := os.Remove(filepath.Join(dir, "step-3", modelFileName)); err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range []string{Latest, Best, "step-3"} {
@@ -207,12 +207,12 @@ func TestKeepBest(t *testing.T) {
 		{1, []saved{{1, -3}, {2, -2}, {3, -4}}, 2, []int{2, 3}},        // negative losses
 		{1, []saved{{1, 0.5}, {2, 0.5}, {3, 0.5}}, 1, []int{1, 3}},     // equal metrics
 		{1, []saved{{1, 0.5}, {2, 0}, {3, 0}}, 1, []int{1, 3}},         // not all are measured
-		{1, []saved{{1, 0}, {2, nan}, {3, inf}}, none, []int{3}},       // none is measured
+		{1, []saved{{1, 0}, {2, nan}, {3, inf}}, noStep, []int{3}},     // none is measured
 		{1, []saved{{1, nan}, {2, 0.1}, {3, inf}}, 2, []int{2, 3}},     // NaN is never the best
 		{1, []saved{{1, -inf}, {2, -1e300}, {3, inf}}, 2, []int{2, 3}}, // nor is infinity
 		{1, []saved{{2, 0.9}, {3, 0.7}, {2, 0.1}}, 3, []int{2, 3}},     // the best was replaced by a worse one
 		{2, []saved{{1, 0.8}, {2, 0.9}, {2, 0.1}}, 1, []int{1, 2}},
-		{1, []saved{{1, 0.8}, {1, 0}}, none, []int{1}},
+		{1, []saved{{1, 0.8}, {1, 0}}, noStep, []int{1}},
 	} {
 		dir := t.TempDir()
 		var last, top Checkpoint
@@ -236,7 +236,7 @@ func TestKeepBest(t *testing.T) {
 			t.Errorf("%v: %v", c.saved, err)
 		}
 		text, err := os.ReadFile(filepath.Join(dir, Best))
-		if c.best == none {
+		if c.best == noStep {
 			if _, lerr := Load(dir, Best, nil); !errors.Is(err, fs.ErrNotExist) || !errors.Is(lerr, fs.ErrNotExist) {
 				t.Errorf("%v: best holds %q, %v, and is loaded with %v", c.saved, text, err, lerr)
 			}
@@ -271,7 +271,7 @@ func TestBestOfWhatIsLeft(t *testing.T) {
 		"the file best overwritten": {file(Best, "step-1"), 2, 2},
 		"all that had a metric removed": {func(dir string) error {
 			return errors.Join(remove("step-1")(dir), remove("step-2")(dir), remove("step-3")(dir), remove(Latest)(dir))
-		}, none, none},
+		}, noStep, noStep},
 		"a directory without a state": {func(dir string) error { return os.Mkdir(filepath.Join(dir, "step-7"), 0o777) }, 2, 2},
 	} {
 		dir := t.TempDir()
@@ -284,7 +284,7 @@ func TestBestOfWhatIsLeft(t *testing.T) {
 		check := func(want int) {
 			t.Helper()
 			b, err := Peek(dir, Best, nil)
-			if want == none && !errors.Is(err, fs.ErrNotExist) || want != none && (err != nil || b.Step != want) {
+			if want == noStep && !errors.Is(err, fs.ErrNotExist) || want != noStep && (err != nil || b.Step != want) {
 				t.Errorf("%s: the best is of step %d, %v, want %d", name, b.Step, err, want)
 			}
 		}
@@ -292,7 +292,7 @@ func TestBestOfWhatIsLeft(t *testing.T) {
 		save(t, dir, content(4), 1)
 		check(c.after)
 		text, err := os.ReadFile(filepath.Join(dir, Best))
-		if c.after == none && !errors.Is(err, fs.ErrNotExist) || c.after != none && string(text) != stepName(c.after)+"\n" {
+		if c.after == noStep && !errors.Is(err, fs.ErrNotExist) || c.after != noStep && string(text) != stepName(c.after)+"\n" {
 			t.Errorf("%s: best holds %q, %v", name, text, err)
 		}
 	}
@@ -302,11 +302,11 @@ func TestBestOfWhatIsLeft(t *testing.T) {
 // if it looks for the best one.
 func TestDamagedCheckpoints(t *testing.T) {
 	for name, damage := range map[string]func(dir string) error{
-		"state":    func(dir string) error { return os.WriteFile(filepath.Join(dir, stateName), []byte("{"), 0o666) },
-		"no state": func(dir string) error { return os.Remove(filepath.Join(dir, stateName)) },
-		"no model": func(dir string) error { return os.Remove(filepath.Join(dir, modelName)) },
+		"state":    func(dir string) error { return os.WriteFile(filepath.Join(dir, stateFileName), []byte("{"), 0o666) },
+		"no state": func(dir string) error { return os.Remove(filepath.Join(dir, stateFileName)) },
+		"no model": func(dir string) error { return os.Remove(filepath.Join(dir, modelFileName)) },
 		"model cut short": func(dir string) error {
-			return os.Truncate(filepath.Join(dir, modelName), 300)
+			return os.Truncate(filepath.Join(dir, modelFileName), 300)
 		},
 	} {
 		dir := t.TempDir()
@@ -345,7 +345,7 @@ func TestDamagedCheckpoints(t *testing.T) {
 func TestCleanupFails(t *testing.T) {
 	dir := t.TempDir()
 	save(t, dir, content(1), 0)
-	stuck := saver{around: func(op, path string, f func() error) error {
+	stuck := saver{hook: func(op, path string, f func() error) error {
 		if op == "remove" && strings.HasSuffix(path, "step-1") {
 			return errInjected
 		}
@@ -467,7 +467,7 @@ func TestSetMetricFaults(t *testing.T) {
 			dir, ops := t.TempDir(), 0
 			save(t, dir, measured(1, 0.5), 0)
 			save(t, dir, content(2), 0)
-			s := saver{around: func(op, path string, f func() error) error {
+			s := saver{hook: func(op, path string, f func() error) error {
 				if ops++; ops-1 == k || killed && ops > k {
 					return errInjected
 				}
@@ -500,7 +500,7 @@ func TestSetMetricFaults(t *testing.T) {
 func TestOperations(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "c")
 	var trace []string
-	s := saver{around: func(op, path string, f func() error) error {
+	s := saver{hook: func(op, path string, f func() error) error {
 		rel, err := filepath.Rel(filepath.Dir(dir), path)
 		trace = append(trace, op+" "+filepath.ToSlash(rel))
 		return errors.Join(err, f())
@@ -579,10 +579,10 @@ func TestEveryFault(t *testing.T) {
 		}, content(2), 0, content(1), []Checkpoint{absent}},
 		{"after a kill while replacing", func(t *testing.T, dir string) {
 			save(t, dir, other(3), 0)
-			if err := os.Rename(filepath.Join(dir, "step-3"), filepath.Join(dir, replaced+"step-3")); err != nil {
+			if err := os.Rename(filepath.Join(dir, "step-3"), filepath.Join(dir, replacedPrefix+"step-3")); err != nil {
 				t.Fatal(err)
 			}
-			if err := os.MkdirAll(filepath.Join(dir, temporary+"step-3", "half"), 0o777); err != nil {
+			if err := os.MkdirAll(filepath.Join(dir, tempPrefix+"step-3", "half"), 0o777); err != nil {
 				t.Fatal(err)
 			}
 		}, content(3), 0, other(3), []Checkpoint{absent}},
@@ -619,7 +619,7 @@ func TestEveryFault(t *testing.T) {
 					t.Fatal(err)
 				}
 				dir, ops := filepath.Join(temp, "c"), 0
-				s := saver{around: func(op, path string, f func() error) error {
+				s := saver{hook: func(op, path string, f func() error) error {
 					ops++
 					switch {
 					case ops-1 != k && !(killed && ops-1 > k):
@@ -721,7 +721,7 @@ func TestSaveErrors(t *testing.T) {
 		{"a name twice", `duplicate tensor name "a"`, dir, 4, 0, slices.Concat(one, one), nil},
 		{"no name", `invalid tensor name ""`, dir, 4, 0, []trainer.Tensor{{Data: []float32{1}}}, nil},
 		{"not UTF-8", `invalid tensor name "\xff"`, dir, 4, 0, []trainer.Tensor{{Name: "\xff", Data: []float32{1}}}, nil},
-		{"the metadata's name", `duplicate tensor name "__metadata__"`, dir, 4, 0, []trainer.Tensor{{Name: metadata, Data: []float32{1}}}, nil},
+		{"the metadata's name", `duplicate tensor name "__metadata__"`, dir, 4, 0, []trainer.Tensor{{Name: metadataKey, Data: []float32{1}}}, nil},
 		{"a file for a directory", file, file, 4, 0, one, nil},
 		{"below a file", file, filepath.Join(file, "below"), 4, 0, one, nil},
 	} {
@@ -795,7 +795,7 @@ func TestLoadErrors(t *testing.T) {
 
 // If a file is truncated at any place, the error names the file.
 func TestCutShort(t *testing.T) {
-	for _, name := range []string{stateName, modelName} {
+	for _, name := range []string{stateFileName, modelFileName} {
 		dir := t.TempDir()
 		save(t, dir, measured(1, 0.5), 0)
 		path := filepath.Join(dir, "step-1", name)

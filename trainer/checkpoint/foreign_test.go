@@ -16,7 +16,7 @@ func TestFilesInCheckpoint(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(first, "eval.txt"), []byte("mine"), 0o666); err != nil {
 		t.Fatal(err)
 	}
-	for i, want := range [][]string{{"eval.txt", modelName, stateName}, {"eval.txt"}, {"eval.txt"}} {
+	for i, want := range [][]string{{"eval.txt", modelFileName, stateFileName}, {"eval.txt"}, {"eval.txt"}} {
 		save(t, dir, measured(i+1, float64(i)), 1)
 		if got := names(t, first); !slices.Equal(got, want) {
 			t.Errorf("after step %d, step-1 has %q, want %q", i+1, got, want)
@@ -30,7 +30,7 @@ func TestFilesInCheckpoint(t *testing.T) {
 // Other programs use the same names for their files.
 func TestFilesOfOtherPrograms(t *testing.T) {
 	const text = `{"global_step": 1}`
-	for name, saved := range map[string]bool{"step-1/" + modelName: true, "step-1/" + stateName: false, ".lock": true} {
+	for name, saved := range map[string]bool{"step-1/" + modelFileName: true, "step-1/" + stateFileName: false, ".lock": true} {
 		dir := t.TempDir()
 		file := filepath.Join(dir, name)
 		if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o777), os.WriteFile(file, []byte(text), 0o666)); err != nil {
@@ -39,7 +39,7 @@ func TestFilesOfOtherPrograms(t *testing.T) {
 		if err := Save(dir, content(1), 1); (err == nil) != saved {
 			t.Errorf("%s: Save returns %v", name, err)
 		}
-		if kept, _ := filepath.Glob(filepath.Join(dir, "step-1.kept-*", modelName)); kept != nil {
+		if kept, _ := filepath.Glob(filepath.Join(dir, "step-1.kept-*", modelFileName)); kept != nil {
 			file = kept[0]
 		}
 		if got, err := os.ReadFile(file); string(got) != text {

@@ -108,7 +108,7 @@ func checkPython(t *testing.T, file string, ours []trainer.Tensor, theirs map[st
 // including the int64 counter of BatchNorm. PyTorch can load what Go saves.
 func TestTorchInterop(t *testing.T) {
 	dir := t.TempDir()
-	theirs, ours := filepath.Join(dir, "torch.safetensors"), filepath.Join(dir, "step-3", modelName)
+	theirs, ours := filepath.Join(dir, "torch.safetensors"), filepath.Join(dir, "step-3", modelFileName)
 	cmd := python(t, []string{"safetensors", "torch"}, "torch_interop.py", theirs, ours)
 	in, err := cmd.StdinPipe()
 	if err != nil {

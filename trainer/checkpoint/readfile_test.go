@@ -18,11 +18,11 @@ func TestReadFile(t *testing.T) {
 	if err := Save(dir, Checkpoint{Step: 1, Tensors: want}, 0); err != nil {
 		t.Fatal(err)
 	}
-	got, err := ReadFile(filepath.Join(dir, "step-1", modelName))
+	got, err := ReadFile(filepath.Join(dir, "step-1", modelFileName))
 	if err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("read %v, error %v", got, err)
 	}
-	if _, err := ReadFile(filepath.Join(dir, modelName)); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := ReadFile(filepath.Join(dir, modelFileName)); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("a missing file gives %v", err)
 	}
 }

@@ -28,13 +28,13 @@ import (
 // instance.
 
 // maxHeaderSize is the maximum size of a safetensors header in bytes, as in the reference implementation.
-const maxHeader = 100_000_000
+const maxHeaderSize = 100_000_000
 
 // metadataKey is the only key in a safetensors header that does not name a tensor.
-const metadata = "__metadata__"
+const metadataKey = "__metadata__"
 
 // headerEntry describes one tensor in a safetensors header.
-type entry struct {
+type headerEntry struct {
 	Type    string `json:"dtype"`
 	Shape   []int  `json:"shape"`
 	Offsets []int  `json:"data_offsets"` // start and end byte offsets, relative to the end of the header
@@ -45,10 +45,10 @@ type entry struct {
 // writeTensors writes tensors to w as a safetensors file. It sets "format" to "pt" in the metadata, as the Python
 // library requires for PyTorch.
 func writeTensors(w io.Writer, tensors []trainer.Tensor) error {
-	header := map[string]any{metadata: map[string]string{"format": "pt"}}
+	header := map[string]any{metadataKey: map[string]string{"format": "pt"}}
 	end := 0
 	for _, t := range tensors {
-		n, err := count(t.Shape)
+		n, err := numElements(t.Shape)
 		switch {
 		case err != nil:
 			return fmt.Errorf("tensor %q: %w", t.Name, err)
@@ -60,7 +60,7 @@ func writeTensors(w io.Writer, tensors []trainer.Tensor) error {
 		case t.Name == "" || !utf8.ValidString(t.Name):
 			return fmt.Errorf("invalid tensor name %q: must be non-empty and valid UTF-8", t.Name)
 		}
-		header[t.Name] = entry{Type: "F32", Shape: append([]int{}, t.Shape...), Offsets: []int{end, end + 4*n}} // the shape of a scalar must be [], not null
+		header[t.Name] = headerEntry{Type: "F32", Shape: append([]int{}, t.Shape...), Offsets: []int{end, end + 4*n}} // the shape of a scalar must be [], not null
 		end += 4 * n
 	}
 	text, err := json.Marshal(header)
@@ -98,12 +98,12 @@ func writeValues(w io.Writer, values []float32) error {
 
 // diagnoseWrongFormat recognizes file types that are often mistaken for safetensors. Given a file's first 8 bytes, it
 // returns an error message for the user, and whether it recognized the type.
-func otherFormat(start string) (what string, ok bool) {
+func diagnoseWrongFormat(magic string) (message string, ok bool) {
 	switch {
-	case strings.HasPrefix(start, "PK\x03\x04"), strings.HasPrefix(start, "\x80\x02\x8a"):
+	case strings.HasPrefix(magic, "PK\x03\x04"), strings.HasPrefix(magic, "\x80\x02\x8a"):
 		return "the file was written by torch.save and is not a safetensors file; " +
 			"convert it in Python by passing its state_dict to safetensors.torch.save_file", true
-	case start == "version ":
+	case magic == "version ":
 		return "the file is a Git LFS pointer, not a safetensors file; run git lfs pull", true
 	}
 	return "", false
@@ -111,7 +111,7 @@ func otherFormat(start string) (what string, ok bool) {
 
 // readHeader reads the header of a safetensors file that is size bytes long. It verifies that the file size matches
 // the tensors that the header describes.
-func readHeader(r io.Reader, size int64) ([]entry, error) {
+func readHeader(r io.Reader, size int64) ([]headerEntry, error) {
 	var length [8]byte
 	if size < 8 {
 		return nil, fmt.Errorf("the file is truncated or not a safetensors file: it has only %d bytes", size)
@@ -120,12 +120,12 @@ func readHeader(r io.Reader, size int64) ([]entry, error) {
 		return nil, err
 	}
 	n := binary.LittleEndian.Uint64(length[:])
-	if n > maxHeader || int64(n) > size-8 {
-		if what, ok := otherFormat(string(length[:])); ok {
-			return nil, errors.New(what)
+	if n > maxHeaderSize || int64(n) > size-8 {
+		if message, ok := diagnoseWrongFormat(string(length[:])); ok {
+			return nil, errors.New(message)
 		}
 		return nil, fmt.Errorf("the file is truncated or not a safetensors file: "+
-			"header length %d exceeds the maximum of %d bytes for this file", n, min(maxHeader, size-8))
+			"header length %d exceeds the maximum of %d bytes for this file", n, min(maxHeaderSize, size-8))
 	}
 	return parseHeader(io.LimitReader(r, int64(n)), size-8-int64(n))
 }
@@ -150,8 +150,8 @@ func readTensors(r io.Reader, size int64) ([]trainer.Tensor, error) {
 
 // readValues reads the data of tensor e from r, and converts it to float32. It fails if a value cannot be represented
 // exactly.
-func readValues(r io.Reader, e entry) ([]float32, error) {
-	typ := types[e.Type]
+func readValues(r io.Reader, e headerEntry) ([]float32, error) {
+	typ := dtypes[e.Type]
 	values := make([]float32, (e.Offsets[1]-e.Offsets[0])/typ.size)
 	buf := make([]byte, typ.size*min(len(values), 1<<18))
 	for piece := range slices.Chunk(values, 1<<18) {
@@ -159,9 +159,9 @@ func readValues(r io.Reader, e entry) ([]float32, error) {
 			return nil, err
 		}
 		for i := range piece {
-			v, lost := typ.value(buf[i*typ.size:])
-			if lost != nil {
-				return nil, fmt.Errorf("%s value %v cannot be represented as float32; save the tensor as float32", e.Type, lost)
+			v, inexact := typ.value(buf[i*typ.size:])
+			if inexact != nil {
+				return nil, fmt.Errorf("%s value %v cannot be represented as float32; save the tensor as float32", e.Type, inexact)
 			}
 			piece[i] = v
 		}
@@ -172,19 +172,19 @@ func readValues(r io.Reader, e entry) ([]float32, error) {
 // parseHeader parses a safetensors JSON header, and returns its entries sorted by offset. It verifies that the
 // tensors occupy exactly dataSize bytes. It stops at the first invalid entry, so that a corrupt header uses little
 // memory.
-func parseHeader(text io.Reader, size int64) ([]entry, error) {
-	var entries []entry
+func parseHeader(text io.Reader, dataSize int64) ([]headerEntry, error) {
+	var entries []headerEntry
 	in := jsonstream.New(text)
 	err := in.Object(func(name string) error {
-		if name == metadata {
+		if name == metadataKey {
 			return in.Skip()
 		}
-		e := entry{name: name}
-		if err := e.read(in); err != nil {
+		e := headerEntry{name: name}
+		if err := e.decode(in); err != nil {
 			return fmt.Errorf("tensor %q: %w", name, err)
 		}
 		entries = append(entries, e)
-		return e.check(size)
+		return e.validate(dataSize)
 	})
 	if err == nil {
 		err = in.End()
@@ -192,10 +192,10 @@ func parseHeader(text io.Reader, size int64) ([]entry, error) {
 	if err != nil {
 		return nil, fmt.Errorf("invalid safetensors header: %w", err)
 	}
-	if err := trimModule(entries); err != nil {
+	if err := trimModulePrefix(entries); err != nil {
 		return nil, err
 	}
-	slices.SortFunc(entries, func(a, b entry) int {
+	slices.SortFunc(entries, func(a, b headerEntry) int {
 		return cmp.Or(slices.Compare(a.Offsets, b.Offsets), strings.Compare(a.name, b.name)) // empty tensors have equal offsets
 	})
 	end := 0
@@ -205,14 +205,14 @@ func parseHeader(text io.Reader, size int64) ([]entry, error) {
 		}
 		end = e.Offsets[1]
 	}
-	if int64(end) != size {
-		return nil, fmt.Errorf("the header describes %d bytes of tensor data, but the file contains %d", end, size)
+	if int64(end) != dataSize {
+		return nil, fmt.Errorf("the header describes %d bytes of tensor data, but the file contains %d", end, dataSize)
 	}
 	return entries, nil
 }
 
 // decode fills e from the next JSON object in the stream.
-func (e *entry) read(in *jsonstream.Reader) error {
+func (e *headerEntry) decode(in *jsonstream.Reader) error {
 	return in.Object(func(field string) error {
 		switch field {
 		case "dtype":
@@ -228,9 +228,9 @@ func (e *entry) read(in *jsonstream.Reader) error {
 
 // validate checks that e's type, shape and offsets are consistent, and that the tensor ends within the dataSize bytes
 // that follow the header.
-func (e *entry) check(size int64) error {
-	n, err := count(e.Shape)
-	typ, known := types[e.Type]
+func (e *headerEntry) validate(dataSize int64) error {
+	n, err := numElements(e.Shape)
+	typ, known := dtypes[e.Type]
 	switch {
 	case err != nil:
 		return fmt.Errorf("tensor %q: %w", e.name, err)
@@ -239,22 +239,22 @@ func (e *entry) check(size int64) error {
 			"found offsets %v", e.name, e.Offsets)
 	case !known:
 		return fmt.Errorf("tensor %q has unsupported type %q; save it as one of %s",
-			e.name, e.Type, strings.Join(slices.Sorted(maps.Keys(types)), ", "))
+			e.name, e.Type, strings.Join(slices.Sorted(maps.Keys(dtypes)), ", "))
 	case e.Offsets[1] != e.Offsets[0]+typ.size*n:
 		return fmt.Errorf("malformed header entry: tensor %q has end offset %d, but its type %s and shape %v require end offset %d",
 			e.name, e.Offsets[1], e.Type, e.Shape, e.Offsets[0]+typ.size*n)
-	case int64(e.Offsets[1]) > size:
+	case int64(e.Offsets[1]) > dataSize:
 		return fmt.Errorf("the file is truncated: tensor %q ends at byte %d, but only %d bytes follow the header",
-			e.name, e.Offsets[1], size)
+			e.name, e.Offsets[1], dataSize)
 	}
 	return nil
 }
 
 // trimModulePrefix removes the "module." prefix that PyTorch's DistributedDataParallel adds to parameter names. It
 // fails if two names then collide.
-func trimModule(entries []entry) error {
+func trimModulePrefix(entries []headerEntry) error {
 	const prefix = "module."
-	if !slices.ContainsFunc(entries, func(e entry) bool { return strings.HasPrefix(e.name, prefix) }) {
+	if !slices.ContainsFunc(entries, func(e headerEntry) bool { return strings.HasPrefix(e.name, prefix) }) {
 		return nil
 	}
 	seen := make(map[string]bool, len(entries))
@@ -273,12 +273,14 @@ func trimModule(entries []entry) error {
 // dtypes maps each supported safetensors dtype to its size in bytes and a function that converts one element to
 // float32. If the conversion loses precision, the function's second result is the original value; otherwise it is
 // nil.
-var types = map[string]struct {
+var dtypes = map[string]struct {
 	size  int
 	value func(b []byte) (v float32, lost any)
 }{
 	"F32": {4, func(b []byte) (float32, any) { return math.Float32frombits(binary.LittleEndian.Uint32(b)), nil }},
-	"F64": {8, func(b []byte) (float32, any) { return narrow(math.Float64frombits(binary.LittleEndian.Uint64(b))) }},
+	"F64": {8, func(b []byte) (float32, any) {
+		return float64ToFloat32(math.Float64frombits(binary.LittleEndian.Uint64(b)))
+	}},
 	"F16": {2, func(b []byte) (float32, any) { return float16.Float32(binary.LittleEndian.Uint16(b)), nil }},
 	// The upper half of a float32.
 	"BF16": {2, func(b []byte) (float32, any) {
@@ -288,15 +290,15 @@ var types = map[string]struct {
 	"U8":  {1, func(b []byte) (float32, any) { return float32(b[0]), nil }},
 	"I16": {2, func(b []byte) (float32, any) { return float32(int16(binary.LittleEndian.Uint16(b))), nil }},
 	"U16": {2, func(b []byte) (float32, any) { return float32(binary.LittleEndian.Uint16(b)), nil }},
-	"I32": {4, func(b []byte) (float32, any) { return integer(int64(int32(binary.LittleEndian.Uint32(b)))) }},
-	"U32": {4, func(b []byte) (float32, any) { return integer(int64(binary.LittleEndian.Uint32(b))) }},
-	"I64": {8, func(b []byte) (float32, any) { return integer(int64(binary.LittleEndian.Uint64(b))) }},
-	"U64": {8, func(b []byte) (float32, any) { return integer(binary.LittleEndian.Uint64(b)) }},
+	"I32": {4, func(b []byte) (float32, any) { return intToFloat32(int64(int32(binary.LittleEndian.Uint32(b)))) }},
+	"U32": {4, func(b []byte) (float32, any) { return intToFloat32(int64(binary.LittleEndian.Uint32(b))) }},
+	"I64": {8, func(b []byte) (float32, any) { return intToFloat32(int64(binary.LittleEndian.Uint64(b))) }},
+	"U64": {8, func(b []byte) (float32, any) { return intToFloat32(binary.LittleEndian.Uint64(b)) }},
 }
 
 // float64ToFloat32 converts x to float32. The second result is x if precision is lost, and nil otherwise. NaN
 // converts successfully, although its bit pattern may change.
-func narrow(x float64) (v float32, lost any) {
+func float64ToFloat32(x float64) (v float32, inexact any) {
 	if v = float32(x); float64(v) != x && !math.IsNaN(x) {
 		return v, x
 	}
@@ -305,26 +307,26 @@ func narrow(x float64) (v float32, lost any) {
 
 // intToFloat32 converts x to float32. If x needs more than float32's 24 significant bits, it returns 0 and x;
 // otherwise the second result is nil.
-func integer[T int64 | uint64](x T) (v float32, lost any) {
-	size := uint64(x)
+func intToFloat32[T int64 | uint64](x T) (v float32, inexact any) {
+	magnitude := uint64(x)
 	if x < 0 {
-		size = -size
+		magnitude = -magnitude
 	}
-	if bits.Len64(size)-bits.TrailingZeros64(size) > 24 {
+	if bits.Len64(magnitude)-bits.TrailingZeros64(magnitude) > 24 {
 		return 0, x
 	}
 	return float32(x), nil
 }
 
 // maxElements limits the number of elements in a tensor, so that byte sizes cannot overflow an int.
-const maxValues = math.MaxInt / 16
+const maxElements = math.MaxInt / 16
 
 // numElements returns the product of the dimensions in shape. It fails if a dimension is negative or the product
 // exceeds maxElements.
-func count(shape []int) (int, error) {
+func numElements(shape []int) (int, error) {
 	n := 1
 	for _, d := range shape {
-		if d < 0 || d > 0 && n > maxValues/d {
+		if d < 0 || d > 0 && n > maxElements/d {
 			return 0, fmt.Errorf("invalid shape %v", shape)
 		}
 		n *= d

@@ -169,7 +169,7 @@ func TestLostValues(t *testing.T) {
 		{"a half", "F64", math.Float64bits(0.5), ""},
 		{"not a number", "F64", math.Float64bits(math.NaN()), ""},
 	} {
-		size := types[c.typ].size
+		size := dtypes[c.typ].size
 		// The value follows a zero, since every value must be checked.
 		value := make([]byte, size, 2*size)
 		value = append(value, binary.LittleEndian.AppendUint64(nil, c.value)[:size]...)

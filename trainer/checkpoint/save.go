@@ -41,7 +41,7 @@ const filesPerCheckpoint = 2
 func Lock(dir string) error {
 	err := lock(dir)
 	if err == nil || errors.Is(err, errors.ErrUnsupported) {
-		name := filepath.Join(dir, temporary+Latest)
+		name := filepath.Join(dir, tempPrefix+Latest)
 		os.Remove(name) // a killed process may have left this file behind
 		if err := cmp.Or(os.WriteFile(name, nil, 0o666), os.Remove(name)); err != nil {
 			return fmt.Errorf("checkpoint: %w", atomicdir.Unwritable(dir, err))
@@ -63,7 +63,7 @@ func Lock(dir string) error {
 // If the error is errors.ErrUnsupported, the claim holds only within this
 // process, and must be released too. After other errors, release is nil.
 func Claim(dir string) (release func() error, err error) {
-	if err := create(dir); err != nil {
+	if err := createDir(dir); err != nil {
 		return nil, fmt.Errorf("checkpoint: %w", err)
 	}
 	release, err = atomicdir.Reserve(dir)
@@ -78,13 +78,13 @@ func Claim(dir string) (release func() error, err error) {
 }
 
 func lock(dir string) error {
-	if err := create(dir); err != nil {
+	if err := createDir(dir); err != nil {
 		return err
 	}
 	return atomicdir.Lock(dir)
 }
 
-func create(dir string) error {
+func createDir(dir string) error {
 	if err := disk.CheckOutput(dir); err != nil {
 		return err
 	}
@@ -151,12 +151,12 @@ func Amend(dir string, c Checkpoint, keep int) error {
 
 // saver performs the file operations for Save, with a hook that lets tests inject faults.
 type saver struct {
-	around func(op, path string, f func() error) error // if not nil, wraps each file operation f
+	hook func(op, path string, f func() error) error // if not nil, wraps each file operation f
 }
 
 func (s saver) do(op, path string, f func() error) error {
-	if s.around != nil {
-		return s.around(op, path, f)
+	if s.hook != nil {
+		return s.hook(op, path, f)
 	}
 	return f()
 }
@@ -166,7 +166,7 @@ func (s saver) save(dir string, c Checkpoint, keep int) error {
 		return fmt.Errorf("checkpoint: the step (%d) and the number of checkpoints to keep (%d) "+
 			"must not be negative", c.Step, keep)
 	}
-	state, err := stateText(c)
+	state, err := marshalState(c)
 	if err != nil {
 		return fmt.Errorf("checkpoint: failed to encode the state for step %d: %w", c.Step, err)
 	}
@@ -185,8 +185,8 @@ func (s saver) setMetric(dir string, step int, metric float64, keep int) error {
 
 // amend applies change to the state.json of the checkpoint for step, and then prunes old checkpoints.
 func (s saver) amend(dir string, step, keep int, change func(*stateFile)) error {
-	path := pathOf(dir, step)
-	file, err := readState(filepath.Join(path, stateName), step)
+	path := checkpointPath(dir, step)
+	file, err := readState(filepath.Join(path, stateFileName), step)
 	if err == nil {
 		change(&file)
 		err = explainUnwritable(dir, s.replaceState(dir, path, file))
@@ -202,30 +202,30 @@ func (s saver) amend(dir string, step, keep int, change func(*stateFile)) error 
 
 // replaceState atomically replaces the state.json of the checkpoint at path, using a temporary file in dir.
 func (s saver) replaceState(dir, path string, file stateFile) error {
-	text, err := file.text()
+	text, err := file.marshal()
 	if err != nil {
 		return err
 	}
-	next := filepath.Join(dir, temporary+stateName)
-	if err := s.write(next, func(w io.Writer) error { _, err := w.Write(text); return err }); err != nil {
-		return errors.Join(err, s.clean(dir))
+	tempPath := filepath.Join(dir, tempPrefix+stateFileName)
+	if err := s.writeFile(tempPath, func(w io.Writer) error { _, err := w.Write(text); return err }); err != nil {
+		return errors.Join(err, s.removeLeftovers(dir))
 	}
-	if err := s.rename(next, filepath.Join(path, stateName)); err != nil {
-		return errors.Join(err, s.clean(dir))
+	if err := s.rename(tempPath, filepath.Join(path, stateFileName)); err != nil {
+		return errors.Join(err, s.removeLeftovers(dir))
 	}
 	return s.syncDir(path)
 }
 
 // marshalState returns the contents of the state.json file for c.
-func stateText(c Checkpoint) ([]byte, error) {
-	own, err := json.Marshal(c.State)
+func marshalState(c Checkpoint) ([]byte, error) {
+	userState, err := json.Marshal(c.State)
 	if err != nil {
 		return nil, err
 	}
-	return stateFile{format, c.Step, c.Metric, own, c.MetricName, c.Notes}.text()
+	return stateFile{formatVersion, c.Step, c.Metric, userState, c.MetricName, c.Notes}.marshal()
 }
 
-func (file stateFile) text() ([]byte, error) {
+func (file stateFile) marshal() ([]byte, error) {
 	if m := file.Metric; m != nil && (math.IsNaN(*m) || math.IsInf(*m, 0)) {
 		file.Metric = nil
 	}
@@ -240,42 +240,42 @@ func (s saver) publish(dir string, step int, tensors []trainer.Tensor, state []b
 		return err
 	}
 	name := stepName(step)
-	path, next := filepath.Join(dir, name), filepath.Join(dir, temporary+name)
-	if err := replaceable(dir, path); err != nil {
+	path, tempPath := filepath.Join(dir, name), filepath.Join(dir, tempPrefix+name)
+	if err := prepareDestination(dir, path); err != nil {
 		return err
 	}
-	left := s.clean(dir) // this error is reported only if publish also fails
+	cleanupErr := s.removeLeftovers(dir) // this error is reported only if publish also fails
 	defer func() {
 		if err != nil {
-			err = errors.Join(err, left, s.clean(dir))
+			err = errors.Join(err, cleanupErr, s.removeLeftovers(dir))
 		}
 	}()
-	if err := s.fill(next, tensors, state); err != nil {
+	if err := s.writeCheckpointDir(tempPath, tensors, state); err != nil {
 		return err
 	}
 	if _, err := os.Stat(path); err == nil {
-		if err := s.renameDir(path, filepath.Join(dir, replaced+name)); err != nil {
+		if err := s.renameDir(path, filepath.Join(dir, replacedPrefix+name)); err != nil {
 			return err
 		}
 	}
-	if err := s.renameDir(next, path); err != nil {
+	if err := s.renameDir(tempPath, path); err != nil {
 		return err
 	}
 	if err := s.syncDir(dir); err != nil {
 		return err
 	}
-	return s.point(dir, Latest, step)
+	return s.writePointerFile(dir, Latest, step)
 }
 
 // prepareDestination verifies that Save may overwrite path and dir's "latest" file. It returns an error if either
 // exists but was not written by Save. If path contains only a model file, the directory is renamed to preserve it.
-func replaceable(dir, path string) error {
-	if _, err := readName(filepath.Join(dir, Latest)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+func prepareDestination(dir, path string) error {
+	if _, err := readPointerFile(filepath.Join(dir, Latest)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	foreign := fmt.Errorf("%s already exists and is not a checkpoint; move it or use a different directory", path)
+	errNotCheckpoint := fmt.Errorf("%s already exists and is not a checkpoint; move it or use a different directory", path)
 	if info, err := os.Lstat(path); err == nil && !info.IsDir() {
-		return foreign
+		return errNotCheckpoint
 	}
 	entries, err := os.ReadDir(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -284,46 +284,46 @@ func replaceable(dir, path string) error {
 	if err != nil || len(entries) == 0 {
 		return err
 	}
-	if len(entries) == 1 && entries[0].Name() == modelName { // a corrupt checkpoint, or a model that the user put there
+	if len(entries) == 1 && entries[0].Name() == modelFileName { // a corrupt checkpoint, or a model that the user put there
 		return owned.MoveAside(path)
 	}
 	// Invalid JSON indicates a corrupt checkpoint, which may be replaced. Valid JSON without a format version was
 	// written by another program.
-	text, err := read(filepath.Join(path, stateName), 1<<28)
+	text, err := readFileLimited(filepath.Join(path, stateFileName), 1<<28)
 	if err != nil {
-		return foreign
+		return errNotCheckpoint
 	}
 	if !json.Valid(text) {
 		return nil
 	}
 	var file stateFile
 	if json.Unmarshal(text, &file) != nil || file.Format < 1 {
-		return foreign
+		return errNotCheckpoint
 	}
 	return nil
 }
 
 // writeCheckpointDir creates dir, writes the model and state files into it, and syncs them to disk.
-func (s saver) fill(dir string, tensors []trainer.Tensor, state []byte) error {
+func (s saver) writeCheckpointDir(dir string, tensors []trainer.Tensor, state []byte) error {
 	if err := s.do("mkdir", dir, func() error { return os.Mkdir(dir, 0o777) }); err != nil {
 		return err
 	}
-	if err := s.write(filepath.Join(dir, modelName), func(w io.Writer) error { return writeTensors(w, tensors) }); err != nil {
+	if err := s.writeFile(filepath.Join(dir, modelFileName), func(w io.Writer) error { return writeTensors(w, tensors) }); err != nil {
 		return err
 	}
-	if err := s.write(filepath.Join(dir, stateName), func(w io.Writer) error { _, err := w.Write(state); return err }); err != nil {
+	if err := s.writeFile(filepath.Join(dir, stateFileName), func(w io.Writer) error { _, err := w.Write(state); return err }); err != nil {
 		return err
 	}
 	return s.syncDir(dir)
 }
 
 // writePointerFile atomically updates the named file in dir, "latest" or "best", to refer to the checkpoint for step.
-func (s saver) point(dir, file string, step int) error {
-	next := filepath.Join(dir, temporary+file)
-	if err := s.write(next, func(w io.Writer) error { _, err := fmt.Fprintln(w, stepName(step)); return err }); err != nil {
+func (s saver) writePointerFile(dir, file string, step int) error {
+	tempPath := filepath.Join(dir, tempPrefix+file)
+	if err := s.writeFile(tempPath, func(w io.Writer) error { _, err := fmt.Fprintln(w, stepName(step)); return err }); err != nil {
 		return err
 	}
-	if err := s.rename(next, filepath.Join(dir, file)); err != nil {
+	if err := s.rename(tempPath, filepath.Join(dir, file)); err != nil {
 		return err
 	}
 	return s.syncDir(dir)
@@ -332,19 +332,19 @@ func (s saver) point(dir, file string, step int) error {
 // markBest records step in dir's "best" file, or removes that file if step is noStep.
 func (s saver) markBest(dir string, step int) error {
 	path := filepath.Join(dir, Best)
-	named, err := readName(path)
+	current, err := readPointerFile(path)
 	switch {
-	case errors.Is(err, fs.ErrNotExist) && step == none:
+	case errors.Is(err, fs.ErrNotExist) && step == noStep:
 		return nil
 	case errors.Is(err, fs.ErrNotExist):
 	case err != nil:
 		return err // the file is unreadable or was not written by Save
-	case step == none:
+	case step == noStep:
 		return s.do("remove", path, func() error { return os.Remove(path) })
-	case named == step:
+	case current == step:
 		return nil
 	}
-	return s.point(dir, Best, step)
+	return s.writePointerFile(dir, Best, step)
 }
 
 // mkdirAll creates dir and its parents, and syncs them to disk.
@@ -352,27 +352,27 @@ func (s saver) mkdirAll(dir string) error {
 	if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	above := filepath.Dir(dir)
-	if err := s.mkdirAll(above); err != nil {
+	parent := filepath.Dir(dir)
+	if err := s.mkdirAll(parent); err != nil {
 		return err
 	}
 	if err := s.do("mkdir", dir, func() error { return os.Mkdir(dir, 0o777) }); err != nil {
 		return err
 	}
-	return s.syncDir(above)
+	return s.syncDir(parent)
 }
 
 // removeLeftovers removes the temporary files and directories that Save left in dir. If Save was interrupted while
 // replacing a checkpoint, and the new version is missing, it restores the old version.
-func (s saver) clean(dir string) error {
+func (s saver) removeLeftovers(dir string) error {
 	entries, err := os.ReadDir(dir)
 	errs := []error{err}
 	for _, e := range entries {
 		path := filepath.Join(dir, e.Name())
-		if name, ok := strings.CutPrefix(e.Name(), replaced); ok && isStep(name) {
-			home := filepath.Join(dir, name)
-			if _, err := os.Stat(home); errors.Is(err, fs.ErrNotExist) {
-				errs = append(errs, s.renameDir(path, home))
+		if name, ok := strings.CutPrefix(e.Name(), replacedPrefix); ok && isStepName(name) {
+			originalPath := filepath.Join(dir, name)
+			if _, err := os.Stat(originalPath); errors.Is(err, fs.ErrNotExist) {
+				errs = append(errs, s.renameDir(path, originalPath))
 				continue
 			}
 		} else if !isTempName(e.Name()) {
@@ -385,18 +385,18 @@ func (s saver) clean(dir string) error {
 
 // isTempName reports whether name is one that Save uses for a temporary file or directory.
 func isTempName(name string) bool {
-	target, ok := strings.CutPrefix(name, temporary)
+	target, ok := strings.CutPrefix(name, tempPrefix)
 	if !ok {
 		return false
 	}
 	switch target {
-	case Latest, Best, stateName:
+	case Latest, Best, stateFileName:
 		return true
 	}
-	return isStep(target)
+	return isStepName(target)
 }
 
-var layout = owned.Match(regexp.QuoteMeta(modelName) + "|" + regexp.QuoteMeta(stateName))
+var checkpointLayout = owned.Match(regexp.QuoteMeta(modelFileName) + "|" + regexp.QuoteMeta(stateFileName))
 
 // discard removes a temporary file, or a checkpoint directory that was renamed for deletion. Any files that other
 // programs added to the checkpoint are moved back to their original paths.
@@ -404,63 +404,63 @@ func discard(path string) error {
 	if info, err := os.Lstat(path); err != nil || !info.IsDir() {
 		return os.Remove(path)
 	}
-	c := layout.List(path)
+	c := checkpointLayout.List(path)
 	if err := c.Remove(); err != nil || !c.Foreign {
 		return err
 	}
 	dir, name := filepath.Split(path)
-	if step, ok := parseName(strings.TrimPrefix(strings.TrimPrefix(name, temporary), replaced)); ok {
-		home := pathOf(dir, step)
-		if _, err := os.Stat(home); err != nil {
-			home = filepath.Join(dir, stepName(step))
+	if step, ok := parseStepName(strings.TrimPrefix(strings.TrimPrefix(name, tempPrefix), replacedPrefix)); ok {
+		originalPath := checkpointPath(dir, step)
+		if _, err := os.Stat(originalPath); err != nil {
+			originalPath = filepath.Join(dir, stepName(step))
 		}
 		entries, err := os.ReadDir(path)
-		err = errors.Join(err, os.MkdirAll(home, 0o777))
+		err = errors.Join(err, os.MkdirAll(originalPath, 0o777))
 		for _, e := range entries {
-			if _, missing := os.Lstat(filepath.Join(home, e.Name())); missing != nil {
-				err = errors.Join(err, os.Rename(filepath.Join(path, e.Name()), filepath.Join(home, e.Name())))
+			if _, statErr := os.Lstat(filepath.Join(originalPath, e.Name())); statErr != nil {
+				err = errors.Join(err, os.Rename(filepath.Join(path, e.Name()), filepath.Join(originalPath, e.Name())))
 			}
 		}
 		if err != nil {
 			return err
 		}
 	}
-	return layout.Vacate(path)
+	return checkpointLayout.Vacate(path)
 }
 
 // prune updates the "best" file and removes old checkpoints as described for Save, always keeping savedStep. It
 // renames each checkpoint before deleting it, so that readers never see a partial checkpoint.
-func (s saver) prune(dir string, keep, saved int) error {
-	all, err := intact(dir)
+func (s saver) prune(dir string, keep, savedStep int) error {
+	all, err := listValid(dir)
 	if err != nil {
 		return err
 	}
-	if err := s.markBest(dir, bestOf(all)); err != nil {
+	if err := s.markBest(dir, bestStep(all)); err != nil {
 		return err
 	}
 	if keep > 0 {
-		others := slices.DeleteFunc(slices.Clone(all), func(c stateFile) bool { return c.Step == saved })
+		others := slices.DeleteFunc(slices.Clone(all), func(c stateFile) bool { return c.Step == savedStep })
 		for _, c := range others[:max(0, len(others)-(keep-1))] {
-			if c.Step == bestBy(all, c.MetricName) {
+			if c.Step == bestStepByMetric(all, c.MetricName) {
 				continue
 			}
 			name := stepName(c.Step)
-			if err := s.renameDir(filepath.Join(dir, name), filepath.Join(dir, temporary+name)); err != nil {
+			if err := s.renameDir(filepath.Join(dir, name), filepath.Join(dir, tempPrefix+name)); err != nil {
 				return err
 			}
 		}
 	}
-	return s.clean(dir)
+	return s.removeLeftovers(dir)
 }
 
 // writeFile creates the file at path, calls writeContent to fill it, and syncs it to disk.
-func (s saver) write(path string, content func(w io.Writer) error) error {
+func (s saver) writeFile(path string, writeContent func(w io.Writer) error) error {
 	var f *os.File
 	err := s.do("create", path, func() (err error) { f, err = os.Create(path); return err })
 	if err != nil {
 		return err
 	}
-	err = content(writer{s, f})
+	err = writeContent(hookedWriter{s, f})
 	if err == nil {
 		err = s.do("sync", path, f.Sync)
 	}
@@ -468,12 +468,12 @@ func (s saver) write(path string, content func(w io.Writer) error) error {
 }
 
 // hookedWriter is an io.Writer that routes each write to a file through the saver's fault injection hook.
-type writer struct {
+type hookedWriter struct {
 	saver
 	f *os.File
 }
 
-func (w writer) Write(p []byte) (n int, err error) {
+func (w hookedWriter) Write(p []byte) (n int, err error) {
 	err = w.do("write", w.f.Name(), func() (err error) { n, err = w.f.Write(p); return err })
 	return n, err
 }

@@ -172,7 +172,7 @@ func TestUnwritableDirectory(t *testing.T) {
 
 func TestReadOnlyFileSystem(t *testing.T) {
 	dir := t.TempDir()
-	readOnly := saver{around: func(string, string, func() error) error { return syscall.EROFS }}
+	readOnly := saver{hook: func(string, string, func() error) error { return syscall.EROFS }}
 	err := readOnly.save(dir, content(1), 0)
 	if want := "cannot write to directory " + dir; err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("save on a read-only file system = %v, want %q", err, want)

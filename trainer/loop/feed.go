@@ -20,8 +20,8 @@ import (
 //
 // It does not use Pipeline.Epochs, which would bypass the Read method of a user-defined type that embeds the
 // pipeline.
-func (t *training) feed(plan loader.Plan, data Data, change func(batch.Step) batch.Step) pinned.Source {
-	batches := loader.New(plan, t.fetch(data, change), loaderConfig(data))
+func (t *training) newBatchSource(plan loader.Plan, data Data, adjustStep func(batch.Step) batch.Step) pinned.Source {
+	batches := loader.New(plan, t.newFetchFunc(data, adjustStep), loaderConfig(data))
 	source := pinned.Source(batches.Epochs)
 	if t.Device != nil {
 		feeder := pinned.NewFeeder(source, t.Device, pinned.FeederConfig{})
@@ -29,7 +29,7 @@ func (t *training) feed(plan loader.Plan, data Data, change func(batch.Step) bat
 		source = feeder.Epochs
 	}
 	if p, ok := data.(interface{ AddStats(loader.Stats) }); ok {
-		source = counted(source, batches.Stats, p.AddStats)
+		source = withStats(source, batches.Stats, p.AddStats)
 	}
 	return source
 }
@@ -53,15 +53,15 @@ func loaderConfig(data Data) loader.Config {
 
 // newFetchFunc returns a function that reads one step from data, and labels the batch with the step's epoch and
 // index. If adjustStep is not nil, it is applied to the step first.
-func (t *training) fetch(data Data, change func(batch.Step) batch.Step) loader.Fetch[*batch.Batch] {
+func (t *training) newFetchFunc(data Data, adjustStep func(batch.Step) batch.Step) loader.Fetch[*batch.Batch] {
 	var warned atomic.Bool
 	return func(ctx context.Context, step batch.Step) (*batch.Batch, error) {
-		if change != nil {
-			step = change(step)
+		if adjustStep != nil {
+			step = adjustStep(step)
 		}
-		asked := step
+		requested := step
 		if step.Padded > 0 {
-			asked.Samples = slices.Clone(step.Samples) // Read may filter them in place
+			requested.Samples = slices.Clone(step.Samples) // Read may filter them in place
 		}
 		b, err := data.Read(ctx, step)
 		if err != nil {
@@ -74,7 +74,7 @@ func (t *training) fetch(data Data, change func(batch.Step) batch.Step) loader.F
 		if err != nil {
 			return nil, fmt.Errorf("loop: cannot use the batch returned by Data.Read: %w", err)
 		}
-		if !b.Place(asked) && !warned.Swap(true) {
+		if !b.Place(requested) && !warned.Swap(true) {
 			t.Log.Warn("the rows added to pad a batch will count as real samples because Data.Read reordered, added or removed rows; " +
 				"in Data.Read, keep the padding rows last and set Batch.Samples to the sample index of each row")
 		}
@@ -85,30 +85,30 @@ func (t *training) fetch(data Data, change func(batch.Step) batch.Step) loader.F
 // withStats wraps source so that it reports statistics to add for each batch. Wait and Work are measured as the
 // training loop sees them, so they include copies to the device. Worker statistics are derived from loaderStats,
 // which returns cumulative totals.
-func counted(source pinned.Source, total func() loader.Stats, add func(loader.Stats)) pinned.Source {
-	var before loader.Stats
+func withStats(source pinned.Source, loaderStats func() loader.Stats, add func(loader.Stats)) pinned.Source {
+	var prev loader.Stats
 	addWithWorkers := func(s loader.Stats) {
-		now := total()
-		s.Fetch = now.Fetch - before.Fetch
-		s.Idle = now.Idle - before.Idle
-		s.Ready = now.Ready*float64(now.Steps) - before.Ready*float64(before.Steps)
-		before = now
+		now := loaderStats()
+		s.Fetch = now.Fetch - prev.Fetch
+		s.Idle = now.Idle - prev.Idle
+		s.Ready = now.Ready*float64(now.Steps) - prev.Ready*float64(prev.Steps)
+		prev = now
 		add(s)
 	}
 	return func(ctx context.Context, first, skip, end int) iter.Seq2[*batch.Batch, error] {
 		return func(yield func(*batch.Batch, error) bool) {
 			defer addWithWorkers(loader.Stats{}) // account for batches that were fetched but never consumed
-			asked := time.Now()
+			waitStart := time.Now()
 			for b, err := range source(ctx, first, skip, end) {
 				if err != nil {
 					yield(nil, err)
 					return
 				}
-				began := time.Now()
-				addWithWorkers(loader.Stats{Steps: 1, Samples: b.Rows(), Bytes: int64(b.Bytes()), Wait: began.Sub(asked)})
+				workStart := time.Now()
+				addWithWorkers(loader.Stats{Steps: 1, Samples: b.Rows(), Bytes: int64(b.Bytes()), Wait: workStart.Sub(waitStart)})
 				more := yield(b, nil)
-				asked = time.Now()
-				add(loader.Stats{Work: asked.Sub(began)})
+				waitStart = time.Now()
+				add(loader.Stats{Work: waitStart.Sub(workStart)})
 				if !more {
 					return
 				}

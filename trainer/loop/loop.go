@@ -170,7 +170,7 @@ func (r Run) Train(ctx context.Context, g trainer.Group) (result Result, err err
 	if err := r.prepare(g); err != nil {
 		return result, err
 	}
-	t := &training{Run: r, group: g, tested: -1}
+	t := &training{Run: r, group: g, lastEvalUpdate: -1}
 	defer t.close(&err)
 	if err := t.begin(ctx); err != nil {
 		return t.finalResult(), err
@@ -201,11 +201,11 @@ func (r Run) Updates(g trainer.Group) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	return r.lastUpdate(start), nil
+	return r.totalUpdates(start), nil
 }
 
 // totalUpdates returns the update count at which the run ends, including any updates made before start.
-func (r *Run) lastUpdate(start Start) int {
+func (r *Run) totalUpdates(start Start) int {
 	last := start.TotalUpdates(r.Order, r.Epochs, r.DDP.Accumulate)
 	if r.MaxUpdates > 0 {
 		last = min(last, r.MaxUpdates)

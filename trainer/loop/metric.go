@@ -38,7 +38,7 @@ func accuracy(s nn.Score) float64 {
 
 // meanLoss returns the mean loss per row. For an empty score it returns NaN, because 0 would rank as the best loss.
 func meanLoss(s nn.Score) float64 {
-	if isEmpty(s) && s.Loss == 0 {
+	if isEmptyScore(s) && s.Loss == 0 {
 		return math.NaN()
 	}
 	return s.MeanLoss()
@@ -61,13 +61,13 @@ func (r *Run) checkBest() error {
 
 // metricHistory summarizes earlier evaluations. Rank 0 uses it to choose the default metric, and to detect that a
 // resumed run uses a different metric.
-type ranking struct {
-	classifies         bool   // whether any evaluation has classified a row correctly
+type metricHistory struct {
+	isClassifier       bool   // whether any evaluation has classified a row correctly
 	metricBeforeResume string // name of the last metric saved before resuming; cleared once a new one is computed
 }
 
 // readMetricHistory reconstructs the metric history from the checkpoints in dir.
-func readRanking(dir string) (r ranking, err error) {
+func readMetricHistory(dir string) (r metricHistory, err error) {
 	steps, err := checkpoint.Steps(dir)
 	if err != nil {
 		return r, err
@@ -81,7 +81,7 @@ func readRanking(dir string) (r ranking, err error) {
 		if c.Metric == nil || c.MetricName == "" && *c.Metric == 0 {
 			continue
 		}
-		r.classifies = r.classifies || c.MetricName == ""
+		r.isClassifier = r.isClassifier || c.MetricName == ""
 		r.metricBeforeResume = cmp.Or(c.MetricName, accuracyName)
 	}
 	return r, nil
@@ -89,12 +89,12 @@ func readRanking(dir string) (r ranking, err error) {
 
 // selectMetric returns Run.Best if it is set. Otherwise it returns Accuracy once the model has classified any row
 // correctly, and Loss until then.
-func (t *training) metric() Metric {
+func (t *training) selectMetric() Metric {
 	if t.Best.Value != nil {
 		return t.Best
 	}
-	if t.ranking.classifies || t.result.Score.All().Correct > 0 {
-		t.ranking.classifies = true
+	if t.metricHistory.isClassifier || t.result.Score.All().Correct > 0 {
+		t.metricHistory.isClassifier = true
 		return Accuracy
 	}
 	return Loss
@@ -102,10 +102,10 @@ func (t *training) metric() Metric {
 
 // checkpointMetric returns the metric value and name to store in a checkpoint for the latest evaluation. The value is
 // negated if lower is better, and is nil if it is NaN or infinite.
-func (t *training) measure() (*float64, string) {
-	m := t.metric()
+func (t *training) checkpointMetric() (*float64, string) {
+	m := t.selectMetric()
 	value := m.Value(t.result.Score)
-	if !finite(value) {
+	if !isFinite(value) {
 		message := "the metric is not finite, so this checkpoint cannot be selected as the best one"
 		if m.Name == accuracyName && len(t.result.Score.Classes) == 0 {
 			message += "; accuracy is undefined because the model reports no classes, as with a custom loss or a regression; " +
@@ -119,12 +119,12 @@ func (t *training) measure() (*float64, string) {
 		value = -value
 		name = "-" + name
 	}
-	if before := t.ranking.metricBeforeResume; before != "" && before != name {
+	if before := t.metricHistory.metricBeforeResume; before != "" && before != name {
 		t.Log.Warn("Run.Best uses a different metric than the run being resumed, "+
 			"so the best checkpoint will be chosen from new checkpoints only; "+
 			"to include earlier checkpoints, set Run.Best to the previous metric", "before", before, "now", name)
 	}
-	t.ranking.metricBeforeResume = ""
+	t.metricHistory.metricBeforeResume = ""
 	if name == accuracyName {
 		name = ""
 	}

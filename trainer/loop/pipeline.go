@@ -32,20 +32,20 @@ func dropsLast(data any) bool {
 
 // applyPipelineSettings copies Order, DropLast and DDP.Accumulate from r.Data if it is a pipeline. It returns an
 // error if r has conflicting settings.
-func (r *Run) adoptPipeline(g trainer.Group) error {
+func (r *Run) applyPipelineSettings(g trainer.Group) error {
 	p, ok := r.Data.(pipeline)
 	if !ok {
 		return nil
 	}
-	if err := checkRank("Data", p, g); err != nil {
+	if err := checkPipelineRank("Data", p, g); err != nil {
 		return err
 	}
-	own := p.Sampler()
-	if ordersConflict(r.Order, own) {
+	order := p.Sampler()
+	if ordersConflict(r.Order, order) {
 		return errors.New("loop: Run.Order does not match the sampler of the pipeline in Run.Data; omit Run.Order")
 	}
-	r.Order = own
-	if batches := shapeOf(p).Batches; batches > 1 {
+	r.Order = order
+	if batches := accumulationShape(p).Batches; batches > 1 {
 		if r.DDP.Accumulate != 0 && r.DDP.Accumulate != batches {
 			return fmt.Errorf("loop: Run.DDP.Accumulate (%d) does not match Config.Accumulation (%d) of the "+
 				"pipeline in Run.Data; omit DDP.Accumulate", r.DDP.Accumulate, batches)
@@ -57,8 +57,8 @@ func (r *Run) adoptPipeline(g trainer.Group) error {
 		return nil
 	}
 	truncatesStream := r.DropLast && hasStreams(p) && !p.(streamPipeline).Endless()
-	if truncatesStream && epochSteps(own, true) < own.Steps() {
-		if epochSteps(own, true) == 0 {
+	if truncatesStream && epochSteps(order, true) < order.Steps() {
+		if epochSteps(order, true) == 0 {
 			return errors.New("loop: Run.DropLast would discard the whole epoch, which is shorter than one global batch; " +
 				"use a longer epoch or a smaller batch, or disable DropLast")
 		}
@@ -90,11 +90,11 @@ func checkTestPipeline(p pipeline, g trainer.Group) error {
 		return errors.New("loop: the pipeline in Run.Test drops samples, but evaluation must include every sample; " +
 			"omit Config.Tail")
 	}
-	if err := checkRank("Test", p, g); err != nil {
+	if err := checkPipelineRank("Test", p, g); err != nil {
 		return err
 	}
 	shortened := hasStreams(p) && d.Order.Len() < p.Len() // a stream's epoch is already truncated to whole steps
-	if dropsLast(p) && (p.Steps()/shapeOf(p).Batches < d.Steps() || shortened) {
+	if dropsLast(p) && (p.Steps()/accumulationShape(p).Batches < d.Steps() || shortened) {
 		return errors.New("loop: the pipeline in Run.Test drops its last batch, " +
 			"but evaluation must include every sample; omit Config.DropLast")
 	}
@@ -103,7 +103,7 @@ func checkTestPipeline(p pipeline, g trainer.Group) error {
 
 // warnIfClassesDiffer logs a warning if Run.Data and Run.Test assign different label indices to the same class. This
 // is not an error, because the model may not use that column.
-func (r *Run) warnOfOtherClasses() {
+func (r *Run) warnIfClassesDiffer() {
 	type classified interface{ Classes() map[string][]string }
 	data, ok := r.Data.(classified)
 	test, testOK := r.Test.(classified)
@@ -126,7 +126,7 @@ func (r *Run) warnOfOtherClasses() {
 
 // checkPipelineRank returns an error if p's rank or world size differs from g's. The field argument, "Data" or
 // "Test", identifies p in the error message.
-func checkRank(field string, p pipeline, g trainer.Group) error {
+func checkPipelineRank(field string, p pipeline, g trainer.Group) error {
 	d := p.Sampler()
 	if d.Rank != g.Rank() || max(1, d.World) != g.Size() {
 		return fmt.Errorf("loop: the pipeline in Run.%s is configured for rank %d of %d, but this is rank %d of %d; "+

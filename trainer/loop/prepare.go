@@ -22,7 +22,7 @@ func (r *Run) prepare(g trainer.Group) error {
 	if err := r.prepareData(g); err != nil {
 		return err
 	}
-	return r.checkTest(g)
+	return r.checkTestData(g)
 }
 
 // prepareData fills in the defaults of r.Order, and validates the settings that determine the number of steps.
@@ -30,10 +30,10 @@ func (r *Run) prepareData(g trainer.Group) error {
 	if r.Epochs < 1 {
 		return fmt.Errorf("loop: invalid Run.Epochs %d: must be at least 1", r.Epochs)
 	}
-	if err := r.checkRanks(g); err != nil {
+	if err := r.checkOrderRank(g); err != nil {
 		return err
 	}
-	if err := r.adoptPipeline(g); err != nil {
+	if err := r.applyPipelineSettings(g); err != nil {
 		return err
 	}
 	if r.Order.Global == 0 {
@@ -46,12 +46,12 @@ func (r *Run) prepareData(g trainer.Group) error {
 	if err := r.Order.Validate(); err != nil {
 		return err
 	}
-	return r.checkSteps()
+	return r.checkEpochNotEmpty()
 }
 
 // checkOrderRank returns an error if the rank or world size in r.Order conflicts with g. Zero values are treated as
 // unset.
-func (r *Run) checkRanks(g trainer.Group) error {
+func (r *Run) checkOrderRank(g trainer.Group) error {
 	rank := cmp.Or(r.Order.Rank, g.Rank())
 	world := cmp.Or(r.Order.World, g.Size())
 	switch {
@@ -70,7 +70,7 @@ func (r *Run) checkRanks(g trainer.Group) error {
 }
 
 // checkEpochNotEmpty returns an error if an epoch would contain no steps.
-func (r *Run) checkSteps() error {
+func (r *Run) checkEpochNotEmpty() error {
 	samples := r.Order.Order.Len()
 	p, isPipeline := r.Data.(pipeline)
 	switch {
@@ -91,7 +91,7 @@ func (r *Run) checkSteps() error {
 
 // checkTestData returns an error if Run.Test is unsuitable for evaluation, for example because it is empty, is
 // endless or drops samples.
-func (r *Run) checkTest(g trainer.Group) error {
+func (r *Run) checkTestData(g trainer.Group) error {
 	if r.Test == nil {
 		return nil
 	}
@@ -103,7 +103,7 @@ func (r *Run) checkTest(g trainer.Group) error {
 		return errors.New("loop: Run.Test has no samples; check the data source, or omit Run.Test to skip evaluation")
 	}
 	if g.Rank() == 0 {
-		r.warnOfOtherClasses()
+		r.warnIfClassesDiffer()
 	}
 	if p, ok := r.Test.(pipeline); ok {
 		return checkTestPipeline(p, g)

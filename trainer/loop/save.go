@@ -22,25 +22,25 @@ type state struct {
 // Keys and values of Checkpoint.Notes. A checkpoint is saved before evaluation and OnEpoch run, so that no training
 // is lost if they fail. The notes record which of them a resumed run still has to do.
 const (
-	endNote        = "epoch_end"  // status of end-of-epoch work; if absent, a saved metric implies "finished"
+	epochEndNote   = "epoch_end"  // status of end-of-epoch work; if absent, a saved metric implies "finished"
 	evaluationNote = "evaluation" // "pending" if the run ended mid-epoch and has not been evaluated yet
 	lossNote       = "epoch_loss" // the epoch's mean loss so far; removed once the epoch is finished
 	rowsNote       = "rows"       // "none" if every step so far was empty
 
-	pending  = "pending"
-	finished = "finished"
-	none     = "none"
+	notePending  = "pending"
+	noteFinished = "finished"
+	noteNone     = "none"
 )
 
 // saveSettings specifies whether and how often checkpoints are saved. Only rank 0 writes checkpoints, so all ranks
 // use rank 0's settings.
-type saving struct {
+type saveSettings struct {
 	On    bool
 	Every int // number of updates between periodic checkpoints; 0 disables them
 }
 
 // lockCheckpointDir locks the checkpoint directory against other runs until this run ends.
-func (t *training) lock() error {
+func (t *training) lockCheckpointDir() error {
 	if t.Checkpoint == "" {
 		return nil
 	}
@@ -60,11 +60,11 @@ func (t *training) restore(ctx context.Context, updates int) error {
 	if err != nil {
 		return err
 	}
-	t.newest = checkpoint.Checkpoint{Step: c.Step, Metric: c.Metric, MetricName: c.MetricName, Notes: map[string]string{}}
-	maps.Copy(t.newest.Notes, c.Notes)
-	t.hasRows = updates > 0 && c.Notes[rowsNote] != none
+	t.latest = checkpoint.Checkpoint{Step: c.Step, Metric: c.Metric, MetricName: c.MetricName, Notes: map[string]string{}}
+	maps.Copy(t.latest.Notes, c.Notes)
+	t.hasRows = updates > 0 && c.Notes[rowsNote] != noteNone
 	if t.group.Rank() == 0 && t.Test != nil {
-		if t.ranking, err = readRanking(t.Checkpoint); err != nil {
+		if t.metricHistory, err = readMetricHistory(t.Checkpoint); err != nil {
 			return err
 		}
 	}
@@ -84,42 +84,42 @@ func savedLoss(c checkpoint.Checkpoint) float64 {
 // save verifies that the parameters are identical on all ranks, and then writes a checkpoint on rank 0. All ranks
 // must call it.
 func (t *training) save(ctx context.Context) error {
-	if !t.saving.On {
+	if !t.saveSettings.On {
 		return nil
 	}
 	if err := t.ddp.Compare(ctx); err != nil {
 		return err
 	}
-	at, err := t.cursor(ctx)
+	at, err := t.gatherCursor(ctx)
 	if err != nil || t.group.Rank() != 0 {
 		return err
 	}
-	if t.newest.Step != t.ddp.Steps() { // when saving the same update again, keep its metric
-		t.newest = checkpoint.Checkpoint{Step: t.ddp.Steps()}
+	if t.latest.Step != t.ddp.Steps() { // when saving the same update again, keep its metric
+		t.latest = checkpoint.Checkpoint{Step: t.ddp.Steps()}
 	}
-	t.newest.Notes = t.notes()
-	c := t.newest
+	t.latest.Notes = t.checkpointNotes()
+	c := t.latest
 	c.State = state{at, t.group.Size(), t.Options}
 	if c.Tensors, err = t.ddp.Save(); err != nil {
 		return err
 	}
-	return t.ignoreCleanup(checkpoint.Save(t.Checkpoint, c, t.Keep))
+	return t.ignoreCleanupError(checkpoint.Save(t.Checkpoint, c, t.Keep))
 }
 
 // checkpointNotes returns the Notes for a new checkpoint, which record the epoch's mean loss and any work that is
 // still pending.
-func (t *training) notes() map[string]string {
+func (t *training) checkpointNotes() map[string]string {
 	if t.ddp.Steps() == 0 {
 		return nil
 	}
 	notes := map[string]string{lossNote: strconv.FormatFloat(t.losses.mean(), 'g', -1, 64)}
-	if t.at.Step == 0 {
-		notes[endNote] = pending
-	} else if t.Test != nil && t.ddp.Steps() == t.stop {
-		notes[evaluationNote] = pending
+	if t.position.Step == 0 {
+		notes[epochEndNote] = notePending
+	} else if t.Test != nil && t.ddp.Steps() == t.finalUpdate {
+		notes[evaluationNote] = notePending
 	}
 	if !t.hasRows {
-		notes[rowsNote] = none
+		notes[rowsNote] = noteNone
 	}
 	return notes
 }
@@ -130,19 +130,19 @@ func (t *training) saveResult() error {
 	if !t.savesCheckpoints() {
 		return nil
 	}
-	c := &t.newest
+	c := &t.latest
 	if t.Test != nil {
-		c.Metric, c.MetricName = t.measure()
+		c.Metric, c.MetricName = t.checkpointMetric()
 	}
 	delete(c.Notes, evaluationNote)
-	if t.at.Step == 0 {
+	if t.position.Step == 0 {
 		delete(c.Notes, lossNote)
-		delete(c.Notes, endNote)
+		delete(c.Notes, epochEndNote)
 	}
-	if t.at.Step == 0 && c.Metric == nil {
-		c.Notes[endNote] = finished
+	if t.position.Step == 0 && c.Metric == nil {
+		c.Notes[epochEndNote] = noteFinished
 	}
-	return t.ignoreCleanup(checkpoint.Amend(t.Checkpoint, *c, t.Keep))
+	return t.ignoreCleanupError(checkpoint.Amend(t.Checkpoint, *c, t.Keep))
 }
 
 // saveMetric is like saveResult, but leaves the end of the epoch pending, so that a resumed run calls OnEpoch again.
@@ -150,17 +150,17 @@ func (t *training) saveMetric() error {
 	if !t.savesCheckpoints() || t.Test == nil {
 		return nil
 	}
-	t.newest.Metric, t.newest.MetricName = t.measure()
-	t.newest.Notes[endNote] = pending // checkpoints of early releases lack the note
-	return t.ignoreCleanup(checkpoint.Amend(t.Checkpoint, t.newest, t.Keep))
+	t.latest.Metric, t.latest.MetricName = t.checkpointMetric()
+	t.latest.Notes[epochEndNote] = notePending // checkpoints of early releases lack the note
+	return t.ignoreCleanupError(checkpoint.Amend(t.Checkpoint, t.latest, t.Keep))
 }
 
 // savesCheckpoints reports whether this rank writes checkpoints.
-func (t *training) savesCheckpoints() bool { return t.saving.On && t.group.Rank() == 0 }
+func (t *training) savesCheckpoints() bool { return t.saveSettings.On && t.group.Rank() == 0 }
 
 // ignoreCleanupError logs a warning and returns nil if err only means that old checkpoints could not be cleaned up.
 // It returns other errors unchanged.
-func (t *training) ignoreCleanup(err error) error {
+func (t *training) ignoreCleanupError(err error) error {
 	if errors.Is(err, checkpoint.ErrCleanup) {
 		t.Log.Warn("failed to remove old checkpoints", "error", err)
 		return nil

@@ -18,9 +18,9 @@ type Start struct {
 	At      sampler.Cursor // the next step
 	Saved   sampler.Cursor // the next step, counted with the checkpoint's global batch size
 
-	dropLast bool
-	batches  int // set only if the data is a pipeline with Config.Accumulation
-	pending  pendingWork
+	dropLast        bool
+	batchesPerEpoch int // set only if the data is a pipeline with Config.Accumulation
+	pending         pendingWork
 }
 
 // pendingWork identifies work that was due after a checkpoint was saved, and that a resumed run must complete before
@@ -28,10 +28,10 @@ type Start struct {
 type pendingWork int
 
 const (
-	nothing     pendingWork = iota
-	evaluation              // the final evaluation of a run that ended mid-epoch
-	epochEnd                // evaluation and OnEpoch for the epoch before Start.At
-	endIfTested             // a legacy checkpoint with no notes or metric; means pendingEpochEnd if Run.Test is set
+	nothingPending        pendingWork = iota
+	pendingEvaluation                 // the final evaluation of a run that ended mid-epoch
+	pendingEpochEnd                   // evaluation and OnEpoch for the epoch before Start.At
+	pendingLegacyEpochEnd             // a legacy checkpoint with no notes or metric; means pendingEpochEnd if Run.Test is set
 )
 
 // TotalUpdates returns the number of updates at the end of the last epoch,
@@ -42,22 +42,22 @@ const (
 func (s Start) TotalUpdates(order sampler.Distributed, epochs, accumulate int) int {
 	accumulate = max(1, accumulate)
 	updates := func(steps int) int { return (steps + accumulate - 1) / accumulate }
-	steps := cmp.Or(s.batches, epochSteps(order, s.dropLast))
+	steps := cmp.Or(s.batchesPerEpoch, epochSteps(order, s.dropLast))
 	return s.Updates + updates(steps-s.At.Step) + (epochs-s.At.Epoch-1)*updates(steps)
 }
 
 // FindStart returns the start of a run with this order: the newest checkpoint
 // in dir, or the beginning if there is none or dir is "".
 func FindStart(dir string, order sampler.Distributed) (Start, error) {
-	return findStart(dir, plainOrder{order}, false)
+	return findStart(dir, samplerResumer{order}, false)
 }
 
 // samplerResumer implements Resumer using only a sampler, for datasets that are not pipelines.
-type plainOrder struct{ order sampler.Distributed }
+type samplerResumer struct{ order sampler.Distributed }
 
-func (p plainOrder) Sampler() sampler.Distributed { return p.order }
+func (p samplerResumer) Sampler() sampler.Distributed { return p.order }
 
-func (p plainOrder) Resume(saved sampler.Cursor) (epoch, skip int, err error) {
+func (p samplerResumer) Resume(saved sampler.Cursor) (epoch, skip int, err error) {
 	if saved == (sampler.Cursor{}) {
 		return 0, 0, errors.New("the checkpoint has no dataset position to resume from; " +
 			"resume from a checkpoint saved by Run.Train, or load only the weights with trainer.Load")
@@ -83,7 +83,7 @@ func FindStartOf(dir string, data Resumer) (Start, error) {
 func (r *Run) findStart() (Start, error) {
 	data, ok := r.Data.(Resumer)
 	if _, isPipeline := r.Data.(pipeline); !ok || !isPipeline {
-		data = plainOrder{r.Order}
+		data = samplerResumer{r.Order}
 	}
 	start, err := findStart(r.Checkpoint, data, r.DropLast)
 	r.Order = data.Sampler()
@@ -109,7 +109,7 @@ func findStart(dir string, data Resumer, dropLast bool) (Start, error) {
 		return Start{}, fmt.Errorf("checkpoint %s: %w", dir, err)
 	}
 	// A pipeline's Resume handles its own Config.DropLast. This is for Run.DropLast, which no Resumer knows about.
-	if step > 0 && step >= batchesOf(data, data.Sampler(), dropLast) { // only the dropped step is left
+	if step > 0 && step >= epochBatches(data, data.Sampler(), dropLast) { // only the dropped step is left
 		epoch, step = epoch+1, 0
 	}
 	start := startAt(data, epoch, step, dropLast)
@@ -121,12 +121,12 @@ func findStart(dir string, data Resumer, dropLast bool) (Start, error) {
 }
 
 // startAt returns a Start positioned after the first batchesDone batches of the given epoch.
-func startAt(data Resumer, epoch, done int, dropLast bool) Start {
-	order, shape := data.Sampler(), shapeOf(data)
-	start := Start{At: order.Cursor(epoch, done), dropLast: dropLast}
+func startAt(data Resumer, epoch, batchesDone int, dropLast bool) Start {
+	order, shape := data.Sampler(), accumulationShape(data)
+	start := Start{At: order.Cursor(epoch, batchesDone), dropLast: dropLast}
 	start.At.Order = shape.Order(start.At.Order)
 	if shape.Batches > 1 {
-		start.batches = batchesOf(data, order, dropLast)
+		start.batchesPerEpoch = epochBatches(data, order, dropLast)
 	}
 	return start
 }
@@ -134,14 +134,14 @@ func startAt(data Resumer, epoch, done int, dropLast bool) Start {
 // pendingWorkAt returns the work that was still unfinished at checkpoint c, from which s resumes.
 func (s Start) pendingWorkAt(c checkpoint.Checkpoint) pendingWork {
 	switch {
-	case s.At.Step > 0 && c.Notes[evaluationNote] == pending:
-		return evaluation
+	case s.At.Step > 0 && c.Notes[evaluationNote] == notePending:
+		return pendingEvaluation
 	case s.At.Step > 0 || s.At.Epoch == 0:
-		return nothing
-	case s.Saved.Step > 0 || c.Notes[endNote] == pending: // the epoch was cut short by new settings, or ended normally
-		return epochEnd
-	case c.Metric == nil && c.Notes[endNote] == "":
-		return endIfTested
+		return nothingPending
+	case s.Saved.Step > 0 || c.Notes[epochEndNote] == notePending: // the epoch was cut short by new settings, or ended normally
+		return pendingEpochEnd
+	case c.Metric == nil && c.Notes[epochEndNote] == "":
+		return pendingLegacyEpochEnd
 	}
-	return nothing
+	return nothingPending
 }

@@ -21,8 +21,8 @@ func epochSteps(order sampler.Distributed, dropLast bool) int {
 
 // epochBatches returns the number of batches in one epoch of data. If data is a pipeline with gradient accumulation,
 // each step of order consists of several batches.
-func batchesOf(data any, order sampler.Distributed, dropLast bool) int {
-	steps, shape := epochSteps(order, dropLast), shapeOf(data)
+func epochBatches(data any, order sampler.Distributed, dropLast bool) int {
+	steps, shape := epochSteps(order, dropLast), accumulationShape(data)
 	if shape.Epoch == 0 {
 		return steps * shape.Batches
 	}
@@ -31,7 +31,7 @@ func batchesOf(data any, order sampler.Distributed, dropLast bool) int {
 
 // accumulationShape describes how data splits each sampler step into batches for gradient accumulation. There is one
 // batch per step unless data is a pipeline with Config.Accumulation set.
-func shapeOf(data any) accumulation.Shape {
+func accumulationShape(data any) accumulation.Shape {
 	if p, ok := data.(streamPipeline); ok {
 		if shape, _, err := accumulation.Parse(p.Cursor(batch.Step{Index: -1}).Order); err == nil {
 			return shape
@@ -41,40 +41,40 @@ func shapeOf(data any) accumulation.Shape {
 }
 
 // cursorAt returns a cursor positioned after the first batchesDone batches of the given epoch.
-func (t *training) cursorAt(epoch, done int) sampler.Cursor {
-	at := t.Order.Cursor(epoch, done)
+func (t *training) cursorAt(epoch, batchesDone int) sampler.Cursor {
+	at := t.Order.Cursor(epoch, batchesDone)
 	at.Order = t.shape.Order(at.Order)
 	return at
 }
 
 // plan returns the sequence of training steps for this rank, honoring Run.DropLast.
 func (t *training) plan() loader.Plan {
-	plan := planOf(t.Data, t.Order.Batches())
+	plan := planOrDefault(t.Data, t.Order.Batches())
 	if t.DropLast && !dropsLast(t.Data) {
-		return shortened{plan, t.perEpoch}
+		return truncatedPlan{plan, t.stepsPerEpoch}
 	}
 	return plan
 }
 
 // planOrDefault returns data's plan if data is a pipeline, because the pipeline's cache prefetches according to that
 // plan. Otherwise it returns fallback.
-func planOf(data Data, otherwise loader.Plan) loader.Plan {
+func planOrDefault(data Data, fallback loader.Plan) loader.Plan {
 	if p, ok := data.(pipeline); ok {
 		return p.Plan()
 	}
-	return otherwise
+	return fallback
 }
 
 // truncatedPlan wraps a loader.Plan, and limits each epoch to maxSteps steps.
-type shortened struct {
-	plan  loader.Plan
-	steps int
+type truncatedPlan struct {
+	plan     loader.Plan
+	maxSteps int
 }
 
-func (s shortened) Epoch(epoch, skip int) iter.Seq[batch.Step] {
+func (s truncatedPlan) Epoch(epoch, skip int) iter.Seq[batch.Step] {
 	return func(yield func(batch.Step) bool) {
 		for step := range s.plan.Epoch(epoch, skip) {
-			if step.Index >= s.steps || !yield(step) {
+			if step.Index >= s.maxSteps || !yield(step) {
 				return
 			}
 		}
@@ -83,18 +83,18 @@ func (s shortened) Epoch(epoch, skip int) iter.Seq[batch.Step] {
 
 // fillMissingSteps yields batches, inserting an empty batch for each step in which this rank has no samples. This
 // keeps the ranks in lockstep when the samples do not divide evenly among them.
-func (t *training) steps(batches iter.Seq2[*batch.Batch, error]) iter.Seq2[*batch.Batch, error] {
+func (t *training) fillMissingSteps(batches iter.Seq2[*batch.Batch, error]) iter.Seq2[*batch.Batch, error] {
 	return func(yield func(*batch.Batch, error) bool) {
-		next := t.at.Epoch*t.perEpoch + t.at.Step
+		next := t.position.Epoch*t.stepsPerEpoch + t.position.Step
 		empty := func() *batch.Batch {
-			return &batch.Batch{Step: batch.Step{Epoch: next / t.perEpoch, Index: next % t.perEpoch}}
+			return &batch.Batch{Step: batch.Step{Epoch: next / t.stepsPerEpoch, Index: next % t.stepsPerEpoch}}
 		}
 		for b, err := range batches {
 			if err != nil {
 				yield(empty(), err)
 				return
 			}
-			for ; next < b.Epoch*t.perEpoch+b.Index; next++ {
+			for ; next < b.Epoch*t.stepsPerEpoch+b.Index; next++ {
 				if !yield(empty(), nil) {
 					return
 				}
@@ -104,7 +104,7 @@ func (t *training) steps(batches iter.Seq2[*batch.Batch, error]) iter.Seq2[*batc
 			}
 			next++
 		}
-		for ; next < t.Epochs*t.perEpoch; next++ {
+		for ; next < t.Epochs*t.stepsPerEpoch; next++ {
 			if !yield(empty(), nil) {
 				return
 			}

@@ -23,12 +23,12 @@ func hasStreams(data any) bool {
 
 // gatherCursor returns the run's current position in the data. For streams, it includes the read positions
 // (bookmarks) of every rank, so all ranks must call it.
-func (t *training) cursor(ctx context.Context) (sampler.Cursor, error) {
-	at := t.at
+func (t *training) gatherCursor(ctx context.Context) (sampler.Cursor, error) {
+	at := t.position
 	if !hasStreams(t.Data) {
 		return at, nil
 	}
-	own := t.Data.(streamPipeline).Cursor(batch.Step{Epoch: at.Epoch, Index: at.Step - 1})
-	all, err := t.group.AllGather(ctx, []byte(own.Bookmarks))
+	localCursor := t.Data.(streamPipeline).Cursor(batch.Step{Epoch: at.Epoch, Index: at.Step - 1})
+	all, err := t.group.AllGather(ctx, []byte(localCursor.Bookmarks))
 	return at.WithBookmarks(string(bytes.Join(all, []byte(" ")))), err
 }

@@ -21,23 +21,23 @@ import (
 // training holds one rank's state during a call to Run.Train.
 type training struct {
 	Run
-	group    trainer.Group
-	perEpoch int
-	shape    accumulation.Shape // how Run.Data splits steps for gradient accumulation
-	ddp      *trainer.DDP[*batch.Batch]
-	tests    pinned.Source
-	closers  []func() error // functions that close the device feeders and unlock the checkpoint directory
-	stopper  stopper
-	ranking  ranking
-	saving   saving                // rank 0's checkpoint settings
-	newest   checkpoint.Checkpoint // metadata of the latest checkpoint; kept current only on rank 0
+	group         trainer.Group
+	stepsPerEpoch int
+	shape         accumulation.Shape // how Run.Data splits steps for gradient accumulation
+	ddp           *trainer.DDP[*batch.Batch]
+	testBatches   pinned.Source
+	closers       []func() error // functions that close the device feeders and unlock the checkpoint directory
+	stopSignal    stopSignal
+	metricHistory metricHistory
+	saveSettings  saveSettings          // rank 0's checkpoint settings
+	latest        checkpoint.Checkpoint // metadata of the latest checkpoint; kept current only on rank 0
 
-	at      sampler.Cursor // position of the next step
-	stop    int            // update count at which the run ends
-	tested  int            // update count at the latest evaluation, or -1
-	losses  mean           // mean loss of the current epoch
-	hasRows bool           // whether any rank is known to have trained on a row, including before a resume
-	result  Result
+	position       sampler.Cursor // position of the next step
+	finalUpdate    int            // update count at which the run ends
+	lastEvalUpdate int            // update count at the latest evaluation, or -1
+	losses         runningMean    // mean loss of the current epoch
+	hasRows        bool           // whether any rank is known to have trained on a row, including before a resume
+	result         Result
 }
 
 // close releases the run's resources. If *err is nil, it is set to the first error encountered.
@@ -53,16 +53,16 @@ func (t *training) begin(ctx context.Context) error {
 		return fmt.Errorf("loop: Run.Checkpoint: %w", err)
 	}
 	if t.group.Rank() == 0 {
-		if err := t.lock(); err != nil {
+		if err := t.lockCheckpointDir(); err != nil {
 			return err
 		}
 	}
 	// Gather also acts as a barrier: rank 0 may still be saving the final checkpoint of an earlier run on this group.
-	all, err := trainer.Gather(ctx, t.group, saving{On: t.Checkpoint != "", Every: t.SaveEvery})
+	all, err := trainer.Gather(ctx, t.group, saveSettings{On: t.Checkpoint != "", Every: t.SaveEvery})
 	if err != nil {
 		return err
 	}
-	t.saving = all[0]
+	t.saveSettings = all[0]
 	start, err := t.findStart()
 	if err != nil {
 		return err
@@ -71,12 +71,12 @@ func (t *training) begin(ctx context.Context) error {
 		return fmt.Errorf("loop: directory %s already contains a checkpoint from update %d; "+
 			"set Run.Resume to resume from it, or use a different directory", t.Checkpoint, start.Updates)
 	}
-	t.at = start.At
-	t.shape = shapeOf(t.Data)
-	t.perEpoch = batchesOf(t.Data, t.Order, t.DropLast)
-	t.stop = t.lastUpdate(start)
-	t.stopper = newStopper(t.Stop, t.DDP.Stop)
-	if t.ddp, err = trainer.New(ctx, t.group, t.Model, t.Optimizer, t.config(start)); err != nil {
+	t.position = start.At
+	t.shape = accumulationShape(t.Data)
+	t.stepsPerEpoch = epochBatches(t.Data, t.Order, t.DropLast)
+	t.finalUpdate = t.totalUpdates(start)
+	t.stopSignal = newStopSignal(t.Stop, t.DDP.Stop)
+	if t.ddp, err = trainer.New(ctx, t.group, t.Model, t.Optimizer, t.ddpConfig(start)); err != nil {
 		return err
 	}
 	if !start.Resumed {
@@ -87,16 +87,16 @@ func (t *training) begin(ctx context.Context) error {
 
 // ddpConfig returns a copy of Run.DDP with defaults filled in, and with MustMatch extended by the loop settings that
 // must be equal on all ranks.
-func (t *training) config(start Start) trainer.Config {
+func (t *training) ddpConfig(start Start) trainer.Config {
 	cfg := t.DDP
-	cfg.Stop = t.stopper.either
+	cfg.Stop = t.stopSignal.out
 	cfg.Seed = cmp.Or(cfg.Seed, t.Order.Seed)
 	cfg.GlobalBatch = cmp.Or(cfg.GlobalBatch, t.Order.Global*max(1, cfg.Accumulate)/t.shape.Batches)
 	cfg.Log = cmp.Or(cfg.Log, t.Log)
 	found := "no checkpoint"
 	if start.Resumed {
 		cfg.KeepWeights = true // the checkpoint overwrites the weights, so New need not warn about them
-		found = fmt.Sprintf("a checkpoint after update %d (evaluated: %t)", start.Updates, t.pending(start) == nothing)
+		found = fmt.Sprintf("a checkpoint after update %d (evaluated: %t)", start.Updates, t.workBeforeResume(start) == nothingPending)
 	}
 	cfg.MustMatch = append([]string{
 		fmt.Sprintf("order %v with fingerprint %016x", t.Order.Order, t.Order.Fingerprint(0)),
@@ -104,7 +104,7 @@ func (t *training) config(start Start) trainer.Config {
 		found,
 	}, cfg.MustMatch...)
 	// Compare the program's MustMatch entries first, because they describe a mismatch in terms that its user knows.
-	cfg.MustMatch = append(cfg.MustMatch, fmt.Sprintf("Run.Epochs and Run.MaxUpdates for %d updates", t.stop))
+	cfg.MustMatch = append(cfg.MustMatch, fmt.Sprintf("Run.Epochs and Run.MaxUpdates for %d updates", t.finalUpdate))
 	if hasStreams(t.Data) { // saving gathers the stream bookmarks of all ranks
 		cfg.MustMatch = append(cfg.MustMatch, fmt.Sprintf("Run.Checkpoint is set: %t; Run.SaveEvery is %d", t.Checkpoint != "", t.SaveEvery))
 	}
@@ -113,12 +113,12 @@ func (t *training) config(start Start) trainer.Config {
 
 // workBeforeResume returns the unfinished work to do before training resumes from start, taking into account whether
 // Run.Test is set.
-func (t *training) pending(start Start) pendingWork {
+func (t *training) workBeforeResume(start Start) pendingWork {
 	switch {
-	case t.Test == nil && (start.pending == evaluation || start.pending == endIfTested):
-		return nothing
-	case start.pending == endIfTested:
-		return epochEnd
+	case t.Test == nil && (start.pending == pendingEvaluation || start.pending == pendingLegacyEpochEnd):
+		return nothingPending
+	case start.pending == pendingLegacyEpochEnd:
+		return pendingEpochEnd
 	}
 	return start.pending
 }
@@ -129,19 +129,19 @@ func (t *training) resume(ctx context.Context, start Start) error {
 	if err := t.restore(ctx, start.Updates); err != nil {
 		return fmt.Errorf("checkpoint %s: %w", t.Checkpoint, err)
 	}
-	t.note("resumed", "checkpoint", t.Checkpoint, "update", start.Updates, "epoch", t.at.Epoch, "step", t.at.Step)
-	if start.Updates >= t.stop {
-		t.note("the checkpoint is from the end of the run, so nothing is left to train; " +
+	t.logInfo("resumed", "checkpoint", t.Checkpoint, "update", start.Updates, "epoch", t.position.Epoch, "step", t.position.Step)
+	if start.Updates >= t.finalUpdate {
+		t.logInfo("the checkpoint is from the end of the run, so nothing is left to train; " +
 			"use a separate checkpoint directory to start a new training stage")
 	}
-	t.result.Epoch.Epoch = max(0, t.at.Epoch-1)
-	switch t.pending(start) {
-	case nothing:
+	t.result.Epoch.Epoch = max(0, t.position.Epoch-1)
+	switch t.workBeforeResume(start) {
+	case nothingPending:
 		return nil
-	case evaluation:
-		return t.evaluateEnd(ctx)
+	case pendingEvaluation:
+		return t.runFinalEvaluation(ctx)
 	}
-	t.losses.add(savedLoss(t.newest))
+	t.losses.add(savedLoss(t.latest))
 	if start.Saved.Step > 0 {
 		// The checkpoint was saved mid-epoch, but with the new settings no steps remain. Save an end-of-epoch
 		// checkpoint.
@@ -149,7 +149,7 @@ func (t *training) resume(ctx context.Context, start Start) error {
 			return err
 		}
 	}
-	return t.endEpoch(ctx, t.at.Epoch-1)
+	return t.endEpoch(ctx, t.position.Epoch-1)
 }
 
 // run executes the remaining training steps and the final evaluation, and verifies that all ranks end with the same
@@ -158,7 +158,7 @@ func (t *training) run(ctx context.Context) error {
 	if err := t.runSteps(ctx); err != nil {
 		return err
 	}
-	if err := t.evaluateEnd(ctx); err != nil {
+	if err := t.runFinalEvaluation(ctx); err != nil {
 		return err
 	}
 	return t.ddp.Compare(ctx)
@@ -166,31 +166,31 @@ func (t *training) run(ctx context.Context) error {
 
 // runSteps trains until the run's last update.
 func (t *training) runSteps(ctx context.Context) error {
-	asked := time.Now()
-	if t.ddp.Steps() >= t.stop {
+	waitStart := time.Now()
+	if t.ddp.Steps() >= t.finalUpdate {
 		t.result.Training = time.Nanosecond // programs divide by it to compute their speed
 		return nil
 	}
 	if data, ok := t.Data.(streamPipeline); ok {
-		data.Seek(t.at.Epoch, t.at.Step)
+		data.Seek(t.position.Epoch, t.position.Step)
 	}
-	batches := t.feed(t.plan(), t.Data, nil)(ctx, t.at.Epoch, t.at.Step, t.Epochs)
-	for b, err := range t.steps(batches) {
-		t.result.Wait += time.Since(asked)
+	batches := t.newBatchSource(t.plan(), t.Data, nil)(ctx, t.position.Epoch, t.position.Step, t.Epochs)
+	for b, err := range t.fillMissingSteps(batches) {
+		t.result.Wait += time.Since(waitStart)
 		if err == nil {
 			err = t.step(ctx, b)
 		}
-		t.result.Training += time.Since(asked)
+		t.result.Training += time.Since(waitStart)
 		if err != nil {
 			return fmt.Errorf("epoch %d, step %d: %w", b.Epoch, b.Index, err)
 		}
 		if err := t.afterStep(ctx, b.Epoch); err != nil {
 			return err
 		}
-		if t.ddp.Steps() == t.stop {
+		if t.ddp.Steps() == t.finalUpdate {
 			break
 		}
-		asked = time.Now()
+		waitStart = time.Now()
 	}
 	return nil
 }
@@ -202,11 +202,11 @@ func (t *training) finalResult() Result {
 	if t.ddp == nil {
 		return result
 	}
-	result.Epochs, result.Updates, result.DDP = t.at.Epoch, t.ddp.Steps(), t.ddp.Stats()
-	if t.at.Step > 0 && t.at.Step == t.perEpoch { // OnStep has ended the run at the last step of an epoch
+	result.Epochs, result.Updates, result.DDP = t.position.Epoch, t.ddp.Steps(), t.ddp.Stats()
+	if t.position.Step > 0 && t.position.Step == t.stepsPerEpoch { // OnStep has ended the run at the last step of an epoch
 		result.Epochs++
 	}
-	isBetweenEpochs := t.at.Step == 0 && result.Updates < t.stop
+	isBetweenEpochs := t.position.Step == 0 && result.Updates < t.finalUpdate
 	wasReset := isBetweenEpochs && t.losses.n == 0 // result still has the loss of the epoch that has just ended
 	if !wasReset {
 		result.Loss = t.losses.mean()
@@ -216,20 +216,20 @@ func (t *training) finalResult() Result {
 
 // step runs one training step on b, updates the run's position and statistics, and calls Run.OnStep.
 func (t *training) step(ctx context.Context, b *batch.Batch) (err error) {
-	t.stopper.poll()
+	t.stopSignal.poll()
 	before, skipped, loss := t.ddp.Steps(), t.ddp.Stats().Skipped, 0.0
 	if len(b.Samples) > 0 {
 		loss, err = t.ddp.Step(ctx, b)
 	} else {
 		loss, err = t.ddp.StepEmpty(ctx)
 	}
-	if err == nil && b.Index == t.perEpoch-1 && t.ddp.Pending() > 0 {
+	if err == nil && b.Index == t.stepsPerEpoch-1 && t.ddp.Pending() > 0 {
 		loss, err = t.ddp.Flush(ctx)
 	}
 	if err != nil {
 		return err
 	}
-	t.at = t.cursorAt(b.Epoch, b.Index+1)
+	t.position = t.cursorAt(b.Epoch, b.Index+1)
 	t.result.Rows += b.Rows()
 	updated := t.ddp.Steps() > before
 	if updated {
@@ -237,7 +237,7 @@ func (t *training) step(ctx context.Context, b *batch.Batch) (err error) {
 			t.result.FirstStep = time.Now()
 		}
 		if stats := t.ddp.Stats(); stats.Skipped > skipped {
-			t.note("update skipped", "reason", stats.Reason)
+			t.logInfo("update skipped", "reason", stats.Reason)
 		}
 		t.losses.add(loss)
 	}
@@ -248,7 +248,7 @@ func (t *training) step(ctx context.Context, b *batch.Batch) (err error) {
 }
 
 // logInfo logs a message on rank 0 only. Use it for messages that would be identical on all ranks.
-func (t *training) note(message string, args ...any) {
+func (t *training) logInfo(message string, args ...any) {
 	if t.group.Rank() == 0 {
 		t.Log.Info(message, args...)
 	}
@@ -257,18 +257,18 @@ func (t *training) note(message string, args ...any) {
 // afterStep saves a checkpoint if one is due, and ends the epoch after its last
 // step. It saves first, so that nothing is lost if the evaluation fails.
 func (t *training) afterStep(ctx context.Context, epoch int) error {
-	ended := t.at.Step == t.perEpoch
+	ended := t.position.Step == t.stepsPerEpoch
 	if ended {
-		t.at = t.cursorAt(epoch+1, 0)
+		t.position = t.cursorAt(epoch+1, 0)
 	}
 	if t.ddp.Pending() > 0 { // still accumulating gradients, which is never the case at the end of an epoch
 		return nil
 	}
 	updates := t.ddp.Steps()
-	periodic := t.saving.Every > 0 && updates%t.saving.Every == 0
-	isLastUpdate := updates == t.stop || t.ddp.Stopping()
+	periodic := t.saveSettings.Every > 0 && updates%t.saveSettings.Every == 0
+	isLastUpdate := updates == t.finalUpdate || t.ddp.Stopping()
 	if ended || periodic || isLastUpdate {
-		if err := t.checkRows(ctx); err != nil {
+		if err := t.checkRowsSeen(ctx); err != nil {
 			return err
 		}
 		if err := t.save(ctx); err != nil {
@@ -286,7 +286,7 @@ func (t *training) afterStep(ctx context.Context, epoch int) error {
 
 // checkRowsSeen sets t.hasRows if any rank has trained on at least one row. It returns an error if no rank has done
 // so by the final update. All ranks must call it.
-func (t *training) checkRows(ctx context.Context) error {
+func (t *training) checkRowsSeen(ctx context.Context) error {
 	if t.hasRows {
 		return nil
 	}
@@ -295,7 +295,7 @@ func (t *training) checkRows(ctx context.Context) error {
 		return err
 	}
 	t.hasRows = rows[0] > 0
-	if !t.hasRows && t.ddp.Steps() == t.stop {
+	if !t.hasRows && t.ddp.Steps() == t.finalUpdate {
 		return errors.New("loop: no rows were used for training: all samples in Run.Data were dropped while loading; check any filters")
 	}
 	return nil
@@ -303,7 +303,7 @@ func (t *training) checkRows(ctx context.Context) error {
 
 // stopEarly handles a stop request: it synchronizes the ranks, and returns an error that wraps ErrStopped.
 func (t *training) stopEarly(ctx context.Context) (err error) {
-	if t.saving.On {
+	if t.saveSettings.On {
 		// Wait for rank 0 to finish saving, because launchers kill all ranks as soon as one exits.
 		err = trainer.Barrier(ctx, t.group)
 	} else {
@@ -337,8 +337,8 @@ func (t *training) endEpoch(ctx context.Context, epoch int) error {
 	if callbackErr != nil && !errors.Is(callbackErr, ErrStopped) {
 		return callbackErr
 	}
-	if t.ddp.Steps() < t.stop {
-		t.losses = mean{}
+	if t.ddp.Steps() < t.finalUpdate {
+		t.losses = runningMean{}
 	}
 	return t.agreeOnStop(ctx, callbackErr)
 }
@@ -346,7 +346,7 @@ func (t *training) endEpoch(ctx context.Context, epoch int) error {
 // agreeOnStop ends the run on all ranks if any rank wants to stop after this epoch. request is the ErrStopped from
 // this rank's OnEpoch, or nil. No rank returns before rank 0 has recorded the epoch's metric.
 func (t *training) agreeOnStop(ctx context.Context, request error) error {
-	isInterrupted := t.stopper.isClosed() && t.ddp.Steps() < t.stop
+	isInterrupted := t.stopSignal.isClosed() && t.ddp.Steps() < t.finalUpdate
 	wantsToStop, err := trainer.Gather(ctx, t.group, request != nil || isInterrupted)
 	if err != nil || !slices.Contains(wantsToStop, true) {
 		return err
@@ -360,17 +360,17 @@ func (t *training) agreeOnStop(ctx context.Context, request error) error {
 
 // runningMean accumulates the mean of a series of numbers, ignoring NaN and infinite values. The mean of an empty
 // series is NaN.
-type mean struct {
+type runningMean struct {
 	sum float64
 	n   int
 }
 
-func finite(x float64) bool { return !math.IsNaN(x) && !math.IsInf(x, 0) }
+func isFinite(x float64) bool { return !math.IsNaN(x) && !math.IsInf(x, 0) }
 
-func (m *mean) add(x float64) {
-	if finite(x) {
+func (m *runningMean) add(x float64) {
+	if isFinite(x) {
 		m.sum, m.n = m.sum+x, m.n+1
 	}
 }
 
-func (m *mean) mean() float64 { return m.sum / float64(m.n) }
+func (m *runningMean) mean() float64 { return m.sum / float64(m.n) }

@@ -31,18 +31,18 @@ type BatchNorm struct {
 	// them.
 	Frozen bool
 
-	ownParams
-	recaller
-	gradient   gradientCall
-	x, y, dx   Matrix
-	count      float64   // number of values per channel in the batch, summed over the ranks of Group
-	mean, m2   []float64 // per-channel mean, and sum of squared deviations from the mean
-	invstd     []float64 // 1/√(var+eps)
-	sumDy      []float64 // per-channel sum of dy
-	sumDyXmu   []float64 // per-channel sum of dy·(x-mean)
-	both       []float64 // backing slice of sumDy and sumDyXmu
-	message    []byte
-	normalized bool // whether the last Forward used the statistics of the batch
+	layerParams
+	recomputer
+	gradient       gradientCall
+	x, y, dx       Matrix
+	count          float64   // number of values per channel in the batch, summed over the ranks of Group
+	mean, m2       []float64 // per-channel mean, and sum of squared deviations from the mean
+	invstd         []float64 // 1/√(var+eps)
+	sumDy          []float64 // per-channel sum of dy
+	sumDyXmu       []float64 // per-channel sum of dy·(x-mean)
+	gradSums       []float64 // backing slice of sumDy and sumDyXmu
+	message        []byte
+	usedBatchStats bool // whether the last Forward used the statistics of the batch
 }
 
 const (
@@ -63,8 +63,8 @@ const (
 // buffers, so a loop that freezes or unfreezes all parameters doesn't
 // affect them, as in PyTorch. To stop the running statistics, set Frozen.
 func (l *BatchNorm) Params() []*trainer.Param {
-	fields := paramFields{name: l.Name, out: l.Channels}
-	if l.outdated(fields) {
+	fields := paramSpec{name: l.Name, out: l.Channels}
+	if l.isStale(fields) {
 		l.replace(fields, []*trainer.Param{
 			bnWeight:  newParam(l.Name+".weight", l.Channels),
 			bnBias:    newParam(l.Name+".bias", l.Channels),
@@ -95,21 +95,21 @@ func (l *BatchNorm) Init(*rand.Rand) {
 
 func (l *BatchNorm) name() string { return cmp.Or(l.Name, "BatchNorm") }
 
-func (l *BatchNorm) output(in shape) (shape, error) {
+func (l *BatchNorm) outputShape(in shape) (shape, error) {
 	if l.Channels < 1 {
 		return shape{}, fmt.Errorf("layer %s has invalid Channels %d: must be at least 1", l.name(), l.Channels)
 	}
-	if in.known() && (in.values == 0 || in.values%l.Channels != 0) {
+	if in.isKnown() && (in.size == 0 || in.size%l.Channels != 0) {
 		return shape{}, fmt.Errorf("layer %s expects %d channels of equal size, but got %d values per row; "+
 			"the row length must be a positive multiple of Channels",
-			l.name(), l.Channels, in.values)
+			l.name(), l.Channels, in.size)
 	}
 	if !in.hasChannels(l.Channels) {
 		return shape{}, fmt.Errorf("layer %s expects %d channels, but got shape %v%s",
-			l.name(), l.Channels, in, in.advice(l.Channels))
+			l.name(), l.Channels, in, in.mismatchHint(l.Channels))
 	}
-	if in.features && in.values != l.Channels {
-		in.grouped = cmp.Or(in.grouped, l)
+	if in.isFeatures && in.size != l.Channels {
+		in.groupedBy = cmp.Or(in.groupedBy, l)
 	}
 	return in, nil
 }
@@ -117,23 +117,23 @@ func (l *BatchNorm) output(in shape) (shape, error) {
 // Forward normalizes x. In training, it returns an error if a channel has only
 // one value.
 func (l *BatchNorm) Forward(p *Pass, x Matrix) (Matrix, error) {
-	out, err := p.enter(l, x)
+	out, err := p.enterLayer(l, x)
 	if err != nil {
 		return Matrix{}, err
 	}
 	if len(l.mean) != l.Channels {
 		l.mean, l.m2, l.invstd = make([]float64, l.Channels), make([]float64, l.Channels), make([]float64, l.Channels)
-		l.both = make([]float64, 2*l.Channels)
-		l.sumDy, l.sumDyXmu = l.both[:l.Channels], l.both[l.Channels:]
+		l.gradSums = make([]float64, 2*l.Channels)
+		l.sumDy, l.sumDyXmu = l.gradSums[:l.Channels], l.gradSums[l.Channels:]
 	}
 	l.x = x
-	l.ranIn(p)
+	l.recordForward(p)
 	l.gradient.reset(p)
-	y := p.result(&l.y, x.Rows, out)
-	l.normalized = p.Train && !l.Frozen
-	if l.normalized {
-		l.moments()
-		if err := l.combine(p); err != nil {
+	y := p.allocOutput(&l.y, x.Rows, out)
+	l.usedBatchStats = p.Train && !l.Frozen
+	if l.usedBatchStats {
+		l.computeMoments()
+		if err := l.syncMoments(p); err != nil {
 			return Matrix{}, err
 		}
 		if l.count == 1 {
@@ -142,7 +142,7 @@ func (l *BatchNorm) Forward(p *Pass, x Matrix) (Matrix, error) {
 				"or drop incomplete batches (enable DropLast and set Tail to sampler.Drop)", l.Name)
 		}
 		if l.count > 0 {
-			l.track()
+			l.updateRunningStats()
 		}
 	} else {
 		for c := range l.Channels {
@@ -151,7 +151,7 @@ func (l *BatchNorm) Forward(p *Pass, x Matrix) (Matrix, error) {
 		}
 	}
 	weight, bias := l.params[bnWeight].Value.Host, l.params[bnBias].Value.Host
-	l.planes(func(c, from, to int) {
+	l.forEachPlane(func(c, from, to int) {
 		mean, scale, shift := float32(l.mean[c]), float32(l.invstd[c]*float64(weight[c])), bias[c]
 		plane := y.Data[from:to]
 		for i, v := range x.Data[from:to] {
@@ -163,7 +163,7 @@ func (l *BatchNorm) Forward(p *Pass, x Matrix) (Matrix, error) {
 
 // forEachPlane calls f for each channel c of each input row, passing the range [from, to) that the channel occupies
 // in l.x.Data.
-func (l *BatchNorm) planes(f func(c, from, to int)) {
+func (l *BatchNorm) forEachPlane(f func(c, from, to int)) {
 	size := l.x.Cols / l.Channels
 	for i := range l.x.Rows * l.Channels {
 		f(i%l.Channels, i*size, (i+1)*size)
@@ -172,20 +172,20 @@ func (l *BatchNorm) planes(f func(c, from, to int)) {
 
 // computeMoments computes the per-channel statistics (l.count, l.mean and l.m2) of this rank's input. It uses two
 // passes, so that the variance stays accurate when the mean is large.
-func (l *BatchNorm) moments() {
+func (l *BatchNorm) computeMoments() {
 	l.count = float64(l.x.Rows * (l.x.Cols / l.Channels))
 	clear(l.mean)
 	clear(l.m2)
-	l.planes(func(c, from, to int) { l.mean[c] += sum(l.x.Data[from:to]) })
+	l.forEachPlane(func(c, from, to int) { l.mean[c] += sum(l.x.Data[from:to]) })
 	for c := range l.mean {
 		l.mean[c] /= max(l.count, 1)
 	}
-	l.planes(func(c, from, to int) { l.m2[c] += squares(l.x.Data[from:to], l.mean[c]) })
+	l.forEachPlane(func(c, from, to int) { l.m2[c] += sumSquaredDeviations(l.x.Data[from:to], l.mean[c]) })
 }
 
 // syncMoments replaces this rank's batch statistics with the combined statistics of all ranks. It does nothing if
 // l.Group is nil.
-func (l *BatchNorm) combine(p *Pass) error {
+func (l *BatchNorm) syncMoments(p *Pass) error {
 	if l.Group == nil {
 		return nil
 	}
@@ -231,7 +231,7 @@ func Moments(all [][]byte, size int, mean, m2 []float64) (count float64, err err
 
 // updateRunningStats computes the batch's inverse standard deviation, and updates the running mean and variance. The
 // running variance uses the unbiased variance of the batch.
-func (l *BatchNorm) track() {
+func (l *BatchNorm) updateRunningStats() {
 	mean, variance := l.params[bnMean].Value.Host, l.params[bnVar].Value.Host
 	for c := range l.Channels {
 		l.invstd[c] = 1 / math.Sqrt(l.m2[c]/l.count+eps)
@@ -245,13 +245,13 @@ func (l *BatchNorm) track() {
 // and the sum of dy to the gradient of the bias. Even with a Group, it uses
 // only this rank's rows: DDP adds up the ranks.
 func (l *BatchNorm) Gradient(dy Matrix) {
-	if l.recall() != nil {
+	if l.restoreActivations() != nil {
 		return
 	}
 	l.gradient.record(dy)
-	clear(l.both)
-	l.planes(func(c, from, to int) {
-		a, b := sums(dy.Data[from:to], l.x.Data[from:to], l.mean[c])
+	clear(l.gradSums)
+	l.forEachPlane(func(c, from, to int) {
+		a, b := gradientSums(dy.Data[from:to], l.x.Data[from:to], l.mean[c])
 		l.sumDy[c] += a
 		l.sumDyXmu[c] += b
 	})
@@ -270,27 +270,27 @@ func (l *BatchNorm) Gradient(dy Matrix) {
 // (x-mean)·invstd²·mean(dy·(x-mean)))·invstd·weight. The means of dy are over
 // the whole batch, or 0 if Forward used the running statistics.
 func (l *BatchNorm) Backward(p *Pass, dy Matrix) (Matrix, error) {
-	if err := l.recall(); err != nil {
+	if err := l.restoreActivations(); err != nil {
 		return Matrix{}, err
 	}
-	if l.normalized { // the result depends on the sums from Gradient
+	if l.usedBatchStats { // the result depends on the sums from Gradient
 		if err := l.gradient.check(l.name(), dy); err != nil {
 			return Matrix{}, err
 		}
 	}
 	l.dx = l.dx.Resize(dy.Rows, dy.Cols)
-	total := l.both
-	if l.normalized && l.Group != nil {
+	total := l.gradSums
+	if l.usedBatchStats && l.Group != nil {
 		var err error
-		if total, err = trainer.Totals(p.Context, l.Group, l.both...); err != nil {
+		if total, err = trainer.Totals(p.Context, l.Group, l.gradSums...); err != nil {
 			return Matrix{}, fmt.Errorf("layer %s: %w", l.Name, err)
 		}
 	}
 	weight := l.params[bnWeight].Value.Host
-	l.planes(func(c, from, to int) {
+	l.forEachPlane(func(c, from, to int) {
 		scale := l.invstd[c] * float64(weight[c])
 		var shift, slope float64
-		if l.normalized {
+		if l.usedBatchStats {
 			shift = total[c] / l.count
 			slope = total[l.Channels+c] / l.count * l.invstd[c] * l.invstd[c]
 		}
@@ -327,7 +327,7 @@ func sum(v []float32) float64 {
 }
 
 // sumSquaredDeviations returns the sum of (x-mean)² over all x in v.
-func squares(v []float32, mean float64) float64 {
+func sumSquaredDeviations(v []float32, mean float64) float64 {
 	var s0, s1 float64
 	for len(v) >= 2 {
 		d0, d1 := float64(v[0])-mean, float64(v[1])-mean
@@ -342,11 +342,11 @@ func squares(v []float32, mean float64) float64 {
 }
 
 // gradientSums returns the sum of dy and the sum of dy·(x-mean), which BatchNorm's backward pass needs.
-func sums(dy, x []float32, mean float64) (a, b float64) {
+func gradientSums(dy, x []float32, mean float64) (sumDy, sumDyXmu float64) {
 	x = x[:len(dy)]
 	for i, d := range dy {
-		a += float64(d)
-		b += float64(d) * (float64(x[i]) - mean)
+		sumDy += float64(d)
+		sumDyXmu += float64(d) * (float64(x[i]) - mean)
 	}
-	return a, b
+	return sumDy, sumDyXmu
 }

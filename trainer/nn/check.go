@@ -21,27 +21,27 @@ func Check(net []Layer, input []int) error {
 	if err != nil {
 		return err
 	}
-	_, err = outputOf(net, shapeOf(input))
+	_, err = netOutputShape(net, newShape(input))
 	return err
 }
 
 // builtinLayer is implemented by the layers defined in this package, which can validate their input shapes.
-type shaped interface {
+type builtinLayer interface {
 	// name returns the layer's name for use in error messages.
 	name() string
 	// outputShape returns the layer's output shape for the given input shape. It returns an error if the input is
 	// incompatible or the layer's fields are invalid.
-	output(in shape) (shape, error)
+	outputShape(in shape) (shape, error)
 }
 
 // netOutputShape propagates the input shape through every layer of net, and returns the output shape.
-func outputOf(net []Layer, in shape) (shape, error) {
+func netOutputShape(net []Layer, in shape) (shape, error) {
 	for _, l := range net {
-		out, err := outputOfLayer(l, in)
+		out, err := layerOutputShape(l, in)
 		if err != nil {
 			return shape{}, err
 		}
-		if out.values == 0 {
+		if out.size == 0 {
 			out = shape{} // derived from an unknown shape, so also unknown
 		}
 		in = out
@@ -52,14 +52,14 @@ func outputOf(net []Layer, in shape) (shape, error) {
 // layerOutputShape returns l's output shape, or the zero (unknown) shape for a custom layer. It switches on concrete
 // types, because a custom layer that embeds a built-in one also implements builtinLayer, but may produce a different
 // shape.
-func outputOfLayer(l Layer, in shape) (shape, error) {
+func layerOutputShape(l Layer, in shape) (shape, error) {
 	switch l := l.(type) {
 	case *Linear, *Conv2D, *BatchNorm, *ReLU, *Dropout, *MaxPool2D, *GlobalAvgPool:
-		return l.(shaped).output(in)
+		return l.(builtinLayer).outputShape(in)
 	case *Sequential:
-		return outputOf(l.Net, in)
+		return netOutputShape(l.Net, in)
 	case *Residual:
-		return l.output(in)
+		return l.outputShape(in)
 	}
 	return shape{}, nil
 }
@@ -70,11 +70,11 @@ func checkLayers(net []Layer) error {
 	seen := map[Layer]bool{}
 	err := walk(net, func(l Layer) error {
 		t := reflect.TypeOf(l)
-		if t.Kind() != reflect.Pointer || !canRemember(t.Elem()) {
+		if t.Kind() != reflect.Pointer || !canStoreActivations(t.Elem()) {
 			return nil // a stateless layer may be used twice
 		}
 		if seen[l] {
-			return usedTwice(nameOf(l))
+			return usedTwiceError(layerName(l))
 		}
 		seen[l] = true
 		return nil
@@ -83,7 +83,7 @@ func checkLayers(net []Layer) error {
 		return err
 	}
 	used := map[*trainer.Param]bool{}
-	for _, p := range paramsOf(net) {
+	for _, p := range collectParams(net) {
 		if used[p] {
 			return fmt.Errorf("nn: parameter %s is used twice; sharing parameters between layers is not supported", p.Name)
 		}
@@ -93,7 +93,7 @@ func checkLayers(net []Layer) error {
 		for _, p := range innerParams(l) {
 			if !used[p] {
 				return fmt.Errorf("nn: the Params method of layer %s omits parameter %s; "+
-					"it must return the parameters of all nested layers", nameOf(l), p.Name)
+					"it must return the parameters of all nested layers", layerName(l), p.Name)
 			}
 		}
 		return nil
@@ -106,12 +106,12 @@ func innerParams(l Layer) []*trainer.Param {
 	if !ok {
 		return nil
 	}
-	return paramsOf(c.Layers())
+	return collectParams(c.Layers())
 }
 
 // warnIfUninitialized logs a warning if l is a Container whose nested parameters are all zero, which suggests that
 // its Init method did not initialize them. It is a callback for walk, and always returns nil.
-func warnOfZeros(l Layer) error {
+func warnIfUninitialized(l Layer) error {
 	params := innerParams(l)
 	for _, p := range params {
 		if slices.ContainsFunc(p.Value.Host, func(v float32) bool { return v != 0 }) {
@@ -120,34 +120,34 @@ func warnOfZeros(l Layer) error {
 	}
 	if len(params) > 0 {
 		slog.Warn("nn: all parameters in a container layer are 0 after Init; "+
-			"the container's Init method must call Init on each nested layer", "layer", nameOf(l), "first", params[0].Name)
+			"the container's Init method must call Init on each nested layer", "layer", layerName(l), "first", params[0].Name)
 	}
 	return nil
 }
 
 // canStoreActivations reports whether a layer of type t could store its input or output, that is, whether t contains
 // anything other than booleans, numbers and strings.
-func canRemember(t reflect.Type) bool {
+func canStoreActivations(t reflect.Type) bool {
 	if t.Kind() != reflect.Struct {
 		return t.Kind() > reflect.Complex128 && t.Kind() != reflect.String
 	}
 	for field := range t.Fields() {
-		if canRemember(field.Type) {
+		if canStoreActivations(field.Type) {
 			return true
 		}
 	}
 	return false
 }
 
-func nameOf(l Layer) string {
-	s, ok := l.(shaped)
+func layerName(l Layer) string {
+	s, ok := l.(builtinLayer)
 	if ok {
 		return s.name()
 	}
 	return fmt.Sprintf("%T", l)
 }
 
-func usedTwice(layer string) error {
+func usedTwiceError(layer string) error {
 	return fmt.Errorf("nn: layer %s: %w", layer, errUsedTwice)
 }
 

@@ -47,17 +47,17 @@ type Classifier struct {
 	// integer type. A null without a fill value is an error. "" means label.
 	Label string
 
-	passes passes
+	runner runner
 	labels []int
 	dy     Matrix // gradient with respect to the outputs
 }
 
 // Params returns the parameters of all layers in order of use.
-func (c *Classifier) Params() []*trainer.Param { return c.passes.params.of(c.Net) }
+func (c *Classifier) Params() []*trainer.Param { return c.runner.params.get(c.Net) }
 
 // Init initializes all parameters from seed. Dropout uses the same seed.
 // trainer.New calls Init after it has allocated the parameters.
-func (c *Classifier) Init(seed uint64) error { return c.passes.init(c.Net, seed) }
+func (c *Classifier) Init(seed uint64) error { return c.runner.init(c.Net, seed) }
 
 // Step returns the mean cross-entropy of the batch and adds its gradient, as
 // described at [trainer.Model]. It calls ready from the last trained parameter
@@ -67,42 +67,42 @@ func (c *Classifier) Init(seed uint64) error { return c.passes.init(c.Net, seed)
 // all other errors before the backward pass, no gradient has changed and ready
 // was not called.
 func (c *Classifier) Step(ctx context.Context, b *batch.Batch, scale float64, ready func(param int)) (loss float64, err error) {
-	if err := c.passes.begin(ctx, c.Net, true); err != nil {
+	if err := c.runner.begin(ctx, c.Net, true); err != nil {
 		return 0, err
 	}
-	defer c.passes.end()
-	if loss, err = c.compare(ctx, b, true, scale, nil); err != nil {
+	defer c.runner.end()
+	if loss, err = c.lossAndGradient(ctx, b, true, scale, nil); err != nil {
 		return 0, err
 	}
-	return loss, c.passes.backward(c.Net, c.dy, ready)
+	return loss, c.runner.backward(c.Net, c.dy, ready)
 }
 
 // StepEmpty takes part in the communication of a Step without any rows, as
 // described at [trainer.Model]. No gradient changes.
 func (c *Classifier) StepEmpty(ctx context.Context, ready func(param int)) error {
-	return c.passes.empty(ctx, c.Net, ready)
+	return c.runner.stepEmpty(ctx, c.Net, ready)
 }
 
 // Evaluate adds the results for a batch to score. Padding doesn't count. If it
 // fails, score has not changed. Evaluate doesn't change the model, and needs no
 // memory for gradients.
 func (c *Classifier) Evaluate(ctx context.Context, b *batch.Batch, score *Score) error {
-	if err := c.passes.begin(ctx, c.Net, false); err != nil {
+	if err := c.runner.begin(ctx, c.Net, false); err != nil {
 		return err
 	}
-	defer c.passes.end()
-	_, err := c.compare(ctx, b, false, 0, score)
+	defer c.runner.end()
+	_, err := c.lossAndGradient(ctx, b, false, 0, score)
 	return err
 }
 
 // Predict appends the predicted class of each row to classes. It leaves out
 // padding. The batch needs no labels.
 func (c *Classifier) Predict(ctx context.Context, b *batch.Batch, classes []int) ([]int, error) {
-	if err := c.passes.begin(ctx, c.Net, false); err != nil {
+	if err := c.runner.begin(ctx, c.Net, false); err != nil {
 		return classes, err
 	}
-	defer c.passes.end()
-	y, err := c.run(ctx, b, false)
+	defer c.runner.end()
+	y, err := c.forward(ctx, b, false)
 	if err != nil {
 		return classes, err
 	}
@@ -117,11 +117,11 @@ func (c *Classifier) Predict(ctx context.Context, b *batch.Batch, classes []int)
 // softmax gives the probabilities. It leaves out padding. The batch needs no
 // labels.
 func (c *Classifier) Logits(ctx context.Context, b *batch.Batch, values []float32) ([]float32, error) {
-	if err := c.passes.begin(ctx, c.Net, false); err != nil {
+	if err := c.runner.begin(ctx, c.Net, false); err != nil {
 		return values, err
 	}
-	defer c.passes.end()
-	y, err := c.run(ctx, b, false)
+	defer c.runner.end()
+	y, err := c.forward(ctx, b, false)
 	if err != nil {
 		return values, err
 	}
@@ -129,23 +129,23 @@ func (c *Classifier) Logits(ctx context.Context, b *batch.Batch, values []float3
 }
 
 // forward runs the network on b's image column, and returns the logits for each row that is not padding.
-func (c *Classifier) run(ctx context.Context, b *batch.Batch, train bool) (Matrix, error) {
-	column, err := columnOf(b, cmp.Or(c.Image, "image"), "the Image field of an nn.Classifier")
+func (c *Classifier) forward(ctx context.Context, b *batch.Batch, train bool) (Matrix, error) {
+	column, err := hostColumn(b, cmp.Or(c.Image, "image"), "the Image field of an nn.Classifier")
 	if err != nil {
 		return Matrix{}, err
 	}
-	y, err := c.passes.run(ctx, c.Net, b, column, train)
+	y, err := c.runner.run(ctx, c.Net, b, column, train)
 	if err != nil {
 		return Matrix{}, err
 	}
-	return y, c.passes.output.checkGroups(flat(y.Cols))
+	return y, c.runner.outputShape.checkChannelGrouping(flatShape(y.Cols))
 }
 
 // lossAndGradient runs the network on b, and returns the mean cross-entropy, ignoring padding rows. It stores the
 // loss gradient, multiplied by scale, in c.dy. If score is not nil, it adds the loss and the per-class counts to
 // score.
-func (c *Classifier) compare(ctx context.Context, b *batch.Batch, train bool, scale float64, score *Score) (loss float64, err error) {
-	column, err := columnOf(b, cmp.Or(c.Label, "label"), "the Label field of an nn.Classifier")
+func (c *Classifier) lossAndGradient(ctx context.Context, b *batch.Batch, train bool, scale float64, score *Score) (loss float64, err error) {
+	column, err := hostColumn(b, cmp.Or(c.Label, "label"), "the Label field of an nn.Classifier")
 	if err != nil {
 		return 0, err
 	}
@@ -153,10 +153,10 @@ func (c *Classifier) compare(ctx context.Context, b *batch.Batch, train bool, sc
 		return 0, fmt.Errorf("nn: invalid label column %v: must have one integer per row", column.Field)
 	}
 	c.labels = batch.Append(c.labels[:0], column)
-	if err := columns.RefuseNulls(b, column.Name, c.labels, 1); err != nil {
+	if err := columns.RejectNulls(b, column.Name, c.labels, 1); err != nil {
 		return 0, fmt.Errorf("nn: %w", err)
 	}
-	scores, err := c.run(ctx, b, train)
+	scores, err := c.forward(ctx, b, train)
 	if err != nil {
 		return 0, err
 	}
@@ -171,7 +171,7 @@ func (c *Classifier) compare(ctx context.Context, b *batch.Batch, train bool, sc
 		row := scores.Row(i)
 		loss += crossEntropy(row, label, scale/float64(scores.Rows), c.dy.Row(i))
 		if score != nil {
-			tally := score.class(label)
+			tally := score.tallyFor(label)
 			tally.Rows++
 			if columns.Argmax(row) == label {
 				tally.Correct++
@@ -186,7 +186,7 @@ func (c *Classifier) compare(ctx context.Context, b *batch.Batch, train bool, sc
 
 // crossEntropy returns -log softmax(scores)[label], and sets grad to its gradient multiplied by scale:
 // scale·(softmax(scores) - onehot(label)). It subtracts the maximum score first to avoid overflow.
-func crossEntropy(scores []float32, label int, scale float64, d []float32) float64 {
+func crossEntropy(scores []float32, label int, scale float64, grad []float32) float64 {
 	top := float64(slices.Max(scores))
 	sum := 0.0
 	for _, s := range scores {
@@ -197,7 +197,7 @@ func crossEntropy(scores []float32, label int, scale float64, d []float32) float
 		if j == label {
 			p--
 		}
-		d[j] = float32(scale * p)
+		grad[j] = float32(scale * p)
 	}
 	return math.Log(sum) - (float64(scores[label]) - top)
 }

@@ -15,14 +15,14 @@ import (
 type Sequential struct {
 	Net []Layer
 
-	params   paramList
+	params   paramCache
 	pass     *Pass  // the Pass given to the last Forward call
-	numbers  []int  // the Pass.Layer value assigned to each layer in Net
-	reached  int    // index of the layer that the backward pass has reached; starts at len(Net)
+	layerIDs []int  // the Pass.Layer value assigned to each layer in Net
+	current  int    // index of the layer that the backward pass has reached; starts at len(Net)
 	dy       Matrix // gradient with respect to the output of Net[current]
 	err      error  // error from the backward pass, which Gradient cannot return
 	gradient gradientCall
-	xs, dys  copies
+	xs, dys  inputCopies
 	y        Matrix // holds the output during inference if a pooled buffer cannot be returned
 }
 
@@ -30,7 +30,7 @@ type Sequential struct {
 func (l *Sequential) Layers() []Layer { return l.Net }
 
 // Params returns the parameters of all layers in order of use.
-func (l *Sequential) Params() []*trainer.Param { return l.params.of(l.Net) }
+func (l *Sequential) Params() []*trainer.Param { return l.params.get(l.Net) }
 
 // Init calls Init of all layers.
 func (l *Sequential) Init(r *rand.Rand) {
@@ -45,12 +45,12 @@ func (l *Sequential) Forward(p *Pass, x Matrix) (Matrix, error) {
 	defer func() { p.Layer = outer }()
 	l.pass = p
 	l.gradient.reset(p)
-	l.numbers = l.numbers[:0]
+	l.layerIDs = l.layerIDs[:0]
 	input := x
 	for i := range l.Net {
-		p.inner++
-		p.Layer = -p.inner
-		l.numbers = append(l.numbers, p.Layer)
+		p.numNested++
+		p.Layer = -p.numNested
+		l.layerIDs = append(l.layerIDs, p.Layer)
 		y, err := l.xs.forward(p, l.Net, i, x)
 		if err != nil {
 			return Matrix{}, err
@@ -58,10 +58,10 @@ func (l *Sequential) Forward(p *Pass, x Matrix) (Matrix, error) {
 		p.release(x, input, y)
 		x = y
 	}
-	if !p.predicting() || p.lending() || sameMemory(x, input) {
+	if !p.isInference() || p.isPooling() || sameMemory(x, input) {
 		return x, nil
 	}
-	y := p.result(&l.y, x.Rows, p.shapeOf(x))
+	y := p.allocOutput(&l.y, x.Rows, p.shapeOf(x))
 	copy(y.Data, x.Data)
 	p.release(x)
 	return y, nil
@@ -71,14 +71,14 @@ func (l *Sequential) Forward(p *Pass, x Matrix) (Matrix, error) {
 // model's Step return the error.
 func (l *Sequential) Gradient(dy Matrix) {
 	l.gradient.record(dy)
-	l.reached = len(l.Net)
+	l.current = len(l.Net)
 	l.dy = dy
 	l.err = nil
-	first := slices.IndexFunc(l.Net, func(inner Layer) bool { return slices.ContainsFunc(inner.Params(), trained) })
+	first := slices.IndexFunc(l.Net, func(inner Layer) bool { return slices.ContainsFunc(inner.Params(), isTrainable) })
 	if first < 0 {
 		return
 	}
-	l.err = l.descend(l.pass, first)
+	l.err = l.backpropagateTo(l.pass, first)
 	if l.err != nil && l.pass.trace != nil && l.pass.trace.err == nil {
 		l.pass.trace.err = l.err
 	}
@@ -91,37 +91,37 @@ func (l *Sequential) Backward(p *Pass, dy Matrix) (Matrix, error) {
 		return Matrix{}, err
 	}
 	if l.err == nil {
-		l.err = l.descend(p, 0)
+		l.err = l.backpropagateTo(p, 0)
 	}
 	if l.err != nil {
 		return Matrix{}, l.err
 	}
-	return l.below(p)
+	return l.inputGradient(p)
 }
 
 // backpropagateTo continues the backward pass until it has called Gradient on l.Net[target].
-func (l *Sequential) descend(p *Pass, to int) error {
-	for l.reached > to {
-		dy, err := l.below(p)
+func (l *Sequential) backpropagateTo(p *Pass, target int) error {
+	for l.current > target {
+		dy, err := l.inputGradient(p)
 		if err != nil {
 			return err
 		}
-		l.reached--
-		l.dy = l.dys.of(l.Net, l.reached, dy)
-		l.Net[l.reached].Gradient(l.dy)
+		l.current--
+		l.dy = l.dys.copyIfCustom(l.Net, l.current, dy)
+		l.Net[l.current].Gradient(l.dy)
 	}
 	return nil
 }
 
 // inputGradient calls Backward on l.Net[l.current], and returns the gradient with respect to that layer's input. If
 // the backward pass has not reached any layer yet, it returns l.dy.
-func (l *Sequential) below(p *Pass) (Matrix, error) {
-	if l.reached == len(l.Net) {
+func (l *Sequential) inputGradient(p *Pass) (Matrix, error) {
+	if l.current == len(l.Net) {
 		return l.dy, nil
 	}
 	outer := p.Layer
-	p.Layer = l.numbers[l.reached]
-	dx, err := l.Net[l.reached].Backward(p, l.dy)
+	p.Layer = l.layerIDs[l.current]
+	dx, err := l.Net[l.current].Backward(p, l.dy)
 	p.Layer = outer
 	return dx, err
 }
@@ -131,7 +131,7 @@ type Residual struct {
 	Main     []Layer
 	Shortcut []Layer // nil means the identity
 
-	params         paramList
+	params         paramCache
 	main, shortcut Sequential
 	y, dx          Matrix
 }
@@ -140,7 +140,7 @@ type Residual struct {
 func (l *Residual) Layers() []Layer { return slices.Concat(l.Main, l.Shortcut) }
 
 // Params returns the parameters of Main, then those of Shortcut.
-func (l *Residual) Params() []*trainer.Param { return l.params.of(l.Main, l.Shortcut) }
+func (l *Residual) Params() []*trainer.Param { return l.params.get(l.Main, l.Shortcut) }
 
 // Init calls Init of all layers.
 func (l *Residual) Init(r *rand.Rand) {
@@ -149,34 +149,34 @@ func (l *Residual) Init(r *rand.Rand) {
 	}
 }
 
-func (l *Residual) output(in shape) (shape, error) {
-	main, err := outputOf(l.Main, in)
+func (l *Residual) outputShape(in shape) (shape, error) {
+	main, err := netOutputShape(l.Main, in)
 	if err != nil {
 		return shape{}, err
 	}
-	shortcut, err := outputOf(l.Shortcut, in)
+	shortcut, err := netOutputShape(l.Shortcut, in)
 	if err != nil {
 		return shape{}, err
 	}
-	return l.sumOf(main, shortcut)
+	return l.sumShape(main, shortcut)
 }
 
 // sumShape returns the shape that results from adding the outputs of the main and shortcut paths, or an error if
 // their shapes are incompatible.
-func (l *Residual) sumOf(main, shortcut shape) (shape, error) {
-	bothKnown := main.known() && shortcut.known()
-	if bothKnown && (main.values != shortcut.values || !main.fits(shortcut)) {
+func (l *Residual) sumShape(main, shortcut shape) (shape, error) {
+	bothKnown := main.isKnown() && shortcut.isKnown()
+	if bothKnown && (main.size != shortcut.size || !main.isCompatible(shortcut)) {
 		name := "Residual"
 		if len(l.Main) > 0 {
-			name += " that starts with " + nameOf(l.Main[0])
+			name += " that starts with " + layerName(l.Main[0])
 		}
 		return shape{}, fmt.Errorf("layer %s: the output shapes of Main (%v) and Shortcut (%v) do not match; "+
 			"set Shortcut to layers that produce the same shape as Main", name, main, shortcut)
 	}
-	if shortcut.n > main.n {
+	if shortcut.ndim > main.ndim {
 		return shortcut, nil
 	}
-	main.grouped = cmp.Or(main.grouped, shortcut.grouped)
+	main.groupedBy = cmp.Or(main.groupedBy, shortcut.groupedBy)
 	return main, nil
 }
 
@@ -192,11 +192,11 @@ func (l *Residual) Forward(p *Pass, x Matrix) (Matrix, error) {
 	if err != nil {
 		return Matrix{}, err
 	}
-	out, err := l.sumOf(p.shapeOf(main), p.shapeOf(shortcut))
+	out, err := l.sumShape(p.shapeOf(main), p.shapeOf(shortcut))
 	if err != nil {
 		return Matrix{}, err
 	}
-	y := p.result(&l.y, x.Rows, out)
+	y := p.allocOutput(&l.y, x.Rows, out)
 	add(y, main, shortcut)
 	p.release(main, x)
 	p.release(shortcut, x)
@@ -225,8 +225,8 @@ func (l *Residual) Backward(p *Pass, dy Matrix) (Matrix, error) {
 }
 
 // add stores the element-wise sum of a and b in dst.
-func add(sum, a, b Matrix) {
-	for i := range sum.Data {
-		sum.Data[i] = a.Data[i] + b.Data[i]
+func add(dst, a, b Matrix) {
+	for i := range dst.Data {
+		dst.Data[i] = a.Data[i] + b.Data[i]
 	}
 }

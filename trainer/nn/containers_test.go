@@ -54,7 +54,7 @@ func TestSyncBatchNormInsideLayers(t *testing.T) {
 		wantError(t, name, err, "cannot synchronize bn.running_mean because its BatchNorm layer")
 
 		net := with(wrap)(new(local.Group)).(*Classifier).Net
-		allocate(paramsOf(net))
+		allocate(collectParams(net))
 		_, err = net[0].Forward(&Pass{Train: true}, Matrix{2, 5, noise(0, 10)})
 		wantError(t, name+" in another model", err, "cannot synchronize bn.running_mean because its BatchNorm layer")
 	}
@@ -157,9 +157,9 @@ func TestErrorInsideTheFirstLayer(t *testing.T) {
 func TestPartlyFrozenResNet(t *testing.T) {
 	run := func(frozen ...string) []*trainer.Param {
 		net := tinyResNet()
-		params := paramsOf(net)
+		params := collectParams(net)
 		for _, p := range params {
-			if trained(p) && slices.ContainsFunc(frozen, func(prefix string) bool { return strings.HasPrefix(p.Name, prefix) }) {
+			if isTrainable(p) && slices.ContainsFunc(frozen, func(prefix string) bool { return strings.HasPrefix(p.Name, prefix) }) {
 				p.Role = trainer.Frozen
 			}
 		}
@@ -171,7 +171,7 @@ func TestPartlyFrozenResNet(t *testing.T) {
 	want := run()
 	for _, frozen := range [][]string{{"layer"}, {"conv1", "bn1", "layer1.0.conv1"}, {"layer2.0.conv1", "layer2.0.bn1", "layer2.0.down"}} {
 		for i, p := range run(frozen...) {
-			if trained(p) {
+			if isTrainable(p) {
 				near(t, p.Name, p.Grad.Host, want[i].Grad.Host, 0)
 			}
 		}
@@ -182,7 +182,7 @@ func TestPartlyFrozenResNet(t *testing.T) {
 func TestNestedDropouts(t *testing.T) {
 	nested := func() Layer { return &Sequential{Net: []Layer{&Dropout{P: 0.5}}} }
 	c := model(t, []Layer{&Dropout{P: 0.5}, &Sequential{Net: []Layer{nested(), nested()}}})
-	y, err := c.run(t.Context(), noisy(0, 1, 4000), true)
+	y, err := c.forward(t.Context(), noisy(0, 1, 4000), true)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -259,8 +259,8 @@ func (l *both) Backward(_ *Pass, dy Matrix) (Matrix, error) { return dy, nil }
 
 func TestDropoutsInOneOwnLayerDiffer(t *testing.T) {
 	own, x := &both{a: &Dropout{P: 0.5}, b: &Dropout{P: 0.5}}, Matrix{Rows: 1, Cols: 4000, Data: slices.Repeat([]float32{1}, 4000)}
-	m := passes{pass: Pass{Train: true}}
-	y, err := m.forward([]Layer{own}, x, flat(4000))
+	m := runner{pass: Pass{Train: true}}
+	y, err := m.forward([]Layer{own}, x, flatShape(4000))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -275,12 +275,12 @@ func TestChannelsLastBehindAnOwnLayer(t *testing.T) {
 		var said strings.Builder
 		log.SetOutput(&said)
 		net := []Layer{&doubling{factor: 2}, &Conv2D{Name: "conv", In: 3, Out: 1, Kernel: 3, Height: 4, Width: 4}}
-		var m passes
-		for _, p := range paramsOf(net) {
+		var m runner
+		for _, p := range collectParams(net) {
 			p.Value.Host = make([]float32, p.Len())
 		}
 		for range 2 {
-			if _, err := m.forward(net, Matrix{}.Resize(1, 48), shapeOf(input)); err != nil {
+			if _, err := m.forward(net, Matrix{}.Resize(1, 48), newShape(input)); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -21,17 +21,17 @@ type Dropout struct {
 	P float64 // probability of zeroing a value, from 0 to 1
 
 	noParams
-	mask  Matrix // multiplier for each input value: 0 or 1/(1-P)
-	y, dx Matrix
-	layer int    // value of Pass.Layer in the last training pass
-	twins uint64 // distinguishes Dropouts within one custom layer, which all get the same Pass.Layer
+	mask         Matrix // multiplier for each input value: 0 or 1/(1-P)
+	y, dx        Matrix
+	layer        int    // value of Pass.Layer in the last training pass
+	siblingIndex uint64 // distinguishes Dropouts within one custom layer, which all get the same Pass.Layer
 
-	repeats maskRepeats
+	repeats maskRepeatDetector
 }
 
 func (l *Dropout) name() string { return "Dropout" }
 
-func (l *Dropout) output(in shape) (shape, error) {
+func (l *Dropout) outputShape(in shape) (shape, error) {
 	if !(l.P >= 0 && l.P <= 1) {
 		return shape{}, fmt.Errorf("layer Dropout: invalid probability P=%v: must be between 0 and 1", l.P)
 	}
@@ -40,7 +40,7 @@ func (l *Dropout) output(in shape) (shape, error) {
 
 // Forward returns x with some values set to 0.
 func (l *Dropout) Forward(p *Pass, x Matrix) (Matrix, error) {
-	out, err := p.enter(l, x)
+	out, err := p.enterLayer(l, x)
 	if err != nil {
 		return Matrix{}, err
 	}
@@ -48,9 +48,9 @@ func (l *Dropout) Forward(p *Pass, x Matrix) (Matrix, error) {
 		return x, nil
 	}
 	l.layer = p.Layer
-	l.twins = l.countTwins(p)
+	l.siblingIndex = l.countEarlierSiblings(p)
 	l.mask = l.mask.Resize(x.Rows, x.Cols)
-	y := p.result(&l.y, x.Rows, out)
+	y := p.allocOutput(&l.y, x.Rows, out)
 	for row := range x.Rows {
 		l.Mask(p, row, l.mask.Row(row))
 	}
@@ -58,17 +58,17 @@ func (l *Dropout) Forward(p *Pass, x Matrix) (Matrix, error) {
 	return y, nil
 }
 
-func (l *Dropout) countTwins(p *Pass) (twins uint64) {
-	if !p.traced() {
+func (l *Dropout) countEarlierSiblings(p *Pass) (n uint64) {
+	if !p.isTraced() {
 		return 0
 	}
 	for _, earlier := range p.trace.layers {
 		d, ok := earlier.(*Dropout)
 		if ok && d != l && d.layer == p.Layer {
-			twins++
+			n++
 		}
 	}
-	return twins
+	return n
 }
 
 // Mask sets mask to the factors of a row's values in training.
@@ -79,7 +79,7 @@ func (l *Dropout) Mask(p *Pass, row int, mask []float32) {
 	}
 	var key [8 + 4*8]byte
 	copy(key[:8], "dropout1")
-	for i, v := range [...]uint64{p.Seed, uint64(p.Layer) + l.twins<<32, uint64(p.Epoch), uint64(sample)} {
+	for i, v := range [...]uint64{p.Seed, uint64(p.Layer) + l.siblingIndex<<32, uint64(p.Epoch), uint64(sample)} {
 		binary.BigEndian.PutUint64(key[8+8*i:], v)
 	}
 	sum := sha256.Sum256(key[:])
@@ -105,17 +105,17 @@ func (l *Dropout) Backward(_ *Pass, dy Matrix) (Matrix, error) {
 }
 
 // maskRepeatDetector warns if a Dropout generates the same masks for consecutive batches.
-type maskRepeats struct {
-	seeds  [suspiciousRepeats]uint64 // the mask seeds of the first rows of the previous batch
-	streak int                       // number of consecutive rows whose seed was repeated
+type maskRepeatDetector struct {
+	seeds  [maskRepeatThreshold]uint64 // the mask seeds of the first rows of the previous batch
+	streak int                         // number of consecutive rows whose seed was repeated
 	warned bool
 }
 
 // maskRepeatThreshold is the number of consecutive repeated dropout masks that triggers a warning. Sampling with
 // replacement is unlikely to produce that many by chance.
-const suspiciousRepeats = 6
+const maskRepeatThreshold = 6
 
-func (r *maskRepeats) observe(row int, seed uint64) {
+func (r *maskRepeatDetector) observe(row int, seed uint64) {
 	if r.warned || row >= len(r.seeds) {
 		return
 	}
@@ -124,7 +124,7 @@ func (r *maskRepeats) observe(row int, seed uint64) {
 		return
 	}
 	r.streak++
-	if r.streak == suspiciousRepeats {
+	if r.streak == maskRepeatThreshold {
 		r.warned = true
 		slog.Warn("nn: Dropout is repeating its masks, because consecutive batches have the same epoch and sample numbers; " +
 			"number the rows in Step.Samples with a counter that continues across batches; for batches from " +

@@ -10,15 +10,15 @@ import (
 // gradientCall records the most recent call to a layer's Gradient method. Layers whose Backward method reuses results
 // from Gradient check it to make sure that those results are not stale.
 type gradientCall struct {
-	sinceForward bool   // whether Gradient has been called since the last Forward
-	checksum     uint32 // checksum of the dy passed to Gradient
+	isCurrent bool   // whether Gradient has been called since the last Forward
+	checksum  uint32 // checksum of the dy passed to Gradient
 }
 
 // reset invalidates the recorded Gradient call, unless p only recomputes activations. A layer must call it from
 // Forward.
 func (c *gradientCall) reset(p *Pass) {
-	if !p.recomputing {
-		c.sinceForward = false
+	if !p.isRecomputing {
+		c.isCurrent = false
 	}
 }
 
@@ -29,7 +29,7 @@ func (c *gradientCall) record(dy Matrix) { *c = gradientCall{true, checksumOf(dy
 // Gradient call is accepted.
 func (c *gradientCall) check(layer string, dy Matrix) error {
 	isSameArgument := len(dy.Data) == 0 || checksumOf(dy) == c.checksum
-	if c.sinceForward && isSameArgument {
+	if c.isCurrent && isSameArgument {
 		return nil
 	}
 	return fmt.Errorf("layer %s: Backward requires a call of Gradient with the same dy after the last Forward; "+

@@ -3,12 +3,12 @@ package nn
 // inputCopies holds a private copy of the x or dy argument for each custom layer, so that the layer may modify it in
 // place. The original must stay intact, because it may be the batch itself, a ReLU's saved output, or the input to
 // both paths of a Residual. Built-in layers never modify their arguments, and need no copy.
-type copies []Matrix // indexed by layer
+type inputCopies []Matrix // indexed by layer
 
 // copyIfCustom returns the matrix to pass to net[i]: m itself for a built-in layer, or a copy of m for a custom
 // layer.
-func (c *copies) of(net []Layer, i int, m Matrix) Matrix {
-	if isOurs(net[i]) {
+func (c *inputCopies) copyIfCustom(net []Layer, i int, m Matrix) Matrix {
+	if isBuiltin(net[i]) {
 		return m
 	}
 	for len(*c) <= i {
@@ -20,20 +20,20 @@ func (c *copies) of(net []Layer, i int, m Matrix) Matrix {
 }
 
 // forward calls net[i].Forward. A custom layer receives a copy of x, and runs with output buffer pooling disabled.
-func (c *copies) forward(p *Pass, net []Layer, i int, x Matrix) (Matrix, error) {
-	before := p.lend(isOurs(net[i]))
-	defer p.lend(before)
-	if !isOurs(net[i]) {
+func (c *inputCopies) forward(p *Pass, net []Layer, i int, x Matrix) (Matrix, error) {
+	wasPooling := p.setPooling(isBuiltin(net[i]))
+	defer p.setPooling(wasPooling)
+	if !isBuiltin(net[i]) {
 		in := p.shapeOf(x)
-		x = c.of(net, i, x)
-		p.note(x, in.reshapable())
+		x = c.copyIfCustom(net, i, x)
+		p.recordShape(x, in.forCustomLayer())
 	}
 	return net[i].Forward(p, x)
 }
 
 // isBuiltin reports whether l is one of this package's standard layer types. It is false for a custom type that
 // embeds one of them.
-func isOurs(l Layer) bool {
+func isBuiltin(l Layer) bool {
 	switch l.(type) {
 	case *Linear, *Conv2D, *BatchNorm, *ReLU, *Dropout, *MaxPool2D, *GlobalAvgPool, *Sequential, *Residual:
 		return true

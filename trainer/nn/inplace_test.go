@@ -91,7 +91,7 @@ func TestFirstValuesOfResNets(t *testing.T) {
 			if normal {
 				want = math.Sqrt(2 / float64(p.Len()/p.Shape[1]))
 			}
-			got := math.Sqrt(squares(p.Value.Host, 0) / float64(p.Len()))
+			got := math.Sqrt(sumSquaredDeviations(p.Value.Host, 0) / float64(p.Len()))
 			hasTail := float64(slices.Max(p.Value.Host)) > 2*want
 			if math.Abs(got/want-1) > 0.08 || hasTail != normal {
 				t.Errorf("%s: %s has the deviation %.4f, want %.4f; it has a tail: %v", name, p.Name, got, want, hasTail)

@@ -36,9 +36,9 @@ type Pass struct {
 	Epoch   int
 	Samples []int // sample index of each row; nil means the rows are numbered from 0
 
-	recomputing bool   // whether this pass repeats an inference pass to recover its activations
-	inner       int    // number of nested layers that have run so far
-	trace       *trace // validation state; nil if a custom model runs the pass
+	isRecomputing bool   // whether this pass repeats an inference pass to recover its activations
+	numNested     int    // number of nested layers that have run so far
+	trace         *trace // validation state; nil if a custom model runs the pass
 }
 
 // Layer is a differentiable function with parameters. The matrices that its
@@ -88,14 +88,14 @@ func walk(net []Layer, f func(Layer) error) error {
 		if err := f(l); err != nil {
 			return err
 		}
-		if err := walkInside(l, f); err != nil {
+		if err := walkChildren(l, f); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func walkInside(l Layer, f func(Layer) error) error {
+func walkChildren(l Layer, f func(Layer) error) error {
 	switch l := l.(type) {
 	case *Residual: // avoid Residual.Layers, which would allocate in every pass
 		if err := walk(l.Main, f); err != nil {
@@ -112,7 +112,7 @@ func walkInside(l Layer, f func(Layer) error) error {
 // stateless layer types are accepted.
 func isNil(l Layer) bool {
 	v := reflect.ValueOf(l)
-	return l == nil || v.Kind() == reflect.Pointer && v.IsNil() && canRemember(v.Type().Elem())
+	return l == nil || v.Kind() == reflect.Pointer && v.IsNil() && canStoreActivations(v.Type().Elem())
 }
 
 // noParams provides no-op Params, Init and Gradient methods for layers that have no parameters.

@@ -19,41 +19,41 @@ type Linear struct {
 	In, Out int // number of inputs and outputs
 
 	affine
-	recaller
+	recomputer
 	x     Matrix
 	y, dx Matrix
 }
 
 // Params returns the weight and the bias.
 func (l *Linear) Params() []*trainer.Param {
-	fields := paramFields{name: l.Name, in: l.In, out: l.Out}
-	if l.outdated(fields) {
-		l.replace(fields, weightAndBias(l.Name, l.Out, l.In))
+	fields := paramSpec{name: l.Name, in: l.In, out: l.Out}
+	if l.isStale(fields) {
+		l.replace(fields, newWeightAndBias(l.Name, l.Out, l.In))
 	}
 	return l.params
 }
 
 // Init sets weight and bias to random values between ±1/√In, as PyTorch does.
-func (l *Linear) Init(r *rand.Rand) { uniform(r, l.Params(), l.In) }
+func (l *Linear) Init(r *rand.Rand) { initUniform(r, l.Params(), l.In) }
 
 func (l *Linear) name() string { return cmp.Or(l.Name, "Linear") }
 
-func (l *Linear) output(in shape) (shape, error) {
+func (l *Linear) outputShape(in shape) (shape, error) {
 	if min(l.In, l.Out) < 1 {
 		return shape{}, fmt.Errorf("layer %s: In (%d) and Out (%d) must both be at least 1", l.name(), l.In, l.Out)
 	}
-	return features(l.Out), in.check(l.name(), flat(l.In))
+	return featureShape(l.Out), in.check(l.name(), flatShape(l.In))
 }
 
 // Forward returns x·Wᵀ + b.
 func (l *Linear) Forward(p *Pass, x Matrix) (Matrix, error) {
-	out, err := p.enter(l, x)
+	out, err := p.enterLayer(l, x)
 	if err != nil {
 		return Matrix{}, err
 	}
 	l.x = x
-	l.ranIn(p)
-	y := p.result(&l.y, x.Rows, out)
+	l.recordForward(p)
+	y := p.allocOutput(&l.y, x.Rows, out)
 	if x.Rows == 0 {
 		return y, nil
 	}
@@ -68,7 +68,7 @@ func (l *Linear) Forward(p *Pass, x Matrix) (Matrix, error) {
 // Gradient adds dyᵀ·x to the gradient of the weight, and the sum of the rows of
 // dy to the gradient of the bias.
 func (l *Linear) Gradient(dy Matrix) {
-	if l.recall() != nil {
+	if l.restoreActivations() != nil {
 		return
 	}
 	weight, bias := l.params[0], l.params[1]
@@ -84,7 +84,7 @@ func (l *Linear) Gradient(dy Matrix) {
 
 // Backward returns dy·W.
 func (l *Linear) Backward(_ *Pass, dy Matrix) (Matrix, error) {
-	if err := l.recall(); err != nil {
+	if err := l.restoreActivations(); err != nil {
 		return Matrix{}, err
 	}
 	l.dx = l.dx.Resize(dy.Rows, l.In)
@@ -96,13 +96,13 @@ func (l *Linear) Backward(_ *Pass, dy Matrix) (Matrix, error) {
 
 // affine holds the parameters and the matrix multiplier of a Linear or Conv2D layer.
 type affine struct {
-	ownParams
+	layerParams
 	mul gemm.Multiplier
 }
 
 // multiplier returns the layer's matrix multiplier, creating it on first use from the BLAS library that is selected
 // at that time.
-func (a *affine) product() gemm.Multiplier {
+func (a *affine) multiplier() gemm.Multiplier {
 	if a.mul == nil {
 		a.mul = gemm.Current().New()
 	}
@@ -110,13 +110,13 @@ func (a *affine) product() gemm.Multiplier {
 }
 
 // newWeightAndBias returns two parameters: name.weight with the given shape, and name.bias with length shape[0].
-func weightAndBias(name string, shape ...int) []*trainer.Param {
+func newWeightAndBias(name string, shape ...int) []*trainer.Param {
 	return []*trainer.Param{newParam(name+".weight", shape...), newParam(name+".bias", shape[0])}
 }
 
 // initUniform fills params with random values drawn uniformly between -1/√fanIn and 1/√fanIn.
-func uniform(r *rand.Rand, params []*trainer.Param, inputs int) {
-	bound := 1 / math.Sqrt(float64(inputs))
+func initUniform(r *rand.Rand, params []*trainer.Param, fanIn int) {
+	bound := 1 / math.Sqrt(float64(fanIn))
 	for _, p := range params {
 		for i := range p.Value.Host {
 			p.Value.Host[i] = float32((2*r.Float64() - 1) * bound)
@@ -128,29 +128,29 @@ func uniform(r *rand.Rand, params []*trainer.Param, inputs int) {
 // loss.
 type ReLU struct {
 	noParams
-	recaller
+	recomputer
 	y, dx Matrix
 	// These fields detect a ReLU that is used twice in a custom model, which may not validate its layers.
-	forwards int  // number of training Forward calls since the last Backward
-	lost     bool // whether a later Forward overwrote the y that the next Backward needs
+	numForwards   int  // number of training Forward calls since the last Backward
+	isOverwritten bool // whether a later Forward overwrote the y that the next Backward needs
 }
 
 func (l *ReLU) name() string { return "ReLU" }
 
-func (l *ReLU) output(in shape) (shape, error) { return in, nil }
+func (l *ReLU) outputShape(in shape) (shape, error) { return in, nil }
 
 // Forward returns max(x, 0).
 func (l *ReLU) Forward(p *Pass, x Matrix) (Matrix, error) {
-	out, err := p.enter(l, x)
+	out, err := p.enterLayer(l, x)
 	if err != nil {
 		return Matrix{}, err
 	}
 	if p != nil && p.Train {
-		l.forwards++
+		l.numForwards++
 	}
-	l.lost = false
-	l.ranIn(p)
-	y := p.result(&l.y, x.Rows, out)
+	l.isOverwritten = false
+	l.recordForward(p)
+	y := p.allocOutput(&l.y, x.Rows, out)
 	for i, v := range x.Data[:len(y.Data)] {
 		y.Data[i] = max(v, 0)
 	}
@@ -159,14 +159,14 @@ func (l *ReLU) Forward(p *Pass, x Matrix) (Matrix, error) {
 
 // Backward returns dy, with 0 wherever y is 0.
 func (l *ReLU) Backward(_ *Pass, dy Matrix) (Matrix, error) {
-	if err := l.recall(); err != nil {
+	if err := l.restoreActivations(); err != nil {
 		return Matrix{}, err
 	}
-	if l.lost {
-		return Matrix{}, usedTwice(l.name())
+	if l.isOverwritten {
+		return Matrix{}, usedTwiceError(l.name())
 	}
-	l.lost = l.forwards > 1
-	l.forwards = 0
+	l.isOverwritten = l.numForwards > 1
+	l.numForwards = 0
 	l.dx = l.dx.Resize(dy.Rows, dy.Cols)
 	y := l.y.Data[:len(l.dx.Data)]
 	for i, v := range dy.Data[:len(y)] {

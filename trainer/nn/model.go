@@ -34,41 +34,41 @@ type Model struct {
 	// Loss is required by Step and Evaluate.
 	Loss Loss
 
-	passes passes
+	runner runner
 	y, dy  Matrix // reusable buffers that are passed to Loss
 }
 
 // Params returns the parameters of all layers in order of use.
-func (m *Model) Params() []*trainer.Param { return m.passes.params.of(m.Net) }
+func (m *Model) Params() []*trainer.Param { return m.runner.params.get(m.Net) }
 
 // Init initializes all parameters, as [Classifier.Init] does.
-func (m *Model) Init(seed uint64) error { return m.passes.init(m.Net, seed) }
+func (m *Model) Init(seed uint64) error { return m.runner.init(m.Net, seed) }
 
 // Step returns the loss of the batch and adds its gradient, as described at [trainer.Model].
 func (m *Model) Step(ctx context.Context, b *batch.Batch, scale float64, ready func(param int)) (loss float64, err error) {
-	if err := m.passes.begin(ctx, m.Net, true); err != nil {
+	if err := m.runner.begin(ctx, m.Net, true); err != nil {
 		return 0, err
 	}
-	defer m.passes.end()
+	defer m.runner.end()
 	if loss, err = m.lossAndGradient(ctx, b, true, scale); err != nil {
 		return 0, err
 	}
-	return loss, m.passes.backward(m.Net, m.dy, ready)
+	return loss, m.runner.backward(m.Net, m.dy, ready)
 }
 
 // StepEmpty takes part in the communication of a Step without any rows, as
 // described at [trainer.Model]. No gradient changes.
 func (m *Model) StepEmpty(ctx context.Context, ready func(param int)) error {
-	return m.passes.empty(ctx, m.Net, ready)
+	return m.runner.stepEmpty(ctx, m.Net, ready)
 }
 
 // Evaluate adds the loss and the rows of a batch to score. Padding doesn't
 // count. If it fails, score has not changed.
 func (m *Model) Evaluate(ctx context.Context, b *batch.Batch, score *Score) error {
-	if err := m.passes.begin(ctx, m.Net, false); err != nil {
+	if err := m.runner.begin(ctx, m.Net, false); err != nil {
 		return err
 	}
-	defer m.passes.end()
+	defer m.runner.end()
 	loss, err := m.lossAndGradient(ctx, b, false, 0)
 	if err != nil {
 		return err
@@ -81,11 +81,11 @@ func (m *Model) Evaluate(ctx context.Context, b *batch.Batch, score *Score) erro
 // Predict appends the outputs of each row to values. It omits padding. The
 // batch needs only the input column.
 func (m *Model) Predict(ctx context.Context, b *batch.Batch, values []float32) ([]float32, error) {
-	if err := m.passes.begin(ctx, m.Net, false); err != nil {
+	if err := m.runner.begin(ctx, m.Net, false); err != nil {
 		return values, err
 	}
-	defer m.passes.end()
-	y, err := m.run(ctx, b, false)
+	defer m.runner.end()
+	y, err := m.forward(ctx, b, false)
 	if err != nil {
 		return values, err
 	}
@@ -93,16 +93,16 @@ func (m *Model) Predict(ctx context.Context, b *batch.Batch, values []float32) (
 }
 
 // forward runs the network on b's input column, and returns the outputs for each row that is not padding.
-func (m *Model) run(ctx context.Context, b *batch.Batch, train bool) (Matrix, error) {
-	column, err := columnOf(b, cmp.Or(m.Input, "input"), "the input argument of Backend.Model, or the Input field of an nn.Model")
+func (m *Model) forward(ctx context.Context, b *batch.Batch, train bool) (Matrix, error) {
+	column, err := hostColumn(b, cmp.Or(m.Input, "input"), "the input argument of Backend.Model, or the Input field of an nn.Model")
 	if err != nil {
 		return Matrix{}, err
 	}
-	y, err := m.passes.run(ctx, m.Net, b, column, train)
+	y, err := m.runner.run(ctx, m.Net, b, column, train)
 	if err != nil {
 		return Matrix{}, err
 	}
-	return y, m.passes.output.checkGroups(flat(y.Cols))
+	return y, m.runner.outputShape.checkChannelGrouping(flatShape(y.Cols))
 }
 
 // lossAndGradient runs the network on b, and returns the mean loss. It stores the loss gradient, multiplied by scale,
@@ -111,7 +111,7 @@ func (m *Model) lossAndGradient(ctx context.Context, b *batch.Batch, train bool,
 	if m.Loss == nil {
 		return 0, errors.New("nn: the model has no loss function; pass one to Backend.Model, or set Model.Loss")
 	}
-	y, err := m.run(ctx, b, train)
+	y, err := m.forward(ctx, b, train)
 	if err != nil {
 		return 0, err
 	}

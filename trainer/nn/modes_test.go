@@ -94,8 +94,8 @@ func TestChance(t *testing.T) {
 // both.
 func TestChanceIsOfTheLayer(t *testing.T) {
 	c := model(t, []Layer{&Dropout{P: 0.5}, &Dropout{P: 0.5}})
-	c.passes.pass = Pass{Train: true}
-	y, err := c.passes.forward(c.Net, Matrix{Rows: 1, Cols: 1000, Data: slices.Repeat([]float32{1}, 1000)}, shape{})
+	c.runner.pass = Pass{Train: true}
+	y, err := c.runner.forward(c.Net, Matrix{Rows: 1, Cols: 1000, Data: slices.Repeat([]float32{1}, 1000)}, shape{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -143,7 +143,7 @@ func TestRoles(t *testing.T) {
 				t.Errorf("without %v: %s has another gradient", frozen, p.Name)
 			}
 		}
-		lowest := slices.IndexFunc(c.Net, func(l Layer) bool { return slices.ContainsFunc(l.Params(), trained) })
+		lowest := slices.IndexFunc(c.Net, func(l Layer) bool { return slices.ContainsFunc(l.Params(), isTrainable) })
 		for i, l := range c.Net {
 			dx := reflect.ValueOf(l).Elem().FieldByName("dx").FieldByName("Data")
 			if computed := !dx.IsNil(); computed != (lowest >= 0 && i > lowest) {

@@ -48,14 +48,14 @@ func CNN(channels, height, width, classes int) []Layer {
 		panic(fmt.Sprintf("nn: invalid CNN arguments (%d channels, %d×%d pixels, %d classes): "+
 			"at least 1 channel, 16×16 pixels and 1 class are required", channels, height, width, classes))
 	}
-	const narrow, broad = 12, 32
-	conv1 := &Conv2D{Name: "conv1", In: channels, Out: narrow, Height: height, Width: width, Kernel: 5}
+	const conv1Channels, conv2Channels = 12, 32
+	conv1 := &Conv2D{Name: "conv1", In: channels, Out: conv1Channels, Height: height, Width: width, Kernel: 5}
 	h, w := conv1.Size()
-	conv2 := &Conv2D{Name: "conv2", In: narrow, Out: broad, Height: h / 2, Width: w / 2, Kernel: 5}
+	conv2 := &Conv2D{Name: "conv2", In: conv1Channels, Out: conv2Channels, Height: h / 2, Width: w / 2, Kernel: 5}
 	h2, w2 := conv2.Size()
 	return []Layer{
-		conv1, &MaxPool2D{Height: h, Width: w, Size: 2}, &BatchNorm{Name: "bn1", Channels: narrow}, new(ReLU),
-		conv2, &MaxPool2D{Height: h2, Width: w2, Size: 2}, &BatchNorm{Name: "bn2", Channels: broad}, new(ReLU),
-		&Linear{Name: "fc", In: broad * (h2 / 2) * (w2 / 2), Out: classes},
+		conv1, &MaxPool2D{Height: h, Width: w, Size: 2}, &BatchNorm{Name: "bn1", Channels: conv1Channels}, new(ReLU),
+		conv2, &MaxPool2D{Height: h2, Width: w2, Size: 2}, &BatchNorm{Name: "bn2", Channels: conv2Channels}, new(ReLU),
+		&Linear{Name: "fc", In: conv2Channels * (h2 / 2) * (w2 / 2), Out: classes},
 	}
 }

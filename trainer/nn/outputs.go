@@ -8,32 +8,32 @@ import "github.com/shardfeed/shardfeed/trainer/nn/internal/gemm"
 //
 // Only built-in models and containers release buffers, so a layer gets a pooled buffer only when one of them calls it
 // directly. Custom layers never receive pooled buffers, and may therefore retain the outputs of their nested layers.
-type outputs struct {
-	lending bool // whether the current layer may return a pooled buffer
-	buffers []outputBuffer
-	conv    convScratch
-	mul     gemm.Multiplier // shared by all layers; borrowed from the first layer that needs one
+type outputPool struct {
+	isEnabled bool // whether the current layer may return a pooled buffer
+	buffers   []outputBuffer
+	conv      convScratch
+	mul       gemm.Multiplier // shared by all layers; borrowed from the first layer that needs one
 }
 
 type outputBuffer struct {
 	Matrix
-	used bool
+	inUse bool
 }
 
 // reset marks all buffers as free, in preparation for a new forward pass.
-func (o *outputs) reset() {
-	o.lending = false
+func (o *outputPool) reset() {
+	o.isEnabled = false
 	o.mul = nil
 	for i := range o.buffers {
-		o.buffers[i].used = false
+		o.buffers[i].inUse = false
 	}
 }
 
 // acquire returns the first free buffer, resized to rows×cols, and adds a buffer if none is free. It ignores buffer
 // sizes when choosing, so that a repeated pass makes the same choices and does not allocate.
-func (o *outputs) take(rows, cols int) Matrix {
+func (o *outputPool) acquire(rows, cols int) Matrix {
 	i := 0
-	for i < len(o.buffers) && o.buffers[i].used {
+	for i < len(o.buffers) && o.buffers[i].inUse {
 		i++
 	}
 	if i == len(o.buffers) {
@@ -45,47 +45,47 @@ func (o *outputs) take(rows, cols int) Matrix {
 
 // isInference reports whether p is an inference pass in which layers share buffers instead of saving their
 // activations.
-func (p *Pass) predicting() bool { return p.traced() && p.trace.prediction != nil }
+func (p *Pass) isInference() bool { return p.isTraced() && p.trace.inference != nil }
 
 // multiplier returns the matrix multiplier for layer's forward pass. During inference, all layers share one to save
 // memory, because a multiplier may keep copies of its operands.
 func (p *Pass) multiplier(layer *affine) gemm.Multiplier {
-	own := layer.product()
-	if !p.predicting() {
-		return own
+	layerMul := layer.multiplier()
+	if !p.isInference() {
+		return layerMul
 	}
-	if p.trace.outputs.mul == nil {
-		p.trace.outputs.mul = own
+	if p.trace.pool.mul == nil {
+		p.trace.pool.mul = layerMul
 	}
-	return p.trace.outputs.mul
+	return p.trace.pool.mul
 }
 
 // isPooling reports whether the current layer may write its output to a pooled buffer.
-func (p *Pass) lending() bool { return p.predicting() && p.trace.outputs.lending }
+func (p *Pass) isPooling() bool { return p.isInference() && p.trace.pool.isEnabled }
 
 // setPooling enables or disables pooled output buffers for the layers that run next, and returns the previous
 // setting. It has no effect outside inference.
-func (p *Pass) lend(lending bool) (before bool) {
-	if p.predicting() {
-		before, p.trace.outputs.lending = p.trace.outputs.lending, lending
+func (p *Pass) setPooling(enabled bool) (previous bool) {
+	if p.isInference() {
+		previous, p.trace.pool.isEnabled = p.trace.pool.isEnabled, enabled
 	}
-	return before
+	return previous
 }
 
 // release returns m's buffer to the output pool, unless a matrix in keep uses the same buffer. It does nothing if m
 // is not pooled.
-func (p *Pass) release(m Matrix, needed ...Matrix) {
-	if !p.predicting() {
+func (p *Pass) release(m Matrix, keep ...Matrix) {
+	if !p.isInference() {
 		return
 	}
-	for _, other := range needed {
+	for _, other := range keep {
 		if sameMemory(m, other) {
 			return
 		}
 	}
-	for i, buffer := range p.trace.outputs.buffers {
+	for i, buffer := range p.trace.pool.buffers {
 		if sameMemory(m, buffer.Matrix) {
-			p.trace.outputs.buffers[i].used = false
+			p.trace.pool.buffers[i].inUse = false
 		}
 	}
 }
@@ -96,13 +96,13 @@ func sameMemory(a, b Matrix) bool {
 
 // allocOutput returns a matrix for a layer's output, and records that its rows have shape s. It uses a pooled buffer
 // if pooling is enabled, and otherwise resizes and returns *layerBuf.
-func (p *Pass) result(own *Matrix, rows int, s shape) (y Matrix) {
-	if p.lending() && rows*s.values > 0 {
-		y = p.trace.outputs.take(rows, s.values)
+func (p *Pass) allocOutput(layerBuf *Matrix, rows int, s shape) (y Matrix) {
+	if p.isPooling() && rows*s.size > 0 {
+		y = p.trace.pool.acquire(rows, s.size)
 	} else {
-		*own = own.Resize(rows, s.values)
-		y = *own
+		*layerBuf = layerBuf.Resize(rows, s.size)
+		y = *layerBuf
 	}
-	p.note(y, s)
+	p.recordShape(y, s)
 	return y
 }

@@ -7,11 +7,11 @@ import (
 	"github.com/shardfeed/shardfeed/trainer"
 )
 
-func trained(p *trainer.Param) bool { return p.Role == trainer.Trained }
+func isTrainable(p *trainer.Param) bool { return p.Role == trainer.Trained }
 
 // collectParams returns the parameters of all layers in net, in order. It skips nil layers, leaving it to checkLayers
 // to report them.
-func paramsOf(net []Layer) []*trainer.Param {
+func collectParams(net []Layer) []*trainer.Param {
 	var params []*trainer.Param
 	for _, l := range net {
 		if !isNil(l) {
@@ -23,18 +23,18 @@ func paramsOf(net []Layer) []*trainer.Param {
 
 // paramCache caches the combined parameter list of a sequence of layers. The cache is revalidated on every access,
 // because the program may replace a layer at any time.
-type paramList struct{ list []*trainer.Param }
+type paramCache struct{ list []*trainer.Param }
 
 // get returns the parameters of all layers in nets, in order. If they are unchanged since the last call, it returns
 // the cached slice without allocating or modifying c.
-func (c *paramList) of(nets ...[]Layer) []*trainer.Param {
+func (c *paramCache) get(nets ...[]Layer) []*trainer.Param {
 	if !c.matches(nets) {
-		c.list = paramsOf(slices.Concat(nets...))
+		c.list = collectParams(slices.Concat(nets...))
 	}
 	return c.list
 }
 
-func (c *paramList) matches(nets [][]Layer) bool {
+func (c *paramCache) matches(nets [][]Layer) bool {
 	rest := c.list
 	for _, net := range nets {
 		for _, l := range net {
@@ -52,7 +52,7 @@ func (c *paramList) matches(nets [][]Layer) bool {
 }
 
 // paramSpec holds the layer settings that determine the names and shapes of a layer's parameters.
-type paramFields struct {
+type paramSpec struct {
 	name            string
 	in, out, kernel int
 	noBias          bool
@@ -60,30 +60,30 @@ type paramFields struct {
 
 // layerParams holds a layer's parameters and the settings that they were created from, so that they can be recreated
 // if the program changes the layer's fields.
-type ownParams struct {
-	params  []*trainer.Param
-	madeFor paramFields
+type layerParams struct {
+	params []*trainer.Param
+	spec   paramSpec
 }
 
 // isStale reports whether the parameters have not been created yet, or were created from a different spec.
-func (o *ownParams) outdated(fields paramFields) bool {
-	return o.params == nil || o.madeFor != fields
+func (o *layerParams) isStale(spec paramSpec) bool {
+	return o.params == nil || o.spec != spec
 }
 
 // replace installs params, created from spec, as the layer's parameters. They inherit the roles of the old
 // parameters. If only the layer's name has changed, they also inherit the values.
-func (o *ownParams) replace(fields paramFields, params []*trainer.Param) {
-	o.madeFor.name = fields.name
+func (o *layerParams) replace(spec paramSpec, params []*trainer.Param) {
+	o.spec.name = spec.name
 	for i, old := range o.params[:min(len(o.params), len(params))] {
 		params[i].Role = old.Role
-		if o.madeFor == fields {
+		if o.spec == spec {
 			name := params[i].Name
 			*params[i] = *old
 			params[i].Name = name
 		}
 	}
 	o.params = params
-	o.madeFor = fields
+	o.spec = spec
 }
 
 // newParam returns a trainable parameter. Negative dimensions are clamped to 0, so that allocation in trainer.New
@@ -114,7 +114,7 @@ func checkValues(params []*trainer.Param) error {
 // checkGradients returns an error if any trainable parameter lacks a gradient buffer in host memory.
 func checkGradients(params []*trainer.Param) error {
 	for _, p := range params {
-		if trained(p) && len(p.Grad.Host) != p.Len() {
+		if isTrainable(p) && len(p.Grad.Host) != p.Len() {
 			return fmt.Errorf("nn: trainable parameter %s has no gradient buffer; "+
 				"call trainer.New before Step to allocate it (set trainer.Config.KeepWeights to keep the current weights)", p.Name)
 		}

@@ -15,45 +15,45 @@ import (
 
 // runner executes forward and backward passes through a network. It contains the logic shared by Classifier,
 // Regressor and Model, which differ mainly in their loss functions.
-type passes struct {
-	params paramList
+type runner struct {
+	params paramCache
 	// initialParams is the parameter list at the last call to init. These are the only parameters that a DDP can
 	// train.
-	initialized []*trainer.Param
-	seed        uint64
-	holder      claim.Holder
-	survey      survey
-	booleans    columns.BooleanCheck
-	x           Matrix // buffer for input that has to be converted to float32
-	output      shape  // shape of the last forward pass's output
-	xs, dys     copies
-	pass        Pass
-	trace       trace
-	prediction  prediction // the most recent inference pass
+	initialParams []*trainer.Param
+	seed          uint64
+	holder        claim.Holder
+	netCache      netCache
+	booleans      columns.BooleanCheck
+	x             Matrix // buffer for input that has to be converted to float32
+	outputShape   shape  // shape of the last forward pass's output
+	xs, dys       inputCopies
+	pass          Pass
+	trace         trace
+	lastInference inferencePass // the most recent inference pass
 }
 
 // init validates net, and initializes its parameters from seed.
-func (m *passes) init(net []Layer, seed uint64) error {
+func (m *runner) init(net []Layer, seed uint64) error {
 	err := checkLayers(net)
 	if err != nil && !errors.Is(err, errUsedTwice) {
 		return err
 	}
-	params := m.params.of(net)
+	params := m.params.get(net)
 	if err := checkValues(params); err != nil {
 		return err
 	}
-	m.initialized = params
+	m.initialParams = params
 	m.seed = seed
 	r := rand.New(rand.NewPCG(seed, 0x6e6e)) // 0x6e6e ("nn") distinguishes this generator from others with the same seed
 	for _, l := range net {
 		l.Init(r)
 	}
-	return walk(net, warnOfZeros)
+	return walk(net, warnIfUninitialized)
 }
 
 // begin acquires exclusive use of the model and its layers for one pass, and validates them. If it succeeds, the
 // caller must call end.
-func (m *passes) begin(ctx context.Context, net []Layer, train bool) error {
+func (m *runner) begin(ctx context.Context, net []Layer, train bool) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
@@ -68,31 +68,31 @@ func (m *passes) begin(ctx context.Context, net []Layer, train bool) error {
 }
 
 // end releases the model and the layers that begin acquired.
-func (m *passes) end() { m.holder.End() }
+func (m *runner) end() { m.holder.End() }
 
 // prepare acquires exclusive use of the layers in net, and validates the layers and their parameters. The caller must
 // already have acquired the model.
-func (m *passes) prepare(ctx context.Context, net []Layer, train bool) error {
+func (m *runner) prepare(ctx context.Context, net []Layer, train bool) error {
 	if m.trace.holder != &m.holder {
 		// The model is new, or a copy that must not share scratch memory with the original.
 		m.holder = claim.Holder{}
-		m.survey = survey{}
+		m.netCache = netCache{}
 		m.x = Matrix{}
 		m.xs, m.dys = nil, nil
 		m.trace = trace{holder: &m.holder}
 	}
-	if err := m.survey.update(net); err != nil {
+	if err := m.netCache.update(net); err != nil {
 		return err
 	}
-	if err := m.holder.Claim(ctx, m.survey.exclusive); err != nil {
+	if err := m.holder.Claim(ctx, m.netCache.exclusive); err != nil {
 		return fmt.Errorf("nn: %w", err)
 	}
-	params := m.params.of(net)
-	err := m.survey.check(net, params)
+	params := m.params.get(net)
+	err := m.netCache.check(net, params)
 	if err != nil && (train || !errors.Is(err, errUsedTwice)) {
 		return err
 	}
-	if train && m.initialized != nil && !slices.Equal(params, m.initialized) {
+	if train && m.initialParams != nil && !slices.Equal(params, m.initialParams) {
 		return errors.New("nn: the model's parameter list changed after the model was initialized; " +
 			"create a new trainer with trainer.New, and set trainer.Config.KeepWeights to keep the current weights")
 	}
@@ -107,7 +107,7 @@ func (m *passes) prepare(ctx context.Context, net []Layer, train bool) error {
 
 // hostColumn returns the named column of b, or an error if the column is missing or b is not in host memory. The
 // option argument tells the user, in error messages, which model setting selects the column.
-func columnOf(b *batch.Batch, name, field string) (batch.Column, error) {
+func hostColumn(b *batch.Batch, name, option string) (batch.Column, error) {
 	if b.Slab == nil && b.Addr != 0 {
 		return batch.Column{}, errors.New("nn: the batch is in GPU memory, but this model runs on the CPU; " +
 			"use Backend.Model or gpu.Classifier, or keep the batches in host memory")
@@ -116,29 +116,29 @@ func columnOf(b *batch.Batch, name, field string) (batch.Column, error) {
 		return batch.Column{}, errors.New("nn: the batch was already released; " +
 			"call Retain to use a batch after its loop iteration ends")
 	}
-	if err := columns.Require(b, name, field); err != nil {
+	if err := columns.Require(b, name, option); err != nil {
 		return batch.Column{}, fmt.Errorf("nn: %w", err)
 	}
 	return b.Column(name), nil
 }
 
 // run performs a forward pass on the given column of b, and returns the outputs for each row that is not padding.
-func (m *passes) run(ctx context.Context, net []Layer, b *batch.Batch, column batch.Column, train bool) (Matrix, error) {
-	x, err := m.input(b, column)
+func (m *runner) run(ctx context.Context, net []Layer, b *batch.Batch, column batch.Column, train bool) (Matrix, error) {
+	x, err := m.inputMatrix(b, column)
 	if err != nil {
 		return Matrix{}, err
 	}
 	m.pass = Pass{Context: ctx, Train: train, Seed: m.seed, Epoch: b.Epoch, Samples: b.Samples}
-	in := shapeOf(column.Shape)
+	in := newShape(column.Shape)
 	if !train {
-		m.prediction = prediction{model: m, pass: m.pass, net: net, x: x, in: in}
-		m.trace.prediction = &m.prediction
+		m.lastInference = inferencePass{model: m, pass: m.pass, net: net, x: x, inShape: in}
+		m.trace.inference = &m.lastInference
 	}
 	return m.forward(net, x, in)
 }
 
 // stepEmpty runs a forward and a backward pass with zero rows, so that layers can still communicate with other ranks.
-func (m *passes) empty(ctx context.Context, net []Layer, ready func(param int)) error {
+func (m *runner) stepEmpty(ctx context.Context, net []Layer, ready func(param int)) error {
 	if err := m.begin(ctx, net, true); err != nil {
 		return err
 	}
@@ -152,16 +152,16 @@ func (m *passes) empty(ctx context.Context, net []Layer, ready func(param int)) 
 }
 
 // inputMatrix returns a column of b as a float32 matrix, omitting padding rows. It scales uint8 values to [0, 1].
-func (m *passes) input(b *batch.Batch, column batch.Column) (Matrix, error) {
+func (m *runner) inputMatrix(b *batch.Batch, column batch.Column) (Matrix, error) {
 	rows, width := b.Rows(), column.Values()
 	switch {
-	case !columns.Numeric(column.Field):
+	case !columns.IsDenseNumeric(column.Field):
 		return Matrix{}, fmt.Errorf("nn: invalid input column %v: must have a fixed shape and an integer, "+
 			"float32 or float64 type; convert it with pipeline.Config.Transform", column.Field)
 	case column.Type == batch.Float32:
 		return Matrix{Rows: rows, Cols: width, Data: batch.View[float32](column)[:rows*width]}, nil
 	case column.Type == batch.Uint8:
-		m.booleans.BeforeScaling(b, column.Name)
+		m.booleans.WarnIfBoolean(b, column.Name)
 		m.x = m.x.Resize(rows, width)
 		for i, p := range column.Data[:len(m.x.Data)] {
 			m.x.Data[i] = pixelValue[p]
@@ -181,11 +181,11 @@ var pixelValue = func() (s [256]float32) {
 }()
 
 // forward passes x, whose rows have shape inShape, through every layer of net, and returns the last layer's output.
-func (m *passes) forward(net []Layer, x Matrix, in shape) (Matrix, error) {
-	m.trace.begin(in)
+func (m *runner) forward(net []Layer, x Matrix, inShape shape) (Matrix, error) {
+	m.trace.begin(inShape)
 	defer m.trace.end()
 	m.pass.trace = &m.trace
-	m.pass.note(x, in)
+	m.pass.recordShape(x, inShape)
 	for i := range net {
 		m.pass.Layer = i
 		y, err := m.xs.forward(&m.pass, net, i, x)
@@ -195,26 +195,26 @@ func (m *passes) forward(net []Layer, x Matrix, in shape) (Matrix, error) {
 		m.pass.release(x, y)
 		x = y
 	}
-	m.output = m.pass.shapeOf(x)
+	m.outputShape = m.pass.shapeOf(x)
 	return x, m.trace.err
 }
 
 // backward backpropagates dy through net, accumulating the gradient of each trainable parameter and calling ready for
 // it, in reverse order. It skips the layers before the first trainable parameter.
-func (m *passes) backward(net []Layer, dy Matrix, ready func(param int)) error {
+func (m *runner) backward(net []Layer, dy Matrix, ready func(param int)) error {
 	params := m.params.list
-	first := slices.IndexFunc(params, trained)
+	first := slices.IndexFunc(params, isTrainable)
 	next := len(params)
 	for i := len(net) - 1; i >= 0 && first >= 0; i-- {
 		l := net[i]
-		dy = m.dys.of(net, i, dy)
+		dy = m.dys.copyIfCustom(net, i, dy)
 		l.Gradient(dy)
 		if m.trace.err != nil {
 			return m.trace.err
 		}
 		for range l.Params() {
 			next--
-			if trained(params[next]) {
+			if isTrainable(params[next]) {
 				ready(next)
 			}
 		}

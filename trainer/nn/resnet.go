@@ -22,19 +22,19 @@ func ResNet34(channels, height, width, classes int) []Layer {
 // 2. Its layers are named as in [ResNet18], but its convolutions are initialized as in
 // [Conv2D.Init]. It panics if an argument is below 1.
 func SmallResNet(channels, height, width, classes int) []Layer {
-	b := newBuilder(channels, height, width, classes)
-	b.add(b.convNorm("conv1", "bn1", 16, 5, 2)...)
+	b := newResNetBuilder(channels, height, width, classes)
+	b.add(b.newConvNorm("conv1", "bn1", 16, 5, 2)...)
 	b.add(new(ReLU))
-	b.block("layer1.0", 32, 2)
-	b.block("layer2.0", 64, 2)
+	b.addBasicBlock("layer1.0", 32, 2)
+	b.addBasicBlock("layer2.0", 64, 2)
 	return b.finish()
 }
 
 // resNet returns a ResNet with the given number of blocks in each stage.
 func resNet(channels, height, width, classes int, stages ...int) []Layer {
-	b := newBuilder(channels, height, width, classes)
-	b.fanOut = true
-	b.add(b.convNorm("conv1", "bn1", 64, 7, 2)...)
+	b := newResNetBuilder(channels, height, width, classes)
+	b.useFanOutInit = true
+	b.add(b.newConvNorm("conv1", "bn1", 64, 7, 2)...)
 	pool := &MaxPool2D{Height: b.height, Width: b.width, Size: 3, Stride: 2, Padding: 1}
 	b.add(new(ReLU), pool)
 	b.height, b.width = pool.OutputSize()
@@ -44,36 +44,36 @@ func resNet(channels, height, width, classes int, stages ...int) []Layer {
 			if stage > 0 && i == 0 {
 				stride = 2
 			}
-			b.block(fmt.Sprintf("layer%d.%d", stage+1, i), 64<<stage, stride)
+			b.addBasicBlock(fmt.Sprintf("layer%d.%d", stage+1, i), 64<<stage, stride)
 		}
 	}
 	return b.finish()
 }
 
 // resNetBuilder assembles a ResNet layer by layer.
-type builder struct {
+type resNetBuilder struct {
 	net                     []Layer
 	channels, height, width int // input dimensions for the next layer
 	classes                 int
-	fanOut                  bool // whether convolutions use Kaiming fan-out initialization
+	useFanOutInit           bool // whether convolutions use Kaiming fan-out initialization
 }
 
-func newBuilder(channels, height, width, classes int) *builder {
+func newResNetBuilder(channels, height, width, classes int) *resNetBuilder {
 	if min(channels, height, width, classes) < 1 {
 		panic(fmt.Sprintf("nn: invalid ResNet arguments (%d channels, %d×%d pixels, %d classes): all must be at least 1",
 			channels, height, width, classes))
 	}
-	return &builder{channels: channels, height: height, width: width, classes: classes}
+	return &resNetBuilder{channels: channels, height: height, width: width, classes: classes}
 }
 
-func (b *builder) add(layers ...Layer) { b.net = append(b.net, layers...) }
+func (b *resNetBuilder) add(layers ...Layer) { b.net = append(b.net, layers...) }
 
 // newConvNorm returns a Conv2D followed by a BatchNorm, and updates the builder's current dimensions to match their
 // output.
-func (b *builder) convNorm(convName, normName string, out, kernel, stride int) []Layer {
+func (b *resNetBuilder) newConvNorm(convName, normName string, out, kernel, stride int) []Layer {
 	conv := &Conv2D{
 		Name: convName, In: b.channels, Out: out, Height: b.height, Width: b.width,
-		Kernel: kernel, Stride: stride, Padding: kernel / 2, NoBias: true, fanOut: b.fanOut,
+		Kernel: kernel, Stride: stride, Padding: kernel / 2, NoBias: true, useFanOutInit: b.useFanOutInit,
 	}
 	b.channels = out
 	b.height, b.width = conv.Size()
@@ -81,20 +81,20 @@ func (b *builder) convNorm(convName, normName string, out, kernel, stride int) [
 }
 
 // addBasicBlock appends a residual block equivalent to torchvision's BasicBlock.
-func (b *builder) block(name string, out, stride int) {
+func (b *resNetBuilder) addBasicBlock(name string, out, stride int) {
 	block := new(Residual)
 	if stride > 1 || out != b.channels {
 		branch := *b
-		block.Shortcut = branch.convNorm(name+".downsample.0", name+".downsample.1", out, 1, stride)
+		block.Shortcut = branch.newConvNorm(name+".downsample.0", name+".downsample.1", out, 1, stride)
 	}
-	block.Main = b.convNorm(name+".conv1", name+".bn1", out, 3, stride)
+	block.Main = b.newConvNorm(name+".conv1", name+".bn1", out, 3, stride)
 	block.Main = append(block.Main, new(ReLU))
-	block.Main = append(block.Main, b.convNorm(name+".conv2", name+".bn2", out, 3, 1)...)
+	block.Main = append(block.Main, b.newConvNorm(name+".conv2", name+".bn2", out, 3, 1)...)
 	b.add(block, new(ReLU))
 }
 
 // finish appends global average pooling and the final linear layer, and returns the complete network.
-func (b *builder) finish() []Layer {
+func (b *resNetBuilder) finish() []Layer {
 	b.add(&GlobalAvgPool{Height: b.height, Width: b.width}, &Linear{Name: "fc", In: b.channels, Out: b.classes})
 	return b.net
 }

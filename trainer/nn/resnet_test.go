@@ -62,7 +62,7 @@ func noise(seed, n int) []float32 {
 func fill(params []*trainer.Param) {
 	seed := 0
 	for _, p := range params {
-		if !trained(p) {
+		if !isTrainable(p) {
 			continue
 		}
 		seed++
@@ -100,13 +100,13 @@ func noisy(from, to int, shape ...int) *batch.Batch {
 
 // tinyResNet has every kind of layer of a ResNet, for images of 3×19×14.
 func tinyResNet() []Layer {
-	b := newBuilder(3, 19, 14, 4)
-	b.add(&Sequential{Net: append(b.convNorm("conv1", "bn1", 3, 5, 2), new(ReLU))})
+	b := newResNetBuilder(3, 19, 14, 4)
+	b.add(&Sequential{Net: append(b.newConvNorm("conv1", "bn1", 3, 5, 2), new(ReLU))})
 	pool := &MaxPool2D{Height: b.height, Width: b.width, Size: 3, Stride: 2, Padding: 1}
 	b.add(pool)
 	b.height, b.width = pool.OutputSize()
-	b.block("layer1.0", 3, 1)
-	b.block("layer2.0", 4, 2)
+	b.addBasicBlock("layer1.0", 3, 1)
+	b.addBasicBlock("layer2.0", 4, 2)
 	return b.finish()
 }
 
@@ -141,7 +141,7 @@ func TestResNetIsPyTorch(t *testing.T) {
 			near(t, "loss", []float32{float32(loss)}, []float32{want.Loss}, 1e-5)
 			for i, p := range params {
 				values, calls := p.Value.Host, 0
-				if trained(p) {
+				if isTrainable(p) {
 					values, calls = p.Grad.Host, 1
 				}
 				if ready[i] != calls {
@@ -174,7 +174,7 @@ func TestResNetHasTorchvisionsNames(t *testing.T) {
 	g := readJSON[resnetGolden](t, "testdata/resnet.json")
 	for depth, net := range map[string][]Layer{"18": ResNet18(3, 224, 224, 1000), "34": ResNet34(3, 224, 224, 1000)} {
 		var got []string
-		for _, p := range paramsOf(net) {
+		for _, p := range collectParams(net) {
 			dims := strings.NewReplacer("[", "", "]", "", " ", "x").Replace(fmt.Sprint(p.Shape))
 			got = append(got, p.Name+" "+dims)
 		}

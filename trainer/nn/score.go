@@ -62,7 +62,7 @@ func (s *Score) Sum(ctx context.Context, g trainer.AllGatherer) (Score, error) {
 		sum.Rows += int(binary.LittleEndian.Uint64(theirs[8:]))
 		tallies := theirs[header:]
 		for class := range len(tallies) / 16 {
-			t := sum.class(class)
+			t := sum.tallyFor(class)
 			t.Rows += int(binary.LittleEndian.Uint64(tallies[16*class:]))
 			t.Correct += int(binary.LittleEndian.Uint64(tallies[16*class+8:]))
 		}
@@ -71,7 +71,7 @@ func (s *Score) Sum(ctx context.Context, g trainer.AllGatherer) (Score, error) {
 }
 
 // tallyFor returns a pointer to the Tally for class, growing s.Classes if necessary.
-func (s *Score) class(class int) *Tally {
+func (s *Score) tallyFor(class int) *Tally {
 	for len(s.Classes) <= class {
 		s.Classes = append(s.Classes, Tally{})
 	}

@@ -10,19 +10,19 @@ import (
 // netCache caches the results of analyzing and validating a network. The program may modify the network between
 // passes, so every pass lists the layers again, but the slower checks are repeated only if the layers or parameters
 // have changed.
-type survey struct {
+type netCache struct {
 	layers    []Layer // pointer-typed layers only, because other types may not be comparable
 	scratch   []Layer
 	exclusive []any // stateful layers, which only one pass may use at a time
 
-	checked bool             // whether err is up to date for layers and params
-	params  []*trainer.Param // the parameters at the time err was computed
-	err     error            // cached result of checkLayers
+	isChecked bool             // whether err is up to date for layers and params
+	params    []*trainer.Param // the parameters at the time err was computed
+	err       error            // cached result of checkLayers
 }
 
 // update refreshes the cached list of net's layers, and invalidates the cached validation result if they have
 // changed.
-func (s *survey) update(net []Layer) error {
+func (s *netCache) update(net []Layer) error {
 	s.scratch = s.scratch[:0]
 	err := walk(net, func(l Layer) error {
 		if reflect.TypeOf(l).Kind() == reflect.Pointer {
@@ -34,10 +34,10 @@ func (s *survey) update(net []Layer) error {
 		return err
 	}
 	s.layers = slices.Clone(s.scratch)
-	s.checked = false
+	s.isChecked = false
 	s.exclusive = nil
 	for _, l := range s.layers {
-		if holdsMatrix(reflect.TypeOf(l).Elem()) || len(l.Params()) > 0 {
+		if containsMatrix(reflect.TypeOf(l).Elem()) || len(l.Params()) > 0 {
 			s.exclusive = append(s.exclusive, l)
 		}
 	}
@@ -45,11 +45,11 @@ func (s *survey) update(net []Layer) error {
 }
 
 // check returns the result of checkLayers(net), from the cache if possible. Call update with the same net first.
-func (s *survey) check(net []Layer, params []*trainer.Param) error {
-	if !s.checked || !slices.Equal(params, s.params) {
+func (s *netCache) check(net []Layer, params []*trainer.Param) error {
+	if !s.isChecked || !slices.Equal(params, s.params) {
 		s.err = checkLayers(net)
 		s.params = params
-		s.checked = true
+		s.isChecked = true
 	}
 	return s.err
 }
@@ -57,14 +57,14 @@ func (s *survey) check(net []Layer, params []*trainer.Param) error {
 // containsMatrix reports whether type t is or contains a Matrix, which indicates that a layer of that type stores
 // activations. A layer without one may hold only constants, such as channel means, and so can be shared between
 // ranks.
-func holdsMatrix(t reflect.Type) bool {
+func containsMatrix(t reflect.Type) bool {
 	matrix := reflect.TypeFor[Matrix]()
 	switch t.Kind() {
 	case reflect.Pointer, reflect.Slice, reflect.Array:
 		return t.Elem() == matrix
 	case reflect.Struct:
 		for field := range t.Fields() {
-			if holdsMatrix(field.Type) {
+			if containsMatrix(field.Type) {
 				return true
 			}
 		}

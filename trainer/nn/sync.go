@@ -50,7 +50,7 @@ func (l *BatchNorm) batchNorm() *BatchNorm { return l }
 // training fail rather than silently use unsynchronized statistics.
 type unreached struct {
 	Layer
-	means []*trainer.Param
+	runningMeans []*trainer.Param
 }
 
 // Layers returns the wrapped layer.
@@ -62,7 +62,7 @@ func (l *unreached) Forward(p *Pass, x Matrix) (Matrix, error) {
 	if !p.Train {
 		return l.Layer.Forward(p, x)
 	}
-	if !p.traced() { // a custom model is running the pass
+	if !p.isTraced() { // a custom model is running the pass
 		p.trace = new(trace)
 		p.trace.begin(shape{})
 		defer p.trace.end()
@@ -71,8 +71,8 @@ func (l *unreached) Forward(p *Pass, x Matrix) (Matrix, error) {
 	if err != nil {
 		return Matrix{}, err
 	}
-	for _, mean := range l.means {
-		synced := slices.ContainsFunc(p.trace.layers, func(ran shaped) bool {
+	for _, mean := range l.runningMeans {
+		synced := slices.ContainsFunc(p.trace.layers, func(ran builtinLayer) bool {
 			bn, ok := ran.(*BatchNorm)
 			return ok && bn.Params()[bnMean] == mean && (bn.Group != nil || bn.Frozen)
 		})

@@ -31,13 +31,13 @@ type AdamW struct {
 	Decay       func(trainer.ParamRange) bool // reports whether a parameter decays, such as IsWeight; nil means all do
 	Clip        Clip                          // zero means no clipping
 
-	memory
+	optimizerBase
 }
 
 // Keys of AdamW's first and second moment estimates in the optimizer state, as in PyTorch.
 const (
-	average = "exp_avg"
-	squared = "exp_avg_sq"
+	expAvgKey   = "exp_avg"
+	expAvgSqKey = "exp_avg_sq"
 )
 
 // Update changes the parameters in u.Params. Other parameters keep their
@@ -50,13 +50,13 @@ func (o *AdamW) Update(u trainer.Update) error {
 		}
 	}
 	eps := cmp.Or(o.Eps, 1e-8)
-	if err := notNegative("Eps", eps); err != nil {
+	if err := checkNonNegative("Eps", eps); err != nil {
 		return err
 	}
 	if u.Step < 0 {
 		return fmt.Errorf("optim: invalid Update.Step %d: must be non-negative", u.Step)
 	}
-	step, rate, err := o.begin(u, settings{o.LR, o.WeightDecay, o.Decay, o.Clip})
+	step, rate, err := o.prepareStep(u, settings{o.LR, o.WeightDecay, o.Decay, o.Clip})
 	if err != nil {
 		return err
 	}
@@ -66,16 +66,16 @@ func (o *AdamW) Update(u trainer.Update) error {
 	root := math.Sqrt(1 - math.Pow(betas[1], t))
 	s := AdamWStep{Step: step, DecayRate: rate, Rate: float32(rate * root / (1 - math.Pow(betas[0], t))), Eps: float32(eps * root),
 		FreshAverage: float32(1 - betas[0]), KeptSquare: float32(betas[1]), FreshSquare: float32(1 - betas[1])}
-	if s.Averages, err = o.span(average, u.Value); err != nil {
+	if s.Averages, err = o.stateVector(expAvgKey, u.Value); err != nil {
 		return err
 	}
-	if s.Squares, err = o.span(squared, u.Value); err != nil {
+	if s.Squares, err = o.stateVector(expAvgSqKey, u.Value); err != nil {
 		return err
 	}
 	if d := u.Value.Device(); d != nil {
 		return d.(Device).AdamW(s)
 	}
-	s.onHost()
+	s.runOnHost()
 	return nil
 }
 
@@ -94,9 +94,9 @@ type AdamWStep struct {
 	FreshAverage, KeptSquare, FreshSquare float32
 }
 
-func (s *AdamWStep) onHost() {
-	var scratch [block]float32
-	for p := range s.pieces {
+func (s *AdamWStep) runOnHost() {
+	var scratch [blockSize]float32
+	for p := range s.blocks {
 		t, m, sq := scratch[:len(p.grad)], s.Averages.Host[p.from:p.to], s.Squares.Host[p.from:p.to]
 		if p.decay != 0 {
 			vek32.MulNumber_Inplace(p.value, float32(1-s.DecayRate*p.decay))
@@ -108,21 +108,21 @@ func (s *AdamWStep) onHost() {
 		vek32.Mul_Inplace(t, p.grad)
 		vek32.MulNumber_Inplace(sq, s.KeptSquare)
 		vek32.Add_Inplace(sq, t)
-		descend(p.value, m, sq, s.Rate, s.Eps)
+		applyAdamUpdate(p.value, m, sq, s.Rate, s.Eps)
 	}
 }
 
 // applyAdamUpdate subtracts rate·m/(√s + eps) from v, element by element. It avoids package vek32, whose square root
 // and division are approximate and vary between processors.
-func descend(v, m, s []float32, rate, small float32) {
+func applyAdamUpdate(v, m, s []float32, rate, eps float32) {
 	m, s = m[:len(v)], s[:len(v)]
 	for i := range v {
-		v[i] -= float32(rate * (m[i] / (float32(math.Sqrt(float64(s[i]))) + small)))
+		v[i] -= float32(rate * (m[i] / (float32(math.Sqrt(float64(s[i]))) + eps)))
 	}
 }
 
 // Restore copies a state that State returned. An empty state resets the
 // optimizer. If Restore fails, nothing has changed.
 func (o *AdamW) Restore(state map[string][]float32) error {
-	return o.restore("AdamW", state, average, squared)
+	return o.restore("AdamW", state, expAvgKey, expAvgSqKey)
 }

@@ -7,12 +7,12 @@ import (
 )
 
 func init() {
-	builtin.Of = func(optimizer any) builtin.Optimizer {
+	builtin.NewView = func(optimizer any) builtin.Optimizer {
 		switch o := optimizer.(type) {
 		case *SGD:
-			return &view{memory: &o.memory, schedule: &o.LR}
+			return &ddpHandle{base: &o.optimizerBase, schedule: &o.LR}
 		case *AdamW:
-			return &view{memory: &o.memory, schedule: &o.LR}
+			return &ddpHandle{base: &o.optimizerBase, schedule: &o.LR}
 		}
 		return nil
 	}
@@ -20,50 +20,50 @@ func init() {
 
 // ddpHandle implements builtin.Optimizer. Each DDP has a separate handle to its SGD or AdamW, which lets the
 // optimizer track which DDP owns its state.
-type view struct {
-	memory   *memory
+type ddpHandle struct {
+	base     *optimizerBase
 	schedule *Schedule
-	hasOwned bool
+	wasOwner bool
 }
 
-// Take implements builtin.Optimizer.
-func (v *view) Take() error {
-	if v.Taken() {
-		if v.hasOwned && v.memory.state != nil {
+// ClaimState implements builtin.Optimizer.
+func (v *ddpHandle) ClaimState() error {
+	if v.HasOtherOwner() {
+		if v.wasOwner && v.base.state != nil {
 			return errors.New("optim: two models cannot share a stateful optimizer; " +
 				"create a separate optimizer for each call to trainer.New")
 		}
-		v.memory.state = nil
+		v.base.state = nil
 	}
-	v.memory.owner = v
-	v.hasOwned = true
+	v.base.owner = v
+	v.wasOwner = true
 	return nil
 }
 
-// Taken implements builtin.Optimizer.
-func (v *view) Taken() bool { return v.memory.owner != nil && v.memory.owner != v }
+// HasOtherOwner implements builtin.Optimizer.
+func (v *ddpHandle) HasOtherOwner() bool { return v.base.owner != nil && v.base.owner != v }
 
-// FixRate implements builtin.Optimizer.
-func (v *view) FixRate(step int) float64 {
-	v.memory.fixed = fixedRate{set: true, step: step, rate: v.schedule.at(step)}
-	return v.memory.fixed.rate
+// PinRate implements builtin.Optimizer.
+func (v *ddpHandle) PinRate(step int) float64 {
+	v.base.cachedRate = cachedRate{isSet: true, step: step, rate: v.schedule.rateAt(step)}
+	return v.base.cachedRate.rate
 }
 
 // cachedRate stores the learning rate that the ranks compared for an update, so that the optimizer uses the same
 // value without calling the schedule again.
-type fixedRate struct {
-	set  bool
-	step int
-	rate float64
+type cachedRate struct {
+	isSet bool
+	step  int
+	rate  float64
 }
 
 // learningRate returns the cached learning rate for step if there is one, and otherwise evaluates schedule. In both
 // cases, it clears the cache.
-func (m *memory) rate(step int, schedule Schedule) float64 {
-	fixed := m.fixed
-	m.fixed = fixedRate{}
-	if fixed.set && fixed.step == step {
-		return fixed.rate
+func (m *optimizerBase) learningRate(step int, schedule Schedule) float64 {
+	cached := m.cachedRate
+	m.cachedRate = cachedRate{}
+	if cached.isSet && cached.step == step {
+		return cached.rate
 	}
-	return schedule.at(step)
+	return schedule.rateAt(step)
 }

@@ -63,41 +63,41 @@ type Run struct {
 }
 
 // optimizerBase holds the state that SGD and AdamW keep between updates.
-type memory struct {
+type optimizerBase struct {
 	state map[string]trainer.Floats // state vectors by name, such as "momentum"; nil before the first update
 	norm  float64
 	runs  []Run // ranges with equal weight decay; the slice is reused across updates
 
-	owner *view // identifies the DDP that owns state; nil if none does
-	fixed fixedRate
+	owner      *ddpHandle // identifies the DDP that owns state; nil if none does
+	cachedRate cachedRate
 }
 
 // Norm returns the norm of all gradients in the last Update, after Scale and
 // before clipping. It is 0 if Clip is zero.
-func (m *memory) Norm() float64 { return m.norm }
+func (m *optimizerBase) Norm() float64 { return m.norm }
 
 // State returns the optimizer's state by name. It is empty before the first
 // Update. The next Update changes it.
-func (m *memory) State() map[string]trainer.Floats { return maps.Clone(m.state) }
+func (m *optimizerBase) State() map[string]trainer.Floats { return maps.Clone(m.state) }
 
 // stateVector returns the named optimizer state, such as the momentum, on the same device as values. If the state
 // does not exist yet, it allocates a zeroed vector of the same length as values.
-func (m *memory) span(name string, like trainer.Floats) (trainer.Floats, error) {
-	now, ok := m.state[name]
-	if ok && now.Device() == like.Device() {
-		return now, nil
+func (m *optimizerBase) stateVector(name string, values trainer.Floats) (trainer.Floats, error) {
+	current, ok := m.state[name]
+	if ok && current.Device() == values.Device() {
+		return current, nil
 	}
 	fresh := trainer.Floats{}
-	if like.Device() == nil {
-		fresh.Host = make([]float32, like.Len())
+	if values.Device() == nil {
+		fresh.Host = make([]float32, values.Len())
 	} else {
 		var err error
-		if fresh, err = like.Device().(Device).Alloc(like.Len()); err != nil {
+		if fresh, err = values.Device().(Device).Alloc(values.Len()); err != nil {
 			return fresh, fmt.Errorf("optim: failed to allocate memory for optimizer state %q: %w", name, err)
 		}
 	}
 	if ok { // Restore left the state in host memory
-		if err := fresh.Write(now.Host); err != nil {
+		if err := fresh.Write(current.Host); err != nil {
 			return fresh, fmt.Errorf("optim: failed to restore optimizer state %q: %w", name, err)
 		}
 	}
@@ -111,7 +111,7 @@ func (m *memory) span(name string, like trainer.Floats) (trainer.Floats, error) 
 // restore replaces the optimizer's state with a copy of state, which must be empty or contain exactly the given
 // names. Existing device buffers are overwritten in place. Otherwise the copy stays in host memory until the next
 // update moves it to the parameters' device.
-func (m *memory) restore(optimizer string, state map[string][]float32, names ...string) error {
+func (m *optimizerBase) restore(optimizer string, state map[string][]float32, names ...string) error {
 	for _, name := range slices.Sorted(maps.Keys(state)) {
 		if !slices.Contains(names, name) {
 			return fmt.Errorf("optim: the saved state is from a different optimizer: it contains %q, which %s does not use", name, optimizer)
@@ -133,20 +133,20 @@ func (m *memory) restore(optimizer string, state map[string][]float32, names ...
 				"but it has %d values for %q and %d for %q",
 				len(values), name, len(first), names[0])
 		}
-		if now, ok := m.state[name]; ok && now.Len() != len(values) {
+		if current, ok := m.state[name]; ok && current.Len() != len(values) {
 			return fmt.Errorf("optim: the saved state has %d values for %q, but the model requires %d",
-				len(values), name, now.Len())
+				len(values), name, current.Len())
 		}
 		restored[name] = trainer.Floats{Host: slices.Clone(values)}
 	}
-	for name, now := range m.state {
-		if now.Device() == nil {
+	for name, current := range m.state {
+		if current.Device() == nil {
 			continue
 		}
-		if err := now.Write(state[name]); err != nil {
+		if err := current.Write(state[name]); err != nil {
 			return fmt.Errorf("optim: failed to restore optimizer state %q: %w", name, err)
 		}
-		restored[name] = now
+		restored[name] = current
 	}
 	m.state = restored
 	m.owner = nil
@@ -163,15 +163,15 @@ type settings struct {
 
 // prepareStep validates u, and computes the inputs that both SGD and AdamW need: a Step with the gradient scaling,
 // clipping and weight decay, and the learning rate. On error, the parameters and state vectors are unchanged.
-func (m *memory) begin(u trainer.Update, s settings) (step Step, rate float64, err error) {
-	if err := m.check(u); err != nil {
+func (m *optimizerBase) prepareStep(u trainer.Update, s settings) (step Step, rate float64, err error) {
+	if err := m.checkUpdate(u); err != nil {
 		return Step{}, 0, err
 	}
-	err = cmp.Or(notNegative("WeightDecay", s.weightDecay), notNegative("Clip.Norm", s.clip.Norm), notNegative("Clip.Value", s.clip.Value))
+	err = cmp.Or(checkNonNegative("WeightDecay", s.weightDecay), checkNonNegative("Clip.Norm", s.clip.Norm), checkNonNegative("Clip.Value", s.clip.Value))
 	if err != nil {
 		return Step{}, 0, err
 	}
-	rate = m.rate(u.Step, s.lr)
+	rate = m.learningRate(u.Step, s.lr)
 	if math.IsNaN(rate) {
 		return Step{}, 0, fmt.Errorf("optim: the learning rate at step %d is NaN; "+
 			"if you use a Linear or Cosine schedule, check that the total argument is at least 1", u.Step)
@@ -182,7 +182,7 @@ func (m *memory) begin(u trainer.Update, s settings) (step Step, rate float64, e
 	}
 	norm, scale := 0.0, u.Scale
 	if s.clip != (Clip{}) {
-		if norm, err = measure(u); err != nil {
+		if norm, err = gradientNorm(u); err != nil {
 			return Step{}, 0, err
 		}
 		if s.clip.Norm > 0 {
@@ -190,14 +190,14 @@ func (m *memory) begin(u trainer.Update, s settings) (step Step, rate float64, e
 		}
 	}
 	m.norm = norm
-	m.plan(u.Params, s)
+	m.buildDecayRuns(u.Params, s)
 	return Step{Value: u.Value, Grad: u.Grad, Runs: m.runs, Scale: float32(scale), Bound: float32(s.clip.Value)}, rate, nil
 }
 
 // buildDecayRuns sets m.runs to the ranges of params, merging adjacent ranges that have the same weight decay.
-func (m *memory) plan(parts []trainer.ParamRange, s settings) {
+func (m *optimizerBase) buildDecayRuns(params []trainer.ParamRange, s settings) {
 	m.runs = m.runs[:0]
-	for _, p := range parts {
+	for _, p := range params {
 		r := Run{From: p.From, To: p.To}
 		if s.weightDecay != 0 && (s.decay == nil || s.decay(p)) {
 			r.Decay = s.weightDecay
@@ -210,7 +210,7 @@ func (m *memory) plan(parts []trainer.ParamRange, s settings) {
 	}
 }
 
-func (m *memory) check(u trainer.Update) error {
+func (m *optimizerBase) checkUpdate(u trainer.Update) error {
 	n := u.Value.Len()
 	if u.Grad.Len() != n {
 		return fmt.Errorf("optim: the number of parameter values (%d) does not match the number of gradients (%d)",
@@ -221,10 +221,10 @@ func (m *memory) check(u trainer.Update) error {
 			return fmt.Errorf("optim: cannot update parameters on device type %T: it does not implement optim.Device", d)
 		}
 	}
-	for name, span := range m.state {
-		if span.Len() != n {
+	for name, vector := range m.state {
+		if vector.Len() != n {
 			return fmt.Errorf("optim: the optimizer state belongs to a different model: "+
-				"it has %d values for %q, but this model requires %d", span.Len(), name, n)
+				"it has %d values for %q, but this model requires %d", vector.Len(), name, n)
 		}
 	}
 	if !(math.Abs(u.Scale) <= math.MaxFloat32) {
@@ -243,7 +243,7 @@ func (m *memory) check(u trainer.Update) error {
 }
 
 // checkNonNegative returns an error, naming field, if x is negative or NaN.
-func notNegative(field string, x float64) error {
+func checkNonNegative(field string, x float64) error {
 	if x >= 0 {
 		return nil
 	}
@@ -252,7 +252,7 @@ func notNegative(field string, x float64) error {
 
 // gradientNorm returns the L2 norm of u's gradients after scaling by u.Scale. It returns an error if a gradient is
 // NaN or infinite.
-func measure(u trainer.Update) (float64, error) {
+func gradientNorm(u trainer.Update) (float64, error) {
 	var sums []float64 // per-parameter sums of squares, if computed on a device
 	if d := u.Value.Device(); d != nil {
 		var err error
@@ -265,7 +265,7 @@ func measure(u trainer.Update) (float64, error) {
 		if sums != nil {
 			total += sums[i]
 		} else {
-			total += squares(u.Grad.Host[p.From:p.To])
+			total += sumSquares(u.Grad.Host[p.From:p.To])
 		}
 		if math.IsNaN(total) || math.IsInf(total, 0) {
 			return 0, fmt.Errorf("optim: step %d: the gradient of %s is not finite; "+
@@ -277,7 +277,7 @@ func measure(u trainer.Update) (float64, error) {
 
 // sumSquares returns the sum of the squares of x, computed in float64 to avoid overflow. It uses four independent
 // accumulators, so that the CPU can overlap the additions.
-func squares(x []float32) float64 {
+func sumSquares(x []float32) float64 {
 	var a, b, c, d float64
 	for ; len(x) >= 4; x = x[4:] {
 		p, q, r, s := float64(x[0]), float64(x[1]), float64(x[2]), float64(x[3])
@@ -290,10 +290,10 @@ func squares(x []float32) float64 {
 }
 
 // blockSize is the number of parameter values to update at a time, chosen so that they stay in the CPU cache.
-const block = 1024
+const blockSize = 1024
 
 // paramBlock is a range [from, to) of parameter values and their gradients in host memory.
-type piece struct {
+type paramBlock struct {
 	from, to    int
 	value, grad []float32 // grad has already been scaled and clipped
 	decay       float64
@@ -301,11 +301,11 @@ type piece struct {
 
 // blocks iterates over the parameters to update, in blocks of at most blockSize values. It scales and clips each
 // block's gradients before yielding it, and zeroes them afterwards. The values must be in host memory.
-func (s *Step) pieces(yield func(piece) bool) {
+func (s *Step) blocks(yield func(paramBlock) bool) {
 	for _, r := range s.Runs {
-		for from := r.From; from < r.To; from += block {
-			to := min(from+block, r.To)
-			p := piece{from, to, s.Value.Host[from:to], s.Grad.Host[from:to], r.Decay}
+		for from := r.From; from < r.To; from += blockSize {
+			to := min(from+blockSize, r.To)
+			p := paramBlock{from, to, s.Value.Host[from:to], s.Grad.Host[from:to], r.Decay}
 			if s.Scale != 1 {
 				vek32.MulNumber_Inplace(p.grad, s.Scale)
 			}

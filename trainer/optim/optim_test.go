@@ -163,7 +163,7 @@ func start(n int) []float32 {
 
 func TestUpdateIsTheFormula(t *testing.T) {
 	for name, make := range kinds {
-		for _, lengths := range [][]int{{0}, {1}, {7, 3}, {block - 1}, {block}, {block + 1}, {40, 0, 2*block + 33, 5}} {
+		for _, lengths := range [][]int{{0}, {1}, {7, 3}, {blockSize - 1}, {blockSize}, {blockSize + 1}, {40, 0, 2*blockSize + 33, 5}} {
 			parts := cut(lengths...)
 			o, slow := make(), &twin{map[int]float32{}, map[int]float32{}}
 			value := start(parts[len(parts)-1].To)
@@ -199,7 +199,7 @@ func TestSGDByHand(t *testing.T) {
 			t.Errorf("after step %d: %v, %v, want %v", step, value[0], err, want)
 		}
 	}
-	if got := kept(o)[momentum]; got[0] != 5.25 {
+	if got := kept(o)[momentumKey]; got[0] != 5.25 {
 		t.Errorf("the momentum is %v, want 5.25", got)
 	}
 }
@@ -221,14 +221,14 @@ func TestZeroOptimizers(t *testing.T) {
 
 // An update has the same bits however the values are divided into parameters.
 func TestPartsAreTheWhole(t *testing.T) {
-	const n = 3*block + 17
+	const n = 3*blockSize + 17
 	for name, make := range kinds {
 		if common(make()).decay != nil {
 			continue // its result depends on the parameters
 		}
 		whole, value := make(), start(n)
 		run(t, whole, value, 0, 8, 1, cut(n))
-		for _, lengths := range [][]int{{1, n - 1}, {block, block, block, 17}, {33, 0, 2, 1500, n - 1535}, slices.Repeat([]int{1}, n)} {
+		for _, lengths := range [][]int{{1, n - 1}, {blockSize, blockSize, blockSize, 17}, {33, 0, 2, 1500, n - 1535}, slices.Repeat([]int{1}, n)} {
 			parts, cutValue := make(), start(n)
 			run(t, parts, cutValue, 0, 8, 1, cut(lengths...))
 			if !slices.Equal(cutValue, value) || !maps.EqualFunc(kept(parts), kept(whole), slices.Equal[[]float32]) {
@@ -251,18 +251,18 @@ func TestRuns(t *testing.T) {
 		{0, IsWeight, cut(3, 2, 4, 1), [][2]int{{0, 10}}},
 		{1, func(p trainer.ParamRange) bool { return p.Name > "p1" }, cut(3, 2, 4, 1), [][2]int{{0, 5}, {5, 10}}},
 		{1, nil, slices.Delete(cut(3, 2, 4, 1), 1, 2), [][2]int{{0, 3}, {5, 10}}},
-		{1, nil, cut(block, 5), [][2]int{{0, block}, {block, block + 5}}},
+		{1, nil, cut(blockSize, 5), [][2]int{{0, blockSize}, {blockSize, blockSize + 5}}},
 		{1, nil, cut(0, 0), nil},
 		{1, nil, nil, nil},
 	} {
-		value := make([]float32, 2*block)
+		value := make([]float32, 2*blockSize)
 		u := update{Value: value, Grad: value, Params: c.parts}.of()
-		step, _, err := new(memory).begin(u, settings{weightDecay: c.weightDecay, decay: c.decay})
+		step, _, err := new(optimizerBase).prepareStep(u, settings{weightDecay: c.weightDecay, decay: c.decay})
 		if err != nil {
 			t.Fatal(err)
 		}
 		var got [][2]int
-		for b := range step.pieces {
+		for b := range step.blocks {
 			got = append(got, [2]int{b.from, b.to})
 		}
 		if !slices.Equal(got, c.want) {
@@ -381,12 +381,12 @@ func TestAllProcessorsAgree(t *testing.T) {
 	}
 	defer vek32.SetAcceleration(true)
 	for name, make := range kinds {
-		fast, slow := start(2*block+45), start(2*block+45)
+		fast, slow := start(2*blockSize+45), start(2*blockSize+45)
 		a, b := make(), make()
 		vek32.SetAcceleration(true)
-		run(t, a, fast, 0, 8, 0.7, cut(33, 2, 2*block+10))
+		run(t, a, fast, 0, 8, 0.7, cut(33, 2, 2*blockSize+10))
 		vek32.SetAcceleration(false)
-		run(t, b, slow, 0, 8, 0.7, cut(33, 2, 2*block+10))
+		run(t, b, slow, 0, 8, 0.7, cut(33, 2, 2*blockSize+10))
 		if !slices.Equal(fast, slow) || a.Norm() != b.Norm() || !maps.EqualFunc(kept(a), kept(b), slices.Equal[[]float32]) {
 			t.Errorf("%s: the result differs without vector instructions", name)
 		}
@@ -609,7 +609,7 @@ func TestRestoreErrors(t *testing.T) {
 
 func TestUpdateAllocates(t *testing.T) {
 	for name, make := range kinds {
-		o, u := make(), update{Value: start(3*block + 5), Grad: start(3*block + 5), Scale: 0.5, Params: cut(5, block, 2*block)}
+		o, u := make(), update{Value: start(3*blockSize + 5), Grad: start(3*blockSize + 5), Scale: 0.5, Params: cut(5, blockSize, 2*blockSize)}
 		if n := testing.AllocsPerRun(10, func() { o.Update(u.of()) }); n > 0 {
 			t.Errorf("%s: %v allocations per update", name, n)
 		}

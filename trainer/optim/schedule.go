@@ -10,7 +10,7 @@ import (
 type Schedule func(step int) float64
 
 // rateAt returns the learning rate for step. A nil Schedule returns PyTorch's default of 0.001.
-func (s Schedule) at(step int) float64 {
+func (s Schedule) rateAt(step int) float64 {
 	if s == nil {
 		return 0.001
 	}

@@ -25,35 +25,35 @@ type SGD struct {
 	Decay       func(trainer.ParamRange) bool // reports whether a parameter decays, such as IsWeight; nil means all do
 	Clip        Clip                          // zero means no clipping
 
-	memory
+	optimizerBase
 }
 
 // momentumKey is the key of the momentum buffer in SGD's state.
-const momentum = "momentum"
+const momentumKey = "momentum"
 
 // Update changes the parameters in u.Params. Other parameters keep their
 // values, gradients and state. If Update fails, nothing has changed.
 func (o *SGD) Update(u trainer.Update) error {
-	if err := notNegative("Momentum", o.Momentum); err != nil {
+	if err := checkNonNegative("Momentum", o.Momentum); err != nil {
 		return err
 	}
 	if o.Nesterov && o.Momentum == 0 {
 		return errors.New("optim: Nesterov requires a Momentum greater than 0")
 	}
-	step, rate, err := o.begin(u, settings{o.LR, o.WeightDecay, o.Decay, o.Clip})
+	step, rate, err := o.prepareStep(u, settings{o.LR, o.WeightDecay, o.Decay, o.Clip})
 	if err != nil {
 		return err
 	}
 	s := SGDStep{Step: step, Rate: float32(rate), Momentum: float32(o.Momentum), Nesterov: o.Nesterov}
 	if o.Momentum > 0 {
-		if s.Momenta, err = o.span(momentum, u.Value); err != nil {
+		if s.Momenta, err = o.stateVector(momentumKey, u.Value); err != nil {
 			return err
 		}
 	}
 	if d := u.Value.Device(); d != nil {
 		return d.(Device).SGD(s)
 	}
-	s.onHost()
+	s.runOnHost()
 	return nil
 }
 
@@ -65,9 +65,9 @@ type SGDStep struct {
 	Nesterov       bool
 }
 
-func (s *SGDStep) onHost() {
-	var scratch [block]float32
-	for p := range s.pieces {
+func (s *SGDStep) runOnHost() {
+	var scratch [blockSize]float32
+	for p := range s.blocks {
 		t, change := scratch[:len(p.grad)], p.grad
 		if p.decay != 0 {
 			vek32.Add_Inplace(p.grad, vek32.MulNumber_Into(t, p.value, float32(p.decay)))
@@ -89,9 +89,9 @@ func (s *SGDStep) onHost() {
 // Restore copies a state that State returned. An empty state resets the
 // optimizer. If Restore fails, nothing has changed.
 func (o *SGD) Restore(state map[string][]float32) error {
-	if _, ok := state[momentum]; ok && o.Momentum == 0 {
+	if _, ok := state[momentumKey]; ok && o.Momentum == 0 {
 		return errors.New("optim: the saved state contains momentum buffers, but Momentum is 0; " +
 			"set Momentum to the value used by the saved run")
 	}
-	return o.restore("SGD", state, momentum)
+	return o.restore("SGD", state, momentumKey)
 }

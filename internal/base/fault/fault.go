@@ -22,11 +22,11 @@ type Kind int
 
 // The kinds of errors.
 const (
-	Other      Kind = iota
-	BadOption       // an option is invalid, or is incompatible with the data
-	Unreadable      // a file is corrupt, or its disk or server has failed
-	Missing         // a file doesn't exist
-	OtherBatch      // a saved position is incompatible with the global batch size
+	Other         Kind = iota
+	BadOption          // an option is invalid, or is incompatible with the data
+	Unreadable         // a file is corrupt, or its disk or server has failed
+	Missing            // a file doesn't exist
+	BatchMismatch      // a saved position is incompatible with the global batch size
 )
 
 // ErrWarned marks errors that are passed to Options.Skipped and are also reported through Options.Warn.
@@ -61,16 +61,16 @@ func MarkUnreadable(err error) error {
 func Option(name string, err error) error { return &Error{BadOption, name, err} }
 
 // BatchMismatchf is like fmt.Errorf, but returns an error of the kind BatchMismatch.
-func OtherBatchf(format string, args ...any) error {
-	return &Error{Kind: OtherBatch, Err: fmt.Errorf(format, args...)}
+func BatchMismatchf(format string, args ...any) error {
+	return &Error{Kind: BatchMismatch, Err: fmt.Errorf(format, args...)}
 }
 
-var optionInText = lazy.Regexp(`\b(Options|Config|Images|Packing|Streaming)\.[A-Z]\w*`)
+var optionNamePattern = lazy.Regexp(`\b(Options|Config|Images|Packing|Streaming)\.[A-Z]\w*`)
 
 // Optionf is like fmt.Errorf, but returns an error of the kind BadOption. The error is attributed to the first option
 // name that appears in format.
 func Optionf(format string, args ...any) error {
-	return Option(optionInText().FindString(format), fmt.Errorf(format, args...))
+	return Option(optionNamePattern().FindString(format), fmt.Errorf(format, args...))
 }
 
 // KindOf returns the kind of err. An operating system error in the chain takes precedence; otherwise the outermost

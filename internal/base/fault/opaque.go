@@ -4,8 +4,8 @@ import "errors"
 
 // Opaque wraps err so that errors.Is still matches its causes, but errors.As does not. The message is unchanged. Use
 // it for an error whose fields would mislead callers, such as a sample index that refers to a different dataset.
-func Opaque(err error) error { return opaque{err} }
+func Opaque(err error) error { return opaqueError{err} }
 
-type opaque struct{ error }
+type opaqueError struct{ error }
 
-func (o opaque) Is(target error) bool { return errors.Is(o.error, target) }
+func (o opaqueError) Is(target error) bool { return errors.Is(o.error, target) }

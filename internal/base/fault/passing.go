@@ -8,7 +8,7 @@ import (
 )
 
 // transientErrnos lists the system errors that depend on the current state of the machine or the network.
-var passingErrnos = []syscall.Errno{
+var transientErrnos = []syscall.Errno{
 	syscall.ENOMEM, syscall.ENOBUFS, syscall.EAGAIN, syscall.EINTR, syscall.EBUSY, syscall.ECANCELED,
 	syscall.EMFILE, syscall.ENFILE, syscall.ENOLCK, syscall.ENOSPC, syscall.EDQUOT, syscall.EROFS,
 	syscall.EIO, syscall.ESTALE, syscall.ENODEV, syscall.ENXIO,
@@ -21,24 +21,24 @@ var passingErrnos = []syscall.Errno{
 var ErrNoLibrary = errors.New("a required library is missing on this machine")
 
 // transientError wraps an error that was passed to MarkTransient.
-type passing struct{ error }
+type transientError struct{ error }
 
-func (p passing) Unwrap() error { return p.error }
+func (p transientError) Unwrap() error { return p.error }
 
 // MarkTransient wraps err so that IsTransient reports true for it. The message is unchanged.
-func MarkPassing(err error) error { return passing{err} }
+func MarkTransient(err error) error { return transientError{err} }
 
 // IsTransient reports whether err was caused by the machine, the network or a cancellation. A transient error does
 // not mean that the sample being read is bad, and a retry may succeed.
-func IsPassing(err error) bool {
+func IsTransient(err error) bool {
 	if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, ErrNoLibrary) {
 		return true
 	}
-	if _, ok := errors.AsType[passing](err); ok {
+	if _, ok := errors.AsType[transientError](err); ok {
 		return true
 	}
 	if errno, ok := errors.AsType[syscall.Errno](err); ok {
-		return slices.Contains(passingErrnos, errno) || slices.Contains(systemErrnos, errno)
+		return slices.Contains(transientErrnos, errno) || slices.Contains(systemErrnos, errno)
 	}
 	network, ok := errors.AsType[networkError](err)
 	return ok && (network.Timeout() || network.Temporary())

@@ -8,7 +8,7 @@ import (
 )
 
 // tokenPattern matches a quoted string, a whole word or a path. Quoted strings are never treated as option names.
-var tokens = lazy.Regexp(`"(?:[^"\\\n]|\\.)*"|[\pL\pN_/\\.'-]*[\pL\pN_/\\]`)
+var tokenPattern = lazy.Regexp(`"(?:[^"\\\n]|\\.)*"|[\pL\pN_/\\.'-]*[\pL\pN_/\\]`)
 
 var optionWord = lazy.Regexp(`^([A-Z][a-z]+)\.((?:[A-Z][a-z]+)+)$`)
 
@@ -18,10 +18,10 @@ var optionWord = lazy.Regexp(`^([A-Z][a-z]+)\.((?:[A-Z][a-z]+)+)$`)
 func Respell(message string, keep []string, rename func(owner, field string) string) string {
 	var out strings.Builder
 	done := 0
-	for _, at := range tokens().FindAllStringIndex(message, -1) {
+	for _, at := range tokenPattern().FindAllStringIndex(message, -1) {
 		start, end := at[0], at[1]
 		m := optionWord().FindStringSubmatch(message[start:end])
-		if m == nil || slices.ContainsFunc(keep, func(text string) bool { return covers(message, text, start, end) }) {
+		if m == nil || slices.ContainsFunc(keep, func(text string) bool { return isWithinOccurrence(message, text, start, end) }) {
 			continue
 		}
 		if name := rename(m[1], m[2]); name != "" {
@@ -34,7 +34,7 @@ func Respell(message string, keep []string, rename func(owner, field string) str
 }
 
 // isWithinOccurrence reports whether message[start:end] lies within an occurrence of text in message.
-func covers(message, text string, start, end int) bool {
+func isWithinOccurrence(message, text string, start, end int) bool {
 	return len(text) >= end-start && strings.Contains(message[max(0, end-len(text)):min(len(message), start+len(text))], text)
 }
 

@@ -19,7 +19,7 @@ func For(ctx context.Context, n, limit int, f func(ctx context.Context, i int) e
 }
 
 // GoroutineBudget limits the number of extra goroutines that loops may start.
-type Spare interface {
+type GoroutineBudget interface {
 	// Borrow reports whether the caller may start one more goroutine. If so, that goroutine must call Return when it
 	// exits.
 	Borrow() bool
@@ -27,24 +27,24 @@ type Spare interface {
 }
 
 // Grow is like For, but before each call to f it starts as many extra goroutines as budget allows. budget may be nil.
-func Grow(ctx context.Context, n, limit int, spare Spare, f func(ctx context.Context, i int) error) error {
-	group, running := errgroup.WithContext(ctx)
+func Grow(ctx context.Context, n, limit int, budget GoroutineBudget, f func(ctx context.Context, i int) error) error {
+	group, groupCtx := errgroup.WithContext(ctx)
 	var next, started atomic.Int64
 	var work func() error
 	work = func() error {
-		for running.Err() == nil {
+		for groupCtx.Err() == nil {
 			i := int(next.Add(1)) - 1
 			if i >= n {
 				break
 			}
-			for spare != nil && int(started.Load()) < n-i && spare.Borrow() {
+			for budget != nil && int(started.Load()) < n-i && budget.Borrow() {
 				started.Add(1)
 				group.Go(func() error {
-					defer spare.Return()
+					defer budget.Return()
 					return work()
 				})
 			}
-			if err := f(running, i); err != nil {
+			if err := f(groupCtx, i); err != nil {
 				return err
 			}
 		}

@@ -14,7 +14,7 @@ import (
 )
 
 // maxValueBytes is the maximum encoded size of a single value.
-const maxValue = 64 << 10
+const maxValueBytes = 64 << 10
 
 // Reader reads a single JSON document incrementally.
 type Reader struct {
@@ -34,7 +34,7 @@ func New(r io.Reader) *Reader {
 // value. Duplicate names are an error.
 func (s *Reader) Object(member func(name string) error) error {
 	seen := map[string]bool{}
-	return s.each('{', "object", func() error {
+	return s.readItems('{', "object", func() error {
 		t, err := s.token()
 		if err != nil {
 			return err
@@ -49,9 +49,9 @@ func (s *Reader) Object(member func(name string) error) error {
 }
 
 // Array reads an array. It calls element once per element, and each call must consume one value.
-func (s *Reader) Array(element func() error) error { return s.each('[', "array", element) }
+func (s *Reader) Array(element func() error) error { return s.readItems('[', "array", element) }
 
-func (s *Reader) each(open json.Delim, kind string, next func() error) error {
+func (s *Reader) readItems(open json.Delim, kind string, next func() error) error {
 	switch t, err := s.token(); {
 	case err != nil:
 		return err
@@ -59,7 +59,7 @@ func (s *Reader) each(open json.Delim, kind string, next func() error) error {
 		return fmt.Errorf("malformed JSON: expected a JSON %s, but got %v", kind, t)
 	}
 	for {
-		s.in.N = maxValue
+		s.in.N = maxValueBytes
 		if !s.json.More() {
 			break
 		}
@@ -69,7 +69,7 @@ func (s *Reader) each(open json.Delim, kind string, next func() error) error {
 	}
 	t, err := s.token()
 	if err == nil && t != open+2 { // in ASCII the closing bracket is the opening one plus 2
-		return errLong // More reached the read limit in the white space before t
+		return errTooLong // More reached the read limit in the white space before t
 	}
 	return err
 }
@@ -77,54 +77,54 @@ func (s *Reader) each(open json.Delim, kind string, next func() error) error {
 // Value decodes the next value into v. It returns an error if the value exceeds about 64 KiB, or contains unknown
 // fields.
 func (s *Reader) Value(v any) error {
-	s.in.N = maxValue
-	return s.explain(s.json.Decode(v))
+	s.in.N = maxValueBytes
+	return s.translateError(s.json.Decode(v))
 }
 
 // Skip skips the next value. It may have any length.
 func (s *Reader) Skip() error {
 	s.in.N = math.MaxInt64
-	return s.explain(s.json.Decode(&nothing{}))
+	return s.translateError(s.json.Decode(&discardedValue{}))
 }
 
-type nothing struct{}
+type discardedValue struct{}
 
-func (*nothing) UnmarshalJSON([]byte) error { return nil }
+func (*discardedValue) UnmarshalJSON([]byte) error { return nil }
 
 // End reads the rest of the input, and returns an error unless it is all white space.
 func (s *Reader) End() error {
-	s.in.N = maxValue
+	s.in.N = maxValueBytes
 	switch t, err := s.json.Token(); {
 	case err == io.EOF && s.in.N > 0:
 		return nil
 	case err != nil:
-		return s.explain(err)
+		return s.translateError(err)
 	default:
 		return fmt.Errorf("malformed JSON: unexpected %v after the top-level value", t)
 	}
 }
 
 func (s *Reader) token() (json.Token, error) {
-	s.in.N = maxValue
+	s.in.N = maxValueBytes
 	t, err := s.json.Token()
-	return t, s.explain(err)
+	return t, s.translateError(err)
 }
 
 var (
-	errShort = errors.New("malformed JSON: the input is truncated")
-	errLong  = fmt.Errorf("malformed JSON: a value exceeds the limit of %d bytes", maxValue)
+	errTruncated = errors.New("malformed JSON: the input is truncated")
+	errTooLong   = fmt.Errorf("malformed JSON: a value exceeds the limit of %d bytes", maxValueBytes)
 )
 
 // translateError converts a json.Decoder error into a clearer one. It returns nil and file errors unchanged.
-func (s *Reader) explain(err error) error {
-	_, reading := errors.AsType[*fs.PathError](err)
+func (s *Reader) translateError(err error) error {
+	_, isFileError := errors.AsType[*fs.PathError](err)
 	switch {
-	case err == nil || reading:
+	case err == nil || isFileError:
 		return err
 	case !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF):
 		return fmt.Errorf("malformed JSON: %w", err)
 	case s.in.N == 0:
-		return errLong
+		return errTooLong
 	}
-	return errShort
+	return errTruncated
 }

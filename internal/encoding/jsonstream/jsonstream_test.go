@@ -26,7 +26,7 @@ func read(text string) (map[string]any, error) {
 }
 
 func TestRead(t *testing.T) {
-	spaces, long := strings.Repeat(" ", 4*maxValue), strings.Repeat("x", 4*maxValue) // the limit includes what the decoder has read ahead
+	spaces, long := strings.Repeat(" ", 4*maxValueBytes), strings.Repeat("x", 4*maxValueBytes) // the limit includes what the decoder has read ahead
 	for _, c := range []struct{ text, want string }{
 		{`{}`, ``},
 		{` {"a": [1, {"b": null}], "c": "d"} ` + "\n", ``},
@@ -95,7 +95,7 @@ func FuzzRead(f *testing.F) {
 		got, err := read(text)
 		var want map[string]any
 		unread := json.Unmarshal([]byte(text), &want)
-		if _, skipped := want["skip"]; skipped || err != nil && strings.Contains(err.Error(), "duplicate object key") || len(text) > maxValue {
+		if _, skipped := want["skip"]; skipped || err != nil && strings.Contains(err.Error(), "duplicate object key") || len(text) > maxValueBytes {
 			return
 		}
 		if want == nil && unread == nil { // null

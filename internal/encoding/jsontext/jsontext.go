@@ -12,7 +12,7 @@ import (
 	"unicode/utf8"
 )
 
-const mostDepth = 10_000 // the same nesting limit as in encoding/json
+const maxDepth = 10_000 // the same nesting limit as in encoding/json
 
 // Reader parses a single JSON value from a string. After the first error, it behaves as if it had reached the end of
 // the input.
@@ -43,7 +43,7 @@ func (r *Reader) Peek() byte {
 	return 0
 }
 
-func (r *Reader) take(c byte) bool {
+func (r *Reader) consume(c byte) bool {
 	if r.Peek() != c {
 		return false
 	}
@@ -52,7 +52,7 @@ func (r *Reader) take(c byte) bool {
 }
 
 func (r *Reader) expect(c byte) {
-	if !r.take(c) {
+	if !r.consume(c) {
 		r.fail()
 	}
 }
@@ -68,11 +68,11 @@ func (r *Reader) End() {
 // Enter consumes the opening bracket of an array or object.
 func (r *Reader) Enter() {
 	r.depth++
-	if r.depth > mostDepth {
+	if r.depth > maxDepth {
 		r.fail()
 		return
 	}
-	if !r.take('[') && !r.take('{') {
+	if !r.consume('[') && !r.consume('{') {
 		r.fail()
 	}
 }
@@ -80,7 +80,7 @@ func (r *Reader) Enter() {
 // More reports whether the current array or object has another item, given that n items have been read. It consumes
 // the separating comma or the closing bracket.
 func (r *Reader) More(closing byte, n int) bool {
-	if r.take(closing) {
+	if r.consume(closing) {
 		r.depth--
 		return false
 	}
@@ -102,7 +102,7 @@ func (r *Reader) Unquote() string {
 	r.expect('"')
 	end := strings.IndexByte(r.Text, '"')
 	if end < 0 || strings.IndexByte(r.Text[:end], '\\') >= 0 {
-		return r.escapedString(end)
+		return r.readEscapedString(end)
 	}
 	text := r.Text[:end]
 	r.Text = r.Text[end+1:]
@@ -111,7 +111,7 @@ func (r *Reader) Unquote() string {
 
 // readEscapedString reads the rest of a string that contains escape sequences. quote is the index in r.Text of the
 // next quotation mark, which may itself be escaped.
-func (r *Reader) escapedString(quote int) string {
+func (r *Reader) readEscapedString(quote int) string {
 	var text strings.Builder
 	text.Grow(max(0, quote))
 	for quote >= 0 {
@@ -142,11 +142,11 @@ func unescape(text string) (char rune, size int) {
 	if i := strings.IndexByte(`"\/bfnrt`, text[1]); i >= 0 {
 		return rune("\"\\/\b\f\n\r\t"[i]), 2
 	}
-	char = codeUnit(text)
+	char = parseCodeUnit(text)
 	if char < 0 {
 		return 0, 0
 	}
-	if pair := utf16.DecodeRune(char, codeUnit(text[6:])); pair != utf8.RuneError {
+	if pair := utf16.DecodeRune(char, parseCodeUnit(text[6:])); pair != utf8.RuneError {
 		return pair, 12
 	}
 	return char, 6
@@ -154,7 +154,7 @@ func unescape(text string) (char rune, size int) {
 
 // parseCodeUnit returns the UTF-16 code unit of the \uXXXX escape at the start of text, or -1 if there is no valid
 // escape.
-func codeUnit(text string) rune {
+func parseCodeUnit(text string) rune {
 	if len(text) >= 6 && text[:2] == `\u` {
 		if n, err := strconv.ParseUint(text[2:6], 16, 16); err == nil {
 			return rune(n)

@@ -17,8 +17,8 @@ func (l Layout) Len() int { return l.Height * l.Width * l.Channels }
 
 // IsValid reports whether the dimensions are supported, and the strides keep every element within l.Len() bytes.
 func (l Layout) IsValid() bool {
-	const largest = 1 << 14
-	if min(l.Height, l.Width) < 1 || max(l.Height, l.Width) > largest {
+	const maxSide = 1 << 14
+	if min(l.Height, l.Width) < 1 || max(l.Height, l.Width) > maxSide {
 		return false
 	}
 	if l.Channels != 1 && l.Channels != 3 {

@@ -22,8 +22,8 @@ type Dir struct {
 	// Volatile indicates that the files can be regenerated, so Rename does not sync them to disk.
 	Volatile bool
 
-	lock *os.File // lock file in the directory; nil if the platform does not support locks
-	kept bool
+	lock      *os.File // lock file in the directory; nil if the platform does not support locks
+	keepFiles bool
 }
 
 // New creates a temporary directory next to target, creating parent directories as necessary. It first removes any
@@ -48,7 +48,7 @@ func New(target string) (*Dir, error) {
 		}
 		// Another process may remove the directory before it is locked.
 		d.lock, err = lock(d.Name, os.O_CREATE)
-		if err == nil && (d.lock == nil || isAt(d.lock, d.lock.Name())) {
+		if err == nil && (d.lock == nil || isFileAt(d.lock, d.lock.Name())) {
 			return d, nil
 		}
 		if err != nil && !errors.Is(err, ErrBusy) && !errors.Is(err, fs.ErrNotExist) {
@@ -67,8 +67,8 @@ func removeAbandoned(parent, prefix string) error {
 		return err
 	}
 	for _, old := range siblings {
-		number, ours := strings.CutPrefix(old.Name(), prefix)
-		if !ours || !old.IsDir() {
+		number, hasPrefix := strings.CutPrefix(old.Name(), prefix)
+		if !hasPrefix || !old.IsDir() {
 			continue
 		}
 		if _, err := strconv.ParseUint(number, 16, 32); err != nil || len(number) != 8 {
@@ -111,23 +111,23 @@ func (d *Dir) Rename(target string) error {
 
 func (d *Dir) move(target string) error {
 	err := rename(d.Name, target)
-	if !cannotRename(err) {
+	if !isRenameUnsupported(err) {
 		return err
 	}
 	if d.Volatile { // other processes would mistake a half-moved cache directory for a complete one
 		return fmt.Errorf("cannot create %s: the file system cannot rename directories (%v), which is common for mounted buckets; "+
-			"set SHARDFEED_CACHE to a directory on a local disk", target, cause(err))
+			"set SHARDFEED_CACHE to a directory on a local disk", target, describeFailure(err))
 	}
 	_ = d.unlock() // some mounts keep a deleted file under a hidden name while it is open
 	err = Move(d.Name, target)
-	d.kept = errors.Is(err, ErrKept)
+	d.keepFiles = errors.Is(err, ErrKept)
 	return err
 }
 
 // End removes the directory, unless err wraps ErrKept. In that case the directory is preserved, and later calls to
 // New leave it alone too. Use End for a Dir that contains other Dirs.
 func (d *Dir) End(err error) error {
-	d.kept = d.kept || errors.Is(err, ErrKept)
+	d.keepFiles = d.keepFiles || errors.Is(err, ErrKept)
 	return d.Remove()
 }
 
@@ -140,7 +140,7 @@ func (d *Dir) sync(dir string) error {
 
 // Remove removes the directory and its files.
 func (d *Dir) Remove() error {
-	if d.kept {
+	if d.keepFiles {
 		return errors.Join(d.removeLockFile(), d.unlock())
 	}
 	// Remove the lock file first, so that a waiting process cannot acquire it and conclude that it has locked the

@@ -54,7 +54,7 @@ func TryLock(dir string) error {
 }
 
 func tryLock(path string) error {
-	if held(path) != nil {
+	if findHeldLock(path) != nil {
 		return nil
 	}
 	f, err := acquire(path)
@@ -72,12 +72,12 @@ func tryLock(path string) error {
 }
 
 // Unlock releases this process's lock on dir, if it holds one.
-func Unlock(dir string) error { return release(held(filepath.Join(dir, lockName))) }
+func Unlock(dir string) error { return release(findHeldLock(filepath.Join(dir, lockName))) }
 
 // RemoveLocked removes a directory that this process has locked, provided that it contains only the lock file. The
 // lock is released last, so that no other process can acquire it during the removal.
 func RemoveLocked(dir string) error {
-	f := held(filepath.Join(dir, lockName)) // nil if the file system has no locks
+	f := findHeldLock(filepath.Join(dir, lockName)) // nil if the file system has no locks
 	return errors.Join(os.Remove(filepath.Join(dir, lockName)), os.Remove(dir), release(f))
 }
 
@@ -95,34 +95,34 @@ func release(f *os.File) error {
 }
 
 // findHeldLock returns the open lock file for path if this process holds that lock, and nil otherwise.
-func held(path string) *os.File {
+func findHeldLock(path string) *os.File {
 	// The file is looked up again after the search, since a new file may get the inode of a removed one.
-	there, err := os.Lstat(path)
+	pathInfo, err := os.Lstat(path)
 	if err != nil {
 		return nil
 	}
 	var found *os.File
 	locks.Lock()
 	for f, info := range locks.files {
-		if os.SameFile(info, there) {
+		if os.SameFile(info, pathInfo) {
 			found = f
 		}
 	}
 	locks.Unlock()
-	if found == nil || !isAt(found, path) {
+	if found == nil || !isFileAt(found, path) {
 		return nil
 	}
 	return found
 }
 
 // isFileAt reports whether path still refers to the open file f, which may have been removed or replaced.
-func isAt(f *os.File, path string) bool {
-	there, err := os.Lstat(path)
+func isFileAt(f *os.File, path string) bool {
+	pathInfo, err := os.Lstat(path)
 	if err != nil {
 		return false
 	}
 	info, err := f.Stat()
-	return err == nil && os.SameFile(info, there)
+	return err == nil && os.SameFile(info, pathInfo)
 }
 
 // acquire opens and locks the lock file at path, and records this process's ID and host name in it.
@@ -134,13 +134,13 @@ func acquire(path string) (*os.File, error) {
 	if errors.Is(err, fs.ErrPermission) {
 		if foreign, oerr := os.Open(path); oerr == nil {
 			defer foreign.Close()
-			return nil, replace(foreign, path)
+			return nil, removeForeignLock(foreign, path)
 		}
 	}
 	if err != nil {
 		return nil, Unwritable(filepath.Dir(path), err)
 	}
-	if err := claim(f, path); err != nil {
+	if err := lockOpenFile(f, path); err != nil {
 		f.Close()
 		return nil, err
 	}
@@ -148,10 +148,10 @@ func acquire(path string) (*os.File, error) {
 		return f, nil // another program wrote the file, so leave its content alone
 	}
 	host, _ := os.Hostname()
-	who := fmt.Sprintf("process %d on %s since %s\n", os.Getpid(), host, time.Now().Format("2006-01-02 15:04:05 -0700"))
+	holder := fmt.Sprintf("process %d on %s since %s\n", os.Getpid(), host, time.Now().Format("2006-01-02 15:04:05 -0700"))
 	err = f.Truncate(0)
 	if err == nil {
-		_, err = f.WriteAt([]byte(who), 0)
+		_, err = f.WriteAt([]byte(holder), 0)
 	}
 	if err != nil {
 		f.Close()
@@ -162,8 +162,8 @@ func acquire(path string) (*os.File, error) {
 
 // removeForeignLock removes an unlocked lock file that belongs to another user, because this process cannot write to
 // it. On success it returns errReplaced, which makes TryLock retry.
-func replace(f *os.File, path string) error {
-	if err := claim(f, path); err != nil {
+func removeForeignLock(f *os.File, path string) error {
+	if err := lockOpenFile(f, path); err != nil {
 		return err
 	}
 	if err := os.Remove(path); err != nil {
@@ -178,18 +178,18 @@ func Unwritable(dir string, err error) error {
 }
 
 // lockOpenFile locks f, which was opened from path. It returns errReplaced if path no longer refers to f.
-func claim(f *os.File, path string) error {
+func lockOpenFile(f *os.File, path string) error {
 	dir := filepath.Dir(path)
 	err := flock(f)
 	switch {
 	case errors.Is(err, ErrBusy):
 		text := make([]byte, 200)
 		n, _ := f.ReadAt(text, 0)
-		who := cmp.Or(strings.TrimSpace(string(text[:n])), "unknown")
-		return fmt.Errorf("directory %s is in use: %w (%q); wait for that process to exit, or use a different directory", dir, ErrBusy, who)
+		holder := cmp.Or(strings.TrimSpace(string(text[:n])), "unknown")
+		return fmt.Errorf("directory %s is in use: %w (%q); wait for that process to exit, or use a different directory", dir, ErrBusy, holder)
 	case err != nil:
 		return fmt.Errorf("%s is on a file system that does not support locking: %w", dir, err)
-	case !isAt(f, path):
+	case !isFileAt(f, path):
 		return errReplaced
 	}
 	return nil

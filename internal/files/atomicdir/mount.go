@@ -21,7 +21,7 @@ var rename = os.Rename
 
 // isRenameUnsupported reports whether err means that the file system does not support the rename. Bucket mounts can
 // rename only small directories, or none at all. gcsfuse reports this as EMFILE.
-func cannotRename(err error) bool {
+func isRenameUnsupported(err error) bool {
 	return errors.Is(err, errors.ErrUnsupported) || errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.EPERM) || errors.Is(err, syscall.EXDEV)
 }
 
@@ -41,9 +41,9 @@ func Check(target string) error {
 	if info, _ := os.Lstat(target); info != nil && info.IsDir() && errors.Is(err, syscall.EXDEV) {
 		return fmt.Errorf("cannot write to %s: the output would replace a mount point; specify a new directory inside it", target)
 	}
-	if err := d.tryRename(1); cannotRename(err) {
+	if err := d.probeRename(1); isRenameUnsupported(err) {
 		return fmt.Errorf("cannot write to %s: the file system cannot rename directories (%v), which is common for mounted buckets; "+
-			"write to a local disk instead, or remount with --rename-dir-limit=1000 if you use gcsfuse", target, cause(err))
+			"write to a local disk instead, or remount with --rename-dir-limit=1000 if you use gcsfuse", target, describeFailure(err))
 	}
 	return nil
 }
@@ -56,8 +56,8 @@ func CheckInside(dir string, files int) error {
 		return nil
 	}
 	defer d.Remove()
-	if err := d.tryRename(files); cannotRename(err) {
-		return refusal(dir, err)
+	if err := d.probeRename(files); isRenameUnsupported(err) {
+		return renameUnsupportedError(dir, err)
 	}
 	return nil
 }
@@ -67,20 +67,20 @@ func CheckInside(dir string, files int) error {
 func RenameInside(from, to string) error {
 	err := rename(from, to)
 	// EPERM may be specific to this directory, for example if its parent has the sticky bit.
-	if cannotRename(err) && !errors.Is(err, syscall.EPERM) {
-		return refusal(filepath.Dir(to), err)
+	if isRenameUnsupported(err) && !errors.Is(err, syscall.EPERM) {
+		return renameUnsupportedError(filepath.Dir(to), err)
 	}
 	return err
 }
 
-func refusal(dir string, err error) error {
+func renameUnsupportedError(dir string, err error) error {
 	return fmt.Errorf("%s is on a file system that cannot rename directories (%v), which is common for mounted buckets; "+
-		"use a local disk or NFS instead, or remount with --rename-dir-limit=1000 if you use gcsfuse", dir, cause(err))
+		"use a local disk or NFS instead, or remount with --rename-dir-limit=1000 if you use gcsfuse", dir, describeFailure(err))
 }
 
 // probeRename creates a test directory with the given number of files, renames it, and returns the rename error. It
 // returns nil if the test directory cannot be set up.
-func (d *Dir) tryRename(files int) error {
+func (d *Dir) probeRename(files int) error {
 	trial := filepath.Join(d.Name, "trial")
 	if os.Mkdir(trial, 0o777) != nil {
 		return nil
@@ -94,7 +94,7 @@ func (d *Dir) tryRename(files int) error {
 }
 
 // describeFailure formats a rename error for use in a message, omitting the paths.
-func cause(err error) string {
+func describeFailure(err error) string {
 	if link, ok := errors.AsType[*os.LinkError](err); ok {
 		err = link.Err
 	}
@@ -104,7 +104,7 @@ func cause(err error) string {
 // Move renames a directory. If the file system does not support that, it moves the files one by one, which is not
 // atomic. If that fails too, the error wraps ErrKept.
 func Move(from, to string) error {
-	if err := rename(from, to); !cannotRename(err) {
+	if err := rename(from, to); !isRenameUnsupported(err) {
 		return err
 	}
 	if err := os.Mkdir(to, 0o777); errors.Is(err, fs.ErrExist) { // another process was faster
@@ -112,7 +112,7 @@ func Move(from, to string) error {
 	}
 	if err := moveFiles(from, to); err != nil {
 		return fmt.Errorf("cannot create %s: moving the files into it %s: %w; "+
-			"copy the remaining files from %s manually", to, cause(err), ErrKept, from)
+			"copy the remaining files from %s manually", to, describeFailure(err), ErrKept, from)
 	}
 	_ = os.RemoveAll(from) // only empty directories remain
 	return nil

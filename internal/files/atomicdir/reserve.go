@@ -9,7 +9,7 @@ import (
 )
 
 // reservedDirs lists the directories that are currently reserved. It is guarded by the mutex in locks.
-var reserved []os.FileInfo
+var reservedDirs []os.FileInfo
 
 // Reserve grants the caller exclusive use of dir within this process. To exclude other processes, also call Lock.
 // Reserve fails if the directory is already reserved, even under a different path.
@@ -23,20 +23,20 @@ func Reserve(dir string) (release func() error, err error) {
 	}
 	same := func(other os.FileInfo) bool { return os.SameFile(info, other) }
 	locks.Lock()
-	if slices.ContainsFunc(reserved, same) {
+	if slices.ContainsFunc(reservedDirs, same) {
 		locks.Unlock()
 		return nil, fmt.Errorf("directory %s is in use by another run in this process; wait for that run to finish, or use a different directory", dir)
 	}
-	reserved = append(reserved, info)
+	reservedDirs = append(reservedDirs, info)
 	locks.Unlock()
-	wasLocked := held(filepath.Join(dir, lockName)) != nil
+	wasLocked := findHeldLock(filepath.Join(dir, lockName)) != nil
 	return sync.OnceValue(func() (err error) {
 		if !wasLocked {
 			err = Unlock(dir)
 		}
 		locks.Lock()
 		defer locks.Unlock()
-		reserved = slices.DeleteFunc(reserved, same)
+		reservedDirs = slices.DeleteFunc(reservedDirs, same)
 		return err
 	}), nil
 }

@@ -74,7 +74,7 @@ func TestLedgerKeepsForeignFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	a, b := accounts(t, root)
-	if _, ok := a.Try(filepath.Join(root, "large"), 101); ok {
+	if _, ok := a.ReserveOptional(filepath.Join(root, "large"), 101); ok {
 		t.Error("without a ledger, the budget is ignored")
 	}
 	a.Close()
@@ -96,12 +96,12 @@ func TestLedgerOfReleasedVersions(t *testing.T) {
 	lockBytes(f, 1, 1, exclusive)
 
 	a := openAccount(t, root, 0, 100)
-	if got := a.ledger.foreign; !slices.Equal(got, []accountRecord{theirs}) {
+	if got := a.ledger.foreignRecords; !slices.Equal(got, []accountRecord{theirs}) {
 		t.Errorf("the other slots are %+v", got)
 	}
 	var ours accountRecord
 	must(t, binary.Read(io.NewSectionReader(f, int64(len(text)+(a.index-1)*binary.Size(ours)), 1000), binary.LittleEndian, &ours))
-	if ours != a.own || lockEnd(f, int64(1+a.index)) == 0 {
+	if ours != a.record || lockEnd(f, int64(1+a.index)) == 0 {
 		t.Errorf("slot %d has %+v, or isn't locked", a.index, ours)
 	}
 }
@@ -136,10 +136,10 @@ func TestManyAccounts(t *testing.T) {
 	wantOthers(99, 0)
 
 	must(t, os.Remove(filepath.Join(root, ledgerName)))
-	other.Recount()
-	mixture[0].Recount()
+	other.InvalidateUsage()
+	mixture[0].InvalidateUsage()
 	wantOthers(99, 0)
-	if !other.ledger.claimed(filepath.Join(root, "99")) {
+	if !other.ledger.isClaimed(filepath.Join(root, "99")) {
 		t.Error("a new ledger lacks the claims")
 	}
 
@@ -168,8 +168,8 @@ func TestDemandWakesHolder(t *testing.T) {
 		other.Withdraw()
 
 		must(t, os.Remove(filepath.Join(root, ledgerName))) // the watcher must move to the next one
-		other.Recount()
-		holder.Recount()
+		other.InvalidateUsage()
+		holder.InvalidateUsage()
 	}
 }
 
@@ -186,16 +186,16 @@ func TestCover(t *testing.T) {
 	shared, own := Claim{filepath.Join(root, "shared"), 60}, Claim{filepath.Join(root, "own"), 50}
 	payer.Reserve([]Claim{shared}, Waiting)
 	waiter.Reserve([]Claim{shared}, Waiting)
-	if !waiter.Cover(shared) || waiter.own.Reserved != 0 {
-		t.Errorf("while the other account lives, this one has reserved %d bytes", waiter.own.Reserved)
+	if !waiter.EnsureReserved(shared) || waiter.record.Reserved != 0 {
+		t.Errorf("while the other account lives, this one has reserved %d bytes", waiter.record.Reserved)
 	}
 	kill(payer)
 	waiter.Reserve([]Claim{own}, Waiting)
-	if waiter.Cover(shared) {
+	if waiter.EnsureReserved(shared) {
 		t.Error("110 bytes fit into a budget of 100")
 	}
 	waiter.Settle(own.Dir, 0, false)
-	if !waiter.Cover(shared) || waiter.own.Reserved != 60 {
-		t.Errorf("with room, the account has reserved %d bytes", waiter.own.Reserved)
+	if !waiter.EnsureReserved(shared) || waiter.record.Reserved != 60 {
+		t.Errorf("with room, the account has reserved %d bytes", waiter.record.Reserved)
 	}
 }

@@ -28,7 +28,7 @@ type Copy struct {
 //
 // It returns a warning if it replaces a corrupt copy, or if the new copy exceeds the budget. An oversized copy is
 // stored anyway, since it is only usable as a whole.
-func (c Copy) Store(ctx context.Context, save func(dir string) error) (data string, warnings []string, err error) {
+func (c Copy) Store(ctx context.Context, save func(dir string) error) (dataDir string, warnings []string, err error) {
 	root, err := Root("")
 	if err == nil {
 		root, err = filepath.Abs(root)
@@ -37,54 +37,54 @@ func (c Copy) Store(ctx context.Context, save func(dir string) error) (data stri
 		return "", nil, err
 	}
 	dir := filepath.Join(root, fmt.Sprintf("%s-%.8x", copyKind, sha256.Sum256(fmt.Appendln(nil, Version, c.Key))))
-	data = filepath.Join(dir, "data")
+	dataDir = filepath.Join(dir, "data")
 	lock := Lock{Dir: filepath.Join(dir, BuildLock), CreateParent: func() error { return Record(dir, c.Source, "", c.Files) }}
 	use := func() error { return useCopy(ctx, dir) }
 	err = Ensure(ctx, lock, use, func(useErr error) error {
-		defer Pin(data)()
+		defer Pin(dataDir)()
 		warn := func(message string) { warnings = append(warnings, message) }
 		if errors.Is(useErr, ErrDamaged) {
 			warn(fmt.Sprintf("copying the dataset to the cache again: %v; "+
 				"this can be caused by a system crash or a faulty disk", useErr))
 		}
-		return c.build(data, save, warn)
+		return c.build(dataDir, save, warn)
 	})
-	return data, warnings, err
+	return dataDir, warnings, err
 }
 
 // build reserves disk space for the dataset copy, and calls save to write it. dataDir is the copy's final location.
-func (c Copy) build(data string, save func(dir string) error, warn func(string)) error {
-	account, err := OpenAccount(filepath.Dir(data), 0)
+func (c Copy) build(dataDir string, save func(dir string) error, warn func(string)) error {
+	account, err := OpenAccount(filepath.Dir(dataDir), 0)
 	if err != nil {
 		return err
 	}
 	defer account.Close()
-	defer account.Recount()
-	if err := savedLayout.Vacate(data); err != nil { // remove any corrupt copy
+	defer account.InvalidateUsage()
+	if err := savedLayout.Vacate(dataDir); err != nil { // remove any corrupt copy
 		return err
 	}
-	if excess := account.Take(Claim{data, c.Bytes}); excess > 0 {
-		room := account.Budget(c.Bytes)
-		if room.Bytes >= c.Bytes { // the copy would fit, but other data is in use
-			room.Bytes = c.Bytes - excess
+	if excess := account.ForceReserve(Claim{dataDir, c.Bytes}); excess > 0 {
+		budget := account.Budget(c.Bytes)
+		if budget.Bytes >= c.Bytes { // the copy would fit, but other data is in use
+			budget.Bytes = c.Bytes - excess
 		}
 		warn(fmt.Sprintf("copying the dataset requires about %s, but the space available in cache %s is %s; "+
 			"increase SHARDFEED_CACHE_SIZE, or set SHARDFEED_CACHE to a directory on a larger disk",
-			disk.FormatSize(c.Bytes), account.ledger.root, room))
+			disk.FormatSize(c.Bytes), account.ledger.root, budget))
 	}
-	return writeCopy(data, save)
+	return writeCopy(dataDir, save)
 }
 
 var savedLayout = owned.Match(copyFiles)
 
 // copyMetadata is the content of the about.json file of a cached dataset copy.
-type aboutCopy struct {
+type copyMetadata struct {
 	Bytes int64 `json:"bytes"`
 }
 
 // useCopy verifies that the cache entry in dir contains an intact dataset copy, and marks the entry as recently used.
 func useCopy(ctx context.Context, dir string) error {
-	if _, err := os.Lstat(filepath.Join(dir, aboutName)); err != nil {
+	if _, err := os.Lstat(filepath.Join(dir, metadataName)); err != nil {
 		return err
 	}
 	if err := Check(ctx, filepath.Join(dir, "data")); err != nil {
@@ -94,8 +94,8 @@ func useCopy(ctx context.Context, dir string) error {
 	return nil
 }
 
-func writeCopy(data string, save func(dir string) error) error {
-	temp, err := atomicdir.New(data)
+func writeCopy(dataDir string, save func(dir string) error) error {
+	temp, err := atomicdir.New(dataDir)
 	if err != nil {
 		return err
 	}
@@ -107,17 +107,17 @@ func writeCopy(data string, save func(dir string) error) error {
 	if err := Seal(temp.Name, nil); err != nil {
 		return err
 	}
-	if err := temp.Rename(data); err != nil && !errors.Is(err, fs.ErrExist) {
+	if err := temp.Rename(dataDir); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	return WriteJSON(filepath.Join(filepath.Dir(data), aboutName), aboutCopy{savedLayout.List(data).Bytes})
+	return WriteJSON(filepath.Join(filepath.Dir(dataDir), metadataName), copyMetadata{savedLayout.List(dataDir).Bytes})
 }
 
 // Pin protects a cached dataset copy from eviction until release is called, because its readers cannot regenerate it.
 // It does nothing if path is not the directory of a copy.
 func Pin(path string) (release func()) {
 	dir := filepath.Dir(path)
-	if !strings.HasPrefix(filepath.Base(dir), copyKind+"-") || string(readRegular(dir, tagName)) != tagText {
+	if !strings.HasPrefix(filepath.Base(dir), copyKind+"-") || string(readFileOrNil(dir, tagName)) != tagText {
 		return func() {}
 	}
 	release, _ = tryFlock(filepath.Join(dir, tagName), true)

@@ -54,7 +54,7 @@ func TestCopyRespectsReservations(t *testing.T) {
 func TestCopyReservesItsRoom(t *testing.T) {
 	table := limitedCache(t)
 	storeCopy(t, "new", func() {
-		table.Recount()
+		table.InvalidateUsage()
 		lacking := table.Reserve([]Claim{{filepath.Join(table.ledger.root, "chunk"), 70_000}}, Idle)
 		if lacking < 10_000 || lacking > 11_000 {
 			t.Errorf("%d bytes are lacking, want about 10000", lacking)

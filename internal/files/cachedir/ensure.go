@@ -25,7 +25,7 @@ func Ensure(ctx context.Context, lock Lock, use func() error, build func(useErr 
 	}
 	unlock, err := lock.acquire(ctx, func() bool { return use() == nil })
 	if unlock == nil {
-		return explain(filepath.Dir(lock.Dir), err)
+		return addAdvice(filepath.Dir(lock.Dir), err)
 	}
 	defer unlock()
 	err = use()
@@ -35,26 +35,26 @@ func Ensure(ctx context.Context, lock Lock, use func() error, build func(useErr 
 	if ctx.Err() != nil { // use may have been interrupted, and build would replace good files
 		return context.Cause(ctx)
 	}
-	return explain(filepath.Dir(lock.Dir), build(err))
+	return addAdvice(filepath.Dir(lock.Dir), build(err))
 }
 
 // addAdvice adds a suggested fix to err in two cases: the cache entry is on a file system that lacks a required
 // operation (some bucket mounts cannot rename or modify files), or another user created the entry with a umask that
 // denies group access. Other errors are returned unchanged.
-func explain(entry string, err error) error {
-	lacking := func(cause error) bool { return errors.Is(cause, errors.ErrUnsupported) || cause == syscall.EPERM }
+func addAdvice(entry string, err error) error {
+	isUnsupported := func(cause error) bool { return errors.Is(cause, errors.ErrUnsupported) || cause == syscall.EPERM }
 	inEntry := func(name string) bool { return strings.HasPrefix(Absolute(name), Absolute(entry)) }
 	if e, ok := errors.AsType[*fs.PathError](err); ok && inEntry(e.Path) && e.Err == syscall.EACCES {
-		if info, missing := os.Stat(entry); missing == nil {
+		if info, statErr := os.Stat(entry); statErr == nil {
 			return fmt.Errorf("cannot access the cache: %w; ask user %d, who owns this cache entry, to run "+
 				"`chmod -R g+rwX %s` and to use umask 002 from now on; "+
 				"alternatively, set SHARDFEED_CACHE to a different directory", err, owner(info), entry)
 		}
 	}
 	var operation string
-	if e, ok := errors.AsType[*os.LinkError](err); ok && inEntry(e.New) && lacking(e.Err) {
+	if e, ok := errors.AsType[*os.LinkError](err); ok && inEntry(e.New) && isUnsupported(e.Err) {
 		operation = e.Op
-	} else if e, ok := errors.AsType[*fs.PathError](err); ok && inEntry(e.Path) && lacking(e.Err) {
+	} else if e, ok := errors.AsType[*fs.PathError](err); ok && inEntry(e.Path) && isUnsupported(e.Err) {
 		operation = e.Op
 	} else {
 		return err
@@ -80,7 +80,7 @@ type Lock struct {
 
 // lockedDirs is the set of directories that this process has locked. It is needed because atomicdir excludes only
 // other processes.
-var locked sync.Map
+var lockedDirs sync.Map
 
 // tryLock is a variable so that tests can replace it.
 var tryLock = atomicdir.TryLock
@@ -99,15 +99,15 @@ func (l Lock) Acquire(ctx context.Context) (unlock func(), err error) {
 // returns (nil, nil) without locking, so that waiters do not have to take the lock one after another.
 func (l Lock) acquire(ctx context.Context, done func() bool) (unlock func(), err error) {
 	l.Dir = Absolute(l.Dir)
-	holder := lockHolder{lock: l, looked: time.Now()}
+	holder := lockWaiter{lock: l, lastPoll: time.Now()}
 	for removals := 0; ; {
-		unlock, err := l.tryOnce()
+		unlock, err := l.tryAcquire()
 		switch {
 		case unlock != nil:
 			return unlock, nil
 		case errors.Is(err, atomicdir.ErrBusy):
 			removals = 0
-			if err := holder.await(ctx, err); err != nil {
+			if err := holder.wait(ctx, err); err != nil {
 				return nil, err
 			}
 			if done() {
@@ -122,14 +122,14 @@ func (l Lock) acquire(ctx context.Context, done func() bool) (unlock func(), err
 		case err != nil:
 			return nil, err
 		}
-		if err := pause(ctx); err != nil {
+		if err := sleepBeforeRetry(ctx); err != nil {
 			return nil, err
 		}
 	}
 }
 
 // sleepBeforeRetry waits briefly between attempts to take a lock. It returns an error if ctx is canceled.
-func pause(ctx context.Context) error {
+func sleepBeforeRetry(ctx context.Context) error {
 	select {
 	case <-time.After(20 * time.Millisecond):
 		return nil
@@ -139,8 +139,8 @@ func pause(ctx context.Context) error {
 }
 
 // tryAcquire takes the lock if it is free. It returns (nil, nil) if a goroutine in this process already holds it.
-func (l Lock) tryOnce() (unlock func(), err error) {
-	if _, taken := locked.LoadOrStore(l.Dir, true); taken {
+func (l Lock) tryAcquire() (unlock func(), err error) {
+	if _, taken := lockedDirs.LoadOrStore(l.Dir, true); taken {
 		return nil, nil
 	}
 	noLocks := false
@@ -149,7 +149,7 @@ func (l Lock) tryOnce() (unlock func(), err error) {
 		noLocks = errors.Is(err, errors.ErrUnsupported)
 	}
 	if err != nil && !noLocks {
-		locked.Delete(l.Dir)
+		lockedDirs.Delete(l.Dir)
 		return nil, err
 	}
 	if noLocks && runtime.GOOS == "linux" {
@@ -158,7 +158,7 @@ func (l Lock) tryOnce() (unlock func(), err error) {
 	}
 	return func() {
 		atomicdir.RemoveLocked(l.Dir)
-		locked.Delete(l.Dir)
+		lockedDirs.Delete(l.Dir)
 	}, nil
 }
 

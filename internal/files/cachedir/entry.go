@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	aboutName = "about.json"
-	tagName   = "CACHEDIR.TAG"
+	metadataName = "about.json"
+	tagName      = "CACHEDIR.TAG"
 	// Backup programs look for the first line. The second proves that shardfeed created the entry, so it must never
 	// change.
 	tagText = "Signature: 8a477f597d28d172789f06886806bc55\n# shardfeed made this cache, and can make it again.\n"
@@ -46,7 +46,7 @@ var (
 )
 
 // legacyKinds lists the kinds of cache entries created by the first release, which did not write CACHEDIR.TAG files.
-var untaggedKinds = []string{copyKind, "arrow", "csv", "idx", "images", "jsonl", "mds", "npy", "npz", "parquet", "tfrecord", "tokens", "webdataset"}
+var legacyKinds = []string{copyKind, "arrow", "csv", "idx", "images", "jsonl", "mds", "npy", "npz", "parquet", "tfrecord", "tokens", "webdataset"}
 
 // Entry describes the cache directory of one dataset.
 type Entry struct {
@@ -67,7 +67,7 @@ func List(root string) (entries []Entry, err error) {
 		return nil, fmt.Errorf("shards: cannot read the cache directory: %w", err)
 	}
 	for _, d := range all {
-		if e, ok := entryAt(filepath.Join(root, d.Name())); ok {
+		if e, ok := readEntry(filepath.Join(root, d.Name())); ok {
 			entries = append(entries, e)
 		}
 	}
@@ -77,7 +77,7 @@ func List(root string) (entries []Entry, err error) {
 
 // readEntry returns the cache entry in dir. ok is true only if both the directory's name and its content show that
 // shardfeed created it.
-func entryAt(dir string) (e Entry, ok bool) {
+func readEntry(dir string) (e Entry, ok bool) {
 	name := entryName().FindStringSubmatch(filepath.Base(dir))
 	if name == nil {
 		return e, false
@@ -87,65 +87,65 @@ func entryAt(dir string) (e Entry, ok bool) {
 		return e, false
 	}
 	e = Entry{Dir: dir, Used: info.ModTime(), list: decodedLayout.List}
-	untagged := isDecoded
+	isLegacyEntry := isLegacyDecodedEntry
 	switch name[1] {
 	case copyKind:
-		e.list, untagged = copyLayout.List, isCopy
+		e.list, isLegacyEntry = copyLayout.List, isLegacyCopyEntry
 	case rowsKind:
 		e.list = rowsLayout.List
 	case headersKind:
 		e.list = headersLayout.List
 	}
-	if info, err := os.Lstat(filepath.Join(dir, aboutName)); err == nil {
+	if info, err := os.Lstat(filepath.Join(dir, metadataName)); err == nil {
 		e.Used, e.Complete = info.ModTime(), true
 	}
 	c := e.list(dir)
 	e.Bytes, e.files = c.Bytes, c.Files
-	return e, string(readRegular(dir, tagName)) == tagText || slices.Contains(untaggedKinds, name[1]) && untagged(dir, c)
+	return e, string(readFileOrNil(dir, tagName)) == tagText || slices.Contains(legacyKinds, name[1]) && isLegacyEntry(dir, c)
 }
 
 // isLegacyDecodedEntry reports whether dir, which has no CACHEDIR.TAG, contains a decoded dataset. It checks
 // about.json or, if that is missing, looks for a decoded chunk. It also accepts a tree of empty directories, which is
 // safe to delete.
-func isDecoded(dir string, c owned.Contents) bool {
-	if slices.Contains(c.Files, filepath.Join(dir, aboutName)) {
+func isLegacyDecodedEntry(dir string, c owned.Contents) bool {
+	if slices.Contains(c.Files, filepath.Join(dir, metadataName)) {
 		var a struct{ Parts []struct{ Dir string } }
-		return json.Unmarshal(readRegular(dir, aboutName), &a) == nil && len(a.Parts) > 0 && firstChunk().MatchString(a.Parts[0].Dir)
+		return json.Unmarshal(readFileOrNil(dir, metadataName), &a) == nil && len(a.Parts) > 0 && firstChunk().MatchString(a.Parts[0].Dir)
 	}
 	return len(c.Files) == 0 && !c.Foreign || slices.ContainsFunc(c.Files, func(file string) bool {
 		if filepath.Base(file) != "columns.json" {
 			return false
 		}
 		var index struct{ Shards []struct{ CRC32C string } }
-		return json.Unmarshal(readRegular(filepath.Dir(file), "index.json"), &index) == nil && len(index.Shards) > 0 && index.Shards[0].CRC32C != ""
+		return json.Unmarshal(readFileOrNil(filepath.Dir(file), "index.json"), &index) == nil && len(index.Shards) > 0 && index.Shards[0].CRC32C != ""
 	})
 }
 
 // isLegacyCopyEntry reports whether dir, which has no CACHEDIR.TAG, contains a dataset copy: a saved
 // datasets.Dataset, and an about.json that is an empty object.
-func isCopy(dir string, _ owned.Contents) bool {
+func isLegacyCopyEntry(dir string, _ owned.Contents) bool {
 	var state struct {
 		Files []any `json:"_data_files"`
 	}
-	return string(readRegular(dir, aboutName)) == "{}" && json.Unmarshal(readRegular(dir, "state.json"), &state) == nil && state.Files != nil
+	return string(readFileOrNil(dir, metadataName)) == "{}" && json.Unmarshal(readFileOrNil(dir, "state.json"), &state) == nil && state.Files != nil
 }
 
 // hasKind reports whether the entry's directory name starts with the given kind, such as "rows".
-func (e Entry) is(kind string) bool { return strings.HasPrefix(filepath.Base(e.Dir), kind+"-") }
+func (e Entry) hasKind(kind string) bool { return strings.HasPrefix(filepath.Base(e.Dir), kind+"-") }
 
 // Touch marks the cache entry in dir as recently used, which postpones its eviction.
 func Touch(dir string) {
 	now := time.Now()
-	_ = os.Chtimes(filepath.Join(dir, aboutName), now, now) // the cache may be read-only
+	_ = os.Chtimes(filepath.Join(dir, metadataName), now, now) // the cache may be read-only
 }
 
 // isAbandoned reports whether the entry is incomplete and has not been modified for a day.
-func (e Entry) abandoned() bool { return !e.Complete && time.Since(e.Used) > 24*time.Hour }
+func (e Entry) isAbandoned() bool { return !e.Complete && time.Since(e.Used) > 24*time.Hour }
 
 // Remove deletes the cache entry, except for files that shardfeed did not create. A process that is reading the entry
 // keeps its open files, and decodes the rest again. Remove fails for a pinned dataset copy.
 func (e Entry) Remove() error {
-	if e.is(copyKind) {
+	if e.hasKind(copyKind) {
 		release, busy := tryFlock(filepath.Join(e.Dir, tagName), false)
 		defer release()
 		if busy {
@@ -153,7 +153,7 @@ func (e Entry) Remove() error {
 		}
 	}
 	c := e.list(e.Dir)
-	for _, proof := range []string{aboutName, tagName} { // delete the identifying files last, in case this process is killed
+	for _, proof := range []string{metadataName, tagName} { // delete the identifying files last, in case this process is killed
 		proof = filepath.Join(e.Dir, proof)
 		if i := slices.Index(c.Files, proof); i >= 0 {
 			c.Files = append(slices.Delete(c.Files, i, i+1), proof)
@@ -165,7 +165,7 @@ func (e Entry) Remove() error {
 // Retire removes the obsolete cache entry in dir, unless an account has it open.
 func (a *Account) Retire(dir string) {
 	a.update(func(l *ledger) {
-		if e, ok := entryAt(dir); ok && !l.inUse(dir) && e.Remove() == nil {
+		if e, ok := readEntry(dir); ok && !l.inUse(dir) && e.Remove() == nil {
 			l.Counted = false
 		}
 	})
@@ -173,14 +173,14 @@ func (a *Account) Retire(dir string) {
 
 // createEntry creates the cache entry directory dir if necessary, and marks it with shardfeed's CACHEDIR.TAG.
 func createEntry(dir string) error {
-	if string(readRegular(dir, tagName)) == tagText {
+	if string(readFileOrNil(dir, tagName)) == tagText {
 		return nil
 	}
 	if err := Create(filepath.Dir(dir)); err != nil {
 		return err
 	}
 	if err := os.MkdirAll(dir, 0o777); err != nil {
-		return unwritable(filepath.Dir(dir), err)
+		return unwritableError(filepath.Dir(dir), err)
 	}
 	return writeTag(dir)
 }

@@ -9,19 +9,19 @@ import (
 )
 
 // evictionCandidates holds the entries and chunks found by the last scan of the cache, in eviction order.
-type candidates struct {
+type evictionCandidates struct {
 	entries []Entry
 	chunks  []storedChunk
 
-	countedAt time.Time
-	took      time.Duration
+	scannedAt    time.Time
+	scanDuration time.Duration
 }
 
 // storedChunk describes a decoded chunk on disk.
 type storedChunk struct {
-	entry   int64 // ledger key of the cache entry that contains the chunk
-	dir     string
-	written time.Time
+	entryKey int64 // ledger key of the cache entry that contains the chunk
+	dir      string
+	modTime  time.Time
 }
 
 // pinFile returns the path of the file that readers lock to protect the chunk in dir from eviction.
@@ -29,48 +29,48 @@ func pinFile(dir string) string { return filepath.Join(dir, "index.json") }
 
 // isStale reports whether the cache is due for another scan. Scans are spaced so that they take about 0.5% of wall
 // time, or 10% if urgency is at least Starved.
-func (c *candidates) stale(urgency Urgency) bool {
+func (c *evictionCandidates) isStale(urgency Urgency) bool {
 	if urgency >= Starved {
-		return time.Since(c.countedAt) >= 10*c.took
+		return time.Since(c.scannedAt) >= 10*c.scanDuration
 	}
-	return time.Since(c.countedAt) >= reuseFactor*c.took
+	return time.Since(c.scannedAt) >= reuseFactor*c.scanDuration
 }
 
 // expire marks the candidates as stale, so that the cache is rescanned when space is next needed.
-func (c *candidates) expire() { c.countedAt = time.Time{} }
+func (c *evictionCandidates) expire() { c.scannedAt = time.Time{} }
 
 // rescan lists the cache to rebuild the eviction candidates and correct the recorded disk usage, which drifts when
 // processes are killed or users delete files. Other processes keep writing during the scan, so the usage may be
 // slightly overestimated. The caller must hold a.ledger.mu.
-func (a *Account) count() {
+func (a *Account) rescan() {
 	l := a.ledger
 	began := time.Now()
 	l.update(a, func() {})
 	addedBefore := l.Added
 	entries, _ := List(l.root) // any failure is reported later, when a chunk is decoded
-	l.candidates = candidates{}
+	l.candidates = evictionCandidates{}
 	var used int64
 	for _, e := range entries {
-		used += l.countEntry(e)
-		if e.Complete || e.abandoned() {
+		used += l.scanEntry(e)
+		if e.Complete || e.isAbandoned() {
 			e.files = nil // to save memory
 			l.candidates.entries = append(l.candidates.entries, e)
 		}
 	}
-	slices.SortFunc(l.candidates.chunks, func(a, b storedChunk) int { return a.written.Compare(b.written) })
+	slices.SortFunc(l.candidates.chunks, func(a, b storedChunk) int { return a.modTime.Compare(b.modTime) })
 	l.update(a, func() {
 		l.Used = used + max(0, l.Added-addedBefore)
 		l.Counted = true
 	})
-	l.candidates.countedAt = time.Now()
-	l.candidates.took = time.Since(began)
-	l.noteRoom(a.own.Limit, len(entries))
+	l.candidates.scannedAt = time.Now()
+	l.candidates.scanDuration = time.Since(began)
+	l.resetAllowance(a.record.Limit, len(entries))
 }
 
 // scanEntry adds the chunks of e to the eviction candidates, and deletes partial chunks left by killed processes. It
 // returns the entry's size, excluding chunks that are still being written, because their space is counted as
 // reserved.
-func (l *ledger) countEntry(e Entry) (bytes int64) {
+func (l *ledger) scanEntry(e Entry) (bytes int64) {
 	key := l.key(e.Dir)
 	growing := map[string]bool{}
 	swept := map[string]bool{}
@@ -79,14 +79,14 @@ func (l *ledger) countEntry(e Entry) (bytes int64) {
 		dir := filepath.Dir(name)
 		if dir != lastDir {
 			lastDir = dir
-			unsettled = l.locked(l.paidKey(dir))
+			unsettled = l.isKeyLocked(l.reservationKey(dir))
 		}
 		if unsettled { // Settle will add its size
 			growing[name] = true
 		}
 		target, _, temporary := strings.Cut(filepath.Base(dir), ".tmp-")
 		if temporary {
-			if l.claimed(filepath.Join(filepath.Dir(dir), strings.TrimPrefix(target, "."))) {
+			if l.isClaimed(filepath.Join(filepath.Dir(dir), strings.TrimPrefix(target, "."))) {
 				growing[name] = true
 			} else if !swept[dir] {
 				swept[dir] = true
@@ -120,7 +120,7 @@ func removeAbandoned(dir string) {
 }
 
 // isClaimed reports whether any account has claimed the chunk in dir.
-func (l *ledger) claimed(dir string) bool { return l.locked(l.key(dir)) }
+func (l *ledger) isClaimed(dir string) bool { return l.isKeyLocked(l.key(dir)) }
 
 // inUse reports whether any process has an open Account for the cache entry in dir.
 func (l *ledger) inUse(dir string) bool {
@@ -151,7 +151,7 @@ func (l *ledger) evictEntry(mayEvict func(Entry) bool) bool {
 		if l.inUse(dir) {
 			continue
 		}
-		if e, ok := entryAt(dir); ok && e.Remove() == nil {
+		if e, ok := readEntry(dir); ok && e.Remove() == nil {
 			l.Used -= e.Bytes
 			return true
 		}
@@ -160,14 +160,14 @@ func (l *ledger) evictEntry(mayEvict func(Entry) bool) bool {
 
 // evictChunk removes the oldest unused chunk whose directory is not a key in keep. It reports whether it removed one.
 // The caller must hold the ledger lock.
-func (l *ledger) evictChunk(wanted map[string]int64) bool {
+func (l *ledger) evictChunk(keep map[string]int64) bool {
 	for len(l.candidates.chunks) > 0 {
 		c := l.candidates.chunks[0]
 		l.candidates.chunks = l.candidates.chunks[1:]
 		if _, err := os.Lstat(pinFile(c.dir)); err != nil { // already removed; leave any other files in its directory alone
 			continue
 		}
-		if _, ok := wanted[c.dir]; !ok && l.removeChunk(c.entry, c.dir) {
+		if _, ok := keep[c.dir]; !ok && l.removeChunk(c.entryKey, c.dir) {
 			return true
 		}
 	}
@@ -176,9 +176,9 @@ func (l *ledger) evictChunk(wanted map[string]int64) bool {
 
 // removeChunk deletes the chunk in dir unless it is in use, and reports whether it did. entryKey identifies the cache
 // entry that contains the chunk. The caller must hold the ledger lock.
-func (l *ledger) removeChunk(entry int64, dir string) bool {
-	keepsWhole := func(s *accountRecord) bool { return s.Entry == entry && s.Whole > 0 }
-	if l.anyRecord(keepsWhole) || l.claimed(dir) {
+func (l *ledger) removeChunk(entryKey int64, dir string) bool {
+	keepsWhole := func(s *accountRecord) bool { return s.Entry == entryKey && s.Whole > 0 }
+	if l.anyRecord(keepsWhole) || l.isClaimed(dir) {
 		return false
 	}
 	release, pinned := tryFlock(pinFile(dir), false)

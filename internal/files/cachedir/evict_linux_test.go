@@ -48,7 +48,7 @@ func TestOrderOfEviction(t *testing.T) {
 	var parts []string
 	for i, age := range []int{2, 3, 1} {
 		entry := filepath.Join(root, fmt.Sprintf("csv-%016x", i))
-		about := filepath.Join(entry, aboutName)
+		about := filepath.Join(entry, metadataName)
 		used := time.Now().Add(-time.Duration(age) * time.Hour)
 		parts = append(parts, addPart(t, entry, 0, 10-age))
 		must(t, os.WriteFile(about, nil, 0o666), os.Chtimes(about, used, used))
@@ -101,7 +101,7 @@ func TestEvictedEntryIsLeftAlone(t *testing.T) {
 	root := t.TempDir()
 	closed := filepath.Join(root, "csv-0000000000000001")
 	users := filepath.Join(addPart(t, closed, 0, 1), "notes.txt")
-	must(t, os.WriteFile(filepath.Join(closed, aboutName), nil, 0o666), os.WriteFile(users, nil, 0o666))
+	must(t, os.WriteFile(filepath.Join(closed, metadataName), nil, 0o666), os.WriteFile(users, nil, 0o666))
 	openAccount(t, root, 0, 1).Reserve([]Claim{{filepath.Join(root, "new"), partBytes}}, Waiting)
 	_, err := os.Stat(users)
 	must(t, err)
@@ -111,12 +111,12 @@ func TestAChunkThatIsCountedBeforeItIsSettledCountsOnce(t *testing.T) {
 	root := t.TempDir()
 	entry := filepath.Join(root, fmt.Sprintf("csv-%016x", 0))
 	a := openAccount(t, root, 0, 3*partBytes/2)
-	settle, ok := a.Try(filepath.Join(entry, "00000", "shards"), partBytes)
+	settle, ok := a.ReserveOptional(filepath.Join(entry, "00000", "shards"), partBytes)
 	if !ok {
 		t.Fatal("an empty cache has no room")
 	}
 	dir := addPart(t, entry, 0, 0)
-	a.Recount()
+	a.InvalidateUsage()
 	a.Reserve(nil, Idle)
 	settle()
 	if ChunkSize(dir) == 0 || a.ledger.Used > 3*partBytes/2 {

@@ -22,6 +22,6 @@ func Trim(root string, limit int64) {
 		return
 	}
 	defer account.Close()
-	account.Recount()
+	account.InvalidateUsage()
 	account.Reserve(nil, Idle)
 }

@@ -20,29 +20,29 @@ const (
 	stoppedWarning = time.Second
 	stoppedTimeout = 5 * time.Minute
 	// holderPollInterval is how often the lock holder's process state is checked.
-	holderInterval = 250 * time.Millisecond
+	holderPollInterval = 250 * time.Millisecond
 )
 
 // lockWaiter waits for a lock that another process holds. It waits indefinitely while that process is running, but
 // gives up once the process has been suspended for lock.Timeout.
-type lockHolder struct {
+type lockWaiter struct {
 	lock       Lock
-	looked     time.Time
+	lastPoll   time.Time
 	pid        int           // the holder's process ID if it was suspended at the last poll; otherwise 0
 	stoppedFor time.Duration // how long the holder has been seen suspended; this process may have been suspended too
 	warned     bool
-	stalled    *stall.Wait // reports a stall while the holder is suspended
+	stallWait  *stall.Wait // reports a stall while the holder is suspended
 }
 
 // wait blocks until the lock appears to be free. busyErr is the error from the failed attempt to acquire it.
-func (h *lockHolder) await(ctx context.Context, busy error) error {
-	h.stalled = stall.NewWait(ctx)
-	defer h.stalled.End()
+func (h *lockWaiter) wait(ctx context.Context, busyErr error) error {
+	h.stallWait = stall.NewWait(ctx)
+	defer h.stallWait.End()
 	for {
-		if err := h.check(busy); err != nil {
+		if err := h.checkHolder(busyErr); err != nil {
 			return err
 		}
-		if err := pause(ctx); err != nil {
+		if err := sleepBeforeRetry(ctx); err != nil {
 			return err
 		}
 		release, held := tryFlock(filepath.Join(h.lock.Dir, lockFile), true) // much cheaper than tryAcquire
@@ -55,11 +55,11 @@ func (h *lockHolder) await(ctx context.Context, busy error) error {
 
 // checkHolder reports the reason for the wait to the lock's callbacks. It returns an error if the process holding the
 // lock has been suspended for longer than the lock's Timeout.
-func (h *lockHolder) check(busy error) error {
-	if time.Since(h.looked) >= holderInterval {
-		h.look()
+func (h *lockWaiter) checkHolder(busyErr error) error {
+	if time.Since(h.lastPoll) >= holderPollInterval {
+		h.pollHolder()
 	}
-	why := busy.Error()
+	why := busyErr.Error()
 	if h.pid != 0 {
 		why = fmt.Sprintf("process %d, which is suspended and holds a lock in cache %s", h.pid, h.lock.root())
 	}
@@ -67,10 +67,10 @@ func (h *lockHolder) check(busy error) error {
 		h.lock.Waiting(why)
 	}
 	if h.pid == 0 {
-		h.stalled.End()
+		h.stallWait.End()
 		return nil
 	}
-	h.stalled.For(why)
+	h.stallWait.For(why)
 	advice := fmt.Sprintf("resume the process with kill -CONT %d, or terminate it", h.pid)
 	if timeout := cmp.Or(h.lock.Timeout, stoppedTimeout); h.stoppedFor >= timeout {
 		return fmt.Errorf("timed out after %v waiting for %s; %s, or increase Options.Timeout", timeout, why, advice)
@@ -82,13 +82,13 @@ func (h *lockHolder) check(busy error) error {
 	return nil
 }
 
-func (h *lockHolder) look() {
+func (h *lockWaiter) pollHolder() {
 	if pid := stoppedHolder(h.lock.Dir); pid != 0 && pid == h.pid {
-		h.stoppedFor += min(time.Since(h.looked), 4*holderInterval)
+		h.stoppedFor += min(time.Since(h.lastPoll), 4*holderPollInterval)
 	} else {
 		h.pid, h.stoppedFor = pid, 0
 	}
-	h.looked = time.Now()
+	h.lastPoll = time.Now()
 }
 
 // stoppedHolder returns the ID of the process that holds the lock on dir, if that process is on this machine and has
@@ -96,10 +96,10 @@ func (h *lockHolder) look() {
 func stoppedHolder(dir string) (pid int) {
 	var host string
 	// Parse the format that package atomicdir writes.
-	if _, err := fmt.Sscanf(string(readRegular(dir, lockFile)), "process %d on %s", &pid, &host); err != nil {
+	if _, err := fmt.Sscanf(string(readFileOrNil(dir, lockFile)), "process %d on %s", &pid, &host); err != nil {
 		return 0
 	}
-	if own, _ := os.Hostname(); host != own {
+	if localHost, _ := os.Hostname(); host != localHost {
 		return 0
 	}
 	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))         // exists only on Linux

@@ -33,7 +33,7 @@ func TestStoppedHolder(t *testing.T) {
 	lock := testLock(t)
 	name := filepath.Join(lock.Dir, ".lock")
 	must(t, os.MkdirAll(lock.Dir, 0o777), atomicdir.TryLock(lock.Dir), atomicdir.Unlock(lock.Dir))
-	record := strings.Replace(string(readRegular(lock.Dir, ".lock")), fmt.Sprint(os.Getpid()), fmt.Sprint(pid), 1)
+	record := strings.Replace(string(readFileOrNil(lock.Dir, ".lock")), fmt.Sprint(os.Getpid()), fmt.Sprint(pid), 1)
 	must(t, os.WriteFile(name, []byte(record), 0o666))
 	release, _ := tryFlock(name, false)
 	defer release()

@@ -17,13 +17,13 @@ const (
 	maxRecords  = 1 << 16
 	// recordsPerGroup is the number of records that a process covers with one lock. Each additional lock makes
 	// reading the ledger slower.
-	groupRecords = 32
+	recordsPerGroup = 32
 
-	headBytes   = len(ledgerMagic) + 17 // the magic string and the totals
+	headerBytes = len(ledgerMagic) + 17 // the magic string and the totals
 	recordBytes = 57
 
-	noRecord = -1 // Account.index before a record is assigned
-	toEnd    = 0  // a lock length that covers all following bytes
+	noRecord  = -1 // Account.index before a record is assigned
+	lockToEOF = 0  // a lock length that covers all following bytes
 )
 
 // ledger is a process's view of the ledger file, through which processes share the cache's disk usage and
@@ -33,23 +33,23 @@ const (
 // releases use the same file, so the layout must not change. A lock on byte 0 guards the content, and a lock on byte
 // 1+i marks record i as in use. For per-chunk locks, see key and reservationKey.
 type ledger struct {
-	root  string
-	users int // number of accounts that are open or being opened; guarded by ledgers.mu
+	root     string
+	refCount int // number of accounts that are open or being opened; guarded by ledgers.mu
 
-	mu       mutex
-	name     string   // path of the ledger file; "" after close
-	file     *os.File // nil if the file cannot be used, as in a read-only cache
-	text     []byte   // buffer for reading the file
-	accounts []*Account
-	groups   []int         // first index of each group of records that this process has locked
-	unused   []int         // indexes of the unassigned records in those groups
-	keyLocks map[int64]int // number of local accounts that have locked each key
-	stuck    bool          // whether the last attempt to lock byte 0 timed out
+	mu           mutex
+	name         string   // path of the ledger file; "" after close
+	file         *os.File // nil if the file cannot be used, as in a read-only cache
+	readBuf      []byte   // buffer for reading the file
+	accounts     []*Account
+	groups       []int         // first index of each group of records that this process has locked
+	freeRecords  []int         // indexes of the unassigned records in those groups
+	keyLocks     map[int64]int // number of local accounts that have locked each key
+	lockTimedOut bool          // whether the last attempt to lock byte 0 timed out
 
 	totals
-	foreign []accountRecord // the records of other processes
+	foreignRecords []accountRecord // the records of other processes
 
-	candidates candidates
+	candidates evictionCandidates
 	stopWatch  func() // stops the watcher goroutine; nil until an account holds disk space
 }
 
@@ -80,9 +80,9 @@ type accountRecord struct {
 }
 
 // decodeRecord decodes an accountRecord by hand, because binary.Decode is too slow when many datasets are open.
-func decodeRecord(text []byte) accountRecord {
-	at := func(offset int) int64 { return int64(binary.LittleEndian.Uint64(text[offset:])) }
-	return accountRecord{Entry: at(0), Limit: at(8), Reserved: at(16), Held: at(24), Whole: at(32), Want: at(40), Urgency: Urgency(text[48]), Since: at(49)}
+func decodeRecord(data []byte) accountRecord {
+	at := func(offset int) int64 { return int64(binary.LittleEndian.Uint64(data[offset:])) }
+	return accountRecord{Entry: at(0), Limit: at(8), Reserved: at(16), Held: at(24), Whole: at(32), Want: at(40), Urgency: Urgency(data[48]), Since: at(49)}
 }
 
 // waitsLongerThan reports whether s has been waiting for disk space longer than other.
@@ -104,14 +104,14 @@ var ledgers = struct {
 }{byRoot: map[string]*ledger{}}
 
 // registerAccount adds a to the ledger of the cache at root, opening the ledger if necessary.
-func join(root string, a *Account) {
+func registerAccount(root string, a *Account) {
 	ledgers.mu.Lock()
 	l := ledgers.byRoot[root]
 	if l == nil {
 		l = &ledger{root: root, name: filepath.Join(root, ledgerName), mu: make(mutex, 1), keyLocks: map[int64]int{}}
 		ledgers.byRoot[root] = l
 	}
-	l.users++
+	l.refCount++
 	ledgers.mu.Unlock()
 
 	l.mu.Lock()
@@ -127,25 +127,25 @@ func join(root string, a *Account) {
 }
 
 // unregisterAccount removes a from the ledger and releases its claims. Removing the last account closes the ledger.
-func (l *ledger) leave(a *Account) {
+func (l *ledger) unregisterAccount(a *Account) {
 	l.mu.Lock()
 	l.update(a, func() {
 		for dir := range a.claims {
 			a.unclaim(dir)
 		}
-		a.own = accountRecord{}
+		a.record = accountRecord{}
 	})
 	l.accounts = slices.DeleteFunc(l.accounts, func(other *Account) bool { return other == a })
 	if a.index != noRecord {
-		l.unused = append(l.unused, a.index)
+		l.freeRecords = append(l.freeRecords, a.index)
 		a.index = noRecord
 	}
 	l.candidates.expire() // the account's entry can now be evicted
 	l.mu.Unlock()
 
 	ledgers.mu.Lock()
-	l.users--
-	last := l.users == 0
+	l.refCount--
+	last := l.refCount == 0
 	if last {
 		delete(ledgers.byRoot, l.root)
 	}
@@ -159,12 +159,12 @@ func (l *ledger) leave(a *Account) {
 func (l *ledger) records() iter.Seq[*accountRecord] {
 	return func(yield func(*accountRecord) bool) {
 		for _, a := range l.accounts {
-			if !yield(&a.own) {
+			if !yield(&a.record) {
 				return
 			}
 		}
-		for i := range l.foreign {
-			if !yield(&l.foreign[i]) {
+		for i := range l.foreignRecords {
+			if !yield(&l.foreignRecords[i]) {
 				return
 			}
 		}
@@ -186,12 +186,12 @@ func (l *ledger) update(a *Account, f func()) {
 
 func (l *ledger) writeRecord(a *Account) {
 	if a.index != noRecord {
-		text, _ := binary.Append(nil, binary.LittleEndian, a.own)
+		text, _ := binary.Append(nil, binary.LittleEndian, a.record)
 		_, _ = l.file.WriteAt(text, recordOffset(a.index)) // errors are ignored, as in update
 	}
 }
 
-func recordOffset(i int) int64 { return int64(headBytes + i*recordBytes) }
+func recordOffset(i int) int64 { return int64(headerBytes + i*recordBytes) }
 
 // lock locks and reads the ledger file, reopening it if it has been removed.
 func (l *ledger) lock() {
@@ -200,8 +200,8 @@ func (l *ledger) lock() {
 			return
 		}
 		l.lockContent()
-		there, _ := os.Lstat(l.name)
-		if info, err := l.file.Stat(); err == nil && !os.SameFile(info, there) {
+		pathInfo, _ := os.Lstat(l.name)
+		if info, err := l.file.Stat(); err == nil && !os.SameFile(info, pathInfo) {
 			l.closeFile()
 			continue
 		}
@@ -232,11 +232,11 @@ func (l *ledger) assignRecords() bool {
 		if a.index != noRecord {
 			continue
 		}
-		if len(l.unused) == 0 && !l.takeGroup() {
+		if len(l.freeRecords) == 0 && !l.allocateGroup() {
 			return false
 		}
-		a.index = l.unused[0]
-		l.unused = l.unused[1:]
+		a.index = l.freeRecords[0]
+		l.freeRecords = l.freeRecords[1:]
 		l.writeRecord(a)
 	}
 	return true
@@ -244,16 +244,16 @@ func (l *ledger) assignRecords() bool {
 
 // allocateGroup locks the first free group of ledger records for this process. It returns false if all groups are
 // taken.
-func (l *ledger) takeGroup() bool {
-	for first := 0; first < maxRecords; first += groupRecords {
-		if slices.Contains(l.groups, first) || !lockBytes(l.file, int64(1+first), groupRecords, exclusive) {
+func (l *ledger) allocateGroup() bool {
+	for first := 0; first < maxRecords; first += recordsPerGroup {
+		if slices.Contains(l.groups, first) || !lockBytes(l.file, int64(1+first), recordsPerGroup, exclusive) {
 			continue
 		}
 		// Clear any records left by a killed process.
-		_, _ = l.file.WriteAt(make([]byte, groupRecords*recordBytes), recordOffset(first))
+		_, _ = l.file.WriteAt(make([]byte, recordsPerGroup*recordBytes), recordOffset(first))
 		l.groups = append(l.groups, first)
-		for i := range groupRecords {
-			l.unused = append(l.unused, first+i)
+		for i := range recordsPerGroup {
+			l.freeRecords = append(l.freeRecords, first+i)
 		}
 		return true
 	}
@@ -265,13 +265,13 @@ func (l *ledger) takeGroup() bool {
 func (l *ledger) lockContent() {
 	began := time.Now()
 	for !lockBytes(l.file, 0, 1, exclusive) {
-		l.stuck = l.stuck || time.Since(began) > 10*time.Second
-		if l.stuck {
+		l.lockTimedOut = l.lockTimedOut || time.Since(began) > 10*time.Second
+		if l.lockTimedOut {
 			return
 		}
 		time.Sleep(50*time.Microsecond + time.Since(began)/16)
 	}
-	l.stuck = false
+	l.lockTimedOut = false
 }
 
 // read loads the totals and the other processes' records from the ledger file, if it is open. It returns false if the
@@ -282,21 +282,21 @@ func (l *ledger) read() bool {
 	}
 	text := l.readAll()
 	// The header may be all zeros after a crash, or if a process wrote its record before the header.
-	head := text[:min(len(text), headBytes)]
-	ours := bytes.HasPrefix(head, []byte(ledgerMagic))
-	if !ours && slices.ContainsFunc(head, func(b byte) bool { return b != 0 }) {
+	head := text[:min(len(text), headerBytes)]
+	hasMagic := bytes.HasPrefix(head, []byte(ledgerMagic))
+	if !hasMagic && slices.ContainsFunc(head, func(b byte) bool { return b != 0 }) {
 		return false
 	}
 	l.totals = totals{}
-	l.foreign = l.foreign[:0]
-	if len(text) < headBytes {
+	l.foreignRecords = l.foreignRecords[:0]
+	if len(text) < headerBytes {
 		return true
 	}
 	_, _ = binary.Decode(head[len(ledgerMagic):], binary.LittleEndian, &l.totals) // cannot fail: the length was checked
 	var lockedTo int64                                                            // end of the most recently found lock
 	for i := 0; recordOffset(i+1) <= int64(len(text)); i++ {
 		s := decodeRecord(text[recordOffset(i):])
-		if s.Entry == 0 || slices.Contains(l.groups, i-i%groupRecords) {
+		if s.Entry == 0 || slices.Contains(l.groups, i-i%recordsPerGroup) {
 			continue
 		}
 		at := int64(1 + i)
@@ -304,7 +304,7 @@ func (l *ledger) read() bool {
 			lockedTo = lockEnd(l.file, at)
 		}
 		if at < lockedTo {
-			l.foreign = append(l.foreign, s)
+			l.foreignRecords = append(l.foreignRecords, s)
 		}
 	}
 	return true
@@ -313,16 +313,16 @@ func (l *ledger) read() bool {
 // readAll returns the content of the ledger file. The slice is valid until the next call.
 func (l *ledger) readAll() []byte {
 	for {
-		n, _ := l.file.ReadAt(l.text, 0) // treat a read error as the end of the file
-		if n < len(l.text) || int64(n) >= recordOffset(maxRecords) {
-			return l.text[:n]
+		n, _ := l.file.ReadAt(l.readBuf, 0) // treat a read error as the end of the file
+		if n < len(l.readBuf) || int64(n) >= recordOffset(maxRecords) {
+			return l.readBuf[:n]
 		}
-		l.text = make([]byte, 2*len(l.text)+4096)
+		l.readBuf = make([]byte, 2*len(l.readBuf)+4096)
 	}
 }
 
 // isKeyLocked reports whether an account in any process holds a lock on the ledger byte at offset key.
-func (l *ledger) locked(key int64) bool {
+func (l *ledger) isKeyLocked(key int64) bool {
 	return l.keyLocks[key] > 0 || l.file != nil && lockEnd(l.file, key) > 0
 }
 
@@ -355,7 +355,7 @@ func (l *ledger) close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.lock()
-	if l.file != nil && len(l.foreign) == 0 {
+	if l.file != nil && len(l.foreignRecords) == 0 {
 		os.Remove(l.name)
 	}
 	l.closeFile()
@@ -367,12 +367,12 @@ func (l *ledger) closeFile() {
 	if l.file == nil {
 		return
 	}
-	lockBytes(l.file, 0, toEnd, unlocked) // unlock explicitly, since a newly forked child may share the descriptor
+	lockBytes(l.file, 0, lockToEOF, unlocked) // unlock explicitly, since a newly forked child may share the descriptor
 	l.file.Close()
 	l.file = nil
-	l.foreign = nil
+	l.foreignRecords = nil
 	l.groups = nil
-	l.unused = nil
+	l.freeRecords = nil
 	for _, a := range l.accounts {
 		a.index = noRecord
 	}

@@ -19,9 +19,9 @@ var listingsLayout = owned.Match(`[0-9a-f]+\.(list|head)`)
 
 // describeListings describes all cached remote directory listings as a single cache entry. ok is false if there are
 // none.
-func listings(root string) (d Described, ok bool) {
+func describeListings(root string) (d EntryInfo, ok bool) {
 	d.Source = "listings of remote data, for offline use"
-	d.Entry = Entry{Dir: filepath.Join(root, listingsName), Complete: true, list: listListings}
+	d.Entry = Entry{Dir: filepath.Join(root, listingsName), Complete: true, list: findListingFiles}
 	for _, name := range d.list(d.Dir).Files {
 		if info, err := os.Lstat(name); err == nil {
 			d.Bytes += info.Size()
@@ -35,10 +35,10 @@ func listings(root string) (d Described, ok bool) {
 
 // findListingFiles returns the listing files in dir that shardfeed wrote. It recognizes them by their first line,
 // which is a checksum of the remaining content.
-func listListings(dir string) owned.Contents {
+func findListingFiles(dir string) owned.Contents {
 	c := listingsLayout.List(dir)
 	c.Files = slices.DeleteFunc(c.Files, func(name string) bool {
-		sum, rest, _ := bytes.Cut(readRegular(filepath.Split(name)), []byte("\n"))
+		sum, rest, _ := bytes.Cut(readFileOrNil(filepath.Split(name)), []byte("\n"))
 		return string(sum) != fmt.Sprintf("%08x", crc32.ChecksumIEEE(rest))
 	})
 	return c

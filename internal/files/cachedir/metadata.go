@@ -36,7 +36,7 @@ func ReadJSON(name string, value any) error {
 	}
 	field, rest, _ := bytes.Cut(text, []byte(","))
 	if string(field)+"," != string(checksumField(rest)) {
-		return damaged(name)
+		return corruptFileError(name)
 	}
 	return json.Unmarshal(text, value)
 }
@@ -60,7 +60,7 @@ func readFile(name string) ([]byte, error) {
 }
 
 // readFileOrNil returns the content of the named file in dir, or nil if readFile fails.
-func readRegular(dir, name string) []byte {
+func readFileOrNil(dir, name string) []byte {
 	text, _ := readFile(filepath.Join(dir, name))
 	return text
 }

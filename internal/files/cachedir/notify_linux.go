@@ -20,7 +20,7 @@ type notifier struct {
 // inotify limit may have been reached, or dir may be on a network file system, where inotify misses changes made by
 // other machines.
 func newNotifier(dir string) *notifier {
-	if portable.Chosen() || onNetwork(dir) || hasFakeClock() {
+	if portable.Enabled() || onNetwork(dir) || hasFakeClock() {
 		return nil
 	}
 	fd, err := unix.InotifyInit1(unix.IN_CLOEXEC | unix.IN_NONBLOCK)

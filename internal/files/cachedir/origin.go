@@ -18,8 +18,8 @@ import (
 const Version = 16
 
 const (
-	originName = "source.json"
-	maxSampled = 1000 // maximum length of origin.Sample
+	originName      = "source.json"
+	maxSampledFiles = 1000 // maximum length of origin.Sample
 )
 
 // origin describes the source data from which a cache entry was built. It is stored as source.json.
@@ -39,18 +39,18 @@ type sampledFile struct {
 // Record creates the cache entry in dir and writes its source.json, unless that file exists. source is an absolute
 // path, or a URL without credentials. digest is an optional hash that changes whenever a source file does. localFiles
 // lists the absolute paths of the local source files.
-func Record(dir, source, digest string, local []string) error {
+func Record(dir, source, digest string, localFiles []string) error {
 	if err := createEntry(dir); err != nil {
 		return err
 	}
-	noteEntry(dir)
+	rememberEntry(dir)
 	if _, err := os.Lstat(filepath.Join(dir, originName)); err == nil {
 		return nil
 	}
 	o := origin{Source: source, Version: Version, Digest: digest}
-	for i := 0; i < len(local); i += (len(local) + maxSampled - 1) / maxSampled {
-		if info, err := os.Stat(local[i]); err == nil && utf8.ValidString(local[i]) { // JSON requires valid UTF-8
-			o.Sample = append(o.Sample, sampledFile{local[i], info.Size(), info.ModTime().UnixNano()})
+	for i := 0; i < len(localFiles); i += (len(localFiles) + maxSampledFiles - 1) / maxSampledFiles {
+		if info, err := os.Stat(localFiles[i]); err == nil && utf8.ValidString(localFiles[i]) { // JSON requires valid UTF-8
+			o.Sample = append(o.Sample, sampledFile{localFiles[i], info.Size(), info.ModTime().UnixNano()})
 		}
 	}
 	return WriteJSON(filepath.Join(dir, originName), o)
@@ -58,19 +58,19 @@ func Record(dir, source, digest string, local []string) error {
 
 // RecordEvictable is like Record, but for a cache entry that is filled gradually and is usable at any stage. It marks
 // the entry as complete immediately, so the entry can be evicted whenever no account has it open.
-func RecordEvictable(dir, source string, local []string) error {
-	about := filepath.Join(dir, aboutName)
-	if _, err := os.Lstat(about); err == nil {
+func RecordEvictable(dir, source string, localFiles []string) error {
+	metadataPath := filepath.Join(dir, metadataName)
+	if _, err := os.Lstat(metadataPath); err == nil {
 		return nil
 	}
-	if err := Record(dir, source, "", local); err != nil {
+	if err := Record(dir, source, "", localFiles); err != nil {
 		return err
 	}
-	return WriteJSON(about, struct{}{})
+	return WriteJSON(metadataPath, struct{}{})
 }
 
 // EntryInfo describes a cache entry and the source from which it was built.
-type Described struct {
+type EntryInfo struct {
 	Entry
 	Source string // path or URL of the source data; "" if unknown
 	Stale  string // the reason why the entry is obsolete, or "" if it is still usable
@@ -78,7 +78,7 @@ type Described struct {
 
 // Describe returns the entries of the cache, most recently used first. It doesn't use
 // the network.
-func Describe(root string) (all []Described, err error) {
+func Describe(root string) (all []EntryInfo, err error) {
 	entries, err := List(root)
 	current := map[string]string{} // the latest digest of each source
 	for _, e := range slices.Backward(entries) {
@@ -86,9 +86,9 @@ func Describe(root string) (all []Described, err error) {
 		if current[o.Source] == "" && e.Complete {
 			current[o.Source] = o.Digest
 		}
-		d := Described{Entry: e, Source: o.Source}
+		d := EntryInfo{Entry: e, Source: o.Source}
 		switch {
-		case e.abandoned():
+		case e.isAbandoned():
 			d.Stale = "incomplete"
 		case !e.Complete: // a process may be working on it
 		case o.Version < Version:
@@ -96,11 +96,11 @@ func Describe(root string) (all []Described, err error) {
 		case o.Digest != "" && o.Digest != current[o.Source]:
 			d.Stale = "source changed"
 		default:
-			d.Stale = o.check()
+			d.Stale = o.staleReason()
 		}
 		all = append(all, d)
 	}
-	if d, ok := listings(root); ok {
+	if d, ok := describeListings(root); ok {
 		all = append(all, d)
 	}
 	return all, err
@@ -108,10 +108,10 @@ func Describe(root string) (all []Described, err error) {
 
 // origin reads the entry's source.json. For entries written by the first release, it falls back to about.json.
 func (e Entry) origin() (o origin) {
-	if json.Unmarshal(readRegular(e.Dir, originName), &o) == nil {
+	if json.Unmarshal(readFileOrNil(e.Dir, originName), &o) == nil {
 		return o
 	}
-	if json.Unmarshal(readRegular(e.Dir, aboutName), &o) == nil && o.Source != "" {
+	if json.Unmarshal(readFileOrNil(e.Dir, metadataName), &o) == nil && o.Source != "" {
 		o.Source, o.Version = redact.Path(o.Source), 10
 	}
 	return o
@@ -119,7 +119,7 @@ func (e Entry) origin() (o origin) {
 
 // staleReason returns "source missing" or "source changed" if the local source files no longer match o. Otherwise it
 // returns "".
-func (o origin) check() string {
+func (o origin) staleReason() string {
 	if filepath.IsAbs(o.Source) && !strings.ContainsAny(o.Source, "*?[{\uFFFD") {
 		if _, err := os.Stat(o.Source); errors.Is(err, fs.ErrNotExist) {
 			return "source missing"

@@ -14,7 +14,7 @@ import (
 const (
 	// minMemoEntries is the minimum number of entries for which scan results are memoized. Smaller caches are cheap
 	// to rescan.
-	manyEntries = 32
+	minMemoEntries = 32
 	// reuseFactor is how long a scan result stays valid, as a multiple of the scan's duration. It limits scanning to
 	// about 0.5% of wall time, however large the cache is.
 	reuseFactor = 200
@@ -22,65 +22,65 @@ const (
 	entryOverhead = 4 << 10
 
 	// SuffixDigits is the number of trailing digits in an entry's name that distinguish it from related entries.
-	OwnDigits  = 12
-	maxRelated = 8
+	SuffixDigits = 12
+	maxRelated   = 8
 )
 
 // scanMemos maps the root directory of each large cache to its *scanMemo. Unlike a ledger, a memo outlives the
 // accounts.
-var memories sync.Map
+var scanMemos sync.Map
 
 // scanMemo holds the results of this process's most recent scans of a cache directory.
-type memory struct {
+type scanMemo struct {
 	mu sync.Mutex
 
 	// families maps each name prefix (see familyOf) to the entry directories with that prefix, and their modification
 	// times. A time is zero until it is first needed.
-	families    map[string]map[string]time.Time
-	listedUntil time.Time
+	families       map[string]map[string]time.Time
+	familiesExpiry time.Time
 
-	spare      int64 // bytes that may still be reserved without rescanning the cache
-	limit      int64 // the cache size limit from which allowance was computed
-	spareUntil time.Time
+	allowance       int64 // bytes that may still be reserved without rescanning the cache
+	limit           int64 // the cache size limit from which allowance was computed
+	allowanceExpiry time.Time
 }
 
 // lockScanMemo returns the scanMemo for the cache at root, with its mutex locked. A newly created memo is retained
 // only if keepIfLarge stores it.
-func lockMemory(root string) *memory {
-	stored, _ := memories.Load(root)
-	m, ok := stored.(*memory)
+func lockScanMemo(root string) *scanMemo {
+	stored, _ := scanMemos.Load(root)
+	m, ok := stored.(*scanMemo)
 	if !ok {
-		m = new(memory)
+		m = new(scanMemo)
 	}
 	m.mu.Lock()
 	return m
 }
 
-func (m *memory) keepIfLarge(root string, entries int) {
-	if entries >= manyEntries {
-		memories.Store(root, m)
+func (m *scanMemo) keepIfLarge(root string, entries int) {
+	if entries >= minMemoEntries {
+		scanMemos.Store(root, m)
 	} else {
-		memories.Delete(root)
+		scanMemos.Delete(root)
 	}
 }
 
 func familyOf(dir string) string {
 	name := filepath.Base(dir)
-	return name[:max(0, len(name)-OwnDigits)]
+	return name[:max(0, len(name)-SuffixDigits)]
 }
 
-func (m *memory) add(dir string, changed time.Time) {
+func (m *scanMemo) add(dir string, modTime time.Time) {
 	family := familyOf(dir)
 	if m.families[family] == nil {
 		m.families[family] = map[string]time.Time{}
 	}
-	m.families[family][dir] = changed
+	m.families[family][dir] = modTime
 }
 
 // rememberEntry records that this process is writing to the cache entry in dir, so that Related finds it without a
 // rescan.
-func noteEntry(dir string) {
-	m := lockMemory(filepath.Dir(dir))
+func rememberEntry(dir string) {
+	m := lockScanMemo(filepath.Dir(dir))
 	defer m.mu.Unlock()
 	if m.families != nil {
 		m.add(dir, time.Now())
@@ -90,33 +90,33 @@ func noteEntry(dir string) {
 // Related returns up to maxRelated cache entries whose names differ from dir only in the last SuffixDigits
 // characters, newest first. Unless forceRescan is set, it may miss entries that other processes have just added to a
 // large cache.
-func Related(dir string, fresh bool) []string {
+func Related(dir string, forceRescan bool) []string {
 	root := filepath.Dir(dir)
-	m := lockMemory(root)
+	m := lockScanMemo(root)
 	defer m.mu.Unlock()
-	if began := time.Now(); fresh || !began.Before(m.listedUntil) {
+	if began := time.Now(); forceRescan || !began.Before(m.familiesExpiry) {
 		m.list(root)
-		defer func() { m.listedUntil = began.Add(reuseFactor * time.Since(began)) }()
+		defer func() { m.familiesExpiry = began.Add(reuseFactor * time.Since(began)) }()
 	}
-	changed := m.families[familyOf(dir)]
-	for other, at := range changed {
+	modTimes := m.families[familyOf(dir)]
+	for other, at := range modTimes {
 		if !at.IsZero() {
 			continue
 		}
 		if info, err := os.Lstat(other); err == nil {
-			changed[other] = info.ModTime()
+			modTimes[other] = info.ModTime()
 		}
 	}
-	dirs := slices.SortedFunc(maps.Keys(changed), func(a, b string) int { return changed[b].Compare(changed[a]) })
+	dirs := slices.SortedFunc(maps.Keys(modTimes), func(a, b string) int { return modTimes[b].Compare(modTimes[a]) })
 	dirs = slices.DeleteFunc(dirs, func(other string) bool { return other == dir })
 	n := min(len(dirs), maxRelated)
 	for _, old := range dirs[n:] {
-		delete(changed, old)
+		delete(modTimes, old)
 	}
 	return dirs[:n]
 }
 
-func (m *memory) list(root string) {
+func (m *scanMemo) list(root string) {
 	entries, _ := os.ReadDir(root) // errors are ignored, since related entries are only an optimization
 	m.families = map[string]map[string]time.Time{}
 	for _, e := range entries {
@@ -130,24 +130,24 @@ func (m *memory) list(root string) {
 // resetAllowance is called after a scan, and sets how much disk space this process may reserve before it must scan
 // again. The allowance is only a sixteenth of the available space, because other processes may fill the cache too.
 // The caller must hold l.mu.
-func (l *ledger) noteRoom(limit int64, entries int) {
-	m := lockMemory(l.root)
+func (l *ledger) resetAllowance(limit int64, entries int) {
+	m := lockScanMemo(l.root)
 	defer m.mu.Unlock()
-	m.spare = l.space().room(limit) / 16
+	m.allowance = l.diskUsage().available(limit) / 16
 	m.limit = limit
-	m.spareUntil = time.Now().Add(reuseFactor * l.candidates.took)
+	m.allowanceExpiry = time.Now().Add(reuseFactor * l.candidates.scanDuration)
 	m.keepIfLarge(l.root, entries)
 }
 
 // spendAllowance deducts claims from the disk space that may be reserved without rescanning the cache, and reports
 // whether they fit. The caller must hold l.mu.
-func (l *ledger) takeSpare(limit int64, claims []Claim) bool {
-	m := lockMemory(l.root)
+func (l *ledger) spendAllowance(limit int64, claims []Claim) bool {
+	m := lockScanMemo(l.root)
 	defer m.mu.Unlock()
-	need := int64(entryOverhead)
+	neededBytes := int64(entryOverhead)
 	for _, c := range claims {
-		need += c.Bytes
+		neededBytes += c.Bytes
 	}
-	m.spare -= need
-	return m.spare >= 0 && m.limit == limit && time.Now().Before(m.spareUntil) && need <= l.space().room(limit)
+	m.allowance -= neededBytes
+	return m.allowance >= 0 && m.limit == limit && time.Now().Before(m.allowanceExpiry) && neededBytes <= l.diskUsage().available(limit)
 }

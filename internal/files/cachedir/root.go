@@ -19,7 +19,7 @@ var (
 
 // Root returns the cache directory. option is the value of shards.Options.Cache.
 func Root(option string) (string, error) {
-	if dir := disk.WithHome(cmp.Or(option, os.Getenv("SHARDFEED_CACHE"))); dir != "" {
+	if dir := disk.ExpandHome(cmp.Or(option, os.Getenv("SHARDFEED_CACHE"))); dir != "" {
 		if err := disk.CheckOutput(dir); err != nil {
 			return "", fmt.Errorf("shards: invalid cache directory (from SHARDFEED_CACHE or the cache option): %w", err)
 		}
@@ -32,11 +32,13 @@ func Root(option string) (string, error) {
 	if !onNetwork(user) { // reading random rows over a network is slow
 		return filepath.Join(user, "shardfeed", "data"), nil
 	}
-	return fallback(), Create(fallback())
+	return fallbackRoot(), Create(fallbackRoot())
 }
 
 // fallbackRoot returns the cache directory to use when the user's home directory is on a network file system.
-func fallback() string { return filepath.Join(os.TempDir(), fmt.Sprintf("shardfeed-%d", os.Getuid())) }
+func fallbackRoot() string {
+	return filepath.Join(os.TempDir(), fmt.Sprintf("shardfeed-%d", os.Getuid()))
+}
 
 // Create creates the cache directory if it does not exist. A new directory is accessible only to its owner, since it
 // may store private data. An existing directory keeps its permissions, so that a team can share it, and files created
@@ -53,11 +55,11 @@ func Create(root string) error {
 			err = os.MkdirAll(root, mode) // fails if it is a file
 		}
 	}
-	if err == nil && root == fallback() {
+	if err == nil && root == fallbackRoot() {
 		err = makePrivate(root, os.Getuid())
 	}
 	if err != nil {
-		return unwritable(root, err)
+		return unwritableError(root, err)
 	}
 	return nil
 }
@@ -70,17 +72,17 @@ func CheckWritable(root string) error {
 		if err == nil {
 			return os.Remove(trial)
 		}
-		if _, missing := os.Lstat(dir); !errors.Is(missing, fs.ErrNotExist) || dir == filepath.Dir(dir) {
-			return unwritable(root, err)
+		if _, statErr := os.Lstat(dir); !errors.Is(statErr, fs.ErrNotExist) || dir == filepath.Dir(dir) {
+			return unwritableError(root, err)
 		}
 	}
 }
 
-func unwritable(root string, err error) error {
+func unwritableError(root string, err error) error {
 	advice := "set SHARDFEED_CACHE to a different directory"
 	info, statErr := os.Stat(root)
 	isPrivate := statErr == nil && info.Mode().Perm() == 0o700
-	ownerCanShare := isPrivate && root != fallback()
+	ownerCanShare := isPrivate && root != fallbackRoot()
 	if ownerCanShare && errors.Is(err, fs.ErrPermission) {
 		advice += fmt.Sprintf(", or ask the cache's owner (user %d) to grant you access with chmod", owner(info))
 	}

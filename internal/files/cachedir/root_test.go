@@ -21,7 +21,7 @@ func TestFallbackIsPrivate(t *testing.T) {
 	defer func() { onNetwork = disk.Shared }()
 	for _, state := range []string{"new", "open to all"} {
 		root, err := Root("")
-		if err != nil || root != fallback() {
+		if err != nil || root != fallbackRoot() {
 			t.Fatal(state, root, err)
 		}
 		if info, err := os.Stat(root); err != nil || info.Mode().Perm() != 0o700 {
@@ -31,10 +31,10 @@ func TestFallbackIsPrivate(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := makePrivate(fallback(), os.Getuid()+1); err == nil || !strings.Contains(err.Error(), "owned by a different user") {
+	if err := makePrivate(fallbackRoot(), os.Getuid()+1); err == nil || !strings.Contains(err.Error(), "owned by a different user") {
 		t.Errorf("the directory of another user: %v", err)
 	}
-	if err := errors.Join(os.RemoveAll(fallback()), os.Symlink(t.TempDir(), fallback())); err != nil {
+	if err := errors.Join(os.RemoveAll(fallbackRoot()), os.Symlink(t.TempDir(), fallbackRoot())); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := Root(""); err == nil || !strings.Contains(err.Error(), "symbolic link, not a directory; set SHARDFEED_CACHE") {
@@ -61,7 +61,7 @@ func TestOnlyANewRootIsPrivate(t *testing.T) {
 			t.Errorf("%s: %v, want %v: %v", dir, info.Mode(), want, err)
 		}
 	}
-	if err := unwritable(fresh, fs.ErrPermission); !strings.Contains(err.Error(), "ask the cache's owner") {
+	if err := unwritableError(fresh, fs.ErrPermission); !strings.Contains(err.Error(), "ask the cache's owner") {
 		t.Errorf("the error for another user: %v", err)
 	}
 }

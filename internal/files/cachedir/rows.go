@@ -27,7 +27,7 @@ var (
 	rowsContent = owned.Match(`about\.json|source\.json|` + rowsFiles)
 )
 
-var errNoRoom = errors.New("the cache is too small to hold a faster copy of the Arrow files")
+var errNoSpace = errors.New("the cache is too small to hold a faster copy of the Arrow files")
 
 // Rows describes a cached row-wise copy of local Arrow files. The copy is only an optimization, so it never exceeds
 // the cache budget, and evicts only other row-wise copies.
@@ -84,18 +84,18 @@ func (r Rows) build(ctx context.Context, dir string, write func(context.Context,
 	}
 	defer account.Close()
 	if !r.reserve(account, dir) {
-		return errNoRoom
+		return errNoSpace
 	}
 	// With about.json and a file of the full size, the entry counts against the budget from the
 	// start, and can be evicted if this process is killed.
-	if err := errors.Join(Record(dir, r.Source, "", r.Files), WriteJSON(filepath.Join(dir, aboutName), aboutCopy{r.Bytes})); err != nil {
+	if err := errors.Join(Record(dir, r.Source, "", r.Files), WriteJSON(filepath.Join(dir, metadataName), copyMetadata{r.Bytes})); err != nil {
 		return err
 	}
 	f, err := os.OpenFile(filepath.Join(dir, fmt.Sprintf(".rows-%d", rand.Uint64())), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o666)
 	if err != nil {
 		return err
 	}
-	defer account.Recount()
+	defer account.InvalidateUsage()
 	disk.Reserve(f, 0, r.Bytes)
 	err = f.Truncate(r.Bytes)
 	account.Settle(dir, r.Bytes, false)
@@ -114,20 +114,20 @@ func (r Rows) reserve(account *Account, dir string) bool {
 	entries, _ := List(account.ledger.root) // reserving also works without the list
 	var idleBytes int64
 	for _, e := range entries {
-		if e.is(rowsKind) && e.origin().check() != "" {
+		if e.hasKind(rowsKind) && e.origin().staleReason() != "" {
 			account.Retire(e.Dir)
 		} else if isIdleCopy(e) {
 			idleBytes += e.Bytes
 		}
 	}
-	if free, size := DiskFree(account.ledger.root); account.own.Limit == 0 && free-r.Bytes < size/10-idleBytes {
+	if free, size := DiskFree(account.ledger.root); account.record.Limit == 0 && free-r.Bytes < size/10-idleBytes {
 		return false // the last tenth of the disk is kept for essential data
 	}
 	claims := []Claim{{dir, r.Bytes}}
-	lacking := account.reserve(claims, Idle, func(Entry) bool { return false })
-	return lacking == 0 || lacking <= idleBytes && account.reserve(claims, Idle, isIdleCopy) == 0
+	shortfall := account.reserve(claims, Idle, func(Entry) bool { return false })
+	return shortfall == 0 || shortfall <= idleBytes && account.reserve(claims, Idle, isIdleCopy) == 0
 }
 
 // isIdleCopy reports whether e is a row-wise copy that has not been opened for an hour. The delay keeps the datasets
 // of one run from evicting each other's copies.
-func isIdleCopy(e Entry) bool { return e.is(rowsKind) && time.Since(e.Used) > time.Hour }
+func isIdleCopy(e Entry) bool { return e.hasKind(rowsKind) && time.Since(e.Used) > time.Hour }

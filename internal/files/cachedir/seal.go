@@ -43,7 +43,7 @@ var (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-func damaged(name string) error { return fmt.Errorf("%s: %w", name, ErrDamaged) }
+func corruptFileError(name string) error { return fmt.Errorf("%s: %w", name, ErrDamaged) }
 
 // seal is a parsed .seal file, which stores the checksums of the files in a cache directory.
 type seal struct {
@@ -69,7 +69,7 @@ func Seal(dir string, known map[string]string) error {
 		name := filepath.Join(dir, e.Name())
 		sum, ok := known[e.Name()]
 		if !ok {
-			if sum, err = checksumOf(context.Background(), name); err != nil {
+			if sum, err = fileChecksum(context.Background(), name); err != nil {
 				return err
 			}
 		}
@@ -101,7 +101,7 @@ func readSeal(dir string) (*seal, error) {
 func parseSeal(dir string, text []byte) (*seal, error) {
 	s := &seal{dir: dir, text: text}
 	if json.Unmarshal(s.firstLine(), &s.sums) != nil || len(s.sums) == 0 {
-		return nil, damaged(filepath.Join(dir, sealName))
+		return nil, corruptFileError(filepath.Join(dir, sealName))
 	}
 	hash := sha256.New()
 	fmt.Fprintf(hash, "%s\n%s\n", s.firstLine(), BootID())
@@ -111,7 +111,7 @@ func parseSeal(dir string, text []byte) (*seal, error) {
 			return nil, err
 		}
 		if !info.Mode().IsRegular() { // opening a pipe could block forever
-			return nil, damaged(filepath.Join(dir, name))
+			return nil, corruptFileError(filepath.Join(dir, name))
 		}
 		fmt.Fprintln(hash, info.Size(), info.ModTime().UnixNano())
 		s.bytes += info.Size()
@@ -128,18 +128,18 @@ func (s *seal) firstLine() []byte {
 }
 
 // isVerified reports whether the files' checksums have already been verified since the last modification and reboot.
-func (s *seal) stamped() bool {
+func (s *seal) isVerified() bool {
 	if bytes.Contains(s.text, s.stamp) {
 		return true
 	}
-	spare, _ := readFile(spareStamps(s.dir)) // exists only for a read-only cache
+	spare, _ := readFile(fallbackStampsPath(s.dir)) // exists only for a read-only cache
 	return bytes.Contains(spare, s.stamp)
 }
 
 // fallbackStampsPath returns the path of the file that records successful verifications of dir when its .seal file is
 // not writable.
-func spareStamps(dir string) string {
-	return filepath.Join(fallback(), "stamps", fmt.Sprintf("%.8x", sha256.Sum256([]byte(Absolute(dir)))))
+func fallbackStampsPath(dir string) string {
+	return filepath.Join(fallbackRoot(), "stamps", fmt.Sprintf("%.8x", sha256.Sum256([]byte(Absolute(dir)))))
 }
 
 // Exists reports whether dir contains a seal and all the files listed in it. It does not verify their checksums.
@@ -151,7 +151,7 @@ func Exists(dir string) bool {
 // Checked reports whether Check would succeed without reading the files of dir.
 func Checked(dir string) bool {
 	s, err := readSeal(dir)
-	return err == nil && s.stamped()
+	return err == nil && s.isVerified()
 }
 
 // Check verifies the files in dir against the checksums in its seal, unless they have been verified since the last
@@ -159,25 +159,25 @@ func Checked(dir string) bool {
 // file is corrupt, and fs.ErrNotExist if one is missing.
 func Check(ctx context.Context, dir string) error {
 	s, err := readSeal(dir)
-	if err != nil || s.stamped() {
+	if err != nil || s.isVerified() {
 		return err
 	}
 	stamps := openStamps(dir)
 	if stamps == nil {
-		return s.compare(ctx)
+		return s.verify(ctx)
 	}
 	defer stamps.Close()
 	const slowDisk = 20 << 20 // bytes per second
-	release, err := flockWithin(ctx, stamps.Name(), time.Duration(10+s.bytes/slowDisk)*time.Second)
+	release, err := flockWithTimeout(ctx, stamps.Name(), time.Duration(10+s.bytes/slowDisk)*time.Second)
 	if err != nil {
 		return err
 	}
 	defer release()
 	s, err = readSeal(dir)
-	if err != nil || s.stamped() {
+	if err != nil || s.isVerified() {
 		return err
 	}
-	if err := s.compare(ctx); err != nil {
+	if err := s.verify(ctx); err != nil {
 		return err
 	}
 	s.addStamp(stamps)
@@ -191,8 +191,8 @@ func openStamps(dir string) *os.File {
 	if err == nil {
 		return f
 	}
-	spare := spareStamps(dir)
-	if errors.Is(err, fs.ErrNotExist) || Create(fallback()) != nil || os.MkdirAll(filepath.Dir(spare), 0o777) != nil {
+	spare := fallbackStampsPath(dir)
+	if errors.Is(err, fs.ErrNotExist) || Create(fallbackRoot()) != nil || os.MkdirAll(filepath.Dir(spare), 0o777) != nil {
 		return nil
 	}
 	f, _ = os.OpenFile(spare, os.O_RDWR|os.O_CREATE, 0o666) // nil if it fails
@@ -216,11 +216,11 @@ func (s *seal) addStamp(f *os.File) {
 
 // flockWithTimeout locks the named file until release is called. After timeout it returns without the lock and
 // without an error, because the process holding the lock may be suspended.
-func flockWithin(ctx context.Context, name string, patience time.Duration) (release func(), err error) {
+func flockWithTimeout(ctx context.Context, name string, timeout time.Duration) (release func(), err error) {
 	began := time.Now()
 	for {
 		release, busy := tryFlock(name, false)
-		if !busy || time.Since(began) > patience {
+		if !busy || time.Since(began) > timeout {
 			return release, nil
 		}
 		release()
@@ -233,21 +233,21 @@ func flockWithin(ctx context.Context, name string, patience time.Duration) (rele
 }
 
 // verify reads every file listed in the seal, and returns an error if a checksum does not match.
-func (s *seal) compare(ctx context.Context) error {
+func (s *seal) verify(ctx context.Context) error {
 	for _, name := range s.names() {
-		sum, err := checksumOf(ctx, filepath.Join(s.dir, name))
+		sum, err := fileChecksum(ctx, filepath.Join(s.dir, name))
 		if err != nil {
 			return err
 		}
 		if sum != s.sums[name] {
-			return damaged(filepath.Join(s.dir, name))
+			return corruptFileError(filepath.Join(s.dir, name))
 		}
 	}
 	return nil
 }
 
-// checksumOf returns the CRC-32C of a file, as 8 hexadecimal digits.
-func checksumOf(ctx context.Context, name string) (string, error) {
+// fileChecksum returns the CRC-32C of a file, as 8 hexadecimal digits.
+func fileChecksum(ctx context.Context, name string) (string, error) {
 	f, err := OpenToCheck(name)
 	if err != nil {
 		return "", err
@@ -265,7 +265,7 @@ func checksumOf(ctx context.Context, name string) (string, error) {
 		if err == io.EOF {
 			return fmt.Sprintf("%08x", sum), nil
 		} else if err != nil {
-			return "", fmt.Errorf("%w: %w", damaged(name), err)
+			return "", fmt.Errorf("%w: %w", corruptFileError(name), err)
 		}
 	}
 	return "", context.Cause(ctx)

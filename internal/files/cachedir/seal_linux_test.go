@@ -79,7 +79,7 @@ func TestSealStaysSmall(t *testing.T) {
 		s.check(t, "after a reboot", 1, nil)
 		s.check(t, "again", 0, nil)
 	}
-	if stamps := bytes.Count(readRegular(s.dir, sealName), []byte("\n")); stamps > maxStamps {
+	if stamps := bytes.Count(readFileOrNil(s.dir, sealName), []byte("\n")); stamps > maxStamps {
 		t.Errorf("it has %d stamps", stamps)
 	}
 }
@@ -87,14 +87,14 @@ func TestSealStaysSmall(t *testing.T) {
 func TestReadOnlySeal(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
 	s := newSealed(t)
-	before := readRegular(s.dir, sealName)
+	before := readFileOrNil(s.dir, sealName)
 	must(t, os.Chmod(filepath.Join(s.dir, sealName), 0o444))
 	runtime.LockOSThread() // the thread ends with the test, since it loses the rights of root
 	must(t, unix.Capset(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &new([2]unix.CapUserData)[0]))
 	s.boot++
 	s.check(t, "after a reboot", 1, nil)
 	s.check(t, "again", 0, nil)
-	if !bytes.Equal(readRegular(s.dir, sealName), before) {
+	if !bytes.Equal(readFileOrNil(s.dir, sealName), before) {
 		t.Error("the seal could be written")
 	}
 	t.Setenv("TMPDIR", s.file)
@@ -130,7 +130,7 @@ func TestDamagedCopyIsSavedAgain(t *testing.T) {
 			saves++
 			return os.WriteFile(filepath.Join(dir, name), []byte("rows"), 0o666)
 		})
-		if got := string(readRegular(dir, name)); err != nil || got != "rows" || saves != wantSaves || len(warnings) != wantWarnings {
+		if got := string(readFileOrNil(dir, name)); err != nil || got != "rows" || saves != wantSaves || len(warnings) != wantWarnings {
 			t.Fatalf("the copy has %q after %d saves, with the warnings %q and the error %v", got, saves, warnings, err)
 		}
 		return filepath.Join(dir, name)

@@ -7,15 +7,15 @@ import (
 )
 
 // diskUsage is a snapshot of the space on the disk that holds the cache. All values are in bytes.
-type space struct {
+type diskUsage struct {
 	free, size int64 // free and total disk space; size is 0 if unknown
 	used       int64 // space used by the cache
 	reserved   int64 // space reserved by all accounts
 }
 
 // diskUsage returns the current free, used and reserved disk space. The caller must hold l.mu.
-func (l *ledger) space() space {
-	s := space{used: l.Used}
+func (l *ledger) diskUsage() diskUsage {
+	s := diskUsage{used: l.Used}
 	s.free, s.size = DiskFree(l.root)
 	for account := range l.records() {
 		s.reserved += account.Reserved
@@ -26,7 +26,7 @@ func (l *ledger) space() space {
 // minFree returns the number of bytes that the cache must leave free on the disk. That is 10% of the disk if the
 // cache size limit is 0 (unset), and at most 1% otherwise. It never exceeds half of the space not used by other
 // programs.
-func (s space) keptFree(limit int64) int64 {
+func (s diskUsage) minFree(limit int64) int64 {
 	usual := s.size / 10
 	if limit != 0 {
 		usual = min(limit/10, s.size/100)
@@ -35,22 +35,22 @@ func (s space) keptFree(limit int64) int64 {
 }
 
 // definitelyFits reports whether claims fit in the default budget regardless of the cache's current size.
-func (s space) surelyFit(claims []Claim) bool {
-	room := s.free - s.size/10 - s.reserved
+func (s diskUsage) definitelyFits(claims []Claim) bool {
+	available := s.free - s.size/10 - s.reserved
 	for _, c := range claims {
-		room -= c.Bytes
+		available -= c.Bytes
 	}
-	return room >= 0
+	return available >= 0
 }
 
 // available returns the number of bytes that can still be reserved under the given cache size limit. It is negative
 // if the cache is over budget.
-func (s space) room(limit int64) int64 {
-	room := s.free - s.keptFree(limit)
+func (s diskUsage) available(limit int64) int64 {
+	available := s.free - s.minFree(limit)
 	if limit != 0 {
-		room = min(room, limit-s.used)
+		available = min(available, limit-s.used)
 	}
-	return room - s.reserved
+	return available - s.reserved
 }
 
 // Budget is the maximum size of a cache.
@@ -70,24 +70,24 @@ func (b Budget) String() string {
 
 // HasSpaceFor reports whether the given number of bytes fits in the cache budget, with a margin for estimation errors
 // and other data.
-func (a *Account) HasRoomFor(bytes int64) bool {
+func (a *Account) HasSpaceFor(bytes int64) bool {
 	bytes += bytes / 64
 	return bytes <= a.Budget(bytes).Bytes
 }
 
 // Budget returns the maximum size of the cache. Computing it exactly may require a scan, so Budget returns a lower
 // bound instead if that bound is at least neededBytes.
-func (a *Account) Budget(enough int64) Budget {
+func (a *Account) Budget(neededBytes int64) Budget {
 	l := a.ledger
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if a.own.Limit != 0 {
-		return Budget{Bytes: a.own.Limit}
+	if a.record.Limit != 0 {
+		return Budget{Bytes: a.record.Limit}
 	}
-	if b := l.defaultBudget(); b.Bytes >= enough || l.Counted {
+	if b := l.defaultBudget(); b.Bytes >= neededBytes || l.Counted {
 		return b
 	}
-	a.count()
+	a.rescan()
 	return l.defaultBudget()
 }
 
@@ -107,6 +107,6 @@ func DefaultBudget(free, size, used int64) Budget {
 	if size == 0 {
 		return Budget{Bytes: free}
 	}
-	reserve := space{free: free, size: size, used: used}.keptFree(0)
+	reserve := diskUsage{free: free, size: size, used: used}.minFree(0)
 	return Budget{Bytes: free + used - reserve, Reserve: reserve}
 }

@@ -24,7 +24,7 @@ func TestDefaultBudget(t *testing.T) {
 			if budget.Bytes/partBytes != int64(want) || !strings.Contains(budget.String(), "after reserving "+disk.FormatSize(budget.Reserve)) {
 				t.Fatalf("with %d %% free and %d parts, the budget is %v", free, parts, budget)
 			}
-			a.Recount()
+			a.InvalidateUsage()
 			if a.Reserve([]Claim{{filepath.Join(entry, "new"), partBytes}}, Idle) > 0 {
 				break
 			}

@@ -20,7 +20,7 @@ const (
 
 // Demanded returns a channel that is signaled when another account's reservation fails while this account holds disk
 // space. The receiver should then call Demand. Signals may be coalesced.
-func (a *Account) Demanded() <-chan struct{} { return a.demanded }
+func (a *Account) Demanded() <-chan struct{} { return a.demandSignal }
 
 // startWatch starts the goroutine that watches the ledger, unless it is already running. The caller must hold l.mu.
 func (l *ledger) startWatch() {
@@ -76,14 +76,14 @@ func (l *ledger) watch(ctx context.Context) {
 // wakeHolders signals the local accounts that hold disk space, if any account is short of space. It returns the
 // number of accounts signaled.
 func (l *ledger) wakeHolders() (woken int) {
-	if lacking, _ := l.mostUrgent(func(*accountRecord) bool { return true }); lacking == 0 {
+	if shortfall, _ := l.mostUrgentDemand(func(*accountRecord) bool { return true }); shortfall == 0 {
 		return 0
 	}
 	for _, a := range l.accounts {
-		if a.own.Held > 0 {
+		if a.record.Held > 0 {
 			woken++
 			select {
-			case a.demanded <- struct{}{}:
+			case a.demandSignal <- struct{}{}:
 			default:
 			}
 		}

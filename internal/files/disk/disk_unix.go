@@ -16,12 +16,12 @@ func Free(dir string) (free, size int64) {
 	if unix.Statfs(dir, &s) != nil {
 		return math.MaxInt64, 0
 	}
-	return spaceOf(&s)
+	return spaceFromStatfs(&s)
 }
 
 // spaceFromStatfs returns the available and total bytes in a statfs result. Bucket mounts report zero or implausibly
 // many blocks, in which case it returns math.MaxInt64 and 0.
-func spaceOf(s *unix.Statfs_t) (free, size int64) {
+func spaceFromStatfs(s *unix.Statfs_t) (free, size int64) {
 	block := blockSize(s)
 	if s.Blocks == 0 || block <= 0 || max(s.Blocks, s.Bavail) > uint64(math.MaxInt64/2/block) {
 		return math.MaxInt64, 0

@@ -7,7 +7,7 @@ import (
 
 // ExpandHome replaces a leading ~ in path with the home directory. This is needed for variables set in a Dockerfile
 // or through os.environ, which no shell expands. If the literal path exists, it is returned unchanged.
-func WithHome(path string) string {
+func ExpandHome(path string) string {
 	home, err := os.UserHomeDir()
 	if err != nil || !strings.HasPrefix(path+"/", "~/") {
 		return path
@@ -21,8 +21,8 @@ func WithHome(path string) string {
 // UserCacheDir is like os.UserCacheDir, but XDG_CACHE_HOME may begin with ~.
 func UserCacheDir() (string, error) {
 	dir, err := os.UserCacheDir()
-	if given := os.Getenv("XDG_CACHE_HOME"); err != nil && WithHome(given) != given {
-		return WithHome(given), nil
+	if given := os.Getenv("XDG_CACHE_HOME"); err != nil && ExpandHome(given) != given {
+		return ExpandHome(given), nil
 	}
 	return dir, err
 }

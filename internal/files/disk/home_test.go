@@ -14,7 +14,7 @@ func TestWithHome(t *testing.T) {
 		t.Fatal(err)
 	}
 	for path, want := range map[string]string{"": "", "~/cache": "/home/me/cache", "~cache": "~cache", "a/~/b": "a/~/b", "~/checkpoints": "~/checkpoints"} {
-		if got := WithHome(path); got != want {
+		if got := ExpandHome(path); got != want {
 			t.Errorf("WithHome(%q) = %q, want %q", path, got, want)
 		}
 	}

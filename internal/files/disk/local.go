@@ -20,7 +20,7 @@ var (
 	joinedURL = lazy.Regexp(`(?i)/(` + strings.Join(commonSchemes(), "|") + `):(/|$)`)
 )
 
-const lostSlash = "the URL is missing a slash or was joined to a local path, " +
+const mangledURLAdvice = "the URL is missing a slash or was joined to a local path, " +
 	"so pass it as a plain string instead of using a path library"
 
 // commonSchemes returns all supported URL schemes and their aliases, plus a few common unsupported schemes.
@@ -28,7 +28,7 @@ func commonSchemes() []string {
 	names := []string{"hdfs", "r2", "oss"}
 	for _, s := range scheme.All {
 		names = append(names, s.Name)
-		names = append(names, s.Others...)
+		names = append(names, s.Aliases...)
 	}
 	return names
 }
@@ -47,11 +47,11 @@ func CheckTarget(name string) error {
 	if scheme.IsStore(name) {
 		return nil
 	}
-	url := urlIn(filepath.ToSlash(name))
+	url := recoverURL(filepath.ToSlash(name))
 	if scheme.IsStore(url) {
-		return checkLocal(name, lostSlash)
+		return checkLocal(name, mangledURLAdvice)
 	}
-	if s, _ := scheme.Of(url); s.Form != "" {
+	if s, _ := scheme.Lookup(url); s.Form != "" {
 		return checkLocal(name, s.Advice(redact.Path(url)))
 	}
 	return checkLocal(name, "specify a local path, or a URL that starts with s3://, gs:// or az://")
@@ -60,15 +60,15 @@ func CheckTarget(name string) error {
 // ExplainMissing improves err, a not-found error for the local path name. If name is a mangled URL, it returns an
 // error that explains this, with credentials redacted. Otherwise it returns err.
 func ExplainMissing(name string, err error) error {
-	url := urlIn(filepath.ToSlash(name))
+	url := recoverURL(filepath.ToSlash(name))
 	if url == "" {
 		return err
 	}
-	return fmt.Errorf("cannot open URL %s, which was mistaken for a local path: %w; %s", redact.Path(url), fs.ErrNotExist, lostSlash)
+	return fmt.Errorf("cannot open URL %s, which was mistaken for a local path: %w; %s", redact.Path(url), fs.ErrNotExist, mangledURLAdvice)
 }
 
 func checkLocal(name, advice string) error {
-	url := urlIn(filepath.ToSlash(name))
+	url := recoverURL(filepath.ToSlash(name))
 	if url == "" {
 		return nil
 	}
@@ -80,7 +80,7 @@ func checkLocal(name, advice string) error {
 
 // recoverURL returns name if it is a URL, or the original URL if name is one that a path library has mangled. It
 // returns "" for an ordinary local path.
-func urlIn(name string) string {
+func recoverURL(name string) string {
 	if strings.Contains(name, "://") {
 		return name
 	}
@@ -95,5 +95,5 @@ func urlIn(name string) string {
 	if err == nil { // a local directory has that name
 		return ""
 	}
-	return urlIn(name[at[0]+1:])
+	return recoverURL(name[at[0]+1:])
 }

@@ -31,7 +31,7 @@ var networkTypes = map[string]uint32{
 
 // fuseDaemons describes the FUSE file systems that need special handling. All others are assumed to be network file
 // system clients.
-var fusePrograms = map[string]Mount{
+var fuseDaemons = map[string]Mount{
 	"fuse-overlayfs": {}, "bindfs": {}, "mergerfs": {}, "gocryptfs": {}, "encfs": {}, // backed by local files
 
 	"sshfs":         {Remote: true, FUSE: true, FewRequests: true},
@@ -47,12 +47,12 @@ var fusePrograms = map[string]Mount{
 // isRemote reports whether dir is on a file system that stores its files on another machine. s is the statfs result
 // for dir.
 func isRemote(dir string, s *unix.Statfs_t) bool {
-	kind := uint32(s.Type)
-	if kind != unix.FUSE_SUPER_MAGIC && kind != unix.V9FS_MAGIC {
-		return slices.Contains(slices.Collect(maps.Values(networkTypes)), kind)
+	magic := uint32(s.Type)
+	if magic != unix.FUSE_SUPER_MAGIC && magic != unix.V9FS_MAGIC {
+		return slices.Contains(slices.Collect(maps.Values(networkTypes)), magic)
 	}
 	info, err := os.Stat(dir)
-	return err != nil || readMountTable().isRemote(Device(info), kind)
+	return err != nil || readMountTable().isRemote(Device(info), magic)
 }
 
 // Device returns the ID of the device that contains the file.
@@ -64,12 +64,12 @@ func MountOf(device uint64) Mount { return readMountTable().mountOf(device, unix
 
 // mountEntry is a parsed line of /proc/self/mountinfo. See proc_pid_mountinfo(5).
 type mountEntry struct {
-	device  uint64
-	point   string
-	kind    string // file system type, such as "fuse"
-	subtype string // the part of the type after the dot, such as "sshfs" in "fuse.sshfs"
-	source  string
-	options string // comma-separated superblock options
+	device     uint64
+	mountPoint string
+	fsType     string // file system type, such as "fuse"
+	subtype    string // the part of the type after the dot, such as "sshfs" in "fuse.sshfs"
+	source     string
+	options    string // comma-separated superblock options
 }
 
 // mountTable lists the mounts visible to this process. A later mount hides earlier ones at the same mount point.
@@ -94,9 +94,9 @@ func parseMountTable(mountinfo string) (table mountTable) {
 		if _, err := fmt.Sscanf(fields[2], "%d:%d", &major, &minor); err != nil {
 			continue
 		}
-		e := mountEntry{device: unix.Mkdev(major, minor), point: pathEscapes.Replace(fields[4])}
+		e := mountEntry{device: unix.Mkdev(major, minor), mountPoint: pathEscapes.Replace(fields[4])}
 		kind, rest, _ := strings.Cut(system, " ")
-		e.kind, e.subtype, _ = strings.Cut(kind, ".")
+		e.fsType, e.subtype, _ = strings.Cut(kind, ".")
 		e.source, e.options, _ = strings.Cut(rest, " ")
 		table = append(table, e)
 	}
@@ -110,19 +110,19 @@ func (t mountTable) mountOf(device uint64, statfs func(string, *unix.Statfs_t) e
 		return Mount{}
 	}
 	// GKE's driver sets no subtype, and the source is the name of the bucket.
-	if e.kind == "fuse" && e.subtype == "" && t.isGCSFuse(device, statfs) {
-		return fusePrograms["gcsfuse"]
+	if e.fsType == "fuse" && e.subtype == "" && t.isGCSFuse(device, statfs) {
+		return fuseDaemons["gcsfuse"]
 	}
-	return e.describe()
+	return e.classify()
 }
 
 // isRemote reports whether a FUSE or 9p device stores its files on another machine. magic is its statfs type, which
 // is not conclusive by itself, because both protocols can also serve local files.
-func (t mountTable) isRemote(device uint64, kind uint32) bool {
+func (t mountTable) isRemote(device uint64, magic uint32) bool {
 	if e, known := t.find(device); known {
-		return e.describe().Remote
+		return e.classify().Remote
 	}
-	return kind == unix.FUSE_SUPER_MAGIC // it may be a bucket, even behind a sandbox's virtiofs
+	return magic == unix.FUSE_SUPER_MAGIC // it may be a bucket, even behind a sandbox's virtiofs
 }
 
 // find returns the first mount of device. It returns false if there is none, or if the mount is a host disk exposed
@@ -139,7 +139,7 @@ func (t mountTable) find(device uint64) (mountEntry, bool) {
 // host's disks. These mounts are not treated as network mounts, because the sandbox has no other local disk, and its
 // temporary directory may be in memory.
 func (t mountTable) isSandboxDisk(e mountEntry) bool {
-	if e.kind != "9p" && e.kind != "virtiofs" {
+	if e.fsType != "9p" && e.fsType != "virtiofs" {
 		return false
 	}
 	isRoot := t.deviceAt("/") == e.device
@@ -150,7 +150,7 @@ func (t mountTable) isSandboxDisk(e mountEntry) bool {
 // deviceAt returns the device that is visible at a mount point, or 0.
 func (t mountTable) deviceAt(point string) uint64 {
 	for _, e := range slices.Backward(t) {
-		if e.point == point {
+		if e.mountPoint == point {
 			return e.device
 		}
 	}
@@ -161,11 +161,11 @@ func (t mountTable) deviceAt(point string) uint64 {
 // that gcsfuse reports.
 func (t mountTable) isGCSFuse(device uint64, statfs func(string, *unix.Statfs_t) error) bool {
 	for _, e := range t {
-		if e.device != device || t.deviceAt(e.point) != device {
+		if e.device != device || t.deviceAt(e.mountPoint) != device {
 			continue
 		}
 		var s unix.Statfs_t
-		if statfs(e.point, &s) == nil {
+		if statfs(e.mountPoint, &s) == nil {
 			return s.Blocks == 1<<33 && blockSize(&s) == 128<<10
 		}
 	}
@@ -173,11 +173,11 @@ func (t mountTable) isGCSFuse(device uint64, statfs func(string, *unix.Statfs_t)
 }
 
 // classify returns the properties of the mount, based on its file system type, subtype and source.
-func (e mountEntry) describe() Mount {
-	if e.kind != "fuse" {
-		return Mount{Remote: networkTypes[e.kind] != 0}
+func (e mountEntry) classify() Mount {
+	if e.fsType != "fuse" {
+		return Mount{Remote: networkTypes[e.fsType] != 0}
 	}
-	if m, known := fusePrograms[cmp.Or(e.subtype, e.source)]; known { // Mountpoint and blobfuse2 set no subtype
+	if m, known := fuseDaemons[cmp.Or(e.subtype, e.source)]; known { // Mountpoint and blobfuse2 set no subtype
 		return m
 	}
 	return Mount{Remote: true, FUSE: true}

@@ -19,7 +19,7 @@ func TestSpaceOfMounts(t *testing.T) {
 		"no blocks":        {unix.Statfs_t{Frsize: 512}, math.MaxInt64, 0},
 		"endless":          {unix.Statfs_t{Frsize: 4096, Blocks: 1 << 54, Bavail: 1 << 54}, math.MaxInt64, 0},
 	} {
-		if free, size := spaceOf(&c.stat); free != c.free || size != c.size {
+		if free, size := spaceFromStatfs(&c.stat); free != c.free || size != c.size {
 			t.Errorf("%s: %d of %d bytes are free, want %d of %d", name, free, size, c.free, c.size)
 		}
 	}

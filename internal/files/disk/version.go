@@ -12,7 +12,7 @@ type Version struct {
 
 // TimeUntilStable returns how much longer a write to the file could leave its timestamp unchanged, given the limited
 // timestamp resolution. Some file systems store only whole seconds.
-func (v Version) Unsettled() time.Duration {
+func (v Version) TimeUntilStable() time.Duration {
 	modified, tick := time.Unix(0, v.Modified), 10*time.Millisecond
 	if modified.Nanosecond() == 0 {
 		tick = 2 * time.Second

@@ -8,9 +8,9 @@ import (
 )
 
 const (
-	fuseQueue  = 12           // default limit on concurrent read-ahead requests to a FUSE daemon
-	mostFaults = 64           // maximum number of goroutines per Load
-	shortPart  = 3 * pageSize // largest range to load through page faults, which cost one request per page
+	fuseQueueLen       = 12           // default limit on concurrent read-ahead requests to a FUSE daemon
+	maxFaultGoroutines = 64           // maximum number of goroutines per Load
+	maxFaultBytes      = 3 * pageSize // largest range to load through page faults, which cost one request per page
 )
 
 // prefetchFUSE loads byte ranges from a FUSE mount, using both MADV_WILLNEED and page faults.
@@ -19,19 +19,19 @@ const (
 // at 5 ms each. A page fault bypasses the queue if read-ahead is off, but loads only one page. So a small range is
 // expanded to blockSize and queued if the queue has space, and is faulted in otherwise. Large ranges are always
 // queued.
-func (l *Limiter) passQueue(ctx context.Context, parts []part, block int) error {
-	return parallel.For(ctx, len(parts), min(mostFaults, cap(l.slots)), func(ctx context.Context, i int) error {
+func (l *Limiter) prefetchFUSE(ctx context.Context, ranges []byteRange, blockSize int) error {
+	return parallel.For(ctx, len(ranges), min(maxFaultGoroutines, cap(l.slots)), func(ctx context.Context, i int) error {
 		if err := l.acquire(ctx); err != nil {
 			return err
 		}
 		defer l.release()
-		p := parts[i]
-		defer waitFor(ctx, p.file.Name).End()
-		if len(p.bytes()) > shortPart {
+		p := ranges[i]
+		defer beginWait(ctx, p.file.Name).End()
+		if len(p.bytes()) > maxFaultBytes {
 			mmap.WillNeed(p.bytes())
-		} else if trySend(l.queued) {
-			defer func() { <-l.queued }()
-			p = merged([]part{p}, block)[0] // the slot is held until the whole block has been loaded
+		} else if trySend(l.fuseSlots) {
+			defer func() { <-l.fuseSlots }()
+			p = coalesce([]byteRange{p}, blockSize)[0] // the slot is held until the whole block has been loaded
 			mmap.WillNeed(p.bytes())
 		}
 		mmap.Populate(p.bytes())

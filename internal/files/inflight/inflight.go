@@ -33,8 +33,8 @@ import (
 )
 
 const (
-	variable    = "SHARDFEED_MAX_REQUESTS"
-	maxRequests = 256
+	maxRequestsEnv = "SHARDFEED_MAX_REQUESTS"
+	maxRequests    = 256
 )
 
 // A request is slow if it takes longer than slowLatency, plus byteTime for each byte.
@@ -55,22 +55,22 @@ const (
 // Limiter limits the concurrency of one pipeline's file system requests, and tracks their latency. It is safe for
 // concurrent use.
 type Limiter struct {
-	slots    chan struct{} // semaphore for requests in flight
-	borrowed chan struct{} // semaphore for the extra goroutines that loops start
-	queued   chan struct{} // semaphore for blocks in the FUSE read-ahead queue
-	score    atomic.Int32
-	mounts   sync.Map // caches the disk.Mount of each device
-	locals   sync.Map // maps each *Local to its value for this pipeline
+	slots           chan struct{} // semaphore for requests in flight
+	extraGoroutines chan struct{} // semaphore for the extra goroutines that loops start
+	fuseSlots       chan struct{} // semaphore for blocks in the FUSE read-ahead queue
+	slowness        atomic.Int32
+	mounts          sync.Map // caches the disk.Mount of each device
+	locals          sync.Map // maps each *Local to its value for this pipeline
 }
 
 // New returns a Limiter for one process. The pipeline's request limit is divided evenly among the given number of
 // processes.
 func New(processes int) (*Limiter, error) {
 	bound := maxRequests
-	if text := os.Getenv(variable); text != "" {
+	if text := os.Getenv(maxRequestsEnv); text != "" {
 		n, err := strconv.Atoi(text)
 		if err != nil || n < 1 {
-			return nil, fault.Optionf("invalid %s value %q: must be an integer from 1 to %d", variable, text, maxRequests)
+			return nil, fault.Optionf("invalid %s value %q: must be an integer from 1 to %d", maxRequestsEnv, text, maxRequests)
 		}
 		bound = min(bound, n)
 	}
@@ -79,7 +79,7 @@ func New(processes int) (*Limiter, error) {
 
 func newLimiter(bound int) *Limiter {
 	goroutines := min(bound, disk.MaxOpen()/8) // each may have a file open, and a process may have several pipelines
-	return &Limiter{slots: make(chan struct{}, bound), borrowed: make(chan struct{}, goroutines), queued: make(chan struct{}, fuseQueue)}
+	return &Limiter{slots: make(chan struct{}, bound), extraGoroutines: make(chan struct{}, goroutines), fuseSlots: make(chan struct{}, fuseQueueLen)}
 }
 
 type limiterKey struct{}
@@ -93,16 +93,16 @@ func With(ctx context.Context) (context.Context, error) {
 	if err != nil {
 		return ctx, err
 	}
-	return l.In(ctx), nil
+	return l.NewContext(ctx), nil
 }
 
 // NewContext returns a copy of ctx that carries l.
-func (l *Limiter) In(ctx context.Context) context.Context {
+func (l *Limiter) NewContext(ctx context.Context) context.Context {
 	return context.WithValue(ctx, limiterKey{}, l)
 }
 
 // FromContext returns the Limiter in ctx, or a new Limiter if ctx has none.
-func Of(ctx context.Context) *Limiter {
+func FromContext(ctx context.Context) *Limiter {
 	if l, ok := ctx.Value(limiterKey{}).(*Limiter); ok {
 		return l
 	}
@@ -116,14 +116,14 @@ func (l *Limiter) Do(ctx context.Context, file string, size int, request func() 
 		return err
 	}
 	defer l.release()
-	defer waitFor(ctx, file).End()
+	defer beginWait(ctx, file).End()
 	began := time.Now()
 	err := request()
 	change := int32(-1)
 	if time.Since(began) > slowLatency+time.Duration(size)*byteTime {
 		change = slowWeight
 	}
-	l.score.Store(min(max(0, l.score.Load()+change), maxScore)) // a lost update does no harm
+	l.slowness.Store(min(max(0, l.slowness.Load()+change), maxScore)) // a lost update does no harm
 	return err
 }
 
@@ -149,7 +149,7 @@ func (l *Limiter) Mount(info os.FileInfo) disk.Mount {
 
 // beginWait registers a wait for the file system that contains file, so that a timeout error can name the file if the
 // mount hangs. The caller must call End on the result.
-func waitFor(ctx context.Context, file string) *stall.Wait {
+func beginWait(ctx context.Context, file string) *stall.Wait {
 	wait := stall.NewWait(ctx)
 	if wait != nil {
 		wait.For("the file system of " + file)
@@ -181,23 +181,23 @@ func trySend(c chan<- struct{}) bool {
 }
 
 // Slow reports whether recent requests have had high latency.
-func (l *Limiter) Slow() bool { return l.score.Load() >= slowScore }
+func (l *Limiter) Slow() bool { return l.slowness.Load() >= slowScore }
 
 // For is like parallel.For, for calls that mostly do file I/O. It uses minWorkers goroutines, and adds more if the
 // storage is slow.
-func (l *Limiter) For(ctx context.Context, n, least int, f func(ctx context.Context, i int) error) error {
+func (l *Limiter) For(ctx context.Context, n, minWorkers int, f func(ctx context.Context, i int) error) error {
 	done := 0
 	// Run inline while storage is fast: waking another thread takes longer than a cached request.
-	for ; done < n && least <= 1 && !l.Slow() && ctx.Err() == nil; done++ {
+	for ; done < n && minWorkers <= 1 && !l.Slow() && ctx.Err() == nil; done++ {
 		if err := f(ctx, done); err != nil {
 			return err
 		}
 	}
-	return parallel.Grow(ctx, n-done, least, l, func(ctx context.Context, i int) error { return f(ctx, done+i) })
+	return parallel.Grow(ctx, n-done, minWorkers, l, func(ctx context.Context, i int) error { return f(ctx, done+i) })
 }
 
 // Borrow implements parallel.GoroutineBudget.
-func (l *Limiter) Borrow() bool { return l.Slow() && trySend(l.borrowed) }
+func (l *Limiter) Borrow() bool { return l.Slow() && trySend(l.extraGoroutines) }
 
 // Return implements parallel.GoroutineBudget.
-func (l *Limiter) Return() { <-l.borrowed }
+func (l *Limiter) Return() { <-l.extraGoroutines }

@@ -62,8 +62,8 @@ func TestRequestsFollowTheLatency(t *testing.T) {
 			if err != nil || s.done != 1500 || s.most != c.want {
 				t.Errorf("%s: %d requests, up to %d at once, and the error %v: want 1500 and %d", name, s.done, s.most, err, c.want)
 			}
-			if len(l.slots)+len(l.borrowed) > 0 {
-				t.Errorf("%s: %d slots and %d goroutines are still taken", name, len(l.slots), len(l.borrowed))
+			if len(l.slots)+len(l.extraGoroutines) > 0 {
+				t.Errorf("%s: %d slots and %d goroutines are still taken", name, len(l.slots), len(l.extraGoroutines))
 			}
 		})
 	}
@@ -88,7 +88,7 @@ func TestTheWaitForASlotEndsWithItsContext(t *testing.T) {
 
 func TestTheVariableLowersTheBound(t *testing.T) {
 	for text, want := range map[string]int{"": 64, "16": 4, "1": 1, "1000": 64, "0": 0, "-1": 0, "many": 0} {
-		t.Setenv(variable, text)
+		t.Setenv(maxRequestsEnv, text)
 		l, err := New(4)
 		if (err != nil) != (want == 0) || err == nil && cap(l.slots) != want {
 			t.Errorf("%q gives the error %v, or another share than %d", text, err, want)
@@ -114,8 +114,8 @@ func TestEachNeededBlockIsAnnouncedOnce(t *testing.T) {
 				want[fmt.Sprint(name, i)] = 1
 			}
 		}
-		for _, p := range merged(pages.parts, block) {
-			if len(p.bytes()) > maxPart {
+		for _, p := range coalesce(pages.ranges, block) {
+			if len(p.bytes()) > maxRangeBytes {
 				t.Fatalf("a request has %d bytes", len(p.bytes()))
 			}
 			for i := p.begin / block; i*block < p.end; i++ {

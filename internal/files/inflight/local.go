@@ -15,7 +15,7 @@ func NewLocal[T any](create func(context.Context) T) *Local[T] {
 }
 
 // Get returns the value for the pipeline whose Limiter is in ctx. All contexts without a Limiter share one value.
-func (v *Local[T]) Of(ctx context.Context) T {
+func (v *Local[T]) Get(ctx context.Context) T {
 	l, ok := ctx.Value(limiterKey{}).(*Limiter)
 	if !ok {
 		return v.fallback

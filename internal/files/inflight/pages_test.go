@@ -15,13 +15,13 @@ func TestCellsShareTheirPages(t *testing.T) {
 	}
 	defer mmap.Free(data)
 	file := &Mapped{Data: data}
-	pages := Pages{Limiter: Of(t.Context()), Cold: true}
+	pages := Pages{Limiter: FromContext(t.Context()), Cold: true}
 	for range 2 {
 		for cell := range slices.Chunk(data, 8) {
 			pages.Add(file, cell)
 		}
-		if want := []part{{file, 0, maxPart}, {file, maxPart, size}}; len(pages.parts) != 64 || !slices.Equal(merged(pages.parts, pageSize), want) {
-			t.Fatalf("the cells of 64 pages take %d parts, or don't cover the file", len(pages.parts))
+		if want := []byteRange{{file, 0, maxRangeBytes}, {file, maxRangeBytes, size}}; len(pages.ranges) != 64 || !slices.Equal(coalesce(pages.ranges, pageSize), want) {
+			t.Fatalf("the cells of 64 pages take %d parts, or don't cover the file", len(pages.ranges))
 		}
 		if err := pages.Load(t.Context()); err != nil {
 			t.Fatal(err)

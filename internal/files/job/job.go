@@ -47,7 +47,7 @@ func Run(s Steps) (complete bool, err error) {
 	}
 	if !complete || err != nil {
 		// A faster process may have made the output, and removed the files that this one was using.
-		if finished, other := s.Finished(); !finished || other != nil {
+		if finished, checkErr := s.Finished(); !finished || checkErr != nil {
 			return false, err
 		}
 	}
@@ -87,7 +87,7 @@ func (f Fingerprint) Changes(stored Fingerprint, unset string) (changes []string
 
 // RestartAdvice returns advice for the user when dir contains the output of a different job. It suggests deletion
 // only for a hidden working directory (see Dir), because a finished output may be this job's input.
-func StartAgain(dir string) string {
+func RestartAdvice(dir string) string {
 	if strings.HasPrefix(filepath.Base(dir), ".") {
 		return "remove " + dir + " to start again"
 	}

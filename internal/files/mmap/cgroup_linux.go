@@ -16,30 +16,30 @@ func cgroupLimit(root fs.FS) int64 {
 		text, _ := fs.ReadFile(root, strings.TrimPrefix(name, "/")) // a missing file sets no limit
 		return strings.TrimSpace(string(text))
 	}
-	least := int64(math.MaxInt64)
+	limit := int64(math.MaxInt64)
 	for _, dir := range cgroupDirs(read("/proc/self/cgroup"), read("/proc/self/mountinfo")) {
 		// The kernel also reclaims the page cache above memory.high.
 		for _, file := range []string{"memory.max", "memory.high", "memory.limit_in_bytes"} {
 			if n, err := strconv.ParseInt(read(path.Join(dir, file)), 10, 64); err == nil { // the text may be "max"
-				least = min(least, n)
+				limit = min(limit, n)
 			}
 		}
 	}
-	return least
+	return limit
 }
 
 // cgroupDirs returns the directories of a process's memory cgroup and its visible ancestors. The arguments are the
 // contents of /proc/self/cgroup and /proc/self/mountinfo: see cgroups(7) and proc_pid_mountinfo(5).
 func cgroupDirs(cgroups, mountinfo string) []string {
 	hasMemory := func(list string) bool { return slices.Contains(strings.Split(list, ","), "memory") }
-	own := map[string]string{} // the process's cgroup path, keyed by file system type
+	cgroupPaths := map[string]string{} // the process's cgroup path, keyed by file system type
 	for line := range strings.SplitSeq(cgroups, "\n") {
 		switch f := strings.SplitN(line, ":", 3); {
 		case len(f) < 3:
 		case f[1] == "":
-			own["cgroup2"] = f[2]
+			cgroupPaths["cgroup2"] = f[2]
 		case hasMemory(f[1]):
-			own["cgroup"] = f[2]
+			cgroupPaths["cgroup"] = f[2]
 		}
 	}
 	unescape := strings.NewReplacer(`\040`, " ", `\011`, "\t", `\134`, `\`).Replace
@@ -52,16 +52,16 @@ func cgroupDirs(cgroups, mountinfo string) []string {
 		}
 		fsType, options := system[0], system[2]
 		isOtherController := fsType == "cgroup" && !hasMemory(options)
-		if own[fsType] == "" || isOtherController {
+		if cgroupPaths[fsType] == "" || isOtherController {
 			continue
 		}
 		// A container may mount only its own part of the hierarchy.
-		below, inside := strings.CutPrefix(own[fsType]+"/", strings.TrimSuffix(unescape(mount[3]), "/")+"/")
-		if !inside || strings.HasPrefix(below, "../") {
+		relPath, inside := strings.CutPrefix(cgroupPaths[fsType]+"/", strings.TrimSuffix(unescape(mount[3]), "/")+"/")
+		if !inside || strings.HasPrefix(relPath, "../") {
 			continue
 		}
 		dir := unescape(mount[4])
-		for name := range strings.SplitSeq(below, "/") {
+		for name := range strings.SplitSeq(relPath, "/") {
 			dirs = append(dirs, dir)
 			dir = path.Join(dir, name)
 		}

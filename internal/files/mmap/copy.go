@@ -16,7 +16,7 @@ type allocation struct {
 
 // allocationPool recycles the memory of closed Files that Fill created, because allocating new pages costs more than
 // filling them.
-var spareAllocations sync.Pool
+var allocationPool sync.Pool
 
 // Fill returns an in-memory File containing the output of write, which must not be empty. The bytes are stored
 // outside the Go heap, so they do not raise the garbage collector's heap target. They are valid while the File is
@@ -31,7 +31,7 @@ func Fill(size int, write func(io.Writer) error) (*File, error) {
 	}
 	content := bytes.NewBuffer(k.bytes[:0:len(k.bytes)])
 	if err := write(content); err != nil {
-		spareAllocations.Put(k)
+		allocationPool.Put(k)
 		return nil, err
 	}
 	n := content.Len()
@@ -42,12 +42,12 @@ func Fill(size int, write func(io.Writer) error) (*File, error) {
 		}
 		copy(k.bytes, content.Bytes())
 	}
-	return &File{bytes: k.bytes[:n:n], copied: k}, nil
+	return &File{bytes: k.bytes[:n:n], alloc: k}, nil
 }
 
 // allocate returns at least size bytes of off-heap memory, reusing a pooled allocation if possible.
 func allocate(size int) (*allocation, error) {
-	if k, ok := spareAllocations.Get().(*allocation); ok {
+	if k, ok := allocationPool.Get().(*allocation); ok {
 		if size <= len(k.bytes) && len(k.bytes) <= 2*size {
 			return k, nil
 		}

@@ -24,7 +24,7 @@ type File struct {
 	mu      sync.Mutex
 	bytes   []byte
 	version disk.Version
-	copied  *allocation // the backing memory if Fill created the File; otherwise nil
+	alloc   *allocation // the backing memory if Fill created the File; otherwise nil
 
 	// For files in a Space:
 	space  *Space
@@ -50,7 +50,7 @@ func Map(f *os.File) (*File, error) {
 	default:
 		b, err := mapFile(f, int(size))
 		if err != nil {
-			return nil, fmt.Errorf("mmap: failed to map %s (%d bytes): %w", f.Name(), size, explain(err))
+			return nil, fmt.Errorf("mmap: failed to map %s (%d bytes): %w", f.Name(), size, explainMapError(err))
 		}
 		return &File{bytes: b, version: disk.VersionOf(info)}, nil
 	}
@@ -75,7 +75,7 @@ func (m *File) Version() disk.Version { return m.version }
 func (m *File) Remap(f *os.File) error {
 	b := m.Bytes()
 	if err := mapAt(b, f); err != nil {
-		return errors.Join(err, vacate(b)) // keep the addresses reserved, so that no other mapping takes them
+		return errors.Join(err, clearMappings(b)) // keep the addresses reserved, so that no other mapping takes them
 	}
 	return nil
 }
@@ -93,9 +93,9 @@ func (m *File) Close() error {
 	if b == nil || m.space != nil {
 		return nil
 	}
-	if m.copied != nil {
-		spareAllocations.Put(m.copied)
-		m.copied = nil
+	if m.alloc != nil {
+		allocationPool.Put(m.alloc)
+		m.alloc = nil
 		return nil
 	}
 	if err := unmapFile(b); err != nil {
@@ -131,12 +131,12 @@ func Populate(b []byte) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() { _ = recover() }() // the reader gets the same fault, and reports it
 	for page := range slices.Chunk(b, os.Getpagesize()) {
-		touched.Store(uint32(page[0]))
+		populateSink.Store(uint32(page[0]))
 	}
 }
 
 // populateSink keeps the compiler from optimizing away the reads in Populate.
-var touched atomic.Uint32
+var populateSink atomic.Uint32
 
 // ReadAhead turns kernel read-ahead on or off for b, a range of a mapped file. It is on by default, which suits
 // reading the whole file, but can read a thousand times too much when only a few rows are needed.
@@ -180,7 +180,7 @@ func Free(b []byte) error {
 }
 
 // roundUpToPage rounds n up to a multiple of the page size.
-func pages(n int) int {
+func roundUpToPage(n int) int {
 	page := os.Getpagesize()
 	return (n + page - 1) / page * page
 }

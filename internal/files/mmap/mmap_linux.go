@@ -17,17 +17,17 @@ import (
 // Memory returns the number of bytes of memory available to this process: the machine's physical memory, or the
 // cgroup limit of its container or batch job if that is lower.
 func Memory() int64 {
-	least := int64(math.MaxInt64)
+	physical := int64(math.MaxInt64)
 	var info unix.Sysinfo_t
 	if unix.Sysinfo(&info) == nil {
-		least = int64(uint64(info.Totalram) * uint64(info.Unit))
+		physical = int64(uint64(info.Totalram) * uint64(info.Unit))
 	}
-	return min(least, ownLimit())
+	return min(physical, cachedCgroupLimit())
 }
 
 // cachedCgroupLimit returns this process's cgroup memory limit. It is cached, because reading it takes longer than
 // opening a shard.
-var ownLimit = sync.OnceValue(func() int64 { return cgroupLimit(os.DirFS("/")) })
+var cachedCgroupLimit = sync.OnceValue(func() int64 { return cgroupLimit(os.DirFS("/")) })
 
 // MaxFiles returns the number of files that a process can map at once. It leaves a sixteenth of the kernel's limit
 // for other mappings.
@@ -44,7 +44,7 @@ var maxMaps = sync.OnceValue(func() int {
 
 // explainMapError adds the likely cause to an ENOMEM error from mmap: too many mappings, rather than too little
 // memory.
-func explain(err error) error {
+func explainMapError(err error) error {
 	if errors.Is(err, unix.ENOMEM) {
 		return fmt.Errorf("%w: the process may have reached its limit of %d memory mappings; "+
 			"increase vm.max_map_count (sysctl -w vm.max_map_count=1048576), or write fewer, larger shards", err, maxMaps())
@@ -54,14 +54,14 @@ func explain(err error) error {
 
 // Collapse moves b, a range of a mapped file, into huge pages if the kernel supports it.
 func Collapse(b []byte) {
-	if !portable.Chosen() {
+	if !portable.Enabled() {
 		advise(b, unix.MADV_COLLAPSE)
 	}
 }
 
 // adviseHuge requests transparent huge pages for b. Failure is ignored, since it affects only performance.
 func adviseHuge(b []byte) {
-	if !portable.Chosen() {
+	if !portable.Enabled() {
 		advise(b, unix.MADV_HUGEPAGE)
 	}
 }
@@ -72,7 +72,7 @@ func adviseHuge(b []byte) {
 // an ordinary page fault on every kernel version. MADV_POPULATE_READ would require Linux 5.14, and on 6.1 it does not
 // count major faults, which callers use to detect waits for storage.
 func populate(b []byte) bool {
-	if portable.Chosen() {
+	if portable.Enabled() {
 		return false
 	}
 	const unknownOperation, signalSetBytes = ^uintptr(0), 8

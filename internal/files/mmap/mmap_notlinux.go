@@ -7,7 +7,7 @@ import "math"
 // MaxFiles returns math.MaxInt, because this platform has no known limit on mappings.
 func MaxFiles() int { return math.MaxInt }
 
-func explain(err error) error { return err }
+func explainMapError(err error) error { return err }
 
 func adviseHuge([]byte) {}
 

@@ -18,7 +18,7 @@ func mapFile(f *os.File, size int) ([]byte, error) {
 // reserve is unsupported on this platform. MaxFiles is unlimited here, so a Space is never needed.
 func reserve(int) ([]byte, error) { return nil, errors.ErrUnsupported }
 
-func vacate([]byte) error { return errors.ErrUnsupported }
+func clearMappings([]byte) error { return errors.ErrUnsupported }
 
 func mapAt([]byte, *os.File) error { return errors.ErrUnsupported }
 

@@ -12,7 +12,7 @@ import (
 )
 
 func mapFile(f *os.File, size int) (b []byte, err error) {
-	err = shareOrNot(func(sharing int) error {
+	err = mapSharedOrPrivate(func(sharing int) error {
 		b, err = unix.Mmap(int(f.Fd()), 0, size, unix.PROT_READ, sharing)
 		return err
 	})
@@ -21,7 +21,7 @@ func mapFile(f *os.File, size int) (b []byte, err error) {
 
 // mapSharedOrPrivate calls mmap with MAP_SHARED, and falls back to MAP_PRIVATE if the file system rejects that, as
 // FUSE does with direct_io. The mapping is read-only, so both modes use the same pages.
-func shareOrNot(mmap func(sharing int) error) error {
+func mapSharedOrPrivate(mmap func(sharing int) error) error {
 	err := mmap(unix.MAP_SHARED)
 	if err == unix.ENODEV {
 		err = mmap(unix.MAP_PRIVATE)
@@ -39,14 +39,14 @@ func reserve(n int) ([]byte, error) {
 }
 
 // clearMappings unmaps all files within b, but keeps the address range reserved.
-func vacate(b []byte) error {
+func clearMappings(b []byte) error {
 	_, err := unix.MmapPtr(-1, 0, unsafe.Pointer(unsafe.SliceData(b)), uintptr(len(b)), unix.PROT_NONE, unix.MAP_ANON|unix.MAP_PRIVATE|unix.MAP_FIXED)
 	return err
 }
 
 // mapAt maps the file at the address of b.
 func mapAt(b []byte, f *os.File) error {
-	return shareOrNot(func(sharing int) error {
+	return mapSharedOrPrivate(func(sharing int) error {
 		_, err := unix.MmapPtr(int(f.Fd()), 0, unsafe.Pointer(unsafe.SliceData(b)), uintptr(len(b)), unix.PROT_READ, sharing|unix.MAP_FIXED)
 		return err
 	})
@@ -65,8 +65,8 @@ func advise(b []byte, advice int) error {
 	if len(b) == 0 {
 		return nil
 	}
-	before := Address(b) & uintptr(os.Getpagesize()-1)
-	if _, _, errno := unix.Syscall(unix.SYS_MADVISE, Address(b)-before, before+uintptr(len(b)), uintptr(advice)); errno != 0 {
+	pageOffset := Address(b) & uintptr(os.Getpagesize()-1)
+	if _, _, errno := unix.Syscall(unix.SYS_MADVISE, Address(b)-pageOffset, pageOffset+uintptr(len(b)), uintptr(advice)); errno != 0 {
 		return errno
 	}
 	return nil
@@ -75,7 +75,7 @@ func advise(b []byte, advice int) error {
 func unmapFile(b []byte) error { return unix.Munmap(b) }
 
 func anonymous(n int) ([]byte, error) {
-	size, align := pages(n), os.Getpagesize()
+	size, align := roundUpToPage(n), os.Getpagesize()
 	if n >= hugePage { // huge pages are aligned to their size
 		align = hugePage
 		size += hugePage
@@ -86,7 +86,7 @@ func anonymous(n int) ([]byte, error) {
 	}
 	skip := -int(uintptr(p)) & (align - 1)
 	b := unsafe.Slice((*byte)(unsafe.Add(p, skip)), n)
-	if err := errors.Join(unmap(p, skip), unmap(unsafe.Add(p, skip+pages(n)), size-skip-pages(n))); err != nil {
+	if err := errors.Join(unmap(p, skip), unmap(unsafe.Add(p, skip+roundUpToPage(n)), size-skip-roundUpToPage(n))); err != nil {
 		return nil, err
 	}
 	if n >= hugePage {
@@ -116,7 +116,7 @@ func lock(b []byte) error {
 	return err
 }
 
-func free(b []byte) error { return unmap(unsafe.Pointer(unsafe.SliceData(b)), pages(len(b))) }
+func free(b []byte) error { return unmap(unsafe.Pointer(unsafe.SliceData(b)), roundUpToPage(len(b))) }
 
 // unmap unmaps n bytes starting at p. It does nothing if n is 0.
 func unmap(p unsafe.Pointer, n int) error {

@@ -17,9 +17,9 @@ type Space struct {
 	// ReadAhead enables kernel read-ahead for the files that Load maps. See the [ReadAhead] function.
 	ReadAhead bool
 
-	limit func() int // returns the maximum number of files mapped at once
-	all   []byte     // the reserved address range
-	used  int        // number of bytes of region assigned to files
+	limit  func() int // returns the maximum number of files mapped at once
+	region []byte     // the reserved address range
+	used   int        // number of bytes of region assigned to files
 
 	mu     sync.Mutex
 	loaded []*File
@@ -41,13 +41,13 @@ func NewSpace(files []string, limit func() int) (*Space, error) {
 		if err != nil {
 			return nil, fmt.Errorf("mmap: %w", err)
 		}
-		size += pages(int(info.Size()))
+		size += roundUpToPage(int(info.Size()))
 	}
 	all, err := reserve(max(size, 1))
 	if err != nil {
 		return nil, fmt.Errorf("mmap: failed to reserve %d bytes of address space for %d files: %w", size, len(files), err)
 	}
-	return &Space{limit: limit, all: all}, nil
+	return &Space{limit: limit, region: all}, nil
 }
 
 // Map is like the [Map] function, but assigns f an address within s. It may unmap the other files in s, so they must
@@ -62,11 +62,11 @@ func (s *Space) Map(f *os.File) (*File, error) {
 		return nil, fmt.Errorf("mmap: %w", err)
 	}
 	n := int(info.Size())
-	if n > len(s.all)-s.used {
+	if n > len(s.region)-s.used {
 		return nil, fmt.Errorf("mmap: %s: %w", name, ErrChanged)
 	}
-	m := &File{bytes: s.all[s.used : s.used+n : s.used+n], space: s, name: name, info: info, version: disk.VersionOf(info)}
-	s.used += pages(n)
+	m := &File{bytes: s.region[s.used : s.used+n : s.used+n], space: s, name: name, info: info, version: disk.VersionOf(info)}
+	s.used += roundUpToPage(n)
 	err = m.Load()
 	if err == ErrFull {
 		if err = s.Clear(); err == nil {
@@ -112,7 +112,7 @@ func (m *File) Load() error {
 	}
 	if len(m.bytes) > 0 {
 		if err := mapAt(m.bytes, f); err != nil {
-			return explain(err)
+			return explainMapError(err)
 		}
 		ReadAhead(m.bytes, s.ReadAhead)
 	}
@@ -132,7 +132,7 @@ func (s *Space) Loaded() int {
 func (s *Space) Clear() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err := vacate(s.all); err != nil {
+	if err := clearMappings(s.region); err != nil {
 		return fmt.Errorf("mmap: %w", err)
 	}
 	for _, m := range s.loaded {
@@ -145,12 +145,12 @@ func (s *Space) Clear() error {
 // Close unmaps all files and frees the addresses. It may be called twice, and on
 // a nil Space.
 func (s *Space) Close() error {
-	if s == nil || s.all == nil {
+	if s == nil || s.region == nil {
 		return nil
 	}
-	if err := unmapFile(s.all); err != nil {
+	if err := unmapFile(s.region); err != nil {
 		return fmt.Errorf("mmap: %w", err)
 	}
-	s.all = nil
+	s.region = nil
 	return nil
 }

@@ -74,7 +74,7 @@ func TestSpace(t *testing.T) {
 
 // If there are too many mappings, the system's error is about memory.
 func TestExplain(t *testing.T) {
-	err := explain(unix.ENOMEM)
+	err := explainMapError(unix.ENOMEM)
 	if !errors.Is(err, unix.ENOMEM) || !strings.Contains(err.Error(), fmt.Sprintf("the process may have reached its limit of %d memory mappings; increase vm.max_map_count", maxMaps())) {
 		t.Error(err)
 	}
@@ -90,10 +90,10 @@ func TestFileSystemWithoutSharedMappings(t *testing.T) {
 		}
 		return nil
 	}
-	if err := shareOrNot(directIO); err != nil {
+	if err := mapSharedOrPrivate(directIO); err != nil {
 		t.Errorf("if private mappings work: %v", err)
 	}
-	err := shareOrNot(func(int) error { return unix.ENODEV })
+	err := mapSharedOrPrivate(func(int) error { return unix.ENODEV })
 	if !errors.Is(err, unix.ENODEV) || !strings.Contains(err.Error(), "keep both the data and the cache (SHARDFEED_CACHE) on a local disk") {
 		t.Errorf("if no mapping works: %v", err)
 	}

@@ -11,11 +11,11 @@ import (
 // test_tube. The zero value is ready to use. It is safe for concurrent use.
 type Mixture struct {
 	mu    sync.Mutex
-	paths map[kind]string // the latest path for each key, cut after the element that names the split
+	paths map[splitKey]string // the latest path for each key, cut after the element that names the split
 	found bool
 }
 
-type kind struct {
+type splitKey struct {
 	isTraining bool
 	otherWords string
 }
@@ -26,34 +26,34 @@ func (m *Mixture) Add(path string) (training, heldOut string, found bool) {
 	end := -1
 	for element := range strings.SplitSeq(path, "/") {
 		end += 1 + len(element)
-		if k, ok := kindOf(element); ok {
+		if k, ok := parseSplitName(element); ok {
 			return m.add(k, path[:end])
 		}
 	}
 	return "", "", false
 }
 
-func (m *Mixture) add(k kind, path string) (training, heldOut string, found bool) {
+func (m *Mixture) add(k splitKey, path string) (training, heldOut string, found bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.found {
 		return "", "", false
 	}
-	if m.paths == nil || len(m.paths) == maxKinds {
-		m.paths = map[kind]string{}
+	if m.paths == nil || len(m.paths) == maxKeys {
+		m.paths = map[splitKey]string{}
 	}
 	m.paths[k] = path
-	training, heldOut = m.paths[kind{true, k.otherWords}], m.paths[kind{false, k.otherWords}]
+	training, heldOut = m.paths[splitKey{true, k.otherWords}], m.paths[splitKey{false, k.otherWords}]
 	m.found = training != "" && heldOut != ""
 	return training, heldOut, m.found
 }
 
 // maxKeys bounds memory use when every sample has a distinct name, such as train_4fa9c.
-const maxKinds = 1024
+const maxKeys = 1024
 
 // parseSplitName classifies a file or directory name such as val2017, seg_test, testset.csv or trainA. ok is false
 // unless the name contains exactly one split keyword.
-func kindOf(name string) (k kind, ok bool) {
+func parseSplitName(name string) (k splitKey, ok bool) {
 	splits := 0
 	others := slices.DeleteFunc(Words(name), func(word string) bool {
 		for _, suffix := range []string{"", "set", "data", "list", "a", "b"} {

@@ -11,20 +11,20 @@ import (
 
 // Share returns a rank's share of GOMAXPROCS. localRanks is the number of ranks on the machine, and sharingRanks is
 // how many of them run on this rank's cores (0 means all). cpus is the number of CPUs that the process may run on.
-func Share(local int, onCores float64, cpus int) int {
+func Share(localRanks int, sharingRanks float64, cpus int) int {
 	usable := runtime.GOMAXPROCS(0)
 	// All ranks of a container share its CPU quota, even if each is bound to its own cores.
-	if quota := usable < cpus && os.Getenv("GOMAXPROCS") == ""; quota || onCores < 1 {
-		onCores = float64(max(1, local))
+	if quota := usable < cpus && os.Getenv("GOMAXPROCS") == ""; quota || sharingRanks < 1 {
+		sharingRanks = float64(max(1, localRanks))
 	}
-	return max(1, int(float64(usable)/onCores+1e-6))
+	return max(1, int(float64(usable)/sharingRanks+1e-6))
 }
 
 // RankShare returns the Share for this process. If the parent process may use more CPUs than this one, it assumes
 // that each rank is bound to a subset of them.
-func OfRank(local int) int {
+func RankShare(localRanks int) int {
 	cpus := runtime.NumCPU()
-	return Share(local, max(1, float64(local*cpus)/float64(max(cpus, cpusOfParent()))), cpus)
+	return Share(localRanks, max(1, float64(localRanks*cpus)/float64(max(cpus, parentCPUs()))), cpus)
 }
 
 // LocalRanks returns the number of ranks on this machine according to LOCAL_WORLD_SIZE, or 0 if that is unset.
@@ -45,7 +45,7 @@ func With(ctx context.Context, share int) context.Context {
 }
 
 // FromContext returns the number of cores stored in ctx, or GOMAXPROCS if there is none.
-func Of(ctx context.Context) int {
+func FromContext(ctx context.Context) int {
 	if share, ok := ctx.Value(key{}).(int); ok {
 		return share
 	}

@@ -7,7 +7,7 @@ import (
 )
 
 // parentCPUs returns the number of CPUs that the parent process may run on, or 0 if unknown.
-func cpusOfParent() int {
+func parentCPUs() int {
 	var set unix.CPUSet
 	_ = unix.SchedGetaffinity(os.Getppid(), &set) // on error, the set stays empty
 	return set.Count()

@@ -2,4 +2,4 @@
 
 package cores
 
-func cpusOfParent() int { return 0 }
+func parentCPUs() int { return 0 }

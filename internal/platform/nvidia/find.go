@@ -12,27 +12,27 @@ import (
 )
 
 // NCCL returns the library names and paths to try when loading NCCL, in order of preference.
-func NCCL() []string { return candidates("SHARDFEED_NCCL", "libnccl.so.2", "libnccl.so") }
+func NCCL() []string { return libraryCandidates("SHARDFEED_NCCL", "libnccl.so.2", "libnccl.so") }
 
 // CuBLAS returns the library names and paths to try when loading cuBLAS, in order of preference.
 func CuBLAS() []string {
-	return candidates("SHARDFEED_CUBLAS", "libcublas.so.12", "libcublas.so.13", "libcublas.so.11")
+	return libraryCandidates("SHARDFEED_CUBLAS", "libcublas.so.12", "libcublas.so.13", "libcublas.so.11")
 }
 
 // libraryDirs lists glob patterns for library directories, relative to a search root. Each pip package for CUDA 12
 // has a separate directory, such as nvidia/cublas, while most packages for CUDA 13 share nvidia/cu13. conda uses lib.
-var folders = []string{"nvidia/*/lib", "lib*/python3*/*-packages/nvidia/*/lib", "lib"}
+var libraryDirs = []string{"nvidia/*/lib", "lib*/python3*/*-packages/nvidia/*/lib", "lib"}
 
 // libraryCandidates returns the names and paths to try when loading a library. If the environment variable envVar is
 // set, its value is the only candidate. Otherwise the bare names come first, for the dynamic linker to resolve,
 // followed by matching files installed by pip or conda.
-func candidates(variable string, names ...string) []string {
-	if given := disk.WithHome(os.Getenv(variable)); given != "" {
+func libraryCandidates(envVar string, names ...string) []string {
+	if given := disk.ExpandHome(os.Getenv(envVar)); given != "" {
 		return []string{given}
 	}
 	found := slices.Clone(names)
-	for _, root := range roots() {
-		for _, folder := range folders {
+	for _, root := range searchRoots() {
+		for _, folder := range libraryDirs {
 			for _, name := range names {
 				matches, _ := fs.Glob(os.DirFS(root), path.Join(folder, name)) // the patterns are valid
 				for _, match := range matches {
@@ -47,7 +47,7 @@ func candidates(variable string, names ...string) []string {
 }
 
 // searchRoots returns the Python environments and package directories to search for libraries, most specific first.
-func roots() []string {
+func searchRoots() []string {
 	list := []string{os.Getenv("VIRTUAL_ENV")}
 	program, _ := os.Executable() // empty on error
 	for dir := program; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
@@ -60,7 +60,7 @@ func roots() []string {
 	if python, err := exec.LookPath("python3"); err == nil {
 		list = append(list, filepath.Join(python, "../..")) // containers set PATH without activating an environment
 	}
-	list = append(list, disk.WithHome("~/.local"), "/usr/local")
+	list = append(list, disk.ExpandHome("~/.local"), "/usr/local")
 	// A relative path would load code from whichever folder the program is started in.
 	return slices.DeleteFunc(list, func(root string) bool { return !filepath.IsAbs(root) })
 }

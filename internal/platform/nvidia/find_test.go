@@ -37,11 +37,11 @@ func TestCandidates(t *testing.T) {
 			touch(t, filepath.Join(root, "bin/python3"))
 			file := touch(t, filepath.Join(root, c.folder, library))
 			t.Setenv(c.variable, filepath.Join(root, c.value))
-			if got, want := candidates("TEST_LIBRARY", library), []string{library, file}; !slices.Equal(got, want) {
+			if got, want := libraryCandidates("TEST_LIBRARY", library), []string{library, file}; !slices.Equal(got, want) {
 				t.Errorf("got %q, want %q", got, want)
 			}
 			t.Setenv("TEST_LIBRARY", "/given")
-			if got := candidates("TEST_LIBRARY", library); !slices.Equal(got, []string{"/given"}) {
+			if got := libraryCandidates("TEST_LIBRARY", library); !slices.Equal(got, []string{"/given"}) {
 				t.Errorf("with the variable, got %q", got)
 			}
 		})
@@ -52,7 +52,7 @@ func TestCurrentFolderIsNotSearched(t *testing.T) {
 	t.Chdir(t.TempDir())
 	touch(t, "lib/"+library)
 	t.Setenv("PYTHONPATH", ":.")
-	if got := candidates("TEST_LIBRARY", library); len(got) != 1 {
+	if got := libraryCandidates("TEST_LIBRARY", library); len(got) != 1 {
 		t.Errorf("got %q", got)
 	}
 }

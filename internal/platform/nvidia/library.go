@@ -40,7 +40,7 @@ func Open(path string, functions ...string) (*Library, error) {
 
 // IsNotInstalled reports whether err, returned by Open(path), means that the library is not installed. It returns
 // false if the library is corrupt or has a missing dependency.
-func Absent(path string, err error) bool {
+func IsNotInstalled(path string, err error) bool {
 	return strings.HasPrefix(err.Error(), path+": cannot open shared object file")
 }
 

@@ -14,4 +14,4 @@ import (
 const Variable = "SHARDFEED_PORTABLE"
 
 // Enabled reports whether to use the portable fallbacks instead of Linux-specific system calls.
-func Chosen() bool { return runtime.GOOS != "linux" || os.Getenv(Variable) == "1" }
+func Enabled() bool { return runtime.GOOS != "linux" || os.Getenv(Variable) == "1" }

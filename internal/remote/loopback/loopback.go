@@ -101,7 +101,7 @@ func (rec *Recorder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	hook, i := rec.hook, len(rec.requests)
 	rec.requests = append(rec.requests, record)
 	rec.mu.Unlock()
-	w = counter{w, &rec.mu, record}
+	w = countingWriter{w, &rec.mu, record}
 	if hook != nil {
 		w = hook(i, w, r)
 	}
@@ -111,18 +111,18 @@ func (rec *Recorder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // countingWriter is an http.ResponseWriter that adds the size of the response body to record.Bytes.
-type counter struct {
+type countingWriter struct {
 	http.ResponseWriter
 	mu     *sync.Mutex
 	record *Request
 }
 
 // Write updates the byte count before sending b, so that the count never lags behind what the client has received.
-func (c counter) Write(b []byte) (int, error) {
+func (c countingWriter) Write(b []byte) (int, error) {
 	c.mu.Lock()
 	c.record.Bytes += int64(len(b))
 	c.mu.Unlock()
 	return c.ResponseWriter.Write(b)
 }
 
-func (c counter) Unwrap() http.ResponseWriter { return c.ResponseWriter }
+func (c countingWriter) Unwrap() http.ResponseWriter { return c.ResponseWriter }

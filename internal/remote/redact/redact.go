@@ -14,9 +14,9 @@ var (
 	// slash. It does not match a port, whose digits are followed directly by a slash or a query.
 	userinfo = lazy.Regexp(`://(?:[^/:@?\[{]*:\d*[^\d/@?{][^@]*@(?:[^/?]*@)?|[^/?]*@)`)
 	// azureContainer matches an Azure container name, as in abfss://box@account.
-	container = lazy.Regexp(`^://\$?[a-z0-9-]{1,63}@$`)
-	start     = lazy.Regexp(`^[a-zA-Z][a-zA-Z0-9]*://`)
-	inText    = lazy.Regexp(`\S*://\S*[^\s:;,.'")]`)
+	azureContainer = lazy.Regexp(`^://\$?[a-z0-9-]{1,63}@$`)
+	urlStart       = lazy.Regexp(`^[a-zA-Z][a-zA-Z0-9]*://`)
+	urlInText      = lazy.Regexp(`\S*://\S*[^\s:;,.'")]`)
 )
 
 // Path removes the user name, password, query and fragment from each URL in a dataset path. The path may contain
@@ -26,16 +26,16 @@ func Path(path string) string {
 	if !strings.Contains(path, "://") {
 		return path
 	}
-	path = withoutUserinfo(path)
+	path = stripUserinfo(path)
 	var out strings.Builder
-	kind := ""            // the scheme of the current URL
-	depth, query := 0, -1 // current brace depth, and the depth at which the query began (-1 outside a query)
+	schemePrefix := ""         // the scheme of the current URL
+	depth, queryDepth := 0, -1 // current brace depth, and the depth at which the query began (-1 outside a query)
 	for i := 0; i < len(path); i++ {
 		c := path[i]
-		if query < 0 {
-			if s := start().FindString(path[i:]); s != "" {
+		if queryDepth < 0 {
+			if s := urlStart().FindString(path[i:]); s != "" {
 				out.WriteString(s)
-				kind, i = s, i+len(s)-1
+				schemePrefix, i = s, i+len(s)-1
 				continue
 			}
 		}
@@ -44,16 +44,16 @@ func Path(path string) string {
 			depth++
 		case c == '}' && depth > 0:
 			depth--
-			if query > depth { // the query may continue after the brace
+			if queryDepth > depth { // the query may continue after the brace
 				out.WriteByte(c)
-				query = depth
+				queryDepth = depth
 			}
-		case c == ',' && depth > 0 && query == depth:
-			query = -1
-		case query < 0 && startsQuery(kind, path[i:]):
-			query = depth
+		case c == ',' && depth > 0 && queryDepth == depth:
+			queryDepth = -1
+		case queryDepth < 0 && startsQuery(schemePrefix, path[i:]):
+			queryDepth = depth
 		}
-		if query < 0 {
+		if queryDepth < 0 {
 			out.WriteByte(c)
 		}
 	}
@@ -62,12 +62,12 @@ func Path(path string) string {
 
 // stripUserinfo removes the user name and password from each URL in path. It keeps Azure container names, which use
 // the same syntax (abfss://container@account).
-func withoutUserinfo(path string) string {
+func stripUserinfo(path string) string {
 	var out strings.Builder
 	done := 0
 	for _, at := range userinfo().FindAllStringIndex(path, -1) {
 		name := path[len(strings.TrimRightFunc(path[:at[0]], unicode.IsLetter)):at[0]]
-		if s, _ := scheme.Of(name + "://"); s.Name == "az" && container().MatchString(path[at[0]:at[1]]) {
+		if s, _ := scheme.Lookup(name + "://"); s.Name == "az" && azureContainer().MatchString(path[at[0]:at[1]]) {
 			continue
 		}
 		out.WriteString(path[done:at[0]] + "://")
@@ -77,17 +77,17 @@ func withoutUserinfo(path string) string {
 }
 
 // secretQuery matches a query string that contains a credential or signature, and so cannot be a glob pattern.
-var parameter = lazy.Regexp(`(?i)^\?([\w-]+=[^&]*&)*[\w-]*(x-(amz|goog)-[\w-]+|token|sig|signature|keyid|accessid|accountkey|secret|password)=`)
+var secretQuery = lazy.Regexp(`(?i)^\?([\w-]+=[^&]*&)*[\w-]*(x-(amz|goog)-[\w-]+|token|sig|signature|keyid|accessid|accountkey|secret|password)=`)
 
 // startsQuery reports whether rest, the remainder of a URL, begins with a query or fragment rather than a ? wildcard
 // or other path text. schemePrefix is the URL's scheme, such as "s3://".
-func startsQuery(kind, rest string) bool {
-	if kind == "" || rest[0] != '?' && rest[0] != '#' {
+func startsQuery(schemePrefix, rest string) bool {
+	if schemePrefix == "" || rest[0] != '?' && rest[0] != '#' {
 		return false
 	}
-	s, exact := scheme.Of(kind)
-	return !exact || !s.Patterns || parameter().MatchString(rest)
+	s, exact := scheme.Lookup(schemePrefix)
+	return !exact || !s.Patterns || secretQuery().MatchString(rest)
 }
 
 // Text applies [Path] to each URL in a message. A URL ends at a space.
-func Text(message string) string { return inText().ReplaceAllStringFunc(message, Path) }
+func Text(message string) string { return urlInText().ReplaceAllStringFunc(message, Path) }

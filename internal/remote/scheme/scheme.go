@@ -13,7 +13,7 @@ import (
 // Scheme describes a supported URL scheme.
 type Scheme struct {
 	Name        string
-	Others      []string // names that other tools use for this scheme
+	Aliases     []string // names that other tools use for this scheme
 	Patterns    bool     // whether ? is a glob wildcard rather than the start of a query
 	Form        string   // example URL for messages; "" unless this is an object store
 	Endpoint    string   // environment variable that overrides the server
@@ -24,7 +24,7 @@ type Scheme struct {
 var All = []Scheme{
 	{
 		Name:        "s3",
-		Others:      []string{"s3a", "s3n"},
+		Aliases:     []string{"s3a", "s3n"},
 		Patterns:    true,
 		Form:        "s3://bucket/prefix/",
 		Endpoint:    "AWS_ENDPOINT_URL",
@@ -32,7 +32,7 @@ var All = []Scheme{
 	},
 	{
 		Name:        "gs",
-		Others:      []string{"gcs"},
+		Aliases:     []string{"gcs"},
 		Patterns:    true,
 		Form:        "gs://bucket/prefix/",
 		Endpoint:    "STORAGE_EMULATOR_HOST",
@@ -40,7 +40,7 @@ var All = []Scheme{
 	},
 	{
 		Name:        "az",
-		Others:      []string{"abfs", "abfss", "wasb", "wasbs", "azure"},
+		Aliases:     []string{"abfs", "abfss", "wasb", "wasbs", "azure"},
 		Patterns:    true,
 		Form:        "az://container/prefix/",
 		Endpoint:    "AZURE_STORAGE_ACCOUNT",
@@ -53,14 +53,14 @@ var All = []Scheme{
 
 // Lookup returns the scheme of url, or the zero Scheme if it is unknown. exact reports whether url uses the canonical
 // name, rather than an alias or different capitalization.
-func Of(url string) (s Scheme, exact bool) {
+func Lookup(url string) (s Scheme, exact bool) {
 	name, _, found := strings.Cut(url, "://")
 	if !found {
 		return Scheme{}, false
 	}
 	lower := strings.ToLower(name)
 	for _, s := range All {
-		if lower == s.Name || slices.Contains(s.Others, lower) {
+		if lower == s.Name || slices.Contains(s.Aliases, lower) {
 			return s, name == s.Name
 		}
 	}
@@ -69,7 +69,7 @@ func Of(url string) (s Scheme, exact bool) {
 
 // IsStore reports whether url refers to an object store: s3://, gs:// or az://.
 func IsStore(url string) bool {
-	s, exact := Of(url)
+	s, exact := Lookup(url)
 	return exact && s.Form != ""
 }
 

@@ -6,14 +6,14 @@ import "math/bits"
 
 // Rows assigns items to rows. It keeps the rows in stacks, one for each amount of free space.
 type Rows struct {
-	top   []int // the top row of each stack, indexed by free space; rows are numbered from 1
-	below []int // for each row, the next row in its stack, or 0
-	some  bitset
+	top      []int // the top row of each stack, indexed by free space; rows are numbered from 1
+	below    []int // for each row, the next row in its stack, or 0
+	nonEmpty bitset
 }
 
 // NewRows returns an empty Rows whose rows will have the given length.
 func NewRows(length int) *Rows {
-	return &Rows{top: make([]int, length+1), some: make(bitset, length/64+1)}
+	return &Rows{top: make([]int, length+1), nonEmpty: make(bitset, length/64+1)}
 }
 
 // Len returns the number of rows.
@@ -21,17 +21,17 @@ func (r *Rows) Len() int { return len(r.below) }
 
 // Add places an item of size n, which must not exceed the row length, and returns the index of its row.
 func (r *Rows) Add(n int) int {
-	free := r.some.next(n)
+	free := r.nonEmpty.next(n)
 	if free < 0 {
 		free, r.below = len(r.top)-1, append(r.below, 0)
 		r.top[free] = len(r.below)
 	}
 	row := r.top[free]
 	r.top[free] = r.below[row-1]
-	r.some.set(free, r.top[free] > 0)
+	r.nonEmpty.set(free, r.top[free] > 0)
 	free -= n
 	r.below[row-1], r.top[free] = r.top[free], row
-	r.some.set(free, true)
+	r.nonEmpty.set(free, true)
 	return row - 1
 }
 
@@ -39,22 +39,22 @@ func (r *Rows) Add(n int) int {
 // size n, and the row length is len(items)-1. The running time does not grow with the number of items.
 func Count(items []int) (rows int) {
 	length := len(items) - 1
-	have, some := make([]int, length+1), make(bitset, length/64+1) // the number of rows with each amount of free space
+	rowsByFree, nonEmpty := make([]int, length+1), make(bitset, length/64+1) // the number of rows with each amount of free space
 	for n := length; n > 0; n-- {
 		for left := items[n]; left > 0; {
-			free := some.next(n)
+			free := nonEmpty.next(n)
 			if free < 0 {
-				free, have[length] = length, max(1, left/(length/n))
-				rows += have[length]
+				free, rowsByFree[length] = length, max(1, left/(length/n))
+				rows += rowsByFree[length]
 			}
 			// The row that received an item remains the best fit until no more items of this size fit in it.
-			each := min(left, free/n)
-			filled := min(have[free], left/each)
-			have[free] -= filled
-			have[free-each*n] += filled
-			some.set(free, have[free] > 0)
-			some.set(free-each*n, true)
-			left -= filled * each
+			perRow := min(left, free/n)
+			filled := min(rowsByFree[free], left/perRow)
+			rowsByFree[free] -= filled
+			rowsByFree[free-perRow*n] += filled
+			nonEmpty.set(free, rowsByFree[free] > 0)
+			nonEmpty.set(free-perRow*n, true)
+			left -= filled * perRow
 		}
 	}
 	return rows

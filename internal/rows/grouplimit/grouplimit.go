@@ -24,18 +24,18 @@ type Limit struct {
 }
 
 // groupStats holds the number of samples in a group, and their total and maximum length.
-type load struct {
+type groupStats struct {
 	samples      int
 	sum, longest float64
 }
 
 // add returns a copy of l that also counts n samples of the given length.
-func (l load) with(n int, length float64) load {
+func (l groupStats) add(n int, length float64) groupStats {
 	if n == 0 {
 		return l
 	}
 	// The conversion prevents a fused multiply-add, so that all CPUs get the same result.
-	return load{l.samples + n, l.sum + float64(float64(n)*length), max(l.longest, length)}
+	return groupStats{l.samples + n, l.sum + float64(float64(n)*length), max(l.longest, length)}
 }
 
 // Replace replaces the bad samples in group, in place. candidates yields the possible replacements for a sample, best
@@ -53,24 +53,24 @@ func (l *Limit) Replace(group []int, isBad func(sample int) bool, candidates fun
 	if bad == nil {
 		return
 	}
-	for i, other := range l.fill(good, bad, candidates) {
+	for i, other := range l.chooseReplacements(good, bad, candidates) {
 		group[places[i]] = other
 	}
 }
 
 // chooseReplacements returns replacements for as many bad samples as possible, in order, so that the replacements and
 // the good samples together stay within the group's size limit.
-func (l *Limit) fill(good, bad []int, candidates func(sample int) iter.Seq[int]) []int {
+func (l *Limit) chooseReplacements(good, bad []int, candidates func(sample int) iter.Seq[int]) []int {
 	size := l.Size(bad[0])
-	fits := func(group load) bool {
+	fits := func(group groupStats) bool {
 		if l.Packed {
 			return group.sum <= size
 		}
 		return float64(group.samples)*group.longest <= size
 	}
-	var kept load
+	var kept groupStats
 	for _, sample := range good {
-		kept = kept.with(1, l.Length(sample))
+		kept = kept.add(1, l.Length(sample))
 	}
 	// choose picks replacements for the first n bad samples. Each pick leaves space for the remaining replacements,
 	// assuming that they have the length shortest.
@@ -78,7 +78,7 @@ func (l *Limit) fill(good, bad []int, candidates func(sample int) iter.Seq[int])
 		group := kept
 		for i, sample := range bad[:n] {
 			for other := range candidates(sample) {
-				if more := group.with(1, l.Length(other)); fits(more.with(n-i-1, shortest)) {
+				if more := group.add(1, l.Length(other)); fits(more.add(n-i-1, shortest)) {
 					group = more
 					chosen = append(chosen, other)
 					break
@@ -98,7 +98,7 @@ func (l *Limit) fill(good, bad []int, candidates func(sample int) iter.Seq[int])
 		shortest = min(shortest, l.Length(other))
 	}
 	n := len(bad)
-	for n > 0 && !fits(kept.with(n, shortest)) {
+	for n > 0 && !fits(kept.add(n, shortest)) {
 		n--
 	}
 	return choose(n, shortest)
@@ -134,7 +134,7 @@ func With(ctx context.Context, limit func() *Limit) context.Context {
 }
 
 // FromContext returns the Limit that ctx carries, or nil.
-func Of(ctx context.Context) *Limit {
+func FromContext(ctx context.Context) *Limit {
 	if limit, ok := ctx.Value(limitKey{}).(func() *Limit); ok {
 		return limit()
 	}

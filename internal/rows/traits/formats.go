@@ -48,7 +48,7 @@ func (f Format) Merge(other Format) Format {
 func (e Encodings) Format() Format { return Format(e[FormatKey]) }
 
 // normalizedFormat is like Format, but maps StatedUnknown to Unknown.
-func (e Encodings) statedFormat() Format {
+func (e Encodings) normalizedFormat() Format {
 	if format := e.Format(); format != StatedUnknown {
 		return format
 	}
@@ -74,14 +74,14 @@ func (e Encodings) WithFormat(format Format) Encodings {
 
 // FormatOf returns the format that the values of a column came from.
 func (t Traits) FormatOf(column string) Format {
-	return cmp.Or(t.Encodings[column].statedFormat(), t.Format, Unknown)
+	return cmp.Or(t.Encodings[column].normalizedFormat(), t.Format, Unknown)
 }
 
 // CombinedFormat returns the union of the formats of all columns. Shards record a format either for all their columns
 // or for none.
 func (t Traits) CombinedFormat() (all Format) {
 	for _, encodings := range t.Encodings {
-		if format := encodings.statedFormat(); format != "" {
+		if format := encodings.normalizedFormat(); format != "" {
 			all = format.Merge(cmp.Or(all, format))
 		}
 	}

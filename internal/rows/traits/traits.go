@@ -105,7 +105,7 @@ func (e Encodings) Merge(other Encodings) Encodings {
 			both[path] = Mixed
 		}
 	}
-	return both.WithFormat(e.statedFormat().Merge(other.statedFormat()))
+	return both.WithFormat(e.normalizedFormat().Merge(other.normalizedFormat()))
 }
 
 // Merge returns the traits of batches that combine rows from the sources of t and other. Each time column gets the

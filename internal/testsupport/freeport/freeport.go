@@ -13,14 +13,14 @@ import (
 )
 
 // The range of ports to try. It lies below the ephemeral ports used for outgoing connections.
-const first, count = 10_000, 20_000
+const firstPort, portCount = 10_000, 20_000
 
 // portCounter selects the next port to try. It starts at a random value, to avoid collisions with other test
 // processes.
-var last atomic.Uint32
+var portCounter atomic.Uint32
 
 func init() {
-	last.Store(rand.Uint32N(count))
+	portCounter.Store(rand.Uint32N(portCount))
 	// Package os clones the process once to check for pidfd support, without taking syscall.ForkLock, on which Port
 	// relies. FindProcess triggers that check now.
 	if p, err := os.FindProcess(os.Getpid()); err == nil {
@@ -35,8 +35,8 @@ func Port(t testing.TB) int {
 	// the port in use for a moment.
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
-	for range count {
-		port := first + int(last.Add(1)%count)
+	for range portCount {
+		port := firstPort + int(portCounter.Add(1)%portCount)
 		if l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", port)); err == nil {
 			l.Close()
 			return port

@@ -33,7 +33,7 @@ const (
 	// Signature appears in every signed URL.
 	Signature = "secret-signature"
 
-	small = 50 // files larger than this are served from the CDN
+	maxInlineBytes = 50 // files larger than this are served from the CDN
 )
 
 // Hub is an http.Handler that fakes the Hugging Face Hub and its CDN. Set its fields before the first request.
@@ -43,11 +43,11 @@ type Hub struct {
 	// limited separately.
 	Limit time.Duration
 
-	mu       sync.Mutex
-	commits  []commit // commit history; each commit's index serves as its hash
-	signings int      // incremented by Expire to invalidate previously signed URLs
-	first    map[string]time.Time
-	log      []Request
+	mu               sync.Mutex
+	commits          []commit // commit history; each commit's index serves as its hash
+	signatureVersion int      // incremented by Expire to invalidate previously signed URLs
+	firstRequestAt   map[string]time.Time
+	log              []Request
 }
 
 // Request is a request that the Hub has received.
@@ -62,8 +62,8 @@ type commit map[string]file
 
 type file struct {
 	content []byte
-	git     string
-	lfs     string // Git LFS object ID (SHA-256); "" for small files
+	gitID   string
+	lfsID   string // Git LFS object ID (SHA-256); "" for small files
 }
 
 // Put commits a file to all branches.
@@ -74,9 +74,9 @@ func (h *Hub) Put(name string, content []byte) {
 	if len(h.commits) > 0 {
 		c = maps.Clone(h.commits[len(h.commits)-1])
 	}
-	f := file{content: bytes.Clone(content), git: blob(content)}
-	if len(content) > small {
-		f.lfs = fmt.Sprintf("%x", sha256.Sum256(content))
+	f := file{content: bytes.Clone(content), gitID: gitBlobID(content)}
+	if len(content) > maxInlineBytes {
+		f.lfsID = fmt.Sprintf("%x", sha256.Sum256(content))
 	}
 	c[name] = f
 	h.commits = append(h.commits, c)
@@ -86,7 +86,7 @@ func (h *Hub) Put(name string, content []byte) {
 func (h *Hub) Expire() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.signings++
+	h.signatureVersion++
 }
 
 // Requests returns the requests received so far, excluding CDN requests.
@@ -123,7 +123,7 @@ func Certificate(s *testserver.Server) []byte {
 // ServeHTTP answers a request to the Hub or the CDN.
 func (h *Hub) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h.mu.Lock()
-	commits, signature := h.commits, fmt.Sprint(Signature, h.signings)
+	commits, signature := h.commits, fmt.Sprint(Signature, h.signatureVersion)
 	h.mu.Unlock()
 	if strings.HasSuffix(h.CDN, "//"+r.Host) {
 		serveCDN(w, r, commits, signature)
@@ -136,64 +136,64 @@ func (h *Hub) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	client, known := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer "+Token)
 	_, rest, found := strings.Cut(r.URL.EscapedPath(), "/user/set")
 	if !known {
-		refuse(w, http.StatusUnauthorized, "RepoNotFound", "Repository not found")
+		writeError(w, http.StatusUnauthorized, "RepoNotFound", "Repository not found")
 		return
 	}
 	if !found {
-		refuse(w, http.StatusNotFound, "RepoNotFound", "Repository not found")
+		writeError(w, http.StatusNotFound, "RepoNotFound", "Repository not found")
 		return
 	}
 	parts := append(strings.SplitN(cmp.Or(rest, "/revision/main"), "/", 4), "", "", "")
 	action, revision := parts[1], parts[2]
 	name, _ := url.PathUnescape(parts[3])
-	if h.limited(w, action, client, name) {
+	if h.applyRateLimit(w, action, client, name) {
 		return
 	}
-	at, err := strconv.Atoi(revision)
+	commitIndex, err := strconv.Atoi(revision)
 	if slices.Contains([]string{"main", "refs%2Fconvert%2Fparquet", "refs%2Fpr%2F1"}, revision) {
-		at, err = len(commits)-1, nil
+		commitIndex, err = len(commits)-1, nil
 	}
-	if err != nil || at < 0 || at >= len(commits) {
-		refuse(w, http.StatusNotFound, "RevisionNotFound", "Invalid rev id: "+revision)
+	if err != nil || commitIndex < 0 || commitIndex >= len(commits) {
+		writeError(w, http.StatusNotFound, "RevisionNotFound", "Invalid rev id: "+revision)
 		return
 	}
-	hash := fmt.Sprintf("%040d", at)
+	hash := fmt.Sprintf("%040d", commitIndex)
 	w.Header().Set("X-Repo-Commit", hash)
-	switch f, ok := commits[at][name]; {
+	switch f, ok := commits[commitIndex][name]; {
 	case action == "revision":
-		json.NewEncoder(w).Encode(map[string]any{"id": "user/set", "sha": hash, "siblings": commits[at].siblings()})
+		json.NewEncoder(w).Encode(map[string]any{"id": "user/set", "sha": hash, "siblings": commits[commitIndex].siblings()})
 	case action == "tree":
-		servePage(w, r, commits[at].entries(name, strings.EqualFold(r.FormValue("recursive"), "true")))
+		servePage(w, r, commits[commitIndex].listDir(name, strings.EqualFold(r.FormValue("recursive"), "true")))
 	case action != "resolve" || !ok:
-		refuse(w, http.StatusNotFound, "EntryNotFound", "Entry not found")
-	case f.lfs == "":
-		w.Header().Set("ETag", `"`+f.git+`"`)
+		writeError(w, http.StatusNotFound, "EntryNotFound", "Entry not found")
+	case f.lfsID == "":
+		w.Header().Set("ETag", `"`+f.gitID+`"`)
 		http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(f.content))
 	default:
 		w.Header().Set("X-Linked-Size", strconv.Itoa(len(f.content)))
-		w.Header().Set("X-Linked-Etag", `"`+f.lfs+`"`)
+		w.Header().Set("X-Linked-Etag", `"`+f.lfsID+`"`)
 		query := url.Values{"Signature": {signature}, "commit": {hash}, "file": {name}, "range": {r.Header.Get("Range")}}
-		w.Header().Set("Location", h.CDN+"/"+f.lfs+"?"+query.Encode())
+		w.Header().Set("Location", h.CDN+"/"+f.lfsID+"?"+query.Encode())
 		w.WriteHeader(http.StatusFound)
 	}
 }
 
 // applyRateLimit logs a request, and responds with 429 if the client is currently rate-limited. It reports whether
 // the request was rejected.
-func (h *Hub) limited(w http.ResponseWriter, action, client, name string) bool {
+func (h *Hub) applyRateLimit(w http.ResponseWriter, action, client, name string) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	kind, quota := "api", "api"
 	if action == "resolve" {
 		kind, quota = action, "resolvers"
 	}
-	if h.first == nil {
-		h.first = map[string]time.Time{}
+	if h.firstRequestAt == nil {
+		h.firstRequestAt = map[string]time.Time{}
 	}
-	if h.first[kind+client].IsZero() {
-		h.first[kind+client] = time.Now()
+	if h.firstRequestAt[kind+client].IsZero() {
+		h.firstRequestAt[kind+client] = time.Now()
 	}
-	wait := h.Limit - time.Since(h.first[kind+client])
+	wait := h.Limit - time.Since(h.firstRequestAt[kind+client])
 	h.log = append(h.log, Request{kind, client, name, wait > 0})
 	w.Header().Set("RateLimit", fmt.Sprintf("%q;r=100;t=300", quota))
 	if wait > 0 {
@@ -206,27 +206,27 @@ func (h *Hub) limited(w http.ResponseWriter, action, client, name string) bool {
 // serveCDN serves a file from a signed URL. It rejects requests that have an Authorization header, an invalid
 // signature, or a byte range other than the signed one.
 func serveCDN(w http.ResponseWriter, r *http.Request, commits []commit, signature string) {
-	only := r.FormValue("range")
-	isRangeAllowed := only == "" || only == r.Header.Get("Range")
+	signedRange := r.FormValue("range")
+	isRangeAllowed := signedRange == "" || signedRange == r.Header.Get("Range")
 	isSigned := r.FormValue("Signature") == signature && isRangeAllowed
 	if r.Header.Get("Authorization") != "" || !isSigned {
 		w.WriteHeader(http.StatusForbidden)
 		return
 	}
-	at, _ := strconv.Atoi(r.FormValue("commit"))
+	commitIndex, _ := strconv.Atoi(r.FormValue("commit"))
 	w.Header().Set("ETag", `"`+strings.Repeat("e", 64)+`"`) // not the file's SHA-256
-	http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(commits[at][r.FormValue("file")].content))
+	http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(commits[commitIndex][r.FormValue("file")].content))
 }
 
 // servePage serves one page of a directory listing, with up to three entries per page.
-func servePage(w http.ResponseWriter, r *http.Request, all []map[string]any) {
-	if len(all) == 0 {
-		refuse(w, http.StatusNotFound, "EntryNotFound", "Entry not found")
+func servePage(w http.ResponseWriter, r *http.Request, entries []map[string]any) {
+	if len(entries) == 0 {
+		writeError(w, http.StatusNotFound, "EntryNotFound", "Entry not found")
 		return
 	}
 	begin, _ := strconv.Atoi(r.FormValue("cursor"))
-	end := min(begin+3, len(all))
-	if end < len(all) {
+	end := min(begin+3, len(entries))
+	if end < len(entries) {
 		q, scheme := r.URL.Query(), "http"
 		if r.TLS != nil {
 			scheme = "https"
@@ -234,32 +234,32 @@ func servePage(w http.ResponseWriter, r *http.Request, all []map[string]any) {
 		q.Set("cursor", strconv.Itoa(end))
 		w.Header().Set("Link", fmt.Sprintf(`<%s://%s%s?%s>; rel="next"`, scheme, r.Host, r.URL.EscapedPath(), q.Encode()))
 	}
-	json.NewEncoder(w).Encode(all[begin:end])
+	json.NewEncoder(w).Encode(entries[begin:end])
 }
 
-func refuse(w http.ResponseWriter, status int, code, message string) {
+func writeError(w http.ResponseWriter, status int, code, message string) {
 	w.Header().Set("X-Error-Code", code)
 	w.Header().Set("X-Error-Message", message)
 	w.WriteHeader(status)
 }
 
 // listDir returns the entries of dir in the format of the Hub's tree API, sorted by path.
-func (c commit) entries(dir string, recursive bool) (all []map[string]any) {
+func (c commit) listDir(dir string, recursive bool) (all []map[string]any) {
 	seen := map[string]bool{}
 	for name, f := range c {
-		for at := name; at != "."; at = path.Dir(at) {
-			isOutside := dir != "" && !strings.HasPrefix(at, dir+"/")
-			isTooDeep := !recursive && path.Dir(at) != path.Clean(dir)
-			if isOutside || isTooDeep || seen[at] {
+		for entryPath := name; entryPath != "."; entryPath = path.Dir(entryPath) {
+			isOutside := dir != "" && !strings.HasPrefix(entryPath, dir+"/")
+			isTooDeep := !recursive && path.Dir(entryPath) != path.Clean(dir)
+			if isOutside || isTooDeep || seen[entryPath] {
 				continue
 			}
-			seen[at] = true
-			e := map[string]any{"type": "directory", "path": at, "size": 0, "oid": blob([]byte(at))}
-			if at == name {
+			seen[entryPath] = true
+			e := map[string]any{"type": "directory", "path": entryPath, "size": 0, "oid": gitBlobID([]byte(entryPath))}
+			if entryPath == name {
 				e["type"] = "file"
-				e["size"], e["oid"] = len(f.content), f.git
-				if f.lfs != "" {
-					e["lfs"] = map[string]any{"oid": f.lfs, "size": len(f.content), "pointerSize": 130}
+				e["size"], e["oid"] = len(f.content), f.gitID
+				if f.lfsID != "" {
+					e["lfs"] = map[string]any{"oid": f.lfsID, "size": len(f.content), "pointerSize": 130}
 				}
 			}
 			all = append(all, e)
@@ -272,9 +272,9 @@ func (c commit) entries(dir string, recursive bool) (all []map[string]any) {
 // siblings lists all files in the commit, in the format of the "siblings" field of the Hub's dataset info response.
 func (c commit) siblings() (all []map[string]any) {
 	for name, f := range c {
-		e := map[string]any{"rfilename": name, "size": len(f.content), "blobId": f.git}
-		if f.lfs != "" {
-			e["lfs"] = map[string]any{"sha256": f.lfs, "size": len(f.content), "pointerSize": 130}
+		e := map[string]any{"rfilename": name, "size": len(f.content), "blobId": f.gitID}
+		if f.lfsID != "" {
+			e["lfs"] = map[string]any{"sha256": f.lfsID, "size": len(f.content), "pointerSize": 130}
 		}
 		all = append(all, e)
 	}
@@ -282,6 +282,6 @@ func (c commit) siblings() (all []map[string]any) {
 }
 
 // gitBlobID returns the Git object ID of a blob with the given content.
-func blob(content []byte) string {
+func gitBlobID(content []byte) string {
 	return fmt.Sprintf("%x", sha1.Sum(fmt.Appendf(nil, "blob %d\x00%s", len(content), content)))
 }

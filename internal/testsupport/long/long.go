@@ -20,30 +20,30 @@ const (
 // Test skips a test unless the long tests are enabled.
 func Test(t testing.TB) {
 	t.Helper()
-	skipWithout(t, longVariable)
+	skipUnlessSet(t, longVariable)
 }
 
 // Nightly skips a test unless the nightly tests are enabled.
 func Nightly(t testing.TB) {
 	t.Helper()
-	skipWithout(t, nightlyVariable)
+	skipUnlessSet(t, nightlyVariable)
 }
 
 // Pick returns all if the long tests are enabled. Otherwise it returns subset, and reports a skipped subtest.
-func Pick[T any](t *testing.T, all, some T) T { return pick(t, longVariable, all, some) }
+func Pick[T any](t *testing.T, all, subset T) T { return pick(t, longVariable, all, subset) }
 
 // PickNightly is like [Pick], but returns all only if the nightly tests are enabled.
-func PickNightly[T any](t *testing.T, all, some T) T { return pick(t, nightlyVariable, all, some) }
+func PickNightly[T any](t *testing.T, all, subset T) T { return pick(t, nightlyVariable, all, subset) }
 
-func pick[T any](t *testing.T, variable string, all, some T) T {
-	t.Run("long", func(t *testing.T) { skipWithout(t, variable) })
+func pick[T any](t *testing.T, variable string, all, subset T) T {
+	t.Run("long", func(t *testing.T) { skipUnlessSet(t, variable) })
 	if os.Getenv(variable) == "1" {
 		return all
 	}
-	return some
+	return subset
 }
 
-func skipWithout(t testing.TB, variable string) {
+func skipUnlessSet(t testing.TB, variable string) {
 	t.Helper()
 	if os.Getenv(variable) != "1" {
 		t.Skipf("this test requires %s=1", variable)

@@ -19,12 +19,12 @@ func Copies(file []byte, seed uint64, n int) iter.Seq2[string, []byte] {
 	return func(yield func(string, []byte) bool) {
 		r := rand.New(rand.NewPCG(seed, uint64(len(file))))
 		for left := n; left > 0; {
-			what, damaged := change(r, bytes.Clone(file))
+			description, damaged := corrupt(r, bytes.Clone(file))
 			if bytes.Equal(damaged, file) {
 				continue
 			}
 			left--
-			if !yield(what, damaged) {
+			if !yield(description, damaged) {
 				return
 			}
 		}
@@ -33,29 +33,29 @@ func Copies(file []byte, seed uint64, n int) iter.Seq2[string, []byte] {
 
 // corrupt applies one random mutation to file in place. It returns a description of the mutation, and the resulting
 // bytes.
-func change(r *rand.Rand, file []byte) (what string, damaged []byte) {
+func corrupt(r *rand.Rand, file []byte) (description string, damaged []byte) {
 	// Favor the start and end of the file, because headers and footers contain most sizes and offsets.
 	edge := r.IntN(min(len(file), 1024))
-	at := pick(r, edge, len(file)-1-edge, r.IntN(len(file)))
+	offset := pick(r, edge, len(file)-1-edge, r.IntN(len(file)))
 	switch r.IntN(12) {
 	case 0:
-		return fmt.Sprintf("truncated to %d bytes", at), file[:at:at]
+		return fmt.Sprintf("truncated to %d bytes", offset), file[:offset:offset]
 	case 1:
-		end := min(len(file), at+1+r.IntN(16))
-		return fmt.Sprintf("bytes %d to %d removed", at, end), slices.Clip(slices.Delete(file, at, end))
+		end := min(len(file), offset+1+r.IntN(16))
+		return fmt.Sprintf("bytes %d to %d removed", offset, end), slices.Clip(slices.Delete(file, offset, end))
 	case 2, 3, 4:
-		at = min(at, len(file)-4) &^ 3
+		offset = min(offset, len(file)-4) &^ 3
 		v := pick[int32](r, 0, -1, 1<<24, math.MaxInt32, math.MinInt32, r.Int32N(64))
-		binary.LittleEndian.PutUint32(file[at:], uint32(v))
-		return fmt.Sprintf("int32 at %d set to %d", at, v), file
+		binary.LittleEndian.PutUint32(file[offset:], uint32(v))
+		return fmt.Sprintf("int32 at %d set to %d", offset, v), file
 	case 5, 6:
-		at = min(at, len(file)-8) &^ 7
+		offset = min(offset, len(file)-8) &^ 7
 		v := pick[int64](r, 0, -1, 1<<31, 1<<40, math.MaxInt64, math.MinInt64)
-		binary.LittleEndian.PutUint64(file[at:], uint64(v))
-		return fmt.Sprintf("int64 at %d set to %d", at, v), file
+		binary.LittleEndian.PutUint64(file[offset:], uint64(v))
+		return fmt.Sprintf("int64 at %d set to %d", offset, v), file
 	default:
-		file[at] = pick(r, 0, 0xff, file[at]+1, file[at]-1, file[at]^1<<r.IntN(8), byte(r.Uint32()))
-		return fmt.Sprintf("byte at %d set to %#x", at, file[at]), file
+		file[offset] = pick(r, 0, 0xff, file[offset]+1, file[offset]-1, file[offset]^1<<r.IntN(8), byte(r.Uint32()))
+		return fmt.Sprintf("byte at %d set to %#x", offset, file[offset]), file
 	}
 }
 

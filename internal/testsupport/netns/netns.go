@@ -34,7 +34,7 @@ func Private(t *testing.T) bool {
 		}
 		return true
 	}
-	if onlyLoopback() {
+	if hasOnlyLoopback() {
 		return true
 	}
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.v", "-test.run=^"+regexp.QuoteMeta(t.Name())+"$",
@@ -74,7 +74,7 @@ func startLoopback() error {
 	return nil
 }
 
-func onlyLoopback() bool {
+func hasOnlyLoopback() bool {
 	all, err := net.Interfaces()
 	return err == nil && !slices.ContainsFunc(all, func(i net.Interface) bool {
 		return i.Flags&net.FlagUp != 0 && i.Flags&net.FlagLoopback == 0

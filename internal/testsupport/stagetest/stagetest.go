@@ -56,53 +56,53 @@ var ErrInjected = errors.New("injected")
 // newStage must return a stage with the given number of items. The stage's source must call fail before producing
 // each item, and return any error from it. fail may panic.
 func Endings[T any](t *testing.T, items int, newStage func(t *testing.T, fail func(item int) error) Stage[T]) {
-	for _, how := range []string{"end", "break", "panic", "goexit", "cancel", "error", "panic below"} {
-		for at := range items {
-			t.Run(fmt.Sprintf("%s/%d", how, at), func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) { ending(t, how, at, items, newStage) })
+	for _, mode := range []string{"end", "break", "panic", "goexit", "cancel", "error", "panic below"} {
+		for stopAt := range items {
+			t.Run(fmt.Sprintf("%s/%d", mode, stopAt), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) { testEnding(t, mode, stopAt, items, newStage) })
 			})
-			if how == "end" {
+			if mode == "end" {
 				break
 			}
 		}
 	}
 }
 
-func ending[T any](t *testing.T, how string, at, items int, newStage func(t *testing.T, fail func(item int) error) Stage[T]) {
+func testEnding[T any](t *testing.T, mode string, stopAt, items int, newStage func(t *testing.T, fail func(item int) error) Stage[T]) {
 	stage := newStage(t, func(item int) error {
 		switch {
-		case item == at && how == "error":
+		case item == stopAt && mode == "error":
 			return ErrInjected
-		case item == at && how == "panic below":
+		case item == stopAt && mode == "panic below":
 			panic("injected panic")
 		}
 		return nil
 	})
-	n, last := loop(t, stage, how, at)
-	switch how {
+	n, lastErr := runLoop(t, stage, mode, stopAt)
+	switch mode {
 	case "end":
-		if n != items || last != nil {
-			t.Errorf("got %d items and error %v, want %d items and no error", n, last, items)
+		if n != items || lastErr != nil {
+			t.Errorf("got %d items and error %v, want %d items and no error", n, lastErr, items)
 		}
 	case "break", "panic", "goexit":
-		if n != at || last != nil {
-			t.Errorf("got %d items and error %v before the %s, want %d items and no error", n, last, how, at)
+		if n != stopAt || lastErr != nil {
+			t.Errorf("got %d items and error %v before the %s, want %d items and no error", n, lastErr, mode, stopAt)
 		}
 	case "cancel":
 		// If the context is canceled at the last item, the iteration may already be complete.
-		if !errors.Is(last, context.Canceled) && !(last == nil && at == items-1) {
-			t.Errorf("got error %v, want %v", last, context.Canceled)
+		if !errors.Is(lastErr, context.Canceled) && !(lastErr == nil && stopAt == items-1) {
+			t.Errorf("got error %v, want %v", lastErr, context.Canceled)
 		}
-		if n != at+1 {
-			t.Errorf("got %d items, but the context was canceled at item %d", n, at)
+		if n != stopAt+1 {
+			t.Errorf("got %d items, but the context was canceled at item %d", n, stopAt)
 		}
 	case "error":
-		if n != at || !errors.Is(last, ErrInjected) {
-			t.Errorf("got %d items and error %v, want %d items and error %v", n, last, at, ErrInjected)
+		if n != stopAt || !errors.Is(lastErr, ErrInjected) {
+			t.Errorf("got %d items and error %v, want %d items and error %v", n, lastErr, stopAt, ErrInjected)
 		}
 	case "panic below":
-		if n != at || last == nil {
-			t.Errorf("got %d items and error %v, want %d items and the panic reported as an error", n, last, at)
+		if n != stopAt || lastErr == nil {
+			t.Errorf("got %d items and error %v, want %d items and the panic reported as an error", n, lastErr, stopAt)
 		}
 	}
 	if stage.Close != nil {
@@ -117,30 +117,30 @@ func ending[T any](t *testing.T, how string, at, items int, newStage func(t *tes
 
 // runLoop iterates over epoch 0 of stage on a new goroutine, and interrupts the loop at item stopAt as specified by
 // mode, such as "break" or "cancel". It returns the number of items consumed and the last error yielded.
-func loop[T any](t *testing.T, stage Stage[T], how string, at int) (n int, last error) {
+func runLoop[T any](t *testing.T, stage Stage[T], mode string, stopAt int) (n int, lastErr error) {
 	// The context is canceled only in "cancel" mode, because goroutines must exit without cancellation too.
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		defer func() {
-			if p := recover(); p != nil && (how != "panic" || p != errBody) {
+			if p := recover(); p != nil && (mode != "panic" || p != errBody) {
 				t.Errorf("unexpected panic during iteration: %v", p)
 			}
 		}()
 		for v, err := range stage.Epoch(ctx, 0, 0) {
-			if last != nil {
-				t.Errorf("the iterator yielded item %d after error %v", n, last)
+			if lastErr != nil {
+				t.Errorf("the iterator yielded item %d after error %v", n, lastErr)
 			}
-			last = err
+			lastErr = err
 			if err != nil {
 				if !reflect.ValueOf(&v).Elem().IsZero() {
 					t.Errorf("the iterator yielded non-zero value %v together with error %v", v, err)
 				}
 				continue
 			}
-			if n == at {
-				switch how {
+			if n == stopAt {
+				switch mode {
 				case "break":
 					return
 				case "panic":
@@ -155,7 +155,7 @@ func loop[T any](t *testing.T, stage Stage[T], how string, at int) (n int, last 
 		}
 	}()
 	<-done
-	return n, last
+	return n, lastErr
 }
 
 // errBody is the panic value used by the loop body.

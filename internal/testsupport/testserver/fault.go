@@ -54,12 +54,12 @@ func ETag(tag string) Fault {
 func Status(status int, code string) Fault {
 	return func(_ int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
 		io.Copy(io.Discard, r.Body) // a client that is still sending could otherwise miss the response
-		refuse(w, status, code)
+		writeError(w, status, code)
 		return nil
 	}
 }
 
-func refuse(w http.ResponseWriter, status int, code string) {
+func writeError(w http.ResponseWriter, status int, code string) {
 	w.WriteHeader(status)
 	fmt.Fprintf(w, "<Error><Code>%s</Code><Message>a message</Message></Error>", code)
 }
@@ -75,45 +75,45 @@ func Hang() Fault {
 
 // DropResponse returns a Fault that lets the handler process the request, but closes the connection instead of
 // sending the response.
-func LoseAnswer() Fault {
-	return func(_ int, w http.ResponseWriter, _ *http.Request) http.ResponseWriter { return loser{w} }
+func DropResponse() Fault {
+	return func(_ int, w http.ResponseWriter, _ *http.Request) http.ResponseWriter { return abortingWriter{w} }
 }
 
-type loser struct{ http.ResponseWriter }
+type abortingWriter struct{ http.ResponseWriter }
 
-func (loser) Write([]byte) (int, error) { panic(http.ErrAbortHandler) }
+func (abortingWriter) Write([]byte) (int, error) { panic(http.ErrAbortHandler) }
 
-func (loser) WriteHeader(status int) {
+func (abortingWriter) WriteHeader(status int) {
 	if status >= http.StatusOK {
 		panic(http.ErrAbortHandler)
 	}
 }
 
 // Damage returns a Fault that flips one bit of the response body at the given byte offset.
-func Damage(offset int) Fault { return spoil(offset, nil) }
+func Damage(offset int) Fault { return bodyFault(offset, nil) }
 
 // Cut returns a Fault that closes the connection after n bytes of the response body.
-func Cut(n int) Fault { return spoil(n, func(*http.Request) {}) }
+func Cut(n int) Fault { return bodyFault(n, func(*http.Request) {}) }
 
 // Stall returns a Fault that sends n bytes of the response body, and then blocks until the client disconnects.
-func Stall(n int) Fault { return spoil(n, func(r *http.Request) { <-r.Context().Done() }) }
+func Stall(n int) Fault { return bodyFault(n, func(r *http.Request) { <-r.Context().Done() }) }
 
-func spoil(offset int, beforeCut func(*http.Request)) Fault {
+func bodyFault(offset int, beforeCut func(*http.Request)) Fault {
 	return func(_ int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
-		return &spoiler{w, r, offset, beforeCut}
+		return &faultyWriter{w, r, offset, beforeCut}
 	}
 }
 
 // faultyWriter is an http.ResponseWriter that injects a fault at a given offset in the body. It calls beforeCut and
 // aborts the response or, if beforeCut is nil, flips one bit.
-type spoiler struct {
+type faultyWriter struct {
 	http.ResponseWriter
 	request   *http.Request
 	offset    int // bytes remaining until the fault
 	beforeCut func(*http.Request)
 }
 
-func (s *spoiler) Write(b []byte) (int, error) {
+func (s *faultyWriter) Write(b []byte) (int, error) {
 	if s.offset >= 0 && s.offset < len(b) {
 		if s.beforeCut != nil {
 			s.ResponseWriter.Write(b[:s.offset])

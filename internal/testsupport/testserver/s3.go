@@ -26,12 +26,12 @@ type Bucket struct {
 	Name     string
 	PageSize int // maximum entries per listing page; 0 means 1000
 
-	mu       sync.Mutex
-	objects  map[string]object
-	uploads  map[string]map[int]object // parts of unfinished multipart uploads, by upload ID and part number
-	begun    int                       // number of multipart uploads started
-	readOnly bool
-	capacity int // maximum total size in bytes; 0 means no limit
+	mu          sync.Mutex
+	objects     map[string]object
+	uploads     map[string]map[int]object // parts of unfinished multipart uploads, by upload ID and part number
+	uploadCount int                       // number of multipart uploads started
+	readOnly    bool
+	capacity    int // maximum total size in bytes; 0 means no limit
 }
 
 type object struct {
@@ -40,10 +40,10 @@ type object struct {
 
 func (o object) etag() string { return fmt.Sprintf(`"%x"`, o.md5) }
 
-var nvme = sync.OnceValue(func() *crc64.Table { return crc64.MakeTable(0x9a6c9329ac4bc9b5) })
+var crc64NVMETable = sync.OnceValue(func() *crc64.Table { return crc64.MakeTable(0x9a6c9329ac4bc9b5) })
 
 func newObject(content []byte) object {
-	m, c := md5.Sum(content), crc64.New(nvme())
+	m, c := md5.Sum(content), crc64.New(crc64NVMETable())
 	c.Write(content)
 	return object{content, m[:], c.Sum(nil)}
 }
@@ -93,13 +93,13 @@ func (b *Bucket) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	b.mu.Unlock()
 	switch {
 	case name != b.Name:
-		refuse(w, http.StatusNotFound, "NoSuchBucket")
+		writeError(w, http.StatusNotFound, "NoSuchBucket")
 	case r.Method != http.MethodGet && r.Method != http.MethodHead:
-		b.write(w, r, key)
+		b.serveWrite(w, r, key)
 	case r.URL.Query().Has("list-type"):
 		xml.NewEncoder(w).Encode(b.list(r.FormValue("prefix"), r.FormValue("delimiter"), r.FormValue("continuation-token")))
 	case !ok:
-		refuse(w, http.StatusNotFound, "NoSuchKey")
+		writeError(w, http.StatusNotFound, "NoSuchKey")
 	default:
 		w.Header().Set("ETag", cmp.Or(w.Header().Get("ETag"), o.etag()))
 		w.Header().Set("Content-Length", fmt.Sprint(len(o.content))) // ServeContent omits it if there is a Content-Encoding
@@ -126,25 +126,25 @@ type entry struct {
 }
 
 // list returns one page of an S3 object listing, starting after the key or common prefix startAfter.
-func (b *Bucket) list(prefix, delimiter, last string) (page listing) {
+func (b *Bucket) list(prefix, delimiter, startAfter string) (page listing) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, key := range slices.Sorted(maps.Keys(b.objects)) {
 		rest, ok := strings.CutPrefix(key, prefix)
-		dir, _, deeper := strings.Cut(rest, delimiter)
-		deeper = deeper && delimiter != ""
-		if deeper {
+		dir, _, isNested := strings.Cut(rest, delimiter)
+		isNested = isNested && delimiter != ""
+		if isNested {
 			key = prefix + dir + delimiter
 		}
-		if !ok || key <= last {
+		if !ok || key <= startAfter {
 			continue
 		}
 		if len(page.Contents)+len(page.CommonPrefixes) == cmp.Or(b.PageSize, 1000) {
-			page.IsTruncated, page.NextContinuationToken = true, last
+			page.IsTruncated, page.NextContinuationToken = true, startAfter
 			break
 		}
-		last = key
-		if deeper {
+		startAfter = key
+		if isNested {
 			page.CommonPrefixes = append(page.CommonPrefixes, struct{ Prefix string }{key})
 		} else {
 			page.Contents = append(page.Contents, entry{key, b.objects[key].etag(), len(b.objects[key].content)})

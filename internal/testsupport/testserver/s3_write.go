@@ -32,26 +32,26 @@ func (b *Bucket) Uploads() int {
 }
 
 // serveWrite handles PUT, POST and DELETE requests for the object with the given key.
-func (b *Bucket) write(w http.ResponseWriter, r *http.Request, key string) {
+func (b *Bucket) serveWrite(w http.ResponseWriter, r *http.Request, key string) {
 	content, err := io.ReadAll(r.Body)
 	if err != nil {
-		refuse(w, http.StatusBadRequest, "IncompleteBody")
+		writeError(w, http.StatusBadRequest, "IncompleteBody")
 		return
 	}
-	status, code, answer := b.apply(w.Header(), r, key, newObject(content))
+	status, code, response := b.applyWrite(w.Header(), r, key, newObject(content))
 	if code != "" {
-		refuse(w, status, code)
+		writeError(w, status, code)
 		return
 	}
 	w.WriteHeader(status)
-	if answer != "" {
-		io.WriteString(w, answer)
+	if response != "" {
+		io.WriteString(w, response)
 	}
 }
 
 // applyWrite atomically performs a write request. It returns the HTTP status, and either an S3 error code or the
 // response body.
-func (b *Bucket) apply(h http.Header, r *http.Request, key string, body object) (status int, code, answer string) {
+func (b *Bucket) applyWrite(h http.Header, r *http.Request, key string, body object) (status int, code, response string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	query := r.URL.Query()
@@ -72,8 +72,8 @@ func (b *Bucket) apply(h http.Header, r *http.Request, key string, body object) 
 		delete(b.objects, key)
 		return http.StatusNoContent, "", ""
 	case query.Has("uploads"):
-		return http.StatusOK, "", "<InitiateMultipartUploadResult><UploadId>" + b.begin() + "</UploadId></InitiateMultipartUploadResult>"
-	case r.Method == http.MethodPut && b.capacity > 0 && b.used()+len(body.content) > b.capacity:
+		return http.StatusOK, "", "<InitiateMultipartUploadResult><UploadId>" + b.startUpload() + "</UploadId></InitiateMultipartUploadResult>"
+	case r.Method == http.MethodPut && b.capacity > 0 && b.usedBytes()+len(body.content) > b.capacity:
 		return http.StatusInsufficientStorage, "InsufficientStorage", ""
 	case r.Method == http.MethodPut && id != "":
 		number, _ := strconv.Atoi(query.Get("partNumber"))
@@ -85,10 +85,10 @@ func (b *Bucket) apply(h http.Header, r *http.Request, key string, body object) 
 		return http.StatusOK, "", ""
 	case id != "":
 		var ok bool
-		if body, ok = join(b.uploads[id], body.content); !ok {
+		if body, ok = assembleParts(b.uploads[id], body.content); !ok {
 			return http.StatusBadRequest, "InvalidPart", ""
 		}
-		answer = "<CompleteMultipartUploadResult><ETag>" + body.etag() + "</ETag></CompleteMultipartUploadResult>"
+		response = "<CompleteMultipartUploadResult><ETag>" + body.etag() + "</ETag></CompleteMultipartUploadResult>"
 	case r.Method != http.MethodPut:
 		return http.StatusMethodNotAllowed, "MethodNotAllowed", ""
 	}
@@ -102,22 +102,22 @@ func (b *Bucket) apply(h http.Header, r *http.Request, key string, body object) 
 	b.set(key, body)
 	delete(b.uploads, id)
 	h.Set("ETag", body.etag())
-	return http.StatusOK, "", answer
+	return http.StatusOK, "", response
 }
 
 // startUpload creates a multipart upload and returns its ID.
-func (b *Bucket) begin() string {
+func (b *Bucket) startUpload() string {
 	if b.uploads == nil {
 		b.uploads = map[string]map[int]object{}
 	}
-	b.begun++
-	id := fmt.Sprint("upload", b.begun)
+	b.uploadCount++
+	id := fmt.Sprint("upload", b.uploadCount)
 	b.uploads[id] = map[int]object{}
 	return id
 }
 
 // usedBytes returns the total size of all objects and uploaded parts.
-func (b *Bucket) used() (sum int) {
+func (b *Bucket) usedBytes() (sum int) {
 	for _, o := range b.objects {
 		sum += len(o.content)
 	}
@@ -131,7 +131,7 @@ func (b *Bucket) used() (sum int) {
 
 // assembleParts concatenates the parts listed in a CompleteMultipartUpload request body. ok is false if the request
 // is malformed, or a part is missing or has the wrong ETag.
-func join(parts map[int]object, request []byte) (whole object, ok bool) {
+func assembleParts(parts map[int]object, request []byte) (whole object, ok bool) {
 	var list struct {
 		Part []struct {
 			PartNumber int

@@ -21,7 +21,7 @@ const block = 16
 // returns false. It also returns false if PyTorch would have used a cached sample.
 func Fill(dst []float32, m *torchrand.MT19937) (sameState bool) {
 	if len(dst) < block {
-		fillFew(dst, m)
+		fillSmall(dst, m)
 		return len(dst)%2 == 0 && !m.HasNormal()
 	}
 	var buffer [32 * block]uint32
@@ -39,7 +39,7 @@ func Fill(dst []float32, m *torchrand.MT19937) (sameState bool) {
 }
 
 // fillSmall implements Fill for fewer than 16 values. It computes one Box-Muller pair at a time, in float64.
-func fillFew(dst []float32, m *torchrand.MT19937) {
+func fillSmall(dst []float32, m *torchrand.MT19937) {
 	for i := 0; i < len(dst); i += 2 {
 		sin, cos := math.Sincos(2 * math.Pi * m.Float64())
 		radius := math.Sqrt(-2 * math.Log1p(-m.Float64()))
@@ -49,7 +49,7 @@ func fillFew(dst []float32, m *torchrand.MT19937) {
 
 // boxMullerGeneric converts random 32-bit words to standard normal samples in dst, using the Box-Muller transform. It
 // works in blocks of 16, and ignores an incomplete last block.
-func boxMullerPlain(dst []float32, words []uint32) {
+func boxMullerGeneric(dst []float32, words []uint32) {
 	for ; len(words) >= block; dst, words = dst[block:], words[block:] {
 		for i := range block / 2 {
 			radius := float32(math.Sqrt(float64(-2 * log(1-torchrand.Fraction(words[i])))))

@@ -2,4 +2,4 @@
 
 package normal
 
-func boxMuller(dst []float32, words []uint32) { boxMullerPlain(dst, words) }
+func boxMuller(dst []float32, words []uint32) { boxMullerGeneric(dst, words) }

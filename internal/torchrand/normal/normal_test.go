@@ -56,7 +56,7 @@ func TestVectorsAsPlain(t *testing.T) {
 	}
 	got, want := make([]float32, len(words)), make([]float32, len(words))
 	boxMuller(got, words)
-	boxMullerPlain(want, words)
+	boxMullerGeneric(want, words)
 	for i := range want {
 		if math.Float32bits(got[i]) != math.Float32bits(want[i]) {
 			t.Fatalf("value %d is %v, want %v", i, got[i], want[i])
@@ -76,6 +76,6 @@ func BenchmarkBoxMullerPlain(b *testing.B) {
 	values, words := make([]float32, 25_000), make([]uint32, 25_000)
 	torchrand.New(1).Fill(words)
 	for b.Loop() {
-		boxMullerPlain(values, words)
+		boxMullerGeneric(values, words)
 	}
 }

@@ -30,7 +30,7 @@ type Origin struct {
 
 // forItem returns the Origin for the elements of a List or Map. i is 0 for list items and map keys, and 1 for map
 // values.
-func (o Origin) item(kind Kind, i int) Origin {
+func (o Origin) forItem(kind Kind, i int) Origin {
 	if o.Declared == nil || o.Declared.Kind != kind {
 		o.Declared = nil
 	} else {
@@ -40,12 +40,12 @@ func (o Origin) item(kind Kind, i int) Origin {
 }
 
 // forField returns the Origin for the named struct field. hint is the field index to check first.
-func (o Origin) field(name string, guess int) Origin {
+func (o Origin) forField(name string, hint int) Origin {
 	o.isField = true
 	if o.Declared == nil || o.Declared.Kind != Struct {
 		o.Declared = nil
 	} else {
-		o.Declared = Find(o.Declared.Of, name, guess)
+		o.Declared = Find(o.Declared.Of, name, hint)
 	}
 	return o
 }
@@ -55,22 +55,22 @@ func (o Origin) declares(kind Kind) bool { return o.Declared != nil && o.Declare
 // isUntyped reports whether the value may have lost its original numeric type or time unit, because it was created in
 // Python or its source has no schema.
 func (o Origin) isUntyped() bool {
-	return o.Facts&Made != 0 || o.Declared != nil && o.Declared.Has(Guessed)
+	return o.Facts&FromPython != 0 || o.Declared != nil && o.Declared.Has(Guessed)
 }
 
 // Add widens t so that it can represent the encoded value v. t must not share memory with another Type.
 func (t *Type) Add(v []byte, from Origin) { t.add(v, from, 0) }
 
 // maxDepth limits the nesting depth of types. Arrow readers support 64 levels, and a Map uses two.
-const mostDepth = 30
+const maxDepth = 30
 
 func (t *Type) add(v []byte, from Origin, depth int) {
 	tag, body, _, _ := value.Next(v) // a malformed value has no tag, and fails when it is written
 	switch {
 	case tag == value.Null:
 		t.Facts |= Nulls | from.Facts
-	case t.Kind == Tagged || depth > mostDepth:
-		t.see(&Type{Base: Base{Kind: Tagged}}, from)
+	case t.Kind == Tagged || depth > maxDepth:
+		t.observe(&Type{Base: Base{Kind: Tagged}}, from)
 	case tag == value.Struct:
 		t.addStruct(body, from, depth)
 	case tag == value.Fixed:
@@ -87,41 +87,41 @@ func (t *Type) add(v []byte, from Origin, depth int) {
 	case tag == value.Number && len(body) > 1:
 		t.addNumbers(batch.Type(body[0]), body[1:], from)
 	default:
-		own := scalar(tag, body, from)
-		t.see(&own, from)
+		valueType := scalarType(tag, body, from)
+		t.observe(&valueType, from)
 	}
 }
 
 // observe merges valueType, the type of a single value, into t, without merging child types. It reports whether t and
 // valueType have the same Kind afterwards.
-func (t *Type) see(own *Type, from Origin) bool {
-	own.Name = t.Name
-	own.Facts |= Seen | from.Facts
+func (t *Type) observe(valueType *Type, from Origin) bool {
+	valueType.Name = t.Name
+	valueType.Facts |= Seen | from.Facts
 	if t.Has(Seen) {
-		t.mergeOwn(own)
+		t.mergeShallow(valueType)
 	} else {
-		own.Facts |= t.Facts & (Nulls | Absent | Mixed)
-		*t = *own
+		valueType.Facts |= t.Facts & (Nulls | Absent | Mixed)
+		*t = *valueType
 	}
-	return t.Kind == own.Kind
+	return t.Kind == valueType.Kind
 }
 
 // AddArray is like Add for all rows of the numeric column c at once. shape is Tensor, Fixed or Varying. Boolean
 // columns must have the type value.Bool.
 func (t *Type) AddArray(c batch.Column, shape Facts, from Origin) {
 	for level, size := range c.Shape {
-		own := Type{Base: Base{Kind: List, Size: size}, Facts: shape}
+		valueType := Type{Base: Base{Kind: List, Size: size}, Facts: shape}
 		if level > 0 && shape == Tensor {
-			own.Facts = Fixed
+			valueType.Facts = Fixed
 		}
 		if size == 0 && shape == Tensor { // empty lists would lose the tensor's shape
-			own.Facts |= Inexact
+			valueType.Facts |= Inexact
 		}
-		if !t.see(&own, from) {
+		if !t.observe(&valueType, from) {
 			return
 		}
-		t = t.item(1, 0)
-		from = from.item(List, 0)
+		t = t.child(1, 0)
+		from = from.forItem(List, 0)
 	}
 	if len(c.Data) > 0 {
 		t.addNumbers(c.Type, c.Data, Origin{Facts: from.Facts})
@@ -131,7 +131,7 @@ func (t *Type) AddArray(c batch.Column, shape Facts, from Origin) {
 }
 
 // child returns the i'th child type of a List or Map. If t has no children yet, it first allocates n of them.
-func (t *Type) item(n, i int) *Type {
+func (t *Type) child(n, i int) *Type {
 	if t.Of == nil {
 		t.Of = make([]Type, n)
 	}
@@ -140,18 +140,18 @@ func (t *Type) item(n, i int) *Type {
 
 func (t *Type) addList(v []byte, facts Facts, from Origin, depth int) {
 	tag, body, _, _ := value.Next(v)
-	own := Type{Base: Base{Kind: List}, Facts: facts}
+	valueType := Type{Base: Base{Kind: List}, Facts: facts}
 	if tag == value.Numbers && len(body) > 0 {
-		own.Size = (len(body) - 1) / value.SizeOf(batch.Type(body[0]))
+		valueType.Size = (len(body) - 1) / value.SizeOf(batch.Type(body[0]))
 	}
-	for rest := body; tag != value.Numbers && len(rest) > 0; own.Size++ {
+	for rest := body; tag != value.Numbers && len(rest) > 0; valueType.Size++ {
 		_, rest = value.Split(rest)
 	}
-	if !t.see(&own, from) {
+	if !t.observe(&valueType, from) {
 		return
 	}
-	items := t.item(1, 0)
-	from = from.item(List, 0)
+	items := t.child(1, 0)
+	from = from.forItem(List, 0)
 	switch {
 	case tag != value.Numbers:
 		for len(body) > 0 {
@@ -159,7 +159,7 @@ func (t *Type) addList(v []byte, facts Facts, from Origin, depth int) {
 			item, body = value.Split(body)
 			items.add(item, from, depth+1)
 		}
-	case own.Size > 0:
+	case valueType.Size > 0:
 		items.addNumbers(batch.Type(body[0]), body[1:], from)
 	case len(body) > 0 && !items.Has(Seen):
 		items.Base = numberBase(batch.Type(body[0]))
@@ -174,9 +174,9 @@ func isMap(items []byte, from Origin) bool {
 	}
 	for len(items) > 0 {
 		tag, pair, rest, _ := value.Next(items)
-		key, _, others, _ := value.Next(pair)
-		_, _, more, err := value.Next(others)
-		isPair := tag == value.Pair && err == nil && len(more) == 0
+		key, _, afterKey, _ := value.Next(pair)
+		_, _, extra, err := value.Next(afterKey)
+		isPair := tag == value.Pair && err == nil && len(extra) == 0
 		if !isPair || key == value.Null {
 			return false
 		}
@@ -186,30 +186,30 @@ func isMap(items []byte, from Origin) bool {
 }
 
 func (t *Type) addMap(pairs []byte, from Origin, depth int) {
-	if !t.see(&Type{Base: Base{Kind: Map}}, from) {
+	if !t.observe(&Type{Base: Base{Kind: Map}}, from) {
 		return
 	}
-	keys, values := t.item(2, 0), t.item(2, 1)
+	keys, values := t.child(2, 0), t.child(2, 1)
 	for len(pairs) > 0 {
 		var pair []byte
 		_, pair, pairs, _ = value.Next(pairs)
 		key, v := value.Split(pair)
-		keys.add(key, from.item(Map, 0), depth+2)
-		values.add(v, from.item(Map, 1), depth+2)
+		keys.add(key, from.forItem(Map, 0), depth+2)
+		values.add(v, from.forItem(Map, 1), depth+2)
 	}
 }
 
 func (t *Type) addStruct(fields []byte, from Origin, depth int) {
 	isFirst := !t.Has(Seen)
-	own := Type{Base: Base{Kind: Struct}}
-	if from.Declared != nil && from.Facts&Made == 0 {
-		own.Facts = from.Declared.Facts & AsJSON // AsJSON lowers the maximum number of fields
+	valueType := Type{Base: Base{Kind: Struct}}
+	if from.Declared != nil && from.Facts&FromPython == 0 {
+		valueType.Facts = from.Declared.Facts & AsJSON // AsJSON lowers the maximum number of fields
 	}
-	if from.Facts&Made != 0 && isFile(fields) {
-		own.Facts |= AsBytes
-		own.Of = []Type{{Base: Base{Name: "bytes"}}, {Base: Base{Name: "path"}}}
+	if from.Facts&FromPython != 0 && isFileStruct(fields) {
+		valueType.Facts |= AsBytes
+		valueType.Of = []Type{{Base: Base{Name: "bytes"}}, {Base: Base{Name: "path"}}}
 	}
-	if !t.see(&own, from) {
+	if !t.observe(&valueType, from) {
 		return
 	}
 	last, count := -1, 0
@@ -219,13 +219,13 @@ func (t *Type) addStruct(fields []byte, from Origin, depth int) {
 		v, rest = value.Split(rest)
 		i := last + 1
 		if i >= len(t.Of) || t.Of[i].Name != string(key) {
-			i = t.fieldIndex(string(key), isFirst)
+			i = t.findOrAddField(string(key), isFirst)
 		}
 		if i <= last {
 			t.Facts |= Inexact
 		}
 		last = i
-		t.Of[i].add(v, from.field(t.Of[i].Name, i), depth+1)
+		t.Of[i].add(v, from.forField(t.Of[i].Name, i), depth+1)
 	}
 	if count != len(t.Of) || t.Has(Inexact) {
 		t.markAbsent(fields)
@@ -235,8 +235,8 @@ func (t *Type) addStruct(fields []byte, from Origin, depth int) {
 
 // findOrAddField returns the index of the named struct field, adding the field if it is new. Unless this is the first
 // value seen (isFirst), a new field is marked Absent, because earlier values lacked it.
-func (t *Type) fieldIndex(name string, isFirst bool) int {
-	if i := index(t.Of, name, 0); i >= 0 {
+func (t *Type) findOrAddField(name string, isFirst bool) int {
+	if i := indexByName(t.Of, name, 0); i >= 0 {
 		return i
 	}
 	field := Type{Base: Base{Name: name}}
@@ -258,7 +258,7 @@ func (t *Type) markAbsent(fields []byte) {
 
 // isFileStruct reports whether an encoded struct has exactly the fields "bytes" and "path", which is how Hugging Face
 // datasets stores audio and video files.
-func isFile(fields []byte) bool {
+func isFileStruct(fields []byte) bool {
 	content, path := value.Field(fields, "bytes"), value.Field(fields, "path")
 	if content == nil || path == nil || value.Tag(content[0]) != value.Bytes {
 		return false
@@ -278,28 +278,28 @@ func numberBase(number batch.Type) Base {
 
 // addNumbers widens t to represent the numbers or booleans in data, which must not be empty.
 func (t *Type) addNumbers(number batch.Type, data []byte, from Origin) {
-	own := Type{Base: numberBase(number)}
+	valueType := Type{Base: numberBase(number)}
 	prefersDeclaredType := from.isField && from.declares(Number) && from.isUntyped()
-	if prefersDeclaredType && holdsAll(from.Declared.Number, number, data) {
-		own.Number = from.Declared.Number
+	if prefersDeclaredType && canNarrow(from.Declared.Number, number, data) {
+		valueType.Number = from.Declared.Number
 	}
-	if from.Facts&(Made|FromJSON) == 0 || from.Facts&Sized != 0 {
-		own.Facts |= Sized
+	if from.Facts&(FromPython|FromJSON) == 0 || from.Facts&Sized != 0 {
+		valueType.Facts |= Sized
 	}
 	if value.IsSigned(number) || number == batch.Uint64 {
-		own.noteIntegers(number, data)
+		valueType.recordIntegerRange(number, data)
 	}
-	t.see(&own, from)
+	t.observe(&valueType, from)
 }
 
 // canNarrow reports whether the numbers in data can be converted from srcType to dstType without loss. srcType must
 // be int64 or float64, and conversions between integers and floats are not allowed.
-func holdsAll(narrow, number batch.Type, data []byte) bool {
-	if number != batch.Int64 && number != batch.Float64 || value.IsFloat(narrow) != value.IsFloat(number) {
+func canNarrow(dstType, srcType batch.Type, data []byte) bool {
+	if srcType != batch.Int64 && srcType != batch.Float64 || value.IsFloat(dstType) != value.IsFloat(srcType) {
 		return false
 	}
-	for ; len(data) > 0 && narrow != number; data = data[8:] {
-		if !value.Holds(narrow, value.Float64(number, data)) {
+	for ; len(data) > 0 && dstType != srcType; data = data[8:] {
+		if !value.CanRepresent(dstType, value.Float64(srcType, data)) {
 			return false
 		}
 	}
@@ -308,7 +308,7 @@ func holdsAll(narrow, number batch.Type, data []byte) bool {
 
 // recordIntegerRange scans the integers in data. It sets the Negative flag if any is negative, and stores in t.Large
 // the first integer that float64 cannot represent exactly.
-func (t *Type) noteIntegers(number batch.Type, data []byte) {
+func (t *Type) recordIntegerRange(number batch.Type, data []byte) {
 	isSigned := value.IsSigned(number)
 	for size := number.Size(); len(data) >= size; data = data[size:] {
 		magnitude, sign := value.Bits(number, data), ""
@@ -328,7 +328,7 @@ func (t *Type) noteIntegers(number batch.Type, data []byte) {
 var timeKinds = map[value.Tag]Kind{value.Timestamp: Timestamp, value.Date: Date, value.Time: Time, value.Duration: Duration}
 
 // scalarType returns the Type of the non-container value with the given tag and body.
-func scalar(tag value.Tag, body []byte, from Origin) Type {
+func scalarType(tag value.Tag, body []byte, from Origin) Type {
 	var t Type
 	switch tag {
 	case value.Text:
@@ -342,11 +342,11 @@ func scalar(tag value.Tag, body []byte, from Origin) Type {
 	case value.Image:
 		t.Kind = Image
 		if !isRGB(body) {
-			t.Facts = OwnMode
+			t.Facts = KeepColorMode
 		}
 	case value.Named:
 		_, file, _, _ := value.Next(body)
-		t = scalar(value.Image, file, from)
+		t = scalarType(value.Image, file, from)
 		t.Facts |= Named
 	case value.JSON:
 		t.Kind = Tagged
@@ -354,9 +354,9 @@ func scalar(tag value.Tag, body []byte, from Origin) Type {
 			t.Kind = JSON
 		}
 	case value.Integer:
-		t = bigInteger(body)
+		t = bigIntegerType(body)
 	case value.Decimal:
-		t = decimal(body)
+		t = decimalType(body)
 	case value.Timestamp, value.Date, value.Time, value.Duration:
 		t = timeType(timeKinds[tag], body, from)
 	default:
@@ -373,18 +373,18 @@ func isRGB(file []byte) bool {
 }
 
 // bigIntegerType returns the Type of an encoded integer that overflows int64.
-func bigInteger(body []byte) Type {
+func bigIntegerType(body []byte) Type {
 	_, digits, _, _ := value.Next(body)
 	n, err := strconv.ParseUint(string(digits), 10, 64)
 	if err != nil {
 		return Type{Base: Base{Kind: Integer}}
 	}
 	t := Type{Base: numberBase(batch.Uint64)}
-	t.noteIntegers(batch.Uint64, batch.Values("", []uint64{n}).Data)
+	t.recordIntegerRange(batch.Uint64, batch.Values("", []uint64{n}).Data)
 	return t
 }
 
-func decimal(body []byte) Type {
+func decimalType(body []byte) Type {
 	t := Type{Base: Base{Kind: Decimal}}
 	_, text, _, _ := value.Next(body)
 	digits, scale, ok := value.ParseDecimal(string(text))
@@ -404,7 +404,7 @@ func timeType(kind Kind, body []byte, from Origin) Type {
 	count, unit, zone := value.TimeOf(body)
 	t := Type{Base: Base{Kind: kind, Unit: unit, Zone: zone}}
 	if count > math.MaxInt64/int64(unit) || count < math.MinInt64/int64(unit) {
-		t.Facts = Far
+		t.Facts = OverflowsNanos
 	}
 	hasSign := len(zone) > 0 && (zone[0] == '+' || zone[0] == '-')
 	if hasSign && !strings.Contains(zone, ":") { // a UTC offset in Python's format
@@ -418,7 +418,7 @@ func timeType(kind Kind, body []byte, from Origin) Type {
 	hasUnit := from.declares(kind) || from.declares(Number) && from.Declared.Unit > 0 // batches store times as numbers
 	if from.isUntyped() && hasUnit && fitsUnit(count, unit, from.Declared.Unit) {
 		t.Unit = from.Declared.Unit
-	} else if from.Facts&Made != 0 && unit < time.Microsecond && !from.StoredTimes { // a pandas time with nanoseconds
+	} else if from.Facts&FromPython != 0 && unit < time.Microsecond && !from.StoredTimes { // a pandas time with nanoseconds
 		t.Unit = time.Microsecond
 		t.Facts |= Inexact
 	}
@@ -426,10 +426,10 @@ func timeType(kind Kind, body []byte, from Origin) Type {
 }
 
 // fitsUnit reports whether the time count*unit can be expressed exactly as an int64 multiple of newUnit.
-func fitsUnit(count int64, unit, other time.Duration) bool {
-	if other >= unit {
-		return count%int64(other/unit) == 0
+func fitsUnit(count int64, unit, newUnit time.Duration) bool {
+	if newUnit >= unit {
+		return count%int64(newUnit/unit) == 0
 	}
-	factor := int64(unit / other)
+	factor := int64(unit / newUnit)
 	return math.MinInt64/factor <= count && count <= math.MaxInt64/factor
 }

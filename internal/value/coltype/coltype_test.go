@@ -18,7 +18,7 @@ func keyOf(facts coltype.Facts, texts ...string) []coltype.Type {
 	for _, text := range texts {
 		var v value.Buffer
 		v.ParseTagged([]byte(text), nil)
-		key.Add(v, coltype.Origin{Facts: coltype.Made})
+		key.Add(v, coltype.Origin{Facts: coltype.FromPython})
 	}
 	key.Facts |= facts
 	return []coltype.Type{key}

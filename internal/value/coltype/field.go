@@ -61,21 +61,21 @@ func Fields(keys []Type, tensors bool) []Field {
 	uses := map[string]int{} // the number of batch columns with each name
 	for i := range keys {
 		fields[i] = keyField(&keys[i], tensors)
-		fields[i].eachColumn(keys[i].Name, func(name string) { uses[name]++ })
+		fields[i].forEachColumn(keys[i].Name, func(name string) { uses[name]++ })
 	}
 	for i := range keys {
 		key, f := &keys[i], &fields[i]
 		isTaken := false
-		f.eachColumn(key.Name, func(name string) { isTaken = isTaken || uses[name] > 1 })
-		if isTaken && f.Kind == Struct && key.Has(Made|FromJSON) {
+		f.forEachColumn(key.Name, func(name string) { isTaken = isTaken || uses[name] > 1 })
+		if isTaken && f.Kind == Struct && key.Has(FromPython|FromJSON) {
 			f.Meaning.AsJSON = true
 		}
 		if f.Exact && Find(keys, key.Name+value.ExactSuffix, 0) != nil {
-			*f = tagged(key.Name)
+			*f = taggedField(key.Name)
 		}
 	}
 	if slices.ContainsFunc(fields, Field.hasRaggedNumbers) {
-		fixLengths(fields)
+		markFixedLength(fields)
 	}
 	return fields
 }
@@ -98,33 +98,33 @@ func (f Field) hasRaggedNumbers() bool {
 // markFixedLength recursively marks equal-length lists as fixed-shape, which exempts them from truncation. It is used
 // when the table also has variable-length lists, because the equal-length lists are then likely to be embeddings
 // rather than tokens.
-func fixLengths(fields []Field) {
+func markFixedLength(fields []Field) {
 	for i := range fields {
 		fields[i].Meaning.Varies = false
-		fixLengths(fields[i].Of)
+		markFixedLength(fields[i].Of)
 	}
 }
 
 // forEachColumn calls visit with the name of each batch column that f is flattened into. name is the dotted path of
 // f.
-func (f *Field) eachColumn(name string, use func(name string)) {
+func (f *Field) forEachColumn(name string, visit func(name string)) {
 	switch {
 	case f.Meaning.Hidden:
 	case f.Kind == List && !f.Meaning.AsJSON:
-		f.Of[0].eachColumn(name, use)
+		f.Of[0].forEachColumn(name, visit)
 	case f.Kind == Struct && !f.Meaning.AsJSON && !f.Meaning.AsBytes:
 		for i := range f.Of {
-			f.Of[i].eachColumn(name+"."+f.Of[i].Name, use)
+			f.Of[i].forEachColumn(name+"."+f.Of[i].Name, visit)
 		}
 	default:
-		use(name)
+		visit(name)
 	}
 }
 
 func keyField(key *Type, tensors bool) Field {
-	r := rules{tensors: tensors, isRevised: key.Has(Revised)}
+	r := fieldBuilder{listsAsTensors: tensors, isRevised: key.Has(Revised)}
 	isPlain := key.isNumeric() && key.isRectangular() && !key.Has(FromJSON|AsJSON) && key.Extension == ""
-	f := r.field(key, place{isKey: true, isPlain: isPlain, origin: key.Facts})
+	f := r.build(key, typeContext{isKey: true, isPlain: isPlain, origin: key.Facts})
 	f.Exact = r.isInexact || r.isRounded && (!isPlain || key.Has(Mixed))
 	switch f.Kind {
 	case Number, Bool, Text, JSON, Tagged, Image:
@@ -154,7 +154,7 @@ func (t *Type) isNumeric() bool {
 		return (t.Kind == Number || t.Kind == Bool) && !t.overflows()
 	}
 	item := &t.Of[0]
-	isEmpty := item.Kind == Null && t.Has(Made|FromJSON)
+	isEmpty := item.Kind == Null && t.Has(FromPython|FromJSON)
 	return !item.Has(Nulls) && (isEmpty || item.isNumeric())
 }
 
@@ -175,15 +175,15 @@ func (t *Type) fitsJSON() bool {
 }
 
 // fieldBuilder chooses how one top-level column is stored, given its inferred Type.
-type rules struct {
-	tensors   bool // store equal-length numeric lists as fixed-size lists
-	isRevised bool // apply the storage rules introduced after v0.4.0
-	isInexact bool // set if the chosen type cannot reproduce every value
-	isRounded bool // set if integers are stored as floats
+type fieldBuilder struct {
+	listsAsTensors bool // store equal-length numeric lists as fixed-size lists
+	isRevised      bool // apply the storage rules introduced after v0.4.0
+	isInexact      bool // set if the chosen type cannot reproduce every value
+	isRounded      bool // set if integers are stored as floats
 }
 
 // typeContext describes where a type is nested within a top-level column.
-type place struct {
+type typeContext struct {
 	isKey     bool   // the type is the top-level column itself
 	isPlain   bool   // the column is stored as plain numbers
 	isItem    bool   // the type is a list item
@@ -196,71 +196,71 @@ type place struct {
 	origin    Facts  // the facts of the nearest type that has seen a value
 }
 
-func (r *rules) field(t *Type, at place) Field {
+func (r *fieldBuilder) build(t *Type, position typeContext) Field {
 	if t.Has(Seen) {
-		at.origin = t.Facts
+		position.origin = t.Facts
 	}
-	at.inNull = at.inNull || t.Has(Nulls|Absent)
-	at.extension = cmp.Or(at.extension, t.Extension)
+	position.inNull = position.inNull || t.Has(Nulls|Absent)
+	position.extension = cmp.Or(position.extension, t.Extension)
 	f := Field{Base: t.Base}
 	f.Size = 0
 	isContainer := t.Kind == List || t.Kind == Map || t.Kind == Struct
 	isEmptyStruct := t.Kind == Struct && len(t.Of) == 0
 	lacksArrowType := t.Kind == Tagged || t.Kind == Integer || t.overflows() || isEmptyStruct
 	isJSONScalar := t.Has(AsJSON) && !isContainer && t.Kind != JSON
-	isJSONInBatches := at.inJSON || t.Has(AsJSON) && !at.inList
+	isJSONInBatches := position.inJSON || t.Has(AsJSON) && !position.inList
 	mayStoreAsJSON := r.isRevised && isJSONInBatches
 	switch {
 	case t.Has(Hidden) && !t.Has(Seen):
 		f.Base = Base{Name: t.Name}
 		f.Meaning.Hidden = true
 	case lacksArrowType, isJSONScalar, mayStoreAsJSON && t.hasVaryingKeys() && t.fitsJSON():
-		return tagged(t.Name)
+		return taggedField(t.Name)
 	case t.Kind == Null:
-		nullField(&f, at)
-	case t.Kind == Bool && at.isPlain && t.Has(Made):
+		setAllNullType(&f, position)
+	case t.Kind == Bool && position.isPlain && t.Has(FromPython):
 		f.Kind = Number
 		f.Number = batch.Uint8
 		f.Meaning.Bool = true
 	case t.Kind == Bytes && t.Has(Fixed) && t.Size > 0:
 		f.Size = t.Size
 	case t.Kind == Image:
-		f.Meaning.Photo = t.Has(Photo) && !t.Has(OwnMode)
-		r.isInexact = r.isInexact || t.Has(Photo) && t.Has(OwnMode)
+		f.Meaning.Photo = t.Has(Photo) && !t.Has(KeepColorMode)
+		r.isInexact = r.isInexact || t.Has(Photo) && t.Has(KeepColorMode)
 	case t.Kind == Decimal:
-		r.decimal(&f, t)
-	case t.Has(Far) && t.Has(Widened): // the times may overflow in the finer unit
+		r.buildDecimal(&f, t)
+	case t.Has(OverflowsNanos) && t.Has(Widened): // the times may overflow in the finer unit
 		f.Unit = max(f.Unit, time.Microsecond)
 		r.isInexact = true
 	case t.Kind == List:
-		r.list(&f, t, at)
+		r.buildList(&f, t, position)
 	case isContainer:
-		r.fields(&f, t, at)
+		r.buildStructOrMap(&f, t, position)
 	}
-	r.isInexact = r.isInexact || t.Has(Inexact) && !(at.isPlain && t.Has(Tensor|Fixed)) || at.inTensor && t.Has(Widened)
+	r.isInexact = r.isInexact || t.Has(Inexact) && !(position.isPlain && t.Has(Tensor|Fixed)) || position.inTensor && t.Has(Widened)
 	// Arrow's reader drops field metadata inside maps
 	hasCounts := slices.ContainsFunc(f.Of, func(inner Field) bool { return inner.Meaning.AsCount })
-	f.Meaning.AsCount = hasCounts || f.Kind == Duration && t.Has(AsCount) && at.inList
+	f.Meaning.AsCount = hasCounts || f.Kind == Duration && t.Has(AsCount) && position.inList
 	r.isRounded = r.isRounded || t.Has(Rounded)
-	if at.origin&FromJSON != 0 && !at.isKey {
+	if position.origin&FromJSON != 0 && !position.isKey {
 		f.Meaning.Nulls = value.NullsStay
 	}
 	return f
 }
 
-func tagged(name string) Field {
+func taggedField(name string) Field {
 	return Field{Base: Base{Name: name, Kind: Tagged}, Meaning: value.Meaning{Tagged: true}}
 }
 
 // setAllNullType chooses the storage type for a field whose values were all null, to match the type that batches use
 // for it.
-func nullField(f *Field, at place) {
+func setAllNullType(f *Field, position typeContext) {
 	switch {
-	case at.origin&(Made|FromJSON) == 0 || at.inJSON:
-	case at.isItem && at.origin&FromJSON != 0:
+	case position.origin&(FromPython|FromJSON) == 0 || position.inJSON:
+	case position.isItem && position.origin&FromJSON != 0:
 		f.Kind = Number
 		f.Number = batch.Int64
-	case at.isItem || at.isKey:
+	case position.isItem || position.isKey:
 		f.Kind = Number
 		f.Number = batch.Float64
 	default:
@@ -274,7 +274,7 @@ const (
 	Digits256 = 76
 )
 
-func (r *rules) decimal(f *Field, t *Type) {
+func (r *fieldBuilder) buildDecimal(f *Field, t *Type) {
 	digits := max(t.Digits+t.Scale, t.Scale, 1)
 	switch {
 	case t.Precision >= digits || !t.Has(Seen):
@@ -288,63 +288,63 @@ func (r *rules) decimal(f *Field, t *Type) {
 	}
 }
 
-func (r *rules) list(f *Field, t *Type, at place) {
+func (r *fieldBuilder) buildList(f *Field, t *Type, position typeContext) {
 	isArray := t.isNumeric() && t.isRectangular()
-	isColumn := isArray && !(at.origin&FromJSON != 0 && t.innermost().Kind == Bool) // matches how JSON files are read
+	isColumn := isArray && !(position.origin&FromJSON != 0 && t.elementType().Kind == Bool) // matches how JSON files are read
 	hasManyShapes := r.isRevised && t.Has(Tensor) && !t.isRectangular()
-	isOutermost := !at.inJSON && !at.inList
-	isSchemaless := at.origin&(Made|FromJSON) != 0
+	isOutermost := !position.inJSON && !position.inList
+	isSchemaless := position.origin&(FromPython|FromJSON) != 0
 	needsJSON := t.Has(AsJSON) || hasManyShapes || isSchemaless && !isColumn
 	if isOutermost && needsJSON {
 		f.Meaning.AsJSON = true
 		f.Meaning.AsArrays = r.isRevised && !t.isRectangular() && (t.Has(Tensor) || t.Of[0].Has(Tensor))
-		at.inJSON = true
+		position.inJSON = true
 	}
-	isOuter := isArray && !at.inList && !at.inJSON && at.extension == ""
+	isOuter := isArray && !position.inList && !position.inJSON && position.extension == ""
 	switch {
-	case t.Size <= 0 || strings.HasPrefix(at.extension, "datasets."): // Hugging Face stores tensors as variable-length lists
-	case t.Has(Fixed|Tensor) && !t.Has(Varying), at.isDense:
+	case t.Size <= 0 || strings.HasPrefix(position.extension, "datasets."): // Hugging Face stores tensors as variable-length lists
+	case t.Has(Fixed|Tensor) && !t.Has(Varying), position.isDense:
 		f.Size = t.Size
 	// filling turns the source's null lists into empty lists
-	case isOuter && r.tensors && t.Has(Seen) && (t.Has(Made) || !at.inNull):
+	case isOuter && r.listsAsTensors && t.Has(Seen) && (t.Has(FromPython) || !position.inNull):
 		f.Size = t.Size
 		f.Meaning.Varies = true
 	}
-	if at.isPlain {
-		f.Meaning.List = at.isKey && f.Size > 0 && !t.Has(Tensor)
+	if position.isPlain {
+		f.Meaning.List = position.isKey && f.Size > 0 && !t.Has(Tensor)
 	} else if t.Has(Tensor) {
 		// The arrays may differ in shape.
 		areArrays := isArray || r.isRevised && t.isNumeric()
-		f.Meaning.Tensor = !t.Has(Varying) && (areArrays && !t.Has(Fixed) || t.innermost().Has(Nulls)) // rows with nulls are lists
+		f.Meaning.Tensor = !t.Has(Varying) && (areArrays && !t.Has(Fixed) || t.elementType().Has(Nulls)) // rows with nulls are lists
 		r.isInexact = r.isInexact || !f.Meaning.Tensor
-		at.inTensor = true
+		position.inTensor = true
 	}
-	at.isDense = at.isDense || isOuter
-	at.isKey = false
-	at.isItem = true
-	at.inList = true
-	f.Of = []Field{r.field(&t.Of[0], at)}
-	if at.isPlain { // only the top-level field has a Meaning
+	position.isDense = position.isDense || isOuter
+	position.isKey = false
+	position.isItem = true
+	position.inList = true
+	f.Of = []Field{r.build(&t.Of[0], position)}
+	if position.isPlain { // only the top-level field has a Meaning
 		f.Meaning.Bool = f.Of[0].Meaning.Bool
 		f.Of[0].Meaning = value.Meaning{}
 	}
 }
 
 // buildStructOrMap fills in the child fields and metadata of f from t, which is a Struct or Map type.
-func (r *rules) fields(f *Field, t *Type, at place) {
-	f.Meaning.AsJSON = !at.inJSON && !at.inList && (t.Has(AsJSON) || t.Kind == Map && t.Has(Made))
+func (r *fieldBuilder) buildStructOrMap(f *Field, t *Type, position typeContext) {
+	f.Meaning.AsJSON = !position.inJSON && !position.inList && (t.Has(AsJSON) || t.Kind == Map && t.Has(FromPython))
 	f.Meaning.AsBytes = t.Has(AsBytes) && len(t.Of) == 2 && t.Of[0].Name == "bytes" && t.Of[0].Kind == Bytes && t.Of[1].Name == "path"
-	within := place{inList: at.inList || t.Kind == Map, inJSON: at.inJSON || f.Meaning.AsJSON || t.Kind == Map, origin: at.origin}
-	within.inNull, within.extension = at.inNull, at.extension
+	childPos := typeContext{inList: position.inList || t.Kind == Map, inJSON: position.inJSON || f.Meaning.AsJSON || t.Kind == Map, origin: position.origin}
+	childPos.inNull, childPos.extension = position.inNull, position.extension
 	for i := range t.Of {
-		own := &t.Of[i]
-		field := r.field(own, within)
-		field.Meaning.Optional = own.Has(Absent) && !own.Has(Nulls)
-		r.isInexact = r.isInexact || own.Has(Absent) && own.Has(Nulls)
+		child := &t.Of[i]
+		field := r.build(child, childPos)
+		field.Meaning.Optional = child.Has(Absent) && !child.Has(Nulls)
+		r.isInexact = r.isInexact || child.Has(Absent) && child.Has(Nulls)
 		f.Of = append(f.Of, field)
 	}
-	if !slices.ContainsFunc(f.Of, func(field Field) bool { return !field.Meaning.Hidden }) && at.isKey {
-		f.Meaning.Hidden = at.origin&FromJSON != 0
+	if !slices.ContainsFunc(f.Of, func(field Field) bool { return !field.Meaning.Hidden }) && position.isKey {
+		f.Meaning.Hidden = position.origin&FromJSON != 0
 		f.Meaning.AsJSON = !f.Meaning.Hidden
 	}
 }

@@ -12,8 +12,8 @@ import (
 // write resumes with its recorded types.
 func WidenKeys(keys, more []Type) ([]Type, error) {
 	keys = slices.Clone(keys)
-	for guess, key := range more {
-		old := Find(keys, key.Name, guess)
+	for hint, key := range more {
+		old := Find(keys, key.Name, hint)
 		if old == nil {
 			keys = append(keys, key)
 			continue
@@ -37,37 +37,37 @@ func WidenKeys(keys, more []Type) ([]Type, error) {
 // Widen is like Merge for a key. Batches need a single type per key, so a mix of values that only JSON could
 // represent is probably a mistake, and Widen returns an error. The mix is allowed if all values are lists or dicts,
 // if all are Python integers, or if the source allows any type for this key.
-func Widen(old, now Type) (Type, error) {
-	bothHaveValues := old.Has(Seen) && now.Has(Seen)
-	allowsAnyType := old.Has(Mixed) || now.Has(Mixed)
+func Widen(old, current Type) (Type, error) {
+	bothHaveValues := old.Has(Seen) && current.Has(Seen)
+	allowsAnyType := old.Has(Mixed) || current.Has(Mixed)
 	if !bothHaveValues || allowsAnyType {
-		return Merge(old, now), nil
+		return Merge(old, current), nil
 	}
-	if a, b := old.innermost(), now.innermost(); a.Has(Seen) && b.Has(Seen) {
+	if a, b := old.elementType(), current.elementType(); a.Has(Seen) && b.Has(Seen) {
 		if a.Kind == Bool && b.Kind == Number {
 			old = old.withBooleansAsNumbers()
 		} else if a.Kind == Number && b.Kind == Bool {
-			now = now.withBooleansAsNumbers()
+			current = current.withBooleansAsNumbers()
 		}
 	}
-	both := Merge(old, now)
-	items := both.innermost()
+	merged := Merge(old, current)
+	items := merged.elementType()
 	hasNonNumericItems := items.Kind != Number && items.Kind != Bool && items.Has(Seen)
 	switch {
-	case old.isContainer() && now.isContainer():
-	case both.Kind == Tagged || both.Has(Tensor) && hasNonNumericItems:
-		return old, clash(old, now)
+	case old.isContainer() && current.isContainer():
+	case merged.Kind == Tagged || merged.Has(Tensor) && hasNonNumericItems:
+		return old, typeConflictError(old, current)
 	case items.overflows() && items.Number == batch.Float64:
 		return old, fmt.Errorf("column %q mixes floats with the integer %s, which float64 cannot represent exactly; "+
 			"use only integers, or convert the value with float()", old.Name, items.Large)
 	case (items.overflows() || items.Kind == Integer) && items.Has(Sized):
-		return old, clash(old, now)
+		return old, typeConflictError(old, current)
 	}
-	return both, nil
+	return merged, nil
 }
 
 // elementType returns the innermost element type of a possibly nested list, or t itself if t is not a list.
-func (t *Type) innermost() *Type {
+func (t *Type) elementType() *Type {
 	for t.Kind == List {
 		t = &t.Of[0]
 	}
@@ -93,7 +93,7 @@ func (t *Type) isContainer() bool {
 
 func (t Type) withBooleansAsNumbers() Type {
 	t = t.Clone()
-	items := t.innermost()
+	items := t.elementType()
 	items.Kind = Number
 	items.Number = batch.Uint8
 	return t
@@ -101,17 +101,17 @@ func (t Type) withBooleansAsNumbers() Type {
 
 // typeConflictError returns the error for a column whose current type is incompatible with old, its type in earlier
 // rows.
-func clash(old, now Type) error {
-	a, b := old.innermost(), now.innermost()
+func typeConflictError(old, current Type) error {
+	a, b := old.elementType(), current.elementType()
 	isNumeric := func(t *Type) bool { return t.Kind == Number || t.Kind == Bool || !t.Has(Seen) }
-	hasShapes := old.Kind == now.Kind || old.Has(Tensor) || now.Has(Tensor)
+	hasShapes := old.Kind == current.Kind || old.Has(Tensor) || current.Has(Tensor)
 	areArrays := hasShapes && isNumeric(a) && isNumeric(b)
-	if areArrays && len(old.shape()) != len(now.shape()) {
+	if areArrays && len(old.shape()) != len(current.shape()) {
 		const text = "column %q has shape %v, but earlier rows have shape %v; " +
 			"all rows must have the same number of dimensions (add one with value[..., None])"
-		return fmt.Errorf(text, old.Name, now.shape(), old.shape())
+		return fmt.Errorf(text, old.Name, current.shape(), old.shape())
 	}
-	return fmt.Errorf("column %q is %s, but was %s in earlier rows; convert the values to the same type", old.Name, now.describe(), old.describe())
+	return fmt.Errorf("column %q is %s, but was %s in earlier rows; convert the values to the same type", old.Name, current.describe(), old.describe())
 }
 
 // shape returns the list length at each nesting level of t, outermost first.
@@ -131,7 +131,7 @@ var descriptions = map[Kind]string{
 
 // describe returns the name of t in Python terms, for error messages.
 func (t *Type) describe() string {
-	if items := t.innermost(); items.Kind == Number && (t == items || t.Has(Tensor)) {
+	if items := t.elementType(); items.Kind == Number && (t == items || t.Has(Tensor)) {
 		return items.Number.String()
 	}
 	return descriptions[t.Kind]

@@ -60,31 +60,31 @@ type Facts uint32
 
 // The facts. Each comment describes a value that sets the flag.
 const (
-	Seen     Facts = 1 << iota // a non-null value
-	Nulls                      // a null
-	Absent                     // a field that is missing from its struct
-	Made                       // a value created in Python
-	FromJSON                   // a value parsed from JSON text, which declares no types
-	Mixed                      // a value of a key for which the source allows any type
-	Inexact                    // a value that the type cannot reproduce exactly
-	Rounded                    // an integer among floats
-	Widened                    // a value with a narrower numeric type or a coarser time unit
-	Negative                   // a negative integer
-	Sized                      // a number with an explicit width, unlike Python's int and float
-	Far                        // a time that overflows int64 nanoseconds
-	Tensor                     // a tensor
-	Fixed                      // a value whose length is part of its type
-	Varying                    // a variable-length list
-	Named                      // an image with a file name
-	Photo                      // an image from a per-class directory, which rows convert to RGB
-	OwnMode                    // an image whose color mode must be preserved
-	AsJSON                     // a value that the source's batches store as one JSON column
-	AsBytes                    // a struct of which the source's batches keep only the field "bytes"
-	Hidden                     // a value that the source's batches omit
-	Index                      // the index of a pandas DataFrame
-	Guessed                    // a value whose declared type was inferred from batch columns
-	AsCount                    // a duration that the source's batches store as a JSON number
-	Revised                    // a key of a write that was started after v0.4.0: see [Fields]
+	Seen           Facts = 1 << iota // a non-null value
+	Nulls                            // a null
+	Absent                           // a field that is missing from its struct
+	FromPython                       // a value created in Python
+	FromJSON                         // a value parsed from JSON text, which declares no types
+	Mixed                            // a value of a key for which the source allows any type
+	Inexact                          // a value that the type cannot reproduce exactly
+	Rounded                          // an integer among floats
+	Widened                          // a value with a narrower numeric type or a coarser time unit
+	Negative                         // a negative integer
+	Sized                            // a number with an explicit width, unlike Python's int and float
+	OverflowsNanos                   // a time that overflows int64 nanoseconds
+	Tensor                           // a tensor
+	Fixed                            // a value whose length is part of its type
+	Varying                          // a variable-length list
+	Named                            // an image with a file name
+	Photo                            // an image from a per-class directory, which rows convert to RGB
+	KeepColorMode                    // an image whose color mode must be preserved
+	AsJSON                           // a value that the source's batches store as one JSON column
+	AsBytes                          // a struct of which the source's batches keep only the field "bytes"
+	Hidden                           // a value that the source's batches omit
+	Index                            // the index of a pandas DataFrame
+	Guessed                          // a value whose declared type was inferred from batch columns
+	AsCount                          // a duration that the source's batches store as a JSON number
+	Revised                          // a key of a write that was started after v0.4.0: see [Fields]
 )
 
 // Varies is the Size of lists or bytes that differ in length.
@@ -134,16 +134,16 @@ func (t Type) Clone() Type {
 }
 
 // Find returns the element of types with the given name, or nil. hint is the index to check first.
-func Find(types []Type, name string, guess int) *Type {
-	if i := index(types, name, guess); i >= 0 {
+func Find(types []Type, name string, hint int) *Type {
+	if i := indexByName(types, name, hint); i >= 0 {
 		return &types[i]
 	}
 	return nil
 }
 
-func index(types []Type, name string, guess int) int {
-	if guess < len(types) && types[guess].Name == name {
-		return guess
+func indexByName(types []Type, name string, hint int) int {
+	if hint < len(types) && types[hint].Name == name {
+		return hint
 	}
 	return slices.IndexFunc(types, func(t Type) bool { return t.Name == name })
 }
@@ -151,20 +151,20 @@ func index(types []Type, name string, guess int) int {
 // Merge returns a type that can represent the values of both a and b. The result has the name of a, and may share
 // memory with both arguments.
 func Merge(a, b Type) Type {
-	const ofNulls = Nulls | Absent | Mixed // the facts to keep from a type that has seen no values
+	const nullFacts = Nulls | Absent | Mixed // the facts to keep from a type that has seen no values
 	b.Name = a.Name
 	switch {
-	case !b.Has(Seen) && (a.Has(Seen) || a.Kind != Null || b.Kind == Null && !a.Has(Made)):
-		a.Facts |= b.Facts & ofNulls
+	case !b.Has(Seen) && (a.Has(Seen) || a.Kind != Null || b.Kind == Null && !a.Has(FromPython)):
+		a.Facts |= b.Facts & nullFacts
 		if a.Kind == Null {
 			a.Facts |= b.Facts & Hidden
 		}
 		return a
 	case !a.Has(Seen):
-		b.Facts |= a.Facts & ofNulls
+		b.Facts |= a.Facts & nullFacts
 		return b
 	}
-	a.mergeOwn(&b)
+	a.mergeShallow(&b)
 	switch a.Kind {
 	case List, Map:
 		a.Of = slices.Clone(a.Of)
@@ -178,7 +178,7 @@ func Merge(a, b Type) Type {
 }
 
 // mergeShallow merges other into t without merging their child types. Both must describe at least one non-null value.
-func (t *Type) mergeOwn(other *Type) {
+func (t *Type) mergeShallow(other *Type) {
 	t.Facts |= other.Facts
 	t.Large = cmp.Or(t.Large, other.Large)
 	t.Digits = max(t.Digits, other.Digits)
@@ -193,9 +193,9 @@ func (t *Type) mergeOwn(other *Type) {
 	}
 	switch {
 	case t.isInteger() && other.isInteger() && t.Kind != other.Kind:
-		t.become(Integer)
+		t.resetKind(Integer)
 	case t.Kind != other.Kind:
-		t.become(Tagged)
+		t.resetKind(Tagged)
 	case t.Kind == Number:
 		t.mergeNumber(other.Number)
 	case t.Kind == Decimal && t.Scale != other.Scale:
@@ -210,7 +210,7 @@ func (t *Type) mergeOwn(other *Type) {
 }
 
 // resetKind changes the kind of t, and clears its child types and kind-specific attributes.
-func (t *Type) become(kind Kind) {
+func (t *Type) resetKind(kind Kind) {
 	t.Base = Base{Name: t.Name, Kind: kind}
 	t.Of = nil
 }
@@ -226,13 +226,13 @@ func (t *Type) mergeNumber(other batch.Type) {
 		return
 	}
 	t.Facts |= Widened
-	switch own := t.Number; {
-	case value.IsFloat(own) || value.IsFloat(other):
+	switch current := t.Number; {
+	case value.IsFloat(current) || value.IsFloat(other):
 		t.Number = batch.Float64
-		if value.IsFloat(own) != value.IsFloat(other) {
+		if value.IsFloat(current) != value.IsFloat(other) {
 			t.Facts |= Rounded
 		}
-	case own == batch.Uint64 || other == batch.Uint64:
+	case current == batch.Uint64 || other == batch.Uint64:
 		t.Number = batch.Uint64
 	default:
 		t.Number = batch.Int64
@@ -253,12 +253,12 @@ func (t *Type) mergeTime(other *Type) {
 
 // mergeFields merges fields into the struct type t, matching them by name. New fields are appended, and a field that
 // only one side has is marked Absent.
-func (t *Type) mergeFields(others []Type) {
-	own := len(t.Of)
+func (t *Type) mergeFields(fields []Type) {
+	oldCount := len(t.Of)
 	t.Of = slices.Clone(t.Of)
 	last, found := -1, 0
-	for _, field := range others {
-		i := index(t.Of, field.Name, last+1)
+	for _, field := range fields {
+		i := indexByName(t.Of, field.Name, last+1)
 		if i < 0 {
 			i = len(t.Of)
 			field.Facts |= Absent
@@ -272,8 +272,8 @@ func (t *Type) mergeFields(others []Type) {
 		}
 		last = i
 	}
-	for i := 0; i < own && found < own; i++ {
-		if index(others, t.Of[i].Name, i) < 0 {
+	for i := 0; i < oldCount && found < oldCount; i++ {
+		if indexByName(fields, t.Of[i].Name, i) < 0 {
 			t.Of[i].Facts |= Absent
 		}
 	}
@@ -283,21 +283,21 @@ func (t *Type) mergeFields(others []Type) {
 // Limits on the number of struct fields. The field names of a larger struct are probably data, so it is stored as
 // tagged JSON.
 const (
-	mostMadeFields     = 256
-	mostOptionalFields = 1000
-	mostJSONFields     = 10_000
+	maxPythonFields   = 256
+	maxOptionalFields = 1000
+	maxJSONFields     = 10_000
 )
 
 func (t *Type) limitFields() {
 	n := len(t.Of)
-	if n <= mostMadeFields || !t.Has(Made|FromJSON) {
+	if n <= maxPythonFields || !t.Has(FromPython|FromJSON) {
 		return
 	}
 	switch {
-	case t.Has(Made | AsJSON), n > mostJSONFields:
-		t.become(Tagged)
-	case n > mostOptionalFields && slices.ContainsFunc(t.Of, isOptional):
-		t.become(Tagged)
+	case t.Has(FromPython | AsJSON), n > maxJSONFields:
+		t.resetKind(Tagged)
+	case n > maxOptionalFields && slices.ContainsFunc(t.Of, isOptional):
+		t.resetKind(Tagged)
 	}
 }
 
@@ -322,7 +322,7 @@ func (t *Type) Complete(declared *Type) {
 		t.Facts |= facts
 		return
 	}
-	t.Facts |= declared.Facts & (Made | FromJSON | AsJSON | AsBytes | AsCount | Index | Mixed)
+	t.Facts |= declared.Facts & (FromPython | FromJSON | AsJSON | AsBytes | AsCount | Index | Mixed)
 	if t.Kind != declared.Kind {
 		return
 	}

@@ -7,4 +7,4 @@ import "time"
 // CPUTime returns 0, because CPU time is unavailable on this platform. As a result, workers appear to be I/O-bound.
 func CPUTime() time.Duration { return 0 }
 
-func contention() float64 { return 1 }
+func cpuContention() float64 { return 1 }

@@ -21,7 +21,7 @@ func CPUTime() time.Duration {
 // cpuContention returns the ratio of this process's runnable time (running or waiting for a core) to its running
 // time. Without this correction, workers that compete with other ranks for cores would appear to be sleeping. It
 // returns 1 on systems other than Linux, and 0 in sandboxes that hide scheduler statistics, such as gVisor.
-func contention() float64 {
+func cpuContention() float64 {
 	files, _ := filepath.Glob("/proc/self/task/*/schedstat")
 	if files == nil && runtime.GOOS == "linux" {
 		return 0

@@ -13,4 +13,4 @@ func CPUTime() time.Duration {
 	return time.Duration(kernel.Nanoseconds() + user.Nanoseconds() - 2*new(syscall.Filetime).Nanoseconds())
 }
 
-func contention() float64 { return 1 }
+func cpuContention() float64 { return 1 }

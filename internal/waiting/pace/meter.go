@@ -9,49 +9,51 @@ import (
 // stepTimes accumulates timings over a number of training steps. wait is the time that the training loop waited for
 // data, work is the time that it spent on the batches, and load is the time taken to produce the batches, divided by
 // the number of workers.
-type times struct {
+type stepTimes struct {
 	steps            int
-	wait, work, need time.Duration
+	wait, work, load time.Duration
 	shortfall        time.Duration // wait that would remain even with the deepest prefetch queue
 	// cpu is the process's CPU time during the waits that were sampled, and sampledWait is the duration of those
 	// waits. The training loop is blocked during a wait, so this CPU time is attributed to the workers.
-	cpu, watched time.Duration
+	cpu, sampledWait time.Duration
 }
 
-func (t *times) add(more times) {
-	t.steps += more.steps
-	t.wait += more.wait
-	t.work += more.work
-	t.need += more.need
-	t.shortfall += more.shortfall
-	t.cpu += more.cpu
-	t.watched += more.watched
+func (t *stepTimes) add(other stepTimes) {
+	t.steps += other.steps
+	t.wait += other.wait
+	t.work += other.work
+	t.load += other.load
+	t.shortfall += other.shortfall
+	t.cpu += other.cpu
+	t.sampledWait += other.sampledWait
 }
 
-func (t times) elapsed() time.Duration { return t.wait + t.work }
+func (t stepTimes) elapsed() time.Duration { return t.wait + t.work }
 
-func (t times) share(part time.Duration) float64 { return float64(part) / float64(max(1, t.elapsed())) }
+func (t stepTimes) fraction(part time.Duration) float64 {
+	return float64(part) / float64(max(1, t.elapsed()))
+}
 
-func (t times) needOfStep() time.Duration { return t.need / time.Duration(max(1, t.steps)) }
+func (t stepTimes) loadPerStep() time.Duration { return t.load / time.Duration(max(1, t.steps)) }
 
-func (t times) workOfStep() time.Duration { return t.work / time.Duration(max(1, t.steps)) }
+func (t stepTimes) workPerStep() time.Duration { return t.work / time.Duration(max(1, t.steps)) }
 
 // hasSpareCapacity reports whether the workers' idle time exceeded half of the time that the training loop waited for
 // data.
-func (t times) hasIdled() bool { return t.elapsed()-t.need > t.wait/2 }
+func (t stepTimes) hasSpareCapacity() bool { return t.elapsed()-t.load > t.wait/2 }
 
 // meter measures how long the training loop waits for data: at startup, at the start of each later iteration (gaps),
 // and in all other steps.
 type meter struct {
-	started      bool
-	start, gaps  time.Duration
-	lead         time.Duration // how far ahead the workers would be with the deepest prefetch queue
-	all          times         // totals, excluding the very first batch
-	older, newer times         // two windows of recent steps, covering up to half of the run or one minute
+	started           bool
+	startupWait, gaps time.Duration
+	lead              time.Duration // how far ahead the workers would be with the deepest prefetch queue
+	total             stepTimes     // totals, excluding the very first batch
+	older, newer      stepTimes     // two windows of recent steps, covering up to half of the run or one minute
 
-	blocked   time.Time     // start of the current wait; zero if the training loop is not waiting
-	cpuRead   time.Time     // time of the last CPU sample; at most cpuSampleInterval before blockedSince
-	cpuBefore time.Duration // the process's CPU time at cpuSampledAt
+	blockedSince time.Time     // start of the current wait; zero if the training loop is not waiting
+	cpuSampledAt time.Time     // time of the last CPU sample; at most cpuSampleInterval before blockedSince
+	cpuSample    time.Duration // the process's CPU time at cpuSampledAt
 
 	awaitsSource bool      // whether the current wait is for a Mapper's input rather than for the workers
 	itemArrived  time.Time // when the Mapper's input last ended a wait by yielding an item
@@ -59,58 +61,58 @@ type meter struct {
 
 // cpuSampleInterval is the minimum interval between readings of the CPU time, since a reading takes longer than
 // loading a fast batch.
-const briefly = 500 * time.Microsecond
+const cpuSampleInterval = 500 * time.Microsecond
 
-func (m *meter) record(step times, first bool, workers int) {
+func (m *meter) record(step stepTimes, first bool, workers int) {
 	if !m.started {
 		m.started = true
-		m.start = step.wait
+		m.startupWait = step.wait
 		return
 	}
-	m.all.add(step)
-	if m.all.steps == 2*workers { // two steps per worker have passed since markStale
-		m.older = times{}
+	m.total.add(step)
+	if m.total.steps == 2*workers { // two steps per worker have passed since markStale
+		m.older = stepTimes{}
 	}
 	if first {
 		m.gaps += step.wait
 		return
 	}
-	m.lead += step.work - step.need
+	m.lead += step.work - step.load
 	step.shortfall = max(0, -m.lead)
-	m.lead = min(max(0, m.lead), m.all.workOfStep()*time.Duration(MostAhead*workers))
-	length := min(max(time.Second, m.all.elapsed()/4), 30*time.Second)
+	m.lead = min(max(0, m.lead), m.total.workPerStep()*time.Duration(MaxDepthPerWorker*workers))
+	length := min(max(time.Second, m.total.elapsed()/4), 30*time.Second)
 	if m.newer.steps >= max(64, 2*workers) && m.newer.elapsed() > length {
-		m.older, m.newer = m.newer, times{}
+		m.older, m.newer = m.newer, stepTimes{}
 	}
 	m.newer.add(step)
 }
 
 // markStale marks the measurements so far as outdated, because workers have been added. They still count as recent
 // until two new steps per worker have been recorded.
-func (m *meter) outdate() {
+func (m *meter) markStale() {
 	m.older.add(m.newer)
-	m.newer, m.all, m.gaps = times{}, times{}, 0
+	m.newer, m.total, m.gaps = stepTimes{}, stepTimes{}, 0
 }
 
 // currentWait returns the timings of the wait that is in progress. It returns zero if the training loop is not
 // waiting, or has only just begun to.
-func (m *meter) stall() times {
-	if m.blocked.IsZero() {
-		return times{}
+func (m *meter) currentWait() stepTimes {
+	if m.blockedSince.IsZero() {
+		return stepTimes{}
 	}
-	lasted := time.Since(m.blocked)
-	if lasted < briefly {
-		return times{}
+	lasted := time.Since(m.blockedSince)
+	if lasted < cpuSampleInterval {
+		return stepTimes{}
 	}
-	t := times{wait: lasted, shortfall: lasted, watched: time.Since(m.cpuRead), cpu: CPUTime() - m.cpuBefore}
+	t := stepTimes{wait: lasted, shortfall: lasted, sampledWait: time.Since(m.cpuSampledAt), cpu: CPUTime() - m.cpuSample}
 	if !m.awaitsSource {
-		t.need = min(lasted, time.Since(m.itemArrived))
+		t.load = min(lasted, time.Since(m.itemArrived))
 	}
 	return t
 }
 
-func (m *meter) recent() times {
-	t := m.stall()
+func (m *meter) recent() stepTimes {
+	t := m.currentWait()
 	t.add(m.older)
 	t.add(m.newer)
 	return t
@@ -118,11 +120,11 @@ func (m *meter) recent() times {
 
 // usedCores returns the average number of cores that the workers used while the training loop waited. If too little
 // of the wait was sampled, it returns +Inf, so that the workers count as CPU-bound.
-func (t times) usedCores() float64 {
-	if t.watched <= t.wait/4 {
+func (t stepTimes) usedCores() float64 {
+	if t.sampledWait <= t.wait/4 {
 		return math.Inf(1)
 	}
-	return float64(t.cpu) / float64(t.watched)
+	return float64(t.cpu) / float64(t.sampledWait)
 }
 
 // AwaitSource notes that the next wait is for the source of a Mapper, so it does not count toward Report.Fetch.
@@ -145,13 +147,13 @@ func (p *Pacer) Block(began time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	m := &p.meter
-	if !m.blocked.IsZero() { // another loop is already waiting
+	if !m.blockedSince.IsZero() { // another loop is already waiting
 		return
 	}
-	m.blocked = began
-	if m.blocked.Sub(m.cpuRead) > briefly {
-		m.cpuRead = m.blocked
-		m.cpuBefore = CPUTime()
+	m.blockedSince = began
+	if m.blockedSince.Sub(m.cpuSampledAt) > cpuSampleInterval {
+		m.cpuSampledAt = m.blockedSince
+		m.cpuSample = CPUTime()
 	}
 }
 
@@ -160,27 +162,27 @@ func (p *Pacer) Block(began time.Time) {
 func (p *Pacer) Unblock(hasBatch bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	t := p.meter.stall()
+	t := p.meter.currentWait()
 	if hasBatch {
-		t = times{cpu: t.cpu, watched: t.watched}
+		t = stepTimes{cpu: t.cpu, sampledWait: t.sampledWait}
 	}
 	p.meter.newer.add(t)
-	p.meter.blocked = time.Time{}
+	p.meter.blockedSince = time.Time{}
 	p.meter.awaitsSource = false
 }
 
 // Report returns the current number of workers, the prefetch depth, and the measured wait times.
 func (p *Pacer) Report() Report {
-	slowdown := contention() // reads files, so call it before taking the lock
+	slowdown := cpuContention() // reads files, so call it before taking the lock
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	m := &p.meter
 	recent := m.recent()
-	r := Report{Workers: p.Workers(), Prefetch: p.Depth(), Room: p.room(), Start: m.start, Stalled: m.stall().wait, Recent: recent.elapsed()}
-	r.Gaps = m.all.share(m.gaps)
-	r.Wait = recent.share(recent.wait)
-	r.Shortfall = min(1, recent.share(recent.shortfall))
-	r.Fetch = recent.needOfStep() * time.Duration(r.Workers)
+	r := Report{Workers: p.Workers(), Prefetch: p.Depth(), Room: p.depthLimit(), Start: m.startupWait, Stalled: m.currentWait().wait, Recent: recent.elapsed()}
+	r.Gaps = m.total.fraction(m.gaps)
+	r.Wait = recent.fraction(recent.wait)
+	r.Shortfall = min(1, recent.fraction(recent.shortfall))
+	r.Fetch = recent.loadPerStep() * time.Duration(r.Workers)
 	r.hidesDemand = slowdown == 0
 	r.Computing = min(1, max(1, slowdown)*recent.usedCores()/float64(min(r.Workers, runtime.GOMAXPROCS(0))))
 	return r

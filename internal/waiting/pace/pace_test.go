@@ -36,7 +36,7 @@ func TestWorkersThatComputeStopAtTheCores(t *testing.T) {
 	p := New(Settings{Workers: cores, Depth: 2 * cores, Auto: true, Grows: true, Bytes: DefaultBytes})
 	for i := range 50 * cores {
 		took := time.Second * time.Duration(cores)
-		p.meter.newer.add(times{cpu: took, watched: time.Second})
+		p.meter.newer.add(stepTimes{cpu: took, sampledWait: time.Second})
 		p.Record(Step{First: i == 0, Work: time.Millisecond, Wait: time.Second, Took: took, Planned: math.MaxInt})
 	}
 	if cause, text := Diagnose(p.Report()); p.Workers() != cores || cause != Computing {
@@ -72,7 +72,7 @@ func TestTraces(t *testing.T) {
 				workers := float64(p.Workers())
 				took := phase.Took + phase.Each*max(0, workers-phase.Served)
 				wait := time.Duration(1e9 * max(phase.Source, took/workers-0.05))
-				watch := times{watched: wait}
+				watch := stepTimes{sampledWait: wait}
 				if phase.Computes {
 					watch.cpu = wait * time.Duration(workers)
 				}

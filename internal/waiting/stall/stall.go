@@ -13,12 +13,12 @@ import (
 )
 
 // pollInterval is how often Watch checks for progress.
-const interval = 50 * time.Millisecond
+const pollInterval = 50 * time.Millisecond
 
 // watchdog tracks the active waits of an operation that is monitored by Watch.
-type watch struct {
-	limit    time.Duration
-	advanced atomic.Bool // whether there has been progress since the last poll
+type watchdog struct {
+	limit         time.Duration
+	hasProgressed atomic.Bool // whether there has been progress since the last poll
 
 	mu    sync.Mutex
 	waits []*Wait // active waits, oldest first
@@ -28,12 +28,12 @@ type watchKey struct{}
 
 // Watch returns a context whose waits are monitored. If they make no progress for the duration limit, Watch calls
 // onStall once, with the cause of the oldest wait. onStall is never called after stop returns.
-func Watch(ctx context.Context, limit time.Duration, stuck func(cause string)) (_ context.Context, stop func()) {
-	w := &watch{limit: limit}
+func Watch(ctx context.Context, limit time.Duration, onStall func(cause string)) (_ context.Context, stop func()) {
+	w := &watchdog{limit: limit}
 	watching, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	running.Go(func() {
-		ticker := time.NewTicker(interval)
+		ticker := time.NewTicker(pollInterval)
 		defer ticker.Stop()
 		// Count ticks rather than elapsed time, because the clock keeps running while the whole job is suspended.
 		for waited := time.Duration(0); ; {
@@ -42,14 +42,14 @@ func Watch(ctx context.Context, limit time.Duration, stuck func(cause string)) (
 				return
 			case <-ticker.C:
 			}
-			cause := w.look()
+			cause := w.poll()
 			if cause == "" {
 				waited = 0
 				continue
 			}
-			waited += interval
+			waited += pollInterval
 			if waited >= limit {
-				stuck(cause)
+				onStall(cause)
 				return
 			}
 		}
@@ -62,10 +62,10 @@ func Watch(ctx context.Context, limit time.Duration, stuck func(cause string)) (
 
 // poll returns the cause of the oldest active wait. It returns "" if nothing is waiting, or if there has been
 // progress since the previous poll.
-func (w *watch) look() string {
+func (w *watchdog) poll() string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.advanced.Swap(false) || len(w.waits) == 0 {
+	if w.hasProgressed.Swap(false) || len(w.waits) == 0 {
 		return ""
 	}
 	return w.waits[0].cause
@@ -73,7 +73,7 @@ func (w *watch) look() string {
 
 // Limit returns the timeout that was passed to Watch. ok is false if ctx is not being watched.
 func Limit(ctx context.Context) (limit time.Duration, ok bool) {
-	if w, ok := ctx.Value(watchKey{}).(*watch); ok {
+	if w, ok := ctx.Value(watchKey{}).(*watchdog); ok {
 		return w.limit, true
 	}
 	return 0, false
@@ -81,13 +81,13 @@ func Limit(ctx context.Context) (limit time.Duration, ok bool) {
 
 // Wait represents a blocking operation that Watch monitors. A nil *Wait is valid, and its methods do nothing.
 type Wait struct {
-	watch *watch
+	watch *watchdog
 	cause string // description of what is being waited for; "" while inactive
 }
 
 // NewWait returns an inactive Wait, or nil if ctx is not being watched.
 func NewWait(ctx context.Context) *Wait {
-	if w, ok := ctx.Value(watchKey{}).(*watch); ok {
+	if w, ok := ctx.Value(watchKey{}).(*watchdog); ok {
 		return &Wait{watch: w}
 	}
 	return nil
@@ -111,7 +111,7 @@ func (w *Wait) For(cause string) {
 // connection.
 func (w *Wait) Advance() {
 	if w != nil {
-		w.watch.advanced.Store(true)
+		w.watch.hasProgressed.Store(true)
 	}
 }
 

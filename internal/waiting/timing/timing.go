@@ -17,11 +17,11 @@ const (
 	Blocked                     // a batch waits for parts that aren't in the cache
 	Filling                     // a part is fetched and decoded
 	Downloading                 // within Filling, the decoder waits for the network
-	activities
+	numActivities
 )
 
 // Meter sums the time of each activity over all goroutines.
-type Meter [activities]Clock
+type Meter [numActivities]Clock
 
 type key struct{}
 
@@ -33,12 +33,12 @@ func With(ctx context.Context, m *Meter) context.Context { return context.WithVa
 func Start(ctx context.Context, a Activity) *Clock {
 	m, ok := ctx.Value(key{}).(*Meter)
 	if !ok {
-		m = &unread
+		m = &discardMeter
 	}
 	return m[a].Start()
 }
 
-var unread Meter
+var discardMeter Meter
 
 // Sum returns the total time spent on a so far.
 func (m *Meter) Sum(a Activity) time.Duration { return m[a].Sum() }
@@ -64,12 +64,12 @@ func (c *Clock) Stop() { c.advance(-1) }
 // Sum returns the total duration of all intervals so far.
 func (c *Clock) Sum() time.Duration { return c.advance(0) }
 
-func (c *Clock) advance(more int) time.Duration {
+func (c *Clock) advance(delta int) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := time.Now() // read under the lock, or out-of-order times could decrease the sum
 	c.sum += time.Duration(c.running) * now.Sub(c.last)
 	c.last = now
-	c.running += more
+	c.running += delta
 	return c.sum
 }

@@ -74,7 +74,7 @@ func (p *Plan) count(ctx context.Context) (err error) {
 	}
 	p.Counts = Counts{Groups: make([]int, len(p.windows)), Tokens: make([]int, len(p.windows))}
 	var windowsDone, documentsDone, tooLong atomic.Int64
-	workers := min(8, 2*cores.Of(ctx))
+	workers := min(8, 2*cores.FromContext(ctx))
 	err = parallel.For(ctx, len(p.windows), workers, func(ctx context.Context, i int) error {
 		counts, err := p.countWindow(ctx, i, histogramOf)
 		p.Groups[i], p.Tokens[i] = counts.groups, counts.tokens

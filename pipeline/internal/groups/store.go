@@ -112,7 +112,7 @@ func (s *store) save(window int, g grouping) {
 func (s *store) writeFile(window int, data []byte) bool {
 	name, size := s.file(window), int64(len(data))
 	// Reserve cache space. The file is written even if it exceeds the limit, at the expense of other cached data.
-	s.account.Take(cachedir.Claim{Dir: name, Bytes: size})
+	s.account.ForceReserve(cachedir.Claim{Dir: name, Bytes: size})
 	const pinned = false // the store does not pin its files against eviction
 	if s.create() != nil || cachedir.WriteFile(name, data) != nil {
 		s.account.Settle(name, 0, pinned) // cancel the reservation

@@ -147,7 +147,7 @@ func (c *comparison) checkOrder(label string, saved, now Order) error {
 	case differsBeyondBatch || batchIsUnchanged: // a new global batch size does not explain the difference
 		return orderChangedError(label, saved, now)
 	case c.at.Position > 0: // the run resumes in the middle of an epoch
-		return fault.OtherBatchf("cannot change the global batch size in the middle of an epoch because the sampling " +
+		return fault.BatchMismatchf("cannot change the global batch size in the middle of an epoch because the sampling " +
 			"order depends on it; keep the original size until the epoch ends")
 	}
 	return nil // the global batch size has changed between epochs

@@ -104,7 +104,7 @@ func (s *Stream) transform(ctx context.Context, w *window, rows []int) (*result,
 		}
 		r, err := s.callSafely(ctx, input)
 		_, isBad := errors.AsType[*batch.SampleError](err)
-		canSkip := isBad && !fault.IsPassing(err) // a "passing" error is transient, and so not the row's fault
+		canSkip := isBad && !fault.IsTransient(err) // a "passing" error is transient, and so not the row's fault
 		if !canSkip || ctx.Err() != nil {
 			return r, err // this includes the usual case, success
 		}

@@ -71,7 +71,7 @@ func (s State) positionOf(c sampler.Cursor) (position, error) {
 	isEndless := s.Length == 0 // the saved run has no epoch length
 	switch {
 	case !s.allowsBatchSize(c.Global) && c.Step > 0: // step 0 is row 0 with any batch size
-		return at, fault.OtherBatchf("the saved state is inconsistent: its global batch size (%d) is not the one "+
+		return at, fault.BatchMismatchf("the saved state is inconsistent: its global batch size (%d) is not the one "+
 			"that its sampling order was created for; load the state exactly as it was saved", c.Global)
 	case isEndless && at.epoch() > 0:
 		return at, fmt.Errorf("the saved state is in epoch %d, but a stream without an epoch length only has epoch 0", at.epoch())

@@ -133,6 +133,6 @@ func asBadRow(err error) (*batch.SampleError, bool) {
 	if !ok {
 		return nil, false
 	}
-	isTemporary := fault.IsPassing(err) || errors.Is(err, context.Canceled)
+	isTemporary := fault.IsTransient(err) || errors.Is(err, context.Canceled)
 	return rowErr, !isTemporary
 }

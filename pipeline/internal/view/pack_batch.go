@@ -124,7 +124,7 @@ func (g *gather) copySegments(to cells, byTable []cells, segments []segment, pad
 func (g *gather) valuesOf(c *cells, s segment) ([]byte, error) {
 	values, n := c.row(s.row)
 	if t := g.tables[s.table]; n == 0 && t.isOptional(c.Name) {
-		fill := value.Of(c.Type, t.fills[c.Name])
+		fill := value.EncodeNumber(c.Type, t.fills[c.Name])
 		if fill == nil {
 			return nil, fault.Optionf("pipeline: invalid Options.Fill for column %q: value %v cannot be represented as %v",
 				c.Name, t.fills[c.Name], c.Type)

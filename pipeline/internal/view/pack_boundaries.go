@@ -31,7 +31,7 @@ func (r *Reader) markBoundaries(b *batch.Batch, segments []segment) {
 			copy(c.Offsets, rowOffsets)
 			copy(batch.View[int32](c), boundaries)
 		default: // max_length_q and max_length_k
-			repeat(c.Data, value.Of(batch.Int32, float64(maxLength)))
+			repeat(c.Data, value.EncodeNumber(batch.Int32, float64(maxLength)))
 		}
 	}
 }

@@ -32,7 +32,7 @@ func (r *Reader) setPads(defaults map[string]float64, canPad func(shards.Column)
 			return fault.Optionf("pipeline: invalid Options.Pad: "+
 				"column %q does not exist in the batches or is not a list column", name)
 		}
-		r.pads[i] = value.Of(r.Columns[i].Type, pad[name])
+		r.pads[i] = value.EncodeNumber(r.Columns[i].Type, pad[name])
 		if r.pads[i] == nil {
 			return fault.Optionf("pipeline: invalid Options.Pad for column %q: value %v cannot be represented as %v",
 				name, pad[name], r.Columns[i].Type)

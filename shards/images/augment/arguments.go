@@ -9,9 +9,9 @@ import (
 )
 
 // valueOr returns *field, or fallback if field is nil.
-func or[T any](field *T, byDefault T) T {
+func valueOr[T any](field *T, fallback T) T {
 	if field == nil {
-		return byDefault
+		return fallback
 	}
 	return *field
 }
@@ -24,15 +24,15 @@ func checkWithin[T int | float64](name string, value, low, high T) error {
 	return fmt.Errorf("invalid %s value %v: must be between %v and %v", name, value, low, high)
 }
 
-func checkProbability(p *float64) error { return checkWithin("P", or(p, 0), 0, 1) }
+func checkProbability(p *float64) error { return checkWithin("P", valueOr(p, 0), 0, 1) }
 
 // randomBool returns true with probability p, using the canvas's random number generator.
-func happens(c *canvas.Canvas, p float64) bool { return c.Rand.Float32() < float32(p) }
+func randomBool(c *canvas.Canvas, p float64) bool { return c.Rand.Float32() < float32(p) }
 
 // Bounds for arguments that have no natural minimum or maximum.
 const (
-	tiny = 1e-6
-	huge = 1e6
+	minPositiveArg = 1e-6
+	maxArg         = 1e6
 	// maxSide is the limit, in pixels, for padding and for the shorter side of a resized image.
 	maxSide = 1 << 16
 )
@@ -53,14 +53,14 @@ func (r *Range) check(name string, low, high float64) error {
 }
 
 // sample returns a uniformly distributed random number in r, using the canvas's random number generator.
-func (r Range) draw(c *canvas.Canvas) float64 {
+func (r Range) sample(c *canvas.Canvas) float64 {
 	return float64(c.Rand.Uniform(float32(r[0]), float32(r[1])))
 }
 
 // Color is an RGB color with values from 0 to 255. For a single-channel image, the three values must be equal.
 type Color [3]int
 
-func (f Color) check(s *state) error {
+func (f Color) check(s *imageInfo) error {
 	if min(f[0], f[1], f[2]) < 0 || max(f[0], f[1], f[2]) > 255 {
 		return fmt.Errorf("invalid Fill color %v: values must be between 0 and 255", f)
 	}
@@ -91,7 +91,7 @@ func (i Interpolation) check() error {
 }
 
 // filterOr returns the pixels.Filter that corresponds to i, or fallback if i is empty.
-func (i Interpolation) or(byDefault pixels.Filter) pixels.Filter {
+func (i Interpolation) filterOr(fallback pixels.Filter) pixels.Filter {
 	switch i {
 	case Nearest:
 		return pixels.Nearest
@@ -100,7 +100,7 @@ func (i Interpolation) or(byDefault pixels.Filter) pixels.Filter {
 	case Bicubic:
 		return pixels.Bicubic
 	}
-	return byDefault
+	return fallback
 }
 
 // checkChannels returns an error unless values contains either one value per channel or a single value, and every
@@ -120,11 +120,11 @@ func checkChannels(name string, values []float64, channels int) error {
 
 // broadcastChannels converts values to one float32 per RGB channel. A single value is repeated for all three
 // channels.
-func byChannel(values []float64) (each [3]float32) {
-	for i := range each {
-		each[i] = float32(values[i%len(values)])
+func broadcastChannels(values []float64) (perChannel [3]float32) {
+	for i := range perChannel {
+		perChannel[i] = float32(values[i%len(values)])
 	}
-	return each
+	return perChannel
 }
 
 // round rounds x to the nearest integer, with ties to even, like Python's round.

@@ -25,16 +25,16 @@ type RandAugment struct {
 const (
 	defaultBins = 31
 	maxBins     = 1 << 14
-	maxChanges  = 1000
+	maxOps      = 1000
 )
 
-func (o RandAugment) check(s *state) error {
-	bins := or(o.Bins, defaultBins)
+func (o RandAugment) check(s *imageInfo) error {
+	bins := valueOr(o.Bins, defaultBins)
 	return cmp.Or(
-		s.needPicture(),
-		checkWithin("Ops", or(o.Ops, 2), 0, maxChanges),
+		s.requirePicture(),
+		checkWithin("Ops", valueOr(o.Ops, 2), 0, maxOps),
 		checkWithin("Bins", bins, 2, maxBins),
-		checkWithin("Magnitude", or(o.Magnitude, 9), 0, bins-1),
+		checkWithin("Magnitude", valueOr(o.Magnitude, 9), 0, bins-1),
 		o.Interpolation.check(),
 		o.Fill.check(s),
 	)
@@ -42,13 +42,13 @@ func (o RandAugment) check(s *state) error {
 
 func (o RandAugment) apply(c *canvas.Canvas) error {
 	p := policy{
-		shear: 0.3, degrees: 30, enhance: 0.9, lostBits: 4,
+		shear: 0.3, degrees: 30, enhance: 0.9, maxDroppedBits: 4,
 		shiftX: float32(150. / 331 * float64(c.Size().X)),
 		shiftY: float32(150. / 331 * float64(c.Size().Y)),
-		bins:   or(o.Bins, defaultBins), filter: o.Interpolation.or(pixels.Nearest), fill: o.Fill.bytes(), v2: o.V2,
+		bins:   valueOr(o.Bins, defaultBins), filter: o.Interpolation.filterOr(pixels.Nearest), fill: o.Fill.bytes(), v2: o.V2,
 	}
-	for range or(o.Ops, 2) {
-		if err := p.apply(c, drawChange(c), or(o.Magnitude, 9)); err != nil {
+	for range valueOr(o.Ops, 2) {
+		if err := p.apply(c, randomOpKind(c), valueOr(o.Magnitude, 9)); err != nil {
 			return err
 		}
 	}
@@ -64,10 +64,10 @@ type TrivialAugmentWide struct {
 	V2            bool
 }
 
-func (o TrivialAugmentWide) check(s *state) error {
+func (o TrivialAugmentWide) check(s *imageInfo) error {
 	return cmp.Or(
-		s.needPicture(),
-		checkWithin("Bins", or(o.Bins, defaultBins), 2, maxBins),
+		s.requirePicture(),
+		checkWithin("Bins", valueOr(o.Bins, defaultBins), 2, maxBins),
 		o.Interpolation.check(),
 		o.Fill.check(s),
 	)
@@ -75,10 +75,10 @@ func (o TrivialAugmentWide) check(s *state) error {
 
 func (o TrivialAugmentWide) apply(c *canvas.Canvas) error {
 	p := policy{
-		shear: 0.99, degrees: 135, enhance: 0.99, lostBits: 6, shiftX: 32, shiftY: 32,
-		bins: or(o.Bins, defaultBins), filter: o.Interpolation.or(pixels.Nearest), fill: o.Fill.bytes(), v2: o.V2,
+		shear: 0.99, degrees: 135, enhance: 0.99, maxDroppedBits: 6, shiftX: 32, shiftY: 32,
+		bins: valueOr(o.Bins, defaultBins), filter: o.Interpolation.filterOr(pixels.Nearest), fill: o.Fill.bytes(), v2: o.V2,
 	}
-	chosen := drawChange(c)
+	chosen := randomOpKind(c)
 	bin := 0
 	if shearX <= chosen && chosen <= solarize {
 		bin = c.Rand.IntN(p.bins)
@@ -87,10 +87,10 @@ func (o TrivialAugmentWide) apply(c *canvas.Canvas) error {
 }
 
 // opKind identifies one of the operations that RandAugment chooses from. The values are in torchvision's order.
-type change int
+type opKind int
 
 const (
-	identity change = iota
+	identity opKind = iota
 	shearX
 	shearY
 	translateX
@@ -104,16 +104,16 @@ const (
 	solarize
 	autoContrast
 	equalize
-	changes
+	numOpKinds
 )
 
-func drawChange(c *canvas.Canvas) change { return change(c.Rand.IntN(int(changes))) }
+func randomOpKind(c *canvas.Canvas) opKind { return opKind(c.Rand.IntN(int(numOpKinds))) }
 
 // policy contains the settings of RandAugment or TrivialAugmentWide: the maximum magnitude of each operation, and the
 // arguments that all operations share.
 type policy struct {
 	shear, shiftX, shiftY, degrees, enhance float32
-	lostBits                                int
+	maxDroppedBits                          int
 
 	bins   int
 	filter pixels.Filter
@@ -122,25 +122,25 @@ type policy struct {
 }
 
 // apply runs the chosen operation on c. bin selects its magnitude, from 0 (weakest) to p.bins-1 (strongest).
-func (p *policy) apply(c *canvas.Canvas, chosen change, bin int) error {
+func (p *policy) apply(c *canvas.Canvas, chosen opKind, bin int) error {
 	switch chosen {
 	case shearX:
-		return p.applyShear(c, p.signed(c, p.shear, bin), 0)
+		return p.applyShear(c, p.signedMagnitude(c, p.shear, bin), 0)
 	case shearY:
-		return p.applyShear(c, 0, p.signed(c, p.shear, bin))
+		return p.applyShear(c, 0, p.signedMagnitude(c, p.shear, bin))
 	case translateX:
-		return p.translate(c, image.Pt(int(p.signed(c, p.shiftX, bin)), 0))
+		return p.translate(c, image.Pt(int(p.signedMagnitude(c, p.shiftX, bin)), 0))
 	case translateY:
-		return p.translate(c, image.Pt(0, int(p.signed(c, p.shiftY, bin))))
+		return p.translate(c, image.Pt(0, int(p.signedMagnitude(c, p.shiftY, bin))))
 	case rotate:
-		degrees := p.signed(c, p.degrees, bin)
+		degrees := p.signedMagnitude(c, p.degrees, bin)
 		return c.Replace(func(dst, src *pixels.Image) { pixels.Rotate(dst, src, degrees, p.filter, p.fill) })
 	case brightness, saturation, contrast, sharpness:
-		return enhance(c, chosen, 1+p.signed(c, p.enhance, bin))
+		return enhance(c, chosen, 1+p.signedMagnitude(c, p.enhance, bin))
 	case posterize:
-		return c.Change(func(m *pixels.Image) { pixels.Posterize(m, p.bits(bin)) })
+		return c.Change(func(m *pixels.Image) { pixels.Posterize(m, p.posterizeBits(bin)) })
 	case solarize:
-		return c.Change(func(m *pixels.Image) { pixels.Solarize(m, p.threshold(bin)) })
+		return c.Change(func(m *pixels.Image) { pixels.Solarize(m, p.solarizeThreshold(bin)) })
 	case autoContrast:
 		return c.Change(pixels.AutoContrast)
 	case equalize:
@@ -150,7 +150,7 @@ func (p *policy) apply(c *canvas.Canvas, chosen change, bin int) error {
 }
 
 // signedMagnitude maps bin linearly from [0, p.bins-1] to [0, largest], and negates the result with probability 0.5.
-func (p *policy) signed(c *canvas.Canvas, largest float32, bin int) float64 {
+func (p *policy) signedMagnitude(c *canvas.Canvas, largest float32, bin int) float64 {
 	var negative bool
 	if p.v2 {
 		negative = c.Rand.Float32() <= 0.5
@@ -165,8 +165,8 @@ func (p *policy) signed(c *canvas.Canvas, largest float32, bin int) float64 {
 }
 
 // posterizeBits returns the number of bits per channel that posterize keeps at the given magnitude bin.
-func (p *policy) bits(bin int) int {
-	lost := float32(bin) / float32(float64(p.bins-1)/float64(p.lostBits))
+func (p *policy) posterizeBits(bin int) int {
+	lost := float32(bin) / float32(float64(p.bins-1)/float64(p.maxDroppedBits))
 	if p.v2 {
 		return round(float64(8 - lost))
 	}
@@ -174,14 +174,14 @@ func (p *policy) bits(bin int) int {
 }
 
 // solarizeThreshold returns the lowest pixel value that solarize inverts at the given magnitude bin.
-func (p *policy) threshold(bin int) float64 {
+func (p *policy) solarizeThreshold(bin int) float64 {
 	if p.v2 {
 		return 255 * float64(torchrand.Linspace(1, 0, p.bins, bin))
 	}
 	return float64(torchrand.Linspace(255, 0, p.bins, bin))
 }
 
-func enhance(c *canvas.Canvas, chosen change, factor float64) error {
+func enhance(c *canvas.Canvas, chosen opKind, factor float64) error {
 	switch chosen {
 	case brightness:
 		return c.Change(func(m *pixels.Image) { pixels.Brightness(m, factor) })

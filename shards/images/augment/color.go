@@ -18,12 +18,12 @@ type ColorJitter struct {
 	V2  bool
 }
 
-func (o ColorJitter) check(s *state) error {
+func (o ColorJitter) check(s *imageInfo) error {
 	return cmp.Or(
-		s.needPicture(),
-		o.Brightness.check("Brightness", 0, huge),
-		o.Contrast.check("Contrast", 0, huge),
-		o.Saturation.check("Saturation", 0, huge),
+		s.requirePicture(),
+		o.Brightness.check("Brightness", 0, maxArg),
+		o.Contrast.check("Contrast", 0, maxArg),
+		o.Saturation.check("Saturation", 0, maxArg),
 		o.Hue.check("Hue", -0.5, 0.5),
 	)
 }
@@ -38,7 +38,7 @@ func (o ColorJitter) apply(c *canvas.Canvas) error {
 	var amounts [4]float64
 	for i, r := range ranges {
 		if r != nil {
-			amounts[i] = r.draw(c)
+			amounts[i] = r.sample(c)
 		}
 	}
 	return c.Change(func(m *pixels.Image) {
@@ -59,16 +59,16 @@ type Grayscale struct {
 	Channels *int // the number of output channels: 1 (the default) or 3
 }
 
-func (o Grayscale) check(s *state) error {
-	s.Channels = or(o.Channels, 1)
+func (o Grayscale) check(s *imageInfo) error {
+	s.Channels = valueOr(o.Channels, 1)
 	if s.Channels != 1 && s.Channels != 3 {
 		return fmt.Errorf("invalid Channels value %d: must be 1 or 3", s.Channels)
 	}
-	return s.needPicture()
+	return s.requirePicture()
 }
 
 func (o Grayscale) apply(c *canvas.Canvas) error {
-	c.Channels = or(o.Channels, 1)
+	c.Channels = valueOr(o.Channels, 1)
 	return c.Change(pixels.Grayscale)
 }
 
@@ -78,12 +78,12 @@ type RandomGrayscale struct {
 	V2 bool
 }
 
-func (o RandomGrayscale) check(s *state) error {
-	return cmp.Or(s.needPicture(), checkProbability(o.P))
+func (o RandomGrayscale) check(s *imageInfo) error {
+	return cmp.Or(s.requirePicture(), checkProbability(o.P))
 }
 
 func (o RandomGrayscale) apply(c *canvas.Canvas) error {
-	if !happens(c, or(o.P, 0.1)) {
+	if !randomBool(c, valueOr(o.P, 0.1)) {
 		return nil
 	}
 	return c.Change(pixels.Grayscale)
@@ -96,15 +96,15 @@ type RandomSolarize struct {
 	V2        bool
 }
 
-func (o RandomSolarize) check(s *state) error {
+func (o RandomSolarize) check(s *imageInfo) error {
 	if s.Form == Bytes && o.Threshold != float64(byte(o.Threshold)) {
 		return fmt.Errorf("invalid Threshold %v: must be an integer between 0 and 255 for a tensor", o.Threshold)
 	}
-	return cmp.Or(s.needBytes(), checkWithin("Threshold", o.Threshold, -huge, huge), checkProbability(o.P))
+	return cmp.Or(s.require8Bit(), checkWithin("Threshold", o.Threshold, -maxArg, maxArg), checkProbability(o.P))
 }
 
 func (o RandomSolarize) apply(c *canvas.Canvas) error {
-	p := or(o.P, 0.5)
+	p := valueOr(o.P, 0.5)
 	if o.V2 { // v1 compares in float64
 		p = float64(float32(p))
 	}
@@ -122,17 +122,17 @@ type GaussianBlur struct {
 	V2                        bool
 }
 
-func (o GaussianBlur) check(s *state) error {
+func (o GaussianBlur) check(s *imageInfo) error {
 	const maxKernel = 1023
 	if o.KernelWidth%2 != 1 || o.KernelHeight%2 != 1 || max(o.KernelWidth, o.KernelHeight) > maxKernel {
 		return fmt.Errorf("invalid KernelWidth %d or KernelHeight %d: both must be odd numbers between 1 and %d",
 			o.KernelWidth, o.KernelHeight, maxKernel)
 	}
-	return cmp.Or(s.needBytes(), o.Sigma.check("Sigma", tiny, huge))
+	return cmp.Or(s.require8Bit(), o.Sigma.check("Sigma", minPositiveArg, maxArg))
 }
 
 func (o GaussianBlur) apply(c *canvas.Canvas) error {
-	sigma := or(o.Sigma, Range{0.1, 2}).draw(c)
+	sigma := valueOr(o.Sigma, Range{0.1, 2}).sample(c)
 	if size := c.Size(); o.KernelWidth/2 >= size.X || o.KernelHeight/2 >= size.Y {
 		return fmt.Errorf("GaussianBlur: image size %d×%d is too small for a %d×%d kernel; use a smaller kernel",
 			size.X, size.Y, o.KernelWidth, o.KernelHeight)

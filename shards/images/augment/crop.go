@@ -15,19 +15,19 @@ type CenterCrop struct {
 	Height, Width int
 }
 
-func (o CenterCrop) check(s *state) error {
+func (o CenterCrop) check(s *imageInfo) error {
 	if s.Width != 0 && (o.Height > s.Height || o.Width > s.Width) {
-		if err := s.needBytes(); err != nil {
+		if err := s.require8Bit(); err != nil {
 			return err
 		}
 	}
-	return cmp.Or(s.needMovable(), s.setSize(o.Height, o.Width))
+	return cmp.Or(s.requireNotErased(), s.setSize(o.Height, o.Width))
 }
 
 func (o CenterCrop) apply(c *canvas.Canvas) error {
 	size := image.Pt(o.Width, o.Height)
-	room := c.Size().Sub(size)
-	corner := image.Pt(round(float64(max(room.X, 0))/2), round(float64(max(room.Y, 0))/2))
+	maxOffset := c.Size().Sub(size)
+	corner := image.Pt(round(float64(max(maxOffset.X, 0))/2), round(float64(max(maxOffset.Y, 0))/2))
 	c.Crop(boxAt(corner, size).Intersect(image.Rectangle{Max: c.Size()}))
 	missing := size.Sub(c.Size())
 	return pad(c, [4]int{missing.X / 2, missing.Y / 2, (missing.X + 1) / 2, (missing.Y + 1) / 2}, pixels.Constant, Color{})
@@ -58,7 +58,7 @@ type RandomCrop struct {
 	V2            bool
 }
 
-func (o RandomCrop) check(s *state) error {
+func (o RandomCrop) check(s *imageInfo) error {
 	if _, ok := paddings[o.PaddingMode]; !ok {
 		return fmt.Errorf("invalid PaddingMode %q: must be constant, edge, reflect or symmetric", o.PaddingMode)
 	}
@@ -68,11 +68,11 @@ func (o RandomCrop) check(s *state) error {
 		}
 	}
 	if o.Padding != [4]int{} || o.PadIfNeeded {
-		if err := cmp.Or(s.needBytes(), o.Fill.check(s)); err != nil {
+		if err := cmp.Or(s.require8Bit(), o.Fill.check(s)); err != nil {
 			return err
 		}
 	}
-	return cmp.Or(s.needMovable(), s.setSize(o.Height, o.Width))
+	return cmp.Or(s.requireNotErased(), s.setSize(o.Height, o.Width))
 }
 
 func (o RandomCrop) apply(c *canvas.Canvas) error {
@@ -80,8 +80,8 @@ func (o RandomCrop) apply(c *canvas.Canvas) error {
 		return err
 	}
 	size := image.Pt(o.Width, o.Height)
-	room := c.Size().Sub(size)
-	if room.X < 0 || room.Y < 0 {
+	maxOffset := c.Size().Sub(size)
+	if maxOffset.X < 0 || maxOffset.Y < 0 {
 		advice := "set PadIfNeeded, or resize the image first"
 		if c.IsFloat() { // floats can't be padded or resized
 			advice = "resize the image before converting it to floats"
@@ -91,13 +91,13 @@ func (o RandomCrop) apply(c *canvas.Canvas) error {
 	}
 	// torchvision v1 samples either both coordinates or neither. v2 samples only those with more than one possible
 	// value.
-	both := !o.V2 && room != image.Point{}
+	both := !o.V2 && maxOffset != image.Point{}
 	var corner image.Point
-	if both || room.Y > 0 {
-		corner.Y = c.Rand.IntN(room.Y + 1)
+	if both || maxOffset.Y > 0 {
+		corner.Y = c.Rand.IntN(maxOffset.Y + 1)
 	}
-	if both || room.X > 0 {
-		corner.X = c.Rand.IntN(room.X + 1)
+	if both || maxOffset.X > 0 {
+		corner.X = c.Rand.IntN(maxOffset.X + 1)
 	}
 	c.Crop(boxAt(corner, size))
 	return nil

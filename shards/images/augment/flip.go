@@ -13,12 +13,12 @@ type RandomHorizontalFlip struct {
 	V2 bool
 }
 
-func (o RandomHorizontalFlip) check(s *state) error {
-	return cmp.Or(s.needMovable(), checkProbability(o.P))
+func (o RandomHorizontalFlip) check(s *imageInfo) error {
+	return cmp.Or(s.requireNotErased(), checkProbability(o.P))
 }
 
 func (o RandomHorizontalFlip) apply(c *canvas.Canvas) error {
-	if happens(c, or(o.P, 0.5)) {
+	if randomBool(c, valueOr(o.P, 0.5)) {
 		c.Mirror()
 	}
 	return nil
@@ -30,12 +30,12 @@ type RandomVerticalFlip struct {
 	V2 bool
 }
 
-func (o RandomVerticalFlip) check(s *state) error {
-	return cmp.Or(s.needMovable(), checkProbability(o.P))
+func (o RandomVerticalFlip) check(s *imageInfo) error {
+	return cmp.Or(s.requireNotErased(), checkProbability(o.P))
 }
 
 func (o RandomVerticalFlip) apply(c *canvas.Canvas) error {
-	if !happens(c, or(o.P, 0.5)) {
+	if !randomBool(c, valueOr(o.P, 0.5)) {
 		return nil
 	}
 	return c.Change(pixels.FlipVertically)

@@ -9,7 +9,7 @@ import (
 )
 
 // opTypes maps the name of each operation to its Go type.
-var types = byName(
+var opTypes = indexByName(
 	RandomResizedCrop{}, Resize{}, CenterCrop{}, RandomCrop{}, RandomHorizontalFlip{}, RandomVerticalFlip{},
 	RandAugment{}, TrivialAugmentWide{},
 	ColorJitter{}, Grayscale{}, RandomGrayscale{}, GaussianBlur{}, RandomSolarize{},
@@ -17,7 +17,7 @@ var types = byName(
 	RandomApply{}, Compose{}, Identity{},
 )
 
-func byName(ops ...Op) map[string]reflect.Type {
+func indexByName(ops ...Op) map[string]reflect.Type {
 	named := map[string]reflect.Type{}
 	for _, op := range ops {
 		t := reflect.TypeOf(op)
@@ -30,7 +30,7 @@ func byName(ops ...Op) map[string]reflect.Type {
 func (l List) MarshalJSON() ([]byte, error) {
 	objects := make([]map[string]any, len(l))
 	for i, op := range l {
-		name, err := nameOf(op)
+		name, err := opName(op)
 		if err != nil {
 			return nil, fmt.Errorf("augment: %w", err)
 		}
@@ -51,7 +51,7 @@ const maxNesting = 64
 // UnmarshalJSON decodes the output of MarshalJSON. It returns an error for unknown operations and fields,
 // but does not validate the field values; use [List.Supported] for that.
 func (l *List) UnmarshalJSON(data []byte) error {
-	if tooDeep(data) {
+	if isTooDeep(data) {
 		return fmt.Errorf("augment: operation list is nested more than %d levels deep", maxNesting)
 	}
 	var objects []map[string]json.RawMessage
@@ -70,7 +70,7 @@ func (l *List) UnmarshalJSON(data []byte) error {
 	return nil
 }
 
-func tooDeep(data []byte) bool {
+func isTooDeep(data []byte) bool {
 	tokens := json.NewDecoder(bytes.NewReader(data))
 	for depth := 0; depth <= maxNesting; {
 		token, err := tokens.Token()
@@ -92,7 +92,7 @@ func unmarshalOp(fields map[string]json.RawMessage) (Op, error) {
 	if json.Unmarshal(fields["Op"], &name) != nil {
 		return nil, errors.New(`missing operation name; set "Op" to a string such as "RandAugment"`)
 	}
-	t, ok := types[name]
+	t, ok := opTypes[name]
 	if !ok {
 		return nil, fmt.Errorf("unknown operation %q", name)
 	}

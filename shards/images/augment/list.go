@@ -31,7 +31,7 @@ import (
 // Op is an image operation, such as [RandAugment]. Pass operations as struct values, not as pointers.
 type Op interface {
 	// check validates the operation's fields, and updates s to describe its output image.
-	check(s *state) error
+	check(s *imageInfo) error
 	// apply runs the operation on c. The operation must have passed check.
 	apply(c *canvas.Canvas) error
 }
@@ -71,13 +71,13 @@ type Result struct {
 }
 
 // imageInfo tracks the properties of the image while a List is validated, before any actual image is available.
-type state struct {
+type imageInfo struct {
 	Shape
-	erased bool // whether RandomErasing may have been applied after the conversion to floats
+	mayBeErased bool // whether RandomErasing may have been applied after the conversion to floats
 }
 
 // setSize validates an operation's output size, and records it as the current image size.
-func (s *state) setSize(height, width int) error {
+func (s *imageInfo) setSize(height, width int) error {
 	if err := canvas.CheckSize(image.Pt(width, height)); err != nil {
 		return fmt.Errorf("invalid Height %d or Width %d: %w", height, width, err)
 	}
@@ -88,7 +88,7 @@ func (s *state) setSize(height, width int) error {
 
 // requirePicture returns an error if the image has already been converted to a tensor. It guards operations for which
 // torchvision produces different values on tensors than on Pillow images.
-func (s *state) needPicture() error {
+func (s *imageInfo) requirePicture() error {
 	if s.Form != Picture {
 		return errors.New("the image is already a tensor, but the operation is only supported on Pillow images; " +
 			"move the operation before the conversion to a tensor")
@@ -97,7 +97,7 @@ func (s *state) needPicture() error {
 }
 
 // require8Bit returns an error if the image has already been converted to floating point.
-func (s *state) needBytes() error {
+func (s *imageInfo) require8Bit() error {
 	if s.Form == Floats {
 		return errors.New("the image has already been converted to floats, but the operation requires 8-bit pixels; " +
 			"move the operation before the conversion")
@@ -107,8 +107,8 @@ func (s *state) needBytes() error {
 
 // requireNotErased returns an error if RandomErasing may have been applied to a floating-point image. The erased box
 // is only filled in when the output is written, so a later crop or flip would misplace it.
-func (s *state) needMovable() error {
-	if s.erased {
+func (s *imageInfo) requireNotErased() error {
+	if s.mayBeErased {
 		return errors.New("a crop or flip cannot follow RandomErasing on a floating-point image; move it before RandomErasing")
 	}
 	return nil
@@ -117,25 +117,25 @@ func (s *state) needMovable() error {
 // Supported validates the list, and returns the number of leading operations that can run.
 // If n is less than len(l), the error explains why operation n cannot run.
 func (l List) Supported() (n int, why error) {
-	_, n, why = l.check(start)
+	_, n, why = l.check(inputInfo)
 	return n, why
 }
 
 // Shape returns the output shape of the operations that [List.Supported] accepts. Height and Width
 // are 0 if they are random or depend on the input image.
 func (l List) Shape() Shape {
-	s, _, _ := l.check(start)
+	s, _, _ := l.check(inputInfo)
 	return s.Shape
 }
 
-var start = state{Shape: Shape{Form: Picture, Channels: 3}}
+var inputInfo = imageInfo{Shape: Shape{Form: Picture, Channels: 3}}
 
 // check validates the operations in order, for an input image described by s. It stops at the first error, and
 // returns a description of the image at that point and the number of valid operations.
-func (l List) check(s state) (after state, n int, err error) {
+func (l List) check(s imageInfo) (after imageInfo, n int, err error) {
 	next := s
 	for i, op := range l {
-		name, err := nameOf(op)
+		name, err := opName(op)
 		if err != nil {
 			return s, i, err
 		}
@@ -149,9 +149,9 @@ func (l List) check(s state) (after state, n int, err error) {
 
 // opName returns the type name of op, such as "Resize". It returns an error if op is not one of this package's
 // operation structs.
-func nameOf(op Op) (string, error) {
+func opName(op Op) (string, error) {
 	t := reflect.TypeOf(op)
-	if t == nil || types[t.Name()] != t {
+	if t == nil || opTypes[t.Name()] != t {
 		return "", fmt.Errorf("invalid operation type %T: expected a value such as augment.RandAugment{}", op)
 	}
 	return t.Name(), nil
@@ -209,7 +209,7 @@ type RandomApply struct {
 	V2   bool
 }
 
-func (o RandomApply) check(s *state) error {
+func (o RandomApply) check(s *imageInfo) error {
 	after, _, err := o.Then.check(*s)
 	if err != nil {
 		return err
@@ -227,7 +227,7 @@ func (o RandomApply) check(s *state) error {
 }
 
 func (o RandomApply) apply(c *canvas.Canvas) error {
-	p := float32(or(o.P, 0.5))
+	p := float32(valueOr(o.P, 0.5))
 	x := c.Rand.Float32()
 	if x > p || x == p && o.V2 {
 		return nil
@@ -240,7 +240,7 @@ type Compose struct {
 	Then List
 }
 
-func (o Compose) check(s *state) (err error) {
+func (o Compose) check(s *imageInfo) (err error) {
 	*s, _, err = o.Then.check(*s)
 	return err
 }
@@ -250,6 +250,6 @@ func (o Compose) apply(c *canvas.Canvas) error { return o.Then.Apply(c) }
 // Identity leaves the image unchanged. It represents transforms such as v2.ToPureTensor.
 type Identity struct{}
 
-func (Identity) check(*state) error { return nil }
+func (Identity) check(*imageInfo) error { return nil }
 
 func (Identity) apply(*canvas.Canvas) error { return nil }

@@ -20,17 +20,17 @@ type RandomResizedCrop struct {
 	V2            bool
 }
 
-func (o RandomResizedCrop) check(s *state) error {
+func (o RandomResizedCrop) check(s *imageInfo) error {
 	return cmp.Or(
 		checkResizing(s, o.Interpolation, o.V2),
 		s.setSize(o.Height, o.Width),
-		o.Scale.check("Scale", 0, huge),
-		o.Ratio.check("Ratio", tiny, huge),
+		o.Scale.check("Scale", 0, maxArg),
+		o.Ratio.check("Ratio", minPositiveArg, maxArg),
 	)
 }
 
 func (o RandomResizedCrop) apply(c *canvas.Canvas) error {
-	box, err := o.draw(c)
+	box, err := o.sampleBox(c)
 	if err != nil {
 		return err
 	}
@@ -38,31 +38,31 @@ func (o RandomResizedCrop) apply(c *canvas.Canvas) error {
 	return resize(c, image.Pt(o.Width, o.Height), o.Interpolation, o.WidthFirst)
 }
 
-func (o RandomResizedCrop) draw(c *canvas.Canvas) (image.Rectangle, error) {
-	whole := c.Size()
-	ratio := or(o.Ratio, Range{3. / 4, 4. / 3})
-	size, ok, err := drawSize(c, or(o.Scale, Range{0.08, 1}), ratio, func(size image.Point) bool {
-		return 0 < size.X && size.X <= whole.X && 0 < size.Y && size.Y <= whole.Y
+func (o RandomResizedCrop) sampleBox(c *canvas.Canvas) (image.Rectangle, error) {
+	imageSize := c.Size()
+	ratio := valueOr(o.Ratio, Range{3. / 4, 4. / 3})
+	size, ok, err := sampleBoxSize(c, valueOr(o.Scale, Range{0.08, 1}), ratio, func(size image.Point) bool {
+		return 0 < size.X && size.X <= imageSize.X && 0 < size.Y && size.Y <= imageSize.Y
 	})
 	if err != nil {
 		return image.Rectangle{}, err
 	}
 	if ok {
-		return drawPlace(c, size), nil
+		return placeRandomly(c, size), nil
 	}
 	// Fall back to the largest centered box with an allowed aspect ratio.
-	size = whole
-	switch own := float64(whole.X) / float64(whole.Y); {
-	case own < ratio[0]:
-		size.Y = round(float64(whole.X) / ratio[0])
-	case own > ratio[1]:
-		size.X = round(float64(whole.Y) * ratio[1])
+	size = imageSize
+	switch imageRatio := float64(imageSize.X) / float64(imageSize.Y); {
+	case imageRatio < ratio[0]:
+		size.Y = round(float64(imageSize.X) / ratio[0])
+	case imageRatio > ratio[1]:
+		size.X = round(float64(imageSize.Y) * ratio[1])
 	}
 	if size.X == 0 || size.Y == 0 {
 		return image.Rectangle{}, fmt.Errorf("RandomResizedCrop: cannot crop a %d×%d image to an aspect ratio in the range %v",
-			whole.X, whole.Y, ratio)
+			imageSize.X, imageSize.Y, ratio)
 	}
-	return boxAt(whole.Sub(size).Div(2), size), nil
+	return boxAt(imageSize.Sub(size).Div(2), size), nil
 }
 
 // Resize scales the image. Set either Shorter, or Height and Width.
@@ -77,7 +77,7 @@ type Resize struct {
 	V2         bool
 }
 
-func (o Resize) check(s *state) error {
+func (o Resize) check(s *imageInfo) error {
 	if err := checkResizing(s, o.Interpolation, o.V2); err != nil {
 		return err
 	}
@@ -92,26 +92,26 @@ func (o Resize) check(s *state) error {
 	if err := checkWithin("Shorter", o.Shorter, 1, maxSide); err != nil || s.Width == 0 {
 		return err
 	}
-	size := o.size(image.Pt(s.Width, s.Height))
+	size := o.outputSize(image.Pt(s.Width, s.Height))
 	return s.setSize(size.Y, size.X)
 }
 
 func (o Resize) apply(c *canvas.Canvas) error {
-	return resize(c, o.size(c.Size()), o.Interpolation, o.WidthFirst)
+	return resize(c, o.outputSize(c.Size()), o.Interpolation, o.WidthFirst)
 }
 
 // outputSize returns the size that an image of size input is resized to.
-func (o Resize) size(from image.Point) image.Point {
+func (o Resize) outputSize(input image.Point) image.Point {
 	if o.Shorter == 0 {
 		return image.Pt(o.Width, o.Height)
 	}
 	short := o.Shorter
-	long := short * max(from.X, from.Y) / min(from.X, from.Y)
+	long := short * max(input.X, input.Y) / min(input.X, input.Y)
 	if o.MaxSize != 0 && long > o.MaxSize {
 		short = o.MaxSize * short / long
 		long = o.MaxSize
 	}
-	if from.X <= from.Y {
+	if input.X <= input.Y {
 		return image.Pt(short, long)
 	}
 	return image.Pt(long, short)
@@ -121,12 +121,12 @@ func (o Resize) size(from image.Point) image.Point {
 //
 // torchvision v1 resizes uint8 tensors in floating point, whereas v2 and this package use integer arithmetic. The
 // differences are small, but later operations such as solarize can amplify them.
-func checkResizing(s *state, i Interpolation, v2 bool) error {
+func checkResizing(s *imageInfo, i Interpolation, v2 bool) error {
 	if s.Form == Bytes && i != Nearest && !v2 {
 		return errors.New("torchvision v1's bilinear and bicubic resizing is only supported on Pillow images; " +
 			"resize before converting to a tensor, or use transforms.v2")
 	}
-	return cmp.Or(s.needBytes(), i.check())
+	return cmp.Or(s.require8Bit(), i.check())
 }
 
 func resize(c *canvas.Canvas, size image.Point, i Interpolation, widthFirst bool) error {
@@ -135,5 +135,5 @@ func resize(c *canvas.Canvas, size image.Point, i Interpolation, widthFirst bool
 			return err
 		}
 	}
-	return c.Resize(size, i.or(pixels.Bilinear), widthFirst)
+	return c.Resize(size, i.filterOr(pixels.Bilinear), widthFirst)
 }

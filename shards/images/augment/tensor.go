@@ -15,8 +15,8 @@ import (
 // ToBytes converts the image to [Bytes], as PILToTensor and v2.ToImage do.
 type ToBytes struct{}
 
-func (ToBytes) check(s *state) error {
-	err := s.needBytes()
+func (ToBytes) check(s *imageInfo) error {
+	err := s.require8Bit()
 	s.Form = Bytes
 	return err
 }
@@ -31,7 +31,7 @@ type ToFloats struct {
 	Multiply bool // multiplies by 1/255 instead, as v2.ToDtype does. The last bit can differ.
 }
 
-func (ToFloats) check(s *state) error {
+func (ToFloats) check(s *imageInfo) error {
 	if s.Form == Floats {
 		return errors.New("the image has already been converted to floats; remove the second conversion")
 	}
@@ -49,7 +49,7 @@ type Normalize struct {
 	Mean, Std []float64 // one value per channel, or a single value for all channels
 }
 
-func (o Normalize) check(s *state) error {
+func (o Normalize) check(s *imageInfo) error {
 	if s.Form != Floats {
 		return errors.New("normalization requires a floating-point image; add ToFloats before Normalize")
 	}
@@ -60,7 +60,7 @@ func (o Normalize) check(s *state) error {
 }
 
 func (o Normalize) apply(c *canvas.Canvas) error {
-	c.Normalize(pixels.Norm{Mean: byChannel(o.Mean), Std: byChannel(o.Std)})
+	c.Normalize(pixels.Norm{Mean: broadcastChannels(o.Mean), Std: broadcastChannels(o.Std)})
 	return nil
 }
 
@@ -75,15 +75,15 @@ type RandomErasing struct {
 	V2    bool
 }
 
-func (o RandomErasing) check(s *state) error {
+func (o RandomErasing) check(s *imageInfo) error {
 	if s.Form == Picture && !o.V2 {
 		return errors.New("RandomErasing requires a tensor; convert the image with ToFloats or ToBytes first")
 	}
-	s.erased = s.Form == Floats
-	return cmp.Or(checkProbability(o.P), o.Scale.check("Scale", 0, 1), o.Ratio.check("Ratio", tiny, huge), o.checkValue(s))
+	s.mayBeErased = s.Form == Floats
+	return cmp.Or(checkProbability(o.P), o.Scale.check("Scale", 0, 1), o.Ratio.check("Ratio", minPositiveArg, maxArg), o.checkValue(s))
 }
 
-func (o RandomErasing) checkValue(s *state) error {
+func (o RandomErasing) checkValue(s *imageInfo) error {
 	if o.Noise || len(o.Value) == 0 {
 		return nil
 	}
@@ -94,28 +94,28 @@ func (o RandomErasing) checkValue(s *state) error {
 }
 
 func (o RandomErasing) apply(c *canvas.Canvas) error {
-	if !happens(c, or(o.P, 0.5)) {
+	if !randomBool(c, valueOr(o.P, 0.5)) {
 		return nil
 	}
 	// The ratio is height/width here, so sampleBoxSize returns a transposed size.
 	whole := c.Size()
-	transposed, ok, err := drawSize(c, or(o.Scale, Range{0.02, 0.33}), or(o.Ratio, Range{0.3, 3.3}), func(t image.Point) bool {
+	transposed, ok, err := sampleBoxSize(c, valueOr(o.Scale, Range{0.02, 0.33}), valueOr(o.Ratio, Range{0.3, 3.3}), func(t image.Point) bool {
 		return t.X < whole.Y && t.Y < whole.X
 	})
 	if !ok || err != nil {
 		return err
 	}
 	size := image.Pt(transposed.Y, transposed.X)
-	values, err := o.values(c, size)
+	values, err := o.fillValues(c, size)
 	if err != nil {
 		return err
 	}
-	return c.Erase(canvas.Patch{Box: drawPlace(c, size), Values: values, Noise: o.Noise})
+	return c.Erase(canvas.Patch{Box: placeRandomly(c, size), Values: values, Noise: o.Noise})
 }
 
 // fillValues returns the values that overwrite an erased box of the given size: random noise for every pixel if
 // o.Noise is set, or else one constant per channel.
-func (o RandomErasing) values(c *canvas.Canvas, size image.Point) ([]float32, error) {
+func (o RandomErasing) fillValues(c *canvas.Canvas, size image.Point) ([]float32, error) {
 	if o.Noise {
 		values := c.Values(c.Channels * size.X * size.Y)
 		if !normal.Fill(values, &c.Rand) {
@@ -123,11 +123,11 @@ func (o RandomErasing) values(c *canvas.Canvas, size image.Point) ([]float32, er
 		}
 		return values, nil
 	}
-	var each [3]float32
+	var perChannel [3]float32
 	if len(o.Value) > 0 {
-		each = byChannel(o.Value)
+		perChannel = broadcastChannels(o.Value)
 	}
 	values := c.Values(c.Channels)
-	copy(values, each[:])
+	copy(values, perChannel[:])
 	return values, nil
 }

@@ -16,16 +16,16 @@ import (
 
 // maxBucketChunkBytes limits the total size of the parts of one file that are decoded together on a bucket mount. It
 // is a multiple of the mount's readahead, because the mount reads past the end of every chunk.
-const bucketChunk = 4 * source.BucketAhead
+const maxBucketChunkBytes = 4 * source.BucketReadAhead
 
 // shouldJoinParts reports whether consecutive parts of a file should be decoded as one chunk, which saves downloads
 // on a bucket mount. numParts and decodedBytes are totals for the dataset, which must fit in the cache.
-func (d *dataset) joinsParts(parts int, bytes int64) bool {
-	hasMultipartFiles := !d.meta.Groups.All && parts > d.meta.Groups.Len(d.len())
-	if !hasMultipartFiles || d.opts.survey != nil {
+func (d *dataset) shouldJoinParts(numParts int, decodedBytes int64) bool {
+	hasMultipartFiles := !d.meta.Groups.All && numParts > d.meta.Groups.Len(d.numFiles())
+	if !hasMultipartFiles || d.opts.indexScan != nil {
 		return false
 	}
-	if !source.MountOf(d.ctx, d.nameOf(0)).Bucket {
+	if !source.MountOf(d.ctx, d.groupName(0)).Bucket {
 		return false
 	}
 	account, err := cachedir.OpenAccount(d.dir, d.opts.Size)
@@ -33,18 +33,18 @@ func (d *dataset) joinsParts(parts int, bytes int64) bool {
 		return false
 	}
 	defer account.Close()
-	return account.HasRoomFor(bytes)
+	return account.HasSpaceFor(decodedBytes)
 }
 
 // sameFileJoinCount returns how many consecutive parts of one file, starting at index first, fit in
 // maxBucketChunkBytes. If no second part fits, it falls back to previousJoinCount.
-func (s *scan) joinedInFile(first int) int {
+func (s *scan) sameFileJoinCount(first int) int {
 	end, bytes := first+1, s.parts[first].Bytes
-	for ; end < len(s.parts) && s.parts[end].at.Group == s.parts[first].at.Group && bytes+s.parts[end].Bytes <= bucketChunk; end++ {
+	for ; end < len(s.parts) && s.parts[end].addr.Group == s.parts[first].addr.Group && bytes+s.parts[end].Bytes <= maxBucketChunkBytes; end++ {
 		bytes += s.parts[end].Bytes
 	}
 	if end == first+1 {
-		return s.joinedBefore(first)
+		return s.previousJoinCount(first)
 	}
 	return end - first
 }

@@ -14,7 +14,7 @@ import (
 
 // visitCategories calls visit with the category names found in each part, possibly from several goroutines. It takes
 // the names from the scan log where possible, and otherwise reads the part.
-func (s *scan) visitCategories(ctx context.Context, r retype.Options, use func(partAddress, retype.Seen) error) error {
+func (s *scan) visitCategories(ctx context.Context, r retype.Options, visit func(partAddress, retype.Seen) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	check := func(err error) {
@@ -27,20 +27,20 @@ func (s *scan) visitCategories(ctx context.Context, r retype.Options, use func(p
 	for _, m := range s.parts {
 		seen := retype.Seen{Names: map[string]map[string]bool{}, Classes: map[string][]string{}}
 		if s.log.Get("names-"+m.key, &seen) {
-			check(use(m.at, seen))
-		} else if s.isMine(m.at.Group) {
+			check(visit(m.addr, seen))
+		} else if s.isAssigned(m.addr.Group) {
 			missing, found = append(missing, m), append(found, seen)
 		}
 	}
-	s.announceReading(bytesOf(missing), "find the categories")
-	ended := func(i int) {
-		check(use(missing[i].at, found[i]))
+	s.warnIfLargeDownload(totalPartBytes(missing), "find the categories")
+	onPartDone := func(i int) {
+		check(visit(missing[i].addr, found[i]))
 		if ctx.Err() == nil && found[i].WorthLogging() {
 			s.log.Put("names-"+missing[i].key, found[i])
 		}
 		found[i] = retype.Seen{}
 	}
-	err := s.surveyAll(ctx, missing, ended, func(i int, columns []format.Column) { check(found[i].Add(r, columns)) })
+	err := s.visitBlocks(ctx, missing, onPartDone, func(i int, columns []format.Column) { check(found[i].Add(r, columns)) })
 	return cmp.Or(context.Cause(ctx), err)
 }
 
@@ -49,16 +49,16 @@ func (s *scan) visitCategories(ctx context.Context, r retype.Options, use func(p
 func (s *scan) findCategories(ctx context.Context, r retype.Options) (map[string][]string, error) {
 	var mu sync.Mutex
 	found, all := map[string]map[string]bool{}, maps.Clone(r.Categories)
-	stored := map[string]partAddress{} // the first part that contains each column; its metadata may list the class names
+	firstPart := map[string]partAddress{} // the first part that contains each column; its metadata may list the class names
 	err := s.visitCategories(ctx, r, func(at partAddress, seen retype.Seen) (err error) {
 		mu.Lock()
 		defer mu.Unlock()
 		for column, names := range seen.Names {
 			if found[column] == nil {
-				found[column], stored[column] = map[string]bool{}, at
+				found[column], firstPart[column] = map[string]bool{}, at
 			}
-			if first := stored[column]; cmp.Or(at.Group-first.Group, at.Nth-first.Nth) <= 0 && len(r.Categories[column]) == 0 {
-				all[column], stored[column] = seen.Classes[column], at
+			if first := firstPart[column]; cmp.Or(at.Group-first.Group, at.Nth-first.Nth) <= 0 && len(r.Categories[column]) == 0 {
+				all[column], firstPart[column] = seen.Classes[column], at
 			}
 			maps.Copy(found[column], names)
 			err = cmp.Or(err, retype.CheckCount(column, found[column]))
@@ -75,13 +75,13 @@ func (s *scan) findCategories(ctx context.Context, r retype.Options) (map[string
 		for _, name := range known {
 			delete(found[column], name)
 		}
-		others := slices.Collect(maps.Keys(found[column]))
-		format.SortNames(others)
-		all[column] = slices.Concat(known, others)
-		if len(r.Categories[column]) > 0 && len(others) > 0 {
+		undeclared := slices.Collect(maps.Keys(found[column]))
+		format.SortCategories(undeclared)
+		all[column] = slices.Concat(known, undeclared)
+		if len(r.Categories[column]) > 0 && len(undeclared) > 0 {
 			format.Warn(ctx, fmt.Sprintf("%s: column %q has categories that are not in the training split or the "+
 				"specified list, such as %q; they are assigned codes starting at %d",
-				s.path, column, others[:min(len(others), 5)], len(known)))
+				s.path, column, undeclared[:min(len(undeclared), 5)], len(known)))
 		}
 	}
 	return all, nil

@@ -11,11 +11,11 @@ import (
 // companionFingerprint returns the sizes and modification times of the local metadata files that accompany the data
 // files (see format.Format.Companion), or "" if there are none. These files affect the decoded rows, but do not
 // appear in the file listing.
-func (in input) companions(ctx context.Context) (string, error) {
-	if in.format.Companion == nil || in.remote() {
+func (in input) companionFingerprint(ctx context.Context) (string, error) {
+	if in.format.Companion == nil || in.isRemote() {
 		return "", nil
 	}
-	requests := inflight.Of(ctx)
+	requests := inflight.FromContext(ctx)
 	versions := make([]string, len(in.files))
 	err := requests.For(ctx, len(versions), 1, func(ctx context.Context, i int) error {
 		// errors are left to the format's reader

@@ -37,7 +37,7 @@ type chunkCount struct {
 
 // isClean reports whether the chunk has no bad rows or unreadable columns, so that Options.SkipBad does not affect
 // it.
-func (c *chunkCount) clean() bool { return c.Bad == 0 && !hasFault(c.types) }
+func (c *chunkCount) isClean() bool { return c.Bad == 0 && !hasFault(c.types) }
 
 // hasFault reports whether any of columns is marked as unreadable.
 func hasFault(columns []format.Column) bool {
@@ -45,15 +45,15 @@ func hasFault(columns []format.Column) bool {
 }
 
 // countChunks creates one chunk for each range of parts, and reads the chunks whose row count or schema is unknown.
-func (s *scan) count(ctx context.Context, ranges []partRange) error {
+func (s *scan) countChunks(ctx context.Context, ranges []partRange) error {
 	s.setChunks(ranges)
 	var unknown []int
 	for i, r := range ranges {
-		if s.parts[r.first].counted() && s.isMine(i) {
+		if s.parts[r.first].needsCounting() && s.isAssigned(i) {
 			unknown = append(unknown, i)
 		}
 	}
-	if err := s.countAll(ctx, unknown, s.counts); err != nil {
+	if err := s.fillCounts(ctx, unknown, s.counts); err != nil {
 		return err
 	}
 	s.meta.Bad = 0
@@ -66,19 +66,19 @@ func (s *scan) count(ctx context.Context, ranges []partRange) error {
 			p.Bytes = decode.Estimator(c.types, s.wanted)(sum(c.Rows), sum(c.Bytes))
 		}
 		if c.Nested {
-			s.nested.Store(true)
+			s.sawNested.Store(true)
 		}
 	}
-	if err := s.checkBad(); err != nil {
+	if err := s.checkBadRowLimit(); err != nil {
 		return err
-	} else if s.partial() {
+	} else if s.isPartial() {
 		return errShareDone
 	}
 	return nil
 }
 
 // checkBadRowLimit returns an error if more rows were skipped than Options.SkipBad allows.
-func (d *dataset) checkBad() error {
+func (d *dataset) checkBadRowLimit() error {
 	if d.meta.Bad > d.opts.SkipBad {
 		return fault.Optionf("%s: too many bad rows: more than %d rows cannot be read; "+
 			"to skip them, set Options.SkipBad to at least %d",
@@ -90,22 +90,22 @@ func (d *dataset) checkBad() error {
 // countKey returns the scan log key of the chunkCount for chunk i. schemaKey identifies the column types that
 // decoding starts with. If clean is false, the chunk has errors, so the key also depends on whether bad rows are
 // skipped.
-func (s *scan) noteKey(i int, given string, clean bool) string {
+func (s *scan) countKey(i int, schemaKey string, clean bool) string {
 	if clean {
-		return scanlog.Key(s.meta.Chunks[i].Key, given)
+		return scanlog.Key(s.meta.Chunks[i].Key, schemaKey)
 	}
-	return scanlog.Key(s.meta.Chunks[i].Key, given, strconv.FormatBool(s.skips()))
+	return scanlog.Key(s.meta.Chunks[i].Key, schemaKey, strconv.FormatBool(s.skipsBadRows()))
 }
 
 // widenTypes merges the schemas of all counted chunks into s.types. It then decodes again every chunk whose schema
 // differs from the merged one.
-func (s *scan) widen(ctx context.Context) error {
-	regular := decode.Regularity(s.unplanned())
+func (s *scan) widenTypes(ctx context.Context) error {
+	checkRegular := decode.NewRegularityCheck(s.isUnplannedJSON())
 	for i, c := range s.counts {
 		if c == nil {
 			continue
 		}
-		if err := regular(c.types); err != nil {
+		if err := checkRegular(c.types); err != nil {
 			return err
 		}
 		s.types = decode.Merge(s.types, c.types, decode.MergerOf(s.parts[s.ranges[i].first].Part), s.meta.Chunks[i].Name)
@@ -113,33 +113,33 @@ func (s *scan) widen(ctx context.Context) error {
 	if len(s.types) == 0 {
 		return fmt.Errorf("dataset %s has no rows", s.path)
 	}
-	var again []int
+	var toRedecode []int
 	for i, c := range s.counts {
 		if c == nil || decode.SameTypes(c.types, s.types) {
 			continue
 		} else if s.account != nil {
 			s.account.Release(s.chunkDir(i), 0, true)
 		}
-		s.meta.Chunks[i].Dir, again = s.meta.Chunks[i].Dir+"-again", append(again, i)
+		s.meta.Chunks[i].Dir, toRedecode = s.meta.Chunks[i].Dir+"-again", append(toRedecode, i)
 	}
-	return s.countAll(ctx, again, make([]*chunkCount, len(s.counts))) // their values may not fit the merged types
+	return s.fillCounts(ctx, toRedecode, make([]*chunkCount, len(s.counts))) // their values may not fit the merged types
 }
 
 // fillCounts sets counts[i] for each index i in chunks. It takes the count from the scan log if possible, and
 // otherwise reads the chunk.
-func (s *scan) countAll(ctx context.Context, parts []int, counts []*chunkCount) error {
-	if len(parts) == 0 {
+func (s *scan) fillCounts(ctx context.Context, chunks []int, counts []*chunkCount) error {
+	if len(chunks) == 0 {
 		return nil
 	}
-	given, err := s.log.PutColumns(s.types)
+	schemaKey, err := s.log.PutColumns(s.types)
 	if err != nil {
 		return err
 	}
 	bytes := int64(0)
-	missing := slices.DeleteFunc(slices.Clone(parts), func(i int) (ok bool) {
+	missing := slices.DeleteFunc(slices.Clone(chunks), func(i int) (ok bool) {
 		c := new(chunkCount)
-		if !s.log.Get(s.noteKey(i, given, true), c) {
-			s.log.Get(s.noteKey(i, given, false), c)
+		if !s.log.Get(s.countKey(i, schemaKey, true), c) {
+			s.log.Get(s.countKey(i, schemaKey, false), c)
 		}
 		if c.types, ok = s.log.GetColumns(c.Columns); !ok {
 			bytes += s.meta.Chunks[i].Bytes
@@ -147,17 +147,17 @@ func (s *scan) countAll(ctx context.Context, parts []int, counts []*chunkCount) 
 		counts[i] = c
 		return ok
 	})
-	if len(missing) < len(parts) && s.reuses != nil {
-		s.reuses()
+	if len(missing) < len(chunks) && s.onReuse != nil {
+		s.onReuse()
 	}
-	s.announceReading(bytes, "count the rows")
+	s.warnIfLargeDownload(bytes, "count the rows")
 	return s.forEachChunk(ctx, missing, func(ctx context.Context, i int, rows *atomic.Int64, _ func(string)) (err error) {
 		if err := s.keepDownloads(ctx, i); err != nil {
 			return err
 		}
-		if counts[i], err = s.countAndKeep(ctx, i, rows); err == nil {
-			s.log.Put(s.noteKey(i, given, counts[i].clean()), counts[i])
-			s.counted.Store(true)
+		if counts[i], err = s.countAndCache(ctx, i, rows); err == nil {
+			s.log.Put(s.countKey(i, schemaKey, counts[i].isClean()), counts[i])
+			s.hasCounted.Store(true)
 		}
 		return err
 	})
@@ -171,8 +171,8 @@ func (s *scan) keepDownloads(ctx context.Context, i int) error {
 		return nil
 	}
 	chunk := s.meta.Chunks[i]
-	for group := chunk.First.Group; group <= chunk.Last.Group && (s.nested.Load() || !s.counted.Load()); group++ {
-		for _, file := range s.meta.Groups.Of(group, s.len()) {
+	for group := chunk.First.Group; group <= chunk.Last.Group && (s.sawNested.Load() || !s.hasCounted.Load()); group++ {
+		for _, file := range s.meta.Groups.FileIndices(group, s.numFiles()) {
 			if err := s.opts.downloads.Fetch(ctx, s.files[file]); err != nil {
 				return err
 			}
@@ -182,7 +182,7 @@ func (s *scan) keepDownloads(ctx context.Context, i int) error {
 }
 
 // countAndCache counts the rows of chunk i, and also caches the decoded rows if there is enough disk space.
-func (s *scan) countAndKeep(ctx context.Context, i int, rows *atomic.Int64) (*chunkCount, error) {
+func (s *scan) countAndCache(ctx context.Context, i int, rows *atomic.Int64) (*chunkCount, error) {
 	dir, bytes := s.chunkDir(i), s.meta.Chunks[i].Bytes
 	if s.account == nil || cachedir.Exists(dir) {
 		return s.countInto(ctx, i, "", rows)
@@ -190,9 +190,9 @@ func (s *scan) countAndKeep(ctx context.Context, i int, rows *atomic.Int64) (*ch
 	if err := cachedir.RemoveChunk(dir); err != nil { // remove any incomplete leftovers
 		return nil, err
 	}
-	if settle, ok := s.account.Try(dir, bytes*max(1, s.growth.Load())); ok {
+	if settle, ok := s.account.ReserveOptional(dir, bytes*max(1, s.expansionRatio.Load())); ok {
 		c, err := s.countInto(ctx, i, dir, rows)
-		s.growth.Store(cachedir.ChunkSize(dir) / max(bytes, 64<<10)) // tiny chunks are mostly metadata
+		s.expansionRatio.Store(cachedir.ChunkSize(dir) / max(bytes, 64<<10)) // tiny chunks are mostly metadata
 		settle()
 		if !errors.Is(err, syscall.ENOSPC) {
 			return c, err
@@ -205,34 +205,34 @@ func (s *scan) countAndKeep(ctx context.Context, i int, rows *atomic.Int64) (*ch
 // rows counter is incremented for progress reporting.
 func (s *scan) countInto(ctx context.Context, i int, dir string, rows *atomic.Int64) (*chunkCount, error) {
 	defer timing.Start(ctx, timing.Filling).Stop()
-	parts, err := s.partsOf(ctx, i)
+	parts, err := s.chunkParts(ctx, i)
 	if err != nil {
 		return nil, err
 	}
-	c, d := &chunkCount{Rows: make([]int, len(parts)), Bytes: make([]int64, len(parts))}, s.decoder(i, s.types)
+	c, d := &chunkCount{Rows: make([]int, len(parts)), Bytes: make([]int64, len(parts))}, s.newDecoder(i, s.types)
 	d.Dir = dir
-	ended := func(k int) {
+	onPartDone := func(k int) {
 		c.Rows[k] = d.NewRows
 		c.Bytes[k] = d.NewBytes
 		d.NewRows = 0
 		d.NewBytes = 0
 	}
-	var ofParts [][]format.Column
-	part := parts.Join(ended, func(columns [][]format.Column) { ofParts = columns })
+	var partSchemas [][]format.Column
+	part := parts.Join(onPartDone, func(columns [][]format.Column) { partSchemas = columns })
 	var bad sync.Map
-	ctx = format.WatchSkipped(ctx, func(row *format.RowError) { bad.Store(row.Error(), true) })
+	ctx = format.WithSkipObserver(ctx, func(row *format.RowError) { bad.Store(row.Error(), true) })
 	if err := d.Run(ctx, part, rows); err != nil {
 		return nil, err
 	}
 	for range bad.Range {
 		c.Bad++
 	}
-	c.Shards, c.Nested = d.Shards, s.nested.Load()
+	c.Shards, c.Nested = d.Shards, s.sawNested.Load()
 	c.Mismatches = format.Mismatches(d.Warnings)
-	if c.PartColumns, err = s.putPartColumns(ofParts); err != nil {
+	if c.PartColumns, err = s.putPartColumns(partSchemas); err != nil {
 		return nil, err
 	}
-	c.Columns, err = s.log.PutColumns(d.Found)
+	c.Columns, err = s.log.PutColumns(d.FinalTypes)
 	c.types, _ = s.log.GetColumns(c.Columns)
 	return c, err
 }

@@ -12,13 +12,13 @@ import (
 
 // allChunksSatisfy reports whether test returns true for the directory of every chunk. entryDir is the cache entry
 // that contains the chunks.
-func allChunks(entry string, chunks []chunkInfo, test func(dir string) bool) bool {
-	return !slices.ContainsFunc(chunks, func(c chunkInfo) bool { return !test(filepath.Join(entry, c.Dir)) })
+func allChunksSatisfy(entryDir string, chunks []chunkInfo, test func(dir string) bool) bool {
+	return !slices.ContainsFunc(chunks, func(c chunkInfo) bool { return !test(filepath.Join(entryDir, c.Dir)) })
 }
 
 // warnIfCorrupt emits a warning if err indicates a corrupt file in the cache entry. The message does not name the
 // file, so it is shown only once.
-func (d *dataset) warnDamaged(err error) {
+func (d *dataset) warnIfCorrupt(err error) {
 	if errors.Is(err, cachedir.ErrDamaged) {
 		d.warn([]string{fmt.Sprintf("%s: cache entry %s contains corrupt files, which will be rebuilt from the source; "+
 			"unless the machine crashed recently, check the disk for errors", d.path, d.dir)})
@@ -30,13 +30,13 @@ func (d *dataset) discard(ctx context.Context, dir string, checkErr error) error
 	if ctx.Err() != nil { // the check may have been interrupted
 		return context.Cause(ctx)
 	}
-	d.warnDamaged(checkErr)
+	d.warnIfCorrupt(checkErr)
 	return cachedir.RemoveChunk(dir)
 }
 
 // rebuildError returns the error for a corrupt cache file that could not be rebuilt. corruptionErr describes the
 // corruption, and err is the reason that rebuilding failed.
-func (d *dataset) unrepaired(damage, err error) error {
+func (d *dataset) rebuildError(corruptionErr, err error) error {
 	return fmt.Errorf("%s: a cache file is unreadable (%v) and could not be rebuilt: %w; "+
-		"check that the source data is available and the cache directory (SHARDFEED_CACHE) is writable", d.path, damage, err)
+		"check that the source data is available and the cache directory (SHARDFEED_CACHE) is writable", d.path, corruptionErr, err)
 }

@@ -51,20 +51,20 @@ type dataset struct {
 	identity string // hash of the options and the source directory; see Identity
 	// optionsKey is like identity, but also covers the cache version. It excludes options that often have no effect
 	// on the rows: flattening, image names, and SkipBad unless skipsBeforeCounting is true.
-	optionsKey string
-	variantKey string // hash of optionsKey and the flattening and image name options, plus a version suffix
-	listing    string // hash of the source file listing
-	opened     openedGroups
-	retyper    func() retype.Retyper
-	view       index.View // schema and row counts from the index, if there is one
-	salt       string     // mixed into the chunk keys if there is an index
+	optionsKey  string
+	variantKey  string // hash of optionsKey and the flattening and image name options, plus a version suffix
+	listingHash string // hash of the source file listing
+	groupCache  fileGroupCache
+	retyper     func() retype.Retyper
+	view        index.View // schema and row counts from the index, if there is one
+	salt        string     // mixed into the chunk keys if there is an index
 
-	report      func(progress.Report)
-	warn        func(messages []string)
-	createEntry func() error   // creates dir and records the source path in it
-	folder      *source.Folder // set if the dataset is a folder whose files are read in place
-	nested      atomic.Bool    // whether a JSON object or null was seen; see format.Mode.Nested
-	damaged     sync.Map       // maps the index of a corrupt chunk to its error, until the chunk is rebuilt
+	report        func(progress.Report)
+	warn          func(messages []string)
+	createEntry   func() error   // creates dir and records the source path in it
+	folder        *source.Folder // set if the dataset is a folder whose files are read in place
+	sawNested     atomic.Bool    // whether a JSON object or null was seen; see format.Mode.Nested
+	corruptChunks sync.Map       // maps the index of a corrupt chunk to its error, until the chunk is rebuilt
 }
 
 // Names of the files in a cache entry.
@@ -97,12 +97,12 @@ type metadata struct {
 	Skips bool `json:"skips,omitempty"`
 	Bad   int  `json:"bad,omitempty"`
 	Clean bool `json:"clean,omitempty"`
-	division
+	partitioning
 }
 
 // partitioning describes how a dataset's rows are divided into chunks and shards. It is left empty in about.json if
 // it can be derived from an index.
-type division struct {
+type partitioning struct {
 	Groups format.Groups `json:"groups"`
 	Chunks []chunkInfo   `json:"parts"`
 	Shards []int         `json:"shards"` // row count of each shard; shard and chunk boundaries may differ
@@ -129,22 +129,22 @@ type chunkInfo struct {
 // using the result.
 func newDataset(ctx context.Context, in input, opts Options, plan *format.Plan) (_ *dataset, err error) {
 	d := &dataset{input: in, ctx: ctx, opts: opts, wanted: opts.Format.Wanted, report: opts.Progress, warn: LimitWarnings(opts.Warn)}
-	d.opts.mode = format.Mode{Whole: opts.Read.WholeColumns(), Nested: &d.nested, Plan: plan, Skip: opts.mode.Skip}
+	d.opts.mode = format.Mode{Whole: opts.Read.WholeColumns(), Nested: &d.sawNested, Plan: plan, Skip: opts.mode.Skip}
 	if d.root, err = cachedir.Root(opts.Dir); err != nil {
 		return nil, err
 	}
-	listed, where := in.files, cachedir.Absolute(in.where())
+	listed, sourceDir := in.files, cachedir.Absolute(in.sourceDir())
 	if in.index != nil { // key by the index's location, so that it cannot claim the cached rows of another directory
-		listed, where = []source.File{in.index.File}, "index "+cachedir.Absolute(dirOf(in.index.File.Name))
+		listed, sourceDir = []source.File{in.index.File}, "index "+cachedir.Absolute(dirOf(in.index.File.Name))
 	}
 	var local []string
-	if d.listing, local, err = source.Digest(listed); err == nil {
+	if d.listingHash, local, err = source.Digest(listed); err == nil {
 		err = d.chooseRefs(ctx)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
 	} else if in.index != nil {
-		d.listing = in.index.Sum
+		d.listingHash = in.index.Sum
 	} else if d.folder != nil {
 		local = local[:min(len(local), 8)] // recording every name could take more disk space than the rows
 	}
@@ -154,8 +154,8 @@ func newDataset(ctx context.Context, in input, opts Options, plan *format.Plan) 
 	if wholeHasNoEffect && !indexHasWholeView {
 		whole = ipcfile.Whole{}
 	}
-	d.identity = identityOf(in.format.Name, d.opts, whole, plan, where)
-	planned, _ := json.Marshal(plan) // includes the plan's warnings, because the entry stores them
+	d.identity = identityOf(in.format.Name, d.opts, whole, plan, sourceDir)
+	planJSON, _ := json.Marshal(plan) // includes the plan's warnings, because the entry stores them
 	variant := fmt.Sprintf("%#v", whole)
 	if in.hasFlatIndex() {
 		variant = fmt.Sprintf("%#v", ipcfile.Whole{})
@@ -167,18 +167,18 @@ func newDataset(ctx context.Context, in input, opts Options, plan *format.Plan) 
 	if !d.skipsBeforeCounting() {
 		shared.SkipBad = 0
 	}
-	companions, err := in.companions(ctx)
+	companions, err := in.companionFingerprint(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
 	}
-	d.optionsKey = scanlog.Key(fmt.Sprint(cachedir.Version), identityOf(in.format.Name, shared, ipcfile.Whole{}, plan, where), string(planned)+companions)
+	d.optionsKey = scanlog.Key(fmt.Sprint(cachedir.Version), identityOf(in.format.Name, shared, ipcfile.Whole{}, plan, sourceDir), string(planJSON)+companions)
 	if required := opts.Format.Required; required != nil {
 		d.optionsKey = scanlog.Key(d.optionsKey, format.Wanted(required).String())
 	}
 	d.variantKey = scanlog.Key(d.optionsKey, variant) + versionSuffix(entryVersion(in.format))
-	d.dir = d.entry(d.wanted, d.skips())
+	d.dir = d.entryDir(d.wanted, d.skipsBadRows())
 	absolute := cachedir.Absolute(in.path)
-	d.createEntry = func() error { return cachedir.Record(d.dir, absolute, d.listing, local) }
+	d.createEntry = func() error { return cachedir.Record(d.dir, absolute, d.listingHash, local) }
 	d.retyper = sync.OnceValue(func() retype.Retyper { return retype.New(opts.Retype, d.meta.Categories) })
 	return d, nil
 }
@@ -197,15 +197,15 @@ func (d *dataset) chooseRefs(ctx context.Context) (err error) {
 	refs, files := &d.opts.Format.Refs, d.files
 	switch {
 	case !d.format.Folder:
-		*refs = d.format.Refs && d.len() <= mapped.MaxFiles()/2 // each source file is mapped in addition to its shard
-	case d.opts.survey != nil: // avoid reading the images while building an index
+		*refs = d.format.Refs && d.numFiles() <= mapped.MaxFiles()/2 // each source file is mapped in addition to its shard
+	case d.opts.indexScan != nil: // avoid reading the images while building an index
 		*refs = true
 	case d.opts.CopyFiles:
 		*refs = false
 	case d.index != nil:
-		*refs = !d.remote() && d.where() == d.index.Files.Base // a copied dataset has different modification times
+		*refs = !d.isRemote() && d.sourceDir() == d.index.Files.Base // a copied dataset has different modification times
 		if *refs {
-			files, err = d.index.Located.Files(ctx, d.index.Groups.Of(0, d.len()))
+			files, err = d.index.Located.Files(ctx, d.index.Groups.FileIndices(0, d.numFiles()))
 		}
 	default:
 		*refs = !slices.ContainsFunc(files, func(f source.File) bool { return source.IsRemote(f.Name) })
@@ -217,30 +217,30 @@ func (d *dataset) chooseRefs(ctx context.Context) (err error) {
 }
 
 // skipsBadRows reports whether decoding may skip bad rows.
-func (d *dataset) skips() bool { return d.opts.SkipBad > 0 && !d.format.Footers }
+func (d *dataset) skipsBadRows() bool { return d.opts.SkipBad > 0 && !d.format.Footers }
 
 // skipsBeforeCounting reports whether bad rows may be skipped without being recorded in any chunkCount. That can
 // happen when using an index, reading an image folder's metadata, or searching for category names.
 func (d *dataset) skipsBeforeCounting() bool {
-	if !d.skips() {
+	if !d.skipsBadRows() {
 		return false
 	}
-	mayDescribe := func(f source.File) bool {
+	mayHoldMetadata := func(f source.File) bool {
 		return strings.Contains(f.Name, "metadata.") || format.HasSuffix(f.Name, []string{".zip"})
 	}
-	return d.index != nil || len(d.opts.Retype.Categories) > 0 || d.format.Folder && slices.ContainsFunc(d.files, mayDescribe)
+	return d.index != nil || len(d.opts.Retype.Categories) > 0 || d.format.Folder && slices.ContainsFunc(d.files, mayHoldMetadata)
 }
 
 // entryDir returns the path of the cache entry that stores the wanted columns. skipsBadRows selects the entry that is
 // written when bad rows are skipped.
-func (d *dataset) entry(wanted format.Wanted, skips bool) string {
-	own := scanlog.Key(d.variantKey, d.listing, wanted.String(), strconv.FormatBool(skips))
-	return filepath.Join(d.root, d.format.Name+"-"+d.optionsKey[:optionsDigits]+own[:cachedir.OwnDigits])
+func (d *dataset) entryDir(wanted format.Wanted, skipsBadRows bool) string {
+	entryKey := scanlog.Key(d.variantKey, d.listingHash, wanted.String(), strconv.FormatBool(skipsBadRows))
+	return filepath.Join(d.root, d.format.Name+"-"+d.optionsKey[:optionsDigits]+entryKey[:cachedir.SuffixDigits])
 }
 
 // selectionKey returns a hash of the path, split and configuration that the user requested. A new cache entry can
 // replace an older one with the same key.
-func (d *dataset) choice() string {
+func (d *dataset) selectionKey() string {
 	return scanlog.Key(cachedir.Absolute(d.path), d.opts.Split, d.opts.Config)
 }
 
@@ -252,12 +252,12 @@ func dirOf(name string) string {
 
 // loadMetadata reads the cache entry's about.json into d.meta. It returns an error if that file or the stored schema
 // is corrupt or missing, for example because another process has deleted it.
-func (d *dataset) read(ctx context.Context) error {
+func (d *dataset) loadMetadata(ctx context.Context) error {
 	a, err := readMetadata(d.dir)
 	if err != nil {
 		return err
 	}
-	if a.VariantKey != d.variantKey || a.Listing != d.listing {
+	if a.VariantKey != d.variantKey || a.Listing != d.listingHash {
 		return fs.ErrNotExist
 	}
 	if d.index == nil && a.Layout == nil { // written by an earlier release; the layout can be rebuilt from the scan log
@@ -266,7 +266,7 @@ func (d *dataset) read(ctx context.Context) error {
 	if err := cachedir.Check(ctx, d.columnsDir()); err != nil {
 		return err
 	} else if d.index != nil {
-		a.division = d.meta.division
+		a.partitioning = d.meta.partitioning
 	}
 	d.meta = a
 	cachedir.Touch(d.dir)
@@ -275,31 +275,31 @@ func (d *dataset) read(ctx context.Context) error {
 
 // buildEntry determines the schema and the row count of each chunk, and writes them to the cache entry. It reuses
 // scan results and decoded chunks from other entries for the same source directory.
-func (d *dataset) prepare(ctx context.Context, account *cachedir.Account) error {
+func (d *dataset) buildEntry(ctx context.Context, account *cachedir.Account) error {
 	if err := d.createEntry(); err != nil {
 		return err
 	}
 	related := d.relatedEntries()
-	var known []string
+	var relatedLogs []string
 	for _, dir := range slices.Backward(related) {
-		known = append(known, filepath.Join(dir, logName))
+		relatedLogs = append(relatedLogs, filepath.Join(dir, logName))
 	}
-	notes, err := scanlog.Open(filepath.Join(d.dir, logName), known...)
+	scanLog, err := scanlog.Open(filepath.Join(d.dir, logName), relatedLogs...)
 	if err != nil {
 		return err
 	}
-	defer notes.Close() // errors are ignored, because the log is only an optimization
-	s, release := &scan{dataset: d, log: notes, account: account}, func() {}
-	s.reuses = sync.OnceFunc(func() { release = protect(related, d.opts.Size) })
+	defer scanLog.Close() // errors are ignored, because the log is only an optimization
+	s, release := &scan{dataset: d, log: scanLog, account: account}, func() {}
+	s.onReuse = sync.OnceFunc(func() { release = protectNewestEntry(related, d.opts.Size) })
 	d.meta.Source = d.path
 	d.meta.OptionsKey = d.optionsKey
 	d.meta.VariantKey = d.variantKey
-	d.meta.Skips = d.skips()
-	d.meta.Listing = d.listing
-	d.meta.Choice = d.choice()
+	d.meta.Skips = d.skipsBadRows()
+	d.meta.Listing = d.listingHash
+	d.meta.Choice = d.selectionKey()
 	d.meta.Wanted = d.wanted
 	if d.index != nil {
-		err = s.fromIndex(ctx)
+		err = s.runFromIndex(ctx)
 	} else {
 		err = s.run(ctx)
 	}
@@ -310,12 +310,12 @@ func (d *dataset) prepare(ctx context.Context, account *cachedir.Account) error 
 	for _, dir := range s.linkUnchangedChunks(related) {
 		account.Retire(dir)
 	}
-	account.Recount()
-	return d.describe(ctx, s.types)
+	account.InvalidateUsage()
+	return d.writeMetadata(ctx, s.types)
 }
 
 // writeMetadata writes the schema and about.json to the cache entry.
-func (d *dataset) describe(ctx context.Context, types []format.Column) error {
+func (d *dataset) writeMetadata(ctx context.Context, types []format.Column) error {
 	if err := d.createEntry(); err != nil {
 		return err
 	}
@@ -333,7 +333,7 @@ func (d *dataset) describe(ctx context.Context, types []format.Column) error {
 	}
 	a := d.meta
 	if d.index != nil {
-		a.division = division{}
+		a.partitioning = partitioning{}
 	}
 	return cachedir.WriteJSON(d.metadataFile(), a)
 }
@@ -343,15 +343,15 @@ func (d *dataset) metadataFile() string  { return filepath.Join(d.dir, metadataN
 func (d *dataset) columnsDir() string    { return filepath.Join(d.dir, "columns") }
 
 // open memory-maps the given chunks, which must already be decoded, as a single table.
-func (d *dataset) open(parts []chunkInfo, opts mapped.Options) (*mapped.Table, error) {
-	files := mapped.Files{Indexes: manifest.NewSet(), Originals: map[string]source.File{}, Folder: d.folder, Prepare: nameAll, Check: d.check}
-	for _, p := range parts {
+func (d *dataset) open(chunks []chunkInfo, opts mapped.Options) (*mapped.Table, error) {
+	files := mapped.Files{Indexes: manifest.NewSet(), Originals: map[string]source.File{}, Folder: d.folder, Prepare: attachColumnNames, Check: d.checkShardColumns}
+	for _, p := range chunks {
 		dir := filepath.Join(d.dir, p.Dir)
 		warnings, _ := decode.ReadWarnings(dir) // the chunk's checksums were already verified
 		d.warn(warnings)
-		if file, err := d.original(p); err != nil {
+		if file, err := d.referencedFile(p); err != nil {
 			i := slices.IndexFunc(d.meta.Chunks, func(other chunkInfo) bool { return other.Dir == p.Dir })
-			return nil, fmt.Errorf("shards: %w", d.loss(context.WithoutCancel(d.ctx), i, err))
+			return nil, fmt.Errorf("shards: %w", d.wrapIfLost(context.WithoutCancel(d.ctx), i, err))
 		} else if file != nil {
 			files.Originals[dir] = *file
 		}
@@ -369,13 +369,13 @@ func (d *dataset) open(parts []chunkInfo, opts mapped.Options) (*mapped.Table, e
 }
 
 // shardRows returns the number of rows in each shard.
-func (d *dataset) rows() []int { return slices.Clone(d.meta.Shards) }
+func (d *dataset) shardRows() []int { return slices.Clone(d.meta.Shards) }
 
 // Rows implements mapped.Reader.
-func (c completeTable) Rows() []int { return c.set.rows() }
+func (c completeTable) Rows() []int { return c.dataset.shardRows() }
 
 // cacheBytes returns the estimated disk space needed to cache all chunks.
-func (d *dataset) bytes() (n int64) {
+func (d *dataset) cacheBytes() (n int64) {
 	for _, p := range d.meta.Chunks {
 		n += p.Bytes
 	}
@@ -384,7 +384,7 @@ func (d *dataset) bytes() (n int64) {
 
 // totalBytes returns the decoded size of all columns, plus the size of the source files whose values are read in
 // place.
-func (d *dataset) size() int64 {
+func (d *dataset) totalBytes() int64 {
 	n := d.meta.Bytes
 	for _, p := range d.meta.Chunks {
 		if p.File != nil {

@@ -10,7 +10,7 @@ import (
 // The caller must pass a non-nil result to closeDownloads.
 func newDownloads(in input, opts Options) *filecopy.Entry {
 	mayDecodeTwice := in.format.OnlyJSONNests && in.hasJSON
-	if !in.remote() || !mayDecodeTwice {
+	if !in.isRemote() || !mayDecodeTwice {
 		return nil
 	}
 	downloads := filecopy.New(in.path, in.files, opts.Dir, opts.Size)
@@ -32,7 +32,7 @@ func closeDownloads(downloads *filecopy.Entry, a planAttempt) {
 	}
 	needsFlatColumns := a.opts.Read.Whole && !a.meta.Flat
 	hasAllColumns := a.wanted == nil && !needsFlatColumns
-	if hasAllColumns && allChunks(a.dir, a.meta.Chunks, cachedir.Exists) {
+	if hasAllColumns && allChunksSatisfy(a.dir, a.meta.Chunks, cachedir.Exists) {
 		downloads.RemoveIfUnused()
 	}
 }

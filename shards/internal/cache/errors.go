@@ -14,7 +14,7 @@ import (
 )
 
 // addDiskFullAdvice wraps an ENOSPC error with advice for the user. It returns other errors unchanged.
-func (d *dataset) advise(err error) error {
+func (d *dataset) addDiskFullAdvice(err error) error {
 	if !errors.Is(err, syscall.ENOSPC) {
 		return err
 	}
@@ -24,7 +24,7 @@ func (d *dataset) advise(err error) error {
 
 // checkShardColumns returns the first error that was recorded for any of columns when the shard file was decoded. It
 // also emits the warnings recorded for those columns.
-func (d *dataset) check(shard string, columns []ipcfile.Column) error {
+func (d *dataset) checkShardColumns(shard string, columns []ipcfile.Column) error {
 	types, err := decode.ReadColumns(filepath.Dir(shard))
 	if err != nil {
 		return err
@@ -48,53 +48,53 @@ func checkFaults(path string, types []format.Column, columns []ipcfile.Column, w
 }
 
 // sourceFile returns the name of the source file that contains row, or "" if row is past the end.
-func (d *dataset) file(row int) string {
+func (d *dataset) sourceFile(row int) string {
 	for i, p := range d.meta.Chunks {
 		if rows := sum(p.Rows); row >= rows {
 			row -= rows
 			continue
 		}
-		name, _ := d.fileIn(i, row)
+		name, _ := d.locateInChunk(i, row)
 		return name
 	}
 	return ""
 }
 
 // locateInChunk maps a row of chunk i to the name of its source file and its row number in that file.
-func (d *dataset) fileIn(i, row int) (string, int) {
-	if parts, err := d.partsOf(d.ctx, i); err == nil {
+func (d *dataset) locateInChunk(i, row int) (string, int) {
+	if parts, err := d.chunkParts(d.ctx, i); err == nil {
 		return parts.FileOf(format.WithWarn(d.ctx, func(string) {}), row)
 	}
 	return d.meta.Chunks[i].Name, row
 }
 
 // attributeToSource rewrites an error about a cache file so that it refers to the original source file and row.
-func (d *dataset) explain(err error) error {
+func (d *dataset) attributeToSource(err error) error {
 	if err == nil {
 		return nil
 	}
-	at, ok := errors.AsType[*ipcfile.Error](err)
+	fileErr, ok := errors.AsType[*ipcfile.Error](err)
 	if !ok {
 		return err
 	}
-	i := slices.IndexFunc(d.meta.Chunks, func(p chunkInfo) bool { return filepath.Join(d.dir, p.Dir) == filepath.Dir(at.File) })
+	i := slices.IndexFunc(d.meta.Chunks, func(p chunkInfo) bool { return filepath.Join(d.dir, p.Dir) == filepath.Dir(fileErr.File) })
 	if i < 0 {
-		at.File = d.path
+		fileErr.File = d.path
 		return err
 	}
 	name := d.meta.Chunks[i].Name
-	if null, ok := errors.AsType[*ipcfile.NullError](at.Err); ok && null.Row >= 0 {
+	if null, ok := errors.AsType[*ipcfile.NullError](fileErr.Err); ok && null.Row >= 0 {
 		var shard int
-		fmt.Sscanf(filepath.Base(at.File), "part-%d.arrow", &shard)
+		fmt.Sscanf(filepath.Base(fileErr.File), "part-%d.arrow", &shard)
 		if written, err := manifest.Read(d.chunkDir(i)); err == nil {
 			for _, before := range written.Shards[:min(shard, len(written.Shards))] {
 				null.Row += before.Rows
 			}
 		}
-		name, null.Row = d.fileIn(i, null.Row)
+		name, null.Row = d.locateInChunk(i, null.Row)
 	}
-	at.File, at.Batch = name, -1
-	if _, null := errors.AsType[*ipcfile.NullError](at.Err); null && d.format.ExplainsNulls != nil {
+	fileErr.File, fileErr.Batch = name, -1
+	if _, null := errors.AsType[*ipcfile.NullError](fileErr.Err); null && d.format.ExplainsNulls != nil {
 		return d.explainNulls(err)
 	}
 	return err

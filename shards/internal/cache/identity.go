@@ -18,7 +18,7 @@ import (
 const identityVersion = 13
 
 // alwaysHashedOptions lists the fields of format.Options that are hashed into an Identity even if they are unset.
-var firstOptions = strings.Fields("Tokens TokenType Documents EndOfText Marker Types CSV Field Orient Refs Classes EveryIndex Wanted")
+var alwaysHashedOptions = strings.Fields("Tokens TokenType Documents EndOfText Marker Types CSV Field Orient Refs Classes EveryIndex Wanted")
 
 // Identity returns a fingerprint of the source files and options of a cached table, or "" for any other table. Write
 // jobs store it in order to resume, so it is stable across cache versions and the addition of new options. It does
@@ -28,15 +28,15 @@ func Identity(r mapped.Reader) string {
 	if d == nil {
 		return ""
 	}
-	return d.identity + d.listing + versionSuffix(d.format.Version)
+	return d.identity + d.listingHash + versionSuffix(d.format.Version)
 }
 
 // identityOf returns a hash of the format name, the source directory, and the options that affect the decoded rows.
-func identityOf(name string, opts Options, whole ipcfile.Whole, plan *format.Plan, where string) string {
+func identityOf(formatName string, opts Options, whole ipcfile.Whole, plan *format.Plan, sourceDir string) string {
 	opts.Format.Wanted, opts.Format.Required = nil, nil
 	var values []string
 	for field, value := range reflect.ValueOf(opts.Format).Fields() {
-		if slices.Contains(firstOptions, field.Name) {
+		if slices.Contains(alwaysHashedOptions, field.Name) {
 			values = append(values, fmt.Sprint(value))
 		} else if !value.IsZero() {
 			values = append(values, fmt.Sprint(field.Name, ":", value))
@@ -48,8 +48,8 @@ func identityOf(name string, opts Options, whole ipcfile.Whole, plan *format.Pla
 		rows.Notes = nil
 		plan = &rows
 	}
-	planned, _ := json.Marshal(plan) // cannot fail: a plan contains only strings and booleans
-	return scanlog.Key(fmt.Sprintln(identityVersion, name, options, opts.Format.Classes == nil, opts.SkipBad), fmt.Sprintf("%#v %s %q", whole, planned, opts.Retype), where)
+	planJSON, _ := json.Marshal(plan) // cannot fail: a plan contains only strings and booleans
+	return scanlog.Key(fmt.Sprintln(identityVersion, formatName, options, opts.Format.Classes == nil, opts.SkipBad), fmt.Sprintf("%#v %s %q", whole, planJSON, opts.Retype), sourceDir)
 }
 
 // entryVersion returns the version number of cache entries for format f.

@@ -22,7 +22,7 @@ import (
 
 // OpenIndex is like Open, but takes the file list, schema and row counts from index x instead of scanning the files.
 func OpenIndex(ctx context.Context, path string, x *index.Index, opts Options) (mapped.Reader, error) {
-	d, err := newIndexed(ctx, path, x, opts)
+	d, err := newIndexedDataset(ctx, path, x, opts)
 	if err != nil {
 		return nil, err
 	}
@@ -30,21 +30,21 @@ func OpenIndex(ctx context.Context, path string, x *index.Index, opts Options) (
 	if err := d.load(d.ctx); err != nil {
 		return nil, err
 	}
-	return d.table(d.ctx, opts)
+	return d.openTable(d.ctx, opts)
 }
 
-func newIndexed(ctx context.Context, path string, x *index.Index, opts Options) (*dataset, error) {
+func newIndexedDataset(ctx context.Context, path string, x *index.Index, opts Options) (*dataset, error) {
 	whole := opts.Read.WholeColumns()
 	view := ViewOf(x, whole)
 
 	if opts.SkipBad > 0 {
-		opts.mode.Skip = skipping(opts)
+		opts.mode.Skip = newSkipFunc(opts)
 	}
-	opts.Format = opts.Chosen(all.Named(x.Format))
+	opts.Format = opts.FormatOptions(all.Lookup(x.Format))
 	if opts.Format.FileNames {
 		view.Columns = format.WithFileName(view.Columns)
 	}
-	d, err := newDataset(ctx, input{path: path, format: all.Named(x.Format), index: x}, opts, view.Plan)
+	d, err := newDataset(ctx, input{path: path, format: all.Lookup(x.Format), index: x}, opts, view.Plan)
 	if err != nil {
 		return nil, err
 	}
@@ -56,9 +56,9 @@ func newIndexed(ctx context.Context, path string, x *index.Index, opts Options) 
 	if view.Units == nil {
 		d.meta.Units = view.Shards
 	}
-	d.divide()
+	d.setChunksFromIndex()
 	d.salt = scanlog.Key(d.variantKey, fmt.Sprintf("%#v", x.Groups.Shared))
-	if x.Groups.All || x.Files.Beside > 0 { // it is unknown which files a chunk depends on
+	if x.Groups.All || x.Files.NumSiblings > 0 { // it is unknown which files a chunk depends on
 		d.salt += x.Sum
 	}
 	return d, nil
@@ -91,10 +91,10 @@ func ViewOf(x *index.Index, whole ipcfile.Whole) index.View {
 }
 
 // tinyChunkBytes is the size limit for combining small parts of one shard into a single chunk.
-const tinyChunk = 256 << 10
+const tinyChunkBytes = 256 << 10
 
 // partAddresses returns the address of every part listed in the dataset's index.
-func (d *dataset) addresses() []partAddress {
+func (d *dataset) partAddresses() []partAddress {
 	all := make([]partAddress, len(d.view.Parts.Groups))
 	for i, group := range d.view.Parts.Groups {
 		all[i].Group = group
@@ -107,59 +107,59 @@ func (d *dataset) addresses() []partAddress {
 
 // setChunksFromIndex groups the parts listed in the index into chunks. Most chunks are a single file or row group,
 // even if a shard spans several, so that little data must be decoded for the first batch.
-func (d *dataset) divide() {
+func (d *dataset) setChunksFromIndex() {
 	m := d.view.Parts
-	addresses := d.addresses()
+	addresses := d.partAddresses()
 	shards := d.view.Shards
-	stored := decode.Estimator(format.Restore(d.view.Columns), d.wanted)
+	estimateBytes := decode.Estimator(format.FromStored(d.view.Columns), d.wanted)
 	d.meta.Chunks = make([]chunkInfo, 0, len(m.Rows))
-	joinsParts := d.joinsParts(len(m.Rows), d.meta.Bytes)
-	left := 0 // rows remaining in the current shard
+	joinsParts := d.shouldJoinParts(len(m.Rows), d.meta.Bytes)
+	rowsLeft := 0 // rows remaining in the current shard
 	for r := (partRange{}); r.first < len(m.Rows); r.first = r.end {
-		for ; left <= 0 && len(shards) > 0; shards = shards[1:] {
-			left += shards[0]
+		for ; rowsLeft <= 0 && len(shards) > 0; shards = shards[1:] {
+			rowsLeft += shards[0]
 		}
 		rows, bytes := m.Rows[r.first], m.Bytes[r.first]
 		fits := func(i int) bool {
 			if joinsParts && m.Groups[i] == m.Groups[r.first] {
-				return bytes+m.Bytes[i] <= bucketChunk
+				return bytes+m.Bytes[i] <= maxBucketChunkBytes
 			}
-			return rows < left && bytes+m.Bytes[i] <= tinyChunk && !d.format.Refs
+			return rows < rowsLeft && bytes+m.Bytes[i] <= tinyChunkBytes && !d.format.Refs
 		}
 		for r.end++; r.end < len(m.Rows) && fits(r.end); r.end++ {
 			rows, bytes = rows+m.Rows[r.end], bytes+m.Bytes[r.end]
 		}
-		p := newChunk(d.nameOf(m.Groups[r.first]), r)
+		p := newChunk(d.groupName(m.Groups[r.first]), r)
 		p.First = addresses[r.first]
 		p.Last = addresses[r.end-1]
 		p.Rows[0] = rows
-		p.Bytes = stored(rows, bytes)
+		p.Bytes = estimateBytes(rows, bytes)
 		if d.folder != nil {
 			p.Bytes = min(p.Bytes, 256*int64(rows))
 		}
-		d.meta.Chunks, left = append(d.meta.Chunks, p), left-rows
+		d.meta.Chunks, rowsLeft = append(d.meta.Chunks, p), rowsLeft-rows
 	}
 }
 
 // runFromIndex fills in the schema and metadata from the index instead of scanning the files. It reads rows only to
 // find category names that the index does not list.
-func (s *scan) fromIndex(ctx context.Context) error {
+func (s *scan) runFromIndex(ctx context.Context) error {
 	x, r := s.index, s.opts.Retype
 	s.meta.Categories, r.Categories = maps.Clone(r.Categories), maps.Clone(r.Categories)
 	maps.DeleteFunc(r.Categories, func(column string, names []string) bool {
-		has, ok := x.Options.Categories[column]
+		indexedNames, ok := x.Options.Categories[column]
 		missing, filled := r.Missing[column]
-		before, same := x.Options.Missing[column]
-		if !ok || !slices.Equal(has, names) {
+		indexedMissing, filledInIndex := x.Options.Missing[column]
+		if !ok || !slices.Equal(indexedNames, names) {
 			return false
 		}
-		hasSameFillValue := same && before == missing
-		return !filled || hasSameFillValue || slices.Contains(has, missing)
+		hasSameFillValue := filledInIndex && indexedMissing == missing
+		return !filled || hasSameFillValue || slices.Contains(indexedNames, missing)
 	})
-	ctx, warnings := format.Collect(ctx)
+	ctx, warnings := format.CollectWarnings(ctx)
 	if len(r.Categories) > 0 {
-		for i, at := range s.addresses() {
-			p := format.Part{Name: s.nameOf(at.Group), Bytes: s.view.Parts.Bytes[i], Read: s.readerAt(at)}
+		for i, at := range s.partAddresses() {
+			p := format.Part{Name: s.groupName(at.Group), Bytes: s.view.Parts.Bytes[i], Read: s.lazyReadFunc(at)}
 			s.parts = append(s.parts, listedPart{p, at, s.indexKey(at, at)})
 		}
 		found, err := s.findCategories(ctx, r)
@@ -169,7 +169,7 @@ func (s *scan) fromIndex(ctx context.Context) error {
 		maps.Copy(s.meta.Categories, found)
 	}
 	s.meta.Warnings = slices.Concat(x.Warnings, warnings())
-	s.types = s.retyper().Columns(format.Restore(s.view.Columns))
+	s.types = s.retyper().Columns(format.FromStored(s.view.Columns))
 	return nil
 }
 
@@ -187,7 +187,7 @@ func (d *dataset) chunkKey(i int) string {
 func (d *dataset) indexKey(first, last partAddress) string {
 	v, texts := &d.index.Files, []string{d.salt, d.index.Files.Base, strconv.Itoa(first.Nth), strconv.Itoa(last.Nth)}
 	for g := first.Group; g <= last.Group && !d.meta.Groups.All; g++ {
-		for _, i := range d.meta.Groups.Of(g, d.len()) {
+		for _, i := range d.meta.Groups.FileIndices(g, d.numFiles()) {
 			texts = append(texts, v.Names[i], v.Versions[i], fmt.Sprint(v.Sizes[i], v.Depths[i]))
 			if len(v.Sums) > 0 {
 				texts = append(texts, fmt.Sprint(v.Sums[i]))
@@ -199,17 +199,17 @@ func (d *dataset) indexKey(first, last partAddress) string {
 
 // referencedFile returns the source file in which the chunk's large values may be read in place, or nil if there is
 // none.
-func (d *dataset) original(p chunkInfo) (*source.File, error) {
-	refersToIndexedFile := d.index != nil && d.format.Refs && !d.remote()
-	if !refersToIndexedFile || sum(p.Rows) == 0 {
-		return p.File, nil
+func (d *dataset) referencedFile(chunk chunkInfo) (*source.File, error) {
+	refersToIndexedFile := d.index != nil && d.format.Refs && !d.isRemote()
+	if !refersToIndexedFile || sum(chunk.Rows) == 0 {
+		return chunk.File, nil
 	}
 	ctx := context.WithoutCancel(d.ctx)
-	files, err := d.filesOf(ctx, p.First.Group)
+	files, err := d.groupFiles(ctx, chunk.First.Group)
 	if err != nil {
 		return nil, err
 	}
-	f, err := source.Current(ctx, files[0])
+	f, err := source.Revalidate(ctx, files[0])
 	return &f, err
 }
 
@@ -217,32 +217,32 @@ func (d *dataset) original(p chunkInfo) (*source.File, error) {
 // returns an error if the data no longer matches the index.
 func IndexedParts(ctx context.Context, path string, x *index.Index, opts Options) (context.Context, []format.Part, error) {
 	opts.Read, opts.CopyFiles = mapped.Options{}, true
-	d, err := newIndexed(ctx, path, x, opts)
+	d, err := newIndexedDataset(ctx, path, x, opts)
 	if err != nil {
 		return nil, nil, err
 	}
 	d.opts.Format.Refs = false
-	types := format.Restore(d.view.Columns)
+	types := format.FromStored(d.view.Columns)
 	for i, c := range types {
 		if _, ok := x.Options.Categories[c.Name]; ok {
-			types[i] = retype.AsNames(c)
+			types[i] = retype.AsText(c)
 		}
 	}
 	var parts []format.Part
-	for i, at := range d.addresses() {
-		p := format.Part{Name: d.nameOf(at.Group), Rows: d.view.Parts.Rows[i], Bytes: d.view.Parts.Bytes[i]}
+	for i, at := range d.partAddresses() {
+		p := format.Part{Name: d.groupName(at.Group), Rows: d.view.Parts.Rows[i], Bytes: d.view.Parts.Bytes[i]}
 		p.Read = func(ctx context.Context, write func([]format.Column) error) error {
 			opened, err := d.partsBetween(ctx, at, at)
 			if err != nil {
 				return err
 			}
 			rows := 0
-			err = decode.Parts(opened).Typed(types)[0].Read(ctx, func(columns []format.Column) error {
+			err = decode.Parts(opened).WithTypes(types)[0].Read(ctx, func(columns []format.Column) error {
 				rows += columns[0].Rows
 				return write(columns)
 			})
 			if err == nil && rows != p.Rows {
-				err = d.differs(p.Name, fmt.Sprintf("found %d rows instead of %d", rows, p.Rows))
+				err = d.fileChangedError(p.Name, fmt.Sprintf("found %d rows instead of %d", rows, p.Rows))
 			}
 			return err
 		}

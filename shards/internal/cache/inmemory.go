@@ -32,7 +32,7 @@ func DecodeInMemory(ctx context.Context, part format.Part, floats []string, opts
 	types := slices.Clone(part.Columns)
 	for i := range types {
 		if types[i].Unsure {
-			needs := newTypeNeeds()
+			needs := newTypeConstraints()
 			for _, block := range blocks {
 				needs.add(block[i])
 			}

@@ -19,18 +19,18 @@ import (
 // the shard boundaries but no rows. openInPlace returns nil if the data has to be decoded.
 func (d *dataset) openInPlace(ctx context.Context, account *cachedir.Account, opts Options, types []format.Column) (*mapped.Table, error) {
 	isTokens := d.format.Takes&format.TakesTokens != 0 && len(types) == 1 && types[0].Name == format.TokenColumn && !types[0].Ragged()
-	if !isTokens || d.remote() {
+	if !isTokens || d.isRemote() {
 		return nil, nil
 	}
 	optionsNeedDecoding := opts.CopyFiles || opts.Retype.Any() || opts.Read.Checksums
-	if optionsNeedDecoding || !d.isAsIndexed(ctx) {
+	if optionsNeedDecoding || !d.filesMatchIndex(ctx) {
 		return nil, nil
 	}
-	if d.decodesMountedTokens(ctx, account) {
+	if d.shouldCacheMountedTokens(ctx, account) {
 		return nil, nil
 	}
 	parts, err := d.partsBetween(ctx, d.meta.Chunks[0].First, d.meta.Chunks[len(d.meta.Chunks)-1].Last)
-	if _, isMissing := source.Missing(err); isMissing { // fall back to decoding on demand, which tolerates a missing file
+	if _, isMissing := source.MissingFile(err); isMissing { // fall back to decoding on demand, which tolerates a missing file
 		return nil, nil
 	}
 	if err != nil {
@@ -51,7 +51,7 @@ func (d *dataset) openInPlace(ctx context.Context, account *cachedir.Account, op
 		rows += p.Raw.Rows
 	}
 	if rows != sum(d.meta.Shards) {
-		return nil, d.differs(d.path, "the number of rows has changed")
+		return nil, d.fileChangedError(d.path, "the number of rows has changed")
 	}
 	opts.Read.Warn = d.warn
 	t, err := mapped.Open(ctx, files, opts.Read)
@@ -64,25 +64,25 @@ func (d *dataset) openInPlace(ctx context.Context, account *cachedir.Account, op
 // shouldCacheMountedTokens reports whether token files should be decoded into the cache because their mount is slow
 // to read in place. Cached rows outlive the process, so the mount must report modification times that reveal changes.
 // The cache must also be writable and large enough.
-func (d *dataset) decodesMountedTokens(ctx context.Context, account *cachedir.Account) bool {
-	first := d.nameOf(0)
+func (d *dataset) shouldCacheMountedTokens(ctx context.Context, account *cachedir.Account) bool {
+	first := d.groupName(0)
 	if !source.MountOf(ctx, first).Copy || source.HasUnknownTime(ctx, first) {
 		return false
 	}
-	return account.HasRoomFor(d.bytes()) && cachedir.CheckWritable(d.root) == nil
+	return account.HasSpaceFor(d.cacheBytes()) && cachedir.CheckWritable(d.root) == nil
 }
 
 // filesMatchIndex reports whether every file has the size and modification time recorded in the index. It returns
 // true if there is no index. A file that differs can only be verified by reading it in full, which is best left to
 // decoding on demand.
-func (d *dataset) isAsIndexed(ctx context.Context) bool {
-	requests := inflight.Of(ctx)
+func (d *dataset) filesMatchIndex(ctx context.Context) bool {
+	requests := inflight.FromContext(ctx)
 	check := func(ctx context.Context, i int) error {
 		files, err := d.filesByNumber(ctx, []int{i})
 		if err != nil {
 			return err
 		}
-		return requests.Do(ctx, files[0].Name, 0, func() error { return source.Check(files[0]) })
+		return requests.Do(ctx, files[0].Name, 0, func() error { return source.CheckUnchanged(files[0]) })
 	}
-	return d.index == nil || requests.For(ctx, d.len(), 1, check) == nil
+	return d.index == nil || requests.For(ctx, d.numFiles(), 1, check) == nil
 }

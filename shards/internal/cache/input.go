@@ -25,19 +25,19 @@ type input struct {
 }
 
 // newListedInput returns an input for a dataset that has a file listing instead of an index.
-func listedInput(path string, f *format.Format, files []source.File) input {
+func newListedInput(path string, f *format.Format, files []source.File) input {
 	return input{path: path, format: f, files: files, hasJSON: f.HasJSON(files)}
 }
 
-func (in input) len() int {
+func (in input) numFiles() int {
 	if in.index != nil {
-		return in.index.Listed()
+		return in.index.NumListed()
 	}
 	return len(in.files)
 }
 
 // sourceDir returns the path or URL of the directory that contains the source files.
-func (in input) where() string {
+func (in input) sourceDir() string {
 	if in.index != nil {
 		return in.index.Located.Dir()
 	}
@@ -47,37 +47,37 @@ func (in input) where() string {
 	return dirOf(in.files[0].Name)
 }
 
-func (in input) remote() bool { return source.IsRemote(in.where()) }
+func (in input) isRemote() bool { return source.IsRemote(in.sourceDir()) }
 
 // partAddress identifies a format.Part by the index of its file group (Group) and its index within that group (Nth).
 type partAddress struct{ Group, Nth int }
 
 // fileGroup holds source files that are opened together, and the parts that they contain.
-type group struct {
+type fileGroup struct {
 	mu    sync.Mutex
 	files []source.File // nil until the group is opened
 	parts []format.Part
 }
 
 // fileGroupCache caches the most recently opened file groups.
-type openedGroups struct {
+type fileGroupCache struct {
 	all    [][]format.Part // parts of every group, if Format.Groups already opened them all
 	mu     sync.Mutex
-	groups map[int]*group
+	groups map[int]*fileGroup
 	order  []int
 }
 
 // get returns file group i, adding an unopened one if it is not cached. If the cache then holds more than maxGroups,
 // the oldest group is dropped.
-func (o *openedGroups) get(i, most int) *group {
+func (o *fileGroupCache) get(i, maxGroups int) *fileGroup {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.groups == nil {
-		o.groups = map[int]*group{}
+		o.groups = map[int]*fileGroup{}
 	}
 	if o.groups[i] == nil {
-		o.groups[i], o.order = new(group), append(o.order, i)
-		if len(o.order) > most {
+		o.groups[i], o.order = new(fileGroup), append(o.order, i)
+		if len(o.order) > maxGroups {
 			delete(o.groups, o.order[0])
 			o.order = o.order[1:]
 		}
@@ -86,11 +86,11 @@ func (o *openedGroups) get(i, most int) *group {
 }
 
 // groupFiles returns the source files in file group i.
-func (d *dataset) filesOf(ctx context.Context, i int) (files []source.File, err error) {
+func (d *dataset) groupFiles(ctx context.Context, i int) (files []source.File, err error) {
 	if d.index == nil && d.meta.Groups.All {
 		return d.files, nil
 	}
-	return d.filesByNumber(ctx, d.meta.Groups.Of(i, d.len()))
+	return d.filesByNumber(ctx, d.meta.Groups.FileIndices(i, d.numFiles()))
 }
 
 // filesByNumber returns the source files at the given positions in the file listing or index.
@@ -106,38 +106,38 @@ func (d *dataset) filesByNumber(ctx context.Context, numbers []int) (files []sou
 
 // openGroup opens only the files in group i, and returns their parts without applying Options.Retype.
 func (d *dataset) openGroup(ctx context.Context, i int) ([]format.Part, error) {
-	if d.opened.all != nil {
-		return d.opened.all[i], nil
+	if d.groupCache.all != nil {
+		return d.groupCache.all[i], nil
 	}
-	most := 16384 // large, so that decoding can reuse the footers that the scan has read
-	if d.index != nil || d.opts.survey != nil {
-		most = 512
+	maxGroups := 16384 // large, so that decoding can reuse the footers that the scan has read
+	if d.index != nil || d.opts.indexScan != nil {
+		maxGroups = 512
 	}
-	g := d.opened.get(i, most)
+	g := d.groupCache.get(i, maxGroups)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.files != nil {
 		return g.parts, nil
 	}
-	files, err := d.filesOf(ctx, i)
+	files, err := d.groupFiles(ctx, i)
 	if err != nil {
 		return nil, err
 	}
-	opening, warnings := format.Collect(ctx)
-	if g.parts, err = d.format.Parts(opening, &format.Set{Files: files, Options: d.opts.Format, Mode: d.opts.mode, Shared: d.meta.Groups.Shared}); err != nil {
+	openCtx, warnings := format.CollectWarnings(ctx)
+	if g.parts, err = d.format.Parts(openCtx, &format.Set{Files: files, Options: d.opts.Format, Mode: d.opts.mode, Shared: d.meta.Groups.Shared}); err != nil {
 		return nil, err
 	}
 	g.files = files
 	for _, message := range warnings() {
 		format.Warn(ctx, message)
-		if _, ok := format.Mismatched(message); ok && d.index != nil { // indexes from earlier releases lack this warning
+		if _, ok := format.ParseMismatch(message); ok && d.index != nil { // indexes from earlier releases lack this warning
 			d.warn([]string{message})
-			warnInRead(g.parts, message)
+			addReadWarning(g.parts, message)
 		}
 	}
 	if d.index != nil && !d.format.Folder { // a folder's files are read in full, which already verifies them
 		for k, p := range g.parts {
-			g.parts[k] = Confirmed(p, files, d.format.Listed)
+			g.parts[k] = WithIndexCheck(p, files, d.format.HasManifest)
 		}
 	}
 	return g.parts, nil
@@ -145,7 +145,7 @@ func (d *dataset) openGroup(ctx context.Context, i int) ([]format.Part, error) {
 
 // addReadWarning makes each part emit message as a warning when it is read. The warning is then stored with the
 // decoded chunk, and shown again in later runs.
-func warnInRead(parts []format.Part, message string) {
+func addReadWarning(parts []format.Part, message string) {
 	for k, p := range parts {
 		parts[k].Read = func(ctx context.Context, write func([]format.Column) error) error {
 			format.Warn(ctx, message)
@@ -156,19 +156,19 @@ func warnInRead(parts []format.Part, message string) {
 
 // WithIndexCheck returns a copy of p whose Read function verifies files against their index after reading. If
 // onlyPartFile is true, only the file named p.Name is verified.
-func Confirmed(p format.Part, files []source.File, named bool) format.Part {
+func WithIndexCheck(p format.Part, files []source.File, onlyPartFile bool) format.Part {
 	read, typed := p.Read, p.Typed
 	p.Read = func(ctx context.Context, write func([]format.Column) error) error {
 		err := read(ctx, write)
 		for i := 0; i < len(files) && err == nil; i++ {
-			if !named || files[i].Name == p.Name {
-				err = source.Confirm(ctx, files[i])
+			if !onlyPartFile || files[i].Name == p.Name {
+				err = source.VerifyUploaded(ctx, files[i])
 			}
 		}
 		return err
 	}
 	if typed != nil {
-		p.Typed = func(columns []format.Column) format.Part { return Confirmed(typed(columns), files, named) }
+		p.Typed = func(columns []format.Column) format.Part { return WithIndexCheck(typed(columns), files, onlyPartFile) }
 	}
 	return p
 }
@@ -177,11 +177,11 @@ func Confirmed(p format.Part, files []source.File, named bool) format.Part {
 func (d *dataset) partsBetween(ctx context.Context, first, last partAddress) ([]format.Part, error) {
 	groups := make([][]format.Part, last.Group-first.Group+1)
 	quiet := format.WithWarn(ctx, func(string) {}) // these warnings are already in metadata.Warnings
-	atOnce := 2
-	if d.remote() {
-		atOnce = parallel.Requests
+	concurrency := 2
+	if d.isRemote() {
+		concurrency = parallel.Requests
 	}
-	err := inflight.Of(ctx).For(quiet, len(groups), atOnce, func(ctx context.Context, k int) (err error) {
+	err := inflight.FromContext(ctx).For(quiet, len(groups), concurrency, func(ctx context.Context, k int) (err error) {
 		groups[k], err = d.openGroup(ctx, first.Group+k)
 		return err
 	})
@@ -190,9 +190,9 @@ func (d *dataset) partsBetween(ctx context.Context, first, last partAddress) ([]
 	}
 	end := len(groups) - 1
 	if first.Nth >= len(groups[0]) {
-		return nil, d.differs(d.nameOf(first.Group), "the file has fewer parts than expected")
+		return nil, d.fileChangedError(d.groupName(first.Group), "the file has fewer parts than expected")
 	} else if last.Nth >= len(groups[end]) {
-		return nil, d.differs(d.nameOf(last.Group), "the file has fewer parts than expected")
+		return nil, d.fileChangedError(d.groupName(last.Group), "the file has fewer parts than expected")
 	}
 	groups[end] = groups[end][:last.Nth+1]
 	groups[0] = groups[0][first.Nth:]
@@ -200,21 +200,21 @@ func (d *dataset) partsBetween(ctx context.Context, first, last partAddress) ([]
 }
 
 // groupName returns the name of the first file in file group i.
-func (d *dataset) nameOf(i int) string {
+func (d *dataset) groupName(i int) string {
 	if lists := d.meta.Groups.Lists; lists != nil {
 		i = lists[i][0]
 	}
 	if d.index != nil {
-		return d.where() + d.index.Files.Names[i]
+		return d.sourceDir() + d.index.Files.Names[i]
 	}
 	return d.files[i].Name
 }
 
 // lazyReadFunc returns a Part.Read function for the part at addr. The part's files are not opened until the function
 // is called.
-func (d *dataset) readerAt(at partAddress) func(context.Context, func([]format.Column) error) error {
+func (d *dataset) lazyReadFunc(addr partAddress) func(context.Context, func([]format.Column) error) error {
 	return func(ctx context.Context, write func([]format.Column) error) error {
-		parts, err := d.partsBetween(ctx, at, at)
+		parts, err := d.partsBetween(ctx, addr, addr)
 		if err != nil {
 			return err
 		}
@@ -223,19 +223,19 @@ func (d *dataset) readerAt(at partAddress) func(context.Context, func([]format.C
 }
 
 // chunkParts opens the parts that make up chunk i, and applies Options.Retype to them.
-func (d *dataset) partsOf(ctx context.Context, i int) (decode.Parts, error) {
+func (d *dataset) chunkParts(ctx context.Context, i int) (decode.Parts, error) {
 	parts, err := d.partsBetween(ctx, d.meta.Chunks[i].First, d.meta.Chunks[i].Last)
 	if d.opts.Retype.Any() {
 		for k, p := range parts {
 			parts[k] = d.retyper().Part(p)
 		}
 	}
-	if d.opts.survey != nil {
+	if d.opts.indexScan != nil {
 		for k, p := range parts {
-			parts[k] = d.opts.survey.Wrap(p)
+			parts[k] = d.opts.indexScan.Wrap(p)
 		}
 	}
-	unplanned := d.unplanned()
+	unplanned := d.isUnplannedJSON()
 	for k := range parts {
 		parts[k].Unplanned = unplanned
 	}
@@ -243,7 +243,7 @@ func (d *dataset) partsOf(ctx context.Context, i int) (decode.Parts, error) {
 }
 
 // fileChangedError returns the error for a file that no longer matches the index or an earlier scan.
-func (d *dataset) differs(name, difference string) error {
+func (d *dataset) fileChangedError(name, difference string) error {
 	if d.index != nil {
 		return fmt.Errorf("%s differs from the index %s: %s; "+
 			"run shardfeed index again, with a glob pattern that matches only the data files", name, d.path, difference)

@@ -22,25 +22,25 @@ func FindKeys(ctx context.Context, path string, x *index.Index, opts Options, ty
 		return format.KeysOf(types), nil
 	}
 	keys := x.Flat.Columns[0].Keys
-	if keys != nil || x.Whole == nil || all.Named(x.Format).JSON == nil {
+	if keys != nil || x.Whole == nil || all.Lookup(x.Format).JSON == nil {
 		return keys, nil
 	}
-	ofRow := map[string]bool{}
+	isTopLevel := map[string]bool{}
 	for _, c := range x.Whole.Columns {
 		keys = append(keys, format.Key{Name: c.Name})
-		ofRow[c.Name] = true
+		isTopLevel[c.Name] = true
 	}
 	var nested []format.Key
 	for _, c := range x.Flat.Columns {
 		parent := c.Name
-		for parent != "" && !ofRow[parent] {
+		for parent != "" && !isTopLevel[parent] {
 			parent = parent[:max(0, strings.LastIndexByte(parent, '.'))]
 		}
 		if parent != c.Name {
 			nested = append(nested, format.Key{Name: c.Name, Parent: parent})
 		}
 	}
-	if nested == nil || opts.Read.MatrixOfOthers() == "" {
+	if nested == nil || opts.Read.CatchAllMatrix() == "" {
 		return append(keys, nested...), nil
 	}
 	read, err := readKeys(ctx, path, x, opts, nested)
@@ -50,14 +50,14 @@ func FindKeys(ctx context.Context, path string, x *index.Index, opts Options, ty
 // readKeys reads rows of an indexed dataset until every JSON key in wanted has appeared, and returns all keys seen up
 // to that point.
 func readKeys(ctx context.Context, path string, x *index.Index, opts Options, wanted []format.Key) (keys []format.Key, err error) {
-	enough := errors.New("internal error: the signal to stop searching for nested fields was not handled")
+	errFoundAll := errors.New("internal error: the signal to stop searching for nested fields was not handled")
 	opts.Skipped = nil
 	ctx, parts, err := IndexedParts(ctx, path, x, opts)
 	for len(parts) > 0 && (err == nil || errors.Is(err, format.ErrAgain)) {
 		err = parts[0].Read(ctx, func(columns []format.Column) error {
 			keys = format.MergeKeys(keys, format.KeysOf(columns))
 			if keys == nil || len(format.MergeKeys(keys, wanted)) == len(keys) {
-				return enough
+				return errFoundAll
 			}
 			return nil
 		})
@@ -65,7 +65,7 @@ func readKeys(ctx context.Context, path string, x *index.Index, opts Options, wa
 			parts = parts[1:]
 		}
 	}
-	if errors.Is(err, enough) {
+	if errors.Is(err, errFoundAll) {
 		return keys, nil
 	}
 	return keys, err

@@ -22,14 +22,14 @@ import (
 // listedPart is a format.Part found by a scan, together with its address and its scan log key.
 type listedPart struct {
 	format.Part
-	at  partAddress
-	key string // fingerprint of the options and of the files that this part depends on
+	addr partAddress
+	key  string // fingerprint of the options and of the files that this part depends on
 }
 
 // needsCounting reports whether the part must be read to determine its row count or schema.
-func (m *listedPart) counted() bool { return m.Rows < 0 || m.Columns == nil }
+func (m *listedPart) needsCounting() bool { return m.Rows < 0 || m.Columns == nil }
 
-func bytesOf(parts []listedPart) (n int64) {
+func totalPartBytes(parts []listedPart) (n int64) {
 	for i := range parts {
 		n += parts[i].Bytes
 	}
@@ -50,8 +50,8 @@ func FileIdentities() func(source.File) string {
 }
 
 // listParts divides the source files into groups, and stores their parts in s.parts.
-func (s *scan) list(ctx context.Context) (err error) {
-	if s.meta.Groups, s.opened.all, err = s.format.Groups(ctx, format.Set{Files: s.files, Options: s.opts.Format, Mode: s.opts.mode}); err != nil {
+func (s *scan) listParts(ctx context.Context) (err error) {
+	if s.meta.Groups, s.groupCache.all, err = s.format.Groups(ctx, format.Set{Files: s.files, Options: s.opts.Format, Mode: s.opts.mode}); err != nil {
 		return err
 	}
 	salt, identity := scanlog.Key(s.variantKey, fmt.Sprintf("%#v", s.meta.Groups.Shared)), FileIdentities()
@@ -59,16 +59,16 @@ func (s *scan) list(ctx context.Context) (err error) {
 		s.listOneGroup(salt, identity)
 		return nil
 	}
-	keys := make([]string, s.meta.Groups.Len(s.len()))
+	keys := make([]string, s.meta.Groups.Len(s.numFiles()))
 	for i := range keys {
 		keys[i] = salt
-		for _, k := range s.meta.Groups.Of(i, s.len()) {
+		for _, k := range s.meta.Groups.FileIndices(i, s.numFiles()) {
 			keys[i] = scanlog.Key(keys[i], identity(s.files[k]))
 		}
 	}
-	groups := s.opened.all
+	groups := s.groupCache.all
 	if s.opts.Counts != nil {
-		groups, err = s.fromCounts(ctx)
+		groups, err = s.partsFromCounts(ctx)
 	} else if groups == nil {
 		groups, err = s.readFooters(ctx, keys)
 	}
@@ -83,42 +83,42 @@ func (s *scan) list(ctx context.Context) (err error) {
 // listOneGroup fills in s.parts for formats that open all files together. For MDS and image folders, each part's key
 // covers the files that contain its rows. For folders, the key also covers files without rows, such as metadata.
 func (s *scan) listOneGroup(salt string, identity func(source.File) string) {
-	for k, p := range s.opened.all[0] {
-		s.parts = append(s.parts, listedPart{p, partAddress{0, k}, scanlog.Key(salt, s.listing, strconv.Itoa(k))})
+	for k, p := range s.groupCache.all[0] {
+		s.parts = append(s.parts, listedPart{p, partAddress{0, k}, scanlog.Key(salt, s.listingHash, strconv.Itoa(k))})
 	}
-	if !s.format.OneGroup && !s.format.Listed { // a part may depend on any file
+	if !s.format.OneGroup && !s.format.HasManifest { // a part may depend on any file
 		return
 	}
 	if s.format.Folder && s.opts.Format.Refs { // cached rows refer to files by their position in the listing
 		return
 	}
-	of, used := map[string]string{}, map[string]bool{}
+	fingerprints, used := map[string]string{}, map[string]bool{}
 	for _, f := range s.files {
-		of[f.Name] += identity(f)
+		fingerprints[f.Name] += identity(f)
 	}
 	for k := range s.parts {
 		m := &s.parts[k]
 		if m.FileOf == nil {
-			if of[m.Name] != "" {
-				m.key = scanlog.Key(salt, of[m.Name], strconv.Itoa(m.Rows))
+			if fingerprints[m.Name] != "" {
+				m.key = scanlog.Key(salt, fingerprints[m.Name], strconv.Itoa(m.Rows))
 			}
 			continue
 		}
 		texts := []string{salt, strconv.Itoa(k)}
 		for row := range m.Rows {
 			name, _ := m.FileOf(row)
-			texts, used[name] = append(texts, of[name]), true
+			texts, used[name] = append(texts, fingerprints[name]), true
 		}
 		m.key = scanlog.Key(texts...)
 	}
-	others := ""
+	sharedKey := ""
 	for _, f := range s.files {
-		if len(used) > 0 && (!used[f.Name] || s.parts[0].counted()) { // metadata may refer to any file
-			others = scanlog.Key(others, of[f.Name])
+		if len(used) > 0 && (!used[f.Name] || s.parts[0].needsCounting()) { // metadata may refer to any file
+			sharedKey = scanlog.Key(sharedKey, fingerprints[f.Name])
 		}
 	}
 	for k := range s.parts {
-		s.parts[k].key += others
+		s.parts[k].key += sharedKey
 	}
 }
 
@@ -140,13 +140,13 @@ type footerPart struct {
 }
 
 // footerWarningThreshold is the number of remote file footers to read at which the user is warned about the delay.
-const manyFooters = 2000
+const footerWarningThreshold = 2000
 
 // readFooters returns the parts of each file. keys holds each file's scan log key, and only files that are missing
 // from the log are opened.
 func (s *scan) readFooters(ctx context.Context, keys []string) ([][]format.Part, error) {
 	groups := make([][]format.Part, len(keys))
-	recall := func(i int) bool {
+	loadFromLog := func(i int) bool {
 		var f footerRecord
 		s.log.Get(keys[i], &f)
 		columns, ok := s.log.GetColumns(f.Columns)
@@ -158,7 +158,7 @@ func (s *scan) readFooters(ctx context.Context, keys []string) ([][]format.Part,
 				p.Skipped = p.Bytes - decode.Estimator(columns, s.wanted)(p.Rows, p.Bytes)
 				p.Input = 0
 			}
-			groups[i] = append(groups[i], format.Part{Name: s.files[i].Name + p.Name, Rows: p.Rows, Bytes: p.Bytes, Skipped: p.Skipped, Input: p.Input, Flat: p.Flat, Columns: columns, Read: s.readerAt(partAddress{i, k})})
+			groups[i] = append(groups[i], format.Part{Name: s.files[i].Name + p.Name, Rows: p.Rows, Bytes: p.Bytes, Skipped: p.Skipped, Input: p.Input, Flat: p.Flat, Columns: columns, Read: s.lazyReadFunc(partAddress{i, k})})
 		}
 		for _, message := range f.Warnings {
 			format.Warn(ctx, message)
@@ -167,17 +167,17 @@ func (s *scan) readFooters(ctx context.Context, keys []string) ([][]format.Part,
 	}
 	var missing []int
 	for i := range keys {
-		if s.isMine(i) && !recall(i) {
+		if s.isAssigned(i) && !loadFromLog(i) {
 			missing = append(missing, i)
 		}
 	}
-	if len(missing) >= manyFooters {
-		s.announce(fmt.Sprintf("reading the footers of %d files", len(missing)))
+	if len(missing) >= footerWarningThreshold {
+		s.warnSlowScan(fmt.Sprintf("reading the footers of %d files", len(missing)))
 	}
 	var done, rows atomic.Int64
-	return groups, inflight.Of(ctx).For(ctx, len(missing), parallel.Requests, func(ctx context.Context, k int) error {
+	return groups, inflight.FromContext(ctx).For(ctx, len(missing), parallel.Requests, func(ctx context.Context, k int) error {
 		i := missing[k]
-		ctx, warnings := format.Collect(ctx)
+		ctx, warnings := format.CollectWarnings(ctx)
 		parts, err := s.openGroup(ctx, i)
 		if err != nil {
 			return err
@@ -192,7 +192,7 @@ func (s *scan) readFooters(ctx context.Context, keys []string) ([][]format.Part,
 			return fmt.Errorf("%s: %w", s.files[i].Name, err)
 		}
 		s.log.Put(keys[i], f)
-		if !recall(i) {
+		if !loadFromLog(i) {
 			return fmt.Errorf("%s: internal error: the schema %v was written to the cache but cannot be read back",
 				s.files[i].Name, columns)
 		}
@@ -205,7 +205,7 @@ func (s *scan) readFooters(ctx context.Context, keys []string) ([][]format.Part,
 
 // partsFromCounts builds the parts of each file from the row counts in Options.Counts. It opens only the first
 // non-empty file, and assumes that all files have the same schema.
-func (s *scan) fromCounts(ctx context.Context) ([][]format.Part, error) {
+func (s *scan) partsFromCounts(ctx context.Context) ([][]format.Part, error) {
 	var first partAddress
 	for first.Group < len(s.files) && (s.opts.Counts[first.Group] == 0 || s.files[first.Group].Absent()) {
 		first.Group++
@@ -219,7 +219,7 @@ func (s *scan) fromCounts(ctx context.Context) ([][]format.Part, error) {
 	}
 	model := parts[0]
 	if model.Columns == nil {
-		if model.Columns, model.Rows, err = decode.Survey(ctx, model, nil); err != nil {
+		if model.Columns, model.Rows, err = decode.InferSchema(ctx, model, nil); err != nil {
 			return nil, err
 		}
 	}
@@ -227,12 +227,12 @@ func (s *scan) fromCounts(ctx context.Context) ([][]format.Part, error) {
 		return nil, fmt.Errorf("file %s has %d rows, but the shard list in its directory declares %d; "+
 			"to ignore the shard list, select the data files with a glob pattern", model.Name, model.Rows, want)
 	}
-	groups, columns := make([][]format.Part, len(s.files)), format.Restore(format.Store(model.Columns))
-	row, stored := decode.FixedBytes(columns), decode.Estimator(columns, s.wanted)
+	groups, columns := make([][]format.Part, len(s.files)), format.FromStored(format.ToStored(model.Columns))
+	rowBytes, estimateBytes := decode.FixedBytes(columns), decode.Estimator(columns, s.wanted)
 	for i, f := range s.files {
-		p := format.Part{Name: f.Name, Rows: s.opts.Counts[i], Flat: model.Flat, Columns: columns, Read: s.readerAt(partAddress{i, 0})}
-		p.Bytes = max(f.Size, int64(p.Rows)*row)
-		p.Skipped = p.Bytes - stored(p.Rows, p.Bytes)
+		p := format.Part{Name: f.Name, Rows: s.opts.Counts[i], Flat: model.Flat, Columns: columns, Read: s.lazyReadFunc(partAddress{i, 0})}
+		p.Bytes = max(f.Size, int64(p.Rows)*rowBytes)
+		p.Skipped = p.Bytes - estimateBytes(p.Rows, p.Bytes)
 		if model.File.Name != "" {
 			p.File = f
 		}

@@ -15,11 +15,11 @@ import (
 // the source files, which may mean reading every new file in full. Only one process per machine scans, while the
 // others wait.
 func (d *dataset) load(ctx context.Context) error {
-	if x := d.opts.survey; x != nil {
+	if x := d.opts.indexScan; x != nil {
 		x.last = &scan{dataset: d, log: x.Log}
 		return x.last.run(ctx)
 	}
-	read := func() error { return d.read(ctx) }
+	read := func() error { return d.loadMetadata(ctx) }
 	readErr := read()
 	if readErr == nil {
 		return nil
@@ -29,11 +29,11 @@ func (d *dataset) load(ctx context.Context) error {
 		return err
 	}
 	defer account.Close()
-	lock := d.lock("lock-scan", func(why string) { d.report(progress.Report{Source: d.path, Waiting: why}) })
+	lock := d.newLock("lock-scan", func(why string) { d.report(progress.Report{Source: d.path, Waiting: why}) })
 	for range 3 { // retry, because another process may delete files in the meantime
 		err = cachedir.Ensure(ctx, lock, read, func(readErr error) error {
-			d.warnDamaged(readErr)
-			return d.prepare(ctx, account)
+			d.warnIfCorrupt(readErr)
+			return d.buildEntry(ctx, account)
 		})
 		if !errors.Is(err, fs.ErrNotExist) {
 			break
@@ -43,18 +43,18 @@ func (d *dataset) load(ctx context.Context) error {
 		return nil
 	}
 	if errors.Is(readErr, cachedir.ErrDamaged) {
-		err = d.unrepaired(readErr, err)
+		err = d.rebuildError(readErr, err)
 	}
-	return fmt.Errorf("shards: %w", d.advise(err))
+	return fmt.Errorf("shards: %w", d.addDiskFullAdvice(err))
 }
 
 // newLock returns an inter-process lock with the given name inside the cache entry. onWait is called periodically
 // while another process holds the lock.
-func (d *dataset) lock(name string, waiting func(why string)) cachedir.Lock {
+func (d *dataset) newLock(name string, onWait func(why string)) cachedir.Lock {
 	return cachedir.Lock{
 		Dir:          filepath.Join(d.dir, name),
 		CreateParent: d.createEntry,
-		Waiting:      waiting,
+		Waiting:      onWait,
 		Warn:         func(message string) { d.warn([]string{message}) },
 		Timeout:      d.opts.Timeout,
 	}

@@ -25,12 +25,12 @@ type layout struct {
 // layout returns the distribution of rows over source files. All chunks must have been counted.
 func (s *scan) layout() *layout {
 	l := new(layout)
-	l.Rows, _ = s.sizes()
+	l.Rows, _ = s.partSizes()
 	for i, r := range s.ranges {
 		for _, p := range s.parts[r.first:r.end] {
-			l.Groups = append(l.Groups, p.at.Group)
+			l.Groups = append(l.Groups, p.addr.Group)
 			if c := s.counts[i]; c != nil && c.Bad > 0 {
-				l.Damaged = append(l.Damaged, p.at.Group)
+				l.Damaged = append(l.Damaged, p.addr.Group)
 			}
 		}
 	}
@@ -39,22 +39,22 @@ func (s *scan) layout() *layout {
 
 // Locator maps the rows of a cached dataset back to their source files.
 type Locator struct {
-	set    *dataset
-	layout *layout
-	parts  func() *mapped.Subtables // returns the row range of each part in layout
+	dataset *dataset
+	layout  *layout
+	parts   func() *mapped.Subtables // returns the row range of each part in layout
 
-	opened retried[[]format.Part] // opened parts; used only if all files form one group
-	bad    sync.Map               // maps a file group index to its *lazyValue[format.BadRows]
+	openParts lazyValue[[]format.Part] // opened parts; used only if all files form one group
+	badRows   sync.Map                 // maps a file group index to its *lazyValue[format.BadRows]
 }
 
 // lazyValue caches a value that is computed on first use. A failed computation is retried on the next use.
-type retried[T any] struct {
+type lazyValue[T any] struct {
 	mu    sync.Mutex
 	done  bool
 	value T
 }
 
-func (r *retried[T]) get(compute func() (T, error)) (_ T, err error) {
+func (r *lazyValue[T]) get(compute func() (T, error)) (_ T, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !r.done {
@@ -70,7 +70,7 @@ func NewLocator(r mapped.Reader) *Locator {
 	if d == nil {
 		return nil
 	}
-	l := &Locator{set: d, layout: d.meta.Layout}
+	l := &Locator{dataset: d, layout: d.meta.Layout}
 	if d.index != nil {
 		l.layout = &layout{Groups: d.view.Parts.Groups, Rows: d.view.Parts.Rows}
 	}
@@ -79,43 +79,43 @@ func NewLocator(r mapped.Reader) *Locator {
 }
 
 // Locate implements shards.Table.Locate. row must be in range.
-func (l *Locator) Locate(row int) (file string, rowThere int, err error) {
+func (l *Locator) Locate(row int) (file string, rowInFile int, err error) {
 	parts := l.parts()
 	part := parts.At(row)
-	if l.set.meta.Groups.All {
-		return l.inOneGroup(part, row-parts.All[part].First)
+	if l.dataset.meta.Groups.All {
+		return l.locateInPart(part, row-parts.All[part].First)
 	}
 	group := l.layout.Groups[part]
 	first, _ := slices.BinarySearch(l.layout.Groups, group)
 	row -= parts.All[first].First
 	if !l.mayHaveBadRows(group) {
-		return l.set.nameOf(group), row, nil
+		return l.dataset.groupName(group), row, nil
 	}
 	end, _ := slices.BinarySearch(l.layout.Groups, group+1)
-	known, _ := l.bad.LoadOrStore(group, new(retried[format.BadRows]))
-	bad, err := known.(*retried[format.BadRows]).get(func() (format.BadRows, error) {
-		return l.set.findBadRows(group, sum(l.layout.Rows[first:end]))
+	known, _ := l.badRows.LoadOrStore(group, new(lazyValue[format.BadRows]))
+	bad, err := known.(*lazyValue[format.BadRows]).get(func() (format.BadRows, error) {
+		return l.dataset.findBadRows(group, sum(l.layout.Rows[first:end]))
 	})
-	return l.set.nameOf(group), bad.InFile(row), err
+	return l.dataset.groupName(group), bad.RowInFile(row), err
 }
 
 // locateInPart returns the source file and the row number in that file for a row of the given part. It is used when
 // all files form one group, so that the group index does not identify the file.
-func (l *Locator) inOneGroup(part, row int) (string, int, error) {
-	d := l.set
-	parts, err := l.opened.get(func() ([]format.Part, error) {
+func (l *Locator) locateInPart(part, row int) (string, int, error) {
+	d := l.dataset
+	parts, err := l.openParts.get(func() ([]format.Part, error) {
 		return d.partsBetween(d.ctx, partAddress{}, partAddress{Nth: len(l.layout.Rows) - 1})
 	})
 	if err != nil {
 		return "", 0, err
 	}
-	file, rowThere := d.format.Locate(&parts[part], row)
-	return file, rowThere, nil
+	file, rowInFile := d.format.Locate(&parts[part], row)
+	return file, rowInFile, nil
 }
 
 func (l *Locator) mayHaveBadRows(group int) bool {
-	if l.set.index != nil { // an index does not record which files have bad rows
-		return l.set.skips()
+	if l.dataset.index != nil { // an index does not record which files have bad rows
+		return l.dataset.skipsBadRows()
 	}
 	_, found := slices.BinarySearch(l.layout.Damaged, group)
 	return found
@@ -123,9 +123,9 @@ func (l *Locator) mayHaveBadRows(group int) bool {
 
 // findBadRows rereads a file group, and returns the row numbers of its bad rows. goodRows is the expected number of
 // remaining rows.
-func (d *dataset) findBadRows(group, kept int) (format.BadRows, error) {
-	ctx := format.WithWarn(source.Scanning(d.ctx), func(string) {}) // decoding has already emitted the warnings
-	files, err := d.filesOf(ctx, group)
+func (d *dataset) findBadRows(group, goodRows int) (format.BadRows, error) {
+	ctx := format.WithWarn(source.WithScanning(d.ctx), func(string) {}) // decoding has already emitted the warnings
+	files, err := d.groupFiles(ctx, group)
 	if err != nil {
 		return nil, err
 	}
@@ -150,8 +150,8 @@ func (d *dataset) findBadRows(group, kept int) (format.BadRows, error) {
 	if err != nil {
 		return nil, err
 	}
-	if rows != kept {
-		return nil, d.differs(d.nameOf(group), fmt.Sprintf("found %d rows instead of %d", rows, kept))
+	if rows != goodRows {
+		return nil, d.fileChangedError(d.groupName(group), fmt.Sprintf("found %d rows instead of %d", rows, goodRows))
 	}
 	slices.Sort(bad)
 	return slices.Compact(bad), nil
@@ -159,10 +159,10 @@ func (d *dataset) findBadRows(group, kept int) (format.BadRows, error) {
 
 // countRows reads parts, and returns their total row count. The format may ask for reading to be restarted, so reset
 // is called before each attempt.
-func countRows(ctx context.Context, parts decode.Parts, begin func()) (rows int, err error) {
-	all := parts.InOrder(func(int) {})
+func countRows(ctx context.Context, parts decode.Parts, reset func()) (rows int, err error) {
+	all := parts.Concat(func(int) {})
 	for again := true; again; again = errors.Is(err, format.ErrAgain) {
-		begin()
+		reset()
 		rows = 0
 		err = all.Read(ctx, func(columns []format.Column) error {
 			rows += columns[0].Rows

@@ -35,25 +35,25 @@ func isLost(err error) bool {
 
 // WrapIfLost wraps err, an error from reading row, in a *LostError if the row's source file is confirmed to be
 // missing.
-func Loss(ctx context.Context, r mapped.Reader, row int, err error) error {
+func WrapIfLost(ctx context.Context, r mapped.Reader, row int, err error) error {
 	d := datasetOf(r)
 	if d == nil {
 		return err
 	}
 	if d.folder != nil { // in a folder, a missing file is a single bad row, unless the whole mount is unavailable
-		missing, isMissing := source.Missing(err)
+		missing, isMissing := source.MissingFile(err)
 		if !isMissing {
 			return err
 		}
 		if why := d.confirmLost(ctx, missing, -1); why != nil {
-			return fault.MarkPassing(fmt.Errorf("%w; %v", err, why))
+			return fault.MarkTransient(fmt.Errorf("%w; %v", err, why))
 		}
 		return err
 	}
 	for i, chunk := range d.meta.Chunks {
 		row -= sum(chunk.Rows)
 		if row < 0 {
-			return d.loss(ctx, i, err)
+			return d.wrapIfLost(ctx, i, err)
 		}
 	}
 	return err
@@ -61,12 +61,12 @@ func Loss(ctx context.Context, r mapped.Reader, row int, err error) error {
 
 // wrapIfLost wraps err, an error from reading chunk i, in a *LostError if one of the chunk's source files is
 // confirmed to be missing.
-func (d *dataset) loss(ctx context.Context, i int, err error) error {
-	missing, ok := source.Missing(err)
-	if !ok || d.opts.survey != nil || strings.HasPrefix(missing.Name, d.root+string(filepath.Separator)) {
+func (d *dataset) wrapIfLost(ctx context.Context, i int, err error) error {
+	missing, ok := source.MissingFile(err)
+	if !ok || d.opts.indexScan != nil || strings.HasPrefix(missing.Name, d.root+string(filepath.Separator)) {
 		return err
 	}
-	group, number := d.locate(ctx, d.meta.Chunks[i], missing)
+	group, number := d.findFileGroup(ctx, d.meta.Chunks[i], missing)
 	if why := d.confirmLost(ctx, missing, number); why != nil {
 		return fmt.Errorf("%w; %v", err, why)
 	}
@@ -92,8 +92,8 @@ func (d *dataset) loss(ctx context.Context, i int, err error) error {
 
 // confirmLost returns nil if the missing file is really gone, and an error if its storage may just be unreachable. It
 // decides by probing other files of the dataset. fileIndex is the file's position in the listing, or -1 if unknown.
-func (d *dataset) confirmLost(ctx context.Context, missing source.File, number int) error {
-	witnesses, err := d.filesByNumber(ctx, source.Witnesses(number, d.len()))
+func (d *dataset) confirmLost(ctx context.Context, missing source.File, fileIndex int) error {
+	witnesses, err := d.filesByNumber(ctx, source.FilesToProbe(fileIndex, d.numFiles()))
 	if err != nil {
 		return err
 	}
@@ -102,21 +102,21 @@ func (d *dataset) confirmLost(ctx context.Context, missing source.File, number i
 
 // findFileGroup returns the file group that needs f, a source file of chunk, and f's position in the listing. group
 // is -1 if it cannot be determined. If f is not found, fileIndex refers to another file of the dataset.
-func (d *dataset) locate(ctx context.Context, chunk chunkInfo, f source.File) (group, number int) {
+func (d *dataset) findFileGroup(ctx context.Context, chunk chunkInfo, f source.File) (group, fileIndex int) {
 	if d.meta.Groups.All {
 		return -1, 0
 	}
 	name := cachedir.Absolute(f.Name)
 	for g := chunk.First.Group; g <= chunk.Last.Group; g++ {
-		numbers := d.meta.Groups.Of(g, d.len())
+		numbers := d.meta.Groups.FileIndices(g, d.numFiles())
 		files, _ := d.filesByNumber(ctx, numbers) // the caller looks up files again, and reports any error
-		number = numbers[0]
+		fileIndex = numbers[0]
 		if k := slices.IndexFunc(files, func(other source.File) bool { return cachedir.Absolute(other.Name) == name }); k >= 0 {
 			return g, numbers[k]
 		}
 	}
 	if chunk.First.Group == chunk.Last.Group { // f is an unlisted companion of the group, such as a label file
-		return chunk.First.Group, number
+		return chunk.First.Group, fileIndex
 	}
-	return -1, number
+	return -1, fileIndex
 }

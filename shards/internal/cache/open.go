@@ -36,61 +36,61 @@ type Options struct {
 	Counts        []int // row count of each file, or nil; if set, all files must have the same schema
 
 	downloads *filecopy.Entry // local copies of remote files, or nil
-	survey    *survey         // nil unless an index is being built
+	indexScan *indexScan      // nil unless an index is being built
 	mode      format.Mode     // set by newDataset, except for mode.Skip
 }
 
 // ReadOptions returns o.Read with the settings derived from format f and o.SkipBad filled in. f may be nil.
-func (o Options) Reading(f *format.Format) mapped.Options {
+func (o Options) ReadOptions(f *format.Format) mapped.Options {
 	o.Read.Archive = f != nil && f.Archive
 	o.Read.SkipBad = o.SkipBad > 0
 	return o.Read
 }
 
 // MaxEagerBytes is the size of the largest dataset that Open decodes up front. Tests override it.
-var Small = int64(256 << 20)
+var MaxEagerBytes = int64(256 << 20)
 
 // Open opens a dataset that has to be decoded into the cache. It returns a *Lazy if chunks are decoded or evicted on
 // demand.
 func Open(ctx context.Context, path string, f *format.Format, files []source.File, opts Options) (mapped.Reader, error) {
-	opts.Format = opts.Chosen(f)
-	in := listedInput(path, f, files)
+	opts.Format = opts.FormatOptions(f)
+	in := newListedInput(path, f, files)
 	opts.downloads = newDownloads(in, opts)
 	if opts.downloads != nil {
-		ctx = source.WithStored(ctx, opts.downloads.Open)
+		ctx = source.WithLocalCopies(ctx, opts.downloads.Open)
 	}
 	a := planner{in, opts}.open(ctx)
-	a.keep()
+	a.reportSkipped()
 	if opts.downloads != nil {
 		closeDownloads(opts.downloads, a)
 	}
 	if a.err != nil {
 		return nil, a.err
 	}
-	if err := a.checkBad(); err != nil { // the entry may have been written with a higher limit
+	if err := a.checkBadRowLimit(); err != nil { // the entry may have been written with a higher limit
 		return nil, fmt.Errorf("shards: %w", err)
 	}
-	return a.table(a.ctx, opts)
+	return a.openTable(a.ctx, opts)
 }
 
 // shouldDecodeEagerly reports whether Open should decode all rows up front, as it does for small local datasets.
 // Remote or indexed data is normally decoded on demand, because a rank may need only a fraction of it. Exceptions
 // include small datasets whose nulls affect a column type or must be counted.
-func (d *dataset) eager(types []format.Column) bool {
+func (d *dataset) shouldDecodeEagerly(types []format.Column) bool {
 	read := d.opts.Read
-	mayNeedFloat := slices.ContainsFunc(d.wanted.Of(types), func(c format.Column) bool {
+	mayNeedFloat := slices.ContainsFunc(d.wanted.Filter(types), func(c format.Column) bool {
 		c = decode.StoredType(c)
 		// any error is reported when the table is opened
-		fill, _ := read.Filling(schema.Column{Field: c.Field, Kind: string(c.Kind)})
-		return fill.Misfit != nil
+		fill, _ := read.NullFill(schema.Column{Field: c.Field, Kind: string(c.Kind)})
+		return fill.TypeErr != nil
 	})
-	whole := !d.remote() || !read.Whole && (len(d.meta.Chunks) == 1 || read.Nulls) // unflattened values may never be read
-	return d.meta.Bytes <= Small && (mayNeedFloat || d.index == nil && whole)
+	wantsAllRows := !d.isRemote() || !read.Whole && (len(d.meta.Chunks) == 1 || read.Nulls) // unflattened values may never be read
+	return d.meta.Bytes <= MaxEagerBytes && (mayNeedFloat || d.index == nil && wantsAllRows)
 }
 
 // openTable completes the read options from the stored schema, and returns a reader for the dataset. load must have
 // succeeded.
-func (d *dataset) table(ctx context.Context, opts Options) (mapped.Reader, error) {
+func (d *dataset) openTable(ctx context.Context, opts Options) (mapped.Reader, error) {
 	d.warn(d.meta.Warnings)
 	types, err := decode.ReadColumns(d.columnsDir())
 	if err != nil {
@@ -100,20 +100,20 @@ func (d *dataset) table(ctx context.Context, opts Options) (mapped.Reader, error
 	if err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
 	}
-	opts.Read = opts.Reading(d.format)
-	opts.Read.Order = format.OrderOf(keys)
+	opts.Read = opts.ReadOptions(d.format)
+	opts.Read.Order = format.ColumnOrder(keys)
 	if opts.Read.Whole && d.format.ImageFolder {
 		opts.Read.ClassFolders = slices.ContainsFunc(types, func(c format.Column) bool { return len(c.Classes) > 0 })
 	}
-	opts.Read.Photos = format.Photos(types)
-	opts.Read.OneLength = format.OneLength(types)
-	r, err := d.reader(ctx, opts, types)
-	return r, d.offerFileNames(err)
+	opts.Read.ClassFolderColumns = format.FolderImageColumns(types)
+	opts.Read.OneLength = format.EqualLengthColumns(types)
+	r, err := d.newReader(ctx, opts, types)
+	return r, d.suggestFileNameColumn(err)
 }
 
 // newSkipFunc returns a callback for format.Mode.Skip that reports each bad row once, and returns an error if there
 // are more than opts.SkipBad.
-func skipping(opts Options) func(*format.RowError) error {
+func newSkipFunc(opts Options) func(*format.RowError) error {
 	var mu sync.Mutex
 	seen := map[string]bool{}
 	return func(bad *format.RowError) error {

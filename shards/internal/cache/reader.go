@@ -16,7 +16,7 @@ import (
 // newReader returns a reader for a dataset whose metadata is loaded. If shouldDecodeEagerly is true and the data fits
 // in the cache, it decodes all chunks first. Otherwise each chunk is decoded on first use, or verified if it was
 // cached before the last reboot.
-func (d *dataset) reader(ctx context.Context, opts Options, types []format.Column) (_ mapped.Reader, err error) {
+func (d *dataset) newReader(ctx context.Context, opts Options, types []format.Column) (_ mapped.Reader, err error) {
 	account, err := cachedir.OpenAccount(d.dir, opts.Size)
 	if err != nil {
 		return nil, err
@@ -33,15 +33,15 @@ func (d *dataset) reader(ctx context.Context, opts Options, types []format.Colum
 	if inPlace != nil {
 		return completeTable{inPlace, d, account}, nil
 	}
-	whole, err := d.openWhole(opts.Read, cachedir.Checked)
-	cached := whole != nil || allChunks(d.dir, d.meta.Chunks, cachedir.Exists)
-	over := false
+	whole, err := d.openAllChunks(opts.Read, cachedir.Checked)
+	cached := whole != nil || allChunksSatisfy(d.dir, d.meta.Chunks, cachedir.Exists)
+	overBudget := false
 	isUnopened := whole == nil && err == nil
-	if isUnopened && d.eager(types) && d.bytes() <= Small {
-		err = d.fill(ctx, account, types)
-		over = !cached && account.Reserve(nil, cachedir.Idle) > 0
-		if err == nil && !over {
-			whole, err = d.openWhole(opts.Read, func(dir string) bool { return cachedir.Check(ctx, dir) == nil })
+	if isUnopened && d.shouldDecodeEagerly(types) && d.cacheBytes() <= MaxEagerBytes {
+		err = d.decodeMissingChunks(ctx, account, types)
+		overBudget = !cached && account.Reserve(nil, cachedir.Idle) > 0
+		if err == nil && !overBudget {
+			whole, err = d.openAllChunks(opts.Read, func(dir string) bool { return cachedir.Check(ctx, dir) == nil })
 		}
 	}
 	if err != nil {
@@ -58,27 +58,27 @@ func (d *dataset) reader(ctx context.Context, opts Options, types []format.Colum
 		if whole != nil {
 			whole.Close()
 		}
-		return nil, d.explain(err)
+		return nil, d.attributeToSource(err)
 	}
 	if cached || whole != nil { // like a completeTable, a fully cached table stays usable after ctx is canceled
 		ctx = context.WithoutCancel(ctx)
 	}
-	cfg := (&store{set: d, ctx: ctx, account: account, types: types, opts: opts.Read}).residencyConfig()
-	cfg.OverBudget = over
+	cfg := (&store{dataset: d, ctx: ctx, account: account, types: types, opts: opts.Read}).residencyConfig()
+	cfg.OverBudget = overBudget
 	cfg.AnyOrder = cached || d.meta.Counted
 	if whole != nil {
-		cfg.Whole = evictable(whole, account)
+		cfg.Whole = newEvictableMapping(whole, account)
 	}
 	return &Lazy{residency.Open(ctx, cfg, head), d}, nil
 }
 
 // maxAlwaysMappedChunks is the largest number of chunks that openAllChunks maps without checking the process's limit
 // on memory mappings.
-const fewChunks = 256
+const maxAlwaysMappedChunks = 256
 
 // canMapAllChunks reports whether mapping all chunks, and the source files that they refer to, would stay within the
 // process's limit on memory mappings.
-func (d *dataset) fitsMappings() bool {
+func (d *dataset) canMapAllChunks() bool {
 	files := 0
 	for _, c := range d.meta.Chunks {
 		files += len(c.Rows)
@@ -86,7 +86,7 @@ func (d *dataset) fitsMappings() bool {
 	if d.opts.Format.Refs && d.folder == nil {
 		files += len(d.meta.Chunks)
 	}
-	return mapped.Fits(files)
+	return mapped.CanMapAll(files)
 }
 
 // openChunk memory-maps a single decoded chunk for use in a Lazy table.
@@ -97,20 +97,20 @@ func (d *dataset) openChunk(chunk chunkInfo, opts mapped.Options) (*mapped.Table
 
 // openAllChunks opens all chunks as one table. It returns nil if isIntact returns false for any chunk directory, or
 // if the process has too few memory mappings left.
-func (d *dataset) openWhole(opts mapped.Options, intact func(dir string) bool) (*mapped.Table, error) {
-	if len(d.meta.Chunks) > fewChunks && !d.fitsMappings() || !allChunks(d.dir, d.meta.Chunks, intact) {
+func (d *dataset) openAllChunks(opts mapped.Options, isIntact func(dir string) bool) (*mapped.Table, error) {
+	if len(d.meta.Chunks) > maxAlwaysMappedChunks && !d.canMapAllChunks() || !allChunksSatisfy(d.dir, d.meta.Chunks, isIntact) {
 		return nil, nil
 	}
 	t, err := d.open(d.meta.Chunks, opts)
 	if errors.Is(err, fs.ErrNotExist) { // another process has removed a chunk
 		return nil, nil
 	}
-	return t, d.explain(err)
+	return t, d.attributeToSource(err)
 }
 
 // decodeMissingChunks verifies all chunks, and decodes those that are missing or corrupt. It decodes nothing unless
 // they all fit in the cache.
-func (d *dataset) fill(ctx context.Context, account *cachedir.Account, types []format.Column) error {
+func (d *dataset) decodeMissingChunks(ctx context.Context, account *cachedir.Account, types []format.Column) error {
 	var missing []int
 	all := cachedir.Claim{Dir: d.dir}
 	for i, chunk := range d.meta.Chunks {
@@ -123,7 +123,7 @@ func (d *dataset) fill(ctx context.Context, account *cachedir.Account, types []f
 		return nil
 	}
 	err := d.decodeAll(ctx, missing, types)
-	account.Recount()
+	account.InvalidateUsage()
 	account.Settle(all.Dir, 0, false)
 	if err != nil && !errors.Is(err, syscall.ENOSPC) { // ENOSPC means that the size was underestimated
 		return fmt.Errorf("shards: %w", err)

@@ -20,7 +20,7 @@ const (
 	optionsDigits = 4
 	// quickDecodeBytes is the dataset size up to which decoding is so fast that overlooking a related entry costs
 	// little.
-	quickBytes = 16 << 20
+	quickDecodeBytes = 16 << 20
 )
 
 // relatedEntries returns the directories of the cache entries that may have the same source directory and options as
@@ -30,19 +30,19 @@ func (d *dataset) relatedEntries() []string {
 	for _, f := range d.files {
 		bytes += f.Size
 	}
-	return cachedir.Related(d.dir, d.index != nil || bytes > quickBytes)
+	return cachedir.Related(d.dir, d.index != nil || bytes > quickDecodeBytes)
 }
 
 // readMetadata reads the about.json file of the cache entry in dir.
-func readMetadata(dir string) (a metadata, err error) {
-	err = cachedir.ReadJSON(filepath.Join(dir, metadataName), &a)
-	return a, err
+func readMetadata(dir string) (meta metadata, err error) {
+	err = cachedir.ReadJSON(filepath.Join(dir, metadataName), &meta)
+	return meta, err
 }
 
 // reuseExistingEntry points d at another cache entry that already contains the required rows, if that avoids decoding
 // them again.
-func (d *dataset) useOtherEntry() {
-	if _, err := os.Stat(d.metadataFile()); err != nil && d.index == nil && d.opts.survey == nil {
+func (d *dataset) reuseExistingEntry() {
+	if _, err := os.Stat(d.metadataFile()); err != nil && d.index == nil && d.opts.indexScan == nil {
 		d.useEquivalentEntry()
 	}
 	d.useWiderEntry()
@@ -53,22 +53,22 @@ func (d *dataset) useOtherEntry() {
 func (d *dataset) useEquivalentEntry() {
 	suffix := versionSuffix(entryVersion(d.format))
 	for _, dir := range d.relatedEntries() {
-		a, err := readMetadata(dir)
+		meta, err := readMetadata(dir)
 		if err != nil {
 			continue
 		}
-		sameInput := a.OptionsKey == d.optionsKey && a.Listing == d.listing
-		sameVersion := strings.HasSuffix(a.VariantKey, suffix) && len(a.VariantKey) == len(d.variantKey)
+		sameInput := meta.OptionsKey == d.optionsKey && meta.Listing == d.listingHash
+		sameVersion := strings.HasSuffix(meta.VariantKey, suffix) && len(meta.VariantKey) == len(d.variantKey)
 		if !sameInput || !sameVersion {
 			continue
 		}
 		// The other entry's Flat and Clean flags apply only to the columns that it stores.
-		covers := a.Wanted == nil || d.wanted != nil && !slices.ContainsFunc(d.wanted, func(name string) bool { return !a.Wanted.Has(name) })
-		sameValues := a.Flat || a.VariantKey == d.variantKey
-		sameRows := a.Clean || a.Skips == d.skips()
+		covers := meta.Wanted == nil || d.wanted != nil && !slices.ContainsFunc(d.wanted, func(name string) bool { return !meta.Wanted.Has(name) })
+		sameValues := meta.Flat || meta.VariantKey == d.variantKey
+		sameRows := meta.Clean || meta.Skips == d.skipsBadRows()
 		if covers && sameValues && sameRows {
-			d.variantKey = a.VariantKey
-			d.dir = d.entry(d.wanted, a.Skips)
+			d.variantKey = meta.VariantKey
+			d.dir = d.entryDir(d.wanted, meta.Skips)
 			if _, err := os.Stat(d.metadataFile()); err == nil {
 				return
 			}
@@ -83,21 +83,21 @@ func (d *dataset) useWiderEntry() {
 		return
 	}
 	complete := func(dir string) (format.Wanted, bool) {
-		a, err := readMetadata(dir)
+		meta, err := readMetadata(dir)
 		if d.index != nil {
-			a.Chunks = d.meta.Chunks
+			meta.Chunks = d.meta.Chunks
 		}
-		sameInput := err == nil && a.VariantKey == d.variantKey && a.Listing == d.listing
-		sameRows := a.Clean || a.Skips == d.skips()
+		sameInput := err == nil && meta.VariantKey == d.variantKey && meta.Listing == d.listingHash
+		sameRows := meta.Clean || meta.Skips == d.skipsBadRows()
 		if !sameInput || !sameRows {
-			return a.Wanted, false
+			return meta.Wanted, false
 		}
-		lacksColumn := slices.ContainsFunc(d.wanted, func(name string) bool { return !a.Wanted.Has(name) })
-		return a.Wanted, !lacksColumn && allChunks(dir, a.Chunks, cachedir.Exists)
+		lacksColumn := slices.ContainsFunc(d.wanted, func(name string) bool { return !meta.Wanted.Has(name) })
+		return meta.Wanted, !lacksColumn && allChunksSatisfy(dir, meta.Chunks, cachedir.Exists)
 	}
-	for _, dir := range append([]string{d.entry(nil, d.skips())}, d.relatedEntries()...) {
+	for _, dir := range append([]string{d.entryDir(nil, d.skipsBadRows())}, d.relatedEntries()...) {
 		if wanted, ok := complete(dir); ok {
-			if _, own := complete(d.dir); !own {
+			if _, currentIsComplete := complete(d.dir); !currentIsComplete {
 				d.dir = dir
 				d.wanted = wanted
 				d.opts.Format.Wanted = wanted
@@ -113,14 +113,14 @@ func (s *scan) linkUnchangedChunks(related []string) (replaced []string) {
 	d := s.dataset
 	var wanted map[string]int
 	for _, dir := range related {
-		a, err := readMetadata(dir)
-		if err != nil && dir == d.entry(d.wanted, !d.skips()) { // that entry's scan stopped at a bad row
-			a, err = metadata{VariantKey: d.variantKey, Wanted: d.wanted, Skips: !d.skips(), Choice: d.choice()}, nil
+		meta, err := readMetadata(dir)
+		if err != nil && dir == d.entryDir(d.wanted, !d.skipsBadRows()) { // that entry's scan stopped at a bad row
+			meta, err = metadata{VariantKey: d.variantKey, Wanted: d.wanted, Skips: !d.skipsBadRows(), Choice: d.selectionKey()}, nil
 		}
-		if err == nil && d.supersedes(a.VariantKey) {
+		if err == nil && d.supersedes(meta.VariantKey) {
 			replaced = append(replaced, dir)
 		}
-		if err != nil || a.VariantKey != d.variantKey || !slices.Equal(a.Wanted, d.wanted) {
+		if err != nil || meta.VariantKey != d.variantKey || !slices.Equal(meta.Wanted, d.wanted) {
 			continue
 		}
 		if wanted == nil {
@@ -136,16 +136,16 @@ func (s *scan) linkUnchangedChunks(related []string) (replaced []string) {
 				from := filepath.Join(dir, e.Name(), name)
 				key, _ := os.ReadFile(filepath.Join(from, decode.KeyFile))
 				i, ok := wanted[string(key)]
-				sameRows := ok && (a.Skips == d.skips() || s.isClean(i))
+				sameRows := ok && (meta.Skips == d.skipsBadRows() || s.isClean(i))
 				if !sameRows || !hasTypes(from, s.types) {
 					continue
 				}
-				if err := link(from, d.chunkDir(i)); err == nil {
+				if err := linkChunk(from, d.chunkDir(i)); err == nil {
 					delete(wanted, string(key))
 				}
 			}
 		}
-		if len(wanted) < before && a.Choice == d.choice() {
+		if len(wanted) < before && meta.Choice == d.selectionKey() {
 			replaced = append(replaced, dir)
 		}
 	}
@@ -153,32 +153,32 @@ func (s *scan) linkUnchangedChunks(related []string) (replaced []string) {
 }
 
 func hasTypes(dir string, types []format.Column) bool {
-	has, _ := decode.ReadColumns(dir) // an error leaves the schema empty
-	return slices.EqualFunc(has, types, func(a, b format.Column) bool {
+	stored, _ := decode.ReadColumns(dir) // an error leaves the schema empty
+	return slices.EqualFunc(stored, types, func(a, b format.Column) bool {
 		return decode.SameType(&a, &b) && slices.Equal(a.Classes, b.Classes) && slices.Equal(a.Path, b.Path) && a.Index == b.Index
 	})
 }
 
 // linkChunk hard-links all files of a decoded chunk, including its checksums, from srcDir into dstDir. If linking
 // fails, it moves the directory instead.
-func link(from, to string) error {
-	temp, err := atomicdir.New(to)
+func linkChunk(srcDir, dstDir string) error {
+	temp, err := atomicdir.New(dstDir)
 	if err != nil {
 		return err
 	}
 	defer temp.Remove() // no-op after Rename
 	temp.Volatile = true
-	for _, file := range cachedir.ChunkFiles(from) {
+	for _, file := range cachedir.ChunkFiles(srcDir) {
 		if name := filepath.Base(file); name != ".lock" && os.Link(file, filepath.Join(temp.Name, name)) != nil {
-			return os.Rename(from, to)
+			return os.Rename(srcDir, dstDir)
 		}
 	}
-	return temp.Rename(to)
+	return temp.Rename(dstDir)
 }
 
 // protectNewestEntry keeps the cache entry related[0], if any, from being evicted as a whole until release is called.
 // limit is the cache size limit.
-func protect(related []string, limit int64) (release func()) {
+func protectNewestEntry(related []string, limit int64) (release func()) {
 	if len(related) > 0 {
 		if account, err := cachedir.OpenAccount(related[0], limit); err == nil {
 			return account.Close

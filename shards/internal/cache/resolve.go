@@ -17,23 +17,23 @@ import (
 
 // MaxResolveBytes is the size of the largest dataset that is read in full to resolve ambiguous column types. Tests
 // override it.
-var MaxSettled = int64(256 << 20)
+var MaxResolveBytes = int64(256 << 20)
 
 // resolveTypes reads all rows to choose exact types for the columns marked Unsure, and updates s.types. A dataset
 // larger than MaxResolveBytes keeps its declared types, and a value that does not fit later causes a warning or an
 // error.
 func (s *scan) resolveTypes(ctx context.Context) error {
-	types, unsure := s.types, map[string]*typeNeeds{}
+	types, unsure := s.types, map[string]*typeConstraints{}
 	for _, c := range types {
 		if c.Unsure && s.wanted.Has(c.Name) {
-			unsure[c.Name] = newTypeNeeds()
+			unsure[c.Name] = newTypeConstraints()
 		}
 	}
-	if len(unsure) == 0 || bytesOf(s.parts) > MaxSettled {
+	if len(unsure) == 0 || totalPartBytes(s.parts) > MaxResolveBytes {
 		return nil
 	}
 	var mu sync.Mutex
-	err := s.surveyAll(ctx, s.parts, func(int) {}, func(_ int, columns []format.Column) {
+	err := s.visitBlocks(ctx, s.parts, func(int) {}, func(_ int, columns []format.Column) {
 		mu.Lock()
 		defer mu.Unlock()
 		for _, c := range columns {
@@ -51,21 +51,21 @@ func (s *scan) resolveTypes(ctx context.Context) error {
 }
 
 // typeConstraints accumulates the requirements that a column's values place on its type.
-type typeNeeds struct {
-	types []batch.Type  // numeric types that can represent every value so far, in order of preference
-	unit  time.Duration // finest time unit that can represent every value so far
-	json  bool          // whether JSON is required, because nested lists are null or vary in length
+type typeConstraints struct {
+	types     []batch.Type  // numeric types that can represent every value so far, in order of preference
+	unit      time.Duration // finest time unit that can represent every value so far
+	needsJSON bool          // whether JSON is required, because nested lists are null or vary in length
 }
 
-func newTypeNeeds() *typeNeeds {
-	return &typeNeeds{types: []batch.Type{batch.Float64, batch.Int64, batch.Uint64}}
+func newTypeConstraints() *typeConstraints {
+	return &typeConstraints{types: []batch.Type{batch.Float64, batch.Int64, batch.Uint64}}
 }
 
 // add tightens the constraints so that they cover the values in c.
-func (n *typeNeeds) add(c format.Column) {
+func (n *typeConstraints) add(c format.Column) {
 	switch {
 	case c.Kind == ipcfile.JSON, c.HasNullLists():
-		n.json = true
+		n.needsJSON = true
 	case c.Unit != 0:
 		n.unit = max(n.unit, c.FinestUnit())
 	default:
@@ -74,10 +74,10 @@ func (n *typeNeeds) add(c format.Column) {
 }
 
 // apply changes the type of c, if necessary, to satisfy the constraints.
-func (n *typeNeeds) apply(c *format.Column) {
+func (n *typeConstraints) apply(c *format.Column) {
 	switch {
 	case c.Kind != ipcfile.Number && c.Kind != ipcfile.Bool:
-	case n.json:
+	case n.needsJSON:
 		c.Type = batch.Uint8
 		c.Shape = []int{-1}
 		c.Kind = ipcfile.JSON
@@ -92,13 +92,13 @@ func (n *typeNeeds) apply(c *format.Column) {
 
 // visitBlocks reads parts in parallel. It calls visit for each block of rows in parts[i], and onPartDone after the
 // last block. Warnings are suppressed, because decoding reports them later.
-func (s *scan) surveyAll(ctx context.Context, parts []listedPart, ended func(i int), look func(i int, columns []format.Column)) error {
+func (s *scan) visitBlocks(ctx context.Context, parts []listedPart, onPartDone func(i int), visit func(i int, columns []format.Column)) error {
 	var done, rows atomic.Int64
-	size := func(i int) int64 { return inputOf(parts[i].Part) }
-	return progress.ForEach(format.WithWarn(ctx, func(string) {}), len(parts), Workers(ctx, s.where(), len(parts), bytesOf(parts)), nil, size, func(ctx context.Context, i int) error {
-		_, n, err := decode.Survey(ctx, parts[i].Part, func(columns []format.Column, _ int) { look(i, columns) })
+	size := func(i int) int64 { return inputBytes(parts[i].Part) }
+	return progress.ForEach(format.WithWarn(ctx, func(string) {}), len(parts), Workers(ctx, s.sourceDir(), len(parts), totalPartBytes(parts)), nil, size, func(ctx context.Context, i int) error {
+		_, n, err := decode.InferSchema(ctx, parts[i].Part, func(columns []format.Column, _ int) { visit(i, columns) })
 		if err == nil {
-			ended(i)
+			onPartDone(i)
 		}
 		s.report(progress.Report{Source: s.path, Done: int(done.Add(1)), Parts: len(parts), Rows: int(rows.Add(int64(n)))})
 		return err

@@ -29,12 +29,12 @@ func (s *scan) schemas() *decode.Schemas {
 
 // putPartColumns stores the schema of each part of a chunk in the scan log, and returns their keys. It returns nil if
 // all parts have the same schema.
-func (s *scan) putPartColumns(ofParts [][]format.Column) ([]string, error) {
-	if !slices.ContainsFunc(ofParts, func(columns []format.Column) bool { return !decode.SameTypes(columns, ofParts[0]) }) {
+func (s *scan) putPartColumns(partSchemas [][]format.Column) ([]string, error) {
+	if !slices.ContainsFunc(partSchemas, func(columns []format.Column) bool { return !decode.SameTypes(columns, partSchemas[0]) }) {
 		return nil, nil
 	}
-	keys := make([]string, len(ofParts))
-	for k, columns := range ofParts {
+	keys := make([]string, len(partSchemas))
+	for k, columns := range partSchemas {
 		key, err := s.log.PutColumns(columns)
 		if err != nil {
 			return nil, err

@@ -24,13 +24,13 @@ type Share struct {
 func (s Share) Has(i int) bool { return i%s.Parts == s.Part }
 
 // indexScan holds the state of one ScanForIndex call.
-type survey struct {
+type indexScan struct {
 	Share
 	last *scan // most recent scan; irregular JSON is scanned more than once
 }
 
 // ScanResult is the result of ScanForIndex. It may be incomplete if the work is split across several processes.
-type Surveyed struct {
+type ScanResult struct {
 	View       index.View
 	Units      []int // row count of each unit; see shards.Table.Units
 	Groups     format.Groups
@@ -43,22 +43,22 @@ type Surveyed struct {
 
 // ScanForIndex scans files as Open does, but neither creates a cache entry nor stores any rows. View.Units is nil in
 // the result.
-func Survey(ctx context.Context, path string, f *format.Format, files []source.File, opts Options, share Share) (*Surveyed, error) {
-	opts.survey = &survey{Share: share}
-	a := planner{listedInput(path, f, files), opts}.open(ctx)
-	a.keep()
+func ScanForIndex(ctx context.Context, path string, f *format.Format, files []source.File, opts Options, share Share) (*ScanResult, error) {
+	opts.indexScan = &indexScan{Share: share}
+	a := planner{newListedInput(path, f, files), opts}.open(ctx)
+	a.reportSkipped()
 	if a.err != nil && !errors.Is(a.err, errShareDone) {
 		return nil, a.err
 	}
-	s := opts.survey.last
-	found := &Surveyed{Groups: s.meta.Groups, Categories: s.meta.Categories, Warnings: s.meta.Warnings, Nested: s.nested.Load(), scan: s}
+	s := opts.indexScan.last
+	found := &ScanResult{Groups: s.meta.Groups, Categories: s.meta.Categories, Warnings: s.meta.Warnings, Nested: s.sawNested.Load(), scan: s}
 	if a.err != nil {
 		return found, nil
 	}
-	v := index.View{Columns: format.Store(s.types), Plan: a.plan, Shards: s.meta.Shards}
-	v.Parts.Rows, v.Parts.Bytes = s.sizes()
+	v := index.View{Columns: format.ToStored(s.types), Plan: a.plan, Shards: s.meta.Shards}
+	v.Parts.Rows, v.Parts.Bytes = s.partSizes()
 	for i := range s.parts {
-		v.Parts.Groups = append(v.Parts.Groups, s.parts[i].at.Group)
+		v.Parts.Groups = append(v.Parts.Groups, s.parts[i].addr.Group)
 		// on another machine, referenced values may be copied into the cache
 		v.Parts.Bytes[i] = max(v.Parts.Bytes[i], s.parts[i].File.Size)
 	}
@@ -68,7 +68,7 @@ func Survey(ctx context.Context, path string, f *format.Format, files []source.F
 }
 
 // ScannedPart describes a part found by ScanForIndex, and allows it to be reopened.
-type SurveyedPart struct {
+type ScannedPart struct {
 	Key  string // fingerprint of the part's files and the options
 	Rows []int  // number of rows that the part contributes to each shard that it spans
 	Open func(context.Context) (format.Part, error)
@@ -76,8 +76,8 @@ type SurveyedPart struct {
 
 // Parts returns the non-empty parts assigned to this process, set up to read only the given columns. workers is the
 // number of parts to read concurrently.
-func (found *Surveyed) Parts(columns []string) (parts []SurveyedPart, workers int, err error) {
-	s := found.scan
+func (result *ScanResult) Parts(columns []string) (parts []ScannedPart, workers int, err error) {
+	s := result.scan
 	opts := s.opts
 	opts.Format.Wanted = columns
 	narrow, err := newDataset(s.ctx, s.input, opts, opts.mode.Plan)
@@ -85,34 +85,34 @@ func (found *Surveyed) Parts(columns []string) (parts []SurveyedPart, workers in
 		return nil, 0, err
 	}
 	narrow.meta.Groups = s.meta.Groups
-	narrow.opened.all = s.opened.all
+	narrow.groupCache.all = s.groupCache.all
 	for k, rows := range s.rowsByShard() {
 		if rows == nil {
 			continue
 		}
 		open := func(ctx context.Context) (format.Part, error) {
-			opened, err := narrow.partsBetween(ctx, s.parts[k].at, s.parts[k].at)
+			opened, err := narrow.partsBetween(ctx, s.parts[k].addr, s.parts[k].addr)
 			if err != nil {
 				return format.Part{}, err
 			}
 			return opened[0], nil
 		}
-		parts = append(parts, SurveyedPart{s.parts[k].key, rows, open})
+		parts = append(parts, ScannedPart{s.parts[k].key, rows, open})
 	}
-	return parts, Workers(s.ctx, s.where(), len(s.parts), bytesOf(s.parts)), nil
+	return parts, Workers(s.ctx, s.sourceDir(), len(s.parts), totalPartBytes(s.parts)), nil
 }
 
 // rowsByShard returns, for each part, the number of rows that it contributes to each shard that it spans. The element
 // is nil for a part that is assigned to another process.
 func (s *scan) rowsByShard() [][]int {
 	byShard := make([][]int, len(s.parts))
-	ownFooters := s.opts.Counts == nil && s.opened.all == nil // only this process's footers were read
+	allAssigned := s.opts.Counts == nil && s.groupCache.all == nil // only this process's footers were read
 	for k := range s.parts {
 		m := &s.parts[k]
-		if m.counted() || m.Rows <= 0 {
+		if m.needsCounting() || m.Rows <= 0 {
 			continue
 		}
-		if ownFooters || s.isMine(k) {
+		if allAssigned || s.isAssigned(k) {
 			byShard[k] = []int{m.Rows}
 		}
 	}

@@ -12,11 +12,11 @@ import (
 // from eviction, or the source files are read in place.
 type completeTable struct {
 	*mapped.Table
-	set     *dataset
+	dataset *dataset
 	account *cachedir.Account
 }
 
-func (c completeTable) File(row int) string { return c.set.file(row) }
+func (c completeTable) File(row int) string { return c.dataset.sourceFile(row) }
 
 func (c completeTable) Close() error {
 	defer c.account.Close()
@@ -26,17 +26,17 @@ func (c completeTable) Close() error {
 // Lazy is a mapped.Reader that decodes and evicts a dataset's chunks on demand.
 type Lazy struct {
 	*residency.Table
-	set *dataset
+	dataset *dataset
 }
 
 // Bytes implements mapped.Reader.
-func (t *Lazy) Bytes() int64 { return t.set.size() }
+func (t *Lazy) Bytes() int64 { return t.dataset.totalBytes() }
 
 // Rows implements mapped.Reader.
-func (t *Lazy) Rows() []int { return t.set.rows() }
+func (t *Lazy) Rows() []int { return t.dataset.shardRows() }
 
 // File implements mapped.Reader.
-func (t *Lazy) File(row int) string { return t.set.file(row) }
+func (t *Lazy) File(row int) string { return t.dataset.sourceFile(row) }
 
 // Categories returns the category names of each categorical column in r, or nil if there are no such columns.
 func Categories(r mapped.Reader) map[string][]string {
@@ -65,9 +65,9 @@ func Units(r mapped.Reader) []int {
 func datasetOf(r mapped.Reader) *dataset {
 	switch r := r.(type) {
 	case completeTable:
-		return r.set
+		return r.dataset
 	case *Lazy:
-		return r.set
+		return r.dataset
 	}
 	return nil
 }

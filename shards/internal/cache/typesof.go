@@ -9,16 +9,16 @@ import (
 
 // TypesOf returns the types of the columns that r decodes into the cache, and the traits of the columns that r reads
 // directly from their source files.
-func TypesOf(r mapped.Reader) (decoded []format.Column, others traits.Traits, err error) {
+func TypesOf(r mapped.Reader) (decoded []format.Column, inPlaceTraits traits.Traits, err error) {
 	if inPlace, ok := r.(*mapped.Table); ok {
 		return nil, inPlace.Traits(), nil
 	}
 	if joined, ok := r.(*mapped.Joined); ok {
-		others = joined.Traits()
+		inPlaceTraits = joined.Traits()
 		r = joined.Decoded
 	}
 	if d := datasetOf(r); d != nil {
 		decoded, err = decode.ReadColumns(d.columnsDir())
 	}
-	return decoded, others, err
+	return decoded, inPlaceTraits, err
 }

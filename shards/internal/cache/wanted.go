@@ -12,16 +12,16 @@ import (
 )
 
 // FormatOptions returns o.Format with the column selection for format f filled in.
-func (o Options) Chosen(f *format.Format) format.Options {
+func (o Options) FormatOptions(f *format.Format) format.Options {
 	opts := o.Format
-	opts.Wanted = o.wanted()
+	opts.Wanted = o.wantedColumns()
 	opts.FileNames = o.wantsFileNames(f)
 	return opts
 }
 
 // wantedColumns returns the columns that must be stored in the cache, or nil for all columns.
-func (o Options) wanted() format.Wanted {
-	names := planner{opts: o}.names()
+func (o Options) wantedColumns() format.Wanted {
+	names := planner{opts: o}.requestedColumns()
 	if names == nil {
 		return nil
 	}
@@ -32,17 +32,17 @@ func (o Options) wanted() format.Wanted {
 
 // wantsFileNames reports whether format f provides the optional file name column and the user has requested it.
 func (o Options) wantsFileNames(f *format.Format) bool {
-	return f.FileNames && slices.Contains(planner{opts: o}.names(), format.FileName)
+	return f.FileNames && slices.Contains(planner{opts: o}.requestedColumns(), format.FileName)
 }
 
 // suggestFileNameColumn extends an error about an unknown column with a hint that the optional file name column is
 // available too. It returns other errors unchanged.
-func (d *dataset) offerFileNames(err error) error {
+func (d *dataset) suggestFileNameColumn(err error) error {
 	canAddFileNames := d.format.FileNames && !d.opts.Format.FileNames
 	if err == nil || !canAddFileNames {
 		return err
 	}
-	if missing := d.absent(planner{opts: d.opts}.names()); len(missing) == 0 {
+	if missing := d.missingColumns(planner{opts: d.opts}.requestedColumns()); len(missing) == 0 {
 		return err
 	}
 	return fault.Optionf("%w; column %q is also available if you add it to Options.Columns", err, format.FileName)
@@ -50,7 +50,7 @@ func (d *dataset) offerFileNames(err error) error {
 
 // attachColumnNames sets shard.AllNames, so that error messages can list all of the dataset's columns, including
 // those that are not cached.
-func nameAll(shard *ipcfile.File) error {
+func attachColumnNames(shard *ipcfile.File) error {
 	shard.AllNames = func() (names []string) {
 		types, _ := decode.ReadColumns(filepath.Dir(shard.Name)) // the chunk was already verified
 		for _, c := range types {

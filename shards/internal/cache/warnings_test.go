@@ -16,8 +16,8 @@ import (
 
 // A warm cache gives the warnings of a cold one, also if parts are decoded on demand.
 func TestWarnings(t *testing.T) {
-	defer func(n int64) { Small = n }(Small)
-	for _, Small = range []int64{0, 1 << 20} {
+	defer func(n int64) { MaxEagerBytes = n }(MaxEagerBytes)
+	for _, MaxEagerBytes = range []int64{0, 1 << 20} {
 		reads := 0
 		column := format.Column{Column: batch.Values("n", []int64{1}), Kind: ipcfile.Number}
 		read := func(ctx context.Context, write func([]format.Column) error) error {

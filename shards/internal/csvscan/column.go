@@ -13,7 +13,7 @@ type Column struct {
 
 // canUseSIMD reports whether the SIMD routines can parse the first n fields. They need CPU support, and also padding
 // in c.Text, because they read bytes before and after each field.
-func (c *Column) vector(n int) bool {
+func (c *Column) canUseSIMD(n int) bool {
 	return vector && c.Starts[0] > 32 && int(c.Starts[(n-1)*c.Stride+1])+Window <= len(c.Text)
 }
 
@@ -24,7 +24,7 @@ func (c *Column) field(i int) (text *Number, size uint) {
 
 // Ints parses consecutive fields into values, as Number.Int does. It returns the number of fields parsed.
 func (c *Column) Ints(values []uint64) (n int) {
-	if c.vector(len(values)) {
+	if c.canUseSIMD(len(values)) {
 		return intsVector(values, &c.Text[0], &c.Starts[0], c.Stride)
 	}
 	var ok bool
@@ -40,7 +40,7 @@ func (c *Column) Ints(values []uint64) (n int) {
 // Floats parses consecutive fields into values, as Number.Float does with the given decimal mark. It returns the
 // number of fields parsed.
 func (c *Column) Floats(values []uint64, mark byte) (n int) {
-	if c.vector(len(values)) {
+	if c.canUseSIMD(len(values)) {
 		return floatsVector(values, &c.Text[0], &c.Starts[0], c.Stride, mark)
 	}
 	var ok bool
@@ -56,8 +56,8 @@ func (c *Column) Floats(values []uint64, mark byte) (n int) {
 // AppendStrings unquotes up to n fields, appends them to data, and appends their end offsets to offsets, whose last
 // element must be len(data). It returns both slices. It stops at an empty field or when data runs out of capacity,
 // and appends nothing if SIMD instructions cannot be used.
-func (c *Column) Texts(data []byte, offsets []int32, n int) ([]byte, []int32) {
-	if !c.vector(n) {
+func (c *Column) AppendStrings(data []byte, offsets []int32, n int) ([]byte, []int32) {
+	if !c.canUseSIMD(n) {
 		return data, offsets
 	}
 	offsets = slices.Grow(offsets, n)

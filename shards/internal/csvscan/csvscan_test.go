@@ -22,7 +22,7 @@ func TestMarks(t *testing.T) {
 				*field |= 1 << i
 			}
 		}
-		fast := find(make([]marks, 1), block[:], ';')[0]
+		fast := findMarks(make([]marks, 1), block[:], ';')[0]
 		if findPortable(&portable, &block, ';'); fast != want || portable != want {
 			t.Fatalf("%q: got %x and %x, want %x", block, fast, portable, want)
 		}

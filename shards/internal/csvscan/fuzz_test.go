@@ -66,7 +66,7 @@ func checkColumn(t *testing.T, c Column, rows int) {
 	}
 	memory := make([]byte, len(c.Text)+Window)
 	room := len(c.Text) / 2
-	data, offsets := c.Texts(memory[:0:room], []int32{0}, rows)
+	data, offsets := c.AppendStrings(memory[:0:room], []int32{0}, rows)
 	for row := range len(offsets) - 1 {
 		if got := string(data[offsets[row]:offsets[row+1]]); got != field(row) {
 			t.Fatalf("%q is the text %q", field(row), got)

@@ -10,7 +10,7 @@ type marks struct{ separator, quote, newline, cr, backslash uint64 }
 
 // findMarks computes the bitmasks of special characters for one or more 64-byte blocks at the start of text. It
 // stores them in m, and returns the filled prefix of m.
-func find(m []marks, text []byte, separator byte) []marks {
+func findMarks(m []marks, text []byte, separator byte) []marks {
 	if len(text) < width {
 		var last [width]byte
 		copy(last[:], text)
@@ -29,11 +29,11 @@ func findPortable(m *marks, block *[width]byte, separator byte) {
 	*m = marks{}
 	for i := 0; i < width; i += 8 {
 		word := binary.LittleEndian.Uint64(block[i:])
-		m.separator |= equal(word, separator) << i
-		m.quote |= equal(word, '"') << i
-		m.newline |= equal(word, '\n') << i
-		m.cr |= equal(word, '\r') << i
-		m.backslash |= equal(word, '\\') << i
+		m.separator |= matchByte(word, separator) << i
+		m.quote |= matchByte(word, '"') << i
+		m.newline |= matchByte(word, '\n') << i
+		m.cr |= matchByte(word, '\r') << i
+		m.backslash |= matchByte(word, '\\') << i
 	}
 }
 
@@ -41,7 +41,7 @@ func findPortable(m *marks, block *[width]byte, separator byte) {
 const ones = 0x0101010101010101
 
 // matchByte returns an 8-bit mask in which bit i is set if byte i of word equals c.
-func equal(word uint64, c byte) uint64 {
+func matchByte(word uint64, c byte) uint64 {
 	word ^= ones * uint64(c)
 	zero := ^(word&(0x7f*ones) + 0x7f*ones | word) >> 7 & ones
 	return zero * 0x0102040810204080 >> 56

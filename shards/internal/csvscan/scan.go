@@ -43,27 +43,27 @@ type Scanner struct {
 func (s *Scanner) Scan(text []byte, limit int) {
 	s.Ends, s.delimiters, s.Multiline = s.Ends[:0], s.delimiters[:0], false
 	var next, found int // the current index and the number of valid entries in s.marks
-	var q quotes
-	fields, before := 0, uint64(1)<<63 // prevDelimiters is the mask of the previous block
+	var q quoteState
+	fields, prevDelimiters := 0, uint64(1)<<63 // prevDelimiters is the mask of the previous block
 	for at := 0; at < len(text); at += width {
 		next++
 		if next >= found {
-			next, found = 0, len(find(s.marks[:], text[at:], s.Separator))
+			next, found = 0, len(findMarks(s.marks[:], text[at:], s.Separator))
 		}
 		m := &s.marks[next]
-		delimiters, odd := m.separator|m.newline, uint64(0)
+		delimiters, irregular := m.separator|m.newline, uint64(0)
 		if delimiters|m.quote|m.cr|m.backslash|(q.closing|q.cr)>>63 == 0 { // the middle of a long field
-			s.delimiters, before = append(s.delimiters, 0), 0
+			s.delimiters, prevDelimiters = append(s.delimiters, 0), 0
 			continue
 		}
 		if m.quote|(q.inside|q.closing|q.cr)>>63 != 0 {
-			delimiters, odd = s.quoted(&q, m, before)
+			delimiters, irregular = s.scanQuotes(&q, m, prevDelimiters)
 		}
 		if s.Allowed&Empty == 0 {
-			odd |= behind(delimiters, before) & (delimiters | m.cr)
+			irregular |= nextByteMask(delimiters, prevDelimiters) & (delimiters | m.cr)
 		}
-		s.delimiters, before = append(s.delimiters, delimiters), delimiters
-		for delimiters &= (odd - 1) &^ odd; delimiters&m.newline != 0; fields = 0 {
+		s.delimiters, prevDelimiters = append(s.delimiters, delimiters), delimiters
+		for delimiters &= (irregular - 1) &^ irregular; delimiters&m.newline != 0; fields = 0 {
 			ends := delimiters & m.newline
 			row, end := ends^(ends-1), at+bits.TrailingZeros64(ends)+1
 			if fields+bits.OnesCount64(delimiters&row) != s.Fields {
@@ -76,7 +76,7 @@ func (s *Scanner) Scan(text []byte, limit int) {
 			delimiters &^= row
 		}
 		fields += bits.OnesCount64(delimiters)
-		if odd != 0 {
+		if irregular != 0 {
 			return
 		}
 	}
@@ -84,15 +84,15 @@ func (s *Scanner) Scan(text []byte, limit int) {
 
 // quoteState carries the quoting state from one 64-byte block to the next. Its bitmasks mark the bytes inside quotes,
 // the closing quotes, and the carriage returns that directly follow a closing quote.
-type quotes struct{ inside, closing, cr uint64 }
+type quoteState struct{ inside, closing, cr uint64 }
 
 // nextByteMask shifts the bitmask of a 64-byte block, so that it marks the byte after each marked byte. prevMask is
 // the previous block's mask, whose last bit carries over.
-func behind(these, before uint64) uint64 { return these<<1 | before>>63 }
+func nextByteMask(mask, prevMask uint64) uint64 { return mask<<1 | prevMask>>63 }
 
 // scanQuotes processes a 64-byte block that involves quoted fields, and updates q. It returns two bitmasks: the
 // separators and newlines outside quotes, and the bytes whose syntax is malformed or not allowed.
-func (s *Scanner) quoted(q *quotes, m *marks, before uint64) (delimiters, odd uint64) {
+func (s *Scanner) scanQuotes(q *quoteState, m *marks, prevDelimiters uint64) (delimiters, irregular uint64) {
 	inside := m.quote ^ q.inside>>63 // becomes the parity of the quotes up to each byte
 	inside ^= inside << 1
 	inside ^= inside << 2
@@ -102,26 +102,26 @@ func (s *Scanner) quoted(q *quotes, m *marks, before uint64) (delimiters, odd ui
 	inside ^= inside << 32
 	delimiters = (m.separator | m.newline) &^ inside
 	opening, closing := m.quote&inside, m.quote&^inside
-	closed := behind(closing, q.closing)
-	odd = opening&^(behind(delimiters, before)|closed) | closed&^(delimiters|opening|m.cr) | behind(closed&m.cr, q.cr)&^m.newline
-	odd |= s.unless(Quotes, m.quote) | s.unless(Doubled, opening&closed) | s.unless(Newlines, m.newline&inside) | s.unless(Backslashes, m.backslash&inside)
-	*q, s.Multiline = quotes{inside, closing, closed & m.cr}, s.Multiline || m.newline&inside != 0
-	return delimiters, odd
+	closed := nextByteMask(closing, q.closing)
+	irregular = opening&^(nextByteMask(delimiters, prevDelimiters)|closed) | closed&^(delimiters|opening|m.cr) | nextByteMask(closed&m.cr, q.cr)&^m.newline
+	irregular |= s.maskIfDisallowed(Quotes, m.quote) | s.maskIfDisallowed(Doubled, opening&closed) | s.maskIfDisallowed(Newlines, m.newline&inside) | s.maskIfDisallowed(Backslashes, m.backslash&inside)
+	*q, s.Multiline = quoteState{inside, closing, closed & m.cr}, s.Multiline || m.newline&inside != 0
+	return delimiters, irregular
 }
 
 // maskIfDisallowed returns mask if s.Allowed does not include feature, and 0 otherwise.
-func (s *Scanner) unless(allowed Syntax, these uint64) uint64 {
-	if s.Allowed&allowed != 0 {
+func (s *Scanner) maskIfDisallowed(feature Syntax, mask uint64) uint64 {
+	if s.Allowed&feature != 0 {
 		return 0
 	}
-	return these
+	return mask
 }
 
 // Starts returns the start offset of each field in the rows that Scan has found, followed by the end offset of the
 // last row. A field ends one byte before the next one starts. The result may reuse the memory of buf.
-func (s *Scanner) Starts(old []uint32) []uint32 {
+func (s *Scanner) Starts(buf []uint32) []uint32 {
 	all := 1 + len(s.Ends)*s.Fields
-	starts := slices.Grow(old[:0], all+width)[:all+width]
+	starts := slices.Grow(buf[:0], all+width)[:all+width]
 	starts[0] = 0
 	for block, n := 0, 1; n < all; block++ {
 		left, base := s.delimiters[block], uint32(block*width+1)

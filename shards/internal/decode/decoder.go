@@ -18,25 +18,25 @@ import (
 )
 
 // errNeedsWiderType indicates that a value does not fit the column type used for the rows already written.
-var errWider = errors.New("internal error: a column needs a wider type than the one inferred from earlier rows")
+var errNeedsWiderType = errors.New("internal error: a column needs a wider type than the one inferred from earlier rows")
 
 // Decoder decodes the rows of one cache chunk, and writes them to Arrow files.
 type Decoder struct {
-	Dir    string               // output directory, or "" to only count the rows
-	Key    string               // identifies the chunk's contents; stored in KeyFile
-	Types  []format.Column      // initial column types; Run widens them as needed
-	Wanted format.Wanted        // columns to store
-	Accept func(*Decoder) error // if not nil, checks the result before it becomes visible to other processes
+	Dir      string               // output directory, or "" to only count the rows
+	Key      string               // identifies the chunk's contents; stored in KeyFile
+	Types    []format.Column      // initial column types; Run widens them as needed
+	Wanted   format.Wanted        // columns to store
+	Validate func(*Decoder) error // if not nil, checks the result before it becomes visible to other processes
 
 	// The following fields are set by Run.
-	Name     string          // name of the part being decoded
-	Found    []format.Column // final column types
-	Shards   []int           // row count of each output file
-	Warnings []string        // warnings emitted while reading
-	NewRows  int             // rows decoded since the caller last reset this field
-	NewBytes int64
+	Name       string          // name of the part being decoded
+	FinalTypes []format.Column // final column types
+	Shards     []int           // row count of each output file
+	Warnings   []string        // warnings emitted while reading
+	NewRows    int             // rows decoded since the caller last reset this field
+	NewBytes   int64
 
-	fixed         bool // whether Types must not change, because other chunks rely on it
+	hasFixedTypes bool // whether Types must not change, because other chunks rely on it
 	rowsPerShard  int
 	w             *mapped.Writer
 	data          []batch.Column // data and null are scratch buffers for writing to w
@@ -50,22 +50,22 @@ type Decoder struct {
 func (d *Decoder) Run(ctx context.Context, part format.Part, rows *atomic.Int64) error {
 	types := d.Types
 	if part.Typed != nil && len(types) > 0 {
-		part = Parts{part}.Typed(types)[0]
+		part = Parts{part}.WithTypes(types)[0]
 	}
-	d.Name, d.fixed = part.Name, part.Columns != nil && len(types) > 0
+	d.Name, d.hasFixedTypes = part.Name, part.Columns != nil && len(types) > 0
 	if part.Rows > 0 {
 		d.rowsPerShard = part.Rows // the shard boundaries must be known without decoding
 	}
 	for widened := 0; ; {
 		before := rows.Load()
-		err := d.decode(ctx, part, rows)
+		err := d.decodeOnce(ctx, part, rows)
 		switch {
-		case errors.Is(err, errWider):
+		case errors.Is(err, errNeedsWiderType):
 			rows.Add(before - rows.Load())
 			widened++
 			if widened == 2 { // infer all types now, instead of restarting for each remaining column
-				quiet, _ := format.Collect(ctx)
-				all, _, err := Survey(quiet, part, nil)
+				quiet, _ := format.CollectWarnings(ctx)
+				all, _, err := InferSchema(quiet, part, nil)
 				if err != nil {
 					return err
 				}
@@ -74,7 +74,7 @@ func (d *Decoder) Run(ctx context.Context, part format.Part, rows *atomic.Int64)
 		case errors.Is(err, format.ErrAgain):
 			rows.Add(before - rows.Load())
 			d.Types = types
-		case errors.Is(err, fs.ErrExist) && d.Shards == nil && d.Accept == nil && d.Key != "": // the caller needs the counts
+		case errors.Is(err, fs.ErrExist) && d.Shards == nil && d.Validate == nil && d.Key != "": // the caller needs the counts
 			d.Dir, d.Types = "", types
 		case errors.Is(err, fs.ErrExist):
 			return nil
@@ -85,7 +85,7 @@ func (d *Decoder) Run(ctx context.Context, part format.Part, rows *atomic.Int64)
 }
 
 // decodeOnce makes a single attempt to decode and write part. Run calls it again if the column types have to change.
-func (d *Decoder) decode(ctx context.Context, part format.Part, rows *atomic.Int64) (err error) {
+func (d *Decoder) decodeOnce(ctx context.Context, part format.Part, rows *atomic.Int64) (err error) {
 	d.w = nil
 	d.faults = map[string]string{}
 	d.notes = map[string]string{}
@@ -96,13 +96,13 @@ func (d *Decoder) decode(ctx context.Context, part format.Part, rows *atomic.Int
 			d.w.Abort() // does nothing after Close
 		}
 	}()
-	ctx, warnings := format.Collect(ctx)
-	regular := Regularity(part.Unplanned)
-	if err := regular(d.Types); err != nil {
+	ctx, warnings := format.CollectWarnings(ctx)
+	checkRegular := NewRegularityCheck(part.Unplanned)
+	if err := checkRegular(d.Types); err != nil {
 		return err
 	}
 	err = part.Read(ctx, func(columns []format.Column) error {
-		if err := regular(columns); err != nil {
+		if err := checkRegular(columns); err != nil {
 			return err
 		}
 		if err := d.write(columns); err != nil {
@@ -126,17 +126,17 @@ func (d *Decoder) decode(ctx context.Context, part format.Part, rows *atomic.Int
 	}
 	types := d.typesWithFaults()
 	format.SetKeys(types, d.keys)
-	d.Found, d.Shards = types, d.w.Rows()
+	d.FinalTypes, d.Shards = types, d.w.Rows()
 	d.Warnings = warnings()
 	if d.Dir == "" {
 		return nil
-	} else if d.Accept != nil {
-		if err := d.Accept(d); err != nil {
+	} else if d.Validate != nil {
+		if err := d.Validate(d); err != nil {
 			return err
 		}
 	}
-	key := os.WriteFile(filepath.Join(d.w.Dir(), KeyFile), []byte(d.Key), 0o666)
-	if err := errors.Join(key, writeColumns(d.w.Dir(), types), writeWarnings(d.w.Dir(), d.Warnings)); err != nil {
+	keyErr := os.WriteFile(filepath.Join(d.w.Dir(), KeyFile), []byte(d.Key), 0o666)
+	if err := errors.Join(keyErr, writeColumns(d.w.Dir(), types), writeWarnings(d.w.Dir(), d.Warnings)); err != nil {
 		return err
 	}
 	return d.w.Close()
@@ -161,21 +161,21 @@ func (d *Decoder) write(columns []format.Column) (err error) {
 		types = Merge(types, columns, format.Merge, d.Name)
 	}
 	switch {
-	case d.fixed && len(types) > len(d.Types):
+	case d.hasFixedTypes && len(types) > len(d.Types):
 		return fmt.Errorf("%s: column %q is missing from some rows", d.Name, types[len(d.Types)].Name)
-	case d.fixed:
+	case d.hasFixedTypes:
 		types = d.Types
 	case !SameTypes(types, d.Types):
 		d.Types = types
 		if d.w != nil {
-			return errWider
+			return errNeedsWiderType
 		}
 	}
 	if d.rowsPerShard > 0 { // otherwise the shard boundaries depend on all columns
-		types = d.Wanted.Of(types)
+		types = d.Wanted.Filter(types)
 	}
 	if d.w == nil {
-		cfg := mapped.WriterConfig{Stores: d.Wanted.Has, Finish: seal, Volatile: true, Pack: true, ByteLists: true, Paths: ipcfile.Paths{}, RowsPerShard: d.rowsPerShard, Kinds: map[string]string{}, Classes: map[string][]string{}}
+		cfg := mapped.WriterConfig{ShouldStore: d.Wanted.Has, Finish: writeChecksums, Volatile: true, Pack: true, ByteLists: true, Paths: ipcfile.Paths{}, RowsPerShard: d.rowsPerShard, Kinds: map[string]string{}, Classes: map[string][]string{}}
 		for _, c := range types {
 			cfg.Kinds[c.Name], cfg.Classes[c.Name] = string(c.Kind), c.Classes
 			cfg.Paths.Add(c.Name, c.Path)
@@ -187,7 +187,7 @@ func (d *Decoder) write(columns []format.Column) (err error) {
 			}
 		}
 		if d.Dir == "" {
-			d.w = mapped.Counter(cfg)
+			d.w = mapped.NewCountingWriter(cfg)
 		} else if d.w, err = mapped.Create(d.Dir, cfg); err != nil {
 			return err
 		}
@@ -197,9 +197,9 @@ func (d *Decoder) write(columns []format.Column) (err error) {
 	}
 	data := d.data
 	null := d.null
-	find := finder(columns)
+	find := newColumnFinder(columns)
 	for i := range types {
-		if i < len(columns) && ready(&columns[i], &types[i]) {
+		if i < len(columns) && isMatchingScalar(&columns[i], &types[i]) {
 			data[i], null[i] = columns[i].Column, ipcfile.Null{Rows: columns[i].Null, Values: columns[i].NullValues}
 			continue
 		}
@@ -223,18 +223,18 @@ func (d *Decoder) write(columns []format.Column) (err error) {
 
 // isMatchingScalar reports whether c is a scalar numeric column that already has the target type, and so needs no
 // conversion. This fast path matters for wide tables, whose blocks have many columns but few rows.
-func ready(c, to *format.Column) bool {
-	return c.Kind == ipcfile.Number && len(c.Shape) == 0 && c.Fault == "" && c.Note == "" && SameType(c, to)
+func isMatchingScalar(c, target *format.Column) bool {
+	return c.Kind == ipcfile.Number && len(c.Shape) == 0 && c.Fault == "" && c.Note == "" && SameType(c, target)
 }
 
 // convert converts column c to the target type. On failure, it records the error in d.faults and returns a column of
 // nulls.
-func (d *Decoder) convert(c, to format.Column) format.Column {
-	fault := cmp.Or(to.Fault, c.Fault)
+func (d *Decoder) convert(c, target format.Column) format.Column {
+	fault := cmp.Or(target.Fault, c.Fault)
 	if fault == "" {
-		err := misfit(c, to)
+		err := checkFitsType(c, target)
 		if err == nil {
-			c, err = c.Convert(StoredType(to))
+			c, err = c.Convert(StoredType(target))
 		}
 		if err == nil {
 			if c.Note != "" {
@@ -245,5 +245,5 @@ func (d *Decoder) convert(c, to format.Column) format.Column {
 		fault = fmt.Sprintf("%s: %v", d.Name, err)
 	}
 	d.faults[c.Name] = fault
-	return format.Nulls(c.Name, c.Rows).As(StoredType(to))
+	return format.Nulls(c.Name, c.Rows).As(StoredType(target))
 }

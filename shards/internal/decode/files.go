@@ -30,12 +30,12 @@ func ReadColumns(dir string) (types []format.Column, err error) {
 	if err := json.Unmarshal(text, &columns); err != nil {
 		return nil, fmt.Errorf("%s: %w", filepath.Join(dir, columnsFile), err)
 	}
-	return format.Restore(columns), nil
+	return format.FromStored(columns), nil
 }
 
 // writeColumns stores the column types in dir, in the format that ReadColumns reads.
 func writeColumns(dir string, types []format.Column) error {
-	text, err := json.Marshal(format.Store(types))
+	text, err := json.Marshal(format.ToStored(types))
 	if err != nil {
 		return err
 	}
@@ -66,7 +66,7 @@ func ReadWarnings(dir string) (messages []string, err error) {
 
 // writeChecksums records the checksums of the files in a finished chunk directory. It reuses the checksums already
 // computed for the shard files.
-func seal(dir string, shards []manifest.Shard) error {
+func writeChecksums(dir string, shards []manifest.Shard) error {
 	known := map[string]string{}
 	for _, s := range shards {
 		known[s.Name] = s.CRC32C

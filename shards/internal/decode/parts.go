@@ -16,7 +16,7 @@ type Parts []format.Part
 
 // Concat returns a single part that reads all parts of s in order. Its Read function calls onPartDone(k) after
 // reading s[k].
-func (s Parts) InOrder(ended func(k int)) format.Part {
+func (s Parts) Concat(onPartDone func(k int)) format.Part {
 	all := format.Part{Name: s[0].Name, Columns: s[0].Columns, Unplanned: s[0].Unplanned}
 	if len(s) > 1 {
 		all.Name = fmt.Sprintf("%s and %d more", all.Name, len(s)-1)
@@ -33,7 +33,7 @@ func (s Parts) InOrder(ended func(k int)) format.Part {
 			if err := p.Read(ctx, write); err != nil {
 				return err
 			}
-			ended(k)
+			onPartDone(k)
 		}
 		return nil
 	}
@@ -42,54 +42,54 @@ func (s Parts) InOrder(ended func(k int)) format.Part {
 
 // Join is like Concat, but also handles parts whose schemas are unknown. If it has to read the parts in advance to
 // infer their schemas, it passes those schemas to onSchemas.
-func (s Parts) Join(ended func(k int), surveyed func(columns [][]format.Column)) format.Part {
-	all := s.InOrder(ended)
+func (s Parts) Join(onPartDone func(k int), onSchemas func(columns [][]format.Column)) format.Part {
+	all := s.Concat(onPartDone)
 	if s[0].Typed != nil {
-		all.Typed = func(columns []format.Column) format.Part { return s.Typed(columns).InOrder(ended) }
+		all.Typed = func(columns []format.Column) format.Part { return s.WithTypes(columns).Concat(onPartDone) }
 	}
 	if all.Rows >= 0 || len(s) == 1 {
 		return all
 	}
 	all.Read = func(ctx context.Context, write func([]format.Column) error) error {
-		types, err := s.columns(ctx, surveyed)
+		types, err := s.inferMergedSchema(ctx, onSchemas)
 		if err != nil || len(types) == 0 { // no rows
 			return err
 		}
 		if err := write(types); err != nil { // write the merged schema first, so that later files cannot change the types
 			return err
 		}
-		return s.Typed(types).InOrder(ended).Read(ctx, write)
+		return s.WithTypes(types).Concat(onPartDone).Read(ctx, write)
 	}
 	return all
 }
 
 // inferMergedSchema reads every part in full, and returns their merged column types. It passes the schemas of the
 // individual parts to onSchemas.
-func (s Parts) columns(ctx context.Context, surveyed func([][]format.Column)) (types []format.Column, err error) {
+func (s Parts) inferMergedSchema(ctx context.Context, onSchemas func([][]format.Column)) (types []format.Column, err error) {
 	found, errs := make([][]format.Column, len(s)), make([]error, len(s))
 	err = parallel.For(ctx, len(s), parallel.Requests, func(ctx context.Context, i int) error {
-		found[i], _, errs[i] = Survey(ctx, s[i], nil)
+		found[i], _, errs[i] = InferSchema(ctx, s[i], nil)
 		return nil
 	})
 	if err != nil {
 		return nil, err
 	}
-	regular := Regularity(s[0].Unplanned)
+	checkRegular := NewRegularityCheck(s[0].Unplanned)
 	for i, p := range s {
 		if errs[i] != nil {
 			return nil, errs[i] // report the earliest error in data order
 		}
-		if err := regular(found[i]); err != nil {
+		if err := checkRegular(found[i]); err != nil {
 			return nil, err
 		}
 		types = Merge(types, found[i], MergerOf(p), s[max(i-1, 0)].Name+" and "+p.Name)
 	}
-	surveyed(found)
+	onSchemas(found)
 	return types, nil
 }
 
 // WithTypes returns a copy of s in which the parts that would infer their column types use the given columns instead.
-func (s Parts) Typed(columns []format.Column) Parts {
+func (s Parts) WithTypes(columns []format.Column) Parts {
 	s = slices.Clone(s)
 	for i, p := range s {
 		if p.Typed != nil {
@@ -105,7 +105,7 @@ func (s Parts) FileOf(ctx context.Context, row int) (string, int) {
 	for _, p := range s[:len(s)-1] {
 		rows := p.Rows
 		if rows < 0 { // rereading is acceptable, because this is needed only for rare errors
-			_, rows, _ = Survey(ctx, p, nil)
+			_, rows, _ = InferSchema(ctx, p, nil)
 		}
 		if row < rows {
 			return fileOf(p, row)
@@ -126,13 +126,13 @@ func fileOf(p format.Part, row int) (string, int) {
 // InferSchema reads p in full, and returns its column types and row count. If visit is not nil, it is called with
 // each block and the number of the block's first row. The numbers restart at 0 if the format has to read the part
 // again.
-func Survey(ctx context.Context, p format.Part, look func(columns []format.Column, first int)) (types []format.Column, rows int, err error) {
+func InferSchema(ctx context.Context, p format.Part, visit func(columns []format.Column, first int)) (types []format.Column, rows int, err error) {
 	for again := true; again; again = errors.Is(err, format.ErrAgain) {
 		types, rows = nil, 0
-		attempt, warnings := format.Collect(source.Scanning(ctx))
+		attempt, warnings := format.CollectWarnings(source.WithScanning(ctx))
 		err = p.Read(attempt, func(columns []format.Column) error {
-			if look != nil {
-				look(columns, rows)
+			if visit != nil {
+				visit(columns, rows)
 			}
 			rows += columns[0].Rows
 			types = Merge(types, columns, format.Merge, p.Name)

@@ -17,40 +17,40 @@ type Merger func(a, b format.Column) (format.Column, error)
 // MergerOf returns the Merger to use for combining p's column types with those of other parts.
 func MergerOf(p format.Part) Merger {
 	if p.Typed != nil {
-		return format.MergeGuessed
+		return format.MergeInferred
 	}
 	return format.Merge
 }
 
 // Merge returns a schema that can represent the rows of both a and b. Columns that appear only in b are appended. If
 // a column's types are incompatible, its Fault is set to an error message prefixed with location.
-func Merge(a, b []format.Column, one Merger, where string) []format.Column {
-	types, find := slices.Clone(a), finder(a)
+func Merge(a, b []format.Column, merge Merger, location string) []format.Column {
+	types, find := slices.Clone(a), newColumnFinder(a)
 	for i, c := range b {
 		k := find(c.Name, i)
 		if k < 0 {
 			types = append(types, c.Empty())
 			continue
 		}
-		types[k] = one.column(a[k], c, where)
+		types[k] = merge.mergeColumn(a[k], c, location)
 	}
 	format.SetKeys(types, format.MergeKeys(format.KeysOf(a), format.KeysOf(b)))
 	return types
 }
 
-func (one Merger) column(a, b format.Column, where string) format.Column {
+func (merge Merger) mergeColumn(a, b format.Column, location string) format.Column {
 	if a.Fault != "" {
 		return a
 	} else if b.Fault != "" {
 		return b.Empty()
 	}
-	to, err := one(a, b)
+	to, err := merge(a, b)
 	if err != nil {
-		return format.Faulty(a.Name, 0, fmt.Errorf("%s: %w", where, err))
+		return format.UnreadableColumn(a.Name, 0, fmt.Errorf("%s: %w", location, err))
 	}
-	wide := func(c format.Column) bool { return c.Type == batch.Int64 || c.Type == batch.Uint64 }
+	is64BitInt := func(c format.Column) bool { return c.Type == batch.Int64 || c.Type == batch.Uint64 }
 	changesUnit := a.Unit != b.Unit && to.Unit != 0
-	mayRound := to.Type == batch.Float64 && (wide(a) || wide(b))
+	mayRound := to.Type == batch.Float64 && (is64BitInt(a) || is64BitInt(b))
 	mayChange := a.Kind == b.Kind && (changesUnit || mayRound)
 	to.Index, to.Unsure = a.Index || b.Index, a.Unsure || b.Unsure || mayChange
 	return to
@@ -58,19 +58,19 @@ func (one Merger) column(a, b format.Column, where string) format.Column {
 
 // newColumnFinder returns a function that finds a column by name, and returns its index or -1. The function checks
 // the index guess first, and builds a lookup map only if that fails.
-func finder(columns []format.Column) func(name string, guess int) int {
-	var after map[string]int // maps a name to its index plus 1
+func newColumnFinder(columns []format.Column) func(name string, guess int) int {
+	var indexPlusOne map[string]int // maps a name to its index plus 1
 	return func(name string, guess int) int {
 		if guess < len(columns) && columns[guess].Name == name {
 			return guess
 		}
-		if after == nil {
-			after = make(map[string]int, len(columns))
+		if indexPlusOne == nil {
+			indexPlusOne = make(map[string]int, len(columns))
 			for i, c := range slices.Backward(columns) {
-				after[c.Name] = i + 1
+				indexPlusOne[c.Name] = i + 1
 			}
 		}
-		return after[name] - 1
+		return indexPlusOne[name] - 1
 	}
 }
 
@@ -101,17 +101,17 @@ func StoredType(c format.Column) format.Column {
 
 // checkFitsType returns an error if the values in rows require a different kind, shape or numeric type than target
 // provides.
-func misfit(rows, have format.Column) error {
-	need, err := format.Merge(have, rows)
+func checkFitsType(rows, target format.Column) error {
+	required, err := format.Merge(target, rows)
 	if err != nil {
 		return err
 	}
-	sameLayout := need.Kind == have.Kind && slices.Equal(need.Shape, have.Shape)
-	changesType := need.Type != have.Type && have.Kind != ""
-	if !sameLayout || changesType && have.Type.Size() < 8 {
+	sameLayout := required.Kind == target.Kind && slices.Equal(required.Shape, target.Shape)
+	changesType := required.Type != target.Type && target.Kind != ""
+	if !sameLayout || changesType && target.Type.Size() < 8 {
 		err = fmt.Errorf("column %q has type %v in some rows, but type %v in others; "+
 			"use the same type in all rows, and the same length for all nested lists",
-			have.Name, need, have)
+			target.Name, required, target)
 	}
 	return err
 }
@@ -130,9 +130,9 @@ func MergeChecked(types, columns []format.Column, p format.Part) ([]format.Colum
 
 // NewRegularityCheck returns a function that rejects JSON columns that are too inconsistent to read without a
 // format.Plan. If unplanned is false (see format.Part.Unplanned), the function accepts all columns.
-func Regularity(unplanned bool) func([]format.Column) error {
+func NewRegularityCheck(unplanned bool) func([]format.Column) error {
 	if unplanned {
-		return json.Regularity()
+		return json.NewRegularityChecker()
 	}
 	return func([]format.Column) error { return nil }
 }

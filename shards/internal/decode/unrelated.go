@@ -122,7 +122,7 @@ func (s *Schemas) Warning() string {
 		const text = "files %s and %s seem to belong to different tables: columns %q appear only in the first file, " +
 			"and columns %q only in the second; tables are not joined, so missing columns are read as null; " +
 			"open only the directory or files of a single table"
-		return fmt.Sprintf(text, wide.file, narrow.file, wide.without(narrow, 10), narrow.without(wide, 10))
+		return fmt.Sprintf(text, wide.file, narrow.file, wide.columnsNotIn(narrow, 10), narrow.columnsNotIn(wide, 10))
 	}
 	return ""
 }
@@ -153,7 +153,7 @@ func (s fileSchema) hasImage() bool {
 }
 
 // columnsNotIn returns the names of up to limit columns that are in s but not in other.
-func (s fileSchema) without(other fileSchema, limit int) []string {
+func (s fileSchema) columnsNotIn(other fileSchema, limit int) []string {
 	names := slices.DeleteFunc(slices.Clone(s.names), func(name string) bool { return other.roles[name] != 0 })
 	return names[:min(len(names), limit)]
 }

@@ -12,8 +12,8 @@ import (
 
 // warnIfArchiveClassesDiffer warns if the archives in d assign different class indices than the archives of the
 // training split.
-func (s *search) warnOfArchiveClasses(ctx context.Context, d *Found, splits splitFiles) {
-	training := splits[splits.find("train")]
+func (s *search) warnIfArchiveClassesDiffer(ctx context.Context, d *Found, splits splitFiles) {
+	training := splits[splits.resolveName("train")]
 	if len(splits) == 1 { // the path already selects one split, so look for the training split next to it
 		training = nil
 		for _, keyword := range []string{"train", "training"} {
@@ -22,7 +22,7 @@ func (s *search) warnOfArchiveClasses(ctx context.Context, d *Found, splits spli
 			}
 		}
 	}
-	training = minus(format.FilesWith(training, d.Format.HasSuffix), d.Files)
+	training = subtractFiles(format.FilterByName(training, d.Format.HasSuffix), d.Files)
 	if len(training) == 0 {
 		return
 	}
@@ -32,7 +32,7 @@ func (s *search) warnOfArchiveClasses(ctx context.Context, d *Found, splits spli
 	}
 	trainingClasses, err := archiveClasses(ctx, d.Format, training)
 	if err != nil {
-		format.Warn(ctx, fmt.Sprintf(unlistedTraining, s.path, err))
+		format.Warn(ctx, fmt.Sprintf(trainListingWarning, s.path, err))
 		return
 	}
 	// Compare only the labels that both splits use. As with image folders, extra classes may follow the training
@@ -50,7 +50,7 @@ func (s *search) warnOfArchiveClasses(ctx context.Context, d *Found, splits spli
 // archiveClasses returns the class names found in archives, in label order. For remote files, the result is cached
 // for offline use.
 func archiveClasses(ctx context.Context, f *format.Format, archives []source.File) ([]string, error) {
-	ctx, _ = format.Collect(ctx) // suppress warnings, which are emitted again when the archives are read
+	ctx, _ = format.CollectWarnings(ctx) // suppress warnings, which are emitted again when the archives are read
 	key := archives[0]
 	for _, archive := range archives {
 		key.Name += fmt.Sprintf("#classes %q %d %q", archive.Name, archive.Size, archive.Version())

@@ -19,45 +19,45 @@ import (
 
 // findShards sets d.Shards if the dataset consists of local Arrow files that can be memory-mapped. allSelected is
 // false if d.Files was filtered by a split or config.
-func (d *Found) findShards(ctx context.Context, complete bool) error {
+func (d *Found) findShards(ctx context.Context, allSelected bool) error {
 	mayBeShard := func(f source.File) bool {
 		return f.Root == f.Name || strings.HasSuffix(f.Name, ".arrow") || strings.HasSuffix(f.Name, "state.json")
 	}
-	if !slices.ContainsFunc(d.Files, mayBeShard) || partitioned(d.Files) {
+	if !slices.ContainsFunc(d.Files, mayBeShard) || isHivePartitioned(d.Files) {
 		return nil
 	}
 	// Check for Git LFS pointers here, because local shards and their manifests are opened without package source.
 	mapped := source.Filter(d.Files, func(f *source.File) bool {
 		return !source.IsRemote(f.Name) && (strings.HasSuffix(f.Name, ".arrow") || filepath.Base(f.Name) == manifest.Name)
 	})
-	err := source.FindPointer(ctx, mapped)
+	err := source.CheckForLFSPointers(ctx, mapped)
 	if err != nil {
 		return fmt.Errorf("shards: %w", err)
 	}
-	saved := map[string]bool{} // directories written by Dataset.save_to_disk
+	savedDirs := map[string]bool{} // directories written by Dataset.save_to_disk
 	for _, f := range d.Files {
-		if !complete && filepath.Base(f.Name) == "state.json" && !source.IsRemote(f.Name) {
-			saved[filepath.Dir(f.Name)] = true
+		if !allSelected && filepath.Base(f.Name) == "state.json" && !source.IsRemote(f.Name) {
+			savedDirs[filepath.Dir(f.Name)] = true
 		}
 	}
 	var roots, names []string
-	below := map[string][]source.File{}
+	byRoot := map[string][]source.File{}
 	for _, f := range d.Files {
-		if len(saved) > 0 && saved[filepath.Dir(f.Name)] {
+		if len(savedDirs) > 0 && savedDirs[filepath.Dir(f.Name)] {
 			f.Root = filepath.Dir(f.Name)
-		} else if len(saved) > 0 && !isData(f) {
+		} else if len(savedDirs) > 0 && !isData(f) {
 			continue
 		}
-		if below[f.Root] == nil {
+		if byRoot[f.Root] == nil {
 			roots = append(roots, f.Root)
 		}
-		below[f.Root] = append(below[f.Root], f)
+		byRoot[f.Root] = append(byRoot[f.Root], f)
 	}
 	for _, root := range roots {
 		if filepath.Base(root) == manifest.Name && len(roots) > 1 {
 			continue // a pattern such as train/* also matches the manifest, which is not data
 		}
-		more, err := d.shardsIn(ctx, below[root], complete, saved)
+		more, err := d.localArrowFiles(ctx, byRoot[root], allSelected, savedDirs)
 		if more == nil || err != nil {
 			return err
 		}
@@ -70,7 +70,7 @@ func (d *Found) findShards(ctx context.Context, complete bool) error {
 // isHivePartitioned reports whether files are in Hive partition directories, such as year=2026. The partition column
 // is not stored in the files, so they must be decoded instead of memory-mapped. A single partition directory that is
 // opened directly does not count.
-func partitioned(files []source.File) bool {
+func isHivePartitioned(files []source.File) bool {
 	first := ""
 	for _, f := range files {
 		if strings.Contains(path.Dir(f.Below()), "=") {
@@ -89,7 +89,7 @@ func partitioned(files []source.File) bool {
 // localArrowFiles returns the names of the local Arrow files in files, which must all have the same Root, or nil if
 // there are none. allSelected is false if a split or config filtered the files. savedDirs is the set of directories
 // written by Hugging Face's Dataset.save_to_disk.
-func (d *Found) shardsIn(ctx context.Context, files []source.File, complete bool, saved map[string]bool) (names []string, err error) {
+func (d *Found) localArrowFiles(ctx context.Context, files []source.File, allSelected bool, savedDirs map[string]bool) (names []string, err error) {
 	root := files[0].Root
 	switch {
 	case source.IsRemote(root):
@@ -101,18 +101,18 @@ func (d *Found) shardsIn(ctx context.Context, files []source.File, complete bool
 		}
 		return []string{root}, nil
 	}
-	if d.Indexes.ByDir[root] == nil && (complete || saved[root]) {
-		if names, err = savedByDatasets(root); names != nil || err != nil {
+	if d.Manifests.ByDir[root] == nil && (allSelected || savedDirs[root]) {
+		if names, err = listHuggingFaceShards(root); names != nil || err != nil {
 			return names, err
 		}
 	}
 	for _, f := range files {
-		if strings.HasSuffix(f.Name, ".arrow") && (complete || !format.IsNote(f.Name)) {
+		if strings.HasSuffix(f.Name, ".arrow") && (allSelected || !format.IsAuxiliary(f.Name)) {
 			names = append(names, f.Name)
-			d.Indexes.Whole[filepath.Dir(f.Name)] = true
+			d.Manifests.FullDirs[filepath.Dir(f.Name)] = true
 		}
 	}
-	if len(names) < len(files) && names != nil && d.Indexes.ByDir[root] == nil { // the non-Arrow files may also contain rows
+	if len(names) < len(files) && names != nil && d.Manifests.ByDir[root] == nil { // the non-Arrow files may also contain rows
 		if _, _, err = all.Find(ctx, files, false); errors.Is(err, all.ErrUnknown) {
 			err = nil // opening the shards produces a more specific error
 		} else if err != nil {
@@ -128,13 +128,13 @@ func isArrow(ctx context.Context, f source.File) (bool, error) {
 		return true, nil
 	}
 	head := make([]byte, 6)
-	r, err := source.Open(source.Peeking(ctx), f)
+	r, err := source.Open(source.WithPeeking(ctx), f)
 	if err == nil {
 		defer r.Close()
 		_, err = r.ReadAt(head, 0)
 	}
-	if err != nil && err != io.EOF && !errors.Is(err, source.ErrPointer) { // format detection reports Git LFS pointers later
+	if err != nil && err != io.EOF && !errors.Is(err, source.ErrLFSPointer) { // format detection reports Git LFS pointers later
 		return false, fmt.Errorf("shards: %w", err)
 	}
-	return ipcfile.Is(head), nil
+	return ipcfile.HasMagic(head), nil
 }

@@ -99,15 +99,15 @@ func parseCard(text []byte) ([]config, error) {
 
 // parquetBranchURL matches the URL of the auto-converted Parquet branch of a dataset on the Hugging Face Hub. That
 // branch has one directory per config.
-var converted = lazy.Regexp(`^hf://.*@(~|refs(/|%2F)convert(/|%2F))parquet/$`)
+var parquetBranchURL = lazy.Regexp(`^hf://.*@(~|refs(/|%2F)convert(/|%2F))parquet/$`)
 
 // loadConfigs returns the configs in the dataset card that match at least one file. If no card declares configs,
 // Options.Config may name a subdirectory instead. If no config matches, the result is a single config named "default"
 // that contains all files.
-func (s *search) configs(ctx context.Context) (configs []config, err error) {
-	card, ok := s.file("README.md")
+func (s *search) loadConfigs(ctx context.Context) (configs []config, err error) {
+	card, ok := s.lookupFile("README.md")
 	if ok && card.Size > 0 {
-		text, err := download(ctx, card)
+		text, err := readSmallFile(ctx, card)
 		if err != nil {
 			return nil, fmt.Errorf("shards: %s: cannot read the dataset card: %w", card.Name, err)
 		}
@@ -116,11 +116,11 @@ func (s *search) configs(ctx context.Context) (configs []config, err error) {
 				"fix the card, or specify the data files directly", card.Name, err)
 		}
 	}
-	if configs == nil && s.dir && s.usesDirsAsConfigs() {
-		configs = s.folderConfigs()
+	if configs == nil && s.isDir && s.usesDirsAsConfigs() {
+		configs = s.configsFromDirs()
 	}
 	for i := range configs {
-		s.resolve(&configs[i])
+		s.resolveConfig(&configs[i])
 	}
 	n := len(configs)
 	configs = slices.DeleteFunc(configs, func(c config) bool { return c.files == nil })
@@ -136,17 +136,17 @@ func (s *search) configs(ctx context.Context) (configs []config, err error) {
 // usesDirsAsConfigs reports whether subdirectories serve as configs when no dataset card declares any.
 func (s *search) usesDirsAsConfigs() bool {
 	hasNamedConfig := s.Config != "" && s.Config != "default"
-	return hasNamedConfig || converted().MatchString(s.base)
+	return hasNamedConfig || parquetBranchURL().MatchString(s.base)
 }
 
 // configsFromDirs returns one config for each top-level subdirectory of the dataset.
-func (s *search) folderConfigs() (configs []config) {
+func (s *search) configsFromDirs() (configs []config) {
 	for _, f := range s.files {
-		name, rest, ok := strings.Cut(s.rel(f), "/")
+		name, rest, ok := strings.Cut(s.relPath(f), "/")
 		if ok && (configs == nil || configs[len(configs)-1].Name != name) {
 			configs = append(configs, config{Name: name, Dir: name, Patterns: dataFiles{}})
 		}
-		if dir, _, ok := strings.Cut(rest, "/"); ok && converted().MatchString(s.base) { // such as partial-train or train-part1
+		if dir, _, ok := strings.Cut(rest, "/"); ok && parquetBranchURL().MatchString(s.base) { // such as partial-train or train-part1
 			split, _, _ := strings.Cut(strings.TrimPrefix(dir, "partial-"), "-part")
 			all := configs[len(configs)-1].Patterns
 			all[split] = slices.Compact(append(all[split], dir+"/**"))
@@ -156,23 +156,23 @@ func (s *search) folderConfigs() (configs []config) {
 }
 
 // resolveConfig matches the directory and patterns of c against the listed files, and sets c.files and c.splits.
-func (s *search) resolve(c *config) {
+func (s *search) resolveConfig(c *config) {
 	c.Dir = strings.TrimPrefix(path.Clean("/"+c.Dir), "/")
 	if c.Dir != "" {
 		c.Dir += "/"
 	}
 	if len(c.Patterns) == 0 {
-		c.files = withPrefix(s.files, s.base+c.Dir)
+		c.files = filesWithPrefix(s.files, s.base+c.Dir)
 		return
 	}
 	c.splits = splitFiles{}
 	for split, patterns := range c.Patterns {
 		var files []source.File
 		for _, p := range patterns {
-			p = c.globOf(p)
+			p = c.toGlob(p)
 			matches, prefix := source.Glob(p), s.base+p[:strings.IndexAny(p+"*", `*?[\`)]
-			for _, f := range slices.Concat(withPrefix(s.files, prefix), withPrefix(s.hidden, prefix)) {
-				if matches(s.rel(f)) && (!f.Hidden || strings.Contains("/"+p, "/_")) {
+			for _, f := range slices.Concat(filesWithPrefix(s.files, prefix), filesWithPrefix(s.hidden, prefix)) {
+				if matches(s.relPath(f)) && (!f.Hidden || strings.Contains("/"+p, "/_")) {
 					f.Root = s.files[0].Root
 					files = append(files, f)
 				}
@@ -183,24 +183,24 @@ func (s *search) resolve(c *config) {
 			c.splits[split] = slices.Compact(files)
 		}
 	}
-	c.files = c.splits.join(c.splits.names())
+	c.files = c.splits.concat(c.splits.names())
 }
 
 // toGlob converts a pattern from the dataset card to source.Glob syntax. The result is relative to the card's
 // directory.
-func (c config) globOf(pattern string) string {
+func (c config) toGlob(pattern string) string {
 	return strings.ReplaceAll(path.Join(c.Dir, pattern), "[!", "[^")
 }
 
 // selectConfig returns the config named by Options.Config, or the default config if that option is empty.
-func (s *search) choose(configs []config) (config, error) {
+func (s *search) selectConfig(configs []config) (config, error) {
 	var names []string
-	var fitting []config
+	var candidates []config
 	for _, c := range configs {
 		names = append(names, c.Name)
 		isDefault := len(configs) == 1 || c.Default || c.Name == "default"
 		if c.Name == s.Config || s.Config == "" && isDefault {
-			fitting = append(fitting, c)
+			candidates = append(candidates, c)
 		}
 	}
 	list := fmt.Sprintf("%q", names[:min(len(names), 50)])
@@ -208,8 +208,8 @@ func (s *search) choose(configs []config) (config, error) {
 		list += fmt.Sprintf(" and %d more", len(names)-50)
 	}
 	switch {
-	case len(fitting) == 1:
-		return fitting[0], nil
+	case len(candidates) == 1:
+		return candidates[0], nil
 	case s.Config != "":
 		return config{}, fault.Optionf("shards: dataset %s has no config %q with data files; set Options.Config to one of %s",
 			s.path, s.Config, list)
@@ -219,7 +219,7 @@ func (s *search) choose(configs []config) (config, error) {
 }
 
 // warnIgnoredSettings warns about settings in c that are not supported, and about splits that match no files.
-func (s *search) warnIgnored(ctx context.Context, c config) {
+func (s *search) warnIgnoredSettings(ctx context.Context, c config) {
 	settings := slices.DeleteFunc(slices.Sorted(maps.Keys(c.Others)), func(key string) bool { return key == "description" || key == "version" })
 	if len(settings) > 0 {
 		format.Warn(ctx, fmt.Sprintf("%sREADME.md: the settings %q of config %q are ignored; "+

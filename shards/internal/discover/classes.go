@@ -21,24 +21,24 @@ import (
 // assignClasses sets d.Classes for an ImageFolder-style dataset, with class indices that are consistent across
 // splits. It also sets the Root of each sample file to the parent of its class directory. dir is the config's data
 // directory.
-func (s *search) classify(ctx context.Context, d *Found, l splitFiles, dir string) {
+func (s *search) assignClasses(ctx context.Context, d *Found, splits splitFiles, dir string) {
 	if folder.HasMetadata(d.Files) {
 		return
 	}
-	if !s.dir && (s.Split == "" || s.Split == allSplits) { // all files matched by a pattern form one split
-		l = splitFiles{"train": d.Files}
-		if root := d.Files[0].Root; !slices.ContainsFunc(d.Files, func(f source.File) bool { return f.Root != root }) && len(splitsOf(filepath.Base(root))) > 0 {
+	if !s.isDir && (s.Split == "" || s.Split == allSplits) { // all files matched by a pattern form one split
+		splits = splitFiles{"train": d.Files}
+		if root := d.Files[0].Root; !slices.ContainsFunc(d.Files, func(f source.File) bool { return f.Root != root }) && len(splitsInName(filepath.Base(root))) > 0 {
 			s = newSearch(root, d.Files) // treat data/val* as data/val
 		}
 	}
 	samples := splitFiles{}
-	for split, files := range l {
+	for split, files := range splits {
 		samples[split] = d.Format.RowFiles(files)
 	}
-	samples, standIn := s.standIns(samples)
-	train, others := map[string]bool{}, map[string]bool{}
+	samples, representativeOf := s.pickRepresentatives(samples)
+	train, nonTrain := map[string]bool{}, map[string]bool{}
 	add := func(split string, files []source.File, classes map[string]class) {
-		into := others
+		into := nonTrain
 		if keywords[strings.ToLower(split)] == "train" {
 			into = train
 		}
@@ -47,29 +47,29 @@ func (s *search) classify(ctx context.Context, d *Found, l splitFiles, dir strin
 		}
 	}
 	var siblings splitFiles
-	if len(l) == 1 && s.siblingPath("train") != "" && slices.ContainsFunc(folder.ClassesBelow(d.Files), func(name string) bool { return name != "" }) {
-		siblings = s.siblings(ctx, d.Format)
+	if len(splits) == 1 && s.siblingPath("train") != "" && slices.ContainsFunc(folder.ClassesFromPaths(d.Files), func(name string) bool { return name != "" }) {
+		siblings = s.listSiblingSplits(ctx, d.Format)
 	}
 	for _, split := range siblings.names() {
 		sibling := newSearch(s.siblingPath(split), siblings[split])
-		some, _ := sibling.standIns(splitFiles{"train": sibling.files})
-		add(split, some["train"], sibling.classesIn(some, "", maps.Clone(train)))
+		representatives, _ := sibling.pickRepresentatives(splitFiles{"train": sibling.files})
+		add(split, representatives["train"], sibling.classesByFile(representatives, "", maps.Clone(train)))
 	}
-	classes := s.classesIn(samples, dir, maps.Clone(train))
+	classes := s.classesByFile(samples, dir, maps.Clone(train))
 	for split, files := range samples {
 		if len(siblings) > 0 {
 			split = "" // this split is called "train" only by default
 		}
 		add(split, files, classes)
 	}
-	own, shared := map[string]bool{}, true
+	selected, shared := map[string]bool{}, true
 	var last string
 	var c class
 	var ok bool
 	for i := range d.Files {
-		if name := standIn(d.Files[i].Name); name != last {
+		if name := representativeOf(d.Files[i].Name); name != last {
 			c, ok = classes[name]
-			last, own[c.name] = name, true
+			last, selected[c.name] = name, true
 		}
 		if ok && d.Files[i].Root != c.root {
 			if shared {
@@ -79,15 +79,15 @@ func (s *search) classify(ctx context.Context, d *Found, l splitFiles, dir strin
 		}
 	}
 	d.Classes = []string{}
-	delete(own, "")
-	if len(own) > 0 {
-		d.Classes = s.number(ctx, own, train, others)
+	delete(selected, "")
+	if len(selected) > 0 {
+		d.Classes = s.orderClasses(ctx, selected, train, nonTrain)
 	}
 }
 
 // warnNestedMasks warns if directory names suggest that images and their segmentation masks are both read as samples.
 // It checks every directory level except that of the classes.
-func (s *search) warnOfNestedMasks(ctx context.Context, d *Found) {
+func (s *search) warnNestedMasks(ctx context.Context, d *Found) {
 	if folder.HasMetadata(d.Files) {
 		return
 	}
@@ -95,11 +95,11 @@ func (s *search) warnOfNestedMasks(ctx context.Context, d *Found) {
 	lastDir := ""
 	for _, f := range d.Files {
 		dir, _ := filepath.Split(f.Name)
-		if dir == lastDir || !format.IsSample(f.Name) {
+		if dir == lastDir || !format.IsMediaFile(f.Name) {
 			continue
 		}
 		lastDir = dir
-		for depth, name := range strings.Split(path.Dir(s.rel(f)), "/") {
+		for depth, name := range strings.Split(path.Dir(s.relPath(f)), "/") {
 			if namesByDepth[depth] == nil {
 				namesByDepth[depth] = map[string]bool{}
 			}
@@ -109,7 +109,7 @@ func (s *search) warnOfNestedMasks(ctx context.Context, d *Found) {
 	for depth := range len(namesByDepth) {
 		names := slices.Sorted(maps.Keys(namesByDepth[depth]))
 		if !slices.Contains(d.Classes, names[0]) { // package folder checks the class directories
-			folder.WarnOfMasks(ctx, names, "together")
+			folder.WarnIfMaskDirs(ctx, names, "together")
 		}
 	}
 }
@@ -117,15 +117,15 @@ func (s *search) warnOfNestedMasks(ctx context.Context, d *Found) {
 // pickRepresentatives returns one sample file per directory, which is enough to find the classes because all files in
 // a directory share a class. representativeOf maps any file name to the name of its representative. If two splits
 // share a directory, or the path is not a directory, each file represents itself.
-func (s *search) standIns(samples splitFiles) (some splitFiles, of func(name string) string) {
-	itself := func(name string) string { return name }
-	if !s.dir {
-		return samples, itself
+func (s *search) pickRepresentatives(samples splitFiles) (representatives splitFiles, representativeOf func(name string) string) {
+	identity := func(name string) string { return name }
+	if !s.isDir {
+		return samples, identity
 	}
-	some = splitFiles{}
+	representatives = splitFiles{}
 	names := map[string]string{}
 	splits := map[string]string{}
-	dirOf := format.ByDir(itself)
+	dirOf := format.MemoizeByDir(identity)
 	for split, files := range samples {
 		dir := ""
 		for i := range files {
@@ -137,32 +137,32 @@ func (s *search) standIns(samples splitFiles) (some splitFiles, of func(name str
 			if other, ok := splits[dir]; !ok {
 				names[dir] = files[i].Name
 				splits[dir] = split
-				some[split] = append(some[split], files[i])
+				representatives[split] = append(representatives[split], files[i])
 			} else if other != split {
-				return samples, itself
+				return samples, identity
 			}
 		}
 	}
-	inDir := format.ByDir(func(dir string) string { return names[dir] })
-	return some, func(name string) string { return inDir(filepath.ToSlash(name)) }
+	inDir := format.MemoizeByDir(func(dir string) string { return names[dir] })
+	return representatives, func(name string) string { return inDir(filepath.ToSlash(name)) }
 }
 
 // orderClasses returns the class names in label order: first the sorted training classes, then the sorted classes
 // that occur only in other splits. selected is the set of classes in the files being read. It modifies train and
 // nonTrain.
-func (s *search) number(ctx context.Context, own, train, others map[string]bool) []string {
+func (s *search) orderClasses(ctx context.Context, selected, train, nonTrain map[string]bool) []string {
 	delete(train, "")
-	maps.DeleteFunc(others, func(name string, _ bool) bool { return name == "" || train[name] })
-	names := slices.Concat(slices.Sorted(maps.Keys(train)), slices.Sorted(maps.Keys(others)))
-	for len(train) > 0 && len(names) > len(train) && !own[names[len(names)-1]] {
+	maps.DeleteFunc(nonTrain, func(name string, _ bool) bool { return name == "" || train[name] })
+	names := slices.Concat(slices.Sorted(maps.Keys(train)), slices.Sorted(maps.Keys(nonTrain)))
+	for len(train) > 0 && len(names) > len(train) && !selected[names[len(names)-1]] {
 		names = names[:len(names)-1]
 	}
 	if len(train) > 0 && len(names) > len(train) {
-		extra := slices.DeleteFunc(slices.Clone(names[len(train):]), func(name string) bool { return !own[name] })
+		extra := slices.DeleteFunc(slices.Clone(names[len(train):]), func(name string) bool { return !selected[name] })
 		format.Warn(ctx, fmt.Sprintf("%s: the training split is missing %d of these classes, such as %q; "+
 			"they are numbered after the training classes", s.path, len(extra), extra[:min(5, len(extra))]))
 	}
-	if a, b := outOfOrder(names[:len(train)]); a != "" && strings.Trim(a, digits) == "" {
+	if a, b := findMisorderedPair(names[:len(train)]); a != "" && strings.Trim(a, digits) == "" {
 		format.Warn(ctx, fmt.Sprintf("%s: classes are numbered in alphabetical order, so %s comes before %s; "+
 			"for numeric order, pad the names with zeros", s.path, a, b))
 	}
@@ -175,21 +175,21 @@ type class struct{ name, root string }
 // classesByFile maps the file name of each sample to its class. dir is the config's data directory. known contains
 // the class names found in other splits; when classesByFile resolves the samples split by split, it adds their
 // classes to known.
-func (s *search) classesIn(samples splitFiles, dir string, known map[string]bool) map[string]class {
+func (s *search) classesByFile(samples splitFiles, dir string, known map[string]bool) map[string]class {
 	classes := map[string]class{}
-	if !s.dir && (s.Split == "" || s.Split == allSplits) {
-		all := samples.join(samples.names())
-		for i, name := range folder.ClassesBelow(all) {
+	if !s.isDir && (s.Split == "" || s.Split == allSplits) {
+		all := samples.concat(samples.names())
+		for i, name := range folder.ClassesFromPaths(all) {
 			classes[all[i].Name] = class{name, all[i].Root}
 		}
 		return classes
 	}
 	for _, split := range samples.names() {
-		var rels []string
+		var relPaths []string
 		for _, f := range samples[split] {
-			rels = append(rels, strings.TrimPrefix(s.rel(f), dir))
+			relPaths = append(relPaths, strings.TrimPrefix(s.relPath(f), dir))
 		}
-		for i, rest := range fromClass(rels, split, known) {
+		for i, rest := range trimToClassDirs(relPaths, split, known) {
 			f := samples[split][i]
 			c := class{root: strings.TrimSuffix(f.Name[:len(f.Name)-len(rest)], "/")}
 			if name, _, ok := strings.Cut(rest, "/"); ok {
@@ -203,60 +203,60 @@ func (s *search) classesIn(samples splitFiles, dir string, known map[string]bool
 
 // trimToClassDirs shortens the sample paths of a split so that each starts at its class directory. It removes the
 // split's directory and any parent directories shared by all classes. known is the set of class names found so far.
-func fromClass(rels []string, split string, known map[string]bool) []string {
-	rests := make([]string, len(rels))
-	above := map[string]bool{}
-	deeper := false
-	for i, rel := range rels {
+func trimToClassDirs(relPaths []string, split string, known map[string]bool) []string {
+	trimmed := make([]string, len(relPaths))
+	parents := map[string]bool{}
+	hasSubdirs := false
+	for i, rel := range relPaths {
 		at := 0
 		for {
 			name, rest, ok := strings.Cut(rel[at:], "/")
 			if !ok {
-				return belowCommon(rels, known) // the split has no directory
-			} else if name == split || slices.Contains(splitsOf(name), keywords[split]) {
-				rests[i] = rest
-				above[rel[:at]] = true
-				deeper = deeper || strings.Contains(rest, "/")
+				return trimCommonDirs(relPaths, known) // the split has no directory
+			} else if name == split || slices.Contains(splitsInName(name), keywords[split]) {
+				trimmed[i] = rest
+				parents[rel[:at]] = true
+				hasSubdirs = hasSubdirs || strings.Contains(rest, "/")
 				break
 			}
 			at += len(name) + 1
 		}
 	}
-	if len(rels) == 0 || deeper {
-		return belowCommon(rests, known)
+	if len(relPaths) == 0 || hasSubdirs {
+		return trimCommonDirs(trimmed, known)
 	}
-	parentIsClass := len(above) > 1 || known[path.Base(path.Dir(path.Dir(rels[0])))]
-	if parentIsClass || topicsDiffer(rels) {
-		return belowCommon(rels, known) // cat/train and dog/train, or toy_train and steam_train
+	parentIsClass := len(parents) > 1 || known[path.Base(path.Dir(path.Dir(relPaths[0])))]
+	if parentIsClass || topicsDiffer(relPaths) {
+		return trimCommonDirs(relPaths, known) // cat/train and dog/train, or toy_train and steam_train
 	}
-	return belowCommon(rests, known)
+	return trimCommonDirs(trimmed, known)
 }
 
 // topicsDiffer reports whether the directory names in relPaths differ by more than numbers, split keywords and
 // generic words such as "data".
-func topicsDiffer(rels []string) bool {
-	first := topic(path.Dir(rels[0]))
-	return slices.ContainsFunc(rels, func(rel string) bool { return topic(path.Dir(rel)) != first })
+func topicsDiffer(relPaths []string) bool {
+	first := topic(path.Dir(relPaths[0]))
+	return slices.ContainsFunc(relPaths, func(rel string) bool { return topic(path.Dir(rel)) != first })
 }
 
 // trimCommonDirs removes the leading directories shared by all of relPaths, stopping at a known class name. It
 // returns relPaths unchanged if trimming would leave a file without a class directory.
-func belowCommon(rels []string, known map[string]bool) []string {
-	common, at := commonDir(rels), 0
+func trimCommonDirs(relPaths []string, known map[string]bool) []string {
+	common, at := commonDir(relPaths), 0
 	for name := range strings.SplitSeq(common, "/") {
 		if name == "" || known[name] {
 			break
 		}
 		at += len(name) + 1
 	}
-	rests := make([]string, len(rels))
-	for i, rel := range rels {
-		rests[i] = rel[at:]
-		if !strings.Contains(rests[i], "/") {
-			return rels
+	trimmed := make([]string, len(relPaths))
+	for i, rel := range relPaths {
+		trimmed[i] = rel[at:]
+		if !strings.Contains(trimmed[i], "/") {
+			return relPaths
 		}
 	}
-	return rests
+	return trimmed
 }
 
 var letters = lazy.Regexp(`\pL+`)
@@ -266,16 +266,16 @@ var letters = lazy.Regexp(`\pL+`)
 // to replace, or if s is already the training split, whose class indices do not depend on other splits.
 func (s *search) siblingPath(keyword string) string {
 	dir := strings.TrimSuffix(strings.TrimSuffix(filepath.ToSlash(s.path), s.pattern), "/")
-	if whole, err := filepath.Abs(dir); err == nil && !source.IsRemote(dir) {
-		dir = filepath.ToSlash(whole)
+	if abs, err := filepath.Abs(dir); err == nil && !source.IsRemote(dir) {
+		dir = filepath.ToSlash(abs)
 	}
-	above, name := path.Split(dir)
-	isBucket := source.IsRemote(dir) && strings.Count(above, "/") < 3
-	isRepository := strings.HasPrefix(dir, "hf://") && strings.Count(above, "/") < 5
+	parent, name := path.Split(dir)
+	isBucket := source.IsRemote(dir) && strings.Count(parent, "/") < 3
+	isRepository := strings.HasPrefix(dir, "hf://") && strings.Count(parent, "/") < 5
 	if strings.HasPrefix(dir, "http") || isBucket || isRepository {
 		return "" // do not look in other buckets or repositories
 	}
-	if splits := splitsOf(name); len(splits) != 1 || splits[0] == "train" {
+	if splits := splitsInName(name); len(splits) != 1 || splits[0] == "train" {
 		return ""
 	}
 	other := letters().ReplaceAllStringFunc(name, func(word string) string {
@@ -292,14 +292,14 @@ func (s *search) siblingPath(keyword string) string {
 	if other == name {
 		return ""
 	}
-	return above + other + "/" + s.pattern
+	return parent + other + "/" + s.pattern
 }
 
-const unlistedTraining = "%s: class indices may not match the training split, which cannot be listed: %v"
+const trainListingWarning = "%s: class indices may not match the training split, which cannot be listed: %v"
 
 // listSiblingSplits lists the split directories next to the dataset path, such as data/train next to data/val. It
 // returns their sample files, keyed by split keyword.
-func (s *search) siblings(ctx context.Context, f *format.Format) splitFiles {
+func (s *search) listSiblingSplits(ctx context.Context, f *format.Format) splitFiles {
 	var mu sync.Mutex
 	var group sync.WaitGroup
 	var failed error
@@ -313,7 +313,7 @@ func (s *search) siblings(ctx context.Context, f *format.Format) splitFiles {
 			files, err := source.List(ctx, name)
 			mu.Lock()
 			defer mu.Unlock()
-			files = slices.DeleteFunc(f.RowFiles(files), func(f source.File) bool { return !format.IsSample(f.Name) })
+			files = slices.DeleteFunc(f.RowFiles(files), func(f source.File) bool { return !format.IsMediaFile(f.Name) })
 			if len(files) > 0 {
 				found[keyword] = files
 			} else if keyword == "train" && !errors.Is(err, fs.ErrNotExist) {
@@ -323,7 +323,7 @@ func (s *search) siblings(ctx context.Context, f *format.Format) splitFiles {
 	}
 	group.Wait()
 	if failed != nil && found["training"] == nil {
-		format.Warn(ctx, fmt.Sprintf(unlistedTraining, s.path, failed))
+		format.Warn(ctx, fmt.Sprintf(trainListingWarning, s.path, failed))
 	}
 	return found
 }

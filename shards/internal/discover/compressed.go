@@ -9,17 +9,17 @@ import (
 )
 
 // compressionExts lists the extensions by which warnings recognize a compressed file. It is a superset of
-// format.Compressions, which is used to detect a format from a file name. The lists differ because decompression
+// format.CompressionSuffixes, which is used to detect a format from a file name. The lists differ because decompression
 // depends on a file's magic bytes, not its name, and because some of these codecs are unsupported.
-var compressionExts = slices.Concat(format.Compressions[1:], strings.Fields(".gzip .zstd .zlib .zz .deflate .bz2 .xz .lz4"))
+var compressionExts = slices.Concat(format.CompressionSuffixes[1:], strings.Fields(".gzip .zstd .zlib .zz .deflate .bz2 .xz .lz4"))
 
-// trimCompressionExt removes a compression extension from name. Unlike format.Uncompressed, it recognizes everything
+// trimCompressionExt removes a compression extension from name. Unlike format.TrimCompression, it recognizes everything
 // in compressionExts, ignoring case.
-func uncompressed(name string) string {
+func trimCompressionExt(name string) string {
 	if slices.Contains(compressionExts, strings.ToLower(path.Ext(name))) {
 		return format.TrimExt(name)
 	}
-	return format.Uncompressed(name)
+	return format.TrimCompression(name)
 }
 
-func isCompressed(name string) bool { return uncompressed(name) != name }
+func isCompressed(name string) bool { return trimCompressionExt(name) != name }

@@ -16,23 +16,23 @@ import (
 // warnDuplicateFiles warns if selected contains files whose names differ only in their extension or compression
 // suffix, as happens after zstd -d or gunzip -k. The duplicates are still read, because saved iterator states count
 // their rows.
-func (s *search) warnOfCopies(ctx context.Context, f *format.Format, read []source.File) {
-	if s.namesOnlyFiles() || f.Listed {
+func (s *search) warnDuplicateFiles(ctx context.Context, f *format.Format, selected []source.File) {
+	if s.isExplicitFileList() || f.HasManifest {
 		return
 	}
-	isUncompressedFolder := f.Folder && format.FilesWith(read, format.ByExt(isCompressed)) == nil
-	if isUncompressedFolder || haveOneEnding(read) {
+	isUncompressedFolder := f.Folder && format.FilterByName(selected, format.MemoizeByExt(isCompressed)) == nil
+	if isUncompressedFolder || haveSameExt(selected) {
 		return
 	}
-	stem := stemOf
+	stem := fileStem
 	if f.Folder { // a.png next to a.jpg is more often a mask than a copy
-		stem = uncompressed
+		stem = trimCompressionExt
 	}
-	files := source.Filter(f.RowFiles(read), func(f *source.File) bool { return f.Size != 0 })
-	above := copiesAbove(files)
+	files := source.Filter(f.RowFiles(selected), func(f *source.File) bool { return f.Size != 0 })
+	parentCopies := findCopiesInParent(files)
 	key := func(name string) string { // a file and its copies have the same key
-		for above[name] != "" {
-			name = above[name]
+		for parentCopies[name] != "" {
+			name = parentCopies[name]
 		}
 		return stem(name)
 	}
@@ -64,51 +64,51 @@ func (s *search) warnOfCopies(ctx context.Context, f *format.Format, read []sour
 // findCopiesInParent maps file names to their likely copies in the parent directory, such as unpacked/a.jsonl to
 // a.jsonl.gz. Exactly one file of each pair is compressed. Because partitions reuse file names, a file is ignored if
 // its directory has a name like day=1, or if a sibling directory contains a matching file too.
-func copiesAbove(files []source.File) map[string]string {
+func findCopiesInParent(files []source.File) map[string]string {
 	type name struct {
 		uncompressed string
 		isCompressed bool
 	}
 	byName := make(map[name]string, len(files))
 	for _, f := range files {
-		byName[name{uncompressed(f.Name), isCompressed(f.Name)}] = f.Name
+		byName[name{trimCompressionExt(f.Name), isCompressed(f.Name)}] = f.Name
 	}
-	below := map[string][]string{}
+	childCopies := map[string][]string{}
 	for _, f := range files {
 		dir, base := path.Split(f.Name)
 		parent, folder := path.Split(strings.TrimSuffix(dir, "/"))
-		other, ok := byName[name{parent + uncompressed(base), !isCompressed(base)}]
+		other, ok := byName[name{parent + trimCompressionExt(base), !isCompressed(base)}]
 		if ok && folder != "" && !strings.Contains(folder, "=") {
-			below[other] = append(below[other], f.Name)
+			childCopies[other] = append(childCopies[other], f.Name)
 		}
 	}
-	above := map[string]string{}
-	for other, names := range below {
+	parentCopies := map[string]string{}
+	for other, names := range childCopies {
 		if len(names) == 1 {
-			above[names[0]] = other
+			parentCopies[names[0]] = other
 		}
 	}
-	return above
+	return parentCopies
 }
 
 // haveSameExt reports whether all files have the same extension and compression suffix. It is a fast way to rule out
 // duplicates in most datasets.
-func haveOneEnding(files []source.File) bool {
+func haveSameExt(files []source.File) bool {
 	if len(files) < 2 {
 		return true
 	}
-	ending := endingOf(files[0].Name)
-	return !slices.ContainsFunc(files, func(f source.File) bool { return endingOf(f.Name) != ending })
+	ending := fullExt(files[0].Name)
+	return !slices.ContainsFunc(files, func(f source.File) bool { return fullExt(f.Name) != ending })
 }
 
 // fullExt returns the extension of name together with any compression suffix, such as ".csv.gz". It is the complement
 // of fileStem.
-func endingOf(name string) string { return name[len(stemOf(name)):] }
+func fullExt(name string) string { return name[len(fileStem(name)):] }
 
 // fileStem returns name without its compression suffix and extension. An extension that contains digits is kept,
 // because it may hold a shard number, as in train.tfrecord-00001-of-00002.
-func stemOf(name string) string {
-	name = uncompressed(name)
+func fileStem(name string) string {
+	name = trimCompressionExt(name)
 	if strings.ContainsFunc(path.Ext(name), unicode.IsDigit) {
 		return name
 	}
@@ -118,22 +118,22 @@ func stemOf(name string) string {
 // patternWithoutCopies returns a glob pattern that selects exactly one copy of each file by its extension, or "" if
 // there is no such pattern. key maps all copies of a file to the same string, and numKeys is the number of distinct
 // keys.
-func patternWithoutCopies(files []source.File, key func(name string) string, keys int) string {
+func patternWithoutCopies(files []source.File, key func(name string) string, numKeys int) string {
 	byEnding := map[string][]source.File{}
 	for _, f := range files {
-		ending := endingOf(f.Name)
+		ending := fullExt(f.Name)
 		byEnding[ending] = append(byEnding[ending], f)
 	}
 	for _, ending := range slices.Sorted(maps.Keys(byEnding)) {
-		if ending != "" && len(byEnding[ending]) == keys && haveOwnKeys(byEnding[ending], key) {
-			return format.PatternOf(byEnding[ending])
+		if ending != "" && len(byEnding[ending]) == numKeys && haveUniqueKeys(byEnding[ending], key) {
+			return format.GlobPattern(byEnding[ending])
 		}
 	}
 	return ""
 }
 
 // haveUniqueKeys reports whether key returns a different value for every file.
-func haveOwnKeys(files []source.File, key func(name string) string) bool {
+func haveUniqueKeys(files []source.File, key func(name string) string) bool {
 	keys := map[string]bool{}
 	for _, f := range files {
 		keys[key(f.Name)] = true

@@ -23,7 +23,7 @@ func TestCopiesOfImages(t *testing.T) {
 		}
 		got := ""
 		ctx := format.WithWarn(t.Context(), func(message string) { got, _, _ = strings.Cut(message, " seem to be copies") })
-		newSearch("d", files).warnOfCopies(ctx, folder.Images(), files)
+		newSearch("d", files).warnDuplicateFiles(ctx, folder.Images(), files)
 		if got != want {
 			t.Errorf("%s: the copies are %q, want %q", names, got, want)
 		}

@@ -18,7 +18,7 @@ func FuzzDescriptions(f *testing.F) {
 	f.Add("---\nconfigs:\n- config_name: a\n  data_dir: x\n  data_files:\n  - split: s\n    path: ['**/[!b]*']\n---\n", "x/a.csv x/y/b.csv")
 	f.Add(`{"add": {"path": "a%20b", "deletionVector": {}}}{"remove": {"path": "c"}}`, "train/cat/1.png val/dog/10.png data/a-00000-of-00001.csv")
 	f.Fuzz(func(t *testing.T, text, names string) {
-		_ = (&deltaState{files: map[string]*deltaFile{}}).commit([]byte(text))
+		_ = (&deltaState{files: map[string]*deltaFile{}}).applyCommit([]byte(text))
 		rels := slices.DeleteFunc(strings.Fields(names+" a"), func(name string) bool { return !fs.ValidPath(name) || name == "." })
 		slices.Sort(rels)
 		var files []source.File
@@ -28,14 +28,14 @@ func FuzzDescriptions(f *testing.F) {
 		s := newSearch("root", files)
 		configs, _ := parseCard([]byte(text))
 		for _, c := range configs {
-			s.resolve(&c)
+			s.resolveConfig(&c)
 			if len(c.files) > len(files) {
 				t.Errorf("config %q has files twice", c.Name)
 			}
 		}
-		ruleOf(rels, len(text)%2 == 0)
-		s.pathOf(files[:1])
-		for i, rest := range fromClass(rels, "train", nil) {
+		inferRule(rels, len(text)%2 == 0)
+		s.patternFor(files[:1])
+		for i, rest := range trimToClassDirs(rels, "train", nil) {
 			if !strings.HasSuffix("/"+rels[i], "/"+rest) {
 				t.Errorf("%q is not the end of %q", rest, rels[i])
 			}
@@ -58,7 +58,7 @@ func BenchmarkFind(b *testing.B) {
 				b.ReportAllocs()
 				for b.Loop() {
 					found, err := Find(b.Context(), dir, Options{Split: "test", Unread: func(string) {}})
-					if err != nil || len(found.Files) != n/2 || found.Indexes.Missing(found.Shards) != nil {
+					if err != nil || len(found.Files) != n/2 || found.Manifests.CheckComplete(found.Shards) != nil {
 						b.Fatal(err)
 					}
 				}

@@ -19,19 +19,19 @@ var ErrEmpty = errors.New("the file has 0 bytes and may be an incomplete copy; "
 
 // neverEmptyExts lists the extensions of formats that always have a header or footer, so a valid file cannot be
 // empty.
-var neverEmpty = slices.Concat(compressionExts, strings.Fields(".tgz .zip .tar .parquet .arrow .feather .npy .npz"))
+var neverEmptyExts = slices.Concat(compressionExts, strings.Fields(".tgz .zip .tar .parquet .arrow .feather .npy .npz"))
 
 // IsUnexpectedlyEmpty reports whether f has 0 bytes although its format requires a header or footer, as can happen
 // after a failed download or on a full disk. Uncompressed text, JSON Lines and TFRecord files may legitimately be
 // empty.
-func IsEmptied(f source.File) bool {
-	return f.Size == 0 && !f.Absent() && slices.Contains(neverEmpty, strings.ToLower(path.Ext(f.Name)))
+func IsUnexpectedlyEmpty(f source.File) bool {
+	return f.Size == 0 && !f.Absent() && slices.Contains(neverEmptyExts, strings.ToLower(path.Ext(f.Name)))
 }
 
 // warnEmptyFiles warns about files that are unexpectedly empty. This is not an error here: although some formats fail
 // on an empty file, sequential formats read it as zero rows, and existing programs and saved states rely on that.
-func warnOfEmptied(ctx context.Context, read []source.File) {
-	emptied := source.Filter(read, func(f *source.File) bool { return IsEmptied(*f) })
+func warnEmptyFiles(ctx context.Context, files []source.File) {
+	emptied := source.Filter(files, func(f *source.File) bool { return IsUnexpectedlyEmpty(*f) })
 	if len(emptied) == 0 {
 		return
 	}
@@ -43,12 +43,12 @@ func warnOfEmptied(ctx context.Context, read []source.File) {
 }
 
 // warnEmptyFilesInIndex warns about unexpectedly empty files listed in the index x.
-func warnOfEmptiedIn(ctx context.Context, x *index.Index) {
+func warnEmptyFilesInIndex(ctx context.Context, x *index.Index) {
 	var empty []source.File
 	for i, size := range x.Files.Sizes {
 		if size == 0 {
 			empty = append(empty, source.File{Name: x.Files.Names[i]})
 		}
 	}
-	warnOfEmptied(ctx, empty)
+	warnEmptyFiles(ctx, empty)
 }

@@ -25,9 +25,9 @@ const (
 
 // warnEnergonSplits warns if the dataset's tar files are assigned to splits by Megatron Energon metadata, which
 // shardfeed does not read.
-func (s *search) warnOfEnergon(ctx context.Context) {
+func (s *search) warnEnergonSplits(ctx context.Context) {
 	wantsAll := s.Split == allSplits || s.Split == EveryFile
-	choseFiles := !s.dir && s.Split == ""
+	choseFiles := !s.isDir && s.Split == ""
 	if wantsAll || choseFiles {
 		return
 	}
@@ -38,7 +38,7 @@ func (s *search) warnOfEnergon(ctx context.Context) {
 	archive := s.files[first]
 	if source.IsRemote(archive.Name) {
 		// Energon writes an .idx file for each archive, so skip the request if there is none.
-		if withPrefix(s.files, archive.Name+".idx") == nil {
+		if filesWithPrefix(s.files, archive.Name+".idx") == nil {
 			return
 		}
 		var cancel context.CancelFunc
@@ -48,7 +48,7 @@ func (s *search) warnOfEnergon(ctx context.Context) {
 	for _, dir := range s.energonRoots(archive) {
 		inDir := archive
 		inDir.Name = dir + path.Base(archive.Name)
-		_, err := source.Beside(ctx, inDir, energonSplits)
+		_, err := source.Sibling(ctx, inDir, energonSplits)
 		if err == nil {
 			const text = "%s: shardfeed does not read the splits that Megatron Energon lists in %s, " +
 				"so validation and test shards may be read together with the training shards; " +
@@ -64,7 +64,7 @@ func (s *search) warnOfEnergon(ctx context.Context) {
 // energonRoots returns the candidate root directories of the Energon dataset that contains archive: every directory
 // from s.base down to the archive, plus the parent of s.base unless s.base is a bucket or a split directory.
 func (s *search) energonRoots(archive source.File) []string {
-	dirs, rel := []string{s.base}, s.rel(archive)
+	dirs, rel := []string{s.base}, s.relPath(archive)
 	for i := range len(rel) {
 		if rel[i] == '/' {
 			dirs = append(dirs, s.base+rel[:i+1])
@@ -72,7 +72,7 @@ func (s *search) energonRoots(archive source.File) []string {
 	}
 	parent, name := path.Split(strings.TrimSuffix(s.base, "/"))
 	isBucket := strings.HasSuffix(parent, "://")
-	if isBucket || splitsOf(name) != nil {
+	if isBucket || splitsInName(name) != nil {
 		return dirs
 	}
 	return append(dirs, parent)

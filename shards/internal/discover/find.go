@@ -41,15 +41,15 @@ type Found struct {
 	Files []source.File // the files to read, including placeholders for missing shards
 	// Shards lists the data files in row order if they are all local Arrow files. Otherwise it is nil, and Format is
 	// set.
-	Shards   []string
-	Format   *format.Format
-	Classes  []string // class names in label order; see format.Options
-	Required []string // columns for which every row must have a file; see format.Options
-	Indexes  manifest.Set
-	Unlisted []Unlisted
+	Shards    []string
+	Format    *format.Format
+	Classes   []string // class names in label order; see format.Options
+	Required  []string // columns for which every row must have a file; see format.Options
+	Manifests manifest.Set
+	Unlisted  []Unlisted
 	// LegacyRowHints tells the user how to get the rows that shardfeed's first release read from this path. It is
 	// empty unless those rows may differ from the current ones.
-	OldRows []string
+	LegacyRowHints []string
 	// Snapshot lets a later search find the same files.
 	Snapshot []byte
 	// Index is set if the path refers to an index file. In that case, Snapshot is the only other field that is set.
@@ -72,7 +72,7 @@ type Lost struct {
 
 // Find returns the files of the dataset at the path name, for the config and split selected by opts.
 func Find(ctx context.Context, name string, opts Options) (*Found, error) {
-	s, err := list(ctx, name, opts)
+	s, err := startSearch(ctx, name, opts)
 	if err != nil {
 		return nil, err
 	}
@@ -80,7 +80,7 @@ func Find(ctx context.Context, name string, opts Options) (*Found, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := s.recorder.found(all[0], opts); err != nil {
+	if err := s.recorder.recordResult(all[0], opts); err != nil {
 		return nil, err
 	}
 	return all[0], nil
@@ -89,44 +89,44 @@ func Find(ctx context.Context, name string, opts Options) (*Found, error) {
 // FindAll is like Find, but returns one result per config, covering all splits, unless opts selects a config or
 // split. Each file appears in at most one result.
 func FindAll(ctx context.Context, name string, opts Options) ([]*Found, error) {
-	s, err := list(ctx, name, opts)
+	s, err := startSearch(ctx, name, opts)
 	if err != nil {
 		return nil, err
 	}
 	return s.find(ctx, true)
 }
 
-func (s *search) find(ctx context.Context, each bool) (all []*Found, err error) {
-	if found, err := s.asIndex(ctx); err != nil {
+func (s *search) find(ctx context.Context, allConfigs bool) (all []*Found, err error) {
+	if found, err := s.tryOpenIndex(ctx); err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
 	} else if found != nil {
 		return []*Found{found}, nil
 	}
-	s.warnOfEnergon(ctx)
+	s.warnEnergonSplits(ctx)
 	configs := []config{{Name: "default", files: s.files}}
 	if s.Split != EveryFile || s.Config != "" {
-		if configs, err = s.configs(ctx); err != nil {
+		if configs, err = s.loadConfigs(ctx); err != nil {
 			return nil, err
 		}
 	}
 	s.unread = append(slices.Clip(s.files), s.hidden...)
 	if len(configs) == 1 {
-		s.unread = minus(s.unread, configs[0].files)
+		s.unread = subtractFiles(s.unread, configs[0].files)
 	} else {
 		inConfig := map[string]bool{}
 		for _, c := range configs {
 			addNames(inConfig, c.files)
 		}
-		s.unread = without(s.unread, inConfig)
+		s.unread = excludeNames(s.unread, inConfig)
 	}
-	if !each || s.Config != "" || s.Split != "" {
-		c, err := s.choose(configs)
+	if !allConfigs || s.Config != "" || s.Split != "" {
+		c, err := s.selectConfig(configs)
 		if err != nil {
 			return nil, err
 		}
 		configs = []config{c}
 	}
-	if each && s.Split == "" {
+	if allConfigs && s.Split == "" {
 		s.Split = allSplits
 	}
 	var seen map[string]bool
@@ -134,7 +134,7 @@ func (s *search) find(ctx context.Context, each bool) (all []*Found, err error) 
 		seen = map[string]bool{}
 	}
 	for _, c := range configs {
-		d, err := s.open(ctx, c, seen)
+		d, err := s.findInConfig(ctx, c, seen)
 		if err != nil {
 			return nil, err
 		} else if d != nil {
@@ -154,27 +154,27 @@ func (s *search) splitsOfConfig(ctx context.Context, c config) (splitFiles, erro
 		return whole, nil
 	case c.splits != nil:
 		return c.splits, nil
-	case s.dir && s.Split == "" && s.common.Indexes.ByDir[root] != nil: // a manifest describes a single table
+	case s.isDir && s.Split == "" && s.common.Manifests.ByDir[root] != nil: // a manifest describes a single table
 		return whole, nil
-	case s.dir && s.Split == "" && c.Dir == "" && !source.IsRemote(root):
-		if names, err := savedByDatasets(root); names != nil || err != nil {
+	case s.isDir && s.Split == "" && c.Dir == "" && !source.IsRemote(root):
+		if names, err := listHuggingFaceShards(root); names != nil || err != nil {
 			return whole, err
 		}
 	}
-	return s.infer(ctx, c.files, c.Dir)
+	return s.inferSplits(ctx, c.files, c.Dir)
 }
 
 // findInConfig selects the files to read from config c, detects their format and validates them. seen, if not nil, is
 // the set of files selected for earlier configs: those files are skipped, and the new ones are added to it. The
 // result is nil if no new data files remain.
-func (s *search) open(ctx context.Context, c config, seen map[string]bool) (*Found, error) {
-	s.warnIgnored(ctx, c)
+func (s *search) findInConfig(ctx context.Context, c config, seen map[string]bool) (*Found, error) {
+	s.warnIgnoredSettings(ctx, c)
 	splits, err := s.splitsOfConfig(ctx, c)
 	chosen := c.files
 	if err == nil && s.Split != EveryFile {
-		chosen, err = s.pick(ctx, splits)
+		chosen, err = s.selectSplits(ctx, splits)
 	}
-	chosen = without(chosen, seen)
+	chosen = excludeNames(chosen, seen)
 	if err != nil || len(seen) > 0 && !slices.ContainsFunc(chosen, isData) {
 		return nil, err
 	}
@@ -182,9 +182,9 @@ func (s *search) open(ctx context.Context, c config, seen map[string]bool) (*Fou
 		addNames(seen, chosen)
 	}
 	d := s.common
-	d.Files, d.Indexes.Whole = chosen, map[string]bool{}
-	complete := len(chosen) == len(s.files)
-	if err := d.findShards(ctx, complete && (s.Split == "" || s.Split == EveryFile)); err != nil {
+	d.Files, d.Manifests.FullDirs = chosen, map[string]bool{}
+	allSelected := len(chosen) == len(s.files)
+	if err := d.findShards(ctx, allSelected && (s.Split == "" || s.Split == EveryFile)); err != nil {
 		return nil, err
 	}
 	if d.Shards != nil {
@@ -193,83 +193,83 @@ func (s *search) open(ctx context.Context, c config, seen map[string]bool) (*Fou
 			shards[name] = true
 		}
 		d.Files = slices.DeleteFunc(slices.Clone(chosen), func(f source.File) bool { return !shards[f.Name] })
-	} else if d.Format, d.Files, err = s.formatOf(ctx, chosen); err != nil {
+	} else if d.Format, d.Files, err = s.detectFormat(ctx, chosen); err != nil {
 		return nil, err
 	}
-	s.markRead(c, splits, chosen, d.Files)
+	s.updateUnread(c, splits, chosen, d.Files)
 	f := cmp.Or(d.Format, arrow.Format)
 	if err := s.checkForeign(ctx, f, d.Files); err != nil {
 		return nil, err
 	}
 	f.WarnUnused(ctx, s.Format)
-	if !f.Folder && !f.Listed && !s.Streaming {
-		warnOfOrder(ctx, d.Files)
+	if !f.Folder && !f.HasManifest && !s.Streaming {
+		warnNonNumericOrder(ctx, d.Files)
 	}
-	s.warnOfCopies(ctx, f, d.Files)
+	s.warnDuplicateFiles(ctx, f, d.Files)
 	d.Numbering = s.checkNumbering(c, f, d.Files)
-	s.warnOfNumbering(ctx, d.Numbering)
+	s.emitNumberingWarnings(ctx, d.Numbering)
 	if !s.Verifying {
-		warnOfEmptied(ctx, d.Files)
+		warnEmptyFiles(ctx, d.Files)
 	} else {
-		s.warnOfGaps(ctx, f, d.Files)
+		s.warnNumberingGaps(ctx, f, d.Files)
 	}
 	if err := s.addBrokenLinks(&d, f); err != nil {
 		return nil, err
 	}
-	if err := s.keepLost(&d); err != nil {
+	if err := s.addMissingShards(&d); err != nil {
 		return nil, err
 	}
-	d.Counts = s.counts(ctx, &d, f)
+	d.Counts = s.knownRowCounts(ctx, &d, f)
 	mayHaveMetadata := f.ArchiveClasses != nil || f.Folder && folder.HasMetadata(d.Files)
 	if mayHaveMetadata && s.SkipBad > 0 {
 		d.Required = slices.Sorted(slices.Values(s.Columns))
 	}
-	d.OldRows = s.oldRows(f, complete)
+	d.LegacyRowHints = s.legacyRowHints(f, allSelected)
 	if s.Split == EveryFile {
 		return &d, nil
 	}
 	if f.Folder {
-		s.classify(ctx, &d, splits, c.Dir)
-		s.warnOfNestedMasks(ctx, &d)
-		warnOfRawText(ctx, d.Files[0])
+		s.assignClasses(ctx, &d, splits, c.Dir)
+		s.warnNestedMasks(ctx, &d)
+		warnRawTextFile(ctx, d.Files[0])
 	}
 	if f.ArchiveClasses != nil {
-		s.warnOfArchiveClasses(ctx, &d, splits)
+		s.warnIfArchiveClassesDiffer(ctx, &d, splits)
 	}
-	return &d, s.checkLogs(ctx, &d)
+	return &d, s.checkTransactionLogs(ctx, &d)
 }
 
 // updateUnread updates s.unread with the files of c that are neither read nor part of an unselected split. selected
 // contains the files of the selected splits, and read is the subset that will actually be read.
-func (s *search) markRead(c config, splits splitFiles, chosen, read []source.File) {
-	unread := minus(c.files, read)
+func (s *search) updateUnread(c config, splits splitFiles, selected, read []source.File) {
+	unread := subtractFiles(c.files, read)
 	for _, files := range splits {
 		if len(unread) > 0 {
-			unread = minus(unread, minus(files, chosen))
+			unread = subtractFiles(unread, subtractFiles(files, selected))
 		}
 	}
-	s.unread = slices.Concat(minus(s.unread, c.files), unread)
+	s.unread = slices.Concat(subtractFiles(s.unread, c.files), unread)
 }
 
 // legacyRowHints returns advice on how to get the rows that shardfeed's first release read from this path, or nil if
 // the rows are the same. allSelected indicates that no file was excluded by a split or config.
-func (s *search) oldRows(f *format.Format, complete bool) (ways []string) {
+func (s *search) legacyRowHints(f *format.Format, allSelected bool) (hints []string) {
 	if strings.Contains(s.pattern, "**") {
-		ways = append(ways, fmt.Sprintf("open '%s'", strings.ReplaceAll(s.path, "**", "*")))
+		hints = append(hints, fmt.Sprintf("open '%s'", strings.ReplaceAll(s.path, "**", "*")))
 	}
-	mayOmitFiles := !complete || s.Split != "" || f.Listed
+	mayOmitFiles := !allSelected || s.Split != "" || f.HasManifest
 	if s.Split != EveryFile && mayOmitFiles {
 		way := fmt.Sprintf("set Options.Split to %q", EveryFile)
 		if s.Config != "" {
 			way += " without Options.Config"
 		}
-		ways = append(ways, way)
+		hints = append(hints, way)
 	}
-	if f.OldRows == nil {
-		return ways
+	if f.LegacyRowsHint == nil {
+		return hints
 	}
-	if way := f.OldRows(s.Format, source.Filter(s.files, func(f *source.File) bool { return isData(*f) })); way != "" {
-		ways = append(ways, way)
+	if way := f.LegacyRowsHint(s.Format, source.Filter(s.files, func(f *source.File) bool { return isData(*f) })); way != "" {
+		hints = append(hints, way)
 	}
-	return ways
+	return hints
 }

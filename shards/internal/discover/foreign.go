@@ -17,47 +17,47 @@ import (
 // foreignKind describes an unsupported directory layout written by another library, such as a Zarr store. Its files
 // may look like a supported format, such as JSON, but must not be read as rows.
 type foreignKind struct {
-	name    string
-	markers []string              // path suffixes of the files that identify the layout
-	own     func() *regexp.Regexp // matches the layout's internal files, relative to its root
-	advice  string                // tells the user how to get readable data
+	name          string
+	markers       []string              // path suffixes of the files that identify the layout
+	internalFiles func() *regexp.Regexp // matches the layout's internal files, relative to its root
+	advice        string                // tells the user how to get readable data
 }
 
 var foreignKinds = []foreignKind{
 	{
-		name:    "a Zarr store",
-		markers: []string{"/zarr.json", "/.zarray"},
-		own:     lazy.Regexp(`^(zarr\.json|(c[./])?\d+([./]\d+)*)$`),
-		advice:  "read the arrays with zarr and save them as .npy files",
+		name:          "a Zarr store",
+		markers:       []string{"/zarr.json", "/.zarray"},
+		internalFiles: lazy.Regexp(`^(zarr\.json|(c[./])?\d+([./]\d+)*)$`),
+		advice:        "read the arrays with zarr and save them as .npy files",
 	},
 	{
-		name:    "a Lance table",
-		markers: []string{".lance"},
-		own:     lazy.Regexp(`\.lance$`),
-		advice:  "export the table to Parquet with lance",
+		name:          "a Lance table",
+		markers:       []string{".lance"},
+		internalFiles: lazy.Regexp(`\.lance$`),
+		advice:        "export the table to Parquet with lance",
 	},
 	{
-		name:    "a litdata directory",
-		markers: []string{"/index.json"},
-		own:     lazy.Regexp(`^chunk-\d+-\d+(\.\w+)?\.bin$`),
-		advice:  "read the rows with litdata and save them with shardfeed.write",
+		name:          "a litdata directory",
+		markers:       []string{"/index.json"},
+		internalFiles: lazy.Regexp(`^chunk-\d+-\d+(\.\w+)?\.bin$`),
+		advice:        "read the rows with litdata and save them with shardfeed.write",
 	},
 	{
-		name:    "a TFDS directory",
-		markers: []string{"/dataset_info.json"},
-		own:     lazy.Regexp(`^(features\.json|[^/]*\.labels\.txt|[^/]*\.array_record-\d+-of-\d+)$`),
-		advice:  `prepare the dataset with file_format="tfrecord" or "parquet"`,
+		name:          "a TFDS directory",
+		markers:       []string{"/dataset_info.json"},
+		internalFiles: lazy.Regexp(`^(features\.json|[^/]*\.labels\.txt|[^/]*\.array_record-\d+-of-\d+)$`),
+		advice:        `prepare the dataset with file_format="tfrecord" or "parquet"`,
 	},
 	{
-		name:    "a LeRobot directory",
-		markers: []string{"/meta/info.json"},
-		own:     lazy.Regexp(`^meta/`),
-		advice:  "download the data/ directory of the dataset",
+		name:          "a LeRobot directory",
+		markers:       []string{"/meta/info.json"},
+		internalFiles: lazy.Regexp(`^meta/`),
+		advice:        "download the data/ directory of the dataset",
 	},
 	{
 		name:    "a model or a tokenizer",
 		markers: []string{".safetensors", "/pytorch_model.bin", "/pytorch_model.bin.index.json", "/adapter_config.json", "/tokenizer.json", "/tokenizer_config.json"},
-		own: lazy.Regexp(`^(` +
+		internalFiles: lazy.Regexp(`^(` +
 			`(tokenizer|special_tokens_map|added_tokens|vocab|chat_template|modules|model_index|trainer_state|(all|train|eval)_results|config_\w+|\w+_config|[^/]*\.index)\.json|` +
 			`(vocab|merges)\.txt|` +
 			`(\w*pytorch_model[^/]*|adapter_model|training_args|optimizer|scheduler)\.bin|` +
@@ -73,19 +73,19 @@ type foreignFiles struct {
 }
 
 // findForeignFiles returns the subset of files that belong to an unsupported layout listed in foreignKinds.
-func (s *search) foreignAmong(ctx context.Context, files []source.File) (found foreignFiles) {
-	listed := [][]source.File{s.files, zarrayBeside(ctx, files)}
+func (s *search) findForeignFiles(ctx context.Context, files []source.File) (found foreignFiles) {
+	listed := [][]source.File{s.files, findZarrMarker(ctx, files)}
 	for i := range foreignKinds {
 		kind := &foreignKinds[i]
-		dirs := s.dirsOf(kind, listed)
+		dirs := s.findForeignRoots(kind, listed)
 		if len(dirs) == 0 {
 			continue
 		}
-		own := source.Filter(files, func(f *source.File) bool { return kind.owns(dirs, "/"+s.rel(*f)) })
-		if len(own) > 0 && found.kind == nil {
+		internal := source.Filter(files, func(f *source.File) bool { return kind.isInternalFile(dirs, "/"+s.relPath(*f)) })
+		if len(internal) > 0 && found.kind == nil {
 			found.kind = kind
 		}
-		found.files = append(found.files, minus(own, found.files)...)
+		found.files = append(found.files, subtractFiles(internal, found.files)...)
 	}
 	return found
 }
@@ -94,11 +94,11 @@ var zarrChunk = lazy.Regexp(`^\d+(\.\d+)*$`)
 
 // findZarrMarker returns the .zarray file next to files[0], or nil if there is none. Listings omit this hidden Zarr
 // v2 file, so it is looked up separately, but only if files[0] is named like a Zarr chunk.
-func zarrayBeside(ctx context.Context, files []source.File) []source.File {
+func findZarrMarker(ctx context.Context, files []source.File) []source.File {
 	if len(files) == 0 || !zarrChunk().MatchString(path.Base(files[0].Name)) {
 		return nil
 	}
-	marker, err := source.Beside(ctx, files[0], ".zarray")
+	marker, err := source.Sibling(ctx, files[0], ".zarray")
 	if err != nil { // most directories have none
 		return nil
 	}
@@ -107,15 +107,15 @@ func zarrayBeside(ctx context.Context, files []source.File) []source.File {
 
 // findForeignRoots returns the set of directories in listings that contain one of kind's marker files. Each directory
 // is relative to s.base, with a leading and a trailing slash.
-func (s *search) dirsOf(kind *foreignKind, listed [][]source.File) map[string]bool {
+func (s *search) findForeignRoots(kind *foreignKind, listings [][]source.File) map[string]bool {
 	dirs := map[string]bool{}
-	for _, files := range listed {
+	for _, files := range listings {
 		for i := range files {
 			for _, marker := range kind.markers {
 				if !strings.HasSuffix(files[i].Name, path.Base(marker)) {
 					continue
 				}
-				if before, ok := strings.CutSuffix("/"+s.rel(files[i]), marker); ok {
+				if before, ok := strings.CutSuffix("/"+s.relPath(files[i]), marker); ok {
 					dir, _ := path.Split(before + marker[:1])
 					dirs[dir] = true
 				}
@@ -126,9 +126,9 @@ func (s *search) dirsOf(kind *foreignKind, listed [][]source.File) map[string]bo
 }
 
 // isInternalFile reports whether name is under one of the root directories in dirs and matches k.internalFiles.
-func (k *foreignKind) owns(dirs map[string]bool, name string) bool {
+func (k *foreignKind) isInternalFile(dirs map[string]bool, name string) bool {
 	for i := range len(name) {
-		if name[i] == '/' && dirs[name[:i+1]] && k.own().MatchString(name[i+1:]) {
+		if name[i] == '/' && dirs[name[:i+1]] && k.internalFiles().MatchString(name[i+1:]) {
 			return true
 		}
 	}
@@ -136,7 +136,7 @@ func (k *foreignKind) owns(dirs map[string]bool, name string) bool {
 }
 
 // unsupportedError returns the error for a path that contains only files in an unsupported layout.
-func (f foreignFiles) refusal(path string) error {
+func (f foreignFiles) unsupportedError(path string) error {
 	return fault.Optionf("shards: path %s contains %s, whose files (such as %s) cannot be read as a dataset; "+
 		"%s, or pass the full path of a file to read it anyway", path, f.kind.name, f.files[0].Name, f.kind.advice)
 }
@@ -144,32 +144,32 @@ func (f foreignFiles) refusal(path string) error {
 // checkForeign returns an error if all selected files are internal files of an unsupported layout, such as a Zarr
 // store. It only warns if other files also provide rows, or if the user asked for the files explicitly with a
 // pattern, EveryFile or a token type.
-func (s *search) checkForeign(ctx context.Context, f *format.Format, read []source.File) error {
-	if s.namesOnlyFiles() || f.Folder || f.Listed {
+func (s *search) checkForeign(ctx context.Context, f *format.Format, selected []source.File) error {
+	if s.isExplicitFileList() || f.Folder || f.HasManifest {
 		return nil
 	}
-	foreign := s.foreignAmong(ctx, read)
+	foreign := s.findForeignFiles(ctx, selected)
 	if foreign.kind == nil {
 		return nil
 	}
-	rest := minus(read, foreign.files)
+	rest := subtractFiles(selected, foreign.files)
 	advice := foreign.kind.advice
 	switch {
 	case len(rest) > 0:
 		advice = "move such files elsewhere, or specify the files to read"
-		if pattern := format.PatternOf(rest); !slices.ContainsFunc(foreign.files, func(f source.File) bool { return mayMatch(pattern, f.Name) }) {
+		if pattern := format.GlobPattern(rest); !slices.ContainsFunc(foreign.files, func(f source.File) bool { return mayMatch(pattern, f.Name) }) {
 			advice = fmt.Sprintf("to exclude such files, open '%s'", pattern)
 		}
-	case s.dir && s.Split != EveryFile && s.Format.TokenType == 0:
-		return foreign.refusal(s.path)
+	case s.isDir && s.Split != EveryFile && s.Format.TokenType == 0:
+		return foreign.unsupportedError(s.path)
 	}
-	name := format.FirstAndMore(foreign.files[0].Name, len(foreign.files))
+	name := format.SummarizeNames(foreign.files[0].Name, len(foreign.files))
 	format.Warn(ctx, fmt.Sprintf("%s: the file is read as rows, but it belongs to %s and may contain only metadata; %s",
 		name, foreign.kind.name, advice))
 	return nil
 }
 
-// mayMatch reports whether name matches pattern, which must be a glob pattern generated by format.PatternOf.
+// mayMatch reports whether name matches pattern, which must be a glob pattern generated by format.GlobPattern.
 func mayMatch(pattern, name string) bool {
 	dir := pattern[:strings.IndexByte(pattern, '*')]
 	ending := pattern[strings.LastIndexByte(pattern, '*')+1:]

@@ -16,7 +16,7 @@ import (
 
 // DetectFormat determines the data format of files, and returns it with the subset of files in that format. path is
 // used in error messages.
-func Format(ctx context.Context, path string, files []source.File, opts format.Options) (*format.Format, []source.File, error) {
+func DetectFormat(ctx context.Context, path string, files []source.File, opts format.Options) (*format.Format, []source.File, error) {
 	f, read, err := all.Choose(ctx, files, opts)
 	if errors.Is(err, all.ErrUnknown) {
 		if cause := all.FindTruncated(ctx, files); cause != nil {
@@ -38,15 +38,15 @@ func Format(ctx context.Context, path string, files []source.File, opts format.O
 
 // detectFormat calls DetectFormat on the selected files. If their format is unknown, it looks for a likely cause to
 // report: another library's unsupported layout, or empty files.
-func (s *search) formatOf(ctx context.Context, chosen []source.File) (*format.Format, []source.File, error) {
-	f, read, err := Format(ctx, s.path, chosen, s.Format)
+func (s *search) detectFormat(ctx context.Context, selected []source.File) (*format.Format, []source.File, error) {
+	f, read, err := DetectFormat(ctx, s.path, selected, s.Format)
 	if !errors.Is(err, all.ErrUnknown) {
 		return f, read, err
 	}
-	if foreign := s.foreignAmong(ctx, chosen); foreign.kind != nil && s.dir {
-		return nil, nil, foreign.refusal(s.path)
+	if foreign := s.findForeignFiles(ctx, selected); foreign.kind != nil && s.isDir {
+		return nil, nil, foreign.unsupportedError(s.path)
 	}
-	warnOfEmptied(ctx, chosen)
+	warnEmptyFiles(ctx, selected)
 	return nil, nil, err
 }
 
@@ -54,7 +54,7 @@ const textAdvice = "to read plain text with one row per line, rename the file so
 
 // warnRawTextFile warns if f is a text file with the extension .raw, such as WikiText's wiki.train.raw. Files with
 // that extension are read as headerless audio.
-func warnOfRawText(ctx context.Context, f source.File) {
+func warnRawTextFile(ctx context.Context, f source.File) {
 	if format.Ext(f.Name) == ".raw" && looksLikeText(ctx, f) {
 		format.Warn(ctx, fmt.Sprintf("%s: the file looks like text, but is read as audio because of its extension; %s", f.Name, textAdvice))
 	}

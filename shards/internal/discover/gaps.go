@@ -24,7 +24,7 @@ var (
 // 00007.tar.
 type plainSeries struct{ dir, pattern string }
 
-func plainSeriesOf(f *source.File) (_ plainSeries, number int, ok bool) {
+func parsePlainSeries(f *source.File) (_ plainSeries, number int, ok bool) {
 	dir, base := path.Split(f.Name)
 	parts := lastNumber().FindStringSubmatch(base)
 	if _, hasTotal := parseShard(f); hasTotal || parts == nil {
@@ -36,33 +36,33 @@ func plainSeriesOf(f *source.File) (_ plainSeries, number int, ok bool) {
 
 // warnNumberingGaps warns if a few numbers are missing from a sequence of files such as 00000.tar, 00001.tar and so
 // on. A gap may be intentional, so this check runs only during verification and never fails.
-func (s *search) warnOfGaps(ctx context.Context, f *format.Format, read []source.File) {
+func (s *search) warnNumberingGaps(ctx context.Context, f *format.Format, selected []source.File) {
 	isSubset := strings.ContainsAny(s.pattern, "[{")
-	isListed := f.Listed || len(s.tables) > 0
+	isListed := f.HasManifest || len(s.tables) > 0
 	if f.Folder || isListed || isSubset {
 		return
 	}
-	inDir, anywhere := map[plainSeries][]int{}, map[string][]int{}
+	inDir, byPattern := map[plainSeries][]int{}, map[string][]int{}
 	for i := range s.files {
-		if series, number, ok := plainSeriesOf(&s.files[i]); ok {
+		if series, number, ok := parsePlainSeries(&s.files[i]); ok {
 			inDir[series] = append(inDir[series], number)
-			anywhere[series.pattern] = append(anywhere[series.pattern], number)
+			byPattern[series.pattern] = append(byPattern[series.pattern], number)
 		}
 	}
 	isSpread := map[string]bool{} // by pattern: whether the sequence is complete across all directories
-	for pattern, numbers := range anywhere {
+	for pattern, numbers := range byPattern {
 		slices.Sort(numbers)
 		n := len(numbers)
 		isSpread[pattern] = numbers[n-1]-numbers[0] == n-1 && len(slices.Compact(numbers)) == n
 	}
-	for i := range read {
-		series, _, _ := plainSeriesOf(&read[i])
-		missing := gapsIn(inDir[series])
+	for i := range selected {
+		series, _, _ := parsePlainSeries(&selected[i])
+		missing := findGaps(inDir[series])
 		delete(inDir, series)
 		if missing == nil || isSpread[series.pattern] {
 			continue
 		}
-		if s.common.Indexes.ByDir[path.Clean(series.dir)] == nil && !lastDate().MatchString(path.Base(read[i].Name)) {
+		if s.common.Manifests.ByDir[path.Clean(series.dir)] == nil && !lastDate().MatchString(path.Base(selected[i].Name)) {
 			format.Warn(ctx, fmt.Sprintf("%s%s: the shard numbers are consecutive, except that these are missing: %s; "+
 				"check that all files were copied", series.dir, series.pattern, strings.Join(missing, ", ")))
 		}
@@ -71,7 +71,7 @@ func (s *search) warnOfGaps(ctx context.Context, f *format.Format, read []source
 
 // findGaps sorts numbers in place and returns up to maxListed values that are missing from their range, formatted for
 // a warning. It returns nil unless more than two thirds of the range are present.
-func gapsIn(numbers []int) (missing []string) {
+func findGaps(numbers []int) (missing []string) {
 	slices.Sort(numbers)
 	if n := len(numbers); n == 0 || 3*n <= 2*(numbers[n-1]-numbers[0]+1) {
 		return nil

@@ -39,15 +39,15 @@ func (d *Found) ArrowFiles() (files []source.File) {
 // Histograms reads the sequence length histograms stored next to shards. It returns nil if any shard has no
 // histogram.
 func Histograms(ctx context.Context, shards []source.File) (all []histogram.Shard, err error) {
-	dirs := map[string]map[sized]histogram.Shard{}
+	dirs := map[string]map[nameAndSize]histogram.Shard{}
 	for _, f := range shards {
 		dir, name := filepath.Split(f.Name)
 		if dirs[dir] == nil {
-			if dirs[dir], err = histogramsBeside(ctx, f); err != nil {
+			if dirs[dir], err = readDirHistograms(ctx, f); err != nil {
 				return nil, err
 			}
 		}
-		s, ok := dirs[dir][sized{name, f.Size}]
+		s, ok := dirs[dir][nameAndSize{name, f.Size}]
 		if !ok {
 			return nil, nil
 		}
@@ -56,18 +56,18 @@ func Histograms(ctx context.Context, shards []source.File) (all []histogram.Shar
 	return all, nil
 }
 
-type sized struct {
+type nameAndSize struct {
 	name string
 	size int64
 }
 
 // readDirHistograms reads the sequence length histograms of all shards in the same directory as shard. It returns nil
 // if they are missing or do not match the directory's manifest.
-func histogramsBeside(ctx context.Context, shard source.File) (map[sized]histogram.Shard, error) {
-	name, data, err := readBeside(ctx, shard, histogram.FileName)
+func readDirHistograms(ctx context.Context, shard source.File) (map[nameAndSize]histogram.Shard, error) {
+	name, data, err := readSiblingFile(ctx, shard, histogram.FileName)
 	var text []byte
 	if err == nil {
-		_, text, err = readBeside(ctx, shard, manifest.Name)
+		_, text, err = readSiblingFile(ctx, shard, manifest.Name)
 	}
 	damaged := &ipcfile.Error{File: name, Batch: -1, Err: fmt.Errorf("cannot load the sequence length file: %w; copy "+
 		"the file again, or remove it", histogram.ErrDamaged)}
@@ -87,10 +87,10 @@ func histogramsBeside(ctx context.Context, shard source.File) (map[sized]histogr
 	if errors.Is(err, histogram.ErrDamaged) {
 		return nil, damaged
 	}
-	found := map[sized]histogram.Shard{}
+	found := map[nameAndSize]histogram.Shard{}
 	for i, s := range stored {
 		if listed := index.Shards[i]; listed.CRC32C == s.Sum && listed.Rows == s.Rows {
-			found[sized{listed.Name, listed.Bytes}] = s
+			found[nameAndSize{listed.Name, listed.Bytes}] = s
 		}
 	}
 	if len(found) < len(index.Shards) {
@@ -102,8 +102,8 @@ func histogramsBeside(ctx context.Context, shard source.File) (map[sized]histogr
 
 // readSiblingFile returns the path and full content of the file called name in the same directory as sibling. A
 // remote file is cached for offline use.
-func readBeside(ctx context.Context, other source.File, name string) (path string, data []byte, err error) {
-	f, err := source.Beside(ctx, other, name)
+func readSiblingFile(ctx context.Context, sibling source.File, name string) (path string, data []byte, err error) {
+	f, err := source.Sibling(ctx, sibling, name)
 	if err != nil {
 		return "", nil, err
 	}

@@ -24,9 +24,9 @@ import (
 // Dataset.save_to_disk lists its shards in state.json. The directory may also contain cache-*.arrow files left by map
 // and filter. DatasetDict.save_to_disk writes dataset_dict.json and one directory per split. The load_dataset cache
 // keeps the shards of all splits in one directory.
-func savedByDatasets(dir string) (names []string, err error) {
+func listHuggingFaceShards(dir string) (names []string, err error) {
 	var splits []string
-	err = readMembers(filepath.Join(dir, "dataset_dict.json"), func(in *jsonstream.Reader, name string) error {
+	err = readJSONMembers(filepath.Join(dir, "dataset_dict.json"), func(in *jsonstream.Reader, name string) error {
 		if name != "splits" {
 			return in.Skip()
 		}
@@ -40,7 +40,7 @@ func savedByDatasets(dir string) (names []string, err error) {
 			"open one of them, such as %s, or choose one with Options.Split", dir, splits, filepath.Join(dir, splits[0]))
 	}
 	state := filepath.Join(dir, "state.json")
-	err = readMembers(state, func(in *jsonstream.Reader, name string) error {
+	err = readJSONMembers(state, func(in *jsonstream.Reader, name string) error {
 		switch name {
 		case "_data_files":
 			names = []string{}
@@ -74,14 +74,14 @@ func savedByDatasets(dir string) (names []string, err error) {
 	case names != nil:
 		return nil, fmt.Errorf("shards: no shards found: the dataset in %s has no rows", dir)
 	}
-	return cachedByDatasets(dir)
+	return listHuggingFaceCache(dir)
 }
 
-var shardOf = lazy.Regexp(`(-\d+-of-\d+)?\.arrow$`)
+var arrowShardSuffix = lazy.Regexp(`(-\d+-of-\d+)?\.arrow$`)
 
 // listHuggingFaceCache returns the Arrow shards in a cache directory of Hugging Face's load_dataset, or nil if dir is
 // not one.
-func cachedByDatasets(dir string) (names []string, err error) {
+func listHuggingFaceCache(dir string) (names []string, err error) {
 	if _, err := os.Stat(filepath.Join(dir, "dataset_info.json")); err != nil {
 		return nil, nil
 	}
@@ -99,7 +99,7 @@ func cachedByDatasets(dir string) (names []string, err error) {
 			continue
 		}
 		names = append(names, filepath.Join(dir, name))
-		if table := shardOf().ReplaceAllString(name, ""); len(tables) == 0 || table != tables[len(tables)-1] {
+		if table := arrowShardSuffix().ReplaceAllString(name, ""); len(tables) == 0 || table != tables[len(tables)-1] {
 			tables = append(tables, table)
 		}
 	}
@@ -112,7 +112,7 @@ func cachedByDatasets(dir string) (names []string, err error) {
 
 // readJSONMembers reads a JSON object from file and calls member for each key. It does nothing if the file does not
 // exist.
-func readMembers(file string, member func(in *jsonstream.Reader, name string) error) error {
+func readJSONMembers(file string, member func(in *jsonstream.Reader, name string) error) error {
 	info, err := os.Stat(file)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -131,7 +131,7 @@ func readMembers(file string, member func(in *jsonstream.Reader, name string) er
 	text := bufio.NewReader(f)
 	head, _ := text.Peek(text.Size()) // a later Read reports any error
 	if source.CheckContent(head) != nil {
-		return fmt.Errorf("shards: %s: %w", file, source.ErrPointer)
+		return fmt.Errorf("shards: %s: %w", file, source.ErrLFSPointer)
 	}
 	in := jsonstream.New(text)
 	err = in.Object(func(name string) error { return member(in, name) })

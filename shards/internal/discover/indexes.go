@@ -21,7 +21,7 @@ import (
 
 // tryOpenIndex loads the dataset description if the path refers to an index file or a WebDataset shard list.
 // Otherwise it returns nil.
-func (s *search) asIndex(ctx context.Context) (*Found, error) {
+func (s *search) tryOpenIndex(ctx context.Context) (*Found, error) {
 	f := s.files[0]
 	if len(s.files) > 1 {
 		if !slices.ContainsFunc(s.files, func(f source.File) bool { return path.Ext(f.Name) != ".index" }) && isIndex(ctx, f) {
@@ -33,39 +33,39 @@ func (s *search) asIndex(ctx context.Context) (*Found, error) {
 	head, err := format.Head(ctx, f)
 	if err != nil && source.IsRemote(f.Name) { // for a local file, format detection reports the error
 		return nil, err
-	} else if index.Is(head) || path.Ext(f.Name) == ".index" && len(head) < 16 {
+	} else if index.HasHeader(head) || path.Ext(f.Name) == ".index" && len(head) < 16 {
 		x, err := index.Read(ctx, f)
 		if err != nil {
 			return nil, fault.MarkUnreadable(err)
 		}
-		warnOfEmptiedIn(ctx, x)
-		s.warnOfNumbering(ctx, numberingOfIndex(ctx, x))
+		warnEmptyFilesInIndex(ctx, x)
+		s.emitNumberingWarnings(ctx, indexNumberingWarnings(ctx, x))
 		return &Found{Index: x}, nil
 	} else if s.Format.Field+s.Format.Orient == "" && (s.Indexing || bytes.Contains(head, []byte(`"wids_version"`))) {
-		return fromWids(ctx, f)
+		return findFromWids(ctx, f)
 	}
 	return nil, nil
 }
 
 func isIndex(ctx context.Context, f source.File) bool {
 	head, _ := format.Head(ctx, f) // any error is reported later, when the file is read
-	return index.Is(head)
+	return index.HasHeader(head)
 }
 
 // maxProbedFiles limits how many files are opened to check whether they are indexes or shard lists.
-const fewFiles = 16
+const maxProbedFiles = 16
 
 // excludeIndexFiles filters out index files that are stored among the data files. Only files with "index" in their
 // name are checked.
-func withoutIndexes(ctx context.Context, files []source.File) []source.File {
-	indexes, looked := map[string]bool{}, 0
-	for i := 0; i < len(files) && looked < fewFiles && len(files) > 1; i++ {
+func excludeIndexFiles(ctx context.Context, files []source.File) []source.File {
+	indexes, probed := map[string]bool{}, 0
+	for i := 0; i < len(files) && probed < maxProbedFiles && len(files) > 1; i++ {
 		name := files[i].Name
 		name = name[strings.LastIndexByte(name, '/')+1:]
-		if !strings.Contains(name, "index") || format.IsSample(name) {
+		if !strings.Contains(name, "index") || format.IsMediaFile(name) {
 			continue
 		}
-		looked++
+		probed++
 		if next := path.Ext(files[(i+1)%len(files)].Name); (name != manifest.Name || next != ".arrow") && isIndex(ctx, files[i]) {
 			indexes[files[i].Name] = true
 		}
@@ -73,11 +73,11 @@ func withoutIndexes(ctx context.Context, files []source.File) []source.File {
 	if len(indexes) == len(files) {
 		return files
 	}
-	return without(files, indexes)
+	return excludeNames(files, indexes)
 }
 
 // WouldReadAsData reports whether a new index written to file would be mistaken for one of the dataset's data files.
-func (d *Found) WouldRead(file string) bool {
+func (d *Found) WouldReadAsData(file string) bool {
 	if _, err := os.Stat(file); err == nil || strings.Contains(filepath.Base(file), "index") {
 		return false
 	}
@@ -95,30 +95,30 @@ func (d *Found) WouldRead(file string) bool {
 
 // knownRowCounts returns the row count of each file in d, as recorded in a manifest or WebDataset shard list. It
 // returns nil if the counts are unavailable or not needed.
-func (s *search) counts(ctx context.Context, d *Found, of *format.Format) (rows []int) {
+func (s *search) knownRowCounts(ctx context.Context, d *Found, dataFormat *format.Format) (rows []int) {
 	if len(d.Files) == 0 { // state.json lists only files that were not found
 		return nil
 	}
 	remote := source.IsRemote(d.Files[0].Name)
 	first := filepath.Dir(d.Files[0].Name)
-	if of.Native && (remote || s.Indexing) {
-		lacking := slices.ContainsFunc(d.Files, source.File.Absent) // only the manifest has a missing shard's row count
+	if dataFormat.Native && (remote || s.Indexing) {
+		anyMissing := slices.ContainsFunc(d.Files, source.File.Absent) // only the manifest has a missing shard's row count
 		for _, f := range d.Files {
 			dir := filepath.Dir(f.Name)
-			shard := d.Indexes.ByDir[dir].Find(f.Name)
+			shard := d.Manifests.ByDir[dir].Find(f.Name)
 			if shard == nil || shard.Bytes != f.Size {
 				return nil
 			}
-			if dir != first && !lacking {
+			if dir != first && !anyMissing {
 				return nil
 			}
 			rows = append(rows, shard.Rows)
 		}
 	}
 	shouldReadLists := !remote || s.Indexing || s.Verifying
-	if of.Wids && shouldReadLists {
-		lists := slices.DeleteFunc(slices.Clone(s.files), func(f source.File) bool { return !strings.HasPrefix(extOf(f.Name), ".json") })
-		for i := 0; i < min(len(lists), fewFiles) && rows == nil; i++ {
+	if dataFormat.Wids && shouldReadLists {
+		lists := slices.DeleteFunc(slices.Clone(s.files), func(f source.File) bool { return !strings.HasPrefix(displayExt(f.Name), ".json") })
+		for i := 0; i < min(len(lists), maxProbedFiles) && rows == nil; i++ {
 			rows = widsCounts(ctx, readWids(ctx, lists[i]), lists[i], d.Files)
 		}
 		if !s.Verifying && !remote { // local rows are cheap to count, so the list was read only to check file sizes
@@ -153,7 +153,7 @@ func readWids(ctx context.Context, f source.File) []widsShard {
 }
 
 // relPath returns the path of the tar file relative to the directory that contains the shard list.
-func (w widsShard) below(list source.File) string {
+func (w widsShard) relPath(list source.File) string {
 	dir, _ := path.Split(list.Name)
 	if name := strings.TrimPrefix(w.URL, dir); !source.IsRemote(name) && filepath.IsLocal(name) {
 		return path.Clean(name)
@@ -167,7 +167,7 @@ func widsCounts(ctx context.Context, shards []widsShard, list source.File, files
 	dir, _ := path.Split(list.Name)
 	byName := map[string]widsShard{}
 	for _, w := range shards {
-		byName[dir+w.below(list)] = w
+		byName[dir+w.relPath(list)] = w
 	}
 	for _, f := range files {
 		w := byName[f.Name]
@@ -185,16 +185,16 @@ func widsCounts(ctx context.Context, shards []widsShard, list source.File, files
 
 // findFromWids returns the dataset described by a WebDataset (wids) shard list, or nil if list is not a shard list.
 // The tar files are looked up in the list's directory.
-func fromWids(ctx context.Context, list source.File) (*Found, error) {
+func findFromWids(ctx context.Context, list source.File) (*Found, error) {
 	shards := readWids(ctx, list)
 	if len(shards) == 0 {
 		return nil, nil
 	}
 	names := make([]string, len(shards))
 	for i, w := range shards {
-		names[i] = w.below(list)
+		names[i] = w.relPath(list)
 	}
-	files, err := source.BesideAll(ctx, list, names)
+	files, err := source.Siblings(ctx, list, names)
 	if err != nil {
 		return nil, fmt.Errorf("%s: cannot access a tar file named in this shard list (the tar files must be in the list's directory): %w", list.Name, err)
 	}

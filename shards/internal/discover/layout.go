@@ -30,7 +30,7 @@ func (l splitFiles) names() []string {
 
 // resolveName returns the split that name refers to, accepting synonyms such as "val" for "validation". It returns ""
 // if there is no match or the match is ambiguous.
-func (l splitFiles) find(name string) (found string) {
+func (l splitFiles) resolveName(name string) (found string) {
 	if l[name] != nil {
 		return name
 	}
@@ -46,13 +46,13 @@ func (l splitFiles) find(name string) (found string) {
 }
 
 // concat concatenates the files of the named splits, omitting duplicates.
-func (l splitFiles) join(names []string) (files []source.File) {
+func (l splitFiles) concat(names []string) (files []source.File) {
 	if len(names) == 1 {
 		return l[names[0]]
 	}
 	seen := map[string]bool{}
 	for _, name := range names {
-		files = append(files, without(l[name], seen)...)
+		files = append(files, excludeNames(l[name], seen)...)
 		addNames(seen, l[name])
 	}
 	return files
@@ -79,41 +79,41 @@ func (e *SplitError) Error() string {
 
 // inferSplits groups files into splits based on their paths relative to dir. If the paths do not clearly indicate
 // splits, all files are assigned to "train".
-func (s *search) infer(ctx context.Context, files []source.File, dir string) (splitFiles, error) {
-	whole := splitFiles{"train": files}
+func (s *search) inferSplits(ctx context.Context, files []source.File, dir string) (splitFiles, error) {
+	singleSplit := splitFiles{"train": files}
 	if s.Split == "" && !s.mayHaveSplits(files, dir) {
-		return whole, nil
+		return singleSplit, nil
 	}
-	rels, samples, err := s.dataPaths(ctx, files, dir)
+	relPaths, filePerSample, err := s.dataPaths(ctx, files, dir)
 	if err != nil {
-		return whole, nil // the error is reported later, when the files are read
+		return singleSplit, nil // the error is reported later, when the files are read
 	}
-	guess, err := s.guessSplits(ctx, files, dir, rels, samples)
+	guess, err := s.guessSplits(ctx, files, dir, relPaths, filePerSample)
 	if err != nil {
 		return nil, err
 	}
-	expectsOnlyTraining := keywords[s.Split] == "train" || s.Split == "" && s.dir
+	expectsOnlyTraining := keywords[s.Split] == "train" || s.Split == "" && s.isDir
 	if len(guess.names) == 0 && expectsOnlyTraining {
-		if warned := s.warnOfCompounds(ctx, rels); !warned {
-			s.warnOfSplitNames(ctx, files)
+		if warned := s.warnCompoundSplitNames(ctx, relPaths); !warned {
+			s.warnPossibleSplits(ctx, files)
 		}
 	}
 	if s.Split != "" && s.Split != allSplits {
 		guess.rule = s.withUserSplits(guess)
-	} else if use, err := s.checkGuess(ctx, guess, samples); err != nil {
+	} else if use, err := s.checkGuess(ctx, guess, filePerSample); err != nil {
 		return nil, err
 	} else if !use {
-		return whole, nil
+		return singleSplit, nil
 	}
-	if splits := s.divide(files, dir, guess.rule, rels); len(splits) > 0 {
+	if splits := s.groupBySplit(files, dir, guess.rule, relPaths); len(splits) > 0 {
 		return splits, nil
 	}
-	return whole, nil
+	return singleSplit, nil
 }
 
 // dataPaths returns the paths, relative to dir, of the files that contain rows. filePerSample reports whether each
 // file is one sample, as in an image folder. A failure to detect the format is an error only if no split is selected.
-func (s *search) dataPaths(ctx context.Context, files []source.File, dir string) (rels []string, samples bool, err error) {
+func (s *search) dataPaths(ctx context.Context, files []source.File, dir string) (relPaths []string, filePerSample bool, err error) {
 	f, data, err := all.Choose(ctx, files, s.Format)
 	switch {
 	case err == nil:
@@ -123,41 +123,41 @@ func (s *search) dataPaths(ctx context.Context, files []source.File, dir string)
 	default: // the splits may have different formats
 		data = slices.DeleteFunc(slices.Clone(files), func(f source.File) bool { return !isData(f) })
 	}
-	rels = make([]string, len(data))
+	relPaths = make([]string, len(data))
 	for i, file := range data {
-		rels[i] = strings.TrimPrefix(s.rel(file), dir)
+		relPaths[i] = strings.TrimPrefix(s.relPath(file), dir)
 	}
-	return rels, f != nil && f.Folder, nil
+	return relPaths, f != nil && f.Folder, nil
 }
 
 // splitGuess describes the splits inferred from the names of the data files.
 type splitGuess struct {
-	rule   splitRule
-	clear  bool           // whether the file names clearly indicate splits
-	names  []string       // the split names, sorted
-	counts map[string]int // the number of data files in each split
-	others []string       // the data files that belong to no split
+	rule          splitRule
+	isUnambiguous bool           // whether the file names clearly indicate splits
+	names         []string       // the split names, sorted
+	counts        map[string]int // the number of data files in each split
+	unassigned    []string       // the data files that belong to no split
 }
 
 // guessSplits infers splits from relPaths, the paths of the data files relative to dir. If dir contains a
 // dataset_dict.json, the splits listed there take precedence.
-func (s *search) guessSplits(ctx context.Context, files []source.File, dir string, rels []string, samples bool) (g splitGuess, err error) {
-	g.rule, g.clear = ruleOf(rels, samples)
+func (s *search) guessSplits(ctx context.Context, files []source.File, dir string, relPaths []string, filePerSample bool) (g splitGuess, err error) {
+	g.rule, g.isUnambiguous = inferRule(relPaths, filePerSample)
 	saved, err := s.savedSplits(ctx, dir)
 	if err != nil {
 		return g, err
 	}
 	if saved != nil {
-		g.rule, g.clear = byFolder(saved), true
+		g.rule, g.isUnambiguous = namedDirRule(saved), true
 	}
-	g.counts, g.others = g.rule.count(rels)
+	g.counts, g.unassigned = g.rule.count(relPaths)
 	g.names = slices.Sorted(maps.Keys(g.counts))
-	if !samples || len(g.names) != 1 {
+	if !filePerSample || len(g.names) != 1 {
 		return g, nil
 	}
-	isMetadata := func(f source.File) bool { return strings.HasPrefix(s.rel(f), dir+"metadata.") }
-	if !g.clear || g.others != nil && slices.ContainsFunc(files, isMetadata) {
-		g.rule, g.names = byFolder(nil), nil // the keyword is a class name, or a metadata file selects the samples
+	isMetadata := func(f source.File) bool { return strings.HasPrefix(s.relPath(f), dir+"metadata.") }
+	if !g.isUnambiguous || g.unassigned != nil && slices.ContainsFunc(files, isMetadata) {
+		g.rule, g.names = namedDirRule(nil), nil // the keyword is a class name, or a metadata file selects the samples
 	}
 	return g, nil
 }
@@ -165,22 +165,22 @@ func (s *search) guessSplits(ctx context.Context, files []source.File, dir strin
 // checkGuess reports whether to use the inferred splits g when the user has not selected a split. It warns if the
 // file names are ambiguous. It returns an error if the only split is a validation or test split and the remaining
 // files belong to no split.
-func (s *search) checkGuess(ctx context.Context, g splitGuess, samples bool) (use bool, err error) {
-	wholeDir := s.Split == "" && s.dir
+func (s *search) checkGuess(ctx context.Context, g splitGuess, filePerSample bool) (use bool, err error) {
+	wholeDir := s.Split == "" && s.isDir
 	switch {
 	case len(g.names) == 0:
 		return false, nil
-	case !g.clear:
-		if !samples && s.dir {
+	case !g.isUnambiguous:
+		if !filePerSample && s.isDir {
 			format.Warn(ctx, fmt.Sprintf("%s: all files are read together, "+
 				"although some file names suggest the splits %q; "+
 				"set Options.Split to one of them, or to %q to read every file", s.path, g.names, EveryFile))
 		}
 		return false, nil
-	case wholeDir && len(g.names) == 1 && g.others != nil && cmp.Or(keywords[g.names[0]], "train") != "train":
+	case wholeDir && len(g.names) == 1 && g.unassigned != nil && cmp.Or(keywords[g.names[0]], "train") != "train":
 		return false, fault.Optionf("shards: dataset %s has both a %q split and files that belong to no split, such "+
 			"as %s; set Options.Split to %[2]q to read only that split, or to %[4]q to read all files",
-			s.path, g.names[0], g.others[0], EveryFile)
+			s.path, g.names[0], g.unassigned[0], EveryFile)
 	}
 	return true, nil
 }
@@ -191,7 +191,7 @@ func (s *search) withUserSplits(g splitGuess) splitRule {
 	for name := range strings.SplitSeq(s.Split, "+") {
 		name = strings.TrimSpace(name)
 		if g.counts[name] == 0 && keywords[name] == "" {
-			r = byWord(name).or(r, nil)
+			r = wordRule(name).withFallback(r, nil)
 		}
 	}
 	return r
@@ -199,13 +199,13 @@ func (s *search) withUserSplits(g splitGuess) splitRule {
 
 // groupBySplit groups files into splits by applying r to their paths relative to dir. Splits that contain none of the
 // data files in relPaths are omitted.
-func (s *search) divide(files []source.File, dir string, r splitRule, rels []string) splitFiles {
-	counts, _ := r.count(rels)
+func (s *search) groupBySplit(files []source.File, dir string, r splitRule, relPaths []string) splitFiles {
+	counts, _ := r.count(relPaths)
 	l := splitFiles{}
 	for _, f := range files {
-		splits, _ := r(strings.TrimPrefix(s.rel(f), dir))
+		splits, _ := r(strings.TrimPrefix(s.relPath(f), dir))
 		for _, split := range splits {
-			if counts[split] == len(rels) { // a split with all the data files also gets their metadata files
+			if counts[split] == len(relPaths) { // a split with all the data files also gets their metadata files
 				l[split] = files
 			} else if counts[split] > 0 {
 				if l[split] == nil {
@@ -220,10 +220,10 @@ func (s *search) divide(files []source.File, dir string, r splitRule, rels []str
 
 // mayHaveSplits is a fast pre-check for inferSplits. It returns false if nothing in the file names suggests a split.
 func (s *search) mayHaveSplits(files []source.File, dir string) bool {
-	_, found := s.file(dir + "dataset_dict.json")
+	_, found := s.lookupFile(dir + "dataset_dict.json")
 	for i, last := 0, ""; i < len(files) && !found; i++ {
-		rel := s.rel(files[i])
-		changed := rel[max(0, commonLength(last, rel)-3):]
+		rel := s.relPath(files[i])
+		changed := rel[max(0, commonPrefixLen(last, rel)-3):]
 		found, last = mayHaveKeyword(changed) || strings.Contains(changed, "-of-"), rel
 	}
 	return found
@@ -231,9 +231,9 @@ func (s *search) mayHaveSplits(files []source.File, dir string) bool {
 
 // warnCompoundSplitNames warns about pairs of names such as trainset.csv and testset.csv, which are not recognized as
 // splits because the keyword is part of a longer word. It reports whether it warned.
-func (s *search) warnOfCompounds(ctx context.Context, rels []string) (warned bool) {
-	dir, names := commonDir(rels), map[string]string{}
-	for _, rel := range rels {
+func (s *search) warnCompoundSplitNames(ctx context.Context, relPaths []string) (warned bool) {
+	dir, names := commonDir(relPaths), map[string]string{}
+	for _, rel := range relPaths {
 		name, _, _ := strings.Cut(rel[len(dir):], "/")
 		if mayHaveKeyword(name) {
 			names[strings.ToLower(name)] = name
@@ -257,13 +257,13 @@ func (s *search) warnOfCompounds(ctx context.Context, rels []string) (warned boo
 
 // warnPossibleSplits warns if the file names suggest both training and held-out data. It also considers files that
 // are not read, such as Pascal VOC's train.txt.
-func (s *search) warnOfSplitNames(ctx context.Context, files []source.File) {
+func (s *search) warnPossibleSplits(ctx context.Context, files []source.File) {
 	var mixture splitname.Mixture
 	for _, f := range files {
-		if !mayHaveKeyword(s.rel(f)) || !isData(f) {
+		if !mayHaveKeyword(s.relPath(f)) || !isData(f) {
 			continue
 		}
-		if training, heldOut, found := mixture.Add(s.rel(f)); found {
+		if training, heldOut, found := mixture.Add(s.relPath(f)); found {
 			format.Warn(ctx, fmt.Sprintf("%s: all rows are read as training data, although %s and %s suggest several splits; "+
 				"move the training files into a directory named train, or set Options.Split to %q to read every file",
 				s.path, training, heldOut, EveryFile))
@@ -274,7 +274,7 @@ func (s *search) warnOfSplitNames(ctx context.Context, files []source.File) {
 
 // wordRule returns a rule that assigns a file to split if its path contains the split name as a whole word. It is
 // used for nonstandard names such as "holdout".
-func byWord(split string) splitRule {
+func wordRule(split string) splitRule {
 	word := regexp.MustCompile(`(^|\PL)` + regexp.QuoteMeta(strings.ToValidUTF8(split, "/")) + `(\PL|$)`)
 	return func(rel string) ([]string, string) {
 		if split == "" || !word.MatchString(strings.TrimSuffix(rel, path.Ext(rel))) {
@@ -287,12 +287,12 @@ func byWord(split string) splitRule {
 // savedSplits returns the split names that Hugging Face's DatasetDict.save_to_disk recorded in dir, or nil if dir has
 // no dataset_dict.json.
 func (s *search) savedSplits(ctx context.Context, dir string) ([]string, error) {
-	f, ok := s.file(dir + "dataset_dict.json")
+	f, ok := s.lookupFile(dir + "dataset_dict.json")
 	if !ok {
 		return nil, nil
 	}
 	var saved struct{ Splits []string }
-	text, err := download(ctx, f)
+	text, err := readSmallFile(ctx, f)
 	if err == nil {
 		err = json.Unmarshal(text, &saved)
 	}
@@ -304,13 +304,13 @@ func (s *search) savedSplits(ctx context.Context, dir string) ([]string, error) 
 
 // selectSplits returns the files of the splits selected by Options.Split. It returns a SplitError if a directory has
 // several splits and none is selected.
-func (s *search) pick(ctx context.Context, l splitFiles) ([]source.File, error) {
-	names := l.names()
-	if s.Split != "" && (s.Split != allSplits || l[allSplits] != nil) {
+func (s *search) selectSplits(ctx context.Context, splits splitFiles) ([]source.File, error) {
+	names := splits.names()
+	if s.Split != "" && (s.Split != allSplits || splits[allSplits] != nil) {
 		var chosen []string
 		for name := range strings.SplitSeq(s.Split, "+") {
-			split := l.find(strings.TrimSpace(name))
-			if split == "" && len(l) == 1 && isSplitDir(path.Base(s.base), name) {
+			split := splits.resolveName(strings.TrimSpace(name))
+			if split == "" && len(splits) == 1 && isSplitDir(path.Base(s.base), name) {
 				split = names[0] // the path already points to this split's directory
 			}
 			if split == "" {
@@ -319,28 +319,28 @@ func (s *search) pick(ctx context.Context, l splitFiles) ([]source.File, error) 
 			}
 			chosen = append(chosen, split)
 		}
-		return l.join(chosen), nil
+		return splits.concat(chosen), nil
 	}
-	all := l.join(names)
-	several := slices.ContainsFunc(names, func(name string) bool { return len(l[name]) < len(all) })
+	all := splits.concat(names)
+	hasMultipleSplits := slices.ContainsFunc(names, func(name string) bool { return len(splits[name]) < len(all) })
 	switch {
-	case s.dir && s.Split == "" && several:
+	case s.isDir && s.Split == "" && hasMultipleSplits:
 		paths := map[string]string{}
 		for _, name := range names {
 			key := name
-			if usual := keywords[strings.ToLower(name)]; l.find(usual) == name {
-				key = usual
+			if canonical := keywords[strings.ToLower(name)]; splits.resolveName(canonical) == name {
+				key = canonical
 			}
-			paths[key] = s.pathOf(l[name])
+			paths[key] = s.patternFor(splits[name])
 		}
 		return nil, &SplitError{s.path, paths}
-	case s.dir:
+	case s.isDir:
 		return all, nil
 	}
 	// A pattern selects files explicitly, but a wildcard may match more than the user expects.
-	mixesSplits := several && s.Split == ""
+	mixesSplits := hasMultipleSplits && s.Split == ""
 	hasWildcard := strings.ContainsAny(s.pattern, "*?[")
-	if mixesSplits && hasWildcard && len(splitsOf(s.pattern)) < 2 {
+	if mixesSplits && hasWildcard && len(splitsInName(s.pattern)) < 2 {
 		format.Warn(ctx, fmt.Sprintf("pattern %s matches multiple splits %q; "+
 			"set Options.Split to one of them, or to %q if that is intended", s.path, names, allSplits))
 	}
@@ -353,27 +353,27 @@ func isSplitDir(dir, split string) bool {
 	if dir == split {
 		return true
 	}
-	return slices.Contains(splitsOf(dir), keywords[split]) && topic(dir) == ""
+	return slices.Contains(splitsInName(dir), keywords[split]) && topic(dir) == ""
 }
 
 // patternFor returns a path or glob pattern that selects files, for use in error messages. It is built from the
 // shortest name prefixes that no other data file shares.
-func (s *search) pathOf(files []source.File) string {
+func (s *search) patternFor(files []source.File) string {
 	var others, prefixes []string
-	for _, f := range without(s.files, addNames(nil, files)) {
+	for _, f := range excludeNames(s.files, addNames(nil, files)) {
 		if isData(f) {
-			others = append(others, s.rel(f))
+			others = append(others, s.relPath(f))
 		}
 	}
-	some := slices.ContainsFunc(files, isData)
+	hasData := slices.ContainsFunc(files, isData)
 	for _, f := range files {
-		if some && !isData(f) {
+		if hasData && !isData(f) {
 			continue
 		}
-		rel, n := s.rel(f), 0
+		rel, n := s.relPath(f), 0
 		i, _ := slices.BinarySearch(others, rel)
 		for _, other := range others[max(0, i-1):min(i+1, len(others))] {
-			n = max(n, commonLength(rel, other))
+			n = max(n, commonPrefixLen(rel, other))
 		}
 		if slash := strings.IndexByte(rel[n:], '/'); slash >= 0 {
 			rel = rel[:n+slash]

@@ -19,10 +19,10 @@ func (s *search) addBrokenLinks(d *Found, f *format.Format) error {
 		return nil
 	}
 	slices.SortFunc(s.brokenLinks, func(a, b Lost) int { return strings.Compare(a.Name, b.Name) })
-	listed, read := directoriesOf(s.files), directoriesOf(d.Files)
+	listed, read := parentDirs(s.files), parentDirs(d.Files)
 	hasMetadata := f.Folder && folder.HasMetadata(d.Files)
 	for _, link := range slices.CompactFunc(s.brokenLinks, func(a, b Lost) bool { return a.Name == b.Name }) {
-		isOneRow := format.IsSample(link.Name)
+		isOneRow := format.IsMediaFile(link.Name)
 		if !f.Folder {
 			isSibling := func(other source.File) bool { return format.Ext(other.Name) == format.Ext(link.Name) }
 			isOneRow = s.Streaming && slices.ContainsFunc(d.Files, isSibling)
@@ -38,7 +38,7 @@ func (s *search) addBrokenLinks(d *Found, f *format.Format) error {
 	return nil
 }
 
-func directoriesOf(files []source.File) map[string]bool {
+func parentDirs(files []source.File) map[string]bool {
 	dirs := map[string]bool{}
 	for _, f := range files {
 		dirs[filepath.Dir(f.Name)] = true

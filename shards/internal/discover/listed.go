@@ -23,12 +23,12 @@ type Unlisted struct{ File, Index string }
 // filterByManifests drops the files that are under a directory with a manifest (index.json) but are not listed in it,
 // and records them in d.Unlisted. Files specified explicitly in the dataset path, name, are always kept. Unless
 // allowMissing is set, a listed remote shard that does not exist is an error.
-func (d *Found) listed(ctx context.Context, name string, files []source.File, mayLack bool) (kept []source.File, err error) {
-	indexes, err := readIndexes(ctx, files, mayLack)
+func (d *Found) filterByManifests(ctx context.Context, name string, files []source.File, allowMissing bool) (kept []source.File, err error) {
+	indexes, err := readManifests(ctx, files, allowMissing)
 	if len(indexes) == 0 || err != nil {
 		return files, err
 	}
-	d.Indexes.ByDir = indexes
+	d.Manifests.ByDir = indexes
 	named := map[string]bool{}
 	all, _ := source.Expand(name) // if expansion fails, the braces are literal
 	for _, name := range all {
@@ -59,7 +59,7 @@ func (d *Found) listed(ctx context.Context, name string, files []source.File, ma
 
 // readManifests reads the shardfeed manifests (index.json) in files and returns them keyed by directory. Unless
 // allowMissing is set, a listed remote shard that does not exist is an error.
-func readIndexes(ctx context.Context, files []source.File, mayLack bool) (map[string]*manifest.Manifest, error) {
+func readManifests(ctx context.Context, files []source.File, allowMissing bool) (map[string]*manifest.Manifest, error) {
 	shards := map[string][]string{}
 	for _, f := range files {
 		if strings.HasSuffix(f.Name, ".arrow") {
@@ -73,24 +73,24 @@ func readIndexes(ctx context.Context, files []source.File, mayLack bool) (map[st
 		return filepath.Base(f.Name) == manifest.Name && f.Root != f.Name && shards[filepath.Dir(f.Name)] != nil
 	})
 	var mu sync.Mutex
-	indexes := map[string]*manifest.Manifest{}
-	err := inflight.Of(ctx).For(ctx, len(files), parallel.Requests, func(ctx context.Context, i int) error {
+	manifests := map[string]*manifest.Manifest{}
+	err := inflight.FromContext(ctx).For(ctx, len(files), parallel.Requests, func(ctx context.Context, i int) error {
 		dir := filepath.Dir(files[i].Name)
-		index, err := readIndex(ctx, files[i], shards[dir], mayLack)
+		index, err := readManifest(ctx, files[i], shards[dir], allowMissing)
 		if index != nil {
 			mu.Lock()
 			defer mu.Unlock()
-			indexes[dir] = index
+			manifests[dir] = index
 		}
 		return err
 	})
-	return indexes, err
+	return manifests, err
 }
 
 // readManifest reads the manifest f and checks it against shards, the Arrow files in its directory. It returns nil if
 // f is not a shardfeed manifest. A missing remote shard is an error, unless allowMissing is set and at least one
 // shard exists. Problems with a local manifest are reported later, by manifest.Set.CheckComplete.
-func readIndex(ctx context.Context, f source.File, shards []string, mayLack bool) (*manifest.Manifest, error) {
+func readManifest(ctx context.Context, f source.File, shards []string, allowMissing bool) (*manifest.Manifest, error) {
 	if !source.IsRemote(f.Name) {
 		index, err := manifest.Read(filepath.Dir(f.Name))
 		if err != nil || len(index.Missing(shards)) == len(index.Shards) {
@@ -98,7 +98,7 @@ func readIndex(ctx context.Context, f source.File, shards []string, mayLack bool
 		}
 		return index, nil
 	}
-	text, err := download(ctx, f)
+	text, err := readSmallFile(ctx, f)
 	if err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
 	}
@@ -106,15 +106,15 @@ func readIndex(ctx context.Context, f source.File, shards []string, mayLack bool
 	if err != nil {
 		return nil, nil
 	}
-	if missing := index.Missing(shards); missing != nil && (!mayLack || len(missing) == len(index.Shards)) {
+	if missing := index.Missing(shards); missing != nil && (!allowMissing || len(missing) == len(index.Shards)) {
 		folder, _ := path.Split(f.Name)
-		return nil, missingShard(folder+filepath.Base(missing[0]), index, "restore it")
+		return nil, missingShardError(folder+filepath.Base(missing[0]), index, "restore it")
 	}
 	return index, nil
 }
 
 // readSmallFile returns the content of f, up to manifest.MaxSize bytes. A remote file is cached for offline use.
-func download(ctx context.Context, f source.File) ([]byte, error) {
+func readSmallFile(ctx context.Context, f source.File) ([]byte, error) {
 	key := f
 	key.Name += "#whole" // the plain name is the cache key for the file's first bytes
 	return source.Head(ctx, key, func() ([]byte, error) { return readUpTo(ctx, f, manifest.MaxSize) })

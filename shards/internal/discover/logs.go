@@ -23,49 +23,49 @@ import (
 
 // lakehouseTable is a Delta, Iceberg or Hudi table: a directory of Parquet files with a transaction log that records
 // which files are live.
-type loggedTable struct {
-	dir   string // the table's root; empty or ending in a slash
-	kind  *logKind
-	log   []source.File
-	data  []source.File
-	whole bool // whether data includes every data file in the table
+type lakehouseTable struct {
+	dir         string // the table's root; empty or ending in a slash
+	kind        *tableFormat
+	log         []source.File
+	data        []source.File
+	hasAllFiles bool // whether data includes every data file in the table
 }
 
 // path returns the table's directory, for messages.
-func (t *loggedTable) path() string { return strings.TrimSuffix(t.dir+".", "/.") }
+func (t *lakehouseTable) path() string { return strings.TrimSuffix(t.dir+".", "/.") }
 
 // tableFormat describes a lakehouse table format: its name, its log directory and a library that can read it.
-type logKind struct {
-	name, dir, library string
+type tableFormat struct {
+	name, logDir, library string
 	// check returns nil if the transaction log confirms that every row in the table's data files is live.
-	check func(context.Context, *loggedTable) error
+	check func(context.Context, *lakehouseTable) error
 }
 
-var iceberg = &logKind{"Iceberg", "metadata/", "pyiceberg", checkIceberg}
+var iceberg = &tableFormat{"Iceberg", "metadata/", "pyiceberg", checkIceberg}
 
 // tableFormats returns the known lakehouse table formats. It is a function because a package-level variable would
 // link their log readers into every program.
-func logKinds() []*logKind {
-	return []*logKind{{"Delta", "_delta_log/", "deltalake", checkDelta}, {"Hudi", ".hoodie/", "Spark", checkHudi}, iceberg}
+func tableFormats() []*tableFormat {
+	return []*tableFormat{{"Delta", "_delta_log/", "deltalake", checkDelta}, {"Hudi", ".hoodie/", "Spark", checkHudi}, iceberg}
 }
 
 // findLakehouseTables returns the Delta, Iceberg and Hudi tables whose transaction logs appear in files.
-func loggedTables(files []source.File) (tables []*loggedTable) {
-	for _, kind := range logKinds() {
+func findLakehouseTables(files []source.File) (tables []*lakehouseTable) {
+	for _, kind := range tableFormats() {
 		logs := map[string][]source.File{}
 		for k := range files {
 			f := &files[k]
 			name := filepath.ToSlash(f.Name)
-			if f.Hidden != (kind != iceberg) || !strings.Contains(name, kind.dir) {
+			if f.Hidden != (kind != iceberg) || !strings.Contains(name, kind.logDir) {
 				continue
 			}
-			if i := strings.LastIndex("/"+name, "/"+kind.dir); i >= 0 {
+			if i := strings.LastIndex("/"+name, "/"+kind.logDir); i >= 0 {
 				logs[name[:i]] = append(logs[name[:i]], *f)
 			}
 		}
 		for _, dir := range slices.Sorted(maps.Keys(logs)) {
 			if _, ok := newestMetadata(logs[dir]); ok || kind != iceberg {
-				tables = append(tables, &loggedTable{dir: dir, kind: kind, log: logs[dir]})
+				tables = append(tables, &lakehouseTable{dir: dir, kind: kind, log: logs[dir]})
 			}
 		}
 	}
@@ -77,21 +77,21 @@ var icebergData = lazy.Regexp(`[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}`)
 
 // findEnclosingTables looks for a transaction log in a parent directory, in case the path points to a partition or
 // the data directory of a Delta, Iceberg or Hudi table. first is the dataset's first file.
-func (s *search) tablesAbove(ctx context.Context, first source.File) (tables []*loggedTable) {
+func (s *search) findEnclosingTables(ctx context.Context, first source.File) (tables []*lakehouseTable) {
 	dir := s.base
 	for strings.Contains(path.Base(dir), "=") {
 		dir, _ = path.Split(strings.TrimSuffix(dir, "/"))
 	}
-	for _, kind := range logKinds() {
+	for _, kind := range tableFormats() {
 		at, likely := dir, dir != s.base
 		if kind == iceberg {
 			at = strings.TrimSuffix(dir, "data/")
 			likely = path.Base(dir) == "data" && (!source.IsRemote(dir) || icebergData().MatchString(first.Name))
 		}
 		if likely && !strings.HasPrefix(dir, "http") {
-			log, _ := source.List(ctx, at+kind.dir) // most directories have no log
+			log, _ := source.List(ctx, at+kind.logDir) // most directories have no log
 			if _, ok := newestMetadata(log); ok || kind != iceberg && log != nil {
-				tables = append(tables, &loggedTable{dir: at, kind: kind, log: log})
+				tables = append(tables, &lakehouseTable{dir: at, kind: kind, log: log})
 			}
 		}
 	}
@@ -100,24 +100,24 @@ func (s *search) tablesAbove(ctx context.Context, first source.File) (tables []*
 
 // checkTransactionLogs returns an error if the files in d belong to a Delta, Iceberg or Hudi table whose log does not
 // confirm that all their rows are live. If the user selected the files with a pattern, it only warns.
-func (s *search) checkLogs(ctx context.Context, d *Found) error {
+func (s *search) checkTransactionLogs(ctx context.Context, d *Found) error {
 	mayHaveLog := d.Format != nil && d.Format.TableLogs
-	isSingleFile := !s.dir && s.pattern == ""
+	isSingleFile := !s.isDir && s.pattern == ""
 	if !mayHaveLog || isSingleFile {
 		return nil
 	}
 	files := slices.SortedFunc(slices.Values(d.Files), func(a, b source.File) int { return strings.Compare(a.Name, b.Name) })
 	tables := s.tables
 	if tables == nil {
-		tables = s.tablesAbove(ctx, files[0])
+		tables = s.findEnclosingTables(ctx, files[0])
 	}
 	for _, t := range tables {
-		t.data = withPrefix(files, t.dir)
+		t.data = filesWithPrefix(files, t.dir)
 		if t.data == nil {
 			continue
 		}
 		byDirectory := t.data[0].Root != t.data[0].Name
-		t.whole = s.dir && strings.HasPrefix(t.dir, s.base) && len(t.data) == len(parquetFiles(withPrefix(s.files, t.dir)))
+		t.hasAllFiles = s.isDir && strings.HasPrefix(t.dir, s.base) && len(t.data) == len(parquetFiles(filesWithPrefix(s.files, t.dir)))
 		err := t.kind.check(ctx, t)
 		if err == nil {
 			continue
@@ -155,9 +155,9 @@ func newestMetadata(log []source.File) (newest source.File, ok bool) {
 
 // checkIceberg verifies that the number and total size of t's data files match the current Iceberg snapshot, and that
 // the snapshot has no delete files.
-func checkIceberg(ctx context.Context, t *loggedTable) error {
+func checkIceberg(ctx context.Context, t *lakehouseTable) error {
 	f, _ := newestMetadata(t.log)
-	text, err := download(ctx, f)
+	text, err := readSmallFile(ctx, f)
 	if err != nil {
 		return err
 	}
@@ -178,7 +178,7 @@ func checkIceberg(ctx context.Context, t *loggedTable) error {
 		return fmt.Errorf("%s: %w", f.Name, err)
 	}
 	files, size := t.data, int64(0)
-	if !t.whole {
+	if !t.hasAllFiles {
 		if files, err = source.List(ctx, t.dir+"data/"); err != nil {
 			return err
 		}
@@ -198,7 +198,7 @@ func checkIceberg(ctx context.Context, t *loggedTable) error {
 				"(found %d files, expected %s)",
 				len(files), s.Summary["total-data-files"])
 		default:
-			t.warnOfEvolvedSchema(ctx, table.Schemas, table.SchemaID)
+			t.warnSchemaEvolution(ctx, table.Schemas, table.SchemaID)
 			return nil
 		}
 	}
@@ -212,7 +212,7 @@ var (
 
 // checkHudi verifies that each data file in t comes from a completed commit and is the only version in its Hudi file
 // group.
-func checkHudi(_ context.Context, t *loggedTable) error {
+func checkHudi(_ context.Context, t *lakehouseTable) error {
 	committed, groups := map[string]bool{}, map[string]bool{}
 	for _, f := range t.log {
 		if m := hudiInstant().FindStringSubmatch(filepath.ToSlash(f.Name)); m != nil {

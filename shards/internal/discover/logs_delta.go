@@ -28,14 +28,14 @@ var (
 
 // deltaState is the state of a Delta table at one version, built by replaying its log.
 type deltaState struct {
-	files  map[string]*deltaFile // the live data files, by path
-	schema string                // the table schema as JSON
-	mapped bool                  // whether column names in the files differ from those in the schema
+	files            map[string]*deltaFile // the live data files, by path
+	schema           string                // the table schema as JSON
+	hasColumnMapping bool                  // whether column names in the files differ from those in the schema
 }
 
 // checkDelta replays the Delta log from its last checkpoint, and verifies that t's data files are live and use
 // neither deletion vectors nor column mapping.
-func checkDelta(ctx context.Context, t *loggedTable) error {
+func checkDelta(ctx context.Context, t *lakehouseTable) error {
 	commits := map[int]source.File{}
 	checkpoints := map[int][]source.File{}
 	start := -1
@@ -53,7 +53,7 @@ func checkDelta(ctx context.Context, t *loggedTable) error {
 	}
 	state := deltaState{files: map[string]*deltaFile{}}
 	for _, f := range checkpoints[start] {
-		if err := state.apply(ctx, f, checkpointActions); err != nil {
+		if err := state.applyFile(ctx, f, checkpointActions); err != nil {
 			return err
 		}
 	}
@@ -62,11 +62,11 @@ func checkDelta(ctx context.Context, t *loggedTable) error {
 		if !ok {
 			return fmt.Errorf("the Delta log is missing version %d", version+1)
 		}
-		if err := state.apply(ctx, f, download); err != nil {
+		if err := state.applyFile(ctx, f, readSmallFile); err != nil {
 			return err
 		}
 	}
-	if state.mapped {
+	if state.hasColumnMapping {
 		return errors.New("the Delta table uses column mapping, which is not supported")
 	}
 	for _, f := range t.data {
@@ -78,14 +78,14 @@ func checkDelta(ctx context.Context, t *loggedTable) error {
 			return fmt.Errorf("file %s has a deletion vector, which is not supported", name)
 		}
 		if live.Size > 0 {
-			format.CompareSize(ctx, f.Name, f.Size, t.dir+t.kind.dir, live.Size)
+			format.CompareSize(ctx, f.Name, f.Size, t.dir+t.kind.logDir, live.Size)
 		}
 		delete(state.files, name)
 	}
-	if t.whole && len(state.files) > 0 {
+	if t.hasAllFiles && len(state.files) > 0 {
 		return fmt.Errorf("data file %s is missing", slices.Min(slices.Collect(maps.Keys(state.files))))
 	}
-	t.warnOfPartitionTypes(ctx, state.schema)
+	t.warnPartitionTypeMismatch(ctx, state.schema)
 	return nil
 }
 
@@ -111,10 +111,10 @@ func (f *deltaFile) name() string {
 }
 
 // applyFile loads the Delta log file f with read, and applies its actions to s.
-func (s *deltaState) apply(ctx context.Context, f source.File, read func(context.Context, source.File) ([]byte, error)) error {
+func (s *deltaState) applyFile(ctx context.Context, f source.File, read func(context.Context, source.File) ([]byte, error)) error {
 	text, err := read(ctx, f)
 	if err == nil {
-		err = s.commit(text)
+		err = s.applyCommit(text)
 	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", f.Name, err)
@@ -124,7 +124,7 @@ func (s *deltaState) apply(ctx context.Context, f source.File, read func(context
 
 // applyCommit applies the JSON-encoded actions of one commit to s. If the commit both removes and adds a file, in
 // either order, the file stays live.
-func (s *deltaState) commit(text []byte) error {
+func (s *deltaState) applyCommit(text []byte) error {
 	added := map[string]*deltaFile{}
 	for in := json.NewDecoder(bytes.NewReader(text)); ; {
 		var a deltaAction
@@ -139,7 +139,7 @@ func (s *deltaState) commit(text []byte) error {
 		case a.Remove != nil:
 			delete(s.files, a.Remove.name())
 		case columnMapping().Match(a.MetaData):
-			s.mapped = true
+			s.hasColumnMapping = true
 		default:
 			var metadata deltaMetadata
 			if json.Unmarshal(a.MetaData, &metadata) == nil && metadata.SchemaString != "" {
@@ -152,7 +152,7 @@ func (s *deltaState) commit(text []byte) error {
 // checkpointActions converts the Parquet checkpoint f to equivalent JSON actions, in the format of a Delta commit
 // file. For a remote file, the result is cached for offline use.
 func checkpointActions(ctx context.Context, f source.File) ([]byte, error) {
-	ctx, _ = format.Collect(ctx) // suppress warnings, which would be about the log rather than the data
+	ctx, _ = format.CollectWarnings(ctx) // suppress warnings, which would be about the log rather than the data
 	key := f
 	key.Name += "#actions and schema"
 	return source.Head(ctx, key, func() ([]byte, error) {

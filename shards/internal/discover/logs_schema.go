@@ -25,7 +25,7 @@ type tableField struct {
 
 // warnSchemaEvolution warns if a column of an Iceberg table was renamed, dropped or changed to another type. Added
 // columns are read correctly and need no warning.
-func (t *loggedTable) warnOfEvolvedSchema(ctx context.Context, schemas []tableSchema, currentID int) {
+func (t *lakehouseTable) warnSchemaEvolution(ctx context.Context, schemas []tableSchema, currentID int) {
 	current := map[int]tableField{}
 	for _, schema := range schemas {
 		for _, field := range schema.Fields {
@@ -37,7 +37,7 @@ func (t *loggedTable) warnOfEvolvedSchema(ctx context.Context, schemas []tableSc
 	for _, schema := range schemas {
 		for _, field := range schema.Fields {
 			if !reflect.DeepEqual(field, current[field.ID]) {
-				t.warnOfSchema(ctx, fmt.Sprintf("column %q was renamed, dropped or given another type, "+
+				t.warnSchemaMismatch(ctx, fmt.Sprintf("column %q was renamed, dropped or given another type, "+
 					"but older files are read as they were written", field.Name))
 				return
 			}
@@ -47,12 +47,12 @@ func (t *loggedTable) warnOfEvolvedSchema(ctx context.Context, schemas []tableSc
 
 // warnPartitionTypeMismatch warns if a partition column's type in the Delta schema differs from the type inferred
 // from the directory names.
-func (t *loggedTable) warnOfPartitionTypes(ctx context.Context, schemaJSON string) {
+func (t *lakehouseTable) warnPartitionTypeMismatch(ctx context.Context, schemaJSON string) {
 	var schema tableSchema
 	if json.Unmarshal([]byte(schemaJSON), &schema) != nil {
 		return // there is nothing to compare with
 	}
-	texts := format.HiveTexts(t.data)
+	texts := format.TextPartitions(t.data)
 	for _, field := range schema.Fields {
 		isText, isPartition := texts[field.Name]
 		readAs, matchingTypes := "integers", []string{"byte", "short", "integer", "long"}
@@ -60,12 +60,12 @@ func (t *loggedTable) warnOfPartitionTypes(ctx context.Context, schemaJSON strin
 			readAs, matchingTypes = "text", []string{"string"}
 		}
 		if declared := fmt.Sprint(field.Type); isPartition && !slices.Contains(matchingTypes, declared) {
-			t.warnOfSchema(ctx, fmt.Sprintf("partition column %q has type %q, but is read as %s", field.Name, declared, readAs))
+			t.warnSchemaMismatch(ctx, fmt.Sprintf("partition column %q has type %q, but is read as %s", field.Name, declared, readAs))
 		}
 	}
 }
 
-func (t *loggedTable) warnOfSchema(ctx context.Context, difference string) {
+func (t *lakehouseTable) warnSchemaMismatch(ctx context.Context, difference string) {
 	format.Warn(ctx, fmt.Sprintf("%s: the rows differ from the schema of this %s table: %s; "+
 		"to apply the schema, export the table to Parquet with %s", t.path(), t.kind.name, difference, t.kind.library))
 }

@@ -15,10 +15,10 @@ import (
 
 // listPath lists the files at the path name, like source.ListAll. If name is a shardfeed manifest (index.json), the
 // result also includes the shards that it lists. This supports web servers, which cannot list directories.
-func listNamed(ctx context.Context, name string, opts Options) ([]source.File, error) {
+func listPath(ctx context.Context, name string, opts Options) ([]source.File, error) {
 	files, err := source.ListAll(ctx, name)
 	if err != nil {
-		return nil, explainEmpty(ctx, name, err)
+		return nil, explainNotFound(ctx, name, err)
 	}
 	if len(files) != 1 || opts.Format.Field+opts.Format.Orient != "" {
 		return files, nil
@@ -28,7 +28,7 @@ func listNamed(ctx context.Context, name string, opts Options) ([]source.File, e
 	if base != manifest.Name || f.Root != f.Name {
 		return files, nil
 	}
-	shards, err := shardsOf(ctx, f)
+	shards, err := readManifestShards(ctx, f)
 	if err != nil {
 		return nil, err
 	}
@@ -39,24 +39,24 @@ func listNamed(ctx context.Context, name string, opts Options) ([]source.File, e
 	for i, shard := range shards {
 		names[i] = shard.Name
 	}
-	files, err = source.BesideAll(ctx, f, names)
+	files, err = source.Siblings(ctx, f, names)
 	if err != nil && (len(files) == 0 || !opts.Reading) { // otherwise addMissingShards handles the missing files
 		return nil, fmt.Errorf("%s: the shards must be in the same directory as the file that lists them: %w", f.Name, err)
 	}
 	files = append(files, f)
 	for i := range files {
-		files[i].Name, files[i].Root = clean(files[i].Name), strings.TrimSuffix(clean(dir), "/")
+		files[i].Name, files[i].Root = cleanPath(files[i].Name), strings.TrimSuffix(cleanPath(dir), "/")
 	}
 	slices.SortFunc(files, func(a, b source.File) int { return strings.Compare(a.Name, b.Name) })
 	return files, nil
 }
 
 // readManifestShards returns the shards listed in f, or nil if f is not a shardfeed manifest.
-func shardsOf(ctx context.Context, f source.File) ([]manifest.Shard, error) {
+func readManifestShards(ctx context.Context, f source.File) ([]manifest.Shard, error) {
 	if head, err := format.Head(ctx, f); err != nil || !bytes.Contains(head, []byte(`"schema"`)) {
 		return nil, err
 	}
-	text, err := download(ctx, f)
+	text, err := readSmallFile(ctx, f)
 	if err != nil {
 		return nil, err
 	}

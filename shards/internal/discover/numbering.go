@@ -86,13 +86,13 @@ func (n numberedShard) prefix() string { return n.Name[:n.numberBegin] }
 func (n numberedShard) suffix() string { return n.Name[n.totalEnd:] }
 
 // pathWithNumber returns n's path with its shard number replaced by number.
-func (n numberedShard) sibling(number int) string {
+func (n numberedShard) pathWithNumber(number int) string {
 	return fmt.Sprintf("%s%0*d%s", n.prefix(), n.numberEnd-n.numberBegin, number, n.Name[n.numberEnd:])
 }
 
 // pattern returns a glob pattern that matches all shards with the same prefix and shard count as n.
 func (n numberedShard) pattern() string {
-	ending := endingOf(n.suffix())
+	ending := fullExt(n.suffix())
 	if ending != n.suffix() {
 		ending = "*" + ending
 	}
@@ -109,7 +109,7 @@ var copySuffix = lazy.Regexp(`( ?\(\d+\)| copy( \d+)?| - Copy)$`)
 // label returns the text between the shard count and the extension, such as "_en" in train-0-of-2_en.csv. It
 // distinguishes shard sequences that share a prefix. Hashes and copy suffixes such as " (1)" are ignored.
 func (n numberedShard) label() string {
-	label := stemOf(n.suffix())
+	label := fileStem(n.suffix())
 	if label == "" {
 		return ""
 	}
@@ -125,7 +125,7 @@ type shardSeries []numberedShard
 
 // findSeries groups the numbered shards in files by path prefix. The groups are returned in order of first
 // appearance.
-func seriesOf(files []source.File) (found []shardSeries) {
+func findSeries(files []source.File) (found []shardSeries) {
 	var shards shardSeries
 	for i := range files {
 		if shard, ok := parseShard(&files[i]); ok {
@@ -165,13 +165,13 @@ func groupShards[K cmp.Ordered](shards shardSeries, key func(numberedShard) K) (
 	return groups
 }
 
-func (shards shardSeries) byTotal() []shardSeries {
+func (shards shardSeries) groupByTotal() []shardSeries {
 	return groupShards(shards, func(n numberedShard) int { return n.total })
 }
 
 // isComplete reports whether the shards agree on the shard count, and every shard number occurs exactly once.
 // Numbering may start at 0 or 1.
-func (shards shardSeries) isExact() bool {
+func (shards shardSeries) isComplete() bool {
 	total := len(shards)
 	seen := make([]bool, total+1)
 	for _, shard := range shards {
@@ -190,14 +190,14 @@ func (shards shardSeries) isExact() bool {
 // dataset, for example because a shard number occurs twice. Otherwise it returns "". All shards must have the same
 // label.
 func (shards shardSeries) staleWarning() string {
-	if exports := shards.byTotal(); len(exports) > 1 {
+	if exports := shards.groupByTotal(); len(exports) > 1 {
 		var counts []string
 		for _, export := range exports[:min(len(exports), maxListed)] {
 			counts = append(counts, fmt.Sprintf("%d matching '%s'", len(export), export[0].pattern()))
 		}
 		evidence := fmt.Sprintf("the shard file names indicate %d different totals, and all files are read (%s)",
 			len(exports), strings.Join(counts, ", "))
-		return format.RepeatedRows(shards[0].prefix()+"*", evidence, "remove the files of the older export, or open one of these patterns")
+		return format.RepeatedRowsWarning(shards[0].prefix()+"*", evidence, "remove the files of the older export, or open one of these patterns")
 	}
 	const advice = "remove the files that do not belong to the latest export, or specify the files to read"
 	subject, total := shards[0].pattern(), shards[0].total
@@ -205,16 +205,16 @@ func (shards shardSeries) staleWarning() string {
 	for _, shard := range shards {
 		name := path.Base(shard.Name)
 		if other, ok := names[shard.number]; ok {
-			return format.RepeatedRows(subject, fmt.Sprintf("%s and %s have the same shard number, and both are read", other, name), advice)
+			return format.RepeatedRowsWarning(subject, fmt.Sprintf("%s and %s have the same shard number, and both are read", other, name), advice)
 		}
 		if shard.number > total {
-			return format.RepeatedRows(subject, fmt.Sprintf("file %s is read, but its shard number exceeds the "+
+			return format.RepeatedRowsWarning(subject, fmt.Sprintf("file %s is read, but its shard number exceeds the "+
 				"total of %d shards", name, total), advice)
 		}
 		names[shard.number] = name
 	}
 	if names[0] != "" && names[total] != "" {
-		return format.RepeatedRows(subject, fmt.Sprintf("both %s and %s are read, "+
+		return format.RepeatedRowsWarning(subject, fmt.Sprintf("both %s and %s are read, "+
 			"but a series of %d shards cannot include both shard numbers", names[0], names[total], total), advice)
 	}
 	return ""
@@ -223,10 +223,10 @@ func (shards shardSeries) staleWarning() string {
 // numberingCheck detects missing and stale shards from file names such as train-00001-of-00005.
 type numberingCheck struct {
 	// pools returns the shards of incomplete series from all splits and directories, grouped by poolKey.
-	listed func() map[poolKey]shardSeries
+	pools func() map[poolKey]shardSeries
 	// matcherFor returns a matcher for the file names that would be selected along with sibling if they existed. It
 	// returns nil if the user specified sibling by its exact name.
-	selectedLike func(sibling *source.File) matcher
+	matcherFor func(sibling *source.File) matcher
 }
 
 // poolKey identifies a series of numbered shards regardless of directory, because one series may span several
@@ -238,48 +238,48 @@ type poolKey struct {
 
 func (n numberedShard) poolKey() poolKey {
 	_, basePrefix := path.Split(n.prefix())
-	return poolKey{basePrefix, format.Ext(uncompressed(n.suffix())), n.total}
+	return poolKey{basePrefix, format.Ext(trimCompressionExt(n.suffix())), n.total}
 }
 
-func newNumberingCheck(listed []source.File, selectedLike func(*source.File) matcher) numberingCheck {
+func newNumberingCheck(listed []source.File, matcherFor func(*source.File) matcher) numberingCheck {
 	pools := sync.OnceValue(func() map[poolKey]shardSeries {
 		pools := map[poolKey]shardSeries{}
-		for _, shards := range seriesOf(listed) {
+		for _, shards := range findSeries(listed) {
 			for _, shard := range shards {
 				key := shard.poolKey()
 				pools[key] = append(pools[key], shard)
 			}
 		}
 		for key, pool := range pools { // a series that is already complete cannot fill gaps in another
-			pools[key] = slices.Concat(slices.DeleteFunc(groupShards(pool, numberedShard.prefix), shardSeries.isExact)...)
+			pools[key] = slices.Concat(slices.DeleteFunc(groupShards(pool, numberedShard.prefix), shardSeries.isComplete)...)
 		}
 		return pools
 	})
-	return numberingCheck{pools, selectedLike}
+	return numberingCheck{pools, matcherFor}
 }
 
 // warnings returns warnings about missing or stale shards among the selected files. The result is nil if there are no
 // numbered shards to check, and empty but not nil if the numbering is consistent.
-func (c numberingCheck) warnings(f *format.Format, read []source.File) []string {
-	if f.Listed {
+func (c numberingCheck) warnings(f *format.Format, selected []source.File) []string {
+	if f.HasManifest {
 		return nil
 	}
 	if f.Folder { // page-1-of-3.png is a sample, not a shard
-		read = format.FilesWith(read, func(name string) bool { return strings.HasSuffix(name, ".zip") })
+		selected = format.FilterByName(selected, func(name string) bool { return strings.HasSuffix(name, ".zip") })
 	}
-	found := seriesOf(f.RowFiles(read))
+	found := findSeries(f.RowFiles(selected))
 	if found == nil {
 		return nil
 	}
 	warnings := []string{}
-	for _, shards := range slices.DeleteFunc(found, shardSeries.isExact) {
+	for _, shards := range slices.DeleteFunc(found, shardSeries.isComplete) {
 		if len(shards) == 1 && shards[0].isCompact() {
 			continue
 		}
 		for _, labeled := range groupShards(shards, numberedShard.label) {
 			warnings = append(warnings, labeled.staleWarning())
 		}
-		for _, export := range shards.byTotal() { // ignore labels here, because each shard may have a different one
+		for _, export := range shards.groupByTotal() { // ignore labels here, because each shard may have a different one
 			warnings = append(warnings, c.gapWarning(export))
 		}
 	}
@@ -293,7 +293,7 @@ const maxListed = 5
 // otherwise. All shards must have the same total in their names.
 func (c numberingCheck) gapWarning(shards shardSeries) string {
 	model := shards[0]
-	selects := c.selectedLike(model.File)
+	selects := c.matcherFor(model.File)
 	if selects == nil {
 		return ""
 	}
@@ -310,48 +310,48 @@ func (c numberingCheck) gapWarning(shards shardSeries) string {
 	startUnknown := !present[0] && !present[model.total]
 	var missing []string
 	for number := first; number < first+model.total && len(missing) <= maxListed; number++ {
-		if present[number] || !selects(model.sibling(number)) {
+		if present[number] || !selects(model.pathWithNumber(number)) {
 			continue
 		}
 		if number > 0 || !startUnknown {
 			missing = append(missing, strconv.Itoa(number))
-		} else if selects(model.sibling(model.total)) {
+		} else if selects(model.pathWithNumber(model.total)) {
 			missing = append(missing, fmt.Sprintf("0 (or %d if they start at 1)", model.total))
 		}
 	}
-	if missing == nil || c.isSpread(model) {
+	if missing == nil || c.isCompleteAcrossDirs(model) {
 		return ""
 	}
 	if len(missing) > maxListed {
 		missing[maxListed] = "and more"
 	}
 	evidence := fmt.Sprintf("only %d of %d shards were found, and these numbers are missing: %s", len(present), model.total, strings.Join(missing, ", "))
-	return format.MissingRows(model.pattern(), evidence, "download or copy the missing files, "+
+	return format.MissingRowsWarning(model.pattern(), evidence, "download or copy the missing files, "+
 		"or specify the files to read if you want only a subset")
 }
 
 // isCompleteAcrossDirs reports whether the series that shard belongs to is complete once the files in other splits
 // and directories are included.
-func (c numberingCheck) isSpread(shard numberedShard) bool {
-	pool := c.listed()[shard.poolKey()]
-	return len(pool) == 0 || len(pool) == shard.total && pool.isExact() // a pool is empty if all its series were complete
+func (c numberingCheck) isCompleteAcrossDirs(shard numberedShard) bool {
+	pool := c.pools()[shard.poolKey()]
+	return len(pool) == 0 || len(pool) == shard.total && pool.isComplete() // a pool is empty if all its series were complete
 }
 
 // checkNumbering returns warnings about missing or stale numbered shards among the selected files of config c.
-func (s *search) checkNumbering(c config, f *format.Format, read []source.File) []string {
+func (s *search) checkNumbering(c config, f *format.Format, selected []source.File) []string {
 	inPath := sync.OnceValue(s.pathMatchers)
 	inCard := sync.OnceValue(c.splitMatchers)
-	selectedLike := func(sibling *source.File) matcher {
+	matcherFor := func(sibling *source.File) matcher {
 		switch {
 		case sibling.Root == sibling.Name: // the path names files, not their directory
-			return matcherLike(inPath(), rootless, sibling.Name)
+			return combineMatchers(inPath(), trimRoot, sibling.Name)
 		case c.splits != nil:
-			return matcherLike(inCard(), func(name string) string { return s.rel(source.File{Name: name}) }, sibling.Name)
+			return combineMatchers(inCard(), func(name string) string { return s.relPath(source.File{Name: name}) }, sibling.Name)
 		}
 		return func(string) bool { return true }
 	}
-	warnings := newNumberingCheck(s.files, selectedLike).warnings(f, read)
-	if len(warnings) > 0 && s.namesOnlyFiles() {
+	warnings := newNumberingCheck(s.files, matcherFor).warnings(f, selected)
+	if len(warnings) > 0 && s.isExplicitFileList() {
 		return []string{}
 	}
 	return warnings
@@ -362,13 +362,13 @@ type matcher = func(name string) bool
 
 // combineMatchers returns the union of the matchers that accept sibling, or nil if none does. Each name is passed
 // through normalize before it is matched.
-func matcherLike(matchers []matcher, convert func(name string) string, sibling string) matcher {
-	sibling = convert(sibling)
+func combineMatchers(matchers []matcher, normalize func(name string) string, sibling string) matcher {
+	sibling = normalize(sibling)
 	relevant := slices.DeleteFunc(slices.Clone(matchers), func(matches matcher) bool { return !matches(sibling) })
 	if len(relevant) == 0 {
 		return nil
 	}
-	return func(name string) bool { return anyMatches(relevant, convert(name)) }
+	return func(name string) bool { return anyMatches(relevant, normalize(name)) }
 }
 
 func anyMatches(matchers []matcher, name string) bool {
@@ -376,7 +376,7 @@ func anyMatches(matchers []matcher, name string) bool {
 }
 
 // trimRoot cleans the path name and removes any leading slash or ".." elements.
-func rootless(name string) string { return path.Clean("/" + name)[1:] }
+func trimRoot(name string) string { return path.Clean("/" + name)[1:] }
 
 // pathMatchers expands the braces in the user's pattern, and returns a matcher for each alternative that contains a
 // wildcard. The matchers expect names normalized by trimRoot.
@@ -384,7 +384,7 @@ func (s *search) pathMatchers() (matchers []matcher) {
 	alternatives, _ := source.Expand(s.pattern) // any error was already reported while listing
 	for _, pattern := range alternatives {
 		if strings.ContainsAny(pattern, "*?[") {
-			matchers = append(matchers, source.Glob("**/"+rootless(pattern)))
+			matchers = append(matchers, source.Glob("**/"+trimRoot(pattern)))
 		}
 	}
 	return matchers
@@ -397,8 +397,8 @@ func (c config) splitMatchers() (matchers []matcher) {
 		literals := map[string]bool{} // a card may list thousands of files
 		var globs []matcher
 		for _, pattern := range patterns {
-			pattern = c.globOf(pattern)
-			if strings.ContainsAny(pattern, source.Special) {
+			pattern = c.toGlob(pattern)
+			if strings.ContainsAny(pattern, source.Metacharacters) {
 				globs = append(globs, source.Glob(pattern))
 			} else {
 				literals[pattern] = true
@@ -411,10 +411,10 @@ func (c config) splitMatchers() (matchers []matcher) {
 
 // indexNumberingWarnings returns warnings about missing or stale numbered shards in the index x, with advice to
 // rebuild it.
-func numberingOfIndex(ctx context.Context, x *index.Index) (warnings []string) {
+func indexNumberingWarnings(ctx context.Context, x *index.Index) (warnings []string) {
 	stored := x.Numbering
 	if stored == nil {
-		stored = numberingOfOldIndex(ctx, x)
+		stored = checkLegacyIndexNumbering(ctx, x)
 	}
 	for _, warning := range stored {
 		warnings = append(warnings, warning+", and then create the index again")
@@ -425,9 +425,9 @@ func numberingOfIndex(ctx context.Context, x *index.Index) (warnings []string) {
 // checkLegacyIndexNumbering computes the shard numbering warnings for an older index, which stores neither the
 // warnings nor the user's pattern. A gap is reported only if a whole directory was indexed and the first missing
 // shard does not exist there. If it does exist, a dataset card excluded it on purpose.
-func numberingOfOldIndex(ctx context.Context, x *index.Index) []string {
+func checkLegacyIndexNumbering(ctx context.Context, x *index.Index) []string {
 	var files []source.File
-	for i, name := range x.Files.Names[:x.Listed()] {
+	for i, name := range x.Files.Names[:x.NumListed()] {
 		if _, ok := parseShard(&source.File{Name: name}); !ok {
 			continue
 		}
@@ -437,7 +437,7 @@ func numberingOfOldIndex(ctx context.Context, x *index.Index) []string {
 		}
 		files = append(files, f)
 	}
-	selectedLike := func(sibling *source.File) matcher {
+	matcherFor := func(sibling *source.File) matcher {
 		if sibling.Root == sibling.Name || x.Options.Config != "" {
 			return nil
 		}
@@ -451,12 +451,12 @@ func numberingOfOldIndex(ctx context.Context, x *index.Index) []string {
 			return isMissing
 		}
 	}
-	return newNumberingCheck(files, selectedLike).warnings(all.Named(x.Format), files)
+	return newNumberingCheck(files, matcherFor).warnings(all.Lookup(x.Format), files)
 }
 
 // emitNumberingWarnings emits warnings about numbered shards. It stops after maxListed warnings, unless the dataset
 // is being verified.
-func (s *search) warnOfNumbering(ctx context.Context, warnings []string) {
+func (s *search) emitNumberingWarnings(ctx context.Context, warnings []string) {
 	for i, warning := range warnings {
 		more := len(warnings) - i - 1
 		isLastShown := !s.Verifying && i == maxListed-1

@@ -17,12 +17,12 @@ func isDigit[C byte | rune](c C) bool { return '0' <= c && c <= '9' }
 
 // warnNonNumericOrder warns if the alphabetical order of files differs from their numeric order, as when 10.csv
 // precedes 2.csv.
-func warnOfOrder(ctx context.Context, files []source.File) {
+func warnNonNumericOrder(ctx context.Context, files []source.File) {
 	names := make([]string, len(files))
 	for i, f := range files {
 		names[i] = f.Name
 	}
-	if a, b := outOfOrder(names); a != "" {
+	if a, b := findMisorderedPair(names); a != "" {
 		format.Warn(ctx, fmt.Sprintf("files are read in alphabetical order, so %s comes before %s; "+
 			"for numeric order, pad the numbers with zeros", a, b))
 	}
@@ -30,7 +30,7 @@ func warnOfOrder(ctx context.Context, files []source.File) {
 
 // findMisorderedPair returns two names that differ only in their numbers and are in alphabetical but not numeric
 // order, such as "a10" and "a2". It returns empty strings if there is no such pair.
-func outOfOrder(names []string) (first, second string) {
+func findMisorderedPair(names []string) (first, second string) {
 	numbers := func(name string) []string { return strings.FieldsFunc(name, func(r rune) bool { return !isDigit(r) }) }
 	last := map[string]string{}
 	for _, name := range names {

@@ -20,13 +20,13 @@ import (
 type search struct {
 	Options
 	path    string // the dataset path, with credentials redacted
-	dir     bool   // whether the path is a single directory
+	isDir   bool   // whether the path is a single directory
 	pattern string // the suffix of the path that starts at the first element with a wildcard or braces
 	base    string // the common parent directory of all files; empty or ending in a slash
 
 	files, hidden []source.File // the visible and hidden files, sorted by name
 	brokenLinks   []Lost
-	tables        []*loggedTable
+	tables        []*lakehouseTable
 	common        Found         // result fields shared by all configs
 	unread        []source.File // files that are not read and belong to no other split or config
 	recorder      *snapshotRecorder
@@ -34,12 +34,12 @@ type search struct {
 
 // startSearch lists the files at the path name, filters them by the snapshot and any manifests, and returns a search
 // over the remaining files.
-func list(ctx context.Context, name string, opts Options) (*search, error) {
+func startSearch(ctx context.Context, name string, opts Options) (*search, error) {
 	if name == "" {
 		return nil, errors.New("shards: the dataset path is empty")
 	}
 	var lost, broken []Lost
-	var on source.OnLost
+	var on source.LostHandlers
 	if opts.SkipBad > 0 {
 		var mu sync.Mutex
 		on.Link = func(name string, err error) {
@@ -51,7 +51,7 @@ func list(ctx context.Context, name string, opts Options) (*search, error) {
 	if opts.Streaming && opts.SkipBad > 0 {
 		on.Named = func(name string, err error) { lost = append(lost, Lost{name, err}) }
 	}
-	all, err := listNamed(source.WithLost(ctx, on), name, opts)
+	all, err := listPath(source.WithLostHandlers(ctx, on), name, opts)
 	if err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
 	}
@@ -59,27 +59,27 @@ func list(ctx context.Context, name string, opts Options) (*search, error) {
 	if err != nil {
 		return nil, err
 	}
-	known, err := recorder.listed(ctx, all)
+	known, err := recorder.recordListing(ctx, all)
 	if err != nil {
 		return nil, err
 	}
-	all, err = withoutUnfinished(ctx, name, known, all)
+	all, err = excludeUncommitted(ctx, name, known, all)
 	if err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
 	}
-	tables, logs := loggedTables(all), map[string]bool{}
+	tables, logs := findLakehouseTables(all), map[string]bool{}
 	for _, t := range tables {
 		addNames(logs, t.log)
 	}
 	files := source.Filter(all, func(f *source.File) bool { return !f.Hidden })
 	hidden := source.Filter(all, func(f *source.File) bool { return f.Hidden && !logs[f.Name] })
-	if data := without(files, logs); len(data) > 0 {
+	if data := excludeNames(files, logs); len(data) > 0 {
 		files = data
 	} else if !strings.Contains(name, "metadata") { // otherwise the user wants to read the log itself
 		return nil, fmt.Errorf("shards: %s is an Iceberg table without data files", redact.Path(name))
 	}
-	common := Found{Indexes: manifest.NewSet(), Lost: lost}
-	if files, err = common.listed(ctx, name, withoutIndexes(ctx, files), opts.Reading); err != nil {
+	common := Found{Manifests: manifest.NewSet(), Lost: lost}
+	if files, err = common.filterByManifests(ctx, name, excludeIndexFiles(ctx, files), opts.Reading); err != nil {
 		return nil, err
 	}
 	s := newSearch(redact.Path(name), files)
@@ -95,31 +95,31 @@ func list(ctx context.Context, name string, opts Options) (*search, error) {
 // newSearch returns a search over files, which were listed from the path name. files must not be empty.
 func newSearch(name string, files []source.File) *search {
 	s := &search{path: name, files: files}
-	slashed, root := filepath.ToSlash(name), clean(files[0].Root)
-	if i := strings.IndexAny(slashed, "*?[{"); i >= 0 && root != strings.TrimSuffix(clean(name), "/") {
+	slashed, root := filepath.ToSlash(name), cleanPath(files[0].Root)
+	if i := strings.IndexAny(slashed, "*?[{"); i >= 0 && root != strings.TrimSuffix(cleanPath(name), "/") {
 		s.pattern = slashed[strings.LastIndexByte(slashed[:i], '/')+1:]
 	}
-	s.dir = s.pattern == "" && files[0].Root != files[0].Name
-	if s.dir {
+	s.isDir = s.pattern == "" && files[0].Root != files[0].Name
+	if s.isDir {
 		s.base = strings.TrimPrefix(strings.TrimSuffix(root, "/")+"/", "./")
 		return s
 	}
 	roots := make([]string, len(files))
 	for i, f := range files {
-		roots[i] = clean(f.Root)
+		roots[i] = cleanPath(f.Root)
 	}
 	s.base = commonDir(roots)
 	return s
 }
 
 // isExplicitFileList reports whether the path specifies every file by name, without wildcards or directories.
-func (s *search) namesOnlyFiles() bool {
+func (s *search) isExplicitFileList() bool {
 	inDir := func(f source.File) bool { return f.Root != f.Name }
 	return !strings.ContainsAny(s.pattern, "*?[") && !slices.ContainsFunc(s.files, inDir)
 }
 
 // cleanPath cleans a local path and converts it to forward slashes. URLs are returned unchanged.
-func clean(name string) string {
+func cleanPath(name string) string {
 	if source.IsRemote(name) {
 		return name
 	}
@@ -127,17 +127,17 @@ func clean(name string) string {
 }
 
 // relPath returns the path of f relative to s.base.
-func (s *search) rel(f source.File) string {
-	if s.dir && s.base != "" && strings.HasPrefix(f.Name, s.base) { // listed names are already clean
+func (s *search) relPath(f source.File) string {
+	if s.isDir && s.base != "" && strings.HasPrefix(f.Name, s.base) { // listed names are already clean
 		return f.Name[len(s.base):]
 	}
-	return strings.TrimPrefix(clean(f.Name), s.base)
+	return strings.TrimPrefix(cleanPath(f.Name), s.base)
 }
 
 // lookupFile returns the listed file at the relative path rel. It returns false if there is no such file, or if the
 // dataset path is not a directory.
-func (s *search) file(rel string) (source.File, bool) {
-	if files := withPrefix(s.files, s.base+rel); s.dir && files != nil && s.rel(files[0]) == rel {
+func (s *search) lookupFile(rel string) (source.File, bool) {
+	if files := filesWithPrefix(s.files, s.base+rel); s.isDir && files != nil && s.relPath(files[0]) == rel {
 		return files[0], true
 	}
 	return source.File{}, false
@@ -145,7 +145,7 @@ func (s *search) file(rel string) (source.File, bool) {
 
 // filesWithPrefix returns the files whose names begin with prefix, or nil if there are none. files must be sorted by
 // name.
-func withPrefix(files []source.File, prefix string) []source.File {
+func filesWithPrefix(files []source.File, prefix string) []source.File {
 	if !source.IsRemote(prefix) {
 		prefix = filepath.FromSlash(prefix)
 	}
@@ -168,7 +168,7 @@ func addNames(set map[string]bool, files []source.File) map[string]bool {
 }
 
 // excludeNames returns the files whose names are not in set. The result may alias files.
-func without(files []source.File, set map[string]bool) []source.File {
+func excludeNames(files []source.File, set map[string]bool) []source.File {
 	if len(set) == 0 {
 		return files
 	}
@@ -176,16 +176,16 @@ func without(files []source.File, set map[string]bool) []source.File {
 }
 
 // subtractFiles returns the files that are not in exclude, comparing by name. The result may alias files.
-func minus(files, others []source.File) []source.File {
-	if len(files) == 0 || len(files) == len(others) && &files[0] == &others[0] {
+func subtractFiles(files, exclude []source.File) []source.File {
+	if len(files) == 0 || len(files) == len(exclude) && &files[0] == &exclude[0] {
 		return nil
-	} else if !source.Ascending(files) || !source.Ascending(others) {
-		return without(files, addNames(nil, others))
+	} else if !source.IsStrictlySorted(files) || !source.IsStrictlySorted(exclude) {
+		return excludeNames(files, addNames(nil, exclude))
 	}
 	return source.Filter(files, func(f *source.File) bool {
-		for len(others) > 0 && others[0].Name < f.Name {
-			others = others[1:]
+		for len(exclude) > 0 && exclude[0].Name < f.Name {
+			exclude = exclude[1:]
 		}
-		return len(others) == 0 || others[0].Name != f.Name
+		return len(exclude) == 0 || exclude[0].Name != f.Name
 	})
 }

@@ -28,17 +28,17 @@ var errStreamChanged = fault.MarkUnreadable(errors.New("restore the original fil
 // snapshot records the files found at a path, so that a later search can select the same files. It stores hashes
 // instead of names, because a dataset may have millions of files.
 type snapshot struct {
-	summary
+	fingerprint
 	// entries contains 8 bytes per listed file: a 48-bit hash of the name and, in the low 16 bits, a hash of the size
 	// and version. The low bits are used only to identify a changed file in error messages.
-	entries []byte
-	kept    []byte // a stream's file names and sizes; see encodeStreamFiles
+	entries     []byte
+	streamFiles []byte // a stream's file names and sizes; see encodeStreamFiles
 	// required stores Found.Required, so that a table has the same rows when it is reopened with different columns.
 	required []string
 }
 
 // fingerprint contains the hashes used to detect whether a dataset's selected files have changed.
-type summary struct {
+type fingerprint struct {
 	Choice uint64 // hash of Options.Split and Options.Config
 	Files  uint64 // hash of the file names and sizes, and the versions of remote files
 	Times  uint64 // hash of the modification times of local files
@@ -53,58 +53,58 @@ const (
 // Tags of the optional sections at the start of an encoded snapshot. A section consists of its tag, an 8-byte length
 // and its content.
 const (
-	keptMark     = "streamed"
-	requiredMark = "required"
+	streamFilesTag = "streamed"
+	requiredTag    = "required"
 )
 
-func appendSection(data []byte, mark string, content []byte) []byte {
+func appendSection(data []byte, tag string, content []byte) []byte {
 	if len(content) == 0 {
 		return data
 	}
-	data = binary.LittleEndian.AppendUint64(append(data, mark...), uint64(len(content)))
+	data = binary.LittleEndian.AppendUint64(append(data, tag...), uint64(len(content)))
 	return append(data, content...)
 }
 
 // cutSection splits data into the content of its leading section and the remaining bytes. If data does not start with
 // tag, content is nil and rest is data.
-func cutSection(data []byte, mark string) (content, rest []byte, err error) {
-	rest, ok := bytes.CutPrefix(data, []byte(mark))
+func cutSection(data []byte, tag string) (content, rest []byte, err error) {
+	rest, ok := bytes.CutPrefix(data, []byte(tag))
 	if !ok {
 		return nil, data, nil
 	}
 	if len(rest) < 8 || binary.LittleEndian.Uint64(rest) > uint64(len(rest)-8) {
-		return nil, nil, damagedSnapshot()
+		return nil, nil, corruptSnapshotError()
 	}
 	end := 8 + binary.LittleEndian.Uint64(rest)
 	return rest[8:end], rest[end:], nil
 }
 
-func damagedSnapshot() error {
+func corruptSnapshotError() error {
 	return fault.Optionf("shards: Options.Snapshot is corrupt; pass a value returned by Table.Snapshot")
 }
 
 func parseSnapshot(data []byte) (s snapshot, err error) {
-	if s.kept, data, err = cutSection(data, keptMark); err != nil {
+	if s.streamFiles, data, err = cutSection(data, streamFilesTag); err != nil {
 		return s, err
 	}
-	required, data, err := cutSection(data, requiredMark)
+	required, data, err := cutSection(data, requiredTag)
 	if err != nil {
 		return s, err
 	} else if required != nil {
 		s.required = strings.Split(string(required), "\x00")
 	}
-	n, err := binary.Decode(data, binary.LittleEndian, &s.summary)
+	n, err := binary.Decode(data, binary.LittleEndian, &s.fingerprint)
 	if err != nil || (len(data)-n)%entrySize != 0 {
-		return s, damagedSnapshot()
+		return s, corruptSnapshotError()
 	}
 	s.entries = data[n:]
 	return s, nil
 }
 
 func (s snapshot) encode() []byte {
-	data := appendSection(nil, keptMark, s.kept)
-	data = appendSection(data, requiredMark, []byte(strings.Join(s.required, "\x00")))
-	data, _ = binary.Append(data, binary.LittleEndian, s.summary) // cannot fail: all fields have a fixed size
+	data := appendSection(nil, streamFilesTag, s.streamFiles)
+	data = appendSection(data, requiredTag, []byte(strings.Join(s.required, "\x00")))
+	data, _ = binary.Append(data, binary.LittleEndian, s.fingerprint) // cannot fail: all fields have a fixed size
 	return append(data, s.entries...)
 }
 
@@ -124,13 +124,13 @@ type snapshotRecorder struct {
 	path     string    // the dataset path, with credentials redacted
 	dir      string    // the directory part of a local path before any wildcard, as the user wrote it
 	cleanDir string    // dir in the cleaned form used in listings
-	earlier  *snapshot // the snapshot to compare against, or nil
+	previous *snapshot // the snapshot to compare against, or nil
 	entries  []byte
-	streamed bool
+	isStream bool
 }
 
 func newRecorder(path string, opts Options) (*snapshotRecorder, error) {
-	r := &snapshotRecorder{path: redact.Path(path), streamed: opts.Streaming}
+	r := &snapshotRecorder{path: redact.Path(path), isStream: opts.Streaming}
 	if !source.IsRemote(path) {
 		literal := path
 		if wildcard := strings.IndexAny(path, "*?[{"); wildcard >= 0 {
@@ -143,13 +143,13 @@ func newRecorder(path string, opts Options) (*snapshotRecorder, error) {
 		return r, nil
 	}
 	s, err := parseSnapshot(opts.Snapshot)
-	r.earlier = &s
+	r.previous = &s
 	return r, err
 }
 
 // relativeName returns the name of f relative to r.dir, so that the result is the same whether the dataset was opened
 // by a relative or an absolute path.
-func (r *snapshotRecorder) relative(f *source.File) string {
+func (r *snapshotRecorder) relativeName(f *source.File) string {
 	name, ok := strings.CutPrefix(f.Name, r.dir)
 	if !ok {
 		name = strings.TrimPrefix(f.Name, r.cleanDir)
@@ -157,14 +157,14 @@ func (r *snapshotRecorder) relative(f *source.File) string {
 	return name
 }
 
-func (r *snapshotRecorder) name(f *source.File) uint64 { return xxh3.HashString(r.relative(f)) }
+func (r *snapshotRecorder) nameHash(f *source.File) uint64 { return xxh3.HashString(r.relativeName(f)) }
 
 func (r *snapshotRecorder) entry(f *source.File) uint64 {
 	version := xxh3.HashString(f.Version()) + uint64(f.Size)
-	return r.name(f)&^versionBits | version&versionBits
+	return r.nameHash(f)&^versionBits | version&versionBits
 }
 
-func (r *snapshotRecorder) entriesOf(files []source.File) []byte {
+func (r *snapshotRecorder) encodeEntries(files []source.File) []byte {
 	entries := make([]byte, 0, len(files)*entrySize)
 	for i := range files {
 		entries = binary.LittleEndian.AppendUint64(entries, r.entry(&files[i]))
@@ -174,15 +174,15 @@ func (r *snapshotRecorder) entriesOf(files []source.File) []byte {
 
 // recordListing records the listed files and returns them, excluding any that were added since the previous snapshot.
 // Non-data files are excluded too, because even a file that is not read can affect the splits or classes.
-func (r *snapshotRecorder) listed(ctx context.Context, files []source.File) ([]source.File, error) {
-	r.entries = r.entriesOf(files)
-	if r.earlier == nil || bytes.Equal(r.entries, r.earlier.entries) {
+func (r *snapshotRecorder) recordListing(ctx context.Context, files []source.File) ([]source.File, error) {
+	r.entries = r.encodeEntries(files)
+	if r.previous == nil || bytes.Equal(r.entries, r.previous.entries) {
 		return files, nil
 	}
-	known := r.earlier.versions()
+	known := r.previous.versions()
 	added := ""
 	files = source.Filter(files, func(f *source.File) bool {
-		_, ok := known[r.name(f)&^versionBits]
+		_, ok := known[r.nameHash(f)&^versionBits]
 		isNewVisibleFile := !ok && !f.Hidden
 		if isNewVisibleFile && added == "" && isData(*f) {
 			added = f.Name
@@ -190,20 +190,20 @@ func (r *snapshotRecorder) listed(ctx context.Context, files []source.File) ([]s
 		return ok
 	})
 	if len(files) == 0 {
-		return nil, r.removed()
+		return nil, r.filesRemovedError()
 	}
 	if added != "" {
 		format.Warn(ctx, fmt.Sprintf("%s: files that were added after the %[2]s was first opened are not read, "+
-			"such as %[3]s; to read them, recreate the %[2]s from its path", r.path, r.noun(), added))
+			"such as %[3]s; to read them, recreate the %[2]s from its path", r.path, r.typeName(), added))
 	}
-	r.entries = r.entriesOf(files)
+	r.entries = r.encodeEntries(files)
 	return files, nil
 }
 
 // recordResult sets d.Snapshot. It returns an error if the files selected in d do not match the previous snapshot.
-func (r *snapshotRecorder) found(d *Found, opts Options) error {
-	if r.streamed && r.earlier != nil && r.earlier.Choice == choiceOf(opts) {
-		if err := r.restore(d, opts.SkipBad); err != nil {
+func (r *snapshotRecorder) recordResult(d *Found, opts Options) error {
+	if r.isStream && r.previous != nil && r.previous.Choice == hashSelection(opts) {
+		if err := r.addPlaceholders(d, opts.SkipBad); err != nil {
 			return err
 		}
 	}
@@ -211,25 +211,25 @@ func (r *snapshotRecorder) found(d *Found, opts Options) error {
 	if x := d.Index; x != nil { // an index verifies its data files itself
 		read = []source.File{{Name: x.File.Name + " " + x.Sum}}
 	}
-	if r.earlier != nil && r.earlier.Choice == choiceOf(opts) {
-		d.Required = r.earlier.required
+	if r.previous != nil && r.previous.Choice == hashSelection(opts) {
+		d.Required = r.previous.required
 	}
-	now := snapshot{summary: r.summarize(read, opts), entries: r.entries, required: d.Required}
-	if r.streamed {
-		now.kept = r.keep(d)
+	current := snapshot{fingerprint: r.computeFingerprint(read, opts), entries: r.entries, required: d.Required}
+	if r.isStream {
+		current.streamFiles = r.encodeStreamFiles(d)
 	}
-	d.Snapshot = now.encode()
-	then := r.earlier
-	if then == nil || then.Choice != now.Choice {
+	d.Snapshot = current.encode()
+	previous := r.previous
+	if previous == nil || previous.Choice != current.Choice {
 		return nil
 	}
-	if then.Files == now.Files && (then.Times == now.Times || then.Host != now.Host) {
+	if previous.Files == current.Files && (previous.Times == current.Times || previous.Host != current.Host) {
 		return nil
 	}
 	if d.Index != nil {
-		return r.changed(d.Index.File.Name)
+		return r.fileChangedError(d.Index.File.Name)
 	}
-	versions := then.versions()
+	versions := previous.versions()
 	lost := 0
 	for i := range read {
 		entry := r.entry(&read[i])
@@ -237,22 +237,22 @@ func (r *snapshotRecorder) found(d *Found, opts Options) error {
 		if read[i].Absent() && known {
 			lost++
 		} else if !read[i].Absent() && version != entry&versionBits {
-			return r.changed(read[i].Name)
+			return r.fileChangedError(read[i].Name)
 		}
 	}
-	if lost == 0 || len(r.entries)+lost*entrySize != len(then.entries) {
-		return r.removed()
+	if lost == 0 || len(r.entries)+lost*entrySize != len(previous.entries) {
+		return r.filesRemovedError()
 	}
-	d.Snapshot = then.encode() // placeholders preserve the positions of the missing shards
+	d.Snapshot = previous.encode() // placeholders preserve the positions of the missing shards
 	return nil
 }
 
-func (r *snapshotRecorder) summarize(read []source.File, opts Options) summary {
+func (r *snapshotRecorder) computeFingerprint(selected []source.File, opts Options) fingerprint {
 	files, times := xxh3.New(), xxh3.New()
 	var record []byte
-	for i := range read {
-		f := &read[i]
-		record = binary.LittleEndian.AppendUint64(record[:0], r.name(f))
+	for i := range selected {
+		f := &selected[i]
+		record = binary.LittleEndian.AppendUint64(record[:0], r.nameHash(f))
 		record = binary.LittleEndian.AppendUint64(record, uint64(f.Size))
 		files.Write(record)
 		if source.IsRemote(f.Name) {
@@ -262,33 +262,33 @@ func (r *snapshotRecorder) summarize(read []source.File, opts Options) summary {
 		}
 	}
 	host, _ := os.Hostname() // on failure, all hosts are treated as the same
-	return summary{
-		Choice: choiceOf(opts),
+	return fingerprint{
+		Choice: hashSelection(opts),
 		Files:  files.Sum64(),
 		Times:  times.Sum64(),
 		Host:   xxh3.HashString(host),
 	}
 }
 
-func choiceOf(opts Options) uint64 { return xxh3.HashString(opts.Split + "\x00" + opts.Config) }
+func hashSelection(opts Options) uint64 { return xxh3.HashString(opts.Split + "\x00" + opts.Config) }
 
 // typeName returns "Stream" or "Dataset", for use in messages.
-func (r *snapshotRecorder) noun() string {
-	if r.streamed {
+func (r *snapshotRecorder) typeName() string {
+	if r.isStream {
 		return "Stream"
 	}
 	return "Dataset"
 }
 
-func (r *snapshotRecorder) changed(file string) error {
-	if r.streamed {
+func (r *snapshotRecorder) fileChangedError(file string) error {
+	if r.isStream {
 		return fmt.Errorf("shards: %s has changed since the Stream was created; %w", file, errStreamChanged)
 	}
 	return fmt.Errorf("shards: %s has changed since the Dataset was first opened; %w", file, ErrChanged)
 }
 
-func (r *snapshotRecorder) removed() error {
-	if r.streamed {
+func (r *snapshotRecorder) filesRemovedError() error {
+	if r.isStream {
 		return fmt.Errorf("shards: %s is missing files that existed when the Stream was created; %w", r.path, errStreamChanged)
 	}
 	const note = "Options.SkipBad can skip a missing file only if an index records its row count; see shardfeed index"

@@ -28,7 +28,7 @@ func mayHaveKeyword(name string) bool {
 
 // splitsInName returns the splits indicated by keywords in a file or directory name. For example, "val2017" indicates
 // "validation".
-func splitsOf(name string) (splits []string) {
+func splitsInName(name string) (splits []string) {
 	if !mayHaveKeyword(name) {
 		return nil
 	}
@@ -46,14 +46,14 @@ type splitRule func(rel string) (splits []string, element string)
 
 // dirKeywordRule returns a rule that takes the split from a directory name, as in train/0.csv. It uses the outermost
 // directory that contains a split keyword.
-func byDirectory() splitRule {
+func dirKeywordRule() splitRule {
 	type element struct {
 		name   string
 		splits []string
 	}
-	outermost := format.ByDir(func(dir string) element {
+	outermost := format.MemoizeByDir(func(dir string) element {
 		for name := range strings.SplitSeq(dir, "/") {
-			if splits := splitsOf(name); splits != nil {
+			if splits := splitsInName(name); splits != nil {
 				return element{name, splits}
 			}
 		}
@@ -66,16 +66,16 @@ func byDirectory() splitRule {
 }
 
 // fileNameRule is a splitRule that takes the split from a keyword in the file name, as in train.csv.
-func byName(rel string) ([]string, string) {
+func fileNameRule(rel string) ([]string, string) {
 	name := path.Base(rel)
-	return splitsOf(name), name
+	return splitsInName(name), name
 }
 
 var shardName = lazy.Regexp(`^([\pL\w]+(?:\.[\pL\w]+)*)-\d{5}-of-\d{5}[^/]*\.[^/]*$`)
 
 // shardPrefixRule returns a rule for files in dir that are named like SPLIT-00000-of-00001.csv, where SPLIT can be
 // any split name.
-func byShard(dir string) splitRule {
+func shardPrefixRule(dir string) splitRule {
 	return func(rel string) ([]string, string) {
 		if name, ok := strings.CutPrefix(rel, dir); ok && strings.Contains(name, "-of-") {
 			if m := shardName().FindStringSubmatch(name); m != nil {
@@ -88,7 +88,7 @@ func byShard(dir string) splitRule {
 
 // namedDirRule returns a rule that uses a file's top-level directory as its split, provided that the directory is in
 // names.
-func byFolder(names []string) splitRule {
+func namedDirRule(names []string) splitRule {
 	return func(rel string) ([]string, string) {
 		if name, _, ok := strings.Cut(rel, "/"); ok && slices.Contains(names, name) {
 			return []string{name}, name
@@ -99,7 +99,7 @@ func byFolder(names []string) splitRule {
 
 // relativeTo returns a rule that strips the prefix dir from each path and then applies r. Paths outside dir belong to
 // no split.
-func (r splitRule) below(dir string) splitRule {
+func (r splitRule) relativeTo(dir string) splitRule {
 	return func(rel string) ([]string, string) {
 		if rest, ok := strings.CutPrefix(rel, dir); ok {
 			return r(rest)
@@ -110,131 +110,131 @@ func (r splitRule) below(dir string) splitRule {
 
 // withFallback returns a rule that applies r first, and fallback if r finds no split. The fallback never assigns a
 // file to a split that has a positive count in reserved.
-func (r splitRule) or(other splitRule, taken map[string]int) splitRule {
+func (r splitRule) withFallback(fallback splitRule, reserved map[string]int) splitRule {
 	return func(rel string) ([]string, string) {
 		if splits, element := r(rel); len(splits) > 0 {
 			return splits, element
 		}
-		splits, element := other(rel)
-		return slices.DeleteFunc(splits, func(s string) bool { return taken[s] > 0 }), element
+		splits, element := fallback(rel)
+		return slices.DeleteFunc(splits, func(s string) bool { return reserved[s] > 0 }), element
 	}
 }
 
 // count applies r to relPaths. It returns the number of files in each split, and the paths that belong to no split.
-func (r splitRule) count(rels []string) (counts map[string]int, others []string) {
+func (r splitRule) count(relPaths []string) (counts map[string]int, unassigned []string) {
 	counts = map[string]int{}
-	if len(rels) > 0 && !r.matches(rels) {
-		return counts, rels
+	if len(relPaths) > 0 && !r.matchesAny(relPaths) {
+		return counts, relPaths
 	}
-	for _, rel := range rels {
+	for _, rel := range relPaths {
 		splits, _ := r(rel)
 		for _, split := range splits {
 			counts[split]++
 		}
 		if len(splits) == 0 {
-			others = append(others, rel)
+			unassigned = append(unassigned, rel)
 		}
 	}
-	return counts, others
+	return counts, unassigned
 }
 
 // matchesAny reports whether r assigns at least one of relPaths to a split.
-func (r splitRule) matches(rels []string) bool {
-	return slices.ContainsFunc(rels, func(rel string) bool {
+func (r splitRule) matchesAny(relPaths []string) bool {
+	return slices.ContainsFunc(relPaths, func(rel string) bool {
 		splits, _ := r(rel)
 		return len(splits) > 0
 	})
 }
 
 // partitions reports whether r assigns every path to a split and yields at least two splits with different files.
-func (r splitRule) divides(rels []string) bool {
-	if splits, _ := r(rels[0]); len(splits) == 0 {
+func (r splitRule) partitions(relPaths []string) bool {
+	if splits, _ := r(relPaths[0]); len(splits) == 0 {
 		return false
 	}
-	counts, others := r.count(rels)
-	return others == nil && len(counts) > 1 && slices.Min(slices.Collect(maps.Values(counts))) < len(rels)
+	counts, unassigned := r.count(relPaths)
+	return unassigned == nil && len(counts) > 1 && slices.Min(slices.Collect(maps.Values(counts))) < len(relPaths)
 }
 
 // inferRule chooses the rule that assigns the data files in relPaths to splits. unambiguous reports whether the names
 // clearly indicate splits. filePerSample must be true if each file is one sample, as in an image folder.
-func ruleOf(rels []string, samples bool) (r splitRule, clear bool) {
-	r = byShard("data/")
-	if r.matches(rels) {
+func inferRule(relPaths []string, filePerSample bool) (r splitRule, unambiguous bool) {
+	r = shardPrefixRule("data/")
+	if r.matchesAny(relPaths) {
 		return r, true
 	}
-	if dir := commonDir(rels); dir != "" { // training_data/ may contain train.csv and test.csv
-		for _, r := range []splitRule{byDirectory(), byName} {
-			if r.below(dir).divides(rels) {
-				return r.below(dir), true
+	if dir := commonDir(relPaths); dir != "" { // training_data/ may contain train.csv and test.csv
+		for _, r := range []splitRule{dirKeywordRule(), fileNameRule} {
+			if r.relativeTo(dir).partitions(relPaths) {
+				return r.relativeTo(dir), true
 			}
 		}
 	}
-	r = byDirectory()
-	switch counts, _ := r.count(rels); {
+	r = dirKeywordRule()
+	switch counts, _ := r.count(relPaths); {
 	case len(counts) == 0:
-		r = byName
-		i := slices.IndexFunc(rels, func(rel string) bool {
-			return splitsOf(path.Base(rel)) != nil && shardName().MatchString(path.Base(rel))
+		r = fileNameRule
+		i := slices.IndexFunc(relPaths, func(rel string) bool {
+			return splitsInName(path.Base(rel)) != nil && shardName().MatchString(path.Base(rel))
 		})
 		if i >= 0 { // unsupervised-00000-of-00001.parquet next to train-00000-of-00001.parquet is a split too
-			dir, _ := path.Split(rels[i])
-			return r.or(byShard(dir), nil), true
+			dir, _ := path.Split(relPaths[i])
+			return r.withFallback(shardPrefixRule(dir), nil), true
 		}
-	case !samples:
-		r = r.or(byName, counts)
+	case !filePerSample:
+		r = r.withFallback(fileNameRule, counts)
 	}
-	return r, r.clear(rels, samples)
+	return r, r.isUnambiguous(relPaths, filePerSample)
 }
 
 // stopWords lists generic words in file names that do not describe the content.
-var fillers = strings.Fields("batch chunk data dataset image images of part set shard split")
+var stopWords = strings.Fields("batch chunk data dataset image images of part set shard split")
 
 // topic returns the descriptive words in a file name, omitting the extension, split keywords and stop words. For
 // example, the topic of "news_train_data.csv" is "news".
 func topic(name string) string {
 	name, _, _ = strings.Cut(name, ".")
-	return strings.Join(slices.DeleteFunc(splitname.Words(name), func(w string) bool { return keywords[w] != "" || slices.Contains(fillers, w) }), " ")
+	return strings.Join(slices.DeleteFunc(splitname.Words(name), func(w string) bool { return keywords[w] != "" || slices.Contains(stopWords, w) }), " ")
 }
 
 // isUnambiguous reports whether the split keywords that r finds in relPaths really indicate splits. When only some
 // paths contain a keyword, it may be an ordinary word, as in "train_station" or "blood_test".
-func (r splitRule) clear(rels []string, samples bool) bool {
-	_, others := r.count(rels)
-	if others == nil || len(others) == len(rels) {
-		return others == nil
+func (r splitRule) isUnambiguous(relPaths []string, filePerSample bool) bool {
+	_, unassigned := r.count(relPaths)
+	if unassigned == nil || len(unassigned) == len(relPaths) {
+		return unassigned == nil
 	}
 	topics := map[string]string{} // maps each topic to its split, or to "" for files with no split
-	for _, rel := range others {
+	for _, rel := range unassigned {
 		topics[topic(path.Base(rel))] = ""
 	}
-	var plain, pair, flat bool
-	for _, rel := range rels {
+	var hasPlainKeyword, hasSplitPair, hasFlatSplitDir bool
+	for _, rel := range relPaths {
 		splits, element := r(rel)
 		if len(splits) == 0 {
 			continue
 		}
-		isFile, about := element == path.Base(rel), topic(element)
-		if samples && isFile && 2*len(others) > len(rels) {
+		isFile, fileTopic := element == path.Base(rel), topic(element)
+		if filePerSample && isFile && 2*len(unassigned) > len(relPaths) {
 			return false
 		}
-		before, seen := topics[about]
-		topics[about] = splits[0]
-		pair = pair || before != "" && before != splits[0]
+		previousSplit, seen := topics[fileTopic]
+		topics[fileTopic] = splits[0]
+		hasSplitPair = hasSplitPair || previousSplit != "" && previousSplit != splits[0]
 		// These file names denote columns.
-		plain = plain || (about == "" || seen && before == "") && !(isFile && (samples || path.Ext(rel) == ".npy"))
-		flat = flat || path.Base(path.Dir(rel)) == element
+		hasPlainKeyword = hasPlainKeyword || (fileTopic == "" || seen && previousSplit == "") && !(isFile && (filePerSample || path.Ext(rel) == ".npy"))
+		hasFlatSplitDir = hasFlatSplitDir || path.Base(path.Dir(rel)) == element
 	}
-	if !samples || pair {
-		return plain || pair
+	if !filePerSample || hasSplitPair {
+		return hasPlainKeyword || hasSplitPair
 	}
 	// If train/ is next to a directory such as bus/, it is a class name.
 	folders := map[string]bool{}
-	for _, rel := range others {
+	for _, rel := range unassigned {
 		if name, _, ok := strings.Cut(rel, "/"); ok {
 			folders[name] = true
 		}
 	}
-	return plain && (len(folders) == 0 || len(folders) == 1 && !flat)
+	return hasPlainKeyword && (len(folders) == 0 || len(folders) == 1 && !hasFlatSplitDir)
 }
 
 // commonDir returns the deepest directory that contains all paths. The result is empty or ends in a slash.
@@ -243,14 +243,14 @@ func commonDir(paths []string) (dir string) {
 		if i > 0 && strings.HasPrefix(p, dir) {
 			continue
 		} else if i > 0 {
-			p = p[:commonLength(dir, p)]
+			p = p[:commonPrefixLen(dir, p)]
 		}
 		dir, _ = path.Split(p)
 	}
 	return dir
 }
 
-func commonLength(a, b string) (n int) {
+func commonPrefixLen(a, b string) (n int) {
 	for n+8 <= min(len(a), len(b)) && a[n:][:8] == b[n:][:8] {
 		n += 8
 	}

@@ -19,11 +19,11 @@ import (
 // auxiliary file.
 func isData(f source.File) bool {
 	name := filepath.Base(f.Name)
-	return f.Size != 0 && name != "index.json" && !format.IsNote(name) && !source.IsAuxiliary(name)
+	return f.Size != 0 && name != "index.json" && !format.IsAuxiliary(name) && !source.IsAuxiliary(name)
 }
 
 // displayExt returns the extension of name for use in a warning, such as ".csv" or ".csv.gz".
-func extOf(name string) string {
+func displayExt(name string) string {
 	name = strings.ToLower(filepath.Base(name))
 	ending := path.Ext(name)
 	if slices.Contains(compressionExts, ending) {
@@ -40,15 +40,15 @@ func (s *search) reportUnread(ctx context.Context, found []*Found) {
 	counts := map[string]int{}
 	unread := addNames(nil, s.unread)
 	isUnread := func(f *source.File) bool { return unread[f.Name] }
-	areNamed := s.namesOnlyFiles()
+	areNamed := s.isExplicitFileList()
 	for _, f := range slices.Concat(source.Filter(s.files, isUnread), source.Filter(s.hidden, isUnread)) {
 		isRequested := areNamed && f.Size != 0 && filepath.Base(f.Name) != "index.json"
-		mayBeData := isRequested || isData(f) || IsEmptied(f)
+		mayBeData := isRequested || isData(f) || IsUnexpectedlyEmpty(f)
 		// .idx files hold offsets into token or tar files
 		if mayBeData && path.Ext(f.Name) != ".idx" {
 			names = append(names, f.Name)
 			files = append(files, f)
-			counts[extOf(f.Name)]++
+			counts[displayExt(f.Name)]++
 		}
 	}
 	if names != nil {
@@ -64,15 +64,15 @@ func (s *search) reportUnread(ctx context.Context, found []*Found) {
 			advice = "their names or extensions do not match the format of the other files, so rename them or open them separately"
 		}
 		message := fmt.Sprintf("%s: some files are not read (%s), such as %s; %s", s.path, strings.Join(endings, ", "), names[0], advice)
-		if len(found) == 1 && mayDescribe(found[0], files) {
+		if len(found) == 1 && mayBeMetadataOnly(found[0], files) {
 			message += fmt.Sprintf("; the rows come from %s, which may contain only metadata",
-				format.FirstAndMore(found[0].Files[0].Name, len(found[0].Files)))
+				format.SummarizeNames(found[0].Files[0].Name, len(found[0].Files)))
 			if slices.ContainsFunc(names, array.NPY.HasSuffix) {
 				message += "; if the .npy files contain raw tokens, set Options.TokenType"
 			}
 		}
 		local := source.Filter(files, func(f *source.File) bool { return !source.IsRemote(f.Name) })
-		pointer := source.FindPointer(ctx, local)
+		pointer := source.CheckForLFSPointers(ctx, local)
 		if pointer != nil {
 			message += "; " + pointer.Error()
 		}
@@ -89,7 +89,7 @@ func (s *search) reportUnread(ctx context.Context, found []*Found) {
 
 // mayBeMetadataOnly reports whether the files in d may be just the metadata of an unsupported format. That is assumed
 // if they are text files and the unread binary files are more than twice their size.
-func mayDescribe(d *Found, unread []source.File) bool {
+func mayBeMetadataOnly(d *Found, unread []source.File) bool {
 	size := func(files []source.File) (bytes int64) {
 		for _, f := range files {
 			bytes += f.Size
@@ -97,7 +97,7 @@ func mayDescribe(d *Found, unread []source.File) bool {
 		return bytes
 	}
 	isText := func(name string) bool { return slices.Contains(textExts, format.Ext(name)) }
-	binary := format.FilesWith(unread, func(name string) bool { return !isText(name) })
+	binary := format.FilterByName(unread, func(name string) bool { return !isText(name) })
 	return len(d.Files) > 0 && isText(d.Files[0].Name) && size(binary) > 2*size(d.Files)
 }
 

@@ -22,8 +22,8 @@ import (
 )
 
 // isUploadedShard reports whether f is named like a shard written by package upload.
-func isUploaded(f source.File) bool {
-	return !f.Hidden && strings.HasSuffix(f.Name, ".arrow") && manifest.TokenOf(filepath.Base(f.Name)) != ""
+func isUploadedShard(f source.File) bool {
+	return !f.Hidden && strings.HasSuffix(f.Name, ".arrow") && manifest.ParseToken(filepath.Base(f.Name)) != ""
 }
 
 // excludeUncommitted filters out uploaded shards that are not listed in their directory's manifest, such as those
@@ -31,8 +31,8 @@ func isUploaded(f source.File) bool {
 // unfinished. A single shard specified by its exact path is always kept.
 //
 // all is the full listing of the path name, and files is the subset allowed by the snapshot.
-func withoutUnfinished(ctx context.Context, name string, files, all []source.File) ([]source.File, error) {
-	if !slices.ContainsFunc(files, isUploaded) {
+func excludeUncommitted(ctx context.Context, name string, files, all []source.File) ([]source.File, error) {
+	if !slices.ContainsFunc(files, isUploadedShard) {
 		return files, nil
 	}
 	isSingleFile := len(files) == 1 && files[0].Root == files[0].Name
@@ -45,41 +45,41 @@ func withoutUnfinished(ctx context.Context, name string, files, all []source.Fil
 			listed[dir] = f
 		}
 	}
-	u := uploads{path: name, files: all}
-	indexes := map[string]*manifest.Manifest{}
+	u := uploadListing{path: name, files: all}
+	manifests := map[string]*manifest.Manifest{}
 	used := map[string]bool{} // directories in which at least one shard is kept
 	var kept []source.File
-	var lost []string
+	var uncommitted []string
 	for _, f := range files {
-		if !isUploaded(f) {
+		if !isUploadedShard(f) {
 			kept = append(kept, f)
 			continue
 		}
 		dir, _ := filepath.Split(f.Name)
-		if indexes[dir] == nil {
-			index, err := u.indexBeside(ctx, f, listed[dir])
+		if manifests[dir] == nil {
+			index, err := u.manifestFor(ctx, f, listed[dir])
 			if err != nil {
 				return nil, err
 			}
-			indexes[dir] = index
+			manifests[dir] = index
 		}
-		if indexes[dir].Find(f.Name) != nil {
+		if manifests[dir].Find(f.Name) != nil {
 			kept = append(kept, f)
 			used[dir] = true
 		} else {
-			lost = append(lost, f.Name)
+			uncommitted = append(uncommitted, f.Name)
 		}
 	}
-	if len(lost) == 0 {
+	if len(uncommitted) == 0 {
 		return files, nil
 	}
-	what := lost[0]
-	if len(lost) > 1 {
-		what += fmt.Sprintf(" and %d more", len(lost)-1)
+	what := uncommitted[0]
+	if len(uncommitted) > 1 {
+		what += fmt.Sprintf(" and %d more", len(uncommitted)-1)
 	}
-	for dir := range indexes {
+	for dir := range manifests {
 		if !used[dir] {
-			return nil, unfinished(dir) // the manifest belongs to a different write
+			return nil, unfinishedUploadError(dir) // the manifest belongs to a different write
 		}
 	}
 	format.Warn(ctx, fmt.Sprintf("%s: skipping files that were left by an interrupted write and are not listed in %s; "+
@@ -88,27 +88,27 @@ func withoutUnfinished(ctx context.Context, name string, files, all []source.Fil
 }
 
 // uploadListing is the file listing of a dataset path that contains shards written by package upload.
-type uploads struct {
+type uploadListing struct {
 	path  string
 	files []source.File
 }
 
 // manifestFor reads the manifest in shard's directory. listed is the manifest's entry in the listing, or the zero
 // File if the listing does not include it.
-func (u *uploads) indexBeside(ctx context.Context, shard, listed source.File) (*manifest.Manifest, error) {
+func (u *uploadListing) manifestFor(ctx context.Context, shard, listed source.File) (*manifest.Manifest, error) {
 	dir, _ := filepath.Split(shard.Name)
 	var text []byte
 	var err error
 	switch {
 	case listed.Name != "":
-		text, err = download(ctx, listed)
+		text, err = readSmallFile(ctx, listed)
 	case shard.Root != shard.Name: // the whole directory was listed
-		return nil, unfinished(dir)
+		return nil, unfinishedUploadError(dir)
 	default:
-		text, err = u.fetchIndex(ctx, shard)
+		text, err = u.fetchManifest(ctx, shard)
 	}
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, unfinished(dir)
+		return nil, unfinishedUploadError(dir)
 	}
 	if err != nil {
 		return nil, err
@@ -124,12 +124,12 @@ func (u *uploads) indexBeside(ctx context.Context, shard, listed source.File) (*
 // fetchManifest reads the manifest in shard's directory when the user's pattern did not match it. It also checks that
 // the listing is still current, because the upload may have finished in the meantime. A remote manifest is cached for
 // this listing only, so a listing taken during an upload is still rejected offline.
-func (u *uploads) fetchIndex(ctx context.Context, shard source.File) ([]byte, error) {
+func (u *uploadListing) fetchManifest(ctx context.Context, shard source.File) ([]byte, error) {
 	digest := uploadedDigest(u.files)
 	key := shard
 	key.Name += "#index-" + digest
 	return source.Head(ctx, key, func() ([]byte, error) {
-		f, err := source.Beside(ctx, shard, manifest.Name)
+		f, err := source.Sibling(ctx, shard, manifest.Name)
 		if err != nil {
 			return nil, err
 		}
@@ -140,7 +140,7 @@ func (u *uploads) fetchIndex(ctx context.Context, shard source.File) ([]byte, er
 		if _, err := manifest.Parse(f.Name, text); err != nil {
 			return nil, fs.ErrNotExist // not a shardfeed manifest
 		}
-		return text, u.checkComplete(ctx)
+		return text, u.checkUpToDate(ctx)
 	})
 }
 
@@ -148,7 +148,7 @@ func (u *uploads) fetchIndex(ctx context.Context, shard source.File) ([]byte, er
 func uploadedDigest(files []source.File) string {
 	hash := xxh3.New()
 	for _, f := range files {
-		if isUploaded(f) {
+		if isUploadedShard(f) {
 			hash.WriteString(f.Name + "\x00")
 		}
 	}
@@ -157,7 +157,7 @@ func uploadedDigest(files []source.File) string {
 
 // checkUpToDate lists the object store again, and returns an error if shards have been uploaded since u.files was
 // listed.
-func (u *uploads) checkComplete(ctx context.Context) error {
+func (u *uploadListing) checkUpToDate(ctx context.Context) error {
 	if !scheme.IsStore(u.path) {
 		return nil
 	}
@@ -165,14 +165,14 @@ func (u *uploads) checkComplete(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if added := minus(now, u.files); slices.ContainsFunc(added, isUploaded) {
+	if added := subtractFiles(now, u.files); slices.ContainsFunc(added, isUploadedShard) {
 		return fault.MarkUnreadable(fmt.Errorf("dataset %s was still being written when its files were listed; open it again",
 			redact.Path(u.path)))
 	}
 	return nil
 }
 
-func unfinished(dir string) error {
+func unfinishedUploadError(dir string) error {
 	dir = cmp.Or(strings.TrimSuffix(dir, "/"), ".")
 	advice := "wait for the upload to finish, or run the write or convert again to complete it"
 	if !scheme.IsStore(dir) {
@@ -184,14 +184,14 @@ func unfinished(dir string) error {
 
 // explainNotFound adds a likely cause to a not-found error for the path name: an upload that has only just started,
 // or a typo. Other errors are returned unchanged.
-func explainEmpty(ctx context.Context, name string, err error) error {
+func explainNotFound(ctx context.Context, name string, err error) error {
 	if !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	if !source.IsRemote(name) {
 		return disk.ExplainMissing(name, err)
 	}
-	if !scheme.IsStore(name) || strings.ContainsAny(name, source.Special) {
+	if !scheme.IsStore(name) || strings.ContainsAny(name, source.Metacharacters) {
 		return err
 	}
 	dir := strings.TrimSuffix(name, "/") + "/"
@@ -200,7 +200,7 @@ func explainEmpty(ctx context.Context, name string, err error) error {
 		return err
 	}
 	if len(hidden) > 0 {
-		return unfinished(dir)
+		return unfinishedUploadError(dir)
 	}
 	return fmt.Errorf("%w; check the spelling of the path, or append * to match all files that start with it", err)
 }

@@ -28,12 +28,12 @@ import (
 
 // Entry is a cache entry that holds copies of one dataset's source files.
 type Entry struct {
-	dir   string
-	limit int64 // cache size limit
-	claim func() error
+	dir       string
+	limit     int64 // cache size limit
+	createDir func() error
 
-	account func() (*cachedir.Account, error)
-	opened  bool // whether the account function has been called
+	account       func() (*cachedir.Account, error)
+	accountOpened bool // whether the account function has been called
 }
 
 const downloadName = "download"
@@ -47,9 +47,9 @@ func New(path string, files []source.File, cache string, limit int64) *Entry {
 		return nil
 	}
 	e := &Entry{dir: filepath.Join(root, "downloads-"+listing[:16]), limit: limit}
-	e.claim = func() error { return cachedir.RecordEvictable(e.dir, cachedir.Absolute(path), local) }
+	e.createDir = func() error { return cachedir.RecordEvictable(e.dir, cachedir.Absolute(path), local) }
 	e.account = sync.OnceValues(func() (*cachedir.Account, error) {
-		e.opened = true
+		e.accountOpened = true
 		return cachedir.OpenAccount(e.dir, limit)
 	})
 	return e
@@ -66,14 +66,14 @@ func (e *Entry) Protect() bool {
 }
 
 // fileID returns the name of the subdirectory for the copy of f: a decimal hash of the file's name, size and version.
-func numberOf(f source.File) string {
+func fileID(f source.File) string {
 	sum := sha256.Sum256(fmt.Append(nil, cachedir.Absolute(f.Name), " ", f.Size, " ", f.Version()))
 	return fmt.Sprintf("%020d", binary.BigEndian.Uint64(sum[:]))
 }
 
-func (e *Entry) fileDir(f source.File) string { return filepath.Join(e.dir, numberOf(f), "shards") }
+func (e *Entry) fileDir(f source.File) string { return filepath.Join(e.dir, fileID(f), "shards") }
 
-// Open implements source.Stored.
+// Open implements source.CopyOpener.
 func (e *Entry) Open(ctx context.Context, f source.File) *os.File {
 	if cachedir.Check(ctx, e.fileDir(f)) != nil {
 		return nil
@@ -90,18 +90,18 @@ func (e *Entry) Fetch(ctx context.Context, f source.File) error {
 	if err != nil {
 		return nil
 	}
-	lock := cachedir.Lock{Dir: filepath.Join(e.dir, "lock-"+numberOf(f)), CreateParent: e.claim}
+	lock := cachedir.Lock{Dir: filepath.Join(e.dir, "lock-"+fileID(f)), CreateParent: e.createDir}
 	_ = cachedir.Ensure(ctx, lock, func() error { return cachedir.Check(ctx, dir) }, func(error) error {
 		if cachedir.RemoveChunk(dir) != nil {
 			return nil
 		}
-		if settle, ok := account.Try(dir, f.Size); ok {
+		if settle, ok := account.ReserveOptional(dir, f.Size); ok {
 			defer settle()
 			err = download(ctx, f, dir)
 		}
 		return nil
 	})
-	if _, local := errors.AsType[*fs.PathError](err); local || errors.Is(err, source.ErrDecoded) || errors.Is(err, context.Canceled) {
+	if _, local := errors.AsType[*fs.PathError](err); local || errors.Is(err, source.ErrDecompressed) || errors.Is(err, context.Canceled) {
 		return nil // decoding falls back to reading the original
 	}
 	return err
@@ -138,7 +138,7 @@ func download(ctx context.Context, f source.File, dir string) error {
 
 // Close lets other processes evict the copies. It reports whether the entry was protected or written to.
 func (e *Entry) Close() (wasUsed bool) {
-	if !e.opened {
+	if !e.accountOpened {
 		return false
 	}
 	if account, err := e.account(); err == nil {

@@ -29,7 +29,7 @@ func writeFile(t *testing.T, cache, name, letter string) (*Entry, source.File) {
 }
 
 // firstLetter returns the first byte of a copy, or "no copy".
-func firstLetter(t *testing.T, open source.Stored, f source.File) string {
+func firstLetter(t *testing.T, open source.CopyOpener, f source.File) string {
 	t.Helper()
 	if open == nil {
 		return "no copy"
@@ -49,18 +49,18 @@ func firstLetter(t *testing.T, open source.Stored, f source.File) string {
 func TestCopiesAreEvictedOnlyAfterClose(t *testing.T) {
 	cache, folder := t.TempDir(), t.TempDir()
 	first, a := writeFile(t, cache, filepath.Join(folder, "a"), "a")
-	if got := firstLetter(t, first.OnDemand(t.Context(), fileSize), a); got != "a" {
+	if got := firstLetter(t, first.CopyOnDemand(t.Context(), fileSize), a); got != "a" {
 		t.Fatalf("the first file gives %q", got)
 	}
 	second, b := writeFile(t, cache, filepath.Join(folder, "b"), "b")
-	if got := firstLetter(t, second.OnDemand(t.Context(), fileSize), b); got != "no copy" {
+	if got := firstLetter(t, second.CopyOnDemand(t.Context(), fileSize), b); got != "no copy" {
 		t.Errorf("while the cache is full, the second file gives %q", got)
 	}
 	second.Close()
 	first.Close()
 	second = New(b.Name, []source.File{b}, cache, cacheLimit)
 	defer second.Close()
-	if got := firstLetter(t, second.OnDemand(t.Context(), fileSize), b); got != "b" {
+	if got := firstLetter(t, second.CopyOnDemand(t.Context(), fileSize), b); got != "b" {
 		t.Errorf("after the first entry was closed, the second file gives %q", got)
 	}
 }
@@ -68,7 +68,7 @@ func TestCopiesAreEvictedOnlyAfterClose(t *testing.T) {
 func TestRemoveIfUnusedSparesTheCopiesOfAnotherRank(t *testing.T) {
 	cache := t.TempDir()
 	running, f := writeFile(t, cache, filepath.Join(t.TempDir(), "a"), "a")
-	firstLetter(t, running.OnDemand(t.Context(), fileSize), f)
+	firstLetter(t, running.CopyOnDemand(t.Context(), fileSize), f)
 	starting := New(f.Name, []source.File{f}, cache, cacheLimit)
 	starting.RemoveIfUnused()
 	if got := firstLetter(t, starting.Open, f); got != "a" {

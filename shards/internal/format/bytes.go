@@ -43,8 +43,8 @@ func ReadMost(in io.Reader, b []byte, n int) ([]byte, error) {
 }
 
 // AppendJSON appends the JSON encoding of v to dst, without escaping HTML characters such as < and &.
-func AppendJSON(to []byte, v any) ([]byte, error) {
-	out := bytes.NewBuffer(to)
+func AppendJSON(dst []byte, v any) ([]byte, error) {
+	out := bytes.NewBuffer(dst)
 	encoder := json.NewEncoder(out)
 	encoder.SetEscapeHTML(false)
 	err := encoder.Encode(v)
@@ -53,7 +53,7 @@ func AppendJSON(to []byte, v any) ([]byte, error) {
 
 // FromLittleEndian returns the column a with data, which is little-endian, as its only row. It fails if the size of
 // data does not match a's type and shape. On big-endian machines, it swaps the bytes of data in place.
-func LittleEndian(a batch.Column, data []byte) (batch.Column, error) {
+func FromLittleEndian(a batch.Column, data []byte) (batch.Column, error) {
 	a.Name = "array"
 	if _, err := batch.NewLayout([]batch.Field{a.Field}, 1); err != nil || a.RowBytes() != len(data) {
 		return a, fmt.Errorf("array type %v and shape %v do not match the data size (%d bytes)", a.Type, a.Shape, len(data))
@@ -67,7 +67,7 @@ func LittleEndian(a batch.Column, data []byte) (batch.Column, error) {
 
 // ReuseOrMake returns a slice of length n with unspecified contents. It reuses the memory of b if b has enough
 // capacity.
-func Sized[T any](b []T, n int) []T {
+func ReuseOrMake[T any](b []T, n int) []T {
 	if n <= cap(b) {
 		return b[:n]
 	}

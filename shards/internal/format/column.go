@@ -92,9 +92,9 @@ func Nulls(name string, n int) Column {
 
 // UnreadableColumn returns a placeholder for a column that cannot be read. It has n null rows, and the text of cause
 // as its Fault.
-func Faulty(name string, n int, why error) Column {
+func UnreadableColumn(name string, n int, cause error) Column {
 	c := Nulls(name, n)
-	c.Fault = why.Error()
+	c.Fault = cause.Error()
 	return c
 }
 
@@ -122,7 +122,7 @@ func (c Column) WithoutLooseUnit() Column {
 // variable-length lists, or JSON for lists of different types. It fails if the types are incompatible.
 func Merge(a, b Column) (Column, error) {
 	bothTyped := a.Kind != "" && b.Kind != ""
-	if bothTyped && !a.empty() && !b.empty() {
+	if bothTyped && !a.hasOnlyEmptyLists() && !b.hasOnlyEmptyLists() {
 		a.Encodings = a.Encodings.Merge(b.Encodings)
 	}
 	if bothTyped && (a.Unit == 0 || b.Unit == 0) {
@@ -135,13 +135,13 @@ func Merge(a, b Column) (Column, error) {
 		return a.Empty(), nil
 	case a.Kind == b.Kind && b.Refs(): // a has no rows yet, so it still has the type used in batches
 		return b.Empty(), nil
-	case a.empty() && (b.empty() || b.IsList()):
+	case a.hasOnlyEmptyLists() && (b.hasOnlyEmptyLists() || b.IsList()):
 		return b.Empty(), nil
-	case b.empty() && a.IsList():
+	case b.hasOnlyEmptyLists() && a.IsList():
 		return a.Empty(), nil
-	case a.Kind == ipcfile.Value && b.fitsValue():
+	case a.Kind == ipcfile.Value && b.canMergeWithValue():
 		return a.Empty(), nil
-	case b.Kind == ipcfile.Value && a.fitsValue():
+	case b.Kind == ipcfile.Value && a.canMergeWithValue():
 		return b.Empty(), nil
 	case a.Kind == ipcfile.JSON && b.hasNestedBools():
 		return a.Empty(), nil
@@ -162,7 +162,7 @@ func Merge(a, b Column) (Column, error) {
 		return a, fmt.Errorf("column %q has conflicting class names: %q and %q", a.Name, a.Classes, b.Classes)
 	}
 	to := a.Empty()
-	to.Field.Type = wider(a.Field.Type, b.Field.Type)
+	to.Field.Type = promoteTypes(a.Field.Type, b.Field.Type)
 	if a.Unit != b.Unit {
 		to.Field.Type, to.Unit = batch.Int64, min(a.Unit, b.Unit)
 	}
@@ -177,7 +177,7 @@ func Merge(a, b Column) (Column, error) {
 
 // MergeInferred is like Merge for columns whose types were inferred from their values. It allows more conversions,
 // because Part.Typed can read the values again as another type: numbers as text, and scalars as lists.
-func MergeGuessed(a, b Column) (Column, error) {
+func MergeInferred(a, b Column) (Column, error) {
 	to, err := Merge(a, b)
 	if err == nil {
 		return to, nil
@@ -222,18 +222,18 @@ func (c Column) hasNestedBools() bool { return c.Kind == ipcfile.Bool && len(c.S
 
 // canMergeWithValue reports whether c can be merged with a column of kind ipcfile.Value, which is how other files may
 // represent the same column.
-func (c Column) fitsValue() bool {
+func (c Column) canMergeWithValue() bool {
 	return c.IsNested() || c.Kind == ipcfile.Image || c.Kind == ipcfile.Bool && len(c.Shape) > 0
 }
 
 // hasOnlyEmptyLists reports whether every row is an empty list, in which case c is compatible with any list type.
-func (c Column) empty() bool {
+func (c Column) hasOnlyEmptyLists() bool {
 	return c.Kind == ipcfile.Number && len(c.Shape) == 1 && c.Shape[0] == 0
 }
 
 // promoteTypes returns the smallest numeric type that can represent the values of both a and b. A mix of integers and
 // floats, or of signed integers and uint64, becomes float64, which rounds integers above 2⁵³.
-func wider(a, b batch.Type) batch.Type {
+func promoteTypes(a, b batch.Type) batch.Type {
 	group := func(t batch.Type) int { // signed, unsigned or floating-point
 		return int(t-batch.Int8) / 4
 	}
@@ -250,37 +250,37 @@ func wider(a, b batch.Type) batch.Type {
 }
 
 // As converts c to the type of target, which must be a result of Merge.
-func (c Column) As(to Column) Column {
-	if c.HasNullLists() && (to.Kind == ipcfile.JSON || to.Kind == ipcfile.Value) {
+func (c Column) As(target Column) Column {
+	if c.HasNullLists() && (target.Kind == ipcfile.JSON || target.Kind == ipcfile.Value) {
 		c = c.nullLists.json
 	}
 	if c.Kind == "" {
-		c.Field.Type = to.Field.Type
-		if to.Ragged() {
+		c.Field.Type = target.Field.Type
+		if target.Ragged() {
 			c.Offsets = make([]int32, c.Rows+1)
 		} else {
-			c.Data = make([]byte, c.Rows*to.RowBytes())
+			c.Data = make([]byte, c.Rows*target.RowBytes())
 		}
 	}
-	encodes := to.Kind == ipcfile.Value && c.Kind != ipcfile.Value && c.Kind != ""
-	if to.Ragged() && c.Offsets == nil && !encodes {
+	encodes := target.Kind == ipcfile.Value && c.Kind != ipcfile.Value && c.Kind != ""
+	if target.Ragged() && c.Offsets == nil && !encodes {
 		c.Offsets = make([]int32, c.Rows+1)
 		for i := range c.Offsets {
 			c.Offsets[i] = int32(i * c.Shape[0])
 		}
 	}
-	if to.Kind == ipcfile.JSON && (c.Kind == ipcfile.Number || c.hasNestedBools()) {
-		c.Column, c.NullValues = listsAsJSON(c, c.Exact || to.Exact), nil
+	if target.Kind == ipcfile.JSON && (c.Kind == ipcfile.Number || c.hasNestedBools()) {
+		c.Column, c.NullValues = listsAsJSON(c, c.Exact || target.Exact), nil
 	} else if encodes {
 		c.Column, c.NullValues = asValues(c), nil
-	} else if c.Field.Type != to.Field.Type {
-		c.Data = convert(c.Column, to.Field.Type)
+	} else if c.Field.Type != target.Field.Type {
+		c.Data = convert(c.Column, target.Field.Type)
 	}
-	c.Field = to.Field
-	c.Kind = to.Kind
-	c.Unit = to.Unit
-	c.LooseUnit = to.LooseUnit
-	c.Classes = to.Classes
+	c.Field = target.Field
+	c.Kind = target.Kind
+	c.Unit = target.Unit
+	c.LooseUnit = target.LooseUnit
+	c.Classes = target.Classes
 	return c
 }
 
@@ -288,28 +288,28 @@ func (c Column) As(to Column) Column {
 func convert(c batch.Column, to batch.Type) []byte {
 	switch to {
 	case batch.Int8:
-		return converted[int8](c)
+		return convertTo[int8](c)
 	case batch.Uint8:
-		return converted[uint8](c)
+		return convertTo[uint8](c)
 	case batch.Int16:
-		return converted[int16](c)
+		return convertTo[int16](c)
 	case batch.Int32:
-		return converted[int32](c)
+		return convertTo[int32](c)
 	case batch.Int64:
-		return converted[int64](c)
+		return convertTo[int64](c)
 	case batch.Uint16:
-		return converted[uint16](c)
+		return convertTo[uint16](c)
 	case batch.Uint32:
-		return converted[uint32](c)
+		return convertTo[uint32](c)
 	case batch.Uint64:
-		return converted[uint64](c)
+		return convertTo[uint64](c)
 	case batch.Float32:
-		return converted[float32](c)
+		return convertTo[float32](c)
 	}
-	return converted[float64](c)
+	return convertTo[float64](c)
 }
 
-func converted[T batch.Element](c batch.Column) []byte {
+func convertTo[T batch.Element](c batch.Column) []byte {
 	return batch.Values("", batch.Append([]T(nil), c)).Data
 }
 
@@ -331,40 +331,40 @@ func listsAsJSON(c Column, exact bool) batch.Column {
 
 // appendList appends list, which may be nested, to dst as a JSON array. NaN and infinities become null unless exact
 // is set. *null is nil or holds a null flag for each value, and is advanced past the values written.
-func appendList(to []byte, list batch.Column, null *[]bool, exact bool) []byte {
-	to = append(to, '[')
+func appendList(dst []byte, list batch.Column, null *[]bool, exact bool) []byte {
+	dst = append(dst, '[')
 	for i := range list.Rows {
 		if i > 0 {
-			to = append(to, ',')
+			dst = append(dst, ',')
 		}
 		if len(list.Shape) == 0 && *null != nil {
-			is := (*null)[0]
+			isNull := (*null)[0]
 			*null = (*null)[1:]
-			if is {
-				to = append(to, "null"...)
+			if isNull {
+				dst = append(dst, "null"...)
 				continue
 			}
 		}
 		switch item := list.Row(i); {
 		case len(list.Shape) > 0:
-			to = appendList(to, item, null, exact)
+			dst = appendList(dst, item, null, exact)
 		case list.Bool:
-			to = strconv.AppendBool(to, item.Data[0] != 0)
+			dst = strconv.AppendBool(dst, item.Data[0] != 0)
 		case list.Type == batch.Uint64:
-			to = strconv.AppendUint(to, batch.Append[uint64](nil, item)[0], 10)
+			dst = strconv.AppendUint(dst, batch.Append[uint64](nil, item)[0], 10)
 		case list.Type < batch.Float16:
-			to = strconv.AppendInt(to, batch.Append[int64](nil, item)[0], 10)
+			dst = strconv.AppendInt(dst, batch.Append[int64](nil, item)[0], 10)
 		case exact:
-			to = strconv.AppendFloat(to, batch.Append[float64](nil, item)[0], 'e', -1, 64)
+			dst = strconv.AppendFloat(dst, batch.Append[float64](nil, item)[0], 'e', -1, 64)
 		default:
 			text, err := json.Marshal(batch.Append[float64](nil, item)[0])
 			if err != nil {
 				text = []byte("null")
 			}
-			to = append(to, text...)
+			dst = append(dst, text...)
 		}
 	}
-	return append(to, ']')
+	return append(dst, ']')
 }
 
 // NumberColumn returns an empty numeric column. If shape begins with -1, the rows are variable-length lists.

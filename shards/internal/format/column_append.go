@@ -1,31 +1,31 @@
 package format
 
 // AppendRows appends a copy of the rows of src to dst. Both columns must have the same type.
-func AppendRows(to, rows *Column) {
-	to.Null = AppendFlags(to.Null, to.Rows, rows.Null, rows.Rows)
-	to.Rows += rows.Rows
-	to.Exact = to.Exact || rows.Exact
-	if to.Kind == "" {
+func AppendRows(dst, src *Column) {
+	dst.Null = AppendFlags(dst.Null, dst.Rows, src.Null, src.Rows)
+	dst.Rows += src.Rows
+	dst.Exact = dst.Exact || src.Exact
+	if dst.Kind == "" {
 		return
 	}
-	size := to.Type.Size()
-	to.NullValues = AppendFlags(to.NullValues, len(to.Data)/size, rows.NullValues, len(rows.Data)/size)
-	to.Data = append(to.Data, rows.Data...)
-	if to.Ragged() {
-		before := to.Offsets[len(to.Offsets)-1]
-		for _, offset := range rows.Offsets[1:] {
-			to.Offsets = append(to.Offsets, before+offset)
+	size := dst.Type.Size()
+	dst.NullValues = AppendFlags(dst.NullValues, len(dst.Data)/size, src.NullValues, len(src.Data)/size)
+	dst.Data = append(dst.Data, src.Data...)
+	if dst.Ragged() {
+		before := dst.Offsets[len(dst.Offsets)-1]
+		for _, offset := range src.Offsets[1:] {
+			dst.Offsets = append(dst.Offsets, before+offset)
 		}
 	}
 }
 
 // AppendFlags appends the m flags in src to the n flags in dst. In the arguments and the result, a nil slice means
 // that all flags are false.
-func AppendFlags(to []bool, n int, more []bool, m int) []bool {
-	if to == nil && more == nil {
+func AppendFlags(dst []bool, n int, src []bool, m int) []bool {
+	if dst == nil && src == nil {
 		return nil
 	}
-	to = append(to, make([]bool, n+m-len(to))...)
-	copy(to[n:], more)
-	return to
+	dst = append(dst, make([]bool, n+m-len(dst))...)
+	copy(dst[n:], src)
+	return dst
 }

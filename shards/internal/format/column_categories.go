@@ -23,7 +23,7 @@ func (c Column) Names() (names []string, null []bool, err error) {
 	case c.Kind == "":
 	case c.Kind == ipcfile.Text || c.Kind == ipcfile.JSON || c.Kind == ipcfile.Bytes && !c.Refs():
 		for i := range names {
-			if names[i], err = nameOf(c.Row(i).Data, c.Kind); err != nil {
+			if names[i], err = categoryName(c.Row(i).Data, c.Kind); err != nil {
 				return nil, nil, fault.Optionf("cannot convert column %q to a category: %w; check Options.Types", c.Name, err)
 			}
 		}
@@ -54,7 +54,7 @@ func (c Column) Names() (names []string, null []bool, err error) {
 }
 
 // categoryName converts a text, bytes or JSON value to a category name. JSON strings are unquoted.
-func nameOf(data []byte, kind ipcfile.Kind) (name string, err error) {
+func categoryName(data []byte, kind ipcfile.Kind) (name string, err error) {
 	if !utf8.Valid(data) {
 		return "", errors.New("a category name is not valid UTF-8")
 	}
@@ -66,7 +66,7 @@ func nameOf(data []byte, kind ipcfile.Kind) (name string, err error) {
 }
 
 // SortCategories sorts category names numerically if they are all numbers, and lexicographically otherwise.
-func SortNames(names []string) {
+func SortCategories(names []string) {
 	slices.Sort(names)
 	values := map[string]*big.Float{}
 	for _, name := range names {

@@ -35,7 +35,7 @@ type Stored struct {
 
 // ToStored returns the types of columns in serializable form. A column of references (see [Ref]) gets the type of the
 // bytes that it refers to.
-func Store(columns []Column) (types []Stored) {
+func ToStored(columns []Column) (types []Stored) {
 	types = slices.Grow(types, len(columns))
 	for _, c := range columns {
 		if c.Kind == "" {
@@ -52,7 +52,7 @@ func Store(columns []Column) (types []Stored) {
 }
 
 // FolderImageColumns returns the names of the columns whose images come from class directories, as in ImageFolder.
-func Photos(columns []Column) (names []string) {
+func FolderImageColumns(columns []Column) (names []string) {
 	for _, c := range columns {
 		if c.Photo {
 			names = append(names, c.Name)
@@ -62,7 +62,7 @@ func Photos(columns []Column) (names []string) {
 }
 
 // EqualLengthColumns returns the names of the columns that hold variable-length lists that happen to be equally long.
-func OneLength(columns []Column) (names []string) {
+func EqualLengthColumns(columns []Column) (names []string) {
 	for _, c := range columns {
 		if c.OneLength && (!c.Ragged() || c.Kind == ipcfile.Value) { // merging with other files may have made the column ragged
 			names = append(names, c.Name)
@@ -72,7 +72,7 @@ func OneLength(columns []Column) (names []string) {
 }
 
 // FromStored is the inverse of ToStored. It returns an empty column for each stored type.
-func Restore(types []Stored) (columns []Column) {
+func FromStored(types []Stored) (columns []Column) {
 	columns = slices.Grow(columns, len(types))
 	for _, t := range types {
 		c := Column{Kind: t.Kind, Classes: t.Classes, Unit: t.Unit, Index: t.Index, Path: t.Path, Unsure: t.Unsure, Fault: t.Fault, Note: t.Note, Photo: t.Photo, OneLength: t.OneLength, LooseUnit: t.LooseUnit, Encodings: t.Encodings, Keys: types[0].Keys}

@@ -69,7 +69,7 @@ func TestMergeGuessed(t *testing.T) {
 		{text, text, "string"},
 	} {
 		for _, pair := range [][2]format.Column{{c.a, c.b}, {c.b, c.a}} {
-			if to, err := format.MergeGuessed(pair[0], pair[1]); err != nil || to.String() != c.want {
+			if to, err := format.MergeInferred(pair[0], pair[1]); err != nil || to.String() != c.want {
 				t.Errorf("%v and %v: %v, %v, want %s", pair[0], pair[1], to, err, c.want)
 			}
 		}

@@ -20,7 +20,7 @@ type decompressor func(io.Reader) (io.ReadCloser, error)
 
 // detectDecompressor returns the decompressor whose magic number matches head, the first 4 bytes of a file, or nil if
 // none matches.
-func decompressorOf(head []byte) decompressor {
+func detectDecompressor(head []byte) decompressor {
 	switch {
 	case IsGzip(head):
 		return newGzipReader
@@ -40,13 +40,13 @@ func decompressorOf(head []byte) decompressor {
 
 // tarRecordBytes is tar's record size. When bsdtar writes to standard output, it pads the compressed data to a
 // multiple of this size.
-const tarRecord = 10240
+const tarRecordBytes = 10240
 
 // isPadding reads from in, and reports whether the remaining input is a non-empty run of zeros shorter than
 // tarRecordBytes. A longer run suggests an interrupted download into a preallocated file.
 func isPadding(in io.Reader) bool {
-	rest, err := io.ReadAll(io.LimitReader(in, tarRecord))
-	isShort := len(rest) > 0 && len(rest) < tarRecord
+	rest, err := io.ReadAll(io.LimitReader(in, tarRecordBytes))
+	isShort := len(rest) > 0 && len(rest) < tarRecordBytes
 	return err == nil && isShort && len(bytes.TrimLeft(rest, "\x00")) == 0
 }
 
@@ -114,15 +114,15 @@ var errWindow = errors.New("cannot decompress the file because its zstd window i
 type zstdReader struct {
 	io.ReadCloser
 	in    io.Reader
-	ended bool // whether the trailing padding has been read
+	atEOF bool // whether the trailing padding has been read
 }
 
 func (z *zstdReader) Read(b []byte) (int, error) {
 	n, err := z.ReadCloser.Read(b)
 	if errors.Is(err, zstd.ErrMagicMismatch) && z.in != nil {
-		z.ended, z.in = isPadding(z.in), nil
+		z.atEOF, z.in = isPadding(z.in), nil
 	}
-	if z.ended {
+	if z.atEOF {
 		return n, io.EOF
 	}
 	if errors.Is(err, zstd.ErrWindowSizeExceeded) || errors.Is(err, zstd.ErrDecoderSizeExceeded) {
@@ -133,13 +133,13 @@ func (z *zstdReader) Read(b []byte) (int, error) {
 
 // isMagicAmbiguous reports whether the compression magic number in head could be a coincidence, so that a trial
 // decompression is needed. For example, text that starts with "x^" looks like zlib data.
-func needsTrial(name string, head []byte) bool {
-	return head[0] == 'x' || !startsAlike().MatchString(name)
+func isMagicAmbiguous(name string, head []byte) bool {
+	return head[0] == 'x' || !unambiguousName().MatchString(name)
 }
 
 // unambiguousName matches the names of files that cannot start with a gzip or zstd magic number by coincidence,
 // because they are compressed, or start with text or with their format's magic number.
-var startsAlike = lazy.Regexp(`(\.(t?gz|zstd?|idx|[ct]sv|jsonl?|txt|tar)|-ubyte)$`)
+var unambiguousName = lazy.Regexp(`(\.(t?gz|zstd?|idx|[ct]sv|jsonl?|txt|tar)|-ubyte)$`)
 
 // trialBytes is the amount of input used for a trial decompression. It is larger than a zstd block.
 const trialBytes = 256 << 10
@@ -160,14 +160,14 @@ func (d decompressor) accepts(start []byte) bool {
 }
 
 // CompressionSuffixes lists the file name suffixes of the supported compression formats, and "" for no compression.
-var Compressions = []string{"", ".gz", ".zst"}
+var CompressionSuffixes = []string{"", ".gz", ".zst"}
 
 // TrimCompression removes any compression suffix from a file name. It replaces .tgz with .tar.
-func Uncompressed(name string) string {
+func TrimCompression(name string) string {
 	if strings.HasSuffix(name, ".tgz") {
 		return strings.TrimSuffix(name, ".tgz") + ".tar"
 	}
-	for _, suffix := range Compressions {
+	for _, suffix := range CompressionSuffixes {
 		name = strings.TrimSuffix(name, suffix)
 	}
 	return name

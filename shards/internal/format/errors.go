@@ -11,7 +11,7 @@ import (
 
 // ExplainEOF replaces io.EOF and io.ErrUnexpectedEOF with an error saying that the file is truncated. It returns
 // other errors unchanged.
-func Truncated(err error) error {
+func ExplainEOF(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return errors.New("the file is truncated; copy it again")
 	}
@@ -20,7 +20,7 @@ func Truncated(err error) error {
 
 // MatchesMagic reports whether file starts with magic, or is a truncated prefix of magic. It returns false if reading
 // fails.
-func BeginsLike(file io.ReaderAt, magic string) bool {
+func MatchesMagic(file io.ReaderAt, magic string) bool {
 	head := make([]byte, len(magic))
 	n, err := file.ReadAt(head, 0)
 	return (err == nil || err == io.EOF) && string(head[:n]) == magic[:n]
@@ -60,19 +60,19 @@ func (e *TypeError) Error() string { return e.Err.Error() }
 func (e *TypeError) Unwrap() []error { return []error{e.Err, ErrType} }
 
 // markedError wraps an error so that errors.Is also matches a sentinel error. The message is unchanged.
-type marked struct {
+type markedError struct {
 	error
-	as error
+	sentinel error
 }
 
-func (m *marked) Unwrap() []error { return []error{m.error, m.as} }
+func (m *markedError) Unwrap() []error { return []error{m.error, m.sentinel} }
 
 // Mark wraps err so that errors.Is also matches sentinel, without changing the message. It returns nil if err is nil.
-func Mark(err, as error) error {
+func Mark(err, sentinel error) error {
 	if err == nil {
 		return nil
 	}
-	return &marked{err, as}
+	return &markedError{err, sentinel}
 }
 
 // lineError records an error and its line number in a text file.
@@ -89,18 +89,18 @@ func (e *lineError) Unwrap() error { return e.err }
 var ErrChecksum = errors.New("checksum mismatch: the file is corrupt; copy the file again")
 
 // wrapReadErrors returns a copy of p whose Read function passes its errors through markUnreadable.
-func (p Part) markingUnreadable() Part {
+func (p Part) wrapReadErrors() Part {
 	read, typed := p.Read, p.Typed
-	p.Read = func(ctx context.Context, write func([]Column) error) error { return unreadableFile(read(ctx, write)) }
+	p.Read = func(ctx context.Context, write func([]Column) error) error { return markUnreadable(read(ctx, write)) }
 	if typed != nil {
-		p.Typed = func(columns []Column) Part { return typed(columns).markingUnreadable() }
+		p.Typed = func(columns []Column) Part { return typed(columns).wrapReadErrors() }
 	}
 	return p
 }
 
 // markUnreadable classifies err as caused by an unreadable file. An error in a line of text is returned unchanged,
 // because different parsing options may fix it.
-func unreadableFile(err error) error {
+func markUnreadable(err error) error {
 	if _, ok := errors.AsType[*lineError](err); ok {
 		return err
 	}
@@ -113,5 +113,5 @@ var (
 	// ErrUnstreamable indicates that a file is valid, but cannot be read with Mode.Streamed.
 	ErrUnstreamable = errors.New("the file cannot be streamed because its data is not stored in row order")
 	// ErrRestOfFile marks an error that makes the rest of the file unreadable, so skipping the row does not help.
-	ErrRest = errors.New("the rest of the file cannot be read")
+	ErrRestOfFile = errors.New("the rest of the file cannot be read")
 )

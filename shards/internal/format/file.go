@@ -21,22 +21,22 @@ type File struct{ source.File }
 // OpenSequential opens the file for reading from start to end. The result also implements io.Seeker, which can skip
 // bytes if the file is local and uncompressed.
 func (f *File) OpenSequential(ctx context.Context) (io.ReadCloser, error) {
-	in, err := f.openListed(ctx)
-	if !errors.Is(err, source.ErrDecoded) {
+	in, err := f.openWithKnownSize(ctx)
+	if !errors.Is(err, source.ErrDecompressed) {
 		return in, err
 	}
 	sent, err := source.Measure(ctx, f.File)
 	if err != nil {
 		return nil, err
 	}
-	return (&File{sent}).openListed(ctx)
+	return (&File{sent}).openWithKnownSize(ctx)
 }
 
 // openWithKnownSize implements OpenSequential, assuming that f.Size is the size of the download. It returns
-// source.ErrDecoded if the size differs.
-func (f *File) openListed(ctx context.Context) (io.ReadCloser, error) {
-	if guessed().MatchString(BareName(f.Name)) {
-		ctx = source.Scanning(ctx)
+// source.ErrDecompressed if the size differs.
+func (f *File) openWithKnownSize(ctx context.Context) (io.ReadCloser, error) {
+	if csvOrJSONName().MatchString(BareName(f.Name)) {
+		ctx = source.WithScanning(ctx)
 	}
 	raw, err := source.OpenSequential(ctx, f.File)
 	if err != nil {
@@ -47,13 +47,13 @@ func (f *File) openListed(ctx context.Context) (io.ReadCloser, error) {
 	if err != nil && !errors.Is(err, io.EOF) {
 		return nil, errors.Join(err, raw.Close())
 	}
-	s := &reader{Reader: in, close: []func() error{raw.Close}}
-	if decompressorOf(head) == nil {
+	s := &sequentialReader{Reader: in, closeFuncs: []func() error{raw.Close}}
+	if detectDecompressor(head) == nil {
 		s.file, _ = raw.(io.Seeker)
 		return s, nil
 	}
 	encoded := source.IsRemote(f.Name) && IsGzip(head)
-	err = f.decompress(s, needsTrial(f.Name, head))
+	err = f.decompress(s, isMagicAmbiguous(f.Name, head))
 	if err == nil && encoded { // HTTP Content-Encoding may add gzip on top of an already compressed file
 		err = f.decompress(s, true)
 	}
@@ -65,15 +65,15 @@ func (f *File) openListed(ctx context.Context) (io.ReadCloser, error) {
 
 // decompress wraps s.Reader in a decompressor if the data starts with a compression magic number. If verify is set,
 // it does so only if a trial decompression succeeds.
-func (f *File) decompress(s *reader, trial bool) error {
+func (f *File) decompress(s *sequentialReader, verify bool) error {
 	in := bufio.NewReader(s.Reader)
 	s.Reader = in
 	head, _ := in.Peek(4) // Read returns the error again
-	decompress := decompressorOf(head)
+	decompress := detectDecompressor(head)
 	if decompress == nil {
 		return nil
 	}
-	if trial {
+	if verify {
 		in = bufio.NewReaderSize(in, trialBytes)
 		s.Reader = in
 		start, err := in.Peek(trialBytes)
@@ -86,24 +86,24 @@ func (f *File) decompress(s *reader, trial bool) error {
 	}
 	z, err := decompress(in)
 	if err != nil {
-		return f.Err(Truncated(err))
+		return f.Err(ExplainEOF(err))
 	}
 	s.Reader = z
-	s.close = append(s.close, func() error { z.Close(); return nil }) // Read has already reported any error
+	s.closeFuncs = append(s.closeFuncs, func() error { z.Close(); return nil }) // Read has already reported any error
 	return nil
 }
 
 // HasTruncatedCompression reports whether the file is compressed, and is cut off before trialBytes bytes can be
 // decompressed.
-func (f *File) EndsWithinCompression(ctx context.Context) bool {
-	raw, err := source.OpenSequential(source.Peeking(ctx), f.File)
+func (f *File) HasTruncatedCompression(ctx context.Context) bool {
+	raw, err := source.OpenSequential(source.WithPeeking(ctx), f.File)
 	if err != nil {
 		return false
 	}
 	defer raw.Close()
 	in := bufio.NewReader(raw)
 	head, _ := in.Peek(4) // Read returns the error again
-	decompress := decompressorOf(head)
+	decompress := detectDecompressor(head)
 	if decompress == nil {
 		return false
 	}
@@ -117,17 +117,17 @@ func (f *File) EndsWithinCompression(ctx context.Context) bool {
 
 // csvOrJSONName matches the names of CSV, TSV and JSON files. These files are read again if a later row does not
 // match the inferred column types.
-var guessed = lazy.Regexp(`\.([ct]sv|jsonl?|ndjson)$`)
+var csvOrJSONName = lazy.Regexp(`\.([ct]sv|jsonl?|ndjson)$`)
 
 // sequentialReader is the io.ReadCloser that File.OpenSequential returns.
-type reader struct {
+type sequentialReader struct {
 	io.Reader
-	close []func() error
-	file  io.Seeker // the underlying file, or nil if seeking is not supported
+	closeFuncs []func() error
+	file       io.Seeker // the underlying file, or nil if seeking is not supported
 }
 
 // Seek implements io.Seeker. It supports only io.SeekCurrent.
-func (s *reader) Seek(offset int64, whence int) (int64, error) {
+func (s *sequentialReader) Seek(offset int64, whence int) (int64, error) {
 	if s.file == nil {
 		return 0, errors.ErrUnsupported
 	}
@@ -137,8 +137,8 @@ func (s *reader) Seek(offset int64, whence int) (int64, error) {
 	return at, err
 }
 
-func (s *reader) Close() (err error) {
-	for _, c := range s.close {
+func (s *sequentialReader) Close() (err error) {
+	for _, c := range s.closeFuncs {
 		err = errors.Join(err, c())
 	}
 	return err
@@ -154,30 +154,30 @@ func (f *File) Open(ctx context.Context) (source.Reader, int64, error) {
 	head := make([]byte, 4)
 	n, err := r.ReadAt(head, 0)
 	switch {
-	case errors.Is(err, source.ErrDecoded): // OpenSequential handles this case
+	case errors.Is(err, source.ErrDecompressed): // OpenSequential handles this case
 	case err != nil && !errors.Is(err, io.EOF):
 		return nil, 0, errors.Join(err, r.Close())
-	case decompressorOf(head[:n]) == nil:
+	case detectDecompressor(head[:n]) == nil:
 		return r, f.Size, nil
 	}
 	if err := r.Close(); err != nil {
 		return nil, 0, err
 	}
-	in, err := f.OpenSequential(source.Scanning(ctx)) // the file is opened again for each of its parts
+	in, err := f.OpenSequential(source.WithScanning(ctx)) // the file is opened again for each of its parts
 	if err != nil {
 		return nil, 0, err
 	}
 	defer in.Close()
-	temp, size, err := Temporary(in)
+	temp, size, err := CopyToTempFile(in)
 	if err != nil {
-		return nil, 0, f.Err(Truncated(err))
+		return nil, 0, f.Err(ExplainEOF(err))
 	}
 	return temp, size, nil
 }
 
 // CopyToTempFile copies its input to a temporary file, and returns the file and its size. The file is deleted when it
 // is closed.
-func Temporary(in io.Reader) (*os.File, int64, error) {
+func CopyToTempFile(in io.Reader) (*os.File, int64, error) {
 	temp, err := os.CreateTemp("", "shardfeed-*")
 	if err != nil {
 		return nil, 0, err
@@ -190,9 +190,9 @@ func Temporary(in io.Reader) (*os.File, int64, error) {
 }
 
 // Sibling finds the file with the given name in f's directory. It also tries the name with each compression suffix.
-func (f *File) Beside(ctx context.Context, name string) (*File, error) {
-	for _, suffix := range Compressions {
-		if file, err := source.Beside(ctx, f.File, name+suffix); err == nil {
+func (f *File) Sibling(ctx context.Context, name string) (*File, error) {
+	for _, suffix := range CompressionSuffixes {
+		if file, err := source.Sibling(ctx, f.File, name+suffix); err == nil {
 			return &File{file}, nil
 		} else if !errors.Is(err, fs.ErrNotExist) {
 			return nil, err
@@ -215,7 +215,7 @@ func (f *File) ErrInRow(err error, row int) error {
 
 // Head returns up to the first 4 KiB of file, after decompression. UTF-16 text is converted to UTF-8.
 func Head(ctx context.Context, file source.File) ([]byte, error) {
-	return source.Head(ctx, file, func() ([]byte, error) { return readHead(source.Peeking(ctx), &File{file}) })
+	return source.Head(ctx, file, func() ([]byte, error) { return readHead(source.WithPeeking(ctx), &File{file}) })
 }
 
 func readHead(ctx context.Context, f *File) ([]byte, error) {
@@ -238,9 +238,9 @@ func readHead(ctx context.Context, f *File) ([]byte, error) {
 
 // ReadCloser returns an io.ReadCloser that reads from r, and whose Close method closes all closers.
 func ReadCloser(r io.Reader, closers ...io.Closer) io.ReadCloser {
-	s := &reader{Reader: r}
+	s := &sequentialReader{Reader: r}
 	for _, c := range closers {
-		s.close = append(s.close, c.Close)
+		s.closeFuncs = append(s.closeFuncs, c.Close)
 	}
 	return s
 }

@@ -74,10 +74,10 @@ type Format struct {
 	// HasManifest indicates that the files without rows are manifests that list the data files, like the index.json
 	// of MDS. Sniff is called on a manifest, which also determines the file order. Each part reads only the file that
 	// it is named after.
-	Listed bool
+	HasManifest bool
 
 	// ReadsSiblings indicates that Open looks for additional files with [File.Sibling].
-	Beside bool
+	ReadsSiblings bool
 	// Companion, if not nil, returns the name of the metadata file for the named data file. The metadata file need
 	// not exist.
 	Companion func(name string) string
@@ -143,7 +143,7 @@ type Format struct {
 
 	// LegacyRowsHint returns advice on how to get the rows that shardfeed's first release read from files. It returns
 	// "" if the rows are unchanged.
-	OldRows func(opts Options, files []source.File) string
+	LegacyRowsHint func(opts Options, files []source.File) string
 }
 
 // Always returns true for any files. It can be assigned to Format.Flat and Format.JSON.
@@ -163,7 +163,7 @@ func (f *Format) RowFiles(files []source.File) []source.File {
 	if f.HasRows == nil {
 		return files
 	}
-	rows := FilesWith(files, ByExt(f.HasRows))
+	rows := FilterByName(files, MemoizeByExt(f.HasRows))
 	if rows == nil { // the format was detected by content, not by file name
 		return files
 	}
@@ -173,15 +173,15 @@ func (f *Format) RowFiles(files []source.File) []source.File {
 // Parts calls f.Open, and fills in the default fields of the resulting parts. Errors from opening or reading the
 // parts are classified as unreadable-file errors.
 func (f *Format) Parts(ctx context.Context, set *Set) ([]Part, error) {
-	parts, err := f.Open(source.Peeking(ctx), set)
+	parts, err := f.Open(source.WithPeeking(ctx), set)
 	if err != nil {
-		return nil, unreadableFile(err)
+		return nil, markUnreadable(err)
 	}
 	if set.partsPerFile == nil && len(set.Files) > 0 {
-		complete(parts, set.Files)
+		setPartDefaults(parts, set.Files)
 	}
 	for i, p := range parts {
-		parts[i] = p.markingUnreadable()
+		parts[i] = p.wrapReadErrors()
 	}
 	return parts, nil
 }

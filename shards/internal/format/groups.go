@@ -55,7 +55,7 @@ func (g Groups) Len(files int) int {
 }
 
 // FileIndices returns the indices of the files in group i, given the total number of files.
-func (g Groups) Of(i, files int) []int {
+func (g Groups) FileIndices(i, files int) []int {
 	if g.Lists != nil {
 		return g.Lists[i]
 	}
@@ -73,7 +73,7 @@ func (g Groups) Of(i, files int) []int {
 // opens the files and returns the parts of each group.
 func (f *Format) Groups(ctx context.Context, set Set) (g Groups, parts [][]Part, err error) {
 	if !f.OneGroup {
-		g.Shared = &Shared{HiveTexts: HiveTexts(set.Files)}
+		g.Shared = &Shared{HiveTexts: TextPartitions(set.Files)}
 		set.Learned = g.Shared
 	}
 	if f.Footers {

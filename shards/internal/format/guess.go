@@ -9,43 +9,43 @@ import (
 
 // TypeInference reads a file whose column types, represented by T, must be inferred from its values. It infers them
 // from the first MiB, and scans the whole file only if a later value does not match.
-type Guess[T any] struct {
+type TypeInference[T any] struct {
 	// Infer infers the types from approximately the first limit bytes.
-	Look func(ctx context.Context, limit int) (T, error)
+	Infer func(ctx context.Context, limit int) (T, error)
 	// ReadRows reads all rows with the given types. It returns ErrType if a value does not match.
-	Rows func(ctx context.Context, types T, write func([]Column) error) error
+	ReadRows func(ctx context.Context, types T, write func([]Column) error) error
 	// FromColumns returns the types with which ReadRows produces the given columns.
-	Of func(columns []Column) T
+	FromColumns func(columns []Column) T
 	// NoRescan disables the full scan, so that a mismatch makes Part.Read fail with ErrType. See Mode.Streamed.
-	Final bool
+	NoRescan bool
 
 	mutex sync.Mutex
 	types *T // the result of the full scan, or nil if there has been none
 }
 
 // Part returns a Part with the given name that reads the whole file.
-func (g *Guess[T]) Part(name string) Part {
+func (g *TypeInference[T]) Part(name string) Part {
 	return Part{Name: name, Rows: -1, Read: g.read, Typed: func(columns []Column) Part {
-		types := g.Of(columns)
-		return Part{Name: name, Rows: -1, Read: func(ctx context.Context, write func([]Column) error) error { return g.Rows(ctx, types, write) }}
+		types := g.FromColumns(columns)
+		return Part{Name: name, Rows: -1, Read: func(ctx context.Context, write func([]Column) error) error { return g.ReadRows(ctx, types, write) }}
 	}}
 }
 
-func (g *Guess[T]) read(ctx context.Context, write func([]Column) error) error {
+func (g *TypeInference[T]) read(ctx context.Context, write func([]Column) error) error {
 	g.mutex.Lock()
 	known := g.types
 	g.mutex.Unlock()
 	if known != nil {
-		return g.Rows(ctx, *known, write)
+		return g.ReadRows(ctx, *known, write)
 	}
-	types, err := g.Look(ctx, BlockBytes)
+	types, err := g.Infer(ctx, BlockBytes)
 	if err != nil {
 		return err
 	}
-	if err := g.Rows(ctx, types, write); g.Final || !errors.Is(err, ErrType) {
+	if err := g.ReadRows(ctx, types, write); g.NoRescan || !errors.Is(err, ErrType) {
 		return err
 	}
-	if types, err = g.Look(ctx, math.MaxInt); err != nil {
+	if types, err = g.Infer(ctx, math.MaxInt); err != nil {
 		return err
 	}
 	g.mutex.Lock()

@@ -17,55 +17,55 @@ import (
 // column, as in year=2026/label=cat/0.parquet. Partition columns are not stored in the files.
 
 // partition is a Hive partition: a column name and value, parsed from a directory name such as year=2026.
-type pair struct{ column, value string }
+type partition struct{ column, value string }
 
 // hiveNull represents a null value in the name of a partition directory.
-const null = "__HIVE_DEFAULT_PARTITION__"
+const hiveNull = "__HIVE_DEFAULT_PARTITION__"
 
 // parsePartitions returns the Hive partitions in the path of f. It includes those below the directory that the user
 // specified, and any at the end of that directory's path. Opening year=2026 directly therefore yields the same
 // columns as opening its parent.
-func pairs(f source.File) (all []pair) {
+func parsePartitions(f source.File) (all []partition) {
 	dirs := strings.Split(path.Dir(f.FirstName()), "/")
 	first := len(dirs) - strings.Count(f.Below(), "/")
-	for first > 0 && isPair(dirs[first-1]) {
+	for first > 0 && isPartitionDir(dirs[first-1]) {
 		first--
 	}
 	for _, dir := range dirs[first:] {
-		if !isPair(dir) {
+		if !isPartitionDir(dir) {
 			continue
 		}
 		column, value, _ := strings.Cut(dir, "=")
 		if text, err := url.PathUnescape(value); err == nil {
 			value = text
 		}
-		all = append(all, pair{column, value})
+		all = append(all, partition{column, value})
 	}
 	return all
 }
 
 // isPartitionDir reports whether dir has the form column=value. It rejects URL query parameters, which follow a
 // question mark.
-func isPair(dir string) bool {
+func isPartitionDir(dir string) bool {
 	column, _, ok := strings.Cut(dir, "=")
 	return ok && column != "" && !strings.Contains(column, "?")
 }
 
-func (s *Set) hiveTexts() map[string]bool {
+func (s *Set) textPartitions() map[string]bool {
 	if s.Shared != nil {
 		return s.Shared.HiveTexts
 	}
-	return HiveTexts(s.Files)
+	return TextPartitions(s.Files)
 }
 
 // TextPartitions reports, for each Hive partition column in the paths of files, whether it is a text column. A column
 // is numeric only if all its non-null values are integers.
-func HiveTexts(files []source.File) map[string]bool {
+func TextPartitions(files []source.File) map[string]bool {
 	texts := map[string]bool{}
 	for _, f := range files {
-		for _, p := range pairs(f) {
+		for _, p := range parsePartitions(f) {
 			_, err := strconv.ParseInt(p.value, 10, 64)
-			texts[p.column] = texts[p.column] || err != nil && p.value != null
+			texts[p.column] = texts[p.column] || err != nil && p.value != hiveNull
 		}
 	}
 	return texts
@@ -73,23 +73,23 @@ func HiveTexts(files []source.File) map[string]bool {
 
 // addPartitions adds the Hive partition columns to all parts, where parts[i] holds the parts of s.Files[i].
 func (s *Set) addPartitions(parts [][]Part) {
-	texts := s.hiveTexts()
+	texts := s.textPartitions()
 	for i, f := range s.Files {
-		var same []Column
-		for _, p := range pairs(f) {
+		var constants []Column
+		for _, p := range parsePartitions(f) {
 			number, _ := strconv.ParseInt(p.value, 10, 64)
 			switch {
-			case p.value == null:
-				same = append(same, Nulls(p.column, 1))
+			case p.value == hiveNull:
+				constants = append(constants, Nulls(p.column, 1))
 			case texts[p.column]:
-				same = append(same, Column{Column: batch.Ragged(p.column, [][]uint8{[]byte(p.value)}), Kind: ipcfile.Text})
+				constants = append(constants, Column{Column: batch.Ragged(p.column, [][]uint8{[]byte(p.value)}), Kind: ipcfile.Text})
 			default:
-				same = append(same, Column{Column: batch.Values(p.column, []int64{number}), Kind: ipcfile.Number})
+				constants = append(constants, Column{Column: batch.Values(p.column, []int64{number}), Kind: ipcfile.Number})
 			}
 		}
 		for k := range parts[i] {
-			if len(same) > 0 {
-				parts[i][k] = parts[i][k].with(same)
+			if len(constants) > 0 {
+				parts[i][k] = parts[i][k].withConstants(constants)
 			}
 		}
 	}
@@ -97,11 +97,11 @@ func (s *Set) addPartitions(parts [][]Part) {
 
 // withConstants returns a copy of p with additional columns that have the same value in every row. Each column in
 // constants holds one row, and is ignored if p already has a column with that name.
-func (p Part) with(same []Column) Part {
+func (p Part) withConstants(constants []Column) Part {
 	read, typed := p.Read, p.Typed
 	add := func(columns []Column, rows int) []Column {
 		columns = slices.Clip(columns)
-		for _, c := range same {
+		for _, c := range constants {
 			if !slices.ContainsFunc(columns, func(other Column) bool { return other.Name == c.Name }) {
 				columns = append(columns, c.repeat(rows))
 			}
@@ -115,7 +115,7 @@ func (p Part) with(same []Column) Part {
 		return read(ctx, func(columns []Column) error { return write(add(columns, columns[0].Rows)) })
 	}
 	if typed != nil {
-		p.Typed = func(columns []Column) Part { return typed(columns).with(same) }
+		p.Typed = func(columns []Column) Part { return typed(columns).withConstants(constants) }
 	}
 	return p
 }

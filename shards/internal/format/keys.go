@@ -53,7 +53,7 @@ func MergeKeys(a, b []Key) []Key {
 // ColumnOrder returns a comparison function that sorts column names in the order of keys, or nil if keys is nil. The
 // members of an object stay together, at the position of the object's key. Columns without a key, such as Hive
 // partition columns, come last.
-func OrderOf(keys []Key) func(a, b string) int {
+func ColumnOrder(keys []Key) func(a, b string) int {
 	if keys == nil {
 		return nil
 	}
@@ -70,7 +70,7 @@ func OrderOf(keys []Key) func(a, b string) int {
 }
 
 // TrackColumnKeys makes r record a Key for every new column. Call it if the rows mix JSON with other columns.
-func (r *Rows) ListKeys() { r.listsKeys = true }
+func (r *Rows) TrackColumnKeys() { r.tracksColumnKeys = true }
 
 // AddKey records that key occurs in the current row, and returns its position in the key list. Pass that position as
 // index when the key occurs again, so that the list does not grow with every row.

@@ -22,23 +22,23 @@ var (
 )
 
 // MediaType is a category of media files: images, audio or video.
-type Medium struct {
+type MediaType struct {
 	Column string // the name of the column that holds the files
 	Kind   ipcfile.Kind
-	number int // a unique index from 0 to 2
+	index  int // a unique index from 0 to 2
 }
 
 // The supported media types.
 var (
-	ImageMedium = &Medium{"image", ipcfile.Image, 0}
-	AudioMedium = &Medium{"audio", ipcfile.Bytes, 1}
-	VideoMedium = &Medium{"video", ipcfile.Bytes, 2}
+	ImageMedia = &MediaType{"image", ipcfile.Image, 0}
+	AudioMedia = &MediaType{"audio", ipcfile.Bytes, 1}
+	VideoMedia = &MediaType{"video", ipcfile.Bytes, 2}
 )
 
-var mediaByExt = func() map[string]*Medium {
-	all := map[string]*Medium{}
-	for m, exts := range map[*Medium][]string{
-		ImageMedium: slices.Concat(ImageExts, ImageAliases, PillowExts), AudioMedium: AudioExts, VideoMedium: VideoExts,
+var mediaByExt = func() map[string]*MediaType {
+	all := map[string]*MediaType{}
+	for m, exts := range map[*MediaType][]string{
+		ImageMedia: slices.Concat(ImageExts, ImageAliases, PillowExts), AudioMedia: AudioExts, VideoMedia: VideoExts,
 	} {
 		for _, ext := range exts {
 			all[ext] = m
@@ -48,7 +48,7 @@ var mediaByExt = func() map[string]*Medium {
 }()
 
 // MediaTypeOf returns the media type that the extension of name indicates, or nil if it is not a media file.
-func MediumOf(name string) *Medium { return mediaByExt[Ext(name)] }
+func MediaTypeOf(name string) *MediaType { return mediaByExt[Ext(name)] }
 
 // IsCommonImage reports whether name has the extension of an image format that package images can decode.
 func IsCommonImage(name string) bool {
@@ -58,7 +58,7 @@ func IsCommonImage(name string) bool {
 
 // MemoizeByExt wraps f to cache its results for media and caption files by extension. For those files, the result of
 // f must depend only on the extension. The returned function is not safe for concurrent use.
-func ByExt[T any](f func(name string) T) func(name string) T {
+func MemoizeByExt[T any](f func(name string) T) func(name string) T {
 	var exts []string
 	var results []T
 	return func(name string) T {
@@ -68,7 +68,7 @@ func ByExt[T any](f func(name string) T) func(name string) T {
 			}
 		}
 		result := f(name)
-		if ext := path.Ext(name); len(exts) < 8 && (IsSample(ext) || IsCaption(ext)) {
+		if ext := path.Ext(name); len(exts) < 8 && (IsMediaFile(ext) || IsCaption(ext)) {
 			exts, results = append(exts, ext), append(results, result)
 		}
 		return result
@@ -76,29 +76,29 @@ func ByExt[T any](f func(name string) T) func(name string) T {
 }
 
 // MainMediaType returns the most common media type among files, or nil if there are no media files.
-func MainMedium(files []source.File) (most *Medium) {
+func MainMediaType(files []source.File) (commonest *MediaType) {
 	var counts [3]int
-	of := ByExt(MediumOf)
+	typeOf := MemoizeByExt(MediaTypeOf)
 	for i := range files {
-		if m := of(files[i].Name); m != nil {
-			counts[m.number]++
-			if most == nil || counts[m.number] > counts[most.number] {
-				most = m
+		if m := typeOf(files[i].Name); m != nil {
+			counts[m.index]++
+			if commonest == nil || counts[m.index] > counts[commonest.index] {
+				commonest = m
 			}
 		}
 	}
-	return most
+	return commonest
 }
 
 // Matches reports whether the named file is of media type m. Video files also match the audio type, because video
 // containers can hold audio.
-func (m *Medium) Has(name string) bool {
-	own := MediumOf(name)
-	return own == m || m == AudioMedium && own == VideoMedium
+func (m *MediaType) Matches(name string) bool {
+	fileType := MediaTypeOf(name)
+	return fileType == m || m == AudioMedia && fileType == VideoMedia
 }
 
 // IsMediaFile reports whether name has an image, audio or video extension.
-func IsSample(name string) bool { return MediumOf(name) != nil }
+func IsMediaFile(name string) bool { return MediaTypeOf(name) != nil }
 
 // IsCaption reports whether name has the extension of a caption file: .txt or .caption.
 func IsCaption(name string) bool {

@@ -9,44 +9,44 @@ import (
 // Every warning that makes shards.Verify fail has one of these phrases after the file name. The phrases must not
 // change, because the cache and indexes store warnings as text.
 const (
-	disagrees    = ": it doesn't agree with "
-	rowsMissing  = ": rows may be missing: "
-	rowsRepeated = ": rows may be stale or repeated: "
+	mismatchPhrase     = ": it doesn't agree with "
+	missingRowsPhrase  = ": rows may be missing: "
+	repeatedRowsPhrase = ": rows may be stale or repeated: "
 )
 
 // WarnMismatch warns that file is inconsistent with the header or index named by metadata. The file's rows are still
 // read, because saved states rely on them, but shards.Verify counts the file as bad.
-func WarnOfMismatch(ctx context.Context, file, describer, how string) {
-	Warn(ctx, fmt.Sprintf("%s%s%s: %s; copy the data again", file, disagrees, describer, how))
+func WarnMismatch(ctx context.Context, file, metadata, detail string) {
+	Warn(ctx, fmt.Sprintf("%s%s%s: %s; copy the data again", file, mismatchPhrase, metadata, detail))
 }
 
 // CompareSize calls WarnMismatch if the file's size differs from expected. metadata names the header or index that
 // declares the expected size.
-func CompareSize(ctx context.Context, file string, size int64, describer string, described int64) {
-	if size < described {
-		WarnOfMismatch(ctx, file, describer, fmt.Sprintf("the file has only %d of %d bytes, so it may be truncated",
-			size, described))
-	} else if size > described {
-		WarnOfMismatch(ctx, file, describer, fmt.Sprintf("the file has %d bytes, expected %d", size, described))
+func CompareSize(ctx context.Context, file string, size int64, metadata string, expected int64) {
+	if size < expected {
+		WarnMismatch(ctx, file, metadata, fmt.Sprintf("the file has only %d of %d bytes, so it may be truncated",
+			size, expected))
+	} else if size > expected {
+		WarnMismatch(ctx, file, metadata, fmt.Sprintf("the file has %d bytes, expected %d", size, expected))
 	}
 }
 
 // MissingRowsWarning formats a warning that a file, or a series of files, appears to be incomplete. The warning makes
 // shards.Verify fail.
-func MissingRows(file, evidence, advice string) string {
-	return file + rowsMissing + evidence + "; " + advice
+func MissingRowsWarning(file, evidence, advice string) string {
+	return file + missingRowsPhrase + evidence + "; " + advice
 }
 
 // RepeatedRowsWarning formats a warning that the dataset appears to include stale or duplicate files. The warning
 // makes shards.Verify fail.
-func RepeatedRows(file, evidence, advice string) string {
-	return file + rowsRepeated + evidence + "; " + advice
+func RepeatedRowsWarning(file, evidence, advice string) string {
+	return file + repeatedRowsPhrase + evidence + "; " + advice
 }
 
 // ParseMismatch extracts the file name from a warning created by WarnMismatch, MissingRowsWarning or
 // RepeatedRowsWarning. ok is false for any other warning.
-func Mismatched(warning string) (file string, ok bool) {
-	for _, phrase := range []string{disagrees, rowsMissing, rowsRepeated} {
+func ParseMismatch(warning string) (file string, ok bool) {
+	for _, phrase := range []string{mismatchPhrase, missingRowsPhrase, repeatedRowsPhrase} {
 		if file, _, ok := strings.Cut(warning, phrase); ok {
 			return file, true
 		}
@@ -57,7 +57,7 @@ func Mismatched(warning string) (file string, ok bool) {
 // Mismatches returns the warnings that report inconsistent files, as recognized by ParseMismatch.
 func Mismatches(warnings []string) (mismatches []string) {
 	for _, warning := range warnings {
-		if _, ok := Mismatched(warning); ok {
+		if _, ok := ParseMismatch(warning); ok {
 			mismatches = append(mismatches, warning)
 		}
 	}

@@ -18,7 +18,7 @@ func InMetaDir(f source.File) bool { return metaDir().MatchString(f.Below()) }
 
 // GlobPattern returns a glob pattern that matches files, which must all have the same format. Files in metadata
 // directories are ignored unless there are no other files.
-func PatternOf(files []source.File) string {
+func GlobPattern(files []source.File) string {
 	data := slices.DeleteFunc(slices.Clone(files), InMetaDir)
 	if len(data) > 0 {
 		files = data
@@ -42,13 +42,13 @@ func PatternOf(files []source.File) string {
 }
 
 // FilterByName returns the files whose names satisfy keep. The result may share memory with files.
-func FilesWith(files []source.File, test func(name string) bool) []source.File {
-	return source.Filter(files, func(f *source.File) bool { return test(f.Name) })
+func FilterByName(files []source.File, keep func(name string) bool) []source.File {
+	return source.Filter(files, func(f *source.File) bool { return keep(f.Name) })
 }
 
 // MemoizeByDir returns a function that applies f to the directory of a path, as returned by path.Split. It caches the
 // last result, because consecutive files are usually in the same directory.
-func ByDir[T any](f func(dir string) T) func(name string) T {
+func MemoizeByDir[T any](f func(dir string) T) func(name string) T {
 	last, result := "", f("")
 	return func(name string) T {
 		if rest, ok := strings.CutPrefix(name, last); !ok || strings.IndexByte(rest, '/') >= 0 {
@@ -60,7 +60,7 @@ func ByDir[T any](f func(dir string) T) func(name string) T {
 }
 
 // SummarizeNames abbreviates a list of n names for a message, as in "a.csv and 2 more".
-func FirstAndMore(first string, n int) string {
+func SummarizeNames(first string, n int) string {
 	if n == 1 {
 		return first
 	}
@@ -72,13 +72,13 @@ func TrimExt(name string) string { return strings.TrimSuffix(name, path.Ext(name
 
 // IsAuxiliary reports whether name is a well-known file that accompanies a dataset without being part of it, such as
 // a README, a configuration file or a cached copy of the data.
-func IsNote(name string) bool {
+func IsAuxiliary(name string) bool {
 	name = path.Base(name)
 	copied := strings.HasPrefix(name, "cache-") && strings.HasSuffix(name, ".arrow") // written by Python's datasets library
-	return copied || slices.Contains(notes, name)
+	return copied || slices.Contains(auxiliaryNames, name)
 }
 
-var notes = []string{
+var auxiliaryNames = []string{
 	"columns.json", "config.json", "dataset_dict.json", "dataset_info.json", "dataset_infos.json", "state.json",
 	"LICENSE", "LICENSE.txt", "README.md", "README.txt", "requirements.txt",
 	"Thumbs.db", "desktop.ini", // created by Windows
@@ -87,17 +87,17 @@ var notes = []string{
 // BareName returns the last element of a path in lower case, without a compression suffix or a shard number such as
 // -00001-of-00128.
 func BareName(name string) string {
-	if name = Uncompressed(path.Base(name)); strings.Contains(name, "-of-") {
-		name = partNumber().ReplaceAllString(name, "")
+	if name = TrimCompression(path.Base(name)); strings.Contains(name, "-of-") {
+		name = shardNumber().ReplaceAllString(name, "")
 	}
-	return strings.ToLower(Uncompressed(name))
+	return strings.ToLower(TrimCompression(name))
 }
 
 // shardNumber matches the numeric suffix of names such as train.tfrecord-00001-of-00128.
-var partNumber = lazy.Regexp(`-\d+-of-\d+$`)
+var shardNumber = lazy.Regexp(`-\d+-of-\d+$`)
 
 // Ext returns the extension of a name in lower case, without .gz or .zst.
-func Ext(name string) string { return strings.ToLower(path.Ext(Uncompressed(name))) }
+func Ext(name string) string { return strings.ToLower(path.Ext(TrimCompression(name))) }
 
 // HasSuffix reports whether BareName(name) ends with any of the suffixes.
 func HasSuffix(name string, suffixes []string) bool {

@@ -18,7 +18,7 @@ func WithFileName(columns []Stored) []Stored {
 	if slices.ContainsFunc(columns, func(c Stored) bool { return c.Name == FileName }) {
 		return columns
 	}
-	return slices.Concat(columns, Store([]Column{BytesColumn(FileName, ipcfile.Text)}))
+	return slices.Concat(columns, ToStored([]Column{BytesColumn(FileName, ipcfile.Text)}))
 }
 
 // Options holds the settings for formats whose files are not self-describing. The field names must not change,

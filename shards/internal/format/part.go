@@ -70,7 +70,7 @@ type Part struct {
 
 // setPartDefaults fills in the Name and Bytes of each part where they are unset. Name defaults to the first file's
 // name, and Bytes to an equal share of the total size of files.
-func complete(parts []Part, files []source.File) {
+func setPartDefaults(parts []Part, files []source.File) {
 	var size int64
 	for i := range files {
 		size += files[i].Size

@@ -28,7 +28,7 @@ var (
 )
 
 // IsInsideJSON reports whether column is nested within a member that p keeps as JSON text.
-func (p *Plan) Hides(column string) bool {
+func (p *Plan) IsInsideJSON(column string) bool {
 	for path := range p.JSON {
 		if strings.HasPrefix(column, strings.ReplaceAll(path, PathEnd, ".")) {
 			return true

@@ -19,29 +19,29 @@ var ErrNoValue = Mark(errors.New("all rows are empty; add data to the file, or e
 //
 // Values that are not set are null. A column's type is widened when a value requires it.
 type Rows struct {
-	file    string               // the file name, for error messages
-	write   func([]Column) error // receives each block; if nil, rows accumulate until Take is called
-	columns []*Builder
-	byName  map[string]*Builder
-	next    int // the index of the column expected next; rows usually set columns in the same order
-	row     int // the number of rows already written or skipped
-	rows    int // the number of complete rows not yet written
-	bytes   int // the size of the values not yet written
-	scratch [16]byte
-	old     []*Builder // builders from before Reset, kept to reuse their memory
+	file         string               // the file name, for error messages
+	write        func([]Column) error // receives each block; if nil, rows accumulate until Take is called
+	columns      []*Builder
+	byName       map[string]*Builder
+	nextColumn   int // the index of the column expected next; rows usually set columns in the same order
+	baseRow      int // the number of rows already written or skipped
+	pendingRows  int // the number of complete rows not yet written
+	pendingBytes int // the size of the values not yet written
+	scratch      [16]byte
+	spare        []*Builder // builders from before Reset, kept to reuse their memory
 
-	listsKeys bool  // whether each new column is added to keys
-	keys      []Key // the JSON keys seen so far, possibly with duplicates
-	endedKeys int   // the number of keys that come from complete rows
+	tracksColumnKeys bool  // whether each new column is added to keys
+	keys             []Key // the JSON keys seen so far, possibly with duplicates
+	committedKeys    int   // the number of keys that come from complete rows
 }
 
 // Builder builds a Column one row at a time.
 type Builder struct {
 	Column
-	at      int     // the position in Rows.columns
-	since   int     // the row in which the column first appeared
-	data    []byte  // a recycled buffer that becomes Data when the first value is added
-	offsets []int32 // a recycled buffer for Offsets
+	index        int     // the position in Rows.columns
+	firstRow     int     // the row in which the column first appeared
+	spareData    []byte  // a recycled buffer that becomes Data when the first value is added
+	spareOffsets []int32 // a recycled buffer for Offsets
 }
 
 // Value types for Rows.Set. Text is a string held in a byte slice, and Image is an encoded image file. JSON encodes a
@@ -71,10 +71,10 @@ func NewRows(file string, write func([]Column) error) *Rows {
 // string, Text, []byte, Image, JSON or Ref, or a single-row batch.Column that holds a tensor or list.
 func (r *Rows) Set(name string, value any) error {
 	b := r.Column(name)
-	if b.Rows > r.rows {
+	if b.Rows > r.pendingRows {
 		return r.Err(fmt.Errorf("the row has two values for column %q", name))
 	}
-	b.AddNulls(r.rows - b.Rows)
+	b.AddNulls(r.pendingRows - b.Rows)
 	var data []byte
 	kind, field := ipcfile.Number, batch.Field{Name: name}
 	bytes := func(k ipcfile.Kind, v []byte) {
@@ -120,8 +120,8 @@ func (r *Rows) Set(name string, value any) error {
 	default:
 		panic("format: unsupported value type " + reflect.TypeOf(value).String()) // %T would make every value escape to the heap
 	}
-	r.bytes += len(data)
-	if r.bytes > MaxBlockBytes {
+	r.pendingBytes += len(data)
+	if r.pendingBytes > MaxBlockBytes {
 		return r.Err(fmt.Errorf("the row exceeds the size limit of %d bytes", MaxBlockBytes))
 	}
 	return r.Err(Mark(b.add(kind, field, data), ErrIrregular))
@@ -136,10 +136,10 @@ const (
 
 // End completes the current row, and writes the block if it is full.
 func (r *Rows) End() error {
-	r.next = 0
-	r.rows++
-	r.endedKeys = len(r.keys)
-	if r.write == nil || r.bytes < BlockBytes && r.rows*max(8, len(r.columns)) < BlockBytes { // nulls take memory, too
+	r.nextColumn = 0
+	r.pendingRows++
+	r.committedKeys = len(r.keys)
+	if r.write == nil || r.pendingBytes < BlockBytes && r.pendingRows*max(8, len(r.columns)) < BlockBytes { // nulls take memory, too
 		return nil
 	}
 	return r.Flush()
@@ -157,15 +157,15 @@ func (r *Rows) Flush() error {
 	for _, b := range r.columns {
 		b.clear()
 	}
-	r.row += r.rows
-	r.rows = 0
-	r.bytes = 0
+	r.baseRow += r.pendingRows
+	r.pendingRows = 0
+	r.pendingBytes = 0
 	return nil
 }
 
 // Take returns the buffered rows as a block, without clearing the buffer.
 func (r *Rows) Take() ([]Column, error) {
-	if r.rows == 0 {
+	if r.pendingRows == 0 {
 		return nil, nil
 	}
 	if len(r.columns) == 0 {
@@ -173,7 +173,7 @@ func (r *Rows) Take() ([]Column, error) {
 	}
 	columns := make([]Column, len(r.columns))
 	for i, b := range r.columns {
-		b.AddNulls(r.rows - b.Rows)
+		b.AddNulls(r.pendingRows - b.Rows)
 		columns[i] = b.Column
 		columns[i].Keys = r.keys
 	}
@@ -183,9 +183,9 @@ func (r *Rows) Take() ([]Column, error) {
 // Reset discards r's rows, columns and write function, and restarts it at the given row of file. It keeps the column
 // buffers for reuse.
 func (r *Rows) Reset(file string, row int) {
-	r.old = append(r.old[:0], r.columns...)
+	r.spare = append(r.spare[:0], r.columns...)
 	clear(r.byName)
-	*r = Rows{file: file, columns: r.columns[:0], byName: r.byName, row: row, old: r.old}
+	*r = Rows{file: file, columns: r.columns[:0], byName: r.byName, baseRow: row, spare: r.spare}
 }
 
 // Err wraps err in a RowError for the current row. It returns err unchanged if it is nil or already contains a
@@ -194,7 +194,7 @@ func (r *Rows) Err(err error) error {
 	if _, ok := errors.AsType[*RowError](err); ok || err == nil {
 		return err
 	}
-	return &RowError{r.file, r.row + r.rows, err}
+	return &RowError{r.file, r.baseRow + r.pendingRows, err}
 }
 
 // ErrAt is like Err, but also adds the line number in a text file.
@@ -207,25 +207,25 @@ func (r *Rows) ErrAt(line int, err error) error {
 
 // Column returns the builder for the named column, creating it if necessary.
 func (r *Rows) Column(name string) *Builder {
-	if r.next < len(r.columns) && r.columns[r.next].Name == name {
-		r.next++
-		return r.columns[r.next-1]
+	if r.nextColumn < len(r.columns) && r.columns[r.nextColumn].Name == name {
+		r.nextColumn++
+		return r.columns[r.nextColumn-1]
 	}
 	b := r.byName[name]
 	if b == nil {
-		if at := len(r.columns); at < len(r.old) && r.old[at] != nil {
-			b, r.old[at] = r.old[at], nil
+		if at := len(r.columns); at < len(r.spare) && r.spare[at] != nil {
+			b, r.spare[at] = r.spare[at], nil
 		} else {
 			b = new(Builder)
 		}
-		*b = Builder{at: len(r.columns), since: r.row + r.rows, data: b.Data, offsets: b.Offsets}
+		*b = Builder{index: len(r.columns), firstRow: r.baseRow + r.pendingRows, spareData: b.Data, spareOffsets: b.Offsets}
 		b.Name = name
-		if r.listsKeys {
+		if r.tracksColumnKeys {
 			r.AddKey(Key{Name: name}, len(r.keys)-1)
 		}
 		r.byName[name], r.columns = b, append(r.columns, b)
 	}
-	r.next = b.at + 1
+	r.nextColumn = b.index + 1
 	return b
 }
 
@@ -255,10 +255,10 @@ func (b *Builder) add(kind ipcfile.Kind, field batch.Field, data []byte) error {
 	if b.Kind == "" && b.Rows == 0 { // a fast path, because wide rows create many columns
 		b.Field = field
 		b.Kind = kind
-		b.Data = b.data[:0]
-		b.data = nil
+		b.Data = b.spareData[:0]
+		b.spareData = nil
 		if b.Ragged() {
-			b.Offsets, b.offsets = append(b.offsets[:0], 0), nil
+			b.Offsets, b.spareOffsets = append(b.spareOffsets[:0], 0), nil
 		}
 	} else if sameType := kind == b.Kind && field.Type == b.Field.Type; !sameType || !b.acceptsShape(field.Shape) {
 		value := Column{Column: batch.Column{Field: field, Rows: 1, Data: data}, Kind: kind}
@@ -270,9 +270,9 @@ func (b *Builder) add(kind ipcfile.Kind, field batch.Field, data []byte) error {
 			return err
 		}
 		b.Column, data = b.As(to), value.As(to).Data
-		b.Data, b.data = append(b.data[:0], b.Data...), nil
+		b.Data, b.spareData = append(b.spareData[:0], b.Data...), nil
 		if b.Ragged() {
-			b.Offsets, b.offsets = append(b.offsets[:0], b.Offsets...), nil
+			b.Offsets, b.spareOffsets = append(b.spareOffsets[:0], b.Offsets...), nil
 		}
 	}
 	if b.Null != nil {
@@ -333,10 +333,10 @@ func (b *Builder) Truncate(n int) {
 func (r *Rows) File() string { return r.file }
 
 // Row returns the number of the current row in the file.
-func (r *Rows) Row() int { return r.row + r.rows }
+func (r *Rows) Row() int { return r.baseRow + r.pendingRows }
 
 // Len returns the number of complete rows that have not been written yet.
-func (r *Rows) Len() int { return r.rows }
+func (r *Rows) Len() int { return r.pendingRows }
 
 // Width returns the number of columns.
 func (r *Rows) Width() int { return len(r.columns) }
@@ -346,4 +346,4 @@ func (r *Rows) Lookup(name string) *Builder { return r.byName[name] }
 
 // Advance completes n rows that the caller has appended directly to the builders. Unlike End, it never writes a
 // block.
-func (r *Rows) Advance(n int) { r.rows += n }
+func (r *Rows) Advance(n int) { r.pendingRows += n }

@@ -42,7 +42,7 @@ type Mode struct {
 
 	// SchemaInference is set while package json builds a Plan. JSON values are then passed to it instead of being
 	// added to rows.
-	Survey any
+	SchemaInference any
 
 	// Skip, if not nil, allows parts to omit bad rows. It is called for each bad row, every time the part is read. If
 	// it returns an error, reading stops with that error. See [Rows.Skip].
@@ -67,7 +67,7 @@ type Mode struct {
 func EachFile(open func(ctx context.Context, in *File, set *Set) ([]Part, error)) func(context.Context, *Set) ([]Part, error) {
 	return func(ctx context.Context, set *Set) ([]Part, error) {
 		parts := make([][]Part, len(set.Files))
-		err := inflight.Of(ctx).For(ctx, len(set.Files), parallel.Requests, func(ctx context.Context, i int) (err error) {
+		err := inflight.FromContext(ctx).For(ctx, len(set.Files), parallel.Requests, func(ctx context.Context, i int) (err error) {
 			parts[i], err = open(ctx, &File{set.Files[i]}, set)
 			return err
 		})
@@ -83,7 +83,7 @@ func EachFile(open func(ctx context.Context, in *File, set *Set) ([]Part, error)
 func (s *Set) Concat(parts [][]Part) []Part {
 	s.partsPerFile = make([]int, len(parts))
 	for i := range parts {
-		complete(parts[i], s.Files[i:i+1])
+		setPartDefaults(parts[i], s.Files[i:i+1])
 		s.partsPerFile[i] = len(parts[i])
 	}
 	s.addPartitions(parts)

@@ -12,30 +12,30 @@ func (r *Rows) Skip(ctx context.Context, mode Mode, err error) error {
 	if mode.Skip == nil || !ok {
 		return err
 	}
-	if errors.Is(err, ErrType) || errors.Is(err, ErrRest) { // skipping the row would not help
+	if errors.Is(err, ErrType) || errors.Is(err, ErrRestOfFile) { // skipping the row would not help
 		return err
 	}
-	if see, ok := ctx.Value(skippedKey{}).(func(*RowError)); ok {
-		see(row)
+	if onSkip, ok := ctx.Value(skippedKey{}).(func(*RowError)); ok {
+		onSkip(row)
 	}
 	if err := mode.Skip(row); err != nil {
 		return err
 	}
 	for i, b := range r.columns {
-		if b.since == r.row+r.rows { // the bad row created this column and all later ones
+		if b.firstRow == r.baseRow+r.pendingRows { // the bad row created this column and all later ones
 			for _, b := range r.columns[i:] {
 				delete(r.byName, b.Name)
 			}
 			r.columns = r.columns[:i]
 			break
 		}
-		if b.Rows > r.rows {
-			b.Truncate(r.rows)
+		if b.Rows > r.pendingRows {
+			b.Truncate(r.pendingRows)
 		}
 	}
-	r.keys = r.keys[:r.endedKeys]
-	r.next = 0
-	r.row++ // row numbers include skipped rows
+	r.keys = r.keys[:r.committedKeys]
+	r.nextColumn = 0
+	r.baseRow++ // row numbers include skipped rows
 	return nil
 }
 
@@ -43,6 +43,6 @@ type skippedKey struct{}
 
 // WithSkipObserver returns a context that makes Rows.Skip call onSkip for each skipped row, so that the caller can
 // count them. It does not affect which rows are skipped.
-func WatchSkipped(ctx context.Context, see func(*RowError)) context.Context {
-	return context.WithValue(ctx, skippedKey{}, see)
+func WithSkipObserver(ctx context.Context, onSkip func(*RowError)) context.Context {
+	return context.WithValue(ctx, skippedKey{}, onSkip)
 }

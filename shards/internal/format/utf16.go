@@ -17,7 +17,7 @@ func UTF8Reader(in io.Reader, size int) io.Reader {
 		return UTF8Reader(unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewDecoder().Reader(text), size)
 	}
 	if i := bytes.IndexByte(head, '\r'); i >= 0 && i < len(head)-1 && bytes.IndexByte(head, '\n') < 0 {
-		return oldLines{text}
+		return crToLFReader{text}
 	}
 	return text
 }
@@ -28,9 +28,9 @@ func IsUTF16(head []byte) bool {
 }
 
 // crToLFReader is a reader that replaces each carriage return with a line feed.
-type oldLines struct{ io.Reader }
+type crToLFReader struct{ io.Reader }
 
-func (l oldLines) Read(p []byte) (int, error) {
+func (l crToLFReader) Read(p []byte) (int, error) {
 	n, err := l.Reader.Read(p)
 	for i, c := range p[:n] {
 		if c == '\r' {

@@ -35,25 +35,25 @@ func (w Wanted) String() string { return fmt.Sprintf("%q", []string(w)) }
 
 // Filter returns the columns that w selects. If there are none, it returns the first column, to preserve the row
 // count.
-func (w Wanted) Of(columns []Column) []Column {
+func (w Wanted) Filter(columns []Column) []Column {
 	if w == nil {
 		return columns
 	}
-	var some []Column
+	var selected []Column
 	for i := range columns {
 		if w.Has(columns[i].Name) {
-			some = append(some, columns[i])
+			selected = append(selected, columns[i])
 		}
 	}
-	if some == nil {
+	if selected == nil {
 		return columns[:min(1, len(columns))]
 	}
-	return some
+	return selected
 }
 
 // NullColumnFactory returns a function that creates placeholders for skipped columns. Each placeholder has n null
 // rows, and all of them share one Null slice.
-func Skipped(n int) func(name string) Column {
+func NullColumnFactory(n int) func(name string) Column {
 	var null []bool
 	return func(name string) Column {
 		if null == nil {

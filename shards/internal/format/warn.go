@@ -25,7 +25,7 @@ func Warn(ctx context.Context, message string) {
 
 // CollectWarnings returns a context that collects the messages passed to Warn, and a function that returns them
 // sorted and deduplicated.
-func Collect(ctx context.Context) (context.Context, func() []string) {
+func CollectWarnings(ctx context.Context) (context.Context, func() []string) {
 	var mu sync.Mutex
 	seen := map[string]bool{}
 	add := func(message string) {

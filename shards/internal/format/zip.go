@@ -25,11 +25,11 @@ func (f *File) OpenZip(ctx context.Context) (Zip, error) {
 		return Zip{}, err
 	}
 	z, err := zip.NewReader(r, size)
-	if errors.Is(err, zip.ErrFormat) && BeginsLike(r, zipMagic) {
+	if errors.Is(err, zip.ErrFormat) && MatchesMagic(r, zipMagic) {
 		err = errNoZipDirectory
 	}
 	if err != nil {
-		return Zip{}, errors.Join(f.Err(Truncated(err)), r.Close())
+		return Zip{}, errors.Join(f.Err(ExplainEOF(err)), r.Close())
 	}
 	return Zip{z, r}, nil
 }

@@ -18,11 +18,11 @@ func Columns(pieces []Shard) (names []string) {
 // Group assigns pieces, the histograms of consecutive row ranges, to the shards of a table. shardRows holds the row
 // count of each shard. Empty pieces are omitted. Group returns nil if the pieces do not line up with the shard
 // boundaries.
-func Group(pieces []Shard, rows []int) [][]Shard {
-	groups, i, have := make([][]Shard, len(rows)), 0, 0
+func Group(pieces []Shard, shardRows []int) [][]Shard {
+	groups, i, assignedRows := make([][]Shard, len(shardRows)), 0, 0
 	skipFull := func() {
-		for i < len(rows) && have == rows[i] {
-			i, have = i+1, 0
+		for i < len(shardRows) && assignedRows == shardRows[i] {
+			i, assignedRows = i+1, 0
 		}
 	}
 	for _, p := range pieces {
@@ -30,13 +30,13 @@ func Group(pieces []Shard, rows []int) [][]Shard {
 		if p.Rows == 0 {
 			continue
 		}
-		if i == len(rows) || p.Rows > rows[i]-have {
+		if i == len(shardRows) || p.Rows > shardRows[i]-assignedRows {
 			return nil
 		}
-		groups[i], have = append(groups[i], p), have+p.Rows
+		groups[i], assignedRows = append(groups[i], p), assignedRows+p.Rows
 	}
 	skipFull()
-	if i < len(rows) {
+	if i < len(shardRows) {
 		return nil
 	}
 	return groups
@@ -44,10 +44,10 @@ func Group(pieces []Shard, rows []int) [][]Shard {
 
 // Sum adds up the histograms of column across pieces, and returns a map from length to row count. Lengths are clamped
 // to maxLength.
-func Sum(pieces []Shard, column string, most int) (map[int]int, error) {
+func Sum(pieces []Shard, column string, maxLength int) (map[int]int, error) {
 	rows := map[int]int{}
 	for _, p := range pieces {
-		if n, err := p.Columns[column].AddTo(rows, most); err != nil || n != p.Rows {
+		if n, err := p.Columns[column].AddTo(rows, maxLength); err != nil || n != p.Rows {
 			return nil, ErrDamaged
 		}
 	}

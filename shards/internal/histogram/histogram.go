@@ -23,7 +23,7 @@ import (
 // FileName is the name of the histogram file in a shard directory. The leading dot excludes it from dataset listings.
 const FileName = ".lengths"
 
-const family, magic = "shardfeed lengths ", family + "1\n"
+const magicPrefix, magic = "shardfeed lengths ", magicPrefix + "1\n"
 
 // Errors returned by Parse.
 var (
@@ -47,14 +47,14 @@ func Encode(rows map[int]int) (c Counts) {
 
 // AddTo adds the counts in c to rows, a map from length to row count, and returns the number of rows added. Lengths
 // are clamped to maxLength.
-func (c Counts) AddTo(rows map[int]int, most int) (total int, err error) {
+func (c Counts) AddTo(rows map[int]int, maxLength int) (total int, err error) {
 	for in, length := (reader{data: c}), 0; len(in.data) > 0; {
-		length += in.number(math.MaxInt32 - length)
-		n := in.number(math.MaxInt - total)
-		if in.bad || n == 0 {
+		length += in.readUvarint(math.MaxInt32 - length)
+		n := in.readUvarint(math.MaxInt - total)
+		if in.failed || n == 0 {
 			return 0, ErrDamaged
 		}
-		rows[min(length, most)] += n
+		rows[min(length, maxLength)] += n
 		total += n
 	}
 	return total, nil
@@ -73,21 +73,21 @@ func Format(shards []Shard) []byte {
 		return nil
 	}
 	out := []byte(magic)
-	number := func(n int) { out = binary.AppendUvarint(out, uint64(n)) }
-	text := func(b []byte) { number(len(b)); out = append(out, b...) }
+	appendUvarint := func(n int) { out = binary.AppendUvarint(out, uint64(n)) }
+	appendBytes := func(b []byte) { appendUvarint(len(b)); out = append(out, b...) }
 	for _, s := range shards {
-		number(s.Rows)
-		text([]byte(s.Sum))
-		number(len(s.Columns))
+		appendUvarint(s.Rows)
+		appendBytes([]byte(s.Sum))
+		appendUvarint(len(s.Columns))
 		var last Counts
 		for _, name := range slices.Sorted(maps.Keys(s.Columns)) {
 			// For example, labels usually has the same lengths as input_ids.
-			text([]byte(name))
+			appendBytes([]byte(name))
 			if bytes.Equal(s.Columns[name], last) {
-				text(nil)
+				appendBytes(nil)
 			} else {
 				last = s.Columns[name]
-				text(last)
+				appendBytes(last)
 			}
 		}
 	}
@@ -100,25 +100,25 @@ func checksum(data []byte) uint32 { return crc32.Checksum(data, crc32.MakeTable(
 // shares memory with data.
 func Parse(data []byte, count int) (shards []Shard, err error) {
 	end := len(data) - 4
-	if end < len(magic) || !bytes.HasPrefix(data, []byte(family)) || checksum(data[:end]) != binary.LittleEndian.Uint32(data[end:]) {
+	if end < len(magic) || !bytes.HasPrefix(data, []byte(magicPrefix)) || checksum(data[:end]) != binary.LittleEndian.Uint32(data[end:]) {
 		return nil, ErrDamaged
 	} else if !bytes.HasPrefix(data, []byte(magic)) {
 		return nil, ErrNewer
 	}
 	in := reader{data: data[len(magic):end]}
 	for len(in.data) > 0 && len(shards) <= count {
-		s := Shard{Rows: in.number(math.MaxInt), Sum: string(in.text()), Columns: map[string]Counts{}}
+		s := Shard{Rows: in.readUvarint(math.MaxInt), Sum: string(in.readBytes()), Columns: map[string]Counts{}}
 		var last Counts
-		for range in.number(len(in.data)) {
-			name := string(in.text())
-			if counts := in.text(); len(counts) > 0 {
+		for range in.readUvarint(len(in.data)) {
+			name := string(in.readBytes())
+			if counts := in.readBytes(); len(counts) > 0 {
 				last = counts
 			}
 			s.Columns[name] = last
 		}
 		shards = append(shards, s)
 	}
-	if in.bad {
+	if in.failed {
 		return nil, ErrDamaged
 	} else if len(shards) != count {
 		return nil, nil
@@ -129,25 +129,25 @@ func Parse(data []byte, count int) (shards []Shard, err error) {
 // reader decodes varints and length-prefixed strings. On invalid input, it sets failed and discards the remaining
 // data.
 type reader struct {
-	data []byte
-	bad  bool
+	data   []byte
+	failed bool
 }
 
-func (r *reader) number(most int) int {
+func (r *reader) readUvarint(limit int) int {
 	n, size := binary.Uvarint(r.data)
-	if size <= 0 || n > uint64(most) {
-		*r = reader{bad: true}
+	if size <= 0 || n > uint64(limit) {
+		*r = reader{failed: true}
 		return 0
 	}
 	r.data = r.data[size:]
 	return int(n)
 }
 
-func (r *reader) text() (text []byte) {
-	if n := r.number(math.MaxInt); n <= len(r.data) {
+func (r *reader) readBytes() (text []byte) {
+	if n := r.readUvarint(math.MaxInt); n <= len(r.data) {
 		text, r.data = r.data[:n], r.data[n:]
 	} else {
-		*r = reader{bad: true}
+		*r = reader{failed: true}
 	}
 	return text
 }

@@ -32,7 +32,7 @@ func TestFormat(t *testing.T) {
 			}
 		}
 	}
-	if _, err := Parse(sealed(family+"2\n"), 1); !errors.Is(err, ErrNewer) {
+	if _, err := Parse(sealed(magicPrefix+"2\n"), 1); !errors.Is(err, ErrNewer) {
 		t.Errorf("version 2: got %v", err)
 	}
 }

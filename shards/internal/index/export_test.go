@@ -10,7 +10,7 @@ import (
 // Forge returns an index file with correct checksums, even if its JSON or lengths are invalid. lengths
 // is empty, or lacks only the checksum at its end.
 func Forge(text, lengths []byte) []byte {
-	content := seal(text)
+	content := compressWithHeader(text)
 	if len(lengths) == 0 {
 		return content
 	}

@@ -24,21 +24,23 @@ const (
 )
 
 // corruptMagicHeader matches the header line of an index file even if its magic string is corrupt.
-var damagedStart = lazy.Regexp(`^(?s:.{0,20}) sha256:[0-9a-f]{64}( lengths:\d+)?\n\x1f`)
+var corruptMagicHeader = lazy.Regexp(`^(?s:.{0,20}) sha256:[0-9a-f]{64}( lengths:\d+)?\n\x1f`)
 
 // HasHeader reports whether head, the first bytes of a file, looks like the start of an index. The index may still be
 // corrupt.
-func Is(head []byte) bool { return bytes.HasPrefix(head, []byte(magic)) || damagedStart().Match(head) }
+func HasHeader(head []byte) bool {
+	return bytes.HasPrefix(head, []byte(magic)) || corruptMagicHeader().Match(head)
+}
 
 // Encode validates x and serializes it in the index file format.
 func (x *Index) Encode() ([]byte, error) {
 	text, err := json.Marshal(x)
-	if err = errors.Join(err, x.check()); err != nil {
+	if err = errors.Join(err, x.validate()); err != nil {
 		return nil, err
 	} else if len(text) > maxSize {
 		return nil, fmt.Errorf("too many files for an index (%d); combine them into shards with shardfeed convert", len(x.Files.Names))
 	}
-	content := seal(text)
+	content := compressWithHeader(text)
 	if lengths := histogram.Format(x.Lengths); lengths != nil {
 		content = append(bytes.Replace(content, []byte("\n"), fmt.Appendf(nil, " lengths:%d\n", len(lengths)), 1), lengths...)
 	}
@@ -47,7 +49,7 @@ func (x *Index) Encode() ([]byte, error) {
 
 // compressWithHeader gzips the JSON text and prepends the header line, which contains the magic string, version and
 // checksum.
-func seal(text []byte) []byte {
+func compressWithHeader(text []byte) []byte {
 	var body bytes.Buffer
 	z := gzip.NewWriter(&body)
 	z.Write(text) // writing to a bytes.Buffer cannot fail
@@ -67,7 +69,7 @@ func Read(ctx context.Context, f source.File) (*Index, error) {
 			return nil, err
 		}
 		defer r.Close()
-		content, err := readFront(r, f.Name, f.Size)
+		content, err := readHeaderAndBody(r, f.Name, f.Size)
 		if err == nil { // validate first, so that a corrupt index is not cached
 			x, err = decode(f.Name, content)
 		}
@@ -80,28 +82,28 @@ func Read(ctx context.Context, f source.File) (*Index, error) {
 		return nil, err
 	}
 	x.File = f
-	x.Located, err = source.Locate(&x.Files, f)
+	x.Located, err = source.NewLocator(&x.Files, f)
 	return x, err
 }
 
 // ErrNotIndex is returned by ReadFile if the file cannot be opened or is not an index.
-var ErrOther = errors.New("not an index file")
+var ErrNotIndex = errors.New("not an index file")
 
 // ReadFile reads a local index file. Unlike Read, it does not locate the data files.
 func ReadFile(name string) (*Index, error) {
 	f, err := os.Open(name)
 	if err != nil {
-		return nil, ErrOther
+		return nil, ErrNotIndex
 	}
 	defer f.Close()
-	if head, _ := io.ReadAll(io.NewSectionReader(f, 0, 256)); !Is(head) {
-		return nil, ErrOther
+	if head, _ := io.ReadAll(io.NewSectionReader(f, 0, 256)); !HasHeader(head) {
+		return nil, ErrNotIndex
 	}
 	info, err := f.Stat()
 	if err != nil {
 		return nil, err
 	}
-	content, err := readFront(f, name, info.Size())
+	content, err := readHeaderAndBody(f, name, info.Size())
 	if err != nil {
 		return nil, err
 	}
@@ -141,16 +143,16 @@ func (x *Index) parse(body []byte) error {
 	if _, err := io.ReadFull(z, text); err != nil {
 		return err
 	}
-	x.reserve(min(bytes.Count(text, []byte(`","`))/2+2, 1<<22)) // each file contributes two strings: a name and a version
+	x.preallocate(min(bytes.Count(text, []byte(`","`))/2+2, 1<<22)) // each file contributes two strings: a name and a version
 	if err := json.Unmarshal(text, x); err != nil {
 		return err
 	}
-	return x.check()
+	return x.validate()
 }
 
 // preallocate reserves slice capacity for about n files. Growing the slices during decoding would allocate five times
 // as much memory.
-func (x *Index) reserve(n int) {
+func (x *Index) preallocate(n int) {
 	v, t := &x.Files, &x.Flat
 	v.Names = make([]string, 0, n)
 	v.Versions = make([]string, 0, n)

@@ -11,7 +11,7 @@ import (
 )
 
 func parseFile(content []byte) (*Index, error) {
-	front, err := readFront(bytes.NewReader(content), "a.index", int64(len(content)))
+	front, err := readHeaderAndBody(bytes.NewReader(content), "a.index", int64(len(content)))
 	if err != nil {
 		return nil, err
 	}
@@ -47,12 +47,12 @@ func FuzzIndex(f *testing.F) {
 }
 
 func checkBucket(t *testing.T, x *Index) {
-	files, err := source.Locate(&x.Files, source.File{Name: "s3://bucket/a/a.index"})
+	files, err := source.NewLocator(&x.Files, source.File{Name: "s3://bucket/a/a.index"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, group := range x.Flat.Parts.Groups {
-		for _, i := range x.Groups.Of(group, x.Listed()) {
+		for _, i := range x.Groups.FileIndices(group, x.NumListed()) {
 			if name := files.Dir() + x.Files.Names[i]; !strings.HasPrefix(name, "s3://bucket/") || strings.Contains(name, "/../") {
 				t.Fatalf("it reads %s", name)
 			}

@@ -26,13 +26,13 @@ type Index struct {
 	Format string `json:"format"`
 	// InputsKey is a hash of the file listing and the options. If part of an indexing job is rerun, it uses this hash
 	// to detect that the index is already complete.
-	Made     string           `json:"made"`
-	Options  Options          `json:"options"`
-	Files    source.Inventory `json:"files"`
-	Groups   format.Groups    `json:"groups"`
-	Flat     View             `json:"flat"`               // nested columns flattened, for batches
-	Whole    *View            `json:"whole,omitempty"`    // nested columns intact, for Python rows; nil if equal to Flat
-	Warnings []string         `json:"warnings,omitempty"` // emitted again whenever the index is opened
+	InputsKey string           `json:"made"`
+	Options   Options          `json:"options"`
+	Files     source.Inventory `json:"files"`
+	Groups    format.Groups    `json:"groups"`
+	Flat      View             `json:"flat"`               // nested columns flattened, for batches
+	Whole     *View            `json:"whole,omitempty"`    // nested columns intact, for Python rows; nil if equal to Flat
+	Warnings  []string         `json:"warnings,omitempty"` // emitted again whenever the index is opened
 	// Numbering contains warnings about shards with names such as train-00001-of-00005, which are also emitted on
 	// open. It is empty if the numbering is consistent. It is nil if there are no numbered shards, and in indexes
 	// written by v0.6.0 or earlier.
@@ -46,7 +46,7 @@ type Index struct {
 	// The following fields are set by Read.
 	File    source.File     `json:"-"` // the index file
 	Sum     string          `json:"-"` // the SHA-256 of the compressed JSON
-	Located *source.Located `json:"-"`
+	Located *source.Locator `json:"-"`
 }
 
 // Options contains the read options that affect the dataset's rows, including the class and category names.
@@ -78,11 +78,11 @@ type Parts struct {
 
 // NumListed returns the number of files that came from the dataset's listing. It excludes sidecar files that were
 // discovered while reading.
-func (x *Index) Listed() int { return len(x.Files.Names) - x.Files.Beside }
+func (x *Index) NumListed() int { return len(x.Files.Names) - x.Files.NumSiblings }
 
 // validate returns an error if the index is internally inconsistent.
-func (x *Index) check() error {
-	f := all.Named(x.Format)
+func (x *Index) validate() error {
+	f := all.Lookup(x.Format)
 	if f == nil {
 		return fmt.Errorf("unknown data format %q", x.Format)
 	}
@@ -95,18 +95,18 @@ func (x *Index) check() error {
 		return fmt.Errorf("the index groups the data files in a way that format %q does not support", x.Format)
 	}
 	for _, list := range x.Groups.Lists {
-		if len(list) == 0 || slices.Min(list) < 0 || slices.Max(list) >= x.Listed() {
+		if len(list) == 0 || slices.Min(list) < 0 || slices.Max(list) >= x.NumListed() {
 			return errors.New("an entry in the index refers to no data files, or to a file that the index does not list")
 		}
 	}
-	err := x.Flat.check(x.Groups.Len(x.Listed()))
+	err := x.Flat.validate(x.Groups.Len(x.NumListed()))
 	if err == nil && x.Whole != nil {
-		err = x.Whole.check(x.Groups.Len(x.Listed()))
+		err = x.Whole.validate(x.Groups.Len(x.NumListed()))
 	}
 	return err
 }
 
-func (v *View) check(groups int) error {
+func (v *View) validate(groups int) error {
 	p, n := v.Parts, len(v.Parts.Groups)
 	switch {
 	case n == 0 || len(v.Columns) == 0 || len(v.Shards) == 0:
@@ -117,7 +117,7 @@ func (v *View) check(groups int) error {
 		return fmt.Errorf("the index has %d row counts and %d byte counts, expected %d of each", len(p.Rows), len(p.Bytes), n)
 	case !slices.IsSorted(p.Groups) || p.Groups[0] < 0 || p.Groups[n-1] >= groups:
 		return fmt.Errorf("the index refers to its data files out of order, or by a number outside the range [0, %d)", groups)
-	case total(p.Rows) < 0 || total(p.Bytes) < 0 || total(p.Rows) != total(v.Shards), v.Units != nil && total(v.Units) != total(v.Shards):
+	case checkedSum(p.Rows) < 0 || checkedSum(p.Bytes) < 0 || checkedSum(p.Rows) != checkedSum(v.Shards), v.Units != nil && checkedSum(v.Units) != checkedSum(v.Shards):
 		return errors.New("the row or byte counts in the index are inconsistent")
 	}
 	fields := make([]batch.Field, len(v.Columns))
@@ -136,7 +136,7 @@ func (v *View) check(groups int) error {
 }
 
 // checkedSum returns the sum of counts, or -1 if any count is negative or the sum is too large.
-func total[T int | int64](counts []T) (sum T) {
+func checkedSum[T int | int64](counts []T) (sum T) {
 	for _, n := range counts {
 		sum += n
 		if n < 0 || sum < 0 || int64(sum) > 1<<60 {

@@ -18,13 +18,13 @@ func documented(tb testing.TB) string {
 }
 
 func TestDamageIsRefused(t *testing.T) {
-	good := seal([]byte(documented(t)))
+	good := compressWithHeader([]byte(documented(t)))
 	if _, err := decode("a.index", good); err != nil {
 		t.Fatal(err)
 	}
 	for i := range good {
 		flipped := bytes.Clone(good)
-		if flipped[i] ^= 1 << (i % 8); !Is(flipped) {
+		if flipped[i] ^= 1 << (i % 8); !HasHeader(flipped) {
 			t.Errorf("with another byte %d, it is taken for data", i)
 		}
 		for _, bad := range [][]byte{flipped, good[:i], append(bytes.Clone(good), good[i])} {
@@ -48,7 +48,7 @@ var contradictions = [][2]string{
 
 func TestContradictionsAreRefused(t *testing.T) {
 	for _, c := range contradictions {
-		if _, err := decode("a.index", seal([]byte(strings.Replace(documented(t), c[0], c[1], 1)))); err == nil {
+		if _, err := decode("a.index", compressWithHeader([]byte(strings.Replace(documented(t), c[0], c[1], 1)))); err == nil {
 			t.Errorf("it accepts %s in place of %s", c[1], c[0])
 		}
 	}

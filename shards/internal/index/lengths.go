@@ -27,7 +27,7 @@ func cutLengths(line []byte) (rest []byte, size int64) {
 
 // readHeaderAndBody returns the content of an index file without its trailing sequence length section. That section
 // is validated only if it is at most 64 KiB. size is the size of the whole file.
-func readFront(r io.Reader, name string, size int64) ([]byte, error) {
+func readHeaderAndBody(r io.Reader, name string, size int64) ([]byte, error) {
 	in := bufio.NewReader(r)
 	line, err := in.ReadSlice('\n')
 	if err != nil && err != io.EOF && err != bufio.ErrBufferFull {

@@ -31,10 +31,10 @@ type indexer struct {
 
 // captureWarnings wraps p so that warnings emitted while reading it are appended to x.warnings. Only the warnings
 // selected by format.Mismatches are also forwarded to the caller's context.
-func (x *indexer) listening(p format.Part) format.Part {
+func (x *indexer) captureWarnings(p format.Part) format.Part {
 	read, typed := p.Read, p.Typed
 	p.Read = func(ctx context.Context, write func([]format.Column) error) error {
-		reading, warnings := format.Collect(ctx)
+		reading, warnings := format.CollectWarnings(ctx)
 		err := read(reading, write)
 		if err != nil {
 			return err
@@ -48,7 +48,7 @@ func (x *indexer) listening(p format.Part) format.Part {
 		return nil
 	}
 	if typed != nil {
-		p.Typed = func(columns []format.Column) format.Part { return x.listening(typed(columns)) }
+		p.Typed = func(columns []format.Column) format.Part { return x.captureWarnings(typed(columns)) }
 	}
 	return p
 }
@@ -57,13 +57,13 @@ func (x *indexer) listening(p format.Part) format.Part {
 // returns a nil index.
 func (x *indexer) build(ctx context.Context) (*index.Index, error) {
 	var mu sync.Mutex
-	beside := map[string]source.File{}
-	ctx = source.WatchBeside(ctx, func(f source.File) {
+	sidecars := map[string]source.File{}
+	ctx = source.WatchSiblings(ctx, func(f source.File) {
 		mu.Lock()
 		defer mu.Unlock()
-		beside[f.Name] = f
+		sidecars[f.Name] = f
 	})
-	flat, err := x.survey(ctx, false)
+	flat, err := x.scan(ctx, false)
 	if err != nil {
 		return nil, err
 	}
@@ -74,8 +74,8 @@ func (x *indexer) build(ctx context.Context) (*index.Index, error) {
 	if all.Lengths, err = x.histograms(ctx, flat); err != nil {
 		return nil, err
 	}
-	if x.wholeMayDiffer(flat) {
-		whole, err := x.survey(ctx, true)
+	if x.needsNestedScan(flat) {
+		whole, err := x.scan(ctx, true)
 		if err != nil {
 			return nil, err
 		} else if !reflect.DeepEqual(whole.View, flat.View) {
@@ -83,20 +83,20 @@ func (x *indexer) build(ctx context.Context) (*index.Index, error) {
 		}
 	}
 	for _, f := range x.Files {
-		delete(beside, f.Name)
+		delete(sidecars, f.Name)
 	}
 	files := slices.Clip(x.Files)
-	for _, name := range slices.Sorted(maps.Keys(beside)) {
-		files = append(files, beside[name])
+	for _, name := range slices.Sorted(maps.Keys(sidecars)) {
+		files = append(files, sidecars[name])
 	}
 	all.Files, err = source.NewInventory(files, x.indexDir())
 	if err == nil && !source.IsRemote(all.Files.Base) {
-		err = x.addSums(ctx, files, &all.Files, sum(flat.View.Shards))
+		err = x.addChecksums(ctx, files, &all.Files, sum(flat.View.Shards))
 	}
 	slices.Sort(x.warnings)
 	warn := cache.LimitWarnings(o.Warn)
 	warn(x.warnings)
-	all.Files.Beside = len(beside)
+	all.Files.NumSiblings = len(sidecars)
 	if err != nil || x.share.Parts > 1 {
 		return nil, err
 	}
@@ -105,14 +105,14 @@ func (x *indexer) build(ctx context.Context) (*index.Index, error) {
 }
 
 // scan determines the dataset's columns and row counts. Nested columns are flattened unless keepNested is set.
-func (x *indexer) survey(ctx context.Context, whole bool) (*cache.Surveyed, error) {
+func (x *indexer) scan(ctx context.Context, keepNested bool) (*cache.ScanResult, error) {
 	opts, share := x.Options, x.share
-	opts.Read.Whole = whole
-	if whole {
+	opts.Read.Whole = keepNested
+	if keepNested {
 		opts.Skipped = nil // the first scan has already reported the skipped rows
 	}
-	share.Wrap = x.listening
-	found, err := cache.Survey(ctx, x.Path, x.Format, x.Files, opts, share)
+	share.Wrap = x.captureWarnings
+	found, err := cache.ScanForIndex(ctx, x.Path, x.Format, x.Files, opts, share)
 	if err != nil {
 		return nil, err
 	}
@@ -126,7 +126,7 @@ func (x *indexer) survey(ctx context.Context, whole bool) (*cache.Surveyed, erro
 
 // needsNestedScan reports whether the dataset may have nested columns, which require a second scan without
 // flattening. flat is the result of the first scan.
-func (x *indexer) wholeMayDiffer(flat *cache.Surveyed) bool {
+func (x *indexer) needsNestedScan(flat *cache.ScanResult) bool {
 	if x.Format.OnlyJSONNests {
 		return flat.Nested
 	}
@@ -135,15 +135,15 @@ func (x *indexer) wholeMayDiffer(flat *cache.Surveyed) bool {
 
 // addChecksums stores the checksums of the local files in v, reusing any that are already known. rows is used only
 // for progress reports.
-func (x *indexer) addSums(ctx context.Context, files []source.File, v *source.Inventory, rows int) error {
+func (x *indexer) addChecksums(ctx context.Context, files []source.File, v *source.Inventory, rows int) error {
 	v.Sums, v.Tails = make([]uint32, len(files)), make([]uint32, len(files))
 	identity := cache.FileIdentities()
 	var done atomic.Int64
-	return progress.ForEach(ctx, len(files), 8, inflight.Of(ctx), func(i int) int64 { return files[i].Size }, func(ctx context.Context, i int) (err error) {
+	return progress.ForEach(ctx, len(files), 8, inflight.FromContext(ctx), func(i int) int64 { return files[i].Size }, func(ctx context.Context, i int) (err error) {
 		var sums [2]uint32
 		if key := scanlog.Key(identity(files[i])); x.share.Has(i) && !x.share.Log.Get(key, &sums) {
-			if i < len(x.Sums) {
-				sums[0] = x.Sums[i]
+			if i < len(x.Checksums) {
+				sums[0] = x.Checksums[i]
 			} else if sums[0], err = source.Sum(ctx, files[i]); err != nil {
 				return err
 			}
@@ -158,8 +158,8 @@ func (x *indexer) addSums(ctx context.Context, files []source.File, v *source.In
 	})
 }
 
-func sum(all []int) (n int) {
-	for _, v := range all {
+func sum(values []int) (n int) {
+	for _, v := range values {
 		n += v
 	}
 	return n

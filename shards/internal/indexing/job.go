@@ -34,13 +34,13 @@ type Job struct {
 	Files       []source.File
 	Options     cache.Options
 	Shards      []int    // the row count of each shard, if the files can be memory-mapped without an index
-	Sums        []uint32 // the checksum of each file, if already known
+	Checksums   []uint32 // the checksum of each file, if already known
 	Numbering   []string // warnings about numbered shards; see index.Index
 
-	Work string // the local directory for scan logs, if Out is a URL
+	WorkDir string // the local directory for scan logs, if Out is a URL
 
-	Lengths []string          // the columns whose sequence lengths are measured
-	Stored  []histogram.Shard // the length histograms already stored next to the files, or nil
+	Lengths       []string          // the columns whose sequence lengths are measured
+	StoredLengths []histogram.Shard // the length histograms already stored next to the files, or nil
 
 	listing   string // the digest of Files
 	stamp     string // the disk.Stamp of the local files
@@ -53,11 +53,11 @@ type Job struct {
 type indexStorage interface {
 	// isUpToDate reports whether the index exists and was built from this job's files and options. It returns an
 	// error if the output path holds something other than an index.
-	current(ctx context.Context) (bool, error)
+	isUpToDate(ctx context.Context) (bool, error)
 	// publish makes this part's scan log available to the other parts.
 	publish(ctx context.Context) error
 	// listPublished returns the set of published log names (see Job.logName), including those from other jobs.
-	published(ctx context.Context) (map[string]bool, error)
+	listPublished(ctx context.Context) (map[string]bool, error)
 	// fetch makes the scan logs of all parts available in the local work directory.
 	fetch(ctx context.Context) error
 	// write creates or replaces the index.
@@ -68,16 +68,16 @@ type indexStorage interface {
 
 var workLayout = owned.Match(`\d+-of-\d+\.(notes|stamp|done)|index-\d+|` + atomicdir.TempFile)
 
-func (j *Job) work() string { return cmp.Or(j.Work, job.Dir(j.Out, ".parts")) }
+func (j *Job) workDir() string { return cmp.Or(j.WorkDir, job.Dir(j.Out, ".parts")) }
 
-func (j *Job) file(part int, extension string) string {
-	return filepath.Join(j.work(), fmt.Sprintf("%d-of-%d%s", part, j.Parts, extension))
+func (j *Job) workFile(part int, extension string) string {
+	return filepath.Join(j.workDir(), fmt.Sprintf("%d-of-%d%s", part, j.Parts, extension))
 }
 
 // logName returns the name under which part publishes its scan log. inputsKey is the hash of the job's files and
 // options.
-func (j *Job) shareName(part int, made string) string {
-	return fmt.Sprintf("%d-of-%d-%s", part, j.Parts, made)
+func (j *Job) logName(part int, inputsKey string) string {
+	return fmt.Sprintf("%d-of-%d-%s", part, j.Parts, inputsKey)
 }
 
 // Run scans this process's share of the files, and writes the index if all other parts are done. It reports whether
@@ -96,13 +96,13 @@ func (j *Job) Run(ctx context.Context) (complete bool, err error) {
 		return false, err
 	}
 	j.inputsKey = scanlog.Key(listing, fmt.Sprintf("%#v %#v %d %q", j.Options.Format, j.Options.Retype, j.Options.SkipBad, j.Lengths))
-	defer os.Remove(j.work()) // succeeds only if the directory is empty
+	defer os.Remove(j.workDir()) // succeeds only if the directory is empty
 	j.storage = folderStorage{j}
 	if source.IsRemote(j.Out) {
 		j.storage = objectStorage{j}
 	}
 	return job.Run(job.Steps{
-		Finished: func() (bool, error) { return j.finished(ctx) },
+		Finished: func() (bool, error) { return j.isFinished(ctx) },
 		Work:     func() error { return j.scanShare(ctx) },
 		Join:     func() (bool, error) { return j.join(ctx) },
 		Clean:    func() error { return j.storage.clean(ctx) },
@@ -118,16 +118,16 @@ func (j *Job) localFiles() (names []string) {
 	return names
 }
 
-func (j *Job) create() error { return os.MkdirAll(j.work(), 0o777) }
+func (j *Job) createWorkDir() error { return os.MkdirAll(j.workDir(), 0o777) }
 
 // isFinished reports whether a multi-part job has already written the index. It is always false for a single-part
 // job, which rebuilds the index on every run.
-func (j *Job) finished(ctx context.Context) (bool, error) {
-	current, err := j.storage.current(ctx)
+func (j *Job) isFinished(ctx context.Context) (bool, error) {
+	current, err := j.storage.isUpToDate(ctx)
 	return current && j.Parts > 1, err
 }
 
-func errNoIndex(name string) error {
+func notIndexError(name string) error {
 	return fmt.Errorf("cannot overwrite %s, which is not a readable index: %w; choose a different file name",
 		name, fs.ErrExist)
 }
@@ -138,8 +138,8 @@ func (j *Job) scanShare(ctx context.Context) error {
 	if j.Parts == 1 { // join scans everything that is not yet logged
 		return nil
 	}
-	shares, err := j.storage.published(ctx)
-	if err != nil || shares[j.shareName(j.Part, j.inputsKey)] {
+	shares, err := j.storage.listPublished(ctx)
+	if err != nil || shares[j.logName(j.Part, j.inputsKey)] {
 		return err
 	}
 	if _, err := j.build(ctx, j.Part, j.Parts); err != nil {
@@ -149,17 +149,17 @@ func (j *Job) scanShare(ctx context.Context) error {
 }
 
 // allPublished reports whether every part has published a scan log for the same files and options as j.
-func (j *Job) allDone(ctx context.Context) (bool, error) {
-	shares, err := j.storage.published(ctx)
+func (j *Job) allPublished(ctx context.Context) (bool, error) {
+	shares, err := j.storage.listPublished(ctx)
 	if err != nil {
 		return false, err
 	}
 	for part := range j.Parts {
-		if shares[j.shareName(part, j.inputsKey)] {
+		if shares[j.logName(part, j.inputsKey)] {
 			continue
 		}
 		for name := range shares {
-			if strings.HasPrefix(name, j.shareName(part, "")) {
+			if strings.HasPrefix(name, j.logName(part, "")) {
 				j.Options.Warn(fmt.Sprintf("%s: index part %d/%d was built with different files or options than part %d; "+
 					"use the same files and options for all parts, and run the outdated part again", j.Out, part, j.Parts, j.Part))
 				break
@@ -171,38 +171,38 @@ func (j *Job) allDone(ctx context.Context) (bool, error) {
 }
 
 func (j *Job) build(ctx context.Context, part, parts int) (*index.Index, error) {
-	if err := j.create(); err != nil {
+	if err := j.createWorkDir(); err != nil {
 		return nil, err
 	}
-	if err := j.dropStaleNotes(j.file(j.Part, ".notes")); err != nil {
+	if err := j.removeStaleLogs(j.workFile(j.Part, ".notes")); err != nil {
 		return nil, err
 	}
-	var others []string
+	var otherLogs []string
 	if parts == 1 {
-		others = slices.DeleteFunc(workLayout.List(j.work()).Files, func(name string) bool { return !strings.HasSuffix(name, ".notes") })
+		otherLogs = slices.DeleteFunc(workLayout.List(j.workDir()).Files, func(name string) bool { return !strings.HasSuffix(name, ".notes") })
 	}
-	if err := j.dropStaleNotes(others...); err != nil {
+	if err := j.removeStaleLogs(otherLogs...); err != nil {
 		return nil, err
 	}
-	if err := os.WriteFile(j.file(j.Part, ".stamp"), []byte(j.listing+" "+j.stamp), 0o666); err != nil {
+	if err := os.WriteFile(j.workFile(j.Part, ".stamp"), []byte(j.listing+" "+j.stamp), 0o666); err != nil {
 		return nil, err
 	}
-	notes, err := scanlog.Open(j.file(j.Part, ".notes"), others...)
+	notes, err := scanlog.Open(j.workFile(j.Part, ".notes"), otherLogs...)
 	if err != nil {
 		return nil, err
 	}
 	x, err := (&indexer{Job: j, share: cache.Share{Part: part, Parts: parts, Log: notes}}).build(ctx)
 	err = cmp.Or(err, notes.Close())
 	if notes.Len() == 0 {
-		os.Remove(j.file(j.Part, ".notes"))
-		os.Remove(j.file(j.Part, ".stamp"))
+		os.Remove(j.workFile(j.Part, ".notes"))
+		os.Remove(j.workFile(j.Part, ".stamp"))
 	}
 	return x, err
 }
 
 // removeStaleLogs removes each named scan log if a data file has since been replaced by one with the same size and
 // modification time. The keys in a log cannot detect that kind of change.
-func (j *Job) dropStaleNotes(names ...string) error {
+func (j *Job) removeStaleLogs(names ...string) error {
 	for _, name := range names {
 		text, _ := os.ReadFile(strings.TrimSuffix(name, ".notes") + ".stamp") // earlier releases wrote no stamp file
 		listing, stamp, _ := strings.Cut(string(text), " ")
@@ -220,18 +220,18 @@ func (j *Job) dropStaleNotes(names ...string) error {
 // It returns false if a part has not finished yet.
 func (j *Job) join(ctx context.Context) (complete bool, err error) {
 	if j.Parts > 1 {
-		if done, err := j.allDone(ctx); !done {
+		if done, err := j.allPublished(ctx); !done {
 			return false, err
 		}
 	}
 	waiting := func(why string) { j.Options.Progress(progress.Report{Source: j.Path, Waiting: why}) }
-	unlock, err := cachedir.Lock{Dir: filepath.Join(j.work(), "lock"), CreateParent: j.create, Waiting: waiting}.Acquire(ctx)
+	unlock, err := cachedir.Lock{Dir: filepath.Join(j.workDir(), "lock"), CreateParent: j.createWorkDir, Waiting: waiting}.Acquire(ctx)
 	if err != nil {
 		return false, err
 	}
 	defer unlock()
 	if j.Parts > 1 {
-		if finished, err := j.finished(ctx); finished || err != nil { // the previous lock holder may have written the index
+		if finished, err := j.isFinished(ctx); finished || err != nil { // the previous lock holder may have written the index
 			return finished, err
 		}
 		if err := j.storage.fetch(ctx); err != nil {
@@ -242,7 +242,7 @@ func (j *Job) join(ctx context.Context) (complete bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	x.Made = j.inputsKey
+	x.InputsKey = j.inputsKey
 	content, err := x.Encode()
 	if err != nil {
 		return false, fmt.Errorf("cannot index %s: %w", j.Path, err)
@@ -254,7 +254,7 @@ func (j *Job) join(ctx context.Context) (complete bool, err error) {
 // from a hidden directory next to the index.
 type folderStorage struct{ *Job }
 
-func (j folderStorage) current(ctx context.Context) (bool, error) {
+func (j folderStorage) isUpToDate(ctx context.Context) (bool, error) {
 	info, err := os.Stat(j.Out)
 	isEmptyFile := err == nil && info.Mode().IsRegular() && info.Size() == 0
 	if errors.Is(err, fs.ErrNotExist) || isEmptyFile {
@@ -264,22 +264,22 @@ func (j folderStorage) current(ctx context.Context) (bool, error) {
 	}
 	if info.Mode().IsRegular() {
 		content, err := index.ReadFile(j.Out)
-		if !errors.Is(err, index.ErrOther) {
-			return err == nil && content.Made == j.inputsKey, context.Cause(ctx)
+		if !errors.Is(err, index.ErrNotIndex) {
+			return err == nil && content.InputsKey == j.inputsKey, context.Cause(ctx)
 		}
 	}
-	return false, errNoIndex(j.Out)
+	return false, notIndexError(j.Out)
 }
 
 func (j folderStorage) publish(context.Context) error {
-	return atomicdir.WriteFile(j.file(j.Part, ".done"), []byte(j.inputsKey), atomicdir.FileOptions{Volatile: true})
+	return atomicdir.WriteFile(j.workFile(j.Part, ".done"), []byte(j.inputsKey), atomicdir.FileOptions{Volatile: true})
 }
 
-func (j folderStorage) published(context.Context) (map[string]bool, error) {
+func (j folderStorage) listPublished(context.Context) (map[string]bool, error) {
 	shares := map[string]bool{}
 	for part := range j.Parts {
-		if made, err := os.ReadFile(j.file(part, ".done")); err == nil {
-			shares[j.shareName(part, string(made))] = true
+		if made, err := os.ReadFile(j.workFile(part, ".done")); err == nil {
+			shares[j.logName(part, string(made))] = true
 		}
 	}
 	return shares, nil
@@ -288,10 +288,10 @@ func (j folderStorage) published(context.Context) (map[string]bool, error) {
 func (j folderStorage) fetch(context.Context) error { return nil }
 
 func (j folderStorage) write(_ context.Context, content []byte) error {
-	if err := atomicdir.WriteFile(j.Out, content, atomicdir.FileOptions{TempDir: j.work()}); err != nil {
+	if err := atomicdir.WriteFile(j.Out, content, atomicdir.FileOptions{TempDir: j.workDir()}); err != nil {
 		return err
 	}
 	return atomicdir.SyncDir(filepath.Dir(j.Out))
 }
 
-func (j folderStorage) clean(context.Context) error { return workLayout.List(j.work()).Remove() }
+func (j folderStorage) clean(context.Context) error { return workLayout.List(j.workDir()).Remove() }

@@ -26,15 +26,15 @@ import (
 type objectStorage struct{ *Job }
 
 // logPrefix returns the hidden object prefix that holds the scan logs for the index at url.
-func sharesOf(url string) string {
+func logPrefix(url string) string {
 	dir, name := path.Split(url)
 	return dir + "." + name + ".parts/"
 }
 
-var ownObject = lazy.Regexp(`^(\d+-of-\d+-[0-9a-f]{32}\.notes|probe-` + manifest.Token + `)$`)
+var tempObjectName = lazy.Regexp(`^(\d+-of-\d+-[0-9a-f]{32}\.notes|probe-` + manifest.TokenPattern + `)$`)
 
-func (j objectStorage) share(part int) string {
-	return sharesOf(j.Out) + j.shareName(part, j.inputsKey) + ".notes"
+func (j objectStorage) logURL(part int) string {
+	return logPrefix(j.Out) + j.logName(part, j.inputsKey) + ".notes"
 }
 
 // CheckURL returns an error unless an index can be written to url.
@@ -45,18 +45,18 @@ func CheckURL(ctx context.Context, url string) error {
 	if strings.Count(url, "/") == 2 {
 		return fmt.Errorf("%s is a bucket; add a file name, such as %s/train.index", url, url)
 	}
-	below, err := source.Objects(ctx, url+"/")
+	children, err := source.Objects(ctx, url+"/")
 	if err != nil && !errors.Is(err, fs.ErrPermission) { // an access policy may forbid listing this prefix
 		return err
 	}
-	if len(below) > 0 {
+	if len(children) > 0 {
 		return fmt.Errorf("cannot write the index to %s because it is a directory: %w; specify a file name, "+
 			"such as %s/train.index", url, fs.ErrExist, url)
 	}
-	if _, err := olderIndex(ctx, url); err != nil {
+	if _, err := findExistingIndex(ctx, url); err != nil {
 		return err
 	}
-	probe := sharesOf(url) + "probe-" + manifest.NewToken()
+	probe := logPrefix(url) + "probe-" + manifest.NewToken()
 	if err := target.Probe(ctx, probe); err != nil {
 		return err
 	}
@@ -65,8 +65,8 @@ func CheckURL(ctx context.Context, url string) error {
 
 // findExistingIndex returns the index file at url, or nil if there is none. It returns an error if the object at url
 // is not an index.
-func olderIndex(ctx context.Context, url string) (*source.File, error) {
-	f, err := source.Beside(ctx, source.File{Name: url}, path.Base(url))
+func findExistingIndex(ctx context.Context, url string) (*source.File, error) {
+	f, err := source.Sibling(ctx, source.File{Name: url}, path.Base(url))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -82,45 +82,45 @@ func olderIndex(ctx context.Context, url string) (*source.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !index.Is(head) {
-		return nil, errNoIndex(url)
+	if !index.HasHeader(head) {
+		return nil, notIndexError(url)
 	}
 	return &f, nil
 }
 
-func (j objectStorage) current(ctx context.Context) (bool, error) {
-	old, err := olderIndex(ctx, j.Out)
+func (j objectStorage) isUpToDate(ctx context.Context) (bool, error) {
+	old, err := findExistingIndex(ctx, j.Out)
 	if err != nil {
 		return false, err
 	}
-	return j.hasMade(ctx, old), context.Cause(ctx)
+	return j.matchesInputs(ctx, old), context.Cause(ctx)
 }
 
 // matchesInputs reports whether the index file f was built from this job's files and options. It returns false if f
 // is nil.
-func (j objectStorage) hasMade(ctx context.Context, f *source.File) bool {
+func (j objectStorage) matchesInputs(ctx context.Context, f *source.File) bool {
 	if f == nil {
 		return false
 	}
 	x, err := index.Read(ctx, *f)
-	return err == nil && x.Made == j.inputsKey
+	return err == nil && x.InputsKey == j.inputsKey
 }
 
 func (j objectStorage) publish(ctx context.Context) error {
-	notes, _ := os.ReadFile(j.file(j.Part, ".notes")) // an empty share has no log, and join scans anything that is missing
+	notes, _ := os.ReadFile(j.workFile(j.Part, ".notes")) // an empty share has no log, and join scans anything that is missing
 	content := append([]byte(j.listing+" "+j.stamp+"\n"), notes...)
-	if err := source.Create(ctx, j.share(j.Part), sectionOf(content)); err != nil && !errors.Is(err, fs.ErrExist) {
+	if err := source.Create(ctx, j.logURL(j.Part), newSectionReader(content)); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	return errors.Join(os.RemoveAll(j.file(j.Part, ".notes")), os.RemoveAll(j.file(j.Part, ".stamp")))
+	return errors.Join(os.RemoveAll(j.workFile(j.Part, ".notes")), os.RemoveAll(j.workFile(j.Part, ".stamp")))
 }
 
-func sectionOf(content []byte) *io.SectionReader {
+func newSectionReader(content []byte) *io.SectionReader {
 	return io.NewSectionReader(bytes.NewReader(content), 0, int64(len(content)))
 }
 
-func (j objectStorage) published(ctx context.Context) (map[string]bool, error) {
-	files, err := source.Objects(ctx, sharesOf(j.Out))
+func (j objectStorage) listPublished(ctx context.Context) (map[string]bool, error) {
+	files, err := source.Objects(ctx, logPrefix(j.Out))
 	shares := map[string]bool{}
 	for _, f := range files {
 		shares[strings.TrimSuffix(path.Base(f.Name), ".notes")] = true
@@ -130,43 +130,43 @@ func (j objectStorage) published(ctx context.Context) (map[string]bool, error) {
 
 func (j objectStorage) fetch(ctx context.Context) error {
 	return parallel.For(ctx, j.Parts, parallel.Requests, func(ctx context.Context, part int) error {
-		content, _, err := source.Get(ctx, j.share(part))
+		content, _, err := source.Get(ctx, j.logURL(part))
 		if err != nil {
 			return err
 		}
 		stamp, notes, _ := bytes.Cut(content, []byte("\n"))
 		opts := atomicdir.FileOptions{Volatile: true}
-		return errors.Join(atomicdir.WriteFile(j.file(part, ".stamp"), stamp, opts), atomicdir.WriteFile(j.file(part, ".notes"), notes, opts))
+		return errors.Join(atomicdir.WriteFile(j.workFile(part, ".stamp"), stamp, opts), atomicdir.WriteFile(j.workFile(part, ".notes"), notes, opts))
 	})
 }
 
 func (j objectStorage) write(ctx context.Context, content []byte) error {
-	old, err := olderIndex(ctx, j.Out)
-	if err != nil || j.Parts > 1 && j.hasMade(ctx, old) { // another machine may have written the index
+	old, err := findExistingIndex(ctx, j.Out)
+	if err != nil || j.Parts > 1 && j.matchesInputs(ctx, old) { // another machine may have written the index
 		return err
 	}
 	if old == nil {
-		err = source.Create(ctx, j.Out, sectionOf(content))
+		err = source.Create(ctx, j.Out, newSectionReader(content))
 	} else {
-		err = source.Replace(ctx, *old, sectionOf(content))
+		err = source.Replace(ctx, *old, newSectionReader(content))
 	}
 	if !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	if ours, err := j.current(ctx); ours || err != nil {
+	if ours, err := j.isUpToDate(ctx); ours || err != nil {
 		return err
 	}
 	return fmt.Errorf("%s: another process wrote a different index at the same time; run the command again to replace it", j.Out)
 }
 
 func (j objectStorage) clean(ctx context.Context) error {
-	_ = workLayout.List(j.work()).Remove() // other processes may be using or removing these files
-	files, err := source.Objects(ctx, sharesOf(j.Out))
+	_ = workLayout.List(j.workDir()).Remove() // other processes may be using or removing these files
+	files, err := source.Objects(ctx, logPrefix(j.Out))
 	if err != nil {
 		return err
 	}
 	return parallel.For(ctx, len(files), parallel.Requests, func(ctx context.Context, i int) error {
-		if !ownObject().MatchString(strings.TrimPrefix(files[i].Name, sharesOf(j.Out))) {
+		if !tempObjectName().MatchString(strings.TrimPrefix(files[i].Name, logPrefix(j.Out))) {
 			return nil
 		}
 		return source.Remove(ctx, files[i].Name)

@@ -21,8 +21,8 @@ import (
 // histograms returns the sequence length histograms of each shard in found. It combines Job.StoredLengths with new
 // measurements of the columns in Job.Lengths. If x covers only a share of the files, it logs the measurements and
 // returns nil.
-func (x *indexer) histograms(ctx context.Context, found *cache.Surveyed) ([]histogram.Shard, error) {
-	shards, stored := found.View.Shards, histogram.Columns(x.Stored)
+func (x *indexer) histograms(ctx context.Context, found *cache.ScanResult) ([]histogram.Shard, error) {
+	shards, stored := found.View.Shards, histogram.Columns(x.StoredLengths)
 	columns := slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(x.Lengths))), func(name string) bool { return slices.Contains(stored, name) })
 	if x.share.Parts > 1 {
 		_, err := x.measureAll(ctx, found, columns)
@@ -31,7 +31,7 @@ func (x *indexer) histograms(ctx context.Context, found *cache.Surveyed) ([]hist
 		return nil, nil
 	}
 	ragged := map[string]bool{}
-	for _, c := range format.Restore(found.View.Columns) {
+	for _, c := range format.FromStored(found.View.Columns) {
 		if len(c.Shape) > 0 && (c.Kind == ipcfile.Number || c.Kind == ipcfile.Bool) {
 			ragged[c.Name] = c.Ragged()
 		}
@@ -54,7 +54,7 @@ func (x *indexer) histograms(ctx context.Context, found *cache.Surveyed) ([]hist
 	for i, rows := range shards {
 		all[i] = histogram.Shard{Rows: rows, Columns: map[string]histogram.Counts{}}
 	}
-	for _, lengths := range [][]histogram.Shard{x.Stored, measured} {
+	for _, lengths := range [][]histogram.Shard{x.StoredLengths, measured} {
 		groups := histogram.Group(lengths, shards)
 		for _, name := range histogram.Columns(lengths) {
 			if groups == nil {
@@ -76,7 +76,7 @@ func (x *indexer) histograms(ctx context.Context, found *cache.Surveyed) ([]hist
 // measureAll returns the sequence length histograms of columns, in row order. Each data part, such as a row group,
 // yields one entry for every shard that it overlaps. Parts whose results are already in the scan log are not read
 // again.
-func (x *indexer) measureAll(ctx context.Context, found *cache.Surveyed, columns []string) ([]histogram.Shard, error) {
+func (x *indexer) measureAll(ctx context.Context, found *cache.ScanResult, columns []string) ([]histogram.Shard, error) {
 	if len(columns) == 0 {
 		return nil, nil
 	}
@@ -112,14 +112,14 @@ func (x *indexer) measureAll(ctx context.Context, found *cache.Surveyed, columns
 }
 
 // rowCountChangedError returns the error for a part whose row count has changed since it was scanned.
-func errChanged(part format.Part, moreOrFewer string) error {
+func rowCountChangedError(part format.Part, moreOrFewer string) error {
 	return fmt.Errorf("file %s was changed while it was being indexed: it now has %s rows than expected", part.Name, moreOrFewer)
 }
 
 // measure reads part and returns the sequence length histograms of the named columns, with one entry per shard.
 // rowsPerShard specifies how many of the part's rows fall in each shard.
-func measure(ctx context.Context, part format.Part, names []string, byShard []int) (lengths []histogram.Shard, err error) {
-	counts, have := make([]map[int]int, len(names)), 0
+func measure(ctx context.Context, part format.Part, names []string, rowsPerShard []int) (lengths []histogram.Shard, err error) {
+	counts, shardRows := make([]map[int]int, len(names)), 0
 	for i := range counts {
 		counts[i] = map[int]int{}
 	}
@@ -131,33 +131,33 @@ func measure(ctx context.Context, part format.Part, names []string, byShard []in
 			}
 		}
 		for row := range columns[0].Rows {
-			if len(lengths) == len(byShard) {
-				return errChanged(part, "more")
+			if len(lengths) == len(rowsPerShard) {
+				return rowCountChangedError(part, "more")
 			}
 			for i := range chosen {
-				counts[i][lengthOf(&chosen[i], row)]++
+				counts[i][sequenceLength(&chosen[i], row)]++
 			}
-			have++
-			if have == byShard[len(lengths)] {
-				shard := histogram.Shard{Rows: have, Columns: map[string]histogram.Counts{}}
+			shardRows++
+			if shardRows == rowsPerShard[len(lengths)] {
+				shard := histogram.Shard{Rows: shardRows, Columns: map[string]histogram.Counts{}}
 				for i, name := range names {
 					shard.Columns[name] = histogram.Encode(counts[i])
 					clear(counts[i])
 				}
-				lengths, have = append(lengths, shard), 0
+				lengths, shardRows = append(lengths, shard), 0
 			}
 		}
 		return nil
 	})
-	if err == nil && len(lengths) < len(byShard) {
-		err = errChanged(part, "fewer")
+	if err == nil && len(lengths) < len(rowsPerShard) {
+		err = rowCountChangedError(part, "fewer")
 	}
 	return lengths, err
 }
 
 // sequenceLength returns the length of the given row when c is treated as a list column. A scalar has length 1, and a
 // null or non-numeric value has length 0.
-func lengthOf(c *format.Column, row int) int {
+func sequenceLength(c *format.Column, row int) int {
 	switch {
 	case c.Kind != ipcfile.Number && c.Kind != ipcfile.Bool, c.Null != nil && c.Null[row]:
 		return 0

@@ -15,19 +15,19 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/mmap"
 )
 
-const rewritten = "the file was truncated, replaced or touched after it was opened; "
+const rewrittenMessage = "the file was truncated, replaced or touched after it was opened; "
 
 var (
-	errRewrittenOnDisk = errors.New(rewritten + "open the dataset again; " +
+	errRewrittenOnDisk = errors.New(rewrittenMessage + "open the dataset again; " +
 		"to update a file that is in use, write a temporary file and rename it")
-	errRewrittenOnMount = errors.New(rewritten + "files on a mounted file system must not change during a run; " +
+	errRewrittenOnMount = errors.New(rewrittenMessage + "files on a mounted file system must not change during a run; " +
 		"open the dataset again, and if the error persists, run touch on the file so that the change is detected")
 )
 
 // rewrittenError returns the error to report when the file has changed after it was opened. The advice is different
 // for remote mounts, because a server may discard a replaced file even while it is open.
-func (s *File) errRewritten() error {
-	if s.data().Mount.Remote {
+func (s *File) rewrittenError() error {
+	if s.dataMapping().Mount.Remote {
 		return errRewrittenOnMount
 	}
 	return errRewrittenOnDisk
@@ -44,23 +44,23 @@ func Retry(ctx context.Context, requests *inflight.Limiter, read func() error) e
 	for {
 		err := read()
 		e, ok := errors.AsType[*Error](err)
-		if !ok || e.from == nil {
+		if !ok || e.openFile == nil {
 			return err
 		}
-		file := e.from
-		if !fault.IsPassing(err) || slices.Contains(tried, file) {
+		file := e.openFile
+		if !fault.IsTransient(err) || slices.Contains(tried, file) {
 			return err
 		}
-		m := file.data()
-		stale := file.stale.Load()
-		wasRewritten := stale != nil && *stale == file.errRewritten()
+		m := file.dataMapping()
+		stale := file.staleErr.Load()
+		wasRewritten := stale != nil && *stale == file.rewrittenError()
 		if !m.Mount.Remote || wasRewritten {
 			return err
 		}
 		if requests.Do(ctx, m.Name, 0, m.reconnect) != nil {
 			return err
 		}
-		file.stale.CompareAndSwap(stale, nil)
+		file.staleErr.CompareAndSwap(stale, nil)
 		tried = append(tried, file)
 	}
 }
@@ -71,35 +71,35 @@ func Retry(ctx context.Context, requests *inflight.Limiter, read func() error) e
 // Writes to a file are visible through its mapping, so rewriting it in place would mix old and new rows. Deleting or
 // replacing the file normally leaves the mapping unchanged, but a mounted bucket may start serving the new file.
 func (s *File) Recheck(path string) {
-	if stale := s.stale.Load(); stale != nil && *stale == s.errRewritten() {
+	if stale := s.staleErr.Load(); stale != nil && *stale == s.rewrittenError() {
 		return // restoring a valid file under the same name does not repair the mapping
 	}
 	info, err := os.Stat(path)
-	if err == nil && s.file.differs(info) {
+	if err == nil && s.file.hasChanged(info) {
 		isSameInode := disk.VersionOf(info).Inode == s.Version().Inode
 		if isSameInode || disk.Shared(filepath.Dir(path)) {
-			err = s.errRewritten()
+			err = s.rewrittenError()
 		}
 	}
-	if err == s.errRewritten() || fault.IsPassing(err) {
-		s.stale.Store(&err)
+	if err == s.rewrittenError() || fault.IsTransient(err) {
+		s.staleErr.Store(&err)
 	} else if err == nil {
-		s.stale.Store(nil)
+		s.staleErr.Store(nil)
 	}
 }
 
 // FaultError returns an error that explains the memory fault at addr. If addr is 0, it explains why Intact returned
 // false. The error is marked as transient so that no row is skipped: the failure is not caused by a bad row.
-func (s *File) WhyUnreadable(addr uintptr) error {
-	if stale := s.stale.Load(); stale != nil {
-		return fault.MarkPassing(*stale)
+func (s *File) FaultError(addr uintptr) error {
+	if stale := s.staleErr.Load(); stale != nil {
+		return fault.MarkTransient(*stale)
 	}
 	name, data := s.Name, s.Data
 	if mmap.Contains(s.original.Bytes(), addr) {
-		name, data = s.from.Name, s.original.Bytes()
+		name, data = s.originalInfo.Name, s.original.Bytes()
 	}
 	if !mmap.Contains(data, addr) {
-		return fault.MarkPassing(s.errRewritten())
+		return fault.MarkTransient(s.rewrittenError())
 	}
 	f, err := os.Open(name) // a memory fault carries no errno, so read the same byte to get one
 	if err == nil {
@@ -107,10 +107,10 @@ func (s *File) WhyUnreadable(addr uintptr) error {
 		_, err = f.ReadAt(make([]byte, 1), int64(addr-mmap.Address(data)))
 	}
 	if err == io.EOF {
-		err = s.errRewritten()
-	} else if !fault.IsPassing(err) {
+		err = s.rewrittenError()
+	} else if !fault.IsTransient(err) {
 		err = fmt.Errorf("cannot read the memory-mapped file: either the storage failed, or the file was modified: %w",
-			s.errRewritten())
+			s.rewrittenError())
 	}
-	return fault.MarkPassing(err)
+	return fault.MarkTransient(err)
 }

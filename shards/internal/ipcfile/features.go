@@ -16,7 +16,7 @@ import (
 // features holds the JSON column descriptions that the Hugging Face datasets library stores in Arrow schema metadata.
 type features struct {
 	text    []byte // the raw JSON; may point into the memory-mapped file
-	all     *parsedFeatures
+	parsed  *parsedFeatures
 	columns map[string]Column // columns by name; built on the first call to Hints
 }
 
@@ -63,7 +63,7 @@ func (f feature) kind() Kind {
 
 // huggingFaceMetadata returns the schema metadata that lets Hugging Face datasets recognize the image and class label
 // columns in opts.
-func describe(opts Options) (arrow.Metadata, error) {
+func huggingFaceMetadata(opts Options) (arrow.Metadata, error) {
 	features := map[string]feature{}
 	for name, kind := range opts.Kinds {
 		if kind == Image {
@@ -75,18 +75,18 @@ func describe(opts Options) (arrow.Metadata, error) {
 			features[name] = feature{Type: "ClassLabel", Names: classes}
 		}
 	}
-	pairs, err := Describe(features)
+	pairs, err := EncodeFeatures(features)
 	return arrow.MetadataFrom(pairs), err
 }
 
 // EncodeFeatures encodes Hugging Face features, keyed by column name, as Arrow schema metadata.
-func Describe[Feature any](features map[string]Feature) (map[string]string, error) {
+func EncodeFeatures[Feature any](features map[string]Feature) (map[string]string, error) {
 	if len(features) == 0 {
 		return nil, nil
 	}
 	text, err := json.Marshal(map[string]any{"info": map[string]any{"features": features}})
-	if len(text) > maxFeatures {
-		return nil, fmt.Errorf("shards: class name metadata has %d bytes, which exceeds the limit of %d", len(text), maxFeatures)
+	if len(text) > maxFeatureBytes {
+		return nil, fmt.Errorf("shards: class name metadata has %d bytes, which exceeds the limit of %d", len(text), maxFeatureBytes)
 	}
 	return map[string]string{"huggingface": string(text)}, err
 }
@@ -100,15 +100,15 @@ const (
 )
 
 // maxFeatureBytes is the size limit for Hugging Face metadata. It is large enough for 100,000 class names.
-const maxFeatures = 4 << 20
+const maxFeatureBytes = 4 << 20
 
 // find returns the Hugging Face feature for the named column, or the zero feature if the metadata does not describe
 // that column.
 func (f *features) find(column string) (found feature, err error) {
-	if f.all == nil && len(f.text) > 0 {
-		if len(f.text) > maxFeatures {
+	if f.parsed == nil && len(f.text) > 0 {
+		if len(f.text) > maxFeatureBytes {
 			return found, fmt.Errorf("the Hugging Face metadata has %d bytes, which exceeds the limit of %d",
-				len(f.text), maxFeatures)
+				len(f.text), maxFeatureBytes)
 		}
 		var all struct {
 			Info struct{ Features json.RawMessage }
@@ -116,11 +116,11 @@ func (f *features) find(column string) (found feature, err error) {
 		if err := json.Unmarshal(f.text, &all); err != nil {
 			return found, fmt.Errorf("invalid Hugging Face metadata: %w", err)
 		}
-		f.all = &parsedFeatures{all.Info.Features, map[*byte]map[string]json.RawMessage{}}
-	} else if f.all == nil {
+		f.parsed = &parsedFeatures{all.Info.Features, map[*byte]map[string]json.RawMessage{}}
+	} else if f.parsed == nil {
 		return found, nil
 	}
-	at := f.all.root
+	at := f.parsed.root
 	for len(at) > 0 {
 		if list := []json.RawMessage(nil); at[0] == '[' { // the legacy notation for a list
 			if json.Unmarshal(at, &list) != nil || len(list) != 1 {
@@ -129,10 +129,10 @@ func (f *features) find(column string) (found feature, err error) {
 			at = list[0]
 			continue
 		}
-		members := f.all.members(at)
+		members := f.parsed.members(at)
 		if kind := members["_type"]; len(kind) > 0 && kind[0] == '"' {
-			if of := members["feature"]; of != nil { // descend to the list's item type
-				at = of
+			if itemType := members["feature"]; itemType != nil { // descend to the list's item type
+				at = itemType
 				continue
 			}
 			found.text = at
@@ -155,11 +155,11 @@ func (f *features) find(column string) (found feature, err error) {
 // arrayShape returns the shape of a Hugging Face tensor field (Array2D, Array3D and so on), with 0 for a variable
 // dimension. It returns nil for any other field.
 func arrayShape(field table) []int {
-	name := valueOf(field, metaOf, Extension)
+	name := metadataValue(field, slotFieldMetadata, Extension)
 	if !bytes.HasPrefix(name, []byte("datasets.features.features.Array")) {
 		return nil
 	}
-	text := valueOf(field, metaOf, ExtensionData) // [[28, 28], "uint8"]
+	text := metadataValue(field, slotFieldMetadata, ExtensionData) // [[28, 28], "uint8"]
 	var parts []json.RawMessage
 	if len(text) > 1000 || json.Unmarshal(text, &parts) != nil {
 		return nil
@@ -176,7 +176,7 @@ func arrayShape(field table) []int {
 
 // metadataValue looks up key in the custom metadata of t, which is an Arrow field or schema. slot is the FlatBuffers
 // slot that holds the metadata. It returns nil if the key is not found.
-func valueOf(t table, slot flatbuffers.VOffsetT, key string) []byte {
+func metadataValue(t table, slot flatbuffers.VOffsetT, key string) []byte {
 	n, pair := t.tables(slot)
 	for i := range min(n, 100) { // a malicious file could have millions of entries per column
 		if p := pair(i); string(p.bytes(4)) == key {
@@ -213,7 +213,7 @@ func (f *File) Classes(column string) (names []string, err error) {
 		return err
 	})
 	if err != nil {
-		return nil, f.Err(err)
+		return nil, f.WrapError(err)
 	}
 	return names, nil
 }
@@ -227,26 +227,26 @@ type Views struct{ Records, Dictionaries int }
 // The Arrow library trusts the buffer counts that a message declares for view arrays, so InspectMessage returns an
 // error if one exceeds the total number of buffers. If the message declares these counts, it also lowers views to the
 // number of arrays that they cover.
-func Message(message []byte, views *Views) (rows, size int64, dictionary bool, err error) {
+func InspectMessage(message []byte, views *Views) (rows, size int64, dictionary bool, err error) {
 	err = Guard(func() error {
-		meta, err := metadata(message)
+		meta, err := messageMetadata(message)
 		if err != nil {
 			return err
 		}
-		m := rootOf(meta)
+		m := rootTable(meta)
 		size = m.int64(10)
-		batch, least := m.table(8), &views.Records
+		batch, viewCount := m.table(8), &views.Records
 		switch m.byte(6) {
 		case headerRecordBatch:
 			rows = batch.int64(4)
 		case headerDictionary:
-			batch, least, dictionary = batch.table(6), &views.Dictionaries, true
+			batch, viewCount, dictionary = batch.table(6), &views.Dictionaries, true
 		default:
 			return nil
 		}
 		buffers, counts := batch.vector(8, 16), batch.vector(12, 8)
 		if batch.has(12) {
-			*least = min(*least, len(counts)/8)
+			*viewCount = min(*viewCount, len(counts)/8)
 		}
 		for ; len(counts) > 0; counts = counts[8:] {
 			if n := binary.LittleEndian.Uint64(counts); n > uint64(len(buffers)/16) {
@@ -263,7 +263,7 @@ func Message(message []byte, views *Views) (rows, size int64, dictionary bool, e
 func FirstMessage(footer []byte, end int64) (first int64, err error) {
 	first = end
 	err = Guard(func() error {
-		for _, blocks := range [][]byte{rootOf(footer).vector(8, 24), rootOf(footer).vector(10, 24)} { // dictionaries and record batches
+		for _, blocks := range [][]byte{rootTable(footer).vector(8, 24), rootTable(footer).vector(10, 24)} { // dictionaries and record batches
 			for ; len(blocks) > 0; blocks = blocks[24:] {
 				first = min(first, int64(binary.LittleEndian.Uint64(blocks)))
 			}
@@ -290,16 +290,16 @@ func ReadSchema(stream, datasets []byte) (*File, error) {
 		if len(stream) == 0 {
 			return nil
 		}
-		meta, err := metadata(stream)
+		meta, err := messageMetadata(stream)
 		if err != nil {
 			return err
 		}
-		m := rootOf(meta)
+		m := rootTable(meta)
 		if kind := m.byte(6); kind != headerSchema {
 			return fmt.Errorf("malformed Arrow stream: expected a schema, but got message type %d", kind)
 		}
-		left := 4 * len(meta)
-		if err := checkFields(m.table(8), 6, schemaMeta, 64, &left); err != nil {
+		budget := 4 * len(meta)
+		if err := checkFields(m.table(8), 6, slotSchemaMetadata, 64, &budget); err != nil {
 			return err
 		}
 		return f.readSchema(m.table(8))
@@ -309,23 +309,23 @@ func ReadSchema(stream, datasets []byte) (*File, error) {
 // checkFields recursively validates the child fields of t, an Arrow schema or field. It subtracts their size,
 // including metadata, from *budget, and returns an error if the budget runs out or the nesting reaches depth. The
 // budget is needed because FlatBuffers tables can share bytes, which the Arrow library copies once per table.
-func checkFields(t table, fields, values flatbuffers.VOffsetT, depth int, left *int) error {
-	wrong := errors.New("the Arrow schema is corrupt or nested too deeply to read")
-	n, field := t.tables(fields)
-	pairs, pair := t.tables(values)
-	*left -= 16 * (n + pairs)
-	if *left < 0 || depth == 0 {
-		return wrong
+func checkFields(t table, fieldsSlot, metadataSlot flatbuffers.VOffsetT, depth int, budget *int) error {
+	errCorrupt := errors.New("the Arrow schema is corrupt or nested too deeply to read")
+	n, field := t.tables(fieldsSlot)
+	pairs, pair := t.tables(metadataSlot)
+	*budget -= 16 * (n + pairs)
+	if *budget < 0 || depth == 0 {
+		return errCorrupt
 	}
 	for i := range pairs {
-		*left -= len(pair(i).bytes(4)) + len(pair(i).bytes(6))
-		if *left < 0 {
-			return wrong
+		*budget -= len(pair(i).bytes(4)) + len(pair(i).bytes(6))
+		if *budget < 0 {
+			return errCorrupt
 		}
 	}
 	for i := range n {
-		*left -= len(field(i).bytes(4))
-		if err := checkFields(field(i), children, metaOf, depth-1, left); err != nil {
+		*budget -= len(field(i).bytes(4))
+		if err := checkFields(field(i), slotChildren, slotFieldMetadata, depth-1, budget); err != nil {
 			return err
 		}
 	}
@@ -348,12 +348,12 @@ func (f *File) Hints(column string) (h Hints, err error) {
 		}
 		if c, ok := f.features.columns[column]; ok {
 			levels := c.levels
-			if levels[len(levels)-1].kind == duration {
+			if levels[len(levels)-1].kind == typeDuration {
 				h.Duration = c.Unit
 			}
 			h.Sizes = nil
 			for _, l := range levels[:len(levels)-1] {
-				if l.kind != structOf {
+				if l.kind != typeStruct {
 					h.Sizes = append(h.Sizes, l.size)
 				}
 			}

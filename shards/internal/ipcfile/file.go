@@ -33,38 +33,38 @@ var ErrUnsupported = errors.New("unsupported")
 // ErrEncoding indicates data that cannot be read in place, but can be decoded. It wraps ErrUnsupported.
 var ErrEncoding = fmt.Errorf("%w", ErrUnsupported)
 
-var errShrunk = fault.MarkPassing(errors.New("the file was truncated while it was being read, or the storage failed"))
+var errTruncated = fault.MarkTransient(errors.New("the file was truncated while it was being read, or the storage failed"))
 
 // File is a memory-mapped Arrow file. Reading Data causes a memory fault if the file has been truncated; see Guard.
 type File struct {
 	Name string
 	Data []byte // valid until Close
 	// ReferencedBytes is the total size of the files passed to SetOriginal or SetFolder.
-	Referred int64
+	ReferencedBytes int64
 	// AllNames, if not nil, returns all column names of the dataset, when this file stores only a subset. It is used
 	// in error messages.
 	AllNames func() []string
 
-	file       mapping
-	original   mapping               // the file that reference columns point into, if any
-	from       *source.File          // name and version of the original file, or nil
-	folder     *source.Folder        // see SetFolder
-	end        string                // the expected last bytes of the file; see Intact
-	raw        *Raw                  // nil for Arrow files
-	stale      atomic.Pointer[error] // the error that Recheck found, if any
-	rawSchema  []byte                // the footer or message that contains the schema
-	features   features
-	fields     []field
-	index      []string // names of the pandas index columns
-	paths      Paths
-	meanings   map[string]value.Meaning
-	forBatches map[string]value.Meaning // the annotations that specify a time unit or encodings
-	oneLength  []string                 // see OneLength
-	tops       []topField
-	total      counts // totals for all columns; valid if unknownTypeErr is nil
-	batches    []batchLocation
+	file          mapping
+	original      mapping               // the file that reference columns point into, if any
+	originalInfo  *source.File          // name and version of the original file, or nil
+	folder        *source.Folder        // see SetFolder
+	trailer       string                // the expected last bytes of the file; see Intact
+	raw           *Raw                  // nil for Arrow files
+	staleErr      atomic.Pointer[error] // the error that Recheck found, if any
+	rawSchema     []byte                // the footer or message that contains the schema
+	features      features
+	fields        []field
+	indexColumns  []string // names of the pandas index columns
+	paths         Paths
+	meanings      map[string]value.Meaning
+	batchMeanings map[string]value.Meaning // the annotations that specify a time unit or encodings
+	oneLength     []string                 // see OneLength
+	topFields     []topField
+	total         layoutCounts // totals for all columns; valid if unknownTypeErr is nil
+	batches       []batchLocation
 	// unknownTypeErr is set if a column has an unknown Arrow type, which makes it impossible to locate later columns.
-	unknown error
+	unknownTypeErr error
 
 	flatTensors []flatTensor // see ShapeWarning
 }
@@ -81,17 +81,17 @@ type batchLocation struct {
 //
 // Open disables kernel read-ahead. Call ReadAhead to enable it.
 func Open(ctx context.Context, name string, space *mmap.Space) (*File, error) {
-	s, err := mapNamed(ctx, name, space)
+	s, err := mapByName(ctx, name, space)
 	if err != nil {
 		return nil, err
 	}
-	return s.opened(func() error { return s.parseOrRecall(ctx) })
+	return s.finishOpen(func() error { return s.loadMetadata(ctx) })
 }
 
 // mapByName memory-maps the named file without parsing it.
-func mapNamed(ctx context.Context, name string, space *mmap.Space) (*File, error) {
+func mapByName(ctx context.Context, name string, space *mmap.Space) (*File, error) {
 	s := &File{Name: name}
-	requests := inflight.Of(ctx)
+	requests := inflight.FromContext(ctx)
 	err := requests.Do(ctx, name, 0, func() error { return s.file.open(requests, name, space) })
 	s.Data = s.file.Data
 	return s, err
@@ -99,23 +99,23 @@ func mapNamed(ctx context.Context, name string, space *mmap.Space) (*File, error
 
 // OpenInMemory encodes records as an in-memory Arrow file, and opens that file. name is only used in error messages.
 func OpenInMemory(name string, fields []batch.Field, opts Options, records []Record) (*File, error) {
-	m, err := mmap.Fill(encodedSize(fields, records), func(to io.Writer) error { return Encode(to, name, fields, opts, records) })
+	m, err := mmap.Fill(estimateEncodedSize(fields, records), func(to io.Writer) error { return Encode(to, name, fields, opts, records) })
 	if err != nil {
 		return nil, err
 	}
 	s := &File{Name: name, Data: m.Bytes(), file: mapping{File: m}}
-	return s.opened(func() error { return s.parse(func(...[]byte) error { return nil }, func(int) {}) })
+	return s.finishOpen(func() error { return s.parse(func(...[]byte) error { return nil }, func(int) {}) })
 }
 
 // finishOpen disables read-ahead, runs parse and returns s. If parse fails or panics, it closes the file and returns
 // an error.
-func (s *File) opened(parse func() error) (*File, error) {
+func (s *File) finishOpen(parse func() error) (*File, error) {
 	mmap.ReadAhead(s.Data, false)
 	if err := Guard(parse); err != nil {
 		if !errors.Is(err, ErrUnsupported) {
 			err = fault.MarkUnreadable(err)
 		}
-		return nil, errors.Join(s.Err(err), s.Close())
+		return nil, errors.Join(s.WrapError(err), s.Close())
 	}
 	return s, nil
 }
@@ -138,10 +138,10 @@ func (s *File) Version() disk.Version { return s.file.Version() }
 func (s *File) Batches() int { return len(s.batches) }
 
 // WrapError annotates err with the file name.
-func (s *File) Err(err error) error { return s.BatchErr(-1, err) }
+func (s *File) WrapError(err error) error { return s.WrapBatchError(-1, err) }
 
 // WrapBatchError annotates err with the file name and a record batch index.
-func (s *File) BatchErr(batch int, err error) error { return &Error{s.Name, batch, err, s} }
+func (s *File) WrapBatchError(batch int, err error) error { return &Error{s.Name, batch, err, s} }
 
 // Error records an error and the file in which it occurred.
 type Error struct {
@@ -149,7 +149,7 @@ type Error struct {
 	Batch int // index of the record batch, or -1
 	Err   error
 
-	from *File // the file that Retry should remap; may be nil
+	openFile *File // the file that Retry should remap; may be nil
 }
 
 // Error returns a message with the file name, the record batch index and the cause.
@@ -167,10 +167,10 @@ func (e *Error) Unwrap() error { return e.Err }
 // problem. The check is needed because the remainder of a truncated file's last page reads as zeros instead of
 // causing a fault.
 func (s *File) Intact() bool {
-	if remembered, mapped := s.lastHeader(); string(remembered) != string(mapped) {
+	if cached, mapped := s.lastHeader(); string(cached) != string(mapped) {
 		return false
 	}
-	return s.stale.Load() == nil && string(s.Data[len(s.Data)-len(s.end):]) == s.end
+	return s.staleErr.Load() == nil && string(s.Data[len(s.Data)-len(s.trailer):]) == s.trailer
 }
 
 // Guard calls f, which reads a mapped file. If f panics, because the file is
@@ -181,7 +181,7 @@ func Guard(f func() error) (err error) {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("malformed Arrow data: %v", p)
 			if _, ok := p.(interface{ Addr() uintptr }); ok {
-				err = errShrunk
+				err = errTruncated
 			}
 		}
 	}()
@@ -189,7 +189,7 @@ func Guard(f func() error) (err error) {
 }
 
 // touchSink prevents the compiler from optimizing away the reads in Touch.
-var touched atomic.Uint32
+var touchSink atomic.Uint32
 
 // Touch reads a byte of every page. It fails if the disk fails or if the file
 // was truncated.
@@ -200,14 +200,14 @@ func (s *File) Touch() error {
 		for i := 0; i < len(s.Data); i += 4096 {
 			sum += s.Data[i]
 		}
-		touched.Store(uint32(sum))
+		touchSink.Store(uint32(sum))
 		if !s.Intact() {
-			return errShrunk
+			return errTruncated
 		}
 		return nil
 	})
 	if err != nil {
-		return s.Err(err)
+		return s.WrapError(err)
 	}
 	return nil
 }

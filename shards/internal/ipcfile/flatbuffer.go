@@ -10,7 +10,7 @@ import (
 // 6, 8, ...) as in Arrow's generated code. They panic on out-of-range offsets, so call them inside Guard.
 type table struct{ flatbuffers.Table }
 
-func rootOf(b []byte) table {
+func rootTable(b []byte) table {
 	return table{flatbuffers.Table{Bytes: b, Pos: flatbuffers.GetUOffsetT(b)}}
 }
 

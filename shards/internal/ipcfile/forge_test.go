@@ -43,14 +43,14 @@ type fieldOf struct {
 }
 
 func intOf(name string, bits int32, signed bool) fieldOf {
-	return fieldOf{name: name, kind: integer, typ: func(b *flatbuffers.Builder) {
+	return fieldOf{name: name, kind: typeInt, typ: func(b *flatbuffers.Builder) {
 		b.PrependInt32Slot(0, bits, 0)
 		b.PrependBoolSlot(1, signed, false)
 	}}
 }
 
 func listsOf(size int32, of fieldOf) fieldOf {
-	f := fieldOf{name: of.name, kind: fixedSizeList, typ: func(b *flatbuffers.Builder) { b.PrependInt32Slot(0, size, 0) }}
+	f := fieldOf{name: of.name, kind: typeFixedSizeList, typ: func(b *flatbuffers.Builder) { b.PrependInt32Slot(0, size, 0) }}
 	of.name = "item"
 	f.children = []fieldOf{of}
 	return f

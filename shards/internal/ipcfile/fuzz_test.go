@@ -49,7 +49,7 @@ func TestDamagedCopies(t *testing.T) {
 func checkFile(t *testing.T, content []byte) {
 	before := bytes.Clone(content)
 	file := &File{Data: content}
-	if Guard(func() error { return file.parse(file.loader(t.Context()), func(int) {}) }) == nil {
+	if Guard(func() error { return file.parse(file.newPageLoader(t.Context()), func(int) {}) }) == nil {
 		for _, field := range file.fields {
 			if field.err == nil {
 				checkColumn(t, file, field.name, nil)
@@ -96,11 +96,11 @@ func checkMessages(t *testing.T, stream []byte) {
 	var projection *Projection
 	views := Views{math.MaxInt, math.MaxInt}
 	for bytes.HasPrefix(stream, []byte(marker)) {
-		_, size, _, err := Message(stream, &views)
+		_, size, _, err := InspectMessage(stream, &views)
 		if err != nil {
 			return
 		}
-		meta, _ := metadata(stream) // Message has checked it
+		meta, _ := messageMetadata(stream) // Message has checked it
 		message := stream[:len(endOfStream)+len(meta)]
 		if size < 0 || size > int64(len(stream)-len(message)) {
 			return
@@ -133,7 +133,7 @@ func project(schema []byte) *Projection {
 	if err != nil {
 		return nil
 	}
-	projection, err := Project(schema, Choice{1: nil, 2: {0: nil}})
+	projection, err := Project(schema, FieldMask{1: nil, 2: {0: nil}})
 	if err != nil {
 		return nil
 	}

@@ -315,7 +315,7 @@ func sample() forged {
 // ragged returns a file with a column x of lists, which have 2, 0 and 1 int32.
 func ragged() forged {
 	f := sample()
-	f.fields = []fieldOf{{name: "x", kind: list, children: []fieldOf{intOf("item", 32, true)}}}
+	f.fields = []fieldOf{{name: "x", kind: typeList, children: []fieldOf{intOf("item", 32, true)}}}
 	f.rows, f.nodes = 3, [][2]int64{{3, 0}, {4, 0}}
 	f.buffers = [][2]int64{{0, 0}, {0, 16}, {0, 0}, {16, 16}}
 	f.body = int32s(1, 3, 3, 4, 6, 7, 8, 9)
@@ -332,7 +332,7 @@ func int32s(values ...int32) (b []byte) {
 // Writers may lay out ragged columns in several ways.
 func TestRagged(t *testing.T) {
 	large := ragged()
-	large.fields[0].kind = largeList
+	large.fields[0].kind = typeLargeList
 	large.body = append(int64s(1, 3, 3, 4), int32s(6, 7, 8, 9)...)
 	large.buffers = [][2]int64{{0, 0}, {0, 32}, {0, 0}, {32, 16}}
 
@@ -341,7 +341,7 @@ func TestRagged(t *testing.T) {
 	padded.buffers[3] = [2]int64{24, 24}
 
 	text := ragged()
-	text.fields[0] = fieldOf{name: "x", kind: utf8}
+	text.fields[0] = fieldOf{name: "x", kind: typeUTF8}
 	text.nodes, text.buffers = text.nodes[:1], [][2]int64{{0, 0}, {0, 16}, {16, 4}}
 
 	for name, tt := range map[string]struct {
@@ -387,7 +387,7 @@ func TestRagged(t *testing.T) {
 func TestForged(t *testing.T) {
 	unionV4 := sample()
 	unionV4.version = 3 // its unions have a bitmap: validity, types, offsets
-	unionV4.fields = []fieldOf{{name: "u", kind: union, typ: func(b *flatbuffers.Builder) { b.PrependInt16Slot(0, 1, 0) }, children: []fieldOf{intOf("i", 8, true)}}, intOf("x", 64, true)}
+	unionV4.fields = []fieldOf{{name: "u", kind: typeUnion, typ: func(b *flatbuffers.Builder) { b.PrependInt16Slot(0, 1, 0) }, children: []fieldOf{intOf("i", 8, true)}}, intOf("x", 64, true)}
 	unionV4.nodes = [][2]int64{{2, 0}, {2, 0}, {2, 0}}
 	unionV4.buffers = [][2]int64{{0, 0}, {0, 2}, {0, 8}, {0, 0}, {0, 2}, {0, 0}, {8, 16}}
 
@@ -395,7 +395,7 @@ func TestForged(t *testing.T) {
 	unionV5.version, unionV5.buffers = 4, unionV4.buffers[1:]
 
 	views := sample() // two columns of views with 2 and 1 buffers
-	views.fields = []fieldOf{{name: "v", kind: utf8View}, {name: "w", kind: binaryView}, intOf("x", 64, true)}
+	views.fields = []fieldOf{{name: "v", kind: typeUTF8View}, {name: "w", kind: typeBinaryView}, intOf("x", 64, true)}
 	views.nodes = [][2]int64{{2, 0}, {2, 0}, {2, 0}}
 	views.buffers = [][2]int64{{0, 0}, {0, 32}, {0, 1}, {0, 1}, {0, 0}, {0, 32}, {0, 1}, {0, 0}, {8, 16}}
 	views.variadic = []int64{2, 1}
@@ -444,12 +444,12 @@ func TestRefused(t *testing.T) {
 		{"negative nulls", func(f *forged) { f.nodes[0][1] = -1 }, false, `column "x": malformed record batch: found 2 values and -1 nulls`},
 		{"24 bits", func(f *forged) { f.fields[0] = intOf("x", 24, false) }, true, `column "x": type uint24 is unsupported: columns must contain numbers`},
 		{"float of no precision", func(f *forged) {
-			f.fields[0] = fieldOf{name: "x", kind: floating, typ: func(b *flatbuffers.Builder) { b.PrependInt16Slot(0, 3, 0) }}
+			f.fields[0] = fieldOf{name: "x", kind: typeFloat, typ: func(b *flatbuffers.Builder) { b.PrependInt16Slot(0, 3, 0) }}
 		}, true, `column "x": type number 3 is unsupported`},
 		{"lists of strings", func(f *forged) { f.fields[0] = listsOf(2, listsOf(3, fieldOf{name: "x", kind: 5})) }, true, `column "x": type fixed_size_list[2 3] of utf8 is unsupported`},
 		{"lists of nothing", func(f *forged) { f.fields[0] = listsOf(0, intOf("x", 8, true)) }, true, `column "x": unsupported: fixed-size lists of length 0 cannot be read`},
 		{"lists of a negative length", func(f *forged) { f.fields[0] = listsOf(-1, intOf("x", 8, true)) }, false, `column "x": malformed schema: invalid fixed list size -1`},
-		{"lists without a type", func(f *forged) { f.fields[0].kind = fixedSizeList }, false, `column "x": malformed schema: list type has 0 child fields`},
+		{"lists without a type", func(f *forged) { f.fields[0].kind = typeFixedSizeList }, false, `column "x": malformed schema: list type has 0 child fields`},
 		{"too large a row", func(f *forged) {
 			x := intOf("x", 64, true)
 			for range 4 {
@@ -486,9 +486,9 @@ func TestRefused(t *testing.T) {
 		{"a buffer more", func(f *forged) { f.buffers = append(f.buffers, [2]int64{0, 0}) }, false, "corrupt: a record batch has 1 arrays and 3 buffers, but the schema requires 1 and 2"},
 		{"no node, a newer type after it", func(f *forged) { f.nodes, f.fields = nil, append(f.fields, fieldOf{name: "new", kind: 99}) }, false, "the metadata of a column is missing"},
 		{"no buffer, a newer type after it", func(f *forged) { f.buffers, f.fields = nil, append(f.fields, fieldOf{name: "new", kind: 99}) }, false, "a data buffer of a column is missing"},
-		{"views without buffer counts", func(f *forged) { f.fields = []fieldOf{{name: "v", kind: utf8View}, f.fields[0]} }, false, "describes 0 string view or binary view columns, expected 1"},
+		{"views without buffer counts", func(f *forged) { f.fields = []fieldOf{{name: "v", kind: typeUTF8View}, f.fields[0]} }, false, "describes 0 string view or binary view columns, expected 1"},
 		{"a view of many buffers", func(f *forged) {
-			f.fields, f.variadic = []fieldOf{{name: "v", kind: utf8View}, f.fields[0]}, []int64{-1}
+			f.fields, f.variadic = []fieldOf{{name: "v", kind: typeUTF8View}, f.fields[0]}, []int64{-1}
 		}, false, "invalid buffer count 18446744073709551615"},
 		{"nulls among lists", func(f *forged) { *f = ragged(); f.nodes[0][1] = 1 }, true, `column "x": found 1 null`},
 		{"nulls in lists", func(f *forged) { *f = ragged(); f.nodes[1][1] = 1 }, true, `column "x": found 1 null`},
@@ -507,14 +507,14 @@ func TestRefused(t *testing.T) {
 		}, false, "malformed schema: list type has 2 child fields"},
 		{"lists of lists of different lengths", func(f *forged) {
 			*f = ragged()
-			f.fields[0].children[0] = fieldOf{name: "item", kind: list, children: []fieldOf{intOf("item", 32, true)}}
+			f.fields[0].children[0] = fieldOf{name: "item", kind: typeList, children: []fieldOf{intOf("item", 32, true)}}
 			f.rows, f.nodes = 1, [][2]int64{{1, 0}, {2, 0}, {3, 0}}
 			f.buffers = [][2]int64{{0, 0}, {0, 8}, {0, 0}, {8, 12}, {0, 0}, {20, 12}}
 			f.body = int32s(0, 2, 0, 1, 3, 7, 8, 9)
 		}, true, `column "x": unsupported: nested lists must have the same length`},
 		{"lists of pairs of text", func(f *forged) {
 			*f = ragged()
-			f.fields[0].children[0] = listsOf(2, fieldOf{name: "item", kind: utf8})
+			f.fields[0].children[0] = listsOf(2, fieldOf{name: "item", kind: typeUTF8})
 		}, true, `type list of fixed_size_list[2] of utf8 is unsupported`},
 		{"another body", func(f *forged) { f.bodyLength = 40 }, false, "malformed record batch: the body has 40 bytes, but the footer declares 32"},
 		{"a dictionary instead of a record batch", func(f *forged) { f.kind = 4 }, false, "malformed Arrow file: expected a record batch, but got message type 4"},
@@ -601,10 +601,10 @@ func TestCycle(t *testing.T) {
 	f := sample()
 	f.fields = []fieldOf{listsOf(1, intOf("x", 64, true))}
 	f.footer = func(footer []byte) {
-		top := rootOf(footer).table(6)
+		top := rootTable(footer).table(6)
 		_, at := top.tables(6)
 		list := at(0)
-		slot := list.Vector(flatbuffers.UOffsetT(list.Offset(children)))
+		slot := list.Vector(flatbuffers.UOffsetT(list.Offset(slotChildren)))
 		binary.LittleEndian.PutUint32(footer[slot:], uint32(list.Pos)-uint32(slot))
 	}
 	if _, err := Open(t.Context(), write(t, f.bytes()), nil); err == nil || !strings.Contains(err.Error(), "type is nested too deeply") && !strings.Contains(err.Error(), "nested lists") {
@@ -666,7 +666,7 @@ func allocated(f func()) uint64 {
 // If any bit of a file is flipped, reading fails or finds values within the file.
 func TestBitFlips(t *testing.T) {
 	f := sample()
-	f.fields = []fieldOf{{name: "s", kind: 5}, listsOf(2, intOf("x", 32, true)), {name: "v", kind: utf8View}}
+	f.fields = []fieldOf{{name: "s", kind: 5}, listsOf(2, intOf("x", 32, true)), {name: "v", kind: typeUTF8View}}
 	f.nodes = [][2]int64{{2, 0}, {2, 0}, {4, 0}, {2, 0}}
 	f.buffers = [][2]int64{{0, 0}, {0, 12}, {12, 4}, {0, 0}, {0, 0}, {8, 16}, {0, 0}, {0, 32}, {0, 1}}
 	f.variadic, f.body = []int64{1}, append(int32s(0, 1, 3, 0), int64s(8, 9)...)
@@ -717,7 +717,7 @@ func TestMissingInnerLists(t *testing.T) {
 func TestFixedSizeListsBelowAnOffset(t *testing.T) {
 	pairs := listsOf(2, intOf("item", 32, true))
 	f := sample()
-	f.fields = []fieldOf{{name: "x", kind: list, children: []fieldOf{{name: "item", kind: list, children: []fieldOf{pairs}}}}}
+	f.fields = []fieldOf{{name: "x", kind: typeList, children: []fieldOf{{name: "item", kind: typeList, children: []fieldOf{pairs}}}}}
 	f.nodes = [][2]int64{{2, 0}, {2, 0}, {3, 0}, {6, 0}}
 	f.buffers = [][2]int64{{0, 0}, {0, 12}, {0, 0}, {16, 12}, {0, 0}, {0, 0}, {32, 24}}
 	f.body = slices.Concat(int32s(0, 1, 2, 0), int32s(1, 2, 3, 0), int32s(10, 11, 20, 21, 30, 31))
@@ -739,7 +739,7 @@ func TestFixedSizeListsBelowAnOffset(t *testing.T) {
 // tryAll reads a file from memory.
 func tryAll(content []byte, names ...string) error {
 	f := &File{Data: content}
-	if err := Guard(func() error { return f.parse(f.loader(context.Background()), func(int) {}) }); err != nil {
+	if err := Guard(func() error { return f.parse(f.newPageLoader(context.Background()), func(int) {}) }); err != nil {
 		return err
 	}
 	columns, err := f.Columns(names)

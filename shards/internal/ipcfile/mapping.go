@@ -24,13 +24,13 @@ type mapping struct {
 	inflight.Mapped
 	path string // absolute, in case the working directory changes; set only for remote mounts
 
-	readsAhead atomic.Bool // whether kernel read-ahead was requested
-	scattered  atomic.Bool // whether random access is expected, which disables read-ahead
+	wantsReadAhead atomic.Bool // whether kernel read-ahead was requested
+	isRandomAccess atomic.Bool // whether random access is expected, which disables read-ahead
 
-	lacksCopy    atomic.Bool // whether the file still has to be replaced with a local copy
+	needsCopy    atomic.Bool // whether the file still has to be replaced with a local copy
 	isCopy       atomic.Bool
 	failedCopies atomic.Int64
-	nextCopy     atomic.Int64 // earliest time to retry a failed copy, in Unix nanoseconds
+	nextCopyTime atomic.Int64 // earliest time to retry a failed copy, in Unix nanoseconds
 }
 
 // A failed copy is first retried on the next read. Further retries use exponential backoff between these limits.
@@ -57,7 +57,7 @@ func (m *mapping) open(requests *inflight.Limiter, name string, space *mmap.Spac
 	if m.Mount.Remote {
 		m.path = cachedir.Absolute(name)
 	}
-	m.lacksCopy.Store(m.Mount.Copy && space == nil) // a Space would remap the original instead of the copy
+	m.needsCopy.Store(m.Mount.Copy && space == nil) // a Space would remap the original instead of the copy
 	return nil
 }
 
@@ -74,14 +74,16 @@ func openRegular(name string) (*os.File, fs.FileInfo, error) {
 }
 
 // hasChanged reports whether the size or modification time in info differs from when the file was mapped.
-func (m *mapping) differs(info fs.FileInfo) bool {
+func (m *mapping) hasChanged(info fs.FileInfo) bool {
 	now, then := disk.VersionOf(info), m.Version()
 	return now.Size != then.Size || now.Modified != then.Modified
 }
 
 // applyReadAhead enables kernel read-ahead for the mapping if it was requested and random access is not expected.
 // Otherwise it disables read-ahead.
-func (m *mapping) advise() { mmap.ReadAhead(m.Data, m.readsAhead.Load() && !m.scattered.Load()) }
+func (m *mapping) applyReadAhead() {
+	mmap.ReadAhead(m.Data, m.wantsReadAhead.Load() && !m.isRandomAccess.Load())
+}
 
 // reconnect reopens and remaps the file to replace a stale file handle. It returns mmap.ErrChanged if the file has
 // been modified.
@@ -91,20 +93,20 @@ func (m *mapping) reconnect() error {
 		return err
 	}
 	defer f.Close()
-	if info, err := f.Stat(); err != nil || m.differs(info) { // the stat before opening may have been cached
+	if info, err := f.Stat(); err != nil || m.hasChanged(info) { // the stat before opening may have been cached
 		return cmp.Or(err, mmap.ErrChanged)
 	}
 	if m.isCopy.Load() {
 		return nil
 	}
-	defer m.advise()
+	defer m.applyReadAhead()
 	return m.Remap(f)
 }
 
 // dataMapping returns the mapping that may be on a remote mount. If s is a cache file that references a source file,
 // that is the source file's mapping. Otherwise it is the mapping of s itself.
-func (s *File) data() *mapping {
-	if s.from != nil {
+func (s *File) dataMapping() *mapping {
+	if s.originalInfo != nil {
 		return &s.original
 	}
 	return &s.file
@@ -113,48 +115,48 @@ func (s *File) data() *mapping {
 // ReadAhead enables or disables kernel read-ahead.
 func (s *File) ReadAhead(on bool) {
 	for _, m := range []*mapping{&s.file, &s.original} {
-		m.readsAhead.Store(on)
-		m.advise()
+		m.wantsReadAhead.Store(on)
+		m.applyReadAhead()
 	}
 }
 
 // SetRandomAccess declares whether upcoming reads access rows in random order. On FUSE mounts other than buckets,
 // random reads disable read-ahead; see inflight.Pages.
-func (s *File) Expect(scattered bool) {
-	if m := s.data(); m.Mount.FUSE && !m.Mount.Bucket && m.scattered.Swap(scattered) != scattered {
-		m.advise()
+func (s *File) SetRandomAccess(isRandom bool) {
+	if m := s.dataMapping(); m.Mount.FUSE && !m.Mount.Bucket && m.isRandomAccess.Swap(isRandom) != isRandom {
+		m.applyReadAhead()
 	}
 }
 
 // BucketPath returns the name of the data file if it is read in place from a bucket mount, and "" otherwise.
-func (s *File) OnBucket() string {
-	if m := s.data(); m.Mount.Bucket && !m.isCopy.Load() {
+func (s *File) BucketPath() string {
+	if m := s.dataMapping(); m.Mount.Bucket && !m.isCopy.Load() {
 		return m.Name
 	}
 	return ""
 }
 
 // NeedsCopy reports whether UseCopy would now try to replace the file with a local copy.
-func (s *File) LacksCopy() bool {
-	m := s.data()
-	return m.lacksCopy.Load() && time.Now().UnixNano() >= m.nextCopy.Load()
+func (s *File) NeedsCopy() bool {
+	m := s.dataMapping()
+	return m.needsCopy.Load() && time.Now().UnixNano() >= m.nextCopyTime.Load()
 }
 
 // UseCopy replaces the mapping of a file on a bucket mount with a local copy obtained from copies, which may be nil.
 // If no copy is available, the file is read in place until a later call succeeds.
-func (s *File) UseCopy(ctx context.Context, copies source.Stored) {
-	if copies == nil || !s.LacksCopy() {
+func (s *File) UseCopy(ctx context.Context, copies source.CopyOpener) {
+	if copies == nil || !s.NeedsCopy() {
 		return
 	}
-	m := s.data()
+	m := s.dataMapping()
 	v := m.Version()
 	if f := copies(ctx, source.File{Name: m.path, Size: v.Size, Tag: strconv.FormatInt(v.Modified, 10)}); f != nil {
 		defer f.Close()
 		m.isCopy.Store(m.Remap(f) == nil) // after a failure, the next read reconnects
-		m.advise()
+		m.applyReadAhead()
 	}
 	if m.isCopy.Load() {
-		m.lacksCopy.Store(false)
+		m.needsCopy.Store(false)
 	} else if ctx.Err() == nil {
 		m.delayNextCopy()
 	}
@@ -165,6 +167,6 @@ func (s *File) UseCopy(ctx context.Context, copies source.Stored) {
 func (m *mapping) delayNextCopy() {
 	if failures := m.failedCopies.Add(1); failures > 1 {
 		delay := min(minCopyDelay<<min(failures-2, 16), maxCopyDelay)
-		m.nextCopy.Store(time.Now().Add(delay).UnixNano())
+		m.nextCopyTime.Store(time.Now().Add(delay).UnixNano())
 	}
 }

@@ -20,11 +20,11 @@ func TestAFailedCopyIsRetriedWithGrowingDelays(t *testing.T) {
 		}
 	}
 	var file File
-	if err := file.file.open(inflight.Of(t.Context()), original, nil); err != nil {
+	if err := file.file.open(inflight.FromContext(t.Context()), original, nil); err != nil {
 		t.Fatal(err)
 	}
 	defer file.file.Close()
-	file.file.lacksCopy.Store(true) // as on a bucket mount
+	file.file.needsCopy.Store(true) // as on a bucket mount
 	synctest.Test(t, func(t *testing.T) {
 		attempts := 0
 		failThreeTimes := func(context.Context, source.File) *os.File {

@@ -18,25 +18,25 @@ const MeaningKey = "shardfeed:kind"
 func (f *File) Meanings() map[string]value.Meaning { return f.meanings }
 
 // Unit returns the time unit that shardfeed recorded for an integer column when it wrote the file, or 0.
-func (f *File) Unit(column string) time.Duration { return f.forBatches[column].Unit }
+func (f *File) Unit(column string) time.Duration { return f.batchMeanings[column].Unit }
 
 // Encodings returns the encodings that shardfeed recorded for the column when it wrote the file, or nil.
-func (f *File) Encodings(column string) traits.Encodings { return f.forBatches[column].Encodings }
+func (f *File) Encodings(column string) traits.Encodings { return f.batchMeanings[column].Encodings }
 
 // readMeaning parses the logical type annotation (value.Meaning) of a top-level field and records it in f. It returns
 // the annotation without its time unit and encodings, which are recorded separately.
 func (f *File) readMeaning(field table) value.Meaning {
-	text := valueOf(field, metaOf, MeaningKey)
+	text := metadataValue(field, slotFieldMetadata, MeaningKey)
 	if text == nil {
 		return value.Meaning{}
 	}
 	if f.meanings == nil {
-		f.meanings, f.forBatches = map[string]value.Meaning{}, map[string]value.Meaning{}
+		f.meanings, f.batchMeanings = map[string]value.Meaning{}, map[string]value.Meaning{}
 	}
-	name, m := string(field.bytes(nameOf)), value.ParseMeaning(string(text))
+	name, m := string(field.bytes(slotName)), value.ParseMeaning(string(text))
 	if m.Unit > 0 || m.Encodings != nil {
 		m.Unit = max(0, m.Unit)
-		f.forBatches[name] = m
+		f.batchMeanings[name] = m
 		m.Unit = 0
 		m.Encodings = nil
 		if m.String() == "" {
@@ -49,7 +49,7 @@ func (f *File) readMeaning(field table) value.Meaning {
 
 // PlainColumns returns the names of the top-level columns whose value.Meaning has neither Typed nor Exact set.
 func (f *File) PlainColumns() (names []string) {
-	for _, top := range f.tops {
+	for _, top := range f.topFields {
 		if m := f.meanings[top.name]; !m.Typed && !m.Exact {
 			names = append(names, top.name)
 		}
@@ -59,7 +59,7 @@ func (f *File) PlainColumns() (names []string) {
 
 // ClassFolderColumns returns the names of the top-level columns whose images came from a dataset with one folder per
 // class.
-func (f *File) Photos() (columns []string) {
+func (f *File) ClassFolderColumns() (columns []string) {
 	for name, m := range f.meanings {
 		if m.Photo {
 			columns = append(columns, name)

@@ -12,36 +12,36 @@ import (
 func WithOldTypes(message []byte) (old []byte, unsupported map[int]string, err error) {
 	order, unsupported := binary.LittleEndian, map[int]string{}
 	err = Guard(func() error {
-		meta, err := metadata(message)
+		meta, err := messageMetadata(message)
 		if err != nil {
 			return err
 		}
 		old = slices.Clone(meta)
 		// replace changes the type of field. It appends a vtable and a type table whose only parameter is number.
 		replace := func(field table, kind byte, number int32) {
-			at := int(field.Pos) + int(field.Offset(typeOf))
-			old[int(field.Pos)+int(field.Offset(kindOf))] = kind
+			at := int(field.Pos) + int(field.Offset(slotType))
+			old[int(field.Pos)+int(field.Offset(slotTypeID))] = kind
 			order.PutUint32(old[at:], uint32(len(old)+8-at))
 			old = order.AppendUint32(append(old, 6, 0, 8, 0, 4, 0, 0, 0, 8, 0, 0, 0), uint32(number))
 		}
 		var visit func(field table, top int)
 		visit = func(field table, top int) {
-			switch kind, typ := field.byte(kindOf), field.table(typeOf); {
-			case kind == integer && typ.int32(4) == 128 && typ.byte(6) != 0:
-				replace(field, decimal, 38)
-			case kind == integer && typ.int32(4) == 128:
+			switch kind, typ := field.byte(slotTypeID), field.table(slotType); {
+			case kind == typeInt && typ.int32(4) == 128 && typ.byte(6) != 0:
+				replace(field, typeDecimal, 38)
+			case kind == typeInt && typ.int32(4) == 128:
 				unsupported[top] = "uint128"
-				replace(field, fixedSizeBinary, 16)
-			case kind == decimal && (typ.int32(8) == 32 || typ.int32(8) == 64):
+				replace(field, typeFixedSizeBinary, 16)
+			case kind == typeDecimal && (typ.int32(8) == 32 || typ.int32(8) == 64):
 				unsupported[top] = fmt.Sprint("decimal", typ.int32(8))
-				replace(field, fixedSizeBinary, typ.int32(8)/8)
+				replace(field, typeFixedSizeBinary, typ.int32(8)/8)
 			}
-			n, child := field.tables(children)
+			n, child := field.tables(slotChildren)
 			for i := range n {
 				visit(child(i), top)
 			}
 		}
-		n, field := rootOf(meta).table(8).tables(6)
+		n, field := rootTable(meta).table(8).tables(6)
 		for i := range n {
 			visit(field(i), i)
 		}

@@ -4,12 +4,12 @@ package ipcfile
 // must first check that HasInnerNulls(row, values) is true.
 func (v *Values) MarkNulls(row, values int, null []bool) {
 	begin, end := row, row+1
-	if v.ragged() {
+	if v.isRagged() {
 		begin, end, _ = v.Row(row)
 	}
-	for _, m := range v.Converted.nulls {
+	for _, m := range v.Conversion.valueNulls {
 		for i := range min(len(null), (end-begin)*values) {
-			null[i] = null[i] || m.null((begin*values+i)/m.size)
+			null[i] = null[i] || m.isNull((begin*values+i)/m.valuesPerBit)
 		}
 	}
 }

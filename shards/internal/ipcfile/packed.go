@@ -18,15 +18,15 @@ import (
 // placeholder carries the column's validity bitmaps, and its metadata records the original type.
 
 const (
-	packedKey  = "shardfeed.packed" // the field metadata key
-	packedRows = "rows"             // metadata value that marks the column of packed rows
-	packedSize = 64                 // columns with more bytes per row are not packed
-	packedUnit = 8                  // packed rows are padded to a multiple of this size
+	packedKey       = "shardfeed.packed" // the field metadata key
+	packedRows      = "rows"             // metadata value that marks the column of packed rows
+	maxPackedBytes  = 64                 // columns with more bytes per row are not packed
+	packedAlignment = 8                  // packed rows are padded to a multiple of this size
 )
 
 // packedColumn describes a small column that is interleaved with other columns in row-major order. It is stored as
 // JSON in the Arrow field metadata.
-type packed struct {
+type packedColumn struct {
 	Type   batch.Type `json:"type"`
 	Shape  []int      `json:"shape,omitempty"`
 	Kind   Kind       `json:"kind"`
@@ -37,28 +37,28 @@ type packed struct {
 type Packing struct {
 	Size int // bytes per packed row, or 0 if no column is packed
 
-	packed []*packed // one entry per column; nil if the column is not packed
-	groups [][]int   // indexes of the columns that are copied together, ordered by offset
+	columns []*packedColumn // one entry per column; nil if the column is not packed
+	groups  [][]int         // indexes of the columns that are copied together, ordered by offset
 }
 
 // NewPacking computes the packed layout for the small columns in fields. Nothing is packed unless there are at least
 // two.
 func NewPacking(fields []batch.Field, opts Options) Packing {
-	all, size := make([]*packed, len(fields)), 0
+	all, size := make([]*packedColumn, len(fields)), 0
 	var groups [][]int
 	var order []int
 	for i, f := range fields {
-		if n := f.RowBytes(); 0 < n && n <= packedSize && !slices.Contains(opts.Refs, f.Name) {
+		if n := f.RowBytes(); 0 < n && n <= maxPackedBytes && !slices.Contains(opts.Refs, f.Name) {
 			kind := Number
 			if opts.Kinds[f.Name] == Bool && f.Type == batch.Uint8 {
 				kind = Bool
 			}
-			all[i] = &packed{Type: f.Type, Shape: f.Shape, Kind: kind}
+			all[i] = &packedColumn{Type: f.Type, Shape: f.Shape, Kind: kind}
 			order = append(order, i)
 		}
 	}
 	if len(order) < 2 {
-		return Packing{packed: make([]*packed, len(fields))}
+		return Packing{columns: make([]*packedColumn, len(fields))}
 	}
 	// Sort by decreasing type size so that all values are aligned. Keep columns of the same type adjacent so that a
 	// matrix made from them takes a single copy.
@@ -72,29 +72,29 @@ func NewPacking(fields []batch.Field, opts Options) Packing {
 	}
 	for len(order) > 0 {
 		n, first := 1, fields[order[0]].RowBytes()
-		other := func(i int) bool { return fields[i].RowBytes() != first }
-		if k := strips.Columns(first); len(order) >= k && !slices.ContainsFunc(order[:k], other) {
+		differsInSize := func(i int) bool { return fields[i].RowBytes() != first }
+		if k := strips.Columns(first); len(order) >= k && !slices.ContainsFunc(order[:k], differsInSize) {
 			n = k
 		}
 		groups = append(groups, order[:n:n])
 		order = order[n:]
 	}
-	return Packing{(size + packedUnit - 1) / packedUnit * packedUnit, all, groups}
+	return Packing{(size + packedAlignment - 1) / packedAlignment * packedAlignment, all, groups}
 }
 
 // Offset returns the byte offset of the column within a packed row, or -1 if the column is not packed.
 func (p *Packing) Offset(column int) int {
-	if p.packed[column] == nil {
+	if p.columns[column] == nil {
 		return -1
 	}
-	return p.packed[column].Offset
+	return p.columns[column].Offset
 }
 
-func (p *packed) field() batch.Field { return batch.Field{Type: p.Type, Shape: p.Shape} }
+func (p *packedColumn) field() batch.Field { return batch.Field{Type: p.Type, Shape: p.Shape} }
 
 // placeholderField returns the Arrow field that represents the packed column in the schema. The field has the
 // column's shape and records its nulls, but stores no values.
-func (p *packed) column(name string) arrow.Field {
+func (p *packedColumn) placeholderField(name string) arrow.Field {
 	text, err := json.Marshal(p)
 	if err != nil {
 		panic(err) // only an invalid type can fail, and batch.NewLayout has ruled that out
@@ -108,7 +108,7 @@ func (p *packed) column(name string) arrow.Field {
 
 // packedRowsField returns the Arrow field that stores the interleaved values of all packed columns. size is the
 // number of bytes per row.
-func rowsField(size int) arrow.Field {
+func packedRowsField(size int) arrow.Field {
 	return arrow.Field{
 		Name:     packedKey,
 		Type:     arrow.FixedSizeListOf(int32(size), arrow.PrimitiveTypes.Uint8),
@@ -120,9 +120,9 @@ func rowsField(size int) arrow.Field {
 // The result is valid until the next call.
 func (w *Writer) packRows(columns []batch.Column) batch.Column {
 	rows := columns[0].Rows
-	w.rows = slices.Grow(w.rows[:0], rows*w.packing.Size)[:rows*w.packing.Size]
-	w.packing.Pack(w.rows, columns)
-	return batch.Column{Rows: rows, Data: w.rows}
+	w.packBuffer = slices.Grow(w.packBuffer[:0], rows*w.packing.Size)[:rows*w.packing.Size]
+	w.packing.Pack(w.packBuffer, columns)
+	return batch.Column{Rows: rows, Data: w.packBuffer}
 }
 
 // Pack interleaves the packed columns into dst, row by row. It leaves the padding bytes unchanged.
@@ -134,7 +134,7 @@ func (p *Packing) Pack(dst []byte, columns []batch.Column) {
 		to := dst[first*p.Size : (first+n)*p.Size]
 		for _, group := range p.groups {
 			i := group[0]
-			size, at := columns[i].RowBytes(), p.packed[i].Offset
+			size, at := columns[i].RowBytes(), p.columns[i].Offset
 			if len(group) > 1 {
 				var from [strips.Size / 4][]byte
 				for i, k := range group {
@@ -150,36 +150,36 @@ func (p *Packing) Pack(dst []byte, columns []batch.Column) {
 
 // addPacked validates a packed (row-interleaved) column and adds it to the file's columns. text is the column's JSON
 // metadata, and last is its innermost nesting level.
-func (s *schema) addPacked(p partialColumn, last level, text []byte) {
-	var in packed
+func (s *schemaParser) addPacked(p partialColumn, last level, text []byte) {
+	var in packedColumn
 	s.namesLeft -= len(text)
 	if s.namesLeft < 0 || len(text) > 1000 {
-		p.fail(errors.New("malformed packed column: metadata is too long"))
+		p.setError(errors.New("malformed packed column: metadata is too long"))
 	} else if err := json.Unmarshal(text, &in); err != nil {
-		p.fail(fmt.Errorf("malformed packed column: invalid metadata: %w", err))
+		p.setError(fmt.Errorf("malformed packed column: invalid metadata: %w", err))
 	} else if in.Kind != Number && in.Kind != Bool {
-		p.fail(fmt.Errorf("malformed packed column: expected numbers or booleans, but got %q", in.Kind))
+		p.setError(fmt.Errorf("malformed packed column: expected numbers or booleans, but got %q", in.Kind))
 	} else if !slices.Equal(in.Shape, p.shape) {
-		p.fail(fmt.Errorf("malformed packed column: shape %v in the metadata does not match shape %v in the schema",
+		p.setError(fmt.Errorf("malformed packed column: shape %v in the metadata does not match shape %v in the schema",
 			in.Shape, p.shape))
 	}
-	s.append(p, Column{Field: in.field(), Kind: in.Kind, levels: append(slices.Clip(p.levels), last), offset: in.Offset}, nil)
+	s.appendColumn(p, Column{Field: in.field(), Kind: in.Kind, levels: append(slices.Clip(p.levels), last), offset: in.Offset}, nil)
 }
 
 // Packed returns the column that stores the packed rows, and the byte offset of c within each row. It returns nil if
 // c is not packed, or if c was converted by AsLists, because its rows are then copied individually.
 func (c Column) Packed() (rows *Column, offset int) {
-	if c.length > 0 {
+	if c.listLength > 0 {
 		return nil, 0
 	}
-	return c.rows, c.offset
+	return c.packedRows, c.offset
 }
 
 // linkPackedColumns links each packed column to the Arrow column that stores the interleaved values, and validates
 // its offset. That storage column is described by last, the final field of the schema, and is removed from f.fields.
-func (f *File) findRows(last table) {
+func (f *File) linkPackedColumns(last table) {
 	var rows *Column
-	if string(valueOf(last, metaOf, packedKey)) == packedRows {
+	if string(metadataValue(last, slotFieldMetadata, packedKey)) == packedRows {
 		c := f.fields[len(f.fields)-1]
 		if c.err == nil && c.column.isFixedSizeListOf(batch.Uint8) {
 			rows, f.fields = &c.column, f.fields[:len(f.fields)-1]
@@ -187,10 +187,10 @@ func (f *File) findRows(last table) {
 	}
 	for i := range f.fields {
 		c := &f.fields[i]
-		if n := len(c.column.levels); c.err != nil || n == 0 || c.column.levels[n-1].kind != structOf {
+		if n := len(c.column.levels); c.err != nil || n == 0 || c.column.levels[n-1].kind != typeStruct {
 			continue
 		}
-		c.column.rows = rows
+		c.column.packedRows = rows
 		size, offset := c.column.Field.RowBytes(), c.column.offset
 		if rows == nil {
 			c.err = errors.New("the Arrow file is corrupt: the data that its schema declares for this column is missing or invalid")
@@ -209,20 +209,20 @@ func (c Column) fitsPackedRow(rowSize int) bool {
 	if !isValidSize || !isValidOffset {
 		return false
 	}
-	return c.offset%c.Field.Type.Size() == 0 && rowSize%packedUnit == 0
+	return c.offset%c.Field.Type.Size() == 0 && rowSize%packedAlignment == 0
 }
 
 // isFixedSizeListOf reports whether the column is a one-dimensional fixed-size list with elements of type typ.
 func (c Column) isFixedSizeListOf(typ batch.Type) bool {
-	return len(c.levels) == 2 && c.levels[0].kind == fixedSizeList && c.Field.Type == typ
+	return len(c.levels) == 2 && c.levels[0].kind == typeFixedSizeList && c.Field.Type == typ
 }
 
 // packedValues locates the values of the packed column c in record batch r. nulls holds the column's validity
 // bitmaps, and is nil if the column has no nulls.
-func (c Column) unpack(r record, nulls []mask) (v Values, err error) {
-	if v, err = c.rows.values(r); err != nil {
+func (c Column) packedValues(r recordBatch, nulls []validityBitmap) (v Values, err error) {
+	if v, err = c.packedRows.locateValues(r); err != nil {
 		return v, fmt.Errorf("failed to read packed rows: %w", err)
 	}
-	v.Converted = &Converted{stride: c.rows.Field.RowBytes(), offset: c.offset, nulls: nulls, fill: c.Fill}
+	v.Conversion = &Conversion{stride: c.packedRows.Field.RowBytes(), offset: c.offset, valueNulls: nulls, fill: c.Fill}
 	return v, nil
 }

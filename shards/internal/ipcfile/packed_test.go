@@ -41,7 +41,7 @@ func packedFile(t testing.TB) []byte {
 // readPacked reads all rows of a file with packed columns.
 func readPacked(content []byte) (columns []Column, data [][]byte, err error) {
 	f := &File{Data: content}
-	if err := Guard(func() error { return f.parse(f.loader(context.Background()), func(int) {}) }); err != nil {
+	if err := Guard(func() error { return f.parse(f.newPageLoader(context.Background()), func(int) {}) }); err != nil {
 		return nil, nil, err
 	}
 	if columns, err = f.Columns(nil); err != nil {

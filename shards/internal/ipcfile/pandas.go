@@ -16,23 +16,23 @@ type pandasIndex[T any] struct {
 }
 
 // Index returns the columns that were the index of a pandas DataFrame.
-func (f *File) Index() []string { return f.index }
+func (f *File) Index() []string { return f.indexColumns }
 
 // SetIndex sets the index columns from JSON-encoded pandas metadata. Malformed metadata results in no index columns.
 func (f *File) SetIndex(pandas []byte) {
 	var index pandasIndex[any]
 	_ = json.Unmarshal(pandas, &index)
-	f.index = nil
+	f.indexColumns = nil
 	for _, c := range index.Columns {
 		if name, ok := c.(string); ok { // skip a RangeIndex, which is not stored as a column
-			f.index = append(f.index, name)
+			f.indexColumns = append(f.indexColumns, name)
 		}
 	}
 }
 
 func (f *File) readIndex(schema table) {
 	for _, key := range []string{"pandas", indexKey} {
-		if text := valueOf(schema, schemaMeta, key); text != nil {
+		if text := metadataValue(schema, slotSchemaMetadata, key); text != nil {
 			f.SetIndex(text)
 		}
 	}

@@ -11,23 +11,23 @@ import (
 )
 
 // HasMagic reports whether head looks like the start of an Arrow IPC file or stream.
-func Is(head []byte) bool {
+func HasMagic(head []byte) bool {
 	return bytes.HasPrefix(head, []byte(magic)) || bytes.HasPrefix(head, []byte(marker))
 }
 
 // parse reads the schema and locates the record batches of an Arrow file or stream. It uses load to prefetch byte
 // ranges. Before each round of reads, it calls willRead with the expected number of ranges.
-func (s *File) parse(load loader, willRead func(places int)) error {
+func (s *File) parse(load pageLoader, willRead func(numRanges int)) error {
 	willRead(2)
-	if err := load(s.Data[:min(1, len(s.Data))], s.Data[max(0, len(s.Data)-usualFooter):]); err != nil {
+	if err := load(s.Data[:min(1, len(s.Data))], s.Data[max(0, len(s.Data)-footerPrefetchBytes):]); err != nil {
 		return err
 	}
 	if bytes.HasPrefix(s.Data, []byte(marker)) {
-		s.end = endOfStream
+		s.trailer = endOfStream
 		willRead(math.MaxInt) // a stream does not declare its number of messages
 		return s.parseStream(load)
 	}
-	s.end = magic
+	s.trailer = magic
 	if err := s.parseFile(); err != nil {
 		return err
 	}
@@ -41,16 +41,16 @@ func (s *File) parse(load loader, willRead func(places int)) error {
 
 // The number of bytes to prefetch for a footer or a message header, whose actual size is not known in advance.
 const (
-	usualFooter = 16 << 10
-	usualHeader = 512
+	footerPrefetchBytes = 16 << 10
+	headerPrefetchBytes = 512
 )
 
 // parseStream reads the metadata of every message in an Arrow stream. The messages must be read sequentially, because
 // each one determines the offset of the next.
-func (s *File) parseStream(load loader) error {
+func (s *File) parseStream(load pageLoader) error {
 	for at := 0; ; {
 		rest := s.Data[at:]
-		if err := load(rest[:min(len(rest), usualHeader)]); err != nil {
+		if err := load(rest[:min(len(rest), headerPrefetchBytes)]); err != nil {
 			return err
 		}
 		switch {
@@ -67,11 +67,11 @@ func (s *File) parseStream(load loader) error {
 			return fmt.Errorf("truncated Arrow stream: the message at byte %d declares %d bytes of metadata, "+
 				"but only %d bytes follow; copy or write the file again", at, length, len(rest)-len(endOfStream))
 		}
-		meta, err := metadata(rest)
+		meta, err := messageMetadata(rest)
 		if err != nil {
 			return fmt.Errorf("failed to read the Arrow message at byte %d: %w", at, err)
 		}
-		m := rootOf(meta)
+		m := rootTable(meta)
 		kind, length, body := m.byte(6), len(endOfStream)+len(meta), m.int64(10)
 		if body < 0 || body > int64(len(rest)-length) {
 			return fmt.Errorf("truncated Arrow stream: the message at byte %d declares %d bytes of data, "+
@@ -81,7 +81,7 @@ func (s *File) parseStream(load loader) error {
 		case at == 0 && kind != headerSchema:
 			return fmt.Errorf("malformed Arrow stream: expected a schema, but got message type %d", kind)
 		case at == 0:
-			if err := s.setSchema(meta, schemaOfMessage); err != nil {
+			if err := s.setSchema(meta, slotMessageSchema); err != nil {
 				return err
 			}
 		case kind == headerRecordBatch:
@@ -112,11 +112,11 @@ func (s *File) parseFile() error {
 		return fmt.Errorf("malformed Arrow footer: length %d is out of range for a file of %d bytes", length, n)
 	}
 	end := n - tail - length
-	footer := rootOf(s.Data[end : n-tail])
-	if !footer.has(schemaOfFooter) {
+	footer := rootTable(s.Data[end : n-tail])
+	if !footer.has(slotFooterSchema) {
 		return errors.New("malformed Arrow footer: missing schema")
 	}
-	if err := s.setSchema(s.Data[end:n-tail], schemaOfFooter); err != nil {
+	if err := s.setSchema(s.Data[end:n-tail], slotFooterSchema); err != nil {
 		return err
 	}
 	return s.readBlocks(footer, int64(end))
@@ -124,16 +124,16 @@ func (s *File) parseFile() error {
 
 // The FlatBuffers slots that hold the schema in Arrow's Message and Footer tables.
 const (
-	schemaOfMessage = 8
-	schemaOfFooter  = 6
+	slotMessageSchema = 8
+	slotFooterSchema  = 6
 )
 
 // setSchema parses the schema in data, which is a serialized Arrow message or footer. slot is the FlatBuffers slot
 // that holds the schema.
-func (s *File) setSchema(stored []byte, field flatbuffers.VOffsetT) error {
-	s.rawSchema = stored
-	schema := rootOf(stored).table(field)
-	if err := checkOrder(schema); err != nil {
+func (s *File) setSchema(data []byte, slot flatbuffers.VOffsetT) error {
+	s.rawSchema = data
+	schema := rootTable(data).table(slot)
+	if err := checkByteOrder(schema); err != nil {
 		return err
 	}
 	return s.readSchema(schema)

@@ -22,7 +22,7 @@ func (f *File) Paths() Paths { return f.paths }
 // malformed entries.
 func (f *File) readPaths(schema table) {
 	var stored Paths
-	_ = json.Unmarshal(valueOf(schema, schemaMeta, pathsKey), &stored)
+	_ = json.Unmarshal(metadataValue(schema, slotSchemaMetadata, pathsKey), &stored)
 	f.paths = Paths{}
 	for name, path := range stored {
 		f.paths.Add(name, path)
@@ -46,7 +46,7 @@ func (p Paths) Add(column string, path []string) {
 // Fields returns the names of the struct fields nested in the top-level column top, in schema order.
 func (f *File) Fields(top string) (columns []string) {
 	for _, c := range f.fields {
-		if path := f.paths[c.name]; path != nil && path[0] == top && !c.extra {
+		if path := f.paths[c.name]; path != nil && path[0] == top && !c.isHidden {
 			columns = append(columns, c.name)
 		}
 	}

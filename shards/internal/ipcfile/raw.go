@@ -27,13 +27,13 @@ func OpenRaw(ctx context.Context, raw Raw, space *mmap.Space) (*File, error) {
 	if err := Encode(&empty, raw.File.Name, []batch.Field{raw.Field}, Options{}, nil); err != nil {
 		return nil, err
 	}
-	s, err := mapNamed(ctx, raw.File.Name, space)
+	s, err := mapByName(ctx, raw.File.Name, space)
 	if err != nil {
 		return nil, err
 	}
-	return s.opened(func() error {
+	return s.finishOpen(func() error {
 		if mapped := s.Version(); mapped.Size != raw.File.Size || strconv.FormatInt(mapped.Modified, 10) != raw.File.Tag {
-			return s.errRewritten()
+			return s.rewrittenError()
 		}
 		s.Data = empty.Bytes()
 		if err := s.parseFile(); err != nil {
@@ -42,22 +42,22 @@ func OpenRaw(ctx context.Context, raw Raw, space *mmap.Space) (*File, error) {
 		s.Data = s.file.Bytes()
 		s.raw = &raw
 		s.batches = make([]batchLocation, 1)
-		end, err := s.lastBytes(ctx)
-		s.end = string(end)
+		end, err := s.readTrailer(ctx)
+		s.trailer = string(end)
 		return err
 	})
 }
 
 // readTrailer returns a copy of the last bytes of the file, which Intact later uses to detect truncation. For a file
 // on a remote mount, the result is cached.
-func (s *File) lastBytes(ctx context.Context) ([]byte, error) {
+func (s *File) readTrailer(ctx context.Context) ([]byte, error) {
 	read := func() ([]byte, error) {
 		end := s.Data[max(0, len(s.Data)-32):]
-		err := s.loader(ctx)(end)
+		err := s.newPageLoader(ctx)(end)
 		return slices.Clone(end), err
 	}
 	if !s.file.Mount.Remote {
 		return read()
 	}
-	return source.Remember(ctx, "end", s.Name, s.file.Mount, s.Version(), read)
+	return source.CachedMetadata(ctx, "end", s.Name, s.file.Mount, s.Version(), read)
 }

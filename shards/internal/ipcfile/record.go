@@ -14,8 +14,8 @@ import (
 type Values struct {
 	Data []byte
 	// Conversion describes how to convert Data to the batch representation. It is nil if Data can be copied as is.
-	Converted *Converted
-	Nulls     int // the number of nulls, including those inside lists
+	Conversion *Conversion
+	Nulls      int // the number of nulls, including those inside lists
 
 	// In a ragged column, offsets holds the start of each row followed by the end of the last row, width is the size
 	// of one offset in bytes, and items is the number of items in Data. A reference column instead stores two offsets
@@ -24,20 +24,20 @@ type Values struct {
 	width   int
 	items   uint64
 
-	length int // if not 0, the length of every row, used instead of offsets; see Column.AsLists
+	listLength int // if not 0, the length of every row, used instead of offsets; see Column.AsLists
 }
 
 // Row returns the item range [begin, end) for row i of a ragged column. ok is false if the row's offsets are invalid,
 // which Open does not check.
 func (v *Values) Row(i int) (begin, end int, ok bool) {
-	if v.Converted != nil && v.Converted.emptyRow(i) {
+	if v.Conversion != nil && v.Conversion.isEmptyRow(i) {
 		return 0, 0, true
 	}
 	var from, to uint64
 	if v.width == 4 {
 		from, to = uint64(binary.NativeEndian.Uint32(v.offsets[4*i:])), uint64(binary.NativeEndian.Uint32(v.offsets[4*i+4:]))
-	} else if v.length > 0 {
-		return i * v.length, (i + 1) * v.length, true
+	} else if v.listLength > 0 {
+		return i * v.listLength, (i + 1) * v.listLength, true
 	} else {
 		at := v.offsets[i*v.width:]
 		from, to = binary.NativeEndian.Uint64(at), binary.NativeEndian.Uint64(at[8:])
@@ -80,19 +80,19 @@ func (v *Values) Offsets(first, end int) []byte {
 func (s *File) Values(k int, columns []Column) (values []Values, rows int, err error) {
 	values = make([]Values, 0, len(columns))
 	err = Guard(func() error {
-		r, err := s.record(s.batches[k])
+		r, err := s.readRecordBatch(s.batches[k])
 		if err != nil {
 			return err
 		}
 		for _, c := range columns {
-			v, err := c.values(r)
+			v, err := c.locateValues(r)
 			if err != nil {
 				return &columnError{c.Field.Name, err}
 			}
-			if c.length > 0 {
-				v.asLists(c.length)
+			if c.listLength > 0 {
+				v.makeRagged(c.listLength)
 			}
-			if err := c.checkItems(&v, int(r.rows)); err != nil {
+			if err := c.checkNullItems(&v, int(r.rows)); err != nil {
 				return &columnError{c.Field.Name, err}
 			}
 			values = append(values, v)
@@ -101,7 +101,7 @@ func (s *File) Values(k int, columns []Column) (values []Values, rows int, err e
 		return nil
 	})
 	if err != nil {
-		return nil, 0, s.BatchErr(k, err)
+		return nil, 0, s.WrapBatchError(k, err)
 	}
 	return values, rows, nil
 }
@@ -117,7 +117,7 @@ func (e *columnError) Error() string { return fmt.Sprintf("column %q: %v", e.nam
 func (e *columnError) Unwrap() error { return e.err }
 
 // recordBatch holds the parsed metadata and the body of an Arrow record batch.
-type record struct {
+type recordBatch struct {
 	rows     int64
 	version  int16
 	nodes    []byte // the length and null count of each array, 16 bytes per entry
@@ -127,15 +127,15 @@ type record struct {
 	file     *File
 }
 
-func (s *File) record(b batchLocation) (r record, err error) {
+func (s *File) readRecordBatch(b batchLocation) (r recordBatch, err error) {
 	if s.raw != nil {
-		return record{file: s, rows: int64(s.raw.Rows), body: s.Data[s.raw.Offset:][:s.raw.Rows*s.raw.Field.RowBytes()]}, nil
+		return recordBatch{file: s, rows: int64(s.raw.Rows), body: s.Data[s.raw.Offset:][:s.raw.Rows*s.raw.Field.RowBytes()]}, nil
 	}
-	meta, err := metadata(b.Header)
+	meta, err := messageMetadata(b.Header)
 	if err != nil {
 		return r, err
 	}
-	m := rootOf(meta)
+	m := rootTable(meta)
 	if h := m.byte(6); h != headerRecordBatch || !m.has(8) {
 		return r, fmt.Errorf("malformed Arrow file: expected a record batch, but got message type %d", h)
 	}
@@ -153,12 +153,12 @@ func (s *File) record(b batchLocation) (r record, err error) {
 	}
 	r.nodes, r.buffers, r.variadic = header.vector(6, 16), header.vector(8, 16), header.vector(12, 8)
 	// With incorrect counts, a column would be read from another column's buffers.
-	buffers, err := r.buffersOf(s.total)
+	buffers, err := r.countBuffers(s.total)
 	if err != nil {
 		return r, err
 	}
 	matchesSchema := len(r.nodes)/16 == s.total.nodes && len(r.buffers)/16 == buffers
-	if s.unknown == nil && !matchesSchema {
+	if s.unknownTypeErr == nil && !matchesSchema {
 		err = fmt.Errorf("the Arrow data is corrupt: a record batch has %d arrays and %d buffers, but the schema requires %d and %d",
 			len(r.nodes)/16, len(r.buffers)/16, s.total.nodes, buffers)
 	}
@@ -167,7 +167,7 @@ func (s *File) record(b batchLocation) (r record, err error) {
 
 // countBuffers returns the number of buffers that the leading columns, summarized by columns, occupy in this record
 // batch. It includes the buffers that the schema alone does not determine, such as those of view arrays.
-func (r record) buffersOf(columns counts) (buffers int, err error) {
+func (r recordBatch) countBuffers(columns layoutCounts) (buffers int, err error) {
 	if columns.views > len(r.variadic)/8 {
 		return 0, fmt.Errorf("the Arrow data is corrupt: a record batch describes %d string view or binary view columns, expected %d",
 			len(r.variadic)/8, columns.views)
@@ -188,46 +188,46 @@ func (r record) buffersOf(columns counts) (buffers int, err error) {
 
 // locateValues locates the column's data in record batch r. It descends through the nesting levels of the column's
 // type, such as struct, list and int32. Each level is an Arrow array whose first buffer is a validity bitmap.
-func (c Column) values(r record) (Values, error) {
+func (c Column) locateValues(r recordBatch) (Values, error) {
 	if r.file.raw != nil {
 		return Values{Data: r.body}, nil
 	}
 	if c.tree != nil {
-		return c.tree.values(r)
+		return c.tree.locateValues(r)
 	}
-	w := levelWalk{n: r.rows, length: r.rows}
+	w := levelWalker{n: r.rows, length: r.rows}
 	for i := range c.levels {
 		l := &c.levels[i]
-		buffer, err := w.enter(&c, &r, i)
+		buffer, err := w.enterLevel(&c, &r, i)
 		if err != nil {
-			return w.found, err
+			return w.result, err
 		}
 		done := false
 		switch l.kind {
-		case structOf:
-		case fixedSizeList:
-			err = w.fixedSizeLists(l)
-		case list, largeList, binaryOf, utf8, largeBinary, largeUTF8:
-			done, err = w.lists(&c, &r, l, buffer)
+		case typeStruct:
+		case typeFixedSizeList:
+			err = w.descendFixedSizeList(l)
+		case typeList, typeLargeList, typeBinary, typeUTF8, typeLargeBinary, typeLargeUTF8:
+			done, err = w.descendVariableLength(&c, &r, l, buffer)
 		default:
-			done, err = true, w.leaf(&c, &r, l, buffer)
+			done, err = true, w.readLeaf(&c, &r, l, buffer)
 		}
 		if done || err != nil {
-			return w.found, err
+			return w.result, err
 		}
 	}
-	packed, err := c.unpack(r, w.nulls)
-	packed.Nulls = w.found.Nulls
+	packed, err := c.packedValues(r, w.nulls)
+	packed.Nulls = w.result.Nulls
 	return packed, err
 }
 
 // levelWalker holds the state of Column.locateValues as it descends through the nesting levels of a column's type.
-type levelWalk struct {
-	found    Values
-	first, n int64  // the rows cover n elements of the current level, starting at index first
-	length   int64  // expected array length at the current level, or unknownLength
-	nulls    []mask // validity bitmaps of the levels visited so far
-	counted  bool   // whether result.items has been set
+type levelWalker struct {
+	result       Values
+	first, n     int64            // the rows cover n elements of the current level, starting at index first
+	length       int64            // expected array length at the current level, or unknownLength
+	nulls        []validityBitmap // validity bitmaps of the levels visited so far
+	hasItemCount bool             // whether result.items has been set
 }
 
 // unknownLength means that an array's length cannot be derived from its parent, which is a variable-length list.
@@ -235,37 +235,37 @@ const unknownLength = -1
 
 // enterLevel validates the array length at nesting level i of column c, and records the array's nulls. It returns the
 // index of the array's first buffer in r.
-func (w *levelWalk) enter(c *Column, r *record, i int) (buffer int, err error) {
-	before := c.levels[i].before
-	buffer, err = r.buffersOf(before)
+func (w *levelWalker) enterLevel(c *Column, r *recordBatch, i int) (buffer int, err error) {
+	before := c.levels[i].preceding
+	buffer, err = r.countBuffers(before)
 	if err != nil {
 		return 0, err
 	}
-	length, missing, err := r.node(before.nodes, w.length)
+	length, nullCount, err := r.node(before.nodes, w.length)
 	switch {
 	case err != nil:
 		return 0, err
-	case w.length == unknownLength && w.found.offsets != nil && !w.counted:
+	case w.length == unknownLength && w.result.offsets != nil && !w.hasItemCount:
 		w.n = length
-		w.found.items = uint64(length)
-		w.counted = true
+		w.result.items = uint64(length)
+		w.hasItemCount = true
 	case length < w.first || length-w.first < w.n:
 		return 0, fmt.Errorf("malformed record batch: found %d values, expected %d", length, w.first+w.n)
 	}
 	w.length = length
-	if missing == 0 {
+	if nullCount == 0 {
 		return buffer, nil
 	}
-	w.found.Nulls += int(missing)
-	m, err := c.nulls(*r, buffer, w.first, w.n, missing, &w.found)
+	w.result.Nulls += int(nullCount)
+	m, err := c.readValidity(*r, buffer, w.first, w.n, nullCount, &w.result)
 	if err == nil && m.bits != nil {
-		m.inner = i > 0
-		m.ofRows = !slices.ContainsFunc(c.levels[:i], func(l level) bool { return l.kind != structOf })
-		if !m.ofRows && c.levels[i].isList() && w.hasOwnNulls(m) {
+		m.isChild = i > 0
+		m.isPerRow = !slices.ContainsFunc(c.levels[:i], func(l level) bool { return l.kind != typeStruct })
+		if !m.isPerRow && c.levels[i].isList() && w.hasNewNulls(m) {
 			return 0, fmt.Errorf("%w: a nested list cannot be read as a tensor if an inner list is null", ErrEncoding)
 		}
-		if m.ofRows && w.nulls != nil {
-			w.found.Nulls -= w.countedBefore(m)
+		if m.isPerRow && w.nulls != nil {
+			w.result.Nulls -= w.countInheritedNulls(m)
 		}
 		w.nulls = append(w.nulls, m)
 	}
@@ -274,14 +274,14 @@ func (w *levelWalk) enter(c *Column, r *record, i int) (buffer int, err error) {
 
 // isList reports whether l is one of Arrow's list, large list or fixed-size list types.
 func (l *level) isList() bool {
-	return l.kind == list || l.kind == largeList || l.kind == fixedSizeList
+	return l.kind == typeList || l.kind == typeLargeList || l.kind == typeFixedSizeList
 }
 
 // hasNewNulls reports whether bitmap, which belongs to the current nesting level, marks an element as null even
 // though none of the enclosing lists or structs is null.
-func (w *levelWalk) hasOwnNulls(level mask) bool {
+func (w *levelWalker) hasNewNulls(bitmap validityBitmap) bool {
 	for i := range int(w.n) {
-		if level.null(i) && !slices.ContainsFunc(w.nulls, func(outer mask) bool { return outer.null(i / outer.size) }) {
+		if bitmap.isNull(i) && !slices.ContainsFunc(w.nulls, func(outer validityBitmap) bool { return outer.isNull(i / outer.valuesPerBit) }) {
 			return true
 		}
 	}
@@ -290,9 +290,9 @@ func (w *levelWalk) hasOwnNulls(level mask) bool {
 
 // countInheritedNulls returns the number of rows in which both a struct field and an enclosing struct are null. field
 // is the struct field's validity bitmap.
-func (w *levelWalk) countedBefore(field mask) (n int) {
+func (w *levelWalker) countInheritedNulls(field validityBitmap) (n int) {
 	for row := range int(w.n) {
-		if field.null(row) && slices.ContainsFunc(w.nulls, func(outer mask) bool { return outer.null(row) }) {
+		if field.isNull(row) && slices.ContainsFunc(w.nulls, func(outer validityBitmap) bool { return outer.isNull(row) }) {
 			n++
 		}
 	}
@@ -300,7 +300,7 @@ func (w *levelWalk) countedBefore(field mask) (n int) {
 }
 
 // descendFixedSizeList advances w from the fixed-size list array l to the child array that holds its items.
-func (w *levelWalk) fixedSizeLists(l *level) error {
+func (w *levelWalker) descendFixedSizeList(l *level) error {
 	size := int64(l.size)
 	if w.length > math.MaxInt64/size {
 		return fmt.Errorf("malformed record batch: the total size of %d lists of %d values overflows int64", w.length, l.size)
@@ -313,19 +313,19 @@ func (w *levelWalk) fixedSizeLists(l *level) error {
 
 // expand scales the element count and the coverage of each validity bitmap by size, in order to descend into lists
 // that contain size items each.
-func (w *levelWalk) expand(size int) {
+func (w *levelWalker) expand(size int) {
 	w.n *= int64(size)
 	for i := range w.nulls {
-		w.nulls[i].size *= size
+		w.nulls[i].valuesPerBit *= size
 	}
 }
 
 // descendVariableLength processes a list, string or binary array, whose first buffer has the given index. Lists that
 // must all have the same length become a tensor dimension; otherwise the column has variable-length rows. done is
 // true for string and binary arrays, which have no child array.
-func (w *levelWalk) lists(c *Column, r *record, l *level, buffer int) (done bool, err error) {
+func (w *levelWalker) descendVariableLength(c *Column, r *recordBatch, l *level, buffer int) (done bool, err error) {
 	width := 4
-	if l.kind == largeList || l.kind == largeBinary || l.kind == largeUTF8 {
+	if l.kind == typeLargeList || l.kind == typeLargeBinary || l.kind == typeLargeUTF8 {
 		width = 8
 	}
 	offsets, err := r.buffer(buffer+1, "offsets")
@@ -337,16 +337,16 @@ func (w *levelWalk) lists(c *Column, r *record, l *level, buffer int) (done bool
 			len(offsets), uint64(w.length)+1, width)
 	}
 	w.length = unknownLength
-	if l.size > 0 || l.measured {
-		return false, w.tensorDimension(l, offsets, width, c.Strict)
+	if l.size > 0 || l.infersSize {
+		return false, w.descendTensorDimension(l, offsets, width, c.Strict)
 	}
-	v := &w.found
+	v := &w.result
 	v.offsets, v.width = offsets, width
 	if w.nulls != nil {
-		v.convert().absent = w.nulls
+		v.ensureConversion().rowNulls = w.nulls
 		w.nulls = nil
 	}
-	if l.kind == list || l.kind == largeList {
+	if l.kind == typeList || l.kind == typeLargeList {
 		w.first = 0
 		return false, nil
 	}
@@ -357,13 +357,13 @@ func (w *levelWalk) lists(c *Column, r *record, l *level, buffer int) (done bool
 
 // descendTensorDimension advances w to the items of lists that must all have the same length. It checks every list if
 // strict is set or the schema does not declare the length. Otherwise it only checks the total length.
-func (w *levelWalk) tensorDimension(l *level, offsets []byte, width int, strict bool) (err error) {
-	if l.measured || strict {
-		if err := l.measure(offsets, width, w.first, w.n); err != nil {
+func (w *levelWalker) descendTensorDimension(l *level, offsets []byte, width int, strict bool) (err error) {
+	if l.infersSize || strict {
+		if err := l.checkListLengths(offsets, width, w.first, w.n); err != nil {
 			return err
 		}
 	}
-	w.first, err = tensors(offsets, width, w.first, w.n, int64(l.size))
+	w.first, err = tensorStart(offsets, width, w.first, w.n, int64(l.size))
 	if err != nil {
 		return err
 	}
@@ -373,22 +373,22 @@ func (w *levelWalk) tensorDimension(l *level, offsets []byte, width int, strict 
 
 // readLeaf locates the numeric or boolean data at l, the innermost level of the column's type, and stores it in
 // w.result. buffer is the index of the level's first buffer.
-func (w *levelWalk) leaf(c *Column, r *record, l *level, buffer int) (err error) {
-	v := &w.found
+func (w *levelWalker) readLeaf(c *Column, r *recordBatch, l *level, buffer int) (err error) {
+	v := &w.result
 	v.Data, err = r.buffer(buffer+1, "values")
 	if err != nil {
 		return err
 	}
 	if w.nulls != nil {
-		converted := v.convert()
-		converted.nulls = w.nulls
+		converted := v.ensureConversion()
+		converted.valueNulls = w.nulls
 		converted.fill = c.Fill
 	}
-	if l.kind == boolean {
-		return v.setBits(w.first, w.length)
+	if l.kind == typeBool {
+		return v.useBitmap(w.first, w.length)
 	}
 	size := int64(c.Field.Type.Size())
-	if c.refs {
+	if c.hasRefs {
 		size = refSize / 2
 	}
 	if w.length > int64(len(v.Data))/size {
@@ -397,15 +397,15 @@ func (w *levelWalk) leaf(c *Column, r *record, l *level, buffer int) (err error)
 	}
 	end := (w.first + w.n) * size
 	v.Data = v.Data[w.first*size : end : end]
-	if c.refs {
-		v.refer(r.file)
+	if c.hasRefs {
+		v.resolveRefs(r.file)
 	}
 	return nil
 }
 
 // node returns the length and null count of array i in the record batch. If want is not negative, any other length is
 // an error.
-func (r record) node(i int, want int64) (length, nulls int64, err error) {
+func (r recordBatch) node(i int, want int64) (length, nulls int64, err error) {
 	at := 16 * i
 	if at+16 > len(r.nodes) {
 		return 0, 0, errors.New("the Arrow data is corrupt: the metadata of a column is missing")
@@ -421,7 +421,7 @@ func (r record) node(i int, want int64) (length, nulls int64, err error) {
 }
 
 // buffer returns the contents of buffer i in the record batch. description names the buffer in error messages.
-func (r record) buffer(i int, what string) ([]byte, error) {
+func (r recordBatch) buffer(i int, description string) ([]byte, error) {
 	at := 16 * i
 	if at+16 > len(r.buffers) {
 		return nil, errors.New("the Arrow data is corrupt: a data buffer of a column is missing")
@@ -431,7 +431,7 @@ func (r record) buffer(i int, what string) ([]byte, error) {
 	isPastEnd := offset > int64(len(r.body)) || length > int64(len(r.body))-offset
 	if isNegative || isPastEnd {
 		return nil, fmt.Errorf("malformed record batch: the %d-byte %s buffer at offset %d is out of range for a "+
-			"body of %d bytes", length, what, offset, len(r.body))
+			"body of %d bytes", length, description, offset, len(r.body))
 	}
 	return r.body[offset : offset+length : offset+length], nil
 }
@@ -445,7 +445,7 @@ const (
 
 // messageMetadata returns the FlatBuffers metadata of the Arrow message at the start of b. It skips the length prefix
 // and the continuation marker, which is absent in files written before Arrow 0.15.
-func metadata(b []byte) ([]byte, error) {
+func messageMetadata(b []byte) ([]byte, error) {
 	prefix := 4
 	if binary.LittleEndian.Uint32(b) == math.MaxUint32 {
 		prefix = 8

@@ -21,24 +21,24 @@ const (
 
 // markAsRefs marks c as a reference column, whose rows are byte ranges in another file. It does nothing unless kind
 // is Image or Bytes and the column's stored type is int64[2].
-func (c *Column) setRefs(kind Kind) {
+func (c *Column) markAsRefs(kind Kind) {
 	isBinary := kind == Image || kind == Bytes
 	isInt64Pair := c.isFixedSizeListOf(batch.Int64) && c.levels[0].size == 2
 	if isBinary && isInt64Pair {
-		c.Field.Type, c.Field.Shape, c.Kind, c.refs = batch.Uint8, []int{-1}, kind, true
+		c.Field.Type, c.Field.Shape, c.Kind, c.hasRefs = batch.Uint8, []int{-1}, kind, true
 	}
 }
 
 // HasRefs reports whether the column stores references to data in other files. See SetOriginal.
-func (c Column) Refs() bool { return c.refs }
+func (c Column) HasRefs() bool { return c.hasRefs }
 
 // SetOriginal maps the source file that reference columns point into. Call it before Values.
 func (s *File) SetOriginal(requests *inflight.Limiter, from source.File) error {
 	if from.Name == "" {
-		return s.Err(errors.New("this is a shardfeed cache file, which cannot be read on its own; " +
+		return s.WrapError(errors.New("this is a shardfeed cache file, which cannot be read on its own; " +
 			"open the original dataset instead"))
 	}
-	s.from, s.Referred = &from, from.Size
+	s.originalInfo, s.ReferencedBytes = &from, from.Size
 	if err := s.CheckOriginal(); err != nil {
 		return err
 	}
@@ -47,20 +47,22 @@ func (s *File) SetOriginal(requests *inflight.Limiter, from source.File) error {
 
 // SetFolder is like SetOriginal, but for columns that reference the files in a folder. size is the total size of
 // those files in bytes.
-func (s *File) SetFolder(folder *source.Folder, size int64) { s.folder, s.Referred = folder, size }
+func (s *File) SetFolder(folder *source.Folder, size int64) {
+	s.folder, s.ReferencedBytes = folder, size
+}
 
 // Folder returns the folder passed to SetFolder, or nil.
 func (s *File) Folder() *source.Folder { return s.folder }
 
 // InFolder reports whether each row refers to a file in File.Folder. If so, v.Data is empty.
-func (v *Values) InFolder() bool { return v.Converted != nil && v.Converted.inFolder }
+func (v *Values) InFolder() bool { return v.Conversion != nil && v.Conversion.inFolder }
 
 // CheckOriginal returns an error if the file passed to SetOriginal, if any, has changed since it was decoded.
 func (s *File) CheckOriginal() error {
-	if s.from == nil {
+	if s.originalInfo == nil {
 		return nil
 	}
-	if err := source.Check(*s.from); err != nil {
+	if err := source.CheckUnchanged(*s.originalInfo); err != nil {
 		return fmt.Errorf("shards: cannot use the cached dataset because its source file has changed or is unreadable: %w", err)
 	}
 	return nil
@@ -68,13 +70,13 @@ func (s *File) CheckOriginal() error {
 
 // resolveRefs converts v from a column of byte ranges to a variable-length column that reads the referenced data from
 // the source file or folder attached to s.
-func (v *Values) refer(s *File) {
+func (v *Values) resolveRefs(s *File) {
 	original := s.original.Bytes()
 	v.offsets, v.width, v.Data, v.items = v.Data, refSize, original, uint64(len(original))
-	if v.Converted != nil {
-		v.Converted = &Converted{absent: v.Converted.nulls}
+	if v.Conversion != nil {
+		v.Conversion = &Conversion{rowNulls: v.Conversion.valueNulls}
 	}
 	if s.folder != nil {
-		v.convert().inFolder, v.items = true, math.MaxInt
+		v.ensureConversion().inFolder, v.items = true, math.MaxInt
 	}
 }

@@ -24,18 +24,18 @@ const maxTensorMetadata = 4096
 // readFlatTensor adds a list field to f.flatTensors if its extension type declares a multidimensional tensor. p
 // provides the column's name.
 func (f *File) readFlatTensor(field table, p partialColumn) {
-	tensor := flatTensor{column: p.name, topLevel: p.path[0], isRagged: field.byte(kindOf) != fixedSizeList}
-	var described any
-	switch string(valueOf(field, metaOf, Extension)) {
+	tensor := flatTensor{column: p.name, topLevel: p.path[0], isRagged: field.byte(slotTypeID) != typeFixedSizeList}
+	var target any
+	switch string(metadataValue(field, slotFieldMetadata, Extension)) {
 	case "arrow.fixed_shape_tensor":
-		described = &tensor
+		target = &tensor
 	case "ray.data.arrow_tensor", "ray.data.arrow_tensor_v2": // some versions of Ray store a pickle, which isn't read
-		described = &tensor.Shape
+		target = &tensor.Shape
 	default:
 		return
 	}
-	text := valueOf(field, metaOf, ExtensionData)
-	if len(text) > maxTensorMetadata || json.Unmarshal(text, described) != nil {
+	text := metadataValue(field, slotFieldMetadata, ExtensionData)
+	if len(text) > maxTensorMetadata || json.Unmarshal(text, target) != nil {
 		return
 	}
 	if len(tensor.Shape) > 1 {

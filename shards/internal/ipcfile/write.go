@@ -24,16 +24,16 @@ type Writer struct {
 	schema *arrow.Schema
 	arrow  *ipc.FileWriter
 	name   string
-	to     io.Writer
+	dst    io.Writer
 	f      *os.File // f and buf are nil when the Writer is used by Encode
 	buf    *bufio.Writer
 	size   int64
 	crc    uint32
 	sync   func() error
 
-	typed   *Typed
-	packing Packing
-	rows    []byte // reusable buffer for the packed rows of a record batch
+	typed      *Typed
+	packing    Packing
+	packBuffer []byte // reusable buffer for the packed rows of a record batch
 }
 
 // hugePage is the size of the write buffer. Writes of this size let Linux cache the file in huge pages, which speeds
@@ -42,14 +42,14 @@ const hugePage = 2 << 20
 
 // preallocatingFile wraps a file to preallocate disk space before each large write. On ext4, this reduces the write
 // time by a third.
-type reservingFile struct {
+type preallocatingFile struct {
 	*os.File
 	size       int64
 	isVolatile bool // whether the file will be closed without syncing it to disk
 }
 
 // Write implements io.Writer.
-func (f *reservingFile) Write(p []byte) (int, error) {
+func (f *preallocatingFile) Write(p []byte) (int, error) {
 	if len(p) >= hugePage {
 		disk.Reserve(f.File, f.size, int64(len(p)))
 	}
@@ -62,7 +62,7 @@ func (f *reservingFile) Write(p []byte) (int, error) {
 }
 
 // writeBufferPool recycles write buffers, whose allocation would otherwise dominate the time to write a small file.
-var buffers = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, hugePage) }}
+var writeBufferPool = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, hugePage) }}
 
 // CRC32C is the CRC table for file checksums. CRC-32C is hardware-accelerated, and object stores use it too.
 var CRC32C = crc32.MakeTable(crc32.Castagnoli)
@@ -105,9 +105,9 @@ func Create(name string, fields []batch.Field, opts Options) (*Writer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
 	}
-	w := &Writer{name: name, f: f, buf: buffers.Get().(*bufio.Writer), sync: f.Sync}
-	w.to = w.buf
-	w.buf.Reset(&reservingFile{File: f, isVolatile: opts.Volatile})
+	w := &Writer{name: name, f: f, buf: writeBufferPool.Get().(*bufio.Writer), sync: f.Sync}
+	w.dst = w.buf
+	w.buf.Reset(&preallocatingFile{File: f, isVolatile: opts.Volatile})
 	if opts.Volatile {
 		w.sync = func() error { return nil }
 	}
@@ -139,7 +139,7 @@ func Encode(to io.Writer, name string, fields []batch.Field, opts Options, recor
 	if err := checkTypes(fields); err != nil {
 		return err
 	}
-	w := &Writer{name: name, to: to}
+	w := &Writer{name: name, dst: to}
 	if err := w.begin(fields, opts); err != nil {
 		return err
 	}
@@ -153,7 +153,7 @@ func Encode(to io.Writer, name string, fields []batch.Field, opts Options, recor
 
 // estimateEncodedSize estimates how many bytes Encode writes. It overestimates unless the metadata is unusually
 // large, as with a long list of class names.
-func encodedSize(fields []batch.Field, records []Record) int {
+func estimateEncodedSize(fields []batch.Field, records []Record) int {
 	const (
 		perFile   = 4096
 		perField  = 512 // per nesting level; the schema is stored twice
@@ -166,7 +166,7 @@ func encodedSize(fields []batch.Field, records []Record) int {
 		arrays += 1 + len(f.Shape)
 	}
 	for _, r := range records {
-		size += perRecord + perArray*arrays + packedUnit*r.Columns[0].Rows
+		size += perRecord + perArray*arrays + packedAlignment*r.Columns[0].Rows
 		for _, c := range r.Columns {
 			size += len(c.Data) + 9*len(c.Offsets) // images also store offsets and nulls for their paths
 		}
@@ -189,7 +189,7 @@ func (w *Writer) begin(fields []batch.Field, opts Options) error {
 }
 
 func (w *Writer) setSchema(fields []batch.Field, opts Options) error {
-	w.packing.packed = make([]*packed, len(fields))
+	w.packing.columns = make([]*packedColumn, len(fields))
 	w.typed = opts.Typed
 	if w.typed != nil {
 		metadata := withIndex(w.typed.Schema.Metadata(), opts.Index)
@@ -203,14 +203,14 @@ func (w *Writer) setSchema(fields []batch.Field, opts Options) error {
 	for i, f := range fields {
 		column := arrow.Field{Name: f.Name, Type: arrowType(f), Nullable: true}
 		switch kind := opts.Kinds[f.Name]; {
-		case w.packing.packed[i] != nil:
-			column = w.packing.packed[i].column(f.Name)
+		case w.packing.columns[i] != nil:
+			column = w.packing.columns[i].placeholderField(f.Name)
 		case slices.Contains(opts.Refs, f.Name):
 			column.Metadata = arrow.NewMetadata([]string{refsKey}, []string{string(kind)})
 		case kind == Bool && f.Type == batch.Uint8:
-			column.Type = nested(f, arrow.FixedWidthTypes.Boolean)
+			column.Type = wrapInLists(f, arrow.FixedWidthTypes.Boolean)
 		case kind == Number && opts.ByteLists:
-			column.Type = nested(f, Numbers[f.Type])
+			column.Type = wrapInLists(f, NumericTypes[f.Type])
 		case kind == Value:
 			column.Metadata = arrow.NewMetadata([]string{valueKey}, []string{"1"})
 		case kind == Image && column.Type == arrow.BinaryTypes.Binary:
@@ -225,9 +225,9 @@ func (w *Writer) setSchema(fields []batch.Field, opts Options) error {
 		columns = append(columns, column)
 	}
 	if w.packing.Size > 0 {
-		columns = append(columns, rowsField(w.packing.Size))
+		columns = append(columns, packedRowsField(w.packing.Size))
 	}
-	metadata, err := describe(opts)
+	metadata, err := huggingFaceMetadata(opts)
 	metadata = withPaths(withIndex(metadata, opts.Index), opts.Paths)
 	w.schema = arrow.NewSchema(columns, &metadata)
 	return err
@@ -247,7 +247,7 @@ func (w *Writer) Write(columns []batch.Column, null []Null) error {
 	}
 	arrays := make([]arrow.Array, len(columns))
 	for i, c := range columns {
-		data, err := w.data(i, c)
+		data, err := w.arrayData(i, c)
 		if err != nil {
 			return err
 		}
@@ -273,7 +273,7 @@ func (w *Writer) Write(columns []batch.Column, null []Null) error {
 
 // arrayData converts c, the data for column i, to an Arrow array. The caller applies the null masks, although an
 // array built by Typed.Data may already contain nulls.
-func (w *Writer) data(i int, c batch.Column) (arrow.ArrayData, error) {
+func (w *Writer) arrayData(i int, c batch.Column) (arrow.ArrayData, error) {
 	if w.typed != nil {
 		if data, err := w.typed.Data(i, c); data != nil || err != nil {
 			return data, err
@@ -297,7 +297,7 @@ func (w *Writer) Close() (size int64, crc uint32, err error) {
 	if err = errors.Join(err, w.f.Close()); err != nil {
 		err = fmt.Errorf("shards: %w", err)
 	}
-	buffers.Put(w.buf)
+	writeBufferPool.Put(w.buf)
 	return w.size, w.crc, err
 }
 
@@ -309,7 +309,7 @@ func (w *Writer) Abort() { w.f.Close() }
 type output struct{ *Writer }
 
 func (o output) Write(p []byte) (int, error) {
-	n, err := o.to.Write(p)
+	n, err := o.dst.Write(p)
 	o.size += int64(n)
 	if o.f != nil {
 		o.crc = crc32.Update(o.crc, CRC32C, p[:n])
@@ -330,13 +330,13 @@ func arrowType(f batch.Field) arrow.DataType {
 	if f.Type == batch.Uint8 && f.Ragged() && len(f.Shape) == 1 {
 		return arrow.BinaryTypes.Binary
 	}
-	return nested(f, Numbers[f.Type])
+	return wrapInLists(f, NumericTypes[f.Type])
 }
 
 // wrapInLists wraps the element type typ in one Arrow list type for each dimension of f.
-func nested(f batch.Field, typ arrow.DataType) arrow.DataType {
+func wrapInLists(f batch.Field, typ arrow.DataType) arrow.DataType {
 	if f.Ragged() {
-		return arrow.ListOf(nested(f.Item(), typ))
+		return arrow.ListOf(wrapInLists(f.Item(), typ))
 	}
 	for _, d := range slices.Backward(f.Shape) {
 		typ = arrow.FixedSizeListOf(int32(d), typ)
@@ -352,7 +352,7 @@ var ImageType = arrow.StructOf(
 )
 
 // NumericTypes maps numeric batch types to their Arrow equivalents.
-var Numbers = map[batch.Type]arrow.DataType{
+var NumericTypes = map[batch.Type]arrow.DataType{
 	batch.Int8: arrow.PrimitiveTypes.Int8, batch.Int16: arrow.PrimitiveTypes.Int16,
 	batch.Int32: arrow.PrimitiveTypes.Int32, batch.Int64: arrow.PrimitiveTypes.Int64,
 	batch.Uint8: arrow.PrimitiveTypes.Uint8, batch.Uint16: arrow.PrimitiveTypes.Uint16,
@@ -391,14 +391,14 @@ func arrowData(typ arrow.DataType, n int, c batch.Column) arrow.ArrayData {
 		defer path.Release()
 		return array.NewData(typ, n, []*memory.Buffer{nil}, []arrow.ArrayData{file, path}, 0, 0) // an image
 	case *arrow.BooleanType:
-		c.Data = bitsOf(n, func(i int) bool { return c.Data[i] != 0 })
+		c.Data = makeBitmap(n, func(i int) bool { return c.Data[i] != 0 })
 	}
 	return array.NewData(typ, n, append(buffers, memory.NewBufferBytes(c.Data)), nil, 0, 0)
 }
 
 // withNulls returns a shallow copy of data in which element i is null if null[i] is true.
 func withNulls(data arrow.ArrayData, null []bool) arrow.ArrayData {
-	valid, nulls := bitsOf(len(null), func(i int) bool { return !null[i] }), 0
+	valid, nulls := makeBitmap(len(null), func(i int) bool { return !null[i] }), 0
 	for _, n := range null {
 		if n {
 			nulls++
@@ -421,7 +421,7 @@ func withNullValues(data arrow.ArrayData, null []bool) arrow.ArrayData {
 
 // makeBitmap returns a bitmap of n bits in which bit i is set if bit(i) is true. The least significant bit of each
 // byte comes first.
-func bitsOf(n int, bit func(i int) bool) []byte {
+func makeBitmap(n int, bit func(i int) bool) []byte {
 	bits := make([]byte, (n+7)/8)
 	for i := range n {
 		if bit(i) {

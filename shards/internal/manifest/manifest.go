@@ -30,8 +30,8 @@ const MaxSize = 256 << 20
 // Manifest format versions. Writers use the lowest version that can describe a table, so that earlier releases can
 // read most tables.
 const (
-	Plain = 1 // Schema lists every batch column
-	Typed = 2 // the shards also contain typed columns (see value.Meaning), which Schema omits
+	VersionPlain = 1 // Schema lists every batch column
+	VersionTyped = 2 // the shards also contain typed columns (see value.Meaning), which Schema omits
 )
 
 // Manifest is the content of an index.json.
@@ -138,8 +138,8 @@ func parse(text io.Reader) (*Manifest, error) {
 }
 
 func (m *Manifest) checkVersion() error {
-	if m.Version != Plain && m.Version != Typed {
-		return fmt.Errorf("unsupported format version %d: expected version %d or %d", m.Version, Plain, Typed)
+	if m.Version != VersionPlain && m.Version != VersionTyped {
+		return fmt.Errorf("unsupported format version %d: expected version %d or %d", m.Version, VersionPlain, VersionTyped)
 	}
 	return nil
 }
@@ -153,11 +153,11 @@ func checkSchema(fields []batch.Field) error {
 
 // add validates s and appends it to m.Shards.
 func (m *Manifest) add(s Shard) error {
-	_, twice := m.byName[s.Name]
+	_, isDuplicate := m.byName[s.Name]
 	switch {
 	case s.Name == "" || s.Name == "." || s.Name == ".." || strings.ContainsAny(s.Name, `/\`):
 		return fmt.Errorf("invalid shard name %q: must refer to a file in the same directory", s.Name)
-	case twice:
+	case isDuplicate:
 		return fmt.Errorf("shard %s is listed twice", s.Name)
 	case s.Rows < 0 || s.Bytes < 0:
 		return fmt.Errorf("shard %s has a negative size: %d rows, %d bytes", s.Name, s.Rows, s.Bytes)
@@ -202,7 +202,7 @@ func (m *Manifest) Path() string { return m.path }
 
 // Encode returns the content of index.json.
 func (m *Manifest) Encode() ([]byte, error) {
-	m.Version = max(m.Version, Plain)
+	m.Version = max(m.Version, VersionPlain)
 	text, err := json.MarshalIndent(m, "", " ")
 	if err != nil {
 		return nil, fmt.Errorf("manifest: %w", err)
@@ -231,4 +231,4 @@ func (m *Manifest) Write(dir string, sync bool) error {
 }
 
 // FormatChecksum formats a CRC-32C as 8 hexadecimal digits.
-func Checksum(crc uint32) string { return fmt.Sprintf("%08x", crc) }
+func FormatChecksum(crc uint32) string { return fmt.Sprintf("%08x", crc) }

@@ -73,7 +73,7 @@ func TestWriteAndRead(t *testing.T) {
 	if want := sample(); !reflect.DeepEqual(m.Schema, want.Schema) || !reflect.DeepEqual(m.Shards, want.Shards) || m.Path() != filepath.Join(dir, Name) {
 		t.Errorf("%+v, want %+v", m, want)
 	}
-	if s := m.Find("elsewhere/part-00001.arrow"); s == nil || s.Rows != 3 || s.CRC32C != Checksum(0xdeadbeef) {
+	if s := m.Find("elsewhere/part-00001.arrow"); s == nil || s.Rows != 3 || s.CRC32C != FormatChecksum(0xdeadbeef) {
 		t.Errorf("%+v", s)
 	}
 	if m.Find("part-00002.arrow") != nil || (*Manifest)(nil).Find("part-00000.arrow") != nil {
@@ -89,7 +89,7 @@ func TestWriteAndRead(t *testing.T) {
 }
 
 func TestChecksum(t *testing.T) {
-	if got := Checksum(0xff); got != "000000ff" {
+	if got := FormatChecksum(0xff); got != "000000ff" {
 		t.Error(got)
 	}
 }

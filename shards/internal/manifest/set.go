@@ -14,16 +14,16 @@ import (
 
 // Set caches manifests by directory, so that each is read only once.
 type Set struct {
-	Whole map[string]bool      // directories that are read in full, so every listed shard must exist
-	ByDir map[string]*Manifest // the value is nil for a directory without a manifest
+	FullDirs map[string]bool      // directories that are read in full, so every listed shard must exist
+	ByDir    map[string]*Manifest // the value is nil for a directory without a manifest
 }
 
 // NewSet returns an empty Set.
-func NewSet() Set { return Set{Whole: map[string]bool{}, ByDir: map[string]*Manifest{}} }
+func NewSet() Set { return Set{FullDirs: map[string]bool{}, ByDir: map[string]*Manifest{}} }
 
 // ForFile returns the manifest in file's directory, or nil if there is none. If the manifest cannot be read, only the
 // first call returns the error.
-func (m Set) Beside(file string) (*Manifest, error) {
+func (m Set) ForFile(file string) (*Manifest, error) {
 	dir := filepath.Dir(file)
 	if index, ok := m.ByDir[dir]; ok {
 		return index, nil
@@ -38,14 +38,14 @@ func (m Set) Beside(file string) (*Manifest, error) {
 
 // CheckComplete checks the manifests of m.FullDirs against names, the shard files that exist. It returns one error
 // for each missing shard and each unreadable manifest.
-func (m Set) Missing(names []string) (errs []error) {
+func (m Set) CheckComplete(names []string) (errs []error) {
 	byDir := map[string][]string{}
 	for _, name := range names {
 		byDir[filepath.Dir(name)] = append(byDir[filepath.Dir(name)], name)
 	}
-	for _, dir := range slices.Sorted(maps.Keys(m.Whole)) {
+	for _, dir := range slices.Sorted(maps.Keys(m.FullDirs)) {
 		files := byDir[dir]
-		index, err := m.Beside(files[0])
+		index, err := m.ForFile(files[0])
 		if err != nil {
 			errs = append(errs, err)
 		}

@@ -19,7 +19,7 @@ const (
 )
 
 // TokenPattern is a regular expression that matches the tokens returned by NewToken.
-const Token = `[a-p]{16}`
+const TokenPattern = `[a-p]{16}`
 
 // NewToken returns a random ID for an upload attempt. It contains no digits, which could be mistaken for a shard
 // number.
@@ -44,11 +44,11 @@ const tokenOffset = len("part-00000-000000-")
 // writes the copy.
 func CopyName(name, token string) string { return name[:tokenOffset] + token + "-copy.arrow" }
 
-var uploadName = lazy.Regexp(`^part-\d{5}-\d{6}-` + Token + `(-copy)?\.arrow$`)
+var uploadName = lazy.Regexp(`^part-\d{5}-\d{6}-` + TokenPattern + `(-copy)?\.arrow$`)
 
 // ParseToken returns the attempt token in the name of an uploaded shard, or "" for any other name. An uploaded shard
 // is part of a table only if the manifest in its directory lists it.
-func TokenOf(name string) string {
+func ParseToken(name string) string {
 	const end = tokenOffset + 16
 	if len(name) <= end || !strings.HasSuffix(name, ".arrow") || !uploadName().MatchString(name) {
 		return ""

@@ -19,13 +19,13 @@ import (
 
 // ensureLocalCopies copies the files that contain the given samples from a mounted bucket to the local cache, if
 // copying is enabled and they have not been copied yet.
-func (r *reader) useCopies(ctx context.Context, samples []int) error {
+func (r *batchReader) ensureLocalCopies(ctx context.Context, samples []int) error {
 	var files []*ipcfile.File
-	for k, n := 0, (run{}); k < len(samples) && r.copies != nil; k += n.rows {
-		if err := r.find(samples[k:], &n); err != nil {
+	for k, run := 0, (rowRun{}); k < len(samples) && r.copies != nil; k += run.rows {
+		if err := r.findRun(samples[k:], &run); err != nil {
 			return err
 		}
-		if file := n.record.file; file.LacksCopy() && !slices.Contains(files, file) {
+		if file := run.record.file; file.NeedsCopy() && !slices.Contains(files, file) {
 			files = append(files, file)
 		}
 	}
@@ -38,7 +38,7 @@ func (r *reader) useCopies(ctx context.Context, samples []int) error {
 // copyFiles copies files to the local cache in parallel. A file that cannot be copied is read in place, so copyFiles
 // only returns an error if ctx is done.
 func (t *Table) copyFiles(ctx context.Context, files []*ipcfile.File) error {
-	return parallel.For(ctx, len(files), source.CopiedAtOnce, func(ctx context.Context, i int) error {
+	return parallel.For(ctx, len(files), source.MaxParallelCopies, func(ctx context.Context, i int) error {
 		files[i].UseCopy(ctx, t.copies)
 		return context.Cause(ctx)
 	})
@@ -46,35 +46,35 @@ func (t *Table) copyFiles(ctx context.Context, files []*ipcfile.File) error {
 
 // stallWarningThreshold is how long reads must be continuously blocked on a bucket mount before the table issues a
 // warning.
-const longWait = time.Second
+const stallWarningThreshold = time.Second
 
 // stallTracker tracks the most recent period during which reads were continuously blocked on a mounted object store
 // bucket. A loader pauses as soon as it is ahead of the training loop, so a long period means that training is
 // stalled too.
-type bucketWait struct {
-	mu           sync.Mutex
-	began, ended time.Time
-	warned       bool
+type stallTracker struct {
+	mu         sync.Mutex
+	start, end time.Time
+	hasWarned  bool
 }
 
 // add records that a read was blocked from start to end. It returns true the first time that a continuous stall
 // reaches stallWarningThreshold.
-func (w *bucketWait) add(began, ended time.Time) (warn bool) {
+func (w *stallTracker) add(start, end time.Time) (warn bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if pause := began.Sub(w.ended); pause > ended.Sub(began)/8 || began.Before(w.began) {
-		w.began = began
+	if pause := start.Sub(w.end); pause > end.Sub(start)/8 || start.Before(w.start) {
+		w.start = start
 	}
-	w.ended = ended
-	warn = !w.warned && ended.Sub(w.began) >= longWait
-	w.warned = w.warned || warn
+	w.end = end
+	warn = !w.hasWarned && end.Sub(w.start) >= stallWarningThreshold
+	w.hasWarned = w.hasWarned || warn
 	return warn
 }
 
 // recordBucketWait records that a read was blocked on file, which is on a mounted bucket, from start until now. It
 // warns the user once if reads have been stalled for too long.
-func (t *Table) waitedForBucket(file string, began time.Time) {
-	if t.bucket.add(began, time.Now()) && t.opts.Warn != nil {
+func (t *Table) recordBucketWait(file string, start time.Time) {
+	if t.bucketStalls.add(start, time.Now()) && t.opts.Warn != nil {
 		t.opts.Warn([]string{file + " is read in place from a bucket mount, " +
 			"which slows down loading by fetching far more data than needed; " +
 			`open the bucket's URL instead, such as s3://BUCKET/PATH, with Config.Order="streaming:auto"; ` +
@@ -89,7 +89,7 @@ const largeDownload = 64 << 20
 // based on size because blobfuse2 downloads files when they are opened, so reads never stall, and the mount does not
 // reveal whether it is in streaming mode.
 func (t *Table) blobfuseWarnings(ctx context.Context) []string {
-	file := t.shards[0].OnBucket()
+	file := t.shards[0].BucketPath()
 	if file == "" || t.Bytes() < largeDownload || !source.MountOf(ctx, file).Blobfuse {
 		return nil
 	}

@@ -7,7 +7,7 @@ import (
 
 func TestOnlyAWaitWithoutPausesWarns(t *testing.T) {
 	for pause, want := range map[time.Duration]int{0: 1, time.Millisecond: 1, 100 * time.Millisecond: 0} {
-		var w bucketWait
+		var w stallTracker
 		now, warnings := time.Unix(1e9, 0), 0
 		for range 100 {
 			began := now.Add(pause)

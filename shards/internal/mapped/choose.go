@@ -12,43 +12,43 @@ import (
 
 // ErrMixedTypes indicates that shards disagree about a column's logical type: only a subset of them needs an encoder
 // for its rows, or they record different time units. Decoding the shards reconciles them.
-var ErrMeaning = fmt.Errorf("%w", ipcfile.ErrEncoding)
+var ErrMixedTypes = fmt.Errorf("%w", ipcfile.ErrEncoding)
 
 // selectColumns returns the stored columns to read from file. The first file defines the table's columns, and later
 // files must match it. If partial is set, columns that need decoding are omitted.
 //
 // The result starts with one entry per batch column. A matrix, which combines several stored columns, is represented
 // there by its first member. The remaining matrix members follow, and the column of packed rows, if any, comes last.
-func (t *Table) choose(file *ipcfile.File, files Files, partial bool) ([]ipcfile.Column, error) {
-	names, matrices, err := t.selection(file).Names(t.Index(), func() (_ []string, err error) {
+func (t *Table) selectColumns(file *ipcfile.File, files Files, partial bool) ([]ipcfile.Column, error) {
+	names, matrices, err := t.expandSelection(file).Names(t.Index(), func() (_ []string, err error) {
 		if !partial {
 			_, err = file.Columns(nil)
 		}
-		return t.inOrder(file.Names()), err
+		return t.sortColumns(file.Names()), err
 	})
 	if err == nil {
-		names, err = t.leaveRest(file, names, matrices, partial)
+		names, err = t.excludeDecodedColumns(file, names, matrices, partial)
 	}
 	if err != nil {
 		return nil, err
 	}
 	if len(names) == 0 && t.opts.Order != nil {
-		names = t.inOrder(file.Names())
+		names = t.sortColumns(file.Names())
 	}
 	members := make([][]int, len(names))
 	stored := slices.Clone(names)
 	for i, name := range names {
 		members[i] = []int{i}
-		if of := matrices[name]; of != nil {
-			stored[i] = of[0]
-			for _, other := range of[1:] {
+		if memberNames := matrices[name]; memberNames != nil {
+			stored[i] = memberNames[0]
+			for _, member := range memberNames[1:] {
 				members[i] = append(members[i], len(stored))
-				stored = append(stored, other)
+				stored = append(stored, member)
 			}
 		}
 	}
 	var columns []ipcfile.Column
-	if len(stored) > 0 || t.inRest == nil {
+	if len(stored) > 0 || t.isDecoded == nil {
 		columns, err = file.Columns(stored)
 	}
 	if err == nil && files.Check != nil {
@@ -70,11 +70,11 @@ func (t *Table) choose(file *ipcfile.File, files Files, partial bool) ([]ipcfile
 	for i := range columns {
 		columns[i].Strict = t.strict
 	}
-	if err := t.setFill(columns); err != nil {
+	if err := t.setFillValues(columns); err != nil {
 		return nil, err
 	}
 	if len(t.shards) > 1 {
-		return t.matchFirst(file, columns)
+		return t.matchFirstFile(file, columns)
 	}
 	if err := t.setColumns(file, columns, names, matrices, members); err != nil {
 		return nil, err
@@ -83,7 +83,7 @@ func (t *Table) choose(file *ipcfile.File, files Files, partial bool) ([]ipcfile
 }
 
 // sortColumns returns the column names sorted by Options.Order, or unchanged if that option is nil.
-func (t *Table) inOrder(names []string) []string {
+func (t *Table) sortColumns(names []string) []string {
 	if t.opts.Order == nil {
 		return names
 	}
@@ -93,31 +93,31 @@ func (t *Table) inOrder(names []string) []string {
 // matchFirstFile returns an error unless the columns of file are compatible with those of the table's first file. It
 // merges their time units and encodings into the table, and returns columns with the column of packed rows appended,
 // if there is one.
-func (t *Table) matchFirst(file *ipcfile.File, columns []ipcfile.Column) ([]ipcfile.Column, error) {
+func (t *Table) matchFirstFile(file *ipcfile.File, columns []ipcfile.Column) ([]ipcfile.Column, error) {
 	n := len(slices.Concat(t.members...)) // excludes the column of packed rows
 	for i, c := range columns[:min(n, len(columns))] {
 		if first := t.columns[i]; c.Field.Name == first.Field.Name && (c.Kind == ipcfile.Value) != (first.Kind == ipcfile.Value) {
-			return nil, file.Err(fmt.Errorf("column %q: %w: the column has a different logical type in %s",
-				c.Field.Name, ErrMeaning, t.shards[0].Name))
+			return nil, file.WrapError(fmt.Errorf("column %q: %w: the column has a different logical type in %s",
+				c.Field.Name, ErrMixedTypes, t.shards[0].Name))
 		}
 	}
-	if err := schema.SameFields(t.shards[0].Name, fieldsOf(t.columns[:n]), file.Name, fieldsOf(columns)); err != nil {
+	if err := schema.CheckSameFields(t.shards[0].Name, fieldsOf(t.columns[:n]), file.Name, fieldsOf(columns)); err != nil {
 		return nil, err
 	}
 	for i := range columns {
-		shareUnit(&t.columns[i], &columns[i])
+		propagateTimeUnit(&t.columns[i], &columns[i])
 		if first := &t.columns[i]; !maps.Equal(first.Encodings, columns[i].Encodings) {
 			first.Encodings = first.Encodings.Merge(columns[i].Encodings)
 		}
-		if first, c := t.columns[i], columns[i]; c.Unit != first.Unit && c.Recorded && first.Recorded {
-			return nil, file.Err(fmt.Errorf("column %q: %w: the column has a different time unit in %s",
-				c.Field.Name, ErrMeaning, t.shards[0].Name))
+		if first, c := t.columns[i], columns[i]; c.Unit != first.Unit && c.HasRecordedUnit && first.HasRecordedUnit {
+			return nil, file.WrapError(fmt.Errorf("column %q: %w: the column has a different time unit in %s",
+				c.Field.Name, ErrMixedTypes, t.shards[0].Name))
 		} else if c.Kind != first.Kind || c.Unit != first.Unit {
-			return nil, file.Err(fmt.Errorf("column %q: %w: the column has a different logical type or time unit in %s",
+			return nil, file.WrapError(fmt.Errorf("column %q: %w: the column has a different logical type or time unit in %s",
 				c.Field.Name, ipcfile.ErrEncoding, t.shards[0].Name))
 		}
 	}
-	columns = withRows(columns)
+	columns = appendPackedRows(columns)
 	if !slices.EqualFunc(columns, t.columns, samePackedOffset) {
 		return nil, fmt.Errorf("shards: files %s and %s cannot be read as one dataset because they have different row layouts; "+
 			"open them separately, or rewrite both with shardfeed convert",
@@ -129,10 +129,10 @@ func (t *Table) matchFirst(file *ipcfile.File, columns []ipcfile.Column) ([]ipcf
 // setColumns initializes the table's schema and copy plan from the columns of its first file. names lists the batch
 // columns, and members[i] holds the indexes in columns that make up batch column i.
 func (t *Table) setColumns(file *ipcfile.File, columns []ipcfile.Column, names []string, matrices map[string][]string, members [][]int) (err error) {
-	if t.about, err = describe(file, columns); err != nil {
+	if t.columnInfo, err = describeColumns(file, columns); err != nil {
 		return err
 	}
-	t.about = t.about[:len(names)]
+	t.columnInfo = t.columnInfo[:len(names)]
 	for i, name := range names {
 		if matrices[name] != nil {
 			field, err := schema.Matrix(name, fieldsOf(columns), members[i])
@@ -140,23 +140,23 @@ func (t *Table) setColumns(file *ipcfile.File, columns []ipcfile.Column, names [
 				return err
 			}
 			hasBool := slices.ContainsFunc(members[i], func(member int) bool { return columns[member].Kind == ipcfile.Bool })
-			t.about[i] = schema.Column{Field: field, Kind: string(ipcfile.Number), Members: matrices[name], HasBoolMember: hasBool}
+			t.columnInfo[i] = schema.Column{Field: field, Kind: string(ipcfile.Number), Members: matrices[name], HasBoolMember: hasBool}
 		}
-		t.fields = append(t.fields, t.about[i].Field)
+		t.fields = append(t.fields, t.columnInfo[i].Field)
 	}
-	if t.lists, err = t.opts.Lists(t.about); err != nil {
+	if t.lists, err = t.opts.Lists(t.columnInfo); err != nil {
 		return err
 	}
-	t.keepListsOfStructs()
-	t.sizes, t.ragged = schema.Sizes(t.fields)
-	t.columns, t.members, t.nulls = withRows(columns), members, make([]int, len(names))
-	t.alone, t.gather = t.plan(nil)
+	t.exemptStructLists()
+	t.sizes, t.hasRagged = schema.Sizes(t.fields)
+	t.columns, t.members, t.nulls = appendPackedRows(columns), members, make([]int, len(names))
+	t.directColumns, t.gather = t.planCopy(nil)
 	return nil
 }
 
 // appendPackedRows appends the storage column that holds the interleaved values of the packed columns. It returns
 // columns unchanged if none is packed.
-func withRows(columns []ipcfile.Column) []ipcfile.Column {
+func appendPackedRows(columns []ipcfile.Column) []ipcfile.Column {
 	for _, c := range columns {
 		if rows, _ := c.Packed(); rows != nil {
 			return append(columns, *rows)
@@ -167,7 +167,7 @@ func withRows(columns []ipcfile.Column) []ipcfile.Column {
 
 // packedColumnsWithNulls returns the indexes of the packed columns that contain nulls. values holds each column's
 // data for one record batch.
-func packedNulls(columns []ipcfile.Column, values []ipcfile.Values) (nulls []int) {
+func packedColumnsWithNulls(columns []ipcfile.Column, values []ipcfile.Values) (nulls []int) {
 	for i, c := range columns {
 		if rows, _ := c.Packed(); rows != nil && values[i].Nulls > 0 {
 			nulls = append(nulls, i)
@@ -193,7 +193,7 @@ func fieldsOf(columns []ipcfile.Column) []batch.Field {
 }
 
 // describeColumns converts columns to schema.Column values, adding the class names from the file's metadata.
-func describe(file *ipcfile.File, columns []ipcfile.Column) ([]schema.Column, error) {
+func describeColumns(file *ipcfile.File, columns []ipcfile.Column) ([]schema.Column, error) {
 	all := make([]schema.Column, len(columns))
 	for i, c := range columns {
 		classes, err := file.Classes(c.Field.Name)

@@ -4,17 +4,19 @@ import "github.com/shardfeed/shardfeed/internal/files/atomicdir"
 
 // NewCountingWriter returns a Writer that stores nothing, but whose Rows method returns the row counts that its
 // shards would have. Do not call Close or Abort on it.
-func Counter(cfg WriterConfig) *Writer { return &Writer{Config: cfg, temp: new(atomicdir.Dir)} }
+func NewCountingWriter(cfg WriterConfig) *Writer {
+	return &Writer{Config: cfg, temp: new(atomicdir.Dir)}
+}
 
-func (w *Writer) counts() bool { return w.dir == "" }
+func (w *Writer) isCountOnly() bool { return w.dir == "" }
 
 // Rows returns the number of rows in each shard so far.
 func (w *Writer) Rows() (rows []int) {
 	for _, s := range w.index.Shards {
 		rows = append(rows, s.Rows)
 	}
-	if w.shard.rows > 0 || rows == nil {
-		rows = append(rows, w.shard.rows)
+	if w.shardSize.rows > 0 || rows == nil {
+		rows = append(rows, w.shardSize.rows)
 	}
 	return rows
 }

@@ -19,7 +19,7 @@ func TestCounterCutsLikeAWriter(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	counter := Counter(cfg)
+	counter := NewCountingWriter(cfg)
 	for _, n := range []int{20_000, 20_000, 50_000, 7} { // a large block stays in one shard
 		rows := []batch.Column{batch.Values("x", make([]int64, n))}
 		err = errors.Join(err, w.Write(rows, nil), counter.Write(rows, nil))
@@ -38,17 +38,17 @@ func TestCounterCutsLikeAWriter(t *testing.T) {
 
 func TestJoinedBlocksEndShardsLikeSingleOnes(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
-	for _, columns := range []int{2, wide} {
+	for _, columns := range []int{2, wideTableColumns} {
 		rowsOf := func(n int) []batch.Column {
 			all := []batch.Column{batch.Ragged("text", slices.Repeat([][]byte{[]byte("abc")}, n))}
-			values := make([]int64, n*wide/columns)
+			values := make([]int64, n*wideTableColumns/columns)
 			for i := 1; i < columns; i++ {
-				all = append(all, batch.Values(strconv.Itoa(i), values, wide/columns))
+				all = append(all, batch.Values(strconv.Itoa(i), values, wideTableColumns/columns))
 			}
 			return all
 		}
 		cfg := WriterConfig{Volatile: true, RowsPerShard: 150}
-		single, joined := Counter(cfg), Counter(cfg)
+		single, joined := NewCountingWriter(cfg), NewCountingWriter(cfg)
 		for range 12 {
 			var ends []int
 			rows := 0

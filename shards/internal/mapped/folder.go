@@ -14,11 +14,11 @@ import (
 
 // fileRead is a pending read of one media file from a folder into a batch's memory.
 type fileRead struct {
-	folder *source.Folder
-	number int
-	to     []byte
-	sample int
-	err    error
+	folder    *source.Folder
+	fileIndex int
+	dst       []byte
+	sample    int
+	err       error
 }
 
 const (
@@ -31,8 +31,8 @@ const (
 func (t *Table) readFiles(ctx context.Context, reads []fileRead) error {
 	err := t.requests.For(ctx, len(reads), min(fileReaders, len(reads)/filesPerReader), func(ctx context.Context, i int) error {
 		r := &reads[i]
-		return t.requests.Do(ctx, r.folder.Name(r.number), len(r.to), func() error {
-			r.err = r.folder.Read(r.number, r.to)
+		return t.requests.Do(ctx, r.folder.Name(r.fileIndex), len(r.dst), func() error {
+			r.err = r.folder.Read(r.fileIndex, r.dst)
 			return nil
 		})
 	})

@@ -29,7 +29,7 @@ func (w *Writer) RecordFormats(fields []batch.Field, source traits.Traits) error
 	}
 	if hasNewFormat && w.file != nil {
 		if w.err = w.flush(); w.err == nil {
-			w.err = w.finish()
+			w.err = w.finishShard()
 		}
 	}
 	return w.err

@@ -15,45 +15,47 @@ import (
 // excludeDecodedColumns returns the batch columns in names that can be read in place from file. The columns that need
 // decoding, including matrices with a member that does, are recorded in t.decodedSelection. An empty names selects
 // all columns. If partial is false or nothing needs decoding, names is returned unchanged.
-func (t *Table) leaveRest(file *ipcfile.File, names []string, matrices map[string][]string, partial bool) ([]string, error) {
-	var own, rest []string
-	var inRest []bool
+func (t *Table) excludeDecodedColumns(file *ipcfile.File, names []string, matrices map[string][]string, partial bool) ([]string, error) {
+	var mappedNames, decodedNames []string
+	var isDecoded []bool
 	if partial {
 		all := names
 		if len(all) == 0 {
 			all = file.Names()
 		}
-		decoded := file.NotInPlace()
+		decoded := file.ColumnsToDecode()
 		for _, name := range all {
 			stored := matrices[name]
 			if stored == nil {
 				stored = []string{name}
 			}
-			is := slices.ContainsFunc(stored, func(column string) bool { return decoded[column] })
-			inRest = append(inRest, is)
-			if is {
-				rest = append(rest, name)
+			needsDecoding := slices.ContainsFunc(stored, func(column string) bool { return decoded[column] })
+			isDecoded = append(isDecoded, needsDecoding)
+			if needsDecoding {
+				decodedNames = append(decodedNames, name)
 			} else {
-				own = append(own, name)
+				mappedNames = append(mappedNames, name)
 			}
 		}
 	}
 	switch {
-	case len(t.shards) > 1 && !slices.Equal(rest, t.rest.Columns):
-		return nil, file.Err(fmt.Errorf("%w: the columns of this file are encoded differently from those of file %s",
-			ErrMeaning, t.shards[0].Name))
-	case rest == nil:
+	case len(t.shards) > 1 && !slices.Equal(decodedNames, t.decodedSelection.Columns):
+		return nil, file.WrapError(fmt.Errorf("%w: the columns of this file are encoded differently from those of file %s",
+			ErrMixedTypes, t.shards[0].Name))
+	case decodedNames == nil:
 		return names, nil
 	case len(t.shards) == 1:
-		t.inRest = inRest
-		t.opts.Selection, t.rest = t.opts.Split(own, rest, matrices)
+		t.isDecoded = isDecoded
+		t.opts.Selection, t.decodedSelection = t.opts.Split(mappedNames, decodedNames, matrices)
 	}
-	return own, nil
+	return mappedNames, nil
 }
 
 // DecodedSelection returns the selection for the columns that were omitted because of Files.Partial. ok is false if
 // there are none.
-func (t *Table) Rest() (_ schema.Selection, ok bool) { return t.rest, t.inRest != nil }
+func (t *Table) DecodedSelection() (_ schema.Selection, ok bool) {
+	return t.decodedSelection, t.isDecoded != nil
+}
 
 // Joined is a Reader that combines the memory-mapped columns of a Table with decoded columns from a second Reader.
 type Joined struct {
@@ -68,25 +70,25 @@ type Joined struct {
 // error, and closing it closes both inputs.
 func Join(t *Table, decoded Reader) (*Joined, error) {
 	j := &Joined{Table: t, Decoded: decoded}
-	if decoded.Len() != t.Len() || len(decoded.Fields()) != len(t.rest.Columns) {
+	if decoded.Len() != t.Len() || len(decoded.Fields()) != len(t.decodedSelection.Columns) {
 		return j, fmt.Errorf("shards: the dataset containing %s was changed while it was being opened; open it again",
 			t.shards[0].Name)
 	}
-	j.fields = interleave(t.inRest, t.fields, decoded.Fields())
-	j.columns = interleave(t.inRest, t.about, decoded.Columns())
+	j.fields = mergeByColumn(t.isDecoded, t.fields, decoded.Fields())
+	j.columns = mergeByColumn(t.isDecoded, t.columnInfo, decoded.Columns())
 	_, err := schema.Selection{MaxLength: t.opts.MaxLength, Whole: t.opts.Whole}.Lists(j.columns)
 	return j, err
 }
 
 // mergeByColumn merges two per-column slices into one. Element i of the result is the next element of decoded if
 // isDecoded[i] is true, and the next element of mapped otherwise.
-func interleave[T any](inRest []bool, own, rest []T) []T {
-	all := make([]T, len(inRest))
-	for i, is := range inRest {
-		if is {
-			all[i], rest = rest[0], rest[1:]
+func mergeByColumn[T any](isDecoded []bool, mapped, decoded []T) []T {
+	all := make([]T, len(isDecoded))
+	for i, useDecoded := range isDecoded {
+		if useDecoded {
+			all[i], decoded = decoded[0], decoded[1:]
 		} else {
-			all[i], own = own[0], own[1:]
+			all[i], mapped = mapped[0], mapped[1:]
 		}
 	}
 	return all
@@ -102,21 +104,21 @@ func columnsOf(b *batch.Batch) []batch.Column {
 
 // newJoinedBatch allocates a batch for the columns in both mappedLayout and decoded. It copies the decoded columns
 // into the batch, and leaves the memory-mapped columns for the caller to fill.
-func (t *Table) newJoined(step batch.Step, own batch.Layout, rest *batch.Batch) (*batch.Batch, error) {
-	fields := interleave(t.inRest, own.Fields(), rest.Layout.Fields())
+func (t *Table) newJoinedBatch(step batch.Step, mappedLayout batch.Layout, decoded *batch.Batch) (*batch.Batch, error) {
+	fields := mergeByColumn(t.isDecoded, mappedLayout.Fields(), decoded.Layout.Fields())
 	var items []int
 	for i, f := range fields {
 		if !f.Ragged() {
 			continue
 		}
-		from := own
-		if t.inRest[i] {
-			from = rest.Layout
+		from := mappedLayout
+		if t.isDecoded[i] {
+			from = decoded.Layout
 		}
 		_, n := from.Offsets(f.Name)
 		items = append(items, n)
 	}
-	layout, err := batch.NewLayout(fields, own.Rows(), items...)
+	layout, err := batch.NewLayout(fields, mappedLayout.Rows(), items...)
 	if err != nil {
 		return nil, err
 	}
@@ -124,7 +126,7 @@ func (t *Table) newJoined(step batch.Step, own batch.Layout, rest *batch.Batch) 
 	if err != nil {
 		return nil, err
 	}
-	for _, from := range columnsOf(rest) {
+	for _, from := range columnsOf(decoded) {
 		to := b.Column(from.Name)
 		copy(to.Data, from.Data)
 		copy(to.Offsets, from.Offsets)
@@ -134,16 +136,16 @@ func (t *Table) newJoined(step batch.Step, own batch.Layout, rest *batch.Batch) 
 
 // Read implements Reader.
 func (j *Joined) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
-	rest, err := j.Decoded.Read(ctx, step)
+	decoded, err := j.Decoded.Read(ctx, step)
 	if err != nil {
-		return nil, j.explain(ctx, step, err)
+		return nil, j.preferMappedError(ctx, step, err)
 	}
-	defer rest.Release()
-	b, err := j.readWith(ctx, step, rest)
+	defer decoded.Release()
+	b, err := j.readWithDecoded(ctx, step, decoded)
 	if err != nil {
 		return nil, err
 	}
-	for column, rows := range rest.Nulls {
+	for column, rows := range decoded.Nulls {
 		for row, null := range rows {
 			b.SetNull(column, row, null)
 		}
@@ -153,25 +155,25 @@ func (j *Joined) Read(ctx context.Context, step batch.Step) (*batch.Batch, error
 
 // ReadNulls implements Reader.
 func (j *Joined) ReadNulls(ctx context.Context, step batch.Step) (*batch.Batch, []ipcfile.Null, error) {
-	rest, restNulls, err := j.Decoded.ReadNulls(ctx, step)
+	decoded, decodedNulls, err := j.Decoded.ReadNulls(ctx, step)
 	if err != nil {
-		return nil, nil, j.explain(ctx, step, err)
+		return nil, nil, j.preferMappedError(ctx, step, err)
 	}
-	defer rest.Release()
-	b, nulls, err := j.readNulls(ctx, step, nil, rest)
+	defer decoded.Release()
+	b, nulls, err := j.readNulls(ctx, step, nil, decoded)
 	if err != nil {
 		return nil, nil, err
 	}
-	return b, interleave(j.inRest, nulls, restNulls), nil
+	return b, mergeByColumn(j.isDecoded, nulls, decodedNulls), nil
 }
 
 // preferMappedError chooses the error to report after decoding a step has failed with err. If reading the
 // memory-mapped columns fails too, it returns that error, which identifies the affected row of a truncated file.
 // Otherwise it returns err.
-func (j *Joined) explain(ctx context.Context, step batch.Step, err error) error {
-	b, other := j.Table.Read(ctx, step)
-	if other != nil {
-		return other
+func (j *Joined) preferMappedError(ctx context.Context, step batch.Step, err error) error {
+	b, mappedErr := j.Table.Read(ctx, step)
+	if mappedErr != nil {
+		return mappedErr
 	}
 	b.Release()
 	return err
@@ -179,17 +181,17 @@ func (j *Joined) explain(ctx context.Context, step batch.Step, err error) error 
 
 // readerForColumn returns the underlying Reader that provides the given column, and the column's index in that
 // Reader.
-func (j *Joined) side(column int) (Reader, int) {
-	before := 0
-	for _, is := range j.inRest[:column] {
-		if is == j.inRest[column] {
-			before++
+func (j *Joined) readerForColumn(column int) (Reader, int) {
+	index := 0
+	for _, isDecoded := range j.isDecoded[:column] {
+		if isDecoded == j.isDecoded[column] {
+			index++
 		}
 	}
-	if j.inRest[column] {
-		return j.Decoded, before
+	if j.isDecoded[column] {
+		return j.Decoded, index
 	}
-	return j.Table, before
+	return j.Table, index
 }
 
 // Fields implements Reader.
@@ -207,32 +209,32 @@ func (j *Joined) Paths() ipcfile.Paths {
 
 // Nulls implements Reader.
 func (j *Joined) Nulls() []int {
-	rest := j.Decoded.Nulls()
-	if rest == nil {
+	decoded := j.Decoded.Nulls()
+	if decoded == nil {
 		return nil
 	}
-	return interleave(j.inRest, j.nulls, rest)
+	return mergeByColumn(j.isDecoded, j.nulls, decoded)
 }
 
 // Null implements Reader.
 func (j *Joined) Null(column, row int) (null, within bool, err error) {
-	r, column := j.side(column)
+	r, column := j.readerForColumn(column)
 	return r.Null(column, row)
 }
 
 // Lengths implements Reader.
 func (j *Joined) Lengths(column string) ([]int, error) {
-	i, err := schema.Ragged(j.fields, column)
+	i, err := schema.FindRagged(j.fields, column)
 	if err != nil {
 		return nil, err
 	}
-	r, _ := j.side(i)
+	r, _ := j.readerForColumn(i)
 	return r.Lengths(column)
 }
 
 // ReadLengths implements Reader.
 func (j *Joined) ReadLengths(ctx context.Context, column, first int, lengths []int) error {
-	r, column := j.side(column)
+	r, column := j.readerForColumn(column)
 	return r.ReadLengths(ctx, column, first, lengths)
 }
 

@@ -13,7 +13,7 @@ import (
 
 // Lengths implements Reader.
 func (t *Table) Lengths(column string) ([]int, error) {
-	i, err := schema.Ragged(t.fields, column)
+	i, err := schema.FindRagged(t.fields, column)
 	if err != nil {
 		return nil, err
 	}
@@ -26,8 +26,8 @@ func (t *Table) Lengths(column string) ([]int, error) {
 
 // ReadLengths implements Reader.
 func (t *Table) ReadLengths(ctx context.Context, column, first int, lengths []int) error {
-	read := func(alone bool) error {
-		return ipcfile.Retry(ctx, t.requests, func() error { return t.readLengths(ctx, column, first, lengths, alone) })
+	read := func(exclusive bool) error {
+		return ipcfile.Retry(ctx, t.requests, func() error { return t.readLengths(ctx, column, first, lengths, exclusive) })
 	}
 	t.mu.RLock()
 	err := read(false)
@@ -42,15 +42,15 @@ func (t *Table) ReadLengths(ctx context.Context, column, first int, lengths []in
 
 // readLengths implements ReadLengths. The caller must hold t.mu, and sets exclusive if it holds the write lock. In
 // that case, other shards are unmapped when the limit on memory mappings is reached.
-func (t *Table) readLengths(ctx context.Context, column, first int, lengths []int, alone bool) error {
+func (t *Table) readLengths(ctx context.Context, column, first int, lengths []int, exclusive bool) error {
 	if t.closed {
 		return ErrClosed
 	}
-	if err := t.recheck(ctx, time.Now()); err != nil {
+	if err := t.checkForChanges(ctx, time.Now()); err != nil {
 		return err
 	}
 	if len(lengths) >= 1024 { // this many offsets span several pages
-		if err := t.announceOffsets(ctx, column, first, first+len(lengths)); err != nil {
+		if err := t.loadOffsetPages(ctx, column, first, first+len(lengths)); err != nil {
 			return err
 		}
 	}
@@ -58,17 +58,17 @@ func (t *Table) readLengths(ctx context.Context, column, first int, lengths []in
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		r := &t.records[t.recordOf(first)]
+		r := &t.records[t.findRecord(first)]
 		n := min(len(lengths), r.end-first)
 		err := r.file.Load()
-		if alone && errors.Is(err, mmap.ErrFull) {
+		if exclusive && errors.Is(err, mmap.ErrFull) {
 			err = errors.Join(t.space.Clear(), r.file.Load())
 		}
 		if err == nil {
-			err = ipcfile.Guard(func() error { return r.lengths(column, first-r.first, lengths[:n]) })
+			err = ipcfile.Guard(func() error { return r.readLengths(column, first-r.first, lengths[:n]) })
 		}
 		if err != nil {
-			return r.file.BatchErr(r.batch, fmt.Errorf("column %q: %w", t.fields[column].Name, err))
+			return r.file.WrapBatchError(r.batch, fmt.Errorf("column %q: %w", t.fields[column].Name, err))
 		}
 		first, lengths = first+n, lengths[n:]
 	}
@@ -77,7 +77,7 @@ func (t *Table) readLengths(ctx context.Context, column, first int, lengths []in
 
 // readLengths fills lengths with the row lengths of a variable-length column, starting at the given row of the record
 // batch.
-func (r *record) lengths(column, row int, lengths []int) error {
+func (r *record) readLengths(column, row int, lengths []int) error {
 	values := &r.values[column]
 	for i := range lengths {
 		begin, end, ok := values.Row(row + i)
@@ -87,7 +87,7 @@ func (r *record) lengths(column, row int, lengths []int) error {
 		lengths[i] = end - begin
 	}
 	if !r.file.Intact() {
-		return r.file.WhyUnreadable(0)
+		return r.file.FaultError(0)
 	}
 	return nil
 }

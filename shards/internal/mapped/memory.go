@@ -35,7 +35,7 @@ func OpenRecords(r Records, opts Options) (*Table, error) {
 		}
 	}
 	inMemory := func() (*ipcfile.File, error) { return ipcfile.OpenInMemory(r.Name, fields, r.Options, r.Records) }
-	files := Files{Names: []string{r.Name}, Indexes: manifest.NewSet(), Prepare: r.Prepare, Check: r.Check, inMemory: inMemory}
+	files := Files{Names: []string{r.Name}, Indexes: manifest.NewSet(), Prepare: r.Prepare, Check: r.Check, openInMemory: inMemory}
 	files.Indexes.ByDir[filepath.Dir(r.Name)] = nil // prevents a search for a manifest on disk
 	opts.InSparse = true
 	return Open(context.Background(), files, opts)

@@ -11,8 +11,8 @@ import (
 
 // readMasked calls readBatch and then applies the options for nulls. It fills in the batch's null masks if
 // Options.Nulls is set, and rejects incomplete rows if nulls count as bad samples.
-func (t *Table) readMasked(ctx context.Context, step batch.Step, subtables *Subtables, rest *batch.Batch) (*batch.Batch, error) {
-	b, err := t.readFrom(ctx, step, subtables, rest)
+func (t *Table) readMasked(ctx context.Context, step batch.Step, subtables *Subtables, decoded *batch.Batch) (*batch.Batch, error) {
+	b, err := t.readBatch(ctx, step, subtables, decoded)
 	if err == nil && t.opts.nullsAreBadRows() {
 		if err := t.checkComplete(step, subtables); err != nil {
 			b.Release()
@@ -23,12 +23,12 @@ func (t *Table) readMasked(ctx context.Context, step batch.Step, subtables *Subt
 		return b, err
 	}
 	for i, row := range step.Samples {
-		from, at := t.locate(row, subtables)
-		for column, n := range from.nulls {
+		table, tableRow := t.resolveRow(row, subtables)
+		for column, n := range table.nulls {
 			if n == 0 {
 				continue
 			}
-			null, err := from.nullIn(column, at)
+			null, err := table.nullMask(column, tableRow)
 			if err != nil {
 				b.Release()
 				return nil, err
@@ -43,12 +43,12 @@ func (t *Table) readMasked(ctx context.Context, step batch.Step, subtables *Subt
 // value is set.
 func (t *Table) checkComplete(step batch.Step, subtables *Subtables) error {
 	for _, row := range step.Samples {
-		from, at := t.locate(row, subtables)
-		for column, n := range from.nulls {
-			if n == 0 || from.filled(column) {
+		table, tableRow := t.resolveRow(row, subtables)
+		for column, n := range table.nulls {
+			if n == 0 || table.hasFillValue(column) {
 				continue
 			}
-			null, err := from.nullIn(column, at)
+			null, err := table.nullMask(column, tableRow)
 			if err != nil {
 				return err
 			}
@@ -62,14 +62,14 @@ func (t *Table) checkComplete(step batch.Step, subtables *Subtables) error {
 
 // nullMask returns the null mask for the given batch column and row. If the column is a matrix made of several stored
 // columns, their masks are concatenated.
-func (t *Table) nullIn(column, row int) (null batch.Null, err error) {
+func (t *Table) nullMask(column, row int) (null batch.Null, err error) {
 	members := t.members[column]
-	err = t.inRecord(row, func(r *record, row int) {
+	err = t.withRecord(row, func(r *record, row int) {
 		null = batch.Null{}
 		for _, k := range members {
 			v, f := &r.values[k], t.columns[k].Field
-			whole := v.Null(row, f.Values())
-			if whole && len(members) == 1 {
+			isNull := v.IsNull(row, f.Values())
+			if isNull && len(members) == 1 {
 				null.Row = true
 				return
 			}
@@ -79,12 +79,12 @@ func (t *Table) nullIn(column, row int) (null batch.Null, err error) {
 				items = end - begin
 				f = f.Item()
 			}
-			within := !whole && v.NullWithin(row, f.Values())
-			if !within && len(members) == 1 {
+			hasInnerNulls := !isNull && v.HasInnerNulls(row, f.Values())
+			if !hasInnerNulls && len(members) == 1 {
 				return
 			}
-			marks := slices.Repeat([]bool{whole}, items*f.Values())
-			if within {
+			marks := slices.Repeat([]bool{isNull}, items*f.Values())
+			if hasInnerNulls {
 				v.MarkNulls(row, f.Values(), marks)
 			}
 			null.Values = append(null.Values, marks...)

@@ -14,32 +14,32 @@ import (
 func (t *Table) Nulls() []int { return t.nulls }
 
 // Null implements Reader.
-func (t *Table) Null(column, row int) (null, within bool, err error) {
-	return t.null(column, row, nil)
+func (t *Table) Null(column, row int) (null, hasInnerNulls bool, err error) {
+	return t.findNulls(column, row, nil)
 }
 
 // findNulls reports whether the given row of a column is null, and whether it is non-null but contains nulls. In the
 // second case, it also sets mask[i] for each null value i. mask may be nil.
-func (t *Table) null(column, row int, values []bool) (null, within bool, err error) {
-	err = t.inRecord(row, func(r *record, row int) {
+func (t *Table) findNulls(column, row int, mask []bool) (null, hasInnerNulls bool, err error) {
+	err = t.withRecord(row, func(r *record, row int) {
 		for _, k := range t.members[column] {
 			v, f := &r.values[k], t.columns[k].Field
-			null = null || v.Null(row, f.Values())
+			null = null || v.IsNull(row, f.Values())
 			if f.Ragged() {
 				f = f.Item()
 			}
-			if v.NullWithin(row, f.Values()) {
-				within = true
-				v.MarkNulls(row, f.Values(), values)
+			if v.HasInnerNulls(row, f.Values()) {
+				hasInnerNulls = true
+				v.MarkNulls(row, f.Values(), mask)
 			}
 		}
 	})
-	return null, within, err
+	return null, hasInnerNulls, err
 }
 
 // withRecord locks the table and calls read with the record batch that contains row, and the row's index in that
 // record batch. Memory faults are returned as errors. read may be called again if a remote mount has reconnected.
-func (t *Table) inRecord(row int, read func(r *record, row int)) error {
+func (t *Table) withRecord(row int, read func(r *record, row int)) error {
 	if t.space == nil {
 		t.mu.RLock()
 		defer t.mu.RUnlock()
@@ -50,13 +50,13 @@ func (t *Table) inRecord(row int, read func(r *record, row int)) error {
 	if t.closed {
 		return ErrClosed
 	}
-	r := &t.records[t.recordOf(row)]
+	r := &t.records[t.findRecord(row)]
 	err := r.file.Load()
 	if errors.Is(err, mmap.ErrFull) {
 		err = errors.Join(t.space.Clear(), r.file.Load())
 	}
 	if err != nil {
-		return r.file.Err(err)
+		return r.file.WrapError(err)
 	}
 	return ipcfile.Retry(context.Background(), t.requests, func() error {
 		err := ipcfile.Guard(func() error { // the file may be truncated
@@ -64,7 +64,7 @@ func (t *Table) inRecord(row int, read func(r *record, row int)) error {
 			return nil
 		})
 		if err != nil {
-			return r.file.Err(err)
+			return r.file.WrapError(err)
 		}
 		return nil
 	})
@@ -72,11 +72,11 @@ func (t *Table) inRecord(row int, read func(r *record, row int)) error {
 
 // resolveRow returns the subtable that contains row, and the row's index in that subtable. If subtables is nil, it
 // returns t and row.
-func (t *Table) locate(row int, subtables *Subtables) (*Table, int) {
+func (t *Table) resolveRow(row int, subtables *Subtables) (*Table, int) {
 	if subtables == nil {
 		return t, row
 	}
-	p := subtables.Of(row)
+	p := subtables.ForRow(row)
 	return p.Table, row - p.First
 }
 
@@ -85,15 +85,15 @@ func (t *Table) ReadNulls(ctx context.Context, step batch.Step) (*batch.Batch, [
 	return t.readNulls(ctx, step, nil, nil)
 }
 
-func (t *Table) readNulls(ctx context.Context, step batch.Step, subtables *Subtables, rest *batch.Batch) (*batch.Batch, []ipcfile.Null, error) {
+func (t *Table) readNulls(ctx context.Context, step batch.Step, subtables *Subtables, decoded *batch.Batch) (*batch.Batch, []ipcfile.Null, error) {
 	if t.opts.Whole {
 		return nil, nil, fault.Optionf("shards: cannot copy a table that was opened with Options.Whole; open it without that option")
 	}
-	b, err := t.readFrom(ctx, step, subtables, rest)
+	b, err := t.readBatch(ctx, step, subtables, decoded)
 	if err != nil {
 		return nil, nil, err
 	}
-	null, err := t.nullRows(b, step.Samples, subtables)
+	null, err := t.collectNullMasks(b, step.Samples, subtables)
 	if err != nil {
 		b.Release()
 		return nil, nil, err
@@ -103,28 +103,28 @@ func (t *Table) readNulls(ctx context.Context, step batch.Step, subtables *Subta
 
 // collectNullMasks returns the null masks for each column of b, which was read from the given table rows. The masks
 // are nil for columns that have no nulls or that have a fill value.
-func (t *Table) nullRows(b *batch.Batch, rows []int, subtables *Subtables) ([]ipcfile.Null, error) {
+func (t *Table) collectNullMasks(b *batch.Batch, rows []int, subtables *Subtables) ([]ipcfile.Null, error) {
 	null := make([]ipcfile.Null, len(t.fields))
 	for i, row := range rows {
-		from, at := t.locate(row, subtables)
-		for column, n := range from.nulls {
-			if n == 0 || t.filled(column) {
+		table, tableRow := t.resolveRow(row, subtables)
+		for column, n := range table.nulls {
+			if n == 0 || t.hasFillValue(column) {
 				continue
 			}
-			is, within, err := from.Null(column, at)
+			isNull, hasInnerNulls, err := table.Null(column, tableRow)
 			if err != nil {
 				return nil, err
 			}
-			if within {
+			if hasInnerNulls {
 				c := b.Column(t.fields[column].Name)
 				if null[column].Values == nil {
 					null[column].Values = make([]bool, valuesBefore(&c, c.Rows))
 				}
-				if _, _, err := from.null(column, at, null[column].Values[valuesBefore(&c, i):valuesBefore(&c, i+1)]); err != nil {
+				if _, _, err := table.findNulls(column, tableRow, null[column].Values[valuesBefore(&c, i):valuesBefore(&c, i+1)]); err != nil {
 					return nil, err
 				}
 			}
-			if is {
+			if isNull {
 				if null[column].Rows == nil {
 					null[column].Rows = make([]bool, len(rows))
 				}
@@ -136,12 +136,12 @@ func (t *Table) nullRows(b *batch.Batch, rows []int, subtables *Subtables) ([]ip
 }
 
 // valuesBefore returns the number of scalar values in c that precede the given row.
-func valuesBefore(c *batch.Column, rows int) int {
+func valuesBefore(c *batch.Column, row int) int {
 	if c.Ragged() {
-		return int(c.Offsets[rows]) * c.Item().Values()
+		return int(c.Offsets[row]) * c.Item().Values()
 	}
-	return rows * c.Values()
+	return row * c.Values()
 }
 
 // padMask appends false to mask until its length is n.
-func extend(mask []bool, n int) []bool { return append(mask, make([]bool, n-len(mask))...) }
+func padMask(mask []bool, n int) []bool { return append(mask, make([]bool, n-len(mask))...) }

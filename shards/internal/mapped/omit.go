@@ -13,12 +13,12 @@ type shardFile struct {
 
 // storedColumns returns the indexes of the columns that Config.ShouldStore selects, or nil if there is no filter. If
 // the filter rejects every column, the first column is kept.
-func (w *Writer) stored() (columns []int) {
-	if w.Config.Stores == nil {
+func (w *Writer) storedColumns() (columns []int) {
+	if w.Config.ShouldStore == nil {
 		return nil
 	}
 	for i, f := range w.index.Schema {
-		if w.Config.Stores(f.Name) {
+		if w.Config.ShouldStore(f.Name) {
 			columns = append(columns, i)
 		}
 	}
@@ -29,10 +29,10 @@ func (w *Writer) stored() (columns []int) {
 }
 
 func (w *Writer) createShard(name string, opts ipcfile.Options) (*shardFile, error) {
-	if w.counts() {
+	if w.isCountOnly() {
 		return &shardFile{}, nil
 	}
-	columns := w.stored()
+	columns := w.storedColumns()
 	file, err := ipcfile.Create(name, elementsAt(w.index.Schema, columns), opts)
 	if err != nil {
 		return nil, err
@@ -48,13 +48,13 @@ func (f *shardFile) Write(columns []batch.Column, null []ipcfile.Null) error {
 }
 
 // elementsAt returns the elements of s at the given indices. It returns s itself if s or indices is nil.
-func elementsAt[T any](all []T, indices []int) []T {
-	if all == nil || indices == nil {
-		return all
+func elementsAt[T any](s []T, indices []int) []T {
+	if s == nil || indices == nil {
+		return s
 	}
-	some := make([]T, len(indices))
+	selected := make([]T, len(indices))
 	for i, k := range indices {
-		some[i] = all[k]
+		selected[i] = s[k]
 	}
-	return some
+	return selected
 }

@@ -11,7 +11,7 @@ import (
 // Columns that aren't stored still count toward the 128 MiB of a shard.
 func TestOmittedColumnsEndShards(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "out")
-	w, err := Create(dir, WriterConfig{Volatile: true, Stores: func(name string) bool { return name == "id" }})
+	w, err := Create(dir, WriterConfig{Volatile: true, ShouldStore: func(name string) bool { return name == "id" }})
 	row := []batch.Column{batch.Ragged("photo", [][]byte{make([]byte, 4<<20)}), batch.Values("id", []int64{7})}
 	for i := 0; i < 40 && err == nil; i++ {
 		err = w.Write(row, nil)

@@ -34,29 +34,29 @@ type rowCopy struct {
 	size    int    // total size of the rows in bytes
 	layout  string // a text description of the row layout, included in the fingerprint
 
-	file   *mmap.File
-	data   []byte
-	seal   []byte
-	alone  []int // batch columns that are still copied directly from the shards
-	gather gather
+	file          *mmap.File
+	data          []byte
+	fingerprint   []byte
+	directColumns []int // batch columns that are still copied directly from the shards
+	gather        gatherPlan
 }
 
 const (
 	// hugePage is the size of each write, which lets Linux cache the file in huge pages.
 	hugePage = 2 << 20
 	// The fingerprint must end in a nonzero byte, because the remainder of a truncated page reads as zeros.
-	sealEnd  = "rows/1"
-	sealSize = sha256.Size + len(sealEnd)
+	fingerprintSuffix = "rows/1"
+	fingerprintSize   = sha256.Size + len(fingerprintSuffix)
 )
 
-var errCopyLost = errors.New("shards: the cached copy of the dataset is corrupt or out of date")
+var errInvalidCopy = errors.New("shards: the cached copy of the dataset is corrupt or out of date")
 
 // newRowCopy computes the layout for a row-major copy of t, without creating the file. It returns nil if a copy would
 // not be worthwhile or could not be validated.
 func newRowCopy(t *Table) *rowCopy {
 	c := &rowCopy{table: t, packing: ipcfile.NewPacking(fieldsOf(t.columns), ipcfile.Options{})}
 	var layout []byte
-	var others int64 // total size of the columns that are not copied
+	var unpackedBytes int64 // total size of the columns that are not copied
 	for k, column := range t.columns {
 		if at := c.packing.Offset(k); at >= 0 {
 			c.columns = append(c.columns, k)
@@ -64,15 +64,15 @@ func newRowCopy(t *Table) *rowCopy {
 			continue
 		}
 		for _, r := range t.records {
-			others += int64(len(r.values[k].Data))
+			unpackedBytes += int64(len(r.values[k].Data))
 		}
 	}
-	const miss = 1 << 10 // copying this many bytes takes about as long as a cache miss
+	const bytesPerMiss = 1 << 10 // copying this many bytes takes about as long as a cache miss
 	size := int64(t.rows) * int64(c.packing.Size)
-	if size < MinCopy || size > Memory()/2 || others/int64(t.rows) > miss*int64(len(c.columns)) {
+	if size < MinCopy || size > Memory()/2 || unpackedBytes/int64(t.rows) > bytesPerMiss*int64(len(c.columns)) {
 		return nil
 	}
-	if source.HasUnknownTime(t.requests.In(context.Background()), t.shards[0].Name) { // the fingerprint would miss a stale copy
+	if source.HasUnknownTime(t.requests.NewContext(context.Background()), t.shards[0].Name) { // the fingerprint would miss a stale copy
 		return nil
 	}
 	c.size, c.layout = int(size), string(layout)
@@ -84,14 +84,14 @@ func (c *rowCopy) load(ctx context.Context, entry cachedir.Rows) error {
 	if err := c.checkShards(); err != nil {
 		return err
 	}
-	entry.Layout, entry.Bytes = c.layout, int64(c.size+sealSize)
+	entry.Layout, entry.Bytes = c.layout, int64(c.size+fingerprintSize)
 	for _, s := range c.table.shards {
 		entry.Files = append(entry.Files, cachedir.Absolute(s.Name))
 	}
 	if err := entry.Load(ctx, c.open, c.write); err != nil {
 		return err
 	}
-	c.alone, c.gather = c.table.plan(c)
+	c.directColumns, c.gather = c.table.planCopy(c)
 	return nil
 }
 
@@ -99,7 +99,7 @@ func (c *rowCopy) load(ctx context.Context, entry cachedir.Rows) error {
 func (c *rowCopy) checkShards() error {
 	for _, s := range c.table.shards {
 		if now, err := os.Stat(s.Name); err != nil || disk.VersionOf(now) != s.Version() {
-			return s.Err(mmap.ErrChanged)
+			return s.WrapError(mmap.ErrChanged)
 		}
 	}
 	return nil
@@ -107,9 +107,9 @@ func (c *rowCopy) checkShards() error {
 
 // timestampDelay returns how long to wait until any further write to a shard is certain to change its timestamp. The
 // wait is needed on file systems with coarse timestamps.
-func (c *rowCopy) unsettled() (wait time.Duration) {
+func (c *rowCopy) timestampDelay() (wait time.Duration) {
 	for _, s := range c.table.shards {
-		wait = max(wait, s.Version().Unsettled())
+		wait = max(wait, s.Version().TimeUntilStable())
 	}
 	return wait
 }
@@ -121,29 +121,29 @@ func (c *rowCopy) open(ctx context.Context, f *os.File) (err error) {
 		return err
 	}
 	c.data = c.file.Bytes()
-	if len(c.data) == c.size+sealSize {
+	if len(c.data) == c.size+fingerprintSize {
 		mmap.Huge(c.data)
-		c.seal, err = c.sealOf(ctx, func(begin, end int, _ *[]byte) ([]byte, error) { return c.data[begin:end], nil })
+		c.fingerprint, err = c.computeFingerprint(ctx, func(begin, end int, _ *[]byte) ([]byte, error) { return c.data[begin:end], nil })
 		valid := false
-		if err == nil && ipcfile.Guard(func() error { valid = c.intact(); return nil }) == nil && valid {
+		if err == nil && ipcfile.Guard(func() error { valid = c.isIntact(); return nil }) == nil && valid {
 			return nil
 		}
 	}
-	return errors.Join(errCopyLost, err, c.file.Close())
+	return errors.Join(errInvalidCopy, err, c.file.Close())
 }
 
 // isIntact reports whether the mapped file ends with the expected fingerprint. It may cause a memory fault if the
 // file was truncated.
-func (c *rowCopy) intact() bool { return bytes.Equal(c.data[c.size:], c.seal) }
+func (c *rowCopy) isIntact() bool { return bytes.Equal(c.data[c.size:], c.fingerprint) }
 
 // write writes the row-major data to f, followed by the fingerprint that validates it.
 func (c *rowCopy) write(ctx context.Context, f *os.File) error {
 	select {
-	case <-time.After(c.unsettled()):
+	case <-time.After(c.timestampDelay()):
 	case <-ctx.Done():
 	}
 	size := c.packing.Size
-	seal, err := c.sealOf(ctx, func(begin, end int, buffer *[]byte) ([]byte, error) {
+	fingerprint, err := c.computeFingerprint(ctx, func(begin, end int, buffer *[]byte) ([]byte, error) {
 		if *buffer == nil {
 			*buffer = make([]byte, min(c.size, hugePage+2*size))
 		}
@@ -153,7 +153,7 @@ func (c *rowCopy) write(ctx context.Context, f *os.File) error {
 		return data, err
 	})
 	if err = errors.Join(err, c.checkShards()); err == nil {
-		_, err = f.WriteAt(seal, int64(c.size))
+		_, err = f.WriteAt(fingerprint, int64(c.size))
 	}
 	return err
 }
@@ -161,9 +161,9 @@ func (c *rowCopy) write(ctx context.Context, f *os.File) error {
 // computeFingerprint hashes the copy's data, its row layout and the shard versions. get must return the data in the
 // byte range [begin, end). It is called concurrently on a quarter of the CPU cores, with a separate reusable buffer
 // per goroutine.
-func (c *rowCopy) sealOf(ctx context.Context, get func(begin, end int, buffer *[]byte) ([]byte, error)) ([]byte, error) {
+func (c *rowCopy) computeFingerprint(ctx context.Context, get func(begin, end int, buffer *[]byte) ([]byte, error)) ([]byte, error) {
 	sums := make([]uint32, (c.size+hugePage-1)/hugePage)
-	workers := max(1, cores.Of(ctx)/4)
+	workers := max(1, cores.FromContext(ctx)/4)
 	err := parallel.For(ctx, workers, workers, func(ctx context.Context, w int) error {
 		return ipcfile.Guard(func() error {
 			var buffer []byte
@@ -185,7 +185,7 @@ func (c *rowCopy) sealOf(ctx context.Context, get func(begin, end int, buffer *[
 	for _, s := range c.table.shards {
 		fmt.Fprintln(hash, s.Version())
 	}
-	return append(hash.Sum(nil), sealEnd...), nil
+	return append(hash.Sum(nil), fingerprintSuffix...), nil
 }
 
 // pack writes table rows [first, end) to dst in row-major layout.
@@ -193,18 +193,18 @@ func (c *rowCopy) pack(dst []byte, first, end int) {
 	t := c.table
 	columns, converted := make([]batch.Column, len(t.columns)), make([][]byte, len(t.columns))
 	for first < end {
-		r := &t.records[t.recordOf(first)]
+		r := &t.records[t.findRecord(first)]
 		row, n := first-r.first, min(end, r.end)-first
 		for _, k := range c.columns {
 			v, field := &r.values[k], t.columns[k].Field
 			size := field.RowBytes()
-			data := v.Stored(row, row+n, size)
-			if t.cold.Load() > 0 { // a page fault would tie up a core that readers need
+			data := v.StoredBytes(row, row+n, size)
+			if t.prefetchesLeft.Load() > 0 { // a page fault would tie up a core that readers need
 				pages := inflight.Pages{Limiter: t.requests, Cold: true}
-				r.file.Announce(&pages, data)
+				r.file.QueueRange(&pages, data)
 				_ = pages.Load(context.Background()) // this context is never canceled
 			}
-			if v.Converted != nil {
+			if v.Conversion != nil {
 				converted[k] = slices.Grow(converted[k], n*size)
 				data = converted[k][:n*size]
 				v.Copy(data, row, row+n, size)

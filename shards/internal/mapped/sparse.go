@@ -62,7 +62,7 @@ func (p *Subtables) At(row int) int {
 }
 
 // ForRow returns the subtable that contains row, which must be in range.
-func (p *Subtables) Of(row int) *Subtable { return &p.All[p.At(row)] }
+func (p *Subtables) ForRow(row int) *Subtable { return &p.All[p.At(row)] }
 
 // Sparse reads batches across several subtables, which do not all have to be open. The caller opens and closes the
 // subtables, and must keep the ones that a step needs open while the step is read.
@@ -75,26 +75,26 @@ type Sparse struct {
 // NewSparse returns a table that spans subtables. It takes ownership of head, an empty table with the same columns
 // and options.
 func NewSparse(head *Table, subtables *Subtables) *Sparse {
-	head.rows, head.onDisk = subtables.Len(), false
-	head.cold.Store(0)
+	head.rows, head.exceedsMemory = subtables.Len(), false
+	head.prefetchesLeft.Store(0)
 	return &Sparse{head, subtables, Memory()}
 }
 
 // Opened must be called on a newly opened subtable before it is read. Like Open, it decides whether Read prefetches
 // file pages. totalBytes is the size of all open subtables. justWritten indicates that the subtable was just written,
 // and is therefore still in memory.
-func (s *Sparse) Opened(subtable *Table, written bool, all int64) {
+func (s *Sparse) Opened(subtable *Table, justWritten bool, totalBytes int64) {
 	// Shrink the row lookup table, because those of many subtables must fit in the CPU cache together.
 	for subtable.rows>>subtable.shift > 16*max(0, len(subtable.records)-1) {
 		subtable.shift++
 	}
 	subtable.buckets = nil
-	subtable.fillBuckets()
+	subtable.buildRowLookup()
 
-	if all > s.memory {
-		s.head.cold.Store(alwaysCold)
-	} else if !written || subtable.Bytes() > subtable.ShardBytes() {
-		s.head.coldFor(probing)
+	if totalBytes > s.memory {
+		s.head.prefetchesLeft.Store(alwaysPrefetch)
+	} else if !justWritten || subtable.Bytes() > subtable.ShardBytes() {
+		s.head.enablePrefetch(probeOnly)
 	}
 }
 
@@ -115,7 +115,7 @@ func (s *Sparse) Len() int { return s.head.rows }
 func (s *Sparse) Fields() []batch.Field { return s.head.fields }
 
 // Columns is like Reader.Columns.
-func (s *Sparse) Columns() []schema.Column { return s.head.about }
+func (s *Sparse) Columns() []schema.Column { return s.head.columnInfo }
 
 // Index is like Reader.Index.
 func (s *Sparse) Index() []string { return s.head.Index() }

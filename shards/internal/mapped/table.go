@@ -20,24 +20,24 @@ type Table struct {
 	// value is then encoded as absent.
 	Absent func(column string, row int) bool
 
-	opts   Options
-	fields []batch.Field
-	about  []schema.Column
-	nulls  []int // null count of each batch column, if opts.Nulls is set
-	sizes  []int // bytes per row or list item for each batch column; see schema.Sizes
-	ragged bool  // whether any column has variable-length rows
-	lists  []schema.List
-	shards []shard
-	rows   int
+	opts       Options
+	fields     []batch.Field
+	columnInfo []schema.Column
+	nulls      []int // null count of each batch column, if opts.Nulls is set
+	sizes      []int // bytes per row or list item for each batch column; see schema.Sizes
+	hasRagged  bool  // whether any column has variable-length rows
+	lists      []schema.List
+	shards     []shard
+	rows       int
 
-	columns []ipcfile.Column // the stored columns that are read; see selectColumns
-	members [][]int          // for each batch column, the indexes of its sources in columns
-	fills   []schema.Filling // null replacement for each entry of columns, except the packed rows
-	alone   []int            // the batch columns that are copied one at a time
-	gather  gather           // the plan for copying the remaining batch columns
+	columns       []ipcfile.Column  // the stored columns that are read; see selectColumns
+	members       [][]int           // for each batch column, the indexes of its sources in columns
+	fills         []schema.NullFill // null replacement for each entry of columns, except the packed rows
+	directColumns []int             // the batch columns that are copied one at a time
+	gather        gatherPlan        // the plan for copying the remaining batch columns
 
-	rest   schema.Selection // see DecodedSelection
-	inRest []bool           // one entry per column of a Joined table; nil if no column needs decoding
+	decodedSelection schema.Selection // see DecodedSelection
+	isDecoded        []bool           // one entry per column of a Joined table; nil if no column needs decoding
 
 	records []record
 	// buckets speeds up lookups: the index of a row's record batch is between buckets[row>>shift] and
@@ -45,23 +45,23 @@ type Table struct {
 	buckets []int32
 	shift   int
 
-	strict bool         // whether to validate the length of every list in a tensor; set by Check
-	onDisk bool         // whether the shards are larger than memory
-	cold   atomic.Int64 // number of upcoming batches that prefetch file pages; see announce.go
-	space  *mmap.Space  // maps shards on demand; nil if all shards can be mapped at once
-	wide   bool         // whether readExclusive is running, which may exceed the table's mapping share
+	strict         bool         // whether to validate the length of every list in a tensor; set by Check
+	exceedsMemory  bool         // whether the shards are larger than memory
+	prefetchesLeft atomic.Int64 // number of upcoming batches that prefetch file pages; see announce.go
+	space          *mmap.Space  // maps shards on demand; nil if all shards can be mapped at once
+	isExclusive    bool         // whether readExclusive is running, which may exceed the table's mapping share
 
-	counter  *atomic.Int64 // the process-wide counter to which mappings was added
-	mappings int64
+	mappingCounter *atomic.Int64 // the process-wide counter to which mappings was added
+	mappings       int64
 
-	tuner     *tuner      // may be nil
-	watch     *watch      // nil for cache files and in-memory tables
-	hasWaited atomic.Bool // whether any read has blocked on storage
-	requests  *inflight.Limiter
-	copies    source.Stored // nil unless the files are copied from a bucket mount
-	bucket    bucketWait
+	tuner        *tuner       // may be nil
+	watcher      *fileWatcher // nil for cache files and in-memory tables
+	hasWaited    atomic.Bool  // whether any read has blocked on storage
+	requests     *inflight.Limiter
+	copies       source.CopyOpener // nil unless the files are copied from a bucket mount
+	bucketStalls stallTracker
 
-	last atomic.Pointer[batch.Layout] // layout of the previous batch, which can usually be reused
+	lastLayout atomic.Pointer[batch.Layout] // layout of the previous batch, which can usually be reused
 
 	mu     sync.RWMutex // read-locked by Read
 	closed bool
@@ -76,23 +76,23 @@ type shard struct {
 // record describes a non-empty Arrow record batch in a table. The struct is kept small so that many records fit in
 // the CPU cache.
 type record struct {
-	first, end int        // the record batch contains table rows [first, end)
-	packed     strips.Row // address of the first row of the packed (row-interleaved) columns, if any
-	number     uint32     // identifies the file that contains the record batch
-	irregular  bool       // whether gatherRows must convert rows first, for example to replace nulls
-	*origin
+	first, end      int        // the record batch contains table rows [first, end)
+	packedRows      strips.Row // address of the first row of the packed (row-interleaved) columns, if any
+	fileID          uint32     // identifies the file that contains the record batch
+	needsConversion bool       // whether gatherRows must convert rows first, for example to replace nulls
+	*recordData
 }
 
 // recordData holds the source file and the column data of a record batch.
-type origin struct {
-	file   *ipcfile.File
-	batch  int              // index of the record batch in the file
-	values []ipcfile.Values // the data for each entry of Table.columns
-	nulls  []int            // indexes of the packed columns that contain nulls
+type recordData struct {
+	file        *ipcfile.File
+	batch       int              // index of the record batch in the file
+	values      []ipcfile.Values // the data for each entry of Table.columns
+	nullColumns []int            // indexes of the packed columns that contain nulls
 }
 
 // buildRowLookup builds t.buckets, the lookup table that findRecord uses to map a row to its record batch.
-func (t *Table) fillBuckets() {
+func (t *Table) buildRowLookup() {
 	// Use many buckets, because findRecord is fastest when a bucket covers a single record batch.
 	for t.rows>>t.shift > max(min(4096, 64*len(t.records)), 8*len(t.records)) {
 		t.shift++
@@ -106,7 +106,7 @@ func (t *Table) fillBuckets() {
 }
 
 // findRecord returns the index of the record batch that contains row.
-func (t *Table) recordOf(row int) int {
+func (t *Table) findRecord(row int) int {
 	bucket := row >> (t.shift & 63)
 	i, last := int(t.buckets[bucket]), int(t.buckets[bucket+1])
 	for i < last {
@@ -125,7 +125,7 @@ func (t *Table) Len() int { return t.rows }
 // Bytes implements Reader.
 func (t *Table) Bytes() (n int64) {
 	for _, s := range t.shards {
-		n += int64(len(s.Data)) + s.Referred
+		n += int64(len(s.Data)) + s.ReferencedBytes
 	}
 	return n
 }
@@ -162,7 +162,7 @@ func (t *Table) File(row int) string {
 func (t *Table) Fields() []batch.Field { return t.fields }
 
 // Columns implements Reader.
-func (t *Table) Columns() []schema.Column { return t.about }
+func (t *Table) Columns() []schema.Column { return t.columnInfo }
 
 // Index implements Reader.
 func (t *Table) Index() []string { return t.shards[0].Index() }
@@ -180,7 +180,7 @@ func (t *Table) Close() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.closed = true
-	defer t.returnMappings()
+	defer t.releaseMappings()
 	var errs []error
 	for _, s := range t.shards {
 		errs = append(errs, s.Close())

@@ -7,12 +7,12 @@ import (
 
 // propagateTimeUnit copies the recorded time unit between a and b, which are the same column in two shards, if one of
 // them has no unit. Earlier releases did not record units, and a resumed write job may mix old and new shards.
-func shareUnit(a, b *ipcfile.Column) {
+func propagateTimeUnit(a, b *ipcfile.Column) {
 	switch {
-	case a.Recorded && b.Unit == 0:
-		b.Unit, b.Recorded = a.Unit, true
-	case b.Recorded && a.Unit == 0:
-		a.Unit, a.Recorded = b.Unit, true
+	case a.HasRecordedUnit && b.Unit == 0:
+		b.Unit, b.HasRecordedUnit = a.Unit, true
+	case b.HasRecordedUnit && a.Unit == 0:
+		a.Unit, a.HasRecordedUnit = b.Unit, true
 	}
 }
 

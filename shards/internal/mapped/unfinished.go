@@ -21,7 +21,7 @@ type Unfinished struct {
 }
 
 // ForEachShard calls use with the path and row count of each completed shard. It stops at the first error.
-func (w *Writer) Finished(use func(file string, rows int) error) error {
+func (w *Writer) ForEachShard(use func(file string, rows int) error) error {
 	for _, shard := range w.index.Shards {
 		if err := use(filepath.Join(w.temp.Name, shard.Name), shard.Rows); err != nil {
 			return err
@@ -37,19 +37,19 @@ func (w *Writer) Unfinished() (u Unfinished, err error) {
 		return u, w.err
 	}
 	if w.file != nil {
-		u.File = w.openShard()
-		u.FileRows = w.shard.rows - w.record.rows
+		u.File = w.currentShardPath()
+		u.FileRows = w.shardSize.rows - w.recordSize.rows
 		if u.Size, u.CRC, w.err = w.file.Flush(); w.err != nil {
 			return u, w.err
 		}
 	}
-	u.PendingRows = w.record.rows
+	u.PendingRows = w.recordSize.rows
 	if u.PendingRows == 0 {
 		return u, nil
 	}
-	w.completeNulls()
+	w.padNullMasks()
 	var file bytes.Buffer
-	err = ipcfile.Encode(&file, w.openShard(), w.index.Schema, w.fileOptions(), []ipcfile.Record{{Columns: w.pending, Null: w.null}})
+	err = ipcfile.Encode(&file, w.currentShardPath(), w.index.Schema, w.fileOptions(), []ipcfile.Record{{Columns: w.pending, Null: w.pendingNulls}})
 	u.Pending = file.Bytes()
 	return u, err
 }

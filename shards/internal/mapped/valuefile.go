@@ -10,7 +10,7 @@ func (t *Table) ValueFile(column, row int) (name string) {
 	if t.closed {
 		return ""
 	}
-	record := &t.records[t.recordOf(row)]
+	record := &t.records[t.findRecord(row)]
 	if record.file.Load() != nil {
 		return ""
 	}

@@ -23,8 +23,8 @@ import (
 // the row count found so far are returned even on error. partial reports whether any columns were skipped because
 // they need decoding; see Files.Partial.
 func Check(name string, indexes manifest.Set, decode func([]byte) error) (fields []batch.Field, rows int, partial bool, err error) {
-	t := &Table{strict: true, opts: withNulls}
-	err = t.addNamed(name, Files{Indexes: indexes, Partial: true})
+	t := &Table{strict: true, opts: allowNullsOptions}
+	err = t.openShard(name, Files{Indexes: indexes, Partial: true})
 	if err == nil {
 		err = t.shards[0].readAll()
 	}
@@ -34,15 +34,15 @@ func Check(name string, indexes manifest.Set, decode func([]byte) error) (fields
 	if err == nil && decode != nil {
 		err = t.checkImages(decode)
 	}
-	return t.fields, t.rows, t.inRest != nil, cmp.Or(err, t.Close())
+	return t.fields, t.rows, t.isDecoded != nil, cmp.Or(err, t.Close())
 }
 
-var withNulls = Options{Selection: schema.Selection{Nulls: true}}
+var allowNullsOptions = Options{Selection: schema.Selection{Nulls: true}}
 
 // NeedsDecoding reports whether shards.Open would decode an Arrow file.
 func NeedsDecoding(name string, indexes manifest.Set) bool {
-	t := &Table{opts: withNulls}
-	err := errors.Join(t.addNamed(name, Files{Indexes: indexes}), t.Close())
+	t := &Table{opts: allowNullsOptions}
+	err := errors.Join(t.openShard(name, Files{Indexes: indexes}), t.Close())
 	return errors.Is(err, ipcfile.ErrEncoding) && indexes.ByDir[filepath.Dir(name)] == nil
 }
 
@@ -51,7 +51,7 @@ func (s shard) readAll() error {
 	if s.sum == (checksum{}) {
 		return s.Touch()
 	}
-	return s.sum.check(context.Background(), s.Name)
+	return s.sum.verify(context.Background(), s.Name)
 }
 
 // checkOffsets validates the offsets of every row in the table's variable-length columns.
@@ -63,7 +63,7 @@ func (t *Table) checkOffsets() error {
 		for _, r := range t.records {
 			err := ipcfile.Guard(func() error { return r.values[i].CheckRows(r.end - r.first) })
 			if err != nil {
-				return r.file.BatchErr(r.batch, fmt.Errorf("column %q: %w", f.Name, err))
+				return r.file.WrapBatchError(r.batch, fmt.Errorf("column %q: %w", f.Name, err))
 			}
 		}
 	}
@@ -73,7 +73,7 @@ func (t *Table) checkOffsets() error {
 // checkImages calls decode on every image in the table, and returns an error that summarizes any failures.
 func (t *Table) checkImages(decode func([]byte) error) error {
 	var bad BadImages
-	for i, c := range t.about {
+	for i, c := range t.columnInfo {
 		if c.Kind != string(ipcfile.Image) {
 			continue
 		}
@@ -96,7 +96,7 @@ func (t *Table) checkImages(decode func([]byte) error) error {
 	if bad == nil {
 		return nil
 	}
-	return t.shards[0].Err(bad.Sum())
+	return t.shards[0].WrapError(bad.Err())
 }
 
 // BadImages are images that can't be decoded.
@@ -125,7 +125,7 @@ func (b *BadImages) Find(column string, first, rows int, decode func(row int) er
 }
 
 // Err returns an error that describes the first bad image and counts the rest. b must not be empty.
-func (b BadImages) Sum() error {
+func (b BadImages) Err() error {
 	err := fmt.Errorf("row %d: column %q: %w", b[0].Row, b[0].Column, b[0].Err)
 	if len(b) > 1 {
 		err = fmt.Errorf("%w (%d more images are also invalid)", err, len(b)-1)
@@ -139,7 +139,7 @@ func (t *Table) Verify(ctx context.Context) error {
 		if s.sum == (checksum{}) {
 			continue
 		}
-		if err := s.sum.check(ctx, s.Name); err != nil {
+		if err := s.sum.verify(ctx, s.Name); err != nil {
 			return err
 		}
 	}
@@ -150,7 +150,7 @@ func (t *Table) Verify(ctx context.Context) error {
 type checksum struct{ crc32c, manifest string }
 
 // verify reads the named file and returns an error if its checksum does not match c.
-func (c checksum) check(ctx context.Context, name string) error {
+func (c checksum) verify(ctx context.Context, name string) error {
 	f, err := os.Open(name)
 	if err != nil {
 		return fmt.Errorf("shards: %w", err)
@@ -172,7 +172,7 @@ func (c checksum) check(ctx context.Context, name string) error {
 	if err != io.EOF {
 		return fmt.Errorf("shards: %w", err)
 	}
-	if got := manifest.Checksum(sum); got != c.crc32c {
+	if got := manifest.FormatChecksum(sum); got != c.crc32c {
 		return &ipcfile.Error{File: name, Batch: -1, Err: fmt.Errorf("file is corrupt: its checksum is %s, "+
 			"but %s lists %s; copy or convert the file again, and run shardfeed verify to find other corrupt files",
 			got, c.manifest, c.crc32c)}
@@ -181,10 +181,10 @@ func (c checksum) check(ctx context.Context, name string) error {
 }
 
 // openShard opens the named Arrow file and adds it to the table.
-func (t *Table) addNamed(name string, files Files) error {
+func (t *Table) openShard(name string, files Files) error {
 	file, err := ipcfile.Open(context.Background(), name, nil)
 	if err != nil {
 		return err
 	}
-	return t.add(file, files)
+	return t.addShard(file, files)
 }

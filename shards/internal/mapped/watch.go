@@ -12,30 +12,30 @@ import (
 // fileWatcher schedules the checks for files that are rewritten in place. Calling stat on every read would double the
 // number of requests to a remote mount. Instead, one reader checks all files once per interval, while the other
 // readers wait.
-type watch struct {
-	began    time.Time
+type fileWatcher struct {
+	start    time.Time
 	interval time.Duration
 	dir      string // base directory for relative paths, in case the working directory changes
 
-	mu   sync.Mutex
-	last atomic.Int64 // time of the last check, in nanoseconds since start
+	mu        sync.Mutex
+	lastCheck atomic.Int64 // time of the last check, in nanoseconds since start
 }
 
 // newFileWatcher returns a watcher for the given number of files. Its interval is one second, or longer if needed to
 // average at most 100 file checks per second.
-func newWatch(files int) *watch {
+func newFileWatcher(files int) *fileWatcher {
 	dir, _ := os.Getwd() // without a working directory, relative paths cannot be opened anyway
-	return &watch{began: time.Now(), interval: time.Duration(max(100, files)) * 10 * time.Millisecond, dir: dir}
+	return &fileWatcher{start: time.Now(), interval: time.Duration(max(100, files)) * 10 * time.Millisecond, dir: dir}
 }
 
-func (w *watch) isDue(now time.Time) bool {
-	return w != nil && now.Sub(w.began) >= time.Duration(w.last.Load())+w.interval
+func (w *fileWatcher) isDue(now time.Time) bool {
+	return w != nil && now.Sub(w.start) >= time.Duration(w.lastCheck.Load())+w.interval
 }
 
 // checkForChanges checks whether any shard file has been modified, if the polling interval has elapsed. Later reads
 // from a modified file return an error.
-func (t *Table) recheck(ctx context.Context, now time.Time) error {
-	w := t.watch
+func (t *Table) checkForChanges(ctx context.Context, now time.Time) error {
+	w := t.watcher
 	if !w.isDue(now) {
 		return nil
 	}
@@ -55,7 +55,7 @@ func (t *Table) recheck(ctx context.Context, now time.Time) error {
 		})
 	})
 	if err == nil {
-		w.last.Store(int64(time.Since(w.began)))
+		w.lastCheck.Store(int64(time.Since(w.start)))
 	}
 	return err
 }

@@ -14,7 +14,7 @@ import (
 
 // WriteBatch appends the rows of b, preserving nulls and omitting padding samples.
 func (w *Writer) WriteBatch(b *batch.Batch) error {
-	record, cfg, err := recordOf(b)
+	record, cfg, err := batchToRecord(b)
 	if err != nil {
 		return err
 	}
@@ -33,21 +33,21 @@ func (w *Writer) WriteBatch(b *batch.Batch) error {
 		}
 	}
 	columns, nulls := record.Columns, record.Null
-	if err := w.check(columns); err != nil {
+	if err := w.prepareWrite(columns); err != nil {
 		return err
 	}
 	if err := w.RecordFormats(b.Layout.Fields(), b.Traits); err != nil {
 		return err
 	}
 	if b.Padded > 0 {
-		columns, nulls = w.slice(columns, nulls, 0, b.Rows())
+		columns, nulls = w.sliceRows(columns, nulls, 0, b.Rows())
 	}
 	return w.Write(columns, nulls)
 }
 
 // EncodeBatch writes all rows of b as an Arrow file with a single record batch.
 func EncodeBatch(to io.Writer, b *batch.Batch) error {
-	record, cfg, err := recordOf(b)
+	record, cfg, err := batchToRecord(b)
 	if err != nil {
 		return err
 	}
@@ -70,7 +70,7 @@ func EncodeBatch(to io.Writer, b *batch.Batch) error {
 
 // batchToRecord returns the columns and null masks of b, and a WriterConfig that preserves the columns' kinds, time
 // units and encodings.
-func recordOf(b *batch.Batch) (record ipcfile.Record, cfg WriterConfig, err error) {
+func batchToRecord(b *batch.Batch) (record ipcfile.Record, cfg WriterConfig, err error) {
 	if b == nil || b.Slab == nil && b.Bytes() > 0 {
 		return record, cfg, errors.New("shards: cannot write a batch that is nil, released, or in device memory")
 	}
@@ -78,7 +78,7 @@ func recordOf(b *batch.Batch) (record ipcfile.Record, cfg WriterConfig, err erro
 	for i, f := range b.Layout.Fields() {
 		c := b.Layout.At(b.Slab, i)
 		record.Columns = append(record.Columns, c)
-		record.Null = append(record.Null, masksOf(&c, b.Nulls[f.Name]))
+		record.Null = append(record.Null, toColumnMasks(&c, b.Nulls[f.Name]))
 		if kind := storedKind(b, f); kind != "" {
 			cfg.Kinds[f.Name] = kind
 		} else if c.Bool {
@@ -115,14 +115,14 @@ func storedKind(b *batch.Batch, f batch.Field) string {
 }
 
 // toColumnMasks converts the per-row null information of c to the column-wide masks that ipcfile.Writer expects.
-func masksOf(c *batch.Column, nulls []batch.Null) (masks ipcfile.Null) {
+func toColumnMasks(c *batch.Column, nulls []batch.Null) (masks ipcfile.Null) {
 	for row, null := range nulls {
 		if null.Row {
-			masks.Rows = extend(masks.Rows, c.Rows)
+			masks.Rows = padMask(masks.Rows, c.Rows)
 			masks.Rows[row] = true
 		}
 		if null.Values != nil {
-			masks.Values = extend(masks.Values, valuesBefore(c, c.Rows))
+			masks.Values = padMask(masks.Values, valuesBefore(c, c.Rows))
 			copy(masks.Values[valuesBefore(c, row):valuesBefore(c, row+1)], null.Values)
 		}
 	}

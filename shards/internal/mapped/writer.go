@@ -36,31 +36,31 @@ type WriterConfig struct {
 	Paths     ipcfile.Paths
 	Typed     *ipcfile.Typed
 	// ShouldStore, if not nil, selects the columns to write. It does not affect the shard boundaries.
-	Stores func(column string) bool
+	ShouldStore func(column string) bool
 	// Finish, if not nil, is called after all files are complete, and before their directory is renamed.
 	Finish func(dir string, shards []manifest.Shard) error
 	// OnShard, if not nil, receives each completed shard as a separate table in dir, a sibling of the Writer's
 	// directory. It is responsible for removing dir.
-	Take func(dir string) error
+	OnShard func(dir string) error
 }
 
 // Writer writes a table to a directory: see shards.Writer.
 type Writer struct {
 	Config WriterConfig // all fields except Volatile may be changed before the first Write
 
-	dir    string
-	temp   *atomicdir.Dir    // nil after Close or Abort
-	index  manifest.Manifest // its Schema is nil until the first Write
-	sizes  []int             // bytes per row or list item for each column; see schema.Sizes
-	ragged bool              // whether any column has variable-length rows
-	err    error
+	dir       string
+	temp      *atomicdir.Dir    // nil after Close or Abort
+	index     manifest.Manifest // its Schema is nil until the first Write
+	sizes     []int             // bytes per row or list item for each column; see schema.Sizes
+	hasRagged bool              // whether any column has variable-length rows
+	err       error
 
 	lengths histograms // row length histograms; not collected if Config.Volatile is set
 
 	file                    *shardFile     // the current shard, or nil between shards
 	pending                 []batch.Column // the current record batch
-	null                    []ipcfile.Null // null masks for each pending column
-	shard, record           size           // sizes of the current shard and record batch, including pending rows
+	pendingNulls            []ipcfile.Null // null masks for each pending column
+	shardSize, recordSize   size           // sizes of the current shard and record batch, including pending rows
 	shardLimit, recordLimit size
 
 	formats map[string]traits.Format // source file format by column name; see RecordFormats
@@ -115,22 +115,22 @@ func (w *Writer) Write(columns []batch.Column, null []ipcfile.Null) error {
 // WriteJoined is like Write, but for rows that were concatenated from several blocks. ends holds the exclusive end
 // row of each block. The shard boundaries are the same as if each block had been written separately.
 func (w *Writer) WriteJoined(columns []batch.Column, null []ipcfile.Null, ends []int) error {
-	if err := w.check(columns); err != nil {
+	if err := w.prepareWrite(columns); err != nil {
 		return err
 	}
-	all := sizeOf(columns)
-	endsShard := w.shard.add(all).reaches(w.shardLimit)
-	isWideAndLarge := len(columns) >= wide && all.bytes >= len(columns)*columnBytes/4
+	total := sizeOf(columns)
+	endsShard := w.shardSize.add(total).reaches(w.shardLimit)
+	isWideAndLarge := len(columns) >= wideTableColumns && total.bytes >= len(columns)*columnBytes/4
 	if w.Config.Volatile && !endsShard && isWideAndLarge {
-		w.err = w.writeBatch(columns, null, all)
+		w.err = w.writeUnbuffered(columns, null, total)
 		return w.err
 	}
 	if !endsShard || len(ends) < 2 {
-		return w.write(columns, null)
+		return w.writeBlock(columns, null)
 	}
 	first := 0
 	for _, end := range ends {
-		if err := w.write(w.slice(columns, null, first, end)); err != nil {
+		if err := w.writeBlock(w.sliceRows(columns, null, first, end)); err != nil {
 			return err
 		}
 		first = end
@@ -140,75 +140,75 @@ func (w *Writer) WriteJoined(columns []batch.Column, null []ipcfile.Null, ends [
 
 // wideTableColumns is the number of columns at which per-column overhead starts to outweigh the cost of copying the
 // rows.
-const wide = 1024
+const wideTableColumns = 1024
 
 func sizeOf(columns []batch.Column) size {
-	all := size{rows: columns[0].Rows}
+	total := size{rows: columns[0].Rows}
 	for i := range columns {
-		all.bytes += len(columns[i].Data)
+		total.bytes += len(columns[i].Data)
 	}
-	return all
+	return total
 }
 
 // sliceRows returns a copy of rows [first, end) of columns, and the corresponding slices of the null masks.
-func (w *Writer) slice(columns []batch.Column, null []ipcfile.Null, first, end int) ([]batch.Column, []ipcfile.Null) {
-	some, someNull := make([]batch.Column, len(columns)), make([]ipcfile.Null, len(columns))
+func (w *Writer) sliceRows(columns []batch.Column, null []ipcfile.Null, first, end int) ([]batch.Column, []ipcfile.Null) {
+	sliced, slicedNulls := make([]batch.Column, len(columns)), make([]ipcfile.Null, len(columns))
 	for i := range columns {
 		c := &columns[i]
-		some[i].Field = c.Field
+		sliced[i].Field = c.Field
 		if c.Ragged() {
-			some[i].Offsets = []int32{0}
+			sliced[i].Offsets = []int32{0}
 		}
-		appendRows(&some[i], c, w.sizes[i], first, end-first)
+		appendRows(&sliced[i], c, w.sizes[i], first, end-first)
 		if null != nil && null[i].Rows != nil {
-			someNull[i].Rows = null[i].Rows[first:end]
+			slicedNulls[i].Rows = null[i].Rows[first:end]
 		}
 		if null != nil && null[i].Values != nil {
-			someNull[i].Values = null[i].Values[valuesBefore(c, first):valuesBefore(c, end)]
+			slicedNulls[i].Values = null[i].Values[valuesBefore(c, first):valuesBefore(c, end)]
 		}
 	}
-	return some, someNull
+	return sliced, slicedNulls
 }
 
 // writeBlock appends the rows in columns, starting a new record batch or shard whenever a size limit is reached.
 // Saved iterator states depend on the shard boundaries, so these rules must not change.
-func (w *Writer) write(columns []batch.Column, null []ipcfile.Null) error {
-	withValues := slices.ContainsFunc(null, func(n ipcfile.Null) bool { return n.Values != nil })
-	all := sizeOf(columns)
+func (w *Writer) writeBlock(columns []batch.Column, null []ipcfile.Null) error {
+	hasNullValues := slices.ContainsFunc(null, func(n ipcfile.Null) bool { return n.Values != nil })
+	total := sizeOf(columns)
 	// A block that meets this condition is never split across shards. It becomes a separate record batch unless its
 	// columns are short.
-	together := w.Config.Volatile && (256<<10 <= all.bytes && all.bytes <= 8<<20 || withValues)
-	if together && (withValues || all.bytes >= len(columns)*columnBytes/4) {
-		w.err = w.writeBatch(columns, null, all)
+	keepTogether := w.Config.Volatile && (256<<10 <= total.bytes && total.bytes <= 8<<20 || hasNullValues)
+	if keepTogether && (hasNullValues || total.bytes >= len(columns)*columnBytes/4) {
+		w.err = w.writeUnbuffered(columns, null, total)
 		return w.err
 	}
 	for done, rows := 0, columns[0].Rows; done < rows; {
-		n := min(rows-done, w.recordLimit.rows-w.record.rows, w.shardLimit.rows-w.shard.rows)
-		if together {
+		n := min(rows-done, w.recordLimit.rows-w.recordSize.rows, w.shardLimit.rows-w.shardSize.rows)
+		if keepTogether {
 			n = rows
-		} else if w.ragged && (w.record.add(all).reaches(w.recordLimit) || w.shard.add(all).reaches(w.shardLimit)) {
+		} else if w.hasRagged && (w.recordSize.add(total).reaches(w.recordLimit) || w.shardSize.add(total).reaches(w.shardLimit)) {
 			n = 1 // any row may reach a byte limit
 		}
 		added := size{rows: n}
 		for i := range columns {
 			added.bytes += appendRows(&w.pending[i], &columns[i], w.sizes[i], done, n)
 			if null != nil && null[i].Rows != nil {
-				rows := &w.null[i].Rows
-				*rows = append(extend(*rows, w.record.rows), null[i].Rows[done:done+n]...)
+				rows := &w.pendingNulls[i].Rows
+				*rows = append(padMask(*rows, w.recordSize.rows), null[i].Rows[done:done+n]...)
 			}
 			if null != nil && null[i].Values != nil {
 				more := null[i].Values[valuesBefore(&columns[i], done):valuesBefore(&columns[i], done+n)]
-				w.null[i].Values = append(extend(w.null[i].Values, valuesBefore(&w.pending[i], w.record.rows)), more...)
+				w.pendingNulls[i].Values = append(padMask(w.pendingNulls[i].Values, valuesBefore(&w.pending[i], w.recordSize.rows)), more...)
 			}
 		}
 		done += n
-		w.record, w.shard = w.record.add(added), w.shard.add(added)
-		full := w.shard.reaches(w.shardLimit)
-		if full || w.record.reaches(w.recordLimit) {
+		w.recordSize, w.shardSize = w.recordSize.add(added), w.shardSize.add(added)
+		full := w.shardSize.reaches(w.shardLimit)
+		if full || w.recordSize.reaches(w.recordLimit) {
 			w.err = w.flush()
 		}
 		if full && w.err == nil {
-			w.err = w.finish()
+			w.err = w.finishShard()
 		}
 		if w.err != nil {
 			return w.err
@@ -250,28 +250,28 @@ func (w *Writer) CopyWith(ctx context.Context, from Reader, step batch.Step, mea
 	if exact == nil {
 		return w.Write(columns, null)
 	}
-	more, err := exact(columns)
+	exactColumns, err := exact(columns)
 	if err != nil {
 		return err
 	}
 	if w.index.Schema == nil {
-		for _, c := range more {
+		for _, c := range exactColumns {
 			w.Config.Kinds[c.Name] = string(ipcfile.Text)
 		}
 	}
 	if null != nil {
-		null = append(null, make([]ipcfile.Null, len(more))...)
+		null = append(null, make([]ipcfile.Null, len(exactColumns))...)
 	}
-	return w.Write(append(columns, more...), null)
+	return w.Write(append(columns, exactColumns...), null)
 }
 
 // buildManifest returns the manifest (index.json) for the given fields and shards. Its schema omits columns whose
 // value.Meaning annotation has Typed or Exact set.
-func (w *Writer) manifestOf(fields []batch.Field, shards []manifest.Shard) manifest.Manifest {
+func (w *Writer) buildManifest(fields []batch.Field, shards []manifest.Shard) manifest.Manifest {
 	index := manifest.Manifest{Schema: []batch.Field{}, Shards: shards}
 	for _, f := range fields {
 		if m := value.ParseMeaning(w.Config.Meanings[f.Name]); m.Typed {
-			index.Version = manifest.Typed
+			index.Version = manifest.VersionTyped
 		} else if !m.Exact {
 			index.Schema = append(index.Schema, f)
 		}
@@ -281,15 +281,15 @@ func (w *Writer) manifestOf(fields []batch.Field, shards []manifest.Shard) manif
 
 // writeUnbuffered flushes any pending rows, and then writes columns directly as one record batch, which avoids a
 // copy. added is the size of columns. It closes the shard if it is now full.
-func (w *Writer) writeBatch(columns []batch.Column, null []ipcfile.Null, added size) error {
+func (w *Writer) writeUnbuffered(columns []batch.Column, null []ipcfile.Null, added size) error {
 	if err := w.flush(); err != nil {
 		return err
 	}
-	w.shard = w.shard.add(added)
-	if err := w.file.Write(columns, null); err != nil || !w.shard.reaches(w.shardLimit) {
+	w.shardSize = w.shardSize.add(added)
+	if err := w.file.Write(columns, null); err != nil || !w.shardSize.reaches(w.shardLimit) {
 		return err
 	}
-	return w.finish()
+	return w.finishShard()
 }
 
 // columnBytes is the target number of bytes per column in a record batch of a cache file. It amortizes the fixed cost
@@ -298,13 +298,13 @@ const columnBytes = 1 << 10
 
 // maxRaggedBytes is the size limit for a variable-length row, and for a record batch with variable-length columns. It
 // is needed because Arrow's offsets are int32.
-const maxBytes = 1 << 30
+const maxRaggedBytes = 1 << 30
 
 // setFields sets the table's schema, and computes the size limits for shards and record batches.
 func (w *Writer) setFields(fields []batch.Field) {
 	w.index.Schema = fields
-	w.sizes, w.ragged = schema.Sizes(fields)
-	w.null = make([]ipcfile.Null, len(fields))
+	w.sizes, w.hasRagged = schema.Sizes(fields)
+	w.pendingNulls = make([]ipcfile.Null, len(fields))
 	row := 0
 	for i, f := range fields {
 		c := batch.Column{Field: f}
@@ -318,7 +318,7 @@ func (w *Writer) setFields(fields []batch.Field) {
 		switch {
 		case rows > 0:
 			return size{rows, math.MaxInt}
-		case w.ragged:
+		case w.hasRagged:
 			return size{math.MaxInt, bytes}
 		}
 		return size{max(1, bytes/row), math.MaxInt}
@@ -328,8 +328,8 @@ func (w *Writer) setFields(fields []batch.Field) {
 		record = max(record, len(fields)*columnBytes)
 	}
 	w.shardLimit, w.recordLimit = limit(w.Config.RowsPerShard, 128<<20), limit(w.Config.RowsPerBatch, record)
-	if w.ragged {
-		w.recordLimit.bytes = min(w.recordLimit.bytes, maxBytes)
+	if w.hasRagged {
+		w.recordLimit.bytes = min(w.recordLimit.bytes, maxRaggedBytes)
 	}
 }
 
@@ -351,19 +351,19 @@ func appendRows(dst, src *batch.Column, size, first, n int) int {
 // flush writes the pending record batch to the current shard.
 func (w *Writer) flush() (err error) {
 	if w.file == nil {
-		if w.file, err = w.createShard(w.openShard(), w.fileOptions()); err != nil {
+		if w.file, err = w.createShard(w.currentShardPath(), w.fileOptions()); err != nil {
 			return err
 		}
 	}
-	if w.record.rows == 0 {
+	if w.recordSize.rows == 0 {
 		return nil
 	}
-	w.completeNulls()
+	w.padNullMasks()
 	if !w.Config.Volatile {
 		w.lengths.add(w.pending, w.Config.Kinds)
 	}
-	err = w.file.Write(w.pending, w.null)
-	clear(w.null)
+	err = w.file.Write(w.pending, w.pendingNulls)
+	clear(w.pendingNulls)
 	for i := range w.pending {
 		c := &w.pending[i]
 		c.Rows, c.Data = 0, c.Data[:0]
@@ -371,12 +371,12 @@ func (w *Writer) flush() (err error) {
 			c.Offsets = c.Offsets[:1]
 		}
 	}
-	w.record = size{}
+	w.recordSize = size{}
 	return err
 }
 
 // currentShardPath returns the path of the shard file that is being written.
-func (w *Writer) openShard() string {
+func (w *Writer) currentShardPath() string {
 	return filepath.Join(w.temp.Name, ShardName(len(w.index.Shards)))
 }
 
@@ -390,13 +390,13 @@ func (w *Writer) fileOptions() ipcfile.Options {
 }
 
 // padNullMasks extends each non-nil null mask to cover all pending rows.
-func (w *Writer) completeNulls() {
-	for i, null := range w.null {
+func (w *Writer) padNullMasks() {
+	for i, null := range w.pendingNulls {
 		if null.Rows != nil {
-			w.null[i].Rows = extend(null.Rows, w.record.rows)
+			w.pendingNulls[i].Rows = padMask(null.Rows, w.recordSize.rows)
 		}
 		if null.Values != nil {
-			w.null[i].Values = extend(null.Values, valuesBefore(&w.pending[i], w.record.rows))
+			w.pendingNulls[i].Values = padMask(null.Values, valuesBefore(&w.pending[i], w.recordSize.rows))
 		}
 	}
 }
@@ -405,18 +405,18 @@ func (w *Writer) completeNulls() {
 func ShardName(i int) string { return fmt.Sprintf("part-%05d.arrow", i) }
 
 // finishShard closes the current shard file, adds it to the manifest, and passes it to Config.OnShard if that is set.
-func (w *Writer) finish() error {
+func (w *Writer) finishShard() error {
 	bytes, crc, err := w.file.Close()
 	if err != nil {
 		return err
 	}
-	w.index.Shards = append(w.index.Shards, manifest.Shard{Name: ShardName(len(w.index.Shards)), Rows: w.shard.rows, Bytes: bytes, CRC32C: manifest.Checksum(crc)})
+	w.index.Shards = append(w.index.Shards, manifest.Shard{Name: ShardName(len(w.index.Shards)), Rows: w.shardSize.rows, Bytes: bytes, CRC32C: manifest.FormatChecksum(crc)})
 	w.lengths.finish(w.index.Shards[len(w.index.Shards)-1])
-	w.file, w.shard = nil, size{}
-	if w.Config.Take == nil {
+	w.file, w.shardSize = nil, size{}
+	if w.Config.OnShard == nil {
 		return nil
 	}
-	if err := w.handOver(len(w.index.Shards) - 1); err != nil {
+	if err := w.exportShard(len(w.index.Shards) - 1); err != nil {
 		return fmt.Errorf("shards: %w", err)
 	}
 	return nil
@@ -424,7 +424,7 @@ func (w *Writer) finish() error {
 
 // exportShard moves shard i into a new directory, writes a manifest to make it a standalone table, and passes the
 // directory to Config.OnShard.
-func (w *Writer) handOver(i int) error {
+func (w *Writer) exportShard(i int) error {
 	dir, name := fmt.Sprintf("%s-%d", w.dir, i), w.index.Shards[i].Name
 	if err := os.Mkdir(dir, 0o777); err != nil {
 		return err
@@ -432,11 +432,11 @@ func (w *Writer) handOver(i int) error {
 	if err := os.Rename(filepath.Join(w.temp.Name, name), filepath.Join(dir, name)); err != nil {
 		return err
 	}
-	index := w.manifestOf(w.index.Schema, w.index.Shards[i:])
-	if err := errors.Join(index.Write(dir, false), histogram.Write(dir, w.lengths.done[i:])); err != nil {
+	index := w.buildManifest(w.index.Schema, w.index.Shards[i:])
+	if err := errors.Join(index.Write(dir, false), histogram.Write(dir, w.lengths.finished[i:])); err != nil {
 		return err
 	}
-	return w.Config.Take(dir)
+	return w.Config.OnShard(dir)
 }
 
 // Close completes the table, and renames the directory to its final name.
@@ -448,16 +448,16 @@ func (w *Writer) Close() error {
 	if w.err == nil && w.index.Schema == nil {
 		w.err = errors.New("shards: Close called before Write; to write an empty table, call Write with empty columns")
 	}
-	if w.err == nil && (w.shard.rows > 0 || len(w.index.Shards) == 0) { // even an empty table has a shard
+	if w.err == nil && (w.shardSize.rows > 0 || len(w.index.Shards) == 0) { // even an empty table has a shard
 		if w.err = w.flush(); w.err == nil {
-			w.err = w.finish()
+			w.err = w.finishShard()
 		}
 	}
 	if w.err != nil {
 		return w.err
 	}
-	w.index = w.manifestOf(elementsAt(w.index.Schema, w.stored()), w.index.Shards)
-	err := errors.Join(w.index.Write(w.temp.Name, !w.Config.Volatile), histogram.Write(w.temp.Name, w.lengths.done))
+	w.index = w.buildManifest(elementsAt(w.index.Schema, w.storedColumns()), w.index.Shards)
+	err := errors.Join(w.index.Write(w.temp.Name, !w.Config.Volatile), histogram.Write(w.temp.Name, w.lengths.finished))
 	if err == nil && w.Config.Finish != nil {
 		err = w.Config.Finish(w.temp.Name, w.index.Shards)
 	}

@@ -13,7 +13,7 @@ import (
 
 // prepareWrite returns an error if the Writer is closed or has failed, or if columns does not match the table's
 // schema. The first successful call sets the schema.
-func (w *Writer) check(columns []batch.Column) error {
+func (w *Writer) prepareWrite(columns []batch.Column) error {
 	if w.err != nil {
 		return w.err
 	}
@@ -89,16 +89,16 @@ func checkColumns(columns []batch.Column, fields []batch.Field, sizes []int) err
 
 // checkRagged validates the offsets and row sizes of the variable-length column c. itemSize is the size of one list
 // item in bytes.
-func checkRagged(c *batch.Column, item int) error {
+func checkRagged(c *batch.Column, itemSize int) error {
 	hasAllOffsets := len(c.Offsets) == c.Rows+1
-	coversData := hasAllOffsets && c.Offsets[0] == 0 && int(c.Offsets[c.Rows])*item == len(c.Data)
+	coversData := hasAllOffsets && c.Offsets[0] == 0 && int(c.Offsets[c.Rows])*itemSize == len(c.Data)
 	if !coversData || !slices.IsSorted(c.Offsets) {
 		return fmt.Errorf("shards: column %s has invalid offsets: "+
 			"expected %d non-decreasing values from 0 to the number of items, which is len(Data) / %d",
-			c.Name, c.Rows+1, item)
+			c.Name, c.Rows+1, itemSize)
 	}
-	for i := 0; i < c.Rows && len(c.Data) > maxBytes; i++ {
-		if n := int(c.Offsets[i+1]-c.Offsets[i]) * item; n > maxBytes {
+	for i := 0; i < c.Rows && len(c.Data) > maxRaggedBytes; i++ {
+		if n := int(c.Offsets[i+1]-c.Offsets[i]) * itemSize; n > maxRaggedBytes {
 			return fmt.Errorf("shards: column %s: row %d has %d bytes, which exceeds the limit of 1 GiB", c.Name, i, n)
 		}
 	}

@@ -44,7 +44,7 @@ func TestMonitor(t *testing.T) {
 		if err := ForEach(ctx, 1, 1, nil, func(int) int64 { return 4000 }, slowly); err != nil {
 			t.Fatal(err)
 		}
-		m.Opened()
+		m.MarkOpened()
 		StartWait(ctx)() // too short
 		endWait := StartWait(ctx)
 		ctx, end := StartTask(ctx, 4000)

@@ -44,7 +44,7 @@ func bubble(t *testing.T, room int, test func(t *testing.T, c *fakeCache)) {
 	synctest.Test(t, func(t *testing.T) {
 		test(t, &fakeCache{t: t, limit: int64(room) * chunkBytes, process: process, pipeline: p, onDisk: map[string]int64{}})
 	})
-	if process.mappings.Load() != 0 || process.loads.Load() != 0 || p.reading.Load() != 0 || p.loads != [2]int{} || p.starting != 0 || len(p.tables) > 0 {
+	if process.mappings.Load() != 0 || process.loads.Load() != 0 || p.activeTables.Load() != 0 || p.loads != [2]int{} || p.startingTables != 0 || len(p.tables) > 0 {
 		t.Errorf("the process still counts something: %+v", p)
 	}
 }
@@ -121,7 +121,7 @@ func (f *fakeTable) read(ctx context.Context, step batch.Step, during func()) er
 			}
 		})
 	}
-	return f.m.read(ctx, step, func() error {
+	return f.m.withChunks(ctx, step, func() error {
 		addReader(1)
 		during()
 		addReader(-1)
@@ -293,7 +293,7 @@ func (f *fakeTable) before(other *fakeTable) bool {
 
 func (f *fakeTable) Budget(int64) cachedir.Budget { return cachedir.Budget{Bytes: f.cache.limit} }
 func (f *fakeTable) Demanded() <-chan struct{}    { return f.demanded }
-func (f *fakeTable) Recount()                     {}
+func (f *fakeTable) InvalidateUsage()             {}
 
 func (f *fakeTable) Reserve(claims []cachedir.Claim, urgency cachedir.Urgency) (lacking int64) {
 	c := f.cache

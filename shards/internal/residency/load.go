@@ -7,8 +7,8 @@ import (
 
 // estimateSize estimates the size of chunk i on disk. Compressed source files are a poor guide, so it scales the
 // initial estimate by the ratio of actual to estimated size for the chunks loaded so far.
-func (r *readers) estimate(i int) int64 {
-	return int64(float64(r.Chunks[i].Bytes+1) * float64(max(1, r.measured.Load())) / float64(max(1, r.estimated.Load())))
+func (r *sharedState) estimateSize(i int) int64 {
+	return int64(float64(r.Chunks[i].Bytes+1) * float64(max(1, r.actualBytes.Load())) / float64(max(1, r.estimatedBytes.Load())))
 }
 
 // loadQueued starts loading queued chunks until the concurrency limit is reached.
@@ -20,7 +20,7 @@ func (m *manager) loadQueued() {
 			m.Account.Settle(m.Chunks[i].Dir, 0, false)
 			continue
 		}
-		if m.jobs >= m.Workers || !m.Pipeline.takeTurn(m, forReader) {
+		if m.jobs >= m.Workers || !m.Pipeline.tryAcquireSlot(m, forReader) {
 			return
 		}
 		m.load(i, forReader)
@@ -29,29 +29,29 @@ func (m *manager) loadQueued() {
 
 // load starts loading chunk i in the background. The caller must have reserved its disk space and acquired a slot
 // with Pipeline.tryAcquireSlot. When the load finishes, the manager replies to the readers waiting for the chunk.
-func (m *manager) load(i int, why purpose) {
+func (m *manager) load(i int, purpose loadPurpose) {
 	var (
-		estimate = m.estimate(i)
-		chunk    openChunk
-		over     bool
-		err      error
+		estimate   = m.estimateSize(i)
+		chunk      openChunk
+		overBudget bool
+		err        error
 	)
 	job := func() {
-		defer m.Pipeline.endTurn(m, why)
+		defer m.Pipeline.releaseSlot(m, purpose)
 		chunk.Mapping, err = m.Store.Load(m.ctx, i, estimate)
 		chunk.size = m.Store.Size(i)
-		chunk.decoded, over = m.Account.Settle(m.Chunks[i].Dir, chunk.size, err == nil)
+		chunk.decoded, overBudget = m.Account.Settle(m.Chunks[i].Dir, chunk.size, err == nil)
 	}
-	m.start(job, func() {
+	m.startJob(job, func() {
 		waiting := m.loading[i]
 		delete(m.loading, i)
-		if errors.Is(err, ErrRoomLost) {
+		if errors.Is(err, ErrReservationLost) {
 			for _, r := range waiting {
-				m.unadmit(r)
+				m.revokeAdmission(r)
 			}
 			return
 		}
-		m.overBudget = m.overBudget || over
+		m.overBudget = m.overBudget || overBudget
 		if m.overBudget {
 			m.reportRelease.Store(true) // must be set before any reader acquires the chunk
 		}
@@ -66,7 +66,7 @@ func (m *manager) load(i int, why purpose) {
 		for _, r := range waiting {
 			r.missing--
 			if r.missing == 0 || err != nil {
-				m.answer(r, err)
+				m.reply(r, err)
 			}
 		}
 	})
@@ -74,18 +74,18 @@ func (m *manager) load(i int, why purpose) {
 
 // publish makes the newly loaded chunk i available to readers.
 func (m *manager) publish(i int, chunk *openChunk) {
-	chunk.serial = m.estimated.Add(m.Chunks[i].Bytes + 1)
-	m.measured.Add(chunk.size)
+	chunk.serial = m.estimatedBytes.Add(m.Chunks[i].Bytes + 1)
+	m.actualBytes.Add(chunk.size)
 	m.mappedBytes += chunk.Bytes
 	m.open[i] = chunk
 	delete(m.failed, i)
 	m.rows.All[i].Table = chunk.Table
 	m.prepare(chunk.Table, chunk.decoded, m.mappedBytes)
-	m.refs[i].Add(isOpen)
-	if m.Process.mappings.Add(chunk.Count) > m.sharedMappings() {
-		m.Process.askForMappings()
+	m.refs[i].Add(openFlag)
+	if m.Process.mappings.Add(chunk.Count) > m.softMappingLimit() {
+		m.Process.reclaimMappings()
 	}
-	m.mapWhole()
+	m.maybeMapCombined()
 }
 
 // unmap closes the memory mapping of chunk i. The chunk must already be unavailable to readers.
@@ -99,22 +99,22 @@ func (m *manager) unmap(i int) error {
 
 // maybeMapCombined starts mapping all chunks as a single table in the background, if they are all open and unlikely
 // to be evicted.
-func (m *manager) mapWhole() {
+func (m *manager) maybeMapCombined() {
 	expectsEviction := m.singleEpoch || !m.lastShortage.IsZero()
 	if !m.allOpen() || expectsEviction {
 		return
 	}
 	mayExceedLimit := 2*m.Process.mappings.Load() > m.MaxMappings()
-	if mayExceedLimit || m.whole.Load() != nil {
+	if mayExceedLimit || m.combined.Load() != nil {
 		return
 	}
 	var whole *Mapping
 	var err error
-	m.start(func() { whole, err = m.Store.MapAll() }, func() {
+	m.startJob(func() { whole, err = m.Store.MapAll() }, func() {
 		if err != nil {
 			return // the entry was just deleted, or too few mappings are left; the individual chunks still work
 		}
-		if !m.allOpen() || !m.whole.CompareAndSwap(nil, whole) {
+		if !m.allOpen() || !m.combined.CompareAndSwap(nil, whole) {
 			_ = whole.Close() // safe to ignore: nothing was written
 		}
 	})
@@ -122,8 +122,8 @@ func (m *manager) mapWhole() {
 
 // closeCombined closes the combined mapping of all chunks, if any, so that readers fall back to the individual
 // chunks.
-func (m *manager) closeWhole() {
-	if whole := m.whole.Swap(nil); whole != nil {
-		m.start(func() { _ = whole.Close() }, func() {}) // Close waits for readers
+func (m *manager) closeCombined() {
+	if whole := m.combined.Swap(nil); whole != nil {
+		m.startJob(func() { _ = whole.Close() }, func() {}) // Close waits for readers
 	}
 }

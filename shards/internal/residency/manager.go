@@ -14,11 +14,11 @@ import (
 // chunks never have to wait for. Its overhead is proportional to the number of chunks in use, not to the size of the
 // dataset.
 type manager struct {
-	*readers
+	*sharedState
 	// prepare is called for each loaded chunk before it is read. See mapped.Sparse.Opened.
 	prepare       func(chunk *mapped.Table, decoded bool, mappedBytes int64)
 	stopped       chan struct{} // closed when run returns
-	mappingsShort chan struct{} // signaled when the process is low on memory mappings
+	lowOnMappings chan struct{} // signaled when the process is low on memory mappings
 
 	open        map[int]*openChunk
 	mappedBytes int64 // total mapped size of the open chunks
@@ -30,8 +30,8 @@ type manager struct {
 	jobs     int                // number of background goroutines that have yet to send on finished
 	finished chan func()
 
-	prefetching
-	eviction
+	prefetchState
+	evictionState
 }
 
 // openChunk is a chunk that is memory-mapped and available to readers.
@@ -45,9 +45,9 @@ type openChunk struct {
 // A failed reservation of cache space is retried with a delay that starts at minRetryDelay. For a blocked reader, the
 // delay grows to at most maxRetryDelay. For a prefetch, retries stop after prefetchRetryPeriod.
 const (
-	slowTick    = 50 * time.Millisecond
-	quickTick   = 4 * time.Millisecond
-	quickPeriod = 2 * time.Second
+	maxRetryDelay       = 50 * time.Millisecond
+	minRetryDelay       = 4 * time.Millisecond
+	prefetchRetryPeriod = 2 * time.Second
 )
 
 // newManager returns a manager with no open chunks. The caller must set its prepare field, and then call run in a new
@@ -57,26 +57,26 @@ func newManager(ctx context.Context, cfg Config) *manager {
 	for i, chunk := range cfg.Chunks {
 		rows[i] = chunk.Rows
 	}
-	r := &readers{
-		Config: cfg,
-		opened: ctx,
-		rows:   mapped.NewSubtables(rows),
-		refs:   make([]atomic.Int32, len(rows)),
-		wake:   make(chan struct{}, 1),
-		calls:  make(chan func(*manager)),
+	r := &sharedState{
+		Config:  cfg,
+		openCtx: ctx,
+		rows:    mapped.NewSubtables(rows),
+		refs:    make([]atomic.Int32, len(rows)),
+		wake:    make(chan struct{}, 1),
+		calls:   make(chan func(*manager)),
 	}
-	r.whole.Store(cfg.Whole)
+	r.combined.Store(cfg.Whole)
 	r.Whole = nil // drop this reference, so that the mapping can be garbage collected after eviction
 	r.ctx, r.cancel = context.WithCancel(ctx)
 	m := &manager{
-		mappingsShort: make(chan struct{}, 1),
-		readers:       r,
+		lowOnMappings: make(chan struct{}, 1),
+		sharedState:   r,
 		stopped:       make(chan struct{}),
 		open:          map[int]*openChunk{},
 		loading:       map[int][]*request{},
 		failed:        map[int]bool{},
 		finished:      make(chan func()),
-		eviction:      eviction{overBudget: cfg.OverBudget},
+		evictionState: evictionState{overBudget: cfg.OverBudget},
 	}
 	cfg.Pipeline.add(m)
 	cfg.Process.tables.Store(m, true)
@@ -98,18 +98,18 @@ func (m *manager) run() {
 			f()
 		case <-m.wake:
 		case <-retry.C:
-		case <-m.mappingsShort:
+		case <-m.lowOnMappings:
 			m.advance()
-			m.limitMappings(m.sharedMappings(), m.lastPrefetched())
+			m.limitMappings(m.softMappingLimit(), m.lastPrefetchedStep())
 		case <-m.Account.Demanded():
 			m.advance()
-			if !m.evictForOthers() {
+			if !m.evictForOtherTables() {
 				continue // dispatch could demand space in turn, and the tables would keep waking each other
 			}
 		case <-m.ctx.Done():
 			continue
 		}
-		m.work()
+		m.dispatch()
 		if delay, ok := m.retryDelay(); ok {
 			retry.Reset(delay)
 		} else {
@@ -117,7 +117,7 @@ func (m *manager) run() {
 		}
 	}
 	for len(m.requests) > 0 {
-		m.answer(m.requests[0], m.whyStopped())
+		m.reply(m.requests[0], m.shutdownError())
 	}
 	for ; m.jobs > 0; m.jobs-- {
 		f := <-m.finished
@@ -130,26 +130,26 @@ func (m *manager) run() {
 func (m *manager) retryDelay() (delay time.Duration, ok bool) {
 	switch {
 	case !m.waitingSince.IsZero():
-		return min(slowTick, quickTick+time.Since(m.waitingSince)/16), true
-	case m.retriesPrefetch():
-		return quickTick + time.Since(m.refusedSince)/2, true
+		return min(maxRetryDelay, minRetryDelay+time.Since(m.waitingSince)/16), true
+	case m.shouldRetryPrefetch():
+		return minRetryDelay + time.Since(m.noSpaceSince)/2, true
 	case len(m.queue) > 0 && m.jobs == 0: // the loads of other tables may hang
-		return patience / 10, true
+		return stallTimeout / 10, true
 	}
-	return m.Pipeline.pauseOf(m)
+	return m.Pipeline.takePrefetchPause(m)
 }
 
 // dispatch starts loading the chunks that readers are waiting for, and then prefetches the chunks that they will need
 // next.
-func (m *manager) work() {
+func (m *manager) dispatch() {
 	m.advance()
 	admitted := m.admit()
-	m.Pipeline.setStarting(m, !m.served && slices.ContainsFunc(m.requests, (*request).readsStep))
+	m.Pipeline.setStarting(m, !m.hasServedStep && slices.ContainsFunc(m.requests, (*request).readsStep))
 	m.loadQueued()
 	if admitted {
-		m.trim()
+		m.enforceLimits()
 		m.recordPrefetch(m.prefetch())
-		if !m.retriesPrefetch() {
+		if !m.shouldRetryPrefetch() {
 			m.Account.Withdraw()
 		}
 	}
@@ -157,7 +157,7 @@ func (m *manager) work() {
 }
 
 // startJob runs job in a new goroutine. When job returns, finish is called on the manager's goroutine.
-func (m *manager) start(job, finish func()) {
+func (m *manager) startJob(job, finish func()) {
 	m.jobs++
 	go func() {
 		job()
@@ -173,15 +173,15 @@ func (m *manager) close() (err error) {
 	<-m.stopped
 	m.Pipeline.remove(m)
 	m.Process.tables.Delete(m)
-	if m.served {
-		m.Pipeline.reading.Add(-1)
+	if m.hasServedStep {
+		m.Pipeline.activeTables.Add(-1)
 	}
 	m.schedule.close()
-	if whole := m.whole.Load(); whole != nil {
+	if whole := m.combined.Load(); whole != nil {
 		err = whole.Close()
 	}
 	for i, chunk := range m.open {
-		m.refs[i].Add(-isOpen)
+		m.refs[i].Add(-openFlag)
 		err = errors.Join(err, m.unmap(i))
 		if m.singleEpoch && chunk.decoded {
 			m.Account.Release(m.Chunks[i].Dir, chunk.size, true)

@@ -113,7 +113,7 @@ func runRank(t *testing.T, f *fakeTable, order order, r *rand.Rand) {
 		case 0:
 			return errFlaky
 		case 1:
-			return ErrRoomLost // no reader may see it
+			return ErrReservationLost // no reader may see it
 		}
 		return nil
 	}
@@ -159,7 +159,7 @@ func (f *fakeTable) checkIdle() {
 		f.cache.mu.Lock()
 		defer f.cache.mu.Unlock()
 		for i, chunk := range m.Chunks {
-			if n := m.refs[i].Load() &^ isOpen; n != 0 {
+			if n := m.refs[i].Load() &^ openFlag; n != 0 {
 				t.Errorf("%s is left with %d references", chunk.Dir, n)
 			}
 			_, claimed := f.claims[chunk.Dir]
@@ -395,7 +395,7 @@ func TestFullDisk(t *testing.T) {
 		wantChunks(t, "on disk", f.onDisk(), 2, 6)
 		began := time.Now()
 		err := f.read(t.Context(), stepOf(9), func() {})
-		if waited := time.Since(began); !errors.Is(err, syscall.ENOSPC) || waited < patience || waited > patience+time.Second {
+		if waited := time.Since(began); !errors.Is(err, syscall.ENOSPC) || waited < stallTimeout || waited > stallTimeout+time.Second {
 			t.Errorf("after %v: %v", waited, err)
 		}
 	})
@@ -453,17 +453,17 @@ func TestEvictForOthers(t *testing.T) {
 		for step := range order(0, 0) {
 			idle.mustRead(step)
 		}
-		if idle.m.whole.Load() == nil {
+		if idle.m.combined.Load() == nil {
 			t.Error("all chunks are open, but aren't mapped as one table")
 		}
 		began := time.Now()
 		other.mustRead(stepOf(0, 2))
-		if waited := time.Since(began); waited > 3*slowTick {
+		if waited := time.Since(began); waited > 3*maxRetryDelay {
 			t.Errorf("the other table has waited for %v", waited)
 		}
 		wantChunks(t, "of the idle table", idle.onDisk(), 1, 2) // 1 is being read, and 2 comes next
-		if idle.m.whole.Load() != nil || len(c.warned()) > 0 {
-			t.Errorf("the whole table is %v, and the warnings are %q", idle.m.whole.Load(), c.warned())
+		if idle.m.combined.Load() != nil || len(c.warned()) > 0 {
+			t.Errorf("the whole table is %v, and the warnings are %q", idle.m.combined.Load(), c.warned())
 		}
 	})
 }
@@ -473,9 +473,9 @@ func TestStoppedProcess(t *testing.T) {
 	for _, downloading := range []bool{false, true} {
 		bubble(t, 1, func(t *testing.T, c *fakeCache) {
 			stopped, f := c.open("stopped", 2), c.open("data", 4)
-			want := patience
+			want := stallTimeout
 			if downloading {
-				want = longPatience
+				want = maxSpaceWait
 				stopped.decode = func(ctx context.Context, _ int) error {
 					<-ctx.Done()
 					return ctx.Err()

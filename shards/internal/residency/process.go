@@ -20,38 +20,38 @@ type Process struct {
 // connections and memory than one. Each load holds a slot, even while its server stalls, which is why pipelines do
 // not share slots. The zero value is ready to use.
 type Pipeline struct {
-	reading atomic.Int64 // number of tables that have served at least one step
+	activeTables atomic.Int64 // number of tables that have served at least one step
 
-	mu         sync.Mutex
-	tables     map[*manager]*tableState
-	starting   int       // number of tables whose first step is waiting for chunks
-	quietUntil time.Time // prefetching is paused until this time
-	loads      [2]int    // total weight of the running loads, indexed by loadPurpose
-	lastLoad   time.Time // when a load last started or finished
+	mu             sync.Mutex
+	tables         map[*manager]*tableState
+	startingTables int       // number of tables whose first step is waiting for chunks
+	pausedUntil    time.Time // prefetching is paused until this time
+	loads          [2]int    // total weight of the running loads, indexed by loadPurpose
+	lastLoad       time.Time // when a load last started or finished
 }
 
 // tableState is the scheduling state that a Pipeline keeps for each table.
 type tableState struct {
-	starting bool
-	refused  bool // whether the table was denied a load slot and must be woken
-	paused   bool // whether the table's prefetch is delayed until Pipeline.pausedUntil
+	isStarting bool
+	wantsSlot  bool // whether the table was denied a load slot and must be woken
+	isPaused   bool // whether the table's prefetch is delayed until Pipeline.pausedUntil
 }
 
 // loadPurpose distinguishes chunk loads that a reader is waiting for from prefetches.
-type purpose int
+type loadPurpose int
 
 const (
-	forReader purpose = iota
+	forReader loadPurpose = iota
 	forPrefetch
 )
 
 // loadCapacity is the maximum total weight of a pipeline's concurrent chunk loads. Each load weighs loadCapacity
 // divided by its table's Config.Workers.
-const capacity = 1 << 20
+const loadCapacity = 1 << 20
 
 // prefetchPausePerTable is how long prefetching pauses after the first step of a mixture, for each source beyond the
 // first. Prefetching would otherwise take CPU time from ranks that are still waiting for their first batch.
-const quietPerTable = 10 * time.Millisecond
+const prefetchPausePerTable = 10 * time.Millisecond
 
 func (p *Pipeline) add(m *manager) {
 	p.mu.Lock()
@@ -75,37 +75,37 @@ func (p *Pipeline) remove(m *manager) {
 // Prefetches never delay loads for readers: they use only spare capacity, and none while any table is waiting for its
 // first step. If all loads appear to be stuck, a table with no running load may exceed the limit by one. If the
 // process is low on file descriptors, each pipeline may still run one load per purpose.
-func (p *Pipeline) takeTurn(m *manager, why purpose) bool {
+func (p *Pipeline) tryAcquireSlot(m *manager, purpose loadPurpose) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	weight := capacity / m.Workers
-	hasFiles := p.loads[why] == 0 || m.Process.loads.Load() < int64(disk.MaxOpen()/16)
+	weight := loadCapacity / m.Workers
+	hasDescriptors := p.loads[purpose] == 0 || m.Process.loads.Load() < int64(disk.MaxOpen()/16)
 	var ok bool
-	if why == forReader {
-		ok = hasFiles && p.loads[forReader]+weight <= capacity || m.jobs == 0 && time.Since(p.lastLoad) > patience
+	if purpose == forReader {
+		ok = hasDescriptors && p.loads[forReader]+weight <= loadCapacity || m.jobs == 0 && time.Since(p.lastLoad) > stallTimeout
 	} else {
-		paused := time.Now().Before(p.quietUntil)
-		p.tables[m].paused = paused
-		ok = hasFiles && p.loads[forReader]+p.loads[forPrefetch]+weight <= capacity && p.starting == 0 && !paused
+		paused := time.Now().Before(p.pausedUntil)
+		p.tables[m].isPaused = paused
+		ok = hasDescriptors && p.loads[forReader]+p.loads[forPrefetch]+weight <= loadCapacity && p.startingTables == 0 && !paused
 	}
 	if !ok {
-		p.tables[m].refused = true
+		p.tables[m].wantsSlot = true
 		return false
 	}
-	p.loads[why] += weight
+	p.loads[purpose] += weight
 	m.Process.loads.Add(1)
 	p.lastLoad = time.Now()
 	return true
 }
 
 // releaseSlot releases a slot acquired with tryAcquireSlot, and wakes the tables that are waiting for one.
-func (p *Pipeline) endTurn(m *manager, why purpose) {
+func (p *Pipeline) releaseSlot(m *manager, purpose loadPurpose) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.loads[why] -= capacity / m.Workers
+	p.loads[purpose] -= loadCapacity / m.Workers
 	m.Process.loads.Add(-1)
 	p.lastLoad = time.Now()
-	p.wakeRefused()
+	p.wakeWaitingTables()
 }
 
 // setStarting records whether m's table is waiting for the chunks of its first step. Prefetching is suspended while
@@ -114,45 +114,45 @@ func (p *Pipeline) setStarting(m *manager, starting bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	state := p.tables[m]
-	if state.starting == starting {
+	if state.isStarting == starting {
 		return
 	}
-	state.starting = starting
+	state.isStarting = starting
 	if starting {
-		p.starting++
+		p.startingTables++
 		return
 	}
-	p.starting--
-	if p.starting == 0 {
-		p.quietUntil = time.Now().Add(quietPerTable * time.Duration(p.reading.Load()-1))
-		p.wakeRefused()
+	p.startingTables--
+	if p.startingTables == 0 {
+		p.pausedUntil = time.Now().Add(prefetchPausePerTable * time.Duration(p.activeTables.Load()-1))
+		p.wakeWaitingTables()
 	}
 }
 
 // takePrefetchPause returns the time remaining in the prefetch pause that follows the first step. ok reports whether
 // that pause has delayed a prefetch by m since the previous call.
-func (p *Pipeline) pauseOf(m *manager) (left time.Duration, ok bool) {
+func (p *Pipeline) takePrefetchPause(m *manager) (remaining time.Duration, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	state := p.tables[m]
-	ok = state.paused
-	state.paused = false
-	return time.Until(p.quietUntil), ok
+	ok = state.isPaused
+	state.isPaused = false
+	return time.Until(p.pausedUntil), ok
 }
 
-func (p *Pipeline) wakeRefused() {
+func (p *Pipeline) wakeWaitingTables() {
 	for m, state := range p.tables {
-		if state.refused {
-			state.refused = false
+		if state.wantsSlot {
+			state.wantsSlot = false
 			signal(m.wake)
 		}
 	}
 }
 
 // reclaimMappings asks all tables to unmap the chunks that they will not need soon.
-func (p *Process) askForMappings() {
+func (p *Process) reclaimMappings() {
 	for m := range p.tables.Range {
-		signal(m.(*manager).mappingsShort)
+		signal(m.(*manager).lowOnMappings)
 	}
 }
 

@@ -106,7 +106,7 @@ func TestHangingLoadsLetOthersPass(t *testing.T) {
 		hanging.startRead(context.Background(), 0, 1)
 		began := time.Now()
 		f.mustRead(stepOf(0))
-		if waited := time.Since(began); waited < patience || waited > 2*patience {
+		if waited := time.Since(began); waited < stallTimeout || waited > 2*stallTimeout {
 			t.Errorf("the reader has waited for %v", waited)
 		}
 	})

@@ -23,25 +23,25 @@ type readProgress struct {
 	started bool
 	latest  position
 	lag     int      // largest number of steps by which a reader has trailed latest
-	alarm   position // step at which the manager wants to be woken
+	wakeAt  position // step at which the manager wants to be woken
 }
 
 // recordStep records that the step at pos is being read, and reports whether the manager should be woken.
-func (c *readProgress) move(to position) (wake bool) {
+func (c *readProgress) recordStep(pos position) (wake bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	behind := c.latest.index - to.index
+	behind := c.latest.index - pos.index
 	switch {
 	case !c.started:
-	case to.epoch == c.latest.epoch && behind >= 0 && behind <= maxLag:
+	case pos.epoch == c.latest.epoch && behind >= 0 && behind <= maxLag:
 		c.lag = max(c.lag, behind)
 		return false
-	case to.epoch == c.latest.epoch-1 && behind < 0 && c.latest.index < maxLag:
+	case pos.epoch == c.latest.epoch-1 && behind < 0 && c.latest.index < maxLag:
 		return false // one of the last steps of the previous epoch
 	}
 	c.started = true
-	c.latest = to
-	return to.epoch != c.alarm.epoch || to.index >= c.alarm.index
+	c.latest = pos
+	return pos.epoch != c.wakeAt.epoch || pos.index >= c.wakeAt.index
 }
 
 func (c *readProgress) get() (latest position, lag int, started bool) {
@@ -50,10 +50,10 @@ func (c *readProgress) get() (latest position, lag int, started bool) {
 	return c.latest, c.lag, c.started
 }
 
-func (c *readProgress) setAlarm(alarm position) {
+func (c *readProgress) setWakeAt(pos position) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.alarm = alarm
+	c.wakeAt = pos
 }
 
 // reset clears the recorded progress when the sampling order changes.
@@ -62,5 +62,5 @@ func (c *readProgress) reset() {
 	defer c.mu.Unlock()
 	c.started = false
 	c.lag = 0
-	c.alarm = position{}
+	c.wakeAt = position{}
 }

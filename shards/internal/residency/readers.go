@@ -16,29 +16,29 @@ import (
 
 // sharedState is the state that a table's readers share with its manager goroutine. Readers acquire open chunks by
 // incrementing their reference counts, and contact the manager only for chunks that are not open.
-type readers struct {
+type sharedState struct {
 	Config
-	rows  *mapped.Subtables       // row range of each chunk, and its table while the chunk is open
-	refs  []atomic.Int32          // reference count of each chunk, plus openFlag if it is open
-	whole atomic.Pointer[Mapping] // all chunks mapped as one table for faster reads, or nil
-	sets  sync.Pool               // pool of *chunkSet
+	rows     *mapped.Subtables       // row range of each chunk, and its table while the chunk is open
+	refs     []atomic.Int32          // reference count of each chunk, plus openFlag if it is open
+	combined atomic.Pointer[Mapping] // all chunks mapped as one table for faster reads, or nil
+	setPool  sync.Pool               // pool of *chunkSet
 
 	// Total estimated and actual sizes of the chunks loaded so far.
-	estimated, measured atomic.Int64
+	estimatedBytes, actualBytes atomic.Int64
 
 	progress      readProgress
 	wake          chan struct{}       // signaled when readers reach progress.wakeAt, or a load slot may be free
 	calls         chan func(*manager) // functions to run on the manager's goroutine
 	reportRelease atomic.Bool         // whether readers must notify the manager when they release chunks
 
-	opened context.Context // context passed to Open
-	ctx    context.Context // derived from openCtx; also canceled when the table is closed
-	cancel context.CancelFunc
+	openCtx context.Context // context passed to Open
+	ctx     context.Context // derived from openCtx; also canceled when the table is closed
+	cancel  context.CancelFunc
 }
 
 // openFlag is added to the reference count of an open chunk, so that a single atomic operation can both acquire the
 // chunk and check that it is open.
-const isOpen = 1 << 30
+const openFlag = 1 << 30
 
 // chunkSet is a reusable list of distinct chunk indexes.
 type chunkSet struct {
@@ -47,8 +47,8 @@ type chunkSet struct {
 }
 
 // chunksOf returns the chunks that contain the given rows. The caller must return the result to r.setPool.
-func (r *readers) chunksOf(rows []int) *chunkSet {
-	set, _ := r.sets.Get().(*chunkSet)
+func (r *sharedState) chunksOf(rows []int) *chunkSet {
+	set, _ := r.setPool.Get().(*chunkSet)
 	if set == nil {
 		set = &chunkSet{seen: make([]bool, len(r.Chunks))}
 	}
@@ -71,22 +71,22 @@ func (r *readers) chunksOf(rows []int) *chunkSet {
 }
 
 // visitChunks calls visit once for each chunk that contains any of the given rows.
-func (r *readers) visitChunks(rows []int, visit func(chunk int)) {
+func (r *sharedState) visitChunks(rows []int, visit func(chunk int)) {
 	set := r.chunksOf(rows)
-	defer r.sets.Put(set)
+	defer r.setPool.Put(set)
 	for _, i := range set.list {
 		visit(i)
 	}
 }
 
 // withChunks loads the chunks that step needs, and keeps them open while it calls f.
-func (r *readers) read(ctx context.Context, step batch.Step, f func() error) error {
+func (r *sharedState) withChunks(ctx context.Context, step batch.Step, f func() error) error {
 	at := position{step.Epoch, step.Index}
-	if r.progress.move(at) {
+	if r.progress.recordStep(at) {
 		signal(r.wake)
 	}
 	set := r.chunksOf(step.Samples)
-	defer r.sets.Put(set)
+	defer r.setPool.Put(set)
 	if !r.tryAcquire(set.list) {
 		blocked := timing.Start(r.ctx, timing.Blocked)
 		err := r.acquire(ctx, set.list, new(at))
@@ -101,7 +101,7 @@ func (r *readers) read(ctx context.Context, step batch.Step, f func() error) err
 
 // acquireRow returns the chunk that contains row, loading it if necessary, and keeps it open until release is called.
 // It does not trigger prefetching.
-func (r *readers) holdRow(ctx context.Context, row int) (chunk *mapped.Subtable, release func(), err error) {
+func (r *sharedState) acquireRow(ctx context.Context, row int) (chunk *mapped.Subtable, release func(), err error) {
 	needed := []int{r.rows.At(row)}
 	if !r.tryAcquire(needed) {
 		if err := r.acquire(ctx, needed, nil); err != nil {
@@ -113,9 +113,9 @@ func (r *readers) holdRow(ctx context.Context, row int) (chunk *mapped.Subtable,
 
 // tryAcquire increments the reference count of each of the given chunks. If any of them is not open, it acquires none
 // and returns false.
-func (r *readers) tryAcquire(chunks []int) bool {
+func (r *sharedState) tryAcquire(chunks []int) bool {
 	for n, i := range chunks {
-		if r.refs[i].Add(1) < isOpen {
+		if r.refs[i].Add(1) < openFlag {
 			r.addRefs(chunks[:n+1], -1)
 			return false
 		}
@@ -125,18 +125,18 @@ func (r *readers) tryAcquire(chunks []int) bool {
 
 // acquire waits until the given chunks are open, and takes a reference to each. If the disk is full, it retries for a
 // while, since other programs may free space. step is nil for reads that are not part of a training step.
-func (r *readers) acquire(ctx context.Context, chunks []int, step *position) error {
+func (r *sharedState) acquire(ctx context.Context, chunks []int, step *position) error {
 	defer r.Store.StartWait()()
 	err := r.request(ctx, chunks, step)
-	for began := time.Now(); errors.Is(err, syscall.ENOSPC) && time.Since(began) <= patience; {
-		time.Sleep(slowTick)
+	for began := time.Now(); errors.Is(err, syscall.ENOSPC) && time.Since(began) <= stallTimeout; {
+		time.Sleep(maxRetryDelay)
 		err = r.request(ctx, chunks, step)
 	}
 	return err
 }
 
 // request asks the manager to load and acquire the given chunks, and waits for its reply.
-func (r *readers) request(ctx context.Context, chunks []int, step *position) error {
+func (r *sharedState) request(ctx context.Context, chunks []int, step *position) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
@@ -156,22 +156,22 @@ func (r *readers) request(ctx context.Context, chunks []int, step *position) err
 }
 
 // release drops the chunk references taken by tryAcquire or acquire.
-func (r *readers) release(chunks []int) {
+func (r *sharedState) release(chunks []int) {
 	r.addRefs(chunks, -1)
 	if r.reportRelease.Load() {
 		defer timing.Start(r.ctx, timing.Blocked).Stop()
-		_ = r.call(func(m *manager) { m.released(chunks) }) // if the manager has stopped, close cleans up instead
+		_ = r.call(func(m *manager) { m.handleRelease(chunks) }) // if the manager has stopped, close cleans up instead
 	}
 }
 
-func (r *readers) addRefs(chunks []int, n int32) {
+func (r *sharedState) addRefs(chunks []int, n int32) {
 	for _, i := range chunks {
 		r.refs[i].Add(n)
 	}
 }
 
 // call runs f on the manager's goroutine, and waits for it to finish. It returns an error if the table is closed.
-func (r *readers) call(f func(*manager)) error {
+func (r *sharedState) call(f func(*manager)) error {
 	done := make(chan struct{})
 	run := func(m *manager) {
 		f(m)
@@ -182,13 +182,13 @@ func (r *readers) call(f func(*manager)) error {
 		<-done
 		return nil
 	case <-r.ctx.Done():
-		return r.whyStopped()
+		return r.shutdownError()
 	}
 }
 
 // shutdownError returns the error to report to readers once the table is closed or its context is canceled.
-func (r *readers) whyStopped() error {
-	if cause := context.Cause(r.opened); cause != nil {
+func (r *sharedState) shutdownError() error {
+	if cause := context.Cause(r.openCtx); cause != nil {
 		return fmt.Errorf("shards: %s: the context passed to Open must not be canceled while the dataset is being read: %w",
 			r.Name, cause)
 	}

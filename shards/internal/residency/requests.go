@@ -38,10 +38,10 @@ func (m *manager) admit() bool {
 		}
 		first := m.requests[0]
 		isLaterStep := r != first && r.readsStep() && first.readsStep()
-		if !m.served && isLaterStep {
+		if !m.hasServedStep && isLaterStep {
 			continue // give the first batch all of the network bandwidth
 		}
-		absent := slices.DeleteFunc(slices.Clone(r.chunks), m.present)
+		absent := slices.DeleteFunc(slices.Clone(r.chunks), m.isPresent)
 		m.addRefs(r.chunks, 1) // keep the request's open chunks from being evicted to make space
 		if len(absent) > 0 && !m.reserveForReader(absent, len(r.chunks)) {
 			m.addRefs(r.chunks, -1)
@@ -56,7 +56,7 @@ func (m *manager) admit() bool {
 			}
 		}
 		if r.missing == 0 {
-			m.answer(r, nil)
+			m.reply(r, nil)
 		}
 	}
 	m.waitingSince = time.Time{}
@@ -64,21 +64,21 @@ func (m *manager) admit() bool {
 }
 
 // isPresent reports whether chunk i is open or being loaded.
-func (m *manager) present(i int) bool {
+func (m *manager) isPresent(i int) bool {
 	_, loading := m.loading[i]
 	return loading || m.open[i] != nil
 }
 
 // reply completes request r with err, which unblocks its reader. If err is nil, the reader keeps the chunk
 // references.
-func (m *manager) answer(r *request, err error) {
+func (m *manager) reply(r *request, err error) {
 	if err != nil {
 		m.abandon(r)
 	} else {
-		m.requests = without(m.requests, r)
-		if r.readsStep() && !m.served {
-			m.served = true
-			m.Pipeline.reading.Add(1)
+		m.requests = removeRequest(m.requests, r)
+		if r.readsStep() && !m.hasServedStep {
+			m.hasServedStep = true
+			m.Pipeline.activeTables.Add(1)
 		}
 	}
 	r.done <- err
@@ -87,13 +87,13 @@ func (m *manager) answer(r *request, err error) {
 // abandon cancels request r and drops its chunk references, even if the manager has already replied. Loads that have
 // started continue.
 func (m *manager) abandon(r *request) {
-	m.requests = without(m.requests, r)
-	m.unadmit(r)
+	m.requests = removeRequest(m.requests, r)
+	m.revokeAdmission(r)
 }
 
 // revokeAdmission drops the chunk references held by r and removes r from the chunks' wait lists, so that admit has
 // to process it again.
-func (m *manager) unadmit(r *request) {
+func (m *manager) revokeAdmission(r *request) {
 	if !r.admitted {
 		return
 	}
@@ -102,11 +102,11 @@ func (m *manager) unadmit(r *request) {
 	m.addRefs(r.chunks, -1)
 	for _, i := range r.chunks {
 		if waiting, ok := m.loading[i]; ok {
-			m.loading[i] = without(waiting, r)
+			m.loading[i] = removeRequest(waiting, r)
 		}
 	}
 }
 
-func without(all []*request, r *request) []*request {
-	return slices.DeleteFunc(all, func(other *request) bool { return other == r })
+func removeRequest(requests []*request, r *request) []*request {
+	return slices.DeleteFunc(requests, func(other *request) bool { return other == r })
 }

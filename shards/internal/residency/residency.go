@@ -54,7 +54,7 @@ type Store interface {
 
 // ErrReservationLost indicates that a chunk's disk space was reserved by another account, which has since released
 // it.
-var ErrRoomLost = errors.New("cannot cache the data: its disk space had been reserved by another reader of the cache, " +
+var ErrReservationLost = errors.New("cannot cache the data: its disk space had been reserved by another reader of the cache, " +
 	"which has since released that space")
 
 // Mapping is a memory-mapped table that contains either one chunk or all chunks of a dataset.
@@ -75,6 +75,6 @@ type Account interface {
 	Release(dir string, bytes int64, remove bool)
 	Demand() cachedir.Demand
 	Demanded() <-chan struct{}
-	Recount()
+	InvalidateUsage()
 	Close()
 }

@@ -112,7 +112,7 @@ func TestJumps(t *testing.T) {
 	s.moveTo(position{index: 0})
 	for _, step := range []int{500, 0, 990} {
 		s.moveTo(position{index: step})
-		if n, _ := s.nextMissing(func(int) bool { return false }); n != (need{step / 10, step}) {
+		if n, _ := s.nextMissing(func(int) bool { return false }); n != (chunkUse{step / 10, step}) {
 			t.Errorf("at step %d, chunk %d is needed next, in step %d", step, n.chunk, n.step)
 		}
 	}

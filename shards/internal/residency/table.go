@@ -19,8 +19,8 @@ import (
 // except Bytes, Rows and File. It is safe for concurrent use.
 type Table struct {
 	*mapped.Sparse
-	readers *readers
-	close   func() error
+	state *sharedState
+	close func() error
 }
 
 // Open returns a table with no open chunks. It takes ownership of head, an empty table that provides the schema. ctx
@@ -34,46 +34,46 @@ func Open(ctx context.Context, cfg Config, head *mapped.Table) *Table {
 		m.cancel() // sparse.Close waits for readers, which may be waiting for a chunk
 		return errors.Join(sparse.Close(), m.close())
 	}
-	return &Table{Sparse: sparse, readers: m.readers, close: sync.OnceValue(closeAll)}
+	return &Table{Sparse: sparse, state: m.sharedState, close: sync.OnceValue(closeAll)}
 }
 
 // Follow implements shards.Table.Follow.
 func (t *Table) Follow(order func(epoch, skip int) iter.Seq[batch.Step]) error {
-	return t.readers.follow(order)
+	return t.state.follow(order)
 }
 
 // Chunks implements footprint.Table.
 func (t *Table) Chunks() []footprint.Chunk {
-	chunks := make([]footprint.Chunk, len(t.readers.Chunks))
-	for i, c := range t.readers.Chunks {
-		chunks[i] = footprint.Chunk{Dir: c.Dir, Rows: c.Rows, Bytes: t.readers.estimate(i)}
+	chunks := make([]footprint.Chunk, len(t.state.Chunks))
+	for i, c := range t.state.Chunks {
+		chunks[i] = footprint.Chunk{Dir: c.Dir, Rows: c.Rows, Bytes: t.state.estimateSize(i)}
 	}
 	return chunks
 }
 
 // Complete implements footprint.Table.
-func (t *Table) Complete() bool { return t.readers.whole.Load() != nil }
+func (t *Table) Complete() bool { return t.state.combined.Load() != nil }
 
 // Budget implements footprint.Table.
-func (t *Table) Budget(enough int64) cachedir.Budget { return t.readers.Account.Budget(enough) }
+func (t *Table) Budget(enough int64) cachedir.Budget { return t.state.Account.Budget(enough) }
 
 // Peers implements footprint.Table.
-func (t *Table) Peers() int { return t.readers.Account.Demand().Peers }
+func (t *Table) Peers() int { return t.state.Account.Demand().Peers }
 
 // OnShortage implements footprint.Table.
 func (t *Table) OnShortage(warn func(problem string)) {
-	_ = t.readers.call(func(m *manager) { m.onShortage = warn }) // a closed table emits no warnings
+	_ = t.state.call(func(m *manager) { m.onShortage = warn }) // a closed table emits no warnings
 }
 
 // Read loads the chunks that a step needs, and reads its rows.
 func (t *Table) Read(ctx context.Context, step batch.Step) (b *batch.Batch, err error) {
-	if whole := t.readers.whole.Load(); whole != nil {
+	if whole := t.state.combined.Load(); whole != nil {
 		b, err = whole.Table.Read(ctx, step)
 		if !errors.Is(err, mapped.ErrClosed) { // eviction may have closed the combined mapping
 			return b, err
 		}
 	}
-	err = t.readers.read(ctx, step, func() error {
+	err = t.state.withChunks(ctx, step, func() error {
 		b, err = t.Sparse.Read(ctx, step)
 		return err
 	})
@@ -82,7 +82,7 @@ func (t *Table) Read(ctx context.Context, step batch.Step) (b *batch.Batch, err 
 
 // ReadNulls is like Read, but also returns the null mask of each column.
 func (t *Table) ReadNulls(ctx context.Context, step batch.Step) (b *batch.Batch, nulls []ipcfile.Null, err error) {
-	err = t.readers.read(ctx, step, func() error {
+	err = t.state.withChunks(ctx, step, func() error {
 		b, nulls, err = t.Sparse.ReadNulls(ctx, step)
 		return err
 	})
@@ -91,9 +91,9 @@ func (t *Table) ReadNulls(ctx context.Context, step batch.Step) (b *batch.Batch,
 
 // Verify checks the rows if all chunks are open, and otherwise only the columns.
 func (t *Table) Verify(ctx context.Context) error {
-	if whole := t.readers.whole.Load(); whole != nil {
+	if whole := t.state.combined.Load(); whole != nil {
 		err := whole.Table.Verify(ctx)
-		if t.readers.whole.Load() == whole {
+		if t.state.combined.Load() == whole {
 			return err
 		}
 	}
@@ -102,10 +102,10 @@ func (t *Table) Verify(ctx context.Context) error {
 
 // Nulls returns the number of nulls in each column, or nil unless all chunks are open.
 func (t *Table) Nulls() (nulls []int) {
-	if whole := t.readers.whole.Load(); whole != nil {
+	if whole := t.state.combined.Load(); whole != nil {
 		return whole.Table.Nulls()
 	}
-	_ = t.readers.call(func(m *manager) { // the result is nil if the table is closed
+	_ = t.state.call(func(m *manager) { // the result is nil if the table is closed
 		if !m.allOpen() {
 			return
 		}
@@ -120,8 +120,8 @@ func (t *Table) Nulls() (nulls []int) {
 }
 
 // Null reports whether the value at the given column and row is null, and whether it contains null elements.
-func (t *Table) Null(column, row int) (null, within bool, err error) {
-	chunk, release, err := t.readers.holdRow(t.readers.ctx, row)
+func (t *Table) Null(column, row int) (null, hasNullElements bool, err error) {
+	chunk, release, err := t.state.acquireRow(t.state.ctx, row)
 	if err != nil {
 		return false, false, err
 	}
@@ -131,7 +131,7 @@ func (t *Table) Null(column, row int) (null, within bool, err error) {
 
 // ValueFile is like mapped.Table.ValueFile. It returns "" if the row can't be loaded.
 func (t *Table) ValueFile(column, row int) string {
-	chunk, release, err := t.readers.holdRow(t.readers.ctx, row)
+	chunk, release, err := t.state.acquireRow(t.state.ctx, row)
 	if err != nil {
 		return ""
 	}
@@ -141,13 +141,13 @@ func (t *Table) ValueFile(column, row int) string {
 
 // Lengths returns the length of each row of a variable-length column. It loads every chunk.
 func (t *Table) Lengths(column string) ([]int, error) {
-	index, err := schema.Ragged(t.Fields(), column)
+	index, err := schema.FindRagged(t.Fields(), column)
 	if err != nil {
 		return nil, err
 	}
 	lengths := make([]int, t.Len())
-	chunks := t.readers.rows.All
-	err = parallel.For(t.readers.ctx, len(chunks), t.readers.Workers, func(ctx context.Context, i int) error {
+	chunks := t.state.rows.All
+	err = parallel.For(t.state.ctx, len(chunks), t.state.Workers, func(ctx context.Context, i int) error {
 		return t.ReadLengths(ctx, index, chunks[i].First, lengths[chunks[i].First:chunks[i].End])
 	})
 	if err != nil {
@@ -160,7 +160,7 @@ func (t *Table) Lengths(column string) ([]int, error) {
 // one chunk at a time.
 func (t *Table) ReadLengths(ctx context.Context, column, first int, lengths []int) error {
 	for len(lengths) > 0 {
-		chunk, release, err := t.readers.holdRow(ctx, first)
+		chunk, release, err := t.state.acquireRow(ctx, first)
 		if err != nil {
 			return err
 		}

@@ -42,11 +42,11 @@ func New(r Options, categories map[string][]string) Retyper {
 
 // categoryNames returns the category name and null flag for each row of c. If r.Missing specifies a category for the
 // column, null rows are assigned to that category.
-func (r Options) names(c format.Column) ([]string, []bool, error) {
+func (r Options) categoryNames(c format.Column) ([]string, []bool, error) {
 	names, null, err := c.Names()
 	if missing, ok := r.Missing[c.Name]; ok {
-		for i, is := range null {
-			if is {
+		for i, isNull := range null {
+			if isNull {
 				names[i], null[i] = missing, false
 			}
 		}
@@ -73,7 +73,7 @@ func (t Retyper) Part(p format.Part) format.Part {
 			columns = slices.Clone(columns)
 			for i, c := range columns {
 				if t.codes[c.Name] != nil {
-					columns[i] = AsNames(c)
+					columns[i] = AsText(c)
 				}
 			}
 			return t.Part(typed(columns))
@@ -83,7 +83,7 @@ func (t Retyper) Part(p format.Part) format.Part {
 }
 
 // AsText returns c with its type changed to text, which is how a categorical column is read from its source file.
-func AsNames(c format.Column) format.Column {
+func AsText(c format.Column) format.Column {
 	c.Kind = ipcfile.Text
 	c.Type = batch.Uint8
 	c.Shape = []int{-1}
@@ -97,7 +97,7 @@ func (t Retyper) Columns(columns []format.Column) []format.Column {
 	for i, c := range columns {
 		var err error
 		if t.codes[c.Name] != nil && c.Fault == "" {
-			c, err = t.encode(c)
+			c, err = t.encodeCategories(c)
 		}
 		if err == nil && t.wantsFloat(&c) {
 			c.Kind, c.Unsure = ipcfile.Number, false
@@ -106,7 +106,7 @@ func (t Retyper) Columns(columns []format.Column) []format.Column {
 			c, err = c.Convert(to)
 		}
 		if err != nil {
-			c = format.Faulty(c.Name, c.Rows, err)
+			c = format.UnreadableColumn(c.Name, c.Rows, err)
 		}
 		c.PassageEnds = columns[i].PassageEnds
 		retyped[i] = c
@@ -123,11 +123,11 @@ func (t Retyper) wantsFloat(c *format.Column) bool {
 
 // encodeCategories converts c to an int64 column of category codes. It returns an error if c contains an unknown
 // category.
-func (t Retyper) encode(c format.Column) (format.Column, error) {
-	names, null, err := t.names(c)
-	codes, of := make([]int64, c.Rows), t.codes[c.Name]
+func (t Retyper) encodeCategories(c format.Column) (format.Column, error) {
+	names, null, err := t.categoryNames(c)
+	codes, codeByName := make([]int64, c.Rows), t.codes[c.Name]
 	for i, name := range names {
-		if code, ok := of[name]; !null[i] && !ok {
+		if code, ok := codeByName[name]; !null[i] && !ok {
 			return c, fmt.Errorf("column %q contains unknown category %q; %s", c.Name, name, t.Advice)
 		} else if !null[i] {
 			codes[i] = code

@@ -40,7 +40,7 @@ func (s Seen) Add(r Options, columns []format.Column) error {
 		if _, ok := r.Categories[c.Name]; !ok {
 			continue
 		}
-		names, null, err := r.names(c)
+		names, null, err := r.categoryNames(c)
 		s.Classes[c.Name] = c.Classes
 		if s.Names[c.Name] == nil {
 			s.Names[c.Name] = map[string]bool{}

@@ -15,7 +15,7 @@ import (
 )
 
 // skipBadOption is the option name to mention in errors about bad data.
-const skipBad = "Options.SkipBad"
+const skipBadOption = "Options.SkipBad"
 
 // badRows tracks the rows and files that were skipped, and enforces the Options.SkipBad limit. Each counts only once,
 // even if it is read repeatedly.
@@ -39,31 +39,31 @@ type badRow struct {
 type badKind int
 
 const (
-	undecodable badKind = iota // decoding failed; row is the row number in the file
-	refused                    // the caller rejected the row; row is numbered as in a Span
+	undecodable      badKind = iota // decoding failed; row is the row number in the file
+	rejectedByCaller                // the caller rejected the row; row is numbered as in a Span
 	restOfFile
 )
 
-var errTooMany = errors.New("too many bad rows")
+var errTooManyBadRows = errors.New("too many bad rows")
 
 // add records a bad row, and returns an error if that would exceed the limit. Rows that are already recorded are
 // ignored. It reports cause and the optional warning while holding the mutex, so that no other scanner can pass the
 // row before it has been reported.
-func (b *badRows) add(at badRow, why error, warning string) error {
+func (b *badRows) add(row badRow, cause error, warning string) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	switch {
-	case b.seen[at]:
+	case b.seen[row]:
 		return nil
 	case b.limit <= 0:
-		return fmt.Errorf("%w; to skip bad rows and files, set %s", why, skipBad)
+		return fmt.Errorf("%w; to skip bad rows and files, set %s", cause, skipBadOption)
 	case len(b.seen) >= b.limit:
 		return format.Mark(fmt.Errorf("the number of bad rows exceeds the limit of %d set by %s: %w",
-			b.limit, skipBad, why), errTooMany)
+			b.limit, skipBadOption, cause), errTooManyBadRows)
 	}
-	b.seen[at] = true
+	b.seen[row] = true
 	if b.report != nil {
-		b.report(why)
+		b.report(cause)
 	}
 	if warning != "" {
 		b.warn(warning)
@@ -73,40 +73,40 @@ func (b *badRows) add(at badRow, why error, warning string) error {
 
 // addUndecodable implements format.Mode.Skip.
 func (b *badRows) addUndecodable(bad *format.RowError) error {
-	b.noteUndecodable(bad.File, bad.Row)
+	b.recordUndecodable(bad.File, bad.Row)
 	return b.add(badRow{bad.File, bad.Row, undecodable}, bad, "")
 }
 
 // Skip records that the caller cannot use a row of the named unit. It returns an error unless Options.SkipBad allows
 // the row to be skipped.
-func (s *Stream) Skip(name string, row int, why error) error {
-	return s.bad.add(badRow{name, row, refused}, &format.RowError{File: s.FullName(name), Row: row, Err: why}, "")
+func (s *Stream) Skip(name string, row int, cause error) error {
+	return s.bad.add(badRow{name, row, rejectedByCaller}, &format.RowError{File: s.FullName(name), Row: row, Err: cause}, "")
 }
 
 // skipRest handles a failure to read the named unit at row first. It returns nil if the rest of the unit may be
 // skipped, and otherwise the error that ends the scan.
-func (s *Stream) skipRest(ctx context.Context, name string, first int, why error) error {
+func (s *Stream) skipRest(ctx context.Context, name string, first int, cause error) error {
 	switch {
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
-	case needsAllRows(why) && fault.KindOf(why) != fault.BadOption:
-		return fmt.Errorf("shards: %w; %s", why, useIndex)
-	case s.Exact || !s.isSkippable(ctx, s.byName[name], why):
-		return fmt.Errorf("shards: %w", why)
+	case isInferenceError(cause) && fault.KindOf(cause) != fault.BadOption:
+		return fmt.Errorf("shards: %w; %s", cause, useIndexAdvice)
+	case s.Exact || !s.isSkippable(ctx, s.byName[name], cause):
+		return fmt.Errorf("shards: %w", cause)
 	}
 	path := s.FullName(name)
-	return s.countRest(path, s.bad.inFile(path, first), why)
+	return s.recordSkippedRest(path, s.bad.rowInFile(path, first), cause)
 }
 
 // skipMissingFiles counts each file that was expected but missing from the listing toward the Options.SkipBad limit.
-func (s *Stream) skipLost() error {
+func (s *Stream) skipMissingFiles() error {
 	for _, f := range s.Lost {
 		first := s.Units[0].path
 		// its absence may have changed the common root directory, and thus all unit names
 		if f.Name < first && filepath.Dir(f.Name) != filepath.Dir(first) {
 			return fmt.Errorf("shards: %w", f.Err)
 		}
-		if err := s.countRest(f.Name, 0, f.Err); err != nil {
+		if err := s.recordSkippedRest(f.Name, 0, f.Err); err != nil {
 			return err
 		}
 	}
@@ -115,23 +115,23 @@ func (s *Stream) skipLost() error {
 
 // recordSkippedRest counts the remainder of a file, starting at row first, as one bad row. That row may precede the
 // actual corruption, because a decoder that fails discards its current block.
-func (s *Stream) countRest(path string, first int, why error) error {
-	warning := fmt.Sprintf("from row %d on, the rest of the file is skipped and counts as one bad row: %v", first, why)
-	if missing, ok := source.Missing(why); ok { // use the same text regardless of how the missing file was detected
+func (s *Stream) recordSkippedRest(path string, first int, cause error) error {
+	warning := fmt.Sprintf("from row %d on, the rest of the file is skipped and counts as one bad row: %v", first, cause)
+	if missing, ok := source.MissingFile(cause); ok { // use the same text regardless of how the missing file was detected
 		warning = missing.Name + " is missing; the rest of the file is skipped and counts as one bad row"
 	}
-	if err := s.bad.add(badRow{file: path, kind: restOfFile}, format.Mark(why, fault.ErrWarned), warning); err != nil {
+	if err := s.bad.add(badRow{file: path, kind: restOfFile}, format.Mark(cause, fault.ErrWarned), warning); err != nil {
 		return fmt.Errorf("shards: %w", err)
 	}
 	return nil
 }
 
 // useIndexAdvice is appended to errors that occur because column types were inferred from the first rows only.
-const useIndex = "a stream infers column types from its first rows only; " +
+const useIndexAdvice = "a stream infers column types from its first rows only; " +
 	"to infer them from all rows, run shardfeed index and stream the index"
 
 // isInferenceError reports whether err means that a valid row does not match the types inferred from the first rows.
-func needsAllRows(err error) bool {
+func isInferenceError(err error) bool {
 	return errors.Is(err, format.ErrType) || errors.Is(err, format.ErrIrregular)
 }
 
@@ -146,16 +146,16 @@ func (s *Stream) isSkippable(ctx context.Context, u *Unit, err error) bool {
 	if errors.Is(err, errUnlisted) {
 		return true
 	}
-	if missing, ok := source.Missing(err); ok {
+	if missing, ok := source.MissingFile(err); ok {
 		return s.isLost(ctx, u, missing)
 	}
-	_, failed := errors.AsType[storeError](err)
-	_, system := errors.AsType[syscall.Errno](err) // such as a full disk for temporary files
-	if failed || system || ctx.Err() != nil {
+	_, isStorageErr := errors.AsType[storageError](err)
+	_, isErrno := errors.AsType[syscall.Errno](err) // such as a full disk for temporary files
+	if isStorageErr || isErrno || ctx.Err() != nil {
 		return false
 	}
-	for _, sound := range []error{errTooMany, format.ErrType, format.ErrInColumn, format.ErrUnstreamable, source.ErrPointer} {
-		if errors.Is(err, sound) {
+	for _, fatal := range []error{errTooManyBadRows, format.ErrType, format.ErrInColumn, format.ErrUnstreamable, source.ErrLFSPointer} {
+		if errors.Is(err, fatal) {
 			return false
 		}
 	}
@@ -169,28 +169,28 @@ func (s *Stream) isLost(ctx context.Context, u *Unit, missing source.File) bool 
 	if u != nil && len(u.files) > 0 && !s.Format.Folder {
 		near = u.files[0]
 	}
-	numbers := source.Witnesses(near, s.listed)
+	numbers := source.FilesToProbe(near, s.numFiles)
 	if len(numbers) == 0 {
 		return false
 	}
-	witnesses, err := s.filesOf(ctx, numbers)
+	witnesses, err := s.filesByNumber(ctx, numbers)
 	return err == nil && source.ConfirmLost(ctx, missing, witnesses) == nil
 }
 
 var errUnlisted = errors.New("the file is not in the dataset's file list")
 
 // storageError wraps a failure of the disk or server, to distinguish it from corrupt data.
-type storeError struct{ error }
+type storageError struct{ error }
 
-func (e storeError) Unwrap() error { return e.error }
+func (e storageError) Unwrap() error { return e.error }
 
 // detectStorageErrors calls read. If read fails after a disk or server error, it returns that underlying error as a
 // storageError, because a decoder may misreport it as corrupt data.
-func watch(ctx context.Context, read func(context.Context) error) error {
+func detectStorageErrors(ctx context.Context, read func(context.Context) error) error {
 	var first atomic.Pointer[error]
 	err := read(source.WatchFailures(ctx, func(err error) { first.CompareAndSwap(nil, &err) }))
 	if cause := first.Load(); err != nil && cause != nil {
-		return storeError{fault.MarkUnreadable(*cause)}
+		return storageError{fault.MarkUnreadable(*cause)}
 	}
 	return err
 }

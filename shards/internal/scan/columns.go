@@ -18,96 +18,96 @@ import (
 
 // streamSchema is the schema of a stream, inferred from its first rows (the head). It checks later blocks of rows,
 // and converts them to that schema.
-type columns struct {
-	types    []format.Column // types of the selected columns
-	required []bool          // whether each column in types is expected in every file
-	numbers  map[string]int  // maps a column name to its index in types
-	all      []string        // names of all columns, including unselected ones
-	first    string          // file that the schema was inferred from
-	surveyed []format.Column // all columns of firstFile; nil if Config.SavedSchema is set
+type streamSchema struct {
+	types            []format.Column // types of the selected columns
+	required         []bool          // whether each column in types is expected in every file
+	indexByName      map[string]int  // maps a column name to its index in types
+	allNames         []string        // names of all columns, including unselected ones
+	firstFile        string          // file that the schema was inferred from
+	firstFileColumns []format.Column // all columns of firstFile; nil if Config.SavedSchema is set
 
-	wanted  format.Wanted
-	reading mapped.Options
-	whole   bool        // Options.Whole: values are not flattened, and types may vary between windows
-	exact   bool        // see Config.Exact
-	mixes   bool        // whether one column may mix value types, as in JSON
-	omits   atomic.Bool // set by Stream.OmitOddColumns
-	needed  sync.Map    // set of column names passed to Stream.RequireColumn
-	warn    func(string)
-	leftOut once.Keys // deduplicates warnings about ignored or retyped columns
-	lacking once.Keys // deduplicates warnings about columns missing from a file
+	wanted           format.Wanted
+	readOptions      mapped.Options
+	whole            bool        // Options.Whole: values are not flattened, and types may vary between windows
+	exact            bool        // see Config.Exact
+	allowsMixedTypes bool        // whether one column may mix value types, as in JSON
+	omitMismatched   atomic.Bool // set by Stream.OmitOddColumns
+	needed           sync.Map    // set of column names passed to Stream.RequireColumn
+	warn             func(string)
+	ignoredWarnings  once.Keys // deduplicates warnings about ignored or retyped columns
+	missingWarnings  once.Keys // deduplicates warnings about columns missing from a file
 
-	warnOfUnrelated sync.Once
+	unrelatedWarning sync.Once
 }
 
 // isUnrelated reports whether b starts a file whose columns suggest that it belongs to a different table than the
 // stream's first file. The first such file causes a warning.
-func (h *columns) isUnrelated(b block) bool {
-	if b.row > 0 || b.path == h.first || b.folder {
+func (h *streamSchema) isUnrelated(b block) bool {
+	if b.row > 0 || b.path == h.firstFile || b.isFolder {
 		return false
 	}
 	var schemas decode.Schemas
-	schemas.Add(h.first, h.surveyed)
+	schemas.Add(h.firstFile, h.firstFileColumns)
 	schemas.Add(b.path, b.columns)
 	warning := schemas.Warning()
 	if warning != "" {
-		h.warnOfUnrelated.Do(func() { h.warn(warning) })
+		h.unrelatedWarning.Do(func() { h.warn(warning) })
 	}
 	return warning != ""
 }
 
 // alignColumns returns the columns of b in schema order, filling missing columns with nulls. It returns an error for
 // a missing, unexpected or unreadable column, unless the options allow it.
-func (h *columns) choose(b *block) ([]format.Column, error) {
-	mayDiffer := !h.isUnrelated(*b) && h.mayDiffer()
-	chosen := make([]format.Column, len(h.types))
+func (h *streamSchema) alignColumns(b *block) ([]format.Column, error) {
+	mayDiffer := !h.isUnrelated(*b) && h.filesMayDiffer()
+	aligned := make([]format.Column, len(h.types))
 	has := make([]bool, len(h.types))
 	for _, c := range b.columns {
-		i, known := h.numbers[c.Name]
+		i, known := h.indexByName[c.Name]
 		if !known {
-			if err := h.checkNew(c, *b, mayDiffer); err != nil {
+			if err := h.checkNewColumn(c, *b, mayDiffer); err != nil {
 				return nil, err
 			}
 			continue
 		}
 		if c.Fault != "" {
-			if !mayDiffer || !h.omitsOdd() {
-				return nil, faultIn(c, b.path)
+			if !mayDiffer || !h.shouldOmitMismatched() {
+				return nil, columnError(c, b.path)
 			}
-			c = format.Faulty(c.Name, b.rows(), faultIn(c, b.path))
+			c = format.UnreadableColumn(c.Name, b.rows(), columnError(c, b.path))
 		}
 		if c.Note != "" {
 			h.warn(b.path + ": " + c.Note)
 		}
-		chosen[i], has[i] = c, true
+		aligned[i], has[i] = c, true
 	}
-	nulls := format.Skipped(b.rows())
+	nulls := format.NullColumnFactory(b.rows())
 	for i, t := range h.types {
 		if has[i] {
 			continue
 		}
-		chosen[i] = nulls(t.Name)
-		if !h.required[i] || slices.Contains(b.opening, t.Name) {
+		aligned[i] = nulls(t.Name)
+		if !h.required[i] || slices.Contains(b.initialColumns, t.Name) {
 			continue
 		}
-		lacks := fault.Optionf("shards: file %s is missing column %q, which is present in %s; "+
+		missingErr := fault.Optionf("shards: file %s is missing column %q, which is present in %s; "+
 			"list only the columns common to all files in Options.Columns, "+
-			"or make the column optional by specifying its type in Options.Types", b.path, t.Name, h.first)
+			"or make the column optional by specifying its type in Options.Types", b.path, t.Name, h.firstFile)
 		switch {
-		case mayDiffer && h.omitsOdd():
-			chosen[i].Fault = lacks.Error()
-		case b.row == 0 && (!mayDiffer || !h.reading.Nulls):
-			return nil, lacks
-		case mayDiffer && h.reading.Nulls:
-			b.lacks = append(b.lacks, t.Name)
-			h.warnOfLack(b.path, t.Name)
+		case mayDiffer && h.shouldOmitMismatched():
+			aligned[i].Fault = missingErr.Error()
+		case b.row == 0 && (!mayDiffer || !h.readOptions.Nulls):
+			return nil, missingErr
+		case mayDiffer && h.readOptions.Nulls:
+			b.missingColumns = append(b.missingColumns, t.Name)
+			h.warnMissingColumn(b.path, t.Name)
 		}
 	}
-	return chosen, nil
+	return aligned, nil
 }
 
 // columnError returns c.Fault, the reason why column c is unreadable, as an error that mentions path.
-func faultIn(c format.Column, path string) error {
+func columnError(c format.Column, path string) error {
 	text := c.Fault
 	if !strings.Contains(text, path) {
 		text = path + ": " + text
@@ -122,21 +122,21 @@ const splitAdvice = "open the files with and without this column as separate str
 // checkNewColumn handles a column that is not in the stream's schema. If mayDiffer is true, the column is ignored
 // with a warning, because an unused column must not abort a long run. With Options.Whole, so is a JSON key that only
 // some rows have. Otherwise it returns an error.
-func (h *columns) checkNew(c format.Column, b block, mayDiffer bool) error {
+func (h *streamSchema) checkNewColumn(c format.Column, b block, mayDiffer bool) error {
 	isKey := h.exact && c.Name != "" // a shards.Table would include this key, even if it is always null
 	isIgnorable := c.Kind == "" && c.Fault == "" && !isKey
 	if !h.wanted.Has(c.Name) || isIgnorable {
 		return nil
 	}
 	if _, isNeeded := h.needed.Load(c.Name); isNeeded {
-		return fault.Optionf("shards: %s: cannot stream column %q because it is missing from the first rows of %s; "+splitAdvice, b.path, c.Name, h.first)
+		return fault.Optionf("shards: %s: cannot stream column %q because it is missing from the first rows of %s; "+splitAdvice, b.path, c.Name, h.firstFile)
 	}
-	allowsOptionalKeys := h.whole && h.mixes && !h.exact
+	allowsOptionalKeys := h.whole && h.allowsMixedTypes && !h.exact
 	isMissingInSomeRows := func() bool { return b.row > 0 || slices.Contains(c.Null, true) }
 	if mayDiffer || allowsOptionalKeys && isMissingInSomeRows() {
-		h.leftOut.Do(c.Name, func() {
+		h.ignoredWarnings.Do(c.Name, func() {
 			advice := fmt.Sprintf("specify the column type in Options.Types (%s)", h.typeNames())
-			if slices.Contains(h.reading.Optional, c.Name) {
+			if slices.Contains(h.readOptions.Optional, c.Name) {
 				advice = splitAdvice
 			}
 			h.warn(fmt.Sprintf("%s: column %q is ignored because it is missing from the first rows of the stream; "+
@@ -146,36 +146,36 @@ func (h *columns) checkNew(c format.Column, b block, mayDiffer bool) error {
 	}
 	return fault.Optionf("shards: file %s has an unexpected column %q, which is missing from the first rows of %s; "+
 		"to read it, specify its type (%s) in Options.Types; to skip it, list the other columns in Options.Columns",
-		b.path, c.Name, h.first, h.typeNames())
+		b.path, c.Name, h.firstFile, h.typeNames())
 }
 
 // convertRows returns rows [b.start, end) of the aligned columns, converted to the schema's types. With Options.Whole
 // it only checks the types, and unifyTypes converts them once the window is complete.
-func (h *columns) conform(chosen []format.Column, b block, end int) ([]format.Column, error) {
-	rows := make([]format.Column, len(chosen))
-	for i := range chosen {
-		c, to := sliceRows(chosen[i], b.from, end), h.types[i]
+func (h *streamSchema) convertRows(aligned []format.Column, b block, end int) ([]format.Column, error) {
+	rows := make([]format.Column, len(aligned))
+	for i := range aligned {
+		c, to := sliceRows(aligned[i], b.start, end), h.types[i]
 		ok := true
 		switch {
 		case c.Fault != "": // the column will be omitted from the window
 		case decode.SameType(&c, &to) && slices.Equal(c.Classes, to.Classes) && h.whole:
 		case h.exact && c.Kind != "":
 			if c, ok = convertExactly(c, to); !ok {
-				return nil, h.widens(chosen[i], to, b)
+				return nil, h.widerTypeError(aligned[i], to, b)
 			}
 		case h.whole && to.Kind == "":
 		case h.whole && c.Kind != "":
 			_, err := format.Merge(to, c)
-			ok = err == nil || h.mixes || h.mayDiffer() && tellsItsType(c) && tellsItsType(to)
+			ok = err == nil || h.allowsMixedTypes || h.filesMayDiffer() && isSelfDescribing(c) && isSelfDescribing(to)
 		default:
 			c, ok = convert(c, decode.StoredType(to))
 		}
 		if !ok {
-			err := h.mismatch(chosen[i], to, b)
-			if !h.omitsOdd() {
+			err := h.typeMismatchError(aligned[i], to, b)
+			if !h.shouldOmitMismatched() {
 				return nil, err
 			}
-			c = format.Faulty(to.Name, end-b.from, err)
+			c = format.UnreadableColumn(to.Name, end-b.start, err)
 		}
 		if c.Fault != "" {
 			why := c.Fault
@@ -188,45 +188,45 @@ func (h *columns) conform(chosen []format.Column, b block, end int) ([]format.Co
 }
 
 // convert converts column c to the target type, and reports whether the conversion was lossless.
-func convert(c, to format.Column) (format.Column, bool) {
+func convert(c, target format.Column) (format.Column, bool) {
 	if c.Kind == "" {
-		return c.As(to), true
+		return c.As(target), true
 	}
-	both, err := format.Merge(to, c)
-	if err != nil || both.Kind != to.Kind || !slices.Equal(both.Shape, to.Shape) {
+	common, err := format.Merge(target, c)
+	if err != nil || common.Kind != target.Kind || !slices.Equal(common.Shape, target.Shape) {
 		return c, false
 	}
-	if c.Kind == ipcfile.Number && to.Kind == ipcfile.Number && !c.FitsExactly(to.Type) {
+	if c.Kind == ipcfile.Number && target.Kind == ipcfile.Number && !c.FitsExactly(target.Type) {
 		return c, false
 	}
-	c, err = c.Convert(to)
+	c, err = c.Convert(target)
 	return c, err == nil
 }
 
 // typeMismatchError returns the error for column c of block b, whose type is incompatible with the expected type
 // want.
-func (h *columns) mismatch(c, to format.Column, b block) error {
-	bothNumeric := c.Kind == ipcfile.Number && to.Kind == ipcfile.Number
-	bothPlainScalars := bothNumeric && len(c.Shape)+len(to.Shape) == 0 && c.Unit+to.Unit == 0
+func (h *streamSchema) typeMismatchError(c, want format.Column, b block) error {
+	bothNumeric := c.Kind == ipcfile.Number && want.Kind == ipcfile.Number
+	bothPlainScalars := bothNumeric && len(c.Shape)+len(want.Shape) == 0 && c.Unit+want.Unit == 0
 	switch {
-	case c.Kind == to.Kind && !slices.Equal(c.Classes, to.Classes):
+	case c.Kind == want.Kind && !slices.Equal(c.Classes, want.Classes):
 		return fault.Optionf("shards: %s: column %q has classes %q in this file, but %q in %s; "+
-			"list all class names for the column in Options.Categories", b.path, c.Name, c.Classes, to.Classes, h.first)
-	case to.Kind == "" || bothPlainScalars:
+			"list all class names for the column in Options.Categories", b.path, c.Name, c.Classes, want.Classes, h.firstFile)
+	case want.Kind == "" || bothPlainScalars:
 		return fault.Optionf("shards: %s: column %q has type %v, but was %v in the first rows of %s; "+
-			"use Options.Types to specify a type that can represent all values of the column", b.path, c.Name, c, to, h.first)
+			"use Options.Types to specify a type that can represent all values of the column", b.path, c.Name, c, want, h.firstFile)
 	}
 	return fault.Optionf("shards: %s: column %q has type %v, but was %v in the first rows of %s; "+
-		"convert the column to a single type, or exclude it with Options.Columns (%s)", b.path, c.Name, c, to, h.first, useIndex)
+		"convert the column to a single type, or exclude it with Options.Columns (%s)", b.path, c.Name, c, want, h.firstFile, useIndexAdvice)
 }
 
 // unifyTypes converts all runs of rows in a window to common column types, and returns those types.
-func (h *columns) unify(runs []run) []format.Column {
+func (h *streamSchema) unifyTypes(runs []run) []format.Column {
 	types := make([]format.Column, len(h.types))
 	for i, t := range h.types {
 		types[i] = decode.StoredType(t)
 		if h.whole {
-			types[i] = unifyWhole(t, runs, i)
+			types[i] = unifyColumn(t, runs, i)
 		}
 	}
 	return types
@@ -234,23 +234,23 @@ func (h *columns) unify(runs []run) []format.Column {
 
 // unifyColumn converts column i of every run to a type that is compatible with all of their values and with
 // schemaType, and returns that type.
-func unifyWhole(head format.Column, runs []run, i int) format.Column {
-	to, err := head, error(nil)
+func unifyColumn(schemaType format.Column, runs []run, i int) format.Column {
+	to, err := schemaType, error(nil)
 	for k := 0; k < len(runs) && err == nil; k++ {
 		if c := &runs[k].columns[i]; !decode.SameType(c, &to) {
 			to, err = format.Merge(to, *c)
 		}
 	}
 	to = decode.StoredType(to)
-	to.Index, to.Path = head.Index, head.Path
+	to.Index, to.Path = schemaType.Index, schemaType.Path
 	converted := make([]format.Column, len(runs))
 	ok := err == nil
 	for k := 0; k < len(runs) && ok; k++ {
 		converted[k], ok = convert(runs[k].columns[i], to)
 	}
 	if !ok { // fall back to dynamically typed values
-		to = format.BytesColumn(head.Name, ipcfile.Value)
-		to.Index, to.Path = head.Index, head.Path
+		to = format.BytesColumn(schemaType.Name, ipcfile.Value)
+		to.Index, to.Path = schemaType.Index, schemaType.Path
 	}
 	for k := range runs {
 		if !ok {
@@ -263,7 +263,7 @@ func unifyWhole(head format.Column, runs []run, i int) format.Column {
 
 // attachColumnNames sets window.AllNames, so that error messages can list all of the stream's columns, including
 // unselected ones.
-func (h *columns) nameAll(window *ipcfile.File) error {
-	window.AllNames = func() []string { return h.all }
+func (h *streamSchema) attachColumnNames(window *ipcfile.File) error {
+	window.AllNames = func() []string { return h.allNames }
 	return nil
 }

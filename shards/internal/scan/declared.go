@@ -9,7 +9,7 @@ import (
 // does not declare types.
 func (s *Stream) DeclaredTypes() ([]coltype.Type, error) {
 	for i := 0; i < len(s.Units) && s.Format.RichTypes; i++ {
-		parts, err := s.partsOf(source.Peeking(s.ctx), &s.Units[i])
+		parts, err := s.openUnit(source.WithPeeking(s.ctx), &s.Units[i])
 		if err != nil {
 			return nil, err
 		}

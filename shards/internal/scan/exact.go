@@ -20,9 +20,9 @@ type Known struct {
 }
 
 // SaveSchema returns the stream's schema, for use as Config.SavedSchema in other streams over the same files.
-func (s *Stream) Learned() *Known {
-	h := s.columns
-	k := &Known{Shared: s.set.Shared, Types: format.Store(h.types), All: h.all, First: h.first, Stays: s.stays}
+func (s *Stream) SaveSchema() *Known {
+	h := s.schema
+	k := &Known{Shared: s.set.Shared, Types: format.ToStored(h.types), All: h.allNames, First: h.firstFile, Stays: s.jsonColumns}
 	if k.Shared != nil {
 		k.Large = k.Shared.CSV.Large
 	}
@@ -30,39 +30,39 @@ func (s *Stream) Learned() *Known {
 }
 
 // restoreSchema sets the stream's schema from saved, instead of inferring it from the first rows.
-func (s *Stream) restore(k *Known) {
-	s.keepJSON(k.Stays)
-	h := s.newColumns(k.First)
-	h.types = format.Restore(k.Types)
+func (s *Stream) restoreSchema(saved *Known) {
+	s.keepJSON(saved.Stays)
+	h := s.newSchema(saved.First)
+	h.types = format.FromStored(saved.Types)
 	h.required = make([]bool, len(h.types))
-	h.all = k.All
-	h.reading.Warn = nil // the original stream has already emitted these warnings
+	h.allNames = saved.All
+	h.readOptions.Warn = nil // the original stream has already emitted these warnings
 	for i, c := range h.types {
-		h.numbers[c.Name] = i
+		h.indexByName[c.Name] = i
 	}
-	s.columns = h
+	s.schema = h
 }
 
 // convertExactly converts column c to the target type. It returns false if c needs a wider type: a shards.Table would
 // widen the earlier rows too, but a stream has already delivered them.
-func convertExactly(c, head format.Column) (format.Column, bool) {
-	both, err := format.Merge(head, c)
-	if err != nil || !decode.SameType(&both, &head) || !slices.Equal(both.Classes, head.Classes) {
+func convertExactly(c, target format.Column) (format.Column, bool) {
+	common, err := format.Merge(target, c)
+	if err != nil || !decode.SameType(&common, &target) || !slices.Equal(common.Classes, target.Classes) {
 		return c, false
 	}
-	return convert(c, decode.StoredType(head))
+	return convert(c, decode.StoredType(target))
 }
 
 // widerTypeError returns the error for column c of block b, which needs a wider type than the inferred type want.
-func (h *columns) widens(c, head format.Column, b block) error {
-	if c.Kind == head.Kind && !slices.Equal(c.Classes, head.Classes) {
-		return h.mismatch(c, head, b)
+func (h *streamSchema) widerTypeError(c, want format.Column, b block) error {
+	if c.Kind == want.Kind && !slices.Equal(c.Classes, want.Classes) {
+		return h.typeMismatchError(c, want, b)
 	}
 	const text = "shards: %s: column %q has type %v, but was %s in the first rows of %s; " +
 		"specify a type that can represent all values in Options.Types (%s), or list only the columns you need in Options.Columns"
 	before := "always null"
-	if head.Kind != "" {
-		before = head.String()
+	if want.Kind != "" {
+		before = want.String()
 	}
-	return fault.Optionf(text, b.path, c.Name, c, before, h.first, h.typeNames())
+	return fault.Optionf(text, b.path, c.Name, c, before, h.firstFile, h.typeNames())
 }

@@ -25,24 +25,24 @@ const (
 )
 
 // schemaSample accumulates column types and statistics from the first rows of a stream, for schema inference.
-type survey struct {
+type schemaSample struct {
 	types        []format.Column
-	values       map[string]int // number of non-null rows in each column
+	nonNullRows  map[string]int // number of non-null rows in each column
 	rows, blocks int
 	bytes        int
 }
 
-var errEnough = errors.New("reading stopped early because enough rows were read to infer the column types")
+var errSampleComplete = errors.New("reading stopped early because enough rows were read to infer the column types")
 
 // add adds the rows of b to the sample. It returns errSampleComplete once the sample is large enough.
-func (v *survey) add(b block) error {
+func (v *schemaSample) add(b block) error {
 	columns := slices.DeleteFunc(slices.Clone(b.columns), func(c format.Column) bool { return c.Name == "" && c.Kind == "" })
 	v.types = decode.Merge(v.types, columns, format.Merge, b.path)
 	for _, c := range columns {
-		v.values[c.Name] += c.Rows
+		v.nonNullRows[c.Name] += c.Rows
 		for _, null := range c.Null {
 			if null {
-				v.values[c.Name]--
+				v.nonNullRows[c.Name]--
 			}
 		}
 		v.bytes += len(c.Data)
@@ -50,30 +50,30 @@ func (v *survey) add(b block) error {
 	v.rows += b.rows()
 	v.blocks++
 	if v.bytes >= headBytes || v.blocks >= headBlocks {
-		return errEnough
+		return errSampleComplete
 	}
 	return nil
 }
 
 // readHead infers the stream's schema from the first non-empty unit, and returns the rows that it examined.
 func (s *Stream) readHead() (*Window, error) {
-	peeking := source.Peeking(s.ctx) // keeps the fetched bytes for later reads
+	peekCtx := source.WithPeeking(s.ctx) // keeps the fetched bytes for later reads
 	for i := range s.Units {
 		u := &s.Units[i]
-		v, err := s.surveyRegular(source.Streaming(peeking), u)
+		sample, err := s.inferSchema(source.WithStreaming(peekCtx), u)
 		if err != nil {
 			return nil, err
 		}
-		if v.rows == 0 {
+		if sample.rows == 0 {
 			continue
 		}
-		if s.columns, err = s.columnsOf(v, u); err != nil {
+		if s.schema, err = s.buildSchema(sample, u); err != nil {
 			return nil, err
 		}
-		scanner := s.Scan(peeking, []string{u.Name}, 0, Limit{Rows: v.rows})
+		scanner := s.Scan(peekCtx, []string{u.Name}, 0, Limit{Rows: sample.rows})
 		defer scanner.Close()
 		head, err := scanner.Next()
-		s.columns.reading.Warn = nil // other windows would repeat the head's warnings
+		s.schema.readOptions.Warn = nil // other windows would repeat the head's warnings
 		return head, err
 	}
 	return nil, fmt.Errorf("shards: %s has no rows that can be read; a stream requires at least one row", s.Path)
@@ -81,33 +81,33 @@ func (s *Stream) readHead() (*Window, error) {
 
 // inferSchema infers column types from the first rows of u. If a JSON field has inconsistent types, it marks the
 // field to be kept as JSON text and reads the rows again, until no new such fields are found.
-func (s *Stream) surveyRegular(ctx context.Context, u *Unit) (*survey, error) {
-	stays := map[string]bool{}
+func (s *Stream) inferSchema(ctx context.Context, u *Unit) (*schemaSample, error) {
+	jsonColumns := map[string]bool{}
 	for column, name := range s.Declared {
 		if name == "json" {
-			stays[column] = true
+			jsonColumns[column] = true
 		}
 	}
 	for {
-		s.keepJSON(stays)
-		v, err := s.survey(ctx, u)
+		s.keepJSON(jsonColumns)
+		sample, err := s.sampleUnit(ctx, u)
 		if err != nil || !s.hasJSON || s.Index != nil {
-			return v, err
+			return sample, err
 		}
-		before := len(stays)
-		stays = maps.Clone(stays)
-		for _, name := range irregular(v.types) {
-			stays[name] = true
+		before := len(jsonColumns)
+		jsonColumns = maps.Clone(jsonColumns)
+		for _, name := range irregularColumns(sample.types) {
+			jsonColumns[name] = true
 		}
-		if len(stays) == before {
-			return v, nil
+		if len(jsonColumns) == before {
+			return sample, nil
 		}
 	}
 }
 
 // irregularColumns returns the names of the columns that must be kept as JSON text: those that already are JSON, have
 // conflicting types, or are objects in only some rows.
-func irregular(types []format.Column) (names []string) {
+func irregularColumns(types []format.Column) (names []string) {
 	objects := map[string]bool{}
 	for _, c := range types {
 		for i := range len(c.Name) {
@@ -131,18 +131,18 @@ func (s *Stream) keepJSON(columns map[string]bool) {
 	if s.Index != nil { // the index's format.Plan already decides this
 		return
 	}
-	s.stays = columns
+	s.jsonColumns = columns
 	wanted := s.set.Wanted
 	s.set.Mode.StaysJSON = func(column string) bool {
-		within := func(name string) bool { return strings.HasPrefix(name, column+".") }
-		return (columns[column] || !wanted.Has(column)) && !slices.ContainsFunc(wanted, within)
+		isNested := func(name string) bool { return strings.HasPrefix(name, column+".") }
+		return (columns[column] || !wanted.Has(column)) && !slices.ContainsFunc(wanted, isNested)
 	}
 }
 
 // sampleUnit reads the first blocks of u, and collects their column types. A decoding error after the first block is
 // ignored here, and left for a Scanner to report.
-func (s *Stream) survey(ctx context.Context, u *Unit) (*survey, error) {
-	v := &survey{values: map[string]int{}}
+func (s *Stream) sampleUnit(ctx context.Context, u *Unit) (*schemaSample, error) {
+	v := &schemaSample{nonNullRows: map[string]int{}}
 	err := s.readUnit(ctx, u.Name, 0, s.indexedTypes(), func(b block) error {
 		for _, c := range b.columns {
 			if c.Note != "" && s.set.Wanted.Has(c.Name) { // warn now: the note is not repeated once the column is kept as JSON
@@ -151,7 +151,7 @@ func (s *Stream) survey(ctx context.Context, u *Unit) (*survey, error) {
 		}
 		return v.add(b)
 	})
-	_, isStorageErr := errors.AsType[storeError](err)
+	_, isStorageErr := errors.AsType[storageError](err)
 	hasUsableSample := v.rows > 0 && !isStorageErr && ctx.Err() == nil
 	if err == nil || hasUsableSample {
 		return v, nil
@@ -168,10 +168,10 @@ func (s *Stream) indexedTypes() []format.Column {
 	if s.set.FileNames {
 		stored = format.WithFileName(stored)
 	}
-	types := format.Restore(stored)
+	types := format.FromStored(stored)
 	for i, c := range types {
 		if s.retyper.Categories[c.Name] != nil {
-			types[i] = retype.AsNames(c)
+			types[i] = retype.AsText(c)
 		}
 	}
 	return s.retyper.Columns(types)
@@ -179,79 +179,79 @@ func (s *Stream) indexedTypes() []format.Column {
 
 // newSchema returns an empty schema with the stream's options. firstFile is the file that the types are inferred
 // from.
-func (s *Stream) newColumns(first string) *columns {
-	h := &columns{numbers: map[string]int{}, first: first, wanted: s.set.Wanted, reading: s.Options.Reading(s.Format), warn: s.warn}
-	h.whole = h.reading.Whole
+func (s *Stream) newSchema(firstFile string) *streamSchema {
+	h := &streamSchema{indexByName: map[string]int{}, firstFile: firstFile, wanted: s.set.Wanted, readOptions: s.Options.ReadOptions(s.Format), warn: s.warn}
+	h.whole = h.readOptions.Whole
 	h.exact = s.Exact
-	h.mixes = s.hasJSON
+	h.allowsMixedTypes = s.hasJSON
 	return h
 }
 
 // buildSchema builds the stream's schema from a sample of the first rows of u, the index (if any) and the user's
 // options. It returns an error if a selected column is missing or unreadable.
-func (s *Stream) columnsOf(v *survey, u *Unit) (*columns, error) {
-	h := s.newColumns(u.path)
-	h.surveyed = slices.Clone(v.types)
-	keys, err := cache.FindKeys(s.ctx, s.Path, s.Index, s.Options, v.types)
+func (s *Stream) buildSchema(sample *schemaSample, u *Unit) (*streamSchema, error) {
+	h := s.newSchema(u.path)
+	h.firstFileColumns = slices.Clone(sample.types)
+	keys, err := cache.FindKeys(s.ctx, s.Path, s.Index, s.Options, sample.types)
 	if err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
 	}
-	h.reading.Order = format.OrderOf(keys)
+	h.readOptions.Order = format.ColumnOrder(keys)
 	types := s.indexedTypes()
 	if types == nil {
-		types = s.declare(v.types)
+		types = s.applyDeclaredTypes(sample.types)
 	}
 	for _, c := range types {
-		h.all = append(h.all, c.Name)
+		h.allNames = append(h.allNames, c.Name)
 		if !h.wanted.Has(c.Name) {
 			continue
 		}
 		if c.Fault != "" {
-			return nil, faultIn(c, u.path)
+			return nil, columnError(c, u.path)
 		}
-		h.numbers[c.Name] = len(h.types)
+		h.indexByName[c.Name] = len(h.types)
 		h.types = append(h.types, c.Empty())
-		h.required = append(h.required, s.Index == nil && !s.Exact && v.values[c.Name] == v.rows && !s.isOptional(c.Name))
+		h.required = append(h.required, s.Index == nil && !s.Exact && sample.nonNullRows[c.Name] == sample.rows && !s.isOptional(c.Name))
 		if h.whole && s.Format.ImageFolder && len(c.Classes) > 0 {
-			h.reading.ClassFolders = true
+			h.readOptions.ClassFolders = true
 		}
 	}
-	h.reading.Photos = format.Photos(h.types)
-	h.reading.OneLength = format.OneLength(h.types)
+	h.readOptions.ClassFolderColumns = format.FolderImageColumns(h.types)
+	h.readOptions.OneLength = format.EqualLengthColumns(h.types)
 	for i, c := range h.types {
 		// lists in later files may have different lengths
-		if len(c.Shape) > 0 && len(h.reading.Matrices) == 0 && h.reading.WantsLists(c.Name, c.OneLength) {
+		if len(c.Shape) > 0 && len(h.readOptions.Matrices) == 0 && h.readOptions.WantsLists(c.Name, c.OneLength) {
 			h.types[i].Shape = append([]int{-1}, c.Shape[1:]...)
 		}
 	}
 	if len(h.types) == 0 && h.wanted == nil {
 		return nil, fmt.Errorf("shards: %s: %w", u.path, format.ErrNoValue)
 	}
-	for _, name := range h.reading.Columns {
-		within := func(column string) bool { return strings.HasPrefix(column+".", name+".") }
-		if _, matrix := h.reading.Matrices[name]; !matrix && !slices.ContainsFunc(h.all, within) {
+	for _, name := range h.readOptions.Columns {
+		matchesName := func(column string) bool { return strings.HasPrefix(column+".", name+".") }
+		if _, matrix := h.readOptions.Matrices[name]; !matrix && !slices.ContainsFunc(h.allNames, matchesName) {
 			return nil, fault.Optionf("shards: Options.Columns: the first rows of %s have no column %q (available "+
 				"columns: %q); if the column appears only in later rows, specify its type in Options.Types (%s)",
-				u.path, name, h.all[:min(len(h.all), 50)], h.typeNames())
+				u.path, name, h.allNames[:min(len(h.allNames), 50)], h.typeNames())
 		}
 	}
 	if len(h.types) == 0 {
 		return nil, fault.Optionf("shards: Options.Matrices: the first rows of %s have none of the columns %v "+
-			"(available columns: %q)", u.path, h.wanted, h.all[:min(len(h.all), 50)])
+			"(available columns: %q)", u.path, h.wanted, h.allNames[:min(len(h.allNames), 50)])
 	}
 	return h, nil
 }
 
 // isOptional reports whether the user expects a column to be missing in some files.
 func (s *Stream) isOptional(column string) bool {
-	_, declared := declarable[s.Declared[column]]
+	_, declared := declarableTypes[s.Declared[column]]
 	_, number := s.Options.Read.Fill[column]
 	_, text := s.Options.Read.FillText[column]
 	return declared || number || text || slices.Contains(s.Options.Read.Optional, column)
 }
 
 // declarableTypes maps the type names allowed in Options.Types to column types.
-var declarable = map[string]format.Column{
+var declarableTypes = map[string]format.Column{
 	"bool":    {Column: batch.Column{Field: batch.Field{Type: batch.Uint8}}, Kind: ipcfile.Bool},
 	"int64":   format.NumberColumn("", batch.Int64),
 	"uint64":  format.NumberColumn("", batch.Uint64),
@@ -261,10 +261,10 @@ var declarable = map[string]format.Column{
 }
 
 // checkDeclaredTypes returns an error if Options.Types contains an unknown type name.
-func (s *Stream) checkDeclared() error {
+func (s *Stream) checkDeclaredTypes() error {
 	for _, column := range slices.Sorted(maps.Keys(s.Declared)) {
 		name := s.Declared[column]
-		if _, ok := declarable[name]; !ok && name != "category" {
+		if _, ok := declarableTypes[name]; !ok && name != "category" {
 			return fault.Optionf("shards: Options.Types: column %q has unknown type %q; "+
 				"use bool, int64, uint64, float64, string, category, or json for JSON objects and lists", column, name)
 		}
@@ -273,8 +273,8 @@ func (s *Stream) checkDeclared() error {
 }
 
 // typeNames returns the type names that error messages suggest for Options.Types.
-func (h *columns) typeNames() string {
-	if h.mixes {
+func (h *streamSchema) typeNames() string {
+	if h.allowsMixedTypes {
 		return "bool, int64, float64, string, or json for objects and lists"
 	}
 	return "bool, int64, float64 or string"
@@ -282,9 +282,9 @@ func (h *columns) typeNames() string {
 
 // applyDeclaredTypes applies Options.Types to the inferred column types. It overrides scalar numeric columns and
 // all-null columns, and appends declared columns that are missing.
-func (s *Stream) declare(types []format.Column) []format.Column {
+func (s *Stream) applyDeclaredTypes(types []format.Column) []format.Column {
 	for _, name := range slices.Sorted(maps.Keys(s.Declared)) {
-		to, ok := declarable[s.Declared[name]]
+		to, ok := declarableTypes[s.Declared[name]]
 		if !ok || s.retyper.Categories[name] != nil {
 			continue
 		}

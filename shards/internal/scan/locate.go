@@ -7,7 +7,7 @@ import (
 )
 
 // Locate implements shards.Stream.Locate.
-func (s *Stream) Locate(name string, row int) (file string, rowThere int) {
+func (s *Stream) Locate(name string, row int) (file string, rowInFile int) {
 	u := s.byName[name]
 	if u == nil {
 		return s.FullName(name), row
@@ -15,12 +15,12 @@ func (s *Stream) Locate(name string, row int) (file string, rowThere int) {
 	if u.parts != nil {
 		return s.Format.Locate(&u.parts[0], row)
 	}
-	return u.path, s.bad.inFile(u.path, row)
+	return u.path, s.bad.rowInFile(u.path, row)
 }
 
 // recordUndecodable records that a row of file failed to decode. Duplicates are ignored, since every scan of the file
 // reports the row again.
-func (b *badRows) noteUndecodable(file string, row int) {
+func (b *badRows) recordUndecodable(file string, row int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.undecodable == nil {
@@ -33,8 +33,8 @@ func (b *badRows) noteUndecodable(file string, row int) {
 
 // rowInFile converts goodRow, a row number that excludes undecodable rows, to the actual row number in file. A scan
 // decodes a file from the start, even when resuming, so all bad rows before a delivered row are known.
-func (b *badRows) inFile(file string, kept int) int {
+func (b *badRows) rowInFile(file string, goodRow int) int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.undecodable[file].InFile(kept)
+	return b.undecodable[file].RowInFile(goodRow)
 }

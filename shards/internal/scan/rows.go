@@ -7,9 +7,9 @@ import (
 // measureRows adds up the sizes of rows in [first, end), and stops after the row that reaches limit. It returns the
 // index after the last row counted, and the total size. A row's size is the number of bytes in its non-null values,
 // but at least 1. Saved states depend on this rule.
-func measure(columns []format.Column, first, end int, limit Limit) (_ int, size int64) {
+func measureRows(columns []format.Column, first, end int, limit Limit) (_ int, size int64) {
 	end = first + min(end-first, limit.Rows)
-	var every int64 // bytes per row in fixed-size columns without nulls
+	var fixedBytes int64 // bytes per row in fixed-size columns without nulls
 	var varying []*format.Column
 	var sizes []int64 // element size of each column in varying
 	for i := range columns {
@@ -20,11 +20,11 @@ func measure(columns []format.Column, first, end int, limit Limit) (_ int, size 
 		case c.Null != nil:
 			varying, sizes = append(varying, c), append(sizes, int64(c.RowBytes()))
 		default:
-			every += int64(c.RowBytes())
+			fixedBytes += int64(c.RowBytes())
 		}
 	}
 	for row := first; row < end; row++ {
-		n := every
+		n := fixedBytes
 		for k, c := range varying {
 			switch {
 			case c.Null != nil && c.Null[row]:

@@ -31,15 +31,15 @@ type Scanner struct {
 
 	resume  chan struct{} // signaled by Next to let the goroutine continue decoding
 	windows chan *Window  // carries finished windows from the goroutine to Next
-	ended   chan struct{} // closed once the goroutine has set err and closed its files
+	done    chan struct{} // closed once the goroutine has set err and closed its files
 	err     error
 
 	mu      sync.Mutex // held by Next
 	started bool
 
 	// The following fields are owned by the goroutine.
-	next *builder // window under construction; nil until it has a row
-	gaps bool     // value of Window.Gaps for the next window
+	pending *builder // window under construction; nil until it has a row
+	gaps    bool     // value of Window.Gaps for the next window
 }
 
 var errScannerClosed = errors.New("shards: the scanner is closed")
@@ -53,10 +53,10 @@ func (s *Stream) Scan(ctx context.Context, names []string, skip int, limit Limit
 		limit.Bytes = math.MaxInt64
 	}
 	c := &Scanner{stream: s, names: slices.Clone(names), skip: max(0, skip), limit: limit, Multiple: 1}
-	c.ctx, c.cancel = s.within(ctx)
+	c.ctx, c.cancel = s.scannerContext(ctx)
 	c.resume = make(chan struct{})
 	c.windows = make(chan *Window)
-	c.ended = make(chan struct{})
+	c.done = make(chan struct{})
 	return c
 }
 
@@ -69,18 +69,18 @@ func (c *Scanner) Next() (*Window, error) {
 		c.started = true
 		if !c.stream.start(c.run) {
 			c.err = context.Cause(c.stream.ctx)
-			close(c.ended)
+			close(c.done)
 		}
 	}
 	select {
 	case c.resume <- struct{}{}:
-	case <-c.ended:
+	case <-c.done:
 		return nil, c.err
 	}
 	select {
 	case w := <-c.windows:
 		return w, nil
-	case <-c.ended:
+	case <-c.done:
 		return nil, c.err
 	}
 }
@@ -96,17 +96,17 @@ func (c *Scanner) Close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.started {
-		<-c.ended
+		<-c.done
 	}
 }
 
 func (c *Scanner) run() {
-	defer close(c.ended)
+	defer close(c.done)
 	if c.err = c.pause(); c.err == nil {
 		c.err = c.scan()
 	}
-	c.next.free()
-	c.next = nil
+	c.pending.free()
+	c.pending = nil
 }
 
 // pause blocks until Next is called. It returns an error if the scanner's context is canceled.
@@ -126,11 +126,11 @@ func (c *Scanner) scan() error {
 			skip = c.skip
 		}
 		next := skip // first row not yet added to a window
-		err := c.stream.readUnit(c.ctx, name, skip, c.stream.columns.types, func(b block) error {
+		err := c.stream.readUnit(c.ctx, name, skip, c.stream.schema.types, func(b block) error {
 			next = b.row + b.rows()
 			return c.add(i, b)
 		})
-		if stopped, ok := err.(stop); ok {
+		if stopped, ok := err.(fatalError); ok {
 			return stopped.error
 		}
 		if err == nil {
@@ -141,7 +141,7 @@ func (c *Scanner) scan() error {
 		}
 		c.gaps = true
 	}
-	if c.next != nil {
+	if c.pending != nil {
 		if err := c.deliver(); err != nil {
 			return err
 		}
@@ -151,22 +151,22 @@ func (c *Scanner) scan() error {
 
 // add appends the rows of b, a block of unit i, to the current window, and delivers each window that becomes full.
 func (c *Scanner) add(i int, b block) error {
-	columns, err := c.stream.columns.choose(&b)
+	columns, err := c.stream.schema.alignColumns(&b)
 	if err != nil {
 		return err
 	}
-	for b.from < b.rows() {
-		if c.next == nil {
-			c.next = newBuilder()
+	for b.start < b.rows() {
+		if c.pending == nil {
+			c.pending = newBuilder()
 		}
-		end, size := measure(columns, b.from, b.rows(), c.room())
-		rows, err := c.stream.columns.conform(columns, b, end)
+		end, size := measureRows(columns, b.start, b.rows(), c.remainingCapacity())
+		rows, err := c.stream.schema.convertRows(columns, b, end)
 		if err != nil {
 			return err
 		}
-		c.next.add(rows, size, i, b)
-		b.from = end
-		if c.room().Rows > 0 {
+		c.pending.add(rows, size, i, b)
+		b.start = end
+		if c.remainingCapacity().Rows > 0 {
 			continue
 		}
 		if err := c.deliver(); err != nil {
@@ -178,20 +178,20 @@ func (c *Scanner) add(i int, b block) error {
 
 // remainingCapacity returns how many more rows and bytes the current window can hold. Rows is 0 if the window is
 // full.
-func (c *Scanner) room() Limit {
-	room := Limit{c.limit.Rows - c.next.rows, c.limit.Bytes - c.next.size}
-	if room.Bytes > 0 {
-		return room
+func (c *Scanner) remainingCapacity() Limit {
+	remaining := Limit{c.limit.Rows - c.pending.rows, c.limit.Bytes - c.pending.size}
+	if remaining.Bytes > 0 {
+		return remaining
 	}
-	missing := (c.Multiple - c.next.rows%c.Multiple) % c.Multiple
-	return Limit{min(room.Rows, missing), math.MaxInt64}
+	missing := (c.Multiple - c.pending.rows%c.Multiple) % c.Multiple
+	return Limit{min(remaining.Rows, missing), math.MaxInt64}
 }
 
 // deliver finishes the current window, sends it to Next, and blocks until Next is called again.
 func (c *Scanner) deliver() error {
-	w, err := c.next.finish(c.stream)
-	c.next.free()
-	c.next = nil
+	w, err := c.pending.finish(c.stream)
+	c.pending.free()
+	c.pending = nil
 	if err != nil {
 		return err
 	}

@@ -34,7 +34,7 @@ type Config struct {
 	Exact bool
 	// SavedSchema is nil, or the result of Stream.SaveSchema for the same files. If it is set, Open skips schema
 	// inference, and Stream.Head is nil.
-	Known *Known
+	SavedSchema *Known
 }
 
 // Stream is a dataset that is open for sequential reading. It is safe for concurrent use.
@@ -43,19 +43,19 @@ type Stream struct {
 	Units []Unit  // in row order
 	Head  *Window // rows used for schema inference; closed by Stream.Close
 
-	ctx      context.Context // canceled by Close
-	cancel   context.CancelCauseFunc
-	warn     func(string)
-	set      format.Set // decoder options; the Files field is left empty
-	retyper  retype.Retyper
-	columns  *columns // nil until the schema has been inferred
-	bad      *badRows
-	byName   map[string]*Unit
-	stays    map[string]bool // columns that are kept as JSON text
-	listed   int             // number of files in the listing
-	hasJSON  bool            // whether columns may come from JSON
-	mu       sync.Mutex
-	scanning sync.WaitGroup // running Scanner goroutines; additions are guarded by mu
+	ctx         context.Context // canceled by Close
+	cancel      context.CancelCauseFunc
+	warn        func(string)
+	set         format.Set // decoder options; the Files field is left empty
+	retyper     retype.Retyper
+	schema      *streamSchema // nil until the schema has been inferred
+	bad         *badRows
+	byName      map[string]*Unit
+	jsonColumns map[string]bool // columns that are kept as JSON text
+	numFiles    int             // number of files in the listing
+	hasJSON     bool            // whether columns may come from JSON
+	mu          sync.Mutex
+	scanners    sync.WaitGroup // running Scanner goroutines; additions are guarded by mu
 }
 
 var errClosed = errors.New("shards: the stream is closed")
@@ -64,8 +64,8 @@ var errClosed = errors.New("shards: the stream is closed")
 func Open(ctx context.Context, cfg Config) (_ *Stream, err error) {
 	opts := cfg.Options
 	s := &Stream{Config: cfg, byName: map[string]*Unit{}, hasJSON: cfg.Format.HasJSON(cfg.Files)}
-	limited := cache.LimitWarnings(opts.Warn)
-	s.warn = func(message string) { limited([]string{message}) }
+	warnLimited := cache.LimitWarnings(opts.Warn)
+	s.warn = func(message string) { warnLimited([]string{message}) }
 	s.ctx, s.cancel = context.WithCancelCause(format.WithWarn(ctx, s.warn))
 	defer func() {
 		if err != nil {
@@ -73,29 +73,29 @@ func Open(ctx context.Context, cfg Config) (_ *Stream, err error) {
 		}
 	}()
 	s.bad = &badRows{limit: opts.SkipBad, report: opts.Skipped, warn: opts.Warn, seen: map[badRow]bool{}}
-	s.set = format.Set{Options: opts.Chosen(cfg.Format), Mode: format.Mode{Whole: opts.Read.WholeColumns(), Streamed: true, Exact: cfg.Exact}}
+	s.set = format.Set{Options: opts.FormatOptions(cfg.Format), Mode: format.Mode{Whole: opts.Read.WholeColumns(), Streamed: true, Exact: cfg.Exact}}
 	s.set.Refs = false // windows hold copies of their values, not references to files
 	if opts.SkipBad > 0 {
 		s.set.Mode.Skip = s.bad.addUndecodable
 	}
 	if cfg.Index != nil {
 		s.set.Mode.Plan = cache.ViewOf(cfg.Index, s.set.Mode.Whole).Plan
-		limited(format.Mismatches(cfg.Index.Warnings))
+		warnLimited(format.Mismatches(cfg.Index.Warnings))
 	}
-	if err := s.checkDeclared(); err != nil {
+	if err := s.checkDeclaredTypes(); err != nil {
 		return nil, err
 	}
 	if err := s.setCategories(); err != nil {
 		return nil, err
 	}
-	if err := s.divide(source.Streaming(source.Peeking(s.ctx))); err != nil {
+	if err := s.buildUnits(source.WithStreaming(source.WithPeeking(s.ctx))); err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
 	}
-	if err := s.skipLost(); err != nil {
+	if err := s.skipMissingFiles(); err != nil {
 		return nil, err
 	}
-	if cfg.Known != nil {
-		s.restore(cfg.Known)
+	if cfg.SavedSchema != nil {
+		s.restoreSchema(cfg.SavedSchema)
 		return s, nil
 	}
 	if s.Head, err = s.readHead(); err != nil {
@@ -135,10 +135,10 @@ func (s *Stream) Categories() map[string][]string {
 
 // Types returns the types of the selected columns.
 func (s *Stream) Types() []format.Column {
-	if s.columns == nil {
+	if s.schema == nil {
 		return nil
 	}
-	return s.columns.types
+	return s.schema.types
 }
 
 // FullName returns the path or URL of a unit.
@@ -154,7 +154,7 @@ func (s *Stream) Close() error {
 	s.mu.Lock()
 	s.cancel(errClosed)
 	s.mu.Unlock()
-	s.scanning.Wait()
+	s.scanners.Wait()
 	if s.Head == nil {
 		return nil
 	}
@@ -168,31 +168,31 @@ func (s *Stream) start(scan func()) bool {
 	if s.ctx.Err() != nil {
 		return false
 	}
-	s.scanning.Go(scan)
+	s.scanners.Go(scan)
 	return true
 }
 
 // scannerContext returns a context for a Scanner, and a function that cancels it. The context inherits values and
 // cancellation from both ctx and the stream's context.
-func (s *Stream) within(ctx context.Context) (context.Context, func()) {
-	both, cancel := context.WithCancelCause(layered{ctx, context.WithoutCancel(s.ctx)})
+func (s *Stream) scannerContext(ctx context.Context) (context.Context, func()) {
+	both, cancel := context.WithCancelCause(fallbackContext{ctx, context.WithoutCancel(s.ctx)})
 	stop := context.AfterFunc(s.ctx, func() { cancel(context.Cause(s.ctx)) })
-	return source.Streaming(both), func() {
+	return source.WithStreaming(both), func() {
 		stop()
 		cancel(errScannerClosed)
 	}
 }
 
 // fallbackContext is a context that looks up values in fallback if the embedded context does not have them.
-type layered struct {
+type fallbackContext struct {
 	context.Context
-	below context.Context
+	fallback context.Context
 }
 
 // Value implements context.Context.
-func (c layered) Value(key any) any {
+func (c fallbackContext) Value(key any) any {
 	if v := c.Context.Value(key); v != nil {
 		return v
 	}
-	return c.below.Value(key)
+	return c.fallback.Value(key)
 }

@@ -178,7 +178,7 @@ func TestSameOnAnyCores(t *testing.T) {
 	got, err := streamtest.Scan(t.Context(), s, streamtest.Names(s), shards.Span{}, shards.WindowLimit{Bytes: 700_000})
 	if err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("Scan on one core returned error %v and row difference %v, want no error and the same windows as on several cores",
-			err, streamtest.Same(streamtest.Join(got), streamtest.Join(want)))
+			err, streamtest.CheckEqual(streamtest.Join(got), streamtest.Join(want)))
 	}
 }
 

@@ -30,21 +30,21 @@ type listedFile struct {
 }
 
 // buildUnits divides the dataset's files into s.Units, and gives each unit a unique name.
-func (s *Stream) divide(ctx context.Context) error {
+func (s *Stream) buildUnits(ctx context.Context) error {
 	var files []listedFile
 	for name, size := range s.Names {
 		files = append(files, listedFile{name, s.pathOf(len(files)), size})
 	}
-	s.listed = len(files)
-	groups, err := s.groups(ctx)
+	s.numFiles = len(files)
+	groups, err := s.groupFiles(ctx)
 	if err != nil {
 		return err
 	}
 	s.set.Shared = groups.Shared
 	if groups.All {
-		err = s.divideParts(ctx, files)
+		err = s.addUnitsFromParts(ctx, files)
 	} else {
-		s.divideFiles(groups, files)
+		s.addUnitsFromGroups(groups, files)
 	}
 	for i := range s.Units {
 		u := &s.Units[i]
@@ -73,9 +73,9 @@ func (s *Stream) root() string {
 }
 
 // addUnitsFromGroups appends one Unit for each file group to s.Units.
-func (s *Stream) divideFiles(groups format.Groups, files []listedFile) {
+func (s *Stream) addUnitsFromGroups(groups format.Groups, files []listedFile) {
 	for i := range groups.Len(len(files)) {
-		numbers := groups.Of(i, len(files))
+		numbers := groups.FileIndices(i, len(files))
 		u := Unit{Name: files[numbers[0]].name, path: files[numbers[0]].path, files: numbers}
 		for _, k := range numbers {
 			u.Bytes += files[k].size
@@ -86,8 +86,8 @@ func (s *Stream) divideFiles(groups format.Groups, files []listedFile) {
 
 // addUnitsFromParts opens all files together, and appends one Unit for each resulting part to s.Units. The formats
 // that require this read only manifests and metadata when they are opened.
-func (s *Stream) divideParts(ctx context.Context, files []listedFile) error {
-	parts, err := s.open(ctx, format.Groups{All: true}.Of(0, len(files)))
+func (s *Stream) addUnitsFromParts(ctx context.Context, files []listedFile) error {
+	parts, err := s.openFiles(ctx, format.Groups{All: true}.FileIndices(0, len(files)))
 	if err != nil {
 		return err
 	}
@@ -113,39 +113,39 @@ func (s *Stream) divideParts(ctx context.Context, files []listedFile) error {
 
 // maxSampledGroups is the number of files or file groups that a stream inspects to infer the settings that all files
 // share.
-const sampled = 4
+const maxSampledGroups = 4
 
 // groupFiles determines which files must be opened together. Unlike format.Format.Groups, it normally inspects only
 // the first few files.
-func (s *Stream) groups(ctx context.Context) (format.Groups, error) {
+func (s *Stream) groupFiles(ctx context.Context) (format.Groups, error) {
 	if s.Index != nil {
 		return s.Index.Groups, nil
 	}
-	if s.Known != nil {
-		if s.Known.Shared != nil {
-			s.Known.Shared.CSV.Large = s.Known.Large
+	if s.SavedSchema != nil {
+		if s.SavedSchema.Shared != nil {
+			s.SavedSchema.Shared.CSV.Large = s.SavedSchema.Large
 		}
-		return format.Groups{Shared: s.Known.Shared}, nil
+		return format.Groups{Shared: s.SavedSchema.Shared}, nil
 	}
 	f := s.Format
-	if f.OneGroup || f.Listed {
+	if f.OneGroup || f.HasManifest {
 		return format.Groups{All: true}, nil
 	}
 	if s.Exact && f.Uncounted { // pass all files, as a shards.Table does; only the start of a few is read
-		return s.learn(ctx, [][]source.File{s.Files})
+		return s.inferGroups(ctx, [][]source.File{s.Files})
 	}
 	var all format.Groups
 	if f.Divide != nil {
 		all.Lists = f.Divide(s.Files)
 	}
 	var sample [][]source.File
-	for i := 0; i < all.Len(s.listed) && len(sample) < sampled; i++ {
-		files, _ := s.filesOf(ctx, all.Of(i, s.listed)) // cannot fail without an index
+	for i := 0; i < all.Len(s.numFiles) && len(sample) < maxSampledGroups; i++ {
+		files, _ := s.filesByNumber(ctx, all.FileIndices(i, s.numFiles)) // cannot fail without an index
 		if files[0].Size > 0 && !files[0].Absent() {
 			sample = append(sample, files)
 		}
 	}
-	first, err := s.learn(ctx, sample)
+	first, err := s.inferGroups(ctx, sample)
 	if err != nil || first.All {
 		return format.Groups{All: true}, err
 	}
@@ -153,21 +153,21 @@ func (s *Stream) groups(ctx context.Context) (format.Groups, error) {
 		all.Lists = nil
 	}
 	all.Shared = first.Shared
-	all.Shared.Several = s.listed > 1
-	all.Shared.HiveTexts = format.HiveTexts(s.Files)
+	all.Shared.Several = s.numFiles > 1
+	all.Shared.HiveTexts = format.TextPartitions(s.Files)
 	return all, nil
 }
 
 // inferGroups calls Format.Groups on a sample of the files. If a file is missing or corrupt and Options.SkipBad is
 // set, it tries each element of sample separately. The bad file is counted later, when it is read.
-func (s *Stream) learn(ctx context.Context, sample [][]source.File) (format.Groups, error) {
+func (s *Stream) inferGroups(ctx context.Context, sample [][]source.File) (format.Groups, error) {
 	set := s.set
 	set.Files = slices.Concat(sample...)
 	if len(sample) == 0 {
 		return format.Groups{Shared: &format.Shared{}}, nil
 	}
 	var groups format.Groups
-	err := watch(ctx, func(ctx context.Context) (err error) {
+	err := detectStorageErrors(ctx, func(ctx context.Context) (err error) {
 		groups, _, err = s.Format.Groups(ctx, set)
 		return err
 	})
@@ -175,14 +175,14 @@ func (s *Stream) learn(ctx context.Context, sample [][]source.File) (format.Grou
 		return groups, err
 	}
 	for i := 0; i < len(sample) && len(sample) > 1; i++ {
-		if groups, err := s.learn(ctx, sample[i:i+1]); err == nil {
+		if groups, err := s.inferGroups(ctx, sample[i:i+1]); err == nil {
 			return groups, nil
 		}
 	}
 	return groups, err
 }
 
-func (s *Stream) filesOf(ctx context.Context, numbers []int) (files []source.File, err error) {
+func (s *Stream) filesByNumber(ctx context.Context, numbers []int) (files []source.File, err error) {
 	if s.Index != nil {
 		return s.Index.Located.Files(ctx, numbers)
 	}
@@ -193,9 +193,9 @@ func (s *Stream) filesOf(ctx context.Context, numbers []int) (files []source.Fil
 }
 
 // openFiles opens the files at the given positions in the listing, and returns their parts.
-func (s *Stream) open(ctx context.Context, numbers []int) (parts []format.Part, err error) {
+func (s *Stream) openFiles(ctx context.Context, numbers []int) (parts []format.Part, err error) {
 	set := s.set
-	if set.Files, err = s.filesOf(ctx, numbers); err != nil {
+	if set.Files, err = s.filesByNumber(ctx, numbers); err != nil {
 		return nil, err
 	}
 	if parts, err = s.Format.Parts(ctx, &set); err != nil {
@@ -203,7 +203,7 @@ func (s *Stream) open(ctx context.Context, numbers []int) (parts []format.Part, 
 	}
 	for i, p := range parts {
 		if s.Index != nil && !s.Format.Folder { // a folder's files are read in full, which already verifies them
-			p = cache.Confirmed(p, set.Files, s.Format.Listed)
+			p = cache.WithIndexCheck(p, set.Files, s.Format.HasManifest)
 		}
 		if s.retyper.Any() {
 			p = s.retyper.Part(p)
@@ -215,9 +215,9 @@ func (s *Stream) open(ctx context.Context, numbers []int) (parts []format.Part, 
 
 // openUnit returns the parts of u. It reopens the files on every call (unless u.parts is set), so that a scan does
 // not depend on state left by an earlier one.
-func (s *Stream) partsOf(ctx context.Context, u *Unit) ([]format.Part, error) {
+func (s *Stream) openUnit(ctx context.Context, u *Unit) ([]format.Part, error) {
 	if u.parts != nil {
 		return u.parts, nil
 	}
-	return s.open(ctx, u.files)
+	return s.openFiles(ctx, u.files)
 }

@@ -60,13 +60,13 @@ func (w *Window) locate(row int) (string, int) {
 
 // builder accumulates rows until they are turned into a Window.
 type builder struct {
-	runs    []run
-	rows    int
-	size    int64
-	spans   []Span
-	origins []origin
-	odd     map[string]string // error message for each column to omit from the window
-	absent  absences
+	runs       []run
+	rows       int
+	size       int64
+	spans      []Span
+	origins    []origin
+	mismatched map[string]string // error message for each column to omit from the window
+	absent     absenceMasks
 }
 
 // run holds consecutive rows of a window that have the same column types. Each run becomes one Arrow record batch.
@@ -76,13 +76,13 @@ type run struct {
 }
 
 // maxRunBytes limits the size of a record batch in a window, so that its offsets fit in an int32.
-const runBytes = 256 << 20
+const maxRunBytes = 256 << 20
 
 // builderPool lets all scanners share the buffers used to build windows. A paused Scanner holds no builder.
-var builders = sync.Pool{New: func() any { return new(builder) }}
+var builderPool = sync.Pool{New: func() any { return new(builder) }}
 
 func newBuilder() *builder {
-	b := builders.Get().(*builder)
+	b := builderPool.Get().(*builder)
 	*b = builder{runs: b.runs[:0]}
 	return b
 }
@@ -95,30 +95,30 @@ func (b *builder) free() {
 	// keep only one run's buffers, which is all that most windows need
 	b.runs = slices.Delete(b.runs, min(1, len(b.runs)), len(b.runs))
 	b.origins = nil
-	builders.Put(b)
+	builderPool.Put(b)
 }
 
 // add appends a copy of rows, which occupy size bytes, to the window. The rows were taken from block src, starting at
 // src.start. unit is the value to record in Span.File.
-func (b *builder) add(rows []format.Column, size int64, unit int, from block) {
+func (b *builder) add(rows []format.Column, size int64, unit int, src block) {
 	last := len(b.runs) - 1
-	if last < 0 || b.runs[last].size+size > runBytes || !decode.SameTypes(b.runs[last].columns, rows) {
+	if last < 0 || b.runs[last].size+size > maxRunBytes || !decode.SameTypes(b.runs[last].columns, rows) {
 		b.beginRun(rows)
 	}
 	r := &b.runs[len(b.runs)-1]
 	for i := range rows {
 		format.AppendRows(&r.columns[i], &rows[i])
-		b.noteOdd(&rows[i])
+		b.markIfMismatched(&rows[i])
 	}
 	r.size += size
 	b.size += size
-	b.noteAbsent(from.lacks, rows[0].Rows)
+	b.markAbsent(src.missingColumns, rows[0].Rows)
 	b.rows += rows[0].Rows
 	if n := len(b.spans); n == 0 || b.spans[n-1].File != unit {
-		b.spans = append(b.spans, Span{File: unit, Row: from.row + from.from})
-		b.origins = append(b.origins, origin{path: from.path})
-		if from.folder {
-			b.origins[n].fileOf = from.part.FileOf
+		b.spans = append(b.spans, Span{File: unit, Row: src.row + src.start})
+		b.origins = append(b.origins, origin{path: src.path})
+		if src.isFolder {
+			b.origins[n].fileOf = src.part.FileOf
 		}
 	}
 	b.spans[len(b.spans)-1].Rows += rows[0].Rows
@@ -147,14 +147,14 @@ func (b *builder) beginRun(types []format.Column) {
 // finish builds a Window from the accumulated rows.
 func (b *builder) finish(s *Stream) (*Window, error) {
 	w := &Window{Size: b.size, Spans: b.spans, origins: b.origins}
-	types, omitted := b.omitOdd(s.columns.unify(b.runs))
+	types, omitted := b.dropMismatched(s.schema.unifyTypes(b.runs))
 	if len(types) == 0 {
 		return nil, omitted
 	}
 	w.Omitted = omitted
-	records := mapped.Records{Name: w.origins[0].path, Options: decode.Describe(types), Prepare: s.columns.nameAll}
+	records := mapped.Records{Name: w.origins[0].path, Options: decode.FileOptions(types), Prepare: s.schema.attachColumnNames}
 	if len(w.origins) > 1 {
-		records.Name = format.FirstAndMore(records.Name, len(w.origins))
+		records.Name = format.SummarizeNames(records.Name, len(w.origins))
 	}
 	for _, r := range b.runs {
 		record := ipcfile.Record{Columns: make([]batch.Column, len(types)), Null: make([]ipcfile.Null, len(types))}
@@ -165,30 +165,30 @@ func (b *builder) finish(s *Stream) (*Window, error) {
 		records.Records = append(records.Records, record)
 	}
 	var err error
-	if w.Table, err = mapped.OpenRecords(records, s.columns.reading); err != nil {
-		return nil, w.explain(err)
+	if w.Table, err = mapped.OpenRecords(records, s.schema.readOptions); err != nil {
+		return nil, w.annotateError(err)
 	}
 	if b.absent != nil {
-		w.Absent = b.absent.has
+		w.Absent = b.absent.isAbsent
 	}
 	return w, nil
 }
 
 // annotateError adds the source file and row, and advice about null values, to an error from opening the window's
 // table.
-func (w *Window) explain(err error) error {
-	at, ok := errors.AsType[*ipcfile.Error](err)
+func (w *Window) annotateError(err error) error {
+	fileErr, ok := errors.AsType[*ipcfile.Error](err)
 	if !ok {
 		return err
 	}
-	at.Batch = -1
-	null, isNull := errors.AsType[*ipcfile.NullError](at.Err)
+	fileErr.Batch = -1
+	null, isNull := errors.AsType[*ipcfile.NullError](fileErr.Err)
 	if isNull && null.Row >= 0 {
-		at.File, null.Row = w.locate(null.Row)
+		fileErr.File, null.Row = w.locate(null.Row)
 	}
-	if need, ok := errors.AsType[*mapped.NeedsFloat](err); ok {
+	if floatErr, ok := errors.AsType[*mapped.NeedsFloat](err); ok {
 		return fault.Optionf("%w; the inferred types of columns %q cannot represent the fill value for nulls; "+
-			"set their type to float64 in Options.Types", err, need.Columns)
+			"set their type to float64 in Options.Types", err, floatErr.Columns)
 	}
 	if isNull {
 		return fault.Optionf("%w; if you do not need the column with nulls, list only the other columns in Options.Columns", err)

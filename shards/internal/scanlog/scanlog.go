@@ -29,18 +29,18 @@ type Log struct {
 
 // Open opens or creates the log at path, and also loads the records from readOnlyPaths. New records are appended to
 // path, as are records from the other files when they are first used.
-func Open(own string, others ...string) (*Log, error) {
+func Open(path string, readOnlyPaths ...string) (*Log, error) {
 	l := &Log{values: map[string][]byte{}, written: map[string]bool{}, columns: map[string][]format.Column{}}
-	for _, name := range append(others, own) {
+	for _, name := range append(readOnlyPaths, path) {
 		text, _ := os.ReadFile(name) // missing records are simply recomputed
 		for line := range bytes.SplitSeq(text, []byte("\n")) {
 			sum, rest, _ := bytes.Cut(line, []byte(" "))
 			if key, value, ok := bytes.Cut(rest, []byte(" ")); ok && string(sum) == checksum(rest) {
-				l.values[string(key)], l.written[string(key)] = value, name == own
+				l.values[string(key)], l.written[string(key)] = value, name == path
 			}
 		}
 	}
-	l.file, l.err = os.OpenFile(own, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o666)
+	l.file, l.err = os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o666)
 	return l, l.err
 }
 
@@ -100,7 +100,7 @@ func (l *Log) write(key string, text []byte) {
 
 // PutColumns stores the column types, and returns the key to pass to GetColumns.
 func (l *Log) PutColumns(columns []format.Column) (string, error) {
-	text, err := json.Marshal(format.Store(columns))
+	text, err := json.Marshal(format.ToStored(columns))
 	key := Key(string(text))
 	l.write(key, text)
 	return key, err
@@ -117,6 +117,6 @@ func (l *Log) GetColumns(key string) (columns []format.Column, ok bool) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.columns[key] = format.Restore(types)
+	l.columns[key] = format.FromStored(types)
 	return l.columns[key], true
 }

@@ -13,21 +13,21 @@ import (
 )
 
 // Wildcard is the key in Fill and FillText that applies to all columns without an entry.
-const Others = "*"
+const Wildcard = "*"
 
 // NullFill describes how the nulls of a column are replaced.
-type Filling struct {
+type NullFill struct {
 	Value []byte // one encoded value of the column's type, or nil if nulls are not replaced
 	Text  string
 	// TypeErr is set if the requested fill value is invalid for the column's type. It is only reported if the column
 	// contains nulls.
-	Misfit error
+	TypeErr error
 	// Warning is set if the actual fill value differs from the requested one.
 	Warning string
 }
 
 // NullFill resolves the Fill and FillText options for column c.
-func (o Selection) Filling(c Column) (f Filling, err error) {
+func (o Selection) NullFill(c Column) (f NullFill, err error) {
 	isText, isNumber := c.Kind == "string" || c.Kind == "binary", c.Kind == "number" || c.Kind == "bool"
 	v, hasNumber := o.Fill[c.Name]
 	text, hasText := o.FillText[c.Name]
@@ -37,27 +37,27 @@ func (o Selection) Filling(c Column) (f Filling, err error) {
 			"use a number such as 0 instead", c.Name)
 	}
 	if !named && c.Kind != "image" {
-		v, hasNumber = o.Fill[Others]
-		text, hasText = o.FillText[Others]
+		v, hasNumber = o.Fill[Wildcard]
+		text, hasText = o.FillText[Wildcard]
 	}
 	switch {
 	case hasText && isText:
-		return Filling{Value: []byte{0}, Text: text}, nil
+		return NullFill{Value: []byte{0}, Text: text}, nil
 	case !hasNumber:
 		return f, nil
 	case !isNumber && !named:
-		return Filling{Value: []byte{0}}, nil
+		return NullFill{Value: []byte{0}}, nil
 	}
-	f.Value = value.Of(c.Type, v)
+	f.Value = value.EncodeNumber(c.Type, v)
 	wildcardOverflowsBool := c.Kind == "bool" && v > 1 && !named
 	if f.Value == nil || wildcardOverflowsBool {
 		err := fault.Optionf("Options.Fill: cannot fill column %s with %v: the value is not valid for type %v", c.Name, v, c.Type)
 		if named && !o.LooseFill {
 			return f, fmt.Errorf("shards: %w", err)
 		}
-		return Filling{Misfit: err}, nil
+		return NullFill{TypeErr: err}, nil
 	}
-	f.Warning = rounded("Fill", c, v)
+	f.Warning = roundingWarning("Fill", c, v)
 	if !isNumber && v != 0 {
 		f.Warning = fmt.Sprintf("Options.Fill: column %q is not numeric, "+
 			"so its nulls are replaced with empty values instead of %v", c.Name, v)
@@ -67,10 +67,10 @@ func (o Selection) Filling(c Column) (f Filling, err error) {
 
 // roundingWarning returns a warning if v, the value of the named option, changes when it is converted to the type of
 // column c. Otherwise it returns "". Ordinary float32 rounding of a fractional value is tolerated.
-func rounded(option string, c Column, v float64) string {
+func roundingWarning(option string, c Column, v float64) string {
 	got := float64(float16.New(float32(v)).Float32())
 	if c.Type != batch.Float16 {
-		got = batch.Append[float64](nil, batch.Column{Field: batch.Field{Type: c.Type}, Rows: 1, Data: value.Of(c.Type, v)})[0]
+		got = batch.Append[float64](nil, batch.Column{Field: batch.Field{Type: c.Type}, Rows: 1, Data: value.EncodeNumber(c.Type, v)})[0]
 	}
 	printed, _ := strconv.ParseFloat(strconv.FormatFloat(got, 'g', -1, 32), 64)
 	isPreserved := got == v || printed == v || math.IsNaN(v)

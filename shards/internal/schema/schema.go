@@ -37,7 +37,7 @@ func Sizes(fields []batch.Field) (sizes []int, ragged bool) {
 }
 
 // CheckSameFields compares the fields of two files, and returns an error that describes the first difference, if any.
-func SameFields(first string, want []batch.Field, name string, got []batch.Field) error {
+func CheckSameFields(wantFile string, want []batch.Field, gotFile string, got []batch.Field) error {
 	if slices.EqualFunc(want, got, batch.Field.Equal) {
 		return nil
 	}
@@ -50,14 +50,14 @@ func SameFields(first string, want []batch.Field, name string, got []batch.Field
 			b = got[i].String()
 		}
 		if a != b {
-			return fmt.Errorf("shards: schema mismatch: column %d is %s in file %s, but %s in file %s", i, a, first, b, name)
+			return fmt.Errorf("shards: schema mismatch: column %d is %s in file %s, but %s in file %s", i, a, wantFile, b, gotFile)
 		}
 	}
 	return nil
 }
 
 // FindRagged returns the index of the named variable-length column in fields, or an error if there is none.
-func Ragged(fields []batch.Field, column string) (int, error) {
+func FindRagged(fields []batch.Field, column string) (int, error) {
 	i := slices.IndexFunc(fields, func(f batch.Field) bool { return f.Name == column && f.Ragged() })
 	if i < 0 {
 		return 0, fmt.Errorf("shards: variable-length column %q not found; available columns: %v", column, fields)

@@ -27,12 +27,14 @@ type Selection struct {
 	Nulls       bool
 	Whole       bool
 
-	partial bool // whether this selection covers only a subset of the batch's columns; see Split
+	isPartial bool // whether this selection covers only a subset of the batch's columns; see Split
 }
 
 // KeepsNested reports whether columns of the given kind are delivered as nested values because Whole is set. The
 // caller is then responsible for their nulls and lists.
-func (o Selection) Nested(kind string) bool { return o.Whole && (kind == "value" || kind == "json") }
+func (o Selection) KeepsNested(kind string) bool {
+	return o.Whole && (kind == "value" || kind == "json")
+}
 
 // WantsLists reports whether the named fixed-shape column should be read as variable-length lists. oneLength
 // indicates that its shape is only fixed because all of its lists happen to have the same length.
@@ -41,7 +43,7 @@ func (o Selection) WantsLists(column string, oneLength bool) bool {
 		return oneLength
 	}
 	_, padded := o.Pad[column]
-	return padded || slices.Contains(o.AsLists, column) || oneLength && (o.MaxLength > 0 || slices.Contains(o.AsLists, Others))
+	return padded || slices.Contains(o.AsLists, column) || oneLength && (o.MaxLength > 0 || slices.Contains(o.AsLists, Wildcard))
 }
 
 // unnamedIndex matches the column names that pandas generates for an unnamed index.
@@ -49,7 +51,7 @@ var unnamedIndex = lazy.Regexp(`^(__index_level_\d+__|Unnamed: 0)$`)
 
 // CatchAllMatrix returns the name of the matrix that collects all columns not selected elsewhere, or "" if there is
 // none.
-func (o Selection) MatrixOfOthers() string {
+func (o Selection) CatchAllMatrix() string {
 	for _, name := range slices.Sorted(maps.Keys(o.Matrices)) {
 		if len(o.Matrices[name]) == 0 {
 			return name
@@ -61,36 +63,36 @@ func (o Selection) MatrixOfOthers() string {
 // Names returns the names of the batch columns, and the member columns of each matrix. An empty names result selects
 // every column in the file. fileColumns lists the file's columns. index lists its pandas index columns, which a
 // catch-all matrix excludes.
-func (o Selection) Names(index []string, all func() ([]string, error)) (names []string, matrices map[string][]string, err error) {
+func (o Selection) Names(index []string, fileColumns func() ([]string, error)) (names []string, matrices map[string][]string, err error) {
 	if len(o.Matrices) == 0 {
 		return o.Columns, nil, nil
 	}
 	names, matrices = o.Columns, maps.Clone(o.Matrices)
-	isOpen := func(name string) bool { return len(matrices[name]) == 0 }
+	hasNoMembers := func(name string) bool { return len(matrices[name]) == 0 }
 	sorted := slices.Sorted(maps.Keys(matrices))
-	if len(names) == 0 || slices.ContainsFunc(sorted, isOpen) {
-		columns, err := all()
+	if len(names) == 0 || slices.ContainsFunc(sorted, hasNoMembers) {
+		columns, err := fileColumns()
 		if err != nil {
 			return nil, nil, err
 		}
 		chosen := slices.Concat(append(slices.Collect(maps.Values(matrices)), names)...)
 		slices.Sort(chosen)
-		var others []string
+		var unselected []string
 		for _, name := range columns {
-			if _, is := slices.BinarySearch(chosen, name); !is {
-				others = append(others, name)
+			if _, found := slices.BinarySearch(chosen, name); !found {
+				unselected = append(unselected, name)
 			}
 		}
-		if i := slices.IndexFunc(sorted, isOpen); i >= 0 {
+		if i := slices.IndexFunc(sorted, hasNoMembers); i >= 0 {
 			isIndex := func(name string) bool { return slices.Contains(index, name) || unnamedIndex().MatchString(name) }
-			matrices[sorted[i]], others = slices.DeleteFunc(others, isIndex), nil
+			matrices[sorted[i]], unselected = slices.DeleteFunc(unselected, isIndex), nil
 		}
 		if len(names) == 0 {
-			names = append(others, sorted...)
+			names = append(unselected, sorted...)
 		}
 	}
 	for _, name := range sorted {
-		if isOpen(name) {
+		if hasNoMembers(name) {
 			return nil, nil, fault.Optionf("shards: Options.Matrices: matrix %q has no columns, because all columns are already "+
 				"selected individually or by other matrices; list its columns explicitly", name)
 		}
@@ -125,23 +127,23 @@ func Matrix(name string, columns []batch.Field, members []int) (batch.Field, err
 
 // List specifies how the rows of a list column are truncated and padded.
 type List struct {
-	Most     int    // longer lists are truncated to this length
-	Pad      []byte // the encoded padding value, or nil for no padding
-	Multiple int    // if not 0, the padded length is a multiple of this number
-	Warning  string // set if the padding value had to be rounded
+	MaxLength int    // longer lists are truncated to this length
+	Pad       []byte // the encoded padding value, or nil for no padding
+	Multiple  int    // if not 0, the padded length is a multiple of this number
+	Warning   string // set if the padding value had to be rounded
 }
 
 // Lists returns the truncation and padding settings for each column.
 func (o Selection) Lists(columns []Column) ([]List, error) {
-	lists, some := make([]List, len(columns)), false
+	lists, hasLists := make([]List, len(columns)), false
 	for i, c := range columns {
-		lists[i].Most = math.MaxInt / 2
+		lists[i].MaxLength = math.MaxInt / 2
 		if c.isList() && o.MaxLength > 0 {
-			lists[i].Most, some = o.MaxLength, true
+			lists[i].MaxLength, hasLists = o.MaxLength, true
 		}
-		some = some || o.Nested(c.Kind)
+		hasLists = hasLists || o.KeepsNested(c.Kind)
 	}
-	if o.MaxLength > 0 && !some && !o.partial {
+	if o.MaxLength > 0 && !hasLists && !o.isPartial {
 		return nil, fault.Optionf("shards: Options.MaxLength requires a column of variable-length lists, but none is selected; " +
 			"omit the option, or select a column such as a list of token IDs")
 	}
@@ -154,13 +156,13 @@ func (o Selection) Lists(columns []Column) ([]List, error) {
 			return nil, fault.Optionf("shards: Options.Pad cannot be applied to column %q, "+
 				"which does not contain variable-length lists", name)
 		}
-		lists[i].Pad = value.Of(columns[i].Type, o.Pad[name])
+		lists[i].Pad = value.EncodeNumber(columns[i].Type, o.Pad[name])
 		if lists[i].Pad == nil {
 			return nil, fault.Optionf("shards: Options.Pad: cannot pad column %q with %v: the value is not valid for type %v",
 				name, o.Pad[name], columns[i].Type)
 		}
 		lists[i].Multiple = o.PadMultiple
-		lists[i].Warning = rounded("Pad", columns[i], o.Pad[name])
+		lists[i].Warning = roundingWarning("Pad", columns[i], o.Pad[name])
 	}
 	return lists, padding.Check(o.PadMultiple)
 }

@@ -16,9 +16,9 @@ var (
 // checksum or an index. Any other file may contain data.
 func IsAuxiliary(name string) bool {
 	name = strings.ToLower(name)
-	ending := path.Ext(name)
-	if ending == "" || ending == ".txt" {
-		return slices.Contains(auxiliaryStems, strings.TrimSuffix(name, ending))
+	ext := path.Ext(name)
+	if ext == "" || ext == ".txt" {
+		return slices.Contains(auxiliaryStems, strings.TrimSuffix(name, ext))
 	}
-	return slices.Contains(auxiliaryExts, ending)
+	return slices.Contains(auxiliaryExts, ext)
 }

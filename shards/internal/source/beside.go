@@ -18,19 +18,19 @@ import (
 // remote files, and returns the cached results if the server is unreachable.
 //
 // If any files are missing, it returns the files that exist, along with the error for the first missing one.
-func BesideAll(ctx context.Context, list File, names []string) ([]File, error) {
-	stored := ""
-	if IsRemote(list.Name) {
-		stored = storedAt(ctx, digest(identity(list.Name), list.Version(), digest(names...))+".list")
+func Siblings(ctx context.Context, manifest File, names []string) ([]File, error) {
+	cachePath := ""
+	if IsRemote(manifest.Name) {
+		cachePath = listingsPath(ctx, digest(identity(manifest.Name), manifest.Version(), digest(names...))+".list")
 	}
-	before := loadListing(stored, []string{list.Name})
-	if before != nil {
+	cached := loadListing(cachePath, []string{manifest.Name})
+	if cached != nil {
 		ctx = remote.WithFallback(ctx)
 	}
 	files := make([]File, len(names))
 	missing := make([]error, len(names))
 	err := parallel.For(ctx, len(names), parallel.Requests, func(ctx context.Context, i int) (err error) {
-		files[i], err = Beside(ctx, list, names[i])
+		files[i], err = Sibling(ctx, manifest, names[i])
 		if errors.Is(err, fs.ErrNotExist) {
 			missing[i], files[i], err = err, File{}, nil
 		}
@@ -40,18 +40,18 @@ func BesideAll(ctx context.Context, list File, names []string) ([]File, error) {
 		return slices.DeleteFunc(files, func(f File) bool { return f.Name == "" }), first
 	}
 	if err == nil {
-		storeListing(stored, [][]File{files})
+		storeListing(cachePath, [][]File{files})
 		return files, nil
 	}
-	if before == nil || len(before[0]) != len(names) || !remote.Unreachable(err) {
+	if cached == nil || len(cached[0]) != len(names) || !remote.IsUnreachable(err) {
 		return nil, err
 	}
-	unsigned, _, _ := strings.Cut(list.address, "?")
+	unsigned, _, _ := strings.Cut(manifest.address, "?")
 	dir, _ := path.Split(unsigned)
-	for i, f := range before[0] {
-		f.listing = list.listing
+	for i, f := range cached[0] {
+		f.listing = manifest.listing
 		if web.IsURL(f.Name) {
-			f.address = dir + names[i] + list.address[len(unsigned):]
+			f.address = dir + names[i] + manifest.address[len(unsigned):]
 		}
 		files[i] = f
 	}

@@ -9,12 +9,12 @@ import (
 
 // bufferPools holds reusable read buffers; pool i has buffers with a capacity of 2^i bytes. Without reuse, allocating
 // a buffer would take as long as downloading its contents.
-var buffers [64]sync.Pool
+var bufferPools [64]sync.Pool
 
 // newBuffer returns a pooled buffer of n bytes, which may not be zeroed. n must be positive.
 func newBuffer(n int64) *[]byte {
 	power := bits.Len64(uint64(n - 1))
-	b, ok := buffers[power].Get().(*[]byte)
+	b, ok := bufferPools[power].Get().(*[]byte)
 	if !ok {
 		b = new(make([]byte, 1<<power))
 		mmap.Huge(*b)
@@ -23,4 +23,4 @@ func newBuffer(n int64) *[]byte {
 	return b
 }
 
-func freeBuffer(b *[]byte) { buffers[bits.Len(uint(cap(*b)-1))].Put(b) }
+func freeBuffer(b *[]byte) { bufferPools[bits.Len(uint(cap(*b)-1))].Put(b) }

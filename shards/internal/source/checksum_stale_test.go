@@ -51,7 +51,7 @@ func TestStaleChecksums(t *testing.T) {
 				if web.IsURL(c.url) {
 					f.SetAddress(c.url)
 				}
-				_, err := sourcetest.Streamed(t.Context(), f)
+				_, err := sourcetest.ReadSequential(t.Context(), f)
 				if downloads.Load() != c.downloads || (err == nil) != (c.property == "") {
 					t.Errorf("after %d downloads: %v", downloads.Load(), err)
 				}
@@ -59,7 +59,7 @@ func TestStaleChecksums(t *testing.T) {
 					sourcetest.WantError(t, err, c.url, "the stored checksum "+c.property, "SHARDFEED_IGNORE_CHECKSUMS="+c.property)
 				}
 				t.Setenv("SHARDFEED_IGNORE_CHECKSUMS", "other, "+strings.ToLower(c.property))
-				sourcetest.Read(t, f, []byte(want))
+				sourcetest.CheckReads(t, f, []byte(want))
 			})
 		})
 	}
@@ -74,6 +74,6 @@ func TestChangingDamageIsRetried(t *testing.T) {
 		s.SetFault(testserver.First(5, func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
 			return testserver.Damage(i)(i, w, r)
 		}))
-		sourcetest.Read(t, f, want)
+		sourcetest.CheckReads(t, f, want)
 	})
 }

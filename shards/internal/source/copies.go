@@ -18,15 +18,15 @@ import (
 // maxIdleCopyBytes and maxIdleCopies limit the total size and number of temporary file copies that the process keeps
 // while no reader has them open. Each dataset may keep one copy beyond these limits. copyCache.release lowers the
 // size limit as needed to leave most of the available disk space free.
-const maxCopyBytes = 16 << 30
+const maxIdleCopyBytes = 16 << 30
 
-func maxCopies() int64 { return int64(min(2048, storage.MaxOpen()/8)) }
+func maxIdleCopies() int64 { return int64(min(2048, storage.MaxOpen()/8)) }
 
 // The number and total size of the temporary file copies in this process that no reader has open.
 var idleCopies, idleCopyBytes atomic.Int64
 
 // copyCache holds temporary local copies of files whose servers do not support range requests.
-type copies struct {
+type copyCache struct {
 	mu    sync.Mutex
 	files map[fileKey]*fileCopy
 	idle  []*fileCopy // copies that no reader has open, oldest first
@@ -35,13 +35,13 @@ type copies struct {
 // fileCopy is a reference-counted temporary copy of a remote file. It is downloaded on demand.
 type fileCopy struct {
 	key          fileKey
-	users        int
+	refs         int
 	remote.Mutex          // guards file
 	file         *os.File // nil until the download has finished
 }
 
 // acquire returns the copy for key, creating an empty entry if needed. The caller must pass it to release.
-func (s *copies) acquire(key fileKey) *fileCopy {
+func (s *copyCache) acquire(key fileKey) *fileCopy {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.files == nil {
@@ -52,18 +52,18 @@ func (s *copies) acquire(key fileKey) *fileCopy {
 		c = &fileCopy{key: key}
 		s.files[key] = c
 	}
-	s.wake(c)
-	c.users++
+	s.removeFromIdle(c)
+	c.refs++
 	return c
 }
 
 // release drops a reference to c. A downloaded copy stays cached for later readers, and the oldest idle copies are
 // evicted if the cache is over its limits.
-func (s *copies) release(c *fileCopy) {
+func (s *copyCache) release(c *fileCopy) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	c.users--
-	if c.users > 0 {
+	c.refs--
+	if c.refs > 0 {
 		return
 	}
 	if c.file == nil || s.files[c.key] != c {
@@ -73,13 +73,13 @@ func (s *copies) release(c *fileCopy) {
 	s.idle = append(s.idle, c)
 	idleCopies.Add(1)
 	free, _ := cachedir.DiskFree(os.TempDir())
-	limit := min(maxCopyBytes, free/4+idleCopyBytes.Add(c.key.size)/4)
-	for len(s.idle) > 1 && (idleCopies.Load() > maxCopies() || idleCopyBytes.Load() > limit) {
+	limit := min(maxIdleCopyBytes, free/4+idleCopyBytes.Add(c.key.size)/4)
+	for len(s.idle) > 1 && (idleCopies.Load() > maxIdleCopies() || idleCopyBytes.Load() > limit) {
 		s.remove(s.idle[0])
 	}
 }
 
-func (s *copies) wake(c *fileCopy) {
+func (s *copyCache) removeFromIdle(c *fileCopy) {
 	if i := slices.Index(s.idle, c); i >= 0 {
 		s.idle = slices.Delete(s.idle, i, i+1)
 		idleCopies.Add(-1)
@@ -89,17 +89,17 @@ func (s *copies) wake(c *fileCopy) {
 
 // remove deletes c from the cache and closes its file. If c is still in use, the last call to release closes the file
 // instead. The caller must hold s.mu.
-func (s *copies) remove(c *fileCopy) {
-	s.wake(c)
+func (s *copyCache) remove(c *fileCopy) {
+	s.removeFromIdle(c)
 	if s.files[c.key] == c {
 		delete(s.files, c.key)
 	}
-	if c.users == 0 && c.file != nil {
+	if c.refs == 0 && c.file != nil {
 		c.file.Close()
 	}
 }
 
-func (s *copies) forget(key fileKey) {
+func (s *copyCache) evict(key fileKey) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if c := s.files[key]; c != nil {
@@ -107,7 +107,7 @@ func (s *copies) forget(key fileKey) {
 	}
 }
 
-func (s *copies) clear() {
+func (s *copyCache) clear() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, c := range s.files {
@@ -123,19 +123,19 @@ func (c *fileCopy) download(ctx context.Context, resp *http.Response) error {
 		return err
 	}
 	os.Remove(file.Name()) // the unlinked file remains usable until it is closed
-	to, sum := io.Writer(file), remote.ChecksumOf(resp.Header)
-	if unsized(resp) { // the checksum may be for the compressed object
+	dst, sum := io.Writer(file), remote.ChecksumOf(resp.Header)
+	if hasUnknownLength(resp) { // the checksum may be for the compressed object
 		sum = nil
 	}
 	if sum != nil {
-		to = io.MultiWriter(to, sum)
+		dst = io.MultiWriter(dst, sum)
 	}
-	n, err := io.Copy(to, io.LimitReader(remote.Watched(ctx, resp.Body), c.key.size+1))
+	n, err := io.Copy(dst, io.LimitReader(remote.WatchBody(ctx, resp.Body), c.key.size+1))
 	if _, local := err.(*os.PathError); local {
 		err = fmt.Errorf("%w, so the file must be copied to local disk, but writing the copy failed: %w; "+
 			"set TMPDIR to a directory with enough free space", remote.ErrNoRanges, err)
 	} else if err != nil {
-		err = remote.BrokeOff(n, c.key.size, err)
+		err = remote.InterruptedError(n, c.key.size, err)
 	} else if n != c.key.size {
 		err = fmt.Errorf("the download is truncated or does not have the expected size of %d bytes: %w", c.key.size, remote.ErrChanged)
 	} else if sum != nil {

@@ -9,12 +9,12 @@ import (
 )
 
 // maxSampledFiles is the maximum number of local paths that Digest returns.
-const sampledFiles = 1000
+const maxSampledFiles = 1000
 
 // Digest returns a fingerprint of the names, sizes and versions of files, and of their directories relative to Root,
 // which may be class labels. It also returns the absolute paths of a sample of the local files.
 func Digest(files []File) (sum string, local []string, err error) {
-	hash, step := sha256.New(), (len(files)+sampledFiles-1)/sampledFiles
+	hash, step := sha256.New(), (len(files)+maxSampledFiles-1)/maxSampledFiles
 	var text []byte
 	var last [4]string
 	var lastDir, absolute string

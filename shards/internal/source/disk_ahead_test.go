@@ -20,7 +20,7 @@ func TestDiskAhead(t *testing.T) {
 		t.Fatal(err)
 	}
 	synctest.Test(t, func(t *testing.T) {
-		f, err := only(List(t.Context(), name))
+		f, err := firstFile(List(t.Context(), name))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -29,15 +29,15 @@ func TestDiskAhead(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer file.Close()
-		r := localSection(file, Span{7, f.Size - 9}).(*diskAhead)
+		r := newSpanReader(file, Span{7, f.Size - 9}).(*readAheadReader)
 		twin := bytes.NewReader(content[7 : f.Size-9])
 		random := rand.New(rand.NewPCG(1, 2))
 		ahead := 0
 		for step := 1; twin.Len() > 0; step++ {
-			for !r.file.requests.Slow() {
-				r.file.requests.Do(t.Context(), "", 0, func() error { <-time.After(time.Second); return nil })
+			for !r.file.limiter.Slow() {
+				r.file.limiter.Do(t.Context(), "", 0, func() error { <-time.After(time.Second); return nil })
 			}
-			ahead = max(ahead, len(r.rest))
+			ahead = max(ahead, len(r.unread))
 			n := random.Int64N(200_000)
 			if step%50 == 0 {
 				r.Seek(n, io.SeekCurrent)
@@ -49,7 +49,7 @@ func TestDiskAhead(t *testing.T) {
 				t.Fatalf("read %d gives other bytes, and the error %v", step, err)
 			}
 		}
-		if ahead <= aheadRequest {
+		if ahead <= readAheadRequestSize {
 			t.Errorf("it has read only %d bytes ahead", ahead)
 		}
 	})

@@ -21,11 +21,11 @@ const (
 // diskFile reads a file from the local file system. On a network mount, it opens the file lazily: the cached header
 // may satisfy all reads, and on a mounted object store, the best handle to reuse depends on the read offset.
 type diskFile struct {
-	ctx      context.Context
-	requests *inflight.Limiter
-	was      File // the file's metadata at the time it was listed
-	version  storage.Version
-	mount    storage.Mount
+	ctx     context.Context
+	limiter *inflight.Limiter
+	listed  File // the file's metadata at the time it was listed
+	version storage.Version
+	mount   storage.Mount
 
 	mu     sync.Mutex
 	handle *handle // nil until the file is open
@@ -35,21 +35,21 @@ type diskFile struct {
 // handle is an open file.
 type handle struct {
 	*os.File
-	isCopy      bool // whether File is a locally cached copy; see WithMountCopies
-	noReadAhead sync.Once
-	download    // used only on a mounted object store
+	isCopy               bool // whether File is a locally cached copy; see WithMountCopies
+	disableReadAheadOnce sync.Once
+	downloadState        // used only on a mounted object store
 }
 
-func (disk) open(ctx context.Context, f File) (Reader, error) {
-	r := &diskFile{ctx: ctx, requests: inflight.Of(ctx), was: f}
-	err := r.requests.Do(ctx, f.Name, 0, func() error {
+func (diskBackend) open(ctx context.Context, f File) (Reader, error) {
+	r := &diskFile{ctx: ctx, limiter: inflight.FromContext(ctx), listed: f}
+	err := r.limiter.Do(ctx, f.Name, 0, func() error {
 		info, err := os.Stat(f.Name) // stat first, because opening a pipe could block forever
 		if err != nil {
 			return err
 		}
 		r.version = storage.VersionOf(info)
-		r.mount = r.requests.Mount(info)
-		if err := f.changed(info); err != nil || r.mount.Remote {
+		r.mount = r.limiter.Mount(info)
+		if err := f.checkUnchanged(info); err != nil || r.mount.Remote {
 			return err
 		}
 		return r.open()
@@ -61,11 +61,11 @@ func (disk) open(ctx context.Context, f File) (Reader, error) {
 }
 
 func (f *diskFile) open() error {
-	file, err := os.Open(f.was.Name)
+	file, err := os.Open(f.listed.Name)
 	if err != nil {
 		return err
 	}
-	if err := checkOpened(file, f.was); err != nil {
+	if err := checkNotLFSPointer(file, f.listed); err != nil {
 		return errors.Join(err, file.Close())
 	}
 	if f.mount.Copy { // the mount already prefetches, and kernel read-ahead requests would arrive out of order
@@ -89,12 +89,12 @@ func (f *diskFile) handleAt(off int64, failed *handle) (*handle, error) {
 		failed.Close()
 		f.handle = nil
 	case f.mount.Bucket:
-		f.handle = f.reuse(off)
+		f.handle = f.reuseHandle(off)
 		if f.handle != nil {
 			return f.handle, nil
 		}
 	}
-	err := f.requests.Do(f.ctx, f.was.Name, 0, f.open)
+	err := f.limiter.Do(f.ctx, f.listed.Name, 0, f.open)
 	return f.handle, err
 }
 
@@ -104,7 +104,7 @@ func (f *diskFile) Close() error {
 	h := f.handle
 	f.handle = nil
 	f.closed = true
-	if h == nil || f.mount.Bucket && f.keep(h) {
+	if h == nil || f.mount.Bucket && f.keepOpen(h) {
 		return nil
 	}
 	return h.Close()
@@ -112,26 +112,26 @@ func (f *diskFile) Close() error {
 
 // cachedHeadLen returns how many leading bytes of the file ReadAt may serve from the header cache. While rows are
 // being decoded, only the magic number may come from that cache.
-func (f *diskFile) remembered() int64 {
+func (f *diskFile) cachedHeadLen() int64 {
 	switch {
 	case !f.mount.Remote:
 		return 0
-	case purposeOf(f.ctx) == peeking:
+	case readModeOf(f.ctx) == modePeek:
 		return headBytes
 	}
-	return min(magicBytes, f.was.Size-1)
+	return min(magicBytes, f.listed.Size-1)
 }
 
 func (f *diskFile) ReadAt(b []byte, off int64) (int, error) {
 	if f.ctx.Err() != nil {
 		return 0, context.Cause(f.ctx)
 	}
-	if len(b) == 0 || off+int64(len(b)) > f.remembered() {
-		return f.fetch(b, off)
+	if len(b) == 0 || off+int64(len(b)) > f.cachedHeadLen() {
+		return f.readUncached(b, off)
 	}
-	head, err := Remember(f.ctx, "raw head", f.was.Name, f.mount, f.version, func() ([]byte, error) {
-		head := make([]byte, min(headBytes, f.was.Size))
-		_, err := f.fetch(head, 0)
+	head, err := CachedMetadata(f.ctx, "raw head", f.listed.Name, f.mount, f.version, func() ([]byte, error) {
+		head := make([]byte, min(headBytes, f.listed.Size))
+		_, err := f.readUncached(head, 0)
 		return head, err
 	})
 	if err != nil {
@@ -142,11 +142,11 @@ func (f *diskFile) ReadAt(b []byte, off int64) (int, error) {
 
 // readUncached reads from the file system, bypassing the header cache. On a network mount, it retries once with a new
 // handle, because a reconnect invalidates open handles.
-func (f *diskFile) fetch(b []byte, off int64) (n int, err error) {
+func (f *diskFile) readUncached(b []byte, off int64) (n int, err error) {
 	var h *handle
 	for range 2 {
 		if h, err = f.handleAt(off, h); err == nil {
-			err = f.requests.Do(f.ctx, f.was.Name, len(b), func() error {
+			err = f.limiter.Do(f.ctx, f.listed.Name, len(b), func() error {
 				n, err = f.read(h, b, off)
 				return err
 			})
@@ -159,13 +159,13 @@ func (f *diskFile) fetch(b []byte, off int64) (n int, err error) {
 			break
 		}
 	}
-	return n, failure(f.ctx, err)
+	return n, reportFailure(f.ctx, err)
 }
 
 func (f *diskFile) read(h *handle, b []byte, off int64) (int, error) {
 	readAt := h.ReadAt
 	if f.mount.Bucket && !h.isCopy {
-		readAt = h.readInTurn
+		readAt = h.readFromBucket
 	}
 	n, err := readAt(b, off)
 	remote.CounterOf(f.ctx).Add(int64(n))
@@ -175,7 +175,7 @@ func (f *diskFile) read(h *handle, b []byte, off int64) (int, error) {
 	// The data is valid only if the file is still unchanged after the read.
 	info, statErr := h.Stat()
 	if statErr == nil {
-		statErr = f.was.changed(info)
+		statErr = f.listed.checkUnchanged(info)
 	}
 	if statErr != nil {
 		return 0, statErr

@@ -12,7 +12,7 @@ func statRegular(*os.File, string) (size int64, tag string) { return 0, "" }
 
 // readStart fills content with the first bytes of f. It fails if f has changed since it was listed.
 func readStart(f File, content []byte) error {
-	r, err := disk{}.open(context.Background(), f)
+	r, err := diskBackend{}.open(context.Background(), f)
 	if err != nil {
 		return err
 	}

@@ -23,7 +23,7 @@ func statRegular(dir *os.File, name string) (size int64, tag string) {
 // readStart fills content with the first bytes of f. It fails if f has changed since it was listed. It needs only
 // four system calls, half as many as with an os.File.
 func readStart(f File, content []byte) error {
-	fd, err := uninterrupted(func() (int, error) {
+	fd, err := retryOnEINTR(func() (int, error) {
 		return unix.Open(f.Name, unix.O_RDONLY|unix.O_CLOEXEC|unix.O_NONBLOCK, 0) // don't block if a pipe has replaced the file
 	})
 	if err != nil {
@@ -31,27 +31,27 @@ func readStart(f File, content []byte) error {
 	}
 	defer unix.Close(fd)
 	for len(content) > 0 {
-		n, err := uninterrupted(func() (int, error) { return unix.Read(fd, content) })
+		n, err := retryOnEINTR(func() (int, error) { return unix.Read(fd, content) })
 		if err != nil {
 			return &fs.PathError{Op: "read", Path: f.Name, Err: err}
 		} else if n == 0 {
-			return changed(f.Name)
+			return changedError(f.Name)
 		}
 		content = content[n:]
 	}
 	// The data is valid only if the file is still unchanged after the read.
 	var stat unix.Stat_t
-	if _, err := uninterrupted(func() (int, error) { return 0, unix.Fstat(fd, &stat) }); err != nil {
+	if _, err := retryOnEINTR(func() (int, error) { return 0, unix.Fstat(fd, &stat) }); err != nil {
 		return &fs.PathError{Op: "stat", Path: f.Name, Err: err}
 	}
 	if stat.Size != f.Size || strconv.FormatInt(stat.Mtim.Nano(), 10) != f.Tag {
-		return changed(f.Name)
+		return changedError(f.Name)
 	}
 	return nil
 }
 
 // retryOnEINTR repeats a system call until it is not interrupted by a signal.
-func uninterrupted(call func() (int, error)) (int, error) {
+func retryOnEINTR(call func() (int, error)) (int, error) {
 	for {
 		if n, err := call(); err != unix.EINTR {
 			return n, err

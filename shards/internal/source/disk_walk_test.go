@@ -14,7 +14,7 @@ import (
 
 func TestWalkIsSortedAndAgreesWithStat(t *testing.T) {
 	dir, names := t.TempDir(), []string{"1/a", "1/a-/b", "1/b", "1-x/a", "z/a"}
-	for i := range walkedOnce + 10 {
+	for i := range walkBatchSize + 10 {
 		if names = append(names, fmt.Sprint(i, ".jpg")); i%10 == 0 {
 			names = append(names, fmt.Sprint(i, "/a"))
 		}
@@ -27,7 +27,7 @@ func TestWalkIsSortedAndAgreesWithStat(t *testing.T) {
 		if made != nil || err != nil {
 			t.Fatal(made, err)
 		}
-		f := describe(name, info)
+		f := fileFromInfo(name, info)
 		f.Root = dir
 		want = append(want, f)
 	}

@@ -2,7 +2,7 @@ package source
 
 const MinBuffer = minBuffer
 
-var StoredAt = storedAt
+var StoredAt = listingsPath
 
 var Identity = identity
 

@@ -20,17 +20,17 @@ func Filter(files []File, keep func(*File) bool) []File {
 	} else if !slices.Contains(kept[first:first+n], false) {
 		return files[first : first+n : first+n]
 	}
-	some := make([]File, 0, n)
+	filtered := make([]File, 0, n)
 	for i := range files {
 		if kept[i] {
-			some = append(some, files[i])
+			filtered = append(filtered, files[i])
 		}
 	}
-	return some
+	return filtered
 }
 
 // IsStrictlySorted reports whether files is sorted by name and has no duplicate names.
-func Ascending(files []File) bool {
+func IsStrictlySorted(files []File) bool {
 	for i := 1; i < len(files); i++ {
 		if files[i-1].Name >= files[i].Name {
 			return false

@@ -37,14 +37,14 @@ func (d *Folder) Read(number int, content []byte) error {
 	if !filepath.IsAbs(f.Name) && !os.IsPathSeparator(f.Name[0]) {
 		f.Name = d.dir + f.Name
 	}
-	err := acrossReconnect(func() error { return readStart(f, content) })
+	err := retryOnReconnect(func() error { return readStart(f, content) })
 	if f.indexed != nil && errors.Is(err, remote.ErrChanged) { // accept the file if it still matches the checksum in the index
-		if f, err = Current(context.Background(), f); err == nil {
+		if f, err = Revalidate(context.Background(), f); err == nil {
 			err = readStart(f, content)
 		}
 	}
 	if err == nil && CheckContent(content) != nil {
-		return fmt.Errorf("%s: %w", f.Name, ErrPointer)
+		return fmt.Errorf("%s: %w", f.Name, ErrLFSPointer)
 	}
 	return err
 }

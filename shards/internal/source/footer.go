@@ -9,9 +9,9 @@ import (
 
 // footerEstimate tracks the typical footer size of a dataset's files, so that most footers can be fetched in one
 // request.
-type footers struct {
-	first remote.Mutex // held while the first footer is read, so that other readers wait for its size
-	usual atomic.Int64
+type footerEstimate struct {
+	firstRead   remote.Mutex // held while the first footer is read, so that other readers wait for its size
+	typicalSize atomic.Int64
 }
 
 // Footer returns a suffix of a remote or mounted file that includes its entire footer. length computes the footer
@@ -22,7 +22,7 @@ func Footer(ctx context.Context, f File, length func(tail []byte) int64) ([]byte
 		return nil, err
 	}
 	defer r.Close()
-	known, size := &settingsOf(ctx).footers, f.Size
+	estimate, size := &sessionOf(ctx).footers, f.Size
 	read := func(b []byte, off int64) error {
 		if file, ok := r.(*remoteFile); ok {
 			return file.readFull(b, off)
@@ -30,28 +30,28 @@ func Footer(ctx context.Context, f File, length func(tail []byte) int64) ([]byte
 		_, err := r.ReadAt(b, off)
 		return err
 	}
-	if err := known.first.Lock(ctx); err != nil {
+	if err := estimate.firstRead.Lock(ctx); err != nil {
 		return nil, err
 	}
-	usual := known.usual.Load()
-	guess := max(usual+usual/4, min(size/256, 2*usual+8<<10))
-	if usual == 0 {
-		defer known.first.Unlock()
+	typical := estimate.typicalSize.Load()
+	guess := max(typical+typical/4, min(size/256, 2*typical+8<<10))
+	if typical == 0 {
+		defer estimate.firstRead.Unlock()
 		guess = min(max(size/64, 4<<10), 64<<10)
 	} else {
-		known.first.Unlock()
+		estimate.firstRead.Unlock()
 	}
 	tail := make([]byte, min(size, max(guess, 1<<10)))
 	if err := read(tail, size-int64(len(tail))); err != nil {
-		known.usual.CompareAndSwap(0, 1) // let the waiting readers proceed in parallel instead of failing one by one
+		estimate.typicalSize.CompareAndSwap(0, 1) // let the waiting readers proceed in parallel instead of failing one by one
 		return nil, err
 	}
-	need := min(length(tail), size)
-	known.usual.Store(max(1, need, usual-usual/16))
-	if need <= int64(len(tail)) {
+	footerSize := min(length(tail), size)
+	estimate.typicalSize.Store(max(1, footerSize, typical-typical/16))
+	if footerSize <= int64(len(tail)) {
 		return tail, nil
 	}
-	start := make([]byte, need-int64(len(tail)), need)
-	err = read(start, size-need)
+	start := make([]byte, footerSize-int64(len(tail)), footerSize)
+	err = read(start, size-footerSize)
 	return append(start, tail...), err
 }

@@ -11,7 +11,7 @@ import (
 // hubBackend is the backend for the Hugging Face Hub.
 type hubBackend struct {
 	hub.Hub
-	latency latency
+	latency latencyTracker
 }
 
 func fromHub(f hub.File) File {
@@ -26,8 +26,8 @@ func (h *hubBackend) find(ctx context.Context, l *listing, name string) (files [
 	return files, err
 }
 
-func (h *hubBackend) beside(ctx context.Context, f File, name string) (File, error) {
-	found, err := h.Beside(ctx, &f.listing.hub, f.forRequest(), name)
+func (h *hubBackend) sibling(ctx context.Context, f File, name string) (File, error) {
+	found, err := h.Sibling(ctx, &f.listing.hub, f.toRemote(), name)
 	return fromHub(found), err
 }
 
@@ -39,7 +39,7 @@ var partialSplit = lazy.Regexp(`^hf://.*@.*parquet/(.*/)?partial(-[^/]+)?/`)
 
 // warnPartialSplits warns about each dataset split that the Hugging Face Hub has only partially converted to Parquet.
 // files must be sorted by name.
-func warnPartial(ctx context.Context, files []File) {
+func warnPartialSplits(ctx context.Context, files []File) {
 	last := ""
 	for _, f := range files {
 		if dir := partialSplit().FindString(f.Name); dir != "" && dir != last {

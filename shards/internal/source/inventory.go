@@ -30,7 +30,7 @@ type Inventory struct {
 	Sums  []uint32 `json:"crc32c,omitempty"`
 	Tails []uint32 `json:"tail_crc32c,omitempty"`
 	// NumSiblings is the number of companion files, such as Megatron's .idx files, at the end of the lists.
-	Beside int `json:"beside,omitempty"`
+	NumSiblings int `json:"beside,omitempty"`
 }
 
 // NewInventory returns the inventory of files for an index that will be stored in the local directory dir. The caller
@@ -51,7 +51,7 @@ func NewInventory(files []File, dir string) (v Inventory, err error) {
 	for i, f := range files {
 		name, depth := absolute(f.Name), 0
 		switch {
-		case storeOf(name) != storeOf(files[0].Name):
+		case storageRoot(name) != storageRoot(files[0].Name):
 			return v, fmt.Errorf("%s and %s are in different storage locations; create a separate index for each",
 				files[0].Name, f.Name)
 		case !utf8.ValidString(name):
@@ -61,12 +61,12 @@ func NewInventory(files []File, dir string) (v Inventory, err error) {
 		case f.Root != f.Name:
 			depth = strings.Count(filepath.ToSlash(f.Below()), "/") + 1
 		}
-		root := above(name, max(1, depth)) + "/"
+		root := ancestorPath(name, max(1, depth)) + "/"
 		if i == 0 {
 			v.Base, v.Commit = root, f.commit
 		}
 		for !strings.HasPrefix(root, v.Base) && v.Base != "/" {
-			v.Base = above(v.Base, 2) + "/"
+			v.Base = ancestorPath(v.Base, 2) + "/"
 		}
 		v.Names, v.Sizes, v.Versions, v.Depths = append(v.Names, name), append(v.Sizes, f.Size), append(v.Versions, f.Tag), append(v.Depths, depth)
 	}
@@ -87,7 +87,7 @@ func NewInventory(files []File, dir string) (v Inventory, err error) {
 func (f File) HasSecret() bool { return f.address != "" && f.address != f.Name }
 
 // ancestorPath returns the slash-separated path name without its last n elements.
-func above(name string, n int) string {
+func ancestorPath(name string, n int) string {
 	for range n {
 		name = name[:max(0, strings.LastIndexByte(name, '/'))]
 	}
@@ -96,7 +96,7 @@ func above(name string, n int) string {
 
 // storageRoot returns the prefix of a URL that identifies its host, bucket or repository. It returns "" for a local
 // path.
-func storeOf(name string) string {
+func storageRoot(name string) string {
 	if !IsRemote(name) {
 		return ""
 	} else if root, ok := hub.Root(name); ok {
@@ -114,7 +114,7 @@ func (v *Inventory) Check() error {
 		sums = 0
 	}
 	switch {
-	case v.Beside < 0 || v.Beside >= n:
+	case v.NumSiblings < 0 || v.NumSiblings >= n:
 		return errors.New("the index's list of data files is empty or invalid")
 	case len(v.Sizes) != n || len(v.Versions) != n || len(v.Depths) != n || len(v.Sums) != sums || len(v.Tails) != sums:
 		return fmt.Errorf("the index lists %d files, but its file metadata (such as sizes and checksums) is for a different number of files", n)
@@ -127,7 +127,7 @@ func (v *Inventory) Check() error {
 // isValidBase reports whether base is a directory path or URL that ends in a slash and does not contain "/../".
 // A web URL must also be free of secrets.
 func isValidBase(base string) bool {
-	isDir := strings.HasSuffix(base, "/") && strings.HasPrefix(base, storeOf(base))
+	isDir := strings.HasSuffix(base, "/") && strings.HasPrefix(base, storageRoot(base))
 	if !isDir || strings.Contains(base, "/../") {
 		return false
 	}

@@ -8,30 +8,30 @@ import (
 )
 
 // latencyTracker records typical request durations, in order to detect stalled requests.
-type latency struct {
-	hedging atomic.Bool // whether a duplicate of a stalled request is in flight
+type latencyTracker struct {
+	isHedging atomic.Bool // whether a duplicate of a stalled request is in flight
 
-	mu    sync.Mutex
-	usual [64]struct { // indexed by bits.Len of the request size
+	mu     sync.Mutex
+	bySize [64]struct { // indexed by bits.Len of the request size
 		count int
 		mean  time.Duration // moving average of the request duration
 	}
 }
 
-func (p *latency) add(n int, took time.Duration) {
+func (p *latencyTracker) record(n int, took time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	u := &p.usual[bits.Len(uint(n))]
+	u := &p.bySize[bits.Len(uint(n))]
 	u.count++
 	u.mean += (took - u.mean) / time.Duration(min(u.count, 16))
 }
 
 // hedgeTimer returns a channel that fires when a request for n bytes, started now, has taken much longer than usual.
 // It returns nil if too few requests of a similar size have finished to estimate that time.
-func (p *latency) late(n int) <-chan time.Time {
+func (p *latencyTracker) hedgeTimer(n int) <-chan time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	u := p.usual[bits.Len(uint(n))]
+	u := p.bySize[bits.Len(uint(n))]
 	if u.count < 8 {
 		return nil
 	}

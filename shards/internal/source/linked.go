@@ -10,7 +10,7 @@ import (
 
 // linkStores registers the constructors of the Azure, Google Cloud Storage and S3 clients.
 func linkStores() {
-	linked["az"] = azure.New
-	linked["gs"] = gcs.New
-	linked["s3"] = s3.New
+	storeConstructors["az"] = azure.New
+	storeConstructors["gs"] = gcs.New
+	storeConstructors["s3"] = s3.New
 }

@@ -19,13 +19,13 @@ import (
 
 // Locator finds the data files listed in an index, even if the index and the files were moved or uploaded together.
 // For a remote index, it only searches the host, bucket or repository that holds the index.
-type Located struct {
+type Locator struct {
 	*Inventory
-	index      File
-	candidates []dataDir // directories that may contain the files, most likely first
-	chosen     remote.Memo[dataDir]
-	byName     func() map[string]int
-	same       sync.Map // maps a file number to the new tag of a local file whose content is unchanged
+	index        File
+	candidates   []dataDir // directories that may contain the files, most likely first
+	chosenDir    remote.Memo[dataDir]
+	byName       func() map[string]int
+	verifiedTags sync.Map // maps a file number to the new tag of a local file whose content is unchanged
 }
 
 // dataDir is a directory that may contain the data files of an index. The path dir ends in a slash.
@@ -36,13 +36,13 @@ type dataDir struct {
 
 // NewLocator returns a Locator for the inventory v, which was read from the file index and has passed Check. It does
 // not access any data files.
-func Locate(v *Inventory, index File) (_ *Located, err error) {
+func NewLocator(v *Inventory, index File) (_ *Locator, err error) {
 	if !IsRemote(index.Name) {
 		if index.Name, err = filepath.Abs(index.Name); err != nil {
 			return nil, err
 		}
 	}
-	l := &Located{Inventory: v, index: index}
+	l := &Locator{Inventory: v, index: index}
 	l.byName = sync.OnceValue(func() map[string]int {
 		numbers := make(map[string]int, len(v.Names))
 		for i, name := range v.Names {
@@ -50,7 +50,7 @@ func Locate(v *Inventory, index File) (_ *Located, err error) {
 		}
 		return numbers
 	})
-	for _, dir := range l.directories() {
+	for _, dir := range l.candidateDirs() {
 		if _, query, signed := strings.Cut(index.address, "?"); signed {
 			l.candidates = append(l.candidates, dataDir{dir, "?" + query}) // some signatures cover a whole directory
 		}
@@ -60,22 +60,22 @@ func Locate(v *Inventory, index File) (_ *Located, err error) {
 }
 
 // candidateDirs returns the directories that may contain the data files, most likely first.
-func (l *Located) directories() (dirs []string) {
-	store, here := storeOf(l.index.Name), above(filepath.ToSlash(l.index.Name), 1)+"/"
-	if IsRemote(l.Base) && (store == "" || store == storeOf(l.Base)) {
+func (l *Locator) candidateDirs() (dirs []string) {
+	store, indexDir := storageRoot(l.index.Name), ancestorPath(filepath.ToSlash(l.index.Name), 1)+"/"
+	if IsRemote(l.Base) && (store == "" || store == storageRoot(l.Base)) {
 		return []string{l.Base}
 	}
-	steps := []string{cmp.Or(l.Relative, "."), "."}
+	relPaths := []string{cmp.Or(l.Relative, "."), "."}
 	if l.Relative != "." {
-		steps = append(steps, path.Base(l.Base))
+		relPaths = append(relPaths, path.Base(l.Base))
 	}
-	for _, step := range steps {
+	for _, relPath := range relPaths {
 		if web.IsURL(store) {
-			step = escaped(step)
+			relPath = escapePath(relPath)
 		}
-		dir := path.Join(here, step)
+		dir := path.Join(indexDir, relPath)
 		if store != "" {
-			dir = store + path.Join("/", strings.TrimPrefix(here, store), step)[1:]
+			dir = store + path.Join("/", strings.TrimPrefix(indexDir, store), relPath)[1:]
 		}
 		dir = strings.TrimSuffix(dir, "/") + "/"
 		if !slices.Contains(dirs, dir) {
@@ -90,17 +90,17 @@ func (l *Located) directories() (dirs []string) {
 	return dirs
 }
 
-func escaped(name string) string { return (&url.URL{Path: name}).EscapedPath() }
+func escapePath(name string) string { return (&url.URL{Path: name}).EscapedPath() }
 
 // Dir returns the directory that most likely contains the data files.
-func (l *Located) Dir() string { return l.candidates[0].dir }
+func (l *Locator) Dir() string { return l.candidates[0].dir }
 
 // Files returns the files at the given positions in the inventory. Reading a returned file fails if it differs from
 // its index entry; see also VerifyUploaded.
-func (l *Located) Files(ctx context.Context, numbers []int) ([]File, error) {
-	h, err := l.chosen.Get(ctx, "", nil, func() (*dataDir, error) { return l.probe(ctx, numbers[0]) })
+func (l *Locator) Files(ctx context.Context, numbers []int) ([]File, error) {
+	h, err := l.chosenDir.Get(ctx, "", nil, func() (*dataDir, error) { return l.findDataDir(ctx, numbers[0]) })
 	if err != nil {
-		return nil, failure(ctx, err)
+		return nil, reportFailure(ctx, err)
 	}
 	files := make([]File, len(numbers))
 	for k, i := range numbers {
@@ -111,32 +111,32 @@ func (l *Located) Files(ctx context.Context, numbers []int) ([]File, error) {
 
 // findDataDir returns the candidate directory that contains file i. If that file is missing, it searches for a sample
 // of the other files instead. A sole candidate is returned without any check.
-func (l *Located) probe(ctx context.Context, i int) (*dataDir, error) {
+func (l *Locator) findDataDir(ctx context.Context, i int) (*dataDir, error) {
 	if len(l.candidates) == 1 {
 		return &l.candidates[0], nil
 	}
-	h, err := l.dirOfFile(ctx, i)
-	first, homeless := errors.AsType[notInAnyDir](err)
-	if !homeless {
+	h, err := l.findDirContaining(ctx, i)
+	first, isMissing := errors.AsType[notInAnyDirError](err)
+	if !isMissing {
 		return h, err
 	}
-	for _, k := range Witnesses(i, len(l.Names)-l.Beside) {
-		h, err := l.dirOfFile(ctx, k)
-		if _, homeless := errors.AsType[notInAnyDir](err); !homeless {
+	for _, k := range FilesToProbe(i, len(l.Names)-l.NumSiblings) {
+		h, err := l.findDirContaining(ctx, k)
+		if _, isMissing := errors.AsType[notInAnyDirError](err); !isMissing {
 			return h, err
 		}
 	}
-	return nil, l.unlocated(i, first.error)
+	return nil, l.noDataDirError(i, first.error)
 }
 
 // notInAnyDirError indicates that none of the candidate directories contains a file. It holds the error from the most
 // likely directory.
-type notInAnyDir struct{ error }
+type notInAnyDirError struct{ error }
 
 // noDataDirError returns the error to report when none of the index's data files could be found. cause is the error
 // from looking up file i.
-func (l *Located) unlocated(i int, cause error) error {
-	if remote.Rejected(cause) && !errors.Is(cause, fs.ErrNotExist) {
+func (l *Locator) noDataDirError(i int, cause error) error {
+	if remote.IsRejected(cause) && !errors.Is(cause, fs.ErrNotExist) {
 		return fmt.Errorf("cannot access the files listed in the index %s: %v", l.index.Name, cause)
 	}
 	advice := "keep the index next to its data files, or rebuild it"
@@ -150,42 +150,42 @@ func (l *Located) unlocated(i int, cause error) error {
 
 // findDirContaining returns the first candidate directory in which file i exists with the expected size. Failing
 // that, it returns the first one in which the file exists at all.
-func (l *Located) dirOfFile(ctx context.Context, i int) (other *dataDir, err error) {
+func (l *Locator) findDirContaining(ctx context.Context, i int) (match *dataDir, err error) {
 	var first error
 	for k := range l.candidates {
 		f := l.file(&l.candidates[k], i)
 		var found File
 		f.indexed = nil
 		if web.IsURL(f.Name) {
-			found, err = only(Backends.web.find(ctx, nil, f.address))
+			found, err = firstFile(Backends.web.find(ctx, nil, f.address))
 		} else {
-			found, err = Beside(ctx, f, path.Base(f.Name))
+			found, err = Sibling(ctx, f, path.Base(f.Name))
 		}
 		switch {
 		case err == nil && found.Size == f.Size:
 			return &l.candidates[k], nil
 		case err == nil:
-			other = cmp.Or(other, &l.candidates[k])
-		case IsRemote(f.Name) && !errors.Is(err, fs.ErrNotExist) && !remote.Rejected(err):
+			match = cmp.Or(match, &l.candidates[k])
+		case IsRemote(f.Name) && !errors.Is(err, fs.ErrNotExist) && !remote.IsRejected(err):
 			return nil, err
 		}
 		first = cmp.Or(first, err)
 	}
-	if other != nil {
-		return other, nil
+	if match != nil {
+		return match, nil
 	}
-	return nil, notInAnyDir{first}
+	return nil, notInAnyDirError{first}
 }
 
-func (l *Located) file(h *dataDir, i int) File {
+func (l *Locator) file(h *dataDir, i int) File {
 	name, inURL := l.Names[i], l.Names[i]
 	if !web.IsURL(l.Base) {
-		inURL = escaped(name)
+		inURL = escapePath(name)
 	} else if plain, err := url.PathUnescape(name); err == nil && fs.ValidPath(plain) && !web.IsURL(h.dir) {
 		name = plain
 	}
 	f := File{Name: h.dir + name, Size: l.Sizes[i], Tag: l.Versions[i], commit: cmp.Or(l.index.commit, l.Commit), listing: l.index.listing}
-	f.Root, f.indexed = above(f.Name, l.Depths[i]), &indexEntry{Located: l, number: i, at: h}
+	f.Root, f.indexed = ancestorPath(f.Name, l.Depths[i]), &indexEntry{Locator: l, fileNumber: i, location: h}
 	if web.IsURL(h.dir) {
 		f.address = h.dir + inURL + h.query
 		if u, err := url.Parse(l.index.address); err == nil && u.User != nil {
@@ -197,13 +197,13 @@ func (l *Located) file(h *dataDir, i int) File {
 
 // sibling returns the named file in the same directory as this entry's file. It looks the file up in the index,
 // without accessing the storage.
-func (p *indexEntry) beside(name string) (File, error) {
-	name = path.Join(path.Dir(p.Names[p.number]), name)
+func (p *indexEntry) sibling(name string) (File, error) {
+	name = path.Join(path.Dir(p.Names[p.fileNumber]), name)
 	i, ok := p.byName()[name]
 	if !ok {
-		return File{}, remote.NoFiles(p.at.dir + name)
+		return File{}, remote.NoFilesError(p.location.dir + name)
 	}
-	return p.file(p.at, i), nil
+	return p.file(p.location, i), nil
 }
 
 // FirstName returns the name that the file had when it was listed or indexed.
@@ -211,18 +211,18 @@ func (f File) FirstName() string {
 	if f.indexed == nil {
 		return f.Name
 	}
-	return f.indexed.Base + f.indexed.Names[f.indexed.number]
+	return f.indexed.Base + f.indexed.Names[f.indexed.fileNumber]
 }
 
-type besideKey struct{}
+type siblingWatcherKey struct{}
 
 // WatchSiblings returns a context in which Sibling calls found with each file that it finds in the storage.
-func WatchBeside(ctx context.Context, found func(File)) context.Context {
-	return context.WithValue(ctx, besideKey{}, found)
+func WatchSiblings(ctx context.Context, found func(File)) context.Context {
+	return context.WithValue(ctx, siblingWatcherKey{}, found)
 }
 
-func foundBeside(ctx context.Context, f File, err error) (File, error) {
-	if found, ok := ctx.Value(besideKey{}).(func(File)); ok && err == nil {
+func reportSibling(ctx context.Context, f File, err error) (File, error) {
+	if found, ok := ctx.Value(siblingWatcherKey{}).(func(File)); ok && err == nil {
 		found(f)
 	}
 	return f, err

@@ -22,27 +22,27 @@ import (
 // loss.
 
 // notFoundError indicates that an expected file does not exist, and records which file it is.
-type notFound struct {
+type notFoundError struct {
 	error
 	file File
 }
 
-func (e notFound) Unwrap() error { return e.error }
+func (e notFoundError) Unwrap() error { return e.error }
 
 // wrapError prefixes a request error with the name of f. If the server reported that the file does not exist, the
 // result is a notFoundError.
-func (f File) named(err error) error {
+func (f File) wrapError(err error) error {
 	err = fmt.Errorf("%s: %w", f.Name, err)
-	if r, ok := errors.AsType[*remote.Refusal](err); ok && errors.Is(r, fs.ErrNotExist) {
-		return notFound{err, f}
+	if r, ok := errors.AsType[*remote.StatusError](err); ok && errors.Is(r, fs.ErrNotExist) {
+		return notFoundError{err, f}
 	}
 	return err
 }
 
 // MissingFile reports whether the read error err means that a file does not exist, and returns that file. For a local
 // file, only Name is set.
-func Missing(err error) (f File, ok bool) {
-	if e, ok := errors.AsType[notFound](err); ok {
+func MissingFile(err error) (f File, ok bool) {
+	if e, ok := errors.AsType[notFoundError](err); ok {
 		return e.file, true
 	}
 	if e, ok := errors.AsType[*fs.PathError](err); ok && errors.Is(e, fs.ErrNotExist) {
@@ -53,11 +53,11 @@ func Missing(err error) (f File, ok bool) {
 
 // FilesToProbe chooses which of a dataset's n files to check when file i is missing, to find out whether the storage
 // still works. It returns the numbers of the neighbors of file i, followed by an evenly spaced sample.
-func Witnesses(i, n int) (numbers []int) {
-	const spread = 32
+func FilesToProbe(i, n int) (numbers []int) {
+	const sampleSize = 32
 	candidates := []int{i + 1, i - 1}
-	for k := range spread {
-		candidates = append(candidates, k*n/spread)
+	for k := range sampleSize {
+		candidates = append(candidates, k*n/sampleSize)
 	}
 	for _, k := range candidates {
 		if k < 0 || k >= n {
@@ -72,21 +72,21 @@ func Witnesses(i, n int) (numbers []int) {
 
 // ConfirmLost returns nil if f is really gone, and an error if its absence may be due to a storage problem. It
 // distinguishes the two cases by looking for probes, which are other files of the same dataset.
-func ConfirmLost(ctx context.Context, f File, witnesses []File) error {
+func ConfirmLost(ctx context.Context, f File, probes []File) error {
 	folder := filepath.Dir(f.Name)
-	beside := func(other File) bool { return other.Name != f.Name && filepath.Dir(other.Name) == folder }
-	if !IsRemote(f.Name) && slices.ContainsFunc(witnesses, beside) && isEmpty(folder) {
+	isSibling := func(other File) bool { return other.Name != f.Name && filepath.Dir(other.Name) == folder }
+	if !IsRemote(f.Name) && slices.ContainsFunc(probes, isSibling) && isEmptyDir(folder) {
 		return fmt.Errorf("directory %s is missing or empty; check that it is mounted", folder)
 	}
-	for _, other := range witnesses {
-		err := exists(ctx, other)
+	for _, other := range probes {
+		err := checkExists(ctx, other)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
 		if err != nil {
 			return fmt.Errorf("the storage may be unavailable: a second dataset file, %s, also cannot be accessed: %v", other.Name, err)
 		}
-		if err := exists(ctx, f); !errors.Is(err, fs.ErrNotExist) { // the storage may have just recovered
+		if err := checkExists(ctx, f); !errors.Is(err, fs.ErrNotExist) { // the storage may have just recovered
 			return errors.New("the storage may have been temporarily unavailable; try again")
 		}
 		return nil
@@ -98,7 +98,7 @@ var errNoneFound = errors.New("no other file of the dataset was found either; " 
 	"check that the bucket, server or mount is available")
 
 // isEmptyDir reports whether a directory is empty or unreadable.
-func isEmpty(folder string) bool {
+func isEmptyDir(folder string) bool {
 	dir, err := os.Open(folder)
 	if err != nil {
 		return true
@@ -109,7 +109,7 @@ func isEmpty(folder string) bool {
 }
 
 // checkExists returns nil if a file named f.Name exists in the storage, even if its content has changed.
-func exists(ctx context.Context, f File) error {
+func checkExists(ctx context.Context, f File) error {
 	if f.Absent() {
 		return fs.ErrNotExist
 	}
@@ -122,14 +122,14 @@ func exists(ctx context.Context, f File) error {
 		return err
 	}
 	err = remote.Try(ctx, f.Name, remote.Tries, func(ctx context.Context) error {
-		resp, err := p.(remote.Server).Request(ctx, http.MethodHead, f.forRequest(), 0, 0)
-		if remote.Rejected(err) && !errors.Is(err, fs.ErrNotExist) { // some servers don't allow HEAD
-			resp, err = p.(remote.Server).Request(ctx, http.MethodGet, f.forRequest(), 0, 1)
+		resp, err := p.(remote.Server).Request(ctx, http.MethodHead, f.toRemote(), 0, 0)
+		if remote.IsRejected(err) && !errors.Is(err, fs.ErrNotExist) { // some servers don't allow HEAD
+			resp, err = p.(remote.Server).Request(ctx, http.MethodGet, f.toRemote(), 0, 1)
 		}
 		if err == nil {
 			resp.Body.Close()
 		}
-		return remote.Doubted(err)
+		return remote.MarkMaybeSpurious(err)
 	})
 	if errors.Is(err, remote.ErrChanged) {
 		return nil
@@ -138,50 +138,50 @@ func exists(ctx context.Context, f File) error {
 }
 
 // placeholderTag is the version tag of a File that represents a missing file.
-const absentTag = "absent"
+const placeholderTag = "absent"
 
 // NewPlaceholder returns a File that represents a missing file with the given name and size, in the same directory as
 // sibling. Opening it fails with an error that MissingFile recognizes.
-func Absent(beside File, name string, size int64) File {
-	dir := strings.TrimSuffix(beside.Name, path.Base(filepath.ToSlash(beside.Name)))
-	f := beside // keep the address and commit, which Sibling needs
+func NewPlaceholder(sibling File, name string, size int64) File {
+	dir := strings.TrimSuffix(sibling.Name, path.Base(filepath.ToSlash(sibling.Name)))
+	f := sibling // keep the address and commit, which Sibling needs
 	f.Name = dir + name
 	f.Size = size
-	f.Tag = absentTag
-	f.absent = true
+	f.Tag = placeholderTag
+	f.isPlaceholder = true
 	return f
 }
 
 // Absent reports whether f is a placeholder for a missing file, created by NewPlaceholder.
-func (f File) Absent() bool { return f.absent }
+func (f File) Absent() bool { return f.isPlaceholder }
 
 // placeholderError returns the "file does not exist" error for an attempt to open the placeholder f.
-func (f File) errAbsent() error {
-	return notFound{fmt.Errorf("%s: %w", f.Name, fs.ErrNotExist), f}
+func (f File) placeholderError() error {
+	return notFoundError{fmt.Errorf("%s: %w", f.Name, fs.ErrNotExist), f}
 }
 
-type lostKey struct{}
+type lostHandlersKey struct{}
 
 // LostHandlers holds the callbacks that List calls when it skips a missing file. If a callback is nil, List fails
 // instead of skipping.
-type OnLost struct {
+type LostHandlers struct {
 	Named func(name string, err error) // called for a missing file in a brace expansion, unless all are missing
 	Link  func(name string, err error) // called for a broken symbolic link, possibly concurrently
 }
 
 // WithLostHandlers returns a context in which List skips missing files and reports them to handlers.
-func WithLost(ctx context.Context, on OnLost) context.Context {
-	return context.WithValue(ctx, lostKey{}, on)
+func WithLostHandlers(ctx context.Context, handlers LostHandlers) context.Context {
+	return context.WithValue(ctx, lostHandlersKey{}, handlers)
 }
 
-func onLost(ctx context.Context) OnLost {
-	on, _ := ctx.Value(lostKey{}).(OnLost)
-	return on
+func lostHandlersOf(ctx context.Context) LostHandlers {
+	handlers, _ := ctx.Value(lostHandlersKey{}).(LostHandlers)
+	return handlers
 }
 
 // looksLikeFile reports whether name appears to refer to a single file: it is either a web URL, or has an extension
 // and no wildcards.
-func namesOneFile(name string) bool {
+func looksLikeFile(name string) bool {
 	return web.IsURL(name) || !glob.IsPattern(name) && path.Ext(name) != ""
 }
 

@@ -19,7 +19,7 @@ func HasUnknownTime(ctx context.Context, name string) bool {
 	if IsRemote(name) {
 		return false
 	}
-	requests := inflight.Of(ctx)
+	requests := inflight.FromContext(ctx)
 	info, err := requests.Stat(ctx, name)
 	return err == nil && isPlaceholderTime(ctx, name, requests.Mount(info), info.ModTime())
 }
@@ -39,6 +39,6 @@ func isPlaceholderTime(ctx context.Context, name string, mount storage.Mount, mo
 	if target, err := filepath.EvalSymlinks(name); err == nil { // name may be a link from another file system into the mount
 		name = target
 	}
-	folder, err := inflight.Of(ctx).Stat(ctx, filepath.Dir(name))
+	folder, err := inflight.FromContext(ctx).Stat(ctx, filepath.Dir(name))
 	return err == nil && modified.Equal(folder.ModTime())
 }

@@ -21,7 +21,7 @@ import (
 // an outage only if the bucket has already responded to a request in the same session (see With).
 
 // parseStoreURL returns the object store, bucket and key that url refers to. The key may be empty.
-func storeAt(url string) (s *objectStore, bucket, key string, err error) {
+func parseStoreURL(url string) (s *objectStore, bucket, key string, err error) {
 	if err := CheckURL(url); err != nil {
 		return nil, "", "", err
 	}
@@ -30,13 +30,13 @@ func storeAt(url string) (s *objectStore, bucket, key string, err error) {
 	if !ok {
 		return nil, "", "", fmt.Errorf("%s is not an object storage URL", redact.Path(url))
 	}
-	bucket, key, err = s.split(url)
+	bucket, key, err = s.splitURL(url)
 	return s, bucket, key, err
 }
 
 // parseObjectURL is like parseStoreURL, but fails if url names only a bucket and no object.
-func objectAt(url string) (s *objectStore, bucket, key string, err error) {
-	s, bucket, key, err = storeAt(url)
+func parseObjectURL(url string) (s *objectStore, bucket, key string, err error) {
+	s, bucket, key, err = parseStoreURL(url)
 	if err == nil && key == "" {
 		err = fmt.Errorf("%s is a bucket; add an object name to the URL", url)
 	}
@@ -46,12 +46,12 @@ func objectAt(url string) (s *objectStore, bucket, key string, err error) {
 // Objects returns all objects whose URLs begin with prefix, including hidden ones, sorted by name. An empty result is
 // not an error. The error for a missing bucket doesn't wrap fs.ErrNotExist.
 func Objects(ctx context.Context, prefix string) ([]File, error) {
-	s, bucket, key, err := storeAt(prefix)
+	s, bucket, key, err := parseStoreURL(prefix)
 	if err != nil {
 		return nil, err
 	}
 	var files []File
-	err = s.pages(ctx, prefix, bucket, key, "", func(p remote.Page) error {
+	err = s.forEachPage(ctx, prefix, bucket, key, "", func(p remote.Page) error {
 		for _, o := range p.Objects {
 			name := s.url(bucket, o.Key)
 			files = append(files, File{Name: name, Size: o.Size, Tag: o.Tag, Root: name})
@@ -59,7 +59,7 @@ func Objects(ctx context.Context, prefix string) ([]File, error) {
 		return nil
 	})
 	if err != nil {
-		return nil, remote.NotMissing(err)
+		return nil, remote.MaskNotExist(err)
 	}
 	slices.SortFunc(files, func(a, b File) int { return cmp.Compare(a.Name, b.Name) })
 	return files, nil
@@ -68,25 +68,25 @@ func Objects(ctx context.Context, prefix string) ([]File, error) {
 // Get returns the content and metadata of a small object. If the object does not exist, the error wraps
 // fs.ErrNotExist.
 func Get(ctx context.Context, url string) ([]byte, File, error) {
-	s, _, _, err := objectAt(url)
+	s, _, _, err := parseObjectURL(url)
 	if err != nil {
 		return nil, File{}, err
 	}
 	f := File{Name: url, Root: url}
 	var content bytes.Buffer
 	err = remote.Try(ctx, url, remote.FewTries, func(ctx context.Context) error {
-		resp, err := s.Request(ctx, http.MethodGet, f.forRequest(), 0, 0)
+		resp, err := s.Request(ctx, http.MethodGet, f.toRemote(), 0, 0)
 		if err != nil {
 			return err
 		}
 		defer resp.Body.Close()
 		content.Reset()
 		f.Tag = remote.TagOf(resp.Header)
-		f.Size, err = content.ReadFrom(io.LimitReader(remote.Watched(ctx, resp.Body), remote.MaxGet+1))
+		f.Size, err = content.ReadFrom(io.LimitReader(remote.WatchBody(ctx, resp.Body), remote.MaxBodySize+1))
 		if err != nil {
-			return remote.BrokeOff(f.Size, resp.ContentLength, err)
+			return remote.InterruptedError(f.Size, resp.ContentLength, err)
 		}
-		if sum := remote.ChecksumOf(resp.Header); sum != nil && !unsized(resp) && f.Size <= remote.MaxGet {
+		if sum := remote.ChecksumOf(resp.Header); sum != nil && !hasUnknownLength(resp) && f.Size <= remote.MaxBodySize {
 			sum.Write(content.Bytes())
 			return sum.Check()
 		}
@@ -96,9 +96,9 @@ func Get(ctx context.Context, url string) ([]byte, File, error) {
 	case remote.IsMissing(err):
 		return nil, File{}, fmt.Errorf("%s: %w", url, err)
 	case err != nil:
-		return nil, File{}, s.missingIfUnlisted(ctx, url, remote.NotMissing(fmt.Errorf("%s: %w", url, err)))
-	case f.Size > remote.MaxGet:
-		return nil, File{}, fmt.Errorf("object %s exceeds the size limit of %d bytes; check the URL", url, remote.MaxGet)
+		return nil, File{}, s.missingIfUnlisted(ctx, url, remote.MaskNotExist(fmt.Errorf("%s: %w", url, err)))
+	case f.Size > remote.MaxBodySize:
+		return nil, File{}, fmt.Errorf("object %s exceeds the size limit of %d bytes; check the URL", url, remote.MaxBodySize)
 	}
 	return content.Bytes(), f, nil
 }
@@ -106,7 +106,7 @@ func Get(ctx context.Context, url string) ([]byte, File, error) {
 // Create writes a new object. If the object already exists, the error wraps fs.ErrExist.
 func Create(ctx context.Context, url string, content *io.SectionReader) error {
 	err := write(ctx, url, content, nil)
-	if errors.Is(err, remote.ErrTaken) {
+	if errors.Is(err, remote.ErrPreconditionFailed) {
 		return fmt.Errorf("%s: %w", url, fs.ErrExist)
 	}
 	return err
@@ -115,51 +115,51 @@ func Create(ctx context.Context, url string, content *io.SectionReader) error {
 // Replace overwrites the object f, provided that it still exists with the version tag f.Tag. Otherwise the error
 // wraps fs.ErrExist.
 func Replace(ctx context.Context, f File, content *io.SectionReader) error {
-	over := f.forRequest()
-	err := write(ctx, f.Name, content, &over)
-	if errors.Is(err, remote.ErrTaken) {
-		return replacedError(f.Name)
+	previous := f.toRemote()
+	err := write(ctx, f.Name, content, &previous)
+	if errors.Is(err, remote.ErrPreconditionFailed) {
+		return replaceConflictError(f.Name)
 	}
 	return err
 }
 
 // replaceConflictError indicates that Replace failed because the object was changed or removed. Its value is the
 // object's URL.
-type replacedError string
+type replaceConflictError string
 
-func (e replacedError) Error() string {
+func (e replaceConflictError) Error() string {
 	return string(e) + " was changed or removed by another program, so it was not overwritten; try again"
 }
 
-func (replacedError) Is(target error) bool { return target == fs.ErrExist }
+func (replaceConflictError) Is(target error) bool { return target == fs.ErrExist }
 
-func write(ctx context.Context, url string, content *io.SectionReader, over *remote.File) error {
-	s, bucket, key, err := objectAt(url)
+func write(ctx context.Context, url string, content *io.SectionReader, previous *remote.File) error {
+	s, bucket, key, err := parseObjectURL(url)
 	if err != nil {
 		return err
 	}
-	if ctx.Value(settingsKey{}) == nil { // start a session, so that later requests know that the bucket is reachable
+	if ctx.Value(sessionKey{}) == nil { // start a session, so that later requests know that the bucket is reachable
 		ctx = With(ctx, "", nil)
 		defer Release(ctx)
 	}
-	var repeated atomic.Bool
-	err = s.Put(context.WithValue(ctx, remote.RepeatedKey{}, &repeated), bucket, key, content, over)
-	if repeated.Load() && (errors.Is(err, remote.ErrTaken) || remote.IsMissing(err)) {
+	var retried atomic.Bool
+	err = s.Put(context.WithValue(ctx, remote.RetriedKey{}, &retried), bucket, key, content, previous)
+	if retried.Load() && (errors.Is(err, remote.ErrPreconditionFailed) || remote.IsMissing(err)) {
 		// An earlier attempt may have written the object, and completed any multipart upload, even though its
 		// response was lost.
-		same, unknown := s.holds(ctx, url, content)
-		if same || unknown != nil {
-			return unknown
+		same, compareErr := s.hasContent(ctx, url, content)
+		if same || compareErr != nil {
+			return compareErr
 		}
 	}
 	if err != nil {
-		return remote.NotMissing(fmt.Errorf("cannot write %s: %w", url, err))
+		return remote.MaskNotExist(fmt.Errorf("cannot write %s: %w", url, err))
 	}
 	return nil
 }
 
 // hasContent reports whether the object at url exists and is identical to content.
-func (s *objectStore) holds(ctx context.Context, url string, content *io.SectionReader) (bool, error) {
+func (s *objectStore) hasContent(ctx context.Context, url string, content *io.SectionReader) (bool, error) {
 	f, err := s.stat(ctx, url)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && f.Size != content.Size() {
 		return false, nil
@@ -183,13 +183,13 @@ func (s *objectStore) holds(ctx context.Context, url string, content *io.Section
 
 // Remove deletes an object. It returns nil if the object does not exist.
 func Remove(ctx context.Context, url string) error {
-	s, bucket, key, err := objectAt(url)
+	s, bucket, key, err := parseObjectURL(url)
 	if err != nil {
 		return err
 	}
 	err = remote.Try(ctx, url, remote.FewTries, func(ctx context.Context) error { return s.Remove(ctx, bucket, key) })
 	if err != nil && !remote.IsMissing(err) {
-		return remote.NotMissing(fmt.Errorf("cannot remove %s: %w", url, err))
+		return remote.MaskNotExist(fmt.Errorf("cannot remove %s: %w", url, err))
 	}
 	return nil
 }

@@ -24,7 +24,7 @@ import (
 const listingsDir = "remote-listings"
 
 // cachedFile is the JSON representation of a File in a cached listing. It contains no secrets.
-type storedFile struct {
+type cachedFile struct {
 	File
 	Root    string
 	Commit  string `json:",omitempty"`
@@ -33,21 +33,21 @@ type storedFile struct {
 
 // findAllWithFallback lists the remote files that match each of names, and caches the result on disk. If the server
 // is unreachable, it returns the previously cached listing. path is used only in the warning.
-func (l *listing) findOrRecall(ctx context.Context, path string, names []string) ([][]File, error) {
+func (l *listing) findAllWithFallback(ctx context.Context, path string, names []string) ([][]File, error) {
 	var key []string
 	for _, name := range names {
 		key = append(key, identity(name))
 	}
-	file := storedAt(ctx, digest(key...)+".list")
-	info, missing := os.Stat(file)
-	if missing == nil {
+	file := listingsPath(ctx, digest(key...)+".list")
+	info, statErr := os.Stat(file)
+	if statErr == nil {
 		ctx = remote.WithFallback(ctx)
 	}
 	found, err := l.findAll(ctx, names)
 	if err == nil && !slices.ContainsFunc(found, func(files []File) bool { return files == nil }) { // no file was skipped as lost
 		storeListing(file, found)
 	}
-	if missing != nil || !remote.Unreachable(err) {
+	if statErr != nil || !remote.IsUnreachable(err) {
 		return found, err
 	}
 	found = loadListing(file, names)
@@ -64,28 +64,28 @@ func storeListing(file string, found [][]File) {
 	if file == "" {
 		return
 	}
-	stored := make([][]storedFile, len(found))
+	stored := make([][]cachedFile, len(found))
 	for i, files := range found {
 		for _, f := range files {
-			stored[i] = append(stored[i], storedFile{f, f.Root, f.commit, f.unclean})
+			stored[i] = append(stored[i], cachedFile{f, f.Root, f.commit, f.hasUncleanKey})
 		}
 	}
 	if text, err := json.Marshal(stored); err == nil {
-		save(file, text)
+		writeCacheFile(file, text)
 	}
 }
 
 // loadListing reads a cached listing from file, and returns one slice of files for each of names. It returns nil if
 // the listing is missing or corrupt.
 func loadListing(file string, names []string) [][]File {
-	var stored [][]storedFile
-	if text, ok := load(file); !ok || json.Unmarshal(text, &stored) != nil || len(stored) != len(names) {
+	var stored [][]cachedFile
+	if text, ok := readCacheFile(file); !ok || json.Unmarshal(text, &stored) != nil || len(stored) != len(names) {
 		return nil
 	}
 	found := make([][]File, len(names))
 	for i, files := range stored {
 		for _, s := range files {
-			s.File.Root, s.commit, s.unclean = s.Root, s.Commit, s.Unclean
+			s.File.Root, s.commit, s.hasUncleanKey = s.Root, s.Commit, s.Unclean
 			if web.IsURL(names[i]) {
 				s.address = names[i]
 			}
@@ -96,8 +96,8 @@ func loadListing(file string, names []string) [][]File {
 }
 
 // listingsPath returns the path of the named file in the cache's listings directory, or "" if caching is disabled.
-func storedAt(ctx context.Context, name string) string {
-	if cache := settingsOf(ctx).cache; cache != "" {
+func listingsPath(ctx context.Context, name string) string {
+	if cache := sessionOf(ctx).cacheDir; cache != "" {
 		return filepath.Join(cache, listingsDir, name)
 	}
 	return ""
@@ -106,11 +106,11 @@ func storedAt(ctx context.Context, name string) string {
 // writeCacheFile atomically writes a checksum line followed by content to file, and reports whether it succeeded.
 // Failure is not treated as an error, because the content can be fetched again and a populated cache may be
 // read-only.
-func save(file string, content []byte) bool {
+func writeCacheFile(file string, content []byte) bool {
 	if file == "" {
 		return false
 	}
-	if old, ok := load(file); ok && bytes.Equal(old, content) { // the usual case on all ranks but the first
+	if old, ok := readCacheFile(file); ok && bytes.Equal(old, content) { // the usual case on all ranks but the first
 		_ = os.Chtimes(file, time.Time{}, time.Now())
 		return true
 	}
@@ -118,15 +118,15 @@ func save(file string, content []byte) bool {
 	if cachedir.Create(filepath.Dir(dir)) != nil || os.MkdirAll(dir, 0o777) != nil {
 		return false
 	}
-	text := fmt.Appendf(nil, "%s\n%s", sumOf(content), content)
+	text := fmt.Appendf(nil, "%s\n%s", checksumHex(content), content)
 	return atomicdir.WriteFile(file, text, atomicdir.FileOptions{Perm: 0o600, Volatile: true}) == nil
 }
 
 // readCacheFile returns the content written by writeCacheFile. ok is false if the file is missing or corrupt.
-func load(file string) (content []byte, ok bool) {
+func readCacheFile(file string) (content []byte, ok bool) {
 	text, err := os.ReadFile(file)
 	sum, content, _ := bytes.Cut(text, []byte("\n"))
-	return content, err == nil && string(sum) == sumOf(content)
+	return content, err == nil && string(sum) == checksumHex(content)
 }
 
-func sumOf(content []byte) string { return fmt.Sprintf("%08x", crc32.ChecksumIEEE(content)) }
+func checksumHex(content []byte) string { return fmt.Sprintf("%08x", crc32.ChecksumIEEE(content)) }

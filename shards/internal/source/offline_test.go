@@ -20,7 +20,7 @@ func TestStoredListing(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := sourcetest.NewStore(t)
 			s.Put("x", sourcetest.Content("x", 10))
-			ctx, said := sourcetest.Warned(t)
+			ctx, said := sourcetest.CaptureWarnings(t)
 			want, err := source.List(ctx, path)
 			if err != nil {
 				t.Fatal(err)
@@ -34,7 +34,7 @@ func TestStoredListing(t *testing.T) {
 					t.Fatalf("%s: %v, %v, %q after %v", path, got, err, said, time.Since(start))
 				}
 				s.SetFault(nil)
-				sourcetest.Read(t, got[0], sourcetest.Content("x", 10))
+				sourcetest.CheckReads(t, got[0], sourcetest.Content("x", 10))
 			}
 			for _, status := range []int{403, 404} {
 				s.SetFault(testserver.Status(status, ""))
@@ -43,7 +43,7 @@ func TestStoredListing(t *testing.T) {
 				}
 			}
 			stored, _ := filepath.Glob(source.StoredAt(ctx, "*"))
-			if err := os.WriteFile(stored[0], []byte(strings.Replace(remote.TextOf(stored[0]), `:10,`, `:11,`, 1)), 0o600); err != nil {
+			if err := os.WriteFile(stored[0], []byte(strings.Replace(remote.ReadText(stored[0]), `:10,`, `:11,`, 1)), 0o600); err != nil {
 				t.Fatal(err)
 			}
 			s.SetFault(testserver.Status(500, ""))

@@ -49,7 +49,7 @@ func outage(t *testing.T, url string, file []byte, f testserver.Fault, dialing e
 	return down
 }
 
-var stores = []string{"http://store.test/bkt/x.tar", "s3://bkt/x.tar", sourcetest.HubSet + "/x.tar"}
+var stores = []string{"http://store.test/bkt/x.tar", "s3://bkt/x.tar", sourcetest.HubDatasetURL + "/x.tar"}
 
 func TestOutage(t *testing.T) {
 	const lasts = 130 * time.Second
@@ -72,7 +72,7 @@ func TestOutage(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				want := sourcetest.Content("x", 5000)
 				down := outage(t, url, want, c.fault, c.dialing)
-				ctx, said := sourcetest.Warned(t)
+				ctx, said := sourcetest.CaptureWarnings(t)
 				files, err := source.List(ctx, url)
 				if err != nil {
 					t.Fatal(err)
@@ -80,7 +80,7 @@ func TestOutage(t *testing.T) {
 				down.Store(true)
 				start := time.Now()
 				time.AfterFunc(lasts, func() { down.Store(false) })
-				got, err := sourcetest.Streamed(ctx, files[0])
+				got, err := sourcetest.ReadSequential(ctx, files[0])
 				took, lines := time.Since(start), strings.Count(said.String(), "\n")
 				if err != nil || !bytes.Equal(got, want) || took < lasts || took > lasts+remote.Deadline+remote.MaxWait || lines < 2 || lines > 14 {
 					t.Errorf("%s, %s: %v after %v, with the warnings %q", url, name, err, took, said)
@@ -94,7 +94,7 @@ func TestWrongAddress(t *testing.T) {
 	for _, url := range stores {
 		synctest.Test(t, func(t *testing.T) {
 			outage(t, url, nil, nil, syscall.ECONNREFUSED).Store(true)
-			ctx, _ := sourcetest.Warned(t)
+			ctx, _ := sourcetest.CaptureWarnings(t)
 			start := time.Now()
 			if _, err := source.List(ctx, url); err == nil || time.Since(start) > 2*time.Second {
 				t.Errorf("%s: %v after %v", url, err, time.Since(start))
@@ -113,7 +113,7 @@ func TestResetWithoutRanges(t *testing.T) {
 			r.Header.Del("Range")
 			return testserver.First(4, testserver.Cut(50_000))(i, w, r)
 		})
-		if got, err := sourcetest.Streamed(t.Context(), f); err != nil || !bytes.Equal(got, want) {
+		if got, err := sourcetest.ReadSequential(t.Context(), f); err != nil || !bytes.Equal(got, want) {
 			t.Errorf("%d bytes, %v", len(got), err)
 		}
 	})
@@ -132,7 +132,7 @@ func TestChangedBeforeUse(t *testing.T) {
 				s.Put("x", sourcetest.Content("new", size))
 				start := time.Now()
 				tail, tailErr := source.Footer(t.Context(), f, func([]byte) int64 { return 0 })
-				all, allErr := sourcetest.Streamed(t.Context(), f)
+				all, allErr := sourcetest.ReadSequential(t.Context(), f)
 				for _, err := range []error{tailErr, allErr} {
 					if len(tail)+len(all) > 0 || !errors.Is(err, remote.ErrChanged) || !strings.HasPrefix(err.Error(), f.Name) || time.Since(start) > 0 {
 						t.Errorf("now %d bytes, ranges %v: %v after %v", size, ranges, err, time.Since(start))
@@ -156,7 +156,7 @@ func TestTimeout(t *testing.T) {
 				for _, whileListing := range []bool{true, false} {
 					synctest.Test(t, func(t *testing.T) {
 						down := outage(t, url, sourcetest.Content("x", 5000), fault, nil)
-						ctx, _ := sourcetest.Warned(t)
+						ctx, _ := sourcetest.CaptureWarnings(t)
 						ctx = source.WithTimeout(ctx, timeout)
 						start := time.Now()
 						defer time.AfterFunc(lasts, func() { down.Store(false) }).Stop()
@@ -164,7 +164,7 @@ func TestTimeout(t *testing.T) {
 						files, err := source.List(ctx, url)
 						if err == nil {
 							down.Store(!whileListing)
-							_, err = sourcetest.Streamed(ctx, files[0])
+							_, err = sourcetest.ReadSequential(ctx, files[0])
 						}
 						took := time.Since(start)
 						ok := err == nil && took >= lasts
@@ -189,11 +189,11 @@ func TestStrayRefusal(t *testing.T) {
 				s.Put("x.tar", want)
 				f := sourcetest.List(t, url)
 				s.SetFault(testserver.First(2, testserver.Status(status, "Stray")))
-				if got, err := sourcetest.Streamed(t.Context(), f); err != nil || !bytes.Equal(got, want) {
+				if got, err := sourcetest.ReadSequential(t.Context(), f); err != nil || !bytes.Equal(got, want) {
 					t.Errorf("%s, %d twice: %v", url, status, err)
 				}
 				s.SetFault(testserver.Status(status, "Lasting"))
-				if _, err := sourcetest.Streamed(t.Context(), f); err == nil || len(s.Requests("")) != remote.FewTries {
+				if _, err := sourcetest.ReadSequential(t.Context(), f); err == nil || len(s.Requests("")) != remote.FewTries {
 					t.Errorf("%s, always %d: %v after %d requests", url, status, err, len(s.Requests("")))
 				}
 			})
@@ -208,7 +208,7 @@ func TestOutageIsReportedAsAWait(t *testing.T) {
 		f := sourcetest.List(t, "http://store.test/bkt/x")
 		s.SetFault(testserver.First(1, testserver.Status(503, "")))
 		var reports []string
-		_, err := sourcetest.Streamed(source.OnWait(t.Context(), func(why string) { reports = append(reports, why) }), f)
+		_, err := sourcetest.ReadSequential(source.OnWait(t.Context(), func(why string) { reports = append(reports, why) }), f)
 		want := []string{"http://store.test/bkt/x (the server returned 503 Service Unavailable)", ""}
 		if err != nil || !slices.Equal(reports, want) {
 			t.Errorf("%v, with the reports %q", err, reports)

@@ -24,7 +24,7 @@ func TestUncleanKeysThatAreNoData(t *testing.T) {
 			s.Put(key, sourcetest.Content(key, 5))
 		}
 		for dir, warns := range map[string]bool{"rows/": false, "logs/": true} {
-			ctx, said := sourcetest.Warned(t)
+			ctx, said := sourcetest.CaptureWarnings(t)
 			if files, err := source.List(ctx, "s3://bkt/"+dir); err != nil || len(files) != 1 || (said.Len() > 0) != warns {
 				t.Errorf("%s: %v, %v, and the warnings %q", dir, files, err, said)
 			}
@@ -41,7 +41,7 @@ func TestUncleanKeys(t *testing.T) {
 		} {
 			s.Put(key, sourcetest.Content(key, size))
 		}
-		ctx, said := sourcetest.Warned(t)
+		ctx, said := sourcetest.CaptureWarnings(t)
 		for _, p := range []string{"quiet/", "quiet/*"} {
 			if files, err := source.List(ctx, "s3://bkt/"+p); err != nil || len(files) != 1 || said.Len() > 0 {
 				t.Errorf("%s, with markers and hidden files: %v, %v, and the warnings %q", p, files, err, said)
@@ -83,7 +83,7 @@ var pagers = map[string]pager{
 		use: func(*testing.T) {},
 		write: func(w http.ResponseWriter, keys []string, next string) {
 			fmt.Fprintf(w, "<ListBucketResult><IsTruncated>%t</IsTruncated><NextContinuationToken>%s</NextContinuationToken>%s</ListBucketResult>",
-				next != "", next, sourcetest.Joined("<Contents><Key>d/%s</Key><Size>1</Size></Contents>", keys, ""))
+				next != "", next, sourcetest.FormatAndJoin("<Contents><Key>d/%s</Key><Size>1</Size></Contents>", keys, ""))
 		},
 		noSize: "<ListBucketResult><Contents><Key>d/z</Key></Contents></ListBucketResult>",
 	},
@@ -91,7 +91,7 @@ var pagers = map[string]pager{
 		root: "gs://bkt/d/", parameter: "pageToken",
 		use: func(t *testing.T) { t.Setenv("STORAGE_EMULATOR_HOST", "store.test") },
 		write: func(w http.ResponseWriter, keys []string, next string) {
-			fmt.Fprintf(w, `{"nextPageToken":%q,"items":[%s]}`, next, sourcetest.Joined(`{"name":"d/%s","size":"1"}`, keys, ","))
+			fmt.Fprintf(w, `{"nextPageToken":%q,"items":[%s]}`, next, sourcetest.FormatAndJoin(`{"name":"d/%s","size":"1"}`, keys, ","))
 		},
 		noSize: `{"items":[{"name":"d/z"}]}`,
 	},
@@ -100,18 +100,18 @@ var pagers = map[string]pager{
 		use: func(t *testing.T) { testserver.UseAzure(t, "http://store.test") },
 		write: func(w http.ResponseWriter, keys []string, next string) {
 			fmt.Fprintf(w, "<EnumerationResults><Blobs>%s</Blobs><NextMarker>%s</NextMarker></EnumerationResults>",
-				sourcetest.Joined("<Blob><Name>d/%s</Name><Properties><Content-Length>1</Content-Length></Properties></Blob>", keys, ""), next)
+				sourcetest.FormatAndJoin("<Blob><Name>d/%s</Name><Properties><Content-Length>1</Content-Length></Properties></Blob>", keys, ""), next)
 		},
 		noSize: "<EnumerationResults><Blobs><Blob><Name>d/z</Name></Blob></Blobs></EnumerationResults>",
 	},
 	"hf": {
-		root: sourcetest.HubSet + "@" + strings.Repeat("0", 40) + "/d/", parameter: "cursor",
+		root: sourcetest.HubDatasetURL + "@" + strings.Repeat("0", 40) + "/d/", parameter: "cursor",
 		use: func(t *testing.T) { hubtest.Use(t, "http://store.test") },
 		write: func(w http.ResponseWriter, keys []string, next string) {
 			if next != "" {
 				w.Header().Set("Link", `<?cursor=>; rel="first", <?cursor=`+next+`> ; type="application/json"; rel="next last"`)
 			}
-			fmt.Fprintf(w, "[%s]", sourcetest.Joined(`{"type":"file","path":"d/%s","size":1}`, keys, ","))
+			fmt.Fprintf(w, "[%s]", sourcetest.FormatAndJoin(`{"type":"file","path":"d/%s","size":1}`, keys, ","))
 		},
 		noSize: `[{"type":"file","path":"d/z"}]`,
 	},
@@ -124,7 +124,7 @@ func (p pager) listPages(t *testing.T, want string, answer func(w http.ResponseW
 		sourcetest.Serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { answer(w, r.FormValue(p.parameter)) }))
 		p.use(t)
 		check := func(files []source.File, err error) {
-			if got := sourcetest.NamesBelow(p.root, files); got != want || (err == nil) != (want != "") {
+			if got := sourcetest.RelativeNames(p.root, files); got != want || (err == nil) != (want != "") {
 				t.Errorf("%q, want %q: %v", got, want, err)
 			}
 			if err != nil && (errors.Is(err, fs.ErrNotExist) || !strings.HasPrefix(err.Error(), p.root)) {

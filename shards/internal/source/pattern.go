@@ -10,10 +10,10 @@ import (
 
 // Metacharacters lists the characters that have a special meaning in a path: the wildcards, the opening brace and the
 // backslash.
-const Special = glob.Wildcards + `{\`
+const Metacharacters = glob.Wildcards + `{\`
 
 // Glob returns a function that reports whether pattern matches an entire relative file path.
-func Glob(text string) func(rel string) bool { return glob.Matcher(text) }
+func Glob(pattern string) func(rel string) bool { return glob.Matcher(pattern) }
 
 const maxNames = 1_000_000
 
@@ -24,7 +24,7 @@ func Expand(name string) ([]string, error) {
 	if open < 0 {
 		return []string{name}, nil
 	}
-	parts, end := alternatives(name[open:])
+	parts, end := splitAlternatives(name[open:])
 	if end == 0 {
 		return nil, fmt.Errorf("unmatched { in pattern %s: expected a form like {000..099} or {a,b}", name)
 	}
@@ -33,7 +33,7 @@ func Expand(name string) ([]string, error) {
 		return nil, err
 	}
 	if len(parts) == 1 {
-		if parts, err = numbers(parts[0]); err != nil {
+		if parts, err = expandRange(parts[0]); err != nil {
 			return nil, fmt.Errorf("%s: %w", name, err)
 		}
 	}
@@ -57,7 +57,7 @@ func Expand(name string) ([]string, error) {
 
 // splitAlternatives splits the brace expression at the start of text at its top-level commas. end is the index after
 // the closing brace, or 0 if the brace is unmatched.
-func alternatives(text string) (parts []string, end int) {
+func splitAlternatives(text string) (parts []string, end int) {
 	depth, start := 0, 1
 	for i, c := range text {
 		switch {
@@ -77,7 +77,7 @@ func alternatives(text string) (parts []string, end int) {
 }
 
 // expandRange returns every number in an inclusive range such as 000..099, preserving any zero padding.
-func numbers(text string) (all []string, err error) {
+func expandRange(text string) (all []string, err error) {
 	first, last, ok := strings.Cut(text, "..")
 	a, errA := strconv.ParseUint(first, 10, 32)
 	b, errB := strconv.ParseUint(last, 10, 32)

@@ -22,7 +22,7 @@ type readBuffer struct {
 }
 
 // read fills b with the file's data at offset off, and calls fetch to refill the buffer as needed.
-func (k *readBuffer) read(ctx context.Context, b []byte, off, size int64, fetch func(b []byte, off int64) error) error {
+func (k *readBuffer) read(ctx context.Context, b []byte, off, fileSize int64, fetch func(b []byte, off int64) error) error {
 	if err := k.Lock(ctx); err != nil {
 		return err
 	}
@@ -30,12 +30,12 @@ func (k *readBuffer) read(ctx context.Context, b []byte, off, size int64, fetch 
 	for len(b) > 0 {
 		if end := k.off + int64(len(k.data)); off < k.off || off >= end {
 			begin, n := off, minBuffer
-			if size <= 8*minBuffer {
-				begin, n = 0, int(size)
+			if fileSize <= 8*minBuffer {
+				begin, n = 0, int(fileSize)
 			} else if k.data != nil && off >= end && off-end < 8*minBuffer {
 				begin, n = end, min(2*len(k.data), maxBuffer)
 			}
-			data := make([]byte, min(size, max(begin+int64(n), off+int64(max(len(b), minBuffer))))-begin)
+			data := make([]byte, min(fileSize, max(begin+int64(n), off+int64(max(len(b), minBuffer))))-begin)
 			if err := fetch(data, begin); err != nil {
 				return err
 			}

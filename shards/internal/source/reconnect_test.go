@@ -19,7 +19,7 @@ func TestAcrossReconnect(t *testing.T) {
 			{time.Millisecond, syscall.ENOENT, syscall.ENOENT},
 		} {
 			start := time.Now()
-			err := acrossReconnect(func() error {
+			err := retryOnReconnect(func() error {
 				if time.Since(start) < c.outage {
 					return c.failure
 				}

@@ -35,7 +35,7 @@ func TestRememberReadsAgainOnlyAfterAChange(t *testing.T) {
 			cache := t.TempDir()
 			// Each call has a context of its own, like a new start of the program.
 			remember := func(r request, content string) string {
-				got, err := Remember(With(t.Context(), cache, nil), r.what, r.name, storage.Mount{}, r.version, returning(content))
+				got, err := CachedMetadata(With(t.Context(), cache, nil), r.what, r.name, storage.Mount{}, r.version, returning(content))
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -74,7 +74,7 @@ func TestRememberKeepsAFileWithAnUnknownTimeForOneRun(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			remember := func(ctx context.Context, content string) string {
-				got, err := Remember(ctx, "head", folder+"/a", c.mount, storage.Version{Modified: c.modified.UnixNano()}, returning(content))
+				got, err := CachedMetadata(ctx, "head", folder+"/a", c.mount, storage.Version{Modified: c.modified.UnixNano()}, returning(content))
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -107,7 +107,7 @@ func TestHeadersAreEvictedWithTheRestOfTheCache(t *testing.T) {
 func TestRememberDoesNotStoreAFailedRead(t *testing.T) {
 	ctx := With(t.Context(), t.TempDir(), nil)
 	failure := errors.New("the mount is down")
-	_, err := Remember(ctx, "head", "/mount/a", storage.Mount{}, storage.Version{}, func() ([]byte, error) { return []byte("partial"), failure })
+	_, err := CachedMetadata(ctx, "head", "/mount/a", storage.Mount{}, storage.Version{}, func() ([]byte, error) { return []byte("partial"), failure })
 	if !errors.Is(err, failure) {
 		t.Fatalf("got the error %v, want %v", err, failure)
 	}
@@ -129,7 +129,7 @@ func TestRememberUsesMemoryIfTheCacheIsNotWritable(t *testing.T) {
 // checkRemembered checks what Remember returns for one version of one file, if a read would return content.
 func checkRemembered(ctx context.Context, t *testing.T, content, want string) {
 	t.Helper()
-	got, err := Remember(ctx, "head", "/mount/a", storage.Mount{}, storage.Version{}, returning(content))
+	got, err := CachedMetadata(ctx, "head", "/mount/a", storage.Mount{}, storage.Version{}, returning(content))
 	if err != nil || string(got) != want {
 		t.Errorf("got %q and the error %v, want %q", got, err, want)
 	}

@@ -10,21 +10,21 @@ import (
 const (
 	RangeSize = 8 << 20 // maximum bytes per request; larger reads are split
 
-	smallParallel = 16 // concurrent requests per reader when the ranges are small
+	maxParallelSmallRanges = 16 // concurrent requests per reader when the ranges are small
 )
 
 // isRangeResponse reports whether resp contains a byte range rather than the whole file. Some servers, such as
 // rclone, send ranges with status 200. In that case, Content-Length must confirm that the body is partial.
-func isRange(resp *http.Response) bool {
+func isRangeResponse(resp *http.Response) bool {
 	var first, last, size int64
 	_, err := fmt.Sscanf(resp.Header.Get("Content-Range"), "bytes %d-%d/%d", &first, &last, &size)
 	return resp.StatusCode == http.StatusPartialContent || err == nil && resp.ContentLength == last-first+1 && resp.ContentLength < size
 }
 
 // checkResponse returns an error unless the headers of resp describe the bytes [off, end) of the listed version of f.
-func (f File) check(resp *http.Response, off, end int64) error {
+func (f File) checkResponse(resp *http.Response, off, end int64) error {
 	size := resp.ContentLength
-	if isRange(resp) {
+	if isRangeResponse(resp) {
 		var first, last int64
 		if _, err := fmt.Sscanf(resp.Header.Get("Content-Range"), "bytes %d-%d/%d", &first, &last, &size); err != nil || first != off || last != min(end, size)-1 {
 			return fmt.Errorf("the server sent Content-Range %q, but bytes %d-%d were requested",
@@ -33,13 +33,13 @@ func (f File) check(resp *http.Response, off, end int64) error {
 	} else if off != 0 || end != f.Size {
 		return remote.ErrNoRanges
 	}
-	return f.compare(size, remote.TagOf(resp.Header))
+	return f.checkVersion(size, remote.TagOf(resp.Header))
 }
 
 // checkVersion returns an error if the size or version tag reported by the server differs from that of f.
-func (f File) compare(size int64, tag string) error {
+func (f File) checkVersion(size int64, tag string) error {
 	if f.indexed != nil {
-		return f.checkIndexed(size, tag)
+		return f.checkAgainstIndex(size, tag)
 	} else if size != f.Size || tag != f.Tag {
 		return fmt.Errorf("%w: it had %d bytes and version tag %q, but the server now reports %d bytes and version tag %q",
 			remote.ErrChanged, f.Size, f.Tag, size, tag)
@@ -48,6 +48,6 @@ func (f File) compare(size int64, tag string) error {
 }
 
 // toRemote converts f to the type that remote.Server accepts.
-func (f File) forRequest() remote.File {
+func (f File) toRemote() remote.File {
 	return remote.File{Name: f.Name, Size: f.Size, Tag: f.Tag, Address: f.address, Commit: f.commit, AcceptsGzip: f.acceptsGzip}
 }

@@ -19,36 +19,36 @@ import (
 
 // remoteFile implements Reader using HTTP range requests.
 type remoteFile struct {
-	ctx      context.Context
-	close    func()
-	settings *settings
-	purpose  purpose
-	server   remote.Server
-	file     File
-	host     *remote.Host
-	latency  *latency
-	buffer   readBuffer
-	stored   *os.File    // a complete local copy to read instead, or nil
-	gzipped  atomic.Bool // whether requests must accept gzip
+	ctx       context.Context
+	close     func()
+	session   *session
+	mode      readMode
+	server    remote.Server
+	file      File
+	host      *remote.Host
+	latency   *latencyTracker
+	buffer    readBuffer
+	localCopy *os.File    // a complete local copy to read instead, or nil
+	isGzipped atomic.Bool // whether requests must accept gzip
 }
 
-func openRemote(ctx context.Context, s remote.Server, f File, p *latency) *remoteFile {
-	alone := ctx.Value(settingsKey{}) == nil
-	if alone {
+func openRemote(ctx context.Context, s remote.Server, f File, p *latencyTracker) *remoteFile {
+	ownsSession := ctx.Value(sessionKey{}) == nil
+	if ownsSession {
 		ctx = With(ctx, "", nil)
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	all := settingsOf(ctx)
-	pinned := all.copies.acquire(f.key())
-	r := &remoteFile{ctx: ctx, settings: all, purpose: purposeOf(ctx), server: s, file: f, host: remote.HostOf(ctx, f.Name), latency: p}
-	r.stored = openStored(ctx, f)
+	sess := sessionOf(ctx)
+	pinned := sess.copies.acquire(f.key())
+	r := &remoteFile{ctx: ctx, session: sess, mode: readModeOf(ctx), server: s, file: f, host: remote.HostOf(ctx, f.Name), latency: p}
+	r.localCopy = openLocalCopy(ctx, f)
 	r.close = sync.OnceFunc(func() {
 		cancel()
-		if r.stored != nil {
-			r.stored.Close()
+		if r.localCopy != nil {
+			r.localCopy.Close()
 		}
-		all.copies.release(pinned)
-		if alone {
+		sess.copies.release(pinned)
+		if ownsSession {
 			Release(ctx)
 		}
 	})
@@ -90,11 +90,11 @@ func (r *remoteFile) ReadAt(b []byte, off int64) (n int, err error) {
 }
 
 // hasCachedRanges reports whether the range cache holds any of the file's data.
-func (r *remoteFile) hasKept() bool {
-	k := &r.settings.ranges
+func (r *remoteFile) hasCachedRanges() bool {
+	k := &r.session.ranges
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return len(k.pieces[r.file.key()]) > 0
+	return len(k.ranges[r.file.key()]) > 0
 }
 
 // readFull fills b with the data at offset off. It downloads any uncached ranges in parallel.
@@ -102,26 +102,26 @@ func (r *remoteFile) readFull(b []byte, off int64) error {
 	if len(b) == 0 {
 		return nil
 	}
-	if r.stored != nil {
-		_, err := r.stored.ReadAt(b, off)
+	if r.localCopy != nil {
+		_, err := r.localCopy.ReadAt(b, off)
 		return err
 	}
-	kept, key := &r.settings.ranges, r.file.key()
-	keep := mayKeep(r.ctx) && (r.purpose == peeking || r.purpose == scanning && r.file.Size < maxCachedBytes)
+	cache, key := &r.session.ranges, r.file.key()
+	shouldCache := mayCache(r.ctx) && (r.mode == modePeek || r.mode == modeScan && r.file.Size < maxCachedBytes)
 	var requests []Span
-	for _, s := range kept.read(key, b, off, r.purpose == using) {
+	for _, s := range cache.read(key, b, off, r.mode == modeFinal) {
 		for at := s.Begin; at < s.End; at += RangeSize {
 			requests = append(requests, Span{Begin: at, End: min(at+RangeSize, s.End)})
 		}
 	}
 	var err error
 	if len(requests) > 0 {
-		err = parallel.For(r.ctx, len(requests), remote.RangesAtOnce, func(ctx context.Context, i int) error {
+		err = parallel.For(r.ctx, len(requests), remote.MaxParallelRanges, func(ctx context.Context, i int) error {
 			s := requests[i]
 			bytes := b[s.Begin-off : s.End-off]
 			err := r.fetch(ctx, bytes, s.Begin)
-			if err == nil && keep {
-				kept.add(key, bytes, s.Begin, r.purpose == peeking)
+			if err == nil && shouldCache {
+				cache.add(key, bytes, s.Begin, r.mode == modePeek)
 			}
 			return err
 		})
@@ -130,10 +130,10 @@ func (r *remoteFile) readFull(b []byte, off int64) error {
 		err = CheckContent(b)
 	}
 	if err == nil {
-		err = r.file.saw(b, off)
+		err = r.file.recordDownload(b, off)
 	}
 	if err != nil {
-		return failure(r.ctx, r.file.named(err))
+		return reportFailure(r.ctx, r.file.wrapError(err))
 	}
 	return nil
 }
@@ -142,27 +142,27 @@ func (r *remoteFile) readFull(b []byte, off int64) error {
 // copy of the whole file. Requests for a file on a web server are serialized until the server is known to support
 // ranges, because each response could be the entire file.
 func (r *remoteFile) fetch(ctx context.Context, b []byte, off int64) error {
-	c := r.settings.copies.acquire(r.file.key())
-	defer r.settings.copies.release(c)
-	for refused := false; ; refused = true {
+	c := r.session.copies.acquire(r.file.key())
+	defer r.session.copies.release(c)
+	for rangeIgnored := false; ; rangeIgnored = true {
 		if err := c.Lock(ctx); err != nil {
 			return err
 		}
-		if refused || c.file != nil {
+		if rangeIgnored || c.file != nil {
 			break
 		}
-		mayIgnoreRange := web.IsURL(r.file.Name) && !r.host.Ranges.Load()
+		mayIgnoreRange := web.IsURL(r.file.Name) && !r.host.SupportsRanges.Load()
 		if mayIgnoreRange && int64(len(b)) < r.file.Size {
 			break
 		}
 		c.Unlock()
-		if err := r.hedged(ctx, b, off); !errors.Is(err, remote.ErrNoRanges) {
+		if err := r.downloadHedged(ctx, b, off); !errors.Is(err, remote.ErrNoRanges) {
 			return err
 		}
 	}
 	defer c.Unlock()
 	if c.file == nil {
-		if err := r.fill(ctx, b, off, c); c.file == nil {
+		if err := r.download(ctx, b, off, c); c.file == nil {
 			return err
 		}
 	}
@@ -172,14 +172,14 @@ func (r *remoteFile) fetch(ctx context.Context, b []byte, off int64) error {
 
 // downloadHedged downloads len(b) bytes at offset off into b. If the request stalls for much longer than a typical
 // request takes, it sends a duplicate and uses whichever finishes first.
-func (r *remoteFile) hedged(ctx context.Context, b []byte, off int64) error {
+func (r *remoteFile) downloadHedged(ctx context.Context, b []byte, off int64) error {
 	start := time.Now()
-	defer func() { r.latency.add(len(b), time.Since(start)) }()
+	defer func() { r.latency.record(len(b), time.Since(start)) }()
 	var arrived atomic.Int64
 	fill := func(b []byte) (done chan error, cancel context.CancelFunc) {
 		ctx, cancel := context.WithCancel(ctx)
 		done = make(chan error, 1)
-		go func() { done <- r.fill(remote.Counting(ctx, &arrived), b, off, nil) }()
+		go func() { done <- r.download(remote.WithByteCounter(ctx, &arrived), b, off, nil) }()
 		return done, cancel
 	}
 	first, cancel := fill(b)
@@ -189,21 +189,21 @@ func (r *remoteFile) hedged(ctx context.Context, b []byte, off int64) error {
 		select {
 		case err := <-first:
 			return err
-		case <-r.latency.late(len(b)):
+		case <-r.latency.hedgeTimer(len(b)):
 		}
 	}
-	if !r.latency.hedging.CompareAndSwap(false, true) { // another request has stalled too, so the slowdown is general
+	if !r.latency.isHedging.CompareAndSwap(false, true) { // another request has stalled too, so the slowdown is general
 		return <-first
 	}
-	defer r.latency.hedging.Store(false)
-	other := make([]byte, len(b))
-	second, cancelSecond := fill(other)
+	defer r.latency.isHedging.Store(false)
+	hedgeBuf := make([]byte, len(b))
+	second, cancelSecond := fill(hedgeBuf)
 	defer cancelSecond()
 	select {
 	case err := <-first:
 		cancelSecond()
 		if <-second == nil && err != nil {
-			copy(b, other)
+			copy(b, hedgeBuf)
 			return nil
 		}
 		return err
@@ -213,15 +213,15 @@ func (r *remoteFile) hedged(ctx context.Context, b []byte, off int64) error {
 		}
 		cancel()
 		<-first // wait until the first request has stopped writing to b
-		copy(b, other)
+		copy(b, hedgeBuf)
 		return nil
 	}
 }
 
 // download reads len(b) bytes at offset off into b, resuming after interrupted responses. If the server ignores the
 // range, it saves the entire file to fullCopy instead, or returns remote.ErrNoRanges if fullCopy is nil.
-func (r *remoteFile) fill(ctx context.Context, b []byte, off int64, whole *fileCopy) error {
-	done, most := 0, 0
+func (r *remoteFile) download(ctx context.Context, b []byte, off int64, fullCopy *fileCopy) error {
+	done, lastProgress := 0, 0
 	var sum *remote.Checksum
 	return remote.Try(ctx, r.file.Name, remote.Tries, func(ctx context.Context) error {
 		from := off + int64(done)
@@ -231,32 +231,32 @@ func (r *remoteFile) fill(ctx context.Context, b []byte, off int64, whole *fileC
 		}
 		resp, err := r.request(ctx, http.MethodGet, from, end)
 		if err != nil {
-			return remote.Doubted(err)
+			return remote.MarkMaybeSpurious(err)
 		}
 		defer resp.Body.Close()
-		if unsized(resp) {
-			return r.file.fillUnsized(ctx, resp, whole)
+		if hasUnknownLength(resp) {
+			return r.file.downloadUnknownLength(ctx, resp, fullCopy)
 		}
 		if end == 0 {
 			sum = remote.ChecksumOf(resp.Header)
 		} else {
-			r.host.Ranges.Store(isRange(resp))
+			r.host.SupportsRanges.Store(isRangeResponse(resp))
 		}
-		err = r.file.check(resp, from, off+int64(len(b)))
-		if errors.Is(err, remote.ErrNoRanges) && whole != nil {
-			if err = r.file.check(resp, 0, r.file.Size); err == nil {
-				return whole.download(ctx, resp)
+		err = r.file.checkResponse(resp, from, off+int64(len(b)))
+		if errors.Is(err, remote.ErrNoRanges) && fullCopy != nil {
+			if err = r.file.checkResponse(resp, 0, r.file.Size); err == nil {
+				return fullCopy.download(ctx, resp)
 			}
 		}
 		if err != nil {
 			return err
 		}
-		n, err := io.ReadFull(remote.Watched(ctx, resp.Body), b[done:])
+		n, err := io.ReadFull(remote.WatchBody(ctx, resp.Body), b[done:])
 		done += n
 		if err != nil {
-			err = remote.BrokeOff(int64(done), int64(len(b)), err)
-			if done >= most+remote.LeastProgress {
-				most, err = done, remote.PartialProgress(err)
+			err = remote.InterruptedError(int64(done), int64(len(b)), err)
+			if done >= lastProgress+remote.MinProgressBytes {
+				lastProgress, err = done, remote.PartialProgress(err)
 			}
 			return err
 		}

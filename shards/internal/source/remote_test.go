@@ -42,12 +42,12 @@ func TestRecovers(t *testing.T) {
 				}
 				t.Run(name, func(t *testing.T) {
 					synctest.Test(t, func(t *testing.T) {
-						bucket, want := sourcetest.BucketOf(size)
+						bucket, want := sourcetest.SharedBucket(size)
 						s, _ := sourcetest.Serve(t, bucket)
 						f := sourcetest.List(t, root+"x")
 						s.SetFault(c.fault)
 						start := time.Now()
-						sourcetest.Read(t, f, want)
+						sourcetest.CheckReads(t, f, want)
 						if took := time.Since(start); took > c.atMost {
 							t.Errorf("%s of %d bytes: %v, more than %v: %v", root, size, took, c.atMost, s.Requests(""))
 						}
@@ -69,7 +69,7 @@ func TestRefuses(t *testing.T) {
 		"error":   {testserver.Status(500, "InternalError"), nil, "500 Internal Server Error", remote.DefaultTimeout + remote.MaxWait},
 		"denied":  {testserver.Status(403, "AccessDenied"), fs.ErrPermission, "", time.Second},
 		"gone":    {testserver.Status(404, "NoSuchKey"), fs.ErrNotExist, "", 0},
-		"cut":     {testserver.Cut(0), remote.ErrBroken, "interrupted after", remote.DefaultTimeout + remote.MaxWait},
+		"cut":     {testserver.Cut(0), remote.ErrInterrupted, "interrupted after", remote.DefaultTimeout + remote.MaxWait},
 		"damaged": {testserver.Damage(50), nil, "corrupted in transit", 2 * time.Minute},
 		"hanging": {testserver.Hang(), nil, "request timed out", remote.DefaultTimeout + time.Minute},
 		"too long": {func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
@@ -85,7 +85,7 @@ func TestRefuses(t *testing.T) {
 				}
 				t.Run(name, func(t *testing.T) {
 					synctest.Test(t, func(t *testing.T) {
-						bucket, _ := sourcetest.BucketOf(size)
+						bucket, _ := sourcetest.SharedBucket(size)
 						s, _ := sourcetest.Serve(t, bucket)
 						f := sourcetest.List(t, root+"x")
 						s.SetFault(c.fault)
@@ -117,7 +117,7 @@ func TestDamagedOnce(t *testing.T) {
 		s.Put("x", want)
 		f := sourcetest.List(t, "s3://bkt/x")
 		s.SetFault(testserver.First(2, testserver.Damage(50)))
-		sourcetest.Read(t, f, want)
+		sourcetest.CheckReads(t, f, want)
 	})
 }
 
@@ -160,7 +160,7 @@ func TestSmallReads(t *testing.T) {
 		s.Put("x", want)
 		for step, most := range map[int]int64{1000: 4 << 20, 1 << 19: 8 * source.MinBuffer} {
 			var fetched atomic.Int64
-			r, err := source.Open(source.Counting(t.Context(), &fetched), sourcetest.List(t, "s3://bkt/x"))
+			r, err := source.Open(source.WithByteCounter(t.Context(), &fetched), sourcetest.List(t, "s3://bkt/x"))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -180,7 +180,7 @@ func TestSmallReads(t *testing.T) {
 
 func TestCloseEarly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // which fails if a goroutine remains
-		bucket, _ := sourcetest.BucketOf(sourcetest.LargeSize)
+		bucket, _ := sourcetest.SharedBucket(sourcetest.LargeSize)
 		s, _ := sourcetest.Serve(t, bucket)
 		f := sourcetest.List(t, "s3://bkt/x")
 		s.SetFault(func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
@@ -298,10 +298,10 @@ func (w alwaysOK) WriteHeader(int) { w.ResponseWriter.WriteHeader(http.StatusOK)
 func TestRangeWithStatus200(t *testing.T) {
 	for _, root := range []string{"s3://bkt/", "http://store.test/bkt/"} {
 		synctest.Test(t, func(t *testing.T) {
-			bucket, want := sourcetest.BucketOf(source.SmallRead + 7)
+			bucket, want := sourcetest.SharedBucket(source.SmallRead + 7)
 			s, _ := sourcetest.Serve(t, bucket)
 			s.SetFault(func(_ int, w http.ResponseWriter, _ *http.Request) http.ResponseWriter { return alwaysOK{w} })
-			sourcetest.Read(t, sourcetest.List(t, root+"x"), want)
+			sourcetest.CheckReads(t, sourcetest.List(t, root+"x"), want)
 		})
 	}
 }

@@ -27,7 +27,7 @@ func NewBackends(client *http.Client) backends {
 	stores := sync.OnceValue(func() map[string]*objectStore { // lazy, because the stores are registered after Backends is set
 		all := map[string]*objectStore{}
 		for _, s := range scheme.All {
-			if newStore := linked[s.Name]; newStore != nil {
+			if newStore := storeConstructors[s.Name]; newStore != nil {
 				all[s.Name] = &objectStore{Store: newStore(client), scheme: s}
 			}
 		}
@@ -42,8 +42,8 @@ func NewBackends(client *http.Client) backends {
 
 var (
 	// storeConstructors maps a URL scheme to its constructor, for each object store in this build.
-	linked   = map[string]func(*http.Client) remote.Store{}
-	linkOnce sync.Once
+	storeConstructors = map[string]func(*http.Client) remote.Store{}
+	linkOnce          sync.Once
 )
 
 // ObjectStores returns the object stores, keyed by URL scheme. They are registered here rather than in an init
@@ -55,7 +55,7 @@ func ObjectStores() map[string]*objectStore {
 
 // schemeOf returns the scheme of url, or an error if the scheme is not supported.
 func schemeOf(url string) (scheme.Scheme, error) {
-	s, exact := scheme.Of(url)
+	s, exact := scheme.Lookup(url)
 	if exact {
 		return s, nil
 	}
@@ -82,21 +82,21 @@ func CheckURL(url string) error {
 		return err
 	}
 	s, _ := schemeOf(url)
-	switch shown := redact.Path(url); {
-	case s.NamesAccount(shown):
-		return fmt.Errorf("%s: %s", shown, s.Advice(shown))
-	case shown == url || web.IsURL(url):
+	switch redacted := redact.Path(url); {
+	case s.NamesAccount(redacted):
+		return fmt.Errorf("%s: %s", redacted, s.Advice(redacted))
+	case redacted == url || web.IsURL(url):
 		return nil
 	default:
 		return fmt.Errorf("%s: only http:// and https:// URLs can contain a password or a query string; set %s to provide credentials",
-			shown, s.Credentials)
+			redacted, s.Credentials)
 	}
 }
 
 // backendOf returns the backend that handles a path or URL.
 func backendOf(path string) (backend, error) {
 	if !IsRemote(path) {
-		return disk{}, nil
+		return diskBackend{}, nil
 	}
 	s, err := schemeOf(path)
 	switch {

@@ -60,5 +60,5 @@ func TestIdentity(t *testing.T) {
 func TestListedNameWithAQuery(t *testing.T) {
 	s := sourcetest.NewStore(t)
 	s.Put("site/page?token=1", []byte("x"))
-	sourcetest.Read(t, sourcetest.List(t, "s3://bkt/site/"), []byte("x"))
+	sourcetest.CheckReads(t, sourcetest.List(t, "s3://bkt/site/"), []byte("x"))
 }

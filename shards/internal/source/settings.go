@@ -10,48 +10,48 @@ import (
 )
 
 // session holds the configuration and caches shared by all files of one dataset. It is carried in the context.
-type settings struct {
-	cache string
+type session struct {
+	cacheDir string
 
-	ranges   rangeCache
-	copies   copies
-	footers  footers
-	idle     idleHandles
-	unsaved  sync.Map          // file headers that could not be cached on disk, by cache key
-	measured remote.Memo[File] // memoized results of Measure
+	ranges         rangeCache
+	copies         copyCache
+	footers        footerEstimate
+	idle           idleHandles
+	unsavedHeaders sync.Map          // file headers that could not be cached on disk, by cache key
+	measured       remote.Memo[File] // memoized results of Measure
 
 	touchHeaders  sync.Once   // marks the on-disk header cache as recently used
-	storedHeaders atomic.Bool // whether headers were written to disk since the last TrimCache
+	hasNewHeaders atomic.Bool // whether headers were written to disk since the last TrimCache
 }
 
-type settingsKey struct{}
+type sessionKey struct{}
 
 // With returns a context with a new session, which holds the state shared by the files of one dataset. Listings and
 // the headers of remote and mounted files are cached under cacheDir, unless it is "". Warnings for the user are
 // passed to warn, unless it is nil. Call Release after the last read.
-func With(ctx context.Context, cache string, warn func(string)) context.Context {
-	return context.WithValue(remote.With(ctx, warn), settingsKey{}, &settings{cache: cache})
+func With(ctx context.Context, cacheDir string, warn func(string)) context.Context {
+	return context.WithValue(remote.With(ctx, warn), sessionKey{}, &session{cacheDir: cacheDir})
 }
 
 // WithSessionOf returns a copy of ctx that shares the session of other, including its caches and known hosts.
-func WithSettingsOf(ctx, other context.Context) context.Context {
-	return context.WithValue(remote.WithSettingsOf(ctx, other), settingsKey{}, settingsOf(other))
+func WithSessionOf(ctx, other context.Context) context.Context {
+	return context.WithValue(remote.WithSessionOf(ctx, other), sessionKey{}, sessionOf(other))
 }
 
 // Release frees the memory, temporary files and idle handles held by the session in ctx.
 func Release(ctx context.Context) {
-	s := settingsOf(ctx)
+	s := sessionOf(ctx)
 	s.ranges.clear()
 	s.copies.clear()
 	s.idle.trim(0)
-	s.unsaved.Clear()
+	s.unsavedHeaders.Clear()
 }
 
-func settingsOf(ctx context.Context) *settings {
-	if s, ok := ctx.Value(settingsKey{}).(*settings); ok {
+func sessionOf(ctx context.Context) *session {
+	if s, ok := ctx.Value(sessionKey{}).(*session); ok {
 		return s
 	}
-	return &settings{}
+	return &session{}
 }
 
 // WithTimeout returns a context in which requests are retried for up to timeout during an outage. Zero means 5
@@ -65,8 +65,8 @@ func WithTimeout(ctx context.Context, timeout time.Duration) context.Context {
 func AssumeReachable(ctx context.Context, url string) { remote.AssumeReachable(ctx, url) }
 
 // WithByteCounter returns a context in which the size of each download and local read is added to bytes.
-func Counting(ctx context.Context, bytes *atomic.Int64) context.Context {
-	return remote.Counting(ctx, bytes)
+func WithByteCounter(ctx context.Context, bytes *atomic.Int64) context.Context {
+	return remote.WithByteCounter(ctx, bytes)
 }
 
 // OnWait returns a context in which operations call f with a reason when they start waiting, and with "" when they

@@ -29,13 +29,13 @@ type File struct {
 	// Hidden is set for files that ListAll returns but List omits.
 	Hidden bool `json:",omitempty"`
 
-	absent      bool        // the file is missing; see NewPlaceholder
-	unclean     bool        // the key contains // or similar, so ListAll skips it; see unclean.go
-	acceptsGzip bool        // set only on the temporary copy passed to a request
-	address     string      // full URL, including secrets, for a file on a web server
-	commit      string      // Git commit, for a file on the Hugging Face Hub
-	listing     *listing    // the listing that found the file, if it is remote
-	indexed     *indexEntry // the file's index entry, or nil if it did not come from an index
+	isPlaceholder bool        // the file is missing; see NewPlaceholder
+	hasUncleanKey bool        // the key contains // or similar, so ListAll skips it; see unclean.go
+	acceptsGzip   bool        // set only on the temporary copy passed to a request
+	address       string      // full URL, including secrets, for a file on a web server
+	commit        string      // Git commit, for a file on the Hugging Face Hub
+	listing       *listing    // the listing that found the file, if it is remote
+	indexed       *indexEntry // the file's index entry, or nil if it did not come from an index
 }
 
 // Below returns the path of the file relative to Root. If Root is the file itself, it returns the base name.
@@ -59,7 +59,7 @@ type backend interface {
 	find(ctx context.Context, l *listing, name string) ([]File, error)
 
 	// sibling returns the named file in the same directory as f.
-	beside(ctx context.Context, f File, name string) (File, error)
+	sibling(ctx context.Context, f File, name string) (File, error)
 
 	// open opens a file that find returned.
 	open(ctx context.Context, f File) (Reader, error)
@@ -91,10 +91,10 @@ func ListAll(ctx context.Context, path string) ([]File, error) {
 		_, err := os.Lstat(path)
 		return err
 	}
-	if !IsRemote(path) && inflight.Of(ctx).Do(ctx, path, 0, exists) == nil { // a file may have braces in its name
+	if !IsRemote(path) && inflight.FromContext(ctx).Do(ctx, path, 0, exists) == nil { // a file may have braces in its name
 		names = []string{path}
-	} else if shown := redact.Path(path); err != nil && shown != path {
-		return nil, fmt.Errorf("%s: invalid brace expression; use a form like {000..099} or {a,b} (in a URL, write a literal { as %%7B)", shown)
+	} else if redacted := redact.Path(path); err != nil && redacted != path {
+		return nil, fmt.Errorf("%s: invalid brace expression; use a form like {000..099} or {a,b} (in a URL, write a literal { as %%7B)", redacted)
 	} else if err != nil {
 		return nil, err
 	}
@@ -103,12 +103,12 @@ func ListAll(ctx context.Context, path string) ([]File, error) {
 	if slices.ContainsFunc(names, func(name string) bool { return !IsRemote(name) }) {
 		found, err = l.findAll(ctx, names)
 	} else {
-		found, err = l.findOrRecall(ctx, path, names)
+		found, err = l.findAllWithFallback(ctx, path, names)
 	}
 	if err != nil {
 		return nil, err
 	}
-	if len(found) == 1 && !IsRemote(path) && Ascending(found[0]) {
+	if len(found) == 1 && !IsRemote(path) && IsStrictlySorted(found[0]) {
 		return found[0], nil
 	}
 	// URLs that differ only in their query strings have the same name, but may be different files.
@@ -119,14 +119,14 @@ func ListAll(ctx context.Context, path string) ([]File, error) {
 	slices.SortStableFunc(files, order) // stable, so that a visible file wins over a hidden duplicate
 	files = slices.CompactFunc(files, func(a, b File) bool { return order(a, b) == 0 })
 	if IsRemote(path) {
-		files = withoutUnclean(ctx, redact.Path(path), files)
+		files = dropUnclean(ctx, redact.Path(path), files)
 		for i := range files {
 			files[i].listing = l
 			if files[i].address != "" {
 				l.web = append(l.web, files[i])
 			}
 		}
-		warnPartial(ctx, files)
+		warnPartialSplits(ctx, files)
 	}
 	return files, nil
 }
@@ -140,8 +140,8 @@ type listing struct {
 // findAll lists the given paths or patterns in parallel, and returns one slice of files for each.
 func (l *listing) findAll(ctx context.Context, names []string) ([][]File, error) {
 	found, missing := make([][]File, len(names)), make([]error, len(names))
-	lost := onLost(ctx).Named
-	err := inflight.Of(ctx).For(ctx, len(names), parallel.Requests, func(ctx context.Context, i int) error {
+	reportLost := lostHandlersOf(ctx).Named
+	err := inflight.FromContext(ctx).For(ctx, len(names), parallel.Requests, func(ctx context.Context, i int) error {
 		name := names[i]
 		if err := CheckURL(name); err != nil {
 			return err
@@ -151,12 +151,12 @@ func (l *listing) findAll(ctx context.Context, names []string) ([][]File, error)
 			found[i], err = p.find(ctx, l, name)
 		}
 		if err == nil && !slices.ContainsFunc(found[i], func(f File) bool { return !f.Hidden }) {
-			err = remote.NoFiles(name)
+			err = remote.NoFilesError(name)
 			if why := describeUnclean(found[i]); why != "" {
 				err = fmt.Errorf("%w: %s", err, why)
 			}
 		}
-		if lost != nil && errors.Is(err, fs.ErrNotExist) && namesOneFile(name) {
+		if reportLost != nil && errors.Is(err, fs.ErrNotExist) && looksLikeFile(name) {
 			found[i], missing[i] = nil, err
 			return nil
 		}
@@ -170,7 +170,7 @@ func (l *listing) findAll(ctx context.Context, names []string) ([][]File, error)
 	}
 	for i, err := range missing {
 		if err != nil {
-			lost(listedName(names[i]), err)
+			reportLost(listedName(names[i]), err)
 		}
 	}
 	return found, nil
@@ -178,24 +178,24 @@ func (l *listing) findAll(ctx context.Context, names []string) ([][]File, error)
 
 // Sibling returns the named file in the same directory as f and, on the Hub, at the same commit. If it does not
 // exist, the error wraps fs.ErrNotExist.
-func Beside(ctx context.Context, f File, name string) (File, error) {
+func Sibling(ctx context.Context, f File, name string) (File, error) {
 	if f.indexed != nil {
-		return f.indexed.beside(name)
+		return f.indexed.sibling(name)
 	}
 	p, err := backendOf(f.Name)
 	if err != nil {
 		return File{}, err
 	}
-	g, err := p.beside(ctx, f, name)
+	g, err := p.sibling(ctx, f, name)
 	g.listing = f.listing
 	if !errors.Is(err, fs.ErrNotExist) {
-		err = failure(ctx, err)
+		err = reportFailure(ctx, err)
 	}
-	return foundBeside(ctx, g, err)
+	return reportSibling(ctx, g, err)
 }
 
 // firstFile returns files[0], or err if it is not nil. It wraps calls to backend.find that look up a single file.
-func only(files []File, err error) (File, error) {
+func firstFile(files []File, err error) (File, error) {
 	if err != nil {
 		return File{}, err
 	}
@@ -205,7 +205,7 @@ func only(files []File, err error) (File, error) {
 // Open opens a file returned by List. Reads fail if the file has changed since it was listed, or once ctx is done.
 func Open(ctx context.Context, f File) (Reader, error) {
 	r, err := open(ctx, f)
-	return r, failure(ctx, err)
+	return r, reportFailure(ctx, err)
 }
 
 func open(ctx context.Context, f File) (Reader, error) {
@@ -213,10 +213,10 @@ func open(ctx context.Context, f File) (Reader, error) {
 	if err != nil {
 		return nil, err
 	}
-	if f.absent {
-		return nil, f.errAbsent()
+	if f.isPlaceholder {
+		return nil, f.placeholderError()
 	}
-	if f, err = Current(ctx, f); err != nil {
+	if f, err = Revalidate(ctx, f); err != nil {
 		return nil, err
 	}
 	return p.open(ctx, f)
@@ -231,13 +231,13 @@ func OpenSequential(ctx context.Context, f File) (io.ReadCloser, error) {
 		return nil, err
 	}
 	if r, ok := r.(*remoteFile); ok {
-		return newSequentialReader(r, extend(nil, Span{0, f.Size})...), nil
+		return newSequentialReader(r, appendSpan(nil, Span{0, f.Size})...), nil
 	}
-	return skipCounter{localSection(r, Span{0, f.Size}), r, remote.CounterOf(ctx)}, nil
+	return skipCounter{newSpanReader(r, Span{0, f.Size}), r, remote.CounterOf(ctx)}, nil
 }
 
 // changedError returns an error stating that the named file has changed since it was listed.
-func changed(name string) error {
+func changedError(name string) error {
 	return fmt.Errorf("%s: %w; reopen the dataset to read the new contents of the file", name, remote.ErrChanged)
 }
 
@@ -256,7 +256,7 @@ func (s skipCounter) Seek(offset int64, whence int) (int64, error) {
 }
 
 // markHiddenIf sets Hidden on all files if hidden is true. It modifies files in place and returns it.
-func hiddenIf(hidden bool, files ...File) []File {
+func markHiddenIf(hidden bool, files ...File) []File {
 	for i := range files {
 		files[i].Hidden = files[i].Hidden || hidden
 	}

@@ -16,7 +16,7 @@ type Span struct{ Begin, End int64 }
 func (s Span) size() int64 { return s.End - s.Begin }
 
 // clip truncates s to a file of the given size. It returns an empty span if s begins outside the file.
-func (s Span) in(size int64) Span {
+func (s Span) clip(size int64) Span {
 	if s.Begin < 0 || s.Begin >= min(s.End, size) {
 		return Span{}
 	}
@@ -27,7 +27,7 @@ func (s Span) in(size int64) Span {
 const maxGap = 1 << 10
 
 // maxSectionSize is the size of the largest byte range that Sections loads into memory all at once.
-const maxSection = remote.RangesAtOnce * RangeSize
+const maxSectionSize = remote.MaxParallelRanges * RangeSize
 
 // Concat returns a reader for the concatenation of the given byte ranges of r. If r is a remote file returned by
 // Open, only those ranges are downloaded, with prefetching. Closing the reader does not close r.
@@ -35,13 +35,13 @@ func Concat(r io.ReaderAt, spans ...Span) io.ReadCloser {
 	if remote, ok := r.(*remoteFile); ok {
 		var joined []Span
 		for _, s := range spans {
-			joined = extend(joined, s.in(remote.file.Size))
+			joined = appendSpan(joined, s.clip(remote.file.Size))
 		}
 		return newSequentialReader(remote.reopen(), joined...)
 	}
 	var readers []io.Reader
 	for _, s := range spans {
-		readers = append(readers, localSection(r, s))
+		readers = append(readers, newSpanReader(r, s))
 	}
 	return io.NopCloser(io.MultiReader(readers...))
 }
@@ -53,13 +53,13 @@ func Sections(r io.ReaderAt, spans []Span) (readers []io.Reader, release func())
 		return remote.reopen().sections(slices.Clone(spans))
 	}
 	if file, ok := r.(*diskFile); ok && file.mount.Bucket {
-		return file.sectionsInOrder(spans)
+		return file.bucketSections(spans)
 	}
 	for _, s := range spans {
-		readers = append(readers, localSection(r, s))
+		readers = append(readers, newSpanReader(r, s))
 	}
-	if file, ok := r.(*diskFile); ok && file.fetchAll(readers) {
-		return readers, awaitCore(file.ctx)
+	if file, ok := r.(*diskFile); ok && file.prefetchSections(readers) {
+		return readers, acquireDecodeSlot(file.ctx)
 	}
 	return readers, func() {}
 }
@@ -68,14 +68,14 @@ func (r *remoteFile) sections(spans []Span) ([]io.Reader, func()) {
 	readers := make([]io.Reader, len(spans))
 	var small []int
 	var sequential []*sequentialReader
-	streaming, most := isStreaming(r.ctx), int64(maxSection)
+	streaming, maxSize := isStreaming(r.ctx), int64(maxSectionSize)
 	if streaming {
-		most = streamedRange
+		maxSize = streamRangeSize
 	}
 	for i := range spans {
-		spans[i] = spans[i].in(r.file.Size)
-		if n := spans[i].size(); n == 0 || n > most || r.purpose == peeking {
-			s := newSequentialReader(r, extend(nil, spans[i])...)
+		spans[i] = spans[i].clip(r.file.Size)
+		if n := spans[i].size(); n == 0 || n > maxSize || r.mode == modePeek {
+			s := newSequentialReader(r, appendSpan(nil, spans[i])...)
 			readers[i], sequential = s, append(sequential, s)
 		} else {
 			small = append(small, i)
@@ -83,24 +83,24 @@ func (r *remoteFile) sections(spans []Span) ([]io.Reader, func()) {
 	}
 	slices.SortFunc(small, func(a, b int) int { return cmp.Compare(spans[a].Begin, spans[b].Begin) })
 	var transfers []*transfer
-	running := make(chan struct{}, smallParallel)
+	sem := make(chan struct{}, maxParallelSmallRanges)
 	for len(small) > 0 {
-		all, n := spans[small[0]], 1
-		for ; n < len(small) && spans[small[n]].Begin <= all.End+maxGap && spans[small[n]].End <= all.Begin+most; n++ {
-			all.End = max(all.End, spans[small[n]].End)
+		combined, n := spans[small[0]], 1
+		for ; n < len(small) && spans[small[n]].Begin <= combined.End+maxGap && spans[small[n]].End <= combined.Begin+maxSize; n++ {
+			combined.End = max(combined.End, spans[small[n]].End)
 		}
-		t := r.start(all, running)
+		t := r.startTransfer(combined, sem)
 		for _, i := range small[:n] {
-			readers[i] = &section{r.ctx, t, (*t.data)[spans[i].Begin-all.Begin : spans[i].End-all.Begin]}
+			readers[i] = &transferReader{r.ctx, t, (*t.data)[spans[i].Begin-combined.Begin : spans[i].End-combined.Begin]}
 		}
 		transfers, small = append(transfers, t), small[n:]
 	}
-	leave := func() {}
+	releaseSlot := func() {}
 	if sequential == nil && !streaming && !slices.ContainsFunc(transfers, func(t *transfer) bool { return t.wait(r.ctx) != nil }) {
-		leave = awaitCore(r.ctx)
+		releaseSlot = acquireDecodeSlot(r.ctx)
 	}
 	return readers, func() {
-		leave()
+		releaseSlot()
 		r.Close()
 		for _, s := range sequential {
 			s.Close()
@@ -114,8 +114,8 @@ func (r *remoteFile) sections(spans []Span) ([]io.Reader, func()) {
 // acquireDecodeSlot limits the number of concurrent decoders in a pipeline to about the number of CPU cores, because
 // decoding takes several times as much memory as downloading. It waits for a slot and returns a function that
 // releases it. After 10 seconds it proceeds without a slot, in case the other decoders are stuck.
-func awaitCore(ctx context.Context) (leave func()) {
-	cores := remote.Network.Cores.Of(ctx)
+func acquireDecodeSlot(ctx context.Context) (release func()) {
+	cores := remote.Network.DecodeSlots.Get(ctx)
 	select {
 	case cores <- struct{}{}:
 		return func() { <-cores }
@@ -126,19 +126,19 @@ func awaitCore(ctx context.Context) (leave func()) {
 }
 
 // transferReader reads a subrange of a background download. Reads block until the download has finished.
-type section struct {
-	ctx  context.Context
-	from *transfer
-	rest []byte
+type transferReader struct {
+	ctx      context.Context
+	transfer *transfer
+	unread   []byte
 }
 
-func (s *section) Read(b []byte) (int, error) {
-	if err := s.from.wait(s.ctx); err != nil {
+func (s *transferReader) Read(b []byte) (int, error) {
+	if err := s.transfer.wait(s.ctx); err != nil {
 		return 0, err
-	} else if len(s.rest) == 0 {
+	} else if len(s.unread) == 0 {
 		return 0, io.EOF
 	}
-	n := copy(b, s.rest)
-	s.rest = s.rest[n:]
+	n := copy(b, s.unread)
+	s.unread = s.unread[n:]
 	return n, nil
 }

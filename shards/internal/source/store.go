@@ -21,7 +21,7 @@ import (
 type objectStore struct {
 	remote.Store
 	scheme  scheme.Scheme
-	latency latency
+	latency latencyTracker
 }
 
 func (s *objectStore) url(bucket, key string) string {
@@ -29,7 +29,7 @@ func (s *objectStore) url(bucket, key string) string {
 }
 
 // splitURL splits a user-supplied URL into its bucket and key. It fails if the bucket name is empty or has wildcards.
-func (s *objectStore) split(url string) (bucket, key string, err error) {
+func (s *objectStore) splitURL(url string) (bucket, key string, err error) {
 	bucket, key = remote.SplitURL(url)
 	if bucket == "" || glob.IsPattern(bucket) {
 		return "", "", fmt.Errorf("missing or invalid bucket name in %s: expected %s", url, s.scheme.Form)
@@ -42,7 +42,7 @@ func (s *objectStore) open(ctx context.Context, f File) (Reader, error) {
 }
 
 func (s *objectStore) find(ctx context.Context, _ *listing, name string) (files []File, err error) {
-	bucket, key, err := s.split(name)
+	bucket, key, err := s.splitURL(name)
 	if err != nil {
 		return nil, err
 	}
@@ -64,14 +64,14 @@ func (s *objectStore) find(ctx context.Context, _ *listing, name string) (files 
 	}
 	files, err = s.list(ctx, p)
 	if err == nil && len(files) == 0 {
-		err = cmp.Or(denied, remote.NoFiles(name))
+		err = cmp.Or(denied, remote.NoFilesError(name))
 	} else if errors.Is(err, fs.ErrPermission) {
 		err = cmp.Or(denied, err)
 	}
 	return files, err
 }
 
-func (s *objectStore) beside(ctx context.Context, f File, name string) (File, error) {
+func (s *objectStore) sibling(ctx context.Context, f File, name string) (File, error) {
 	dir, _ := path.Split(f.Name)
 	g, err := s.stat(ctx, dir+name)
 	return g, s.missingIfUnlisted(ctx, dir+name, err)
@@ -86,12 +86,12 @@ func (s *objectStore) missingIfUnlisted(ctx context.Context, name string, err er
 	}
 	bucket, key := remote.SplitURL(name)
 	listed := false
-	other := s.pages(ctx, name, bucket, key, "/", func(p remote.Page) error {
+	listErr := s.forEachPage(ctx, name, bucket, key, "/", func(p remote.Page) error {
 		listed = listed || slices.ContainsFunc(p.Objects, func(o remote.Object) bool { return o.Key == key })
 		return nil
 	})
-	if other == nil && !listed {
-		return remote.NoFiles(name)
+	if listErr == nil && !listed {
+		return remote.NoFilesError(name)
 	}
 	return err
 }
@@ -99,7 +99,7 @@ func (s *objectStore) missingIfUnlisted(ctx context.Context, name string, err er
 func (s *objectStore) stat(ctx context.Context, name string) (File, error) {
 	f := File{Name: name, Root: name}
 	return stat(ctx, s, f, func(ctx context.Context, f File) (*http.Response, error) {
-		return s.Request(ctx, http.MethodHead, f.forRequest(), 0, 0)
+		return s.Request(ctx, http.MethodHead, f.toRemote(), 0, 0)
 	})
 }
 
@@ -109,28 +109,28 @@ func (s *objectStore) list(ctx context.Context, p glob.Pattern) ([]File, error) 
 	if len(p.Elems) == 1 {
 		delimiter = "/" // so that only directories that match are listed
 	}
-	return s.listFrom(ctx, p, p.Head(), delimiter)
+	return s.listPrefix(ctx, p, p.LiteralPrefix(), delimiter)
 }
 
 // listPrefix returns the objects that match p and whose URLs begin with p.Base+prefix. delimiter is "/" to descend
 // only into relevant directories, or "" for a flat listing.
-func (s *objectStore) listFrom(ctx context.Context, p glob.Pattern, head, delimiter string) (files []File, err error) {
+func (s *objectStore) listPrefix(ctx context.Context, p glob.Pattern, prefix, delimiter string) (files []File, err error) {
 	bucket, base := remote.SplitURL(p.Base)
-	err = s.pages(ctx, p.Base, bucket, base+head, delimiter, func(found remote.Page) error {
+	err = s.forEachPage(ctx, p.Base, bucket, base+prefix, delimiter, func(found remote.Page) error {
 		for _, o := range found.Objects {
 			rel := strings.TrimPrefix(o.Key, base)
 			if p.Selects(rel) || p.Hides(rel) {
 				files = append(files, File{Name: p.Base + rel, Size: o.Size, Tag: o.Tag, Root: p.Root(rel), Hidden: p.Hides(rel)})
-			} else if p.Misses(rel) && o.MayHaveRows() {
-				files = append(files, File{Name: p.Base + rel, Hidden: true, unclean: true})
+			} else if p.SelectsIfCleaned(rel) && o.MayHaveRows() {
+				files = append(files, File{Name: p.Base + rel, Hidden: true, hasUncleanKey: true})
 			}
 		}
 		for _, dir := range found.Dirs {
-			below, err := s.listDir(ctx, p, strings.TrimPrefix(dir, base))
+			nested, err := s.listDir(ctx, p, strings.TrimPrefix(dir, base))
 			if err != nil {
 				return err
 			}
-			files = append(files, below...)
+			files = append(files, nested...)
 		}
 		return nil
 	})
@@ -146,11 +146,11 @@ func (s *objectStore) listDir(ctx context.Context, p glob.Pattern, rel string) (
 	switch name := strings.TrimSuffix(rel, "/"); {
 	case p.Hides(rel):
 		files, err := s.list(ctx, glob.Pattern{Base: p.Base + rel})
-		return hiddenIf(true, slices.DeleteFunc(files, isUnclean)...), err
-	case p.Reaches(name):
+		return markHiddenIf(true, slices.DeleteFunc(files, isUnclean)...), err
+	case p.MaySelectUnder(name):
 		return s.list(ctx, glob.Pattern{Base: p.Base + rel})
 	case glob.IsUncleanElement(name):
-		return s.listFrom(ctx, p, rel, "")
+		return s.listPrefix(ctx, p, rel, "")
 	}
 	return nil, nil
 }
@@ -158,32 +158,32 @@ func (s *objectStore) listDir(ctx context.Context, p glob.Pattern, rel string) (
 // forEachPage lists the keys in bucket that begin with prefix, and calls visit for each page. It removes duplicate
 // entries, and fails if the listing is incomplete. If delimiter is "", the pages contain no directories. displayURL
 // identifies the listing in error messages.
-func (s *objectStore) pages(ctx context.Context, shown, bucket, prefix, delimiter string, use func(remote.Page) error) error {
-	progress := remote.NewPaging()
+func (s *objectStore) forEachPage(ctx context.Context, displayURL, bucket, prefix, delimiter string, visit func(remote.Page) error) error {
+	progress := remote.NewPageTracker()
 	for token := ""; ; {
 		var found remote.Page
-		err := remote.Try(ctx, shown, remote.FewTries, func(ctx context.Context) (err error) {
+		err := remote.Try(ctx, displayURL, remote.FewTries, func(ctx context.Context) (err error) {
 			found, err = s.Page(ctx, bucket, prefix, delimiter, token)
 			return err
 		})
 		if err == nil {
-			found, err = found.Fresh(prefix, progress)
+			found, err = found.Deduplicate(prefix, progress)
 		}
 		if err != nil && token != "" {
-			err = remote.NotMissing(err) // the first page proved that the path exists
+			err = remote.MaskNotExist(err) // the first page proved that the path exists
 		}
 		if err != nil {
-			return fmt.Errorf("%s: %w", shown, fault.MarkUnreadable(err))
+			return fmt.Errorf("%s: %w", displayURL, fault.MarkUnreadable(err))
 		}
 		if delimiter == "" { // some servers group keys into directories anyway
 			for _, dir := range found.Dirs {
-				if err := s.pages(ctx, shown, bucket, dir, "", use); err != nil {
+				if err := s.forEachPage(ctx, displayURL, bucket, dir, "", visit); err != nil {
 					return err
 				}
 			}
 			found.Dirs = nil
 		}
-		if err := use(found); err != nil || found.Next == "" {
+		if err := visit(found); err != nil || found.Next == "" {
 			return err
 		}
 		token = found.Next

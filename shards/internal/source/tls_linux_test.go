@@ -43,6 +43,6 @@ func TestTLS(t *testing.T) {
 		s := new(hubtest.Hub)
 		s.CDN = start(t, s)
 		hubtest.Use(t, start(t, s))
-		sourcetest.TestBackend(t, sourcetest.HubSet+"/", true, s.Put)
+		sourcetest.TestBackend(t, sourcetest.HubDatasetURL+"/", true, s.Put)
 	})
 }

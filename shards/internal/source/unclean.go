@@ -15,12 +15,12 @@ import (
 // format readers, indexes and saved states all treat names as paths. Listings therefore skip unclean keys, like
 // hidden files, unless the path names them explicitly. Unlike hidden files, they cause a warning.
 
-func isUnclean(f File) bool { return f.unclean }
+func isUnclean(f File) bool { return f.hasUncleanKey }
 
 // describeUnclean returns a message for the user about the files that are skipped because their keys are not
 // normalized paths, such as a//b. It returns "" if there are none.
 func describeUnclean(files []File) string {
-	unclean := Filter(files, func(f *File) bool { return f.unclean })
+	unclean := Filter(files, func(f *File) bool { return f.hasUncleanKey })
 	if unclean == nil {
 		return ""
 	}
@@ -38,7 +38,7 @@ func describeUnclean(files []File) string {
 
 // dropUnclean removes the files whose keys are not normalized paths, such as a//b. If any of them may contain data,
 // it emits a warning prefixed with displayPath.
-func withoutUnclean(ctx context.Context, shown string, files []File) []File {
+func dropUnclean(ctx context.Context, displayPath string, files []File) []File {
 	if !slices.ContainsFunc(files, isUnclean) {
 		return files
 	}
@@ -52,7 +52,7 @@ func withoutUnclean(ctx context.Context, shown string, files []File) []File {
 		return len(listedExts) == 0 || listedExts[path.Ext(f.Name)] || !IsAuxiliary(path.Base(f.Name))
 	}
 	if text := describeUnclean(Filter(files, mayBeData)); text != "" {
-		remote.Warnf(ctx, "%s: %s", shown, text)
+		remote.Warnf(ctx, "%s: %s", displayPath, text)
 	}
 	return slices.DeleteFunc(files, isUnclean)
 }

@@ -19,7 +19,7 @@ import (
 // webBackend is the backend for plain HTTP and HTTPS servers. It cannot list directories.
 type webBackend struct {
 	web.Server
-	latency latency
+	latency latencyTracker
 }
 
 func (w *webBackend) find(ctx context.Context, _ *listing, address string) ([]File, error) {
@@ -29,12 +29,12 @@ func (w *webBackend) find(ctx context.Context, _ *listing, address string) ([]Fi
 	name := web.Name(address)
 	f := File{Name: name, Root: name, address: address}
 	f, err := stat(ctx, w, f, func(ctx context.Context, f File) (*http.Response, error) {
-		resp, err := w.Request(ctx, http.MethodHead, f.forRequest(), 0, 0)
-		if remote.Rejected(err) && !errors.Is(err, fs.ErrNotExist) {
+		resp, err := w.Request(ctx, http.MethodHead, f.toRemote(), 0, 0)
+		if remote.IsRejected(err) && !errors.Is(err, fs.ErrNotExist) {
 			// Some servers and signed URLs don't allow HEAD.
-			resp, err = w.Request(ctx, http.MethodGet, f.forRequest(), 0, 1)
+			resp, err = w.Request(ctx, http.MethodGet, f.toRemote(), 0, 1)
 			if errors.Is(err, remote.ErrChanged) { // a range request for an empty file fails with status 416
-				resp, err = w.Request(ctx, http.MethodGet, f.forRequest(), 0, 0)
+				resp, err = w.Request(ctx, http.MethodGet, f.toRemote(), 0, 0)
 			}
 		}
 		return resp, err
@@ -48,7 +48,7 @@ func (w *webBackend) find(ctx context.Context, _ *listing, address string) ([]Fi
 // sibling returns the named file in the same directory as f. It prefers a URL that the user supplied, which may be
 // signed separately. Otherwise it tries the query string of f, since some signatures cover a whole directory, and
 // finally an unsigned URL.
-func (w *webBackend) beside(ctx context.Context, f File, name string) (File, error) {
+func (w *webBackend) sibling(ctx context.Context, f File, name string) (File, error) {
 	dir, _ := path.Split(f.Name)
 	if i := slices.IndexFunc(f.listing.web, func(g File) bool { return g.Name == dir+name }); i >= 0 {
 		return f.listing.web[i], nil
@@ -56,13 +56,13 @@ func (w *webBackend) beside(ctx context.Context, f File, name string) (File, err
 	base, query, signed := strings.Cut(f.address, "?")
 	base, _ = path.Split(base)
 	if signed {
-		if g, err := only(w.find(ctx, nil, base+name+"?"+query)); !remote.Rejected(err) {
+		if g, err := firstFile(w.find(ctx, nil, base+name+"?"+query)); !remote.IsRejected(err) {
 			return g, err
 		}
 	}
-	g, err := only(w.find(ctx, nil, base+name))
-	if signed && remote.Rejected(err) { // the server doesn't reveal whether the file exists
-		err = remote.NoFiles(dir + name)
+	g, err := firstFile(w.find(ctx, nil, base+name))
+	if signed && remote.IsRejected(err) { // the server doesn't reveal whether the file exists
+		err = remote.NoFilesError(dir + name)
 	}
 	return g, err
 }

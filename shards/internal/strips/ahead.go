@@ -12,17 +12,17 @@ func (a Ahead) pace(steps int) int { return (len(a.Rows) + steps - 1) / steps }
 
 // interleave splits [0, n) into consecutive ranges and calls f on each one. Before each call, it prefetches the next
 // portion of a.Rows into the CPU cache.
-func (a Ahead) during(n int, f func(begin, end int)) {
+func (a Ahead) interleave(n int, f func(begin, end int)) {
 	const lines = 32 // target number of cache lines to prefetch per step
-	steps := max(1, min(n, len(a.Rows)*(a.Size/line+1)/lines))
+	steps := max(1, min(n, len(a.Rows)*(a.Size/cacheLine+1)/lines))
 	rows, pace, left := (n+steps-1)/steps, a.pace(steps), a.Rows
 	for begin := 0; begin < n; begin += rows {
-		some := min(pace, len(left))
-		Prefetch(left[:some], a.Size)
-		left = left[some:]
+		count := min(pace, len(left))
+		Prefetch(left[:count], a.Size)
+		left = left[count:]
 		f(begin, min(n, begin+rows))
 	}
 }
 
 // cacheLine is the size of a CPU cache line in bytes.
-const line = 64
+const cacheLine = 64

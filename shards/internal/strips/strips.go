@@ -25,16 +25,16 @@ func Columns(size int) int {
 
 // Row is the address of a row. Accesses are not bounds-checked, so the memory must remain valid and include every
 // byte that is copied.
-type Row struct{ at unsafe.Pointer }
+type Row struct{ ptr unsafe.Pointer }
 
 // At returns the Row that starts at the first byte of b.
 func At(b []byte) Row { return Row{unsafe.Pointer(unsafe.SliceData(b))} }
 
 // Add returns the row that begins n bytes later.
-func (r Row) Add(n int) Row { return Row{unsafe.Add(r.at, n)} }
+func (r Row) Add(n int) Row { return Row{unsafe.Add(r.ptr, n)} }
 
 // Bytes returns size bytes of the row, starting at byte offset from.
-func (r Row) Bytes(from, size int) []byte { return values[byte](r, from, size) }
+func (r Row) Bytes(from, size int) []byte { return rowSlice[byte](r, from, size) }
 
 // Split copies the strip at byte offset from in each row into separate columns. size is the width of a value,
 // either 4 or 8 bytes. If bypass is set, the writes may bypass the CPU caches, and the caller must call Fence after
@@ -43,7 +43,7 @@ func Split(columns [][]byte, rows []Row, from, size int, bypass bool, ahead Ahea
 	var to [Size / 4]unsafe.Pointer
 	for i, c := range columns {
 		to[i] = unsafe.Pointer(unsafe.SliceData(c[:len(rows)*size]))
-		bypass = bypass && uintptr(to[i])%line == 0
+		bypass = bypass && uintptr(to[i])%cacheLine == 0
 	}
 	done := split(&to, rows, from, size, bypass, ahead)
 	if done == len(rows) {
@@ -53,7 +53,7 @@ func Split(columns [][]byte, rows []Row, from, size int, bypass bool, ahead Ahea
 		Prefetch(ahead.Rows, ahead.Size)
 	}
 	for i, c := range columns {
-		copyPlain(c[done*size:], size, rows[done:], from+i*size, size)
+		copyScalar(c[done*size:], size, rows[done:], from+i*size, size)
 	}
 }
 
@@ -97,7 +97,7 @@ func Spread(dst []byte, stride int, column []byte, size int) {
 }
 
 func spreadValues[T uint8 | uint16 | uint32 | uint64](dst []byte, stride int, column []byte) {
-	for i, v := range values[T](At(column), 0, len(column)) {
+	for i, v := range rowSlice[T](At(column), 0, len(column)) {
 		*(*T)(unsafe.Pointer(&dst[i*stride])) = v
 	}
 }
@@ -105,11 +105,11 @@ func spreadValues[T uint8 | uint16 | uint32 | uint64](dst []byte, stride int, co
 // Copy copies size bytes of each row, starting at offset from, to positions stride bytes apart in dst.
 func Copy(dst []byte, stride int, rows []Row, from, size int, ahead Ahead) {
 	if !copyVectors(dst, stride, rows, from, size, ahead) {
-		ahead.during(len(rows), func(begin, end int) { copyPlain(dst[begin*stride:], stride, rows[begin:end], from, size) })
+		ahead.interleave(len(rows), func(begin, end int) { copyScalar(dst[begin*stride:], stride, rows[begin:end], from, size) })
 	}
 }
 
-func copyPlain(dst []byte, stride int, rows []Row, from, size int) {
+func copyScalar(dst []byte, stride int, rows []Row, from, size int) {
 	switch {
 	case len(rows) == 0:
 	case size == 1:
@@ -122,7 +122,7 @@ func copyPlain(dst []byte, stride int, rows []Row, from, size int) {
 		copyValues[uint64](dst, stride, rows, from)
 	default:
 		for i, row := range rows {
-			copy(dst[i*stride:][:size], values[byte](row, from, size))
+			copy(dst[i*stride:][:size], rowSlice[byte](row, from, size))
 		}
 	}
 }
@@ -130,23 +130,23 @@ func copyPlain(dst []byte, stride int, rows []Row, from, size int) {
 func copyValues[T uint8 | uint16 | uint32 | uint64](dst []byte, stride int, rows []Row, from int) {
 	to := At(dst[:(len(rows)-1)*stride+int(unsafe.Sizeof(*new(T)))])
 	for i, row := range rows {
-		*(*T)(to.Add(i * stride).at) = *(*T)(row.Add(from).at)
+		*(*T)(to.Add(i * stride).ptr) = *(*T)(row.Add(from).ptr)
 	}
 }
 
 // rowSlice reinterprets the byte range [from, from+size) of row as a []T without copying.
-func values[T any](row Row, from, size int) []T {
-	return unsafe.Slice((*T)(unsafe.Add(row.at, from)), size/int(unsafe.Sizeof(*new(T))))
+func rowSlice[T any](row Row, from, size int) []T {
+	return unsafe.Slice((*T)(unsafe.Add(row.ptr, from)), size/int(unsafe.Sizeof(*new(T))))
 }
 
 // Floats is like Copy, but converts the values from typ to float32. stride is measured in float32 elements.
 func Floats(dst []float32, stride int, rows []Row, from, size int, typ batch.Type, ahead Ahead) {
 	if !convertVectors(dst, stride, rows, from, size, typ, ahead) {
-		ahead.during(len(rows), func(begin, end int) { convertPlain(dst[begin*stride:], stride, rows[begin:end], from, size, typ) })
+		ahead.interleave(len(rows), func(begin, end int) { convertScalar(dst[begin*stride:], stride, rows[begin:end], from, size, typ) })
 	}
 }
 
-func convertPlain(dst []float32, stride int, rows []Row, from, size int, typ batch.Type) {
+func convertScalar(dst []float32, stride int, rows []Row, from, size int, typ batch.Type) {
 	switch typ {
 	case batch.Int8:
 		convert[int8](dst, stride, rows, from, size)
@@ -168,7 +168,7 @@ func convertPlain(dst []float32, stride int, rows []Row, from, size int, typ bat
 		convert[float64](dst, stride, rows, from, size)
 	case batch.Float16:
 		for i, row := range rows {
-			for k, bits := range values[uint16](row, from, size) {
+			for k, bits := range rowSlice[uint16](row, from, size) {
 				dst[i*stride+k] = float16.Float32(bits)
 			}
 		}
@@ -177,7 +177,7 @@ func convertPlain(dst []float32, stride int, rows []Row, from, size int, typ bat
 
 func convert[T batch.Element](dst []float32, stride int, rows []Row, from, size int) {
 	for i, row := range rows {
-		numbers := values[T](row, from, size)
+		numbers := rowSlice[T](row, from, size)
 		out := dst[i*stride:][:len(numbers)]
 		for k, v := range numbers {
 			out[k] = float32(v)

@@ -37,7 +37,7 @@ func copyVectors(dst []byte, stride int, rows []Row, from, size int, ahead Ahead
 	if !cpu.X86.HasAVX || len(rows) == 0 || size < 32 {
 		return false
 	}
-	copy32(At(dst[:(len(rows)-1)*stride+size]).at, stride, rows, from, size, ahead, ahead.pace(len(rows)))
+	copy32(At(dst[:(len(rows)-1)*stride+size]).ptr, stride, rows, from, size, ahead, ahead.pace(len(rows)))
 	return true
 }
 

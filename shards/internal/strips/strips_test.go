@@ -30,7 +30,7 @@ func TestCopyAndFloats(t *testing.T) {
 		for _, typ := range []batch.Type{batch.Int16, batch.Int32, batch.Int64, batch.Float64} {
 			got, want := make([]float32, len(got)), make([]float32, len(got))
 			Floats(got, stride, rows, from, size&^7, typ, ahead)
-			convertPlain(want, stride, rows, from, size&^7, typ)
+			convertScalar(want, stride, rows, from, size&^7, typ)
 			if !bytes.Equal(batch.Values("", got).Data, batch.Values("", want).Data) {
 				t.Errorf("Floats of %d bytes of %v differs", size&^7, typ)
 			}

@@ -25,7 +25,7 @@ func Check(url string) error {
 }
 
 func checkURL(url string) error {
-	shown := redact.Path(url)
+	displayURL := redact.Path(url)
 	_, rest, _ := strings.Cut(url, "://")
 	if source.IsRemote(url) {
 		if err := source.CheckURL(url); err != nil {
@@ -35,19 +35,19 @@ func checkURL(url string) error {
 	switch {
 	case !scheme.IsStore(url) || rest == "":
 		return fmt.Errorf("cannot write to %s: expected an object storage URL, such as s3://bucket/name, "+
-			"gs://bucket/name or az://container/name", shown)
+			"gs://bucket/name or az://container/name", displayURL)
 	case !fs.ValidPath(rest):
-		return fmt.Errorf("cannot write to %s: the path must be valid UTF-8, and must not contain // or a \".\" or \"..\" element", shown)
+		return fmt.Errorf("cannot write to %s: the path must be valid UTF-8, and must not contain // or a \".\" or \"..\" element", displayURL)
 	}
-	return CheckName(shown, rest)
+	return CheckName(displayURL, rest)
 }
 
 // CheckName returns an error if readers would interpret name as a glob pattern. displayURL is the URL that contains
 // name, for the error message.
-func CheckName(shown, name string) error {
-	if strings.ContainsAny(name, source.Special) {
-		list := strings.Join(strings.Split(source.Special, ""), " ")
-		return fmt.Errorf("cannot write to %s: the name would be read as a glob pattern; choose a name without any of %s", shown, list)
+func CheckName(displayURL, name string) error {
+	if strings.ContainsAny(name, source.Metacharacters) {
+		list := strings.Join(strings.Split(source.Metacharacters, ""), " ")
+		return fmt.Errorf("cannot write to %s: the name would be read as a glob pattern; choose a name without any of %s", displayURL, list)
 	}
 	return nil
 }

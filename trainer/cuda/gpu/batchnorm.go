@@ -24,9 +24,9 @@ const (
 // Synchronizing them across ranks requires a copy to the host, which blocks until the GPU has caught up.
 type batchNorm struct {
 	*nn.BatchNorm
-	x          matrix
-	count      float64 // number of values per channel in the batch, summed over all synchronized ranks
-	normalized bool    // whether the last forward pass used batch statistics rather than running statistics
+	x              matrix
+	count          float64 // number of values per channel in the batch, summed over all synchronized ranks
+	usedBatchStats bool    // whether the last forward pass used batch statistics rather than running statistics
 
 	y, dx   pinned.Mem
 	partial pinned.Mem // partial sums, one per plane (one channel of one sample)
@@ -37,19 +37,19 @@ type batchNorm struct {
 // Indices of the per-channel arrays in batchNorm.stats. statLocalSums and statGlobalSums each occupy two arrays: the
 // sums of dy, and the sums of dy·(x-mean).
 const (
-	listMean = iota
-	listM2   // sums of squared differences from the mean
-	listInvStd
-	listSums                   // summed over this rank's batch
-	listAllSums = listSums + 2 // summed over all ranks
-	lists       = listAllSums + 2
+	statMean = iota
+	statM2   // sums of squared differences from the mean
+	statInvStd
+	statLocalSums                      // summed over this rank's batch
+	statGlobalSums = statLocalSums + 2 // summed over all ranks
+	numStats       = statGlobalSums + 2
 )
 
 // statAddr returns the GPU address of the i-th per-channel array in l.stats.
-func (l *batchNorm) list(i int) uintptr { return l.stats.Addr + uintptr(8*i*l.Channels) }
+func (l *batchNorm) statAddr(i int) uintptr { return l.stats.Addr + uintptr(8*i*l.Channels) }
 
 // paramAddr returns the GPU address of the values of the layer's i-th parameter.
-func (l *batchNorm) value(i int) uintptr { return l.Params()[i].Value.Addr() }
+func (l *batchNorm) paramAddr(i int) uintptr { return l.Params()[i].Value.Addr() }
 
 // planes returns the number of planes in the batch and the number of values per plane. A plane is one channel of one
 // sample.
@@ -57,50 +57,50 @@ func (l *batchNorm) planes() (n, area int) { return l.x.rows * l.Channels, l.x.c
 
 func (l *batchNorm) forward(n *network, x matrix) matrix {
 	l.x = x
-	y := n.matrix(&l.y, x.rows, x.cols)
-	n.memory(&l.stats, 8*lists*l.Channels)
-	l.normalized = n.Train && !l.Frozen
-	if l.normalized {
-		l.moments(n)
+	y := n.allocMatrix(&l.y, x.rows, x.cols)
+	n.deviceBuffer(&l.stats, 8*numStats*l.Channels)
+	l.usedBatchStats = n.Train && !l.Frozen
+	if l.usedBatchStats {
+		l.computeMoments(n)
 		if l.count == 1 {
 			n.fail(errors.New("expected more than 1 value per channel when training, " +
 				"but the batch has only one sample; increase the batch size, " +
 				"or drop incomplete batches (enable DropLast and set Tail to sampler.Drop)"))
 		}
 		if l.count > 0 {
-			n.launch("track", l.Channels, l.list(listInvStd), l.value(bnMean), l.value(bnVar), l.value(bnBatches), l.list(listMean), l.list(listM2), l.count)
+			n.launch("track", l.Channels, l.statAddr(statInvStd), l.paramAddr(bnMean), l.paramAddr(bnVar), l.paramAddr(bnBatches), l.statAddr(statMean), l.statAddr(statM2), l.count)
 		}
 	} else {
-		n.launch("take_running", l.Channels, l.list(listMean), l.list(listInvStd), l.value(bnMean), l.value(bnVar))
+		n.launch("take_running", l.Channels, l.statAddr(statMean), l.statAddr(statInvStd), l.paramAddr(bnMean), l.paramAddr(bnVar))
 	}
 	_, area := l.planes()
-	n.launch("normalize", x.len(), y.addr, x.addr, l.list(listMean), l.list(listInvStd), l.value(bnWeight), l.value(bnBias), l.Channels, area)
+	n.launch("normalize", x.len(), y.addr, x.addr, l.statAddr(statMean), l.statAddr(statInvStd), l.paramAddr(bnWeight), l.paramAddr(bnBias), l.Channels, area)
 	return y
 }
 
 // computeMoments computes each channel's value count, mean and sum of squared deviations over this rank's batch. If
 // the layer has a process group, it then merges these statistics with those of the other ranks.
-func (l *batchNorm) moments(n *network) {
+func (l *batchNorm) computeMoments(n *network) {
 	planes, area := l.planes()
 	l.count = float64(l.x.rows * area)
-	partial := n.memory(&l.partial, 8*2*planes)
+	partial := n.deviceBuffer(&l.partial, 8*2*planes)
 	n.launch("plane_sums", planes, partial, l.x.addr, uintptr(0), l.Channels, area)
-	n.launch("channel_sums", l.Channels, l.list(listMean), partial, l.x.rows, max(l.count, 1))
-	n.launch("plane_sums", planes, partial, l.x.addr, l.list(listMean), l.Channels, area)
-	n.launch("channel_sums", l.Channels, l.list(listM2), partial, l.x.rows, 1.0)
+	n.launch("channel_sums", l.Channels, l.statAddr(statMean), partial, l.x.rows, max(l.count, 1))
+	n.launch("plane_sums", planes, partial, l.x.addr, l.statAddr(statMean), l.Channels, area)
+	n.launch("channel_sums", l.Channels, l.statAddr(statM2), partial, l.x.rows, 1.0)
 	if l.Group == nil {
 		return
 	}
-	l.exchange(n, listMean, listMean, func(mine []float64) ([]float64, error) {
+	l.syncStats(n, statMean, statMean, func(local []float64) ([]float64, error) {
 		message := binary.LittleEndian.AppendUint64(nil, math.Float64bits(l.count))
-		for _, v := range mine {
+		for _, v := range local {
 			message = binary.LittleEndian.AppendUint64(message, math.Float64bits(v))
 		}
 		all, err := l.Group.AllGather(n.Context, message)
 		if err != nil {
 			return nil, err
 		}
-		merged := make([]float64, len(mine))
+		merged := make([]float64, len(local))
 		l.count, err = nn.Moments(all, len(message), merged[:l.Channels], merged[l.Channels:])
 		return merged, err
 	})
@@ -108,48 +108,48 @@ func (l *batchNorm) moments(n *network) {
 
 // syncStats copies two per-channel arrays, starting at index src of l.stats, to the host and passes them to combine.
 // It schedules a copy of the result to the two arrays starting at index dst.
-func (l *batchNorm) exchange(n *network, from, to int, f func(mine []float64) (all []float64, err error)) {
-	host := n.hostMemory(&l.host, 8*2*l.Channels)
-	n.add(func(t *cuda.Thread) error { return t.CopyOut(t.Compute(), host, l.list(from)) })
-	if !n.await() {
+func (l *batchNorm) syncStats(n *network, src, dst int, combine func(local []float64) (all []float64, err error)) {
+	host := n.hostBuffer(&l.host, 8*2*l.Channels)
+	n.schedule(func(t *cuda.Thread) error { return t.CopyOut(t.Compute(), host, l.statAddr(src)) })
+	if !n.flushAndWait() {
 		return
 	}
-	all, err := f(view[float64](host))
+	all, err := combine(view[float64](host))
 	n.fail(err)
 	copy(view[float64](host), all)
-	n.add(func(t *cuda.Thread) error { return t.CopyIn(t.Compute(), l.list(to), host) })
+	n.schedule(func(t *cuda.Thread) error { return t.CopyIn(t.Compute(), l.statAddr(dst), host) })
 }
 
 func (l *batchNorm) gradient(n *network, dy matrix) {
 	planes, area := l.planes()
-	partial := n.memory(&l.partial, 8*2*planes)
-	n.launch("plane_gradients", planes, partial, dy.addr, l.x.addr, l.list(listMean), l.Channels, area)
-	n.launch("channel_sums", l.Channels, l.list(listSums), partial, dy.rows, 1.0)
-	n.launch("channel_sums", l.Channels, l.list(listSums+1), partial+uintptr(8*planes), dy.rows, 1.0)
+	partial := n.deviceBuffer(&l.partial, 8*2*planes)
+	n.launch("plane_gradients", planes, partial, dy.addr, l.x.addr, l.statAddr(statMean), l.Channels, area)
+	n.launch("channel_sums", l.Channels, l.statAddr(statLocalSums), partial, dy.rows, 1.0)
+	n.launch("channel_sums", l.Channels, l.statAddr(statLocalSums+1), partial+uintptr(8*planes), dy.rows, 1.0)
 	grad := func(i int) uintptr {
-		if p := l.Params()[i]; trained(p) {
+		if p := l.Params()[i]; isTrainable(p) {
 			return p.Grad.Addr()
 		}
 		return 0
 	}
 	if dy.rows > 0 {
-		n.launch("norm_gradients", l.Channels, grad(bnWeight), grad(bnBias), l.list(listSums), l.list(listInvStd))
+		n.launch("norm_gradients", l.Channels, grad(bnWeight), grad(bnBias), l.statAddr(statLocalSums), l.statAddr(statInvStd))
 	}
 }
 
 func (l *batchNorm) backward(n *network, dy matrix) matrix {
-	dx := n.matrix(&l.dx, dy.rows, dy.cols)
-	sums, count := listSums, 0.0
-	if l.normalized {
+	dx := n.allocMatrix(&l.dx, dy.rows, dy.cols)
+	sums, count := statLocalSums, 0.0
+	if l.usedBatchStats {
 		count = l.count
 	}
-	if l.normalized && l.Group != nil {
-		sums = listAllSums
-		l.exchange(n, listSums, listAllSums, func(mine []float64) ([]float64, error) {
-			return trainer.Totals(n.Context, l.Group, mine...)
+	if l.usedBatchStats && l.Group != nil {
+		sums = statGlobalSums
+		l.syncStats(n, statLocalSums, statGlobalSums, func(local []float64) ([]float64, error) {
+			return trainer.Totals(n.Context, l.Group, local...)
 		})
 	}
 	_, area := l.planes()
-	n.launch("norm_back", dy.len(), dx.addr, dy.addr, l.x.addr, l.list(listMean), l.list(listInvStd), l.value(bnWeight), l.list(sums), count, l.Channels, area)
+	n.launch("norm_back", dy.len(), dx.addr, dy.addr, l.x.addr, l.statAddr(statMean), l.statAddr(statInvStd), l.paramAddr(bnWeight), l.statAddr(sums), count, l.Channels, area)
 	return dx
 }

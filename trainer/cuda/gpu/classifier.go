@@ -40,10 +40,10 @@ type Classifier struct {
 
 	host nn.Classifier // CPU model with the same layers, used to list and initialize the parameters
 	// initializedParams is the parameter list as of the last Init. A DDP trains only these parameters.
-	initialized []*trainer.Param
-	seed        uint64
-	holder      claim.Holder
-	net         *network // nil before the first pass
+	initializedParams []*trainer.Param
+	seed              uint64
+	holder            claim.Holder
+	net               *network // nil before the first pass
 }
 
 // Params returns the parameters of all layers, in order.
@@ -68,32 +68,32 @@ func (c *Classifier) Init(seed uint64) error {
 	if trainsOnHost(params) {
 		return fmt.Errorf("gpu: parameter %s is not on a GPU; train with a process group created by nccl.Join", params[0].Name)
 	}
-	if err := c.draw(params, seed); err != nil {
+	if err := c.initParams(params, seed); err != nil {
 		return err
 	}
-	if _, err := new(builder).sequential(c.Net, false); err != nil {
+	if _, err := new(builder).buildSequential(c.Net, false); err != nil {
 		return err
 	}
-	c.initialized = params
+	c.initializedParams = params
 	c.seed = seed
 	return c.dropNetwork()
 }
 
 // initParams generates the initial parameter values on the host from seed, and copies them to params.
-func (c *Classifier) draw(params []*trainer.Param, seed uint64) error {
-	places := make([]trainer.Floats, len(params))
+func (c *Classifier) initParams(params []*trainer.Param, seed uint64) error {
+	buffers := make([]trainer.Floats, len(params))
 	for i, p := range params {
-		places[i] = p.Value
+		buffers[i] = p.Value
 	}
 	for _, p := range params {
 		p.Value = trainer.Floats{Host: make([]float32, p.Len())}
 	}
 	err := c.host.Init(seed)
 	for i, p := range params {
-		first := p.Value.Host
-		p.Value = places[i]
+		initial := p.Value.Host
+		p.Value = buffers[i]
 		if err == nil {
-			err = p.Value.Write(first)
+			err = p.Value.Write(initial)
 		}
 	}
 	return err
@@ -106,7 +106,7 @@ func (c *Classifier) dropNetwork() error {
 	if old == nil {
 		return nil
 	}
-	return old.e.release(old.held)
+	return old.e.release(old.buffers)
 }
 
 // Step accumulates scale times the gradient of the batch's mean cross-entropy, and returns that mean; see
@@ -115,19 +115,19 @@ func (c *Classifier) dropNetwork() error {
 // Step queues the backward pass before it knows the loss, so that the GPU does not wait for the host. As a result,
 // some gradients have already changed when Step reports a null label or an out-of-range label (a *nn.LabelError).
 func (c *Classifier) Step(ctx context.Context, b *batch.Batch, scale float64, ready func(param int)) (loss float64, err error) {
-	if err := c.begin(ctx, b, true); err != nil {
+	if err := c.beginPass(ctx, b, true); err != nil {
 		return 0, err
 	}
 	defer c.holder.End()
-	r, err := c.run(b, true, scale)
-	defer r.end.Release()
+	r, err := c.queueForward(b, true, scale)
+	defer r.done.Release()
 	if err != nil {
 		return 0, err
 	}
 	if err := c.net.backward(r.dy, ready); err != nil {
 		return 0, err
 	}
-	if _, err := c.labels(ctx, b, r); err != nil {
+	if _, err := c.waitForLabels(ctx, b, r); err != nil {
 		return 0, err
 	}
 	for _, l := range r.losses {
@@ -138,7 +138,7 @@ func (c *Classifier) Step(ctx context.Context, b *batch.Batch, scale float64, re
 
 // StepEmpty takes part in a training step for which this rank has no rows; see trainer.Model.
 func (c *Classifier) StepEmpty(ctx context.Context, ready func(param int)) error {
-	if err := c.begin(ctx, new(batch.Batch), true); err != nil {
+	if err := c.beginPass(ctx, new(batch.Batch), true); err != nil {
 		return err
 	}
 	defer c.holder.End()
@@ -152,16 +152,16 @@ func (c *Classifier) StepEmpty(ctx context.Context, ready func(param int)) error
 // Evaluate adds the batch to score, as nn.Classifier does. If it fails, score
 // doesn't change.
 func (c *Classifier) Evaluate(ctx context.Context, b *batch.Batch, score *nn.Score) error {
-	if err := c.begin(ctx, b, false); err != nil {
+	if err := c.beginPass(ctx, b, false); err != nil {
 		return err
 	}
 	defer c.holder.End()
-	r, err := c.run(b, true, 0)
-	defer r.end.Release()
+	r, err := c.queueForward(b, true, 0)
+	defer r.done.Release()
 	if err != nil {
 		return err
 	}
-	labels, err := c.labels(ctx, b, r)
+	labels, err := c.waitForLabels(ctx, b, r)
 	if err != nil {
 		return err
 	}
@@ -170,7 +170,7 @@ func (c *Classifier) Evaluate(ctx context.Context, b *batch.Batch, score *nn.Sco
 			score.Classes = append(score.Classes, nn.Tally{})
 		}
 		score.Classes[label].Rows++
-		if int(r.best[i]) == label {
+		if int(r.predictions[i]) == label {
 			score.Classes[label].Correct++
 		}
 		score.Loss += r.losses[i]
@@ -194,14 +194,14 @@ func (c *Classifier) Predict(ctx context.Context, b *batch.Batch, classes []int)
 
 // Logits appends the outputs of each row to values, as nn.Classifier does.
 func (c *Classifier) Logits(ctx context.Context, b *batch.Batch, values []float32) ([]float32, error) {
-	if err := c.begin(ctx, b, false); err != nil {
+	if err := c.beginPass(ctx, b, false); err != nil {
 		return values, err
 	}
 	defer c.holder.End()
-	r, err := c.run(b, false, 0)
-	defer r.end.Release()
+	r, err := c.queueForward(b, false, 0)
+	defer r.done.Release()
 	if err == nil {
-		err = c.net.e.Device.Wait(ctx, r.end)
+		err = c.net.e.Device.Wait(ctx, r.done)
 	}
 	if err != nil {
 		return values, err
@@ -215,7 +215,7 @@ func (c *Classifier) Logits(ctx context.Context, b *batch.Batch, values []float3
 
 // beginPass acquires exclusive use of the model and sets up the network to process b. On success, the caller must
 // release the model with c.holder.End.
-func (c *Classifier) begin(ctx context.Context, b *batch.Batch, train bool) error {
+func (c *Classifier) beginPass(ctx context.Context, b *batch.Batch, train bool) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
@@ -235,7 +235,7 @@ func (c *Classifier) begin(ctx context.Context, b *batch.Batch, train bool) erro
 // date.
 func (c *Classifier) prepare(train bool) error {
 	params := c.Params()
-	if train && c.initialized != nil && !slices.Equal(params, c.initialized) {
+	if train && c.initializedParams != nil && !slices.Equal(params, c.initializedParams) {
 		return errors.New("gpu: the model's parameter list changed after the model was initialized; " +
 			"create a new trainer with trainer.New, and set trainer.Config.KeepWeights to keep the current weights")
 	}
@@ -251,7 +251,7 @@ func (c *Classifier) prepare(train bool) error {
 	if err != nil {
 		return err
 	}
-	if c.net != nil && c.net.runs(e, c.Net, params) {
+	if c.net != nil && c.net.matches(e, c.Net, params) {
 		return nil
 	}
 	if err := c.dropNetwork(); err != nil {
@@ -263,36 +263,36 @@ func (c *Classifier) prepare(train bool) error {
 
 // queueForward queues the forward pass and the loss computation for b. The caller must release the result's done
 // event, even if an error is returned.
-func (c *Classifier) run(b *batch.Batch, labeled bool, scale float64) (result, error) {
+func (c *Classifier) queueForward(b *batch.Batch, labeled bool, scale float64) (forwardResult, error) {
 	if b.Addr == 0 && b.Bytes() > 0 {
-		return result{}, errHostBatch
+		return forwardResult{}, errHostBatch
 	}
-	images, err := columnOf(b, cmp.Or(c.Image, "image"), "the Image field of a gpu.Classifier")
+	images, err := findColumn(b, cmp.Or(c.Image, "image"), "the Image field of a gpu.Classifier")
 	if err != nil {
-		return result{}, err
+		return forwardResult{}, err
 	}
 	var labels column
 	if labeled {
-		labels, err = columnOf(b, cmp.Or(c.Label, "label"), "the Label field of a gpu.Classifier")
+		labels, err = findColumn(b, cmp.Or(c.Label, "label"), "the Label field of a gpu.Classifier")
 		if err != nil {
-			return result{}, err
+			return forwardResult{}, err
 		}
 		if len(labels.Shape) > 0 || labels.Type >= batch.Float16 {
-			return result{}, fmt.Errorf("gpu: invalid label column %v: must have one integer per row", labels.Field)
+			return forwardResult{}, fmt.Errorf("gpu: invalid label column %v: must have one integer per row", labels.Field)
 		}
 	}
-	x := c.net.image(b, images)
-	return c.net.judge(c.net.forward(x, images.Shape), labels, scale)
+	x := c.net.inputMatrix(b, images)
+	return c.net.queueLoss(c.net.forward(x, images.Shape), labels, scale)
 }
 
 // waitForLabels waits until r has been copied to the host, and returns the labels of b. It returns an error if a
 // label is null or out of range.
-func (c *Classifier) labels(ctx context.Context, b *batch.Batch, r result) ([]int, error) {
-	if err := c.net.e.Device.Wait(ctx, r.end); err != nil {
+func (c *Classifier) waitForLabels(ctx context.Context, b *batch.Batch, r forwardResult) ([]int, error) {
+	if err := c.net.e.Device.Wait(ctx, r.done); err != nil {
 		return nil, err
 	}
 	labels := batch.Append([]int(nil), r.labels)
-	if err := columns.RefuseNulls(b, r.labels.Name, labels, 1); err != nil {
+	if err := columns.RejectNulls(b, r.labels.Name, labels, 1); err != nil {
 		return nil, fmt.Errorf("gpu: %w", err)
 	}
 	for i, label := range labels {

@@ -10,40 +10,40 @@ import (
 // sequential runs a list of layers in order. It represents a whole network, an nn.Sequential, or one branch of an
 // nn.Residual.
 type sequential struct {
-	bare
+	noParams
 	nodes []node
 }
 
 // node is a GPU layer together with its name and its position in the network.
 type node struct {
 	layer
-	name   string // layer name for error messages
-	number int    // value of nn.Pass.Layer while the layer runs
-	params int    // number of parameter tensors; 0 for a container of other layers
+	name      string // layer name for error messages
+	number    int    // value of nn.Pass.Layer while the layer runs
+	numParams int    // number of parameter tensors; 0 for a container of other layers
 }
 
 // builder converts layers from package nn to their GPU implementations.
 type builder struct {
-	nested int // number of nested layers converted so far
+	numNested int // number of nested layers converted so far
 }
 
 // buildSequential converts the layers in net to GPU layers. nested indicates that they are inside a container. The
 // layers are numbered as in package nn, so that Dropout generates the same masks as on the CPU.
-func (b *builder) sequential(net []nn.Layer, nested bool) (*sequential, error) {
+func (b *builder) buildSequential(net []nn.Layer, nested bool) (*sequential, error) {
 	s := new(sequential)
 	for number, l := range net {
 		if nested {
-			b.nested++
-			number = -b.nested
+			b.numNested++
+			number = -b.numNested
 		}
-		on, name, err := b.onGPU(l)
+		gpuLayer, name, err := b.buildLayer(l)
 		if err != nil {
 			return nil, err
 		}
-		next := node{layer: on, name: name, number: number}
+		next := node{layer: gpuLayer, name: name, number: number}
 		_, container := l.(nn.Container)
 		if !container {
-			next.params = len(l.Params())
+			next.numParams = len(l.Params())
 		}
 		s.nodes = append(s.nodes, next)
 	}
@@ -51,12 +51,12 @@ func (b *builder) sequential(net []nn.Layer, nested bool) (*sequential, error) {
 }
 
 func (s *sequential) forward(n *network, x matrix) matrix {
-	defer n.enter(n.running)
+	defer n.setCurrentLayer(n.currentLayer)
 	for _, l := range s.nodes {
 		if n.err != nil {
 			break
 		}
-		n.enter(l)
+		n.setCurrentLayer(l)
 		x = l.forward(n, x)
 	}
 	return x
@@ -65,15 +65,15 @@ func (s *sequential) forward(n *network, x matrix) matrix {
 // backward accumulates the layers' parameter gradients and returns the gradient with respect to the input. It stops
 // early once n.isBackwardDone is true, in which case the result is invalid.
 func (s *sequential) backward(n *network, dy matrix) matrix {
-	defer n.enter(n.running)
+	defer n.setCurrentLayer(n.currentLayer)
 	for _, l := range slices.Backward(s.nodes) {
-		if n.finished() {
+		if n.isBackwardDone() {
 			break
 		}
-		n.enter(l)
+		n.setCurrentLayer(l)
 		l.gradient(n, dy)
-		n.report(l.params)
-		if n.finished() {
+		n.reportGradients(l.numParams)
+		if n.isBackwardDone() {
 			break
 		}
 		dy = l.backward(n, dy)
@@ -82,17 +82,17 @@ func (s *sequential) backward(n *network, dy matrix) matrix {
 }
 
 type residual struct {
-	bare
+	noParams
 	main, shortcut *sequential
 	y, dx          pinned.Mem
 }
 
-func (b *builder) residual(l *nn.Residual) (*residual, error) {
-	main, err := b.sequential(l.Main, true)
+func (b *builder) buildResidual(l *nn.Residual) (*residual, error) {
+	main, err := b.buildSequential(l.Main, true)
 	if err != nil {
 		return nil, err
 	}
-	shortcut, err := b.sequential(l.Shortcut, true)
+	shortcut, err := b.buildSequential(l.Shortcut, true)
 	if err != nil {
 		return nil, err
 	}
@@ -102,7 +102,7 @@ func (b *builder) residual(l *nn.Residual) (*residual, error) {
 func (l *residual) forward(n *network, x matrix) matrix {
 	main := l.main.forward(n, x)
 	shortcut := l.shortcut.forward(n, x)
-	if !n.fits(main, shortcut.cols) {
+	if !n.checkWidth(main, shortcut.cols) {
 		return x
 	}
 	return n.sum(&l.y, main, shortcut)
@@ -113,15 +113,15 @@ func (l *residual) forward(n *network, x matrix) matrix {
 func (l *residual) backward(n *network, dy matrix) matrix {
 	shortcut := l.shortcut.backward(n, dy)
 	main := l.main.backward(n, dy)
-	if n.finished() {
+	if n.isBackwardDone() {
 		return dy
 	}
 	return n.sum(&l.dx, main, shortcut)
 }
 
 // sum schedules the element-wise addition a + b, and returns the result matrix, which is stored in buf.
-func (n *network) sum(m *pinned.Mem, a, b matrix) matrix {
-	y := n.matrix(m, a.rows, a.cols)
+func (n *network) sum(buf *pinned.Mem, a, b matrix) matrix {
+	y := n.allocMatrix(buf, a.rows, a.cols)
 	n.launch("add", y.len(), y.addr, a.addr, b.addr)
 	return y
 }

@@ -26,13 +26,13 @@ type Engine struct {
 
 	kernels *kernels.Set
 
-	mu     sync.Mutex
-	memory []*pinned.Mem // allocations that Close must free
-	flags  []*flag       // idle result buffers for CheckFinite
+	mu          sync.Mutex
+	memory      []*pinned.Mem   // allocations that Close must free
+	freeScalars []*scalarBuffer // idle result buffers for CheckFinite
 
-	copying sync.Mutex
-	staging pinned.Mem // page-locked memory for Read and Write
-	sums    pinned.Mem // scratch buffer for Squares
+	stagingMu sync.Mutex
+	staging   pinned.Mem // page-locked memory for Read and Write
+	sums      pinned.Mem // scratch buffer for Squares
 }
 
 // stagingSize is the number of bytes that Read and Write copy at a time.
@@ -48,25 +48,25 @@ const stagingSize = 1 << 20
 //
 // Choose fails if there is no GPU, or if the GPU or its driver is too old.
 func Choose(localRank int) (cuda.Info, error) {
-	first, others, err := instances()
+	primary, extra, err := listOrdinals()
 	if err != nil {
 		return cuda.Info{}, err
 	}
-	ordinals := slices.Concat(first, others)
-	return supported(ordinals[localRank%len(ordinals)])
+	ordinals := slices.Concat(primary, extra)
+	return checkGPU(ordinals[localRank%len(ordinals)])
 }
 
 // Count returns the number of ranks to start on this machine: one for each GPU that
 // this process sees. MIG instances of one GPU count once, since NCCL up to 2.29
 // refuses to connect them. If there is no GPU, the error says why.
 func Count() (int, error) {
-	first, _, err := instances()
-	return len(first), err
+	primary, _, err := listOrdinals()
+	return len(primary), err
 }
 
 // listOrdinals returns the ordinals of the visible CUDA devices. primary contains the first device on each physical
 // GPU, and extra contains the remaining MIG instances.
-func instances() (first, others []int, err error) {
+func listOrdinals() (primary, extra []int, err error) {
 	n, err := cuda.Count()
 	if err != nil {
 		return nil, nil, err
@@ -78,18 +78,18 @@ func instances() (first, others []int, err error) {
 			return nil, nil, err
 		}
 		if seen[info.PCI] {
-			others = append(others, ordinal)
+			extra = append(extra, ordinal)
 		} else {
-			first = append(first, ordinal)
+			primary = append(primary, ordinal)
 		}
 		seen[info.PCI] = true
 	}
-	return first, others, nil
+	return primary, extra, nil
 }
 
 // checkGPU returns information about the GPU with the given ordinal. It returns an error if the GPU's compute
 // capability is too low for the kernels.
-func supported(ordinal int) (cuda.Info, error) {
+func checkGPU(ordinal int) (cuda.Info, error) {
 	i, err := cuda.Describe(ordinal)
 	if err == nil && 10*i.Major+i.Minor < kernels.Capability {
 		err = fmt.Errorf("gpu: GPU %d (%s) has compute capability %d.%d, but at least %d.%d is required; "+
@@ -102,7 +102,7 @@ func supported(ordinal int) (cuda.Info, error) {
 // Open opens the GPU with the given ordinal; see cuda.Open and [Choose]. The GPU must have compute capability 7.0 or
 // higher. The caller must close the Engine.
 func Open(ordinal int) (*Engine, error) {
-	if _, err := supported(ordinal); err != nil {
+	if _, err := checkGPU(ordinal); err != nil {
 		return nil, err
 	}
 	d, err := cuda.Open(ordinal)
@@ -153,18 +153,18 @@ func (e *Engine) Close() error {
 // Grow ensures that m has at least n bytes of GPU memory, whose contents are undefined.
 // The Engine frees the memory. Grow is intended for package nccl.
 func (e *Engine) Grow(m *pinned.Mem, n int) error {
-	return e.replace(m, n, func() (pinned.Mem, error) { return e.Device.Alloc(n) })
+	return e.ensureSize(m, n, func() (pinned.Mem, error) { return e.Device.Alloc(n) })
 }
 
 // GrowHost is like Grow, but allocates page-locked host memory.
 func (e *Engine) GrowHost(m *pinned.Mem, n int) error {
-	return e.replace(m, n, func() (pinned.Mem, error) {
+	return e.ensureSize(m, n, func() (pinned.Mem, error) {
 		b, err := e.Device.AllocHost(n)
 		return pinned.Mem{Bytes: b, Len: len(b)}, err
 	})
 }
 
-func (e *Engine) replace(m *pinned.Mem, n int, alloc func() (pinned.Mem, error)) error {
+func (e *Engine) ensureSize(m *pinned.Mem, n int, alloc func() (pinned.Mem, error)) error {
 	if m.Len >= n {
 		return nil
 	}
@@ -205,8 +205,8 @@ func (e *Engine) free(m *pinned.Mem) (err error) {
 }
 
 // release waits for the GPU and then frees the given buffers, which must have been allocated by Grow or GrowHost.
-func (e *Engine) release(memory []*pinned.Mem) error {
-	if !slices.ContainsFunc(memory, func(m *pinned.Mem) bool { return m.Len > 0 }) {
+func (e *Engine) release(buffers []*pinned.Mem) error {
+	if !slices.ContainsFunc(buffers, func(m *pinned.Mem) bool { return m.Len > 0 }) {
 		return nil // the Engine may be closed
 	}
 	if err := e.Device.Sync(context.Background()); err != nil {
@@ -214,12 +214,12 @@ func (e *Engine) release(memory []*pinned.Mem) error {
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	for _, m := range memory {
+	for _, m := range buffers {
 		if err := e.free(m); err != nil {
 			return err
 		}
 	}
-	e.memory = slices.DeleteFunc(e.memory, func(m *pinned.Mem) bool { return slices.Contains(memory, m) })
+	e.memory = slices.DeleteFunc(e.memory, func(m *pinned.Mem) bool { return slices.Contains(buffers, m) })
 	return nil
 }
 
@@ -244,10 +244,10 @@ func (e *Engine) Alloc(n int) (trainer.Floats, error) {
 func (e *Engine) Read(dst []float32, addr uintptr) error { return e.read(bytesOf(dst), addr) }
 
 func (e *Engine) read(dst []byte, addr uintptr) error {
-	e.copying.Lock()
-	defer e.copying.Unlock()
+	e.stagingMu.Lock()
+	defer e.stagingMu.Unlock()
 	for piece := range slices.Chunk(dst, stagingSize) {
-		err := e.await(context.Background(), func(t *cuda.Thread) error {
+		err := e.runAndWait(context.Background(), func(t *cuda.Thread) error {
 			return t.CopyOut(t.Compute(), e.staging.Bytes[:len(piece)], addr)
 		})
 		if err != nil {
@@ -261,11 +261,11 @@ func (e *Engine) read(dst []byte, addr uintptr) error {
 
 // Write copies src to the GPU address addr. It waits for all previously queued computation.
 func (e *Engine) Write(addr uintptr, src []float32) error {
-	e.copying.Lock()
-	defer e.copying.Unlock()
+	e.stagingMu.Lock()
+	defer e.stagingMu.Unlock()
 	for piece := range slices.Chunk(bytesOf(src), stagingSize) {
 		copy(e.staging.Bytes, piece)
-		err := e.await(context.Background(), func(t *cuda.Thread) error {
+		err := e.runAndWait(context.Background(), func(t *cuda.Thread) error {
 			return t.CopyIn(t.Compute(), addr, e.staging.Bytes[:len(piece)])
 		})
 		if err != nil {
@@ -277,9 +277,9 @@ func (e *Engine) Write(addr uintptr, src []float32) error {
 }
 
 // runAndWait calls enqueue on the device's thread, and then waits for all work on the compute stream to finish.
-func (e *Engine) await(ctx context.Context, queue func(t *cuda.Thread) error) error {
+func (e *Engine) runAndWait(ctx context.Context, enqueue func(t *cuda.Thread) error) error {
 	return e.Device.Await(ctx, func(t *cuda.Thread) (*cuda.Event, error) {
-		if err := queue(t); err != nil {
+		if err := enqueue(t); err != nil {
 			return nil, err
 		}
 		return t.Record(t.Compute())
@@ -287,13 +287,13 @@ func (e *Engine) await(ctx context.Context, queue func(t *cuda.Thread) error) er
 }
 
 // scalarBuffer holds an int32 kernel result in GPU memory, and a page-locked host buffer to copy it to.
-type flag struct{ mem, host pinned.Mem }
+type scalarBuffer struct{ mem, host pinned.Mem }
 
 // CheckFinite queues a search for infinities and NaNs in the n values at addr. Work that
 // is queued later may modify the values. The returned function waits for the work queued
 // so far, and returns the index of the last non-finite value, or -1 if there is none.
 func (e *Engine) CheckFinite(addr uintptr, n int) (verdict func() (last int, err error), err error) {
-	f, err := e.flag()
+	f, err := e.acquireScalar()
 	if err != nil {
 		return nil, err
 	}
@@ -311,27 +311,27 @@ func (e *Engine) CheckFinite(addr uintptr, n int) (verdict func() (last int, err
 		return nil, err
 	}
 	return func() (int, error) {
-		if err := e.await(context.Background(), func(*cuda.Thread) error { return nil }); err != nil {
+		if err := e.runAndWait(context.Background(), func(*cuda.Thread) error { return nil }); err != nil {
 			return 0, err
 		}
 		last := view[int32](f.host.Bytes)[0]
 		e.mu.Lock()
 		defer e.mu.Unlock()
-		e.flags = append(e.flags, f)
+		e.freeScalars = append(e.freeScalars, f)
 		return int(last), nil
 	}, nil
 }
 
-func (e *Engine) flag() (*flag, error) {
+func (e *Engine) acquireScalar() (*scalarBuffer, error) {
 	e.mu.Lock()
-	if n := len(e.flags); n > 0 {
+	if n := len(e.freeScalars); n > 0 {
 		defer e.mu.Unlock()
-		f := e.flags[n-1]
-		e.flags = e.flags[:n-1]
+		f := e.freeScalars[n-1]
+		e.freeScalars = e.freeScalars[:n-1]
 		return f, nil
 	}
 	e.mu.Unlock()
-	f := new(flag)
+	f := new(scalarBuffer)
 	if err := e.Grow(&f.mem, 4); err != nil {
 		return nil, err
 	}

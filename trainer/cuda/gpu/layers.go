@@ -14,15 +14,15 @@ import (
 
 // buildLayer returns the GPU implementation of l, and a name for it to use in error messages. The GPU layer shares
 // its parameters with l.
-func (b *builder) onGPU(l nn.Layer) (on layer, name string, err error) {
+func (b *builder) buildLayer(l nn.Layer) (gpuLayer layer, name string, err error) {
 	if v := reflect.ValueOf(l); l == nil || v.Kind() == reflect.Pointer && v.IsNil() {
 		return nil, "", errors.New("gpu: the network contains a nil layer")
 	}
 	switch l := l.(type) {
 	case *nn.Linear:
-		return &linear{Linear: l, affine: affineOf(l)}, l.Name, nil
+		return &linear{Linear: l, affine: newAffine(l)}, l.Name, nil
 	case *nn.Conv2D:
-		return &conv{Conv2D: l, affine: affineOf(l)}, l.Name, nil
+		return &conv{Conv2D: l, affine: newAffine(l)}, l.Name, nil
 	case *nn.BatchNorm:
 		return &batchNorm{BatchNorm: l}, l.Name, nil
 	case *nn.ReLU:
@@ -34,14 +34,14 @@ func (b *builder) onGPU(l nn.Layer) (on layer, name string, err error) {
 	case *nn.Dropout:
 		return &dropout{Dropout: l}, "Dropout", nil
 	case *nn.Sequential:
-		on, err = b.sequential(l.Net, true)
-		return on, "Sequential", err
+		gpuLayer, err = b.buildSequential(l.Net, true)
+		return gpuLayer, "Sequential", err
 	case *nn.Residual:
-		on, err = b.residual(l)
-		return on, "Residual", err
+		gpuLayer, err = b.buildResidual(l)
+		return gpuLayer, "Residual", err
 	case nn.Container:
 		// nn.SyncBatchNorm wraps certain layers in a container. Report the user's unsupported layer, not the wrapper.
-		_, err = b.sequential(l.Layers(), true)
+		_, err = b.buildSequential(l.Layers(), true)
 		if err != nil {
 			return nil, "", err
 		}
@@ -51,7 +51,7 @@ func (b *builder) onGPU(l nn.Layer) (on layer, name string, err error) {
 
 // checkWidth records an error if x is not empty and does not have cols columns, and reports whether the network is
 // still error-free. This prevents out-of-bounds accesses in kernels when nn.Check cannot infer the shape.
-func (n *network) fits(x matrix, cols int) bool {
+func (n *network) checkWidth(x matrix, cols int) bool {
 	if x.rows > 0 && x.cols != cols {
 		n.fail(fmt.Errorf("expected %d input values per row, but got %d", cols, x.cols))
 	}
@@ -65,7 +65,7 @@ type affine struct {
 	partial      pinned.Mem
 }
 
-func affineOf(l nn.Layer) affine {
+func newAffine(l nn.Layer) affine {
 	params := l.Params()
 	if len(params) == 1 {
 		return affine{weight: params[0]}
@@ -85,13 +85,13 @@ func (a *affine) biasAddr() uintptr {
 const rowsPerSum = 256
 
 // accumulateBiasGrad adds the column sums of dy to the bias gradient.
-func (a *affine) addBias(n *network, dy matrix) {
-	if dy.rows == 0 || a.bias == nil || !trained(a.bias) {
+func (a *affine) accumulateBiasGrad(n *network, dy matrix) {
+	if dy.rows == 0 || a.bias == nil || !isTrainable(a.bias) {
 		return
 	}
 	sums := (dy.rows + rowsPerSum - 1) / rowsPerSum
-	partial := n.memory(&a.partial, 8*sums*dy.cols)
-	n.add(func(t *cuda.Thread) error {
+	partial := n.deviceBuffer(&a.partial, 8*sums*dy.cols)
+	n.schedule(func(t *cuda.Thread) error {
 		return n.e.kernels.Launch2(t, t.Compute(), "column_sums", dy.cols, sums, partial, dy.addr, dy.rows, rowsPerSum)
 	})
 	n.launch("add_columns", dy.cols, a.bias.Grad.Addr(), partial, sums)
@@ -105,25 +105,25 @@ type linear struct {
 }
 
 func (l *linear) forward(n *network, x matrix) matrix {
-	if !n.fits(x, l.In) {
+	if !n.checkWidth(x, l.In) {
 		return x
 	}
 	l.x = x
-	y := n.matrix(&l.y, x.rows, l.Out)
+	y := n.allocMatrix(&l.y, x.rows, l.Out)
 	n.multiply((*kernels.Set).NT, y.addr, x.addr, l.weight.Value.Addr(), x.rows, l.Out, l.In)
 	n.launch("add_bias", y.len(), y.addr, l.bias.Value.Addr(), l.Out)
 	return y
 }
 
 func (l *linear) gradient(n *network, dy matrix) {
-	if trained(l.weight) && dy.rows > 0 {
+	if isTrainable(l.weight) && dy.rows > 0 {
 		n.multiply((*kernels.Set).TN, l.weight.Grad.Addr(), dy.addr, l.x.addr, l.Out, l.In, dy.rows)
 	}
-	l.addBias(n, dy)
+	l.accumulateBiasGrad(n, dy)
 }
 
 func (l *linear) backward(n *network, dy matrix) matrix {
-	dx := n.matrix(&l.dx, dy.rows, l.In)
+	dx := n.allocMatrix(&l.dx, dy.rows, l.In)
 	n.multiply((*kernels.Set).NN, dx.addr, dy.addr, l.weight.Value.Addr(), dy.rows, l.In, l.Out)
 	return dx
 }
@@ -140,85 +140,85 @@ type conv struct {
 
 // maxPatchValues limits the im2col patch matrix to 64 MiB of float32 values. The limit is exceeded only if a single
 // image needs more.
-const mostLines = 16 << 20
+const maxPatchValues = 16 << 20
 
-func (l *conv) stride() int { return max(l.Stride, 1) }
-func (l *conv) inputs() int { return l.In * l.Kernel * l.Kernel }
-func (l *conv) area() int   { h, w := l.Size(); return h * w }
+func (l *conv) stride() int    { return max(l.Stride, 1) }
+func (l *conv) patchSize() int { return l.In * l.Kernel * l.Kernel }
+func (l *conv) area() int      { h, w := l.Size(); return h * w }
 
 // forEachImageGroup splits a batch of numImages images into groups whose im2col patches fit in maxPatchValues. For
 // each group, it calls f with the index of the first image and scratch matrices for the patches and the outputs.
-func (l *conv) groups(n *network, rows int, f func(from int, lines, side matrix)) {
+func (l *conv) forEachImageGroup(n *network, numImages int, f func(start int, patches, outputs matrix)) {
 	area := l.area()
-	most := min(rows, max(1, mostLines/(area*l.inputs())))
-	lines := n.matrix(&n.lines, most*area, l.inputs())
-	side := n.matrix(&n.sides, most*area, l.Out)
-	for from := 0; from < rows; from += most {
-		lines.rows = min(most, rows-from) * area
-		side.rows = lines.rows
-		f(from, lines, side)
+	groupSize := min(numImages, max(1, maxPatchValues/(area*l.patchSize())))
+	patches := n.allocMatrix(&n.convPatches, groupSize*area, l.patchSize())
+	outputs := n.allocMatrix(&n.convOutputs, groupSize*area, l.Out)
+	for start := 0; start < numImages; start += groupSize {
+		patches.rows = min(groupSize, numImages-start) * area
+		outputs.rows = patches.rows
+		f(start, patches, outputs)
 	}
 }
 
-func (l *conv) unfold(n *network, lines matrix, from int) {
+func (l *conv) unfold(n *network, patches matrix, from int) {
 	h, w := l.Size()
-	n.launch("unfold", lines.len(), lines.addr, l.x.row(from), l.In, l.Height, l.Width, l.Kernel, l.stride(), l.Padding, h, w)
+	n.launch("unfold", patches.len(), patches.addr, l.x.row(from), l.In, l.Height, l.Width, l.Kernel, l.stride(), l.Padding, h, w)
 }
 
 func (l *conv) forward(n *network, x matrix) matrix {
-	if !n.fits(x, l.In*l.Height*l.Width) {
+	if !n.checkWidth(x, l.In*l.Height*l.Width) {
 		return x
 	}
 	l.x = x
-	y := n.matrix(&l.y, x.rows, l.Out*l.area())
-	l.groups(n, x.rows, func(from int, lines, side matrix) {
-		l.unfold(n, lines, from)
-		n.multiply((*kernels.Set).NT, side.addr, lines.addr, l.weight.Value.Addr(), lines.rows, l.Out, l.inputs())
-		n.launch("to_planes", side.len(), y.row(from), side.addr, l.biasAddr(), l.Out, l.area())
+	y := n.allocMatrix(&l.y, x.rows, l.Out*l.area())
+	l.forEachImageGroup(n, x.rows, func(from int, patches, outputs matrix) {
+		l.unfold(n, patches, from)
+		n.multiply((*kernels.Set).NT, outputs.addr, patches.addr, l.weight.Value.Addr(), patches.rows, l.Out, l.patchSize())
+		n.launch("to_planes", outputs.len(), y.row(from), outputs.addr, l.biasAddr(), l.Out, l.area())
 	})
 	return y
 }
 
 func (l *conv) gradient(n *network, dy matrix) {
-	l.groups(n, dy.rows, func(from int, lines, side matrix) {
-		n.launch("to_lines", side.len(), side.addr, dy.row(from), l.Out, l.area())
-		if trained(l.weight) {
-			l.unfold(n, lines, from)
-			n.multiply((*kernels.Set).TN, l.weight.Grad.Addr(), side.addr, lines.addr, l.Out, l.inputs(), lines.rows)
+	l.forEachImageGroup(n, dy.rows, func(from int, patches, outputs matrix) {
+		n.launch("to_lines", outputs.len(), outputs.addr, dy.row(from), l.Out, l.area())
+		if isTrainable(l.weight) {
+			l.unfold(n, patches, from)
+			n.multiply((*kernels.Set).TN, l.weight.Grad.Addr(), outputs.addr, patches.addr, l.Out, l.patchSize(), patches.rows)
 		}
-		l.addBias(n, side)
+		l.accumulateBiasGrad(n, outputs)
 	})
 }
 
 func (l *conv) backward(n *network, dy matrix) matrix {
-	dx := n.matrix(&l.dx, dy.rows, l.In*l.Height*l.Width)
+	dx := n.allocMatrix(&l.dx, dy.rows, l.In*l.Height*l.Width)
 	h, w := l.Size()
-	l.groups(n, dy.rows, func(from int, lines, side matrix) {
-		n.launch("to_lines", side.len(), side.addr, dy.row(from), l.Out, l.area())
-		n.multiply((*kernels.Set).NN, lines.addr, side.addr, l.weight.Value.Addr(), lines.rows, l.inputs(), l.Out)
-		n.launch("fold", lines.rows/l.area()*dx.cols, dx.row(from), lines.addr, l.In, l.Height, l.Width, l.Kernel, l.stride(), l.Padding, h, w)
+	l.forEachImageGroup(n, dy.rows, func(from int, patches, outputs matrix) {
+		n.launch("to_lines", outputs.len(), outputs.addr, dy.row(from), l.Out, l.area())
+		n.multiply((*kernels.Set).NN, patches.addr, outputs.addr, l.weight.Value.Addr(), patches.rows, l.patchSize(), l.Out)
+		n.launch("fold", patches.rows/l.area()*dx.cols, dx.row(from), patches.addr, l.In, l.Height, l.Width, l.Kernel, l.stride(), l.Padding, h, w)
 	})
 	return dx
 }
 
 // noParams provides a no-op gradient method. It is embedded in containers and in layers without parameters.
-type bare struct{}
+type noParams struct{}
 
-func (bare) gradient(*network, matrix) {}
+func (noParams) gradient(*network, matrix) {}
 
 type relu struct {
-	bare
+	noParams
 	y, dx pinned.Mem
 }
 
 func (l *relu) forward(n *network, x matrix) matrix {
-	y := n.matrix(&l.y, x.rows, x.cols)
+	y := n.allocMatrix(&l.y, x.rows, x.cols)
 	n.launch("relu", x.len(), y.addr, x.addr)
 	return y
 }
 
 func (l *relu) backward(n *network, dy matrix) matrix {
-	dx := n.matrix(&l.dx, dy.rows, dy.cols)
+	dx := n.allocMatrix(&l.dx, dy.rows, dy.cols)
 	n.launch("relu_back", dy.len(), dx.addr, dy.addr, l.y.Addr)
 	return dx
 }
@@ -226,7 +226,7 @@ func (l *relu) backward(n *network, dy matrix) matrix {
 // dropout is the GPU implementation of nn.Dropout. Its masks are generated on the host, by the same code as for CPU
 // training, and copied to the GPU.
 type dropout struct {
-	bare
+	noParams
 	*nn.Dropout
 	host        pinned.Mem // page-locked buffer in which the mask is generated
 	mask, y, dx pinned.Mem
@@ -236,7 +236,7 @@ func (l *dropout) forward(n *network, x matrix) matrix {
 	if !n.Train {
 		return x
 	}
-	host, mask, y := n.hostMemory(&l.host, 4*x.len()), n.memory(&l.mask, 4*x.len()), n.matrix(&l.y, x.rows, x.cols)
+	host, mask, y := n.hostBuffer(&l.host, 4*x.len()), n.deviceBuffer(&l.mask, 4*x.len()), n.allocMatrix(&l.y, x.rows, x.cols)
 	if n.err != nil {
 		return x
 	}
@@ -245,13 +245,13 @@ func (l *dropout) forward(n *network, x matrix) matrix {
 	for row := range x.rows {
 		l.Mask(&n.Pass, row, values[row*x.cols:(row+1)*x.cols])
 	}
-	n.add(func(t *cuda.Thread) error { return t.CopyIn(t.Compute(), mask, host) })
+	n.schedule(func(t *cuda.Thread) error { return t.CopyIn(t.Compute(), mask, host) })
 	n.launch("multiply", x.len(), y.addr, x.addr, mask)
 	return y
 }
 
 func (l *dropout) backward(n *network, dy matrix) matrix {
-	dx := n.matrix(&l.dx, dy.rows, dy.cols)
+	dx := n.allocMatrix(&l.dx, dy.rows, dy.cols)
 	n.launch("multiply", dy.len(), dx.addr, dy.addr, l.mask.Addr)
 	return dx
 }

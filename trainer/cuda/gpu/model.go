@@ -36,7 +36,7 @@ func (m *Model) Init(seed uint64) error { return m.body.Init(seed) }
 
 // Step returns the loss of the batch and adds its gradient; see trainer.Model.
 func (m *Model) Step(ctx context.Context, b *batch.Batch, scale float64, ready func(param int)) (loss float64, err error) {
-	if err := m.body.begin(ctx, b, true); err != nil {
+	if err := m.body.beginPass(ctx, b, true); err != nil {
 		return 0, err
 	}
 	defer m.body.holder.End()
@@ -45,8 +45,8 @@ func (m *Model) Step(ctx context.Context, b *batch.Batch, scale float64, ready f
 		return 0, err
 	}
 	n := m.body.net
-	dy := n.matrix(&n.dy, hostDy.Rows, hostDy.Cols)
-	n.add(func(t *cuda.Thread) error { return t.CopyIn(t.Compute(), dy.addr, bytesOf(hostDy.Data)) })
+	dy := n.allocMatrix(&n.dy, hostDy.Rows, hostDy.Cols)
+	n.schedule(func(t *cuda.Thread) error { return t.CopyIn(t.Compute(), dy.addr, bytesOf(hostDy.Data)) })
 	return loss, n.backward(dy, ready)
 }
 
@@ -57,7 +57,7 @@ func (m *Model) StepEmpty(ctx context.Context, ready func(param int)) error {
 
 // Evaluate adds the batch to score, as nn.Model does.
 func (m *Model) Evaluate(ctx context.Context, b *batch.Batch, score *nn.Score) error {
-	if err := m.body.begin(ctx, b, false); err != nil {
+	if err := m.body.beginPass(ctx, b, false); err != nil {
 		return err
 	}
 	defer m.body.holder.End()
@@ -72,15 +72,15 @@ func (m *Model) Evaluate(ctx context.Context, b *batch.Batch, score *nn.Score) e
 
 // Predict appends the outputs of each row to values, as nn.Model does.
 func (m *Model) Predict(ctx context.Context, b *batch.Batch, values []float32) ([]float32, error) {
-	if err := m.body.begin(ctx, b, false); err != nil {
+	if err := m.body.beginPass(ctx, b, false); err != nil {
 		return values, err
 	}
 	defer m.body.holder.End()
-	y, err := m.run(b)
+	y, err := m.scheduleForward(b)
 	if err != nil {
 		return values, err
 	}
-	if n := m.body.net; !n.await() {
+	if n := m.body.net; !n.flushAndWait() {
 		return values, n.err
 	}
 	return append(values, y.Data...), nil
@@ -88,18 +88,18 @@ func (m *Model) Predict(ctx context.Context, b *batch.Batch, values []float32) (
 
 // scheduleForward schedules the forward pass for b and a copy of its outputs to the host. The returned matrix is
 // valid only after network.flushAndWait has succeeded.
-func (m *Model) run(b *batch.Batch) (nn.Matrix, error) {
+func (m *Model) scheduleForward(b *batch.Batch) (nn.Matrix, error) {
 	if b.Addr == 0 && b.Bytes() > 0 {
 		return nn.Matrix{}, errHostBatch
 	}
-	input, err := columnOf(b, m.input, "the input argument of Backend.Model or gpu.NewModel")
+	input, err := findColumn(b, m.input, "the input argument of Backend.Model or gpu.NewModel")
 	if err != nil {
 		return nn.Matrix{}, err
 	}
 	n := m.body.net
-	y := n.forward(n.image(b, input), input.Shape)
-	host := n.hostMemory(&n.answer, 4*y.len())
-	n.add(func(t *cuda.Thread) error { return t.CopyOut(t.Compute(), host, y.addr) })
+	y := n.forward(n.inputMatrix(b, input), input.Shape)
+	host := n.hostBuffer(&n.hostResult, 4*y.len())
+	n.schedule(func(t *cuda.Thread) error { return t.CopyOut(t.Compute(), host, y.addr) })
 	return nn.Matrix{Rows: y.rows, Cols: y.cols, Data: view[float32](host)}, nil
 }
 
@@ -109,15 +109,15 @@ func (m *Model) lossAndGradient(b *batch.Batch, scale float64) (loss float64, dy
 	if m.loss == nil {
 		return 0, dy, errors.New("gpu: the model has no loss function; pass one to Backend.Model or gpu.NewModel")
 	}
-	y, err := m.run(b)
+	y, err := m.scheduleForward(b)
 	if err != nil {
 		return 0, dy, err
 	}
 	n := m.body.net
-	dy = nn.Matrix{Rows: y.Rows, Cols: y.Cols, Data: view[float32](n.hostMemory(&n.hostDy, 4*len(y.Data)))}
-	slab := n.hostMemory(&n.hostSlab, b.Bytes())
-	n.add(func(t *cuda.Thread) error { return t.CopyOut(t.Compute(), slab, b.Addr) })
-	if !n.await() { // this also waits for the previous step's copy from dy
+	dy = nn.Matrix{Rows: y.Rows, Cols: y.Cols, Data: view[float32](n.hostBuffer(&n.hostDy, 4*len(y.Data)))}
+	slab := n.hostBuffer(&n.hostSlab, b.Bytes())
+	n.schedule(func(t *cuda.Thread) error { return t.CopyOut(t.Compute(), slab, b.Addr) })
+	if !n.flushAndWait() { // this also waits for the previous step's copy from dy
 		return 0, dy, n.err
 	}
 	defer func() {

@@ -18,29 +18,29 @@ import (
 // Layers do not submit work to the GPU directly. They schedule tasks, which flush then submits all at once. Errors
 // are sticky, so layers need not check for them: after the first error, flush returns it and submits nothing.
 type network struct {
-	nn.Pass // the current forward and backward pass
-	e       *Engine
-	net     []nn.Layer
-	outline []nn.Layer // flattened snapshot of net, used to detect changes
-	params  []*trainer.Param
-	held    []*pinned.Mem // buffers to free when the network is discarded
-	layers  *sequential   // GPU implementation of net
-	running node
-	work    []task
-	err     error
+	nn.Pass      // the current forward and backward pass
+	e            *Engine
+	net          []nn.Layer
+	flatLayers   []nn.Layer // flattened snapshot of net, used to detect changes
+	params       []*trainer.Param
+	buffers      []*pinned.Mem // buffers to free when the network is discarded
+	layers       *sequential   // GPU implementation of net
+	currentLayer node
+	tasks        []task
+	err          error
 
 	booleans columns.BooleanCheck
 
 	// State of the backward pass.
-	pending []*trainer.Param // parameters that the backward pass has not reached yet
-	first   int              // index of the first trainable parameter, or -1
-	ready   func(param int)
+	pending        []*trainer.Param // parameters that the backward pass has not reached yet
+	firstTrainable int              // index of the first trainable parameter, or -1
+	ready          func(param int)
 
-	pixels, losses, dy pinned.Mem
-	lines, sides       pinned.Mem // im2col scratch buffers shared by all convolutions
-	answer             pinned.Mem // page-locked buffer that receives outputs or losses
-	raw, converted     pinned.Mem // page-locked buffers for convertOnHost
-	hostSlab, hostDy   pinned.Mem // page-locked buffers for Model.lossAndGradient
+	pixels, losses, dy       pinned.Mem
+	convPatches, convOutputs pinned.Mem // im2col scratch buffers shared by all convolutions
+	hostResult               pinned.Mem // page-locked buffer that receives outputs or losses
+	raw, converted           pinned.Mem // page-locked buffers for convertOnHost
+	hostSlab, hostDy         pinned.Mem // page-locked buffers for Model.lossAndGradient
 }
 
 // layer is the GPU counterpart of nn.Layer. Implementations may assume that nn.Check has validated the layer's
@@ -64,38 +64,38 @@ func (m matrix) row(i int) uintptr { return m.addr + uintptr(4*i*m.cols) }
 
 // task is a GPU operation that a layer has scheduled, but that has not been submitted yet.
 type task struct {
-	layer string
-	queue func(t *cuda.Thread) error
+	layerName string
+	enqueue   func(t *cuda.Thread) error
 }
 
 func newNetwork(e *Engine, net []nn.Layer, params []*trainer.Param) (*network, error) {
-	layers, err := new(builder).sequential(net, false)
+	layers, err := new(builder).buildSequential(net, false)
 	if err != nil {
 		return nil, err
 	}
-	return &network{e: e, net: slices.Clone(net), outline: outlineOf(net), params: params, layers: layers}, nil
+	return &network{e: e, net: slices.Clone(net), flatLayers: flattenLayers(net), params: params, layers: layers}, nil
 }
 
 // flattenLayers lists all layers in net depth-first, including nested layers. A nil entry marks the end of each
 // sequence of layers, so that the result also captures the nesting.
-func outlineOf(net []nn.Layer) []nn.Layer {
+func flattenLayers(net []nn.Layer) []nn.Layer {
 	var all []nn.Layer
 	for _, l := range net {
 		all = append(all, l)
 		if s, ok := l.(*nn.Sequential); ok && s != nil {
-			all = append(all, outlineOf(s.Net)...)
+			all = append(all, flattenLayers(s.Net)...)
 		}
 		if r, ok := l.(*nn.Residual); ok && r != nil {
-			all = append(all, outlineOf(r.Main)...)
-			all = append(all, outlineOf(r.Shortcut)...)
+			all = append(all, flattenLayers(r.Main)...)
+			all = append(all, flattenLayers(r.Shortcut)...)
 		}
 	}
 	return append(all, nil)
 }
 
 // matches reports whether n was built for the given engine, layers and parameters.
-func (n *network) runs(e *Engine, net []nn.Layer, params []*trainer.Param) bool {
-	return n.e == e && slices.Equal(n.params, params) && slices.Equal(n.outline, outlineOf(net))
+func (n *network) matches(e *Engine, net []nn.Layer, params []*trainer.Param) bool {
+	return n.e == e && slices.Equal(n.params, params) && slices.Equal(n.flatLayers, flattenLayers(net))
 }
 
 // anyShape is a placeholder layer that disables nn.Check's validation of the input shape. This works because nn.Check
@@ -123,7 +123,7 @@ func (n *network) forward(x matrix, shape []int) matrix {
 // parameter, in reverse order. Layers before the first trainable parameter are skipped.
 func (n *network) backward(dy matrix, ready func(param int)) error {
 	n.pending = n.params
-	n.first = slices.IndexFunc(n.params, trained)
+	n.firstTrainable = slices.IndexFunc(n.params, isTrainable)
 	n.ready = ready
 	n.layers.backward(n, dy)
 	return n.flush()
@@ -131,13 +131,13 @@ func (n *network) backward(dy matrix, ready func(param int)) error {
 
 // reportGradients submits the scheduled tasks, removes count parameters from the end of n.pending, and calls n.ready
 // for those that are trainable. Their gradient computations must already be scheduled.
-func (n *network) report(count int) {
+func (n *network) reportGradients(count int) {
 	if count == 0 || n.flush() != nil {
 		return
 	}
 	for range count {
 		last := len(n.pending) - 1
-		if trained(n.pending[last]) {
+		if isTrainable(n.pending[last]) {
 			n.ready(last)
 		}
 		n.pending = n.pending[:last]
@@ -146,24 +146,24 @@ func (n *network) report(count int) {
 
 // isBackwardDone reports whether the backward pass can stop, because it has failed or has reached every trainable
 // parameter.
-func (n *network) finished() bool {
-	return n.err != nil || n.first < 0 || len(n.pending) <= n.first
+func (n *network) isBackwardDone() bool {
+	return n.err != nil || n.firstTrainable < 0 || len(n.pending) <= n.firstTrainable
 }
 
 // setCurrentLayer records that l is the layer being executed.
-func (n *network) enter(l node) {
-	n.running = l
+func (n *network) setCurrentLayer(l node) {
+	n.currentLayer = l
 	n.Layer = l.number
 }
 
 // fail records err, annotated with the current layer's name, unless err is nil or an error is already recorded.
 func (n *network) fail(err error) {
 	if n.err == nil && err != nil {
-		n.err = named(n.running.name, err)
+		n.err = wrapLayerError(n.currentLayer.name, err)
 	}
 }
 
-func named(layer string, err error) error {
+func wrapLayerError(layer string, err error) error {
 	if layer == "" {
 		return err
 	}
@@ -171,88 +171,88 @@ func named(layer string, err error) error {
 }
 
 // schedule adds a task for the next flush, which will call enqueue on the device's thread.
-func (n *network) add(queue func(t *cuda.Thread) error) {
-	n.work = append(n.work, task{n.running.name, queue})
+func (n *network) schedule(enqueue func(t *cuda.Thread) error) {
+	n.tasks = append(n.tasks, task{n.currentLayer.name, enqueue})
 }
 
 // launch schedules a launch of the named kernel; see kernels.Set.Launch.
 func (n *network) launch(kernel string, threads int, args ...any) {
-	n.add(func(t *cuda.Thread) error { return n.e.kernels.Launch(t, t.Compute(), kernel, threads, args...) })
+	n.schedule(func(t *cuda.Thread) error { return n.e.kernels.Launch(t, t.Compute(), kernel, threads, args...) })
 }
 
 // matmulFunc is the type of the matrix multiplication methods of kernels.Set: NT, NN and TN.
-type product func(s *kernels.Set, t *cuda.Thread, c, a, b uintptr, m, n, k int) error
+type matmulFunc func(s *kernels.Set, t *cuda.Thread, c, a, b uintptr, m, n, k int) error
 
 // multiply schedules the multiplication f of the matrices at GPU addresses a and b. The result at address c has shape
 // rows×cols, and k is the inner dimension.
-func (n *network) multiply(f product, c, a, b uintptr, rows, cols, k int) {
-	n.add(func(t *cuda.Thread) error { return f(n.e.kernels, t, c, a, b, rows, cols, k) })
+func (n *network) multiply(f matmulFunc, c, a, b uintptr, rows, cols, k int) {
+	n.schedule(func(t *cuda.Thread) error { return f(n.e.kernels, t, c, a, b, rows, cols, k) })
 }
 
 // flush submits the scheduled tasks to the GPU without waiting for them. It returns the first error of the current
 // pass.
 func (n *network) flush() error {
-	if n.err == nil && len(n.work) > 0 {
-		n.err = n.e.Device.Do(n.queue)
+	if n.err == nil && len(n.tasks) > 0 {
+		n.err = n.e.Device.Do(n.submitTasks)
 	}
-	n.work = n.work[:0]
+	n.tasks = n.tasks[:0]
 	return n.err
 }
 
 // flushAndWait submits the scheduled tasks and waits for the GPU to finish them. It reports whether it succeeded; if
 // not, the error is in n.err.
-func (n *network) await() bool {
+func (n *network) flushAndWait() bool {
 	if n.err == nil {
-		n.err = n.e.await(n.Context, n.queue)
+		n.err = n.e.runAndWait(n.Context, n.submitTasks)
 	}
-	n.work = n.work[:0]
+	n.tasks = n.tasks[:0]
 	return n.err == nil
 }
 
-func (n *network) queue(t *cuda.Thread) error {
-	for _, w := range n.work {
-		if err := w.queue(t); err != nil {
-			return named(w.layer, err)
+func (n *network) submitTasks(t *cuda.Thread) error {
+	for _, w := range n.tasks {
+		if err := w.enqueue(t); err != nil {
+			return wrapLayerError(w.layerName, err)
 		}
 	}
 	return nil
 }
 
 // trackBuffer registers m to be freed with the network. It must be called before m is grown to size bytes.
-func (n *network) hold(m *pinned.Mem, bytes int) {
-	if m.Len < bytes && !slices.Contains(n.held, m) {
-		n.held = append(n.held, m)
+func (n *network) trackBuffer(m *pinned.Mem, size int) {
+	if m.Len < size && !slices.Contains(n.buffers, m) {
+		n.buffers = append(n.buffers, m)
 	}
 }
 
 // deviceBuffer grows the GPU buffer m to at least size bytes and returns its address.
-func (n *network) memory(m *pinned.Mem, bytes int) uintptr {
-	if 0 < m.Len && m.Len < bytes {
+func (n *network) deviceBuffer(m *pinned.Mem, size int) uintptr {
+	if 0 < m.Len && m.Len < size {
 		n.flush() // scheduled tasks may use the memory that Grow frees
 	}
 	if n.err == nil {
-		n.hold(m, bytes)
-		n.fail(n.e.Grow(m, bytes))
+		n.trackBuffer(m, size)
+		n.fail(n.e.Grow(m, size))
 	}
 	return m.Addr
 }
 
 // hostBuffer grows the page-locked buffer m if necessary, and returns a slice of size bytes. It returns nil if the
 // network has recorded an error.
-func (n *network) hostMemory(m *pinned.Mem, bytes int) []byte {
+func (n *network) hostBuffer(m *pinned.Mem, size int) []byte {
 	if n.err == nil {
-		n.hold(m, bytes)
-		n.fail(n.e.GrowHost(m, bytes))
+		n.trackBuffer(m, size)
+		n.fail(n.e.GrowHost(m, size))
 	}
 	if n.err != nil {
 		return nil
 	}
-	return m.Bytes[:bytes]
+	return m.Bytes[:size]
 }
 
 // allocMatrix returns an uninitialized rows×cols matrix backed by m, which it grows if necessary.
-func (n *network) matrix(m *pinned.Mem, rows, cols int) matrix {
-	return matrix{rows, cols, n.memory(m, 4*rows*cols)}
+func (n *network) allocMatrix(m *pinned.Mem, rows, cols int) matrix {
+	return matrix{rows, cols, n.deviceBuffer(m, 4*rows*cols)}
 }
 
 // column describes a batch column that is stored in GPU memory.
@@ -263,8 +263,8 @@ type column struct {
 
 // findColumn returns the named column of b. If the column is missing, the error mentions setting, a description of
 // the model option that selects the column.
-func columnOf(b *batch.Batch, name, field string) (column, error) {
-	if err := columns.Require(b, name, field); err != nil {
+func findColumn(b *batch.Batch, name, setting string) (column, error) {
+	if err := columns.Require(b, name, setting); err != nil {
 		return column{}, fmt.Errorf("gpu: %w", err)
 	}
 	offset, f := b.Layout.Offset(name)
@@ -273,72 +273,72 @@ func columnOf(b *batch.Batch, name, field string) (column, error) {
 
 // inputMatrix returns column c of b as a float32 matrix for the first layer, excluding padding rows. It divides uint8
 // values by 255.
-func (n *network) image(b *batch.Batch, c column) matrix {
+func (n *network) inputMatrix(b *batch.Batch, c column) matrix {
 	x := matrix{b.Rows(), c.Values(), c.addr}
 	switch {
-	case !columns.Numeric(c.Field):
+	case !columns.IsDenseNumeric(c.Field):
 		n.fail(fmt.Errorf("gpu: invalid image column %v: must have a fixed shape and an integer, float32 or float64 type",
 			c.Field))
 	case c.Type == batch.Uint8:
-		n.booleans.BeforeScaling(b, c.Name)
-		x = n.matrix(&n.pixels, x.rows, x.cols)
+		n.booleans.WarnIfBoolean(b, c.Name)
+		x = n.allocMatrix(&n.pixels, x.rows, x.cols)
 		n.launch("pixels", x.len(), x.addr, c.addr)
 	case c.Type != batch.Float32:
-		x = n.matrix(&n.pixels, x.rows, x.cols)
-		n.convert(x, c)
+		x = n.allocMatrix(&n.pixels, x.rows, x.cols)
+		n.convertOnHost(x, c)
 	}
 	return x
 }
 
 // convertOnHost converts column c to float32 and stores it in x. The conversion runs on the CPU, so it blocks until
 // the GPU has finished all earlier work.
-func (n *network) convert(x matrix, c column) {
-	raw := n.hostMemory(&n.raw, x.len()*c.Type.Size())
-	converted := n.hostMemory(&n.converted, 4*x.len())
-	n.add(func(t *cuda.Thread) error { return t.CopyOut(t.Compute(), raw, c.addr) })
-	if !n.await() {
+func (n *network) convertOnHost(x matrix, c column) {
+	raw := n.hostBuffer(&n.raw, x.len()*c.Type.Size())
+	converted := n.hostBuffer(&n.converted, 4*x.len())
+	n.schedule(func(t *cuda.Thread) error { return t.CopyOut(t.Compute(), raw, c.addr) })
+	if !n.flushAndWait() {
 		return
 	}
 	batch.Append(view[float32](converted)[:0], batch.Column{Field: c.Field, Rows: x.rows, Data: raw})
-	n.add(func(t *cuda.Thread) error { return t.CopyIn(t.Compute(), x.addr, converted) })
+	n.schedule(func(t *cuda.Thread) error { return t.CopyIn(t.Compute(), x.addr, converted) })
 }
 
 // forwardResult holds the outputs and losses for one batch. The matrices stay on the GPU. losses, predictions and
 // labels are copied to the host asynchronously, and are valid once the done event has completed.
-type result struct {
-	scores matrix
-	dy     matrix // the gradient of the loss with respect to the scores
-	end    *cuda.Event
-	losses []float64
-	best   []int32 // the highest-scoring class for each row
-	labels batch.Column
+type forwardResult struct {
+	scores      matrix
+	dy          matrix // the gradient of the loss with respect to the scores
+	done        *cuda.Event
+	losses      []float64
+	predictions []int32 // the highest-scoring class for each row
+	labels      batch.Column
 }
 
 // queueLoss schedules the computation of the cross-entropy loss and its gradient, and submits all scheduled tasks to
 // the GPU. If labels is the zero value, the loss is 0.
-func (n *network) judge(scores matrix, labels column, scale float64) (r result, err error) {
+func (n *network) queueLoss(scores matrix, labels column, scale float64) (r forwardResult, err error) {
 	rows, size, signed := scores.rows, labels.Type.Size(), 0
 	if labels.Type <= batch.Int64 {
 		signed = 1
 	}
 	r.scores = scores
-	r.dy = n.matrix(&n.dy, rows, scores.cols)
-	losses := n.memory(&n.losses, 12*rows)
-	host := n.hostMemory(&n.answer, 24*rows)
+	r.dy = n.allocMatrix(&n.dy, rows, scores.cols)
+	losses := n.deviceBuffer(&n.losses, 12*rows)
+	host := n.hostBuffer(&n.hostResult, 24*rows)
 	if n.err != nil {
 		return r, n.flush()
 	}
-	r.losses, r.best = view[float64](host[:8*rows]), view[int32](host[8*rows:12*rows])
+	r.losses, r.predictions = view[float64](host[:8*rows]), view[int32](host[8*rows:12*rows])
 	r.labels = batch.Column{Field: labels.Field, Rows: rows, Data: host[16*rows:][:size*rows]}
 	n.launch("cross_entropy", rows, losses, losses+uintptr(8*rows), r.dy.addr, scores.addr, labels.addr, size, signed, scale/float64(max(1, rows)), scores.cols)
-	n.add(func(t *cuda.Thread) (err error) {
+	n.schedule(func(t *cuda.Thread) (err error) {
 		if err = t.CopyOut(t.Compute(), host[:12*rows], losses); err != nil {
 			return err
 		}
 		if err = t.CopyOut(t.Compute(), r.labels.Data, labels.addr); err != nil {
 			return err
 		}
-		r.end, err = t.Record(t.Compute())
+		r.done, err = t.Record(t.Compute())
 		return err
 	})
 	err = n.flush() // sets r.done

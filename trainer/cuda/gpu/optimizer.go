@@ -14,21 +14,21 @@ const squaresPerSum = 1024
 // Squares returns the sum of the squared gradients in each of the given parameter ranges. It blocks until the GPU has
 // computed the sums.
 func (e *Engine) Squares(grad trainer.Floats, parts []trainer.ParamRange) ([]float64, error) {
-	partial := func(p trainer.ParamRange) int { return (p.To - p.From + squaresPerSum - 1) / squaresPerSum }
-	most := 0
+	numPartialSums := func(p trainer.ParamRange) int { return (p.To - p.From + squaresPerSum - 1) / squaresPerSum }
+	maxPartialSums := 0
 	for _, p := range parts {
-		most = max(most, partial(p))
+		maxPartialSums = max(maxPartialSums, numPartialSums(p))
 	}
-	if err := e.Grow(&e.sums, 8*(len(parts)+most)); err != nil {
+	if err := e.Grow(&e.sums, 8*(len(parts)+maxPartialSums)); err != nil {
 		return nil, err
 	}
 	sums := make([]float64, len(parts))
 	scratch := e.sums.Addr + uintptr(8*len(parts))
 	err := e.Device.Do(func(t *cuda.Thread) error {
 		for i, p := range parts {
-			err := e.kernels.Launch(t, t.Compute(), "squares", partial(p), scratch, grad.Addr()+uintptr(4*p.From), p.To-p.From)
+			err := e.kernels.Launch(t, t.Compute(), "squares", numPartialSums(p), scratch, grad.Addr()+uintptr(4*p.From), p.To-p.From)
 			if err == nil {
-				err = e.kernels.Launch(t, t.Compute(), "total", 1, e.sums.Addr+uintptr(8*i), scratch, partial(p))
+				err = e.kernels.Launch(t, t.Compute(), "total", 1, e.sums.Addr+uintptr(8*i), scratch, numPartialSums(p))
 			}
 			if err != nil {
 				return err

@@ -11,7 +11,7 @@ import (
 
 var errNoParams = errors.New("gpu: the network has no parameters")
 
-func trained(p *trainer.Param) bool { return p.Role == trainer.Trained }
+func isTrainable(p *trainer.Param) bool { return p.Role == trainer.Trained }
 
 // checkAllocated returns an error if any parameter's values have not been allocated.
 func checkAllocated(params []*trainer.Param) error {
@@ -27,7 +27,7 @@ func checkAllocated(params []*trainer.Param) error {
 // checkGradients returns an error if any trainable parameter lacks a gradient buffer on the GPU.
 func checkGradients(params []*trainer.Param) error {
 	for _, p := range params {
-		if trained(p) && (p.Grad.Device() == nil || p.Grad.Len() != p.Len()) {
+		if isTrainable(p) && (p.Grad.Device() == nil || p.Grad.Len() != p.Len()) {
 			return fmt.Errorf("gpu: trainable parameter %s has no gradient buffer on the GPU; "+
 				"call trainer.New with an NCCL group after marking the parameter as trainable (set KeepWeights to keep the current weights)", p.Name)
 		}
@@ -39,8 +39,8 @@ func checkGradients(params []*trainer.Param) error {
 // That is the case after trainer.New with a CPU process group, but not after trainer.Load, which allocates no
 // gradients.
 func trainsOnHost(params []*trainer.Param) bool {
-	elsewhere := func(p *trainer.Param) bool { return trained(p) && len(p.Grad.Host) == 0 }
-	return slices.ContainsFunc(params, trained) && !slices.ContainsFunc(params, elsewhere)
+	lacksHostGrad := func(p *trainer.Param) bool { return isTrainable(p) && len(p.Grad.Host) == 0 }
+	return slices.ContainsFunc(params, isTrainable) && !slices.ContainsFunc(params, lacksHostGrad)
 }
 
 // moveToGPU moves any parameters that are in host memory to the GPU e. If e is nil, it uses the GPU that already
@@ -50,12 +50,12 @@ func moveToGPU(params []*trainer.Param, e *Engine) (*Engine, error) {
 		return nil, errNoParams
 	}
 	for _, p := range params {
-		on, ok := p.Value.Device().(*Engine)
+		owner, ok := p.Value.Device().(*Engine)
 		if !ok {
 			continue
 		}
-		e = cmp.Or(e, on)
-		if on != e {
+		e = cmp.Or(e, owner)
+		if owner != e {
 			return nil, fmt.Errorf("gpu: parameter %s belongs to a different Engine (GPU) than the rest of the model; "+
 				"do not share layers between models on different Engines", p.Name)
 		}

@@ -8,7 +8,7 @@ import (
 )
 
 type maxPool struct {
-	bare
+	noParams
 	*nn.MaxPool2D
 	x            matrix
 	y, dx, index pinned.Mem
@@ -20,21 +20,21 @@ func (l *maxPool) forward(n *network, x matrix) matrix {
 	l.x = x
 	h, w := l.OutputSize()
 	channels := x.cols / (l.Height * l.Width)
-	y := n.matrix(&l.y, x.rows, channels*h*w)
-	index := n.memory(&l.index, 4*y.len())
+	y := n.allocMatrix(&l.y, x.rows, channels*h*w)
+	index := n.deviceBuffer(&l.index, 4*y.len())
 	n.launch("max_pool", y.len(), y.addr, index, x.addr, l.Height, l.Width, l.Size, l.stride(), l.Padding, h, w)
 	return y
 }
 
 func (l *maxPool) backward(n *network, dy matrix) matrix {
 	h, w := l.OutputSize()
-	dx := n.matrix(&l.dx, l.x.rows, l.x.cols)
+	dx := n.allocMatrix(&l.dx, l.x.rows, l.x.cols)
 	n.launch("max_pool_back", dx.len(), dx.addr, dy.addr, l.index.Addr, l.Height, l.Width, l.Size, l.stride(), l.Padding, h, w)
 	return dx
 }
 
 type globalAvgPool struct {
-	bare
+	noParams
 	*nn.GlobalAvgPool
 	y, dx pinned.Mem
 }
@@ -42,13 +42,13 @@ type globalAvgPool struct {
 func (l *globalAvgPool) area() int { return l.Height * l.Width }
 
 func (l *globalAvgPool) forward(n *network, x matrix) matrix {
-	y := n.matrix(&l.y, x.rows, x.cols/l.area())
+	y := n.allocMatrix(&l.y, x.rows, x.cols/l.area())
 	n.launch("average_pool", y.len(), y.addr, x.addr, l.area())
 	return y
 }
 
 func (l *globalAvgPool) backward(n *network, dy matrix) matrix {
-	dx := n.matrix(&l.dx, dy.rows, dy.cols*l.area())
+	dx := n.allocMatrix(&l.dx, dy.rows, dy.cols*l.area())
 	n.launch("average_pool_back", dx.len(), dx.addr, dy.addr, l.area())
 	return dx
 }

@@ -16,20 +16,20 @@ import (
 
 // pendingCall tracks a collective operation that is in flight on the GPU.
 type pendingCall struct {
-	name   string
-	limit  time.Duration  // applies separately to starting and to finishing; 0 means no timeout
-	values trainer.Floats // buffer to all-reduce or broadcast
-	ready  *cuda.Event    // completes when the input has been computed; nil for an all-gather
-	end    *cuda.Event
-	done   chan struct{} // closed when the operation has finished and err is set
-	err    error
+	name    string
+	timeout time.Duration  // applies separately to starting and to finishing; 0 means no timeout
+	values  trainer.Floats // buffer to all-reduce or broadcast
+	ready   *cuda.Event    // completes when the input has been computed; nil for an all-gather
+	end     *cuda.Event
+	done    chan struct{} // closed when the operation has finished and err is set
+	err     error
 }
 
 // AllReduce starts replacing v with its sum over all ranks, after all previously queued computation. v must come from
 // Alloc, and must not be used until wait returns, which happens when the GPU has finished. NCCL chooses the order of
 // the additions, but the result is bitwise identical on all ranks.
 func (g *Group) AllReduce(ctx context.Context, v trainer.Floats) (wait func() error, err error) {
-	return g.begin(ctx, collective.Op{Kind: collective.AllReduce}, v)
+	return g.startCollective(ctx, collective.Op{Kind: collective.AllReduce}, v)
 }
 
 // Broadcast replaces v with the values from rank root. v must come from Alloc.
@@ -37,7 +37,7 @@ func (g *Group) Broadcast(ctx context.Context, v trainer.Floats, root int) error
 	if err := g.ranks.CheckRoot(root); err != nil {
 		return err
 	}
-	wait, err := g.begin(ctx, collective.Op{Kind: collective.Broadcast, Root: uint32(root)}, v)
+	wait, err := g.startCollective(ctx, collective.Op{Kind: collective.Broadcast, Root: uint32(root)}, v)
 	if err != nil {
 		return err
 	}
@@ -46,7 +46,7 @@ func (g *Group) Broadcast(ctx context.Context, v trainer.Floats, root int) error
 
 // startCollective starts the all-reduce or broadcast op on the GPU buffer v. The returned function blocks until the
 // GPU has finished the operation.
-func (g *Group) begin(ctx context.Context, op collective.Op, v trainer.Floats) (wait func() error, err error) {
+func (g *Group) startCollective(ctx context.Context, op collective.Op, v trainer.Floats) (wait func() error, err error) {
 	op.Length = uint64(v.Len())
 	if op.Offset, err = g.ranks.Offset(v); err != nil {
 		return nil, err
@@ -61,78 +61,78 @@ func (g *Group) begin(ctx context.Context, op collective.Op, v trainer.Floats) (
 			return nil, err
 		}
 		g.mu.Lock()
-		g.ready[ready] = true
+		g.readyEvents[ready] = true
 		g.mu.Unlock()
 	}
-	var f *pendingCall // nil if the GPU has no work
-	n, err := g.ranks.Start(&agreement.Call{Ctx: ctx, Op: op, Perform: func(number uint64) error {
+	var call *pendingCall // nil if the GPU has no work
+	n, err := g.ranks.Start(&agreement.Call{Ctx: ctx, Op: op, Perform: func(seq uint64) error {
 		if ready == nil {
 			return nil
 		}
-		f = &pendingCall{values: v, ready: ready}
-		return g.perform(op, number, f, func() error { return g.launch(ctx, op, f) })
+		call = &pendingCall{values: v, ready: ready}
+		return g.dispatch(op, seq, call, func() error { return g.launch(ctx, op, call) })
 	}})
 	if err != nil {
-		g.release(ready)
+		g.releaseEvent(ready)
 		return nil, err
 	}
 	return func() error {
-		if err := g.ranks.Wait(n); err != nil || f == nil {
+		if err := g.ranks.Wait(n); err != nil || call == nil {
 			return err
 		}
-		<-f.done
-		return f.err
+		<-call.done
+		return call.err
 	}, nil
 }
 
 // releaseEvent releases a CUDA event that startCollective recorded, and stops tracking it.
-func (g *Group) release(ready *cuda.Event) {
+func (g *Group) releaseEvent(ready *cuda.Event) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	delete(g.ready, ready)
+	delete(g.readyEvents, ready)
 	ready.Release()
 }
 
 // dispatch calls launch, which must submit op to NCCL and record call.end, and then hands call to the watch
 // goroutine. seq is the call's sequence number, for error messages. If launch fails, the group is aborted.
-func (g *Group) perform(op collective.Op, number uint64, f *pendingCall, launch func() error) error {
-	f.name = fmt.Sprintf("%v (call %d)", op, number)
-	f.done = make(chan struct{})
-	f.limit = g.cfg.Timeout
-	if f.limit > 0 && !g.connected[op.Kind] {
-		f.limit = max(f.limit, g.cfg.StartTimeout)
+func (g *Group) dispatch(op collective.Op, seq uint64, call *pendingCall, launch func() error) error {
+	call.name = fmt.Sprintf("%v (call %d)", op, seq)
+	call.done = make(chan struct{})
+	call.timeout = g.cfg.Timeout
+	if call.timeout > 0 && !g.connected[op.Kind] {
+		call.timeout = max(call.timeout, g.cfg.StartTimeout)
 	}
 	g.connected[op.Kind] = true
 	if err := launch(); err != nil {
-		f.end.Release()
-		err = fmt.Errorf("nccl: %s: %w", f.name, g.explain(err))
-		g.ranks.Tell(err)
+		call.end.Release()
+		err = fmt.Errorf("nccl: %s: %w", call.name, g.explainError(err))
+		g.ranks.Abort(err)
 		return err
 	}
-	g.last = f
-	g.pending <- f
+	g.lastCall = call
+	g.pending <- call
 	return nil
 }
 
 // launch queues an all-reduce or a broadcast on the group's CUDA stream, and records its completion event in
 // call.end.
-func (g *Group) launch(ctx context.Context, op collective.Op, f *pendingCall) error {
-	v := f.values
-	n, narrow := v.Len(), g.cfg.BFloat16 && op.Kind != collective.Broadcast
-	if narrow && g.sent.Len < 2*n {
-		if g.last != nil {
-			<-g.last.done // the previous call may be using the buffers that Grow replaces
+func (g *Group) launch(ctx context.Context, op collective.Op, call *pendingCall) error {
+	v := call.values
+	n, useBFloat16 := v.Len(), g.cfg.BFloat16 && op.Kind != collective.Broadcast
+	if useBFloat16 && g.sendBuf.Len < 2*n {
+		if g.lastCall != nil {
+			<-g.lastCall.done // the previous call may be using the buffers that Grow replaces
 		}
-		if err := cmp.Or(g.e.Grow(&g.sent, 2*n), g.e.Grow(&g.got, 2*n)); err != nil {
+		if err := cmp.Or(g.e.Grow(&g.sendBuf, 2*n), g.e.Grow(&g.recvBuf, 2*n)); err != nil {
 			return err
 		}
 	}
 	queue := func(t *cuda.Thread) error {
-		if err := t.Join(g.stream, f.ready); err != nil {
+		if err := t.Join(g.stream, call.ready); err != nil {
 			return err
 		}
-		if narrow {
-			if err := g.e.Kernels().Launch(t, g.stream, "to_bf16", n, g.sent.Addr, v.Addr(), g.overflows.Addr()); err != nil {
+		if useBFloat16 {
+			if err := g.e.Kernels().Launch(t, g.stream, "to_bf16", n, g.sendBuf.Addr, v.Addr(), g.overflows.Addr()); err != nil {
 				return err
 			}
 		}
@@ -140,55 +140,55 @@ func (g *Group) launch(ctx context.Context, op collective.Op, f *pendingCall) er
 			switch {
 			case op.Kind == collective.Broadcast:
 				return g.comm.Broadcast(v.Addr(), n, int(op.Root), g.stream)
-			case narrow:
-				return g.comm.AllReduce(g.sent.Addr, g.got.Addr, n, comm.BFloat16, g.stream)
+			case useBFloat16:
+				return g.comm.AllReduce(g.sendBuf.Addr, g.recvBuf.Addr, n, comm.BFloat16, g.stream)
 			}
 			return g.comm.AllReduce(v.Addr(), v.Addr(), n, comm.Float32, g.stream)
 		})
 	}
-	return g.submit(ctx, f, queue, func(t *cuda.Thread) (err error) {
-		if narrow {
-			if err := g.e.Kernels().Launch(t, g.stream, "from_bf16", n, v.Addr(), g.got.Addr, g.sent.Addr, g.overflows.Addr()); err != nil {
+	return g.submit(ctx, call, queue, func(t *cuda.Thread) (err error) {
+		if useBFloat16 {
+			if err := g.e.Kernels().Launch(t, g.stream, "from_bf16", n, v.Addr(), g.recvBuf.Addr, g.sendBuf.Addr, g.overflows.Addr()); err != nil {
 				return err
 			}
 		}
-		f.end, err = t.RecordTime(g.stream)
+		call.end, err = t.RecordTime(g.stream)
 		return err
 	})
 }
 
 // submit calls enqueue to pass a collective operation to NCCL, waits until NCCL has placed it on the CUDA stream, and
 // then calls onStarted. Both callbacks run on the device's thread, usually within a single Device.Do call.
-func (g *Group) submit(ctx context.Context, f *pendingCall, queue, after func(*cuda.Thread) error) error {
+func (g *Group) submit(ctx context.Context, call *pendingCall, enqueue, onStarted func(*cuda.Thread) error) error {
 	started := false
 	err := g.e.Device.Do(func(t *cuda.Thread) (err error) {
-		if err = queue(t); err != nil {
+		if err = enqueue(t); err != nil {
 			return err
 		}
-		if started, err = g.comm.Started(f.name); !started {
+		if started, err = g.comm.Started(call.name); !started {
 			return err
 		}
-		return after(t)
+		return onStarted(t)
 	})
 	if started || err != nil {
 		return err
 	}
-	if err := g.settle(ctx, f); err != nil {
+	if err := g.waitForStart(ctx, call); err != nil {
 		return err
 	}
-	return g.e.Device.Do(after)
+	return g.e.Device.Do(onStarted)
 }
 
 // waitForStart waits until NCCL has placed call on the CUDA stream. The first collective operation can take minutes
 // to start, because NCCL connects the GPUs at that point.
-func (g *Group) settle(ctx context.Context, f *pendingCall) error {
-	ctx, cancel := g.settling(ctx)
+func (g *Group) waitForStart(ctx context.Context, call *pendingCall) error {
+	ctx, cancel := g.withDelayedCancel(ctx)
 	defer cancel()
-	if f.limit > 0 {
-		ctx, cancel = within(ctx, f.limit, "the collective operation did not start")
+	if call.timeout > 0 {
+		ctx, cancel = withTimeout(ctx, call.timeout, "the collective operation did not start")
 		defer cancel()
 	}
-	return g.comm.Settle(ctx, f.name)
+	return g.comm.WaitReady(ctx, call.name)
 }
 
 // Overflows returns the number of finite values on this rank that overflowed to infinity because they were sent as
@@ -210,59 +210,59 @@ func (g *Group) Overflows(ctx context.Context) (int, error) {
 
 // abortGracePeriod is how long an in-flight collective operation may keep running after the group has failed. It can
 // still succeed if it has already received all data from the other ranks.
-const grace = 200 * time.Millisecond
+const abortGracePeriod = 200 * time.Millisecond
 
 // watch waits for each collective operation in g.pending in turn, and signals its completion. If the group fails, it
 // aborts the NCCL communicator.
 func (g *Group) watch() {
-	defer close(g.watched)
-	for f := range g.pending {
-		f.err = g.await(f)
-		if f.err == nil && f.ready != nil {
-			f.err = g.measure(f)
-			g.ranks.Tell(f.err)
+	defer close(g.watchDone)
+	for call := range g.pending {
+		call.err = g.waitForCompletion(call)
+		if call.err == nil && call.ready != nil {
+			call.err = g.recordTiming(call)
+			g.ranks.Abort(call.err)
 		}
-		f.end.Release()
-		close(f.done)
+		call.end.Release()
+		close(call.done)
 	}
-	if g.comm != nil && !g.ranks.Intact() {
+	if g.comm != nil && !g.ranks.IsHealthy() {
 		g.comm.Abort()
 	}
 }
 
 // waitForCompletion waits for call to finish on the GPU, while polling for NCCL errors and enforcing the timeout. All
 // earlier calls must have finished.
-func (g *Group) await(f *pendingCall) error {
+func (g *Group) waitForCompletion(call *pendingCall) error {
 	begin := time.Now()
 	ended := make(chan error, 1)
-	go func() { ended <- g.e.Device.Wait(context.Background(), f.end) }()
+	go func() { ended <- g.e.Device.Wait(context.Background(), call.end) }()
 	poll := time.NewTicker(50 * time.Millisecond)
 	defer poll.Stop()
 	failed := g.ranks.Failed()
-	var over <-chan time.Time
+	var graceExpired <-chan time.Time
 	for {
 		select {
 		case err := <-ended:
 			if err != nil {
-				err = fmt.Errorf("nccl: %s: %w", f.name, err)
-				g.ranks.Tell(err)
-			} else if g.comm.Gone() {
+				err = fmt.Errorf("nccl: %s: %w", call.name, err)
+				g.ranks.Abort(err)
+			} else if g.comm.IsClosed() {
 				err = g.ranks.Err() // the results of an aborted operation are invalid
 			}
 			return err
 		case <-failed:
-			failed, over = nil, time.After(grace)
-		case <-over:
+			failed, graceExpired = nil, time.After(abortGracePeriod)
+		case <-graceExpired:
 			g.comm.Abort()
 			<-ended
 			return g.ranks.Err()
 		case <-poll.C:
-			if _, err := g.comm.Busy(f.name); err != nil {
-				g.ranks.Tell(g.explain(err))
-			} else if f.limit > 0 && time.Since(begin) > f.limit {
-				g.ranks.Tell(fmt.Errorf("nccl: %s did not finish within %v even though all ranks started it (%w); "+
+			if _, err := g.comm.Busy(call.name); err != nil {
+				g.ranks.Abort(g.explainError(err))
+			} else if call.timeout > 0 && time.Since(begin) > call.timeout {
+				g.ranks.Abort(fmt.Errorf("nccl: %s did not finish within %v even though all ranks started it (%w); "+
 					"a GPU or a link between GPUs may be hung; try setting NCCL_P2P_DISABLE=1 to disable peer-to-peer transfers",
-					f.name, f.limit, context.DeadlineExceeded))
+					call.name, call.timeout, context.DeadlineExceeded))
 			}
 		}
 	}
@@ -284,20 +284,20 @@ func (g *Group) DeviceTimes(v trainer.Floats) (started, ended time.Time) {
 
 // recordTiming stores the start and end times of a finished call in g.spans. It measures them relative to the
 // previous call, because the CUDA driver reports elapsed time as a float32, which is too imprecise over a whole run.
-func (g *Group) measure(f *pendingCall) error {
+func (g *Group) recordTiming(call *pendingCall) error {
 	var took time.Duration
-	gap, err := g.e.Device.Elapsed(cmp.Or(g.mark, f.ready), f.ready)
+	gap, err := g.e.Device.Elapsed(cmp.Or(g.prevStart, call.ready), call.ready)
 	if err == nil {
-		took, err = g.e.Device.Elapsed(f.ready, f.end)
+		took, err = g.e.Device.Elapsed(call.ready, call.end)
 	}
 	if err != nil {
-		return fmt.Errorf("nccl: %s: %w", f.name, err)
+		return fmt.Errorf("nccl: %s: %w", call.name, err)
 	}
-	g.release(g.mark)
-	g.mark = f.ready
-	g.markTime = g.markTime.Add(gap)
+	g.releaseEvent(g.prevStart)
+	g.prevStart = call.ready
+	g.prevStartTime = g.prevStartTime.Add(gap)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.spans[f.values.Addr()] = span{g.markTime, g.markTime.Add(took)}
+	g.spans[call.values.Addr()] = span{g.prevStartTime, g.prevStartTime.Add(took)}
 	return nil
 }

@@ -10,7 +10,7 @@ import (
 
 // maxGatherBytes is the maximum number of bytes per rank in one NCCL all-gather; larger inputs are split. For
 // comparison, the statistics of a BatchNorm with 2,048 channels are half this size.
-const gatherPiece = 64 << 10
+const maxGatherBytes = 64 << 10
 
 // AllGather returns the data passed by every rank, indexed by rank. The lengths may differ. The caller owns the
 // result. If the lengths are equal and total more than 1 KiB, NCCL transfers the data. Otherwise rank 0 relays it
@@ -21,23 +21,23 @@ func (g *Group) AllGather(ctx context.Context, mine []byte) (all [][]byte, err e
 
 // gather uses NCCL to all-gather c.Data, which has the same length on every rank, and returns the data concatenated
 // in rank order. It implements agreement.Group.Gather.
-func (g *Group) gather(c *agreement.Call, number uint64) ([]byte, error) {
+func (g *Group) gather(c *agreement.Call, seq uint64) ([]byte, error) {
 	joined := make([]byte, g.Size()*len(c.Data))
-	host := g.gatheredHost.Bytes
-	for at := 0; at < len(c.Data); at += gatherPiece {
-		n := copy(host[:gatherPiece], c.Data[at:])
-		f := new(pendingCall)
-		if err := g.perform(c.Op, number, f, func() error { return g.launchGather(c.Ctx, n, f) }); err != nil {
+	host := g.gatherHostBuf.Bytes
+	for at := 0; at < len(c.Data); at += maxGatherBytes {
+		n := copy(host[:maxGatherBytes], c.Data[at:])
+		call := new(pendingCall)
+		if err := g.dispatch(c.Op, seq, call, func() error { return g.launchGather(c.Ctx, n, call) }); err != nil {
 			return nil, err
 		}
 		select {
-		case <-f.done:
+		case <-call.done:
 		case <-c.Ctx.Done():
-			g.ranks.Tell(fmt.Errorf("nccl: %s: %w", f.name, context.Cause(c.Ctx))) // this also aborts the call
-			<-f.done
+			g.ranks.Abort(fmt.Errorf("nccl: %s: %w", call.name, context.Cause(c.Ctx))) // this also aborts the call
+			<-call.done
 		}
-		if f.err != nil {
-			return nil, f.err
+		if call.err != nil {
+			return nil, call.err
 		}
 		for rank := range g.Size() {
 			copy(joined[rank*len(c.Data)+at:], host[rank*n:][:n])
@@ -48,18 +48,18 @@ func (g *Group) gather(c *agreement.Call, number uint64) ([]byte, error) {
 
 // launchGather queues an all-gather of the first n bytes of g.gatherHostBuf, and records its completion event in
 // call.end. The gathered data overwrites the buffer.
-func (g *Group) launchGather(ctx context.Context, n int, f *pendingCall) error {
-	host := g.gatheredHost.Bytes[:g.Size()*n]
-	mine := g.gathered.Addr + uintptr(g.Rank()*n) // an in-place all-gather requires the input at this offset
+func (g *Group) launchGather(ctx context.Context, n int, call *pendingCall) error {
+	host := g.gatherHostBuf.Bytes[:g.Size()*n]
+	sendAddr := g.gatherBuf.Addr + uintptr(g.Rank()*n) // an in-place all-gather requires the input at this offset
 	queue := func(t *cuda.Thread) error {
-		if err := t.CopyIn(g.stream, mine, host[:n]); err != nil {
+		if err := t.CopyIn(g.stream, sendAddr, host[:n]); err != nil {
 			return err
 		}
-		return g.comm.Queue(func() error { return g.comm.AllGather(mine, g.gathered.Addr, n, g.stream) })
+		return g.comm.Queue(func() error { return g.comm.AllGather(sendAddr, g.gatherBuf.Addr, n, g.stream) })
 	}
-	return g.submit(ctx, f, queue, func(t *cuda.Thread) (err error) {
-		if err = t.CopyOut(g.stream, host, g.gathered.Addr); err == nil {
-			f.end, err = t.Record(g.stream)
+	return g.submit(ctx, call, queue, func(t *cuda.Thread) (err error) {
+		if err = t.CopyOut(g.stream, host, g.gatherBuf.Addr); err == nil {
+			call.end, err = t.Record(g.stream)
 		}
 		return err
 	})

@@ -140,7 +140,7 @@ func TestLate(t *testing.T) {
 		t.Errorf("with a context that has ended: %v", err)
 	}
 	for { // until both posts have arrived
-		late, err := clients[1].Late(t.Context(), 1)
+		late, err := clients[1].MissingRanks(t.Context(), 1)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -156,20 +156,20 @@ func TestHubEndsBeforeItNamesTheLateRank(t *testing.T) {
 		here, hub := net.Pipe()
 		g := &Group{name: "nccl", timeout: time.Second, rank: 2, size: 3, client: NewClient(here, 3)}
 		defer g.client.Close()
-		g.alive, g.end = context.WithCancel(t.Context())
+		g.ctx, g.cancel = context.WithCancel(t.Context())
 		g.calls = collective.NewQueue(func(*Call, uint64) error { return nil })
 		failed := make(chan error)
 		go func() {
-			_, err := g.await(&Call{Ctx: t.Context(), Op: exchange}, 1)
+			_, err := g.waitForAllRanks(&Call{Ctx: t.Context(), Op: exchange}, 1)
 			failed <- err
 		}()
-		if m, err := read(hub, 0); err != nil || m.kind != asked {
+		if m, err := readMessage(hub, 0); err != nil || m.kind != msgQueryMissing {
 			t.Fatalf("the hub gets %+v, %v", m, err)
 		}
 		hub.Close()
 		synctest.Wait()
 		reason := errors.New("rank 1 has not arrived")
-		g.fail(reason)
+		g.failLocally(reason)
 		if err := <-failed; err != reason {
 			t.Errorf("got %v, want %v", err, reason)
 		}
@@ -197,12 +197,12 @@ func TestLeave(t *testing.T) {
 		over, cancel := context.WithCancel(t.Context())
 		cancel()
 		for { // until the hub has read both messages
-			if here := h.Left(over); slices.Equal(here, []int{2}) {
+			if here := h.WaitForDepartures(over); slices.Equal(here, []int{2}) {
 				break
 			}
 		}
 		clients[2].Close() // without Leave
-		if here := h.Left(t.Context()); here != nil {
+		if here := h.WaitForDepartures(t.Context()); here != nil {
 			t.Errorf("Left returns %v", here)
 		}
 	}
@@ -283,36 +283,36 @@ func TestTCP(t *testing.T) {
 }
 
 func TestWire(t *testing.T) {
-	m := message{posted, 1 << 40, collective.Op{Kind: 3, Root: 2, Length: 1 << 50, Offset: 64}, []byte("hello")}
-	got, err := read(bytes.NewReader(m.encode()), 5)
+	m := message{msgPost, 1 << 40, collective.Op{Kind: 3, Root: 2, Length: 1 << 50, Offset: 64}, []byte("hello")}
+	got, err := readMessage(bytes.NewReader(m.encode()), 5)
 	if err != nil || !reflect.DeepEqual(got, m) {
 		t.Errorf("%+v, %v, want %+v", got, err, m)
 	}
-	if _, err := read(bytes.NewReader(m.encode()), 4); err == nil {
+	if _, err := readMessage(bytes.NewReader(m.encode()), 4); err == nil {
 		t.Error("read accepts a payload above the limit")
 	}
 	for n := range len(m.encode()) {
-		if _, err := read(bytes.NewReader(m.encode()[:n]), 5); !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
+		if _, err := readMessage(bytes.NewReader(m.encode()[:n]), 5); !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
 			t.Errorf("%d bytes of a message: %v", n, err)
 		}
 	}
 	for _, all := range [][][]byte{{{}, {1}, {2, 3}}, {{}}, {}} {
-		if got, err := split(join(all), len(all)); err != nil || !reflect.DeepEqual(got, all) {
+		if got, err := splitPayloads(joinPayloads(all), len(all)); err != nil || !reflect.DeepEqual(got, all) {
 			t.Errorf("%v comes back as %v, %v", all, got, err)
 		}
 	}
 	for _, bad := range []string{"", "\x00\x00\x00\x05abc", "\xff\xff\xff\xffabc", "\x00\x00\x00\x00x"} {
-		if _, err := split([]byte(bad), 1); err == nil || !strings.HasPrefix(err.Error(), "agreement: ") {
+		if _, err := splitPayloads([]byte(bad), 1); err == nil || !strings.HasPrefix(err.Error(), "agreement: ") {
 			t.Errorf("%q: %v", bad, err)
 		}
 	}
 }
 
 func FuzzRead(f *testing.F) {
-	f.Add(message{posted, 7, sum, []byte("x")}.encode())
+	f.Add(message{msgPost, 7, sum, []byte("x")}.encode())
 	f.Add([]byte{0xff, 0xff, 0xff, 0xff, 1})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		m, err := read(bytes.NewReader(b), 1<<10)
+		m, err := readMessage(bytes.NewReader(b), 1<<10)
 		if err == nil && !bytes.Equal(m.encode(), b[:len(m.encode())]) {
 			t.Errorf("%x is read as %+v", b, m)
 		}
@@ -320,12 +320,12 @@ func FuzzRead(f *testing.F) {
 }
 
 func FuzzSplit(f *testing.F) {
-	f.Add(join([][]byte{{1}, {}, {2, 3}}), 3)
+	f.Add(joinPayloads([][]byte{{1}, {}, {2, 3}}), 3)
 	f.Fuzz(func(t *testing.T, b []byte, ranks int) {
 		if ranks < 0 || ranks > 100 {
 			return
 		}
-		if all, err := split(b, ranks); err == nil && !bytes.Equal(join(all), b) {
+		if all, err := splitPayloads(b, ranks); err == nil && !bytes.Equal(joinPayloads(all), b) {
 			t.Errorf("split takes %x apart into %x", b, all)
 		}
 	})

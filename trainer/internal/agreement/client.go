@@ -13,15 +13,15 @@ import (
 // Client announces one rank's collective calls to the Hub on rank 0, and receives the replies. It is safe for
 // concurrent use.
 type Client struct {
-	ranks int
-	out   *outbox
-	ended chan struct{} // closed when the connection is closed or lost
+	worldSize    int
+	out          *outbox
+	disconnected chan struct{} // closed when the connection is closed or lost
 
-	mu      sync.Mutex
-	changed chan struct{} // closed and replaced when a field below changes
-	agreed  map[uint64]message
-	late    map[uint64][]int
-	broken  error
+	mu           sync.Mutex
+	changed      chan struct{} // closed and replaced when a field below changes
+	replies      map[uint64]message
+	missingRanks map[uint64][]int
+	brokenErr    error
 }
 
 // BrokenError describes why a process group can no longer be used. All ranks receive the same error.
@@ -39,12 +39,12 @@ var ErrLost = errors.New("agreement: lost the connection to rank 0, which coordi
 var errUnequal = errors.New("agreement: the ranks called all-gather with inputs of different lengths")
 
 // NewClient returns a Client that communicates with a Hub over c. It takes ownership of c.
-func NewClient(c net.Conn, ranks int) *Client {
-	k := &Client{ranks: ranks, out: newOutbox(c), ended: make(chan struct{}), changed: make(chan struct{}), agreed: map[uint64]message{}, late: map[uint64][]int{}}
+func NewClient(c net.Conn, worldSize int) *Client {
+	k := &Client{worldSize: worldSize, out: newOutbox(c), disconnected: make(chan struct{}), changed: make(chan struct{}), replies: map[uint64]message{}, missingRanks: map[uint64][]int{}}
 	go func() {
-		defer close(k.ended)
+		defer close(k.disconnected)
 		for {
-			m, err := read(c, maxSize)
+			m, err := readMessage(c, maxPayloadSize)
 			if err != nil {
 				return
 			}
@@ -58,16 +58,16 @@ func (k *Client) handle(m message) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	switch m.kind {
-	case agreed, unequal:
-		k.agreed[m.number] = m
-	case broken:
-		k.broken = &BrokenError{string(m.payload)}
-	case late:
+	case msgAgreed, msgUnequal:
+		k.replies[m.seq] = m
+	case msgBroken:
+		k.brokenErr = &BrokenError{string(m.payload)}
+	case msgMissing:
 		list := []int{}
 		for b := m.payload; len(b) >= 4; b = b[4:] {
 			list = append(list, int(binary.BigEndian.Uint32(b)))
 		}
-		k.late[m.number] = list
+		k.missingRanks[m.seq] = list
 	}
 	close(k.changed)
 	k.changed = make(chan struct{})
@@ -75,58 +75,58 @@ func (k *Client) handle(m message) {
 
 // Post announces to the Hub that this rank has started op as call number seq. data is the rank's all-gather input, if
 // the Hub is to relay it. Post does not block.
-func (k *Client) Post(number uint64, p collective.Op, data []byte) {
-	k.out.put(message{kind: posted, number: number, post: p, payload: data})
+func (k *Client) Post(seq uint64, op collective.Op, data []byte) {
+	k.out.put(message{kind: msgPost, seq: seq, op: op, payload: data})
 }
 
 // Await waits until all ranks have posted call number seq. It returns each rank's all-gather data, or nil if no rank
 // posted any. Call it once for each Post. On failure, it returns a *[BrokenError], [ErrLost], errUnequal or the
 // context's cause.
-func (k *Client) Await(ctx context.Context, number uint64) (all [][]byte, err error) {
-	answer, err := take(ctx, k, k.agreed, number)
-	if answer.kind == unequal {
+func (k *Client) Await(ctx context.Context, seq uint64) (all [][]byte, err error) {
+	answer, err := takeReply(ctx, k, k.replies, seq)
+	if answer.kind == msgUnequal {
 		return nil, errUnequal
 	}
 	if err != nil || len(answer.payload) == 0 {
 		return nil, err
 	}
-	return split(answer.payload, k.ranks)
+	return splitPayloads(answer.payload, k.worldSize)
 }
 
 // MissingRanks asks the Hub which ranks have not yet posted call number seq.
-func (k *Client) Late(ctx context.Context, number uint64) (ranks []int, err error) {
-	k.out.put(message{kind: asked, number: number})
-	return take(ctx, k, k.late, number)
+func (k *Client) MissingRanks(ctx context.Context, seq uint64) (ranks []int, err error) {
+	k.out.put(message{kind: msgQueryMissing, seq: seq})
+	return takeReply(ctx, k, k.missingRanks, seq)
 }
 
 // takeReply waits until replies contains an entry for call number seq, and then removes and returns it. It fails if
 // the group is broken, the connection is lost or ctx is done.
-func take[T any](ctx context.Context, k *Client, answers map[uint64]T, number uint64) (answer T, err error) {
+func takeReply[T any](ctx context.Context, client *Client, replies map[uint64]T, seq uint64) (reply T, err error) {
 	for {
 		ended := false
 		select {
-		case <-k.ended: // checked first, so that a reply received just before the disconnect is not missed
+		case <-client.disconnected: // checked first, so that a reply received just before the disconnect is not missed
 			ended = true
 		default:
 		}
-		k.mu.Lock()
-		answer, ok := answers[number]
-		delete(answers, number)
-		broken, changed := k.broken, k.changed
-		k.mu.Unlock()
+		client.mu.Lock()
+		reply, ok := replies[seq]
+		delete(replies, seq)
+		broken, changed := client.brokenErr, client.changed
+		client.mu.Unlock()
 		switch {
 		case ok:
-			return answer, nil
+			return reply, nil
 		case broken != nil:
-			return answer, broken
+			return reply, broken
 		case ended:
-			return answer, ErrLost
+			return reply, ErrLost
 		}
 		select {
 		case <-changed:
-		case <-k.ended:
+		case <-client.disconnected:
 		case <-ctx.Done():
-			return answer, context.Cause(ctx)
+			return reply, context.Cause(ctx)
 		}
 	}
 }
@@ -134,12 +134,12 @@ func take[T any](ctx context.Context, k *Client, answers map[uint64]T, number ui
 // Leave notifies the Hub that this rank will make no more calls. It blocks until the message has been sent or ctx is
 // done.
 func (k *Client) Leave(ctx context.Context) {
-	k.out.put(message{kind: leave})
+	k.out.put(message{kind: msgLeave})
 	k.out.flush(ctx)
 }
 
 // Close closes the connection and waits for the receiving goroutine to exit.
 func (k *Client) Close() {
 	k.out.close()
-	<-k.ended
+	<-k.disconnected
 }

@@ -39,8 +39,8 @@ func onRanks(t *testing.T, size int, f func(g *Group)) *traffic {
 		here, there := net.Pipe()
 		hub.Serve(rank, meter{there, &counts.sent})
 		g := &Group{name: "nccl", rank: rank, size: size, client: NewClient(meter{here, &counts.received}, size)}
-		g.alive, g.end = context.WithCancel(t.Context())
-		g.calls = collective.NewQueue(func(c *Call, number uint64) error { return g.perform(c, number-1) })
+		g.ctx, g.cancel = context.WithCancel(t.Context())
+		g.calls = collective.NewQueue(func(c *Call, number uint64) error { return g.execute(c, number-1) })
 		running.Go(func() {
 			defer g.client.Close()
 			f(g)
@@ -133,7 +133,7 @@ func TestHubBytes(t *testing.T) {
 			})
 			sent, received := counts.sent.Load(), counts.received.Load()
 			t.Logf("%s on %d ranks: the hub sends %d bytes, and receives %d", name, size, sent, received)
-			most := int64(size * len(calls) * head)
+			most := int64(size * len(calls) * headerSize)
 			if size == 8 {
 				most += 8 * 8 * (4 + 29) // the reports are small enough for the hub
 			}

@@ -21,7 +21,7 @@ const replyTimeout = 5 * time.Second
 // maxRelayBytes is the size of the largest all-gather result for which the Hub is preferred over NCCL or MPI. A reply
 // of this size fits in about one packet, and saves a library call. For example, the trainer's 29-byte per-step report
 // is relayed by the Hub for up to 35 ranks.
-const hubLimit = 1024
+const maxRelayBytes = 1024
 
 // Group is one rank's handle on a process group. It implements the parts of trainer.Group that do not depend on the
 // communication library (NCCL or MPI). Its methods may be called from several goroutines, provided that calls start
@@ -30,7 +30,7 @@ type Group struct {
 	// Gather performs a large all-gather with the library, once the Hub has confirmed that all inputs have the same
 	// length. It is called in place of Call.Perform, and returns the data concatenated in rank order. Set it once the
 	// library is initialized. While it is nil, the Hub relays all data.
-	Gather func(c *Call, number uint64) ([]byte, error)
+	Gather func(c *Call, seq uint64) ([]byte, error)
 
 	name       string // name of the calling package, used as an error prefix
 	timeout    time.Duration
@@ -39,15 +39,15 @@ type Group struct {
 	hub        *Hub              // nil except on rank 0
 	client     *Client           // nil for a single rank
 	calls      *collective.Queue[*Call]
-	alive      context.Context // canceled when the group fails
-	end        func()          // cancels ctx
+	ctx        context.Context // canceled when the group fails
+	cancel     func()          // cancels ctx
 	left       chan struct{}
-	working    sync.WaitGroup
+	goroutines sync.WaitGroup
 
-	start sync.Mutex // ensures that calls are queued locally and posted to the Hub in the same order
+	startMu sync.Mutex // ensures that calls are queued locally and posted to the Hub in the same order
 
-	mu     sync.Mutex
-	memory []trainer.Floats
+	mu          sync.Mutex
+	allocations []trainer.Floats
 }
 
 // Call is a collective operation that this rank has started.
@@ -58,9 +58,9 @@ type Call struct {
 	// Perform executes the operation once all ranks have posted it. Operations are executed one at a time. seq is the
 	// sequence number: 0 for the all-gather made while joining, and 1 for the user's first call. An error makes the
 	// group fail on this rank.
-	Perform func(number uint64) error
+	Perform func(seq uint64) error
 
-	all [][]byte // all-gather result, indexed by rank
+	result [][]byte // all-gather result, indexed by rank
 }
 
 // Join connects this rank to the other ranks. It blocks until all have joined or ctx is done. name is the name of the
@@ -71,8 +71,8 @@ type Call struct {
 // until its context is done.
 func Join(ctx context.Context, name string, timeout time.Duration, w rendezvous.World) (*Group, error) {
 	g := &Group{name: name, timeout: timeout, rank: w.Rank, size: max(w.Size, 1), left: make(chan struct{})}
-	g.alive, g.end = context.WithCancel(context.Background())
-	g.calls = collective.NewQueue(func(c *Call, number uint64) error { return g.perform(c, number-1) })
+	g.ctx, g.cancel = context.WithCancel(context.Background())
+	g.calls = collective.NewQueue(func(c *Call, number uint64) error { return g.execute(c, number-1) })
 	if g.size == 1 {
 		return g, nil
 	}
@@ -80,10 +80,10 @@ func Join(ctx context.Context, name string, timeout time.Duration, w rendezvous.
 	if g.store, err = rendezvous.Join(ctx, w); err != nil {
 		return nil, err
 	}
-	g.working.Go(func() {
+	g.goroutines.Go(func() {
 		select {
 		case <-g.store.Failed():
-			g.fail(g.store.Err())
+			g.failLocally(g.store.Err())
 		case <-g.left:
 		}
 	})
@@ -100,11 +100,11 @@ func Join(ctx context.Context, name string, timeout time.Duration, w rendezvous.
 func (g *Group) connect(ctx context.Context) error {
 	if g.rank == 0 {
 		g.hub = NewHub(g.name, g.size)
-		g.working.Go(func() {
+		g.goroutines.Go(func() {
 			ctx, cancel := context.WithCancel(ctx)
 			defer cancel()
-			defer context.AfterFunc(g.alive, cancel)() // a rank that learns of a failure never connects
-			for range g.size {                         // every rank connects while joining
+			defer context.AfterFunc(g.ctx, cancel)() // a rank that learns of a failure never connects
+			for range g.size {                       // every rank connects while joining
 				rank, c, err := g.store.Accept(ctx)
 				if err != nil {
 					return
@@ -136,10 +136,10 @@ func (g *Group) Failed() <-chan struct{} { return g.calls.Failed() }
 func (g *Group) Err() error { return g.calls.Err() }
 
 // Context returns a context that is canceled when the group fails.
-func (g *Group) Alive() context.Context { return g.alive }
+func (g *Group) Context() context.Context { return g.ctx }
 
 // IsHealthy reports whether the group has not failed.
-func (g *Group) Intact() bool { return g.alive.Err() == nil }
+func (g *Group) IsHealthy() bool { return g.ctx.Err() == nil }
 
 // Alloc allocates n values by calling alloc. It records the allocation, so that ranks can check that they pass
 // corresponding buffers to a collective operation; see Offset.
@@ -153,7 +153,7 @@ func (g *Group) Alloc(n int, alloc func(n int) (trainer.Floats, error)) (trainer
 	if err != nil {
 		return f, fmt.Errorf("%s: %w", g.name, err)
 	}
-	g.memory = append(g.memory, f)
+	g.allocations = append(g.allocations, f)
 	return f, nil
 }
 
@@ -166,7 +166,7 @@ func (g *Group) Offset(v trainer.Floats) (offset uint64, err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	at := address(v)
-	for _, f := range g.memory {
+	for _, f := range g.allocations {
 		from, size := address(f), uintptr(4*f.Len())
 		if v.Device() == f.Device() && at >= from && at+uintptr(4*v.Len()) <= from+size {
 			return offset + uint64(at-from), nil
@@ -192,10 +192,10 @@ func (g *Group) CheckRoot(root int) error {
 }
 
 // Start queues c and announces it to the Hub on rank 0. It returns an ID to pass to Wait.
-func (g *Group) Start(c *Call) (number uint64, err error) {
-	g.start.Lock()
-	defer g.start.Unlock()
-	if number, err = g.calls.Start(c); err != nil {
+func (g *Group) Start(c *Call) (id uint64, err error) {
+	g.startMu.Lock()
+	defer g.startMu.Unlock()
+	if id, err = g.calls.Start(c); err != nil {
 		if g.calls.Closed() {
 			err = fmt.Errorf("%s: %v: %w", g.name, c.Op, err)
 		}
@@ -203,54 +203,54 @@ func (g *Group) Start(c *Call) (number uint64, err error) {
 	}
 	if g.client != nil {
 		data := c.Data
-		if g.Gather != nil && len(data)*g.size > hubLimit {
+		if g.Gather != nil && len(data)*g.size > maxRelayBytes {
 			data = nil
 		}
-		g.client.Post(number-1, c.Op, data)
+		g.client.Post(id-1, c.Op, data)
 	}
-	return number, nil
+	return id, nil
 }
 
 // Wait blocks until the call with the given ID, as returned by Start, has completed.
-func (g *Group) Wait(number uint64) error { return g.calls.Wait(number) }
+func (g *Group) Wait(id uint64) error { return g.calls.Wait(id) }
 
 // AllGather returns the data passed by every rank, indexed by rank. The lengths may differ. The caller owns the
 // result.
-func (g *Group) AllGather(ctx context.Context, mine []byte) (all [][]byte, err error) {
-	c := &Call{Ctx: ctx, Op: collective.Op{Kind: collective.AllGather, Length: uint64(len(mine))}, Data: mine}
-	number, err := g.Start(c)
+func (g *Group) AllGather(ctx context.Context, data []byte) (all [][]byte, err error) {
+	c := &Call{Ctx: ctx, Op: collective.Op{Kind: collective.AllGather, Length: uint64(len(data))}, Data: data}
+	id, err := g.Start(c)
 	if err == nil {
-		err = g.Wait(number)
+		err = g.Wait(id)
 	}
-	return c.all, err
+	return c.result, err
 }
 
 // execute waits until all ranks have reached the collective call c, whose sequence number is seq, and then runs it.
 // Any error marks the group as failed.
-func (g *Group) perform(c *Call, number uint64) (err error) {
-	defer func() { g.fail(err) }()
-	c.all = [][]byte{append([]byte{}, c.Data...)}
+func (g *Group) execute(c *Call, seq uint64) (err error) {
+	defer func() { g.failLocally(err) }()
+	c.result = [][]byte{append([]byte{}, c.Data...)}
 	if g.client != nil {
-		if c.all, err = g.await(c, number); err != nil {
+		if c.result, err = g.waitForAllRanks(c, seq); err != nil {
 			return err
 		}
 	}
 	if c.Perform != nil {
-		return c.Perform(number)
+		return c.Perform(seq)
 	}
-	if c.all == nil {
-		c.all, err = g.gatherEqual(c, number)
+	if c.result == nil {
+		c.result, err = g.gatherEqualSizes(c, seq)
 	}
 	return err
 }
 
 // gatherEqualSizes uses g.Gather to run an all-gather whose input has the same size on every rank. It returns the
 // data indexed by rank.
-func (g *Group) gatherEqual(c *Call, number uint64) ([][]byte, error) {
+func (g *Group) gatherEqualSizes(c *Call, seq uint64) ([][]byte, error) {
 	if len(c.Data) == 0 {
 		return slices.Repeat([][]byte{{}}, g.size), nil
 	}
-	joined, err := g.Gather(c, number)
+	joined, err := g.Gather(c, seq)
 	if err != nil {
 		return nil, err
 	}
@@ -259,94 +259,94 @@ func (g *Group) gatherEqual(c *Call, number uint64) ([][]byte, error) {
 
 // waitForAllRanks waits until all ranks have reached the collective call c, whose sequence number is seq. If c is an
 // all-gather whose data rank 0 has relayed, it returns that data, indexed by rank.
-func (g *Group) await(c *Call, number uint64) (all [][]byte, err error) {
+func (g *Group) waitForAllRanks(c *Call, seq uint64) (all [][]byte, err error) {
 	ctx, cancel := context.WithCancel(c.Ctx)
 	defer cancel()
-	defer context.AfterFunc(g.alive, cancel)()
-	late := fmt.Errorf("within %v: %w", g.timeout, context.DeadlineExceeded)
+	defer context.AfterFunc(g.ctx, cancel)()
+	timeoutErr := fmt.Errorf("within %v: %w", g.timeout, context.DeadlineExceeded)
 	if g.timeout > 0 {
 		var done func()
-		ctx, done = context.WithTimeoutCause(ctx, g.timeout, late)
+		ctx, done = context.WithTimeoutCause(ctx, g.timeout, timeoutErr)
 		defer done()
 	}
-	all, err = g.client.Await(ctx, number)
+	all, err = g.client.Await(ctx, seq)
 	if errors.Is(err, errUnequal) {
-		g.client.Post(number, c.Op, c.Data)
-		all, err = g.client.Await(ctx, number)
+		g.client.Post(seq, c.Op, c.Data)
+		all, err = g.client.Await(ctx, seq)
 	}
 	switch {
 	case err == nil:
 		return all, nil
-	case !g.Intact():
+	case !g.IsHealthy():
 		return nil, g.calls.Err()
 	case errors.As(err, new(*BrokenError)):
 		return nil, err
 	case errors.Is(err, ErrLost):
-		return nil, g.lostHub(c, number)
+		return nil, g.connectionLostError(c, seq)
 	}
-	soon, done := context.WithTimeout(context.Background(), replyTimeout)
+	queryCtx, done := context.WithTimeout(context.Background(), replyTimeout)
 	defer done()
-	missing, unknown := g.client.Late(soon, number)
-	if err == late && errors.Is(unknown, ErrLost) { // rank 0 may have timed out first; its error names the missing ranks
-		return nil, g.lostHub(c, number)
+	missing, queryErr := g.client.MissingRanks(queryCtx, seq)
+	if err == timeoutErr && errors.Is(queryErr, ErrLost) { // rank 0 may have timed out first; its error names the missing ranks
+		return nil, g.connectionLostError(c, seq)
 	}
-	if unknown != nil || len(missing) == 0 {
+	if queryErr != nil || len(missing) == 0 {
 		missing = []int{0} // blame rank 0, which runs the Hub
 	}
-	if err == late {
+	if err == timeoutErr {
 		err = fmt.Errorf("%s: timed out waiting for all ranks to reach collective operation %v (call %d): "+
 			"%s not arrived %w; a rank may be suspended or hung, or the timeout may be too short",
-			g.name, c.Op, number, collective.RanksHave(missing), err)
-		if g.fail(err) {
+			g.name, c.Op, seq, collective.FormatRanksWithVerb(missing), err)
+		if g.failLocally(err) {
 			g.store.FailRank(missing[0], err)
 		}
 		return nil, err
 	}
 	err = fmt.Errorf("%s: stopped waiting for collective operation %v (call %d): %w; %s not arrived at this operation",
-		g.name, c.Op, number, err, collective.RanksHave(missing))
-	g.Tell(err)
+		g.name, c.Op, seq, err, collective.FormatRanksWithVerb(missing))
+	g.Abort(err)
 	return nil, err
 }
 
 // connectionLostError returns the error to report when call c fails because the connection to rank 0 was lost.
-func (g *Group) lostHub(c *Call, number uint64) error {
-	return g.Reason(fmt.Errorf("%s: cannot complete collective operation %v (call %d): "+
-		"rank 0 has left the process group or is unreachable", g.name, c.Op, number))
+func (g *Group) connectionLostError(c *Call, seq uint64) error {
+	return g.WaitForCause(fmt.Errorf("%s: cannot complete collective operation %v (call %d): "+
+		"rank 0 has left the process group or is unreachable", g.name, c.Op, seq))
 }
 
 // WaitForCause waits up to replyTimeout for the group to fail, which happens promptly if a rank has died, and returns
 // the cause. If the group does not fail in time, it returns fallback.
-func (g *Group) Reason(err error) error {
+func (g *Group) WaitForCause(fallback error) error {
 	select {
 	case <-g.calls.Failed():
 		return g.calls.Err()
 	case <-time.After(replyTimeout):
-		return err
+		return fallback
 	}
 }
 
 // Fail aborts the group. Calls on this rank then return err, and calls on other ranks return an error that includes
 // this rank's number and err. Fail does nothing if err is nil or the group has already failed.
 func (g *Group) Fail(err error) {
-	if g.Tell(err) {
+	if g.Abort(err) {
 		g.Err() // mark err as reported, so that Leave doesn't return it again
 	}
 }
 
 // failLocally marks the group as failed on this rank, without notifying the other ranks. It returns false if err is
 // nil or the group has already failed.
-func (g *Group) fail(err error) bool {
+func (g *Group) failLocally(err error) bool {
 	first := g.calls.Fail(err)
 	if first {
-		g.end()
+		g.cancel()
 	}
 	return first
 }
 
 // Abort makes the group fail on all ranks, and reports whether err is its first error. Unlike Fail, it does not
 // assume that the user has seen err, so Leave returns err if no other call does.
-func (g *Group) Tell(err error) bool {
-	first := g.fail(err)
+func (g *Group) Abort(err error) bool {
+	first := g.failLocally(err)
 	if first && g.store != nil {
 		g.store.Fail(err)
 	}
@@ -364,33 +364,33 @@ func (g *Group) Leave() error {
 	if pending, _ := g.calls.Close(); pending > 0 {
 		err := fmt.Errorf("%s: rank %d closed the process group while collective operations were still pending (%d unfinished)",
 			g.name, g.rank, pending)
-		if g.Tell(err) {
+		if g.Abort(err) {
 			errs = append(errs, err)
 		}
 	}
 	g.calls.WaitIdle()
-	errs = append(errs, g.calls.Unreported())
-	if g.client != nil && g.Intact() {
+	errs = append(errs, g.calls.UnreportedErr())
+	if g.client != nil && g.IsHealthy() {
 		errs = append(errs, g.leave())
 	}
 	close(g.left)
-	g.working.Wait()
+	g.goroutines.Wait()
 	return cmp.Or(errs...)
 }
 
 // leave notifies the Hub that this rank is leaving. On rank 0, it also waits for the other ranks to leave.
 func (g *Group) leave() error {
 	wait := cmp.Or(g.timeout, replyTimeout)
-	ctx, cancel := context.WithTimeout(g.alive, wait)
+	ctx, cancel := context.WithTimeout(g.ctx, wait)
 	defer cancel()
 	g.client.Leave(ctx)
 	if g.hub == nil {
 		return nil
 	}
-	if here := g.hub.Left(ctx); here != nil && g.Intact() {
+	if remaining := g.hub.WaitForDepartures(ctx); remaining != nil && g.IsHealthy() {
 		err := fmt.Errorf("%s: rank 0 timed out while closing the process group: %s did not call Close within %v",
-			g.name, collective.Ranks(here), wait)
-		g.store.FailRank(here[0], err)
+			g.name, collective.FormatRanks(remaining), wait)
+		g.store.FailRank(remaining[0], err)
 		return err
 	}
 	return nil
@@ -408,7 +408,7 @@ func (g *Group) Close() error {
 	}
 	if g.store != nil {
 		err := g.store.Close()
-		if g.Intact() {
+		if g.IsHealthy() {
 			return err
 		}
 	}

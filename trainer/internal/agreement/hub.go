@@ -19,28 +19,28 @@ type Hub struct {
 	mu      sync.Mutex
 	changed sync.Cond
 	ranks   []member
-	calls   map[uint64]*call // calls that not all ranks have posted yet, by sequence number
-	last    collective.Op    // the last operation that all ranks agreed on
-	broken  string           // why the group failed, or "" if it has not
+	calls   map[uint64]*pendingCall // calls that not all ranks have posted yet, by sequence number
+	lastOp  collective.Op           // the last operation that all ranks agreed on
+	failure string                  // why the group failed, or "" if it has not
 	serving sync.WaitGroup
 }
 
 // member holds the connection state of one rank.
 type member struct {
-	out  *outbox // nil until the rank connects
-	left bool
-	gone bool // whether the rank has either left the group or lost its connection
+	out        *outbox // nil until the rank connects
+	hasLeft    bool
+	isInactive bool // whether the rank has either left the group or lost its connection
 }
 
 // pendingCall collects the messages in which the ranks announce one collective call.
-type call struct {
-	posts []*message // indexed by rank; nil until the rank has announced the call
-	made  int        // number of non-nil entries in posts
+type pendingCall struct {
+	posts     []*message // indexed by rank; nil until the rank has announced the call
+	numPosted int        // number of non-nil entries in posts
 }
 
 // NewHub returns a Hub for worldSize ranks. name is used as a prefix in error messages.
-func NewHub(name string, ranks int) *Hub {
-	h := &Hub{name: name, ranks: make([]member, ranks), calls: map[uint64]*call{}}
+func NewHub(name string, worldSize int) *Hub {
+	h := &Hub{name: name, ranks: make([]member, worldSize), calls: map[uint64]*pendingCall{}}
 	h.changed.L = &h.mu
 	return h
 }
@@ -50,32 +50,32 @@ func (h *Hub) Serve(rank int, c net.Conn) {
 	h.serving.Go(func() {
 		out := newOutbox(c)
 		defer out.close()
-		if !h.enter(rank, out) {
+		if !h.register(rank, out) {
 			return
 		}
 		for err := error(nil); err == nil; {
 			var m message
-			if m, err = read(c, maxSize); err == nil {
+			if m, err = readMessage(c, maxPayloadSize); err == nil {
 				err = h.handle(rank, m)
 			}
 		}
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		h.ranks[rank].gone = true
+		h.ranks[rank].isInactive = true
 		h.changed.Broadcast()
 	})
 }
 
 // register stores the outgoing message queue for rank. It returns false if the rank is already registered.
-func (h *Hub) enter(rank int, out *outbox) bool {
+func (h *Hub) register(rank int, out *outbox) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.ranks[rank].out != nil {
 		return false
 	}
 	h.ranks[rank].out = out
-	if h.broken != "" {
-		out.put(message{kind: broken, payload: []byte(h.broken)})
+	if h.failure != "" {
+		out.put(message{kind: msgBroken, payload: []byte(h.failure)})
 	}
 	return true
 }
@@ -86,21 +86,21 @@ func (h *Hub) handle(rank int, m message) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	switch m.kind {
-	case posted:
-		return h.post(rank, m)
-	case asked:
+	case msgPost:
+		return h.handlePost(rank, m)
+	case msgQueryMissing:
 		var list []byte
 		for r := range h.ranks {
-			if !h.made(r, m.number) {
+			if !h.hasPosted(r, m.seq) {
 				list = binary.BigEndian.AppendUint32(list, uint32(r))
 			}
 		}
-		h.ranks[rank].out.put(message{kind: late, number: m.number, payload: list})
-	case leave:
-		h.ranks[rank].left, h.ranks[rank].gone = true, true
+		h.ranks[rank].out.put(message{kind: msgMissing, seq: m.seq, payload: list})
+	case msgLeave:
+		h.ranks[rank].hasLeft, h.ranks[rank].isInactive = true, true
 		h.changed.Broadcast()
 		for n := range h.calls {
-			h.checkLeft(n)
+			h.failIfRankLeft(n)
 		}
 	default:
 		return errProtocol
@@ -109,121 +109,121 @@ func (h *Hub) handle(rank int, m message) error {
 }
 
 // hasPosted reports whether rank has announced call number seq. It also returns true if that call is not pending.
-func (h *Hub) made(rank int, number uint64) bool {
-	c := h.calls[number]
+func (h *Hub) hasPosted(rank int, seq uint64) bool {
+	c := h.calls[seq]
 	return c == nil || c.posts[rank] != nil
 }
 
-func (h *Hub) post(rank int, m message) error {
-	c := h.calls[m.number]
+func (h *Hub) handlePost(rank int, m message) error {
+	c := h.calls[m.seq]
 	if c == nil {
-		c = &call{posts: make([]*message, len(h.ranks))}
-		h.calls[m.number] = c
+		c = &pendingCall{posts: make([]*message, len(h.ranks))}
+		h.calls[m.seq] = c
 	}
 	if c.posts[rank] != nil {
 		return errProtocol
 	}
 	c.posts[rank] = &m
-	c.made++
-	if c.made < len(h.ranks) {
-		h.checkLeft(m.number)
+	c.numPosted++
+	if c.numPosted < len(h.ranks) {
+		h.failIfRankLeft(m.seq)
 		return nil
 	}
-	delete(h.calls, m.number)
-	if words := collective.Mismatch(len(h.ranks), func(r int) collective.Op { return c.posts[r].post }); words != "" {
-		if m.number > 1 {
-			words += fmt.Sprintf("; call %d was %v on all ranks", m.number-1, h.last)
+	delete(h.calls, m.seq)
+	if mismatch := collective.Mismatch(len(h.ranks), func(r int) collective.Op { return c.posts[r].op }); mismatch != "" {
+		if m.seq > 1 {
+			mismatch += fmt.Sprintf("; call %d was %v on all ranks", m.seq-1, h.lastOp)
 		}
 		h.fail(fmt.Sprintf("%s: collective mismatch at call %d: %s; "+
-			"all ranks must make the same calls in the same order, including calls to Alloc", h.name, m.number, words))
+			"all ranks must make the same calls in the same order, including calls to Alloc", h.name, m.seq, mismatch))
 		return nil
 	}
-	h.last = m.post
-	reply := message{kind: agreed, number: m.number}
-	if m.post.Kind == collective.AllGather {
-		reply.kind, reply.payload = c.gathered()
+	h.lastOp = m.op
+	reply := message{kind: msgAgreed, seq: m.seq}
+	if m.op.Kind == collective.AllGather {
+		reply.kind, reply.payload = c.allGatherReply()
 	}
-	h.send(reply)
+	h.broadcast(reply)
 	return nil
 }
 
 // allGatherReply builds the reply to an all-gather that every rank has announced. The payload is nil if all inputs
 // have the same length and no rank included its data. The reply is msgUnequal if the ranks must announce the call
 // again with their data.
-func (c *call) gathered() (answer kind, payload []byte) {
-	needsHub := func(m *message) bool { return len(m.payload) > 0 || m.post != c.posts[0].post }
+func (c *pendingCall) allGatherReply() (reply messageKind, payload []byte) {
+	needsHub := func(m *message) bool { return len(m.payload) > 0 || m.op != c.posts[0].op }
 	if !slices.ContainsFunc(c.posts, needsHub) {
-		return agreed, nil
+		return msgAgreed, nil
 	}
 	all := make([][]byte, len(c.posts))
 	for rank, m := range c.posts {
-		if len(m.payload) == 0 && m.post.Length > 0 {
-			return unequal, nil
+		if len(m.payload) == 0 && m.op.Length > 0 {
+			return msgUnequal, nil
 		}
 		all[rank] = m.payload
 	}
-	return agreed, join(all)
+	return msgAgreed, joinPayloads(all)
 }
 
 // failIfRankLeft marks the group as failed if the pending call number seq can never complete, because a rank left
 // without making it.
-func (h *Hub) checkLeft(number uint64) {
+func (h *Hub) failIfRankLeft(seq uint64) {
 	var left []int
 	for r, m := range h.ranks {
-		if m.left && !h.made(r, number) {
+		if m.hasLeft && !h.hasPosted(r, seq) {
 			left = append(left, r)
 		}
 	}
 	if left == nil {
 		return
 	}
-	for _, p := range h.calls[number].posts {
+	for _, p := range h.calls[seq].posts {
 		if p != nil {
-			h.fail(fmt.Sprintf("%s: %v (call %d): %s left the group", h.name, p.post, number, collective.RanksHave(left)))
+			h.fail(fmt.Sprintf("%s: %v (call %d): %s left the group", h.name, p.op, seq, collective.FormatRanksWithVerb(left)))
 			return
 		}
 	}
 }
 
-func (h *Hub) fail(why string) {
-	if h.broken == "" {
-		h.broken = why
-		h.send(message{kind: broken, payload: []byte(why)})
+func (h *Hub) fail(reason string) {
+	if h.failure == "" {
+		h.failure = reason
+		h.broadcast(message{kind: msgBroken, payload: []byte(reason)})
 	}
 }
 
 // broadcast sends m to all connected ranks.
-func (h *Hub) send(m message) {
+func (h *Hub) broadcast(m message) {
 	b := m.encode()
 	for _, r := range h.ranks {
 		if r.out != nil {
-			r.out.bytes(b)
+			r.out.putEncoded(b)
 		}
 	}
 }
 
 // WaitForDepartures waits until every rank has left or disconnected, or until ctx is done. It returns the ranks that
 // are still connected.
-func (h *Hub) Left(ctx context.Context) (here []int) {
-	defer wake(ctx, &h.changed)()
+func (h *Hub) WaitForDepartures(ctx context.Context) (remaining []int) {
+	defer broadcastOnDone(ctx, &h.changed)()
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for {
-		here = nil
+		remaining = nil
 		for r, m := range h.ranks {
-			if !m.gone {
-				here = append(here, r)
+			if !m.isInactive {
+				remaining = append(remaining, r)
 			}
 		}
-		if here == nil || ctx.Err() != nil {
-			return here
+		if remaining == nil || ctx.Err() != nil {
+			return remaining
 		}
 		h.changed.Wait()
 	}
 }
 
 // broadcastOnDone arranges for c.Broadcast to be called when ctx is done. Calling stop cancels this.
-func wake(ctx context.Context, c *sync.Cond) (stop func() bool) {
+func broadcastOnDone(ctx context.Context, c *sync.Cond) (stop func() bool) {
 	return context.AfterFunc(ctx, func() {
 		c.L.Lock()
 		defer c.L.Unlock()
@@ -263,20 +263,20 @@ type outbox struct {
 func newOutbox(c net.Conn) *outbox {
 	o := &outbox{c: c}
 	o.changed.L = &o.mu
-	o.sending.Go(o.send)
+	o.sending.Go(o.writeLoop)
 	return o
 }
 
-func (o *outbox) put(m message) { o.bytes(m.encode()) }
+func (o *outbox) put(m message) { o.putEncoded(m.encode()) }
 
-func (o *outbox) bytes(b []byte) {
+func (o *outbox) putEncoded(b []byte) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.queue = append(o.queue, b)
 	o.changed.Broadcast()
 }
 
-func (o *outbox) send() {
+func (o *outbox) writeLoop() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for {
@@ -301,7 +301,7 @@ func (o *outbox) send() {
 
 // flush waits until all queued messages have been written, the outbox is closed, or ctx is done.
 func (o *outbox) flush(ctx context.Context) {
-	defer wake(ctx, &o.changed)()
+	defer broadcastOnDone(ctx, &o.changed)()
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for (len(o.queue) > 0 || o.writing) && !o.closed && ctx.Err() == nil {

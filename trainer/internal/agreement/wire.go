@@ -9,56 +9,56 @@ import (
 )
 
 // messageKind identifies the type of a protocol message.
-type kind uint8
+type messageKind uint8
 
 const (
-	posted  kind = 1 + iota // to the Hub: announces a call; payload: optional all-gather input
-	asked                   // to the Hub: asks which ranks have not posted the call
-	leave                   // to the Hub: this rank will make no more calls
-	agreed                  // from the Hub: all ranks have posted the call; payload: their data, if any
-	late                    // from the Hub: the reply to msgQueryMissing; payload: the ranks
-	broken                  // from the Hub: the group has failed; payload: the reason
-	unequal                 // from the Hub: the all-gather lengths differ, so post the call again with its data
-	kinds
+	msgPost         messageKind = 1 + iota // to the Hub: announces a call; payload: optional all-gather input
+	msgQueryMissing                        // to the Hub: asks which ranks have not posted the call
+	msgLeave                               // to the Hub: this rank will make no more calls
+	msgAgreed                              // from the Hub: all ranks have posted the call; payload: their data, if any
+	msgMissing                             // from the Hub: the reply to msgQueryMissing; payload: the ranks
+	msgBroken                              // from the Hub: the group has failed; payload: the reason
+	msgUnequal                             // from the Hub: the all-gather lengths differ, so post the call again with its data
+	msgKindLimit
 )
 
 // message is a protocol message between a Client and the Hub. It is encoded as a 4-byte length prefix, followed by
 // the fields in order. Integers are big-endian.
 type message struct {
-	kind    kind
-	number  uint64 // sequence number of the collective call
-	post    collective.Op
+	kind    messageKind
+	seq     uint64 // sequence number of the collective call
+	op      collective.Op
 	payload []byte
 }
 
 const (
-	head    = 4 + 1 + 8 + 4 + 4 + 8 + 8
-	maxSize = 1 << 30 // in bytes; an all-gather reply contains the data of all ranks
+	headerSize     = 4 + 1 + 8 + 4 + 4 + 8 + 8
+	maxPayloadSize = 1 << 30 // in bytes; an all-gather reply contains the data of all ranks
 )
 
 func (m message) encode() []byte {
-	b := make([]byte, 0, head+len(m.payload))
-	b = binary.BigEndian.AppendUint32(b, uint32(head-4+len(m.payload)))
+	b := make([]byte, 0, headerSize+len(m.payload))
+	b = binary.BigEndian.AppendUint32(b, uint32(headerSize-4+len(m.payload)))
 	b = append(b, byte(m.kind))
-	b = binary.BigEndian.AppendUint64(b, m.number)
-	b = binary.BigEndian.AppendUint32(b, uint32(m.post.Kind))
-	b = binary.BigEndian.AppendUint32(b, m.post.Root)
-	b = binary.BigEndian.AppendUint64(b, m.post.Length)
-	b = binary.BigEndian.AppendUint64(b, m.post.Offset)
+	b = binary.BigEndian.AppendUint64(b, m.seq)
+	b = binary.BigEndian.AppendUint32(b, uint32(m.op.Kind))
+	b = binary.BigEndian.AppendUint32(b, m.op.Root)
+	b = binary.BigEndian.AppendUint64(b, m.op.Length)
+	b = binary.BigEndian.AppendUint64(b, m.op.Offset)
 	return append(b, m.payload...)
 }
 
 // readMessage reads one message from r. It returns an error if the payload exceeds limit bytes.
-func read(r io.Reader, limit int) (m message, err error) {
-	var b [head]byte
+func readMessage(r io.Reader, limit int) (m message, err error) {
+	var b [headerSize]byte
 	if _, err := io.ReadFull(r, b[:]); err != nil {
 		return m, err
 	}
-	n := int64(binary.BigEndian.Uint32(b[:])) - (head - 4)
-	m.kind, m.number = kind(b[4]), binary.BigEndian.Uint64(b[5:])
-	m.post = collective.Op{Kind: collective.Kind(binary.BigEndian.Uint32(b[13:])), Root: binary.BigEndian.Uint32(b[17:]), Length: binary.BigEndian.Uint64(b[21:]), Offset: binary.BigEndian.Uint64(b[29:])}
+	n := int64(binary.BigEndian.Uint32(b[:])) - (headerSize - 4)
+	m.kind, m.seq = messageKind(b[4]), binary.BigEndian.Uint64(b[5:])
+	m.op = collective.Op{Kind: collective.Kind(binary.BigEndian.Uint32(b[13:])), Root: binary.BigEndian.Uint32(b[17:]), Length: binary.BigEndian.Uint64(b[21:]), Offset: binary.BigEndian.Uint64(b[29:])}
 	isValidSize := 0 <= n && n <= int64(limit)
-	isValidKind := 0 < m.kind && m.kind < kinds
+	isValidKind := 0 < m.kind && m.kind < msgKindLimit
 	if !isValidSize || !isValidKind {
 		return m, fmt.Errorf("agreement: internal error: received an invalid message header from another rank "+
 			"(kind %d, payload of %d bytes)", m.kind, n)
@@ -75,18 +75,18 @@ func read(r io.Reader, limit int) (m message, err error) {
 }
 
 // joinPayloads concatenates the ranks' all-gather data, prefixing each rank's data with its length.
-func join(all [][]byte) []byte {
+func joinPayloads(all [][]byte) []byte {
 	var b []byte
-	for _, theirs := range all {
-		b = binary.BigEndian.AppendUint32(b, uint32(len(theirs)))
-		b = append(b, theirs...)
+	for _, data := range all {
+		b = binary.BigEndian.AppendUint32(b, uint32(len(data)))
+		b = append(b, data...)
 	}
 	return b
 }
 
 // splitPayloads decodes the output of joinPayloads into one slice per rank.
-func split(b []byte, ranks int) ([][]byte, error) {
-	all := make([][]byte, ranks)
+func splitPayloads(b []byte, worldSize int) ([][]byte, error) {
+	all := make([][]byte, worldSize)
 	for rank := range all {
 		if len(b) < 4 || int64(binary.BigEndian.Uint32(b)) > int64(len(b)-4) {
 			return nil, fmt.Errorf("agreement: internal error: the all-gather data received for rank %d is truncated", rank)
@@ -97,7 +97,7 @@ func split(b []byte, ranks int) ([][]byte, error) {
 	}
 	if len(b) > 0 {
 		return nil, fmt.Errorf("agreement: internal error: received %d unexpected bytes "+
-			"after the all-gather data of %d ranks", len(b), ranks)
+			"after the all-gather data of %d ranks", len(b), worldSize)
 	}
 	return all, nil
 }

@@ -11,13 +11,13 @@ type Optimizer interface {
 	// ClaimState makes this DDP the owner of the optimizer's state. It discards another DDP's state, which may be for
 	// different parameters. It fails if the other DDP took over from this one, because the two are then sharing a
 	// stateful optimizer.
-	Take() error
+	ClaimState() error
 	// HasOtherOwner reports whether the optimizer's state is owned by another DDP.
-	Taken() bool
+	HasOtherOwner() bool
 	// PinRate returns the learning rate for step, and makes the next Update use that same value.
-	FixRate(step int) float64
+	PinRate(step int) float64
 }
 
 // NewView returns a new handle on optimizer, or nil if its concrete type is not *optim.SGD or *optim.AdamW. Package
 // optim sets this variable, which avoids an import cycle with package trainer.
-var Of = func(optimizer any) Optimizer { return nil }
+var NewView = func(optimizer any) Optimizer { return nil }

@@ -32,8 +32,8 @@ type pass struct {
 // waiter is a training or inference pass that is blocked until the model or layers that it needs are free.
 type waiter struct {
 	pass
-	wanted []any
-	answer chan error
+	resources []any
+	result    chan error
 }
 
 var (
@@ -45,14 +45,14 @@ var (
 // Begin acquires exclusive use of the model for a training or inference pass. On success, the caller must call End.
 func (h *Holder) Begin(ctx context.Context, train bool) error {
 	mu.Lock()
-	return pass{h, train}.takeAndUnlock(ctx, []any{h})
+	return pass{h, train}.acquireAndUnlock(ctx, []any{h})
 }
 
 // Claim acquires exclusive use of layers, which must be pointers, until End is called. Call it only once after Begin,
 // so that it never blocks while already holding layers.
 func (h *Holder) Claim(ctx context.Context, layers []any) error {
 	mu.Lock()
-	return owners[h].takeAndUnlock(ctx, layers)
+	return owners[h].acquireAndUnlock(ctx, layers)
 }
 
 // TryClaim acquires exclusive use of one additional layer. If another model is using the layer, it returns an error
@@ -62,10 +62,10 @@ func (h *Holder) TryClaim(layer any) error {
 	defer mu.Unlock()
 	owner, used := owners[layer]
 	if used && owner.holder != h {
-		return errShared(layer)
+		return sharedLayerError(layer)
 	}
 	if !used {
-		owners[h].own(layer)
+		owners[h].takeOwnership(layer)
 	}
 	return nil
 }
@@ -80,27 +80,27 @@ func (h *Holder) End() {
 	h.claimed = h.claimed[:0]
 	delete(owners, h)
 	waiters = slices.DeleteFunc(waiters, func(w *waiter) bool {
-		decided, err := w.try(w.wanted)
-		if decided {
-			w.answer <- err
+		done, err := w.tryAcquire(w.resources)
+		if done {
+			w.result <- err
 		}
-		return decided
+		return done
 	})
 }
 
 // acquireAndUnlock acquires all of the resources (layers or Holders) for p, waiting if necessary. The caller must
 // hold mu, which is unlocked on return.
-func (p pass) takeAndUnlock(ctx context.Context, wanted []any) error {
-	decided, err := p.try(wanted)
-	if decided {
+func (p pass) acquireAndUnlock(ctx context.Context, resources []any) error {
+	done, err := p.tryAcquire(resources)
+	if done {
 		mu.Unlock()
 		return err
 	}
-	w := &waiter{p, slices.Clone(wanted), make(chan error, 1)}
+	w := &waiter{p, slices.Clone(resources), make(chan error, 1)}
 	waiters = append(waiters, w)
 	mu.Unlock()
 	select {
-	case err := <-w.answer:
+	case err := <-w.result:
 		return err
 	case <-ctx.Done():
 	}
@@ -108,7 +108,7 @@ func (p pass) takeAndUnlock(ctx context.Context, wanted []any) error {
 	defer mu.Unlock()
 	i := slices.Index(waiters, w)
 	if i < 0 {
-		return <-w.answer // End resolved the request before it could be withdrawn
+		return <-w.result // End resolved the request before it could be withdrawn
 	}
 	waiters = slices.Delete(waiters, i, i+1)
 	return context.Cause(ctx)
@@ -116,12 +116,12 @@ func (p pass) takeAndUnlock(ctx context.Context, wanted []any) error {
 
 // tryAcquire acquires either all of the resources (layers or Holders) or none. done is false if the caller must wait
 // and retry. A conflict with a training pass that is unsafe to wait for is returned as an error.
-func (p pass) try(wanted []any) (decided bool, err error) {
+func (p pass) tryAcquire(resources []any) (done bool, err error) {
 	free := true
-	for _, thing := range wanted {
-		owner, used := owners[thing]
+	for _, resource := range resources {
+		owner, used := owners[resource]
 		if owner.train && owner.holder != p.holder {
-			return true, errShared(thing)
+			return true, sharedLayerError(resource)
 		}
 		if owner.train && p.train {
 			return true, errors.New("two goroutines are training the same model concurrently; " +
@@ -130,22 +130,22 @@ func (p pass) try(wanted []any) (decided bool, err error) {
 		free = free && !used
 	}
 	if free {
-		for _, thing := range wanted {
-			p.own(thing)
+		for _, resource := range resources {
+			p.takeOwnership(resource)
 		}
 	}
 	return free, nil
 }
 
 // takeOwnership records p as the owner of resource, which is either a layer or p.holder.
-func (p pass) own(thing any) {
-	owners[thing] = p
-	if thing != p.holder {
-		p.holder.claimed = append(p.holder.claimed, thing)
+func (p pass) takeOwnership(resource any) {
+	owners[resource] = p
+	if resource != p.holder {
+		p.holder.claimed = append(p.holder.claimed, resource)
 	}
 }
 
-func errShared(layer any) error {
+func sharedLayerError(layer any) error {
 	return fmt.Errorf("layer %T is stateful and is already in use by another model; "+
 		"create separate layers for each model and rank inside the function passed to Spawn", layer)
 }

@@ -57,11 +57,11 @@ func (o Op) matches(other Op) bool {
 // likely at fault.
 func Mismatch(ranks int, op func(rank int) Op) string {
 	first := op(0)
-	odd := 1
-	for odd < ranks && op(odd).matches(first) {
-		odd++
+	numMatching := 1
+	for numMatching < ranks && op(numMatching).matches(first) {
+		numMatching++
 	}
-	if odd >= ranks {
+	if numMatching >= ranks {
 		return ""
 	}
 	type group struct {
@@ -69,7 +69,7 @@ func Mismatch(ranks int, op func(rank int) Op) string {
 		ranks []int
 	}
 	var groups []group
-	offsets := false // whether any call differs from rank 0's only in its offset
+	showOffsets := false // whether any call differs from rank 0's only in its offset
 	for rank := range ranks {
 		o := op(rank)
 		i := slices.IndexFunc(groups, func(g group) bool { return g.matches(o) })
@@ -79,15 +79,15 @@ func Mismatch(ranks int, op func(rank int) Op) string {
 		}
 		groups[i].ranks = append(groups[i].ranks, rank)
 		o.Offset = first.Offset
-		offsets = offsets || i > 0 && o.matches(first)
+		showOffsets = showOffsets || i > 0 && o.matches(first)
 	}
 	slices.SortFunc(groups, func(x, y group) int {
 		return cmp.Or(len(x.ranks)-len(y.ranks), y.ranks[0]-x.ranks[0])
 	})
 	var calls []string
 	for _, g := range groups {
-		text := fmt.Sprintf("%s called %v", Ranks(g.ranks), g.Op)
-		if offsets {
+		text := fmt.Sprintf("%s called %v", FormatRanks(g.ranks), g.Op)
+		if showOffsets {
 			text += fmt.Sprintf(" at byte offset %d", g.Offset)
 		}
 		calls = append(calls, text)
@@ -96,7 +96,7 @@ func Mismatch(ranks int, op func(rank int) Op) string {
 }
 
 // FormatRanks formats a list of ranks for a message, as in "rank 1" or "ranks 1, 3".
-func Ranks(ranks []int) string {
+func FormatRanks(ranks []int) string {
 	list := strings.Trim(strings.ReplaceAll(fmt.Sprint(ranks), " ", ", "), "[]")
 	if len(ranks) == 1 {
 		return "rank " + list
@@ -105,9 +105,9 @@ func Ranks(ranks []int) string {
 }
 
 // FormatRanksWithVerb is like FormatRanks, but appends "has" or "have", as in "rank 1 has" or "ranks 1, 3 have".
-func RanksHave(ranks []int) string {
+func FormatRanksWithVerb(ranks []int) string {
 	if len(ranks) == 1 {
-		return Ranks(ranks) + " has"
+		return FormatRanks(ranks) + " has"
 	}
-	return Ranks(ranks) + " have"
+	return FormatRanks(ranks) + " have"
 }

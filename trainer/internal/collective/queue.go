@@ -13,7 +13,7 @@ var ErrClosed = errors.New("the process group is closed")
 // background goroutine: operations run in the goroutine that calls Wait. After the first error, all later operations
 // fail with that error.
 type Queue[C any] struct {
-	run    func(c C, number uint64) error
+	run    func(c C, seq uint64) error
 	failed chan struct{} // closed once err is set
 
 	mu       sync.Mutex
@@ -29,21 +29,21 @@ type Queue[C any] struct {
 
 // NewQueue returns an empty queue that calls run to execute each operation. seq is the operation's sequence number,
 // starting at 1.
-func NewQueue[C any](run func(c C, number uint64) error) *Queue[C] {
+func NewQueue[C any](run func(c C, seq uint64) error) *Queue[C] {
 	q := &Queue[C]{run: run, failed: make(chan struct{})}
 	q.changed.L = &q.mu
 	return q
 }
 
 // Start adds an operation to the queue and returns its sequence number, to be passed to Wait.
-func (q *Queue[C]) Start(c C) (number uint64, err error) {
+func (q *Queue[C]) Start(c C) (seq uint64, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	switch {
 	case q.closed:
 		return 0, ErrClosed
 	case q.err != nil:
-		return 0, q.report()
+		return 0, q.reportErr()
 	}
 	q.started++
 	q.waiting = append(q.waiting, c)
@@ -52,29 +52,29 @@ func (q *Queue[C]) Start(c C) (number uint64, err error) {
 
 // Wait blocks until the operation with sequence number seq completes. If no other goroutine is running operations,
 // the caller runs them. When Wait returns an error, no operation is still running.
-func (q *Queue[C]) Wait(number uint64) error {
+func (q *Queue[C]) Wait(seq uint64) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for q.finished < number && (q.err == nil || q.running) {
+	for q.finished < seq && (q.err == nil || q.running) {
 		if q.running {
 			q.changed.Wait()
 		} else {
 			q.runNext()
 		}
 	}
-	if q.finished < number {
-		return q.report()
+	if q.finished < seq {
+		return q.reportErr()
 	}
 	return nil
 }
 
 // runNext runs the oldest queued operation. The caller must hold q.mu, which is released while the operation runs.
 func (q *Queue[C]) runNext() {
-	c, number := q.waiting[0], q.finished+1
+	c, seq := q.waiting[0], q.finished+1
 	q.waiting = slices.Delete(q.waiting, 0, 1)
 	q.running = true
 	q.mu.Unlock()
-	err := q.run(c, number)
+	err := q.run(c, seq)
 	q.mu.Lock()
 	q.running = false
 	if err == nil {
@@ -110,21 +110,21 @@ func (q *Queue[C]) Failed() <-chan struct{} { return q.failed }
 func (q *Queue[C]) Err() error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.report()
+	return q.reportErr()
 }
 
 // UnreportedErr returns the queue's first error if no other call has returned it yet, and nil otherwise.
-func (q *Queue[C]) Unreported() error {
+func (q *Queue[C]) UnreportedErr() error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.reported {
 		return nil
 	}
-	return q.report()
+	return q.reportErr()
 }
 
 // reportErr returns q.err and records that a caller has seen it.
-func (q *Queue[C]) report() error {
+func (q *Queue[C]) reportErr() error {
 	q.reported = q.reported || q.err != nil
 	return q.err
 }

@@ -89,7 +89,7 @@ func TestQueueFail(t *testing.T) {
 			go func() { errs <- q.Wait(n) }()
 		}
 		synctest.Wait()
-		if q.Unreported() != nil || q.Err() != nil {
+		if q.UnreportedErr() != nil || q.Err() != nil {
 			t.Error("the queue has an error before Fail")
 		}
 		if q.Fail(nil) || !q.Fail(boom) || q.Fail(errors.New("another")) {
@@ -100,10 +100,10 @@ func TestQueueFail(t *testing.T) {
 		if len(errs) != 0 {
 			t.Error("Wait returned while an operation was running")
 		}
-		if err := q.Unreported(); err != boom {
+		if err := q.UnreportedErr(); err != boom {
 			t.Errorf("Unreported returns %v, want %v", err, boom)
 		}
-		if err := q.Unreported(); err != nil {
+		if err := q.UnreportedErr(); err != nil {
 			t.Errorf("the second Unreported returns %v, want nil", err)
 		}
 		if unfinished, first := q.Close(); unfinished != 0 || !first {
@@ -150,7 +150,7 @@ func TestQueueError(t *testing.T) {
 	if err := q.Wait(1); err != nil {
 		t.Errorf("the finished operation returns %v", err)
 	}
-	if q.Unreported() != nil {
+	if q.UnreportedErr() != nil {
 		t.Error("Unreported returns an error that a caller has seen")
 	}
 }

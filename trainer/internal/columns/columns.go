@@ -12,18 +12,18 @@ import (
 // Require returns an error unless b has the named column. The error mentions setting, a description of the struct
 // field that selects the column. The description should name the struct type, because the user may only have a
 // backend.Classifier, which has no fields.
-func Require(b *batch.Batch, name, field string) error {
+func Require(b *batch.Batch, name, setting string) error {
 	for _, f := range b.Layout.Fields() {
 		if f.Name == name {
 			return nil
 		}
 	}
 	return fmt.Errorf("the batch has no column %q (available columns: %v); "+
-		"rename the intended column to %q, or put its name in %s", name, b.Layout.Fields(), name, field)
+		"rename the intended column to %q, or put its name in %s", name, b.Layout.Fields(), name, setting)
 }
 
 // IsDenseNumeric reports whether f describes a fixed-shape column whose type batch.Append can convert.
-func Numeric(f batch.Field) bool {
+func IsDenseNumeric(f batch.Field) bool {
 	return !f.Ragged() && f.Type != batch.Float16 && f.Type != batch.BFloat16
 }
 
@@ -32,7 +32,7 @@ func Numeric(f batch.Field) bool {
 //
 // b.Nulls also lists nulls that Options.Fill or a transform has replaced. A nonzero value must be a deliberate
 // replacement, so it is accepted.
-func RefuseNulls[T int | float64](b *batch.Batch, name string, values []T, width int) error {
+func RejectNulls[T int | float64](b *batch.Batch, name string, values []T, width int) error {
 	nulls := b.Nulls[name]
 	for row, null := range nulls[:min(len(nulls), b.Rows())] {
 		for i, v := range values[row*width:][:width] {
@@ -53,7 +53,7 @@ type BooleanCheck struct{ warned bool }
 
 // WarnIfBoolean logs a one-time warning if the named uint8 column of b contains booleans. Models must call it when
 // they divide the column by 255.
-func (c *BooleanCheck) BeforeScaling(b *batch.Batch, name string) {
+func (c *BooleanCheck) WarnIfBoolean(b *batch.Batch, name string) {
 	hasBooleans := b.Kinds[name] == "bool" || b.Layout.IsBool(name) || slices.Contains(b.Traits.Booleans, name)
 	if c.warned || !hasBooleans {
 		return

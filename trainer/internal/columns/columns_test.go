@@ -12,11 +12,11 @@ func TestRefuseNullsInWideRows(t *testing.T) {
 	b := &batch.Batch{Step: batch.Step{Samples: []int{7, 8}}}
 	b.SetNull("target", 1, batch.Null{Values: []bool{false, false, true}})
 
-	err := RefuseNulls(b, "target", []float64{1, 2, 3, 4, 5, 0}, 3)
+	err := RejectNulls(b, "target", []float64{1, 2, 3, 4, 5, 0}, 3)
 	if err == nil || !strings.Contains(err.Error(), "null in sample 8") {
 		t.Errorf("a null that counts as 0: %v", err)
 	}
-	if err := RefuseNulls(b, "target", []float64{0, 0, 0, 0, 0, 6}, 3); err != nil {
+	if err := RejectNulls(b, "target", []float64{0, 0, 0, 0, 0, 6}, 3); err != nil {
 		t.Errorf("a filled null among real zeros: %v", err)
 	}
 }

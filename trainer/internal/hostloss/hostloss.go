@@ -13,7 +13,7 @@ func Call(b *batch.Batch, slab []byte, dy []float32, scale float64, loss func(*b
 	if b.Rows() == 0 {
 		return 0, nil
 	}
-	host, err := withoutPadding(b, slab)
+	host, err := stripPadding(b, slab)
 	if err != nil {
 		return 0, err
 	}
@@ -30,11 +30,11 @@ func Call(b *batch.Batch, slab []byte, dy []float32, scale float64, loss func(*b
 
 // stripPadding returns a batch that contains only the non-padding rows of b. slab holds b's data in host memory; it
 // is copied only if b has padding.
-func withoutPadding(b *batch.Batch, slab []byte) (*batch.Batch, error) {
+func stripPadding(b *batch.Batch, slab []byte) (*batch.Batch, error) {
 	rows := b.Rows()
 	host := &batch.Batch{
 		Step: b.Step, Layout: b.Layout, Slab: slab,
-		Sources: first(b.Sources, rows), Origins: first(b.Origins, rows),
+		Sources: truncate(b.Sources, rows), Origins: truncate(b.Origins, rows),
 		Dropped: b.Dropped, Nulls: b.Nulls, Kinds: b.Kinds, Traits: b.Traits,
 	}
 	if b.Padded == 0 {
@@ -46,7 +46,7 @@ func withoutPadding(b *batch.Batch, slab []byte) (*batch.Batch, error) {
 	}
 	host.Nulls = make(map[string][]batch.Null, len(b.Nulls))
 	for name, nulls := range b.Nulls {
-		host.Nulls[name] = first(nulls, rows)
+		host.Nulls[name] = truncate(nulls, rows)
 	}
 	columns := make([]batch.Column, len(b.Layout.Fields()))
 	for i := range columns {
@@ -69,4 +69,4 @@ func withoutPadding(b *batch.Batch, slab []byte) (*batch.Batch, error) {
 }
 
 // truncate returns the first n elements of s, or all of s if it is shorter.
-func first[T any](s []T, n int) []T { return s[:min(len(s), n)] }
+func truncate[T any](s []T, n int) []T { return s[:min(len(s), n)] }

@@ -13,11 +13,11 @@ import (
 // The cases in this file check that all ranks get the same, helpful error.
 
 // checkErrorContains returns an error unless err is non-nil and its message contains all of the substrings.
-func contains(err error, texts ...string) error {
+func checkErrorContains(err error, substrings ...string) error {
 	if err == nil {
-		return fmt.Errorf("got no error, want an error that contains %q", texts)
+		return fmt.Errorf("got no error, want an error that contains %q", substrings)
 	}
-	for _, text := range texts {
+	for _, text := range substrings {
 		if !strings.Contains(err.Error(), text) {
 			return fmt.Errorf("the error does not contain %q: %w", text, err)
 		}
@@ -26,7 +26,7 @@ func contains(err error, texts ...string) error {
 }
 
 // formatRanks formats a list of ranks as in error messages: "rank 1" or "ranks 1, 3".
-func ranks(list []int) string {
+func formatRanks(list []int) string {
 	if len(list) == 1 {
 		return fmt.Sprintf("rank %d", list[0])
 	}
@@ -34,21 +34,21 @@ func ranks(list []int) string {
 }
 
 // formatRanksExcept formats all ranks in g other than the excluded one, as in "ranks 0, 2".
-func allBut(g Group, who int) string {
+func formatRanksExcept(g Group, excluded int) string {
 	var others []int
 	for rank := range g.Size() {
-		if rank != who {
+		if rank != excluded {
 			others = append(others, rank)
 		}
 	}
-	return ranks(others)
+	return formatRanks(others)
 }
 
 // awaitFailure waits until the group fails. It checks that the error contains all of the substrings, and that later
 // collective calls return the same error.
-func awaitFailure(ctx context.Context, g Group, texts ...string) error {
+func awaitFailure(ctx context.Context, g Group, substrings ...string) error {
 	<-g.Failed()
-	if err := contains(g.Err(), texts...); err != nil {
+	if err := checkErrorContains(g.Err(), substrings...); err != nil {
 		return err
 	}
 	v, err := g.Alloc(0)
@@ -66,7 +66,7 @@ func awaitFailure(ctx context.Context, g Group, texts ...string) error {
 }
 
 // testClosePending checks that all ranks get an error if rank 0 closes the group while an all-reduce is pending.
-func closePending(ctx context.Context, g Group) error {
+func testClosePending(ctx context.Context, g Group) error {
 	if g.Rank() != 0 {
 		return awaitFailure(ctx, g, "rank 0", "pending")
 	}
@@ -78,87 +78,87 @@ func closePending(ctx context.Context, g Group) error {
 	if err != nil {
 		return err
 	}
-	if err := contains(g.Close(), "pending"); err != nil {
+	if err := checkErrorContains(g.Close(), "pending"); err != nil {
 		return err
 	}
-	return contains(wait(), "pending")
+	return checkErrorContains(wait(), "pending")
 }
 
-func differentCalls(ctx context.Context, g Group) error {
-	return mismatch(ctx, g, func(v trainer.Floats, odd bool) error {
-		if odd {
+func testBroadcastReduceMismatch(ctx context.Context, g Group) error {
+	return testMismatch(ctx, g, func(v trainer.Floats, isOutlier bool) error {
+		if isOutlier {
 			return g.Broadcast(ctx, v.Slice(0, 50), 0)
 		}
-		return reduce(ctx, g, v)
+		return allReduceAndWait(ctx, g, v)
 	}, "broadcast of 50 values", "all-reduce", "100 values")
 }
 
-func gatherMeetsReduce(ctx context.Context, g Group) error {
-	return mismatch(ctx, g, func(v trainer.Floats, odd bool) error {
-		if odd {
+func testGatherReduceMismatch(ctx context.Context, g Group) error {
+	return testMismatch(ctx, g, func(v trainer.Floats, isOutlier bool) error {
+		if isOutlier {
 			_, err := g.AllGather(ctx, make([]byte, 7))
 			return err
 		}
-		return reduce(ctx, g, v)
+		return allReduceAndWait(ctx, g, v)
 	}, "all-gather of 7 bytes", "all-reduce", "100 values")
 }
 
-func differentLengths(ctx context.Context, g Group) error {
-	return mismatch(ctx, g, func(v trainer.Floats, odd bool) error {
-		if odd {
+func testLengthMismatch(ctx context.Context, g Group) error {
+	return testMismatch(ctx, g, func(v trainer.Floats, isOutlier bool) error {
+		if isOutlier {
 			v = v.Slice(0, 99)
 		}
-		return reduce(ctx, g, v)
+		return allReduceAndWait(ctx, g, v)
 	}, "100 values", "99 values")
 }
 
-func differentRoots(ctx context.Context, g Group) error {
-	return mismatch(ctx, g, func(v trainer.Floats, odd bool) error {
-		if odd {
+func testRootMismatch(ctx context.Context, g Group) error {
+	return testMismatch(ctx, g, func(v trainer.Floats, isOutlier bool) error {
+		if isOutlier {
 			return g.Broadcast(ctx, v, g.Size()-1)
 		}
 		return g.Broadcast(ctx, v, 0)
 	}, "from rank 0", fmt.Sprintf("from rank %d", g.Size()-1))
 }
 
-func differentOffsets(ctx context.Context, g Group) error {
-	return mismatch(ctx, g, func(v trainer.Floats, odd bool) error {
-		if odd {
-			return reduce(ctx, g, v.Slice(10, 60))
+func testOffsetMismatch(ctx context.Context, g Group) error {
+	return testMismatch(ctx, g, func(v trainer.Floats, isOutlier bool) error {
+		if isOutlier {
+			return allReduceAndWait(ctx, g, v.Slice(10, 60))
 		}
-		return reduce(ctx, g, v.Slice(20, 70))
+		return allReduceAndWait(ctx, g, v.Slice(20, 70))
 	}, "50 values", "Alloc")
 }
 
 // testMismatch runs a valid all-reduce followed by secondCall, with isOutlier set on the last rank only. It checks
 // that secondCall fails with a mismatch error that contains all of the substrings.
-func mismatch(ctx context.Context, g Group, second func(v trainer.Floats, odd bool) error, texts ...string) error {
+func testMismatch(ctx context.Context, g Group, secondCall func(v trainer.Floats, isOutlier bool) error, substrings ...string) error {
 	v, err := g.Alloc(100)
 	if err != nil {
 		return err
 	}
-	if err := reduce(ctx, g, v); err != nil {
+	if err := allReduceAndWait(ctx, g, v); err != nil {
 		return err
 	}
 	lastRank := g.Size() - 1
-	return checkMismatch(g, lastRank, second(v, g.Rank() == lastRank), func() error { return second(v, false) }, texts...)
+	return checkMismatch(g, lastRank, secondCall(v, g.Rank() == lastRank), func() error { return secondCall(v, false) }, substrings...)
 }
 
 // checkMismatch checks that err reports a mismatch between outlierRank and the other ranks at collective call 2, and
 // contains all of the substrings. It also checks that nextCall fails with the same error.
-func checkMismatch(g Group, odd int, err error, next func() error, texts ...string) error {
-	texts = append(texts, ranks([]int{odd})+" called", allBut(g, odd)+" called", "call 2:")
-	if wrong := contains(err, texts...); wrong != nil {
+func checkMismatch(g Group, outlierRank int, err error, nextCall func() error, substrings ...string) error {
+	substrings = append(substrings, formatRanks([]int{outlierRank})+" called", formatRanksExcept(g, outlierRank)+" called", "call 2:")
+	if wrong := checkErrorContains(err, substrings...); wrong != nil {
 		return wrong
 	}
-	if again := next(); again == nil || again.Error() != err.Error() {
+	if again := nextCall(); again == nil || again.Error() != err.Error() {
 		return fmt.Errorf("the call after a collective mismatch returned %v, want %w", again, err)
 	}
 	return nil
 }
 
 // testSkippedCall checks that a mismatch is reported if faultyRank skips the second of three collective calls.
-func skipCall(ctx context.Context, g Group, who int) error {
+func testSkippedCall(ctx context.Context, g Group, faultyRank int) error {
 	v, err := g.Alloc(100)
 	if err != nil {
 		return err
@@ -170,45 +170,45 @@ func skipCall(ctx context.Context, g Group, who int) error {
 		_, err := g.AllGather(ctx, make([]byte, 5))
 		return err
 	}
-	if g.Rank() == who {
+	if g.Rank() == faultyRank {
 		err = third()
 	} else {
-		err = reduce(ctx, g, v)
+		err = allReduceAndWait(ctx, g, v)
 	}
-	return checkMismatch(g, who, err, third, "all-gather of 5 bytes", "all-reduce of 100 values", "call 1 was broadcast of 7 values")
+	return checkMismatch(g, faultyRank, err, third, "all-gather of 5 bytes", "all-reduce of 100 values", "call 1 was broadcast of 7 values")
 }
 
 // testExtraCall checks that faultyRank gets an error if it makes an extra collective call while the other ranks leave
 // the group.
-func extraCall(ctx context.Context, g Group, who int) error {
+func testExtraCall(ctx context.Context, g Group, faultyRank int) error {
 	if err := trainer.Barrier(ctx, g); err != nil {
 		return err
 	}
-	if g.Rank() != who {
+	if g.Rank() != faultyRank {
 		return nil
 	}
 	_, err := g.AllGather(ctx, make([]byte, 9))
-	return contains(err, "all-gather of 9 bytes", "call 2", "left")
+	return checkErrorContains(err, "all-gather of 9 bytes", "call 2", "left")
 }
 
 // testEarlyExit checks that an all-reduce fails with an error naming faultyRank if that rank leaves the group early.
-func leaveEarly(ctx context.Context, g Group, who int) error {
+func testEarlyExit(ctx context.Context, g Group, faultyRank int) error {
 	if err := trainer.Barrier(ctx, g); err != nil {
 		return err
 	}
-	if g.Rank() == who {
+	if g.Rank() == faultyRank {
 		return nil
 	}
 	v, err := g.Alloc(1000)
 	if err != nil {
 		return err
 	}
-	return contains(reduce(ctx, g, v), fmt.Sprintf("rank %d has left", who))
+	return checkErrorContains(allReduceAndWait(ctx, g, v), fmt.Sprintf("rank %d has left", faultyRank))
 }
 
 // testRankFailure makes faultyRank fail while several all-reduces are in flight, and checks that the other ranks
 // receive its error.
-func failRank(ctx context.Context, g Group, who int) error {
+func testRankFailure(ctx context.Context, g Group, faultyRank int) error {
 	v, err := g.Alloc(1 << 20)
 	if err != nil {
 		return err
@@ -217,11 +217,11 @@ func failRank(ctx context.Context, g Group, who int) error {
 	for range 5 {
 		wait, err := g.AllReduce(ctx, v)
 		if err != nil {
-			return contains(err, fmt.Sprintf("rank %d", who), ErrExpected.Error())
+			return checkErrorContains(err, fmt.Sprintf("rank %d", faultyRank), ErrExpected.Error())
 		}
 		waits = append(waits, wait)
 	}
-	if g.Rank() == who {
+	if g.Rank() == faultyRank {
 		return errors.Join(waits[0](), ErrExpected)
 	}
 	if err := waits[0](); err != nil {
@@ -230,12 +230,12 @@ func failRank(ctx context.Context, g Group, who int) error {
 	if _, err := g.AllGather(ctx, nil); err == nil {
 		return errors.New("AllGather succeeded although a rank had failed")
 	}
-	return awaitFailure(ctx, g, fmt.Sprintf("rank %d", who), ErrExpected.Error())
+	return awaitFailure(ctx, g, fmt.Sprintf("rank %d", faultyRank), ErrExpected.Error())
 }
 
 // testDeadline checks that the group fails on all ranks if rank 0's context expires while it is waiting for the other
 // ranks.
-func deadline(ctx context.Context, g Group) error {
+func testDeadline(ctx context.Context, g Group) error {
 	if err := trainer.Barrier(ctx, g); err != nil {
 		return err
 	}
@@ -248,13 +248,13 @@ func deadline(ctx context.Context, g Group) error {
 	if !errors.Is(err, context.DeadlineExceeded) {
 		return fmt.Errorf("AllGather returned %v, want %w", err, context.DeadlineExceeded)
 	}
-	if err := contains(err, allBut(g, 0), "call 2", "not arrived"); err != nil {
+	if err := checkErrorContains(err, formatRanksExcept(g, 0), "call 2", "not arrived"); err != nil {
 		return err
 	}
 	return awaitFailure(ctx, g, "deadline exceeded")
 }
 
-func cancelled(ctx context.Context, g Group) error {
+func testCancellation(ctx context.Context, g Group) error {
 	if g.Rank() != 0 {
 		return awaitFailure(ctx, g, "rank 0", "stopped by the user")
 	}
@@ -269,5 +269,5 @@ func cancelled(ctx context.Context, g Group) error {
 		return err
 	}
 	cancel(errors.New("stopped by the user"))
-	return contains(wait(), "stopped by the user", allBut(g, 0))
+	return checkErrorContains(wait(), "stopped by the user", formatRanksExcept(g, 0))
 }

@@ -25,9 +25,9 @@ type Group interface {
 
 // Unordered marks g as a group that does not sum values in rank order. A [Case] that
 // receives the result uses values whose sum is the same in any order.
-func Unordered(g Group) Group { return unordered{g} }
+func Unordered(g Group) Group { return unorderedGroup{g} }
 
-type unordered struct{ Group }
+type unorderedGroup struct{ Group }
 
 // Case is a test that runs on every rank of a group.
 type Case struct {
@@ -74,37 +74,37 @@ func Cases() []Case {
 	first := func(Group) int { return 0 }
 	last := func(g Group) int { return g.Size() - 1 }
 	return []Case{
-		{"Alloc", 1, alloc},
-		{"AllReduce", 1, allReduce},
-		{"AllReduce overlaps with other calls", 1, overlap},
-		{"AllReduce of one vector several times", 1, repeat},
-		{"Broadcast", 1, broadcast},
-		{"AllGather", 1, allGather},
-		{"AllGather of equal lengths", 1, allGatherEqual},
-		{"AllGather is a barrier", 1, barrier},
-		{"two models share the group", 1, twoModels},
-		{"invalid arguments", 1, invalidArguments},
-		{"Close", 1, closeGroup},
-		{"Close with a pending call", 2, closePending},
-		{"Broadcast meets AllReduce", 2, differentCalls},
-		{"AllGather meets AllReduce", 2, gatherMeetsReduce},
-		{"lengths differ", 2, differentLengths},
-		{"roots differ", 2, differentRoots},
-		{"offsets differ", 2, differentOffsets},
-		{"rank 0 skips a call", 2, on(first, skipCall)},
-		{"the last rank skips a call", 2, on(last, skipCall)},
-		{"rank 0 makes an extra call", 2, on(first, extraCall)},
-		{"the last rank makes an extra call", 2, on(last, extraCall)},
-		{"rank 0 leaves early", 2, on(first, leaveEarly)},
-		{"the last rank leaves early", 2, on(last, leaveEarly)},
-		{"rank 0 fails", 2, on(first, failRank)},
-		{"the last rank fails", 2, on(last, failRank)},
-		{"a deadline passes", 2, deadline},
-		{"a context is cancelled", 2, cancelled},
+		{"Alloc", 1, testAlloc},
+		{"AllReduce", 1, testAllReduce},
+		{"AllReduce overlaps with other calls", 1, testOverlappingCalls},
+		{"AllReduce of one vector several times", 1, testRepeatedAllReduce},
+		{"Broadcast", 1, testBroadcast},
+		{"AllGather", 1, testAllGather},
+		{"AllGather of equal lengths", 1, testAllGatherEqual},
+		{"AllGather is a barrier", 1, testBarrier},
+		{"two models share the group", 1, testTwoModels},
+		{"invalid arguments", 1, testInvalidArguments},
+		{"Close", 1, testClose},
+		{"Close with a pending call", 2, testClosePending},
+		{"Broadcast meets AllReduce", 2, testBroadcastReduceMismatch},
+		{"AllGather meets AllReduce", 2, testGatherReduceMismatch},
+		{"lengths differ", 2, testLengthMismatch},
+		{"roots differ", 2, testRootMismatch},
+		{"offsets differ", 2, testOffsetMismatch},
+		{"rank 0 skips a call", 2, withFaultyRank(first, testSkippedCall)},
+		{"the last rank skips a call", 2, withFaultyRank(last, testSkippedCall)},
+		{"rank 0 makes an extra call", 2, withFaultyRank(first, testExtraCall)},
+		{"the last rank makes an extra call", 2, withFaultyRank(last, testExtraCall)},
+		{"rank 0 leaves early", 2, withFaultyRank(first, testEarlyExit)},
+		{"the last rank leaves early", 2, withFaultyRank(last, testEarlyExit)},
+		{"rank 0 fails", 2, withFaultyRank(first, testRankFailure)},
+		{"the last rank fails", 2, withFaultyRank(last, testRankFailure)},
+		{"a deadline passes", 2, testDeadline},
+		{"a context is cancelled", 2, testCancellation},
 	}
 }
 
 // withFaultyRank adapts test for use as a Case.Rank function. chooseRank selects the rank that will misbehave.
-func on(who func(Group) int, f func(ctx context.Context, g Group, faultyRank int) error) func(context.Context, Group) error {
-	return func(ctx context.Context, g Group) error { return f(ctx, g, who(g)) }
+func withFaultyRank(chooseRank func(Group) int, test func(ctx context.Context, g Group, faultyRank int) error) func(context.Context, Group) error {
+	return func(ctx context.Context, g Group) error { return test(ctx, g, chooseRank(g)) }
 }

@@ -20,48 +20,48 @@ import (
 // inputValue returns element i of the pseudorandom test vector for the given rank and seed. The values have mixed
 // signs and magnitudes from 2^-20 to 2^20, so their sum depends on the order of addition. If g is [Unordered], they
 // are small integers instead.
-func value(g Group, rank, number, i int) float32 {
-	x := uint64(rank+1)<<56 ^ uint64(number+1)<<40 ^ uint64(i)
+func inputValue(g Group, rank, seed, i int) float32 {
+	x := uint64(rank+1)<<56 ^ uint64(seed+1)<<40 ^ uint64(i)
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9 // the finalizer of SplitMix64
 	x = (x ^ x>>27) * 0x94d049bb133111eb
 	x ^= x >> 31
-	if _, ok := g.(unordered); ok {
+	if _, ok := g.(unorderedGroup); ok {
 		return float32(int(x%2001) - 1000)
 	}
 	exponent := 107 + uint32(x>>32)%41
 	return math.Float32frombits(uint32(x)&0x807fffff | exponent<<23)
 }
 
-func values(g Group, rank, number, n int) []float32 {
+func inputValues(g Group, rank, seed, n int) []float32 {
 	v := make([]float32, n)
 	for i := range v {
-		v[i] = value(g, rank, number, i)
+		v[i] = inputValue(g, rank, seed, i)
 	}
 	return v
 }
 
 // expectedSums returns the expected result of all-reducing the n-element test vectors generated from seed.
-func sums(g Group, number, n int) []float32 {
-	sum := values(g, 0, number, n)
+func expectedSums(g Group, seed, n int) []float32 {
+	sum := inputValues(g, 0, seed, n)
 	for rank := 1; rank < g.Size(); rank++ {
 		for i := range sum {
-			sum[i] += value(g, rank, number, i)
+			sum[i] += inputValue(g, rank, seed, i)
 		}
 	}
 	return sum
 }
 
 // allocValues allocates n values from g and fills them with this rank's test vector for seed.
-func allocValues(g Group, number, n int) (trainer.Floats, error) {
+func allocValues(g Group, seed, n int) (trainer.Floats, error) {
 	v, err := g.Alloc(n)
 	if err == nil {
-		err = v.Write(values(g, g.Rank(), number, n))
+		err = v.Write(inputValues(g, g.Rank(), seed, n))
 	}
 	return v, err
 }
 
 // checkEqual returns an error unless v is bitwise identical to want.
-func equal(v trainer.Floats, want []float32) error {
+func checkEqual(v trainer.Floats, want []float32) error {
 	got := make([]float32, v.Len())
 	if err := v.Read(got); err != nil {
 		return err
@@ -77,7 +77,7 @@ func equal(v trainer.Floats, want []float32) error {
 	return nil
 }
 
-func reduce(ctx context.Context, g Group, v trainer.Floats) error {
+func allReduceAndWait(ctx context.Context, g Group, v trainer.Floats) error {
 	wait, err := g.AllReduce(ctx, v)
 	if err != nil {
 		return err
@@ -85,16 +85,16 @@ func reduce(ctx context.Context, g Group, v trainer.Floats) error {
 	return wait()
 }
 
-func alloc(ctx context.Context, g Group) error {
+func testAlloc(ctx context.Context, g Group) error {
 	for _, n := range []int{0, 1, 3, 16, 1000, 100_000} {
 		v, err := g.Alloc(n)
 		if err != nil {
 			return err
 		}
-		if err := equal(v, make([]float32, n)); err != nil {
+		if err := checkEqual(v, make([]float32, n)); err != nil {
 			return fmt.Errorf("newly allocated memory is not zeroed: %w", err)
 		}
-		if err := v.Write(values(g, 0, 0, n)); err != nil { // if the next allocation overlaps this one, it will not be zeroed
+		if err := v.Write(inputValues(g, 0, 0, n)); err != nil { // if the next allocation overlaps this one, it will not be zeroed
 			return err
 		}
 		if len(v.Host) > 0 {
@@ -111,7 +111,7 @@ func alloc(ctx context.Context, g Group) error {
 	return trainer.Barrier(ctx, g)
 }
 
-func allReduce(ctx context.Context, g Group) error {
+func testAllReduce(ctx context.Context, g Group) error {
 	memory, err := g.Alloc(1<<20 + 200)
 	if err != nil {
 		return err
@@ -121,7 +121,7 @@ func allReduce(ctx context.Context, g Group) error {
 		sizes = append(sizes, n)
 	}
 	for number, n := range append(sizes, 4095, 1<<20+1) {
-		if err := allReduceOf(ctx, g, memory.Slice(number, number+n+2*margin), number); err != nil {
+		if err := checkAllReduce(ctx, g, memory.Slice(number, number+n+2*guardLen), number); err != nil {
 			return fmt.Errorf("AllReduce of %d values: %w", n, err)
 		}
 	}
@@ -129,18 +129,18 @@ func allReduce(ctx context.Context, g Group) error {
 }
 
 // guardLen is the number of guard values placed on each side of a test vector to detect out-of-bounds writes.
-const margin = 5
+const guardLen = 5
 
 // checkAllReduce fills buf with a test vector surrounded by guard values, and all-reduces the vector. It checks that
 // rank 0 has the expected sums, and that all ranks have bitwise identical results.
-func allReduceOf(ctx context.Context, g Group, all trainer.Floats, number int) error {
-	n := all.Len() - 2*margin
-	mine := make([]float32, all.Len())
-	copy(mine[margin:], values(g, g.Rank(), number, n))
-	if err := all.Write(mine); err != nil {
+func checkAllReduce(ctx context.Context, g Group, buf trainer.Floats, seed int) error {
+	n := buf.Len() - 2*guardLen
+	mine := make([]float32, buf.Len())
+	copy(mine[guardLen:], inputValues(g, g.Rank(), seed, n))
+	if err := buf.Write(mine); err != nil {
 		return err
 	}
-	wait, err := g.AllReduce(ctx, all.Slice(margin, margin+n))
+	wait, err := g.AllReduce(ctx, buf.Slice(guardLen, guardLen+n))
 	if err != nil {
 		return err
 	}
@@ -148,13 +148,13 @@ func allReduceOf(ctx context.Context, g Group, all trainer.Floats, number int) e
 		return err
 	}
 	if g.Rank() == 0 {
-		want := make([]float32, all.Len())
-		copy(want[margin:], sums(g, number, n))
-		if err := equal(all, want); err != nil {
+		want := make([]float32, buf.Len())
+		copy(want[guardLen:], expectedSums(g, seed, n))
+		if err := checkEqual(buf, want); err != nil {
 			return err
 		}
 	}
-	if err := all.Read(mine); err != nil {
+	if err := buf.Read(mine); err != nil {
 		return err
 	}
 	hash := uint64(14695981039346656037) // FNV-1a over 32-bit words instead of bytes
@@ -170,7 +170,7 @@ func allReduceOf(ctx context.Context, g Group, all trainer.Floats, number int) e
 
 // testOverlappingCalls starts many all-reduces with other collective calls in between, waits for them in reverse
 // order, and checks all results.
-func overlap(ctx context.Context, g Group) error {
+func testOverlappingCalls(ctx context.Context, g Group) error {
 	const n = 9
 	var vectors []trainer.Floats
 	var waits []func() error
@@ -207,22 +207,22 @@ func overlap(ctx context.Context, g Group) error {
 		if err := waits[k](); err != nil {
 			return err
 		}
-		if err := equal(vectors[k], sums(g, k, 1000*k)); err != nil {
+		if err := checkEqual(vectors[k], expectedSums(g, k, 1000*k)); err != nil {
 			return fmt.Errorf("incorrect result from AllReduce call %d: %w", k, err)
 		}
 	}
-	return equal(last, values(g, g.Size()-1, n, 100))
+	return checkEqual(last, inputValues(g, g.Size()-1, n, 100))
 }
 
 // testRepeatedAllReduce starts three all-reduces on the same vector, and checks that each operates on the result of
 // the previous one.
-func repeat(ctx context.Context, g Group) error {
+func testRepeatedAllReduce(ctx context.Context, g Group) error {
 	const n = 3000
 	v, err := allocValues(g, 0, n)
 	if err != nil {
 		return err
 	}
-	want := sums(g, 0, n)
+	want := expectedSums(g, 0, n)
 	var wait func() error
 	for k := range 3 {
 		if wait, err = g.AllReduce(ctx, v); err != nil {
@@ -239,20 +239,20 @@ func repeat(ctx context.Context, g Group) error {
 	if err := wait(); err != nil {
 		return err
 	}
-	return equal(v, want)
+	return checkEqual(v, want)
 }
 
-func broadcast(ctx context.Context, g Group) error {
+func testBroadcast(ctx context.Context, g Group) error {
 	for root := range g.Size() {
-		for number, n := range []int{0, 1, 7, 100_001} {
-			v, err := allocValues(g, number, n)
+		for seed, n := range []int{0, 1, 7, 100_001} {
+			v, err := allocValues(g, seed, n)
 			if err != nil {
 				return err
 			}
 			if err := g.Broadcast(ctx, v, root); err != nil {
 				return err
 			}
-			if err := equal(v, values(g, root, number, n)); err != nil {
+			if err := checkEqual(v, inputValues(g, root, seed, n)); err != nil {
 				return fmt.Errorf("incorrect result after a broadcast from rank %d: %w", root, err)
 			}
 		}
@@ -261,19 +261,19 @@ func broadcast(ctx context.Context, g Group) error {
 }
 
 // testAllGather tests AllGather with inputs whose length differs between ranks.
-func allGather(ctx context.Context, g Group) error {
-	return allGatherOf(ctx, g, func(rank, n int) int { return n * (rank + 1) / g.Size() })
+func testAllGather(ctx context.Context, g Group) error {
+	return checkAllGather(ctx, g, func(rank, n int) int { return n * (rank + 1) / g.Size() })
 }
 
 // testAllGatherEqual tests AllGather with inputs of the same length on all ranks, for which a group may use a
 // different code path.
-func allGatherEqual(ctx context.Context, g Group) error {
-	return allGatherOf(ctx, g, func(_, n int) int { return n })
+func testAllGatherEqual(ctx context.Context, g Group) error {
+	return checkAllGather(ctx, g, func(_, n int) int { return n })
 }
 
 // checkAllGather runs and verifies all-gathers for a range of sizes. For size n, each rank contributes length(rank,
 // n) bytes.
-func allGatherOf(ctx context.Context, g Group, length func(rank, n int) int) error {
+func checkAllGather(ctx context.Context, g Group, length func(rank, n int) int) error {
 	data := func(rank, k, n int) []byte {
 		b := make([]byte, length(rank, n))
 		for i := range b {
@@ -301,7 +301,7 @@ func allGatherOf(ctx context.Context, g Group, length func(rank, n int) int) err
 }
 
 // testBarrier checks that AllGather does not return on any rank until every rank has called it.
-func barrier(ctx context.Context, g Group) error {
+func testBarrier(ctx context.Context, g Group) error {
 	for late := range g.Size() {
 		if g.Rank() == late {
 			<-time.After(5 * time.Millisecond)
@@ -326,7 +326,7 @@ func barrier(ctx context.Context, g Group) error {
 }
 
 // testTwoModels checks that the all-reduces of two models with separate buffers can be interleaved.
-func twoModels(ctx context.Context, g Group) error {
+func testTwoModels(ctx context.Context, g Group) error {
 	const n = 1000
 	var models [2]trainer.Floats
 	for m := range models {
@@ -340,7 +340,7 @@ func twoModels(ctx context.Context, g Group) error {
 		for i := range 4 { // both halves of both models, in a changing order
 			m, half := (i+k)%2, i/2
 			part := models[m].Slice(n*half, n*half+n)
-			if err := part.Write(values(g, g.Rank(), 4*k+2*m+half, n)); err != nil {
+			if err := part.Write(inputValues(g, g.Rank(), 4*k+2*m+half, n)); err != nil {
 				return err
 			}
 			wait, err := g.AllReduce(ctx, part)
@@ -355,8 +355,8 @@ func twoModels(ctx context.Context, g Group) error {
 			}
 		}
 		for m, v := range models {
-			want := append(sums(g, 4*k+2*m, n), sums(g, 4*k+2*m+1, n)...)
-			if err := equal(v, want); err != nil {
+			want := append(expectedSums(g, 4*k+2*m, n), expectedSums(g, 4*k+2*m+1, n)...)
+			if err := checkEqual(v, want); err != nil {
 				return fmt.Errorf("incorrect all-reduce result for model %d in round %d: %w", m, k, err)
 			}
 		}
@@ -366,7 +366,7 @@ func twoModels(ctx context.Context, g Group) error {
 
 // testInvalidArguments checks that Broadcast rejects an invalid root rank, and that the group remains usable
 // afterwards.
-func invalidArguments(ctx context.Context, g Group) error {
+func testInvalidArguments(ctx context.Context, g Group) error {
 	v, err := allocValues(g, 0, 10)
 	if err != nil {
 		return err
@@ -376,10 +376,10 @@ func invalidArguments(ctx context.Context, g Group) error {
 			return fmt.Errorf("broadcast from invalid rank %d (world size %d) succeeded, want an error", root, g.Size())
 		}
 	}
-	return reduce(ctx, g, v)
+	return allReduceAndWait(ctx, g, v)
 }
 
-func closeGroup(ctx context.Context, g Group) error {
+func testClose(ctx context.Context, g Group) error {
 	v, err := allocValues(g, 0, 10)
 	if err != nil {
 		return err
@@ -396,7 +396,7 @@ func closeGroup(ctx context.Context, g Group) error {
 		return fmt.Errorf("the second call to Close failed: %w", err)
 	}
 	// Host memory stays valid. Device memory may return an error.
-	if err := equal(v, values(g, 0, 0, 10)); err != nil && v.Device() == nil {
+	if err := checkEqual(v, inputValues(g, 0, 0, 10)); err != nil && v.Device() == nil {
 		return fmt.Errorf("host memory was not preserved after Close: %w", err)
 	}
 	_, allocErr := g.Alloc(1)

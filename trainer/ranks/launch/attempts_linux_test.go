@@ -262,9 +262,9 @@ func TestInterruptedTogether(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(t.Context())
 	cancel(errors.New("interrupt signal received")) // like signal.NotifyContext
 	for range 100 {
-		r := &run{cfg: Config{Nproc: 2}, ends: make(chan Failure, 2)}
-		r.ends <- Failure{Rank: 1, Exit: 1}
-		r.ends <- Failure{Rank: 0, Exit: 1}
+		r := &supervisor{cfg: Config{Nproc: 2}, exits: make(chan Failure, 2)}
+		r.exits <- Failure{Rank: 1, Exit: 1}
+		r.exits <- Failure{Rank: 0, Exit: 1}
 		if ends, cause := r.wait(ctx); cause != context.Cause(ctx) || len(ends) != 2 {
 			t.Fatalf("the cause is %v, want the signal", cause)
 		}

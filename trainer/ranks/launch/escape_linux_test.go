@@ -101,7 +101,7 @@ func TestNestedInterrupted(t *testing.T) {
 // before its first attempt.
 func TestUnmarked(t *testing.T) {
 	for _, dir := range []string{"/proc/self", "/proc/" + strconv.Itoa(os.Getppid())} {
-		if found, unsure := process.Marked(dir, ""); found || unsure {
+		if found, unsure := process.HasMarker(dir, ""); found || unsure {
 			t.Fatalf("%s is marked", dir)
 		}
 	}

@@ -44,11 +44,11 @@ func Init() {
 		return
 	}
 	signal.Ignore(syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT)
-	mark, groups := readGroups(os.Stdin)
+	marker, groups := readGroups(os.Stdin)
 	for group := range groups {
 		syscall.Kill(-group, syscall.SIGKILL)
 	}
-	process.KillMarked(mark)
+	process.KillMarked(marker)
 	os.Exit(0)
 }
 
@@ -82,9 +82,9 @@ func newKeeper() (*keeper, error) {
 
 // These methods ignore write errors, so that the launcher keeps running if the watchdog has been killed.
 
-func (k *keeper) begin(mark string) { fmt.Fprintln(k.pipe, mark) }
-func (k *keeper) add(group int)     { fmt.Fprintln(k.pipe, group) }
-func (k *keeper) remove(group int)  { fmt.Fprintln(k.pipe, -group) }
+func (k *keeper) beginAttempt(marker string) { fmt.Fprintln(k.pipe, marker) }
+func (k *keeper) addGroup(group int)         { fmt.Fprintln(k.pipe, group) }
+func (k *keeper) removeGroup(group int)      { fmt.Fprintln(k.pipe, -group) }
 
 // stop kills the watchdog process and waits for it. All ranks must already have exited.
 func (k *keeper) stop() {
@@ -95,13 +95,13 @@ func (k *keeper) stop() {
 
 // readGroups reads the launcher's messages from r until EOF. It returns the environment entry that marks the latest
 // attempt's processes, and the IDs of the process groups that are still running.
-func readGroups(r io.Reader) (mark string, groups map[int]bool) {
+func readGroups(r io.Reader) (marker string, groups map[int]bool) {
 	groups = map[int]bool{}
 	for lines := bufio.NewScanner(r); lines.Scan(); {
 		group, err := strconv.Atoi(lines.Text())
 		switch {
 		case strings.HasPrefix(lines.Text(), launchVariable+"="):
-			mark = lines.Text()
+			marker = lines.Text()
 		case err != nil:
 		case group > 1: // kill(2) gives 0 and -1 special meanings
 			groups[group] = true
@@ -109,5 +109,5 @@ func readGroups(r io.Reader) (mark string, groups map[int]bool) {
 			delete(groups, -group)
 		}
 	}
-	return mark, groups
+	return marker, groups
 }

@@ -141,16 +141,16 @@ func (f Failure) String() string {
 // it returns a line for each attempt.
 func (e *Error) Error() string {
 	if len(e.Earlier) == 0 {
-		return "launch: " + e.attempt()
+		return "launch: " + e.describeAttempt()
 	}
 	var lines []string
 	for n, each := range append(slices.Clone(e.Earlier), e) {
-		lines = append(lines, fmt.Sprintf("attempt %d: %s", n, each.attempt()))
+		lines = append(lines, fmt.Sprintf("attempt %d: %s", n, each.describeAttempt()))
 	}
 	return "launch: " + strings.Join(lines, "\n")
 }
 
-func (e *Error) attempt() string {
+func (e *Error) describeAttempt() string {
 	var text strings.Builder
 	if e.Cause != nil {
 		fmt.Fprintf(&text, "the ranks were terminated: %v", e.Cause)
@@ -179,23 +179,23 @@ func (e *Error) Unwrap() error { return e.Cause }
 // attemptError returns an *Error that summarizes how the ranks exited, or nil if the run succeeded. exits lists all
 // ranks in the order in which they exited. blamedRank is the rank reported to have failed first, or -1. cause becomes
 // Error.Cause.
-func result(ends []Failure, reported int, cause error) error {
-	failures := slices.DeleteFunc(slices.Clone(ends), func(f Failure) bool { return f.Exit == 0 && f.Late == 0 })
-	told := slices.ContainsFunc(ends, func(f Failure) bool { return f.Told })
+func attemptError(exits []Failure, blamedRank int, cause error) error {
+	failures := slices.DeleteFunc(slices.Clone(exits), func(f Failure) bool { return f.Exit == 0 && f.Late == 0 })
+	wasTerminated := slices.ContainsFunc(exits, func(f Failure) bool { return f.Told })
 	// If all ranks exited with status 0 but the launcher had to terminate any, one of them exited too early.
-	if cause == nil && len(failures) == 0 && !told {
+	if cause == nil && len(failures) == 0 && !wasTerminated {
 		return nil
 	}
-	first := func(f Failure) bool { return f.Rank == reported }
-	if i := slices.IndexFunc(ends, first); i >= 0 && cause == nil {
-		failures = append([]Failure{ends[i]}, slices.DeleteFunc(failures, first)...)
+	isBlamed := func(f Failure) bool { return f.Rank == blamedRank }
+	if i := slices.IndexFunc(exits, isBlamed); i >= 0 && cause == nil {
+		failures = append([]Failure{exits[i]}, slices.DeleteFunc(failures, isBlamed)...)
 	}
 	return &Error{Failures: failures, Cause: cause}
 }
 
 // buildEnv returns the environment for a rank. It starts from inherited (or os.Environ, if that is nil), removes
 // variables set by an enclosing launcher, applies overrides, and adds defaults for variables that are unset or empty.
-func environment(inherited []string, own, defaults map[string]string) []string {
+func buildEnv(inherited []string, overrides, defaults map[string]string) []string {
 	if inherited == nil {
 		inherited = os.Environ()
 	}
@@ -203,7 +203,7 @@ func environment(inherited []string, own, defaults map[string]string) []string {
 	defaults = maps.Clone(defaults)
 	for _, variable := range inherited {
 		name, value, _ := strings.Cut(variable, "=")
-		if _, ok := own[name]; ok || outer[name] || strings.HasPrefix(name, "TORCHELASTIC_") {
+		if _, ok := overrides[name]; ok || strippedVariables[name] || strings.HasPrefix(name, "TORCHELASTIC_") {
 			continue
 		}
 		if value != "" {
@@ -211,7 +211,7 @@ func environment(inherited []string, own, defaults map[string]string) []string {
 		}
 		env = append(env, variable)
 	}
-	for _, variables := range []map[string]string{own, defaults} {
+	for _, variables := range []map[string]string{overrides, defaults} {
 		for name, value := range variables {
 			env = append(env, name+"="+value)
 		}
@@ -221,7 +221,7 @@ func environment(inherited []string, own, defaults map[string]string) []string {
 
 // strippedVariables lists environment variables that a rank must not inherit from an enclosing launcher. Variables
 // starting with TORCHELASTIC_ are removed too, and Run overwrites the remaining launcher variables for every rank.
-var outer = map[string]bool{
+var strippedVariables = map[string]bool{
 	launchVariable: true, "SHARDFEED_LISTEN_FD": true, "SHARDFEED_REPORT_FD": true,
 	secretVariable: true, // only launchers need it
 }

@@ -533,7 +533,7 @@ func TestVerdict(t *testing.T) {
 		{ends[:2], 2, context.Canceled, "launch: the ranks were terminated: context canceled; rank 0 (pid 10): exit status 1"},
 		{ends[3:], -1, context.Canceled, "launch: the ranks were terminated: context canceled"},
 	} {
-		if got := fmt.Sprint(result(c.ends, c.reported, c.cause)); got != c.want {
+		if got := fmt.Sprint(attemptError(c.ends, c.reported, c.cause)); got != c.want {
 			t.Errorf("reported %d:\n got %s\nwant %s", c.reported, got, c.want)
 		}
 	}

@@ -20,14 +20,14 @@ import (
 )
 
 const (
-	meetTime     = 5 * time.Minute // default for Config.MeetTimeout
-	nodeTime     = 2 * time.Second // how long to wait for another node to report its error
-	maxNodeRanks = 1 << 16
+	defaultMeetTimeout = 5 * time.Minute // default for Config.MeetTimeout
+	remoteErrorTimeout = 2 * time.Second // how long to wait for another node to report its error
+	maxNodeRanks       = 1 << 16
 )
 
 // connectionInfo holds the run ID, token and addresses that node 0 chooses and sends to the other nodes. The field
 // names are part of the JSON protocol between nodes.
-type addresses struct {
+type connectionInfo struct {
 	ID, Token       string
 	Ours            string // host:port of shardfeed's rendezvous store on rank 0 (SHARDFEED_ADDR)
 	Master, Foreign string // values of MASTER_ADDR and MASTER_PORT, respectively
@@ -36,20 +36,20 @@ type addresses struct {
 // listen opens the listening socket for rank 0's rendezvous store. The socket stays open until rank 0 inherits it, so
 // that no other program can take the port. listen also finds a free MASTER_PORT, but cannot reserve it, because the
 // launched program binds that port itself.
-func (cfg *Config) listen() (*net.TCPListener, addresses, error) {
+func (cfg *Config) listen() (*net.TCPListener, connectionInfo, error) {
 	rendezvousHost, _, _ := net.SplitHostPort(cfg.Rendezvous)
 	host := cmp.Or(cfg.MasterAddr, rendezvousHost, "127.0.0.1")
-	ours, err := openPort(host, 0)
+	storeListener, err := openPort(host, 0)
 	if err != nil {
-		return nil, addresses{}, err
+		return nil, connectionInfo{}, err
 	}
-	foreign, err := openPort(host, cfg.MasterPort)
+	masterListener, err := openPort(host, cfg.MasterPort)
 	if err != nil {
-		ours.Close()
-		return nil, addresses{}, err
+		storeListener.Close()
+		return nil, connectionInfo{}, err
 	}
-	port := strconv.Itoa(foreign.Addr().(*net.TCPAddr).Port)
-	return ours, addresses{Token: rand.Text(), Ours: ours.Addr().String(), Master: host, Foreign: port}, foreign.Close()
+	port := strconv.Itoa(masterListener.Addr().(*net.TCPAddr).Port)
+	return storeListener, connectionInfo{Token: rand.Text(), Ours: storeListener.Addr().String(), Master: host, Foreign: port}, masterListener.Close()
 }
 
 func openPort(host string, port int) (*net.TCPListener, error) {
@@ -58,7 +58,7 @@ func openPort(host string, port int) (*net.TCPListener, error) {
 	case err == nil:
 		return l.(*net.TCPListener), nil
 	case errors.Is(err, syscall.EADDRINUSE) && port > 0:
-		by := process.Owner(port)
+		by := process.PortOwner(port)
 		if by != "" {
 			by = " by " + by
 		}
@@ -90,27 +90,27 @@ func (cfg *Config) checkNodes() error {
 }
 
 // runNode implements Run for one node of a multi-node job.
-func runNode(ctx context.Context, r *run) (err error) {
+func runNode(ctx context.Context, r *supervisor) (err error) {
 	cfg := r.cfg
-	n, err := meetNodes(ctx, cfg.Node, cfg.Nodes, cfg.Rendezvous, cfg.Secret, cfg.Nproc, cmp.Or(cfg.MeetTimeout, meetTime))
+	n, err := joinCluster(ctx, cfg.Node, cfg.Nodes, cfg.Rendezvous, cfg.Secret, cfg.Nproc, cmp.Or(cfg.MeetTimeout, defaultMeetTimeout))
 	if err != nil {
 		return err
 	}
-	r.nodes = n
-	running, stop := context.WithCancelCause(ctx)
+	r.cluster = n
+	runCtx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	ended, watched := make(chan struct{}), make(chan struct{})
+	ended, watchDone := make(chan struct{}), make(chan struct{})
 	go func() {
-		defer close(watched)
+		defer close(watchDone)
 		select {
 		case <-n.store.Failed():
-			stop(cmp.Or(n.otherError(), errors.New("stopping this node because the multi-node run has failed; check the output of each node for the cause")))
+			stop(cmp.Or(n.remoteError(), errors.New("stopping this node because the multi-node run has failed; check the output of each node for the cause")))
 		case <-ended:
 		}
 	}()
-	err = r.run(running)
+	err = r.run(runCtx)
 	close(ended)
-	<-watched
+	<-watchDone
 	if err == nil {
 		return n.leave(ctx) // ranks on other nodes may still be running
 	}
@@ -119,11 +119,11 @@ func runNode(ctx context.Context, r *run) (err error) {
 	if isRankFailure && r.blamesRemoteRank(failed.Failures) {
 		select { // give that rank's node time to report its error
 		case <-n.store.Failed():
-		case <-time.After(nodeTime):
+		case <-time.After(remoteErrorTimeout):
 		}
 	}
 	n.store.Fail(err)
-	if other := n.otherError(); isRankFailure && other != nil {
+	if other := n.remoteError(); isRankFailure && other != nil {
 		err = &Error{Failures: failed.Failures, Cause: other}
 	}
 	n.close()
@@ -132,16 +132,16 @@ func runNode(ctx context.Context, r *run) (err error) {
 
 // blamesRemoteRank reports whether the first rank to fail is known and is not in localFailures, which means that
 // it ran on another node.
-func (r *run) blamesRemoteRank(localFailures []Failure) bool {
-	return r.reported >= 0 && !slices.ContainsFunc(localFailures, func(f Failure) bool { return f.Rank == r.reported })
+func (r *supervisor) blamesRemoteRank(localFailures []Failure) bool {
+	return r.blamedRank >= 0 && !slices.ContainsFunc(localFailures, func(f Failure) bool { return f.Rank == r.blamedRank })
 }
 
 // cluster is this launcher's connection to the launchers on the other nodes of a multi-node job.
-type nodes struct {
-	store      *rendezvous.Store
-	node, size int
-	world      int // total number of ranks across all nodes
-	first      int // global rank of the first process on this node
+type cluster struct {
+	store          *rendezvous.Store
+	node, numNodes int
+	worldSize      int // total number of ranks across all nodes
+	firstRank      int // global rank of the first process on this node
 }
 
 // nodeInfo is the information that each node's launcher publishes to the other nodes.
@@ -149,36 +149,36 @@ type nodeInfo struct{ Nproc int }
 
 // joinCluster blocks until the launchers on all nodes have connected to node 0 at addr, and exchanges their rank
 // counts. If timeout expires first, the error lists the missing nodes.
-func meetNodes(ctx context.Context, node, size int, addr, secret string, nproc int, timeout time.Duration) (*nodes, error) {
+func joinCluster(ctx context.Context, node, numNodes int, addr, secret string, nproc int, timeout time.Duration) (*cluster, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	store, err := rendezvous.Join(ctx, rendezvous.World{Rank: node, Size: size, Addr: addr, Token: secret})
+	store, err := rendezvous.Join(ctx, rendezvous.World{Rank: node, Size: numNodes, Addr: addr, Token: secret})
 	if err != nil {
 		return nil, fmt.Errorf("launch: the %d nodes failed to connect to each other at %s "+
-			"(rank numbers in the following error are node ranks): %w", size, addr, err)
+			"(rank numbers in the following error are node ranks): %w", numNodes, addr, err)
 	}
-	n := &nodes{store: store, node: node, size: size}
+	n := &cluster{store: store, node: node, numNodes: numNodes}
 	if err := n.set(ctx, "node", node, nodeInfo{nproc}); err != nil {
 		return nil, errors.Join(err, store.Close())
 	}
-	for k := range size {
-		var theirs nodeInfo
-		if err := n.get(ctx, "node", k, &theirs); err != nil {
-			return nil, errors.Join(n.explain(err), store.Close())
+	for k := range numNodes {
+		var info nodeInfo
+		if err := n.get(ctx, "node", k, &info); err != nil {
+			return nil, errors.Join(n.preferRemoteError(err), store.Close())
 		}
-		if theirs.Nproc < 1 || theirs.Nproc > maxNodeRanks {
+		if info.Nproc < 1 || info.Nproc > maxNodeRanks {
 			return nil, errors.Join(fmt.Errorf("launch: node %d has %d ranks, but the number of ranks per node "+
-				"must be between 1 and %d", k, theirs.Nproc, maxNodeRanks), store.Close())
+				"must be between 1 and %d", k, info.Nproc, maxNodeRanks), store.Close())
 		}
 		if k == node {
-			n.first = n.world
+			n.firstRank = n.worldSize
 		}
-		n.world += theirs.Nproc
+		n.worldSize += info.Nproc
 	}
 	return n, nil
 }
 
-func (n *nodes) set(ctx context.Context, key string, node int, v any) error {
+func (n *cluster) set(ctx context.Context, key string, node int, v any) error {
 	text, err := json.Marshal(v)
 	if err != nil {
 		return err
@@ -186,7 +186,7 @@ func (n *nodes) set(ctx context.Context, key string, node int, v any) error {
 	return n.store.Set(ctx, key+"/"+strconv.Itoa(node), text)
 }
 
-func (n *nodes) get(ctx context.Context, key string, node int, v any) error {
+func (n *cluster) get(ctx context.Context, key string, node int, v any) error {
 	text, err := n.store.Get(ctx, key+"/"+strconv.Itoa(node))
 	if err != nil {
 		return err
@@ -195,15 +195,15 @@ func (n *nodes) get(ctx context.Context, key string, node int, v any) error {
 }
 
 // broadcastConnectionInfo sends info from node 0 to the other nodes. It returns node 0's value on every node.
-func (n *nodes) share(ctx context.Context, a addresses) (addresses, error) {
+func (n *cluster) broadcastConnectionInfo(ctx context.Context, info connectionInfo) (connectionInfo, error) {
 	if n.node == 0 {
-		return a, n.set(ctx, "run", 0, a)
+		return info, n.set(ctx, "run", 0, info)
 	}
-	return a, n.explain(n.get(ctx, "run", 0, &a))
+	return info, n.preferRemoteError(n.get(ctx, "run", 0, &info))
 }
 
 // remoteError returns the job's first failure if it occurred on another node, and nil otherwise.
-func (n *nodes) otherError() error {
+func (n *cluster) remoteError() error {
 	e := new(rendezvous.RankError)
 	if !errors.As(n.store.Err(), &e) || e.Rank == n.node {
 		return nil
@@ -217,8 +217,8 @@ func (n *nodes) otherError() error {
 
 // preferRemoteError replaces a non-nil err with another node's failure, if there is one, because that is the root
 // cause.
-func (n *nodes) explain(err error) error {
-	if other := n.otherError(); err != nil && other != nil {
+func (n *cluster) preferRemoteError(err error) error {
+	if other := n.remoteError(); err != nil && other != nil {
 		return fmt.Errorf("launch: %w", other)
 	}
 	return err
@@ -226,16 +226,16 @@ func (n *nodes) explain(err error) error {
 
 // leave reports that this node has finished successfully, and closes the connection. Node 0 first waits for all other
 // nodes to finish. If a node's failure interrupts this, leave returns that failure.
-func (n *nodes) leave(ctx context.Context) error {
+func (n *cluster) leave(ctx context.Context) error {
 	err := n.set(ctx, "done", n.node, true)
-	for k := 0; k < n.size && n.node == 0 && err == nil; k++ { // the other nodes need the store on node 0
+	for k := 0; k < n.numNodes && n.node == 0 && err == nil; k++ { // the other nodes need the store on node 0
 		var done bool
 		err = n.get(ctx, "done", k, &done)
 	}
-	return errors.Join(n.explain(err), n.close())
+	return errors.Join(n.preferRemoteError(err), n.close())
 }
 
-func (n *nodes) close() error {
+func (n *cluster) close() error {
 	err := n.store.Close()
 	if n.store.Err() != nil {
 		return nil // the caller reports the store's failure

@@ -12,7 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
-// meetNodes rejects an invalid number of ranks from another node.
+// joinCluster rejects an invalid number of ranks from another node.
 func TestInvalidNode(t *testing.T) {
 	for _, text := range []string{`{"Nproc":-1}`, `{"Nproc":0}`, `{"Nproc":9223372036854775807}`} {
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
@@ -25,9 +25,9 @@ func TestInvalidNode(t *testing.T) {
 			}
 			ended <- err
 		}()
-		n, err := meetNodes(ctx, 0, 2, addr, "secret", 1, 20*time.Second)
+		n, err := joinCluster(ctx, 0, 2, addr, "secret", 1, 20*time.Second)
 		if err == nil {
-			t.Errorf("%s: meetNodes returns %d ranks", text, n.world)
+			t.Errorf("%s: meetNodes returns %d ranks", text, n.worldSize)
 			n.close()
 		} else if !strings.Contains(err.Error(), "node 1 has ") {
 			t.Errorf("%s: meetNodes returns %v", text, err)

@@ -28,9 +28,9 @@ import (
 )
 
 const (
-	ownTime    = time.Second     // how long the other ranks get to exit by themselves after a failure
-	graceTime  = 3 * time.Second // default for Config.Grace
-	reportTime = time.Second     // how long to keep reading status reports after the ranks have exited
+	selfExitTimeout    = time.Second     // how long the other ranks get to exit by themselves after a failure
+	defaultGrace       = 3 * time.Second // default for Config.Grace
+	reportDrainTimeout = time.Second     // how long to keep reading status reports after the ranks have exited
 )
 
 // Run starts the ranks and returns once all of their processes have exited. The program must have called [Init].
@@ -70,7 +70,7 @@ func Run(ctx context.Context, cfg Config) error {
 		return fmt.Errorf("launch: %w", err)
 	}
 	cfg.Stdout, cfg.Stderr = cmp.Or(cfg.Stdout, os.Stdout), cmp.Or(cfg.Stderr, os.Stderr)
-	cfg.Grace = cmp.Or(cfg.Grace, graceTime)
+	cfg.Grace = cmp.Or(cfg.Grace, defaultGrace)
 	// The kernel kills the ranks when the thread that started them ends.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
@@ -80,17 +80,17 @@ func Run(ctx context.Context, cfg Config) error {
 	}
 	defer k.stop()
 	id := rand.Text()
-	newRun := func(attempt int) *run {
-		return &run{
-			cfg: cfg, program: program, id: id, attempt: attempt, keeper: k, running: map[int]int{}, ends: make(chan Failure, cfg.Nproc),
-			reported: -1, joined: map[int]bool{}, hopeless: make(chan struct{}),
+	newSupervisor := func(attempt int) *supervisor {
+		return &supervisor{
+			cfg: cfg, program: program, id: id, attempt: attempt, keeper: k, running: map[int]int{}, exits: make(chan Failure, cfg.Nproc),
+			blamedRank: -1, joined: map[int]bool{}, joinStuck: make(chan struct{}),
 		}
 	}
 	if cfg.Nodes > 1 {
-		return runNode(ctx, newRun(0))
+		return runNode(ctx, newSupervisor(0))
 	}
 	for earlier := []*Error(nil); ; {
-		r := newRun(len(earlier))
+		r := newSupervisor(len(earlier))
 		err := r.run(ctx)
 		failed, ok := errors.AsType[*Error](err)
 		switch {
@@ -112,87 +112,87 @@ func Run(ctx context.Context, cfg Config) error {
 }
 
 // supervisor starts and monitors the ranks on this node. Each restart uses a new supervisor.
-type run struct {
-	cfg         Config
-	program, id string
-	attempt     int // number of restarts so far
-	keeper      *keeper
-	nodes       *nodes       // nil on a single machine
-	output      *relay.Relay // nil if the ranks write directly to Stdout and Stderr
-	ends        chan Failure // receives every rank's exit status, even on success
-	awaiting    sync.WaitGroup
-	reading     sync.WaitGroup // tracks the readReports goroutine
+type supervisor struct {
+	cfg          Config
+	program, id  string
+	attempt      int // number of restarts so far
+	keeper       *keeper
+	cluster      *cluster     // nil on a single machine
+	output       *relay.Relay // nil if the ranks write directly to Stdout and Stderr
+	exits        chan Failure // receives every rank's exit status, even on success
+	rankWaiters  sync.WaitGroup
+	reportReader sync.WaitGroup // tracks the readReports goroutine
 
-	mu       sync.Mutex
-	running  map[int]int   // process group IDs of the running ranks, by rank
-	told     bool          // whether the ranks have been signaled to terminate
-	reported int           // the rank reported to have failed first, or -1
-	report   *os.File      // write end of the pipe for the ranks' status reports
-	joined   map[int]bool  // by rank: false while waiting in rendezvous.Join, then true
-	early    []int         // ranks that exited without having joined
-	hopeless chan struct{} // closed if a rank is waiting for a rank in earlyExits
+	mu            sync.Mutex
+	running       map[int]int   // process group IDs of the running ranks, by rank
+	isTerminating bool          // whether the ranks have been signaled to terminate
+	blamedRank    int           // the rank reported to have failed first, or -1
+	reportPipe    *os.File      // write end of the pipe for the ranks' status reports
+	joined        map[int]bool  // by rank: false while waiting in rendezvous.Join, then true
+	earlyExits    []int         // ranks that exited without having joined
+	joinStuck     chan struct{} // closed if a rank is waiting for a rank in earlyExits
 }
 
-func (r *run) run(ctx context.Context) error {
+func (r *supervisor) run(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return &Error{Cause: context.Cause(ctx)}
 	}
-	running, fail := context.WithCancelCause(ctx) // also canceled if writing the ranks' output fails
+	runCtx, fail := context.WithCancelCause(ctx) // also canceled if writing the ranks' output fails
 	defer fail(nil)
-	reports, report, err := os.Pipe()
+	reports, reportPipe, err := os.Pipe()
 	if err != nil {
 		return fmt.Errorf("launch: %w", err)
 	}
 	defer reports.Close()
-	r.report = report
-	r.reading.Go(func() { r.readReports(reports) })
-	layout, err := r.layOut(ctx)
+	r.reportPipe = reportPipe
+	r.reportReader.Go(func() { r.readReports(reports) })
+	layout, err := r.prepareLayout(ctx)
 	if err != nil {
-		report.Close()
-		r.reading.Wait()
+		reportPipe.Close()
+		r.reportReader.Wait()
 		return err
 	}
 	defer layout.close()
-	mark := launchVariable + "=" + rand.Text()
-	r.keeper.begin(mark)
+	marker := launchVariable + "=" + rand.Text()
+	r.keeper.beginAttempt(marker)
 	err = r.openOutput(fail)
 	if err == nil {
-		err = r.start(layout, mark)
+		err = r.startRanks(layout, marker)
 	}
-	var ends []Failure
+	var exits []Failure
 	var cause error
 	if err == nil {
-		ends, cause = r.wait(running)
+		exits, cause = r.wait(runCtx)
 	} else {
-		r.signal(syscall.SIGKILL)
+		r.terminate(syscall.SIGKILL)
 		fail(err)
 	}
-	r.awaiting.Wait()
-	report.Close()
-	process.KillMarked(mark)
-	reports.SetReadDeadline(time.Now().Add(reportTime)) // a surviving descendant may hold the pipe open
-	passed := r.output == nil || r.output.End(running.Done())
-	r.reading.Wait()
+	r.rankWaiters.Wait()
+	reportPipe.Close()
+	process.KillMarked(marker)
+	reports.SetReadDeadline(time.Now().Add(reportDrainTimeout)) // a surviving descendant may hold the pipe open
+	outputComplete := r.output == nil || r.output.Drain(runCtx.Done())
+	r.reportReader.Wait()
 	if err == nil {
-		err = result(ends, r.reported, cause)
+		err = attemptError(exits, r.blamedRank, cause)
 	}
-	if err != nil || running.Err() == nil {
+	if err != nil || runCtx.Err() == nil {
 		return err
 	}
 	// The ranks succeeded, but their output may be incomplete.
-	if writeFailed := ctx.Err() == nil; writeFailed || !passed {
-		return &Error{Cause: context.Cause(running)}
+	if writeFailed := ctx.Err() == nil; writeFailed || !outputComplete {
+		return &Error{Cause: context.Cause(runCtx)}
 	}
 	return nil
 }
 
 // openOutput sets up forwarding of the ranks' output if Config.Prefix or Config.LogDir is set. onError is called if a
 // later write fails.
-func (r *run) openOutput(failed func(error)) (err error) {
+func (r *supervisor) openOutput(onError func(error)) (err error) {
 	if !r.cfg.Prefix && r.cfg.LogDir == "" {
 		return nil
 	}
-	if r.output, err = relay.New(r.cfg.Stdout, r.cfg.Stderr, failed); err != nil {
+	if r.output, err = relay.New(r.cfg.Stdout, r.cfg.Stderr, onError); err != nil {
 		return fmt.Errorf("launch: %w", err)
 	}
 	r.output.Prefix = r.cfg.Prefix
@@ -204,9 +204,9 @@ func (r *run) openOutput(failed func(error)) (err error) {
 
 // nodeLayout describes which ranks run on this node and how they reach rank 0.
 type nodeLayout struct {
-	addresses
-	listener     *net.TCPListener // socket for rank 0 to inherit; nil except on node 0
-	world, first int              // total number of ranks, and the lowest rank on this node
+	connectionInfo
+	listener             *net.TCPListener // socket for rank 0 to inherit; nil except on node 0
+	worldSize, firstRank int              // total number of ranks, and the lowest rank on this node
 }
 
 func (p *nodeLayout) close() {
@@ -217,31 +217,31 @@ func (p *nodeLayout) close() {
 
 // prepareLayout returns this node's rank range and the addresses of rank 0. Node 0 opens rank 0's listening socket
 // and chooses the addresses; the other nodes receive them from node 0.
-func (r *run) layOut(ctx context.Context) (*nodeLayout, error) {
-	p := &nodeLayout{world: r.cfg.Nproc}
-	if r.nodes != nil {
-		p.world, p.first = r.nodes.world, r.nodes.first
+func (r *supervisor) prepareLayout(ctx context.Context) (*nodeLayout, error) {
+	layout := &nodeLayout{worldSize: r.cfg.Nproc}
+	if r.cluster != nil {
+		layout.worldSize, layout.firstRank = r.cluster.worldSize, r.cluster.firstRank
 	}
 	var err error
 	if r.cfg.Node == 0 {
-		if p.listener, p.addresses, err = r.cfg.listen(); err != nil {
+		if layout.listener, layout.connectionInfo, err = r.cfg.listen(); err != nil {
 			return nil, err
 		}
-		p.ID = r.id
+		layout.ID = r.id
 	}
-	if r.nodes == nil {
-		return p, nil
+	if r.cluster == nil {
+		return layout, nil
 	}
-	if p.addresses, err = r.nodes.share(ctx, p.addresses); err != nil {
-		p.close()
+	if layout.connectionInfo, err = r.cluster.broadcastConnectionInfo(ctx, layout.connectionInfo); err != nil {
+		layout.close()
 		return nil, err
 	}
-	return p, nil
+	return layout, nil
 }
 
 // startRanks starts a process for each rank on this node. marker is a NAME=VALUE environment entry that identifies
 // the processes during cleanup.
-func (r *run) start(p *nodeLayout, mark string) error {
+func (r *supervisor) startRanks(layout *nodeLayout, marker string) error {
 	defaults := map[string]string{}
 	if r.cfg.Nproc > 1 {
 		defaults["OMP_NUM_THREADS"] = "1" // like torchrun; otherwise every rank uses all cores
@@ -249,81 +249,81 @@ func (r *run) start(p *nodeLayout, mark string) error {
 	if r.output != nil {
 		defaults["PYTHONUNBUFFERED"] = "1" // like torchrun's python -u; otherwise a crash loses output
 	}
-	world := strconv.Itoa(p.world)
+	world := strconv.Itoa(layout.worldSize)
 	for local := range r.cfg.Nproc {
-		rank := p.first + local
+		rank := layout.firstRank + local
 		number := strconv.Itoa(rank)
-		own := map[string]string{
+		overrides := map[string]string{
 			"RANK": number, "LOCAL_RANK": strconv.Itoa(local), "ROLE_RANK": number, "GROUP_RANK": strconv.Itoa(r.cfg.Node), "ROLE_NAME": "default",
 			"WORLD_SIZE": world, "LOCAL_WORLD_SIZE": strconv.Itoa(r.cfg.Nproc), "ROLE_WORLD_SIZE": world, "GROUP_WORLD_SIZE": strconv.Itoa(max(r.cfg.Nodes, 1)),
 			"TORCHELASTIC_RESTART_COUNT": strconv.Itoa(r.attempt), "TORCHELASTIC_MAX_RESTARTS": strconv.Itoa(r.cfg.MaxRestarts),
-			"TORCHELASTIC_RUN_ID": p.ID, "MASTER_ADDR": p.Master, "MASTER_PORT": p.Foreign,
-			"SHARDFEED_ADDR": p.Ours, tokenVariable: p.Token,
+			"TORCHELASTIC_RUN_ID": layout.ID, "MASTER_ADDR": layout.Master, "MASTER_PORT": layout.Foreign,
+			"SHARDFEED_ADDR": layout.Ours, tokenVariable: layout.Token,
 		}
-		cmd := &exec.Cmd{Path: r.program, Args: r.cfg.Args, Stdout: r.cfg.Stdout, Stderr: r.cfg.Stderr, SysProcAttr: process.OwnGroup()}
+		cmd := &exec.Cmd{Path: r.program, Args: r.cfg.Args, Stdout: r.cfg.Stdout, Stderr: r.cfg.Stderr, SysProcAttr: process.NewGroupAttr()}
 		if r.output != nil {
-			ends, err := r.output.Open(rank)
-			defer ends[0].Close()
-			defer ends[1].Close()
+			pipes, err := r.output.Open(rank)
+			defer pipes[0].Close()
+			defer pipes[1].Close()
 			if err != nil {
 				return fmt.Errorf("launch: failed to redirect the output of rank %d: %w", rank, err)
 			}
-			cmd.Stdout, cmd.Stderr = ends[0], ends[1]
+			cmd.Stdout, cmd.Stderr = pipes[0], pipes[1]
 		}
-		if rank == 0 && p.listener != nil {
-			file, err := p.listener.File()
+		if rank == 0 && layout.listener != nil {
+			file, err := layout.listener.File()
 			if err != nil {
 				return fmt.Errorf("launch: %w", err)
 			}
 			defer file.Close()
 			cmd.ExtraFiles = []*os.File{file}
-			own["SHARDFEED_LISTEN_FD"] = "3" // the first descriptor after standard error
+			overrides["SHARDFEED_LISTEN_FD"] = "3" // the first descriptor after standard error
 		}
-		own["SHARDFEED_REPORT_FD"] = strconv.Itoa(3 + len(cmd.ExtraFiles))
-		cmd.ExtraFiles = append(cmd.ExtraFiles, r.report)
-		cmd.Env = append(environment(r.cfg.Env, own, defaults), mark)
+		overrides["SHARDFEED_REPORT_FD"] = strconv.Itoa(3 + len(cmd.ExtraFiles))
+		cmd.ExtraFiles = append(cmd.ExtraFiles, r.reportPipe)
+		cmd.Env = append(buildEnv(r.cfg.Env, overrides, defaults), marker)
 		if err := cmd.Start(); err != nil {
 			return fmt.Errorf("launch: failed to start rank %d: %w", rank, err)
 		}
 		r.mu.Lock()
 		r.running[rank] = cmd.Process.Pid
 		r.mu.Unlock()
-		r.keeper.add(cmd.Process.Pid)
-		r.awaiting.Go(func() { r.await(rank, cmd) })
+		r.keeper.addGroup(cmd.Process.Pid)
+		r.rankWaiters.Go(func() { r.waitForRank(rank, cmd) })
 	}
 	return nil
 }
 
 // waitForRank waits for a rank's process to exit, kills the rest of its process group, and sends its exit status to
 // r.exits.
-func (r *run) await(rank int, cmd *exec.Cmd) {
+func (r *supervisor) waitForRank(rank int, cmd *exec.Cmd) {
 	pid := cmd.Process.Pid
-	process.AwaitEnd(cmd) // on Linux this does not reap the process, so its PID cannot be reused yet
+	process.WaitForExit(cmd) // on Linux this does not reap the process, so its PID cannot be reused yet
 	r.mu.Lock()
 	delete(r.running, rank)
 	syscall.Kill(-pid, syscall.SIGKILL)
-	r.keeper.remove(pid)
-	told := r.told
+	r.keeper.removeGroup(pid)
+	wasTerminated := r.isTerminating
 	r.mu.Unlock()
-	cmd.Wait()                            // the outcome is read from cmd.ProcessState
-	fmt.Fprintln(r.report, "ended", rank) // sent through the pipe so that it follows the rank's reports
-	end := Failure{Rank: rank, PID: pid, Exit: cmd.ProcessState.ExitCode(), Told: told}
-	if end.Exit < 0 {
-		end.Signal = "unknown" // if other code in this process has reaped it
+	cmd.Wait()                                // the outcome is read from cmd.ProcessState
+	fmt.Fprintln(r.reportPipe, "ended", rank) // sent through the pipe so that it follows the rank's reports
+	exit := Failure{Rank: rank, PID: pid, Exit: cmd.ProcessState.ExitCode(), Told: wasTerminated}
+	if exit.Exit < 0 {
+		exit.Signal = "unknown" // if other code in this process has reaped it
 		if state := cmd.ProcessState; state != nil {
-			end.Signal = state.Sys().(syscall.WaitStatus).Signal().String()
+			exit.Signal = state.Sys().(syscall.WaitStatus).Signal().String()
 		}
 	}
-	r.ends <- end
-	process.AwaitGroup(pid)
+	r.exits <- exit
+	process.WaitForGroup(pid)
 }
 
 // terminate sends the signal s to the process groups of all running ranks. It also sends SIGCONT, so that suspended
 // processes can handle the signal.
-func (r *run) signal(s syscall.Signal) {
+func (r *supervisor) terminate(s syscall.Signal) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.told = true
+	r.isTerminating = true
 	for _, pid := range r.running {
 		syscall.Kill(-pid, s)
 		syscall.Kill(-pid, syscall.SIGCONT)
@@ -332,7 +332,7 @@ func (r *run) signal(s syscall.Signal) {
 
 // forwardSignal sends s to the running ranks, but not to their child processes, which might not handle it and would
 // be killed.
-func (r *run) forward(s syscall.Signal) {
+func (r *supervisor) forwardSignal(s syscall.Signal) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, pid := range r.running {
@@ -341,7 +341,7 @@ func (r *run) forward(s syscall.Signal) {
 }
 
 // runningRanks returns the ranks that have not exited yet.
-func (r *run) runningRanks() []int {
+func (r *supervisor) runningRanks() []int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.Collect(maps.Keys(r.running))
@@ -352,22 +352,22 @@ func (r *run) runningRanks() []int {
 //
 // cause is the context's cause if ctx was canceled before any rank failed. A signal that cancels ctx may kill a rank
 // first, so a signal also counts as the cause after a failure, unless termination had already begun.
-func (r *run) wait(ctx context.Context) (ends []Failure, cause error) {
+func (r *supervisor) wait(ctx context.Context) (exits []Failure, cause error) {
 	var terminate, kill, overdue <-chan time.Time
 	var late []int // ranks that exceeded Config.Timeout
-	failed, cancelled, signals, hopeless := false, ctx.Done(), r.cfg.Signals, r.hopeless
-	for len(ends) < r.cfg.Nproc {
-		with := syscall.SIGTERM
+	failed, cancelled, signals, joinStuck := false, ctx.Done(), r.cfg.Signals, r.joinStuck
+	for len(exits) < r.cfg.Nproc {
+		stopSignal := syscall.SIGTERM
 		select {
-		case end := <-r.ends:
-			if slices.Contains(late, end.Rank) {
-				end.Late = r.cfg.Timeout
+		case exit := <-r.exits:
+			if slices.Contains(late, exit.Rank) {
+				exit.Late = r.cfg.Timeout
 			}
-			ends = append(ends, end)
+			exits = append(exits, exit)
 			switch {
 			case failed || kill != nil:
-			case end.Exit != 0:
-				failed, terminate, overdue = true, time.After(ownTime), nil
+			case exit.Exit != 0:
+				failed, terminate, overdue = true, time.After(selfExitTimeout), nil
 			case r.cfg.Timeout > 0 && overdue == nil:
 				overdue = time.After(r.cfg.Timeout)
 			}
@@ -376,39 +376,39 @@ func (r *run) wait(ctx context.Context) (ends []Failure, cause error) {
 			if !ok {
 				signals = nil
 			} else if s, ok := s.(syscall.Signal); ok {
-				r.forward(s)
+				r.forwardSignal(s)
 			}
 			continue
 		case <-kill:
-			r.signal(syscall.SIGKILL)
+			r.terminate(syscall.SIGKILL)
 			continue
-		case <-hopeless:
-			failed, hopeless = true, nil
+		case <-joinStuck:
+			failed, joinStuck = true, nil
 		case <-overdue:
 			if kill == nil {
 				failed, late = true, r.runningRanks()
 			}
 		case <-cancelled:
 			cancelled = nil
-			if s, ok := signalOf(ctx); kill == nil && (ok || !failed) {
-				cause, with = context.Cause(ctx), s
+			if s, ok := contextSignal(ctx); kill == nil && (ok || !failed) {
+				cause, stopSignal = context.Cause(ctx), s
 			}
 		case <-terminate:
 		}
 		if kill == nil {
 			terminate, kill = nil, time.After(r.cfg.Grace)
-			r.signal(with)
+			r.terminate(stopSignal)
 		}
 	}
-	if _, ok := signalOf(ctx); ok && failed && kill == nil {
+	if _, ok := contextSignal(ctx); ok && failed && kill == nil {
 		cause = context.Cause(ctx)
 	}
-	return ends, cause
+	return exits, cause
 }
 
 // contextSignal returns the signal that caused signal.NotifyContext to cancel ctx, or SIGTERM and false if there was
 // none. It matches the error text, because the context's cause exposes only the signal's name.
-func signalOf(ctx context.Context) (s syscall.Signal, ok bool) {
+func contextSignal(ctx context.Context) (s syscall.Signal, ok bool) {
 	for _, s := range []syscall.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT} {
 		if fmt.Sprint(context.Cause(ctx)) == s.String()+" signal received" {
 			return s, true
@@ -419,18 +419,18 @@ func signalOf(ctx context.Context) (s syscall.Signal, ok bool) {
 
 // readReports reads status lines from the pipe until it is closed or times out, and records which ranks have joined,
 // failed or exited. The lines are written by the ranks (see rendezvous.World.ReportFD) and by waitForRank.
-func (r *run) readReports(reports *os.File) {
+func (r *supervisor) readReports(reports *os.File) {
 	for lines := bufio.NewScanner(reports); lines.Scan(); {
-		var what string
+		var event string
 		var rank int
-		if n, _ := fmt.Sscan(lines.Text(), &what, &rank); n < 2 {
+		if n, _ := fmt.Sscan(lines.Text(), &event, &rank); n < 2 {
 			continue
 		}
 		r.mu.Lock()
-		switch _, known := r.joined[rank]; what {
+		switch _, known := r.joined[rank]; event {
 		case "failed":
-			if !r.told && r.reported < 0 { // keep only the first failure, and ignore failures during termination
-				r.reported = rank
+			if !r.isTerminating && r.blamedRank < 0 { // keep only the first failure, and ignore failures during termination
+				r.blamedRank = rank
 			}
 		case "join":
 			if !known {
@@ -440,11 +440,11 @@ func (r *run) readReports(reports *os.File) {
 			r.joined[rank] = true
 		case "ended":
 			if !r.joined[rank] {
-				r.early = append(r.early, rank)
+				r.earlyExits = append(r.earlyExits, rank)
 			}
 			delete(r.joined, rank)
 		}
-		r.checkEarly()
+		r.detectStuckJoin()
 		r.mu.Unlock()
 	}
 	io.Copy(io.Discard, reports) // Scan stops at an overlong line, but writers must not block
@@ -452,15 +452,15 @@ func (r *run) readReports(reports *os.File) {
 
 // detectStuckJoin closes r.joinStuck if a rank is waiting for another rank that exited without joining. The caller
 // must hold r.mu.
-func (r *run) checkEarly() {
-	isAlreadyEnding := r.told || r.reported >= 0
-	if isAlreadyEnding || len(r.early) == 0 {
+func (r *supervisor) detectStuckJoin() {
+	isAlreadyEnding := r.isTerminating || r.blamedRank >= 0
+	if isAlreadyEnding || len(r.earlyExits) == 0 {
 		return
 	}
 	for _, joined := range r.joined {
 		if !joined {
-			r.reported = r.early[0]
-			close(r.hopeless)
+			r.blamedRank = r.earlyExits[0]
+			close(r.joinStuck)
 			return
 		}
 	}

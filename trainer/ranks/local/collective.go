@@ -16,13 +16,13 @@ type call struct {
 	ctx context.Context
 	collective.Op
 	vector []float32 // buffer to all-reduce or broadcast
-	mine   []byte    // this rank's all-gather input
-	all    *[][]byte // where to store the all-gather result
+	input  []byte    // this rank's all-gather input
+	result *[][]byte // where to store the all-gather result
 }
 
 // startVectorOp queues the all-reduce or broadcast op on v, which must come from Alloc. It returns the operation's
 // sequence number.
-func (g *Group) startOn(ctx context.Context, v trainer.Floats, op collective.Op) (number uint64, err error) {
+func (g *Group) startVectorOp(ctx context.Context, v trainer.Floats, op collective.Op) (seq uint64, err error) {
 	op.Length = uint64(v.Len())
 	if v.Len() > 0 {
 		var ok bool
@@ -37,59 +37,59 @@ func (g *Group) startOn(ctx context.Context, v trainer.Floats, op collective.Op)
 	return g.start(call{ctx: ctx, Op: op, vector: v.Host})
 }
 
-func (g *Group) start(c call) (number uint64, err error) {
-	if number, err = g.queue.Start(c); err == collective.ErrClosed {
+func (g *Group) start(c call) (seq uint64, err error) {
+	if seq, err = g.queue.Start(c); err == collective.ErrClosed {
 		err = fmt.Errorf("local: %v: %w", c.Op, err)
 	}
-	return number, err
+	return seq, err
 }
 
 // run executes the collective call c. seq is its sequence number, for error messages. Any error marks the group as
 // failed.
-func (g *Group) run(c call, number uint64) (err error) {
+func (g *Group) run(c call, seq uint64) (err error) {
 	if c.Kind == collective.AllGather {
-		err = g.allGather(c, number)
+		err = g.allGather(c, seq)
 	} else {
-		err = g.onVectors(c, number)
+		err = g.runVectorOp(c, seq)
 	}
 	g.fail(err)
-	g.last = c.Op
+	g.lastOp = c.Op
 	return err
 }
 
 // runVectorOp executes an all-reduce or a broadcast. Ranks access each other's buffers directly, so it waits at the
 // barrier both before and after the operation.
-func (g *Group) onVectors(c call, number uint64) error {
-	if err := g.wait(c.ctx, c.Op, number, false); err != nil {
+func (g *Group) runVectorOp(c call, seq uint64) error {
+	if err := g.waitAtBarrier(c.ctx, c.Op, seq, false); err != nil {
 		return err
 	}
-	if err := g.checkOps(number); err != nil {
+	if err := g.checkOps(seq); err != nil {
 		return err
 	}
 	var err error
 	if c.Kind == collective.AllReduce {
 		if err = g.reducePart(c); err != nil {
-			g.failAndSend(err)
+			g.failAndNotify(err)
 		}
 	} else if g.rank != int(c.Root) {
 		copy(c.vector, g.arenas[c.Root].At(c.Offset, c.Length))
 	}
 	// Goroutine ranks always reach this point, so wait for them even if the group has failed. That way, no rank
 	// reuses its buffer while another is accessing it. Processes cannot do this, because one of them may have died.
-	return cmp.Or(err, g.wait(c.ctx, c.Op, number, !g.processes))
+	return cmp.Or(err, g.waitAtBarrier(c.ctx, c.Op, seq, !g.isMultiProcess))
 }
 
 // reducePart performs this rank's share of an all-reduce: it sums its assigned index range across all ranks' vectors,
 // and writes the result back to each vector.
 func (g *Group) reducePart(c call) error {
 	parts := g.size
-	if g.across != nil {
-		parts = g.parts
+	if g.sumAcrossMachines != nil {
+		parts = g.numParts
 	}
 	if g.rank >= parts {
 		return nil
 	}
-	lo, hi := sum.Part(int(c.Length), g.rank, parts)
+	lo, hi := sum.Partition(int(c.Length), g.rank, parts)
 	if lo == hi {
 		return nil
 	}
@@ -98,18 +98,18 @@ func (g *Group) reducePart(c call) error {
 		g.vectors = append(g.vectors, a.At(c.Offset, c.Length)[lo:hi])
 	}
 	defer clear(g.vectors)
-	if g.across == nil {
+	if g.sumAcrossMachines == nil {
 		sum.AllReduce(g.vectors)
 		return nil
 	}
 	sum.Reduce(g.vectors, g.rank)
-	mine := g.vectors[g.rank]
-	if err := g.across(c.ctx, mine); err != nil {
+	total := g.vectors[g.rank]
+	if err := g.sumAcrossMachines(c.ctx, total); err != nil {
 		return err
 	}
 	for rank, v := range g.vectors {
 		if rank != g.rank {
-			copy(v, mine)
+			copy(v, total)
 		}
 	}
 	return nil
@@ -117,36 +117,36 @@ func (g *Group) reducePart(c call) error {
 
 // allGather executes an all-gather through the barrier's fixed-size message buffers. It uses as many barrier rounds
 // as the longest message requires.
-func (g *Group) allGather(c call, number uint64) error {
+func (g *Group) allGather(c call, seq uint64) error {
 	var all [][]byte
 	for from, more := 0, true; more; from += barrier.BufferSize {
 		round := g.round
-		g.barrier.Send(g.rank, round, c.mine, from)
-		if err := g.wait(c.ctx, c.Op, number, false); err != nil {
+		g.barrier.Send(g.rank, round, c.input, from)
+		if err := g.waitAtBarrier(c.ctx, c.Op, seq, false); err != nil {
 			return err
 		}
 		if all == nil {
-			if err := g.checkOps(number); err != nil {
+			if err := g.checkOps(seq); err != nil {
 				return err
 			}
 			all = g.barrier.NewMessages(round)
 		}
 		more = g.barrier.Receive(round, all, from)
 	}
-	*c.all = all
+	*c.result = all
 	return nil
 }
 
 // checkOps returns an error if the ranks announced different operations in the last barrier round. All ranks get the
 // same error, which includes the call's sequence number seq.
-func (g *Group) checkOps(number uint64) error {
+func (g *Group) checkOps(seq uint64) error {
 	mismatch := g.barrier.Mismatch(g.round - 1)
 	if mismatch == "" {
 		return nil
 	}
-	if number > 1 {
-		mismatch += fmt.Sprintf("; call %d was %v on all ranks", number-1, g.last)
+	if seq > 1 {
+		mismatch += fmt.Sprintf("; call %d was %v on all ranks", seq-1, g.lastOp)
 	}
 	return fmt.Errorf("local: collective mismatch at call %d: %s; "+
-		"all ranks must make the same calls in the same order, including calls to Alloc", number, mismatch)
+		"all ranks must make the same calls in the same order, including calls to Alloc", seq, mismatch)
 }

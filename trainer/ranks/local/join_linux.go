@@ -15,19 +15,19 @@ import (
 )
 
 func (c Config) joinProcesses(ctx context.Context, w rendezvous.World) (*Group, error) {
-	joining, cancel := ctx, context.CancelFunc(func() {})
+	joinCtx, cancel := ctx, context.CancelFunc(func() {})
 	if c.Timeout > 0 {
-		joining, cancel = context.WithTimeoutCause(ctx, c.Timeout, &TimeoutError{Ranks: []int{0}, Call: "join", After: c.Timeout})
+		joinCtx, cancel = context.WithTimeoutCause(ctx, c.Timeout, &TimeoutError{Ranks: []int{0}, Call: "join", After: c.Timeout})
 	}
 	defer cancel()
-	store, err := rendezvous.Join(joining, w)
+	store, err := rendezvous.Join(joinCtx, w)
 	if err != nil {
 		return nil, err
 	}
-	p := &process{store: store, closing: make(chan struct{})}
-	if p.memory, err = shareMemory(joining, store); err != nil {
-		if late := new(TimeoutError); errors.As(err, &late) {
-			err = late
+	p := &processBackend{store: store, closing: make(chan struct{})}
+	if p.sharedMemory, err = openSharedMemory(joinCtx, store); err != nil {
+		if timeoutErr := new(TimeoutError); errors.As(err, &timeoutErr) {
+			err = timeoutErr
 		} else {
 			err = fmt.Errorf("local: rank %d: %w", w.Rank, err)
 			select {
@@ -43,8 +43,8 @@ func (c Config) joinProcesses(ctx context.Context, w rendezvous.World) (*Group, 
 		return nil, err
 	}
 	g := newGroup(w.Rank, w.Size, p.Barrier, p.arenas, p)
-	g.processes, g.timeout = true, c.Timeout
-	p.watching.Go(func() {
+	g.isMultiProcess, g.timeout = true, c.Timeout
+	p.watcher.Go(func() {
 		select {
 		case <-store.Failed():
 			g.fail(cmp.Or(g.timeoutError(), store.Err()))
@@ -65,9 +65,9 @@ func (c Config) joinProcesses(ctx context.Context, w rendezvous.World) (*Group, 
 // exchangePIDs gathers the process IDs of all ranks into g.pids. It is the group's first collective operation.
 func (g *Group) exchangePIDs(ctx context.Context) error {
 	var all [][]byte
-	mine := binary.LittleEndian.AppendUint64(nil, uint64(os.Getpid()))
-	op := collective.Op{Kind: collective.Join, Length: uint64(len(mine))}
-	if err := g.allGather(call{ctx: ctx, Op: op, mine: mine, all: &all}, 0); err != nil {
+	input := binary.LittleEndian.AppendUint64(nil, uint64(os.Getpid()))
+	op := collective.Op{Kind: collective.Join, Length: uint64(len(input))}
+	if err := g.allGather(call{ctx: ctx, Op: op, input: input, result: &all}, 0); err != nil {
 		return err
 	}
 	g.mu.Lock()
@@ -79,25 +79,25 @@ func (g *Group) exchangePIDs(ctx context.Context) error {
 }
 
 // processBackend implements backend for ranks that run as separate processes.
-type process struct {
-	*memory
-	store    *rendezvous.Store
-	closing  chan struct{}
-	watching sync.WaitGroup
+type processBackend struct {
+	*sharedMemory
+	store   *rendezvous.Store
+	closing chan struct{}
+	watcher sync.WaitGroup
 }
 
 // sendFailure reports err to the other ranks through the rendezvous store. A timeout is attributed to the first late
 // rank, so that the launcher does not blame the rank that was waiting.
-func (p *process) sendFailure(err error) {
-	if late, ok := errors.AsType[*TimeoutError](err); ok {
-		p.store.FailRank(late.Ranks[0], err)
+func (p *processBackend) sendFailure(err error) {
+	if timeoutErr, ok := errors.AsType[*TimeoutError](err); ok {
+		p.store.FailRank(timeoutErr.Ranks[0], err)
 		return
 	}
 	p.store.Fail(err)
 }
 
-func (p *process) close() error {
+func (p *processBackend) close() error {
 	close(p.closing)
-	p.watching.Wait()
-	return errors.Join(p.memory.close(), p.store.Close())
+	p.watcher.Wait()
+	return errors.Join(p.sharedMemory.close(), p.store.Close())
 }

@@ -25,27 +25,27 @@ import (
 //
 // All current and later calls on all ranks then return an error that describes the cause.
 type Group struct {
-	rank, size int
-	barrier    barrier.Barrier
-	arenas     []arena.Arena // indexed by rank
-	backend    backend
-	timeout    time.Duration // Config.Timeout
-	processes  bool          // whether ranks are processes, which may die during a call
-	queue      *collective.Queue[call]
+	rank, size     int
+	barrier        barrier.Barrier
+	arenas         []arena.Arena // indexed by rank
+	backend        backend
+	timeout        time.Duration // Config.Timeout
+	isMultiProcess bool          // whether ranks are processes, which may die during a call
+	queue          *collective.Queue[call]
 
-	parts  int // this field and the next are set by ReduceAcross
-	across func(ctx context.Context, part []float32) error
+	numParts          int // this field and the next are set by ReduceAcross
+	sumAcrossMachines func(ctx context.Context, part []float32) error
 
 	// These fields are accessed only by the goroutine that is executing a call.
 	round   uint64 // number of the next barrier round
-	last    collective.Op
+	lastOp  collective.Op
 	vectors [][]float32
 
-	mu       sync.Mutex // guards the fields below and this rank's arena
-	left     bool       // whether this rank has left, and so must no longer modify the barrier
-	pids     []int      // process IDs, indexed by rank; nil if the ranks are goroutines
-	closeErr error      // non-nil if calls were still pending when Close was called
-	sending  sync.WaitGroup
+	mu           sync.Mutex // guards the fields below and this rank's arena
+	hasLeft      bool       // whether this rank has left, and so must no longer modify the barrier
+	pids         []int      // process IDs, indexed by rank; nil if the ranks are goroutines
+	closeErr     error      // non-nil if calls were still pending when Close was called
+	pendingSends sync.WaitGroup
 }
 
 // backend abstracts the operations that depend on whether ranks are goroutines or separate processes.
@@ -53,10 +53,10 @@ type backend interface {
 	// Wake wakes all ranks that are blocked in Sleep.
 	Wake()
 	// WakeCount returns the value to pass to the next Sleep, so that no wake-up in between is missed.
-	Wakes() uint32
+	WakeCount() uint32
 	// Sleep blocks until Wake has been called since wakeCount was read, ctx is done, or d has elapsed. It may also
 	// return spuriously.
-	Sleep(ctx context.Context, wakes uint32, d time.Duration)
+	Sleep(ctx context.Context, wakeCount uint32, d time.Duration)
 	// Yield lets other ranks run on this processor.
 	Yield()
 	// sendFailure notifies the other ranks that this rank has failed with err.
@@ -64,8 +64,8 @@ type backend interface {
 	close() error
 }
 
-func newGroup(rank, size int, b barrier.Barrier, arenas []arena.Arena, with backend) *Group {
-	g := &Group{rank: rank, size: size, barrier: b, arenas: arenas, backend: with}
+func newGroup(rank, size int, b barrier.Barrier, arenas []arena.Arena, impl backend) *Group {
+	g := &Group{rank: rank, size: size, barrier: b, arenas: arenas, backend: impl}
 	g.queue = collective.NewQueue(g.run)
 	return g
 }
@@ -106,7 +106,7 @@ func (g *Group) Alloc(n int) (trainer.Floats, error) {
 // returns. The wait function does the work, so every rank must call it. To overlap it
 // with computation, call it in a goroutine.
 func (g *Group) AllReduce(ctx context.Context, v trainer.Floats) (wait func() error, err error) {
-	n, err := g.startOn(ctx, v, collective.Op{Kind: collective.AllReduce})
+	n, err := g.startVectorOp(ctx, v, collective.Op{Kind: collective.AllReduce})
 	if err != nil {
 		return nil, err
 	}
@@ -117,7 +117,7 @@ func (g *Group) AllReduce(ctx context.Context, v trainer.Floats) (wait func() er
 // of parts, at most one per rank. Rank i sums part i within this group, calls sum to replace it with the sum over all
 // groups, and copies the result to the other local ranks. Call ReduceAcross on all ranks before the first AllReduce.
 func (g *Group) ReduceAcross(parts int, sum func(ctx context.Context, part []float32) error) {
-	g.parts, g.across = parts, sum
+	g.numParts, g.sumAcrossMachines = parts, sum
 }
 
 // Broadcast copies v from rank root to all other ranks. v must come from Alloc.
@@ -125,7 +125,7 @@ func (g *Group) Broadcast(ctx context.Context, v trainer.Floats, root int) error
 	if root < 0 || root >= g.size {
 		return fmt.Errorf("local: invalid broadcast root rank %d: must be between 0 and %d", root, g.size-1)
 	}
-	n, err := g.startOn(ctx, v, collective.Op{Kind: collective.Broadcast, Root: uint32(root)})
+	n, err := g.startVectorOp(ctx, v, collective.Op{Kind: collective.Broadcast, Root: uint32(root)})
 	if err != nil {
 		return err
 	}
@@ -136,7 +136,7 @@ func (g *Group) Broadcast(ctx context.Context, v trainer.Floats, root int) error
 // differ. The caller owns the result.
 func (g *Group) AllGather(ctx context.Context, mine []byte) (all [][]byte, err error) {
 	op := collective.Op{Kind: collective.AllGather, Length: uint64(len(mine))}
-	n, err := g.start(call{ctx: ctx, Op: op, mine: mine, all: &all})
+	n, err := g.start(call{ctx: ctx, Op: op, input: mine, result: &all})
 	if err == nil {
 		err = g.queue.Wait(n)
 	}
@@ -177,20 +177,20 @@ func (g *Group) Close() error {
 		}
 	}
 	g.queue.WaitIdle()
-	if g.processes {
+	if g.isMultiProcess {
 		g.leave()
 	}
-	g.sending.Wait()
-	err, intact := cmp.Or(g.closeErr, g.queue.Unreported()), g.intact()
+	g.pendingSends.Wait()
+	err, intact := cmp.Or(g.closeErr, g.queue.UnreportedErr()), g.isHealthy()
 	switch {
-	case g.processes && g.closeErr != nil:
+	case g.isMultiProcess && g.closeErr != nil:
 		g.backend.sendFailure(g.closeErr)
-	case g.processes && g.rank == 0 && intact:
-		err = g.awaitOthers()
+	case g.isMultiProcess && g.rank == 0 && intact:
+		err = g.waitForDepartures()
 	}
-	closing := g.backend.close()
+	backendErr := g.backend.close()
 	if intact && err == nil {
-		err = closing
+		err = backendErr
 	}
 	return err
 }
@@ -199,34 +199,34 @@ func (g *Group) Close() error {
 func (g *Group) leave() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if !g.left {
-		g.barrier.Leave(g.rank, g.intact())
+	if !g.hasLeft {
+		g.barrier.Leave(g.rank, g.isHealthy())
 		g.backend.Wake()
 	}
-	g.left = true
+	g.hasLeft = true
 }
 
 // waitForDepartures blocks until all ranks have left the group, the group fails, or the timeout expires. Rank 0 calls
 // it before closing, because it relays messages between the other ranks.
-func (g *Group) awaitOthers() error {
+func (g *Group) waitForDepartures() error {
 	timeout := cmp.Or(g.timeout, replyTimeout)
 	for waited := time.Duration(0); ; {
-		wakes := g.backend.Wakes()
-		present := g.barrier.Present()
+		wakeCount := g.backend.WakeCount()
+		present := g.barrier.RemainingRanks()
 		switch {
-		case len(present) == 0 || !g.intact():
+		case len(present) == 0 || !g.isHealthy():
 			return nil
 		case waited >= timeout:
-			err := &TimeoutError{Ranks: present, Call: "close of rank 0", After: timeout, pids: g.pidsOf(present)}
+			err := &TimeoutError{Ranks: present, Call: "close of rank 0", After: timeout, pids: g.formatPIDs(present)}
 			g.Fail(err)
 			return err
 		}
-		waited += g.sleep(context.Background(), wakes, timeout-waited)
+		waited += g.sleep(context.Background(), wakeCount, timeout-waited)
 	}
 }
 
 // isHealthy reports whether the group has not failed.
-func (g *Group) intact() bool {
+func (g *Group) isHealthy() bool {
 	select {
 	case <-g.queue.Failed():
 		return false
@@ -243,7 +243,7 @@ func (g *Group) fail(err error) bool {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if !g.left {
+	if !g.hasLeft {
 		g.barrier.Break(g.rank)
 		g.backend.Wake()
 	}

@@ -13,17 +13,17 @@ import (
 
 // sharedMemory is the memory region shared by a group's processes. It contains the barrier, followed by one arena per
 // rank.
-type memory struct {
+type sharedMemory struct {
 	barrier.Barrier
 	arenas []arena.Arena // indexed by rank
 
-	mem  *shm.Memory
-	mine func() (from, to int) // returns the byte range that this rank has allocated
+	mem            *shm.Memory
+	allocatedRange func() (from, to int) // returns the byte range that this rank has allocated
 }
 
 // openSharedMemory creates the group's shared memory on rank 0, and maps it on the other ranks, which look it up in
 // store.
-func shareMemory(ctx context.Context, store *rendezvous.Store) (*memory, error) {
+func openSharedMemory(ctx context.Context, store *rendezvous.Store) (*sharedMemory, error) {
 	const key = "local/memory"
 	size, rank := store.World().Size, store.World().Rank
 	if rank != 0 {
@@ -35,13 +35,13 @@ func shareMemory(ctx context.Context, store *rendezvous.Store) (*memory, error) 
 		if err != nil {
 			return nil, err
 		}
-		return newMemory(mem, size, rank), nil
+		return newSharedMemory(mem, size, rank), nil
 	}
 	// Resource limits may make creation fail, so retry with smaller arenas.
-	each := arena.MaxBytes
-	mem, err := shm.Create(arenasAt(size) + size*each)
-	for ; err != nil && each > 1<<20; mem, err = shm.Create(arenasAt(size) + size*each) {
-		each /= 2
+	arenaSize := arena.MaxBytes
+	mem, err := shm.Create(firstArenaOffset(size) + size*arenaSize)
+	for ; err != nil && arenaSize > 1<<20; mem, err = shm.Create(firstArenaOffset(size) + size*arenaSize) {
+		arenaSize /= 2
 	}
 	if err != nil {
 		return nil, err
@@ -49,21 +49,21 @@ func shareMemory(ctx context.Context, store *rendezvous.Store) (*memory, error) 
 	if err := store.Set(ctx, key, mem.Ticket()); err != nil {
 		return nil, errors.Join(err, mem.Close(0, 0))
 	}
-	return newMemory(mem, size, rank), nil
+	return newSharedMemory(mem, size, rank), nil
 }
 
 // firstArenaOffset returns the byte offset of the first arena in shared memory: the barrier's size, rounded up to a
 // huge page.
-func arenasAt(size int) int { return (barrier.Size(size) + 2<<20 - 1) &^ (2<<20 - 1) }
+func firstArenaOffset(worldSize int) int { return (barrier.Size(worldSize) + 2<<20 - 1) &^ (2<<20 - 1) }
 
-func newMemory(mem *shm.Memory, size, rank int) *memory {
-	m := &memory{Barrier: barrier.At(mem.Bytes, size), mem: mem}
-	each := (len(mem.Bytes) - arenasAt(size)) / size
-	for at := arenasAt(size); len(m.arenas) < size; at += each {
+func newSharedMemory(mem *shm.Memory, size, rank int) *sharedMemory {
+	m := &sharedMemory{Barrier: barrier.FromMemory(mem.Bytes, size), mem: mem}
+	arenaSize := (len(mem.Bytes) - firstArenaOffset(size)) / size
+	for at := firstArenaOffset(size); len(m.arenas) < size; at += arenaSize {
 		reserve := func(i, j int) error { return mem.Reserve(at+i, at+j) }
-		a := arena.NewMapped(mem.Bytes[at:at+each], reserve)
+		a := arena.NewMapped(mem.Bytes[at:at+arenaSize], reserve)
 		if len(m.arenas) == rank {
-			m.mine = func() (int, int) { return at, at + a.Used() }
+			m.allocatedRange = func() (int, int) { return at, at + a.Used() }
 		}
 		m.arenas = append(m.arenas, a)
 	}
@@ -71,13 +71,13 @@ func newMemory(mem *shm.Memory, size, rank int) *memory {
 }
 
 // Sleep is like Barrier.Sleep, but does not sleep past the deadline of ctx. Canceling ctx does not interrupt it.
-func (m *memory) Sleep(ctx context.Context, wakes uint32, d time.Duration) {
+func (m *sharedMemory) Sleep(ctx context.Context, wakeCount uint32, d time.Duration) {
 	if deadline, ok := ctx.Deadline(); ok {
 		d = max(0, min(d, time.Until(deadline)))
 	}
-	m.Barrier.Sleep(wakes, d)
+	m.Barrier.Sleep(wakeCount, d)
 }
 
 // close unmaps the shared memory, except for the buffers allocated by this rank, which the program may still be
 // using.
-func (m *memory) close() error { return m.mem.Close(m.mine()) }
+func (m *sharedMemory) close() error { return m.mem.Close(m.allocatedRange()) }

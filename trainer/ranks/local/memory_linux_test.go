@@ -12,7 +12,7 @@ import (
 
 // Each rank can read what the other one has allocated, at the same offset.
 func TestSharedMemory(t *testing.T) {
-	mem, err := shm.Create(arenasAt(2) + 2<<20)
+	mem, err := shm.Create(firstArenaOffset(2) + 2<<20)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -22,7 +22,7 @@ func TestSharedMemory(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer other.Close(0, 0)
-	ranks := [2]*memory{newMemory(mem, 2, 0), newMemory(other, 2, 1)}
+	ranks := [2]*sharedMemory{newSharedMemory(mem, 2, 0), newSharedMemory(other, 2, 1)}
 	for _, n := range []int{3, 0, 17, 1000} {
 		var vectors [2][]float32
 		var offsets [2]uint64
@@ -60,12 +60,12 @@ func TestSharedMemory(t *testing.T) {
 
 // Alloc returns memory with physical pages behind it.
 func TestAllocReserves(t *testing.T) {
-	mem, err := shm.Create(arenasAt(2) + 64<<20)
+	mem, err := shm.Create(firstArenaOffset(2) + 64<<20)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer mem.Close(0, 0)
-	for rank, a := range newMemory(mem, 2, 0).arenas {
+	for rank, a := range newSharedMemory(mem, 2, 0).arenas {
 		v, err := a.Alloc(4 << 20)
 		if err != nil {
 			t.Fatal(err)

@@ -42,7 +42,7 @@ func (c Config) Spawn(ctx context.Context, size int, f func(context.Context, *Gr
 	ctx, r.shared.cancel = context.WithCancelCause(ctx)
 	var ranks sync.WaitGroup
 	for _, g := range r.shared.groups {
-		ranks.Go(func() { r.shared.run(ctx, g, f) })
+		ranks.Go(func() { r.shared.runRank(ctx, g, f) })
 	}
 	go func() {
 		ranks.Wait()
@@ -85,12 +85,12 @@ func (e *rankError) Unwrap() error { return e.err }
 
 // sharedState holds the state shared by all ranks of a group when they run as goroutines.
 type sharedState struct {
-	groups  []*Group
-	timeout time.Duration
-	wakes   []chan struct{} // wake-up channels, indexed by rank
-	cancel  context.CancelCauseFunc
-	stopped sync.Once
-	cause   error // error passed to the first call to stop
+	groups    []*Group
+	timeout   time.Duration
+	wakeChans []chan struct{} // wake-up channels, indexed by rank
+	cancel    context.CancelCauseFunc
+	stopOnce  sync.Once
+	cause     error // error passed to the first call to stop
 }
 
 func newSharedState(size int, timeout time.Duration) *sharedState {
@@ -101,8 +101,8 @@ func newSharedState(size int, timeout time.Duration) *sharedState {
 		arenas = append(arenas, new(arena.Heap))
 	}
 	for rank := range size {
-		s.wakes = append(s.wakes, make(chan struct{}, 1))
-		g := newGroup(rank, size, b, arenas, goroutine{s, rank})
+		s.wakeChans = append(s.wakeChans, make(chan struct{}, 1))
+		g := newGroup(rank, size, b, arenas, goroutineBackend{s, rank})
 		g.timeout = timeout
 		s.groups = append(s.groups, g)
 	}
@@ -111,7 +111,7 @@ func newSharedState(size int, timeout time.Duration) *sharedState {
 
 // runRank calls f for the rank g and then closes g. If f returns an error, panics or calls runtime.Goexit, all ranks
 // are stopped.
-func (s *sharedState) run(ctx context.Context, g *Group, f func(context.Context, *Group) error) {
+func (s *sharedState) runRank(ctx context.Context, g *Group, f func(context.Context, *Group) error) {
 	err := errors.New("the function passed to Spawn exited without returning because it called runtime.Goexit " +
 		"(for example, through t.Fatal in a test)")
 	defer func() {
@@ -134,7 +134,7 @@ func (s *sharedState) run(ctx context.Context, g *Group, f func(context.Context,
 // stop cancels the ranks' context and, if cause is not nil, makes their collective calls fail with it. Only the first
 // call has an effect.
 func (s *sharedState) stop(cause error) {
-	s.stopped.Do(func() {
+	s.stopOnce.Do(func() {
 		s.cause = cause
 		for _, g := range s.groups {
 			g.fail(cause)
@@ -144,13 +144,13 @@ func (s *sharedState) stop(cause error) {
 }
 
 // goroutineBackend implements backend for ranks that run as goroutines in one process.
-type goroutine struct {
+type goroutineBackend struct {
 	*sharedState
 	rank int
 }
 
-func (r goroutine) Wake() {
-	for _, wake := range r.wakes {
+func (r goroutineBackend) Wake() {
+	for _, wake := range r.wakeChans {
 		select {
 		case wake <- struct{}{}:
 		default: // a wake-up is already pending
@@ -158,28 +158,28 @@ func (r goroutine) Wake() {
 	}
 }
 
-func (r goroutine) Wakes() uint32 { return 0 } // not needed: the channel buffers a pending wake-up
+func (r goroutineBackend) WakeCount() uint32 { return 0 } // not needed: the channel buffers a pending wake-up
 
-func (r goroutine) Sleep(ctx context.Context, _ uint32, d time.Duration) {
+func (r goroutineBackend) Sleep(ctx context.Context, _ uint32, d time.Duration) {
 	var expired <-chan time.Time
 	if r.timeout > 0 {
 		expired = time.After(d)
 	}
 	select {
-	case <-r.wakes[r.rank]:
+	case <-r.wakeChans[r.rank]:
 	case <-ctx.Done():
 	case <-expired:
 	}
 }
 
-func (r goroutine) Yield() { runtime.Gosched() }
+func (r goroutineBackend) Yield() { runtime.Gosched() }
 
-func (r goroutine) sendFailure(err error) {
-	if late, ok := errors.AsType[*TimeoutError](err); ok {
-		r.stop(late) // the error already identifies the late ranks
+func (r goroutineBackend) sendFailure(err error) {
+	if timeoutErr, ok := errors.AsType[*TimeoutError](err); ok {
+		r.stop(timeoutErr) // the error already identifies the late ranks
 	} else {
 		r.stop(&rankError{r.rank, err})
 	}
 }
 
-func (r goroutine) close() error { return nil }
+func (r goroutineBackend) close() error { return nil }

@@ -27,7 +27,7 @@ type TimeoutError struct {
 func (e *TimeoutError) Error() string {
 	return fmt.Sprintf("local: %s: %s not arrived within %v%s; "+
 		"a rank may be suspended or hung, or the timeout may be too short",
-		e.Call, collective.RanksHave(e.Ranks), e.After, e.pids)
+		e.Call, collective.FormatRanksWithVerb(e.Ranks), e.After, e.pids)
 }
 
 // Unwrap returns context.DeadlineExceeded.
@@ -46,12 +46,12 @@ const (
 // waitAtBarrier announces op at the barrier and blocks until all ranks have arrived. seq is the call's sequence
 // number, for error messages. If force is set, it keeps waiting even if the group has failed, and never returns an
 // error.
-func (g *Group) wait(ctx context.Context, op collective.Op, number uint64, force bool) error {
+func (g *Group) waitAtBarrier(ctx context.Context, op collective.Op, seq uint64, force bool) error {
 	round := g.round
 	g.barrier.Arrive(g.rank, round, op)
 	for waited, spun := time.Duration(0), false; ; {
-		wakes := g.backend.Wakes()
-		if g.barrier.Complete(round, force) {
+		wakeCount := g.backend.WakeCount()
+		if g.barrier.TryComplete(round, force) {
 			g.backend.Wake()
 		}
 		complete, broken := g.barrier.State(round)
@@ -65,19 +65,19 @@ func (g *Group) wait(ctx context.Context, op collective.Op, number uint64, force
 			spun = true
 			continue
 		case force:
-			g.sleep(context.Background(), wakes, maxSleep)
+			g.sleep(context.Background(), wakeCount, maxSleep)
 			continue
 		case broken:
-			return g.reason(op, number)
-		case expired && g.barrier.Abort(g.rank, round, barrier.Reason{Call: number, Timeout: g.timeout}):
-			return g.failAndSend(g.timeoutError())
-		case ctx.Err() != nil && g.barrier.Abort(g.rank, round, barrier.Reason{Call: number}):
-			missing, _, _ := g.barrier.Aborted()
-			return g.failAndSend(fmt.Errorf("local: stopped waiting for collective operation %v (call %d): %w; "+
+			return g.brokenBarrierError(op, seq)
+		case expired && g.barrier.Abort(g.rank, round, barrier.Reason{Call: seq, Timeout: g.timeout}):
+			return g.failAndNotify(g.timeoutError())
+		case ctx.Err() != nil && g.barrier.Abort(g.rank, round, barrier.Reason{Call: seq}):
+			missing, _, _ := g.barrier.AbortDetails()
+			return g.failAndNotify(fmt.Errorf("local: stopped waiting for collective operation %v (call %d): %w; "+
 				"%s not arrived at this operation%s",
-				op, number, context.Cause(ctx), collective.RanksHave(missing), g.pidsOf(missing)))
+				op, seq, context.Cause(ctx), collective.FormatRanksWithVerb(missing), g.formatPIDs(missing)))
 		}
-		waited += g.sleep(ctx, wakes, maxSleep)
+		waited += g.sleep(ctx, wakeCount, maxSleep)
 	}
 }
 
@@ -97,18 +97,18 @@ func (g *Group) spin(round uint64) {
 
 // sleep blocks until the rank is woken, for at most d or maxSleep, and returns the elapsed time. The result is capped
 // at 2*maxSleep, so that time during which the process was suspended does not count toward timeouts.
-func (g *Group) sleep(ctx context.Context, wakes uint32, d time.Duration) time.Duration {
+func (g *Group) sleep(ctx context.Context, wakeCount uint32, d time.Duration) time.Duration {
 	began := time.Now()
-	g.backend.Sleep(ctx, wakes, min(d, maxSleep))
+	g.backend.Sleep(ctx, wakeCount, min(d, maxSleep))
 	return min(time.Since(began), 2*maxSleep)
 }
 
 // failAndNotify marks the group as failed and, if err is its first error, notifies the other ranks. It returns err.
-func (g *Group) failAndSend(err error) error {
+func (g *Group) failAndNotify(err error) error {
 	if g.fail(err) {
-		g.sending.Add(1)
+		g.pendingSends.Add(1)
 		withSendTimeout(func() {
-			defer g.sending.Done()
+			defer g.pendingSends.Done()
 			g.backend.sendFailure(err)
 		})
 	}
@@ -131,16 +131,16 @@ func withSendTimeout(f func()) {
 
 // brokenBarrierError determines why the barrier was broken, and returns the error to report for op, whose sequence
 // number is seq.
-func (g *Group) reason(op collective.Op, number uint64) error {
+func (g *Group) brokenBarrierError(op collective.Op, seq uint64) error {
 	if err := g.timeoutError(); err != nil {
-		return g.failAndSend(err) // the rank that detected the timeout may have exited
+		return g.failAndNotify(err) // the rank that detected the timeout may have exited
 	}
 	if err := g.Err(); err != nil {
 		return err
 	}
-	if left := g.barrier.Left(); left != nil {
+	if left := g.barrier.DepartedRanks(); left != nil {
 		return fmt.Errorf("local: cannot complete collective operation %v (call %d): %s left the group%s",
-			op, number, collective.RanksHave(left), g.pidsOf(left))
+			op, seq, collective.FormatRanksWithVerb(left), g.formatPIDs(left))
 	}
 	// The cause is sent separately from the barrier's state, so it may not have arrived yet.
 	timeout := replyTimeout
@@ -153,18 +153,18 @@ func (g *Group) reason(op collective.Op, number uint64) error {
 	case <-time.After(timeout):
 		return fmt.Errorf("local: collective operation %v (call %d) was aborted by rank %d; "+
 			"check that rank's output for the cause, which rank 0 did not forward in time",
-			op, number, g.barrier.Breaker())
+			op, seq, g.barrier.BrokenBy())
 	}
 }
 
 // timeoutError returns a timeout error if any rank aborted the barrier because Config.Timeout expired, and nil
 // otherwise.
 func (g *Group) timeoutError() error {
-	missing, op, r := g.barrier.Aborted()
+	missing, op, r := g.barrier.AbortDetails()
 	if missing == nil || r.Timeout == 0 {
 		return nil
 	}
-	err := &TimeoutError{Ranks: missing, Call: fmt.Sprintf("%v (call %d)", op, r.Call), After: r.Timeout, pids: g.pidsOf(missing)}
+	err := &TimeoutError{Ranks: missing, Call: fmt.Sprintf("%v (call %d)", op, r.Call), After: r.Timeout, pids: g.formatPIDs(missing)}
 	if slices.Contains(missing, g.rank) {
 		return fmt.Errorf("local: the other ranks timed out waiting for this rank: %w", err)
 	}
@@ -173,7 +173,7 @@ func (g *Group) timeoutError() error {
 
 // formatPIDs formats the process IDs of ranks as a message suffix, such as " (pid 4711)" or " (pids 4711, 4713)". It
 // returns "" if the ranks are goroutines.
-func (g *Group) pidsOf(ranks []int) string {
+func (g *Group) formatPIDs(ranks []int) string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.pids == nil {
@@ -183,5 +183,5 @@ func (g *Group) pidsOf(ranks []int) string {
 	for _, rank := range ranks {
 		pids = append(pids, g.pids[rank])
 	}
-	return " (" + strings.Replace(collective.Ranks(pids), "rank", "pid", 1) + ")"
+	return " (" + strings.Replace(collective.FormatRanks(pids), "rank", "pid", 1) + ")"
 }

@@ -35,20 +35,20 @@ type Config struct {
 // Group implements trainer.Group for buffers in host memory. Its methods may be called from several goroutines,
 // provided that calls start in the same order on all ranks.
 type Group struct {
-	cfg      Config
-	ranks    *agreement.Group
-	machines [][]int      // global ranks, grouped by machine
-	at       location     // this rank's position in machines
-	local    *local.Group // shared-memory group for the ranks on this machine
-	lane     *comm.Comm   // connects ranks with the same local rank; see connect
-	world    *comm.Comm   // connects all ranks, for all-gathers; nil on a single machine
-	started  bool         // whether this group initialized MPI
+	cfg          Config
+	ranks        *agreement.Group
+	machines     [][]int      // global ranks, grouped by machine
+	location     location     // this rank's position in machines
+	local        *local.Group // shared-memory group for the ranks on this machine
+	crossMachine *comm.Comm   // connects ranks with the same local rank; see connect
+	world        *comm.Comm   // connects all ranks, for all-gathers; nil on a single machine
+	ownsMPI      bool         // whether this group initialized MPI
 
 	closeOnce sync.Once
 }
 
 // location identifies a rank by the index of its machine and its local rank on that machine.
-type location struct{ machine, number int }
+type location struct{ machine, localRank int }
 
 // Join joins the process group described by w. It returns when all ranks have joined or ctx is done. A rank that
 // fails must call Fail before Close.
@@ -65,7 +65,7 @@ func (c Config) Join(ctx context.Context, w rendezvous.World) (*Group, error) {
 		return nil, err
 	}
 	g := &Group{cfg: c, ranks: ranks}
-	ctx, done := g.outlast(ctx)
+	ctx, done := g.withCancelOnFailure(ctx)
 	defer done()
 	if err := g.join(ctx, w); err != nil {
 		g.Fail(err)
@@ -85,43 +85,43 @@ func (g *Group) join(ctx context.Context, w rendezvous.World) error {
 		Machine   string
 		LocalRank int
 	}
-	all, err := trainer.Gather(ctx, g.ranks, address{machine(), w.LocalRank}) // this is call 0; the user's calls start at 1
+	all, err := trainer.Gather(ctx, g.ranks, address{machineID(), w.LocalRank}) // this is call 0; the user's calls start at 1
 	if err != nil {
 		return err
 	}
 	// Containers on one machine, and machines simulated by a test, look like a single machine with duplicate local
 	// ranks. Treat each repetition of a local rank as belonging to a separate machine.
 	type key struct {
-		machine string
-		again   int
+		machine    string
+		occurrence int
 	}
-	seen, number := map[address]int{}, map[key]int{}
+	seen, machineIndex := map[address]int{}, map[key]int{}
 	for rank, a := range all {
 		k := key{a.Machine, seen[a]}
 		seen[a]++
-		m, ok := number[k]
+		m, ok := machineIndex[k]
 		if !ok {
 			m = len(g.machines)
-			number[k] = m
+			machineIndex[k] = m
 			g.machines = append(g.machines, nil)
 		}
 		if rank == g.Rank() {
-			g.at = location{m, len(g.machines[m])}
+			g.location = location{m, len(g.machines[m])}
 		}
 		g.machines[m] = append(g.machines[m], rank)
 	}
-	if err := g.share(ctx); err != nil || len(g.machines) == 1 {
+	if err := g.joinLocalGroup(ctx); err != nil || len(g.machines) == 1 {
 		return err
 	}
 	if err := g.connect(ctx); err != nil {
 		return err
 	}
-	g.local.ReduceAcross(g.lanes(), g.lane.AllReduce)
+	g.local.ReduceAcross(g.numPartitions(), g.crossMachine.AllReduce)
 	return nil
 }
 
 // machineID returns a string that identifies this host and PID namespace. Ranks with the same ID can share memory.
-func machine() string {
+func machineID() string {
 	host, _ := os.Hostname()
 	boot, _ := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	processes, _ := os.Readlink("/proc/self/ns/pid")
@@ -130,7 +130,7 @@ func machine() string {
 
 // numPartitions returns the number of pieces into which an all-reduce splits a vector. It equals the smallest number
 // of ranks on any machine.
-func (g *Group) lanes() int {
+func (g *Group) numPartitions() int {
 	return len(slices.MinFunc(g.machines, func(a, b []int) int { return len(a) - len(b) }))
 }
 
@@ -140,7 +140,7 @@ func (g *Group) connect(ctx context.Context) error {
 	ended := make(chan error, 1)
 	go func() { // these MPI calls hang if a rank never makes them
 		ended <- func() (err error) {
-			if g.started, err = comm.Init(); err != nil {
+			if g.ownsMPI, err = comm.Init(); err != nil {
 				return err
 			}
 			if _, size := comm.World(); size != g.Size() {
@@ -150,11 +150,11 @@ func (g *Group) connect(ctx context.Context) error {
 			if g.world, err = comm.Split(0, g.Rank()); err != nil {
 				return err
 			}
-			lane := g.at.number
-			if lane >= g.lanes() {
-				lane = -1
+			partition := g.location.localRank
+			if partition >= g.numPartitions() {
+				partition = -1
 			}
-			g.lane, err = comm.Split(lane, g.at.machine)
+			g.crossMachine, err = comm.Split(partition, g.location.machine)
 			return err
 		}()
 	}()
@@ -170,10 +170,10 @@ func (g *Group) connect(ctx context.Context) error {
 }
 
 // joinLocalGroup joins the shared-memory group formed by the ranks on this machine.
-func (g *Group) share(ctx context.Context) (err error) {
-	size := len(g.machines[g.at.machine])
-	w := rendezvous.World{Rank: g.at.number, Size: size, LocalRank: g.at.number, LocalSize: size}
-	key := fmt.Sprint("mpi/machine/", g.at.machine)
+func (g *Group) joinLocalGroup(ctx context.Context) (err error) {
+	size := len(g.machines[g.location.machine])
+	w := rendezvous.World{Rank: g.location.localRank, Size: size, LocalRank: g.location.localRank, LocalSize: size}
+	key := fmt.Sprint("mpi/machine/", g.location.machine)
 	switch {
 	case size == 1:
 	case w.Rank == 0:
@@ -183,7 +183,7 @@ func (g *Group) share(ctx context.Context) (err error) {
 		}
 		defer l.Close()
 		w.Addr, w.Token = l.Addr().String(), rand.Text()
-		if w.ListenFD, err = duplicate(l.(*net.TCPListener)); err != nil {
+		if w.ListenFD, err = dupListenerFD(l.(*net.TCPListener)); err != nil {
 			return fmt.Errorf("mpi: %w", err)
 		}
 		text, _ := json.Marshal([]string{w.Addr, w.Token}) // can't fail
@@ -196,7 +196,7 @@ func (g *Group) share(ctx context.Context) (err error) {
 			return err
 		}
 		if err := json.Unmarshal(text, &[]any{&w.Addr, &w.Token}); err != nil {
-			return fmt.Errorf("mpi: failed to decode the address of rank %d: %w", g.machines[g.at.machine][0], err)
+			return fmt.Errorf("mpi: failed to decode the address of rank %d: %w", g.machines[g.location.machine][0], err)
 		}
 	}
 	g.local, err = local.Join(ctx, w)
@@ -204,14 +204,14 @@ func (g *Group) share(ctx context.Context) (err error) {
 }
 
 // dupListenerFD returns a duplicate of l's file descriptor.
-func duplicate(l *net.TCPListener) (fd int, err error) {
+func dupListenerFD(l *net.TCPListener) (fd int, err error) {
 	raw, err := l.SyscallConn()
 	if err != nil {
 		return 0, err
 	}
-	var failed error
-	err = raw.Control(func(of uintptr) { fd, failed = unix.FcntlInt(of, unix.F_DUPFD_CLOEXEC, 3) })
-	return fd, cmp.Or(err, failed)
+	var dupErr error
+	err = raw.Control(func(oldFD uintptr) { fd, dupErr = unix.FcntlInt(oldFD, unix.F_DUPFD_CLOEXEC, 3) })
+	return fd, cmp.Or(err, dupErr)
 }
 
 // Rank returns the number of this rank.
@@ -235,7 +235,7 @@ func (g *Group) Alloc(n int) (trainer.Floats, error) { return g.ranks.Alloc(n, g
 //
 // MPI chooses the order in which the per-machine sums are added, but the result is bitwise identical on all ranks.
 func (g *Group) AllReduce(ctx context.Context, v trainer.Floats) (wait func() error, err error) {
-	return g.begin(ctx, collective.Op{Kind: collective.AllReduce}, v, func(ctx context.Context) error {
+	return g.startCollective(ctx, collective.Op{Kind: collective.AllReduce}, v, func(ctx context.Context) error {
 		wait, err := g.local.AllReduce(ctx, v)
 		if err != nil {
 			return err
@@ -250,18 +250,18 @@ func (g *Group) Broadcast(ctx context.Context, v trainer.Floats, root int) error
 		return err
 	}
 	from := slices.IndexFunc(g.machines, func(ranks []int) bool { return slices.Contains(ranks, root) })
-	wait, err := g.begin(ctx, collective.Op{Kind: collective.Broadcast, Root: uint32(root)}, v, func(ctx context.Context) error {
-		if g.at.machine == from {
+	wait, err := g.startCollective(ctx, collective.Op{Kind: collective.Broadcast, Root: uint32(root)}, v, func(ctx context.Context) error {
+		if g.location.machine == from {
 			if err := g.local.Broadcast(ctx, v, slices.Index(g.machines[from], root)); err != nil {
 				return err
 			}
 		}
-		if len(g.machines) > 1 && g.at.number == 0 {
-			if err := g.lane.Broadcast(ctx, v.Host, from); err != nil {
+		if len(g.machines) > 1 && g.location.localRank == 0 {
+			if err := g.crossMachine.Broadcast(ctx, v.Host, from); err != nil {
 				return err
 			}
 		}
-		if g.at.machine != from {
+		if g.location.machine != from {
 			return g.local.Broadcast(ctx, v, 0)
 		}
 		return nil
@@ -280,8 +280,8 @@ func (g *Group) AllGather(ctx context.Context, mine []byte) (all [][]byte, err e
 
 // gather all-gathers c.Data, which has the same length on every rank, and returns the data concatenated in rank
 // order. It implements agreement.Group.Gather.
-func (g *Group) gather(c *agreement.Call, number uint64) (joined []byte, err error) {
-	err = g.supervise(c.Op, number, func(ctx context.Context) error {
+func (g *Group) gather(c *agreement.Call, seq uint64) (joined []byte, err error) {
+	err = g.runWithTimeout(c.Op, seq, func(ctx context.Context) error {
 		if g.world == nil {
 			all, err := g.local.AllGather(ctx, c.Data)
 			joined = slices.Concat(all...)
@@ -296,13 +296,13 @@ func (g *Group) gather(c *agreement.Call, number uint64) (joined []byte, err err
 
 // startCollective starts the operation op on v, and returns a function that waits for it. perform does the actual
 // work, and is called once all ranks have started the same operation.
-func (g *Group) begin(ctx context.Context, op collective.Op, v trainer.Floats, perform func(context.Context) error) (wait func() error, err error) {
+func (g *Group) startCollective(ctx context.Context, op collective.Op, v trainer.Floats, perform func(context.Context) error) (wait func() error, err error) {
 	op.Length = uint64(v.Len())
 	if op.Offset, err = g.ranks.Offset(v); err != nil {
 		return nil, err
 	}
-	n, err := g.ranks.Start(&agreement.Call{Ctx: ctx, Op: op, Perform: func(number uint64) error {
-		return g.supervise(op, number, perform)
+	n, err := g.ranks.Start(&agreement.Call{Ctx: ctx, Op: op, Perform: func(seq uint64) error {
+		return g.runWithTimeout(op, seq, perform)
 	}})
 	if err != nil {
 		return nil, err
@@ -312,11 +312,11 @@ func (g *Group) begin(ctx context.Context, op collective.Op, v trainer.Floats, p
 
 // runWithTimeout calls perform to execute op, subject to Config.Timeout. All ranks must have started op. seq is its
 // sequence number, for error messages. Any error aborts the group.
-func (g *Group) supervise(op collective.Op, number uint64, perform func(context.Context) error) error {
-	if !g.ranks.Intact() {
+func (g *Group) runWithTimeout(op collective.Op, seq uint64, perform func(context.Context) error) error {
+	if !g.ranks.IsHealthy() {
 		return g.ranks.Err()
 	}
-	ctx, done := g.outlast(context.Background())
+	ctx, done := g.withCancelOnFailure(context.Background())
 	defer done()
 	if g.cfg.Timeout > 0 {
 		ctx, done = context.WithTimeoutCause(ctx, g.cfg.Timeout, fmt.Errorf("the collective operation did not "+
@@ -326,24 +326,24 @@ func (g *Group) supervise(op collective.Op, number uint64, perform func(context.
 	}
 	err := perform(ctx)
 	if err != nil {
-		err = g.blame(fmt.Errorf("mpi: %v (call %d): %w", op, number, err))
+		err = g.failWithRootCause(fmt.Errorf("mpi: %v (call %d): %w", op, seq, err))
 	}
 	return err
 }
 
 // abortGracePeriod is how long an in-flight collective operation may keep running after the group has failed. It can
 // still succeed if all ranks are taking part.
-const grace = 200 * time.Millisecond
+const abortGracePeriod = 200 * time.Millisecond
 
 // withCancelOnFailure derives a context from ctx that is canceled once the group has failed and abortGracePeriod has
 // passed. If a rank has died, it is canceled immediately, because mpirun will soon kill the remaining ranks.
-func (g *Group) outlast(ctx context.Context) (context.Context, context.CancelFunc) {
+func (g *Group) withCancelOnFailure(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
-	stop := context.AfterFunc(g.ranks.Alive(), func() {
+	stop := context.AfterFunc(g.ranks.Context(), func() {
 		rank, ok := errors.AsType[*rendezvous.RankError](g.Err())
 		if !ok || rank.Words != "" {
 			select {
-			case <-time.After(grace):
+			case <-time.After(abortGracePeriod):
 			case <-ctx.Done():
 			}
 		}
@@ -354,9 +354,9 @@ func (g *Group) outlast(ctx context.Context) (context.Context, context.CancelFun
 
 // failWithRootCause aborts the group after a collective operation has failed with err, and returns the group's error.
 // Unless err is a timeout, it first waits to learn whether a rank has died, and reports that instead.
-func (g *Group) blame(err error) error {
+func (g *Group) failWithRootCause(err error) error {
 	if !errors.Is(err, context.DeadlineExceeded) && g.Size() > 1 {
-		err = g.ranks.Reason(err)
+		err = g.ranks.WaitForCause(err)
 	}
 	g.Fail(err)
 	return g.Err()
@@ -382,20 +382,20 @@ func (g *Group) Close() (err error) {
 
 func (g *Group) close() error {
 	errs := []error{g.ranks.Leave()}
-	intact := g.ranks.Intact()
+	intact := g.ranks.IsHealthy()
 	if g.local != nil {
 		err := g.local.Close()
 		if intact {
 			errs = append(errs, err)
 		}
 	}
-	if intact && g.lane != nil {
-		errs = append(errs, g.lane.Free())
+	if intact && g.crossMachine != nil {
+		errs = append(errs, g.crossMachine.Free())
 	}
 	if intact && g.world != nil {
 		errs = append(errs, g.world.Free())
 	}
-	if intact && g.started {
+	if intact && g.ownsMPI {
 		wait := cmp.Or(g.cfg.Timeout, 5*time.Second)
 		ctx, cancel := context.WithTimeoutCause(context.Background(), wait, fmt.Errorf("mpi: not all ranks "+
 			"finalized MPI within %v", wait))

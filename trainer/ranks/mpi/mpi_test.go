@@ -259,7 +259,7 @@ func TestJoin(t *testing.T) {
 		if err := errs["sums"][rank]; err != nil {
 			t.Errorf("rank %d: %v", rank, err)
 		}
-		if err := errs["again"][rank]; err == nil || !strings.Contains(err.Error(), comm.ErrEnded.Error()) {
+		if err := errs["again"][rank]; err == nil || !strings.Contains(err.Error(), comm.ErrFinalized.Error()) {
 			t.Errorf("rank %d joins again: %v", rank, err)
 		}
 	}

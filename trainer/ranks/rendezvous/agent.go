@@ -15,8 +15,8 @@ import (
 func (w World) agentKey() string { return "shardfeed/" + w.Job }
 
 // publishToAgent writes info, which contains rank 0's address and secret, to the torchrun agent's TCPStore.
-func (s *Store) tellAgent(ctx context.Context, own addrfile.File) error {
-	text, err := json.Marshal(own)
+func (s *Store) publishToAgent(ctx context.Context, info addrfile.File) error {
+	text, err := json.Marshal(info)
 	if err == nil {
 		err = tcpstore.Set(ctx, s.world.Agent, s.world.agentKey(), text)
 	}
@@ -29,18 +29,18 @@ func (s *Store) tellAgent(ctx context.Context, own addrfile.File) error {
 
 // dialAgent looks up rank 0's address in the torchrun agent's TCPStore, makes one attempt to connect, and returns
 // rank 0's handshake reply. A transient failure is returned in retryErr, and a permanent one in err.
-func (s *Store) dialAgent(ctx context.Context) (first wire.Message, retry, err error) {
+func (s *Store) dialAgent(ctx context.Context) (reply wire.Message, retryErr, err error) {
 	text, err := tcpstore.Get(ctx, s.world.Agent, s.world.agentKey())
 	if err != nil {
-		return first, err, nil
+		return reply, err, nil
 	}
-	n, err := addrfile.Parse(text)
+	info, err := addrfile.Parse(text)
 	if err != nil {
-		return first, nil, fmt.Errorf("rendezvous: the torchrun agent at %s returned an invalid address for rank 0: %w",
+		return reply, nil, fmt.Errorf("rendezvous: the torchrun agent at %s returned an invalid address for rank 0: %w",
 			s.world.Agent, err)
 	}
-	s.world.Addr = n.Addr
-	s.secrets = wire.Secrets{Run: n.Secret, Token: s.world.Token}
-	s.link, first, retry = wire.Dial(ctx, n.Addr, s.world.hello(), s.secrets)
-	return first, retry, s.rejected(first)
+	s.world.Addr = info.Addr
+	s.secrets = wire.Secrets{Run: info.Secret, Token: s.world.Token}
+	s.link, reply, retryErr = wire.Dial(ctx, info.Addr, s.world.helloMessage(), s.secrets)
+	return reply, retryErr, s.checkRejection(reply)
 }

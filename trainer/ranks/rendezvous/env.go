@@ -52,16 +52,16 @@ var rankVariables = []string{"RANK", "WORLD_SIZE", "LOCAL_RANK", "LOCAL_WORLD_SI
 //
 // Old launchers pass an argument --local-rank=N or --local_rank=N to the
 // program. FromEnv uses it if LOCAL_RANK is not set.
-func FromEnv() (World, error) { return own(parseEnv(os.Getenv, os.Args[1:])) }
+func FromEnv() (World, error) { return finalizeWorld(parseEnv(os.Getenv, os.Args[1:])) }
 
 // finalizeWorld marks w's inherited file descriptors close-on-exec. For a single-machine MPICH job, whose environment
 // contains no job name, it also derives w.Job from the launcher's PID. err is passed through unchanged.
-func own(w World, err error) (World, error) {
+func finalizeWorld(w World, err error) (World, error) {
 	wire.CloseOnExec(w.ListenFD)
 	wire.CloseOnExec(w.ReportFD)
 	if w.Size > 1 && w.LocalSize == w.Size && w.Addr+w.File+w.Agent+w.Job == "" {
 		if fd, err := strconv.Atoi(os.Getenv("PMI_FD")); err == nil {
-			w.Job = wire.Peer(fd)
+			w.Job = wire.PeerName(fd)
 		}
 	}
 	return w, err
@@ -69,120 +69,120 @@ func own(w World, err error) (World, error) {
 
 // parseEnv implements FromEnv. args contains the program's command-line arguments.
 func parseEnv(getenv func(string) string, args []string) (World, error) {
-	v := newVariables(getenv)
+	v := newEnvParser(getenv)
 	w := World{Size: 1, LocalSize: 1}
 	switch {
-	case v.alone():
+	case v.isSingleProcess():
 	case v.launcher != nil, slices.ContainsFunc(rankVariables, func(name string) bool { return getenv(name) != "" }):
-		w = v.world(args, v.address)
+		w = v.parseWorld(args, v.parseAddress)
 	default:
-		v.checkLocalRank(v.localRankArgument(args), 0)
+		v.checkLocalRank(v.parseLocalRankFlag(args), 0)
 	}
-	if len(v.wrong) > 0 {
+	if len(v.problems) > 0 {
 		return World{}, fmt.Errorf("rendezvous: invalid environment for distributed training: %s; fix the environment variables, "+
-			"or start the ranks with shardfeed launch or torchrun, which set them for you", strings.Join(v.wrong, "; "))
+			"or start the ranks with shardfeed launch or torchrun, which set them for you", strings.Join(v.problems, "; "))
 	}
 	return w, nil
 }
 
 // envParser reads the environment variables that describe a rank, and collects validation errors. Variables are
 // always looked up by their torchrun names, even under a different launcher.
-type variables struct {
-	launcher *launcher
-	get      func(name string) string
-	name     func(name string) string // maps a torchrun variable name to the name that get actually reads
-	wrong    []string
+type envParser struct {
+	launcher    *launcher
+	get         func(resolveName string) string
+	resolveName func(resolveName string) string // maps a torchrun variable name to the name that get actually reads
+	problems    []string
 }
 
 // expectedName returns the current launcher's name for the given torchrun variable, for use in a "not set" error
 // message.
-func (v *variables) missing(name string) string {
+func (v *envParser) expectedName(name string) string {
 	if v.launcher != nil {
 		return cmp.Or(v.launcher.names[name], name)
 	}
 	return name
 }
 
-func (v *variables) complain(format string, args ...any) {
-	v.wrong = append(v.wrong, fmt.Sprintf(format, args...))
+func (v *envParser) errorf(format string, args ...any) {
+	v.problems = append(v.problems, fmt.Sprintf(format, args...))
 }
 
 // parseWorld builds a World from the environment and the command-line arguments args. Unless the world size is 1, it
 // calls setAddress to fill in rank 0's address.
-func (v *variables) world(args []string, address func(*World)) World {
-	argument := v.localRankArgument(args)
+func (v *envParser) parseWorld(args []string, setAddress func(*World)) World {
+	flagValue := v.parseLocalRankFlag(args)
 	w := World{Token: v.get("SHARDFEED_TOKEN")}
-	w.Rank = v.number("RANK", required, 0, maxRanks-1)
-	w.Size = v.number("WORLD_SIZE", required, 1, maxRanks)
+	w.Rank = v.parseInt("RANK", noDefault, 0, maxRanks-1)
+	w.Size = v.parseInt("WORLD_SIZE", noDefault, 1, maxRanks)
 	if w.Size != 1 {
-		address(&w)
+		setAddress(&w)
 	}
-	rank, size := required, required
-	if at := w.Agent + w.Addr; v.launcher == nil && at == "" || loopback(at) {
+	rank, size := noDefault, noDefault
+	if at := w.Agent + w.Addr; v.launcher == nil && at == "" || isLoopback(at) {
 		rank, size = w.Rank, w.Size
 	}
-	if argument >= 0 {
-		rank = argument
+	if flagValue >= 0 {
+		rank = flagValue
 	}
-	w.LocalRank = v.number("LOCAL_RANK", rank, 0, maxRanks-1)
-	w.LocalSize = v.number("LOCAL_WORLD_SIZE", size, 1, maxRanks)
-	if v.launcher != nil && loopback(w.Addr) { // Slurm can have several nodes on a machine
+	w.LocalRank = v.parseInt("LOCAL_RANK", rank, 0, maxRanks-1)
+	w.LocalSize = v.parseInt("LOCAL_WORLD_SIZE", size, 1, maxRanks)
+	if v.launcher != nil && isLoopback(w.Addr) { // Slurm can have several nodes on a machine
 		w.LocalRank, w.LocalSize = w.Rank, w.Size
 	}
 	if w.Size > 0 && w.Rank >= w.Size {
-		v.complain("%s (%d) must be less than %s (%d)", v.name("RANK"), w.Rank, v.name("WORLD_SIZE"), w.Size)
+		v.errorf("%s (%d) must be less than %s (%d)", v.resolveName("RANK"), w.Rank, v.resolveName("WORLD_SIZE"), w.Size)
 	}
 	isLocalRankTooLarge := w.LocalSize > 0 && w.LocalRank >= w.LocalSize
 	isSameAsGlobal := w.LocalRank == w.Rank && w.LocalSize == w.Size // already checked above
 	if isLocalRankTooLarge && !isSameAsGlobal {
-		v.complain("%s (%d) must be less than %s (%d)",
-			v.name("LOCAL_RANK"), w.LocalRank, v.name("LOCAL_WORLD_SIZE"), w.LocalSize)
+		v.errorf("%s (%d) must be less than %s (%d)",
+			v.resolveName("LOCAL_RANK"), w.LocalRank, v.resolveName("LOCAL_WORLD_SIZE"), w.LocalSize)
 	}
 	if w.Size > 0 && w.LocalSize > w.Size {
-		v.complain("%s (%d) must not exceed %s (%d)", v.name("LOCAL_WORLD_SIZE"), w.LocalSize, v.name("WORLD_SIZE"), w.Size)
+		v.errorf("%s (%d) must not exceed %s (%d)", v.resolveName("LOCAL_WORLD_SIZE"), w.LocalSize, v.resolveName("WORLD_SIZE"), w.Size)
 	}
 	if w.Rank == 0 && w.Size > 1 {
-		w.ListenFD = v.number("SHARDFEED_LISTEN_FD", 0, 3, 1<<20)
+		w.ListenFD = v.parseInt("SHARDFEED_LISTEN_FD", 0, 3, 1<<20)
 	}
-	w.ReportFD = v.number("SHARDFEED_REPORT_FD", 0, 3, 1<<20)
-	v.checkLocalRank(argument, w.LocalRank)
+	w.ReportFD = v.parseInt("SHARDFEED_REPORT_FD", 0, 3, 1<<20)
+	v.checkLocalRank(flagValue, w.LocalRank)
 	return w
 }
 
 const (
-	unknown  = -1      // returned for a variable that is missing or invalid
-	required = -2      // passed as the default value of a variable that must be set
-	maxRanks = 1 << 20 // limits the memory allocated for a mistyped WORLD_SIZE
+	invalidValue = -1      // returned for a variable that is missing or invalid
+	noDefault    = -2      // passed as the default value of a variable that must be set
+	maxRanks     = 1 << 20 // limits the memory allocated for a mistyped WORLD_SIZE
 )
 
 // parseInt returns the integer value of the named variable, or defaultValue if it is unset. It records an error and
 // returns invalidValue if the value is not an integer in [low, high], or if the variable is unset and defaultValue is
 // noDefault.
-func (v *variables) number(name string, def, low, high int) int {
+func (v *envParser) parseInt(name string, defaultValue, low, high int) int {
 	text := v.get(name)
-	if text == "" && def != required {
-		return def
+	if text == "" && defaultValue != noDefault {
+		return defaultValue
 	}
 	n, err := strconv.Atoi(text)
 	if text == "" {
-		v.complain("%s is not set", v.missing(name))
-		return unknown
+		v.errorf("%s is not set", v.expectedName(name))
+		return invalidValue
 	}
-	name = v.name(name)
+	name = v.resolveName(name)
 	switch {
 	case err != nil:
-		v.complain("invalid %s %q: must be an integer", name, text)
+		v.errorf("invalid %s %q: must be an integer", name, text)
 	case n < low || n > high:
-		v.complain("invalid %s %d: must be between %d and %d", name, n, low, high)
+		v.errorf("invalid %s %d: must be between %d and %d", name, n, low, high)
 	default:
 		return n
 	}
-	return unknown
+	return invalidValue
 }
 
 // parseLocalRankFlag returns the value of the --local-rank flag in args, or invalidValue if the flag is absent or
 // malformed.
-func (v *variables) localRankArgument(args []string) int {
+func (v *envParser) parseLocalRankFlag(args []string) int {
 	for i, arg := range args {
 		if arg == "--" {
 			break
@@ -197,22 +197,22 @@ func (v *variables) localRankArgument(args []string) int {
 		if n, err := strconv.Atoi(text); err == nil && n >= 0 {
 			return n
 		}
-		v.complain("argument %s must be a non-negative integer, but got %q", name, text)
+		v.errorf("argument %s must be a non-negative integer, but got %q", name, text)
 		break
 	}
-	return unknown
+	return invalidValue
 }
 
 // checkLocalRank records an error if flagValue, the value of the --local-rank flag, differs from localRank. Negative
 // values mean unknown, and are ignored.
-func (v *variables) checkLocalRank(argument, localRank int) {
-	if argument >= 0 && localRank >= 0 && argument != localRank {
-		v.complain("argument --local-rank=%d does not match LOCAL_RANK=%q", argument, v.get("LOCAL_RANK"))
+func (v *envParser) checkLocalRank(flagValue, localRank int) {
+	if flagValue >= 0 && localRank >= 0 && flagValue != localRank {
+		v.errorf("argument --local-rank=%d does not match LOCAL_RANK=%q", flagValue, v.get("LOCAL_RANK"))
 	}
 }
 
 // isLoopback reports whether the host in addr (host:port) is localhost or a loopback IP address.
-func loopback(addr string) bool {
+func isLoopback(addr string) bool {
 	host, _, _ := net.SplitHostPort(addr)
 	return host == "localhost" || net.ParseIP(host).IsLoopback()
 }

@@ -113,7 +113,7 @@ func TestLaunchers(t *testing.T) {
 			env := vars(string(text) + " " + c.more)
 			job := cmp.Or(env("PMIX_NAMESPACE"), env("SLURM_JOB_ID"))
 			c.want.Job = strings.NewReplacer("NAMESPACE", job, "JOB", job).Replace(c.want.Job)
-			c.want.Addr = strings.ReplaceAll(c.want.Addr, "PORT", strconv.Itoa(portOf(c.want.Job)))
+			c.want.Addr = strings.ReplaceAll(c.want.Addr, "PORT", strconv.Itoa(defaultPort(c.want.Job)))
 			got, err := parseEnv(env, nil)
 			if err != nil || got != c.want {
 				t.Errorf("%+v, %v, want %+v", got, err, c.want)
@@ -135,7 +135,7 @@ func TestHostList(t *testing.T) {
 		}
 	}
 	for node, want := range []string{"2", "2", "2", "1", "4", ""} {
-		if got := tasksOf("2(x3),1,4", strconv.Itoa(node)); got != want {
+		if got := tasksOnNode("2(x3),1,4", strconv.Itoa(node)); got != want {
 			t.Errorf("node %d has %q tasks, want %q", node, got, want)
 		}
 	}

@@ -16,7 +16,7 @@ import (
 
 // advertisedHost returns the host that rank 0 publishes for the other ranks to connect to, when they discover its
 // address through a file or the torchrun agent.
-func (w World) host() string {
+func (w World) advertisedHost() string {
 	if w.LocalSize == 0 || w.LocalSize == w.Size {
 		return "127.0.0.1"
 	}
@@ -38,15 +38,15 @@ func (w World) checkFile(ctx context.Context) error {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil
-	case errors.Is(err, addrfile.ErrForeign):
+	case errors.Is(err, addrfile.ErrInvalid):
 		return fmt.Errorf("rendezvous: cannot overwrite the existing file: %w; remove the file or choose a different path", err)
 	case err != nil:
 		return fmt.Errorf("rendezvous: rank 0: %w", err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, replyTime)
+	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
 	// Probe the run that wrote the file. If it is alive, it replies by rejecting us as a duplicate rank 0.
-	l, answer, err := wire.Dial(ctx, old.Addr, w.hello(), wire.Secrets{Run: old.Secret, Token: w.Token})
+	l, answer, err := wire.Dial(ctx, old.Addr, w.helloMessage(), wire.Secrets{Run: old.Secret, Token: w.Token})
 	if err != nil {
 		return nil
 	}
@@ -60,8 +60,8 @@ func (w World) checkFile(ctx context.Context) error {
 
 // writeFile writes info, which contains rank 0's address, to the rendezvous file. Two runs that start at the same
 // time may both write the file, so a goroutine watches it and fails this run if it is replaced.
-func (s *Store) writeFile(ctx context.Context, own addrfile.File) error {
-	if err := own.Write(s.world.File); err != nil {
+func (s *Store) writeFile(ctx context.Context, info addrfile.File) error {
+	if err := info.Write(s.world.File); err != nil {
 		return fmt.Errorf("rendezvous: rank 0 cannot write the rendezvous file: %w; "+
 			"choose a path in a directory that all ranks can access", err)
 	}
@@ -69,7 +69,7 @@ func (s *Store) writeFile(ctx context.Context, own addrfile.File) error {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		if other, replaced := own.Watch(ctx, s.world.File, true); replaced {
+		if other, replaced := info.Watch(ctx, s.world.File, true); replaced {
 			s.server.Fail(fmt.Sprintf("another rank 0 process (%v) replaced the rendezvous file %s; "+
 				"use a separate file for each run and a unique rank for each process", other, s.world.File))
 		}
@@ -77,46 +77,46 @@ func (s *Store) writeFile(ctx context.Context, own addrfile.File) error {
 	s.removeFile = func() {
 		cancel()
 		<-done
-		own.Remove(s.world.File) // if this fails, the next run detects that the file is stale
+		info.Remove(s.world.File) // if this fails, the next run detects that the file is stale
 	}
 	return nil
 }
 
 // dialFile reads rank 0's address from the rendezvous file, makes one attempt to connect, and returns rank 0's
 // handshake reply. A transient failure is returned in retryErr, and a permanent one in err.
-func (s *Store) dialFile(ctx context.Context) (first wire.Message, retry, err error) {
-	n, err := addrfile.Read(s.world.File)
+func (s *Store) dialFile(ctx context.Context) (reply wire.Message, retryErr, err error) {
+	info, err := addrfile.Read(s.world.File)
 	switch {
-	case errors.Is(err, addrfile.ErrForeign):
-		return first, nil, fmt.Errorf("rendezvous: cannot read the address of rank 0: %w; "+
+	case errors.Is(err, addrfile.ErrInvalid):
+		return reply, nil, fmt.Errorf("rendezvous: cannot read the address of rank 0: %w; "+
 			"remove the file, or use a different path on all ranks", err)
 	case err != nil:
-		return first, err, nil
+		return reply, err, nil
 	}
 	// Abandon the attempt early only if the file is replaced. Otherwise, a slow rank 0 could read our hello message
 	// from a closed connection and conclude that this rank has died.
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go func() {
-		n.Watch(ctx, s.world.File, false)
+		info.Watch(ctx, s.world.File, false)
 		cancel()
 	}()
-	s.world.Addr = n.Addr
-	s.secrets = wire.Secrets{Run: n.Secret, Token: s.world.Token}
-	s.link, first, retry = wire.Dial(ctx, n.Addr, s.world.hello(), s.secrets)
+	s.world.Addr = info.Addr
+	s.secrets = wire.Secrets{Run: info.Secret, Token: s.world.Token}
+	s.link, reply, retryErr = wire.Dial(ctx, info.Addr, s.world.helloMessage(), s.secrets)
 	switch {
-	case retry == nil && first.Kind != "stranger":
-		return first, nil, s.rejected(first)
-	case retry == nil:
+	case retryErr == nil && reply.Kind != "stranger":
+		return reply, nil, s.checkRejection(reply)
+	case retryErr == nil:
 		s.link.Close()
-		retry = errors.New("the rendezvous address is in use by a different run")
-	case errors.Is(retry, wire.ErrSilent):
-		return first, fmt.Errorf("rank 0 (%v) at %s: %w", n, n.Addr, retry), nil
+		retryErr = errors.New("the rendezvous address is in use by a different run")
+	case errors.Is(retryErr, wire.ErrNoResponse):
+		return reply, fmt.Errorf("rank 0 (%v) at %s: %w", info, info.Addr, retryErr), nil
 	}
-	if loopback(n.Addr) && n.Host != hostname() {
-		retry = fmt.Errorf("%w; rank 0 advertised a loopback address, which this machine cannot reach; "+
-			"for a multi-node run, set LOCAL_RANK and LOCAL_WORLD_SIZE on all ranks", retry)
+	if isLoopback(info.Addr) && info.Host != hostname() {
+		retryErr = fmt.Errorf("%w; rank 0 advertised a loopback address, which this machine cannot reach; "+
+			"for a multi-node run, set LOCAL_RANK and LOCAL_WORLD_SIZE on all ranks", retryErr)
 	}
-	return first, fmt.Errorf("the rendezvous file may be stale: it says that rank 0 (%v) is listening at %s, "+
-		"but connecting to that address failed: %w", n, n.Addr, retry), nil
+	return reply, fmt.Errorf("the rendezvous file may be stale: it says that rank 0 (%v) is listening at %s, "+
+		"but connecting to that address failed: %w", info, info.Addr, retryErr), nil
 }

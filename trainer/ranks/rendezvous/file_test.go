@@ -61,7 +61,7 @@ func written(t *testing.T, w World) addrfile.File {
 
 // knock connects like a rank that has read the file.
 func knock(t *testing.T, n addrfile.File, w World) (*wire.Link, wire.Message, error) {
-	l, m, err := wire.Dial(soon(t), n.Addr, w.hello(), wire.Secrets{Run: n.Secret, Token: w.Token})
+	l, m, err := wire.Dial(soon(t), n.Addr, w.helloMessage(), wire.Secrets{Run: n.Secret, Token: w.Token})
 	if err == nil {
 		t.Cleanup(func() { l.Close() })
 	}
@@ -104,7 +104,7 @@ func TestFile(t *testing.T) {
 				t.Errorf("%v, %v: others can read it", info.Mode(), err)
 			}
 			all := met(t, append(join(soon(t), world[1:]...), <-first...))
-			if addr := all[2].World().Addr; addr != n.Addr || !loopback(addr) {
+			if addr := all[2].World().Addr; addr != n.Addr || !isLoopback(addr) {
 				t.Errorf("%s, want %s, of loopback", addr, n.Addr)
 			}
 			if err := all[2].Set(soon(t), "key", []byte("value")); err != nil {

@@ -54,9 +54,9 @@ type World struct {
 }
 
 const (
-	joinTimeout = 60 * time.Second      // timeout for Join if its context has no deadline
-	replyTime   = time.Second           // how long to wait for rank 0 to reply to a rank's final message
-	retryPause  = 20 * time.Millisecond // delay between connection attempts
+	joinTimeout  = 60 * time.Second      // timeout for Join if its context has no deadline
+	replyTimeout = time.Second           // how long to wait for rank 0 to reply to a rank's final message
+	retryDelay   = 20 * time.Millisecond // delay between connection attempts
 )
 
 // Join connects this rank to rank 0 and returns once all ranks have joined.
@@ -101,19 +101,19 @@ func Join(ctx context.Context, w World) (*Store, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	waited := "within " + timeout.Round(100*time.Millisecond).String()
+	timeoutText := "within " + timeout.Round(100*time.Millisecond).String()
 	s := newStore(w)
 	w.report("join", w.Rank)
 	connect := s.dial
 	if w.Rank == 0 {
 		connect = s.serve
 	}
-	first, err := connect(ctx, waited)
+	reply, err := connect(ctx, timeoutText)
 	if err != nil {
 		return nil, err
 	}
-	go s.receive(first)
-	if err = s.wait(ctx, waited); err == nil {
+	go s.receive(reply)
+	if err = s.waitForAllRanks(ctx, timeoutText); err == nil {
 		w.report("joined", w.Rank)
 		if temporary && s.removeFile != nil {
 			s.removeFile()
@@ -122,15 +122,15 @@ func Join(ctx context.Context, w World) (*Store, error) {
 		return s, nil
 	}
 	s.link.Close()
-	<-s.ended
+	<-s.disconnected
 	if s.server != nil {
-		s.shut() // ignore its error in favor of err
+		s.shutDownServer() // ignore its error in favor of err
 	}
 	return nil, err
 }
 
 // helloMessage returns the handshake message with which this rank identifies itself to rank 0.
-func (w World) hello() wire.Message {
+func (w World) helloMessage() wire.Message {
 	return wire.Message{Kind: "hello", Version: wire.Version, Size: w.Size, Rank: w.Rank, Host: hostname(), PID: os.Getpid()}
 }
 
@@ -141,7 +141,7 @@ func hostname() string {
 
 // waitForAllRanks waits until all ranks have joined. If ctx is done first, it asks rank 0 to fail the run, and waits
 // briefly for the reply. timeoutText describes the timeout in error messages, as in "within 30s".
-func (s *Store) wait(ctx context.Context, waited string) error {
+func (s *Store) waitForAllRanks(ctx context.Context, timeoutText string) error {
 	select {
 	case <-s.started:
 		return nil
@@ -150,72 +150,72 @@ func (s *Store) wait(ctx context.Context, waited string) error {
 	case <-ctx.Done():
 	}
 	if !errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		waited = fmt.Sprintf("before rank %d gave up: %v", s.world.Rank, context.Cause(ctx))
+		timeoutText = fmt.Sprintf("before rank %d gave up: %v", s.world.Rank, context.Cause(ctx))
 	}
-	s.link.Send(wire.Message{Kind: "expired", Words: wire.ErrorText(waited)})
+	s.link.Send(wire.Message{Kind: "expired", Words: wire.SanitizeErrorText(timeoutText)})
 	select {
 	case <-s.started:
 		return nil
 	case <-s.failed:
 		return fmt.Errorf("rendezvous: %w", s.Err())
-	case <-time.After(replyTime):
+	case <-time.After(replyTimeout):
 		s.world.report("failed", 0)
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		return fmt.Errorf("rendezvous: rank 0 (%s, pid %d) at %s has stopped responding", s.zero.Host, s.zero.PID, s.world.Addr)
+		return fmt.Errorf("rendezvous: rank 0 (%s, pid %d) at %s has stopped responding", s.rank0Err.Host, s.rank0Err.PID, s.world.Addr)
 	}
 }
 
 // serve starts the rendezvous server on rank 0, connects to it in-process, and returns the handshake reply. The
 // unused parameter gives it the same signature as dial.
-func (s *Store) serve(ctx context.Context, _ string) (first wire.Message, err error) {
-	var own addrfile.File
+func (s *Store) serve(ctx context.Context, _ string) (reply wire.Message, err error) {
+	var info addrfile.File
 	if s.world.Size > 1 && s.world.File != "" {
 		if err := s.world.checkFile(ctx); err != nil {
-			return first, err
+			return reply, err
 		}
 	}
 	if s.world.File+s.world.Agent != "" {
-		own = addrfile.New(hostname(), os.Getpid())
+		info = addrfile.New(hostname(), os.Getpid())
 	}
-	s.secrets = wire.Secrets{Run: cmp.Or(own.Secret, s.world.Job), Token: s.world.Token}
-	s.server = server.New(s.world.hello(), s.secrets)
+	s.secrets = wire.Secrets{Run: cmp.Or(info.Secret, s.world.Job), Token: s.world.Token}
+	s.server = server.New(s.world.helloMessage(), s.secrets)
 	s.link = s.server.Pipe()
-	first, err = s.link.Handshake(s.world.hello(), s.secrets)
+	reply, err = s.link.Handshake(s.world.helloMessage(), s.secrets)
 	if err == nil && s.world.Size > 1 {
-		err = s.listen(ctx, own) // rank 0 must join first
+		err = s.listen(ctx, info) // rank 0 must join first
 	}
 	if err != nil {
 		s.server.Abort()
 	}
-	return first, err
+	return reply, err
 }
 
 // listen starts accepting connections from the other ranks. If info contains a secret, it listens on a free port, and
 // publishes info with that address to the rendezvous file or the torchrun agent.
-func (s *Store) listen(ctx context.Context, own addrfile.File) error {
-	if own.Secret != "" {
-		s.world.Addr = net.JoinHostPort(s.world.host(), "0")
+func (s *Store) listen(ctx context.Context, info addrfile.File) error {
+	if info.Secret != "" {
+		s.world.Addr = net.JoinHostPort(s.world.advertisedHost(), "0")
 	}
 	l, err := s.world.listen()
 	if err != nil {
 		return err
 	}
-	if own.Secret+s.world.Token == "" && !loopback(l.Addr().String()) {
+	if info.Secret+s.world.Token == "" && !isLoopback(l.Addr().String()) {
 		slog.Warn("the rendezvous port is unauthenticated, so anyone who can reach it can join the run; "+
 			"set SHARDFEED_TOKEN to the same long, random value on all nodes "+
 			"(if you use shardfeed launch, set SHARDFEED_RDZV_SECRET instead)", "port", l.Addr().(*net.TCPAddr).Port)
 	}
-	if err := s.server.Listen(l); err != nil || own.Secret == "" {
+	if err := s.server.Listen(l); err != nil || info.Secret == "" {
 		return err
 	}
 	_, port, _ := net.SplitHostPort(l.Addr().String())
-	s.world.Addr = net.JoinHostPort(s.world.host(), port)
-	own.Addr = s.world.Addr
+	s.world.Addr = net.JoinHostPort(s.world.advertisedHost(), port)
+	info.Addr = s.world.Addr
 	if s.world.Agent != "" {
-		return s.tellAgent(ctx, own)
+		return s.publishToAgent(ctx, info)
 	}
-	return s.writeFile(ctx, own)
+	return s.writeFile(ctx, info)
 }
 
 // listen returns rank 0's listening socket. It uses the inherited w.ListenFD if that is set, and otherwise opens the
@@ -233,7 +233,7 @@ func (w World) listen() (net.Listener, error) {
 		return l, nil
 	}
 	addr := w.Addr
-	if _, port, err := net.SplitHostPort(addr); err == nil && !loopback(addr) {
+	if _, port, err := net.SplitHostPort(addr); err == nil && !isLoopback(addr) {
 		addr = net.JoinHostPort("", port)
 	}
 	l, err := net.Listen("tcp", addr)
@@ -247,77 +247,77 @@ func (w World) listen() (net.Listener, error) {
 
 // dial connects to rank 0, retrying until ctx is done, and returns the handshake reply. timeoutText describes the
 // timeout in error messages, as in "within 30s".
-func (s *Store) dial(ctx context.Context, waited string) (first wire.Message, err error) {
-	dialOnce, zero := s.dialAddr, "rank 0 at "+s.world.Addr
+func (s *Store) dial(ctx context.Context, timeoutText string) (reply wire.Message, err error) {
+	dialOnce, target := s.dialAddr, "rank 0 at "+s.world.Addr
 	advice := "check that rank 0 is running, and that MASTER_ADDR and MASTER_PORT, or the URL, are the same on all ranks"
 	if s.world.File != "" {
-		dialOnce, zero = s.dialFile, "rank 0 through the rendezvous file "+s.world.File
+		dialOnce, target = s.dialFile, "rank 0 through the rendezvous file "+s.world.File
 		advice = "check that rank 0 is running, and that all ranks use the same rendezvous file"
 	}
 	if s.world.Agent != "" {
-		dialOnce, zero = s.dialAgent, "rank 0 through the torchrun agent at "+s.world.Agent
+		dialOnce, target = s.dialAgent, "rank 0 through the torchrun agent at "+s.world.Agent
 		advice = "check that rank 0 is running, and that MASTER_ADDR is set to its host"
 	}
 	var cause error
 	var droppedBy string // the address that accepted the previous attempt's connection, but didn't reply
 	for ctx.Err() == nil {
 		began := time.Now()
-		first, retry, err := dialOnce(ctx)
-		if retry == nil {
-			return first, err
+		reply, retryErr, err := dialOnce(ctx)
+		if retryErr == nil {
+			return reply, err
 		}
 		// A dropped connection alone doesn't prove that rank 0 has died: a proxy in front of a rank 0
 		// that hasn't started yet drops connections too. But a proxy keeps its port open.
 		wasDropped := droppedBy != "" && droppedBy == s.world.Addr
-		if wasDropped && errors.Is(retry, syscall.ECONNREFUSED) {
+		if wasDropped && errors.Is(retryErr, syscall.ECONNREFUSED) {
 			s.world.report("failed", 0)
-			return first, fmt.Errorf("rendezvous: rank 0 at %s has probably exited: "+
+			return reply, fmt.Errorf("rendezvous: rank 0 at %s has probably exited: "+
 				"the port closed before rank %d received a reply; "+
 				"see the output of rank 0 for the cause", s.world.Addr, s.world.Rank)
 		}
 		droppedBy = ""
-		if errors.Is(retry, wire.ErrSilent) || errors.Is(retry, syscall.ECONNRESET) {
+		if errors.Is(retryErr, wire.ErrNoResponse) || errors.Is(retryErr, syscall.ECONNRESET) {
 			droppedBy = s.world.Addr
 		}
 		// If the deadline cut this attempt short, the previous attempt's error is more informative.
-		timeout, ok := errors.AsType[net.Error](retry)
-		cut := ctx.Err() != nil || ok && timeout.Timeout()
-		if cause == nil || !cut || time.Since(began) > replyTime/2 {
-			cause = retry
+		timeout, ok := errors.AsType[net.Error](retryErr)
+		wasInterrupted := ctx.Err() != nil || ok && timeout.Timeout()
+		if cause == nil || !wasInterrupted || time.Since(began) > replyTimeout/2 {
+			cause = retryErr
 		}
 		select {
-		case <-time.After(retryPause):
+		case <-time.After(retryDelay):
 		case <-ctx.Done():
 		}
 	}
 	if !errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return first, fmt.Errorf("rendezvous: rank %d gave up connecting to %s: %w", s.world.Rank, zero, context.Cause(ctx))
+		return reply, fmt.Errorf("rendezvous: rank %d gave up connecting to %s: %w", s.world.Rank, target, context.Cause(ctx))
 	}
 	if cause == nil {
 		cause = errors.New("the timeout expired before the first connection attempt could finish")
 	}
 	s.world.report("failed", 0)
-	return first, fmt.Errorf("rendezvous: rank %d could not connect to %s %s: %w; %s", s.world.Rank, zero, waited, cause, advice)
+	return reply, fmt.Errorf("rendezvous: rank %d could not connect to %s %s: %w; %s", s.world.Rank, target, timeoutText, cause, advice)
 }
 
 // dialAddr makes one attempt to connect to rank 0 at World.Addr, and returns the handshake reply. A transient failure
 // is returned in retryErr, and a permanent one in err.
-func (s *Store) dialAddr(ctx context.Context) (first wire.Message, retry, err error) {
+func (s *Store) dialAddr(ctx context.Context) (reply wire.Message, retryErr, err error) {
 	s.secrets = wire.Secrets{Run: s.world.Job, Token: s.world.Token}
-	s.link, first, retry = wire.Dial(ctx, s.world.Addr, s.world.hello(), s.secrets)
-	if errors.Is(retry, wire.ErrForeign) {
-		return first, nil, fmt.Errorf("rendezvous: cannot connect to rank 0 because another program is listening at %s (%w); "+
+	s.link, reply, retryErr = wire.Dial(ctx, s.world.Addr, s.world.helloMessage(), s.secrets)
+	if errors.Is(retryErr, wire.ErrProtocol) {
+		return reply, nil, fmt.Errorf("rendezvous: cannot connect to rank 0 because another program is listening at %s (%w); "+
 			"specify a free port in MASTER_PORT (or wherever you set rank 0's address) on all ranks",
-			s.world.Addr, retry)
+			s.world.Addr, retryErr)
 	}
-	return first, retry, s.rejected(first)
+	return reply, retryErr, s.checkRejection(reply)
 }
 
 // checkRejection closes the connection and returns an error if rank 0's handshake reply rejects this rank.
-func (s *Store) rejected(first wire.Message) error {
-	if first.Kind != "refused" && first.Kind != "stranger" {
+func (s *Store) checkRejection(reply wire.Message) error {
+	if reply.Kind != "refused" && reply.Kind != "stranger" {
 		return nil
 	}
 	s.link.Close()
-	return fmt.Errorf("rendezvous: rank 0 at %s rejected rank %d: %s", s.world.Addr, s.world.Rank, first.Words)
+	return fmt.Errorf("rendezvous: rank 0 at %s rejected rank %d: %s", s.world.Addr, s.world.Rank, reply.Words)
 }

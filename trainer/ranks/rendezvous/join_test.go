@@ -269,7 +269,7 @@ func TestJoinEnds(t *testing.T) {
 			} else {
 				one.Close()
 			}
-			if m := expect(t, two); m.Kind != "failed" || rankError(m) != (RankError{Rank: 1, Host: "host", PID: 4711, Words: words}) {
+			if m := expect(t, two); m.Kind != "failed" || newRankError(m) != (RankError{Rank: 1, Host: "host", PID: 4711, Words: words}) {
 				t.Errorf("rank 2: %+v", m)
 			}
 			err := (<-first)[0].err

@@ -17,7 +17,7 @@ type launcher struct {
 	// names maps torchrun's variable names to this launcher's equivalents.
 	names map[string]string
 	// hasPodPerRank is true if each rank runs in a separate Kubernetes pod.
-	pods bool
+	hasPodPerRank bool
 }
 
 var (
@@ -38,96 +38,96 @@ var (
 		"RANK": "SLURM_PROCID", "WORLD_SIZE": "SLURM_STEP_NUM_TASKS",
 		"LOCAL_RANK": "SLURM_LOCALID", "LOCAL_WORLD_SIZE": "SLURM_STEP_TASKS_PER_NODE",
 	}}
-	kubeflow = &launcher{pods: true, names: map[string]string{
+	kubeflow = &launcher{hasPodPerRank: true, names: map[string]string{
 		"RANK": "PET_NODE_RANK", "WORLD_SIZE": "PET_NNODES",
 		"MASTER_ADDR": "PET_MASTER_ADDR", "MASTER_PORT": "PET_MASTER_PORT",
 	}}
-	indexed = &launcher{pods: true, names: map[string]string{"RANK": "JOB_COMPLETION_INDEX"}}
+	indexedJob = &launcher{hasPodPerRank: true, names: map[string]string{"RANK": "JOB_COMPLETION_INDEX"}}
 )
 
 // findLauncher detects from the environment which launcher started this process. It returns nil if the process was
 // started by torchrun or without a launcher.
 func findLauncher(getenv func(string) string) *launcher {
-	set := func(name string) bool { return getenv(name) != "" }
-	step := set("SLURM_STEP_ID") && set("SLURM_STEP_NUM_TASKS") // set by srun, but not in an sbatch script
-	inKubeflowPod := set("PET_NODE_RANK") && set("PET_NNODES")
-	hasLocalLauncher := set("LOCAL_RANK") || set("TORCHELASTIC_RUN_ID")
+	isSet := func(name string) bool { return getenv(name) != "" }
+	inSlurmStep := isSet("SLURM_STEP_ID") && isSet("SLURM_STEP_NUM_TASKS") // set by srun, but not in an sbatch script
+	inKubeflowPod := isSet("PET_NODE_RANK") && isSet("PET_NNODES")
+	hasLocalLauncher := isSet("LOCAL_RANK") || isSet("TORCHELASTIC_RUN_ID")
 	switch {
 	case inKubeflowPod && !hasLocalLauncher:
 		return kubeflow // a PyTorchJob also sets RANK, but to the pod's index
-	case set("RANK"):
+	case isSet("RANK"):
 		return nil
 	// MPI may run inside a Slurm job.
-	case set("OMPI_COMM_WORLD_SIZE"):
+	case isSet("OMPI_COMM_WORLD_SIZE"):
 		return openMPI
-	case set("MV2_COMM_WORLD_SIZE"):
+	case isSet("MV2_COMM_WORLD_SIZE"):
 		return mvapich
-	case set("PMI_SIZE") && (set("MPI_LOCALNRANKS") || !step): // srun --mpi=pmi2 sets PMI_SIZE, too
+	case isSet("PMI_SIZE") && (isSet("MPI_LOCALNRANKS") || !inSlurmStep): // srun --mpi=pmi2 sets PMI_SIZE, too
 		return hydra
-	case step:
+	case inSlurmStep:
 		return slurm
-	case set("PMIX_RANK"):
+	case isSet("PMIX_RANK"):
 		return pmix
 	// The pods of a Kubernetes indexed job may be independent runs. However, pod 0 must not run alone if WORLD_SIZE
 	// shows that other pods will try to join it.
-	case set("JOB_COMPLETION_INDEX") && (getenv("JOB_COMPLETION_INDEX") != "0" || set("WORLD_SIZE")):
-		return indexed
+	case isSet("JOB_COMPLETION_INDEX") && (getenv("JOB_COMPLETION_INDEX") != "0" || isSet("WORLD_SIZE")):
+		return indexedJob
 	}
 	return nil
 }
 
 // newEnvParser returns a parser that translates torchrun's variable names to those of the detected launcher. It
 // records an error if variables from different launchers conflict.
-func newVariables(getenv func(string) string) variables {
+func newEnvParser(getenv func(string) string) envParser {
 	l := findLauncher(getenv)
-	v := variables{launcher: l}
+	v := envParser{launcher: l}
 	if l == nil {
-		v.name = func(name string) string {
+		v.resolveName = func(name string) string {
 			if name == "LOCAL_WORLD_SIZE" && getenv(name) == "" && getenv("LOCAL_SIZE") != "" {
 				return "LOCAL_SIZE" // DeepSpeed's launcher
 			}
 			return name
 		}
-		v.get = func(name string) string { return getenv(v.name(name)) }
-		v.compareRanks()
+		v.get = func(name string) string { return getenv(v.resolveName(name)) }
+		v.checkRankConflict()
 		return v
 	}
-	v.name = func(name string) string {
-		if theirs := l.names[name]; theirs != "" && getenv(theirs) != "" {
-			return theirs
+	v.resolveName = func(name string) string {
+		if translated := l.names[name]; translated != "" && getenv(translated) != "" {
+			return translated
 		}
 		return name
 	}
 	v.get = func(name string) string {
 		switch {
-		case l.pods && name == "LOCAL_RANK":
+		case l.hasPodPerRank && name == "LOCAL_RANK":
 			return "0"
-		case l.pods && name == "LOCAL_WORLD_SIZE":
+		case l.hasPodPerRank && name == "LOCAL_WORLD_SIZE":
 			return "1"
 		case l == slurm && name == "LOCAL_WORLD_SIZE":
-			return tasksOf(getenv("SLURM_STEP_TASKS_PER_NODE"), getenv("SLURM_NODEID"))
+			return tasksOnNode(getenv("SLURM_STEP_TASKS_PER_NODE"), getenv("SLURM_NODEID"))
 		}
-		return getenv(v.name(name))
+		return getenv(v.resolveName(name))
 	}
 	if rank := v.get("RANK"); rank != "" && v.get("WORLD_SIZE") == "" {
-		v.complain("this process is part of a distributed job (%s=%s)", v.name("RANK"), rank)
+		v.errorf("this process is part of a distributed job (%s=%s)", v.resolveName("RANK"), rank)
 	}
-	size, ours := v.get("WORLD_SIZE"), getenv("WORLD_SIZE")
-	each := getenv("PET_NPROC_PER_NODE")
-	needsSeveralRanks := each != "" && each != "1"
+	size, explicitSize := v.get("WORLD_SIZE"), getenv("WORLD_SIZE")
+	perNode := getenv("PET_NPROC_PER_NODE")
+	needsSeveralRanks := perNode != "" && perNode != "1"
 	switch {
 	case l == kubeflow && size != "1" && needsSeveralRanks:
-		v.complain("PET_NPROC_PER_NODE is %s, so this pod must run several ranks; "+
-			"start the program with shardfeed launch -- PROGRAM, which reads this variable", each)
-	case ours != "" && ours != size:
-		v.complain("WORLD_SIZE is %s, but %s is %s; unset WORLD_SIZE", ours, v.name("WORLD_SIZE"), size)
+		v.errorf("PET_NPROC_PER_NODE is %s, so this pod must run several ranks; "+
+			"start the program with shardfeed launch -- PROGRAM, which reads this variable", perNode)
+	case explicitSize != "" && explicitSize != size:
+		v.errorf("WORLD_SIZE is %s, but %s is %s; unset WORLD_SIZE", explicitSize, v.resolveName("WORLD_SIZE"), size)
 	}
 	return v
 }
 
 // checkRankConflict records an error if RANK conflicts with the rank assigned by mpirun or srun. It skips the check
 // if RANK was set by a nested launcher such as torchrun, because the two may then legitimately differ.
-func (v *variables) compareRanks() {
+func (v *envParser) checkRankConflict() {
 	rank, size := v.get("RANK"), v.get("WORLD_SIZE")
 	if rank == "" || v.get("TORCHELASTIC_RUN_ID") != "" {
 		return
@@ -139,7 +139,7 @@ func (v *variables) compareRanks() {
 		}
 		return env(name)
 	})
-	if outer == nil || outer.pods { // not running under mpirun or srun
+	if outer == nil || outer.hasPodPerRank { // not running under mpirun or srun
 		return
 	}
 	isSameWorld := size != "1" && env(outer.names["WORLD_SIZE"]) == size
@@ -147,7 +147,7 @@ func (v *variables) compareRanks() {
 		return
 	}
 	if name := outer.names["RANK"]; env(name) != "" && env(name) != rank {
-		v.complain("RANK is %s, but %s is %s; unset RANK and WORLD_SIZE", rank, name, env(name))
+		v.errorf("RANK is %s, but %s is %s; unset RANK and WORLD_SIZE", rank, name, env(name))
 	}
 }
 
@@ -156,28 +156,28 @@ func (v *variables) compareRanks() {
 func RankVariable() string { return rankVariable(os.Getenv) }
 
 func rankVariable(getenv func(string) string) string {
-	v := newVariables(getenv)
-	if v.get("RANK") == "" || v.alone() {
+	v := newEnvParser(getenv)
+	if v.get("RANK") == "" || v.isSingleProcess() {
 		return ""
 	}
-	return v.name("RANK") + "=" + v.get("RANK")
+	return v.resolveName("RANK") + "=" + v.get("RANK")
 }
 
 // isSingleProcess reports whether a launcher other than torchrun started this process with a world size of 1.
-func (v *variables) alone() bool { return v.launcher != nil && v.get("WORLD_SIZE") == "1" }
+func (v *envParser) isSingleProcess() bool { return v.launcher != nil && v.get("WORLD_SIZE") == "1" }
 
 // parseAddress determines from the environment how to reach rank 0, and sets w.Addr, w.Agent and w.Job accordingly.
-func (v *variables) address(w *World) {
+func (v *envParser) parseAddress(w *World) {
 	if addr := v.get("SHARDFEED_ADDR"); addr != "" {
 		if !addrfile.IsValidAddr(addr) {
-			v.complain("invalid SHARDFEED_ADDR %q: must be host:port", addr)
+			v.errorf("invalid SHARDFEED_ADDR %q: must be host:port", addr)
 			return
 		}
 		w.Addr = addr
 		return
 	}
-	host, port := v.get("MASTER_ADDR"), required
-	if v.launcher != nil && !v.launcher.pods {
+	host, port := v.get("MASTER_ADDR"), noDefault
+	if v.launcher != nil && !v.launcher.hasPodPerRank {
 		nodes := "SLURM_JOB_NODELIST"
 		switch v.launcher {
 		case slurm:
@@ -188,19 +188,19 @@ func (v *variables) address(w *World) {
 				w.Job = "mpirun-" + job
 			}
 		}
-		here := v.get("LOCAL_WORLD_SIZE") == v.get("WORLD_SIZE")
-		if !here {
+		isSingleNode := v.get("LOCAL_WORLD_SIZE") == v.get("WORLD_SIZE")
+		if !isSingleNode {
 			host = cmp.Or(host, firstHost(v.get(nodes)))
 		}
-		if host == "" || here && w.Job != "" {
+		if host == "" || isSingleNode && w.Job != "" {
 			return
 		}
-		port = portOf(w.Job)
+		port = defaultPort(w.Job)
 	}
-	port = v.number("MASTER_PORT", port, 1, 65535)
+	port = v.parseInt("MASTER_PORT", port, 1, 65535)
 	switch addr := net.JoinHostPort(strings.Trim(host, "[]"), strconv.Itoa(port)); {
 	case host == "":
-		v.complain("%s is not set", v.missing("MASTER_ADDR"))
+		v.errorf("%s is not set", v.expectedName("MASTER_ADDR"))
 	case port < 0:
 	case v.launcher == nil && v.get("TORCHELASTIC_USE_AGENT_STORE") == "True":
 		w.Agent, w.Job = addr, v.get("TORCHELASTIC_RUN_ID")+"/"+v.get("TORCHELASTIC_RESTART_COUNT")
@@ -211,7 +211,7 @@ func (v *variables) address(w *World) {
 
 // defaultPort derives a port from a hash of the job name, so that jobs on the same machine rarely collide. The port
 // is below the ephemeral range. If job is empty, it returns torchrun's default port.
-func portOf(job string) int {
+func defaultPort(job string) int {
 	if job == "" {
 		return 29500
 	}
@@ -240,7 +240,7 @@ func firstHost(list string) string {
 
 // tasksOnNode returns the task count for the given node index from a Slurm tasks-per-node list, in which "2(x3),1"
 // stands for 2, 2, 2, 1. It returns "" if the list has no entry for the node.
-func tasksOf(list, node string) string {
+func tasksOnNode(list, node string) string {
 	left, err := strconv.Atoi(node)
 	if err != nil {
 		return ""

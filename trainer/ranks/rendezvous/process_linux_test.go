@@ -200,7 +200,7 @@ func TestStoppedRank0LetIn(t *testing.T) {
 	zero.stop(t)
 	go s.receive(first)
 	began := time.Now()
-	err = s.wait(brief(t), "within 1s")
+	err = s.waitForAllRanks(brief(t), "within 1s")
 	if want := fmt.Sprintf("rank 0 (%s, pid %d) at %s has stopped responding", hostname(), zero.Process.Pid, world[0].Addr); err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("%v, want %q", err, want)
 	}

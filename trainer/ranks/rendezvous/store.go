@@ -24,31 +24,31 @@ type Store struct {
 	server     *server.Server // nil except on rank 0
 	removeFile func()         // removes the rendezvous file; nil unless this rank wrote one
 
-	started chan struct{} // closed once all ranks have joined
-	failed  chan struct{} // closed once failure is set
-	ended   chan struct{} // closed once receive has returned
+	started      chan struct{} // closed once all ranks have joined
+	failed       chan struct{} // closed once failure is set
+	disconnected chan struct{} // closed once receive has returned
 
-	mu      sync.Mutex
-	zero    RankError // error to report if the connection to rank 0 is lost
-	failure *RankError
-	closing bool
-	pass    string // authenticates this rank's additional connections to rank 0
-	gets    uint64
-	waiting map[uint64]*get // unanswered Get calls, by request ID
+	mu          sync.Mutex
+	rank0Err    RankError // error to report if the connection to rank 0 is lost
+	failure     *RankError
+	closing     bool
+	password    string // authenticates this rank's additional connections to rank 0
+	lastGetID   uint64
+	pendingGets map[uint64]*pendingGet // unanswered Get calls, by request ID
 
-	replyTime atomic.Int64 // how long to wait for a reply from rank 0, as a time.Duration
-	closeOnce sync.Once
-	closeErr  error
+	replyTimeout atomic.Int64 // how long to wait for a reply from rank 0, as a time.Duration
+	closeOnce    sync.Once
+	closeErr     error
 }
 
 func newStore(w World) *Store {
-	s := &Store{world: w, started: make(chan struct{}), failed: make(chan struct{}), ended: make(chan struct{}), waiting: map[uint64]*get{}}
-	s.replyTime.Store(int64(replyTime))
+	s := &Store{world: w, started: make(chan struct{}), failed: make(chan struct{}), disconnected: make(chan struct{}), pendingGets: map[uint64]*pendingGet{}}
+	s.replyTimeout.Store(int64(replyTimeout))
 	return s
 }
 
 // pendingGet is a Get call that is waiting for its value.
-type get struct {
+type pendingGet struct {
 	key   string
 	done  chan struct{}
 	value []byte
@@ -73,13 +73,13 @@ func (e *RankError) Error() string {
 }
 
 // newRankError builds a RankError from the rank, host, PID and error text in m.
-func rankError(m wire.Message) RankError {
+func newRankError(m wire.Message) RankError {
 	return RankError{Rank: m.Rank, Host: m.Host, PID: m.PID, Words: m.Words}
 }
 
 // receive handles m, and then all further messages from rank 0 until the connection is closed.
 func (s *Store) receive(m wire.Message) {
-	defer close(s.ended)
+	defer close(s.disconnected)
 	for err := error(nil); err == nil; m, err = wire.Read(s.link, wire.MaxMessage) {
 		s.handle(m)
 	}
@@ -87,7 +87,7 @@ func (s *Store) receive(m wire.Message) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.closing {
-		s.fail(s.zero, 0)
+		s.fail(s.rank0Err, 0)
 	}
 }
 
@@ -96,20 +96,20 @@ func (s *Store) handle(m wire.Message) {
 	defer s.mu.Unlock()
 	switch m.Kind {
 	case "accepted":
-		s.zero = rankError(m)
-		s.pass = m.Pass
+		s.rank0Err = newRankError(m)
+		s.password = m.Pass
 	case "start":
-		s.zero = rankError(m)
+		s.rank0Err = newRankError(m)
 		close(s.started)
 	case "failed":
-		s.fail(rankError(m), m.Late)
+		s.fail(newRankError(m), m.Late)
 	case "value":
 		// The value satisfies request m.ID and all earlier requests for the same key.
-		for id, a := range s.waiting {
+		for id, a := range s.pendingGets {
 			if a.key == m.Key && id <= m.ID {
 				a.value = slices.Clone(m.Value)
 				close(a.done)
-				delete(s.waiting, id)
+				delete(s.pendingGets, id)
 			}
 		}
 	}
@@ -117,19 +117,19 @@ func (s *Store) handle(m wire.Message) {
 
 // fail records failure if it is the first one, and reports the rank at fault to the launcher. culprit is that rank
 // plus one, or 0 to blame failure.Rank. The caller must hold s.mu.
-func (s *Store) fail(failure RankError, late int) {
+func (s *Store) fail(failure RankError, culprit int) {
 	if s.failure == nil {
 		s.failure = &failure
 		close(s.failed)
-		if late == 0 {
-			late = failure.Rank + 1
+		if culprit == 0 {
+			culprit = failure.Rank + 1
 		}
-		s.world.report("failed", late-1)
+		s.world.report("failed", culprit-1)
 	}
 }
 
 // report sends the launcher a status line, such as "joined 2", through w.ReportFD.
-func (w World) report(what string, rank int) { wire.Report(w.ReportFD, fmt.Sprintln(what, rank)) }
+func (w World) report(event string, rank int) { wire.Report(w.ReportFD, fmt.Sprintln(event, rank)) }
 
 // World returns the World that was passed to Join, with the Addr that Join
 // found.
@@ -165,12 +165,12 @@ func (s *Store) Set(ctx context.Context, key string, value []byte) error {
 		return fmt.Errorf("rendezvous: the value for key %q is too large (%d bytes, limit %d); "+
 			"the store is meant for small values such as addresses", key, len(value), wire.MaxValue)
 	}
-	if err := s.usable(ctx, key); err != nil {
+	if err := s.checkRequest(ctx, key); err != nil {
 		return err
 	}
 	if err := s.link.Send(wire.Message{Kind: "set", Key: key, Value: value}); err != nil {
-		<-s.ended // wait until the cause has been recorded
-		return s.usable(ctx, key)
+		<-s.disconnected // wait until the cause has been recorded
+		return s.checkRequest(ctx, key)
 	}
 	return nil
 }
@@ -179,19 +179,19 @@ func (s *Store) Set(ctx context.Context, key string, value []byte) error {
 // Get waits for it. Get fails when ctx ends, or with a *[RankError] when a rank
 // fails.
 func (s *Store) Get(ctx context.Context, key string) ([]byte, error) {
-	if err := s.usable(ctx, key); err != nil {
+	if err := s.checkRequest(ctx, key); err != nil {
 		return nil, err
 	}
-	a := &get{key: key, done: make(chan struct{})}
+	a := &pendingGet{key: key, done: make(chan struct{})}
 	s.mu.Lock()
-	s.gets++
-	id := s.gets
-	s.waiting[id] = a
+	s.lastGetID++
+	id := s.lastGetID
+	s.pendingGets[id] = a
 	s.mu.Unlock()
 	defer func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		delete(s.waiting, id)
+		delete(s.pendingGets, id)
 	}()
 	s.link.Send(wire.Message{Kind: "get", ID: id, Key: key}) // a failed send closes s.disconnected
 	select {
@@ -199,19 +199,19 @@ func (s *Store) Get(ctx context.Context, key string) ([]byte, error) {
 		return a.value, nil
 	case <-s.failed:
 		return nil, s.Err()
-	case <-s.ended:
+	case <-s.disconnected:
 	case <-ctx.Done():
 	}
-	return nil, s.usable(ctx, key)
+	return nil, s.checkRequest(ctx, key)
 }
 
 // Connect opens an additional connection to rank 0, where [Store.Accept] returns
 // the other end. It is encrypted and authenticated like the store's own. The
 // caller closes it; the store ends it when rank 0 calls Close.
 func (s *Store) Connect(ctx context.Context) (net.Conn, error) {
-	hello := s.world.hello()
+	hello := s.world.helloMessage()
 	s.mu.Lock()
-	hello.Kind, hello.Pass = "connect", s.pass
+	hello.Kind, hello.Pass = "connect", s.password
 	s.mu.Unlock()
 	var l *wire.Link
 	var answer wire.Message
@@ -232,7 +232,7 @@ func (s *Store) Connect(ctx context.Context) (net.Conn, error) {
 	select {
 	case <-s.failed: // a rank's failure may be why rank 0 closed the connection
 		return nil, s.Err()
-	case <-time.After(replyTime):
+	case <-time.After(replyTimeout):
 	}
 	return nil, fmt.Errorf("rendezvous: failed to open an additional connection to rank 0 at %s: %w", s.world.Addr, err)
 }
@@ -248,7 +248,7 @@ func (s *Store) Accept(ctx context.Context) (rank int, c net.Conn, err error) {
 }
 
 // checkRequest returns an error if a rank has failed, the store is closed, key is invalid or ctx is done.
-func (s *Store) usable(ctx context.Context, key string) error {
+func (s *Store) checkRequest(ctx context.Context, key string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
@@ -268,29 +268,29 @@ func (s *Store) usable(ctx context.Context, key string) error {
 // Fail aborts the run: all ranks receive a *[RankError] that contains this rank and err's message. It returns once
 // rank 0 has replied, or after one second. It does nothing if err is nil or a rank has already failed. The caller
 // must still call Close.
-func (s *Store) Fail(err error) { s.tell(err, 0) }
+func (s *Store) Fail(err error) { s.sendFailure(err, 0) }
 
 // FailRank is like Fail, but blames a different rank, for example one that
 // doesn't answer. The launcher then reports that rank as the one that failed.
-func (s *Store) FailRank(rank int, err error) { s.tell(err, rank+1) }
+func (s *Store) FailRank(rank int, err error) { s.sendFailure(err, rank+1) }
 
 // sendFailure reports err to rank 0 and waits briefly for confirmation. culprit is the rank at fault plus one, or 0
 // to blame the calling rank.
-func (s *Store) tell(err error, late int) {
-	if err == nil || s.usable(context.Background(), "") != nil {
+func (s *Store) sendFailure(err error, culprit int) {
+	if err == nil || s.checkRequest(context.Background(), "") != nil {
 		return
 	}
-	if late > 0 { // notify the launcher directly, because rank 0 may be stuck and never relay the failure
-		s.world.report("failed", late-1)
+	if culprit > 0 { // notify the launcher directly, because rank 0 may be stuck and never relay the failure
+		s.world.report("failed", culprit-1)
 	}
-	s.link.Send(wire.Message{Kind: "fail", Words: wire.ErrorText(err.Error()), Late: late})
-	if late == 1 { // rank 0 is stuck
-		s.replyTime.Store(int64(time.Millisecond))
+	s.link.Send(wire.Message{Kind: "fail", Words: wire.SanitizeErrorText(err.Error()), Late: culprit})
+	if culprit == 1 { // rank 0 is stuck
+		s.replyTimeout.Store(int64(time.Millisecond))
 	}
 	select {
 	case <-s.failed:
-	case <-s.ended:
-	case <-time.After(time.Duration(s.replyTime.Load())):
+	case <-s.disconnected:
+	case <-time.After(time.Duration(s.replyTimeout.Load())):
 	}
 }
 
@@ -303,10 +303,10 @@ func (s *Store) Close() error {
 		s.closing = true
 		s.mu.Unlock()
 		s.link.Send(wire.Message{Kind: "leave"})
-		s.link.SetReadDeadline(time.Now().Add(time.Duration(s.replyTime.Load()))) // rank 0 closes the connection
-		<-s.ended
+		s.link.SetReadDeadline(time.Now().Add(time.Duration(s.replyTimeout.Load()))) // rank 0 closes the connection
+		<-s.disconnected
 		if s.server != nil {
-			s.closeErr = s.shut()
+			s.closeErr = s.shutDownServer()
 		}
 		if err := s.Err(); err != nil {
 			s.closeErr = err
@@ -317,14 +317,14 @@ func (s *Store) Close() error {
 
 // shutDownServer waits for the ranks to leave and stops rank 0's server. It removes the rendezvous file first,
 // because another run would consider the file stale if the server no longer responded.
-func (s *Store) shut() error {
+func (s *Store) shutDownServer() error {
 	err := s.server.Wait()
 	if s.removeFile != nil {
 		s.removeFile()
 	}
 	failure := s.server.Stop()
 	if err == nil && failure != nil {
-		first := rankError(*failure)
+		first := newRankError(*failure)
 		err = &first
 	}
 	return err

@@ -320,8 +320,8 @@ func TestFailTogether(t *testing.T) {
 
 func TestLongLastWords(t *testing.T) {
 	all := stores(t, 2)
-	all[1].Fail(errors.New(strings.Repeat("\n", 2*wire.MaxWords)))
-	told(t, all, 1, strings.Repeat("\n", wire.MaxWords)+" …")
+	all[1].Fail(errors.New(strings.Repeat("\n", 2*wire.MaxErrorText)))
+	told(t, all, 1, strings.Repeat("\n", wire.MaxErrorText)+" …")
 }
 
 // fake returns the stores of n ranks that are connected by pipes, for a
@@ -346,7 +346,7 @@ func fake(t *testing.T, n int, stopped ...int) []*Store {
 	}
 	all[0].server = server
 	for _, s := range all {
-		if err := s.wait(t.Context(), "at once"); err != nil {
+		if err := s.waitForAllRanks(t.Context(), "at once"); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -516,7 +516,7 @@ func TestConnect(t *testing.T) {
 	if _, _, err := all[1].Accept(soon(t)); err == nil || !strings.Contains(err.Error(), "can only be called on rank 0") {
 		t.Error(err)
 	}
-	all[2].pass = "guessed"
+	all[2].password = "guessed"
 	if _, err := all[2].Connect(soon(t)); err == nil || !strings.Contains(err.Error(), "does not come from the process that joined as rank 2") {
 		t.Errorf("without having joined: %v", err)
 	}

@@ -18,60 +18,60 @@ import (
 
 // maxRuns is the number of times a suspected regression is measured before --against reports it. bench.Worse ignores
 // the best of these runs.
-const mostRuns = 6
+const maxRuns = 6
 
 // checkRegressions compares results with the baseline from --against. It prints each confirmed regression, and
 // returns an error if there are any.
-func (o *options) compare(ctx context.Context, results []bench.Result) error {
-	worse, compared, err := confirmWorse(o.earlier, results, func(suspects []bench.Result) ([]bench.Result, error) {
-		return o.measureAgain(ctx, suspects)
+func (o *options) checkRegressions(ctx context.Context, results []bench.Result) error {
+	worse, compared, err := confirmRegressions(o.baseline, results, func(suspects []bench.Result) ([]bench.Result, error) {
+		return o.rerun(ctx, suspects)
 	})
 	if err != nil {
 		return fmt.Errorf("--against: %w", err)
 	}
 	if compared == 0 {
-		return fmt.Errorf("--against file %s has no results in common with this run", o.against)
+		return fmt.Errorf("--against file %s has no results in common with this run", o.baselineFile)
 	}
 	for _, c := range worse {
-		line := fmt.Sprintf("worse: %s %s: %s %s, was %s", c.After.Measure, c.After.Workload, chart.Number(c.After.Value), c.After.Unit, chart.Number(c.Before.Value))
+		line := fmt.Sprintf("worse: %s %s: %s %s, was %s", c.After.Measure, c.After.Workload, chart.FormatNumber(c.After.Value), c.After.Unit, chart.FormatNumber(c.Before.Value))
 		if c.After.Ratio != 0 {
-			line += fmt.Sprintf("; ratio %s, was %s", chart.Number(c.After.Ratio), chart.Number(c.Before.Ratio))
+			line += fmt.Sprintf("; ratio %s, was %s", chart.FormatNumber(c.After.Ratio), chart.FormatNumber(c.Before.Ratio))
 		}
 		fmt.Fprintln(os.Stderr, printable.Line(line))
 	}
 	if worse != nil {
-		return fmt.Errorf("performance regression: %d of %d benchmark results were consistently worse than the baseline in %s", len(worse), compared, o.against)
+		return fmt.Errorf("performance regression: %d of %d benchmark results were consistently worse than the baseline in %s", len(worse), compared, o.baselineFile)
 	}
-	fmt.Fprintf(os.Stderr, "none of the %d results is worse than the baseline %s\n", compared, o.against)
+	fmt.Fprintf(os.Stderr, "none of the %d results is worse than the baseline %s\n", compared, o.baselineFile)
 	return nil
 }
 
 // confirmRegressions returns the results that are consistently worse than baseline, and the number of results
 // compared. It calls measure to rerun suspected regressions until they disappear or have been measured maxRuns times.
 // Any extra results from measure are ignored.
-func confirmWorse(earlier, results []bench.Result, measure func(suspects []bench.Result) ([]bench.Result, error)) (worse []bench.Change, compared int, err error) {
-	worse, compared = bench.Worse(earlier, results)
-	for run := 1; run < mostRuns && len(worse) > 0; run++ {
+func confirmRegressions(baseline, results []bench.Result, measure func(suspects []bench.Result) ([]bench.Result, error)) (worse []bench.Change, compared int, err error) {
+	worse, compared = bench.Worse(baseline, results)
+	for run := 1; run < maxRuns && len(worse) > 0; run++ {
 		var suspects []bench.Result
 		for _, c := range worse {
 			suspects = append(suspects, c.After)
 		}
-		again, err := measure(suspects)
+		remeasured, err := measure(suspects)
 		if err != nil {
 			return nil, compared, err
 		}
 		for _, suspect := range suspects {
-			i := slices.IndexFunc(again, sameAs(suspect))
+			i := slices.IndexFunc(remeasured, sameBenchmark(suspect))
 			if i < 0 {
 				return nil, compared, fmt.Errorf("cannot confirm a possible regression in benchmark %s %s: "+
 					"the rerun produced no result for it", suspect.Measure, suspect.Workload)
 			}
-			results = append(slices.Clip(results), again[i])
+			results = append(slices.Clip(results), remeasured[i])
 		}
-		all, _ := bench.Worse(earlier, results)
+		all, _ := bench.Worse(baseline, results)
 		worse = nil
 		for _, c := range all {
-			if slices.ContainsFunc(suspects, sameAs(c.After)) {
+			if slices.ContainsFunc(suspects, sameBenchmark(c.After)) {
 				worse = append(worse, c)
 			}
 		}
@@ -80,7 +80,7 @@ func confirmWorse(earlier, results []bench.Result, measure func(suspects []bench
 }
 
 // sameBenchmark returns a predicate that reports whether a result comes from the same benchmark as r.
-func sameAs(r bench.Result) func(bench.Result) bool {
+func sameBenchmark(r bench.Result) func(bench.Result) bool {
 	return func(other bench.Result) bool {
 		return r.Measure == other.Measure && r.Workload == other.Workload && r.Unit == other.Unit && r.Against == other.Against
 	}
@@ -88,14 +88,14 @@ func sameAs(r bench.Result) func(bench.Result) bool {
 
 // rerun measures the suspected regressions again, running each benchmark and workload in a new process. Performance
 // varies between processes, for example because they are assigned different memory pages.
-func (o *options) measureAgain(ctx context.Context, suspects []bench.Result) (results []bench.Result, err error) {
+func (o *options) rerun(ctx context.Context, suspects []bench.Result) (results []bench.Result, err error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
 	}
-	for _, group := range groupBy(suspects, o.selection) {
-		selected := o.selection(group[0])
-		cli.Say("possible regression in benchmark %s; measuring it again", selected)
+	for _, group := range groupBy(suspects, o.rerunSelector) {
+		selected := o.rerunSelector(group[0])
+		cli.Logf("possible regression in benchmark %s; measuring it again", selected)
 		cmd := exec.CommandContext(ctx, self, append([]string{"--again=" + selected}, os.Args[1:]...)...)
 		cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // lets it stop its subprocesses
 		var messages bytes.Buffer
@@ -119,7 +119,7 @@ func (o *options) measureAgain(ctx context.Context, suspects []bench.Result) (re
 
 // rerunSelector returns the value to pass to the --again flag to rerun the benchmark that produced r. The value is
 // the benchmark name, followed by a space and the workload name if the benchmark accepts one.
-func (o *options) selection(r bench.Result) string {
+func (o *options) rerunSelector(r bench.Result) string {
 	name, _, _ := strings.Cut(r.Workload, ", ")
 	narrow := bench.Config{Measures: []string{r.Measure}, Workloads: []string{name}, Peers: o.Peers}
 	if narrow.Validate() != nil {
@@ -130,13 +130,13 @@ func (o *options) selection(r bench.Result) string {
 
 // configureRerun adjusts the options so that this process runs only the benchmark selected by the --again flag and
 // prints its results as JSON.
-func (o *options) selectAgain() {
+func (o *options) configureRerun() {
 	o.json = true
-	o.against, o.plot = "", ""
+	o.baselineFile, o.plotDir = "", ""
 	if o.data.path != "" {
 		return
 	}
-	measure, workload, ok := strings.Cut(o.again, " ")
+	measure, workload, ok := strings.Cut(o.rerunTarget, " ")
 	o.Measures = []string{measure}
 	if ok {
 		o.Workloads = []string{workload}

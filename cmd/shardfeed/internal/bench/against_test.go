@@ -42,7 +42,7 @@ func TestGateOnSimulatedRuns(t *testing.T) {
 		random := rand.New(rand.NewPCG(1, 2))
 		right := 0
 		for range trials {
-			worse, _, err := confirmWorse(simulatedRun(random, ""), simulatedRun(random, c.slow), func([]bench.Result) ([]bench.Result, error) {
+			worse, _, err := confirmRegressions(simulatedRun(random, ""), simulatedRun(random, c.slow), func([]bench.Result) ([]bench.Result, error) {
 				return simulatedRun(random, c.slow), nil
 			})
 			if err != nil {
@@ -71,7 +71,7 @@ func TestGateMeasuresOnlySuspectsAgain(t *testing.T) {
 		return results
 	}
 	var asked []int
-	worse, compared, err := confirmWorse(run(100, 100, 100), run(100, 50, 50), func(suspects []bench.Result) ([]bench.Result, error) {
+	worse, compared, err := confirmRegressions(run(100, 100, 100), run(100, 50, 50), func(suspects []bench.Result) ([]bench.Result, error) {
 		asked = append(asked, len(suspects))
 		return run(10, 100, 50), nil
 	})
@@ -79,7 +79,7 @@ func TestGateMeasuresOnlySuspectsAgain(t *testing.T) {
 		t.Errorf("%v of %d are worse, after measuring %v again; error %v", worse, compared, asked, err)
 	}
 	for _, failure := range []error{nil, errors.New("killed")} {
-		_, _, err = confirmWorse(run(100), run(50), func([]bench.Result) ([]bench.Result, error) { return nil, failure })
+		_, _, err = confirmRegressions(run(100), run(50), func([]bench.Result) ([]bench.Result, error) { return nil, failure })
 		if err == nil {
 			t.Errorf("no error, although a run with the error %v gave no result", failure)
 		}
@@ -93,7 +93,7 @@ func TestSelection(t *testing.T) {
 		"loop":              {Measure: "loop", Workload: "1 worker"},
 		"data":              {Measure: "data", Workload: "image, 1.csv in batches of 64"},
 	} {
-		if got := new(options).selection(r); got != want {
+		if got := new(options).rerunSelector(r); got != want {
 			t.Errorf("%q, want %q", got, want)
 		}
 	}

@@ -31,7 +31,7 @@ type dataOptions struct {
 	flags    *pflag.FlagSet // the flags that are specific to this mode
 }
 
-func (d *dataOptions) add(cmd *cobra.Command) {
+func (d *dataOptions) addFlags(cmd *cobra.Command) {
 	f := cli.NewFlagSet()
 	f.StringVar(&d.path, "data", "", "dataset to measure: a file, directory, glob pattern or URL")
 	cli.StartGroup(f, "data", "Your own data")
@@ -56,23 +56,23 @@ func (d *dataOptions) add(cmd *cobra.Command) {
 
 // validate returns an error if a dataset flag has an invalid value, or if a flag would have no effect in the selected
 // mode.
-func (d *dataOptions) check(f *pflag.FlagSet) (err error) {
-	measuring := f.Changed("data")
+func (d *dataOptions) validate(f *pflag.FlagSet) (err error) {
+	isDataMode := f.Changed("data")
 	f.Visit(func(flag *pflag.Flag) {
-		own := d.flags.Lookup(flag.Name) != nil
-		shared := slices.Contains([]string{"time", "seed", "json", "plot", "against", "again"}, flag.Name)
-		if flag.Name == "order" && !measuring {
+		isDataFlag := d.flags.Lookup(flag.Name) != nil
+		isCommonFlag := slices.Contains([]string{"time", "seed", "json", "plot", "against", "again"}, flag.Name)
+		if flag.Name == "order" && !isDataMode {
 			return // checked by applyRemoteAndSoakFlags
 		}
-		if own && !measuring {
+		if isDataFlag && !isDataMode {
 			err = fmt.Errorf("--%s requires --data", flag.Name)
 		}
-		if measuring && !own && !shared {
+		if isDataMode && !isDataFlag && !isCommonFlag {
 			err = fmt.Errorf("--%s cannot be combined with --data", flag.Name)
 		}
 	})
 	switch {
-	case err != nil, !measuring:
+	case err != nil, !isDataMode:
 		return err
 	case d.path == "":
 		return errors.New("--data must not be empty; specify a file, directory, glob pattern or URL")
@@ -116,7 +116,7 @@ func (o *options) runData(cmd *cobra.Command) error {
 	opts := bench.Options{StepTime: d.stepTime}
 	opts.Progress = func(doing string) {
 		clearLine()
-		cli.Say("%s", doing)
+		cli.Logf("%s", doing)
 	}
 	if cmd.Flags().Changed("time") {
 		opts.Time = o.Time
@@ -128,7 +128,7 @@ func (o *options) runData(cmd *cobra.Command) error {
 		report, err = bench.Measure(cmd.Context(), pipeline.Files(d.path, shards.Options{}).Open, cfg, opts)
 	}
 	clearLine()
-	if _, bad := errors.AsType[*batch.SampleError](err); bad && cfg.SkipBad == 0 && !fault.IsPassing(err) {
+	if _, bad := errors.AsType[*batch.SampleError](err); bad && cfg.SkipBad == 0 && !fault.IsTransient(err) {
 		err = fmt.Errorf("%w (set --skip-bad to skip bad rows)", err)
 	}
 	if report.FirstBatch == 0 {
@@ -137,19 +137,19 @@ func (o *options) runData(cmd *cobra.Command) error {
 
 	result := newDataResult(cmd, redact.Path(d.path), cfg.BatchSize, d.stepTime, report)
 	err = errors.Join(err, result.write(os.Stdout, o.json))
-	if o.plot != "" {
-		err = errors.Join(err, result.draw(o.plot))
+	if o.plotDir != "" {
+		err = errors.Join(err, result.draw(o.plotDir))
 	}
-	if err != nil || o.against == "" {
+	if err != nil || o.baselineFile == "" {
 		return err
 	}
-	speed, err := result.speed()
+	speed, err := result.steadyThroughput()
 	if err != nil {
 		return fmt.Errorf("--against: %w", err)
 	}
-	if !slices.ContainsFunc(o.earlier, sameAs(speed)) {
+	if !slices.ContainsFunc(o.baseline, sameBenchmark(speed)) {
 		return fmt.Errorf("--against file %s has no results for %s; "+
-			"use the same --data, --batch-size and --step-time as in the earlier run", o.against, speed.Workload)
+			"use the same --data, --batch-size and --step-time as in the earlier run", o.baselineFile, speed.Workload)
 	}
-	return o.compare(cmd.Context(), []bench.Result{speed})
+	return o.checkRegressions(cmd.Context(), []bench.Result{speed})
 }

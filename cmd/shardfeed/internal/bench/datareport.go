@@ -57,7 +57,7 @@ func newDataResult(cmd *cobra.Command, path string, batchSize int, stepTime time
 		FirstPass:  newDataSpeed(cmd, report.FirstPass),
 		Settings:   []dataSpeed{},
 		Best:       newDataSpeed(cmd, report.Best),
-		Note:       cli.WithFlags(cmd, report.Note),
+		Note:       cli.TranslateMessage(cmd, report.Note),
 	}
 	r.Bottleneck = r.Best.Bottleneck
 	for _, s := range report.Settings {
@@ -79,20 +79,20 @@ func newDataSpeed(cmd *cobra.Command, s bench.Speed) dataSpeed {
 		Busy:             s.Busy,
 		PeakMemory:       s.PeakMemory,
 		Bottleneck:       stage,
-		Advice:           cli.WithFlags(cmd, advice),
+		Advice:           cli.TranslateMessage(cmd, advice),
 	}
 }
 
 // steadyThroughput returns the steady-state throughput with the user's worker and prefetch settings, for comparison
 // with a baseline. The other measurements are too noisy to compare: the first epoch depends on the cache contents,
 // and the fastest setting varies from run to run.
-func (r dataResult) speed() (bench.Result, error) {
+func (r dataResult) steadyThroughput() (bench.Result, error) {
 	if len(r.Settings) == 0 {
 		return bench.Result{}, errors.New("the benchmark ran out of time before it could measure steady-state throughput; increase --time")
 	}
 	name := fmt.Sprintf("%s in batches of %d", r.Data, r.BatchSize)
 	if r.StepTime > 0 {
-		name += " with steps of " + inTimeUnit(r.StepTime)
+		name += " with steps of " + formatSeconds(r.StepTime)
 	}
 	return bench.Result{Measure: "data", Workload: name, Value: r.Settings[0].SamplesPerSecond, Unit: "samples/s"}, nil
 }
@@ -113,7 +113,7 @@ func parseDataResults(from io.Reader) (speeds []bench.Result, err error) {
 		if json.Unmarshal([]byte(line), &r) != nil || r.Data == "" {
 			return nil, fmt.Errorf("invalid benchmark result on line %d: expected the output of shardfeed bench --data --json, but got %.80q", i+1, line)
 		}
-		speed, err := r.speed()
+		speed, err := r.steadyThroughput()
 		if err != nil {
 			return nil, fmt.Errorf("line %d of the results file has no throughput because that benchmark run was too short; "+
 				"remove the line, or rerun the benchmark with a larger --time", i+1)
@@ -130,7 +130,7 @@ func (r dataResult) write(w io.Writer, asJSON bool) error {
 	}
 	out := tabwriter.NewWriter(w, 0, 8, 2, ' ', 0)
 	fmt.Fprintf(out, "%s, in batches of %d\n", printable.Line(r.Data), r.BatchSize)
-	fmt.Fprintf(out, "First batch after %s\n\n", inTimeUnit(r.FirstBatch))
+	fmt.Fprintf(out, "First batch after %s\n\n", formatSeconds(r.FirstBatch))
 	fmt.Fprint(out, "\tworkers\tprefetch\tsamples/s\tbytes/s\tmedian wait\t99 % wait\tpeak memory")
 	if r.StepTime > 0 {
 		fmt.Fprint(out, "\tbusy")
@@ -150,8 +150,8 @@ func (r dataResult) write(w io.Writer, asJSON bool) error {
 }
 
 func (r dataResult) writeRow(w io.Writer, name string, s dataSpeed) {
-	fmt.Fprintf(w, "%s\t%d\t%d\t%s\t%s\t%s\t%s\t%s", name, s.Workers, s.Prefetch, chart.Number(s.SamplesPerSecond),
-		disk.FormatSize(int64(s.BytesPerSecond)), inTimeUnit(s.MedianWait), inTimeUnit(s.P99Wait), disk.FormatSize(s.PeakMemory))
+	fmt.Fprintf(w, "%s\t%d\t%d\t%s\t%s\t%s\t%s\t%s", name, s.Workers, s.Prefetch, chart.FormatNumber(s.SamplesPerSecond),
+		disk.FormatSize(int64(s.BytesPerSecond)), formatSeconds(s.MedianWait), formatSeconds(s.P99Wait), disk.FormatSize(s.PeakMemory))
 	if r.StepTime > 0 {
 		fmt.Fprintf(w, "\t%.0f %%", 100*s.Busy)
 	}
@@ -161,15 +161,15 @@ func (r dataResult) writeRow(w io.Writer, name string, s dataSpeed) {
 func (r dataResult) writeAdvice(w io.Writer) {
 	first, best := r.FirstPass, r.Best
 	title := "Bottleneck"
-	lasted := float64(first.Samples) / first.SamplesPerSecond
-	slowStart := first.Bottleneck == "download" || first.Bottleneck != "none" && lasted > 1
+	firstEpochSeconds := float64(first.Samples) / first.SamplesPerSecond
+	slowStart := first.Bottleneck == "download" || first.Bottleneck != "none" && firstEpochSeconds > 1
 	if slowStart && first.Bottleneck != best.Bottleneck {
 		fmt.Fprintf(w, "Bottleneck of the first epoch: %s. %s\n", first.Bottleneck, first.Advice)
 		title = "Bottleneck after the first epoch"
 	}
 	fmt.Fprintf(w, "%s: %s. %s\n", title, best.Bottleneck, best.Advice)
 	if r.StepTime > 0 {
-		fmt.Fprintf(w, "With steps of %s, an accelerator would be busy %.0f %% of the time.\n", inTimeUnit(r.StepTime), 100*best.Busy)
+		fmt.Fprintf(w, "With steps of %s, an accelerator would be busy %.0f %% of the time.\n", formatSeconds(r.StepTime), 100*best.Busy)
 	} else {
 		fmt.Fprintln(w, "No training step was simulated. Pass --step-time to see whether data loading keeps up with your training.")
 	}
@@ -189,25 +189,25 @@ func (r dataResult) writeAdvice(w io.Writer) {
 }
 
 // formatSeconds formats a duration with three significant digits and a suitable unit, such as "1.25 ms".
-func inTimeUnit(seconds float64) string {
+func formatSeconds(seconds float64) string {
 	switch {
 	case seconds < 0.9995e-3:
-		return chart.Number(1e6*seconds) + " µs"
+		return chart.FormatNumber(1e6*seconds) + " µs"
 	case seconds < 0.9995:
-		return chart.Number(1e3*seconds) + " ms"
+		return chart.FormatNumber(1e3*seconds) + " ms"
 	}
-	return chart.Number(seconds) + " s"
+	return chart.FormatNumber(seconds) + " s"
 }
 
 // draw plots the results for each worker and prefetch setting, and saves the charts as data.svg and data.png in dir.
 func (r dataResult) draw(dir string) error {
 	panel := func(title, unit string, value func(dataSpeed) float64) chart.Panel {
 		p := chart.Panel{Title: title, X: chart.Axis{Label: unit}}
-		p.Bars = []chart.Bar{{Name: "first epoch", Value: value(r.FirstPass), Color: limits}}
+		p.Bars = []chart.Bar{{Name: "first epoch", Value: value(r.FirstPass), Color: referenceColor}}
 		for _, s := range r.Settings {
-			bar := chart.Bar{Name: fmt.Sprintf("workers %d, prefetch %d", s.Workers, s.Prefetch), Value: value(s), Color: limits}
+			bar := chart.Bar{Name: fmt.Sprintf("workers %d, prefetch %d", s.Workers, s.Prefetch), Value: value(s), Color: referenceColor}
 			if s == r.Best {
-				bar.Color = ours
+				bar.Color = shardfeedColor
 			}
 			p.Bars = append(p.Bars, bar)
 		}
@@ -223,7 +223,7 @@ func (r dataResult) draw(dir string) error {
 		panel("peak memory", "MB", func(s dataSpeed) float64 { return float64(s.PeakMemory) / 1e6 }),
 	}
 	if r.StepTime > 0 {
-		panels = append(panels, panel("busy accelerator", "% of the time, with steps of "+inTimeUnit(r.StepTime), func(s dataSpeed) float64 { return 100 * s.Busy }))
+		panels = append(panels, panel("busy accelerator", "% of the time, with steps of "+formatSeconds(r.StepTime), func(s dataSpeed) float64 { return 100 * s.Busy }))
 	}
 	err := drawPanels(filepath.Join(dir, "data"), panels, 1, 640)
 	if err != nil {

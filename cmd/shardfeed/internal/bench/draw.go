@@ -25,19 +25,19 @@ func drawResults(dir string, results []bench.Result) (err error) {
 		panels  func([]bench.Result) []chart.Panel
 		of      func(bench.Result) bool
 	}{
-		{"loading", 3, 400, barPanels, func(r bench.Result) bool { return strings.HasPrefix(r.Measure, "load/") && !isPeer(r) }},
-		{"loaders", 3, 400, loaderPanels, func(r bench.Result) bool { return r.Measure == "load/loader" && isPeer(r) }},
+		{"loading", 3, 400, barPanels, func(r bench.Result) bool { return strings.HasPrefix(r.Measure, "load/") && !isPeerComparison(r) }},
+		{"loaders", 3, 400, loaderPanels, func(r bench.Result) bool { return r.Measure == "load/loader" && isPeerComparison(r) }},
 		{"training", 2, 440, barPanels, func(r bench.Result) bool { return strings.HasPrefix(r.Measure, "ddp") }},
 		{"allreduce", 1, 640, linePanels, func(r bench.Result) bool { return r.Measure == "allreduce" }},
 		{"scale", 4, 360, linePanels, func(r bench.Result) bool {
 			return strings.HasPrefix(r.Measure, "scale/") && r.Measure != "scale/cold" && !strings.HasPrefix(r.Unit, "growth")
 		}},
 	} {
-		some := slices.DeleteFunc(slices.Clone(results), func(r bench.Result) bool { return !p.of(r) })
-		if len(some) == 0 {
+		selected := slices.DeleteFunc(slices.Clone(results), func(r bench.Result) bool { return !p.of(r) })
+		if len(selected) == 0 {
 			continue
 		}
-		err = errors.Join(err, drawPanels(filepath.Join(dir, p.name), p.panels(some), p.columns, p.width))
+		err = errors.Join(err, drawPanels(filepath.Join(dir, p.name), p.panels(selected), p.columns, p.width))
 	}
 	return err
 }
@@ -58,12 +58,12 @@ func drawPanels(name string, panels []chart.Panel, columns int, width float64, h
 
 // isPeerComparison reports whether r compares shardfeed with another library. Among the plotted results, only these
 // comparisons have a comma in r.Against, as in "torch 2.15.0, 0 workers".
-func isPeer(r bench.Result) bool { return strings.Contains(r.Against, ", ") }
+func isPeerComparison(r bench.Result) bool { return strings.Contains(r.Against, ", ") }
 
 var (
-	ours   = chart.Color(0)
-	peers  = chart.Color(1)
-	limits = color.NRGBA{0xB0, 0xB0, 0xB0, 0xFF}
+	shardfeedColor = chart.Color(0)
+	peerColor      = chart.Color(1)
+	referenceColor = color.NRGBA{0xB0, 0xB0, 0xB0, 0xFF}
 )
 
 // barPanels returns one bar chart per workload. Each chart has a bar for every benchmark, and for every reference
@@ -79,10 +79,10 @@ func barPanels(results []bench.Result) (panels []chart.Panel) {
 			if len(stages) > 1 {
 				_, name, _ = strings.Cut(r.Measure, "/")
 			}
-			p.Bars = addBar(p.Bars, chart.Bar{Name: name, Value: r.Value, Color: ours})
-			other := chart.Bar{Value: r.AgainstValue, Color: limits}
-			if isPeer(r) {
-				other.Color = peers
+			p.Bars = addBar(p.Bars, chart.Bar{Name: name, Value: r.Value, Color: shardfeedColor})
+			other := chart.Bar{Value: r.AgainstValue, Color: referenceColor}
+			if isPeerComparison(r) {
+				other.Color = peerColor
 			}
 			other.Name, _, _ = strings.Cut(r.Against, ", ")
 			others = addBar(others, other)
@@ -107,13 +107,13 @@ func addBar(bars []chart.Bar, b chart.Bar) []chart.Bar {
 func loaderPanels(results []bench.Result) (panels []chart.Panel) {
 	for _, group := range groupBy(results, func(r bench.Result) string { return r.Workload }) {
 		p := chart.Panel{Title: group[0].Workload, X: chart.Axis{Label: "loaded samples/s, relative to shardfeed"}}
-		p.Bars = []chart.Bar{{Name: "shardfeed", Value: 1, Color: ours}}
+		p.Bars = []chart.Bar{{Name: "shardfeed", Value: 1, Color: shardfeedColor}}
 		for _, r := range group {
 			name, _, _ := strings.Cut(r.Against, ", ")
-			bar := chart.Bar{Name: name, Color: peers}
+			bar := chart.Bar{Name: name, Color: peerColor}
 			bar.Value, _ = strconv.ParseFloat(strconv.FormatFloat(1/r.Ratio, 'g', 2, 64), 64)
 			if strings.HasPrefix(name, "np.take") {
-				bar.Name, bar.Color = name+" (no loader)", limits
+				bar.Name, bar.Color = name+" (no loader)", referenceColor
 			}
 			p.Bars = append(p.Bars, bar)
 		}
@@ -126,15 +126,15 @@ func loaderPanels(results []bench.Result) (panels []chart.Panel) {
 // linePanels returns one line chart for each operation that was benchmarked at several input sizes. Each variant of
 // the operation is drawn as a separate line.
 func linePanels(results []bench.Result) (panels []chart.Panel) {
-	for _, group := range groupBy(results, func(r bench.Result) string { return sizeOf(r).title }) {
-		p := chart.Panel{Title: sizeOf(group[0]).title, X: chart.Axis{Log: true}, Y: chart.Axis{Log: true}}
+	for _, group := range groupBy(results, func(r bench.Result) string { return parseSizedWorkload(r).title }) {
+		p := chart.Panel{Title: parseSizedWorkload(group[0]).title, X: chart.Axis{Log: true}, Y: chart.Axis{Log: true}}
 		add := func(name string, size chart.Tick, y float64) {
 			i := slices.IndexFunc(p.Lines, func(l chart.Line) bool { return l.Name == name })
 			if i < 0 {
 				i = len(p.Lines)
 				line := chart.Line{Name: name, Color: chart.Color(i), Width: 2, Dashes: chart.Dashes(i), Dots: true}
 				if name == "memcpy" {
-					line.Color = limits
+					line.Color = referenceColor
 				}
 				p.Lines = append(p.Lines, line)
 			}
@@ -147,7 +147,7 @@ func linePanels(results []bench.Result) (panels []chart.Panel) {
 			}
 		}
 		for _, r := range group {
-			s := sizeOf(r)
+			s := parseSizedWorkload(r)
 			p.X.Label, p.Y.Label = s.unit, r.Unit
 			add(s.kind, s.Tick, r.Value)
 			if against, _, _ := strings.Cut(r.Against, ", "); against != "" && against != "the smallest" {
@@ -161,17 +161,17 @@ func linePanels(results []bench.Result) (panels []chart.Panel) {
 
 // sizedWorkload is a parsed workload name that includes an input size. For "new epoch, keyed, 1000 samples", title is
 // "new epoch", kind is "keyed", unit is "samples", and Tick holds the size, 1000.
-type sized struct {
+type sizedWorkload struct {
 	title, kind, unit string
 	chart.Tick
 }
 
-func sizeOf(r bench.Result) (s sized) {
+func parseSizedWorkload(r bench.Result) (s sizedWorkload) {
 	words := strings.Split(r.Workload, ", ")
 	last := words[len(words)-1]
 	number, unit, _ := strings.Cut(last, " ")
 	s.Value, _ = strconv.ParseFloat(number, 64)
-	s.Label, s.unit = chart.Number(s.Value), strings.TrimSuffix(unit, "s")+"s"
+	s.Label, s.unit = chart.FormatNumber(s.Value), strings.TrimSuffix(unit, "s")+"s"
 	if power := slices.Index([]string{"B", "KiB", "MiB", "GiB"}, unit); power >= 0 {
 		s.Value = math.Ldexp(s.Value, 10*power)
 		s.Label = last

@@ -187,7 +187,7 @@ func (f figureResult) cell(system string) string {
 	case values == nil:
 		return ""
 	case strings.HasSuffix(f.Unit, "/s"):
-		return chart.Number(medianOf(values)) + " " + f.Unit
+		return chart.FormatNumber(medianOf(values)) + " " + f.Unit
 	case f.Figure == "CPU time":
 		return twoDigits(1000*medianOf(values)) + " ms CPU/sample"
 	case medianOf(values) < 9.95:
@@ -279,9 +279,9 @@ func (m *manualResults) paceTable(t *testing.T) string {
 var pyTorchColor = chart.Color(5)
 
 func (f figureResult) bar(system string) chart.Bar {
-	bar := chart.Bar{Name: shownName(system), Value: medianOf(f.values(system)), Color: limits}
+	bar := chart.Bar{Name: shownName(system), Value: medianOf(f.values(system)), Color: referenceColor}
 	if system == "shardfeed" {
-		bar.Color = ours
+		bar.Color = shardfeedColor
 	} else if strings.HasPrefix(bar.Name, "PyTorch") {
 		bar.Color = pyTorchColor
 	}

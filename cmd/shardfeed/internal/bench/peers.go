@@ -10,7 +10,7 @@ import (
 )
 
 // addPeersFlag defines the --peers flag, which takes an optional list of libraries to compare with.
-func addPeers(f *pflag.FlagSet, c *bench.Config) {
+func addPeersFlag(f *pflag.FlagSet, c *bench.Config) {
 	f.Var(peersValue{c}, "peers", "compare with other libraries instead of the built-in references; "+
 		"install them with bench/peers/setup, and select some with --peers=torch,grain")
 	f.Lookup("peers").NoOptDefVal = "all"
@@ -19,7 +19,7 @@ func addPeers(f *pflag.FlagSet, c *bench.Config) {
 type peersValue struct{ *bench.Config }
 
 func (v peersValue) Set(names string) error {
-	v.Peers = &bench.Peers{LeftOut: func(what string, why error) { cli.Say("skipping %s: %v", what, why) }}
+	v.Peers = &bench.Peers{LeftOut: func(what string, why error) { cli.Logf("skipping %s: %v", what, why) }}
 	if names != "all" {
 		v.Peers.Names = strings.Split(names, ",")
 	}

@@ -30,7 +30,7 @@ type recipeOptions struct {
 	tiny    bool
 }
 
-func (r *recipeOptions) add(f *pflag.FlagSet) {
+func (r *recipeOptions) addFlags(f *pflag.FlagSet) {
 	f.StringSliceVar(&r.names, "recipes", nil, "compare with other loaders in complete Python programs (recipes); "+
 		"select some with --recipes=train,csv")
 	f.Lookup("recipes").NoOptDefVal = "all"
@@ -41,7 +41,7 @@ func (r *recipeOptions) add(f *pflag.FlagSet) {
 }
 
 // validate returns an error if --rounds is invalid, or if a flag would have no effect in the selected mode.
-func (r *recipeOptions) check(f *pflag.FlagSet) error {
+func (r *recipeOptions) validate(f *pflag.FlagSet) error {
 	unused, format := []string{"rounds", "results", "tiny"}, "--%s requires --recipes"
 	if f.Changed("recipes") {
 		unused = []string{"workload", "measure", "long", "seed", "peers", "against"}
@@ -79,14 +79,14 @@ func (o *options) runRecipes(ctx context.Context, f *pflag.FlagSet) (err error) 
 	if r.tiny {
 		root, args = root+"-tiny", append(args, "--tiny")
 	}
-	results := cmp.Or(o.draw, r.results, filepath.Join(root, "results.json"))
+	results := cmp.Or(o.fileToPlot, r.results, filepath.Join(root, "results.json"))
 	args = append(args, "--root="+root, "--results="+results, fmt.Sprint("--rounds=", r.rounds), fmt.Sprint("--seconds=", o.Time.Seconds()))
 	switch {
 	case o.list:
 		return callRecipes(ctx, "list", args)
 	case o.clean:
 		return callRecipes(ctx, "clean", args)
-	case o.draw == "":
+	case o.fileToPlot == "":
 		err = callRecipes(ctx, "run", args)
 		exit, ok := errors.AsType[*exec.ExitError](err)
 		if ok && exit.ExitCode() == recipesIncomplete {
@@ -95,7 +95,7 @@ func (o *options) runRecipes(ctx context.Context, f *pflag.FlagSet) (err error) 
 			return err
 		}
 	}
-	return errors.Join(err, o.showRecipes(ctx, results, args))
+	return errors.Join(err, o.showRecipeResults(ctx, results, args))
 }
 
 // recipesIncomplete is the exit status of the Python benchmarks when one of them produced no result for shardfeed. It
@@ -103,8 +103,8 @@ func (o *options) runRecipes(ctx context.Context, f *pflag.FlagSet) (err error) 
 const recipesIncomplete = 3
 
 // showRecipeResults prints the benchmark results stored in resultsFile, and plots them if --plot is set.
-func (o *options) showRecipes(ctx context.Context, results string, args []string) error {
-	text, err := os.ReadFile(results)
+func (o *options) showRecipeResults(ctx context.Context, resultsFile string, args []string) error {
+	text, err := os.ReadFile(resultsFile)
 	if err != nil {
 		return err
 	}
@@ -113,11 +113,11 @@ func (o *options) showRecipes(ctx context.Context, results string, args []string
 	} else {
 		err = callRecipes(ctx, "print", args)
 	}
-	if err != nil || o.plot == "" {
+	if err != nil || o.plotDir == "" {
 		return err
 	}
-	if err := drawRecipes(o.plot, text); err != nil {
-		return fmt.Errorf("failed to plot the results in %s: %w", results, err)
+	if err := drawRecipes(o.plotDir, text); err != nil {
+		return fmt.Errorf("failed to plot the results in %s: %w", resultsFile, err)
 	}
 	return nil
 }
@@ -150,7 +150,7 @@ func callRecipes(ctx context.Context, action string, args []string) error {
 
 // drawRecipes draws a bar chart for each throughput measurement in resultsJSON, and saves the charts as recipes.svg
 // and recipes.png in dir.
-func drawRecipes(dir string, text []byte) error {
+func drawRecipes(dir string, resultsJSON []byte) error {
 	var results struct {
 		Hardware string
 		Recipes  []struct {
@@ -164,7 +164,7 @@ func drawRecipes(dir string, text []byte) error {
 			}
 		}
 	}
-	if err := json.Unmarshal(text, &results); err != nil {
+	if err := json.Unmarshal(resultsJSON, &results); err != nil {
 		return err
 	}
 	var panels []chart.Panel
@@ -175,9 +175,9 @@ func drawRecipes(dir string, text []byte) error {
 			}
 			p := chart.Panel{Title: strings.TrimSuffix(recipe.Title+", "+row.Figure, ", "), X: chart.Axis{Label: row.Unit}}
 			for _, s := range row.Systems {
-				bar := chart.Bar{Name: s.Name, Value: s.Median, Color: limits}
+				bar := chart.Bar{Name: s.Name, Value: s.Median, Color: referenceColor}
 				if s.Name == "shardfeed" {
-					bar.Color = ours
+					bar.Color = shardfeedColor
 				}
 				p.Bars = append(p.Bars, bar)
 			}

@@ -10,7 +10,7 @@ import (
 
 // applyRemoteAndSoakFlags configures the "remote" and "soak" benchmarks from the command-line flags. It returns an
 // error if --order or --python would have no effect on the selected benchmarks.
-func (o *options) remoteOptions(f *pflag.FlagSet) error {
+func (o *options) applyRemoteAndSoakFlags(f *pflag.FlagSet) error {
 	soak := slices.Contains(o.Measures, "soak")
 	remote := slices.ContainsFunc(o.Measures, func(name string) bool { return strings.HasPrefix(name, "remote") })
 	if f.Changed("order") && !f.Changed("data") {

@@ -45,31 +45,31 @@ func (o *options) runStages(ctx context.Context) error {
 			return err
 		}
 	}
-	warnOfNoise(os.Stderr, results)
-	if o.plot != "" {
-		if err := drawResults(o.plot, results); err != nil {
+	warnIfNoisy(os.Stderr, results)
+	if o.plotDir != "" {
+		if err := drawResults(o.plotDir, results); err != nil {
 			return fmt.Errorf("--plot: %w", err)
 		}
 	}
-	if o.against != "" {
-		return o.compare(ctx, results)
+	if o.baselineFile != "" {
+		return o.checkRegressions(ctx, results)
 	}
 	return nil
 }
 
 // maxReliableSpread is the relative variation above which a measured ratio is considered unreliable.
-const noisy = 0.2
+const maxReliableSpread = 0.2
 
-func warnOfNoise(w io.Writer, results []bench.Result) {
-	wide := 0
+func warnIfNoisy(w io.Writer, results []bench.Result) {
+	numNoisy := 0
 	for _, r := range results {
-		if r.Spread > noisy {
-			wide++
+		if r.Spread > maxReliableSpread {
+			numNoisy++
 		}
 	}
-	if wide > 0 {
+	if numNoisy > 0 {
 		fmt.Fprintf(w, "%d of %d ratios vary by more than %.0f %% because the machine is busy.\nRun the benchmark again when "+
-			"the machine is idle, or increase --time.\n", wide, len(results), 100*noisy)
+			"the machine is idle, or increase --time.\n", numNoisy, len(results), 100*maxReliableSpread)
 	}
 }
 
@@ -110,14 +110,14 @@ func printResults(w io.Writer, results []bench.Result) error {
 			fmt.Fprintf(out, "  %s\t%s^%.2f\n", name, strings.Replace(unit, " with ", " ~ ", 1), r.Value)
 			continue
 		}
-		fmt.Fprintf(out, "  %s\t%s %s", name, chart.Number(r.Value), r.Unit)
+		fmt.Fprintf(out, "  %s\t%s %s", name, chart.FormatNumber(r.Value), r.Unit)
 		if r.Against == bench.Target {
-			fmt.Fprintf(out, "\tneeded: at most %s", chart.Number(r.AgainstValue))
+			fmt.Fprintf(out, "\tneeded: at most %s", chart.FormatNumber(r.AgainstValue))
 			if r.Value > r.AgainstValue {
 				fmt.Fprint(out, "\tmissed")
 			}
 		} else if r.Against != "" {
-			fmt.Fprintf(out, "\t%s × %s\t±%.0f %%", chart.Number(r.Ratio), r.Against, 100*r.Spread)
+			fmt.Fprintf(out, "\t%s × %s\t±%.0f %%", chart.FormatNumber(r.Ratio), r.Against, 100*r.Spread)
 		}
 		fmt.Fprintln(out)
 	}

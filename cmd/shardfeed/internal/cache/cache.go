@@ -23,12 +23,12 @@ import (
 )
 
 // Commands returns the cache and cache-copy commands.
-func Commands() []*cobra.Command { return []*cobra.Command{newCache(), newCacheCopy()} }
+func Commands() []*cobra.Command { return []*cobra.Command{newCacheCommand(), newCacheCopyCommand()} }
 
 // options holds the flags of the cache command.
 type options struct{ remove, stale, all, json bool }
 
-func newCache() *cobra.Command {
+func newCacheCommand() *cobra.Command {
 	var o options
 	cmd := &cobra.Command{
 		Use:   "cache [NAME | SOURCE]...",
@@ -55,11 +55,11 @@ Set SHARDFEED_CACHE to change the cache directory.`,
 }
 
 func (o *options) run(names []string) error {
-	chosen := o.stale || len(names) > 0
+	hasSelection := o.stale || len(names) > 0
 	switch {
-	case o.all && chosen:
+	case o.all && hasSelection:
 		return cli.Usagef("--all cannot be combined with --stale or with entry names")
-	case o.remove && !o.all && !chosen:
+	case o.remove && !o.all && !hasSelection:
 		return cli.Usagef("--remove requires cache entry names, --stale or --all")
 	}
 	root, err := cachedir.Root("")
@@ -70,7 +70,7 @@ func (o *options) run(names []string) error {
 	if err != nil {
 		return err
 	}
-	entries, err = chooseEntries(entries, names, o.stale)
+	entries, err = selectEntries(entries, names, o.stale)
 	if err != nil {
 		return err
 	}
@@ -86,7 +86,7 @@ func (o *options) run(names []string) error {
 }
 
 // removeEntries tries to remove every entry, continuing after errors. It returns the entries that were removed.
-func removeEntries(entries []cachedir.Described) (removed []cachedir.Described, err error) {
+func removeEntries(entries []cachedir.EntryInfo) (removed []cachedir.EntryInfo, err error) {
 	var errs []error
 	for _, e := range entries {
 		if err := e.Remove(); err != nil {
@@ -95,7 +95,7 @@ func removeEntries(entries []cachedir.Described) (removed []cachedir.Described, 
 		}
 		removed = append(removed, e)
 		if _, err := os.Lstat(e.Dir); err == nil {
-			cli.Say("directory %s was kept because it contains files that shardfeed did not write", e.Dir)
+			cli.Logf("directory %s was kept because it contains files that shardfeed did not write", e.Dir)
 		}
 	}
 	return removed, errors.Join(errs...)
@@ -103,14 +103,14 @@ func removeEntries(entries []cachedir.Described) (removed []cachedir.Described, 
 
 // selectEntries returns the cache entries whose name, directory or source matches one of names, or all entries if
 // names is empty. If onlyStale is set, only stale entries are returned.
-func chooseEntries(entries []cachedir.Described, names []string, onlyStale bool) ([]cachedir.Described, error) {
-	named := map[string]bool{}
+func selectEntries(entries []cachedir.EntryInfo, names []string, onlyStale bool) ([]cachedir.EntryInfo, error) {
+	matchedDirs := map[string]bool{}
 	for _, name := range names {
 		name = redact.Path(name)
 		path, found := cachedir.Absolute(name), false
 		for _, e := range entries {
 			if name != "" && entryMatches(e, name, path) {
-				named[e.Dir], found = true, true
+				matchedDirs[e.Dir], found = true, true
 			}
 		}
 		if !found {
@@ -118,8 +118,8 @@ func chooseEntries(entries []cachedir.Described, names []string, onlyStale bool)
 				"run 'shardfeed cache' to list the entries, or 'shardfeed cache --remove NAME' to delete one", name)
 		}
 	}
-	return slices.DeleteFunc(entries, func(e cachedir.Described) bool {
-		excludedByName := len(names) > 0 && !named[e.Dir]
+	return slices.DeleteFunc(entries, func(e cachedir.EntryInfo) bool {
+		excludedByName := len(names) > 0 && !matchedDirs[e.Dir]
 		excludedAsFresh := onlyStale && e.Stale == ""
 		return excludedByName || excludedAsFresh
 	}), nil
@@ -127,14 +127,14 @@ func chooseEntries(entries []cachedir.Described, names []string, onlyStale bool)
 
 // entryMatches reports whether name refers to the directory or the source of cache entry e.
 // absPath is name as an absolute path.
-func entryMatches(e cachedir.Described, name, absPath string) bool {
+func entryMatches(e cachedir.EntryInfo, name, absPath string) bool {
 	if filepath.Base(e.Dir) == name || cachedir.Absolute(e.Dir) == absPath {
 		return true
 	}
 	return e.Source == name || filepath.Clean(e.Source) == filepath.Clean(absPath)
 }
 
-func printEntries(entries []cachedir.Described, where string) error {
+func printEntries(entries []cachedir.EntryInfo, where string) error {
 	w, total := tabwriter.NewWriter(os.Stdout, 0, 0, 2, ' ', 0), int64(0)
 	if len(entries) > 0 {
 		fmt.Fprintln(w, "NAME\tSIZE\tLAST USE\tSOURCE")
@@ -151,7 +151,7 @@ func printEntries(entries []cachedir.Described, where string) error {
 	return w.Flush()
 }
 
-func printEntriesJSON(entries []cachedir.Described) error {
+func printEntriesJSON(entries []cachedir.EntryInfo) error {
 	for _, e := range entries {
 		err := json.NewEncoder(os.Stdout).Encode(struct {
 			Name   string    `json:"name"`

@@ -20,7 +20,7 @@ import (
 //	save DIR     asks Python to save the dataset in DIR and reply with {}
 //	warn TEXT    reports a warning
 //	ready DIR    reports that the cached copy is available in DIR
-func newCacheCopy() *cobra.Command {
+func newCacheCopyCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:    "cache-copy",
 		Hidden: true,

@@ -36,7 +36,7 @@ const (
 )
 
 // baselineOffset is the distance from the vertical center of text to its baseline, as a fraction of the font size.
-const baseline = 0.36
+const baselineOffset = 0.36
 
 type svgCanvas struct{ bytes.Buffer }
 
@@ -53,7 +53,7 @@ func (c *svgCanvas) encode() []byte { return append(c.Bytes(), "</svg>\n"...) }
 
 // colorAttribute formats c as an SVG attribute such as fill or stroke. It adds an opacity attribute if c is not
 // opaque.
-func paint(attribute string, c color.NRGBA) string {
+func colorAttribute(attribute string, c color.NRGBA) string {
 	s := fmt.Sprintf(`%s="#%02x%02x%02x"`, attribute, c.R, c.G, c.B)
 	if c.A < 0xFF {
 		s += fmt.Sprintf(` %s-opacity="%.2f"`, attribute, float64(c.A)/0xFF)
@@ -62,7 +62,7 @@ func paint(attribute string, c color.NRGBA) string {
 }
 
 func (c *svgCanvas) line(points []Point, col color.NRGBA, width float64, dashes []float64) {
-	fmt.Fprintf(c, `<polyline %s stroke-width="%.3g"`, paint("stroke", col), width)
+	fmt.Fprintf(c, `<polyline %s stroke-width="%.3g"`, colorAttribute("stroke", col), width)
 	if dashes != nil {
 		fmt.Fprintf(c, ` stroke-dasharray="%s"`, strings.Trim(fmt.Sprint(dashes), "[]"))
 	}
@@ -77,22 +77,22 @@ func (c *svgCanvas) line(points []Point, col color.NRGBA, width float64, dashes 
 }
 
 func (c *svgCanvas) dot(center Point, radius float64, col color.NRGBA) {
-	fmt.Fprintf(c, `<circle cx="%.1f" cy="%.1f" r="%.1f" %s/>`+"\n", center.X, center.Y, radius, paint("fill", col))
+	fmt.Fprintf(c, `<circle cx="%.1f" cy="%.1f" r="%.1f" %s/>`+"\n", center.X, center.Y, radius, colorAttribute("fill", col))
 }
 
 var escaper = strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;")
 
 func (c *svgCanvas) text(s string, x, y, size float64, at anchor, col color.NRGBA) {
-	fmt.Fprintf(c, `<text x="%.1f" y="%.1f" font-size="%g" text-anchor="%s" %s>%s</text>`+"\n", x, y+baseline*size, size, at, paint("fill", col), escaper.Replace(s))
+	fmt.Fprintf(c, `<text x="%.1f" y="%.1f" font-size="%g" text-anchor="%s" %s>%s</text>`+"\n", x, y+baselineOffset*size, size, at, colorAttribute("fill", col), escaper.Replace(s))
 }
 
 // pixelsPerUnit is the number of PNG pixels per canvas unit.
-const scale = 2
+const pixelsPerUnit = 2
 
 type pngCanvas struct{ *image.RGBA }
 
 func newPNG(width, height float64) *pngCanvas {
-	c := &pngCanvas{image.NewRGBA(image.Rect(0, 0, int(scale*width), int(scale*height)))}
+	c := &pngCanvas{image.NewRGBA(image.Rect(0, 0, int(pixelsPerUnit*width), int(pixelsPerUnit*height)))}
 	draw.Draw(c, c.Rect, image.White, image.Point{}, draw.Src)
 	return c
 }
@@ -128,11 +128,11 @@ func (c *pngCanvas) fill(polygons [][]Point, col color.NRGBA) {
 			low, high = Point{min(low.X, p.X), min(low.Y, p.Y)}, Point{max(high.X, p.X), max(high.Y, p.Y)}
 		}
 	}
-	box := image.Rect(int(scale*low.X), int(scale*low.Y), int(scale*high.X)+1, int(scale*high.Y)+1)
+	box := image.Rect(int(pixelsPerUnit*low.X), int(pixelsPerUnit*low.Y), int(pixelsPerUnit*high.X)+1, int(pixelsPerUnit*high.Y)+1)
 	r := vector.NewRasterizer(box.Dx(), box.Dy())
 	for _, polygon := range polygons {
 		for i, p := range polygon {
-			x, y := float32(scale*p.X)-float32(box.Min.X), float32(scale*p.Y)-float32(box.Min.Y)
+			x, y := float32(pixelsPerUnit*p.X)-float32(box.Min.X), float32(pixelsPerUnit*p.Y)-float32(box.Min.Y)
 			if i == 0 {
 				r.MoveTo(x, y)
 			} else {
@@ -146,7 +146,7 @@ func (c *pngCanvas) fill(polygons [][]Point, col color.NRGBA) {
 
 // circlePolygon approximates a circle with a polygon. It uses the same winding direction as the rectangles that make
 // up a line, so that they can be filled together.
-func disc(center Point, radius float64) (polygon []Point) {
+func circlePolygon(center Point, radius float64) (polygon []Point) {
 	for i := range 16 {
 		sin, cos := math.Sincos(2 * math.Pi * float64(i) / 16)
 		polygon = append(polygon, Point{center.X + radius*cos, center.Y - radius*sin})
@@ -155,7 +155,7 @@ func disc(center Point, radius float64) (polygon []Point) {
 }
 
 func (c *pngCanvas) dot(center Point, radius float64, col color.NRGBA) {
-	c.fill([][]Point{disc(center, radius)}, col)
+	c.fill([][]Point{circlePolygon(center, radius)}, col)
 }
 
 func (c *pngCanvas) line(points []Point, col color.NRGBA, width float64, dashes []float64) {
@@ -168,30 +168,30 @@ func (c *pngCanvas) line(points []Point, col color.NRGBA, width float64, dashes 
 		x, y := (a.Y-b.Y)*width/2/length, (b.X-a.X)*width/2/length // perpendicular to the segment
 		polygons = append(polygons, []Point{{a.X + x, a.Y + y}, {b.X + x, b.Y + y}, {b.X - x, b.Y - y}, {a.X - x, a.Y - y}})
 	}
-	dash, left := 0, math.Inf(1) // index and remaining length of the current dash or gap
+	dash, remaining := 0, math.Inf(1) // index and remaining length of the current dash or gap
 	if dashes != nil {
-		left = dashes[0]
+		remaining = dashes[0]
 	}
 	for i, b := range points[1:] {
 		a := points[i]
 		if i > 0 && dash%2 == 0 && width > 1 {
-			polygons = append(polygons, disc(a, width/2)) // a round join
+			polygons = append(polygons, circlePolygon(a, width/2)) // a round join
 		}
 		for {
 			length := math.Hypot(b.X-a.X, b.Y-a.Y)
 			next := b
-			if length > left {
-				next = Point{a.X + (b.X-a.X)*left/length, a.Y + (b.Y-a.Y)*left/length}
+			if length > remaining {
+				next = Point{a.X + (b.X-a.X)*remaining/length, a.Y + (b.Y-a.Y)*remaining/length}
 			}
 			if dash%2 == 0 {
 				segment(a, next)
 			}
-			if length <= left {
-				left -= length
+			if length <= remaining {
+				remaining -= length
 				break
 			}
 			a, dash = next, dash+1
-			left = dashes[dash%len(dashes)]
+			remaining = dashes[dash%len(dashes)]
 		}
 	}
 	if polygons != nil {
@@ -200,14 +200,14 @@ func (c *pngCanvas) line(points []Point, col color.NRGBA, width float64, dashes 
 }
 
 func (c *pngCanvas) text(s string, x, y, size float64, at anchor, col color.NRGBA) {
-	d := font.Drawer{Dst: c, Src: image.NewUniform(col), Face: Face(scale * size)}
-	switch width := float64(d.MeasureString(s)) / 64 / scale; at {
+	d := font.Drawer{Dst: c, Src: image.NewUniform(col), Face: Face(pixelsPerUnit * size)}
+	switch width := float64(d.MeasureString(s)) / 64 / pixelsPerUnit; at {
 	case middle:
 		x -= width / 2
 	case end:
 		x -= width
 	}
-	d.Dot = fixed.Point26_6{X: fixed.Int26_6(64 * scale * x), Y: fixed.Int26_6(64 * scale * (y + baseline*size))}
+	d.Dot = fixed.Point26_6{X: fixed.Int26_6(64 * pixelsPerUnit * x), Y: fixed.Int26_6(64 * pixelsPerUnit * (y + baselineOffset*size))}
 	d.DrawString(s)
 }
 

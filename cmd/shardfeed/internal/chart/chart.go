@@ -54,7 +54,7 @@ type Bar struct {
 	Note  string // text shown below Group, level with the next bar, which must be in the same group
 }
 
-func (b Bar) label() string { return cmp.Or(b.Label, Number(b.Value)) }
+func (b Bar) label() string { return cmp.Or(b.Label, FormatNumber(b.Value)) }
 
 // Height returns a suitable height for the panel.
 func (p Panel) Height() float64 {
@@ -81,21 +81,21 @@ func Draw(panels []Panel, columns int, width, height float64, heading ...string)
 		top = 26 + lineSpace*float64(len(heading))
 	}
 	vector := newSVG(width*float64(columns), top+height*float64(rows))
-	dots := newPNG(width*float64(columns), top+height*float64(rows))
+	raster := newPNG(width*float64(columns), top+height*float64(rows))
 	drawHeading(vector, heading)
-	drawHeading(dots, heading)
+	drawHeading(raster, heading)
 	for i, p := range panels {
 		x, y := width*float64(i%columns), top+height*float64(i/columns)
-		for _, c := range []canvas{vector, dots} {
+		for _, c := range []canvas{vector, raster} {
 			f := frame{canvas: c, left: x + 16, top: y + 14, right: x + width - 24, bottom: y + height - 14}
 			if p.Bars != nil {
-				f.bars(p)
+				f.drawBarChart(p)
 			} else {
-				f.lines(p)
+				f.drawLineChart(p)
 			}
 		}
 	}
-	png, err = dots.encode()
+	png, err = raster.encode()
 	return png, vector.encode(), err
 }
 
@@ -124,7 +124,7 @@ const (
 	barHeight   = 24
 )
 
-func (f *frame) title(text string) {
+func (f *frame) drawTitle(text string) {
 	if text == "" {
 		return
 	}
@@ -133,11 +133,11 @@ func (f *frame) title(text string) {
 }
 
 // drawLineChart draws the title, legend, axes and data series of p.
-func (f *frame) lines(p Panel) {
-	p.X.fit(p.Lines, func(at Point) float64 { return at.X })
-	p.Y.fit(p.Lines, func(at Point) float64 { return at.Y })
-	f.title(p.Title)
-	f.legend(p.Lines)
+func (f *frame) drawLineChart(p Panel) {
+	p.X.autoScale(p.Lines, func(at Point) float64 { return at.X })
+	p.Y.autoScale(p.Lines, func(at Point) float64 { return at.Y })
+	f.drawTitle(p.Title)
+	f.drawLegend(p.Lines)
 	f.text(p.Y.Label, f.left, f.top+textSize/2, textSize, start, gray)
 	f.top += lineSpace + 4
 	f.text(p.X.Label, (f.left+f.right)/2, f.bottom-textSize/2, textSize, middle, gray)
@@ -174,7 +174,7 @@ func (f *frame) lines(p Panel) {
 }
 
 // drawLegend draws a two-column legend for the lines that have a name.
-func (f *frame) legend(lines []Line) {
+func (f *frame) drawLegend(lines []Line) {
 	named := slices.DeleteFunc(slices.Clone(lines), func(l Line) bool { return l.Name == "" })
 	for i, l := range named {
 		x, y := f.left, f.top+textSize/2
@@ -192,29 +192,29 @@ func (f *frame) legend(lines []Line) {
 	}
 }
 
-func (f *frame) bars(p Panel) {
-	f.title(p.Title)
+func (f *frame) drawBarChart(p Panel) {
+	f.drawTitle(p.Title)
 	f.text(p.X.Label, f.left, f.top+textSize/2, textSize, start, gray)
 	f.top += lineSpace + 4
-	groups := 0.0
-	names := 0.0
-	values := 0.0
-	longest := math.SmallestNonzeroFloat64 // avoids dividing by zero if all values are 0
+	groupWidth := 0.0
+	nameWidth := 0.0
+	valueWidth := 0.0
+	maxValue := math.SmallestNonzeroFloat64 // avoids dividing by zero if all values are 0
 	for _, b := range p.Bars {
-		groups = max(groups, textWidth(b.Group, titleSize), textWidth(b.Note, textSize))
-		names = max(names, textWidth(b.Name, textSize))
-		values = max(values, textWidth(b.label(), textSize))
-		longest = max(longest, b.Value)
+		groupWidth = max(groupWidth, textWidth(b.Group, titleSize), textWidth(b.Note, textSize))
+		nameWidth = max(nameWidth, textWidth(b.Name, textSize))
+		valueWidth = max(valueWidth, textWidth(b.label(), textSize))
+		maxValue = max(maxValue, b.Value)
 	}
 	edge := f.left
-	f.left += 1.15*groups + names + 8 // leave a gap between group headings and bar names
-	room := f.right - f.left - values - 6
+	f.left += 1.15*groupWidth + nameWidth + 8 // leave a gap between group headings and bar names
+	maxBarLength := f.right - f.left - valueWidth - 6
 	height := min(barHeight, (f.bottom-f.top)/float64(len(p.Bars)))
 	for i, b := range p.Bars {
 		if b == (Bar{}) {
 			continue
 		}
-		y, length := f.top+(float64(i)+0.5)*height, room*b.Value/longest
+		y, length := f.top+(float64(i)+0.5)*height, maxBarLength*b.Value/maxValue
 		if b.Group != "" {
 			f.text(b.Group, edge, y, titleSize, start, black)
 		}
@@ -227,11 +227,11 @@ func (f *frame) bars(p Panel) {
 	}
 }
 
-func (f *frame) x(a Axis, v float64) float64 { return f.left + a.share(v)*(f.right-f.left) }
-func (f *frame) y(a Axis, v float64) float64 { return f.bottom - a.share(v)*(f.bottom-f.top) }
+func (f *frame) x(a Axis, v float64) float64 { return f.left + a.normalize(v)*(f.right-f.left) }
+func (f *frame) y(a Axis, v float64) float64 { return f.bottom - a.normalize(v)*(f.bottom-f.top) }
 
 // normalize returns the relative position of v on the axis, clamped to [0, 1].
-func (a Axis) share(v float64) float64 {
+func (a Axis) normalize(v float64) float64 {
 	low, high := a.Min, a.Max
 	if a.Log {
 		v = math.Log10(v)
@@ -243,12 +243,12 @@ func (a Axis) share(v float64) float64 {
 
 // autoScale computes the axis range and ticks from lines, unless the caller has already set them. coordinate returns
 // a point's value along this axis.
-func (a *Axis) fit(lines []Line, of func(Point) float64) {
+func (a *Axis) autoScale(lines []Line, coordinate func(Point) float64) {
 	if a.Min == a.Max {
 		a.Min, a.Max = math.Inf(1), math.Inf(-1)
 		for _, l := range lines {
 			for _, at := range l.Points {
-				a.Min, a.Max = min(a.Min, of(at)), max(a.Max, of(at))
+				a.Min, a.Max = min(a.Min, coordinate(at)), max(a.Max, coordinate(at))
 			}
 		}
 		switch {
@@ -276,11 +276,11 @@ func (a *Axis) fit(lines []Line, of func(Point) float64) {
 // linearTicks returns about three to seven evenly spaced ticks between low and high. The spacing is 1, 2 or 5 times a
 // power of 10.
 func linearTicks(low, high float64) (ticks []Tick) {
-	most := (high - low) / 3
-	power := math.Floor(math.Log10(most))
+	maxStep := (high - low) / 3
+	power := math.Floor(math.Log10(maxStep))
 	step := math.Pow(10, power)
 	for _, factor := range []float64{5, 2} {
-		if factor*step <= most {
+		if factor*step <= maxStep {
 			step *= factor
 			break
 		}
@@ -288,7 +288,7 @@ func linearTicks(low, high float64) (ticks []Tick) {
 	for k := math.Ceil(low / step); k*step <= high; k++ {
 		label := strconv.FormatFloat(k*step, 'f', int(max(0, -power)), 64)
 		if step >= 1000 {
-			label = Number(k * step)
+			label = FormatNumber(k * step)
 		}
 		ticks = append(ticks, Tick{k * step, label})
 	}
@@ -305,7 +305,7 @@ func logTicks(low, high float64) (ticks []Tick) {
 	for power := math.Floor(math.Log10(low)); math.Pow(10, power) <= high; power++ {
 		for _, digit := range digits {
 			if v := digit * math.Pow(10, power); low <= v && v <= high {
-				ticks = append(ticks, Tick{v, Number(v)})
+				ticks = append(ticks, Tick{v, FormatNumber(v)})
 			}
 		}
 	}
@@ -313,7 +313,7 @@ func logTicks(low, high float64) (ticks []Tick) {
 }
 
 // FormatNumber formats v compactly with up to four significant digits: 0.031, 7.25, 1302, 54.3k, 1.2M.
-func Number(v float64) string {
+func FormatNumber(v float64) string {
 	unit := ""
 	for _, next := range []string{"k", "M", "G", "T"} {
 		if v < 999.5 || unit == "" && v < 1e4 {

@@ -5,16 +5,16 @@ import "testing"
 func TestCheckApart(t *testing.T) {
 	const raw = "s3://bucket/raw"
 	for _, end := range []string{"", "/", "/*", "/*/", "/**", "/**/*", "/*/**", "/*/*"} {
-		if CheckApart([]string{raw + end}, raw+"/out") == nil {
+		if CheckOutputOutsideSources([]string{raw + end}, raw+"/out") == nil {
 			t.Errorf("the source %s takes an output inside it", raw+end)
 		}
 		for _, out := range []string{raw + "-out", raw + "/.out", raw + "/_out"} {
-			if err := CheckApart([]string{raw + end}, out); err != nil {
+			if err := CheckOutputOutsideSources([]string{raw + end}, out); err != nil {
 				t.Error(err)
 			}
 		}
 	}
-	if err := CheckApart([]string{raw + "/**/*.jsonl"}, raw+"/out"); err != nil {
+	if err := CheckOutputOutsideSources([]string{raw + "/**/*.jsonl"}, raw+"/out"); err != nil {
 		t.Errorf("a pattern that matches no shard: %v", err)
 	}
 }

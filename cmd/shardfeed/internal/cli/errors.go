@@ -36,23 +36,23 @@ func IsUsage(err error) bool {
 // ReplacePaths replaces internal paths in err's message, such as temporary files, with names that the user will
 // recognize. oldnew lists pairs of old and new strings, as in strings.NewReplacer. ReplacePaths returns nil if err is
 // nil.
-func RenamePaths(err error, oldnew ...string) error {
+func ReplacePaths(err error, oldnew ...string) error {
 	if err == nil {
 		return nil
 	}
-	return renamedError{err, strings.NewReplacer(oldnew...).Replace(err.Error())}
+	return rewordedError{err, strings.NewReplacer(oldnew...).Replace(err.Error())}
 }
 
-type renamedError struct {
+type rewordedError struct {
 	cause error
 	text  string
 }
 
-func (e renamedError) Error() string { return e.text }
-func (e renamedError) Unwrap() error { return e.cause }
+func (e rewordedError) Error() string { return e.text }
+func (e rewordedError) Unwrap() error { return e.cause }
 
 // CaptureClose calls close and stores its error in *err, unless *err is already set. It is meant to be deferred.
-func Closing(err *error, close func() error) {
+func CaptureClose(err *error, close func() error) {
 	closeErr := close()
 	if *err == nil {
 		*err = closeErr

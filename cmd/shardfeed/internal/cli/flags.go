@@ -44,13 +44,13 @@ func TargetVar(f *pflag.FlagSet, p *string, name, usage string) {
 
 // checkedValue is a string flag whose value is validated by the check function.
 type checkedValue struct {
-	value *string
-	kind  string // type name shown in the help text
-	check func(value string) error
+	value    *string
+	typeName string // type name shown in the help text
+	check    func(value string) error
 }
 
 func (v checkedValue) String() string { return *v.value }
-func (v checkedValue) Type() string   { return v.kind }
+func (v checkedValue) Type() string   { return v.typeName }
 
 func (v checkedValue) Set(value string) error {
 	if err := v.check(value); err != nil {

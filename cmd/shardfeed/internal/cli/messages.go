@@ -15,13 +15,13 @@ import (
 
 // Logf prints a message to standard error. It escapes control characters, because the message may contain file names,
 // column names or text from another host.
-func Say(format string, args ...any) {
+func Logf(format string, args ...any) {
 	fmt.Fprintln(os.Stderr, "shardfeed:", printable.Text(fmt.Sprintf(format, args...)))
 }
 
 // Warn prints a warning from a library package, replacing Go option names with cmd's flags. See TranslateMessage.
 func Warn(cmd *cobra.Command, message string) {
-	Say("warning: %s", WithFlags(cmd, message))
+	Logf("warning: %s", TranslateMessage(cmd, message))
 }
 
 // TranslateMessage rewrites a message from a library package for users of cmd. It replaces Go option names with
@@ -30,7 +30,7 @@ func Warn(cmd *cobra.Command, message string) {
 // An option becomes the flag of the same name if cmd defines one: Options.SkipBad becomes --skip-bad. For other
 // options, cmd.Annotations maps the Go name to its replacement. If an option has neither a flag nor an annotation,
 // advice to set it is removed.
-func WithFlags(cmd *cobra.Command, message string) string {
+func TranslateMessage(cmd *cobra.Command, message string) string {
 	var arguments []string
 	for _, arg := range os.Args[1:] {
 		arguments = append(arguments, strings.TrimPrefix(arg, "--data="))
@@ -38,28 +38,28 @@ func WithFlags(cmd *cobra.Command, message string) string {
 	message = redactURLs(message, arguments)
 	message = strings.NewReplacer(rewordings...).Replace(message)
 	// In messages from package convert, Options.Split corresponds to --split rather than --data-split.
-	ofShards := !strings.HasPrefix(message, "convert: ")
+	isAboutInput := !strings.HasPrefix(message, "convert: ")
 	return dropGoAdvice(fault.Respell(message, arguments, func(owner, field string) string {
 		option, name := owner+"."+field, fault.Words(field, "-")
-		if ofShards && cmd.Flags().Lookup("data-"+name) != nil {
+		if isAboutInput && cmd.Flags().Lookup("data-"+name) != nil {
 			name = "data-" + name
 		}
 		switch {
 		case cmd.Annotations[option] != "":
 			return cmd.Annotations[option]
-		case !slices.Contains(optionOwners, owner):
+		case !slices.Contains(optionTypes, owner):
 			return ""
 		case cmd.Flags().Lookup(name) != nil && owner != "Images":
 			return "--" + name
 		case cmd.Hidden: // the message is for the Python package
 			return ""
 		}
-		return noFlag + option
+		return noFlagMarker + option
 	}))
 }
 
 // optionTypes lists the configuration types whose fields are mentioned in library messages.
-var optionOwners = []string{"Options", "Config", "Images", "Streaming", "Run"}
+var optionTypes = []string{"Options", "Config", "Images", "Streaming", "Run"}
 
 // rewordings lists old and new string pairs for advice that cannot be adapted to the command line by just replacing
 // option names.
@@ -77,7 +77,7 @@ var rewordings = []string{
 
 // noFlagMarker is inserted into a message before each Go option that has no command-line flag. Unicode reserves this
 // code point for internal use.
-const noFlag = "\ufdd0"
+const noFlagMarker = "\ufdd0"
 
 // dropGoAdvice removes suggestions from message that only apply to the Go API, as indicated by noFlagMarker.
 // Suggestions follow a semicolon, and alternatives are separated by ", or". The description of the problem is always
@@ -98,7 +98,7 @@ func dropGoAdvice(message string) string {
 			}
 		}
 	}
-	return strings.ReplaceAll(strings.Join(lines, "\n"), noFlag, "")
+	return strings.ReplaceAll(strings.Join(lines, "\n"), noFlagMarker, "")
 }
 
 // usableAdvice filters a list of suggestions separated by ", or". It drops those that mention an option with no
@@ -108,7 +108,7 @@ func usableAdvice(advice string) string {
 	needsGo := false
 	for alternative := range strings.SplitSeq(advice, ", or ") {
 		continuesDropped := needsGo && strings.HasPrefix(alternative, "to ") // as in "set X to 1, or to 2"
-		needsGo = continuesDropped || strings.Contains(alternative, noFlag)
+		needsGo = continuesDropped || strings.Contains(alternative, noFlagMarker)
 		if !needsGo {
 			usable = append(usable, alternative)
 		}

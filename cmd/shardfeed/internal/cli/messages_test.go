@@ -29,7 +29,7 @@ func TestWithFlags(t *testing.T) {
 		"remove Config.Images, Images.Height":          "remove --image-size",
 		"open https://me:secret@host/a.csv":            "open https://host/a.csv",
 	} {
-		if got := WithFlags(cmd, message); got != want {
+		if got := TranslateMessage(cmd, message); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
@@ -37,7 +37,7 @@ func TestWithFlags(t *testing.T) {
 
 func TestHiddenCommandsKeepGoAdviceForPython(t *testing.T) {
 	const message = "bad; set Options.Pad"
-	if got := WithFlags(&cobra.Command{Hidden: true}, message); got != message {
+	if got := TranslateMessage(&cobra.Command{Hidden: true}, message); got != message {
 		t.Errorf("got %q, want %q", got, message)
 	}
 }

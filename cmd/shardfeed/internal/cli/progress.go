@@ -16,60 +16,60 @@ import (
 )
 
 // When standard error is not a terminal, progress is first logged after firstLogDelay, and then every logInterval.
-const firstLogLine, logInterval = 10 * time.Second, 30 * time.Second
+const firstLogDelay, logInterval = 10 * time.Second, 30 * time.Second
 
 // ProgressBar shows progress on a single line if standard error is a terminal. Otherwise it logs a line periodically.
 // The zero value is ready to use with Show.
 type ProgressBar struct {
 	Format string // format string used by Set; its arguments are done and total
 
-	began time.Time
-	first int       // value of done in the first call to Set, which includes work from earlier runs
-	shown time.Time // when the line was last drawn; zero if it has been cleared
-	due   time.Time // when to log next if standard error is not a terminal
+	startTime   time.Time
+	initialDone int       // value of done in the first call to Set, which includes work from earlier runs
+	lastDrawn   time.Time // when the line was last drawn; zero if it has been cleared
+	nextLogTime time.Time // when to log next if standard error is not a terminal
 }
 
 // Set shows that done out of total items are complete, with an estimate of the remaining time.
 func (b *ProgressBar) Set(done, total int) {
-	if b.began.IsZero() {
-		b.began, b.first = time.Now(), done
+	if b.startTime.IsZero() {
+		b.startTime, b.initialDone = time.Now(), done
 	}
-	if done == b.first {
+	if done == b.initialDone {
 		return
 	}
-	left := time.Since(b.began).Seconds() * float64(total-done) / float64(done-b.first)
+	left := time.Since(b.startTime).Seconds() * float64(total-done) / float64(done-b.initialDone)
 	b.Show(fmt.Sprintf(b.Format+", %.0f s left", done, total, left))
 }
 
 // Show replaces the progress text with line. It redraws at most ten times per second.
 func (b *ProgressBar) Show(line string) {
-	if time.Since(b.shown) < 100*time.Millisecond {
+	if time.Since(b.lastDrawn) < 100*time.Millisecond {
 		return
 	}
 	if !term.IsTerminal(int(os.Stderr.Fd())) {
 		b.log(line)
 		return
 	}
-	b.shown = time.Now()
+	b.lastDrawn = time.Now()
 	fmt.Fprint(os.Stderr, "\r", Truncate(printable.Line(line), ScreenWidth-1), "\x1b[K")
 }
 
 func (b *ProgressBar) log(line string) {
 	now := time.Now()
-	if b.due.IsZero() {
-		b.due = now.Add(firstLogLine)
-	} else if !now.Before(b.due) {
-		b.due = now.Add(logInterval)
-		Say("%s", printable.Line(line))
+	if b.nextLogTime.IsZero() {
+		b.nextLogTime = now.Add(firstLogDelay)
+	} else if !now.Before(b.nextLogTime) {
+		b.nextLogTime = now.Add(logInterval)
+		Logf("%s", printable.Line(line))
 	}
 }
 
 // Clear erases the progress line so that other output can be printed. The next call to Set or Show redraws it.
 func (b *ProgressBar) Clear() {
-	b.due = time.Time{}
-	if !b.shown.IsZero() {
+	b.nextLogTime = time.Time{}
+	if !b.lastDrawn.IsZero() {
 		fmt.Fprint(os.Stderr, "\r\x1b[K")
-		b.shown = time.Time{}
+		b.lastDrawn = time.Time{}
 	}
 }
 
@@ -78,42 +78,42 @@ func (b *ProgressBar) Clear() {
 func ShowProgress(cmd *cobra.Command, opts *shards.Options) (done func()) {
 	var mu sync.Mutex
 	var bar ProgressBar
-	locked := func(f func()) {
+	withLock := func(f func()) {
 		mu.Lock()
 		defer mu.Unlock()
 		f()
 	}
-	opts.Skipped = func(err error) { Say("skipping %s", WithFlags(cmd, err.Error())) }
+	opts.Skipped = func(err error) { Logf("skipping %s", TranslateMessage(cmd, err.Error())) }
 	if opts.Warn == nil {
 		opts.Warn = func(message string) {
-			locked(func() {
+			withLock(func() {
 				bar.Clear()
 				Warn(cmd, message)
 			})
 		}
 	}
-	opts.Progress = func(p shards.Progress) { locked(func() { bar.Show(progressLine("reading", p)) }) }
+	opts.Progress = func(p shards.Progress) { withLock(func() { bar.Show(formatProgress("reading", p)) }) }
 	opts.Stalled = func(p shards.Progress, over bool) {
 		if over {
-			locked(bar.Clear)
+			withLock(bar.Clear)
 		} else {
-			locked(func() { bar.Show(progressLine("waiting for data", p)) })
+			withLock(func() { bar.Show(formatProgress("waiting for data", p)) })
 		}
 	}
-	return func() { locked(bar.Clear) }
+	return func() { withLock(bar.Clear) }
 }
 
 // formatProgress formats p as a status line that starts with activity. The source path comes last, because long lines
 // are truncated.
-func progressLine(doing string, p shards.Progress) string {
+func formatProgress(activity string, p shards.Progress) string {
 	if p.Waiting != "" && p.Bytes == 0 {
 		return "waiting: " + p.Waiting
 	}
 	var facts []string
 	add := func(format string, args ...any) { facts = append(facts, fmt.Sprintf(format, args...)) }
-	share := float64(p.Done) / float64(max(p.Parts, 1))
+	fraction := float64(p.Done) / float64(max(p.Parts, 1))
 	if p.TotalBytes > 0 {
-		share = float64(p.Bytes) / float64(p.TotalBytes)
+		fraction = float64(p.Bytes) / float64(p.TotalBytes)
 		add("%s of %s", disk.FormatSize(p.Bytes), disk.FormatSize(p.TotalBytes))
 	} else if p.Bytes > 0 {
 		add("%s", disk.FormatSize(p.Bytes))
@@ -121,7 +121,7 @@ func progressLine(doing string, p shards.Progress) string {
 	if p.Bytes > 0 && p.Elapsed > 0 {
 		add("%s/s", disk.FormatSize(int64(float64(p.Bytes)/p.Elapsed.Seconds())))
 	}
-	if left := p.Elapsed.Seconds() * (1 - share) / share; left > 0 && left < 1e8 {
+	if left := p.Elapsed.Seconds() * (1 - fraction) / fraction; left > 0 && left < 1e8 {
 		add("%v left", time.Duration(max(1, left+0.5))*time.Second)
 	} else if p.Elapsed > 0 {
 		add("%v so far", p.Elapsed.Round(time.Second))
@@ -132,5 +132,5 @@ func progressLine(doing string, p shards.Progress) string {
 	if p.Rows > 0 {
 		add("%d rows", p.Rows)
 	}
-	return doing + ": " + strings.Join(append(facts, p.Source), ", ")
+	return activity + ": " + strings.Join(append(facts, p.Source), ", ")
 }

@@ -12,8 +12,8 @@ import (
 // Interruptible modifies cmd so that SIGINT, SIGTERM, SIGHUP or any of extraSignals cancels its context, which lets
 // the command clean up. A second signal kills the process. If SIGHUP is ignored, as under nohup, it stays ignored.
 // Interruptible returns cmd.
-func Interruptible(cmd *cobra.Command, others ...os.Signal) *cobra.Command {
-	signals := append([]os.Signal{os.Interrupt, syscall.SIGTERM}, others...)
+func Interruptible(cmd *cobra.Command, extraSignals ...os.Signal) *cobra.Command {
+	signals := append([]os.Signal{os.Interrupt, syscall.SIGTERM}, extraSignals...)
 	if !signal.Ignored(syscall.SIGHUP) {
 		signals = append(signals, syscall.SIGHUP)
 	}

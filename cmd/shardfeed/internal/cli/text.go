@@ -17,9 +17,9 @@ func Truncate(text string, width int) string {
 }
 
 // Count formats n followed by the singular or plural of noun, as in "1 file" or "2 files".
-func Count(n int, what string) string {
+func Count(n int, noun string) string {
 	if n != 1 {
-		what += "s"
+		noun += "s"
 	}
-	return fmt.Sprint(n, " ", what)
+	return fmt.Sprint(n, " ", noun)
 }

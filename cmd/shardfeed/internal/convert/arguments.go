@@ -11,12 +11,12 @@ import (
 func parsePart(text string) (part, parts int, err error) {
 	_, err = fmt.Sscanf(text, "%d/%d", &part, &parts)
 	if err != nil || text != fmt.Sprintf("%d/%d", part, parts) || parts == 0 {
-		return 0, 0, wrongPart(text)
+		return 0, 0, invalidPartError(text)
 	}
 	return part, parts, nil
 }
 
-func wrongPart(text string) error {
+func invalidPartError(text string) error {
 	return fmt.Errorf("invalid --part %s: must be INDEX/COUNT with 0 <= INDEX < COUNT, such as 0/8", text)
 }
 

@@ -22,7 +22,7 @@ import (
 )
 
 // Commands returns the convert and index commands.
-func Commands() []*cobra.Command { return []*cobra.Command{newConvert(), newIndex()} }
+func Commands() []*cobra.Command { return []*cobra.Command{newConvertCommand(), newIndexCommand()} }
 
 // convertOptions holds the flags of the convert command.
 type convertOptions struct {
@@ -37,7 +37,7 @@ type convertOptions struct {
 	json           bool
 }
 
-func newConvert() *cobra.Command {
+func newConvertCommand() *cobra.Command {
 	var o convertOptions
 	cmd := &cobra.Command{
 		Use:   "convert SOURCE… --out DIR",
@@ -107,12 +107,12 @@ func (o *convertOptions) run(cmd *cobra.Command, sources []string) (err error) {
 	if (len(sources) == 0) == (o.images == "") {
 		return cli.Usagef("specify the data to convert with either SOURCE arguments or --images, but not both")
 	}
-	if err := cli.CheckApart(sources, o.out); err != nil {
+	if err := cli.CheckOutputOutsideSources(sources, o.out); err != nil {
 		return err
 	}
 	clearBar := o.showProgress(cmd)
 	if err := convert.Check(o.out, o.Options); err != nil {
-		return withMissingSource(sources, err)
+		return addSwappedPathsHint(sources, err)
 	}
 	ctx := upload.WithSession(cmd.Context(), o.Warn)
 	if upload.IsURL(o.out) {
@@ -137,20 +137,20 @@ func (o *convertOptions) run(cmd *cobra.Command, sources []string) (err error) {
 		names = []string{path, o.images, filepath.Join(temp, idxLabels), o.labels}
 	}
 	if len(sources) != 1 {
-		defer func() { err = cli.RenamePaths(err, names...) }()
+		defer func() { err = cli.ReplacePaths(err, names...) }()
 	}
 	table, err := o.input.Open(ctx, path, opts)
 	if err != nil {
 		return err
 	}
-	defer cli.Closing(&err, table.Close)
+	defer cli.CaptureClose(&err, table.Close)
 	dirs, err := convert.Write(ctx, table, o.out, o.Options)
 	clearBar()
 	if err != nil || !o.json {
 		return err
 	}
 	for _, dir := range dirs {
-		if err := printConverted(ctx, dir); err != nil {
+		if err := printSummary(ctx, dir); err != nil {
 			return err
 		}
 	}
@@ -205,7 +205,7 @@ func linkIDX(images, labels string) (dir string, err error) {
 
 // addSwappedPathsHint wraps err, an error about the output, if one of the sources does not exist. The new message
 // suggests that the user may have swapped the source and output paths.
-func withMissingSource(sources []string, err error) error {
+func addSwappedPathsHint(sources []string, err error) error {
 	for _, source := range sources {
 		isPlainPath := !strings.ContainsAny(source, ":*?[{")
 		if _, missing := os.Lstat(source); isPlainPath && os.IsNotExist(missing) {

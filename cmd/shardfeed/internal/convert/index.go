@@ -19,7 +19,7 @@ type indexOptions struct {
 	json      bool
 }
 
-func newIndex() *cobra.Command {
+func newIndexCommand() *cobra.Command {
 	var o indexOptions
 	cmd := &cobra.Command{
 		Use:   "index DATA… --out FILE",
@@ -54,7 +54,7 @@ FILE is a URL, all processes must have access to its directory.`,
 func (o *indexOptions) run(cmd *cobra.Command, sources []string) (err error) {
 	o.Part, o.Parts, err = parsePart(o.part)
 	if err != nil || o.Part < 0 || o.Part >= o.Parts {
-		return cli.Usage(wrongPart(o.part))
+		return cli.Usage(invalidPartError(o.part))
 	}
 	if len(sources) == 0 {
 		return cli.Usagef("missing argument: specify the dataset to index")
@@ -74,9 +74,9 @@ func (o *indexOptions) run(cmd *cobra.Command, sources []string) (err error) {
 	case o.json:
 		return json.NewEncoder(os.Stdout).Encode(map[string]any{"index": o.out, "complete": complete})
 	case complete:
-		cli.Say("index %s is complete", o.out)
+		cli.Logf("index %s is complete", o.out)
 	default:
-		cli.Say("part %s is done; the last part to finish will write the index %s", o.part, o.out)
+		cli.Logf("part %s is done; the last part to finish will write the index %s", o.part, o.out)
 	}
 	return nil
 }

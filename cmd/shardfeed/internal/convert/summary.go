@@ -18,15 +18,15 @@ type summary struct {
 }
 
 // printSummary prints the row count, shard count and total size of the dataset in dir as JSON.
-func printConverted(ctx context.Context, dir string) error {
-	size, err := sizeOf(ctx, dir)
+func printSummary(ctx context.Context, dir string) error {
+	size, err := datasetSize(ctx, dir)
 	if err != nil {
 		return err
 	}
 	return json.NewEncoder(os.Stdout).Encode(summary{size.Rows, size.Shards, size.Bytes, dir})
 }
 
-func sizeOf(ctx context.Context, dir string) (upload.Size, error) {
+func datasetSize(ctx context.Context, dir string) (upload.Size, error) {
 	if upload.IsURL(dir) {
 		return upload.SizeOf(ctx, dir)
 	}

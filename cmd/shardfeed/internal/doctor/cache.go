@@ -10,7 +10,7 @@ import (
 // cacheChecks returns the report entries for the cache's location, size limit and contents.
 func cacheChecks() []check {
 	root, err := cachedir.Root("")
-	var entries []cachedir.Described
+	var entries []cachedir.EntryInfo
 	if err == nil {
 		entries, err = cachedir.Describe(root)
 	}
@@ -30,7 +30,7 @@ func cacheChecks() []check {
 	for _, e := range entries {
 		total += e.Bytes
 	}
-	budget := defaultBudget(root, total)
+	budget := defaultBudgetCheck(root, total)
 	limit, err := cachedir.Limit(0)
 	if err != nil {
 		budget = check{"cache", "budget", missing, err.Error(), "set SHARDFEED_CACHE_SIZE to a valid size, such as 500GB"}
@@ -43,7 +43,7 @@ func cacheChecks() []check {
 
 // defaultBudgetCheck returns the report entry for the cache size limit when the user has not set one. root is the
 // cache directory, and used is its current size in bytes.
-func defaultBudget(root string, used int64) check {
+func defaultBudgetCheck(root string, used int64) check {
 	budget := check{"cache", "budget", ok, "10% of the disk is kept free", ""}
 	free, size := cachedir.DiskFree(root)
 	if b := cachedir.DefaultBudget(free, size, used); b.Reserve < size/10 {

@@ -11,10 +11,10 @@ import (
 func TestBudgetOfNearlyFullDisk(t *testing.T) {
 	defer func() { cachedir.DiskFree = disk.Free }()
 	cachedir.DiskFree = func(string) (free, size int64) { return 800e9, 10e12 }
-	if c := defaultBudget("", 0); c.Status != note || !strings.HasPrefix(c.Found, "400 GB (after reserving 400 GB") {
+	if c := defaultBudgetCheck("", 0); c.Status != note || !strings.HasPrefix(c.Found, "400 GB (after reserving 400 GB") {
 		t.Errorf("if other programs fill the disk: %+v", c)
 	}
-	if c := defaultBudget("", 5e12); c.Status != ok {
+	if c := defaultBudgetCheck("", 5e12); c.Status != ok {
 		t.Errorf("if the cache fills it: %+v", c)
 	}
 }

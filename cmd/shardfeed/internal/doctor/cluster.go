@@ -16,21 +16,21 @@ import (
 
 // cluster describes the distributed environment that this process runs in.
 type cluster struct {
-	world    rendezvous.World
-	err      error  // error from reading world from the environment variables
-	variable string // environment variable that specifies the rank
-	host     string
-	dir      string // the working directory
-	shared   bool   // whether dir is on a network file system
-	mpirun   string // version of mpirun, or "" if it is not installed
+	world        rendezvous.World
+	worldErr     error  // error from reading world from the environment variables
+	rankVariable string // environment variable that specifies the rank
+	host         string
+	dir          string // the working directory
+	isSharedDir  bool   // whether dir is on a network file system
+	mpirun       string // version of mpirun, or "" if it is not installed
 }
 
-func thisCluster() cluster {
-	c := cluster{variable: rendezvous.RankVariable(), mpirun: mpirunVersion()}
-	c.world, c.err = rendezvous.FromEnv()
+func detectCluster() cluster {
+	c := cluster{rankVariable: rendezvous.RankVariable(), mpirun: mpirunVersion()}
+	c.world, c.worldErr = rendezvous.FromEnv()
 	c.host, _ = os.Hostname()
 	c.dir, _ = os.Getwd()
-	c.shared = disk.Shared(c.dir)
+	c.isSharedDir = disk.Shared(c.dir)
 	return c
 }
 
@@ -52,9 +52,9 @@ func mpirunVersion() string {
 
 // checkCluster adds report entries for the job scheduler, the launcher, mpirun, the working directory and related
 // environment variables.
-func (m machine) clusterChecks(add adder) {
+func (m machine) checkCluster(add addCheckFunc) {
 	value := func(name string) string {
-		text, _ := m.variable(name)
+		text, _ := m.lookupEnv(name)
 		return text
 	}
 	if job := value("SLURM_JOB_ID"); job != "" {
@@ -63,12 +63,12 @@ func (m machine) clusterChecks(add adder) {
 		add("cluster", "scheduler", ok, "Kubernetes, pod "+m.host, "")
 	}
 	switch w := m.world; {
-	case m.err != nil:
-		add("cluster", "launcher", missing, m.err.Error(), "")
+	case m.worldErr != nil:
+		add("cluster", "launcher", missing, m.worldErr.Error(), "")
 	case w.Size < 2:
 		add("cluster", "launcher", ok, "none detected; shardfeed train would start its own ranks", "")
 	default:
-		add("cluster", "launcher", ok, fmt.Sprintf("this is rank %d of %d (%s), with %d running on %s", w.Rank, w.Size, m.cluster.variable, w.LocalSize, m.host), "")
+		add("cluster", "launcher", ok, fmt.Sprintf("this is rank %d of %d (%s), with %d running on %s", w.Rank, w.Size, m.cluster.rankVariable, w.LocalSize, m.host), "")
 	}
 	if m.mpirun == "" {
 		add("cluster", "mpirun", missing, "not installed",
@@ -76,7 +76,7 @@ func (m machine) clusterChecks(add adder) {
 	} else {
 		add("cluster", "mpirun", ok, m.mpirun, "")
 	}
-	if m.shared {
+	if m.isSharedDir {
 		add("cluster", "directory", ok, m.dir+" is on a network file system", "")
 	} else if m.dir != "" {
 		add("cluster", "directory", ok, m.dir+" is not on a known network file system", "")

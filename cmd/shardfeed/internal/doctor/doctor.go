@@ -17,12 +17,12 @@ import (
 
 // options holds the flags of the doctor command.
 type options struct {
-	json  bool
-	need  []string
-	ranks bool
-	gpus  bool
-	child bool
-	probe string
+	json     bool
+	required []string
+	ranks    bool
+	gpus     bool
+	isChild  bool
+	probe    string
 }
 
 // Command returns the doctor command. Its report starts with the given program version.
@@ -55,22 +55,22 @@ gpu, nccl, cublas, openblas, turbojpeg, deflate or webp.`,
 		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if o.probe != "" {
-				return probe.Answer(os.Stdout, o.probe)
+				return probe.Respond(os.Stdout, o.probe)
 			}
 			if o.gpus {
-				return o.testGPUs(cmd.Context(), thisMachine(version))
+				return o.testGPUs(cmd.Context(), detectMachine(version))
 			}
-			return o.run(cmd.Context(), thisMachine(version))
+			return o.run(cmd.Context(), detectMachine(version))
 		},
 	}
 	f := cmd.Flags()
 	f.BoolVar(&o.json, "json", false, "print a JSON object for each check")
-	f.StringSliceVar(&o.need, "need", nil, "fail if one of these is missing: gpu, nccl, cublas, openblas, turbojpeg, deflate, webp")
+	f.StringSliceVar(&o.required, "need", nil, "fail if one of these is missing: gpu, nccl, cublas, openblas, turbojpeg, deflate, webp")
 	f.BoolVar(&o.ranks, "ranks", false, "check that ranks started by torchrun, mpirun or srun can connect to each other")
 	f.BoolVar(&o.gpus, "gpus", false, "test copies, kernels, NCCL and training on all GPUs")
 	cmd.MarkFlagsMutuallyExclusive("gpus", "ranks")
 	cmd.MarkFlagsMutuallyExclusive("gpus", "need")
-	f.BoolVar(&o.child, "child", false, "") // passed by launchTests
+	f.BoolVar(&o.isChild, "child", false, "") // passed by launchTests
 	f.MarkHidden("child")
 	f.StringVar(&o.probe, "probe", "", "") // passed by probe.Library
 	f.MarkHidden("probe")
@@ -78,9 +78,9 @@ gpu, nccl, cublas, openblas, turbojpeg, deflate or webp.`,
 }
 
 func (o *options) run(ctx context.Context, m machine) (err error) {
-	var ofRanks []check
+	var rankChecks []check
 	if o.ranks {
-		ofRanks, err = m.connectRanks(ctx)
+		rankChecks, err = m.connectRanks(ctx)
 		if err != nil {
 			return err
 		}
@@ -88,23 +88,23 @@ func (o *options) run(ctx context.Context, m machine) (err error) {
 			return nil
 		}
 	}
-	checks := slices.Concat(m.examine(), ofRanks, cacheChecks())
-	for _, name := range o.need {
+	checks := slices.Concat(m.runChecks(), rankChecks, cacheChecks())
+	for _, name := range o.required {
 		if !slices.ContainsFunc(checks, func(c check) bool { return c.Name == name }) {
 			return cli.Usagef("invalid --need %s: must be gpu, nccl, cublas, openblas, turbojpeg, deflate or webp", name)
 		}
 	}
-	if err := report(os.Stdout, checks, o.json); err != nil {
+	if err := printReport(os.Stdout, checks, o.json); err != nil {
 		return err
 	}
-	var lacking []string
+	var missingNames []string
 	for _, c := range checks {
-		if c.Status == missing && slices.Contains(o.need, c.Name) {
-			lacking = append(lacking, c.Name)
+		if c.Status == missing && slices.Contains(o.required, c.Name) {
+			missingNames = append(missingNames, c.Name)
 		}
 	}
-	if lacking != nil {
-		return fmt.Errorf("required components are missing on this machine: %s", strings.Join(lacking, ", "))
+	if missingNames != nil {
+		return fmt.Errorf("required components are missing on this machine: %s", strings.Join(missingNames, ", "))
 	}
 	return nil
 }

@@ -28,12 +28,12 @@ func fakeMachine(files map[string]string, libraries map[string]finding, environ 
 	return machine{
 		root: root, environ: environ, build: "v1", cpus: 2,
 		gpus: func() ([]string, error) { return []string{"GPU 0: H200"}, nil },
-		probe: func(name string) (probe.Finding, error) {
+		probe: func(name string) (probe.Result, error) {
 			f, ok := libraries[name]
 			if !ok {
 				f.Error = name + " is not installed"
 			}
-			found := probe.Finding{Version: f.Version, Devices: f.Devices}
+			found := probe.Result{Version: f.Version, Devices: f.Devices}
 			if f.Error != "" {
 				return found, errors.New(f.Error)
 			}
@@ -55,7 +55,7 @@ func TestDoctorExamines(t *testing.T) {
 			"Max locked memory         " + soft + "              unlimited            bytes     \nMax address space         1    1     bytes\n"}
 	}
 	withAVX2 := fakeMachine(nil, nil)
-	withAVX2.fastJPEG = true
+	withAVX2.hasFastJPEG = true
 	on := func(system, kernels string, isPortable bool) machine {
 		m := fakeMachine(nil, nil)
 		m.system, m.kernels, m.isPortable = system, kernels, isPortable
@@ -103,14 +103,14 @@ func TestDoctorExamines(t *testing.T) {
 		{"a cluster", fakeMachine(nil, nil, "RANK=3", "SLURM_PROCID=3", "HOME=/root"), []string{"note variables RANK=3 SLURM_PROCID=3"}},
 		{"no cluster", fakeMachine(nil, nil), []string{"ok launcher none detected; shardfeed train would start its own ranks", "missing mpirun not installed"}},
 		{"Slurm", fakeMachine(nil, nil, "SLURM_JOB_ID=7", "SLURM_JOB_NODELIST=n[1-2]").at(cluster{
-			world: rendezvous.World{Rank: 3, Size: 4, LocalRank: 1, LocalSize: 2}, variable: "SLURM_PROCID=3", host: "n2", dir: "/home/a", shared: true, mpirun: "mpirun (Open MPI) 4.1.4",
+			world: rendezvous.World{Rank: 3, Size: 4, LocalRank: 1, LocalSize: 2}, rankVariable: "SLURM_PROCID=3", host: "n2", dir: "/home/a", isSharedDir: true, mpirun: "mpirun (Open MPI) 4.1.4",
 		}), []string{"ok scheduler Slurm, job 7 on n[1-2]", "ok launcher this is rank 3 of 4 (SLURM_PROCID=3), with 2 running on n2", "ok mpirun mpirun (Open MPI) 4.1.4", "ok directory /home/a is on a network file system"}},
-		{"a pod without variables", fakeMachine(nil, nil, "KUBERNETES_SERVICE_HOST=10.0.0.1").at(cluster{err: errors.New("WORLD_SIZE is not set"), host: "train-0", dir: "/"}), []string{
+		{"a pod without variables", fakeMachine(nil, nil, "KUBERNETES_SERVICE_HOST=10.0.0.1").at(cluster{worldErr: errors.New("WORLD_SIZE is not set"), host: "train-0", dir: "/"}), []string{
 			"ok scheduler Kubernetes, pod train-0", "missing launcher WORLD_SIZE is not set", "ok directory / is not on a known network file system",
 		}},
 	} {
 		var b bytes.Buffer
-		if err := report(&b, c.examine(), false); err != nil {
+		if err := printReport(&b, c.runChecks(), false); err != nil {
 			t.Error(err)
 		}
 		for _, want := range c.want {
@@ -128,12 +128,12 @@ func TestCompareRanks(t *testing.T) {
 		cannot error
 		want   []string
 	}{
-		{peer{Host: "n2", Sees: true, off: time.Millisecond}, nil, []string{"ok connected all 3, on n1, n2; rank 0 listens on n1:7", "ok clocks", "ok files all ranks can see files that rank 0 writes to /a"}},
-		{peer{Host: "n2", off: 3 * time.Minute}, nil, []string{"note clocks the clocks of rank 2 (n2) and rank 0 differ by 3m0s", "note files rank 2 (n2) cannot see files that rank 0 writes to /a"}},
+		{peer{Host: "n2", Sees: true, clockSkew: time.Millisecond}, nil, []string{"ok connected all 3, on n1, n2; rank 0 listens on n1:7", "ok clocks", "ok files all ranks can see files that rank 0 writes to /a"}},
+		{peer{Host: "n2", clockSkew: 3 * time.Minute}, nil, []string{"note clocks the clocks of rank 2 (n2) and rank 0 differ by 3m0s", "note files rank 2 (n2) cannot see files that rank 0 writes to /a"}},
 		{peer{Host: "n1"}, errors.New("read-only"), []string{"all 3, on n1;", "note files rank 0 cannot write to its working directory: read-only"}},
 	} {
 		var b bytes.Buffer
-		if err := report(&b, compareRanks([]peer{good, good, c.other}, "n1:7", "/a", c.cannot), false); err != nil {
+		if err := printReport(&b, compareRanks([]peer{good, good, c.other}, "n1:7", "/a", c.cannot), false); err != nil {
 			t.Error(err)
 		}
 		for _, want := range c.want {

@@ -30,8 +30,8 @@ type gpuCheck struct {
 // testGPUs runs the GPU self-test, prints the results, and returns the first failure. If this process is already a
 // rank of a distributed job, it tests that rank's GPU. Otherwise it starts one rank per GPU.
 func (o *options) testGPUs(ctx context.Context, m machine) error {
-	if m.err != nil {
-		return m.err
+	if m.worldErr != nil {
+		return m.worldErr
 	}
 	var results []gpuCheck
 	var failure, printErr error
@@ -43,14 +43,14 @@ func (o *options) testGPUs(ctx context.Context, m machine) error {
 		if o.json {
 			printErr = cmp.Or(printErr, json.NewEncoder(os.Stdout).Encode(c))
 		} else if c.Rank == 0 { // log progress, so that the user can identify a test that hangs
-			cli.Say("%s: %s", c.Name, c.Status)
+			cli.Logf("%s: %s", c.Name, c.Status)
 		}
 	}
 	var err error
 	section := allGPUs
-	if o.child || m.world.Size > 1 {
+	if o.isChild || m.world.Size > 1 {
 		section = fmt.Sprintf("rank %d on %s", m.world.Rank, m.host)
-		err = m.testOwnGPU(ctx, section, add)
+		err = m.testLocalGPU(ctx, section, add)
 	} else {
 		err = m.launchTests(ctx, add)
 	}
@@ -58,9 +58,9 @@ func (o *options) testGPUs(ctx context.Context, m machine) error {
 		add(gpuCheck{check{section, "run", failed, err.Error(), ""}, m.world.Rank, nil})
 	}
 	if !o.json {
-		printErr = report(os.Stdout, byRank(results), false)
+		printErr = printReport(os.Stdout, sortByRank(results), false)
 	}
-	if o.child {
+	if o.isChild {
 		// The parent process reports failed checks. But if err is set, this process must fail so that the launcher
 		// stops the other ranks, which may be waiting for it to join.
 		return cmp.Or(err, printErr)
@@ -69,27 +69,27 @@ func (o *options) testGPUs(ctx context.Context, m machine) error {
 }
 
 // sortByRank returns the checks in results sorted by rank. Checks that involve all GPUs come last.
-func byRank(results []gpuCheck) []check {
+func sortByRank(results []gpuCheck) []check {
 	slices.SortStableFunc(results, func(a, b gpuCheck) int { return a.Rank - b.Rank })
-	var own, shared []check
+	var perRank, shared []check
 	for _, r := range results {
 		if r.Section == allGPUs {
 			shared = append(shared, r.check)
 		} else {
-			own = append(own, r.check)
+			perRank = append(perRank, r.check)
 		}
 	}
-	return append(own, shared...)
+	return append(perRank, shared...)
 }
 
 // testLocalGPU runs the self-test on this rank's GPU and passes the results to add.
-func (c cluster) testOwnGPU(ctx context.Context, section string, add func(gpuCheck)) error {
+func (c cluster) testLocalGPU(ctx context.Context, section string, add func(gpuCheck)) error {
 	rank := c.world.Rank
 	return selftest.Run(ctx, c.world, func(r selftest.Result) {
 		switch {
 		case r.Err != nil:
 			add(gpuCheck{check{section, r.Name, failed, r.Err.Error(), ""}, rank, nil})
-		case !r.Shared:
+		case !r.IsCollective:
 			add(gpuCheck{check{section, r.Name, ok, r.Found, ""}, rank, r.Speeds})
 		case rank == 0:
 			add(gpuCheck{check{allGPUs, r.Name, ok, r.Found, ""}, rank, r.Speeds})
@@ -116,7 +116,7 @@ func (m machine) launchTests(ctx context.Context, add func(gpuCheck)) error {
 		return err
 	}
 	defer results.Close()
-	cli.Say("testing %d of %d GPUs", found.Ranks, len(found.Devices))
+	cli.Logf("testing %d of %d GPUs", found.Ranks, len(found.Devices))
 	ctx, cancel := context.WithTimeoutCause(ctx, 15*time.Minute, errors.New("the GPU tests timed out after 15 minutes; the driver may be unresponsive"))
 	defer cancel()
 	ended := make(chan error, 1)

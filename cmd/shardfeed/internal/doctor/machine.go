@@ -20,34 +20,34 @@ import (
 // machine provides the system information that the doctor command examines. Tests substitute fake values.
 type machine struct {
 	cluster
-	root       fs.FS // root file system, for reading /proc, /sys and /dev
-	environ    []string
-	shmBytes   int64 // the size of /dev/shm, or 0 if it is unknown
-	build      string
-	cpus       int
-	fastJPEG   bool   // whether the CPU supports the built-in fast JPEG decoder
-	kernels    string // instruction set for image processing: "AVX2", "NEON" or "scalar"
-	system     string // runtime.GOOS
-	isPortable bool   // whether portable fallbacks replace Linux-specific system calls
-	probe      func(library string) (probe.Finding, error)
-	gpus       func() ([]string, error) // returns a description of each GPU
+	root        fs.FS // root file system, for reading /proc, /sys and /dev
+	environ     []string
+	shmBytes    int64 // the size of /dev/shm, or 0 if it is unknown
+	build       string
+	cpus        int
+	hasFastJPEG bool   // whether the CPU supports the built-in fast JPEG decoder
+	kernels     string // instruction set for image processing: "AVX2", "NEON" or "scalar"
+	system      string // runtime.GOOS
+	isPortable  bool   // whether portable fallbacks replace Linux-specific system calls
+	probe       func(checkLibrary string) (probe.Result, error)
+	gpus        func() ([]string, error) // returns a description of each GPU
 }
 
-func thisMachine(version string) machine {
+func detectMachine(version string) machine {
 	_, shmBytes := disk.Free("/dev/shm")
 	return machine{
-		cluster:    thisCluster(),
-		root:       os.DirFS("/"),
-		environ:    os.Environ(),
-		shmBytes:   shmBytes,
-		build:      buildInfo(version),
-		cpus:       launch.CPUs(),
-		fastJPEG:   images.FastBaseline(),
-		kernels:    images.Kernels(),
-		system:     runtime.GOOS,
-		isPortable: portable.Chosen(),
-		probe:      probe.Library,
-		gpus:       probe.Inventory,
+		cluster:     detectCluster(),
+		root:        os.DirFS("/"),
+		environ:     os.Environ(),
+		shmBytes:    shmBytes,
+		build:       buildInfo(version),
+		cpus:        launch.CPUs(),
+		hasFastJPEG: images.FastBaseline(),
+		kernels:     images.Kernels(),
+		system:      runtime.GOOS,
+		isPortable:  portable.Enabled(),
+		probe:       probe.Library,
+		gpus:        probe.Inventory,
 	}
 }
 
@@ -66,30 +66,30 @@ func buildInfo(version string) string {
 
 // runChecks examines the build, CPUs, libraries, memory, GPUs and cluster environment, and returns the report
 // entries.
-func (m machine) examine() (checks []check) {
+func (m machine) runChecks() (checks []check) {
 	add := func(section, name, status, found, fix string) {
 		checks = append(checks, check{section, name, status, found, fix})
 	}
 	add("program", "build", ok, m.build, "")
-	m.path(add)
+	m.checkBatchTransport(add)
 
 	add("processors", "cores", ok, fmt.Sprintf("%d of %d available to this process", m.cpus, runtime.NumCPU()), "")
-	m.library(add, "processors", "products", "to multiply matrices without a system library, set SHARDFEED_BLAS to vek or go")
-	m.library(add, "processors", "openblas", "OpenBLAS makes CPU training in Go twice as fast")
-	m.imageKernels(add)
-	m.jpeg(add)
-	m.library(add, "processors", "deflate", "libdeflate is only used for PNG files, which it decodes about three times as fast")
-	m.library(add, "processors", "webp", "libwebp is only used for WebP files, which it decodes more than twice as fast")
+	m.checkLibrary(add, "processors", "products", "to multiply matrices without a system library, set SHARDFEED_BLAS to vek or go")
+	m.checkLibrary(add, "processors", "openblas", "OpenBLAS makes CPU training in Go twice as fast")
+	m.checkImageKernels(add)
+	m.checkJPEG(add)
+	m.checkLibrary(add, "processors", "deflate", "libdeflate is only used for PNG files, which it decodes about three times as fast")
+	m.checkLibrary(add, "processors", "webp", "libwebp is only used for WebP files, which it decodes more than twice as fast")
 
-	m.memory(add)
-	m.gpu(add)
-	m.clusterChecks(add)
+	m.checkMemory(add)
+	m.checkGPUSupport(add)
+	m.checkCluster(add)
 	return checks
 }
 
 // checkBatchTransport adds a report entry that shows whether batches are passed to Python through shared memory or
 // temporary files.
-func (m machine) path(add adder) {
+func (m machine) checkBatchTransport(add addCheckFunc) {
 	const fallbacks = "portable: batches are stored in temporary files, and workers are spawned"
 	switch {
 	case m.system == "windows":
@@ -104,7 +104,7 @@ func (m machine) path(add adder) {
 }
 
 // checkImageKernels adds a report entry for the CPU instruction set used to resize and transform images.
-func (m machine) imageKernels(add adder) {
+func (m machine) checkImageKernels(add addCheckFunc) {
 	if m.kernels == "scalar" {
 		add("processors", "kernels", note, "scalar", "image processing is several times as fast on CPUs with AVX2 or NEON")
 		return
@@ -113,21 +113,21 @@ func (m machine) imageKernels(add adder) {
 }
 
 // checkJPEG adds report entries for the built-in JPEG decoder and libjpeg-turbo.
-func (m machine) jpeg(add adder) {
-	if !m.fastJPEG {
+func (m machine) checkJPEG(add addCheckFunc) {
+	if !m.hasFastJPEG {
 		add("processors", "jpeg", missing, "the built-in fast decoder requires x86-64 with AVX2",
 			"libjpeg-turbo is used instead if it is installed")
-		m.library(add, "processors", "turbojpeg", "libjpeg-turbo decodes JPEG files several times as fast")
+		m.checkLibrary(add, "processors", "turbojpeg", "libjpeg-turbo decodes JPEG files several times as fast")
 		return
 	}
 	add("processors", "jpeg", ok, "the built-in fast decoder handles baseline JPEG, the most common kind", "")
-	m.library(add, "processors", "turbojpeg", "libjpeg-turbo is only needed for progressive and CMYK JPEG files; "+
+	m.checkLibrary(add, "processors", "turbojpeg", "libjpeg-turbo is only needed for progressive and CMYK JPEG files; "+
 		"it decodes them several times as fast, and some rare variants cannot be decoded without it")
 }
 
 // checkLibrary tries to load the named library and adds the result to the report. fix is the advice to show if
 // loading fails.
-func (m machine) library(add adder, section, name, fix string) {
+func (m machine) checkLibrary(add addCheckFunc, section, name, fix string) {
 	found, err := m.probe(name)
 	if err != nil {
 		add(section, name, missing, err.Error(), fix)
@@ -137,9 +137,9 @@ func (m machine) library(add adder, section, name, fix string) {
 }
 
 // checkMemory adds report entries for the amount of RAM, the locked memory limit and transparent huge pages.
-func (m machine) memory(add adder) {
+func (m machine) checkMemory(add addCheckFunc) {
 	fields := map[string]string{}
-	for line := range strings.Lines(m.read("proc/meminfo")) {
+	for line := range strings.Lines(m.readFile("proc/meminfo")) {
 		if name, value, found := strings.Cut(line, ":"); found {
 			fields[name] = strings.TrimSpace(value)
 		}
@@ -147,9 +147,9 @@ func (m machine) memory(add adder) {
 	if fields["MemTotal"] != "" {
 		add("memory", "size", ok, fmt.Sprintf("%s, %s available", fields["MemTotal"], fields["MemAvailable"]), "")
 	}
-	const enough = 64 << 20
+	const minLockedBytes = 64 << 20
 	var soft string
-	if _, limits, found := strings.Cut(m.read("proc/self/limits"), "Max locked memory"); found {
+	if _, limits, found := strings.Cut(m.readFile("proc/self/limits"), "Max locked memory"); found {
 		fmt.Sscan(limits, &soft)
 	}
 	limit, err := strconv.ParseUint(soft, 10, 64)
@@ -158,21 +158,21 @@ func (m machine) memory(add adder) {
 	case soft == "unlimited":
 		add("memory", "page-locked", ok, "no limit", "")
 	case err != nil: // not Linux
-	case limit < enough:
+	case limit < minLockedBytes:
 		add("memory", "page-locked", note, "at most "+text, "NCCL requires a higher locked memory limit for InfiniBand or "+
 			"RoCE; raise it with ulimit -l unlimited, LimitMEMLOCK=infinity (systemd) or --ulimit memlock=-1 (Docker)")
 	default:
 		add("memory", "page-locked", ok, text, "")
 	}
-	if huge := m.read("sys/kernel/mm/transparent_hugepage/enabled"); huge != "" {
+	if huge := m.readFile("sys/kernel/mm/transparent_hugepage/enabled"); huge != "" {
 		add("memory", "huge pages", ok, strings.TrimSpace(huge), "")
 	}
 }
 
 // checkGPUSupport adds report entries for the NVIDIA driver, the GPUs, NCCL and cuBLAS.
-func (m machine) gpu(add adder) {
+func (m machine) checkGPUSupport(add addCheckFunc) {
 	nodes, _ := fs.Glob(m.root, "dev/nvidia[0-9]*")
-	driver, _, _ := strings.Cut(m.read("proc/driver/nvidia/version"), "\n")
+	driver, _, _ := strings.Cut(m.readFile("proc/driver/nvidia/version"), "\n")
 	cuda, err := m.probe("cuda")
 	switch {
 	case err == nil:
@@ -185,16 +185,16 @@ func (m machine) gpu(add adder) {
 			"the kernel module and libcuda.so.1 must have the same version, so reboot after a driver update; "+
 				"containers require the NVIDIA Container Toolkit and --gpus all")
 	}
-	if list, set := m.variable("CUDA_VISIBLE_DEVICES"); set {
+	if list, set := m.lookupEnv("CUDA_VISIBLE_DEVICES"); set {
 		add("GPU", "visible", note, fmt.Sprintf("CUDA_VISIBLE_DEVICES is %q", list), "")
 	}
-	var kernel probe.Finding
+	var kernel probe.Result
 	if len(cuda.Devices) == 0 {
 		add("GPU", "gpu", missing, "no GPU is visible to this process", "")
 	} else {
-		kernel = m.devices(add, cuda.Devices)
+		kernel = m.checkDevices(add, cuda.Devices)
 	}
-	m.library(add, "GPU", "nccl", "NCCL (2.19 or later) is only required for multi-GPU training in Go; "+
+	m.checkLibrary(add, "GPU", "nccl", "NCCL (2.19 or later) is only required for multi-GPU training in Go; "+
 		"run pip install nvidia-nccl-cu12, or install libnccl2 from NVIDIA's repository")
 	const cublasFix = "cuBLAS makes GPU training in Go much faster; " +
 		"run pip install nvidia-cublas-cu12, or set SHARDFEED_CUBLAS to the path of libcublas.so"
@@ -205,13 +205,13 @@ func (m machine) gpu(add adder) {
 	case kernel.Version != "":
 		add("GPU", "cublas", missing, cmp.Or(kernel.Log, "matrix multiplication uses "+kernel.Version), cublasFix)
 	default:
-		m.library(add, "GPU", "cublas", cublasFix)
+		m.checkLibrary(add, "GPU", "cublas", cublasFix)
 	}
 }
 
 // checkDevices runs a test kernel and adds report entries for the named GPUs. It returns the result of the test,
 // which identifies the matrix multiplication library in use.
-func (m machine) devices(add adder, names []string) probe.Finding {
+func (m machine) checkDevices(add addCheckFunc, names []string) probe.Result {
 	found := strings.Join(names, "; ")
 	kernel, err := m.probe("kernel")
 	if err != nil {
@@ -234,12 +234,12 @@ func (m machine) devices(add adder, names []string) probe.Finding {
 	return kernel
 }
 
-func (m machine) read(name string) string {
+func (m machine) readFile(name string) string {
 	b, _ := fs.ReadFile(m.root, name)
 	return string(b)
 }
 
-func (m machine) variable(name string) (value string, set bool) {
+func (m machine) lookupEnv(name string) (value string, set bool) {
 	for _, v := range m.environ {
 		if value, found := strings.CutPrefix(v, name+"="); found {
 			return value, true

@@ -16,17 +16,17 @@ import (
 
 // peer holds the information that rank 0 collects about each rank.
 type peer struct {
-	Host string
-	Time time.Time     // the rank's local time when it received rank 0's query
-	Sees bool          // whether rank 0's test file is visible in the rank's working directory
-	off  time.Duration // lower bound on the difference from rank 0's clock
+	Host      string
+	Time      time.Time     // the rank's local time when it received rank 0's query
+	Sees      bool          // whether rank 0's test file is visible in the rank's working directory
+	clockSkew time.Duration // lower bound on the difference from rank 0's clock
 }
 
 // connectRanks connects to the other ranks the same way as a training job, and compares their clocks and working
 // directories. Only rank 0 returns report entries.
 func (c cluster) connectRanks(ctx context.Context) (found []check, err error) {
-	if c.err != nil {
-		return nil, c.err
+	if c.worldErr != nil {
+		return nil, c.worldErr
 	}
 	w := c.world
 	if w.Size < 2 {
@@ -40,9 +40,9 @@ func (c cluster) connectRanks(ctx context.Context) (found []check, err error) {
 	if err != nil {
 		return nil, err
 	}
-	defer cli.Closing(&err, s.Close)
+	defer cli.CaptureClose(&err, s.Close)
 	if w.Rank > 0 {
-		return nil, c.answer(ctx, s)
+		return nil, c.answerQuery(ctx, s)
 	}
 	name := "none"
 	file, writeErr := os.CreateTemp(c.dir, ".shardfeed-doctor-")
@@ -51,7 +51,7 @@ func (c cluster) connectRanks(ctx context.Context) (found []check, err error) {
 		file.Close()
 		name = filepath.Base(file.Name())
 	}
-	peers, err := c.ask(ctx, s, name)
+	peers, err := c.queryPeers(ctx, s, name)
 	if err != nil {
 		return nil, err
 	}
@@ -60,8 +60,8 @@ func (c cluster) connectRanks(ctx context.Context) (found []check, err error) {
 
 // queryPeers runs on rank 0. It collects each rank's host name and clock skew, and whether the rank can see the test
 // file that rank 0 created.
-func (c cluster) ask(ctx context.Context, s *rendezvous.Store, file string) ([]peer, error) {
-	asked := time.Now()
+func (c cluster) queryPeers(ctx context.Context, s *rendezvous.Store, file string) ([]peer, error) {
+	queryTime := time.Now()
 	if err := s.Set(ctx, "file", []byte(file)); err != nil {
 		return nil, err
 	}
@@ -75,7 +75,7 @@ func (c cluster) ask(ctx context.Context, s *rendezvous.Store, file string) ([]p
 		if err := json.Unmarshal(text, &other); err != nil {
 			return nil, err
 		}
-		other.off = max(0, asked.Sub(other.Time), -time.Since(other.Time))
+		other.clockSkew = max(0, queryTime.Sub(other.Time), -time.Since(other.Time))
 		peers = append(peers, other)
 	}
 	return peers, nil
@@ -83,15 +83,15 @@ func (c cluster) ask(ctx context.Context, s *rendezvous.Store, file string) ([]p
 
 // answerQuery waits for rank 0's query, and replies with this rank's host name, its current time, and whether it can
 // see rank 0's test file.
-func (c cluster) answer(ctx context.Context, s *rendezvous.Store) error {
+func (c cluster) answerQuery(ctx context.Context, s *rendezvous.Store) error {
 	file, err := s.Get(ctx, "file")
 	if err != nil {
 		return err
 	}
-	own := peer{Host: c.host, Time: time.Now()}
+	reply := peer{Host: c.host, Time: time.Now()}
 	_, err = os.Stat(filepath.Join(c.dir, string(file)))
-	own.Sees = err == nil
-	text, err := json.Marshal(own)
+	reply.Sees = err == nil
+	text, err := json.Marshal(reply)
 	if err != nil {
 		return err
 	}
@@ -110,18 +110,18 @@ func compareRanks(peers []peer, addr, dir string, writeErr error) []check {
 	}
 	connected := check{"ranks", "connected", ok, fmt.Sprintf("all %d, on %s; rank 0 listens on %s", len(peers), strings.Join(hosts, ", "), addr), ""}
 	clocks := check{"ranks", "clocks", ok, "no difference of a second or more was found", ""}
-	off := slices.IndexFunc(peers, func(p peer) bool { return p.off >= time.Second })
-	if off > 0 {
-		clocks = check{"ranks", "clocks", note, fmt.Sprintf("the clocks of rank %d (%s) and rank 0 differ by %v", off, peers[off].Host, peers[off].off.Round(time.Second)),
+	skewedRank := slices.IndexFunc(peers, func(p peer) bool { return p.clockSkew >= time.Second })
+	if skewedRank > 0 {
+		clocks = check{"ranks", "clocks", note, fmt.Sprintf("the clocks of rank %d (%s) and rank 0 differ by %v", skewedRank, peers[skewedRank].Host, peers[skewedRank].clockSkew.Round(time.Second)),
 			"object storage rejects requests if the clock is off by several minutes; install chrony on each machine"}
 	}
 	files := check{"ranks", "files", ok, "all ranks can see files that rank 0 writes to " + dir, ""}
-	const share = "resuming requires that all ranks can read the checkpoints; store them on a shared file system"
-	blind := slices.IndexFunc(peers, func(p peer) bool { return !p.Sees })
+	const sharingAdvice = "resuming requires that all ranks can read the checkpoints; store them on a shared file system"
+	isolatedRank := slices.IndexFunc(peers, func(p peer) bool { return !p.Sees })
 	if writeErr != nil {
-		files = check{"ranks", "files", note, fmt.Sprintf("rank 0 cannot write to its working directory: %v", writeErr), share}
-	} else if blind > 0 {
-		files = check{"ranks", "files", note, fmt.Sprintf("rank %d (%s) cannot see files that rank 0 writes to %s", blind, peers[blind].Host, dir), share}
+		files = check{"ranks", "files", note, fmt.Sprintf("rank 0 cannot write to its working directory: %v", writeErr), sharingAdvice}
+	} else if isolatedRank > 0 {
+		files = check{"ranks", "files", note, fmt.Sprintf("rank %d (%s) cannot see files that rank 0 writes to %s", isolatedRank, peers[isolatedRank].Host, dir), sharingAdvice}
 	}
 	return []check{connected, clocks, files}
 }

@@ -27,11 +27,11 @@ const (
 	failed  = "failed"
 )
 
-// adder adds a check to the report.
-type adder func(section, name, status, found, fix string)
+// addCheckFunc adds a check to the report.
+type addCheckFunc func(section, name, status, found, fix string)
 
 // printReport writes the checks to w, either as text grouped by section or as one JSON object per line.
-func report(w io.Writer, checks []check, asJSON bool) error {
+func printReport(w io.Writer, checks []check, asJSON bool) error {
 	section := ""
 	for _, c := range checks {
 		if asJSON {

@@ -10,12 +10,12 @@ import (
 // allowedSamples is the set of samples that a Python sampler may yield in the current epoch. Only these samples may
 // replace a bad one. Computing the set may require running the sampler to the end, so Python sends it only on
 // request.
-type allowed struct {
+type allowedSamples struct {
 	bits     skipping.Bits
 	complete chan struct{} // closed once the whole set has been received
 }
 
-func (a *allowed) isComplete() bool {
+func (a *allowedSamples) isComplete() bool {
 	select {
 	case <-a.complete:
 		return true
@@ -25,11 +25,11 @@ func (a *allowed) isComplete() bool {
 }
 
 // add appends the 64-bit words of one allowedMessage to the bit set. If last is true, it marks the set as complete.
-func (a *allowed) add(words []int64, last bool) {
+func (a *allowedSamples) add(words []int64, last bool) {
 	if a.isComplete() {
 		return
 	}
-	a.bits = encode(a.bits, words...)
+	a.bits = appendInt64s(a.bits, words...)
 	if last {
 		close(a.complete)
 	}
@@ -37,10 +37,10 @@ func (a *allowed) add(words []int64, last bool) {
 
 // withLazyAllowedSamples returns a context that lets the pipeline look up which samples may replace a bad one, for an
 // iteration driven by a Python sampler. The set is requested from Python when it is first needed.
-func (s *server) askingForAllowed(ctx context.Context, it *iteration) context.Context {
+func (s *server) withLazyAllowedSamples(ctx context.Context, it *iteration) context.Context {
 	ask := func(ctx context.Context, index int) (skipping.Bits, error) {
 		if !it.allowed.isComplete() {
-			if err := s.socket.send(encode(nil, askMessage, it.id, int64(index))); err != nil {
+			if err := s.socket.send(appendInt64s(nil, askMessage, it.id, int64(index))); err != nil {
 				return nil, err
 			}
 		}
@@ -55,14 +55,14 @@ func (s *server) askingForAllowed(ctx context.Context, it *iteration) context.Co
 }
 
 // withAllowedSamples returns a context in which bad samples may be replaced only by the samples in bits.
-func withAllowed(ctx context.Context, bits skipping.Bits) context.Context {
+func withAllowedSamples(ctx context.Context, bits skipping.Bits) context.Context {
 	known := func(context.Context, int) (skipping.Bits, error) { return bits, nil }
 	return skipping.WithSampler(ctx, &skipping.Sampler{Allowed: known})
 }
 
 // findReplacement handles Call.Replacement. It returns, as JSON, the candidate at index r.Try among the replacements
 // for the bad sample r.Sample, or null if there are no more candidates.
-func (s *server) replacement(ctx context.Context, r Replacement) ([]byte, error) {
+func (s *server) findReplacement(ctx context.Context, r Replacement) ([]byte, error) {
 	others, err := s.pipeline.Replacements(ctx, r.Epoch, r.Sample)
 	if err != nil {
 		return nil, err

@@ -16,16 +16,16 @@ type arena struct {
 	// Share must not retain the descriptor. Buffers are numbered from 0, in the order in which they are shared.
 	Share func(fd, size, count int) error
 	// ExtraBytes is added to the capacity of each slab, for the metadata that server.read appends to a batch.
-	Extra int
+	ExtraBytes int
 	// MaxSpare is the number of free buffers of each size that stay resident in memory.
-	Spare int
+	MaxSpare int
 	// TempFile is the name used for the backing files where memfd_create is unavailable.
-	Temporary *temporaryName
+	TempFile *tempFileName
 
 	// growMu serializes calls to grow. It is separate from mu because Put must never wait for Share. That could
 	// deadlock: Share may block until Python reads the socket, while Python is blocked sending messages that free
 	// buffers.
-	growing sync.Mutex
+	growMu sync.Mutex
 
 	mu      sync.Mutex
 	buffers map[*byte]*buffer  // all buffers, keyed by start address
@@ -34,15 +34,15 @@ type arena struct {
 
 // tempFileName is the path at which shared memory files are created, and then immediately unlinked, on systems
 // without memfd_create.
-type temporaryName struct {
+type tempFileName struct {
 	path  string     // from Request.Temporary; if empty, each file gets a random name
 	inUse sync.Mutex // held until the file is unlinked, so that the process cannot exit and leave it behind
 }
 
 type buffer struct {
-	memory []byte
-	number int
-	empty  bool // true if no physical pages are allocated
+	memory        []byte
+	number        int
+	isUnpopulated bool // true if no physical pages are allocated
 
 	// The following fields are used only if the memory is backed by a file on disk.
 	file     *os.File
@@ -52,8 +52,8 @@ type buffer struct {
 
 // sizeClass tracks the arena's buffers of one size.
 type sizeClass struct {
-	buffers int
-	free    []*buffer // stack of free buffers, with the most recently used on top
+	numBuffers int
+	free       []*buffer // stack of free buffers, with the most recently used on top
 }
 
 // maxFileSize is the maximum size of a shared memory file, unless a single buffer is larger. Only pages that are
@@ -62,10 +62,10 @@ const maxFileSize = 1 << 30
 
 // Get returns a slab of n bytes.
 func (a *arena) Get(n int) ([]byte, error) {
-	size := 1 << bits.Len(uint(max(n+a.Extra, os.Getpagesize())-1))
+	size := 1 << bits.Len(uint(max(n+a.ExtraBytes, os.Getpagesize())-1))
 	for {
-		if b := a.take(size); b != nil {
-			if err := b.reserve(n + a.Extra); err != nil {
+		if b := a.popFree(size); b != nil {
+			if err := b.reserve(n + a.ExtraBytes); err != nil {
 				a.Put(b.memory)
 				return nil, err
 			}
@@ -91,7 +91,7 @@ func (b *buffer) reserve(n int) error {
 }
 
 // popFree removes a buffer of the given size from the free list and returns it. It returns nil if none is free.
-func (a *arena) take(size int) *buffer {
+func (a *arena) popFree(size int) *buffer {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	c := a.classes[size]
@@ -105,7 +105,7 @@ func (a *arena) take(size int) *buffer {
 	last := len(c.free) - 1
 	b := c.free[last]
 	c.free = c.free[:last]
-	b.empty = false
+	b.isUnpopulated = false
 	return b
 }
 
@@ -117,8 +117,8 @@ func (a *arena) Put(slab []byte) {
 	c := a.classes[len(b.memory)]
 	c.free = append(c.free, b)
 	// Release the pages of surplus buffers, so that memory usage drops after Python frees many batches.
-	if i := len(c.free) - 1 - a.Spare; i >= 0 && !c.free[i].empty {
-		c.free[i].empty = discard(c.free[i].memory)
+	if i := len(c.free) - 1 - a.MaxSpare; i >= 0 && !c.free[i].isUnpopulated {
+		c.free[i].isUnpopulated = releasePages(c.free[i].memory)
 	}
 }
 
@@ -135,27 +135,27 @@ func (a *arena) Number(slab []byte) int {
 // grow allocates more buffers of the given size, unless one has been freed in the meantime. It doubles the buffer
 // count, within maxFileSize, so that even a million buffers need only a few files.
 func (a *arena) grow(size int) error {
-	a.growing.Lock()
-	defer a.growing.Unlock()
+	a.growMu.Lock()
+	defer a.growMu.Unlock()
 	a.mu.Lock()
 	c := a.classes[size]
 	free := len(c.free)
-	count := max(1, min(max(16, c.buffers), maxFileSize/size))
+	count := max(1, min(max(16, c.numBuffers), maxFileSize/size))
 	a.mu.Unlock()
 	if free > 0 {
 		return nil
 	}
-	memory, file, err := sharedMemory(a.Temporary, size*count, func(fd int) error { return a.Share(fd, size, count) })
+	memory, file, err := allocSharedMemory(a.TempFile, size*count, func(fd int) error { return a.Share(fd, size, count) })
 	if err != nil {
 		return fmt.Errorf("failed to allocate %d bytes of shared memory: %w", size*count, err)
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for i := range count {
-		b := &buffer{memory: memory[i*size : (i+1)*size : (i+1)*size], number: len(a.buffers), empty: true, file: file, offset: i * size}
+		b := &buffer{memory: memory[i*size : (i+1)*size : (i+1)*size], number: len(a.buffers), isUnpopulated: true, file: file, offset: i * size}
 		a.buffers[&b.memory[0]] = b
 		c.free = append(c.free, b)
 	}
-	c.buffers += count
+	c.numBuffers += count
 	return nil
 }

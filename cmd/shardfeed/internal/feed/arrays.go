@@ -13,7 +13,7 @@ import (
 // largeArrayLen is the length at which an array dominates the heap. By default, Go lets the heap grow to twice its
 // live size, so the process lowers its GC target when it receives an array this long. The extra collections are
 // cheap, because the arrays contain no pointers.
-const largeArray = 2 << 20
+const largeArrayLen = 2 << 20
 
 // Array is a potentially large numeric argument, such as the row indices of a selection. Encoding it as JSON would
 // take several times the memory of its values, so the Request contains only its ID (Number) and length. Go requests
@@ -25,7 +25,7 @@ type Array[T int | float64] struct {
 }
 
 // receiveArrays fetches from Python the values of every Array in r and in its nested requests.
-func (r *Request) receiveArrays(c caller) error {
+func (r *Request) receiveArrays(c callConn) error {
 	op := r.Operation
 	if op == nil {
 		return nil
@@ -41,11 +41,11 @@ func (r *Request) receiveArrays(c caller) error {
 	return op.Floats.receive(c, math.Float64frombits)
 }
 
-func (a *Array[T]) receive(c caller, fromBits func(uint64) T) error {
+func (a *Array[T]) receive(c callConn, fromBits func(uint64) T) error {
 	if a == nil {
 		return nil
 	}
-	if a.Len >= largeArray {
+	if a.Len >= largeArrayLen {
 		debug.SetGCPercent(25)
 	}
 	a.values = make([]T, a.Len)
@@ -64,7 +64,7 @@ func (a *Array[T]) receive(c caller, fromBits func(uint64) T) error {
 
 // takeValues returns the array's values and drops its reference to them, so that they can be garbage collected after
 // use. It returns nil if a is nil.
-func (a *Array[T]) take() []T {
+func (a *Array[T]) takeValues() []T {
 	if a == nil {
 		return nil
 	}

@@ -16,76 +16,76 @@ var errUnknownCall = errors.New("feed: received an unknown request from Python; 
 	"check that the Python package and the shardfeed command are the same version")
 
 // callConn is the Go end of a call socket, on which Python sends JSON requests and waits for the responses.
-type caller struct {
-	socket *net.UnixConn
-	calls  *json.Decoder
-	source *heldSource // during shardfeed.write, the source rows most recently sent on this socket
+type callConn struct {
+	socket  *net.UnixConn
+	decoder *json.Decoder
+	source  *heldSource // during shardfeed.write, the source rows most recently sent on this socket
 }
 
 // acceptCallConn opens the socket whose file descriptor was attached to the last message from Python, and sends an
 // acknowledgment on it.
-func newCaller(from *messageSocket) (c caller, err error) {
-	fd, err := from.descriptor()
+func acceptCallConn(messages *messageSocket) (c callConn, err error) {
+	fd, err := messages.takeDescriptor()
 	if err != nil {
 		return c, err
 	}
-	if c.socket, err = unixConn(fd); err != nil {
+	if c.socket, err = newUnixConn(fd); err != nil {
 		return c, err
 	}
-	c.calls = json.NewDecoder(c.socket)
-	c.calls.DisallowUnknownFields()
+	c.decoder = json.NewDecoder(c.socket)
+	c.decoder.DisallowUnknownFields()
 	c.source = new(heldSource)
 	c.send(arrivedAnswer)
 	return c, nil
 }
 
 // respond sends result to Python, or sends err as a Failure if it is not nil.
-func (s *server) answer(c caller, result []byte, err error) {
+func (s *server) respond(c callConn, result []byte, err error) {
 	if err != nil {
-		c.fail(s.request.failure(err))
+		c.sendFailure(s.request.toFailure(err))
 	} else {
 		c.send(resultAnswer, result)
 	}
 }
 
-func (c caller) fail(f Failure) {
+func (c callConn) sendFailure(f Failure) {
 	text, _ := json.Marshal(f)
 	c.send(failureAnswer, text)
 }
 
-func (c caller) warn(w warning) { c.send(w.answerKind(), []byte(w.text)) }
+func (c callConn) sendWarning(w warning) { c.send(w.answerKind(), []byte(w.text)) }
 
 // send writes one response of the given kind to the socket. Its body is the concatenation of parts.
-func (c caller) send(kind int64, parts ...[]byte) {
+func (c callConn) send(kind int64, parts ...[]byte) {
 	size := 0
 	for _, part := range parts {
 		size += len(part)
 	}
-	message := append(net.Buffers{encode(nil, kind, int64(size))}, parts...)
+	message := append(net.Buffers{appendInt64s(nil, kind, int64(size))}, parts...)
 	_, _ = message.WriteTo(c.socket) // if Python has exited, the next read fails
 }
 
 // serveCalls decodes JSON requests from c and calls handle for each, until Python closes the socket or ctx is
 // canceled.
-func answerCalls[C any](ctx context.Context, c caller, answer func(C)) {
+func serveCalls[C any](ctx context.Context, c callConn, handle func(C)) {
 	defer c.socket.Close()
 	defer context.AfterFunc(ctx, func() { c.socket.Close() })()
 	for {
 		var text json.RawMessage
-		if c.calls.Decode(&text) != nil {
+		if c.decoder.Decode(&text) != nil {
 			return
 		}
 		var call C
 		if err := json.Unmarshal(text, &call); err != nil {
-			c.fail(new(Request).failure(invalidRequest{err}))
+			c.sendFailure(new(Request).toFailure(invalidRequest{err}))
 			continue
 		}
-		answer(call)
+		handle(call)
 	}
 }
 
 // handleCall executes a call from Python and sends the response, preceded by any pending warnings for that caller.
-func (s *server) answerCall(ctx context.Context, c caller, call Call) {
+func (s *server) handleCall(ctx context.Context, c callConn, call Call) {
 	if call.Enlist != nil {
 		s.serveJobs(ctx, c, *call.Enlist)
 		return
@@ -96,20 +96,20 @@ func (s *server) answerCall(ctx context.Context, c caller, call Call) {
 	}
 	restore := func() {}
 	if call.Seek != nil || call.Describe { // the training loop is blocked on this call, so send warnings here
-		restore = s.warnings.redirect(c.warn)
+		restore = s.warnings.redirect(c.sendWarning)
 	}
-	result, isOfWrite, err := s.callOfWrite(ctx, c, call)
+	result, isOfWrite, err := s.dispatchWriteCall(ctx, c, call)
 	if !isOfWrite {
-		result, err = s.call(ctx, call)
+		result, err = s.dispatch(ctx, call)
 	}
 	restore()
 	switch {
 	case call.isFromWorker():
-		s.warnings.peek(c.warn)
+		s.warnings.peek(c.sendWarning)
 	case call.Bookmarks == nil: // state_dict must not fail if warnings are errors
-		s.warnings.flush(c.warn)
+		s.warnings.flush(c.sendWarning)
 	}
-	s.answer(c, result, err)
+	s.respond(c, result, err)
 }
 
 // isFromWorker reports whether c is one of the calls that Python worker processes make.
@@ -121,13 +121,13 @@ func (c *Call) isFromWorker() bool {
 }
 
 // dispatch performs the operation that c requests, and returns the encoded result.
-func (s *server) call(ctx context.Context, c Call) ([]byte, error) {
+func (s *server) dispatch(ctx context.Context, c Call) ([]byte, error) {
 	if len(c.Allowed) > 0 {
-		ctx = withAllowed(ctx, c.Allowed)
+		ctx = withAllowedSamples(ctx, c.Allowed)
 	}
 	switch {
 	case c.Waiting:
-		return json.Marshal(cmp.Or(truncated(s.jobs.Waiting()), s.stall.cause()))
+		return json.Marshal(cmp.Or(truncate(s.jobs.DescribePending()), s.stall.cause()))
 	case c.Warnings:
 		return json.Marshal(nil)
 	case c.Next && s.scan != nil:
@@ -143,9 +143,9 @@ func (s *server) call(ctx context.Context, c Call) ([]byte, error) {
 	case c.Origin != nil:
 		return json.Marshal(s.pipeline.Origin(*c.Origin))
 	case c.Origins != nil:
-		return s.origins(ctx, c.Origins)
+		return s.lookUpOrigins(ctx, c.Origins)
 	case c.Describe:
-		return s.describe(ctx)
+		return s.describeStreams(ctx)
 	case c.Bookmarks != nil:
 		return json.Marshal(s.pipeline.Cursor(batch.Step{Epoch: c.Bookmarks.Epoch, Index: c.Bookmarks.Index - 1}).Bookmarks)
 	case c.Resume != nil:
@@ -153,14 +153,14 @@ func (s *server) call(ctx context.Context, c Call) ([]byte, error) {
 	case c.ParseOrder != nil:
 		return json.Marshal(pipeline.ParseOrder(*c.ParseOrder))
 	case c.Resolve != nil:
-		b, err := s.resolve(ctx, *c.Resolve, nil)
+		b, err := s.resolveStep(ctx, *c.Resolve, nil)
 		if err != nil {
 			return nil, err
 		}
 		defer b.Release()
 		return json.Marshal(map[string][]int{"Samples": b.Samples, "Sources": b.Sources})
 	case c.Replacement != nil:
-		return s.replacement(ctx, *c.Replacement)
+		return s.findReplacement(ctx, *c.Replacement)
 	case c.Stamp:
 		stamp, err := s.pipeline.Stamp()
 		if err != nil {
@@ -180,19 +180,19 @@ func (s *server) call(ctx context.Context, c Call) ([]byte, error) {
 	case c.Rows != nil && s.rows != nil && s.table.Streams:
 		ctx, stop := s.jobs.Watch(ctx)
 		defer stop()
-		payload, err := s.payload(ctx, c)
-		return payload, s.readingError(ctx, err)
+		payload, err := s.readRows(ctx, c)
+		return payload, s.classifyReadError(ctx, err)
 	case c.Rows != nil && s.rows != nil:
-		return s.payload(ctx, c)
+		return s.readRows(ctx, c)
 	}
 	return nil, errUnknownCall
 }
 
 // readRows handles Call.Rows. It reads the requested rows and returns them encoded for Python.
-func (s *server) payload(ctx context.Context, c Call) ([]byte, error) {
+func (s *server) readRows(ctx context.Context, c Call) ([]byte, error) {
 	s.reads.add(*c.Rows)
 	if c.Photos {
-		return s.rows.RowsWithPhotos(ctx, *c.Rows)
+		return s.rows.RowsWithDeferredJPEGs(ctx, *c.Rows)
 	}
 	return s.rows.Rows(ctx, *c.Rows, c.Files...)
 }
@@ -218,7 +218,7 @@ func (s *server) stats() ([]byte, error) {
 		all = s.rows.Stats()
 	}
 	pace := s.loader.Pace()
-	transforms, computing := s.jobs.Time()
+	transforms, computing := s.jobs.TotalTime()
 	if transforms > all.Download+all.Decode {
 		pace.Computing = float64(computing) / float64(transforms)
 	}

@@ -33,16 +33,16 @@ func (r Request) hasSources() bool {
 
 // keptColumnsGCPercent is the GC target percentage used when Packing.Keep is set. The heap may then hold gigabytes of
 // pixels, which the garbage collector does not need to scan, so frequent collections are cheap.
-const keptGarbage = 25
+const keptColumnsGCPercent = 25
 
 // buildDataset recursively builds the dataset that r describes. packing holds the settings of the enclosing "pack"
 // operation, or is zero if there is none.
-func (s *server) dataset(r Request, packing pipeline.Packing) (d pipeline.Dataset, err error) {
+func (s *server) buildDataset(r Request, packing pipeline.Packing) (d pipeline.Dataset, err error) {
 	op := r.Operation
 	if op == nil {
 		cfg, err := r.config()
 		if r.Stream != nil {
-			return s.streamedData(r, cfg, packing), err
+			return s.buildStream(r, cfg, packing), err
 		}
 		return pipeline.Files(r.Path, cfg.Options), err
 	}
@@ -51,29 +51,29 @@ func (s *server) dataset(r Request, packing pipeline.Packing) (d pipeline.Datase
 		packing.Keep = pipeline.Keep(op.Keep...)
 	}
 	if len(op.Keep) > 0 && os.Getenv("GOGC") == "" {
-		debug.SetGCPercent(keptGarbage)
+		debug.SetGCPercent(keptColumnsGCPercent)
 	}
 	sets := make([]pipeline.Dataset, len(op.Of))
 	for i, part := range op.Of {
-		if d, err = s.dataset(part, packing); err != nil {
+		if d, err = s.buildDataset(part, packing); err != nil {
 			return d, err
 		}
 		sets[i] = d
 	}
-	integers, floats := op.Integers.take(), op.Floats.take()
+	integers, floats := op.Integers.takeValues(), op.Floats.takeValues()
 	switch {
 	case op.Name == "select":
 		return d.Select(integers), nil
 	case op.Name == "split" && len(floats) == 1:
-		return op.side(d.Split(floats[0], op.Seed, integers)), nil
+		return op.chooseSplit(d.Split(floats[0], op.Seed, integers)), nil
 	case op.Name == "split_shards" && len(floats) == 1:
-		return op.side(d.SplitShards(floats[0], op.Seed, integers)), nil
+		return op.chooseSplit(d.SplitShards(floats[0], op.Seed, integers)), nil
 	case op.Name == "weighted":
 		return d.Weighted(floats, op.Length), nil
 	case op.Name == "concat":
 		return pipeline.Concat(sets...), nil
 	case op.Name == "mix" && op.Names != nil && len(op.Names) == len(sets) && len(floats) == len(sets):
-		return pipeline.MixNamed(named(op.Names, sets, floats), op.Length), nil
+		return pipeline.MixNamed(namedSources(op.Names, sets, floats), op.Length), nil
 	case op.Name == "mix":
 		return pipeline.Mix(sets, floats, op.Length), nil
 	case op.Name == "pack":
@@ -85,7 +85,7 @@ func (s *server) dataset(r Request, packing pipeline.Packing) (d pipeline.Datase
 		"check that the Python package and the shardfeed command are the same version", op.Name)
 }
 
-func named(names []string, sets []pipeline.Dataset, weights []float64) (sources []pipeline.Source) {
+func namedSources(names []string, sets []pipeline.Dataset, weights []float64) (sources []pipeline.Source) {
 	for i, name := range names {
 		sources = append(sources, pipeline.Source{Name: name, Data: sets[i], Weight: weights[i]})
 	}
@@ -93,9 +93,9 @@ func named(names []string, sets []pipeline.Dataset, weights []float64) (sources 
 }
 
 // chooseSplit selects one of the two datasets produced by a split: rest if op.Rest is set, and first otherwise.
-func (op *Operation) side(some, rest pipeline.Dataset) pipeline.Dataset {
+func (op *Operation) chooseSplit(first, rest pipeline.Dataset) pipeline.Dataset {
 	if op.Rest {
 		return rest
 	}
-	return some
+	return first
 }

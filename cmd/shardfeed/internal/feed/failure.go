@@ -20,7 +20,7 @@ type invalidRequest struct{ error }
 
 // classifyOpenError wraps an error from opening a dataset in invalidRequest, so that Python raises ValueError. Errors
 // about missing or unreadable files are returned unchanged.
-func openingError(err error) error {
+func classifyOpenError(err error) error {
 	if kind := fault.KindOf(err); kind == fault.Missing || kind == fault.Unreadable {
 		return err
 	}
@@ -28,31 +28,31 @@ func openingError(err error) error {
 }
 
 // toFailure converts err to a Failure, which tells Python the type and message of the exception to raise.
-func (r *Request) failure(err error) Failure {
+func (r *Request) toFailure(err error) Failure {
 	if raised, ok := errors.AsType[*jobs.Exception](err); ok {
-		return Failure{Error: truncated(r.inPython(raised.Where)), Kind: "transform", Exception: raised.Pickle}
+		return Failure{Error: truncate(r.translateOptionNames(raised.Location)), Kind: "transform", Exception: raised.Pickle}
 	}
-	if ended, ok := errors.AsType[*jobs.EndedError](err); ok {
-		return Failure{Error: truncated(ended.Doing), Kind: "worker"}
+	if ended, ok := errors.AsType[*jobs.WorkerExitError](err); ok {
+		return Failure{Error: truncate(ended.Job), Kind: "worker"}
 	}
-	f := Failure{Error: truncated(r.inPython(redact.Text(err.Error()))), Kind: "data"}
+	f := Failure{Error: truncate(r.translateOptionNames(redact.Text(err.Error()))), Kind: "data"}
 	if _, ok := errors.AsType[invalidRequest](err); ok {
 		f.Kind = "value"
 	} else if fault.KindOf(err) == fault.Missing {
 		f.Kind = "missing"
 	}
 	_, bad := errors.AsType[*batch.SampleError](err)
-	f.OfRow = f.Kind != "data" || bad && !fault.IsPassing(err)
+	f.OfRow = f.Kind != "data" || bad && !fault.IsTransient(err)
 	return f
 }
 
 // truncate shortens text to at most 2 KiB of valid UTF-8, so that it fits in a 16 KiB message even after JSON
 // escaping.
-func truncated(text string) string { return strings.ToValidUTF8(text[:min(len(text), 2<<10)], "") }
+func truncate(text string) string { return strings.ToValidUTF8(text[:min(len(text), 2<<10)], "") }
 
 // translateOptionNames replaces the Go option names in message, such as Options.TokenType, with their Python
 // equivalents.
-func (r *Request) inPython(message string) string {
+func (r *Request) translateOptionNames(message string) string {
 	return fault.Respell(message, r.paths(), pythonName)
 }
 
@@ -69,7 +69,7 @@ func (r *Request) paths() []string {
 
 // optionStructs maps the struct names that appear in error messages to the types whose fields Python sets. "Options"
 // maps to Config, which embeds it.
-var owners = map[string]reflect.Type{
+var optionStructs = map[string]reflect.Type{
 	"Options":   reflect.TypeFor[pipeline.Config](),
 	"Config":    reflect.TypeFor[pipeline.Config](),
 	"Images":    reflect.TypeFor[pipeline.Images](),
@@ -78,7 +78,7 @@ var owners = map[string]reflect.Type{
 }
 
 // pythonNameOverrides lists the options whose Python name is not simply the Go name in snake case.
-var otherNames = map[string]string{
+var pythonNameOverrides = map[string]string{
 	"workers":             "num_workers",
 	"prefetch":            "prefetch_factor",
 	"fill_text":           "fill",
@@ -96,16 +96,16 @@ var otherNames = map[string]string{
 
 // pythonName returns the name of the Python argument that corresponds to the Go option structName.field, or "" if
 // there is no such option.
-func pythonName(owner, field string) string {
-	if owners[owner] == nil {
+func pythonName(structName, field string) string {
+	if optionStructs[structName] == nil {
 		return ""
 	}
-	if _, ok := owners[owner].FieldByName(field); !ok {
+	if _, ok := optionStructs[structName].FieldByName(field); !ok {
 		return ""
 	}
 	name := fault.Words(field, "_")
-	if owner == "Images" {
+	if structName == "Images" {
 		name = "image_" + name
 	}
-	return cmp.Or(otherNames[name], name)
+	return cmp.Or(pythonNameOverrides[name], name)
 }

@@ -33,7 +33,7 @@ type ImageCall struct {
 	// Deferred computes the pixels of deferred images.
 	Deferred *DeferredImages `json:"Compute"`
 	// Photos decodes JPEG files whose decoding package rows has deferred.
-	Photos []Photo
+	Photos []DeferredJPEG
 }
 
 // Share specifies how many processes share the CPU cores, which determines GOMAXPROCS. Python starts the image
@@ -59,12 +59,12 @@ type ByteRange struct{ Memory, Offset, Size int }
 
 // imageServer holds the state of ServeImages.
 type imageServer struct {
-	socket    *messageSocket
-	memories  map[int][]byte             // mapped shared memory regions, keyed by the ID that Python assigned
-	files     sync.Pool                  // *bytes.Buffer values for reading image files
-	parsedOps map[string]rawimage.Recipe // cached results of parseTransform
-	replayer  images.Replayer
-	requests  *inflight.Limiter
+	socket      *messageSocket
+	regions     map[int][]byte             // mapped shared memory regions, keyed by the ID that Python assigned
+	fileBuffers sync.Pool                  // *bytes.Buffer values for reading image files
+	parsedOps   map[string]rawimage.Recipe // cached results of parseTransform
+	replayer    images.Replayer
+	ioLimiter   *inflight.Limiter
 }
 
 // ServeImages decodes and augments images for one Python process, until Python closes the call socket or exits. It
@@ -78,23 +78,23 @@ func ServeImages(socket, parent int) error {
 		return err
 	}
 	defer messages.conn.Close()
-	go exitWith(parent)
+	go exitWithParent(parent)
 	if _, err := messages.receive(); errors.Is(err, io.EOF) {
 		return nil
 	} else if err != nil {
 		return err
 	}
-	c, err := newCaller(messages)
+	c, err := acceptCallConn(messages)
 	if err != nil {
 		return err
 	}
-	s := &imageServer{socket: messages, memories: map[int][]byte{}, requests: inflight.Of(context.Background())}
-	s.files.New = func() any { return new(bytes.Buffer) }
-	answerCalls(context.Background(), c, func(call ImageCall) {
-		if result, err := s.call(call); err != nil {
-			c.fail(Failure{Error: truncated(err.Error()), Kind: "value"})
+	s := &imageServer{socket: messages, regions: map[int][]byte{}, ioLimiter: inflight.FromContext(context.Background())}
+	s.fileBuffers.New = func() any { return new(bytes.Buffer) }
+	serveCalls(context.Background(), c, func(call ImageCall) {
+		if result, err := s.dispatch(call); err != nil {
+			c.sendFailure(Failure{Error: truncate(err.Error()), Kind: "value"})
 		} else {
-			c.send(resultAnswer, append(result, encode(nil, int64(pace.CPUTime())))...)
+			c.send(resultAnswer, append(result, appendInt64s(nil, int64(pace.CPUTime())))...)
 		}
 	})
 	return nil
@@ -102,15 +102,15 @@ func ServeImages(socket, parent int) error {
 
 // dispatch performs the operation that c requests. It returns the response body as a list of buffers to be
 // concatenated.
-func (s *imageServer) call(c ImageCall) ([][]byte, error) {
+func (s *imageServer) dispatch(c ImageCall) ([][]byte, error) {
 	switch {
 	case c.Share != nil:
 		requests, err := inflight.New(c.Share.Readers)
 		if err != nil {
 			return nil, err
 		}
-		s.requests = requests
-		return nil, c.Share.take()
+		s.ioLimiter = requests
+		return nil, c.Share.setGOMAXPROCS()
 	case c.Plan != nil:
 		count, why := c.Plan.Supported()
 		plan := Plan{Count: count, Shape: (*c.Plan)[:count].Shape()}
@@ -120,7 +120,7 @@ func (s *imageServer) call(c ImageCall) ([][]byte, error) {
 		text, err := json.Marshal(plan)
 		return [][]byte{text}, err
 	case c.Photos != nil:
-		return s.decodePhotos(c.Photos)
+		return s.decodeJPEGs(c.Photos)
 	case c.Files != nil:
 		return s.runFiles(c.Files)
 	case c.Raw != nil:
@@ -141,7 +141,7 @@ func recoverInto(err *error) {
 
 // setGOMAXPROCS undoes the GOMAXPROCS=1 setting that the process was started with, and then limits the process to its
 // share of the available cores.
-func (s Share) take() error {
+func (s Share) setGOMAXPROCS() error {
 	if err := os.Setenv("GOMAXPROCS", s.Chosen); err != nil {
 		return err
 	}
@@ -150,23 +150,23 @@ func (s Share) take() error {
 	} else {
 		runtime.SetDefaultGOMAXPROCS()
 	}
-	runtime.GOMAXPROCS(s.cores(runtime.NumCPU()))
+	runtime.GOMAXPROCS(s.coresPerProcess(runtime.NumCPU()))
 	return nil
 }
 
 // coresPerProcess returns the number of cores that one image process may use: the rank's cores divided by s.Readers,
 // rounded up. cpus is the number of CPUs that the process may run on.
-func (s Share) cores(cpus int) int {
+func (s Share) coresPerProcess(cpus int) int {
 	return 1 + (cores.Share(s.LocalRanks, s.RanksOnCores, cpus)-1)/max(1, s.Readers)
 }
 
 // resolveRange returns the slice of shared memory that b refers to. If the region is not mapped yet, it first
 // receives the file descriptor, which Python always sends before a call that uses the region.
-func (s *imageServer) bytesOf(b ByteRange) ([]byte, error) {
+func (s *imageServer) resolveRange(b ByteRange) ([]byte, error) {
 	if b.Size == 0 {
 		return nil, nil
 	}
-	for s.memories[b.Memory] == nil {
+	for s.regions[b.Memory] == nil {
 		m, err := s.socket.receive()
 		if err != nil && !errors.Is(err, io.EOF) {
 			return nil, err
@@ -174,15 +174,15 @@ func (s *imageServer) bytesOf(b ByteRange) ([]byte, error) {
 		if len(m) != 2 || m[0] != shareMessage {
 			return nil, fmt.Errorf("feed: internal error: Python did not send shared memory region %d", b.Memory)
 		}
-		fd, err := s.socket.descriptor()
+		fd, err := s.socket.takeDescriptor()
 		if err != nil {
 			return nil, err
 		}
-		if s.memories[int(m[1])], err = mapShared(fd); err != nil {
+		if s.regions[int(m[1])], err = mapShared(fd); err != nil {
 			return nil, fmt.Errorf("feed: failed to map shared memory received from Python: %w", err)
 		}
 	}
-	memory := s.memories[b.Memory]
+	memory := s.regions[b.Memory]
 	if b.Offset < 0 || b.Size < 0 || b.Size > len(memory)-b.Offset {
 		return nil, fmt.Errorf("feed: internal error: %d bytes at offset %d are "+
 			"out of bounds for shared memory region %d (%d bytes)", b.Size, b.Offset, b.Memory, len(memory))

@@ -37,7 +37,7 @@ type DeferredResult struct {
 }
 
 // RejectedResult identifies an output image that Go could not compute, so Python must compute it instead.
-type Refused struct {
+type RejectedResult struct {
 	Input  int `json:"Source"` // index into DeferredImages.Inputs
 	Result int // index into that input's Results
 	Error  string
@@ -49,16 +49,16 @@ func (s *imageServer) runDeferred(d *DeferredImages) ([][]byte, error) {
 	inputs := make([]deferred.Input, len(d.Inputs))
 	for i := range inputs {
 		var err error
-		if inputs[i], err = s.deferredInput(&d.Inputs[i]); err != nil {
+		if inputs[i], err = s.resolveDeferredInput(&d.Inputs[i]); err != nil {
 			return nil, fmt.Errorf("cannot process image %d received from Python: %w", i, err)
 		}
 	}
 	s.replayer.Replay(inputs, d.WidthFirst)
-	refused := []Refused{}
+	refused := []RejectedResult{}
 	for i, input := range inputs {
 		for j, result := range input.Results {
 			if result.Refusal != nil {
-				refused = append(refused, Refused{i, j, truncated(result.Refusal.Error())})
+				refused = append(refused, RejectedResult{i, j, truncate(result.Refusal.Error())})
 			}
 		}
 	}
@@ -68,9 +68,9 @@ func (s *imageServer) runDeferred(d *DeferredImages) ([][]byte, error) {
 
 // resolveDeferredInput validates d and converts it to a deferred.Input, resolving its byte ranges to slices of shared
 // memory.
-func (s *imageServer) deferredInput(d *DeferredInput) (input deferred.Input, err error) {
+func (s *imageServer) resolveDeferredInput(d *DeferredInput) (input deferred.Input, err error) {
 	input = deferred.Input{Depth: d.Depth, Width: d.Width, Height: d.Height}
-	if input.Data, err = s.bytesOf(d.Data); err != nil {
+	if input.Data, err = s.resolveRange(d.Data); err != nil {
 		return input, err
 	}
 	switch size := len(input.Data); {
@@ -84,7 +84,7 @@ func (s *imageServer) deferredInput(d *DeferredInput) (input deferred.Input, err
 	}
 	input.Results = make([]deferred.Result, len(d.Results))
 	for j := range d.Results {
-		if input.Results[j], err = s.deferredResult(&d.Results[j]); err != nil {
+		if input.Results[j], err = s.resolveDeferredResult(&d.Results[j]); err != nil {
 			return input, fmt.Errorf("result %d: %w", j, err)
 		}
 	}
@@ -93,12 +93,12 @@ func (s *imageServer) deferredInput(d *DeferredInput) (input deferred.Input, err
 
 // resolveDeferredResult validates d and converts it to a deferred.Result, resolving its byte ranges to slices of
 // shared memory.
-func (s *imageServer) deferredResult(d *DeferredResult) (r deferred.Result, err error) {
+func (s *imageServer) resolveDeferredResult(d *DeferredResult) (r deferred.Result, err error) {
 	r = deferred.Result{Operations: d.Operations, Channels: d.Channels, Form: d.Form, Origin: d.Origin, Axes: d.Axes}
-	if r.Table, err = s.bytesOf(d.Table); err != nil {
+	if r.Table, err = s.resolveRange(d.Table); err != nil {
 		return r, err
 	}
-	if r.Output, err = s.bytesOf(d.Output); err != nil {
+	if r.Output, err = s.resolveRange(d.Output); err != nil {
 		return r, err
 	}
 	switch {
@@ -113,8 +113,8 @@ func (s *imageServer) deferredResult(d *DeferredResult) (r deferred.Result, err 
 		return r, fmt.Errorf("internal error: invalid pixel lookup table size of %d bytes for %d channels", len(r.Table), r.Channels)
 	}
 	if b := d.Output; d.Fresh && b.Size > 0 {
-		pages := s.memories[b.Memory][b.Offset-b.Offset%os.Getpagesize() : b.Offset+b.Size]
-		r.Prepare = func() { populate(pages) }
+		pages := s.regions[b.Memory][b.Offset-b.Offset%os.Getpagesize() : b.Offset+b.Size]
+		r.Prepare = func() { prefault(pages) }
 	}
 	return r, nil
 }

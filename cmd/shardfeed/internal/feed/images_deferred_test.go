@@ -33,7 +33,7 @@ func TestComputeWritesResultsAndListsRefusals(t *testing.T) {
 		t.Errorf("the output is %v, want %v", c.output[:len(want)], want)
 	}
 	d.Inputs[0].Results[1].Operations = []deferred.Operation{{Op: "emboss"}}
-	var refused []Refused
+	var refused []RejectedResult
 	_, answer := c.call(ImageCall{Deferred: d})
 	if err := json.Unmarshal(answer, &refused); err != nil || len(refused) != 1 || refused[0].Result != 1 || refused[0].Error == "" {
 		t.Errorf("the answer is %s", answer)

@@ -41,36 +41,36 @@ type fileJob struct {
 	seed      uint64
 	input     []byte
 	isPath    bool
-	row       []byte // destination in the shared output array, or nil
+	outputRow []byte // destination in the shared output array, or nil
 	pages     []byte // memory to prefault before writing outputRow, or nil
 
-	result   augment.Result
-	attached []byte
+	result     augment.Result
+	attachment []byte
 }
 
 // runFiles decodes and transforms the requested image files in parallel, and returns the response in the format
 // described at FileImages.
-func (s *imageServer) runFiles(all *FileImages) ([][]byte, error) {
-	jobs, err := s.fileJobs(all)
+func (s *imageServer) runFiles(req *FileImages) ([][]byte, error) {
+	jobs, err := s.newFileJobs(req)
 	if err != nil {
 		return nil, err
 	}
-	cores := make(chan struct{}, runtime.GOMAXPROCS(0))
-	_ = s.requests.For(context.Background(), len(jobs), cap(cores), func(ctx context.Context, i int) error {
-		if err := s.runFile(ctx, &jobs[i], all.Shape, cores); err != nil {
+	cpuSlots := make(chan struct{}, runtime.GOMAXPROCS(0))
+	_ = s.ioLimiter.For(context.Background(), len(jobs), cap(cpuSlots), func(ctx context.Context, i int) error {
+		if err := s.runFile(ctx, &jobs[i], req.Shape, cpuSlots); err != nil {
 			jobs[i].result = augment.Result{Drawn: -1}
-			jobs[i].attached = []byte(truncated(err.Error()))
+			jobs[i].attachment = []byte(truncate(err.Error()))
 		}
 		return nil
 	})
 	var numbers []byte
 	for _, j := range jobs {
 		r := j.result
-		numbers = encode(numbers, int64(r.Channels), int64(r.Height), int64(r.Width), int64(r.Drawn), int64(len(j.attached)))
+		numbers = appendInt64s(numbers, int64(r.Channels), int64(r.Height), int64(r.Width), int64(r.Drawn), int64(len(j.attachment)))
 	}
 	parts := appendPadded(nil, numbers)
 	for _, j := range jobs {
-		parts = appendPadded(parts, j.attached)
+		parts = appendPadded(parts, j.attachment)
 	}
 	return parts, nil
 }
@@ -84,31 +84,31 @@ func appendPadded(parts [][]byte, part []byte) [][]byte {
 
 // newFileJobs validates req and returns one job per image, with its input and output resolved to slices of shared
 // memory.
-func (s *imageServer) fileJobs(all *FileImages) ([]fileJob, error) {
-	n := len(all.Seeds)
-	lengths := []int{len(all.Transform), len(all.Sizes), len(all.Paths), len(all.Rows)}
+func (s *imageServer) newFileJobs(req *FileImages) ([]fileJob, error) {
+	n := len(req.Seeds)
+	lengths := []int{len(req.Transform), len(req.Sizes), len(req.Paths), len(req.Rows)}
 	if slices.ContainsFunc(lengths, func(length int) bool { return length != n }) {
 		return nil, errors.New("feed: internal error: invalid image request: Seeds, Transform, Sizes, Paths and Rows must have the same length")
 	}
-	input, err := s.bytesOf(all.Input)
+	input, err := s.resolveRange(req.Input)
 	if err != nil {
 		return nil, err
 	}
-	output, err := s.bytesOf(all.Output)
+	output, err := s.resolveRange(req.Output)
 	if err != nil {
 		return nil, err
 	}
 	jobs := make([]fileJob, n)
-	rowSize := all.Shape.Len()
+	rowSize := req.Shape.Len()
 	for i := range jobs {
-		transform, size, row := all.Transform[i], all.Sizes[i], all.Rows[i]
-		isValidTransform := 0 <= transform && transform < len(all.Transforms)
+		transform, size, row := req.Transform[i], req.Sizes[i], req.Rows[i]
+		isValidTransform := 0 <= transform && transform < len(req.Transforms)
 		isValidSize := 0 <= size && size <= len(input)
 		if !isValidTransform || !isValidSize {
 			return nil, fmt.Errorf("feed: internal error: the transform index (%d) or the file size (%d bytes) "+
 				"of image %d is out of range", transform, size, i)
 		}
-		jobs[i] = fileJob{transform: all.Transforms[transform], seed: all.Seeds[i], input: input[:size:size], isPath: all.Paths[i]}
+		jobs[i] = fileJob{transform: req.Transforms[transform], seed: req.Seeds[i], input: input[:size:size], isPath: req.Paths[i]}
 		input = input[size:]
 		if len(output) == 0 {
 			continue
@@ -117,8 +117,8 @@ func (s *imageServer) fileJobs(all *FileImages) ([]fileJob, error) {
 			return nil, fmt.Errorf("feed: internal error: cannot write image %d to row %d of the batch: "+
 				"the row is out of range for a buffer of %d bytes with %d bytes per row", i, row, len(output), rowSize)
 		}
-		jobs[i].row = output[row*rowSize:][:rowSize:rowSize]
-		if all.Fresh {
+		jobs[i].outputRow = output[row*rowSize:][:rowSize:rowSize]
+		if req.Fresh {
 			start := row * rowSize
 			jobs[i].pages = output[start-start%os.Getpagesize() : start+rowSize]
 		}
@@ -129,25 +129,25 @@ func (s *imageServer) fileJobs(all *FileImages) ([]fileJob, error) {
 // runFile reads, decodes and transforms the image of job j. The pixels are written to j.outputRow if it is set and
 // they have the shape rowShape, and to j.attachment otherwise. cpuSlots is a semaphore that limits concurrent
 // decoding, but not file I/O.
-func (s *imageServer) runFile(ctx context.Context, j *fileJob, ofRows augment.Shape, cores chan struct{}) (err error) {
+func (s *imageServer) runFile(ctx context.Context, j *fileJob, rowShape augment.Shape, cpuSlots chan struct{}) (err error) {
 	defer recoverInto(&err)
 	file := j.input
 	if j.isPath {
-		buffer := s.files.Get().(*bytes.Buffer)
-		defer s.files.Put(buffer)
+		buffer := s.fileBuffers.Get().(*bytes.Buffer)
+		defer s.fileBuffers.Put(buffer)
 		if file, err = s.readFile(ctx, string(j.input), buffer); err != nil {
 			return err
 		}
 	}
-	cores <- struct{}{}
-	defer func() { <-cores }()
+	cpuSlots <- struct{}{}
+	defer func() { <-cpuSlots }()
 	j.result, err = j.transform.Run(file, j.seed, func(shape augment.Shape) []byte {
-		if j.row != nil && shape == ofRows {
-			populate(j.pages)
-			return j.row
+		if j.outputRow != nil && shape == rowShape {
+			prefault(j.pages)
+			return j.outputRow
 		}
-		j.attached = make([]byte, shape.Len())
-		return j.attached
+		j.attachment = make([]byte, shape.Len())
+		return j.attachment
 	})
 	return err
 }
@@ -156,7 +156,7 @@ func (s *imageServer) runFile(ctx context.Context, j *fileJob, ofRows augment.Sh
 // must be able to read the file again if Go fails to process the image.
 func (s *imageServer) readFile(ctx context.Context, path string, buffer *bytes.Buffer) ([]byte, error) {
 	const largest = 1 << 30
-	info, err := s.requests.Stat(ctx, path)
+	info, err := s.ioLimiter.Stat(ctx, path)
 	if err != nil {
 		return nil, err
 	}
@@ -165,7 +165,7 @@ func (s *imageServer) readFile(ctx context.Context, path string, buffer *bytes.B
 	}
 	buffer.Reset()
 	buffer.Grow(int(info.Size()) + bytes.MinRead)
-	err = s.requests.Do(ctx, path, int(info.Size()), func() error {
+	err = s.ioLimiter.Do(ctx, path, int(info.Size()), func() error {
 		f, err := os.Open(path)
 		if err != nil {
 			return err

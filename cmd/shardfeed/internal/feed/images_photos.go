@@ -10,35 +10,35 @@ import (
 )
 
 // DeferredJPEG locates the input and output of one rows.DecodeDeferredJPEG call in shared memory.
-type Photo struct {
+type DeferredJPEG struct {
 	Input, Output ByteRange
 	Fresh         bool // true if the pages of Output have not been allocated yet
 }
 
 // decodeJPEGs decodes the given files into shared memory, in parallel. It returns a JSON list with one error message
 // per file, where "" means success.
-func (s *imageServer) decodePhotos(photos []Photo) (_ [][]byte, err error) {
-	inputs := make([][]byte, len(photos))
-	outputs := make([][]byte, len(photos))
-	for i, p := range photos {
-		if inputs[i], err = s.bytesOf(p.Input); err != nil {
+func (s *imageServer) decodeJPEGs(files []DeferredJPEG) (_ [][]byte, err error) {
+	inputs := make([][]byte, len(files))
+	outputs := make([][]byte, len(files))
+	for i, p := range files {
+		if inputs[i], err = s.resolveRange(p.Input); err != nil {
 			return nil, err
 		}
-		if outputs[i], err = s.bytesOf(p.Output); err != nil {
+		if outputs[i], err = s.resolveRange(p.Output); err != nil {
 			return nil, err
 		}
 	}
 	decode := func(i int) (err error) {
 		defer recoverInto(&err)
-		if photos[i].Fresh {
-			populate(outputs[i])
+		if files[i].Fresh {
+			prefault(outputs[i])
 		}
-		return rows.DecodePhoto(outputs[i], inputs[i])
+		return rows.DecodeDeferredJPEG(outputs[i], inputs[i])
 	}
-	failures := make([]string, len(photos))
-	_ = parallel.For(context.Background(), len(photos), runtime.GOMAXPROCS(0), func(_ context.Context, i int) error {
+	failures := make([]string, len(files))
+	_ = parallel.For(context.Background(), len(files), runtime.GOMAXPROCS(0), func(_ context.Context, i int) error {
 		if err := decode(i); err != nil {
-			failures[i] = truncated(err.Error())
+			failures[i] = truncate(err.Error())
 		}
 		return nil
 	})

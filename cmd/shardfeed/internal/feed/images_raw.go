@@ -12,7 +12,7 @@ import (
 
 const (
 	maxParsedTransforms = 256     // bounds the cache, since a schedule may change the transform every batch
-	minParallelRow      = 1 << 16 // for smaller output images, waking threads costs more than it saves
+	minParallelBytes    = 1 << 16 // for smaller output images, waking threads costs more than it saves
 )
 
 // RawImages is a request to transform images that are already decoded. The images share one random number generator
@@ -41,19 +41,19 @@ type RawImageGroup struct {
 
 // rawImage is a decoded image, together with the transform to apply and the destination buffer.
 type rawImage struct {
-	transform  rawimage.Recipe
-	layout     *rawimage.Layout
-	input, row []byte
+	transform     rawimage.Recipe
+	layout        *rawimage.Layout
+	input, output []byte
 }
 
 // runRaw transforms the decoded images in req, stopping at the first failure. It returns the response in the format
 // described at RawImages.
-func (s *imageServer) runRaw(all *RawImages) ([][]byte, error) {
-	images, err := s.imagesOf(all)
+func (s *imageServer) runRaw(req *RawImages) ([][]byte, error) {
+	images, err := s.resolveRawImages(req)
 	if err != nil {
 		return nil, err
 	}
-	state, err := s.bytesOf(all.Generator)
+	state, err := s.resolveRange(req.Generator)
 	if err != nil {
 		return nil, err
 	}
@@ -65,7 +65,7 @@ func (s *imageServer) runRaw(all *RawImages) ([][]byte, error) {
 	}
 	drawn := make([]int64, 0, len(images))
 	isDeterministic := len(state) == 0
-	hasEnoughWork := len(images) > 1 && len(images[0].row) >= minParallelRow
+	hasEnoughWork := len(images) > 1 && len(images[0].output) >= minParallelBytes
 	if isDeterministic && hasEnoughWork && runtime.GOMAXPROCS(0) > 1 {
 		err := parallel.For(context.Background(), len(images), runtime.GOMAXPROCS(0), func(_ context.Context, i int) error {
 			return images[i].run(torchrand.New(0))
@@ -78,53 +78,53 @@ func (s *imageServer) runRaw(all *RawImages) ([][]byte, error) {
 	for _, m := range images[len(drawn):] {
 		before := rand.Drawn()
 		if err := m.run(rand); err != nil {
-			failure = []byte(truncated(err.Error()))
+			failure = []byte(truncate(err.Error()))
 			break
 		}
 		drawn = append(drawn, int64(rand.Drawn()-before))
 	}
-	return [][]byte{append(encode(encode(nil, int64(len(drawn))), drawn...), failure...)}, nil
+	return [][]byte{append(appendInt64s(appendInt64s(nil, int64(len(drawn))), drawn...), failure...)}, nil
 }
 
 // run applies the transform to m.input and writes the result to m.output. A panic is returned as an error.
 func (m rawImage) run(rand *torchrand.MT19937) (err error) {
 	defer recoverInto(&err)
-	return m.transform(m.row, m.input, *m.layout, rand)
+	return m.transform(m.output, m.input, *m.layout, rand)
 }
 
 // resolveRawImages validates req and returns the images from index req.Start onward, with their inputs and outputs
 // resolved to slices of shared memory.
-func (s *imageServer) imagesOf(all *RawImages) ([]rawImage, error) {
-	output, err := s.bytesOf(all.Output)
+func (s *imageServer) resolveRawImages(req *RawImages) ([]rawImage, error) {
+	output, err := s.resolveRange(req.Output)
 	if err != nil {
 		return nil, err
 	}
-	isValidStart := 0 <= all.Start && all.Start < all.Count
-	isValidOrder := len(all.Order) == 0 || len(all.Order) == all.Count
-	if !isValidStart || !isValidOrder || all.Count > len(output) {
+	isValidStart := 0 <= req.Start && req.Start < req.Count
+	isValidOrder := len(req.Order) == 0 || len(req.Order) == req.Count
+	if !isValidStart || !isValidOrder || req.Count > len(output) {
 		return nil, fmt.Errorf("feed: internal error: inconsistent sizes in a request for %d raw images "+
-			"(start index %d, %d output bytes, %d group indices)", all.Count, all.Start, len(output), len(all.Order))
+			"(start index %d, %d output bytes, %d group indices)", req.Count, req.Start, len(output), len(req.Order))
 	}
-	groups := make([]rawImage, len(all.Groups)) // each input shrinks as the group's images are consumed
-	for i := range all.Groups {
-		group := &all.Groups[i]
+	groups := make([]rawImage, len(req.Groups)) // each input shrinks as the group's images are consumed
+	for i := range req.Groups {
+		group := &req.Groups[i]
 		if !group.Layout.IsValid() {
 			return nil, fmt.Errorf("feed: internal error: group %d of the raw images has invalid memory layout %v", i, group.Layout)
 		}
 		groups[i].layout = &group.Layout
-		if groups[i].transform, err = s.parse(group.Ops); err != nil {
+		if groups[i].transform, err = s.parseTransform(group.Ops); err != nil {
 			return nil, err
 		}
-		if groups[i].input, err = s.bytesOf(group.Input); err != nil {
+		if groups[i].input, err = s.resolveRange(group.Input); err != nil {
 			return nil, err
 		}
 	}
-	images := make([]rawImage, all.Count)
-	rowSize := len(output) / all.Count
+	images := make([]rawImage, req.Count)
+	rowSize := len(output) / req.Count
 	for i := range images {
 		number := 0
-		if len(all.Order) > 0 {
-			number = all.Order[i]
+		if len(req.Order) > 0 {
+			number = req.Order[i]
 		}
 		if number < 0 || number >= len(groups) || len(groups[number].input) < groups[number].layout.Len() {
 			return nil, fmt.Errorf("feed: internal error: pixel data is missing for raw image %d", i)
@@ -134,15 +134,15 @@ func (s *imageServer) imagesOf(all *RawImages) ([]rawImage, error) {
 		images[i] = rawImage{group.transform, group.layout, group.input[:size], output[i*rowSize:][:rowSize]}
 		group.input = group.input[size:]
 	}
-	if all.Fresh {
-		populate(output)
+	if req.Fresh {
+		prefault(output)
 	}
-	return images[all.Start:], nil
+	return images[req.Start:], nil
 }
 
 // parseTransform parses ops, a JSON list of image operations. It caches the result, because parsing takes as long as
 // transforming dozens of small images.
-func (s *imageServer) parse(ops string) (rawimage.Recipe, error) {
+func (s *imageServer) parseTransform(ops string) (rawimage.Recipe, error) {
 	if transform, ok := s.parsedOps[ops]; ok {
 		return transform, nil
 	}

@@ -42,12 +42,12 @@ func dialImages(t *testing.T) *imageClient {
 		t.Fatal(err)
 	}
 	defer unix.Close(calls[1])
-	if err := unix.Sendmsg(pair[0], frameOf(socketMessage), rightsOf(calls[1]), nil, 0); err != nil {
+	if err := unix.Sendmsg(pair[0], frameOf(socketMessage), unixRights(calls[1]), nil, 0); err != nil {
 		t.Fatal(err)
 	}
 	page := os.Getpagesize()
-	memory, _, err := sharedMemory(new(temporaryName), 2*page, func(fd int) error {
-		return unix.Sendmsg(pair[0], frameOf(shareMessage, 1), rightsOf(fd), nil, 0)
+	memory, _, err := allocSharedMemory(new(tempFileName), 2*page, func(fd int) error {
+		return unix.Sendmsg(pair[0], frameOf(shareMessage, 1), unixRights(fd), nil, 0)
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -76,7 +76,7 @@ func (c *imageClient) call(call ImageCall) (kind int64, answer []byte) {
 	if head[0] != resultAnswer {
 		return head[0], answer
 	}
-	answer, computed := answer[:len(answer)-8], decode(answer[len(answer)-8:])[0]
+	answer, computed := answer[:len(answer)-8], decodeInt64s(answer[len(answer)-8:])[0]
 	if computed <= 0 || computed > int64(pace.CPUTime()) {
 		c.Errorf("the process claims to have computed for %d ns", computed)
 	}
@@ -130,7 +130,7 @@ func TestFileImagesWriteRowsAndAttachTheRest(t *testing.T) {
 	}
 	const refusal = "the image must be a regular file no larger than 1 GiB"
 	want := []int64{3, 2, 3, 1, 0, 3, 2, 2, 1, 12, 0, 0, 0, -1, int64(len(refusal)), 3, 2, 3, 1, 0}
-	if got := decode(answer[:160]); !slices.Equal(got, want) {
+	if got := decodeInt64s(answer[:160]); !slices.Equal(got, want) {
 		t.Fatalf("the numbers are %v, want %v", got, want)
 	}
 	if !bytes.HasPrefix(answer[192:], bytes.Repeat([]byte{8}, 12)) || !bytes.HasPrefix(answer[256:], []byte(refusal)) {
@@ -166,7 +166,7 @@ func TestAReaderTakesItsShare(t *testing.T) {
 	for share, want := range map[Share]int{{}: runtime.GOMAXPROCS(0), {LocalRanks: 8, RanksOnCores: 8, Readers: 4, Chosen: "96"}: 3} {
 		t.Setenv("GOMAXPROCS", "1")
 		runtime.GOMAXPROCS(1)
-		if err := share.take(); err != nil || runtime.GOMAXPROCS(0) != want {
+		if err := share.setGOMAXPROCS(); err != nil || runtime.GOMAXPROCS(0) != want {
 			t.Errorf("%+v gets %d cores and the error %v, want %d", share, runtime.GOMAXPROCS(0), err, want)
 		}
 	}
@@ -176,7 +176,7 @@ func TestReadersShareTheCores(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(24))
 	t.Setenv("GOMAXPROCS", "24")
 	for readers, want := range map[int]int{0: 12, 1: 12, 4: 3, 5: 3, 16: 1} {
-		if got := (Share{LocalRanks: 2, RanksOnCores: 2, Readers: readers}).cores(24); got != want {
+		if got := (Share{LocalRanks: 2, RanksOnCores: 2, Readers: readers}).coresPerProcess(24); got != want {
 			t.Errorf("%d readers on 12 cores: %d for each, want %d", readers, got, want)
 		}
 	}

@@ -23,7 +23,7 @@ type iteration struct {
 	// The following fields are used only if a Python sampler chooses the samples (Request.OwnSampler).
 	steps   chan []int // sample indices of upcoming steps; Python sends at most Table.Prefetch ahead
 	samples []int      // sample indices of a partially received step
-	allowed allowed
+	allowed allowedSamples
 }
 
 // Epoch yields the steps that Python sends, until the iteration ends.
@@ -44,7 +44,7 @@ func (it *iteration) Epoch(epoch, skip int) iter.Seq[batch.Step] {
 
 // handleMessage processes a control message from Python, such as one that starts or ends an iteration or frees
 // buffers. It ignores malformed messages.
-func (s *server) handle(ctx context.Context, m []int64) {
+func (s *server) handleMessage(ctx context.Context, m []int64) {
 	if len(m) < 2 {
 		return
 	}
@@ -55,12 +55,12 @@ func (s *server) handle(ctx context.Context, m []int64) {
 		it.allowed.complete = make(chan struct{})
 		it.addCredit(int64(s.table.MaxAhead))
 		s.iterations[it.id] = it
-		s.running.Go(func() { s.run(it, int(m[2]), int(m[3]), int(m[4])) })
+		s.running.Go(func() { s.runIteration(it, int(m[2]), int(m[3]), int(m[4])) })
 	case m[0] == endMessage && it != nil:
 		it.cancel()
 		delete(s.iterations, it.id)
 	case m[0] == takenMessage && len(m) >= 3:
-		s.free(m[3:])
+		s.freeBuffers(m[3:])
 		if it != nil {
 			it.addCredit(m[2])
 		}
@@ -94,12 +94,12 @@ func (it *iteration) addSamples(samples []int64, complete bool) {
 }
 
 // freeBuffers releases the batches that Python has finished using, given the IDs of their shared memory buffers.
-func (s *server) free(buffers []int64) {
+func (s *server) freeBuffers(buffers []int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, buffer := range buffers {
-		if b := s.lent[buffer]; b != nil {
-			delete(s.lent, buffer)
+		if b := s.lentBatches[buffer]; b != nil {
+			delete(s.lentBatches, buffer)
 			b.Release()
 		}
 	}
@@ -107,18 +107,18 @@ func (s *server) free(buffers []int64) {
 
 // runIteration reads batches and sends them to Python, starting at batch skip of the given epoch and stopping before
 // epoch end. It returns early if a read fails or Python cancels the iteration.
-func (s *server) run(it *iteration, epoch, skip, end int) {
+func (s *server) runIteration(it *iteration, epoch, skip, end int) {
 	plan := s.pipeline.Plan()
 	ctx, stop := s.jobs.Watch(it.ctx)
 	defer stop()
 	if s.request.OwnSampler {
 		plan = it
-		ctx = s.askingForAllowed(ctx, it)
+		ctx = s.withLazyAllowedSamples(ctx, it)
 	}
 	var message []byte
 	for b, err := range loader.New(plan, s.read, s.loader.Config()).Epochs(ctx, epoch, skip, end) {
 		if err != nil {
-			s.fail(it, s.readingError(ctx, err))
+			s.failIteration(it, s.classifyReadError(ctx, err))
 			return
 		}
 		select {
@@ -126,7 +126,7 @@ func (s *server) run(it *iteration, epoch, skip, end int) {
 		case <-it.ctx.Done():
 			return
 		}
-		message = s.lend(message[:0], it.id, b)
+		message = s.lendBatch(message[:0], it.id, b)
 		if s.socket.send(message) != nil {
 			return
 		}
@@ -134,16 +134,16 @@ func (s *server) run(it *iteration, epoch, skip, end int) {
 }
 
 // failIteration cancels the iteration and sends err to Python. It does nothing if the iteration was already canceled.
-func (s *server) fail(it *iteration, err error) {
+func (s *server) failIteration(it *iteration, err error) {
 	if it.ctx.Err() != nil {
 		return
 	}
 	it.cancel()
-	if _, bad := errors.AsType[*batch.SampleError](err); bad && !fault.IsPassing(err) {
+	if _, bad := errors.AsType[*batch.SampleError](err); bad && !fault.IsTransient(err) {
 		err = fault.Optionf("%w (set or increase Options.SkipBad to skip bad rows)", err)
 	}
-	text, _ := json.Marshal(s.request.failure(err))
-	_ = s.socket.send(append(encode(nil, failureMessage, it.id), text...)) // fails only if Python has exited
+	text, _ := json.Marshal(s.request.toFailure(err))
+	_ = s.socket.send(append(appendInt64s(nil, failureMessage, it.id), text...)) // fails only if Python has exited
 }
 
 // read reads the batch for step into shared memory. It writes the following metadata after the column data, in the
@@ -158,12 +158,12 @@ func (s *server) read(ctx context.Context, step batch.Step) (b *batch.Batch, err
 		s.reads.add(step)
 		b, err = s.pipeline.Read(ctx, step)
 	} else {
-		b, err = s.resolve(ctx, step, s.arena)
+		b, err = s.resolveStep(ctx, step, s.arena)
 	}
 	if err != nil {
 		return nil, err
 	}
-	if err := s.checkOneLength(b); err != nil {
+	if err := s.checkEqualRowLengths(b); err != nil {
 		b.Release()
 		return nil, err
 	}
@@ -224,7 +224,7 @@ func encodeDropped(dropped []*batch.SampleError) []byte {
 
 // checkEqualRowLengths returns an error if a variable-length column that Python expects as a dense tensor has rows of
 // different lengths in b. Null values, or rows from a different source dataset, can cause this.
-func (s *server) checkOneLength(b *batch.Batch) error {
+func (s *server) checkEqualRowLengths(b *batch.Batch) error {
 	for i, f := range b.Layout.Fields() {
 		if !f.Ragged() || !s.table.Columns[i].Pad {
 			continue
@@ -232,7 +232,7 @@ func (s *server) checkOneLength(b *batch.Batch) error {
 		offsets := b.Layout.At(b.Slab, i).Offsets
 		for row, offset := range offsets[1:] {
 			if offset-offsets[row] != offsets[1] {
-				return needsPad(f.Name)
+				return missingPadError(f.Name)
 			}
 		}
 	}
@@ -241,7 +241,7 @@ func (s *server) checkOneLength(b *batch.Batch) error {
 
 // resolveStep returns a batch that contains only the sample indices of step and the source dataset of each sample. It
 // does not read column data.
-func (s *server) resolve(ctx context.Context, step batch.Step, alloc batch.Allocator) (*batch.Batch, error) {
+func (s *server) resolveStep(ctx context.Context, step batch.Step, alloc batch.Allocator) (*batch.Batch, error) {
 	step, err := s.pipeline.Resolve(ctx, step)
 	if err != nil {
 		return nil, err
@@ -250,7 +250,7 @@ func (s *server) resolve(ctx context.Context, step batch.Step, alloc batch.Alloc
 	if err != nil {
 		return nil, err
 	}
-	b, err := noColumns{alloc: alloc}.Read(ctx, step)
+	b, err := indexOnlyData{alloc: alloc}.Read(ctx, step)
 	if err == nil {
 		b.Sources = sources
 	}
@@ -265,43 +265,43 @@ func (s *server) resolve(ctx context.Context, step batch.Step, alloc batch.Alloc
 // Offsets are in bytes from the start of the buffer. Each variable-length column then adds two integers: the position
 // of its row offsets and its element count or, if the column is padded, 0 and the row length. For a column listed in
 // Packing.Keep, the output of appendItemType follows these two.
-func (s *server) lend(message []byte, id int64, b *batch.Batch) []byte {
+func (s *server) lendBatch(message []byte, iterationID int64, b *batch.Batch) []byte {
 	buffer := int64(s.arena.Number(b.Slab))
 	b.Retain()
 	s.mu.Lock()
-	s.lent[buffer] = b
+	s.lentBatches[buffer] = b
 	s.mu.Unlock()
-	message = encode(message, id, buffer, int64(len(b.Samples)), int64(b.Padded), int64(len(b.Slab)))
+	message = appendInt64s(message, iterationID, buffer, int64(len(b.Samples)), int64(b.Padded), int64(len(b.Slab)))
 	for _, f := range b.Layout.Fields() {
 		at, _ := b.Layout.Offset(f.Name)
-		message = encode(message, int64(at))
+		message = appendInt64s(message, int64(at))
 	}
 	for i, f := range b.Layout.Fields() {
 		if f.Ragged() && s.table.Columns[i].Pad { // all rows have the same length: see checkEqualRowLengths
 			_, items := b.Layout.Offsets(f.Name)
-			message = encode(message, 0, int64(items/max(1, len(b.Samples))))
+			message = appendInt64s(message, 0, int64(items/max(1, len(b.Samples))))
 		} else if f.Ragged() {
 			at, items := b.Layout.Offsets(f.Name)
-			message = encode(message, int64(at), int64(items))
+			message = appendInt64s(message, int64(at), int64(items))
 			if s.table.Columns[i].Kind == "kept" {
-				message = appendItem(message, f.Item())
+				message = appendItemType(message, f.Item())
 			}
 		} else if s.table.Columns[i].Pad {
-			message = encode(message, 0, int64(f.Shape[0]))
+			message = appendInt64s(message, 0, int64(f.Shape[0]))
 		}
 	}
 	return message
 }
 
 // maxItemDims is the maximum number of dimensions of an element in a Packing.Keep column. See keep.Check.
-const itemAxes = 7
+const maxItemDims = 7
 
 // appendItemType appends the data type and shape of item to message. The shape is padded with zeros to maxItemDims
 // dimensions.
-func appendItem(message []byte, item batch.Field) []byte {
-	var axes [itemAxes]int64
+func appendItemType(message []byte, item batch.Field) []byte {
+	var axes [maxItemDims]int64
 	for i, n := range item.Shape {
 		axes[i] = int64(n)
 	}
-	return encode(encode(message, int64(item.Type)), axes[:]...)
+	return appendInt64s(appendInt64s(message, int64(item.Type)), axes[:]...)
 }

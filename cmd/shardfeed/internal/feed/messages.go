@@ -29,21 +29,21 @@ type messageSocket struct {
 	conn *net.UnixConn
 
 	buffer      []byte // receive buffer
-	rights      []byte // receive buffer for socket control messages
+	oob         []byte // receive buffer for socket control messages
 	unread      []byte // the part of buffer that has been received but not decoded
 	descriptors []int  // queue of received file descriptors
 
-	sending sync.Mutex
-	frame   []byte // reusable buffer for outgoing frames
+	sendMu sync.Mutex
+	frame  []byte // reusable buffer for outgoing frames
 }
 
 // newMessageSocket returns a messageSocket that takes ownership of the file descriptor socket.
 func newMessageSocket(socket int) (*messageSocket, error) {
-	conn, err := unixConn(socket)
+	conn, err := newUnixConn(socket)
 	if err != nil {
 		return nil, err
 	}
-	return &messageSocket{conn: conn, buffer: make([]byte, 2*maxFrame), rights: make([]byte, 256)}, nil
+	return &messageSocket{conn: conn, buffer: make([]byte, 2*maxFrame), oob: make([]byte, 256)}, nil
 }
 
 // all returns an iterator over the messages from Python. It stops when Python closes the socket, or after yielding an
@@ -74,7 +74,7 @@ func (s *messageSocket) receive() ([]int64, error) {
 	if err := s.fill(end); err != nil {
 		return nil, err
 	}
-	message := decode(s.unread[lengthSize:end])
+	message := decodeInt64s(s.unread[lengthSize:end])
 	s.unread = s.unread[end:]
 	return message, nil
 }
@@ -84,13 +84,13 @@ func (s *messageSocket) receive() ([]int64, error) {
 func (s *messageSocket) fill(n int) error {
 	for len(s.unread) < n {
 		kept := copy(s.buffer, s.unread)
-		read, rights, flags, _, err := s.conn.ReadMsgUnix(s.buffer[kept:], s.rights)
+		read, rights, flags, _, err := s.conn.ReadMsgUnix(s.buffer[kept:], s.oob)
 		if errors.Is(err, syscall.ECONNRESET) || errors.Is(err, io.EOF) {
 			return io.EOF
 		}
 		var arrived []int
 		if err == nil {
-			arrived, err = descriptorsIn(s.rights[:rights], flags)
+			arrived, err = parseDescriptors(s.oob[:rights], flags)
 		}
 		if err != nil {
 			return fmt.Errorf("feed: failed to read from the socket: %w", err)
@@ -104,7 +104,7 @@ func (s *messageSocket) fill(n int) error {
 // takeDescriptor removes the oldest received file descriptor from the queue and transfers its ownership to the
 // caller. Call it once after receiving each message that carries a descriptor. This pairs them correctly, because
 // descriptors arrive in order and never later than their messages.
-func (s *messageSocket) descriptor() (int, error) {
+func (s *messageSocket) takeDescriptor() (int, error) {
 	if len(s.descriptors) == 0 {
 		return 0, errNoDescriptor
 	}
@@ -115,20 +115,20 @@ func (s *messageSocket) descriptor() (int, error) {
 
 // send sends a message to Python.
 func (s *messageSocket) send(message []byte) error {
-	s.sending.Lock()
-	defer s.sending.Unlock()
+	s.sendMu.Lock()
+	defer s.sendMu.Unlock()
 	s.frame = appendFrame(s.frame[:0], message)
 	_, err := s.conn.Write(s.frame)
 	return err
 }
 
 // sendWithDescriptor sends a message to Python with the file descriptor fd attached.
-func (s *messageSocket) sendWith(message []byte, fd int) error {
-	s.sending.Lock()
-	defer s.sending.Unlock()
+func (s *messageSocket) sendWithDescriptor(message []byte, fd int) error {
+	s.sendMu.Lock()
+	defer s.sendMu.Unlock()
 	s.frame = appendFrame(s.frame[:0], message)
 	for {
-		sent, _, err := s.conn.WriteMsgUnix(s.frame, rightsOf(fd), nil)
+		sent, _, err := s.conn.WriteMsgUnix(s.frame, unixRights(fd), nil)
 		if errors.Is(err, syscall.EMSGSIZE) { // if the socket buffer is full, macOS fails instead of blocking
 			time.Sleep(time.Millisecond)
 			continue
@@ -141,14 +141,14 @@ func (s *messageSocket) sendWith(message []byte, fd int) error {
 }
 
 // appendFrame appends message to dst, prefixed by its length.
-func appendFrame(to, message []byte) []byte {
-	return append(encode(to, int64(len(message))), message...)
+func appendFrame(dst, message []byte) []byte {
+	return append(appendInt64s(dst, int64(len(message))), message...)
 }
 
 // newUnixConn takes ownership of the file descriptor socket and wraps it in a net.UnixConn, so that I/O waits in the
 // runtime's network poller. A blocking system call would take a core away from the pipeline's workers for several
 // milliseconds.
-func unixConn(socket int) (*net.UnixConn, error) {
+func newUnixConn(socket int) (*net.UnixConn, error) {
 	f := os.NewFile(uintptr(socket), "socket")
 	defer f.Close()
 	conn, err := net.FileConn(f)

@@ -24,7 +24,7 @@ func messagePair(t *testing.T) (ours *messageSocket, python *net.UnixConn) {
 		t.Fatal(err)
 	}
 	ours, err = newMessageSocket(pair[0])
-	python, other := unixConn(pair[1])
+	python, other := newUnixConn(pair[1])
 	if err := errors.Join(err, other); err != nil {
 		t.Fatal(err)
 	}
@@ -65,7 +65,7 @@ func TestMessagesKeepTheirDescriptors(t *testing.T) {
 			continue
 		}
 		var info unix.Stat_t
-		fd, err := ours.descriptor()
+		fd, err := ours.takeDescriptor()
 		if err := errors.Join(err, unix.Fstat(fd, &info), unix.Close(fd)); err != nil || info.Size != message[0] {
 			t.Fatalf("message %d has a file of %d bytes, %v", message[0], info.Size, err)
 		}
@@ -73,7 +73,7 @@ func TestMessagesKeepTheirDescriptors(t *testing.T) {
 	if err := <-sent; err != nil || count != len(messages) {
 		t.Errorf("%d messages, %v", count, err)
 	}
-	if _, err := ours.descriptor(); !errors.Is(err, errNoDescriptor) {
+	if _, err := ours.takeDescriptor(); !errors.Is(err, errNoDescriptor) {
 		t.Errorf("a descriptor is left: %v", err)
 	}
 }
@@ -83,7 +83,7 @@ func sendInPieces(to *net.UnixConn, message []int64, first int) error {
 	frame := frameOf(message...)
 	var rights []byte
 	if message[0]%2 == 1 {
-		file, err := unlinkedFile(new(temporaryName))
+		file, err := createUnlinkedFile(new(tempFileName))
 		if err != nil {
 			return err
 		}
@@ -91,7 +91,7 @@ func sendInPieces(to *net.UnixConn, message []int64, first int) error {
 		if err := file.Truncate(message[0]); err != nil {
 			return err
 		}
-		rights = rightsOf(int(file.Fd()))
+		rights = unixRights(int(file.Fd()))
 	}
 	sent, _, err := to.WriteMsgUnix(frame[:first], rights, nil)
 	for errors.Is(err, unix.EMSGSIZE) {
@@ -109,8 +109,8 @@ func FuzzMessages(f *testing.F) {
 	f.Add(frameOf(1, 2)[:20])
 	f.Add(frameOf())
 	f.Add(frameOf(make([]int64, maxFrame/8)...))
-	f.Add(encode(nil, 9, 1, 1))
-	f.Add(encode(nil, -8, 1))
+	f.Add(appendInt64s(nil, 9, 1, 1))
+	f.Add(appendInt64s(nil, -8, 1))
 	f.Fuzz(func(t *testing.T, sent []byte) {
 		ours, python := messagePair(t)
 		go func() {
@@ -121,7 +121,7 @@ func FuzzMessages(f *testing.F) {
 		for {
 			message, err := ours.receive()
 			if err != nil {
-				length := decode(data[:min(len(data), lengthSize)])
+				length := decodeInt64s(data[:min(len(data), lengthSize)])
 				isWrong := len(length) == 1 && (length[0] <= 0 || length[0]%8 != 0 || length[0] >= maxFrame)
 				if errors.Is(err, io.EOF) == isWrong {
 					t.Fatalf("%v before %v", err, data)
@@ -140,7 +140,7 @@ func FuzzMessages(f *testing.F) {
 // Python may wait until Go has read a message that frees a buffer, and not read the memory that Go is sending.
 func TestFreeingDoesNotWaitForSharing(t *testing.T) {
 	sharing, read := make(chan struct{}), make(chan struct{})
-	a := &arena{Temporary: new(temporaryName), buffers: map[*byte]*buffer{}, classes: map[int]*sizeClass{}, Share: func(int, int, int) error { return nil }}
+	a := &arena{TempFile: new(tempFileName), buffers: map[*byte]*buffer{}, classes: map[int]*sizeClass{}, Share: func(int, int, int) error { return nil }}
 	small, err := a.Get(1)
 	if err != nil {
 		t.Fatal(err)
@@ -165,7 +165,7 @@ func TestPortableMemoryLeavesNoFile(t *testing.T) {
 	folder := t.TempDir()
 	t.Setenv(portable.Variable, "1")
 	var other []byte
-	memory, _, err := sharedMemory(&temporaryName{path: folder + "/name"}, 100, func(fd int) (err error) {
+	memory, _, err := allocSharedMemory(&tempFileName{path: folder + "/name"}, 100, func(fd int) (err error) {
 		if fd, err = unix.Dup(fd); err == nil {
 			other, err = mapShared(fd)
 		}
@@ -179,7 +179,7 @@ func TestPortableMemoryLeavesNoFile(t *testing.T) {
 		t.Errorf("the folder has %v, the other mapping has %d, %v", names, other[99], err)
 	}
 	t.Setenv("TMPDIR", folder+"/missing")
-	if _, _, err := sharedMemory(new(temporaryName), 100, nil); !errors.Is(err, os.ErrNotExist) {
+	if _, _, err := allocSharedMemory(new(tempFileName), 100, nil); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("without a folder: %v", err)
 	}
 }

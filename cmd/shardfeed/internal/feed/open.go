@@ -24,41 +24,43 @@ import (
 
 // handleOpenRequest reads the initial Request from c, opens the pipeline, and responds with the dataset's metadata or
 // an error. It reports whether it succeeded.
-func (s *server) answerRequest(ctx context.Context, c caller, show Show) bool {
+func (s *server) handleOpenRequest(ctx context.Context, c callConn, show ProgressFunc) bool {
 	r := &s.request
-	err := c.calls.Decode(r)
+	err := c.decoder.Decode(r)
 	if err == nil {
 		err = r.receiveArrays(c)
 	}
 	if err != nil {
-		s.answer(c, nil, invalidRequest{err})
+		s.respond(c, nil, invalidRequest{err})
 		return false
 	}
-	s.temporary.path = r.Temporary
-	go exitWith(r.Parent, s.writes.end, s.temporary.inUse.Lock)
-	shown := show(&r.Options)
-	s.warnOfExceptions(&r.Options)
-	s.hideStallsInLoop(&r.Options)
+	s.tempFile.path = r.Temporary
+	go exitWithParent(r.Parent, s.writes.shutdown, s.tempFile.inUse.Lock)
+	stopProgress := show(&r.Options)
+	s.installExceptionWarnings(&r.Options)
+	s.muteStallsDuringTransform(&r.Options)
 	if r.Timeout != 0 {
-		s.stall.follow(&r.Options)
+		s.stall.installHook(&r.Options)
 	}
-	restore := s.warnings.redirect(c.warn)
-	r.Warn = func(message string) { s.warnings.add(r.inPython(message)) }
-	r.WarnResume = func(message string) { s.warnings.deliver(warning{text: r.inPython(message), ofResume: true}) }
+	restore := s.warnings.redirect(c.sendWarning)
+	r.Warn = func(message string) { s.warnings.add(r.translateOptionNames(message)) }
+	r.WarnResume = func(message string) {
+		s.warnings.deliver(warning{text: r.translateOptionNames(message), isResumeWarning: true})
+	}
 	err = s.open(ctx, c)
 	if err == nil && r.hasColumns() { // Go builds the batches, so later warnings use the message socket
-		s.warnings.sendTo(func(w warning) {
-			_ = s.socket.send(append(encode(nil, warningMessage, w.answerKind()), truncated(w.text)...))
+		s.warnings.setSender(func(w warning) {
+			_ = s.socket.send(append(appendInt64s(nil, warningMessage, w.answerKind()), truncate(w.text)...))
 		})
 	}
 	restore()
-	shown()
+	stopProgress()
 	if err != nil {
-		s.answer(c, nil, openingError(err))
+		s.respond(c, nil, classifyOpenError(err))
 		return false
 	}
 	table, err := json.Marshal(s.table)
-	s.answer(c, table, err)
+	s.respond(c, table, err)
 	return err == nil
 }
 
@@ -68,10 +70,10 @@ func (r *Request) hasColumns() bool { return r.Length == nil && !r.AsRows && r.S
 // exitWithParent waits for the process with PID parent to exit, runs the cleanup functions, and then exits this
 // process. Waiting for the socket to close is not enough, because forks of the parent may keep it open. If parent is
 // 0, it returns immediately.
-func exitWith(parent int, last ...func()) {
+func exitWithParent(parent int, cleanups ...func()) {
 	if parent != 0 {
 		awaitExit(parent)
-		for _, f := range last {
+		for _, f := range cleanups {
 			f()
 		}
 		os.Exit(0)
@@ -80,16 +82,16 @@ func exitWith(parent int, last ...func()) {
 
 // open opens the pipeline for s.request and stores its metadata in s.table. If opening stalls for
 // Request.OpenTimeout, it notifies Python through c.
-func (s *server) open(ctx context.Context, c caller) error {
+func (s *server) open(ctx context.Context, c callConn) error {
 	r, t := s.request, &s.table
-	share := r.cores(runtime.NumCPU())
+	share := r.coresPerRank(runtime.NumCPU())
 	if r.LocalRanks == 0 { // a Dataset does not know the number of ranks
-		share = cores.OfRank(cores.LocalRanks())
+		share = cores.RankShare(cores.LocalRanks())
 	}
 	ctx = cores.With(ctx, share)
 	if r.OpenTimeout != 0 {
 		var stop func()
-		ctx, stop = stall.Watch(ctx, r.OpenTimeout, func(cause string) { c.send(stuckAnswer, []byte(truncated(cause))) })
+		ctx, stop = stall.Watch(ctx, r.OpenTimeout, func(cause string) { c.send(stuckAnswer, []byte(truncate(cause))) })
 		defer stop()
 	}
 	cfg, err := r.config()
@@ -100,24 +102,24 @@ func (s *server) open(ctx context.Context, c caller) error {
 		return s.openScan(ctx, cfg)
 	}
 	data := pipeline.Files(r.Path, shards.Options{})
-	s.arena = &arena{Temporary: &s.temporary, Share: s.share, Extra: 8*r.BatchSize + batch.Align, buffers: map[*byte]*buffer{}, classes: map[int]*sizeClass{}}
+	s.arena = &arena{TempFile: &s.tempFile, Share: s.shareMemory, ExtraBytes: 8*r.BatchSize + batch.Align, buffers: map[*byte]*buffer{}, classes: map[int]*sizeClass{}}
 	if r.Operation != nil || r.Stream != nil {
-		if data, err = s.dataset(r, pipeline.Packing{}); err != nil {
+		if data, err = s.buildDataset(r, pipeline.Packing{}); err != nil {
 			return err
 		}
-		s.arena.Extra += 8 * r.BatchSize // space for each sample's source index
+		s.arena.ExtraBytes += 8 * r.BatchSize // space for each sample's source index
 	}
 	cfg.Origins = r.Origins && r.hasColumns() // without columns, Python uses Call.Origins instead
 	if cfg.Origins {
-		s.arena.Extra += originBytes
+		s.arena.ExtraBytes += originBytes
 	}
 	cfg.DropBad = r.DropBad && r.hasColumns() // without columns, the Python workers drop bad rows
 	if cfg.DropBad {
-		s.arena.Extra += 8 // space for the length prefix of the dropped samples
+		s.arena.ExtraBytes += 8 // space for the length prefix of the dropped samples
 	}
 	switch {
 	case r.Length != nil:
-		s.pipeline, err = pipeline.New(noColumns{*r.Length, s.arena}, cfg)
+		s.pipeline, err = pipeline.New(indexOnlyData{*r.Length, s.arena}, cfg)
 	case r.AsRows:
 		if s.rows, err = rows.Open(ctx, data, cfg); err == nil {
 			s.rows.Keep = r.Keep
@@ -147,25 +149,25 @@ func (s *server) open(ctx context.Context, c caller) error {
 		t.Version = p.Version()
 	}
 	t.Workers, t.Prefetch = p.Prefetch().Workers, p.Prefetch().Prefetch
-	t.Cores = r.cores(runtime.NumCPU())
+	t.Cores = r.coresPerRank(runtime.NumCPU())
 	t.MaxAhead = max(2, t.Prefetch/2)
 	if !r.hasColumns() {
 		t.MaxAhead = 64 // sample indices take very little memory
 	}
-	s.arena.Spare = 2*max(t.Prefetch, t.MaxAhead) + 8
-	s.setPace()
+	s.arena.MaxSpare = 2*max(t.Prefetch, t.MaxAhead) + 8
+	s.initLoader()
 	if err := s.setColumns(); err != nil {
 		return err
 	}
-	s.describeWhole(ctx)
-	return s.declare(ctx)
+	s.setLegacyColumnTypes(ctx)
+	return s.loadDeclaredTypes(ctx)
 }
 
 // samplerPrefetchSteps is the number of steps to prefetch from a Python sampler when Config.AutoWorkers is set.
-const samplerAhead = 64
+const samplerPrefetchSteps = 64
 
 // initLoader creates s.loader, whose worker count and prefetch depth are shared by all iterations.
-func (s *server) setPace() {
+func (s *server) initLoader() {
 	r, t := s.request, &s.table
 	cfg := s.pipeline.LoaderConfig()
 	cfg.MinPrefetch = max(1, t.Prefetch-t.MaxAhead) // batches already sent to Python count as prefetched
@@ -175,7 +177,7 @@ func (s *server) setPace() {
 	if cfg.Prefetch != 0 || !r.hasColumns() || samplerNeedsFixedDepth {
 		cfg.Prefetch = cfg.MinPrefetch
 	} else if r.OwnSampler {
-		t.Prefetch = max(t.Prefetch, samplerAhead)
+		t.Prefetch = max(t.Prefetch, samplerPrefetchSteps)
 	}
 	s.loader = loader.New(s.pipeline.Plan(), s.read, cfg)
 }
@@ -187,7 +189,7 @@ func (s *server) setColumns() (err error) {
 		t.Names = s.rows.Names()
 	}
 	if s.request.hasColumns() && p.Columns() != nil {
-		if t.Columns, err = s.request.describe(p); err != nil {
+		if t.Columns, err = s.request.describeColumns(p); err != nil {
 			return err
 		}
 	}
@@ -209,7 +211,7 @@ func (s *server) setColumns() (err error) {
 func (r Request) config() (cfg pipeline.Config, err error) {
 	cfg = r.Config
 	if cfg.Workers == 0 {
-		cfg.Workers = r.cores(runtime.NumCPU())
+		cfg.Workers = r.coresPerRank(runtime.NumCPU())
 	}
 	cfg.Prefetch = cfg.Workers * min(r.PrefetchFactor, math.MaxInt/max(1, cfg.Workers))
 	// ImageNames changes the column kinds, which the image options depend on
@@ -219,18 +221,18 @@ func (r Request) config() (cfg pipeline.Config, err error) {
 		cfg.Order, cfg.Sampler = "", func([]int) (sampler.Order, error) { return sampler.Sequential(0), nil }
 	}
 	cfg.Lists = slices.Sorted(maps.Keys(r.Pad))
-	if cfg.Fill, err = numbers(r.Fill); err == nil {
-		cfg.Pad, err = numbers(r.Pad)
+	if cfg.Fill, err = parseColumnValues(r.Fill); err == nil {
+		cfg.Pad, err = parseColumnValues(r.Pad)
 	}
 	return cfg, err
 }
 
 // coresPerRank returns the number of CPU cores that this rank may use. cpus is the number of CPUs that the process
 // may run on.
-func (r Request) cores(cpus int) int { return cores.Share(r.LocalRanks, r.RanksOnCores, cpus) }
+func (r Request) coresPerRank(cpus int) int { return cores.Share(r.LocalRanks, r.RanksOnCores, cpus) }
 
 // parseColumnValues parses the per-column values of Request.Fill or Request.Pad as floats, skipping nil entries.
-func numbers(texts map[string]*string) (values map[string]float64, err error) {
+func parseColumnValues(texts map[string]*string) (values map[string]float64, err error) {
 	if len(texts) == 0 {
 		return nil, nil
 	}
@@ -248,9 +250,9 @@ func numbers(texts map[string]*string) (values map[string]float64, err error) {
 
 // describeColumns returns the descriptions of p's columns that Python needs to interpret a batch. Python has no
 // ragged arrays, so it returns an error if r.Pad does not specify how to handle a column of variable-length lists.
-func (r Request) describe(p *pipeline.Pipeline) (all []Column, err error) {
+func (r Request) describeColumns(p *pipeline.Pipeline) (all []Column, err error) {
 	if p.Buckets() != "" || slices.ContainsFunc(p.Columns(), func(c shards.Column) bool { return c.Kind == "offsets" }) {
-		return r.describeGroups(p.Columns())
+		return r.describePaddedColumns(p.Columns())
 	}
 	for _, c := range p.Columns() {
 		value, hasPad := r.Pad[c.Name]
@@ -271,7 +273,7 @@ func (r Request) describe(p *pipeline.Pipeline) (all []Column, err error) {
 				"to get a tensor, pass pad={%q: 0}", c.Name, c.Name))
 			c.Kind = "binary"
 		case isMissingPad:
-			return nil, needsPad(c.Name)
+			return nil, missingPadError(c.Name)
 		case r.Fill[c.Name] != nil && (c.Kind == "string" || c.Kind == "binary"):
 			return nil, fmt.Errorf("the fill value for text column %q must be a string, but got a number; "+
 				"for example, pass fill={%q: \"\"}", c.Name, c.Name)
@@ -287,14 +289,14 @@ func (r Request) describe(p *pipeline.Pipeline) (all []Column, err error) {
 }
 
 // missingPadError returns the error for a variable-length column that has no entry in Request.Pad.
-func needsPad(column string) error {
+func missingPadError(column string) error {
 	return fmt.Errorf("column %q has a variable-length list type, so its rows cannot be stacked into an array; "+
 		"pass pad={%q: 0} to pad them, or pad={%q: None} to concatenate them", column, column, column)
 }
 
 // describePaddedColumns is the variant of describeColumns for bucketed or packed datasets, in which variable-length
 // numeric columns are always padded.
-func (r Request) describeGroups(columns []shards.Column) (all []Column, err error) {
+func (r Request) describePaddedColumns(columns []shards.Column) (all []Column, err error) {
 	for name, value := range r.Pad {
 		if value == nil {
 			return nil, fmt.Errorf("the pad value for column %q cannot be None because bucketed and packed rows are always "+
@@ -308,14 +310,14 @@ func (r Request) describeGroups(columns []shards.Column) (all []Column, err erro
 }
 
 // indexOnlyData is a dataset without columns. Its batches contain only sample indices.
-type noColumns struct {
+type indexOnlyData struct {
 	rows  int
 	alloc batch.Allocator
 }
 
-func (d noColumns) Len() int { return d.rows }
+func (d indexOnlyData) Len() int { return d.rows }
 
-func (d noColumns) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
+func (d indexOnlyData) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
 	layout, err := batch.NewLayout(nil, len(step.Samples))
 	if err != nil {
 		return nil, err

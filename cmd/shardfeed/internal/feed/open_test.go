@@ -12,7 +12,7 @@ func TestCores(t *testing.T) {
 		var r Request
 		r.LocalRanks = 4
 		r.RanksOnCores = onCores
-		if got := r.cores(96); got != want {
+		if got := r.coresPerRank(96); got != want {
 			t.Errorf("%v ranks on 12 cores: %d for each, want %d", onCores, got, want)
 		}
 	}
@@ -25,7 +25,7 @@ func TestCoresOfQuota(t *testing.T) {
 	var r Request
 	r.LocalRanks = 4
 	r.RanksOnCores = 1
-	if bound, limited := r.cores(8), r.cores(24); bound != 8 || limited != 2 {
+	if bound, limited := r.coresPerRank(8), r.coresPerRank(24); bound != 8 || limited != 2 {
 		t.Errorf("%d cores without a quota and %d with one, want 8 and 2", bound, limited)
 	}
 }

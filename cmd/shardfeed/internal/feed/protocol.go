@@ -151,7 +151,7 @@ type Table struct {
 }
 
 // ResumeResult is the response to Call.Resume: the position at which to continue.
-type Resumed struct {
+type ResumeResult struct {
 	Epoch    int
 	Skip     int    // number of batches already consumed in Epoch
 	Order    string // the new value of Table.Order
@@ -281,15 +281,15 @@ type Failure struct {
 }
 
 // appendInt64s appends values to dst in native byte order.
-func encode(to []byte, values ...int64) []byte {
+func appendInt64s(dst []byte, values ...int64) []byte {
 	for _, v := range values {
-		to = binary.NativeEndian.AppendUint64(to, uint64(v))
+		dst = binary.NativeEndian.AppendUint64(dst, uint64(v))
 	}
-	return to
+	return dst
 }
 
 // decodeInt64s decodes message as a sequence of int64 values in native byte order.
-func decode(message []byte) (values []int64) {
+func decodeInt64s(message []byte) (values []int64) {
 	for ; len(message) >= 8; message = message[8:] {
 		values = append(values, int64(binary.NativeEndian.Uint64(message)))
 	}

@@ -16,7 +16,7 @@ import (
 // setLegacyColumnTypes fills in Column.Unit and Column.Fields in s.table.Stored. When shardfeed.write resumes a job
 // from an old release, it needs them to preserve the source's time units and nested numeric types. Columns opened
 // with Options.Whole do not expose these types, so they are reopened as flattened columns.
-func (s *server) describeWhole(ctx context.Context) {
+func (s *server) setLegacyColumnTypes(ctx context.Context) {
 	r := s.request
 	pythonHasTypes := r.Scan != nil && r.Scan.Known != nil // an earlier process has sent them
 	if r.Keep != rows.KeepAll || pythonHasTypes {
@@ -31,7 +31,7 @@ func (s *server) describeWhole(ctx context.Context) {
 	if whole == nil {
 		return
 	}
-	units, flat := r.flatColumns(ctx, whole)
+	units, flat := r.inspectFlatColumns(ctx, whole)
 	for i, c := range s.table.Stored {
 		s.table.Stored[i].Unit = units[c.Name]
 		if c.Kind == "value" {
@@ -61,13 +61,13 @@ func fieldTypes(column string, flat []shards.Column) map[string]batch.Type {
 // inspectFlatColumns opens the named columns of every dataset in r, with nested fields flattened. It returns the
 // finest unit of each time column, and the flattened columns. It skips paths that fail to open, and pipes, which can
 // be read only once.
-func (r Request) flatColumns(ctx context.Context, columns []string) (units map[string]time.Duration, flat []shards.Column) {
+func (r Request) inspectFlatColumns(ctx context.Context, columns []string) (units map[string]time.Duration, flat []shards.Column) {
 	if r.Operation != nil {
 		finest := map[string]time.Duration{}
 		for _, source := range r.Operation.Of {
-			own, more := source.flatColumns(ctx, columns)
-			flat = append(flat, more...)
-			for name, unit := range own {
+			sourceUnits, sourceColumns := source.inspectFlatColumns(ctx, columns)
+			flat = append(flat, sourceColumns...)
+			for name, unit := range sourceUnits {
 				finest[name] = min(unit, cmp.Or(finest[name], unit))
 			}
 		}

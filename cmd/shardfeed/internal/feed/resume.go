@@ -15,18 +15,18 @@ import (
 func (s *server) resume(c sampler.Cursor) ([]byte, error) {
 	epoch, skip, err := s.pipeline.Resume(c)
 	if err != nil {
-		return nil, invalidRequest{errors.New(s.request.refusal(err))}
+		return nil, invalidRequest{errors.New(s.request.resumeErrorMessage(err))}
 	}
 	order := s.pipeline.Cursor(batch.Step{}).Order
-	return json.Marshal(Resumed{Epoch: epoch, Skip: skip, Order: order, Recorded: pipeline.ParseOrder(order).Recorded})
+	return json.Marshal(ResumeResult{Epoch: epoch, Skip: skip, Order: order, Recorded: pipeline.ParseOrder(order).Recorded})
 }
 
 // resumeErrorMessage formats an error about an incompatible saved state for Python users. Python has no global batch
 // size option, so if that size is the problem, the message explains how it is computed.
-func (r *Request) refusal(err error) string {
-	message := AboutState(err)
+func (r *Request) resumeErrorMessage(err error) string {
+	message := StateErrorMessage(err)
 	switch {
-	case fault.KindOf(err) != fault.OtherBatch:
+	case fault.KindOf(err) != fault.BatchMismatch:
 		return message
 	case r.Accumulation > 1:
 		return message + " (the global batch is batch_size * world_size * accumulation)"
@@ -35,7 +35,7 @@ func (r *Request) refusal(err error) string {
 }
 
 // StateErrorMessage rewords an error about a cursor for Python users, who know a cursor as the "saved state".
-func AboutState(err error) string {
+func StateErrorMessage(err error) string {
 	message := strings.TrimPrefix(strings.TrimPrefix(err.Error(), "pipeline: "), "sampler: ")
 	return strings.NewReplacer("sampler: the saved state", "the saved state", "the cursor", "the saved state").Replace(message)
 }

@@ -25,24 +25,24 @@ var scanWindow = shards.WindowLimit{Rows: 256, Bytes: 4 << 20}
 
 // fileScan is the state of a single sequential pass over a list of files. It reads one window (a group of consecutive
 // rows) at a time. See Request.Scan.
-type scan struct {
+type fileScan struct {
 	cfg     pipeline.Config
 	stream  *shards.Stream
 	scanner *shards.Scanner
 	files   []int          // indices of the remaining files, starting with the current one
 	first   *shards.Window // the first window, if kept open because the rows.Reader uses its table
-	bad     atomic.Int64   // number of bad rows skipped
+	badRows atomic.Int64   // number of bad rows skipped
 
 	limit    shards.WindowLimit
 	multiple int // see shards.Scanner.EndAtMultiples
 
 	// window is the window that Call.Advance is consuming, or nil. nextRow is the index of its first unread row.
-	window *shards.Window
-	at     int
+	window  *shards.Window
+	nextRow int
 }
 
 // scanResult is the metadata that Call.Next and Call.Advance return about the rows they have read.
-type scanned struct {
+type scanResult struct {
 	File  string   `json:"file"`  // the file that all returned rows came from; "" at the end of the scan
 	Names []string `json:"names"` // the keys of a row's dict
 	Bad   int64    `json:"bad"`   // number of bad rows skipped so far
@@ -55,9 +55,9 @@ type scanned struct {
 // openScan opens the requested files for a sequential scan, and stores their metadata in s.table.
 func (s *server) openScan(ctx context.Context, cfg pipeline.Config) (err error) {
 	r, t := s.request, &s.table
-	c := &scan{cfg: cfg, files: r.Scan.Files, limit: scanWindow, multiple: 1}
+	c := &fileScan{cfg: cfg, files: r.Scan.Files, limit: scanWindow, multiple: 1}
 	if r.Keep == rows.KeepSource {
-		c.limit, c.multiple = heldWindow, callRows
+		c.limit, c.multiple = writeScanLimit, transformBatchSize
 	}
 	s.scan = c
 	opts := rows.Options(cfg.Options)
@@ -69,7 +69,7 @@ func (s *server) openScan(ctx context.Context, cfg pipeline.Config) (err error) 
 	}
 	opts.Skipped = func(err error) {
 		if r.Scan.Rows { // otherwise, the process that reads the rows will report it
-			c.bad.Add(1)
+			c.badRows.Add(1)
 			r.Warn("skipping a row: " + redact.Text(err.Error()))
 		}
 	}
@@ -77,7 +77,7 @@ func (s *server) openScan(ctx context.Context, cfg pipeline.Config) (err error) 
 		return err
 	}
 	if c.stream.Head() != nil {
-		if err := s.readLike(ctx, c.stream.Head()); err != nil {
+		if err := s.initRowReader(ctx, c.stream.Head()); err != nil {
 			return err
 		}
 	}
@@ -95,7 +95,7 @@ func (s *server) openScan(ctx context.Context, cfg pipeline.Config) (err error) 
 }
 
 // initRowReader sets up s.rows to encode rows with the same schema as t, and stores the column metadata in s.table.
-func (s *server) readLike(ctx context.Context, t *shards.Table) (err error) {
+func (s *server) initRowReader(ctx context.Context, t *shards.Table) (err error) {
 	if s.rows, err = rows.Open(ctx, pipeline.Borrowed(t, s.request.Path), s.scan.cfg); err != nil {
 		return err
 	}
@@ -104,19 +104,19 @@ func (s *server) readLike(ctx context.Context, t *shards.Table) (err error) {
 	if err := s.setColumns(); err != nil {
 		return err
 	}
-	s.describeWhole(ctx)
-	return s.declare(ctx)
+	s.setLegacyColumnTypes(ctx)
+	return s.loadDeclaredTypes(ctx)
 }
 
 // nextRows handles Call.Next by reading the next rows of the scan. It returns a JSON-encoded scanResult prefixed by
 // its int64 length, followed by the encoded rows unless the scan has ended. Each row's sample index is file<<rowBits
 // | row.
 func (s *server) nextRows(ctx context.Context) ([]byte, error) {
-	var result scanned
+	var result scanResult
 	var payload []byte
 	w, err := s.scan.next(ctx)
 	if err == nil {
-		result.File = redact.Text(s.scan.stream.Path(s.scan.name()))
+		result.File = redact.Text(s.scan.stream.Path(s.scan.fileName()))
 		payload, err = s.encodeWindow(ctx, w)
 	}
 	if fault.KindOf(err) == fault.BadOption {
@@ -126,9 +126,9 @@ func (s *server) nextRows(ctx context.Context) ([]byte, error) {
 		return nil, err
 	}
 	result.Names = s.table.Names
-	result.Bad = s.scan.bad.Load()
+	result.Bad = s.scan.badRows.Load()
 	text, err := json.Marshal(result)
-	return append(append(encode(nil, int64(len(text))), text...), payload...), err
+	return append(append(appendInt64s(nil, int64(len(text))), text...), payload...), err
 }
 
 // encodeWindow encodes the rows of w for Python and closes w. If s.rows is not set up yet, it is initialized from w,
@@ -137,7 +137,7 @@ func (s *server) encodeWindow(ctx context.Context, w *shards.Window) ([]byte, er
 	c := s.scan
 	if s.rows == nil {
 		c.first = w
-		if err := s.readLike(ctx, w.Table); err != nil {
+		if err := s.initRowReader(ctx, w.Table); err != nil {
 			return nil, invalidRequest{err}
 		}
 	} else {
@@ -155,17 +155,17 @@ func (s *server) encodeWindow(ctx context.Context, w *shards.Window) ([]byte, er
 }
 
 // fileName returns the name of the file being read.
-func (c *scan) name() string { return c.stream.Files()[c.files[0]].Name }
+func (c *fileScan) fileName() string { return c.stream.Files()[c.files[0]].Name }
 
 // next returns the next window of rows, or io.EOF after the last file. A window never spans files, so its contents do
 // not depend on which other files are scanned.
-func (c *scan) next(ctx context.Context) (*shards.Window, error) {
+func (c *fileScan) next(ctx context.Context) (*shards.Window, error) {
 	for ; len(c.files) > 0; c.files = c.files[1:] {
 		if c.files[0] < 0 || c.files[0] >= len(c.stream.Files()) {
 			return nil, fmt.Errorf("feed: internal error: file index %d is out of range for the stream's files", c.files[0])
 		}
 		if c.scanner == nil {
-			c.scanner = c.stream.Scan(ctx, []string{c.name()}, 0, c.limit)
+			c.scanner = c.stream.Scan(ctx, []string{c.fileName()}, 0, c.limit)
 			c.scanner.EndAtMultiples(c.multiple)
 		}
 		w, err := c.scanner.Next()
@@ -179,7 +179,7 @@ func (c *scan) next(ctx context.Context) (*shards.Window, error) {
 }
 
 // close closes the scan's open windows and files. It does nothing if c is nil.
-func (c *scan) close() {
+func (c *fileScan) close() {
 	if c == nil || c.stream == nil {
 		return
 	}

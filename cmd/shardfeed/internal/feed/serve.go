@@ -14,7 +14,7 @@ import (
 
 // A ProgressFunc installs hooks in the options that print progress and skipped rows. Call done once the dataset is
 // open.
-type Show func(*shards.Options) (done func())
+type ProgressFunc func(*shards.Options) (done func())
 
 // server serves the batches and rows of one pipeline to Python.
 type server struct {
@@ -27,28 +27,28 @@ type server struct {
 	loader   *loader.Loader[*batch.Batch] // holds the worker and prefetch settings that iterations share
 	reads    readCounter
 	rows     *rows.Reader // encodes individual rows; nil unless Python reads rows
-	scan     *scan        // nil unless Request.Scan is set
+	scan     *fileScan    // nil unless Request.Scan is set
 	writes   writeState
-	warnings warnings
+	warnings warningRouter
 	// candidateCache caches the results of encodeCandidates, keyed by a weak pointer to the first candidate.
-	encodedCalls sync.Map
-	stall        stallCause
-	jobs         jobs.Queue
-	arena        *arena
-	temporary    temporaryName
-	iterations   map[int64]*iteration // keyed by ID; accessed only by handleMessage
+	candidateCache sync.Map
+	stall          stallTracker
+	jobs           jobs.Queue
+	arena          *arena
+	tempFile       tempFileName
+	iterations     map[int64]*iteration // keyed by ID; accessed only by handleMessage
 
-	describing sync.Mutex // held while the output columns of stream transforms are stored in table
-	described  bool
+	describeMu  sync.Mutex // held while the output columns of stream transforms are stored in table
+	isDescribed bool
 
-	mu   sync.Mutex
-	lent map[int64]*batch.Batch // batches in use by Python, keyed by buffer ID
+	mu          sync.Mutex
+	lentBatches map[int64]*batch.Batch // batches in use by Python, keyed by buffer ID
 }
 
 // Serve runs the pipeline of a Loader, until Python closes the message socket or exits. It takes ownership of the
 // socket.
-func Serve(socket int, show Show) (err error) {
-	s := &server{iterations: map[int64]*iteration{}, lent: map[int64]*batch.Batch{}}
+func Serve(socket int, show ProgressFunc) (err error) {
+	s := &server{iterations: map[int64]*iteration{}, lentBatches: map[int64]*batch.Batch{}}
 	if s.socket, err = newMessageSocket(socket); err != nil {
 		return err
 	}
@@ -67,22 +67,22 @@ func Serve(socket int, show Show) (err error) {
 			return err
 		}
 		if s.pipeline != nil && m[0] != socketMessage {
-			s.handle(ctx, m)
+			s.handleMessage(ctx, m)
 			continue
 		}
-		c, err := newCaller(s.socket)
+		c, err := acceptCallConn(s.socket)
 		if err != nil {
 			return err
 		}
-		if s.pipeline == nil && !s.answerRequest(ctx, c, show) {
+		if s.pipeline == nil && !s.handleOpenRequest(ctx, c, show) {
 			return c.socket.Close()
 		}
-		s.running.Go(func() { answerCalls(ctx, c, func(call Call) { s.answerCall(ctx, c, call) }) })
+		s.running.Go(func() { serveCalls(ctx, c, func(call Call) { s.handleCall(ctx, c, call) }) })
 	}
 	return nil
 }
 
 // shareMemory sends Python the shared memory file fd, which contains count buffers of size bytes each.
-func (s *server) share(fd, size, count int) error {
-	return s.socket.sendWith(encode(nil, memoryMessage, int64(size), int64(count)), fd)
+func (s *server) shareMemory(fd, size, count int) error {
+	return s.socket.sendWithDescriptor(appendInt64s(nil, memoryMessage, int64(size), int64(count)), fd)
 }

@@ -72,7 +72,7 @@ func dial(t *testing.T, o fields) (*client, []byte) {
 		t.Fatal(err)
 	}
 	defer unix.Close(calls[1])
-	if err := unix.Sendmsg(c.socket, frameOf(socketMessage), rightsOf(calls[1]), nil, 0); err != nil {
+	if err := unix.Sendmsg(c.socket, frameOf(socketMessage), unixRights(calls[1]), nil, 0); err != nil {
 		t.Fatal(err)
 	}
 	socket := os.NewFile(uintptr(calls[0]), "calls")
@@ -90,7 +90,7 @@ func dial(t *testing.T, o fields) (*client, []byte) {
 }
 
 // frameOf returns the frame of a message.
-func frameOf(values ...int64) []byte { return appendFrame(nil, encode(nil, values...)) }
+func frameOf(values ...int64) []byte { return appendFrame(nil, appendInt64s(nil, values...)) }
 
 // awaitArrival reads the first answer on a call socket.
 func awaitArrival(t *testing.T, calls io.Reader) {
@@ -125,15 +125,15 @@ func (c *client) receive() []byte {
 		if err != nil || n != lengthSize {
 			c.Fatalf("%d bytes, %v", n, err)
 		}
-		message := make([]byte, decode(length)[0])
+		message := make([]byte, decodeInt64s(length)[0])
 		if n, _, err := unix.Recvfrom(c.socket, message, unix.MSG_WAITALL); err != nil || n != len(message) {
 			c.Fatalf("%d of %d bytes, %v", n, len(message), err)
 		}
-		m := decode(message)
+		m := decodeInt64s(message)
 		if m[0] != memoryMessage {
 			return message
 		}
-		fds, err := descriptorsIn(rights[:r], flags)
+		fds, err := parseDescriptors(rights[:r], flags)
 		if err != nil {
 			c.Fatal(err)
 		}
@@ -166,14 +166,14 @@ func TestServe(t *testing.T) {
 	}
 	c.send(0, 5, 0, 2, math.MaxInt32)
 	for i := range 100 {
-		m := decode(c.receive())
+		m := decodeInt64s(c.receive())
 		first := (i + 2) % 7 * 8
 		rows := min(8, 50-first)
 		if len(m) != 5+2+2 || m[0] != 5 || m[2] != int64(rows) || m[3] != 0 {
 			t.Fatalf("batch %d: %v", i, m)
 		}
 		buffer := c.buffers[m[1]]
-		samples, numbers := decode(buffer[m[4]:][:8*rows]), decode(buffer[m[5]:][:8*rows])
+		samples, numbers := decodeInt64s(buffer[m[4]:][:8*rows]), decodeInt64s(buffer[m[5]:][:8*rows])
 		if !slices.Equal(samples, numbers) || samples[0] != int64(first) || samples[rows-1] != int64(first+rows-1) {
 			t.Fatalf("batch %d: samples %v, numbers %v", i, samples, numbers)
 		}
@@ -198,16 +198,16 @@ func TestServeKept(t *testing.T) {
 	c.send(0, 1, 0, 0, 1)
 	buffers := map[int64]int64{} // samples by buffer
 	for range 50 {
-		m := decode(c.receive())
+		m := decodeInt64s(c.receive())
 		if _, twice := buffers[m[1]]; twice {
 			t.Fatalf("buffer %d was used twice", m[1])
 		}
-		buffers[m[1]] = decode(c.buffers[m[1]][m[4]:])[0]
+		buffers[m[1]] = decodeInt64s(c.buffers[m[1]][m[4]:])[0]
 		c.send(2, 1, 1)
 	}
 	c.hangUp() // the memory stays
 	for buffer, sample := range buffers {
-		if got := decode(c.buffers[buffer][:8])[0]; got != sample {
+		if got := decodeInt64s(c.buffers[buffer][:8])[0]; got != sample {
 			t.Errorf("buffer %d: number %d, want %d", buffer, got, sample)
 		}
 	}
@@ -223,9 +223,9 @@ func TestServeStreams(t *testing.T) {
 	c.send(2, 7, 1, 1000)
 	c.send(0, 2, 3, 9, 54) // from the last batch of epoch 3
 	for step, late := int64(9), 0; step < 500; {
-		m := decode(c.receive())
+		m := decodeInt64s(c.receive())
 		if m[0] == 2 {
-			if first := decode(c.buffers[m[1]][m[5]:][:8])[0]; first != step%10*5 {
+			if first := decodeInt64s(c.buffers[m[1]][m[5]:][:8])[0]; first != step%10*5 {
 				t.Fatalf("step %d begins with row %d", step, first)
 			}
 			step++
@@ -244,9 +244,9 @@ func TestServeOwnSampler(t *testing.T) {
 	c.send(0, 1, 0, 0, 1)
 	c.send(append([]int64{4, 1, 1}, half...)...)
 	c.send(append([]int64{4, 1, 0}, half...)...)
-	m := decode(c.receive())
+	m := decodeInt64s(c.receive())
 	for _, at := range m[4:6] {
-		if got := decode(c.buffers[m[1]][at:][:8*m[2]]); !slices.Equal(got, slices.Repeat(half, 2)) {
+		if got := decodeInt64s(c.buffers[m[1]][at:][:8*m[2]]); !slices.Equal(got, slices.Repeat(half, 2)) {
 			t.Errorf("the batch has %v", got)
 		}
 	}
@@ -276,8 +276,8 @@ func TestServeBadImages(t *testing.T) {
 		for stream, skip := range []int{2, 0, 1} {
 			c.send(0, int64(stream), 0, int64(skip), 1)
 			for i := skip; i < 3; i++ {
-				m := decode(c.receive())
-				if got := decode(c.buffers[m[1]][m[4]:][:8*4]); !slices.Equal(got, want[4*i:][:4]) {
+				m := decodeInt64s(c.receive())
+				if got := decodeInt64s(c.buffers[m[1]][m[4]:][:8*4]); !slices.Equal(got, want[4*i:][:4]) {
 					t.Errorf("batch %d has the samples %v, want %v", i, got, want[4*i:][:4])
 				}
 				c.send(2, int64(stream), 1, m[1])

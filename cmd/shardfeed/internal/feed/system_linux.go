@@ -10,9 +10,9 @@ import (
 
 // createMemoryFile creates an empty anonymous file for shared memory. The kernel frees it when the last reference is
 // dropped.
-func memoryFile(temporary *temporaryName) (*os.File, error) {
-	if portable.Chosen() {
-		return unlinkedFile(temporary)
+func createMemoryFile(temporary *tempFileName) (*os.File, error) {
+	if portable.Enabled() {
+		return createUnlinkedFile(temporary)
 	}
 	fd, err := unix.MemfdCreate("shardfeed", unix.MFD_CLOEXEC)
 	if err != nil {
@@ -23,21 +23,21 @@ func memoryFile(temporary *temporaryName) (*os.File, error) {
 
 // prefault allocates the pages of memory up front, which takes a third less time than faulting them in individually.
 // It has no effect before Linux 5.14.
-func populate(memory []byte) {
-	if len(memory) > 0 && !portable.Chosen() {
+func prefault(memory []byte) {
+	if len(memory) > 0 && !portable.Enabled() {
 		_ = unix.Madvise(memory, unix.MADV_POPULATE_WRITE)
 	}
 }
 
 // releasePages returns the physical pages of a shared memory range to the operating system, and reports whether it
 // succeeded.
-func discard(memory []byte) bool {
-	return !portable.Chosen() && unix.Madvise(memory, unix.MADV_REMOVE) == nil
+func releasePages(memory []byte) bool {
+	return !portable.Enabled() && unix.Madvise(memory, unix.MADV_REMOVE) == nil
 }
 
 // awaitExit blocks until the process with PID parent exits.
 func awaitExit(parent int) {
-	if portable.Chosen() {
+	if portable.Enabled() {
 		pollExit(parent)
 		return
 	}

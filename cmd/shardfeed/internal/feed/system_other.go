@@ -9,12 +9,12 @@ import (
 
 var errSystem = errors.New("feed: sharing batches with Python requires Linux or macOS; on Windows, use WSL")
 
-func sharedMemory(*temporaryName, int, func(int) error) ([]byte, *os.File, error) {
+func allocSharedMemory(*tempFileName, int, func(int) error) ([]byte, *os.File, error) {
 	return nil, nil, errSystem
 }
-func mapShared(int) ([]byte, error)            { return nil, errSystem }
-func populate([]byte)                          {}
-func discard([]byte) bool                      { return false }
-func rightsOf(int) []byte                      { return nil }
-func descriptorsIn([]byte, int) ([]int, error) { return nil, errSystem }
-func awaitExit(int)                            {}
+func mapShared(int) ([]byte, error)               { return nil, errSystem }
+func prefault([]byte)                             {}
+func releasePages([]byte) bool                    { return false }
+func unixRights(int) []byte                       { return nil }
+func parseDescriptors([]byte, int) ([]int, error) { return nil, errSystem }
+func awaitExit(int)                               {}

@@ -19,8 +19,8 @@ import (
 // allocSharedMemory maps size bytes of anonymous shared memory, and calls share with its file descriptor. The kernel
 // frees the memory once no process maps it. If the memory is backed by a file on disk, that file is returned as
 // onDisk, and the caller must reserve disk space for each range before using it.
-func sharedMemory(temporary *temporaryName, size int, share func(fd int) error) (memory []byte, onDisk *os.File, err error) {
-	file, err := memoryFile(temporary)
+func allocSharedMemory(temporary *tempFileName, size int, share func(fd int) error) (memory []byte, onDisk *os.File, err error) {
+	file, err := createMemoryFile(temporary)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -31,14 +31,14 @@ func sharedMemory(temporary *temporaryName, size int, share func(fd int) error) 
 	if err == nil {
 		err = share(fd)
 	}
-	if err != nil || !portable.Chosen() {
+	if err != nil || !portable.Enabled() {
 		return memory, nil, errors.Join(err, file.Close())
 	}
 	return memory, file, nil
 }
 
 // createUnlinkedFile creates a temporary file, unlinks it, and returns the open file.
-func unlinkedFile(temporary *temporaryName) (*os.File, error) {
+func createUnlinkedFile(temporary *tempFileName) (*os.File, error) {
 	temporary.inUse.Lock()
 	defer temporary.inUse.Unlock()
 	name := cmp.Or(temporary.path, filepath.Join(os.TempDir(), "shardfeed-"+rand.Text()))
@@ -63,11 +63,11 @@ func mapShared(fd int) ([]byte, error) {
 }
 
 // unixRights returns an SCM_RIGHTS control message that passes fd to another process.
-func rightsOf(fd int) []byte { return unix.UnixRights(fd) }
+func unixRights(fd int) []byte { return unix.UnixRights(fd) }
 
 // parseDescriptors extracts the file descriptors from the socket control messages in rights. flags is the value that
 // ReadMsgUnix returned with them.
-func descriptorsIn(rights []byte, flags int) (fds []int, err error) {
+func parseDescriptors(rights []byte, flags int) (fds []int, err error) {
 	if flags&unix.MSG_CTRUNC != 0 {
 		return nil, errors.New("failed to receive a file descriptor: too many open files; raise the limit with ulimit -n")
 	}

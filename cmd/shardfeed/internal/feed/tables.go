@@ -7,7 +7,7 @@ import (
 )
 
 // tableServer tracks the datasets that a Python process has opened through ServeTables.
-type tables struct {
+type tableServer struct {
 	running sync.WaitGroup
 
 	mu   sync.Mutex
@@ -17,21 +17,21 @@ type tables struct {
 // table is one dataset opened through ServeTables. It serves calls until its context is canceled.
 type table struct {
 	server
-	ctx   context.Context
-	close context.CancelFunc
-	using sync.RWMutex // write-locked while the pipeline opens or closes, and read-locked during a call
-	ready bool
+	ctx     context.Context
+	close   context.CancelFunc
+	useMu   sync.RWMutex // write-locked while the pipeline opens or closes, and read-locked during a call
+	isReady bool
 }
 
 // ServeTables reads rows for all Datasets in a Python process, until Python closes the message socket or exits. It
 // takes ownership of the socket.
-func ServeTables(socket, parent int, show Show) error {
+func ServeTables(socket, parent int, show ProgressFunc) error {
 	messages, err := newMessageSocket(socket)
 	if err != nil {
 		return err
 	}
-	go exitWith(parent)
-	ts := &tables{open: map[int64]*table{}}
+	go exitWithParent(parent)
+	ts := &tableServer{open: map[int64]*table{}}
 	ctx, cancel := context.WithCancel(context.Background())
 	defer func() {
 		cancel()
@@ -46,7 +46,7 @@ func ServeTables(socket, parent int, show Show) error {
 			ts.remove(m[1])
 			continue
 		}
-		c, err := newCaller(messages)
+		c, err := acceptCallConn(messages)
 		if err != nil {
 			return err
 		}
@@ -54,13 +54,13 @@ func ServeTables(socket, parent int, show Show) error {
 			t := ts.add(ctx, m[1])
 			ts.running.Go(func() { t.serve(c, show) })
 		} else {
-			ts.running.Go(func() { answerCalls(ctx, c, func(call Call) { ts.answer(c, call) }) })
+			ts.running.Go(func() { serveCalls(ctx, c, func(call Call) { ts.routeCall(c, call) }) })
 		}
 	}
 	return nil
 }
 
-func (ts *tables) add(ctx context.Context, number int64) *table {
+func (ts *tableServer) add(ctx context.Context, number int64) *table {
 	t := new(table)
 	t.ctx, t.close = context.WithCancel(ctx)
 	ts.mu.Lock()
@@ -69,7 +69,7 @@ func (ts *tables) add(ctx context.Context, number int64) *table {
 	return t
 }
 
-func (ts *tables) remove(number int64) {
+func (ts *tableServer) remove(number int64) {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
 	if t := ts.open[number]; t != nil {
@@ -80,46 +80,46 @@ func (ts *tables) remove(number int64) {
 
 // routeCall forwards call to the table that it addresses. It responds with an error if the table is not open, which
 // can happen when a forked Python process uses a Dataset that its parent has closed.
-func (ts *tables) answer(c caller, call Call) {
+func (ts *tableServer) routeCall(c callConn, call Call) {
 	ts.mu.Lock()
 	t := ts.open[call.Table]
 	ts.mu.Unlock()
-	if t == nil || !t.answerIfOpen(c, call) {
-		c.fail(Failure{Error: "the Dataset was closed", Kind: "closed"})
+	if t == nil || !t.respondIfOpen(c, call) {
+		c.sendFailure(Failure{Error: "the Dataset was closed", Kind: "closed"})
 	}
 }
 
 // respondIfOpen executes call and sends the response to c. It returns false without responding if the table is not
 // open, or is closed during the call.
-func (t *table) answerIfOpen(c caller, call Call) bool {
-	t.using.RLock()
+func (t *table) respondIfOpen(c callConn, call Call) bool {
+	t.useMu.RLock()
 	var result []byte
 	var err error
-	if t.ready {
-		result, err = t.call(t.ctx, call)
+	if t.isReady {
+		result, err = t.dispatch(t.ctx, call)
 	}
-	open := t.ready && t.ctx.Err() == nil
-	t.using.RUnlock()
+	open := t.isReady && t.ctx.Err() == nil
+	t.useMu.RUnlock()
 	if open {
-		t.warnings.flush(c.warn)
-		t.answer(c, result, err)
+		t.warnings.flush(c.sendWarning)
+		t.respond(c, result, err)
 	}
 	return open
 }
 
 // serve reads a Request from c and opens the table. It then blocks until t.ctx is canceled, and closes the table.
-func (t *table) serve(c caller, show Show) {
+func (t *table) serve(c callConn, show ProgressFunc) {
 	stop := context.AfterFunc(t.ctx, func() { c.socket.Close() }) // Python may be interrupted while sending the Request
-	t.using.Lock()
-	t.ready = t.answerRequest(t.ctx, c, show)
-	t.using.Unlock()
+	t.useMu.Lock()
+	t.isReady = t.handleOpenRequest(t.ctx, c, show)
+	t.useMu.Unlock()
 	stop()
 	c.socket.Close()
 
 	<-t.ctx.Done()
-	t.using.Lock()
-	defer t.using.Unlock()
-	t.ready = false
+	t.useMu.Lock()
+	defer t.useMu.Unlock()
+	t.isReady = false
 	if t.pipeline != nil {
 		t.pipeline.Close()
 	}

@@ -13,7 +13,7 @@ import (
 )
 
 // buildStream returns the streaming dataset that r describes. Its transform, if any, runs in Python.
-func (s *server) streamedData(r Request, cfg pipeline.Config, packing pipeline.Packing) pipeline.Dataset {
+func (s *server) buildStream(r Request, cfg pipeline.Config, packing pipeline.Packing) pipeline.Dataset {
 	st := r.Stream
 	streaming := pipeline.Streaming{Options: cfg.Options, Name: st.Name, Length: st.Length, Lanes: st.Lanes, Window: st.Window}
 	if s.request.OnlyListing {
@@ -35,7 +35,7 @@ func (s *server) streamedData(r Request, cfg pipeline.Config, packing pipeline.P
 // installExceptionWarnings wraps opts.Skipped so that Python gets a warning whenever a row is skipped because its
 // transform raised an exception. Other skipped rows are passed to the original hook, unless they have already caused
 // a warning.
-func (s *server) warnOfExceptions(opts *shards.Options) {
+func (s *server) installExceptionWarnings(opts *shards.Options) {
 	skipped := opts.Skipped
 	opts.Skipped = func(err error) {
 		if raised, ok := errors.AsType[*jobs.Exception](err); ok {
@@ -48,10 +48,10 @@ func (s *server) warnOfExceptions(opts *shards.Options) {
 
 // muteStallsDuringTransform wraps opts.Stalled to suppress progress output while the main Python process is running a
 // transform. The transform may be paused in a debugger, and the output would overwrite the prompt.
-func (s *server) hideStallsInLoop(opts *shards.Options) {
+func (s *server) muteStallsDuringTransform(opts *shards.Options) {
 	stalled := opts.Stalled
 	opts.Stalled = func(p shards.Progress, over bool) {
-		if stalled != nil && (over || !s.jobs.RunsInLoop()) {
+		if stalled != nil && (over || !s.jobs.IsMainProcessBusy()) {
 			stalled(p, over)
 		}
 	}
@@ -59,15 +59,15 @@ func (s *server) hideStallsInLoop(opts *shards.Options) {
 
 // describeStreams handles Call.Describe. It runs the stream transforms on a few rows to discover their output
 // columns, and returns the updated Table as JSON.
-func (s *server) describe(ctx context.Context) ([]byte, error) {
+func (s *server) describeStreams(ctx context.Context) ([]byte, error) {
 	ctx, stop := s.jobs.Watch(ctx)
 	defer stop()
-	if err := s.pipeline.Describe(jobs.AsTrial(ctx)); err != nil {
-		return nil, s.readingError(ctx, err)
+	if err := s.pipeline.Describe(jobs.WithTrial(ctx)); err != nil {
+		return nil, s.classifyReadError(ctx, err)
 	}
-	s.describing.Lock()
-	defer s.describing.Unlock()
-	if !s.described {
+	s.describeMu.Lock()
+	defer s.describeMu.Unlock()
+	if !s.isDescribed {
 		if s.rows != nil {
 			if err := s.rows.Prepare(); err != nil {
 				return nil, invalidRequest{err}
@@ -76,7 +76,7 @@ func (s *server) describe(ctx context.Context) ([]byte, error) {
 		if err := s.setColumns(); err != nil {
 			return nil, invalidRequest{err}
 		}
-		s.described = true
+		s.isDescribed = true
 	}
 	return json.Marshal(s.table)
 }
@@ -84,7 +84,7 @@ func (s *server) describe(ctx context.Context) ([]byte, error) {
 // classifyReadError returns the error to send to Python for a failed read. A stream detects invalid options and
 // transforms only while reading, so those errors are wrapped in invalidRequest, as they would be when opening a
 // dataset. ctx must come from jobs.Queue.Watch.
-func (s *server) readingError(ctx context.Context, err error) error {
+func (s *server) classifyReadError(ctx context.Context, err error) error {
 	err = jobs.Cause(ctx, err)
 	if _, bad := errors.AsType[*batch.SampleError](err); !bad && s.table.Streams && fault.KindOf(err) == fault.BadOption {
 		return invalidRequest{err}
@@ -93,9 +93,9 @@ func (s *server) readingError(ctx context.Context, err error) error {
 }
 
 // serveJobs registers the Python worker connected to c, and sends it transform jobs until the socket is closed.
-func (s *server) serveJobs(ctx context.Context, c caller, number int) {
+func (s *server) serveJobs(ctx context.Context, c callConn, workerID int) {
 	_ = c.socket.SetWriteBuffer(1 << 20) // large enough to send a job in one system call
-	serve := s.jobs.Enlist(ctx, number, c.socket, func(job ...[]byte) { c.send(resultAnswer, job...) })
-	s.answer(c, []byte("null"), nil)
+	serve := s.jobs.Register(ctx, workerID, c.socket, func(job ...[]byte) { c.send(resultAnswer, job...) })
+	s.respond(c, []byte("null"), nil)
 	serve()
 }

@@ -8,18 +8,18 @@ import (
 )
 
 // stallTracker records what the pipeline is currently blocked on, so that Python can include it in a timeout error.
-type stallCause struct {
+type stallTracker struct {
 	current atomic.Pointer[string]
 }
 
 // installHook wraps the opts.Stalled callback so that w records the cause of each stall.
-func (w *stallCause) follow(opts *shards.Options) {
+func (w *stallTracker) installHook(opts *shards.Options) {
 	stalled := opts.Stalled
 	opts.Stalled = func(p shards.Progress, over bool) {
 		if stalled != nil {
 			stalled(p, over)
 		}
-		cause := truncated(cmp.Or(p.Waiting, p.Source))
+		cause := truncate(cmp.Or(p.Waiting, p.Source))
 		if over {
 			cause = ""
 		}
@@ -28,7 +28,7 @@ func (w *stallCause) follow(opts *shards.Options) {
 }
 
 // cause returns a description of the current stall, or "" if the pipeline is not stalled.
-func (w *stallCause) cause() string {
+func (w *stallTracker) cause() string {
 	if cause := w.current.Load(); cause != nil {
 		return *cause
 	}

@@ -11,7 +11,7 @@ import "sync"
 //   - Otherwise, warnings are queued until the main process makes its next call. See flush. Workers must not drain
 //     the queue, because a worker's batch may be consumed late or never. A worker only gets a copy of the first
 //     warning, which prompts the main process to fetch the queue. See peek.
-type warnings struct {
+type warningRouter struct {
 	mu       sync.Mutex
 	send     func(warning) // set by setSender, or nil
 	override func(warning) // set by redirect, or nil
@@ -20,22 +20,22 @@ type warnings struct {
 
 // warning is a warning message to be issued in Python.
 type warning struct {
-	text     string
-	ofResume bool // true if it came from pipeline.Config.WarnResume, and becomes a Python ResumeWarning
+	text            string
+	isResumeWarning bool // true if it came from pipeline.Config.WarnResume, and becomes a Python ResumeWarning
 }
 
 // answerKind returns the protocol code that tells Python whether w is a ResumeWarning or an ordinary warning.
 func (w warning) answerKind() int64 {
-	if w.ofResume {
+	if w.isResumeWarning {
 		return resumeWarningAnswer
 	}
 	return warningAnswer
 }
 
 // add sends or queues an ordinary warning with the given text.
-func (w *warnings) add(text string) { w.deliver(warning{text: text}) }
+func (w *warningRouter) add(text string) { w.deliver(warning{text: text}) }
 
-func (w *warnings) deliver(message warning) {
+func (w *warningRouter) deliver(message warning) {
 	if send := w.route(message); send != nil {
 		send(message) // must not hold the mutex, since this may block until Python reads more batches
 	}
@@ -43,7 +43,7 @@ func (w *warnings) deliver(message warning) {
 
 // route sends message to the active redirect, or queues it if no sender is set. In both cases, it returns nil.
 // Otherwise, it returns the sender, which may block, for the caller to invoke outside the lock.
-func (w *warnings) route(message warning) func(warning) {
+func (w *warningRouter) route(message warning) func(warning) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	switch {
@@ -58,7 +58,7 @@ func (w *warnings) route(message warning) func(warning) {
 }
 
 // setSender causes future warnings to be passed to send instead of being queued.
-func (w *warnings) sendTo(send func(warning)) {
+func (w *warningRouter) setSender(send func(warning)) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.send = send
@@ -67,7 +67,7 @@ func (w *warnings) sendTo(send func(warning)) {
 // redirect passes all warnings to send until restore is called. restore waits for any send in progress. When
 // redirecting to a call's socket, call restore before sending the response, because Python then stops reading that
 // socket.
-func (w *warnings) redirect(send func(warning)) (restore func()) {
+func (w *warningRouter) redirect(send func(warning)) (restore func()) {
 	set := func(override func(warning)) {
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -78,7 +78,7 @@ func (w *warnings) redirect(send func(warning)) (restore func()) {
 }
 
 // flush sends the queued warnings, and empties the queue.
-func (w *warnings) flush(send func(warning)) {
+func (w *warningRouter) flush(send func(warning)) {
 	w.mu.Lock()
 	queued := w.queued
 	w.queued = nil
@@ -89,7 +89,7 @@ func (w *warnings) flush(send func(warning)) {
 }
 
 // peek sends the first queued warning, if there is one, and leaves it in the queue.
-func (w *warnings) peek(send func(warning)) {
+func (w *warningRouter) peek(send func(warning)) {
 	w.mu.Lock()
 	queued := w.queued
 	w.mu.Unlock()

@@ -28,11 +28,11 @@ func newAnswering(t *testing.T) *answering {
 	a := &answering{T: t}
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM, 0)
 	a.must(err)
-	a.ours, err = unixConn(pair[0])
+	a.ours, err = newUnixConn(pair[0])
 	a.must(err)
-	a.python, err = unixConn(pair[1])
+	a.python, err = newUnixConn(pair[1])
 	a.must(err)
-	a.pipeline, err = pipeline.New(noColumns{rows: 10}, pipeline.Config{BatchSize: 2})
+	a.pipeline, err = pipeline.New(indexOnlyData{rows: 10}, pipeline.Config{BatchSize: 2})
 	a.must(err)
 	t.Cleanup(func() {
 		a.ours.Close()
@@ -52,7 +52,7 @@ func (a *answering) must(err error) {
 
 // begin makes a call, and reads up to the head of its result. It returns the warnings, and the size of the result.
 func (a *answering) begin(call Call) (warnings []string, size int64) {
-	a.running.Go(func() { a.answerCall(a.Context(), caller{socket: a.ours}, call) })
+	a.running.Go(func() { a.handleCall(a.Context(), callConn{socket: a.ours}, call) })
 	for {
 		var head [2]int64
 		a.must(binary.Read(a.python, binary.NativeEndian, &head))
@@ -74,10 +74,10 @@ func (a *answering) text(size int64) string {
 // The answer here is too long for the socket, so the call can't end before the warning comes.
 func TestWarningAfterAnAnswerGoesWithTheBatches(t *testing.T) {
 	a := newAnswering(t)
-	a.described = true
+	a.isDescribed = true
 	a.table.Order = strings.Repeat("x", 4<<20)
 	var withBatches []string
-	a.warnings.sendTo(func(w warning) { withBatches = append(withBatches, w.text) })
+	a.warnings.setSender(func(w warning) { withBatches = append(withBatches, w.text) })
 
 	a.begin(Call{Describe: true})
 	a.must(a.ours.SetWriteDeadline(time.Now().Add(10 * time.Second))) // ends a warning that waits behind the answer

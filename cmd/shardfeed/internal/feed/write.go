@@ -36,14 +36,14 @@ import (
 // writeState is the server state used by shardfeed.write.
 type writeState struct {
 	declared []coltype.Type // column types from the source dataset's schema
-	blocks   writing.Held
+	blocks   writing.BlockStore
 
-	mu      sync.Mutex
-	scan    *server // reads the files of the most recent Call.Scan; may be nil
-	last    int64
-	scanned map[int64]heldSource // rows read by Call.Advance and not yet transformed, keyed by ID
-	sockets []caller             // the connections on which writing.Write has been started
-	running sync.WaitGroup       // tracks the writing.Write calls in progress
+	mu          sync.Mutex
+	scan        *server // reads the files of the most recent Call.Scan; may be nil
+	lastID      int64
+	pendingRows map[int64]heldSource // rows read by Call.Advance and not yet transformed, keyed by ID
+	sockets     []callConn           // the connections on which writing.Write has been started
+	running     sync.WaitGroup       // tracks the writing.Write calls in progress
 }
 
 // heldSource is a group of source rows and their column types, kept in memory while a Python worker transforms them.
@@ -51,13 +51,13 @@ type writeState struct {
 type heldSource struct {
 	rows     *rows.Held
 	declared []coltype.Type
-	number   int64 // key in writeState.pendingRows, or 0 if the rows were not read by Call.Advance
+	id       int64 // key in writeState.pendingRows, or 0 if the rows were not read by Call.Advance
 	hasBlock bool  // whether the worker has returned the transformed rows with Call.Put
 }
 
 // loadDeclaredTypes determines the column types in the source dataset's schema, and stores them in s.writes and
 // s.table. It does nothing unless the dataset is being read for shardfeed.write.
-func (s *server) declare(ctx context.Context) (err error) {
+func (s *server) loadDeclaredTypes(ctx context.Context) (err error) {
 	r := s.request
 	if r.Keep != rows.KeepSource {
 		return nil
@@ -67,7 +67,7 @@ func (s *server) declare(ctx context.Context) (err error) {
 		return json.Unmarshal(r.Declared, &s.writes.declared)
 	}
 	columns := s.rows.KeyColumns()
-	s.writes.declared = shards.Declare(columns, s.table.Classes, r.declaredInFiles(ctx, shards.Options{})...)
+	s.writes.declared = shards.Declare(columns, s.table.Classes, r.schemaLoaders(ctx, shards.Options{})...)
 	for i, c := range columns {
 		if c.Kind == "value" || c.Kind == "json" {
 			s.writes.declared[i].Facts |= coltype.Mixed
@@ -82,7 +82,7 @@ func (s *server) declare(ctx context.Context) (err error) {
 
 // schemaLoaders returns one function per dataset path in r, which reads the column types from the files at that path.
 // outer holds the options of the enclosing request, which supply the default column selection.
-func (r Request) declaredInFiles(ctx context.Context, outer shards.Options) (all []func() []coltype.Type) {
+func (r Request) schemaLoaders(ctx context.Context, outer shards.Options) (all []func() []coltype.Type) {
 	opts := r.Options
 	opts.Context = ctx
 	if opts.Columns == nil {
@@ -92,14 +92,14 @@ func (r Request) declaredInFiles(ctx context.Context, outer shards.Options) (all
 		return append(all, func() []coltype.Type { return shards.DeclaredInFiles(r.Path, opts) })
 	}
 	for _, source := range r.Operation.Of {
-		all = append(all, source.declaredInFiles(ctx, opts)...)
+		all = append(all, source.schemaLoaders(ctx, opts)...)
 	}
 	return all
 }
 
 // dispatchWriteCall executes call if it is one of the calls specific to shardfeed.write, and returns the encoded
 // result. For any other call, handled is false.
-func (s *server) callOfWrite(ctx context.Context, c caller, call Call) (result []byte, is bool, err error) {
+func (s *server) dispatchWriteCall(ctx context.Context, c callConn, call Call) (result []byte, handled bool, err error) {
 	var answer any
 	switch w := &s.writes; {
 	case call.Rows != nil && s.rows != nil && s.rows.Keep == rows.KeepSource:
@@ -107,21 +107,21 @@ func (s *server) callOfWrite(ctx context.Context, c caller, call Call) (result [
 		if err != nil {
 			return nil, true, err
 		}
-		result, err = w.replace(ctx, c.source, heldSource{rows: held, declared: w.declared})
+		result, err = w.replaceHeldRows(ctx, c.source, heldSource{rows: held, declared: w.declared})
 		return result, true, err
 	case call.Held != 0:
 		w.mu.Lock()
-		source, found := w.scanned[call.Held]
+		source, found := w.pendingRows[call.Held]
 		w.mu.Unlock()
 		if !found {
 			return nil, true, fmt.Errorf("feed: internal error: Python requested a buffer of rows with unknown ID %d", call.Held)
 		}
-		result, err = w.replace(ctx, c.source, source)
+		result, err = w.replaceHeldRows(ctx, c.source, source)
 		return result, true, err
 	case call.HeldFiles && c.source.rows != nil:
 		return c.source.rows.Files(), true, nil
 	case call.Put != 0:
-		answer, err = w.put(c, call.Put)
+		answer, err = w.putBlock(c, call.Put)
 	case call.Digest != nil:
 		answer, err = w.blocks.Digest(call.Digest.Block, call.Digest.Drop)
 	case call.Scan != nil:
@@ -139,32 +139,32 @@ func (s *server) callOfWrite(ctx context.Context, c caller, call Call) (result [
 
 // replaceHeldRows releases the rows in *current and replaces them with next. It returns the new rows encoded for
 // Python.
-func (w *writeState) replace(ctx context.Context, h *heldSource, other heldSource) ([]byte, error) {
-	if h.rows != nil && h.rows != other.rows {
-		w.forget(h.number)
-		h.rows.Release()
+func (w *writeState) replaceHeldRows(ctx context.Context, current *heldSource, next heldSource) ([]byte, error) {
+	if current.rows != nil && current.rows != next.rows {
+		w.removePendingRows(current.id)
+		current.rows.Release()
 	}
-	*h = other
-	return h.rows.Payload(ctx)
+	*current = next
+	return current.rows.Payload(ctx)
 }
 
-func (w *writeState) forget(number int64) {
+func (w *writeState) removePendingRows(id int64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	delete(w.scanned, number)
+	delete(w.pendingRows, id)
 }
 
 // putBlock handles Call.Put. It reads size bytes of transformed rows from c, stores them as a block until they are
 // written, and returns the block's ID.
-func (w *writeState) put(c caller, size int64) (int64, error) {
+func (w *writeState) putBlock(c callConn, size int64) (int64, error) {
 	held := *c.source
 	c.source.hasBlock = true
-	w.forget(held.number)
+	w.removePendingRows(held.id)
 
-	message := io.LimitReader(io.MultiReader(c.calls.Buffered(), c.socket), size)
+	message := io.LimitReader(io.MultiReader(c.decoder.Buffered(), c.socket), size)
 	defer func() {
-		_, _ = io.Copy(io.Discard, message)   // skip any bytes left unread after an error
-		*c.calls = *json.NewDecoder(c.socket) // drop the bytes that the old decoder has buffered
+		_, _ = io.Copy(io.Discard, message)     // skip any bytes left unread after an error
+		*c.decoder = *json.NewDecoder(c.socket) // drop the bytes that the old decoder has buffered
 	}()
 	if held.rows == nil || held.hasBlock {
 		return 0, errors.New("feed: internal error: Python sent transformed rows twice, or before reading the input rows")
@@ -178,14 +178,14 @@ func (w *writeState) put(c caller, size int64) (int64, error) {
 }
 
 // writeResult is the final message of a write, which tells Python whether it succeeded.
-type ended struct {
+type writeResult struct {
 	Error     string `json:"error"`     // error message, or "" on success
 	Exception string `json:"exception"` // Python exception type; see writing.ExceptionName
 }
 
 // serveWrite runs writing.Write on the data that Python sends over c. It then reports the outcome and closes the
 // socket.
-func (s *server) serveWrite(ctx context.Context, c caller, to Writing) {
+func (s *server) serveWrite(ctx context.Context, c callConn, args Writing) {
 	w := &s.writes
 	w.mu.Lock()
 	w.sockets = append(w.sockets, c)
@@ -200,17 +200,17 @@ func (s *server) serveWrite(ctx context.Context, c caller, to Writing) {
 	}
 	// not cancelable: the write saves its rows and stops when its input ends
 	ctx = upload.WithSession(context.WithoutCancel(ctx), warn)
-	var result ended
-	if err := writing.Write(ctx, to.Out, to.RowsPerShard, c.socket, c.socket, &w.blocks); err != nil {
-		result = ended{printable.Text(redact.Text(cmp.Or(err.Error(), "the write failed"))), writing.Exception(err)}
+	var result writeResult
+	if err := writing.Write(ctx, args.Out, args.RowsPerShard, c.socket, c.socket, &w.blocks); err != nil {
+		result = writeResult{printable.Text(redact.Text(cmp.Or(err.Error(), "the write failed"))), writing.ExceptionName(err)}
 	}
-	_ = json.NewEncoder(c.socket).Encode(map[string]ended{"ended": result}) // Python may have exited
+	_ = json.NewEncoder(c.socket).Encode(map[string]writeResult{"ended": result}) // Python may have exited
 	_ = c.socket.CloseWrite()
 	_, _ = io.Copy(io.Discard, c.socket) // closing with unread input could make Python lose the result
 }
 
 // shutdown closes the input of every write in progress, and waits for the writes to save the rows received so far.
-func (w *writeState) end() {
+func (w *writeState) shutdown() {
 	w.mu.Lock()
 	sockets := slices.Clone(w.sockets)
 	w.mu.Unlock()

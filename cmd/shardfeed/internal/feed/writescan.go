@@ -12,11 +12,11 @@ import (
 
 // transformBatchSize is the number of rows that shardfeed.write passes to a batched transform in one call. Each file
 // starts a new batch.
-const callRows = 64
+const transformBatchSize = 64
 
 // writeScanLimit limits the window of rows that a scan reads at once for shardfeed.write. Neither a block nor a
 // transform batch ever spans two windows.
-var heldWindow = shards.WindowLimit{Rows: 16 * callRows, Bytes: 2 << 20}
+var writeScanLimit = shards.WindowLimit{Rows: 16 * transformBatchSize, Bytes: 2 << 20}
 
 // heldBlock describes a range of consecutive rows that Call.Advance has read and is keeping in memory for a Python
 // worker.
@@ -33,12 +33,12 @@ func (s *server) beginScan(ctx context.Context, r *Request) (*Table, error) {
 	s.writes.closeScan()
 	r.Warn = s.request.Warn
 	files := &server{request: *r}
-	s.warnOfExceptions(&files.request.Options)
+	s.installExceptionWarnings(&files.request.Options)
 	s.writes.mu.Lock()
 	s.writes.scan = files
 	s.writes.mu.Unlock()
-	if err := files.open(ctx, caller{}); err != nil {
-		return nil, openingError(err)
+	if err := files.open(ctx, callConn{}); err != nil {
+		return nil, classifyOpenError(err)
 	}
 	return &files.table, nil
 }
@@ -61,7 +61,7 @@ func (w *writeState) closeScan() {
 // advance handles Call.Advance. It skips req.Skip rows of the current scan, and then reads up to req.Rows rows into
 // memory for the Python workers. If the scan fails after rows have been read, advance returns those rows, and the
 // next call reports the error.
-func (w *writeState) advance(ctx context.Context, by Advance) (result scanned, err error) {
+func (w *writeState) advance(ctx context.Context, req Advance) (result scanResult, err error) {
 	w.mu.Lock()
 	files := w.scan
 	w.mu.Unlock()
@@ -69,34 +69,34 @@ func (w *writeState) advance(ctx context.Context, by Advance) (result scanned, e
 		return result, errUnknownCall
 	}
 	c := files.scan
-	for held := (shards.WindowLimit{}); by.Rows > 0 && held.Rows < heldWindow.Rows && held.Bytes < heldWindow.Bytes; {
-		if err = files.nextWindow(ctx); err != nil {
+	for held := (shards.WindowLimit{}); req.Rows > 0 && held.Rows < writeScanLimit.Rows && held.Bytes < writeScanLimit.Bytes; {
+		if err = files.ensureWindow(ctx); err != nil {
 			break
 		}
-		left := c.window.Len() - c.at
-		if skipped := min(left, by.Skip-result.Skipped); skipped > 0 {
+		left := c.window.Len() - c.nextRow
+		if skipped := min(left, req.Skip-result.Skipped); skipped > 0 {
 			result.Skipped += skipped
-			c.at += skipped
+			c.nextRow += skipped
 			continue
 		}
-		n := min(left, by.Rows, evenBlock(left+c.at%callRows, by.Block)-c.at%callRows)
-		b, err := input.ReadRows(ctx, c.window.Table, c.at, n)
+		n := min(left, req.Rows, balancedBlockSize(left+c.nextRow%transformBatchSize, req.Block)-c.nextRow%transformBatchSize)
+		b, err := input.ReadRows(ctx, c.window.Table, c.nextRow, n)
 		if err != nil {
 			return result, err
 		}
-		block := heldBlock{File: redact.Text(c.stream.Path(c.name())), First: c.files[0]<<rowBits | (c.window.Spans[0].Row + c.at), Rows: n}
+		block := heldBlock{File: redact.Text(c.stream.Path(c.fileName())), First: c.files[0]<<rowBits | (c.window.Spans[0].Row + c.nextRow), Rows: n}
 		for i := range b.Samples { // sample indices seed the random crops
 			b.Samples[i] = block.First + i
 		}
-		block.Number = w.hold(heldSource{rows: files.rows.HoldBatch(b, block.File), declared: files.writes.declared})
+		block.Number = w.addPendingRows(heldSource{rows: files.rows.HoldBatch(b, block.File), declared: files.writes.declared})
 		result.Blocks = append(result.Blocks, block)
-		c.at += n
-		by.Rows -= n
+		c.nextRow += n
+		req.Rows -= n
 		held.Rows += n
 		held.Bytes += int64(len(b.Slab))
 	}
 	result.Names = files.table.Names
-	result.Bad = c.bad.Load()
+	result.Bad = c.badRows.Load()
 	switch {
 	case err == io.EOF || result.Blocks != nil: // not errors.Is: the error of a truncated file may wrap io.EOF
 		return result, nil
@@ -109,31 +109,31 @@ func (w *writeState) advance(ctx context.Context, by Advance) (result scanned, e
 // balancedBlockSize returns a block size that splits rows into roughly equal blocks of at most maxRows rows. The size
 // is a multiple of transformBatchSize. Blocks are assigned round-robin, so with uneven sizes one worker could get all
 // the large blocks.
-func evenBlock(rows, most int) int {
-	calls := (rows + callRows - 1) / callRows
-	blocks := (rows + most - 1) / most
-	return (calls + blocks - 1) / blocks * callRows
+func balancedBlockSize(rows, maxRows int) int {
+	calls := (rows + transformBatchSize - 1) / transformBatchSize
+	blocks := (rows + maxRows - 1) / maxRows
+	return (calls + blocks - 1) / blocks * transformBatchSize
 }
 
 // addPendingRows stores source until a worker has transformed its rows. It returns the ID with which the worker
 // requests them.
-func (w *writeState) hold(source heldSource) int64 {
+func (w *writeState) addPendingRows(source heldSource) int64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.scanned == nil {
-		w.scanned = map[int64]heldSource{}
+	if w.pendingRows == nil {
+		w.pendingRows = map[int64]heldSource{}
 	}
-	w.last++
-	source.number = w.last
-	w.scanned[w.last] = source
-	return w.last
+	w.lastID++
+	source.id = w.lastID
+	w.pendingRows[w.lastID] = source
+	return w.lastID
 }
 
 // ensureWindow loads the scan's next window of rows, unless the current window still has unread rows. It returns
 // io.EOF at the end of the scan.
-func (s *server) nextWindow(ctx context.Context) (err error) {
+func (s *server) ensureWindow(ctx context.Context) (err error) {
 	c := s.scan
-	if c.window != nil && c.at < c.window.Len() {
+	if c.window != nil && c.nextRow < c.window.Len() {
 		return nil
 	}
 	c.closeWindow()
@@ -141,16 +141,16 @@ func (s *server) nextWindow(ctx context.Context) (err error) {
 		return err
 	}
 	c.first = c.window
-	if err := s.readLike(ctx, c.first.Table); err != nil {
+	if err := s.initRowReader(ctx, c.first.Table); err != nil {
 		return invalidRequest{err}
 	}
 	return nil
 }
 
-func (c *scan) closeWindow() {
+func (c *fileScan) closeWindow() {
 	if c.window != nil && c.window != c.first {
 		c.window.Close()
 	}
 	c.window = nil
-	c.at = 0
+	c.nextRow = 0
 }

@@ -40,15 +40,15 @@ func New(cmd *cobra.Command) *Flags {
 
 // Define adds the flags to set. If the command already uses --split or --config for another purpose, list that name
 // in reserved. The flag defined here is then called --data-split or --data-config.
-func (f *Flags) Define(set *pflag.FlagSet, taken ...string) {
-	free := func(name string) string {
-		if slices.Contains(taken, name) {
+func (f *Flags) Define(set *pflag.FlagSet, reserved ...string) {
+	flagName := func(name string) string {
+		if slices.Contains(reserved, name) {
 			return "data-" + name
 		}
 		return name
 	}
-	set.StringVar(&f.Split, free("split"), "", "split to read, such as train, train+test or all")
-	set.StringVar(&f.Config, free("config"), "", "config (subset) to read, as listed in the Hugging Face dataset card")
+	set.StringVar(&f.Split, flagName("split"), "", "split to read, such as train, train+test or all")
+	set.StringVar(&f.Config, flagName("config"), "", "config (subset) to read, as listed in the Hugging Face dataset card")
 	set.Var(&columnsValue{kind: "NUMBER", set: f.setFill, allowAll: true}, "fill", "replace nulls with a number or string, "+
 		"such as age=0,city=unknown; a value without a column name applies to all columns")
 	set.IntVar(&f.SkipBad, "skip-bad", 0, "skip up to this many samples that cannot be read")
@@ -91,7 +91,7 @@ func (f *Flags) setType(column, text string) error {
 }
 
 // HasFillValue reports whether --fill specifies a replacement for nulls in column c.
-func (f *Flags) Fills(c shards.Column) bool {
+func (f *Flags) HasFillValue(c shards.Column) bool {
 	_, number := f.Fill[c.Name]
 	_, text := f.FillText[c.Name]
 	_, all := f.Fill["*"]

@@ -21,15 +21,15 @@ import (
 
 // Open opens the dataset at path with the options from the flags, and shows progress while doing so. Columns, Nulls,
 // Cache, Warn and Unread are taken from overrides, as is Split if it is not empty.
-func (f *Flags) Open(ctx context.Context, path string, own shards.Options) (*shards.Table, error) {
+func (f *Flags) Open(ctx context.Context, path string, overrides shards.Options) (*shards.Table, error) {
 	opts := f.Options
 	opts.Context = ctx
-	opts.Columns = own.Columns
-	opts.Nulls = own.Nulls
-	opts.Cache = own.Cache
-	opts.Warn = own.Warn
-	opts.Unread = own.Unread
-	opts.Split = cmp.Or(own.Split, f.Split)
+	opts.Columns = overrides.Columns
+	opts.Nulls = overrides.Nulls
+	opts.Cache = overrides.Cache
+	opts.Warn = overrides.Warn
+	opts.Unread = overrides.Unread
+	opts.Split = cmp.Or(overrides.Split, f.Split)
 	done := cli.ShowProgress(f.cmd, &opts)
 	defer done()
 	return shards.Open(path, opts)

@@ -35,13 +35,13 @@ const (
 // decoded appear as red cells.
 func contactSheet(ctx context.Context, table *shards.Table) ([]byte, error) {
 	columns := table.Columns()
-	pictures := slices.IndexFunc(columns, hasImages)
-	if pictures < 0 {
+	imageColumn := slices.IndexFunc(columns, hasImages)
+	if imageColumn < 0 {
 		return nil, errors.New("--png requires a column that contains image files, or uint8 arrays of shape H×W, H×W×3 or 3×H×W")
 	}
-	labels := slices.IndexFunc(columns, func(c shards.Column) bool { return len(c.Classes) > 0 })
-	if labels < 0 {
-		labels = slices.IndexFunc(columns, func(c shards.Column) bool { return c.Name == "label" })
+	labelColumn := slices.IndexFunc(columns, func(c shards.Column) bool { return len(c.Classes) > 0 })
+	if labelColumn < 0 {
+		labelColumn = slices.IndexFunc(columns, func(c shards.Column) bool { return c.Name == "label" })
 	}
 	n := min(table.Len(), sheetImages)
 	sheet := image.NewRGBA(image.Rect(0, 0, min(max(n, 1), sheetColumns)*cellSize, (n+sheetColumns-1)/sheetColumns*(cellSize+labelHeight)))
@@ -55,12 +55,12 @@ func contactSheet(ctx context.Context, table *shards.Table) ([]byte, error) {
 		}
 		corner := image.Pt(i%sheetColumns*cellSize, i/sheetColumns*(cellSize+labelHeight))
 		label := fmt.Sprint("row ", row)
-		if labels >= 0 {
-			label = cell(b.Layout.At(b.Slab, labels).Row(0), describeColumn(columns[labels]))
+		if labelColumn >= 0 {
+			label = formatCell(b.Layout.At(b.Slab, labelColumn).Row(0), describeColumn(columns[labelColumn]))
 		}
 		area := image.Rectangle{corner, corner.Add(image.Pt(cellSize, cellSize))}.Inset(cellMargin)
-		if picture, err := pictureOf(b.Layout.At(b.Slab, pictures).Row(0), columns[pictures]); err == nil {
-			drawPicture(sheet, picture, area)
+		if picture, err := imageFromRow(b.Layout.At(b.Slab, imageColumn).Row(0), columns[imageColumn]); err == nil {
+			drawThumbnail(sheet, picture, area)
 		} else {
 			draw.Draw(sheet, area, image.NewUniform(color.RGBA{255, 200, 200, 255}), image.Point{}, draw.Src)
 			label = fmt.Sprintf("row %d: bad image", row)
@@ -87,7 +87,7 @@ type pixelLayout struct {
 
 // inferPixelLayout infers the pixel layout of an array column from its shape. It returns false if the arrays cannot
 // be interpreted as images.
-func layoutOf(f batch.Field) (pixelLayout, bool) {
+func inferPixelLayout(f batch.Field) (pixelLayout, bool) {
 	if f.Type != batch.Uint8 || f.Ragged() {
 		return pixelLayout{}, false
 	}
@@ -104,16 +104,16 @@ func layoutOf(f batch.Field) (pixelLayout, bool) {
 
 // hasImages reports whether c contains encoded images or pixel arrays.
 func hasImages(c shards.Column) bool {
-	_, isPixels := layoutOf(c.Field)
+	_, isPixels := inferPixelLayout(c.Field)
 	return c.Kind == "image" || c.Kind == "number" && isPixels
 }
 
 // imageFromRow converts a single row of column c, which holds an encoded image or a pixel array, to an image.Image.
-func pictureOf(row batch.Column, c shards.Column) (image.Image, error) {
+func imageFromRow(row batch.Column, c shards.Column) (image.Image, error) {
 	pixels := row.Data
-	layout, _ := layoutOf(c.Field)
+	layout, _ := inferPixelLayout(c.Field)
 	if c.Kind == "image" {
-		decoded, size, err := rgb(row.Data)
+		decoded, size, err := decodeRGB(row.Data)
 		if err != nil {
 			return nil, err
 		}
@@ -132,8 +132,8 @@ func pictureOf(row batch.Column, c shards.Column) (image.Image, error) {
 
 // drawThumbnail scales img to fit area, preserving its aspect ratio, and draws it on sheet. Small images are enlarged
 // with nearest-neighbor interpolation.
-func drawPicture(sheet draw.Image, picture image.Image, area image.Rectangle) {
-	size := picture.Bounds().Size()
+func drawThumbnail(sheet draw.Image, img image.Image, area image.Rectangle) {
+	size := img.Bounds().Size()
 	scale := min(float64(area.Dx())/float64(size.X), float64(area.Dy())/float64(size.Y))
 	scaler := draw.Interpolator(draw.BiLinear)
 	if scale > 1 {
@@ -141,5 +141,5 @@ func drawPicture(sheet draw.Image, picture image.Image, area image.Rectangle) {
 	}
 	width, height := max(1, int(scale*float64(size.X))), max(1, int(scale*float64(size.Y)))
 	corner := area.Min.Add(image.Pt((area.Dx()-width)/2, (area.Dy()-height)/2))
-	scaler.Scale(sheet, image.Rectangle{corner, corner.Add(image.Pt(width, height))}, picture, picture.Bounds(), draw.Src, nil)
+	scaler.Scale(sheet, image.Rectangle{corner, corner.Add(image.Pt(width, height))}, img, img.Bounds(), draw.Src, nil)
 }

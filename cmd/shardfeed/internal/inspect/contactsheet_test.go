@@ -16,7 +16,7 @@ import (
 func TestContactSheet(t *testing.T) {
 	red, green, blue, gray := color.RGBA{250, 0, 0, 255}, color.RGBA{0, 240, 0, 255}, color.RGBA{0, 0, 230, 255}, color.RGBA{100, 100, 100, 255}
 	var file bytes.Buffer
-	picture, err := pictureOf(batch.Values("", []uint8{250, 0, 0, 0, 240, 0, 0, 0, 230, 100, 100, 100}, 2, 2, 3), shards.Column{Field: batch.Field{Type: batch.Uint8, Shape: []int{2, 2, 3}}})
+	picture, err := imageFromRow(batch.Values("", []uint8{250, 0, 0, 0, 240, 0, 0, 0, 230, 100, 100, 100}, 2, 2, 3), shards.Column{Field: batch.Field{Type: batch.Uint8, Shape: []int{2, 2, 3}}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -48,7 +48,7 @@ func TestContactSheet(t *testing.T) {
 			t.Fatal(err)
 		}
 		out := filepath.Join(t.TempDir(), "sheet.png")
-		cmd := newInspect()
+		cmd := newInspectCommand()
 		cmd.SetArgs([]string{dir, "--png", out})
 		if err := cmd.Execute(); err != nil {
 			t.Fatal(err)

@@ -17,7 +17,7 @@ import (
 
 // computeDigests reads all rows of table and stores each column's SHA-256 digest in columns. path is used in error
 // messages.
-func setDigests(ctx context.Context, table *shards.Table, path string, columns []inspectedColumn) error {
+func computeDigests(ctx context.Context, table *shards.Table, path string, columns []columnInfo) error {
 	var hashes []hash.Hash
 	for range table.Columns() {
 		hashes = append(hashes, sha256.New())
@@ -31,9 +31,9 @@ func setDigests(ctx context.Context, table *shards.Table, path string, columns [
 		if err != nil {
 			return err
 		}
-		addRow := func(row int, err error) error { return input.RowError(table, path, first+row, err) }
+		wrapErr := func(row int, err error) error { return input.RowError(table, path, first+row, err) }
 		for i, c := range table.Columns() {
-			err = hashColumn(hashes[i], b.Layout.At(b.Slab, i), c.Kind, addRow)
+			err = hashColumn(hashes[i], b.Layout.At(b.Slab, i), c.Kind, wrapErr)
 			if err != nil {
 				break
 			}
@@ -51,7 +51,7 @@ func setDigests(ctx context.Context, table *shards.Table, path string, columns [
 
 // hashColumn writes the values of c to h. Images are hashed as decoded RGB pixels. wrapErr annotates a decoding error
 // with the row in which it occurred.
-func hashColumn(h hash.Hash, c batch.Column, kind string, addRow func(row int, err error) error) error {
+func hashColumn(h hash.Hash, c batch.Column, kind string, wrapErr func(row int, err error) error) error {
 	if kind != "image" {
 		h.Write(c.Data)
 		return nil
@@ -61,9 +61,9 @@ func hashColumn(h hash.Hash, c batch.Column, kind string, addRow func(row int, e
 		if len(file) == 0 { // null value
 			continue
 		}
-		pixels, _, err := rgb(file)
+		pixels, _, err := decodeRGB(file)
 		if err != nil {
-			return addRow(i, fmt.Errorf("column %q: %w", c.Name, err))
+			return wrapErr(i, fmt.Errorf("column %q: %w", c.Name, err))
 		}
 		h.Write(pixels)
 	}
@@ -72,7 +72,7 @@ func hashColumn(h hash.Hash, c batch.Column, kind string, addRow func(row int, e
 
 // decodeRGB decodes an image file to RGB pixels. Like the Hugging Face datasets library, it applies the EXIF
 // orientation.
-func rgb(file []byte) (pixels []byte, size image.Point, err error) {
+func decodeRGB(file []byte) (pixels []byte, size image.Point, err error) {
 	d := images.Decoder{Upright: true}
 	if size, err = d.Size(file); err != nil {
 		return nil, size, err

@@ -18,18 +18,18 @@ import (
 )
 
 // Commands returns the inspect and verify commands.
-func Commands() []*cobra.Command { return []*cobra.Command{newInspect(), newVerify()} }
+func Commands() []*cobra.Command { return []*cobra.Command{newInspectCommand(), newVerifyCommand()} }
 
 // inspectOptions holds the flags of the inspect command.
 type inspectOptions struct {
 	input   *input.Flags
 	columns []string
 	digest  bool
-	sheet   string // output path for a PNG grid of sample images
+	pngPath string // output path for a PNG grid of sample images
 	json    bool
 }
 
-func newInspect() *cobra.Command {
+func newInspectCommand() *cobra.Command {
 	var o inspectOptions
 	cmd := &cobra.Command{
 		Use:   "inspect PATH",
@@ -55,7 +55,7 @@ booleans as one byte each, and images as RGB pixels.`,
 	f := cmd.Flags()
 	f.StringSliceVar(&o.columns, "columns", nil, "names of the columns to read (default all)")
 	f.BoolVar(&o.digest, "digest", false, "read all rows, and print a SHA-256 for each column")
-	cli.OutputVar(f, &o.sheet, "png", "write a grid of up to 64 images and their labels to this PNG file")
+	cli.OutputVar(f, &o.pngPath, "png", "write a grid of up to 64 images and their labels to this PNG file")
 	f.BoolVar(&o.json, "json", false, "print a JSON object")
 	o.input = input.New(cmd)
 	o.input.Define(f)
@@ -63,14 +63,14 @@ booleans as one byte each, and images as RGB pixels.`,
 }
 
 // datasetInfo is the dataset summary that the inspect command prints.
-type inspected struct {
-	Rows    int               `json:"rows"`
-	Shards  int               `json:"shards"`
-	Columns []inspectedColumn `json:"columns"`
-	Unread  []string          `json:"unread,omitempty"`
+type datasetInfo struct {
+	Rows    int          `json:"rows"`
+	Shards  int          `json:"shards"`
+	Columns []columnInfo `json:"columns"`
+	Unread  []string     `json:"unread,omitempty"`
 }
 
-type inspectedColumn struct {
+type columnInfo struct {
 	Name    string   `json:"name"`
 	Type    string   `json:"type"`
 	Shape   []int    `json:"shape"` // shape of one row; -1 marks a variable dimension
@@ -82,7 +82,7 @@ type inspectedColumn struct {
 func (o *inspectOptions) run(ctx context.Context, path string) error {
 	var unread []string
 	table, err := o.input.Open(ctx, path, shards.Options{Columns: o.columns, Nulls: true, Unread: func(file string) { unread = append(unread, file) }})
-	needsRows := o.digest || o.sheet != "" || o.columns != nil
+	needsRows := o.digest || o.pngPath != "" || o.columns != nil
 	if splits := o.input.Splits(path, err); splits != nil && !needsRows {
 		return o.printSplits(splits)
 	}
@@ -90,36 +90,36 @@ func (o *inspectOptions) run(ctx context.Context, path string) error {
 		return err
 	}
 	defer table.Close()
-	all := inspected{table.Len(), len(table.Rows()), nil, unread}
+	info := datasetInfo{table.Len(), len(table.Rows()), nil, unread}
 	for _, c := range table.Columns() {
-		all.Columns = append(all.Columns, describeColumn(c))
+		info.Columns = append(info.Columns, describeColumn(c))
 	}
 	if o.digest {
-		if err := setDigests(ctx, table, path, all.Columns); err != nil {
+		if err := computeDigests(ctx, table, path, info.Columns); err != nil {
 			return err
 		}
 	}
 	for i, n := range table.Nulls() {
-		if !o.input.Fills(table.Columns()[i]) && n > 0 {
-			all.Columns[i].Nulls = &n
+		if !o.input.HasFillValue(table.Columns()[i]) && n > 0 {
+			info.Columns[i].Nulls = &n
 		}
 	}
-	if o.sheet != "" {
+	if o.pngPath != "" {
 		picture, err := contactSheet(ctx, table)
 		if err == nil {
-			err = os.WriteFile(o.sheet, picture, 0o666)
+			err = os.WriteFile(o.pngPath, picture, 0o666)
 		}
 		if err != nil {
 			return err
 		}
 	}
 	if o.json {
-		return json.NewEncoder(os.Stdout).Encode(all)
+		return json.NewEncoder(os.Stdout).Encode(info)
 	}
-	if err := o.printInspected(ctx, table, all); err != nil {
+	if err := o.printPreview(ctx, table, info); err != nil {
 		return err
 	}
-	return printUnread(os.Stdout, unread)
+	return printUnreadFiles(os.Stdout, unread)
 }
 
 // printSplits prints the names of a dataset's splits. It does not open them, because that could download and decode
@@ -135,8 +135,8 @@ func (o *inspectOptions) printSplits(names []string) error {
 
 // describeColumn returns the logical type and shape of c for display. For example, a string is shown as a scalar
 // rather than as an array of bytes.
-func describeColumn(c shards.Column) inspectedColumn {
-	d := inspectedColumn{Name: c.Name, Type: c.Kind, Shape: c.Shape, Classes: c.Classes}
+func describeColumn(c shards.Column) columnInfo {
+	d := columnInfo{Name: c.Name, Type: c.Kind, Shape: c.Shape, Classes: c.Classes}
 	switch c.Kind {
 	case "number":
 		d.Type = c.Type.String()

@@ -26,25 +26,25 @@ import (
 )
 
 // previewRows is the number of rows that the inspect command shows.
-const firstRows = 3
+const previewRows = 3
 
 // printPreview prints one line for each column of table, showing its name, type and first few values.
-func (o *inspectOptions) printInspected(ctx context.Context, table *shards.Table, all inspected) error {
-	rows := min(firstRows, all.Rows)
+func (o *inspectOptions) printPreview(ctx context.Context, table *shards.Table, info datasetInfo) error {
+	rows := min(previewRows, info.Rows)
 	b, err := input.ReadRows(ctx, table, 0, rows)
 	if err != nil {
 		return err
 	}
 	defer b.Release()
-	someNull := slices.ContainsFunc(all.Columns, func(c inspectedColumn) bool { return c.Nulls != nil })
+	hasNulls := slices.ContainsFunc(info.Columns, func(c columnInfo) bool { return c.Nulls != nil })
 	lines := [][]string{{"column", "type"}}
-	if someNull {
+	if hasNulls {
 		lines[0] = append(lines[0], "nulls")
 	}
 	for i := range rows {
 		lines[0] = append(lines[0], fmt.Sprint("row ", i))
 	}
-	for i, c := range all.Columns {
+	for i, c := range info.Columns {
 		typ := c.Type
 		switch {
 		case len(c.Classes) == 1:
@@ -55,7 +55,7 @@ func (o *inspectOptions) printInspected(ctx context.Context, table *shards.Table
 			typ += strings.ReplaceAll(fmt.Sprint(c.Shape), "-1", "…")
 		}
 		line := []string{c.Name, typ}
-		if someNull {
+		if hasNulls {
 			nulls := ""
 			if c.Nulls != nil {
 				nulls = fmt.Sprint(*c.Nulls)
@@ -63,20 +63,20 @@ func (o *inspectOptions) printInspected(ctx context.Context, table *shards.Table
 			line = append(line, nulls)
 		}
 		for row := range rows {
-			if !o.input.Fills(table.Columns()[i]) && table.Null(i, row) {
+			if !o.input.HasFillValue(table.Columns()[i]) && table.Null(i, row) {
 				line = append(line, "null")
 				continue
 			}
-			line = append(line, cell(b.Layout.At(b.Slab, i).Row(row), c))
+			line = append(line, formatCell(b.Layout.At(b.Slab, i).Row(row), c))
 		}
 		lines = append(lines, line)
 	}
 	var out strings.Builder
-	fmt.Fprintf(&out, "%s, %s\n\n", cli.Count(all.Rows, "row"), cli.Count(all.Shards, "shard"))
+	fmt.Fprintf(&out, "%s, %s\n\n", cli.Count(info.Rows, "row"), cli.Count(info.Shards, "shard"))
 	writeTable(&out, lines)
-	if all.Columns[0].SHA256 != "" {
+	if info.Columns[0].SHA256 != "" {
 		out.WriteString("\nSHA-256\n")
-		for _, c := range all.Columns {
+		for _, c := range info.Columns {
 			fmt.Fprintln(&out, c.SHA256, cli.Truncate(printable.Line(c.Name), cli.ScreenWidth-65))
 		}
 	}
@@ -88,7 +88,7 @@ func (o *inspectOptions) printInspected(ctx context.Context, table *shards.Table
 func writeTable(out *strings.Builder, lines [][]string) {
 	const gap = 2
 	widths := make([]int, len(lines[0]))
-	left := cli.ScreenWidth
+	remainingWidth := cli.ScreenWidth
 	for i := range widths {
 		for _, line := range lines {
 			line[i] = printable.Line(line[i])
@@ -97,10 +97,10 @@ func writeTable(out *strings.Builder, lines [][]string) {
 		// Names and types get up to 22 characters each, and the other table columns share the remaining width.
 		limit := 22
 		if i >= 2 {
-			limit = left/(len(widths)-i) - gap
+			limit = remainingWidth/(len(widths)-i) - gap
 		}
 		widths[i] = min(widths[i], limit)
-		left -= widths[i] + gap
+		remainingWidth -= widths[i] + gap
 	}
 	for _, line := range lines {
 		var text strings.Builder
@@ -113,11 +113,11 @@ func writeTable(out *strings.Builder, lines [][]string) {
 }
 
 // formatCell formats the value in a single row of column c as a short string for display.
-func cell(row batch.Column, c inspectedColumn) string {
-	const most = 40 // more values would not fit on the screen
+func formatCell(row batch.Column, c columnInfo) string {
+	const maxValues = 40 // more values would not fit on the screen
 	switch c.Type {
 	case "string", "json":
-		return string(row.Data[:min(len(row.Data), 4*most)])
+		return string(row.Data[:min(len(row.Data), 4*maxValues)])
 	case "binary":
 		return fmt.Sprintf("%d bytes", len(row.Data))
 	case "image":
@@ -128,7 +128,7 @@ func cell(row batch.Column, c inspectedColumn) string {
 		return fmt.Sprintf("%d×%d %s", size.Width, size.Height, format)
 	}
 	size := row.Type.Size()
-	row.Data = row.Data[:min(len(row.Data), most*size)]
+	row.Data = row.Data[:min(len(row.Data), maxValues*size)]
 	var values []string
 	switch row.Type {
 	case batch.Float16:
@@ -157,18 +157,18 @@ func cell(row batch.Column, c inspectedColumn) string {
 }
 
 // printUnreadFiles lists the files that were not read as part of the dataset, showing at most 20 per file extension.
-func printUnread(w io.Writer, files []string) error {
+func printUnreadFiles(w io.Writer, files []string) error {
 	var text strings.Builder
-	shown, left := map[string]int{}, len(files)
+	shown, omitted := map[string]int{}, len(files)
 	for _, file := range files {
 		shown[filepath.Ext(file)]++
 		if shown[filepath.Ext(file)] <= 20 {
 			fmt.Fprintln(&text, "not read:", printable.Text(file))
-			left--
+			omitted--
 		}
 	}
-	if left > 0 {
-		fmt.Fprintf(&text, "not read: %d more; run shardfeed inspect --json for the full list\n", left)
+	if omitted > 0 {
+		fmt.Fprintf(&text, "not read: %d more; run shardfeed inspect --json for the full list\n", omitted)
 	}
 	_, err := io.WriteString(w, text.String())
 	return err

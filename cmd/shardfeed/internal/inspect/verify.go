@@ -18,7 +18,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-func newVerify() *cobra.Command {
+func newVerifyCommand() *cobra.Command {
 	var asJSON bool
 	var data *input.Flags
 	cmd := &cobra.Command{
@@ -61,13 +61,13 @@ func verify(cmd *cobra.Command, paths []string, opts shards.Options, asJSON bool
 		show, list = encodeProblem, os.Stderr
 	}
 	var all shards.Verified
-	var failed error
+	var printErr error
 	var mu sync.Mutex
 	var bar cli.ProgressBar
 	defer bar.Clear()
 	images := 0
 	decode := func(file []byte) error {
-		_, _, err := rgb(file)
+		_, _, err := decodeRGB(file)
 		mu.Lock()
 		defer mu.Unlock()
 		images++
@@ -77,8 +77,8 @@ func verify(cmd *cobra.Command, paths []string, opts shards.Options, asJSON bool
 	report := func(p shards.Problem) {
 		bar.Clear()
 		all.Bad++
-		p.Err = errors.New(cli.WithFlags(cmd, p.Err.Error()))
-		failed = errors.Join(failed, show(p))
+		p.Err = errors.New(cli.TranslateMessage(cmd, p.Err.Error()))
+		printErr = errors.Join(printErr, show(p))
 	}
 	var unread []string
 	warnings := 0
@@ -97,11 +97,11 @@ func verify(cmd *cobra.Command, paths []string, opts shards.Options, asJSON bool
 		}
 		all.Files += v.Files
 		all.Rows += v.Rows
-		if failed != nil {
-			return failed
+		if printErr != nil {
+			return printErr
 		}
 	}
-	if err := printUnread(list, unread); err != nil {
+	if err := printUnreadFiles(list, unread); err != nil {
 		return err
 	}
 	verdict := "all good"

@@ -16,15 +16,15 @@ import (
 
 // ApplyKubeflowEnv fills in unset launch flags from the environment variables that Kubeflow provides for torchrun.
 // Each pod counts as one machine. If usesNCCL is true, all MIG instances of a GPU count as a single GPU.
-func ReadPod(f *pflag.FlagSet, usesNCCL bool) error {
+func ApplyKubeflowEnv(f *pflag.FlagSet, usesNCCL bool) error {
 	if os.Getenv("TORCHELASTIC_RUN_ID") != "" { // a parent launcher has already applied the variables
 		return nil
 	}
 	values := map[string]string{"nnodes": os.Getenv("PET_NNODES"), "node-rank": os.Getenv("PET_NODE_RANK"), "nproc": os.Getenv("PET_NPROC_PER_NODE")}
-	if least, most, found := strings.Cut(values["nnodes"], ":"); found && least == most {
-		values["nnodes"] = least
+	if minNodes, maxNodes, found := strings.Cut(values["nnodes"], ":"); found && minNodes == maxNodes {
+		values["nnodes"] = minNodes
 	}
-	switch each := values["nproc"]; each {
+	switch perNode := values["nproc"]; perNode {
 	case "cpu":
 		values["nproc"] = "auto"
 	case "auto", "gpu":
@@ -35,7 +35,7 @@ func ReadPod(f *pflag.FlagSet, usesNCCL bool) error {
 		}
 		if n > 0 {
 			values["nproc"] = strconv.Itoa(n)
-		} else if each == "gpu" && !f.Changed("nproc") {
+		} else if perNode == "gpu" && !f.Changed("nproc") {
 			return fmt.Errorf("PET_NPROC_PER_NODE is set to gpu, but no GPU is available in this pod: %w; "+
 				"request a GPU for the pod, or set the number of processes with --nproc",
 				cmp.Or(err, errors.New("the driver did not find any GPU")))

@@ -46,16 +46,16 @@ forwarded line by line.`,
 			if timeout < 0 {
 				return cli.Usagef("invalid --timeout %v: must not be negative", timeout)
 			}
-			if err := ReadPod(cmd.Flags(), false); err != nil {
+			if err := ApplyKubeflowEnv(cmd.Flags(), false); err != nil {
 				return err
 			}
 			if err := o.Validate(); err != nil {
 				return cli.Usage(err)
 			}
-			several := rendezvous.RankVariable()
-			if several != "" && !strings.HasPrefix(several, "RANK=") && o.Nodes == 1 {
-				cli.Say("shardfeed launch is running in multiple processes (%s), and each will start an independent job; "+
-					"use --nnodes to start a single job", several)
+			rankVariable := rendezvous.RankVariable()
+			if rankVariable != "" && !strings.HasPrefix(rankVariable, "RANK=") && o.Nodes == 1 {
+				cli.Logf("shardfeed launch is running in multiple processes (%s), and each will start an independent job; "+
+					"use --nnodes to start a single job", rankVariable)
 			}
 			cfg := o.Config()
 			cfg.Args = args

@@ -79,8 +79,8 @@ func (o *Options) Config() launcher.Config {
 		Nodes: int(o.Nodes), Node: int(o.Node), Rendezvous: o.rendezvous, MeetTimeout: o.rendezvousTimeout, Secret: os.Getenv("SHARDFEED_RDZV_SECRET"),
 		LogDir: o.logDir, Prefix: o.prefix, Grace: grace, Signals: userSignals(),
 		Restarted: func(attempt int, err error) {
-			cli.Say("%v", err)
-			cli.Say("restarting all ranks (%d of %d)", attempt, o.maxRestarts)
+			cli.Logf("%v", err)
+			cli.Logf("restarting all ranks (%d of %d)", attempt, o.maxRestarts)
 		},
 	}
 }
@@ -98,7 +98,7 @@ func IsFlag(name string) bool { return slices.Contains(flagNames(), name) }
 
 // FirstSetFlag returns the name of the first launch flag, in alphabetical order, that was explicitly set in f. It
 // returns "" if there is none.
-func GivenFlag(f *pflag.FlagSet) string {
+func FirstSetFlag(f *pflag.FlagSet) string {
 	for _, name := range flagNames() {
 		if f.Changed(name) {
 			return name

@@ -26,19 +26,19 @@ const format = "image uint8[28 28], label uint8; manifest 1"
 type split struct {
 	name           string
 	rows           int
-	images, labels file
+	images, labels sourceFile
 }
 
 var splits = []split{
 	{
 		"train", 60000,
-		file{"train-images-idx3-ubyte.gz", "440fcabf73cc546fa21475e81ea370265605f56be210a4024d2ca8f203523609"},
-		file{"train-labels-idx1-ubyte.gz", "3552534a0a558bbed6aed32b30c495cca23d567ec52cac8be1a0730e8010255c"},
+		sourceFile{"train-images-idx3-ubyte.gz", "440fcabf73cc546fa21475e81ea370265605f56be210a4024d2ca8f203523609"},
+		sourceFile{"train-labels-idx1-ubyte.gz", "3552534a0a558bbed6aed32b30c495cca23d567ec52cac8be1a0730e8010255c"},
 	},
 	{
 		"test", 10000,
-		file{"t10k-images-idx3-ubyte.gz", "8d422c7b0a1c1c79245a5bcf07fe86e33eeafee792b84584aec276f5a2dbc4e6"},
-		file{"t10k-labels-idx1-ubyte.gz", "f7ae60f92e00ec6debd23a6088c31dbd2371eca3ffa0defaefb259924204aec6"},
+		sourceFile{"t10k-images-idx3-ubyte.gz", "8d422c7b0a1c1c79245a5bcf07fe86e33eeafee792b84584aec276f5a2dbc4e6"},
+		sourceFile{"t10k-labels-idx1-ubyte.gz", "f7ae60f92e00ec6debd23a6088c31dbd2371eca3ffa0defaefb259924204aec6"},
 	},
 }
 
@@ -68,14 +68,14 @@ func cacheName() string {
 func (s split) prepare(ctx context.Context, dir string, progress func(string)) error {
 	shards := filepath.Join(dir, s.name)
 	for range 3 { // retry, because another process may be writing or removing the same shards
-		damage := s.open(shards)
-		if damage == nil {
+		verifyErr := s.verifyShards(shards)
+		if verifyErr == nil {
 			return nil
 		}
 		if _, err := os.Lstat(shards); err == nil {
-			progress(fmt.Sprintf("replacing corrupt shards: %v", damage))
-			if err := remove(shards); err != nil {
-				return unwritable(dir, err)
+			progress(fmt.Sprintf("replacing corrupt shards: %v", verifyErr))
+			if err := removeShards(shards); err != nil {
+				return cacheWriteError(dir, err)
 			}
 		}
 		progress(fmt.Sprintf("converting %d MNIST %s images to shards in %s", s.rows, s.name, shards))
@@ -83,11 +83,11 @@ func (s split) prepare(ctx context.Context, dir string, progress func(string)) e
 			return err
 		}
 	}
-	return fmt.Errorf("mnist: the shards in %s are still corrupt after 3 attempts to rebuild them: %w", shards, s.open(shards))
+	return fmt.Errorf("mnist: the shards in %s are still corrupt after 3 attempts to rebuild them: %w", shards, s.verifyShards(shards))
 }
 
 // verifyShards checks that the shards in dir have valid checksums and the expected number of rows.
-func (s split) open(dir string) error {
+func (s split) verifyShards(dir string) error {
 	set, err := shards.Open(dir, shards.Options{Columns: []string{"image", "label"}, Checksums: true})
 	if err != nil {
 		return err
@@ -100,35 +100,35 @@ func (s split) open(dir string) error {
 }
 
 // convert locates and verifies the split's original MNIST files, and converts them to shards in shardDir.
-func (s split) convert(ctx context.Context, shards string) error {
+func (s split) convert(ctx context.Context, shardDir string) error {
 	source, err := locate(ctx)
 	if err != nil {
 		return err
 	}
-	for _, f := range []file{s.images, s.labels} {
-		if err := f.check(source); err != nil {
+	for _, f := range []sourceFile{s.images, s.labels} {
+		if err := f.verifyChecksum(source); err != nil {
 			return err
 		}
 	}
-	dir := filepath.Dir(shards)
+	dir := filepath.Dir(shardDir)
 	if err := os.MkdirAll(dir, 0o777); err != nil {
-		return unwritable(dir, err)
+		return cacheWriteError(dir, err)
 	}
-	err = write(ctx, filepath.Join(source, s.images.name), shards)
+	err = writeShards(ctx, filepath.Join(source, s.images.name), shardDir)
 	if err != nil && ctx.Err() == nil && !errors.Is(err, fs.ErrExist) {
-		return unwritable(dir, err) // the source files were verified, so the problem is the output
+		return cacheWriteError(dir, err) // the source files were verified, so the problem is the output
 	}
 	return err
 }
 
 // writeShards converts an IDX image file and its matching label file to shards in dir.
-func write(ctx context.Context, images, dir string) error {
+func writeShards(ctx context.Context, imageFile, dir string) error {
 	cache, err := os.MkdirTemp(filepath.Dir(dir), ".decoded-*")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(cache)
-	table, err := shards.Open(images, shards.Options{Cache: cache, Context: ctx})
+	table, err := shards.Open(imageFile, shards.Options{Cache: cache, Context: ctx})
 	if err != nil {
 		return err
 	}
@@ -149,17 +149,17 @@ func write(ctx context.Context, images, dir string) error {
 
 // removeShards deletes the shards in dir. It renames dir first, so that other processes never see a partially deleted
 // dataset. Files that shardfeed did not write are left in the renamed directory.
-func remove(dir string) error {
-	aside, err := os.MkdirTemp(filepath.Dir(dir), filepath.Base(dir)+".kept-*")
+func removeShards(dir string) error {
+	trashDir, err := os.MkdirTemp(filepath.Dir(dir), filepath.Base(dir)+".kept-*")
 	if err != nil {
 		return err
 	}
-	if err := os.Rename(dir, filepath.Join(aside, "shards")); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return errors.Join(err, os.Remove(aside))
+	if err := os.Rename(dir, filepath.Join(trashDir, "shards")); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return errors.Join(err, os.Remove(trashDir))
 	}
-	return owned.Match(`shards/(` + owned.Table + `)?`).List(aside).Remove()
+	return owned.Match(`shards/(` + owned.Table + `)?`).List(trashDir).Remove()
 }
 
-func unwritable(dir string, err error) error {
+func cacheWriteError(dir string, err error) error {
 	return fmt.Errorf("mnist: cannot write to cache directory %s: %w; choose a different directory with --cache DIR", dir, err)
 }

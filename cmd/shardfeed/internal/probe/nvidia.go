@@ -26,13 +26,13 @@ func Inventory() (lines []string, err error) {
 }
 
 // inspectDriver queries the CUDA driver for its version and the available GPUs, without opening any of them.
-func inspectDriver() (f Finding, err error) {
+func inspectDriver() (f Result, err error) {
 	if _, err := nvidia.Driver(); err != nil {
 		return f, err
 	}
 	n, err := cuda.Count()
 	if errors.Is(err, cuda.NoDevice) {
-		return Finding{Version: "installed"}, nil
+		return Result{Version: "installed"}, nil
 	}
 	if err != nil {
 		return f, err
@@ -51,7 +51,7 @@ func inspectDriver() (f Finding, err error) {
 
 // runTestKernel checks that all GPUs are recent enough, and runs a test kernel on the first one. It returns the name
 // of the matrix multiplication implementation used on that GPU.
-func runKernel() (blas string, err error) {
+func runTestKernel() (blas string, err error) {
 	n, err := cuda.Count()
 	for rank := 0; rank < n && err == nil; rank++ {
 		_, err = gpu.Choose(rank)
@@ -63,7 +63,7 @@ func runKernel() (blas string, err error) {
 	if err != nil {
 		return "", err
 	}
-	defer cli.Closing(&err, engine.Close)
+	defer cli.CaptureClose(&err, engine.Close)
 	values, err := engine.Alloc(3)
 	if err == nil {
 		err = values.Write([]float32{0, float32(math.NaN()), 0})
@@ -71,11 +71,11 @@ func runKernel() (blas string, err error) {
 	if err != nil {
 		return "", err
 	}
-	verdict, err := values.CheckFinite()
+	waitForResult, err := values.CheckFinite()
 	if err != nil {
 		return "", err
 	}
-	last, err := verdict()
+	last, err := waitForResult()
 	if err == nil && last != 1 {
 		err = errors.New("the GPU test kernel returned an incorrect result")
 	}
@@ -84,12 +84,12 @@ func runKernel() (blas string, err error) {
 
 // cublasVersion returns the version of the first cuBLAS library that can be loaded. It does not require a GPU.
 func cublasVersion() (string, error) {
-	var problem error
+	var loadErr error
 	for _, path := range nvidia.CuBLAS() {
 		library, err := nvidia.Open(path, "cublasGetProperty")
 		if err != nil {
-			if problem == nil || !nvidia.Absent(path, err) {
-				problem = err
+			if loadErr == nil || !nvidia.IsNotInstalled(path, err) {
+				loadErr = err
 			}
 			continue
 		}
@@ -100,5 +100,5 @@ func cublasVersion() (string, error) {
 		property(1, &minor)
 		return fmt.Sprintf("%d.%d", major, minor), nil
 	}
-	return "", problem
+	return "", loadErr
 }

@@ -20,7 +20,7 @@ import (
 )
 
 // Result holds the information obtained by loading a library.
-type Finding struct {
+type Result struct {
 	Version string   `json:"version"`
 	Devices []string `json:"devices,omitempty"`
 	Ranks   int      `json:"ranks,omitempty"` // number of Devices that can be used together in one job
@@ -28,8 +28,8 @@ type Finding struct {
 }
 
 // response is the JSON message that the probe subprocess writes to standard output.
-type answer struct {
-	Finding
+type response struct {
+	Result
 	Error string `json:"error,omitempty"`
 }
 
@@ -39,16 +39,16 @@ type answer struct {
 // implementation used there. Only "cuda" and "kernel" initialize the GPU driver.
 //
 // The subprocess is "shardfeed doctor --probe NAME", which calls Respond.
-func Library(name string) (Finding, error) {
+func Library(name string) (Result, error) {
 	self, err := os.Executable()
 	if err != nil {
-		return Finding{}, err
+		return Result{}, err
 	}
-	return ask(self, "doctor", "--probe", name)
+	return runProbe(self, "doctor", "--probe", name)
 }
 
 // runProbe runs program as a subprocess and decodes its JSON response.
-func ask(program string, args ...string) (Finding, error) {
+func runProbe(program string, args ...string) (Result, error) {
 	// Without persistence mode, the driver takes seconds to initialize each GPU. It also compiles the kernels on
 	// first use.
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -58,26 +58,26 @@ func ask(program string, args ...string) (Finding, error) {
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	if ctx.Err() != nil {
-		return Finding{}, errors.New("timed out while loading the shared library in a subprocess")
+		return Result{}, errors.New("timed out while loading the shared library in a subprocess")
 	}
-	var a answer
+	var a response
 	if err == nil {
 		err = json.Unmarshal(out, &a)
 	}
 	if err != nil {
-		return Finding{}, fmt.Errorf("failed to load the shared library in a test subprocess: %w; subprocess output: %s", err, strings.TrimSpace(string(out)+stderr.String()))
+		return Result{}, fmt.Errorf("failed to load the shared library in a test subprocess: %w; subprocess output: %s", err, strings.TrimSpace(string(out)+stderr.String()))
 	}
 	a.Log = strings.TrimSpace(stderr.String())
 	if a.Error != "" {
-		return a.Finding, errors.New(a.Error)
+		return a.Result, errors.New(a.Error)
 	}
-	return a.Finding, nil
+	return a.Result, nil
 }
 
 // Respond implements the subprocess started by Library. It loads the named library in the current process and writes
 // the result to w as JSON.
-func Answer(w io.Writer, name string) error {
-	var a answer
+func Respond(w io.Writer, name string) error {
+	var a response
 	var err error
 	switch name {
 	case "products":
@@ -93,10 +93,10 @@ func Answer(w io.Writer, name string) error {
 	case "webp":
 		a.Version, err = images.WebPLibrary()
 	case "cuda":
-		a.Finding, err = inspectDriver()
+		a.Result, err = inspectDriver()
 	case "kernel":
 		log.SetFlags(0) // omit timestamps, because logged warnings appear in the report
-		a.Version, err = runKernel()
+		a.Version, err = runTestKernel()
 	case "nccl":
 		if a.Version, err = nccl.Version(); err == nil {
 			a.Version += ", " + nccl.Library()

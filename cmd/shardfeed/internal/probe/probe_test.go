@@ -14,7 +14,7 @@ func TestMain(m *testing.M) {
 		fmt.Println("segmentation fault")
 		os.Exit(3)
 	case len(os.Args) == 4 && os.Args[2] == "--probe":
-		if err := Answer(os.Stdout, os.Args[3]); err != nil {
+		if err := Respond(os.Stdout, os.Args[3]); err != nil {
 			os.Exit(1)
 		}
 	default:
@@ -28,7 +28,7 @@ func TestCrashIsReported(t *testing.T) {
 		t.Fatal(err)
 	}
 	const want = "failed to load the shared library in a test subprocess: exit status 3; subprocess output: segmentation fault"
-	if found, err := ask(self, "crash"); err == nil || err.Error() != want {
+	if found, err := runProbe(self, "crash"); err == nil || err.Error() != want {
 		t.Errorf("%+v, %v, want %s", found, err, want)
 	}
 }

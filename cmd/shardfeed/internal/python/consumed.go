@@ -13,7 +13,7 @@ import (
 
 // newConsumedCommand returns the hidden command behind Python's shardfeed.consumed. It reads a JSON-encoded cursor
 // from standard input, calls pipeline.Consumed, and prints the result or error as JSON.
-func newConsumed() *cobra.Command {
+func newConsumedCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:    "consumed",
 		Hidden: true,
@@ -31,7 +31,7 @@ func newConsumed() *cobra.Command {
 				answer.Sources, err = pipeline.Consumed(cursor)
 			}
 			if err != nil {
-				answer.Error = feed.AboutState(err)
+				answer.Error = feed.StateErrorMessage(err)
 			}
 			return json.NewEncoder(cmd.OutOrStdout()).Encode(answer)
 		},

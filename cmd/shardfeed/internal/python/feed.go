@@ -14,8 +14,8 @@ import (
 
 // newFeedCommand returns the hidden command that serves data to Python. It runs feed.Serve, unless a flag selects
 // feed.ServeTables or feed.ServeImages.
-func newFeed() *cobra.Command {
-	var tablesOf, imagesOf int
+func newFeedCommand() *cobra.Command {
+	var tablesParent, imagesParent int
 	cmd := &cobra.Command{
 		Use:    "feed SOCKET",
 		Short:  "Serve batches to the Python Loader",
@@ -27,21 +27,21 @@ func newFeed() *cobra.Command {
 				return cli.Usagef("invalid SOCKET %q: must be a file descriptor number; "+
 					"this command is for internal use by the Python Loader", args[0])
 			}
-			leaveSignalsToPython()
-			if imagesOf != 0 {
-				defer runtime.KeepAlive(laterBallast())
-				return feed.ServeImages(socket, imagesOf)
+			ignoreTerminationSignals()
+			if imagesParent != 0 {
+				defer runtime.KeepAlive(newLazyBallast())
+				return feed.ServeImages(socket, imagesParent)
 			}
 			defer runtime.KeepAlive(newBallast())
 			show := func(opts *shards.Options) func() { return cli.ShowProgress(cmd, opts) }
-			if tablesOf != 0 {
-				return feed.ServeTables(socket, tablesOf, show)
+			if tablesParent != 0 {
+				return feed.ServeTables(socket, tablesParent, show)
 			}
 			return feed.Serve(socket, show)
 		},
 	}
-	cmd.Flags().IntVar(&tablesOf, "tables-of", 0, "read rows for all Datasets of the process with this `pid`")
-	cmd.Flags().IntVar(&imagesOf, "recipes-of", 0, "decode and augment images for the process with this `pid`")
+	cmd.Flags().IntVar(&tablesParent, "tables-of", 0, "read rows for all Datasets of the process with this `pid`")
+	cmd.Flags().IntVar(&imagesParent, "recipes-of", 0, "decode and augment images for the process with this `pid`")
 	return cmd
 }
 
@@ -53,7 +53,7 @@ func newBallast() []byte { return make([]byte, 24<<20) }
 // newLazyBallast delays the first garbage collection until the heap reaches 32 MB, and only then allocates the GC
 // ballast. Allocating it immediately would trigger a collection, which would account for a third of the process's
 // startup time.
-func laterBallast() *[]byte {
+func newLazyBallast() *[]byte {
 	ballast := new([]byte)
 	percent := debug.SetGCPercent(800)
 	garbage := new(*byte) // its cleanup runs after the first collection

@@ -6,4 +6,6 @@ package python
 import "github.com/spf13/cobra"
 
 // Commands returns the hidden subcommands that the Python package runs.
-func Commands() []*cobra.Command { return []*cobra.Command{newFeed(), newWrite(), newConsumed()} }
+func Commands() []*cobra.Command {
+	return []*cobra.Command{newFeedCommand(), newWriteCommand(), newConsumedCommand()}
+}

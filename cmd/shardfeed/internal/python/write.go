@@ -21,7 +21,7 @@ import (
 
 // newWriteCommand returns the hidden command behind Python's shardfeed.write. It reads rows from standard input and
 // writes them as shards: see package writing.
-func newWrite() *cobra.Command {
+func newWriteCommand() *cobra.Command {
 	var rows, warnings int
 	var action string
 	var reached bool
@@ -30,12 +30,12 @@ func newWrite() *cobra.Command {
 		Hidden: true,
 		Args:   cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			out, err := outputOf(args[0])
+			out, err := resolveOutput(args[0])
 			if err != nil {
 				return err
 			}
-			leaveSignalsToPython()
-			ctx := upload.WithSession(cmd.Context(), warnTo(warnings))
+			ignoreTerminationSignals()
+			ctx := upload.WithSession(cmd.Context(), newWarningPrinter(warnings))
 			if reached && upload.IsURL(out) {
 				upload.AssumeReachable(ctx, out)
 			}
@@ -44,7 +44,7 @@ func newWrite() *cobra.Command {
 			case "write":
 				err = writing.Write(ctx, out, rows, input, answers, nil)
 			case "check", "check-again":
-				err = check(ctx, out, action == "check-again", input, answers)
+				err = checkOutput(ctx, out, action == "check-again", input, answers)
 			case "watch":
 				err = writing.Watch(ctx, out, input, answers)
 			case "begin":
@@ -56,7 +56,7 @@ func newWrite() *cobra.Command {
 			default:
 				return cli.Usagef("unknown action %q for the write command, which is for internal use by the Python package", action)
 			}
-			switch name := writing.Exception(err); name {
+			switch name := writing.ExceptionName(err); name {
 			case "":
 			case "ValueError":
 				return cli.Usage(err)
@@ -77,27 +77,27 @@ func newWrite() *cobra.Command {
 // checkOutput verifies that out is writable and is not inside any of the source paths, which it reads from input as a
 // JSON list. If allowFinished is true, out may already contain a finished write, and the job's format version is
 // written to responses.
-func check(ctx context.Context, out string, again bool, input io.Reader, answers io.Writer) error {
+func checkOutput(ctx context.Context, out string, allowFinished bool, input io.Reader, responses io.Writer) error {
 	var sources []string
 	if err := json.NewDecoder(input).Decode(&sources); err != nil {
 		return err
 	}
-	if err := cli.CheckApart(sources, out); err != nil {
+	if err := cli.CheckOutputOutsideSources(sources, out); err != nil {
 		return cli.Usage(err)
 	}
-	if err := writing.Check(ctx, out, again); err != nil || !again {
+	if err := writing.Check(ctx, out, allowFinished); err != nil || !allowFinished {
 		return err
 	}
 	version, err := writing.Version(ctx, out)
 	if err != nil {
 		return err
 	}
-	return json.NewEncoder(answers).Encode(map[string]int{"version": version})
+	return json.NewEncoder(responses).Encode(map[string]int{"version": version})
 }
 
 // newWarningPrinter returns a function that prints warnings to the given file descriptor, or discards them if it is
 // 0. Standard error cannot be used, because Python reads it as the error message after the process exits.
-func warnTo(descriptor int) func(string) {
+func newWarningPrinter(descriptor int) func(string) {
 	var w io.Writer = io.Discard
 	if descriptor != 0 {
 		w = os.NewFile(uintptr(descriptor), "warnings")
@@ -107,7 +107,7 @@ func warnTo(descriptor int) func(string) {
 
 // resolveOutput validates the output location name, and returns it as an absolute path or as a URL without a trailing
 // slash.
-func outputOf(name string) (string, error) {
+func resolveOutput(name string) (string, error) {
 	if err := disk.CheckTarget(name); err != nil {
 		return "", cli.Usage(err)
 	}

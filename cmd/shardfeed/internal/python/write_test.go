@@ -29,7 +29,7 @@ func TestWriteBlocks(t *testing.T) {
 	parent := t.TempDir()
 	dir := filepath.Join(parent, "out")
 	write := func(input string) error {
-		cmd := newWrite()
+		cmd := newWriteCommand()
 		cmd.SetIn(strings.NewReader(input))
 		cmd.SetContext(t.Context())
 		return cmd.RunE(cmd, []string{dir})

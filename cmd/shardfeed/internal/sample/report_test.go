@@ -10,29 +10,29 @@ import (
 func TestMeasure(t *testing.T) {
 	const shards, rows, batch = 50, 200, 100
 	sizes := slices.Repeat([]int{rows}, shards)
-	of := func(order sampler.Order, rank, world int) quality {
-		return measure(sampler.Distributed{Order: order, Rank: rank, World: world, Global: batch}, 0, sizes, func(int, int) {})
+	of := func(order sampler.Order, rank, world int) qualityReport {
+		return measureQuality(sampler.Distributed{Order: order, Rank: rank, World: world, Global: batch}, 0, sizes, func(int, int) {})
 	}
 	// In sequential order, a batch is half of a shard.
 	q := of(sampler.Sequential(shards*rows), 0, 1)
-	if q.Distinct.Mean != 1 || q.Distinct.Min != 1 || q.Most.Mean != batch || q.Most.Max != batch || q.Open != 1 || q.Loads != shards || *q.Neighbours < 1000 {
+	if q.ShardsPerBatch.Mean != 1 || q.ShardsPerBatch.Min != 1 || q.MaxRowsFromOneShard.Mean != batch || q.MaxRowsFromOneShard.Max != batch || q.PeakOpenShards != 1 || q.ShardLoads != shards || *q.ChiSquare < 1000 {
 		t.Errorf("sequential: %+v", q)
 	}
 	// A full shuffle reads all shards at the same time. By chance, it may not read
 	// one for long.
 	q = of(sampler.Shuffled(shards*rows), 0, 1)
-	if d := q.Distinct.Mean - q.Distinct.Expected; d < -1 || d > 1 || q.Open != shards || q.Loads > shards+5 || *q.Neighbours < 0.4 || *q.Neighbours > 1.8 {
-		t.Errorf("keyed: %+v, neighbours %v", q, *q.Neighbours)
+	if d := q.ShardsPerBatch.Mean - q.ShardsPerBatch.Expected; d < -1 || d > 1 || q.PeakOpenShards != shards || q.ShardLoads > shards+5 || *q.ChiSquare < 0.4 || *q.ChiSquare > 1.8 {
+		t.Errorf("keyed: %+v, neighbours %v", q, *q.ChiSquare)
 	}
 	// Ten lanes read ten shards at the same time, five on each of two ranks.
 	for world := 1; world <= 2; world++ {
 		q = of(sampler.Interleaved(sizes, 10), world-1, world)
-		if q.Distinct.Min != 10 || q.Most.Max != batch/10 || q.Open != 10/world || q.Loads < shards/world || q.Loads > shards+10 || *q.Neighbours < 0.4 || *q.Neighbours > 1.8 {
-			t.Errorf("lanes on %d ranks: %+v, neighbours %v", world, q, *q.Neighbours)
+		if q.ShardsPerBatch.Min != 10 || q.MaxRowsFromOneShard.Max != batch/10 || q.PeakOpenShards != 10/world || q.ShardLoads < shards/world || q.ShardLoads > shards+10 || *q.ChiSquare < 0.4 || *q.ChiSquare > 1.8 {
+			t.Errorf("lanes on %d ranks: %+v, neighbours %v", world, q, *q.ChiSquare)
 		}
 	}
 	// Too few samples for chi-square, and an empty shard.
-	if q := measure(sampler.Distributed{Order: sampler.Shuffled(300), World: 1, Global: batch}, 0, []int{100, 0, 200}, func(int, int) {}); q.Neighbours != nil || q.Shards != 2 {
+	if q := measureQuality(sampler.Distributed{Order: sampler.Shuffled(300), World: 1, Global: batch}, 0, []int{100, 0, 200}, func(int, int) {}); q.ChiSquare != nil || q.Shards != 2 {
 		t.Errorf("300 samples: %+v", q)
 	}
 }

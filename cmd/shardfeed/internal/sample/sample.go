@@ -26,13 +26,13 @@ import (
 // A Go program cannot recover from running out of memory, so input sizes are limited. These limits allow 64 GiB for
 // the permutation of --order torch, and 1 GiB for per-shard slices.
 const (
-	mostTorch  int64 = 1 << 33
-	mostShards       = 1 << 24
+	maxTorchSamples int64 = 1 << 33
+	maxShards             = 1 << 24
 )
 
 // options holds the flags of the sample command.
 type options struct {
-	d           sampler.Distributed
+	sampler     sampler.Distributed
 	epoch       int
 	order, tail string
 	lanes       int
@@ -91,26 +91,26 @@ reads, compared with the other orders.`,
 				return o.printReport()
 			case o.where != "":
 				return o.printWhere()
-			case o.changed("when"):
+			case o.isSet("when"):
 				return o.printWhen()
 			}
-			return printSamples(o.d.Epoch(o.epoch, o.skip), o.limit)
+			return printSamples(o.sampler.Epoch(o.epoch, o.skip), o.limit)
 		},
 	}
 	f := cmd.Flags()
 	f.IntVar(&o.n, "n", 0, "number of samples")
 	f.IntVar(&o.shards, "shards", 1, "number of equally sized shards to divide the --n samples into")
 	f.StringVar(&o.data, "data", "", "dataset to use instead of --n")
-	f.IntVar(&o.d.World, "world", 1, "number of ranks")
-	f.IntVar(&o.d.Rank, "rank", 0, "rank, starting at 0")
-	f.Uint64Var(&o.d.Seed, "seed", 0, "random seed for the sampling order")
+	f.IntVar(&o.sampler.World, "world", 1, "number of ranks")
+	f.IntVar(&o.sampler.Rank, "rank", 0, "rank, starting at 0")
+	f.Uint64Var(&o.sampler.Seed, "seed", 0, "random seed for the sampling order")
 	f.IntVar(&o.epoch, "epoch", 0, "epoch, starting at 0")
 	f.StringVar(&o.order, "order", "keyed", "sampling order: shuffled (or keyed), interleaved (or lanes), streaming, "+
 		"streaming:auto, torch or sequential")
 	f.IntVar(&o.lanes, "lanes", 0, input.LanesUsage)
 	f.StringVar(&o.tail, "tail", "pad", "what to do if the samples do not divide evenly among the ranks: "+
 		"pad (repeat samples), drop (omit the remainder) or uneven (some ranks get one more)")
-	f.IntVar(&o.d.Global, "global", 0, "global batch size (0 means 128 with --report, otherwise one sample per rank)")
+	f.IntVar(&o.sampler.Global, "global", 0, "global batch size (0 means 128 with --report, otherwise one sample per rank)")
 	f.IntVar(&o.skip, "skip", 0, "skip this many of the rank's samples")
 	f.IntVar(&o.limit, "limit", -1, "print at most this many samples (-1 means all)")
 	f.BoolVar(&o.report, "report", false, "show how well the order mixes the shards")
@@ -125,59 +125,59 @@ reads, compared with the other orders.`,
 }
 
 // isSet reports whether the named flag was set on the command line.
-func (o *options) changed(flag string) bool { return o.cmd.Flags().Changed(flag) }
+func (o *options) isSet(flag string) bool { return o.cmd.Flags().Changed(flag) }
 
 // prepare validates the options and constructs the sampling order.
 func (o *options) prepare() (err error) {
-	asks := o.report || o.where != "" || o.changed("when")
+	isQuery := o.report || o.where != "" || o.isSet("when")
 	switch {
 	case o.n < 0:
 		return cli.Usagef("invalid --n %d: the number of samples must not be negative", o.n)
 	case o.shards < 1:
 		return cli.Usagef("invalid --shards %d: must be at least 1", o.shards)
-	case o.d.World < 1:
-		return cli.Usagef("invalid --world %d: the number of ranks must be at least 1", o.d.World)
+	case o.sampler.World < 1:
+		return cli.Usagef("invalid --world %d: the number of ranks must be at least 1", o.sampler.World)
 	case o.epoch < 0, o.skip < 0:
 		return cli.Usagef("--epoch and --skip must not be negative, but got %d and %d", o.epoch, o.skip)
 	case o.limit < -1:
 		return cli.Usagef("invalid --limit %d: must be at least 0, or -1 for no limit", o.limit)
-	case asks && (o.changed("skip") || o.changed("limit")):
+	case isQuery && (o.isSet("skip") || o.isSet("limit")):
 		return cli.Usagef("--skip and --limit cannot be combined with --report, --where or --when")
-	case o.json && !asks:
+	case o.json && !isQuery:
 		return cli.Usagef("--json requires --report, --where or --when")
-	case o.order == "lanes" && o.data == "" && !o.changed("shards"):
+	case o.order == "lanes" && o.data == "" && !o.isSet("shards"):
 		return cli.Usagef("--order lanes requires shard sizes; " +
 			"pass --data DIR, or --shards N to simulate N shards of equal size")
 	}
 	if err := o.countRows(); err != nil {
 		return err
 	}
-	if o.order == "torch" && int64(o.n) > mostTorch {
+	if o.order == "torch" && int64(o.n) > maxTorchSamples {
 		return cli.Usagef("--order torch would require %d GiB of memory to shuffle %d samples; "+
 			"use --order keyed, which does not store the permutation", o.n>>27, o.n)
 	}
-	if o.report && o.d.Global == 0 {
-		o.d.Global = max(128, o.d.World)
-	} else if o.d.Global == 0 && strings.HasPrefix(o.order, "streaming") {
-		o.d.Global = o.d.World
+	if o.report && o.sampler.Global == 0 {
+		o.sampler.Global = max(128, o.sampler.World)
+	} else if o.sampler.Global == 0 && strings.HasPrefix(o.order, "streaming") {
+		o.sampler.Global = o.sampler.World
 	}
 	if o.order == pipeline.StreamingAuto && o.data != "" && o.lanes == 0 {
-		if o.d.Order, err = o.chosenOrder(); err != nil {
+		if o.sampler.Order, err = o.resolveAutoOrder(); err != nil {
 			return err
 		}
-	} else if o.d.Order, err = sampler.ForBatch(o.order, o.rowsFor(o.order), max(1, o.d.Global), o.lanes); err != nil {
+	} else if o.sampler.Order, err = sampler.ForBatch(o.order, o.rowCountsFor(o.order), max(1, o.sampler.Global), o.lanes); err != nil {
 		return cli.Usage(err)
 	}
-	if o.d.Tail, err = sampler.ParseTail(o.tail); err != nil {
+	if o.sampler.Tail, err = sampler.ParseTail(o.tail); err != nil {
 		return cli.Usage(err)
 	}
-	return cli.Usage(o.d.Validate())
+	return cli.Usage(o.sampler.Validate())
 }
 
 // resolveAutoOrder opens a pipeline on the dataset and returns the sampling order that it selects for
 // "streaming:auto".
-func (o *options) chosenOrder() (sampler.Order, error) {
-	cfg := pipeline.Config{Order: o.order, GlobalBatch: o.d.Global, World: o.d.World}
+func (o *options) resolveAutoOrder() (sampler.Order, error) {
+	cfg := pipeline.Config{Order: o.order, GlobalBatch: o.sampler.Global, World: o.sampler.World}
 	cfg.Nulls = true
 	p, err := pipeline.Open(o.cmd.Context(), o.data, cfg)
 	if err != nil {
@@ -190,8 +190,8 @@ func (o *options) chosenOrder() (sampler.Order, error) {
 // Otherwise it divides o.n evenly among the simulated shards.
 func (o *options) countRows() error {
 	if o.data == "" {
-		if o.shards > mostShards {
-			return cli.Usagef("invalid --shards %d: must be at most %d", o.shards, mostShards)
+		if o.shards > maxShards {
+			return cli.Usagef("invalid --shards %d: must be at most %d", o.shards, maxShards)
 		}
 		o.rows = make([]int, o.shards)
 		for i := range o.rows {
@@ -212,7 +212,7 @@ func (o *options) countRows() error {
 
 // rowCountsFor returns the row counts that a pipeline would use to construct the named sampling order. Streaming
 // orders use one count per group of shards fetched together; other orders use one per shard.
-func (o *options) rowsFor(order string) []int {
+func (o *options) rowCountsFor(order string) []int {
 	if strings.HasPrefix(order, "streaming") {
 		return o.units
 	}
@@ -220,19 +220,19 @@ func (o *options) rowsFor(order string) []int {
 }
 
 func (o *options) printReport() error {
-	if o.n < o.d.Global {
+	if o.n < o.sampler.Global {
 		return cli.Usagef("the dataset is too small for --report: it has %s, "+
-			"but the global batch size (--global) is %d", cli.Count(o.n, "sample"), o.d.Global)
+			"but the global batch size (--global) is %d", cli.Count(o.n, "sample"), o.sampler.Global)
 	}
 	bar := cli.ProgressBar{Format: "%d / %d samples"}
-	q := measure(o.d, o.epoch, o.rows, bar.Set)
+	q := measureQuality(o.sampler, o.epoch, o.rows, bar.Set)
 	for _, name := range []string{"shuffled", "interleaved", "streaming", "sequential"} {
-		d, other := o.d, q
-		d.Order, _ = sampler.ForBatch(name, o.rowsFor(name), d.Global, 0) // cannot fail for these names
+		d, other := o.sampler, q
+		d.Order, _ = sampler.ForBatch(name, o.rowCountsFor(name), d.Global, 0) // cannot fail for these names
 		if d.Order.String() != q.Order {
-			other = measure(d, o.epoch, o.rows, bar.Set)
+			other = measureQuality(d, o.epoch, o.rows, bar.Set)
 		}
-		q.Orders = append(q.Orders, orderSummary{name, other.Distinct.Mean, other.OfRank, other.Open, other.Share})
+		q.Orders = append(q.Orders, orderSummary{name, other.ShardsPerBatch.Mean, other.ShardsPerRankBatch, other.PeakOpenShards, other.FractionFetched})
 	}
 	bar.Clear()
 	if o.json {
@@ -257,15 +257,15 @@ func (o *options) printWhere() error {
 	if !isValidStep || !isValidRow {
 		return cli.Usagef("invalid --where %q: expected STEP:ROW with zero-based indices, such as 340:17", o.where)
 	}
-	sample, err := o.d.SampleAt(o.epoch, step, row)
+	sample, err := o.sampler.SampleAt(o.epoch, step, row)
 	if err != nil {
-		if o.d.Global == 0 {
+		if o.sampler.Global == 0 {
 			err = fmt.Errorf("invalid --where: %w; set the batch size with --global (the default is one sample per rank)", err)
 		}
 		return cli.Usage(err)
 	}
 	if o.json {
-		return json.NewEncoder(os.Stdout).Encode(visit{sample, o.epoch, sampler.Visit{Step: step, Rank: o.d.Rank, Row: row}})
+		return json.NewEncoder(os.Stdout).Encode(visit{sample, o.epoch, sampler.Visit{Step: step, Rank: o.sampler.Rank, Row: row}})
 	}
 	_, err = fmt.Println(sample)
 	return err
@@ -275,7 +275,7 @@ func (o *options) printWhen() error {
 	if o.when < 0 || o.when >= o.n {
 		return cli.Usagef("--when index %d is out of range for a dataset with %s", o.when, cli.Count(o.n, "sample"))
 	}
-	visits := o.d.Visits(o.epoch, o.when)
+	visits := o.sampler.Visits(o.epoch, o.when)
 	if visits == nil && !o.json {
 		_, err := fmt.Printf("not visited in epoch %d because --tail drop skips the last samples\n", o.epoch)
 		return err
@@ -287,11 +287,11 @@ func (o *options) printWhen() error {
 			}
 			continue
 		}
-		again := ""
+		suffix := ""
 		if i > 0 {
-			again = ", as padding"
+			suffix = ", as padding"
 		}
-		if _, err := fmt.Printf("step %d, rank %d, row %d%s\n", v.Step, v.Rank, v.Row, again); err != nil {
+		if _, err := fmt.Printf("step %d, rank %d, row %d%s\n", v.Step, v.Rank, v.Row, suffix); err != nil {
 			return err
 		}
 	}

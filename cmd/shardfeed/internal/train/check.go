@@ -22,7 +22,7 @@ type verification struct {
 // startVerification starts verifying the datasets' checksums in the background. Only the first rank on each machine
 // does the work. The returned context is canceled if a shard is corrupt. The caller must stop the verification when
 // done.
-func verifyBeside(ctx context.Context, world rendezvous.World, sets ...*images) (context.Context, *verification) {
+func startVerification(ctx context.Context, world rendezvous.World, sets ...*imagePipeline) (context.Context, *verification) {
 	if world.LocalRank > 0 {
 		sets = nil
 	}
@@ -54,27 +54,27 @@ func (v *verification) stop() {
 // checkLabels returns an error if any label is out of range for --classes. Without this check, training would fail
 // only on reaching that sample. The rows are divided among the ranks on each machine.
 func (o *options) checkLabels(ctx context.Context, world rendezvous.World) error {
-	err := o.checkLabelsOf(ctx, o.sets.train.dataSplit, world.LocalRank, world.LocalSize)
-	if err == nil && !o.sets.holdout() {
-		err = o.checkLabelsOf(ctx, o.sets.test.dataSplit, world.LocalRank, world.LocalSize)
+	err := o.checkSplitLabels(ctx, o.datasets.train.dataSplit, world.LocalRank, world.LocalSize)
+	if err == nil && !o.datasets.usesHoldout() {
+		err = o.checkSplitLabels(ctx, o.datasets.test.dataSplit, world.LocalRank, world.LocalSize)
 	}
 	return err
 }
 
 // checkSplitLabels checks that the labels in data are in range. The rows are divided evenly among numRanks ranks, and
 // only the portion assigned to rank is checked.
-func (o *options) checkLabelsOf(ctx context.Context, data dataSplit, rank, ranks int) (err error) {
+func (o *options) checkSplitLabels(ctx context.Context, data dataSplit, rank, numRanks int) (err error) {
 	path := data.path
-	set, err := o.input.Open(ctx, path, shards.Options{Split: data.split, Columns: []string{"label"}, Warn: quiet})
+	set, err := o.input.Open(ctx, path, shards.Options{Split: data.split, Columns: []string{"label"}, Warn: ignoreWarning})
 	if err != nil {
 		return err
 	}
-	defer cli.Closing(&err, set.Close)
-	const most = 1 << 16
+	defer cli.CaptureClose(&err, set.Close)
+	const rowsPerRead = 1 << 16
 	var labels []int
-	end := set.Len() * (rank + 1) / ranks
-	for first := set.Len() * rank / ranks; first < end; first += most {
-		b, err := input.ReadRows(ctx, set, first, min(most, end-first))
+	end := set.Len() * (rank + 1) / numRanks
+	for first := set.Len() * rank / numRanks; first < end; first += rowsPerRead {
+		b, err := input.ReadRows(ctx, set, first, min(rowsPerRead, end-first))
 		if err != nil {
 			return err
 		}
@@ -92,7 +92,7 @@ func (o *options) checkLabelsOf(ctx context.Context, data dataSplit, rank, ranks
 
 // preflight validates the dataset, the model and the checkpoint before the ranks are started, so that an error is
 // reported once rather than by every rank.
-func (o *options) check(ctx context.Context, nproc int) error {
+func (o *options) preflight(ctx context.Context, nproc int) error {
 	if o.globalBatch < nproc {
 		return cli.Usagef("--global-batch (%d) must be at least --nproc (%d) so that every rank gets "+
 			"a sample in each step", o.globalBatch, nproc)
@@ -101,7 +101,7 @@ func (o *options) check(ctx context.Context, nproc int) error {
 	if err != nil {
 		return err
 	}
-	if _, err = o.net(train, nil); err == nil {
+	if _, err = o.buildNetwork(train, nil); err == nil {
 		err = o.checkCheckpoint(train)
 	}
 	return errors.Join(err, train.Close(), test.Close())

@@ -14,10 +14,10 @@ import (
 
 // findStart returns the position at which training starts: the latest checkpoint if there is one, or else the
 // beginning. An existing checkpoint is an error unless --resume is set or the rank was restarted.
-func (o *options) findStart(train *images) (loop.Start, error) {
+func (o *options) findStart(train *imagePipeline) (loop.Start, error) {
 	p, err := loop.FindStartOf(o.checkpoint, train)
 	hasCheckpoint := err == nil && p.Resumed
-	mayResume := o.resume || restarted()
+	mayResume := o.resume || wasRestarted()
 	if hasCheckpoint && !mayResume {
 		err = fmt.Errorf("directory %s already contains a checkpoint at step %d; "+
 			"add --resume to continue from it, or use a different --checkpoint directory", o.checkpoint, p.Updates)
@@ -39,11 +39,11 @@ const currentDataVersion = 3
 // legacyTestDirs lists the directories searched for test data when resuming a run with data version 2. Version 1 uses
 // only the first two. Existing checkpoints depend on this list, so it must not change. New runs use package splitname
 // instead.
-var oldTestFolders = []string{"test", "validation", "val", "valid", "dev"}
+var legacyTestDirs = []string{"test", "validation", "val", "valid", "dev"}
 
 // readDataVersion returns the version of the dataset loading behavior recorded in the latest checkpoint in dir, or
 // currentDataVersion if there is no readable checkpoint.
-func dataVersionOf(dir string) int {
+func readDataVersion(dir string) int {
 	if dir == "" {
 		return currentDataVersion
 	}
@@ -62,7 +62,7 @@ func dataVersionOf(dir string) int {
 // savedOptions returns the options to store in checkpoints. Passwords and signatures are removed from the dataset
 // URL.
 func (o *options) savedOptions() map[string]string {
-	options := maps.Clone(o.values)
+	options := maps.Clone(o.flagValues)
 	options["data"] = redact.Path(o.data)
 	if !o.dropLast { // the key is stored only by runs that use the flag
 		delete(options, "drop-last")
@@ -75,14 +75,14 @@ func (o *options) savedOptions() map[string]string {
 
 // wasRestarted reports whether a launcher restarted this rank after a failure. A restarted rank resumes from its
 // checkpoint even without --resume.
-func restarted() bool {
+func wasRestarted() bool {
 	n, err := strconv.Atoi(os.Getenv("TORCHELASTIC_RESTART_COUNT"))
 	return err == nil && n > 0
 }
 
 // checkCheckpoint verifies that the checkpoint directory can be locked and that any existing checkpoint can be
 // resumed. It releases the lock before returning, so that rank 0 can acquire it.
-func (o *options) checkCheckpoint(train *images) error {
+func (o *options) checkCheckpoint(train *imagePipeline) error {
 	if o.checkpoint != "" && o.launch.Node == 0 {
 		if err := checkpoint.Lock(o.checkpoint); err != nil && !errors.Is(err, errors.ErrUnsupported) {
 			return err

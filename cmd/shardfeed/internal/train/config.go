@@ -23,48 +23,48 @@ import (
 // written as a string.
 //
 // Any error is a usage error that identifies the variable, or the file and line.
-func overlay(flags *pflag.FlagSet, getenv func(string) string, file string) error {
+func applyEnvAndConfig(flags *pflag.FlagSet, getenv func(string) string, file string) error {
 	var errs []error
 	flags.VisitAll(func(f *pflag.Flag) {
-		if value := disk.WithHome(getenv(variable(f.Name))); value != "" && configurable(f) && !f.Changed {
+		if value := disk.ExpandHome(getenv(envVarName(f.Name))); value != "" && isConfigurable(f) && !f.Changed {
 			if err := flags.Set(f.Name, value); err != nil {
-				errs = append(errs, fmt.Errorf("%s: %w", variable(f.Name), err))
+				errs = append(errs, fmt.Errorf("%s: %w", envVarName(f.Name), err))
 			}
 		}
 	})
-	file = cmp.Or(file, disk.WithHome(getenv(variable("config"))))
+	file = cmp.Or(file, disk.ExpandHome(getenv(envVarName("config"))))
 	if file != "" {
-		errs = append(errs, overlayFile(flags, file))
+		errs = append(errs, applyConfigFile(flags, file))
 	}
 	return cli.Usage(errors.Join(errs...))
 }
 
-func variable(option string) string {
+func envVarName(option string) string {
 	return "SHARDFEED_" + strings.ToUpper(strings.ReplaceAll(option, "-", "_"))
 }
 
 // isConfigurable reports whether f can be set from the environment or a configuration file.
-func configurable(f *pflag.Flag) bool {
+func isConfigurable(f *pflag.Flag) bool {
 	return f != nil && !slices.Contains([]string{"config", "help", "version"}, f.Name)
 }
 
 // maxConfigBytes limits the size of a configuration file, and is far more than is needed to set every option. Large
 // files can take a lot of time and memory to parse, because the cost of each unknown key is proportional to the file
 // size.
-const maxConfig = 64 << 10
+const maxConfigBytes = 64 << 10
 
-func overlayFile(flags *pflag.FlagSet, file string) error {
+func applyConfigFile(flags *pflag.FlagSet, file string) error {
 	f, err := os.Open(file)
 	if err != nil {
 		return fmt.Errorf("--config: %w", err)
 	}
 	defer f.Close()
-	text, err := io.ReadAll(io.LimitReader(f, maxConfig+1))
+	text, err := io.ReadAll(io.LimitReader(f, maxConfigBytes+1))
 	if err != nil {
 		return fmt.Errorf("--config: %w", err)
 	}
-	if len(text) > maxConfig {
-		return fmt.Errorf("--config file %s exceeds the maximum size of %d bytes; specify a TOML configuration file", file, maxConfig)
+	if len(text) > maxConfigBytes {
+		return fmt.Errorf("--config file %s exceeds the maximum size of %d bytes; specify a TOML configuration file", file, maxConfigBytes)
 	}
 	values := map[string]any{}
 	err = toml.Unmarshal(text, &values)
@@ -84,7 +84,7 @@ func overlayFile(flags *pflag.FlagSet, file string) error {
 	var errs []error
 	for _, key := range keys.Errors {
 		name := strings.Join(key.Key(), ".")
-		if err := setUnchanged(flags, name, values[name]); err != nil {
+		if err := setIfUnset(flags, name, values[name]); err != nil {
 			line, _ := key.Position()
 			errs = append(errs, fmt.Errorf("%s:%d: %w", file, line, err))
 		}
@@ -93,9 +93,9 @@ func overlayFile(flags *pflag.FlagSet, file string) error {
 }
 
 // setIfUnset sets the named flag to a value from the TOML file, unless the flag has already been set.
-func setUnchanged(flags *pflag.FlagSet, name string, value any) error {
+func setIfUnset(flags *pflag.FlagSet, name string, value any) error {
 	f := flags.Lookup(name)
-	if !configurable(f) {
+	if !isConfigurable(f) {
 		return fmt.Errorf("option %s is unknown or cannot be set in a configuration file", name)
 	}
 	switch value.(type) {
@@ -106,5 +106,5 @@ func setUnchanged(flags *pflag.FlagSet, name string, value any) error {
 	if f.Changed {
 		return nil
 	}
-	return flags.Set(name, disk.WithHome(fmt.Sprint(value)))
+	return flags.Set(name, disk.ExpandHome(fmt.Sprint(value)))
 }

@@ -98,7 +98,7 @@ func TestOverlay(t *testing.T) {
 		if c.file != "" {
 			file = tomlFile(t, c.file)
 		}
-		if err := overlay(f, func(k string) string { return c.env[k] }, file); err != nil {
+		if err := applyEnvAndConfig(f, func(k string) string { return c.env[k] }, file); err != nil {
 			t.Errorf("%s: %v", c.name, err)
 		}
 		if got := values(f); got != c.want {
@@ -110,11 +110,11 @@ func TestOverlay(t *testing.T) {
 func TestOverlayFileFromVariable(t *testing.T) {
 	env := map[string]string{"SHARDFEED_CONFIG": tomlFile(t, "seed = 3\n")}
 	f := testFlags(t)
-	if err := overlay(f, func(k string) string { return env[k] }, ""); err != nil || values(f) != "seed=3" {
+	if err := applyEnvAndConfig(f, func(k string) string { return env[k] }, ""); err != nil || values(f) != "seed=3" {
 		t.Errorf("%s, error %v", values(f), err)
 	}
 	f = testFlags(t)
-	if err := overlay(f, func(k string) string { return env[k] }, tomlFile(t, "seed = 4\n")); err != nil || values(f) != "seed=4" {
+	if err := applyEnvAndConfig(f, func(k string) string { return env[k] }, tomlFile(t, "seed = 4\n")); err != nil || values(f) != "seed=4" {
 		t.Errorf("--config beside the variable: %s, error %v", values(f), err)
 	}
 }
@@ -147,7 +147,7 @@ func TestOverlayErrors(t *testing.T) {
 		if c.file != "" {
 			file = tomlFile(t, c.file)
 		}
-		err := overlay(testFlags(t), func(k string) string { return c.env[k] }, file)
+		err := applyEnvAndConfig(testFlags(t), func(k string) string { return c.env[k] }, file)
 		if err == nil {
 			t.Errorf("%v %q: no error", c.env, c.file)
 			continue
@@ -162,7 +162,7 @@ func TestOverlayErrors(t *testing.T) {
 		}
 	}
 	missing := filepath.Join(t.TempDir(), "missing.toml")
-	if err := overlay(testFlags(t), func(string) string { return "" }, missing); !errors.Is(err, os.ErrNotExist) || !strings.Contains(err.Error(), missing) {
+	if err := applyEnvAndConfig(testFlags(t), func(string) string { return "" }, missing); !errors.Is(err, os.ErrNotExist) || !strings.Contains(err.Error(), missing) {
 		t.Errorf("a missing file: %v", err)
 	}
 }

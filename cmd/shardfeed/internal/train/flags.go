@@ -60,17 +60,17 @@ type options struct {
 	gradDtype           string
 
 	// The remaining fields are not flags.
-	cmd         *cobra.Command
-	failpoint   func(name string)
-	why         string    // why the CPU or GPU was selected
-	began       time.Time // when the user started the command
-	sets        trainSets
-	dataVersion int               // see dataVersionOption
-	entries     []compare.Entry   // parsed value of --compare
-	values      map[string]string // flag values by name, passed to ranks and saved in checkpoints
+	cmd            *cobra.Command
+	failpoint      func(name string)
+	deviceReason   string    // why the CPU or GPU was selected
+	startTime      time.Time // when the user started the command
+	datasets       datasetPair
+	dataVersion    int               // see dataVersionOption
+	compareEntries []compare.Entry   // parsed value of --compare
+	flagValues     map[string]string // flag values by name, passed to ranks and saved in checkpoints
 }
 
-func (o *options) dataFlags(f *pflag.FlagSet) {
+func (o *options) addDataFlags(f *pflag.FlagSet) {
 	f.StringVar(&o.data, "data", "", "dataset with image and label columns, "+
 		"or an image directory with one subdirectory per class (default MNIST)")
 	o.input.Define(f, "config")
@@ -88,7 +88,7 @@ func (o *options) dataFlags(f *pflag.FlagSet) {
 	cli.OutputVar(f, &o.cache, "cache", "directory for the converted MNIST dataset (default shardfeed in the user's cache directory)")
 }
 
-func (o *options) trainingFlags(f *pflag.FlagSet) {
+func (o *options) addTrainingFlags(f *pflag.FlagSet) {
 	cli.OneOfVar(f, &o.model, "model", "model", models)
 	f.IntVar(&o.epochs, "epochs", 4, "number of passes over the training data")
 	f.IntVar(&o.steps, "steps", 0, "stop after this many optimizer steps, including those before resuming (0 means no limit)")
@@ -110,7 +110,7 @@ func (o *options) trainingFlags(f *pflag.FlagSet) {
 	f.StringVar(&o.freeze, "freeze", "", "freeze parameters whose names start with these prefixes, such as conv1,bn1")
 }
 
-func (o *options) checkpointFlags(f *pflag.FlagSet) {
+func (o *options) addCheckpointFlags(f *pflag.FlagSet) {
 	cli.OutputVar(f, &o.checkpoint, "checkpoint", "directory for checkpoints (default none)")
 	f.IntVar(&o.checkpointEvery, "checkpoint-every", 0, "number of optimizer steps between checkpoints (0 means save at "+
 		"the end of each epoch)")
@@ -118,7 +118,7 @@ func (o *options) checkpointFlags(f *pflag.FlagSet) {
 	f.BoolVar(&o.resume, "resume", false, "resume from the latest checkpoint in --checkpoint, if there is one")
 }
 
-func (o *options) outputFlags(f *pflag.FlagSet) {
+func (o *options) addOutputFlags(f *pflag.FlagSet) {
 	f.BoolVar(&o.json, "json", false, "print a JSON object for each optimizer step, for each epoch, and at the end")
 	cli.OutputVar(f, &o.samplesLog, "samples-log", "directory for a log of the samples that each rank trained on")
 	f.StringVar(&o.compare, "compare", "", "train once with each of these world sizes, such as 1,2,4,4+syncbn, and compare the runs")
@@ -126,11 +126,11 @@ func (o *options) outputFlags(f *pflag.FlagSet) {
 	f.StringVar(&o.config, "config", "", "TOML file with values for these options")
 }
 
-func (o *options) rankFlags(f *pflag.FlagSet) {
+func (o *options) addRankFlags(f *pflag.FlagSet) {
 	o.device = "auto"
 	f.Var(&o.device, "device", "cpu, cuda, or auto, which means cpu; in a build with -tags cuda, auto means cuda if there is a GPU for each rank")
 	o.launch.Define(f)
-	f.Lookup("grace").Usage += "; with --checkpoint, the default is " + savingTime.String()
+	f.Lookup("grace").Usage += "; with --checkpoint, the default is " + checkpointGracePeriod.String()
 	f.StringVar(&o.initMethod, "init-method", "env://", "how ranks started by another program find each other: env://, tcp://HOST:PORT or file:///PATH; add ?rank=R&world_size=W unless RANK and WORLD_SIZE are set")
 	f.DurationVar(&o.timeout, "timeout", 60*time.Second, "how long to wait for another rank before reporting it as failed "+
 		"(0 means forever); NCCL initialization is allowed at least 10 minutes")

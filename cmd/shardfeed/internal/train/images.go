@@ -20,28 +20,28 @@ import (
 )
 
 // imagePipeline loads batches from a dataset with "image" and "label" columns.
-type images struct {
+type imagePipeline struct {
 	*pipeline.Pipeline
 	imageSet
-	selected []int // maps sample indices to dataset rows; nil if all rows are used
-	labels   []int // maps this dataset's class indices to the training set's; nil if no mapping is needed
-	upright  bool  // whether EXIF orientation is applied
-	skipBad  int   // the value of --skip-bad
+	selectedRows []int // maps sample indices to dataset rows; nil if all rows are used
+	labelMap     []int // maps this dataset's class indices to the training set's; nil if no mapping is needed
+	upright      bool  // whether EXIF orientation is applied
+	skipBad      int   // the value of --skip-bad
 
 	mu  sync.Mutex
 	bad map[int]bool // unreadable samples that were skipped; guarded by mu
 }
 
 // testBatchSize is the per-rank batch size for evaluation.
-const testBatch = 250
+const testBatchSize = 250
 
 // openData opens the training and test pipelines for the given rank and world size.
-func (o *options) openData(ctx context.Context, rank, world int, alloc batch.Allocator) (train, test *images, err error) {
+func (o *options) openData(ctx context.Context, rank, world int, alloc batch.Allocator) (train, test *imagePipeline, err error) {
 	cfg := pipeline.Config{Rank: rank, World: world, Options: o.input.Options}
 	cfg.Columns, cfg.Alloc = []string{"image", "label"}, alloc
 	testCfg := cfg
 	testCfg.Order = "sequential"
-	testCfg.BatchSize = testBatch
+	testCfg.BatchSize = testBatchSize
 	testCfg.Tail = sampler.Uneven
 	cfg.GlobalBatch, cfg.Seed = o.globalBatch, o.seed
 	cfg.DropLast = o.dropLast
@@ -52,15 +52,15 @@ func (o *options) openData(ctx context.Context, rank, world int, alloc batch.All
 	if cfg.Tail, err = sampler.ParseTail(o.tail); err != nil {
 		return nil, nil, err
 	}
-	if o.sets.holdout() {
-		cfg.Select, testCfg.Select = holdoutRows(o.sets.train.rows)
-		testCfg.Warn = quiet // the training pipeline already warns about the same files
-		if followsShards(o.order) && o.dataVersion > 1 {
+	if o.datasets.usesHoldout() {
+		cfg.Select, testCfg.Select = holdoutRows(o.datasets.train.rows)
+		testCfg.Warn = ignoreWarning // the training pipeline already warns about the same files
+		if isShardAware(o.order) && o.dataVersion > 1 {
 			slices.Sort(cfg.Select)
 			slices.Sort(testCfg.Select)
 		}
 	}
-	if train, err = o.openImages(ctx, o.sets.train, cfg); err != nil {
+	if train, err = o.openImages(ctx, o.datasets.train, cfg); err != nil {
 		return nil, nil, err
 	}
 	if o.dropLast && train.Steps() == 0 {
@@ -68,29 +68,29 @@ func (o *options) openData(ctx context.Context, rank, world int, alloc batch.All
 			"reduce --global-batch, or omit --drop-last", train.Len(), o.globalBatch)
 		return nil, nil, errors.Join(err, train.Close())
 	}
-	if test, err = o.openImages(ctx, o.sets.test, testCfg); err != nil {
+	if test, err = o.openImages(ctx, o.datasets.test, testCfg); err != nil {
 		return nil, nil, errors.Join(err, train.Close())
 	}
 	// Each dataset numbers its classes independently, and the test set may lack some classes.
 	if train.classes != nil && !slices.Equal(train.classes, test.classes) && o.dataVersion > 1 {
 		for _, name := range test.classes {
-			test.labels = append(test.labels, slices.Index(train.classes, name))
+			test.labelMap = append(test.labelMap, slices.Index(train.classes, name))
 		}
 	}
 	return train, test, nil
 }
 
-func (o *options) openImages(ctx context.Context, set imageSet, cfg pipeline.Config) (_ *images, err error) {
-	i := &images{imageSet: set, selected: cfg.Select, upright: o.dataVersion > 1, skipBad: o.input.SkipBad, bad: map[int]bool{}}
+func (o *options) openImages(ctx context.Context, set imageSet, cfg pipeline.Config) (_ *imagePipeline, err error) {
+	i := &imagePipeline{imageSet: set, selectedRows: cfg.Select, upright: o.dataVersion > 1, skipBad: o.input.SkipBad, bad: map[int]bool{}}
 	defer cli.ShowProgress(o.cmd, &cfg.Options)()
 	cfg.Skipped = func(err error) {
 		if bad, ok := errors.AsType[*batch.SampleError](err); ok {
 			i.mu.Lock()
 			i.bad[bad.Sample] = true
 			i.mu.Unlock()
-			err = i.explain(ctx, bad)
+			err = i.annotateError(ctx, bad)
 		}
-		cli.Say("skipping %s", cli.WithFlags(o.cmd, err.Error()))
+		cli.Logf("skipping %s", cli.TranslateMessage(o.cmd, err.Error()))
 	}
 	cfg.Images = set.decoding
 	if !i.upright && cfg.Images.Width > 0 {
@@ -113,24 +113,24 @@ func (o *options) openImages(ctx context.Context, set imageSet, cfg pipeline.Con
 
 // Read reads a batch and maps its labels to the training set's class indices. Errors about unreadable images suggest
 // a flag that may fix the problem.
-func (i *images) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+func (i *imagePipeline) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 	b, err := i.Pipeline.Read(ctx, step)
 	if bad, ok := errors.AsType[*batch.SampleError](err); ok {
-		err = i.explain(ctx, bad)
-		if i.skipBad > 0 && len(i.replaced()) == i.skipBad {
-			err = tooManyBad(i.skipBad, err)
+		err = i.annotateError(ctx, bad)
+		if i.skipBad > 0 && len(i.badSamples()) == i.skipBad {
+			err = badSampleLimitError(i.skipBad, err)
 		}
 	}
-	if err != nil || i.labels == nil {
+	if err != nil || i.labelMap == nil {
 		return b, err
 	}
 	switch c := b.Column("label"); c.Type {
 	case batch.Uint8:
-		err = renumber(batch.View[uint8](c), i.labels)
+		err = remapLabels(batch.View[uint8](c), i.labelMap)
 	case batch.Int32:
-		err = renumber(batch.View[int32](c), i.labels)
+		err = remapLabels(batch.View[int32](c), i.labelMap)
 	default:
-		err = renumber(batch.View[int64](c), i.labels)
+		err = remapLabels(batch.View[int64](c), i.labelMap)
 	}
 	if err != nil {
 		b.Release()
@@ -139,23 +139,23 @@ func (i *images) Read(ctx context.Context, step batch.Step) (*batch.Batch, error
 	return b, nil
 }
 
-func renumber[T uint8 | int32 | int64](labels []T, numbers []int) error {
+func remapLabels[T uint8 | int32 | int64](labels []T, labelMap []int) error {
 	for k, label := range labels {
-		if label < 0 || int(label) >= len(numbers) || int(T(numbers[label])) != numbers[label] {
+		if label < 0 || int(label) >= len(labelMap) || int(T(labelMap[label])) != labelMap[label] {
 			return fmt.Errorf("test label %d cannot be matched to a training class; "+
 				"use the same classes in the training and test datasets", label)
 		}
-		labels[k] = T(numbers[label])
+		labels[k] = T(labelMap[label])
 	}
 	return nil
 }
 
 // annotateError returns a user-facing error for an unreadable image. It adds the dataset path and row number, and
 // suggests --skip-bad or --image-size where appropriate.
-func (i *images) explain(ctx context.Context, bad *batch.SampleError) error {
+func (i *imagePipeline) annotateError(ctx context.Context, bad *batch.SampleError) error {
 	err, row := bad.Err, bad.Sample
-	if i.selected != nil {
-		row = i.selected[row]
+	if i.selectedRows != nil {
+		row = i.selectedRows[row]
 	}
 	if i.skipBad == 0 {
 		err = suggestSkipBad(err)
@@ -171,7 +171,7 @@ func (i *images) explain(ctx context.Context, bad *batch.SampleError) error {
 }
 
 // badSamples returns the indices of the unreadable samples that this rank has skipped so far.
-func (i *images) replaced() []int {
+func (i *imagePipeline) badSamples() []int {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	return slices.Collect(maps.Keys(i.bad))
@@ -179,13 +179,13 @@ func (i *images) replaced() []int {
 
 // checkBadSampleLimit returns an error on every rank if the number of distinct unreadable samples across all ranks
 // exceeds --skip-bad. Counting globally makes the outcome independent of the world size.
-func (o *options) checkReplaced(ctx context.Context, group trainer.AllGatherer, sets ...*images) error {
+func (o *options) checkBadSampleLimit(ctx context.Context, group trainer.AllGatherer, sets ...*imagePipeline) error {
 	if o.input.SkipBad == 0 {
 		return nil
 	}
 	n := 0
 	for _, set := range sets {
-		all, err := trainer.Gather(ctx, group, set.replaced())
+		all, err := trainer.Gather(ctx, group, set.badSamples())
 		if err != nil {
 			return err
 		}
@@ -194,7 +194,7 @@ func (o *options) checkReplaced(ctx context.Context, group trainer.AllGatherer, 
 		n += len(slices.Compact(samples))
 	}
 	if n > o.input.SkipBad {
-		return tooManyBad(o.input.SkipBad, fmt.Errorf("%d samples could not be read in total, counting all training processes", n))
+		return badSampleLimitError(o.input.SkipBad, fmt.Errorf("%d samples could not be read in total, counting all training processes", n))
 	}
 	return nil
 }
@@ -202,18 +202,18 @@ func (o *options) checkReplaced(ctx context.Context, group trainer.AllGatherer, 
 // suggestSkipBad adds a hint about --skip-bad to an image read error, unless the error is transient or was caused by
 // an invalid option.
 func suggestSkipBad(err error) error {
-	if fault.IsPassing(err) || fault.KindOf(err) == fault.BadOption {
+	if fault.IsTransient(err) || fault.KindOf(err) == fault.BadOption {
 		return err
 	}
 	return fmt.Errorf("%w; use --skip-bad N to skip up to N unreadable images", err)
 }
 
-func tooManyBad(limit int, err error) error {
+func badSampleLimitError(limit int, err error) error {
 	return fmt.Errorf("the number of unreadable samples exceeds --skip-bad %d: %w; run shardfeed verify to list the bad files", limit, err)
 }
 
 // isShardAware reports whether the named sampling order depends on shard boundaries.
-func followsShards(order string) bool {
+func isShardAware(order string) bool {
 	name, _, _ := strings.Cut(order, ":")
 	return name == "interleaved" || name == "lanes" || name == "streaming"
 }

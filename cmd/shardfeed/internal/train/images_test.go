@@ -24,10 +24,10 @@ func TestReplacements(t *testing.T) {
 	for row := 0; row < 60; row += 2 {
 		bad = append(bad, row)
 	}
-	o := optionsFor(t, testimages.WritePhotos(t, bad...))
+	o := optionsFor(t, testimages.WriteImageDir(t, bad...))
 	o.input.SkipBad = 30
 	var err error
-	if o.sets, err = o.findSets(t.Context()); err != nil {
+	if o.datasets, err = o.findDatasets(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	train, test, err := o.openData(t.Context(), 0, 1, nil)
@@ -36,14 +36,14 @@ func TestReplacements(t *testing.T) {
 	}
 	defer train.Close()
 	defer test.Close()
-	for _, set := range []*images{train, test} {
+	for _, set := range []*imagePipeline{train, test} {
 		for sample := range set.Len() {
 			b, err := set.Read(t.Context(), batch.Step{Samples: []int{sample}})
 			if err != nil {
 				t.Fatal(err)
 			}
-			if row := int(b.Column("image").Data[0]); row%2 == 0 || !slices.Contains(set.selected, row) {
-				t.Errorf("row %d replaces row %d, and isn't in the same split", row, set.selected[sample])
+			if row := int(b.Column("image").Data[0]); row%2 == 0 || !slices.Contains(set.selectedRows, row) {
+				t.Errorf("row %d replaces row %d, and isn't in the same split", row, set.selectedRows[sample])
 			}
 			b.Release()
 		}
@@ -57,7 +57,7 @@ func TestHoldoutInterleaved(t *testing.T) {
 	o.order, o.lanes = "interleaved", 1
 	testimages.WriteShards(t, o.data, trainRows, batch.Int32, 8, 8)
 	var err error
-	if o.sets, err = o.findSets(t.Context()); err != nil {
+	if o.datasets, err = o.findDatasets(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	train, test, err := o.openData(t.Context(), 0, 1, nil)
@@ -66,9 +66,9 @@ func TestHoldoutInterleaved(t *testing.T) {
 	}
 	defer train.Close()
 	defer test.Close()
-	rows, files := slices.Clone(test.selected), []string{}
+	rows, files := slices.Clone(test.selectedRows), []string{}
 	for step := range train.Plan().Epoch(0, 0) {
-		row := train.selected[step.Samples[0]]
+		row := train.selectedRows[step.Samples[0]]
 		rows, files = append(rows, row), append(files, train.Table().File(row))
 	}
 	if visits, shards := len(slices.Compact(files)), len(train.Table().Rows()); shards < 2 || visits > shards+1 {

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	hidden   = 512 // width of the MLP's hidden layer
-	smallest = 16  // minimum height and width of images for nn.CNN
+	hiddenUnits     = 512 // width of the MLP's hidden layer
+	minCNNImageSize = 16  // minimum height and width of images for nn.CNN
 )
 
 // Allowed values for --model, --optimizer, --schedule, --non-finite and --grad-dtype. The first value in each list is
@@ -30,20 +30,20 @@ var (
 
 // buildNetwork returns the layers of the selected model, sized for the images in set. group is only used with
 // --syncbn.
-func (o *options) net(set *images, group trainer.AllGatherer) (net []nn.Layer, err error) {
+func (o *options) buildNetwork(set *imagePipeline, group trainer.AllGatherer) (net []nn.Layer, err error) {
 	switch o.model {
 	case "mlp":
-		net = nn.MLP(batch.Field{Shape: set.shape}.Values(), hidden, o.classes)
+		net = nn.MLP(batch.Field{Shape: set.shape}.Values(), hiddenUnits, o.classes)
 	case "cnn", "resnet":
-		channels, height, width, err := o.planes(set.shape)
+		channels, height, width, err := o.imageDimensions(set.shape)
 		switch {
 		case err != nil:
 			return nil, fmt.Errorf("%s: %w", set.path, err)
 		case o.model == "resnet":
 			net = nn.SmallResNet(channels, height, width, o.classes)
-		case min(height, width) < smallest:
+		case min(height, width) < minCNNImageSize:
 			return nil, fmt.Errorf("%s: image size %d×%d is too small for --model cnn, "+
-				"which requires at least %d×%d; use --model mlp", set.path, height, width, smallest, smallest)
+				"which requires at least %d×%d; use --model mlp", set.path, height, width, minCNNImageSize, minCNNImageSize)
 		default:
 			net = nn.CNN(channels, height, width, o.classes)
 		}
@@ -59,12 +59,12 @@ func (o *options) net(set *images, group trainer.AllGatherer) (net []nn.Layer, e
 
 // imageDimensions interprets shape as the channel count, height and width of an image. It returns an error for
 // unsupported layouts, such as channels-last color images.
-func (o *options) planes(shape []int) (channels, height, width int, err error) {
-	const most = 4 // a larger dimension is assumed to be a height or width
+func (o *options) imageDimensions(shape []int) (channels, height, width int, err error) {
+	const maxChannels = 4 // a larger dimension is assumed to be a height or width
 	switch {
 	case len(shape) == 2, len(shape) == 3 && shape[2] == 1:
 		return 1, shape[0], shape[1], nil
-	case len(shape) == 3 && shape[2] <= most && shape[0] > most:
+	case len(shape) == 3 && shape[2] <= maxChannels && shape[0] > maxChannels:
 		return 0, 0, 0, fmt.Errorf("image shape %v is channels-last, but --model %s requires [channels, height, width]; "+
 			"transpose the arrays, or store image files", shape, o.model)
 	case len(shape) == 3:
@@ -102,14 +102,14 @@ func (o *options) freezeParams(net []nn.Layer) error {
 // newOptimizer returns the selected optimizer, with a learning rate schedule that spans the given number of updates.
 func (o *options) newOptimizer(updates int) trainer.Optimizer {
 	rate := optim.Constant(o.lr)
-	after := max(1, updates-o.warmup) // a short run may end during warmup
+	decaySteps := max(1, updates-o.warmup) // a short run may end during warmup
 	switch o.schedule {
 	case "linear":
-		rate = optim.Linear(o.lr, after)
+		rate = optim.Linear(o.lr, decaySteps)
 	case "cosine":
-		rate = optim.Cosine(o.lr, after, 0)
+		rate = optim.Cosine(o.lr, decaySteps, 0)
 	case "step":
-		rate = optim.StepDecay(o.lr, (after+2)/3, 0.1)
+		rate = optim.StepDecay(o.lr, (decaySteps+2)/3, 0.1)
 	}
 	if o.warmup > 0 {
 		rate = optim.Warmup(o.warmup, 0, rate)
@@ -123,12 +123,12 @@ func (o *options) newOptimizer(updates int) trainer.Optimizer {
 
 // ddpConfig returns the configuration for data-parallel training on the chosen device, including the settings that
 // must be identical on all ranks.
-func (o *options) ddp(on device.Choice) trainer.Config {
+func (o *options) ddpConfig(choice device.Choice) trainer.Config {
 	cfg := trainer.Config{
 		FirstBucket: int(o.firstBucket * (1 << 20)), Bucket: int(o.bucket * (1 << 20)),
 		Accumulate: o.accumulate, SkipNonFinite: o.nonFinite == "skip",
 		MustMatch: []string{
-			on.Kind(),
+			choice.Kind(),
 			fmt.Sprintf("--samples-log: %t", o.samplesLog != ""), // the directory itself may differ between ranks
 		},
 	}
@@ -136,13 +136,13 @@ func (o *options) ddp(on device.Choice) trainer.Config {
 		"epochs", "steps", "global-batch", "tail", "dropout", "syncbn", "optimizer", "lr", "schedule", "warmup",
 		"momentum", "nesterov", "weight-decay", "clip-norm", "clip-value", "grad-dtype",
 	} {
-		cfg.MustMatch = append(cfg.MustMatch, "--"+name+" "+o.values[name])
+		cfg.MustMatch = append(cfg.MustMatch, "--"+name+" "+o.flagValues[name])
 	}
 	return cfg
 }
 
 // defaultLearningRates holds the default value of --lr for each combination of optimizer and model.
-var rates = map[string]string{
+var defaultLearningRates = map[string]string{
 	"sgd mlp": "0.2", "sgd cnn": "0.04", "sgd resnet": "0.2",
 	"adamw mlp": "0.002", "adamw cnn": "0.002", "adamw resnet": "0.002",
 }

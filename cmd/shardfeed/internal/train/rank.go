@@ -29,22 +29,22 @@ func (o *options) runRank(ctx context.Context) (err error) {
 	}
 	defer func() {
 		if err != nil && world.Size > 1 {
-			err = fmt.Errorf("rank %d: %w", world.Rank, interrupted(ctx, err))
+			err = fmt.Errorf("rank %d: %w", world.Rank, preferSignalError(ctx, err))
 		}
 	}()
 	b, err := device.Config{Device: o.device, Timeout: o.timeout, GradDtype: o.gradDtype, Quiet: o.json}.Join(ctx, world)
 	if err != nil {
 		return err
 	}
-	defer cli.Closing(&err, b.Close)
-	b.Why = cmp.Or(o.why, os.Getenv(whyVariable), b.Why) // prefer the launcher's reason, since it chose first
+	defer cli.CaptureClose(&err, b.Close)
+	b.Reason = cmp.Or(o.deviceReason, os.Getenv(deviceReasonEnv), b.Reason) // prefer the launcher's reason, since it chose first
 	return trainer.Run(b.Group, func() error { return o.train(ctx, world, b) })
 }
 
 // train trains a model and prints the summary.
 func (o *options) train(ctx context.Context, world rendezvous.World, b device.Backend) (err error) {
-	p := newPreemption(ctx)
-	defer p.end()
+	p := newPreemptionHandler(ctx)
+	defer p.cleanup()
 	ctx = p.ctx
 	if err := o.checkLabels(ctx, world); err != nil {
 		return err
@@ -52,17 +52,17 @@ func (o *options) train(ctx context.Context, world rendezvous.World, b device.Ba
 	var alloc batch.Allocator
 	if b.Device != nil { // batches are copied to the GPU from pinned memory
 		pool := pinned.NewPool(b.Device, pinned.PoolConfig{})
-		defer cli.Closing(&err, pool.Close)
+		defer cli.CaptureClose(&err, pool.Close)
 		alloc = pool
 	}
 	train, test, err := o.openData(ctx, world.Rank, world.Size, alloc)
 	if err != nil {
 		return err
 	}
-	defer cli.Closing(&err, train.Close)
-	defer cli.Closing(&err, test.Close)
-	ctx, verified := verifyBeside(ctx, world, train, test)
-	defer verified.stop()
+	defer cli.CaptureClose(&err, train.Close)
+	defer cli.CaptureClose(&err, test.Close)
+	ctx, verifier := startVerification(ctx, world, train, test)
+	defer verifier.stop()
 
 	begin, err := o.findStart(train)
 	if err != nil {
@@ -70,14 +70,14 @@ func (o *options) train(ctx context.Context, world rendezvous.World, b device.Ba
 	}
 	updates := begin.TotalUpdates(train.Sampler(), o.epochs, o.accumulate)
 	samples := samplesLog{dir: o.samplesLog, rank: world.Rank}
-	defer cli.Closing(&err, samples.Close)
+	defer cli.CaptureClose(&err, samples.Close)
 	if world.Rank == 0 && o.samplesLog != "" {
 		if err := truncateSamplesLogs(o.samplesLog, begin.Saved); err != nil {
 			return err
 		}
 	}
 
-	net, err := o.net(train, b.Group)
+	net, err := o.buildNetwork(train, b.Group)
 	if err != nil {
 		return err
 	}
@@ -85,7 +85,7 @@ func (o *options) train(ctx context.Context, world rendezvous.World, b device.Ba
 	defer report.bar.Clear()
 	o.failpoint("first step")
 	if o.checkpoint != "" {
-		p.save.Store(true)
+		p.canSave.Store(true)
 	}
 	result, err := loop.Run{
 		Data:       train,
@@ -93,16 +93,16 @@ func (o *options) train(ctx context.Context, world rendezvous.World, b device.Ba
 		Epochs:     o.epochs,
 		MaxUpdates: o.steps,
 		Device:     b.Device,
-		Model:      testedModel{b.Classifier(net), o.failpoint},
+		Model:      failpointModel{b.Classifier(net), o.failpoint},
 		Optimizer:  o.newOptimizer(updates),
-		DDP:        o.ddp(b.Choice),
+		DDP:        o.ddpConfig(b.Choice),
 		Checkpoint: o.checkpoint,
 		SaveEvery:  o.checkpointEvery,
 		Keep:       o.keep,
 		Resume:     true, // findStart has checked --resume
 		Options:    o.savedOptions(),
 		Stop:       p.stop,
-		Log:        logger(world),
+		Log:        newLogger(world),
 		OnStep: func(s loop.Step) error {
 			if s.Index == train.Steps()/2 {
 				o.failpoint("mid-epoch")
@@ -111,7 +111,7 @@ func (o *options) train(ctx context.Context, world rendezvous.World, b device.Ba
 				o.failpoint("checkpoint")
 			}
 			if s.Updated {
-				if err := report.step(s.Epoch, s.Index, s.Loss); err != nil {
+				if err := report.printStep(s.Epoch, s.Index, s.Loss); err != nil {
 					return err
 				}
 			}
@@ -119,36 +119,36 @@ func (o *options) train(ctx context.Context, world rendezvous.World, b device.Ba
 				return err
 			}
 			if s.Index == train.Steps()-1 {
-				return verified.wait()
+				return verifier.wait()
 			}
 			return nil
 		},
 		OnEpoch: func(e loop.Epoch) error {
-			if err := o.checkReplaced(ctx, b.Group, train, test); err != nil {
+			if err := o.checkBadSampleLimit(ctx, b.Group, train, test); err != nil {
 				return err
 			}
-			return report.epoch(e.Epoch, e.Loss, e.Score)
+			return report.printEpoch(e.Epoch, e.Loss, e.Score)
 		},
 	}.Train(ctx, b.Group)
 	if errors.Is(err, loop.ErrStopped) {
 		return fmt.Errorf("%w; add --resume to continue from the checkpoint in %s", err, o.checkpoint)
 	}
 	if err != nil {
-		return o.advise(ctx, err, b)
+		return o.addAdvice(ctx, err, b)
 	}
-	if err := o.checkReplaced(ctx, b.Group, train, test); err != nil { // in case training stopped mid-epoch
+	if err := o.checkBadSampleLimit(ctx, b.Group, train, test); err != nil { // in case training stopped mid-epoch
 		return err
 	}
-	s, err := o.summary(ctx, result, b)
+	s, err := o.summarize(ctx, result, b)
 	if err != nil {
 		return err
 	}
-	return report.summary(s)
+	return report.printSummary(s)
 }
 
 // newLogger returns a logger that writes to standard error. In a distributed job, each record includes the rank and
 // world size.
-func logger(world rendezvous.World) *slog.Logger {
+func newLogger(world rendezvous.World) *slog.Logger {
 	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
 	if world.Size > 1 {
 		log = log.With("rank", world.Rank, "world", world.Size)
@@ -157,20 +157,20 @@ func logger(world rendezvous.World) *slog.Logger {
 }
 
 // failpointModel wraps a classifier so that tests can inject a fault during evaluation.
-type testedModel struct {
+type failpointModel struct {
 	backend.Classifier
 	failpoint func(name string)
 }
 
-func (m testedModel) Evaluate(ctx context.Context, b *batch.Batch, score *nn.Score) error {
+func (m failpointModel) Evaluate(ctx context.Context, b *batch.Batch, score *nn.Score) error {
 	m.failpoint("evaluation")
 	return m.Classifier.Evaluate(ctx, b, score)
 }
 
 // addAdvice adds a suggested fix to err if the GPU ran out of memory, or if a loss or gradient was NaN or infinite.
 // Other errors are returned unchanged.
-func (o *options) advise(ctx context.Context, err error, b device.Backend) error {
-	if device.OutOfMemory(err) {
+func (o *options) addAdvice(ctx context.Context, err error, b device.Backend) error {
+	if device.IsOutOfMemory(err) {
 		return fmt.Errorf("training ran out of GPU memory: %w; reduce --global-batch (currently %d), "+
 			"and increase --accumulate by the same factor to keep the effective batch size", err, o.globalBatch)
 	}

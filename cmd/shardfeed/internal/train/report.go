@@ -33,7 +33,7 @@ func newReporter(o *options, rank, done, updates int) *reporter {
 	return r
 }
 
-func (r *reporter) step(epoch, step int, loss float64) error {
+func (r *reporter) printStep(epoch, step int, loss float64) error {
 	r.done++
 	switch {
 	case r.quiet:
@@ -43,35 +43,35 @@ func (r *reporter) step(epoch, step int, loss float64) error {
 		return nil
 	}
 	return r.json.Encode(struct {
-		Epoch int    `json:"epoch"`
-		Step  int    `json:"step"`
-		Loss  number `json:"loss"`
-	}{epoch, step, number(loss)})
+		Epoch int       `json:"epoch"`
+		Step  int       `json:"step"`
+		Loss  jsonFloat `json:"loss"`
+	}{epoch, step, jsonFloat(loss)})
 }
 
 // jsonFloat is a float64 that is encoded as JSON null if it is infinite or NaN.
-type number float64
+type jsonFloat float64
 
 // MarshalJSON implements json.Marshaler.
-func (n number) MarshalJSON() ([]byte, error) {
+func (n jsonFloat) MarshalJSON() ([]byte, error) {
 	if x := float64(n); math.IsNaN(x) || math.IsInf(x, 0) {
 		return []byte("null"), nil
 	}
 	return json.Marshal(float64(n))
 }
 
-func (r *reporter) epoch(epoch int, loss float64, score nn.Score) error {
+func (r *reporter) printEpoch(epoch int, loss float64, score nn.Score) error {
 	accuracy := score.All().Accuracy()
 	switch {
 	case r.quiet:
 		return nil
 	case r.json == nil:
 		r.bar.Clear()
-		trained := ""
+		lossText := ""
 		if !math.IsNaN(loss) { // it is NaN if a resumed run only had to evaluate the epoch
-			trained = fmt.Sprintf("loss %.4f, ", loss)
+			lossText = fmt.Sprintf("loss %.4f, ", loss)
 		}
-		_, err := fmt.Fprintf(os.Stderr, "epoch %d of %d: %stest accuracy %.2f %%\n", epoch+1, r.epochs, trained, 100*accuracy)
+		_, err := fmt.Fprintf(os.Stderr, "epoch %d of %d: %stest accuracy %.2f %%\n", epoch+1, r.epochs, lossText, 100*accuracy)
 		return err
 	}
 	return r.json.Encode(struct {
@@ -80,7 +80,7 @@ func (r *reporter) epoch(epoch int, loss float64, score nn.Score) error {
 	}{epoch, accuracy})
 }
 
-func (r *reporter) summary(s summary) error {
+func (r *reporter) printSummary(s summary) error {
 	r.bar.Clear()
 	switch {
 	case r.quiet:

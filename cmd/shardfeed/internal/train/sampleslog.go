@@ -24,12 +24,12 @@ type samplesLog struct {
 }
 
 // samplesLogPattern matches the file names of the per-rank sample logs.
-var samplesLogs = lazy.Regexp(`^rank-\d+\.txt$`)
+var samplesLogPattern = lazy.Regexp(`^rank-\d+\.txt$`)
 
 // truncateSamplesLogs locks dir and removes the steps at or after cursor from the sample logs in it, because the run
 // will log those steps again. It processes every log, since an earlier run may have had more ranks. Rank 0 must call
 // it before any rank writes.
-func truncateSamplesLogs(dir string, at sampler.Cursor) error {
+func truncateSamplesLogs(dir string, cursor sampler.Cursor) error {
 	if err := os.MkdirAll(dir, 0o777); err != nil {
 		return fmt.Errorf("--samples-log: %w", err)
 	}
@@ -41,7 +41,7 @@ func truncateSamplesLogs(dir string, at sampler.Cursor) error {
 		return fmt.Errorf("--samples-log: %w", err)
 	}
 	for _, e := range entries {
-		if !samplesLogs().MatchString(e.Name()) {
+		if !samplesLogPattern().MatchString(e.Name()) {
 			continue
 		}
 		name := filepath.Join(dir, e.Name())
@@ -49,7 +49,7 @@ func truncateSamplesLogs(dir string, at sampler.Cursor) error {
 		if err != nil {
 			return fmt.Errorf("--samples-log: %w", err)
 		}
-		kept, err := before(text, at)
+		kept, err := linesBefore(text, cursor)
 		if err != nil {
 			return fmt.Errorf("--samples-log: %s: %w", name, err)
 		}
@@ -65,7 +65,7 @@ func truncateSamplesLogs(dir string, at sampler.Cursor) error {
 
 // linesBefore returns the lines of a sample log that record steps before cursor. It drops an incomplete last line,
 // which a killed run may have left behind.
-func before(text []byte, at sampler.Cursor) (kept []byte, err error) {
+func linesBefore(text []byte, cursor sampler.Cursor) (kept []byte, err error) {
 	n := 0
 	for line := range bytes.Lines(text) {
 		n++
@@ -77,7 +77,7 @@ func before(text []byte, at sampler.Cursor) (kept []byte, err error) {
 			return nil, fmt.Errorf("cannot append to the existing log: line %d does not start with an epoch and a step number; "+
 				"pass a different directory to --samples-log", n)
 		}
-		if epoch < at.Epoch || epoch == at.Epoch && step < at.Step {
+		if epoch < cursor.Epoch || epoch == cursor.Epoch && step < cursor.Step {
 			kept = append(kept, line...)
 		}
 	}

@@ -15,31 +15,31 @@ import (
 
 // preemptionHandler stops training gracefully, with a checkpoint, when a job scheduler signals that it is about to
 // terminate the job.
-type preemption struct {
-	ctx  context.Context // canceled with the parent context, except on preemption while canSave is true
-	save atomic.Bool     // whether training has started with checkpointing enabled
-	stop chan struct{}   // closed when training should save a checkpoint and stop
-	end  func()
+type preemptionHandler struct {
+	ctx     context.Context // canceled with the parent context, except on preemption while canSave is true
+	canSave atomic.Bool     // whether training has started with checkpointing enabled
+	stop    chan struct{}   // closed when training should save a checkpoint and stop
+	cleanup func()
 }
 
-func newPreemption(ctx context.Context) *preemption {
-	p := &preemption{stop: make(chan struct{})}
+func newPreemptionHandler(ctx context.Context) *preemptionHandler {
+	p := &preemptionHandler{stop: make(chan struct{})}
 	inner, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	p.ctx = inner
 	// A launcher may forward the same signal again. The duplicate must not kill the process.
-	again := make(chan os.Signal, 1)
-	signal.Notify(again, schedulerSignals...)
+	duplicates := make(chan os.Signal, 1)
+	signal.Notify(duplicates, schedulerSignals...)
 	remove := context.AfterFunc(ctx, func() {
 		cause := context.Cause(ctx)
-		if p.save.Load() && slices.ContainsFunc(schedulerSignals, func(s os.Signal) bool { return cause.Error() == s.String()+signalSuffix }) {
+		if p.canSave.Load() && slices.ContainsFunc(schedulerSignals, func(s os.Signal) bool { return cause.Error() == s.String()+signalSuffix }) {
 			close(p.stop)
 			return
 		}
 		cancel(cause)
 	})
-	p.end = func() {
+	p.cleanup = func() {
 		remove()
-		signal.Stop(again)
+		signal.Stop(duplicates)
 		cancel(nil)
 	}
 	return p
@@ -50,7 +50,7 @@ const signalSuffix = " signal received"
 
 // preferSignalError returns ctx's cancellation cause if err resulted from a signal that this rank received, and err
 // otherwise. This avoids blaming the first rank to exit when a signal stopped all ranks.
-func interrupted(ctx context.Context, err error) error {
+func preferSignalError(ctx context.Context, err error) error {
 	other, ok := errors.AsType[*rendezvous.RankError](err)
 	if ok && strings.Contains(other.Words, signalSuffix) {
 		select {

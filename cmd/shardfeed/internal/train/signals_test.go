@@ -38,7 +38,7 @@ func TestInterrupted(t *testing.T) {
 				time.Sleep(time.Nanosecond)
 				synctest.Wait()
 			}
-			if got := fmt.Sprint(interrupted(ctx, c.err)); got != c.want {
+			if got := fmt.Sprint(preferSignalError(ctx, c.err)); got != c.want {
 				t.Errorf("%s:\n got %s\nwant %s", c.name, got, c.want)
 			}
 		})

@@ -22,11 +22,11 @@ import (
 )
 
 // datasetPair holds the training and test datasets of a run.
-type trainSets struct{ train, test imageSet }
+type datasetPair struct{ train, test imageSet }
 
 // usesHoldout reports whether the run lacks a separate test set, in which case 10% of the training rows are held out
 // for testing.
-func (s trainSets) holdout() bool { return s.train.dataSplit == s.test.dataSplit }
+func (s datasetPair) usesHoldout() bool { return s.train.dataSplit == s.test.dataSplit }
 
 // holdoutRows shuffles n row indices and splits them into 90% for training and 10% for testing. The result is
 // deterministic.
@@ -40,7 +40,7 @@ func holdoutRows(n int) (train, test []int) {
 }
 
 // ignoreWarning is a no-op warning callback. It avoids duplicate warnings when a dataset is opened more than once.
-func quiet(string) {}
+func ignoreWarning(string) {}
 
 // testSplits lists the splits that can serve as test data, in order of preference. Package splitname defines their
 // aliases.
@@ -57,18 +57,18 @@ func (d dataSplit) String() string {
 }
 
 // findSplits locates the training split in --data, and the candidate test splits in order of preference.
-func (o *options) splitPaths(ctx context.Context) (train dataSplit, tests []dataSplit, err error) {
+func (o *options) findSplits(ctx context.Context) (train dataSplit, tests []dataSplit, err error) {
 	chosen := o.input.Split
 	selectsSplit := chosen != "" && chosen != "*"
 	hasSelection := selectsSplit || o.input.Config != ""
 	if dir := filepath.Join(o.data, "train"); exists(dir) && !hasSelection {
-		return dataSplit{dir, chosen}, o.testsBeside(ctx, chosen), nil
+		return dataSplit{dir, chosen}, o.findSiblingTestSplits(ctx, chosen), nil
 	}
 	train = dataSplit{o.data, chosen}
 	if chosen == "*" || chosen == "all" {
 		return train, nil, nil
 	}
-	err = o.openUnsplit(ctx)
+	err = o.tryOpenWithoutSplit(ctx)
 	// An unreadable column matters only if training needs it, which inspectDataset checks.
 	if err == nil || chosen == "" && strings.Contains(err.Error(), "Options.Columns") {
 		return train, nil, nil
@@ -88,10 +88,10 @@ func (o *options) splitPaths(ctx context.Context) (train dataSplit, tests []data
 
 // tryOpenWithoutSplit opens and closes the --data dataset without selecting a split. If the dataset has multiple
 // splits, the returned error lists them.
-func (o *options) openUnsplit(ctx context.Context) error {
+func (o *options) tryOpenWithoutSplit(ctx context.Context) error {
 	unsplit := *o.input
 	unsplit.Split = ""
-	table, err := unsplit.Open(ctx, o.data, shards.Options{Nulls: true, Warn: quiet})
+	table, err := unsplit.Open(ctx, o.data, shards.Options{Nulls: true, Warn: ignoreWarning})
 	if err != nil {
 		return err
 	}
@@ -100,9 +100,9 @@ func (o *options) openUnsplit(ctx context.Context) error {
 
 // findSiblingTestSplits returns the candidate test splits located next to the "train" directory, in order of
 // preference. split is the value of --split.
-func (o *options) testsBeside(ctx context.Context, split string) (tests []dataSplit) {
+func (o *options) findSiblingTestSplits(ctx context.Context, split string) (tests []dataSplit) {
 	if o.dataVersion <= 2 {
-		for i, name := range oldTestFolders {
+		for i, name := range legacyTestDirs {
 			folder := filepath.Join(o.data, name)
 			if exists(folder) && (i < 2 || o.dataVersion == 2) {
 				tests = append(tests, dataSplit{folder, split})
@@ -113,19 +113,19 @@ func (o *options) testsBeside(ctx context.Context, split string) (tests []dataSp
 	entries, _ := os.ReadDir(o.data) // if this fails, opening the train directory will fail too
 	for _, name := range testSplits {
 		var folders []string
-		others := false // whether an entry such as test2017 or test.csv may contain the split
+		hasPartialMatch := false // whether an entry such as test2017 or test.csv may contain the split
 		for _, entry := range entries {
 			if splitname.Keywords[entry.Name()] == name {
 				folders = append(folders, entry.Name())
 			} else if splitname.Has(entry.Name(), name) {
-				others = true
+				hasPartialMatch = true
 			}
 		}
-		slices.SortStableFunc(folders, func(a, b string) int { return folderRank(a) - folderRank(b) })
+		slices.SortStableFunc(folders, func(a, b string) int { return testDirSortKey(a) - testDirSortKey(b) })
 		for _, folder := range folders {
 			tests = append(tests, dataSplit{filepath.Join(o.data, folder), split})
 		}
-		if folders == nil && others && o.hasSplit(ctx, name) {
+		if folders == nil && hasPartialMatch && o.hasSplit(ctx, name) {
 			tests = append(tests, dataSplit{o.data, name})
 		}
 	}
@@ -134,37 +134,37 @@ func (o *options) testsBeside(ctx context.Context, split string) (tests []dataSp
 
 // testDirSortKey returns the key used to sort candidate test directories. Names in legacyTestDirs come first, in the
 // order of that list.
-func folderRank(name string) int {
-	i := slices.Index(oldTestFolders, name)
+func testDirSortKey(name string) int {
+	i := slices.Index(legacyTestDirs, name)
 	if i < 0 {
-		return len(oldTestFolders)
+		return len(legacyTestDirs)
 	}
 	return i
 }
 
 // hasSplit reports whether the --data dataset has multiple splits, including one with the given name.
 func (o *options) hasSplit(ctx context.Context, name string) bool {
-	found, ok := errors.AsType[*shards.SplitError](o.openUnsplit(ctx))
+	found, ok := errors.AsType[*shards.SplitError](o.tryOpenWithoutSplit(ctx))
 	return ok && found.Splits[name] != ""
 }
 
 // findDatasets locates the training and test datasets and validates their columns.
-func (o *options) findSets(ctx context.Context) (s trainSets, err error) {
-	train, tests, err := o.splitPaths(ctx)
+func (o *options) findDatasets(ctx context.Context) (s datasetPair, err error) {
+	train, tests, err := o.findSplits(ctx)
 	if err != nil {
 		return s, err
 	}
-	if s.train, err = o.describe(ctx, train); err != nil {
+	if s.train, err = o.inspectDataset(ctx, train); err != nil {
 		return s, err
 	}
 	for _, path := range tests {
-		if why := o.unlabeled(ctx, path, s.train.classes); why != "" && o.dataVersion > 1 {
-			if os.Getenv(beganVariable) == "" { // skip in ranks whose parent process has already warned
-				cli.Say("warning: %s is not used for testing: %s", path, why)
+		if reason := o.testSkipReason(ctx, path, s.train.classes); reason != "" && o.dataVersion > 1 {
+			if os.Getenv(startTimeEnv) == "" { // skip in ranks whose parent process has already warned
+				cli.Logf("warning: %s is not used for testing: %s", path, reason)
 			}
 			continue
 		}
-		s.test, err = o.describe(ctx, path)
+		s.test, err = o.inspectDataset(ctx, path)
 		if err != nil || slices.Equal(s.train.shape, s.test.shape) {
 			return s, err
 		}
@@ -181,11 +181,11 @@ func (o *options) findSets(ctx context.Context) (s trainSets, err error) {
 // testSkipReason returns the reason why data cannot serve as a test set, such as having no labels or a class that is
 // not in classes. It returns "" if there is no reason to skip it. Public datasets often withhold the labels of a
 // split.
-func (o *options) unlabeled(ctx context.Context, data dataSplit, classes []string) string {
-	table, err := o.input.Open(ctx, data.path, shards.Options{Split: data.split, Nulls: true, Warn: quiet})
+func (o *options) testSkipReason(ctx context.Context, data dataSplit, classes []string) string {
+	table, err := o.input.Open(ctx, data.path, shards.Options{Split: data.split, Nulls: true, Warn: ignoreWarning})
 	if err != nil {
 		isUnreadable := ctx.Err() == nil && exists(data.path)
-		if isUnreadable && mayHoldAnything(data.path) {
+		if isUnreadable && isAmbiguousSplitDir(data.path) {
 			return err.Error()
 		}
 		return "" // inspectDataset reports the error
@@ -207,8 +207,8 @@ func (o *options) unlabeled(ctx context.Context, data dataSplit, classes []strin
 
 // isAmbiguousSplitDir reports whether dir has a name such as "dev" or "eval", which could denote either a dataset
 // split or an unrelated directory.
-func mayHoldAnything(folder string) bool {
-	name := filepath.Base(folder)
+func isAmbiguousSplitDir(dir string) bool {
+	name := filepath.Base(dir)
 	return splitname.Keywords[name] != "" && !slices.Contains(testSplits, name)
 }
 
@@ -222,9 +222,9 @@ type imageSet struct {
 }
 
 // inspectDataset opens data, validates its "image" and "label" columns, and returns its metadata.
-func (o *options) describe(ctx context.Context, data dataSplit) (s imageSet, err error) {
+func (o *options) inspectDataset(ctx context.Context, data dataSplit) (s imageSet, err error) {
 	path := data.path
-	table, err := o.input.Open(ctx, path, shards.Options{Split: data.split, Columns: []string{"image", "label"}, Warn: quiet})
+	table, err := o.input.Open(ctx, path, shards.Options{Split: data.split, Columns: []string{"image", "label"}, Warn: ignoreWarning})
 	if err != nil && strings.Contains(err.Error(), "has no column") {
 		return s, fmt.Errorf(`%w; train requires columns named "image" and "label": `+
 			"save each split with these names, or use an image directory with one subdirectory per class", err)
@@ -232,7 +232,7 @@ func (o *options) describe(ctx context.Context, data dataSplit) (s imageSet, err
 	if err != nil {
 		return s, err
 	}
-	defer cli.Closing(&err, table.Close)
+	defer cli.CaptureClose(&err, table.Close)
 	pixels, label := table.Columns()[0], table.Columns()[1]
 	s = imageSet{dataSplit: data, rows: table.Len(), shape: pixels.Shape, classes: label.Classes}
 	isSupportedLabelType := slices.Contains([]batch.Type{batch.Uint8, batch.Int32, batch.Int64}, label.Type)

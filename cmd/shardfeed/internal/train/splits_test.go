@@ -18,11 +18,11 @@ func TestFindsEveryTestSplit(t *testing.T) {
 		for folder := range strings.FieldsSeq("train " + folders) {
 			testimages.WriteClass(t, filepath.Join(o.data, folder, "white"), 255, false)
 		}
-		sets, err := o.findSets(t.Context())
+		sets, err := o.findDatasets(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
-		table, err := o.input.Open(t.Context(), sets.test.path, shards.Options{Split: sets.test.split, Warn: quiet})
+		table, err := o.input.Open(t.Context(), sets.test.path, shards.Options{Split: sets.test.split, Warn: ignoreWarning})
 		if err != nil {
 			t.Fatal(err)
 		}

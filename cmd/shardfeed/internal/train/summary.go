@@ -15,30 +15,30 @@ import (
 
 // summary holds the final results of a training run. It is printed as the last line of "train --json".
 type summary struct {
-	Accuracy  float64  `json:"test_accuracy"`
-	Loss      number   `json:"test_loss"`
-	Samples   int      `json:"test_samples"`
-	PerClass  []number `json:"per_class_accuracy"` // indexed by label; null for a class without test rows
-	TrainLoss number   `json:"loss"`               // mean loss of the steps this process ran in the last epoch; null if none
-	World     int      `json:"world"`
-	Epochs    int      `json:"epochs"`             // completed epochs, including those before resuming
-	Steps     int      `json:"steps"`              // optimizer steps, including those before resuming
-	Skipped   int      `json:"skipped"`            // optimizer steps this process skipped due to NaN or infinity
-	Rate      float64  `json:"samples_per_second"` // total throughput, excluding evaluation and checkpointing
-	Wait      float64  `json:"loader_wait_share"`  // fraction of training time spent waiting for data, averaged over ranks
-	Overlap   float64  `json:"overlap"`            // fraction of all-reduce time hidden by the backward pass, averaged over ranks
-	Overflows int      `json:"gradient_overflows"` // number of gradients that overflowed bfloat16, summed over ranks
-	FirstStep float64  `json:"first_step_seconds"` // time from command start to the end of the first optimizer step
-	Seconds   float64  `json:"seconds"`            // total time since the command started
-	Device    string   `json:"device"`             // name of rank 0's device
-	Why       string   `json:"device_reason"`
-	BLAS      string   `json:"blas"`
+	Accuracy     float64     `json:"test_accuracy"`
+	Loss         jsonFloat   `json:"test_loss"`
+	Samples      int         `json:"test_samples"`
+	PerClass     []jsonFloat `json:"per_class_accuracy"` // indexed by label; null for a class without test rows
+	TrainLoss    jsonFloat   `json:"loss"`               // mean loss of the steps this process ran in the last epoch; null if none
+	World        int         `json:"world"`
+	Epochs       int         `json:"epochs"`             // completed epochs, including those before resuming
+	Steps        int         `json:"steps"`              // optimizer steps, including those before resuming
+	Skipped      int         `json:"skipped"`            // optimizer steps this process skipped due to NaN or infinity
+	Rate         float64     `json:"samples_per_second"` // total throughput, excluding evaluation and checkpointing
+	Wait         float64     `json:"loader_wait_share"`  // fraction of training time spent waiting for data, averaged over ranks
+	Overlap      float64     `json:"overlap"`            // fraction of all-reduce time hidden by the backward pass, averaged over ranks
+	Overflows    int         `json:"gradient_overflows"` // number of gradients that overflowed bfloat16, summed over ranks
+	FirstStep    float64     `json:"first_step_seconds"` // time from command start to the end of the first optimizer step
+	Seconds      float64     `json:"seconds"`            // total time since the command started
+	Device       string      `json:"device"`             // name of rank 0's device
+	DeviceReason string      `json:"device_reason"`
+	BLAS         string      `json:"blas"`
 
 	classes []string // class names, indexed by label; nil if the dataset has none
 }
 
 // summarize aggregates the training results of all ranks.
-func (o *options) summary(ctx context.Context, r loop.Result, b device.Backend) (summary, error) {
+func (o *options) summarize(ctx context.Context, r loop.Result, b device.Backend) (summary, error) {
 	overflows, err := b.Overflows(ctx)
 	if err != nil {
 		return summary{}, err
@@ -54,21 +54,21 @@ func (o *options) summary(ctx context.Context, r loop.Result, b device.Backend) 
 	}
 	all := r.Score.All()
 	s := summary{
-		Accuracy: all.Accuracy(), Loss: number(r.Score.MeanLoss()), Samples: all.Rows, TrainLoss: number(r.Loss),
+		Accuracy: all.Accuracy(), Loss: jsonFloat(r.Score.MeanLoss()), Samples: all.Rows, TrainLoss: jsonFloat(r.Loss),
 		World: b.Group.Size(), Epochs: r.Epochs, Steps: r.Updates, Skipped: r.DDP.Skipped,
 		Rate: totals[0] / totals[1], Wait: totals[2], Overlap: totals[3], Overflows: int(totals[4]),
-		Seconds: time.Since(o.began).Seconds(), Device: b.Name, Why: b.Why, BLAS: b.BLAS,
-		classes: o.sets.train.classes,
+		Seconds: time.Since(o.startTime).Seconds(), Device: b.Name, DeviceReason: b.Reason, BLAS: b.BLAS,
+		classes: o.datasets.train.classes,
 	}
 	for class := range o.classes {
 		accuracy := math.NaN() // unknown without test rows
 		if class < len(r.Score.Classes) && r.Score.Classes[class].Rows > 0 {
 			accuracy = r.Score.Classes[class].Accuracy()
 		}
-		s.PerClass = append(s.PerClass, number(accuracy))
+		s.PerClass = append(s.PerClass, jsonFloat(accuracy))
 	}
 	if !r.FirstStep.IsZero() {
-		s.FirstStep = r.FirstStep.Sub(o.began).Seconds()
+		s.FirstStep = r.FirstStep.Sub(o.startTime).Seconds()
 	}
 	return s, nil
 }

@@ -80,11 +80,11 @@ over the environment, and the environment over the file.`,
 	o.cmd = cmd
 	o.input = input.New(cmd)
 	f := cmd.Flags()
-	o.dataFlags(f)
-	o.trainingFlags(f)
-	o.checkpointFlags(f)
-	o.outputFlags(f)
-	o.rankFlags(f)
+	o.addDataFlags(f)
+	o.addTrainingFlags(f)
+	o.addCheckpointFlags(f)
+	o.addOutputFlags(f)
+	o.addRankFlags(f)
 	cli.StartGroup(f, "data", "Data")
 	cli.StartGroup(f, "model", "Model and training")
 	cli.StartGroup(f, "checkpoint", "Checkpoints")
@@ -97,22 +97,22 @@ over the environment, and the environment over the file.`,
 func (o *options) run(ctx context.Context, f *pflag.FlagSet) error {
 	// Only launch flags on the command line can conflict, because the environment and the configuration file may be
 	// shared with other commands.
-	starting := launch.GivenFlag(f)
-	if err := overlay(f, os.Getenv, o.config); err != nil {
+	launchFlag := launch.FirstSetFlag(f)
+	if err := applyEnvAndConfig(f, os.Getenv, o.config); err != nil {
 		return err
 	}
-	if err := launch.ReadPod(f, true); err != nil {
+	if err := launch.ApplyKubeflowEnv(f, true); err != nil {
 		return err
 	}
 	if err := o.validate(); err != nil {
 		return cli.Usage(err)
 	}
 	switch {
-	case starting != "" && o.isRank():
+	case launchFlag != "" && o.isRank():
 		return cli.Usagef("--%s cannot be used because this process is already a rank of a distributed job "+
-			"(%s is set); omit the flag", starting, cmp.Or(rendezvous.RankVariable(), "--init-method"))
-	case starting != "" && o.compare != "":
-		return cli.Usagef("--%s cannot be combined with --compare, which starts its own ranks", starting)
+			"(%s is set); omit the flag", launchFlag, cmp.Or(rendezvous.RankVariable(), "--init-method"))
+	case launchFlag != "" && o.compare != "":
+		return cli.Usagef("--%s cannot be combined with --compare, which starts its own ranks", launchFlag)
 	}
 	if name := os.Getenv("SHARDFEED_BLAS"); name != "" { // report an invalid value before starting ranks
 		if err := nn.SetBLAS(name, 1); err != nil {
@@ -139,7 +139,7 @@ func (o *options) run(ctx context.Context, f *pflag.FlagSet) error {
 		return o.runComparison(ctx)
 	}
 	nproc := o.launch.Nproc
-	if err := o.check(ctx, nproc); err != nil {
+	if err := o.preflight(ctx, nproc); err != nil {
 		return err
 	}
 	if nproc == 1 && !o.launch.NeedsLauncher() {
@@ -155,12 +155,12 @@ func (o *options) startRanks(ctx context.Context, f *pflag.FlagSet) error {
 		return err
 	}
 	cfg := o.launch.Config()
-	cfg.Args = append([]string{self, "train"}, o.args()...)
-	cfg.Env = append(os.Environ(), beganVariable+"="+clock.Text(o.began), whyVariable+"="+o.why)
+	cfg.Args = append([]string{self, "train"}, o.rankArgs()...)
+	cfg.Env = append(os.Environ(), startTimeEnv+"="+clock.Text(o.startTime), deviceReasonEnv+"="+o.deviceReason)
 	cfg.Timeout = 2 * o.timeout // give the ranks time to report a straggler first
 	cfg.Signals = nil           // train handles signals itself
 	if o.checkpoint != "" && !f.Changed("grace") {
-		cfg.Grace = savingTime
+		cfg.Grace = checkpointGracePeriod
 	}
 	return launcher.Run(ctx, cfg)
 }
@@ -168,9 +168,9 @@ func (o *options) startRanks(ctx context.Context, f *pflag.FlagSet) error {
 // prepare locates the datasets, resolves defaults that depend on the data or on other flags, and records the final
 // flag values.
 func (o *options) prepare(ctx context.Context, f *pflag.FlagSet) (err error) {
-	o.began = time.Now()
-	if began, err := clock.Parse(os.Getenv(beganVariable)); err == nil {
-		o.began = began
+	o.startTime = time.Now()
+	if began, err := clock.Parse(os.Getenv(startTimeEnv)); err == nil {
+		o.startTime = began
 	}
 	if o.data == "" {
 		cache := o.cache
@@ -182,7 +182,7 @@ func (o *options) prepare(ctx context.Context, f *pflag.FlagSet) (err error) {
 			}
 			cache = filepath.Join(user, "shardfeed")
 		}
-		dir, err := mnist.Prepare(ctx, cache, func(what string) { cli.Say("%s", what) })
+		dir, err := mnist.Prepare(ctx, cache, func(what string) { cli.Logf("%s", what) })
 		if err != nil {
 			return err
 		}
@@ -190,26 +190,26 @@ func (o *options) prepare(ctx context.Context, f *pflag.FlagSet) (err error) {
 			return err
 		}
 	}
-	o.dataVersion = dataVersionOf(o.checkpoint)
-	if o.sets, err = o.findSets(ctx); err != nil {
+	o.dataVersion = readDataVersion(o.checkpoint)
+	if o.datasets, err = o.findDatasets(ctx); err != nil {
 		return err
 	}
-	if n := len(o.sets.train.classes); n > 0 && !f.Changed("classes") {
+	if n := len(o.datasets.train.classes); n > 0 && !f.Changed("classes") {
 		if err := f.Set("classes", strconv.Itoa(n)); err != nil {
 			return err
 		}
 	}
 	if o.lr == 0 {
-		if err := f.Set("lr", rates[o.optimizer+" "+o.model]); err != nil {
+		if err := f.Set("lr", defaultLearningRates[o.optimizer+" "+o.model]); err != nil {
 			return err
 		}
 	}
-	o.values = map[string]string{}
+	o.flagValues = map[string]string{}
 	f.VisitAll(func(flag *pflag.Flag) {
 		value := flag.Value.String()
 		unset := value == "" && !flag.Changed // some flags don't accept ""
 		if flag.Name != "help" && flag.Name != localRank && !unset {
-			o.values[flag.Name] = value
+			o.flagValues[flag.Name] = value
 		}
 	})
 	return nil
@@ -221,25 +221,25 @@ func (o *options) chooseDevice(f *pflag.FlagSet) error {
 	if n := o.device.DefaultRanks(); n > 0 && !f.Changed("nproc") && o.compare == "" {
 		o.launch.Nproc = n
 	}
-	most := o.launch.Nproc
-	for _, e := range o.entries {
-		most = max(most, e.Ranks)
+	maxRanks := o.launch.Nproc
+	for _, e := range o.compareEntries {
+		maxRanks = max(maxRanks, e.Ranks)
 	}
-	on, err := o.device.Choose(most, most*int(o.launch.Nodes))
+	choice, err := o.device.Choose(maxRanks, maxRanks*int(o.launch.Nodes))
 	if err != nil {
 		return err
 	}
-	if o.launch.Nodes > 1 && !on.GPU {
+	if o.launch.Nodes > 1 && !choice.GPU {
 		return fmt.Errorf("training on %d machines requires GPUs, but the CPU was selected (%s); "+
-			"to train on CPUs, build with -tags mpi and launch the job with mpirun", o.launch.Nodes, on.Why)
+			"to train on CPUs, build with -tags mpi and launch the job with mpirun", o.launch.Nodes, choice.Reason)
 	}
-	o.why = on.Why
-	o.device.Hint()
+	o.deviceReason = choice.Reason
+	o.device.SuggestCUDA()
 	// In the default build, auto always means cpu, so there is nothing to report.
 	if backend.DefaultGPU && o.device == "auto" && !o.json {
-		cli.Say("--device %s: %s", on.Kind(), on.Why)
+		cli.Logf("--device %s: %s", choice.Kind(), choice.Reason)
 	}
-	return f.Set("device", on.Kind())
+	return f.Set("device", choice.Kind())
 }
 
 // isRank reports whether this process was started as a rank of a distributed job. With --nnodes, a process started by
@@ -253,10 +253,10 @@ func (o *options) isRank() bool {
 }
 
 // rankArgs returns the command-line arguments to pass to each rank: all flags except --config and the launch flags.
-func (o *options) args() (args []string) {
-	for _, name := range slices.Sorted(maps.Keys(o.values)) {
+func (o *options) rankArgs() (args []string) {
+	for _, name := range slices.Sorted(maps.Keys(o.flagValues)) {
 		if name != "config" && !launch.IsFlag(name) {
-			args = append(args, "--"+name+"="+o.values[name])
+			args = append(args, "--"+name+"="+o.flagValues[name])
 		}
 	}
 	return args
@@ -273,15 +273,15 @@ func (o *options) runComparison(ctx context.Context) error {
 	if err := errors.Join(err, train.Close(), test.Close()); err != nil {
 		return err
 	}
-	for _, e := range o.entries {
-		each := *o
-		each.compare = ""
-		each.out = ""
-		each.syncBN = e.SyncBN
-		if err := each.validate(); err != nil {
+	for _, e := range o.compareEntries {
+		entryOpts := *o
+		entryOpts.compare = ""
+		entryOpts.out = ""
+		entryOpts.syncBN = e.SyncBN
+		if err := entryOpts.validate(); err != nil {
 			return cli.Usagef("--compare entry %v: %w", e, err)
 		}
-		if err := o.check(ctx, e.Ranks); err != nil {
+		if err := o.preflight(ctx, e.Ranks); err != nil {
 			return fmt.Errorf("--compare entry %v: %w", e, err)
 		}
 	}
@@ -289,16 +289,16 @@ func (o *options) runComparison(ctx context.Context) error {
 	if o.steps > 0 {
 		steps = min(steps, o.steps)
 	}
-	c := compare.Comparison{Entries: o.entries, Out: o.out, JSON: o.json, Steps: steps, Train: compare.InChildProcess(o.args())}
+	c := compare.Comparison{Entries: o.compareEntries, Out: o.out, JSON: o.json, Steps: steps, Train: compare.SubprocessTrainer(o.rankArgs())}
 	return c.Run(ctx, os.Stdout)
 }
 
 // checkpointGracePeriod is how long ranks have to save a checkpoint before they are killed. It matches the default in
 // Slurm and Kubernetes.
-const savingTime = 30 * time.Second
+const checkpointGracePeriod = 30 * time.Second
 
 // Environment variables that the parent process passes to the ranks.
 const (
-	beganVariable = "SHARDFEED_TRAIN_BEGAN" // when the user started the command
-	whyVariable   = "SHARDFEED_TRAIN_WHY"   // why the CPU or GPU was selected
+	startTimeEnv    = "SHARDFEED_TRAIN_BEGAN" // when the user started the command
+	deviceReasonEnv = "SHARDFEED_TRAIN_WHY"   // why the CPU or GPU was selected
 )

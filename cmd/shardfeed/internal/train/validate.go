@@ -18,8 +18,8 @@ func (o *options) validate() error {
 			errs = append(errs, fmt.Errorf("invalid --%s %v: must be %s", name, value, want))
 		}
 	}
-	atLeast := func(name string, value, least int) {
-		check(name, value, value >= least, fmt.Sprintf("at least %d", least))
+	atLeast := func(name string, value, minimum int) {
+		check(name, value, value >= minimum, fmt.Sprintf("at least %d", minimum))
 	}
 	atLeast("epochs", o.epochs, 1)
 	atLeast("steps", o.steps, 0)
@@ -53,24 +53,24 @@ func (o *options) validate() error {
 		errs = append(errs, fmt.Errorf("invalid --tail %q: %w", o.tail, err))
 	}
 
-	refuse := func(wrong bool, format string, args ...any) {
-		if wrong {
+	rejectIf := func(invalid bool, format string, args ...any) {
+		if invalid {
 			errs = append(errs, fmt.Errorf(format, args...))
 		}
 	}
-	refuse(o.nesterov && (o.momentum == 0 || o.optimizer != "sgd"), "--nesterov requires --optimizer sgd and a positive --momentum")
-	refuse(o.syncBN && o.model == "mlp", "--syncbn requires --model cnn or resnet; model %s has no batch norm layers", o.model)
-	refuse(o.checkpoint == "" && (o.resume || o.checkpointEvery > 0), "--resume and --checkpoint-every require --checkpoint DIR")
+	rejectIf(o.nesterov && (o.momentum == 0 || o.optimizer != "sgd"), "--nesterov requires --optimizer sgd and a positive --momentum")
+	rejectIf(o.syncBN && o.model == "mlp", "--syncbn requires --model cnn or resnet; model %s has no batch norm layers", o.model)
+	rejectIf(o.checkpoint == "" && (o.resume || o.checkpointEvery > 0), "--resume and --checkpoint-every require --checkpoint DIR")
 	if o.compare == "" {
-		refuse(o.out != "", "--out requires --compare")
+		rejectIf(o.out != "", "--out requires --compare")
 		return errors.Join(errs...)
 	}
-	o.entries, err = compare.ParseEntries(o.compare)
+	o.compareEntries, err = compare.ParseEntries(o.compare)
 	errs = append(errs, err)
-	refuse(o.out == "", "--compare requires --out DIR")
-	refuse(o.checkpoint != "" || o.samplesLog != "", "--compare cannot be combined with --checkpoint or --samples-log")
-	refuse(o.syncBN, "--syncbn cannot be combined with --compare; add +syncbn to individual entries instead, such as 1,2,2+syncbn")
-	refuse(o.isRank(), "--compare starts its own ranks and cannot run inside a distributed job; "+
+	rejectIf(o.out == "", "--compare requires --out DIR")
+	rejectIf(o.checkpoint != "" || o.samplesLog != "", "--compare cannot be combined with --checkpoint or --samples-log")
+	rejectIf(o.syncBN, "--syncbn cannot be combined with --compare; add +syncbn to individual entries instead, such as 1,2,2+syncbn")
+	rejectIf(o.isRank(), "--compare starts its own ranks and cannot run inside a distributed job; "+
 		"run it without --init-method and without a launcher such as torchrun, mpirun or srun")
 	return errors.Join(errs...)
 }

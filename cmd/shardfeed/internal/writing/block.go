@@ -35,14 +35,14 @@ type header struct {
 		// All is true if every column in the stream is part of the output. Columns then lists only additional ones.
 		All bool
 	} `json:"arrow"`
-	Columns []sentColumn `json:"columns"`
+	Columns []columnHeader `json:"columns"`
 }
 
 // columnHeader describes a column sent by Python. The column's values are taken from one or more arrays, called
 // pieces.
-type sentColumn struct {
-	Name   string      `json:"name"`
-	Pieces []sentPiece `json:"pieces"`
+type columnHeader struct {
+	Name   string        `json:"name"`
+	Pieces []pieceHeader `json:"pieces"`
 	// Cells is true if the data starts with two int32 values per row: a piece index (or -1 for no value), and a
 	// position within that piece. Otherwise, a single piece contains all rows in order.
 	Cells bool `json:"cells"`
@@ -51,7 +51,7 @@ type sentColumn struct {
 // pieceHeader describes one array of values in a column sent by Python. The array is either a reference to a column
 // of the source dataset, or new data. New data is sent as int32 offsets (only if it is ragged), followed by the raw
 // bytes.
-type sentPiece struct {
+type pieceHeader struct {
 	Source *string `json:"source"` // name of the referenced source column, or nil for new data
 
 	Kind  string     `json:"kind"` // a typed.Piece kind, or "tagged" for JSON with type tags
@@ -82,10 +82,10 @@ type Source struct {
 // block is a group of transformed rows received from Python, ready to be written.
 type block struct {
 	sourceRows
-	values  typed.Rows
-	tuples  bool
-	types   []coltype.Type // the type of each column; nil if the rows have incompatible types
-	release func()
+	values       typed.Rows
+	hasTupleRows bool
+	types        []coltype.Type // the type of each column; nil if the rows have incompatible types
+	release      func()
 }
 
 // readBlock reads the block of rows described by h. Columns may refer to the rows in source. The returned block takes
@@ -99,7 +99,7 @@ func readBlock(h header, in *bufio.Reader, source Source) (b *block, err error) 
 		}
 		rows, err := typed.FromArrow(stream, h.Arrow.Rows)
 		if err != nil {
-			return nil, Refusal{err}
+			return nil, InputError{err}
 		}
 		source.Rows = rows.Len
 		source.Column = func(key string) (typed.Column, bool, error) {
@@ -109,11 +109,11 @@ func readBlock(h header, in *bufio.Reader, source Source) (b *block, err error) 
 		if h.Arrow.All {
 			b.values.Columns = rows.Columns
 		}
-		if err := readLine(in, &h); err != nil {
+		if err := readJSONLine(in, &h); err != nil {
 			return nil, err
 		}
 	}
-	b.sourceRows, b.values.Len, b.tuples = h.sourceRows, h.Rows, h.Tuples
+	b.sourceRows, b.values.Len, b.hasTupleRows = h.sourceRows, h.Rows, h.Tuples
 	for i, sent := range h.Columns {
 		c, err := readColumn(sent, h.Rows, in, source, coltype.Find(source.Declared, sent.Name, i))
 		if err != nil {
@@ -127,10 +127,10 @@ func readBlock(h header, in *bufio.Reader, source Source) (b *block, err error) 
 
 // readColumn reads the column described by desc, resolving any references to the columns of source. declared is the
 // type of the source column with the same name, or nil.
-func readColumn(sent sentColumn, rows int, in *bufio.Reader, source Source, declared *coltype.Type) (c typed.Column, err error) {
-	c = typed.Column{Name: sent.Name, Mixed: declared != nil && declared.Has(coltype.Mixed)}
-	if sent.Cells {
-		cells, err := readNumbers(in, 2*rows)
+func readColumn(desc columnHeader, rows int, in *bufio.Reader, source Source, declared *coltype.Type) (c typed.Column, err error) {
+	c = typed.Column{Name: desc.Name, Mixed: declared != nil && declared.Has(coltype.Mixed)}
+	if desc.Cells {
+		cells, err := readInt32s(in, 2*rows)
 		if err != nil {
 			return c, err
 		}
@@ -139,9 +139,9 @@ func readColumn(sent sentColumn, rows int, in *bufio.Reader, source Source, decl
 			c.Cells[i] = typed.Cell{Piece: cells[2*i], Row: cells[2*i+1]}
 		}
 	}
-	parts := make([]typed.Column, len(sent.Pieces)) // a source column may itself consist of several pieces
+	parts := make([]typed.Column, len(desc.Pieces)) // a source column may itself consist of several pieces
 	lengths, first := make([]int, len(parts)), make([]int32, len(parts))
-	for i, p := range sent.Pieces {
+	for i, p := range desc.Pieces {
 		if p.Source == nil {
 			piece, err := readPiece(p, in, declared, source.Declared)
 			if err != nil {
@@ -157,7 +157,7 @@ func readColumn(sent sentColumn, rows int, in *bufio.Reader, source Source, decl
 		c.Pieces = append(c.Pieces, parts[i].Pieces...)
 		c.Mixed = c.Mixed || parts[i].Mixed
 	}
-	if !sent.Cells {
+	if !desc.Cells {
 		if len(parts) != 1 || lengths[0] < rows {
 			return c, fmt.Errorf("internal error: Python sent too few values in column %q for a batch of %d rows", c.Name, rows)
 		}
@@ -176,7 +176,7 @@ func readColumn(sent sentColumn, rows int, in *bufio.Reader, source Source, decl
 		c.Cells[row].Piece += first[cell.Piece]
 	}
 	if c.Pieces == nil { // all rows are None
-		c.Pieces = []typed.Piece{{Origin: coltype.Origin{Facts: coltype.Made}}}
+		c.Pieces = []typed.Piece{{Origin: coltype.Origin{Facts: coltype.FromPython}}}
 	}
 	return c, nil
 }
@@ -193,7 +193,7 @@ func sourceColumn(source Source, key string) (c typed.Column, err error) {
 }
 
 // readInt32s reads n int32 values in native byte order.
-func readNumbers(in io.Reader, n int) ([]int32, error) {
+func readInt32s(in io.Reader, n int) ([]int32, error) {
 	numbers := make([]int32, n)
 	if _, err := io.ReadFull(in, batch.Values("", numbers).Data); err != nil {
 		return nil, fmt.Errorf("%w: %w", errIncomplete, err)
@@ -203,21 +203,21 @@ func readNumbers(in io.Reader, n int) ([]int32, error) {
 
 // readPiece reads the array of values described by desc. declared is the type of the corresponding source column, or
 // nil. sourceTypes is the source's whole schema, which is used to look up class names.
-func readPiece(sent sentPiece, in io.Reader, declared *coltype.Type, all []coltype.Type) (p typed.Piece, err error) {
-	p = typed.Piece{Kind: sent.Kind, IsList: sent.List, IsTensor: !sent.List, Origin: coltype.Origin{Facts: coltype.Made, Declared: declared}}
-	p.Column = batch.Column{Field: batch.Field{Type: sent.Type, Shape: sent.Shape}, Rows: sent.Rows}
-	p.Origin.StoredTimes = sent.StoredTimes
-	if sent.Array {
+func readPiece(desc pieceHeader, in io.Reader, declared *coltype.Type, sourceTypes []coltype.Type) (p typed.Piece, err error) {
+	p = typed.Piece{Kind: desc.Kind, IsList: desc.List, IsTensor: !desc.List, Origin: coltype.Origin{Facts: coltype.FromPython, Declared: declared}}
+	p.Column = batch.Column{Field: batch.Field{Type: desc.Type, Shape: desc.Shape}, Rows: desc.Rows}
+	p.Origin.StoredTimes = desc.StoredTimes
+	if desc.Array {
 		p.Origin.Facts |= coltype.Sized
 	}
-	if sent.ClassesOf != nil {
-		if classes := coltype.Find(all, *sent.ClassesOf, 0); classes != nil {
+	if desc.ClassesOf != nil {
+		if classes := coltype.Find(sourceTypes, *desc.ClassesOf, 0); classes != nil {
 			p.Feature = classes.Feature
 		}
 	}
 	size := p.Rows * p.RowBytes()
 	if p.Ragged() {
-		if p.Offsets, err = readNumbers(in, p.Rows+1); err != nil {
+		if p.Offsets, err = readInt32s(in, p.Rows+1); err != nil {
 			return p, err
 		}
 		size = int(p.Offsets[p.Rows]) * p.Item().RowBytes()
@@ -229,7 +229,7 @@ func readPiece(sent sentPiece, in io.Reader, declared *coltype.Type, all []colty
 	if _, err := io.ReadFull(in, p.Data); err != nil {
 		return p, fmt.Errorf("%w: %w", errIncomplete, err)
 	}
-	if sent.Kind != "tagged" {
+	if desc.Kind != "tagged" {
 		return p, nil
 	}
 	parsed := typed.Values(p.Rows, func(to *value.Buffer, row int) { to.ParseTagged(p.Row(row).Data, nil) })

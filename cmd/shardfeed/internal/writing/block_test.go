@@ -28,7 +28,7 @@ func copies(key string, rows ...int32) string {
 }
 
 func TestHeld(t *testing.T) {
-	var held Held
+	var held BlockStore
 	releases := 0
 	digest := func(block string) string {
 		t.Helper()
@@ -62,7 +62,7 @@ func TestBadBlocks(t *testing.T) {
 		"incomplete":                         copies("letter", 0),
 		"too few values":                     `{"rows":4,"columns":[{"name":"x","pieces":[{"source":"letter"}]}]}` + "\n",
 	} {
-		_, err := new(Held).Put(strings.NewReader(block), letters(new(int)))
+		_, err := new(BlockStore).Put(strings.NewReader(block), letters(new(int)))
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}

@@ -8,10 +8,10 @@ import (
 )
 
 // ExceptionName returns the name of the Python exception type to raise for err, or "" for OSError.
-func Exception(err error) string {
-	_, refused := errors.AsType[Refusal](err)
+func ExceptionName(err error) string {
+	_, isInvalidInput := errors.AsType[InputError](err)
 	switch {
-	case refused || fault.KindOf(err) == fault.BadOption:
+	case isInvalidInput || fault.KindOf(err) == fault.BadOption:
 		return "ValueError"
 	case errors.Is(err, ErrOvertaken):
 		return "Overtaken"

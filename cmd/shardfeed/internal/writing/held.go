@@ -10,18 +10,18 @@ import (
 // BlockStore holds the blocks of transformed rows that Python workers have produced, until [Write] consumes them. It
 // lives in the reader process, so blocks can refer to the source data without copying it. The zero value is empty and
 // ready to use. It is safe for concurrent use.
-type Held struct {
+type BlockStore struct {
 	mu     sync.Mutex
-	last   int64
+	lastID int64
 	blocks map[int64]*block
 }
 
 // Put reads a block from message, stores it, and returns its ID. The block may refer to the rows in source, and takes
 // ownership of them.
-func (h *Held) Put(message io.Reader, source Source) (int64, error) {
+func (h *BlockStore) Put(message io.Reader, source Source) (int64, error) {
 	in := bufio.NewReader(message)
 	var first header
-	if err := readLine(in, &first); err != nil {
+	if err := readJSONLine(in, &first); err != nil {
 		return 0, err
 	}
 	b, err := readBlock(first, in, source)
@@ -33,14 +33,14 @@ func (h *Held) Put(message io.Reader, source Source) (int64, error) {
 	if h.blocks == nil {
 		h.blocks = map[int64]*block{}
 	}
-	h.last++
-	h.blocks[h.last] = b
-	return h.last, nil
+	h.lastID++
+	h.blocks[h.lastID] = b
+	return h.lastID, nil
 }
 
 // Digest returns a checksum of the block with the given ID. If drop is true, it also removes and frees the block.
-func (h *Held) Digest(number int64, drop bool) (string, error) {
-	b, err := h.find(number, drop)
+func (h *BlockStore) Digest(id int64, drop bool) (string, error) {
+	b, err := h.find(id, drop)
 	if err != nil {
 		return "", err
 	}
@@ -52,15 +52,15 @@ func (h *Held) Digest(number int64, drop bool) (string, error) {
 
 // find returns the block with the given ID. If remove is true, it removes the block from the store, and the caller
 // must free it.
-func (h *Held) find(number int64, remove bool) (*block, error) {
+func (h *BlockStore) find(id int64, remove bool) (*block, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	b := h.blocks[number]
+	b := h.blocks[id]
 	if b == nil {
-		return nil, fmt.Errorf("internal error: Python requested a block of rows with unknown ID %d", number)
+		return nil, fmt.Errorf("internal error: Python requested a block of rows with unknown ID %d", id)
 	}
 	if remove {
-		delete(h.blocks, number)
+		delete(h.blocks, id)
 	}
 	return b, nil
 }

@@ -32,13 +32,13 @@ type Job struct {
 	Classes, SourceClasses map[string][]string
 
 	rowsPerShard int
-	temporary    bool // if true, the write cannot be resumed, and a failure leaves no files behind
+	isTemporary  bool // if true, the write cannot be resumed, and a failure leaves no files behind
 
-	logs bool // whether the rows of an unfinished shard are saved for resuming; false for object stores
+	savesPartialShards bool // whether the rows of an unfinished shard are saved for resuming; false for object stores
 
 	// These fields are set only for the legacy format.
-	arrow    bool // whether the input is in Arrow's IPC format, instead of rowBatches
-	oneTable bool // whether all shards go into one table, which can't be resumed
+	isArrowInput  bool // whether the input is in Arrow's IPC format, instead of rowBatches
+	isSingleTable bool // whether all shards go into one table, which can't be resumed
 }
 
 // status is the message that tells Python how much of a part (one process's share of a write) is already stored.
@@ -54,9 +54,9 @@ type status struct {
 }
 
 // InputError is an error caused by the user's rows or options. Python raises it as ValueError.
-type Refusal struct{ error }
+type InputError struct{ error }
 
-func refuse(format string, args ...any) error { return Refusal{fmt.Errorf(format, args...)} }
+func inputErrorf(format string, args ...any) error { return InputError{fmt.Errorf(format, args...)} }
 
 // ErrOvertaken indicates that another process is writing the same part, and committed its rows first. The caller can
 // resume from the rows that the other process has stored.
@@ -71,32 +71,32 @@ var ErrOvertaken = errors.New("another process is writing the same rows")
 //
 // Unless the part is already done, its rows follow as blocks. Blocks that the input refers to by ID are looked up in
 // blocks, which may be nil.
-func Write(ctx context.Context, out string, rowsPerShard int, input io.Reader, answers io.Writer, held *Held) error {
-	p := &part{caller: newCaller(input, answers), out: out, held: held}
+func Write(ctx context.Context, out string, rowsPerShard int, input io.Reader, responses io.Writer, blocks *BlockStore) error {
+	p := &part{pythonConn: newPythonConn(input, responses), out: out, blocks: blocks}
 	var request struct {
 		Job *Job
 		// Schema is an empty Arrow stream that carries the source's schema, if Python reads the source itself.
 		Schema []byte
 		Arrow  bool // see Job.isArrowInput
 	}
-	err := readLine(p.in, &request)
+	err := readJSONLine(p.in, &request)
 	if err != nil {
 		return err
 	}
 	if request.Schema != nil {
 		if p.declared, err = typed.DeclaredByArrow(request.Schema); err != nil {
-			return Refusal{err}
+			return InputError{err}
 		}
 	}
-	p.Job = Job{Version: typedVersion, Parts: 1, temporary: true}
+	p.Job = Job{Version: currentVersion, Parts: 1, isTemporary: true}
 	if request.Job != nil {
 		p.Job = *request.Job
-		p.Fingerprint = withoutSecrets(p.Fingerprint)
+		p.Fingerprint = redactSecrets(p.Fingerprint)
 	}
-	p.rowsPerShard, p.arrow = rowsPerShard, request.Arrow
+	p.rowsPerShard, p.isArrowInput = rowsPerShard, request.Arrow
 	w := output.Writer{Write: func(a output.Attempt, recorded output.Part) error { return p.write(ctx, a, recorded) }}
 	_, err = p.run(ctx, w, !p.Driven)
-	if err == nil && p.interrupted {
+	if err == nil && p.isIncomplete {
 		return fmt.Errorf("the write to %s stopped before storing all of its rows: %w", out, ErrOvertaken)
 	}
 	return err
@@ -104,20 +104,20 @@ func Write(ctx context.Context, out string, rowsPerShard int, input io.Reader, a
 
 // run writes this part of the job using w.Write. If shouldJoin is true and all parts are done, it also combines them
 // into the final dataset. It reports whether that dataset is complete.
-func (p *part) run(ctx context.Context, w output.Writer, joins bool) (complete bool, err error) {
-	j := p.outputJob(p.out, p.caller)
-	p.work = work{dir: j.Target().Name(), inStore: upload.IsURL(p.out)}
-	p.logs = !p.work.inStore && !p.temporary
-	p.oneTable = !p.work.inStore && p.arrow
-	if !p.Driven && !p.temporary {
-		j.Compare = p.takeProbe
+func (p *part) run(ctx context.Context, w output.Writer, shouldJoin bool) (complete bool, err error) {
+	j := p.outputJob(p.out, p.pythonConn)
+	p.committer = tableCommitter{dir: j.Target().Name(), isObjectStore: upload.IsURL(p.out)}
+	p.savesPartialShards = !p.committer.isObjectStore && !p.isTemporary
+	p.isSingleTable = !p.committer.isObjectStore && p.isArrowInput
+	if !p.Driven && !p.isTemporary {
+		j.Compare = p.loadPeerProbe
 	}
-	if joins {
+	if shouldJoin {
 		w.Join = func(a output.Attempt, parts []output.Part) ([]byte, error) { return p.join(ctx, a, parts) }
 	}
-	w.Accept, w.GivesUp = p.accept, p.givesUp
+	w.Accept, w.GivesUp = p.verifyFinishedOutput, p.shouldDiscard
 	complete, err = j.Run(ctx, w)
-	if errors.Is(err, upload.ErrOvertaken) && !p.temporary { // the part can resume
+	if errors.Is(err, upload.ErrOvertaken) && !p.isTemporary { // the part can resume
 		err = fmt.Errorf("cannot write to %s: %w; let that process finish, "+
 			"or take over from it by calling write() again with resume=True",
 			p.out, ErrOvertaken)
@@ -127,49 +127,49 @@ func (p *part) run(ctx context.Context, w output.Writer, joins bool) (complete b
 
 // shouldDiscard reports whether the partial output should be deleted after err, because the write will not be
 // resumed. Truncated input alone is no reason to delete it, because Python may have been killed.
-func (p *part) givesUp(err error) bool {
-	if _, missing := os.Stat(p.giveUp); missing == nil {
+func (p *part) shouldDiscard(err error) bool {
+	if _, missing := os.Stat(p.abandonPath); missing == nil {
 		return true
 	}
-	begun := p.interrupted || p.state.Done
+	begun := p.isIncomplete || p.state.Done
 	return err != nil && begun && !p.Resume && !errors.Is(err, errIncomplete) && !errors.Is(err, upload.ErrOvertaken)
 }
 
 // part writes one part of a job, that is, one process's share of the output rows.
 type part struct {
 	Job
-	caller
-	out         string
-	work        work
-	offered     bool            // whether a status message has been sent to Python
-	interrupted bool            // true from the start of receiving rows until all are stored
-	giveUp      string          // marker file that Python creates to abandon the write
-	other       json.RawMessage // another part's fingerprint of the transform's output, or nil
-	state       state
-	saved       time.Time // when the state was last saved
-	probed      bool      // whether this process has saved a fingerprint of the transform's output
-	all         totals    // counts and column types of all rows written to the part
-	held        *Held
-	declared    []coltype.Type // the source's schema, if Python reads the source itself
-	next        openTable      // the shard being written
-	open        table          // replaces current in the legacy format
+	pythonConn
+	out           string
+	committer     tableCommitter
+	hasSentStatus bool            // whether a status message has been sent to Python
+	isIncomplete  bool            // true from the start of receiving rows until all are stored
+	abandonPath   string          // marker file that Python creates to abandon the write
+	peerProbe     json.RawMessage // another part's fingerprint of the transform's output, or nil
+	state         state
+	savedAt       time.Time // when the state was last saved
+	hasSavedProbe bool      // whether this process has saved a fingerprint of the transform's output
+	total         totals    // counts and column types of all rows written to the part
+	blocks        *BlockStore
+	declared      []coltype.Type // the source's schema, if Python reads the source itself
+	current       openTable      // the shard being written
+	legacyTable   legacyTable    // replaces current in the legacy format
 }
 
 // pythonConn is the connection to the Python process that supplies the rows.
-type caller struct {
-	in      *bufio.Reader
-	answers *json.Encoder
+type pythonConn struct {
+	in        *bufio.Reader
+	responses *json.Encoder
 }
 
-func newCaller(input io.Reader, answers io.Writer) caller {
-	return caller{bufio.NewReaderSize(input, 1<<20), json.NewEncoder(answers)}
+func newPythonConn(input io.Reader, responses io.Writer) pythonConn {
+	return pythonConn{bufio.NewReaderSize(input, 1<<20), json.NewEncoder(responses)}
 }
 
 // errIncomplete indicates that the input ended early, because Python failed or was killed.
 var errIncomplete = errors.New("the input is incomplete because the Python process stopped sending data")
 
 // readJSONLine reads one line and unmarshals it as JSON into v.
-func readLine(in *bufio.Reader, v any) error {
+func readJSONLine(in *bufio.Reader, v any) error {
 	line, err := in.ReadBytes('\n')
 	if err != nil {
 		return fmt.Errorf("%w: %w", errIncomplete, err)
@@ -178,84 +178,84 @@ func readLine(in *bufio.Reader, v any) error {
 }
 
 // sendAndWait sends message to Python as a line of JSON, and waits for an acknowledgment.
-func (c caller) confirm(line any) error {
-	if err := c.answers.Encode(line); err != nil {
+func (c pythonConn) sendAndWait(message any) error {
+	if err := c.responses.Encode(message); err != nil {
 		return err
 	}
-	return readLine(c.in, new(struct{}))
+	return readJSONLine(c.in, new(struct{}))
 }
 
 // reportWaiting tells Python that the write is blocked by another process, as described by reason. It returns an
 // error if Python has stopped waiting.
-func (c caller) waiting(why error) error {
-	return c.confirm(map[string]string{"waiting": why.Error()})
+func (c pythonConn) reportWaiting(reason error) error {
+	return c.sendAndWait(map[string]string{"waiting": reason.Error()})
 }
 
 // sendStatus sends s to Python, and waits until Python has verified it. It does nothing if the write is not
 // resumable.
-func (p *part) offer(s status) error {
-	if p.temporary { // there are no stored rows to verify
+func (p *part) sendStatus(s status) error {
+	if p.isTemporary { // there are no stored rows to verify
 		return nil
 	}
-	p.offered = true
-	return p.confirm(s)
+	p.hasSentStatus = true
+	return p.sendAndWait(s)
 }
 
 // verifyFinishedOutput checks that a finished output was written with the same settings as this job. receipt is the
 // completion record stored in the output. Unless a status was already sent, it then tells Python that the write is
 // done.
-func (p *part) accept(receipt []byte) error {
+func (p *part) verifyFinishedOutput(receipt []byte) error {
 	var states []state
-	if err := decode(p.out, receipt, &states); err != nil {
+	if err := unmarshalSaved(p.out, receipt, &states); err != nil {
 		return err
 	}
 	var s state
 	if len(states) > 0 {
 		s = states[min(p.Part, len(states)-1)]
 	}
-	err := p.check(s, p.out)
-	if err == nil && !p.offered {
-		err = p.offer(status{progress: progress{Rows: s.Rows, Done: true}, Probes: []json.RawMessage{s.Probe}, Dir: p.out})
+	err := p.checkCompatible(s, p.out)
+	if err == nil && !p.hasSentStatus {
+		err = p.sendStatus(status{progress: progress{Rows: s.Rows, Done: true}, Probes: []json.RawMessage{s.Probe}, Dir: p.out})
 	}
 	return err
 }
 
 // loadPeerProbe parses text, the progress record of another part of the job, and stores its probe (a fingerprint of
 // the transform's output) in p.peerProbe. It reports whether the record contained a probe.
-func (p *part) takeProbe(text json.RawMessage) (bool, error) {
-	var n note
-	err := decode(p.work.dir, text, &n)
-	p.other = n.Probe
-	return p.other != nil, err
+func (p *part) loadPeerProbe(text json.RawMessage) (bool, error) {
+	var n progressRecord
+	err := unmarshalSaved(p.committer.dir, text, &n)
+	p.peerProbe = n.Probe
+	return p.peerProbe != nil, err
 }
 
 // write restores the progress saved by earlier attempts and reports it to Python. It then receives and stores the
 // remaining rows.
 func (p *part) write(ctx context.Context, a output.Attempt, recorded output.Part) (err error) {
-	defer p.open.abort()
-	defer p.next.suspend()
-	p.work.Attempt = a
-	if p.work.inStore {
-		p.giveUp = filepath.Join(filepath.Dir(a.Dir(0)), "given-up")
+	defer p.legacyTable.abort()
+	defer p.current.suspend()
+	p.committer.Attempt = a
+	if p.committer.isObjectStore {
+		p.abandonPath = filepath.Join(filepath.Dir(a.Dir(0)), "given-up")
 	}
 	if err := p.restore(ctx, recorded); err != nil {
 		return err
 	}
 	// Python resends all output of a partially stored source row
-	stored := progress{Rows: p.all.Rows - p.all.Begun, Used: p.all.Used}
+	stored := progress{Rows: p.total.Rows - p.total.Begun, Used: p.total.Used}
 	if p.state.Done {
 		stored = progress{Rows: p.state.Rows, Done: true}
 	}
-	err = p.offer(status{stored, []json.RawMessage{p.state.Probe, p.other}, p.work.dir, p.giveUp})
+	err = p.sendStatus(status{stored, []json.RawMessage{p.state.Probe, p.peerProbe}, p.committer.dir, p.abandonPath})
 	if err != nil || stored.Done {
 		return err
 	}
-	p.interrupted = true
-	p.saved = time.Now()
+	p.isIncomplete = true
+	p.savedAt = time.Now()
 	switch {
-	case !p.isReleased():
+	case !p.isLegacy():
 		err = p.receiveBlocks(ctx)
-	case p.arrow:
+	case p.isArrowInput:
 		err = p.receiveArrow(ctx)
 	default:
 		err = p.receiveBatches(ctx)
@@ -264,7 +264,7 @@ func (p *part) write(ctx context.Context, a output.Attempt, recorded output.Part
 		return err
 	}
 	p.state.Done = true
-	err = p.save()
-	p.interrupted = err != nil
+	err = p.saveState()
+	p.isIncomplete = err != nil
 	return err
 }

@@ -63,8 +63,8 @@ func appendBlock(out []byte, b rowBatch) ([]byte, error) {
 	h := header{sourceRows: b.sourceRows, Tuples: true}
 	var data []byte
 	for i, c := range b.Data {
-		piece := sentPiece{Kind: "number", Type: c.Type, Shape: c.Shape, Rows: c.Rows, Array: true}
-		h.Columns = append(h.Columns, sentColumn{Name: b.Columns[i].Name, Pieces: []sentPiece{piece}})
+		piece := pieceHeader{Kind: "number", Type: c.Type, Shape: c.Shape, Rows: c.Rows, Array: true}
+		h.Columns = append(h.Columns, columnHeader{Name: b.Columns[i].Name, Pieces: []pieceHeader{piece}})
 		data = slices.Concat(data, batch.Values("", c.Offsets).Data, c.Data)
 	}
 	text, err := json.Marshal(h)
@@ -73,13 +73,13 @@ func appendBlock(out []byte, b rowBatch) ([]byte, error) {
 }
 
 // jobVersion is the version of all jobs of a test.
-var jobVersion = typedVersion
+var jobVersion = currentVersion
 
 // inVersions runs a test with each version of a job.
 func inVersions(t *testing.T, test func(t *testing.T)) {
-	jobVersion = releasedVersion
+	jobVersion = legacyVersion
 	t.Run("released", test)
-	jobVersion = typedVersion
+	jobVersion = currentVersion
 	t.Run("typed", test)
 }
 
@@ -117,7 +117,7 @@ func (p *python) send(used int) (err error) {
 		p.blockOf = blockOf
 	}
 	appendTo := appendBlock
-	if p.isReleased() {
+	if p.isLegacy() {
 		appendTo = func(out []byte, b rowBatch) ([]byte, error) { return b.appendTo(out) }
 	}
 	var input []byte
@@ -133,8 +133,8 @@ func (p python) run(t *testing.T, out string) error {
 	p.rows, p.bytes = cmp.Or(p.rows, 7), cmp.Or(p.bytes, 1e6)
 	p.Version = jobVersion
 	request := map[string]Job{"job": p.Job}
-	if p.temporary {
-		p.Version = typedVersion
+	if p.isTemporary {
+		p.Version = currentVersion
 		request = nil
 		if err := p.send(0); err != nil {
 			return err
@@ -221,7 +221,7 @@ func (p destination) checked(t *testing.T) (contents []string) {
 		t.Fatal(err)
 	}
 	defer table.Close()
-	b, err := table.Read(t.Context(), stepOf(0, table.Len()))
+	b, err := table.Read(t.Context(), stepForRange(0, table.Len()))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -232,7 +232,7 @@ func (p destination) checked(t *testing.T) (contents []string) {
 	files := p.files()
 	for _, name := range slices.Sorted(maps.Keys(files)) {
 		switch {
-		case name == "index.json" || name == ".lengths" || name == writtenName:
+		case name == "index.json" || name == ".lengths" || name == receiptName:
 		case strings.Contains(files["index.json"], `"`+name+`"`):
 			contents = append(contents, files[name])
 		default:
@@ -249,7 +249,7 @@ func (p destination) checkEmpty(t *testing.T) {
 	}
 }
 
-func (p destination) overviewOf(t *testing.T) (o overview) {
+func (p destination) overviewOf(t *testing.T) (o jobSummary) {
 	t.Helper()
 	var answer bytes.Buffer
 	if err := errors.Join(Watch(t.Context(), p.out, line(nil), &answer), json.Unmarshal(answer.Bytes(), &o)); err != nil {
@@ -260,7 +260,7 @@ func (p destination) overviewOf(t *testing.T) (o overview) {
 
 func checkRefused(t *testing.T, err error, text string) {
 	t.Helper()
-	if _, refused := errors.AsType[Refusal](err); !refused || !strings.Contains(err.Error(), text) {
+	if _, refused := errors.AsType[InputError](err); !refused || !strings.Contains(err.Error(), text) {
 		t.Errorf("got %v, want a refusal with %q", err, text)
 	}
 }
@@ -332,7 +332,7 @@ type savedProbes struct {
 }
 
 func (w *savedProbes) Save(text json.RawMessage) error {
-	var n note
+	var n progressRecord
 	err := json.Unmarshal(text, &n)
 	w.probes = append(w.probes, string(n.Probe))
 	return err
@@ -342,7 +342,7 @@ func (w *savedProbes) Save(text json.RawMessage) error {
 func TestFirstProbeOfAResumeIsSavedAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &savedProbes{}
-		p := &part{work: work{Attempt: w}, all: totals{Rows: 5}, saved: time.Now()}
+		p := &part{committer: tableCommitter{Attempt: w}, total: totals{Rows: 5}, savedAt: time.Now()}
 		err := errors.Join(p.setProbe([]byte("1")), p.setProbe([]byte("2")))
 		if err != nil || !slices.Equal(w.probes, []string{"1"}) {
 			t.Errorf("saved %q: %v", w.probes, err)
@@ -371,7 +371,7 @@ func TestPartsAtOnce(t *testing.T) {
 
 func TestTemporary(t *testing.T) {
 	inBoth(t, func(t *testing.T, newPlace func(*testing.T) destination) {
-		p, job := newPlace(t), Job{Parts: 1, temporary: true, rowsPerShard: 10}
+		p, job := newPlace(t), Job{Parts: 1, isTemporary: true, rowsPerShard: 10}
 		if err := (python{Job: job, bytes: 1000}).run(t, p.out); !errors.Is(err, errIncomplete) {
 			t.Fatal(err)
 		}
@@ -492,7 +492,7 @@ func TestDriver(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer table.Close()
-		if got := table.Columns()[0].Classes; jobVersion == releasedVersion && len(got) != 2 { // the first shard was written again
+		if got := table.Columns()[0].Classes; jobVersion == legacyVersion && len(got) != 2 { // the first shard was written again
 			t.Errorf("the classes are %q", got)
 		}
 	})

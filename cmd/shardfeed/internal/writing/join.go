@@ -15,29 +15,29 @@ import (
 func (p *part) join(ctx context.Context, a output.Attempt, parts []output.Part) (receipt []byte, err error) {
 	states := make([]state, len(parts))
 	for i, recorded := range parts {
-		states[i], _, err = stateOf(p.newState(), recorded)
+		states[i], _, err = decodePartState(p.newState(), recorded)
 		if err != nil {
 			return nil, err
 		}
 	}
-	if err := p.compare(states); err != nil {
+	if err := p.verifyPeerProbes(states); err != nil {
 		return nil, err
 	}
 	hasRows := slices.ContainsFunc(states, func(s state) bool { return s.Tables > 0 })
-	if !hasRows && p.temporary { // a temporary write has no transform
-		return nil, refuse("nothing to write: the dataset has no rows")
+	if !hasRows && p.isTemporary { // a temporary write has no transform
+		return nil, inputErrorf("nothing to write: the dataset has no rows")
 	}
 	if !hasRows {
-		return nil, errors.Join(refuse("nothing to write: the dataset has no rows, "+
+		return nil, errors.Join(inputErrorf("nothing to write: the dataset has no rows, "+
 			"or the transform returned None for every row"), a.Clean())
 	}
-	if p.isReleased() {
-		err = fitTables(ctx, a, parts)
+	if p.isLegacy() {
+		err = unifyLegacySchemas(ctx, a, parts)
 	} else {
 		err = output.Fit(ctx, a, parts, listsAreTensors, 0)
 	}
 	if _, isClash := errors.AsType[output.Clash](err); isClash {
-		return nil, Refusal{err}
+		return nil, InputError{err}
 	}
 	if err != nil {
 		return nil, err
@@ -48,15 +48,15 @@ func (p *part) join(ctx context.Context, a output.Attempt, parts []output.Part) 
 
 // verifyPeerProbes asks Python to check that the job's other parts used the same transform, by sending it their
 // probes (output fingerprints). Parts that started simultaneously could not do this check at startup.
-func (p *part) compare(states []state) error {
+func (p *part) verifyPeerProbes(states []state) error {
 	probes := []json.RawMessage{nil}
 	for i, s := range states {
 		if i != p.Part && s.Probe != nil {
 			probes = append(probes, s.Probe)
 		}
 	}
-	if len(probes) == 1 || p.arrow || p.Driven {
+	if len(probes) == 1 || p.isArrowInput || p.Driven {
 		return nil
 	}
-	return p.offer(status{progress: progress{Done: true}, Probes: probes, Dir: p.work.dir})
+	return p.sendStatus(status{progress: progress{Done: true}, Probes: probes, Dir: p.committer.dir})
 }

@@ -29,15 +29,15 @@ type arrowRows struct{ Rows, First int }
 // receiveArrow reads Arrow IPC streams from Python until the input ends, and commits each one as a separate table.
 func (p *part) receiveArrow(ctx context.Context) error {
 	for {
-		dir := p.work.Dir(p.state.Tables)
+		dir := p.committer.Dir(p.state.Tables)
 		rows, err := p.receiveArrowTable(ctx, dir)
 		if err != nil || rows == 0 {
 			return errors.Join(err, os.RemoveAll(dir))
 		}
-		p.all.Rows += rows
-		p.all.Used += rows
+		p.total.Rows += rows
+		p.total.Used += rows
 		p.state.Tables++
-		if err := p.work.keep(dir, totals{Rows: rows, Used: rows}, nil); err != nil {
+		if err := p.committer.commit(dir, totals{Rows: rows, Used: rows}, nil); err != nil {
 			return err
 		}
 	}
@@ -56,7 +56,7 @@ func (p *part) receiveArrowTable(ctx context.Context, dir string) (rows int, err
 		return 0, err
 	}
 	var a arrowRows
-	if err := readLine(p.in, &a); err != nil {
+	if err := readJSONLine(p.in, &a); err != nil {
 		return 0, err
 	}
 	if err := p.copyArrow(ctx, name, size, a, filepath.Join(dir, tableName)); err != nil {
@@ -98,7 +98,7 @@ func saveFrames(name string, in io.Reader) (size int64, err error) {
 func (j Job) copyArrow(ctx context.Context, name string, size int64, a arrowRows, dir string) (err error) {
 	defer func() {
 		if _, system := errors.AsType[syscall.Errno](err); err != nil && !system {
-			err = refuse("%s", strings.ReplaceAll(err.Error(), name, "the table"))
+			err = inputErrorf("%s", strings.ReplaceAll(err.Error(), name, "the table"))
 		}
 	}()
 	table, err := shards.Open(name, shards.Options{Context: ctx, Nulls: true, Cache: filepath.Join(filepath.Dir(name), "cache"), CacheSize: math.MaxInt64 / 2})
@@ -115,9 +115,9 @@ func (j Job) copyArrow(ctx context.Context, name string, size int64, a arrowRows
 	}
 	defer w.Abort() // does nothing after Close
 
-	most := int(min(max(1, 4<<20*int64(a.Rows)/size), 4096)) // copy about 4 MiB at a time
-	for first := a.First; first < a.Rows; first += most {
-		if err := w.Copy(ctx, table, stepOf(first, min(first+most, a.Rows))); err != nil {
+	batchRows := int(min(max(1, 4<<20*int64(a.Rows)/size), 4096)) // copy about 4 MiB at a time
+	for first := a.First; first < a.Rows; first += batchRows {
+		if err := w.Copy(ctx, table, stepForRange(first, min(first+batchRows, a.Rows))); err != nil {
 			return err
 		}
 	}

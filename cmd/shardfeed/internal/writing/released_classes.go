@@ -16,7 +16,7 @@ type classNames struct {
 
 // merge combines the class label information for two groups of rows. If they disagree, the result is marked as
 // Recoded.
-func (c classNames) with(other classNames) classNames {
+func (c classNames) merge(other classNames) classNames {
 	if c.ClassesOf != other.ClassesOf || c.Recoded != other.Recoded {
 		return classNames{Recoded: true}
 	}
@@ -36,7 +36,7 @@ func (j Job) withClassNames(columns []column) []column {
 }
 
 // classNamesByColumn returns a map from column name to class names, omitting columns that have no valid class names.
-func (j Job) classesOf(columns []column) map[string][]string {
+func (j Job) classNamesByColumn(columns []column) map[string][]string {
 	classes := map[string][]string{}
 	for _, c := range j.withClassNames(columns) {
 		names := j.Classes[c.Name]

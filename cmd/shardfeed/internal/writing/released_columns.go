@@ -29,9 +29,9 @@ func (c column) equal(d column) bool {
 }
 
 // describeValueType describes the type of the column's original Python values, such as "a dict", for error messages.
-func (c column) holds() string {
+func (c column) describeValueType() string {
 	if c.isPlain() {
-		return c.stores()
+		return c.describeStoredType()
 	}
 	if c.Holds == "int" {
 		return "an integer wider than 64 bits"
@@ -40,11 +40,11 @@ func (c column) holds() string {
 }
 
 // describeStoredType describes the column's storage type, such as "text" or "int64", for error messages.
-func (c column) stores() string {
+func (c column) describeStoredType() string {
 	return cmp.Or(map[string]string{"string": "text", "binary": "bytes", "image": "an image", "bool": "bool", jsonKind: "JSON"}[c.Kind], c.Type.String())
 }
 
-func names(columns []column) (all []string) {
+func columnNames(columns []column) (all []string) {
 	for _, c := range columns {
 		all = append(all, c.Name)
 	}
@@ -53,62 +53,62 @@ func names(columns []column) (all []string) {
 
 // mergeSchemas returns a schema that can represent the rows of both existing and incoming, or an error if the two are
 // incompatible. It preserves the order of existing.
-func merge(before, now []column) ([]column, error) {
-	if len(now) == 0 {
-		return before, nil
+func mergeSchemas(existing, incoming []column) ([]column, error) {
+	if len(incoming) == 0 {
+		return existing, nil
 	}
-	more, moreNames := byKey(now)
-	if len(before) == 0 {
-		return withoutClashes(more), nil
+	newKeys, newNames := groupByKey(incoming)
+	if len(existing) == 0 {
+		return resolveNameConflicts(newKeys), nil
 	}
-	keys, keyNames := byKey(before)
+	keys, keyNames := groupByKey(existing)
 	for i, name := range keyNames {
 		k := i
-		if len(more) != len(keys) {
+		if len(newKeys) != len(keys) {
 			k = -1
-		} else if moreNames[k] != name {
-			k = slices.Index(moreNames, name)
+		} else if newNames[k] != name {
+			k = slices.Index(newNames, name)
 		}
 		if k < 0 {
 			return nil, fmt.Errorf("the row has columns %q, but earlier rows have %q; "+
-				"all rows must have the same columns", moreNames, keyNames)
+				"all rows must have the same columns", newNames, keyNames)
 		}
 		var err error
-		if keys[i], err = mergeKey(keys[i], more[k]); err != nil {
+		if keys[i], err = mergeKey(keys[i], newKeys[k]); err != nil {
 			return nil, err
 		}
 	}
-	return withoutClashes(keys), nil
+	return resolveNameConflicts(keys), nil
 }
 
 // mergeColumn returns a column type that can represent the values of both old and incoming. Lists of different
 // lengths become variable-length, and different numeric types are widened.
-func mergeColumn(old, now column) (merged column, err error) {
+func mergeColumn(old, incoming column) (merged column, err error) {
 	merged = old
-	typed := !old.Empty && !now.Empty
+	typed := !old.Empty && !incoming.Empty
 	if typed {
-		if old.Unit != now.Unit {
+		if old.Unit != incoming.Unit {
 			return old, fmt.Errorf("column %q mixes date or time values with values of a different type; "+
-				"convert them to a single type", now.Name)
+				"convert them to a single type", incoming.Name)
 		}
-		if merged, err = widen(old, now); err != nil {
+		if merged, err = widenType(old, incoming); err != nil {
 			return old, err
 		}
-		merged.classNames = old.classNames.with(now.classNames)
-		if old.SourceUnit != now.SourceUnit {
+		merged.classNames = old.classNames.merge(incoming.classNames)
+		if old.SourceUnit != incoming.SourceUnit {
 			merged.SourceUnit = 0
 		}
 	}
 	switch {
-	case typed && slices.Equal(now.Shape, old.Shape):
+	case typed && slices.Equal(incoming.Shape, old.Shape):
 		return merged, nil
-	case len(now.Shape) == 0 || len(old.Shape) == 0 || typed && !slices.Equal(now.Shape[1:], old.Shape[1:]):
+	case len(incoming.Shape) == 0 || len(old.Shape) == 0 || typed && !slices.Equal(incoming.Shape[1:], old.Shape[1:]):
 		return old, fmt.Errorf("column %q has shape %v, but had shape %v in earlier rows; "+
-			"only the first dimension may vary, so pad or resize the arrays (for images, return PIL images instead)", now.Name, now.Shape, old.Shape)
-	case !typed && (old.isBytes() || now.isBytes()):
-		return old, fmt.Errorf("column %q mixes lists with text, bytes or images; convert the values to a single type", now.Name)
-	case old.Empty && !now.Empty:
-		merged = now
+			"only the first dimension may vary, so pad or resize the arrays (for images, return PIL images instead)", incoming.Name, incoming.Shape, old.Shape)
+	case !typed && (old.isBytes() || incoming.isBytes()):
+		return old, fmt.Errorf("column %q mixes lists with text, bytes or images; convert the values to a single type", incoming.Name)
+	case old.Empty && !incoming.Empty:
+		merged = incoming
 	}
 	merged.Shape = append([]int{-1}, merged.Shape[1:]...)
 	return merged, nil
@@ -118,7 +118,7 @@ func mergeColumn(old, now column) (merged column, err error) {
 func (c column) isBytes() bool { return c.Kind == "string" || c.Kind == "binary" || c.Kind == "image" }
 
 // stepForRange returns a batch.Step that selects rows [first, end).
-func stepOf(first, end int) batch.Step {
+func stepForRange(first, end int) batch.Step {
 	step := batch.Step{Samples: make([]int, end-first)}
 	for i := range step.Samples {
 		step.Samples[i] = first + i

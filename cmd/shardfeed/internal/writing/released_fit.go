@@ -13,27 +13,27 @@ import (
 )
 
 // columnData holds a column's values and their original type, before conversion to a wider schema.
-type stored struct {
+type columnData struct {
 	batch.Column
-	about column
-	null  []bool // one flag per row; nil if no row is null
+	desc   column
+	isNull []bool // one flag per row; nil if no row is null
 	// isWhole is true if the column is known to hold complete Python values as type-tagged JSON, rather than one
 	// field of a dict.
 	isWhole bool
 }
 
 // valueAt returns the value at the given row, in the encoding of package value. Lists are not converted to tensors.
-func (s stored) value(row int) (v value.Buffer) {
-	kind := s.about.Kind
-	if s.about.Bool {
+func (s columnData) valueAt(row int) (v value.Buffer) {
+	kind := s.desc.Kind
+	if s.desc.Bool {
 		kind = "bool"
 	}
 	switch {
-	case s.null != nil && s.null[row]:
+	case s.isNull != nil && s.isNull[row]:
 		v.Add(value.Null, nil)
 	case kind == jsonKind:
 		v.ParseTagged(s.Row(row).Data, nil)
-	case s.about.isNested():
+	case s.desc.isNested():
 		v.Row(s.Column, kind, row, func(int, int) bool { return false })
 	default:
 		v.Row(s.Column, kind, row, nil)
@@ -45,22 +45,22 @@ func (s stored) value(row int) (v value.Buffer) {
 // existing table.
 type rowSet struct {
 	count   int
-	columns map[string]stored
+	columns map[string]columnData
 	value   func(key string, row int) []byte
 }
 
 // toRowSet converts b to a rowSet, without copying the column data.
-func (b rowBatch) rows() rowSet {
-	r := rowSet{count: b.Rows, columns: make(map[string]stored, len(b.Data))}
+func (b rowBatch) toRowSet() rowSet {
+	r := rowSet{count: b.Rows, columns: make(map[string]columnData, len(b.Data))}
 	for i, c := range b.Data {
-		r.columns[c.Name] = stored{c, b.Columns[i], b.null[c.Name], b.Columns[i].Kind == jsonKind && b.Columns[i].Key == ""}
+		r.columns[c.Name] = columnData{c, b.Columns[i], b.null[c.Name], b.Columns[i].Kind == jsonKind && b.Columns[i].Key == ""}
 	}
 	r.value = func(key string, row int) []byte {
 		var v value.Buffer
 		if exact, ok := r.columns[key+value.ExactSuffix]; ok && len(exact.Row(row).Data) > 0 {
-			v.ParseTagged(exact.Row(row).Data, func(name string) []byte { return r.columns[name].value(row) })
+			v.ParseTagged(exact.Row(row).Data, func(name string) []byte { return r.columns[name].valueAt(row) })
 		} else if own, ok := r.columns[key]; ok {
-			v = own.value(row)
+			v = own.valueAt(row)
 		} else {
 			v.Add(value.Null, nil)
 		}
@@ -77,19 +77,19 @@ func (r rowSet) write(w *shards.Writer, columns []column) (err error) {
 		own, has := r.columns[want.Name]
 		switch {
 		case want.Kind == exactKind && !has:
-			data[i], _, err = r.tagged(want, func(row int) ([]byte, value.References) {
-				return r.value(want.Key, row), r.references(columns, want.Key, row)
+			data[i], _, err = r.buildJSONColumn(want, func(row int) ([]byte, value.References) {
+				return r.value(want.Key, row), r.collectReferences(columns, want.Key, row)
 			})
 		case want.Kind == jsonKind && want.Key == "" && !own.isWhole:
-			data[i], null[i], err = r.tagged(want, func(row int) ([]byte, value.References) { return r.value(want.Name, row), nil })
-		case !has || own.null != nil && !slices.Contains(own.null, false):
-			data[i], null[i] = zeros(want.Field, r.count), slices.Repeat([]bool{true}, r.count)
-		case want.Kind == jsonKind && own.about.Kind != jsonKind:
-			data[i], null[i], err = r.tagged(want, func(row int) ([]byte, value.References) { return own.value(row), nil })
+			data[i], null[i], err = r.buildJSONColumn(want, func(row int) ([]byte, value.References) { return r.value(want.Name, row), nil })
+		case !has || own.isNull != nil && !slices.Contains(own.isNull, false):
+			data[i], null[i] = zeroColumn(want.Field, r.count), slices.Repeat([]bool{true}, r.count)
+		case want.Kind == jsonKind && own.desc.Kind != jsonKind:
+			data[i], null[i], err = r.buildJSONColumn(want, func(row int) ([]byte, value.References) { return own.valueAt(row), nil })
 		default:
-			data[i], err = own.widened(want.Field)
-			data[i] = inUnit(data[i], own.about.unit(), want.unit())
-			null[i] = own.null
+			data[i], err = own.convertTo(want.Field)
+			data[i] = convertTimeUnit(data[i], own.desc.unit(), want.unit())
+			null[i] = own.isNull
 		}
 		if err != nil {
 			return err
@@ -100,11 +100,11 @@ func (r rowSet) write(w *shards.Writer, columns []column) (err error) {
 
 // collectReferences returns the text, binary and image values in the given row of the columns that belong to key. The
 // JSON encoding of that dict entry can then refer to these values instead of duplicating them.
-func (r rowSet) references(columns []column, key string, row int) value.References {
+func (r rowSet) collectReferences(columns []column, key string, row int) value.References {
 	known := value.References{}
 	for _, c := range columns {
-		if own, ok := r.columns[c.Name]; ok && c.Key == key && own.about.isBytes() {
-			known.Add(c.Name, own.value(row))
+		if own, ok := r.columns[c.Name]; ok && c.Key == key && own.desc.isBytes() {
+			known.Add(c.Name, own.valueAt(row))
 		}
 	}
 	return known
@@ -112,10 +112,10 @@ func (r rowSet) references(columns []column, key string, row int) value.Referenc
 
 // buildJSONColumn builds the column described by want, by encoding valueAt(row) as type-tagged JSON for every row. It
 // also returns a null flag for each row.
-func (r rowSet) tagged(want column, at func(row int) ([]byte, value.References)) (c batch.Column, null []bool, err error) {
-	c, null = zeros(want.Field, r.count), make([]bool, r.count)
+func (r rowSet) buildJSONColumn(want column, valueAt func(row int) ([]byte, value.References)) (c batch.Column, null []bool, err error) {
+	c, null = zeroColumn(want.Field, r.count), make([]bool, r.count)
 	for row := range r.count {
-		v, known := at(row)
+		v, known := valueAt(row)
 		null[row] = value.Tag(v[0]) == value.Null
 		if !null[row] {
 			if c.Data, err = value.AppendTagged(c.Data, v, known); err != nil {
@@ -123,7 +123,7 @@ func (r rowSet) tagged(want column, at func(row int) ([]byte, value.References))
 			}
 		}
 		if len(c.Data) > math.MaxInt32 {
-			return c, nil, refuse("column %q is too large to store as JSON (more than 2 GiB in a batch of %d rows); "+
+			return c, nil, inputErrorf("column %q is too large to store as JSON (more than 2 GiB in a batch of %d rows); "+
 				"convert its values to a single type, which can be stored without JSON", want.key(), r.count)
 		}
 		c.Offsets[row+1] = int32(len(c.Data))
@@ -133,7 +133,7 @@ func (r rowSet) tagged(want column, at func(row int) ([]byte, value.References))
 
 // zeroColumn returns a column for f with the given number of rows. Its values are zero, or empty lists if f is
 // variable-length.
-func zeros(f batch.Field, rows int) batch.Column {
+func zeroColumn(f batch.Field, rows int) batch.Column {
 	if f.Ragged() {
 		return batch.Column{Field: f, Rows: rows, Offsets: make([]int32, rows+1)}
 	}
@@ -142,25 +142,25 @@ func zeros(f batch.Field, rows int) batch.Column {
 
 // convertTo returns the column converted to the field want, which may have a wider numeric type or variable-length
 // rows.
-func (s stored) widened(want batch.Field) (c batch.Column, err error) {
+func (s columnData) convertTo(want batch.Field) (c batch.Column, err error) {
 	c = s.Column
 	if want.Ragged() && !c.Ragged() {
 		c.Offsets = make([]int32, c.Rows+1)
-		if s.null != nil {
+		if s.isNull != nil {
 			c.Data = nil
 		}
 		for i := range c.Rows {
 			c.Offsets[i+1] = c.Offsets[i]
-			if s.null != nil && s.null[i] {
+			if s.isNull != nil && s.isNull[i] {
 				continue
 			}
 			c.Offsets[i+1] += int32(c.Shape[0])
-			if s.null != nil {
+			if s.isNull != nil {
 				c.Data = append(c.Data, s.Row(i).Data...)
 			}
 		}
 	}
-	c.Data, err = valuesAs(c, want.Type)
+	c.Data, err = convertValues(c, want.Type)
 	c.Field = want
 	return c, err
 }
@@ -185,7 +185,7 @@ func copyTable(ctx context.Context, w *shards.Writer, dir string, columns []colu
 	}
 	const rows = 64
 	for first := 0; first < flat.Len(); first += rows {
-		if err := copyRows(ctx, w, flat, whole, units, stepOf(first, min(first+rows, flat.Len())), columns); err != nil {
+		if err := copyRows(ctx, w, flat, whole, units, stepForRange(first, min(first+rows, flat.Len())), columns); err != nil {
 			return err
 		}
 	}
@@ -201,12 +201,12 @@ func copyRows(ctx context.Context, w *shards.Writer, flat, whole *shards.Table, 
 		return err
 	}
 	defer b.Release()
-	r := rowSet{count: len(step.Samples), columns: map[string]stored{}}
+	r := rowSet{count: len(step.Samples), columns: map[string]columnData{}}
 	for i, c := range flat.Columns() {
-		s := stored{Column: b.Layout.At(b.Slab, i), about: column{Kind: c.Kind, traits: traits{Holds: "list"}}}
-		s.about.Unit = units[c.Name]
+		s := columnData{Column: b.Layout.At(b.Slab, i), desc: column{Kind: c.Kind, traits: traits{Holds: "list"}}}
+		s.desc.Unit = units[c.Name]
 		for _, null := range b.Nulls[c.Name] {
-			s.null = append(s.null, null.Row)
+			s.isNull = append(s.isNull, null.Row)
 		}
 		r.columns[c.Name] = s
 	}

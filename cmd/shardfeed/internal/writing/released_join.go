@@ -10,19 +10,19 @@ import (
 
 // unifyLegacySchemas computes a common schema for the tables written by all parts of a job, and rewrites each table
 // whose schema differs.
-func fitTables(ctx context.Context, a output.Attempt, parts []output.Part) (err error) {
+func unifyLegacySchemas(ctx context.Context, a output.Attempt, parts []output.Part) (err error) {
 	var all []column
 	tables := make([][][]column, len(parts))
 	for i, recorded := range parts {
 		for _, text := range recorded.Segments {
 			var t totals
-			if err := decode(recorded.Name, text, &t); err != nil {
+			if err := unmarshalSaved(recorded.Name, text, &t); err != nil {
 				return err
 			}
 			tables[i] = append(tables[i], t.Columns)
-			all, err = merge(all, t.Columns)
+			all, err = mergeSchemas(all, t.Columns)
 			if err != nil {
-				return refuse("cannot merge the columns of part %d: %v; to rewrite this part, remove %s", i, err, recorded.Name)
+				return inputErrorf("cannot merge the columns of part %d: %v; to rewrite this part, remove %s", i, err, recorded.Name)
 			}
 		}
 	}
@@ -31,7 +31,7 @@ func fitTables(ctx context.Context, a output.Attempt, parts []output.Part) (err 
 			if slices.EqualFunc(columns, all, column.equal) {
 				continue
 			}
-			err := a.Rewrite(i, k, func(from, to string) error { return writeFittedCopy(ctx, from, to, all) })
+			err := a.Rewrite(i, k, func(from, to string) error { return convertTable(ctx, from, to, all) })
 			if err != nil {
 				return err
 			}
@@ -41,8 +41,8 @@ func fitTables(ctx context.Context, a output.Attempt, parts []output.Part) (err 
 }
 
 // convertTable copies the table in srcDir to a new table in dstDir, converting it to the schema given by columns.
-func writeFittedCopy(ctx context.Context, from, to string, columns []column) error {
-	table, err := shards.Open(from, shards.Options{Nulls: true})
+func convertTable(ctx context.Context, srcDir, dstDir string, columns []column) error {
+	table, err := shards.Open(srcDir, shards.Options{Nulls: true})
 	if err != nil {
 		return err
 	}
@@ -51,12 +51,12 @@ func writeFittedCopy(ctx context.Context, from, to string, columns []column) err
 	for _, c := range table.Columns() {
 		j.Classes[c.Name] = c.Classes
 	}
-	w, err := j.create(to, columns)
+	w, err := j.newLegacyWriter(dstDir, columns)
 	if err != nil {
 		return err
 	}
 	defer w.Abort() // does nothing after Close
-	if err := copyTable(ctx, w, from, columns); err != nil {
+	if err := copyTable(ctx, w, srcDir, columns); err != nil {
 		return err
 	}
 	return w.Close()

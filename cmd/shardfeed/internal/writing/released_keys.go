@@ -47,7 +47,7 @@ func (c column) key() string { return cmp.Or(c.Key, c.Name) }
 type keyColumns []column
 
 // groupByKey groups consecutive columns that store the same dict key. It returns the groups and their key names.
-func byKey(columns []column) (keys []keyColumns, names []string) {
+func groupByKey(columns []column) (keys []keyColumns, names []string) {
 	for first := 0; first < len(columns); {
 		end := first + 1
 		for end < len(columns) && columns[end].key() == columns[first].key() {
@@ -82,10 +82,10 @@ func (c column) meaning() value.Meaning {
 
 // nullPolicy returns the column's value.Meaning.Nulls setting, which tells readers how to treat nulls. isMember
 // indicates that the column is one of several that store a single Python value.
-func (c column) nulls(member bool) string {
+func (c column) nullPolicy(isMember bool) string {
 	holds := cmp.Or(c.Own, c.Holds)
 	// An object is a time, a decimal or a dict.
-	isTopLevelObject := member && c.Name == c.key() && holds != "list"
+	isTopLevelObject := isMember && c.Name == c.key() && holds != "list"
 	isNestedObject := c.Own != "" && c.Own != "int" && c.Own != "list"
 	switch {
 	case c.Kind == jsonKind && holds == "list":
@@ -98,17 +98,17 @@ func (c column) nulls(member bool) string {
 
 // encodeMeanings returns the serialized value.Meaning of each column, keyed by column name, for
 // shards.WriterConfig.Meanings.
-func meanings(columns []column) map[string]string {
+func encodeMeanings(columns []column) map[string]string {
 	all := map[string]string{}
-	keys, _ := byKey(columns)
+	keys, _ := groupByKey(columns)
 	for _, k := range keys {
 		for _, c := range k {
 			m := c.meaning()
 			if m.Exact {
-				m.Columns = names(k[:len(k)-1])
+				m.Columns = columnNames(k[:len(k)-1])
 			}
 			m.Member = len(k) > 1 && !m.Exact
-			m.Nulls = c.nulls(m.Member)
+			m.Nulls = c.nullPolicy(m.Member)
 			all[c.Name] = m.String()
 		}
 	}
@@ -116,51 +116,51 @@ func meanings(columns []column) map[string]string {
 }
 
 // newJSONColumn returns the description of a column that stores its values as type-tagged JSON.
-func asJSON(name string, t traits) column {
+func newJSONColumn(name string, t traits) column {
 	field := batch.Field{Name: name, Type: batch.Uint8, Shape: []int{-1}}
 	return column{Field: field, Kind: jsonKind, traits: traits{Key: t.Key, Holds: t.Holds, Mixed: t.Mixed}}
 }
 
 // collapseToJSON returns a replacement for the columns in k: a single column that stores the whole value as
 // type-tagged JSON.
-func (k keyColumns) whole() keyColumns {
-	return keyColumns{asJSON(k[0].key(), traits{Holds: k[0].Holds, Mixed: k[0].Mixed})}
+func (k keyColumns) collapseToJSON() keyColumns {
+	return keyColumns{newJSONColumn(k[0].key(), traits{Holds: k[0].Holds, Mixed: k[0].Mixed})}
 }
 
 // typeConflictError reports that different rows have incompatible types for the same dict key.
-type clash struct {
+type typeConflictError struct {
 	error
 	key string
 }
 
 // Unwrap returns the underlying error.
-func (c clash) Unwrap() error { return c.error }
+func (c typeConflictError) Unwrap() error { return c.error }
 
 // mergeKey merges two column layouts for the same dict key into one that can represent the values of both. It falls
 // back to a single JSON column where that is allowed, and otherwise returns a typeConflictError.
-func mergeKey(old, now keyColumns) (keyColumns, error) {
-	a, b := old[0], now[0]
+func mergeKey(old, incoming keyColumns) (keyColumns, error) {
+	a, b := old[0], incoming[0]
 	oldFlat, oldExact := old.split()
-	nowFlat, exact := now.split()
+	incomingFlat, exact := incoming.split()
 	if len(exact) == 0 {
 		exact = oldExact
 	}
 	bothDicts := a.Holds == "dict" && b.Holds == "dict"
-	bothHaveExact := len(oldFlat) < len(old) && len(nowFlat) < len(now)
+	bothHaveExact := len(oldFlat) < len(old) && len(incomingFlat) < len(incoming)
 	switch {
-	case len(now) == 1 && b.None:
+	case len(incoming) == 1 && b.None:
 		return old, nil
 	case len(old) == 1 && a.None:
-		return now, nil
+		return incoming, nil
 	case bothDicts && bothHaveExact:
-		if fields := mergeFields(oldFlat, nowFlat); len(fields) <= maxFields {
+		if fields := mergeFields(oldFlat, incomingFlat); len(fields) <= maxFields {
 			return append(fields, exact...), nil
 		}
-		return old.whole(), nil
+		return old.collapseToJSON(), nil
 	}
 	mixed := a.Mixed || b.Mixed
 	err := fmt.Errorf("column %q contains %s, but contained %s in earlier rows; "+
-		"convert the values to a single type", a.key(), b.holds(), a.holds())
+		"convert the values to a single type", a.key(), b.describeValueType(), a.describeValueType())
 	bothPlain := a.isPlain() && b.isPlain()
 	sameNonDictType := a.Holds == b.Holds && a.Holds != "dict" && a.Kind == b.Kind
 	if bothPlain || sameNonDictType {
@@ -174,11 +174,11 @@ func mergeKey(old, now keyColumns) (keyColumns, error) {
 	bothNested := a.isNested() && b.isNested()
 	bothInts := a.Holds == "int" && b.Holds == "int"
 	if mixed || bothNested || bothInts {
-		whole := old.whole()
+		whole := old.collapseToJSON()
 		whole[0].Mixed = mixed
 		return whole, nil
 	}
-	return nil, clash{err, a.key()}
+	return nil, typeConflictError{err, a.key()}
 }
 
 // isPlain reports whether the column's Python values can be stored directly: they are numbers, numeric lists, text,
@@ -191,12 +191,12 @@ func (c column) isNested() bool { return c.Holds == "list" || c.Holds == "dict" 
 
 // mergeFields returns the union of the columns of two flattened dicts. A field whose types are incompatible becomes a
 // JSON column.
-func mergeFields(old, now keyColumns) keyColumns {
+func mergeFields(old, incoming keyColumns) keyColumns {
 	if old[0].None { // a placeholder column: all earlier dicts were empty
-		return slices.Clone(now)
+		return slices.Clone(incoming)
 	}
 	fields := slices.Clone(old)
-	for _, c := range now {
+	for _, c := range incoming {
 		i := slices.IndexFunc(fields, func(f column) bool { return f.Name == c.Name })
 		if c.None {
 			continue
@@ -207,7 +207,7 @@ func mergeFields(old, now keyColumns) keyColumns {
 		}
 		var err error
 		if fields[i], err = mergeColumn(fields[i], c); err != nil {
-			fields[i] = asJSON(c.Name, c.traits)
+			fields[i] = newJSONColumn(c.Name, c.traits)
 		}
 	}
 	return fields
@@ -215,7 +215,7 @@ func mergeFields(old, now keyColumns) keyColumns {
 
 // resolveNameConflicts concatenates the column groups in keys. If a flattened dict has a column whose name is also
 // used by another column, the dict is stored as a single JSON column instead.
-func withoutClashes(keys []keyColumns) (columns []column) {
+func resolveNameConflicts(keys []keyColumns) (columns []column) {
 	if !slices.ContainsFunc(keys, func(k keyColumns) bool { return len(k) > 1 }) {
 		return slices.Concat(keys...)
 	}
@@ -225,7 +225,7 @@ func withoutClashes(keys []keyColumns) (columns []column) {
 	}
 	for _, k := range keys {
 		if len(k) > 1 && slices.ContainsFunc(k, func(c column) bool { return uses[c.Name] > 1 }) {
-			k = k.whole()
+			k = k.collapseToJSON()
 		}
 		columns = append(columns, k...)
 	}

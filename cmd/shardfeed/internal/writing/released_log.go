@@ -14,15 +14,15 @@ import (
 // A recoveryLog is an append-only file of the batches in an unfinished shard, used to resume a write. Each record
 // starts with an 8-byte length and a 4-byte CRC-32. The log is not synced to disk, because batches lost in a crash
 // can be recomputed.
-type log struct {
+type recoveryLog struct {
 	file   *os.File // nil before the first append
 	record []byte   // reusable buffer for encoding a record
 }
 
-const logHeader = 12
+const logHeaderSize = 12
 
 // append writes b to the end of the log. The first call opens the named file, creating it if necessary.
-func (l *log) append(name string, b rowBatch) (err error) {
+func (l *recoveryLog) append(name string, b rowBatch) (err error) {
 	if l.file == nil {
 		if err := os.MkdirAll(filepath.Dir(name), 0o777); err != nil {
 			return err
@@ -32,17 +32,17 @@ func (l *log) append(name string, b rowBatch) (err error) {
 			return err
 		}
 	}
-	l.record, err = b.appendTo(append(l.record[:0], make([]byte, logHeader)...))
+	l.record, err = b.appendTo(append(l.record[:0], make([]byte, logHeaderSize)...))
 	if err != nil {
 		return err
 	}
-	binary.LittleEndian.PutUint64(l.record, uint64(len(l.record)-logHeader))
-	binary.LittleEndian.PutUint32(l.record[8:], crc32.ChecksumIEEE(l.record[logHeader:]))
+	binary.LittleEndian.PutUint64(l.record, uint64(len(l.record)-logHeaderSize))
+	binary.LittleEndian.PutUint32(l.record[8:], crc32.ChecksumIEEE(l.record[logHeaderSize:]))
 	_, err = l.file.Write(l.record)
 	return err
 }
 
-func (l *log) close() error {
+func (l *recoveryLog) close() error {
 	if l.file == nil {
 		return nil
 	}
@@ -51,7 +51,7 @@ func (l *log) close() error {
 
 // replayLog calls f for each batch in the named log file, stopping at the first corrupt or truncated record. It
 // returns the offset just past the last valid record.
-func replay(name string, f func(rowBatch) error) (end int64, err error) {
+func replayLog(name string, f func(rowBatch) error) (end int64, err error) {
 	file, err := os.Open(name)
 	if err != nil {
 		return 0, err
@@ -61,15 +61,15 @@ func replay(name string, f func(rowBatch) error) (end int64, err error) {
 	if err != nil {
 		return 0, err
 	}
-	var header [logHeader]byte
+	var header [logHeaderSize]byte
 	var record []byte
 	in, content := bufio.NewReaderSize(file, 64<<10), bufio.NewReader(nil)
-	for ; end+logHeader < info.Size(); end += logHeader + int64(len(record)) {
+	for ; end+logHeaderSize < info.Size(); end += logHeaderSize + int64(len(record)) {
 		if _, err := io.ReadFull(in, header[:]); err != nil {
 			return 0, err
 		}
 		size := binary.LittleEndian.Uint64(header[:])
-		if size == 0 || size > uint64(info.Size()-end-logHeader) {
+		if size == 0 || size > uint64(info.Size()-end-logHeaderSize) {
 			break
 		}
 		record = slices.Grow(record[:0], int(size))[:size]

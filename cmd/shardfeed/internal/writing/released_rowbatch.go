@@ -31,7 +31,7 @@ type rowBatch struct {
 
 func (b rowBatch) totals() totals {
 	t := b.counts()
-	t.Bytes = b.bytes(b.Rows)
+	t.Bytes = b.prefixBytes(b.Rows)
 	t.Columns = b.Columns
 	return t
 }
@@ -43,9 +43,9 @@ func readRowBatch(in *bufio.Reader) (b rowBatch, err error) {
 		Traits []traits `json:"traits"`
 	}
 	first.rowBatch = &b
-	err = readLine(in, &first)
+	err = readJSONLine(in, &first)
 	if err == nil && first.Traits != nil {
-		err = readLine(in, &b)
+		err = readJSONLine(in, &b)
 	}
 	if err != nil {
 		return b, err
@@ -80,7 +80,7 @@ func readRowBatch(in *bufio.Reader) (b rowBatch, err error) {
 		}
 		b.Data = append(b.Data, c)
 		b.Columns[i].Empty = size == 0 && f.Kind == ""
-		b.Columns[i].Large = firstLarge(c)
+		b.Columns[i].Large = firstInexactInt(c)
 		b.Columns[i].Negative = f.Holds != "" && hasNegative(c)
 	}
 	return b, nil
@@ -103,15 +103,15 @@ func (b rowBatch) appendTo(out []byte) ([]byte, error) {
 }
 
 // prefixBytes returns the total size in bytes of the values in rows [0, rows).
-func (b rowBatch) bytes(rows int) (n int) {
+func (b rowBatch) prefixBytes(rows int) (n int) {
 	for _, c := range b.Data {
-		n += bytesBefore(c, rows)
+		n += rowByteOffset(c, rows)
 	}
 	return n
 }
 
 // firstNonNullRow returns the index of the first row whose value for key is not None, or 0 if there is no such row.
-func (b rowBatch) firstValue(key string) int {
+func (b rowBatch) firstNonNullRow(key string) int {
 	null, ok := b.null[key+value.ExactSuffix]
 	if !ok {
 		null = b.null[key]
@@ -119,7 +119,7 @@ func (b rowBatch) firstValue(key string) int {
 	return max(0, slices.Index(null, false))
 }
 
-func bytesBefore(c batch.Column, row int) int {
+func rowByteOffset(c batch.Column, row int) int {
 	if c.Ragged() {
 		return int(c.Offsets[row]) * c.Item().RowBytes()
 	}
@@ -138,10 +138,10 @@ func (b rowBatch) split(n int) (head, tail rowBatch) {
 		head.null[name], tail.null[name] = null[:n], null[n:]
 	}
 	for _, c := range b.Data {
-		at := bytesBefore(c, n)
+		at := rowByteOffset(c, n)
 		h, t := batch.Column{Field: c.Field, Rows: n, Data: c.Data[:at]}, batch.Column{Field: c.Field, Rows: tail.Rows, Data: c.Data[at:]}
 		if c.Ragged() {
-			h.Offsets, t.Offsets = c.Offsets[:n+1], minus(c.Offsets[n:], c.Offsets[n])
+			h.Offsets, t.Offsets = c.Offsets[:n+1], subtractFromEach(c.Offsets[n:], c.Offsets[n])
 		}
 		head.Data, tail.Data = append(head.Data, h), append(tail.Data, t)
 	}

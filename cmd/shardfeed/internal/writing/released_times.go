@@ -19,7 +19,7 @@ func (u timeUnits) unit() time.Duration { return cmp.Or(u.SourceUnit, u.Unit) }
 
 // convertTimeUnit rescales the time values in c from one unit to another. If the units differ, c must have type
 // int64. Callers only convert to the resolution of the original Python values, so no precision is lost.
-func inUnit(c batch.Column, from, to time.Duration) batch.Column {
+func convertTimeUnit(c batch.Column, from, to time.Duration) batch.Column {
 	if from == to || from == 0 || to == 0 {
 		return c
 	}

@@ -18,15 +18,15 @@ type sourceRows struct {
 }
 
 // isEmpty reports whether s contains neither output rows nor dropped source rows.
-func (s sourceRows) empty() bool { return s.Rows == 0 && len(s.Dropped) == 0 }
+func (s sourceRows) isEmpty() bool { return s.Rows == 0 && len(s.Dropped) == 0 }
 
 // numConsumed returns the number of source rows that are fully processed within s: they were either dropped, or their
 // last output row is in s.
-func (s sourceRows) used() int { return s.Rows + len(s.Dropped) - len(s.Continued) }
+func (s sourceRows) numConsumed() int { return s.Rows + len(s.Dropped) - len(s.Continued) }
 
 // counts returns a totals value with only the row counts of s filled in.
 func (s sourceRows) counts() totals {
-	t := totals{Rows: s.Rows, Used: s.used()}
+	t := totals{Rows: s.Rows, Used: s.numConsumed()}
 	for i := len(s.Continued) - 1; i >= 0 && s.Continued[i] == s.Rows-1-t.Begun; i-- {
 		t.Begun++
 	}
@@ -35,7 +35,7 @@ func (s sourceRows) counts() totals {
 
 // indexWithDropped converts the index of an output row to its position in a sequence that also includes the dropped
 // source rows.
-func (s sourceRows) withDropped(row int) int {
+func (s sourceRows) indexWithDropped(row int) int {
 	for _, dropped := range s.Dropped {
 		if dropped <= row {
 			row++
@@ -44,24 +44,26 @@ func (s sourceRows) withDropped(row int) int {
 	return row
 }
 
-func (s sourceRows) continuedBefore(row int) int { return sort.SearchInts(s.Continued, row) }
+func (s sourceRows) numContinuedBefore(row int) int { return sort.SearchInts(s.Continued, row) }
 
 // sourceRow returns the index of the source row that produced the given output row. Both indices are relative to the
 // start of s.
-func (s sourceRows) sourceRow(row int) int { return s.withDropped(row) - s.continuedBefore(row) }
+func (s sourceRows) sourceRow(row int) int {
+	return s.indexWithDropped(row) - s.numContinuedBefore(row)
+}
 
 // splitAt splits s into its first n output rows and the remaining rows.
 func (s sourceRows) splitAt(n int) (head, tail sourceRows) {
 	if n == s.Rows {
 		return s, sourceRows{}
 	}
-	index, continued := s.withDropped(n), s.continuedBefore(n)
+	index, continued := s.indexWithDropped(n), s.numContinuedBefore(n)
 	head = sourceRows{n, s.Dropped[:index-n], s.Continued[:continued]}
-	tail = sourceRows{s.Rows - n, minus(s.Dropped[index-n:], index), minus(s.Continued[continued:], n)}
+	tail = sourceRows{s.Rows - n, subtractFromEach(s.Dropped[index-n:], index), subtractFromEach(s.Continued[continued:], n)}
 	return head, tail
 }
 
-func minus[T int | int32](values []T, n T) []T {
+func subtractFromEach[T int | int32](values []T, n T) []T {
 	values = slices.Clone(values)
 	for i := range values {
 		values[i] -= n
@@ -72,12 +74,12 @@ func minus[T int | int32](values []T, n T) []T {
 // numAlreadyStored returns the number of leading rows in s that an earlier attempt has already written. It is nonzero
 // only when a write resumes partway through the output of one source row. It returns an error if that source row now
 // produces too few rows.
-func (p *part) storedOf(s sourceRows) (int, error) {
-	stored := p.all.Begun
+func (p *part) numAlreadyStored(s sourceRows) (int, error) {
+	stored := p.total.Begun
 	if stored > 0 && (s.Rows <= stored || s.sourceRow(stored) > 0) {
-		return 0, refuse("cannot resume: source row %d now produces fewer output rows than in the previous run, "+
+		return 0, inputErrorf("cannot resume: source row %d now produces fewer output rows than in the previous run, "+
 			"where it produced more than %d; restore the original source and transform, or remove %s to start again",
-			p.First+p.all.Used, stored, p.work.dir)
+			p.First+p.total.Used, stored, p.committer.dir)
 	}
 	return stored, nil
 }

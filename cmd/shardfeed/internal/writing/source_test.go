@@ -17,10 +17,10 @@ func TestSplitKeepsTheRowsOfTheSource(t *testing.T) {
 			got = append(got, head.sourceRow(row))
 		}
 		for row := range tail.Rows {
-			got = append(got, head.used()+tail.sourceRow(row))
+			got = append(got, head.numConsumed()+tail.sourceRow(row))
 		}
-		if !slices.Equal(got, sources) || head.used()+tail.used() != 7 {
-			t.Errorf("split after %d rows: they come from %v, and use up %d and %d rows", n, got, head.used(), tail.used())
+		if !slices.Equal(got, sources) || head.numConsumed()+tail.numConsumed() != 7 {
+			t.Errorf("split after %d rows: they come from %v, and use up %d and %d rows", n, got, head.numConsumed(), tail.numConsumed())
 		}
 	}
 }

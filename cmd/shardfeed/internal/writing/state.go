@@ -13,11 +13,11 @@ import (
 // Format versions of a write job. New jobs use currentVersion, and a resumed job keeps the version that it started
 // with. Versions 2 and 3 differ from version 4 only in how Python reads certain sources: see _writing/target.py.
 const (
-	releasedVersion = 1 // the format of v0.2.0 and v0.3.0, implemented in released_*.go
-	typedVersion    = 4
+	legacyVersion  = 1 // the format of v0.2.0 and v0.3.0, implemented in released_*.go
+	currentVersion = 4
 )
 
-func (j Job) isReleased() bool { return j.Version == releasedVersion }
+func (j Job) isLegacy() bool { return j.Version == legacyVersion }
 
 // executorKey is the key in Fingerprint.Plan that marks a job as run by a Python executor. Its value is a token that
 // identifies the job.
@@ -49,16 +49,16 @@ func (j Job) newState() state {
 	return state{Version: j.Version, Parts: j.Parts, Fingerprint: j.Fingerprint}
 }
 
-func (p *part) save() error {
-	p.saved = time.Now()
-	text, err := json.Marshal(note{p.all, p.state.Probe})
+func (p *part) saveState() error {
+	p.savedAt = time.Now()
+	text, err := json.Marshal(progressRecord{p.total, p.state.Probe})
 	if err != nil {
 		return err
 	}
 	if p.state.Done {
-		return p.work.Done(text)
+		return p.committer.Done(text)
 	}
-	return p.work.Save(text)
+	return p.committer.Save(text)
 }
 
 // setProbe records a new probe (a fingerprint of the transform's output) and saves it. Saving requires an fsync, so
@@ -66,15 +66,15 @@ func (p *part) save() error {
 // always saved, because it identifies the code that produces the following rows.
 func (p *part) setProbe(probe json.RawMessage) error {
 	p.state.Probe = probe
-	if p.probed && p.all.Rows > 0 && time.Since(p.saved) < time.Second {
+	if p.hasSavedProbe && p.total.Rows > 0 && time.Since(p.savedAt) < time.Second {
 		return nil
 	}
-	p.probed = true
-	return p.save()
+	p.hasSavedProbe = true
+	return p.saveState()
 }
 
 // redactSecrets returns a copy of f with passwords and signatures removed from the URLs in f.Plan.
-func withoutSecrets(f job.Fingerprint) job.Fingerprint {
+func redactSecrets(f job.Fingerprint) job.Fingerprint {
 	plan := map[string]string{}
 	for key, value := range f.Plan {
 		plan[key] = redact.Text(value)
@@ -85,13 +85,13 @@ func withoutSecrets(f job.Fingerprint) job.Fingerprint {
 
 // checkCompatible returns an error if the state s, which was saved in dir, belongs to a job with different settings
 // than j.
-func (j Job) check(s state, dir string) error {
-	switch stored, own := s.Plan[executorKey], j.Plan[executorKey]; {
-	case stored != "" && own == "":
-		return refuse("cannot resume the write in %s without an executor, because it was started with one; "+
-			"pass an executor to write(), or %s", dir, job.StartAgain(dir))
-	case stored != "" && own != stored: // a resumed write would have reused the stored token
-		return refuse("%s is in use by a more recent call to write(); "+
+func (j Job) checkCompatible(s state, dir string) error {
+	switch stored, current := s.Plan[executorKey], j.Plan[executorKey]; {
+	case stored != "" && current == "":
+		return inputErrorf("cannot resume the write in %s without an executor, because it was started with one; "+
+			"pass an executor to write(), or %s", dir, job.RestartAdvice(dir))
+	case stored != "" && current != stored: // a resumed write would have reused the stored token
+		return inputErrorf("%s is in use by a more recent call to write(); "+
 			"let that call finish, or continue its work by calling write() again with resume=True", dir)
 	}
 	var changes []string
@@ -106,10 +106,10 @@ func (j Job) check(s state, dir string) error {
 		fingerprint.Checks = nil
 	}
 	// An earlier release saved URLs unredacted.
-	changes = append(changes, fingerprint.Changes(withoutSecrets(s.Fingerprint), "None")...)
+	changes = append(changes, fingerprint.Changes(redactSecrets(s.Fingerprint), "None")...)
 	if changes == nil {
 		return nil
 	}
-	return refuse("%s contains rows that were written with different settings: %s; "+
-		"use the same source and options, or %s", dir, strings.Join(changes, "; "), job.StartAgain(dir))
+	return inputErrorf("%s contains rows that were written with different settings: %s; "+
+		"use the same source and options, or %s", dir, strings.Join(changes, "; "), job.RestartAdvice(dir))
 }

@@ -93,7 +93,7 @@ func TestBadStore(t *testing.T) {
 			t.Errorf("the bucket has %q", slices.Sorted(maps.Keys(after)))
 		}
 	}
-	for _, name := range []string{"notes.txt", "index.json", writtenName} {
+	for _, name := range []string{"notes.txt", "index.json", receiptName} {
 		key := strings.SplitN(p.out, "/", 4)[3] + "/" + name
 		bucket.Put(key, []byte("[]"))
 		fails(p.out, fs.ErrExist)

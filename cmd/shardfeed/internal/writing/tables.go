@@ -27,12 +27,12 @@ const saveInterval = 200 * time.Millisecond
 // openTable is the single-shard table that is currently being written.
 type openTable struct {
 	totals
-	dir    string        // the working directory that contains the table
-	writer *typed.Writer // nil before the first row
-	saved  time.Time
+	dir     string        // the working directory that contains the table
+	writer  *typed.Writer // nil before the first row
+	savedAt time.Time
 }
 
-func (t *openTable) table() string { return filepath.Join(t.dir, tableName) }
+func (t *openTable) path() string { return filepath.Join(t.dir, tableName) }
 
 // receiveBlocks reads blocks of rows from Python and writes them, until an empty block marks the end. Full shards are
 // committed in the background, so that the Python workers do not wait for the disk.
@@ -40,8 +40,8 @@ func (p *part) receiveBlocks(ctx context.Context) error {
 	finishing, ctx := errgroup.WithContext(ctx)
 	finishing.SetLimit(1)
 	finish := func() {
-		t, probe := p.next, p.state.Probe
-		p.next = openTable{}
+		t, probe := p.current, p.state.Probe
+		p.current = openTable{}
 		p.state.Tables++
 		finishing.Go(func() error { return p.finishTable(t, probe) })
 	}
@@ -49,13 +49,13 @@ func (p *part) receiveBlocks(ctx context.Context) error {
 		isLast, err := p.receiveMessage(ctx, finish)
 		if err != nil {
 			if p.state.Probe != nil {
-				_ = p.save() // if this fails, an older probe is good enough
+				_ = p.saveState() // if this fails, an older probe is good enough
 			}
 			_ = finishing.Wait() // if the commit also fails, the table's rows are recomputed on resume
 			return err
 		}
 		if isLast {
-			if p.next.Rows > 0 {
+			if p.current.Rows > 0 {
 				finish()
 			}
 			return finishing.Wait()
@@ -70,26 +70,26 @@ func (p *part) receiveMessage(ctx context.Context, finish func()) (isLast bool, 
 	b, probe, err := p.readMessage()
 	if err == nil && b != nil {
 		defer b.free()
-		err = p.widen(b)
+		err = p.widenSchema(b)
 	}
 	switch {
 	case err != nil:
-		return false, errors.Join(err, p.saveTable())
+		return false, errors.Join(err, p.checkpointTable())
 	case probe != nil:
 		return false, p.setProbe(probe)
 	case ctx.Err() != nil:
 		return false, context.Cause(ctx)
-	case b.empty():
+	case b.isEmpty():
 		return true, nil
 	}
 	if err := p.appendBlock(ctx, b, finish); err != nil {
 		return false, err
 	}
-	if !p.temporary && time.Since(p.saved) > progressInterval {
-		err = p.save()
+	if !p.isTemporary && time.Since(p.savedAt) > progressInterval {
+		err = p.saveState()
 	}
-	if err == nil && time.Since(p.next.saved) > saveInterval {
-		err = p.saveTable()
+	if err == nil && time.Since(p.current.savedAt) > saveInterval {
+		err = p.checkpointTable()
 	}
 	return false, err
 }
@@ -99,38 +99,38 @@ func (p *part) receiveMessage(ctx context.Context, finish func()) (isLast bool, 
 // blocks.
 func (p *part) readMessage() (b *block, probe json.RawMessage, err error) {
 	var h header
-	if err := readLine(p.in, &h); err != nil || h.Probe != nil {
+	if err := readJSONLine(p.in, &h); err != nil || h.Probe != nil {
 		return nil, h.Probe, err
 	}
-	if h.Held == 0 || p.held == nil {
+	if h.Held == 0 || p.blocks == nil {
 		b, err = readBlock(h, p.in, Source{Declared: p.declared})
 		return b, nil, err
 	}
-	_ = p.answers.Encode(map[string]bool{"taken": true}) // if Python has exited, a later read fails
-	b, err = p.held.find(h.Held, true)
+	_ = p.responses.Encode(map[string]bool{"taken": true}) // if Python has exited, a later read fails
+	b, err = p.blocks.find(h.Held, true)
 	return b, nil, err
 }
 
 // widenSchema widens the output's column types so that they can also represent the rows of b. If that is impossible,
 // it returns an InputError that identifies the first incompatible row.
-func (p *part) widen(b *block) error {
+func (p *part) widenSchema(b *block) error {
 	if b.Rows == 0 {
 		return nil
 	}
-	before := p.all.Keys.Keys
-	rowOf := func(row int) int { return p.First + p.all.Used + b.sourceRow(row) }
+	before := p.total.Keys.Keys
+	rowOf := func(row int) int { return p.First + p.total.Used + b.sourceRow(row) }
 	blockKeys := keyNames(b.types)
-	needsSameKeys := b.tuples && before != nil && b.types != nil
+	needsSameKeys := b.hasTupleRows && before != nil && b.types != nil
 	if needsSameKeys && !slices.Equal(blockKeys, keyNames(before)) {
-		return refuse("row %d has columns %q, but earlier rows have %q; "+
+		return inputErrorf("row %d has columns %q, but earlier rows have %q; "+
 			"all rows must have the same columns", rowOf(0), blockKeys, keyNames(before))
 	}
 	keys, err := coltype.WidenKeys(before, b.types)
 	if err != nil || b.types == nil {
 		row, err := b.values.FirstClash(before)
-		return refuse("row %d: %v", rowOf(row), err)
+		return inputErrorf("row %d: %v", rowOf(row), err)
 	}
-	p.all.Keys.Keys = keys
+	p.total.Keys.Keys = keys
 	return nil
 }
 
@@ -144,7 +144,7 @@ func keyNames(keys []coltype.Type) (names []string) {
 // appendBlock writes the rows of b, skipping any that an earlier attempt has stored. Whenever the current shard
 // becomes full, it calls finish to commit it and start a new one.
 func (p *part) appendBlock(ctx context.Context, b *block, finish func()) error {
-	first, err := p.storedOf(b.sourceRows)
+	first, err := p.numAlreadyStored(b.sourceRows)
 	if err != nil {
 		return err
 	}
@@ -152,13 +152,13 @@ func (p *part) appendBlock(ctx context.Context, b *block, finish func()) error {
 	if first > 0 {
 		_, rest = rest.splitAt(first)
 	}
-	for !rest.empty() {
-		t := &p.next
+	for !rest.isEmpty() {
+		t := &p.current
 		n, bytes := 0, 0
-		for ; n < rest.Rows && !p.full(t.Rows+n, t.Bytes+bytes); n++ {
+		for ; n < rest.Rows && !p.isTableFull(t.Rows+n, t.Bytes+bytes); n++ {
 			bytes += b.values.RowBytes(first + n)
 		}
-		t.dir = p.work.Dir(p.state.Tables)
+		t.dir = p.committer.Dir(p.state.Tables)
 		if err := p.writeRows(ctx, b.values, first, first+n); err != nil {
 			return err
 		}
@@ -166,10 +166,10 @@ func (p *part) appendBlock(ctx context.Context, b *block, finish func()) error {
 		head, rest = rest.splitAt(n)
 		added := head.counts()
 		added.Bytes = bytes
-		t.count(added)
-		p.all.count(added)
+		t.addCounts(added)
+		p.total.addCounts(added)
 		first += n
-		if p.full(t.Rows, t.Bytes) {
+		if p.isTableFull(t.Rows, t.Bytes) {
 			finish()
 		}
 	}
@@ -181,18 +181,18 @@ func (p *part) writeRows(ctx context.Context, rows typed.Rows, first, end int) e
 	if first == end {
 		return nil
 	}
-	if err := p.next.fit(ctx, p.all.Keys); err != nil {
+	if err := p.current.ensureSchema(ctx, p.total.Keys); err != nil {
 		return err
 	}
-	return p.next.writer.Write(rows, first, end)
+	return p.current.writer.Write(rows, first, end)
 }
 
 // ensureSchema prepares t.writer for the column types in keys, by creating the writer or widening its schema.
-func (t *openTable) fit(ctx context.Context, keys output.Keys) (err error) {
+func (t *openTable) ensureSchema(ctx context.Context, keys output.Keys) (err error) {
 	t.Keys = keys
 	fields := coltype.Fields(keys.Keys, listsAreTensors)
 	if t.writer == nil {
-		t.writer, err = typed.Create(t.table(), typed.Config{Keys: fields})
+		t.writer, err = typed.Create(t.path(), typed.Config{Keys: fields})
 	} else {
 		t.writer, err = t.writer.Widen(ctx, fields)
 	}
@@ -201,17 +201,17 @@ func (t *openTable) fit(ctx context.Context, keys output.Keys) (err error) {
 
 // checkpointTable saves the rows in the unfinished shard, so that a later attempt can resume after them. It does
 // nothing unless p.savesPartialShards is set.
-func (p *part) saveTable() error {
-	t := &p.next
-	if !p.logs || t.dir == "" {
+func (p *part) checkpointTable() error {
+	t := &p.current
+	if !p.savesPartialShards || t.dir == "" {
 		return nil
 	}
-	t.saved = time.Now()
+	t.savedAt = time.Now()
 	note, err := json.Marshal(t.totals)
 	if err != nil {
 		return err
 	}
-	return typed.Save(t.table(), t.writer, note)
+	return typed.Save(t.path(), t.writer, note)
 }
 
 // finishTable closes t and commits it together with probe, the latest fingerprint of the transform's output.
@@ -219,10 +219,10 @@ func (p *part) finishTable(t openTable, probe json.RawMessage) error {
 	if err := t.writer.Close(); err != nil {
 		return err
 	}
-	if err := p.work.keep(t.dir, t.totals, probe); err != nil || !p.logs {
+	if err := p.committer.commit(t.dir, t.totals, probe); err != nil || !p.savesPartialShards {
 		return err
 	}
-	return typed.Forget(t.table())
+	return typed.Forget(t.path())
 }
 
 // suspend stops writing an unfinished table. It keeps the checkpointed rows for resuming, and discards the rest.
@@ -237,24 +237,24 @@ func (t *openTable) suspend() {
 
 // restore loads the progress saved by earlier attempts, so that writing resumes where they stopped.
 func (p *part) restore(ctx context.Context, recorded output.Part) (err error) {
-	p.state, p.work.kept, err = stateOf(p.newState(), recorded)
-	p.work.tables = p.state.Tables
+	p.state, p.committer.committed, err = decodePartState(p.newState(), recorded)
+	p.committer.numTables = p.state.Tables
 	switch {
 	case err != nil || p.state.Done:
 		return err
-	case p.work.inStore:
-		p.all = p.work.kept
+	case p.committer.isObjectStore:
+		p.total = p.committer.committed
 		return nil
-	case p.isReleased():
-		return p.restoreReleased(ctx, recorded)
+	case p.isLegacy():
+		return p.restoreLegacy(ctx, recorded)
 	}
 	for _, text := range recorded.Segments {
 		var t totals
-		if err := decode(recorded.Name, text, &t); err != nil {
+		if err := unmarshalSaved(recorded.Name, text, &t); err != nil {
 			return err
 		}
-		p.all.count(t)
-		p.all.Keys = t.Keys
+		p.total.addCounts(t)
+		p.total.Keys = t.Keys
 	}
 	return p.restoreTable(ctx)
 }
@@ -262,25 +262,25 @@ func (p *part) restore(ctx context.Context, recorded output.Part) (err error) {
 // restoreTable reopens the first uncommitted shard from its last checkpoint, if it has one, and deletes all later
 // shards.
 func (p *part) restoreTable(ctx context.Context) error {
-	t := openTable{dir: p.work.Dir(p.state.Tables)}
-	saved, err := typed.Restore(t.table())
+	t := openTable{dir: p.committer.Dir(p.state.Tables)}
+	saved, err := typed.Restore(t.path())
 	if err != nil {
 		return err
 	}
 	if saved == nil || json.Unmarshal(saved.Note, &t.totals) != nil {
-		return p.work.Truncate(p.state.Tables)
+		return p.committer.Truncate(p.state.Tables)
 	}
-	if err := errors.Join(p.work.Truncate(p.state.Tables+1), os.RemoveAll(t.table())); err != nil {
+	if err := errors.Join(p.committer.Truncate(p.state.Tables+1), os.RemoveAll(t.path())); err != nil {
 		return err
 	}
-	p.next = t
-	p.all.count(t.totals)
+	p.current = t
+	p.total.addCounts(t.totals)
 	if t.Rows == 0 {
 		return nil
 	}
-	p.all.Keys = t.Keys
-	if err := p.next.fit(ctx, t.Keys); err != nil {
+	p.total.Keys = t.Keys
+	if err := p.current.ensureSchema(ctx, t.Keys); err != nil {
 		return err
 	}
-	return saved.CopyTo(ctx, p.next.writer)
+	return saved.CopyTo(ctx, p.current.writer)
 }

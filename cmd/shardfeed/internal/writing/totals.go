@@ -22,21 +22,21 @@ type totals struct {
 
 // addCounts adds the row and byte counts of next, which must describe the rows immediately after t. It does not
 // change the column types.
-func (t *totals) count(more totals) {
-	t.Rows += more.Rows
-	t.Used += more.Used
-	t.Bytes += more.Bytes
-	if more.Used > 0 {
+func (t *totals) addCounts(next totals) {
+	t.Rows += next.Rows
+	t.Used += next.Used
+	t.Bytes += next.Bytes
+	if next.Used > 0 {
 		t.Begun = 0
 	}
-	t.Begun += more.Begun
+	t.Begun += next.Begun
 }
 
 // isTableFull reports whether a table with the given row count and byte size has reached the shard size limit. The
 // result does not depend on how the input is batched, so a resumed run produces the same shards.
-func (j Job) full(rows, bytes int) bool {
+func (j Job) isTableFull(rows, bytes int) bool {
 	switch {
-	case j.oneTable:
+	case j.isSingleTable:
 		return false
 	case j.rowsPerShard > 0:
 		return rows >= j.rowsPerShard

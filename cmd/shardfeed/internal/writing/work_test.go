@@ -27,9 +27,9 @@ func (a *addedSegments) Add(segment int, _ string, _ json.RawMessage) error {
 // Table 2 may be full before the failure of table 1 is noticed.
 func TestNoTableIsRecordedAfterAGap(t *testing.T) {
 	a := &addedSegments{dir: t.TempDir()}
-	w := work{Attempt: a, inStore: true}
-	first := w.keep(a.Dir(0), totals{Rows: 5, Used: 5}, nil)
-	third := w.keep(a.Dir(2), totals{Rows: 5, Used: 5}, nil)
+	w := tableCommitter{Attempt: a, isObjectStore: true}
+	first := w.commit(a.Dir(0), totals{Rows: 5, Used: 5}, nil)
+	third := w.commit(a.Dir(2), totals{Rows: 5, Used: 5}, nil)
 	if first != nil || third == nil || !slices.Equal(a.segments, []int{0}) {
 		t.Errorf("the segments %v are recorded, with the errors %v and %v", a.segments, first, third)
 	}

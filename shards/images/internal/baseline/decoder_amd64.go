@@ -14,31 +14,31 @@ const margin = 32
 
 // plane stores the samples of one color component (Y, Cb or Cr) for the decoded region of a JPEG image.
 type plane struct {
-	samples []byte
-	stride  int
-	side    int         // the width and height of a decoded block: 8 samples, or fewer when downscaling
-	unit    image.Point // the size of a minimum coded unit (MCU), in samples
-	corner  image.Point // the position of the first stored sample within the whole component
+	samples   []byte
+	stride    int
+	blockSize int         // the width and height of a decoded block: 8 samples, or fewer when downscaling
+	mcuSize   image.Point // the size of a minimum coded unit (MCU), in samples
+	origin    image.Point // the position of the first stored sample within the whole component
 }
 
 // samplesAt returns the plane's samples starting at (x, y). The coordinates are relative to the whole image, not the
 // decoded region.
-func (p *plane) from(x, y int) []byte {
-	return p.samples[(y-p.corner.Y)*p.stride+margin+x-p.corner.X:]
+func (p *plane) samplesAt(x, y int) []byte {
+	return p.samples[(y-p.origin.Y)*p.stride+margin+x-p.origin.X:]
 }
 
 // Decoder decodes baseline JPEG files, reusing its buffers between calls. The zero value is ready to use.
 type Decoder struct {
-	buffers  *buffers
-	scan     scan
-	planes   [3]plane
-	gray     bool
-	extreme  bool
-	sampling image.Point // the horizontal and vertical chroma subsampling factors
-	smooth   bool        // whether chroma is upsampled by interpolation rather than repetition
-	chroma   image.Point // the size of the whole image's chroma planes
-	line     []byte
-	cb, cr   []byte // the upsampled chroma of one line
+	buffers           *buffers
+	scan              scanReader
+	planes            [3]plane
+	isGray            bool
+	extreme           bool
+	sampling          image.Point // the horizontal and vertical chroma subsampling factors
+	interpolateChroma bool        // whether chroma is upsampled by interpolation rather than repetition
+	chromaSize        image.Point // the size of the whole image's chroma planes
+	line              []byte
+	cb, cr            []byte // the upsampled chroma of one line
 }
 
 // buffers contains the DCT coefficients and quantization tables. It is allocated separately from the Decoder, so that
@@ -53,57 +53,57 @@ func Available() bool { return cpu.X86.HasAVX2 && cpu.X86.HasBMI2 }
 
 // Decode decodes a region of a JPEG file, and reports whether it succeeded. The image is shrunk by the factor
 // downscale (1, 2, 4 or 8), and region refers to the downscaled image. Decode does not retain file.
-func (d *Decoder) Decode(file []byte, part image.Rectangle, reduced int) bool {
+func (d *Decoder) Decode(file []byte, region image.Rectangle, downscale int) bool {
 	var h header
 	rest, ok := h.parse(file)
 	defer func() { d.scan.rest = nil }()
-	whole := covering(image.Rectangle{Max: h.size}, image.Pt(reduced, reduced))
+	whole := coveringCells(image.Rectangle{Max: h.size}, image.Pt(downscale, downscale))
 	if !ok || !Available() {
 		return false
 	}
-	if part.Empty() || !part.In(whole) {
+	if region.Empty() || !region.In(whole) {
 		return false
 	}
 	if !d.scan.begin(&h, rest) {
 		return false
 	}
-	unit := h.blocks[0].Mul(8 / reduced)
-	all := covering(whole, unit)
-	used := covering(part.Inset(-1), unit).Intersect(all) // chroma is interpolated from neighbors
-	d.prepare(&h, used, reduced)
-	for y := range all.Max.Y {
-		for x := range all.Max.X {
-			inside, half, to := image.Pt(x, y).In(used), (x-used.Min.X)&1, &d.buffers.skipped
+	mcuSize := h.blocks[0].Mul(8 / downscale)
+	allMCUs := coveringCells(whole, mcuSize)
+	neededMCUs := coveringCells(region.Inset(-1), mcuSize).Intersect(allMCUs) // chroma is interpolated from neighbors
+	d.prepare(&h, neededMCUs, downscale)
+	for y := range allMCUs.Max.Y {
+		for x := range allMCUs.Max.X {
+			inside, half, to := image.Pt(x, y).In(neededMCUs), (x-neededMCUs.Min.X)&1, &d.buffers.skipped
 			if inside {
 				to = &d.buffers.blocks
 			}
-			if !d.scan.next(to, half) {
+			if !d.scan.readMCU(to, half) {
 				return false
 			}
-			if inside && (half == 1 || x == used.Max.X-1) {
+			if inside && (half == 1 || x == neededMCUs.Max.X-1) {
 				d.transform(h.components(), x-half, y)
 			}
 		}
 	}
 	for i := 1; i < h.components(); i++ {
-		d.planes[i].repeatEdges(used.Min.X == 0, used.Max.X == all.Max.X, d.chroma.X)
+		d.planes[i].repeatEdges(neededMCUs.Min.X == 0, neededMCUs.Max.X == allMCUs.Max.X, d.chromaSize.X)
 	}
-	return d.scan.endsImage()
+	return d.scan.isAtEndOfImage()
 }
 
 // HasExtremeCoefficients reports whether the last decoded region had DCT coefficients far outside the range of real
 // images, which corruption can cause. Its pixels may then differ from libjpeg-turbo's. Downscaled blocks are not
 // checked.
-func (d *Decoder) Extreme() bool { return d.extreme }
+func (d *Decoder) HasExtremeCoefficients() bool { return d.extreme }
 
 // coveringCells returns the range of grid cells that r overlaps, in a grid with the given cell size.
-func covering(r image.Rectangle, cell image.Point) image.Rectangle {
+func coveringCells(r image.Rectangle, cell image.Point) image.Rectangle {
 	return image.Rect(r.Min.X/cell.X, r.Min.Y/cell.Y, (r.Max.X+cell.X-1)/cell.X, (r.Max.Y+cell.Y-1)/cell.Y)
 }
 
 // prepare allocates the sample planes for the given rectangle of MCUs (minimum coded units), and sets up the
 // quantization tables and chroma upsampling from header h.
-func (d *Decoder) prepare(h *header, used image.Rectangle, reduced int) {
+func (d *Decoder) prepare(h *header, mcus image.Rectangle, downscale int) {
 	if d.buffers == nil {
 		d.buffers = new(buffers)
 	}
@@ -111,30 +111,30 @@ func (d *Decoder) prepare(h *header, used image.Rectangle, reduced int) {
 	d.extreme = false
 	for i := range h.components() {
 		p, quant := &d.planes[i], &d.buffers.quant[i]
-		p.side = blockSide(h.blocks[0], h.blocks[i], reduced)
-		p.unit = h.blocks[i].Mul(p.side)
-		p.corner, p.stride = image.Pt(used.Min.X*p.unit.X, used.Min.Y*p.unit.Y), used.Dx()*p.unit.X+2*margin
-		p.samples = resized(p.samples, p.stride*used.Dy()*p.unit.Y)
+		p.blockSize = decodedBlockSize(h.blocks[0], h.blocks[i], downscale)
+		p.mcuSize = h.blocks[i].Mul(p.blockSize)
+		p.origin, p.stride = image.Pt(mcus.Min.X*p.mcuSize.X, mcus.Min.Y*p.mcuSize.Y), mcus.Dx()*p.mcuSize.X+2*margin
+		p.samples = ensureLen(p.samples, p.stride*mcus.Dy()*p.mcuSize.Y)
 		for k, q := range h.quant[h.frame[3*i+2]] {
 			quant[positions[k]], quant[positions[k]+8] = int16(q), int16(q)
 		}
 	}
-	d.gray = h.components() == 1
-	if d.gray {
+	d.isGray = h.components() == 1
+	if d.isGray {
 		return
 	}
-	luma, chroma := d.planes[0].unit, d.planes[1].unit
+	luma, chroma := d.planes[0].mcuSize, d.planes[1].mcuSize
 	d.sampling = image.Pt(luma.X/chroma.X, luma.Y/chroma.Y)
-	d.chroma = covering(image.Rectangle{Max: h.size}, d.sampling.Mul(reduced)).Max
+	d.chromaSize = coveringCells(image.Rectangle{Max: h.size}, d.sampling.Mul(downscale)).Max
 	// These are the cases in which libjpeg-turbo interpolates.
-	d.smooth = reduced < 8 && d.sampling.Y <= 2 && (d.sampling.X == 1 || d.sampling.X == 2 && d.chroma.X > 2)
+	d.interpolateChroma = downscale < 8 && d.sampling.Y <= 2 && (d.sampling.X == 1 || d.sampling.X == 2 && d.chromaSize.X > 2)
 }
 
 // decodedBlockSize returns the side length of a component's 8×8 blocks after downscaling. luma and blocks are the
 // JPEG sampling factors of the luma and of that component. As in libjpeg-turbo, chroma that is subsampled in both
 // directions is downscaled less than luma.
-func blockSide(luma, blocks image.Point, reduced int) int {
-	return min(8, 8/reduced*min(luma.X/blocks.X, luma.Y/blocks.Y))
+func decodedBlockSize(luma, blocks image.Point, downscale int) int {
+	return min(8, 8/downscale*min(luma.X/blocks.X, luma.Y/blocks.Y))
 }
 
 // transform applies the inverse DCT to the MCUs at (x, y) and (x+1, y), and stores the samples in d.planes. If the
@@ -143,16 +143,16 @@ func (d *Decoder) transform(components, x, y int) {
 	blocks := d.buffers.blocks[:]
 	for i := range components {
 		p := &d.planes[i]
-		samples := p.from(x*p.unit.X, y*p.unit.Y)
+		samples := p.samplesAt(x*p.mcuSize.X, y*p.mcuSize.Y)
 		quant := &d.buffers.quant[i]
-		for top := 0; top < p.unit.Y; top += p.side {
-			for left := 0; left < p.unit.X; left += p.side {
+		for top := 0; top < p.mcuSize.Y; top += p.blockSize {
+			for left := 0; left < p.mcuSize.X; left += p.blockSize {
 				dst := samples[top*p.stride+left:]
-				if p.side == 8 {
-					extreme := idct(dst[:7*p.stride+p.unit.X+8], p.unit.X, p.stride, &blocks[0], quant, idctWeights)
+				if p.blockSize == 8 {
+					extreme := idct(dst[:7*p.stride+p.mcuSize.X+8], p.mcuSize.X, p.stride, &blocks[0], quant, idctWeights)
 					d.extreme = d.extreme || extreme
 				} else {
-					idctReduced(dst, p.unit.X, p.stride, &blocks[0], quant, p.side)
+					idctReduced(dst, p.mcuSize.X, p.stride, &blocks[0], quant, p.blockSize)
 				}
 				blocks = blocks[1:]
 			}
@@ -168,7 +168,7 @@ func (p *plane) repeatEdges(left, right bool, width int) {
 			line[margin-1] = line[margin]
 		}
 		if right {
-			end := margin + width - p.corner.X
+			end := margin + width - p.origin.X
 			line[end] = line[end-1]
 		}
 	}
@@ -178,26 +178,26 @@ func (p *plane) repeatEdges(left, right bool, width int) {
 func (d *Decoder) Line(x, y, n int) []byte {
 	odd := x % 2
 	x, n = x-odd, n+odd
-	whole := (n + 31) &^ 31
-	d.line = resized(d.line, 4*whole)
-	luma, cb, cr := d.planes[0].from(x, y)[:whole], &d.planes[1], &d.planes[2]
+	paddedLen := (n + 31) &^ 31
+	d.line = ensureLen(d.line, 4*paddedLen)
+	luma, cb, cr := d.planes[0].samplesAt(x, y)[:paddedLen], &d.planes[1], &d.planes[2]
 	switch {
-	case d.gray:
+	case d.isGray:
 		convertGray(d.line, luma)
 	case d.sampling == image.Pt(1, 1):
-		convert(d.line, luma, cb.from(x, y)[:whole], cr.from(x, y)[:whole])
-	case d.sampling.X == 1 || !d.smooth:
-		d.cb = resized(d.cb, whole)
-		d.cr = resized(d.cr, whole)
+		convert(d.line, luma, cb.samplesAt(x, y)[:paddedLen], cr.samplesAt(x, y)[:paddedLen])
+	case d.sampling.X == 1 || !d.interpolateChroma:
+		d.cb = ensureLen(d.cb, paddedLen)
+		d.cr = ensureLen(d.cr, paddedLen)
 		d.upsample(d.cb[:n], cb, x, y)
 		d.upsample(d.cr[:n], cr, x, y)
 		convert(d.line, luma, d.cb, d.cr)
 	case d.sampling.Y == 1:
-		convertHalved(d.line, luma, cb.from(x/2-1, y), cr.from(x/2-1, y), 0, 4, 8)
+		convertHalved(d.line, luma, cb.samplesAt(x/2-1, y), cr.samplesAt(x/2-1, y), 0, 4, 8)
 	default:
 		near, far := d.chromaLines(y)
-		_ = cb.from(x/2-1, far)[whole/2+1]
-		convertHalved(d.line, luma, cb.from(x/2-1, near), cr.from(x/2-1, near), (far-near)*cb.stride, 8, 7)
+		_ = cb.samplesAt(x/2-1, far)[paddedLen/2+1]
+		convertHalved(d.line, luma, cb.samplesAt(x/2-1, near), cr.samplesAt(x/2-1, near), (far-near)*cb.stride, 8, 7)
 	}
 	return d.line[4*odd : 4*n]
 }
@@ -206,15 +206,15 @@ func (d *Decoder) Line(x, y, n int) []byte {
 // vertically subsampled by 2.
 func (d *Decoder) chromaLines(y int) (near, far int) {
 	near = y / 2
-	return near, min(max(near-1+y%2*2, 0), d.chroma.Y-1)
+	return near, min(max(near-1+y%2*2, 0), d.chromaSize.Y-1)
 }
 
 // upsample fills dst with one sample of chroma plane p per pixel, starting at pixel (x, y). It handles the uncommon
 // subsampling modes that have no SIMD implementation.
 func (d *Decoder) upsample(dst []byte, p *plane, x, y int) {
-	if !d.smooth {
+	if !d.interpolateChroma {
 		shift := bits.TrailingZeros(uint(d.sampling.X))
-		line := p.from(x>>shift, y/d.sampling.Y)
+		line := p.samplesAt(x>>shift, y/d.sampling.Y)
 		skip := x % d.sampling.X
 		for i := range dst {
 			dst[i] = line[(skip+i)>>shift]
@@ -222,14 +222,14 @@ func (d *Decoder) upsample(dst []byte, p *plane, x, y int) {
 		return
 	}
 	near, far := d.chromaLines(y)
-	nearLine, farLine := p.from(x, near)[:len(dst)], p.from(x, far)[:len(dst)]
+	nearLine, farLine := p.samplesAt(x, near)[:len(dst)], p.samplesAt(x, far)[:len(dst)]
 	round := 1 + y%2
 	for i := range dst {
 		dst[i] = byte((3*int(nearLine[i]) + int(farLine[i]) + round) >> 2)
 	}
 }
 
-func resized(s []byte, n int) []byte { return slices.Grow(s[:0], n)[:n] }
+func ensureLen(s []byte, n int) []byte { return slices.Grow(s[:0], n)[:n] }
 
 // convert converts YCbCr samples to RGBA pixels in dst. The number of pixels must be a multiple of 32.
 //

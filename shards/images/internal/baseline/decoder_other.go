@@ -20,4 +20,4 @@ func (*Decoder) Decode([]byte, image.Rectangle, int) bool { return false }
 func (*Decoder) Line(x, y, n int) []byte { return nil }
 
 // HasExtremeCoefficients always returns false, because the decoder requires x86-64.
-func (*Decoder) Extreme() bool { return false }
+func (*Decoder) HasExtremeCoefficients() bool { return false }

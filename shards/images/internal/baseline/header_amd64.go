@@ -19,19 +19,19 @@ const (
 
 // header contains the parsed JPEG segments that precede the compressed pixel data. The slices point into the file.
 type header struct {
-	size     image.Point
-	blocks   [3]image.Point // each component's sampling factors: its blocks per MCU in each direction
-	frame    []byte         // 3 bytes per component: ID, sampling factors and quantization table index
-	scan     []byte         // 2 bytes per component: ID and Huffman table indices
-	quant    [4][]byte      // the quantization tables, in zigzag order
-	huffman  [2][4][]byte   // the DC and AC Huffman tables: 16 counts of codes by length, then the symbols
-	interval int            // the number of MCUs between restart markers, or 0 if there are no markers
-	adobe    []byte         // the Adobe APP14 segment, which specifies whether the colors are YCbCr
+	size            image.Point
+	blocks          [3]image.Point // each component's sampling factors: its blocks per MCU in each direction
+	frame           []byte         // 3 bytes per component: ID, sampling factors and quantization table index
+	scan            []byte         // 2 bytes per component: ID and Huffman table indices
+	quant           [4][]byte      // the quantization tables, in zigzag order
+	huffman         [2][4][]byte   // the DC and AC Huffman tables: 16 counts of codes by length, then the symbols
+	restartInterval int            // the number of MCUs between restart markers, or 0 if there are no markers
+	adobe           []byte         // the Adobe APP14 segment, which specifies whether the colors are YCbCr
 }
 
 func (h *header) components() int { return len(h.frame) / 3 }
 
-func number(b []byte) int { return int(binary.BigEndian.Uint16(b)) }
+func readUint16(b []byte) int { return int(binary.BigEndian.Uint16(b)) }
 
 // Accepts reports whether a Decoder can decode file on this CPU, judging only by the file's header.
 func Accepts(file []byte) bool {
@@ -48,7 +48,7 @@ func (h *header) parse(file []byte) (rest []byte, ok bool) {
 			rest = rest[1:]
 			continue
 		}
-		marker, end := rest[1], 2+number(rest[2:])
+		marker, end := rest[1], 2+readUint16(rest[2:])
 		if end < 4 || end > len(rest) {
 			break
 		}
@@ -83,7 +83,7 @@ func (h *header) parseSegment(marker byte, b []byte) bool {
 		return len(b) == 0
 	case dri:
 		if len(b) == 2 {
-			h.interval = number(b)
+			h.restartInterval = readUint16(b)
 		}
 		return len(b) == 2
 	case app14:
@@ -106,15 +106,15 @@ func (h *header) parseFrame(b []byte) bool {
 	}
 	f := b[6:]
 	h.frame = f
-	h.size = image.Pt(number(b[3:]), number(b[1:]))
-	const longest = 65500 // libjpeg rejects larger images
-	if max(h.size.X, h.size.Y) > longest || h.components() != 1 && h.components() != 3 {
+	h.size = image.Pt(readUint16(b[3:]), readUint16(b[1:]))
+	const maxSide = 65500 // libjpeg rejects larger images
+	if max(h.size.X, h.size.Y) > maxSide || h.components() != 1 && h.components() != 3 {
 		return false
 	}
 	total := 0
 	for i := range h.components() {
 		blocks := image.Pt(int(f[3*i+1]>>4), int(f[3*i+1]&15))
-		if !isFactor(blocks.X) || !isFactor(blocks.Y) {
+		if !isSupportedFactor(blocks.X) || !isSupportedFactor(blocks.Y) {
 			return false
 		}
 		h.blocks[i] = blocks
@@ -132,7 +132,7 @@ func (h *header) parseFrame(b []byte) bool {
 	return f[0] < f[3] && f[3] < f[6]
 }
 
-func isFactor(n int) bool { return n == 1 || n == 2 || n == 4 }
+func isSupportedFactor(n int) bool { return n == 1 || n == 2 || n == 4 }
 
 // parseScan parses a start-of-scan segment, and reports whether the scan is supported. The scan must include all
 // color components. Like other decoders, it ignores the spectral selection fields, which some cameras leave as zero.
@@ -161,11 +161,11 @@ func (h *header) parseScan(b []byte) bool {
 
 // huffmanSpec returns the definition of the Huffman table with the given class (0 for DC, 1 for AC) and index. If the
 // file omits the table, as Motion JPEG frames do, it returns the standard table, or nil if there is none.
-func (h *header) table(class, number byte) []byte {
-	if h.huffman[class][number] == nil {
-		return standardTables()[class][number]
+func (h *header) huffmanSpec(class, index byte) []byte {
+	if h.huffman[class][index] == nil {
+		return standardTables()[class][index]
 	}
-	return h.huffman[class][number]
+	return h.huffman[class][index]
 }
 
 // standardTables returns the standard Huffman tables from ITU-T T.81, annex K.3. It extracts them from a tiny file

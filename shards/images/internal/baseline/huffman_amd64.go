@@ -24,9 +24,9 @@ const (
 // Because of the bias, the table index only has to extend to the sign bit of the last coefficient. A total of 0 bits
 // means that the code is longer than the index. Bits 48-63 then contain the offset of a second-level table, or 0 if
 // the code is invalid. The two levels together are indexed by longBits bits.
-type entry uint64
+type huffmanEntry uint64
 
-const noCode entry = endOfBlock << 16
+const invalidCode huffmanEntry = endOfBlock << 16
 
 // A prefix is a Huffman code followed by the sign bit of its DCT coefficient, if it has one. It is the part of the
 // input that selects a lookup table entry.
@@ -39,37 +39,37 @@ type prefix struct {
 }
 
 // huffmanTable is a lookup table for decoding Huffman codes. Its buffers are reused from one file to the next.
-type table struct {
-	source   []byte // the table definition from the JPEG file: 16 counts of codes by length, then the symbols
+type huffmanTable struct {
+	spec     []byte // the table definition from the JPEG file: 16 counts of codes by length, then the symbols
 	prefixes []prefix
-	entries  []entry
+	entries  []huffmanEntry
 }
 
 // build constructs the lookup table from spec, a JPEG Huffman table definition, and reports whether spec is valid. It
 // does no work if spec is unchanged since the last build. ac is true for an AC table, and false for a DC table.
-func (t *table) set(source []byte, ac bool) bool {
-	if source == nil || bytes.Equal(source, t.source) {
-		return source != nil
+func (t *huffmanTable) build(spec []byte, ac bool) bool {
+	if spec == nil || bytes.Equal(spec, t.spec) {
+		return spec != nil
 	}
-	if !t.setPrefixes(source, ac) {
+	if !t.setPrefixes(spec, ac) {
 		return false
 	}
-	index := dcBits
+	indexBits := dcBits
 	if ac {
-		index = acBits
+		indexBits = acBits
 	}
-	t.source, t.entries = append(t.source[:0], source...), t.entries[:0]
-	t.grow(index)
+	t.spec, t.entries = append(t.spec[:0], spec...), t.entries[:0]
+	t.grow(indexBits)
 	for _, p := range t.prefixes {
-		e := entry(p.length | p.length<<8 | p.step<<16 | p.base<<48)
-		if more := p.width - index; more > 0 {
-			if t.entries[p.bits>>more] == noCode {
-				t.entries[p.bits>>more] |= entry(len(t.entries)) << 48
-				t.grow(longBits - index)
+		e := huffmanEntry(p.length | p.length<<8 | p.step<<16 | p.base<<48)
+		if extraBits := p.width - indexBits; extraBits > 0 {
+			if t.entries[p.bits>>extraBits] == invalidCode {
+				t.entries[p.bits>>extraBits] |= huffmanEntry(len(t.entries)) << 48
+				t.grow(longBits - indexBits)
 			}
-			fill(t.entries[t.entries[p.bits>>more]>>48:], p.bits&(1<<more-1), longBits-p.width, e)
+			fillEntries(t.entries[t.entries[p.bits>>extraBits]>>48:], p.bits&(1<<extraBits-1), longBits-p.width, e)
 		} else {
-			fill(t.entries, p.bits, -more, e)
+			fillEntries(t.entries, p.bits, -extraBits, e)
 			if ac && p.step != endOfBlock {
 				t.addPairs(p)
 			}
@@ -79,15 +79,15 @@ func (t *table) set(source []byte, ac bool) bool {
 }
 
 // grow appends 1<<bits entries to the table, all initially marked as invalid codes.
-func (t *table) grow(bits int) {
+func (t *huffmanTable) grow(bits int) {
 	n := len(t.entries)
 	t.entries = slices.Grow(t.entries, 1<<bits)[:n+1<<bits]
-	fill(t.entries[n:], 0, bits, noCode)
+	fillEntries(t.entries[n:], 0, bits, invalidCode)
 }
 
 // fillEntries stores e at every index that consists of the bit pattern bits followed by freeBits arbitrary bits.
-func fill(entries []entry, bits, free int, e entry) {
-	entries = entries[bits<<free : (bits+1)<<free]
+func fillEntries(entries []huffmanEntry, bits, freeBits int, e huffmanEntry) {
+	entries = entries[bits<<freeBits : (bits+1)<<freeBits]
 	for i := range entries {
 		entries[i] = e
 	}
@@ -95,14 +95,14 @@ func fill(entries []entry, bits, free int, e entry) {
 
 // setPrefixes fills t.prefixes with the codes of the Huffman table definition spec, shortest first, and reports
 // whether spec is valid. It skips symbols that cannot occur in 8-bit images.
-func (t *table) setPrefixes(source []byte, ac bool) bool {
+func (t *huffmanTable) setPrefixes(spec []byte, ac bool) bool {
 	t.prefixes = t.prefixes[:0]
-	code, symbols := 0, source[16:]
-	for i, n := range source[:16] {
+	code, symbols := 0, spec[16:]
+	for i, n := range spec[:16] {
 		width := i + 1
 		for _, symbol := range symbols[:n] {
 			switch step, size := int(symbol>>4)+1, int(symbol&15); {
-			case !ac && (symbol > 15 || len(source) > 16+16):
+			case !ac && (symbol > 15 || len(spec) > 16+16):
 				return false
 			case symbol == 0:
 				t.prefixes = append(t.prefixes, prefix{code, width, width, endOfBlock, -code})
@@ -125,7 +125,7 @@ func (t *table) setPrefixes(source []byte, ac bool) bool {
 
 // addPairs adds lookup table entries that decode two AC coefficients at once. It pairs first with every code that
 // still fits in the table index after it.
-func (t *table) addPairs(first prefix) {
+func (t *huffmanTable) addPairs(first prefix) {
 	rest := first.length - first.width
 	for _, last := range t.prefixes {
 		free := acBits - first.length - last.width
@@ -135,7 +135,7 @@ func (t *table) addPairs(first prefix) {
 		steps := first.length + last.length | first.length<<8 | first.step<<16 | last.step<<24
 		for bits := first.bits << rest; free >= 0 && bits < (first.bits+1)<<rest; bits++ {
 			values := (first.base+bits)&0xffff | (last.base-bits<<last.length)<<16
-			fill(t.entries, bits<<last.width|last.bits, free, entry(steps|values<<32))
+			fillEntries(t.entries, bits<<last.width|last.bits, free, huffmanEntry(steps|values<<32))
 		}
 	}
 }

@@ -33,13 +33,13 @@ type Canvas struct {
 	Channels int  // 1 or 3; a single channel is stored as three identical channels
 	Tensor   bool // whether torchvision would have a tensor at this point, rather than a Pillow image
 
-	scaler  Scaler
-	strict  bool
-	decoded bool
-	pending pixels.Resizing // the crops, resize and flip that have not been applied yet
-	current pixels.Image
-	spare   pixels.Image
-	floats
+	scaler    Scaler
+	strict    bool
+	isDecoded bool
+	pending   pixels.Resizing // the crops, resize and flip that have not been applied yet
+	current   pixels.Image
+	spare     pixels.Image
+	floatConversion
 }
 
 // Reset prepares the canvas for a new image of the given size, which s decodes on demand, and seeds c.Rand. If strict
@@ -57,21 +57,21 @@ func (c *Canvas) Begin(s Scaler, size image.Point) {
 	c.Tensor = false
 	c.scaler = s
 	c.strict = true
-	c.decoded = false
-	c.pending = unchanged(size)
-	c.floats.reset()
+	c.isDecoded = false
+	c.pending = identityResizing(size)
+	c.floatConversion.reset()
 }
 
 // Blank returns an uninitialized image for the caller to fill, which the canvas then uses instead of decoding a
 // file. Call it right after Reset.
 func (c *Canvas) Blank() *pixels.Image {
 	c.current.Reset(c.Size().X, c.Size().Y)
-	c.decoded = true
+	c.isDecoded = true
 	return &c.current
 }
 
 // identityResizing returns a Resizing that leaves an image of the given size unchanged.
-func unchanged(size image.Point) pixels.Resizing {
+func identityResizing(size image.Point) pixels.Resizing {
 	whole := image.Rectangle{Max: size}
 	return pixels.Resizing{Part: whole, Size: size, Window: whole}
 }
@@ -106,7 +106,7 @@ func (c *Canvas) Crop(r image.Rectangle) {
 		width := c.Size().X
 		r.Min.X, r.Max.X = width-r.Max.X, width-r.Min.X
 	}
-	if c.resizes() {
+	if c.hasPendingResize() {
 		p.Window = r.Add(p.Window.Min)
 		return
 	}
@@ -116,7 +116,7 @@ func (c *Canvas) Crop(r image.Rectangle) {
 }
 
 // hasPendingResize reports whether a resize has been requested but not yet applied.
-func (c *Canvas) resizes() bool { return c.pending.Resamples() }
+func (c *Canvas) hasPendingResize() bool { return c.pending.Resamples() }
 
 // Resize resizes the image to the given size with filter f. For widthFirst, see [pixels.Resizing].
 func (c *Canvas) Resize(size image.Point, f pixels.Filter, widthFirst bool) error {
@@ -135,7 +135,7 @@ func (c *Canvas) ResizeArea(area pixels.Area, size image.Point, f pixels.Filter,
 		return err
 	}
 	// Rounding is not symmetric, so a pending flip cannot be postponed until after the resize.
-	if c.resizes() || c.pending.Mirror {
+	if c.hasPendingResize() || c.pending.Mirror {
 		if _, err := c.Pixels(); err != nil {
 			return err
 		}
@@ -155,12 +155,12 @@ func (c *Canvas) Mirror() { c.pending.Mirror = !c.pending.Mirror }
 // Pixels applies any pending crops, resize and flip, and returns the image. The caller may modify it in place.
 func (c *Canvas) Pixels() (*pixels.Image, error) {
 	switch {
-	case !c.decoded:
+	case !c.isDecoded:
 		if err := c.scaler.Decode(&c.current, c.pending); err != nil {
 			return nil, err
 		}
-		c.decoded = true
-	case c.resizes():
+		c.isDecoded = true
+	case c.hasPendingResize():
 		c.scaler.Resize(&c.spare, &c.current, c.pending)
 		c.swap()
 	default:
@@ -172,7 +172,7 @@ func (c *Canvas) Pixels() (*pixels.Image, error) {
 			pixels.Mirror(&c.current)
 		}
 	}
-	c.pending = unchanged(c.current.Size())
+	c.pending = identityResizing(c.current.Size())
 	return &c.current, nil
 }
 
@@ -196,6 +196,6 @@ func (c *Canvas) Replace(compute func(dst, src *pixels.Image)) error {
 	}
 	compute(&c.spare, src)
 	c.swap()
-	c.pending = unchanged(c.current.Size())
+	c.pending = identityResizing(c.current.Size())
 	return nil
 }

@@ -10,12 +10,12 @@ import (
 
 // floatConversion records how to convert a canvas's 8-bit pixels to float32 when the output is written, including any
 // normalization and erased rectangles.
-type floats struct {
-	isFloat  bool
-	multiply bool
-	norms    []pixels.Norm
-	patches  []Patch
-	values   []float32 // the backing storage for Patch.Values
+type floatConversion struct {
+	isFloat       bool
+	useReciprocal bool
+	norms         []pixels.Norm
+	patches       []Patch
+	values        []float32 // the backing storage for Patch.Values
 }
 
 // Patch is a rectangle that RandomErasing overwrites, together with the replacement values.
@@ -35,7 +35,7 @@ func (p Patch) Line(channel, y int) []float32 {
 	return p.Values[(channel*p.Box.Dy()+y)*p.Box.Dx():][:p.Box.Dx()]
 }
 
-func (f *floats) reset() {
+func (f *floatConversion) reset() {
 	f.isFloat = false
 	f.norms = f.norms[:0]
 	f.patches = f.patches[:0]
@@ -50,7 +50,7 @@ func (c *Canvas) IsFloat() bool { return c.isFloat }
 func (c *Canvas) ToFloats(multiply bool) {
 	c.Tensor = true
 	c.isFloat = true
-	c.multiply = multiply
+	c.useReciprocal = multiply
 }
 
 // Normalize records that each value is to be replaced with (value-mean)/std. It must be called after ToFloats.
@@ -70,7 +70,7 @@ func (c *Canvas) Normalize(norm pixels.Norm) {
 // StoreFloats writes the image to dst as a channels×height×width array of float32. It must be called after Pixels.
 func (c *Canvas) StoreFloats(dst []byte) {
 	m := &c.current
-	pixels.ToFloats(dst, m, c.Channels, c.multiply, c.norms)
+	pixels.ToFloats(dst, m, c.Channels, c.useReciprocal, c.norms)
 	planes := batch.View[float32](batch.Column{Field: batch.Field{Type: batch.Float32}, Data: dst})
 	for _, p := range c.patches {
 		for channel := range c.Channels {

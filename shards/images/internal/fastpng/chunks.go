@@ -19,7 +19,7 @@ func (c Chunk) Type() string { return string(c[4:8]) }
 func (c Chunk) Data() []byte { return c[8 : len(c)-4] }
 
 // hasValidChecksum reports whether the chunk's CRC-32 matches its contents.
-func (c Chunk) intact() bool {
+func (c Chunk) hasValidChecksum() bool {
 	end := len(c) - 4
 	return crc32.ChecksumIEEE(c[4:end]) == binary.BigEndian.Uint32(c[end:])
 }

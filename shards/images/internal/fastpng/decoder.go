@@ -41,31 +41,31 @@ type Decoder struct {
 // size of the whole image, but pixels outside the region are undefined. It is valid until the next call.
 //
 // Decode allocates memory for all pixels, so the caller must check the size in the header first.
-func (d *Decoder) Decode(file []byte, part image.Rectangle, inflate Inflater) image.Image {
-	if !d.parse(file) || part.Empty() || !part.In(image.Rectangle{Max: d.size}) {
+func (d *Decoder) Decode(file []byte, region image.Rectangle, inflate Inflater) image.Image {
+	if !d.parse(file) || region.Empty() || !region.In(image.Rectangle{Max: d.size}) {
 		return nil
 	}
-	const densest = 1032 // the highest compression ratio that deflate can achieve
+	const maxRatio = 1032 // the highest compression ratio that deflate can achieve
 	stride := 1 + d.size.X*pixelBytes[d.colorType]
-	if d.size.Y > densest*len(d.compressed)/stride {
+	if d.size.Y > maxRatio*len(d.compressed)/stride {
 		return nil
 	}
 	length := stride * d.size.Y
-	d.filtered = resized(d.filtered, length+slack)
+	d.filtered = ensureLen(d.filtered, length+rowPadding)
 	if !inflate(d.filtered[:length], d.compressed) {
 		return nil
 	}
-	first := 0 // the first row that the region depends on
+	firstRow := 0 // the first row that the region depends on
 	for y := range d.size.Y {
 		filter := d.filtered[y*stride]
 		if filter > paeth {
 			return nil
 		}
-		if filter < up && y <= part.Min.Y {
-			first = y
+		if filter < up && y <= region.Min.Y {
+			firstRow = y
 		}
 	}
-	return d.unfilterPart(part, first, stride)
+	return d.unfilterRegion(region, firstRow, stride)
 }
 
 // parse reads the chunks of a PNG file into d, and reports whether the file is valid and supported.
@@ -80,26 +80,26 @@ func (d *Decoder) parse(file []byte) bool {
 	previous := ""
 	for chunk := range Chunks(file) {
 		kind, data := chunk.Type(), chunk.Data()
-		if !chunk.intact() || (previous == "") != (kind == "IHDR") {
+		if !chunk.hasValidChecksum() || (previous == "") != (kind == "IHDR") {
 			return false
 		}
-		begun := previous == "IDAT" || len(d.compressed) > 0
+		hasSeenIDAT := previous == "IDAT" || len(d.compressed) > 0
 		ok := true
 		switch kind {
 		case "IHDR":
 			ok = d.parseHeader(data)
 		case "PLTE":
-			isExpected := !begun && d.colorType == Paletted && len(d.palette) == 0
+			isExpected := !hasSeenIDAT && d.colorType == Paletted && len(d.palette) == 0
 			hasValidLength := len(data) > 0 && len(data) <= 3*256 && len(data)%3 == 0
 			ok = isExpected && hasValidLength
 			d.palette = append(d.palette, data...)
 		case "tRNS":
-			isExpected := !begun && len(d.alpha) == 0
+			isExpected := !hasSeenIDAT && len(d.alpha) == 0
 			hasValidLength := len(data) > 0 && len(data) <= len(d.palette)/3
 			ok = isExpected && hasValidLength
 			d.alpha = append(d.alpha, data...)
 		case "IDAT":
-			ok = (!begun || previous == "IDAT") && (d.colorType != Paletted || len(d.palette) > 0)
+			ok = (!hasSeenIDAT || previous == "IDAT") && (d.colorType != Paletted || len(d.palette) > 0)
 			d.compressed = append(d.compressed, data...)
 		case "IEND":
 			return len(data) == 0
@@ -120,33 +120,33 @@ func (d *Decoder) parseHeader(b []byte) bool {
 	if len(b) != 13 {
 		return false
 	}
-	const longest = 1 << 24 // ensures that the row size fits in a 32-bit int
+	const maxSide = 1 << 24 // ensures that the row size fits in a 32-bit int
 	width := binary.BigEndian.Uint32(b)
 	height := binary.BigEndian.Uint32(b[4:])
 	d.size = image.Pt(int(width), int(height))
 	d.colorType = b[9]
-	return max(width, height) <= longest && b[8] == 8 && pixelBytes[d.colorType] > 0 && string(b[10:]) == "\x00\x00\x00"
+	return max(width, height) <= maxSide && b[8] == 8 && pixelBytes[d.colorType] > 0 && string(b[10:]) == "\x00\x00\x00"
 }
 
 // unfilterRegion reverses the PNG row filters from firstRow to the bottom of region, and returns an image whose
 // pixels are valid inside region. stride is the size in bytes of a row in d.filtered.
-func (d *Decoder) unfilterPart(part image.Rectangle, first, stride int) image.Image {
+func (d *Decoder) unfilterRegion(region image.Rectangle, firstRow, stride int) image.Image {
 	step := pixelBytes[d.colorType]
 	channels := 4
 	if step == 1 {
 		channels = 1
 	}
-	d.pix = resized(d.pix, channels*d.size.X*d.size.Y)
-	n := step * part.Max.X // no pixel depends on those to its right
-	d.row = resized(d.row, n+slack)
-	d.above = resized(d.above, n+slack)
+	d.pix = ensureLen(d.pix, channels*d.size.X*d.size.Y)
+	n := step * region.Max.X // no pixel depends on those to its right
+	d.row = ensureLen(d.row, n+rowPadding)
+	d.above = ensureLen(d.above, n+rowPadding)
 	clear(d.above)
-	for y := first; y < part.Max.Y; y++ {
+	for y := firstRow; y < region.Max.Y; y++ {
 		filtered := d.filtered[y*stride:]
 		unfilter(d.row[:n], filtered[1:][:n], d.above[:n], filtered[0], step)
-		if y >= part.Min.Y {
-			pix := d.pix[channels*(y*d.size.X+part.Min.X):]
-			store(pix[:channels*part.Dx()], d.row[step*part.Min.X:], d.colorType)
+		if y >= region.Min.Y {
+			pix := d.pix[channels*(y*d.size.X+region.Min.X):]
+			storeRow(pix[:channels*region.Dx()], d.row[step*region.Min.X:], d.colorType)
 		}
 		d.row, d.above = d.above, d.row
 	}
@@ -155,14 +155,14 @@ func (d *Decoder) unfilterPart(part image.Rectangle, first, stride int) image.Im
 	case Gray:
 		return &image.Gray{Pix: d.pix, Stride: d.size.X, Rect: bounds}
 	case Paletted:
-		return &image.Paletted{Pix: d.pix, Stride: d.size.X, Rect: bounds, Palette: d.colors()}
+		return &image.Paletted{Pix: d.pix, Stride: d.size.X, Rect: bounds, Palette: d.fullPalette()}
 	}
 	return &image.NRGBA{Pix: d.pix, Stride: 4 * d.size.X, Rect: bounds}
 }
 
 // storeRow copies pixels from an unfiltered PNG row to dst, expanding RGB and gray-alpha pixels to RGBA. row must
 // have at least one byte of padding after the last pixel.
-func store(dst, row []byte, colorType byte) {
+func storeRow(dst, row []byte, colorType byte) {
 	switch colorType {
 	case RGB:
 		for len(dst) >= 16 && len(row) >= 13 { // unrolled
@@ -187,7 +187,7 @@ func store(dst, row []byte, colorType byte) {
 }
 
 // fullPalette returns the image's palette, padded with black to 256 entries.
-func (d *Decoder) colors() color.Palette {
+func (d *Decoder) fullPalette() color.Palette {
 	palette := make(color.Palette, 256)
 	for i := range palette {
 		c := color.NRGBA{A: 255}
@@ -202,4 +202,4 @@ func (d *Decoder) colors() color.Palette {
 	return palette
 }
 
-func resized(s []byte, n int) []byte { return slices.Grow(s[:0], n)[:n] }
+func ensureLen(s []byte, n int) []byte { return slices.Grow(s[:0], n)[:n] }

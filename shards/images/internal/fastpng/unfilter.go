@@ -9,11 +9,11 @@ const (
 	paeth
 )
 
-// slack is the number of bytes after a row that vector instructions may read or overwrite.
-const slack = 32
+// rowPadding is the number of bytes after a row that vector instructions may read or overwrite.
+const rowPadding = 32
 
 // unfilterGeneric is the portable (non-SIMD) implementation of unfilter.
-func unfilterSlowly(dst, src, above []byte, filter byte, step int) {
+func unfilterGeneric(dst, src, above []byte, filter byte, step int) {
 	src, above = src[:len(dst)], above[:len(dst)]
 	switch filter {
 	case none:
@@ -39,14 +39,14 @@ func unfilterSlowly(dst, src, above []byte, filter byte, step int) {
 			dst[i] = src[i] + above[i]
 		}
 		for i := step; i < len(dst); i++ {
-			dst[i] = src[i] + byte(predict(int(dst[i-step]), int(above[i]), int(above[i-step])))
+			dst[i] = src[i] + byte(paethPredict(int(dst[i-step]), int(above[i]), int(above[i-step])))
 		}
 	}
 }
 
-// predict is the Paeth predictor: it returns the argument that is nearest to left+above-corner.
+// paethPredict is the Paeth predictor: it returns the argument that is nearest to left+above-corner.
 // This form has no absolute values and compiles without branches.
-func predict(left, above, corner int) int {
+func paethPredict(left, above, corner int) int {
 	threshold := 3*corner - above - left
 	low, high := min(left, above), max(left, above)
 	nearest := low

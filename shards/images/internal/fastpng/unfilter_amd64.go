@@ -7,11 +7,11 @@ import "golang.org/x/sys/cpu"
 // capacity.
 func unfilter(dst, src, above []byte, filter byte, step int) {
 	if !cpu.X86.HasAVX2 || filter == none {
-		unfilterSlowly(dst, src, above, filter, step)
+		unfilterGeneric(dst, src, above, filter, step)
 		return
 	}
 	n := len(dst)
-	dst, src, above = dst[:n+slack], src[:n+slack], above[:n+slack]
+	dst, src, above = dst[:n+rowPadding], src[:n+rowPadding], above[:n+rowPadding]
 	switch filter {
 	case sub:
 		subAVX2(&dst[0], &src[0], n, step)

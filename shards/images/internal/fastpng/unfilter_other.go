@@ -3,5 +3,5 @@
 package fastpng
 
 func unfilter(dst, src, above []byte, filter byte, step int) {
-	unfilterSlowly(dst, src, above, filter, step)
+	unfilterGeneric(dst, src, above, filter, step)
 }

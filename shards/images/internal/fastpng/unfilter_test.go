@@ -10,7 +10,7 @@ import (
 func TestUnfilterSlowly(t *testing.T) {
 	random := rand.NewChaCha8([32]byte{})
 	row := func(n int, mask byte) []byte {
-		b := make([]byte, n+slack)
+		b := make([]byte, n+rowPadding)
 		random.Read(b)
 		for i := range b {
 			b[i] &= mask
@@ -24,7 +24,7 @@ func TestUnfilterSlowly(t *testing.T) {
 					src, above := row(n, mask), row(n, mask)
 					got, want := row(n, 255), row(n, 255)
 					unfilter(got, src, above, filter, step)
-					unfilterSlowly(want, src, above, filter, step)
+					unfilterGeneric(want, src, above, filter, step)
 					if !bytes.Equal(got, want) {
 						t.Fatalf("filter %d with pixels of %d bytes gives %v, want %v", filter, step, got, want)
 					}
@@ -46,7 +46,7 @@ func TestPredict(t *testing.T) {
 		if distance(corner) < distance(want) {
 			want = corner
 		}
-		if got := predict(left, above, corner); got != want {
+		if got := paethPredict(left, above, corner); got != want {
 			t.Fatalf("predict(%d, %d, %d) = %d, want %d", left, above, corner, got, want)
 		}
 	}

@@ -6,7 +6,7 @@ import (
 )
 
 // HighContrastPixels returns n random RGBA pixels, biased toward the extreme values 0 and 255.
-func HarshPixels(r *rand.Rand, n int) []byte {
+func HighContrastPixels(r *rand.Rand, n int) []byte {
 	pix := make([]byte, 4*n)
 	for i := range pix {
 		pix[i] = byte(min(max(r.IntN(500)-100, 0), 255))

@@ -17,7 +17,7 @@ import (
 )
 
 // WithoutSIMD calls f with the SIMD kernels disabled. It changes global state, so no other test may run concurrently.
-func Portably(f func()) {
+func WithoutSIMD(f func()) {
 	hadAVX2, hadNEON := cpu.X86.HasAVX2, cpu.ARM64.HasASIMD
 	defer func() { cpu.X86.HasAVX2, cpu.ARM64.HasASIMD = hadAVX2, hadNEON }()
 	cpu.X86.HasAVX2, cpu.ARM64.HasASIMD = false, false
@@ -34,7 +34,7 @@ type Call func() []byte
 func (m *Memory) Compare(call Call, format string, args ...any) {
 	m.t.Helper()
 	var want []byte
-	Portably(func() {
+	WithoutSIMD(func() {
 		m.reset(unaligned)
 		want = bytes.Clone(call())
 	})
@@ -42,7 +42,7 @@ func (m *Memory) Compare(call Call, format string, args ...any) {
 		m.reset(where)
 		var got []byte
 		problem := ""
-		switch frame, faulted := faultOf(func() { got = call() }); {
+		switch frame, faulted := catchFault(func() { got = call() }); {
 		case faulted:
 			problem = fmt.Sprintf("%s:%d accessed memory outside a slice", frame.File, frame.Line)
 		case !m.canariesIntact():
@@ -65,7 +65,7 @@ func (m *Memory) RequireKernel(call Call, name string) {
 		return
 	}
 	m.reset(inGuard)
-	frame, _ := faultOf(func() { call() })
+	frame, _ := catchFault(func() { call() })
 	if !strings.HasSuffix(frame.File, ".s") || !strings.Contains(frame.Function, "/shards/images") {
 		m.t.Fatalf("%s did not run an assembly kernel: the first function to access its slices was %q", name, frame.Function)
 	}
@@ -73,7 +73,7 @@ func (m *Memory) RequireKernel(call Call, name string) {
 
 // catchFault calls f, and reports whether it caused a memory fault. If so, it also returns the stack frame of the
 // faulting function.
-func faultOf(f func()) (frame runtime.Frame, faulted bool) {
+func catchFault(f func()) (frame runtime.Frame, faulted bool) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		r := recover()

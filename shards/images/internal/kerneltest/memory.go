@@ -27,19 +27,19 @@ var canary = bytes.Repeat([]byte{0xa5}, 256)
 // Memory allocates the slices for one kernel call at a time. Each slice is placed in a separate area between guard
 // pages.
 type Memory struct {
-	t        *testing.T
-	where    placement
-	mappings [][]byte // one mapping per slice, including the guard pages
-	used     int      // the number of mappings that the current call uses
-	canaries [][]byte
-	skew     int // a changing offset that varies the alignment of unaligned slices
+	t         *testing.T
+	placement placement
+	mappings  [][]byte // one mapping per slice, including the guard pages
+	used      int      // the number of mappings that the current call uses
+	canaries  [][]byte
+	skew      int // a changing offset that varies the alignment of unaligned slices
 }
 
 // NewMemory returns a Memory whose mappings are released when the test ends.
 func NewMemory(t *testing.T) *Memory { return &Memory{t: t} }
 
 func (m *Memory) reset(where placement) {
-	m.where = where
+	m.placement = where
 	m.used = 0
 	m.canaries = m.canaries[:0]
 }
@@ -48,9 +48,9 @@ func (m *Memory) reset(where placement) {
 // valid for the duration of one [Call].
 func Place[T byte | int32 | uint32 | float32](m *Memory, values []T) []T {
 	size := int(unsafe.Sizeof(T(0)))
-	memory := m.take(size*len(values), size)
+	memory := m.alloc(size*len(values), size)
 	placed := unsafe.Slice((*T)(unsafe.Pointer(unsafe.SliceData(memory))), len(values))
-	if m.where != inGuard {
+	if m.placement != inGuard {
 		copy(placed, values)
 	}
 	return placed
@@ -58,14 +58,14 @@ func Place[T byte | int32 | uint32 | float32](m *Memory, values []T) []T {
 
 // alloc returns n bytes with the given alignment from the next unused mapping. m.placement determines their position
 // relative to the guard pages.
-func (m *Memory) take(n, alignment int) []byte {
+func (m *Memory) alloc(n, alignment int) []byte {
 	if m.used == len(m.mappings) {
 		m.mappings = append(m.mappings, mapArea(m.t))
 	}
 	mapping := m.mappings[m.used]
 	m.used++
 	start := 0
-	switch m.where {
+	switch m.placement {
 	case inGuard:
 		return mapping[:n]
 	case beforeGuard:

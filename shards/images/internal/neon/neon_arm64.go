@@ -3,7 +3,7 @@ package neon
 import "golang.org/x/sys/cpu"
 
 // BlockPixels is the kernels' block size. Most kernels require the pixel count to be a positive multiple of it.
-const Block = 16
+const BlockPixels = 16
 
 // Enabled reports whether the NEON kernels should be used. GODEBUG=cpu.asimd=off disables them, although the Go
 // runtime then warns about an unknown CPU feature.
@@ -11,9 +11,9 @@ func Enabled() bool { return cpu.ARM64.HasASIMD }
 
 // VectorPixels returns how many of n pixels a NEON kernel can process: n rounded down to a multiple of BlockPixels,
 // or 0 if NEON is disabled.
-func WholeBlocks(n int) int {
+func VectorPixels(n int) int {
 	if !Enabled() {
 		return 0
 	}
-	return n &^ (Block - 1)
+	return n &^ (BlockPixels - 1)
 }

@@ -20,37 +20,37 @@ const maxSide = 1 << 16
 var errArguments = errors.New("cannot transform the image: a size, coordinate or other argument is out of range")
 
 // An argRange describes the valid values of an operation's numeric argument. Both bounds are inclusive.
-type argument struct {
+type argRange struct {
 	low, high float64
-	whole     bool
+	isInteger bool
 }
 
 var (
-	side        = argument{1, maxSide, true}
-	coordinate  = argument{-maxSide, maxSide, true}
-	margin      = argument{0, maxSide, true}
-	level       = argument{0, 255, true}
-	method      = argument{0, 6, true}
-	filter      = argument{0, 5, true}
-	antialiased = argument{1, 3, true} // the filters that PyTorch supports
-	distance    = argument{0, maxSide, false}
-	slope       = argument{-1 << 14, 1 << 14, false} // fits in Pillow's fixed-point format
-	shift       = argument{-1 << 30, 1 << 30, false}
-	factor      = argument{-1e30, 1e30, false} // small enough that products stay finite in float32
+	side        = argRange{1, maxSide, true}
+	coordinate  = argRange{-maxSide, maxSide, true}
+	margin      = argRange{0, maxSide, true}
+	level       = argRange{0, 255, true}
+	method      = argRange{0, 6, true}
+	filter      = argRange{0, 5, true}
+	antialiased = argRange{1, 3, true} // the filters that PyTorch supports
+	distance    = argRange{0, maxSide, false}
+	slope       = argRange{-1 << 14, 1 << 14, false} // fits in Pillow's fixed-point format
+	shift       = argRange{-1 << 30, 1 << 30, false}
+	factor      = argRange{-1e30, 1e30, false} // small enough that products stay finite in float32
 )
 
 // matchArgs reports whether values and ranges have the same length, and each value is valid for the corresponding
 // range.
-func match(values []float64, arguments ...argument) bool {
-	if len(values) != len(arguments) {
+func matchArgs(values []float64, ranges ...argRange) bool {
+	if len(values) != len(ranges) {
 		return false
 	}
-	for i, a := range arguments {
+	for i, a := range ranges {
 		v := values[i]
 		if inRange := a.low <= v && v <= a.high; !inRange {
 			return false
 		}
-		if a.whole && v != math.Trunc(v) {
+		if a.isInteger && v != math.Trunc(v) {
 			return false
 		}
 	}
@@ -83,42 +83,42 @@ func Apply(c *canvas.Canvas, list []deferred.Operation, widthFirst bool) error {
 
 func apply(c *canvas.Canvas, o *deferred.Operation, widthFirst bool) error {
 	switch op, a := o.Op, o.Args; {
-	case op == "crop" && match(a, coordinate, coordinate, coordinate, coordinate):
+	case op == "crop" && matchArgs(a, coordinate, coordinate, coordinate, coordinate):
 		return crop(c, image.Rectangle{pointOf(a), pointOf(a[2:])}, pixels.Color{})
-	case op == "pad" && match(a, margin, margin, margin, margin, level, level, level):
+	case op == "pad" && matchArgs(a, margin, margin, margin, margin, level, level, level):
 		return crop(c, image.Rectangle{pointOf(a).Mul(-1), c.Size().Add(pointOf(a[2:]))}, colorOf(a[4:]))
-	case op == "resize" && match(a, side, side, filter):
+	case op == "resize" && matchArgs(a, side, side, filter):
 		return resize(c, pointOf(a), filters[int(a[2])], pixels.WholeArea(c.Size()), widthFirst)
-	case op == "resize" && match(a, side, side, filter, distance, distance, distance, distance):
+	case op == "resize" && matchArgs(a, side, side, filter, distance, distance, distance, distance):
 		box := pixels.Area{Left: float32(a[3]), Top: float32(a[4]), Right: float32(a[5]), Bottom: float32(a[6])}
 		return resize(c, pointOf(a), filters[int(a[2])], box, widthFirst)
-	case op == "tensor_resize" && match(a, side, side, antialiased):
+	case op == "tensor_resize" && matchArgs(a, side, side, antialiased):
 		c.Tensor = true
 		defer func() { c.Tensor = false }()
 		return resize(c, pointOf(a), filters[int(a[2])], pixels.WholeArea(c.Size()), false)
-	case op == "transpose" && match(a, method):
+	case op == "transpose" && matchArgs(a, method):
 		return transpose(c, int(a[0]))
-	case op == "affine" && match(a, side, side, slope, slope, shift, slope, slope, shift, filter, level, level, level):
+	case op == "affine" && matchArgs(a, side, side, slope, slope, shift, slope, slope, shift, filter, level, level, level):
 		return affine(c, pointOf(a), [6]float64(a[2:]), filters[int(a[8])], colorOf(a[9:]))
-	case op == "point" && match(a) && len(o.Table) == 3*256:
+	case op == "point" && matchArgs(a) && len(o.Table) == 3*256:
 		return c.Change(func(m *pixels.Image) { pixels.Point(m, o.Table) })
-	case op == "gray" && match(a):
+	case op == "gray" && matchArgs(a):
 		return c.Change(pixels.Grayscale)
-	case op == "autocontrast" && match(a):
+	case op == "autocontrast" && matchArgs(a):
 		return c.Change(pixels.AutoContrast)
-	case op == "equalize" && match(a):
+	case op == "equalize" && matchArgs(a):
 		return c.Change(pixels.Equalize)
-	case op == "brightness" && match(a, factor):
+	case op == "brightness" && matchArgs(a, factor):
 		return c.Change(func(m *pixels.Image) { pixels.Brightness(m, a[0]) })
-	case op == "contrast" && match(a, factor):
+	case op == "contrast" && matchArgs(a, factor):
 		return c.Change(func(m *pixels.Image) { pixels.Contrast(m, a[0]) })
-	case op == "color" && match(a, factor):
+	case op == "color" && matchArgs(a, factor):
 		return c.Change(func(m *pixels.Image) { pixels.Saturation(m, a[0]) })
-	case op == "sharpness" && match(a, factor):
+	case op == "sharpness" && matchArgs(a, factor):
 		return c.Replace(func(dst, src *pixels.Image) { pixels.Sharpness(dst, src, a[0]) })
-	case op == "hue" && match(a, level):
+	case op == "hue" && matchArgs(a, level):
 		return c.Change(func(m *pixels.Image) { pixels.Hue(m, byte(a[0])) })
-	case op == "gaussian_blur" && match(a, distance, distance):
+	case op == "gaussian_blur" && matchArgs(a, distance, distance):
 		return c.Change(func(m *pixels.Image) { pixels.BoxBlur(m, float32(a[0]), float32(a[1])) })
 	}
 	return errors.New("cannot transform the image: shardfeed does not support the requested operation with the given arguments")

@@ -13,7 +13,7 @@ import (
 const maxAxes = 32
 
 // identityTable is a three-channel lookup table that maps every byte to itself.
-var identity = func() (table [3 * 256]byte) {
+var identityTable = func() (table [3 * 256]byte) {
 	for i := range table {
 		table[i] = byte(i)
 	}
@@ -41,11 +41,11 @@ func Store(r *deferred.Result, m *pixels.Image) error {
 	case len(r.Table) > 0:
 		pixels.LookUp(r.Output, m, r.Table, r.Channels, r.Form == deferred.Planes)
 	case depth == 4:
-		pixels.Opaque(r.Output, m)
+		pixels.StoreOpaque(r.Output, m)
 	case r.Form == deferred.Interleaved:
 		pixels.Interleave(r.Output, m, r.Channels)
 	default:
-		pixels.Planes(r.Output, m, r.Channels)
+		pixels.StorePlanar(r.Output, m, r.Channels)
 	}
 	return nil
 }
@@ -59,7 +59,7 @@ func storeStrided(r *deferred.Result, m *pixels.Image) error {
 	}
 	table := r.Table
 	if len(table) == 0 {
-		table = identity[:256*r.Channels]
+		table = identityTable[:256*r.Channels]
 	}
 	pixels.LookUpStrided(r.Output, m, table, r.Channels, r.Origin, r.Axes)
 	return nil

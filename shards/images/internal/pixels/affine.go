@@ -29,9 +29,9 @@ func AffineTo(dst, src *Image, size image.Point, m [6]float64, f Filter, fill Co
 			interpolate(dst.Line(y), src, &p, f, fill)
 		}
 	case (m[1] != 0 || m[3] != 0) && fitsFixedPoint(m, size):
-		nearestInFixedPoint(dst, src, m, fill)
+		affineNearestFixed(dst, src, m, fill)
 	default:
-		nearestInFloats(dst, src, m, fill)
+		affineNearestFloat(dst, src, m, fill)
 	}
 }
 
@@ -55,7 +55,7 @@ type walk struct{ x, y, dx, dy int32 }
 
 func fixedPoint(v float64) int32 { return int32(math.Floor(float64(v*(1<<16)) + 0.5)) }
 
-func nearestInFixedPoint(dst, src *Image, m [6]float64, fill Color) {
+func affineNearestFixed(dst, src *Image, m [6]float64, fill Color) {
 	w := walk{
 		x:  fixedPoint(m[2] + float64(m[0]/2) + float64(m[1]/2)),
 		y:  fixedPoint(m[5] + float64(m[3]/2) + float64(m[4]/2)),
@@ -63,15 +63,15 @@ func nearestInFixedPoint(dst, src *Image, m [6]float64, fill Color) {
 		dy: fixedPoint(m[3]),
 	}
 	for y := range dst.Height {
-		sample(dst.Line(y), src, w, fill)
+		sampleNearest(dst.Line(y), src, w, fill)
 		w.x += fixedPoint(m[1])
 		w.y += fixedPoint(m[4])
 	}
 }
 
 // sampleNearestGeneric is the portable implementation of sampleNearest.
-func sampleSlowly(line []byte, src *Image, w walk, fill Color) {
-	outside := fill.packed()
+func sampleNearestGeneric(line []byte, src *Image, w walk, fill Color) {
+	outside := fill.pack()
 	for ; len(line) >= 4; line = line[4:] {
 		v := outside
 		if x, y := int(w.x>>16), int(w.y>>16); uint(x) < uint(src.Width) && uint(y) < uint(src.Height) {
@@ -85,10 +85,10 @@ func sampleSlowly(line []byte, src *Image, w walk, fill Color) {
 
 // affineNearestFloat applies the affine matrix m with nearest-neighbor sampling, using floating-point coordinates.
 // Like Pillow, it computes them by repeated addition, so that ties round the same way.
-func nearestInFloats(dst, src *Image, m [6]float64, fill Color) {
+func affineNearestFloat(dst, src *Image, m [6]float64, fill Color) {
 	left := m[2] + float64(m[1]/2) + float64(m[0]/2)
 	top := m[5] + float64(m[4]/2) + float64(m[3]/2)
-	paint(dst.Pix, fill)
+	fillColor(dst.Pix, fill)
 	for row := range dst.Height {
 		line, x, y := dst.Line(row), left, top
 		for i := range dst.Width {
@@ -112,7 +112,7 @@ func (m *Image) contains(x, y float64) bool {
 type path [6]float64
 
 // interpolateGeneric is the portable (non-SIMD) implementation of interpolate.
-func interpolateSlowly(line []byte, src *Image, p *path, f Filter, fill Color) {
+func interpolateGeneric(line []byte, src *Image, p *path, f Filter, fill Color) {
 	for i := range len(line) / 4 {
 		across := float64(i) + 0.5
 		x := MulAdd(p[0], across, p[1]) + p[2]
@@ -123,7 +123,7 @@ func interpolateSlowly(line []byte, src *Image, p *path, f Filter, fill Color) {
 		} else if src.contains(x, y) {
 			c = src.bicubic(x-0.5, y-0.5)
 		}
-		binary.LittleEndian.PutUint32(line[4*i:], c.packed())
+		binary.LittleEndian.PutUint32(line[4*i:], c.pack())
 	}
 }
 

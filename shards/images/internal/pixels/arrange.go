@@ -18,7 +18,7 @@ const (
 
 // sourceIndex maps position i, which may be outside a line of n pixels, to the index of the pixel that padding mode p
 // copies there.
-func (p Padding) source(i, n int) int {
+func (p Padding) sourceIndex(i, n int) int {
 	if p == Edge || n == 1 {
 		return min(max(i, 0), n-1)
 	}
@@ -43,14 +43,14 @@ func Pad(dst, src *Image, left, top, right, bottom int, mode Padding, fill Color
 	left = max(left, 0)
 	top = max(top, 0)
 	for y := range dst.Height {
-		from := src.Line(kept.Min.Y + mode.source(y-top, kept.Dy()))[4*kept.Min.X : 4*kept.Max.X]
+		from := src.Line(kept.Min.Y + mode.sourceIndex(y-top, kept.Dy()))[4*kept.Min.X : 4*kept.Max.X]
 		line := dst.Line(y)
 		copy(line[4*left:], from)
 		for x := range left {
-			copyPixel(line, x, from, mode.source(x-left, kept.Dx()))
+			copyPixel(line, x, from, mode.sourceIndex(x-left, kept.Dx()))
 		}
 		for x := left + kept.Dx(); x < dst.Width; x++ {
-			copyPixel(line, x, from, mode.source(x-left, kept.Dx()))
+			copyPixel(line, x, from, mode.sourceIndex(x-left, kept.Dx()))
 		}
 	}
 }
@@ -62,7 +62,7 @@ func cropWithFill(dst, src *Image, r image.Rectangle, fill Color) {
 	dst.Reset(r.Dx(), r.Dy())
 	inside := r.Intersect(image.Rectangle{Max: src.Size()})
 	if inside != r {
-		paint(dst.Pix, fill)
+		fillColor(dst.Pix, fill)
 	}
 	for y := inside.Min.Y; y < inside.Max.Y; y++ {
 		copy(dst.Line(y - r.Min.Y)[4*(inside.Min.X-r.Min.X):], src.Line(y)[4*inside.Min.X:4*inside.Max.X])
@@ -104,7 +104,7 @@ func Transpose(dst, src *Image) {
 }
 
 // reverseGeneric is the portable (non-SIMD) implementation of reverse.
-func reverseSlowly(line []byte) {
+func reverseGeneric(line []byte) {
 	for i, k := 0, len(line)-4; i < k; i, k = i+4, k-4 {
 		left, right := (*[4]byte)(line[i:]), (*[4]byte)(line[k:])
 		*left, *right = *right, *left
@@ -116,14 +116,14 @@ func copyPixel(dst []byte, to int, src []byte, from int) {
 }
 
 // pack returns c as a little-endian 4-byte pixel, with red in the lowest byte and 0 in the highest.
-func (c Color) packed() uint32 { return uint32(c[0]) | uint32(c[1])<<8 | uint32(c[2])<<16 }
+func (c Color) pack() uint32 { return uint32(c[0]) | uint32(c[1])<<8 | uint32(c[2])<<16 }
 
 // fillColor sets every pixel in pix to c.
-func paint(pix []byte, c Color) {
+func fillColor(pix []byte, c Color) {
 	if len(pix) == 0 {
 		return
 	}
-	binary.LittleEndian.PutUint32(pix, c.packed())
+	binary.LittleEndian.PutUint32(pix, c.pack())
 	for n := 4; n < len(pix); n *= 2 {
 		copy(pix[n:], pix[:n])
 	}

@@ -5,20 +5,20 @@ import "math"
 // BoxBlur implements Pillow's GaussianBlur, which approximates a Gaussian with three horizontal box blurs followed by
 // three vertical ones. Each pass rounds to 8 bits, and pads the image by repeating its edge pixels.
 func BoxBlur(m *Image, sigmaX, sigmaY float32) {
-	boxBlur(m, boxFor(sigmaX), boxFor(sigmaY))
+	boxBlur(m, newBoxFilter(sigmaX), newBoxFilter(sigmaY))
 }
 
 // boxBlurGeneric is the portable implementation of boxBlur. Its running time is independent of the blur radius.
-func boxBlurSlowly(m *Image, across, down box) {
-	across.blurSlowly(m.Pix, m.Height, 4*m.Width, m.Width, 4)
-	down.blurSlowly(m.Pix, m.Width, 4, m.Height, 4*m.Width)
+func boxBlurGeneric(m *Image, horizontal, vertical boxFilter) {
+	horizontal.blurGeneric(m.Pix, m.Height, 4*m.Width, m.Width, 4)
+	vertical.blurGeneric(m.Pix, m.Width, 4, m.Height, 4*m.Width)
 }
 
 const boxPasses = 3
 
 // A boxFilter is a one-dimensional box blur kernel. Pixels within radius of the center are weighted by inner, and the
 // next pixel on each side by outer. The weights have 24 fractional bits.
-type box struct {
+type boxFilter struct {
 	radius       int
 	inner, outer uint32
 }
@@ -26,14 +26,14 @@ type box struct {
 // newBoxFilter returns a box filter that, applied three times, approximates a Gaussian with standard deviation sigma.
 // See Gwosdek et al., "Theoretical Foundations of Gaussian Convolution by Extended Box Filtering". The explicit
 // conversions prevent fused multiply-adds, so that the rounding matches Pillow's.
-func boxFor(sigma float32) box {
+func newBoxFilter(sigma float32) boxFilter {
 	variance := sigma * sigma / boxPasses
 	length := float32(math.Sqrt(float64(12*float64(variance)) + 1))
 	whole := float32(math.Floor((float64(length) - 1) / 2))
 	fraction := (2*whole + 1) * (float32(whole*(whole+1)) - float32(3*variance))
 	fraction /= 6 * (variance - float32((whole+1)*(whole+1)))
 	radius := whole + fraction
-	b := box{radius: int(radius), inner: uint32(1 << 24 / (2*radius + 1))}
+	b := boxFilter{radius: int(radius), inner: uint32(1 << 24 / (2*radius + 1))}
 	b.outer = (1<<24 - uint32(2*b.radius+1)*b.inner) / 2
 	return b
 }
@@ -41,7 +41,7 @@ func boxFor(sigma float32) box {
 // blurGeneric applies all box blur passes along one axis of an image, in place and without SIMD. It processes the
 // given number of lines (rows or columns), which are lineStride bytes apart. Each line has n pixels, which are stride
 // bytes apart.
-func (b box) blurSlowly(pix []byte, lines, lineStride, n, stride int) {
+func (b boxFilter) blurGeneric(pix []byte, lines, lineStride, n, stride int) {
 	values := make([]uint32, n)
 	at := func(i int) uint32 { return values[min(max(i, 0), n-1)] }
 	for line := range lines {

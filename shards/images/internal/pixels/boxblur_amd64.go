@@ -2,11 +2,11 @@ package pixels
 
 import "golang.org/x/sys/cpu"
 
-func hasVectors() bool { return cpu.X86.HasAVX2 }
+func hasSIMD() bool { return cpu.X86.HasAVX2 }
 
 // convolve applies the box filter to src using AVX2, and writes the result to dst. Neighboring values are step bytes
 // apart. len(dst) must be a positive multiple of 32, and src must already be padded on both sides.
-func (b box) weigh(dst, src []byte, step int) {
+func (b boxFilter) convolve(dst, src []byte, step int) {
 	boxPassAVX2(dst, src, step, 2*b.radius+1, b.inner, b.outer)
 }
 

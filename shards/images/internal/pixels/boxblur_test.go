@@ -25,9 +25,9 @@ func TestBoxBlurSlowly(t *testing.T) {
 		got, want := twins(r)
 		x, y := sigma(), sigma()
 		BoxBlur(got, x, y)
-		boxBlurSlowly(want, boxFor(x), boxFor(y))
-		Opaque(got.Pix, got)
-		opaqueSlowly(want.Pix, want.Pix)
+		boxBlurGeneric(want, newBoxFilter(x), newBoxFilter(y))
+		StoreOpaque(got.Pix, got)
+		opaqueGeneric(want.Pix, want.Pix)
 		if !bytes.Equal(got.Pix, want.Pix) {
 			t.Fatalf("wrong pixels for %v with sigmas of %v and %v", got.Size(), x, y)
 		}

@@ -12,45 +12,45 @@ const (
 	// code requires.
 	maxVectorRadius = 128
 	// maxPooledBoxBuffer is the size in bytes of the largest scratch buffer that is kept for reuse.
-	keptBoxMemory = 1 << 26
+	maxPooledBoxBuffer = 1 << 26
 )
 
-var boxMemory = sync.Pool{New: func() any { return new([]byte) }}
+var boxBufferPool = sync.Pool{New: func() any { return new([]byte) }}
 
 // boxBlur blurs m in place, with three horizontal and three vertical passes that alternate between scratch buffers.
 // The buffers are padded with copies of the edge pixels, so the edges need no special case. A horizontal pass
 // processes one line at a time, and a vertical pass processes the whole image at once.
-func boxBlur(m *Image, across, down box) {
-	if !hasVectors() || max(across.radius, down.radius) > maxVectorRadius {
-		boxBlurSlowly(m, across, down)
+func boxBlur(m *Image, horizontal, vertical boxFilter) {
+	if !hasSIMD() || max(horizontal.radius, vertical.radius) > maxVectorRadius {
+		boxBlurGeneric(m, horizontal, vertical)
 		return
 	}
 	stride := 4 * m.Width
-	left, top := 4*(across.radius+1), stride*(down.radius+1)
-	lineSize, imageSize := stride+2*left+slack, len(m.Pix)+2*top+slack
-	memory := boxMemory.Get().(*[]byte)
+	left, top := 4*(horizontal.radius+1), stride*(vertical.radius+1)
+	lineSize, imageSize := stride+2*left+tailPadding, len(m.Pix)+2*top+tailPadding
+	memory := boxBufferPool.Get().(*[]byte)
 	all := slices.Grow((*memory)[:0], 2*imageSize+2*lineSize)[:2*imageSize+2*lineSize]
 	first, second := all[:imageSize], all[imageSize:2*imageSize]
 	line, spare := all[2*imageSize:][:lineSize], all[2*imageSize+lineSize:]
 	for y := range m.Height {
 		copy(line[left:], m.Line(y))
-		across.pass(spare[left:][:stride], line, 4)
-		across.pass(line[left:][:stride], spare, 4)
-		across.pass(first[top+y*stride:][:stride], line, 4)
+		horizontal.runPass(spare[left:][:stride], line, 4)
+		horizontal.runPass(line[left:][:stride], spare, 4)
+		horizontal.runPass(first[top+y*stride:][:stride], line, 4)
 	}
-	down.pass(second[top:][:len(m.Pix)], first, stride)
-	down.pass(first[top:][:len(m.Pix)], second, stride)
-	down.pass(m.Pix, first, stride)
-	if cap(all) <= keptBoxMemory {
+	vertical.runPass(second[top:][:len(m.Pix)], first, stride)
+	vertical.runPass(first[top:][:len(m.Pix)], second, stride)
+	vertical.runPass(m.Pix, first, stride)
+	if cap(all) <= maxPooledBoxBuffer {
 		*memory = all
-		boxMemory.Put(memory)
+		boxBufferPool.Put(memory)
 	}
 }
 
 // runPass runs one box blur pass from src to dst, in which neighboring values are step bytes apart. It first fills
 // the margins at both ends of src with copies of the edge pixels. It may overwrite up to 31 bytes past the end of
 // dst.
-func (b box) pass(dst, src []byte, step int) {
+func (b boxFilter) runPass(dst, src []byte, step int) {
 	margin := step * (b.radius + 1)
 	first, last := margin, margin+len(dst)-step
 	for i := step; i <= margin; i += step {
@@ -63,5 +63,5 @@ func (b box) pass(dst, src []byte, step int) {
 		copy(src[last+i:][:step], src[last:])
 	}
 	n := (len(dst) + 31) &^ 31
-	b.weigh(dst[:n], src[:n+2*margin], step)
+	b.convolve(dst[:n], src[:n+2*margin], step)
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // weighSlowly is the definition of weigh.
-func (b box) weighSlowly(dst, src []byte, step int) {
+func (b boxFilter) weighSlowly(dst, src []byte, step int) {
 	for i := range dst {
 		sum := b.outer * (uint32(src[i]) + uint32(src[i+2*(b.radius+1)*step]))
 		for k := 1; k <= 2*b.radius+1; k++ {
@@ -26,18 +26,18 @@ func TestBoxKernel(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for radius := range maxVectorRadius + 1 {
 		for _, step := range []int{4, 4 * (2 + r.IntN(20))} {
-			b := box{radius: radius, inner: 1 << 24 / uint32(2*radius+1)}
+			b := boxFilter{radius: radius, inner: 1 << 24 / uint32(2*radius+1)}
 			if step == 4 { // otherwise the weights are the largest
 				b.inner -= r.Uint32N(b.inner / uint32(radius+2))
 			}
 			b.outer = (1<<24 - uint32(2*radius+1)*b.inner) / 2
 			n := 32 * (1 + r.IntN(4))
-			harsh := kerneltest.HarshPixels(r, (n+2*step*(radius+1))/4)
+			harsh := kerneltest.HighContrastPixels(r, (n+2*step*(radius+1))/4)
 			for _, src := range [][]byte{harsh, bytes.Repeat([]byte{255}, len(harsh))} {
 				call := func() []byte {
 					weigh := b.weighSlowly
-					if hasVectors() {
-						weigh = b.weigh
+					if hasSIMD() {
+						weigh = b.convolve
 					}
 					dst := kerneltest.Place(m, make([]byte, n))
 					weigh(dst, kerneltest.Place(m, src), step)

@@ -4,7 +4,7 @@ import "golang.org/x/sys/cpu"
 
 // vectorBytes returns how many of n bytes the AVX2 functions can process: n rounded down to a multiple of 32, or 0 if
 // AVX2 is unavailable. Callers process the remainder with portable code.
-func wholeVectors(n int) int {
+func vectorBytes(n int) int {
 	if !cpu.X86.HasAVX2 {
 		return 0
 	}
@@ -13,63 +13,63 @@ func wholeVectors(n int) int {
 
 func sumGray(pix []byte) uint64 {
 	var sums [4]uint64
-	n := wholeVectors(len(pix))
+	n := vectorBytes(len(pix))
 	if n > 0 {
 		sumGrayAVX2(pix[:n], &sums)
 	}
-	return sums[0] + sums[1] + sums[2] + sums[3] + sumGraySlowly(pix[n:])
+	return sums[0] + sums[1] + sums[2] + sums[3] + sumGrayGeneric(pix[n:])
 }
 
 func blendLevel(pix []byte, level byte, factor float32) {
-	n := wholeVectors(len(pix))
+	n := vectorBytes(len(pix))
 	if n > 0 {
 		blendLevelAVX2(pix[:n], float32(level), factor)
 	}
-	blendLevelSlowly(pix[n:], level, factor)
+	blendLevelGeneric(pix[n:], level, factor)
 }
 
 func blendGray(pix []byte, factor float32) {
-	n := wholeVectors(len(pix))
+	n := vectorBytes(len(pix))
 	if n > 0 {
 		blendGrayAVX2(pix[:n], factor)
 	}
-	blendGraySlowly(pix[n:], factor)
+	blendGrayGeneric(pix[n:], factor)
 }
 
 func blendSmooth(dst, src []byte, stride int, factor float32) {
-	n := wholeVectors(len(dst))
+	n := vectorBytes(len(dst))
 	if n > 0 {
 		blendSmoothAVX2(dst[:n], src[:n+2*stride+8], stride, factor)
 	}
-	blendSmoothSlowly(dst[n:], src[n:], stride, factor)
+	blendSmoothGeneric(dst[n:], src[n:], stride, factor)
 }
 
 func shiftHue(pix []byte, shift byte) {
-	n := wholeVectors(len(pix))
+	n := vectorBytes(len(pix))
 	if n > 0 {
 		shiftHueAVX2(pix[:n], shift)
 	}
-	shiftHueSlowly(pix[n:], shift)
+	shiftHueGeneric(pix[n:], shift)
 }
 
 func keepBits(pix []byte, mask byte) {
-	n := wholeVectors(len(pix))
+	n := vectorBytes(len(pix))
 	if n > 0 {
 		keepBitsAVX2(pix[:n], mask)
 	}
-	keepBitsSlowly(pix[n:], mask)
+	keepBitsGeneric(pix[n:], mask)
 }
 
 func invertFrom(pix []byte, threshold byte) {
-	n := wholeVectors(len(pix))
+	n := vectorBytes(len(pix))
 	if n > 0 {
 		invertFromAVX2(pix[:n], threshold)
 	}
-	invertFromSlowly(pix[n:], threshold)
+	invertFromGeneric(pix[n:], threshold)
 }
 
 func mapLevels(pix []byte, t *[3]levels) {
-	n := wholeVectors(len(pix)) &^ 127 // 4 vectors at once
+	n := vectorBytes(len(pix)) &^ 127 // 4 vectors at once
 	if n > 0 {
 		changes := *t
 		for c := range changes {
@@ -80,44 +80,44 @@ func mapLevels(pix []byte, t *[3]levels) {
 		}
 		mapLevelsAVX2(pix[:n], &changes)
 	}
-	mapLevelsSlowly(pix[n:], t)
+	mapLevelsGeneric(pix[n:], t)
 }
 
 func extrema(pix []byte) (low, high Color) {
-	n := wholeVectors(len(pix))
+	n := vectorBytes(len(pix))
 	if n == 0 {
-		return extremaSlowly(pix)
+		return extremaGeneric(pix)
 	}
 	var candidates [64 + 32]byte // 8 minima, 8 maxima, and the remaining pixels
 	extremaAVX2(pix[:n], (*[64]byte)(candidates[:]))
 	rest := copy(candidates[64:], pix[n:])
-	return extremaSlowly(candidates[:64+rest])
+	return extremaGeneric(candidates[:64+rest])
 }
 
 func widen(dst []float32, src []byte) {
-	n := wholeVectors(len(src))
+	n := vectorBytes(len(src))
 	if n > 0 {
 		widenAVX2(dst[:n], src[:n])
 	}
-	widenSlowly(dst[n:], src[n:])
+	widenGeneric(dst[n:], src[n:])
 }
 
 // convolve applies the symmetric kernel in taps to src, and writes the result to dst. len(dst) must be a multiple of
 // blurBlock.
 func convolve(dst, src []float32, taps []tap) {
-	if wholeVectors(len(dst)) > 0 {
+	if vectorBytes(len(dst)) > 0 {
 		convolveAVX2(dst, src, taps)
 		return
 	}
-	convolveSlowly(dst, src, taps)
+	convolveGeneric(dst, src, taps)
 }
 
 func narrow(dst []byte, src []float32) {
-	n := wholeVectors(len(dst))
+	n := vectorBytes(len(dst))
 	if n > 0 {
 		narrowAVX2(dst[:n], src[:n/4*3])
 	}
-	narrowSlowly(dst[n:], src[n/4*3:])
+	narrowGeneric(dst[n:], src[n/4*3:])
 }
 
 //go:noescape

@@ -4,19 +4,19 @@ import "github.com/shardfeed/shardfeed/shards/images/internal/neon"
 
 // vectorBytes returns how many of n bytes the NEON kernels can process: n rounded down to a multiple of 64, or 0 if
 // NEON is disabled. Callers process the remainder with portable code.
-func wholeBlocks(n int) int { return 4 * neon.WholeBlocks(n/4) }
+func vectorBytes(n int) int { return 4 * neon.VectorPixels(n/4) }
 
 func sumGray(pix []byte) (sum uint64) {
-	n := wholeBlocks(len(pix))
+	n := vectorBytes(len(pix))
 	if n > 0 {
 		sum = neon.SumGray(pix[:n])
 	}
-	return sum + sumGraySlowly(pix[n:])
+	return sum + sumGrayGeneric(pix[n:])
 }
 
 func blendLevel(pix []byte, level byte, factor float32) {
 	if !neon.Enabled() {
-		blendLevelSlowly(pix, level, factor)
+		blendLevelGeneric(pix, level, factor)
 		return
 	}
 	var t levels
@@ -27,50 +27,50 @@ func blendLevel(pix []byte, level byte, factor float32) {
 }
 
 func blendGray(pix []byte, factor float32) {
-	n := wholeBlocks(len(pix))
+	n := vectorBytes(len(pix))
 	if n > 0 {
 		neon.BlendGray(pix[:n], factor)
 	}
-	blendGraySlowly(pix[n:], factor)
+	blendGrayGeneric(pix[n:], factor)
 }
 
 func blendSmooth(dst, src []byte, stride int, factor float32) {
-	n := wholeBlocks(len(dst))
+	n := vectorBytes(len(dst))
 	if n > 0 {
 		neon.BlendSmooth(dst[:n], src[:n+2*stride+8], stride, factor)
 	}
-	blendSmoothSlowly(dst[n:], src[n:], stride, factor)
+	blendSmoothGeneric(dst[n:], src[n:], stride, factor)
 }
 
 func shiftHue(pix []byte, shift byte) {
-	n := wholeBlocks(len(pix))
+	n := vectorBytes(len(pix))
 	if n > 0 {
 		neon.ShiftHue(pix[:n], shift, &shortHues, &sectorOrders)
 	}
-	shiftHueSlowly(pix[n:], shift)
+	shiftHueGeneric(pix[n:], shift)
 }
 
 func mapLevels(pix []byte, t *[3]levels) {
-	n := wholeBlocks(len(pix))
+	n := vectorBytes(len(pix))
 	if n > 0 {
 		neon.MapLevels(pix[:n], (*[256]byte)(&t[0]), (*[256]byte)(&t[1]), (*[256]byte)(&t[2]))
 	}
-	mapLevelsSlowly(pix[n:], t)
+	mapLevelsGeneric(pix[n:], t)
 }
 
 func widen(dst []float32, src []byte) {
-	n := wholeBlocks(len(src))
+	n := vectorBytes(len(src))
 	if n > 0 {
 		neon.Widen(dst[:n], src[:n])
 	}
-	widenSlowly(dst[n:], src[n:])
+	widenGeneric(dst[n:], src[n:])
 }
 
 // convolve applies the symmetric kernel in taps to src, and writes the result to dst. len(dst) must be a multiple of
 // blurBlock.
 func convolve(dst, src []float32, taps []tap) {
 	if !neon.Enabled() || len(dst) == 0 {
-		convolveSlowly(dst, src, taps)
+		convolveGeneric(dst, src, taps)
 		return
 	}
 	clear(dst)
@@ -80,15 +80,15 @@ func convolve(dst, src []float32, taps []tap) {
 }
 
 func narrow(dst []byte, src []float32) {
-	n := wholeBlocks(len(dst))
+	n := vectorBytes(len(dst))
 	if n > 0 {
 		neon.Narrow(dst[:n], src[:n/4*3])
 	}
-	narrowSlowly(dst[n:], src[n/4*3:])
+	narrowGeneric(dst[n:], src[n/4*3:])
 }
 
 // The following functions account for little of the augmentation time, so they have no NEON kernels.
 
-func keepBits(pix []byte, mask byte)        { keepBitsSlowly(pix, mask) }
-func invertFrom(pix []byte, threshold byte) { invertFromSlowly(pix, threshold) }
-func extrema(pix []byte) (low, high Color)  { return extremaSlowly(pix) }
+func keepBits(pix []byte, mask byte)        { keepBitsGeneric(pix, mask) }
+func invertFrom(pix []byte, threshold byte) { invertFromGeneric(pix, threshold) }
+func extrema(pix []byte) (low, high Color)  { return extremaGeneric(pix) }

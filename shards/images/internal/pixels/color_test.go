@@ -65,7 +65,7 @@ func colorsAfter(op func(dst, src *Image, argument float64), src *Image, argumen
 // onBothPaths runs a test with this processor's code, and with the portable code.
 func onBothPaths(t *testing.T, test func(t *testing.T)) {
 	t.Run("default", test)
-	kerneltest.Portably(func() { t.Run("portable", test) })
+	kerneltest.WithoutSIMD(func() { t.Run("portable", test) })
 }
 
 func TestColorsAsPillow(t *testing.T) {
@@ -162,7 +162,7 @@ func TestColorTwins(t *testing.T) {
 func checkColorTwins(t *testing.T, name string, op func(dst, src *Image, argument float64), m *Image, argument float64) {
 	t.Helper()
 	got := colorsAfter(op, m, argument)
-	kerneltest.Portably(func() {
+	kerneltest.WithoutSIMD(func() {
 		if !bytes.Equal(got, colorsAfter(op, m, argument)) {
 			t.Fatalf("%s(%v) of %v pixels differs from the portable code", name, argument, m.Size())
 		}

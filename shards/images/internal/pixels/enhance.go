@@ -55,22 +55,22 @@ func gray(pixel []byte) byte {
 	return byte((19595*uint32(pixel[0]) + 38470*uint32(pixel[1]) + 7471*uint32(pixel[2]) + 0x8000) >> 16)
 }
 
-func sumGraySlowly(pix []byte) (sum uint64) {
+func sumGrayGeneric(pix []byte) (sum uint64) {
 	for ; len(pix) >= 4; pix = pix[4:] {
 		sum += uint64(gray(pix))
 	}
 	return sum
 }
 
-func blendLevelSlowly(pix []byte, level byte, factor float32) {
+func blendLevelGeneric(pix []byte, level byte, factor float32) {
 	var t levels
 	for v := range t {
 		t[v] = blend(level, byte(v), factor)
 	}
-	mapLevelsSlowly(pix, &[3]levels{t, t, t})
+	mapLevelsGeneric(pix, &[3]levels{t, t, t})
 }
 
-func blendGraySlowly(pix []byte, factor float32) {
+func blendGrayGeneric(pix []byte, factor float32) {
 	for ; len(pix) >= 4; pix = pix[4:] {
 		base := gray(pix)
 		pix[0] = blend(base, pix[0], factor)
@@ -84,7 +84,7 @@ func blendGraySlowly(pix []byte, factor float32) {
 //
 // Pillow computes the mean in float32. Integer arithmetic produces the same result, because a multiple of 1/13 is
 // never close to a rounding tie.
-func blendSmoothSlowly(dst, src []byte, stride int, factor float32) {
+func blendSmoothGeneric(dst, src []byte, stride int, factor float32) {
 	above, line, below := src, src[stride:], src[2*stride:]
 	column := func(i int) int { return int(above[i]) + int(line[i]) + int(below[i]) }
 	for c := range 3 {

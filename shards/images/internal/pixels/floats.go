@@ -23,7 +23,7 @@ func ToFloats(dst []byte, m *Image, channels int, multiply bool, norms []Norm) {
 
 // normalizeByte scales b to the range [0, 1], and applies each normalization in norms for the given channel. If
 // multiply is true, it multiplies by 1/255 instead of dividing by 255, which can round differently.
-func floatOf(b byte, channel int, multiply bool, norms []Norm) float32 {
+func normalizeByte(b byte, channel int, multiply bool, norms []Norm) float32 {
 	value := float32(b) / 255
 	if multiply {
 		value = float32(float32(b) * (1.0 / 255)) // the conversion prevents a fused multiply-add
@@ -35,10 +35,10 @@ func floatOf(b byte, channel int, multiply bool, norms []Norm) float32 {
 }
 
 // storeFloatsGeneric is the portable (non-SIMD) implementation of storeFloats.
-func storeFloatsSlowly(dst, pix []byte, channel int, multiply bool, norms []Norm) {
+func storeFloatsGeneric(dst, pix []byte, channel int, multiply bool, norms []Norm) {
 	var table [256]uint32
 	for b := range table {
-		table[b] = math.Float32bits(floatOf(byte(b), channel, multiply, norms))
+		table[b] = math.Float32bits(normalizeByte(byte(b), channel, multiply, norms))
 	}
 	for i := 0; i < len(dst); i += 4 {
 		binary.NativeEndian.PutUint32(dst[i:i+4], table[pix[i+channel]])

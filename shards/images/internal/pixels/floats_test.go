@@ -41,7 +41,7 @@ func TestToFloats(t *testing.T) {
 			t.Fatalf("%d pixels with %v: got %v, want %v", width, norms, got, want)
 		}
 		clear(got[:4*width])
-		storeFloatsSlowly(got[:4*width], m.Pix, 0, multiply, norms)
+		storeFloatsGeneric(got[:4*width], m.Pix, 0, multiply, norms)
 		if !bytes.Equal(got, want) {
 			t.Fatalf("%d pixels with %v in plain Go: got %v, want %v", width, norms, got, want)
 		}

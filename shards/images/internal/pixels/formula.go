@@ -8,7 +8,7 @@ type floatFormula struct{ high, low, mean, std float32 }
 
 // newFloatFormula returns the constants with which the SIMD code reproduces normalizeByte for the given channel.
 // norms must have at most one element.
-func formulaFor(channel int, multiply bool, norms []Norm) floatFormula {
+func newFloatFormula(channel int, multiply bool, norms []Norm) floatFormula {
 	// With 1/255 split this way, b*high + b*low rounds to the same float32 as b/255 for every byte b.
 	const high = 0x1.01p-8
 	f := floatFormula{high: high, low: 1.0/255 - high, std: 1}

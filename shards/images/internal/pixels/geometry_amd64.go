@@ -13,34 +13,34 @@ func reverse(line []byte) {
 		swapReversedAVX2(line[:n], line[len(line)-n:])
 		line = line[n : len(line)-n]
 	}
-	reverseSlowly(line)
+	reverseGeneric(line)
 }
 
 // canGather reports whether AVX2 is available, and m is non-empty and small enough for 32-bit pixel indices.
-func canIndex(m *Image) bool {
+func canGather(m *Image) bool {
 	return cpu.X86.HasAVX2 && len(m.Pix) > 0 && len(m.Pix)/4 <= math.MaxInt32
 }
 
 // sampleNearest fills line with the pixels of src nearest to the positions described by w, using fill for positions
 // outside src. It may overwrite up to 7 pixels past the end of line.
-func sample(line []byte, src *Image, w walk, fill Color) {
-	if !canIndex(src) {
-		sampleSlowly(line, src, w, fill)
+func sampleNearest(line []byte, src *Image, w walk, fill Color) {
+	if !canGather(src) {
+		sampleNearestGeneric(line, src, w, fill)
 		return
 	}
-	sampleAVX2(line, src.Pix, int32(src.Width), int32(src.Height), &w, fill.packed())
+	sampleAVX2(line, src.Pix, int32(src.Width), int32(src.Height), &w, fill.pack())
 }
 
 // interpolate computes one output line of the affine transform p, sampling src with the bilinear or bicubic filter f.
 // It uses fill for positions outside src. It may overwrite up to 3 pixels past the end of line.
 func interpolate(line []byte, src *Image, p *path, f Filter, fill Color) {
 	switch {
-	case !canIndex(src):
-		interpolateSlowly(line, src, p, f, fill)
+	case !canGather(src):
+		interpolateGeneric(line, src, p, f, fill)
 	case f == Bilinear:
-		bilinearAVX2(line, src.Pix, int32(src.Width), int32(src.Height), p, fill.packed())
+		bilinearAVX2(line, src.Pix, int32(src.Width), int32(src.Height), p, fill.pack())
 	default:
-		bicubicAVX2(line, src.Pix, int32(src.Width), int32(src.Height), p, fill.packed())
+		bicubicAVX2(line, src.Pix, int32(src.Width), int32(src.Height), p, fill.pack())
 	}
 }
 

@@ -2,10 +2,12 @@
 
 package pixels
 
-func reverse(line []byte) { reverseSlowly(line) }
+func reverse(line []byte) { reverseGeneric(line) }
 
-func sample(line []byte, src *Image, w walk, fill Color) { sampleSlowly(line, src, w, fill) }
+func sampleNearest(line []byte, src *Image, w walk, fill Color) {
+	sampleNearestGeneric(line, src, w, fill)
+}
 
 func interpolate(line []byte, src *Image, p *path, f Filter, fill Color) {
-	interpolateSlowly(line, src, p, f, fill)
+	interpolateGeneric(line, src, p, f, fill)
 }

@@ -102,15 +102,15 @@ func TestGeometrySlowly(t *testing.T) {
 		p := path{number(1), number(9), 9, number(1), number(9), 9}
 		for _, f := range []Filter{Bilinear, Bicubic} {
 			interpolate(got.Pix, src, &p, f, fill)
-			interpolateSlowly(want.Pix, src, &p, f, fill)
+			interpolateGeneric(want.Pix, src, &p, f, fill)
 			same("interpolate", p, f)
 		}
 		w := walk{fixedPoint(number(20)), fixedPoint(number(20)), fixedPoint(number(2)), fixedPoint(number(2))}
-		sample(got.Pix, src, w, fill)
-		sampleSlowly(want.Pix, src, w, fill)
+		sampleNearest(got.Pix, src, w, fill)
+		sampleNearestGeneric(want.Pix, src, w, fill)
 		same("sample", w)
 		reverse(got.Pix)
-		reverseSlowly(want.Pix)
+		reverseGeneric(want.Pix)
 		same("reverse")
 	}
 }
@@ -130,7 +130,7 @@ func geometryCalls() (names []string, calls []func()) {
 	add("mirror", func() { Mirror(src) })
 	add("flip", func() { FlipVertically(src) })
 	add("interleave", func() { Interleave(out, src, 3) })
-	add("planes", func() { Planes(out, src, 3) })
+	add("planes", func() { StorePlanar(out, src, 3) })
 	norms := []Norm{{Std: [3]float32{0.229, 0.224, 0.225}}}
 	add("floats", func() { ToFloats(out, src, 3, false, norms) })
 	return names, calls

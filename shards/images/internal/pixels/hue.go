@@ -17,7 +17,7 @@ var shortHues = [8]uint32{0xfffffffe, 0x00000000, 0x11000000, 0x00000111, 0x222a
 // seventh entry repeats the first, because a hue of 255 is a full turn.
 var sectorOrders = [8]uint32{0x020100, 0x020001, 0x010002, 0x000102, 0x000201, 0x010200, 0x020100}
 
-func shiftHueSlowly(pix []byte, shift byte) {
+func shiftHueGeneric(pix []byte, shift byte) {
 	for ; len(pix) >= 4; pix = pix[4:] {
 		h, s, v := toHSV(int32(pix[0]), int32(pix[1]), int32(pix[2]))
 		pix[0], pix[1], pix[2] = fromHSV((h+uint32(shift))%256, s, v)

@@ -12,7 +12,7 @@ import (
 
 // tailPadding is the spare capacity, in bytes, that Image.Reset reserves after the last pixel, so that SIMD code
 // needs no special case for the end of the image.
-const slack = 128
+const tailPadding = 128
 
 // Image is an 8-bit RGB image with 4 bytes per pixel. The value of the fourth byte is unspecified. There is no
 // padding between lines.
@@ -25,7 +25,7 @@ type Image struct {
 // image passed to this package must be allocated by Reset.
 func (m *Image) Reset(width, height int) {
 	n := 4 * width * height
-	m.Pix = slices.Grow(m.Pix[:0], n+slack)[:n]
+	m.Pix = slices.Grow(m.Pix[:0], n+tailPadding)[:n]
 	m.Width = width
 	m.Height = height
 }

@@ -14,7 +14,7 @@ func BenchmarkKernel(b *testing.B) {
 	const n = width * height
 	var src, dst Image
 	src.Reset(width, height)
-	copy(src.Pix, kerneltest.HarshPixels(rand.New(rand.NewPCG(1, 2)), n))
+	copy(src.Pix, kerneltest.HighContrastPixels(rand.New(rand.NewPCG(1, 2)), n))
 	dst.Reset(width, height)
 	norms := []Norm{{Std: [3]float32{1, 1, 1}}}
 	floats, sums := make([]float32, 3*n+6), make([]float32, 3*n)
@@ -27,7 +27,7 @@ func BenchmarkKernel(b *testing.B) {
 	}{
 		{"PickChannel", func() { PickChannel(dst.Pix[:n], src.Pix, 1) }},
 		{"DropAlpha", func() { DropAlpha(dst.Pix[:3*n], src.Pix) }},
-		{"Opaque", func() { Opaque(dst.Pix, &src) }},
+		{"Opaque", func() { StoreOpaque(dst.Pix, &src) }},
 		{"SpreadGray", func() { SpreadGray(dst.Pix, src.Pix[:n]) }},
 		{"storeFloats", func() { storeFloats(dst.Pix, src.Pix, 1, false, norms) }},
 		{"lookUpPlane", func() { LookUp(dst.Pix, &src, table, 1, true) }},

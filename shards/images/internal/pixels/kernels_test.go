@@ -17,9 +17,9 @@ func compareKernel(t *testing.T, name string, callFor func(m *kerneltest.Memory,
 		m := kerneltest.NewMemory(t)
 		r := rand.New(rand.NewPCG(1, 2))
 		for n := range 140 {
-			m.Compare(callFor(m, r, kerneltest.HarshPixels(r, n)), "%d pixels", n)
+			m.Compare(callFor(m, r, kerneltest.HighContrastPixels(r, n)), "%d pixels", n)
 		}
-		m.RequireKernel(callFor(m, r, kerneltest.HarshPixels(r, 128)), name)
+		m.RequireKernel(callFor(m, r, kerneltest.HighContrastPixels(r, 128)), name)
 	})
 }
 
@@ -32,7 +32,7 @@ func TestStoreKernels(t *testing.T) {
 	}{
 		{"PickChannel", 1, func(dst, pix []byte, choice int) { PickChannel(dst, pix, choice%4) }},
 		{"DropAlpha", 3, func(dst, pix []byte, _ int) { DropAlpha(dst, pix) }},
-		{"Opaque", 4, func(dst, pix []byte, _ int) { Opaque(dst, &Image{Pix: pix}) }},
+		{"Opaque", 4, func(dst, pix []byte, _ int) { StoreOpaque(dst, &Image{Pix: pix}) }},
 		{"SpreadGray", 16, func(dst, gray []byte, _ int) { SpreadGray(dst, gray) }},
 		{"storeFloats", 4, func(dst, pix []byte, choice int) {
 			norms := []Norm{{Mean: [3]float32{0.485, 0.456, 0.406}, Std: [3]float32{0.229, 0.224, 0.225}}}
@@ -53,7 +53,7 @@ func TestStoreKernels(t *testing.T) {
 // colorsIn returns pixels without their fourth bytes, which kernels may set to any value.
 func colorsIn(pix []byte) []byte {
 	colors := make([]byte, len(pix)/4*3)
-	dropAlphaSlowly(colors, pix)
+	dropAlphaGeneric(colors, pix)
 	return colors
 }
 
@@ -107,7 +107,7 @@ func TestSumGrayKernel(t *testing.T) {
 func TestBlendSmoothKernel(t *testing.T) {
 	compareKernel(t, "blendSmooth", func(m *kerneltest.Memory, r *rand.Rand, pix []byte) kerneltest.Call {
 		width, factor := 3+r.IntN(20), randomFactor(r)
-		src := kerneltest.HarshPixels(r, len(pix)/4+2*width+2)
+		src := kerneltest.HighContrastPixels(r, len(pix)/4+2*width+2)
 		return func() []byte {
 			dst := kerneltest.Place(m, pix)
 			blendSmooth(dst, kerneltest.Place(m, src), 4*width, factor)
@@ -124,10 +124,10 @@ func TestBicubicKernel(t *testing.T) {
 	}
 	compareKernel(t, "interpolate", func(m *kerneltest.Memory, r *rand.Rand, pix []byte) kerneltest.Call {
 		if len(pix) == 0 { // lines are never empty
-			pix = kerneltest.HarshPixels(r, 1)
+			pix = kerneltest.HighContrastPixels(r, 1)
 		}
 		width, height := 1+r.IntN(9), 1+r.IntN(9)
-		src := kerneltest.HarshPixels(r, width*height)
+		src := kerneltest.HighContrastPixels(r, width*height)
 		step := func() float64 { return float64(r.IntN(25)-12) / 60 }
 		p := path{step(), step(), float64(r.IntN(width)), step(), step(), float64(r.IntN(height))}
 		return func() []byte {

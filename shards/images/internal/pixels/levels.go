@@ -66,7 +66,7 @@ func histogram(pix []byte) (counts [3][256]int) {
 	return counts
 }
 
-func (t *levels) keep() {
+func (t *levels) setIdentity() {
 	for v := range t {
 		t[v] = byte(v)
 	}
@@ -76,7 +76,7 @@ func (t *levels) keep() {
 // map to 254.
 func (t *levels) stretch(low, high int) {
 	if high <= low {
-		t.keep()
+		t.setIdentity()
 		return
 	}
 	scale := 255 / float64(high-low)
@@ -95,7 +95,7 @@ func (t *levels) equalize(counts *[256]int, total int) {
 	}
 	step := (total - counts[largest]) / 255
 	if step == 0 {
-		t.keep()
+		t.setIdentity()
 		return
 	}
 	below := step / 2
@@ -105,28 +105,28 @@ func (t *levels) equalize(counts *[256]int, total int) {
 	}
 }
 
-func mapLevelsSlowly(pix []byte, t *[3]levels) {
+func mapLevelsGeneric(pix []byte, t *[3]levels) {
 	for ; len(pix) >= 4; pix = pix[4:] {
 		pix[0], pix[1], pix[2] = t[0][pix[0]], t[1][pix[1]], t[2][pix[2]]
 	}
 }
 
-func keepBitsSlowly(pix []byte, mask byte) {
+func keepBitsGeneric(pix []byte, mask byte) {
 	for i := range pix {
 		pix[i] &= mask
 	}
 }
 
-func invertFromSlowly(pix []byte, threshold byte) {
+func invertFromGeneric(pix []byte, threshold byte) {
 	var t levels
-	t.keep()
+	t.setIdentity()
 	for v := int(threshold); v < len(t); v++ {
 		t[v] = ^t[v]
 	}
-	mapLevelsSlowly(pix, &[3]levels{t, t, t})
+	mapLevelsGeneric(pix, &[3]levels{t, t, t})
 }
 
-func extremaSlowly(pix []byte) (low, high Color) {
+func extremaGeneric(pix []byte) (low, high Color) {
 	low = Color{255, 255, 255}
 	for ; len(pix) >= 4; pix = pix[4:] {
 		for c := range low {

@@ -15,11 +15,11 @@ func LookUp(dst []byte, m *Image, table []byte, channels int, planar bool) {
 	case 1:
 		lookUp(dst, m, table, channels, planar)
 	case 2:
-		lookUp(valuesOf[uint16](dst, batch.Uint16), m, valuesOf[uint16](table, batch.Uint16), channels, planar)
+		lookUp(viewAs[uint16](dst, batch.Uint16), m, viewAs[uint16](table, batch.Uint16), channels, planar)
 	case 4:
-		lookUp(valuesOf[int32](dst, batch.Int32), m, valuesOf[int32](table, batch.Int32), channels, planar)
+		lookUp(viewAs[int32](dst, batch.Int32), m, viewAs[int32](table, batch.Int32), channels, planar)
 	default:
-		lookUp(valuesOf[int64](dst, batch.Int64), m, valuesOf[int64](table, batch.Int64), channels, planar)
+		lookUp(viewAs[int64](dst, batch.Int64), m, viewAs[int64](table, batch.Int64), channels, planar)
 	}
 }
 
@@ -31,49 +31,49 @@ func LookUpStrided(dst []byte, m *Image, table []byte, channels, origin int, axe
 	case 1:
 		lookUpAxes(dst, pix, table, origin, axes)
 	case 2:
-		lookUpAxes(valuesOf[uint16](dst, batch.Uint16), pix, valuesOf[uint16](table, batch.Uint16), origin, axes)
+		lookUpAxes(viewAs[uint16](dst, batch.Uint16), pix, viewAs[uint16](table, batch.Uint16), origin, axes)
 	case 4:
-		lookUpAxes(valuesOf[int32](dst, batch.Int32), pix, valuesOf[int32](table, batch.Int32), origin, axes)
+		lookUpAxes(viewAs[int32](dst, batch.Int32), pix, viewAs[int32](table, batch.Int32), origin, axes)
 	default:
-		lookUpAxes(valuesOf[int64](dst, batch.Int64), pix, valuesOf[int64](table, batch.Int64), origin, axes)
+		lookUpAxes(viewAs[int64](dst, batch.Int64), pix, viewAs[int64](table, batch.Int64), origin, axes)
 	}
 }
 
 // lookUpAxes performs a strided copy from pix to dst, starting at pix[offset] and mapping each value through table.
 // It loops over axes[0], and recurses for the remaining axes.
-func lookUpAxes[T any](dst []T, pix []byte, table []T, at int, axes []deferred.Axis) {
+func lookUpAxes[T any](dst []T, pix []byte, table []T, offset int, axes []deferred.Axis) {
 	if len(axes) == 0 {
-		dst[0] = table[256*(at&3)+int(pix[at])]
+		dst[0] = table[256*(offset&3)+int(pix[offset])]
 		return
 	}
 	a, inner := axes[0], axes[1:]
 	switch {
 	case len(axes) == 1:
 		for i := range a.Length {
-			dst[i*a.Target] = table[256*(at&3)+int(pix[at])]
-			at += a.Source
+			dst[i*a.Target] = table[256*(offset&3)+int(pix[offset])]
+			offset += a.Source
 		}
-	case a.Source == 0 && fills(inner, a.Target): // a broadcast axis, such as identical video frames
-		lookUpAxes(dst, pix, table, at, inner)
+	case a.Source == 0 && isContiguous(inner, a.Target): // a broadcast axis, such as identical video frames
+		lookUpAxes(dst, pix, table, offset, inner)
 		for i := 1; i < a.Length; i++ {
 			copy(dst[i*a.Target:], dst[:a.Target])
 		}
 	case len(axes) == 2 && inner[0].Source == 4 && inner[0].Target == 1: // contiguous runs of pixels
 		n := inner[0].Length
 		for i := range a.Length {
-			lookUpPlane(dst[i*a.Target:][:n], pix[at:], (*[256]T)(table[256*(at&3):]))
-			at += a.Source
+			lookUpPlane(dst[i*a.Target:][:n], pix[offset:], (*[256]T)(table[256*(offset&3):]))
+			offset += a.Source
 		}
 	default:
 		for i := range a.Length {
-			lookUpAxes(dst[i*a.Target:], pix, table, at+i*a.Source, inner)
+			lookUpAxes(dst[i*a.Target:], pix, table, offset+i*a.Source, inner)
 		}
 	}
 }
 
 // isContiguous reports whether the output strides of axes describe a contiguous, row-major array of exactly n
 // elements.
-func fills(axes []deferred.Axis, n int) bool {
+func isContiguous(axes []deferred.Axis, n int) bool {
 	for _, a := range axes {
 		if a.Length*a.Target != n {
 			return false
@@ -83,7 +83,7 @@ func fills(axes []deferred.Axis, n int) bool {
 	return n == 1
 }
 
-func valuesOf[T uint16 | int32 | int64](data []byte, t batch.Type) []T {
+func viewAs[T uint16 | int32 | int64](data []byte, t batch.Type) []T {
 	return batch.View[T](batch.Column{Field: batch.Field{Type: t}, Data: data})
 }
 
@@ -94,7 +94,7 @@ func lookUp[T any](dst []T, m *Image, table []T, channels int, planar bool) {
 			plane := dst[c*n:][:n]
 			pix := m.Pix[c : c+4*n] // Pix has spare capacity
 			entries := (*[256]T)(table[256*c:])
-			if !computePlane(plane, pix, entries) {
+			if !tryComputePlane(plane, pix, entries) {
 				lookUpPlane(plane, pix, entries)
 			}
 		}
@@ -129,14 +129,14 @@ func lookUpPlane[T any](dst []T, pix []byte, table *[256]T) {
 }
 
 // opaqueGeneric is the portable (non-SIMD) implementation of StoreOpaque.
-func opaqueSlowly(dst, pix []byte) {
+func opaqueGeneric(dst, pix []byte) {
 	for i := 0; i < len(dst); i += 4 {
 		binary.LittleEndian.PutUint32(dst[i:], binary.LittleEndian.Uint32(pix[i:])|255<<24)
 	}
 }
 
 // spreadGrayGeneric is the portable (non-SIMD) implementation of SpreadGray.
-func spreadGraySlowly(line, gray []byte) {
+func spreadGrayGeneric(line, gray []byte) {
 	for x, v := range gray {
 		binary.LittleEndian.PutUint32(line[4*x:], uint32(v)*0x01010101)
 	}

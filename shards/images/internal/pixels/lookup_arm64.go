@@ -7,16 +7,16 @@ import (
 )
 
 // minFormulaPixels is the smallest number of pixels for which it pays to replace a lookup table with a formula.
-const minComputed = 1024
+const minFormulaPixels = 1024
 
 // tryComputePlane is a fast path for lookUpPlane. If the lookup table is equivalent to a normalization formula, it
 // fills dst by evaluating the formula, and returns true.
 //
 // Most tables contain the floats that ToTensor and Normalize produce. Computing them suits NEON better, because its
 // lookup instruction can only address 64 of the table's 1024 bytes.
-func computePlane[T any](dst []T, pix []byte, table *[256]T) bool {
+func tryComputePlane[T any](dst []T, pix []byte, table *[256]T) bool {
 	floats, ok := any(table).(*[256]int32)
-	if !ok || len(dst) < minComputed || !neon.Enabled() {
+	if !ok || len(dst) < minFormulaPixels || !neon.Enabled() {
 		return false
 	}
 	f, ok := findFormula(floats)
@@ -33,12 +33,12 @@ type tableFormula struct{ extra, mean, high, low float32 }
 
 // extraCandidates lists the values to try for tableFormula.extra. The first reproduces the rounding of a division by
 // 255 for every byte, and the second that of a multiplication by 1/255.
-var extras = [...]float32{1.0 / 255, 256*float32(1.0/255) - 1}
+var extraCandidates = [...]float32{1.0 / 255, 256*float32(1.0/255) - 1}
 
 // compute evaluates the formula for the first channel of each pixel in pix, and stores the float32 bit patterns in
 // dst. len(dst) must be at least 2*neon.BlockPixels.
 func (f tableFormula) compute(dst []int32, pix []byte) {
-	const step = 2 * neon.Block
+	const step = 2 * neon.BlockPixels
 	n := len(dst) &^ (step - 1)
 	neon.ComputePlane(dst[:n], pix[:4*n], f.extra, f.mean, f.high, f.low)
 	if n < len(dst) {
@@ -56,17 +56,17 @@ func findFormula(table *[256]int32) (tableFormula, bool) {
 	roughStd := float32(1 / (float64(last) - float64(first)))
 	var computed [256]int32
 	for _, stdSteps := range [...]int32{0, -1, 1, -2, 2} {
-		std := neighbor(roughStd, stdSteps)
+		std := addULPs(roughStd, stdSteps)
 		high := 1 / std
 		low := float32(1/float64(std) - float64(high))
 		for _, meanSteps := range [...]int32{0, -1, 1} {
-			mean := neighbor(-first*std, meanSteps)
+			mean := addULPs(-first*std, meanSteps)
 			if -mean/std != first || (1-mean)/std != last {
 				continue
 			}
-			for _, extra := range extras {
+			for _, extra := range extraCandidates {
 				f := tableFormula{extra, mean, high, low}
-				f.compute(computed[:], everyByte[:])
+				f.compute(computed[:], rampPixels[:])
 				if computed == *table {
 					return f, true
 				}
@@ -78,12 +78,12 @@ func findFormula(table *[256]int32) (tableFormula, bool) {
 
 // addULPs returns the float32 that is the given number of representable values farther from zero than v. Negative
 // steps move toward zero.
-func neighbor(v float32, steps int32) float32 {
+func addULPs(v float32, steps int32) float32 {
 	return math.Float32frombits(math.Float32bits(v) + uint32(steps))
 }
 
 // rampPixels contains 256 pixels whose first channel runs from 0 to 255.
-var everyByte = func() (pix [4 * 256]byte) {
+var rampPixels = func() (pix [4 * 256]byte) {
 	for b := range 256 {
 		pix[4*b] = byte(b)
 	}

@@ -13,11 +13,11 @@ import (
 // lookUpCall returns a call of LookUp for the planes of n random pixels.
 func lookUpCall(m *kerneltest.Memory, r *rand.Rand, n int, table []byte) kerneltest.Call {
 	channels := len(table) / (4 * 256)
-	pix := kerneltest.HarshPixels(r, n+1)[:4*n+channels-1] // with the slack that the last channel needs
+	pix := kerneltest.HighContrastPixels(r, n+1)[:4*n+channels-1] // with the slack that the last channel needs
 	return func() []byte {
 		dst := kerneltest.Place(m, make([]int32, channels*n))
 		image := Image{Pix: kerneltest.Place(m, pix)[:4*n], Width: n, Height: 1}
-		lookUp(dst, &image, valuesOf[int32](table, batch.Int32), channels, true)
+		lookUp(dst, &image, viewAs[int32](table, batch.Int32), channels, true)
 		return unsafe.Slice((*byte)(unsafe.Pointer(unsafe.SliceData(dst))), 4*len(dst))
 	}
 }
@@ -27,10 +27,10 @@ func TestLookUpKernel(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for _, multiply := range []bool{false, true} {
 		for _, table := range [][]byte{floatTable(1, multiply, nil), floatTable(3, multiply, imageNet)} {
-			for n := minComputed - 2; n < minComputed+70; n++ {
+			for n := minFormulaPixels - 2; n < minFormulaPixels+70; n++ {
 				m.Compare(lookUpCall(m, r, n, table), "%d pixels, multiply %v", n, multiply)
 			}
-			m.RequireKernel(lookUpCall(m, r, minComputed, table), "lookUp")
+			m.RequireKernel(lookUpCall(m, r, minFormulaPixels, table), "lookUp")
 		}
 	}
 }
@@ -40,7 +40,7 @@ func TestLookUpKernelFindsNorms(t *testing.T) {
 	for i := range 2000 {
 		norm := Norm{Mean: [3]float32{r.Float32()}, Std: [3]float32{0.01 + r.Float32()}}
 		multiply := i%2 == 0
-		table := valuesOf[int32](floatTable(1, multiply, []Norm{norm}), batch.Int32)
+		table := viewAs[int32](floatTable(1, multiply, []Norm{norm}), batch.Int32)
 		if _, ok := findFormula((*[256]int32)(table)); !ok {
 			t.Fatalf("no formula for %v, multiply %v", norm, multiply)
 		}
@@ -54,7 +54,7 @@ func TestLookUpKernelLeavesOtherTables(t *testing.T) {
 			t.Fatalf("a table with %s has the formula %v", what, f)
 		}
 	}
-	normalized := [256]int32(valuesOf[int32](floatTable(1, false, imageNet), batch.Int32))
+	normalized := [256]int32(viewAs[int32](floatTable(1, false, imageNet), batch.Int32))
 	var integers, infinities [256]int32
 	for b := range 256 {
 		changed := normalized

@@ -38,7 +38,7 @@ func TestSpreadGray(t *testing.T) {
 	for n := range min(len(m.Pix), 40) {
 		got, want := make([]byte, 4*n), make([]byte, 4*n)
 		SpreadGray(got, m.Pix[:n])
-		spreadGraySlowly(want, m.Pix[:n])
+		spreadGrayGeneric(want, m.Pix[:n])
 		if !bytes.Equal(got, want) {
 			t.Fatalf("%v becomes %v", m.Pix[:n], got)
 		}
@@ -50,7 +50,7 @@ var imageNet = []Norm{{Mean: [3]float32{0.485, 0.456, 0.406}, Std: [3]float32{0.
 // floatTable returns the table with which LookUp does the work of ToFloats.
 func floatTable(channels int, multiply bool, norms []Norm) (table []byte) {
 	for i := range 256 * channels {
-		table = binary.NativeEndian.AppendUint32(table, math.Float32bits(floatOf(byte(i), i/256, multiply, norms)))
+		table = binary.NativeEndian.AppendUint32(table, math.Float32bits(normalizeByte(byte(i), i/256, multiply, norms)))
 	}
 	return table
 }

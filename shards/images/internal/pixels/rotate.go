@@ -39,8 +39,8 @@ func sincos(x float64) (sin, cos float64) {
 	var sums [2]doubleDouble // the sums of the even and the odd Taylor series terms
 	term := doubleDouble{1, 0}
 	for n := range 56 {
-		sums[n%2] = sums[n%2].plus(term)
-		term = term.times(x).over(float64((n + 1) * (1 - n%2*2)))
+		sums[n%2] = sums[n%2].add(term)
+		term = term.mul(x).div(float64((n + 1) * (1 - n%2*2)))
 	}
 	return sums[1].high, sums[0].high
 }
@@ -55,17 +55,17 @@ func exactSum(a, b float64) doubleDouble {
 	return doubleDouble{sum, (a - (sum - share)) + (b - share)}
 }
 
-func (a doubleDouble) plus(b doubleDouble) doubleDouble {
+func (a doubleDouble) add(b doubleDouble) doubleDouble {
 	sum := exactSum(a.high, b.high)
 	return exactSum(sum.high, sum.low+a.low+b.low)
 }
 
-func (a doubleDouble) times(b float64) doubleDouble {
+func (a doubleDouble) mul(b float64) doubleDouble {
 	product := float64(a.high * b)
 	return exactSum(product, math.FMA(a.high, b, -product)+float64(a.low*b))
 }
 
-func (a doubleDouble) over(b float64) doubleDouble {
+func (a doubleDouble) div(b float64) doubleDouble {
 	quotient := a.high / b
 	return exactSum(quotient, (math.FMA(-quotient, b, a.high)+a.low)/b)
 }

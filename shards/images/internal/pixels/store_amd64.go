@@ -9,7 +9,7 @@ func PickChannel(dst, line []byte, channel int) {
 		pickChannelAVX2(dst[:n], line[:4*n], 8*channel)
 		dst, line = dst[n:], line[4*n:]
 	}
-	pickChannelSlowly(dst, line, channel)
+	pickChannelGeneric(dst, line, channel)
 }
 
 // DropAlpha converts the RGBA pixels in line to 3-byte RGB pixels in dst.
@@ -19,7 +19,7 @@ func DropAlpha(dst, line []byte) {
 		dropAlphaAVX2(dst[:3*n], line[:4*n])
 		dst, line = dst[3*n:], line[4*n:]
 	}
-	dropAlphaSlowly(dst, line)
+	dropAlphaGeneric(dst, line)
 }
 
 //go:noescape
@@ -32,10 +32,10 @@ func dropAlphaAVX2(dst, line []byte)
 // meaning of multiply and norms.
 func storeFloats(dst, pix []byte, channel int, multiply bool, norms []Norm) {
 	if !cpu.X86.HasAVX2 || len(dst) < 32 || len(norms) > 1 {
-		storeFloatsSlowly(dst, pix, channel, multiply, norms)
+		storeFloatsGeneric(dst, pix, channel, multiply, norms)
 		return
 	}
-	f := formulaFor(channel, multiply, norms)
+	f := newFloatFormula(channel, multiply, norms)
 	n, last := len(dst)&^31, len(dst)-32
 	storeFloatsAVX2(dst[:n], pix[:n], 8*channel, &f)
 	storeFloatsAVX2(dst[last:], pix[last:len(dst)], 8*channel, &f) // the last group may overlap the previous one
@@ -45,21 +45,21 @@ func storeFloats(dst, pix []byte, channel int, multiply bool, norms []Norm) {
 func storeFloatsAVX2(dst, pix []byte, shift int, f *floatFormula)
 
 // StoreOpaque writes m to dst in Pillow's in-memory RGB format, in which the fourth byte of each pixel is 255.
-func Opaque(dst []byte, m *Image) {
-	n := wholeVectors(len(dst))
+func StoreOpaque(dst []byte, m *Image) {
+	n := vectorBytes(len(dst))
 	if n > 0 {
 		opaqueAVX2(dst[:n], m.Pix[:n])
 	}
-	opaqueSlowly(dst[n:], m.Pix[n:])
+	opaqueGeneric(dst[n:], m.Pix[n:])
 }
 
 // SpreadGray expands each byte of gray to a pixel in line with that value in every channel.
 func SpreadGray(line, gray []byte) {
-	n := wholeVectors(4 * len(gray))
+	n := vectorBytes(4 * len(gray))
 	if n > 0 {
 		spreadGrayAVX2(line[:n], gray[:n/4])
 	}
-	spreadGraySlowly(line[n:], gray[n/4:])
+	spreadGrayGeneric(line[n:], gray[n/4:])
 }
 
 //go:noescape

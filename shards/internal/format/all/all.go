@@ -40,8 +40,8 @@ var Formats = func() []*format.Format {
 		json.Lines(),
 		json.Files(),
 		array.Tokens,
-		json.Unnamed(),
-		csv.Unnamed,
+		json.ByContent(),
+		csv.ByContent,
 	}
 }
 
@@ -60,7 +60,7 @@ func Fallbacks() []*format.Format {
 }
 
 // Lookup returns the first format with the given name, or nil if there is none.
-func Named(name string) *format.Format {
+func Lookup(name string) *format.Format {
 	for _, f := range slices.Concat(Formats(), Fallbacks()) {
 		if f.Name == name {
 			return f

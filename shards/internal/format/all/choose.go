@@ -23,11 +23,11 @@ func Choose(ctx context.Context, files []source.File, opts format.Options) (*for
 	if err != nil && !errors.Is(err, ErrUnknown) {
 		return nil, nil, err
 	}
-	npy := format.FilesWith(files, format.ByExt(array.NPY.HasSuffix))
-	if len(npy) == 0 || err == nil && !yieldsToRawNPY(f, read, opts) {
+	npy := format.FilterByName(files, format.MemoizeByExt(array.NPY.HasSuffix))
+	if len(npy) == 0 || err == nil && !prefersRawNPY(f, read, opts) {
 		return f, read, err
 	}
-	if fits, _, sniffErr := new(search).sniff(ctx, array.NPY, npy); fits || sniffErr != nil {
+	if fits, _, sniffErr := new(detector).sniff(ctx, array.NPY, npy); fits || sniffErr != nil {
 		return f, read, err
 	}
 	return array.Tokens, npy, nil
@@ -36,8 +36,8 @@ func Choose(ctx context.Context, files []source.File, opts format.Options) (*for
 // prefersRawNPY reports whether headerless .npy files should be read instead of matched, the files that were detected
 // as format f. That is the case if matched are the .npy files themselves, and only happen to look like text or IDX.
 // It is also the case if opts asks for tokens, because Dolma stores a CSV list of documents next to each token file.
-func yieldsToRawNPY(f *format.Format, read []source.File, opts format.Options) bool {
-	if array.NPY.HasSuffix(read[0].Name) {
+func prefersRawNPY(f *format.Format, matched []source.File, opts format.Options) bool {
+	if array.NPY.HasSuffix(matched[0].Name) {
 		return f.Uncounted || f.ShortMagic
 	}
 	return opts.TokenOptions() != "" && f.Takes&format.TakesTokens == 0
@@ -46,7 +46,7 @@ func yieldsToRawNPY(f *format.Format, read []source.File, opts format.Options) b
 // choose implements Choose, except for the special handling of headerless .npy files.
 func choose(ctx context.Context, files []source.File, opts format.Options) (*format.Format, []source.File, error) {
 	find := func(files []source.File) (*format.Format, []source.File, error) { return Find(ctx, files, false) }
-	if f, read := folder.Described(files, find); f != nil {
+	if f, read := folder.DetectWithMetadata(files, find); f != nil {
 		return f, read, nil
 	}
 	named := len(files) == 1
@@ -54,7 +54,7 @@ func choose(ctx context.Context, files []source.File, opts format.Options) (*for
 	if err != nil && !errors.Is(err, ErrUnknown) {
 		return nil, nil, err
 	}
-	if err == nil && !namedOtherwise(f, read[0].Name) {
+	if err == nil && !hasFallbackExtension(f, read[0].Name) {
 		if f.Select != nil {
 			read = f.Select(ctx, files, read)
 		}
@@ -62,12 +62,12 @@ func choose(ctx context.Context, files []source.File, opts format.Options) (*for
 			return f, read, nil
 		}
 	}
-	return fallBack(format.FilesWith(files, func(name string) bool { return named || !format.IsNote(name) }), opts)
+	return chooseFallback(format.FilterByName(files, func(name string) bool { return named || !format.IsAuxiliary(name) }), opts)
 }
 
 // hasFallbackExtension reports whether the named file, which was detected as format f, has the extension of a
 // fallback format and not of f. In that case the extension takes precedence over the content.
-func namedOtherwise(f *format.Format, name string) bool {
+func hasFallbackExtension(f *format.Format, name string) bool {
 	if f.HasSuffix(name) || f.Folder && f.HasRows(name) {
 		return false
 	}
@@ -76,15 +76,15 @@ func namedOtherwise(f *format.Format, name string) bool {
 
 // chooseFallback returns the fallback format that matches files, and the files to read. It returns ErrUnknown if none
 // matches.
-func fallBack(files []source.File, opts format.Options) (*format.Format, []source.File, error) {
-	if opts.TokenType != 0 && len(files) > 0 && len(format.FilesWith(files, array.RawTokens.HasSuffix)) == 0 {
+func chooseFallback(files []source.File, opts format.Options) (*format.Format, []source.File, error) {
+	if opts.TokenType != 0 && len(files) > 0 && len(format.FilterByName(files, array.RawTokens.HasSuffix)) == 0 {
 		largest := slices.MaxFunc(files, func(a, b source.File) int { return cmp.Compare(a.Size, b.Size) })
-		if !format.IsSample(largest.Name) && !text.Format.HasSuffix(largest.Name) && !folder.Zips.HasSuffix(largest.Name) {
-			return array.Tokens, withExtOf(largest, files), nil
+		if !format.IsMediaFile(largest.Name) && !text.Format.HasSuffix(largest.Name) && !folder.Zips.HasSuffix(largest.Name) {
+			return array.Tokens, filterBySameExt(largest, files), nil
 		}
 	}
-	if f, read := folder.Samples(files); f != nil {
-		texts := format.FilesWith(files, format.ByExt(text.Format.HasSuffix))
+	if f, read := folder.DetectMedia(files); f != nil {
+		texts := format.FilterByName(files, format.MemoizeByExt(text.Format.HasSuffix))
 		if 2*len(read) > len(texts) { // otherwise the media files merely illustrate a text corpus
 			return f, read, nil
 		}
@@ -93,7 +93,7 @@ func fallBack(files []source.File, opts format.Options) (*format.Format, []sourc
 		if f.Folder {
 			continue
 		}
-		if read := format.FilesWith(files, f.HasSuffix); len(read) > 0 {
+		if read := format.FilterByName(files, f.HasSuffix); len(read) > 0 {
 			return f, read, nil
 		}
 	}

@@ -130,7 +130,7 @@ var nameLike = regexp.MustCompile(`(?i)(\.name|format|kind)$`)
 func identityTests(f *ast.File, formats []variable) (found []string) {
 	isName := func(e ast.Expr) bool {
 		name, err := strconv.Unquote(types.ExprString(e))
-		return err == nil && Named(name) != nil
+		return err == nil && Lookup(name) != nil
 	}
 	isFormat := func(e ast.Expr) bool {
 		v := variableOf(f, e)

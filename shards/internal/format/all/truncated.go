@@ -20,12 +20,12 @@ const (
 func FindTruncated(ctx context.Context, files []source.File) error {
 	formats := slices.DeleteFunc(Formats(), func(f *format.Format) bool { return f.Folder || f.LastResort })
 	for _, f := range formats {
-		own := source.Filter(format.FilesWith(files, f.HasSuffix), func(file *source.File) bool { return file.Size != 0 })
-		if len(own) == 0 {
+		candidates := source.Filter(format.FilterByName(files, f.HasSuffix), func(file *source.File) bool { return file.Size != 0 })
+		if len(candidates) == 0 {
 			continue
 		}
-		file := &format.File{File: own[0]}
-		if file.EndsWithinCompression(ctx) {
+		file := &format.File{File: candidates[0]}
+		if file.HasTruncatedCompression(ctx) {
 			return fmt.Errorf("%s: the file is truncated: unexpected end of compressed data; copy it again", file.Name)
 		}
 		header := shortestHeader

@@ -37,20 +37,20 @@ const Version = 0
 // array describes an array stored in a file. Its first dimension indexes the rows.
 type array struct {
 	batch.Field
-	kind    ipcfile.Kind // the column kind; "" means numeric
-	file    string
-	rows    int
-	swapped bool          // whether the byte order differs from the host's
-	begin   int           // the file offset of the first value
-	fortran bool          // whether the values are in column-major order
-	plain   *format.File  // the file, if it allows reading arbitrary row ranges; otherwise nil
-	first   int           // the first row to read, if the array is restricted to a row range
-	unit    time.Duration // the unit of datetime and timedelta values
+	kind           ipcfile.Kind // the column kind; "" means numeric
+	file           string
+	rows           int
+	needsByteSwap  bool          // whether the byte order differs from the host's
+	dataOffset     int           // the file offset of the first value
+	isFortranOrder bool          // whether the values are in column-major order
+	seekableFile   *format.File  // the file, if it allows reading arbitrary row ranges; otherwise nil
+	firstRow       int           // the first row to read, if the array is restricted to a row range
+	unit           time.Duration // the unit of datetime and timedelta values
 	// fields lists the dtype's fields, one per column, if the items are not plain numbers. The embedded Field then
 	// describes raw bytes, and its last dimension is the item size.
-	fields  []npyField
-	unread  string // why the array cannot be read as a column, or ""
-	skipped bool   // whether reading is skipped because no column was requested
+	fields            []npyField
+	unsupportedReason string // why the array cannot be read as a column, or ""
+	isSkipped         bool   // whether reading is skipped because no column was requested
 	// open returns a reader of the values in row-major order. The reader must end after the last value.
 	open func(ctx context.Context) (io.ReadCloser, error)
 }
@@ -61,14 +61,14 @@ func (a array) columns() (all []format.Column) {
 		return []format.Column{{Column: batch.Column{Field: a.Field}, Kind: cmp.Or(a.kind, ipcfile.Number), Unit: a.unit}}
 	}
 	for _, f := range a.fields {
-		all = append(all, f.column(dotted(a.Name, f.name), a.Shape[:len(a.Shape)-1]))
+		all = append(all, f.column(joinWithDot(a.Name, f.name), a.Shape[:len(a.Shape)-1]))
 	}
 	return all
 }
 
 // bytesToReadPerRow returns the size of a row in bytes, or 0 if the array is skipped.
-func (a array) readBytes() int {
-	if a.skipped {
+func (a array) bytesToReadPerRow() int {
+	if a.isSkipped {
 		return 0
 	}
 	return a.RowBytes()
@@ -76,9 +76,9 @@ func (a array) readBytes() int {
 
 // fillColumns decodes data, which contains the given number of rows, into the leading elements of columns. It returns
 // the remaining columns, for the next array to fill.
-func (a array) fill(columns []format.Column, data []byte, rows int) []format.Column {
-	if a.skipped {
-		n, skip := max(1, len(a.fields)), format.Skipped(rows)
+func (a array) fillColumns(columns []format.Column, data []byte, rows int) []format.Column {
+	if a.isSkipped {
+		n, skip := max(1, len(a.fields)), format.NullColumnFactory(rows)
 		for i := range n {
 			columns[i] = skip(columns[i].Name)
 		}
@@ -86,7 +86,7 @@ func (a array) fill(columns []format.Column, data []byte, rows int) []format.Col
 	}
 	if a.fields == nil {
 		columns[0].Rows, columns[0].Data = rows, data
-		if a.swapped {
+		if a.needsByteSwap {
 			format.SwapBytes(data, a.Type.Size())
 		}
 		return columns[1:]
@@ -94,14 +94,14 @@ func (a array) fill(columns []format.Column, data []byte, rows int) []format.Col
 	last := len(a.Shape) - 1
 	for i, f := range a.fields {
 		columns[i].Rows = rows
-		f.fill(&columns[i], data, a.Shape[last], a.Shape[:last])
+		f.fillColumn(&columns[i], data, a.Shape[last], a.Shape[:last])
 	}
 	return columns[len(a.fields):]
 }
 
 // newPart returns a format.Part that reads the arrays as columns of one table. All arrays must have the same number
 // of rows.
-func sideBySide(arrays []array) (format.Part, error) {
+func newPart(arrays []array) (format.Part, error) {
 	first := arrays[0]
 	p := format.Part{Name: first.file, Rows: first.rows}
 	for _, a := range arrays {
@@ -113,7 +113,7 @@ func sideBySide(arrays []array) (format.Part, error) {
 			return p, fmt.Errorf("%s: invalid row shape %v: the size of a row must be between 1 byte and 1 GiB", a.file, a.Shape)
 		}
 		p.Bytes += int64(a.rows) * int64(a.RowBytes())
-		p.Skipped += int64(a.rows) * int64(a.RowBytes()-a.readBytes())
+		p.Skipped += int64(a.rows) * int64(a.RowBytes()-a.bytesToReadPerRow())
 		p.Columns = append(p.Columns, a.columns()...)
 	}
 	p.Read = func(ctx context.Context, write func([]format.Column) error) (err error) {
@@ -121,7 +121,7 @@ func sideBySide(arrays []array) (format.Part, error) {
 		bytes := 0
 		for i, a := range arrays {
 			readers[i] = io.MultiReader()
-			if a.skipped {
+			if a.isSkipped {
 				continue
 			}
 			r, err := a.open(ctx)
@@ -135,7 +135,7 @@ func sideBySide(arrays []array) (format.Part, error) {
 		step := min(max(1, format.BlockBytes/max(1, bytes)), max(p.Rows, 1))
 		memory := make([][]byte, len(arrays))
 		for i, a := range arrays {
-			memory[i] = make([]byte, step*a.readBytes())
+			memory[i] = make([]byte, step*a.bytesToReadPerRow())
 		}
 		for done := 0; done < p.Rows; done += step {
 			if ctx.Err() != nil {
@@ -143,11 +143,11 @@ func sideBySide(arrays []array) (format.Part, error) {
 			}
 			n, rest := min(step, p.Rows-done), columns
 			for i, a := range arrays {
-				data := memory[i][:n*a.readBytes()]
+				data := memory[i][:n*a.bytesToReadPerRow()]
 				if read, err := io.ReadFull(readers[i], data); err != nil {
-					return &format.RowError{File: a.file, Row: a.first + done + read/a.RowBytes(), Err: format.Truncated(err)}
+					return &format.RowError{File: a.file, Row: a.firstRow + done + read/a.RowBytes(), Err: format.ExplainEOF(err)}
 				}
-				rest = a.fill(rest, data, n)
+				rest = a.fillColumns(rest, data, n)
 			}
 			if err := write(columns); err != nil {
 				return err
@@ -157,7 +157,7 @@ func sideBySide(arrays []array) (format.Part, error) {
 			if n, err := io.ReadFull(readers[i], make([]byte, 1)); n > 0 {
 				return fmt.Errorf("%s: unexpected data after the end of the array (%d rows)", a.file, a.rows)
 			} else if err != io.EOF { // gzip returns io.EOF only if the checksum is right
-				return fmt.Errorf("%s: %w", a.file, format.Truncated(err))
+				return fmt.Errorf("%s: %w", a.file, format.ExplainEOF(err))
 			}
 		}
 		return nil

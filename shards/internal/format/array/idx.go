@@ -20,15 +20,15 @@ import (
 // A file starts with two zero bytes, one byte for the value type, and one byte for the number of dimensions. The
 // dimensions follow as big-endian uint32, and then the values, which are also big-endian.
 var IDX = &format.Format{
-	Name:       "idx",
-	Version:    Version,
-	Suffixes:   []string{"-ubyte", ".idx"},
-	Sniff:      isIDX,
-	ShortMagic: true,
-	Open:       openIDX,
-	Divide:     withLabels,
-	Beside:     true,
-	Flat:       format.Always,
+	Name:          "idx",
+	Version:       Version,
+	Suffixes:      []string{"-ubyte", ".idx"},
+	Sniff:         isIDX,
+	ShortMagic:    true,
+	Open:          openIDX,
+	Divide:        groupImagesWithLabels,
+	ReadsSiblings: true,
+	Flat:          format.Always,
 }
 
 var idxTypes = map[byte]batch.Type{8: batch.Uint8, 9: batch.Int8, 11: batch.Int16, 12: batch.Int32, 13: batch.Float32, 14: batch.Float64}
@@ -38,36 +38,36 @@ func isIDX(head []byte) bool {
 }
 
 // isTruncatedIDXHeader reports whether content, the entire contents of a file, could be an incomplete IDX header.
-func endsWithinIDXHeader(file []byte) bool {
+func isTruncatedIDXHeader(content []byte) bool {
 	const longestHeader = 4 + 4*255
-	if len(file) < 4 {
+	if len(content) < 4 {
 		return true
 	}
-	return !isIDX(file) && isIDX(slices.Concat(file, make([]byte, longestHeader)))
+	return !isIDX(content) && isIDX(slices.Concat(content, make([]byte, longestHeader)))
 }
 
 // imageToLabelName converts the name of an IDX image file to the name of its label file.
-var labelsOf = strings.NewReplacer("images", "labels", "idx3", "idx1")
+var imageToLabelName = strings.NewReplacer("images", "labels", "idx3", "idx1")
 
 func openIDX(ctx context.Context, set *format.Set) (parts []format.Part, err error) {
-	beside := labelFiles(set.Files)
+	isLabelFile := labelFileNames(set.Files)
 	for _, file := range set.Files {
-		if beside[format.Uncompressed(file.Name)] {
+		if isLabelFile[format.TrimCompression(file.Name)] {
 			continue
 		}
 		f := &format.File{File: file}
-		values, err := idxArray(ctx, f, "value")
+		values, err := readIDXHeader(ctx, f, "value")
 		if err != nil {
 			return nil, err
 		}
 		columns := []array{values}
-		name := path.Base(format.Uncompressed(file.Name))
-		if labels := labelsOf.Replace(name); labels != name {
+		name := path.Base(format.TrimCompression(file.Name))
+		if labels := imageToLabelName.Replace(name); labels != name {
 			columns[0].Name = "image"
-			if f, err = f.Beside(ctx, labels); err != nil {
+			if f, err = f.Sibling(ctx, labels); err != nil {
 				return nil, err
 			}
-			label, err := idxArray(ctx, f, "label")
+			label, err := readIDXHeader(ctx, f, "label")
 			if err != nil {
 				return nil, err
 			}
@@ -77,7 +77,7 @@ func openIDX(ctx context.Context, set *format.Set) (parts []format.Part, err err
 			}
 			columns = append(columns, label)
 		}
-		part, err := sideBySide(columns)
+		part, err := newPart(columns)
 		if err != nil {
 			return nil, err
 		}
@@ -87,12 +87,12 @@ func openIDX(ctx context.Context, set *format.Set) (parts []format.Part, err err
 }
 
 // readIDXHeader parses the header of an IDX file, and describes its array as a column with the given name.
-func idxArray(ctx context.Context, f *format.File, column string) (a array, err error) {
+func readIDXHeader(ctx context.Context, f *format.File, column string) (a array, err error) {
 	head, err := format.Head(ctx, f.File)
 	if err != nil {
 		return a, err
 	}
-	if endsWithinIDXHeader(head) {
+	if isTruncatedIDXHeader(head) {
 		return a, fmt.Errorf("%s is truncated or is not an IDX file: the header is incomplete (%d bytes); copy the file again",
 			f.Name, len(head))
 	}
@@ -100,7 +100,7 @@ func idxArray(ctx context.Context, f *format.File, column string) (a array, err 
 		return a, fmt.Errorf("%s is not an IDX file: it starts with the bytes %x", f.Name, head[:min(len(head), 8)])
 	}
 	begin := 4 + 4*int(head[3])
-	a = array{file: f.Name, rows: int(binary.BigEndian.Uint32(head[4:])), swapped: binary.NativeEndian.Uint16([]byte{0, 1}) != 1}
+	a = array{file: f.Name, rows: int(binary.BigEndian.Uint32(head[4:])), needsByteSwap: binary.NativeEndian.Uint16([]byte{0, 1}) != 1}
 	a.Field = batch.Field{Name: column, Type: idxTypes[head[2]]}
 	for at := 8; at < begin; at += 4 {
 		a.Shape = append(a.Shape, int(binary.BigEndian.Uint32(head[at:])))
@@ -119,34 +119,34 @@ func idxArray(ctx context.Context, f *format.File, column string) (a array, err 
 }
 
 // labelFileNames returns the expected label file name for each image file in files, without any compression suffix.
-func labelFiles(files []source.File) map[string]bool {
-	beside := map[string]bool{}
+func labelFileNames(files []source.File) map[string]bool {
+	names := map[string]bool{}
 	for _, f := range files {
-		dir, name := path.Split(format.Uncompressed(f.Name))
-		if labels := labelsOf.Replace(name); labels != name {
-			beside[dir+labels] = true
+		dir, name := path.Split(format.TrimCompression(f.Name))
+		if labels := imageToLabelName.Replace(name); labels != name {
+			names[dir+labels] = true
 		}
 	}
-	return beside
+	return names
 }
 
 // groupImagesWithLabels implements Format.Divide. It groups each image file with its label file, and returns each
 // group as a list of indices into files.
-func withLabels(files []source.File) (lists [][]int) {
-	numbers := map[string][]int{}
+func groupImagesWithLabels(files []source.File) (groups [][]int) {
+	indicesByName := map[string][]int{}
 	for i, f := range files {
-		numbers[format.Uncompressed(f.Name)] = append(numbers[format.Uncompressed(f.Name)], i)
+		indicesByName[format.TrimCompression(f.Name)] = append(indicesByName[format.TrimCompression(f.Name)], i)
 	}
-	beside := labelFiles(files)
+	isLabelFile := labelFileNames(files)
 	for i, f := range files {
-		if beside[format.Uncompressed(f.Name)] {
+		if isLabelFile[format.TrimCompression(f.Name)] {
 			continue
 		}
 		list := []int{i}
-		if dir, name := path.Split(format.Uncompressed(f.Name)); labelsOf.Replace(name) != name {
-			list = append(list, numbers[dir+labelsOf.Replace(name)]...)
+		if dir, name := path.Split(format.TrimCompression(f.Name)); imageToLabelName.Replace(name) != name {
+			list = append(list, indicesByName[dir+imageToLabelName.Replace(name)]...)
 		}
-		lists = append(lists, list)
+		groups = append(groups, list)
 	}
-	return lists
+	return groups
 }

@@ -24,26 +24,26 @@ import (
 // A file starts with a magic string, a 2-byte version, the header length, and the header, which is a Python dict
 // literal.
 var NPY = &format.Format{
-	Name:     "npy",
-	Version:  Version,
-	Suffixes: []string{".npy"},
-	Sniff:    func(head []byte) bool { return bytes.HasPrefix(head, []byte(npyMagic)) },
-	Open:     openNPY,
-	Divide:   byKey,
-	Takes:    format.TakesTokens,
-	Flat:     format.Always,
-	OldRows:  oldNPYRows,
+	Name:           "npy",
+	Version:        Version,
+	Suffixes:       []string{".npy"},
+	Sniff:          func(head []byte) bool { return bytes.HasPrefix(head, []byte(npyMagic)) },
+	Open:           openNPY,
+	Divide:         groupNPYFiles,
+	Takes:          format.TakesTokens,
+	Flat:           format.Always,
+	LegacyRowsHint: legacyNPYRowsHint,
 }
 
 const npyMagic = "\x93NUMPY"
 
-var numbered = lazy.Regexp(`^(?:(.*)[-_.])?([0-9]+)$`)
+var numberedName = lazy.Regexp(`^(?:(.*)[-_.])?([0-9]+)$`)
 
 // parseNPYName splits the path of a .npy file into a group key and a column name. For example, "dir/images_0.npy" has
 // the key "dir/0" and the column "images". Files with the same key are columns of one table.
-func npyKey(file string) (key, column string) {
-	dir, name := path.Split(strings.TrimSuffix(format.Uncompressed(file), ".npy"))
-	if m := numbered().FindStringSubmatch(name); m != nil {
+func parseNPYName(file string) (key, column string) {
+	dir, name := path.Split(strings.TrimSuffix(format.TrimCompression(file), ".npy"))
+	if m := numberedName().FindStringSubmatch(name); m != nil {
 		return dir + m[2], cmp.Or(m[1], "value")
 	}
 	return dir, name
@@ -51,15 +51,15 @@ func npyKey(file string) (key, column string) {
 
 func openNPY(ctx context.Context, set *format.Set) (parts []format.Part, err error) {
 	arrays, keys := make([]array, len(set.Files)), make([]string, len(set.Files))
-	err = inflight.Of(ctx).For(ctx, len(set.Files), parallel.Requests, func(ctx context.Context, i int) (err error) {
+	err = inflight.FromContext(ctx).For(ctx, len(set.Files), parallel.Requests, func(ctx context.Context, i int) (err error) {
 		f := &format.File{File: set.Files[i]}
 		var name string
-		keys[i], name = npyKey(f.Name)
+		keys[i], name = parseNPYName(f.Name)
 		a := &arrays[i]
-		if *a, err = npyArray(ctx, f.Name, name, f.OpenSequential); err == nil {
-			a.storedIn(f, a.begin+a.rows*a.RowBytes())
+		if *a, err = readNPYHeader(ctx, f.Name, name, f.OpenSequential); err == nil {
+			a.enableRangeReads(f, a.dataOffset+a.rows*a.RowBytes())
 		}
-		return adviseOnHeadless(err)
+		return addMissingHeaderHint(err)
 	})
 	if err != nil {
 		return nil, err
@@ -67,9 +67,9 @@ func openNPY(ctx context.Context, set *format.Set) (parts []format.Part, err err
 	wantsTokens := set.Tokens != 0 || set.Documents
 	mayBeTokens := set.Shared == nil || set.Shared.Tokens
 	if wantsTokens && mayBeTokens {
-		if files := flatTokens(ctx, set, arrays, keys); files != nil {
+		if files := asTokenFiles(ctx, set, arrays, keys); files != nil {
 			for _, f := range files {
-				if err := f.compareWithHeader(ctx); err != nil {
+				if err := f.checkSizeAgainstHeader(ctx); err != nil {
 					return nil, err
 				}
 			}
@@ -89,27 +89,27 @@ func openNPY(ctx context.Context, set *format.Set) (parts []format.Part, err err
 		if columns[key] == nil { // this group was already handled
 			continue
 		}
-		some, err := npyParts(ctx, set, columns[key])
+		groupParts, err := npyParts(ctx, set, columns[key])
 		if err != nil {
 			return nil, err
 		}
 		dir := path.Dir(set.Files[i].Name)
 		first, ok := firstIn[dir]
 		if !ok {
-			firstIn[dir] = some[0]
-		} else if !shareColumn(first, some[0]) {
+			firstIn[dir] = groupParts[0]
+		} else if !haveCommonColumn(first, groupParts[0]) {
 			return nil, fmt.Errorf("cannot combine %s and %s: the files are numbered differently and share no columns; "+
 				"to read them as columns of the same rows, give them the same number (image_0.npy, label_0.npy), "+
-				"or use a pattern such as image_*.npy to read only one set", first.Name, some[0].Name)
+				"or use a pattern such as image_*.npy to read only one set", first.Name, groupParts[0].Name)
 		}
-		parts = append(parts, some...)
+		parts = append(parts, groupParts...)
 		columns[key] = nil
 	}
 	return parts, nil
 }
 
-// shareColumn reports whether two parts have a column with the same name.
-func shareColumn(a, b format.Part) bool {
+// haveCommonColumn reports whether two parts have a column with the same name.
+func haveCommonColumn(a, b format.Part) bool {
 	names := map[string]bool{}
 	for _, c := range a.Columns {
 		names[c.Name] = true
@@ -120,34 +120,34 @@ func shareColumn(a, b format.Part) bool {
 // npyParts returns the parts that read the given arrays as columns of one table. An array that is unsupported, or
 // whose row count differs from the largest array's, becomes a column that fails only when it is used, so that the
 // other arrays stay readable.
-func npyParts(ctx context.Context, set *format.Set, all []array) ([]format.Part, error) {
+func npyParts(ctx context.Context, set *format.Set, arrays []array) ([]format.Part, error) {
 	var read []array
 	var faulty []format.Column
-	refuse := func(a array, column, why string) {
-		faulty = append(faulty, format.Faulty(column, 0, fault.Optionf("%s: cannot read a NumPy array as a dataset column: "+
+	addFaulty := func(a array, column, why string) {
+		faulty = append(faulty, format.UnreadableColumn(column, 0, fault.Optionf("%s: cannot read a NumPy array as a dataset column: "+
 			"%s, or select other columns with Options.Columns",
 			a.file, why)))
 	}
-	largest := slices.MaxFunc(all, func(a, b array) int { return cmp.Compare(a.rows*a.RowBytes(), b.rows*b.RowBytes()) })
-	for _, a := range all {
+	largest := slices.MaxFunc(arrays, func(a, b array) int { return cmp.Compare(a.rows*a.RowBytes(), b.rows*b.RowBytes()) })
+	for _, a := range arrays {
 		switch {
-		case a.unread == singleValue && largest.unread == "":
-			format.Warn(ctx, fmt.Sprintf("skipping %s: %s", a.file, a.unread))
-		case a.unread != "":
-			refuse(a, a.Name, a.unread)
+		case a.unsupportedReason == scalarReason && largest.unsupportedReason == "":
+			format.Warn(ctx, fmt.Sprintf("skipping %s: %s", a.file, a.unsupportedReason))
+		case a.unsupportedReason != "":
+			addFaulty(a, a.Name, a.unsupportedReason)
 		case a.rows != largest.rows:
-			refuse(a, a.Name, fmt.Sprintf("the array has %d rows, but %s has %d; "+
+			addFaulty(a, a.Name, fmt.Sprintf("the array has %d rows, but %s has %d; "+
 				"store arrays of a different length (such as a test split) in separate files", a.rows, largest.file, largest.rows))
 		case a.fields == nil:
 			read = append(read, a)
 		default:
-			if len(all) == 1 && a.fields[0].name != "" { // a single structured array needs no prefix for its columns
+			if len(arrays) == 1 && a.fields[0].name != "" { // a single structured array needs no prefix for its columns
 				a.Name = ""
 			}
 			a.fields = slices.DeleteFunc(a.fields, func(f npyField) bool {
-				c := f.column(dotted(a.Name, f.name), nil)
+				c := f.column(joinWithDot(a.Name, f.name), nil)
 				if c.Kind == "" {
-					refuse(a, c.Name, fmt.Sprintf("unsupported dtype %c%d in column %q; convert the column",
+					addFaulty(a, c.Name, fmt.Sprintf("unsupported dtype %c%d in column %q; convert the column",
 						f.code, f.size, c.Name))
 				}
 				return c.Kind == ""
@@ -161,9 +161,9 @@ func npyParts(ctx context.Context, set *format.Set, all []array) ([]format.Part,
 		return nil, errors.New(faulty[0].Fault)
 	}
 	for i, a := range read {
-		read[i].skipped = !slices.ContainsFunc(a.columns(), func(c format.Column) bool { return set.Wanted.Has(c.Name) })
+		read[i].isSkipped = !slices.ContainsFunc(a.columns(), func(c format.Column) bool { return set.Wanted.Has(c.Name) })
 	}
-	parts, err := sliced(set, read)
+	parts, err := splitIntoParts(set, read)
 	if err != nil {
 		return nil, err
 	}
@@ -182,19 +182,19 @@ func npyParts(ctx context.Context, set *format.Set, all []array) ([]format.Part,
 
 // groupNPYFiles implements Format.Divide. It groups the files that are columns of one table (see parseNPYName), and
 // returns each group as a list of indices into files.
-func byKey(files []source.File) (lists [][]int) {
-	numbers := map[string]int{}
+func groupNPYFiles(files []source.File) (groups [][]int) {
+	groupByKey := map[string]int{}
 	for i, f := range files {
-		key, _ := npyKey(f.Name)
-		if _, ok := numbers[key]; !ok {
-			numbers[key], lists = len(lists), append(lists, nil)
+		key, _ := parseNPYName(f.Name)
+		if _, ok := groupByKey[key]; !ok {
+			groupByKey[key], groups = len(groups), append(groups, nil)
 		}
-		lists[numbers[key]] = append(lists[numbers[key]], i)
+		groups[groupByKey[key]] = append(groups[groupByKey[key]], i)
 	}
-	return lists
+	return groups
 }
 
-func oldNPYRows(opts format.Options, _ []source.File) string {
+func legacyNPYRowsHint(opts format.Options, _ []source.File) string {
 	if opts.Tokens != 0 || opts.Documents {
 		return "omit Options.Tokens and Options.Documents"
 	}

@@ -13,10 +13,10 @@ import (
 
 // column returns an empty column with the field's type. rowShape is the array's shape without its first dimension.
 // The column's Kind is empty if the field is not supported.
-func (f npyField) column(name string, outer []int) format.Column {
-	c := format.Column{Column: batch.Column{Field: batch.Field{Name: name, Type: f.typ, Shape: slices.Concat(outer, f.shape)}}, Unit: f.unit}
+func (f npyField) column(name string, rowShape []int) format.Column {
+	c := format.Column{Column: batch.Column{Field: batch.Field{Name: name, Type: f.typ, Shape: slices.Concat(rowShape, f.shape)}}, Unit: f.unit}
 	switch {
-	case product(f.size, c.Shape) == 0:
+	case cappedByteSize(f.size, c.Shape) == 0:
 	case f.typ != 0 && f.code == 'b':
 		c.Kind = ipcfile.Bool
 	case f.typ != 0:
@@ -34,15 +34,15 @@ func (f npyField) column(name string, outer []int) format.Column {
 
 // fillColumn extracts this field from each array element in items, and stores the values in c. c.Rows must already be
 // set. rowShape is the array's shape without its first dimension.
-func (f npyField) fill(c *format.Column, items []byte, size int, outer []int) {
-	n := product(f.size, f.shape)
-	values := make([]byte, 0, len(items)/size*n)
-	for item := range slices.Chunk(items, size) {
+func (f npyField) fillColumn(c *format.Column, items []byte, itemSize int, rowShape []int) {
+	n := cappedByteSize(f.size, f.shape)
+	values := make([]byte, 0, len(items)/itemSize*n)
+	for item := range slices.Chunk(items, itemSize) {
 		values = append(values, item[f.offset:][:n]...)
 	}
 	if f.typ != 0 {
 		c.Data = values
-		if f.swapped {
+		if f.needsByteSwap {
 			format.SwapBytes(values, f.size)
 		}
 		return
@@ -50,7 +50,7 @@ func (f npyField) fill(c *format.Column, items []byte, size int, outer []int) {
 	c.Data, c.Offsets = c.Data[:0], append(c.Offsets[:0], 0)
 	for row := range slices.Chunk(values, len(values)/c.Rows) {
 		if c.Kind == ipcfile.JSON {
-			c.Data, _ = format.AppendJSON(c.Data, f.lists(row, slices.Concat(outer, f.shape))) // encoding strings cannot fail
+			c.Data, _ = format.AppendJSON(c.Data, f.toNestedLists(row, slices.Concat(rowShape, f.shape))) // encoding strings cannot fail
 		} else {
 			c.Data = f.appendString(c.Data, row)
 		}
@@ -60,22 +60,22 @@ func (f npyField) fill(c *format.Column, items []byte, size int, outer []int) {
 
 // appendString appends a fixed-width NumPy string to dst, without its zero padding. It converts Unicode strings from
 // UTF-32 to UTF-8.
-func (f npyField) appendString(to, value []byte) []byte {
+func (f npyField) appendString(dst, value []byte) []byte {
 	if f.code == 'S' {
-		return append(to, bytes.TrimRight(value, "\x00")...)
+		return append(dst, bytes.TrimRight(value, "\x00")...)
 	}
-	if f.swapped {
+	if f.needsByteSwap {
 		format.SwapBytes(value, 4)
 	}
 	for char := range slices.Chunk(value[:(len(bytes.TrimRight(value, "\x00"))+3)&^3], 4) {
-		to = utf8.AppendRune(to, rune(binary.LittleEndian.Uint32(char)))
+		dst = utf8.AppendRune(dst, rune(binary.LittleEndian.Uint32(char)))
 	}
-	return to
+	return dst
 }
 
 // toNestedLists converts an array of fixed-width strings with the given shape to nested slices, for encoding as JSON.
 // A string that is not valid UTF-8 stays a []byte, which JSON encodes as base64.
-func (f npyField) lists(values []byte, shape []int) any {
+func (f npyField) toNestedLists(values []byte, shape []int) any {
 	if len(shape) == 0 {
 		text := f.appendString(nil, values)
 		if utf8.Valid(text) {
@@ -85,7 +85,7 @@ func (f npyField) lists(values []byte, shape []int) any {
 	}
 	var list []any
 	for inner := range slices.Chunk(values, len(values)/shape[0]) {
-		list = append(list, f.lists(inner, shape[1:]))
+		list = append(list, f.toNestedLists(inner, shape[1:]))
 	}
 	return list
 }

@@ -15,33 +15,33 @@ import (
 var errNPYHeader = errors.New("the .npy header is malformed; save the array again")
 
 // literalParser parses a Python literal. Its value is the text that has not been consumed yet.
-type literal string
+type literalParser string
 
-var literalWord = lazy.Regexp(`^(?:'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"|\w+)`)
+var literalToken = lazy.Regexp(`^(?:'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"|\w+)`)
 
 // parseValue consumes and returns the next Python value. Tuples and lists become []any, and so do dicts, with
 // alternating keys and values. Integers become int, and everything else becomes string. depth is the current nesting
 // depth.
-func (l *literal) next(depth int) (any, error) {
+func (l *literalParser) parseValue(depth int) (any, error) {
 	if *l == "" || depth > 64 {
 		return nil, errNPYHeader
 	}
 	if i := strings.IndexByte("([{", (*l)[0]); i >= 0 {
 		items := []any{}
 		for *l = (*l)[1:]; ; {
-			*l = literal(strings.TrimLeft(string(*l), " ,:"))
+			*l = literalParser(strings.TrimLeft(string(*l), " ,:"))
 			if *l != "" && (*l)[0] == ")]}"[i] {
 				*l = (*l)[1:]
 				return items, nil
 			}
-			item, err := l.next(depth + 1)
+			item, err := l.parseValue(depth + 1)
 			if err != nil {
 				return nil, err
 			}
 			items = append(items, item)
 		}
 	}
-	word := literalWord().FindString(string(*l))
+	word := literalToken().FindString(string(*l))
 	*l = (*l)[len(word):]
 	if word == "" {
 		return nil, errNPYHeader
@@ -56,7 +56,7 @@ func (l *literal) next(depth int) (any, error) {
 }
 
 // parseShape converts a parsed Python tuple of integers to an array shape.
-func dimensions(tuple any) (shape []int, err error) {
+func parseShape(tuple any) (shape []int, err error) {
 	items, ok := tuple.([]any)
 	for _, item := range items {
 		n, is := item.(int)
@@ -70,7 +70,7 @@ func dimensions(tuple any) (shape []int, err error) {
 
 // cappedByteSize returns size multiplied by all dimensions of shape. The result is capped at format.MaxBlockBytes+1,
 // so it cannot overflow.
-func product(size int, shape []int) int {
+func cappedByteSize(size int, shape []int) int {
 	for _, n := range shape {
 		size = min(size*min(n, format.MaxBlockBytes+1), format.MaxBlockBytes+1)
 	}
@@ -85,14 +85,14 @@ type dtype struct {
 
 // npyField is one field of a NumPy dtype. Nested fields have dotted names, such as "a.b".
 type npyField struct {
-	name    string
-	code    byte       // NumPy's dtype.kind, such as 'f'
-	typ     batch.Type // the numeric type, or 0 if the field is not numeric
-	unit    time.Duration
-	swapped bool
-	size    int   // the size of one value in bytes
-	shape   []int // the field's subarray shape; empty for a scalar
-	offset  int   // the byte offset within an array element
+	name          string
+	code          byte       // NumPy's dtype.kind, such as 'f'
+	typ           batch.Type // the numeric type, or 0 if the field is not numeric
+	unit          time.Duration
+	needsByteSwap bool
+	size          int   // the size of one value in bytes
+	shape         []int // the field's subarray shape; empty for a scalar
+	offset        int   // the byte offset within an array element
 }
 
 var (
@@ -110,9 +110,9 @@ var (
 
 // addField appends the fields that a NumPy type descriptor defines. descr is either a type string such as "<f4", or a
 // list of (name, descr) or (name, descr, shape) tuples.
-func (d *dtype) add(name string, descr any, shape []int) error {
+func (d *dtype) addField(name string, descr any, shape []int) error {
 	if code, ok := descr.(string); ok {
-		return d.addCode(name, code, shape)
+		return d.addSimpleField(name, code, shape)
 	}
 	list, _ := descr.([]any)
 	begin, first := d.size, len(d.fields)
@@ -124,33 +124,33 @@ func (d *dtype) add(name string, descr any, shape []int) error {
 		if titled, _ := parts[0].([]any); len(titled) == 2 {
 			parts[0] = titled[1]
 		}
-		own, _ := parts[0].(string)
-		inner, err := dimensions(append(parts, []any{})[2])
+		fieldName, _ := parts[0].(string)
+		inner, err := parseShape(append(parts, []any{})[2])
 		if err != nil {
 			return err
 		}
 		before := len(d.fields)
-		if err := d.add(dotted(name, own), parts[1], inner); err != nil {
+		if err := d.addField(joinWithDot(name, fieldName), parts[1], inner); err != nil {
 			return err
 		}
-		if own == "" { // padding
+		if fieldName == "" { // padding
 			d.fields = d.fields[:before]
 		}
 	}
 	if len(shape) > 0 { // a nested array of records is kept as raw bytes
 		size := d.size - begin
 		d.size, d.fields = begin, d.fields[:first]
-		return d.addCode(name, "|V"+strconv.Itoa(size), shape)
+		return d.addSimpleField(name, "|V"+strconv.Itoa(size), shape)
 	}
 	return nil
 }
 
-func (d *dtype) addCode(name, code string, shape []int) error {
+func (d *dtype) addSimpleField(name, code string, shape []int) error {
 	m := npyCode().FindStringSubmatch(code)
 	if m == nil {
 		return errNPYHeader
 	}
-	f := npyField{name: name, code: m[2][0], typ: npyTypes[m[2]+m[3]], swapped: m[1] == ">", shape: shape, offset: d.size}
+	f := npyField{name: name, code: m[2][0], typ: npyTypes[m[2]+m[3]], needsByteSwap: m[1] == ">", shape: shape, offset: d.size}
 	f.size, _ = strconv.Atoi(m[3])
 	if f.code == 'U' {
 		f.size *= 4
@@ -165,22 +165,22 @@ func (d *dtype) addCode(name, code string, shape []int) error {
 		f.shape = append(shape, f.size)
 		f.typ, f.size = batch.Uint8, 1
 	}
-	d.fields, d.size = append(d.fields, f), min(d.size+product(f.size, f.shape), format.MaxBlockBytes+1)
+	d.fields, d.size = append(d.fields, f), min(d.size+cappedByteSize(f.size, f.shape), format.MaxBlockBytes+1)
 	return nil
 }
 
 // isPickled reports whether the dtype contains Python objects, in which case NumPy stores the array as a pickle.
-func (d dtype) pickled() bool {
+func (d dtype) isPickled() bool {
 	return slices.ContainsFunc(d.fields, func(f npyField) bool { return f.code == 'O' })
 }
 
 // isPlainNumber reports whether each array element is a single number.
-func (d dtype) plain() bool {
+func (d dtype) isPlainNumber() bool {
 	return len(d.fields) == 1 && d.fields[0].name == "" && d.fields[0].typ != 0 && len(d.fields[0].shape) == 0
 }
 
 // joinWithDot returns "a.b". It omits the dot if either name is empty.
-func dotted(a, b string) string {
+func joinWithDot(a, b string) string {
 	if a == "" || b == "" {
 		return a + b
 	}

@@ -18,16 +18,16 @@ import (
 // npyHeader is the parsed header of a .npy file.
 type npyHeader struct {
 	dtype
-	shape   []int
-	fortran bool // whether the values are in column-major order
+	shape          []int
+	isFortranOrder bool // whether the values are in column-major order
 }
 
-func parseNPY(text []byte) (h npyHeader, err error) {
+func parseNPYHeader(text []byte) (h npyHeader, err error) {
 	if !utf8.Valid(text) { // headers are Latin-1 before format version 3
 		text, _ = charmap.ISO8859_1.NewDecoder().Bytes(text) // decoding Latin-1 cannot fail
 	}
-	rest := literal(text)
-	parsed, err := rest.next(0)
+	rest := literalParser(text)
+	parsed, err := rest.parseValue(0)
 	if err != nil {
 		return h, err
 	}
@@ -36,19 +36,19 @@ func parseNPY(text []byte) (h npyHeader, err error) {
 		key, _ := items[0].(string)
 		values[key] = items[1]
 	}
-	if h.shape, err = dimensions(values["shape"]); err != nil {
+	if h.shape, err = parseShape(values["shape"]); err != nil {
 		return h, err
 	}
-	h.fortran = values["fortran_order"] == "True"
-	err = h.add("", values["descr"], nil)
-	if len(h.fields) == 0 || !h.fortran && values["fortran_order"] != "False" {
+	h.isFortranOrder = values["fortran_order"] == "True"
+	err = h.addField("", values["descr"], nil)
+	if len(h.fields) == 0 || !h.isFortranOrder && values["fortran_order"] != "False" {
 		err = errNPYHeader
 	}
 	return h, err
 }
 
 // locateNPYHeader returns the offset and length of the header dict, given the first 12 bytes of a .npy file.
-func headerOfNPY(head []byte) (begin, size int, err error) {
+func locateNPYHeader(head []byte) (begin, size int, err error) {
 	begin, size = 12, int(binary.LittleEndian.Uint32(head[8:]))
 	if head[6] == 1 { // the major format version
 		begin, size = 10, int(binary.LittleEndian.Uint16(head[8:]))
@@ -61,8 +61,8 @@ func headerOfNPY(head []byte) (begin, size int, err error) {
 
 // readNPYHeader calls open, parses the .npy header, and returns a description of the array. name becomes the column
 // name, and file is used in error messages.
-func npyArray(ctx context.Context, file, name string, open func(context.Context) (io.ReadCloser, error)) (a array, err error) {
-	wrong := func(err error) (array, error) { return a, fmt.Errorf("%s: %w", file, err) }
+func readNPYHeader(ctx context.Context, file, name string, open func(context.Context) (io.ReadCloser, error)) (a array, err error) {
+	fail := func(err error) (array, error) { return a, fmt.Errorf("%s: %w", file, err) }
 	in, err := open(ctx)
 	if err != nil {
 		return a, err
@@ -70,37 +70,37 @@ func npyArray(ctx context.Context, file, name string, open func(context.Context)
 	defer in.Close()
 	head, err := format.ReadMost(in, nil, 12)
 	if err != nil {
-		return wrong(format.Truncated(err))
+		return fail(format.ExplainEOF(err))
 	}
-	begin, size, err := headerOfNPY(head)
+	begin, size, err := locateNPYHeader(head)
 	if err != nil {
-		return wrong(err)
+		return fail(err)
 	}
 	text, err := format.ReadMost(in, head, begin+size-12)
 	if err != nil {
-		return wrong(format.Truncated(err))
+		return fail(format.ExplainEOF(err))
 	}
-	h, err := parseNPY(text[begin:])
+	h, err := parseNPYHeader(text[begin:])
 	if err != nil {
-		return wrong(err)
+		return fail(err)
 	}
-	a = h.array(file, name)
-	if a.unread != "" {
+	a = h.toArray(file, name)
+	if a.unsupportedReason != "" {
 		return a, nil
 	}
 	if _, err := batch.NewLayout([]batch.Field{a.Field}, a.rows); err != nil {
-		return wrong(err)
+		return fail(err)
 	}
-	a.begin, a.fortran = begin+size, h.fortran
+	a.dataOffset, a.isFortranOrder = begin+size, h.isFortranOrder
 	a.open = func(ctx context.Context) (io.ReadCloser, error) {
 		in, err := open(ctx)
 		if err != nil {
 			return nil, err
 		}
 		if _, err := io.CopyN(io.Discard, in, int64(begin+size)); err != nil {
-			return nil, errors.Join(format.Truncated(err), in.Close())
+			return nil, errors.Join(format.ExplainEOF(err), in.Close())
 		}
-		if h.fortran {
+		if h.isFortranOrder {
 			if in, err = transpose(in, h.size, h.shape); err != nil {
 				return nil, fmt.Errorf("%s: %w", file, err)
 			}
@@ -110,26 +110,26 @@ func npyArray(ctx context.Context, file, name string, open func(context.Context)
 	return a, nil
 }
 
-const singleValue = "the array is a scalar; save an array with one row per sample"
+const scalarReason = "the array is a scalar; save an array with one row per sample"
 
 // toArray builds the array description for this header, with the given file and column name. If the array cannot be
 // read, the result's unsupportedReason says why.
-func (h npyHeader) array(file, name string) array {
+func (h npyHeader) toArray(file, name string) array {
 	a := array{file: file, Field: batch.Field{Name: name, Type: batch.Uint8}}
 	switch {
-	case h.pickled():
-		a.unread = "arrays of pickled Python objects are not supported; save numbers, or save text with x.astype(str)"
+	case h.isPickled():
+		a.unsupportedReason = "arrays of pickled Python objects are not supported; save numbers, or save text with x.astype(str)"
 	case len(h.shape) == 0:
-		a.unread = singleValue
-	case product(h.size, h.shape[1:]) == 0:
-		a.unread = "the rows of the array are empty; remove the array"
-	case h.plain():
+		a.unsupportedReason = scalarReason
+	case cappedByteSize(h.size, h.shape[1:]) == 0:
+		a.unsupportedReason = "the rows of the array are empty; remove the array"
+	case h.isPlainNumber():
 		c := h.fields[0].column(name, h.shape[1:])
 		a.rows = h.shape[0]
 		a.Field = c.Field
 		a.kind = c.Kind
 		a.unit = c.Unit
-		a.swapped = h.fields[0].swapped
+		a.needsByteSwap = h.fields[0].needsByteSwap
 	default:
 		a.rows = h.shape[0]
 		a.Type = batch.Uint8

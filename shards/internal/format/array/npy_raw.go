@@ -19,22 +19,22 @@ var errNotNPY = errors.New("not a valid .npy file")
 // checkNoHeader checks head, the first bytes of a file that is about to be read as raw tokens. A file named *.npy is
 // rejected if it has an intact or corrupt .npy header, or if the user has not set Options.TokenType. Any other
 // recognized header only causes a warning.
-func (f *tokenFile) checkHeadless(ctx context.Context, head []byte, typed bool) error {
-	named := NPY.HasSuffix(f.Name)
+func (f *tokenFile) checkNoHeader(ctx context.Context, head []byte, hasTokenType bool) error {
+	hasNPYSuffix := NPY.HasSuffix(f.Name)
 	switch {
-	case NPY.Sniff(head) && named:
+	case NPY.Sniff(head) && hasNPYSuffix:
 		return errors.New("the file has a .npy header, but other files in the dataset do not; open them separately")
 	case NPY.Sniff(head):
 		format.Warn(ctx, f.Name+" has a .npy header, which will be misread as tokens; change the file extension to .npy")
 	case bytes.HasPrefix(head, []byte("LITPKDS")):
 		format.Warn(ctx, f.Name+": the file starts with a 24-byte LitGPT header, which will be misread as tokens; "+
 			"remove the header with tail -c +25")
-	case !named:
-	case !typed && len(head) > 0 && bytes.HasPrefix([]byte("\x93NUMPY"), head):
-		return format.Truncated(io.EOF)
-	case hasRemainsOfHeader(head):
+	case !hasNPYSuffix:
+	case !hasTokenType && len(head) > 0 && bytes.HasPrefix([]byte("\x93NUMPY"), head):
+		return format.ExplainEOF(io.EOF)
+	case hasNPYHeaderFragment(head):
 		return errors.New("the .npy header is corrupt; copy the file again")
-	case !typed:
+	case !hasTokenType:
 		return fault.Optionf("the file has no .npy header, so it is either corrupt or a raw token file; " +
 			"to read it as raw tokens, set Options.TokenType")
 	}
@@ -43,7 +43,7 @@ func (f *tokenFile) checkHeadless(ctx context.Context, head []byte, typed bool) 
 
 // hasNPYHeaderFragment reports whether the first 128 bytes of a file contain any recognizable piece of a .npy header:
 // the magic string, a dict key, or the trailing space padding.
-func hasRemainsOfHeader(head []byte) bool {
+func hasNPYHeaderFragment(head []byte) bool {
 	head = head[:min(len(head), 128)]
 	for _, part := range []string{"NUMPY", "{'descr':", "'fortran_order':", "'shape': ("} {
 		if bytes.Contains(head, []byte(part)) {
@@ -55,7 +55,7 @@ func hasRemainsOfHeader(head []byte) bool {
 
 // addMissingHeaderHint adds the likely causes to errNotNPY, which occurs when one file lacks the .npy header that the
 // rest of the dataset has. It returns other errors unchanged.
-func adviseOnHeadless(err error) error {
+func addMissingHeaderHint(err error) error {
 	if !errors.Is(err, errNotNPY) {
 		return err
 	}

@@ -17,7 +17,7 @@ import (
 
 // openZipEntry returns a reader for a zip entry whose data starts at offset begin in r. Unlike zip.File.Open, it
 // works after the archive was closed, so the zip directory needs to be parsed only once.
-func openEntry(r io.ReaderAt, entry *zip.File, begin int64) (io.ReadCloser, error) {
+func openZipEntry(r io.ReaderAt, entry *zip.File, begin int64) (io.ReadCloser, error) {
 	if entry.Method != zip.Store && entry.Method != zip.Deflate {
 		return nil, zip.ErrAlgorithm
 	}
@@ -77,12 +77,12 @@ func openNPZ(ctx context.Context, in *format.File, set *format.Set) ([]format.Pa
 		if err != nil {
 			return nil, in.Err(err)
 		}
-		a, err := npyArray(ctx, in.Name+", "+entry.Name, name, func(ctx context.Context) (io.ReadCloser, error) {
+		a, err := readNPYHeader(ctx, in.Name+", "+entry.Name, name, func(ctx context.Context) (io.ReadCloser, error) {
 			r, _, err := in.Open(ctx)
 			if err != nil {
 				return nil, err
 			}
-			data, err := openEntry(r, entry, begin)
+			data, err := openZipEntry(r, entry, begin)
 			if err != nil {
 				return nil, errors.Join(in.Err(err), r.Close())
 			}

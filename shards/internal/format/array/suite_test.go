@@ -15,10 +15,10 @@ import (
 )
 
 func TestConformance(t *testing.T) {
-	formattest.Run(t, array.NPY, formattest.Recorded(t, "*npy")...)
-	formattest.Run(t, array.NPZ, formattest.Recorded(t, "*.npz")...)
-	formattest.Run(t, array.IDX, formattest.Recorded(t, "*idx")...)
-	formattest.Run(t, array.Tokens, formattest.Recorded(t, "tokens/*")...)
+	formattest.Run(t, array.NPY, formattest.RecordedCases(t, "*npy")...)
+	formattest.Run(t, array.NPZ, formattest.RecordedCases(t, "*.npz")...)
+	formattest.Run(t, array.IDX, formattest.RecordedCases(t, "*idx")...)
+	formattest.Run(t, array.Tokens, formattest.RecordedCases(t, "tokens/*")...)
 	formattest.Run(t, array.RawTokens, formattest.Case{
 		Files:   []string{"0.ds", parttest.LittleEndian[uint16](1, 2, 3, 4), "1.ds", parttest.LittleEndian[uint16](5, 6)},
 		Options: format.Options{Tokens: 2, TokenType: batch.Uint16},
@@ -40,18 +40,18 @@ func TestNumberedFiles(t *testing.T) {
 	one, two := parttest.NPY("'|u1'", "(1,)", "\x01"), parttest.NPY("'|u1'", "(2,)", "\x02\x03")
 	formattest.Check(t, map[string]formattest.Case{
 		"alike":          {Files: []string{"x_0.npy", one, "x_1.npy", two, "y_0.npy", one, "y_1.npy", two}, Want: "x=1|2|3 y=1|2|3"},
-		"one is plain":   {Files: []string{"x_0.npy", one, "x_1.npy", one, "y.npy", two}, Said: "numbered differently and share no columns"},
-		"unlike numbers": {Files: []string{"x_0.npy", one, "y_00.npy", one}, Said: "numbered differently and share no columns"},
+		"one is plain":   {Files: []string{"x_0.npy", one, "x_1.npy", one, "y.npy", two}, WantMessage: "numbered differently and share no columns"},
+		"unlike numbers": {Files: []string{"x_0.npy", one, "y_00.npy", one}, WantMessage: "numbered differently and share no columns"},
 	})
 }
 
 func FuzzNPY(f *testing.F) {
-	formattest.Fuzz(f, array.NPY, append(formattest.Recorded(f, "x.npy"), structured)...)
+	formattest.Fuzz(f, array.NPY, append(formattest.RecordedCases(f, "x.npy"), structured)...)
 }
-func FuzzNPZ(f *testing.F) { formattest.Fuzz(f, array.NPZ, formattest.Recorded(f, "*.npz")...) }
-func FuzzIDX(f *testing.F) { formattest.Fuzz(f, array.IDX, formattest.Recorded(f, "*idx")...) }
+func FuzzNPZ(f *testing.F) { formattest.Fuzz(f, array.NPZ, formattest.RecordedCases(f, "*.npz")...) }
+func FuzzIDX(f *testing.F) { formattest.Fuzz(f, array.IDX, formattest.RecordedCases(f, "*idx")...) }
 func FuzzTokens(f *testing.F) {
-	formattest.Fuzz(f, array.Tokens, formattest.Recorded(f, "tokens/*")...)
+	formattest.Fuzz(f, array.Tokens, formattest.RecordedCases(f, "tokens/*")...)
 }
 
 func TestTokenFiles(t *testing.T) {
@@ -64,18 +64,18 @@ func TestTokenFiles(t *testing.T) {
 		"like zstd":               {Files: train(46376, 64815), Options: pairs, Want: "tokens=46376 64815"},
 		"like zlib":               {Files: train(40056, 3), Options: pairs, Want: "tokens=40056 3"},
 		"gzip without its ending": {Files: []string{"a.bin", parttest.Compress(gzip.NewWriter, parttest.LittleEndian[uint16](1, 2))}, Options: pairs, Want: "tokens=1 2"},
-		"a rest":                  {Files: train(1, 2, 3), Options: pairs, Want: "tokens=1 2", Said: "dropping 1 of 3 tokens"},
-		"half a token":            {Files: []string{"a.bin", "\x01\x00\x02\x00\x03"}, Options: pairs, Want: "tokens=1 2", Said: "middle of a token"},
+		"a rest":                  {Files: train(1, 2, 3), Options: pairs, Want: "tokens=1 2", WantMessage: "dropping 1 of 3 tokens"},
+		"half a token":            {Files: []string{"a.bin", "\x01\x00\x02\x00\x03"}, Options: pairs, Want: "tokens=1 2", WantMessage: "middle of a token"},
 		"datatrove":               {Files: []string{"0.ds", parttest.LittleEndian[uint16](1, 2), "0.ds.index", parttest.LittleEndian[uint64](2)}, Options: pairs, Want: "tokens=1 2"},
 		"npy without a header":    {Files: []string{"0.npy", parttest.LittleEndian[uint16](1, 2)}, Options: pairs, Want: "tokens=1 2"},
 		"flat npy":                {Files: []string{"a.npy", parttest.NPY("'>u2'", "(3,)", "\x00\x01\x00\x09\xff\xff")}, Options: documents, Want: "tokens=1 9|65535"},
-		"npy with rows":           {Files: []string{"a.npy", parttest.NPY("'|u1'", "(1, 1)", "\x01")}, Options: pairs, Want: "a=1", Said: "ignoring Options."},
-		"a table":                 {Files: []string{"a.csv", "n\n1\n"}, Options: pairs, Want: "n=1", Said: "ignoring Options.TokenType, Options.Tokens:"},
-		"another type":            {Files: llmc, Options: format.Options{Tokens: 5, TokenType: batch.Uint32}, Want: "tokens=1 9 2 9 3", Said: "Options.TokenType has no effect"},
-		"llm.c":                   {Files: llmc, Options: documents, Want: "tokens=1|9 2|9 3", Said: "Options.Marker"},
-		"marker first":            {Files: train(9, 7, 9, 8), Options: documents, Want: "tokens=9 7|9 8", Said: "Options.Marker"},
+		"npy with rows":           {Files: []string{"a.npy", parttest.NPY("'|u1'", "(1, 1)", "\x01")}, Options: pairs, Want: "a=1", WantMessage: "ignoring Options."},
+		"a table":                 {Files: []string{"a.csv", "n\n1\n"}, Options: pairs, Want: "n=1", WantMessage: "ignoring Options.TokenType, Options.Tokens:"},
+		"another type":            {Files: llmc, Options: format.Options{Tokens: 5, TokenType: batch.Uint32}, Want: "tokens=1 9 2 9 3", WantMessage: "Options.TokenType has no effect"},
+		"llm.c":                   {Files: llmc, Options: documents, Want: "tokens=1|9 2|9 3", WantMessage: "Options.Marker"},
+		"marker first":            {Files: train(9, 7, 9, 8), Options: documents, Want: "tokens=9 7|9 8", WantMessage: "Options.Marker"},
 		"marker last":             {Files: llmc, Options: format.Options{Documents: true, EndOfText: 9, Marker: "last"}, Want: "tokens=1 9|2 9|3"},
-		"a marker too large":      {Files: llmc, Options: format.Options{Documents: true, EndOfText: 1<<16 + 9}, Said: "cannot represent end-of-text token 65545"},
+		"a marker too large":      {Files: llmc, Options: format.Options{Documents: true, EndOfText: 1<<16 + 9}, WantMessage: "cannot represent end-of-text token 65545"},
 	})
 }
 

@@ -16,24 +16,24 @@ import (
 // documentParts returns a single part with one row per document. A document longer than f.tokensPerRow is split into
 // several rows. The document boundaries come from the Megatron index if there is one, and otherwise from the
 // separator token mark.
-func (f *tokenFile) documents(ctx context.Context, mark marker) ([]format.Part, error) {
-	p := format.Part{Name: f.Name, Rows: -1, Bytes: int64(f.count * f.typ.Size()), Columns: []format.Column{format.NumberColumn(format.TokenColumn, f.typ, -1)}}
+func (f *tokenFile) documentParts(ctx context.Context, mark marker) ([]format.Part, error) {
+	p := format.Part{Name: f.Name, Rows: -1, Bytes: int64(f.numTokens * f.typ.Size()), Columns: []format.Column{format.NumberColumn(format.TokenColumn, f.typ, -1)}}
 	each := func(ctx context.Context, in *bufio.Reader, use func(row []byte) error) error {
-		return f.untilToken(in, mark, use)
+		return f.splitAtMarker(in, mark, use)
 	}
 	if f.index != nil {
 		p.Rows = 0
-		err := f.lengths(ctx, func(tokens int) error {
-			p.Rows += (tokens + f.row - 1) / f.row
+		err := f.forEachDocumentLength(ctx, func(tokens int) error {
+			p.Rows += (tokens + f.tokensPerRow - 1) / f.tokensPerRow
 			return nil
 		})
 		if err != nil {
 			return nil, err
 		}
-		each = f.byLength
+		each = f.splitByIndex
 	}
 	p.Read = func(ctx context.Context, write func([]format.Column) error) error {
-		in, err := f.stream(ctx)
+		in, err := f.openTokenData(ctx)
 		if err != nil {
 			return err
 		}
@@ -43,7 +43,7 @@ func (f *tokenFile) documents(ctx context.Context, mark marker) ([]format.Part, 
 			if rows.Len() == 0 && ctx.Err() != nil {
 				return context.Cause(ctx)
 			}
-			if f.swapped {
+			if f.needsByteSwap {
 				format.SwapBytes(row, f.typ.Size())
 			}
 			if err := rows.Set(format.TokenColumn, batch.Column{Field: batch.Field{Type: f.typ, Shape: format.Ragged}, Rows: 1, Data: row}); err != nil {
@@ -61,19 +61,19 @@ func (f *tokenFile) documents(ctx context.Context, mark marker) ([]format.Part, 
 
 // splitAtMarker splits the token stream into documents at the separator token mark, and calls emit with each row. A
 // document longer than f.tokensPerRow yields several rows.
-func (f *tokenFile) untilToken(in *bufio.Reader, mark marker, use func(row []byte) error) error {
+func (f *tokenFile) splitAtMarker(in *bufio.Reader, mark marker, emit func(row []byte) error) error {
 	size := f.typ.Size()
-	row, end := make([]byte, 0, f.row*size), mark.in(f)
+	row, end := make([]byte, 0, f.tokensPerRow*size), mark.encodeFor(f)
 	found := false
-	for range f.count {
+	for range f.numTokens {
 		token, err := in.Peek(size)
 		if err != nil {
-			return f.Err(format.Truncated(err))
+			return f.Err(format.ExplainEOF(err))
 		}
-		is := string(token) == string(end)
-		found = found || is
-		if is && mark.first && len(row) > 0 {
-			if err := use(row); err != nil {
+		isMarker := string(token) == string(end)
+		found = found || isMarker
+		if isMarker && mark.startsDocument && len(row) > 0 {
+			if err := emit(row); err != nil {
 				return err
 			}
 			row = row[:0]
@@ -82,8 +82,8 @@ func (f *tokenFile) untilToken(in *bufio.Reader, mark marker, use func(row []byt
 		if _, err := in.Discard(size); err != nil {
 			return f.Err(err)
 		}
-		if is && !mark.first || len(row) == cap(row) {
-			if err := use(row); err != nil {
+		if isMarker && !mark.startsDocument || len(row) == cap(row) {
+			if err := emit(row); err != nil {
 				return err
 			}
 			row = row[:0]
@@ -94,22 +94,22 @@ func (f *tokenFile) untilToken(in *bufio.Reader, mark marker, use func(row []byt
 			"set Options.EndOfText to the token that separates documents", mark.token))
 	}
 	if len(row) > 0 {
-		return use(row)
+		return emit(row)
 	}
 	return nil
 }
 
 // splitByIndex splits the token stream into documents, using the lengths in the Megatron index, and calls emit with
 // each row. A document longer than f.tokensPerRow yields several rows.
-func (f *tokenFile) byLength(ctx context.Context, in *bufio.Reader, use func(row []byte) error) error {
-	row := make([]byte, f.row*f.typ.Size())
-	return f.lengths(ctx, func(tokens int) error {
-		for ; tokens > 0; tokens -= f.row {
-			part := row[:min(tokens, f.row)*f.typ.Size()]
+func (f *tokenFile) splitByIndex(ctx context.Context, in *bufio.Reader, emit func(row []byte) error) error {
+	row := make([]byte, f.tokensPerRow*f.typ.Size())
+	return f.forEachDocumentLength(ctx, func(tokens int) error {
+		for ; tokens > 0; tokens -= f.tokensPerRow {
+			part := row[:min(tokens, f.tokensPerRow)*f.typ.Size()]
 			if _, err := io.ReadFull(in, part); err != nil {
-				return f.Err(format.Truncated(err))
+				return f.Err(format.ExplainEOF(err))
 			}
-			if err := use(part); err != nil {
+			if err := emit(part); err != nil {
 				return err
 			}
 		}
@@ -119,21 +119,21 @@ func (f *tokenFile) byLength(ctx context.Context, in *bufio.Reader, use func(row
 
 // megatronHeaderSize is the size of a Megatron index's header in bytes. The header ends with the sequence count and
 // the document count, both uint64.
-const megatronHeader = 34
+const megatronHeaderSize = 34
 
 // forEachDocumentLength calls visit with the token count of each document in the Megatron index.
 //
 // A document consists of consecutive sequences. After its header, the index contains three arrays: the token count of
 // each sequence (int32), the byte offset of each sequence (int64), and the document boundaries as sequence numbers
 // (int64), starting with 0.
-func (f *tokenFile) lengths(ctx context.Context, use func(tokens int) error) error {
+func (f *tokenFile) forEachDocumentLength(ctx context.Context, visit func(tokens int) error) error {
 	open := func(at int64) (*bufio.Reader, io.Closer, error) {
 		in, err := f.index.OpenSequential(ctx)
 		if err != nil {
 			return nil, nil, err
 		}
 		if _, err := io.CopyN(io.Discard, in, at); err != nil {
-			return nil, nil, errors.Join(f.index.Err(format.Truncated(err)), in.Close())
+			return nil, nil, errors.Join(f.index.Err(format.ExplainEOF(err)), in.Close())
 		}
 		return bufio.NewReaderSize(in, 1<<16), in, nil
 	}
@@ -145,12 +145,12 @@ func (f *tokenFile) lengths(ctx context.Context, use func(tokens int) error) err
 	if sequences < 0 || sequences > 1<<40 {
 		return f.index.Err(fmt.Errorf("invalid sequence count %d in the Megatron index", sequences))
 	}
-	sizes, first, err := open(megatronHeader)
+	sizes, first, err := open(megatronHeaderSize)
 	if err != nil {
 		return err
 	}
 	defer first.Close()
-	ends, second, err := open(megatronHeader + 12*sequences)
+	ends, second, err := open(megatronHeaderSize + 12*sequences)
 	if err != nil {
 		return err
 	}
@@ -159,7 +159,7 @@ func (f *tokenFile) lengths(ctx context.Context, use func(tokens int) error) err
 	for document, at := int64(0), int64(0); document < documents; document++ {
 		var end, tokens [8]byte
 		if _, err := io.ReadFull(ends, end[:]); err != nil {
-			return f.index.Err(format.Truncated(err))
+			return f.index.Err(format.ExplainEOF(err))
 		}
 		length := 0
 		for ; at < int64(binary.LittleEndian.Uint64(end[:])); at++ {
@@ -170,19 +170,19 @@ func (f *tokenFile) lengths(ctx context.Context, use func(tokens int) error) err
 			length += int(binary.LittleEndian.Uint32(tokens[:4]))
 		}
 		total += length
-		if total > f.count {
+		if total > f.numTokens {
 			break
 		}
-		if err := use(length); err != nil {
+		if err := visit(length); err != nil {
 			return err
 		}
 	}
-	if total > f.count {
+	if total > f.numTokens {
 		return f.Err(fmt.Errorf("the file may be truncated: it has %d tokens, but index %s lists more; copy both files again",
-			f.count, f.index.Name))
+			f.numTokens, f.index.Name))
 	}
-	if total != f.count {
-		return f.Err(fmt.Errorf("the file has %d tokens, but index %s lists fewer; copy both files again", f.count, f.index.Name))
+	if total != f.numTokens {
+		return f.Err(fmt.Errorf("the file has %d tokens, but index %s lists fewer; copy both files again", f.numTokens, f.index.Name))
 	}
 	return nil
 }

@@ -14,7 +14,7 @@ import (
 
 // checkTokenOptions returns an error for invalid token options. It warns about options that have no effect because a
 // file's header or index overrides them.
-func checkTokens(ctx context.Context, o format.Options, files []*tokenFile) error {
+func checkTokenOptions(ctx context.Context, o format.Options, files []*tokenFile) error {
 	switch {
 	case (o.EndOfText != 0 || o.Marker != "") && !o.Documents:
 		return fault.Optionf("setting Options.EndOfText or Options.Marker requires Options.Documents")
@@ -48,14 +48,14 @@ func checkTokens(ctx context.Context, o format.Options, files []*tokenFile) erro
 
 // marker is the token that separates documents.
 type marker struct {
-	token int
-	first bool // whether the token starts a document instead of ending one
+	token          int
+	startsDocument bool // whether the token starts a document instead of ending one
 }
 
 // encodeFor returns the marker token as bytes, in the integer type and byte order of f.
-func (m marker) in(f *tokenFile) []byte {
+func (m marker) encodeFor(f *tokenFile) []byte {
 	token := binary.LittleEndian.AppendUint64(nil, uint64(m.token))[:f.typ.Size()]
-	if f.swapped != format.BigEndian {
+	if f.needsByteSwap != format.BigEndian {
 		slices.Reverse(token)
 	}
 	return token
@@ -64,7 +64,7 @@ func (m marker) in(f *tokenFile) []byte {
 // detectMarker returns the document separator token, and decides whether it starts or ends a document. Options.Marker
 // takes precedence. Otherwise the token starts documents if the data begins with it but does not end with it. For
 // llm.c files, which may begin in the middle of a document, only the end is checked.
-func findMarker(ctx context.Context, o format.Options, files []*tokenFile) (marker, error) {
+func detectMarker(ctx context.Context, o format.Options, files []*tokenFile) (marker, error) {
 	m := marker{o.EndOfText, o.Marker == "first"}
 	if len(files) == 0 {
 		return m, nil
@@ -72,15 +72,15 @@ func findMarker(ctx context.Context, o format.Options, files []*tokenFile) (mark
 	first := files[0]
 	last := files[len(files)-1]
 	needsDetection := o.Documents && o.Marker == "" && first.index == nil
-	if !needsDetection || first.count == 0 || last.count == 0 {
+	if !needsDetection || first.numTokens == 0 || last.numTokens == 0 {
 		return m, nil
 	}
-	if begins, err := m.isAt(ctx, first, 0); err != nil || !begins && !first.llmc {
+	if begins, err := m.occursAt(ctx, first, 0); err != nil || !begins && !first.hasLLMCHeader {
 		return m, err
 	}
-	ends, err := m.isAt(ctx, last, last.count-1)
-	m.first = !ends
-	if m.first && err == nil {
+	ends, err := m.occursAt(ctx, last, last.numTokens-1)
+	m.startsDocument = !ends
+	if m.startsDocument && err == nil {
 		format.Warn(ctx, fmt.Sprintf(`%s: token %d seems to begin each document, so it is placed at the start of rows; `+
 			`set Options.Marker to "first" to confirm, or to "last" to place it at the end`, first.Name, m.token))
 	}
@@ -88,28 +88,28 @@ func findMarker(ctx context.Context, o format.Options, files []*tokenFile) (mark
 }
 
 // occursAt reports whether the i-th token of f is the marker token.
-func (m marker) isAt(ctx context.Context, f *tokenFile, i int) (bool, error) {
+func (m marker) occursAt(ctx context.Context, f *tokenFile, i int) (bool, error) {
 	r, _, err := f.Open(ctx)
 	if err != nil {
 		return false, err
 	}
 	defer r.Close()
 	token := make([]byte, f.typ.Size())
-	if n, err := r.ReadAt(token, int64(f.begin+i*len(token))); n < len(token) {
-		return false, f.Err(format.Truncated(err))
+	if n, err := r.ReadAt(token, int64(f.dataOffset+i*len(token))); n < len(token) {
+		return false, f.Err(format.ExplainEOF(err))
 	}
-	return bytes.Equal(token, m.in(f)), nil
+	return bytes.Equal(token, m.encodeFor(f)), nil
 }
 
 // datasetMarker returns the document separator for the whole dataset. If s covers only a subset of the files, it uses
 // the earlier result in s.Shared. Otherwise it calls detectMarker, and saves the result in s.Learned if that is set.
-func sharedMarker(ctx context.Context, s *format.Set, files []*tokenFile) (marker, error) {
+func datasetMarker(ctx context.Context, s *format.Set, files []*tokenFile) (marker, error) {
 	if s.Shared != nil {
 		return marker{s.EndOfText, s.Shared.MarkerFirst}, nil
 	}
-	m, err := findMarker(ctx, s.Options, files)
+	m, err := detectMarker(ctx, s.Options, files)
 	if s.Learned != nil {
-		s.Learned.Tokens, s.Learned.MarkerFirst = true, m.first
+		s.Learned.Tokens, s.Learned.MarkerFirst = true, m.startsDocument
 	}
 	return m, err
 }

@@ -15,14 +15,14 @@ import (
 
 // datatroveIndexName returns the name of the datatrove index for the named token file. The index stores the end
 // position of each document, in tokens, as uint64.
-func endsName(name string) string { return format.Uncompressed(name) + ".index" }
+func datatroveIndexName(name string) string { return format.TrimCompression(name) + ".index" }
 
 // checkSizeAgainstIndex warns if size, the file's actual size, differs from the size that its Megatron or datatrove
 // index implies.
-func (f *tokenFile) compareWithIndex(ctx context.Context, size int64) error {
-	index, measure := f.index, f.sizeByMegatron
+func (f *tokenFile) checkSizeAgainstIndex(ctx context.Context, size int64) error {
+	index, measure := f.index, f.sizeFromMegatronIndex
 	if index == nil {
-		if path.Ext(format.Uncompressed(f.Name)) != ".ds" {
+		if path.Ext(format.TrimCompression(f.Name)) != ".ds" {
 			return nil
 		}
 		file := f.File.File
@@ -30,85 +30,85 @@ func (f *tokenFile) compareWithIndex(ctx context.Context, size int64) error {
 			// Force a lookup on disk, because dataset indexes from earlier releases do not list the .index file.
 			file = source.File{Name: f.Name}
 		}
-		ends, err := source.Beside(ctx, file, path.Base(endsName(f.Name)))
+		ends, err := source.Sibling(ctx, file, path.Base(datatroveIndexName(f.Name)))
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil
 		} else if err != nil {
 			return err
 		}
-		index, measure = &format.File{File: ends}, f.sizeByDatatrove
+		index, measure = &format.File{File: ends}, f.sizeFromDatatroveIndex
 	}
 	r, indexSize, err := index.Open(ctx)
 	if err != nil {
 		return err
 	}
 	defer r.Close()
-	described, err := measure(r, indexSize)
+	expected, err := measure(r, indexSize)
 	if errors.Is(err, io.ErrUnexpectedEOF) {
-		format.WarnOfMismatch(ctx, f.Name, index.Name, "the index file is truncated")
+		format.WarnMismatch(ctx, f.Name, index.Name, "the index file is truncated")
 		return nil
 	} else if err != nil {
 		return index.Err(err)
 	}
-	if described != size && f.index != nil && f.lengths(ctx, func(int) error { return nil }) == nil {
-		described = int64(f.count * f.typ.Size()) // the lengths agree, and reading doesn't use the offsets
+	if expected != size && f.index != nil && f.forEachDocumentLength(ctx, func(int) error { return nil }) == nil {
+		expected = int64(f.numTokens * f.typ.Size()) // the lengths agree, and reading doesn't use the offsets
 	}
-	isOffByFactorOfTwo := size > 0 && (size == 2*described || described == 2*size)
+	isOffByFactorOfTwo := size > 0 && (size == 2*expected || expected == 2*size)
 	if f.index == nil && isOffByFactorOfTwo { // datatrove doesn't store the type
 		format.Warn(ctx, fmt.Sprintf("%s: the index file suggests that the token type is not %v; check Options.TokenType",
 			f.Name, f.typ))
 	}
-	format.CompareSize(ctx, f.Name, size, index.Name, described)
+	format.CompareSize(ctx, f.Name, size, index.Name, expected)
 	return nil
 }
 
 // sizeFromMegatronIndex returns the expected size of the token file, which is the end offset of the last sequence in
 // the index. See forEachDocumentLength for the index layout.
-func (f *tokenFile) sizeByMegatron(index io.ReaderAt, size int64) (int64, error) {
-	counts, err := valueAt[struct{ Sequences, Documents uint64 }](index, 18)
+func (f *tokenFile) sizeFromMegatronIndex(index io.ReaderAt, indexSize int64) (int64, error) {
+	counts, err := readValueAt[struct{ Sequences, Documents uint64 }](index, 18)
 	if err != nil || counts.Sequences == 0 {
 		return 0, err
 	}
-	if max(counts.Sequences, counts.Documents, megatronHeader+12*counts.Sequences+8*counts.Documents) > uint64(size) {
+	if max(counts.Sequences, counts.Documents, megatronHeaderSize+12*counts.Sequences+8*counts.Documents) > uint64(indexSize) {
 		return 0, io.ErrUnexpectedEOF
 	}
 	sequences := int64(counts.Sequences)
-	tokens, err := valueAt[int32](index, megatronHeader+4*sequences-4)
+	tokens, err := readValueAt[int32](index, megatronHeaderSize+4*sequences-4)
 	if err != nil {
 		return 0, err
 	}
-	offset, err := valueAt[int64](index, megatronHeader+12*sequences-8)
+	offset, err := readValueAt[int64](index, megatronHeaderSize+12*sequences-8)
 	return offset + int64(tokens)*int64(f.typ.Size()), err
 }
 
 // sizeFromDatatroveIndex returns the expected size of the token file, which is the end offset of the last document in
 // the index.
-func (f *tokenFile) sizeByDatatrove(index io.ReaderAt, size int64) (int64, error) {
-	if size == 0 {
+func (f *tokenFile) sizeFromDatatroveIndex(index io.ReaderAt, indexSize int64) (int64, error) {
+	if indexSize == 0 {
 		return 0, nil
-	} else if size%8 != 0 {
+	} else if indexSize%8 != 0 {
 		return 0, io.ErrUnexpectedEOF
 	}
-	tokens, err := valueAt[int64](index, size-8)
+	tokens, err := readValueAt[int64](index, indexSize-8)
 	return tokens * int64(f.typ.Size()), err
 }
 
-func valueAt[T any](r io.ReaderAt, offset int64) (value T, err error) {
+func readValueAt[T any](r io.ReaderAt, offset int64) (value T, err error) {
 	err = binary.Read(io.NewSectionReader(r, offset, int64(binary.Size(value))), binary.LittleEndian, &value)
 	return value, err
 }
 
 // checkSizeAgainstHeader warns if the file's size differs from the size that its .npy header implies. Reading could
 // miss the mismatch, because it stops after the last complete row.
-func (f *tokenFile) compareWithHeader(ctx context.Context) error {
-	described := int64(f.begin + f.count*f.typ.Size())
-	if f.Size == described || format.Uncompressed(f.Name) != f.Name {
+func (f *tokenFile) checkSizeAgainstHeader(ctx context.Context) error {
+	expected := int64(f.dataOffset + f.numTokens*f.typ.Size())
+	if f.Size == expected || format.TrimCompression(f.Name) != f.Name {
 		return nil
 	}
 	r, size, err := f.Open(ctx) // f.Size may be the compressed size in an object store
 	if err != nil {
 		return err
 	}
-	format.CompareSize(ctx, f.Name, size, "its header", described)
+	format.CompareSize(ctx, f.Name, size, "its header", expected)
 	return r.Close()
 }

@@ -72,12 +72,12 @@ func open(ctx context.Context, in *format.File, set *format.Set) ([]format.Part,
 	defer r.Close()
 	first, begin, end, err := findMessages(r, size)
 	if err != nil {
-		return nil, in.Err(format.Truncated(err))
+		return nil, in.Err(format.ExplainEOF(err))
 	}
 	stream := io.NewSectionReader(r, begin, end-begin)
 	m, err := scanMessages(first, stream, begin > 0, set.Wanted != nil)
 	if err != nil {
-		return nil, in.Err(format.Truncated(err))
+		return nil, in.Err(format.ExplainEOF(err))
 	}
 	hints, err := ipcfile.ReadSchema(m.schema, nil) // Arrow's reader doesn't check schemas
 	if err != nil {
@@ -94,17 +94,17 @@ func open(ctx context.Context, in *format.File, set *format.Set) ([]format.Part,
 	if err != nil {
 		return nil, in.Err(err)
 	}
-	n.Cost = func(_ int, chosen ipcfile.Choice) (input, values int64) {
-		if some, err := m.only(chosen); chosen != nil && err == nil {
-			return some.size(), some.size()
+	n.Cost = func(_ int, chosen ipcfile.FieldMask) (input, values int64) {
+		if projected, err := m.project(chosen); chosen != nil && err == nil {
+			return projected.size(), projected.size()
 		}
 		return in.Size, size
 	}
-	n.Read = func(ctx context.Context, _ int, chosen ipcfile.Choice, use func([]arrow.Array, int) error) error {
-		if slices.ContainsFunc(n.columns, flatColumn.unknown) {
+	n.Read = func(ctx context.Context, _ int, chosen ipcfile.FieldMask, use func([]arrow.Array, int) error) error {
+		if slices.ContainsFunc(n.columns, flatColumn.hasUnknownShape) {
 			chosen = nil // types are inferred from the first block, which must not depend on the column selection
 		}
-		some, err := m.only(chosen)
+		projected, err := m.project(chosen)
 		if err != nil {
 			return in.Err(err)
 		}
@@ -113,7 +113,7 @@ func open(ctx context.Context, in *format.File, set *format.Set) ([]format.Part,
 			return err
 		}
 		defer r.Close()
-		stream := some.stream(r, begin)
+		stream := projected.stream(r, begin)
 		defer stream.Close()
 		return n.readRecords(stream, use)
 	}
@@ -148,7 +148,7 @@ func (n *File) readRecords(in io.Reader, use func([]arrow.Array, int) error) err
 		for _, c := range record.Columns() {
 			size += sizeOf(c.Data())
 		}
-		if err := useBlocks(record.Columns(), rows, rowsPerBlock(rows, size, format.BlockBytes), row, use); err != nil {
+		if err := forEachBlock(record.Columns(), rows, rowsPerBlock(rows, size, format.BlockBytes), row, use); err != nil {
 			return err
 		}
 		row += rows
@@ -167,13 +167,13 @@ func rowsPerBlock(rows, size, blockBytes int) int {
 
 // forEachBlock slices the columns of a record batch into blocks of blockRows rows. It calls use with each block and
 // its starting row number, counted from firstRow.
-func useBlocks(record []arrow.Array, rows, step, row int, use func([]arrow.Array, int) error) error {
-	for first := 0; first < rows; first += step {
+func forEachBlock(record []arrow.Array, rows, blockRows, firstRow int, use func([]arrow.Array, int) error) error {
+	for first := 0; first < rows; first += blockRows {
 		columns := make([]arrow.Array, len(record))
 		for i, c := range record {
-			columns[i] = arrays.NewSlice(c, int64(first), int64(min(first+step, rows)))
+			columns[i] = arrays.NewSlice(c, int64(first), int64(min(first+blockRows, rows)))
 		}
-		if err := use(columns, row+first); err != nil {
+		if err := use(columns, firstRow+first); err != nil {
 			return err
 		}
 	}

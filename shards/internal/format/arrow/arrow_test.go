@@ -63,5 +63,5 @@ func TestWanted(t *testing.T) {
 }
 
 func TestWantedOfDamagedFiles(t *testing.T) {
-	parttest.CheckWantedOfDamaged(t, Format, "../testdata/views.arrow", "../testdata/table.feather")
+	parttest.CheckCorruptProjection(t, Format, "../testdata/views.arrow", "../testdata/table.feather")
 }

@@ -24,13 +24,13 @@ type flatColumn struct {
 	format.Column       // the column's type; inner list lengths are 0 in Shape while unknown
 	path          []int // the index of the top-level field, then of each nested struct field
 
-	asCounts bool // whether durations are written to JSON as numbers
-	asArrays bool // whether JSON values are wrapped as {"$$arrays": value}
+	numericDurations bool // whether durations are written to JSON as numbers
+	asArrays         bool // whether JSON values are wrapped as {"$$arrays": value}
 
-	encoder *encoder // encodes the rows if the column's kind is ipcfile.Value
-	key     *key     // used instead of encoder for values written by shardfeed
-	within  []string // the path of the field to extract as JSON from the key's value, if any
-	whole   bool     // whether the field is not flattened; an image without bytes is then empty, not null
+	encoder  *encoder // encodes the rows if the column's kind is ipcfile.Value
+	key      *rowKey  // used instead of encoder for values written by shardfeed
+	subfield []string // the path of the field to extract as JSON from the key's value, if any
+	isWhole  bool     // whether the field is not flattened; an image without bytes is then empty, not null
 
 	hasLargeIntegers bool // whether the values are integer decimals that float64 may round
 
@@ -45,24 +45,24 @@ func (n *File) flatten(schema *arrow.Schema, hints *ipcfile.File) (columns []fla
 		top := c.path[0]
 		c.Path = hints.Paths()[c.Name]
 		if c.Path == nil && len(c.path) > 1 {
-			c.Path = namesOf(schema.Field(top), c.path[1:])
+			c.Path = pathNames(schema.Field(top), c.path[1:])
 		}
 		c.Index = slices.Contains(index, schema.Field(top).Name)
 		c.OneLength = slices.Contains(hints.OneLength(), c.Name)
 		c.shapeWarning = hints.ShapeWarning(c.Name)
-		c.Unsure = c.Unsure || c.Unit != 0 && n.Int96
+		c.Unsure = c.Unsure || c.Unit != 0 && n.HasInt96
 		if name := n.unsupported[top]; name != "" {
-			c.Column = format.Faulty(c.Name, 0, n.Err(fault.Optionf("column %q: type %s is unsupported; "+
+			c.Column = format.UnreadableColumn(c.Name, 0, n.Err(fault.Optionf("column %q: type %s is unsupported; "+
 				"convert the column, or select other columns with Options.Columns", c.Name, name)))
 		}
 		if i, ok := names[c.Name]; ok {
-			columns[i].Column = format.Faulty(c.Name, 0, n.Err(fault.Optionf("duplicate column name %q; rename one of the "+
+			columns[i].Column = format.UnreadableColumn(c.Name, 0, n.Err(fault.Optionf("duplicate column name %q; rename one of the "+
 				"columns, or select other columns with Options.Columns", c.Name)))
 		} else {
 			names[c.Name], columns = len(columns), append(columns, c)
 		}
 	}
-	allKeys := sync.OnceValues(func() (map[int]*key, error) { return keysOf(hints, schema, ipcfile.Whole{All: true}, false) })
+	allKeys := sync.OnceValues(func() (map[int]*rowKey, error) { return findRowKeys(hints, schema, ipcfile.Whole{All: true}, false) })
 	var add func(name string, path []int, field arrow.Field) error
 	add = func(name string, path []int, field arrow.Field) error {
 		h, err := hints.Hints(name)
@@ -73,27 +73,27 @@ func (n *File) flatten(schema *arrow.Schema, hints *ipcfile.File) (columns []fla
 		if m.AsJSON {
 			keys, err := allKeys()
 			if k := keys[path[0]]; k != nil || err != nil {
-				keep(flatColumn{Column: format.BytesColumn(name, ipcfile.JSON).Empty(), path: path, key: k, asArrays: m.AsArrays, within: namesOf(schema.Field(path[0]), path[1:])[1:]})
+				keep(flatColumn{Column: format.BytesColumn(name, ipcfile.JSON).Empty(), path: path, key: k, asArrays: m.AsArrays, subfield: pathNames(schema.Field(path[0]), path[1:])[1:]})
 				return err
 			}
 		}
 		if m.AsBytes {
 			h.Kind = ipcfile.Bytes
 		}
-		if fields := fieldsOf(field.Type); len(fields) > 0 {
-			files := h.Kind != "" && isBytesAndPath(fields)
+		if fields := structFields(field.Type); len(fields) > 0 {
+			isFileStruct := h.Kind != "" && isBytesAndPath(fields)
 			for i, child := range fields {
-				below := name + "." + child.Name
-				if files {
-					below = name
+				childName := name + "." + child.Name
+				if isFileStruct {
+					childName = name
 				}
-				if err := add(below, append(slices.Clip(path), i), child); err != nil || files {
+				if err := add(childName, append(slices.Clip(path), i), child); err != nil || isFileStruct {
 					return err
 				}
 			}
 			return nil
 		}
-		c := flatColumn{path: path, asCounts: m.AsCount, whole: n.Whole.Keeps(schema.Field(path[0]).Name)}
+		c := flatColumn{path: path, numericDurations: m.AsCount, isWhole: n.Whole.Keeps(schema.Field(path[0]).Name)}
 		c.Name, c.Classes, c.Photo = name, h.Classes, hints.Meanings()[name].Photo
 		c.setType(field, h, source.IsRemote(n.Name))
 		if c.Encodings == nil {
@@ -110,7 +110,7 @@ func (n *File) flatten(schema *arrow.Schema, hints *ipcfile.File) (columns []fla
 		keep(c)
 		return nil
 	}
-	keys, err := keysOf(hints, schema, n.Whole, n.ImageNames)
+	keys, err := findRowKeys(hints, schema, n.Whole, n.ImageNames)
 	if err != nil {
 		return nil, err
 	}
@@ -193,13 +193,13 @@ func (f *flatColumn) setType(field arrow.Field, h ipcfile.Hints, isRemote bool) 
 	if f.Kind != ipcfile.Number && f.Kind != ipcfile.Bool {
 		f.Shape = format.Ragged
 	}
-	digits, ok := stripped(typ).(arrow.DecimalType)
+	digits, ok := underlyingType(typ).(arrow.DecimalType)
 	f.hasLargeIntegers = ok && digits.GetScale() == 0 && digits.GetPrecision() > floatDigits
 	looksForNullLists := hasFixedInnerLists && len(f.Shape) > 1 && !isRemote
-	f.Unsure = f.unknown() || f.hasLargeIntegers || looksForNullLists
+	f.Unsure = f.hasUnknownShape() || f.hasLargeIntegers || looksForNullLists
 }
 
-var numbers = map[arrow.Type]batch.Type{
+var numericTypes = map[arrow.Type]batch.Type{
 	arrow.INT8: batch.Int8, arrow.INT16: batch.Int16, arrow.INT32: batch.Int32, arrow.INT64: batch.Int64,
 	arrow.UINT8: batch.Uint8, arrow.UINT16: batch.Uint16, arrow.UINT32: batch.Uint32, arrow.UINT64: batch.Uint64,
 	arrow.FLOAT16: batch.Float16, arrow.FLOAT32: batch.Float32, arrow.FLOAT64: batch.Float64,
@@ -224,7 +224,7 @@ func valueType(t arrow.DataType) (batch.Type, ipcfile.Kind) {
 	case arrow.BINARY, arrow.LARGE_BINARY, arrow.BINARY_VIEW, arrow.FIXED_SIZE_BINARY:
 		return batch.Uint8, ipcfile.Bytes
 	}
-	if number := numbers[t.ID()]; number != 0 {
+	if number := numericTypes[t.ID()]; number != 0 {
 		return number, ipcfile.Number
 	}
 	return batch.Uint8, ipcfile.JSON
@@ -232,14 +232,14 @@ func valueType(t arrow.DataType) (batch.Type, ipcfile.Kind) {
 
 // readColumns converts a block of Arrow arrays to the columns that flats describes. Columns that are not wanted are
 // filled with nulls. jsonBuffers provides one reusable buffer per column, for rows that are converted to JSON.
-func columnsOf(flats []flatColumn, arrays []arrow.Array, wanted format.Wanted, texts []bytes.Buffer) (columns []format.Column, err error) {
+func readColumns(flats []flatColumn, arrays []arrow.Array, wanted format.Wanted, jsonBuffers []bytes.Buffer) (columns []format.Column, err error) {
 	columns = make([]format.Column, len(flats))
 	err = ipcfile.Guard(func() (err error) {
-		skip := format.Skipped(arrays[0].Len())
+		skip := format.NullColumnFactory(arrays[0].Len())
 		for i, f := range flats {
 			if !wanted.Has(f.Name) {
 				columns[i] = skip(f.Name)
-			} else if columns[i], err = f.read(arrays, &texts[i]); err != nil {
+			} else if columns[i], err = f.read(arrays, &jsonBuffers[i]); err != nil {
 				return err
 			} else if columns[i].Note == "" { // a warning about altered values takes precedence
 				columns[i].Note = f.shapeWarning
@@ -252,11 +252,11 @@ func columnsOf(flats []flatColumn, arrays []arrow.Array, wanted format.Wanted, t
 
 // findArray follows f.path from the top-level arrays in columns. It returns the column's array and a null flag for
 // each row, or nil flags if no row is null.
-func (f *flatColumn) find(columns []arrow.Array) (arrow.Array, []bool) {
+func (f *flatColumn) findArray(columns []arrow.Array) (arrow.Array, []bool) {
 	a := columns[f.path[0]]
 	null := addNulls(nil, a)
 	for _, i := range f.path[1:] {
-		a = fieldOf(a, i)
+		a = extractField(a, i)
 		null = addNulls(null, a)
 	}
 	return a, null
@@ -288,28 +288,28 @@ func addNulls(null []bool, a arrow.Array) []bool {
 
 // read extracts f's column from the top-level arrays of a block. The result may share memory with the arrays, or with
 // jsonBuffer if the rows are converted to JSON.
-func (f *flatColumn) read(columns []arrow.Array, text *bytes.Buffer) (format.Column, error) {
+func (f *flatColumn) read(columns []arrow.Array, jsonBuffer *bytes.Buffer) (format.Column, error) {
 	if f.Fault != "" {
-		return format.Faulty(f.Name, columns[0].Len(), errors.New(f.Fault)), nil
+		return format.UnreadableColumn(f.Name, columns[0].Len(), errors.New(f.Fault)), nil
 	}
-	a, null := f.find(columns)
+	a, null := f.findArray(columns)
 	c := f.Empty()
 	c.Rows = a.Len()
 	if f.key != nil && f.Kind == ipcfile.JSON {
-		return f.key.asJSON(c, f.key.among(columns), f.within, f.asArrays)
+		return f.key.readAsJSON(c, f.key.memberArrays(columns), f.subfield, f.asArrays)
 	}
 	if f.key != nil {
-		members := f.key.among(columns)
+		members := f.key.memberArrays(columns)
 		return format.Encode(c, func(to *value.Buffer, row int) { f.key.add(to, members, row) }), nil
 	}
 	if f.encoder != nil {
 		return format.Encode(c, func(to *value.Buffer, row int) { f.encoder.add(to, a, row) }), nil
 	}
-	if f.whole && f.Kind == ipcfile.Image {
+	if f.isWhole && f.Kind == ipcfile.Image {
 		null = addNulls(nil, columns[f.path[0]])
 	}
 	if _, kind := valueType(a.DataType()); f.Kind == ipcfile.JSON && kind != ipcfile.Text {
-		return asJSON(c, a, null, f.asCounts, text)
+		return readAsJSON(c, a, null, f.numericDurations, jsonBuffer)
 	}
 	if f.Kind != ipcfile.Number && f.Kind != ipcfile.Bool || f.Shape == nil {
 		return readValues(c, a, null)
@@ -317,7 +317,7 @@ func (f *flatColumn) read(columns []arrow.Array, text *bytes.Buffer) (format.Col
 	c.Shape = slices.Clone(f.Shape) // parts are read concurrently
 	items := a
 	nulls := 0
-	at := null
+	itemNull := null
 	hasNullLists := false
 	for level, size := range f.Shape {
 		c.Shape[level] = max(size, 1)
@@ -325,39 +325,39 @@ func (f *flatColumn) read(columns []arrow.Array, text *bytes.Buffer) (format.Col
 			c.Shape[level], c.Offsets = -1, make([]int32, 1, c.Rows+1)
 		}
 		var err error
-		if items, err = itemsOf(items.(arrays.ListLike), at, c.Shape[level], &c.Offsets); err != nil {
+		if items, err = listItems(items.(arrays.ListLike), itemNull, c.Shape[level], &c.Offsets); err != nil {
 			return c, err
 		}
 		if items == nil {
-			return asJSON(c, a, null, f.asCounts, text)
+			return readAsJSON(c, a, null, f.numericDurations, jsonBuffer)
 		}
-		placeholders := countTrue(at) * max(c.Shape[level], 0) // the items that listItems inserts for null lists
-		at = addNulls(nil, items)
-		if level < len(f.Shape)-1 && countTrue(at) > placeholders {
+		placeholders := countTrue(itemNull) * max(c.Shape[level], 0) // the items that listItems inserts for null lists
+		itemNull = addNulls(nil, items)
+		if level < len(f.Shape)-1 && countTrue(itemNull) > placeholders {
 			hasNullLists = true
 		}
 	}
 	if !f.Ragged() {
-		for _, is := range null {
-			if is {
+		for _, isNull := range null {
+			if isNull {
 				nulls += f.Values()
 			}
 		}
 	}
-	for _, is := range at {
-		if is {
+	for _, isNull := range itemNull {
+		if isNull {
 			nulls--
 		}
 	}
 	if nulls < 0 { // non-null lists contain null items
-		c.NullValues = at
-		for i, is := range null {
-			if is && !f.Ragged() { // c.Null already covers the items of a null row
-				clear(at[i*f.Values():][:f.Values()])
+		c.NullValues = itemNull
+		for i, isNull := range null {
+			if isNull && !f.Ragged() { // c.Null already covers the items of a null row
+				clear(itemNull[i*f.Values():][:f.Values()])
 			}
 		}
 	}
-	values, err := readValues(format.Column{Column: batch.Column{Field: batch.Field{Name: c.Name, Type: c.Type}, Rows: items.Len()}, Kind: c.Kind, Unit: c.Unit}, items, at)
+	values, err := readValues(format.Column{Column: batch.Column{Field: batch.Field{Name: c.Name, Type: c.Type}, Rows: items.Len()}, Kind: c.Kind, Unit: c.Unit}, items, itemNull)
 	c.Data = values.Data
 	c.Null = null
 	c.Type = values.Type
@@ -368,7 +368,7 @@ func (f *flatColumn) read(columns []arrow.Array, text *bytes.Buffer) (format.Col
 	}
 	exact := f.Empty()
 	exact.Rows = c.Rows
-	exact, err = asJSON(exact, a, slices.Clone(null), f.asCounts, new(bytes.Buffer))
+	exact, err = readAsJSON(exact, a, slices.Clone(null), f.numericDurations, new(bytes.Buffer))
 	return c.WithNullLists(exact), err
 }
 
@@ -389,18 +389,18 @@ func (f *flatColumn) setJSON() {
 }
 
 // hasUnknownShape reports whether the length of any inner list dimension is still unknown.
-func (f flatColumn) unknown() bool { return slices.Contains(f.Shape, 0) }
+func (f flatColumn) hasUnknownShape() bool { return slices.Contains(f.Shape, 0) }
 
 // inferShapesFromBlock fills in the unknown inner list lengths in flats from one block of arrays. A column whose
 // lists do not form a tensor becomes a JSON column.
-func measure(flats []flatColumn, columns []arrow.Array) error {
+func inferShapesFromBlock(flats []flatColumn, columns []arrow.Array) error {
 	return ipcfile.Guard(func() error {
 		for i := range flats {
 			f := &flats[i]
-			if !f.unknown() {
+			if !f.hasUnknownShape() {
 				continue
 			}
-			a, _ := f.find(columns)
+			a, _ := f.findArray(columns)
 			for level := range f.Shape {
 				lists := a.(arrays.ListLike)
 				for i := 0; i < lists.Len() && f.Shape[level] == 0; i++ {
@@ -409,7 +409,7 @@ func measure(flats []flatColumn, columns []arrow.Array) error {
 				}
 				a = lists.ListValues()
 			}
-			if !f.unknown() {
+			if !f.hasUnknownShape() {
 				c, err := f.read(columns, new(bytes.Buffer))
 				if err != nil {
 					return err
@@ -428,7 +428,7 @@ func measure(flats []flatColumn, columns []arrow.Array) error {
 // If size is positive, each null list contributes size null items, and the result is nil if any other list has a
 // different length. If size is -1, lengths may vary, null lists are empty, and the end offset of each list is
 // appended to *offsets.
-func itemsOf(a arrays.ListLike, null []bool, size int, offsets *[]int32) (arrow.Array, error) {
+func listItems(a arrays.ListLike, null []bool, size int, offsets *[]int32) (arrow.Array, error) {
 	values := a.ListValues()
 	var parts []arrow.Array
 	first, next := int64(0), int64(0) // the current contiguous range of values

@@ -15,7 +15,7 @@ const floatDigits = 15
 
 // decimalToFloat returns the float64 nearest to v / 10^scale, and reports whether it preserves all significant
 // digits.
-func decimal(v *big.Int, scale int32) (f float64, exact bool) {
+func decimalToFloat(v *big.Int, scale int32) (f float64, exact bool) {
 	if scale == 0 {
 		f, accuracy := v.Float64()
 		return f, accuracy == big.Exact
@@ -41,7 +41,7 @@ func readDecimals(c format.Column, value func(i int) *big.Int, scale int32) form
 			continue
 		}
 		v := value(i)
-		f, same := decimal(v, scale)
+		f, same := decimalToFloat(v, scale)
 		exact = exact && same
 		signed = signed && v.IsInt64()
 		unsigned = unsigned && v.IsUint64()

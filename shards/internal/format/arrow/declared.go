@@ -13,7 +13,7 @@ import (
 
 // declaredTypes returns the types of the schema's top-level fields, for format.Part.Declared. It omits
 // unsupported fields, and values that earlier releases stored as flattened columns plus a lossless JSON column.
-func (n *File) declared(schema *arrow.Schema, hints *ipcfile.File) (types []coltype.Type, err error) {
+func (n *File) declaredTypes(schema *arrow.Schema, hints *ipcfile.File) (types []coltype.Type, err error) {
 	err = ipcfile.Guard(func() error {
 		for i, field := range schema.Fields() {
 			m := hints.Meanings()[field.Name]
@@ -21,12 +21,12 @@ func (n *File) declared(schema *arrow.Schema, hints *ipcfile.File) (types []colt
 			if isLegacy || n.unsupported[i] != "" {
 				continue
 			}
-			e, err := newEncoder(hints, field.Name, field, n.written(i, field))
+			e, err := newEncoder(hints, field.Name, field, n.originalField(i, field))
 			if err != nil {
 				return err
 			}
-			e.apply(m)
-			t := e.declared()
+			e.applyMeaning(m)
+			t := e.declaredType()
 			if slices.Contains(hints.Index(), field.Name) {
 				t.Facts |= coltype.Index
 			}
@@ -44,16 +44,16 @@ var kinds = map[value.Tag]coltype.Kind{
 }
 
 // declaredType returns the type of the values that e encodes.
-func (e *encoder) declared() coltype.Type {
-	t := coltype.Type{Base: coltype.Base{Name: e.name, Kind: kinds[e.tag], Unit: e.unit, Zone: e.zone}, Facts: e.facts()}
+func (e *encoder) declaredType() coltype.Type {
+	t := coltype.Type{Base: coltype.Base{Name: e.name, Kind: kinds[e.tag], Unit: e.unit, Zone: e.timeZone}, Facts: e.facts()}
 	if e.meaning.Tagged && e.meaning.Hidden {
 		return coltype.Type{Base: coltype.Base{Name: e.name}, Facts: t.Facts}
 	}
 	if _, isKnown := kinds[e.tag]; !isKnown || e.meaning.Tagged { // unions and intervals have no coltype.Kind
 		return coltype.Type{Base: coltype.Base{Name: e.name}, Facts: coltype.AsJSON}
 	}
-	t.Notes = e.notes()
-	switch stored := e.stored.(type) {
+	t.Notes = e.annotations()
+	switch stored := e.storedType.(type) {
 	case arrow.DecimalType:
 		t.Precision = int(stored.GetPrecision())
 		t.Scale = int(stored.GetScale())
@@ -62,41 +62,41 @@ func (e *encoder) declared() coltype.Type {
 		t.Facts |= coltype.Fixed
 	case *arrow.MapType:
 		t.Kind = coltype.Map
-		t.Of = []coltype.Type{e.below[0].below[0].declared(), e.below[0].below[1].declared()}
+		t.Of = []coltype.Type{e.children[0].children[0].declaredType(), e.children[0].children[1].declaredType()}
 		for i := range t.Of {
 			t.Of[i].Facts |= t.Facts & coltype.AsCount
 		}
 		return t
 	}
-	if fixed, ok := stripped(e.written.Type).(*arrow.FixedSizeListType); ok && !e.meaning.Varies {
+	if fixed, ok := underlyingType(e.originalField.Type).(*arrow.FixedSizeListType); ok && !e.meaning.Varies {
 		t.Size = int(fixed.Len())
 		t.Facts |= coltype.Fixed
 	}
 	switch e.tag {
 	case value.Number:
-		t.Number = e.number
-		if e.number == value.Bool {
+		t.Number = e.numberType
+		if e.numberType == value.Bool {
 			t.Kind = coltype.Bool
 		}
 	case value.Numbers: // earlier releases stored these lists as bytes
 		t.Of = []coltype.Type{{}}
 	case value.List, value.Struct:
-		for _, below := range e.below {
-			t.Of = append(t.Of, below.declared())
+		for _, below := range e.children {
+			t.Of = append(t.Of, below.declaredType())
 		}
 	}
 	if e.meaning.Bool {
-		markMade(&t)
+		markFromPython(&t)
 	}
 	return t
 }
 
 // markFromPython flags t and its nested types as created by Python, so that their booleans are stored as uint8 when
 // they are written again.
-func markMade(t *coltype.Type) {
-	t.Facts |= coltype.Made
+func markFromPython(t *coltype.Type) {
+	t.Facts |= coltype.FromPython
 	for i := range t.Of {
-		markMade(&t.Of[i])
+		markFromPython(&t.Of[i])
 	}
 }
 
@@ -123,16 +123,16 @@ func (e *encoder) facts() (facts coltype.Facts) {
 
 // annotations returns the Arrow extension type and the Hugging Face feature of e's field. The feature is omitted if
 // it adds nothing to the Arrow type.
-func (e *encoder) notes() (notes coltype.Notes) {
-	if name, _ := e.written.Metadata.GetValue(ipcfile.Extension); name != ipcfile.JSONType && stripped(e.written.Type) == e.written.Type {
+func (e *encoder) annotations() (notes coltype.Notes) {
+	if name, _ := e.originalField.Metadata.GetValue(ipcfile.Extension); name != ipcfile.JSONType && underlyingType(e.originalField.Type) == e.originalField.Type {
 		notes.Extension = name
-		notes.ExtensionData, _ = e.written.Metadata.GetValue(ipcfile.ExtensionData)
+		notes.ExtensionData, _ = e.originalField.Metadata.GetValue(ipcfile.ExtensionData)
 	}
 	var feature struct {
 		Type string `json:"_type"`
 	}
-	isOwn := e.tag != value.List || notes.Extension != "" // a plain list's feature describes its items
-	if json.Unmarshal(e.feature.Text, &feature) == nil && feature.Type != "Value" && isOwn {
+	describesField := e.tag != value.List || notes.Extension != "" // a plain list's feature describes its items
+	if json.Unmarshal(e.feature.Text, &feature) == nil && feature.Type != "Value" && describesField {
 		var members any
 		_ = json.Unmarshal(e.feature.Text, &members) // cannot fail: the text was parsed above
 		text, _ := json.Marshal(members)             // normalize, so that equal features have equal text

@@ -18,33 +18,33 @@ import (
 
 // encoder converts the elements of Arrow arrays of one type to the binary encoding of package value.
 type encoder struct {
-	tag    value.Tag
-	number batch.Type    // the storage type of numbers and time values
-	unit   time.Duration // the time unit, unless the array specifies one
-	zone   string
-	fixed  bool // whether the type is a fixed-size list
-	name   string
-	below  []*encoder
-	mapped bool // whether the arrays are memory-mapped
+	tag         value.Tag
+	numberType  batch.Type    // the storage type of numbers and time values
+	unit        time.Duration // the time unit, unless the array specifies one
+	timeZone    string
+	isFixedSize bool // whether the type is a fixed-size list
+	name        string
+	children    []*encoder
+	isMapped    bool // whether the arrays are memory-mapped
 
-	meaning value.Meaning // shardfeed's annotation in the field's metadata
-	named   bool          // whether images keep their file names
+	meaning       value.Meaning // shardfeed's annotation in the field's metadata
+	keepsFileName bool          // whether images keep their file names
 
 	// The remaining fields are used to report the declared type.
-	stored  arrow.DataType
-	written arrow.Field     // the field before it was converted to Parquet, if it was
-	feature ipcfile.Feature // the Hugging Face feature
+	storedType    arrow.DataType
+	originalField arrow.Field     // the field before it was converted to Parquet, if it was
+	feature       ipcfile.Feature // the Hugging Face feature
 }
 
 // underlyingType returns t without any dictionary encoding, run-end encoding or extension type wrapper.
-func stripped(t arrow.DataType) arrow.DataType {
+func underlyingType(t arrow.DataType) arrow.DataType {
 	switch t := t.(type) {
 	case *arrow.DictionaryType:
-		return stripped(t.ValueType)
+		return underlyingType(t.ValueType)
 	case *arrow.RunEndEncodedType:
-		return stripped(t.Encoded())
+		return underlyingType(t.Encoded())
 	case arrow.ExtensionType:
-		return stripped(t.StorageType())
+		return underlyingType(t.StorageType())
 	}
 	return t
 }
@@ -52,17 +52,17 @@ func stripped(t arrow.DataType) arrow.DataType {
 // newEncoder returns an encoder for field, whose dotted column name is path. f provides the schema's metadata. For
 // Parquet, which loses type details, originalField is the field in the writer's Arrow schema. Otherwise it equals
 // field.
-func newEncoder(f *ipcfile.File, path string, field, writtenField arrow.Field) (*encoder, error) {
-	typ, written := stripped(field.Type), stripped(writtenField.Type)
-	isCount := typ.ID() == arrow.INT64 && written.ID() == arrow.DURATION
+func newEncoder(f *ipcfile.File, path string, field, originalField arrow.Field) (*encoder, error) {
+	typ, original := underlyingType(field.Type), underlyingType(originalField.Type)
+	isCount := typ.ID() == arrow.INT64 && original.ID() == arrow.DURATION
 	if isCount {
-		typ = written
+		typ = original
 	}
-	e := &encoder{name: field.Name, mapped: f.Data != nil, stored: typ, written: writtenField, meaning: meaningOf(writtenField)}
+	e := &encoder{name: field.Name, isMapped: f.Data != nil, storedType: typ, originalField: originalField, meaning: meaningOf(originalField)}
 	e.meaning.AsCount = e.meaning.AsCount || isCount
 	e.setType(typ)
-	if t, ok := written.(*arrow.TimestampType); ok {
-		e.zone = t.TimeZone
+	if t, ok := original.(*arrow.TimestampType); ok {
+		e.timeZone = t.TimeZone
 	}
 	feature, err := f.Feature(path)
 	if err != nil {
@@ -72,25 +72,25 @@ func newEncoder(f *ipcfile.File, path string, field, writtenField arrow.Field) (
 	if e.tag == value.Number {
 		return e, nil
 	}
-	e.fixed = written.ID() == arrow.FIXED_SIZE_LIST && !e.meaning.Varies || feature.Fixed
-	fields, writtenFields := fieldsIn(typ), fieldsIn(written)
-	if len(writtenFields) != len(fields) {
-		writtenFields = fields
+	e.isFixedSize = original.ID() == arrow.FIXED_SIZE_LIST && !e.meaning.Varies || feature.Fixed
+	fields, originalFields := childFields(typ), childFields(original)
+	if len(originalFields) != len(fields) {
+		originalFields = fields
 	}
 	for i, child := range fields {
 		name := path
 		if e.tag == value.Struct {
 			name += "." + child.Name
 		}
-		below, err := newEncoder(f, name, child, writtenFields[i])
+		childEncoder, err := newEncoder(f, name, child, originalFields[i])
 		if err != nil {
 			return nil, err
 		}
-		e.below = append(e.below, below)
+		e.children = append(e.children, childEncoder)
 	}
 	switch extension, _ := field.Metadata.GetValue(ipcfile.Extension); {
 	case typ.ID() == arrow.MAP:
-		e.below[0].tag = value.Pair
+		e.children[0].tag = value.Pair
 	case e.tag == value.Text && (extension == ipcfile.JSONType || feature.JSON) && !feature.Encoded:
 		e.tag = value.JSON
 	case feature.Image && (e.tag == value.Bytes || isBytesAndPath(fields)):
@@ -110,14 +110,14 @@ func meaningOf(field arrow.Field) value.Meaning {
 }
 
 // keepFileNames makes e and its children encode each image together with its file name, if one is stored.
-func (e *encoder) keepNames() {
-	e.named = e.tag == value.Image && len(e.below) == 2
-	for _, below := range e.below {
-		below.keepNames()
+func (e *encoder) keepFileNames() {
+	e.keepsFileName = e.tag == value.Image && len(e.children) == 2
+	for _, child := range e.children {
+		child.keepFileNames()
 	}
 }
 
-func fieldsIn(t arrow.DataType) []arrow.Field {
+func childFields(t arrow.DataType) []arrow.Field {
 	if t, ok := t.(arrow.NestedType); ok {
 		return t.Fields()
 	}
@@ -134,9 +134,9 @@ var tags = map[arrow.Type]value.Tag{
 
 func (e *encoder) setType(t arrow.DataType) {
 	e.tag = tags[t.ID()]
-	e.number = numbers[t.ID()]
+	e.numberType = numericTypes[t.ID()]
 	e.unit = unitOf(t)
-	if e.tag == 0 && e.number != 0 {
+	if e.tag == 0 && e.numberType != 0 {
 		e.tag = value.Number
 	}
 	if _, ok := t.(arrow.ListLikeType); ok {
@@ -146,7 +146,7 @@ func (e *encoder) setType(t arrow.DataType) {
 
 // unitOf returns the unit of a date, time or duration type, or 0 for other types.
 func unitOf(t arrow.DataType) time.Duration {
-	switch t := stripped(t).(type) {
+	switch t := underlyingType(t).(type) {
 	case *arrow.Date32Type:
 		return 24 * time.Hour
 	case *arrow.Date64Type:
@@ -177,9 +177,9 @@ func (e *encoder) add(to *value.Buffer, a arrow.Array, i int) {
 	case *arrays.RunEndEncoded:
 		e.add(to, a.Values(), a.GetPhysicalIndex(i))
 	case *arrays.SparseUnion:
-		e.below[a.ChildID(i)].add(to, a.Field(a.ChildID(i)), i)
+		e.children[a.ChildID(i)].add(to, a.Field(a.ChildID(i)), i)
 	case *arrays.DenseUnion:
-		e.below[a.ChildID(i)].add(to, a.Field(a.ChildID(i)), int(a.ValueOffset(i)))
+		e.children[a.ChildID(i)].add(to, a.Field(a.ChildID(i)), int(a.ValueOffset(i)))
 	case *arrays.Struct:
 		e.addStruct(to, a, i)
 	case arrays.ListLike:
@@ -200,9 +200,9 @@ func (e *encoder) add(to *value.Buffer, a arrow.Array, i int) {
 		}
 	case interface{ Value(int) []byte }:
 		if e.tag == value.Numbers {
-			to.Typed(e.tag, e.number, e.need(a.Value(i)))
+			to.Typed(e.tag, e.numberType, e.prefetch(a.Value(i)))
 		} else {
-			to.Add(e.tag, e.need(a.Value(i)))
+			to.Add(e.tag, e.prefetch(a.Value(i)))
 		}
 	case *arrays.Decimal128:
 		addDecimal(to, a.Value(i).BigInt(), a.DataType())
@@ -221,10 +221,10 @@ func (e *encoder) toTensor(to *value.Buffer, begin int) {
 		return
 	}
 	for e.tag == value.List {
-		e = e.below[0]
+		e = e.children[0]
 	}
 	kind := "number"
-	if e.number == value.Bool {
+	if e.numberType == value.Bool {
 		kind = "bool"
 	}
 	*to = (*to)[:begin]
@@ -240,7 +240,7 @@ func (e *encoder) addNull(to *value.Buffer) {
 	case e.tag == value.Null && e.meaning.Typed: // match a flattened null column written by another program
 		to.Typed(value.Null, batch.Float64, nil)
 	case e.tag == value.Number:
-		to.Typed(value.Null, e.number, nil)
+		to.Typed(value.Null, e.numberType, nil)
 	case e.tag == value.Numbers:
 		to.Add(value.Null, []byte{byte(value.List)})
 	case e.tag == value.Text || e.tag == value.Bytes || e.tag == value.List:
@@ -256,7 +256,7 @@ func (e *encoder) addStruct(to *value.Buffer, a *arrays.Struct, i int) {
 		return
 	}
 	defer to.End(to.Begin(e.tag))
-	for k, field := range e.below {
+	for k, field := range e.children {
 		if field.meaning.Optional && (field.tag == value.Null || a.Field(k).IsNull(i)) {
 			continue
 		}
@@ -268,15 +268,15 @@ func (e *encoder) addStruct(to *value.Buffer, a *arrays.Struct, i int) {
 }
 
 func (e *encoder) addImage(to *value.Buffer, files, names arrow.Array, i int) {
-	if e.named && names.IsValid(i) {
+	if e.keepsFileName && names.IsValid(i) {
 		defer to.End(to.Begin(value.Named))
-		defer e.below[1].add(to, names, i)
+		defer e.children[1].add(to, names, i)
 	}
 	begin := len(*to)
 	if files.IsNull(i) && names.IsValid(i) {
 		to.Add(value.Image, nil) // the image has a path, but no bytes
 	} else {
-		e.below[0].add(to, files, i)
+		e.children[0].add(to, files, i)
 	}
 	if e.meaning.Photo && value.Tag((*to)[begin]) == value.Image {
 		(*to)[begin] = byte(value.Photo)
@@ -284,21 +284,21 @@ func (e *encoder) addImage(to *value.Buffer, files, names arrow.Array, i int) {
 }
 
 func (e *encoder) addList(to *value.Buffer, a arrays.ListLike, i int) {
-	if e.fixed {
+	if e.isFixedSize {
 		defer to.End(to.Begin(value.Fixed))
 	}
-	of, items := e.below[0], a.ListValues()
+	itemEncoder, items := e.children[0], a.ListValues()
 	begin, end := a.ValueOffsets(i)
 	if begin < 0 || begin > end || end > int64(items.Len()) {
 		panic(fmt.Sprintf("list offsets %d to %d are out of range for %d items", begin, end, items.Len()))
 	}
-	if of.tag == value.Number && numbers[items.DataType().ID()] != 0 && items.NullN() == 0 {
-		to.Typed(value.Numbers, of.number, of.numbersIn(items, int(begin), int(end)))
+	if itemEncoder.tag == value.Number && numericTypes[items.DataType().ID()] != 0 && items.NullN() == 0 {
+		to.Typed(value.Numbers, itemEncoder.numberType, itemEncoder.numberBytes(items, int(begin), int(end)))
 		return
 	}
 	defer to.End(to.Begin(value.List))
 	for k := begin; k < end; k++ {
-		of.add(to, items, int(k))
+		itemEncoder.add(to, items, int(k))
 	}
 }
 
@@ -311,13 +311,13 @@ func addDecimal(to *value.Buffer, digits fmt.Stringer, t arrow.DataType) {
 func (e *encoder) addNumber(to *value.Buffer, a arrow.Array, i int) {
 	switch {
 	case e.tag == value.Number:
-		to.Typed(value.Number, e.number, e.numbersIn(a, i, i+1))
+		to.Typed(value.Number, e.numberType, e.numberBytes(a, i, i+1))
 	case e.unit > 0:
 		defer to.End(to.Begin(e.tag))
-		to.Typed(value.Number, e.number, e.numbersIn(a, i, i+1))
+		to.Typed(value.Number, e.numberType, e.numberBytes(a, i, i+1))
 		to.Int(int64(cmp.Or(unitOf(a.DataType()), e.unit)))
 		if e.tag == value.Timestamp {
-			to.Text(e.zone)
+			to.Text(e.timeZone)
 		}
 	default: // an interval
 		if text, err := json.Marshal(a.GetOneForMarshal(i)); err == nil {
@@ -329,18 +329,18 @@ func (e *encoder) addNumber(to *value.Buffer, a arrow.Array, i int) {
 }
 
 // numberBytes returns the raw bytes of elements [begin, end) of the numeric array a.
-func (e *encoder) numbersIn(a arrow.Array, begin, end int) []byte {
+func (e *encoder) numberBytes(a arrow.Array, begin, end int) []byte {
 	if begin == end {
 		return nil
 	}
-	d, size := a.Data(), max(1, e.number.Size())
-	return e.need(d.Buffers()[1].Bytes()[(d.Offset()+begin)*size : (d.Offset()+end)*size])
+	d, size := a.Data(), max(1, e.numberType.Size())
+	return e.prefetch(d.Buffers()[1].Bytes()[(d.Offset()+begin)*size : (d.Offset()+end)*size])
 }
 
 // prefetch asks the kernel to read data ahead if it is large and memory-mapped, to avoid faulting it in one page at a
 // time. It returns data.
-func (e *encoder) need(data []byte) []byte {
-	if e.mapped && len(data) >= 16<<10 {
+func (e *encoder) prefetch(data []byte) []byte {
+	if e.isMapped && len(data) >= 16<<10 {
 		mmap.WillNeed(data)
 	}
 	return data

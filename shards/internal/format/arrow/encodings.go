@@ -12,14 +12,14 @@ import (
 func encodingsOf(t arrow.DataType) traits.Encodings {
 	all := traits.Encodings{}
 	addEncodings(all, "", t)
-	if _, kind := valueType(stripped(t)); kind == ipcfile.Bytes || len(all) == 0 {
+	if _, kind := valueType(underlyingType(t)); kind == ipcfile.Bytes || len(all) == 0 {
 		return nil
 	}
 	return all
 }
 
 func addEncodings(to traits.Encodings, path string, t arrow.DataType) {
-	switch t := stripped(t).(type) {
+	switch t := underlyingType(t).(type) {
 	case arrow.DecimalType:
 		to[path] = traits.Decimal
 	case arrow.ListLikeType:

@@ -18,7 +18,7 @@ import (
 
 // rowKey is a top-level key of the rows that were written to a shard file. Its value is stored in one or more Arrow
 // fields, which are annotated with a value.Meaning.
-type key struct {
+type rowKey struct {
 	name    string
 	members []member // the fields that store the value, in schema order
 }
@@ -34,7 +34,7 @@ type member struct {
 // findRowKeys groups the annotated fields of schema by the row key that they store, and returns a map from field
 // index to key. It includes only the keys that w exempts from flattening. If imageNames is set, images keep their
 // file names.
-func keysOf(f *ipcfile.File, schema *arrow.Schema, w ipcfile.Whole, imageNames bool) (map[int]*key, error) {
+func findRowKeys(f *ipcfile.File, schema *arrow.Schema, w ipcfile.Whole, imageNames bool) (map[int]*rowKey, error) {
 	meanings := f.Meanings()
 	owners := map[string]string{} // maps each column name to the name of its key
 	for name, m := range meanings {
@@ -52,7 +52,7 @@ func keysOf(f *ipcfile.File, schema *arrow.Schema, w ipcfile.Whole, imageNames b
 			}
 		}
 	}
-	keys, byName := map[int]*key{}, map[string]*key{}
+	keys, byName := map[int]*rowKey{}, map[string]*rowKey{}
 	for i, field := range schema.Fields() {
 		name, ok := owners[field.Name]
 		if !ok || !w.Keeps(name) {
@@ -62,12 +62,12 @@ func keysOf(f *ipcfile.File, schema *arrow.Schema, w ipcfile.Whole, imageNames b
 		if err != nil {
 			return nil, err
 		}
-		e.apply(meanings[field.Name])
+		e.applyMeaning(meanings[field.Name])
 		if imageNames {
-			e.keepNames()
+			e.keepFileNames()
 		}
 		if byName[name] == nil {
-			byName[name] = &key{name: name}
+			byName[name] = &rowKey{name: name}
 		}
 		keys[i] = byName[name]
 		keys[i].members = append(keys[i].members, member{field, i, meanings[field.Name], e})
@@ -77,36 +77,36 @@ func keysOf(f *ipcfile.File, schema *arrow.Schema, w ipcfile.Whole, imageNames b
 
 // applyMeaning configures e to restore the original value type that the annotation m describes, such as booleans that
 // are stored as uint8.
-func (e *encoder) apply(m value.Meaning) {
+func (e *encoder) applyMeaning(m value.Meaning) {
 	e.meaning = m // in Parquet, the annotation may exist only in the embedded Arrow schema
-	e.fixed = e.fixed && !m.Varies
+	e.isFixedSize = e.isFixedSize && !m.Varies
 	for e.tag == value.List {
-		e = e.below[0]
+		e = e.children[0]
 	}
 	switch {
 	case e.tag == value.Text && m.JSON:
 		e.tag = value.JSON
 	case e.tag == value.Bytes && m.List: // ipcfile stores lists of uint8 as bytes
-		e.tag, e.number = value.Numbers, batch.Uint8
+		e.tag, e.numberType = value.Numbers, batch.Uint8
 	}
-	if m.Bool && e.number == batch.Uint8 {
-		e.number = value.Bool
+	if m.Bool && e.numberType == batch.Uint8 {
+		e.numberType = value.Bool
 	}
 }
 
 // add appends the key's value in the given row to the buffer. columns[i] is the array for k.members[i].
-func (k *key) add(to *value.Buffer, columns []arrow.Array, row int) {
-	own := -1
+func (k *rowKey) add(to *value.Buffer, columns []arrow.Array, row int) {
+	primary := -1
 	for i, m := range k.members {
 		if m.Name == k.name {
-			own = i
+			primary = i
 		}
 		if !m.meaning.Exact {
 			continue
 		}
 		if text := textOf(columns[i], row); len(text) > 0 {
 			begin := len(*to)
-			to.ParseTagged(text, func(name string) []byte { return k.column(name, columns, row) })
+			to.ParseTagged(text, func(name string) []byte { return k.memberValue(name, columns, row) })
 			if bytes.Contains(text, []byte(":null")) {
 				parsed := slices.Clone((*to)[begin:])
 				*to = (*to)[:begin]
@@ -115,23 +115,23 @@ func (k *key) add(to *value.Buffer, columns []arrow.Array, row int) {
 			return
 		}
 	}
-	if own < 0 {
+	if primary < 0 {
 		to.Add(value.Null, nil)
 	} else {
-		k.members[own].add(to, columns[own], row)
+		k.members[primary].add(to, columns[primary], row)
 	}
 }
 
 // typedNull returns a replacement for the encoded null v that carries the type of the named column, so that a fill
 // value can be chosen later. Nulls parsed from JSON have no type. It returns nil if v is not null, or the column does
 // not exist.
-func (k *key) typedNull(name string, v []byte) []byte {
+func (k *rowKey) typedNull(name string, v []byte) []byte {
 	if null, _ := value.IsNull(v); !null {
 		return nil
 	}
 	var typed value.Buffer
 	for _, m := range k.members {
-		if e := m.encoder.field(m.Name, name); e != nil {
+		if e := m.encoder.findField(m.Name, name); e != nil {
 			e.addNull(&typed)
 			break
 		}
@@ -141,12 +141,12 @@ func (k *key) typedNull(name string, v []byte) []byte {
 
 // findField returns the encoder for the dotted column name, searching e and its nested struct fields, or nil if there
 // is none. prefix is the column name of e itself.
-func (e *encoder) field(own, name string) *encoder {
-	if own == name {
+func (e *encoder) findField(prefix, name string) *encoder {
+	if prefix == name {
 		return e
 	}
-	for i := 0; e.tag == value.Struct && i < len(e.below); i++ {
-		if found := e.below[i].field(own+"."+e.below[i].name, name); found != nil {
+	for i := 0; e.tag == value.Struct && i < len(e.children); i++ {
+		if found := e.children[i].findField(prefix+"."+e.children[i].name, name); found != nil {
 			return found
 		}
 	}
@@ -157,14 +157,14 @@ func (e *encoder) field(own, name string) *encoder {
 func (m member) add(to *value.Buffer, a arrow.Array, row int) {
 	begin := len(*to)
 	m.encoder.add(to, a, row)
-	if m.meaning.Bool && !m.meaning.List && m.encoder.fixed {
+	if m.meaning.Bool && !m.meaning.List && m.encoder.isFixedSize {
 		m.encoder.toTensor(to, begin)
 	}
 }
 
 // memberValue returns the encoded value of the named member field in the given row, or nil if k has no such member.
 // columns[i] is the array for k.members[i].
-func (k *key) column(name string, columns []arrow.Array, row int) (v value.Buffer) {
+func (k *rowKey) memberValue(name string, columns []arrow.Array, row int) (v value.Buffer) {
 	if i := slices.IndexFunc(k.members, func(m member) bool { return m.Name == name }); i >= 0 {
 		k.members[i].add(&v, columns[i], row)
 		if k.members[i].meaning.Typed || k.members[i].meaning.Photo {
@@ -177,7 +177,7 @@ func (k *key) column(name string, columns []arrow.Array, row int) (v value.Buffe
 // readAsJSON fills c with the key's values as JSON with type tags (see value.AppendTagged). columns holds the arrays
 // of k.members. If subfield is not empty, only the nested field at that path is read. If asArrays is set, each value
 // is wrapped as {"$$arrays": value}.
-func (k *key) asJSON(c format.Column, columns []arrow.Array, within []string, asArrays bool) (_ format.Column, err error) {
+func (k *rowKey) readAsJSON(c format.Column, columns []arrow.Array, subfield []string, asArrays bool) (_ format.Column, err error) {
 	before, after := "", ""
 	if asArrays {
 		before, after = `{"$$arrays":`, "}"
@@ -189,7 +189,7 @@ func (k *key) asJSON(c format.Column, columns []arrow.Array, within []string, as
 		whole = whole[:0]
 		k.add(&whole, columns, row)
 		v := []byte(whole)
-		for _, name := range within {
+		for _, name := range subfield {
 			tag, fields, _, _ := value.Next(v)
 			v = nil
 			if tag == value.Struct {
@@ -224,7 +224,7 @@ func textOf(a arrow.Array, row int) []byte {
 }
 
 // memberArrays selects the arrays for k.members from all, which has one array per top-level field.
-func (k *key) among(all []arrow.Array) (columns []arrow.Array) {
+func (k *rowKey) memberArrays(all []arrow.Array) (columns []arrow.Array) {
 	for _, m := range k.members {
 		columns = append(columns, all[m.index])
 	}
@@ -233,7 +233,7 @@ func (k *key) among(all []arrow.Array) (columns []arrow.Array) {
 
 // openRecord locates the key's arrays in a memory-mapped record batch, and returns a function that encodes one row.
 // It implements ipcfile.Tree.Read.
-func (k *key) inRecord(nodes *ipcfile.Nodes) (ipcfile.AddRow, error) {
+func (k *rowKey) openRecord(nodes *ipcfile.Nodes) (ipcfile.AddRow, error) {
 	var stored []arrow.ArrayData
 	for _, m := range k.members {
 		if err := nodes.MoveTo(m.index); err != nil {

@@ -16,16 +16,16 @@ import (
 
 // PartFromRecords returns a part that reads from records, which must share one schema. The part is valid until the
 // records are released.
-func PartOf(ctx context.Context, name string, records []arrow.Record) (format.Part, error) {
-	hints, err := hintsOf(records[0].Schema())
+func PartFromRecords(ctx context.Context, name string, records []arrow.Record) (format.Part, error) {
+	hints, err := parseHints(records[0].Schema())
 	if err != nil {
 		return format.Part{}, err
 	}
-	return fileInMemory(name, records).onlyPart(ctx, records[0].Schema(), hints)
+	return newMemoryFile(name, records).onlyPart(ctx, records[0].Schema(), hints)
 }
 
 // parseHints parses the metadata of schema, which holds additional column information such as class names.
-func hintsOf(schema *arrow.Schema) (*ipcfile.File, error) {
+func parseHints(schema *arrow.Schema) (*ipcfile.File, error) {
 	var message bytes.Buffer
 	if err := ipcfile.Guard(func() error { return ipc.NewWriter(&message, ipc.WithSchema(schema)).Close() }); err != nil {
 		return nil, err
@@ -38,11 +38,11 @@ func hintsOf(schema *arrow.Schema) (*ipcfile.File, error) {
 const minColumnBytes = 64 << 10
 
 // newMemoryFile returns a File with a single part that contains the rows of records.
-func fileInMemory(name string, records []arrow.Record) *File {
+func newMemoryFile(name string, records []arrow.Record) *File {
 	n := &File{File: &format.File{File: source.File{Name: name}}, Names: []string{name}, Bytes: []int64{0}}
 	n.Rows = []int{1} // any nonzero count works: it only keeps Parts from omitting the part
-	n.Cost = func(int, ipcfile.Choice) (_, _ int64) { return 0, 0 }
-	n.Read = func(_ context.Context, _ int, _ ipcfile.Choice, use func([]arrow.Array, int) error) error {
+	n.Cost = func(int, ipcfile.FieldMask) (_, _ int64) { return 0, 0 }
+	n.Read = func(_ context.Context, _ int, _ ipcfile.FieldMask, use func([]arrow.Array, int) error) error {
 		row := 0
 		for _, record := range records {
 			columns, rows, size := borrowColumns(record), int(record.NumRows()), 0
@@ -50,7 +50,7 @@ func fileInMemory(name string, records []arrow.Record) *File {
 				size += sizeOfSlice(c.Data())
 			}
 			blockBytes := min(max(format.BlockBytes, minColumnBytes*len(columns)), format.MaxBlockBytes/64)
-			if err := useBlocks(columns, rows, rowsPerBlock(rows, size, blockBytes), row, use); err != nil {
+			if err := forEachBlock(columns, rows, rowsPerBlock(rows, size, blockBytes), row, use); err != nil {
 				return err
 			}
 			row += rows
@@ -88,11 +88,11 @@ type Flattener struct{ columns []flatColumn }
 
 // NewFlattener returns a Flattener for record batches with the given schema.
 func NewFlattener(schema *arrow.Schema) (*Flattener, error) {
-	hints, err := hintsOf(schema)
+	hints, err := parseHints(schema)
 	if err != nil {
 		return nil, err
 	}
-	columns, err := fileInMemory("", nil).flatten(schema, hints)
+	columns, err := newMemoryFile("", nil).flatten(schema, hints)
 	return &Flattener{columns}, err
 }
 
@@ -100,7 +100,7 @@ func NewFlattener(schema *arrow.Schema) (*Flattener, error) {
 func (f *Flattener) FixedColumns() map[string]int {
 	indexes := map[string]int{}
 	for i, c := range f.columns {
-		if !c.unknown() && !c.hasLargeIntegers {
+		if !c.hasUnknownShape() && !c.hasLargeIntegers {
 			indexes[c.Name] = i
 		}
 	}

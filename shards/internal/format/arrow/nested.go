@@ -11,14 +11,14 @@ import (
 
 // structFields returns the fields of t if it is a struct or a (possibly nested) list of structs, and nil otherwise.
 // For a list, each field's type is wrapped in the same list type.
-func fieldsOf(t arrow.DataType) []arrow.Field {
+func structFields(t arrow.DataType) []arrow.Field {
 	switch t := t.(type) {
 	case *arrow.StructType:
 		return t.Fields()
 	case *arrow.ListType, *arrow.LargeListType, *arrow.FixedSizeListType:
-		fields := fieldsOf(t.(arrow.ListLikeType).Elem())
+		fields := structFields(t.(arrow.ListLikeType).Elem())
 		for i := range fields {
-			fields[i].Type = listLike(t, fields[i].Type)
+			fields[i].Type = withItemType(t, fields[i].Type)
 		}
 		return fields
 	}
@@ -27,7 +27,7 @@ func fieldsOf(t arrow.DataType) []arrow.Field {
 
 // pathNames converts path, a sequence of struct field indices within field, to field names. The result starts with
 // field.Name, and contains "" for each list level, as in ipcfile.Paths.
-func namesOf(field arrow.Field, path []int) []string {
+func pathNames(field arrow.Field, path []int) []string {
 	names := []string{field.Name}
 	for t := field.Type; len(path) > 0; {
 		if s, ok := t.(*arrow.StructType); ok {
@@ -43,7 +43,7 @@ func namesOf(field arrow.Field, path []int) []string {
 
 // withItemType returns a list type of the same kind as t (fixed-size, large or regular), with items as its element
 // type.
-func listLike(t, items arrow.DataType) arrow.DataType {
+func withItemType(t, items arrow.DataType) arrow.DataType {
 	switch t := t.(type) {
 	case *arrow.FixedSizeListType:
 		return arrow.FixedSizeListOf(t.Len(), items)
@@ -55,18 +55,18 @@ func listLike(t, items arrow.DataType) arrow.DataType {
 
 // extractField returns field i of the struct array a. If a contains lists of structs, the result contains lists of
 // that field.
-func fieldOf(a arrow.Array, i int) arrow.Array {
+func extractField(a arrow.Array, i int) arrow.Array {
 	if s, ok := a.(*arrays.Struct); ok {
 		return s.Field(i)
 	}
 	d := a.Data()
 	items := arrays.MakeFromData(d.Children()[0])
-	field := withNullsOf(items, fieldOf(items, i).Data())
-	return arrays.MakeFromData(arrays.NewData(listLike(a.DataType(), field.DataType()), d.Len(), d.Buffers(), []arrow.ArrayData{field}, d.NullN(), d.Offset()))
+	field := propagateNulls(items, extractField(items, i).Data())
+	return arrays.MakeFromData(arrays.NewData(withItemType(a.DataType(), field.DataType()), d.Len(), d.Buffers(), []arrow.ArrayData{field}, d.NullN(), d.Offset()))
 }
 
 // propagateNulls returns field, a child array of structs, with a null wherever the parent struct is null.
-func withNullsOf(structs arrow.Array, field arrow.ArrayData) arrow.ArrayData {
+func propagateNulls(structs arrow.Array, field arrow.ArrayData) arrow.ArrayData {
 	if structs.NullN() == 0 || len(field.Buffers()) == 0 { // a field without buffers is already all null
 		return field
 	}

@@ -22,17 +22,17 @@ type File struct {
 	Bytes []int64  // a lower bound on each part's size in memory
 	// Read reads a part, and calls use with each block of arrays and the number of its first row. Fields that are not
 	// in chosen may be null.
-	Read func(ctx context.Context, part int, chosen ipcfile.Choice, use func(arrays []arrow.Array, row int) error) error
+	Read func(ctx context.Context, part int, chosen ipcfile.FieldMask, use func(arrays []arrow.Array, row int) error) error
 	// Cost returns the size of a part's chosen fields in the file (input), and a lower bound on their size in memory
 	// (values).
-	Cost       func(part int, chosen ipcfile.Choice) (input, values int64)
-	columns    []flatColumn
-	Wanted     format.Wanted // the columns to read
-	Whole      ipcfile.Whole // the columns that are not flattened
-	ImageNames bool          // whether images keep their file names
-	Written    *arrow.Schema // for Parquet, the writer's Arrow schema; may be nil
+	Cost           func(part int, chosen ipcfile.FieldMask) (input, values int64)
+	columns        []flatColumn
+	Wanted         format.Wanted // the columns to read
+	Whole          ipcfile.Whole // the columns that are not flattened
+	ImageNames     bool          // whether images keep their file names
+	OriginalSchema *arrow.Schema // for Parquet, the writer's Arrow schema; may be nil
 
-	Int96       bool           // whether the file contains Parquet INT96 timestamps
+	HasInt96    bool           // whether the file contains Parquet INT96 timestamps
 	unsupported map[int]string // the names of unsupported types, by top-level field index
 }
 
@@ -41,14 +41,14 @@ func (n *File) Parts(ctx context.Context, schema *arrow.Schema, hints *ipcfile.F
 	if n.columns, err = n.flatten(schema, hints); err != nil {
 		return nil, n.Err(err)
 	}
-	if err := n.measure(ctx); err != nil {
+	if err := n.inferShapes(ctx); err != nil {
 		return nil, err
 	}
-	var chosen ipcfile.Choice
+	var chosen ipcfile.FieldMask
 	if n.Wanted != nil {
-		chosen = n.choose(func(c flatColumn) bool { return n.Wanted.Has(c.Name) })
+		chosen = n.selectFields(func(c flatColumn) bool { return n.Wanted.Has(c.Name) })
 	}
-	declared := func() ([]coltype.Type, error) { return n.declared(schema, hints) }
+	declared := func() ([]coltype.Type, error) { return n.declaredTypes(schema, hints) }
 	flat := n.isFlat(schema, hints)
 	for i, rows := range n.Rows {
 		if rows == 0 {
@@ -68,14 +68,14 @@ func (n *File) Parts(ctx context.Context, schema *arrow.Schema, hints *ipcfile.F
 		p.Input, values = n.Cost(i, chosen)
 		p.Skipped = max(0, p.Bytes-max(fixed, values))
 		p.Read = func(ctx context.Context, write func([]format.Column) error) error {
-			texts := textsPool.Get().(*[]bytes.Buffer)
-			defer textsPool.Put(texts)
-			*texts = format.Sized(*texts, len(n.columns))
+			jsonBuffers := jsonBufferPool.Get().(*[]bytes.Buffer)
+			defer jsonBufferPool.Put(jsonBuffers)
+			*jsonBuffers = format.ReuseOrMake(*jsonBuffers, len(n.columns))
 			return n.Read(ctx, i, chosen, func(arrays []arrow.Array, row int) error {
 				if ctx.Err() != nil {
 					return context.Cause(ctx)
 				}
-				columns, err := columnsOf(n.columns, arrays, n.Wanted, *texts)
+				columns, err := readColumns(n.columns, arrays, n.Wanted, *jsonBuffers)
 				if err != nil {
 					return n.ErrInRow(err, row)
 				}
@@ -88,15 +88,15 @@ func (n *File) Parts(ctx context.Context, schema *arrow.Schema, hints *ipcfile.F
 }
 
 // jsonBufferPool recycles the JSON buffers passed to readColumns.
-var textsPool = sync.Pool{New: func() any { return new([]bytes.Buffer) }}
+var jsonBufferPool = sync.Pool{New: func() any { return new([]bytes.Buffer) }}
 
 // selectFields returns the Arrow fields needed to read the columns that satisfy keep. It returns nil, which selects
 // every field, if all columns satisfy it.
-func (n *File) choose(test func(flatColumn) bool) ipcfile.Choice {
-	chosen, all := ipcfile.Choice{}, true
+func (n *File) selectFields(keep func(flatColumn) bool) ipcfile.FieldMask {
+	chosen, all := ipcfile.FieldMask{}, true
 	for _, c := range n.columns {
 		switch {
-		case !test(c):
+		case !keep(c):
 			all = false
 		case c.key != nil:
 			for _, m := range c.key.members {
@@ -114,27 +114,27 @@ func (n *File) choose(test func(flatColumn) bool) ipcfile.Choice {
 
 // inferShapes determines the inner list lengths that the schema does not specify, by reading until it has seen a
 // non-empty list for each. Columns whose inner lists are all empty become JSON columns.
-func (n *File) measure(ctx context.Context) error {
-	known := errors.New("known")
-	for i := 0; i < len(n.Rows) && slices.ContainsFunc(n.columns, flatColumn.unknown); i++ {
-		err := n.Read(ctx, i, n.choose(flatColumn.unknown), func(arrays []arrow.Array, row int) error {
+func (n *File) inferShapes(ctx context.Context) error {
+	errDone := errors.New("known")
+	for i := 0; i < len(n.Rows) && slices.ContainsFunc(n.columns, flatColumn.hasUnknownShape); i++ {
+		err := n.Read(ctx, i, n.selectFields(flatColumn.hasUnknownShape), func(arrays []arrow.Array, row int) error {
 			if ctx.Err() != nil {
 				return context.Cause(ctx)
 			}
-			if err := measure(n.columns, arrays); err != nil {
+			if err := inferShapesFromBlock(n.columns, arrays); err != nil {
 				return n.ErrInRow(err, row)
 			}
-			if slices.ContainsFunc(n.columns, flatColumn.unknown) {
+			if slices.ContainsFunc(n.columns, flatColumn.hasUnknownShape) {
 				return nil
 			}
-			return known
+			return errDone
 		})
-		if err != nil && err != known {
+		if err != nil && err != errDone {
 			return err
 		}
 	}
 	for i := range n.columns {
-		if n.columns[i].unknown() { // all inner lists are empty
+		if n.columns[i].hasUnknownShape() { // all inner lists are empty
 			n.columns[i].setJSON()
 		}
 	}

@@ -17,7 +17,7 @@ import (
 )
 
 // PartFromStream reads an IPC stream into memory, up to its end marker, and returns a part that contains its rows.
-func PartOfStream(ctx context.Context, name string, in io.Reader) (format.Part, error) {
+func PartFromStream(ctx context.Context, name string, in io.Reader) (format.Part, error) {
 	stream := &checkedStream{in: in, seen: messages{views: ipcfile.Views{Records: math.MaxInt, Dictionaries: math.MaxInt}}}
 	message, err := stream.nextMetadata()
 	if err == nil && message == nil {
@@ -38,11 +38,11 @@ func PartOfStream(ctx context.Context, name string, in io.Reader) (format.Part, 
 		return format.Part{}, err
 	}
 	stream.metadata = message
-	records, err := stream.records(ctx)
+	records, err := stream.readAll(ctx)
 	if err != nil {
 		return format.Part{}, err
 	}
-	n := fileInMemory(name, records)
+	n := newMemoryFile(name, records)
 	n.unsupported = unsupported
 	return n.onlyPart(ctx, stream.schema, hints)
 }
@@ -58,12 +58,12 @@ type checkedStream struct {
 	schema   *arrow.Schema
 	seen     messages // one placeholder per message read so far, for checkViews
 	metadata []byte   // the unread part of the current message's metadata
-	body     int64    // the number of unread bytes in the current message's body
+	bodyLeft int64    // the number of unread bytes in the current message's body
 	err      error    // the error that stopped reading; io.EOF after the end marker
 }
 
 // readAll reads all record batches up to the end marker.
-func (s *checkedStream) records(ctx context.Context) (all []arrow.Record, err error) {
+func (s *checkedStream) readAll(ctx context.Context) (all []arrow.Record, err error) {
 	err = ipcfile.Guard(func() error {
 		reader, err := ipc.NewReader(s, ipc.WithAllocator(&limitedAllocator{}))
 		if err != nil {
@@ -91,7 +91,7 @@ func (s *checkedStream) Read(p []byte) (n int, err error) {
 	if len(p) == 0 {
 		return 0, nil
 	}
-	if s.err == nil && len(s.metadata) == 0 && s.body == 0 {
+	if s.err == nil && len(s.metadata) == 0 && s.bodyLeft == 0 {
 		s.err = s.nextMessage()
 	}
 	if len(s.metadata) > 0 {
@@ -102,8 +102,8 @@ func (s *checkedStream) Read(p []byte) (n int, err error) {
 	if s.err != nil {
 		return 0, s.err
 	}
-	n, err = io.ReadFull(s.in, p[:min(int64(len(p)), s.body)])
-	s.body -= int64(n)
+	n, err = io.ReadFull(s.in, p[:min(int64(len(p)), s.bodyLeft)])
+	s.bodyLeft -= int64(n)
 	s.err = explainEOF(err)
 	return n, s.err
 }
@@ -119,7 +119,7 @@ func (s *checkedStream) nextMessage() error {
 		s.metadata = []byte(endMarker)
 		return io.EOF
 	}
-	rows, body, isDictionary, err := ipcfile.Message(metadata, &s.seen.views)
+	rows, body, isDictionary, err := ipcfile.InspectMessage(metadata, &s.seen.views)
 	if err != nil {
 		return err
 	}
@@ -129,12 +129,12 @@ func (s *checkedStream) nextMessage() error {
 	if isDictionary {
 		s.seen.dictionaries = append(s.seen.dictionaries, message{})
 	} else {
-		s.seen.others = append(s.seen.others, message{})
+		s.seen.batches = append(s.seen.batches, message{})
 	}
 	if err := s.seen.checkViews(s.schema); err != nil {
 		return err
 	}
-	s.metadata, s.body = metadata, body
+	s.metadata, s.bodyLeft = metadata, body
 	return nil
 }
 

@@ -73,7 +73,7 @@ type messages struct {
 	views  ipcfile.Views // the minimum number of string or binary view arrays in any message
 	// The messages in dictionaries are read first. batches holds the record batches, and any dictionaries between
 	// them in a stream.
-	dictionaries, others []message
+	dictionaries, batches []message
 }
 
 // message locates one Arrow IPC message. Its bytes consist of metadata, followed by the byte ranges of the file
@@ -85,21 +85,21 @@ type message struct {
 
 // project returns a copy of m that reads only the chosen fields, and yields nulls for the rest. The messages must
 // have been scanned with keepMetadata set.
-func (m messages) only(chosen ipcfile.Choice) (messages, error) {
+func (m messages) project(chosen ipcfile.FieldMask) (messages, error) {
 	if chosen == nil {
 		return m, nil
 	}
 	p, err := ipcfile.Project(m.schema, chosen)
-	m.schema, m.others = p.Schema, slices.Clone(m.others)
-	for i := 0; i < len(m.others) && err == nil; i++ {
-		to, body := &m.others[i], m.others[i].spans[0].Begin
+	m.schema, m.batches = p.Schema, slices.Clone(m.batches)
+	for i := 0; i < len(m.batches) && err == nil; i++ {
+		to, body := &m.batches[i], m.batches[i].spans[0].Begin
 		to.metadata, to.spans, err = p.Rewrite(to.metadata)
-		to.spans = shifted(to.spans, body)
+		to.spans = shiftSpans(to.spans, body)
 	}
 	return m, err
 }
 
-func shifted(spans []source.Span, by int64) (all []source.Span) {
+func shiftSpans(spans []source.Span, by int64) (all []source.Span) {
 	for _, s := range spans {
 		all = append(all, source.Span{Begin: s.Begin + by, End: s.End + by})
 	}
@@ -115,7 +115,7 @@ func (m message) size() (n int64) {
 }
 
 func (m messages) size() (n int64) {
-	for _, one := range slices.Concat(m.dictionaries, m.others) {
+	for _, one := range slices.Concat(m.dictionaries, m.batches) {
 		n += one.size()
 	}
 	return n
@@ -124,10 +124,10 @@ func (m messages) size() (n int64) {
 // stream returns a reader that presents the messages as an IPC stream. It reads their byte ranges from r, relative to
 // offset begin.
 func (m messages) stream(r io.ReaderAt, begin int64) io.ReadCloser {
-	all := slices.Concat(m.dictionaries, m.others)
+	all := slices.Concat(m.dictionaries, m.batches)
 	var spans []source.Span
 	for _, one := range all {
-		spans = append(spans, shifted(one.spans, begin)...)
+		spans = append(spans, shiftSpans(one.spans, begin)...)
 	}
 	stored, readers := source.Concat(r, spans...), []io.Reader{bytes.NewReader(m.schema)}
 	for _, one := range all {
@@ -139,8 +139,8 @@ func (m messages) stream(r io.ReaderAt, begin int64) io.ReadCloser {
 // scanMessages locates and validates the IPC messages in its input, without reading their bodies. If knownSchema is
 // nil, the first message is the schema. If isFile is set, dictionaries may follow the rows that use them, as in files
 // written by Polars. If keepMetadata is set, each message's metadata is kept in memory.
-func scanMessages(known []byte, in *io.SectionReader, file, keep bool) (m messages, err error) {
-	m = messages{schema: known, views: ipcfile.Views{Records: math.MaxInt, Dictionaries: math.MaxInt}}
+func scanMessages(knownSchema []byte, in *io.SectionReader, isFile, keepMetadata bool) (m messages, err error) {
+	m = messages{schema: knownSchema, views: ipcfile.Views{Records: math.MaxInt, Dictionaries: math.MaxInt}}
 	for at := int64(0); at < in.Size(); {
 		head := make([]byte, 8)
 		read, err := in.ReadAt(head, at)
@@ -158,7 +158,7 @@ func scanMessages(known []byte, in *io.SectionReader, file, keep bool) (m messag
 		if err != nil {
 			return m, err
 		}
-		n, body, dictionary, err := ipcfile.Message(metadata, &m.views)
+		n, body, dictionary, err := ipcfile.InspectMessage(metadata, &m.views)
 		if err != nil {
 			return m, fmt.Errorf("failed to read the Arrow message at byte %d of the message stream: %w", at, err)
 		}
@@ -170,16 +170,16 @@ func scanMessages(known []byte, in *io.SectionReader, file, keep bool) (m messag
 				"with %d left in the file); copy or write the file again", at-int64(len(metadata)), n, body, in.Size()-at)
 		}
 		location := message{nil, []source.Span{{Begin: at - int64(len(metadata)), End: at + body}}}
-		if keep {
+		if keepMetadata {
 			location.metadata, location.spans[0].Begin = metadata, at
 		}
 		switch {
 		case m.schema == nil:
 			m.schema = metadata
-		case dictionary && (file || m.others == nil):
+		case dictionary && (isFile || m.batches == nil):
 			m.dictionaries = append(m.dictionaries, location)
 		default:
-			m.others = append(m.others, location)
+			m.batches = append(m.batches, location)
 		}
 		at, m.rows = at+body, m.rows+int(n)
 	}
@@ -190,46 +190,46 @@ func scanMessages(known []byte, in *io.SectionReader, file, keep bool) (m messag
 // reader does not check this, and if a dictionary is missing, it mistakes the next message for one.
 func (m messages) checkViews(schema *arrow.Schema) error {
 	all := arrow.StructOf(schema.Fields()...)
-	need := viewsIn(all)
-	if need.Records > m.views.Records {
+	required := countViews(all)
+	if required.Records > m.views.Records {
 		return fmt.Errorf("the Arrow data is corrupt: a record batch has %d string_view or binary_view arrays, "+
 			"but the schema requires %d",
-			m.views.Records, need.Records)
+			m.views.Records, required.Records)
 	}
-	usesViewDictionary := need.Dictionaries > 0 && m.others != nil
-	lacksDictionary := usesViewDictionary && len(m.dictionaries) < dictionariesIn(all)
-	if need.Dictionaries > m.views.Dictionaries || lacksDictionary {
+	usesViewDictionary := required.Dictionaries > 0 && m.batches != nil
+	lacksDictionary := usesViewDictionary && len(m.dictionaries) < countDictionaries(all)
+	if required.Dictionaries > m.views.Dictionaries || lacksDictionary {
 		return errors.New("cannot read the Arrow data: a dictionary-encoded string_view or binary_view column is incomplete; " +
 			"write the column without dictionary encoding")
 	}
 	return nil
 }
 
-func dictionariesIn(t arrow.DataType) (n int) {
+func countDictionaries(t arrow.DataType) (n int) {
 	if d, ok := t.(*arrow.DictionaryType); ok {
-		return 1 + dictionariesIn(d.ValueType)
+		return 1 + countDictionaries(d.ValueType)
 	}
-	for _, f := range fieldsIn(t) {
-		n += dictionariesIn(f.Type)
+	for _, f := range childFields(t) {
+		n += countDictionaries(f.Type)
 	}
 	return n
 }
 
 // countViews counts the string and binary view arrays in t. n.Records is the count in a record batch, and
 // n.Dictionaries is the largest count in any one dictionary.
-func viewsIn(t arrow.DataType) (n ipcfile.Views) {
+func countViews(t arrow.DataType) (n ipcfile.Views) {
 	switch t := t.(type) {
 	case *arrow.DictionaryType:
-		values := viewsIn(t.ValueType)
+		values := countViews(t.ValueType)
 		return ipcfile.Views{Dictionaries: max(values.Records, values.Dictionaries)}
 	case arrow.ExtensionType:
-		return viewsIn(t.StorageType())
+		return countViews(t.StorageType())
 	case arrow.BinaryViewDataType:
 		return ipcfile.Views{Records: 1}
 	}
-	for _, f := range fieldsIn(t) {
-		below := viewsIn(f.Type)
-		n.Records, n.Dictionaries = n.Records+below.Records, max(n.Dictionaries, below.Dictionaries)
+	for _, f := range childFields(t) {
+		child := countViews(f.Type)
+		n.Records, n.Dictionaries = n.Records+child.Records, max(n.Dictionaries, child.Dictionaries)
 	}
 	return n
 }

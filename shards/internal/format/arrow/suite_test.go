@@ -8,9 +8,9 @@ import (
 )
 
 func TestConformance(t *testing.T) {
-	formattest.Run(t, arrow.Format, formattest.Recorded(t, "*.arrow", "*.feather")...)
+	formattest.Run(t, arrow.Format, formattest.RecordedCases(t, "*.arrow", "*.feather")...)
 }
 
 func FuzzArrow(f *testing.F) {
-	formattest.Fuzz(f, arrow.Format, formattest.Recorded(f, "*.arrow", "*.feather")...)
+	formattest.Fuzz(f, arrow.Format, formattest.RecordedCases(f, "*.arrow", "*.feather")...)
 }

@@ -20,7 +20,7 @@ func writeText(to *bytes.Buffer, text string) error {
 	to.Grow(len(text) + len(text)/8 + 2)
 	out := append(to.AvailableBuffer(), '"')
 	for rest := text; ; {
-		n := plainBytes(rest)
+		n := plainPrefixLen(rest)
 		out = append(out, rest[:n]...)
 		if n == len(rest) {
 			_, err := to.Write(append(out, '"'))
@@ -38,7 +38,7 @@ func writeText(to *bytes.Buffer, text string) error {
 //
 // It tests eight bytes at a time. Subtracting k from an ASCII byte sets its top bit only if the byte is less than k,
 // and XOR turns a matching byte into 0. A borrow can only affect the bytes after the first match.
-func plainBytes(text string) (n int) {
+func plainPrefixLen(text string) (n int) {
 	const ones = 0x0101010101010101
 	for ; n+8 <= len(text); n += 8 {
 		word := binary.LittleEndian.Uint64([]byte(text[n : n+8]))

@@ -23,7 +23,7 @@ import (
 func ReadWhole(name string, in io.Reader, rows int, use func([]format.Column, []coltype.Type) error) error {
 	n := File{File: new(format.File), Rows: []int{rows}, Whole: ipcfile.Whole{All: true}, ImageNames: true}
 	n.Name = name
-	message, err := firstMessage(in)
+	message, err := readSchemaMessage(in)
 	if err != nil {
 		return n.Err(err)
 	}
@@ -46,7 +46,7 @@ func ReadWhole(name string, in io.Reader, rows int, use func([]format.Column, []
 	if err != nil {
 		return n.Err(err)
 	}
-	declared, err := n.declared(schema, hints)
+	declared, err := n.declaredTypes(schema, hints)
 	if err != nil {
 		return n.Err(err)
 	}
@@ -55,7 +55,7 @@ func ReadWhole(name string, in io.Reader, rows int, use func([]format.Column, []
 	}
 	done := errors.New("done")
 	err = n.readRecords(io.MultiReader(bytes.NewReader(message), in), func(arrays []arrow.Array, row int) error {
-		columns, err := columnsOf(n.columns, arrays, nil, make([]bytes.Buffer, len(n.columns)))
+		columns, err := readColumns(n.columns, arrays, nil, make([]bytes.Buffer, len(n.columns)))
 		if err != nil {
 			return n.ErrInRow(err, row)
 		}
@@ -79,7 +79,7 @@ func ReadWhole(name string, in io.Reader, rows int, use func([]format.Column, []
 }
 
 // readSchemaMessage reads the first message of an IPC stream, which contains the schema.
-func firstMessage(in io.Reader) ([]byte, error) {
+func readSchemaMessage(in io.Reader) ([]byte, error) {
 	var message bytes.Buffer
 	_, err := io.CopyN(&message, in, 8) // the continuation marker and the length
 	if err == nil {
@@ -93,7 +93,7 @@ func firstMessage(in io.Reader) ([]byte, error) {
 
 // NewValueEncoder returns a function that encodes one element of an array for field i of schema. The encoded value is
 // the same as if the row were read from a shard file with that schema.
-func ValuesOf(schema *arrow.Schema, i int) (func(to *value.Buffer, a arrow.Array, row int), error) {
+func NewValueEncoder(schema *arrow.Schema, i int) (func(to *value.Buffer, a arrow.Array, row int), error) {
 	features, _ := schema.Metadata().GetValue("huggingface")
 	hints, err := ipcfile.ReadSchema(nil, []byte(features))
 	if err != nil {
@@ -104,6 +104,6 @@ func ValuesOf(schema *arrow.Schema, i int) (func(to *value.Buffer, a arrow.Array
 	if err != nil {
 		return nil, err
 	}
-	e.apply(e.meaning)
+	e.applyMeaning(e.meaning)
 	return member{meaning: e.meaning, encoder: e}.add, nil
 }

@@ -32,15 +32,15 @@ func Schema(stream []byte) (schema *arrow.Schema, err error) {
 // newWholeEncoder returns an encoder that reads a top-level field without flattening it, or nil if a flat column
 // already represents the values exactly. For Parquet, original is the field in the writer's Arrow schema; otherwise
 // it equals field. If imageNames is set, images keep their file names.
-func wholeEncoder(f *ipcfile.File, field, written arrow.Field, imageNames bool) (*encoder, error) {
-	e, err := newEncoder(f, field.Name, field, written)
+func newWholeEncoder(f *ipcfile.File, field, original arrow.Field, imageNames bool) (*encoder, error) {
+	e, err := newEncoder(f, field.Name, field, original)
 	if err != nil {
 		return nil, err
 	}
 	if imageNames {
-		e.keepNames()
+		e.keepFileNames()
 	}
-	if e.named {
+	if e.keepsFileName {
 		return e, nil
 	}
 	switch e.tag {
@@ -51,9 +51,9 @@ func wholeEncoder(f *ipcfile.File, field, written arrow.Field, imageNames bool) 
 			return nil, nil
 		}
 	case value.List: // lists of uint8 keep the kind Value, because existing indexes record that kind
-		item := e.below[0]
-		hasNumericItems := item.tag == value.Number && item.number != batch.Uint8
-		if !e.fixed && hasNumericItems && stripped(field.Type) == field.Type {
+		item := e.children[0]
+		hasNumericItems := item.tag == value.Number && item.numberType != batch.Uint8
+		if !e.isFixedSize && hasNumericItems && underlyingType(field.Type) == field.Type {
 			return nil, nil
 		}
 	}
@@ -84,8 +84,8 @@ func isTensor(t arrow.DataType) bool {
 // KeepWhole configures a memory-mapped file so that the columns selected by w are read in place without being
 // flattened. isShardFile indicates that shardfeed wrote the file, in which case only image columns and columns with a
 // value.Meaning are affected. If imageNames is set, images keep their file names.
-func KeepWhole(file *ipcfile.File, w ipcfile.Whole, own, imageNames bool) error {
-	if own && len(file.Meanings()) == 0 && !imageNames {
+func KeepWhole(file *ipcfile.File, w ipcfile.Whole, isShardFile, imageNames bool) error {
+	if isShardFile && len(file.Meanings()) == 0 && !imageNames {
 		return nil
 	}
 	err := ipcfile.Guard(func() error {
@@ -97,36 +97,36 @@ func KeepWhole(file *ipcfile.File, w ipcfile.Whole, own, imageNames bool) error 
 		if err != nil { // see ipcfile.WithOldTypes
 			return fmt.Errorf("%w: %v", ipcfile.ErrEncoding, err)
 		}
-		keys, err := keysOf(file, schema, w, imageNames)
+		keys, err := findRowKeys(file, schema, w, imageNames)
 		if err != nil {
 			return err
 		}
 		trees := make([]ipcfile.Tree, schema.NumFields())
 		for i, field := range schema.Fields() {
 			if k := keys[i]; k != nil {
-				trees[i] = ipcfile.Tree{Name: k.name, Read: k.inRecord, Joined: i != k.members[0].index}
+				trees[i] = ipcfile.Tree{Name: k.name, Read: k.openRecord, Joined: i != k.members[0].index}
 				continue
 			}
-			if own && !arrow.TypeEqual(field.Type, ipcfile.ImageType) || !w.Keeps(field.Name) {
+			if isShardFile && !arrow.TypeEqual(field.Type, ipcfile.ImageType) || !w.Keeps(field.Name) {
 				continue
 			}
-			if e, err := wholeEncoder(file, field, field, imageNames); err != nil {
+			if e, err := newWholeEncoder(file, field, field, imageNames); err != nil {
 				return err
 			} else if e != nil {
-				trees[i] = ipcfile.Tree{Name: field.Name, Read: e.inRecord(field.Type)}
+				trees[i] = ipcfile.Tree{Name: field.Name, Read: e.recordOpener(field.Type)}
 			}
 		}
 		return file.SetTrees(trees)
 	})
 	if err != nil {
-		return file.Err(err)
+		return file.WrapError(err)
 	}
 	return nil
 }
 
 // recordOpener returns an implementation of ipcfile.Tree.Read, which locates an array of type t in a memory-mapped
 // record batch and encodes its rows with e.
-func (e *encoder) inRecord(t arrow.DataType) func(*ipcfile.Nodes) (ipcfile.AddRow, error) {
+func (e *encoder) recordOpener(t arrow.DataType) func(*ipcfile.Nodes) (ipcfile.AddRow, error) {
 	return func(nodes *ipcfile.Nodes) (ipcfile.AddRow, error) {
 		data, err := nextArray(nodes, t, false)
 		// lazy, because building the array reads from disk
@@ -139,10 +139,10 @@ func (e *encoder) inRecord(t arrow.DataType) func(*ipcfile.Nodes) (ipcfile.AddRo
 // that shards/typed wrote the array, in which case the null type is supported too.
 func nextArray(nodes *ipcfile.Nodes, t arrow.DataType, isTyped bool) (arrow.ArrayData, error) {
 	if isTyped && t.ID() == arrow.NULL {
-		length, err := nodes.NextOfNulls()
+		length, err := nodes.NextNullArray()
 		return arrays.NewData(t, length, []*memory.Buffer{nil}, nil, length, 0), err
 	}
-	if slices.Contains(notInPlace, t.ID()) {
+	if slices.Contains(unmappableTypes, t.ID()) {
 		return nil, fmt.Errorf("%w: Arrow type %v cannot be read directly from a memory-mapped file",
 			ipcfile.ErrEncoding, t)
 	}
@@ -156,29 +156,29 @@ func nextArray(nodes *ipcfile.Nodes, t arrow.DataType, isTyped bool) (arrow.Arra
 			buffers[i] = memory.NewBufferBytes(data)
 		}
 	}
-	var below []arrow.ArrayData
-	for _, field := range fieldsIn(t) {
+	var children []arrow.ArrayData
+	for _, field := range childFields(t) {
 		data, err := nextArray(nodes, field.Type, isTyped)
 		if err != nil {
 			return nil, err
 		}
-		below = append(below, data)
+		children = append(children, data)
 	}
-	return arrays.NewData(t, length, buffers, below, nulls, 0), nil
+	return arrays.NewData(t, length, buffers, children, nulls, 0), nil
 }
 
 // unmappableTypes lists the Arrow types that cannot be read in place, because their buffers alone are not sufficient.
 // NULL is included because the column may have a different type in other files.
-var notInPlace = []arrow.Type{
+var unmappableTypes = []arrow.Type{
 	arrow.NULL, arrow.DICTIONARY, arrow.RUN_END_ENCODED, arrow.EXTENSION, arrow.SPARSE_UNION, arrow.DENSE_UNION,
 	arrow.STRING_VIEW, arrow.BINARY_VIEW, arrow.LIST_VIEW, arrow.LARGE_LIST_VIEW,
 }
 
 // originalField returns field i of the Arrow schema from which a Parquet file was written. It returns field itself if
 // that schema is missing or has no matching field.
-func (n *File) written(i int, field arrow.Field) arrow.Field {
-	if n.Written != nil && i < n.Written.NumFields() && n.Written.Field(i).Name == field.Name {
-		return n.Written.Field(i)
+func (n *File) originalField(i int, field arrow.Field) arrow.Field {
+	if n.OriginalSchema != nil && i < n.OriginalSchema.NumFields() && n.OriginalSchema.Field(i).Name == field.Name {
+		return n.OriginalSchema.Field(i)
 	}
 	return field
 }
@@ -189,7 +189,7 @@ func (n *File) wholeColumn(i int, field arrow.Field, hints *ipcfile.File) (c fla
 	if !n.Whole.Keeps(field.Name) {
 		return c, false, nil
 	}
-	if c.encoder, err = wholeEncoder(hints, field, n.written(i, field), n.ImageNames); c.encoder == nil {
+	if c.encoder, err = newWholeEncoder(hints, field, n.originalField(i, field), n.ImageNames); c.encoder == nil {
 		return c, false, err
 	}
 	c.Field = batch.Field{Name: field.Name, Type: batch.Uint8, Shape: format.Ragged}
@@ -203,11 +203,11 @@ func (n *File) wholeColumn(i int, field arrow.Field, hints *ipcfile.File) (c fla
 // also checks the columns that are not read, because they affect shard boundaries.
 func (n *File) isFlat(schema *arrow.Schema, hints *ipcfile.File) bool {
 	for i, field := range schema.Fields() {
-		if e, err := wholeEncoder(hints, field, n.written(i, field), true); e != nil || err != nil {
+		if e, err := newWholeEncoder(hints, field, n.originalField(i, field), true); e != nil || err != nil {
 			return false
 		}
 	}
-	keys, err := keysOf(hints, schema, ipcfile.Whole{All: true}, true)
+	keys, err := findRowKeys(hints, schema, ipcfile.Whole{All: true}, true)
 	isImage := func(c flatColumn) bool { return c.Kind == ipcfile.Image } // see flatColumn.isWhole
 	return err == nil && len(keys) == 0 && !slices.ContainsFunc(n.columns, isImage)
 }

@@ -23,32 +23,32 @@ const Version = 0 + text.Version
 
 // Format reads files with the extension .csv or .tsv.
 var Format = &format.Format{
-	Name:      "csv",
-	Version:   Version,
-	Suffixes:  []string{".csv", ".tsv"},
-	Open:      open,
-	Uncounted: true,
-	Takes:     format.TakesCSV,
-	Flat:      format.Always,
-	OldRows:   oldRows,
+	Name:           "csv",
+	Version:        Version,
+	Suffixes:       []string{".csv", ".tsv"},
+	Open:           open,
+	Uncounted:      true,
+	Takes:          format.TakesCSV,
+	Flat:           format.Always,
+	LegacyRowsHint: legacyRowsHint,
 }
 
 // ByContent reads CSV files with generic extensions such as .txt, which it recognizes by their content.
-var Unnamed = &format.Format{
-	Name:       "csv",
-	Version:    Version,
-	Suffixes:   []string{".txt", ".tab", ".data"},
-	Sniff:      isTable,
-	Open:       open,
-	Uncounted:  true,
-	LastResort: true,
-	Select:     unlessProse,
-	Takes:      format.TakesCSV,
-	Flat:       format.Always,
-	OldRows:    oldRows,
+var ByContent = &format.Format{
+	Name:           "csv",
+	Version:        Version,
+	Suffixes:       []string{".txt", ".tab", ".data"},
+	Sniff:          looksLikeTable,
+	Open:           open,
+	Uncounted:      true,
+	LastResort:     true,
+	Select:         rejectPlainText,
+	Takes:          format.TakesCSV,
+	Flat:           format.Always,
+	LegacyRowsHint: legacyRowsHint,
 }
 
-func oldRows(format.Options, []source.File) string {
+func legacyRowsHint(format.Options, []source.File) string {
 	return "set the csv option header=0 for files with a title line or written by Spark, " +
 		"skip_blank_lines=false to keep rows that contain only separators, or quoting=0 for unescaped quotes"
 }
@@ -56,7 +56,7 @@ func oldRows(format.Options, []source.File) string {
 // rejectPlainText implements Format.Select. It returns nil if most of the first ten files contain plain text rather
 // than tables, and returns files otherwise. One file is not enough evidence, because a short text may look like a
 // table by chance.
-func unlessProse(ctx context.Context, _, files []source.File) []source.File {
+func rejectPlainText(ctx context.Context, _, files []source.File) []source.File {
 	first := files[:min(len(files), 10)]
 	prose := 0
 	for _, f := range first {
@@ -64,7 +64,7 @@ func unlessProse(ctx context.Context, _, files []source.File) []source.File {
 		if err != nil || len(head) == 0 {
 			continue
 		}
-		if text.Format.HasSuffix(f.Name) && !isTable(head) {
+		if text.Format.HasSuffix(f.Name) && !looksLikeTable(head) {
 			prose++
 		}
 	}
@@ -78,22 +78,22 @@ var newline = []byte("\n")
 
 // looksLikeTable reports whether head, the start of a file, is tabular: either all lines have the same number of
 // fields (at least two), or they form a space-separated matrix of numbers.
-func isTable(head []byte) bool {
+func looksLikeTable(head []byte) bool {
 	if len(head) < 4096 { // head is the whole file, whose last line may lack a newline
-		head = ended(head)
+		head = ensureNewline(head)
 	}
-	if separator, all := separatorOf(newHead(head)); all {
+	if separator, all := guessSeparator(newHead(head)); all {
 		return !bytes.Contains(head, []byte{separator, ' '}) // a space after the separator suggests prose
 	}
 	if !bytes.Contains(head, newline) { // possibly a matrix whose first line is longer than head
-		head = ended(head[:bytes.LastIndexByte(head, ' ')+1])
+		head = ensureNewline(head[:bytes.LastIndexByte(head, ' ')+1])
 	}
 	columns, _ := findMatrix(newHead(head))
 	return columns > 0
 }
 
 // dataset holds the settings and state shared by all CSV files of a dataset.
-type dataSet struct {
+type dataset struct {
 	mode   format.Mode
 	wanted format.Wanted
 	opts   *options
@@ -101,28 +101,28 @@ type dataSet struct {
 
 	// Whether the sampled files all start with the same row, or with different rows. Both are false for a single
 	// file.
-	agree, differ bool
-	headless      bool             // whether the files are Spark output without a header row
-	large         map[string]facts // the value traits of columns whose large numbers affect all files
-	shared        format.SharedCSV // the result of an earlier compareFiles call on the whole dataset
+	firstRowsMatch, firstRowsDiffer bool
+	isHeaderless                    bool              // whether the files are Spark output without a header row
+	largeNumberTraits               map[string]traits // the value traits of columns whose large numbers affect all files
+	shared                          format.SharedCSV  // the result of an earlier compareFiles call on the whole dataset
 
-	mutex sync.Mutex
-	said  map[string][]string // the warnings reported so far, by format string
+	mutex    sync.Mutex
+	reported map[string][]string // the warnings reported so far, by format string
 }
 
 // file is one CSV file, together with the detection results that are cached between reads.
 type file struct {
 	*format.File
-	set     *dataSet
-	quoting atomic.Int32 // a quoting style that was discovered only after initial detection, or 0
-	layout  atomic.Pointer[layout]
-	own     atomic.Pointer[findings]
+	set      *dataset
+	quoting  atomic.Int32 // a quoting style that was discovered only after initial detection, or 0
+	layout   atomic.Pointer[layout]
+	inferred atomic.Pointer[inferenceResult]
 }
 
 // inferenceResult holds the column types and warnings that inferTypes derived from a single file.
-type findings struct {
-	types []fieldType
-	notes map[[2]string]note
+type inferenceResult struct {
+	types    []fieldType
+	warnings map[[2]string]warning
 }
 
 func open(ctx context.Context, set *format.Set) ([]format.Part, error) {
@@ -130,21 +130,21 @@ func open(ctx context.Context, set *format.Set) ([]format.Part, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &dataSet{opts: opts, mode: set.Mode, wanted: set.Wanted, types: map[string]columnType{}, said: map[string][]string{}}
+	s := &dataset{opts: opts, mode: set.Mode, wanted: set.Wanted, types: map[string]columnType{}, reported: map[string][]string{}}
 	for column, name := range set.Types {
-		t := fieldType(slices.Index(fieldTypes, name))
+		t := fieldType(slices.Index(fieldTypeNames, name))
 		if t < 0 {
 			return nil, fault.Optionf("column %q has unknown type %q; Options.Types accepts %s, uint64 or category",
-				column, name, strings.Join(fieldTypes[isBool:isUint], ", "))
+				column, name, strings.Join(fieldTypeNames[typeBool:typeUint], ", "))
 		}
-		s.types[column] = columnType{typ: t, holds: t.holds()}
+		s.types[column] = columnType{typ: t, allowed: t.allowedTraits()}
 	}
-	if err := s.compareAll(ctx, set); err != nil {
+	if err := s.loadOrCompareFiles(ctx, set); err != nil {
 		return nil, err
 	}
 	return format.EachFile(func(_ context.Context, in *format.File, _ *format.Set) ([]format.Part, error) {
 		f := &file{File: in, set: s}
-		g := &format.Guess[map[string]columnType]{Look: f.look, Rows: f.rows, Of: s.typesOf, Final: s.mode.Streamed}
+		g := &format.TypeInference[map[string]columnType]{Infer: f.inferTypes, ReadRows: f.readRows, FromColumns: s.typesFromSchema, NoRescan: s.mode.Streamed}
 		return []format.Part{g.Part(in.Name)}, nil
 	})(ctx, set)
 }
@@ -158,71 +158,71 @@ var (
 // compareFiles samples the start of up to 32 files to decide two things that no single file reveals: whether the
 // first row is a header, and which columns contain large numbers that affect their type in all files. It stores the
 // results in s.
-func (s *dataSet) compare(ctx context.Context, set *format.Set) error {
+func (s *dataset) compareFiles(ctx context.Context, set *format.Set) error {
 	if len(set.Files) == 0 || len(set.Files) == 1 && !partFile().MatchString(set.Files[0].Name) {
 		return nil
 	}
 	var mutex sync.Mutex
 	var files, words, numbers int
 	firstLines := map[string]bool{}
-	named := map[string]facts{}
-	placed := map[string]facts{}
+	byName := map[string]traits{}
+	byPosition := map[string]traits{}
 	step := 1 + len(set.Files)/32 // a sample of the files is enough
 	err := parallel.For(ctx, (len(set.Files)+step-1)/step, parallel.Requests, func(ctx context.Context, i int) error {
 		t, err := (&file{File: &format.File{File: set.Files[i*step]}, set: s}).open(ctx)
 		if err != nil {
 			return nil // the error is reported when the file is read
 		}
-		columns, _, _ := t.survey(ctx, 1<<15) // errors are reported when the file is read
+		columns, _, _ := t.collectStats(ctx, 1<<15) // errors are reported when the file is read
 		mutex.Lock()
 		defer mutex.Unlock()
 		if t.names != nil {
 			files++
-			words += t.words
-			numbers += t.numbers
+			words += t.textHeads
+			numbers += t.numericHeads
 			firstLines[t.firstLine] = true
 		}
 		for i, c := range columns {
-			named[t.names[i]] |= c.facts
-			placed[fmt.Sprintf("f%d", i)] |= c.facts
+			byName[t.names[i]] |= c.traits
+			byPosition[fmt.Sprintf("f%d", i)] |= c.traits
 		}
 		return t.Close()
 	})
-	s.differ, s.agree = len(firstLines) > 1, len(firstLines) == 1 && files > 1
+	s.firstRowsDiffer, s.firstRowsMatch = len(firstLines) > 1, len(firstLines) == 1 && files > 1
 	name := set.Files[0].Name
-	mayLackHeader := !s.opts.has("header") && !s.agree && words == 0
-	hasWeakEvidence, hasStrongEvidence := numbers > 0 || s.differ, numbers > 0 && s.differ
-	s.headless = mayLackHeader &&
+	mayLackHeader := !s.opts.isSet("header") && !s.firstRowsMatch && words == 0
+	hasWeakEvidence, hasStrongEvidence := numbers > 0 || s.firstRowsDiffer, numbers > 0 && s.firstRowsDiffer
+	s.isHeaderless = mayLackHeader &&
 		(sparkFile().MatchString(name) && hasWeakEvidence || partFile().MatchString(name) && hasStrongEvidence)
-	s.large = named
-	if s.headless {
-		s.large = placed
+	s.largeNumberTraits = byName
+	if s.isHeaderless {
+		s.largeNumberTraits = byPosition
 	}
-	maps.DeleteFunc(s.large, func(_ string, t facts) bool { return t&hasLarge == 0 || t&hasWord != 0 })
+	maps.DeleteFunc(s.largeNumberTraits, func(_ string, t traits) bool { return t&hasLarge == 0 || t&hasText != 0 })
 	return err
 }
 
 // inferTypes infers the type of each column from roughly the first limit bytes of the file. Types from Options.Types
 // take precedence.
-func (f *file) look(ctx context.Context, limit int) (map[string]columnType, error) {
+func (f *file) inferTypes(ctx context.Context, limit int) (map[string]columnType, error) {
 	t, err := f.open(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer t.Close()
-	columns, first, err := t.survey(ctx, limit)
+	columns, first, err := t.collectStats(ctx, limit)
 	if err != nil || len(columns) == 0 { // an empty file has no columns
 		return nil, err
 	}
-	types, own := map[string]columnType{}, make([]fieldType, len(columns))
+	types, fileTypes := map[string]columnType{}, make([]fieldType, len(columns))
 	for i, name := range t.names {
-		all := columns[i].facts | f.set.large[name]
-		c := columnType{typ: all.fieldType(), warn: hasZeros, guessed: true}
-		c.holds = c.typ.holds()
-		if c.typ == isFloat {
-			c.holds &^= hasInexact | (hasPoint|hasComma)&^all
+		all := columns[i].traits | f.set.largeNumberTraits[name]
+		c := columnType{typ: all.fieldType(), lossy: hasLeadingZeros, isInferred: true}
+		c.allowed = c.typ.allowedTraits()
+		if c.typ == typeFloat {
+			c.allowed &^= hasInexact | (hasPoint|hasComma)&^all
 		}
-		types[name], own[i] = c, columns[i].facts.fieldType()
+		types[name], fileTypes[i] = c, columns[i].traits.fieldType()
 	}
 	for _, name := range slices.Sorted(maps.Keys(f.set.types)) {
 		if _, ok := types[name]; !ok && !f.set.mode.Streamed { // for a stream, Options.Types may declare columns of later files
@@ -230,31 +230,31 @@ func (f *file) look(ctx context.Context, limit int) (map[string]columnType, erro
 		}
 	}
 	maps.Copy(types, f.set.types)
-	t.noteColumns(columns, first)
-	f.own.Store(&findings{own, t.notes.first})
+	t.addColumnWarnings(columns, first)
+	f.inferred.Store(&inferenceResult{fileTypes, t.warnings.first})
 	return types, nil
 }
 
 // typesFromSchema returns, by column name, the parsing rules that produce columns of the given types.
-func (s *dataSet) typesOf(columns []format.Column) map[string]columnType {
+func (s *dataset) typesFromSchema(columns []format.Column) map[string]columnType {
 	types := map[string]columnType{}
 	for _, column := range columns {
-		c := columnType{typ: fieldTypeOf(column), warn: hasZeros, guessed: s.mode.Streamed}
+		c := columnType{typ: fieldTypeOf(column), lossy: hasLeadingZeros, isInferred: s.mode.Streamed}
 		if column.Fault != "" {
-			c.typ = isText
+			c.typ = typeText
 		}
-		c.holds = c.typ.holds()
-		if c.typ == isFloat {
-			c.warn |= hasInexact
-			c.holds |= hasBool // a boolean column may be float64 because of its fill value for nulls
+		c.allowed = c.typ.allowedTraits()
+		if c.typ == typeFloat {
+			c.lossy |= hasInexact
+			c.allowed |= hasBool // a boolean column may be float64 because of its fill value for nulls
 		}
-		if c.typ == isFloat && s.mode.Streamed {
-			c.holds = 0 // determined by the first values; see decoder.widenType
+		if c.typ == typeFloat && s.mode.Streamed {
+			c.allowed = 0 // determined by the first values; see decoder.widenType
 		}
-		hasSeveralFiles := s.agree || s.differ
+		hasSeveralFiles := s.firstRowsMatch || s.firstRowsDiffer
 		mustMatchOtherFiles := s.mode.Exact && hasSeveralFiles
-		if c.typ == isUint && mustMatchOtherFiles && facts(s.shared.Large[column.Name])&hasUnsigned == 0 {
-			c.holds &^= hasUnsigned // without streaming, other files are read as int64, and the merged type is float64
+		if c.typ == typeUint && mustMatchOtherFiles && traits(s.shared.Large[column.Name])&hasUnsigned == 0 {
+			c.allowed &^= hasUnsigned // without streaming, other files are read as int64, and the merged type is float64
 		}
 		types[column.Name] = c
 	}
@@ -265,18 +265,18 @@ func (s *dataSet) typesOf(columns []format.Column) map[string]columnType {
 // loadOrCompareFiles initializes the state that depends on all files of the dataset. If set covers only a subset of
 // the files, it copies that state from set.Shared. Otherwise it calls compareFiles, and saves the result in
 // set.Learned if that is not nil.
-func (s *dataSet) compareAll(ctx context.Context, set *format.Set) error {
+func (s *dataset) loadOrCompareFiles(ctx context.Context, set *format.Set) error {
 	if set.Shared != nil {
 		s.shared = set.Shared.CSV
-		s.agree = set.Shared.CSV.Agree
-		s.differ = set.Shared.CSV.Differ
-		s.headless = set.Shared.CSV.Headless
+		s.firstRowsMatch = set.Shared.CSV.Agree
+		s.firstRowsDiffer = set.Shared.CSV.Differ
+		s.isHeaderless = set.Shared.CSV.Headless
 		return nil
 	}
-	err := s.compare(ctx, set)
+	err := s.compareFiles(ctx, set)
 	if set.Learned != nil {
-		set.Learned.CSV = format.SharedCSV{Agree: s.agree, Differ: s.differ, Headless: s.headless, Large: map[string]uint16{}}
-		for column, all := range s.large {
+		set.Learned.CSV = format.SharedCSV{Agree: s.firstRowsMatch, Differ: s.firstRowsDiffer, Headless: s.isHeaderless, Large: map[string]uint16{}}
+		for column, all := range s.largeNumberTraits {
 			set.Learned.CSV.Large[column] = uint16(all)
 		}
 	}

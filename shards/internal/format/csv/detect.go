@@ -11,7 +11,7 @@ import (
 const separators = "\t|;,"
 
 // countWithFields returns the number of rows that have exactly n fields.
-func (rows headRows) with(n int) (count int) {
+func (rows headRows) countWithFields(n int) (count int) {
 	for _, row := range rows {
 		if len(row.fields) == n {
 			count++
@@ -23,8 +23,8 @@ func (rows headRows) with(n int) (count int) {
 // guessSeparator returns the separator for which the most rows have the same field count as the first row, or 0 if no
 // candidate splits the first row. allMatch reports whether there are several rows and all of them have that field
 // count.
-func separatorOf(head fileHead) (best byte, all bool) {
-	most := 0
+func guessSeparator(head fileHead) (best byte, allMatch bool) {
+	bestCount := 0
 	for _, separator := range []byte(separators) {
 		if bytes.IndexByte(head.text, separator) < 0 {
 			continue
@@ -33,52 +33,52 @@ func separatorOf(head fileHead) (best byte, all bool) {
 		if len(rows) == 0 || len(rows[0].fields) == 1 {
 			continue
 		}
-		if same := rows.with(len(rows[0].fields)); same > most {
+		if same := rows.countWithFields(len(rows[0].fields)); same > bestCount {
 			best = separator
-			most = same
-			all = same == len(rows) && same > 1
+			bestCount = same
+			allMatch = same == len(rows) && same > 1
 		}
 	}
-	return best, all
+	return best, allMatch
 }
 
 // findTable looks for a table below title or metadata lines, and returns its separator and byte offset. It tries the
 // separator guess first, and then the other candidates unless isCertain is set. If there are no lines to skip, it
 // returns guess and 0.
-func findTable(head fileHead, first byte, sure bool) (separator byte, at int) {
-	separator, most := first, 0
-	for i, c := range append([]byte{first}, separators...) {
-		isRedundant := i > 0 && (sure || c == first)
+func findTable(head fileHead, guess byte, isCertain bool) (separator byte, offset int) {
+	separator, bestCount := guess, 0
+	for i, c := range append([]byte{guess}, separators...) {
+		isRedundant := i > 0 && (isCertain || c == guess)
 		if c == 0 || isRedundant {
 			continue
 		}
 		rows := head.rows(dialect{separator: c, skipSpace: true})
-		k := rows.start(c)
-		if k == 0 && c == first && rows[:min(2, len(rows))].with(len(rows[0].fields)) == 2 {
+		k := rows.findTableStart(c)
+		if k == 0 && c == guess && rows[:min(2, len(rows))].countWithFields(len(rows[0].fields)) == 2 {
 			break
 		} else if k <= 0 {
 			continue
 		}
-		if same := rows[k:].with(len(rows[k].fields)); same > most && 2*same > len(rows)-k {
+		if same := rows[k:].countWithFields(len(rows[k].fields)); same > bestCount && 2*same > len(rows)-k {
 			separator = c
-			at = rows[k].at
-			most = same
+			offset = rows[k].offset
+			bestCount = same
 		}
 	}
-	return separator, at
+	return separator, offset
 }
 
 // isComment reports whether the row looks like a comment or metadata, such as "# a comment" or "Source:,name".
-func (r headRow) isRemark() bool {
+func (r headRow) isComment() bool {
 	return bytes.HasPrefix(r.fields[0], []byte("#")) || bytes.HasSuffix(r.fields[0], []byte(":"))
 }
 
 // tableWidth estimates the width of the table. n is the most common field count above 1 in the last five rows, and
 // width is that count without trailing columns that are always blank.
-func (rows headRows) shape() (n, width int) {
+func (rows headRows) tableWidth() (n, width int) {
 	last := rows[max(0, len(rows)-5):]
 	for _, row := range last {
-		if len(row.fields) > 1 && last.with(len(row.fields)) >= last.with(n) {
+		if len(row.fields) > 1 && last.countWithFields(len(row.fields)) >= last.countWithFields(n) {
 			n = len(row.fields)
 		}
 	}
@@ -92,32 +92,32 @@ func (rows headRows) shape() (n, width int) {
 
 // findTableStart returns the index of the table's first row, or -1 if it is ambiguous. It assumes that title and
 // metadata rows are narrower than the table, and are followed by a header.
-func (rows headRows) start(separator byte) int {
-	n, width := rows.shape()
-	if k := rows.belowPairs(); k > 0 {
+func (rows headRows) findTableStart(separator byte) int {
+	n, width := rows.tableWidth()
+	if k := rows.findHeaderAfterKeyValues(); k > 0 {
 		return k
 	}
-	remarks, titles := true, true // whether all rows so far are comments, or titles, respectively
+	allComments, allTitles := true, true // whether all rows so far are comments, or titles, respectively
 	for k, row := range rows {
-		sparse := row.width < width && row.filled <= max(2, width/2)
+		sparse := row.width < width && row.numNonBlank <= max(2, width/2)
 		fitsTable := len(row.fields) == n && !sparse
-		if !fitsTable || row.isRemark() && rows[k+1:].hasHeaderBelowRemarks() {
-			remarks, titles = remarks && row.isRemark() && len(row.fields) != n, titles && row.filled == 1
+		if !fitsTable || row.isComment() && rows[k+1:].hasHeaderAfterComments() {
+			allComments, allTitles = allComments && row.isComment() && len(row.fields) != n, allTitles && row.numNonBlank == 1
 			continue
 		}
 		if k == 0 {
 			return 0
 		}
 		hasMoreRows := len(rows) > k+1
-		if remarks && (hasMoreRows || slices.ContainsFunc(row.fields, isNumeral)) {
+		if allComments && (hasMoreRows || slices.ContainsFunc(row.fields, isNumericField)) {
 			return k
 		}
-		words, numbers := rows[k:].aboveNumbers()
+		words, numbers := rows[k:].countNumericColumnHeads()
 		isClearlyTabular := width > 2 && (separator == ',' || separator == '\t')
-		followsTitles := titles && (isClearlyTabular || len(rows[0].fields) == n)
-		isHeaderAfterTitles := followsTitles && !rows[k:].repeatFirst()
-		hasHeaderEvidence := words+numbers > 0 || row.gap || isHeaderAfterTitles
-		if hasMoreRows && areNames(row.fields[:row.width]) && hasHeaderEvidence {
+		followsTitles := allTitles && (isClearlyTabular || len(rows[0].fields) == n)
+		isHeaderAfterTitles := followsTitles && !rows[k:].firstRowValueRecurs()
+		hasHeaderEvidence := words+numbers > 0 || row.followsEmptyRow || isHeaderAfterTitles
+		if hasMoreRows && looksLikeColumnNames(row.fields[:row.width]) && hasHeaderEvidence {
 			return k
 		}
 		break
@@ -128,18 +128,18 @@ func (rows headRows) start(separator byte) int {
 // findHeaderAfterKeyValues detects a two-column table that follows key-value metadata, such as "Station,Oslo", and an
 // empty row. The table's data rows must start with a number or a date. It returns the index of the header row, or 0
 // if there is no such table.
-func (rows headRows) belowPairs() int {
-	numbered := func(r headRow) bool { return len(r.fields[0]) > 0 && r.fields[0][0]-'0' <= 9 }
-	k := slices.IndexFunc(rows, numbered) - 1
-	if k < 1 || !rows[k].gap {
+func (rows headRows) findHeaderAfterKeyValues() int {
+	startsWithDigit := func(r headRow) bool { return len(r.fields[0]) > 0 && r.fields[0][0]-'0' <= 9 }
+	k := slices.IndexFunc(rows, startsWithDigit) - 1
+	if k < 1 || !rows[k].followsEmptyRow {
 		return 0
 	}
-	hasTwoColumns := rows[k:].with(2) >= len(rows)-k
-	breaksTable := func(r headRow) bool { return r.gap || !numbered(r) }
+	hasTwoColumns := rows[k:].countWithFields(2) >= len(rows)-k
+	breaksTable := func(r headRow) bool { return r.followsEmptyRow || !startsWithDigit(r) }
 	if !hasTwoColumns || slices.ContainsFunc(rows[k+1:], breaksTable) {
 		return 0
 	}
-	if words, _ := rows[k:].aboveNumbers(); words == 0 || !areNames(rows[k].fields) {
+	if words, _ := rows[k:].countNumericColumnHeads(); words == 0 || !looksLikeColumnNames(rows[k].fields) {
 		return 0
 	}
 	return k
@@ -147,7 +147,7 @@ func (rows headRows) belowPairs() int {
 
 // firstRowValueRecurs reports whether any value in the first row occurs again in the same column, which suggests that
 // the row is data rather than a header.
-func (rows headRows) repeatFirst() bool {
+func (rows headRows) firstRowValueRecurs() bool {
 	for _, row := range rows[1:] {
 		if slices.EqualFunc(row.fields, rows[0].fields, bytes.Equal) { // the header may be repeated on each page
 			continue
@@ -161,18 +161,18 @@ func (rows headRows) repeatFirst() bool {
 	return false
 }
 
-func (rows headRows) hasHeaderBelowRemarks() bool {
-	k := slices.IndexFunc(rows, func(r headRow) bool { return !r.isRemark() })
+func (rows headRows) hasHeaderAfterComments() bool {
+	k := slices.IndexFunc(rows, func(r headRow) bool { return !r.isComment() })
 	if k < 0 {
 		return false
 	}
-	words, numbers := rows[k:].aboveNumbers()
+	words, numbers := rows[k:].countNumericColumnHeads()
 	return words > 0 && numbers == 0
 }
 
 // countNumericColumnHeads examines the columns that are mostly numeric below the first row. It returns how many of
 // them have text in the first row, which suggests a header, and how many have a number there.
-func (rows headRows) aboveNumbers() (words, numbers int) {
+func (rows headRows) countNumericColumnHeads() (words, numbers int) {
 	if len(rows) == 0 {
 		return 0, 0
 	}
@@ -182,15 +182,15 @@ func (rows headRows) aboveNumbers() (words, numbers int) {
 			if len(row.fields) != len(rows[0].fields) {
 				continue
 			}
-			if t := factsOf(row.fields[i]); t == hasWord {
+			if t := traitsOf(row.fields[i]); t == hasText {
 				votes--
 			} else if t != 0 {
 				votes++
 			}
 		}
-		if votes > 0 && isWord(field) {
+		if votes > 0 && isTextField(field) {
 			words++
-		} else if votes > 0 && isNumeral(field) {
+		} else if votes > 0 && isNumericField(field) {
 			numbers++
 		}
 	}
@@ -199,21 +199,21 @@ func (rows headRows) aboveNumbers() (words, numbers int) {
 
 // looksLikeColumnNames reports whether fields are plausible column names: at least one is text, and any numbers among
 // them form a sequence of two or more consecutive integers.
-func areNames(fields [][]byte) bool {
-	numbers := slices.DeleteFunc(slices.Clone(fields), func(field []byte) bool { return factsOf(field)&^hasWord == 0 })
-	return slices.ContainsFunc(fields, isWord) && (len(numbers) == 0 || len(numbers) > 1 && countUp(numbers))
+func looksLikeColumnNames(fields [][]byte) bool {
+	numbers := slices.DeleteFunc(slices.Clone(fields), func(field []byte) bool { return traitsOf(field)&^hasText == 0 })
+	return slices.ContainsFunc(fields, isTextField) && (len(numbers) == 0 || len(numbers) > 1 && areConsecutiveIntegers(numbers))
 }
 
 // hasHeaderText reports whether the fields of a first row show any sign of being a header: a text field, no numbers
 // at all, or an empty first field, which pandas writes for an unnamed index.
-func hasText(fields [][]byte) bool {
-	return len(fields[0]) == 0 || slices.ContainsFunc(fields, isWord) ||
-		!slices.ContainsFunc(fields, isNumeral) && string(fields[0]) != "nan"
+func hasHeaderText(fields [][]byte) bool {
+	return len(fields[0]) == 0 || slices.ContainsFunc(fields, isTextField) ||
+		!slices.ContainsFunc(fields, isNumericField) && string(fields[0]) != "nan"
 }
 
 // areConsecutiveIntegers reports whether fields are consecutive integers, such as pandas' default column names
 // (0,1,2) or years (2019,2020).
-func countUp(fields [][]byte) bool {
+func areConsecutiveIntegers(fields [][]byte) bool {
 	if len(fields) > 2 && len(fields[len(fields)-1]) == 0 {
 		fields = fields[:len(fields)-1]
 	}
@@ -232,7 +232,7 @@ func countUp(fields [][]byte) bool {
 // findMatrix detects the output of numpy.savetxt: space-separated numbers, optionally preceded by comments. It
 // returns the number of columns, or 0 if head is not in that format. offset points to the column names in the last
 // comment if there are any, and otherwise to the first row.
-func findMatrix(head fileHead) (columns, at int) {
+func findMatrix(head fileHead) (columns, offset int) {
 	rows := head.rows(dialect{separator: ' ', quoting: bareQuotes})
 	k := slices.IndexFunc(rows, func(r headRow) bool { return string(r.fields[0]) != "#" })
 	if k < 0 {
@@ -241,24 +241,24 @@ func findMatrix(head fileHead) (columns, at int) {
 	columns, points := len(rows[k].fields), notation{decimal: '.'}
 	for _, row := range rows[k:] {
 		for _, field := range row.fields {
-			if t, _, _ := points.parse(field); t&(hasWord|hasBool) != 0 || len(row.fields) != columns {
+			if t, _, _ := points.parse(field); t&(hasText|hasBool) != 0 || len(row.fields) != columns {
 				return 0, 0
 			}
 		}
 	}
 	switch {
-	case columns == 1 && !bytes.ContainsRune(head.text[rows[k].at:], 'e'): // an ordinary CSV file
+	case columns == 1 && !bytes.ContainsRune(head.text[rows[k].offset:], 'e'): // an ordinary CSV file
 		return 0, 0
 	case k > 0 && len(rows[k-1].fields) == columns+1:
-		return columns, rows[k-1].at + bytes.IndexByte(head.text[rows[k-1].at:], '#') + 1
+		return columns, rows[k-1].offset + bytes.IndexByte(head.text[rows[k-1].offset:], '#') + 1
 	}
-	return columns, rows[k].at
+	return columns, rows[k].offset
 }
 
 // detectSpacing detects padding around separators. after reports whether a space follows every separator, either in
 // the header or in data rows that contain numbers. before reports whether the header also has a space before a
 // separator.
-func spacing(head []byte, separator byte) (after, before bool) {
+func detectSpacing(head []byte, separator byte) (after, before bool) {
 	spaced := func(text []byte) bool {
 		n := bytes.Count(text, []byte{separator, ' '})
 		for _, next := range []byte{'"', '\r', '\n'} {
@@ -269,19 +269,19 @@ func spacing(head []byte, separator byte) (after, before bool) {
 		return n > 0 && n == bytes.Count(text, []byte{separator})
 	}
 	first, rest, _ := bytes.Cut(bytes.TrimLeft(head, "\r\n"), newline)
-	s := splitter{dialect: dialect{separator: separator}, raw: true}
+	s := splitter{dialect: dialect{separator: separator}, keepEscapes: true}
 	indented := func(field []byte) bool { return bytes.HasPrefix(field, []byte(" ")) }
-	first = ended(first)
+	first = ensureNewline(first)
 	if spaced(first) && s.split(first) > 0 && slices.ContainsFunc(s.fields[1:], indented) {
 		return true, bytes.Contains(first, []byte{' ', separator})
 	}
-	number := func(field []byte) bool { return indented(field) && isNumeral(field) }
+	number := func(field []byte) bool { return indented(field) && isNumericField(field) }
 	return spaced(rest) && s.split(rest) > 0 && slices.ContainsFunc(s.fields[1:], number), false
 }
 
 // detectQuoting returns the quoting style indicated by the most rows in head, or unknownQuotes if no row indicates
 // one.
-func detectQuoting(head fileHead, d dialect, whole bool) quoting {
+func detectQuoting(head fileHead, d dialect, isWholeFile bool) quoting {
 	if bytes.IndexByte(head.text, '"') < 0 {
 		return unknownQuotes
 	}
@@ -289,16 +289,16 @@ func detectQuoting(head fileHead, d dialect, whole bool) quoting {
 	if len(rows) == 0 {
 		return unknownQuotes
 	}
-	s, votes := splitter{dialect: d, raw: true}, make([]int, bareQuotes+1)
+	s, votes := splitter{dialect: d, keepEscapes: true}, make([]int, bareQuotes+1)
 	for rest := head.text; len(rest) > 0; {
 		n := s.split(rest)
 		if n < 0 {
-			if whole {
-				votes[s.quotingOf(rest, false, len(rows[0].fields))]++
+			if isWholeFile {
+				votes[s.inferQuoting(rest, false, len(rows[0].fields))]++
 			}
 			break
 		}
-		votes[s.quotingOf(rest[:n], true, len(rows[0].fields))]++
+		votes[s.inferQuoting(rest[:n], true, len(rows[0].fields))]++
 		rest = rest[n:]
 	}
 	votes[unknownQuotes] = 0

@@ -18,7 +18,7 @@ type grid struct {
 }
 
 // reset points g at the rows that s has just scanned, which start at the given offset in p.Text.
-func (g *grid) locate(s *csvscan.Scanner, d dialect, p *text.Passage, offset int) {
+func (g *grid) reset(s *csvscan.Scanner, d dialect, p *text.Segment, offset int) {
 	p.Text = slices.Grow(p.Text, csvscan.Window)
 	*g = grid{d, s.Fields, p.Text[offset:cap(p.Text)], s.Starts(g.starts), slices.Grow(g.values[:0], len(s.Ends))[:len(s.Ends)]}
 }
@@ -37,7 +37,7 @@ func (g *grid) field(column, row int) (field []byte, quoted bool) {
 	if g.skipSpace {
 		field = bytes.TrimLeft(field, " ")
 	}
-	if g.padded {
+	if g.trimTrailingSpace {
 		field = bytes.TrimRight(field, " ")
 	}
 	if len(field) == 0 {
@@ -53,11 +53,11 @@ func (g *grid) column(column, row int) csvscan.Column {
 
 // parseNumbersFast parses rows [row, end) of a column into g.values, using package csvscan. It stops at the first
 // field that csvscan cannot parse as typ, and returns the number of fields parsed. mark is the decimal mark.
-func (g *grid) plainNumbers(column, row, end int, plain fieldType, mark byte) int {
-	switch c := g.column(column, row); plain {
-	case isInt:
+func (g *grid) parseNumbersFast(column, row, end int, typ fieldType, mark byte) int {
+	switch c := g.column(column, row); typ {
+	case typeInt:
 		return c.Ints(g.values[row:end])
-	case isFloat:
+	case typeFloat:
 		return c.Floats(g.values[row:end], mark)
 	}
 	return 0
@@ -66,13 +66,13 @@ func (g *grid) plainNumbers(column, row, end int, plain fieldType, mark byte) in
 // fastPathType returns the type and decimal mark with which package csvscan should parse a column of type typ.
 // allowedMarks selects the decimal marks that the column accepts; if none applies, the mark is '0', which rejects
 // fractions. The type is typeNull if custom null values or a thousands separator rule out csvscan.
-func (n *notation) plain(typ fieldType, marks facts) (fieldType, byte) {
+func (n *notation) fastPathType(typ fieldType, allowedMarks traits) (fieldType, byte) {
 	switch {
 	case n.nulls != nil || n.thousands != "":
-		return isNull, 0
-	case n.markOf('.')&marks != 0:
+		return typeNull, 0
+	case n.decimalMarkTrait('.')&allowedMarks != 0:
 		return typ, '.'
-	case n.markOf(',')&marks != 0:
+	case n.decimalMarkTrait(',')&allowedMarks != 0:
 		return typ, ','
 	}
 	return typ, '0'

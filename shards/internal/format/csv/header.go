@@ -19,12 +19,12 @@ import (
 // separatorLine matches Excel's optional first line that declares the separator, such as "sep=;".
 var separatorLine = lazy.Regexp(`^"?(?i:sep)=([\t -!#-~])"?[,;\t]*\r?\n`)
 
-var errEncoding = badOption("%w; to read the CSV file without converting it, "+
+var errEncoding = optionErrorf("%w; to read the CSV file without converting it, "+
 	"specify its encoding in the csv option, such as encoding=cp1252", text.ErrEncoding)
 
 // peekLines returns about 64 KiB of complete lines without consuming them, or more if the lines are very long. atEOF
 // reports whether they extend to the end of the file.
-func (t *table) head() (head []byte, whole bool, err error) {
+func (t *rowReader) peekLines() (head []byte, atEOF bool, err error) {
 	for size := 1 << 16; ; size *= 2 {
 		for len(t.Text) <= size && !t.EOF {
 			if err := t.Fill(); err != nil {
@@ -32,7 +32,7 @@ func (t *table) head() (head []byte, whole bool, err error) {
 			}
 		}
 		if len(t.Text) <= size {
-			return ended(t.Text), true, nil
+			return ensureNewline(t.Text), true, nil
 		}
 		head = t.Text[:size]
 		if bytes.Count(head, newline) > 3 || size >= 1<<23 {
@@ -42,17 +42,17 @@ func (t *table) head() (head []byte, whole bool, err error) {
 }
 
 // discard skips the next n buffered bytes, and updates the line number.
-func (t *table) drop(n int) {
+func (t *rowReader) discard(n int) {
 	t.Lines.NextLine += bytes.Count(t.Text[:n], newline)
 	t.Text = t.Text[n:]
 }
 
 // findHeader detects the CSV dialect, and skips any title or metadata lines before the table.
-func (t *table) findHeader(ctx context.Context) error {
+func (t *rowReader) findHeader(ctx context.Context) error {
 	t.separator = t.opts.separator
 	if m := separatorLine().FindSubmatch(t.Text); m != nil {
 		t.separator = cmp.Or(t.separator, m[1][0])
-		t.drop(len(m[0]))
+		t.discard(len(m[0]))
 	}
 	for above := t.opts.header; t.Lines.NextLine <= t.opts.skipFirst || above > 0; {
 		line, err := t.Record(ctx, text.EndOfLine)
@@ -62,25 +62,25 @@ func (t *table) findHeader(ctx context.Context) error {
 			above--
 		}
 	}
-	head, whole, err := t.head()
+	head, whole, err := t.peekLines()
 	if err != nil {
 		return err
 	}
 	l := t.csv.layout.Load()
-	if l == nil || l.size != len(head) || t.csv.quoting.Load() != 0 {
-		l = t.detect(newHead(head), whole)
+	if l == nil || l.headSize != len(head) || t.csv.quoting.Load() != 0 {
+		l = t.detectLayout(newHead(head), whole)
 		t.csv.layout.Store(l)
 	}
 	t.dialect = l.dialect
-	t.words = l.words
-	t.numbers = l.numbers
+	t.textHeads = l.textHeads
+	t.numericHeads = l.numericHeads
 	t.quoteAll = l.quoteAll
-	t.likeData = l.likeData
-	if l.at > 0 {
+	t.firstRowIsDataLike = l.firstRowIsDataLike
+	if l.tableOffset > 0 {
 		line, title := t.Lines.NextLine, bytes.TrimSpace(head[:text.EndOfLine(head)])
-		t.drop(l.at)
+		t.discard(l.tableOffset)
 		if t.separator != ' ' {
-			t.notes.add(line, "", "skipping %.40q, which looks like a title or metadata, "+
+			t.warnings.add(line, "", "skipping %.40q, which looks like a title or metadata, "+
 				"and reading the table from line %d; "+
 				"set skiprows=%d in the csv option to confirm, or header=0 to keep all lines",
 				title, t.Lines.NextLine, t.Lines.NextLine-1)
@@ -96,52 +96,52 @@ func (t *table) findHeader(ctx context.Context) error {
 // layout holds the properties detected from the start of a CSV file. It is cached for later reads of the file.
 type layout struct {
 	dialect
-	size, at       int // the number of bytes examined, and the offset of the table within them
-	words, numbers int // how many numeric columns have text, or a number, in the first row
-	quoteAll       bool
-	likeData       bool // whether the first row resembles data rather than a header
+	headSize, tableOffset   int // the number of bytes examined, and the offset of the table within them
+	textHeads, numericHeads int // how many numeric columns have text, or a number, in the first row
+	quoteAll                bool
+	firstRowIsDataLike      bool // whether the first row resembles data rather than a header
 }
 
-func (t *table) detect(head fileHead, whole bool) *layout {
-	l := &layout{size: len(head.text), at: t.detectSeparator(head)}
+func (t *rowReader) detectLayout(head fileHead, isWholeFile bool) *layout {
+	l := &layout{headSize: len(head.text), tableOffset: t.detectSeparator(head)}
 	l.separator = t.separator
-	if l.at > 0 {
-		head = newHead(head.text[l.at:])
+	if l.tableOffset > 0 {
+		head = newHead(head.text[l.tableOffset:])
 	}
 	l.skipSpace = t.opts.skipSpace
-	if !t.opts.has("skipinitialspace") {
-		l.skipSpace, l.padded = spacing(head.text, l.separator)
+	if !t.opts.isSet("skipinitialspace") {
+		l.skipSpace, l.trimTrailingSpace = detectSpacing(head.text, l.separator)
 	}
 	l.quoting = cmp.Or(t.opts.quoting, quoting(t.csv.quoting.Load()))
 	if l.quoting == unknownQuotes {
-		l.quoting = detectQuoting(head, l.dialect, whole)
+		l.quoting = detectQuoting(head, l.dialect, isWholeFile)
 	}
 	rows := head.rows(l.dialect)
-	l.words, l.numbers = rows.aboveNumbers()
-	l.likeData = !t.opts.has("header") && !t.csv.set.agree && rows.firstIsData()
-	l.quoteAll = !slices.ContainsFunc(rows, func(r headRow) bool { return !r.quoted })
+	l.textHeads, l.numericHeads = rows.countNumericColumnHeads()
+	l.firstRowIsDataLike = !t.opts.isSet("header") && !t.csv.set.firstRowsMatch && rows.firstRowLooksLikeData()
+	l.quoteAll = !slices.ContainsFunc(rows, func(r headRow) bool { return !r.allQuoted })
 	return l
 }
 
 // detectSeparator detects t.separator unless it is already set. It returns the byte offset in head at which the table
 // starts.
-func (t *table) detectSeparator(head fileHead) (at int) {
+func (t *rowReader) detectSeparator(head fileHead) (at int) {
 	given := t.separator != 0
-	sure, placed := given, t.opts.has("header") || t.opts.has("skiprows") && len(t.opts.skipLines) == 0
+	isCertain, hasExplicitStart := given, t.opts.isSet("header") || t.opts.isSet("skiprows") && len(t.opts.skipLines) == 0
 	if !given {
-		t.separator, sure = separatorOf(head)
+		t.separator, isCertain = guessSeparator(head)
 	}
-	if !sure || t.separator == ' ' {
+	if !isCertain || t.separator == ' ' {
 		if columns, at := findMatrix(head); columns > 0 {
 			t.separator = ' '
-			if placed && t.opts.header >= 0 {
+			if hasExplicitStart && t.opts.header >= 0 {
 				return 0
 			}
 			return at
 		}
 	}
-	if !placed && !sparkFile().MatchString(t.File.Name) {
-		t.separator, at = findTable(head, t.separator, sure)
+	if !hasExplicitStart && !sparkFile().MatchString(t.File.Name) {
+		t.separator, at = findTable(head, t.separator, isCertain)
 	}
 	if strings.HasSuffix(format.BareName(t.File.Name), ".tsv") {
 		t.separator = cmp.Or(t.separator, '\t')
@@ -152,19 +152,19 @@ func (t *table) detectSeparator(head fileHead) (at int) {
 
 // readHeader reads the first row and sets the column names. If the row is not a header, it generates names, and
 // queues the row to be read as data.
-func (t *table) readHeader(ctx context.Context) error {
+func (t *rowReader) readHeader(ctx context.Context) error {
 	text, err := t.nextRow(ctx)
 	if err != nil {
 		return err
 	}
 	s := splitter{dialect: t.dialect}
-	if t.opts.skipSpace || !t.opts.has("skipinitialspace") {
-		s.skipSpace, s.padded = true, true
+	if t.opts.skipSpace || !t.opts.isSet("skipinitialspace") {
+		s.skipSpace, s.trimTrailingSpace = true, true
 	}
-	if s.row(text) != nil { // retry, treating a quote after a space as literal text
+	if s.splitRow(text) != nil { // retry, treating a quote after a space as literal text
 		s.dialect = t.dialect
 	}
-	err = s.row(text)
+	err = s.splitRow(text)
 	switch {
 	case err != nil:
 	case len(s.fields) > maxFields:
@@ -172,7 +172,7 @@ func (t *table) readHeader(ctx context.Context) error {
 	case bytes.HasPrefix(text, []byte("PK\x03\x04")):
 		err = errors.New("the file is a zip archive, possibly an Excel workbook; extract it, or save it as CSV")
 	case bytes.IndexByte(text, 0) >= 0:
-		err = badOption("the file contains NUL bytes; " +
+		err = optionErrorf("the file contains NUL bytes; " +
 			"if it is a text file, specify its encoding in the csv option, such as encoding=utf-16le")
 	case !utf8.Valid(text):
 		err = errEncoding
@@ -183,13 +183,13 @@ func (t *table) readHeader(ctx context.Context) error {
 	t.firstLine = string(bytes.Join(s.fields, newline))
 	header := t.isHeader(s.fields)
 	if !header {
-		t.held = append(t.held, heldRow{bytes.Clone(text), t.Line})
+		t.pending = append(t.pending, savedText{bytes.Clone(text), t.Line})
 	}
-	t.index = header && len(s.fields) > 1 && (len(s.fields[0]) == 0 || string(s.fields[0]) == "Unnamed: 0")
+	t.hasIndexColumn = header && len(s.fields) > 1 && (len(s.fields[0]) == 0 || string(s.fields[0]) == "Unnamed: 0")
 	seen, repeats := map[string]bool{}, map[string]int{}
 	for i, field := range s.fields {
 		name := string(field)
-		t.unnamed = append(t.unnamed, name == "" && (header || i == len(s.fields)-1))
+		t.isUnnamed = append(t.isUnnamed, name == "" && (header || i == len(s.fields)-1))
 		if !header || name == "" {
 			name = fmt.Sprintf("f%d", i)
 		}
@@ -204,33 +204,33 @@ func (t *table) readHeader(ctx context.Context) error {
 
 // isHeader reports whether fields, the file's first row, contains column names. It records a warning in ambiguous
 // cases.
-func (t *table) isHeader(fields [][]byte) bool {
+func (t *rowReader) isHeader(fields [][]byte) bool {
 	const doubt = "the first row is read as the header, but looks like a row of data; set header=none or header=0 in the csv option"
 	switch set := t.csv.set; {
-	case t.opts.has("header"):
+	case t.opts.isSet("header"):
 		return t.opts.header >= 0
-	case set.headless:
+	case set.isHeaderless:
 		return false
-	case !hasText(fields):
-		header := !set.differ && countUp(fields)
+	case !hasHeaderText(fields):
+		header := !set.firstRowsDiffer && areConsecutiveIntegers(fields)
 		isPandasDefaultOrYear := string(fields[0]) == "0" || len(fields[0]) == 4
-		if header && !set.agree && !isPandasDefaultOrYear {
-			t.notes.add(t.Line, "", doubt)
+		if header && !set.firstRowsMatch && !isPandasDefaultOrYear {
+			t.warnings.add(t.Line, "", doubt)
 		}
 		return header
-	case t.likeData, t.words == 0 && len(fields[0]) > 0 && !set.agree && (t.numbers > 0 && !areNames(fields) || sparkFile().MatchString(t.File.Name)):
-		t.notes.add(t.Line, "", doubt)
+	case t.firstRowIsDataLike, t.textHeads == 0 && len(fields[0]) > 0 && !set.firstRowsMatch && (t.numericHeads > 0 && !looksLikeColumnNames(fields) || sparkFile().MatchString(t.File.Name)):
+		t.warnings.add(t.Line, "", doubt)
 	}
 	return true
 }
 
 // open opens the file, and reads its header. An empty file has no columns.
-func (f *file) open(ctx context.Context) (*table, error) {
+func (f *file) open(ctx context.Context) (*rowReader, error) {
 	l, err := text.OpenEncoded(ctx, f.File, f.set.opts.encoding)
 	if err != nil {
 		return nil, err
 	}
-	t := &table{Lines: l, csv: f, opts: f.set.opts, splitter: splitter{raw: true}}
+	t := &rowReader{Lines: l, csv: f, opts: f.set.opts, splitter: splitter{keepEscapes: true}}
 	if err = t.findHeader(ctx); err == nil {
 		err = t.readHeader(ctx)
 	}

@@ -15,26 +15,26 @@ import (
 // read.
 
 // headerVote is one column's verdict on whether the first row of a file is a header or data.
-type evidence int
+type headerVote int
 
 const (
-	ofNothing evidence = iota
-	ofData
-	ofName
-	ofSureName // text at the top of a numeric column
+	voteNone headerVote = iota
+	voteData
+	voteHeader
+	voteDefiniteHeader // text at the top of a numeric column
 )
 
 // maxComparedRows limits the number of rows that are compared with the first row.
-const judgedRows = 100
+const maxComparedRows = 100
 
 // firstRowLooksLikeData reports whether the first row resembles the following data rows more than a header.
-func (rows headRows) firstIsData() bool {
+func (rows headRows) firstRowLooksLikeData() bool {
 	if len(rows) < 2 {
 		return false
 	}
 	first := rows[0].fields
 	var below [][][]byte
-	for _, row := range rows[1:min(len(rows), judgedRows)] {
+	for _, row := range rows[1:min(len(rows), maxComparedRows)] {
 		repeated := len(first) > 1 && slices.EqualFunc(row.fields, first, bytes.Equal) // the header may be repeated on each page
 		if len(row.fields) == len(first) && !repeated {
 			below = append(below, row.fields)
@@ -42,9 +42,9 @@ func (rows headRows) firstIsData() bool {
 	}
 	// Column names can be numbers, such as years, or the default names of a DataFrame with an unnamed index.
 	indexed := len(first[0]) == 0 && !slices.ContainsFunc(below, func(row [][]byte) bool { return len(row[0]) == 0 })
-	numbered := indexed || areNames(first)
-	var votes [ofSureName + 1]int
-	for i := 0; i < len(first) && votes[ofSureName] == 0; i++ {
+	numbered := indexed || looksLikeColumnNames(first)
+	var votes [voteDefiniteHeader + 1]int
+	for i := 0; i < len(first) && votes[voteDefiniteHeader] == 0; i++ {
 		var values []string
 		for _, row := range below {
 			value := strings.TrimSpace(string(row[i]))
@@ -52,96 +52,96 @@ func (rows headRows) firstIsData() bool {
 				values = append(values, value)
 			}
 		}
-		if !numbered || !isNumeral(first[i]) {
-			votes[judge(strings.TrimSpace(string(first[i])), values, len(first) == 1)]++
+		if !numbered || !isNumericField(first[i]) {
+			votes[voteOnColumn(strings.TrimSpace(string(first[i])), values, len(first) == 1)]++
 		}
 	}
-	return votes[ofSureName] == 0 && votes[ofData] > votes[ofName]
+	return votes[voteDefiniteHeader] == 0 && votes[voteData] > votes[voteHeader]
 }
 
 // nullPlaceholder matches common placeholders for a missing value.
-var missingMark = lazy.Regexp(`^(?i:\?+|[-–—.*]+|\\N|#?n[./]?[ad]\.?|<na>|nan|null|nil|none|missing|unknown)$`)
+var nullPlaceholder = lazy.Regexp(`^(?i:\?+|[-–—.*]+|\\N|#?n[./]?[ad]\.?|<na>|nan|null|nil|none|missing|unknown)$`)
 
 // capitalizedWord matches null placeholders that could also be column names, such as Na for sodium.
-var wordLike = lazy.Regexp(`^[A-Z][a-z]+$`)
+var capitalizedWord = lazy.Regexp(`^[A-Z][a-z]+$`)
 
 // voteOnColumn decides whether first, the top field of a column, looks like a column name or like data. values holds
 // the non-empty fields below it.
-func judge(first string, values []string, alone bool) evidence {
-	known := slices.DeleteFunc(slices.Clone(values), missingMark().MatchString)
+func voteOnColumn(first string, values []string, isOnlyColumn bool) headerVote {
+	known := slices.DeleteFunc(slices.Clone(values), nullPlaceholder().MatchString)
 	repeats := countIf(values, func(value string) bool { return value == first })
-	words := countIf(known, func(value string) bool { return isWord([]byte(value)) })
+	words := countIf(known, func(value string) bool { return isTextField([]byte(value)) })
 	switch {
 	case first == "" || len(values) == 0:
-		return ofNothing
-	case missingMark().MatchString(first) && repeats == 0 && wordLike().MatchString(first):
-		return ofNothing
-	case missingMark().MatchString(first) && (repeats > 0 || 2*words < len(known)):
-		return ofData
+		return voteNone
+	case nullPlaceholder().MatchString(first) && repeats == 0 && capitalizedWord().MatchString(first):
+		return voteNone
+	case nullPlaceholder().MatchString(first) && (repeats > 0 || 2*words < len(known)):
+		return voteData
 	case len(known) == 0:
-		return ofNothing
+		return voteNone
 	case 2*words >= len(known):
-		return judgeText(first, known, repeats, alone)
-	case isWord([]byte(first)) && formattedNumber().MatchString(first): // such as 1,250 or 25%
-		return ofNothing
-	case isWord([]byte(first)) && (repeats == 0 || alone):
-		return ofSureName
-	case factsOf([]byte(first)) == hasBool && factsOf([]byte(known[0])) != hasBool:
-		return ofNothing
+		return voteOnTextColumn(first, known, repeats, isOnlyColumn)
+	case isTextField([]byte(first)) && formattedNumber().MatchString(first): // such as 1,250 or 25%
+		return voteNone
+	case isTextField([]byte(first)) && (repeats == 0 || isOnlyColumn):
+		return voteDefiniteHeader
+	case traitsOf([]byte(first)) == hasBool && traitsOf([]byte(known[0])) != hasBool:
+		return voteNone
 	}
-	return ofData
+	return voteData
 }
 
 // voteOnTextColumn decides whether first, the top field of a text column, looks like a column name or like data.
 // values holds the fields below it, and repeats is the number of them that equal first.
-func judgeText(first string, values []string, repeats int, alone bool) evidence {
-	classes := 2*len(slices.Compact(slices.Sorted(slices.Values(values)))) <= len(values)+1
-	usual := isUsualName(first)
+func voteOnTextColumn(first string, values []string, repeats int, isOnlyColumn bool) headerVote {
+	isCategorical := 2*len(slices.Compact(slices.Sorted(slices.Values(values)))) <= len(values)+1
+	isCommonName := isCommonColumnName(first)
 	switch {
-	case classes && repeats > 1 && !alone:
-		return ofData
-	case usual:
-		return ofName
-	case classes && repeats > 0:
-		return ofData
+	case isCategorical && repeats > 1 && !isOnlyColumn:
+		return voteData
+	case isCommonName:
+		return voteHeader
+	case isCategorical && repeats > 0:
+		return voteData
 	}
-	most := func(test func(string) bool) bool { return 2*countIf(values, test) > len(values) }
-	for _, formOf := range forms {
+	mostValues := func(test func(string) bool) bool { return 2*countIf(values, test) > len(values) }
+	for _, formOf := range signatureFuncs {
 		form := formOf(first)
-		if form != "" && most(func(value string) bool { return formOf(value) == form }) {
-			return ofData
+		if form != "" && mostValues(func(value string) bool { return formOf(value) == form }) {
+			return voteData
 		}
 	}
-	switch length := wordsIn(first); {
-	case length >= 8 && !strings.HasSuffix(first, "?") && most(func(value string) bool { return wordsIn(value) >= 5 }):
-		return ofData
-	case length <= 2 && most(func(value string) bool { return wordsIn(value) >= 6 }):
-		return ofName
+	switch length := estimateWordCount(first); {
+	case length >= 8 && !strings.HasSuffix(first, "?") && mostValues(func(value string) bool { return estimateWordCount(value) >= 5 }):
+		return voteData
+	case length <= 2 && mostValues(func(value string) bool { return estimateWordCount(value) >= 6 }):
+		return voteHeader
 	}
-	for _, formOf := range forms {
-		if formOf(first) == "" && most(func(value string) bool { return formOf(value) != "" }) {
-			return ofName
+	for _, formOf := range signatureFuncs {
+		if formOf(first) == "" && mostValues(func(value string) bool { return formOf(value) != "" }) {
+			return voteHeader
 		}
 	}
-	return ofNothing
+	return voteNone
 }
 
 // signatureFuncs recognize kinds of text that are common in data but rare in column names. Each function returns a
 // signature that similar values share, or "" if the text is not of its kind.
-var forms = []func(text string) string{
-	formMatching(`^[a-z][a-z0-9]*(://)`),                        // a URL
-	formMatching(`^[^\s@]+(@)[^\s@]+\.\pL+$`),                   // an e-mail address
-	formMatching(`[^\s.](\.\pL[\pL\d]{1,4})$`),                  // a file name
-	formMatching(`^[[:xdigit:]]{8}[[:xdigit:]-]*[[:xdigit:]]$`), // a hash or a UUID
-	formMatching(`^([\[{]).*[\]}]$`),                            // JSON
-	formOfNumbered,
-	formOfSentence,
+var signatureFuncs = []func(text string) string{
+	regexpSignature(`^[a-z][a-z0-9]*(://)`),                        // a URL
+	regexpSignature(`^[^\s@]+(@)[^\s@]+\.\pL+$`),                   // an e-mail address
+	regexpSignature(`[^\s.](\.\pL[\pL\d]{1,4})$`),                  // a file name
+	regexpSignature(`^[[:xdigit:]]{8}[[:xdigit:]-]*[[:xdigit:]]$`), // a hash or a UUID
+	regexpSignature(`^([\[{]).*[\]}]$`),                            // JSON
+	digitSignature,
+	sentenceSignature,
 }
 
 // regexpSignature returns a function that computes a signature for comparing field values. Two values that match
 // pattern have the same signature if their capture groups are equal, ignoring case. A value that does not match has
 // the signature "".
-func formMatching(pattern string) func(string) string {
+func regexpSignature(pattern string) func(string) string {
 	form := regexp.MustCompile(pattern)
 	return func(text string) string {
 		m := form.FindStringSubmatch(text[:min(len(text), 512)])
@@ -157,7 +157,7 @@ var digitRun = lazy.Regexp(`\d+`)
 // digitSignature replaces each run of digits in text with "0", so that dates, or IDs such as LJ001-0001, compare
 // equal. It returns "" for long text, and for text with fewer than two digits, because "item1" could be the name of a
 // column that contains "item7".
-func formOfNumbered(text string) string {
+func digitSignature(text string) string {
 	if len(text) > 100 {
 		return ""
 	}
@@ -177,11 +177,11 @@ var abbreviation = lazy.Regexp(`(?i)\b(no|nr|abbr|desc|descr|def|ref|qty|amt|dep
 
 // sentenceSignature returns "." if text is a statement, "?" if it is a question, and "" otherwise. The two are
 // distinguished because questionnaires use questions as column names and statements as values.
-func formOfSentence(text string) string {
+func sentenceSignature(text string) string {
 	last, _ := utf8.DecodeLastRuneInString(strings.TrimRight(text, `"'”’`))
 	switch last {
 	case '.', '!', '。', '！':
-		if wordsIn(text) > 2 || last != '.' || !abbreviation().MatchString(text) {
+		if estimateWordCount(text) > 2 || last != '.' || !abbreviation().MatchString(text) {
 			return "."
 		}
 	case '?', '？':
@@ -192,7 +192,7 @@ func formOfSentence(text string) string {
 
 // estimateWordCount estimates the number of words in the first 256 bytes of text. It also handles scripts that do not
 // use spaces, such as Chinese.
-func wordsIn(text string) int {
+func estimateWordCount(text string) int {
 	text = text[:min(len(text), 256)]
 	unspaced := 0
 	for _, c := range text {
@@ -203,15 +203,15 @@ func wordsIn(text string) int {
 	return max(len(strings.Fields(text)), unspaced/2)
 }
 
-var usualNames = strings.Fields(`answer audio caption category class code comment content date description file filename
+var commonColumnNames = strings.Fields(`answer audio caption category class code comment content date description file filename
 	id image index input key label message name output path prompt question response review sentence source tag target
 	text time timestamp title transcript transcription translation type url value word`)
 
 // isCommonColumnName reports whether field has at most three words and ends in a typical column name, as "image_id"
 // does.
-func isUsualName(field string) bool {
+func isCommonColumnName(field string) bool {
 	words := strings.FieldsFunc(strings.ToLower(field), func(c rune) bool { return c == '_' || c == ' ' || c == '-' })
-	return len(words) > 0 && len(words) <= 3 && slices.Contains(usualNames, words[len(words)-1])
+	return len(words) > 0 && len(words) <= 3 && slices.Contains(commonColumnNames, words[len(words)-1])
 }
 
 func countIf(values []string, test func(string) bool) (n int) {

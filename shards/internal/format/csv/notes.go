@@ -14,49 +14,49 @@ import (
 )
 
 // warningSet collects the warnings about one file. For each column, it keeps only the earliest warning of each kind.
-type notes struct {
+type warningSet struct {
 	mutex sync.Mutex
-	first map[[2]string]note // keyed by format string and column name
+	first map[[2]string]warning // keyed by format string and column name
 }
 
-type note struct {
+type warning struct {
 	line       int
 	kind, text string
 }
 
 // add records a warning for the given line, unless the same kind of warning exists for this column at the same or an
 // earlier line. column is "" if the warning concerns the whole line.
-func (n *notes) add(line int, column, format string, args ...any) {
+func (n *warningSet) add(line int, column, format string, args ...any) {
 	n.mutex.Lock()
 	defer n.mutex.Unlock()
 	key := [2]string{format, column}
 	if old, ok := n.first[key]; ok && old.line <= line {
 		return
 	} else if n.first == nil {
-		n.first = map[[2]string]note{}
+		n.first = map[[2]string]warning{}
 	}
 	text := fmt.Sprintf(format, args...)
 	if column != "" {
 		text = fmt.Sprintf("column %q: %s", column, text)
 	}
-	n.first[key] = note{line, format, text}
+	n.first[key] = warning{line, format, text}
 }
 
 // maxSimilarWarnings limits the number of warnings of one kind, across all files and columns.
-const maxSimilar = 5
+const maxSimilarWarnings = 5
 
 // reportWarnings emits the warnings collected for a file, in line order. It suppresses those that exceed
 // maxSimilarWarnings.
-func (s *dataSet) warn(ctx context.Context, file string, notes *notes) {
+func (s *dataset) reportWarnings(ctx context.Context, file string, warnings *warningSet) {
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
-	byLine := func(a, b note) int { return cmp.Or(a.line-b.line, cmp.Compare(a.text, b.text)) }
-	for _, note := range slices.SortedFunc(maps.Values(notes.first), byLine) {
-		message, said := fmt.Sprintf("%s: line %d: %s", file, note.line, note.text), s.said[note.kind]
+	byLine := func(a, b warning) int { return cmp.Or(a.line-b.line, cmp.Compare(a.text, b.text)) }
+	for _, note := range slices.SortedFunc(maps.Values(warnings.first), byLine) {
+		message, reported := fmt.Sprintf("%s: line %d: %s", file, note.line, note.text), s.reported[note.kind]
 		switch {
-		case slices.Contains(said, message):
-		case len(said) < maxSimilar:
-			s.said[note.kind] = append(said, message)
+		case slices.Contains(reported, message):
+		case len(reported) < maxSimilarWarnings:
+			s.reported[note.kind] = append(reported, message)
 		default:
 			message = "suppressing similar warnings for other CSV files or columns"
 		}
@@ -69,19 +69,19 @@ var totalRow = lazy.Regexp(`(?i)^[\s",;|]*((grand |sub)?total(s|e|es| general| g
 
 // addEndOfFileWarnings records warnings about a trailing totals row and about skipped empty rows. It is called after
 // the last row has been read.
-func (t *table) noteRows() {
-	if m := totalRow().FindSubmatch(t.last.text); m != nil && !t.opts.has("skipfooter") {
-		t.notes.add(t.last.line, "", "the last row starts with %q and may be a total; "+
+func (t *rowReader) addEndOfFileWarnings() {
+	if m := totalRow().FindSubmatch(t.lastRow.text); m != nil && !t.opts.isSet("skipfooter") {
+		t.warnings.add(t.lastRow.line, "", "the last row starts with %q and may be a total; "+
 			"set skipfooter=1 in the csv option to skip it, or skipfooter=0 to keep it", m[1])
 	}
-	if t.opts.has("skip_blank_lines") {
+	if t.opts.isSet("skip_blank_lines") {
 		return
 	}
 	const advice = "set skip_blank_lines=true in the csv option to confirm, or skip_blank_lines=false to read the lines as nulls"
-	if t.empty > 0 {
-		t.notes.add(t.emptyAt, "", "rows that contain only separators are skipped (%d found); "+advice, t.empty)
-	} else if len(t.names) == 1 && t.blank > 0 {
-		t.notes.add(t.blank, "", "blank lines are skipped; "+advice)
+	if t.numEmptyRows > 0 {
+		t.warnings.add(t.firstEmptyRowLine, "", "rows that contain only separators are skipped (%d found); "+advice, t.numEmptyRows)
+	} else if len(t.names) == 1 && t.firstBlankLine > 0 {
+		t.warnings.add(t.firstBlankLine, "", "blank lines are skipped; "+advice)
 	}
 }
 
@@ -101,13 +101,13 @@ const (
 )
 
 // isFormattedNumber reports whether field is a number with spreadsheet formatting, such as "1,250", "$5" or "25%".
-func isFormatted(field []byte) bool {
-	return thousandsOf(field) != "" || formattedNumber().Match(bytes.TrimSpace(field))
+func isFormattedNumber(field []byte) bool {
+	return guessThousandsSeparator(field) != "" || formattedNumber().Match(bytes.TrimSpace(field))
 }
 
 // guessThousandsSeparator returns the thousands separator that the number in field appears to use, or "" if there is
 // none.
-func thousandsOf(field []byte) string {
+func guessThousandsSeparator(field []byte) string {
 	m := groupedNumber().FindSubmatch(bytes.TrimSpace(field))
 	if m == nil {
 		return ""
@@ -115,74 +115,74 @@ func thousandsOf(field []byte) string {
 	return noBreakSpaces.Replace(string(bytes.Join(m[2:], nil)))
 }
 
-const plainDigits = "write numbers as plain digits with an optional leading minus sign and no unit"
+const plainDigitsAdvice = "write numbers as plain digits with an optional leading minus sign and no unit"
 
-const twoReadings = "value %q is read as a decimal fraction, but may contain a thousands separator; " +
+const ambiguousDecimalWarning = "value %q is read as a decimal fraction, but may contain a thousands separator; " +
 	"set decimal=%q or thousands=%[2]q in the csv option"
 
 // addColumnWarnings records warnings about columns that look numeric but are read as text, and about decimal marks
 // that might be thousands separators. firstLine is the line number of the first data row.
-func (t *table) noteColumns(columns []columnSurvey, first int) {
-	var marks facts // the characters that are known to be decimal marks
+func (t *rowReader) addColumnWarnings(columns []columnStats, firstLine int) {
+	var marks traits // the characters that are known to be decimal marks
 	for _, c := range columns {
-		if c.fractions && c.facts.fieldType() == isFloat {
-			marks |= c.facts & (hasPoint | hasComma)
+		if c.hasDefiniteFraction && c.traits.fieldType() == typeFloat {
+			marks |= c.traits & (hasPoint | hasComma)
 		}
 	}
 	for i, c := range columns {
-		name, typ := t.names[i], c.facts.fieldType()
+		name, typ := t.names[i], c.traits.fieldType()
 		if _, given := t.csv.set.types[name]; given {
 			continue
 		}
 		const keep = ", or set the column type to string (Options.Types)"
-		word := func(format string, args ...any) {
-			t.notes.add(c.word.line, name, "value %.40q causes the column to be read as text; "+format+keep, append([]any{c.word.text}, args...)...)
+		warnAboutText := func(format string, args ...any) {
+			t.warnings.add(c.firstText.line, name, "value %.40q causes the column to be read as text; "+format+keep, append([]any{c.firstText.text}, args...)...)
 		}
 		switch {
-		case typ == isFloat && !c.fractions && c.facts&marks == 0 && c.marked.line > 0:
-			t.notes.add(c.marked.line, name, twoReadings, c.marked.text, thousandsOf(c.marked.text))
-		case typ != isText || c.facts&hasBool != 0:
-		case c.words == 0 && c.large.line > 0:
-			t.notes.add(c.large.line, name, "the column is read as text because no numeric type can represent both %s and "+
-				"the other values exactly; set its type to string, or to float64 to round the values (Options.Types)", c.large.text)
-		case c.words == 0:
-			t.notes.add(c.marked.line, name, "the column is read as text because its numbers contain both periods and "+
+		case typ == typeFloat && !c.hasDefiniteFraction && c.traits&marks == 0 && c.firstDecimal.line > 0:
+			t.warnings.add(c.firstDecimal.line, name, ambiguousDecimalWarning, c.firstDecimal.text, guessThousandsSeparator(c.firstDecimal.text))
+		case typ != typeText || c.traits&hasBool != 0:
+		case c.textCount == 0 && c.firstLarge.line > 0:
+			t.warnings.add(c.firstLarge.line, name, "the column is read as text because no numeric type can represent both %s and "+
+				"the other values exactly; set its type to string, or to float64 to round the values (Options.Types)", c.firstLarge.text)
+		case c.textCount == 0:
+			t.warnings.add(c.firstDecimal.line, name, "the column is read as text because its numbers contain both periods and "+
 				"commas; set decimal and thousands in the csv option"+keep)
-		case c.prose == 0 && thousandsOf(c.word.text) != "":
-			word("if the value contains a thousands separator, set thousands=%q in the csv option", thousandsOf(c.word.text))
-		case c.prose == 0 && factsOf(c.word.text)&hasComma != 0:
-			word(`if the value contains a decimal comma, set decimal="," in the csv option`)
-		case c.prose == 0:
-			word(plainDigits)
-		case c.words == 1 && c.numbers > 0 && c.word.line == first:
-			word("if the line is a second header row or contains units, set skiprows=[%d] in the csv option", first-1)
-		case c.words == 1 && c.word.line == t.last.line && totalRow().Match(t.last.text): // addEndOfFileWarnings covers this case
-		case c.numbers >= 10*c.words || c.numbers > c.words && !c.various:
-			word("most values are numbers, so if this value marks missing data, add it to na_values in the csv option")
-		case c.prose <= maxProse && c.words-c.prose > c.prose: // such as "free" among prices
-			t.notes.add(c.formatted.line, name, "value %.40q causes the column to be read as text; "+plainDigits+keep, c.formatted.text)
+		case c.plainTextCount == 0 && guessThousandsSeparator(c.firstText.text) != "":
+			warnAboutText("if the value contains a thousands separator, set thousands=%q in the csv option", guessThousandsSeparator(c.firstText.text))
+		case c.plainTextCount == 0 && traitsOf(c.firstText.text)&hasComma != 0:
+			warnAboutText(`if the value contains a decimal comma, set decimal="," in the csv option`)
+		case c.plainTextCount == 0:
+			warnAboutText(plainDigitsAdvice)
+		case c.textCount == 1 && c.numberCount > 0 && c.firstText.line == firstLine:
+			warnAboutText("if the line is a second header row or contains units, set skiprows=[%d] in the csv option", firstLine-1)
+		case c.textCount == 1 && c.firstText.line == t.lastRow.line && totalRow().Match(t.lastRow.text): // addEndOfFileWarnings covers this case
+		case c.numberCount >= 10*c.textCount || c.numberCount > c.textCount && !c.hasDistinctTexts:
+			warnAboutText("most values are numbers, so if this value marks missing data, add it to na_values in the csv option")
+		case c.plainTextCount <= maxPlainTexts && c.textCount-c.plainTextCount > c.plainTextCount: // such as "free" among prices
+			t.warnings.add(c.firstFormatted.line, name, "value %.40q causes the column to be read as text; "+plainDigitsAdvice+keep, c.firstFormatted.text)
 		}
 	}
 }
 
 // addInferenceWarnings copies the warnings from type inference to t. It also warns about columns that are read as
 // text only because of values in other files.
-func (f *file) noteFindings(t *table, columns []columnType) {
-	own := f.own.Load()
-	if own == nil || len(own.types) != len(columns) {
+func (f *file) addInferenceWarnings(t *rowReader, columns []columnType) {
+	inferred := f.inferred.Load()
+	if inferred == nil || len(inferred.types) != len(columns) {
 		return
 	}
-	t.notes.first = maps.Clone(own.notes)
+	t.warnings.first = maps.Clone(inferred.warnings)
 	if f.set.mode.Streamed { // in a stream, only unused columns are forced to text
 		return
 	}
-	for i, typ := range own.types {
+	for i, typ := range inferred.types {
 		_, given := f.set.types[t.names[i]]
-		isForcedToText := columns[i].typ == isText && typ != isText && typ != isNull
+		isForcedToText := columns[i].typ == typeText && typ != typeText && typ != typeNull
 		if !given && isForcedToText {
-			t.notes.add(t.Line, t.names[i], "the column has type %s in this file, "+
+			t.warnings.add(t.Line, t.names[i], "the column has type %s in this file, "+
 				"but is read as text to preserve the values in other files; set its type explicitly with Options.Types",
-				fieldTypes[typ])
+				fieldTypeNames[typ])
 		}
 	}
 }

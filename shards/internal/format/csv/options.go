@@ -17,7 +17,7 @@ import (
 
 // options is the parsed form of Options.CSV. Settings that the user omits are detected from the file.
 type options struct {
-	given      map[string]string
+	raw        map[string]string
 	separator  byte
 	quoting    quoting
 	header     int // the number of rows before the header, or -1 if there is no header
@@ -31,21 +31,21 @@ type options struct {
 }
 
 // isSet reports whether the user specified the setting named key.
-func (o *options) has(key string) bool {
-	_, ok := o.given[key]
+func (o *options) isSet(key string) bool {
+	_, ok := o.raw[key]
 	return ok
 }
 
 func parseOptions(given map[string]string) (*options, error) {
-	o := &options{given: given, skipLines: map[int]bool{}}
+	o := &options{raw: given, skipLines: map[int]bool{}}
 	for _, key := range slices.Sorted(maps.Keys(given)) {
 		if err := o.set(key, given[key]); err != nil {
-			return nil, badOption("invalid csv option %s=%q: %w", key, given[key], err)
+			return nil, optionErrorf("invalid csv option %s=%q: %w", key, given[key], err)
 		}
 	}
 	if n := &o.notation; n.thousands == "." || n.thousands == "," {
 		if n.decimal == n.thousands[0] {
-			return nil, badOption("invalid csv option: decimal and thousands must be different characters")
+			return nil, optionErrorf("invalid csv option: decimal and thousands must be different characters")
 		}
 		n.decimal = '.'
 		if n.thousands == "." {
@@ -74,20 +74,20 @@ func (o *options) set(key, value string) (err error) {
 		}
 		o.notation.thousands = value
 	case "na_values":
-		o.notation.nulls, _ = listSetting(value)
+		o.notation.nulls, _ = parseList(value)
 	case "header":
 		o.header = -1
 		if !strings.EqualFold(value, "none") {
-			o.header, err = countSetting(value)
+			o.header, err = parseCount(value)
 		}
 	case "skiprows":
-		items, isList := listSetting(value)
+		items, isList := parseList(value)
 		if !isList {
-			o.skipFirst, err = countSetting(value)
+			o.skipFirst, err = parseCount(value)
 			break
 		}
 		for _, item := range items {
-			line, err := countSetting(item)
+			line, err := parseCount(item)
 			if err != nil {
 				return err
 			}
@@ -97,7 +97,7 @@ func (o *options) set(key, value string) (err error) {
 			o.skipFirst++
 		}
 	case "skipfooter":
-		o.skipFooter, err = countSetting(value)
+		o.skipFooter, err = parseCount(value)
 	case "skipinitialspace", "skip_blank_lines":
 		on, err := strconv.ParseBool(value)
 		if err != nil {
@@ -122,7 +122,7 @@ func (o *options) set(key, value string) (err error) {
 			return errors.New("quoting must be minimal or none")
 		}
 	case "encoding":
-		o.encoding, err = encodingOf(value)
+		o.encoding, err = lookupEncoding(value)
 	default:
 		return errors.New("unknown CSV setting; valid settings are sep, header, skiprows, skipfooter, " +
 			"skip_blank_lines, skipinitialspace, decimal, thousands, na_values, quoting, escapechar and encoding")
@@ -130,7 +130,7 @@ func (o *options) set(key, value string) (err error) {
 	return err
 }
 
-func countSetting(value string) (int, error) {
+func parseCount(value string) (int, error) {
 	n, err := strconv.Atoi(value)
 	if err != nil || n < 0 {
 		return 0, errors.New("the value must be a non-negative integer")
@@ -140,7 +140,7 @@ func countSetting(value string) (int, error) {
 
 // parseList splits an option value such as [1, 2] or ['?', '-'] into its items. A value without brackets is returned
 // as a single item, and isList is then false.
-func listSetting(value string) (items []string, isList bool) {
+func parseList(value string) (items []string, isList bool) {
 	if !strings.HasPrefix(value, "[") || !strings.HasSuffix(value, "]") {
 		return []string{value}, false
 	}
@@ -154,7 +154,7 @@ func listSetting(value string) (items []string, isList bool) {
 var pythonEncodings = strings.NewReplacer("_", "-", "latin-", "latin", "latin_", "latin", "-sig", "", "16-", "16",
 	"cp932", "sjis", "cp936", "gbk", "cp949", "euc-kr", "cp950", "big5", "mac_roman", "mac")
 
-func encodingOf(name string) (encoding.Encoding, error) {
+func lookupEncoding(name string) (encoding.Encoding, error) {
 	name = pythonEncodings.Replace(strings.ToLower(name))
 	if name == "utf-8" || name == "utf8" || name == "utf-16" {
 		return nil, nil
@@ -167,6 +167,6 @@ func encodingOf(name string) (encoding.Encoding, error) {
 }
 
 // optionErrorf is like fmt.Errorf, but marks the error as one that the user can fix by changing Options.CSV.
-func badOption(message string, args ...any) error {
+func optionErrorf(message string, args ...any) error {
 	return fault.Option("Options.CSV", fmt.Errorf(message, args...))
 }

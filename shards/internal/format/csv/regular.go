@@ -13,13 +13,13 @@ import (
 var useScanner = true
 
 // supportsFastScan reports whether the fast scanner in package csvscan can parse this dialect.
-func (d dialect) scannable() bool {
+func (d dialect) supportsFastScan() bool {
 	return useScanner && d.separator < utf8.RuneSelf && strings.IndexByte("\x00\"\r\n", d.separator) < 0
 }
 
 // fastScanSyntax returns the CSV features that package csvscan may accept for this dialect, because it parses them
 // exactly as the general parser does.
-func (d dialect) syntax() (allowed csvscan.Syntax) {
+func (d dialect) fastScanSyntax() (allowed csvscan.Syntax) {
 	switch d.quoting {
 	case unknownQuotes, doubledQuotes:
 		allowed = csvscan.Quotes | csvscan.Newlines | csvscan.Doubled | csvscan.Backslashes
@@ -35,21 +35,21 @@ func (d dialect) syntax() (allowed csvscan.Syntax) {
 // appendRowsFast appends buffered rows to p in bulk, using package csvscan. It stops once p holds size bytes, or
 // earlier, and always before a row that t.next must handle because it could affect quoting detection or cause a
 // warning.
-func (t *table) regularRows(p *text.Passage, size int) {
+func (t *rowReader) appendRowsFast(p *text.Segment, size int) {
 	needsRowChecks := t.opts.skipFooter > 0 || len(t.opts.skipLines) > 0 || t.opts.encoding != nil
-	if len(t.held) > 0 || needsRowChecks || !t.scannable() {
+	if len(t.pending) > 0 || needsRowChecks || !t.supportsFastScan() {
 		return
 	}
 	s := &t.scanner
 	s.Separator = t.separator
 	s.Fields = len(t.names)
-	s.Allowed = t.syntax()
+	s.Allowed = t.fastScanSyntax()
 	if t.quoting == unknownQuotes { // leave these rows to checkQuotes
 		s.Allowed &^= csvscan.Doubled | csvscan.Newlines
 	} else if t.separator == '\t' {
 		s.Allowed &^= csvscan.Newlines
 	}
-	s.Scan(t.Text, min(size-len(p.Text), t.reach))
+	s.Scan(t.Text, min(size-len(p.Text), t.scanLimit))
 	var last []byte
 	taken := 0
 	for _, end := range s.Ends {
@@ -66,16 +66,16 @@ func (t *table) regularRows(p *text.Passage, size int) {
 			t.Lines.NextLine += bytes.Count(row, newline) - 1
 		}
 	}
-	t.reach = 2 * taken // limits wasted work, since rows scanned after an empty row are discarded
+	t.scanLimit = 2 * taken // limits wasted work, since rows scanned after an empty row are discarded
 	if taken > 0 {
-		t.keepLast(last)
+		t.saveLastRow(last)
 		p.Text, t.Text = append(p.Text, t.Text[:taken]...), t.Text[taken:]
 	}
 }
 
 // mayBeEmpty is a fast, conservative test for a row without any values. If it returns false, the row is definitely
 // not empty.
-func (t *table) mayBeEmpty(row []byte) bool {
+func (t *rowReader) mayBeEmpty(row []byte) bool {
 	for _, c := range row {
 		if c > '"' && c != t.separator {
 			return false

@@ -19,7 +19,7 @@ import (
 
 // traceCSV describes all that reading a file does: each call of write, the warnings and the errors.
 func traceCSV(t *testing.T, set *format.Set, skipBad bool) (trace []string) {
-	ctx, warnings := format.Collect(t.Context())
+	ctx, warnings := format.CollectWarnings(t.Context())
 	var mu sync.Mutex
 	var skipped []string
 	if skipBad {
@@ -52,7 +52,7 @@ func traceCSV(t *testing.T, set *format.Set, skipBad bool) (trace []string) {
 	return slices.Concat(trace, skipped, warnings())
 }
 
-// compareAll checks that package csvscan changes nothing.
+// loadOrCompareFiles checks that package csvscan changes nothing.
 func compareCSV(t *testing.T, name, text, settings string, skipBad bool) {
 	defer os.Remove(name) // truncating it would wait for the disk
 	written := os.WriteFile(name, []byte(text), 0o666)
@@ -62,7 +62,7 @@ func compareCSV(t *testing.T, name, text, settings string, skipBad bool) {
 	}
 	set := &format.Set{Files: files, Options: format.Options{CSV: map[string]string{}, Types: map[string]string{}}}
 	for _, setting := range strings.Fields(settings) {
-		if key, value, _ := strings.Cut(setting, "="); slices.Contains(fieldTypes, value) {
+		if key, value, _ := strings.Cut(setting, "="); slices.Contains(fieldTypeNames, value) {
 			set.Types[key] = value
 		} else {
 			set.CSV[key] = value
@@ -139,7 +139,7 @@ func TestBoolOf(t *testing.T) {
 			flipped[bit/8] ^= 1 << (bit % 8)
 			for _, text := range []string{word, word + "e", word[:bit/8], string(flipped)} {
 				want, is := words[text]
-				if got, ok := boolOf([]byte(text)); got != want || ok != is {
+				if got, ok := parseBool([]byte(text)); got != want || ok != is {
 					t.Errorf("%q: got %d, %v", text, got, ok)
 				}
 			}

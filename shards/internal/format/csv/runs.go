@@ -14,14 +14,14 @@ import (
 // runDecoder is the fast path of decoder. It decodes a run of consecutive rows one column at a time. It stops before
 // any row that would establish a column's type, or cause a warning or an error, and leaves that row to
 // decoder.decodeRow.
-type run struct {
+type runDecoder struct {
 	*decoder
 	grid
 	scanner csvscan.Scanner
 	nulls   []int // the indices of the null rows in the current column
 }
 
-var oldRuns = sync.Pool{New: func() any { return new(run) }}
+var runDecoderPool = sync.Pool{New: func() any { return new(runDecoder) }}
 
 const (
 	runBytes = 24 << 10 // the target size of a run, which fits in the L1 cache
@@ -29,35 +29,35 @@ const (
 )
 
 // decodeRun decodes up to maxRows rows of p, starting at index first. It returns the number of rows decoded.
-func (r *run) read(p *text.Passage, first, most int) int {
-	if r.rows.Len() == 0 || !r.split.scannable() { // the first row creates the columns, so it takes the slow path
+func (r *runDecoder) decodeRun(p *text.Segment, first, maxRows int) int {
+	if r.rows.Len() == 0 || !r.split.supportsFastScan() { // the first row creates the columns, so it takes the slow path
 		return 0
 	}
 	begin, s := p.Ends[first-1], &r.scanner
 	s.Separator = r.split.separator
 	s.Fields = len(r.columns)
-	s.Allowed = r.split.syntax()
-	s.Scan(p.Text[begin:], p.Ends[first+most-1]-begin)
+	s.Allowed = r.split.fastScanSyntax()
+	s.Scan(p.Text[begin:], p.Ends[first+maxRows-1]-begin)
 	n := len(s.Ends)
 	if n == 0 {
 		return 0
 	}
-	r.locate(s, r.split.dialect, p, begin)
+	r.reset(s, r.split.dialect, p, begin)
 	checked, valid := false, false
 	for i := 0; i < len(r.columns) && n > 0; i++ {
-		b := r.built[i]
+		b := r.builders[i]
 		r.nulls = r.nulls[:0]
 		switch {
 		case b == nil:
-			n = r.onlyNulls(i, n) // Rows adds the nulls later
+			n = r.countLeadingNulls(i, n) // Rows adds the nulls later
 			continue
-		case r.columns[i].typ == isText:
+		case r.columns[i].typ == typeText:
 			if !checked {
 				checked, valid = true, utf8.Valid(r.content[:s.Ends[n-1]])
 			}
-			n = r.texts(i, n, valid)
+			n = r.appendTexts(i, n, valid)
 		default:
-			n = r.numbers(i, n)
+			n = r.appendNumbers(i, n)
 		}
 		b.Rows += n
 		if b.Null != nil || len(r.nulls) > 0 {
@@ -69,7 +69,7 @@ func (r *run) read(p *text.Passage, first, most int) int {
 	}
 	r.rows.Advance(n)
 	if n < len(s.Ends) {
-		for _, b := range r.built {
+		for _, b := range r.builders {
 			if b != nil {
 				b.Truncate(r.rows.Len())
 			}
@@ -80,14 +80,14 @@ func (r *run) read(p *text.Passage, first, most int) int {
 
 // countLeadingNulls returns the number of consecutive rows, up to n, that are definitely null at the start of the
 // given column.
-func (r *run) onlyNulls(column, n int) int {
+func (r *runDecoder) countLeadingNulls(column, n int) int {
 	for row := range n {
 		field, quoted := r.field(column, row)
 		switch {
 		case field == nil:
-		case r.t.unnamed[column] || quoted && len(field) > 0:
+		case r.t.isUnnamed[column] || quoted && len(field) > 0:
 			return row
-		case r.columns[column].typ == isText:
+		case r.columns[column].typ == typeText:
 			if !r.isNullText(field) {
 				return row
 			}
@@ -102,21 +102,21 @@ func (r *run) onlyNulls(column, n int) int {
 
 // appendTexts appends up to n text fields to the given column, and returns the number appended. If isValidUTF8 is
 // set, the fields are not validated again.
-func (r *run) texts(column, n int, valid bool) (row int) {
-	b, unnamed := r.built[column], r.t.unnamed[column]
+func (r *runDecoder) appendTexts(column, n int, isValidUTF8 bool) (row int) {
+	b, unnamed := r.builders[column], r.t.isUnnamed[column]
 	data, offsets := b.Data, b.Offsets
-	plain := valid && r.t.notation.nulls == nil && !r.skipSpace && !r.padded
+	useFastPath := isValidUTF8 && r.t.notation.nulls == nil && !r.skipSpace && !r.trimTrailingSpace
 	for ; row < n; row++ {
-		if plain {
+		if useFastPath {
 			c := r.column(column, row)
-			data, offsets = c.Texts(data, offsets, n-row)
+			data, offsets = c.AppendStrings(data, offsets, n-row)
 			row = len(offsets) - len(b.Offsets)
 			if row == n {
 				break
 			}
 		}
 		field, quoted := r.field(column, row)
-		if !valid && !utf8.Valid(field) {
+		if !isValidUTF8 && !utf8.Valid(field) {
 			break
 		}
 		begin, rest := len(data), field
@@ -143,23 +143,23 @@ func (r *run) texts(column, n int, valid bool) (row int) {
 }
 
 // appendNumbers appends up to n numeric or boolean fields to the given column, and returns the number appended.
-func (r *run) numbers(column, n int) (row int) {
-	b, c := r.built[column], &r.columns[column]
-	plain, mark := r.t.notation.plain(c.typ, c.holds)
+func (r *runDecoder) appendNumbers(column, n int) (row int) {
+	b, c := r.builders[column], &r.columns[column]
+	fastType, mark := r.t.notation.fastPathType(c.typ, c.allowed)
 	for ; row < n; row++ {
-		if plain == isBool {
+		if fastType == typeBool {
 			field, _ := r.field(column, row)
-			if value, ok := boolOf(field); ok {
+			if value, ok := parseBool(field); ok {
 				r.values[row] = value
 				continue
 			}
 		}
-		row += r.plainNumbers(column, row, n, plain, mark)
-		if row == n || !r.number(column, row, plain, mark) {
+		row += r.parseNumbersFast(column, row, n, fastType, mark)
+		if row == n || !r.parseNumberSlow(column, row, fastType, mark) {
 			break
 		}
 	}
-	if c.typ != isBool {
+	if c.typ != typeBool {
 		b.Data = append(b.Data, batch.Values("", r.values[:row]).Data...)
 		return row
 	}
@@ -172,13 +172,13 @@ func (r *run) numbers(column, n int) (row int) {
 // parseNumberSlow parses a field that the bulk parser rejected, and stores it in r.values[row]. It returns false if
 // the row must be decoded individually, for example because of a type mismatch or a warning. fastType and mark are
 // the results of notation.fastPathType.
-func (r *run) number(column, row int, plain fieldType, mark byte) (ok bool) {
+func (r *runDecoder) parseNumberSlow(column, row int, fastType fieldType, mark byte) (ok bool) {
 	field, quoted := r.field(column, row)
 	switch {
 	case len(field) == 0:
-	case plain == isInt:
+	case fastType == typeInt:
 		r.values[row], ok = (*csvscan.Number)(field[:csvscan.Window]).Int(uint(len(field)))
-	case plain == isFloat:
+	case fastType == typeFloat:
 		r.values[row], ok = (*csvscan.Number)(field[:csvscan.Window]).Float(uint(len(field)), mark)
 	}
 	if ok || quoted && bytes.IndexByte(field, '"') >= 0 {
@@ -189,8 +189,8 @@ func (r *run) number(column, row int, plain fieldType, mark byte) (ok bool) {
 	r.values[row] = bits
 	if t == 0 {
 		r.nulls = append(r.nulls, row)
-	} else if c.typ == isFloat {
+	} else if c.typ == typeFloat {
 		r.values[row] = math.Float64bits(float)
 	}
-	return t&(^c.holds|c.warn) == 0
+	return t&(^c.allowed|c.lossy) == 0
 }

@@ -22,31 +22,31 @@ const (
 
 // dialect specifies how CSV rows are split into fields.
 type dialect struct {
-	separator byte // a space matches any run of spaces
-	quoting   quoting
-	skipSpace bool // whether leading spaces are removed from fields
-	padded    bool // whether trailing spaces are removed from fields
+	separator         byte // a space matches any run of spaces
+	quoting           quoting
+	skipSpace         bool // whether leading spaces are removed from fields
+	trimTrailingSpace bool // whether trailing spaces are removed from fields
 }
 
 // splitter splits CSV rows into fields.
 type splitter struct {
 	dialect
-	raw bool // whether to leave escaped quotes as they are, which avoids a copy
+	keepEscapes bool // whether to leave escaped quotes as they are, which avoids a copy
 
 	// The results for the most recently split row:
-	fields   [][]byte // at most maxFields+1 fields; an empty unquoted field is nil
-	enclosed int      // the number of quoted fields
-	escaped  bool     // whether a quoted field contains an escape sequence
-	stray    bool     // whether text follows a closing quote
+	fields            [][]byte // at most maxFields+1 fields; an empty unquoted field is nil
+	numQuoted         int      // the number of quoted fields
+	hasEscape         bool     // whether a quoted field contains an escape sequence
+	hasTextAfterQuote bool     // whether text follows a closing quote
 }
 
 // errUnterminatedQuote reports an unclosed quote that makes the rest of the file unreadable. That text may contain
 // many rows, so it cannot be skipped as a single bad row.
-var errRest = format.Mark(badOption("unterminated quoted field extends to the end of the file; "+
-	"add or remove a quote, or set quoting=none in the csv option"), format.ErrRest)
+var errUnterminatedQuote = format.Mark(optionErrorf("unterminated quoted field extends to the end of the file; "+
+	"add or remove a quote, or set quoting=none in the csv option"), format.ErrRestOfFile)
 
 // ensureNewline returns row with a trailing newline, which the last row of a file may lack. It does not modify row.
-func ended(row []byte) []byte {
+func ensureNewline(row []byte) []byte {
 	if bytes.HasSuffix(row, newline) {
 		return row
 	}
@@ -54,16 +54,16 @@ func ended(row []byte) []byte {
 }
 
 // isMultiline reports whether row spans more than one line.
-func multiline(row []byte) bool { return bytes.IndexByte(row[:len(row)-1], '\n') >= 0 }
+func isMultiline(row []byte) bool { return bytes.IndexByte(row[:len(row)-1], '\n') >= 0 }
 
 // splitRow splits text, which must be exactly one row, into s.fields. It returns an error if a quoted field is not
 // terminated.
-func (s *splitter) row(text []byte) error {
-	text = ended(text)
+func (s *splitter) splitRow(text []byte) error {
+	text = ensureNewline(text)
 	if s.split(text) == len(text) {
 		return nil
-	} else if multiline(text) {
-		return errRest
+	} else if isMultiline(text) {
+		return errUnterminatedQuote
 	}
 	return errors.New("unterminated quoted field")
 }
@@ -72,9 +72,9 @@ func (s *splitter) row(text []byte) error {
 // incomplete.
 func (s *splitter) split(text []byte) int {
 	s.fields = s.fields[:0]
-	s.enclosed = 0
-	s.escaped = false
-	s.stray = false
+	s.numQuoted = 0
+	s.hasEscape = false
+	s.hasTextAfterQuote = false
 	separator, skipSpace := s.separator, s.skipSpace || s.separator == ' '
 	for i := 0; ; i++ {
 		for skipSpace && i < len(text) && text[i] == ' ' {
@@ -83,12 +83,12 @@ func (s *splitter) split(text []byte) int {
 		var value []byte
 		begin := i
 		if i < len(text) && text[i] == '"' && s.quoting != bareQuotes {
-			quoted, n := s.quoted(text[i:])
+			quoted, n := s.parseQuoted(text[i:])
 			if n < 0 {
 				return -1
 			}
 			value, i = quoted, i+n
-			s.enclosed++
+			s.numQuoted++
 		}
 		rest := i
 		for i < len(text) && text[i] != separator && text[i] != '\n' {
@@ -101,11 +101,11 @@ func (s *splitter) split(text []byte) int {
 		if last && end > rest && text[end-1] == '\r' {
 			end--
 		}
-		for (s.padded || value != nil) && end > rest && text[end-1] == ' ' {
+		for (s.trimTrailingSpace || value != nil) && end > rest && text[end-1] == ' ' {
 			end--
 		}
 		if end > rest { // any quotes are part of the text
-			s.stray, value = s.stray || value != nil, text[begin:end]
+			s.hasTextAfterQuote, value = s.hasTextAfterQuote || value != nil, text[begin:end]
 		}
 		isTrailingSpace := value == nil && separator == ' ' && len(s.fields) > 0
 		if !isTrailingSpace && len(s.fields) <= maxFields {
@@ -119,7 +119,7 @@ func (s *splitter) split(text []byte) int {
 
 // parseQuoted parses the quoted field at the start of text. It returns the field's value and its length including
 // both quotes. The length is -1 if the field is incomplete.
-func (s *splitter) quoted(text []byte) ([]byte, int) {
+func (s *splitter) parseQuoted(text []byte) ([]byte, int) {
 	escape, escaped := byte('"'), false
 	if s.quoting == backslashQuotes {
 		escape = '\\'
@@ -136,12 +136,12 @@ func (s *splitter) quoted(text []byte) ([]byte, int) {
 		case n < 0 || i+1 == len(text):
 			return nil, -1
 		case isEscape(text[i:], escape):
-			escaped, s.escaped = true, true
+			escaped, s.hasEscape = true, true
 			i += 2
 		case text[i] != '"':
 			i++
-		case escaped && !s.raw:
-			return withoutEscapes(text[1:i], escape), i + 1
+		case escaped && !s.keepEscapes:
+			return unescape(text[1:i], escape), i + 1
 		default:
 			return text[1:i], i + 1
 		}
@@ -152,7 +152,7 @@ func isEscape(text []byte, escape byte) bool {
 	return text[0] == escape && len(text) > 1 && (text[1] == '"' || text[1] == escape)
 }
 
-func withoutEscapes(text []byte, escape byte) []byte {
+func unescape(text []byte, escape byte) []byte {
 	value := make([]byte, 0, len(text))
 	for i := 0; i < len(text); i++ {
 		if isEscape(text[i:], escape) {
@@ -166,22 +166,22 @@ func withoutEscapes(text []byte, escape byte) []byte {
 // inferQuoting returns the quoting style that row indicates, given that it should have n fields, or unknownQuotes if
 // the row is inconclusive. s must have just split the row assuming doubled quotes, and isComplete says whether that
 // found the end of the row.
-func (s *splitter) quotingOf(row []byte, closed bool, n int) quoting {
-	if closed && !s.stray && len(s.fields) == n {
-		switch several := multiline(row); {
-		case several && s.separator == '\t' && !s.escaped && linesAreRows(row, n):
+func (s *splitter) inferQuoting(row []byte, isComplete bool, n int) quoting {
+	if isComplete && !s.hasTextAfterQuote && len(s.fields) == n {
+		switch spansLines := isMultiline(row); {
+		case spansLines && s.separator == '\t' && !s.hasEscape && linesLookLikeTSVRows(row, n):
 			return bareQuotes
-		case several || s.escaped:
+		case spansLines || s.hasEscape:
 			return doubledQuotes
 		}
 		return unknownQuotes
 	}
-	other := splitter{dialect: s.dialect, raw: true}
+	other := splitter{dialect: s.dialect, keepEscapes: true}
 	for _, other.quoting = range []quoting{backslashQuotes, bareQuotes} {
 		length := other.split(row)
-		splitsCleanly := length > 0 && !other.stray && len(other.fields) == n
+		splitsCleanly := length > 0 && !other.hasTextAfterQuote && len(other.fields) == n
 		isUnquotedTSV := other.quoting == bareQuotes && s.separator == '\t'
-		if splitsCleanly && (other.escaped || isUnquotedTSV) {
+		if splitsCleanly && (other.hasEscape || isUnquotedTSV) {
 			return other.quoting
 		}
 	}
@@ -190,7 +190,7 @@ func (s *splitter) quotingOf(row []byte, closed bool, n int) quoting {
 
 // linesLookLikeTSVRows reports whether every non-blank line of text has n tab-separated fields, with numbers in the
 // same columns.
-func linesAreRows(text []byte, n int) bool {
+func linesLookLikeTSVRows(text []byte, n int) bool {
 	var first [][]byte
 	for line := range bytes.Lines(text) {
 		fields := bytes.SplitN(line, []byte{'\t'}, n+1)
@@ -202,10 +202,10 @@ func linesAreRows(text []byte, n int) bool {
 			first = fields
 		}
 		for i, field := range fields {
-			if isNumeral(first[i]) && isWord(field) {
+			if isNumericField(first[i]) && isTextField(field) {
 				return false
 			}
-			if isWord(first[i]) && isNumeral(field) {
+			if isTextField(first[i]) && isNumericField(field) {
 				return false
 			}
 		}

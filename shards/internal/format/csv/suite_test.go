@@ -8,8 +8,8 @@ import (
 )
 
 func TestConformance(t *testing.T) {
-	formattest.Run(t, csv.Format, formattest.Recorded(t, "csv/*")...)
-	formattest.Run(t, csv.Unnamed, formattest.Case{Files: []string{"a.txt", "n\tword\n1\ta\n2\tb\n", "b.txt", "n\tword\n2.5\tc\n"}, Want: "n=1|2|2.5 word=a|b|c", Declared: map[string]string{"n": "float64"}})
+	formattest.Run(t, csv.Format, formattest.RecordedCases(t, "csv/*")...)
+	formattest.Run(t, csv.ByContent, formattest.Case{Files: []string{"a.txt", "n\tword\n1\ta\n2\tb\n", "b.txt", "n\tword\n2.5\tc\n"}, Want: "n=1|2|2.5 word=a|b|c", StreamTypes: map[string]string{"n": "float64"}})
 }
 
-func FuzzCSV(f *testing.F) { formattest.Fuzz(f, csv.Format, formattest.Recorded(f, "csv/*")...) }
+func FuzzCSV(f *testing.F) { formattest.Fuzz(f, csv.Format, formattest.RecordedCases(f, "csv/*")...) }

@@ -14,113 +14,113 @@ import (
 )
 
 // rowReader reads the rows of a CSV file as raw text. A row may span several lines if it has quoted fields.
-type table struct {
+type rowReader struct {
 	*text.Lines
 	splitter
-	csv      *file
-	opts     *options
-	notation notation
-	notes    notes
-	scanner  csvscan.Scanner
-	reach    int // the byte limit for the next scan in appendRowsFast
+	csv       *file
+	opts      *options
+	notation  notation
+	warnings  warningSet
+	scanner   csvscan.Scanner
+	scanLimit int // the byte limit for the next scan in appendRowsFast
 
-	names          []string // the column names
-	unnamed        []bool   // for each column, whether its name is empty in the file
-	index          bool     // whether the first column is a pandas DataFrame index
-	quoteAll       bool     // whether all fields are quoted, in which case "" may mean null
-	firstLine      string   // the fields of the first row, joined with newlines
-	words, numbers int      // how many numeric columns have text, or a number, in the first row
-	likeData       bool     // whether the first row resembles data rather than a header
+	names                   []string // the column names
+	isUnnamed               []bool   // for each column, whether its name is empty in the file
+	hasIndexColumn          bool     // whether the first column is a pandas DataFrame index
+	quoteAll                bool     // whether all fields are quoted, in which case "" may mean null
+	firstLine               string   // the fields of the first row, joined with newlines
+	textHeads, numericHeads int      // how many numeric columns have text, or a number, in the first row
+	firstRowIsDataLike      bool     // whether the first row resembles data rather than a header
 
-	held    []heldRow // rows that were read ahead, but not returned yet
-	last    heldRow   // a prefix of the most recently returned row
-	blank   int       // the number of the first blank line after the header, or 0
-	empty   int       // the number of skipped rows that contained only separators
-	emptyAt int       // the line number of the first separator-only row
-	quotes  bool      // whether the current row contains a quote, and so was split into fields
-	closed  bool      // whether the end of the current row was found
+	pending           []savedText // rows that were read ahead, but not returned yet
+	lastRow           savedText   // a prefix of the most recently returned row
+	firstBlankLine    int         // the number of the first blank line after the header, or 0
+	numEmptyRows      int         // the number of skipped rows that contained only separators
+	firstEmptyRowLine int         // the line number of the first separator-only row
+	rowHasQuote       bool        // whether the current row contains a quote, and so was split into fields
+	rowIsComplete     bool        // whether the end of the current row was found
 
 	// unterminatedLine is the line number of the last row if the file ends in the middle of that row, and 0
 	// otherwise. Decoders read it concurrently.
-	unfinished atomic.Int64
+	unterminatedLine atomic.Int64
 }
 
 // savedText is a copy of a row or field, together with its line number.
-type heldRow struct {
+type savedText struct {
 	text []byte
 	line int
 }
 
 // next returns the text of the next data row, or io.EOF. It omits the footer rows that the skipfooter option
 // excludes.
-func (t *table) next(ctx context.Context) (text []byte, err error) {
-	for len(t.held) <= t.opts.skipFooter {
+func (t *rowReader) next(ctx context.Context) (text []byte, err error) {
+	for len(t.pending) <= t.opts.skipFooter {
 		if text, err = t.nextRow(ctx); err != nil {
 			return nil, err
 		} else if t.opts.skipFooter == 0 {
 			break
 		}
-		t.held = append(t.held, heldRow{bytes.Clone(text), t.Line})
+		t.pending = append(t.pending, savedText{bytes.Clone(text), t.Line})
 	}
-	if len(t.held) > 0 {
-		text = t.held[0].text
-		t.Line = t.held[0].line
-		t.held = t.held[1:]
+	if len(t.pending) > 0 {
+		text = t.pending[0].text
+		t.Line = t.pending[0].line
+		t.pending = t.pending[1:]
 	}
-	t.keepLast(text)
+	t.saveLastRow(text)
 	return text, nil
 }
 
-func (t *table) keepLast(row []byte) {
-	t.last = heldRow{append(t.last.text[:0], row[:min(len(row), 256)]...), t.Line}
+func (t *rowReader) saveLastRow(row []byte) {
+	t.lastRow = savedText{append(t.lastRow.text[:0], row[:min(len(row), 256)]...), t.Line}
 }
 
 // nextRow returns the text of the next row, or io.EOF. It skips the lines listed in the skiprows option and, by
 // default, empty rows.
-func (t *table) nextRow(ctx context.Context) ([]byte, error) {
+func (t *rowReader) nextRow(ctx context.Context) ([]byte, error) {
 	for {
 		for t.opts.skipLines[t.Lines.NextLine] {
 			if _, err := t.Record(ctx, text.EndOfLine); err != nil {
 				return nil, err
 			}
 		}
-		row, err := t.Record(ctx, t.end)
+		row, err := t.Record(ctx, t.findRowEnd)
 		if err != nil {
-			if len(t.Text) > text.MaxLine && t.quotes && t.checkQuotes(t.Text) != nil {
+			if len(t.Text) > text.MaxLine && t.rowHasQuote && t.checkQuotes(t.Text) != nil {
 				return nil, format.ErrAgain
 			}
 			return nil, err
 		}
-		if !t.closed {
-			t.unfinished.Store(int64(t.Line))
+		if !t.rowIsComplete {
+			t.unterminatedLine.Store(int64(t.Line))
 		}
-		if !t.closed && bytes.IndexByte(row, '"') >= 0 { // the end of the file
-			row = ended(row)
-			t.end(row)
+		if !t.rowIsComplete && bytes.IndexByte(row, '"') >= 0 { // the end of the file
+			row = ensureNewline(row)
+			t.findRowEnd(row)
 		}
-		if t.quotes {
+		if t.rowHasQuote {
 			if err := t.checkQuotes(row); err != nil {
 				return nil, err
 			}
 		}
 		switch {
 		case t.opts.encoding != nil && bytes.Contains(row, []byte("\ufffd")):
-			return nil, t.File.Err(badOption("line %d: the text is not valid %s; specify a different encoding in the csv option",
-				t.Line, t.opts.given["encoding"]))
-		case !t.isEmpty(row):
+			return nil, t.File.Err(optionErrorf("line %d: the text is not valid %s; specify a different encoding in the csv option",
+				t.Line, t.opts.raw["encoding"]))
+		case !t.isEmptyRow(row):
 			return row, nil
 		case isBlankLine(row):
 			if len(t.names) == 1 && t.opts.keepEmpty {
 				return newline, nil
-			} else if t.blank == 0 && t.names != nil {
-				t.blank = t.Line
+			} else if t.firstBlankLine == 0 && t.names != nil {
+				t.firstBlankLine = t.Line
 			}
 		case t.opts.keepEmpty:
 			return row, nil
 		default:
-			t.empty++
-			if t.empty == 1 {
-				t.emptyAt = t.Line
+			t.numEmptyRows++
+			if t.numEmptyRows == 1 {
+				t.firstEmptyRowLine = t.Line
 			}
 		}
 	}
@@ -130,8 +130,8 @@ func isBlankLine(line []byte) bool { return len(bytes.TrimLeft(line, " \r\n")) =
 
 // isEmptyRow reports whether text, the most recently read row, contains only separators and spaces. In a file that
 // quotes every field, empty quoted fields also count as empty.
-func (t *table) isEmpty(text []byte) bool {
-	wasSplit := t.quotes && t.closed
+func (t *rowReader) isEmptyRow(text []byte) bool {
+	wasSplit := t.rowHasQuote && t.rowIsComplete
 	if wasSplit && t.quoteAll && len(t.fields) > 1 {
 		return !slices.ContainsFunc(t.fields, func(field []byte) bool { return len(field) > 0 })
 	}
@@ -146,36 +146,36 @@ func (t *table) isEmpty(text []byte) bool {
 
 // findRowEnd returns the length in bytes of the first row in rows, or -1 if that row is incomplete. It updates
 // t.rowHasQuote and t.rowIsComplete.
-func (t *table) end(rows []byte) int {
+func (t *rowReader) findRowEnd(rows []byte) int {
 	n := text.EndOfLine(rows)
-	t.quotes = n >= 0 && bytes.IndexByte(rows[:n], '"') >= 0
-	if t.quotes {
+	t.rowHasQuote = n >= 0 && bytes.IndexByte(rows[:n], '"') >= 0
+	if t.rowHasQuote {
 		n = t.split(rows)
 	}
-	t.closed = n >= 0
+	t.rowIsComplete = n >= 0
 	return n
 }
 
 // checkQuotes examines the quotes in text, the most recently read row, and records a warning if they are suspicious.
 // It returns format.ErrAgain if the row reveals a different quoting style, so that the file must be read again.
-func (t *table) checkQuotes(text []byte) error {
+func (t *rowReader) checkQuotes(text []byte) error {
 	switch {
 	case t.names == nil || t.opts.quoting != unknownQuotes:
 	case t.quoting == bareQuotes:
-		t.notes.add(t.Line, "", "quotes are read as text because this file does not appear to use quoted fields; "+
+		t.warnings.add(t.Line, "", "quotes are read as text because this file does not appear to use quoted fields; "+
 			"set quoting=none in the csv option to confirm, or quoting=minimal to parse them")
 	default:
-		shown := t.quotingOf(text, t.closed, len(t.names))
+		inferred := t.inferQuoting(text, t.rowIsComplete, len(t.names))
 		if t.quoting == unknownQuotes {
-			t.quoting = shown
-			if shown > doubledQuotes {
-				t.csv.quoting.Store(int32(shown))
+			t.quoting = inferred
+			if inferred > doubledQuotes {
+				t.csv.quoting.Store(int32(inferred))
 				return format.ErrAgain
 			}
 		}
-		quotesMayBeLiteral := t.stray || shown == bareQuotes
-		if t.closed && quotesMayBeLiteral && multiline(text) {
-			t.notes.add(t.Line, "", "a quoted field continues until line %d, so these lines are read as one row; "+
+		quotesMayBeLiteral := t.hasTextAfterQuote || inferred == bareQuotes
+		if t.rowIsComplete && quotesMayBeLiteral && isMultiline(text) {
+			t.warnings.add(t.Line, "", "a quoted field continues until line %d, so these lines are read as one row; "+
 				"set quoting=none in the csv option to read quotes as text, or quoting=minimal to confirm", t.Lines.NextLine-1)
 		}
 	}
@@ -184,8 +184,8 @@ func (t *table) checkQuotes(text []byte) error {
 
 // addTruncationHint adds a hint to err that the file may be truncated, if the file ends in the middle of the row at
 // the given line. Otherwise it returns err unchanged.
-func (t *table) suspectTruncation(err error, line int) error {
-	if int64(line) != t.unfinished.Load() {
+func (t *rowReader) addTruncationHint(err error, line int) error {
+	if int64(line) != t.unterminatedLine.Load() {
 		return err
 	}
 	return fmt.Errorf("%w; the file ends in the middle of this row, so it may be truncated; try copying it again", err)
@@ -193,23 +193,23 @@ func (t *table) suspectTruncation(err error, line int) error {
 
 // fieldCountError returns the error for a row whose field count differs from the header's. It examines the row's text
 // to suggest a fix.
-func (t *table) misfit(fields int, text []byte, first bool) error {
+func (t *rowReader) fieldCountError(fields int, text []byte, isFirstRow bool) error {
 	var cause string
 	switch {
 	case fields > maxFields:
 		return fmt.Errorf("the row has more than %d fields, but the first line has %d", maxFields, len(t.names))
 	case bytes.HasPrefix(text, []byte("```")):
 		return errors.New("the line is a Markdown code fence; remove it")
-	case multiline(text):
+	case isMultiline(text):
 		cause = "a quoted field spans several lines; to read quotes as text, set quoting=none in the csv option"
-	case first && fields == len(t.names)+1 && bytes.HasSuffix(bytes.TrimRight(text, "\r\n"), []byte{t.separator}):
+	case isFirstRow && fields == len(t.names)+1 && bytes.HasSuffix(bytes.TrimRight(text, "\r\n"), []byte{t.separator}):
 		cause = "the row ends with a separator; add one to the header, or set skiprows=1 and header=none in the csv option"
-	case first:
+	case isFirstRow:
 		cause = "if the first line is a title or the file uses a different separator, set skiprows or sep in the csv option"
 	case fields > len(t.names):
 		cause = "quote values that contain the separator, or set sep in the csv option"
 	default:
 		cause = "if the row is a comment, a total or a footer, set skiprows or skipfooter in the csv option"
 	}
-	return badOption("the row has %d fields, but the first line has %d; %s", fields, len(t.names), cause)
+	return optionErrorf("the row has %d fields, but the first line has %d; %s", fields, len(t.names), cause)
 }

@@ -19,86 +19,86 @@ import (
 type fieldType int
 
 const (
-	isNull fieldType = iota
-	isBool
-	isInt
-	isFloat
-	isText
-	isUint
+	typeNull fieldType = iota
+	typeBool
+	typeInt
+	typeFloat
+	typeText
+	typeUint
 )
 
 // fieldTypeNames holds the name of each fieldType, as used in Options.Types and in messages.
-var fieldTypes = []string{"null", "bool", "int64", "float64", "string", "uint64"}
+var fieldTypeNames = []string{"null", "bool", "int64", "float64", "string", "uint64"}
 
 // fieldTypeOf returns the CSV field type that corresponds to the type of column c.
 func fieldTypeOf(c format.Column) fieldType {
 	switch {
 	case c.Kind == "":
-		return isNull
+		return typeNull
 	case c.Kind == ipcfile.Bool:
-		return isBool
+		return typeBool
 	case c.Kind != ipcfile.Number:
-		return isText
+		return typeText
 	case c.Type == batch.Int64:
-		return isInt
+		return typeInt
 	case c.Type == batch.Uint64:
-		return isUint
+		return typeUint
 	}
-	return isFloat
+	return typeFloat
 }
 
 // traits is a bit set of the properties of a field that matter for type inference. The traits of a column are the
 // union over its fields. A null has no traits.
-type facts uint16
+type traits uint16
 
 const (
-	hasBool     facts = 1 << iota
-	hasInteger        // an integer that fits in int64 or uint64
-	hasMinus          // a negative integer
-	hasUnsigned       // an integer that fits only in uint64
-	hasHuge           // an integer that fits in neither int64 nor uint64
-	hasZeros          // an integer with leading zeros
-	hasFloat          // a fraction, an exponent, or infinity
-	hasPoint          // a decimal point
-	hasComma          // a decimal comma
-	hasInexact        // a number whose integer part float64 would round
-	hasExtreme        // a number that overflows or underflows float64
-	hasWord           // any other text
+	hasBool         traits = 1 << iota
+	hasInteger             // an integer that fits in int64 or uint64
+	hasMinus               // a negative integer
+	hasUnsigned            // an integer that fits only in uint64
+	hasHuge                // an integer that fits in neither int64 nor uint64
+	hasLeadingZeros        // an integer with leading zeros
+	hasFloat               // a fraction, an exponent, or infinity
+	hasPoint               // a decimal point
+	hasComma               // a decimal comma
+	hasInexact             // a number whose integer part float64 would round
+	hasExtreme             // a number that overflows or underflows float64
+	hasText                // any other text
 
 	hasNumber = hasInteger | hasHuge | hasFloat
 	hasLarge  = hasUnsigned | hasHuge | hasInexact | hasExtreme
 )
 
 // fieldType returns the narrowest type that can represent all values with the traits t.
-func (t facts) fieldType() fieldType {
-	fitsFloat := t&^(isFloat.holds()&^hasInexact) == 0
+func (t traits) fieldType() fieldType {
+	fitsFloat := t&^(typeFloat.allowedTraits()&^hasInexact) == 0
 	mixesDecimalMarks := t&hasPoint != 0 && t&hasComma != 0
 	if t&hasFloat != 0 && fitsFloat && !mixesDecimalMarks {
-		return isFloat
+		return typeFloat
 	}
-	for _, to := range []fieldType{isNull, isBool, isInt, isUint} {
-		if t&^to.holds() == 0 {
+	for _, to := range []fieldType{typeNull, typeBool, typeInt, typeUint} {
+		if t&^to.allowedTraits() == 0 {
 			return to
 		}
 	}
-	return isText
+	return typeText
 }
 
 // allowedTraits returns the traits that a value may have and still be parsed as type t.
-func (t fieldType) holds() facts {
+func (t fieldType) allowedTraits() traits {
 	switch t {
-	case isNull:
+	case typeNull:
 		return 0
-	case isBool:
+	case typeBool:
 		return hasBool
-	case isInt:
-		return hasInteger | hasZeros | hasInexact | hasMinus
-	case isUint:
-		return hasInteger | hasZeros | hasInexact | hasUnsigned
-	case isFloat:
-		return ^(hasBool | hasExtreme | hasWord)
+	case typeInt:
+		return hasInteger | hasLeadingZeros | hasInexact | hasMinus
+	case typeUint:
+		return hasInteger | hasLeadingZeros | hasInexact | hasUnsigned
+	case typeFloat:
+		return ^(hasBool | hasExtreme | hasText)
 	}
-	return ^facts(0)
+	return ^traits(0)
 }
 
 // notation specifies how numbers and nulls are written in a CSV file.
@@ -114,7 +114,7 @@ func (n *notation) isNull(text []byte) bool {
 
 // parse classifies the field text, and returns its traits, which are 0 for a null. integer holds the bits of an
 // integer or boolean value, and float holds any numeric value as a float64.
-func (n *notation) parse(text []byte) (t facts, integer uint64, float float64) {
+func (n *notation) parse(text []byte) (t traits, integer uint64, float float64) {
 	if len(text) == 0 || n.isNull(text) {
 		return 0, 0, 0
 	}
@@ -125,31 +125,31 @@ func (n *notation) parse(text []byte) (t facts, integer uint64, float float64) {
 	for i, c := range digits {
 		if c-'0' <= 9 {
 			integer = 10*integer + uint64(c-'0')
-		} else if mark < 0 && n.markOf(c) != 0 {
+		} else if mark < 0 && n.decimalMarkTrait(c) != 0 {
 			mark = i
 		} else {
-			return n.parseAny(text)
+			return n.parseSlow(text)
 		}
 	}
 	switch {
 	case len(digits) > 19 || mark == 0 || mark == len(digits)-1:
-		return n.parseAny(text)
+		return n.parseSlow(text)
 	case integer > 1<<53 && mark > 0 && mark < 16 && digits[mark] == '.':
 		float, ok := csvscan.Scale(integer, mark+1-len(digits))
 		if !ok {
-			return n.parseAny(text)
+			return n.parseSlow(text)
 		} else if text[0] == '-' {
 			float = -float
 		}
 		return hasFloat | hasPoint, 0, float
 	case integer > 1<<53:
-		return n.parseAny(text)
+		return n.parseSlow(text)
 	case mark > 0: // both operands are exact, so the quotient is rounded correctly
-		t = hasFloat | n.markOf(digits[mark])
+		t = hasFloat | n.decimalMarkTrait(digits[mark])
 		float = float64(integer) / math.Pow10(len(digits)-1-mark)
 		integer = 0
 	case digits[0] == '0' && len(digits) > 1:
-		t, float = hasInteger|hasZeros, float64(integer)
+		t, float = hasInteger|hasLeadingZeros, float64(integer)
 	default:
 		t, float = hasInteger, float64(integer)
 	}
@@ -162,7 +162,7 @@ func (n *notation) parse(text []byte) (t facts, integer uint64, float float64) {
 }
 
 // decimalMarkTrait returns hasPoint or hasComma if c is a valid decimal mark in this notation, and 0 otherwise.
-func (n *notation) markOf(c byte) facts {
+func (n *notation) decimalMarkTrait(c byte) traits {
 	switch {
 	case c == '.' && n.decimal != ',':
 		return hasPoint
@@ -174,22 +174,22 @@ func (n *notation) markOf(c byte) facts {
 
 // parseSlow is the general case of parse, and has the same results. It handles every field that is not a short,
 // simple number.
-func (n *notation) parseAny(field []byte) (t facts, integer uint64, float float64) {
+func (n *notation) parseSlow(field []byte) (t traits, integer uint64, float float64) {
 	field = bytes.TrimSpace(field)
 	switch string(field) {
 	case "", "NA", "N/A", "NaN", "nan", "NAN", "null", "NULL", "None", "#N/A", "n/a", "-nan", "-NaN", "<NA>":
 		return 0, 0, 0
 	}
-	if value, ok := boolOf(field); ok {
+	if value, ok := parseBool(field); ok {
 		return hasBool, value, float64(value)
 	}
 	startsLikeText := field[0] > '9' && field[0]|0x20 != 'i' // an i may start "inf"
 	if startsLikeText || field[0] == ',' || field[len(field)-1] == ',' {
-		return hasWord, 0, 0
+		return hasText, 0, 0
 	}
 	text := string(field)
 	if n.thousands != "" {
-		text = n.ungrouped(string(field))
+		text = n.stripThousands(string(field))
 	}
 	exponent, nonzero := false, false // "inf" counts as an exponent
 	for _, c := range []byte(text) {
@@ -197,26 +197,26 @@ func (n *notation) parseAny(field []byte) (t facts, integer uint64, float float6
 		case c-'0' <= 9:
 			nonzero = nonzero || c != '0' && !exponent
 		case c == '-' || c == '+':
-		case n.markOf(c) != 0:
-			t |= hasFloat | n.markOf(c)
+		case n.decimalMarkTrait(c) != 0:
+			t |= hasFloat | n.decimalMarkTrait(c)
 		case strings.IndexByte("einfty", c|0x20) >= 0:
 			t, exponent = t|hasFloat, true
 		default:
-			return hasWord, 0, 0
+			return hasText, 0, 0
 		}
 	}
 	if t&hasComma != 0 {
 		text = strings.Replace(text, ",", ".", 1)
 	}
 	if t == 0 {
-		if t, integer, float = integerOf(text); t != hasHuge {
+		if t, integer, float = parseInteger(text); t != hasHuge {
 			return t, integer, float
 		}
 	}
 	float, err := strconv.ParseFloat(text, 64)
 	switch {
 	case errors.Is(err, strconv.ErrSyntax):
-		return hasWord, 0, 0
+		return hasText, 0, 0
 	case err != nil || float == 0 && nonzero:
 		t |= hasExtreme
 	case !exponent && math.Abs(float) >= 1<<53:
@@ -231,7 +231,7 @@ func (n *notation) parseAny(field []byte) (t facts, integer uint64, float float6
 
 // parseBool parses "true" as 1 and "false" as 0, in lower, upper or title case. It avoids branching on the value,
 // which the CPU could not predict.
-func boolOf(field []byte) (value uint64, ok bool) {
+func parseBool(field []byte) (value uint64, ok bool) {
 	value = uint64(5 - len(field))
 	if value > 1 {
 		return 0, false
@@ -246,7 +246,7 @@ func boolOf(field []byte) (value uint64, ok bool) {
 
 // parseInteger parses an optionally signed decimal integer, and returns its traits, its bits and its float64 value.
 // The traits are hasHuge if text is not a valid 64-bit integer.
-func integerOf(text string) (t facts, integer uint64, float float64) {
+func parseInteger(text string) (t traits, integer uint64, float float64) {
 	digits, minus := strings.CutPrefix(text, "-")
 	if !minus {
 		digits = strings.TrimPrefix(text, "+")
@@ -260,7 +260,7 @@ func integerOf(text string) (t facts, integer uint64, float float64) {
 		t |= hasInexact
 	}
 	if digits[0] == '0' && len(digits) > 1 {
-		t |= hasZeros
+		t |= hasLeadingZeros
 	}
 	switch {
 	case minus && integer != 0:
@@ -278,7 +278,7 @@ var noBreakSpaces = strings.NewReplacer("\u00a0", " ", "\u202f", " ")
 
 // stripThousands removes the thousands separators from text, provided that exactly three digits follow the last
 // separator.
-func (n *notation) ungrouped(text string) string {
+func (n *notation) stripThousands(text string) string {
 	if n.thousands == " " {
 		text = noBreakSpaces.Replace(text)
 	}
@@ -293,11 +293,11 @@ func (n *notation) ungrouped(text string) string {
 }
 
 // traitsOf classifies field for type inference, accepting both a period and a comma as the decimal mark.
-func factsOf(field []byte) facts {
+func traitsOf(field []byte) traits {
 	t, _, _ := new(notation).parse(field)
 	return t
 }
 
-func isNumeral(field []byte) bool { return factsOf(field)&hasNumber != 0 }
+func isNumericField(field []byte) bool { return traitsOf(field)&hasNumber != 0 }
 
-func isWord(field []byte) bool { return factsOf(field) == hasWord }
+func isTextField(field []byte) bool { return traitsOf(field) == hasText }

@@ -111,7 +111,7 @@ func readCSVText(t *testing.T, text, settings string) ([]format.Column, string) 
 		key, value, _ := strings.Cut(setting, "=")
 		set.CSV[key] = value
 	}
-	ctx, warnings := format.Collect(t.Context())
+	ctx, warnings := format.CollectWarnings(t.Context())
 	parts, err := Format.Open(ctx, set)
 	if err != nil {
 		return nil, err.Error()
@@ -202,13 +202,13 @@ func FuzzCSVNumbers(f *testing.F) {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		all := func(t facts, i uint64, f float64) []uint64 { return []uint64{uint64(t), i, math.Float64bits(f)} }
+		all := func(t traits, i uint64, f float64) []uint64 { return []uint64{uint64(t), i, math.Float64bits(f)} }
 		var n notation
 		facts, integer, float := n.parse([]byte(text))
-		if fast, slow := all(facts, integer, float), all(n.parseAny([]byte(text))); !slices.Equal(fast, slow) {
+		if fast, slow := all(facts, integer, float), all(n.parseSlow([]byte(text))); !slices.Equal(fast, slow) {
 			t.Errorf("%q: %v, want %v", text, fast, slow)
 		}
-		if want, err := strconv.ParseInt(text, 10, 64); err == nil && (facts.fieldType() != isInt || int64(integer) != want) {
+		if want, err := strconv.ParseInt(text, 10, 64); err == nil && (facts.fieldType() != typeInt || int64(integer) != want) {
 			t.Errorf("%q is the integer %d", text, integer)
 		}
 		if want, err := strconv.ParseFloat(text, 64); err == nil && facts&hasNumber != 0 && float != want {

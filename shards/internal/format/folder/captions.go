@@ -16,12 +16,12 @@ import (
 
 // findCaptions searches allFiles for the caption file of each sample, and returns the captions by sample name. The
 // caption of a.jpg is a.jpg.txt or a.txt. It returns nil if fewer than half of the samples have a caption.
-func captionsOf(all, samples []source.File) map[string]*source.File {
+func findCaptions(allFiles, samples []source.File) map[string]*source.File {
 	byStem, captions := map[string]*source.File{}, map[string]*source.File{}
-	is := format.ByExt(format.IsCaption)
-	for i := range all {
-		if f := &all[i]; is(f.Name) {
-			byStem[format.TrimExt(f.Name)] = &all[i]
+	isCaption := format.MemoizeByExt(format.IsCaption)
+	for i := range allFiles {
+		if f := &allFiles[i]; isCaption(f.Name) {
+			byStem[format.TrimExt(f.Name)] = &allFiles[i]
 		}
 	}
 	if len(byStem) == 0 {
@@ -42,8 +42,8 @@ func captionsOf(all, samples []source.File) map[string]*source.File {
 
 // addCaptionFiles returns the sample files together with their caption files, in the order in which they appear in
 // allFiles.
-func withCaptions(all, samples []source.File) []source.File {
-	captions := captionsOf(all, samples)
+func addCaptionFiles(allFiles, samples []source.File) []source.File {
+	captions := findCaptions(allFiles, samples)
 	if len(captions) == 0 {
 		return samples
 	}
@@ -54,12 +54,12 @@ func withCaptions(all, samples []source.File) []source.File {
 			read[captions[f.Name].Name] = true
 		}
 	}
-	return format.FilesWith(all, func(name string) bool { return read[name] })
+	return format.FilterByName(allFiles, func(name string) bool { return read[name] })
 }
 
 // decodeCaption converts the contents of a caption file to UTF-8, and removes trailing line breaks. An invalid
 // encoding causes a warning, not an error, because the program may not use the captions.
-func captionText(ctx context.Context, file *source.File, content []byte) format.Text {
+func decodeCaption(ctx context.Context, file *source.File, content []byte) format.Text {
 	if format.IsUTF16(content) {
 		content, _ = io.ReadAll(format.UTF8Reader(bytes.NewReader(content), len(content))) // reading memory can't fail
 	}

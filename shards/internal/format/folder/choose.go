@@ -9,37 +9,37 @@ import (
 
 // DetectMedia finds the most common media type (images, audio or video) among files. It returns the format for that
 // type, and the matching files with their captions. The format is nil if there are no media files.
-func Samples(files []source.File) (*format.Format, []source.File) {
-	m := format.MainMedium(files)
+func DetectMedia(files []source.File) (*format.Format, []source.File) {
+	m := format.MainMediaType(files)
 	if m == nil {
 		return nil, nil
 	}
-	return formatOf(m), withCaptions(files, format.FilesWith(files, format.ByExt(m.Has)))
+	return formatForMedium(m), addCaptionFiles(files, format.FilterByName(files, format.MemoizeByExt(m.Matches)))
 }
 
 // DetectWithMetadata returns the format and the files to read for a media folder that has metadata files, such as
 // metadata.csv. The format is nil if the folder lacks metadata or media files, or contains other data. detect is the
 // general format detection for a list of files.
-func Described(files []source.File, find func([]source.File) (*format.Format, []source.File, error)) (*format.Format, []source.File) {
+func DetectWithMetadata(files []source.File, detect func([]source.File) (*format.Format, []source.File, error)) (*format.Format, []source.File) {
 	if !HasMetadata(files) {
 		return nil, nil
 	}
-	m := format.MainMedium(files)
+	m := format.MainMediaType(files)
 	if m == nil {
 		return nil, nil
 	}
-	belongs := format.ByExt(func(name string) bool { return isMetadata(name) || format.IsSample(name) })
-	f, read, err := find(files)
+	belongs := format.MemoizeByExt(func(name string) bool { return isMetadata(name) || format.IsMediaFile(name) })
+	f, read, err := detect(files)
 	if err != nil { // detect mistakes metadata.parquet for a separate dataset
-		f, read, err = find(format.FilesWith(files, func(name string) bool { return !isMetadata(name) }))
+		f, read, err = detect(format.FilterByName(files, func(name string) bool { return !isMetadata(name) }))
 	}
-	if err != nil || len(format.FilesWith(read, belongs)) < len(read) {
+	if err != nil || len(format.FilterByName(read, belongs)) < len(read) {
 		return nil, nil
 	}
 	if f != Images() {
-		f = formatOf(m)
+		f = formatForMedium(m)
 	}
-	return f, format.FilesWith(files, belongs)
+	return f, format.FilterByName(files, belongs)
 }
 
 // selectImages implements Format.Select. It extends the list of found images with their caption files, and with
@@ -48,5 +48,5 @@ func selectImages(_ context.Context, all, found []source.File) []source.File {
 	if !format.IsCommonImage(found[0].Name) {
 		return found
 	}
-	return withCaptions(all, format.FilesWith(all, format.ByExt(format.IsCommonImage)))
+	return addCaptionFiles(all, format.FilterByName(all, format.MemoizeByExt(format.IsCommonImage)))
 }

@@ -13,41 +13,41 @@ import (
 )
 
 // HasMetadata reports whether files includes a metadata file, such as metadata.csv.
-func HasMetadata(files []source.File) bool { return format.FilesWith(files, isMetadata) != nil }
+func HasMetadata(files []source.File) bool { return format.FilterByName(files, isMetadata) != nil }
 
 // assignClasses returns the class name of each file ("" if it has none), and the sorted list of all class names.
 // files must contain only samples, not caption or metadata files.
-func (d *folder) classesOf(files []source.File) (of, names []string) {
+func (d *folder) assignClasses(files []source.File) (fileClasses, names []string) {
 	if d.Classes != nil && len(d.Classes) == 0 {
 		return make([]string, len(files)), nil
 	}
-	of = ClassesBelow(files)
+	fileClasses = ClassesFromPaths(files)
 	names = slices.Clone(d.Classes)
-	for i, class := range of {
-		if i == 0 || class != of[i-1] {
+	for i, class := range fileClasses {
+		if i == 0 || class != fileClasses[i-1] {
 			names = append(names, class)
 		}
 	}
 	slices.Sort(names)
-	return of, slices.DeleteFunc(slices.Compact(names), func(class string) bool { return class == "" })
+	return fileClasses, slices.DeleteFunc(slices.Compact(names), func(class string) bool { return class == "" })
 }
 
 // ClassesFromPaths returns the class name of each file, or "" if it has none. The class is the first directory below
 // the path that the user specified. If no file is in a subdirectory, but the files span several directories, those
 // directories are the classes.
-func ClassesBelow(files []source.File) []string {
+func ClassesFromPaths(files []source.File) []string {
 	classes, folders := make([]string, len(files)), map[string]bool{}
-	deeper, dirOf := false, format.ByDir(path.Clean)
+	hasSubdirs, dirOf := false, format.MemoizeByDir(path.Clean)
 	for i, f := range files {
 		class, _, ok := strings.Cut(f.Below(), "/")
 		if ok {
-			classes[i], deeper = class, true
+			classes[i], hasSubdirs = class, true
 		}
-		if !deeper {
+		if !hasSubdirs {
 			folders[dirOf(f.Name)] = true
 		}
 	}
-	if deeper || len(folders) < 2 {
+	if hasSubdirs || len(folders) < 2 {
 		return classes
 	}
 	for i, f := range files {
@@ -62,7 +62,7 @@ func ClassesBelow(files []source.File) []string {
 
 // remapLabels changes parts so that each label is an index into classes, the user's Options.Classes, instead of into
 // the sorted class names. It does nothing if classes is already sorted.
-func renumbered(parts []format.Part, classes []string) []format.Part {
+func remapLabels(parts []format.Part, classes []string) []format.Part {
 	if slices.IsSorted(classes) {
 		return parts
 	}

@@ -18,53 +18,53 @@ import (
 // folder is a dataset of image, audio or video files.
 type folder struct {
 	*format.Set
-	zipped  map[string]zipEntry // the files inside zip archives, by name; nil for a plain directory
-	columns []format.Column     // the schema, or nil if it is known only after reading the rows
-	classes []string
-	labels  map[string]int64 // the label for each class name
+	zipEntries map[string]zipEntry // the files inside zip archives, by name; nil for a plain directory
+	columns    []format.Column     // the schema, or nil if it is known only after reading the rows
+	classes    []string
+	labels     map[string]int64 // the label for each class name
 	// columnAttrs holds the attributes of metadata columns that format.Rows does not preserve, such as class names.
-	declared map[string]format.Column
-	keys     []format.Key // the JSON keys found in metadata.jsonl
-	flat     bool         // whether the zip archives lack class directories, so the samples have no labels
+	columnAttrs map[string]format.Column
+	keys        []format.Key // the JSON keys found in metadata.jsonl
+	isFlat      bool         // whether the zip archives lack class directories, so the samples have no labels
 }
 
 // sample describes how to build one row of a folder dataset.
 type sample struct {
-	files   []source.File // the files whose contents are copied into the row
-	inPlace int64         // the total size of the files that are referenced instead of copied
+	files           []source.File // the files whose contents are copied into the row
+	referencedBytes int64         // the total size of the files that are referenced instead of copied
 	// main is the file named in error messages. Only its size counts when rows are divided into parts, so that adding
 	// captions or masks does not change the shards.
 	main *source.File
 	// setColumns fills in the row, given the contents of files.
-	set    func(ctx context.Context, number int, rows *format.Rows, contents [][]byte) error
-	number int // the number to pass to setColumns
+	setColumns func(ctx context.Context, number int, rows *format.Rows, contents [][]byte) error
+	number     int // the number to pass to setColumns
 }
 
 func open(ctx context.Context, set *format.Set) ([]format.Part, error) {
 	parts, err := (&folder{Set: set}).open(ctx)
-	return renumbered(parts, set.Classes), err
+	return remapLabels(parts, set.Classes), err
 }
 
 func (d *folder) open(ctx context.Context) ([]format.Part, error) {
-	if tables := format.FilesWith(d.Files, isMetadata); len(tables) > 0 {
-		return d.described(ctx, tables)
+	if tables := format.FilterByName(d.Files, isMetadata); len(tables) > 0 {
+		return d.openWithMetadata(ctx, tables)
 	}
-	files, m := d.Files, format.MainMedium(d.Files)
+	files, m := d.Files, format.MainMediaType(d.Files)
 	if m != nil { // otherwise the files were recognized as images by their content
-		files = format.FilesWith(files, format.ByExt(func(name string) bool { return !format.IsCaption(name) }))
+		files = format.FilterByName(files, format.MemoizeByExt(func(name string) bool { return !format.IsCaption(name) }))
 	}
-	m, captions := cmp.Or(m, format.ImageMedium), captionsOf(d.Files, files)
-	numbers := make([]int, 0, len(files)) // the index of each sample in d.Files
+	m, captions := cmp.Or(m, format.ImageMedia), findCaptions(d.Files, files)
+	fileIndices := make([]int, 0, len(files)) // the index of each sample in d.Files
 	for i := range d.Files {
-		if n := len(numbers); n < len(files) && d.Files[i].Name == files[n].Name {
-			numbers = append(numbers, i)
+		if n := len(fileIndices); n < len(files) && d.Files[i].Name == files[n].Name {
+			fileIndices = append(fileIndices, i)
 		}
 	}
-	var of []string
-	if d.flat {
-		of = make([]string, len(files))
+	var fileClasses []string
+	if d.isFlat {
+		fileClasses = make([]string, len(files))
 	} else {
-		of, d.classes = d.classesOf(files)
+		fileClasses, d.classes = d.assignClasses(files)
 	}
 	d.labels = map[string]int64{}
 	for number, class := range d.classes {
@@ -78,31 +78,31 @@ func (d *folder) open(ctx context.Context) ([]format.Part, error) {
 	}
 	if len(captions) > 0 {
 		d.columns = append(d.columns, format.BytesColumn("text", ipcfile.Text))
-		if without := format.FilesWith(files, func(name string) bool { return captions[name] == nil }); len(without) > 0 {
+		if without := format.FilterByName(files, func(name string) bool { return captions[name] == nil }); len(without) > 0 {
 			format.Warn(ctx, fmt.Sprintf(`%s: no matching .txt caption file was found, so column "text" is empty for these samples`,
-				format.FirstAndMore(without[0].Name, len(without))))
+				format.SummarizeNames(without[0].Name, len(without))))
 		}
 	}
 	if d.FileNames {
 		d.columns = append(d.columns, format.BytesColumn(format.FileName, ipcfile.Text))
 	}
-	err := d.findPointer(ctx, files)
+	err := d.checkLFSPointers(ctx, files)
 	if err != nil {
 		return nil, err
 	}
-	WarnOfMasks(ctx, d.classes, "as classes")
+	WarnIfMaskDirs(ctx, d.classes, "as classes")
 	setSample := func(ctx context.Context, i int, rows *format.Rows, contents [][]byte) (err error) {
 		if d.Refs {
-			err = rows.Set(m.Column, sampleRef(m, d.Files, numbers[i]))
+			err = rows.Set(m.Column, sampleRef(m, d.Files, fileIndices[i]))
 		} else {
 			err = rows.Set(m.Column, sampleValue(m, contents[0]))
 		}
-		err = cmp.Or(err, d.setLabel(rows, of[i]))
+		err = cmp.Or(err, d.setLabel(rows, fileClasses[i]))
 		if err != nil || len(captions) == 0 {
 			return err
 		}
 		if caption := captions[files[i].Name]; caption != nil {
-			return rows.Set("text", captionText(ctx, caption, contents[len(contents)-1]))
+			return rows.Set("text", decodeCaption(ctx, caption, contents[len(contents)-1]))
 		}
 		return rows.Set("text", "")
 	}
@@ -111,14 +111,14 @@ func (d *folder) open(ctx context.Context) ([]format.Part, error) {
 		if err != nil || !d.FileNames {
 			return err
 		}
-		return setFileName(rows, fileName(files[i], of[i]))
+		return setFileName(rows, relativeFileName(files[i], fileClasses[i]))
 	}
-	order := byClass(files, of)
-	return d.parts(len(files), func(row int) sample {
+	order := imageFolderOrder(files, fileClasses)
+	return d.splitIntoParts(len(files), func(row int) sample {
 		i := order[row]
-		r := sample{files: files[i : i+1 : i+1], main: &files[i], number: i, set: set}
+		r := sample{files: files[i : i+1 : i+1], main: &files[i], number: i, setColumns: set}
 		if d.Refs {
-			r.files, r.inPlace = nil, files[i].Size
+			r.files, r.referencedBytes = nil, files[i].Size
 		}
 		if caption := captions[files[i].Name]; caption != nil {
 			r.files = append(r.files, *caption)
@@ -129,11 +129,11 @@ func (d *folder) open(ctx context.Context) ([]format.Part, error) {
 
 // checkLFSPointers returns an error if it finds a Git LFS pointer in place of a file's contents. It checks only if
 // the files are referenced rather than copied, because copied files are checked when they are read.
-func (d *folder) findPointer(ctx context.Context, files []source.File) error {
+func (d *folder) checkLFSPointers(ctx context.Context, files []source.File) error {
 	if !d.Refs {
 		return nil
 	}
-	return source.FindPointer(ctx, files)
+	return source.CheckForLFSPointers(ctx, files)
 }
 
 func (d *folder) setLabel(rows *format.Rows, class string) error {
@@ -148,13 +148,13 @@ func (d *folder) setLabel(rows *format.Rows, class string) error {
 
 // imageFolderOrder returns the indices of files in the order used by torchvision's ImageFolder. class[i] is the class
 // name of files[i]. Files without a class come last.
-func byClass(files []source.File, class []string) []int {
+func imageFolderOrder(files []source.File, class []string) []int {
 	type run struct { // a range of consecutive files in one directory
 		dir        string
 		first, end int
 	}
 	var runs []run
-	dirOf, ascending := format.ByDir(path.Clean), source.Ascending(files)
+	dirOf, ascending := format.MemoizeByDir(path.Clean), source.IsStrictlySorted(files)
 	for i := range files {
 		dir, n := dirOf(files[i].Name), len(runs)
 		canExtendRun := ascending && n > 0
@@ -181,18 +181,20 @@ func byClass(files []source.File, class []string) []int {
 }
 
 var (
-	photoFolder = lazy.Regexp(`(?i)(^|[-_ ]|jpeg|png|left)(image|img|photo|rgb|input|frame)s?($|[-_ 0-9])`)
-	maskFolder  = lazy.Regexp(`(?i)mask|label|annot|segment|trimap|ground.?truth|depth|target|(^|[-_ ])(gt|seg|ann)(s|fine)?($|[-_ ])`)
+	imageDirPattern = lazy.Regexp(`(?i)(^|[-_ ]|jpeg|png|left)(image|img|photo|rgb|input|frame)s?($|[-_ 0-9])`)
+	maskDirPattern  = lazy.Regexp(`(?i)mask|label|annot|segment|trimap|ground.?truth|depth|target|(^|[-_ ])(gt|seg|ann)(s|fine)?($|[-_ ])`)
 )
 
 // WarnIfMaskDirs warns if two of the directory names suggest images and their segmentation masks. how is a phrase for
 // the message that says how the directories are read, such as "as classes".
-func WarnOfMasks(ctx context.Context, dirs []string, how string) {
-	masks := slices.IndexFunc(dirs, maskFolder().MatchString)
-	photos := slices.IndexFunc(dirs, func(name string) bool { return photoFolder().MatchString(name) && !maskFolder().MatchString(name) })
-	if masks >= 0 && photos >= 0 && len(dirs) <= 8 {
+func WarnIfMaskDirs(ctx context.Context, dirs []string, how string) {
+	masks := slices.IndexFunc(dirs, maskDirPattern().MatchString)
+	images := slices.IndexFunc(dirs, func(name string) bool {
+		return imageDirPattern().MatchString(name) && !maskDirPattern().MatchString(name)
+	})
+	if masks >= 0 && images >= 0 && len(dirs) <= 8 {
 		format.Warn(ctx, fmt.Sprintf("the directories %q and %q are read %s, with one row per file; "+
 			"to pair images with masks, add a metadata.csv with the columns file_name and mask_file_name",
-			dirs[photos], dirs[masks], how))
+			dirs[images], dirs[masks], how))
 	}
 }

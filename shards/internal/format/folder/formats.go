@@ -41,16 +41,16 @@ func newImages() *format.Format {
 	f := newFormat("images", format.ImageExts, format.IsCommonImage)
 	f.Sniff = format.IsImage
 	f.Select = selectImages
-	f.Sidecars = slices.Sorted(maps.Keys(metadataFiles()))
+	f.Sidecars = slices.Sorted(maps.Keys(metadataFormats()))
 	f.MayBeMetadata = func(files []source.File, hasReadme bool, _ []byte) bool {
-		return hasReadme && len(files) <= illustrations
+		return hasReadme && len(files) <= maxReadmeImages
 	}
 	f.Flat = func(files []source.File) bool { return !HasMetadata(files) }
 	return f
 }
 
 // maxReadmeImages is the largest number of images that may be illustrations for a README rather than data.
-const illustrations = 10
+const maxReadmeImages = 10
 
 // RareImages returns the format for folders of less common image types, which are recognized only by their
 // extensions.
@@ -62,12 +62,12 @@ func RareImages() *format.Format {
 
 // Audio returns the format for folders of audio files, which are recognized by their extensions and read as bytes.
 func Audio() *format.Format {
-	return audioFormat.Get(func() *format.Format { return newFormat("audio", format.AudioExts, format.AudioMedium.Has) })
+	return audioFormat.Get(func() *format.Format { return newFormat("audio", format.AudioExts, format.AudioMedia.Matches) })
 }
 
 // Video is like Audio, for video files.
 func Video() *format.Format {
-	return videoFormat.Get(func() *format.Format { return newFormat("video", format.VideoExts, format.VideoMedium.Has) })
+	return videoFormat.Get(func() *format.Format { return newFormat("video", format.VideoExts, format.VideoMedia.Matches) })
 }
 
 // newFormat returns a folder format with the given name. A file counts as a sample if its extension is in exts, or if
@@ -91,11 +91,11 @@ func newFormat(name string, exts []string, isSample func(name string) bool) *for
 }
 
 // formatForMedium returns the folder format that reads all files of media type m (images, audio or video).
-func formatOf(m *format.Medium) *format.Format {
+func formatForMedium(m *format.MediaType) *format.Format {
 	switch m {
-	case format.AudioMedium:
+	case format.AudioMedia:
 		return Audio()
-	case format.VideoMedium:
+	case format.VideoMedia:
 		return Video()
 	}
 	return RareImages()

@@ -22,25 +22,25 @@ import (
 
 // metadataFormats maps each recognized metadata file name to its format. As in Hugging Face Datasets, a metadata file
 // lists the rows of a folder, and refers to the media files by path.
-func metadataFiles() map[string]*format.Format {
+func metadataFormats() map[string]*format.Format {
 	return map[string]*format.Format{"metadata.csv": csv.Format, "metadata.jsonl": json.Lines(), "metadata.parquet": parquet.Format}
 }
 
 func isMetadata(name string) bool {
-	return (strings.HasSuffix(name, ".csv") || strings.HasSuffix(name, ".jsonl") || strings.HasSuffix(name, ".parquet")) && metadataFiles()[path.Base(name)] != nil
+	return (strings.HasSuffix(name, ".csv") || strings.HasSuffix(name, ".jsonl") || strings.HasSuffix(name, ".parquet")) && metadataFormats()[path.Base(name)] != nil
 }
 
 // metadataBlock holds consecutive decoded rows of a metadata file.
-type metadata struct {
-	file    source.File
-	first   int // the index of the block's first row in the file
-	columns []format.Column
+type metadataBlock struct {
+	file     source.File
+	firstRow int // the index of the block's first row in the file
+	columns  []format.Column
 }
 
 // openWithMetadata reads the metadata files in tables, and returns parts that yield their rows, with each path
 // replaced by the file that it refers to.
-func (d *folder) described(ctx context.Context, tables []source.File) ([]format.Part, error) {
-	blocks := make([][]*metadata, len(tables))
+func (d *folder) openWithMetadata(ctx context.Context, tables []source.File) ([]format.Part, error) {
+	blocks := make([][]*metadataBlock, len(tables))
 	err := parallel.For(ctx, len(tables), parallel.Requests, func(ctx context.Context, i int) (err error) {
 		blocks[i], err = d.readMetadata(ctx, tables[i])
 		return err
@@ -49,88 +49,88 @@ func (d *folder) described(ctx context.Context, tables []source.File) ([]format.
 		return nil, err
 	}
 	all := slices.Concat(blocks...)
-	links, err := findLinks(ctx, d.Files, all, d.Required, d.Mode.Skip)
+	resolver, err := newPathResolver(ctx, d.Files, all, d.Required, d.Mode.Skip)
 	if err != nil {
 		return nil, err
 	}
-	if len(links.columns) == 0 && len(all) > 0 {
-		table := metadataFiles()[path.Base(tables[0].Name)]
-		if d.zipped != nil || path.Ext(tables[0].Name) != ".parquet" && len(format.FilesWith(d.Files, format.IsCommonImage)) > 0 {
+	if len(resolver.columns) == 0 && len(all) > 0 {
+		table := metadataFormats()[path.Base(tables[0].Name)]
+		if d.zipEntries != nil || path.Ext(tables[0].Name) != ".parquet" && len(format.FilterByName(d.Files, format.IsCommonImage)) > 0 {
 			return nil, fmt.Errorf("metadata file %s has no usable column of file paths; "+
 				"list the data files in a file_name column, with paths relative to the metadata file", tables[0].Name)
 		}
-		warnUnread(ctx, d.Files, tables, "the metadata file "+tables[0].Name+" has no usable column of file paths; "+
+		warnAboutUnreadFiles(ctx, d.Files, tables, "the metadata file "+tables[0].Name+" has no usable column of file paths; "+
 			"list the files to read in a file_name column, and check that they all exist")
 		plain := *d.Set
 		plain.Files = tables
 		return table.Open(ctx, &plain)
 	}
 	if d.Mode.Whole.All {
-		links.keepNested(all)
+		resolver.convertNestedColumns(all)
 	}
 	if d.Refs {
-		links.keepInPlace(all)
+		resolver.useReferences(all)
 	}
 	var rows []sample
-	d.declared = map[string]format.Column{}
+	d.columnAttrs = map[string]format.Column{}
 	for _, m := range all {
 		keys := slices.Clone(format.KeysOf(m.columns))
 		for i, key := range keys {
-			keys[i].Name = cmp.Or(links.columns[key.Name].name, key.Name)
+			keys[i].Name = cmp.Or(resolver.columns[key.Name].name, key.Name)
 		}
 		d.keys = format.MergeKeys(d.keys, keys)
 		for _, c := range m.columns {
-			c.Name = cmp.Or(links.columns[c.Name].name, c.Name)
-			d.declare(c, m.file.Name)
+			c.Name = cmp.Or(resolver.columns[c.Name].name, c.Name)
+			d.mergeColumnAttrs(c, m.file.Name)
 		}
 		for row := range m.columns[0].Rows {
-			if !links.skipped[metadataRow{m, row}] {
-				rows = append(rows, links.row(m, row, d.FileNames))
+			if !resolver.skipped[metadataRow{m, row}] {
+				rows = append(rows, resolver.newSample(m, row, d.FileNames))
 			}
 		}
 	}
-	var named, unnamed []source.File
+	var listed, unlisted []source.File
 	for i, f := range d.Files {
-		if links.named[i] {
-			named = append(named, f)
+		if resolver.isListed[i] {
+			listed = append(listed, f)
 		} else {
-			unnamed = append(unnamed, f)
+			unlisted = append(unlisted, f)
 		}
 	}
-	err = d.findPointer(ctx, named)
+	err = d.checkLFSPointers(ctx, listed)
 	if err != nil {
 		return nil, err
 	}
-	warnUnread(ctx, unnamed, tables, "a file is read only if it is listed in the metadata ("+
-		format.FirstAndMore(tables[0].Name, len(tables))+")")
-	return d.parts(len(rows), func(i int) sample { return rows[i] }), nil
+	warnAboutUnreadFiles(ctx, unlisted, tables, "a file is read only if it is listed in the metadata ("+
+		format.SummarizeNames(tables[0].Name, len(tables))+")")
+	return d.splitIntoParts(len(rows), func(i int) sample { return rows[i] }), nil
 }
 
 // mergeColumnAttrs merges the attributes of metadata column c, such as its class names and time unit, into
 // d.columnAttrs. If they conflict with an earlier file's, it records an error for the column.
-func (d *folder) declare(c format.Column, file string) {
-	to := d.declared[c.Name]
-	to.Index = to.Index || c.Index
-	to.Fault = cmp.Or(to.Fault, c.Fault)
-	to.Note = cmp.Or(to.Note, c.Note)
+func (d *folder) mergeColumnAttrs(c format.Column, file string) {
+	attrs := d.columnAttrs[c.Name]
+	attrs.Index = attrs.Index || c.Index
+	attrs.Fault = cmp.Or(attrs.Fault, c.Fault)
+	attrs.Note = cmp.Or(attrs.Note, c.Note)
 	needsKind := c.Kind == ipcfile.Value || c.Kind == ipcfile.Bool && len(c.Shape) > 0
 	if needsKind || c.Unit != 0 || c.Classes != nil {
-		if to.Kind != "" && (to.Unit != c.Unit || !slices.Equal(to.Classes, c.Classes)) {
-			to.Fault = fmt.Sprintf("%s: the class names or time unit of column %q do not match the other metadata files; "+
+		if attrs.Kind != "" && (attrs.Unit != c.Unit || !slices.Equal(attrs.Classes, c.Classes)) {
+			attrs.Fault = fmt.Sprintf("%s: the class names or time unit of column %q do not match the other metadata files; "+
 				"use the same type in all files", file, c.Name)
 		}
-		to.Kind = c.Kind
-		to.Unit = c.Unit
-		to.Classes = c.Classes
+		attrs.Kind = c.Kind
+		attrs.Unit = c.Unit
+		attrs.Classes = c.Classes
 	}
-	d.declared[c.Name] = to
+	d.columnAttrs[c.Name] = attrs
 }
 
 // readMetadata reads a metadata file into memory.
-func (d *folder) readMetadata(ctx context.Context, f source.File) (all []*metadata, err error) {
+func (d *folder) readMetadata(ctx context.Context, f source.File) (blocks []*metadataBlock, err error) {
 	set := &format.Set{Files: []source.File{f}, Options: d.Options, Mode: d.Mode}
 	set.Wanted = nil // read all columns, because the path columns are always needed
-	if d.zipped != nil {
+	if d.zipEntries != nil {
 		dir, failed := os.MkdirTemp("", "shardfeed-*")
 		if failed != nil {
 			return nil, failed
@@ -145,10 +145,10 @@ func (d *folder) readMetadata(ctx context.Context, f source.File) (all []*metada
 			return nil, err
 		}
 	}
-	parts, err := metadataFiles()[path.Base(f.Name)].Open(ctx, set)
+	parts, err := metadataFormats()[path.Base(f.Name)].Open(ctx, set)
 	rows := 0
 	for len(parts) > 0 && err == nil {
-		before, first := len(all), rows
+		before, first := len(blocks), rows
 		err = parts[0].Read(ctx, func(columns []format.Column) error {
 			columns = slices.Clone(columns)
 			for i := range columns {
@@ -158,28 +158,28 @@ func (d *folder) readMetadata(ctx context.Context, f source.File) (all []*metada
 				c.Null = slices.Clone(c.Null)
 				c.NullValues = slices.Clone(c.NullValues)
 			}
-			all, rows = append(all, &metadata{f, rows, columns}), rows+columns[0].Rows
+			blocks, rows = append(blocks, &metadataBlock{f, rows, columns}), rows+columns[0].Rows
 			return nil
 		})
 		if errors.Is(err, format.ErrAgain) {
-			all = all[:before]
+			blocks = blocks[:before]
 			rows = first
 			err = nil
 		} else {
 			parts = parts[1:]
 		}
 	}
-	return all, err
+	return blocks, err
 }
 
 // warnAboutUnreadFiles warns about the files that are in allFiles but not in readFiles. The warning counts them by
 // extension, and ends with advice.
-func warnUnread(ctx context.Context, all, read []source.File, advice string) {
+func warnAboutUnreadFiles(ctx context.Context, allFiles, readFiles []source.File, advice string) {
 	isRead, counts := map[string]bool{}, map[string]int{}
-	for _, f := range read {
+	for _, f := range readFiles {
 		isRead[f.Name] = true
 	}
-	unread := format.FilesWith(all, func(name string) bool { return !isRead[name] })
+	unread := format.FilterByName(allFiles, func(name string) bool { return !isRead[name] })
 	for _, f := range unread {
 		counts[format.Ext(f.Name)]++
 	}
@@ -189,6 +189,6 @@ func warnUnread(ctx context.Context, all, read []source.File, advice string) {
 	}
 	if len(unread) > 0 {
 		format.Warn(ctx, fmt.Sprintf("%s: some files were not read (%s); %s",
-			format.FirstAndMore(unread[0].Name, len(unread)), strings.Join(list, ", "), advice))
+			format.SummarizeNames(unread[0].Name, len(unread)), strings.Join(list, ", "), advice))
 	}
 }

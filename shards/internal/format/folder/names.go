@@ -12,7 +12,7 @@ import (
 
 // relativeFileName returns a sample's path starting with its class directory, or relative to the dataset folder if it
 // has no class. The result does not change when the folder is moved.
-func fileName(f source.File, class string) string {
+func relativeFileName(f source.File, class string) string {
 	name := f.Below()
 	if class != "" && !strings.Contains(name, "/") { // the user specified the class directories directly
 		name = class + "/" + name

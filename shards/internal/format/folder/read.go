@@ -16,7 +16,7 @@ import (
 const refBytes = 32
 
 // copiedBytes returns the total size of the files whose contents are copied into the row.
-func (r sample) size() (n int64) {
+func (r sample) copiedBytes() (n int64) {
 	for _, f := range r.files {
 		n += min(f.Size, format.MaxBlockBytes+1)
 	}
@@ -25,22 +25,24 @@ func (r sample) size() (n int64) {
 
 // splitIntoParts divides the given number of rows into parts that each cover about 128 MiB of files. sampleAt returns
 // the sample for a row index.
-func (d *folder) parts(rows int, row func(int) sample) (parts []format.Part) {
+func (d *folder) splitIntoParts(rows int, sampleAt func(int) sample) (parts []format.Part) {
 	for done := 0; done < rows; {
 		first := done
 		n := 0
 		var main, size, inPlace int64
-		own := func(i int) sample { return row(first + i) }
+		partSampleAt := func(i int) sample { return sampleAt(first + i) }
 		for ; first+n < rows && main < 128<<20; n++ {
-			r := own(n)
+			r := partSampleAt(n)
 			main += r.main.Size
-			size += r.size()
-			inPlace += r.inPlace
+			size += r.copiedBytes()
+			inPlace += r.referencedBytes
 		}
 		p := format.Part{
-			Name: own(0).main.Name, Rows: n, Bytes: max(size, 1), Columns: d.columns,
-			Read:   func(ctx context.Context, write func([]format.Column) error) error { return d.read(ctx, n, own, write) },
-			FileOf: func(row int) (string, int) { return own(row).main.Name, row },
+			Name: partSampleAt(0).main.Name, Rows: n, Bytes: max(size, 1), Columns: d.columns,
+			Read: func(ctx context.Context, write func([]format.Column) error) error {
+				return d.read(ctx, n, partSampleAt, write)
+			},
+			FileOf: func(sampleAt int) (string, int) { return partSampleAt(sampleAt).main.Name, sampleAt },
 		}
 		if d.Refs { // only reading the rows reveals which columns hold references
 			p.Columns = nil
@@ -52,53 +54,53 @@ func (d *folder) parts(rows int, row func(int) sample) (parts []format.Part) {
 	return parts
 }
 
-func (d *folder) read(ctx context.Context, n int, row func(int) sample, write func([]format.Column) error) error {
-	rows := format.NewRows(row(0).main.Name, func(columns []format.Column) error {
+func (d *folder) read(ctx context.Context, n int, sampleAt func(int) sample, write func([]format.Column) error) error {
+	rows := format.NewRows(sampleAt(0).main.Name, func(columns []format.Column) error {
 		if len(d.classes) > 0 {
 			columns[1].Classes = d.classes // column 1 is the label
 		}
 		for i := range columns {
 			c := &columns[i]
-			to := d.declared[c.Name]
-			c.Index, c.Note = to.Index, cmp.Or(c.Note, to.Note)
-			if to.Fault != "" {
-				*c = format.Faulty(c.Name, c.Rows, errors.New(to.Fault))
-			} else if to.Kind == ipcfile.Value && c.Kind != ipcfile.Bytes && c.Kind != "" {
-				*c = format.Faulty(c.Name, c.Rows, fmt.Errorf("column %q has inconsistent types in the metadata; "+
+			attrs := d.columnAttrs[c.Name]
+			c.Index, c.Note = attrs.Index, cmp.Or(c.Note, attrs.Note)
+			if attrs.Fault != "" {
+				*c = format.UnreadableColumn(c.Name, c.Rows, errors.New(attrs.Fault))
+			} else if attrs.Kind == ipcfile.Value && c.Kind != ipcfile.Bytes && c.Kind != "" {
+				*c = format.UnreadableColumn(c.Name, c.Rows, fmt.Errorf("column %q has inconsistent types in the metadata; "+
 					"convert it to a single type", c.Name))
-			} else if to.Kind != "" && c.Kind != "" {
-				c.Kind = to.Kind
-				c.Unit = to.Unit
-				c.Classes = to.Classes
+			} else if attrs.Kind != "" && c.Kind != "" {
+				c.Kind = attrs.Kind
+				c.Unit = attrs.Unit
+				c.Classes = attrs.Classes
 			}
 		}
 		format.SetKeys(columns, d.keys)
 		return write(columns)
 	})
 	var memory []byte
-	open := archives{}
-	defer open.close()
-	var some []sample
-	for done := 0; done < n; done += len(some) {
+	zips := zipCache{}
+	defer zips.close()
+	var group []sample
+	for done := 0; done < n; done += len(group) {
 		var files []source.File
 		size := 0
 		// Fetch several samples at once, since their files may be remote.
-		for some = some[:0]; len(some) < min(n-done, 32) && size < 32*format.BlockBytes; {
-			r := row(done + len(some))
-			if r.size()+r.inPlace > format.MaxBlockBytes {
+		for group = group[:0]; len(group) < min(n-done, 32) && size < 32*format.BlockBytes; {
+			r := sampleAt(done + len(group))
+			if r.copiedBytes()+r.referencedBytes > format.MaxBlockBytes {
 				return fmt.Errorf("%s exceeds the size limit of 1 GiB per row; split it into smaller files", r.main.Name)
 			}
-			some = append(some, r)
+			group = append(group, r)
 			files = append(files, r.files...)
-			size += int(r.size())
+			size += int(r.copiedBytes())
 		}
-		memory = format.Sized(memory, size)
-		contents, err := d.contents(ctx, open, files, memory)
+		memory = format.ReuseOrMake(memory, size)
+		contents, err := d.readFiles(ctx, zips, files, memory)
 		if err != nil {
 			return err
 		}
-		for _, r := range some {
-			if err := r.set(ctx, r.number, rows, contents[:len(r.files)]); err != nil {
+		for _, r := range group {
+			if err := r.setColumns(ctx, r.number, rows, contents[:len(r.files)]); err != nil {
 				return err
 			}
 			if err := rows.End(); err != nil {
@@ -112,22 +114,22 @@ func (d *folder) read(ctx context.Context, n int, row func(int) sample, write fu
 
 // readFiles reads all files into buf, whose length must be the sum of their sizes, and returns the contents of each
 // file. zips caches the open archives of a zipped dataset.
-func (d *folder) contents(ctx context.Context, open archives, files []source.File, memory []byte) ([][]byte, error) {
+func (d *folder) readFiles(ctx context.Context, zips zipCache, files []source.File, buf []byte) ([][]byte, error) {
 	if len(files) == 0 {
 		return nil, context.Cause(ctx)
 	}
 	contents := make([][]byte, len(files))
 	for i, f := range files {
-		contents[i], memory = memory[:f.Size:f.Size], memory[f.Size:]
+		contents[i], buf = buf[:f.Size:f.Size], buf[f.Size:]
 	}
-	if d.zipped == nil {
+	if d.zipEntries == nil {
 		return contents, parallel.For(ctx, len(files), 2*parallel.Requests, func(ctx context.Context, i int) (err error) {
-			contents[i], err = readWhole(ctx, files[i], contents[i])
+			contents[i], err = readFile(ctx, files[i], contents[i])
 			return err
 		})
 	}
 	for i, f := range files {
-		err := open.read(ctx, d.zipped[f.Name], contents[i])
+		err := zips.readEntry(ctx, d.zipEntries[f.Name], contents[i])
 		if err == nil {
 			err = source.CheckContent(contents[i])
 		}
@@ -139,7 +141,7 @@ func (d *folder) contents(ctx context.Context, open archives, files []source.Fil
 }
 
 // sampleValue wraps the contents of a media file in the type that Rows.Set expects for media type m.
-func sampleValue(m *format.Medium, content []byte) any {
+func sampleValue(m *format.MediaType, content []byte) any {
 	if m.Kind == ipcfile.Image {
 		return format.Image(content)
 	}
@@ -147,6 +149,6 @@ func sampleValue(m *format.Medium, content []byte) any {
 }
 
 // sampleRef returns a reference to files[index], which Rows.Set stores instead of the file's contents.
-func sampleRef(m *format.Medium, files []source.File, number int) format.Ref {
-	return format.Ref{Kind: m.Kind, Begin: int64(number), End: int64(number) + files[number].Size}
+func sampleRef(m *format.MediaType, files []source.File, index int) format.Ref {
+	return format.Ref{Kind: m.Kind, Begin: int64(index), End: int64(index) + files[index].Size}
 }

@@ -9,7 +9,7 @@ import (
 )
 
 func TestConformance(t *testing.T) {
-	formattest.Run(t, folder.Images(), formattest.Recorded(t, "images", "images/cat", "described/*")...)
+	formattest.Run(t, folder.Images(), formattest.RecordedCases(t, "images", "images/cat", "described/*")...)
 	formattest.Run(t, folder.RareImages(), formattest.Case{Files: []string{"a.tga", "A", "b.ico", "B"}, Want: "image=<A>|<B>"})
 	formattest.Run(t, folder.Audio(), formattest.Case{Files: []string{"no/1.wav", "1,2\n", "yes/0.FLAC", "F"}, Want: "audio=1,2\n|F label=0|1"})
 	formattest.Run(t, folder.Video(), formattest.Case{Files: []string{"a.mp4", "V", "a.txt", "waves"}, Want: "video=V text=waves"})
@@ -38,29 +38,29 @@ func TestMediaFolders(t *testing.T) {
 	}
 	formattest.Check(t, map[string]formattest.Case{
 		"captions":                 {Files: two("a.txt", "\ufeffa red door\r\n", "b.png.txt", "two boats,at dusk"), Want: "image=<A>|<B> text=a red door|two boats,at dusk"},
-		"a caption is missing":     {Files: two("b.caption", "hill"), Want: "image=<A>|<B> text=|hill", Said: "a.jpg: no matching .txt caption"},
-		"captions of Windows":      {Files: two("a.txt", "caf\xe9", "b.txt", "\xff\xfeh\x00i\x00"), Want: "image=<A>|<B> text=café|hi", Said: "Windows-1252"},
+		"a caption is missing":     {Files: two("b.caption", "hill"), Want: "image=<A>|<B> text=|hill", WantMessage: "a.jpg: no matching .txt caption"},
+		"captions of Windows":      {Files: two("a.txt", "caf\xe9", "b.txt", "\xff\xfeh\x00i\x00"), Want: "image=<A>|<B> text=café|hi", WantMessage: "Windows-1252"},
 		"others beside images":     {Files: two("notes.txt", "hello", "1.wav", "", "2.wav", "", "3.wav", "", "x.ico", "I"), Want: "image=<A>|<B>"},
 		"others beside a table":    {Files: []string{"a.csv", "n\n1\n", "notes.txt", "hello", "a.wav", "W", "a.zip", "Z"}, Want: "n=1"},
 		"text beside unnamed JSON": {Files: []string{"data", `{"n":1}`, "notes.txt", "hello"}, Want: "n=1"},
 		"another ending of JPEG":   {Files: two("c.JPE", parttest.JPEG+"C"), Want: "image=<A>|<B>|<C>"},
 		"images of Pillow":         {Files: []string{"a.tga", "A"}, Want: "image=<A>"},
-		"masks as a class":         {Files: []string{"images/a.jpg", parttest.JPEG, "masks/a.png", parttest.PNG}, Want: "image=<>|<> label=0|1", Said: "mask_file_name"},
+		"masks as a class":         {Files: []string{"images/a.jpg", parttest.JPEG, "masks/a.png", parttest.PNG}, Want: "image=<>|<> label=0|1", WantMessage: "mask_file_name"},
 		"classes about masks":      {Files: []string{"mask/a.jpg", parttest.JPEG, "no_mask/a.jpg", parttest.JPEG}, Want: "image=<>|<> label=0|1"},
 		"described audio":          {Files: []string{"d/0.wav", "W", "metadata.csv", "file_name,words\nd\\0.wav,take 0\n"}, Want: "audio=W words=take 0"},
-		"audio beside metadata":    {Files: []string{"0.wav", "W", "metadata.csv", "n\n1\n"}, Want: "n=1", Said: "1 .wav"},
-		"missing audio":            {Files: []string{"0.wav", "W", "metadata.csv", "file_name\n1.wav\n"}, Want: "file_name=1.wav", Said: `cannot find audio "1.wav"`},
+		"audio beside metadata":    {Files: []string{"0.wav", "W", "metadata.csv", "n\n1\n"}, Want: "n=1", WantMessage: "1 .wav"},
+		"missing audio":            {Files: []string{"0.wav", "W", "metadata.csv", "file_name\n1.wav\n"}, Want: "file_name=1.wav", WantMessage: `cannot find audio "1.wav"`},
 		"masks":                    {Files: two("metadata.csv", "file_name,mask_file_name\na.jpg,./b.png\nb.png,\n"), Want: "image=<A>|<B> mask=<B>|null"},
-		"paths of no files":        {Files: two("metadata.csv", "file_name,old_file_name\na.jpg,x.jpg\n"), Want: "image=<A> old_file_name=x.jpg", Said: "paths instead of file contents"},
-		"images without a row":     {Files: two("metadata.csv", "file_name\nb.png\n"), Want: "image=<B>", Said: "a.jpg: some files were not read (1 .jpg)"},
+		"paths of no files":        {Files: two("metadata.csv", "file_name,old_file_name\na.jpg,x.jpg\n"), Want: "image=<A> old_file_name=x.jpg", WantMessage: "paths instead of file contents"},
+		"images without a row":     {Files: two("metadata.csv", "file_name\nb.png\n"), Want: "image=<B>", WantMessage: "a.jpg: some files were not read (1 .jpg)"},
 		"nested paths": {
 			Files: []string{"0.wav", "W", "metadata.jsonl", `{"file_names":["0.wav"],"q":{"file_name":"0.wav"},"turns":[{"a_file_name":"0.wav","n":9007199254740993}]}`},
 			Want:  `audios=["Vw=="] q.audio=W turns=[{"a":"Vw==","n":9007199254740993}]`,
 		},
-		"zip":                  {Files: []string{"a.zip", parttest.Zip("pets/dog/a.jpg", "D", "pets/cat/a.jpg", "C", "__MACOSX/a.jpg", "", "pets/x.xml", "")}, Want: "image=<C>|<D> label=0|1", Said: "1 .xml"},
+		"zip":                  {Files: []string{"a.zip", parttest.Zip("pets/dog/a.jpg", "D", "pets/cat/a.jpg", "C", "__MACOSX/a.jpg", "", "pets/x.xml", "")}, Want: "image=<C>|<D> label=0|1", WantMessage: "1 .xml"},
 		"zips without classes": {Files: []string{"0.zip", parttest.Zip("a.jpg", "A"), "1.zip", parttest.Zip("a.jpg", "B")}, Want: "image=<A>|<B>"},
 		"described zip":        {Files: []string{"a.zip", parttest.Zip("d/0.wav", "W", "d/metadata.csv", "file_name,n\n0.wav,3\n")}, Want: "audio=W n=3"},
-		"splits in a zip":      {Files: []string{"a.zip", parttest.Zip("train/a.jpg", "", "test/a.jpg", "")}, Said: "splits (train and test)"},
+		"splits in a zip":      {Files: []string{"a.zip", parttest.Zip("train/a.jpg", "", "test/a.jpg", "")}, WantMessage: "splits (train and test)"},
 		"arrays in a zip":      {Files: []string{"a.zip", parttest.Zip("x.npy", parttest.NPY("'|u1'", "(1,)", "\x07"))}, Want: "x=7"},
 	})
 }
@@ -71,8 +71,8 @@ func TestImagesWithoutClass(t *testing.T) {
 	formattest.Check(t, map[string]formattest.Case{
 		"alone": {Files: images, Want: "image=<B>|<A> label=0|null"},
 		"a path out of the folder": {
-			Files: append(images, "metadata.jsonl", `{"file_name":"a.png"}`+"\n"+`{"file_name":"../a.png"}`),
-			Said:  `metadata.jsonl: row 1: cannot find image "../a.png" relative to the metadata file`,
+			Files:       append(images, "metadata.jsonl", `{"file_name":"a.png"}`+"\n"+`{"file_name":"../a.png"}`),
+			WantMessage: `metadata.jsonl: row 1: cannot find image "../a.png" relative to the metadata file`,
 		},
 	})
 }

@@ -42,7 +42,7 @@ var (
 )
 
 func openZips(ctx context.Context, set *format.Set) ([]format.Part, error) {
-	d, err := zippedFolder(ctx, set)
+	d, err := newZipFolder(ctx, set)
 	if err != nil {
 		return nil, err
 	} else if d == nil {
@@ -52,37 +52,37 @@ func openZips(ctx context.Context, set *format.Set) ([]format.Part, error) {
 }
 
 func zipClasses(ctx context.Context, archives []source.File) ([]string, error) {
-	d, err := zippedFolder(ctx, &format.Set{Files: archives})
-	if d == nil || d.flat || HasMetadata(d.Files) {
+	d, err := newZipFolder(ctx, &format.Set{Files: archives})
+	if d == nil || d.isFlat || HasMetadata(d.Files) {
 		return nil, err
 	}
-	_, classes := d.classesOf(format.FilesWith(d.Files, format.IsSample))
+	_, classes := d.assignClasses(format.FilterByName(d.Files, format.IsMediaFile))
 	return classes, nil
 }
 
 // newZipFolder lists the zip archives in set, and presents their entries as a single folder. It returns nil if they
 // contain no images, audio or video.
-func zippedFolder(ctx context.Context, set *format.Set) (*folder, error) {
+func newZipFolder(ctx context.Context, set *format.Set) (*folder, error) {
 	inner := *set
 	inner.Refs = false
-	d := &folder{Set: &inner, zipped: map[string]zipEntry{}}
+	d := &folder{Set: &inner, zipEntries: map[string]zipEntry{}}
 	var all []source.File
 	for _, f := range set.Files {
-		files, err := d.list(ctx, &format.File{File: f})
+		files, err := d.listArchive(ctx, &format.File{File: f})
 		if err != nil {
 			return nil, err
 		}
 		all = append(all, files...)
 	}
-	switch m := format.MainMedium(all); {
+	switch m := format.MainMediaType(all); {
 	case m == nil:
 		return nil, nil
-	case len(format.FilesWith(all, isMetadata)) > 0:
-		d.Files = format.FilesWith(all, func(name string) bool { return isMetadata(name) || format.MediumOf(name) != nil })
+	case len(format.FilterByName(all, isMetadata)) > 0:
+		d.Files = format.FilterByName(all, func(name string) bool { return isMetadata(name) || format.MediaTypeOf(name) != nil })
 	default:
-		d.Files = withCaptions(all, format.FilesWith(all, m.Has))
+		d.Files = addCaptionFiles(all, format.FilterByName(all, m.Matches))
 	}
-	warnUnread(ctx, all, d.Files, "the zip archive is read as a dataset of media files; "+
+	warnAboutUnreadFiles(ctx, all, d.Files, "the zip archive is read as a dataset of media files; "+
 		"to read its other files, unzip it and pass their paths")
 	// The class directories start below the directory prefix that all files share.
 	common := path.Dir(d.Files[0].Below())
@@ -96,12 +96,12 @@ func zippedFolder(ctx context.Context, set *format.Set) (*folder, error) {
 			d.Files[i].Root += "/" + common
 		}
 	}
-	d.flat = !slices.ContainsFunc(d.Files, func(f source.File) bool { return strings.Contains(f.Below(), "/") })
+	d.isFlat = !slices.ContainsFunc(d.Files, func(f source.File) bool { return strings.Contains(f.Below(), "/") })
 	return d, nil
 }
 
 // listArchive lists the files in a zip archive as if it were a directory, and records them in d.zipEntries.
-func (d *folder) list(ctx context.Context, in *format.File) (files []source.File, err error) {
+func (d *folder) listArchive(ctx context.Context, in *format.File) (files []source.File, err error) {
 	z, err := in.OpenZip(ctx)
 	if err != nil {
 		return nil, err
@@ -110,7 +110,7 @@ func (d *folder) list(ctx context.Context, in *format.File) (files []source.File
 	split := ""
 	for i, entry := range z.File {
 		name := path.Clean("/" + strings.ReplaceAll(entry.Name, `\`, "/"))
-		if !entry.Mode().IsRegular() || hiddenEntry().MatchString(name) || format.IsNote(name) {
+		if !entry.Mode().IsRegular() || hiddenEntry().MatchString(name) || format.IsAuxiliary(name) {
 			continue
 		}
 		if m := splitEntry().FindStringSubmatch(name); m != nil {
@@ -120,7 +120,7 @@ func (d *folder) list(ctx context.Context, in *format.File) (files []source.File
 					"unzip it and open a single split", split, m[1]))
 			}
 		}
-		d.zipped[in.Name+name] = zipEntry{in, i}
+		d.zipEntries[in.Name+name] = zipEntry{in, i}
 		files = append(files, source.File{Name: in.Name + name, Root: in.Name, Size: int64(min(entry.UncompressedSize64, format.MaxBlockBytes+1))})
 	}
 	slices.Reverse(files) // if several entries have the same name, the last one wins
@@ -130,9 +130,9 @@ func (d *folder) list(ctx context.Context, in *format.File) (files []source.File
 
 // extract copies the zip entry f into dir, and returns the extracted file as a one-element list.
 func (d *folder) extract(ctx context.Context, f source.File, dir string) ([]source.File, error) {
-	open, name := archives{}, path.Join(dir, path.Base(f.Name))
+	open, name := zipCache{}, path.Join(dir, path.Base(f.Name))
 	defer open.close()
-	contents, err := d.contents(ctx, open, []source.File{f}, make([]byte, f.Size))
+	contents, err := d.readFiles(ctx, open, []source.File{f}, make([]byte, f.Size))
 	if err != nil {
 		return nil, err
 	}
@@ -143,9 +143,9 @@ func (d *folder) extract(ctx context.Context, f source.File, dir string) ([]sour
 }
 
 // zipCache keeps a limited number of zip archives open for reuse.
-type archives map[*format.File]format.Zip
+type zipCache map[*format.File]format.Zip
 
-func (a archives) close() {
+func (a zipCache) close() {
 	for _, z := range a {
 		z.Close()
 	}
@@ -153,7 +153,7 @@ func (a archives) close() {
 }
 
 // readEntry reads a zip entry into content, whose length must be the entry's uncompressed size.
-func (a archives) read(ctx context.Context, entry zipEntry, content []byte) error {
+func (a zipCache) readEntry(ctx context.Context, entry zipEntry, content []byte) error {
 	if _, ok := a[entry.archive]; !ok {
 		if len(a) == 32 {
 			a.close()
@@ -174,7 +174,7 @@ func (a archives) read(ctx context.Context, entry zipEntry, content []byte) erro
 	}
 	defer in.Close()
 	if _, err := io.ReadFull(in, content); err != nil {
-		return format.Truncated(err)
+		return format.ExplainEOF(err)
 	}
 	_, err = io.Copy(io.Discard, in) // reading to EOF verifies the checksum
 	return err

@@ -33,13 +33,13 @@ type Case struct {
 	// <content>, without the JPEG or PNG magic bytes.
 	Want string
 	// WantMessage is a substring of the expected warnings or error. If it is empty, none are expected.
-	Said string
+	WantMessage string
 
 	// StreamTypes is passed as shards.Options.Types when streaming. Set it if the columns cannot be inferred from the
 	// first file.
-	Declared map[string]string
+	StreamTypes map[string]string
 
-	recorded *record // if not nil, used instead of Want and WantMessage
+	recorded *expectation // if not nil, used instead of Want and WantMessage
 }
 
 // Run tests format f on the valid datasets in cases. It checks that:
@@ -64,14 +64,14 @@ func Run(t *testing.T, f *format.Format, cases ...Case) {
 	}
 	for _, c := range cases {
 		t.Run(c.name(), func(t *testing.T) {
-			d := dataSet{format: f, Case: c, path: c.write(t)}
+			d := caseRunner{format: f, Case: c, path: c.write(t)}
 			if !t.Run("values", d.testValues) {
 				return
 			}
 			t.Run("order", d.testOrder)
 			t.Run("stop", d.testStop)
 			t.Run("wanted", d.testWanted)
-			t.Run("damage", d.testDamage)
+			t.Run("damage", d.testCorruption)
 			t.Run("cache", d.testCache)
 			t.Run("index", d.testIndex)
 			t.Run("stream", d.testStream)
@@ -95,9 +95,9 @@ func checkDeclaration(f *format.Format) error {
 			f.Name, f.Suffixes)
 	case f.Open == nil:
 		return fmt.Errorf("format %s has no Open function", f.Name)
-	case f.Folder && !f.OneGroup, (f.Folder || f.Listed) && f.HasRows == nil:
+	case f.Folder && !f.OneGroup, (f.Folder || f.HasManifest) && f.HasRows == nil:
 		return fmt.Errorf("format %s: Folder requires OneGroup and HasRows, and Listed requires HasRows", f.Name)
-	case all.Named(f.Name).Version != f.Version:
+	case all.Lookup(f.Name).Version != f.Version:
 		return fmt.Errorf("format name %s is already registered with a different version", f.Name)
 	}
 	return nil
@@ -116,18 +116,18 @@ func Check(t *testing.T, cases map[string]Case) {
 
 // Read reads the dataset in its detected format. It returns the columns in the notation of Case.Want, and the text of
 // any warnings or error.
-func (c Case) Read(t *testing.T) (got, said string) {
-	columns, said, err := read(t.Context(), c.write(t), c.Options)
+func (c Case) Read(t *testing.T) (got, messages string) {
+	columns, messages, err := read(t.Context(), c.write(t), c.Options)
 	if err != nil {
 		return "", err.Error()
 	}
-	return render(columns), said
+	return render(columns), messages
 }
 
-func (c Case) compare(got, said string) error {
-	hasUnexpectedMessage := c.Said == "" && said != ""
-	if got != c.Want || !strings.Contains(said, c.Said) || hasUnexpectedMessage {
-		return fmt.Errorf("got %.300q with warnings %q, want %.300q with warnings %q", got, said, c.Want, c.Said)
+func (c Case) compare(got, messages string) error {
+	hasUnexpectedMessage := c.WantMessage == "" && messages != ""
+	if got != c.Want || !strings.Contains(messages, c.WantMessage) || hasUnexpectedMessage {
+		return fmt.Errorf("got %.300q with warnings %q, want %.300q with warnings %q", got, messages, c.Want, c.WantMessage)
 	}
 	return nil
 }
@@ -160,8 +160,8 @@ func (c Case) write(t testing.TB) string {
 		return path
 	}
 	// A format may look for files with the same stem.
-	beside, _ := filepath.Glob(format.TrimExt(c.Path) + ".*")
-	for _, name := range append(beside, c.Path) {
+	siblings, _ := filepath.Glob(format.TrimExt(c.Path) + ".*")
+	for _, name := range append(siblings, c.Path) {
 		parttest.Write(t, dir, filepath.Base(name), parttest.Content(t, name))
 	}
 	return path
@@ -183,8 +183,8 @@ func open(ctx context.Context, path string, opts format.Options) (*format.Format
 }
 
 // read reads all rows of the dataset at path. messages contains the warnings and column errors, one per line.
-func read(ctx context.Context, path string, opts format.Options) (columns []format.Column, said string, err error) {
-	ctx, warnings := format.Collect(ctx)
+func read(ctx context.Context, path string, opts format.Options) (columns []format.Column, messages string, err error) {
+	ctx, warnings := format.CollectWarnings(ctx)
 	_, parts, err := open(ctx, path, opts)
 	if err != nil {
 		return nil, "", err

@@ -16,7 +16,7 @@ import (
 )
 
 // caseRunner holds the state that the subtests of one Case share.
-type dataSet struct {
+type caseRunner struct {
 	Case
 	format  *format.Format
 	path    string          // the path of the temporary copy of the dataset
@@ -24,7 +24,7 @@ type dataSet struct {
 }
 
 // open returns the parts of the dataset. It fails the test if the detected format is not d.format.
-func (d *dataSet) open(t *testing.T) []format.Part {
+func (d *caseRunner) open(t *testing.T) []format.Part {
 	t.Helper()
 	f, parts, err := open(t.Context(), d.path, d.Options)
 	if err != nil {
@@ -37,9 +37,9 @@ func (d *dataSet) open(t *testing.T) []format.Part {
 	return parts
 }
 
-func (d *dataSet) testValues(t *testing.T) {
+func (d *caseRunner) testValues(t *testing.T) {
 	d.open(t)
-	columns, said, err := read(t.Context(), d.path, d.Options)
+	columns, messages, err := read(t.Context(), d.path, d.Options)
 	switch {
 	case err != nil:
 	case len(columns) == 0 || columns[0].Rows == 0:
@@ -47,7 +47,7 @@ func (d *dataSet) testValues(t *testing.T) {
 	case d.recorded != nil:
 		err = d.recorded.compare(d.format, columns)
 	default:
-		err = d.compare(render(columns), said)
+		err = d.compare(render(columns), messages)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -56,7 +56,7 @@ func (d *dataSet) testValues(t *testing.T) {
 }
 
 // testOrder checks that the parts return the same rows when they are read in reverse, concurrently and in order.
-func (d *dataSet) testOrder(t *testing.T) {
+func (d *caseRunner) testOrder(t *testing.T) {
 	parts := d.open(t)
 	first := make([][]format.Column, len(parts))
 	for i := range slices.Backward(parts) {
@@ -82,24 +82,24 @@ func (d *dataSet) testOrder(t *testing.T) {
 	}
 }
 
-func (d *dataSet) testStop(t *testing.T) {
-	refused := errors.New("refused")
-	ended, cancel := context.WithCancel(t.Context())
+func (d *caseRunner) testStop(t *testing.T) {
+	errWrite := errors.New("refused")
+	canceledCtx, cancel := context.WithCancel(t.Context())
 	cancel()
 	for _, p := range d.open(t) {
 		if columns, _ := parttest.ReadAll([]format.Part{p}); len(columns) == 0 {
 			continue // an empty part never calls write
 		}
-		if err := p.Read(t.Context(), func([]format.Column) error { return refused }); !errors.Is(err, refused) {
+		if err := p.Read(t.Context(), func([]format.Column) error { return errWrite }); !errors.Is(err, errWrite) {
 			t.Errorf("part %s returned %v, want the error from the write callback", p.Name, err)
 		}
-		if err := p.Read(ended, func([]format.Column) error { return nil }); !errors.Is(err, context.Canceled) {
+		if err := p.Read(canceledCtx, func([]format.Column) error { return nil }); !errors.Is(err, context.Canceled) {
 			t.Errorf("part %s returned %v after its context was canceled, want ctx.Err()", p.Name, err)
 		}
 	}
 }
 
-func (d *dataSet) testWanted(t *testing.T) {
+func (d *caseRunner) testWanted(t *testing.T) {
 	parttest.CheckWanted(t, d.columns, func(wanted format.Wanted) ([]format.Part, error) {
 		opts := d.Options
 		opts.Wanted = wanted
@@ -109,21 +109,21 @@ func (d *dataSet) testWanted(t *testing.T) {
 }
 
 // numCorruptCopies is the number of corrupted copies of a dataset that testCorruption reads.
-const damages = 40
+const numCorruptCopies = 40
 
 // testCorruption truncates the files or flips bits in them, and checks that reading returns either well-formed rows
 // or an error that names the file.
-func (d *dataSet) testDamage(t *testing.T) {
+func (d *caseRunner) testCorruption(t *testing.T) {
 	path := d.write(t)
 	files, err := source.List(t.Context(), path)
 	if err != nil {
 		t.Fatal(err)
 	}
 	files = slices.DeleteFunc(files, func(f source.File) bool { return f.Size == 0 })
-	for i := range damages {
+	for i := range numCorruptCopies {
 		name := files[i/2%len(files)].Name
 		whole := parttest.Content(t, name)
-		at, truncate := len(whole)*i/damages, i%2 == 0
+		at, truncate := len(whole)*i/numCorruptCopies, i%2 == 0
 		content := []byte(whole)
 		if truncate {
 			content = content[:at]
@@ -139,7 +139,7 @@ func (d *dataSet) testDamage(t *testing.T) {
 			t.Errorf("%s, corrupted at byte %d: %v", name, at, err)
 		case err != nil && !strings.Contains(err.Error(), path):
 			t.Errorf("%s, corrupted at byte %d: the error does not include the file name: %v", name, at, err)
-		case err == nil && truncate && len(files) == 1 && !beginsAlike(columns, d.columns):
+		case err == nil && truncate && len(files) == 1 && !isRowPrefix(columns, d.columns):
 			t.Errorf("reading %s, truncated at byte %d, returned %.300q without an error", name, at, render(columns))
 		}
 	}
@@ -147,7 +147,7 @@ func (d *dataSet) testDamage(t *testing.T) {
 
 // isRowPrefix reports whether the rows read from a truncated file match the first rows of the whole file. It ignores
 // the last row, and columns whose name or type changed, because not every format can detect an incomplete last row.
-func beginsAlike(truncated, whole []format.Column) bool {
+func isRowPrefix(truncated, whole []format.Column) bool {
 	for i, c := range truncated[:min(len(truncated), len(whole))] {
 		if c.Name != whole[i].Name || c.String() != whole[i].String() {
 			continue
@@ -163,7 +163,7 @@ func beginsAlike(truncated, whole []format.Column) bool {
 
 // Fuzz reads arbitrary file contents in the target format, and checks that the result is either well-formed columns
 // or an error that names the file. The files in seeds that have the format's extensions form the seed corpus.
-func Fuzz(f *testing.F, of *format.Format, seeds ...Case) {
+func Fuzz(f *testing.F, target *format.Format, seeds ...Case) {
 	if testing.Short() {
 		f.Skip("skipping a slow single-goroutine test in short mode")
 	}
@@ -173,16 +173,16 @@ func Fuzz(f *testing.F, of *format.Format, seeds ...Case) {
 			f.Fatal(err)
 		}
 		for _, file := range files {
-			if (len(files) == 1 || of.HasSuffix(file.Name)) && file.Size < 1<<16 {
+			if (len(files) == 1 || target.HasSuffix(file.Name)) && file.Size < 1<<16 {
 				f.Add([]byte(parttest.Content(f, file.Name)))
 			}
 		}
 	}
 	dir := f.TempDir()
-	name := filepath.Join(dir, "file"+of.Suffixes[0])
+	name := filepath.Join(dir, "file"+target.Suffixes[0])
 	f.Fuzz(func(t *testing.T, content []byte) {
 		parttest.Write(t, "", name, string(content))
-		_, err := parttest.Read(of, name, format.Options{})
+		_, err := parttest.Read(target, name, format.Options{})
 		if errors.Is(err, parttest.ErrContract) {
 			t.Error(err)
 		} else if err != nil && !strings.Contains(err.Error(), name) {

@@ -16,7 +16,7 @@ import (
 )
 
 // expectation is the expected result for one dataset, as recorded in testdata/expected.json.
-type record struct {
+type expectation struct {
 	Format  string           `json:"format"`
 	Rows    int              `json:"rows"`
 	Options format.Options   `json:"options"`
@@ -36,9 +36,9 @@ type recordedColumn struct {
 // RecordedCases returns a Case for each dataset in format/testdata whose name matches one of the path.Match patterns.
 // The files and their expected values were produced by other libraries: see make.py. The test must run in a sibling
 // directory of testdata.
-func Recorded(t testing.TB, patterns ...string) (cases []Case) {
+func RecordedCases(t testing.TB, patterns ...string) (cases []Case) {
 	t.Helper()
-	var records map[string]*record
+	var records map[string]*expectation
 	if err := json.Unmarshal([]byte(parttest.Content(t, "../testdata/expected.json")), &records); err != nil {
 		t.Fatal(err)
 	}
@@ -57,7 +57,7 @@ func Recorded(t testing.TB, patterns ...string) (cases []Case) {
 }
 
 // compare returns an error if the format or the columns differ from the recorded ones.
-func (r *record) compare(f *format.Format, columns []format.Column) error {
+func (r *expectation) compare(f *format.Format, columns []format.Column) error {
 	if f.Name != r.Format || len(columns) != len(r.Columns) || columns[0].Rows != r.Rows {
 		return fmt.Errorf("got %.300q in format %s, want %d rows and %d columns in format %s",
 			render(columns), f.Name, r.Rows, len(r.Columns), r.Format)

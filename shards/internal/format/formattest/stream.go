@@ -6,10 +6,10 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/scan/streamtest"
 )
 
-func (d *dataSet) testStream(t *testing.T) {
+func (d *caseRunner) testStream(t *testing.T) {
 	opts := d.options(t)
-	if d.Declared != nil {
-		opts.Types = d.Declared
+	if d.StreamTypes != nil {
+		opts.Types = d.StreamTypes
 	}
 	streamtest.Compare(t, d.path, opts, 1+d.columns[0].Rows/3)
 	opts.Whole = true

@@ -17,7 +17,7 @@ import (
 )
 
 // options returns the shards.Options for opening the dataset with a new, empty cache.
-func (d *dataSet) options(t *testing.T) shards.Options {
+func (d *caseRunner) options(t *testing.T) shards.Options {
 	o := d.Options
 	return shards.Options{
 		Cache: t.TempDir(), Nulls: true, Warn: func(string) {},
@@ -26,20 +26,20 @@ func (d *dataSet) options(t *testing.T) shards.Options {
 	}
 }
 
-func (d *dataSet) testCache(t *testing.T) {
+func (d *caseRunner) testCache(t *testing.T) {
 	opts := d.options(t)
 	d.compareTable(t, "decoded", d.path, opts)
 	d.compareTable(t, "from the cache", d.path, opts)
 
 	// Decode each part separately and on demand, so that it evicts the previous part.
-	defer func(small, joined int64) { cache.Small, cache.JoinedParts = small, joined }(cache.Small, cache.JoinedParts)
-	cache.Small, cache.JoinedParts = 0, math.MaxInt32
+	defer func(small, joined int64) { cache.MaxEagerBytes, cache.MinJoinedChunks = small, joined }(cache.MaxEagerBytes, cache.MinJoinedChunks)
+	cache.MaxEagerBytes, cache.MinJoinedChunks = 0, math.MaxInt32
 	opts = d.options(t)
 	opts.CacheSize = 1
 	d.compareTable(t, "with a small cache size limit", d.path, opts)
 }
 
-func (d *dataSet) testIndex(t *testing.T) {
+func (d *caseRunner) testIndex(t *testing.T) {
 	dir := filepath.Dir(d.path)
 	index := filepath.Join(dir, "table.index")
 	if _, err := shards.WriteIndex(d.path, index, shards.IndexOptions{Options: d.options(t)}); err != nil {
@@ -53,32 +53,32 @@ func (d *dataSet) testIndex(t *testing.T) {
 
 // compareTable opens path with shards.Open, and checks that the table's rows equal d.columns. It reads the shards in
 // reverse order. label prefixes the failure messages.
-func (d *dataSet) compareTable(t *testing.T, how, path string, opts shards.Options) {
+func (d *caseRunner) compareTable(t *testing.T, label, path string, opts shards.Options) {
 	t.Helper()
 	table, err := shards.Open(path, opts)
 	if err != nil {
-		t.Fatalf("%s: %v", how, err)
+		t.Fatalf("%s: %v", label, err)
 	}
 	defer table.Close()
 	rows := d.columns[0].Rows
 	if table.Len() != rows || len(table.Columns()) != len(d.columns) {
 		t.Fatalf("%s: got %d rows and columns %v, want %d rows and %d columns",
-			how, table.Len(), table.Columns(), rows, len(d.columns))
+			label, table.Len(), table.Columns(), rows, len(d.columns))
 	}
 	end := rows
 	for _, n := range slices.Backward(table.Rows()) {
 		if err := d.compareRows(t.Context(), table, end-n, end); err != nil {
-			t.Fatalf("%s: %v", how, err)
+			t.Fatalf("%s: %v", label, err)
 		}
 		end -= n
 	}
 	if err := d.compareRows(t.Context(), table, rows-1, rows); err != nil { // the last shard may have been evicted by now
-		t.Fatalf("%s: second read failed: %v", how, err)
+		t.Fatalf("%s: second read failed: %v", label, err)
 	}
 }
 
 // compareRows reads rows [first, end) of table as one batch, and returns an error if they differ from d.columns.
-func (d *dataSet) compareRows(ctx context.Context, table *shards.Table, first, end int) error {
+func (d *caseRunner) compareRows(ctx context.Context, table *shards.Table, first, end int) error {
 	var step batch.Step
 	for row := first; row < end; row++ {
 		step.Samples = append(step.Samples, row)

@@ -11,17 +11,17 @@ import (
 // decodeStreamed decodes the records of p into rows while streaming. A stream cannot infer a schema from the whole
 // dataset, so if the records are irregular, a schema is inferred from p alone. The stream later checks the resulting
 // columns against those of its first rows.
-func (f *file) decodeAlone(ctx context.Context, p *text.Passage, rows *format.Rows) error {
-	err := f.decodeRegular(ctx, p, rows)
+func (f *file) decodeStreamed(ctx context.Context, p *text.Segment, rows *format.Rows) error {
+	err := f.tryDecode(ctx, p, rows)
 	if err == errNeedsPlan {
 		mode := f.mode
 		if mode.Plan == nil {
-			if mode.Plan, err = f.planFor(ctx, p); err != nil {
+			if mode.Plan, err = f.inferSegmentPlan(ctx, p); err != nil {
 				return f.Err(err)
 			}
 		}
 		rows.Reset(f.Name, p.Row)
-		err = f.newObjects(ctx, mode, rows).read(ctx, p)
+		err = f.newDecoder(ctx, mode, rows).decodeSegment(ctx, p)
 	}
 	if rows.Width() == 0 {
 		rows.Column("") // Rows needs at least one column, and the stream ignores this one
@@ -33,7 +33,7 @@ var errNeedsPlan = errors.New("internal error: JSON rows that differ in structur
 
 // tryDecode decodes the records of p into rows, or returns errNeedsPlan if they require schema inference first. In
 // that case it reports no skipped rows, because they may be valid under the inferred schema.
-func (f *file) decodeRegular(ctx context.Context, p *text.Passage, rows *format.Rows) error {
+func (f *file) tryDecode(ctx context.Context, p *text.Segment, rows *format.Rows) error {
 	var skipped []*format.RowError
 	mode := f.mode
 	if mode.Skip != nil {
@@ -42,13 +42,13 @@ func (f *file) decodeRegular(ctx context.Context, p *text.Passage, rows *format.
 			return nil
 		}
 	}
-	o := f.newObjects(ctx, mode, rows)
+	o := f.newDecoder(ctx, mode, rows)
 	var empty []string // Defer the warnings about empty objects, because a plan may keep those objects as JSON.
 	warnEmpty := o.warnEmpty
 	o.warnEmpty = func(column string) { empty = append(empty, column) }
-	o.apart = true
-	err := o.read(ctx, p)
-	if errors.Is(err, errMisfit) || errors.Is(err, format.ErrIrregular) {
+	o.isPartial = true
+	err := o.decodeSegment(ctx, p)
+	if errors.Is(err, errIncompatibleRows) || errors.Is(err, format.ErrIrregular) {
 		return errNeedsPlan
 	}
 	for _, column := range empty {
@@ -63,15 +63,15 @@ func (f *file) decodeRegular(ctx context.Context, p *text.Passage, rows *format.
 }
 
 // inferSegmentPlan runs schema inference on the records of p, and returns a decoding plan for the requested columns.
-func (f *file) planFor(ctx context.Context, p *text.Passage) (*format.Plan, error) {
-	s := &survey{only: onlyColumns(f.wanted)}
-	mode := format.Mode{Whole: f.mode.Whole, Plan: &format.Plan{}, Survey: s}
+func (f *file) inferSegmentPlan(ctx context.Context, p *text.Segment) (*format.Plan, error) {
+	s := &schemaInferrer{filter: columnFilter(f.wanted)}
+	mode := format.Mode{Whole: f.mode.Whole, Plan: &format.Plan{}, SchemaInference: s}
 	mode.Skip = func(*format.RowError) error { return nil } // bad rows are reported during decoding
 	rows := format.NewRows(f.Name, nil)
 	rows.Reset(f.Name, p.Row)
-	quiet, _ := format.Collect(ctx)
-	if err := NewObjects(quiet, mode, rows).read(quiet, p); err != nil {
+	quiet, _ := format.CollectWarnings(ctx)
+	if err := NewDecoder(quiet, mode, rows).decodeSegment(quiet, p); err != nil {
 		return nil, err
 	}
-	return s.plan()
+	return s.buildPlan()
 }

@@ -7,21 +7,21 @@ import (
 
 // A list with a usual name has the rows, unless it may be one of several columns.
 func TestListOfRowsBesideOtherMembers(t *testing.T) {
-	data := outline{key: "data", kind: '[', item: '{', entries: 2}
+	data := memberSummary{key: "data", kind: '[', firstEntryKind: '{', numEntries: 2}
 	for _, c := range []struct {
 		name          string
-		other         outline
+		other         memberSummary
 		alone         bool
 		orient, field string
 		warning       string
 	}{
-		{"a version", outline{key: "version", kind: '1'}, true, "records", "data", ""},
-		{"a longer list", outline{key: "labels", kind: '[', entries: 3}, true, "records", "data", `ignoring keys ["labels"]`},
-		{"a list of the same length", outline{key: "labels", kind: '[', entries: 2}, true, "row", "", "read as one row"},
-		{"a longer list, in one of several files", outline{key: "labels", kind: '[', entries: 3}, false, "row", "", "read as one row"},
+		{"a version", memberSummary{key: "version", kind: '1'}, true, "records", "data", ""},
+		{"a longer list", memberSummary{key: "labels", kind: '[', numEntries: 3}, true, "records", "data", `ignoring keys ["labels"]`},
+		{"a list of the same length", memberSummary{key: "labels", kind: '[', numEntries: 2}, true, "row", "", "read as one row"},
+		{"a longer list, in one of several files", memberSummary{key: "labels", kind: '[', numEntries: 3}, false, "row", "", "read as one row"},
 	} {
 		var l fileLayout
-		warning := l.detect([]outline{data, c.other}, c.alone)
+		warning := l.detect([]memberSummary{data, c.other}, c.alone)
 		if l.orient != c.orient || l.field != c.field || !strings.Contains(warning, c.warning) || c.warning == "" && warning != "" {
 			t.Errorf("beside %s: the layout is %q in %q, with the warning %q", c.name, l.orient, l.field, warning)
 		}

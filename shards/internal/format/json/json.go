@@ -23,13 +23,13 @@ const Version = 0 + text.Version
 const formatName = "jsonl"
 
 // The formats differ only in how their files are recognized.
-var linesFormat, filesFormat, unnamedFormat, byNameFormat lazy.Value[*format.Format]
+var linesFormat, filesFormat, byContentFormat, byNameFormat lazy.Value[*format.Format]
 
 // Lines returns the format for .jsonl and .ndjson files. They usually contain one object per line, but other layouts
 // are also accepted: see fileLayout.
 func Lines() *format.Format {
 	return linesFormat.Get(func() *format.Format {
-		return newFormat(format.Format{Suffixes: []string{".jsonl", ".ndjson"}, Sniff: isLines})
+		return newFormat(format.Format{Suffixes: []string{".jsonl", ".ndjson"}, Sniff: looksLikeRecords})
 	})
 }
 
@@ -38,17 +38,19 @@ func Lines() *format.Format {
 func Files() *format.Format {
 	return filesFormat.Get(func() *format.Format {
 		return newFormat(format.Format{
-			Suffixes:      []string{".json"},
-			Sniff:         func(head []byte) bool { return isLines(head) || objectStart().Match(asciiOf(head)) },
-			MayBeMetadata: func(_ []source.File, _ bool, head []byte) bool { return isObject(head) || !isLines(head) },
+			Suffixes: []string{".json"},
+			Sniff:    func(head []byte) bool { return looksLikeRecords(head) || objectStart().Match(normalizeHead(head)) },
+			MayBeMetadata: func(_ []source.File, _ bool, head []byte) bool {
+				return looksLikeSingleObject(head) || !looksLikeRecords(head)
+			},
 		})
 	})
 }
 
 // ByContent returns the format for JSON Lines in .txt files, which it recognizes by their content.
-func Unnamed() *format.Format {
-	return unnamedFormat.Get(func() *format.Format {
-		return newFormat(format.Format{Suffixes: []string{".txt"}, Sniff: isLines, LastResort: true})
+func ByContent() *format.Format {
+	return byContentFormat.Get(func() *format.Format {
+		return newFormat(format.Format{Suffixes: []string{".txt"}, Sniff: looksLikeRecords, LastResort: true})
 	})
 }
 
@@ -69,11 +71,11 @@ func newFormat(f format.Format) *format.Format {
 	f.Takes = format.TakesJSON
 	f.JSON = format.Always
 	f.OnlyJSONNests = true
-	f.OldRows = oldRows
+	f.LegacyRowsHint = legacyRowsHint
 	return &f
 }
 
-func oldRows(opts format.Options, files []source.File) string {
+func legacyRowsHint(opts format.Options, files []source.File) string {
 	if opts.Orient == "row" || !slices.ContainsFunc(files, func(f source.File) bool { return !jsonlName().MatchString(f.Name) }) {
 		return ""
 	}
@@ -91,11 +93,11 @@ func open(ctx context.Context, set *format.Set) ([]format.Part, error) {
 	if set.Learned != nil {
 		set.Learned.Several = len(set.Files) > 1
 	}
-	alone := len(set.Files) == 1 && (set.Shared == nil || !set.Shared.Several)
+	isOnlyFile := len(set.Files) == 1 && (set.Shared == nil || !set.Shared.Several)
 	return format.EachFile(func(_ context.Context, in *format.File, set *format.Set) ([]format.Part, error) {
 		name := format.BareName(in.Name)
 		lines := set.Field == "" && (strings.HasSuffix(name, ".jsonl") || strings.HasSuffix(name, ".ndjson"))
-		f := &file{File: in, given: fileLayout{field: set.Field, orient: set.Orient, lines: lines}, mode: set.Mode, wanted: set.Wanted, alone: alone}
+		f := &file{File: in, initialLayout: fileLayout{field: set.Field, orient: set.Orient, isJSONLines: lines}, mode: set.Mode, wanted: set.Wanted, isOnlyFile: isOnlyFile}
 		return []format.Part{{Name: in.Name, Rows: -1, Read: f.read}}, nil
 	})(ctx, set)
 }
@@ -105,7 +107,7 @@ var objectStart = lazy.Regexp(`^\{\s*"`)
 
 // normalizeHead strips the byte order mark and surrounding white space from head, the first bytes of a file. It
 // converts UTF-16 by dropping zero bytes, which is correct only for ASCII characters.
-func asciiOf(head []byte) []byte {
+func normalizeHead(head []byte) []byte {
 	if format.IsUTF16(head) {
 		head = bytes.ReplaceAll(head[2:], []byte{0}, nil)
 	}
@@ -113,8 +115,8 @@ func asciiOf(head []byte) []byte {
 }
 
 // looksLikeRecords reports whether head, the start of a file, looks like JSON Lines or like a JSON array of objects.
-func isLines(head []byte) bool {
-	text := asciiOf(head)
+func looksLikeRecords(head []byte) bool {
+	text := normalizeHead(head)
 	if list, ok := bytes.CutPrefix(text, []byte("[")); ok {
 		return bytes.HasPrefix(bytes.TrimSpace(list), []byte("{"))
 	}
@@ -125,40 +127,40 @@ func isLines(head []byte) bool {
 
 // startsWithMultilineObject reports whether head begins with a pretty-printed JSON object, whose opening brace is on
 // a line by itself.
-func isLongObject(head []byte) bool {
+func startsWithMultilineObject(head []byte) bool {
 	first, rest, _ := bytes.Cut(bytes.TrimSpace(bytes.TrimPrefix(head, format.ByteOrderMark)), newline)
 	return string(bytes.TrimSpace(first)) == "{" && bytes.HasPrefix(bytes.TrimSpace(rest), []byte(`"`))
 }
 
 // looksLikeSingleObject reports whether head, the start of a JSON file, has only one non-blank line and is not an
 // array.
-func isObject(head []byte) bool {
-	first, rest, _ := bytes.Cut(asciiOf(head), newline)
+func looksLikeSingleObject(head []byte) bool {
+	first, rest, _ := bytes.Cut(normalizeHead(head), newline)
 	return !bytes.HasPrefix(first, []byte("[")) && len(bytes.TrimSpace(rest)) == 0
 }
 
 // file reads the rows of one JSON file, normally in parallel.
 type file struct {
 	*format.File
-	mode   format.Mode
-	wanted format.Wanted
-	given  fileLayout // the layout implied by the user's options and the file extension
-	alone  bool       // whether this is the dataset's only file
+	mode          format.Mode
+	wanted        format.Wanted
+	initialLayout fileLayout // the layout implied by the user's options and the file extension
+	isOnlyFile    bool       // whether this is the dataset's only file
 	// needsSequentialRead is set if segments that were decoded in parallel had incompatible columns. The file is then
 	// decoded again in order, which identifies the offending row.
-	together atomic.Bool
+	needsSequentialRead atomic.Bool
 }
 
 // detectLayout determines how the file arranges its rows, and returns a warning if that is ambiguous. It does not
 // advance l.
-func (f *file) layout(ctx context.Context, l *text.Lines) (layout fileLayout, warning string, err error) {
-	layout = f.given
+func (f *file) detectLayout(ctx context.Context, l *text.Lines) (layout fileLayout, warning string, err error) {
+	layout = f.initialLayout
 	if layout.field == "" && layout.orient == "" {
 		start := bytes.TrimSpace(l.Text)
-		if layout.lines && !f.alone || !bytes.HasPrefix(start, []byte("{")) {
+		if layout.isJSONLines && !f.isOnlyFile || !bytes.HasPrefix(start, []byte("{")) {
 			return layout, "", nil
 		}
-		if n := endOf(start, true); n >= 0 && n < len(start) {
+		if n := objectLength(start, true); n >= 0 && n < len(start) {
 			return layout, "", nil
 		}
 	} else if layout.orient != "" && layout.orient != "split" && layout.orient != "table" {
@@ -171,24 +173,24 @@ func (f *file) layout(ctx context.Context, l *text.Lines) (layout fileLayout, wa
 		}
 		defer s.Close()
 	}
-	s.within(layout.field, func() {
+	s.readAtPath(layout.field, func() {
 		if s.peek() != '{' {
 			s.err = io.EOF // an array needs no further detection
 			return
 		}
-		members := s.outlines(&layout)
+		members := s.summarizeMembers(&layout)
 		if layout.orient == "" {
-			warning = layout.detect(members, f.alone)
+			warning = layout.detect(members, f.isOnlyFile)
 		}
 	})
 	isArray := s.err == io.EOF
 	isMalformedRow := errors.Is(s.err, errSyntax) && layout.orient == "row" // reported when the rows are read
 	if isArray || isMalformedRow {
-		return f.given, "", nil
+		return f.initialLayout, "", nil
 	}
 	hasMoreValues := s.peek() != 0
-	if hasMoreValues && f.given.orient == "" {
-		return f.given, "", nil
+	if hasMoreValues && f.initialLayout.orient == "" {
+		return f.initialLayout, "", nil
 	}
 	return layout, warning, s.err
 }
@@ -199,24 +201,24 @@ func (f *file) read(ctx context.Context, write func([]format.Column) error) erro
 		return err
 	}
 	defer l.Close()
-	layout, warning, err := f.layout(ctx, l)
+	layout, warning, err := f.detectLayout(ctx, l)
 	if err != nil {
 		return err
 	}
-	next := l.NotBlank
+	next := l.NextNonBlank
 	list := bytes.HasPrefix(bytes.TrimSpace(l.Text), []byte("["))
 	switch plain := layout.field == "" && slices.Contains([]string{"", "records", "row"}, layout.orient); {
-	case !plain || list && layout.orient != "row" && !isLines(l.Text):
+	case !plain || list && layout.orient != "row" && !looksLikeRecords(l.Text):
 		var stop func()
-		next, stop = layout.records(&tokenReader{Lines: l, ctx: ctx})
+		next, stop = layout.iterRecords(&tokenReader{Lines: l, ctx: ctx})
 		defer stop()
 	case list:
 		l.Text = l.Text[bytes.IndexByte(l.Text, '[')+1:]
-		next = (&items{Lines: l, skips: f.mode.Skip != nil}).next
-	case isLongObject(l.Text) || layout.orient == "row" && !layout.lines:
+		next = (&arrayReader{Lines: l, skipsBadRows: f.mode.Skip != nil}).next
+	case startsWithMultilineObject(l.Text) || layout.orient == "row" && !layout.isJSONLines:
 		next = func(ctx context.Context) ([]byte, error) { return nextObject(ctx, l) }
 	}
-	err = f.rows(ctx, l.Passages(next), write)
+	err = f.readRows(ctx, l.Segments(next), write)
 	if warning == "" {
 		return err
 	} else if err != nil {
@@ -226,88 +228,88 @@ func (f *file) read(ctx context.Context, write func([]format.Column) error) erro
 	return nil
 }
 
-func (f *file) rows(ctx context.Context, passages func(context.Context) (*text.Passage, error), write func([]format.Column) error) error {
+func (f *file) readRows(ctx context.Context, nextSegment func(context.Context) (*text.Segment, error), write func([]format.Column) error) error {
 	if f.mode.Streamed {
-		return text.Parallel{File: f.Name, Next: passages, Columns: keysInFirstRow, Decode: f.decodeAlone, Serial: true}.Read(ctx, write)
+		return text.ParallelDecoder{File: f.Name, Next: nextSegment, Columns: estimateColumns, Decode: f.decodeStreamed, Serial: true}.Read(ctx, write)
 	}
-	if f.together.Load() {
-		o := f.newObjects(ctx, f.mode, format.NewRows(f.Name, write))
+	if f.needsSequentialRead.Load() {
+		o := f.newDecoder(ctx, f.mode, format.NewRows(f.Name, write))
 		for {
-			p, err := passages(ctx)
+			p, err := nextSegment(ctx)
 			if err == io.EOF {
 				return o.rows.Flush()
 			} else if err != nil {
 				return err
 			}
-			if err := o.read(ctx, p); err != nil {
+			if err := o.decodeSegment(ctx, p); err != nil {
 				return err
 			}
 		}
 	}
-	all := names{columns: map[string]format.Column{}, objects: map[string]bool{}}
+	schema := schemaTracker{columns: map[string]format.Column{}, objects: map[string]bool{}}
 	// Reuse decoders for wide rows, where a segment has too few rows to amortize learning the keys.
-	idle := make(chan *Objects, text.Workers(ctx))
-	reader := text.Parallel{File: f.Name, Next: passages, Columns: keysInFirstRow}
-	reader.Decode = func(ctx context.Context, p *text.Passage, rows *format.Rows) error {
-		var o *Objects
+	idle := make(chan *Decoder, text.Workers(ctx))
+	reader := text.ParallelDecoder{File: f.Name, Next: nextSegment, Columns: estimateColumns}
+	reader.Decode = func(ctx context.Context, p *text.Segment, rows *format.Rows) error {
+		var o *Decoder
 		select {
 		case o = <-idle:
-			o.root.forget()
+			o.root.reset()
 		default:
-			o = f.newObjects(ctx, f.mode, rows)
+			o = f.newDecoder(ctx, f.mode, rows)
 		}
-		o.rows, o.apart = rows, true
-		err := o.read(ctx, p)
+		o.rows, o.isPartial = rows, true
+		err := o.decodeSegment(ctx, p)
 		if err == nil && rows.Width() > manyColumns {
 			idle <- o // never blocks, because there are no more decoders than workers
 		}
 		return err
 	}
 	err := reader.Read(ctx, func(columns []format.Column) error {
-		if !all.add(columns) {
-			return errMisfit
+		if !schema.add(columns) {
+			return errIncompatibleRows
 		}
 		return write(columns)
 	})
-	if errors.Is(err, errMisfit) || errors.Is(err, format.ErrNoValue) {
-		f.together.Store(true)
+	if errors.Is(err, errIncompatibleRows) || errors.Is(err, format.ErrNoValue) {
+		f.needsSequentialRead.Store(true)
 		return format.ErrAgain
 	}
 	return err
 }
 
 // newDecoder returns a Decoder that warns about empty objects only in the columns that the user requested.
-func (f *file) newObjects(ctx context.Context, mode format.Mode, rows *format.Rows) *Objects {
-	o := NewObjects(ctx, mode, rows)
+func (f *file) newDecoder(ctx context.Context, mode format.Mode, rows *format.Rows) *Decoder {
+	o := NewDecoder(ctx, mode, rows)
 	o.wanted = f.wanted
 	return o
 }
 
 // estimateColumns estimates the number of columns in p by counting the keys in its first record.
-func keysInFirstRow(p *text.Passage) int { return bytes.Count(p.Record(0), []byte(`":`)) }
+func estimateColumns(p *text.Segment) int { return bytes.Count(p.Record(0), []byte(`":`)) }
 
-var errMisfit = errors.New("cannot combine JSON rows: their keys or value types differ too much")
+var errIncompatibleRows = errors.New("cannot combine JSON rows: their keys or value types differ too much")
 
 // decodeSegment decodes each JSON record in p, and appends it to o.rows as one row.
-func (o *Objects) read(ctx context.Context, p *text.Passage) error {
-	defersConflicts := o.apart && o.mode.Plan == nil // the caller resolves conflicts between rows
+func (o *Decoder) decodeSegment(ctx context.Context, p *text.Segment) error {
+	defersConflicts := o.isPartial && o.mode.Plan == nil // the caller resolves conflicts between rows
 	for i := range p.Ends {
 		text := bytes.TrimRight(p.Record(i), "\r\n") // so that an error at the end of the record reports the right line
 		o.line = p.Lines[i]
-		err := o.set(text)
+		err := o.decodeRow(text)
 		if err == nil {
 			needsColumn := o.mode.Plan != nil && o.mode.Plan.First != "" && o.rows.Width() == 0
 			if needsColumn && (i == len(p.Ends)-1 || o.rows.Len() >= format.BlockBytes/16) {
 				o.rows.Column(o.mode.Plan.First) // rows need at least one column before they are written
 			}
-			if o.apart && o.rows.Len()*o.rows.Width() > 8*format.BlockBytes {
-				return errMisfit // padding the whole segment with nulls would take too much memory
+			if o.isPartial && o.rows.Len()*o.rows.Width() > 8*format.BlockBytes {
+				return errIncompatibleRows // padding the whole segment with nulls would take too much memory
 			}
 			err = o.rows.End()
-		} else if defersConflicts && err != errPlan && o.isValidAlone(text) {
-			return errMisfit // the row conflicts with an earlier row, which may be the bad one
+		} else if defersConflicts && err != errIrregularRow && o.isValidInIsolation(text) {
+			return errIncompatibleRows // the row conflicts with an earlier row, which may be the bad one
 		} else {
-			err = o.rows.Skip(ctx, o.mode, o.rows.ErrAt(p.Lines[i]+bytes.Count(text[:o.at], newline), err))
+			err = o.rows.Skip(ctx, o.mode, o.rows.ErrAt(p.Lines[i]+bytes.Count(text[:o.pos], newline), err))
 		}
 		if err != nil {
 			return err
@@ -318,13 +320,13 @@ func (o *Objects) read(ctx context.Context, p *text.Passage) error {
 
 // isValidInIsolation reports whether the JSON record text decodes without an error when earlier rows are ignored. It
 // emits no warnings.
-func (o *Objects) isValidAlone(text []byte) bool {
-	return NewObjects(context.Background(), o.mode, format.NewRows("", nil)).set(text) == nil
+func (o *Decoder) isValidInIsolation(text []byte) bool {
+	return NewDecoder(context.Background(), o.mode, format.NewRows("", nil)).decodeRow(text) == nil
 }
 
 // schemaTracker accumulates the columns and nested object names seen in decoded JSON, to detect conflicts between
 // blocks of rows.
-type names struct {
+type schemaTracker struct {
 	columns map[string]format.Column
 	objects map[string]bool
 	last    []format.Column // the column types from the previous call to add, cached because they rarely change
@@ -332,7 +334,7 @@ type names struct {
 
 // add merges columns into the schema. It returns false if a name or type conflicts with an earlier column, or if
 // there are too many columns.
-func (n *names) add(columns []format.Column) bool {
+func (n *schemaTracker) add(columns []format.Column) bool {
 	n.last = append(n.last, make([]format.Column, max(0, len(columns)-len(n.last)))...)
 	for i := range columns {
 		c, last := &columns[i], &n.last[i]
@@ -346,7 +348,7 @@ func (n *names) add(columns []format.Column) bool {
 		if known && err == nil {
 			continue
 		}
-		if known || n.objects[c.Name] || len(n.columns) > maxNames {
+		if known || n.objects[c.Name] || len(n.columns) > maxColumns {
 			return false
 		}
 		for i := range len(c.Name) {
@@ -363,42 +365,42 @@ func (n *names) add(columns []format.Column) bool {
 }
 
 // arrayReader reads the elements of a top-level JSON array one at a time.
-type items struct {
+type arrayReader struct {
 	*text.Lines
-	skips        bool
-	begun, ended bool
+	skipsBadRows         bool
+	hasStarted, hasEnded bool
 }
 
 // next returns the text of the next object, or io.EOF after the last one.
-func (l *items) next(ctx context.Context) ([]byte, error) {
-	if l.ended {
-		if _, err := l.NotBlank(ctx); err != nil {
+func (l *arrayReader) next(ctx context.Context) ([]byte, error) {
+	if l.hasEnded {
+		if _, err := l.NextNonBlank(ctx); err != nil {
 			return nil, err
 		}
 		return nil, l.File.Err(fmt.Errorf("line %d: unexpected data after the JSON array", l.Line))
 	}
-	text, err := l.Record(ctx, func(text []byte) int { return endOf(text, false) })
+	text, err := l.Record(ctx, func(text []byte) int { return objectLength(text, false) })
 	if err != nil && err != io.EOF {
 		return nil, err
 	}
 	item, ended := bytes.CutSuffix(text, []byte("]"))
 	if !ended && !bytes.HasSuffix(text, []byte(",")) {
-		return nil, l.File.Err(format.Truncated(io.EOF))
+		return nil, l.File.Err(format.ExplainEOF(io.EOF))
 	}
-	l.ended = ended
-	if !l.begun && ended && len(bytes.TrimSpace(item)) == 0 {
+	l.hasEnded = ended
+	if !l.hasStarted && ended && len(bytes.TrimSpace(item)) == 0 {
 		return l.next(ctx)
 	}
-	if ended && len(bytes.TrimSpace(item)) == 0 && !l.skips {
+	if ended && len(bytes.TrimSpace(item)) == 0 && !l.skipsBadRows {
 		return nil, l.File.Err(fmt.Errorf("line %d: the JSON array has a trailing comma; remove it", l.Line))
 	}
-	l.begun = true
+	l.hasStarted = true
 	return bytes.TrimSuffix(item, []byte(",")), nil
 }
 
 // nextObject returns the text of the next JSON object, which may span several lines, or io.EOF.
 func nextObject(ctx context.Context, l *text.Lines) ([]byte, error) {
-	text, err := l.Record(ctx, func(text []byte) int { return endOf(text, true) })
+	text, err := l.Record(ctx, func(text []byte) int { return objectLength(text, true) })
 	if err == nil && len(bytes.TrimSpace(text)) == 0 {
 		return nil, io.EOF
 	}
@@ -408,7 +410,7 @@ func nextObject(ctx context.Context, l *text.Lines) ([]byte, error) {
 // objectLength returns the length of the first JSON object or array in text, or -1 if it is incomplete. If
 // isStandalone is false, the value is an array element, and the length includes the comma or closing bracket that
 // follows it.
-func endOf(text []byte, alone bool) int {
+func objectLength(text []byte, isStandalone bool) int {
 	depth := 0
 	for i := 0; i < len(text); i++ {
 		switch text[i] {
@@ -427,7 +429,7 @@ func endOf(text []byte, alone bool) int {
 			if text[i] != ',' {
 				depth--
 			}
-			if alone && depth == 0 {
+			if isStandalone && depth == 0 {
 				return i + 1
 			}
 		}

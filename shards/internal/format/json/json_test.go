@@ -68,11 +68,11 @@ func FuzzJSON(f *testing.F) {
 	f.Add(strings.Repeat("7", 309))
 	f.Add("[1e999]")
 	f.Fuzz(func(t *testing.T, text string) {
-		o := NewObjects(t.Context(), format.Mode{}, format.NewRows("", nil))
+		o := NewDecoder(t.Context(), format.Mode{}, format.NewRows("", nil))
 		o.text = []byte(text)
-		got, err := o.compact(nil, 0)
+		got, err := o.appendCompact(nil, 0)
 		if err == nil {
-			err = o.end()
+			err = o.expectEnd()
 		}
 		if !json.Valid([]byte(text)) {
 			if err == nil && !strings.Contains(text, "NaN") && !strings.Contains(text, "Infinity") {
@@ -81,7 +81,7 @@ func FuzzJSON(f *testing.F) {
 			return
 		}
 		if err != nil {
-			if strings.Contains(err.Error(), "invalid JSON") || err == errEnd {
+			if strings.Contains(err.Error(), "invalid JSON") || err == errUnexpectedEnd {
 				t.Errorf("%q: %v", text, err)
 			}
 			return

@@ -17,10 +17,10 @@ import (
 // fileLayout describes how a JSON file arranges its rows.
 type fileLayout struct {
 	field, orient string
-	lines         bool     // whether the file extension indicates JSON Lines
-	names         []string // the column names in pandas' "split" layout
-	schema        bool     // whether the file has the schema of pandas' "table" layout
-	index         []string // the primary key columns listed in that schema
+	isJSONLines   bool     // whether the file extension indicates JSON Lines
+	columnNames   []string // the column names in pandas' "split" layout
+	hasSchema     bool     // whether the file has the schema of pandas' "table" layout
+	primaryKey    []string // the primary key columns listed in that schema
 }
 
 // orients lists the valid values of Options.Orient: the layouts of DataFrame.to_json, and "row", in which each object
@@ -29,7 +29,7 @@ var orients = []string{"records", "columns", "index", "split", "table", "values"
 
 // iterRecords returns a pull iterator over the rows in s. next returns each row as the text of a JSON object, and
 // io.EOF after the last row. The caller must call stop when it is done.
-func (l *fileLayout) records(s *tokenReader) (next func(context.Context) ([]byte, error), stop func()) {
+func (l *fileLayout) iterRecords(s *tokenReader) (next func(context.Context) ([]byte, error), stop func()) {
 	pull, stop := iter.Pull(func(yield func([]byte) bool) {
 		emit := func(row []byte) {
 			if s.err == nil && !yield(row) {
@@ -37,7 +37,7 @@ func (l *fileLayout) records(s *tokenReader) (next func(context.Context) ([]byte
 			}
 		}
 		for s.peek(); s.err == nil && len(s.Text) > 0; s.peek() {
-			s.within(l.field, func() { l.read(s, emit) })
+			s.readAtPath(l.field, func() { l.emitRows(s, emit) })
 			if l.field == "" && s.peek() != 0 {
 				s.fail(fault.Optionf("unexpected data after the first JSON value; " +
 					"for JSON Lines, write one object per line and omit Options.Orient"))
@@ -54,16 +54,16 @@ func (l *fileLayout) records(s *tokenReader) (next func(context.Context) ([]byte
 	}, stop
 }
 
-func (l *fileLayout) read(s *tokenReader, emit func([]byte)) {
+func (l *fileLayout) emitRows(s *tokenReader, emit func([]byte)) {
 	switch l.orient {
 	case "row":
-		emit(s.value())
+		emit(s.readValue())
 	case "columns":
 		transpose(s, emit)
 	case "split", "table":
-		s.within("data", func() { l.rows(s, emit) })
+		s.readAtPath("data", func() { l.emitEntries(s, emit) })
 	default:
-		l.rows(s, emit)
+		l.emitEntries(s, emit)
 	}
 }
 
@@ -71,8 +71,8 @@ func (l *fileLayout) read(s *tokenReader, emit func([]byte)) {
 var unnamedIndex = lazy.Regexp(`^(index|level_\d+)$`)
 
 // emitEntries consumes the next JSON array or object, and calls emit with each of its entries as one row.
-func (l *fileLayout) rows(s *tokenReader, emit func([]byte)) {
-	var row objectText
+func (l *fileLayout) emitEntries(s *tokenReader, emit func([]byte)) {
+	var row objectBuilder
 	var objects, labeled, begun bool
 	for key := range s.entries {
 		kind := s.peek()
@@ -83,33 +83,33 @@ func (l *fileLayout) rows(s *tokenReader, emit func([]byte)) {
 		}
 		needsRewrite := kind == '{' && (labeled || l.orient == "table")
 		if objects && !needsRewrite {
-			emit(s.value())
+			emit(s.readValue())
 			continue
 		}
 		row = row[:0]
 		if kind == '{' || kind == '[' {
-			l.cells(s, &row)
+			l.addCells(s, &row)
 		} else {
-			row.add("text", s.value()) // the column name that Hugging Face Datasets uses
+			row.add("text", s.readValue()) // the column name that Hugging Face Datasets uses
 		}
 		if labeled {
 			row.addLabel(key)
 		}
-		emit(row.end())
+		emit(row.finish())
 	}
 }
 
 // addCells consumes the next JSON array or object, and adds each of its entries to row as one column value.
-func (l *fileLayout) cells(s *tokenReader, row *objectText) {
+func (l *fileLayout) addCells(s *tokenReader, row *objectBuilder) {
 	n, list := 0, s.peek() == '['
 	for key := range s.entries {
-		if list && l.orient == "split" && n < len(l.names) {
-			key = l.names[n]
+		if list && l.orient == "split" && n < len(l.columnNames) {
+			key = l.columnNames[n]
 		} else if list {
 			key = strconv.Itoa(n)
 		}
-		value := s.value()
-		if !slices.Contains(l.index, key) || !unnamedIndex().MatchString(key) {
+		value := s.readValue()
+		if !slices.Contains(l.primaryKey, key) || !unnamedIndex().MatchString(key) {
 			row.add(key, value)
 		}
 		n++
@@ -117,13 +117,13 @@ func (l *fileLayout) cells(s *tokenReader, row *objectText) {
 			s.fail(fmt.Errorf("the row exceeds the size limit of %d bytes", text.MaxLine))
 		}
 	}
-	if l.orient == "split" && n != len(l.names) {
-		s.fail(fmt.Errorf("the row has %d values, but there are %d columns", n, len(l.names)))
+	if l.orient == "split" && n != len(l.columnNames) {
+		s.fail(fmt.Errorf("the row has %d values, but there are %d columns", n, len(l.columnNames)))
 	}
 }
 
 // maxTransposeBytes limits the amount of JSON text that transpose holds in memory.
-const maxTransposed = 256 << 20
+const maxTransposeBytes = 256 << 20
 
 // transpose consumes a column-oriented JSON object, in which each member is a column, and calls emit with each row as
 // a JSON object.
@@ -135,21 +135,21 @@ func transpose(s *tokenReader, emit func([]byte)) {
 		if c := s.peek(); c != '{' && c != '[' {
 			s.fail(fault.Optionf("column %q is not a JSON array or object; check Options.Orient", name))
 		}
-		text := s.value()
+		text := s.readValue()
 		size += len(text)
-		if size > maxTransposed || len(names) == maxNames {
+		if size > maxTransposeBytes || len(names) == maxColumns {
 			s.fail(fmt.Errorf("column-oriented JSON is limited to %d bytes and %d columns; save the data as JSON Lines",
-				maxTransposed, maxNames))
+				maxTransposeBytes, maxColumns))
 			return
 		}
 		names, columns = append(names, name), append(columns, scanner{text: bytes.Clone(text), lenient: true})
 	}
-	var row objectText
+	var row objectBuilder
 	for n, labeled := 0, false; s.err == nil; n++ {
 		var label []byte
 		row = row[:0]
 		for i := range columns {
-			key, value, err := columns[i].entry()
+			key, value, err := columns[i].nextEntry()
 			if i == 0 {
 				label = key
 			} else if err == nil && (!bytes.Equal(key, label) || (value == nil) != (len(row) == 0)) {
@@ -169,29 +169,29 @@ func transpose(s *tokenReader, emit func([]byte)) {
 		if labeled {
 			row.addLabel(string(label))
 		}
-		emit(row.end())
+		emit(row.finish())
 	}
 }
 
 // nextEntry returns the next key and value from s.text, which must be a single JSON array or object. key is nil for
 // arrays, and value is nil after the last entry.
-func (s *scanner) entry() (key, value []byte, err error) {
-	first := s.at == 0
-	s.at = max(s.at, 1)
+func (s *scanner) nextEntry() (key, value []byte, err error) {
+	first := s.pos == 0
+	s.pos = max(s.pos, 1)
 	if s.peek() == s.text[0]+2 {
 		return nil, nil, nil
 	}
-	if !first && !s.skip(',', ',') {
-		return nil, nil, s.unexpected("a comma")
+	if !first && !s.skipEither(',', ',') {
+		return nil, nil, s.syntaxError("a comma")
 	}
 	if s.text[0] == '{' {
-		if key, err = s.key(); err != nil {
+		if key, err = s.readKey(); err != nil {
 			return nil, nil, err
 		}
 	}
-	begin := s.at
+	begin := s.pos
 	err = s.skipValue()
-	return key, s.text[begin:s.at], err
+	return key, s.text[begin:s.pos], err
 }
 
 // isRowLabel reports whether a row's key is a label worth keeping, that is, neither empty nor an integer.
@@ -201,15 +201,15 @@ func isRowLabel(key string) bool {
 }
 
 // objectBuilder builds the text of a JSON object one member at a time.
-type objectText []byte
+type objectBuilder []byte
 
-func (o *objectText) add(key string, value []byte) {
+func (o *objectBuilder) add(key string, value []byte) {
 	*o = append(append(appendQuoted(append(*o, ','), key), ':'), value...)
 }
 
-func (o *objectText) addLabel(key string) { o.add("__key__", appendQuoted(nil, key)) }
+func (o *objectBuilder) addLabel(key string) { o.add("__key__", appendQuoted(nil, key)) }
 
-func (o objectText) end() []byte {
+func (o objectBuilder) finish() []byte {
 	if len(o) == 0 {
 		return []byte("{}")
 	}
@@ -218,14 +218,14 @@ func (o objectText) end() []byte {
 }
 
 // appendQuoted appends text to dst as a quoted JSON string.
-func appendQuoted(to []byte, text string) []byte {
-	to = append(to, '"')
+func appendQuoted(dst []byte, text string) []byte {
+	dst = append(dst, '"')
 	for _, c := range []byte(text) {
 		if c < ' ' || c == '"' || c == '\\' {
-			to = fmt.Appendf(to, `\u%04x`, c)
+			dst = fmt.Appendf(dst, `\u%04x`, c)
 		} else {
-			to = append(to, c)
+			dst = append(dst, c)
 		}
 	}
-	return append(to, '"')
+	return append(dst, '"')
 }

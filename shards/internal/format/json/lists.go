@@ -9,11 +9,11 @@ import (
 
 // readNumericArray parses a JSON array of numbers, which may be nested but must be rectangular, into a one-row
 // column. It returns false for any other array. The column is valid only until the next call.
-func (o *Objects) list() (c batch.Column, ok bool) {
+func (o *Decoder) readNumericArray() (c batch.Column, ok bool) {
 	o.ints = o.ints[:0]
 	o.floats = o.floats[:0]
 	o.shape = o.shape[:0]
-	if !o.items(0) || len(o.shape) > 1 && len(o.ints)+len(o.floats) == 0 {
+	if !o.readArrayLevel(0) || len(o.shape) > 1 && len(o.ints)+len(o.floats) == 0 {
 		return c, false
 	}
 	c = batch.Values("", o.ints)
@@ -29,7 +29,7 @@ func (o *Objects) list() (c batch.Column, ok bool) {
 
 // readArrayLevel parses a numeric JSON array at the given nesting depth into o.ints or o.floats, and records its
 // length in o.shape. It reports whether the array is numeric and rectangular.
-func (o *Objects) items(depth int) bool {
+func (o *Decoder) readArrayLevel(depth int) bool {
 	first := depth == len(o.shape)
 	if first {
 		if len(o.ints)+len(o.floats) > 0 || depth > 8 {
@@ -38,23 +38,23 @@ func (o *Objects) items(depth int) bool {
 		o.shape = append(o.shape, 0)
 	}
 	n := 0
-	err := o.each(']', func() error {
+	err := o.forEachEntry(']', func() error {
 		n++
 		switch o.peek() {
 		case '[':
-			if !o.items(depth + 1) {
-				return errNoNumber
+			if !o.readArrayLevel(depth + 1) {
+				return errNotNumber
 			}
 			return nil
 		case '"', '{':
-			return errNoNumber
+			return errNotNumber
 		}
-		i, f, whole, err := o.number()
+		i, f, whole, err := o.readNumber()
 		switch {
 		case err != nil:
 			return err
 		case depth != len(o.shape)-1:
-			return errNoNumber
+			return errNotNumber
 		case whole && len(o.floats) == 0:
 			o.ints = append(o.ints, i)
 			return nil
@@ -74,48 +74,48 @@ func (o *Objects) items(depth int) bool {
 	return err == nil && (depth == 0 || o.shape[depth] == n)
 }
 
-var errNoNumber = errors.New("the JSON value is not a number")
+var errNotNumber = errors.New("the JSON value is not a number")
 
 // appendCompact consumes the next JSON value, and appends it to dst without insignificant white space. depth is the
 // current nesting depth.
-func (o *Objects) compact(to []byte, depth int) (_ []byte, err error) {
+func (o *Decoder) appendCompact(dst []byte, depth int) (_ []byte, err error) {
 	if depth > maxDepth {
-		return nil, errDeep
+		return nil, errTooDeep
 	}
 	c := o.peek()
-	begin := o.at
+	begin := o.pos
 	switch c {
 	case '{', '[':
-		to = append(to, c)
+		dst = append(dst, c)
 		first := true
-		err := o.each(c+2, func() (err error) { // in ASCII, the closing bracket is the opening one plus 2
+		err := o.forEachEntry(c+2, func() (err error) { // in ASCII, the closing bracket is the opening one plus 2
 			if !first {
-				to = append(to, ',')
+				dst = append(dst, ',')
 			}
 			first = false
 			if c == '{' {
-				name, err := o.name()
+				name, err := o.readRawKey()
 				if err != nil {
 					return err
 				}
-				if to, err = o.quote(to, name); err != nil {
+				if dst, err = o.appendCanonicalString(dst, name); err != nil {
 					return err
 				}
-				to = append(to, ':')
+				dst = append(dst, ':')
 			}
-			to, err = o.compact(to, depth+1)
+			dst, err = o.appendCompact(dst, depth+1)
 			return err
 		})
-		return append(to, c+2), err
+		return append(dst, c+2), err
 	case '"':
-		if _, err := o.string(); err != nil {
+		if _, err := o.readString(); err != nil {
 			return nil, err
 		}
-		return o.quote(to, o.text[begin+1:o.at-1])
+		return o.appendCanonicalString(dst, o.text[begin+1:o.pos-1])
 	case 't', 'f', 'n':
-		err = o.word(map[byte]string{'t': "true", 'f': "false", 'n': "null"}[c])
+		err = o.expectLiteral(map[byte]string{'t': "true", 'f': "false", 'n': "null"}[c])
 	default:
-		_, _, _, err = o.number()
+		_, _, _, err = o.readNumber()
 	}
-	return append(to, o.text[begin:o.at]...), err
+	return append(dst, o.text[begin:o.pos]...), err
 }

@@ -74,7 +74,7 @@ func TestInParallel(t *testing.T) {
 			}
 			in := &format.File{File: files[0]}
 			parallel, together := &file{File: in}, &file{File: in}
-			together.together.Store(true)
+			together.needsSequentialRead.Store(true)
 			for _, mode := range []format.Mode{{}, {Skip: func(*format.RowError) error { return nil }}} {
 				parallel.mode, together.mode = mode, mode
 				got, errGot := valuesOf(t, parallel)

@@ -26,21 +26,21 @@ const manyColumns = 100
 
 // NewRegularityChecker returns a function to call with the columns of each successive block of rows. The function
 // returns format.ErrIrregular if the blocks require schema inference (see NewPlan).
-func Regularity() func([]format.Column) error {
-	all := names{columns: map[string]format.Column{}, objects: map[string]bool{}}
+func NewRegularityChecker() func([]format.Column) error {
+	schema := schemaTracker{columns: map[string]format.Column{}, objects: map[string]bool{}}
 	return func(columns []format.Column) error {
 		if len(columns) == 0 {
 			return nil
 		}
-		before := len(all.columns)
-		if !all.add(columns) {
-			return errPlan
+		before := len(schema.columns)
+		if !schema.add(columns) {
+			return errIrregularRow
 		}
-		many, differ := len(all.columns) > manyColumns, before > 0 && min(before, len(columns)) < len(all.columns)
+		many, differ := len(schema.columns) > manyColumns, before > 0 && min(before, len(columns)) < len(schema.columns)
 		for _, c := range columns {
 			mayBeMap := many && (differ || slices.Contains(c.Null, true))
-			if mayBeMap || changesIn(c, all.columns[c.Name]) {
-				return errPlan
+			if mayBeMap || isLossyConversion(c, schema.columns[c.Name]) {
+				return errIrregularRow
 			}
 		}
 		return nil
@@ -48,24 +48,24 @@ func Regularity() func([]format.Column) error {
 }
 
 // isLossyConversion reports whether converting c to the type of target would change any of its numbers.
-func changesIn(c, to format.Column) bool {
+func isLossyConversion(c, target format.Column) bool {
 	switch {
 	case c.Kind != ipcfile.Number || len(c.Data) == 0:
 		return false
-	case c.Type == batch.Int64 && to.Type == batch.Float64:
-		return slices.ContainsFunc(batch.Append[int64](nil, c.Column), floatRounds)
-	case c.Type == batch.Float64 && to.Kind == ipcfile.JSON:
+	case c.Type == batch.Int64 && target.Type == batch.Float64:
+		return slices.ContainsFunc(batch.Append[int64](nil, c.Column), isInexactAsFloat)
+	case c.Type == batch.Float64 && target.Kind == ipcfile.JSON:
 		return slices.ContainsFunc(batch.Append[float64](nil, c.Column), func(f float64) bool { return math.IsNaN(f) || math.IsInf(f, 0) })
 	}
 	return false
 }
 
 // isInexactAsFloat reports whether float64 cannot represent i exactly.
-func floatRounds(i int64) bool { return float64(i) >= 1<<63 || int64(float64(i)) != i }
+func isInexactAsFloat(i int64) bool { return float64(i) >= 1<<63 || int64(float64(i)) != i }
 
 // tooManyKeysError returns the error for rows that have too many distinct keys to read each as a column. count is a
 // phrase for the message that describes the number of keys.
-func tooManyNames(count string) error {
+func tooManyKeysError(count string) error {
 	return format.Mark(fault.Optionf("too many JSON keys to read each as a column: the rows have %s; "+
 		"select the keys that you need with Options.Columns", count), format.ErrInColumn)
 }
@@ -73,7 +73,7 @@ func tooManyNames(count string) error {
 // columnFilter builds format.Plan.Only from the requested column names. Each name maps to true, and its enclosing
 // objects ("a" for "a.b") map to false unless they are also requested. It returns nil, meaning all columns, if the
 // list is empty.
-func onlyColumns(columns []string) map[string]bool {
+func columnFilter(columns []string) map[string]bool {
 	if len(columns) == 0 {
 		return nil
 	}
@@ -91,4 +91,4 @@ func onlyColumns(columns []string) map[string]bool {
 
 // errIrregularRow is the format.ErrIrregular error for a valid row that requires schema inference, and so must not be
 // skipped as bad.
-var errPlan = format.Mark(format.ErrIrregular, format.ErrType)
+var errIrregularRow = format.Mark(format.ErrIrregular, format.ErrType)

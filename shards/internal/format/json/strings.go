@@ -12,34 +12,34 @@ import (
 var escapes = [256]byte{'"': '"', '\\': '\\', '/': '/', 'b': '\b', 'f': '\f', 'n': '\n', 'r': '\r', 't': '\t'}
 
 // readString consumes a JSON string, and returns its unescaped value. The result is valid only until the next call.
-func (s *scanner) string() ([]byte, error) {
-	if value, ok := s.validString(); ok {
+func (s *scanner) readString() ([]byte, error) {
+	if value, ok := s.readStringFast(); ok {
 		return value, nil
 	}
-	return s.anyString()
+	return s.readStringSlow()
 }
 
 // readStringFast consumes and unescapes a JSON string in a single pass. If the string is invalid, it consumes nothing
 // and returns false.
-func (s *scanner) validString() (value []byte, ok bool) {
-	rest := s.text[s.at+1:]
-	n, ascii := plainPrefix(rest)
+func (s *scanner) readStringFast() (value []byte, ok bool) {
+	rest := s.text[s.pos+1:]
+	n, ascii := plainPrefixLen(rest)
 	value, rest = rest[:n], rest[n:]
 	if len(rest) > 0 && rest[0] == '\\' {
-		value = append(s.decoded[:0], value...)
+		value = append(s.unescapeBuf[:0], value...)
 		for len(rest) > 1 && rest[0] == '\\' {
 			if c := escapes[rest[1]]; c != 0 {
 				value, rest = append(value, c), rest[2:]
-			} else if r, size := escapedRune(rest); size > 0 {
+			} else if r, size := decodeEscapedRune(rest); size > 0 {
 				value, rest = utf8.AppendRune(value, r), rest[size:]
 			} else {
 				return nil, false
 			}
-			n, alsoASCII := plainPrefix(rest)
+			n, alsoASCII := plainPrefixLen(rest)
 			value, rest = append(value, rest[:n]...), rest[n:]
 			ascii = ascii && alsoASCII
 		}
-		s.decoded = value
+		s.unescapeBuf = value
 	}
 	if len(rest) == 0 || rest[0] != '"' {
 		return nil, false
@@ -47,21 +47,21 @@ func (s *scanner) validString() (value []byte, ok bool) {
 	if !ascii && !utf8.Valid(value) {
 		return nil, false
 	}
-	s.at = len(s.text) - len(rest) + 1
+	s.pos = len(s.text) - len(rest) + 1
 	return value, true
 }
 
 // decodeEscapedRune decodes a \uXXXX escape, or a surrogate pair of them, at the start of text. It returns the rune
 // and the number of bytes used, which is 0 if there is no valid escape.
-func escapedRune(text []byte) (r rune, size int) {
-	r, ok := codeUnit(text)
+func decodeEscapedRune(text []byte) (r rune, size int) {
+	r, ok := parseUnicodeEscape(text)
 	if !ok {
 		return 0, 0
 	}
 	if !utf16.IsSurrogate(r) {
 		return r, 6
 	}
-	low, _ := codeUnit(text[6:])
+	low, _ := parseUnicodeEscape(text[6:])
 	if r = utf16.DecodeRune(r, low); r == utf8.RuneError {
 		return 0, 0
 	}
@@ -70,7 +70,7 @@ func escapedRune(text []byte) (r rune, size int) {
 
 // plainPrefixLen returns the number of bytes before the first quote, backslash or control character in text. If ascii
 // is true, those bytes are all ASCII.
-func plainPrefix(text []byte) (n int, ascii bool) {
+func plainPrefixLen(text []byte) (n int, ascii bool) {
 	const ones, highs = 0x0101010101010101, 0x8080808080808080
 	var all uint64
 	rest := text

@@ -11,16 +11,16 @@ import (
 func checkString(t *testing.T, body string) {
 	text := []byte(`"` + body)
 	fast, slow := scanner{text: text}, scanner{text: text}
-	got, ok := fast.validString()
-	want, err := slow.anyString()
-	if ok != (err == nil) || ok && (!bytes.Equal(got, want) || fast.at != slow.at) {
-		t.Fatalf("%q: got %q, %v up to %d; want %q, %v up to %d", text, got, ok, fast.at, want, err, slow.at)
+	got, ok := fast.readStringFast()
+	want, err := slow.readStringSlow()
+	if ok != (err == nil) || ok && (!bytes.Equal(got, want) || fast.pos != slow.pos) {
+		t.Fatalf("%q: got %q, %v up to %d; want %q, %v up to %d", text, got, ok, fast.pos, want, err, slow.pos)
 	}
 	if !ok {
 		return
 	}
 	var standard string
-	if err := stdjson.Unmarshal(text[:fast.at], &standard); err != nil || standard != string(got) {
+	if err := stdjson.Unmarshal(text[:fast.pos], &standard); err != nil || standard != string(got) {
 		t.Fatalf("%q: got %q; encoding/json gives %q, %v", text, got, standard, err)
 	}
 }

@@ -14,41 +14,41 @@ import (
 )
 
 // schemaInferrer collects the keys and value types of all JSON in a dataset, in order to build a format.Plan.
-type survey struct {
-	mu    sync.Mutex
-	root  usage
-	nodes int             // the number of nodes in the tree, excluding root
-	only  map[string]bool // the requested columns (true) and their enclosing objects (false); nil selects all
+type schemaInferrer struct {
+	mu       sync.Mutex
+	root     schemaNode
+	numNodes int             // the number of nodes in the tree, excluding root
+	filter   map[string]bool // the requested columns (true) and their enclosing objects (false); nil selects all
 }
 
 // maxNodes limits the size of the schema tree, and so the memory used by schema inference.
 const maxNodes = 500_000
 
 // schemaNode summarizes the values that one JSON key has had across all rows.
-type usage struct {
+type schemaNode struct {
 	name, column string
 	position     int  // the earliest position of the key within its object
 	kind         byte // the value type: '{', '[', '"', 't' (boolean) or '0' (number); 0 if only nulls were seen
 	numbers      numberKinds
 	shape        []int // the shape of the values, if they are numeric arrays
-	json         bool  // whether the values are kept as JSON text
-	values       int   // the number of values seen, excluding empty objects
-	members      map[string]*usage
-	strays       strays
+	isJSON       bool  // whether the values are kept as JSON text
+	numValues    int   // the number of values seen, excluding empty objects
+	members      map[string]*schemaNode
+	strays       strayDetector
 }
 
 // NewPlan reads a whole dataset to infer its schema, and returns the plan for decoding it. If columns is not empty,
 // the plan excludes all other JSON members. If a part is corrupt, NewPlan returns its error together with the plan
 // for the remaining data.
 func NewPlan(ctx context.Context, f *format.Format, set format.Set, columns []string) (*format.Plan, error) {
-	s := &survey{only: onlyColumns(columns)}
-	if s.only != nil && f.Name != formatName {
-		s.only["file_name"] = true // a folder's metadata files always need this column
+	s := &schemaInferrer{filter: columnFilter(columns)}
+	if s.filter != nil && f.Name != formatName {
+		s.filter["file_name"] = true // a folder's metadata files always need this column
 	}
-	ctx, _ = format.Collect(ctx)
-	set.Mode.Plan, set.Mode.Survey = &format.Plan{}, s
+	ctx, _ = format.CollectWarnings(ctx)
+	set.Mode.Plan, set.Mode.SchemaInference = &format.Plan{}, s
 	parts, err := f.Open(ctx, &set)
-	if f.Folder && s.nodes > 0 && !errors.Is(err, format.ErrInColumn) {
+	if f.Folder && s.numNodes > 0 && !errors.Is(err, format.ErrInColumn) {
 		parts, err = nil, context.Cause(ctx) // Open has already scanned the metadata files, which yield no columns during inference
 	}
 	if err != nil {
@@ -60,7 +60,7 @@ func NewPlan(ctx context.Context, f *format.Format, set format.Set, columns []st
 		for errors.Is(errs[i], format.ErrAgain) && ctx.Err() == nil {
 			errs[i] = parts[i].Read(ctx, func([]format.Column) error { return nil })
 		}
-		if errors.Is(errs[i], errNames) {
+		if errors.Is(errs[i], errTooManyKeys) {
 			return errs[i]
 		}
 		return nil
@@ -68,7 +68,7 @@ func NewPlan(ctx context.Context, f *format.Format, set format.Set, columns []st
 	if err != nil {
 		return nil, err
 	}
-	p, err := s.plan()
+	p, err := s.buildPlan()
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", set.Files[0].Name, err)
 	}
@@ -77,75 +77,75 @@ func NewPlan(ctx context.Context, f *format.Format, set format.Set, columns []st
 
 // add records the keys and types of the JSON value in o.text. The value is a whole row if column is "", and otherwise
 // belongs to the named column.
-func (s *survey) add(o *Objects, column string) (err error) {
+func (s *schemaInferrer) add(o *Decoder, column string) (err error) {
 	o.rows.Column("rows") // Rows needs at least one column
-	if s.only == nil {    // validate first, so that a skipped row does not affect the schema
-		begin := o.at
-		if o.scratch, err = o.compact(o.scratch[:0], 0); err != nil {
+	if s.filter == nil {  // validate first, so that a skipped row does not affect the schema
+		begin := o.pos
+		if o.scratch, err = o.appendCompact(o.scratch[:0], 0); err != nil {
 			return err
 		}
-		if err := o.end(); err != nil {
+		if err := o.expectEnd(); err != nil {
 			return err
 		}
-		o.at = begin
+		o.pos = begin
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if column == "" {
-		err = s.object(o, &s.root, 0)
+		err = s.addObject(o, &s.root, 0)
 	} else {
-		err = s.member(o, &s.root, []byte(column), 0, 0)
+		err = s.addMember(o, &s.root, []byte(column), 0, 0)
 	}
 	return err
 }
 
-func (s *survey) object(o *Objects, u *usage, depth int) error {
+func (s *schemaInferrer) addObject(o *Decoder, u *schemaNode, depth int) error {
 	position := 0
-	return o.each('}', func() error {
-		name, err := o.key()
+	return o.forEachEntry('}', func() error {
+		name, err := o.readKey()
 		if err != nil {
 			return err
 		}
 		position++
 		if position == 1 {
-			u.values++
+			u.numValues++
 		}
-		return s.member(o, u, name, position, depth+1)
+		return s.addMember(o, u, name, position, depth+1)
 	})
 }
 
 // addMember consumes the value of the key name, and records it in the corresponding child of parent, which it creates
 // if necessary. position is the key's position within its object.
-func (s *survey) member(o *Objects, parent *usage, name []byte, position, depth int) error {
-	u, top := parent.members[string(name)], parent == &s.root
+func (s *schemaInferrer) addMember(o *Decoder, parent *schemaNode, name []byte, position, depth int) error {
+	u, isTopLevel := parent.members[string(name)], parent == &s.root
 	if u == nil {
-		if parent.json {
+		if parent.isJSON {
 			return o.skipValue()
 		}
-		column := memberColumn(parent.column, string(name))
-		if _, wanted := s.only[column]; s.only != nil && !wanted {
+		column := memberColumnName(parent.column, string(name))
+		if _, wanted := s.filter[column]; s.filter != nil && !wanted {
 			return o.skipValue()
 		}
-		if top && len(parent.members) == maxNames {
-			return format.Mark(errNames, format.ErrType)
-		} else if !top && (len(parent.members) == maxNames || s.nodes >= maxNodes) {
-			s.keep(parent)
+		if isTopLevel && len(parent.members) == maxColumns {
+			return format.Mark(errTooManyKeys, format.ErrType)
+		} else if !isTopLevel && (len(parent.members) == maxColumns || s.numNodes >= maxNodes) {
+			s.collapse(parent)
 			return o.skipValue()
 		}
 		if parent.members == nil {
-			parent.members = map[string]*usage{}
+			parent.members = map[string]*schemaNode{}
 		}
-		u = &usage{name: string(name), column: column, position: maxNames}
+		u = &schemaNode{name: string(name), column: column, position: maxColumns}
 		parent.members[u.name] = u
-		s.nodes++
+		s.numNodes++
 	}
 	if o.peek() != 'n' {
 		u.position = min(u.position, position)
 	}
-	return s.value(o, u, top, depth)
+	return s.addValue(o, u, isTopLevel, depth)
 }
 
-func (s *survey) value(o *Objects, u *usage, top bool, depth int) (err error) {
+func (s *schemaInferrer) addValue(o *Decoder, u *schemaNode, isTopLevel bool, depth int) (err error) {
 	kind := o.peek()
 	switch kind {
 	case '{', '[', '"', 't', 'n':
@@ -155,25 +155,25 @@ func (s *survey) value(o *Objects, u *usage, top bool, depth int) (err error) {
 		kind = '0'
 	}
 	isLeaf := kind != 'n' && kind != '{'
-	isUnwantedLeaf := isLeaf && s.only != nil && !s.only[u.column]
+	isUnwantedLeaf := isLeaf && s.filter != nil && !s.filter[u.column]
 	if kind == 'n' || isUnwantedLeaf {
-		u.values++
+		u.numValues++
 		return o.skipValue()
 	}
 	hasMixedTypes := u.kind != 0 && u.kind != kind
 	isFirstObject := u.kind == 0 && kind == '{'
-	isWantedWhole := func() bool { return s.only[u.column] || top && o.mode.Whole.Keeps(u.column) }
+	isWantedWhole := func() bool { return s.filter[u.column] || isTopLevel && o.mode.Whole.Keeps(u.column) }
 	if hasMixedTypes || isFirstObject && isWantedWhole() {
-		s.keep(u)
+		s.collapse(u)
 	}
-	u.strays.others = u.strays.others || kind == '{'
+	u.strays.hasOtherTypes = u.strays.hasOtherTypes || kind == '{'
 	u.kind = kind
-	if kind == '{' && !u.json {
-		return s.object(o, u, depth)
+	if kind == '{' && !u.isJSON {
+		return s.addObject(o, u, depth)
 	}
-	u.values++
-	begin := o.at
-	err = u.add(o, kind)
+	u.numValues++
+	begin := o.pos
+	err = u.addLeaf(o, kind)
 	if err == nil {
 		u.strays.add(o, begin)
 	}
@@ -182,19 +182,19 @@ func (s *survey) value(o *Objects, u *usage, top bool, depth int) (err error) {
 
 // addLeaf consumes a JSON value that is stored in a single column, and records its numeric range and array shape in
 // u. kind is the value's type, encoded as in schemaNode.kind.
-func (u *usage) add(o *Objects, kind byte) (err error) {
+func (u *schemaNode) addLeaf(o *Decoder, kind byte) (err error) {
 	o.numbers = 0
-	switch begin := o.at; {
-	case u.json || kind == '"' || kind == 't':
+	switch begin := o.pos; {
+	case u.isJSON || kind == '"' || kind == 't':
 		return o.skipValue()
 	case kind == '0':
-		_, _, _, err = o.number()
+		_, _, _, err = o.readNumber()
 	default:
-		list, ok := o.list()
+		list, ok := o.readNumericArray()
 		hasShape := ok && list.Shape[0] != 0
 		shapeDiffers := hasShape && u.shape != nil && !slices.Equal(u.shape, list.Shape)
 		if !ok || shapeDiffers {
-			u.json, o.at = true, begin
+			u.isJSON, o.pos = true, begin
 			return o.skipValue()
 		} else if hasShape {
 			u.shape = list.Shape
@@ -205,35 +205,35 @@ func (u *usage) add(o *Objects, kind byte) (err error) {
 }
 
 // collapse marks u to be stored as JSON text instead of being flattened, and discards its descendants.
-func (s *survey) keep(u *usage) {
+func (s *schemaInferrer) collapse(u *schemaNode) {
 	for _, m := range u.members {
-		s.keep(m)
-		s.nodes--
+		s.collapse(m)
+		s.numNodes--
 	}
-	u.json, u.members = true, nil
+	u.isJSON, u.members = true, nil
 }
 
 // sortedMembers returns the children of u sorted by position and then by name, so that the result does not depend on
 // the order of the rows.
-func (u *usage) sorted() []*usage {
-	return slices.SortedFunc(maps.Values(u.members), func(a, b *usage) int { return cmp.Or(a.position-b.position, cmp.Compare(a.name, b.name)) })
+func (u *schemaNode) sortedMembers() []*schemaNode {
+	return slices.SortedFunc(maps.Values(u.members), func(a, b *schemaNode) int { return cmp.Or(a.position-b.position, cmp.Compare(a.name, b.name)) })
 }
 
 // collapseMaps finds the objects below u that have so many or such sparse keys that they are probably maps, and marks
 // them to be stored as JSON text. It returns the number of remaining columns below u, and the total number of values
 // in them.
-func (s *survey) findMaps(u *usage) (columns, values int) {
+func (s *schemaInferrer) collapseMaps(u *schemaNode) (columns, values int) {
 	for _, m := range u.members {
-		c, v := s.findMaps(m)
-		cells := c * m.values
+		c, v := s.collapseMaps(m)
+		cells := c * m.numValues
 		isHugeAndSparse := c > 1000 && 10*v < cells
 		isWideAndVerySparse := c > manyColumns && 100*v < cells
-		isMap := c >= maxNames || isHugeAndSparse || isWideAndVerySparse
-		if s.only == nil && isMap {
-			s.keep(m)
+		isMap := c >= maxColumns || isHugeAndSparse || isWideAndVerySparse
+		if s.filter == nil && isMap {
+			s.collapse(m)
 		}
 		if len(m.members) == 0 {
-			c, v = 1, m.values
+			c, v = 1, m.numValues
 		}
 		columns, values = columns+c, values+v
 	}
@@ -242,10 +242,10 @@ func (s *survey) findMaps(u *usage) (columns, values int) {
 
 // walkColumns calls visit for each descendant of u that becomes a column, passing its parent, the node itself and its
 // key path. path is the key path of u.
-func (u *usage) walk(path string, visit func(parent, m *usage, path string)) {
-	for _, m := range u.sorted() {
-		if m.kind == '{' && !m.json {
-			m.walk(path+m.name+format.PathEnd, visit)
+func (u *schemaNode) walkColumns(path string, visit func(parent, m *schemaNode, path string)) {
+	for _, m := range u.sortedMembers() {
+		if m.kind == '{' && !m.isJSON {
+			m.walkColumns(path+m.name+format.PathEnd, visit)
 		} else if m.kind != 0 {
 			visit(u, m, path+m.name+format.PathEnd)
 		}
@@ -254,50 +254,50 @@ func (u *usage) walk(path string, visit func(parent, m *usage, path string)) {
 
 // resolveNameCollisions marks objects to be stored as JSON text if flattening them would produce duplicate column
 // names, as in {"a.b": 1, "a": {"b": 2}}.
-func (s *survey) separate() {
+func (s *schemaInferrer) resolveNameCollisions() {
 	for again := true; again; {
 		again = false
-		parents := map[string]*usage{}
-		s.root.walk("", func(parent, m *usage, _ string) {
+		parents := map[string]*schemaNode{}
+		s.root.walkColumns("", func(parent, m *schemaNode, _ string) {
 			if other := parents[m.column]; other != nil && other != parent {
 				again = true
 				if len(other.column) < len(parent.column) {
 					other, parent = parent, other
 				}
-				s.keep(other)
+				s.collapse(other)
 			}
 			parents[m.column] = parent
 		})
 	}
 }
 
-func (s *survey) plan() (*format.Plan, error) {
-	columns, values := s.findMaps(&s.root)
-	if columns > maxNames {
+func (s *schemaInferrer) buildPlan() (*format.Plan, error) {
+	columns, values := s.collapseMaps(&s.root)
+	if columns > maxColumns {
 		for _, m := range s.root.members {
 			if len(m.members) > 0 {
-				s.keep(m)
+				s.collapse(m)
 			}
 		}
-		columns, values = s.findMaps(&s.root)
+		columns, values = s.collapseMaps(&s.root)
 	}
-	if s.only == nil && len(s.root.members) > 2000 && 1000*values < columns*s.root.values {
-		return nil, tooManyNames(fmt.Sprintf("%d different keys, but each row uses only a few", len(s.root.members)))
+	if s.filter == nil && len(s.root.members) > 2000 && 1000*values < columns*s.root.numValues {
+		return nil, tooManyKeysError(fmt.Sprintf("%d different keys, but each row uses only a few", len(s.root.members)))
 	}
-	s.separate()
-	p := &format.Plan{JSON: map[string]bool{}, Unsigned: map[string]bool{}, Only: s.only}
-	s.root.walk("", func(_, m *usage, path string) {
+	s.resolveNameCollisions()
+	p := &format.Plan{JSON: map[string]bool{}, Unsigned: map[string]bool{}, Only: s.filter}
+	s.root.walkColumns("", func(_, m *schemaNode, path string) {
 		p.First = cmp.Or(p.First, m.column)
-		if m.json || m.numbers.fitNoType() {
+		if m.isJSON || m.numbers.hasNoExactType() {
 			p.JSON[path] = true
-			addNote(p, path, m.strays.note(m.column))
-		} else if m.numbers&^noFloat == aboveInt64 {
+			addNote(p, path, m.strays.warning(m.column))
+		} else if m.numbers&^inexactAsFloat == aboveInt64 {
 			p.Unsigned[path] = true
 		}
 	})
 	p.Nulls = p.First == ""
 	for u := &s.root; p.Nulls && len(u.members) > 0; p.First = u.column {
-		u = u.sorted()[0]
+		u = u.sortedMembers()[0]
 	}
 	return p, nil
 }

@@ -46,9 +46,9 @@ func (s *tokenReader) fail(err error) {
 	}
 }
 
-func (s *tokenReader) unexpected(want string) {
+func (s *tokenReader) failUnexpected(want string) {
 	if len(s.Text) == 0 {
-		s.fail(format.Mark(format.Truncated(io.EOF), errSyntax))
+		s.fail(format.Mark(format.ExplainEOF(io.EOF), errSyntax))
 	} else {
 		s.fail(fmt.Errorf("%w: found %q, expected %s", errSyntax, s.Text[:min(len(s.Text), 10)], want))
 	}
@@ -58,15 +58,15 @@ func (s *tokenReader) expect(c byte) {
 	if s.peek() == c {
 		s.Text = s.Text[1:]
 	} else {
-		s.unexpected(string(c))
+		s.failUnexpected(string(c))
 	}
 }
 
 // readValue consumes the next JSON value, and returns its text without validating it. The result is valid only until
 // the next read.
-func (s *tokenReader) value() (text []byte) {
+func (s *tokenReader) readValue() (text []byte) {
 	if s.peek() == 0 || bytes.ContainsAny(s.Text[:1], ",]}") {
-		s.unexpected("a value")
+		s.failUnexpected("a value")
 		return nil
 	}
 	text, s.err = s.Record(s.ctx, valueLength)
@@ -88,14 +88,14 @@ func (s *tokenReader) entries(yield func(key string) bool) {
 		var key []byte
 		if open == '{' {
 			if s.peek() != '"' {
-				s.unexpected("an object key")
+				s.failUnexpected("an object key")
 				return
 			}
-			name := scanner{text: s.value(), lenient: true}
+			name := scanner{text: s.readValue(), lenient: true}
 			if s.err != nil {
 				return
 			}
-			text, err := name.string()
+			text, err := name.readString()
 			key = bytes.Clone(text)
 			if err != nil {
 				s.fail(format.Mark(err, errSyntax))
@@ -113,22 +113,22 @@ func (s *tokenReader) entries(yield func(key string) bool) {
 // memory as a whole.
 func (s *tokenReader) skipValue() {
 	if c := s.peek(); c != '{' && c != '[' {
-		s.value()
+		s.readValue()
 		return
 	}
 	for range s.entries {
-		s.value()
+		s.readValue()
 	}
 }
 
 // readAtPath advances to the value at a dotted path such as "result.rows", and calls read to consume it. It skips all
 // other members of the enclosing objects.
-func (s *tokenReader) within(path string, read func()) {
+func (s *tokenReader) readAtPath(path string, read func()) {
 	if path == "" {
 		read()
 		return
 	}
-	var others []string
+	var otherKeys []string
 	found := false
 	for key := range s.entries {
 		switch {
@@ -139,16 +139,16 @@ func (s *tokenReader) within(path string, read func()) {
 			read()
 		case !found && len(path) > len(key) && path[:len(key)+1] == key+"." && s.peek() == '{':
 			found = true
-			s.within(path[len(key)+1:], read)
+			s.readAtPath(path[len(key)+1:], read)
 		default:
 			s.skipValue()
-			if key != "" && len(others) < 20 {
-				others = append(others, key)
+			if key != "" && len(otherKeys) < 20 {
+				otherKeys = append(otherKeys, key)
 			}
 		}
 	}
 	if !found {
-		s.fail(fault.Optionf("key %q not found (available keys: %q); check Options.Field and Options.Orient", path, others))
+		s.fail(fault.Optionf("key %q not found (available keys: %q); check Options.Field and Options.Orient", path, otherKeys))
 	}
 }
 
@@ -157,7 +157,7 @@ func (s *tokenReader) within(path string, read func()) {
 func valueLength(text []byte) int {
 	switch text[0] {
 	case '{', '[':
-		return endOf(text, true)
+		return objectLength(text, true)
 	case '"':
 		for i := 1; i < len(text); i++ {
 			if text[i] == '"' {

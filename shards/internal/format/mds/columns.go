@@ -18,7 +18,7 @@ import (
 type column struct {
 	name, encoding string
 	size           int // the size of each value in bytes, or 0 if it varies
-	image          bool
+	isImage        bool
 	batch.Field    // the element type and shape, if the encoding specifies them
 }
 
@@ -53,22 +53,22 @@ func (c *column) parse(text string) error {
 
 // isOpaque reports whether the values are returned as raw bytes, because they are pickles or have an unknown
 // encoding.
-func (c column) opaque() bool { return c.Type == 0 && !slices.Contains(encodings, c.encoding) }
+func (c column) isOpaque() bool { return c.Type == 0 && !slices.Contains(encodings, c.encoding) }
 
 // encodings lists the supported MDS encodings, other than the numeric types.
 var encodings = strings.Fields("bytes str json ndarray str_int str_float str_decimal jpeg png pil jpeg_array jpegarray list[jpeg] list[png] list[pil]")
 
 // hasDynamicType reports whether the column's type depends on its values, and not only on its encoding.
-func (c column) varies() bool {
+func (c column) hasDynamicType() bool {
 	return c.encoding == "json" || c.encoding == "pil" || c.encoding == "ndarray" && c.size == 0
 }
 
 // decode converts one stored value of the column to a value for format.Rows.Set. It does not handle the json
 // encoding.
-func (c column) value(ctx context.Context, data []byte) (any, error) {
+func (c column) decode(ctx context.Context, data []byte) (any, error) {
 	switch c.encoding {
 	case "bytes", "jpeg", "png":
-		if c.image || c.encoding != "bytes" {
+		if c.isImage || c.encoding != "bytes" {
 			return format.Image(data), nil
 		}
 		return data, nil
@@ -85,37 +85,37 @@ func (c column) value(ctx context.Context, data []byte) (any, error) {
 		return n, nil
 	case "str_float", "str_decimal":
 		x, err := strconv.ParseFloat(string(data), 64)
-		if err == nil && c.encoding == "str_decimal" && digitsOf(string(data)) != digitsOf(strconv.FormatFloat(x, 'E', -1, 64)) {
+		if err == nil && c.encoding == "str_decimal" && significantDigits(string(data)) != significantDigits(strconv.FormatFloat(x, 'E', -1, 64)) {
 			format.Warn(ctx, fmt.Sprintf("column %q: decimals are rounded to float64; "+
 				"write the column with the str encoding to keep all digits", c.name))
 		}
 		return x, err
 	case "pil":
-		if c.image {
-			return pilFile(data)
+		if c.isImage {
+			return pilToPNG(data)
 		}
-		pixels, _, err := pilTensor(data)
+		pixels, _, err := decodePIL(data)
 		return pixels, err
 	case "jpeg_array", "jpegarray":
-		return imageList(data, false)
+		return decodeImageList(data, false)
 	case "list[jpeg]", "list[png]", "list[pil]":
-		return imageList(data[min(4, len(data)):], c.encoding == "list[pil]") // the first bytes are reserved
+		return decodeImageList(data[min(4, len(data)):], c.encoding == "list[pil]") // the first bytes are reserved
 	}
-	if c.opaque() {
+	if c.isOpaque() {
 		return data, nil
 	}
-	return c.array(data)
+	return c.decodeArray(data)
 }
 
 // significantDigits returns the significant digits of a decimal number, without its sign, point or exponent.
-func digitsOf(number string) string {
+func significantDigits(number string) string {
 	number, _, _ = strings.Cut(number, "E")
 	return strings.Trim(strings.ReplaceAll(number, ".", ""), "+-0InfityNa")
 }
 
 // decodeArray decodes an ndarray or a scalar as a single-row column. If the column's encoding does not specify the
 // element type or the shape, they are read from a header at the start of data.
-func (c column) array(data []byte) (a batch.Column, err error) {
+func (c column) decodeArray(data []byte) (a batch.Column, err error) {
 	a.Field, a.Rows = c.Field, 1
 	if a.Type == 0 && len(data) > 0 {
 		a.Type, data = arrayTypes[data[0]], data[1:]
@@ -132,7 +132,7 @@ func (c column) array(data []byte) (a batch.Column, err error) {
 			a.Shape, data = append(a.Shape, int(binary.LittleEndian.Uint64(d[:]))), data[size:]
 		}
 	}
-	return format.LittleEndian(a, data)
+	return format.FromLittleEndian(a, data)
 }
 
 var arrayTypes = map[byte]batch.Type{

@@ -24,7 +24,7 @@ var pilModes = map[string]batch.Field{
 // decodePIL decodes an image in the MDS "pil" encoding, and returns its pixels as a tensor along with its Pillow
 // mode. data consists of three uint32 values (width, height and length of the mode string), the mode string, and the
 // pixels.
-func pilTensor(data []byte) (a batch.Column, mode string, err error) {
+func decodePIL(data []byte) (a batch.Column, mode string, err error) {
 	if len(data) < 12 {
 		return a, "", errSize
 	}
@@ -51,13 +51,13 @@ func pilTensor(data []byte) (a batch.Column, mode string, err error) {
 	a.Type = pixel.Type
 	a.Rows = 1
 	a.Shape = append([]int{height, width}, pixel.Shape...)
-	a, err = format.LittleEndian(a, data)
+	a, err = format.FromLittleEndian(a, data)
 	return a, mode, err
 }
 
 // pilToPNG converts an image in the MDS "pil" encoding to a PNG file.
-func pilFile(data []byte) (format.Image, error) {
-	a, mode, err := pilTensor(data)
+func pilToPNG(data []byte) (format.Image, error) {
+	a, mode, err := decodePIL(data)
 	if err != nil {
 		return nil, err
 	}
@@ -94,9 +94,9 @@ func pilFile(data []byte) (format.Image, error) {
 // imageShapesDiffer reports whether the images in the named "pil" column differ in width or channel count, so that
 // they cannot form a tensor column. It scans about the first 256 MiB of the dataset. It ignores errors, which are
 // reported later when the rows are read.
-func (s *shard) imagesDiffer(ctx context.Context, name string) bool {
+func (s *shard) imageShapesDiffer(ctx context.Context, name string) bool {
 	shards, differ := []*shard{s}, false
-	index, err := s.file.Beside(ctx, "index.json")
+	index, err := s.file.Sibling(ctx, "index.json")
 	if err == nil {
 		shards, _ = readIndex(ctx, index)
 	}
@@ -105,7 +105,7 @@ func (s *shard) imagesDiffer(ctx context.Context, name string) bool {
 		next := shards[0]
 		for _, file := range []string{next.Raw.Name, next.Zip.Name} {
 			if next.file == nil && file != "" {
-				next.file, _ = index.Beside(ctx, file)
+				next.file, _ = index.Sibling(ctx, file)
 			}
 		}
 		if next.file == nil {
@@ -117,7 +117,7 @@ func (s *shard) imagesDiffer(ctx context.Context, name string) bool {
 				if c.name != name {
 					return nil
 				}
-				pixels, _, err := pilTensor(data)
+				pixels, _, err := decodePIL(data)
 				if first == nil {
 					first = pixels.Shape
 				}
@@ -135,7 +135,7 @@ func (s *shard) imagesDiffer(ctx context.Context, name string) bool {
 // decodeImageList converts an MDS image list to a JSON array of base64-encoded image files. data consists of the
 // image count and each image's size as uint32 values, followed by the images. If pil is set, the images are converted
 // from the "pil" encoding to PNG.
-func imageList(data []byte, pil bool) (text format.JSON, err error) {
+func decodeImageList(data []byte, pil bool) (text format.JSON, err error) {
 	if len(data) < 4 || int(binary.LittleEndian.Uint32(data)) > len(data)/4-1 {
 		return nil, errSize
 	}
@@ -148,7 +148,7 @@ func imageList(data []byte, pil bool) (text format.JSON, err error) {
 		}
 		files[i], data = data[:size], data[size:]
 		if pil {
-			if files[i], err = pilFile(files[i]); err != nil {
+			if files[i], err = pilToPNG(files[i]); err != nil {
 				return nil, err
 			}
 		}

@@ -41,13 +41,13 @@ type shardFile struct {
 	Hashes map[string]string `json:"hashes"`
 }
 
-func isIndex(name string) bool { return path.Base(format.Uncompressed(name)) == "index.json" }
+func isIndex(name string) bool { return path.Base(format.TrimCompression(name)) == "index.json" }
 
 // readIndexes reads the index.json files in set, and returns their shards by index file name. Unless set.EveryIndex
 // is true, it skips the indexes in the subdirectories of a merged index, which Streaming's merge_index leaves in
 // place.
 func readIndexes(ctx context.Context, set *format.Set) (map[string][]*shard, error) {
-	files := slices.Clone(format.FilesWith(set.Files, isIndex))
+	files := slices.Clone(format.FilterByName(set.Files, isIndex))
 	slices.SortStableFunc(files, func(a, b source.File) int { return strings.Count(a.Name, "/") - strings.Count(b.Name, "/") })
 	indexes, merged := map[string][]*shard{}, map[string]bool{}
 	for _, f := range files {
@@ -76,12 +76,12 @@ func readIndex(ctx context.Context, f *format.File) ([]*shard, error) {
 	defer in.Close()
 	text, err := io.ReadAll(in)
 	if err != nil {
-		return nil, format.Truncated(err)
+		return nil, format.ExplainEOF(err)
 	}
 	var index struct{ Shards []*shard }
 	if err := json.Unmarshal(text, &index); err != nil {
 		if json.NewDecoder(bytes.NewReader(text)).Decode(new(json.RawMessage)) == io.ErrUnexpectedEOF {
-			err = format.Truncated(io.EOF) // Unmarshal reports truncation as an ordinary syntax error
+			err = format.ExplainEOF(io.EOF) // Unmarshal reports truncation as an ordinary syntax error
 		}
 		return nil, err
 	}
@@ -102,15 +102,15 @@ func readIndex(ctx context.Context, f *format.File) ([]*shard, error) {
 
 // findFile returns the shard's data file, which may be compressed. It looks in files first, and then in the directory
 // of index.
-func (s *shard) find(ctx context.Context, index *format.File, files map[string]source.File) (*format.File, error) {
+func (s *shard) findFile(ctx context.Context, index *format.File, files map[string]source.File) (*format.File, error) {
 	dir, _ := path.Split(index.Name)
 	for _, name := range []string{s.Raw.Name, s.Zip.Name} {
 		if f, ok := files[dir+name]; ok {
 			return &format.File{File: f}, nil
 		}
 	}
-	if kind := path.Ext(s.Zip.Name); s.Zip.Name != "" && !slices.Contains(format.Compressions, kind) {
+	if kind := path.Ext(s.Zip.Name); s.Zip.Name != "" && !slices.Contains(format.CompressionSuffixes, kind) {
 		return nil, index.Err(fmt.Errorf("unsupported MDS shard compression %s; use gz or zstd compression in MDSWriter", kind))
 	}
-	return index.Beside(ctx, s.Raw.Name)
+	return index.Sibling(ctx, s.Raw.Name)
 }

@@ -23,9 +23,9 @@ var Format = &format.Format{
 	Suffixes:      []string{"index.json", ".mds", ".mds.zstd"},
 	Sniff:         func(head []byte) bool { return bytes.Contains(head, []byte(`"column_encodings"`)) },
 	Open:          open,
-	Listed:        true,
+	HasManifest:   true,
 	HasRows:       func(name string) bool { return !isIndex(name) },
-	Beside:        true,
+	ReadsSiblings: true,
 	JSON:          format.Always,
 	OnlyJSONNests: true,
 }
@@ -47,27 +47,27 @@ func open(ctx context.Context, set *format.Set) (parts []format.Part, err error)
 		for _, s := range shards {
 			listed[dir+s.Raw.Name], listed[dir+s.Zip.Name] = true, true
 			s.mode = set.Mode
-			if s.file, err = s.find(ctx, index, byName); err != nil {
+			if s.file, err = s.findFile(ctx, index, byName); err != nil {
 				return nil, err
 			}
 			if first == nil && s.Samples > 0 {
-				if first, err = firstRow(ctx, set, nth, s); err != nil {
+				if first, err = columnsForIndex(ctx, set, nth, s); err != nil {
 					return nil, err
 				}
 				nth++
 			}
 			for i := range s.columns {
-				s.columns[i].image = slices.ContainsFunc(first, func(c format.Column) bool { return c.Name == s.columns[i].name && c.Kind == ipcfile.Image })
+				s.columns[i].isImage = slices.ContainsFunc(first, func(c format.Column) bool { return c.Name == s.columns[i].name && c.Kind == ipcfile.Image })
 			}
 			p := format.Part{Name: s.file.Name, Rows: s.Samples, Bytes: s.Raw.Bytes, Read: s.read}
-			if !slices.ContainsFunc(s.columns, column.varies) {
+			if !slices.ContainsFunc(s.columns, column.hasDynamicType) {
 				p.Columns = first
 			}
 			parts = append(parts, p)
 		}
 	}
-	if left := format.FilesWith(set.Files, func(name string) bool { return !listed[name] && !isIndex(name) }); left != nil {
-		format.Warn(ctx, format.FirstAndMore(left[0].Name, len(left))+": skipping files that are not listed in the "+
+	if unlisted := format.FilterByName(set.Files, func(name string) bool { return !listed[name] && !isIndex(name) }); unlisted != nil {
+		format.Warn(ctx, format.SummarizeNames(unlisted[0].Name, len(unlisted))+": skipping files that are not listed in the "+
 			"MDS dataset's top-level index.json; to include shards from subdirectories, merge their index.json files into it")
 	}
 	return parts, nil
@@ -75,19 +75,19 @@ func open(ctx context.Context, set *format.Set) (parts []format.Part, err error)
 
 // columnsForIndex returns the columns of the nth non-empty index.json, inferred from the first row of shard. If
 // s.Shared already lists the image columns, it returns only those, without reading the shard.
-func firstRow(ctx context.Context, s *format.Set, nth int, shard *shard) ([]format.Column, error) {
+func columnsForIndex(ctx context.Context, s *format.Set, nth int, shard *shard) ([]format.Column, error) {
 	if s.Shared != nil && nth < len(s.Shared.MDSImages) {
 		columns := []format.Column{}
 		for _, name := range s.Shared.MDSImages[nth] {
-			columns = append(columns, format.BytesColumn(name, format.ImageMedium.Kind))
+			columns = append(columns, format.BytesColumn(name, format.ImageMedia.Kind))
 		}
 		return columns, nil
 	}
-	columns, err := shard.first(ctx)
+	columns, err := shard.inferColumns(ctx)
 	if s.Learned != nil {
 		names := []string{}
 		for _, c := range columns {
-			if c.Kind == format.ImageMedium.Kind {
+			if c.Kind == format.ImageMedia.Kind {
 				names = append(names, c.Name)
 			}
 		}

@@ -23,17 +23,17 @@ import (
 var hashes = map[string]func() hash.Hash{"md5": md5.New, "sha1": sha1.New, "sha256": sha256.New, "sha512": sha512.New}
 
 // inferColumns infers the column types from the shard's first row, and warns about unsupported encodings.
-func (s *shard) first(ctx context.Context) (columns []format.Column, err error) {
+func (s *shard) inferColumns(ctx context.Context) (columns []format.Column, err error) {
 	for i, c := range s.columns {
-		if c.opaque() {
+		if c.isOpaque() {
 			format.Warn(ctx, fmt.Sprintf("column %q has unsupported encoding %s; its values are returned as raw bytes",
 				c.name, c.encoding))
 		}
 		if c.encoding == "pil" {
-			s.columns[i].image = s.imagesDiffer(ctx, c.name)
+			s.columns[i].isImage = s.imageShapesDiffer(ctx, c.name)
 		}
 	}
-	err = s.rows(ctx, 1, func(rows []format.Column) error {
+	err = s.readRows(ctx, 1, func(rows []format.Column) error {
 		for _, c := range rows {
 			if c.Kind == ipcfile.Bytes && format.IsImage(c.Data) {
 				c.Kind = ipcfile.Image
@@ -46,20 +46,20 @@ func (s *shard) first(ctx context.Context) (columns []format.Column, err error) 
 }
 
 func (s *shard) read(ctx context.Context, write func([]format.Column) error) error {
-	return s.rows(ctx, s.Samples, write)
+	return s.readRows(ctx, s.Samples, write)
 }
 
 // readRows decodes the first n rows of the shard, and passes them to write in blocks.
-func (s *shard) rows(ctx context.Context, n int, write func([]format.Column) error) error {
-	bad := format.Faults{}
-	rows := format.NewRows(s.file.Name, bad.Marking(write))
-	rows.ListKeys()
-	objects := json.NewObjects(ctx, s.mode, rows)
+func (s *shard) readRows(ctx context.Context, n int, write func([]format.Column) error) error {
+	bad := format.ColumnErrors{}
+	rows := format.NewRows(s.file.Name, bad.WrapWrite(write))
+	rows.TrackColumnKeys()
+	objects := json.NewDecoder(ctx, s.mode, rows)
 	set := func(c column, data []byte) error {
 		if c.encoding == "json" {
 			return objects.SetMember(c.name, data)
 		}
-		value, err := c.value(ctx, data)
+		value, err := c.decode(ctx, data)
 		if err != nil {
 			return err
 		}
@@ -105,7 +105,7 @@ func (s *shard) eachRow(ctx context.Context, n int, use func(row []byte) error) 
 	var offsets, row bytes.Buffer
 	at, err := io.CopyN(&offsets, in, 4*(int64(s.Samples)+2))
 	if err != nil {
-		return s.file.Err(format.Truncated(err))
+		return s.file.Err(format.ExplainEOF(err))
 	}
 	offset := func(i int) int64 { return int64(binary.LittleEndian.Uint32(offsets.Bytes()[4*i:])) }
 	if offset(0) != int64(s.Samples) {
@@ -116,7 +116,7 @@ func (s *shard) eachRow(ctx context.Context, n int, use func(row []byte) error) 
 			offset(1), at))
 	}
 	if _, err := io.CopyN(io.Discard, in, offset(1)-at); err != nil { // skip the shard's copy of the column metadata
-		return s.file.Err(format.Truncated(err))
+		return s.file.Err(format.ExplainEOF(err))
 	}
 	for i := range n {
 		if ctx.Err() != nil {
@@ -128,7 +128,7 @@ func (s *shard) eachRow(ctx context.Context, n int, use func(row []byte) error) 
 				"offset is before its start offset")}
 		}
 		if _, err := io.CopyN(&row, in, offset(i+2)-offset(i+1)); err != nil {
-			return &format.RowError{File: s.file.Name, Row: i, Err: format.Truncated(err)}
+			return &format.RowError{File: s.file.Name, Row: i, Err: format.ExplainEOF(err)}
 		}
 		if err := use(row.Bytes()); err != nil {
 			return err
@@ -137,7 +137,7 @@ func (s *shard) eachRow(ctx context.Context, n int, use func(row []byte) error) 
 	if n == s.Samples {
 		rest, err := io.Copy(io.Discard, in)
 		if err != nil {
-			return s.file.Err(format.Truncated(err))
+			return s.file.Err(format.ExplainEOF(err))
 		}
 		if s.Raw.Bytes > 0 {
 			format.CompareSize(ctx, s.file.Name, offset(n+1)+rest, "index.json", s.Raw.Bytes)

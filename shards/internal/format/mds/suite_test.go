@@ -10,7 +10,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format/mds"
 )
 
-func TestConformance(t *testing.T) { formattest.Run(t, mds.Format, formattest.Recorded(t, "mds/*")...) }
+func TestConformance(t *testing.T) {
+	formattest.Run(t, mds.Format, formattest.RecordedCases(t, "mds/*")...)
+}
 
 // mdsOf returns the files of an MDS set with the column x.
 func mdsOf(encoding string, values ...string) []string {
@@ -26,12 +28,12 @@ func mdsOf(encoding string, values ...string) []string {
 func TestEncodings(t *testing.T) {
 	formattest.Check(t, map[string]formattest.Case{
 		"rows like gzip": {Files: mdsOf("str", make([]string, 35615)...), Want: "x=" + strings.Repeat("|", 35614)},
-		"pickles":        {Files: mdsOf("pkl", "N."), Want: "x=N.", Said: "returned as raw bytes"},
+		"pickles":        {Files: mdsOf("pkl", "N."), Want: "x=N.", WantMessage: "returned as raw bytes"},
 		"jpeg_array":     {Files: mdsOf("jpeg_array", parttest.LittleEndian[uint32](2, 1, 1)+"AB"), Want: `x=["QQ==","Qg=="]`},
 		"list[png]":      {Files: mdsOf("list[png]", parttest.LittleEndian[uint32](0, 1, 1)+"A"), Want: `x=["QQ=="]`},
 		"short decimals": {Files: mdsOf("str_decimal", "1.10", "2E+3"), Want: "x=1.1|2000"},
-		"long decimals":  {Files: mdsOf("str_decimal", "9007199254740993"), Want: "x=9007199254740992", Said: "rounded"},
-		"huge integers":  {Files: mdsOf("str_int", "9223372036854775808"), Want: "x=null", Said: "as a 64-bit integer"},
+		"long decimals":  {Files: mdsOf("str_decimal", "9007199254740993"), Want: "x=9007199254740992", WantMessage: "rounded"},
+		"huge integers":  {Files: mdsOf("str_int", "9223372036854775808"), Want: "x=null", WantMessage: "as a 64-bit integer"},
 	})
 }
 

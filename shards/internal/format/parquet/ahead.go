@@ -4,7 +4,7 @@ import "iter"
 
 // prefetch returns an iterator over values that computes the next element in a separate goroutine while the caller
 // processes the current one.
-func ahead[T any](values iter.Seq2[T, error]) iter.Seq2[T, error] {
+func prefetch[T any](values iter.Seq2[T, error]) iter.Seq2[T, error] {
 	type result struct {
 		value T
 		err   error

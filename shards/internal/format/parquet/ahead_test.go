@@ -15,7 +15,7 @@ func TestAhead(t *testing.T) {
 				}
 			}
 		}
-		for i, err := range ahead(values) {
+		for i, err := range prefetch(values) {
 			if err != nil || i != got {
 				t.Errorf("value %d is %d, %v", got, i, err)
 			}

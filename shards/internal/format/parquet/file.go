@@ -60,54 +60,54 @@ func openFile(in io.ReaderAt, size int64) (*file, error) {
 
 // restoreTimeZones applies the stored time zones to the timestamp types in the columns that w exempts from
 // flattening, and updates f.schema.
-func (f *file) keepWhole(w ipcfile.Whole) {
+func (f *file) restoreTimeZones(w ipcfile.Whole) {
 	fields, metadata := f.schema.Fields(), f.schema.Metadata()
 	for i, n := range f.fields {
 		if w.Keeps(n.Name) {
-			fields[i] = n.exact(f.leaves)
+			fields[i] = n.restoreTimeZones(f.leaves)
 		}
 	}
 	f.schema = arrow.NewSchema(fields, &metadata)
 }
 
-// rows returns the number of rows in a row group.
-func (f *file) rows(group int) int { return int(f.meta.RowGroups[group].NumRows) }
+// numRows returns the number of rows in a row group.
+func (f *file) numRows(group int) int { return int(f.meta.RowGroups[group].NumRows) }
 
 // decodedSize estimates the size in bytes of the given leaf columns of a row group after decoding.
-func (f *file) bytes(group int, leaves []int) (n int64) {
+func (f *file) decodedSize(group int, leaves []int) (n int64) {
 	for _, i := range leaves {
 		meta := &f.meta.RowGroups[group].Columns[i].MetaData
-		n += max(meta.TotalUncompressedSize, meta.NumValues*int64(f.leaves[i].size), meta.SizeStatistics.UnencodedByteArrayDataBytes)
+		n += max(meta.TotalUncompressedSize, meta.NumValues*int64(f.leaves[i].outputWidth), meta.SizeStatistics.UnencodedByteArrayDataBytes)
 	}
 	return n
 }
 
 // cost returns the compressed size (input) and the estimated decoded size (values) of the chosen fields in a row
 // group. It implements arrowfile.File.Cost.
-func (f *file) cost(group int, chosen ipcfile.Choice) (input, values int64) {
-	_, leaves := f.choose(chosen)
+func (f *file) cost(group int, chosen ipcfile.FieldMask) (input, values int64) {
+	_, leaves := f.project(chosen)
 	for _, i := range leaves {
 		input += f.meta.RowGroups[group].Columns[i].MetaData.TotalCompressedSize
 	}
-	return input, f.bytes(group, leaves)
+	return input, f.decodedSize(group, leaves)
 }
 
 // project returns the top-level fields, with nil for each field that is not chosen, and the indices of the leaf
 // columns that must be read.
-func (f *file) choose(chosen ipcfile.Choice) (fields []*node, leaves []int) {
-	root := (&node{below: f.fields}).only(chosen, &leaves)
-	return root.below, leaves
+func (f *file) project(chosen ipcfile.FieldMask) (fields []*node, leaves []int) {
+	root := (&node{children: f.fields}).project(chosen, &leaves)
+	return root.children, leaves
 }
 
 // read returns an iterator over a row group in blocks of about 1 MiB, decoded on up to maxCores cores. Fields that
 // are not chosen are null. Buffers are reused, so only the two most recent blocks are valid, and none is valid after
 // release is called.
-func (f *file) read(in io.ReaderAt, group int, chosen ipcfile.Choice, allCores int) (blocks iter.Seq2[[]arrow.Array, error], release func()) {
-	fields, leaves := f.choose(chosen)
-	pages, done := f.pagesOf(in, group, leaves) // this may block, so acquire the buffers afterwards
+func (f *file) read(in io.ReaderAt, group int, chosen ipcfile.FieldMask, maxCores int) (blocks iter.Seq2[[]arrow.Array, error], release func()) {
+	fields, leaves := f.project(chosen)
+	pages, done := f.openColumnChunks(in, group, leaves) // this may block, so acquire the buffers afterwards
 	cores := 1
-	if len(f.meta.RowGroups) < allCores { // too few row groups to keep all cores busy
-		cores = min(allCores, len(leaves))
+	if len(f.meta.RowGroups) < maxCores { // too few row groups to keep all cores busy
+		cores = min(maxCores, len(leaves))
 	}
 	columns := make([]*columnReader, len(leaves))
 	bodies := make([]*[]byte, cores)
@@ -118,7 +118,7 @@ func (f *file) read(in io.ReaderAt, group int, chosen ipcfile.Choice, allCores i
 	stored := f.meta.RowGroups[group].Columns
 	for i, leaf := range leaves {
 		columns[i] = columnReaderPool.Get().(*columnReader)
-		columns[i].start(f.leaves[leaf], &pages[i], &stored[leaf].MetaData, bodies[i%cores])
+		columns[i].reset(f.leaves[leaf], &pages[i], &stored[leaf].MetaData, bodies[i%cores])
 	}
 	for i := range f.leaves { // count all leaves: types are inferred from the first block, which must not depend on the selection
 		size += float64(max(stored[i].MetaData.TotalUncompressedSize, 0))
@@ -134,7 +134,7 @@ func (f *file) read(in io.ReaderAt, group int, chosen ipcfile.Choice, allCores i
 		}
 	}
 	return func(yield func([]arrow.Array, error) bool) {
-		left := f.rows(group)
+		left := f.numRows(group)
 		limit := max(format.BlockBytes, len(f.leaves)<<10) // each block has a fixed overhead per column
 		for rows := min(left, 1024, max(1, int(float64(left)*float64(limit)/size))); left > 0; {
 			arrays, size, err := readFields(fields, columns, rows, cores)
@@ -167,7 +167,7 @@ func readFields(fields []*node, columns []*columnReader, rows, cores int) (array
 		return nil, 0, err
 	}
 	for _, c := range columns {
-		size += len(c.rows.data)
+		size += len(c.nonNull.data)
 	}
 	err = ipcfile.Guard(func() error {
 		for _, n := range fields {
@@ -175,7 +175,7 @@ func readFields(fields []*node, columns []*columnReader, rows, cores int) (array
 				arrays = append(arrays, nullArray(rows))
 				continue
 			}
-			a := n.array(columns)
+			a := n.buildArray(columns)
 			if a.Len() != rows {
 				return fmt.Errorf("malformed row group: column %q has %d rows, expected %d", n.Name, a.Len(), rows)
 			}

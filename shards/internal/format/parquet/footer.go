@@ -15,19 +15,19 @@ import (
 const magic = "PAR1"
 
 // minFileSize is the size of the two magic numbers and the footer length, which every Parquet file contains.
-const smallestFile = int64(len(magic) + 4 + len(magic))
+const minFileSize = int64(len(magic) + 4 + len(magic))
 
 // readFooter reads the footer of a Parquet file. isPlain is true if the file is known not to be wrapped in gzip or
 // other compression. For a remote file, a valid footer proves this, which saves a request for the start of the file.
-func readFooter(ctx context.Context, in *format.File) (footer *file, plain bool, err error) {
+func readFooter(ctx context.Context, in *format.File) (footer *file, isPlain bool, err error) {
 	isDownloaded := source.IsRemote(in.Name) || source.MountOf(ctx, in.Name).Bucket
-	if isDownloaded && format.Uncompressed(in.Name) == in.Name {
+	if isDownloaded && format.TrimCompression(in.Name) == in.Name {
 		tail, err := source.Footer(ctx, in.File, footerLength)
-		if err != nil && !errors.Is(err, source.ErrDecoded) { // in.Open handles ErrDecoded below
+		if err != nil && !errors.Is(err, source.ErrDecompressed) { // in.Open handles ErrDecoded below
 			return nil, false, err
 		}
-		alone := bytes.NewReader(append([]byte(magic), tail...))
-		if footer, err := openFile(alone, alone.Size()); err == nil {
+		footerOnly := bytes.NewReader(append([]byte(magic), tail...))
+		if footer, err := openFile(footerOnly, footerOnly.Size()); err == nil {
 			footer.size = in.Size
 			return footer, true, nil
 		}
@@ -37,14 +37,14 @@ func readFooter(ctx context.Context, in *format.File) (footer *file, plain bool,
 		return nil, false, err
 	}
 	defer r.Close()
-	if size < smallestFile && format.BeginsLike(r, magic) {
+	if size < minFileSize && format.MatchesMagic(r, magic) {
 		return nil, false, in.Err(errNoFooter)
 	}
 	if footer, err = openFile(r, size); err != nil {
 		if lacksFooter(r, size) {
 			err = errNoFooter
 		}
-		return nil, false, in.Err(format.Truncated(err))
+		return nil, false, in.Err(format.ExplainEOF(err))
 	}
 	return footer, false, nil
 }
@@ -53,7 +53,7 @@ var errNoFooter = errors.New("the file doesn't end with a Parquet footer, so it 
 
 // lacksFooter reports whether a file starts with the Parquet magic number, but does not end with it.
 func lacksFooter(r io.ReaderAt, size int64) bool {
-	if !format.BeginsLike(r, magic) {
+	if !format.MatchesMagic(r, magic) {
 		return false
 	}
 	tail := make([]byte, len(magic))
@@ -83,7 +83,7 @@ const dictionaryHeaderSlack = 100
 
 // openColumnChunks returns a reader for the pages of each of the given leaf columns in a row group. Each reader's N
 // is an upper bound on the size of its pages. The caller must call release when it has finished reading.
-func (f *file) pagesOf(in io.ReaderAt, group int, leaves []int) (pages []io.LimitedReader, release func()) {
+func (f *file) openColumnChunks(in io.ReaderAt, group int, leaves []int) (pages []io.LimitedReader, release func()) {
 	spans := make([]source.Span, len(leaves))
 	for i, leaf := range leaves {
 		spans[i] = f.span(group, leaf)

@@ -12,7 +12,7 @@ import (
 
 // indexDecoder decodes the dictionary indices of a data page, which are stored as RLE and bit-packed runs. It decodes
 // them in small blocks, so that they stay in the CPU cache.
-type indices struct {
+type indexDecoder struct {
 	runs   []byte  // the encoded runs that have not been read yet
 	width  int     // the number of bits per index
 	left   int     // the number of indices left to decode in the current run
@@ -23,8 +23,8 @@ type indices struct {
 }
 
 // reset prepares x to decode data, the encoded indices of one page, and validates the run lengths.
-func (x *indices) start(data []byte) error {
-	*x = indices{runs: data[1:], width: int(data[0]), block: format.Sized(x.block, 1024)}
+func (x *indexDecoder) reset(data []byte) error {
+	*x = indexDecoder{runs: data[1:], width: int(data[0]), block: format.ReuseOrMake(x.block, 1024)}
 	if x.width > 32 {
 		return errors.New("malformed Parquet page: dictionary index width exceeds 32 bits")
 	}
@@ -32,7 +32,7 @@ func (x *indices) start(data []byte) error {
 }
 
 // next returns at least one and at most n indices. They are valid until the next call.
-func (x *indices) next(n int) ([]int32, error) {
+func (x *indexDecoder) next(n int) ([]int32, error) {
 	if len(x.ready) == 0 {
 		if err := x.decode(); err != nil {
 			return nil, err
@@ -45,7 +45,7 @@ func (x *indices) next(n int) ([]int32, error) {
 }
 
 // decode decodes the next block of indices into x.ready.
-func (x *indices) decode() error {
+func (x *indexDecoder) decode() error {
 	if x.width == 0 { // all indices are 0, and some writers omit them
 		x.ready = x.block
 		clear(x.ready)

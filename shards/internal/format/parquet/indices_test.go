@@ -10,7 +10,7 @@ import (
 
 // Indices are the same as package rle decodes, however many are read at once.
 func TestIndices(t *testing.T) {
-	var x indices
+	var x indexDecoder
 	for width := range 33 {
 		var want []int32
 		for range 20 { // runs
@@ -27,7 +27,7 @@ func TestIndices(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := x.start(append([]byte{byte(width)}, data...)); err != nil {
+		if err := x.reset(append([]byte{byte(width)}, data...)); err != nil {
 			t.Fatal(err)
 		}
 		var got []int32

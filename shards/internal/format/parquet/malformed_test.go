@@ -57,5 +57,5 @@ func TestMalformed(t *testing.T) {
 }
 
 func TestWantedOfDamagedFiles(t *testing.T) {
-	parttest.CheckWantedOfDamaged(t, Format, "../testdata/table.parquet")
+	parttest.CheckCorruptProjection(t, Format, "../testdata/table.parquet")
 }

@@ -45,7 +45,7 @@ func open(ctx context.Context, in *format.File, set *format.Set) ([]format.Part,
 		return nil, err
 	}
 	t := arrowfile.File{File: in, Wanted: set.Wanted, Whole: set.Mode.Whole, ImageNames: set.ImageNames, Cost: footer.cost}
-	t.Read = func(ctx context.Context, part int, chosen ipcfile.Choice, use func(arrays []arrow.Array, row int) error) (err error) {
+	t.Read = func(ctx context.Context, part int, chosen ipcfile.FieldMask, use func(arrays []arrow.Array, row int) error) (err error) {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		var r source.Reader
@@ -60,13 +60,13 @@ func open(ctx context.Context, in *format.File, set *format.Set) ([]format.Part,
 		defer r.Close()
 		row := 0 // the row number within the file
 		for i := range part {
-			row += footer.rows(i)
+			row += footer.numRows(i)
 		}
-		blocks, release := footer.read(r, part, chosen, cores.Of(ctx))
+		blocks, release := footer.read(r, part, chosen, cores.FromContext(ctx))
 		defer release()
-		for arrays, err := range ahead(blocks) {
+		for arrays, err := range prefetch(blocks) {
 			if err != nil {
-				return in.ErrInRow(format.Truncated(err), row)
+				return in.ErrInRow(format.ExplainEOF(err), row)
 			}
 			if err := use(arrays, row); err != nil {
 				cancel() // the prefetch of the next block may be waiting for the network
@@ -76,18 +76,18 @@ func open(ctx context.Context, in *format.File, set *format.Set) ([]format.Part,
 		}
 		return nil
 	}
-	_, all := footer.choose(nil)
+	_, all := footer.project(nil)
 	for i := range footer.meta.RowGroups {
 		t.Names = append(t.Names, fmt.Sprintf("%s, row group %d", in.Name, i))
-		t.Rows, t.Bytes = append(t.Rows, footer.rows(i)), append(t.Bytes, footer.bytes(i, all))
+		t.Rows, t.Bytes = append(t.Rows, footer.numRows(i)), append(t.Bytes, footer.decodedSize(i, all))
 	}
 	hints, stored, err := readHints(footer.schema.Metadata())
 	if err != nil {
 		return nil, in.Err(err)
 	}
-	t.Int96 = slices.ContainsFunc(footer.leaves, (*leaf).int96)
-	footer.keepWhole(set.Mode.Whole)
-	t.Written, _ = arrowfile.Schema(stored) // the schema may be missing, or use newer types
+	t.HasInt96 = slices.ContainsFunc(footer.leaves, (*leaf).isInt96)
+	footer.restoreTimeZones(set.Mode.Whole)
+	t.OriginalSchema, _ = arrowfile.Schema(stored) // the schema may be missing, or use newer types
 	return t.Parts(ctx, footer.schema, hints)
 }
 

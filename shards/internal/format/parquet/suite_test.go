@@ -8,9 +8,9 @@ import (
 )
 
 func TestConformance(t *testing.T) {
-	formattest.Run(t, parquet.Format, formattest.Recorded(t, "*.parquet")...)
+	formattest.Run(t, parquet.Format, formattest.RecordedCases(t, "*.parquet")...)
 }
 
 func FuzzParquet(f *testing.F) {
-	formattest.Fuzz(f, parquet.Format, formattest.Recorded(f, "*.parquet")...)
+	formattest.Fuzz(f, parquet.Format, formattest.RecordedCases(f, "*.parquet")...)
 }

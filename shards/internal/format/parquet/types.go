@@ -14,17 +14,17 @@ import (
 
 // leaf describes a leaf column of a Parquet schema, and how its values map to Arrow.
 type leaf struct {
-	column     *parquet.Column
-	typ        arrow.DataType
-	width      int                             // the size of a decoded value in bytes, or 0 if it varies
-	size       int                             // the size of a value in an output batch, or 0 if it varies
-	convert    func(w valueBuffer) valueBuffer // converts values to Arrow's layout; nil if they already match
-	repeated   bool
-	definition byte // the definition level of non-null values
+	column        *parquet.Column
+	typ           arrow.DataType
+	width         int                             // the size of a decoded value in bytes, or 0 if it varies
+	outputWidth   int                             // the size of a value in an output batch, or 0 if it varies
+	convert       func(w valueBuffer) valueBuffer // converts values to Arrow's layout; nil if they already match
+	isRepeated    bool
+	maxDefinition byte // the definition level of non-null values
 }
 
 // physicalTypes maps Parquet's physical types to Arrow types, for columns without a logical type.
-var kinds = map[parquet.Kind]arrow.DataType{
+var physicalTypes = map[parquet.Kind]arrow.DataType{
 	parquet.Boolean: arrow.FixedWidthTypes.Boolean, parquet.Int32: arrow.PrimitiveTypes.Int32, parquet.Int64: arrow.PrimitiveTypes.Int64,
 	parquet.Int96: arrow.FixedWidthTypes.Timestamp_ns, parquet.Float: arrow.PrimitiveTypes.Float32, parquet.Double: arrow.PrimitiveTypes.Float64,
 	parquet.ByteArray: arrow.BinaryTypes.Binary,
@@ -34,12 +34,12 @@ var units = map[string]arrow.TimeUnit{"MILLIS": arrow.Millisecond, "MICROS": arr
 
 // newLeaf returns the leaf for column c, deriving its Arrow type from c's physical and logical types.
 func newLeaf(c *parquet.Column) *leaf {
-	l := &leaf{column: c, repeated: c.MaxRepetitionLevel() > 0, definition: byte(c.MaxDefinitionLevel())}
+	l := &leaf{column: c, isRepeated: c.MaxRepetitionLevel() > 0, maxDefinition: byte(c.MaxDefinitionLevel())}
 	t := c.Type()
-	l.typ = kinds[t.Kind()]
+	l.typ = physicalTypes[t.Kind()]
 	switch t.Kind() {
 	case parquet.Boolean:
-		l.convert = unpack
+		l.convert = unpackBits
 	case parquet.FixedLenByteArray:
 		l.typ = &arrow.FixedSizeBinaryType{ByteWidth: t.Length()}
 	}
@@ -68,32 +68,32 @@ func newLeaf(c *parquet.Column) *leaf {
 		case *pq.DecimalType:
 			kind, width := c.Type().Kind(), c.Type().Length()
 			l.typ = &arrow.Decimal128Type{Precision: t.Precision, Scale: t.Scale}
-			l.convert = func(w valueBuffer) valueBuffer { return decimalsAs(w, kind, width, decimal128.FromBigInt) }
+			l.convert = func(w valueBuffer) valueBuffer { return convertDecimals(w, kind, width, decimal128.FromBigInt) }
 			if t.Precision > decimal128.MaxPrecision {
 				l.typ = &arrow.Decimal256Type{Precision: t.Precision, Scale: t.Scale}
-				l.convert = func(w valueBuffer) valueBuffer { return decimalsAs(w, kind, width, decimal256.FromBigInt) }
+				l.convert = func(w valueBuffer) valueBuffer { return convertDecimals(w, kind, width, decimal256.FromBigInt) }
 			}
 		}
 	}
 	if t, ok := l.typ.(arrow.FixedWidthDataType); ok {
 		l.width = (t.BitWidth() + 7) / 8
 	}
-	l.size = l.width
+	l.outputWidth = l.width
 	if arrow.IsDecimal(l.typ.ID()) {
-		l.size = 8
-	} else if l.int96() {
+		l.outputWidth = 8
+	} else if l.isInt96() {
 		l.width = 12
 	}
 	return l
 }
 
-func (l *leaf) int96() bool {
+func (l *leaf) isInt96() bool {
 	return l.column.Type().Kind() == parquet.Int96 && l.typ.ID() == arrow.TIMESTAMP
 }
 
 // restoreTimeZone sets the time zone of a timestamp column to the one that the file declares, if any. It returns the
 // leaf's resulting Arrow type.
-func (l *leaf) exact() arrow.DataType {
+func (l *leaf) restoreTimeZone() arrow.DataType {
 	stored := l.column.Type()
 	if stored.Kind() == parquet.Int96 { // INT96 timestamps have no time zone
 		l.typ = &arrow.TimestampType{Unit: arrow.Nanosecond}
@@ -115,7 +115,7 @@ var integers = map[pq.IntType]arrow.DataType{
 }
 
 // unpackBits expands bit-packed booleans to one byte each.
-func unpack(w valueBuffer) valueBuffer {
+func unpackBits(w valueBuffer) valueBuffer {
 	bits := w.data
 	w.data = make([]byte, 8*len(bits))
 	for i := range w.data {
@@ -136,17 +136,17 @@ func narrow(w valueBuffer, width int) valueBuffer {
 
 // convertInt96 converts INT96 timestamps (nanoseconds within a day, and a Julian day) to int64 Unix times, and
 // returns their unit. The unit is nanoseconds, or microseconds if any time is outside the years 1677 to 2262.
-func int96Times(data []byte) ([]byte, arrow.TimeUnit) {
+func convertInt96(data []byte) ([]byte, arrow.TimeUnit) {
 	const epoch, day = 2440588, 24 * 3600
 	nanos := make([]int64, len(data)/12)
 	micros := make([]int64, len(data)/12)
 	fit := true
 	for i := range nanos {
-		within, days := int64(binary.LittleEndian.Uint64(data[12*i:])), int64(int32(binary.LittleEndian.Uint32(data[12*i+8:])))
-		if days == 0 && within == 0 { // a null
+		nanosOfDay, days := int64(binary.LittleEndian.Uint64(data[12*i:])), int64(int32(binary.LittleEndian.Uint32(data[12*i+8:])))
+		if days == 0 && nanosOfDay == 0 { // a null
 			continue
 		}
-		t := time.Unix((days-epoch)*day, within)
+		t := time.Unix((days-epoch)*day, nanosOfDay)
 		nanos[i], micros[i] = t.UnixNano(), t.UnixMicro()
 		fit = fit && time.Unix(0, nanos[i]).Equal(t)
 	}
@@ -158,7 +158,7 @@ func int96Times(data []byte) ([]byte, arrow.TimeUnit) {
 
 // convertDecimals converts the unscaled Parquet decimals in w to the Arrow decimal type T. kind is their physical
 // type, and width is their size in bytes if they are fixed-length byte arrays.
-func decimalsAs[T decimal128.Num | decimal256.Num](w valueBuffer, kind parquet.Kind, width int, convert func(*big.Int) T) valueBuffer {
+func convertDecimals[T decimal128.Num | decimal256.Num](w valueBuffer, kind parquet.Kind, width int, convert func(*big.Int) T) valueBuffer {
 	var numbers []T
 	add := func(v *big.Int) { numbers = append(numbers, convert(v)) }
 	bytes := func(b []byte) { // b is a big-endian two's complement integer

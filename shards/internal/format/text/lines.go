@@ -29,7 +29,7 @@ type Lines struct {
 
 	// AppendRecords is an optional fast path for Segments. It appends zero or more records to p, and stops once p
 	// holds size bytes.
-	More func(p *Passage, size int)
+	AppendRecords func(p *Segment, size int)
 }
 
 // Open opens a text file for reading record by record.
@@ -66,7 +66,7 @@ const MaxLine = 128 << 20
 var ErrEncoding = errors.New("the text is not valid UTF-8; convert the file, for example with iconv -f windows-1252 -t utf-8")
 
 // EndsWithPartialRune reports whether text is valid UTF-8 except for an incomplete last character.
-func EndsWithinCharacter(text []byte) bool {
+func EndsWithPartialRune(text []byte) bool {
 	for len(text) > 0 {
 		r, size := utf8.DecodeRune(text)
 		if r == utf8.RuneError && size == 1 {
@@ -94,7 +94,7 @@ func (l *Lines) Fill() error {
 		n += more
 		l.EOF = err == io.EOF
 		if err != nil && !l.EOF {
-			return l.File.Err(format.Truncated(err))
+			return l.File.Err(format.ExplainEOF(err))
 		}
 	}
 	l.Text = l.buf[:n]
@@ -128,8 +128,8 @@ func (l *Lines) Record(ctx context.Context, end func(text []byte) int) ([]byte, 
 	return r, nil
 }
 
-// NotBlank returns the next line that isn't blank.
-func (l *Lines) NotBlank(ctx context.Context) ([]byte, error) {
+// NextNonBlank returns the next line that isn't blank.
+func (l *Lines) NextNonBlank(ctx context.Context) ([]byte, error) {
 	for {
 		text, err := l.Record(ctx, EndOfLine)
 		if err != nil || len(bytes.TrimSpace(text)) > 0 {

@@ -15,39 +15,39 @@ import (
 )
 
 // Workers returns the maximum number of decoding tasks that a ParallelDecoder runs at a time.
-func Workers(ctx context.Context) int { return 2 * cores.Of(ctx) }
+func Workers(ctx context.Context) int { return 2 * cores.FromContext(ctx) }
 
 // memoryLimiter limits the text held in memory across all files of a pipeline. A block's weight is its number of
 // segments, capped at half the limit so that two blocks can always be decoded at once.
-var inMemory = inflight.NewLocal(func(ctx context.Context) *semaphore.Weighted { return semaphore.NewWeighted(int64(Workers(ctx))) })
+var memoryLimiter = inflight.NewLocal(func(ctx context.Context) *semaphore.Weighted { return semaphore.NewWeighted(int64(Workers(ctx))) })
 
 // rowsPool recycles format.Rows and their buffers.
-var oldRows = sync.Pool{New: func() any { return format.NewRows("", nil) }}
+var rowsPool = sync.Pool{New: func() any { return format.NewRows("", nil) }}
 
 // Each block has a per-column overhead, and a segment of a wide table contains only a few rows. Segments are
 // therefore joined until a block has minBytesPerColumn of text for each column.
 const (
-	columnBytes = 512
-	maxJoined   = 64
+	minBytesPerColumn   = 512
+	maxSegmentsPerBlock = 64
 )
 
 // ParallelDecoder decodes the segments of a text file on all cores.
-type Parallel struct {
+type ParallelDecoder struct {
 	File string
 	// Next returns the next segment, or io.EOF.
-	Next func(context.Context) (*Passage, error)
+	Next func(context.Context) (*Segment, error)
 	// Columns estimates the number of columns in a segment.
-	Columns func(*Passage) int
+	Columns func(*Segment) int
 	// Decode adds one row for each record of a segment. It is called concurrently, and may receive the same record
 	// more than once.
-	Decode func(context.Context, *Passage, *format.Rows) error
+	Decode func(context.Context, *Segment, *format.Rows) error
 	// Serial delays decoding a block until the previous block has been written, as format.Mode.Streamed requires. It
 	// does not change the blocks.
 	Serial bool
 }
 
 // decodeTask tracks the background decoding of a group of consecutive text segments.
-type task struct {
+type decodeTask struct {
 	weight int64 // the weight acquired from memoryLimiter
 	done   chan struct{}
 	blocks []block
@@ -62,12 +62,12 @@ type block struct {
 
 // Read decodes the file, and passes its blocks of rows to write, in order. If there are several errors, it returns
 // the earliest one in the file.
-func (r Parallel) Read(ctx context.Context, write func([]format.Column) error) error {
+func (r ParallelDecoder) Read(ctx context.Context, write func([]format.Column) error) error {
 	if r.Serial {
 		return r.readSerially(ctx, write)
 	}
-	memory := inMemory.Of(ctx)
-	tasks := make(chan *task, Workers(ctx))
+	memory := memoryLimiter.Get(ctx)
+	tasks := make(chan *decodeTask, Workers(ctx))
 	ctx, cancel := context.WithCancel(ctx)
 	defer func() {
 		cancel()
@@ -75,14 +75,14 @@ func (r Parallel) Read(ctx context.Context, write func([]format.Column) error) e
 			t.wait(memory)
 		}
 	}()
-	go r.start(ctx, memory, tasks)
+	go r.startTasks(ctx, memory, tasks)
 	for t := range tasks {
 		t.wait(memory)
 		for _, b := range t.blocks {
 			if err := write(b.columns); err != nil {
 				return err
 			}
-			oldRows.Put(b.rows)
+			rowsPool.Put(b.rows)
 		}
 		if t.err == io.EOF {
 			break
@@ -94,15 +94,15 @@ func (r Parallel) Read(ctx context.Context, write func([]format.Column) error) e
 	return nil
 }
 
-func (r Parallel) readSerially(ctx context.Context, write func([]format.Column) error) error {
+func (r ParallelDecoder) readSerially(ctx context.Context, write func([]format.Column) error) error {
 	for {
-		passages, readErr := r.nextBlock(ctx)
-		blocks, err := r.decodeAll(ctx, passages)
+		segments, readErr := r.readBlockSegments(ctx)
+		blocks, err := r.decodeAll(ctx, segments)
 		for _, b := range blocks {
 			if err := write(b.columns); err != nil {
 				return err
 			}
-			oldRows.Put(b.rows)
+			rowsPool.Put(b.rows)
 		}
 		if err = cmp.Or(err, readErr); err == io.EOF {
 			return nil
@@ -112,27 +112,27 @@ func (r Parallel) readSerially(ctx context.Context, write func([]format.Column) 
 	}
 }
 
-func (t *task) wait(memory *semaphore.Weighted) {
+func (t *decodeTask) wait(memory *semaphore.Weighted) {
 	<-t.done
 	memory.Release(t.weight)
 }
 
 // startTasks reads the file, starts a decoding goroutine for each block, and sends the tasks to the channel in file
 // order. The last task carries the error from r.Next, which is normally io.EOF.
-func (r Parallel) start(ctx context.Context, memory *semaphore.Weighted, tasks chan<- *task) {
+func (r ParallelDecoder) startTasks(ctx context.Context, memory *semaphore.Weighted, tasks chan<- *decodeTask) {
 	defer close(tasks)
 	for weight := 1; ; {
-		t := &task{weight: int64(weight), done: make(chan struct{})}
+		t := &decodeTask{weight: int64(weight), done: make(chan struct{})}
 		if memory.Acquire(ctx, t.weight) != nil {
 			t.weight = 0 // ctx is done, so Next will return its error
 		}
 		tasks <- t
-		passages, readErr := r.nextBlock(ctx)
-		weight = max(1, min(len(passages), Workers(ctx)/2))
+		segments, readErr := r.readBlockSegments(ctx)
+		weight = max(1, min(len(segments), Workers(ctx)/2))
 		go func() {
 			defer close(t.done)
 			var err error
-			t.blocks, err = r.decodeAll(ctx, passages)
+			t.blocks, err = r.decodeAll(ctx, segments)
 			t.err = cmp.Or(err, readErr)
 		}()
 		if readErr != nil {
@@ -143,33 +143,33 @@ func (r Parallel) start(ctx context.Context, memory *semaphore.Weighted, tasks c
 
 // readBlockSegments reads enough text segments for one block of rows. On an error, it also returns the segments read
 // before the error.
-func (r Parallel) nextBlock(ctx context.Context) (passages []*Passage, err error) {
-	for missing := 1; missing > 0 && len(passages) < maxJoined; {
+func (r ParallelDecoder) readBlockSegments(ctx context.Context) (segments []*Segment, err error) {
+	for missing := 1; missing > 0 && len(segments) < maxSegmentsPerBlock; {
 		p, err := r.Next(ctx)
 		if err != nil {
-			return passages, err
+			return segments, err
 		}
-		if passages == nil {
-			missing = r.Columns(p) * columnBytes
+		if segments == nil {
+			missing = r.Columns(p) * minBytesPerColumn
 		}
-		passages = append(passages, p)
+		segments = append(segments, p)
 		missing -= len(p.Text)
 	}
-	return passages, nil
+	return segments, nil
 }
 
 // decodeAll decodes the text segments into a single block if possible, and otherwise into one block per segment. It
 // returns the segments to their pool.
-func (r Parallel) decodeAll(ctx context.Context, passages []*Passage) (blocks []block, err error) {
+func (r ParallelDecoder) decodeAll(ctx context.Context, segments []*Segment) (blocks []block, err error) {
 	defer func() {
-		for _, p := range passages {
-			oldPassages.Put(p)
+		for _, p := range segments {
+			segmentPool.Put(p)
 		}
 	}()
-	if b, ok := r.decodeJoined(ctx, passages); ok {
+	if b, ok := r.decodeJoined(ctx, segments); ok {
 		return []block{b}, nil
 	}
-	for _, p := range passages {
+	for _, p := range segments {
 		b, err := r.decode(ctx, p)
 		if err != nil {
 			return blocks, err
@@ -184,18 +184,18 @@ func (r Parallel) decodeAll(ctx context.Context, passages []*Passage) (blocks []
 // decodeJoined concatenates several text segments, and decodes them into one block. It returns false if they must be
 // decoded separately, for example because a row is invalid. The handling of an invalid row can depend on the other
 // rows in its segment, and joining must not change it.
-func (r Parallel) decodeJoined(ctx context.Context, passages []*Passage) (b block, ok bool) {
-	if len(passages) < 2 {
+func (r ParallelDecoder) decodeJoined(ctx context.Context, segments []*Segment) (b block, ok bool) {
+	if len(segments) < 2 {
 		return block{}, false
 	}
-	all := join(passages)
-	defer oldPassages.Put(all)
+	all := joinSegments(segments)
+	defer segmentPool.Put(all)
 	b, err := r.decode(ctx, all)
 	if err != nil || b.columns == nil || b.columns[0].Rows < len(all.Ends) {
 		return block{}, false
 	}
-	ends := make([]int, len(passages))
-	for i, p := range passages {
+	ends := make([]int, len(segments))
+	for i, p := range segments {
 		ends[i] = p.Row + len(p.Ends) - all.Row
 	}
 	for i := range b.columns {
@@ -208,8 +208,8 @@ func (r Parallel) decodeJoined(ctx context.Context, passages []*Passage) (b bloc
 	return b, true
 }
 
-func (r Parallel) decode(ctx context.Context, p *Passage) (block, error) {
-	rows := oldRows.Get().(*format.Rows)
+func (r ParallelDecoder) decode(ctx context.Context, p *Segment) (block, error) {
+	rows := rowsPool.Get().(*format.Rows)
 	rows.Reset(r.File, p.Row)
 	if err := r.Decode(ctx, p, rows); err != nil {
 		return block{}, err

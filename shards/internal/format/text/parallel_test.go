@@ -34,8 +34,8 @@ func TestParallelJoinsOnlyPassagesWithoutDefects(t *testing.T) {
 		{"0123E5", 1, []written{{"0123", []int{2, 4}}}, failure},
 	} {
 		row := 0
-		reader := Parallel{Columns: func(*Passage) int { return c.columns }}
-		reader.Next = func(context.Context) (*Passage, error) {
+		reader := ParallelDecoder{Columns: func(*Segment) int { return c.columns }}
+		reader.Next = func(context.Context) (*Segment, error) {
 			if row == len(c.text) {
 				return nil, io.EOF
 			}
@@ -43,9 +43,9 @@ func TestParallelJoinsOnlyPassagesWithoutDefects(t *testing.T) {
 				return nil, failure
 			}
 			row += 2
-			return &Passage{[]byte(c.text[row-2 : row]), []int{1, 2}, []int{row - 1, row}, row - 2}, nil
+			return &Segment{[]byte(c.text[row-2 : row]), []int{1, 2}, []int{row - 1, row}, row - 2}, nil
 		}
-		reader.Decode = func(_ context.Context, p *Passage, rows *format.Rows) (err error) {
+		reader.Decode = func(_ context.Context, p *Segment, rows *format.Rows) (err error) {
 			for i := range p.Ends {
 				if p.Lines[i] != p.Row+i+1 {
 					t.Errorf("%s: record %d is on line %d", c.text, p.Row+i, p.Lines[i])
@@ -57,7 +57,7 @@ func TestParallelJoinsOnlyPassagesWithoutDefects(t *testing.T) {
 				case 'j':
 					err = errors.Join(err, rows.Set("v", format.JSON("j")), rows.End())
 				case 'f':
-					defer func() { rows.Lookup("v").Column = format.Faulty("v", rows.Len(), failure) }()
+					defer func() { rows.Lookup("v").Column = format.UnreadableColumn("v", rows.Len(), failure) }()
 					fallthrough
 				default:
 					err = errors.Join(err, rows.Set("v", int64(value)), rows.End())

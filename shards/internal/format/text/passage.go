@@ -9,7 +9,7 @@ import (
 )
 
 // Segment holds consecutive records of a text file. It can be decoded independently of the rest of the file.
-type Passage struct {
+type Segment struct {
 	Text  []byte
 	Ends  []int // the end offset of each record in Text
 	Lines []int // the 1-based line number on which each record starts
@@ -17,7 +17,7 @@ type Passage struct {
 }
 
 // Record returns the text of the i-th record.
-func (p *Passage) Record(i int) []byte {
+func (p *Segment) Record(i int) []byte {
 	begin := 0
 	if i > 0 {
 		begin = p.Ends[i-1]
@@ -27,15 +27,15 @@ func (p *Passage) Record(i int) []byte {
 
 // segmentBytes is the size at which a segment is full. Shards end at segment boundaries, so this size must not
 // change.
-const passageBytes = format.BlockBytes / 2
+const segmentBytes = format.BlockBytes / 2
 
 // Segments returns a function that yields successive segments of about 512 KiB, and then io.EOF. It calls next to
 // read each record.
-func (l *Lines) Passages(next func(context.Context) ([]byte, error)) func(context.Context) (*Passage, error) {
+func (l *Lines) Segments(next func(context.Context) ([]byte, error)) func(context.Context) (*Segment, error) {
 	row := 0
-	return func(ctx context.Context) (*Passage, error) {
-		p := newPassage(row)
-		for len(p.Text) < passageBytes {
+	return func(ctx context.Context) (*Segment, error) {
+		p := newSegment(row)
+		for len(p.Text) < segmentBytes {
 			text, err := next(ctx)
 			if err == io.EOF && len(p.Ends) > 0 {
 				break
@@ -44,8 +44,8 @@ func (l *Lines) Passages(next func(context.Context) ([]byte, error)) func(contex
 			}
 			p.Text = append(p.Text, text...)
 			p.Ends, p.Lines = append(p.Ends, len(p.Text)), append(p.Lines, l.Line)
-			if l.More != nil && len(p.Text) < passageBytes {
-				l.More(p, passageBytes)
+			if l.AppendRecords != nil && len(p.Text) < segmentBytes {
+				l.AppendRecords(p, segmentBytes)
 			}
 		}
 		row += len(p.Ends)
@@ -54,12 +54,12 @@ func (l *Lines) Passages(next func(context.Context) ([]byte, error)) func(contex
 }
 
 // segmentPool recycles segments and their buffers.
-var oldPassages = sync.Pool{New: func() any { return new(Passage) }}
+var segmentPool = sync.Pool{New: func() any { return new(Segment) }}
 
 // joinSegments returns a new Segment that contains the records of all the given segments, in order.
-func join(passages []*Passage) *Passage {
-	all := newPassage(passages[0].Row)
-	for _, p := range passages {
+func joinSegments(segments []*Segment) *Segment {
+	all := newSegment(segments[0].Row)
+	for _, p := range segments {
 		for _, end := range p.Ends {
 			all.Ends = append(all.Ends, len(all.Text)+end)
 		}
@@ -69,8 +69,8 @@ func join(passages []*Passage) *Passage {
 	return all
 }
 
-func newPassage(row int) *Passage {
-	p := oldPassages.Get().(*Passage)
-	*p = Passage{p.Text[:0], p.Ends[:0], p.Lines[:0], row}
+func newSegment(row int) *Segment {
+	p := segmentPool.Get().(*Segment)
+	*p = Segment{p.Text[:0], p.Ends[:0], p.Lines[:0], row}
 	return p
 }

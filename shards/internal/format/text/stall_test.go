@@ -13,11 +13,11 @@ import (
 
 func TestStalledFilesHoldOnlyTheirPipeline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		stalling := Parallel{Next: func(ctx context.Context) (*Passage, error) {
+		stalling := ParallelDecoder{Next: func(ctx context.Context) (*Segment, error) {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		}}
-		empty := Parallel{Next: func(ctx context.Context) (*Passage, error) {
+		empty := ParallelDecoder{Next: func(ctx context.Context) (*Segment, error) {
 			if err := ctx.Err(); err != nil {
 				return nil, err
 			}

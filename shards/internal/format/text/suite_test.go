@@ -21,6 +21,6 @@ func TestPlainText(t *testing.T) {
 		"line ends":        {Files: []string{"a.txt", "\ufeffa \r\n\nb\rc", "b.txt.gz", parttest.Compress(gzip.NewWriter, "d\n"), "README.txt", "no"}, Want: "text=a ||b|c|d"},
 		"one like a table": {Files: []string{"a.txt", "1,000 ships", "b.txt", "Rain.", "c.txt", "Sun."}, Want: "text=1,000 ships|Rain.|Sun."},
 		"like zlib":        {Files: []string{"a.txt", "x^2\n"}, Want: "text=x^2"},
-		"no UTF-8":         {Files: []string{"a.txt", "café\ncaf\xe9\n"}, Said: "line 2: the text is not valid UTF-8"},
+		"no UTF-8":         {Files: []string{"a.txt", "café\ncaf\xe9\n"}, WantMessage: "line 2: the text is not valid UTF-8"},
 	})
 }

@@ -71,7 +71,7 @@ func readLines(ctx context.Context, in *format.File, mode format.Mode, write fun
 // encodingError returns the error for a record that is not valid UTF-8. If the record ends in the middle of a
 // character, it has no line break and must be the file's last, so the error suggests truncation.
 func encodingError(record []byte) error {
-	if EndsWithinCharacter(record) {
+	if EndsWithPartialRune(record) {
 		return fmt.Errorf("the file ends in the middle of a character, so it may be truncated and need to be copied again: %w", ErrEncoding)
 	}
 	return ErrEncoding

@@ -23,10 +23,10 @@ type features map[string]traits
 type traits uint8
 
 const (
-	several  traits = 1 << iota // a record has more than one value
-	notImage                    // a byte string is not an image
-	notText                     // a byte string is not text
-	given                       // the type was passed to Part.Typed, so the file may lack the feature
+	multiValued traits = 1 << iota // a record has more than one value
+	notImage                       // a byte string is not an image
+	notText                        // a byte string is not text
+	predeclared                    // the type was passed to Part.Typed, so the file may lack the feature
 )
 
 // featuresOf returns the schema with which a file is read as the given columns.
@@ -35,7 +35,7 @@ func featuresOf(columns []format.Column) features {
 	for _, c := range columns {
 		switch {
 		case c.IsList():
-			all[c.Name] = several | notImage | notText
+			all[c.Name] = multiValued | notImage | notText
 		case c.Kind == ipcfile.Image:
 			all[c.Name] = notText
 		case c.Kind == ipcfile.Text:
@@ -43,17 +43,17 @@ func featuresOf(columns []format.Column) features {
 		default:
 			all[c.Name] = notImage | notText
 		}
-		all[c.Name] |= given
+		all[c.Name] |= predeclared
 	}
 	return all
 }
 
 func traitsOf(steps []feature, inSequence bool) (t traits) {
 	if inSequence {
-		return several
+		return multiValued
 	}
 	if steps[0].len() > 1 {
-		t = several
+		t = multiValued
 	}
 	for _, v := range steps[0].bytes {
 		if len(v) > 0 && !format.IsImage(v) {
@@ -80,7 +80,7 @@ func (all features) read(ctx context.Context, file *format.File, set *format.Set
 			case set.Mode.Streamed && !set.Wanted.Has(name):
 				return nil
 			case set.Mode.Streamed && !ok: // the stream reports the new column
-				list, err := several.value(steps, inSequence)
+				list, err := multiValued.value(steps, inSequence)
 				return cmp.Or(err, rows.Set(name, list))
 			case !ok || traitsOf(steps, inSequence)&^t != 0:
 				return &format.TypeError{Column: name, Err: fmt.Errorf("feature %q: %w", name, format.ErrType)}
@@ -91,7 +91,7 @@ func (all features) read(ctx context.Context, file *format.File, set *format.Set
 		for _, name := range names {
 			value, present := values[name]
 			// omit the column, so that the stream notices that it is missing
-			lacks := set.Mode.Streamed && !present && all[name]&given != 0
+			lacks := set.Mode.Streamed && !present && all[name]&predeclared != 0
 			if err == nil && !lacks {
 				err = rows.Set(name, value)
 			}
@@ -114,11 +114,11 @@ func (all features) read(ctx context.Context, file *format.File, set *format.Set
 // element per sequence step if inSequence is set, and exactly one otherwise.
 func (t traits) value(steps []feature, inSequence bool) (any, error) {
 	if inSequence {
-		return listOf(steps)
+		return sequenceValue(steps)
 	}
 	f := steps[0]
 	switch {
-	case t&several != 0:
+	case t&multiValued != 0:
 		return f.list()
 	case len(f.ints) > 0:
 		return f.ints[0], nil

@@ -21,7 +21,7 @@ var errExample = errors.New("the record is not a tf.train.Example")
 
 // eachField calls do for each field of a protocol buffer message. For a varint field, number is the value and data is
 // nil. For other fields, data contains the raw bytes.
-func eachField(message []byte, do func(field, number uint64, text []byte) error) error {
+func eachField(message []byte, do func(field, number uint64, data []byte) error) error {
 	for len(message) > 0 {
 		tag, n := binary.Uvarint(message)
 		if n <= 0 {
@@ -51,11 +51,11 @@ func eachField(message []byte, do func(field, number uint64, text []byte) error)
 		if size > len(message) {
 			return errExample
 		}
-		var text []byte
+		var data []byte
 		if tag&7 != 0 {
-			text, message = message[:size], message[size:]
+			data, message = message[:size], message[size:]
 		}
-		if err := do(tag>>3, number, text); err != nil {
+		if err := do(tag>>3, number, data); err != nil {
 			return err
 		}
 	}
@@ -149,7 +149,7 @@ func (f feature) list() (any, error) {
 
 // sequenceValue converts a SequenceExample feature list to a value for format.Rows.Set, with one list item per step.
 // The items are themselves lists unless every step has exactly one value.
-func listOf(steps []feature) (any, error) {
+func sequenceValue(steps []feature) (any, error) {
 	var all feature
 	var nested []any
 	n := -1

@@ -1,3 +1,3 @@
 package tfrecord
 
-var Masked = masked
+var Masked = maskedCRC

@@ -14,11 +14,11 @@ import (
 )
 
 func TestConformance(t *testing.T) {
-	formattest.Run(t, tfrecord.Format, formattest.Recorded(t, "tfrecord*")...)
+	formattest.Run(t, tfrecord.Format, formattest.RecordedCases(t, "tfrecord*")...)
 }
 
 func FuzzTFRecord(f *testing.F) {
-	formattest.Fuzz(f, tfrecord.Format, formattest.Recorded(f, "tfrecord*")...)
+	formattest.Fuzz(f, tfrecord.Format, formattest.RecordedCases(f, "tfrecord*")...)
 }
 
 // recordOf returns a TFRecord with one feature of bytes.
@@ -38,7 +38,7 @@ func TestRecords(t *testing.T) {
 	}
 	cases := map[string]formattest.Case{
 		"zlib":              {Files: []string{"a.tfrecord", parttest.Compress(zlib.NewWriter, recordOf("x", "a"))}, Want: "x=a"},
-		"ever new features": {Files: []string{"a.tfrecord", keys.String()}, Said: "too many distinct feature names"},
+		"ever new features": {Files: []string{"a.tfrecord", keys.String()}, WantMessage: "too many distinct feature names"},
 	}
 	for _, size := range []uint16{35615, 0xfeff} { // the first bytes of gzip and of UTF-16
 		text := strings.Repeat("a", int(size)-23)

@@ -38,20 +38,20 @@ func openAll(ctx context.Context, set *format.Set) ([]format.Part, error) {
 }
 
 func sniff(head []byte) bool {
-	return len(head) >= 12 && masked(head[:8]) == binary.LittleEndian.Uint32(head[8:])
+	return len(head) >= 12 && maskedCRC(head[:8]) == binary.LittleEndian.Uint32(head[8:])
 }
 
 // maskedCRC returns the masked CRC-32C checksum of data, as stored in TFRecord files.
-func masked(text []byte) uint32 {
-	sum := crc32.Checksum(text, castagnoli)
+func maskedCRC(data []byte) uint32 {
+	sum := crc32.Checksum(data, castagnoli)
 	return (sum>>15 | sum<<17) + 0xa282ead8
 }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 func open(_ context.Context, file *format.File, set *format.Set) ([]format.Part, error) {
-	g := &format.Guess[features]{
-		Look: func(ctx context.Context, limit int) (features, error) {
+	g := &format.TypeInference[features]{
+		Infer: func(ctx context.Context, limit int) (features, error) {
 			all, widest := features{}, 0
 			return all, eachRecord(ctx, file, limit, func(example []byte) error {
 				n := 0
@@ -68,11 +68,11 @@ func open(_ context.Context, file *format.File, set *format.Set) ([]format.Part,
 				})
 			})
 		},
-		Rows: func(ctx context.Context, all features, write func([]format.Column) error) error {
+		ReadRows: func(ctx context.Context, all features, write func([]format.Column) error) error {
 			return all.read(ctx, file, set, write)
 		},
-		Of:    featuresOf,
-		Final: set.Mode.Streamed,
+		FromColumns: featuresOf,
+		NoRescan:    set.Mode.Streamed,
 	}
 	return []format.Part{g.Part(file.Name)}, nil
 }
@@ -94,19 +94,19 @@ func eachRecord(ctx context.Context, file *format.File, limit int, do func(recor
 		if _, err := io.ReadFull(in, head[:]); err == io.EOF {
 			return nil
 		} else if err != nil {
-			return &format.RowError{File: file.Name, Row: row, Err: format.Truncated(err)}
+			return &format.RowError{File: file.Name, Row: row, Err: format.ExplainEOF(err)}
 		}
 		size := binary.LittleEndian.Uint64(head[:])
-		if masked(head[:8]) != binary.LittleEndian.Uint32(head[8:]) || size > format.MaxBlockBytes {
+		if maskedCRC(head[:8]) != binary.LittleEndian.Uint32(head[8:]) || size > format.MaxBlockBytes {
 			return &format.RowError{File: file.Name, Row: row, Err: format.ErrChecksum}
 		}
 		record.Reset()
 		n, err := io.CopyN(&record, in, int64(size)+4)
 		if err != nil {
-			return &format.RowError{File: file.Name, Row: row, Err: format.Truncated(err)}
+			return &format.RowError{File: file.Name, Row: row, Err: format.ExplainEOF(err)}
 		}
 		text := record.Bytes()
-		if masked(text[:size]) != binary.LittleEndian.Uint32(text[size:]) {
+		if maskedCRC(text[:size]) != binary.LittleEndian.Uint32(text[size:]) {
 			return &format.RowError{File: file.Name, Row: row, Err: format.ErrChecksum}
 		}
 		if err := do(text[:size]); err != nil {

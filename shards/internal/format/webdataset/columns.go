@@ -23,49 +23,49 @@ import (
 type tarColumns struct {
 	// primaryColumn maps each group of interchangeable extensions, such as jpg and png, to the column that stores
 	// them all. The column is "" if one sample has several files from the group.
-	usual  map[role]string
-	images map[string]bool // the columns that were recognized as images by their content
+	primaryColumn map[mediaGroup]string
+	isImage       map[string]bool // the columns that were recognized as images by their content
 	// The columns whose extension implies integers (such as .cls), but whose files contain something else. They are
 	// read as text, or as bytes if they are also in isBinary.
-	texts, raw map[string]bool
+	isText, isBinary map[string]bool
 }
 
 // mediaGroup identifies columns that have the same name stem and media type, and differ only in file format, such as
 // left.jpg and left.png.
-type role struct {
+type mediaGroup struct {
 	stem string
-	*format.Medium
+	*format.MediaType
 }
 
 // mediaGroupOf returns the name stem and media type of an image, audio or video column. It returns the zero value for
 // other columns.
-func roleOf(column string) role {
+func mediaGroupOf(column string) mediaGroup {
 	kind := path.Ext("." + column)
-	m := format.MediumOf(kind)
-	isRareImage := m == format.ImageMedium && !format.IsCommonImage(kind)
+	m := format.MediaTypeOf(kind)
+	isRareImage := m == format.ImageMedia && !format.IsCommonImage(kind)
 	if m == nil || isRareImage || kind == ".raw" {
-		return role{}
+		return mediaGroup{}
 	}
-	return role{strings.TrimSuffix(column, kind[1:]), m}
+	return mediaGroup{strings.TrimSuffix(column, kind[1:]), m}
 }
 
-var integerFile = lazy.Regexp(`^\.(cls2?|class|index|inx|id|count)$`)
+var integerExt = lazy.Regexp(`^\.(cls2?|class|index|inx|id|count)$`)
 
 // inferColumns infers the column properties from the first non-empty archive. It examines up to 256 files, or about 8
 // MiB.
-func firstColumns(ctx context.Context, files []source.File) (*tarColumns, error) {
-	c := &tarColumns{map[role]string{}, map[string]bool{}, map[string]bool{}, map[string]bool{}}
-	words := map[string]int{} // for each column, the number of text values minus the number of integers
-	keys := map[role]string{} // the key of the last sample that had a file in each group
+func inferColumns(ctx context.Context, files []source.File) (*tarColumns, error) {
+	c := &tarColumns{map[mediaGroup]string{}, map[string]bool{}, map[string]bool{}, map[string]bool{}}
+	textVotes := map[string]int{}   // for each column, the number of text values minus the number of integers
+	keys := map[mediaGroup]string{} // the key of the last sample that had a file in each group
 	count := 0
 	size := int64(0)
-	enough := errors.New("enough")
-	look := func(m tarMember) error {
-		if r := roleOf(m.column); r.Medium != nil {
+	errStop := errors.New("enough")
+	inspect := func(m tarMember) error {
+		if r := mediaGroupOf(m.column); r.MediaType != nil {
 			if keys[r] == "" {
-				c.usual[r] = m.column
+				c.primaryColumn[r] = m.column
 			} else if keys[r] == m.key {
-				c.usual[r] = ""
+				c.primaryColumn[r] = ""
 			}
 			keys[r] = m.key
 		}
@@ -75,37 +75,37 @@ func firstColumns(ctx context.Context, files []source.File) (*tarColumns, error)
 		}
 		switch kind := path.Ext("." + m.column); {
 		case kind == ".img" || kind == ".image":
-			c.images[m.column] = c.images[m.column] || format.IsImage(start)
-		case integerFile().MatchString(kind):
+			c.isImage[m.column] = c.isImage[m.column] || format.IsImage(start)
+		case integerExt().MatchString(kind):
 			if _, err := strconv.ParseInt(string(bytes.TrimSpace(start)), 10, 64); err == nil {
-				words[m.column]--
+				textVotes[m.column]--
 			} else if errors.Is(err, strconv.ErrRange) {
-				words[m.column] += 256
+				textVotes[m.column] += 256
 			} else {
-				words[m.column]++
-				c.raw[m.column] = c.raw[m.column] || !utf8.Valid(start)
+				textVotes[m.column]++
+				c.isBinary[m.column] = c.isBinary[m.column] || !utf8.Valid(start)
 			}
 		}
 		count, size = count+1, size+m.size
 		if count >= 256 || size > 8*format.BlockBytes {
-			return enough
+			return errStop
 		}
 		return nil
 	}
 	for i := 0; i < len(files) && count == 0; i++ {
 		// Corruption is reported later, when the rows are read. But a failed download must not change the inferred
 		// columns.
-		if err := eachMember(source.Peeking(ctx), &format.File{File: files[i]}, look); err != nil && err != enough && source.IsRemote(files[i].Name) {
+		if err := forEachMember(source.WithPeeking(ctx), &format.File{File: files[i]}, inspect); err != nil && err != errStop && source.IsRemote(files[i].Name) {
 			return nil, (&format.File{File: files[i]}).Err(err)
 		}
 	}
-	for _, column := range slices.Sorted(maps.Keys(words)) {
-		c.texts[column] = words[column] > 0
-		if c.texts[column] {
+	for _, column := range slices.Sorted(maps.Keys(textVotes)) {
+		c.isText[column] = textVotes[column] > 0
+		if c.isText[column] {
 			format.Warn(ctx, fmt.Sprintf("the .%s files do not contain 64-bit integers, so their contents are returned unparsed",
 				column))
 		} else {
-			delete(c.raw, column)
+			delete(c.isBinary, column)
 		}
 	}
 	return c, context.Cause(ctx)
@@ -113,17 +113,17 @@ func firstColumns(ctx context.Context, files []source.File) (*tarColumns, error)
 
 // datasetColumns returns the column properties of the whole dataset. If s covers only a subset of the files, it uses
 // the earlier result in s.Shared. Otherwise it calls inferColumns, and saves the result in s.Learned if that is set.
-func sharedColumns(ctx context.Context, s *format.Set) (*tarColumns, error) {
+func datasetColumns(ctx context.Context, s *format.Set) (*tarColumns, error) {
 	if s.Shared != nil {
-		t, usual := s.Shared.Tar, map[role]string{}
+		t, primary := s.Shared.Tar, map[mediaGroup]string{}
 		for _, column := range t.Usual {
-			usual[roleOf(column)] = column
+			primary[mediaGroupOf(column)] = column
 		}
-		return &tarColumns{usual: usual, images: t.Images, texts: t.Texts, raw: t.Raw}, nil
+		return &tarColumns{primaryColumn: primary, isImage: t.Images, isText: t.Texts, isBinary: t.Raw}, nil
 	}
-	c, err := firstColumns(ctx, s.Files)
+	c, err := inferColumns(ctx, s.Files)
 	if err == nil && s.Learned != nil {
-		s.Learned.Tar = format.SharedTar{Usual: slices.Sorted(maps.Values(c.usual)), Images: c.images, Texts: c.texts, Raw: c.raw}
+		s.Learned.Tar = format.SharedTar{Usual: slices.Sorted(maps.Values(c.primaryColumn)), Images: c.isImage, Texts: c.isText, Raw: c.isBinary}
 	}
 	return c, err
 }

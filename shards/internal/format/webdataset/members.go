@@ -20,22 +20,22 @@ import (
 type tarMember struct {
 	name, key, column string
 	// The offset of the contents in the archive; -1 if the archive is compressed or remote, or the file is sparse.
-	begin   int64
+	offset  int64
 	size    int64
 	content io.Reader
 }
 
 // corruptTarError wraps an error in the structure of a tar archive, as opposed to the contents of one file.
-type damagedTar struct{ error }
+type corruptTarError struct{ error }
 
 // explainTruncation converts an EOF error to a truncation error, with tar-specific advice for the cases in which
 // copying the archive again would not help. It returns other errors unchanged.
-func truncated(err error) error {
+func explainTruncation(err error) error {
 	if !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
 		return err
 	}
 	return fmt.Errorf("%w, or write it again if its writer was not closed; "+
-		"if the archive was split into parts, join them with cat", format.Truncated(err))
+		"if the archive was split into parts, join them with cat", format.ExplainEOF(err))
 }
 
 var (
@@ -46,18 +46,18 @@ var (
 )
 
 // forEachMember calls visit for each sample file in the tar archive, in archive order.
-func eachMember(ctx context.Context, file *format.File, use func(tarMember) error) error {
+func forEachMember(ctx context.Context, file *format.File, visit func(tarMember) error) error {
 	in, err := file.OpenSequential(ctx)
 	if err != nil {
 		return err
 	}
 	defer in.Close()
-	return walkTar(ctx, file, in.(io.ReadSeeker), use)
+	return walkTar(ctx, file, in.(io.ReadSeeker), visit)
 }
 
 // forEachMemberByKey calls visit for each sample file in the tar archive, grouped by sample key. The samples are
 // ordered by the position of their first file.
-func eachMemberByKey(ctx context.Context, file *format.File, use func(tarMember) error) error {
+func forEachMemberByKey(ctx context.Context, file *format.File, visit func(tarMember) error) error {
 	in, err := file.OpenSequential(ctx)
 	if err != nil {
 		return err
@@ -70,22 +70,22 @@ func eachMemberByKey(ctx context.Context, file *format.File, use func(tarMember)
 	if inPlace {
 		r, size, err = file.Open(ctx)
 	} else {
-		r, size, err = format.Temporary(in)
+		r, size, err = format.CopyToTempFile(in)
 	}
 	if err != nil {
-		return file.Err(truncated(err))
+		return file.Err(explainTruncation(err))
 	}
 	defer r.Close()
 	var members []tarMember
 	first := map[string]int{}
 	err = walkTar(ctx, file, io.NewSectionReader(r, 0, size), func(m tarMember) error {
-		if m.begin < 0 {
+		if m.offset < 0 {
 			return file.Err(errors.New("cannot read an unsorted tar archive that contains sparse files; " +
 				"recreate the archive with tar --sort=name"))
 		}
-		m.content = io.NewSectionReader(r, m.begin, m.size)
+		m.content = io.NewSectionReader(r, m.offset, m.size)
 		if !inPlace {
-			m.begin = -1
+			m.offset = -1
 		}
 		members = append(members, m)
 		first[m.key] = cmp.Or(first[m.key], len(members))
@@ -93,54 +93,54 @@ func eachMemberByKey(ctx context.Context, file *format.File, use func(tarMember)
 	})
 	slices.SortStableFunc(members, func(a, b tarMember) int { return first[a.key] - first[b.key] })
 	for ; len(members) > 0 && err == nil; members = members[1:] {
-		err = cmp.Or(use(members[0]), context.Cause(ctx))
+		err = cmp.Or(visit(members[0]), context.Cause(ctx))
 	}
 	return err
 }
 
 // walkTar calls visit for each sample file in archive, and warns about links and files without an extension. It reads
 // to the end of the input, so that any trailing checksum is verified.
-func walkTar(ctx context.Context, file *format.File, archive io.ReadSeeker, use func(tarMember) error) error {
+func walkTar(ctx context.Context, file *format.File, archive io.ReadSeeker, visit func(tarMember) error) error {
 	in := &positionReader{ReadSeeker: archive}
 	_, err := in.Seek(0, io.SeekCurrent)
-	seeks, files := err == nil, tar.NewReader(in)
-	other, others := "", 0
+	isSeekable, files := err == nil, tar.NewReader(in)
+	firstSkipped, numSkipped := "", 0
 	for ctx.Err() == nil {
 		h, err := files.Next()
 		if err == io.EOF && !in.eof { // the archive has a proper end marker
 			break
 		} else if err != nil {
-			return damagedTar{truncated(err)}
+			return corruptTarError{explainTruncation(err)}
 		}
 		if h.Typeflag == tar.TypeDir || h.Typeflag == tar.TypeXGlobalHeader || metaMember().MatchString(h.Name) {
 			continue
 		}
 		parts := memberName().FindStringSubmatch(h.Name)
 		if parts == nil || h.Typeflag != tar.TypeReg {
-			if !strings.HasPrefix(path.Base(h.Name), ".") && !format.IsNote(h.Name) {
-				other, others = cmp.Or(other, h.Name), others+1
+			if !strings.HasPrefix(path.Base(h.Name), ".") && !format.IsAuxiliary(h.Name) {
+				firstSkipped, numSkipped = cmp.Or(firstSkipped, h.Name), numSkipped+1
 			}
 			continue
 		}
-		m := tarMember{h.Name, parts[1], strings.ToLower(parts[2]), in.at, h.Size, files}
-		if !seeks || h.PAXRecords["GNU.sparse.major"]+h.PAXRecords["GNU.sparse.map"] != "" {
-			m.begin = -1
+		m := tarMember{h.Name, parts[1], strings.ToLower(parts[2]), in.offset, h.Size, files}
+		if !isSeekable || h.PAXRecords["GNU.sparse.major"]+h.PAXRecords["GNU.sparse.map"] != "" {
+			m.offset = -1
 		}
-		if err := use(m); err != nil {
+		if err := visit(m); err != nil {
 			return err
 		}
 	}
-	if others > 0 {
+	if numSkipped > 0 {
 		format.Warn(ctx, fmt.Sprintf("%s: skipping links and files without an extension (%s); "+
 			"add file extensions, and recreate the archive with tar --dereference --hard-dereference",
-			file.Name, format.FirstAndMore(fmt.Sprintf("%q", other), others)))
+			file.Name, format.SummarizeNames(fmt.Sprintf("%q", firstSkipped), numSkipped)))
 	}
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	rest := trailer{begin: in.at}
+	rest := trailer{begin: in.offset}
 	if _, err := io.Copy(&rest, archive); err != nil {
-		return file.Err(truncated(err))
+		return file.Err(explainTruncation(err))
 	}
 	if warning := rest.warning(file.Name); warning != "" {
 		format.Warn(ctx, warning)
@@ -151,20 +151,20 @@ func walkTar(ctx context.Context, file *format.File, archive io.ReadSeeker, use 
 // positionReader wraps an io.ReadSeeker, and tracks the current offset and whether a read has hit EOF.
 type positionReader struct {
 	io.ReadSeeker
-	at  int64
-	eof bool
+	offset int64
+	eof    bool
 }
 
 func (e *positionReader) Read(b []byte) (int, error) {
 	n, err := e.ReadSeeker.Read(b)
-	e.at, e.eof = e.at+int64(n), e.eof || n == 0 && err == io.EOF
+	e.offset, e.eof = e.offset+int64(n), e.eof || n == 0 && err == io.EOF
 	return n, err
 }
 
 func (e *positionReader) Seek(offset int64, whence int) (int64, error) {
 	at, err := e.ReadSeeker.Seek(offset, whence)
 	if err == nil {
-		e.at = at
+		e.offset = at
 	}
 	return at, err
 }

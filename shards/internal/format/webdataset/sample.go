@@ -20,59 +20,59 @@ import (
 )
 
 // sampleBuilder builds one row from the files of a WebDataset sample.
-type sample struct {
-	rows    *format.Rows
-	objects *json.Objects
-	content bytes.Buffer
+type sampleBuilder struct {
+	rows        *format.Rows
+	jsonDecoder *json.Decoder
+	content     bytes.Buffer
 	*tarColumns
-	has  map[string]bool // the columns seen so far in the current sample
-	held []tarMember     // files that may substitute for a missing one with another extension, such as .png for .jpg
-	refs map[string]bool // for each column, whether it stores references into the archive; nil if references are disabled
+	hasColumn map[string]bool // the columns seen so far in the current sample
+	pending   []tarMember     // files that may substitute for a missing one with another extension, such as .png for .jpg
+	usesRefs  map[string]bool // for each column, whether it stores references into the archive; nil if references are disabled
 }
 
 // minRefSize is one page. If the first file of a column is at least this large, all files of the column are
 // referenced in the archive instead of copied. Smaller files are faster to read when they are stored together. Tests
 // override this value.
-var largeFile = int64(4 << 10)
+var minRefSize = int64(4 << 10)
 
 // decodedExt matches the extensions of the files that setColumn decodes instead of storing their raw bytes.
-var parsed = lazy.Regexp(`^\.(cls2?|class|index|inx|id|count|txt|text|transcript|json|jsn|npy|gz)$`)
+var decodedExt = lazy.Regexp(`^\.(cls2?|class|index|inx|id|count|txt|text|transcript|json|jsn|npy|gz)$`)
 
 // shouldReference reports whether a file with the given extension and size should be stored as a reference into the
 // archive instead of being copied. The size of a column's first file decides for the whole column.
-func (s *sample) stays(column, kind string, size int64) bool {
-	if s.refs == nil || size > format.MaxBlockBytes || parsed().MatchString(kind) {
+func (s *sampleBuilder) shouldReference(column, ext string, size int64) bool {
+	if s.usesRefs == nil || size > format.MaxBlockBytes || decodedExt().MatchString(ext) {
 		return false
 	}
-	if _, ok := s.refs[column]; !ok {
-		s.refs[column] = size >= largeFile
+	if _, ok := s.usesRefs[column]; !ok {
+		s.usesRefs[column] = size >= minRefSize
 	}
-	return s.refs[column]
+	return s.usesRefs[column]
 }
 
 // addFile adds m to the current sample. If m might substitute for a file with another extension, such as .png for
 // .jpg, it is buffered until the sample is complete.
-func (s *sample) add(m tarMember) error {
-	s.has[m.column] = true
-	if usual := s.usual[roleOf(m.column)]; usual == "" || s.has[usual] {
-		return s.set(m)
+func (s *sampleBuilder) addFile(m tarMember) error {
+	s.hasColumn[m.column] = true
+	if primary := s.primaryColumn[mediaGroupOf(m.column)]; primary == "" || s.hasColumn[primary] {
+		return s.setColumn(m)
 	}
 	content, err := format.ReadMost(m.content, nil, int(min(m.size, format.MaxBlockBytes+1)))
 	m.content = bytes.NewReader(content)
-	s.held = append(s.held, m)
-	return truncated(err)
+	s.pending = append(s.pending, m)
+	return explainTruncation(err)
 }
 
 // finish stores the files that addFile has buffered, and completes the row. A buffered file goes into the dataset's
 // primary column for its media type if the sample has no file for that column.
-func (s *sample) end(ctx context.Context) error {
-	for _, m := range s.held {
-		if usual := s.usual[roleOf(m.column)]; !s.has[usual] {
+func (s *sampleBuilder) finish(ctx context.Context) error {
+	for _, m := range s.pending {
+		if primary := s.primaryColumn[mediaGroupOf(m.column)]; !s.hasColumn[primary] {
 			format.Warn(ctx, fmt.Sprintf("for samples without a .%s file, the .%s file is read into column %[1]q instead",
-				usual, m.column))
-			m.column, s.has[usual] = usual, true
+				primary, m.column))
+			m.column, s.hasColumn[primary] = primary, true
 		}
-		if err := s.set(m); err != nil {
+		if err := s.setColumn(m); err != nil {
 			return s.rows.Err(fmt.Errorf("%s: %w", m.name, err))
 		}
 	}
@@ -80,55 +80,55 @@ func (s *sample) end(ctx context.Context) error {
 }
 
 // setColumn decodes the file m according to its last extension, and stores the value in the current row.
-func (s *sample) set(m tarMember) error {
+func (s *sampleBuilder) setColumn(m tarMember) error {
 	column, file := m.column, m.content
-	kind := path.Ext("." + column)
-	if s.stays(column, kind, m.size) {
-		ref := format.Ref{Kind: ipcfile.Bytes, Begin: m.begin, End: m.begin + m.size}
-		if format.IsCommonImage(kind) || s.images[column] {
+	ext := path.Ext("." + column)
+	if s.shouldReference(column, ext, m.size) {
+		ref := format.Ref{Kind: ipcfile.Bytes, Begin: m.offset, End: m.offset + m.size}
+		if format.IsCommonImage(ext) || s.isImage[column] {
 			ref.Kind = ipcfile.Image
 		}
 		return s.rows.Set(column, ref)
 	}
-	if kind == ".gz" {
+	if ext == ".gz" {
 		in, err := gzip.NewReader(file)
 		if err != nil {
 			return err
 		}
-		kind, file = path.Ext("."+strings.TrimSuffix(column, kind)), in
+		ext, file = path.Ext("."+strings.TrimSuffix(column, ext)), in
 	}
 	s.content.Reset()
 	s.content.Grow(int(min(m.size, format.BlockBytes)) + bytes.MinRead)
 	if _, err := s.content.ReadFrom(io.LimitReader(file, format.MaxBlockBytes+1)); err != nil { // Rows.Set rejects larger values
-		return truncated(err)
+		return explainTruncation(err)
 	}
 	content := s.content.Bytes()
-	if s.texts[column] {
-		kind = ".txt"
+	if s.isText[column] {
+		ext = ".txt"
 	}
 	switch {
-	case s.raw[column]:
-	case integerFile().MatchString(kind):
+	case s.isBinary[column]:
+	case integerExt().MatchString(ext):
 		i, err := strconv.ParseInt(string(bytes.TrimSpace(content)), 10, 64)
 		if err != nil {
 			return fmt.Errorf("cannot parse %.20q as a 64-bit integer", content)
 		}
 		return s.rows.Set(column, i)
-	case kind == ".txt" || kind == ".text" || kind == ".transcript":
+	case ext == ".txt" || ext == ".text" || ext == ".transcript":
 		if !utf8.Valid(content) {
 			return errors.New("the text is not valid UTF-8; convert the file to UTF-8")
 		}
 		return s.rows.Set(column, format.Text(content))
-	case kind == ".json" || kind == ".jsn":
-		return s.objects.SetMember(column, content)
-	case kind == ".npy":
-		tensor, err := array.NPYValue(content)
+	case ext == ".json" || ext == ".jsn":
+		return s.jsonDecoder.SetMember(column, content)
+	case ext == ".npy":
+		tensor, err := array.DecodeNPY(content)
 		if err != nil {
 			return err
 		}
 		return s.rows.Set(column, tensor)
 	}
-	if format.IsCommonImage(kind) || s.images[column] {
+	if format.IsCommonImage(ext) || s.isImage[column] {
 		return s.rows.Set(column, format.Image(content))
 	}
 	return s.rows.Set(column, content)

@@ -37,7 +37,7 @@ func (t *trailer) Write(b []byte) (int, error) {
 
 // hasPaddingSize reports whether the trailer's size is consistent with tar padding: it is either small, or exactly
 // fills the last record for a common blocking factor.
-func (t *trailer) hasSizeOfPadding() bool {
+func (t *trailer) hasPaddingSize() bool {
 	fillsRecord := func(blocks int64) bool {
 		record := blocks * blockBytes
 		return t.size < record && (t.begin+t.size)%record == 0
@@ -51,13 +51,13 @@ func (t *trailer) warning(name string) string {
 	ends := fmt.Sprintf("the tar archive ends at byte %d of %d", t.begin, t.begin+t.size)
 	switch {
 	case t.hasData:
-		return format.MissingRows(name, ends+", and the data after its end marker is not read",
+		return format.MissingRowsWarning(name, ends+", and the data after its end marker is not read",
 			"if archives were concatenated, unpack them with tar --ignore-zeros and pack them again; "+
 				"otherwise the file is corrupt, so copy it again")
-	case !t.hasSizeOfPadding():
+	case !t.hasPaddingSize():
 		evidence := fmt.Sprintf("%s and is followed by %d zero bytes, but tar padding is normally at most %d bytes",
 			ends, t.size, maxPadding)
-		return format.MissingRows(name, evidence, "the file is probably an incomplete download, so copy it again")
+		return format.MissingRowsWarning(name, evidence, "the file is probably an incomplete download, so copy it again")
 	}
 	return ""
 }

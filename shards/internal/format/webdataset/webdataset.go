@@ -39,8 +39,8 @@ var Format = &format.Format{
 	Refs:          true,
 	JSON:          format.Always,
 	OnlyJSONNests: true,
-	ExplainsNulls: func(warning string) bool { return strings.HasSuffix(warning, firstDot) },
-	OldRows: func(format.Options, []source.File) string {
+	ExplainsNulls: func(warning string) bool { return strings.HasSuffix(warning, firstDotAdvice) },
+	LegacyRowsHint: func(format.Options, []source.File) string {
 		return "use that version if the files of a sample are not adjacent in their archive, " +
 			"because they are now read as one row instead of several"
 	},
@@ -52,17 +52,17 @@ func isTar(head []byte) bool {
 }
 
 func open(ctx context.Context, set *format.Set) ([]format.Part, error) {
-	columns, err := sharedColumns(ctx, set)
+	columns, err := datasetColumns(ctx, set)
 	if err != nil {
 		return nil, err
 	}
-	unsplit := new(splitname.Mixture)
+	sharedSplits := new(splitname.Mixture)
 	return format.EachFile(func(_ context.Context, in *format.File, set *format.Set) ([]format.Part, error) {
 		t := &tarFile{File: in, columns: columns, mode: set.Mode}
 		if !splitname.HasAny(in.Below()) {
-			t.unsplit = unsplit
+			t.sharedSplits = sharedSplits
 		}
-		t.refs.Store(set.Refs)
+		t.allowsRefs.Store(set.Refs)
 		return []format.Part{{Name: in.Name, Rows: -1, File: in.File, Read: t.read}}, nil
 	})(ctx, set)
 }
@@ -70,76 +70,76 @@ func open(ctx context.Context, set *format.Set) ([]format.Part, error) {
 // tarFile is one tar archive of a dataset, together with the state that is kept between reads.
 type tarFile struct {
 	*format.File
-	columns  *tarColumns
-	mode     format.Mode
-	unsplit  *splitname.Mixture // detects mixed training and test samples across archives; nil if this archive's path names a split
-	refs     atomic.Bool        // whether large files may be referenced in place instead of copied
-	unsorted atomic.Bool        // whether an earlier read found a sample whose files are not adjacent
+	columns      *tarColumns
+	mode         format.Mode
+	sharedSplits *splitname.Mixture // detects mixed training and test samples across archives; nil if this archive's path names a split
+	allowsRefs   atomic.Bool        // whether large files may be referenced in place instead of copied
+	isUnsorted   atomic.Bool        // whether an earlier read found a sample whose files are not adjacent
 }
 
 // tarReader groups the files of a tar archive into rows, during one pass over the archive.
 type tarReader struct {
 	*tarFile
-	faults  format.Faults
-	sample  sample
-	joins   bool              // whether the files are regrouped by sample key, because the archive is unsorted
-	key     string            // the key of the current sample
-	bad     bool              // whether the current sample is skipped because of an error
-	numbers map[string]int    // the index of each column, in order of first appearance
-	before  map[string]uint64 // for each earlier sample key, a bitmask of that sample's columns
-	widest  int               // the largest number of files in one sample so far
-	dots    dottedKeys
-	splits  splitname.Mixture // detects mixed training and test samples within this archive
+	faults         format.ColumnErrors
+	sample         sampleBuilder
+	groupsByKey    bool              // whether the files are regrouped by sample key, because the archive is unsorted
+	key            string            // the key of the current sample
+	isBad          bool              // whether the current sample is skipped because of an error
+	columnIndex    map[string]int    // the index of each column, in order of first appearance
+	columnsByKey   map[string]uint64 // for each earlier sample key, a bitmask of that sample's columns
+	maxSampleFiles int               // the largest number of files in one sample so far
+	dottedKeys     dottedKeyDetector
+	splits         splitname.Mixture // detects mixed training and test samples within this archive
 
 	hasMixedSplits bool // whether checkSplit has warned
 }
 
 func (t *tarFile) read(ctx context.Context, write func([]format.Column) error) error {
-	bad := format.Faults{}
-	rows := format.NewRows(t.Name, bad.Marking(write))
-	r := &tarReader{tarFile: t, faults: bad, joins: t.unsorted.Load(), numbers: map[string]int{}, before: map[string]uint64{}}
-	r.dots.counts = map[string]int{}
-	rows.ListKeys()
-	r.sample = sample{rows: rows, objects: json.NewObjects(ctx, t.mode, rows), tarColumns: t.columns, has: map[string]bool{}}
-	if t.refs.Load() {
-		r.sample.refs = map[string]bool{}
+	bad := format.ColumnErrors{}
+	rows := format.NewRows(t.Name, bad.WrapWrite(write))
+	r := &tarReader{tarFile: t, faults: bad, groupsByKey: t.isUnsorted.Load(), columnIndex: map[string]int{}, columnsByKey: map[string]uint64{}}
+	r.dottedKeys.counts = map[string]int{}
+	rows.TrackColumnKeys()
+	r.sample = sampleBuilder{rows: rows, jsonDecoder: json.NewDecoder(ctx, t.mode, rows), tarColumns: t.columns, hasColumn: map[string]bool{}}
+	if t.allowsRefs.Load() {
+		r.sample.usesRefs = map[string]bool{}
 	}
-	each := eachMember
-	if r.joins {
-		each = eachMemberByKey
+	each := forEachMember
+	if r.groupsByKey {
+		each = forEachMemberByKey
 	}
-	err := each(ctx, t.File, func(m tarMember) error { return r.add(ctx, m) })
-	if damaged, ok := errors.AsType[damagedTar](err); ok {
+	err := each(ctx, t.File, func(m tarMember) error { return r.addFile(ctx, m) })
+	if damaged, ok := errors.AsType[corruptTarError](err); ok {
 		return rows.Err(damaged.error)
 	} else if err != nil {
 		return err
 	}
-	if err := r.end(ctx); err != nil {
+	if err := r.finishSample(ctx); err != nil {
 		return err
 	}
-	r.explain(ctx)
+	r.warnAboutGrouping(ctx)
 	return rows.Flush()
 }
 
 // addFile adds m to the current sample. If m has a different key, it first finishes that sample and starts a new one.
-func (r *tarReader) add(ctx context.Context, m tarMember) error {
+func (r *tarReader) addFile(ctx context.Context, m tarMember) error {
 	s := &r.sample
-	if m.begin < 0 && s.refs != nil {
-		r.refs.Store(false)
-		if len(s.refs) > 0 {
+	if m.offset < 0 && s.usesRefs != nil {
+		r.allowsRefs.Store(false)
+		if len(s.usesRefs) > 0 {
 			return format.ErrAgain
 		}
-		s.refs = nil
+		s.usesRefs = nil
 	}
 	if m.key != r.key {
-		if err := r.end(ctx); err != nil {
+		if err := r.finishSample(ctx); err != nil {
 			return err
 		}
-		clear(s.has)
+		clear(s.hasColumn)
 		r.key = m.key
 		r.checkSplit(ctx)
-		r.bad = false
-		s.held = nil
+		r.isBad = false
+		s.pending = nil
 		if !utf8.ValidString(m.name) {
 			return s.rows.Err(fmt.Errorf("file name %q is not valid UTF-8; rename the file", m.name))
 		}
@@ -147,29 +147,29 @@ func (r *tarReader) add(ctx context.Context, m tarMember) error {
 			return err
 		}
 	}
-	if r.bad {
+	if r.isBad {
 		return nil
 	}
-	if _, ok := r.numbers[m.column]; !ok {
-		r.numbers[m.column] = len(r.numbers)
-		r.dots.addFile(m)
+	if _, ok := r.columnIndex[m.column]; !ok {
+		r.columnIndex[m.column] = len(r.columnIndex)
+		r.dottedKeys.addFile(m)
 	}
-	r.widest = max(r.widest, len(s.has)+1)
-	if len(r.numbers) > min(r.widest+format.MaxAbsent, maxExts) {
+	r.maxSampleFiles = max(r.maxSampleFiles, len(s.hasColumn)+1)
+	if len(r.columnIndex) > min(r.maxSampleFiles+format.MaxAbsent, maxExts) {
 		return s.rows.Err(fmt.Errorf("%s: the archive has more than %d distinct file extensions, "+
-			"each of which would become a column: %s", m.name, len(r.numbers)-1, firstDot))
+			"each of which would become a column: %s", m.name, len(r.columnIndex)-1, firstDotAdvice))
 	}
-	err := s.add(m)
+	err := s.addFile(m)
 	if err != nil && r.mode.Streamed {
 		if _, err := io.Copy(io.Discard, m.content); err != nil { // the archive itself is unreadable, not just this row
-			return s.rows.Err(truncated(err))
+			return s.rows.Err(explainTruncation(err))
 		}
 	}
 	if err != nil {
 		err = r.faults.Add(r.mode, s.rows, m.column, s.rows.Err(fmt.Errorf("%s: %w", m.name, err)))
 	}
-	r.bad = err != nil
-	if r.bad {
+	r.isBad = err != nil
+	if r.isBad {
 		return s.rows.Skip(ctx, r.mode, err)
 	}
 	return nil
@@ -179,8 +179,8 @@ func (r *tarReader) add(ctx context.Context, m tarMember) error {
 // together.
 func (r *tarReader) checkSplit(ctx context.Context) {
 	training, heldOut, found := r.splits.Add(r.key)
-	if !found && r.unsplit != nil {
-		training, heldOut, found = r.unsplit.Add(r.key)
+	if !found && r.sharedSplits != nil {
+		training, heldOut, found = r.sharedSplits.Add(r.key)
 	}
 	if found && !r.hasMixedSplits {
 		r.hasMixedSplits = true
@@ -194,45 +194,45 @@ const (
 	maxExts = 10_000
 	// firstDotAdvice ends the messages about files whose key was cut off by a dot in their name. ExplainsNulls looks
 	// for it in warnings that caches and indexes have stored, so it must not change.
-	firstDot = "the name of a sample ends at its first dot, so rename files that have a dot in it"
+	firstDotAdvice = "the name of a sample ends at its first dot, so rename files that have a dot in it"
 )
 
 // finishSample completes the current row. If its files turn out to belong to an earlier sample, it marks the archive
 // as unsorted, and returns format.ErrAgain so that the archive is read again.
-func (r *tarReader) end(ctx context.Context) error {
-	if r.key == "" || r.bad {
+func (r *tarReader) finishSample(ctx context.Context) error {
+	if r.key == "" || r.isBad {
 		return nil
 	}
 	var columns uint64
-	for name := range r.sample.has {
-		columns |= 1 << (r.numbers[name] % 64)
+	for name := range r.sample.hasColumn {
+		columns |= 1 << (r.columnIndex[name] % 64)
 	}
-	if before, ok := r.before[r.key]; ok && before&columns == 0 && !r.joins {
+	if before, ok := r.columnsByKey[r.key]; ok && before&columns == 0 && !r.groupsByKey {
 		if rows := r.sample.rows; r.mode.Streamed && rows.Row() > rows.Len() { // incomplete samples have already been delivered
 			return format.Mark(fmt.Errorf("%s: cannot stream the archive because the files of sample %q are not adjacent; "+
 				"recreate it with tar --sort=name", r.Name, r.key), format.ErrUnstreamable)
 		}
-		r.unsorted.Store(true)
+		r.isUnsorted.Store(true)
 		return format.ErrAgain
 	}
-	r.before[r.key] = columns
-	r.dots.endSample(r.sample.has)
-	return r.sample.end(ctx)
+	r.columnsByKey[r.key] = columns
+	r.dottedKeys.endSample(r.sample.hasColumn)
+	return r.sample.finish(ctx)
 }
 
 // warnAboutGrouping warns if the file names suggest that files were not grouped into samples as the user intended, or
 // if the archive is unsorted.
-func (r *tarReader) explain(ctx context.Context) {
-	dotted := r.dots.warning(r.columns.usual)
-	switch columns := len(r.numbers); {
-	case !r.joins && columns > 16 && (len(r.before) == 1 || columns > 4*r.widest):
-		format.Warn(ctx, "an archive has many distinct file extensions, each of which becomes a column: "+firstDot)
+func (r *tarReader) warnAboutGrouping(ctx context.Context) {
+	dotted := r.dottedKeys.warning(r.columns.primaryColumn)
+	switch columns := len(r.columnIndex); {
+	case !r.groupsByKey && columns > 16 && (len(r.columnsByKey) == 1 || columns > 4*r.maxSampleFiles):
+		format.Warn(ctx, "an archive has many distinct file extensions, each of which becomes a column: "+firstDotAdvice)
 	case dotted != "":
 		format.Warn(ctx, r.Name+": "+dotted)
-	case r.joins:
+	case r.groupsByKey:
 		format.Warn(ctx, "the files of some samples are not adjacent in their archive, which slows down reading; "+
 			"recreate the archive with tar --sort=name")
-	case r.widest == 1 && columns > 1 && r.sample.rows.Width() > 2:
+	case r.maxSampleFiles == 1 && columns > 1 && r.sample.rows.Width() > 2:
 		format.Warn(ctx, "each file in the archive is read as a separate row; "+
 			"to group files into one sample, put them in one directory with the same name up to the first dot (7.jpg, 7.cls)")
 	}

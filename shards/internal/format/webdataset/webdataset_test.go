@@ -29,8 +29,8 @@ func TestTruncatedWebDataset(t *testing.T) {
 
 // A file is the same if it stays in the archive.
 func TestRefs(t *testing.T) {
-	defer func(size int64) { largeFile = size }(largeFile)
-	largeFile = 0
+	defer func(size int64) { minRefSize = size }(minRefSize)
+	minRefSize = 0
 	var sparse bytes.Buffer
 	w := tar.NewWriter(&sparse)
 	for i, records := range []map[string]string{nil, {"GNU_sparse.major": "0", "GNU_sparse.minor": "1", "GNU_sparse.numblocks": "1", "GNU_sparse.size": "9", "GNU_sparse.map": "4,3"}} {

@@ -77,10 +77,10 @@ func Rows(ctx context.Context, table *shards.Table) ([]string, error) {
 		return nil, err
 	}
 	defer b.Release()
-	for _, about := range table.Columns() {
-		c := b.Column(about.Name)
+	for _, column := range table.Columns() {
+		c := b.Column(column.Name)
 		for i := range rows {
-			rows[i] += about.Name + "=" + string(c.Row(i).Data) + fmt.Sprint(" ", c.Type, b.Null(about.Name, i), "; ")
+			rows[i] += column.Name + "=" + string(c.Row(i).Data) + fmt.Sprint(" ", c.Type, b.Null(column.Name, i), "; ")
 		}
 	}
 	return rows, nil
@@ -88,7 +88,7 @@ func Rows(ctx context.Context, table *shards.Table) ([]string, error) {
 
 // Compare checks that streaming path returns the same rows as shards.Open, using windows of windowRows rows. It also
 // checks that the stream can be resumed at every window.
-func Compare(t *testing.T, path string, opts shards.Options, rows int) {
+func Compare(t *testing.T, path string, opts shards.Options, windowRows int) {
 	t.Helper()
 	table, err := shards.Open(path, opts)
 	if err != nil {
@@ -104,8 +104,8 @@ func Compare(t *testing.T, path string, opts shards.Options, rows int) {
 		t.Fatalf("Whole %v: %v", opts.Whole, err)
 	}
 	defer s.Close()
-	windows := Resume(t, s, shards.WindowLimit{Rows: rows})
-	if err := Same(Join(windows), want); err != nil {
+	windows := Resume(t, s, shards.WindowLimit{Rows: windowRows})
+	if err := CheckEqual(Join(windows), want); err != nil {
 		t.Fatalf("Whole %v: %v", opts.Whole, err)
 	}
 	if got := s.Head().Paths(); !reflect.DeepEqual(got, table.Paths()) {
@@ -121,7 +121,7 @@ func Compare(t *testing.T, path string, opts shards.Options, rows int) {
 }
 
 // CheckEqual returns an error that describes the first difference between got and want, or nil if they are equal.
-func Same(got, want []string) error {
+func CheckEqual(got, want []string) error {
 	for i := range min(len(got), len(want)) {
 		if got[i] != want[i] {
 			return fmt.Errorf("row %d is %.400q, want %.400q", i, got[i], want[i])
@@ -172,7 +172,7 @@ func Resume(t *testing.T, s *shards.Stream, limit shards.WindowLimit) []Window {
 		rest[0].Gaps = w.Gaps // the gap may precede the row at which the scan resumed
 		if !slices.EqualFunc(rest, all[i:], func(a, b Window) bool { return reflect.DeepEqual(a, b) }) {
 			t.Fatalf("resuming from window %d at %+v returned different windows: %v",
-				i, w.Spans[0], Same(Join(rest), Join(all[i:])))
+				i, w.Spans[0], CheckEqual(Join(rest), Join(all[i:])))
 		}
 	}
 	return all

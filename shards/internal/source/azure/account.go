@@ -19,25 +19,25 @@ const (
 	azureSuffix             = "core.windows.net"
 
 	// UseDevelopmentStorage=true stands for these values, which Microsoft publishes for its emulator.
-	azureDevelopment = "AccountName=devstoreaccount1;BlobEndpoint=http://127.0.0.1:10000/devstoreaccount1;" +
+	emulatorConnectionString = "AccountName=devstoreaccount1;BlobEndpoint=http://127.0.0.1:10000/devstoreaccount1;" +
 		"AccountKey=Eby8vdM02xNOcqFlqUwJPLlmEtlCDXJ1OUzFT50uSRZ6IFsuFq2UVErCz4I6tq/K1SZFPTOtr/KBHBeksoGMGw=="
 )
 
 // The account name and endpoint appear in error messages. Validating them with these patterns keeps a secret from
 // being printed if the user put it in the wrong setting.
 var (
-	azureName     = lazy.Regexp(`^[a-z0-9]{3,24}$`)
-	azureEndpoint = lazy.Regexp(`^https?://([\w.-]+|\[[0-9a-fA-F:]+\])(:\d{1,5})?(/[\w.-]+)*$`)
+	accountNamePattern = lazy.Regexp(`^[a-z0-9]{3,24}$`)
+	endpointPattern    = lazy.Regexp(`^https?://([\w.-]+|\[[0-9a-fA-F:]+\])(:\d{1,5})?(/[\w.-]+)*$`)
 )
 
 // azureAccount describes an Azure storage account and its credentials. At most one of key, sas and usesTokens is set.
 type azureAccount struct {
-	name     string // may be "" if there is no key
-	endpoint string // service URL, without a trailing slash
-	key      []byte
-	sas      url.Values
-	tokens   bool   // whether to get access tokens from Azure's default credential chain
-	origin   string // the environment variable expected to supply the key or SAS token
+	name          string // may be "" if there is no key
+	endpoint      string // service URL, without a trailing slash
+	key           []byte
+	sas           url.Values
+	usesTokens    bool   // whether to get access tokens from Azure's default credential chain
+	credentialVar string // the environment variable expected to supply the key or SAS token
 }
 
 // azureSettings holds the user's account settings before validation.
@@ -48,7 +48,7 @@ type azureSettings struct {
 // azureAccountFromEnv builds an account from the environment variables used by the Azure CLI and by the adlfs and
 // object_store libraries. Its errors mention variable names, but never their values.
 func azureAccountFromEnv() (*azureAccount, error) {
-	if _, text := firstVariable(azureConnectionVariable); text != "" {
+	if _, text := firstEnvVar(azureConnectionVariable); text != "" {
 		account, err := parseAzureConnection(text)
 		if err != nil {
 			return nil, fmt.Errorf("invalid %s: %w; copy the connection string again, and quote it in the shell",
@@ -56,25 +56,25 @@ func azureAccountFromEnv() (*azureAccount, error) {
 		}
 		return account, nil
 	}
-	nameVariable, name := firstVariable("AZURE_STORAGE_ACCOUNT", "AZURE_STORAGE_ACCOUNT_NAME")
-	endpointVariable, endpoint := firstVariable("AZURE_STORAGE_SERVICE_ENDPOINT", "AZURE_STORAGE_ENDPOINT")
-	keyVariable, key := firstVariable("AZURE_STORAGE_KEY", "AZURE_STORAGE_ACCOUNT_KEY", "AZURE_STORAGE_ACCESS_KEY")
-	sasVariable, sas := firstVariable("AZURE_STORAGE_SAS_TOKEN", "AZURE_STORAGE_SAS_KEY")
+	nameVariable, name := firstEnvVar("AZURE_STORAGE_ACCOUNT", "AZURE_STORAGE_ACCOUNT_NAME")
+	endpointVariable, endpoint := firstEnvVar("AZURE_STORAGE_SERVICE_ENDPOINT", "AZURE_STORAGE_ENDPOINT")
+	keyVariable, key := firstEnvVar("AZURE_STORAGE_KEY", "AZURE_STORAGE_ACCOUNT_KEY", "AZURE_STORAGE_ACCESS_KEY")
+	sasVariable, sas := firstEnvVar("AZURE_STORAGE_SAS_TOKEN", "AZURE_STORAGE_SAS_KEY")
 	if name == "" && (endpoint == "" || key != "") {
 		return nil, errors.New("az:// URLs require a storage account; set AZURE_STORAGE_ACCOUNT or " + azureConnectionVariable)
 	}
-	account, err := azureSettings{name: name, endpoint: endpoint, key: key, sas: sas}.account()
+	account, err := azureSettings{name: name, endpoint: endpoint, key: key, sas: sas}.toAccount()
 	if err != nil {
 		used := strings.Fields(strings.Join([]string{nameVariable, endpointVariable, keyVariable, sasVariable}, " "))
 		return nil, fmt.Errorf("invalid Azure settings: %w; check %s", err, strings.Join(used, " and "))
 	}
-	account.origin = cmp.Or(keyVariable, sasVariable)
-	account.tokens = account.key == nil && account.sas == nil
+	account.credentialVar = cmp.Or(keyVariable, sasVariable)
+	account.usesTokens = account.key == nil && account.sas == nil
 	return account, nil
 }
 
 // firstEnvVar returns the name and value of the first nonempty environment variable in names.
-func firstVariable(names ...string) (name, value string) {
+func firstEnvVar(names ...string) (name, value string) {
 	for _, name := range names {
 		if value := strings.TrimSpace(os.Getenv(name)); value != "" {
 			return name, value
@@ -89,11 +89,11 @@ func parseAzureConnection(text string) (*azureAccount, error) {
 	if err := s.parse(text); err != nil {
 		return nil, err
 	}
-	account, err := s.account()
+	account, err := s.toAccount()
 	if err != nil {
 		return nil, err
 	}
-	account.origin = azureConnectionVariable
+	account.credentialVar = azureConnectionVariable
 	return account, nil
 }
 
@@ -120,7 +120,7 @@ func (s *azureSettings) parse(text string) error {
 			s.suffix = value
 		case name == "usedevelopmentstorage" && strings.EqualFold(value, "true"):
 			var emulator azureSettings
-			if err := emulator.parse(azureDevelopment); err != nil {
+			if err := emulator.parse(emulatorConnectionString); err != nil {
 				return err
 			}
 			s.name = cmp.Or(s.name, emulator.name)
@@ -137,17 +137,17 @@ func (s *azureSettings) parse(text string) error {
 }
 
 // toAccount validates the settings and returns the account they describe. A key takes precedence over a SAS token.
-func (s azureSettings) account() (*azureAccount, error) {
+func (s azureSettings) toAccount() (*azureAccount, error) {
 	if s.name == "" && (s.endpoint == "" || s.key != "") {
 		return nil, errors.New("the storage account name is missing")
 	}
-	if s.name != "" && !azureName().MatchString(s.name) {
+	if s.name != "" && !accountNamePattern().MatchString(s.name) {
 		return nil, errors.New("the storage account name must be 3 to 24 lowercase letters and digits")
 	}
-	usual := cmp.Or(s.protocol, "https") + "://" + s.name + ".blob." + cmp.Or(s.suffix, azureSuffix)
-	endpoint, query, _ := strings.Cut(cmp.Or(s.endpoint, usual), "?") // URLs from the Azure portal include a SAS token
+	defaultEndpoint := cmp.Or(s.protocol, "https") + "://" + s.name + ".blob." + cmp.Or(s.suffix, azureSuffix)
+	endpoint, query, _ := strings.Cut(cmp.Or(s.endpoint, defaultEndpoint), "?") // URLs from the Azure portal include a SAS token
 	a := &azureAccount{name: s.name, endpoint: strings.TrimRight(endpoint, "/")}
-	if _, err := url.Parse(a.endpoint); err != nil || !azureEndpoint().MatchString(a.endpoint) {
+	if _, err := url.Parse(a.endpoint); err != nil || !endpointPattern().MatchString(a.endpoint) {
 		return nil, errors.New("the endpoint must be a URL like https://account.blob." + azureSuffix)
 	}
 	var err error

@@ -45,7 +45,7 @@ func TestAzureConnectionStrings(t *testing.T) {
 			if !strings.HasPrefix(err.Error(), "invalid AZURE_STORAGE_CONNECTION_STRING: "+want) || strings.Contains(strings.ToLower(err.Error()), "c2vjcmv0") {
 				t.Errorf("%q: %v, want %s", text, err, want)
 			}
-		} else if got := fmt.Sprintf("%s %s %s", a.name, a.key, a.url("c", "k", nil)); got != want || a.tokens {
+		} else if got := fmt.Sprintf("%s %s %s", a.name, a.key, a.url("c", "k", nil)); got != want || a.usesTokens {
 			t.Errorf("%q: %q, want %q", text, got, want)
 		}
 	}
@@ -54,7 +54,7 @@ func TestAzureConnectionStrings(t *testing.T) {
 func TestAzureVariables(t *testing.T) {
 	s := New(remote.Network.Client)
 	t.Setenv("AZURE_STORAGE_ACCOUNT_NAME", "abc")
-	if a, err := azureAccountFromEnv(); err != nil || !a.tokens || s.Identity() != "https://abc.blob.core.windows.net" {
+	if a, err := azureAccountFromEnv(); err != nil || !a.usesTokens || s.Identity() != "https://abc.blob.core.windows.net" {
 		t.Errorf("%+v: %v", a, err)
 	}
 	t.Setenv("AZURE_STORAGE_ACCESS_KEY", "no key")
@@ -91,7 +91,7 @@ func TestAzureTokenThatHasJustExpired(t *testing.T) {
 	now := time.Now().UTC().Truncate(time.Second)
 	account := azureAccount{sas: url.Values{"se": {now.Format(time.RFC3339)}}}
 	header := http.Header{"Date": {now.Format(http.TimeFormat)}}
-	advice := account.adviceRefused(&remote.Refusal{Status: http.StatusForbidden}, azureCall{method: http.MethodPut}, header)
+	advice := account.accessDeniedAdvice(&remote.StatusError{Status: http.StatusForbidden}, azureCall{method: http.MethodPut}, header)
 	if !strings.Contains(advice, "the SAS token expired") {
 		t.Errorf("the advice is %q", advice)
 	}

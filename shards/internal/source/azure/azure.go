@@ -26,14 +26,14 @@ import (
 const azureVersion = "2021-12-02"
 
 // containerPattern matches container names, including special ones such as $web.
-var azureContainer = lazy.Regexp(`^\$?[a-z0-9][a-z0-9-]{1,62}$`)
+var containerPattern = lazy.Regexp(`^\$?[a-z0-9][a-z0-9-]{1,62}$`)
 
 // azureStore implements remote.Store for Azure Blob Storage. It reads the account settings from the environment on
 // each request.
 type azureStore struct {
-	client  *http.Client
-	tokens  azureTokens
-	private sync.Map // set of container URLs known to require a token for reading
+	client            *http.Client
+	tokens            tokenCache
+	privateContainers sync.Map // set of container URLs known to require a token for reading
 }
 
 // New returns a store that uses the connections of client.
@@ -60,7 +60,7 @@ type azureCall struct {
 	body           *io.SectionReader // nil if the request has no body
 }
 
-func (c azureCall) reads() bool { return c.method == http.MethodGet || c.method == http.MethodHead }
+func (c azureCall) isRead() bool { return c.method == http.MethodGet || c.method == http.MethodHead }
 
 func (s *azureStore) Request(ctx context.Context, method string, f remote.File, off, end int64) (*http.Response, error) {
 	container, key := remote.SplitURL(f.Name)
@@ -70,7 +70,7 @@ func (s *azureStore) Request(ctx context.Context, method string, f remote.File, 
 	}
 	if isAzureFolder(resp.Header.Get("X-Ms-Meta-Hdi_isfolder"), resp.ContentLength) {
 		resp.Body.Close()
-		return nil, &remote.Refusal{Status: http.StatusNotFound, Text: "the path is a directory"}
+		return nil, &remote.StatusError{Status: http.StatusNotFound, Text: "the path is a directory"}
 	}
 	return resp, nil
 }
@@ -93,28 +93,28 @@ func (s *azureStore) Remove(ctx context.Context, container, key string) error {
 func (s *azureStore) call(ctx context.Context, c azureCall) (*http.Response, error) {
 	account, err := azureAccountFromEnv()
 	if err != nil {
-		return nil, azureUnsent(err.Error())
+		return nil, invalidRequestError(err.Error())
 	}
-	if !azureContainer().MatchString(c.container) {
-		return nil, azureUnsent("the container name must be 3 to 63 lowercase letters, digits and hyphens; " +
+	if !containerPattern().MatchString(c.container) {
+		return nil, invalidRequestError("the container name must be 3 to 63 lowercase letters, digits and hyphens; " +
 			"use az://container/path, and set the account name in AZURE_STORAGE_ACCOUNT")
 	}
-	if !account.tokens || !strings.HasPrefix(account.endpoint, "https://") {
+	if !account.usesTokens || !strings.HasPrefix(account.endpoint, "https://") {
 		return s.send(ctx, account, c, "")
 	}
 
 	// Try reads anonymously first. That way, a public container doesn't have to wait for the credential chain, and is
 	// readable by an identity from another tenant, whose token Azure would reject.
 	container := account.endpoint + "/" + c.container
-	if _, private := s.private.Load(container); !private && c.reads() {
+	if _, private := s.privateContainers.Load(container); !private && c.isRead() {
 		resp, err := s.send(ctx, account, c, "")
-		if r, refused := errors.AsType[*remote.Refusal](err); !refused || r.Status != http.StatusUnauthorized && !r.NoBucket {
+		if r, refused := errors.AsType[*remote.StatusError](err); !refused || r.Status != http.StatusUnauthorized && !r.NoBucket {
 			return resp, err
 		}
 	}
 	resp, err := s.sendWithToken(ctx, account, c)
-	if c.reads() && (err == nil || remote.IsMissing(err)) {
-		s.private.Store(container, true)
+	if c.isRead() && (err == nil || remote.IsMissing(err)) {
+		s.privateContainers.Store(container, true)
 	}
 	return resp, err
 }
@@ -122,12 +122,12 @@ func (s *azureStore) call(ctx context.Context, c azureCall) (*http.Response, err
 func (s *azureStore) sendWithToken(ctx context.Context, account *azureAccount, c azureCall) (*http.Response, error) {
 	token, err := s.tokens.get(ctx, "")
 	if missing, ok := errors.AsType[*azureTokenError](err); ok {
-		return nil, missing.explain(account, c)
+		return nil, missing.requestError(account, c)
 	} else if err != nil {
 		return nil, err
 	}
 	resp, err := s.send(ctx, account, c, token)
-	if r, refused := errors.AsType[*remote.Refusal](err); refused && r.Status == http.StatusUnauthorized {
+	if r, refused := errors.AsType[*remote.StatusError](err); refused && r.Status == http.StatusUnauthorized {
 		next, err := s.tokens.get(ctx, token)
 		r.Renew = err == nil && next != token
 	}
@@ -149,9 +149,9 @@ func (s *azureStore) send(ctx context.Context, account *azureAccount, c azureCal
 	} else if account.key != nil {
 		account.sign(req)
 	}
-	resp, err := remote.Exchange(s.client, req, func(r *remote.Refusal, h http.Header, body []byte) {
-		r.Code = azureCode(h, body)
-		account.explain(r, c, token != "", h)
+	resp, err := remote.Exchange(s.client, req, func(r *remote.StatusError, h http.Header, body []byte) {
+		r.Code = azureErrorCode(h, body)
+		account.annotateError(r, c, token != "", h)
 	})
 	if errors.Is(err, remote.ErrNoHost) {
 		return nil, fmt.Errorf("cannot reach the Azure storage account: %w; check the account name, the endpoint and the network connection", err)

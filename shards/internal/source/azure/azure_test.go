@@ -30,7 +30,7 @@ func startAzure(t *testing.T) (root string, proxy *testserver.Server) {
 	proxy = testserver.Proxy(t, testserver.AzuriteURL(t))
 	sourcetest.Connect(t, proxy.URL, nil)
 	testserver.UseAzure(t, proxy.URL)
-	remote.Network.UploadPart = 300 << 10
+	remote.Network.UploadPartSize = 300 << 10
 	return root, proxy
 }
 
@@ -56,14 +56,14 @@ func TestAzurite(t *testing.T) {
 	sourcetest.TestWrites(t, root)
 	sourcetest.TestUncleanKeys(t, root, "/b.bin", "sub//b.bin", "b.bin/") // a blob can have no folder . or ..
 	sourcetest.TestRace(t, root+"small", 10)
-	sourcetest.TestRace(t, root+"blocks", int(remote.Network.UploadPart)+1)
+	sourcetest.TestRace(t, root+"blocks", int(remote.Network.UploadPartSize)+1)
 }
 
 // The proxy also asks for short pages, which a SAS token allows.
 func TestAzuriteWithFaults(t *testing.T) {
 	root, proxy := startAzure(t)
 	useAccount(t, proxy.URL, "AZURE_STORAGE_SAS_TOKEN", "?"+testserver.AzureSAS("rlcwd", time.Now().Add(time.Hour)))
-	spoil := sourcetest.EveryThird(isAzureListing)
+	spoil := sourcetest.FailEveryThird(isAzureListing)
 	proxy.SetFault(func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
 		if isAzureListing(r) {
 			r.URL.RawQuery += "&maxresults=3"
@@ -89,7 +89,7 @@ func TestAzuriteBlocksOfTwoWriters(t *testing.T) {
 	if err := source.Replace(t.Context(), sourcetest.List(t, root+"x"), sourcetest.SectionOf(ours)); !errors.Is(err, fs.ErrExist) {
 		t.Errorf("a blob that changes meanwhile is replaced: %v", err)
 	}
-	sourcetest.Read(t, sourcetest.List(t, root+"x"), theirs)
+	sourcetest.CheckReads(t, sourcetest.List(t, root+"x"), theirs)
 }
 
 func TestAzuriteRefusesDamagedUploads(t *testing.T) {
@@ -104,7 +104,7 @@ func TestAzuriteRefusesDamagedUploads(t *testing.T) {
 		}
 		r.Body = io.NopCloser(bytes.NewReader(body))
 	})))
-	for _, size := range []int{10, int(remote.Network.UploadPart) + 10} {
+	for _, size := range []int{10, int(remote.Network.UploadPartSize) + 10} {
 		sourcetest.WantError(t, source.Create(t.Context(), root+"x", sourcetest.SectionOf(sourcetest.Content("x", size))), root+"x", "400")
 	}
 	if files, err := source.Objects(t.Context(), root); err != nil || len(files) > 0 {
@@ -120,7 +120,7 @@ func TestAzuriteSpecialBlobs(t *testing.T) {
 	testserver.PutAzurite(t, container+"/dir/sub", http.Header{"x-ms-meta-Hdi_isfolder": {"true"}}, nil)
 	testserver.PutAzurite(t, container+"/dir/sub/a", nil, want)
 	for _, path := range []string{"dir", "dir/", "d*", "dir/sub"} {
-		sourcetest.Read(t, sourcetest.List(t, root+path), want)
+		sourcetest.CheckReads(t, sourcetest.List(t, root+path), want)
 	}
 
 	archived := sourcetest.List(t, root+"dir/sub/a")
@@ -175,7 +175,7 @@ func TestAzuritePublicContainer(t *testing.T) {
 	testserver.PutAzurite(t, name+"?restype=container", http.Header{"X-Ms-Blob-Public-Access": {"container"}}, nil)
 	testserver.PutAzurite(t, name+"/train/x", nil, []byte("content"))
 	useAccount(t, proxy.URL)
-	sourcetest.Read(t, sourcetest.List(t, "az://"+name+"/train"), []byte("content"))
+	sourcetest.CheckReads(t, sourcetest.List(t, "az://"+name+"/train"), []byte("content"))
 }
 
 // The server repeats the request's secrets wherever it can.

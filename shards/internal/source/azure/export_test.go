@@ -7,17 +7,17 @@ import (
 	"time"
 )
 
-const Searches = azureSearches
+const Searches = maxTokenAttempts
 
 type Store = azureStore
 
-type Tokens = azureTokens
+type Tokens = tokenCache
 
 var ParseAzureListing = parseAzureListing
 
 // SetTokenAsked sets when the chain was last asked for a token.
-func (s *azureStore) SetTokenAsked(when time.Time) { s.tokens.asked = when }
+func (s *azureStore) SetTokenAsked(when time.Time) { s.tokens.lastFetch = when }
 
-func (t *azureTokens) Get(ctx context.Context, refused string) (string, error) {
+func (t *tokenCache) Get(ctx context.Context, refused string) (string, error) {
 	return t.get(ctx, refused)
 }

@@ -62,7 +62,7 @@ func (s *azureStore) Page(ctx context.Context, container, prefix, delimiter, mar
 	if err != nil {
 		return remote.Page{}, err
 	}
-	body, err := remote.ReadAnswer(ctx, resp)
+	body, err := remote.ReadBody(ctx, resp)
 	if err != nil {
 		return remote.Page{}, err
 	}
@@ -72,7 +72,7 @@ func (s *azureStore) Page(ctx context.Context, container, prefix, delimiter, mar
 func parseAzureListing(body []byte) (remote.Page, error) {
 	var listed azureListing
 	if xml.Unmarshal(body, &listed) != nil || listed.Containers != nil {
-		return remote.Page{}, remote.NoListing("the endpoint")
+		return remote.Page{}, remote.InvalidListingError("the endpoint")
 	}
 	p := remote.Page{Next: listed.NextMarker}
 	for _, blob := range listed.Blobs {
@@ -80,7 +80,7 @@ func parseAzureListing(body []byte) (remote.Page, error) {
 			continue
 		}
 		if blob.Name == "" || blob.Size == nil || *blob.Size < 0 {
-			return remote.Page{}, remote.NoListing("the endpoint")
+			return remote.Page{}, remote.InvalidListingError("the endpoint")
 		}
 		isFolder := ""
 		for _, entry := range blob.Metadata.Entries {

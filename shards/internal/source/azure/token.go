@@ -18,10 +18,10 @@ import (
 )
 
 const (
-	azureScope   = "https://storage.azure.com/.default" // the same in all Azure clouds
-	azureRenewal = 5 * time.Minute                      // how long before expiry a token is renewed
+	azureScope         = "https://storage.azure.com/.default" // the same in all Azure clouds
+	tokenRenewalMargin = 5 * time.Minute                      // how long before expiry a token is renewed
 	// attempts without a pause; a busy machine may fail to find its managed identity
-	azureSearches = 3
+	maxTokenAttempts = 3
 )
 
 // Chain returns Azure's default credential chain. Tests replace it.
@@ -31,54 +31,54 @@ var Chain = func() (azcore.TokenCredential, error) {
 
 // tokenCache caches the access token from Azure's credential chain. Without it, every request could run the Azure
 // CLI.
-type azureTokens struct {
-	mu     remote.Mutex
-	chain  azcore.TokenCredential
-	token  azcore.AccessToken // the most recently obtained token
-	asked  time.Time          // when the last fetch finished
-	err    error              // the error from the last fetch
-	misses int                // number of consecutive failed fetches
+type tokenCache struct {
+	mu        remote.Mutex
+	chain     azcore.TokenCredential
+	token     azcore.AccessToken // the most recently obtained token
+	lastFetch time.Time          // when the last fetch finished
+	err       error              // the error from the last fetch
+	failures  int                // number of consecutive failed fetches
 }
 
 // get returns an access token, refreshing it if necessary. If the server has just rejected a token, pass it as
 // rejected to request a new one; the result may still be the same token.
-func (t *azureTokens) get(ctx context.Context, refused string) (string, error) {
+func (t *tokenCache) get(ctx context.Context, rejected string) (string, error) {
 	if err := t.mu.Lock(ctx); err != nil {
 		return "", err
 	}
 	defer t.mu.Unlock()
-	if t.due(refused) {
-		token, err := t.ask(ctx)
+	if t.needsRefresh(rejected) {
+		token, err := t.fetch(ctx)
 		if ctx.Err() != nil {
 			return "", context.Cause(ctx)
 		}
-		t.asked = time.Now()
+		t.lastFetch = time.Now()
 		t.err = err
 		if err != nil {
-			t.misses++
+			t.failures++
 		} else {
 			t.token = token
-			t.misses = 0
+			t.failures = 0
 		}
 	}
 	if t.err == nil || time.Now().Before(t.token.ExpiresOn) {
 		return t.token.Token, nil
 	}
-	return "", &azureTokenError{why: azureChainFailure(t.err), expired: t.token.Token != "", again: t.misses < azureSearches}
+	return "", &azureTokenError{reason: redactChainError(t.err), hasExpired: t.token.Token != "", isRetryable: t.failures < maxTokenAttempts}
 }
 
 // needsRefresh reports whether to fetch a new token, because the cached one is missing, is expiring or equals
 // rejected. Refreshes are rate-limited, since the credential chain may return the same token until it expires.
-func (t *azureTokens) due(refused string) bool {
+func (t *tokenCache) needsRefresh(rejected string) bool {
 	now := time.Now()
-	rested := now.Sub(t.asked) >= remote.MaxWait
+	cooldownOver := now.Sub(t.lastFetch) >= remote.MaxWait
 	if !now.Before(t.token.ExpiresOn) {
-		return rested || t.misses < azureSearches
+		return cooldownOver || t.failures < maxTokenAttempts
 	}
-	return rested && (t.token.Token == refused || t.token.ExpiresOn.Sub(now) < azureRenewal)
+	return cooldownOver && (t.token.Token == rejected || t.token.ExpiresOn.Sub(now) < tokenRenewalMargin)
 }
 
-func (t *azureTokens) ask(ctx context.Context) (azcore.AccessToken, error) {
+func (t *tokenCache) fetch(ctx context.Context) (azcore.AccessToken, error) {
 	if t.chain == nil {
 		chain, err := Chain()
 		if err != nil {
@@ -95,12 +95,12 @@ func (t *azureTokens) ask(ctx context.Context) (azcore.AccessToken, error) {
 
 // azureTokenError describes a failure to obtain an access token.
 type azureTokenError struct {
-	why     string
-	expired bool // whether an earlier token was obtained and has expired
-	again   bool // whether an immediate retry would query the credential chain again
+	reason      string
+	hasExpired  bool // whether an earlier token was obtained and has expired
+	isRetryable bool // whether an immediate retry would query the credential chain again
 }
 
-func (e *azureTokenError) Error() string { return e.why }
+func (e *azureTokenError) Error() string { return e.reason }
 
 var (
 	jsonWebToken = lazy.Regexp(`eyJ[\w.-]+`)
@@ -109,8 +109,8 @@ var (
 
 // redactChainError formats an error from the credential chain as a single line, with secrets removed. The original
 // error may quote a login server's response or a command's output.
-func azureChainFailure(err error) string {
-	text := remote.WithoutSecrets(err.Error(), os.Getenv("AZURE_CLIENT_SECRET"), os.Getenv("AZURE_PASSWORD"), os.Getenv("AZURE_CLIENT_CERTIFICATE_PASSWORD"))
+func redactChainError(err error) string {
+	text := remote.RedactSecrets(err.Error(), os.Getenv("AZURE_CLIENT_SECRET"), os.Getenv("AZURE_PASSWORD"), os.Getenv("AZURE_CLIENT_CERTIFICATE_PASSWORD"))
 	text = jsonWebToken().ReplaceAllString(text, "***")
 	text = dashedLine().ReplaceAllString(text, "")
 	return strings.Join(strings.Fields(text), " ")

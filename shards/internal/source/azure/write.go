@@ -24,32 +24,32 @@ import (
 const maxAzureBlocks = 50_000
 
 // unsafeBlobName matches names that Azure would normalize, which would store the blob under a different name.
-var azureRenames = lazy.Regexp(`\\|(^|/)\.\.?(/|$)`)
+var unsafeBlobName = lazy.Regexp(`\\|(^|/)\.\.?(/|$)`)
 
 // azureWrite holds the state of one call to Put.
 type azureWrite struct {
 	*azureStore
 	container, key string
-	over           *remote.File // the version to replace, or nil to create a new blob
+	previous       *remote.File // the version to replace, or nil to create a new blob
 }
 
-func (s *azureStore) Put(ctx context.Context, container, key string, content *io.SectionReader, over *remote.File) error {
-	if azureRenames().MatchString(key) {
+func (s *azureStore) Put(ctx context.Context, container, key string, content *io.SectionReader, previous *remote.File) error {
+	if unsafeBlobName().MatchString(key) {
 		return errors.New(`invalid blob name: must not contain a backslash, or a "." or ".." path element`)
 	}
-	w := azureWrite{s, container, key, over}
-	parts := remote.PartsOf(content, maxAzureBlocks)
+	w := azureWrite{s, container, key, previous}
+	parts := remote.SplitParts(content, maxAzureBlocks)
 	if len(parts) == 1 {
 		return w.commit(ctx, nil, http.Header{"X-Ms-Blob-Type": {"BlockBlob"}}, content)
 	}
-	if err := w.look(ctx); err != nil { // avoid adding blocks to another writer's blob
+	if err := w.checkPrecondition(ctx); err != nil { // avoid adding blocks to another writer's blob
 		return err
 	}
 	err := w.putBlocks(ctx, content, parts)
-	if r, refused := errors.AsType[*remote.Refusal](err); refused && r.Status == http.StatusBadRequest {
+	if r, refused := errors.AsType[*remote.StatusError](err); refused && r.Status == http.StatusBadRequest {
 		// The first writer to commit the blob discards the blocks of all other writers.
-		if errors.Is(w.look(ctx), remote.ErrTaken) {
-			return remote.ErrTaken
+		if errors.Is(w.checkPrecondition(ctx), remote.ErrPreconditionFailed) {
+			return remote.ErrPreconditionFailed
 		}
 	}
 	return err
@@ -59,20 +59,20 @@ func (w azureWrite) url() string { return "az://" + w.container + "/" + w.key }
 
 // checkPrecondition returns remote.ErrPreconditionFailed if a blob to be created already exists, or if a blob to be
 // replaced has changed or been removed.
-func (w azureWrite) look(ctx context.Context) error {
+func (w azureWrite) checkPrecondition(ctx context.Context) error {
 	return remote.Try(ctx, w.url(), remote.FewTries, func(ctx context.Context) error {
 		resp, err := w.Request(ctx, http.MethodHead, remote.File{Name: w.url()}, 0, 0)
 		switch {
-		case remote.IsMissing(err) && w.over != nil:
-			return remote.ErrTaken
-		case remote.Rejected(err): // either the blob is missing, or the write will report the problem
+		case remote.IsMissing(err) && w.previous != nil:
+			return remote.ErrPreconditionFailed
+		case remote.IsRejected(err): // either the blob is missing, or the write will report the problem
 			return nil
 		case err != nil:
 			return err
 		}
 		resp.Body.Close()
-		if w.over == nil || remote.TagOf(resp.Header) != w.over.Tag {
-			return remote.ErrTaken
+		if w.previous == nil || remote.TagOf(resp.Header) != w.previous.Tag {
+			return remote.ErrPreconditionFailed
 		}
 		return nil
 	})
@@ -94,7 +94,7 @@ func (w azureWrite) putBlocks(ctx context.Context, content *io.SectionReader, pa
 		return err
 	})
 	group.Go(func() error {
-		return parallel.For(groupCtx, len(parts), remote.PartsAtOnce, func(ctx context.Context, i int) error {
+		return parallel.For(groupCtx, len(parts), remote.MaxParallelParts, func(ctx context.Context, i int) error {
 			return w.upload(ctx, url.Values{"comp": {"block"}, "blockid": {ids[i]}}, http.Header{}, parts[i])
 		})
 	})
@@ -110,17 +110,17 @@ func (w azureWrite) putBlocks(ctx context.Context, content *io.SectionReader, pa
 // commit sends the conditional request that creates or replaces the blob. It returns remote.ErrPreconditionFailed if
 // another writer got there first.
 func (w azureWrite) commit(ctx context.Context, query url.Values, header http.Header, body *io.SectionReader) error {
-	if w.over == nil {
+	if w.previous == nil {
 		header.Set("If-None-Match", "*")
 	} else {
-		header.Set("If-Match", `"`+w.over.Tag+`"`)
+		header.Set("If-Match", `"`+w.previous.Tag+`"`)
 	}
 	err := w.upload(ctx, query, header, body)
-	if r, refused := errors.AsType[*remote.Refusal](err); refused {
+	if r, refused := errors.AsType[*remote.StatusError](err); refused {
 		wasWritten := r.Code == "BlobAlreadyExists" || r.Code == "ConditionNotMet"
-		wasRemoved := r.Code == "BlobNotFound" && w.over != nil
+		wasRemoved := r.Code == "BlobNotFound" && w.previous != nil
 		if wasWritten || wasRemoved {
-			return remote.ErrTaken
+			return remote.ErrPreconditionFailed
 		}
 	}
 	return err

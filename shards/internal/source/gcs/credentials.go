@@ -30,31 +30,31 @@ const (
 
 	// metadataWait is how long requests wait for the metadata server before they proceed anonymously. It is short
 	// because that server only exists on Google Cloud. It no longer applies once a bucket has required credentials.
-	metadataPatience = 500 * time.Millisecond
+	metadataWait = 500 * time.Millisecond
 )
 
 // tokenCache obtains and caches the access token for Google's Application Default Credentials.
-type googleTokens struct {
+type tokenCache struct {
 	client *http.Client
 
-	mu      sync.Mutex
-	current *googleLogin // the latest attempt, or nil if the next request must start a new one
-	signed  bool         // whether a token was ever obtained
-	refused int          // how often a request was denied while no credentials were available
+	mu       sync.Mutex
+	current  *loginAttempt // the latest attempt, or nil if the next request must start a new one
+	hadToken bool          // whether a token was ever obtained
+	denials  int           // how often a request was denied while no credentials were available
 }
 
 // loginAttempt is one attempt to obtain an access token. It runs in a separate goroutine, because calls to the OAuth
 // library cannot be canceled.
-type googleLogin struct {
-	begun    time.Time
-	optional bool // whether requests may proceed anonymously if the attempt fails
+type loginAttempt struct {
+	startTime  time.Time
+	isOptional bool // whether requests may proceed anonymously if the attempt fails
 
 	done  chan struct{} // closed once token and err are set
 	token *oauth2.Token
 	err   error
 }
 
-func (l *googleLogin) ended() bool {
+func (l *loginAttempt) isDone() bool {
 	select {
 	case <-l.done:
 		return true
@@ -64,16 +64,16 @@ func (l *googleLogin) ended() bool {
 }
 
 // accessToken returns the token that the attempt obtained, or "" if l is nil, is still running or has failed.
-func (l *googleLogin) accessToken() string {
-	if l == nil || !l.ended() || l.err != nil {
+func (l *loginAttempt) accessToken() string {
+	if l == nil || !l.isDone() || l.err != nil {
 		return ""
 	}
 	return l.token.AccessToken
 }
 
 // failureReason returns a message that explains why the attempt has not produced a token.
-func (l *googleLogin) whyNone() string {
-	if l.ended() && l.err != nil {
+func (l *loginAttempt) failureReason() string {
+	if l.isDone() && l.err != nil {
 		return l.err.Error()
 	}
 	return "the metadata server has not responded"
@@ -81,38 +81,38 @@ func (l *googleLogin) whyNone() string {
 
 // isStale reports whether a new login attempt is needed, because the token is about to expire or a required login has
 // failed.
-func (l *googleLogin) stale() bool {
+func (l *loginAttempt) isStale() bool {
 	switch {
-	case !l.ended():
+	case !l.isDone():
 		return false
 	case l.err != nil:
-		return !l.optional
+		return !l.isOptional
 	}
 	return !l.token.Expiry.IsZero() && time.Until(l.token.Expiry) < tokenMargin
 }
 
 // get waits for the current login attempt and returns it, starting a new one if necessary. If no credentials are
 // available, the returned attempt has no token.
-func (t *googleTokens) get(ctx context.Context) (*googleLogin, error) {
+func (t *tokenCache) get(ctx context.Context) (*loginAttempt, error) {
 	t.mu.Lock()
 	if t.current != nil && t.current.accessToken() != "" {
-		t.signed = true
+		t.hadToken = true
 	}
-	if t.current == nil || t.current.stale() {
-		t.current = t.login()
+	if t.current == nil || t.current.isStale() {
+		t.current = t.startLogin()
 	}
 	l := t.current
-	var impatient <-chan time.Time
-	if l.optional && t.refused == 0 {
-		impatient = time.After(time.Until(l.begun.Add(metadataPatience)))
+	var timeout <-chan time.Time
+	if l.isOptional && t.denials == 0 {
+		timeout = time.After(time.Until(l.startTime.Add(metadataWait)))
 	}
 	t.mu.Unlock()
 	select {
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
-	case <-impatient:
+	case <-timeout:
 	case <-l.done:
-		if l.err != nil && !l.optional {
+		if l.err != nil && !l.isOptional {
 			return nil, l.err
 		}
 	}
@@ -122,21 +122,21 @@ func (t *googleTokens) get(ctx context.Context) (*googleLogin, error) {
 // invalidate discards the login attempt l after the server has rejected a request that used it. If l is still
 // running, later requests wait for it instead. It reports whether to retry, which is false once several recent
 // attempts have found no credentials.
-func (t *googleTokens) renew(l *googleLogin) bool {
+func (t *tokenCache) invalidate(l *loginAttempt) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	switch {
 	case t.current != l:
 		return true
-	case !l.ended():
-		t.refused = max(t.refused, 1)
+	case !l.isDone():
+		t.denials = max(t.denials, 1)
 		return true
 	case l.err == nil:
-		t.signed = true
-	case t.refused >= 2 && time.Since(l.begun) < remote.MaxWait:
+		t.hadToken = true
+	case t.denials >= 2 && time.Since(l.startTime) < remote.MaxWait:
 		return false
 	default:
-		t.refused++
+		t.denials++
 	}
 	t.current = nil
 	return true
@@ -144,26 +144,26 @@ func (t *googleTokens) renew(l *googleLogin) bool {
 
 // startLogin starts a login attempt in the background. It rereads the credentials file, since the user may have
 // logged in again. The caller must hold t.mu.
-func (t *googleTokens) login() *googleLogin {
-	file, named := googleCredentialsFile()
+func (t *tokenCache) startLogin() *loginAttempt {
+	file, isExplicit := googleCredentialsFile()
 	text, err := os.ReadFile(file)
-	inFile := named || !errors.Is(err, fs.ErrNotExist)
-	l := &googleLogin{begun: time.Now(), optional: !inFile && !t.signed, done: make(chan struct{})}
+	hasFile := isExplicit || !errors.Is(err, fs.ErrNotExist)
+	l := &loginAttempt{startTime: time.Now(), isOptional: !hasFile && !t.hadToken, done: make(chan struct{})}
 	fromMetadata := Metadata // the goroutine may outlive a test that replaced Metadata
 	go func() {
 		defer close(l.done)
 		switch {
-		case inFile && err != nil: // don't print the path: the variable may hold a secret key by mistake
-			l.err = badCredentials("cannot read the credentials file: %v", errors.Unwrap(err))
-		case inFile:
-			l.token, l.err = t.fromFile(text)
+		case hasFile && err != nil: // don't print the path: the variable may hold a secret key by mistake
+			l.err = badCredentialsError("cannot read the credentials file: %v", errors.Unwrap(err))
+		case hasFile:
+			l.token, l.err = t.tokenFromJSON(text)
 		case strings.EqualFold(os.Getenv("NO_GCE_CHECK"), "true"):
 			l.err = errors.New("no Google Cloud credentials are available: there is no credentials file, " +
 				"and the metadata server was not queried because NO_GCE_CHECK is set")
 		default:
 			l.token, l.err = fromMetadata()
-			if l.err != nil && !l.optional {
-				l.err = fmt.Errorf("the credentials cannot be renewed: %w: %v", remote.ErrNoAnswer, l.err)
+			if l.err != nil && !l.isOptional {
+				l.err = fmt.Errorf("the credentials cannot be renewed: %w: %v", remote.ErrNoResponse, l.err)
 			}
 		}
 	}()
@@ -172,7 +172,7 @@ func (t *googleTokens) login() *googleLogin {
 
 // googleCredentialsFile returns the path of the credentials file, or "" if there is none. isExplicit reports whether
 // the path came from GOOGLE_APPLICATION_CREDENTIALS.
-func googleCredentialsFile() (file string, named bool) {
+func googleCredentialsFile() (file string, isExplicit bool) {
 	if file := os.Getenv("GOOGLE_APPLICATION_CREDENTIALS"); file != "" {
 		return file, true
 	}
@@ -195,40 +195,40 @@ func googleCredentialsFile() (file string, named bool) {
 
 // tokenFromJSON obtains an access token using the contents of a credentials file. Its errors quote neither the file
 // nor the server's response, which may contain secrets.
-func (t *googleTokens) fromFile(text []byte) (*oauth2.Token, error) {
+func (t *tokenCache) tokenFromJSON(text []byte) (*oauth2.Token, error) {
 	client := *t.client
 	client.Timeout = remote.Deadline
 	ctx := context.WithValue(context.Background(), oauth2.HTTPClient, &client)
 	var file struct{ Type google.CredentialsType }
 	if json.Unmarshal(text, &file) != nil || file.Type == "" {
-		return nil, badCredentials("the credentials file must be JSON with a type field")
+		return nil, badCredentialsError("the credentials file must be JSON with a type field")
 	}
 	credentials, err := google.CredentialsFromJSONWithType(ctx, text, file.Type, googleScope)
 	if err != nil {
-		return nil, badCredentials("the credentials file is malformed or has an unknown type")
+		return nil, badCredentialsError("the credentials file is malformed or has an unknown type")
 	}
 	token, err := credentials.TokenSource.Token()
 	if err == nil {
 		return token, nil
 	}
 	if answer, ok := errors.AsType[*oauth2.RetrieveError](err); ok {
-		r := &remote.Refusal{Status: answer.Response.StatusCode, After: remote.RetryAfter(answer.Response)}
-		r.Text = "failed to get an access token: " + remote.Answered(r.Status)
-		if r.Unavailable() {
+		r := &remote.StatusError{Status: answer.Response.StatusCode, After: remote.RetryAfter(answer.Response)}
+		r.Text = "failed to get an access token: " + remote.StatusMessage(r.Status)
+		if r.IsUnavailable() {
 			return nil, r
 		}
-		return nil, badCredentials("the credentials may have expired: %s", strings.TrimSpace(r.Text+" "+answer.ErrorCode))
+		return nil, badCredentialsError("the credentials may have expired: %s", strings.TrimSpace(r.Text+" "+answer.ErrorCode))
 	}
 	why := err.Error()
-	why = remote.WithoutSecrets(why[:strings.IndexAny(why+"\n", "{<\n")])
+	why = remote.RedactSecrets(why[:strings.IndexAny(why+"\n", "{<\n")])
 	if strings.Contains(why, `Post "`) || strings.Contains(why, `Get "`) { // the library doesn't wrap a url.Error
-		return nil, fmt.Errorf("failed to get an access token: %w: %s", remote.ErrNoAnswer, why)
+		return nil, fmt.Errorf("failed to get an access token: %w: %s", remote.ErrNoResponse, why)
 	}
 	return nil, fmt.Errorf("failed to get an access token: %s; %s", why, adviceGoogleLogin)
 }
 
 // badCredentialsError returns a non-retryable error stating that the credentials are invalid.
-func badCredentials(format string, args ...any) error {
+func badCredentialsError(format string, args ...any) error {
 	text := "invalid Google Cloud credentials: " + fmt.Sprintf(format, args...) + "; " + adviceGoogleLogin
-	return &remote.Refusal{Status: http.StatusUnauthorized, Text: text}
+	return &remote.StatusError{Status: http.StatusUnauthorized, Text: text}
 }

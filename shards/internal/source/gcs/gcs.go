@@ -23,14 +23,14 @@ import (
 
 // gcsStore implements remote.Store for Google Cloud Storage. It uses an object's generation number as its version
 // tag, because listings and downloads may report different ETags.
-type gcs struct {
+type gcsStore struct {
 	client *http.Client
-	tokens googleTokens
+	tokens tokenCache
 }
 
 // New returns a store that sends its requests with client.
 func New(client *http.Client) remote.Store {
-	return &gcs{client: client, tokens: googleTokens{client: client}}
+	return &gcsStore{client: client, tokens: tokenCache{client: client}}
 }
 
 // Endpoint is the base URL of Google Cloud Storage. Tests replace it.
@@ -38,7 +38,7 @@ var Endpoint = "https://storage.googleapis.com"
 
 // emulatorURL returns the URL configured in STORAGE_EMULATOR_HOST, or "" if that is unset. Credentials are never sent
 // to an emulator.
-func googleEmulator() string {
+func emulatorURL() string {
 	host := strings.TrimSuffix(strings.TrimRight(os.Getenv("STORAGE_EMULATOR_HOST"), "/"), "/storage/v1")
 	if host != "" && !strings.Contains(host, "://") {
 		return "http://" + host
@@ -46,13 +46,13 @@ func googleEmulator() string {
 	return host
 }
 
-func (*gcs) Identity() string { return redact.Path(googleEmulator()) }
+func (*gcsStore) Identity() string { return redact.Path(emulatorURL()) }
 
 // gcsURL returns the JSON API URL of an object, or of the bucket's object collection if key is "". api is the path
 // prefix, such as "/storage/v1".
 func gcsURL(api, bucket, key string, query url.Values) string {
 	escape := func(s string) string { return strings.ReplaceAll(url.QueryEscape(s), "+", "%20") }
-	address := cmp.Or(googleEmulator(), Endpoint) + api + "/b/" + escape(bucket) + "/o"
+	address := cmp.Or(emulatorURL(), Endpoint) + api + "/b/" + escape(bucket) + "/o"
 	if key != "" {
 		address += "/" + escape(key)
 	}
@@ -71,17 +71,17 @@ type gcsCall struct {
 	body        string
 }
 
-func (g *gcs) call(ctx context.Context, c gcsCall) (*http.Response, error) {
+func (g *gcsStore) call(ctx context.Context, c gcsCall) (*http.Response, error) {
 	address := gcsURL(cmp.Or(c.api, "/storage/v1"), c.bucket, c.key, c.query)
 	req, err := http.NewRequestWithContext(ctx, c.method, address, strings.NewReader(c.body))
 	if err != nil || req.URL.Host == "" || !web.IsURL(address) {
-		return nil, &remote.Refusal{Text: "STORAGE_EMULATOR_HOST is malformed: expected host:port or http://host:port"}
+		return nil, &remote.StatusError{Text: "STORAGE_EMULATOR_HOST is malformed: expected host:port or http://host:port"}
 	}
 	if c.header != nil {
 		req.Header = c.header
 	}
-	var login *googleLogin
-	if googleEmulator() == "" {
+	var login *loginAttempt
+	if emulatorURL() == "" {
 		if login, err = g.tokens.get(ctx); err != nil {
 			return nil, err
 		}
@@ -90,18 +90,18 @@ func (g *gcs) call(ctx context.Context, c gcsCall) (*http.Response, error) {
 	if token != "" {
 		req.Header.Set("Authorization", "Bearer "+token)
 	}
-	return remote.Exchange(g.client, req, func(r *remote.Refusal, _ http.Header, body []byte) {
-		message := explainGCS(r, c.method, body, token)
+	return remote.Exchange(g.client, req, func(r *remote.StatusError, _ http.Header, body []byte) {
+		message := annotateError(r, c.method, body, token)
 		switch {
 		case r.Status == http.StatusNotFound && (c.key == "" || strings.Contains(message, "bucket does not exist")):
 			r.NoBucket = true
 			r.Text = "no such bucket: " + c.bucket + "; check the bucket name, and STORAGE_EMULATOR_HOST if it is set"
 		case login == nil:
 		case token == "" && errors.Is(r, fs.ErrPermission):
-			r.Renew = g.tokens.renew(login)
-			r.Text = "access denied: no credentials found; " + adviceGoogleLogin + ": " + login.whyNone()
+			r.Renew = g.tokens.invalidate(login)
+			r.Text = "access denied: no credentials found; " + adviceGoogleLogin + ": " + login.failureReason()
 		case r.Status == http.StatusUnauthorized:
-			r.Renew = g.tokens.renew(login)
+			r.Renew = g.tokens.invalidate(login)
 			r.Text = "the credentials may have expired; " + adviceGoogleLogin + ": " + r.Text
 		}
 	})
@@ -109,7 +109,7 @@ func (g *gcs) call(ctx context.Context, c gcsCall) (*http.Response, error) {
 
 // annotateError adds the error code and message from a response body to r, along with advice for the user. It returns
 // the server's message, with secret redacted.
-func explainGCS(r *remote.Refusal, method string, body []byte, secret string) string {
+func annotateError(r *remote.StatusError, method string, body []byte, secret string) string {
 	var answer struct {
 		Error struct {
 			Message string
@@ -122,7 +122,7 @@ func explainGCS(r *remote.Refusal, method string, body []byte, secret string) st
 	if len(answer.Error.Errors) > 0 {
 		r.Code = answer.Error.Errors[0].Reason
 	}
-	message := fmt.Sprintf("%.500s", strings.Join(strings.Fields(remote.WithoutSecrets(answer.Error.Message, secret)), " "))
+	message := fmt.Sprintf("%.500s", strings.Join(strings.Fields(remote.RedactSecrets(answer.Error.Message, secret)), " "))
 	if message != "" && message != http.StatusText(r.Status) {
 		r.Text += ": " + message
 	}
@@ -149,18 +149,18 @@ type gcsObject struct {
 }
 
 // readJSON decodes the JSON body of resp into dst, and closes the body.
-func readJSON(ctx context.Context, resp *http.Response, into any) error {
-	body, err := remote.ReadAnswer(ctx, resp)
+func readJSON(ctx context.Context, resp *http.Response, dst any) error {
+	body, err := remote.ReadBody(ctx, resp)
 	if err != nil {
 		return err
 	}
-	if err := json.Unmarshal(body, into); err != nil {
+	if err := json.Unmarshal(body, dst); err != nil {
 		return fmt.Errorf("invalid response from Google Cloud Storage: %v", err)
 	}
 	return nil
 }
 
-func (g *gcs) Request(ctx context.Context, method string, f remote.File, off, end int64) (*http.Response, error) {
+func (g *gcsStore) Request(ctx context.Context, method string, f remote.File, off, end int64) (*http.Response, error) {
 	bucket, key := remote.SplitURL(f.Name)
 	if method == http.MethodHead {
 		return g.head(ctx, bucket, key)
@@ -184,7 +184,7 @@ func (g *gcs) Request(ctx context.Context, method string, f remote.File, off, en
 }
 
 // head emulates a HEAD request, which the JSON API does not support, by fetching the object's metadata.
-func (g *gcs) head(ctx context.Context, bucket, key string) (*http.Response, error) {
+func (g *gcsStore) head(ctx context.Context, bucket, key string) (*http.Response, error) {
 	query := url.Values{"fields": {"size,generation,crc32c"}}
 	resp, err := g.call(ctx, gcsCall{method: http.MethodGet, bucket: bucket, key: key, query: query})
 	if err != nil {
@@ -201,7 +201,7 @@ func (g *gcs) head(ctx context.Context, bucket, key string) (*http.Response, err
 	return &http.Response{StatusCode: http.StatusOK, Header: header, ContentLength: o.Size, Body: http.NoBody}, nil
 }
 
-func (g *gcs) Page(ctx context.Context, bucket, prefix, delimiter, token string) (remote.Page, error) {
+func (g *gcsStore) Page(ctx context.Context, bucket, prefix, delimiter, token string) (remote.Page, error) {
 	query := url.Values{"prefix": {prefix}, "fields": {"items(name,size,generation),prefixes,nextPageToken"}}
 	if delimiter != "" {
 		query.Set("delimiter", delimiter)
@@ -213,7 +213,7 @@ func (g *gcs) Page(ctx context.Context, bucket, prefix, delimiter, token string)
 	if err != nil {
 		return remote.Page{}, err
 	}
-	body, err := remote.ReadAnswer(ctx, resp)
+	body, err := remote.ReadBody(ctx, resp)
 	if err != nil {
 		return remote.Page{}, err
 	}
@@ -236,19 +236,19 @@ func parseGCSListing(body []byte) (remote.Page, error) {
 	// Google omits empty fields, so {} is a valid empty listing.
 	known := len(members) == 0 || answer.Kind == "storage#objects" || has("items") || has("prefixes") || has("nextPageToken")
 	if malformed || !known || has("error") {
-		return remote.Page{}, remote.NoListing("STORAGE_EMULATOR_HOST")
+		return remote.Page{}, remote.InvalidListingError("STORAGE_EMULATOR_HOST")
 	}
 	found := remote.Page{Dirs: answer.Prefixes, Next: answer.NextPageToken}
 	for _, o := range answer.Items {
 		if o.Name == "" || o.Size == nil || *o.Size < 0 {
-			return remote.Page{}, remote.NoListing("STORAGE_EMULATOR_HOST")
+			return remote.Page{}, remote.InvalidListingError("STORAGE_EMULATOR_HOST")
 		}
 		found.Objects = append(found.Objects, remote.Object{Key: o.Name, Size: *o.Size, Tag: o.Generation})
 	}
 	return found, nil
 }
 
-func (g *gcs) Remove(ctx context.Context, bucket, key string) error {
+func (g *gcsStore) Remove(ctx context.Context, bucket, key string) error {
 	resp, err := g.call(ctx, gcsCall{method: http.MethodDelete, bucket: bucket, key: key, query: url.Values{}})
 	if err != nil {
 		return err

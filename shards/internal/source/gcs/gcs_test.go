@@ -37,7 +37,7 @@ func startGCS(t *testing.T) (root string, proxy *testserver.Server) {
 	proxy = testserver.Proxy(t, os.Getenv("STORAGE_EMULATOR_HOST"))
 	sourcetest.Connect(t, proxy.URL, nil)
 	t.Setenv("STORAGE_EMULATOR_HOST", strings.TrimPrefix(proxy.URL, "http://"))
-	remote.Network.UploadPart = leastChunk
+	remote.Network.UploadPartSize = leastChunk
 	return root, proxy
 }
 
@@ -56,8 +56,8 @@ func TestGCS(t *testing.T) {
 
 func TestGCSWithFaults(t *testing.T) {
 	root, proxy := startGCS(t)
-	remote.Network.UploadPart = 8 * leastChunk
-	faults := sourcetest.EveryThird(func(r *http.Request) bool { return !r.URL.Query().Has("alt") })
+	remote.Network.UploadPartSize = 8 * leastChunk
+	faults := sourcetest.FailEveryThird(func(r *http.Request) bool { return !r.URL.Query().Has("alt") })
 	// Unlike Google, the emulator appends a repeated chunk. TestGCSChunks has the faults of those.
 	proxy.SetFault(func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
 		if moreChunksFollow(r) {
@@ -78,11 +78,11 @@ func moreChunksFollow(r *http.Request) bool {
 
 func TestGCSChecksums(t *testing.T) {
 	root, proxy := startGCS(t)
-	remote.Network.UploadPart = 2 * source.RangeSize
+	remote.Network.UploadPartSize = 2 * source.RangeSize
 	var damaged atomic.Bool
 	proxy.SetFault(testserver.Hook(func(_ http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodPut && !damaged.Swap(true) {
-			sourcetest.DamageRequest(r)
+			sourcetest.CorruptRequest(r)
 		}
 	}))
 	for _, size := range []int{100, source.RangeSize + 100} {
@@ -90,7 +90,7 @@ func TestGCSChecksums(t *testing.T) {
 		sourcetest.Putter(t, root)("x", want)
 		f := sourcetest.List(t, root+"x")
 		proxy.SetFault(testserver.If(func(r *http.Request) bool { return r.URL.Query().Has("alt") }, testserver.First(2, testserver.Damage(50))))
-		got, err := sourcetest.Streamed(t.Context(), f)
+		got, err := sourcetest.ReadSequential(t.Context(), f)
 		if whole := size < source.RangeSize; whole && (err != nil || !bytes.Equal(got, want)) || !whole && (err == nil || !strings.Contains(err.Error(), "corrupted in transit")) {
 			t.Errorf("%d bytes: %v", size, err)
 		}
@@ -112,8 +112,8 @@ func TestGCSTranscoding(t *testing.T) {
 		t.Fatal(err)
 	}
 	resp.Body.Close()
-	sourcetest.Read(t, sourcetest.List(t, root), stored.Bytes())
-	sourcetest.Read(t, sourcetest.List(t, root+"x"), stored.Bytes())
+	sourcetest.CheckReads(t, sourcetest.List(t, root), stored.Bytes())
+	sourcetest.CheckReads(t, sourcetest.List(t, root+"x"), stored.Bytes())
 	if got, _, err := source.Get(t.Context(), root+"x"); err != nil || !bytes.Equal(got, plain) {
 		t.Errorf("Get has %d bytes: %v", len(got), err)
 	}
@@ -153,7 +153,7 @@ func private(token func() string) http.HandlerFunc {
 func TestGCSChunks(t *testing.T) {
 	for name, fault := range map[string]testserver.Fault{
 		"no fault":   nil,
-		"some fault": sourcetest.EveryThird(nil),
+		"some fault": sourcetest.FailEveryThird(nil),
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -180,7 +180,7 @@ func TestGCSChunks(t *testing.T) {
 					sum, _ := remote.HashOf(crc32.New(remote.Castagnoli), sourcetest.SectionOf(kept))
 					fmt.Fprintf(w, `{"size":"%d","generation":"1","crc32c":%q}`, size, sum)
 				}, nil)
-				remote.Network.UploadPart = 2 * leastChunk
+				remote.Network.UploadPartSize = 2 * leastChunk
 				s.SetFault(fault)
 				if err := source.Create(t.Context(), "gs://bkt/x", sourcetest.SectionOf(want)); err != nil || !bytes.Equal(kept, want) {
 					t.Errorf("%d bytes are stored: %v", len(kept), err)
@@ -225,7 +225,7 @@ func TestGCSRefusesWrites(t *testing.T) {
 func TestGCSRequesterPays(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := serveGoogle(t, private(func() string { return "" }), nil)
-		s.SetFault(sourcetest.Unless(400, "", func(r *http.Request) bool { return r.FormValue("userProject") == "mine" }))
+		s.SetFault(sourcetest.RejectUnless(400, "", func(r *http.Request) bool { return r.FormValue("userProject") == "mine" }))
 		t.Setenv("GOOGLE_CLOUD_QUOTA_PROJECT", "mine")
 		sourcetest.List(t, "gs://bkt/")
 	})

@@ -25,9 +25,9 @@ import (
 // every token directly.
 
 const (
-	metadataAddress = "169.254.169.254"
-	metadataTimeout = 8 * time.Second // total time to obtain a token, including retries
-	metadataPause   = 500 * time.Millisecond
+	metadataAddress    = "169.254.169.254"
+	metadataTimeout    = 8 * time.Second // total time to obtain a token, including retries
+	metadataRetryDelay = 500 * time.Millisecond
 )
 
 // Metadata asks the metadata server for a token. Tests replace it.
@@ -42,15 +42,15 @@ func metadataToken(transport http.RoundTripper) (*oauth2.Token, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), metadataTimeout)
 	defer cancel()
 	host := os.Getenv("GCE_METADATA_HOST")
-	expected := host != "" || strings.Contains(remote.TextOf("/sys/class/dmi/id/product_name"), "Google")
+	expected := host != "" || strings.Contains(remote.ReadText("/sys/class/dmi/id/product_name"), "Google")
 	for {
-		token, err := askMetadata(ctx, transport, cmp.Or(host, metadataAddress))
+		token, err := requestMetadataToken(ctx, transport, cmp.Or(host, metadataAddress))
 		if err == nil {
 			return token, nil
 		}
-		if expected && remote.Unreachable(err) {
+		if expected && remote.IsUnreachable(err) {
 			select {
-			case <-time.After(metadataPause):
+			case <-time.After(metadataRetryDelay):
 				continue
 			case <-ctx.Done():
 			}
@@ -61,7 +61,7 @@ func metadataToken(transport http.RoundTripper) (*oauth2.Token, error) {
 
 // requestMetadataToken sends a single token request to the metadata server at host. Its errors never quote the
 // response body.
-func askMetadata(ctx context.Context, transport http.RoundTripper, host string) (*oauth2.Token, error) {
+func requestMetadataToken(ctx context.Context, transport http.RoundTripper, host string) (*oauth2.Token, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+host+"/computeMetadata/v1/instance/service-accounts/default/token", nil)
 	if err != nil {
 		return nil, errors.New("GCE_METADATA_HOST is malformed: expected host:port")
@@ -69,11 +69,11 @@ func askMetadata(ctx context.Context, transport http.RoundTripper, host string) 
 	req.Header.Set("Metadata-Flavor", "Google")
 	resp, err := transport.RoundTrip(req)
 	if err != nil {
-		return nil, remote.Unanswered(err)
+		return nil, remote.TransportError(err)
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		return nil, &remote.Refusal{Status: resp.StatusCode, Text: remote.Answered(resp.StatusCode)}
+		return nil, &remote.StatusError{Status: resp.StatusCode, Text: remote.StatusMessage(resp.StatusCode)}
 	}
 	var token oauth2.Token
 	if json.NewDecoder(io.LimitReader(resp.Body, 1<<20)).Decode(&token) != nil || token.AccessToken == "" || token.ExpiresIn <= 0 {

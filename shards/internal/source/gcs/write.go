@@ -20,43 +20,43 @@ import (
 // gcsUpload holds the state of a resumable upload. Chunks are sent sequentially, and the size of each but the last is
 // a multiple of 256 KiB.
 type gcsUpload struct {
-	client  *http.Client
-	content *io.SectionReader
-	crc32c  string
-	session string // grants write access to the object, so it must not appear in messages
+	client     *http.Client
+	content    *io.SectionReader
+	crc32c     string
+	sessionURL string // grants write access to the object, so it must not appear in messages
 
-	kept int64 // number of bytes that the server has acknowledged
-	done bool
+	committed int64 // number of bytes that the server has acknowledged
+	done      bool
 }
 
-func (g *gcs) Put(ctx context.Context, bucket, key string, content *io.SectionReader, over *remote.File) error {
+func (g *gcsStore) Put(ctx context.Context, bucket, key string, content *io.SectionReader, previous *remote.File) error {
 	sum, err := remote.HashOf(crc32.New(remote.Castagnoli), content)
 	if err != nil {
 		return err
 	}
 	generation := "0" // requires that the object does not exist
-	if over != nil {
-		generation = over.Tag
+	if previous != nil {
+		generation = previous.Tag
 	}
 	name := "gs://" + bucket + "/" + key
 	for round := 1; ; round++ {
 		u := &gcsUpload{client: g.client, content: content, crc32c: sum}
 		err := remote.Try(ctx, name, remote.FewTries, func(ctx context.Context) (err error) {
-			u.session, err = g.begin(ctx, bucket, key, generation, u)
+			u.sessionURL, err = g.startUpload(ctx, bucket, key, generation, u)
 			return err
 		})
 		for err == nil && !u.done {
 			err = remote.Try(ctx, name, remote.FewTries, u.sendChunk)
 		}
-		if err != nil && u.session != "" {
+		if err != nil && u.sessionURL != "" {
 			u.cancel(ctx)
 		}
-		r, refused := errors.AsType[*remote.Refusal](err)
+		r, refused := errors.AsType[*remote.StatusError](err)
 		if refused && r.Status == http.StatusPreconditionFailed {
-			return remote.ErrTaken
+			return remote.ErrPreconditionFailed
 		}
 		// The server terminates a session when it expires, or when the uploaded data fails the checksum.
-		ended := refused && u.session != "" && (r.Status == http.StatusBadRequest || errors.Is(r, fs.ErrNotExist))
+		ended := refused && u.sessionURL != "" && (r.Status == http.StatusBadRequest || errors.Is(r, fs.ErrNotExist))
 		if !ended || round == remote.FewTries {
 			return err
 		}
@@ -64,7 +64,7 @@ func (g *gcs) Put(ctx context.Context, bucket, key string, content *io.SectionRe
 }
 
 // startUpload starts a resumable upload, and returns its session URL.
-func (g *gcs) begin(ctx context.Context, bucket, key, generation string, u *gcsUpload) (string, error) {
+func (g *gcsStore) startUpload(ctx context.Context, bucket, key, generation string, u *gcsUpload) (string, error) {
 	metadata, err := json.Marshal(map[string]string{"name": key, "crc32c": u.crc32c, "contentType": "application/octet-stream"})
 	if err != nil {
 		return "", err
@@ -92,28 +92,28 @@ func (g *gcs) begin(ctx context.Context, bucket, key, generation string, u *gcsU
 // received.
 func (u *gcsUpload) sendChunk(ctx context.Context) error {
 	size := u.content.Size()
-	end := min(u.kept+remote.Network.UploadPart, size)
-	req, err := remote.NewUpload(ctx, http.MethodPut, u.session, io.NewSectionReader(u.content, u.kept, end-u.kept))
+	end := min(u.committed+remote.Network.UploadPartSize, size)
+	req, err := remote.NewUpload(ctx, http.MethodPut, u.sessionURL, io.NewSectionReader(u.content, u.committed, end-u.committed))
 	if err != nil {
 		return err
 	}
-	req.Header.Set("Content-Range", fmt.Sprintf("bytes %d-%d/%d", u.kept, end-1, size))
-	if end == u.kept {
+	req.Header.Set("Content-Range", fmt.Sprintf("bytes %d-%d/%d", u.committed, end-1, size))
+	if end == u.committed {
 		req.Header.Set("Content-Range", fmt.Sprintf("bytes */%d", size))
 	}
-	var kept int64 // may be less than the amount sent
-	resp, err := remote.Exchange(u.client, req, func(r *remote.Refusal, h http.Header, body []byte) {
-		explainGCS(r, http.MethodPut, body, req.URL.Query().Get("upload_id"))
+	var committed int64 // may be less than the amount sent
+	resp, err := remote.Exchange(u.client, req, func(r *remote.StatusError, h http.Header, body []byte) {
+		annotateError(r, http.MethodPut, body, req.URL.Query().Get("upload_id"))
 		if r.Status == http.StatusPermanentRedirect { // 308 means "Resume Incomplete" in this API
 			r.Again = true
 			if last, ok := strings.CutPrefix(h.Get("Range"), "bytes=0-"); ok {
-				fmt.Sscan(last, &kept)
-				kept++
+				fmt.Sscan(last, &committed)
+				committed++
 			}
 		}
 	})
-	if u.kept < kept && kept <= size {
-		u.kept = kept
+	if u.committed < committed && committed <= size {
+		u.committed = committed
 		return nil
 	}
 	if err != nil {
@@ -126,7 +126,7 @@ func (u *gcsUpload) sendChunk(ctx context.Context) error {
 	hasWrongChecksum := stored.CRC32C != u.crc32c && stored.CRC32C != ""
 	isCorrupt := stored.Size != size || hasWrongChecksum
 	if isCorrupt || stored.Generation == "" {
-		return &remote.Refusal{Text: fmt.Sprintf("upload is corrupt: the server stored %d bytes with CRC-32C %q, "+
+		return &remote.StatusError{Text: fmt.Sprintf("upload is corrupt: the server stored %d bytes with CRC-32C %q, "+
 			"but expected %d bytes with %q; remove the object", stored.Size, stored.CRC32C, size, u.crc32c)}
 	}
 	u.done = true
@@ -136,9 +136,9 @@ func (u *gcsUpload) sendChunk(ctx context.Context) error {
 // cancel aborts the upload session. Errors are ignored, because an abandoned session costs nothing and expires after
 // a week.
 func (u *gcsUpload) cancel(ctx context.Context) {
-	ctx, cancel := remote.CleaningUp(ctx)
+	ctx, cancel := remote.CleanupContext(ctx)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodDelete, u.session, nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodDelete, u.sessionURL, nil)
 	if err != nil {
 		return
 	}

@@ -31,19 +31,19 @@ import (
 type Hub struct {
 	Client *http.Client
 
-	links links
-	login login
+	links  linkCache
+	tokens tokenSource
 
-	mu      sync.Mutex
-	limited remote.Refusal // the most recent rate limit response
-	until   time.Time      // when that rate limit expires
+	mu           sync.Mutex
+	rateLimitErr remote.StatusError // the most recent rate limit response
+	rateLimitEnd time.Time          // when that rate limit expires
 }
 
 // repository identifies a dataset repository on the Hub at a specific revision.
 type repository struct{ id, revision string }
 
 // parquetRevision is the Git ref under which the Hub publishes its Parquet conversion of a dataset.
-const converted = "refs/convert/parquet"
+const parquetRevision = "refs/convert/parquet"
 
 // hubURL captures the dataset ID, revision and path of an hf:// URL. Only the revisions refs/convert/* and refs/pr/*
 // may contain unescaped slashes.
@@ -60,14 +60,14 @@ func parseURL(name string) (r repository, path string, err error) {
 		r.revision = plain
 	}
 	if r.revision == "~parquet" {
-		r.revision = converted
+		r.revision = parquetRevision
 	}
 	return r, m[3], nil
 }
 
 // apiURL returns the URL of a Hub API resource, such as "tree" or "revision", for a path in the repository.
-func (r repository) api(about, path string) string {
-	address := Endpoint() + "/api/datasets/" + r.id + "/" + about + "/" + url.PathEscape(r.revision)
+func (r repository) apiURL(resource, path string) string {
+	address := Endpoint() + "/api/datasets/" + r.id + "/" + resource + "/" + url.PathEscape(r.revision)
 	if path != "" {
 		address += "/" + url.PathEscape(path)
 	}
@@ -75,7 +75,7 @@ func (r repository) api(about, path string) string {
 }
 
 // fileURL returns the download URL of the file at path in the repository.
-func (r repository) file(path string) string {
+func (r repository) fileURL(path string) string {
 	return Endpoint() + "/datasets/" + r.id + "/resolve/" + url.PathEscape(r.revision) + "/" + (&url.URL{Path: path}).EscapedPath()
 }
 
@@ -87,12 +87,12 @@ func Endpoint() string { return strings.TrimRight(cmp.Or(os.Getenv("HF_ENDPOINT"
 // isHub reports whether u points to the Hub itself rather than to its CDN. It accepts both the configured endpoint
 // and the public Hub, because a mirror may redirect there.
 func isHub(u *url.URL) bool {
-	own, err := url.Parse(Endpoint())
-	return err == nil && u.Scheme == own.Scheme && u.Host == own.Host || u.Scheme+"://"+u.Host == publicHub
+	endpoint, err := url.Parse(Endpoint())
+	return err == nil && u.Scheme == endpoint.Scheme && u.Host == endpoint.Host || u.Scheme+"://"+u.Host == publicHub
 }
 
 // checkOnline returns an error if HF_HUB_OFFLINE or HF_DATASETS_OFFLINE disables network access.
-func offline() error {
+func checkOnline() error {
 	for _, name := range []string{"HF_HUB_OFFLINE", "HF_DATASETS_OFFLINE"} {
 		if slices.Contains([]string{"1", "on", "yes", "true"}, strings.ToLower(os.Getenv(name))) {
 			return fmt.Errorf("%w; downloads are disabled because %s is set; unset the variable to download the data",
@@ -104,11 +104,11 @@ func offline() error {
 
 // nextPagePattern captures the URL with rel="next" in a Link header, even if the link has additional parameters or
 // relations.
-var nextPage = lazy.Regexp(`(?i)<([^>]+)>[^<]*;\s*rel\s*=\s*(?:["'](?:[^"']* )?)?next(?:["'\s;,]|$)`)
+var nextPagePattern = lazy.Regexp(`(?i)<([^>]+)>[^<]*;\s*rel\s*=\s*(?:["'](?:[^"']* )?)?next(?:["'\s;,]|$)`)
 
 // getJSON fetches address with retries, and decodes the JSON response into dst. It returns the URL of the next page,
 // or "" if there is none.
-func (h *Hub) ask(ctx context.Context, address string, into any) (next string, err error) {
+func (h *Hub) getJSON(ctx context.Context, address string, dst any) (next string, err error) {
 	err = remote.Try(ctx, "hf://datasets", remote.FewTries, func(ctx context.Context) error {
 		resp, err := h.get(ctx, h.Client, address, http.Header{})
 		if err != nil {
@@ -116,25 +116,25 @@ func (h *Hub) ask(ctx context.Context, address string, into any) (next string, e
 		}
 		defer resp.Body.Close()
 		next = ""
-		if link := nextPage().FindStringSubmatch(strings.Join(resp.Header.Values("Link"), ",")); link != nil {
+		if link := nextPagePattern().FindStringSubmatch(strings.Join(resp.Header.Values("Link"), ",")); link != nil {
 			u, err := resp.Request.URL.Parse(link[1])
 			if err != nil {
 				return remote.ErrBadRedirect
 			}
 			next = u.String()
 		}
-		body, err := io.ReadAll(io.LimitReader(resp.Body, remote.MaxGet))
+		body, err := io.ReadAll(io.LimitReader(resp.Body, remote.MaxBodySize))
 		if err != nil {
-			return remote.BrokeOff(int64(len(body)), resp.ContentLength, err)
+			return remote.InterruptedError(int64(len(body)), resp.ContentLength, err)
 		}
-		err = json.NewDecoder(bytes.NewReader(body)).Decode(into)
-		_, syntax := errors.AsType[*json.SyntaxError](err)
-		if _, other := errors.AsType[*json.UnmarshalTypeError](err); syntax || other {
-			return &remote.Refusal{Status: http.StatusNotImplemented, Text: "the response is not valid Hugging Face Hub " +
+		err = json.NewDecoder(bytes.NewReader(body)).Decode(dst)
+		_, isSyntaxError := errors.AsType[*json.SyntaxError](err)
+		if _, isTypeError := errors.AsType[*json.UnmarshalTypeError](err); isSyntaxError || isTypeError {
+			return &remote.StatusError{Status: http.StatusNotImplemented, Text: "the response is not valid Hugging Face Hub " +
 				"JSON; check HF_ENDPOINT"}
 		}
 		if err != nil {
-			return remote.NoListing("HF_ENDPOINT")
+			return remote.InvalidListingError("HF_ENDPOINT")
 		}
 		return nil
 	})
@@ -144,7 +144,7 @@ func (h *Hub) ask(ctx context.Context, address string, into any) (next string, e
 // get sends a GET request to the Hub or its CDN. The access token is sent only to the Hub. While the Hub's rate limit
 // is in effect, get returns the last rate limit error without contacting the Hub.
 func (h *Hub) get(ctx context.Context, c *http.Client, address string, header http.Header) (*http.Response, error) {
-	if err := offline(); err != nil {
+	if err := checkOnline(); err != nil {
 		return nil, err
 	}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
@@ -156,20 +156,20 @@ func (h *Hub) get(ctx context.Context, c *http.Client, address string, header ht
 		return remote.Send(c, req, func(*http.Response) string { return " (the Hub's CDN, " + req.URL.Host + ")" })
 	}
 	h.mu.Lock()
-	limited := h.limited
-	limited.After = time.Until(h.until)
+	limited := h.rateLimitErr
+	limited.After = time.Until(h.rateLimitEnd)
 	h.mu.Unlock()
 	if limited.After > 0 {
 		return nil, &limited
 	}
-	token := h.login.token(ctx)
+	token := h.tokens.token(ctx)
 	if token != "" {
 		req.Header.Set("Authorization", "Bearer "+token)
 	}
 	resp, err := remote.Send(c, req, func(resp *http.Response) string { return hubAdvice(resp, token) })
-	if r, ok := errors.AsType[*remote.Refusal](err); ok && r.Status == http.StatusTooManyRequests && r.After > 0 {
+	if r, ok := errors.AsType[*remote.StatusError](err); ok && r.Status == http.StatusTooManyRequests && r.After > 0 {
 		h.mu.Lock()
-		h.limited, h.until = *r, time.Now().Add(r.After)
+		h.rateLimitErr, h.rateLimitEnd = *r, time.Now().Add(r.After)
 		h.mu.Unlock()
 	}
 	return resp, err
@@ -179,7 +179,7 @@ func (h *Hub) get(ctx context.Context, c *http.Client, address string, header ht
 // and a suggested fix.
 func hubAdvice(resp *http.Response, token string) (text string) {
 	if why := resp.Header.Get("X-Error-Message"); why != "" {
-		text = ": " + remote.WithoutSecrets(why, token)
+		text = ": " + remote.RedactSecrets(why, token)
 	}
 	switch status := resp.StatusCode; {
 	case status == http.StatusUnauthorized, status == http.StatusForbidden:

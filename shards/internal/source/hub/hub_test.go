@@ -34,15 +34,17 @@ func newHub(t *testing.T, lacks ...string) *hubtest.Hub {
 }
 
 func TestHub(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) { sourcetest.TestBackend(t, sourcetest.HubSet+"/", true, newHub(t).Put) })
+	synctest.Test(t, func(t *testing.T) { sourcetest.TestBackend(t, sourcetest.HubDatasetURL+"/", true, newHub(t).Put) })
 	synctest.Test(t, func(t *testing.T) {
-		sourcetest.TestBackend(t, sourcetest.HubSet+"@refs/convert/parquet/", true, newHub(t).Put)
+		sourcetest.TestBackend(t, sourcetest.HubDatasetURL+"@refs/convert/parquet/", true, newHub(t).Put)
 	})
 }
 
 func TestHubMirrors(t *testing.T) {
 	for _, lacks := range []string{"/revision/|/set$", "/tree/"} {
-		synctest.Test(t, func(t *testing.T) { sourcetest.TestBackend(t, sourcetest.HubSet+"/", true, newHub(t, lacks).Put) })
+		synctest.Test(t, func(t *testing.T) {
+			sourcetest.TestBackend(t, sourcetest.HubDatasetURL+"/", true, newHub(t, lacks).Put)
+		})
 	}
 }
 
@@ -79,12 +81,12 @@ func TestHubRevisions(t *testing.T) {
 		newHub(t).Put("en/partial-train/0.parquet", sourcetest.Content("x", 100))
 		for revision, warnings := range map[string]int{"~parquet": 1, "refs/convert/parquet": 1, "refs%2Fconvert%2Fparquet": 1, "refs/pr/1": 0, "main": 0} {
 			for _, path := range []string{"", "/en/*/*.parquet"} {
-				ctx, said := sourcetest.Warned(t)
-				files, err := source.List(ctx, sourcetest.HubSet+"@"+revision+path)
+				ctx, said := sourcetest.CaptureWarnings(t)
+				files, err := source.List(ctx, sourcetest.HubDatasetURL+"@"+revision+path)
 				if err != nil || strings.Count(said.String(), "en/partial-train/ is partial") != warnings {
 					t.Fatalf("%s%s: %v, %s", revision, path, err, said)
 				}
-				sourcetest.Read(t, files[0], sourcetest.Content("x", 100))
+				sourcetest.CheckReads(t, files[0], sourcetest.Content("x", 100))
 			}
 		}
 	})
@@ -95,16 +97,16 @@ func TestHubPinsCommit(t *testing.T) {
 		s := newHub(t)
 		s.Put("a.bin", sourcetest.Content("old", 100))
 		s.Put("a.idx", sourcetest.Content("old", 10))
-		f := sourcetest.List(t, sourcetest.HubSet+"/a.bin")
+		f := sourcetest.List(t, sourcetest.HubDatasetURL+"/a.bin")
 		s.Put("a.bin", sourcetest.Content("new", 100))
 		s.Put("a.idx", sourcetest.Content("new", 10))
-		sourcetest.Read(t, f, sourcetest.Content("old", 100))
-		index, err := source.Beside(t.Context(), f, "a.idx")
+		sourcetest.CheckReads(t, f, sourcetest.Content("old", 100))
+		index, err := source.Sibling(t.Context(), f, "a.idx")
 		if err != nil {
 			t.Fatal(err)
 		}
-		sourcetest.Read(t, index, sourcetest.Content("old", 10))
-		sourcetest.Read(t, sourcetest.List(t, sourcetest.HubSet+"/a.bin"), sourcetest.Content("new", 100))
+		sourcetest.CheckReads(t, index, sourcetest.Content("old", 10))
+		sourcetest.CheckReads(t, sourcetest.List(t, sourcetest.HubDatasetURL+"/a.bin"), sourcetest.Content("new", 100))
 	})
 }
 
@@ -114,9 +116,9 @@ func TestHubResolves(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s, data := newHub(t), sourcetest.Content("x", size)
 			s.Put("x", data)
-			sourcetest.Read(t, sourcetest.List(t, sourcetest.HubSet), data)
+			sourcetest.CheckReads(t, sourcetest.List(t, sourcetest.HubDatasetURL), data)
 			s.Expire()
-			sourcetest.Read(t, sourcetest.List(t, sourcetest.HubSet), data)
+			sourcetest.CheckReads(t, sourcetest.List(t, sourcetest.HubDatasetURL), data)
 			if log := fmt.Sprint(s.Requests()); strings.Count(log, "resolve") != want {
 				t.Errorf("%d bytes: %s, want %d resolves", size, log, want)
 			}
@@ -132,7 +134,7 @@ func TestHubBreaksOff(t *testing.T) {
 		server.SetFault(testserver.If(func(r *http.Request) bool { return strings.Contains(r.URL.Path, "/resolve/") }, testserver.Cut(15)))
 		hubtest.Use(t, "http://store.test")
 		s.Put("x", sourcetest.Content("x", 40))
-		sourcetest.Read(t, sourcetest.List(t, sourcetest.HubSet), sourcetest.Content("x", 40))
+		sourcetest.CheckReads(t, sourcetest.List(t, sourcetest.HubDatasetURL), sourcetest.Content("x", 40))
 	})
 }
 
@@ -141,20 +143,20 @@ func TestHubRateLimit(t *testing.T) {
 		s, data := newHub(t), sourcetest.Content("x", source.RangeSize+1)
 		s.Limit = 5 * time.Minute
 		s.Put("x", data)
-		ctx, said := sourcetest.Warned(t)
+		ctx, said := sourcetest.CaptureWarnings(t)
 		start := time.Now()
-		files, err := source.List(ctx, sourcetest.HubSet)
+		files, err := source.List(ctx, sourcetest.HubDatasetURL)
 		if err != nil || strings.Count(said.String(), "waiting 5m0s") != 1 {
 			t.Fatal(err, said)
 		}
-		sourcetest.Read(t, files[0], data)
+		sourcetest.CheckReads(t, files[0], data)
 		if took, log := time.Since(start), s.Requests(); took > 2*s.Limit+5*time.Second || len(log) != 5 {
 			t.Errorf("%v, %v: want one refusal for the listing and one for the file", took, log)
 		}
 	})
 	synctest.Test(t, func(t *testing.T) {
 		newHub(t).Limit = 1000 * time.Hour
-		if _, err := source.List(t.Context(), sourcetest.HubSet); err == nil || !strings.Contains(err.Error(), "429") {
+		if _, err := source.List(t.Context(), sourcetest.HubDatasetURL); err == nil || !strings.Contains(err.Error(), "429") {
 			t.Errorf("a limit without an end: %v", err)
 		}
 	})
@@ -167,7 +169,7 @@ func TestHubToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		newHub(t).Put("x", nil)
 		t.Setenv("HF_TOKEN", " "+hubtest.Token+"\r\n")
-		sourcetest.List(t, sourcetest.HubSet)
+		sourcetest.List(t, sourcetest.HubDatasetURL)
 
 		home := os.Getenv("HF_HOME")
 		write := func(name, text string) {
@@ -179,13 +181,13 @@ func TestHubToken(t *testing.T) {
 		t.Setenv("PATH", home)
 		write("token", "hf_old")
 		write("stored_tokens", "[browser]\nhf_token = hf_old\nrefresh_token = r\nexpires_at = 1\n")
-		ctx, said := sourcetest.Warned(t)
-		if _, err := source.List(ctx, sourcetest.HubSet); !errors.Is(err, fs.ErrPermission) || strings.Count(said.String(), "hf auth login") != 1 {
+		ctx, said := sourcetest.CaptureWarnings(t)
+		if _, err := source.List(ctx, sourcetest.HubDatasetURL); !errors.Is(err, fs.ErrPermission) || strings.Count(said.String(), "hf auth login") != 1 {
 			t.Errorf("an expired token without hf: %v, %s", err, said)
 		}
 		write("hf", "#!/bin/sh\necho "+hubtest.Token+` >"$HF_HOME/token"`)
 		time.Sleep(time.Hour)
-		sourcetest.List(t, sourcetest.HubSet)
+		sourcetest.List(t, sourcetest.HubDatasetURL)
 	})
 }
 
@@ -199,8 +201,8 @@ func TestHubMirrorWithManyFiles(t *testing.T) {
 			fmt.Fprintf(w, `{"siblings":[%s{"rfilename":"d/a","size":1}]}`, strings.Repeat(`{"rfilename":"b"},`, hub.MaxSiblings))
 		}))
 		hubtest.Use(t, "http://store.test")
-		ctx, said := sourcetest.Warned(t)
-		if _, err := source.List(ctx, sourcetest.HubSet+"@"+strings.Repeat("0", 40)+"/d/"); err != nil || !strings.Contains(said.String(), "may be incomplete") {
+		ctx, said := sourcetest.CaptureWarnings(t)
+		if _, err := source.List(ctx, sourcetest.HubDatasetURL+"@"+strings.Repeat("0", 40)+"/d/"); err != nil || !strings.Contains(said.String(), "may be incomplete") {
 			t.Errorf("%v, and the warnings %q", err, said)
 		}
 	})

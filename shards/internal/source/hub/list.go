@@ -36,7 +36,7 @@ type Listing struct {
 type snapshot struct {
 	*Hub
 	repository        // its revision is a commit hash, if the server reports one
-	set        string // the dataset URL as the user wrote it, with a trailing slash
+	datasetURL string // the dataset URL as the user wrote it, with a trailing slash
 	listing    *Listing
 }
 
@@ -47,22 +47,22 @@ func (h *Hub) Find(ctx context.Context, l *Listing, name string) ([]File, error)
 	if err != nil {
 		return nil, err
 	}
-	pinned, err := l.commits.Get(ctx, r.id+"@"+r.revision, nil, func() (*repository, error) { return h.pin(ctx, r) })
+	pinned, err := l.commits.Get(ctx, r.id+"@"+r.revision, nil, func() (*repository, error) { return h.pinCommit(ctx, r) })
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
-	set := strings.TrimSuffix(strings.TrimSuffix(name, path), "/") + "/"
-	files, err := snapshot{h, *pinned, set, l}.files(ctx, path)
+	datasetURL := strings.TrimSuffix(strings.TrimSuffix(name, path), "/") + "/"
+	files, err := snapshot{h, *pinned, datasetURL, l}.find(ctx, path)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	} else if len(files) == 0 {
-		return nil, remote.NoFiles(name)
+		return nil, remote.NoFilesError(name)
 	}
 	return files, nil
 }
 
 // Sibling returns the named file in the same directory and at the same commit as f.
-func (h *Hub) Beside(ctx context.Context, l *Listing, f remote.File, name string) (File, error) {
+func (h *Hub) Sibling(ctx context.Context, l *Listing, f remote.File, name string) (File, error) {
 	r, file, err := parseURL(f.Name)
 	if err != nil {
 		return File{}, err
@@ -72,11 +72,11 @@ func (h *Hub) Beside(ctx context.Context, l *Listing, f remote.File, name string
 	file = path.Join(path.Dir(file), name)
 	e, err := s.stat(ctx, file)
 	if err != nil {
-		return File{}, fmt.Errorf("%s: %w", s.set+file, err)
+		return File{}, fmt.Errorf("%s: %w", s.datasetURL+file, err)
 	} else if e.Type != "file" {
-		return File{}, remote.NoFiles(s.set + file)
+		return File{}, remote.NoFilesError(s.datasetURL + file)
 	}
-	return s.describe(e, file), nil
+	return s.toFile(e, file), nil
 }
 
 var commitHash = lazy.Regexp(`^[0-9a-f]{40}$`)
@@ -84,12 +84,12 @@ var commitHash = lazy.Regexp(`^[0-9a-f]{40}$`)
 // pinCommit resolves the branch or tag in r to a commit hash, so that a later push doesn't affect the files being
 // read. If the server reports no hash, the revision is left unchanged; an invalid revision then fails when it is
 // listed.
-func (h *Hub) pin(ctx context.Context, r repository) (*repository, error) {
+func (h *Hub) pinCommit(ctx context.Context, r repository) (*repository, error) {
 	if commitHash().MatchString(r.revision) {
 		return &r, nil
 	}
 	var info struct{ SHA string }
-	if err := h.info(ctx, r, "?expand=sha", &info); err != nil && !remote.Rejected(err) {
+	if err := h.fetchInfo(ctx, r, "?expand=sha", &info); err != nil && !remote.IsRejected(err) {
 		return nil, err
 	}
 	r.revision = cmp.Or(info.SHA, r.revision)
@@ -97,31 +97,31 @@ func (h *Hub) pin(ctx context.Context, r repository) (*repository, error) {
 }
 
 // fetchInfo fetches the metadata of the repository r, and decodes it into dst. query is appended to the request URL.
-func (h *Hub) info(ctx context.Context, r repository, query string, into any) error {
-	_, err := h.ask(ctx, r.api("revision", "")+query, into)
-	if lacking(err) && r.revision == "main" {
-		_, err = h.ask(ctx, Endpoint()+"/api/datasets/"+r.id+query, into)
+func (h *Hub) fetchInfo(ctx context.Context, r repository, query string, dst any) error {
+	_, err := h.getJSON(ctx, r.apiURL("revision", "")+query, dst)
+	if isUnsupportedEndpoint(err) && r.revision == "main" {
+		_, err = h.getJSON(ctx, Endpoint()+"/api/datasets/"+r.id+query, dst)
 	}
 	return err
 }
 
 // isUnsupportedEndpoint reports whether err suggests that a mirror does not implement the requested API endpoint.
 // Errors with an error code don't count, since they come from the Hub's API itself.
-func lacking(err error) bool {
-	r, ok := errors.AsType[*remote.Refusal](err)
+func isUnsupportedEndpoint(err error) bool {
+	r, ok := errors.AsType[*remote.StatusError](err)
 	return ok && r.Code == "" && slices.Contains([]int{http.StatusNotFound, http.StatusMethodNotAllowed, http.StatusNotImplemented}, r.Status)
 }
 
 // find returns the files that match path, which may be a file, a directory or a glob pattern.
-func (s snapshot) files(ctx context.Context, path string) ([]File, error) {
+func (s snapshot) find(ctx context.Context, path string) ([]File, error) {
 	p := glob.Pattern{Base: path}
 	if path != "" && (!strings.HasSuffix(path, "/") || glob.IsPattern(path)) {
 		switch e, err := s.stat(ctx, strings.TrimSuffix(path, "/")); {
 		case e.Type == "file":
-			return []File{s.describe(e, e.Path)}, nil
+			return []File{s.toFile(e, e.Path)}, nil
 		case e.Type != "":
 			p.Base = e.Path + "/"
-		case glob.IsPattern(path) && (err == nil || remote.Rejected(err)):
+		case glob.IsPattern(path) && (err == nil || remote.IsRejected(err)):
 			if p, err = glob.Parse(path); err != nil {
 				return nil, err
 			}
@@ -136,7 +136,7 @@ func (s snapshot) files(ctx context.Context, path string) ([]File, error) {
 // parent directory, so that looking up many files takes few requests.
 func (s snapshot) stat(ctx context.Context, name string) (entry, error) {
 	dir, _ := path.Split(name)
-	all, err := s.children(ctx, dir)
+	all, err := s.readDir(ctx, dir)
 	if i, ok := slices.BinarySearchFunc(all, entry{Path: name}, byPath); ok {
 		return all[i], nil
 	}
@@ -147,9 +147,9 @@ func (s snapshot) stat(ctx context.Context, name string) (entry, error) {
 func (s snapshot) list(ctx context.Context, p glob.Pattern) (files []File, err error) {
 	var all []entry
 	if len(p.Elems) == 1 {
-		all, err = s.children(ctx, p.Base)
+		all, err = s.readDir(ctx, p.Base)
 	} else {
-		all, err = s.tree(ctx, p.Base, true)
+		all, err = s.listTree(ctx, p.Base, true)
 	}
 	for _, e := range all {
 		rel, inside := strings.CutPrefix(e.Path, p.Base)
@@ -158,16 +158,16 @@ func (s snapshot) list(ctx context.Context, p glob.Pattern) (files []File, err e
 		}
 		isUnlistedDir := e.Type == "directory" && len(p.Elems) == 1 // the listing above was not recursive
 		if e.Type == "file" && (p.Selects(rel) || p.Hides(rel)) {
-			f := s.describe(e, p.Root(rel))
+			f := s.toFile(e, p.Root(rel))
 			f.Hidden = p.Hides(rel)
 			files = append(files, f)
-		} else if isUnlistedDir && (p.Reaches(rel) || p.Hides(rel+"/")) {
-			below, err := s.list(ctx, glob.Pattern{Base: e.Path + "/"})
+		} else if isUnlistedDir && (p.MaySelectUnder(rel) || p.Hides(rel+"/")) {
+			nested, err := s.list(ctx, glob.Pattern{Base: e.Path + "/"})
 			if err != nil {
 				return nil, err
 			}
 			hidden := p.Hides(rel + "/")
-			for _, f := range below {
+			for _, f := range nested {
 				f.Hidden = f.Hidden || hidden
 				files = append(files, f)
 			}
@@ -177,9 +177,9 @@ func (s snapshot) list(ctx context.Context, p glob.Pattern) (files []File, err e
 }
 
 // readDir returns the entries of dir, sorted by path. The result is cached.
-func (s snapshot) children(ctx context.Context, dir string) ([]entry, error) {
-	all, err := s.listing.dirs.Get(ctx, s.api("tree", dir), nil, func() (*[]entry, error) {
-		all, err := s.tree(ctx, dir, false)
+func (s snapshot) readDir(ctx context.Context, dir string) ([]entry, error) {
+	all, err := s.listing.dirs.Get(ctx, s.apiURL("tree", dir), nil, func() (*[]entry, error) {
+		all, err := s.listTree(ctx, dir, false)
 		slices.SortFunc(all, byPath)
 		return &all, err
 	})
@@ -190,24 +190,24 @@ func (s snapshot) children(ctx context.Context, dir string) ([]entry, error) {
 }
 
 // listTree fetches all entries of dir from the Hub's paginated tree API. dir must be "" or end in a slash.
-func (s snapshot) tree(ctx context.Context, dir string, recursive bool) (all []entry, err error) {
-	next := s.api("tree", strings.TrimSuffix(dir, "/"))
+func (s snapshot) listTree(ctx context.Context, dir string, recursive bool) (all []entry, err error) {
+	next := s.apiURL("tree", strings.TrimSuffix(dir, "/"))
 	if recursive {
 		next += "?recursive=true"
 	}
-	progress := remote.NewPaging()
+	progress := remote.NewPageTracker()
 	for first := true; next != ""; first = false {
 		var page []listedEntry
-		next, err = s.ask(ctx, next, &page)
+		next, err = s.getJSON(ctx, next, &page)
 		switch {
-		case first && lacking(err):
-			return s.siblings(ctx, dir, recursive, err)
+		case first && isUnsupportedEndpoint(err):
+			return s.listFromInfo(ctx, dir, recursive, err)
 		case first && err != nil:
 			return nil, err
 		case err != nil:
-			return nil, remote.NotMissing(fmt.Errorf("failed to fetch the next page of the file listing: %w", err))
-		case page == nil || slices.ContainsFunc(page, listedEntry.malformed):
-			return nil, fault.MarkUnreadable(remote.NoListing("HF_ENDPOINT"))
+			return nil, remote.MaskNotExist(fmt.Errorf("failed to fetch the next page of the file listing: %w", err))
+		case page == nil || slices.ContainsFunc(page, listedEntry.isMalformed):
+			return nil, fault.MarkUnreadable(remote.InvalidListingError("HF_ENDPOINT"))
 		}
 		for _, e := range page {
 			if e.Size != nil {
@@ -217,7 +217,7 @@ func (s snapshot) tree(ctx context.Context, dir string, recursive bool) (all []e
 				all = append(all, e.entry)
 			}
 		}
-		if err := progress.Turn(next); err != nil {
+		if err := progress.EndPage(next); err != nil {
 			return nil, fault.MarkUnreadable(err)
 		}
 	}
@@ -230,7 +230,7 @@ type listedEntry struct {
 	Size *int64 `json:"size"`
 }
 
-func (e listedEntry) malformed() bool {
+func (e listedEntry) isMalformed() bool {
 	return e.Path == "" || e.Type == "" || e.Type == "file" && e.Size == nil
 }
 
@@ -240,7 +240,7 @@ const maxSiblings = 50_000
 
 // listFromInfo lists dir using the "siblings" file list in the dataset's metadata. It is the fallback for mirrors
 // without the tree API. If that list is unavailable too, it returns treeErr.
-func (s snapshot) siblings(ctx context.Context, dir string, recursive bool, noTree error) (all []entry, err error) {
+func (s snapshot) listFromInfo(ctx context.Context, dir string, recursive bool, treeErr error) (all []entry, err error) {
 	var info struct {
 		Siblings []struct {
 			RFilename, BlobID string
@@ -248,21 +248,21 @@ func (s snapshot) siblings(ctx context.Context, dir string, recursive bool, noTr
 			LFS               struct{ SHA256 string }
 		}
 	}
-	if err := s.info(ctx, s.repository, "?blobs=true", &info); errors.Is(err, fs.ErrNotExist) {
-		return nil, noTree
+	if err := s.fetchInfo(ctx, s.repository, "?blobs=true", &info); errors.Is(err, fs.ErrNotExist) {
+		return nil, treeErr
 	} else if err != nil {
 		return nil, err
 	}
 	if len(info.Siblings) >= maxSiblings {
 		remote.Warnf(ctx, "dataset %s may be incomplete because the Hugging Face mirror cannot list all files of a large dataset; "+
-			"check the number of rows, or set HF_ENDPOINT to a different server", s.set)
+			"check the number of rows, or set HF_ENDPOINT to a different server", s.datasetURL)
 	}
 	for _, f := range info.Siblings {
 		rel, inside := strings.CutPrefix(f.RFilename, dir)
 		switch first, _, deeper := strings.Cut(rel, "/"); {
 		case !inside:
 		case f.Size == nil:
-			return nil, noTree
+			return nil, treeErr
 		case deeper && !recursive:
 			all = append(all, entry{Type: "directory", Path: dir + first})
 		default:
@@ -287,7 +287,7 @@ type entry struct {
 func byPath(a, b entry) int { return cmp.Compare(a.Path, b.Path) }
 
 // toFile converts e to a File. root is the value for File.Root, relative to the repository.
-func (s snapshot) describe(e entry, root string) File {
+func (s snapshot) toFile(e entry, root string) File {
 	tag := cmp.Or(e.LFS.ID, e.ID, "@"+s.revision)
-	return File{Name: s.set + e.Path, Size: e.Size, Tag: tag, Root: strings.TrimSuffix(s.set+root, "/"), Commit: s.revision}
+	return File{Name: s.datasetURL + e.Path, Size: e.Size, Tag: tag, Root: strings.TrimSuffix(s.datasetURL+root, "/"), Commit: s.revision}
 }

@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	maxInline = 10 << 20  // the Hub serves files up to this size directly, without its CDN
-	maxLinks  = 128 << 20 // memory limit of the link cache
+	maxInlineSize     = 10 << 20  // the Hub serves files up to this size directly, without its CDN
+	maxLinkCacheBytes = 128 << 20 // memory limit of the link cache
 )
 
 // link holds the download URL that the Hub returned for a file, or the content itself for a small file. Links are
@@ -28,7 +28,7 @@ type link struct {
 }
 
 // linkCache is a size-limited cache of recently resolved download links.
-type links struct {
+type linkCache struct {
 	remote.Memo[link]
 
 	mu    sync.Mutex
@@ -39,7 +39,7 @@ type links struct {
 
 // recordAndEvict records the memory used by the new link l, and evicts the oldest links while the cache is over its
 // size limit.
-func (s *links) count(key string, l *link) {
+func (s *linkCache) recordAndEvict(key string, l *link) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.sizes == nil {
@@ -51,7 +51,7 @@ func (s *links) count(key string, l *link) {
 	size := len(key) + len(l.address) + len(l.content)
 	s.bytes += size - s.sizes[key]
 	s.sizes[key] = size
-	for s.bytes > maxLinks {
+	for s.bytes > maxLinkCacheBytes {
 		s.Forget(s.order[0])
 		s.bytes -= s.sizes[s.order[0]]
 		delete(s.sizes, s.order[0])
@@ -62,15 +62,15 @@ func (s *links) count(key string, l *link) {
 // Request implements [remote.Server].
 func (h *Hub) Request(ctx context.Context, method string, f remote.File, off, end int64) (*http.Response, error) {
 	if method == http.MethodHead { // the listing already provides everything that HEAD would return
-		return &http.Response{StatusCode: http.StatusOK, Header: listedHeader(f), ContentLength: f.Size, Body: http.NoBody}, nil
+		return &http.Response{StatusCode: http.StatusOK, Header: headerFromListing(f), ContentLength: f.Size, Body: http.NoBody}, nil
 	}
-	l, err := h.link(ctx, f, nil)
+	l, err := h.getLink(ctx, f, nil)
 	if err != nil {
 		return nil, err
 	}
 	resp, err := h.read(ctx, l, f, off, end)
-	if remote.Rejected(err) { // the signature may have expired
-		if l, err = h.link(ctx, f, l); err == nil {
+	if remote.IsRejected(err) { // the signature may have expired
+		if l, err = h.getLink(ctx, f, l); err == nil {
 			resp, err = h.read(ctx, l, f, off, end)
 		}
 	}
@@ -79,17 +79,17 @@ func (h *Hub) Request(ctx context.Context, method string, f remote.File, off, en
 
 // getLink returns the download link for f. It asks the Hub only if no link is cached, or if the cached link is the
 // one passed as stale.
-func (h *Hub) link(ctx context.Context, f remote.File, stale *link) (*link, error) {
+func (h *Hub) getLink(ctx context.Context, f remote.File, stale *link) (*link, error) {
 	r, path, err := parseURL(f.Name)
 	if err != nil {
 		return nil, err
 	}
 	r.revision = f.Commit
-	key := r.file(path) + " " + f.Tag
+	key := r.fileURL(path) + " " + f.Tag
 	return h.links.Get(ctx, key, stale, func() (*link, error) {
-		l, err := h.resolve(ctx, f, r.file(path))
+		l, err := h.resolve(ctx, f, r.fileURL(path))
 		if err == nil {
-			h.links.count(key, l)
+			h.links.recordAndEvict(key, l)
 		}
 		return l, err
 	})
@@ -99,39 +99,39 @@ func (h *Hub) link(ctx context.Context, f remote.File, stale *link) (*link, erro
 // Range header, because the link's signature would then be valid only for that range.
 func (h *Hub) resolve(ctx context.Context, f remote.File, address string) (*link, error) {
 	client := *h.Client
-	var last *link
+	var cdnLink *link
 	client.CheckRedirect = func(req *http.Request, via []*http.Request) error {
-		if err := sameObject(f, req.Response.Header.Get("X-Linked-Etag")); err != nil {
+		if err := checkETag(f, req.Response.Header.Get("X-Linked-Etag")); err != nil {
 			return err
 		}
 		if !isHub(req.URL) {
-			last = &link{address: req.URL.String()}
+			cdnLink = &link{address: req.URL.String()}
 			return http.ErrUseLastResponse
 		}
-		return remote.Redirect(req, via)
+		return remote.CheckRedirect(req, via)
 	}
 	resp, err := h.get(ctx, &client, address, remote.HeaderFor(f, 0, 0))
-	if last != nil { // err only reports the redirect's status code
-		return last, nil
+	if cdnLink != nil { // err only reports the redirect's status code
+		return cdnLink, nil
 	} else if err != nil {
 		return nil, err
 	}
 	defer resp.Body.Close()
-	if err := sameObject(f, hubTag(resp)); err != nil {
+	if err := checkETag(f, hubTag(resp)); err != nil {
 		return nil, err
 	}
-	ranges := &link{address: resp.Request.URL.String()}
-	if f.Size > maxInline {
-		return ranges, nil
+	directLink := &link{address: resp.Request.URL.String()}
+	if f.Size > maxInlineSize {
+		return directLink, nil
 	}
 	content, err := io.ReadAll(io.LimitReader(resp.Body, f.Size+1))
 	if err != nil {
-		return ranges, nil // fall back to range requests, which can resume an interrupted download
+		return directLink, nil // fall back to range requests, which can resume an interrupted download
 	} else if int64(len(content)) != f.Size {
 		return nil, fmt.Errorf("%w: the downloaded file does not have the expected size of %d bytes",
 			remote.ErrChanged, f.Size)
 	}
-	if sum := remote.ChecksumOf(listedHeader(f)); sum != nil {
+	if sum := remote.ChecksumOf(headerFromListing(f)); sum != nil {
 		sum.Write(content)
 		err = sum.Check()
 	}
@@ -140,7 +140,7 @@ func (h *Hub) resolve(ctx context.Context, f remote.File, address string) (*link
 
 // read returns a response with the bytes [off, end) of f, or the whole file if end is 0, using the download link l.
 func (h *Hub) read(ctx context.Context, l *link, f remote.File, off, end int64) (*http.Response, error) {
-	header := listedHeader(f)
+	header := headerFromListing(f)
 	if l.address == "" {
 		end = cmp.Or(end, f.Size)
 		header.Set("Content-Range", fmt.Sprintf("bytes %d-%d/%d", off, end-1, f.Size))
@@ -150,7 +150,7 @@ func (h *Hub) read(ctx context.Context, l *link, f remote.File, off, end int64) 
 	if err != nil {
 		return nil, err
 	}
-	if err := sameObject(f, hubTag(resp)); err != nil {
+	if err := checkETag(f, hubTag(resp)); err != nil {
 		resp.Body.Close()
 		return nil, err
 	}
@@ -173,7 +173,7 @@ func hubTag(resp *http.Response) string {
 
 // checkETag returns an error if tag differs from f.Tag but has the same length, and so is the same kind of hash. This
 // happens after a push if a mirror does not report commit hashes.
-func sameObject(f remote.File, tag string) error {
+func checkETag(f remote.File, tag string) error {
 	tag = strings.Trim(strings.TrimPrefix(tag, "W/"), `"`)
 	if len(tag) == len(f.Tag) && tag != f.Tag {
 		return fmt.Errorf("%w: expected ETag %q, but got %q", remote.ErrChanged, f.Tag, tag)
@@ -182,7 +182,7 @@ func sameObject(f remote.File, tag string) error {
 }
 
 // headerFromListing builds response headers with the ETag of f and, if that is a SHA-256 hash, its checksum.
-func listedHeader(f remote.File) http.Header {
+func headerFromListing(f remote.File) http.Header {
 	h := http.Header{"Etag": {f.Tag}}
 	if sum, err := hex.DecodeString(f.Tag); err == nil && len(sum) == 32 {
 		h.Set("X-Amz-Checksum-Sha256", base64.StdEncoding.EncodeToString(sum))

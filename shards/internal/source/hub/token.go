@@ -17,39 +17,39 @@ import (
 )
 
 // tokenSource provides the same access token that the official Hugging Face tools use.
-type login struct {
-	mu      sync.Mutex
-	checked time.Time     // when the stored token was last checked for expiry
-	renewed chan struct{} // closed when that check and any renewal have finished
+type tokenSource struct {
+	mu        sync.Mutex
+	lastCheck time.Time     // when the stored token was last checked for expiry
+	checkDone chan struct{} // closed when that check and any renewal have finished
 }
 
 // token returns the user's access token, or "" if there is none. Public datasets don't need one.
 //
 // Tokens from a browser login expire. They are renewed by running the hf command, so that only Hugging Face's tools
 // ever write to the user's credentials.
-func (l *login) token(ctx context.Context) string {
+func (l *tokenSource) token(ctx context.Context) string {
 	if token := strings.TrimSpace(cmp.Or(os.Getenv("HF_TOKEN"), os.Getenv("HUGGING_FACE_HUB_TOKEN"))); token != "" {
 		return token
 	}
 	file := tokenFile()
 	select {
-	case <-l.check(ctx, file):
+	case <-l.startRenewal(ctx, file):
 	case <-ctx.Done(): // the request will fail with the context's error
 	}
-	return remote.TextOf(file)
+	return remote.ReadText(file)
 }
 
 // startRenewal renews the token in file in the background if it is about to expire, checking at most once every 5
 // minutes. The returned channel is closed when the file is ready to be read.
-func (l *login) check(ctx context.Context, file string) <-chan struct{} {
+func (l *tokenSource) startRenewal(ctx context.Context, file string) <-chan struct{} {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if time.Since(l.checked) > 5*time.Minute {
-		l.checked = time.Now()
-		l.renewed = make(chan struct{})
-		go renewToken(ctx, file, l.renewed)
+	if time.Since(l.lastCheck) > 5*time.Minute {
+		l.lastCheck = time.Now()
+		l.checkDone = make(chan struct{})
+		go renewToken(ctx, file, l.checkDone)
 	}
-	return l.renewed
+	return l.checkDone
 }
 
 // renewToken runs the hf command to renew the token in file if it is about to expire. It closes done when it returns.
@@ -76,7 +76,7 @@ func tokenFile() string {
 		cache = filepath.Join(home, ".cache")
 	}
 	home := cmp.Or(os.Getenv("HF_HOME"), filepath.Join(cache, "huggingface"))
-	return storage.WithHome(cmp.Or(os.Getenv("HF_TOKEN_PATH"), filepath.Join(home, "token")))
+	return storage.ExpandHome(cmp.Or(os.Getenv("HF_TOKEN_PATH"), filepath.Join(home, "token")))
 }
 
 var expiresAt = lazy.Regexp(`(?m)^expires_at *= *(\d+)`)
@@ -84,8 +84,8 @@ var expiresAt = lazy.Regexp(`(?m)^expires_at *= *(\d+)`)
 // expiresSoon reports whether the token in file expires within 15 minutes. The expiry time comes from stored_tokens,
 // an INI file in the same directory with one section per login.
 func expiresSoon(file string) bool {
-	token := remote.TextOf(file)
-	for section := range strings.SplitSeq(remote.TextOf(filepath.Join(filepath.Dir(file), "stored_tokens")), "\n[") {
+	token := remote.ReadText(file)
+	for section := range strings.SplitSeq(remote.ReadText(filepath.Join(filepath.Dir(file), "stored_tokens")), "\n[") {
 		if m := expiresAt().FindStringSubmatch(section); m != nil && token != "" && strings.Contains(section, token) {
 			seconds, _ := strconv.ParseInt(m[1], 10, 64)
 			return time.Until(time.Unix(seconds, 0)) < 15*time.Minute

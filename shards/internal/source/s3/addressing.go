@@ -18,7 +18,7 @@ const adviceVirtualHost = "if the server requires virtual-hosted-style URLs, run
 
 // usePathStyle reports whether to put the bucket name in the URL path instead of the host name. It follows the AWS
 // profile's addressing_style setting, which the Go SDK ignores. By default, only custom endpoints use path style.
-func usePathStyle(ctx context.Context, ownEndpoint bool) bool {
+func usePathStyle(ctx context.Context, hasCustomEndpoint bool) bool {
 	profile := cmp.Or(os.Getenv("AWS_PROFILE"), os.Getenv("AWS_DEFAULT_PROFILE"), "default")
 	configFile := cmp.Or(os.Getenv("AWS_CONFIG_FILE"), config.DefaultSharedConfigFilename())
 	credentialsFile := cmp.Or(os.Getenv("AWS_SHARED_CREDENTIALS_FILE"), config.DefaultSharedCredentialsFilename())
@@ -26,7 +26,7 @@ func usePathStyle(ctx context.Context, ownEndpoint bool) bool {
 	if profile == "default" {
 		sections = append(sections, profile)
 	}
-	style := cmp.Or(addressingStyle(remote.TextOf(credentialsFile), profile), addressingStyle(remote.TextOf(configFile), sections...))
+	style := cmp.Or(addressingStyle(remote.ReadText(credentialsFile), profile), addressingStyle(remote.ReadText(configFile), sections...))
 	switch style {
 	case "path":
 		return true
@@ -36,7 +36,7 @@ func usePathStyle(ctx context.Context, ownEndpoint bool) bool {
 	default:
 		remote.Warnf(ctx, "the AWS profile %s has an unknown addressing_style, which is ignored; use virtual, path or auto", profile)
 	}
-	return ownEndpoint
+	return hasCustomEndpoint
 }
 
 // addressingStyle returns the addressing_style setting from the given sections of text, the content of an AWS
@@ -76,6 +76,6 @@ func addressingStyle(text string, sections ...string) (style string) {
 
 // isPathStyleError reports whether an S3 error code may mean that the server does not support path-style URLs. This
 // includes BadRequest, the generic code that the SDK uses for a HEAD response, which has no body.
-func refusesPathStyle(code string) bool {
+func isPathStyleError(code string) bool {
 	return strings.Contains(code, "PathStyle") || code == "SecondLevelDomainForbidden" || code == "BadRequest"
 }

@@ -27,7 +27,7 @@ func TestS3VirtualHosts(t *testing.T) {
 			}
 			b.ServeHTTP(w, r)
 		}))
-		s.SetFault(sourcetest.Unless(400, "PathStyleRequestNotAllowed", func(r *http.Request) bool {
+		s.SetFault(sourcetest.RejectUnless(400, "PathStyleRequestNotAllowed", func(r *http.Request) bool {
 			if r.URL.Query().Has("x-id") {
 				t.Errorf("%s %s", r.Method, r.URL)
 			}
@@ -42,7 +42,7 @@ func TestS3VirtualHosts(t *testing.T) {
 			return dial(ctx, network, "store.test:80")
 		})
 		awsFile(t, "AWS_CONFIG_FILE", "[default]\naws_access_key_id = k\naws_secret_access_key = s\ns3 =\n  addressing_style = virtual\n")
-		remote.Network.UploadPart = 1000
+		remote.Network.UploadPartSize = 1000
 		sourcetest.TestBackend(t, "s3://bkt/", true, b.Put)
 		sourcetest.TestWrites(t, "s3://bkt/")
 	})
@@ -71,7 +71,7 @@ func TestAddressingStyle(t *testing.T) {
 		t.Setenv("AWS_DEFAULT_PROFILE", "")
 		t.Setenv("AWS_PROFILE", c.profile)
 		awsFile(t, "AWS_"+c.file+"_FILE", c.text)
-		ctx, said := sourcetest.Warned(t)
+		ctx, said := sourcetest.CaptureWarnings(t)
 		atAWS, elsewhere := s3.UsePathStyle(ctx, false), s3.UsePathStyle(ctx, true)
 		if atAWS != (c.want == "path") || elsewhere != (c.want != "virtual") || strings.Contains(said.String(), "addressing_style") != (c.want == "unknown") {
 			t.Errorf("%+v: path style at AWS %v, elsewhere %v, and the warnings %q", c, atAWS, elsewhere, said)

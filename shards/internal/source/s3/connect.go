@@ -27,18 +27,18 @@ import (
 // connection is an S3 client built from a snapshot of the AWS configuration.
 type connection struct {
 	*s3.Client
-	nobody  error // why no credentials were found, or nil if they were
-	session bool  // whether the credentials are temporary
-	made    time.Time
+	credentialsErr  error // why no credentials were found, or nil if they were
+	hasSessionToken bool  // whether the credentials are temporary
+	createdAt       time.Time
 }
 
 // connect returns the current connection. If there is none, it creates one from the standard AWS environment
 // variables and configuration files.
 func (s *s3Store) connect(ctx context.Context) (*connection, error) {
-	if err := s.connecting.Lock(ctx); err != nil {
+	if err := s.connectMu.Lock(ctx); err != nil {
 		return nil, err
 	}
-	defer s.connecting.Unlock()
+	defer s.connectMu.Unlock()
 	s.mu.Lock()
 	current := s.current
 	s.mu.Unlock()
@@ -47,9 +47,9 @@ func (s *s3Store) connect(ctx context.Context) (*connection, error) {
 	}
 	// The metadata service exists only on EC2, so use a short timeout. Allow more time once a bucket has required
 	// credentials.
-	patience := 500 * time.Millisecond
-	if s.signed || s.misses > 0 {
-		patience = 2 * time.Second
+	metadataTimeout := 500 * time.Millisecond
+	if s.hadCredentials || s.failedLookups > 0 {
+		metadataTimeout = 2 * time.Second
 	}
 	cfg, err := config.LoadDefaultConfig(ctx, config.WithHTTPClient(s.http), config.WithDefaultRegion("us-east-1"), config.WithLogger(logging.Nop{}),
 		config.WithCredentialsCacheOptions(func(o *aws.CredentialsCacheOptions) {
@@ -57,22 +57,22 @@ func (s *s3Store) connect(ctx context.Context) (*connection, error) {
 		}),
 		config.WithEC2RoleCredentialOptions(func(o *ec2rolecreds.Options) {
 			// The SDK would replace the dialer of a client that isn't frozen.
-			o.Client = imds.New(imds.Options{Retryer: aws.NopRetryer{}, HTTPClient: s.http.WithTimeout(patience).Freeze()})
+			o.Client = imds.New(imds.Options{Retryer: aws.NopRetryer{}, HTTPClient: s.http.WithTimeout(metadataTimeout).Freeze()})
 		}))
 	if err != nil {
 		return nil, err
 	}
 	keys, err := cfg.Credentials.Retrieve(ctx)
-	c := &connection{nobody: credentialError(err), session: keys.SessionToken != "", made: time.Now()}
+	c := &connection{credentialsErr: redactCredentialError(err), hasSessionToken: keys.SessionToken != "", createdAt: time.Now()}
 	switch {
 	case ctx.Err() != nil:
 		return nil, context.Cause(ctx)
 	case err == nil:
-		s.signed = true
-	case s.signed:
-		return nil, fmt.Errorf("the credentials cannot be renewed: %v", c.nobody)
+		s.hadCredentials = true
+	case s.hadCredentials:
+		return nil, fmt.Errorf("the credentials cannot be renewed: %v", c.credentialsErr)
 	default:
-		s.misses++
+		s.failedLookups++
 		cfg.Credentials = aws.AnonymousCredentials{}
 	}
 	c.Client = s3.NewFromConfig(cfg, func(o *s3.Options) {
@@ -81,9 +81,9 @@ func (s *s3Store) connect(ctx context.Context) (*connection, error) {
 		o.Retryer = aws.NopRetryer{}
 		o.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired
 		o.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired // many servers reject checksum trailers
-		o.APIOptions = append(o.APIOptions, signPortably)
+		o.APIOptions = append(o.APIOptions, addCompatMiddleware)
 		if cfg.ResponseChecksumValidation != aws.ResponseChecksumValidationWhenRequired { // some servers reject the header
-			o.APIOptions = append(o.APIOptions, askForChecksums)
+			o.APIOptions = append(o.APIOptions, enableChecksumMode)
 		}
 		if requesterPays() {
 			o.APIOptions = append(o.APIOptions, smithyhttp.SetHeaderValue("X-Amz-Request-Payer", "requester"))
@@ -97,13 +97,13 @@ func (s *s3Store) connect(ctx context.Context) (*connection, error) {
 
 // invalidate discards c after the server has rejected its credentials, so that the next request reloads the
 // configuration. If several recent attempts have found no credentials, it keeps c and returns false.
-func (s *s3Store) renew(c *connection) bool {
+func (s *s3Store) invalidate(c *connection) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.current != c {
 		return true
 	}
-	if c.nobody != nil && s.misses >= 3 && time.Since(c.made) < remote.MaxWait {
+	if c.credentialsErr != nil && s.failedLookups >= 3 && time.Since(c.createdAt) < remote.MaxWait {
 		return false
 	}
 	s.current = nil
@@ -112,7 +112,7 @@ func (s *s3Store) renew(c *connection) bool {
 
 // secrets returns the credentials that must be redacted from server error messages, which may echo them.
 func (c *connection) secrets(ctx context.Context) []string {
-	if !c.session {
+	if !c.hasSessionToken {
 		return nil // the secret key is never sent
 	}
 	keys, _ := c.Options().Credentials.Retrieve(ctx)
@@ -121,7 +121,7 @@ func (c *connection) secrets(ctx context.Context) []string {
 
 // redactCredentialError replaces a credential_process error, which may quote secrets, with a generic message. It
 // returns other errors unchanged.
-func credentialError(err error) error {
+func redactCredentialError(err error) error {
 	if _, ok := errors.AsType[*processcreds.ProviderError](err); ok {
 		return errors.New("the AWS profile's credential_process failed or printed malformed credentials; " +
 			"run it manually to see the error")
@@ -136,7 +136,7 @@ func requesterPays() bool {
 
 // enableChecksumMode adds middleware that asks the server to include the object's checksum in GetObject and
 // HeadObject responses.
-func askForChecksums(stack *middleware.Stack) error {
+func enableChecksumMode(stack *middleware.Stack) error {
 	if id := stack.ID(); id != "GetObject" && id != "HeadObject" {
 		return nil
 	}
@@ -146,7 +146,7 @@ func askForChecksums(stack *middleware.Stack) error {
 // addCompatMiddleware adjusts requests for S3-compatible servers. It excludes Accept-Encoding from the signature,
 // because Google Cloud Storage rewrites that header before verifying it. It also removes the x-id query parameter,
 // which S3 doesn't need and some servers reject.
-func signPortably(stack *middleware.Stack) error {
+func addCompatMiddleware(stack *middleware.Stack) error {
 	hide := editRequest("HideFromSignature", func(r *smithyhttp.Request) {
 		r.Header.Del("Accept-Encoding")
 		parameters := strings.Split(r.URL.RawQuery, "&")

@@ -27,14 +27,14 @@ import (
 // only support ListObjects (V1) respond in the V1 format, without one. Page.Next therefore has the form
 // "parameter:value".
 const (
-	byToken      = "continuation-token"
-	byStartAfter = "start-after" // takes a key; ListObjectsV2
-	byMarker     = "marker"      // takes a key; ListObjects (V1)
+	paramToken      = "continuation-token"
+	paramStartAfter = "start-after" // takes a key; ListObjectsV2
+	paramMarker     = "marker"      // takes a key; ListObjects (V1)
 )
 
 // s3Position holds the query parameter and value that select a page of a listing. The zero value selects the first
 // page.
-type s3Position struct{ by, value string }
+type s3Position struct{ param, value string }
 
 // s3Listing is a ListObjects or ListObjectsV2 response. The SDK's parser is not used, because it handles only one
 // version at a time, and mistakes an empty body or unrelated XML for an empty bucket.
@@ -53,12 +53,12 @@ type s3Listing struct {
 }
 
 func (s *s3Store) Page(ctx context.Context, bucket, prefix, delimiter, token string) (remote.Page, error) {
-	var at s3Position
-	at.by, at.value, _ = strings.Cut(token, ":")
-	listed, err := s.listAt(ctx, bucket, prefix, delimiter, at)
-	if at.by == byStartAfter && isStartAfterUnsupported(at.value, listed, err) {
-		at.by = byMarker
-		listed, err = s.listAt(ctx, bucket, prefix, delimiter, at)
+	var pos s3Position
+	pos.param, pos.value, _ = strings.Cut(token, ":")
+	listed, err := s.fetchPage(ctx, bucket, prefix, delimiter, pos)
+	if pos.param == paramStartAfter && isStartAfterUnsupported(pos.value, listed, err) {
+		pos.param = paramMarker
+		listed, err = s.fetchPage(ctx, bucket, prefix, delimiter, pos)
 	}
 	if err != nil {
 		return remote.Page{}, err
@@ -72,9 +72,9 @@ func (s *s3Store) Page(ctx context.Context, bucket, prefix, delimiter, token str
 		}
 		found.Objects = append(found.Objects, remote.Object{Key: o.Key, Size: *o.Size, Tag: tag})
 	}
-	if listed.truncated() {
-		at, err = listed.next(at)
-		found.Next = at.by + ":" + at.value
+	if listed.hasMorePages() {
+		pos, err = listed.nextPosition(pos)
+		found.Next = pos.param + ":" + pos.value
 	}
 	return found, err
 }
@@ -83,31 +83,31 @@ func (s *s3Store) Page(ctx context.Context, bucket, prefix, delimiter, token str
 // the result of a listing request with start-after set to key.
 func isStartAfterUnsupported(key string, page *s3Listing, err error) bool {
 	if err != nil {
-		return remote.Rejected(err)
+		return remote.IsRejected(err)
 	}
-	return page.endsBy(key)
+	return page.endsAtOrBefore(key)
 }
 
 // fetchPage requests and parses the listing page that starts at pos.
-func (s *s3Store) listAt(ctx context.Context, bucket, prefix, delimiter string, at s3Position) (*s3Listing, error) {
+func (s *s3Store) fetchPage(ctx context.Context, bucket, prefix, delimiter string, pos s3Position) (*s3Listing, error) {
 	var listed s3Listing
 	// Servers differ in how they encode keys, so request URL encoding only if a key has a character that is invalid
 	// in XML.
 	for _, encoding := range []types.EncodingType{"", types.EncodingTypeUrl} {
 		var body []byte
 		err := s.call(ctx, "read", bucket, func(c *s3.Client, region func(*s3.Options)) (err error) {
-			keep := s3.WithAPIOptions(keepBody(&body))
-			if at.by == byMarker {
-				in := &s3.ListObjectsInput{Bucket: &bucket, Prefix: &prefix, Delimiter: optional(delimiter), EncodingType: encoding, Marker: &at.value}
+			keep := s3.WithAPIOptions(captureBody(&body))
+			if pos.param == paramMarker {
+				in := &s3.ListObjectsInput{Bucket: &bucket, Prefix: &prefix, Delimiter: nilIfEmpty(delimiter), EncodingType: encoding, Marker: &pos.value}
 				_, err = c.ListObjects(ctx, in, region, keep)
 				return err
 			}
-			in := &s3.ListObjectsV2Input{Bucket: &bucket, Prefix: &prefix, Delimiter: optional(delimiter), EncodingType: encoding}
-			switch at.by {
-			case byToken:
-				in.ContinuationToken = &at.value
-			case byStartAfter:
-				in.StartAfter = &at.value
+			in := &s3.ListObjectsV2Input{Bucket: &bucket, Prefix: &prefix, Delimiter: nilIfEmpty(delimiter), EncodingType: encoding}
+			switch pos.param {
+			case paramToken:
+				in.ContinuationToken = &pos.value
+			case paramStartAfter:
+				in.StartAfter = &pos.value
 			}
 			_, err = c.ListObjectsV2(ctx, in, region, keep)
 			return err
@@ -123,11 +123,11 @@ func (s *s3Store) listAt(ctx context.Context, bucket, prefix, delimiter string, 
 			break
 		}
 	}
-	return nil, remote.NoListing("AWS_ENDPOINT_URL")
+	return nil, remote.InvalidListingError("AWS_ENDPOINT_URL")
 }
 
 // nilIfEmpty returns a pointer to value, or nil if value is empty so that the SDK omits the parameter.
-func optional(value string) *string {
+func nilIfEmpty(value string) *string {
 	if value == "" {
 		return nil
 	}
@@ -136,7 +136,7 @@ func optional(value string) *string {
 
 // captureBody returns an SDK option that stores the body of a successful response in *body instead of parsing it. The
 // SDK still parses error responses, including those with status 200.
-func keepBody(body *[]byte) func(*middleware.Stack) error {
+func captureBody(body *[]byte) func(*middleware.Stack) error {
 	keep := middleware.DeserializeMiddlewareFunc("KeepBody",
 		func(ctx context.Context, in middleware.DeserializeInput, next middleware.DeserializeHandler) (middleware.DeserializeOutput, middleware.Metadata, error) {
 			out, metadata, err := next.HandleDeserialize(ctx, in)
@@ -144,7 +144,7 @@ func keepBody(body *[]byte) func(*middleware.Stack) error {
 			if err != nil || !ok || resp.StatusCode/100 != 2 {
 				return out, metadata, err
 			}
-			*body, err = remote.ReadAnswer(ctx, resp.Response)
+			*body, err = remote.ReadBody(ctx, resp.Response)
 			resp.Body = http.NoBody
 			if rootElement(*body) == "Error" {
 				resp.Body = io.NopCloser(bytes.NewReader(*body))
@@ -203,7 +203,7 @@ func (l *s3Listing) parse(body []byte) error {
 
 // hasMorePages reports whether more pages may follow. If the server omitted IsTruncated, a full page or a
 // continuation marker counts as truncated.
-func (l *s3Listing) truncated() bool {
+func (l *s3Listing) hasMorePages() bool {
 	if l.IsTruncated != nil {
 		return *l.IsTruncated
 	}
@@ -221,30 +221,30 @@ func (l *s3Listing) keys() (keys []string) {
 }
 
 // maxKey returns the greatest key or prefix on the page, or "" if the page is empty.
-func (l *s3Listing) last() string {
+func (l *s3Listing) maxKey() string {
 	return slices.Max(slices.Concat(l.keys(), l.Prefixes, []string{""}))
 }
 
 // endsAtOrBefore reports whether the page is nonempty and none of its entries sorts after key.
-func (l *s3Listing) endsBy(key string) bool {
-	last := l.last()
+func (l *s3Listing) endsAtOrBefore(key string) bool {
+	last := l.maxKey()
 	return last != "" && last <= key
 }
 
 // nextPosition returns the position of the page that follows l, a truncated page that was requested at pos.
-func (l *s3Listing) next(at s3Position) (s3Position, error) {
-	switch last := l.last(); {
+func (l *s3Listing) nextPosition(pos s3Position) (s3Position, error) {
+	switch last := l.maxKey(); {
 	case l.NextContinuationToken != "":
-		return s3Position{byToken, l.NextContinuationToken}, nil
+		return s3Position{paramToken, l.NextContinuationToken}, nil
 	case l.NextMarker != "":
-		return s3Position{byMarker, l.NextMarker}, nil
+		return s3Position{paramMarker, l.NextMarker}, nil
 	case last == "":
-		return at, remote.Incomplete("a truncated listing page is empty and has no continuation token")
+		return pos, remote.IncompleteError("a truncated listing page is empty and has no continuation token")
 	case !slices.IsSorted(l.keys()): // the remaining keys might not sort after this page
-		return at, remote.Incomplete("a truncated listing page is not sorted and has no continuation token")
-	case at.by == byMarker:
-		return s3Position{byMarker, last}, nil
+		return pos, remote.IncompleteError("a truncated listing page is not sorted and has no continuation token")
+	case pos.param == paramMarker:
+		return s3Position{paramMarker, last}, nil
 	default:
-		return s3Position{byStartAfter, last}, nil
+		return s3Position{paramStartAfter, last}, nil
 	}
 }

@@ -45,7 +45,7 @@ func TestS3ListingsWithoutTokens(t *testing.T) {
 		"the first version":   {"marker", "", nil},
 		"with NextMarker":     {"marker", "<NextMarker>$1</NextMarker>", nil},
 		"only start-after":    {"start-after", "", nil},
-		"refused start-after": {"marker", "", sourcetest.Unless(501, "NotImplemented", func(r *http.Request) bool { return !r.URL.Query().Has("start-after") })},
+		"refused start-after": {"marker", "", sourcetest.RejectUnless(501, "NotImplemented", func(r *http.Request) bool { return !r.URL.Query().Has("start-after") })},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -53,7 +53,7 @@ func TestS3ListingsWithoutTokens(t *testing.T) {
 				s, _ := sourcetest.Serve(t, withoutTokens(b, c.parameter, c.element))
 				s.SetFault(c.fault)
 				sourcetest.TestBackend(t, "s3://bkt/", true, b.Put)
-				remote.Network.UploadPart = 1000
+				remote.Network.UploadPartSize = 1000
 				sourcetest.TestWrites(t, "s3://bkt/")
 			})
 		})
@@ -63,7 +63,7 @@ func TestS3ListingsWithoutTokens(t *testing.T) {
 func TestS3OddListings(t *testing.T) {
 	const truncated, whole = "<IsTruncated>true</IsTruncated>", "<IsTruncated>false</IsTruncated>"
 	objects := func(keys ...string) string {
-		return sourcetest.Joined("<Contents><Key>%s</Key><Size>1</Size></Contents>", keys, "")
+		return sourcetest.FormatAndJoin("<Contents><Key>%s</Key><Size>1</Size></Contents>", keys, "")
 	}
 	type answers = map[string]string // by the parameter that a request has; "" is for all others
 	for name, c := range map[string]struct {
@@ -94,7 +94,7 @@ func TestS3OddListings(t *testing.T) {
 					fmt.Fprintf(w, "<ListBucketResult>%s</ListBucketResult>", answer)
 				}))
 				files, err := source.Objects(t.Context(), "s3://bkt/d/")
-				if got := sourcetest.NamesBelow("s3://bkt/d/", files); got != c.want || errors.Is(err, remote.ErrIncomplete) != (c.want == "") {
+				if got := sourcetest.RelativeNames("s3://bkt/d/", files); got != c.want || errors.Is(err, remote.ErrIncomplete) != (c.want == "") {
 					t.Errorf("%q, want %q: %v", got, c.want, err)
 				}
 			})

@@ -29,9 +29,9 @@ import (
 type s3Store struct {
 	http *awshttp.BuildableClient
 
-	connecting remote.Mutex // held while credentials are fetched
-	signed     bool         // whether credentials were ever found
-	misses     int          // number of lookups that found no credentials; changes only while current is nil
+	connectMu      remote.Mutex // held while credentials are fetched
+	hadCredentials bool         // whether credentials were ever found
+	failedLookups  int          // number of lookups that found no credentials; changes only while current is nil
 
 	mu      sync.Mutex
 	current *connection       // created on demand by connect
@@ -42,12 +42,12 @@ type s3Store struct {
 func New(client *http.Client) remote.Store {
 	// The SDK applies AWS_CA_BUNDLE only to a BuildableClient.
 	shared := client.Transport.(*http.Transport)
-	own := awshttp.NewBuildableClient().WithTransportOptions(func(t *http.Transport) {
+	sdkClient := awshttp.NewBuildableClient().WithTransportOptions(func(t *http.Transport) {
 		t.MaxIdleConnsPerHost, t.Protocols = shared.MaxIdleConnsPerHost, shared.Protocols
 		t.DialContext, t.Proxy = shared.DialContext, shared.Proxy
 		t.TLSClientConfig.NextProtos = nil // the SDK advertises HTTP/2 here, and servers would choose it
 	})
-	return &s3Store{http: own, regions: map[string]string{}}
+	return &s3Store{http: sdkClient, regions: map[string]string{}}
 }
 
 // codeConflict is the S3 error code for a conflict with a concurrent write to the same key.
@@ -65,37 +65,37 @@ func (s *s3Store) call(ctx context.Context, verb, bucket string, do func(c *s3.C
 	s.mu.Unlock()
 	err = do(c.Client, func(o *s3.Options) { o.Region = region })
 	if resp, ok := errors.AsType[*smithyhttp.ResponseError](err); ok && resp.HTTPStatusCode() >= 300 {
-		if is := resp.Response.Header.Get("X-Amz-Bucket-Region"); is != "" && is != region {
+		if actual := resp.Response.Header.Get("X-Amz-Bucket-Region"); actual != "" && actual != region {
 			s.mu.Lock()
-			s.regions[bucket] = is
+			s.regions[bucket] = actual
 			s.mu.Unlock()
-			err = do(c.Client, func(o *s3.Options) { o.Region = is })
+			err = do(c.Client, func(o *s3.Options) { o.Region = actual })
 		}
 	}
-	return s.explain(ctx, c, err, verb, bucket)
+	return s.convertError(ctx, c, err, verb, bucket)
 }
 
 // convertError converts an SDK error into a user-facing error that remote.Try can classify. If new credentials might
 // help, it also invalidates the connection c.
-func (s *s3Store) explain(ctx context.Context, c *connection, err error, verb, bucket string) error {
+func (s *s3Store) convertError(ctx context.Context, c *connection, err error, verb, bucket string) error {
 	if sent, ok := errors.AsType[*smithyhttp.RequestSendError](err); ok {
-		return remote.Unanswered(sent.Err)
+		return remote.TransportError(sent.Err)
 	}
 	resp, ok := errors.AsType[*smithyhttp.ResponseError](err)
 	if !ok || resp.HTTPStatusCode() < 300 { // not an error response; the body may have been cut short
-		return credentialError(err)
+		return redactCredentialError(err)
 	}
 	status := resp.HTTPStatusCode()
-	r := &remote.Refusal{Status: status, Text: remote.Answered(status), After: remote.RetryAfter(resp.Response.Response)}
+	r := &remote.StatusError{Status: status, Text: remote.StatusMessage(status), After: remote.RetryAfter(resp.Response.Response)}
 	code := ""
 	if api, ok := errors.AsType[smithy.APIError](resp.Err); ok {
 		code = api.ErrorCode()
 		r.Code = code
 		if api.ErrorMessage() != http.StatusText(status) { // they are equal for HEAD, whose response has no body
-			r.Text += fmt.Sprintf(": %s: %s", code, remote.WithoutSecrets(api.ErrorMessage(), c.secrets(ctx)...))
+			r.Text += fmt.Sprintf(": %s: %s", code, remote.RedactSecrets(api.ErrorMessage(), c.secrets(ctx)...))
 		}
 	}
-	r.Again = remote.Broken(err) // without the error code in the body, a missing bucket looks like a missing object
+	r.Again = remote.IsInterrupted(err) // without the error code in the body, a missing bucket looks like a missing object
 	switch {
 	case code == "NoSuchBucket":
 		r.NoBucket = true
@@ -112,16 +112,16 @@ func (s *s3Store) explain(ctx context.Context, c *connection, err error, verb, b
 	case code == "InvalidObjectState": // the object is archived, as the server's message explains
 	case status == http.StatusMovedPermanently || code == "AuthorizationHeaderMalformed":
 		r.Text = "wrong region; set AWS_REGION to the region of the bucket " + bucket + ": " + r.Text
-	case errors.Is(r, fs.ErrPermission) && c.nobody != nil:
-		r.Renew = s.renew(c)
+	case errors.Is(r, fs.ErrPermission) && c.credentialsErr != nil:
+		r.Renew = s.invalidate(c)
 		r.Text = fmt.Sprintf("access denied: no credentials found: %v; "+
-			"set AWS_PROFILE, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY", c.nobody)
+			"set AWS_PROFILE, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY", c.credentialsErr)
 	case strings.Contains(code, "Expired"), code == "TokenRefreshRequired",
 		// A HEAD response only yields BadRequest.
-		c.session && (code == "BadRequest" || code == "InvalidToken" || code == "InvalidAccessKeyId"):
-		r.Renew = s.renew(c)
+		c.hasSessionToken && (code == "BadRequest" || code == "InvalidToken" || code == "InvalidAccessKeyId"):
+		r.Renew = s.invalidate(c)
 		r.Text = "the credentials may have expired; renew them, or use a profile or role that refreshes automatically: " + r.Text
-	case c.Options().UsePathStyle && refusesPathStyle(code):
+	case c.Options().UsePathStyle && isPathStyleError(code):
 		r.Text += "; " + adviceVirtualHost
 	case status == http.StatusForbidden:
 		r.Text = remote.AdviceDenied(verb) + r.Text + "; check the access keys and their permissions"
@@ -134,9 +134,9 @@ func (s *s3Store) explain(ctx context.Context, c *connection, err error, verb, b
 
 func (s *s3Store) Request(ctx context.Context, method string, f remote.File, off, end int64) (resp *http.Response, err error) {
 	bucket, key := remote.SplitURL(f.Name)
-	var part *string
+	var byteRange *string
 	if end > 0 {
-		part = aws.String(fmt.Sprintf("bytes=%d-%d", off, end-1))
+		byteRange = aws.String(fmt.Sprintf("bytes=%d-%d", off, end-1))
 	}
 	headers := s3.WithAPIOptions(acceptEncoding(f.AcceptedEncoding()))
 	err = s.call(ctx, "read", bucket, func(c *s3.Client, region func(*s3.Options)) error {
@@ -147,7 +147,7 @@ func (s *s3Store) Request(ctx context.Context, method string, f remote.File, off
 			}
 			return err
 		}
-		out, err := c.GetObject(ctx, &s3.GetObjectInput{Bucket: &bucket, Key: &key, Range: part}, region, headers)
+		out, err := c.GetObject(ctx, &s3.GetObjectInput{Bucket: &bucket, Key: &key, Range: byteRange}, region, headers)
 		if err == nil {
 			resp = awsmiddleware.GetRawResponse(out.ResultMetadata).(*smithyhttp.Response).Response
 		}

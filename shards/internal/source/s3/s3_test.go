@@ -24,21 +24,21 @@ import (
 
 func TestS3Servers(t *testing.T) {
 	for name, f := range map[string]testserver.Fault{
-		"Google rewrites Accept-Encoding": sourcetest.Unless(403, "SignatureDoesNotMatch", func(r *http.Request) bool {
+		"Google rewrites Accept-Encoding": sourcetest.RejectUnless(403, "SignatureDoesNotMatch", func(r *http.Request) bool {
 			return !strings.Contains(r.Header.Get("Authorization"), "accept-encoding") && r.Header.Get("Accept-Encoding") == "identity"
 		}),
-		"a policy for a prefix": sourcetest.Unless(403, "AccessDenied", func(r *http.Request) bool {
+		"a policy for a prefix": sourcetest.RejectUnless(403, "AccessDenied", func(r *http.Request) bool {
 			return r.URL.Path == "/bkt/train/x" || strings.HasPrefix(r.FormValue("prefix"), "train/")
 		}),
-		"a slow listing": testserver.First(10, sourcetest.Unless(503, "SlowDown", func(r *http.Request) bool { return r.Method == http.MethodHead })),
+		"a slow listing": testserver.First(10, sourcetest.RejectUnless(503, "SlowDown", func(r *http.Request) bool { return r.Method == http.MethodHead })),
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := sourcetest.NewStore(t)
 				s.Put("train/x", sourcetest.Content("x", 10))
 				s.SetFault(f)
-				sourcetest.Read(t, sourcetest.List(t, "s3://bkt/train"), sourcetest.Content("x", 10))
-				if _, err := source.Beside(t.Context(), sourcetest.List(t, "s3://bkt/train/*"), "y"); !errors.Is(err, fs.ErrNotExist) {
+				sourcetest.CheckReads(t, sourcetest.List(t, "s3://bkt/train"), sourcetest.Content("x", 10))
+				if _, err := source.Sibling(t.Context(), sourcetest.List(t, "s3://bkt/train/*"), "y"); !errors.Is(err, fs.ErrNotExist) {
 					t.Errorf("a missing file: %v", err)
 				}
 			})
@@ -52,11 +52,11 @@ func TestRequesterPays(t *testing.T) {
 			s := sourcetest.NewStore(t)
 			t.Setenv("AWS_REQUEST_PAYER", payer)
 			s.Put("x", sourcetest.Content("x", 10))
-			s.SetFault(sourcetest.Unless(403, "AccessDenied", func(r *http.Request) bool {
+			s.SetFault(sourcetest.RejectUnless(403, "AccessDenied", func(r *http.Request) bool {
 				return r.Header.Get("X-Amz-Request-Payer") == "requester" && strings.Contains(r.Header.Get("Authorization"), "request-payer")
 			}))
 			if payer != "" {
-				sourcetest.Read(t, sourcetest.List(t, "s3://bkt/"), sourcetest.Content("x", 10))
+				sourcetest.CheckReads(t, sourcetest.List(t, "s3://bkt/"), sourcetest.Content("x", 10))
 			} else if _, err := source.List(t.Context(), "s3://bkt/"); err == nil || !strings.Contains(err.Error(), "set AWS_REQUEST_PAYER") {
 				t.Errorf("without consent: %v", err)
 			}
@@ -81,12 +81,12 @@ func TestExpiredToken(t *testing.T) {
 		s.Put("x", sourcetest.Content("x", 10))
 		rotate := func(token string) {
 			awsFile(t, "AWS_SHARED_CREDENTIALS_FILE", "[default]\naws_access_key_id=k\naws_secret_access_key=s\naws_session_token="+token)
-			s.SetFault(sourcetest.Unless(400, "ExpiredToken", func(r *http.Request) bool { return r.Header.Get("X-Amz-Security-Token") == token }))
+			s.SetFault(sourcetest.RejectUnless(400, "ExpiredToken", func(r *http.Request) bool { return r.Header.Get("X-Amz-Security-Token") == token }))
 		}
 		rotate("one")
 		f := sourcetest.List(t, "s3://bkt/x")
 		rotate("two")
-		sourcetest.Read(t, f, sourcetest.Content("x", 10))
+		sourcetest.CheckReads(t, f, sourcetest.Content("x", 10))
 		rotate("message") // which the server's error has
 		sourcetest.List(t, "s3://bkt/x")
 		s.SetFault(testserver.Status(400, "ExpiredToken"))
@@ -119,7 +119,7 @@ func TestRole(t *testing.T) {
 		})
 		f := sourcetest.List(t, "s3://bkt/x")
 		time.Sleep(59 * time.Minute) // on the fake clock of synctest
-		if sourcetest.Read(t, f, sourcetest.Content("x", 10)); fetches.Load() != 3 {
+		if sourcetest.CheckReads(t, f, sourcetest.Content("x", 10)); fetches.Load() != 3 {
 			t.Errorf("%d fetches, want 3", fetches.Load())
 		}
 	})
@@ -146,7 +146,7 @@ func TestChecksumsOnlyWhenRequired(t *testing.T) {
 			s.SetFault(testserver.Hook(func(_ http.ResponseWriter, r *http.Request) {
 				modes = append(modes, r.Method+" "+r.Header.Get("X-Amz-Checksum-Mode"))
 			}))
-			_, err := sourcetest.Streamed(t.Context(), sourcetest.List(t, "s3://bkt/x"))
+			_, err := sourcetest.ReadSequential(t.Context(), sourcetest.List(t, "s3://bkt/x"))
 			if err != nil || !slices.Equal(modes, []string{"HEAD " + want, "GET " + want}) {
 				t.Errorf("%q: %v, with the modes %q", setting, err, modes)
 			}
@@ -157,7 +157,7 @@ func TestChecksumsOnlyWhenRequired(t *testing.T) {
 func TestS3(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sourcetest.TestBackend(t, "s3://bkt/", true, sourcetest.NewStore(t).Put)
-		remote.Network.UploadPart = 1000
+		remote.Network.UploadPartSize = 1000
 		sourcetest.TestWrites(t, "s3://bkt/")
 		sourcetest.TestUncleanKeys(t, "s3://bkt/", "/b.bin", "sub//b.bin", "./b.bin", "sub/../b.bin", "b.bin/")
 		sourcetest.TestRace(t, "s3://bkt/whole", 10)
@@ -179,7 +179,7 @@ func TestAnonymous(t *testing.T) {
 			}
 		}))
 		start := time.Now()
-		sourcetest.Read(t, sourcetest.List(t, "s3://bkt/x"), sourcetest.Content("x", 10))
+		sourcetest.CheckReads(t, sourcetest.List(t, "s3://bkt/x"), sourcetest.Content("x", 10))
 		if took := time.Since(start); took == 0 || took > 2*time.Second {
 			t.Errorf("%v", took)
 		}
@@ -198,7 +198,7 @@ func TestRegion(t *testing.T) {
 			w.Header().Set("X-Amz-Bucket-Region", "eu-north-1")
 			return testserver.Status(http.StatusMovedPermanently, "PermanentRedirect")(i, w, r)
 		})
-		sourcetest.Read(t, sourcetest.List(t, "s3://bkt/x"), sourcetest.Content("x", 10))
+		sourcetest.CheckReads(t, sourcetest.List(t, "s3://bkt/x"), sourcetest.Content("x", 10))
 		if n := len(s.Requests("")); n != 4 {
 			t.Errorf("%d requests: %v", n, s.Requests(""))
 		}

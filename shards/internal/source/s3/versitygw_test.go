@@ -18,7 +18,7 @@ import (
 func startS3(t *testing.T) (root, dir string) {
 	bucket, dir := testserver.StartVersityGWIn(t, t.TempDir())
 	sourcetest.Connect(t, os.Getenv("AWS_ENDPOINT_URL"), nil)
-	remote.Network.UploadPart = 5 << 20 // the least that it takes
+	remote.Network.UploadPartSize = 5 << 20 // the least that it takes
 	return bucket + "/", dir
 }
 
@@ -26,16 +26,16 @@ func TestVersityGW(t *testing.T) {
 	root, dir := startS3(t)
 	sourcetest.TestBackend(t, root, true, sourcetest.Putter(t, root))
 	sourcetest.TestWrites(t, root)
-	_, want := sourcetest.BucketOf(sourcetest.LargeSize)
+	_, want := sourcetest.SharedBucket(sourcetest.LargeSize)
 	sourcetest.Putter(t, root)("large", want)
-	sourcetest.Read(t, sourcetest.List(t, root+"large"), want)
+	sourcetest.CheckReads(t, sourcetest.List(t, root+"large"), want)
 
 	// A file that the server hasn't written has no ETag.
 	if err := os.WriteFile(filepath.Join(dir, "own[1]"), want, 0o666); err != nil {
 		t.Fatal(err)
 	}
 	for _, path := range []string{root + "own[1]", root + "own*"} {
-		sourcetest.Read(t, sourcetest.List(t, path), want)
+		sourcetest.CheckReads(t, sourcetest.List(t, path), want)
 	}
 	if err := source.Replace(t.Context(), sourcetest.List(t, root+"own*"), sourcetest.SectionOf([]byte("new"))); err != nil {
 		t.Error(err)
@@ -45,7 +45,7 @@ func TestVersityGW(t *testing.T) {
 func TestVersityGWWithFaults(t *testing.T) {
 	root, _ := startS3(t)
 	proxy := testserver.Proxy(t, os.Getenv("AWS_ENDPOINT_URL"))
-	proxy.SetFault(sourcetest.EveryThird(func(r *http.Request) bool { return r.URL.Query().Has("list-type") }))
+	proxy.SetFault(sourcetest.FailEveryThird(func(r *http.Request) bool { return r.URL.Query().Has("list-type") }))
 	t.Setenv("AWS_ENDPOINT_URL", proxy.URL)
 	sourcetest.TestBackend(t, root, true, sourcetest.Putter(t, root))
 	sourcetest.TestWrites(t, root)

@@ -26,16 +26,16 @@ const maxS3Parts = 10_000
 type s3Write struct {
 	*s3Store
 	bucket, key string
-	over        *remote.File // the version to replace, or nil to create a new object
+	previous    *remote.File // the version to replace, or nil to create a new object
 
 	ifMatch, ifNoneMatch *string
 }
 
-func (s *s3Store) Put(ctx context.Context, bucket, key string, content *io.SectionReader, over *remote.File) error {
-	w := &s3Write{s3Store: s, bucket: bucket, key: key, over: over}
-	parts := remote.PartsOf(content, maxS3Parts)
+func (s *s3Store) Put(ctx context.Context, bucket, key string, content *io.SectionReader, previous *remote.File) error {
+	w := &s3Write{s3Store: s, bucket: bucket, key: key, previous: previous}
+	parts := remote.SplitParts(content, maxS3Parts)
 	for round := 1; ; round++ {
-		if err := w.look(ctx); err != nil {
+		if err := w.checkPrecondition(ctx); err != nil {
 			return err
 		}
 		var err error
@@ -45,7 +45,7 @@ func (s *s3Store) Put(ctx context.Context, bucket, key string, content *io.Secti
 			err = w.putParts(ctx, parts)
 		}
 		// After a conflict with another write, S3 requires a new upload.
-		if r, ok := errors.AsType[*remote.Refusal](err); !ok || r.Code != codeConflict || round == remote.FewTries {
+		if r, ok := errors.AsType[*remote.StatusError](err); !ok || r.Code != codeConflict || round == remote.FewTries {
 			return err
 		}
 	}
@@ -55,7 +55,7 @@ func (w *s3Write) url() string { return "s3://" + w.bucket + "/" + w.key }
 
 // checkPrecondition verifies with a HEAD request that the object is absent or, when replacing it, unchanged. This is
 // needed because some servers ignore conditional headers. It also sets w.ifMatch or w.ifNoneMatch for the write.
-func (w *s3Write) look(ctx context.Context) error {
+func (w *s3Write) checkPrecondition(ctx context.Context) error {
 	var header http.Header
 	err := remote.Try(ctx, w.url(), remote.FewTries, func(ctx context.Context) error {
 		resp, err := w.Request(ctx, http.MethodHead, remote.File{Name: w.url()}, 0, 0)
@@ -69,18 +69,18 @@ func (w *s3Write) look(ctx context.Context) error {
 	})
 	// Without list permission, HEAD is denied for a missing object. For any other problem, the write itself returns a
 	// more informative error.
-	denied := remote.Rejected(err)
+	denied := remote.IsRejected(err)
 	switch {
 	case err != nil && !denied:
 		return err
-	case w.over == nil && header != nil:
-		return remote.ErrTaken
-	case w.over == nil:
+	case w.previous == nil && header != nil:
+		return remote.ErrPreconditionFailed
+	case w.previous == nil:
 		w.ifNoneMatch = aws.String("*")
-	case !denied && (header == nil || remote.TagOf(header) != w.over.Tag):
-		return remote.ErrTaken
+	case !denied && (header == nil || remote.TagOf(header) != w.previous.Tag):
+		return remote.ErrPreconditionFailed
 	case denied || header.Get("ETag") != "":
-		w.ifMatch = aws.String(`"` + w.over.Tag + `"`)
+		w.ifMatch = aws.String(`"` + w.previous.Tag + `"`)
 	}
 	return nil
 }
@@ -100,14 +100,14 @@ func (w *s3Write) send(ctx context.Context, do s3Request) error {
 // conditional writes, commit checks the precondition again and resends the request unconditionally.
 func (w *s3Write) commit(ctx context.Context, do s3Request) error {
 	err := w.send(ctx, do)
-	r, refused := errors.AsType[*remote.Refusal](err)
+	r, refused := errors.AsType[*remote.StatusError](err)
 	switch {
 	case !refused:
 		return err
-	case r.Status == http.StatusPreconditionFailed, r.Code == "PreconditionFailed", r.Code == "NoSuchKey" && w.over != nil:
-		return remote.ErrTaken
+	case r.Status == http.StatusPreconditionFailed, r.Code == "PreconditionFailed", r.Code == "NoSuchKey" && w.previous != nil:
+		return remote.ErrPreconditionFailed
 	case r.Status == http.StatusNotImplemented, r.Code == "NotImplemented":
-		if err := w.look(ctx); err != nil {
+		if err := w.checkPrecondition(ctx); err != nil {
 			return err
 		}
 		w.ifMatch, w.ifNoneMatch = nil, nil
@@ -124,7 +124,7 @@ func (w *s3Write) putWhole(ctx context.Context, content *io.SectionReader) error
 	return w.commit(ctx, func(ctx context.Context, c *s3.Client, region func(*s3.Options)) error {
 		_, err := c.PutObject(ctx, &s3.PutObjectInput{
 			Bucket: &w.bucket, Key: &w.key, IfMatch: w.ifMatch, IfNoneMatch: w.ifNoneMatch,
-			Body: remote.Sending(ctx, content), ContentLength: aws.Int64(content.Size()), ContentMD5: &sum,
+			Body: remote.NewUploadBody(ctx, content), ContentLength: aws.Int64(content.Size()), ContentMD5: &sum,
 		}, region)
 		return err
 	})
@@ -148,7 +148,7 @@ func (w *s3Write) putParts(ctx context.Context, parts []*io.SectionReader) (err 
 		}
 	}()
 	sent := make([]types.CompletedPart, len(parts))
-	err = parallel.For(ctx, len(parts), remote.PartsAtOnce, func(ctx context.Context, i int) (err error) {
+	err = parallel.For(ctx, len(parts), remote.MaxParallelParts, func(ctx context.Context, i int) (err error) {
 		sent[i], err = w.putPart(ctx, id, int32(i+1), parts[i])
 		return err
 	})
@@ -157,13 +157,13 @@ func (w *s3Write) putParts(ctx context.Context, parts []*io.SectionReader) (err 
 	}
 	return w.commit(ctx, func(ctx context.Context, c *s3.Client, region func(*s3.Options)) error {
 		// some servers copy all parts at this point
-		remote.Allow(ctx, min(time.Duration(len(parts))*time.Second, remote.MaxRequestedWait))
+		remote.ExtendDeadline(ctx, min(time.Duration(len(parts))*time.Second, remote.MaxRequestedWait))
 		out, err := c.CompleteMultipartUpload(ctx, &s3.CompleteMultipartUploadInput{
 			Bucket: &w.bucket, Key: &w.key, IfMatch: w.ifMatch, IfNoneMatch: w.ifNoneMatch,
 			UploadId: id, MultipartUpload: &types.CompletedMultipartUpload{Parts: sent},
 		}, region)
 		if err == nil && out.ETag == nil && out.Key == nil { // the status is sent before the result is known
-			return remote.ErrBroken
+			return remote.ErrInterrupted
 		}
 		return err
 	})
@@ -178,7 +178,7 @@ func (w *s3Write) putPart(ctx context.Context, id *string, number int32, part *i
 	err = w.send(ctx, func(ctx context.Context, c *s3.Client, region func(*s3.Options)) error {
 		out, err := c.UploadPart(ctx, &s3.UploadPartInput{
 			Bucket: &w.bucket, Key: &w.key, UploadId: id, PartNumber: &number,
-			Body: remote.Sending(ctx, part), ContentLength: aws.Int64(part.Size()), ContentMD5: &sum,
+			Body: remote.NewUploadBody(ctx, part), ContentLength: aws.Int64(part.Size()), ContentMD5: &sum,
 		}, region)
 		if err == nil {
 			sent.ETag = out.ETag
@@ -191,7 +191,7 @@ func (w *s3Write) putPart(ctx context.Context, id *string, number int32, part *i
 // abort cancels a multipart upload. Otherwise its parts would incur storage costs without appearing in object
 // listings.
 func (w *s3Write) abort(ctx context.Context, id *string) {
-	ctx, cancel := remote.CleaningUp(ctx)
+	ctx, cancel := remote.CleanupContext(ctx)
 	defer cancel()
 	err := w.send(ctx, func(ctx context.Context, c *s3.Client, region func(*s3.Options)) error {
 		_, err := c.AbortMultipartUpload(ctx, &s3.AbortMultipartUploadInput{Bucket: &w.bucket, Key: &w.key, UploadId: id}, region)

@@ -43,7 +43,7 @@ func forWholeAndParts(t *testing.T, name string, test func(t *testing.T, s sourc
 		t.Run(fmt.Sprint(name, " ", size), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := sourcetest.NewStore(t)
-				remote.Network.UploadPart = 1000
+				remote.Network.UploadPartSize = 1000
 				test(t, s, sourcetest.Content("x", size))
 				if s.Uploads() > 0 {
 					t.Error("an upload is left")
@@ -58,11 +58,11 @@ func TestS3WriteRecovers(t *testing.T) {
 		match func(*http.Request) bool
 		fault testserver.Fault
 	}{
-		"a lost answer":    {commits, testserver.LoseAnswer()},
+		"a lost answer":    {commits, testserver.DropResponse()},
 		"a conflict":       {commits, testserver.Status(409, "ConditionalRequestConflict")},
 		"a hanging part":   {isPut, testserver.Hang()},
 		"a hanging commit": {commits, testserver.Hang()},
-		"damage":           {isPut, testserver.Hook(func(_ http.ResponseWriter, r *http.Request) { sourcetest.DamageRequest(r) })},
+		"damage":           {isPut, testserver.Hook(func(_ http.ResponseWriter, r *http.Request) { sourcetest.CorruptRequest(r) })},
 		"an error with status 200": {
 			func(r *http.Request) bool { return commits(r) && !isPut(r) }, testserver.Status(200, "InternalError"),
 		},
@@ -87,7 +87,7 @@ func TestS3WriteLoses(t *testing.T) {
 		theirs := sourcetest.Content("theirs", len(mine))
 		s.SetFault(onceIf(commits, func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
 			s.Put("x", theirs)
-			return testserver.LoseAnswer()(i, w, r)
+			return testserver.DropResponse()(i, w, r)
 		}))
 		err := source.Create(t.Context(), "s3://bkt/x", sourcetest.SectionOf(mine))
 		if got, _ := s.Get("x"); !errors.Is(err, fs.ErrExist) || !bytes.Equal(got, theirs) {
@@ -102,14 +102,14 @@ func TestS3WithoutConditions(t *testing.T) {
 			r.Header.Del("If-Match")
 			r.Header.Del("If-None-Match")
 		}),
-		"not implemented": sourcetest.Unless(501, "NotImplemented", func(r *http.Request) bool {
+		"not implemented": sourcetest.RejectUnless(501, "NotImplemented", func(r *http.Request) bool {
 			return r.Header.Get("If-Match")+r.Header.Get("If-None-Match") == ""
 		}),
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				sourcetest.NewStore(t).SetFault(fault)
-				remote.Network.UploadPart = 1000
+				remote.Network.UploadPartSize = 1000
 				sourcetest.TestWrites(t, "s3://bkt/")
 			})
 		})
@@ -120,12 +120,12 @@ func TestS3WithoutConditions(t *testing.T) {
 func TestS3WritesUnderAPolicy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := sourcetest.NewStore(t)
-		s.SetFault(sourcetest.Unless(403, "AccessDenied", func(r *http.Request) bool {
+		s.SetFault(sourcetest.RejectUnless(403, "AccessDenied", func(r *http.Request) bool {
 			key, inBucket := strings.CutPrefix(r.URL.Path, "/bkt/")
 			_, exists := s.Get(key)
 			return exists || !inBucket || key == "" || r.Method != http.MethodGet && r.Method != http.MethodHead
 		}))
-		remote.Network.UploadPart = 1000
+		remote.Network.UploadPartSize = 1000
 		sourcetest.TestWrites(t, "s3://bkt/")
 	})
 }
@@ -191,7 +191,7 @@ func TestSlowUpload(t *testing.T) {
 		s := sourcetest.NewStore(t)
 		s.SetFault(testserver.If(isPut, testserver.Hook(func(_ http.ResponseWriter, r *http.Request) {
 			var body bytes.Buffer
-			for err := error(nil); err == nil; _, err = io.CopyN(&body, r.Body, 4*remote.LeastProgress) {
+			for err := error(nil); err == nil; _, err = io.CopyN(&body, r.Body, 4*remote.MinProgressBytes) {
 				time.Sleep(remote.Deadline / 4) // on the fake clock of synctest
 			}
 			r.Body = io.NopCloser(&body)
@@ -203,9 +203,9 @@ func TestSlowUpload(t *testing.T) {
 }
 
 func TestPartsOf(t *testing.T) {
-	unit := remote.Network.UploadPart
+	unit := remote.Network.UploadPartSize
 	for _, size := range []int64{0, 1, unit, unit + 1, unit * s3.MaxS3Parts, unit*s3.MaxS3Parts + 1, 5 << 40} {
-		parts, end := remote.PartsOf(io.NewSectionReader(nil, 0, size), s3.MaxS3Parts), int64(0)
+		parts, end := remote.SplitParts(io.NewSectionReader(nil, 0, size), s3.MaxS3Parts), int64(0)
 		for i, p := range parts {
 			if _, off, n := p.Outer(); off != end || i < len(parts)-1 && (n != parts[0].Size() || n%unit != 0) {
 				t.Fatalf("%d bytes: part %d has %d at %d", size, i, n, off)

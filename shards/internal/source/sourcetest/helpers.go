@@ -23,16 +23,16 @@ func WantError(t *testing.T, err error, texts ...string) {
 }
 
 // HubDatasetURL is the URL of the dataset that package hubtest serves.
-const HubSet = "hf://datasets/user/set"
+const HubDatasetURL = "hf://datasets/user/set"
 
 // CaptureWarnings returns a context with a temporary cache directory, and a builder that collects its warnings.
-func Warned(t *testing.T) (context.Context, *strings.Builder) {
+func CaptureWarnings(t *testing.T) (context.Context, *strings.Builder) {
 	var all strings.Builder
 	return source.With(t.Context(), t.TempDir(), func(s string) { all.WriteString(s + "\n") }), &all
 }
 
 // ReadSequential reads all of f with source.OpenSequential.
-func Streamed(ctx context.Context, f source.File) ([]byte, error) {
+func ReadSequential(ctx context.Context, f source.File) ([]byte, error) {
 	r, err := source.OpenSequential(ctx, f)
 	if err != nil {
 		return nil, err
@@ -45,7 +45,7 @@ const LargeSize = 2*source.RangeSize + 1000 // a file size that takes three rang
 
 // SharedBucket returns a bucket with an object "x" of the given size, and that object's content. Both are shared
 // between tests, because computing the checksums of a large object takes longer than reading it.
-func BucketOf(size int) (*testserver.Bucket, []byte) {
+func SharedBucket(size int) (*testserver.Bucket, []byte) {
 	if sharedContents[size] == nil {
 		sharedBuckets[size], sharedContents[size] = NewBucket(), Content("x", size)
 		sharedBuckets[size].Put("x", sharedContents[size])
@@ -67,12 +67,12 @@ func List(t *testing.T, path string) source.File {
 
 // RejectUnless returns a fault that responds with the given status and error code to requests for which ok returns
 // false.
-func Unless(status int, code string, ok func(*http.Request) bool) testserver.Fault {
+func RejectUnless(status int, code string, ok func(*http.Request) bool) testserver.Fault {
 	return testserver.If(func(r *http.Request) bool { return !ok(r) }, testserver.Status(status, code))
 }
 
 // CorruptRequest flips one bit in the body of r.
-func DamageRequest(r *http.Request) {
+func CorruptRequest(r *http.Request) {
 	body, _ := io.ReadAll(r.Body)
 	body[0] ^= 1
 	r.Body = io.NopCloser(bytes.NewReader(body))

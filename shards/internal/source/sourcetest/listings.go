@@ -11,7 +11,7 @@ import (
 )
 
 // RelativeNames returns the names of files relative to root, separated by spaces.
-func NamesBelow(root string, files []source.File) string {
+func RelativeNames(root string, files []source.File) string {
 	var names []string
 	for _, f := range files {
 		names = append(names, strings.TrimPrefix(f.Name, root))
@@ -32,15 +32,15 @@ func TestUncleanKeys(t *testing.T, root string, keys ...string) {
 			paths = append(paths, "*.bin")
 		}
 		for _, p := range paths {
-			ctx, said := Warned(t)
+			ctx, warnings := CaptureWarnings(t)
 			files, err := source.ListAll(ctx, dir+p)
-			if err != nil || NamesBelow(dir, files) != "a.bin" || strings.Count(said.String(), dir+key+" is skipped") != 1 {
-				t.Errorf("%s beside %s: %v, %v, and the warnings %q", p, key, files, err, said)
+			if err != nil || RelativeNames(dir, files) != "a.bin" || strings.Count(warnings.String(), dir+key+" is skipped") != 1 {
+				t.Errorf("%s beside %s: %v, %v, and the warnings %q", p, key, files, err, warnings)
 			}
 		}
-		ctx, said := Warned(t)
-		if _, err := source.List(ctx, dir+"a*"); err != nil || said.Len() > 0 {
-			t.Errorf("a pattern that %s doesn't match: %v, and the warnings %q", key, err, said)
+		ctx, warnings := CaptureWarnings(t)
+		if _, err := source.List(ctx, dir+"a*"); err != nil || warnings.Len() > 0 {
+			t.Errorf("a pattern that %s doesn't match: %v, and the warnings %q", key, err, warnings)
 		}
 		if files, err := source.Objects(ctx, dir); err != nil || len(files) != 2 {
 			t.Errorf("an upload beside %s sees %v: %v", key, files, err)
@@ -49,16 +49,16 @@ func TestUncleanKeys(t *testing.T, root string, keys ...string) {
 			files, err := source.List(ctx, dir+"{,"+folder+"}")
 			at := slices.IndexFunc(files, func(f source.File) bool { return f.Name == dir+key })
 			foundBoth := len(files) == 2 && at >= 0
-			if err != nil || !foundBoth || said.Len() > 0 {
-				t.Fatalf("%s spelled out: %v, %v, and the warnings %q", key, files, err, said)
+			if err != nil || !foundBoth || warnings.Len() > 0 {
+				t.Fatalf("%s spelled out: %v, %v, and the warnings %q", key, files, err, warnings)
 			}
-			Read(t, files[at], Content("b", 10))
+			CheckReads(t, files[at], Content("b", 10))
 		}
 	}
 }
 
 // FormatAndJoin formats each key with format, and joins the results with separator.
-func Joined(format string, keys []string, separator string) string {
+func FormatAndJoin(format string, keys []string, separator string) string {
 	var entries []string
 	for _, key := range keys {
 		entries = append(entries, fmt.Sprintf(format, key))

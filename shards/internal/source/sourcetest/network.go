@@ -34,7 +34,7 @@ type dialer = func(ctx context.Context, network, address string) (net.Conn, erro
 // Serve serves h in memory at http://store.test, and routes the requests of package source to it until the test ends.
 func Serve(t *testing.T, h http.Handler) (*testserver.Server, dialer) {
 	ctx, cancel := context.WithCancel(context.Background())
-	l := pipes{make(chan net.Conn), ctx, cancel}
+	l := pipeListener{make(chan net.Conn), ctx, cancel}
 	s := testserver.StartOn(t, l, h)
 	Connect(t, "http://store.test", l.dial)
 	return s, l.dial
@@ -47,37 +47,37 @@ func Connect(t *testing.T, endpoint string, dial dialer) {
 	source.Backends = source.NewBackends(remote.Network.Client)
 	t.Cleanup(func() { remote.Network, source.Backends = network, backends })
 	testserver.UseS3(t, endpoint)
-	t.Setenv("AWS_EC2_METADATA_SERVICE_ENDPOINT", "http://"+silent) // never the real service, even if the SDK ignores dial
+	t.Setenv("AWS_EC2_METADATA_SERVICE_ENDPOINT", "http://"+blackholeAddr) // never the real service, even if the SDK ignores dial
 }
 
-const silent = "127.0.0.1:9" // pipeListener.dial blocks on this address until the listener is closed
+const blackholeAddr = "127.0.0.1:9" // pipeListener.dial blocks on this address until the listener is closed
 
 // pipeListener is an in-memory net.Listener whose connections are created with net.Pipe.
-type pipes struct {
-	conns chan net.Conn
-	open  context.Context
-	close context.CancelFunc
+type pipeListener struct {
+	conns  chan net.Conn
+	ctx    context.Context
+	cancel context.CancelFunc
 }
 
-func (p pipes) Accept() (net.Conn, error) {
+func (p pipeListener) Accept() (net.Conn, error) {
 	select {
 	case c := <-p.conns:
 		return c, nil
-	case <-p.open.Done():
+	case <-p.ctx.Done():
 		return nil, net.ErrClosed
 	}
 }
 
-func (p pipes) Close() error {
-	p.close()
+func (p pipeListener) Close() error {
+	p.cancel()
 	return nil
 }
 
-func (p pipes) Addr() net.Addr { return &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)} }
+func (p pipeListener) Addr() net.Addr { return &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)} }
 
-func (p pipes) dial(ctx context.Context, network, address string) (net.Conn, error) {
-	if address == silent {
-		<-p.open.Done()
+func (p pipeListener) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	if address == blackholeAddr {
+		<-p.ctx.Done()
 		return nil, net.ErrClosed
 	}
 	if !strings.HasPrefix(address, "store.test") {
@@ -87,7 +87,7 @@ func (p pipes) dial(ctx context.Context, network, address string) (net.Conn, err
 	select {
 	case p.conns <- server:
 		return client, nil
-	case <-p.open.Done():
+	case <-p.ctx.Done():
 		return nil, net.ErrClosed
 	case <-ctx.Done():
 		return nil, ctx.Err()

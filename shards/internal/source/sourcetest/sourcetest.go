@@ -29,7 +29,7 @@ func Content(name string, n int) []byte {
 
 // TestBackend runs the listing and reading tests against a backend. put must write a file under root, which ends in a
 // slash. canList indicates whether the backend can list directories.
-func TestBackend(t *testing.T, root string, lists bool, put func(name string, content []byte)) {
+func TestBackend(t *testing.T, root string, canList bool, put func(name string, content []byte)) {
 	large := 1<<20 + 7
 	if testing.Short() {
 		large = source.SmallRead + 7
@@ -45,9 +45,9 @@ func TestBackend(t *testing.T, root string, lists bool, put func(name string, co
 	ctx := t.Context()
 	checked := map[string]bool{} // several test paths match each file
 	for _, c := range []struct {
-		path  string
-		want  []string // nil if no files match
-		needs bool     // whether the case requires directory listing
+		path         string
+		want         []string // nil if no files match
+		needsListing bool     // whether the case requires directory listing
 	}{
 		{"part-08.bin", []string{"part-08.bin"}, false},
 		{"part-{08..10}.bin", []string{"part-08.bin", "part-09.bin", "part-10.bin"}, false},
@@ -68,7 +68,7 @@ func TestBackend(t *testing.T, root string, lists bool, put func(name string, co
 		{"*.parquet", nil, true},
 		{"missing/", nil, true},
 	} {
-		if c.needs && !lists {
+		if c.needsListing && !canList {
 			continue
 		}
 		files, err := source.List(ctx, root+c.path)
@@ -87,7 +87,7 @@ func TestBackend(t *testing.T, root string, lists bool, put func(name string, co
 				t.Errorf("%s: %+v, want %d bytes", c.path, f, sizes[name])
 			}
 			if !checked[name] || !testing.Short() {
-				Read(t, f, Content(name, sizes[name]))
+				CheckReads(t, f, Content(name, sizes[name]))
 			}
 			checked[name] = true
 		}
@@ -100,7 +100,7 @@ func TestBackend(t *testing.T, root string, lists bool, put func(name string, co
 		"train/?/": "c/0.bin", "train/?/?": "0.bin", "train/b/c/*.bin": "0.bin", "{train/b,part-08.bin}": "part-08.bin c/0.bin", "train/{b,}": "c/0.bin",
 	} {
 		files, err := source.List(ctx, root+path)
-		if !lists && files == nil {
+		if !canList && files == nil {
 			continue
 		}
 		below := ""
@@ -118,7 +118,7 @@ func TestBackend(t *testing.T, root string, lists bool, put func(name string, co
 
 // CheckReads checks that sequential and concurrent random reads of f return want, and that reads fail after
 // cancellation.
-func Read(t *testing.T, f source.File, want []byte) {
+func CheckReads(t *testing.T, f source.File, want []byte) {
 	t.Helper()
 	s, err := source.OpenSequential(t.Context(), f)
 	if err != nil {

@@ -25,7 +25,7 @@ func SectionOf(b []byte) *io.SectionReader {
 
 // Putter returns a function that creates or replaces an object under root.
 func Putter(t *testing.T, root string) func(name string, content []byte) {
-	ctx := patient(t)
+	ctx := retryingContext(t)
 	return func(name string, content []byte) {
 		t.Helper()
 		err := source.Create(ctx, root+name, SectionOf(content))
@@ -40,12 +40,12 @@ func Putter(t *testing.T, root string) func(name string, content []byte) {
 
 // retryingContext returns a context in which requests are retried through an outage, even if the host has never
 // responded.
-func patient(t *testing.T) context.Context {
+func retryingContext(t *testing.T) context.Context {
 	return source.WithTimeout(t.Context(), remote.DefaultTimeout)
 }
 
 // FailEveryThird returns a fault that fails or corrupts every third response. isListing identifies listing requests.
-func EveryThird(isListing func(*http.Request) bool) testserver.Fault {
+func FailEveryThird(isListing func(*http.Request) bool) testserver.Fault {
 	busy, broken := testserver.Status(503, "SlowDown"), testserver.Status(500, "InternalError")
 	return func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
 		// repeated identical corruption looks like a stale checksum
@@ -54,7 +54,7 @@ func EveryThird(isListing func(*http.Request) bool) testserver.Fault {
 		case (i+1)%3 != 0:
 			return w
 		case r.Method != http.MethodGet && r.Method != http.MethodHead:
-			faults = []testserver.Fault{broken, testserver.LoseAnswer(), busy}
+			faults = []testserver.Fault{broken, testserver.DropResponse(), busy}
 		case r.Header.Get("Range") != "" || isListing(r) || strings.HasPrefix(r.URL.Path, "/typo"):
 			faults = faults[:3] // corruption is undetectable in ranges, listings and errors
 		}
@@ -66,8 +66,8 @@ func EveryThird(isListing func(*http.Request) bool) testserver.Fault {
 // remote.Network.UploadPartSize to the smallest size that the object store accepts.
 func TestWrites(t *testing.T, root string) {
 	root += "written/"
-	ctx := patient(t)
-	has := func(name string, want []byte) source.File {
+	ctx := retryingContext(t)
+	checkObject := func(name string, want []byte) source.File {
 		t.Helper()
 		got, f, err := source.Get(ctx, root+name)
 		contentMatches := err == nil && bytes.Equal(got, want)
@@ -80,7 +80,7 @@ func TestWrites(t *testing.T, root string) {
 	if files, err := source.Objects(ctx, root); err != nil || len(files) > 0 {
 		t.Fatalf("an empty prefix has %v: %v", files, err)
 	}
-	sizes := map[string]int{"empty": 0, ".hidden/_0": 1, "a b%41#?+&=é<*[{'\".bin": 100, "parts": int(remote.Network.UploadPart) + 1}
+	sizes := map[string]int{"empty": 0, ".hidden/_0": 1, "a b%41#?+&=é<*[{'\".bin": 100, "parts": int(remote.Network.UploadPartSize) + 1}
 	var files []source.File
 	for name, size := range sizes {
 		if _, _, err := source.Get(ctx, root+name); !errors.Is(err, fs.ErrNotExist) || !strings.Contains(err.Error(), root+name) {
@@ -93,14 +93,14 @@ func TestWrites(t *testing.T, root string) {
 		if err := source.Create(ctx, root+name, SectionOf(second)); !errors.Is(err, fs.ErrExist) || !strings.Contains(err.Error(), root+name) {
 			t.Errorf("%s is created again: %v", name, err)
 		}
-		old := has(name, first)
+		old := checkObject(name, first)
 		if err := source.Replace(ctx, old, SectionOf(second)); err != nil {
 			t.Fatal(err)
 		}
 		if err := source.Replace(ctx, old, SectionOf(first)); !errors.Is(err, fs.ErrExist) {
 			t.Errorf("%s is replaced after a change: %v", name, err)
 		}
-		files = append(files, has(name, second))
+		files = append(files, checkObject(name, second))
 	}
 	slices.SortFunc(files, func(a, b source.File) int { return strings.Compare(a.Name, b.Name) })
 	if got, err := source.Objects(ctx, root); err != nil || !slices.Equal(got, files) {
@@ -129,10 +129,10 @@ func TestRace(t *testing.T, url string, size int) {
 	errs := make([]error, 4)
 	var writers sync.WaitGroup
 	for i := range errs {
-		writers.Go(func() { errs[i] = source.Create(patient(t), url, SectionOf(Content(fmt.Sprint(i), size))) })
+		writers.Go(func() { errs[i] = source.Create(retryingContext(t), url, SectionOf(Content(fmt.Sprint(i), size))) })
 	}
 	writers.Wait()
-	got, _, err := source.Get(patient(t), url)
+	got, _, err := source.Get(retryingContext(t), url)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -152,8 +152,8 @@ func TestRace(t *testing.T, url string, size int) {
 func TestMissingBucket(t *testing.T, root string) {
 	scheme, _, _ := strings.Cut(root, "://")
 	url := scheme + "://typo/x"
-	_, listed := source.Objects(patient(t), url)
-	for _, err := range []error{listed, source.Create(patient(t), url, SectionOf(nil))} {
+	_, listErr := source.Objects(retryingContext(t), url)
+	for _, err := range []error{listErr, source.Create(retryingContext(t), url, SectionOf(nil))} {
 		hasClearMessage := err != nil && strings.Contains(err.Error(), url) && strings.Contains(err.Error(), "no such")
 		if !hasClearMessage || errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("a missing bucket: %v", err)

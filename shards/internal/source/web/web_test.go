@@ -31,12 +31,12 @@ func TestWebWithoutRanges(t *testing.T) {
 // URLs that are signed for GET refuse HEAD, and errors don't repeat the signature.
 func TestWebWithoutHead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		bucket, want := sourcetest.BucketOf(sourcetest.LargeSize)
+		bucket, want := sourcetest.SharedBucket(sourcetest.LargeSize)
 		s, _ := sourcetest.Serve(t, bucket)
-		s.SetFault(sourcetest.Unless(403, "", func(r *http.Request) bool {
+		s.SetFault(sourcetest.RejectUnless(403, "", func(r *http.Request) bool {
 			return r.Method != http.MethodHead && r.URL.RawQuery == "signature=secret"
 		}))
-		sourcetest.Read(t, sourcetest.List(t, "http://store.test/bkt/x?signature=secret"), want)
+		sourcetest.CheckReads(t, sourcetest.List(t, "http://store.test/bkt/x?signature=secret"), want)
 		_, err := source.List(t.Context(), "http://me:secret@store.test/bkt/x?signature=secrets")
 		if !errors.Is(err, fs.ErrPermission) || !strings.HasPrefix(err.Error(), "http://store.test/bkt/x: ") || strings.Contains(err.Error(), "secret") {
 			t.Error(err)

@@ -29,39 +29,39 @@ var blasFunctions = []string{"cublasCreate_v2", "cublasDestroy_v2", "cublasSetSt
 // open loads the first cuBLAS library that initializes successfully, and binds it to t's compute stream. If there is
 // none, or SHARDFEED_CUBLAS is "none", matrix multiplication falls back to the slower gemm kernel.
 func (b *blas) open(t *cuda.Thread) error {
-	given := os.Getenv("SHARDFEED_CUBLAS")
-	if given == "none" {
+	override := os.Getenv("SHARDFEED_CUBLAS")
+	if override == "none" {
 		return nil
 	}
-	var problem error
+	var firstErr error
 	for _, path := range nvidia.CuBLAS() {
 		library, err := nvidia.Open(path, blasFunctions...)
 		if err != nil {
-			if given != "" || !nvidia.Absent(path, err) {
-				problem = cmp.Or(problem, err)
+			if override != "" || !nvidia.IsNotInstalled(path, err) {
+				firstErr = cmp.Or(firstErr, err)
 			}
 			continue
 		}
 		*b = blas{library: library, one: 1}
-		if err = b.start(t); err == nil {
+		if err = b.createHandle(t); err == nil {
 			return nil
 		}
-		problem = cmp.Or(problem, fmt.Errorf("failed to initialize library %s: %w", path, err))
+		firstErr = cmp.Or(firstErr, fmt.Errorf("failed to initialize library %s: %w", path, err))
 		if err := b.close(); err != nil {
-			return errors.Join(problem, err)
+			return errors.Join(firstErr, err)
 		}
 	}
-	if problem != nil {
+	if firstErr != nil {
 		slog.Warn(fmt.Sprintf("cuBLAS is unavailable, so matrix multiplication will be slow: %v; "+
 			"set SHARDFEED_CUBLAS to the path of a library that is compatible with the driver and the GPU, "+
-			"or to none to silence this warning", problem))
+			"or to none to silence this warning", firstErr))
 	}
 	return nil
 }
 
 // createHandle creates the cuBLAS handle and binds it to t's compute stream. The caller must close b, even if an
 // error is returned.
-func (b *blas) start(t *cuda.Thread) error {
+func (b *blas) createHandle(t *cuda.Thread) error {
 	if err := b.call("cublasCreate_v2", uintptr(unsafe.Pointer(&b.handle))); err != nil {
 		b.library = nil // there is no handle to destroy
 		return err
@@ -117,22 +117,22 @@ func (s *Set) TN(t *cuda.Thread, c, a, b uintptr, m, n, k int) error {
 
 // multiply queues c = op(a)·op(b), where op transposes a if transA is 1, and b if transB is 1. If accumulate is 1,
 // the product is added to c instead. Because cuBLAS is column-major, it is asked to compute cᵀ = op(b)ᵀ·op(a)ᵀ.
-func (s *Set) multiply(t *cuda.Thread, c, a, b uintptr, m, n, k, ta, tb, accumulate int) error {
+func (s *Set) multiply(t *cuda.Thread, c, a, b uintptr, m, n, k, transA, transB, accumulate int) error {
 	l := &s.blas
 	isEmpty := m == 0 || n == 0 || k == 0
 	if l.library == nil || isEmpty {
-		return s.Launch2(t, t.Compute(), "gemm", n, m, c, a, b, k, ta, tb, accumulate)
+		return s.Launch2(t, t.Compute(), "gemm", n, m, c, a, b, k, transA, transB, accumulate)
 	}
 	lda, ldb, beta := k, n, &l.zero
-	if ta == 1 {
+	if transA == 1 {
 		lda = m
 	}
-	if tb == 1 {
+	if transB == 1 {
 		ldb = k
 	}
 	if accumulate == 1 {
 		beta = &l.one
 	}
-	return l.call("cublasSgemm_v2", l.handle, uintptr(tb), uintptr(ta), uintptr(n), uintptr(m), uintptr(k),
+	return l.call("cublasSgemm_v2", l.handle, uintptr(transB), uintptr(transA), uintptr(n), uintptr(m), uintptr(k),
 		uintptr(unsafe.Pointer(&l.one)), b, uintptr(ldb), a, uintptr(lda), uintptr(unsafe.Pointer(beta)), c, uintptr(n))
 }

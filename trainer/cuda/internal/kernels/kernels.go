@@ -18,7 +18,7 @@ type Set struct {
 
 type kernel struct {
 	*cuda.Kernel
-	types []string // PTX types of the kernel's parameters
+	paramTypes []string // PTX types of the kernel's parameters
 }
 
 // Load loads the kernels, and also cuBLAS if it is installed. The caller must call Unload.
@@ -32,7 +32,7 @@ func Load(t *cuda.Thread) (s *Set, err error) {
 	if s.module, err = t.Load(ptx); err != nil {
 		return s, err
 	}
-	for name, types := range signatures() {
+	for name, types := range parseSignatures() {
 		k, err := t.Kernel(s.module, name)
 		if err != nil {
 			return s, err
@@ -69,26 +69,26 @@ const maxGridY = 65535
 // Launch queues the named one-dimensional kernel with n threads. The kernel receives args followed by n. Each
 // argument must be a uintptr (a GPU address), int, float32 or float64.
 func (s *Set) Launch(t *cuda.Thread, stream cuda.Stream, name string, n int, args ...any) error {
-	return s.launch(t, stream, name, cuda.Dim{X: blocks(n, blockSize)}, cuda.Dim{X: blockSize}, append(args, n))
+	return s.launch(t, stream, name, cuda.Dim{X: ceilDiv(n, blockSize)}, cuda.Dim{X: blockSize}, append(args, n))
 }
 
 // Launch2 queues the named two-dimensional kernel with columns×rows threads. The kernel receives args followed by
 // columns and rows.
 func (s *Set) Launch2(t *cuda.Thread, stream cuda.Stream, name string, columns, rows int, args ...any) error {
-	y := blocks(rows, blockRows)
-	z := max(1, blocks(y, maxGridY))
-	return s.launch(t, stream, name, cuda.Dim{X: blocks(columns, blockColumns), Y: blocks(y, z), Z: z}, cuda.Dim{X: blockColumns, Y: blockRows}, append(args, columns, rows))
+	y := ceilDiv(rows, blockRows)
+	z := max(1, ceilDiv(y, maxGridY))
+	return s.launch(t, stream, name, cuda.Dim{X: ceilDiv(columns, blockColumns), Y: ceilDiv(y, z), Z: z}, cuda.Dim{X: blockColumns, Y: blockRows}, append(args, columns, rows))
 }
 
-func blocks(n, size int) int { return (n + size - 1) / size }
+func ceilDiv(n, size int) int { return (n + size - 1) / size }
 
 func (s *Set) launch(t *cuda.Thread, stream cuda.Stream, name string, grid, block cuda.Dim, args []any) error {
 	k, ok := s.kernels[name]
 	if !ok {
 		return fmt.Errorf("kernels: unknown kernel %s", name)
 	}
-	if len(args) != len(k.types) {
-		return fmt.Errorf("kernels: kernel %s expects %d arguments, but got %d", name, len(k.types), len(args))
+	if len(args) != len(k.paramTypes) {
+		return fmt.Errorf("kernels: kernel %s expects %d arguments, but got %d", name, len(k.paramTypes), len(args))
 	}
 	s.args = s.args[:0]
 	for i, a := range args {
@@ -107,9 +107,9 @@ func (s *Set) launch(t *cuda.Thread, stream cuda.Stream, name string, grid, bloc
 		case float64:
 			bits, typ = math.Float64bits(a), "f64"
 		}
-		if typ != k.types[i] {
+		if typ != k.paramTypes[i] {
 			return fmt.Errorf("internal error: argument %d of kernel %s has type %T, but the GPU code expects PTX type .%s",
-				i, name, a, k.types[i])
+				i, name, a, k.paramTypes[i])
 		}
 		s.args = append(s.args, bits)
 	}

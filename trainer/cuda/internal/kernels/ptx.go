@@ -15,17 +15,17 @@ var ptx []byte
 const Capability = 70
 
 var (
-	entry     = lazy.Regexp(`\.entry (\w+)\(([^)]*)\)`)
-	parameter = lazy.Regexp(`\.param \.(\w+)`)
+	entryPattern = lazy.Regexp(`\.entry (\w+)\(([^)]*)\)`)
+	paramPattern = lazy.Regexp(`\.param \.(\w+)`)
 )
 
 // parseSignatures parses the embedded PTX and returns a map from each kernel's name to its parameter types (u64, u32,
 // f32 or f64).
-func signatures() map[string][]string {
+func parseSignatures() map[string][]string {
 	found := map[string][]string{}
-	for _, e := range entry().FindAllSubmatch(ptx, -1) {
+	for _, e := range entryPattern().FindAllSubmatch(ptx, -1) {
 		types := []string{}
-		for _, p := range parameter().FindAllSubmatch(e[2], -1) {
+		for _, p := range paramPattern().FindAllSubmatch(e[2], -1) {
 			types = append(types, string(p[1]))
 		}
 		found[string(e[1])] = types

@@ -21,7 +21,7 @@ func TestPTXIsOfTheSource(t *testing.T) {
 	if head, _, _ := strings.Cut(string(ptx), "\n"); !strings.Contains(head, hex.EncodeToString(sum[:])) {
 		t.Errorf("kernels.ptx was made from another kernels.cu: run make.sh\n%s", head)
 	}
-	types := signatures()
+	types := parseSignatures()
 	defined := regexp.MustCompile(`__global__ void (\w+)\(([^)]*)\)`).FindAllStringSubmatch(string(source), -1)
 	if len(defined) != len(types) || len(types) == 0 {
 		t.Errorf("%d kernels in the source, %d in the PTX", len(defined), len(types))

@@ -22,35 +22,35 @@ type Multiplier interface {
 
 // Engine is a matrix multiplication backend, such as OpenBLAS.
 type Engine struct {
-	Name    string // library name, with its version and target CPU if known
-	New     func() Multiplier
-	threads func(int) // sets the number of threads used for each multiplication
+	Name       string // library name, with its version and target CPU if known
+	New        func() Multiplier
+	setThreads func(int) // sets the number of threads used for each multiplication
 }
 
-var chosen atomic.Pointer[Engine]
+var selectedEngine atomic.Pointer[Engine]
 
 // Use selects the Engine that Current returns; see nn.SetBLAS. If the machine
 // doesn't support it, Use returns an error and changes nothing.
 func Use(name string, threads int) error {
-	e, err := named(name)
+	e, err := engineByName(name)
 	if err != nil {
 		return err
 	}
-	e.threads(max(1, threads))
-	chosen.Store(e)
+	e.setThreads(max(1, threads))
+	selectedEngine.Store(e)
 	return nil
 }
 
 // Current returns the Engine in use.
 func Current() *Engine {
-	if e := chosen.Load(); e != nil {
+	if e := selectedEngine.Load(); e != nil {
 		return e
 	}
-	e, _ := named("") // this never fails
+	e, _ := engineByName("") // this never fails
 	return e
 }
 
-func named(name string) (*Engine, error) {
+func engineByName(name string) (*Engine, error) {
 	switch name {
 	case "":
 		if e, err := openBLAS(); err == nil {
@@ -59,13 +59,13 @@ func named(name string) (*Engine, error) {
 		if e, err := vek(); err == nil {
 			return e, nil
 		}
-		return plain(), nil
+		return newGoEngine(), nil
 	case "vek":
 		return vek()
 	case "openblas":
 		return openBLAS()
 	case "go":
-		return plain(), nil
+		return newGoEngine(), nil
 	}
 	return nil, fmt.Errorf("unknown BLAS library %q: must be openblas, vek or go", name)
 }

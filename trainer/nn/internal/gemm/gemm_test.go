@@ -15,7 +15,7 @@ import (
 // engines returns the libraries that this machine supports.
 func engines(t testing.TB) []*Engine {
 	t.Helper()
-	all := []*Engine{plain()}
+	all := []*Engine{newGoEngine()}
 	for name, load := range map[string]func() (*Engine, error){"vek": vek, "openblas": openBLAS} {
 		if e, err := load(); err != nil {
 			t.Logf("without %s: %v", name, err)
@@ -109,7 +109,7 @@ func TestThreads(t *testing.T) {
 			var want [3][]float32
 			for _, threads := range []int{1, 2, 3, 7} {
 				synctest.Test(t, func(t *testing.T) { // fails if a goroutine stays
-					e.threads(threads)
+					e.setThreads(threads)
 					g := e.New()
 					for i, f := range []func(c, a, b []float32, m, n, k int){g.NT, g.NN, g.TN} {
 						c := slices.Clone(start)
@@ -133,7 +133,7 @@ func TestProductsDontAllocate(t *testing.T) {
 		t.Skip(err)
 	}
 	for _, threads := range []int{1, 3} {
-		e.threads(threads)
+		e.setThreads(threads)
 		for _, s := range [][3]int{{4, 64, 50_000}, {4, 500, 784}, {300, 40, 300}, {2, 33_000, 20}} {
 			m, n, k := s[0], s[1], s[2]
 			g, a, b, c := e.New(), make([]float32, m*k), make([]float32, k*n), make([]float32, m*n)
@@ -174,8 +174,8 @@ func BenchmarkProducts(b *testing.B) {
 			c, x, y := random(r, s.m*s.n), random(r, s.m*s.k), random(r, s.k*s.n)
 			for _, threads := range slices.Compact([]int{1, runtime.GOMAXPROCS(0)}) {
 				b.Run(fmt.Sprintf("%s/%s/%dx%dx%d/threads=%d", e.Name, s.op, s.m, s.n, s.k, threads), func(b *testing.B) {
-					e.threads(threads)
-					defer e.threads(1)
+					e.setThreads(threads)
+					defer e.setThreads(1)
 					g := e.New()
 					f := map[string]func(c, a, b []float32, m, n, k int){"NT": g.NT, "NN": g.NN, "TN": g.TN}[s.op]
 					b.ReportAllocs()

@@ -1,29 +1,29 @@
 package gemm
 
-func plain() *Engine {
+func newGoEngine() *Engine {
 	threads := 1
-	return &Engine{"go", func() Multiplier { return loops{newTeam(threads)} }, func(n int) { threads = n }}
+	return &Engine{"go", func() Multiplier { return goGemm{newTaskRunner(threads)} }, func(n int) { threads = n }}
 }
 
 // goGemm is a portable Multiplier written in pure Go, and the reference implementation in tests. For speed, its inner
 // loops process four rows at a time.
-type loops struct{ *team }
+type goGemm struct{ *taskRunner }
 
-func (g loops) NT(c, a, b []float32, m, n, k int) {
-	g.run(args{c, a, b, m, n, k, nil}, (n+3)/4, loopsNT)
+func (g goGemm) NT(c, a, b []float32, m, n, k int) {
+	g.run(args{c, a, b, m, n, k, nil}, (n+3)/4, goNT)
 }
 
-func (g loops) NN(c, a, b []float32, m, n, k int) {
-	g.run(args{c, a, b, m, n, k, nil}, m, loopsNN)
+func (g goGemm) NN(c, a, b []float32, m, n, k int) {
+	g.run(args{c, a, b, m, n, k, nil}, m, goNN)
 }
 
-func (g loops) TN(c, a, b []float32, m, n, k int) {
-	g.run(args{c, a, b, m, n, k, nil}, m, loopsTN)
+func (g goGemm) TN(c, a, b []float32, m, n, k int) {
+	g.run(args{c, a, b, m, n, k, nil}, m, goTN)
 }
 
 // goNT computes columns 4i through 4i+3 of c = a·bᵀ, so that the corresponding rows of b stay in the CPU cache while
 // it iterates over a. Column indices past the end of c are clamped to the last column.
-func loopsNT(p *args, i int) {
+func goNT(p *args, i int) {
 	n, k, j := p.n, p.k, 4*i
 	j1, j2, j3 := min(j+1, n-1), min(j+2, n-1), min(j+3, n-1)
 	b0, b1, b2, b3 := p.b[j*k:][:k], p.b[j1*k:][:k], p.b[j2*k:][:k], p.b[j3*k:][:k]
@@ -40,15 +40,15 @@ func loopsNT(p *args, i int) {
 	}
 }
 
-// loopsNN computes row i of c = a·b.
-func loopsNN(p *args, i int) {
+// goNN computes row i of c = a·b.
+func goNN(p *args, i int) {
 	row := p.c[i*p.n:][:p.n]
 	clear(row)
 	addRows(row, p.a[i*p.k:], 1, p.b, p.k)
 }
 
-// loopsTN computes row i of c += aᵀ·b.
-func loopsTN(p *args, i int) {
+// goTN computes row i of c += aᵀ·b.
+func goTN(p *args, i int) {
 	addRows(p.c[i*p.n:][:p.n], p.a[i:], p.m, p.b, p.k)
 }
 

@@ -67,22 +67,22 @@ type openGemm struct {
 }
 
 func (g *openGemm) NT(c, a, b []float32, m, n, k int) {
-	g.set(n, m, k, 'T', 'N', k, k, 0)
+	g.setArgs(n, m, k, 'T', 'N', k, k, 0)
 	g.call(c, b, a)
 }
 
 func (g *openGemm) NN(c, a, b []float32, m, n, k int) {
-	g.set(n, m, k, 'N', 'N', n, k, 0)
+	g.setArgs(n, m, k, 'N', 'N', n, k, 0)
 	g.call(c, b, a)
 }
 
 func (g *openGemm) TN(c, a, b []float32, m, n, k int) {
-	g.set(n, m, k, 'N', 'T', n, m, 1)
+	g.setArgs(n, m, k, 'N', 'T', n, m, 1)
 	g.call(c, b, a)
 }
 
 // setArgs stores the sgemm_ arguments for computing c = beta·c + op(a)·op(b) on column-major matrices.
-func (g *openGemm) set(m, n, k int, transA, transB byte, lda, ldb int, beta float32) {
+func (g *openGemm) setArgs(m, n, k int, transA, transB byte, lda, ldb int, beta float32) {
 	*g = openGemm{int32(m), int32(n), int32(k), int32(lda), int32(ldb), int32(m), 1, beta, [1]byte{transA}, [1]byte{transB}}
 }
 

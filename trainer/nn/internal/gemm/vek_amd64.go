@@ -15,32 +15,32 @@ func vek() (*Engine, error) {
 			"select the go backend with SHARDFEED_BLAS or nn.SetBLAS")
 	}
 	threads := 1
-	return &Engine{"vek (AVX2)", func() Multiplier { return &vekGemm{team: newTeam(threads)} }, func(n int) { threads = n }}, nil
+	return &Engine{"vek (AVX2)", func() Multiplier { return &vekGemm{taskRunner: newTaskRunner(threads)} }, func(n int) { threads = n }}, nil
 }
 
 // vekGemm is the AVX2 Multiplier. It computes the result in tiles that are small enough for their accumulators to fit
 // in registers.
 type vekGemm struct {
-	*team
+	*taskRunner
 	a, scratch []float32
 }
 
 const (
-	tileRows = 4
-	tileCols = 16 // also the number of columns that each parallel task computes
-	packRows = 16 // minimum number of rows in c for which packing b's columns pays off
+	tileRows      = 4
+	tileCols      = 16 // also the number of columns that each parallel task computes
+	minRowsToPack = 16 // minimum number of rows in c for which packing b's columns pays off
 )
 
 func (g *vekGemm) NT(c, a, b []float32, m, n, k int) {
-	a = pad(&g.a, a[:m*k], k, wide(k), 1)
-	g.scratch = Grow(g.scratch, (n+1)*wide(k))
+	a = pad(&g.a, a[:m*k], k, roundUp32(k), 1)
+	g.scratch = Grow(g.scratch, (n+1)*roundUp32(k))
 	g.run(args{c, a, b, m, n, k, g.scratch}, (n+tileCols-1)/tileCols, vekDots)
 }
 
 // vekDots computes the i-th group of tileCols columns of c = a·bᵀ, two columns at a time. The rows of a must be
 // zero-padded to a multiple of 32 elements.
 func vekDots(p *args, i int) {
-	from, to, k := i*tileCols, min((i+1)*tileCols, p.n), wide(p.k)
+	from, to, k := i*tileCols, min((i+1)*tileCols, p.n), roundUp32(p.k)
 	scratch := p.scratch[from*k:]
 	b := pad(&scratch, p.b[from*p.k:to*p.k], p.k, k, 2)
 	row := 0
@@ -50,9 +50,9 @@ func vekDots(p *args, i int) {
 			dotTile(&sums, &p.a[row*k], &b[(col-from)*k], k)
 			for i := range sums {
 				c := p.c[(row+i)*p.n+col:]
-				c[0] = total(&sums[i][0])
+				c[0] = horizontalSum(&sums[i][0])
 				if col+1 < to {
-					c[1] = total(&sums[i][1])
+					c[1] = horizontalSum(&sums[i][1])
 				}
 			}
 		}
@@ -66,27 +66,27 @@ func vekDots(p *args, i int) {
 
 // horizontalSum adds up the eight partial sums in s. It uses the same order as vek32.Dot, so that rounding is
 // identical.
-func total(s *[8]float32) float32 {
+func horizontalSum(s *[8]float32) float32 {
 	return (s[0] + s[4] + (s[2] + s[6])) + (s[1] + s[5] + (s[3] + s[7]))
 }
 
 func (g *vekGemm) NN(c, a, b []float32, m, n, k int) {
 	clear(c[:m*n])
-	g.add(c, pad(&g.a, a[:m*k], k, k, tileRows), b, m, n, k)
+	g.mulAdd(c, pad(&g.a, a[:m*k], k, k, tileRows), b, m, n, k)
 }
 
 func (g *vekGemm) TN(c, a, b []float32, m, n, k int) {
 	g.a = Grow(g.a, (m+tileRows-1)*k)
 	transpose(g.a, a, k, m)
 	clear(g.a[m*k:])
-	g.add(c, g.a, b, m, n, k)
+	g.mulAdd(c, g.a, b, m, n, k)
 }
 
 // mulAdd computes c += a·b. The matrix a must be padded to a multiple of tileRows rows.
-func (g *vekGemm) add(c, a, b []float32, m, n, k int) {
-	parts := (n + tileCols - 1) / tileCols
-	g.scratch = Grow(g.scratch, parts*tileCols*k)
-	g.run(args{c, a, b, m, n, k, g.scratch}, parts, vekAdd)
+func (g *vekGemm) mulAdd(c, a, b []float32, m, n, k int) {
+	numTasks := (n + tileCols - 1) / tileCols
+	g.scratch = Grow(g.scratch, numTasks*tileCols*k)
+	g.run(args{c, a, b, m, n, k, g.scratch}, numTasks, vekAdd)
 }
 
 // vekAdd computes the i-th group of tileCols columns of c += a·b.
@@ -94,7 +94,7 @@ func vekAdd(p *args, i int) {
 	from := i * tileCols
 	cols := min(tileCols, p.n-from)
 	b, width := p.b[from:], p.n
-	if p.m >= packRows || cols < tileCols {
+	if p.m >= minRowsToPack || cols < tileCols {
 		b, width = p.scratch[from*p.k:][:tileCols*p.k], tileCols
 		for l := range p.k {
 			row := b[l*tileCols:][:tileCols]
@@ -129,14 +129,14 @@ func addTile(c, a, b *float32, widthC, widthB, k int)
 //go:noescape
 func dotTile(sums *[tileRows][2][8]float32, a, b *float32, k int)
 
-// wide rounds n up to a multiple of 32.
-func wide(n int) int { return (n + 31) &^ 31 }
+// roundUp32 rounds n up to a multiple of 32.
+func roundUp32(n int) int { return (n + 31) &^ 31 }
 
 // pad zero-pads a matrix with n columns, so that it has width columns and a multiple of rowMultiple rows. It stores
 // the result in *buf and returns it, or returns matrix itself if no padding is needed.
-func pad(buf *[]float32, matrix []float32, n, width, rows int) []float32 {
+func pad(buf *[]float32, matrix []float32, n, width, rowMultiple int) []float32 {
 	have := len(matrix) / n
-	want := (have + rows - 1) / rows * rows
+	want := (have + rowMultiple - 1) / rowMultiple * rowMultiple
 	if n == width && have == want {
 		return matrix
 	}

@@ -36,10 +36,10 @@ func TestVekRoundsLikeVek32(t *testing.T) {
 		check("TN", c, vek32.Add(start, want))
 
 		var wideA, wideB []float32
-		wideA, wideB = pad(&wideA, a, k, wide(k), 1), pad(&wideB, b, k, wide(k), 1)
+		wideA, wideB = pad(&wideA, a, k, roundUp32(k), 1), pad(&wideB, b, k, roundUp32(k), 1)
 		for i := range m {
 			for j := range n {
-				want[i*n+j] = vek32.Dot(wideA[i*wide(k):][:wide(k)], wideB[j*wide(k):][:wide(k)])
+				want[i*n+j] = vek32.Dot(wideA[i*roundUp32(k):][:roundUp32(k)], wideB[j*roundUp32(k):][:roundUp32(k)])
 			}
 		}
 		g.NT(c, a, b, m, n, k)

@@ -34,10 +34,10 @@ const (
 	tolerance   = 1e-4
 )
 
-var alone = rendezvous.World{Size: 1, LocalSize: 1}
+var singleRankWorld = rendezvous.World{Size: 1, LocalSize: 1}
 
 // testCase is a model and optimizer that are run on both the GPU and the CPU to compare the results.
-type trial struct {
+type testCase struct {
 	name      string
 	net       []nn.Layer
 	optimizer trainer.Optimizer
@@ -53,41 +53,41 @@ func conv(name string) nn.Layer {
 
 // layerTestCase returns a small model for testing layer, which produces the given number of outputs. A convolution
 // precedes the layer so that its backward pass is exercised too.
-func layerTrial(name string, layer nn.Layer, outputs int) trial {
-	return trial{name, []nn.Layer{conv("first"), layer, &nn.Linear{Name: "last", In: outputs, Out: classes}}, sgd()}
+func layerTestCase(name string, layer nn.Layer, outputs int) testCase {
+	return testCase{name, []nn.Layer{conv("first"), layer, &nn.Linear{Name: "last", In: outputs, Out: classes}}, sgd()}
 }
 
-func batchNormTrial() trial {
-	return layerTrial("BatchNorm", &nn.BatchNorm{Name: "norm", Channels: channels}, imageSize)
+func batchNormTestCase() testCase {
+	return layerTestCase("BatchNorm", &nn.BatchNorm{Name: "norm", Channels: channels}, imageSize)
 }
 
 // newTestCases returns a fresh set of test models. Each model uses only a few kernels that the previous ones did not,
 // so the first failure narrows down the faulty kernel.
-func trials() []trial {
+func newTestCases() []testCase {
 	// With the default Eps, AdamW would amplify rounding errors in gradients near 0.
 	adamW := &optim.AdamW{LR: optim.Constant(0.01), Eps: 1e-3, WeightDecay: 0.5, Clip: optim.Clip{Norm: 0.1}}
-	return []trial{
+	return []testCase{
 		{"Linear, cross-entropy or SGD", nn.MLP(imageSize, classes), sgd()},
 		{"AdamW or clipping", nn.MLP(imageSize, classes), adamW},
-		layerTrial("Conv2D", conv("second"), imageSize),
-		layerTrial("ReLU", new(nn.ReLU), imageSize),
-		layerTrial("Dropout", &nn.Dropout{P: 0.3}, imageSize),
-		layerTrial("Residual", &nn.Residual{Main: []nn.Layer{conv("second")}}, imageSize),
-		layerTrial("MaxPool2D", &nn.MaxPool2D{Height: side, Width: side, Size: 3, Stride: 2, Padding: 1}, imageSize/4),
-		layerTrial("GlobalAvgPool", &nn.GlobalAvgPool{Height: side, Width: side}, channels),
-		batchNormTrial(),
+		layerTestCase("Conv2D", conv("second"), imageSize),
+		layerTestCase("ReLU", new(nn.ReLU), imageSize),
+		layerTestCase("Dropout", &nn.Dropout{P: 0.3}, imageSize),
+		layerTestCase("Residual", &nn.Residual{Main: []nn.Layer{conv("second")}}, imageSize),
+		layerTestCase("MaxPool2D", &nn.MaxPool2D{Height: side, Width: side, Size: 3, Stride: 2, Padding: 1}, imageSize/4),
+		layerTestCase("GlobalAvgPool", &nn.GlobalAvgPool{Height: side, Width: side}, channels),
+		batchNormTestCase(),
 	}
 }
 
 // checkKernels runs every GPU kernel and verifies the results. It does not require NCCL or the other ranks.
 func (t *tester) checkKernels(ctx context.Context, r *Result) (err error) {
-	group, err := nccl.Join(ctx, alone, t.engine)
+	group, err := nccl.Join(ctx, singleRankWorld, t.engine)
 	if err != nil {
 		return err
 	}
-	defer cli.Closing(&err, group.Close)
-	onCPU := trials()
-	for i, onGPU := range trials() {
+	defer cli.CaptureClose(&err, group.Close)
+	onCPU := newTestCases()
+	for i, onGPU := range newTestCases() {
 		if _, err := t.compareTraining(ctx, group, onGPU, onCPU[i]); err != nil {
 			return fmt.Errorf("test of %s failed (using %s for matrix multiplication): %w", onGPU.name, t.engine.BLAS, err)
 		}
@@ -129,11 +129,11 @@ func (t *tester) checkOtherKernels() error {
 	if err := compare(rounded, []float32{1, -2, 3, 260, 256}, 0); err != nil {
 		return fmt.Errorf("bfloat16: %w", err)
 	}
-	verdict, err := table.CheckFinite()
+	waitForResult, err := table.CheckFinite()
 	if err != nil {
 		return err
 	}
-	last, err := verdict()
+	last, err := waitForResult()
 	if err == nil && last != len(values)-1 {
 		return fmt.Errorf("the NaN check returned index %d on the GPU, but %d on the CPU", last, len(values)-1)
 	}
@@ -142,9 +142,9 @@ func (t *tester) checkOtherKernels() error {
 
 // checkTraining trains a small model across all ranks and compares the result with training on the CPU.
 func (t *tester) checkTraining(ctx context.Context, r *Result) error {
-	onGPUs := batchNormTrial()
+	onGPUs := batchNormTestCase()
 	onGPUs.net = nn.SyncBatchNorm(onGPUs.net, t.group)
-	step, err := t.compareTraining(ctx, t.group, onGPUs, batchNormTrial())
+	step, err := t.compareTraining(ctx, t.group, onGPUs, batchNormTestCase())
 	if err != nil {
 		return err
 	}
@@ -155,35 +155,35 @@ func (t *tester) checkTraining(ctx context.Context, r *Result) error {
 
 // compareTraining trains onGPU across the GPUs in group, and trains the equivalent model onCPU on the combined batch
 // of all ranks. It returns the duration of the fastest GPU step, or an error if the losses or parameters differ.
-func (t *tester) compareTraining(ctx context.Context, group trainer.Group, onGPU, onCPU trial) (time.Duration, error) {
-	mine, mineErr := randomBatch(group.Rank()*rowsPerRank, rowsPerRank)
-	all, allErr := randomBatch(0, group.Size()*rowsPerRank)
-	if err := cmp.Or(mineErr, allErr); err != nil {
+func (t *tester) compareTraining(ctx context.Context, group trainer.Group, onGPU, onCPU testCase) (time.Duration, error) {
+	localBatch, localErr := randomBatch(group.Rank()*rowsPerRank, rowsPerRank)
+	globalBatch, globalErr := randomBatch(0, group.Size()*rowsPerRank)
+	if err := cmp.Or(localErr, globalErr); err != nil {
 		return 0, err
 	}
-	if err := t.upload(ctx, mine.Slab); err != nil {
+	if err := t.upload(ctx, localBatch.Slab); err != nil {
 		return 0, err
 	}
-	uploaded := &batch.Batch{Step: mine.Step, Layout: mine.Layout, Addr: t.device.Addr}
+	uploaded := &batch.Batch{Step: localBatch.Step, Layout: localBatch.Layout, Addr: t.device.Addr}
 	model := &gpu.Classifier{Net: onGPU.net}
 	got, step, err := train(ctx, group, model, onGPU.optimizer, uploaded)
 	if err != nil {
 		return 0, err
 	}
-	twin := &nn.Classifier{Net: onCPU.net}
+	cpuModel := &nn.Classifier{Net: onCPU.net}
 	var want []float64
 	err = local.Spawn(ctx, 1, func(ctx context.Context, cpu *local.Group) (err error) {
-		want, _, err = train(ctx, cpu, twin, onCPU.optimizer, all)
+		want, _, err = train(ctx, cpu, cpuModel, onCPU.optimizer, globalBatch)
 		return err
 	}).Wait()
 	if err != nil {
 		return 0, err
 	}
-	if !slices.EqualFunc(got, want, func(a, b float64) bool { return near(a, b, tolerance) }) {
+	if !slices.EqualFunc(got, want, func(a, b float64) bool { return isClose(a, b, tolerance) }) {
 		return 0, fmt.Errorf("loss mismatch: got %.5g on the GPU, but %.5g on the CPU", got, want)
 	}
 	for i, param := range model.Params() {
-		if err := compare(param.Value, twin.Params()[i].Value.Host, tolerance); err != nil {
+		if err := compare(param.Value, cpuModel.Params()[i].Value.Host, tolerance); err != nil {
 			return 0, fmt.Errorf("%s: %w", param.Name, err)
 		}
 	}
@@ -192,12 +192,12 @@ func (t *tester) compareTraining(ctx context.Context, group trainer.Group, onGPU
 
 // train runs a few training steps on batch b and then evaluates the model on the same batch. It returns the loss of
 // each step followed by the evaluation loss, and the duration of the fastest step.
-func train(ctx context.Context, group trainer.Group, model backend.Classifier, optimizer trainer.Optimizer, b *batch.Batch) (losses []float64, best time.Duration, err error) {
+func train(ctx context.Context, group trainer.Group, model backend.Classifier, optimizer trainer.Optimizer, b *batch.Batch) (losses []float64, fastestStep time.Duration, err error) {
 	ddp, err := trainer.New(ctx, group, model, optimizer, trainer.Config{})
 	if err != nil {
 		return nil, 0, err
 	}
-	best = math.MaxInt64
+	fastestStep = math.MaxInt64
 	for epoch := range steps {
 		b.Epoch = epoch // so that Dropout uses a different mask in each step
 		start := time.Now()
@@ -205,7 +205,7 @@ func train(ctx context.Context, group trainer.Group, model backend.Classifier, o
 		if err != nil {
 			return nil, 0, err
 		}
-		best = min(best, time.Since(start))
+		fastestStep = min(fastestStep, time.Since(start))
 		losses = append(losses, loss)
 	}
 	var score nn.Score
@@ -213,7 +213,7 @@ func train(ctx context.Context, group trainer.Group, model backend.Classifier, o
 		return nil, 0, err
 	}
 	score, err = score.Sum(ctx, group)
-	return append(losses, score.MeanLoss()), best, err
+	return append(losses, score.MeanLoss()), fastestStep, err
 }
 
 // randomBatch returns a batch of pseudorandom images with the sample indices [first, first+rows). Each image and

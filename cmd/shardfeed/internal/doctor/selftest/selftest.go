@@ -28,11 +28,11 @@ const (
 
 // Result is the outcome of one check.
 type Result struct {
-	Name   string
-	Shared bool               // whether all ranks take part in the check
-	Found  string             // describes the check and the measured speed
-	Speeds map[string]float64 // the measurements in Found, in machine-readable form
-	Err    error
+	Name         string
+	IsCollective bool               // whether all ranks take part in the check
+	Found        string             // describes the check and the measured speed
+	Speeds       map[string]float64 // the measurements in Found, in machine-readable form
+	Err          error
 }
 
 // tester holds the GPU resources shared by all checks on one rank.
@@ -55,7 +55,7 @@ func Run(ctx context.Context, world rendezvous.World, report func(Result)) (err 
 	if t.engine, err = gpu.Open(info.Ordinal); err != nil {
 		return err
 	}
-	defer cli.Closing(&err, t.engine.Close)
+	defer cli.CaptureClose(&err, t.engine.Close)
 	report(Result{Name: "device", Found: fmt.Sprintf("GPU %d: %s, %s", info.Ordinal, info.Name, info.UUID)})
 	if err := t.engine.Grow(&t.device, transferBytes); err != nil {
 		return err
@@ -69,10 +69,10 @@ func Run(ctx context.Context, world rendezvous.World, report func(Result)) (err 
 	run := func(name string, check func(context.Context, *Result) error) {
 		ctx, cancel := context.WithTimeoutCause(ctx, 5*time.Minute, errors.New("the test timed out after 5 minutes; a GPU or interconnect may be unresponsive"))
 		defer cancel()
-		r := Result{Name: name, Shared: t.group != nil}
+		r := Result{Name: name, IsCollective: t.group != nil}
 		r.Err = check(ctx, &r)
-		if r.Shared {
-			r.Err = t.agree(ctx, r.Err)
+		if r.IsCollective {
+			r.Err = t.gatherError(ctx, r.Err)
 		}
 		report(r)
 	}
@@ -93,10 +93,10 @@ func Run(ctx context.Context, world rendezvous.World, report func(Result)) (err 
 
 // gatherError exchanges errors with all ranks, because a collective operation may produce a wrong result on just one
 // of them. It returns localErr if that is non-nil, and otherwise the first error reported by another rank.
-func (t *tester) agree(ctx context.Context, mine error) error {
+func (t *tester) gatherError(ctx context.Context, localErr error) error {
 	var text []byte
-	if mine != nil {
-		text = []byte(mine.Error())
+	if localErr != nil {
+		text = []byte(localErr.Error())
 	}
 	all, err := t.group.AllGather(ctx, text)
 	for rank, text := range all {
@@ -104,7 +104,7 @@ func (t *tester) agree(ctx context.Context, mine error) error {
 			err = fmt.Errorf("on rank %d: %s", rank, text)
 		}
 	}
-	return cmp.Or(mine, err)
+	return cmp.Or(localErr, err)
 }
 
 // upload copies src to the GPU buffer t.device the same way that batches are uploaded, and waits for the copy to
@@ -195,16 +195,16 @@ func (t *tester) timeAllReduce(ctx context.Context, n int) (time.Duration, error
 		return 0, err
 	}
 	size := t.group.Size()
-	mine := make([]float32, n)
+	localValues := make([]float32, n)
 	want := make([]float32, n)
 	for i := range n {
-		mine[i] = float32(i%1021 + t.group.Rank())
+		localValues[i] = float32(i%1021 + t.group.Rank())
 		want[i] = float32(i%1021*size + size*(size-1)/2)
 	}
 	best := time.Duration(math.MaxInt64)
-	var wrong error
+	var mismatchErr error
 	for range rounds {
-		if err := vector.Write(mine); err != nil {
+		if err := vector.Write(localValues); err != nil {
 			return 0, err
 		}
 		// This barrier excludes the other ranks' setup from the measured time.
@@ -223,10 +223,10 @@ func (t *tester) timeAllReduce(ctx context.Context, n int) (time.Duration, error
 		// Keep going after a mismatch: other ranks may have the correct sum and would wait for this rank in the next
 		// round.
 		if err := compare(vector, want, 0); err != nil {
-			wrong = fmt.Errorf("all-reduce returned an incorrect sum: %w; run with NCCL_DEBUG=INFO, and try NCCL_P2P_DISABLE=1", err)
+			mismatchErr = fmt.Errorf("all-reduce returned an incorrect sum: %w; run with NCCL_DEBUG=INFO, and try NCCL_P2P_DISABLE=1", err)
 		}
 	}
-	return best, wrong
+	return best, mismatchErr
 }
 
 // compare reads values from the GPU and returns an error describing the first element that is not within tolerance of
@@ -237,7 +237,7 @@ func compare(values trainer.Floats, want []float32, tolerance float64) error {
 		return err
 	}
 	for i := range got {
-		if !near(float64(got[i]), float64(want[i]), tolerance) {
+		if !isClose(float64(got[i]), float64(want[i]), tolerance) {
 			return fmt.Errorf("mismatch at index %d: got %v on the GPU, but %v on the CPU", i, got[i], want[i])
 		}
 	}
@@ -246,6 +246,6 @@ func compare(values trainer.Floats, want []float32, tolerance float64) error {
 
 // isClose reports whether got is approximately equal to want, using tolerance as both the absolute and the relative
 // tolerance. It returns false if either value is NaN.
-func near(got, want, tolerance float64) bool {
+func isClose(got, want, tolerance float64) bool {
 	return math.Abs(got-want) <= tolerance*(1+math.Abs(want))
 }

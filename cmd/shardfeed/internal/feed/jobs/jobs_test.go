@@ -22,7 +22,7 @@ type worker struct {
 func enlist(t *testing.T, q *Queue, number int) worker {
 	ours, theirs := net.Pipe()
 	w := worker{ours, make(chan string, 1)}
-	go q.Enlist(t.Context(), number, theirs, func(job ...[]byte) { w.jobs <- string(job[0]) })()
+	go q.Register(t.Context(), number, theirs, func(job ...[]byte) { w.jobs <- string(job[0]) })()
 	w.send("")
 	return w
 }
@@ -36,7 +36,7 @@ func (w worker) send(result string) error {
 func submit(ctx context.Context, q *Queue, name string) <-chan string {
 	done := make(chan string, 1)
 	go func() {
-		result, err := q.do(ctx, "doing "+name, []byte(name))
+		result, err := q.submitAndWait(ctx, "doing "+name, []byte(name))
 		if err != nil {
 			result = []byte(err.Error())
 		}
@@ -58,17 +58,17 @@ func TestJobsGoOutInOrder(t *testing.T) {
 		var q Queue
 		cancelled, cancel := context.WithCancel(t.Context())
 		a, b, c := submit(t.Context(), &q, "a"), submit(cancelled, &q, "b"), submit(t.Context(), &q, "c")
-		expect(t, q.Waiting(), "a worker to start doing a")
+		expect(t, q.DescribePending(), "a worker to start doing a")
 		cancel()
 		expect(t, <-b, "context canceled")
 		w := enlist(t, &q, 0)
 		expect(t, <-w.jobs, "a")
-		expect(t, q.Waiting(), "doing a")
+		expect(t, q.DescribePending(), "doing a")
 		w.send("A")
 		expect(t, <-w.jobs, "c")
 		w.send("C")
 		expect(t, <-a+<-c, "AC")
-		expect(t, q.Waiting(), "")
+		expect(t, q.DescribePending(), "")
 	})
 }
 
@@ -82,8 +82,8 @@ func TestAJobOutlastsItsWorker(t *testing.T) {
 		defer stop()
 		first.Close()
 		<-ctx.Done()
-		ended, ok := errors.AsType[*EndedError](Cause(ctx, ctx.Err()))
-		if !ok || ended.Doing != "doing a" {
+		ended, ok := errors.AsType[*WorkerExitError](Cause(ctx, ctx.Err()))
+		if !ok || ended.Job != "doing a" {
 			t.Fatal(context.Cause(ctx))
 		}
 		synctest.Wait()
@@ -112,11 +112,11 @@ func TestAnInterruptedLoopAndDismissedWorkersAreNoFailure(t *testing.T) {
 		expect(t, <-enlist(t, &q, 0).jobs, "a")
 		ctx, stop := q.Watch(t.Context())
 		defer stop()
-		loop := enlist(t, &q, Loop)
+		loop := enlist(t, &q, MainProcess)
 		expect(t, <-loop.jobs, "a")
 		loop.Close()
 		synctest.Wait()
-		loop = enlist(t, &q, Loop)
+		loop = enlist(t, &q, MainProcess)
 		expect(t, <-loop.jobs, "a")
 		loop.send("A")
 		expect(t, <-a, "A")
@@ -195,7 +195,7 @@ func TestOnlyTheFirstWorkerGetsTrials(t *testing.T) {
 		a := submit(t.Context(), &q, "a")
 		expect(t, <-first.jobs, "a")
 		second := enlist(t, &q, 1)
-		trial, b := submit(AsTrial(t.Context()), &q, "trial"), submit(t.Context(), &q, "b")
+		trial, b := submit(WithTrial(t.Context()), &q, "trial"), submit(t.Context(), &q, "b")
 		expect(t, <-second.jobs, "b")
 		second.send("B")
 		first.send("A")
@@ -206,16 +206,16 @@ func TestOnlyTheFirstWorkerGetsTrials(t *testing.T) {
 }
 
 func TestRunsInLoop(t *testing.T) {
-	for _, number := range []int{Loop, 0} {
+	for _, number := range []int{MainProcess, 0} {
 		synctest.Test(t, func(t *testing.T) {
 			var q Queue
 			w := enlist(t, &q, number)
 			done := submit(t.Context(), &q, "a")
-			during := q.RunsInLoop()
+			during := q.IsMainProcessBusy()
 			w.send(<-w.jobs)
 			<-done
-			if during != (number == Loop) || q.RunsInLoop() {
-				t.Errorf("worker %d: RunsInLoop is %t during its job, and %t afterwards", number, during, q.RunsInLoop())
+			if during != (number == MainProcess) || q.IsMainProcessBusy() {
+				t.Errorf("worker %d: RunsInLoop is %t during its job, and %t afterwards", number, during, q.IsMainProcessBusy())
 			}
 		})
 	}

@@ -76,7 +76,7 @@ type Result struct {
 }
 
 // inputIndices decodes r.Inputs, which gives the index of the input row that produced each output row.
-func (r Result) inputs() []int {
+func (r Result) inputIndices() []int {
 	if r.Inputs == nil {
 		return nil
 	}
@@ -112,10 +112,10 @@ func readResult(r io.Reader) ([]byte, error) {
 	return result, err
 }
 
-func appendSection(to, section []byte) []byte {
-	to = binary.NativeEndian.AppendUint64(to, uint64(len(section)))
-	to = append(to, section...)
-	return append(to, make([]byte, -len(section)&7)...)
+func appendSection(dst, section []byte) []byte {
+	dst = binary.NativeEndian.AppendUint64(dst, uint64(len(section)))
+	dst = append(dst, section...)
+	return append(dst, make([]byte, -len(section)&7)...)
 }
 
 // nextSection splits off the first section of message: a length-prefixed byte string, padded to a multiple of 8

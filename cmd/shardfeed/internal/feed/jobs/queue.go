@@ -11,40 +11,40 @@ import (
 )
 
 // MainProcess is the worker ID that the main Python process uses when it runs the transform itself.
-const Loop = -1
+const MainProcess = -1
 
 // Queue distributes jobs to workers in FIFO order. If a worker exits, its job is requeued. The zero Queue is ready to
 // use.
 type Queue struct {
-	spent, computing atomic.Int64 // the sums of Result.Seconds and Result.Computing, in nanoseconds
+	elapsedNanos, cpuNanos atomic.Int64 // the sums of Result.Seconds and Result.Computing, in nanoseconds
 
-	mu      sync.Mutex
-	waiting []*job
-	running []*job
-	added   chan struct{}           // closed when a job is added to waiting
-	crew    context.Context         // canceled when the current worker pool is shut down
-	dismiss context.CancelFunc      // cancels poolCtx
-	healthy context.Context         // canceled when a worker exits unexpectedly
-	fail    context.CancelCauseFunc // cancels healthCtx with a *WorkerExitError
+	mu        sync.Mutex
+	waiting   []*job
+	running   []*job
+	jobAdded  chan struct{}           // closed when a job is added to waiting
+	poolCtx   context.Context         // canceled when the current worker pool is shut down
+	stopPool  context.CancelFunc      // cancels poolCtx
+	healthCtx context.Context         // canceled when a worker exits unexpectedly
+	fail      context.CancelCauseFunc // cancels healthCtx with a *WorkerExitError
 }
 
 // job is a transform call that is queued or running in a Python worker.
 type job struct {
-	ctx     context.Context
-	message [][]byte
-	doing   string // identifies the transform and its input file in error messages
-	isTrial bool
-	worker  int         // ID of the worker that is running the job
-	result  chan []byte // receives the worker's result; buffered, so sending never blocks
+	ctx         context.Context
+	message     [][]byte
+	description string // identifies the transform and its input file in error messages
+	isTrial     bool
+	worker      int         // ID of the worker that is running the job
+	result      chan []byte // receives the worker's result; buffered, so sending never blocks
 }
 
 // WorkerExitError reports that a worker exited unexpectedly.
-type EndedError struct {
-	Doing string // description of the job that the worker was running, or "" if it was idle
+type WorkerExitError struct {
+	Job string // description of the job that the worker was running, or "" if it was idle
 }
 
 // Error implements the error interface.
-func (e *EndedError) Error() string {
+func (e *WorkerExitError) Error() string {
 	return "feed: a stream transform worker exited unexpectedly"
 }
 
@@ -52,7 +52,7 @@ func (e *EndedError) Error() string {
 // resulting errors, and call stop when done.
 func (q *Queue) Watch(ctx context.Context) (_ context.Context, stop func()) {
 	q.mu.Lock()
-	healthy := q.healthy
+	healthy := q.healthCtx
 	q.mu.Unlock()
 	if healthy == nil {
 		return ctx, func() {}
@@ -68,7 +68,7 @@ func (q *Queue) Watch(ctx context.Context) (_ context.Context, stop func()) {
 // Cause returns a *WorkerExitError if err is not nil and ctx was canceled because a worker exited. Otherwise, it
 // returns err. ctx must come from [Queue.Watch].
 func Cause(ctx context.Context, err error) error {
-	if ended, ok := errors.AsType[*EndedError](context.Cause(ctx)); ok && err != nil {
+	if ended, ok := errors.AsType[*WorkerExitError](context.Cause(ctx)); ok && err != nil {
 		return ended
 	}
 	return err
@@ -76,82 +76,82 @@ func Cause(ctx context.Context, err error) error {
 
 // TotalTime returns the total time that the workers have spent on jobs, and the part of it during which they needed a
 // CPU core.
-func (q *Queue) Time() (spent, computing time.Duration) {
-	return time.Duration(q.spent.Load()), time.Duration(q.computing.Load())
+func (q *Queue) TotalTime() (spent, computing time.Duration) {
+	return time.Duration(q.elapsedNanos.Load()), time.Duration(q.cpuNanos.Load())
 }
 
 // DescribePending describes the oldest unfinished job for a timeout message. It returns "" if there is none.
-func (q *Queue) Waiting() string {
+func (q *Queue) DescribePending() string {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	switch {
 	case len(q.running) > 0:
-		return q.running[0].doing
+		return q.running[0].description
 	case len(q.waiting) > 0:
-		return "a worker to start " + q.waiting[0].doing
+		return "a worker to start " + q.waiting[0].description
 	}
 	return ""
 }
 
 // IsMainProcessBusy reports whether the main Python process is currently running a job.
-func (q *Queue) RunsInLoop() bool {
+func (q *Queue) IsMainProcessBusy() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return slices.ContainsFunc(q.running, func(j *job) bool { return j.worker == Loop })
+	return slices.ContainsFunc(q.running, func(j *job) bool { return j.worker == MainProcess })
 }
 
 // submitAndWait queues message as a job, and blocks until a worker returns the result or ctx is canceled. description
 // identifies the job in error messages.
-func (q *Queue) do(ctx context.Context, doing string, message ...[]byte) ([]byte, error) {
-	j := &job{ctx: ctx, message: message, doing: doing, isTrial: isTrial(ctx), result: make(chan []byte, 1)}
-	q.add(j, false)
+func (q *Queue) submitAndWait(ctx context.Context, description string, message ...[]byte) ([]byte, error) {
+	j := &job{ctx: ctx, message: message, description: description, isTrial: isTrial(ctx), result: make(chan []byte, 1)}
+	q.enqueue(j, false)
 	select {
 	case result := <-j.result:
 		return result, nil
 	case <-ctx.Done():
 		q.mu.Lock()
 		defer q.mu.Unlock()
-		q.waiting = without(q.waiting, j)
+		q.waiting = removeJob(q.waiting, j)
 		return nil, context.Cause(ctx)
 	}
 }
 
-func without(jobs []*job, j *job) []*job {
+func removeJob(jobs []*job, j *job) []*job {
 	return slices.DeleteFunc(jobs, func(other *job) bool { return other == j })
 }
 
 // enqueue adds j to the back of the queue, or to the front if isRetry is true, and wakes any idle workers. A canceled
 // job is dropped.
-func (q *Queue) add(j *job, again bool) {
+func (q *Queue) enqueue(j *job, isRetry bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.running = without(q.running, j)
+	q.running = removeJob(q.running, j)
 	switch {
 	case j.ctx.Err() != nil:
 		return
-	case again:
+	case isRetry:
 		q.waiting = slices.Insert(q.waiting, 0, j)
 	default:
 		q.waiting = append(q.waiting, j)
 	}
-	if q.added != nil {
-		close(q.added)
-		q.added = nil
+	if q.jobAdded != nil {
+		close(q.jobAdded)
+		q.jobAdded = nil
 	}
 }
 
 // tryDequeue assigns the oldest eligible job to worker and returns it. If there is none, it returns a channel that is
 // closed when a job is added. Trial jobs (see WithTrial) go only to worker 0 or the main process, because every
 // worker that runs one has to start an extra process.
-func (q *Queue) take(worker int) (*job, <-chan struct{}) {
+func (q *Queue) tryDequeue(worker int) (*job, <-chan struct{}) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	i := slices.IndexFunc(q.waiting, func(j *job) bool { return worker <= 0 || !j.isTrial })
 	if i < 0 {
-		if q.added == nil {
-			q.added = make(chan struct{})
+		if q.jobAdded == nil {
+			q.jobAdded = make(chan struct{})
 		}
-		return nil, q.added
+		return nil, q.jobAdded
 	}
 	j := q.waiting[i]
 	j.worker = worker
@@ -163,7 +163,7 @@ func (q *Queue) take(worker int) (*job, <-chan struct{}) {
 func (q *Queue) finish(j *job, result []byte) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.running = without(q.running, j)
+	q.running = removeJob(q.running, j)
 	j.result <- result
 }
 
@@ -171,44 +171,44 @@ func (q *Queue) finish(j *job, result []byte) {
 // results from socket, sends jobs with send, and finally closes socket.
 //
 // Registering worker 0 or [MainProcess] shuts down all earlier workers.
-func (q *Queue) Enlist(ctx context.Context, number int, socket io.ReadCloser, send func(job ...[]byte)) (serve func()) {
+func (q *Queue) Register(ctx context.Context, workerID int, socket io.ReadCloser, send func(job ...[]byte)) (serve func()) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if number <= 0 || q.crew == nil {
-		if q.crew != nil {
-			q.dismiss()
+	if workerID <= 0 || q.poolCtx == nil {
+		if q.poolCtx != nil {
+			q.stopPool()
 		}
-		q.crew, q.dismiss = context.WithCancel(ctx)
-		if q.healthy == nil || q.healthy.Err() != nil {
-			q.healthy, q.fail = context.WithCancelCause(context.Background())
+		q.poolCtx, q.stopPool = context.WithCancel(ctx)
+		if q.healthCtx == nil || q.healthCtx.Err() != nil {
+			q.healthCtx, q.fail = context.WithCancelCause(context.Background())
 		}
 	}
-	crew := q.crew
+	poolCtx := q.poolCtx
 	return func() {
-		left := q.serve(crew, number, socket, send)
-		if number != Loop { // the main process closes its socket when interrupted, which is not a failure
-			q.ended(crew, left)
+		unfinished := q.serve(poolCtx, workerID, socket, send)
+		if workerID != MainProcess { // the main process closes its socket when interrupted, which is not a failure
+			q.handleWorkerExit(poolCtx, unfinished)
 		}
-		if left != nil {
-			q.add(left, true)
+		if unfinished != nil {
+			q.enqueue(unfinished, true)
 		}
 	}
 }
 
 // handleWorkerExit shuts down the remaining workers after one has exited, and cancels the contexts returned by Watch.
 // j is the job that the worker was running, or nil. It does nothing if the worker's pool was already shut down.
-func (q *Queue) ended(crew context.Context, j *job) {
+func (q *Queue) handleWorkerExit(poolCtx context.Context, j *job) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if crew.Err() != nil {
+	if poolCtx.Err() != nil {
 		return
 	}
-	ended := new(EndedError)
+	ended := new(WorkerExitError)
 	if j != nil {
-		ended.Doing = j.doing
+		ended.Job = j.description
 	}
 	q.fail(ended)
-	q.dismiss()
+	q.stopPool()
 }
 
 // serve repeatedly reads a result from a worker and sends the worker its next job, until the socket is closed or ctx
@@ -232,7 +232,7 @@ func (q *Queue) serve(ctx context.Context, worker int, socket io.ReadCloser, sen
 		if j != nil {
 			q.finish(j, result)
 		}
-		j = q.next(ctx, worker)
+		j = q.dequeue(ctx, worker)
 		if j != nil {
 			send(j.message...)
 		}
@@ -241,9 +241,9 @@ func (q *Queue) serve(ctx context.Context, worker int, socket io.ReadCloser, sen
 }
 
 // dequeue blocks until a job is available for worker, and returns it. It returns nil if ctx is canceled first.
-func (q *Queue) next(ctx context.Context, worker int) *job {
+func (q *Queue) dequeue(ctx context.Context, worker int) *job {
 	for ctx.Err() == nil {
-		j, added := q.take(worker)
+		j, added := q.tryDequeue(worker)
 		if j != nil {
 			return j
 		}

@@ -19,13 +19,13 @@ import (
 
 // Exception is a Python exception raised by a transform.
 type Exception struct {
-	Where  string // identifies the transform, the file and the row
-	Why    string
-	Pickle []byte
+	Location string // identifies the transform, the file and the row
+	Message  string
+	Pickle   []byte
 }
 
 // Error returns the exception's location and its cause.
-func (e *Exception) Error() string { return e.Where + ": " + e.Why }
+func (e *Exception) Error() string { return e.Location + ": " + e.Message }
 
 // Transform runs a stream's Python transform by submitting jobs to a Queue.
 type Transform struct {
@@ -38,8 +38,8 @@ type Transform struct {
 	// Config configures how rows are read. Warnings from the workers are also passed to Config.Warn.
 	Config pipeline.Config
 
-	defers    atomic.Bool // the most recent value of Result.Defer
-	remembers atomic.Bool // whether the warning about a stateful transform has been issued
+	shouldDeferJPEGs  atomic.Bool // the most recent value of Result.Defer
+	hasWarnedStateful atomic.Bool // whether the warning about a stateful transform has been issued
 
 	mu     sync.Mutex
 	reader *rows.Reader
@@ -51,7 +51,7 @@ type trialKey struct{}
 // WithTrial returns a context whose jobs are trials, which run only to discover the transform's output columns. The
 // same rows are sent again in later jobs, so the worker must ensure that a trial does not affect a stateful
 // transform.
-func AsTrial(ctx context.Context) context.Context { return context.WithValue(ctx, trialKey{}, true) }
+func WithTrial(ctx context.Context) context.Context { return context.WithValue(ctx, trialKey{}, true) }
 
 func isTrial(ctx context.Context) bool { return ctx.Value(trialKey{}) != nil }
 
@@ -60,11 +60,11 @@ func (t *Transform) Run(ctx context.Context, in pipeline.Rows) ([]batch.Column, 
 	if in.Len() == 0 {
 		return nil, nil
 	}
-	head, payload, err := t.encode(ctx, in)
+	head, payload, err := t.encodeJob(ctx, in)
 	if err != nil {
 		return nil, err
 	}
-	message, err := t.Queue.do(ctx, t.where(in, -1), head, payload)
+	message, err := t.Queue.submitAndWait(ctx, t.describeLocation(in, -1), head, payload)
 	if err != nil {
 		return nil, err
 	}
@@ -72,23 +72,23 @@ func (t *Transform) Run(ctx context.Context, in pipeline.Rows) ([]batch.Column, 
 	if err != nil {
 		return nil, err
 	}
-	t.Queue.spent.Add(int64(result.Seconds * float64(time.Second)))
-	t.Queue.computing.Add(int64(result.Computing * float64(time.Second)))
-	t.defers.Store(result.Defer)
+	t.Queue.elapsedNanos.Add(int64(result.Seconds * float64(time.Second)))
+	t.Queue.cpuNanos.Add(int64(result.Computing * float64(time.Second)))
+	t.shouldDeferJPEGs.Store(result.Defer)
 	if result.Warning != "" {
 		t.Config.Warn(result.Warning)
 	}
-	if result.Remembers != "" && !t.remembers.Swap(true) {
+	if result.Remembers != "" && !t.hasWarnedStateful.Swap(true) {
 		t.Config.Warn(result.Remembers)
 	}
 	for _, bad := range result.Bad {
-		if err := t.skip(in, bad); err != nil {
+		if err := t.skipBadRow(in, bad); err != nil {
 			return nil, err
 		}
 	}
-	in.SetInputs(result.inputs())
+	in.SetInputs(result.inputIndices())
 	if in.Packed {
-		t.widen(columns, in.Keep)
+		t.restoreFloatTypes(columns, in.Keep)
 		for _, name := range result.LeftOut {
 			in.LeaveOut(name)
 		}
@@ -99,13 +99,13 @@ func (t *Transform) Run(ctx context.Context, in pipeline.Rows) ([]batch.Column, 
 // restoreFloatTypes converts columns, in place, to the floating-point types that they had when the stream first saw
 // them. Python infers types separately for each job, so a float column may arrive as integers if all of a job's
 // values are integers. tokenColumns lists the per-token columns that the stream already knows.
-func (t *Transform) widen(columns []batch.Column, packed []string) {
+func (t *Transform) restoreFloatTypes(columns []batch.Column, tokenColumns []string) {
 	t.mu.Lock()
-	if packed == nil {
+	if tokenColumns == nil {
 		t.types = map[string]batch.Type{}
 	}
 	for _, c := range columns {
-		if !slices.Contains(packed, c.Name) && !slices.Contains(t.Packing.Keep.Names(), c.Name) {
+		if !slices.Contains(tokenColumns, c.Name) && !slices.Contains(t.Packing.Keep.Names(), c.Name) {
 			t.types[c.Name] = c.Type
 		}
 	}
@@ -128,8 +128,8 @@ func (t *Transform) widen(columns []batch.Column, packed []string) {
 
 // encodeJob serializes a job for the given rows. head contains the Job header and the per-row seeds, and payload
 // contains the rows.
-func (t *Transform) encode(ctx context.Context, in pipeline.Rows) (head, payload []byte, err error) {
-	reader, err := t.open(ctx, in)
+func (t *Transform) encodeJob(ctx context.Context, in pipeline.Rows) (head, payload []byte, err error) {
+	reader, err := t.rowReader(ctx, in)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -138,7 +138,7 @@ func (t *Transform) encode(ctx context.Context, in pipeline.Rows) (head, payload
 		file, _ := in.Origin(row)
 		return file
 	}
-	if payload, err = reader.Encode(ctx, in.Batch, t.defers.Load() && !trial, fileOf); err != nil {
+	if payload, err = reader.Encode(ctx, in.Batch, t.shouldDeferJPEGs.Load() && !trial, fileOf); err != nil {
 		return nil, nil, err
 	}
 	job := Job{Transform: t.Index, Packed: in.Packed, PerToken: in.Keep, Optional: in.Optional, Keep: t.Packing.Keep.Names(), Tokens: t.Packing.Column, Trial: trial, Origins: t.Origins && !trial}
@@ -155,7 +155,7 @@ func (t *Transform) encode(ctx context.Context, in pipeline.Rows) (head, payload
 
 // rowReader returns the rows.Reader that encodes the stream's rows, creating it on first use. The reader owns no
 // files, so it does not need to be closed.
-func (t *Transform) open(ctx context.Context, in pipeline.Rows) (_ *rows.Reader, err error) {
+func (t *Transform) rowReader(ctx context.Context, in pipeline.Rows) (_ *rows.Reader, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.reader == nil {
@@ -169,20 +169,20 @@ func (t *Transform) open(ctx context.Context, in pipeline.Rows) (_ *rows.Reader,
 
 // skipBadRow skips a row for which the transform raised an exception. If the row cannot be skipped, for example
 // because the Options.SkipBad limit has been reached, it returns an *Exception.
-func (t *Transform) skip(in pipeline.Rows, bad Bad) error {
-	where := t.where(in, bad.Row)
+func (t *Transform) skipBadRow(in pipeline.Rows, bad Bad) error {
+	where := t.describeLocation(in, bad.Row)
 	if !bad.Fatal && bad.Row >= 0 {
-		if in.Skip(bad.Row, &Exception{Where: where, Why: bad.Why}) == nil {
+		if in.Skip(bad.Row, &Exception{Location: where, Message: bad.Why}) == nil {
 			return nil
 		}
 		where += " (the number of bad rows exceeds Options.SkipBad)"
 	}
-	return &Exception{Where: where, Why: bad.Why, Pickle: bad.Pickle}
+	return &Exception{Location: where, Message: bad.Why, Pickle: bad.Pickle}
 }
 
 // describeLocation returns text for error messages, such as "the transform f on row 3 of a.jsonl". It describes input
 // row i, or the whole batch if i is negative.
-func (t *Transform) where(in pipeline.Rows, i int) string {
+func (t *Transform) describeLocation(in pipeline.Rows, i int) string {
 	file, row := in.Origin(max(i, 0))
 	location := fmt.Sprintf("row %d of %s", row, redact.Text(file))
 	if i < 0 && in.Len() > 1 {

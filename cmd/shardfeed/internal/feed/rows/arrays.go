@@ -16,7 +16,7 @@ func isArray(v []byte) bool {
 }
 
 // writeMask encodes a segmentation mask that is stored as a numeric array instead of an image file.
-func (e *encoder) mask(v []byte) error {
+func (e *encoder) writeMask(v []byte) error {
 	c, err := value.Array(v)
 	if err != nil {
 		return err
@@ -26,13 +26,13 @@ func (e *encoder) mask(v []byte) error {
 	}
 	c.Name = e.decoder.Column
 	e.decoder.Frame = e.frames.Of(c.Name, nil)
-	return e.array(c)
+	return e.writeImageArray(c)
 }
 
 // writeImageArray decodes and transforms the single image or mask in c, exactly as for a batch, and encodes the
 // result as an array.
-func (e *encoder) array(c batch.Column) error {
-	defer e.addDecoding(time.Now())
+func (e *encoder) writeImageArray(c batch.Column) error {
+	defer e.recordDecodeTime(time.Now())
 	d, columns := e.decoder, []batch.Column{c}
 	if d.Height == 0 && c.Ragged() { // not resized, so take the output shape from the file
 		size, err := d.Size(c.Data)
@@ -42,7 +42,7 @@ func (e *encoder) array(c batch.Column) error {
 		d.Width, d.Height = size.X, size.Y
 	}
 	if d.Photo != "" {
-		_, file, _, _ := value.Next(e.batch.Column(d.Photo).Row(e.k).Data)
+		_, file, _, _ := value.Next(e.batch.Column(d.Photo).Row(e.rowIndex).Data)
 		columns = append(columns, batch.Ragged(d.Photo, [][]byte{file}))
 	}
 	in, err := batch.From(batch.Step{Epoch: e.epoch, Samples: []int{e.sample()}}, columns...)
@@ -56,9 +56,9 @@ func (e *encoder) array(c batch.Column) error {
 	}
 	defer out.Release()
 	c = out.Column(d.Column)
-	copy(e.attach("array", len(c.Data)), c.Data)
-	e.text(c.Type.String())
-	e.ints(c.Shape...)
+	copy(e.beginAttachment("array", len(c.Data)), c.Data)
+	e.writeString(c.Type.String())
+	e.writeIntTuple(c.Shape...)
 	e.endObject()
 	return nil
 }

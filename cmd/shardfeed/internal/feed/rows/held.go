@@ -17,25 +17,25 @@ import (
 // shardfeed.write. Python sends back only the values that the transform created, and refers to unchanged values by
 // key and row index.
 type Held struct {
-	reader *Reader
-	batch  *batch.Batch
-	step   batch.Step
-	epoch  int
-	fileOf func(row int, column string) string
-	files  heldFiles
-	others atomic.Int32 // the reference count minus one
+	reader    *Reader
+	batch     *batch.Batch
+	step      batch.Step
+	epoch     int
+	fileOf    func(row int, column string) string
+	files     heldFiles
+	extraRefs atomic.Int32 // the reference count minus one
 }
 
 // heldFiles collects the image files that are omitted from the rows sent to Python, so that Python can fetch them on
 // demand.
 type heldFiles struct {
-	each [][]byte
-	size int
+	contents [][]byte
+	size     int
 }
 
 // add appends file to the list, and returns its byte range within the concatenation of all files.
 func (f *heldFiles) add(file []byte) (begin, end int) {
-	f.each = append(f.each, file)
+	f.contents = append(f.contents, file)
 	f.size += len(file)
 	return f.size - len(file), f.size
 }
@@ -73,17 +73,17 @@ func (r *Reader) HoldBatch(b *batch.Batch, file string) *Held {
 func (h *Held) Len() int { return len(h.step.Samples) }
 
 // Retain increments the reference count. Each call must be matched by a call to Release.
-func (h *Held) Retain() { h.others.Add(1) }
+func (h *Held) Retain() { h.extraRefs.Add(1) }
 
 // Release decrements the reference count, and frees the rows when it reaches zero.
 func (h *Held) Release() {
-	if h.others.Add(-1) < 0 {
+	if h.extraRefs.Add(-1) < 0 {
 		h.batch.Release()
 	}
 }
 
 // Files returns the concatenated image files that the last call to Payload omitted.
-func (h *Held) Files() []byte { return slices.Concat(h.files.each...) }
+func (h *Held) Files() []byte { return slices.Concat(h.files.contents...) }
 
 // Payload encodes the rows in the same format as [Reader.Rows]. It may omit image files, because many transforms
 // never open them: see [Held.Files].
@@ -93,8 +93,8 @@ func (h *Held) Payload(ctx context.Context) ([]byte, error) {
 	if !e.changes.Any() { // changed values are in a reused buffer, so they cannot be retained
 		e.held = &h.files
 	}
-	e.fileOf = func(column string) string { return h.fileOf(e.k, column) }
-	offsets, err := e.rows(ctx)
+	e.fileOf = func(column string) string { return h.fileOf(e.rowIndex, column) }
+	offsets, err := e.writeRows(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -104,7 +104,7 @@ func (h *Held) Payload(ctx context.Context) ([]byte, error) {
 // Column returns the values of the named key, as they were sent to Python. found is false if there is no such key.
 func (h *Held) Column(name string, declared *coltype.Type) (c typed.Column, found bool, err error) {
 	r := h.reader
-	i := slices.IndexFunc(r.keys, func(k key) bool { return k.name == name })
+	i := slices.IndexFunc(r.keys, func(k rowKey) bool { return k.name == name })
 	if i < 0 {
 		return c, false, nil
 	}
@@ -118,7 +118,7 @@ func (h *Held) Column(name string, declared *coltype.Type) (c typed.Column, foun
 		for i, path := range k.paths {
 			var field value.Buffer
 			flat := at(k.columns[i])
-			r.changesAt(path).Apply(&field, flat.Row(row).Data, flat.Name)
+			r.changesForField(path).Apply(&field, flat.Row(row).Data, flat.Name)
 			if failure := whole.Set(path, field); failure != nil {
 				err = fmt.Errorf("%s: column %q: %w", h.fileOf(row, flat.Name), name, failure)
 			}

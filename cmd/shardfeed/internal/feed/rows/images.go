@@ -29,7 +29,7 @@ func has8Bits(file []byte) bool {
 }
 
 // initDecoders creates the per-column image decoders. Each decoder warns at most once about a lossy pixel conversion.
-func (r *Reader) setDecoders() (err error) {
+func (r *Reader) initDecoders() (err error) {
 	r.decoders, err = r.cfg.Images.Decoders(r.cfg.Seed, r.Columns())
 	for name, d := range r.decoders {
 		var once sync.Once
@@ -47,31 +47,31 @@ func (r *Reader) setDecoders() (err error) {
 
 // unwrapNamed returns the tag and body of the encoded value v. If v is a value.Named, which attaches a file name to
 // an image, it returns those of the wrapped value.
-func imageIn(v []byte) (value.Tag, []byte) {
+func unwrapNamed(v []byte) (value.Tag, []byte) {
 	tag, body, _, _ := value.Next(v) // a malformed value has no tag
 	if tag == value.Named {
-		return imageIn(body)
+		return unwrapNamed(body)
 	}
 	return tag, body
 }
 
 // writeImageOrValue encodes the column value v, applying the column's image options if v is an image or a mask.
-func (e *encoder) withImages(v []byte, at valuePath) error {
-	e.decoder = e.decoders[at.name]
-	own, named := e.cfg.Images.Columns[at.name]
-	tag, file := imageIn(v)
-	isImage := tag == value.Image || tag == value.Photo || named && tag == value.Bytes
+func (e *encoder) writeImageOrValue(v []byte, path valuePath) error {
+	e.decoder = e.decoders[path.column]
+	options, hasOptions := e.cfg.Images.Columns[path.column]
+	tag, file := unwrapNamed(v)
+	isImage := tag == value.Image || tag == value.Photo || hasOptions && tag == value.Bytes
 	if isImage {
 		rgb := tag == value.Photo || isJPEG(file)
-		if slices.Contains(e.files, at.name) {
-			return e.undecoded(file, at.name, rgb)
+		if slices.Contains(e.undecodedColumns, path.column) {
+			return e.writeUndecodedImage(file, path.column, rgb)
 		}
-		return e.image(file, at.name, rgb)
+		return e.writeImage(file, path.column, rgb)
 	}
-	if own.Mode == images.Labels && isArray(v) {
-		return e.mask(v)
+	if options.Mode == images.Labels && isArray(v) {
+		return e.writeMask(v)
 	}
-	_, err := e.value(v, at)
+	_, err := e.writeValue(v, path)
 	return err
 }
 
@@ -81,7 +81,7 @@ var pillowModes = map[images.Mode]string{"": "RGB", images.RGB: "RGB", images.RG
 // writeImage encodes an image for Python, either as decoded pixels or as a file to be decoded later. If Pillow cannot
 // represent the requested pixel format, the image is sent as an array. rgb specifies whether the image is converted
 // to RGB by default, instead of keeping its color mode.
-func (e *encoder) image(file []byte, column string, rgb bool) error {
+func (e *encoder) writeImage(file []byte, column string, rgb bool) error {
 	if len(file) == 0 {
 		return errors.New("the image data is empty; if this is a Hugging Face dataset that stores only image paths, " +
 			"call save_to_disk to embed the images")
@@ -89,24 +89,24 @@ func (e *encoder) image(file []byte, column string, rgb bool) error {
 	e.decoder.Frame = e.frames.Of(e.decoder.Column, file)
 	d := e.decoder
 	if d.Mode == images.Labels || d.Planar || d.Type.Size() > 1 {
-		return e.array(batch.Ragged(d.Column, [][]byte{file}))
+		return e.writeImageArray(batch.Ragged(d.Column, [][]byte{file}))
 	}
 	keepsMode := d.Mode == "" || d.Mode == images.RGB && isJPEG(file)
 	isUnchanged := keepsMode && d.Height == 0 && d.Flip == nil && len(d.Augment) == 0
 	if isUnchanged {
-		if (e.Keep == KeepAll || e.Keep == KeepSource) && e.original(file, column, rgb) {
+		if (e.Keep == KeepAll || e.Keep == KeepSource) && e.tryWriteOriginal(file, column, rgb) {
 			return nil
 		}
 		if e.Keep == KeepFiles {
-			copy(e.attach("remembered", len(file)), file)
-			e.bool(rgb)
+			copy(e.beginAttachment("remembered", len(file)), file)
+			e.writeBool(rgb)
 			defer e.endObject()
 		}
 	}
 	if !rgb && d.Mode == "" {
-		return e.file(file, column, false)
+		return e.writeImageFile(file, column, false)
 	}
-	defer e.addDecoding(time.Now())
+	defer e.recordDecodeTime(time.Now())
 	mode := pillowModes[d.Mode]
 	if d.Height == 0 {
 		size, err := d.Size(file)
@@ -114,52 +114,52 @@ func (e *encoder) image(file []byte, column string, rgb bool) error {
 			return err
 		}
 		if size.X*size.Y > maxPixels && mode == "RGB" && has8Bits(file) { // Pillow would silently clip higher bit depths
-			return e.file(file, column, true)
+			return e.writeImageFile(file, column, true)
 		}
 		d.Width, d.Height = size.X, size.Y
 	}
 	if isUnchanged && images.LacksLibrary(file) { // use Pillow, as transforms in shardfeed.write do
-		copy(e.attach("jpeg", len(file)), file)
-		e.text(e.where(column))
+		copy(e.beginAttachment("jpeg", len(file)), file)
+		e.writeString(e.describeLocation(column))
 		e.endObject()
 		return nil
 	}
-	if e.deferPhoto(d, file, mode) {
+	if e.tryDeferJPEG(d, file, mode) {
 		return nil
 	}
-	begin, attached := len(e.pickle), len(e.payload)
-	pixels := e.attach("pixels", len(mode)*d.Width*d.Height)
-	e.text(mode)
-	e.ints(d.Width, d.Height)
+	begin, attached := len(e.pickle), len(e.attachments)
+	pixels := e.beginAttachment("pixels", len(mode)*d.Width*d.Height)
+	e.writeString(mode)
+	e.writeIntTuple(d.Width, d.Height)
 	e.endObject()
 	err := d.Decode(pixels, file, e.epoch, e.sample())
 	if err == nil {
 		return nil
 	}
-	e.pickle, e.payload = e.pickle[:begin], e.payload[:attached]
-	return e.rejected(file, column, mode, err)
+	e.pickle, e.attachments = e.pickle[:begin], e.attachments[:attached]
+	return e.writeRejectedImage(file, column, mode, err)
 }
 
 // writeRejectedImage encodes an image file that Go failed to decode, together with decodeErr. Python raises the error
 // unless Pillow's LOAD_TRUNCATED_IMAGES is set, in which case it tries Pillow. If falling back to Pillow is not
 // possible, writeRejectedImage returns decodeErr.
-func (e *encoder) rejected(file []byte, column, mode string, why error) error {
+func (e *encoder) writeRejectedImage(file []byte, column, mode string, decodeErr error) error {
 	wouldClip := isPNG(file) && !has8Bits(file)
-	if wouldClip || len(e.decoder.Augment) > 0 || errors.Is(why, fault.ErrNoLibrary) {
-		return why
+	if wouldClip || len(e.decoder.Augment) > 0 || errors.Is(decodeErr, fault.ErrNoLibrary) {
+		return decodeErr
 	}
-	if e.beginFile("rejected", file, column, mode == "RGB") != nil {
-		return why
+	if e.beginImageFile("rejected", file, column, mode == "RGB") != nil {
+		return decodeErr
 	}
-	e.text(mode)
-	e.text(strings.ToValidUTF8(why.Error(), "?"))
+	e.writeString(mode)
+	e.writeString(strings.ToValidUTF8(decodeErr.Error(), "?"))
 	e.endObject()
 	return nil
 }
 
 // tryWriteOriginal encodes an image as its original file, which Python decodes only if the image is used. It writes
 // nothing and returns false if Pillow would not decode the file the same way as Go.
-func (e *encoder) original(file []byte, column string, rgb bool) bool {
+func (e *encoder) tryWriteOriginal(file []byte, column string, rgb bool) bool {
 	var size image.Point // stays zero if writeImage would have left decoding to Pillow
 	if rgb {
 		var err error
@@ -172,40 +172,40 @@ func (e *encoder) original(file []byte, column string, rgb bool) bool {
 	}
 	switch {
 	case e.Keep == KeepAll:
-		copy(e.attach("released", len(file)), file)
+		copy(e.beginAttachment("released", len(file)), file)
 	case e.held != nil:
-		e.object("held")
-		e.ints(e.held.add(file))
+		e.beginObject("held")
+		e.writeIntTuple(e.held.add(file))
 	default:
-		copy(e.attach("original", len(file)), file)
+		copy(e.beginAttachment("original", len(file)), file)
 	}
-	e.text(e.where(column))
-	e.bool(rgb)
+	e.writeString(e.describeLocation(column))
+	e.writeBool(rgb)
 	if e.Keep == KeepAll {
-		e.ints(size.X, size.Y)
+		e.writeIntTuple(size.X, size.Y)
 	}
-	e.bool(e.cfg.SkipBad > 0) // Python must then detect corrupt files, so that they are skipped
+	e.writeBool(e.cfg.SkipBad > 0) // Python must then detect corrupt files, so that they are skipped
 	e.endObject()
 	return true
 }
 
-func (e *encoder) addDecoding(began time.Time) { e.decoding.Add(int64(time.Since(began))) }
+func (e *encoder) recordDecodeTime(start time.Time) { e.decodeNanos.Add(int64(time.Since(start))) }
 
 // beginAttachment reserves n bytes outside the pickle for binary data, and returns them for the caller to fill. It
 // also begins an object of the given kind, with that byte range as its first argument. The caller must call
 // endObject.
-func (e *encoder) attach(kind string, n int) []byte {
-	begin := len(e.payload)
-	e.payload = slices.Grow(e.payload, n)[:begin+n]
-	e.object(kind)
-	e.ints(begin, begin+n)
-	return e.payload[begin:]
+func (e *encoder) beginAttachment(kind string, n int) []byte {
+	begin := len(e.attachments)
+	e.attachments = slices.Grow(e.attachments, n)[:begin+n]
+	e.beginObject(kind)
+	e.writeIntTuple(begin, begin+n)
+	return e.attachments[begin:]
 }
 
 // writeImageFile encodes an image as a file, with the parameters that Python needs to decode, crop and flip it using
 // Pillow.
-func (e *encoder) file(file []byte, column string, rgb bool) error {
-	if err := e.beginFile("file", file, column, rgb); err != nil {
+func (e *encoder) writeImageFile(file []byte, column string, rgb bool) error {
+	if err := e.beginImageFile("file", file, column, rgb); err != nil {
 		return err
 	}
 	e.endObject()
@@ -214,10 +214,10 @@ func (e *encoder) file(file []byte, column string, rgb bool) error {
 
 // beginImageFile begins an object of the given kind, and writes the arguments of Python's image_from_file: the file,
 // and its crop, flip and resize parameters. The caller must call endObject.
-func (e *encoder) beginFile(kind string, file []byte, column string, rgb bool) (err error) {
+func (e *encoder) beginImageFile(kind string, file []byte, column string, rgb bool) (err error) {
 	d, frame := e.decoder, e.decoder.Frame
 	if d.Height > 0 && frame.X == 0 {
-		if frame, err = e.frame(file); err != nil {
+		if frame, err = e.cropReferenceSize(file); err != nil {
 			return err
 		}
 	}
@@ -225,15 +225,15 @@ func (e *encoder) beginFile(kind string, file []byte, column string, rgb bool) (
 	if err != nil {
 		return err
 	}
-	copy(e.attach(kind, len(file)), file)
-	e.text(e.where(column))
-	e.bool(rgb)
-	e.bool(flip)
-	e.ints(frame.X, frame.Y)
-	e.ints(part.Min.X, part.Min.Y, part.Max.X, part.Max.Y)
-	e.ints(d.Width, d.Height)
-	e.int(int64(d.Resize))
-	e.text(string(d.Interpolation))
+	copy(e.beginAttachment(kind, len(file)), file)
+	e.writeString(e.describeLocation(column))
+	e.writeBool(rgb)
+	e.writeBool(flip)
+	e.writeIntTuple(frame.X, frame.Y)
+	e.writeIntTuple(part.Min.X, part.Min.Y, part.Max.X, part.Max.Y)
+	e.writeIntTuple(d.Width, d.Height)
+	e.writeInt(int64(d.Resize))
+	e.writeString(string(d.Interpolation))
 	return nil
 }
 
@@ -241,24 +241,24 @@ func (e *encoder) beginFile(kind string, file []byte, column string, rgb bool) (
 // images. This is normally the size of the image itself. The size of the row's main image is used instead if the
 // aspect ratios match, so that a mask with a different resolution stays aligned, or if Go cannot read the file's
 // size.
-func (e *encoder) frame(file []byte) (image.Point, error) {
-	own, err := e.decoder.Size(file)
-	photo := e.photo()
-	skew := own.X*photo.Y - own.Y*photo.X // rounding may have changed each side by a pixel
-	hasSameAspect := max(skew, -skew) < max(photo.X, photo.Y, own.X, own.Y)
-	canUseMainSize := photo.X > 0 && (err != nil || hasSameAspect)
+func (e *encoder) cropReferenceSize(file []byte) (image.Point, error) {
+	size, err := e.decoder.Size(file)
+	mainSize := e.mainImageSize()
+	skew := size.X*mainSize.Y - size.Y*mainSize.X // rounding may have changed each side by a pixel
+	hasSameAspect := max(skew, -skew) < max(mainSize.X, mainSize.Y, size.X, size.Y)
+	canUseMainSize := mainSize.X > 0 && (err != nil || hasSameAspect)
 	isCropped := e.decoder.Crop != nil || e.decoder.Resize > 0
 	if isCropped && canUseMainSize {
-		return photo, nil
+		return mainSize, nil
 	}
-	return own, err
+	return size, err
 }
 
 // mainImageSize returns the dimensions of the first JPEG image in the current row, or of the largest image if there
 // is no JPEG. It returns zero if the row has no images.
-func (e *encoder) photo() (largest image.Point) {
+func (e *encoder) mainImageSize() (largest image.Point) {
 	for _, c := range e.columns {
-		tag, file := imageIn(c.Row(e.k).Data)
+		tag, file := unwrapNamed(c.Row(e.rowIndex).Data)
 		if tag != value.Image {
 			continue
 		}

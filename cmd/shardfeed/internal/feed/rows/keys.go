@@ -11,7 +11,7 @@ import (
 
 // rowKey maps a key of a row's Python dict to the columns that store its value: either a single column, or one column
 // per field of a flattened struct.
-type key struct {
+type rowKey struct {
 	name    string
 	columns []int
 	paths   [][]string // each column's field path within the struct; nil if the value is not a flattened struct
@@ -19,7 +19,7 @@ type key struct {
 
 // groupColumnsByKey returns the keys of a row's dict, grouping the columns of each flattened struct under one key.
 // paths maps column names to field paths, as returned by shards.Table.Paths.
-func keysOf(columns []shards.Column, paths map[string][]string) (keys []key) {
+func groupColumnsByKey(columns []shards.Column, paths map[string][]string) (keys []rowKey) {
 	taken, structs := map[string]bool{}, map[string]int{}
 	for _, c := range columns {
 		taken[c.Name] = true
@@ -27,11 +27,11 @@ func keysOf(columns []shards.Column, paths map[string][]string) (keys []key) {
 	for i, c := range columns {
 		path := paths[c.Name]
 		if path == nil || taken[path[0]] {
-			keys = append(keys, key{name: c.Name, columns: []int{i}})
+			keys = append(keys, rowKey{name: c.Name, columns: []int{i}})
 			continue
 		}
 		if _, ok := structs[path[0]]; !ok {
-			structs[path[0]], keys = len(keys), append(keys, key{name: path[0]})
+			structs[path[0]], keys = len(keys), append(keys, rowKey{name: path[0]})
 		}
 		k := &keys[structs[path[0]]]
 		k.columns, k.paths = append(k.columns, i), append(k.paths, path[1:])
@@ -42,44 +42,44 @@ func keysOf(columns []shards.Column, paths map[string][]string) (keys []key) {
 // writeEntry encodes the dict entry for key k in the current row. A struct is sent as a flat list of fields, which
 // _feed/rows.py reassembles. Columns that are absent from the row's file are omitted, because Python code would
 // mistake None for a stored value.
-func (e *encoder) key(k key) error {
-	if !slices.ContainsFunc(k.columns, e.has) {
+func (e *encoder) writeEntry(k rowKey) error {
+	if !slices.ContainsFunc(k.columns, e.hasColumn) {
 		return nil
 	}
-	e.text(k.name)
+	e.writeString(k.name)
 	if k.paths == nil {
-		if t := e.listType(k); t != 0 {
-			e.object("list")
-			e.text(t.String())
+		if t := e.listElementType(k); t != 0 {
+			e.beginObject("list")
+			e.writeString(t.String())
 			defer e.endObject()
 		}
-		return e.column(k.columns[0], e.changes)
+		return e.writeColumnValue(k.columns[0], e.changes)
 	}
-	e.object("struct")
+	e.beginObject("struct")
 	for i, path := range k.paths {
-		if !e.has(k.columns[i]) {
+		if !e.hasColumn(k.columns[i]) {
 			continue
 		}
-		e.op(opMark)
+		e.writeOp(opMark)
 		for _, name := range path {
-			e.text(name)
+			e.writeString(name)
 		}
-		if err := e.column(k.columns[i], e.changesAt(path)); err != nil {
+		if err := e.writeColumnValue(k.columns[i], e.changesForField(path)); err != nil {
 			return err
 		}
-		e.op(opTuple)
+		e.writeOp(opTuple)
 	}
 	e.endObject()
 	return nil
 }
 
 // hasColumn reports whether column i is present in the file that the current row came from.
-func (e *encoder) has(i int) bool { return !value.IsAbsent(e.columns[i].Row(e.k).Data) }
+func (e *encoder) hasColumn(i int) bool { return !value.IsAbsent(e.columns[i].Row(e.rowIndex).Data) }
 
 // listElementType returns the element type of the numeric list stored under k in the current row. It returns 0 if the
 // value is not a numeric list, if e.Keep does not require preserving the type, or if Python's built-in types already
 // imply it.
-func (e *encoder) listType(k key) batch.Type {
+func (e *encoder) listElementType(k rowKey) batch.Type {
 	if e.Keep == "" || e.Keep == KeepSource || e.Keep == KeepFiles {
 		return 0
 	}
@@ -87,7 +87,7 @@ func (e *encoder) listType(k key) batch.Type {
 	if _, isMask := e.cfg.Images.Columns[k.name]; isMask {
 		return 0
 	}
-	tag, body, _, _ := value.Next(e.columns[i].Row(e.k).Data) // a malformed value has no tag
+	tag, body, _, _ := value.Next(e.columns[i].Row(e.rowIndex).Data) // a malformed value has no tag
 	if e.Keep == KeepFloats && (tag != value.Fixed || e.Columns()[i].Kind != "value") {
 		return 0
 	}
@@ -110,7 +110,7 @@ func (e *encoder) listType(k key) batch.Type {
 
 // changesForField returns the null filling and truncation settings for the flattened struct field at path. Fields
 // inside a list of structs are never truncated.
-func (r *Reader) changesAt(path []string) value.Changes {
+func (r *Reader) changesForField(path []string) value.Changes {
 	changes := r.changes
 	if slices.Contains(path, "") {
 		changes.MaxLength = 0
@@ -118,21 +118,21 @@ func (r *Reader) changesAt(path []string) value.Changes {
 	return changes
 }
 
-func (e *encoder) column(i int, changes value.Changes) (err error) {
+func (e *encoder) writeColumnValue(i int, changes value.Changes) (err error) {
 	c := &e.columns[i]
-	v, at := c.Row(e.k).Data, valuePath{name: c.Name}
+	v, at := c.Row(e.rowIndex).Data, valuePath{column: c.Name}
 	if changes.Any() {
-		e.changed = e.changed[:0]
-		changes.Apply(&e.changed, v, c.Name)
-		v = e.changed
+		e.scratch = e.scratch[:0]
+		changes.Apply(&e.scratch, v, c.Name)
+		v = e.scratch
 	}
 	if len(e.decoders) > 0 {
-		err = e.withImages(v, at)
+		err = e.writeImageOrValue(v, at)
 	} else {
-		_, err = e.value(v, at)
+		_, err = e.writeValue(v, at)
 	}
 	if err != nil {
-		return fmt.Errorf("%s: %w", e.where(c.Name), err)
+		return fmt.Errorf("%s: %w", e.describeLocation(c.Name), err)
 	}
 	return nil
 }

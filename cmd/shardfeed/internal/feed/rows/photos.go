@@ -23,35 +23,35 @@ type decodeSpec struct {
 
 // onePixelDecoder validates a JPEG file cheaply by decoding only its first pixel. The decoders still read all
 // entropy-coded data, so they detect any corruption.
-var firstPixel = images.Decoder{
+var onePixelDecoder = images.Decoder{
 	Height: 1, Width: 1,
 	Crop: func(_, _ int, _, _ image.Point) image.Rectangle { return image.Rect(0, 0, 1, 1) },
 }
 
 // A deferMode selects the JPEG files whose decoding is postponed until Python needs the pixels. Its string value
 // identifies these images in the encoded row.
-type deferral string
+type deferMode string
 
 const (
-	noPhotos deferral = ""
+	deferNone deferMode = ""
 	// deferValidated defers only files that pass validation, so that DecodeDeferredJPEG will succeed. Streams require
 	// this, because a bad row changes their order.
-	intactPhotos deferral = "photo"
+	deferValidated deferMode = "photo"
 	// deferUnchecked defers, without validation, every JPEG file that decodes to at least minDeferredBytes.
-	uncheckedPhotos deferral = "unchecked"
+	deferUnchecked deferMode = "unchecked"
 )
 
 // minDeferredBytes is the decoded image size below which decoding immediately is cheaper than deferring.
-const minUnchecked = 1 << 15
+const minDeferredBytes = 1 << 15
 
 // canDefer reports whether e.deferMode allows decoding of the given JPEG file to be postponed. mode is the Pillow
 // color mode of the output.
-func (e *encoder) mayDefer(d images.Decoder, file []byte, mode string) bool {
-	if e.defers == uncheckedPhotos {
-		return len(mode)*d.Width*d.Height >= minUnchecked
+func (e *encoder) canDefer(d images.Decoder, file []byte, mode string) bool {
+	if e.deferMode == deferUnchecked {
+		return len(mode)*d.Width*d.Height >= minDeferredBytes
 	}
 	const progressive = "\xff\xc2" // a progressive JPEG takes as long to validate as to decode
-	if e.defers == noPhotos || !images.FastBaseline() || bytes.Contains(file, []byte(progressive)) {
+	if e.deferMode == deferNone || !images.FastBaseline() || bytes.Contains(file, []byte(progressive)) {
 		return false
 	}
 	size, err := d.Size(file)
@@ -61,13 +61,13 @@ func (e *encoder) mayDefer(d images.Decoder, file []byte, mode string) bool {
 	if _, _, err := d.Part(size, e.epoch, e.sample()); err != nil {
 		return false
 	}
-	return firstPixel.Decode(make([]byte, 3), file, 0, 0) == nil
+	return onePixelDecoder.Decode(make([]byte, 3), file, 0, 0) == nil
 }
 
 // tryDeferJPEG encodes an image as its JPEG file plus the parameters of d, so that it can be decoded later. It writes
 // nothing and returns false if the image must be decoded now.
-func (e *encoder) deferPhoto(d images.Decoder, file []byte, mode string) bool {
-	if !isJPEG(file) || len(d.Augment) > 0 || !e.mayDefer(d, file, mode) {
+func (e *encoder) tryDeferJPEG(d images.Decoder, file []byte, mode string) bool {
+	if !isJPEG(file) || len(d.Augment) > 0 || !e.canDefer(d, file, mode) {
 		return false
 	}
 	options, named := e.cfg.Images.Columns[d.Column]
@@ -81,19 +81,19 @@ func (e *encoder) deferPhoto(d images.Decoder, file []byte, mode string) bool {
 		return false
 	}
 	line = append(line, '\n')
-	photo := e.attach(string(e.defers), len(line)+len(file))
-	copy(photo, line)
-	copy(photo[len(line):], file)
-	e.text(mode)
-	e.ints(d.Width, d.Height)
+	attachment := e.beginAttachment(string(e.deferMode), len(line)+len(file))
+	copy(attachment, line)
+	copy(attachment[len(line):], file)
+	e.writeString(mode)
+	e.writeIntTuple(d.Width, d.Height)
 	e.endObject()
 	return true
 }
 
 // DecodeDeferredJPEG decodes an image that Encode or RowsWithDeferredJPEGs left undecoded, and writes the pixels to
 // dst. data contains the decoding parameters, followed by the JPEG file.
-func DecodePhoto(dst, photo []byte) error {
-	line, file, _ := bytes.Cut(photo, []byte("\n"))
+func DecodeDeferredJPEG(dst, data []byte) error {
+	line, file, _ := bytes.Cut(data, []byte("\n"))
 	var t decodeSpec
 	if err := json.Unmarshal(line, &t); err != nil {
 		return errors.Join(errors.New("feed: internal error: malformed image decoding parameters"), err)

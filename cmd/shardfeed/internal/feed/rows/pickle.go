@@ -31,24 +31,24 @@ const (
 	opStop   = '.'
 )
 
-func (p *pickle) op(codes ...byte) { *p = append(*p, codes...) }
+func (p *pickle) writeOp(codes ...byte) { *p = append(*p, codes...) }
 
 // writeSized writes the opcode op, which is opText or opBytes, followed by the length of data and data itself.
-func (p *pickle) sized(op byte, data []byte) {
+func (p *pickle) writeSized(op byte, data []byte) {
 	*p = append(binary.LittleEndian.AppendUint32(append(*p, op), uint32(len(data))), data...)
 }
 
-func (p *pickle) text(s string) { p.sized(opText, []byte(s)) }
+func (p *pickle) writeString(s string) { p.writeSized(opText, []byte(s)) }
 
-func (p *pickle) bool(is bool) {
-	if is {
-		p.op(opTrue)
+func (p *pickle) writeBool(b bool) {
+	if b {
+		p.writeOp(opTrue)
 	} else {
-		p.op(opFalse)
+		p.writeOp(opFalse)
 	}
 }
 
-func (p *pickle) int(n int64) {
+func (p *pickle) writeInt(n int64) {
 	if n == int64(int32(n)) {
 		*p = binary.LittleEndian.AppendUint32(append(*p, opInt32), uint32(n))
 	} else {
@@ -57,53 +57,53 @@ func (p *pickle) int(n int64) {
 }
 
 // writeIntTuple writes values as a Python tuple of integers.
-func (p *pickle) ints(all ...int) {
-	p.op(opMark)
-	for _, n := range all {
-		p.int(int64(n))
+func (p *pickle) writeIntTuple(values ...int) {
+	p.writeOp(opMark)
+	for _, n := range values {
+		p.writeInt(int64(n))
 	}
-	p.op(opTuple)
+	p.writeOp(opTuple)
 }
 
-func (p *pickle) float(f float64) {
+func (p *pickle) writeFloat(f float64) {
 	*p = binary.BigEndian.AppendUint64(append(*p, opFloat), math.Float64bits(f))
 }
 
 // beginObject starts a value that pickle cannot represent directly, such as an image. Python's persistent_load (in
 // _feed/rows.py) constructs it from kind and a list of arguments. Write the arguments next, and then call endObject.
-func (p *pickle) object(kind string) {
-	p.op(opMark)
-	p.text(kind)
+func (p *pickle) beginObject(kind string) {
+	p.writeOp(opMark)
+	p.writeString(kind)
 }
 
-func (p *pickle) endObject() { p.op(opTuple, opObject) }
+func (p *pickle) endObject() { p.writeOp(opTuple, opObject) }
 
 // writeNumber reads one value of type t from the start of data, and writes it as a Python bool, int or float.
-func (p *pickle) number(t batch.Type, data []byte) {
+func (p *pickle) writeNumber(t batch.Type, data []byte) {
 	switch order := binary.NativeEndian; t {
 	case value.Bool:
-		p.bool(data[0] != 0)
+		p.writeBool(data[0] != 0)
 	case batch.Int8:
-		p.int(int64(int8(data[0])))
+		p.writeInt(int64(int8(data[0])))
 	case batch.Int16:
-		p.int(int64(int16(order.Uint16(data))))
+		p.writeInt(int64(int16(order.Uint16(data))))
 	case batch.Int32:
-		p.int(int64(int32(order.Uint32(data))))
+		p.writeInt(int64(int32(order.Uint32(data))))
 	case batch.Int64:
-		p.int(int64(order.Uint64(data)))
+		p.writeInt(int64(order.Uint64(data)))
 	case batch.Uint8:
-		p.int(int64(data[0]))
+		p.writeInt(int64(data[0]))
 	case batch.Uint16:
-		p.int(int64(order.Uint16(data)))
+		p.writeInt(int64(order.Uint16(data)))
 	case batch.Uint32:
-		p.int(int64(order.Uint32(data)))
+		p.writeInt(int64(order.Uint32(data)))
 	case batch.Uint64: // an extra zero byte keeps the value positive
 		*p = append(binary.LittleEndian.AppendUint64(append(*p, opLong, 9), order.Uint64(data)), 0)
 	case batch.Float16:
-		p.float(float64(float16.Float32(order.Uint16(data))))
+		p.writeFloat(float64(float16.Float32(order.Uint16(data))))
 	case batch.Float32:
-		p.float(float64(math.Float32frombits(order.Uint32(data))))
+		p.writeFloat(float64(math.Float32frombits(order.Uint32(data))))
 	case batch.Float64:
-		p.float(math.Float64frombits(order.Uint64(data)))
+		p.writeFloat(math.Float64frombits(order.Uint64(data)))
 	}
 }

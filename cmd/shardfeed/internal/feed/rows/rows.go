@@ -89,11 +89,11 @@ type Reader struct {
 	*pipeline.Pipeline
 	Keep Keep
 
-	cfg      pipeline.Config
-	changes  value.Changes
-	keys     []key
-	decoders map[string]images.Decoder // keyed by column name
-	decoding atomic.Int64              // total time spent decoding images
+	cfg         pipeline.Config
+	changes     value.Changes
+	keys        []rowKey
+	decoders    map[string]images.Decoder // keyed by column name
+	decodeNanos atomic.Int64              // total time spent decoding images
 }
 
 // Open opens a dataset for reading individual rows. It allows nulls, and ignores cfg.Pad and cfg.Alloc.
@@ -131,12 +131,12 @@ func (r *Reader) Prepare() error {
 	if table := r.Table(); table != nil {
 		paths = table.Paths()
 	}
-	r.keys = keysOf(r.Columns(), paths)
-	return cmp.Or(r.setDecoders(), r.check())
+	r.keys = groupColumnsByKey(r.Columns(), paths)
+	return cmp.Or(r.initDecoders(), r.validateFill())
 }
 
 // validateFill returns an error if a numeric fill value is configured for a string or binary column.
-func (r *Reader) check() error {
+func (r *Reader) validateFill() error {
 	for _, c := range r.Columns() {
 		if _, ok := r.cfg.Fill[c.Name]; ok && (c.Kind == "string" || c.Kind == "binary") {
 			return fmt.Errorf("the fill value for text column %q must be a string, but got a number", c.Name)
@@ -156,8 +156,8 @@ func (r *Reader) Names() (names []string) {
 // Stats returns the pipeline's statistics, including the time that the Reader has spent decoding images.
 func (r *Reader) Stats() pipeline.Stats {
 	s := r.Pipeline.Stats()
-	s.Decode += time.Duration(r.decoding.Load())
-	s.Images += time.Duration(r.decoding.Load())
+	s.Decode += time.Duration(r.decodeNanos.Load())
+	s.Images += time.Duration(r.decodeNanos.Load())
 	return s
 }
 
@@ -165,25 +165,25 @@ func (r *Reader) Stats() pipeline.Stats {
 // fail; Python raises an exception when it decodes that row.
 //
 // Images in undecodedColumns are sent as files where possible, for a native transform to decode.
-func (r *Reader) Rows(ctx context.Context, step batch.Step, files ...string) ([]byte, error) {
-	return r.payload(ctx, step, files, noPhotos)
+func (r *Reader) Rows(ctx context.Context, step batch.Step, undecodedColumns ...string) ([]byte, error) {
+	return r.readPayload(ctx, step, undecodedColumns, deferNone)
 }
 
 // RowsWithDeferredJPEGs is like Rows, but may send JPEG files without decoding or validating them. Use
 // DecodeDeferredJPEG to decode them later.
-func (r *Reader) RowsWithPhotos(ctx context.Context, step batch.Step) ([]byte, error) {
-	return r.payload(ctx, step, nil, uncheckedPhotos)
+func (r *Reader) RowsWithDeferredJPEGs(ctx context.Context, step batch.Step) ([]byte, error) {
+	return r.readPayload(ctx, step, nil, deferUnchecked)
 }
 
-func (r *Reader) payload(ctx context.Context, step batch.Step, files []string, defers deferral) ([]byte, error) {
+func (r *Reader) readPayload(ctx context.Context, step batch.Step, undecodedColumns []string, mode deferMode) ([]byte, error) {
 	if r.Buckets() != "" {
 		step.Groups = []int{0, len(step.Samples)} // the step lists rows, not buckets
 	}
 	if r.HasStreams() {
-		return r.withStreams(ctx, step, files)
+		return r.readStreamRows(ctx, step, undecodedColumns)
 	}
-	e := encoder{Reader: r, files: files, defers: defers}
-	offsets, err := e.read(ctx, step)
+	e := encoder{Reader: r, undecodedColumns: undecodedColumns, deferMode: mode}
+	offsets, err := e.readAndEncode(ctx, step)
 	if err != nil {
 		return nil, err
 	}
@@ -192,31 +192,31 @@ func (r *Reader) payload(ctx context.Context, step batch.Step, files []string, d
 
 // readAndEncode reads the rows of step and pickles them. It returns the start offset of each row in e.pickle,
 // followed by the end offset of the last row.
-func (e *encoder) read(ctx context.Context, step batch.Step) (offsets []int, err error) {
+func (e *encoder) readAndEncode(ctx context.Context, step batch.Step) (offsets []int, err error) {
 	if e.batch, e.step, err = e.ReadReplaced(ctx, step); err != nil {
 		return nil, err
 	}
 	defer e.batch.Release()
 	e.epoch = e.ImageEpoch(e.step)
 	e.fileOf = func(column string) string { return e.FileOf(e.sample(), column) }
-	return e.rows(ctx)
+	return e.writeRows(ctx)
 }
 
 // writeRows pickles the rows of e.batch. It returns the start offset of each row in e.pickle, followed by the end
 // offset of the last row.
-func (e *encoder) rows(ctx context.Context) ([]int, error) {
+func (e *encoder) writeRows(ctx context.Context) ([]int, error) {
 	for i := range e.Columns() {
 		e.columns = append(e.columns, e.batch.Layout.At(e.batch.Slab, i))
 	}
 	n := len(e.step.Samples)
 	offsets := make([]int, 1, n+1)
-	for e.k = range n {
+	for e.rowIndex = range n {
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)
 		}
-		e.row()
+		e.writeRow()
 		offsets = append(offsets, len(e.pickle))
-		if e.k == 0 { // the remaining rows are probably of similar size
+		if e.rowIndex == 0 { // the remaining rows are probably of similar size
 			e.reserve(n)
 		}
 	}
@@ -232,8 +232,8 @@ func (e *encoder) reserve(n int) {
 		size = len(e.batch.Slab) + n*len(e.keys)*32
 	}
 	e.pickle = slices.Grow(e.pickle, min(maxBytes, size+n*trailerBytes))
-	if len(e.payload) > 0 {
-		e.payload = slices.Grow(e.payload, min(maxBytes, n*len(e.payload)+cap(e.pickle)))
+	if len(e.attachments) > 0 {
+		e.attachments = slices.Grow(e.attachments, min(maxBytes, n*len(e.attachments)+cap(e.pickle)))
 	}
 }
 
@@ -241,14 +241,14 @@ func (e *encoder) reserve(n int) {
 // indices and row offsets. offsets gives the row boundaries in e.pickle.
 func (e *encoder) finish(samples, offsets []int) []byte {
 	payload := []byte(e.pickle)
-	if len(e.payload) > 0 {
-		payload = append(e.payload, e.pickle...)
+	if len(e.attachments) > 0 {
+		payload = append(e.attachments, e.pickle...)
 	}
 	for _, sample := range samples {
 		payload = binary.NativeEndian.AppendUint64(payload, uint64(sample))
 	}
 	for _, offset := range offsets {
-		payload = binary.NativeEndian.AppendUint64(payload, uint64(len(e.payload)+offset))
+		payload = binary.NativeEndian.AppendUint64(payload, uint64(len(e.attachments)+offset))
 	}
 	return binary.NativeEndian.AppendUint64(payload, uint64(len(samples)))
 }
@@ -258,54 +258,54 @@ func (e *encoder) finish(samples, offsets []int) []byte {
 type encoder struct {
 	*Reader
 	pickle
-	payload []byte // image data that the pickles refer to by byte range
-	step    batch.Step
-	epoch   int                        // seeds the crops and flips
-	fileOf  func(column string) string // returns the name of the current row's file
-	files   []string                   // columns whose images are sent as files
-	defers  deferral
-	held    *heldFiles // if not nil, collects original image files instead of sending them
-	batch   *batch.Batch
-	columns []batch.Column  // the columns of batch
-	decoder images.Decoder  // image decoder for the current column
-	frames  pipeline.Frames // aligns random crops across the current row's images
-	k       int             // index of the current row in batch
-	changed value.Buffer    // scratch buffer for applying Reader.changes to a value
+	attachments      []byte // image data that the pickles refer to by byte range
+	step             batch.Step
+	epoch            int                        // seeds the crops and flips
+	fileOf           func(column string) string // returns the name of the current row's file
+	undecodedColumns []string                   // columns whose images are sent as files
+	deferMode        deferMode
+	held             *heldFiles // if not nil, collects original image files instead of sending them
+	batch            *batch.Batch
+	columns          []batch.Column  // the columns of batch
+	decoder          images.Decoder  // image decoder for the current column
+	frames           pipeline.Frames // aligns random crops across the current row's images
+	rowIndex         int             // index of the current row in batch
+	scratch          value.Buffer    // scratch buffer for applying Reader.changes to a value
 }
 
-func (e *encoder) sample() int { return e.step.Samples[e.k] }
+func (e *encoder) sample() int { return e.step.Samples[e.rowIndex] }
 
 // describeLocation formats the current row's file name and the given column name for use in error messages.
-func (e *encoder) where(column string) string {
+func (e *encoder) describeLocation(column string) string {
 	return fmt.Sprintf("%s: column %q", strings.ToValidUTF8(e.fileOf(column), "?"), column)
 }
 
 // writeRow pickles the current row. If the row cannot be encoded, it pickles an error for Python to raise instead.
-func (e *encoder) row() {
-	e.op(opFrame, 0, 0, 0, 0, 0, 0, 0, 0)
-	begin, attached := len(e.pickle), len(e.payload)
-	if err := e.dict(); err != nil {
-		e.pickle, e.payload = e.pickle[:begin], e.payload[:attached]
-		e.object("error")
-		e.text(strings.ToValidUTF8(err.Error(), "?"))
-		e.bool(errors.Is(err, fault.ErrNoLibrary))
+func (e *encoder) writeRow() {
+	e.writeOp(opFrame, 0, 0, 0, 0, 0, 0, 0, 0)
+	begin, attached := len(e.pickle), len(e.attachments)
+	if err := e.writeRowDict(); err != nil {
+		e.pickle, e.attachments = e.pickle[:begin], e.attachments[:attached]
+		e.beginObject("error")
+		e.writeString(strings.ToValidUTF8(err.Error(), "?"))
+		e.writeBool(errors.Is(err, fault.ErrNoLibrary))
 		e.endObject()
 	}
-	e.op(opStop)
+	e.writeOp(opStop)
 	binary.LittleEndian.PutUint64(e.pickle[begin-8:], uint64(len(e.pickle)-begin))
 }
 
-func (e *encoder) dict() error {
-	if e.batch.Samples[e.k] != e.sample() { // the sample was bad and has been replaced; Options.Skipped reports why
+func (e *encoder) writeRowDict() error {
+	if e.batch.Samples[e.rowIndex] != e.sample() { // the sample was bad and has been replaced; Options.Skipped reports why
 		return fmt.Errorf("dataset row %d cannot be read and was skipped", e.sample())
 	}
-	e.frames = e.Frames(e.batch, e.k)
-	e.op(opMark)
+	e.frames = e.Frames(e.batch, e.rowIndex)
+	e.writeOp(opMark)
 	for _, k := range e.keys {
-		if err := e.key(k); err != nil {
+		if err := e.writeEntry(k); err != nil {
 			return err
 		}
 	}
-	e.op(opDict)
+	e.writeOp(opDict)
 	return nil
 }

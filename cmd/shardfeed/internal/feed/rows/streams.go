@@ -9,13 +9,13 @@ import (
 // Encode encodes an existing batch, such as the input of a stream's transform, as a payload. The batch must have the
 // Reader's columns. If deferJPEGs is true, valid JPEG files may be left undecoded: see DecodeDeferredJPEG. fileOf
 // returns the name of the file that a row came from.
-func (r *Reader) Encode(ctx context.Context, rows *batch.Batch, defers bool, fileOf func(row int) string) ([]byte, error) {
+func (r *Reader) Encode(ctx context.Context, rows *batch.Batch, deferJPEGs bool, fileOf func(row int) string) ([]byte, error) {
 	e := encoder{Reader: r, batch: rows, step: rows.Step, epoch: rows.Epoch}
-	if defers {
-		e.defers = intactPhotos
+	if deferJPEGs {
+		e.deferMode = deferValidated
 	}
-	e.fileOf = func(string) string { return fileOf(e.k) }
-	offsets, err := e.rows(ctx)
+	e.fileOf = func(string) string { return fileOf(e.rowIndex) }
+	offsets, err := e.writeRows(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -24,12 +24,12 @@ func (r *Reader) Encode(ctx context.Context, rows *batch.Batch, defers bool, fil
 
 // readStreamRows implements Rows for datasets that contain streams. Rows produced by a Python transform are already
 // pickled, so it encodes only the remaining rows, and merges both kinds in the order of step.Samples.
-func (r *Reader) withStreams(ctx context.Context, step batch.Step, files []string) ([]byte, error) {
+func (r *Reader) readStreamRows(ctx context.Context, step batch.Step, undecodedColumns []string) ([]byte, error) {
 	pickles, err := r.ForeignRows(ctx, step.Samples)
 	if err != nil {
 		return nil, err
 	}
-	e := encoder{Reader: r, files: files, payload: make([]byte, len(step.Samples))}
+	e := encoder{Reader: r, undecodedColumns: undecodedColumns, attachments: make([]byte, len(step.Samples))}
 	stored := batch.Step{Epoch: step.Epoch, Index: step.Index}
 	for i, sample := range step.Samples {
 		if pickles[i] == nil {
@@ -38,7 +38,7 @@ func (r *Reader) withStreams(ctx context.Context, step batch.Step, files []strin
 	}
 	var ends []int
 	if len(stored.Samples) > 0 {
-		if ends, err = e.read(ctx, stored); err != nil {
+		if ends, err = e.readAndEncode(ctx, stored); err != nil {
 			return nil, err
 		}
 	}
@@ -48,7 +48,7 @@ func (r *Reader) withStreams(ctx context.Context, step batch.Step, files []strin
 	for i, row := range pickles {
 		if row != nil {
 			samples[i] = step.Samples[i]
-			e.payload[i] = 1
+			e.attachments[i] = 1
 		} else {
 			samples[i] = e.step.Samples[k]
 			row = e.pickle[ends[k]:ends[k+1]]

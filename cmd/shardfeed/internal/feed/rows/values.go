@@ -10,102 +10,102 @@ import (
 
 // valuePath records the column and the nesting depth of the value being encoded.
 type valuePath struct {
-	name  string
-	depth int
+	column string
+	depth  int
 }
 
 // objectKinds maps each value type that has no pickle opcode to the name under which Python reconstructs it.
-var objects = map[value.Tag]string{
+var objectKinds = map[value.Tag]string{
 	value.Tensor: "tensor", value.Decimal: "decimal", value.Integer: "integer",
 	value.Timestamp: "timestamp", value.Date: "date", value.Time: "time", value.Duration: "duration",
 }
 
 // writeValue pickles the first value in values, and returns the remaining bytes. values must use the binary encoding
 // of package value.
-func (e *encoder) value(values []byte, at valuePath) (rest []byte, err error) {
+func (e *encoder) writeValue(values []byte, path valuePath) (rest []byte, err error) {
 	tag, body, rest, err := value.Next(values)
-	at.depth++
-	if err != nil || at.depth > value.MaxDepth {
+	path.depth++
+	if err != nil || path.depth > value.MaxDepth {
 		return nil, value.ErrMalformed
 	}
 	switch tag {
 	case value.Null:
-		e.op(opNone)
+		e.writeOp(opNone)
 	case value.Number:
-		err = e.numbers(body)
+		err = e.writeNumbers(body)
 	case value.Numbers:
-		e.op(opMark)
-		err = e.numbers(body)
-		e.op(opList)
+		e.writeOp(opMark)
+		err = e.writeNumbers(body)
+		e.writeOp(opList)
 	case value.Text:
-		e.sized(opText, body)
+		e.writeSized(opText, body)
 		if !utf8.Valid(body) {
 			err = errors.New("the string is not valid UTF-8; convert it to UTF-8, or store it as bytes")
 		}
 	case value.Bytes:
-		e.sized(opBytes, body)
+		e.writeSized(opBytes, body)
 	case value.Image, value.Photo:
-		err = e.image(body, at.name, tag == value.Photo || isJPEG(body))
+		err = e.writeImage(body, path.column, tag == value.Photo || isJPEG(body))
 	case value.JSON:
 		parsed := make(value.Buffer, 0, 2*len(body))
 		if err = parsed.Parse(body); err == nil {
-			_, err = e.value(parsed, at)
+			_, err = e.writeValue(parsed, path)
 		}
 	case value.Bad:
 		err = errors.New(string(body))
 	case value.Fixed, value.Named:
-		_, err = e.value(body, at)
+		_, err = e.writeValue(body, path)
 	case value.List:
-		e.op(opMark)
-		err = e.items(body, at)
-		e.op(opList)
+		e.writeOp(opMark)
+		err = e.writeValues(body, path)
+		e.writeOp(opList)
 	case value.Pair:
-		e.op(opMark)
-		err = e.items(body, at)
-		e.op(opTuple)
+		e.writeOp(opMark)
+		err = e.writeValues(body, path)
+		e.writeOp(opTuple)
 	case value.Map:
-		e.op(opMark)
-		err = e.items(body, at)
-		e.op(opDict)
+		e.writeOp(opMark)
+		err = e.writeValues(body, path)
+		e.writeOp(opDict)
 	case value.Struct:
-		err = e.fields(body, at)
+		err = e.writeStruct(body, path)
 	default:
-		if objects[tag] == "" {
+		if objectKinds[tag] == "" {
 			return nil, value.ErrMalformed
 		}
-		e.object(objects[tag])
-		err = e.items(body, at)
+		e.beginObject(objectKinds[tag])
+		err = e.writeValues(body, path)
 		e.endObject()
 	}
 	return rest, err
 }
 
-func (e *encoder) items(values []byte, at valuePath) (err error) {
+func (e *encoder) writeValues(values []byte, path valuePath) (err error) {
 	for len(values) > 0 && err == nil {
-		values, err = e.value(values, at)
+		values, err = e.writeValue(values, path)
 	}
 	return err
 }
 
 // writeStruct pickles a struct as a Python dict. values contains alternating field names and field values.
-func (e *encoder) fields(values []byte, at valuePath) error {
-	e.op(opMark)
+func (e *encoder) writeStruct(values []byte, path valuePath) error {
+	e.writeOp(opMark)
 	for len(values) > 0 {
 		_, name, rest, err := value.Next(values)
 		if err != nil {
 			return err
 		}
-		e.sized(opText, name)
-		if values, err = e.value(rest, at); err != nil {
+		e.writeSized(opText, name)
+		if values, err = e.writeValue(rest, path); err != nil {
 			return err
 		}
 	}
-	e.op(opDict)
+	e.writeOp(opDict)
 	return nil
 }
 
 // writeNumbers pickles each number in body, which consists of a batch.Type byte followed by the packed values.
-func (e *encoder) numbers(body []byte) error {
+func (e *encoder) writeNumbers(body []byte) error {
 	if len(body) == 0 || batch.Type(body[0]) > batch.Float64 {
 		return value.ErrMalformed
 	}
@@ -115,7 +115,7 @@ func (e *encoder) numbers(body []byte) error {
 		return value.ErrMalformed
 	}
 	for ; len(data) > 0; data = data[size:] {
-		e.number(t, data)
+		e.writeNumber(t, data)
 	}
 	return nil
 }

@@ -14,7 +14,7 @@ import (
 
 // SubprocessTrainer returns a function for Comparison.Train that runs the train command with args in a child process.
 // The child does not outlive the current process.
-func InChildProcess(args []string) func(context.Context, Entry, io.Writer) error {
+func SubprocessTrainer(args []string) func(context.Context, Entry, io.Writer) error {
 	return func(ctx context.Context, e Entry, stdout io.Writer) error {
 		self, err := os.Executable()
 		if err != nil {

@@ -59,8 +59,8 @@ func ParseEntries(list string) (entries []Entry, err error) {
 		}
 		entries = append(entries, e)
 	}
-	if len(entries) > chart.Styles {
-		return nil, fmt.Errorf("--compare has %d entries, but at most %d are supported", len(entries), chart.Styles)
+	if len(entries) > chart.NumStyles {
+		return nil, fmt.Errorf("--compare has %d entries, but at most %d are supported", len(entries), chart.NumStyles)
 	}
 	return entries, nil
 }
@@ -86,7 +86,7 @@ func (c *Comparison) Run(ctx context.Context, stdout io.Writer) error {
 	}
 	var trials []*trial
 	for _, e := range c.Entries {
-		t, err := c.trial(ctx, e)
+		t, err := c.runTrial(ctx, e)
 		if err != nil {
 			return fmt.Errorf("--compare entry %v: %w", e, err)
 		}
@@ -102,11 +102,11 @@ func (c *Comparison) Run(ctx context.Context, stdout io.Writer) error {
 			return err
 		}
 	}
-	return c.write(trials)
+	return c.saveResults(trials)
 }
 
 // runTrial trains with the configuration e and collects the metrics from the run's output.
-func (c *Comparison) trial(ctx context.Context, e Entry) (*trial, error) {
+func (c *Comparison) runTrial(ctx context.Context, e Entry) (*trial, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	out, in := io.Pipe()
@@ -118,7 +118,7 @@ func (c *Comparison) trial(ctx context.Context, e Entry) (*trial, error) {
 	bar := cli.ProgressBar{Format: e.String() + ": step %d / %d"}
 	defer bar.Clear()
 	t := &trial{outcome: outcome{Entry: e.String(), Ranks: e.Ranks, SyncBN: e.SyncBN}}
-	err := t.read(out, func(steps int) { bar.Set(steps, c.Steps) })
+	err := t.readOutput(out, func(steps int) { bar.Set(steps, c.Steps) })
 	if err != nil {
 		cancel()
 		out.CloseWithError(err)
@@ -128,7 +128,7 @@ func (c *Comparison) trial(ctx context.Context, e Entry) (*trial, error) {
 }
 
 // saveResults writes compare.json, compare.png and compare.svg to the output directory.
-func (c *Comparison) write(trials []*trial) error {
+func (c *Comparison) saveResults(trials []*trial) error {
 	data, err := json.Marshal(trials)
 	if err != nil {
 		return err

@@ -77,13 +77,13 @@ null
 `
 	var tr trial
 	var steps []int
-	if err := tr.read(strings.NewReader(printed), func(n int) { steps = append(steps, n) }); err != nil {
+	if err := tr.readOutput(strings.NewReader(printed), func(n int) { steps = append(steps, n) }); err != nil {
 		t.Fatal(err)
 	}
-	if !slices.Equal(tr.Losses, []lossAt{{1, 2.5}, {2, 1.5}, {4, 1.25}}) || !slices.Equal(steps, []int{1, 2, 3, 4}) {
+	if !slices.Equal(tr.Losses, []stepLoss{{1, 2.5}, {2, 1.5}, {4, 1.25}}) || !slices.Equal(steps, []int{1, 2, 3, 4}) {
 		t.Errorf("losses %v, steps %v", tr.Losses, steps)
 	}
-	if want := []accuracyAt{{2, 0.5}, {4, 0.75}}; !slices.Equal(tr.Accuracies, want) {
+	if want := []stepAccuracy{{2, 0.5}, {4, 0.75}}; !slices.Equal(tr.Accuracies, want) {
 		t.Errorf("accuracies %v, want %v", tr.Accuracies, want)
 	}
 	if s := tr.summary; s.Accuracy != 0.75 || s.Loss != 0.5 || s.Rate != 1000 || s.Seconds != 1.5 {
@@ -97,7 +97,7 @@ null
 // The summary repeats the accuracy of the last epoch, unless the run stopped
 // within an epoch.
 func TestTrialAccuracies(t *testing.T) {
-	for printed, want := range map[string][]accuracyAt{
+	for printed, want := range map[string][]stepAccuracy{
 		`{"epoch":0,"step":0,"loss":1}
 {"epoch":0,"test_accuracy":0.5}
 {"test_accuracy":0.5,"world":1}
@@ -111,7 +111,7 @@ func TestTrialAccuracies(t *testing.T) {
 `: {{0, 0.5}, {1, 0.5}},
 	} {
 		var tr trial
-		if err := tr.read(strings.NewReader(printed), func(int) {}); err != nil || !slices.Equal(tr.Accuracies, want) {
+		if err := tr.readOutput(strings.NewReader(printed), func(int) {}); err != nil || !slices.Equal(tr.Accuracies, want) {
 			t.Errorf("%s: %v, want %v, %v", printed, tr.Accuracies, want, err)
 		}
 	}
@@ -123,7 +123,7 @@ func TestTrialLossNull(t *testing.T) {
 	const printed = `{"epoch":0,"step":0,"loss":null}
 {"test_accuracy":0.1,"test_loss":null,"world":1}
 `
-	if err := tr.read(strings.NewReader(printed), func(int) {}); err != nil || len(tr.Losses) > 0 || !math.IsNaN(tr.summary.Loss) {
+	if err := tr.readOutput(strings.NewReader(printed), func(int) {}); err != nil || len(tr.Losses) > 0 || !math.IsNaN(tr.summary.Loss) {
 		t.Errorf("losses %v, summary %+v, %v", tr.Losses, tr.summary, err)
 	}
 }
@@ -142,7 +142,7 @@ func TestTrialReadFails(t *testing.T) {
 		`{"world":1,"seconds":"x"}` + "\n": {"line 1", "seconds"},
 		strings.Repeat("x", 1<<20) + "\n":  {"line 1", "xxx"},
 	} {
-		err := new(trial).read(strings.NewReader(printed), func(int) {})
+		err := new(trial).readOutput(strings.NewReader(printed), func(int) {})
 		if err == nil {
 			t.Errorf("%.50q: no error", printed)
 			continue
@@ -351,7 +351,7 @@ func fakeTrials(t *testing.T, entries ...Entry) (trials []*trial) {
 			t.Fatal(err)
 		}
 		tr := &trial{outcome: outcome{Entry: e.String(), Ranks: e.Ranks, SyncBN: e.SyncBN}}
-		if err := tr.read(&out, func(int) {}); err != nil {
+		if err := tr.readOutput(&out, func(int) {}); err != nil {
 			t.Fatal(err)
 		}
 		trials = append(trials, tr)
@@ -428,7 +428,7 @@ func TestPictureExtremes(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long, and of one goroutine")
 	}
-	short := &trial{outcome: outcome{Entry: "1", Ranks: 1, summary: summary{Seconds: 0.01}}, Losses: []lossAt{{1, 0}}, Accuracies: []accuracyAt{{1, 1}}}
+	short := &trial{outcome: outcome{Entry: "1", Ranks: 1, summary: summary{Seconds: 0.01}}, Losses: []stepLoss{{1, 0}}, Accuracies: []stepAccuracy{{1, 1}}}
 	empty := &trial{outcome: outcome{Entry: "2", Ranks: 2, summary: summary{Seconds: 12345}}}
 	if _, _, err := drawTrials([]*trial{empty}); err != nil {
 		t.Errorf("a run without any number: %v", err)
@@ -446,7 +446,7 @@ func TestPictureExtremes(t *testing.T) {
 	}
 
 	var most []Entry
-	for n := range chart.Styles {
+	for n := range chart.NumStyles {
 		most = append(most, Entry{n + 1, false})
 	}
 	trials := fakeTrials(t, most...)
@@ -466,7 +466,7 @@ func TestPictureExtremes(t *testing.T) {
 }
 
 func TestRunningMean(t *testing.T) {
-	losses := []lossAt{{1, 4}, {2, 2}, {3, 6}, {5, 0}, {6, 1}, {7, 8}, {9, 8}, {10, 3}}
+	losses := []stepLoss{{1, 4}, {2, 2}, {3, 6}, {5, 0}, {6, 1}, {7, 8}, {9, 8}, {10, 3}}
 	for window := 1; window <= len(losses)+1; window++ {
 		for i, got := range runningMean(losses, window) {
 			sum, n := 0.0, 0

@@ -24,39 +24,39 @@ func drawTrials(trials []*trial) (png, svg []byte, err error) {
 	}
 	accuracy := chart.Panel{Title: "Test accuracy", X: chart.Axis{Label: "step", Max: float64(max(1, steps))}, Y: chart.Axis{Label: "accuracy (%)"}}
 	duration := chart.Panel{Title: "Time", X: chart.Axis{Label: "seconds"}}
-	var single, means []chart.Line
+	var rawLosses, means []chart.Line
 	for i, t := range trials {
 		// Earlier lines are wider, so that they remain visible behind later ones.
 		width := 1.4 + 2*float64(len(trials)-1-i)/float64(max(1, len(trials)-1))
 		faint := chart.Color(i)
 		faint.A = 0x38
-		single = append(single, chart.Line{Points: lossPoints(t.Losses), Color: faint, Width: 0.5})
+		rawLosses = append(rawLosses, chart.Line{Points: lossPoints(t.Losses), Color: faint, Width: 0.5})
 		means = append(means, chart.Line{Name: t.label(), Points: lossPoints(runningMean(t.Losses, window)), Color: chart.Color(i), Width: width, Dashes: chart.Dashes(i)})
 
-		tested := chart.Line{Name: t.label(), Color: chart.Color(i), Width: width, Dashes: chart.Dashes(i), Dots: true}
+		accuracyLine := chart.Line{Name: t.label(), Color: chart.Color(i), Width: width, Dashes: chart.Dashes(i), Dots: true}
 		for _, a := range t.Accuracies {
-			tested.Points = append(tested.Points, chart.Point{X: float64(a.Step), Y: 100 * a.Accuracy})
+			accuracyLine.Points = append(accuracyLine.Points, chart.Point{X: float64(a.Step), Y: 100 * a.Accuracy})
 		}
-		accuracy.Lines = append(accuracy.Lines, tested)
+		accuracy.Lines = append(accuracy.Lines, accuracyLine)
 		duration.Bars = append(duration.Bars, chart.Bar{Name: t.label(), Value: t.summary.Seconds, Color: chart.Color(i)})
 	}
-	loss.Lines = append(single, means...)
+	loss.Lines = append(rawLosses, means...)
 	loss.X.Max = accuracy.X.Max
 	return chart.Draw([]chart.Panel{loss, accuracy, duration}, 3, 400, 300)
 }
 
 // lossPoints downsamples losses to at most maxPoints chart points. Values are clamped to a small positive minimum,
 // because the axis is logarithmic.
-func lossPoints(losses []lossAt) (points []chart.Point) {
-	every := (len(losses)-1)/maxPoints + 1
-	for i := 0; i < len(losses); i += every {
+func lossPoints(losses []stepLoss) (points []chart.Point) {
+	stride := (len(losses)-1)/maxPoints + 1
+	for i := 0; i < len(losses); i += stride {
 		points = append(points, chart.Point{X: float64(losses[i].Step), Y: max(1e-6, losses[i].Loss)})
 	}
 	return points
 }
 
 // runningMean returns the trailing moving average of losses, using the given window size.
-func runningMean(losses []lossAt, window int) []lossAt {
+func runningMean(losses []stepLoss, window int) []stepLoss {
 	means, sum := slices.Clone(losses), 0.0
 	for i, l := range losses {
 		sum += l.Loss

@@ -13,8 +13,8 @@ import (
 // trial holds the results and learning curves of one training run, as saved in compare.json.
 type trial struct {
 	outcome
-	Losses     []lossAt     `json:"losses"`
-	Accuracies []accuracyAt `json:"accuracies"`
+	Losses     []stepLoss     `json:"losses"`
+	Accuracies []stepAccuracy `json:"accuracies"`
 
 	steps int
 }
@@ -39,20 +39,20 @@ type summary struct {
 }
 
 // stepLoss is the training loss at one step. Steps are numbered from 1, and Loss is always finite.
-type lossAt struct {
+type stepLoss struct {
 	Step int     `json:"step"`
 	Loss float64 `json:"loss"`
 }
 
-// accuracyAt is the test accuracy after a step.
-type accuracyAt struct {
+// stepAccuracy is the test accuracy after a step.
+type stepAccuracy struct {
 	Step     int     `json:"step"`
 	Accuracy float64 `json:"test_accuracy"`
 }
 
 // readOutput parses the output of "train --json" until EOF and records the metrics in t. After each step, it calls
 // onStep with the number of steps so far. It ignores unknown objects and null (non-finite) losses.
-func (t *trial) read(stdout io.Reader, step func(steps int)) error {
+func (t *trial) readOutput(stdout io.Reader, onStep func(steps int)) error {
 	lines := bufio.NewReader(stdout)
 	for n := 1; ; n++ {
 		line, err := lines.ReadBytes('\n')
@@ -78,26 +78,26 @@ func (t *trial) read(stdout io.Reader, step func(steps int)) error {
 		case l.Step != nil:
 			t.steps++
 			if l.Loss != nil {
-				t.Losses = append(t.Losses, lossAt{t.steps, *l.Loss})
+				t.Losses = append(t.Losses, stepLoss{t.steps, *l.Loss})
 			}
-			step(t.steps)
+			onStep(t.steps)
 		case l.Epoch != nil && l.Accuracy != nil:
-			t.add(*l.Accuracy)
+			t.addAccuracy(*l.Accuracy)
 		case l.World != nil:
 			t.Summary = line
 			t.summary.Loss = math.NaN() // stays NaN if the JSON value is null
 			if err := json.Unmarshal(line, &t.summary); err != nil {
 				return fmt.Errorf("the training process printed an invalid JSON summary on line %d: %w; the line is %.100q", n, err, line)
 			}
-			t.add(t.summary.Accuracy)
+			t.addAccuracy(t.summary.Accuracy)
 		}
 	}
 }
 
 // addAccuracy records the test accuracy at the current step. It ignores duplicates, because the final summary may
 // repeat the last epoch's accuracy.
-func (t *trial) add(accuracy float64) {
-	test := accuracyAt{t.steps, accuracy}
+func (t *trial) addAccuracy(accuracy float64) {
+	test := stepAccuracy{t.steps, accuracy}
 	if !slices.Contains(t.Accuracies, test) {
 		t.Accuracies = append(t.Accuracies, test)
 	}

@@ -34,23 +34,23 @@ func (d *Flag) Set(name string) error {
 }
 
 // mayUseGPUs reports whether d allows training on GPUs. "auto" does so only in builds with the cuda tag.
-func (d Flag) triesGPUs() bool { return d == "cuda" || d == "auto" && backend.DefaultGPU }
+func (d Flag) mayUseGPUs() bool { return d == "cuda" || d == "auto" && backend.DefaultGPU }
 
 // SuggestCUDA prints a hint about --device cuda if "auto" means CPU in this build but an NVIDIA driver is installed.
 // It does not initialize the driver, which can take seconds.
-func (d Flag) Hint() {
-	if d != "auto" || d.triesGPUs() {
+func (d Flag) SuggestCUDA() {
+	if d != "auto" || d.mayUseGPUs() {
 		return
 	}
 	if _, err := nvidia.Driver(); err == nil {
-		cli.Say("training on CPUs although an NVIDIA driver is installed; add --device cuda to use GPUs")
+		cli.Logf("training on CPUs although an NVIDIA driver is installed; add --device cuda to use GPUs")
 	}
 }
 
 // Choice records whether training uses GPUs, and why.
 type Choice struct {
-	GPU bool
-	Why string
+	GPU    bool
+	Reason string
 }
 
 // Kind returns cpu or cuda.
@@ -63,31 +63,31 @@ func (c Choice) Kind() string {
 
 // Choose selects the device for a job with worldSize ranks, of which localRanks run on this machine. If "auto" allows
 // GPUs, it selects them provided that each rank can have one and, for multiple ranks, NCCL is available.
-func (d Flag) Choose(here, world int) (Choice, error) {
+func (d Flag) Choose(localRanks, worldSize int) (Choice, error) {
 	if d == "cpu" {
-		return Choice{Why: "--device cpu"}, nil
+		return Choice{Reason: "--device cpu"}, nil
 	}
-	if !d.triesGPUs() {
-		return Choice{Why: "GPUs are only used with --device cuda"}, nil
+	if !d.mayUseGPUs() {
+		return Choice{Reason: "GPUs are only used with --device cuda"}, nil
 	}
 	n, err := countGPUs()
-	if err == nil && here > n {
+	if err == nil && localRanks > n {
 		err = fmt.Errorf("the number of ranks on this machine (%d) exceeds the number of GPUs (%d); "+
-			"each rank requires its own GPU", here, n)
+			"each rank requires its own GPU", localRanks, n)
 	}
 	if err == nil {
-		err = checkGPUs(here)
+		err = checkGPUs(localRanks)
 	}
-	if err == nil && world > 1 {
+	if err == nil && worldSize > 1 {
 		err = checkNCCL()
 	}
-	return d.decide(n, here, err)
+	return d.decide(n, localRanks, err)
 }
 
 // checkGPUs returns an error if one of the first n GPUs can't be used.
 func checkGPUs(n int) error {
 	for localRank := range n {
-		if _, err := gpuOf(localRank); err != nil {
+		if _, err := gpuUUID(localRank); err != nil {
 			return err
 		}
 	}
@@ -96,27 +96,27 @@ func checkGPUs(n int) error {
 
 // decide selects GPUs if gpuErr is nil. Otherwise it falls back to the CPU, or returns an error if d is "cuda".
 // numGPUs is the number of GPUs visible to this process, and localRanks is the number of ranks on this machine.
-func (d Flag) decide(n, here int, gpuErr error) (Choice, error) {
+func (d Flag) decide(numGPUs, localRanks int, gpuErr error) (Choice, error) {
 	switch {
 	case gpuErr == nil:
-		why := fmt.Sprintf("GPUs visible to this process: %d", n)
-		if whole, err := gpu.Count(); err == nil && whole < n {
-			why += fmt.Sprintf(" (MIG instances; physical GPUs: %d)", whole)
+		reason := fmt.Sprintf("GPUs visible to this process: %d", numGPUs)
+		if physical, err := gpu.Count(); err == nil && physical < numGPUs {
+			reason += fmt.Sprintf(" (MIG instances; physical GPUs: %d)", physical)
 		}
-		if missing := checkNCCL(); n > here && missing != nil {
-			why += fmt.Sprintf("; using more than one GPU requires NCCL: %v", missing)
+		if ncclErr := checkNCCL(); numGPUs > localRanks && ncclErr != nil {
+			reason += fmt.Sprintf("; using more than one GPU requires NCCL: %v", ncclErr)
 		}
-		return Choice{true, why}, nil
+		return Choice{true, reason}, nil
 	case d == "cuda":
 		return Choice{}, fmt.Errorf("--device cuda: %w; run shardfeed doctor for details", gpuErr)
 	default:
-		return Choice{Why: fmt.Sprintf("no GPU: %v", gpuErr)}, nil
+		return Choice{Reason: fmt.Sprintf("no GPU: %v", gpuErr)}, nil
 	}
 }
 
 // DefaultRanks returns the default number of ranks for GPU training, or 0 if no GPUs can be used.
 func (d Flag) DefaultRanks() int {
-	if !d.triesGPUs() {
+	if !d.mayUseGPUs() {
 		return 0
 	}
 	n, err := gpu.Count()

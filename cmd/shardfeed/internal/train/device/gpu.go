@@ -9,7 +9,7 @@ import (
 )
 
 // gpuUUID returns the UUID of the GPU assigned to localRank.
-func gpuOf(localRank int) (string, error) {
+func gpuUUID(localRank int) (string, error) {
 	info, err := gpu.Choose(localRank)
 	return info.UUID, err
 }
@@ -22,4 +22,4 @@ func checkNCCL() error {
 }
 
 // IsOutOfMemory reports whether err is a GPU out-of-memory error.
-func OutOfMemory(err error) bool { return errors.Is(err, cuda.OutOfMemory) }
+func IsOutOfMemory(err error) bool { return errors.Is(err, cuda.OutOfMemory) }

@@ -26,7 +26,7 @@ type Config struct {
 }
 
 // minNCCLStartTimeout is the minimum timeout for NCCL initialization. The wait ends early if a rank dies.
-const ncclStart = 10 * time.Minute
+const minNCCLStartTimeout = 10 * time.Minute
 
 // Backend combines a rank's training backend with the device choice that led to it.
 type Backend struct {
@@ -51,18 +51,18 @@ func (b Backend) Overflows(ctx context.Context) (int, error) {
 // or all ranks may be seeing the same one.
 func (c Config) Join(ctx context.Context, world rendezvous.World) (b Backend, err error) {
 	if world.Rank == 0 {
-		c.Device.Hint()
+		c.Device.SuggestCUDA()
 	}
-	if !c.Device.triesGPUs() || world.Size == 1 {
-		on, err := c.Device.Choose(1, 1)
+	if !c.Device.mayUseGPUs() || world.Size == 1 {
+		choice, err := c.Device.Choose(1, 1)
 		if err != nil {
 			return b, err
 		}
-		return c.joinOn(ctx, world, on)
+		return c.joinGroup(ctx, world, choice)
 	}
-	joining, cancel := context.WithTimeout(ctx, cmp.Or(c.Timeout, time.Minute))
+	joinCtx, cancel := context.WithTimeout(ctx, cmp.Or(c.Timeout, time.Minute))
 	defer cancel()
-	store, err := rendezvous.Join(joining, world)
+	store, err := rendezvous.Join(joinCtx, world)
 	if err != nil {
 		return b, err
 	}
@@ -72,7 +72,7 @@ func (c Config) Join(ctx context.Context, world rendezvous.World) (b Backend, er
 			store.Close()
 		}
 	}()
-	problem, err := compareGPUs(joining, store)
+	problem, err := exchangeGPUInfo(joinCtx, store)
 	if err != nil {
 		return b, fmt.Errorf("failed to exchange GPU information between ranks: %w", err)
 	}
@@ -80,31 +80,31 @@ func (c Config) Join(ctx context.Context, world rendezvous.World) (b Backend, er
 	if problem != "" {
 		err = errors.New(problem)
 	}
-	on, err := c.Device.decide(n, world.LocalSize, err)
+	choice, err := c.Device.decide(n, world.LocalSize, err)
 	if err != nil {
 		return b, err
 	}
 	if world.Rank == 0 && c.Device == "auto" && !c.Quiet {
-		cli.Say("--device %s: %s", on.Kind(), on.Why)
+		cli.Logf("--device %s: %s", choice.Kind(), choice.Reason)
 	}
-	return c.joinOn(ctx, store.Handover(), on)
+	return c.joinGroup(ctx, store.Handover(), choice)
 }
 
 // joinGroup joins the process group on the chosen device.
-func (c Config) joinOn(ctx context.Context, world rendezvous.World, on Choice) (Backend, error) {
-	if !on.GPU {
+func (c Config) joinGroup(ctx context.Context, world rendezvous.World, choice Choice) (Backend, error) {
+	if !choice.GPU {
 		if err := c.prepareCPU(world); err != nil {
 			return Backend{}, err
 		}
 	}
-	b, err := backend.Config{CPU: !on.GPU, GPU: on.GPU, Timeout: c.Timeout, StartTimeout: max(c.Timeout, ncclStart), BFloat16: c.GradDtype == "bfloat16"}.Join(ctx, world)
+	b, err := backend.Config{CPU: !choice.GPU, GPU: choice.GPU, Timeout: c.Timeout, StartTimeout: max(c.Timeout, minNCCLStartTimeout), BFloat16: c.GradDtype == "bfloat16"}.Join(ctx, world)
 	if err != nil {
 		return Backend{}, err
 	}
-	if !on.GPU {
+	if !choice.GPU {
 		b.Device = nil // the model reads the loader's batches, without a copy
 	}
-	return Backend{b, on}, nil
+	return Backend{b, choice}, nil
 }
 
 // prepareCPU checks that the flags are valid for CPU training, and selects the BLAS library and its thread count.
@@ -124,18 +124,18 @@ type rankGPU struct{ Host, UUID, Problem string }
 
 // exchangeGPUInfo collects every rank's GPU assignment through store. It returns the reason why GPU training is
 // impossible, or "" if it is possible. All ranks get the same result.
-func compareGPUs(ctx context.Context, store *rendezvous.Store) (problem string, err error) {
+func exchangeGPUInfo(ctx context.Context, store *rendezvous.Store) (problem string, err error) {
 	world := store.World()
-	var mine rankGPU
-	mine.Host, _ = os.Hostname()
-	mine.UUID, err = gpuOf(world.LocalRank)
+	var local rankGPU
+	local.Host, _ = os.Hostname()
+	local.UUID, err = gpuUUID(world.LocalRank)
 	if err == nil {
 		err = checkNCCL()
 	}
 	if err != nil {
-		mine.Problem = err.Error()
+		local.Problem = err.Error()
 	}
-	text, err := json.Marshal(mine)
+	text, err := json.Marshal(local)
 	if err != nil {
 		return "", err
 	}
@@ -156,15 +156,15 @@ func compareGPUs(ctx context.Context, store *rendezvous.Store) (problem string, 
 			return "", err
 		}
 	}
-	problem = firstProblem(all)
+	problem = findGPUProblem(all)
 	return problem, store.Set(ctx, "gpu/problem", []byte(problem))
 }
 
 // findGPUProblem returns an error message for the first rank that has no usable GPU or shares one with another rank,
 // or "" if there is no such rank. gpus is indexed by rank.
-func firstProblem(all []rankGPU) string {
+func findGPUProblem(gpus []rankGPU) string {
 	owners := map[rankGPU]int{}
-	for rank, g := range all {
+	for rank, g := range gpus {
 		if g.Problem != "" {
 			return fmt.Sprintf("%s (rank %d on %s)", g.Problem, rank, g.Host)
 		}

@@ -53,7 +53,7 @@ func WriteShards(t *testing.T, dir string, rows int, label batch.Type, shape ...
 
 // WriteImageDir writes 60 images in two classes to a temporary directory and returns its path. Each image's gray
 // level equals its row number. The files for the rows listed in bad are truncated.
-func WritePhotos(t *testing.T, bad ...int) (dir string) {
+func WriteImageDir(t *testing.T, bad ...int) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
 	for row := range 60 {
@@ -78,10 +78,10 @@ func WritePhotos(t *testing.T, bad ...int) (dir string) {
 
 // WriteClass writes 10 gray JPEG files of 16×8 pixels to dir. If rotated is true, the pixels are stored sideways with
 // a matching EXIF orientation tag.
-func WriteClass(t *testing.T, dir string, gray uint8, turned bool) {
+func WriteClass(t *testing.T, dir string, gray uint8, rotated bool) {
 	t.Helper()
 	size, exif := image.Rect(0, 0, 16, 8), ""
-	if turned {
+	if rotated {
 		size = image.Rect(0, 0, 8, 16)
 		exif = "\xff\xe1\x00\x22Exif\x00\x00MM\x00\x2a\x00\x00\x00\x08\x00\x01" + "\x01\x12\x00\x03\x00\x00\x00\x01\x00\x06\x00\x00" + "\x00\x00\x00\x00"
 	}

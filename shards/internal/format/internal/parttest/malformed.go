@@ -15,7 +15,7 @@ import (
 // ReadMalformed writes content to the named file, reads it in format f, and returns the read error. It fails the test
 // if the error omits the file name, or if reading allocates more than 1 GiB. label describes the corruption in
 // failure messages.
-func ReadMalformed(t *testing.T, f *format.Format, name, what string, content []byte) error {
+func ReadMalformed(t *testing.T, f *format.Format, name, label string, content []byte) error {
 	t.Helper()
 	Write(t, "", name, string(content))
 	var before, after runtime.MemStats
@@ -23,10 +23,10 @@ func ReadMalformed(t *testing.T, f *format.Format, name, what string, content []
 	_, err := Read(f, name, format.Options{})
 	runtime.ReadMemStats(&after)
 	if err != nil && !strings.Contains(err.Error(), name) {
-		t.Errorf("%s, %s: the error does not include the file name: %v", name, what, err)
+		t.Errorf("%s, %s: the error does not include the file name: %v", name, label, err)
 	}
 	if size := after.TotalAlloc - before.TotalAlloc; size > 1<<30 {
-		t.Errorf("%s, %s: %d bytes were allocated", name, what, size)
+		t.Errorf("%s, %s: %d bytes were allocated", name, label, size)
 	}
 	return err
 }
@@ -41,24 +41,24 @@ func CheckMalformed(t *testing.T, f *format.Format, originals ...string) {
 		if err := ReadMalformed(t, f, name, "intact", whole); err != nil {
 			t.Fatal(err)
 		}
-		refused := 0
+		rejected := 0
 		for what, content := range mutate.Copies(whole, 1, 150) {
 			if ReadMalformed(t, f, name, what, content) != nil {
-				refused++
+				rejected++
 			}
 		}
-		if refused < 30 {
-			t.Errorf("%s: only %d corrupt copies were rejected", original, refused)
+		if rejected < 30 {
+			t.Errorf("%s: only %d corrupt copies were rejected", original, rejected)
 		}
 	}
 }
 
 // CheckCorruptProjection reads a single column from corrupted copies of each original file. This needs a separate
 // test because selecting columns rewrites the Arrow metadata, which may itself be corrupt.
-func CheckWantedOfDamaged(t *testing.T, f *format.Format, originals ...string) {
+func CheckCorruptProjection(t *testing.T, f *format.Format, originals ...string) {
 	t.Helper()
 	random := rand.New(rand.NewPCG(1, 2))
-	refused := 0
+	rejected := 0
 	for _, original := range originals {
 		intact, err := Open(f, original, format.Options{})
 		if err != nil {
@@ -69,18 +69,18 @@ func CheckWantedOfDamaged(t *testing.T, f *format.Format, originals ...string) {
 		for i := range 150 {
 			Write(t, "", name, string(Flip(good, -1-random.IntN(len(good)))))
 			if _, err := Read(f, name, format.Options{Wanted: format.Wanted{columns[i%len(columns)].Name}}); err != nil {
-				refused++
+				rejected++
 			}
 		}
 	}
-	if refused < 5 {
-		t.Errorf("only %d corrupt files were rejected", refused)
+	if rejected < 5 {
+		t.Errorf("only %d corrupt files were rejected", rejected)
 	}
 }
 
 // Flip returns a copy of b with the byte at len(b)+offset inverted. offset must be negative.
-func Flip(b []byte, at int) []byte {
+func Flip(b []byte, offset int) []byte {
 	b = bytes.Clone(b)
-	b[len(b)+at] ^= 0xff
+	b[len(b)+offset] ^= 0xff
 	return b
 }

@@ -18,7 +18,7 @@ import (
 // ErrContract marks errors that report a violation of the format.Part contract.
 var ErrContract = errors.New("the implementation violates the format.Part contract")
 
-func broken(text string, args ...any) error {
+func contractErrorf(text string, args ...any) error {
 	return format.Mark(fmt.Errorf(text, args...), ErrContract)
 }
 
@@ -30,7 +30,7 @@ func Open(f *format.Format, path string, opts format.Options) ([]format.Part, er
 		return nil, err
 	}
 	if len(files) > 1 {
-		files = format.FilesWith(files, f.HasSuffix)
+		files = format.FilterByName(files, f.HasSuffix)
 	}
 	return f.Parts(context.Background(), &format.Set{Files: files, Options: opts})
 }
@@ -55,7 +55,7 @@ func ReadAll(parts []format.Part) ([]format.Column, error) {
 			err = p.Read(context.Background(), all.add)
 		}
 		if err == nil {
-			err = checkPromises(p, all.columns, all.rows-before.rows)
+			err = checkDeclared(p, all.columns, all.rows-before.rows)
 		}
 		if err != nil {
 			return nil, err
@@ -105,19 +105,19 @@ func (t *table) add(block []format.Column) (err error) {
 }
 
 // checkDeclared verifies that the row count and columns that p declares match the rows and columns actually read.
-func checkPromises(p format.Part, columns []format.Column, rows int) error {
+func checkDeclared(p format.Part, columns []format.Column, rows int) error {
 	if p.Rows >= 0 && p.Rows != rows {
-		return broken("part %s returned %d rows, but declared %d; set Rows to -1 if the count is unknown", p.Name, rows, p.Rows)
+		return contractErrorf("part %s returned %d rows, but declared %d; set Rows to -1 if the count is unknown", p.Name, rows, p.Rows)
 	}
 	if rows == 0 {
 		return nil
 	}
 	for i, c := range p.Columns {
 		if i >= len(columns) {
-			return broken("part %s did not return the declared column %s", p.Name, c.Name)
+			return contractErrorf("part %s did not return the declared column %s", p.Name, c.Name)
 		}
 		if _, err := format.Merge(c, columns[i]); c.Name != columns[i].Name || err != nil {
-			return broken("part %s returned column %s of type %v, but declared column %s of type %v",
+			return contractErrorf("part %s returned column %s of type %v, but declared column %s of type %v",
 				p.Name, columns[i].Name, columns[i], c.Name, c)
 		}
 	}
@@ -151,17 +151,17 @@ func Check(c format.Column, rows int) error {
 	if c.Ragged() {
 		size = c.Item().RowBytes()
 		if len(c.Offsets) != c.Rows+1 || c.Offsets[0] != 0 {
-			return broken("column %q has invalid offsets %v for %d rows", c.Name, c.Offsets, c.Rows)
+			return contractErrorf("column %q has invalid offsets %v for %d rows", c.Name, c.Offsets, c.Rows)
 		}
 		want = int(c.Offsets[c.Rows])
 		if !slices.IsSorted(c.Offsets) {
-			return broken("column %q: row offsets are not in ascending order: %v", c.Name, c.Offsets)
+			return contractErrorf("column %q: row offsets are not in ascending order: %v", c.Name, c.Offsets)
 		}
 	}
 	wrongDataSize := c.Kind != "" && len(c.Data) != want*size
 	wrongNullSize := c.Null != nil && len(c.Null) != rows
 	if c.Rows != rows || wrongDataSize || wrongNullSize {
-		return broken("column %q has inconsistent sizes: %d rows (want %d), %d bytes, %d null flags",
+		return contractErrorf("column %q has inconsistent sizes: %d rows (want %d), %d bytes, %d null flags",
 			c.Name, c.Rows, rows, len(c.Data), len(c.Null))
 	}
 	return nil

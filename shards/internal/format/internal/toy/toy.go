@@ -30,7 +30,7 @@ func open(ctx context.Context, in *format.File, _ *format.Set) ([]format.Part, e
 		return nil, err
 	}
 	if len(head) < 6 {
-		return nil, in.Err(format.Truncated(io.EOF))
+		return nil, in.Err(format.ExplainEOF(io.EOF))
 	}
 	first, second := int(head[4]), int(head[5])
 	return []format.Part{section(in, 6, first), section(in, 6+first, second)}, nil
@@ -49,7 +49,7 @@ func section(in *format.File, offset, n int) format.Part {
 		defer r.Close()
 		values, err := format.ReadMost(io.NewSectionReader(r, int64(offset), int64(n)), nil, n)
 		if err != nil {
-			return in.Err(format.Truncated(err))
+			return in.Err(format.ExplainEOF(err))
 		}
 		rows := format.NewRows(in.Name, write)
 		for _, v := range values {

@@ -28,7 +28,7 @@ func Parse(name string) (Pattern, error) {
 		return Pattern{}, fmt.Errorf("invalid glob pattern %s: %w; use \\[ to match a literal [", name, err)
 	}
 	slash := strings.LastIndexByte(name[:strings.IndexAny(name, Wildcards+`\`)], '/') + 1
-	return Pattern{name[:slash], elements(strings.TrimSuffix(name[slash:], "/"))}, nil
+	return Pattern{name[:slash], splitElements(strings.TrimSuffix(name[slash:], "/"))}, nil
 }
 
 // anyDepth is the pattern element that matches any number of directories.
@@ -36,7 +36,7 @@ const anyDepth = "**"
 
 // splitElements splits a pattern at slashes, treating **.csv as **/*.csv. A trailing ** is replaced with *, which
 // selects the same files.
-func elements(text string) (elems []string) {
+func splitElements(text string) (elems []string) {
 	for elem := range strings.SplitSeq(text, "/") {
 		if elem != anyDepth && strings.HasPrefix(elem, anyDepth) {
 			elems, elem = append(elems, anyDepth), elem[1:]
@@ -50,23 +50,23 @@ func elements(text string) (elems []string) {
 }
 
 // Matcher returns a function that reports whether pattern matches an entire relative file path.
-func Matcher(text string) func(rel string) bool {
-	if path.Base(text) == anyDepth {
-		text += "/*"
+func Matcher(pattern string) func(rel string) bool {
+	if path.Base(pattern) == anyDepth {
+		pattern += "/*"
 	}
-	p := Pattern{Elems: elements(text)}
+	p := Pattern{Elems: splitElements(pattern)}
 	return func(rel string) bool {
-		at := []int{0}
+		states := []int{0}
 		for name := range strings.SplitSeq(rel, "/") {
-			at = p.step(at, name, false)
+			states = p.step(states, name, false)
 		}
-		return slices.Contains(at, len(p.Elems))
+		return slices.Contains(states, len(p.Elems))
 	}
 }
 
 // LiteralPrefix returns the text between p.Base and the first wildcard or escape, with which every matching relative
 // path begins.
-func (p Pattern) Head() string {
+func (p Pattern) LiteralPrefix() string {
 	if p.Elems == nil {
 		return ""
 	}
@@ -86,15 +86,15 @@ func (p Pattern) Selects(rel string) bool {
 }
 
 // MaySelectUnder reports whether p may select files under the directory p.Base+rel.
-func (p Pattern) Reaches(rel string) bool {
+func (p Pattern) MaySelectUnder(rel string) bool {
 	_, reaches := p.match(rel)
 	return reaches
 }
 
 // match returns the length of the shortest prefix of rel that p matches, or -1 if p doesn't select rel. It also
 // reports whether p may select files under rel.
-func (p Pattern) match(rel string) (end int, reaches bool) {
-	at, done, n := []int{0}, len(p.Elems) == 0, -1
+func (p Pattern) match(rel string) (end int, maySelectUnder bool) {
+	states, done, n := []int{0}, len(p.Elems) == 0, -1
 	for name := range strings.SplitSeq(rel, "/") {
 		if name == "" { // object keys may have empty elements
 			return -1, false
@@ -103,14 +103,14 @@ func (p Pattern) match(rel string) (end int, reaches bool) {
 		file := n == len(rel) && path.Ext(name) != "" // don't hide camera images such as _MG_1.jpg
 		hidden := name[0] == '.' || name[0] == '_' && !file
 		if !done {
-			at = p.step(at, name, hidden)
-			end, done = n, slices.Contains(at, len(p.Elems))
+			states = p.step(states, name, hidden)
+			end, done = n, slices.Contains(states, len(p.Elems))
 		} else if hidden {
 			return -1, false
 		}
 	}
 	if !done {
-		return -1, len(at) > 0
+		return -1, len(states) > 0
 	}
 	return end, true
 }
@@ -118,9 +118,9 @@ func (p Pattern) match(rel string) (end int, reaches bool) {
 // step advances the matcher over the path element name. states holds the indexes in p.Elems that may match name, and
 // next holds those that may match the following element. If hidden is set, a wildcard cannot match the first
 // character of name.
-func (p Pattern) step(at []int, name string, hidden bool) (next []int) {
+func (p Pattern) step(states []int, name string, hidden bool) (next []int) {
 	tried := -1
-	for _, i := range at {
+	for _, i := range states {
 		for ; i > tried && i < len(p.Elems); i++ {
 			tried = i
 			if p.Elems[i] != anyDepth {
@@ -145,14 +145,14 @@ func (p Pattern) Hides(rel string) bool {
 		if !ok {
 			return false
 		}
-		log := name == "_delta_log" || name == ".hoodie"
+		isTableLog := name == "_delta_log" || name == ".hoodie"
 		hasOneUnderscore := strings.HasPrefix(name, "_") && !strings.HasPrefix(name, "__")
-		isHiddenDir := log || hasOneUnderscore
-		if isHiddenDir && !p.Reaches(rel[:begin]+name) {
+		isHiddenDir := isTableLog || hasOneUnderscore
+		if isHiddenDir && !p.MaySelectUnder(rel[:begin]+name) {
 			if begin == 0 {
-				return log || p.Elems == nil
+				return isTableLog || p.Elems == nil
 			}
-			return p.Selects(rel[:begin-1]) || log && p.Reaches(rel[:begin-1])
+			return p.Selects(rel[:begin-1]) || isTableLog && p.MaySelectUnder(rel[:begin-1])
 		}
 		begin += len(name) + 1
 	}
@@ -164,7 +164,7 @@ func IsUncleanElement(name string) bool { return name == "" || name == "." || na
 
 // SelectsIfCleaned reports whether rel contains an empty, "." or ".." element, and p would select it after
 // normalization.
-func (p Pattern) Misses(rel string) bool {
+func (p Pattern) SelectsIfCleaned(rel string) bool {
 	names := strings.Split(rel, "/")
 	if !slices.ContainsFunc(names, IsUncleanElement) {
 		return false

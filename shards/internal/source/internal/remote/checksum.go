@@ -88,7 +88,7 @@ type checksumMismatch struct {
 
 // countRepeat continues the download count of the earlier mismatch if both downloads had the same checksum. earlier
 // may be nil.
-func (m *checksumMismatch) follows(earlier *checksumMismatch) {
+func (m *checksumMismatch) countRepeat(earlier *checksumMismatch) {
 	if earlier != nil && earlier.got == m.got {
 		m.downloads = earlier.downloads + 1
 	}
@@ -97,7 +97,7 @@ func (m *checksumMismatch) follows(earlier *checksumMismatch) {
 // isPermanent reports whether the same mismatch has occurred often enough to stop retrying. Content-MD5 gets one
 // attempt fewer than server-computed checksums, because it may be stale: any client can set it, and Azure keeps it
 // when a blob changes.
-func (m *checksumMismatch) settled() bool {
+func (m *checksumMismatch) isPermanent() bool {
 	return m.downloads > 2 || m.downloads == 2 && m.header == headerMD5
 }
 
@@ -105,7 +105,7 @@ func (m *checksumMismatch) Error() string {
 	facts := fmt.Sprintf("the stored checksum %s is %s, but the downloaded data has %s", m.header, m.want, m.got)
 	advice := "upload the file again, or set SHARDFEED_IGNORE_CHECKSUMS=" + m.header + " to read it without this check"
 	switch {
-	case !m.settled():
+	case !m.isPermanent():
 		return fmt.Sprintf("data was corrupted in transit: %s; if this happens again, the stored checksum may be wrong; %s",
 			facts, advice)
 	case m.header == headerMD5:

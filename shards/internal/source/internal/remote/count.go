@@ -14,7 +14,7 @@ type Counter struct {
 }
 
 // WithByteCounter returns a context in which the size of each download and local read is added to bytes.
-func Counting(ctx context.Context, bytes *atomic.Int64) context.Context {
+func WithByteCounter(ctx context.Context, bytes *atomic.Int64) context.Context {
 	return context.WithValue(ctx, counterKey{}, &Counter{bytes, CounterOf(ctx)})
 }
 

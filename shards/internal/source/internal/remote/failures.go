@@ -22,43 +22,43 @@ import (
 type failureKind int
 
 const (
-	permanent  failureKind = iota // a retry would fail too, as for a missing file
-	throttled                     // the server is rate-limiting requests, and may specify a delay
-	serverDown                    // the server or the network is down
-	doubtful                      // usually permanent, but worth a few retries; see MarkMaybeSpurious
-	transient                     // anything else, such as a wrong checksum or an expired token
+	permanent     failureKind = iota // a retry would fail too, as for a missing file
+	throttled                        // the server is rate-limiting requests, and may specify a delay
+	serverDown                       // the server or the network is down
+	maybeSpurious                    // usually permanent, but worth a few retries; see MarkMaybeSpurious
+	transient                        // anything else, such as a wrong checksum or an expired token
 )
 
 // classify returns the kind of failure that err represents. timedOut indicates that the attempt missed its deadline,
 // reachable that the host has responded before, and hasFallback that the caller can use a cached result instead.
-func classify(err error, late, reachable, fallback bool) failureKind {
+func classify(err error, timedOut, reachable, hasFallback bool) failureKind {
 	dnsOutage := reachable && errors.Is(err, ErrNoHost) // the host has responded before, so its name is not a typo
-	r, refused := errors.AsType[*Refusal](err)
+	r, refused := errors.AsType[*StatusError](err)
 	switch {
-	case !temporary(err) && !dnsOutage, late && fallback:
+	case !isRetryable(err) && !dnsOutage, timedOut && hasFallback:
 		return permanent
 	case refused && r.Status == http.StatusTooManyRequests:
 		return throttled
-	case refused && r.Status == http.StatusServiceUnavailable && !fallback:
+	case refused && r.Status == http.StatusServiceUnavailable && !hasFallback:
 		return throttled
-	case Unreachable(err) || Broken(err):
+	case IsUnreachable(err) || IsInterrupted(err):
 		return serverDown
-	case refused && r.doubt && !r.Renew:
-		return doubtful
+	case refused && r.maybeSpurious && !r.Renew:
+		return maybeSpurious
 	}
 	return transient
 }
 
 // Sentinel errors for network failures.
 var (
-	ErrNoAnswer = errors.New("no response from the server")
-	ErrNoHost   = errors.New("no such host")
-	ErrBroken   = errors.New("the connection was interrupted")
+	ErrNoResponse  = errors.New("no response from the server")
+	ErrNoHost      = errors.New("no such host")
+	ErrInterrupted = errors.New("the connection was interrupted")
 )
 
 // exhaustedQuotaPattern matches an exhausted quota in a RateLimit header, such as "api";r=0;t=55. It captures the
 // number of seconds until the quota resets.
-var limitReached = lazy.Regexp(`;r=0;(?:[^,]*;)?t=(\d+)|;t=(\d+);(?:[^,]*;)?r=0\b`)
+var exhaustedQuotaPattern = lazy.Regexp(`;r=0;(?:[^,]*;)?t=(\d+)|;t=(\d+);(?:[^,]*;)?r=0\b`)
 
 // RetryAfter returns the delay requested by the Retry-After or RateLimit header of resp, or 0 if there is none.
 func RetryAfter(resp *http.Response) time.Duration {
@@ -69,7 +69,7 @@ func RetryAfter(resp *http.Response) time.Duration {
 	}
 	if resp.StatusCode == http.StatusTooManyRequests {
 		quotas := strings.ReplaceAll(strings.Join(resp.Header.Values("RateLimit"), ","), " ", "")
-		for _, m := range limitReached().FindAllStringSubmatch(quotas, -1) {
+		for _, m := range exhaustedQuotaPattern().FindAllStringSubmatch(quotas, -1) {
 			t, _ := strconv.Atoi(m[1] + m[2])
 			seconds = max(seconds, t)
 		}
@@ -78,23 +78,23 @@ func RetryAfter(resp *http.Response) time.Duration {
 }
 
 // StatusError describes an error response from a server.
-type Refusal struct {
-	Status int
-	Code   string        // the server's error code, such as EntryNotFound
-	Text   string        // the error message, including any advice
-	After  time.Duration // the retry delay that the server requested, or 0
-	Renew  bool          // whether a retry will use refreshed credentials
-	doubt  bool          // whether a retry may succeed despite the status; see MarkMaybeSpurious
-	Again  bool          // whether the request should be resent, as after a corrupted upload
+type StatusError struct {
+	Status        int
+	Code          string        // the server's error code, such as EntryNotFound
+	Text          string        // the error message, including any advice
+	After         time.Duration // the retry delay that the server requested, or 0
+	Renew         bool          // whether a retry will use refreshed credentials
+	maybeSpurious bool          // whether a retry may succeed despite the status; see MarkMaybeSpurious
+	Again         bool          // whether the request should be resent, as after a corrupted upload
 
 	NoBucket bool // whether the whole bucket is missing
 }
 
 // Error returns r.Text.
-func (r *Refusal) Error() string { return r.Text }
+func (r *StatusError) Error() string { return r.Text }
 
 // StatusMessage returns the beginning of the error message for an HTTP status code.
-func Answered(status int) string {
+func StatusMessage(status int) string {
 	text := fmt.Sprintf("the server returned %d %s", status, http.StatusText(status))
 	if status == http.StatusRequestedRangeNotSatisfiable {
 		text = ErrChanged.Error() + ": " + text
@@ -103,7 +103,7 @@ func Answered(status int) string {
 }
 
 // Is maps HTTP status codes to fs.ErrNotExist, fs.ErrPermission and ErrChanged, for use by errors.Is.
-func (r *Refusal) Is(target error) bool {
+func (r *StatusError) Is(target error) bool {
 	switch r.Status {
 	case http.StatusNotFound, http.StatusGone:
 		return target == fs.ErrNotExist
@@ -116,19 +116,19 @@ func (r *Refusal) Is(target error) bool {
 }
 
 // isRetryable reports whether a request that failed with err may succeed if it is retried.
-func temporary(err error) bool {
-	if r, ok := errors.AsType[*Refusal](err); ok {
-		return r.Renew || r.doubt || r.Again || r.Unavailable()
+func isRetryable(err error) bool {
+	if r, ok := errors.AsType[*StatusError](err); ok {
+		return r.Renew || r.maybeSpurious || r.Again || r.IsUnavailable()
 	}
 	if m, ok := errors.AsType[*checksumMismatch](err); ok {
-		return !m.settled()
+		return !m.isPermanent()
 	}
 	_, local := errors.AsType[*fs.PathError](err) // such as a full disk
 	_, untrusted := errors.AsType[*tls.CertificateVerificationError](err)
 	if local || untrusted {
 		return false
 	}
-	for _, permanentErr := range []error{ErrNoHost, ErrOffline, ErrIncomplete, ErrChanged, ErrTaken, ErrNoRanges, ErrBadRedirect} {
+	for _, permanentErr := range []error{ErrNoHost, ErrOffline, ErrIncomplete, ErrChanged, ErrPreconditionFailed, ErrNoRanges, ErrBadRedirect} {
 		if errors.Is(err, permanentErr) {
 			return false
 		}
@@ -138,15 +138,15 @@ func temporary(err error) bool {
 
 // MarkMaybeSpurious marks a 400, 401 or 403 error as worth a few retries, and returns err. Use it for files that are
 // known to exist. Proxies and object stores sometimes return these codes while they rotate keys or drop a connection.
-func Doubted(err error) error {
-	if r, ok := errors.AsType[*Refusal](err); ok {
-		r.doubt = r.Status == http.StatusBadRequest || errors.Is(r, fs.ErrPermission)
+func MarkMaybeSpurious(err error) error {
+	if r, ok := errors.AsType[*StatusError](err); ok {
+		r.maybeSpurious = r.Status == http.StatusBadRequest || errors.Is(r, fs.ErrPermission)
 	}
 	return err
 }
 
 // IsUnavailable reports whether the status indicates that the server is overloaded or failing.
-func (r *Refusal) Unavailable() bool {
+func (r *StatusError) IsUnavailable() bool {
 	switch r.Status {
 	case http.StatusTooManyRequests, http.StatusRequestTimeout:
 		return true
@@ -157,29 +157,29 @@ func (r *Refusal) Unavailable() bool {
 }
 
 // IsRejected reports whether err means that the server is working but rejected the request.
-func Rejected(err error) bool {
-	r, ok := errors.AsType[*Refusal](err)
-	return ok && !r.Unavailable()
+func IsRejected(err error) bool {
+	r, ok := errors.AsType[*StatusError](err)
+	return ok && !r.IsUnavailable()
 }
 
 // IsUnreachable reports whether err means that the server or the network is down.
-func Unreachable(err error) bool {
-	if r, ok := errors.AsType[*Refusal](err); ok {
-		return r.Unavailable()
+func IsUnreachable(err error) bool {
+	if r, ok := errors.AsType[*StatusError](err); ok {
+		return r.IsUnavailable()
 	}
-	return errors.Is(err, ErrNoAnswer) || errors.Is(err, ErrNoHost) || errors.Is(err, ErrOffline)
+	return errors.Is(err, ErrNoResponse) || errors.Is(err, ErrNoHost) || errors.Is(err, ErrOffline)
 }
 
 // InterruptedError returns the error for a response that ended after received of total bytes. It does not wrap
 // io.ErrUnexpectedEOF, which decoders would interpret as a truncated file.
-func BrokeOff(done, all int64, err error) error {
-	return fmt.Errorf("%w after %d of %d bytes were downloaded: %v", ErrBroken, done, all, err)
+func InterruptedError(received, total int64, err error) error {
+	return fmt.Errorf("%w after %d of %d bytes were downloaded: %v", ErrInterrupted, received, total, err)
 }
 
 // IsInterrupted reports whether err means that a response ended prematurely.
-func Broken(err error) bool {
+func IsInterrupted(err error) bool {
 	_, reset := errors.AsType[*net.OpError](err)
-	return reset || errors.Is(err, ErrBroken) || errors.Is(err, io.ErrUnexpectedEOF)
+	return reset || errors.Is(err, ErrInterrupted) || errors.Is(err, io.ErrUnexpectedEOF)
 }
 
 // partialProgress wraps the error of an attempt that transferred data before it failed. It makes Try reset its
@@ -191,7 +191,7 @@ func PartialProgress(err error) error { return partialProgress{err} }
 
 // TransportError converts the error of a request that received no response into a user-facing error that Try can
 // classify.
-func Unanswered(err error) error {
+func TransportError(err error) error {
 	if u, ok := errors.AsType[*url.Error](err); ok {
 		err = u.Err // drop the URL, which callers add
 	}
@@ -207,7 +207,7 @@ func Unanswered(err error) error {
 	if strings.Contains(err.Error(), "Location header") { // the message quotes the signed URL
 		return ErrBadRedirect
 	}
-	return fmt.Errorf("%w: %v", ErrNoAnswer, err) // don't wrap err: io.EOF would look like a truncated file
+	return fmt.Errorf("%w: %v", ErrNoResponse, err) // don't wrap err: io.EOF would look like a truncated file
 }
 
 // ErrBadRedirect indicates a redirect that cannot be followed.
@@ -218,11 +218,11 @@ var ErrOffline = errors.New("the requested data is not in the cache")
 
 // ErrPreconditionFailed indicates that a conditional write failed: an object to be created already exists, or an
 // object to be replaced has changed.
-var ErrTaken = errors.New("an object with this name already exists")
+var ErrPreconditionFailed = errors.New("an object with this name already exists")
 
 // MaskNotExist returns an error with the same message as err that does not wrap fs.ErrNotExist, so that callers don't
 // mistake it for a missing object.
-func NotMissing(err error) error {
+func MaskNotExist(err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return fault.MarkUnreadable(errors.New(err.Error()))
 	}
@@ -231,7 +231,7 @@ func NotMissing(err error) error {
 
 // IsMissing reports whether err means that an object is missing, as opposed to its whole bucket.
 func IsMissing(err error) bool {
-	r, refused := errors.AsType[*Refusal](err)
+	r, refused := errors.AsType[*StatusError](err)
 	return errors.Is(err, fs.ErrNotExist) && !(refused && r.NoBucket)
 }
 
@@ -239,8 +239,8 @@ func IsMissing(err error) bool {
 var ErrNoRanges = errors.New("the server does not support range requests")
 
 // unknownHostError wraps the DNS error err with advice on which settings to check for url.
-func checkAddress(url string, err error) error {
-	if s, exact := scheme.Of(url); exact && s.Endpoint != "" {
+func unknownHostError(url string, err error) error {
+	if s, exact := scheme.Lookup(url); exact && s.Endpoint != "" {
 		return fmt.Errorf("cannot find the storage host: %w; check the URL and %s", err, s.Endpoint)
 	}
 	return fmt.Errorf("%w; check the URL", err)
@@ -250,6 +250,6 @@ func checkAddress(url string, err error) error {
 var ErrChanged = errors.New("file has changed since it was listed")
 
 // NoFilesError returns an error stating that no files match path. It wraps fs.ErrNotExist.
-func NoFiles(path string) error {
+func NoFilesError(path string) error {
 	return fmt.Errorf("%s: no files found: %w", path, fs.ErrNotExist)
 }

@@ -10,49 +10,49 @@ import (
 
 // Host tracks the availability and capabilities of a server or bucket.
 type Host struct {
-	name     string
-	answered atomic.Bool // whether any request has succeeded, which proves that the address is correct
-	Ranges   atomic.Bool // whether the server honored the most recent Range header
+	name           string
+	hasResponded   atomic.Bool // whether any request has succeeded, which proves that the address is correct
+	SupportsRanges atomic.Bool // whether the server honored the most recent Range header
 
-	mu     sync.Mutex
-	warned time.Time
-	down   bool // whether an outage was reported and no request has succeeded since
+	mu          sync.Mutex
+	lastWarning time.Time
+	isDown      bool // whether an outage was reported and no request has succeeded since
 }
 
 // HostOf returns the session's Host for the URL name, which must not contain secrets.
 func HostOf(ctx context.Context, name string) *Host {
 	parts := strings.SplitN(name, "/", 4)
 	name = strings.Join(parts[:min(3, len(parts))], "/")
-	h, _ := settingsOf(ctx).hosts.LoadOrStore(name, &Host{name: name})
+	h, _ := sessionOf(ctx).hosts.LoadOrStore(name, &Host{name: name})
 	return h.(*Host)
 }
 
 // AssumeReachable marks the host of url as having responded before, so that requests in the session of ctx wait out
 // an outage instead of failing quickly.
 func AssumeReachable(ctx context.Context, url string) {
-	HostOf(ctx, url).answered.Store(true)
+	HostOf(ctx, url).hasResponded.Store(true)
 }
 
 // warnUnavailable warns that the host is down once downtime reaches 3 seconds. It warns at most once every 30 seconds
 // per host.
-func (h *Host) fails(ctx context.Context, down time.Duration, err error) {
+func (h *Host) warnUnavailable(ctx context.Context, downtime time.Duration, err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if down >= 3*time.Second && time.Since(h.warned) >= 30*time.Second {
-		h.warned, h.down = time.Now(), true
+	if downtime >= 3*time.Second && time.Since(h.lastWarning) >= 30*time.Second {
+		h.lastWarning, h.isDown = time.Now(), true
 		timeout := policyOf(ctx).timeout()
-		Warnf(ctx, "%s is unavailable, retrying for up to %v: %v", h.name, (timeout - down).Round(time.Second), err)
+		Warnf(ctx, "%s is unavailable, retrying for up to %v: %v", h.name, (timeout - downtime).Round(time.Second), err)
 	}
 }
 
 // recordSuccess marks the host as reachable. If an outage was reported, it tells the user that the host has
 // recovered.
-func (h *Host) works(ctx context.Context) {
-	h.answered.Store(true)
+func (h *Host) recordSuccess(ctx context.Context) {
+	h.hasResponded.Store(true)
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.down {
-		h.down = false
+	if h.isDown {
+		h.isDown = false
 		Warnf(ctx, "%s is available again", h.name)
 	}
 }

@@ -12,25 +12,25 @@ import (
 )
 
 // MaxParallelRanges is the number of large range requests that one reader sends concurrently.
-const RangesAtOnce = 4
+const MaxParallelRanges = 4
 
 // Network holds the HTTP client and the concurrency limits shared by all requests in the process. Tests replace it.
 var Network = NewNetwork(nil)
 
 type connections struct {
-	Client     *http.Client
-	UploadPart int64 // in bytes; larger objects are uploaded in multiple parts
+	Client         *http.Client
+	UploadPartSize int64 // in bytes; larger objects are uploaded in multiple parts
 
 	// Each request in flight holds a slot in one of these two semaphores.
 	Requests chan struct{}                  // shared by the whole process
 	reserved *inflight.Local[chan struct{}] // reserved for each pipeline
 
-	Cores *inflight.Local[chan struct{}] // per-pipeline semaphore that limits concurrent decoding
+	DecodeSlots *inflight.Local[chan struct{}] // per-pipeline semaphore that limits concurrent decoding
 }
 
 // ReservedRequests is the number of concurrent requests that a pipeline can always send, even if stalled requests
 // from other pipelines have exhausted the process-wide limit.
-const ReservedRequests = RangesAtOnce
+const ReservedRequests = MaxParallelRanges
 
 // maxRequests returns the process-wide limit on concurrent requests. It depends on the open file limit, because each
 // request uses a file descriptor.
@@ -53,10 +53,10 @@ func NewNetwork(dial func(ctx context.Context, network, address string) (net.Con
 		t.DialContext, t.Proxy = dial, nil
 	}
 	return connections{
-		Client:     &http.Client{Transport: t, CheckRedirect: Redirect},
-		UploadPart: 16 << 20,
-		Requests:   make(chan struct{}, maxRequests()),
-		reserved:   inflight.NewLocal(func(context.Context) chan struct{} { return make(chan struct{}, ReservedRequests) }),
-		Cores:      inflight.NewLocal(func(ctx context.Context) chan struct{} { return make(chan struct{}, cores.Of(ctx)+1) }),
+		Client:         &http.Client{Transport: t, CheckRedirect: CheckRedirect},
+		UploadPartSize: 16 << 20,
+		Requests:       make(chan struct{}, maxRequests()),
+		reserved:       inflight.NewLocal(func(context.Context) chan struct{} { return make(chan struct{}, ReservedRequests) }),
+		DecodeSlots:    inflight.NewLocal(func(ctx context.Context) chan struct{} { return make(chan struct{}, cores.FromContext(ctx)+1) }),
 	}
 }

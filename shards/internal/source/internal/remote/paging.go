@@ -8,53 +8,55 @@ import (
 
 // maxEmptyPages is the number of consecutive pages without a new entry after which a listing is assumed to be
 // endless. It is large because object stores return empty pages while they skip deleted objects.
-const maxIdlePages = 2000
+const maxEmptyPages = 2000
 
 // PageTracker detects duplicates and loops in a paginated listing. A server may repeat entries or return them
 // unsorted, but it must make progress: a listing that restarts may never reach its last entries.
-type Paging struct {
-	names  map[string]bool // entries seen so far
-	tokens map[string]bool
-	idle   int // consecutive pages without a new entry
+type PageTracker struct {
+	names      map[string]bool // entries seen so far
+	tokens     map[string]bool
+	emptyPages int // consecutive pages without a new entry
 
 	// State of the current page:
-	advanced bool // whether the page contains a new entry
-	repeated bool // whether the page contains a file that was already seen
+	hasNewEntry  bool // whether the page contains a new entry
+	hasDuplicate bool // whether the page contains a file that was already seen
 }
 
 // NewPageTracker returns a PageTracker for a new listing.
-func NewPaging() *Paging { return &Paging{names: map[string]bool{}, tokens: map[string]bool{}} }
+func NewPageTracker() *PageTracker {
+	return &PageTracker{names: map[string]bool{}, tokens: map[string]bool{}}
+}
 
 // Add records an entry of the current page, and reports whether it is new. A directory may legitimately appear on
 // several pages, because its files can span them.
-func (p *Paging) Add(name string, isDir bool) bool {
+func (p *PageTracker) Add(name string, isDir bool) bool {
 	if isDir {
 		name += "\x00" // distinguish the directory from an object with the same name
 	}
 	if p.names[name] {
-		p.repeated = p.repeated || !isDir
+		p.hasDuplicate = p.hasDuplicate || !isDir
 		return false
 	}
 	p.names[name] = true
-	p.advanced = true
+	p.hasNewEntry = true
 	return true
 }
 
 // EndPage finishes the current page, and returns an error if the listing is not making progress. next is the token or
 // URL of the next page, or "" after the last page.
-func (p *Paging) Turn(next string) error {
-	if p.tokens[next] || p.repeated && !p.advanced {
-		return Incomplete("the server returned the same page twice")
+func (p *PageTracker) EndPage(next string) error {
+	if p.tokens[next] || p.hasDuplicate && !p.hasNewEntry {
+		return IncompleteError("the server returned the same page twice")
 	}
-	p.idle++
-	if p.advanced {
-		p.idle = 0
+	p.emptyPages++
+	if p.hasNewEntry {
+		p.emptyPages = 0
 	}
-	if p.idle >= maxIdlePages {
-		return Incomplete(fmt.Sprintf("the server returned %d consecutive pages without any files", p.idle))
+	if p.emptyPages >= maxEmptyPages {
+		return IncompleteError(fmt.Sprintf("the server returned %d consecutive pages without any files", p.emptyPages))
 	}
 	p.tokens[next] = true
-	p.advanced, p.repeated = false, false
+	p.hasNewEntry, p.hasDuplicate = false, false
 	return nil
 }
 
@@ -62,14 +64,14 @@ func (p *Paging) Turn(next string) error {
 var ErrIncomplete = errors.New("the file listing is incomplete")
 
 // IncompleteError wraps ErrIncomplete with a reason and advice.
-func Incomplete(why string) error {
+func IncompleteError(reason string) error {
 	return fmt.Errorf("%w: %s; check the server and any proxy, or specify the files explicitly, as in train-{000..099}.tar",
-		ErrIncomplete, why)
+		ErrIncomplete, reason)
 }
 
 // InvalidListingError returns the error for a response with status 200 that is not a valid listing page. It advises
 // the user to check the named setting. It doesn't quote the response, which may echo the request's signature.
-func NoListing(check string) error {
-	text := "the server returned an invalid or truncated file listing; check " + check + " and any proxy"
-	return &Refusal{Status: http.StatusOK, Text: text, doubt: true}
+func InvalidListingError(setting string) error {
+	text := "the server returned an invalid or truncated file listing; check " + setting + " and any proxy"
+	return &StatusError{Status: http.StatusOK, Text: text, maybeSpurious: true}
 }

@@ -9,14 +9,14 @@ import (
 )
 
 // ReadText returns the content of file without surrounding whitespace, or "" if it cannot be read.
-func TextOf(file string) string {
+func ReadText(file string) string {
 	text, _ := os.ReadFile(file)
 	return strings.TrimSpace(string(text))
 }
 
 // CheckRedirect is an http.Client redirect policy that keeps credentials from leaking to other servers, and limits
 // the number of redirects.
-func Redirect(req *http.Request, via []*http.Request) error {
+func CheckRedirect(req *http.Request, via []*http.Request) error {
 	req.Header.Del("Referer")
 	from, to := via[0].URL, req.URL
 	isUpgrade := from.Scheme == "http" && to.Scheme == "https"
@@ -33,7 +33,7 @@ func Redirect(req *http.Request, via []*http.Request) error {
 const maxRedirects = 10
 
 // RedactSecrets removes the given secrets and any URL signatures from a server's message, which may echo them.
-func WithoutSecrets(message string, secrets ...string) string {
+func RedactSecrets(message string, secrets ...string) string {
 	for _, s := range secrets {
 		if s != "" {
 			message = strings.ReplaceAll(message, s, "***")

@@ -10,12 +10,12 @@ import (
 
 // MaxParallelParts is the number of parts of one object that are uploaded concurrently. Parts are streamed, not
 // buffered.
-const PartsAtOnce = 4
+const MaxParallelParts = 4
 
 // SplitParts splits content into at least one and at most limit parts. All parts but the last have the same size,
 // which is a multiple of Network.UploadPartSize.
-func PartsOf(content *io.SectionReader, limit int64) []*io.SectionReader {
-	unit := Network.UploadPart
+func SplitParts(content *io.SectionReader, limit int64) []*io.SectionReader {
+	unit := Network.UploadPartSize
 	size := unit * ((content.Size()-1)/(unit*limit) + 1)
 	parts := []*io.SectionReader{io.NewSectionReader(content, 0, min(size, content.Size()))}
 	for off := size; off < content.Size(); off += size {
@@ -26,27 +26,27 @@ func PartsOf(content *io.SectionReader, limit int64) []*io.SectionReader {
 
 // NewUploadBody returns a request body for one attempt to upload content. Reading from it extends the attempt's
 // deadline.
-func Sending(ctx context.Context, content *io.SectionReader) io.ReadSeeker {
+func NewUploadBody(ctx context.Context, content *io.SectionReader) io.ReadSeeker {
 	body := io.NewSectionReader(content, 0, content.Size())
 	return struct {
 		io.Reader
 		io.Seeker
-	}{Watched(uncounted(ctx), body), body}
+	}{WatchBody(withoutByteCounter(ctx), body), body}
 }
 
 // withoutByteCounter returns a context in which transferred bytes are not counted as downloaded data.
-func uncounted(ctx context.Context) context.Context {
+func withoutByteCounter(ctx context.Context) context.Context {
 	return context.WithValue(ctx, counterKey{}, nil)
 }
 
 // ExtendDeadline restarts the current attempt's deadline with extra time added. ctx must come from Try.
-func Allow(ctx context.Context, more time.Duration) {
-	ctx.Value(deadlineKey{}).(*time.Timer).Reset(deadlineOf(ctx) + more)
+func ExtendDeadline(ctx context.Context, extra time.Duration) {
+	ctx.Value(deadlineKey{}).(*time.Timer).Reset(attemptTimeout(ctx) + extra)
 }
 
 // CleanupContext returns a short-lived context for cleaning up after a failed upload. It is usable even if ctx is
 // done.
-func CleaningUp(ctx context.Context) (context.Context, context.CancelFunc) {
+func CleanupContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 }
 
@@ -58,7 +58,7 @@ func NewUpload(ctx context.Context, method, url string, content *io.SectionReade
 	}
 	if content.Size() > 0 {
 		req.ContentLength = content.Size()
-		req.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(Sending(ctx, content)), nil }
+		req.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(NewUploadBody(ctx, content)), nil }
 		req.Body, _ = req.GetBody()
 	}
 	return req, nil
@@ -66,28 +66,28 @@ func NewUpload(ctx context.Context, method, url string, content *io.SectionReade
 
 // Exchange sends req to an object store, and returns the response if it has a 2xx status. The caller must close the
 // body. For any other status, it returns a *StatusError, after calling annotate to add details.
-func Exchange(c *http.Client, req *http.Request, explain func(r *Refusal, h http.Header, body []byte)) (*http.Response, error) {
+func Exchange(c *http.Client, req *http.Request, annotate func(r *StatusError, h http.Header, body []byte)) (*http.Response, error) {
 	resp, err := c.Do(req)
 	if err != nil {
-		return nil, Unanswered(err)
+		return nil, TransportError(err)
 	}
 	if resp.StatusCode/100 == 2 {
 		return resp, nil
 	}
 	defer resp.Body.Close()
 	body, _ := io.ReadAll(io.LimitReader(resp.Body, 64<<10)) // if this fails, the status code is enough
-	r := &Refusal{Status: resp.StatusCode, Text: Answered(resp.StatusCode), After: RetryAfter(resp)}
-	explain(r, resp.Header, body)
+	r := &StatusError{Status: resp.StatusCode, Text: StatusMessage(resp.StatusCode), After: RetryAfter(resp)}
+	annotate(r, resp.Header, body)
 	return nil, r
 }
 
 // ReadBody reads and closes the body of an API response, such as a listing page, without counting it as downloaded
 // data. ctx must come from Try.
-func ReadAnswer(ctx context.Context, resp *http.Response) ([]byte, error) {
+func ReadBody(ctx context.Context, resp *http.Response) ([]byte, error) {
 	defer resp.Body.Close()
-	body, err := io.ReadAll(io.LimitReader(Watched(uncounted(ctx), resp.Body), MaxGet))
+	body, err := io.ReadAll(io.LimitReader(WatchBody(withoutByteCounter(ctx), resp.Body), MaxBodySize))
 	if err != nil {
-		return nil, BrokeOff(int64(len(body)), resp.ContentLength, err)
+		return nil, InterruptedError(int64(len(body)), resp.ContentLength, err)
 	}
 	return body, nil
 }

@@ -52,13 +52,13 @@ func HeaderFor(f File, off, end int64) http.Header {
 func Send(c *http.Client, req *http.Request, advice func(*http.Response) string) (*http.Response, error) {
 	resp, err := c.Do(req)
 	if err != nil {
-		return nil, Unanswered(err)
+		return nil, TransportError(err)
 	}
 	if resp.StatusCode == http.StatusOK || resp.StatusCode == http.StatusPartialContent {
 		return resp, nil
 	}
 	resp.Body.Close()
-	return nil, &Refusal{Status: resp.StatusCode, Code: resp.Header.Get("X-Error-Code"), Text: Answered(resp.StatusCode) + advice(resp), After: RetryAfter(resp)}
+	return nil, &StatusError{Status: resp.StatusCode, Code: resp.Header.Get("X-Error-Code"), Text: StatusMessage(resp.StatusCode) + advice(resp), After: RetryAfter(resp)}
 }
 
 // TagOf returns the version tag in the response headers h: the unquoted ETag, or Last-Modified if there is no ETag.

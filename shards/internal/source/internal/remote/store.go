@@ -8,7 +8,7 @@ import (
 )
 
 // MaxBodySize is the size in bytes of the largest object or API response that is read into memory.
-const MaxGet = 1 << 30
+const MaxBodySize = 1 << 30
 
 // Store is a client for one kind of object store. Except for Put, its methods don't retry. Error responses are
 // returned as a *StatusError.
@@ -22,7 +22,7 @@ type Store interface {
 	// Put uploads an object, in parts if it is large, with a checksum that the server verifies. It retries each
 	// request with Try. If previous is nil, the object must not exist; otherwise it must still have the version tag
 	// of previous. If that condition fails, the error wraps ErrPreconditionFailed.
-	Put(ctx context.Context, bucket, key string, content *io.SectionReader, over *File) error
+	Put(ctx context.Context, bucket, key string, content *io.SectionReader, previous *File) error
 
 	// Remove deletes an object. If the object does not exist, it may return a *StatusError with status 404.
 	Remove(ctx context.Context, bucket, key string) error
@@ -54,17 +54,17 @@ func SplitURL(url string) (bucket, key string) {
 
 // Deduplicate returns p without the entries that tracker has already seen. It fails if an entry does not begin with
 // prefix, or if the listing is not making progress.
-func (p Page) Fresh(prefix string, progress *Paging) (Page, error) {
-	outside := func(key string) error {
-		return Incomplete(fmt.Sprintf("the server listed key %q, which does not have the requested prefix %q", key, prefix))
+func (p Page) Deduplicate(prefix string, tracker *PageTracker) (Page, error) {
+	wrongPrefixError := func(key string) error {
+		return IncompleteError(fmt.Sprintf("the server listed key %q, which does not have the requested prefix %q", key, prefix))
 	}
 	kept := Page{Next: p.Next}
 	for _, o := range p.Objects {
 		switch {
 		case o.Key+"/" == prefix: // the directory itself
 		case !strings.HasPrefix(o.Key, prefix):
-			return Page{}, outside(o.Key)
-		case progress.Add(o.Key, false):
+			return Page{}, wrongPrefixError(o.Key)
+		case tracker.Add(o.Key, false):
 			kept.Objects = append(kept.Objects, o)
 		}
 	}
@@ -74,12 +74,12 @@ func (p Page) Fresh(prefix string, progress *Paging) (Page, error) {
 		}
 		switch {
 		case !strings.HasPrefix(dir, prefix):
-			return Page{}, outside(dir)
-		case dir != prefix && progress.Add(dir, true):
+			return Page{}, wrongPrefixError(dir)
+		case dir != prefix && tracker.Add(dir, true):
 			kept.Dirs = append(kept.Dirs, dir)
 		}
 	}
-	return kept, progress.Turn(p.Next)
+	return kept, tracker.EndPage(p.Next)
 }
 
 // MayHaveRows reports whether o is neither empty nor a directory marker. Some programs write one-byte directory

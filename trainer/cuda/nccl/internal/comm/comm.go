@@ -28,30 +28,30 @@ func (e *Error) Error() string { return fmt.Sprintf("nccl: %s: %s (%d)", e.Call,
 // Comm is one rank's NCCL communicator. It is non-blocking, so Abort can be called at any time. Queue needs the GPU's
 // CUDA context, so it must be called inside cuda.Device.Do.
 type Comm struct {
-	mu sync.Mutex // serializes calls, because NCCL forbids aborting during another call
-	p  uintptr    // the ncclComm_t; 0 after Abort or Close
+	mu     sync.Mutex // serializes calls, because NCCL forbids aborting during another call
+	handle uintptr    // the ncclComm_t; 0 after Abort or Close
 
 	// handleOut is the output parameter in which NCCL stores the handle. NCCL may write to it until the communicator
 	// is destroyed.
-	created *uintptr
+	handleOut *uintptr
 
 	// controlDevice is the rank's GPU, opened a second time to get a separate thread with its CUDA context. On a
 	// thread without a context, NCCL would open GPU 0. The main Device's thread is unsuitable, because it may be
 	// blocked behind the very collective that Abort needs to cancel.
-	side *cuda.Device
+	controlDevice *cuda.Device
 }
 
 // call invokes the named NCCL function with handle as its only argument, on the thread owned by c.controlDevice.
 func (c *Comm) call(name string, handle uintptr) error {
-	return c.side.Do(func(*cuda.Thread) error { return invoke(name, handle) })
+	return c.controlDevice.Do(func(*cuda.Thread) error { return invoke(name, handle) })
 }
 
 // closeControlDevice closes c.controlDevice. On failure it retries once, because the communicator has been destroyed
 // and there will be no later chance to free the device's resources.
-func (c *Comm) closeSide() error {
-	err := c.side.Close()
+func (c *Comm) closeControlDevice() error {
+	err := c.controlDevice.Close()
 	if err != nil {
-		_ = c.side.Close() // report the first error instead
+		_ = c.controlDevice.Close() // report the first error instead
 	}
 	return err
 }
@@ -71,22 +71,24 @@ func NewID(dev *cuda.Device) (id ID, err error) {
 }
 
 // New joins the communicator identified by id. It blocks until all ranks have joined or ctx is done.
-func New(ctx context.Context, dev *cuda.Device, ranks, rank int, id ID) (*Comm, error) {
+func New(ctx context.Context, dev *cuda.Device, worldSize, rank int, id ID) (*Comm, error) {
 	if _, err := Version(); err != nil {
 		return nil, err
 	}
-	side, err := cuda.Open(dev.Info().Ordinal)
+	controlDevice, err := cuda.Open(dev.Info().Ordinal)
 	if err != nil {
 		return nil, err
 	}
-	c := &Comm{side: side, created: new(uintptr)}
-	err = side.Do(func(*cuda.Thread) error { return check("ncclCommInitRankConfig", initRank(c.created, ranks, rank, id)) })
-	c.p = *c.created
-	if c.p == 0 {
-		return nil, errors.Join(cmp.Or(err, errAborted), c.closeSide())
+	c := &Comm{controlDevice: controlDevice, handleOut: new(uintptr)}
+	err = controlDevice.Do(func(*cuda.Thread) error {
+		return check("ncclCommInitRankConfig", initRank(c.handleOut, worldSize, rank, id))
+	})
+	c.handle = *c.handleOut
+	if c.handle == 0 {
+		return nil, errors.Join(cmp.Or(err, errAborted), c.closeControlDevice())
 	}
 	if err == nil {
-		err = c.Settle(ctx, "ncclCommInitRankConfig")
+		err = c.WaitReady(ctx, "ncclCommInitRankConfig")
 	}
 	if err != nil {
 		return nil, errors.Join(err, c.Abort())
@@ -98,34 +100,34 @@ func New(ctx context.Context, dev *cuda.Device, ranks, rank int, id ID) (*Comm, 
 // program rounds each sleep up to a millisecond, which is longer than a small model's training step.
 const (
 	// shortPollDuration is how long Started polls. No kernel can be launched during that time.
-	briefly = 200 * time.Microsecond
+	shortPollDuration = 200 * time.Microsecond
 	// longPollDuration is how long WaitReady polls before it starts sleeping. Abort may be delayed by this much.
-	eagerly = 5 * time.Millisecond
+	longPollDuration = 5 * time.Millisecond
 )
 
 // Started polls briefly and reports whether NCCL has placed the queued collective operations on their CUDA stream. If
 // it has not, call WaitReady. To avoid a thread switch, call Started in the same cuda.Device.Do as Queue.
-func (c *Comm) Started(call string) (bool, error) {
+func (c *Comm) Started(callName string) (bool, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.p == 0 {
+	if c.handle == 0 {
 		return false, errAborted
 	}
-	busy, err := c.poll(call, briefly)
+	busy, err := c.poll(callName, shortPollDuration)
 	return !busy && err == nil, err
 }
 
 // WaitReady waits until NCCL has finished processing the last call in the background. Only then is an all-reduce or
 // broadcast guaranteed to be on its CUDA stream. callName is used in error messages.
-func (c *Comm) Settle(ctx context.Context, call string) error {
-	for patience := eagerly; ; patience = 0 {
+func (c *Comm) WaitReady(ctx context.Context, callName string) error {
+	for pollDuration := longPollDuration; ; pollDuration = 0 {
 		ended := ctx.Err() != nil // checked before polling, so that a finished call never fails
-		busy, err := c.busyAfter(call, patience)
+		busy, err := c.pollOnControlThread(callName, pollDuration)
 		if !busy || err != nil {
 			return err
 		}
 		if ended {
-			return fmt.Errorf("nccl: %s: %w", call, context.Cause(ctx))
+			return fmt.Errorf("nccl: %s: %w", callName, context.Cause(ctx))
 		}
 		time.Sleep(time.Millisecond)
 	}
@@ -133,17 +135,17 @@ func (c *Comm) Settle(ctx context.Context, call string) error {
 
 // Busy reports whether NCCL is still processing the last call, and returns any asynchronous error. callName is used
 // in error messages.
-func (c *Comm) Busy(call string) (bool, error) { return c.busyAfter(call, 0) }
+func (c *Comm) Busy(callName string) (bool, error) { return c.pollOnControlThread(callName, 0) }
 
 // pollOnControlThread locks c and runs poll on the thread owned by c.controlDevice.
-func (c *Comm) busyAfter(call string, patience time.Duration) (busy bool, err error) {
+func (c *Comm) pollOnControlThread(callName string, timeout time.Duration) (busy bool, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.p == 0 {
+	if c.handle == 0 {
 		return false, errAborted
 	}
-	err = c.side.Do(func(*cuda.Thread) (err error) {
-		busy, err = c.poll(call, patience)
+	err = c.controlDevice.Do(func(*cuda.Thread) (err error) {
+		busy, err = c.poll(callName, timeout)
 		return err
 	})
 	return busy, err
@@ -151,17 +153,17 @@ func (c *Comm) busyAfter(call string, patience time.Duration) (busy bool, err er
 
 // poll spins until NCCL has finished processing the last call or timeout expires, and reports whether NCCL is still
 // busy. The caller must hold c.mu and run on a thread that has the GPU's CUDA context.
-func (c *Comm) poll(call string, patience time.Duration) (busy bool, err error) {
+func (c *Comm) poll(callName string, timeout time.Duration) (busy bool, err error) {
 	var code int32
 	begin := time.Now()
 	for {
-		err := invoke("ncclCommGetAsyncError", c.p, uintptr(unsafe.Pointer(&code)))
-		if err != nil || code != inProgress || time.Since(begin) >= patience {
-			return code == inProgress, cmp.Or(check(call, code), err)
+		err := invoke("ncclCommGetAsyncError", c.handle, uintptr(unsafe.Pointer(&code)))
+		if err != nil || code != inProgress || time.Since(begin) >= timeout {
+			return code == inProgress, cmp.Or(check(callName, code), err)
 		}
 		// Yield, because NCCL's thread may need this core. Don't do so at first: on a busy machine it costs a whole
 		// time slice.
-		if time.Since(begin) > briefly {
+		if time.Since(begin) > shortPollDuration {
 			nvidia.Process.Call("sched_yield")
 		}
 	}
@@ -172,7 +174,7 @@ func (c *Comm) poll(call string, patience time.Duration) (busy bool, err error) 
 func (c *Comm) Queue(f func() error) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.p == 0 {
+	if c.handle == 0 {
 		return errAborted
 	}
 	if err := invoke("ncclGroupStart"); err != nil {
@@ -187,14 +189,14 @@ func (c *Comm) Queue(f func() error) error {
 
 // AllReduce queues an operation that sums the n values at src across all ranks and stores the result at dst. It must
 // be called from the function passed to Queue.
-func (c *Comm) AllReduce(from, to uintptr, n, kind int, s cuda.Stream) error {
-	return invoke("ncclAllReduce", from, to, uintptr(n), uintptr(kind), sum, c.p, s.Handle())
+func (c *Comm) AllReduce(src, dst uintptr, n, dataType int, s cuda.Stream) error {
+	return invoke("ncclAllReduce", src, dst, uintptr(n), uintptr(dataType), opSum, c.handle, s.Handle())
 }
 
 // Broadcast queues an in-place broadcast of the n float32 values at addr. It must be called from the function passed
 // to Queue.
-func (c *Comm) Broadcast(at uintptr, n, root int, s cuda.Stream) error {
-	return invoke("ncclBroadcast", at, at, uintptr(n), Float32, uintptr(root), c.p, s.Handle())
+func (c *Comm) Broadcast(addr uintptr, n, root int, s cuda.Stream) error {
+	return invoke("ncclBroadcast", addr, addr, uintptr(n), Float32, uintptr(root), c.handle, s.Handle())
 }
 
 // Abort cancels all collective operations, including those already running on the GPU. Their results are invalid, but
@@ -202,41 +204,41 @@ func (c *Comm) Broadcast(at uintptr, n, root int, s cuda.Stream) error {
 func (c *Comm) Abort() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.p == 0 {
+	if c.handle == 0 {
 		return nil
 	}
-	p := c.p
-	c.p = 0
+	p := c.handle
+	c.handle = 0
 	err := c.call("ncclCommAbort", p)
-	return cmp.Or(err, c.closeSide())
+	return cmp.Or(err, c.closeControlDevice())
 }
 
 // IsClosed reports whether the communicator has been aborted or closed.
-func (c *Comm) Gone() bool {
+func (c *Comm) IsClosed() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.p == 0
+	return c.handle == 0
 }
 
 // Close waits for outstanding collective operations and then destroys the communicator.
 func (c *Comm) Close(ctx context.Context) error {
 	c.mu.Lock()
-	if c.p == 0 {
+	if c.handle == 0 {
 		c.mu.Unlock()
 		return nil
 	}
-	err := c.call("ncclCommFinalize", c.p)
+	err := c.call("ncclCommFinalize", c.handle)
 	c.mu.Unlock()
 	if err == nil {
-		err = c.Settle(ctx, "ncclCommFinalize")
+		err = c.WaitReady(ctx, "ncclCommFinalize")
 	}
 	if err != nil {
 		return errors.Join(err, c.Abort())
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	p := c.p
-	c.p = 0
+	p := c.handle
+	c.handle = 0
 	err = c.call("ncclCommDestroy", p)
-	return cmp.Or(err, c.closeSide())
+	return cmp.Or(err, c.closeControlDevice())
 }

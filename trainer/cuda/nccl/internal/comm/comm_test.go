@@ -97,7 +97,7 @@ func summed(t *testing.T, settled bool) (noticed string) {
 		}))
 	})
 	if settled {
-		err = errors.Join(err, c.Settle(t.Context(), "ncclAllReduce"))
+		err = errors.Join(err, c.WaitReady(t.Context(), "ncclAllReduce"))
 	}
 	err = errors.Join(err, d.Do(func(t *cuda.Thread) error {
 		end, err := t.Record(t.Copies())
@@ -106,7 +106,7 @@ func summed(t *testing.T, settled bool) (noticed string) {
 			end.Release()
 		}
 		return err
-	}), c.Settle(t.Context(), "ncclAllReduce"), d.Sync(t.Context()), c.Close(t.Context()), d.Free(from), d.Free(to), d.Close())
+	}), c.WaitReady(t.Context(), "ncclAllReduce"), d.Sync(t.Context()), c.Close(t.Context()), d.Free(from), d.Free(to), d.Close())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -5,6 +5,6 @@ import "github.com/shardfeed/shardfeed/pinned/cuda"
 const typeUint8 = 1 // ncclUint8
 
 // AllGather queues an all-gather of n bytes from each rank. It must be called from the function passed to Queue.
-func (c *Comm) AllGather(from, to uintptr, n int, s cuda.Stream) error {
-	return invoke("ncclAllGather", from, to, uintptr(n), typeUint8, c.p, s.Handle())
+func (c *Comm) AllGather(src, dst uintptr, n int, s cuda.Stream) error {
+	return invoke("ncclAllGather", src, dst, uintptr(n), typeUint8, c.handle, s.Handle())
 }

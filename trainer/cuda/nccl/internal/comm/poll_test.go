@@ -31,15 +31,15 @@ func TestStartDoesNotSleep(t *testing.T) {
 	if library, err = nvidia.Open(path); err != nil {
 		t.Fatal(err)
 	}
-	c := &Comm{p: 1}
-	if c.side, err = cuda.Open(0); err != nil {
+	c := &Comm{handle: 1}
+	if c.controlDevice, err = cuda.Open(0); err != nil {
 		t.Fatal(err)
 	}
-	defer c.side.Close()
+	defer c.controlDevice.Close()
 
 	for name, wait := range map[string]func() (bool, error){
 		"Started": func() (bool, error) { return c.Started("a call") },
-		"Settle":  func() (bool, error) { return true, c.Settle(t.Context(), "a call") },
+		"Settle":  func() (bool, error) { return true, c.WaitReady(t.Context(), "a call") },
 	} {
 		fast := false
 		for try := 0; try < 2000 && !fast; try++ {

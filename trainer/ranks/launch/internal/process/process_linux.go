@@ -17,32 +17,32 @@ import (
 
 // NewGroupAttr returns attributes that start a child process as the leader of a new process group. The kernel kills
 // the child when the thread that started it exits.
-func OwnGroup() *syscall.SysProcAttr {
+func NewGroupAttr() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 }
 
 // WaitForExit waits until cmd's process has exited, but does not reap it.
-func AwaitEnd(cmd *exec.Cmd) {
+func WaitForExit(cmd *exec.Cmd) {
 	for unix.Waitid(unix.P_PID, cmd.Process.Pid, nil, unix.WEXITED|unix.WNOWAIT, nil) == unix.EINTR {
 	}
 }
 
 // WaitForGroup is a no-op on Linux, where KillMarked waits for the remaining processes instead.
-func AwaitGroup(int) {}
+func WaitForGroup(int) {}
 
 // Executable returns a path to the current executable that remains valid even if the file has been replaced.
 func Executable() (string, error) { return "/proc/self/exe", nil }
 
-const killTime = 5 * time.Second // limits KillMarked, because a process stuck in the kernel may never die
+const killTimeout = 5 * time.Second // limits KillMarked, because a process stuck in the kernel may never die
 
 // KillMarked kills all of the current user's processes whose initial environment contains marker, a NAME=VALUE entry.
 // It returns when none are left, or after killTimeout.
-func KillMarked(mark string) {
+func KillMarked(marker string) {
 	// Require two clean scans in a row, because one scan can miss the child of a process that has just exited.
-	for clean, deadline := false, time.Now().Add(killTime); time.Now().Before(deadline); time.Sleep(time.Millisecond) {
-		before := clean
-		clean = !killMarked(mark)
-		if clean && before {
+	for clean, deadline := false, time.Now().Add(killTimeout); time.Now().Before(deadline); time.Sleep(time.Millisecond) {
+		wasClean := clean
+		clean = !killMarkedOnce(marker)
+		if clean && wasClean {
 			return
 		}
 	}
@@ -50,11 +50,11 @@ func KillMarked(mark string) {
 
 // killMarkedOnce scans /proc once and kills the processes whose environment contains marker. It reports whether
 // another scan is needed.
-func killMarked(mark string) (again bool) {
+func killMarkedOnce(marker string) (needsRescan bool) {
 	dirs, _ := filepath.Glob("/proc/[0-9]*")
 	for _, dir := range dirs {
-		found, unsure := Marked(dir, mark)
-		again = again || found || unsure
+		found, unsure := HasMarker(dir, marker)
+		needsRescan = needsRescan || found || unsure
 		if !found {
 			continue
 		}
@@ -63,25 +63,25 @@ func killMarked(mark string) (again bool) {
 		if err != nil {
 			continue
 		}
-		if found, _ := Marked(dir, mark); found {
+		if found, _ := HasMarker(dir, marker); found {
 			p.Kill()
 		}
 		p.Release()
 	}
-	return again
+	return needsRescan
 }
 
 // HasMarker reports whether the process at dir (/proc/PID) belongs to the current user and has the entry marker in
 // its environment. It is false for a process that has exited. unsure is true during execve, when the new environment
 // is not visible yet.
-func Marked(dir, mark string) (found, unsure bool) {
-	if mark == "" { // the launcher died before its first attempt
+func HasMarker(dir, marker string) (found, unsure bool) {
+	if marker == "" { // the launcher died before its first attempt
 		return false, false
 	}
 	environ, err := os.ReadFile(dir + "/environ")
 	if err != nil || len(environ) > 0 {
 		all := append([]byte{0}, environ...)
-		return bytes.Contains(all, []byte("\x00"+mark+"\x00")) && ours(dir), false
+		return bytes.Contains(all, []byte("\x00"+marker+"\x00")) && isOwnedByCurrentUser(dir), false
 	}
 	// See proc_pid_stat(5); fields[0] is field 3. Field 23 (vsize) is 0 for kernel threads and exited processes.
 	// Field 26 (startcode) is 1 if we lack permission to see field 51 (env_end).
@@ -95,14 +95,14 @@ func Marked(dir, mark string) (found, unsure bool) {
 }
 
 // isOwnedByCurrentUser reports whether the process at dir (/proc/PID) belongs to the current user.
-func ours(dir string) bool {
+func isOwnedByCurrentUser(dir string) bool {
 	info, err := os.Stat(dir)
 	return err == nil && int(info.Sys().(*syscall.Stat_t).Uid) == os.Geteuid()
 }
 
 // PortOwner describes the process that is listening on a TCP port, as in "python3 (pid 4711)". It returns "" if the
 // process is not visible to the current user.
-func Owner(port int) string {
+func PortOwner(port int) string {
 	sockets := map[string]bool{}
 	for _, table := range []string{"/proc/net/tcp", "/proc/net/tcp6"} {
 		text, _ := os.ReadFile(table)

@@ -10,18 +10,18 @@ import (
 	"time"
 )
 
-const groupTime = time.Second // how long to wait for a killed process group to disappear
+const groupExitTimeout = time.Second // how long to wait for a killed process group to disappear
 
 // NewGroupAttr returns attributes that start a child process as the leader of a new process group.
-func OwnGroup() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }
+func NewGroupAttr() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }
 
 // WaitForExit waits until cmd's process has exited, and reaps it. Its PID may therefore be reused before the caller
 // kills the rest of the process group.
-func AwaitEnd(cmd *exec.Cmd) { cmd.Wait() }
+func WaitForExit(cmd *exec.Cmd) { cmd.Wait() }
 
 // WaitForGroup waits up to groupExitTimeout for the killed process group led by pid to disappear.
-func AwaitGroup(pid int) {
-	for deadline := time.Now().Add(groupTime); syscall.Kill(-pid, 0) == nil && time.Now().Before(deadline); {
+func WaitForGroup(pid int) {
+	for deadline := time.Now().Add(groupExitTimeout); syscall.Kill(-pid, 0) == nil && time.Now().Before(deadline); {
 		time.Sleep(time.Millisecond)
 	}
 }
@@ -33,4 +33,4 @@ func Executable() (string, error) { return os.Executable() }
 func KillMarked(string) {}
 
 // PortOwner returns "" on this platform, because it needs Linux's /proc to find the process listening on a port.
-func Owner(int) string { return "" }
+func PortOwner(int) string { return "" }

@@ -11,37 +11,37 @@ import (
 const maxLine = 1 << 20
 
 // lineBuffer splits a byte stream into lines and adds a prefix to each line.
-type lines struct {
-	prefix string
-	buf    []byte // the lines returned by the last call, followed by a partial line
-	whole  int    // length of the complete lines at the start of buf
+type lineBuffer struct {
+	prefix      string
+	buf         []byte // the lines returned by the last call, followed by a partial line
+	completeLen int    // length of the complete lines at the start of buf
 }
 
 // add appends b to the buffer and returns any newly completed lines. The result is valid until the next call.
-func (l *lines) add(b []byte) []byte {
-	l.buf = slices.Delete(l.buf, 0, l.whole)
-	l.whole = 0
+func (l *lineBuffer) add(b []byte) []byte {
+	l.buf = slices.Delete(l.buf, 0, l.completeLen)
+	l.completeLen = 0
 	for line := range bytes.Lines(b) {
-		if len(l.buf) == l.whole {
+		if len(l.buf) == l.completeLen {
 			l.buf = append(l.buf, l.prefix...)
 		}
 		l.buf = append(l.buf, line...)
 		switch {
 		case line[len(line)-1] == '\n':
-			l.whole = len(l.buf)
-		case len(l.buf)-l.whole >= maxLine:
-			l.end()
+			l.completeLen = len(l.buf)
+		case len(l.buf)-l.completeLen >= maxLine:
+			l.flush()
 		}
 	}
-	return l.buf[:l.whole]
+	return l.buf[:l.completeLen]
 }
 
 // flush terminates the buffered partial line, if any, with a newline and returns it.
-func (l *lines) end() []byte {
-	start := l.whole
-	if len(l.buf) > l.whole {
+func (l *lineBuffer) flush() []byte {
+	start := l.completeLen
+	if len(l.buf) > l.completeLen {
 		l.buf = append(l.buf, '\n')
-		l.whole = len(l.buf)
+		l.completeLen = len(l.buf)
 	}
 	return l.buf[start:]
 }

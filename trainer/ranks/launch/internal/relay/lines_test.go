@@ -22,7 +22,7 @@ func FuzzLines(f *testing.F) {
 	f.Add("", "\x00\xff\r\n\nno end", uint8(3))
 	f.Add("[0] ", "", uint8(1))
 	f.Fuzz(func(t *testing.T, prefix, text string, size uint8) {
-		l := lines{prefix: prefix}
+		l := lineBuffer{prefix: prefix}
 		got, rest := "", []byte(text)
 		for len(rest) > 0 {
 			n := min(len(rest), 1+int(size))
@@ -37,10 +37,10 @@ func FuzzLines(f *testing.F) {
 				t.Fatalf("after %q: %q", done, got)
 			}
 		}
-		if got += string(l.end()); got != prefixed(prefix, text) {
+		if got += string(l.flush()); got != prefixed(prefix, text) {
 			t.Fatalf("%q: %q, want %q", text, got, prefixed(prefix, text))
 		}
-		if again := l.end(); len(again) > 0 {
+		if again := l.flush(); len(again) > 0 {
 			t.Fatalf("a second end: %q", again)
 		}
 	})
@@ -48,7 +48,7 @@ func FuzzLines(f *testing.F) {
 
 // An overlong line is split, to limit memory.
 func TestLongLine(t *testing.T) {
-	l := lines{prefix: "[1] "}
+	l := lineBuffer{prefix: "[1] "}
 	piece, got, most := bytes.Repeat([]byte("x"), 1000), 0, 0
 	for range 5 * maxLine / len(piece) {
 		whole := l.add(piece)
@@ -58,7 +58,7 @@ func TestLongLine(t *testing.T) {
 			t.Fatalf("a piece of %d bytes", len(whole))
 		}
 	}
-	if got += bytes.Count(l.end(), []byte("x")); got != 5*maxLine/len(piece)*len(piece) || most > maxLine+len(piece)+1 {
+	if got += bytes.Count(l.flush(), []byte("x")); got != 5*maxLine/len(piece)*len(piece) || most > maxLine+len(piece)+1 {
 		t.Errorf("%d bytes passed on, %d kept", got, most)
 	}
 }

@@ -15,9 +15,9 @@ import (
 )
 
 const (
-	pipeSize  = 64 << 10              // the capacity of a pipe, so that one read empties it
-	drainTime = time.Second           // how long Drain waits for other processes that hold a pipe open
-	lastTime  = 10 * time.Millisecond // timeout for the final reads after drainTimeout has expired
+	pipeSize         = 64 << 10              // the capacity of a pipe, so that one read empties it
+	drainTimeout     = time.Second           // how long Drain waits for other processes that hold a pipe open
+	finalReadTimeout = 10 * time.Millisecond // timeout for the final reads after drainTimeout has expired
 )
 
 // Relay reads the ranks' standard output and standard error from pipes, and forwards them line by line.
@@ -29,23 +29,23 @@ type Relay struct {
 	Dir string
 
 	outputs [2]*os.File // standard output and standard error, which may be the same file
-	failed  func(error)
+	onError func(error)
 	pipes   []*os.File
-	copying sync.WaitGroup
+	copiers sync.WaitGroup
 }
 
 var outputNames = [2]string{"stdout", "stderr"}
 
 // New returns a Relay that writes to stdout and stderr. The caller retains ownership of both files. onError is called
 // each time a write to them or to a log file fails.
-func New(stdout, stderr *os.File, failed func(error)) (*Relay, error) {
-	r := &Relay{failed: failed}
+func New(stdout, stderr *os.File, onError func(error)) (*Relay, error) {
+	r := &Relay{onError: onError}
 	for i, f := range []*os.File{stdout, stderr} {
-		if i == 1 && same(stdout, stderr) {
+		if i == 1 && isSameFile(stdout, stderr) {
 			r.outputs[1] = r.outputs[0]
 			break
 		}
-		file, err := duplicate(f)
+		file, err := dupFile(f)
 		if err != nil {
 			r.close()
 			return nil, fmt.Errorf("%s: %w", outputNames[i], err)
@@ -55,7 +55,7 @@ func New(stdout, stderr *os.File, failed func(error)) (*Relay, error) {
 	return r, nil
 }
 
-func same(a, b *os.File) bool {
+func isSameFile(a, b *os.File) bool {
 	x, errX := a.Stat()
 	y, errY := b.Stat()
 	return errX == nil && errY == nil && os.SameFile(x, y)
@@ -63,15 +63,15 @@ func same(a, b *os.File) bool {
 
 // dupFile duplicates f onto a file descriptor above 2. This is needed because writing to a broken pipe through
 // descriptor 1 or 2 would kill the process with SIGPIPE.
-func duplicate(f *os.File) (*os.File, error) {
+func dupFile(f *os.File) (*os.File, error) {
 	raw, err := f.SyscallConn()
 	if err != nil {
 		return nil, err
 	}
 	var fd int
-	var failed error
-	err = raw.Control(func(old uintptr) { fd, failed = unix.FcntlInt(old, unix.F_DUPFD_CLOEXEC, 3) })
-	if err = errors.Join(err, failed); err != nil {
+	var dupErr error
+	err = raw.Control(func(old uintptr) { fd, dupErr = unix.FcntlInt(old, unix.F_DUPFD_CLOEXEC, 3) })
+	if err = errors.Join(err, dupErr); err != nil {
 		return nil, err
 	}
 	return os.NewFile(uintptr(fd), f.Name()), nil
@@ -79,27 +79,27 @@ func duplicate(f *os.File) (*os.File, error) {
 
 // Open creates pipes for a rank's standard output and standard error, starts forwarding from them, and returns their
 // write ends. The caller must close these once the rank has started, or if Open returns an error.
-func (r *Relay) Open(rank int) (ends [2]*os.File, err error) {
+func (r *Relay) Open(rank int) (writers [2]*os.File, err error) {
 	for i, to := range r.outputs {
-		s := &outputCopier{to: to, failed: r.failed}
+		s := &outputCopier{dst: to, onError: r.onError}
 		if r.Prefix {
 			s.lines.prefix = fmt.Sprintf("[%d] ", rank)
 		}
-		if s.log, err = r.log(rank, outputNames[i]); err != nil {
-			return ends, err
+		if s.log, err = r.openLog(rank, outputNames[i]); err != nil {
+			return writers, err
 		}
-		if s.pipe, ends[i], err = os.Pipe(); err != nil {
+		if s.pipe, writers[i], err = os.Pipe(); err != nil {
 			s.log.Close()
-			return ends, err
+			return writers, err
 		}
 		r.pipes = append(r.pipes, s.pipe)
-		r.copying.Go(s.copy)
+		r.copiers.Go(s.copy)
 	}
-	return ends, nil
+	return writers, nil
 }
 
 // openLog opens the log file Dir/rank-<rank>/<name>.log for appending. It returns nil if Dir is empty.
-func (r *Relay) log(rank int, name string) (*os.File, error) {
+func (r *Relay) openLog(rank int, name string) (*os.File, error) {
 	if r.Dir == "" {
 		return nil, nil
 	}
@@ -113,25 +113,25 @@ func (r *Relay) log(rank int, name string) (*os.File, error) {
 // Drain waits for the remaining output to be forwarded, and reports whether forwarding finished. Call it after the
 // ranks have exited. Other processes may still hold the pipes open, so it stops reading after one second. If writing
 // is blocked, Drain gives up two seconds after cancel is closed.
-func (r *Relay) End(hurry <-chan struct{}) (all bool) {
+func (r *Relay) Drain(cancel <-chan struct{}) (finished bool) {
 	for _, pipe := range r.pipes {
-		pipe.SetReadDeadline(time.Now().Add(drainTime))
+		pipe.SetReadDeadline(time.Now().Add(drainTimeout))
 	}
 	ended := make(chan struct{})
 	go func() {
-		r.copying.Wait()
+		r.copiers.Wait()
 		r.close()
 		close(ended)
 	}()
 	select {
 	case <-ended:
 		return true
-	case <-hurry:
+	case <-cancel:
 	}
 	select {
 	case <-ended:
 		return true
-	case <-time.After(2 * drainTime):
+	case <-time.After(2 * drainTimeout):
 		return false
 	}
 }
@@ -143,11 +143,11 @@ func (r *Relay) close() {
 
 // outputCopier forwards either the standard output or the standard error of one rank.
 type outputCopier struct {
-	pipe   *os.File
-	log    *os.File // optional log file
-	to     *os.File // shared destination; os.File serializes writes, so lines stay intact
-	lines  lines
-	failed func(error)
+	pipe    *os.File
+	log     *os.File // optional log file
+	dst     *os.File // shared destination; os.File serializes writes, so lines stay intact
+	lines   lineBuffer
+	onError func(error)
 }
 
 func (s *outputCopier) copy() {
@@ -157,15 +157,15 @@ func (s *outputCopier) copy() {
 	for last := false; ; {
 		n, err := s.pipe.Read(buf)
 		s.write(s.log, buf[:n])
-		s.write(s.to, s.lines.add(buf[:n]))
+		s.write(s.dst, s.lines.add(buf[:n]))
 		switch {
 		case err == nil:
 		case errors.Is(err, os.ErrDeadlineExceeded) && !last:
 			// If a slow write used up the deadline, the pipe may still contain data.
 			last = true
-			s.pipe.SetReadDeadline(time.Now().Add(lastTime))
+			s.pipe.SetReadDeadline(time.Now().Add(finalReadTimeout))
 		default:
-			s.write(s.to, s.lines.end())
+			s.write(s.dst, s.lines.flush())
 			return
 		}
 	}
@@ -173,11 +173,11 @@ func (s *outputCopier) copy() {
 
 // write writes text to dst, unless dst is nil. Errors are passed to s.onError but do not stop the copier, because a
 // full pipe would block the rank.
-func (s *outputCopier) write(to *os.File, text []byte) {
-	if to == nil || len(text) == 0 {
+func (s *outputCopier) write(dst *os.File, text []byte) {
+	if dst == nil || len(text) == 0 {
 		return
 	}
-	if _, err := to.Write(text); err != nil {
-		s.failed(err)
+	if _, err := dst.Write(text); err != nil {
+		s.onError(err)
 	}
 }

@@ -47,11 +47,11 @@ func TestSlowReader(t *testing.T) {
 	ends[0].Close()
 	ends[1].Close()
 	ended := make(chan struct{})
-	go func() { r.End(nil); write.Close(); close(ended) }()
+	go func() { r.Drain(nil); write.Close(); close(ended) }()
 	select {
 	case <-ended:
 		t.Fatal("it ended before anyone has read")
-	case <-time.After(drainTime + 200*time.Millisecond):
+	case <-time.After(drainTimeout + 200*time.Millisecond):
 	}
 	text, err := io.ReadAll(read)
 	if n := strings.Count(string(text), "\n"); err != nil || n != lines || !strings.HasSuffix(string(text), fmt.Sprintf("[7] %060d\n", lines-1)) {
@@ -77,11 +77,11 @@ func TestHurry(t *testing.T) {
 	ends[0].Close()
 	ends[1].Close()
 	hurry, ended := make(chan struct{}), make(chan bool)
-	go func() { ended <- r.End(hurry) }()
+	go func() { ended <- r.Drain(hurry) }()
 	select {
 	case <-ended:
 		t.Fatal("it ended before anyone has read")
-	case <-time.After(drainTime + 200*time.Millisecond):
+	case <-time.After(drainTimeout + 200*time.Millisecond):
 	}
 	close(hurry)
 	select {
@@ -115,7 +115,7 @@ func TestNoReader(t *testing.T) {
 	}
 	ends[0].Close()
 	ends[1].Close()
-	r.End(nil)
+	r.Drain(nil)
 	if len(failed) == 0 {
 		t.Error("no failure was told")
 	}
@@ -150,7 +150,7 @@ func TestFullDisk(t *testing.T) {
 	ends[1].WriteString("lost\n")
 	ends[0].Close()
 	ends[1].Close()
-	r.End(nil)
+	r.Drain(nil)
 	select {
 	case err := <-failed:
 		if !strings.Contains(err.Error(), "stderr.log") {
@@ -180,5 +180,5 @@ func TestNothing(t *testing.T) {
 	if _, err := r.Open(0); err == nil {
 		t.Error("a folder below /dev/null")
 	}
-	r.End(nil)
+	r.Drain(nil)
 }

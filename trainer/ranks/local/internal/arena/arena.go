@@ -52,7 +52,7 @@ func (h *Heap) Offset(v []float32) (uint64, bool) {
 	h.mu.RLock()
 	defer h.mu.RUnlock()
 	for i, b := range h.blocks {
-		if offset, ok := within(v, b); ok {
+		if offset, ok := subsliceOffset(v, b); ok {
 			return uint64(i)<<blockShift + offset, true
 		}
 	}
@@ -101,7 +101,9 @@ func (m *Mapped) Alloc(n int) ([]float32, error) {
 func (m *Mapped) Used() int { return m.used }
 
 // Offset implements [Arena].
-func (m *Mapped) Offset(v []float32) (uint64, bool) { return within(v, m.At(0, uint64(m.used/4))) }
+func (m *Mapped) Offset(v []float32) (uint64, bool) {
+	return subsliceOffset(v, m.At(0, uint64(m.used/4)))
+}
 
 // At implements [Arena].
 func (m *Mapped) At(offset, n uint64) []float32 {
@@ -110,7 +112,7 @@ func (m *Mapped) At(offset, n uint64) []float32 {
 }
 
 // subsliceOffset returns the byte offset of v within mem. ok is false if v is not a subslice of mem.
-func within(v, mem []float32) (offset uint64, ok bool) {
+func subsliceOffset(v, mem []float32) (offset uint64, ok bool) {
 	offset, size := uint64(address(v)-address(mem)), 4*uint64(len(mem))
 	return offset, offset%4 == 0 && offset <= size && 4*uint64(len(v)) <= size-offset
 }

@@ -34,10 +34,10 @@ type Barrier struct {
 type header struct {
 	// state holds the number of completed rounds (shifted by roundShift), brokenFlag and abortedFlag. The bits in
 	// breakerMask hold 1 + the rank that broke the barrier.
-	state    atomic.Uint64
-	wakes    atomic.Uint32 // number of Wake calls so far; used as the futex word
-	sleepers atomic.Uint32
-	_        [48]byte
+	state     atomic.Uint64
+	wakeCount atomic.Uint32 // number of Wake calls so far; used as the futex word
+	sleepers  atomic.Uint32
+	_         [48]byte
 }
 
 type rankState struct {
@@ -45,12 +45,12 @@ type rankState struct {
 	left    atomic.Uint32 // 0 while the rank is present, then leftCleanly or leftAfterFailure
 	_       [4]byte
 	ops     [2]collective.Op
-	abort   abort
+	abort   abortInfo
 }
 
 // abortInfo records why a rank stopped waiting at the barrier. It is valid only if header.state identifies that rank
 // as the one that aborted.
-type abort struct {
+type abortInfo struct {
 	Reason
 	missing [MaxRanks / 64]uint64 // bit set of the ranks that had not arrived
 	_       [48]byte
@@ -63,15 +63,15 @@ type Reason struct {
 }
 
 const (
-	broken     = 1 << 15 // no further round can complete, unless forced
-	aborted    = 1 << 14 // a rank gave up waiting for the other ranks
-	breaker    = aborted - 1
-	roundShift = 16
+	brokenFlag  = 1 << 15 // no further round can complete, unless forced
+	abortedFlag = 1 << 14 // a rank gave up waiting for the other ranks
+	breakerMask = abortedFlag - 1
+	roundShift  = 16
 )
 
 const (
-	leftWell   uint32 = 1 + iota
-	leftBroken        // the group had already failed when the rank left
+	leftCleanly      uint32 = 1 + iota
+	leftAfterFailure        // the group had already failed when the rank left
 )
 
 // Size returns the number of bytes of memory that a barrier needs for the given number of ranks.
@@ -83,12 +83,12 @@ func Size(ranks int) int {
 func New(ranks int) Barrier {
 	mem := make([]byte, Size(ranks)+63)
 	skip := -uintptr(unsafe.Pointer(&mem[0])) % 64
-	return At(mem[skip:], ranks)
+	return FromMemory(mem[skip:], ranks)
 }
 
 // FromMemory returns a Barrier backed by mem, which must be at least Size(ranks) bytes long and aligned to 64 bytes.
 // The memory must be zeroed before the first rank uses it.
-func At(mem []byte, ranks int) Barrier {
+func FromMemory(mem []byte, ranks int) Barrier {
 	b := Barrier{header: (*header)(unsafe.Pointer(&mem[0]))}
 	mem = mem[unsafe.Sizeof(header{}):]
 	b.states = unsafe.Slice((*rankState)(unsafe.Pointer(&mem[0])), ranks)
@@ -112,8 +112,8 @@ func (b Barrier) buffer(rank int, round uint64) []byte {
 
 // Send copies up to BufferSize bytes of data[offset:] into rank's message buffer for the given round. It must be
 // called before Arrive.
-func (b Barrier) Send(rank int, round uint64, data []byte, from int) {
-	copy(b.buffer(rank, round), data[min(from, len(data)):])
+func (b Barrier) Send(rank int, round uint64, data []byte, offset int) {
+	copy(b.buffer(rank, round), data[min(offset, len(data)):])
 }
 
 // NewMessages allocates one receive buffer per rank for the all-gather that began in the given round. Each buffer has
@@ -134,10 +134,10 @@ func (b Barrier) NewMessages(round uint64) [][]byte {
 
 // Receive copies the bytes that each rank sent in the given round to messages[rank][offset:]. It reports whether any
 // message continues in the next round.
-func (b Barrier) Receive(round uint64, messages [][]byte, from int) (more bool) {
+func (b Barrier) Receive(round uint64, messages [][]byte, offset int) (more bool) {
 	for rank, m := range messages {
-		copy(m[min(from, len(m)):], b.buffer(rank, round))
-		more = more || from+BufferSize < len(m)
+		copy(m[min(offset, len(m)):], b.buffer(rank, round))
+		more = more || offset+BufferSize < len(m)
 	}
 	return more
 }
@@ -153,7 +153,7 @@ func (b Barrier) Arrive(rank int, round uint64, op collective.Op) {
 // TryComplete marks the given round as complete if all ranks have arrived, and reports whether it did so. Any rank
 // may call it, because the last rank to arrive may be suspended before it can. If the barrier is broken, it does
 // nothing unless force is set.
-func (b Barrier) Complete(round uint64, force bool) bool {
+func (b Barrier) TryComplete(round uint64, force bool) bool {
 	for rank := range b.states {
 		if b.states[rank].arrived.Load() <= round {
 			return false
@@ -161,7 +161,7 @@ func (b Barrier) Complete(round uint64, force bool) bool {
 	}
 	for {
 		s := b.state.Load()
-		if s>>roundShift > round || s&broken != 0 && !force {
+		if s>>roundShift > round || s&brokenFlag != 0 && !force {
 			return false
 		}
 		if b.state.CompareAndSwap(s, s+1<<roundShift) {
@@ -173,7 +173,7 @@ func (b Barrier) Complete(round uint64, force bool) bool {
 // State reports whether a round is complete and whether the barrier is broken.
 func (b Barrier) State(round uint64) (complete, isBroken bool) {
 	s := b.state.Load()
-	return s>>roundShift > round, s&broken != 0
+	return s>>roundShift > round, s&brokenFlag != 0
 }
 
 // Break marks the barrier as broken by rank, which prevents further rounds from completing. It does nothing if the
@@ -181,7 +181,7 @@ func (b Barrier) State(round uint64) (complete, isBroken bool) {
 func (b Barrier) Break(rank int) {
 	for {
 		s := b.state.Load()
-		if s&broken != 0 || b.state.CompareAndSwap(s, s|broken|uint64(rank+1)) {
+		if s&brokenFlag != 0 || b.state.CompareAndSwap(s, s|brokenFlag|uint64(rank+1)) {
 			return
 		}
 	}
@@ -194,31 +194,31 @@ func (b Barrier) Abort(rank int, round uint64, r Reason) bool {
 	a := &b.states[rank].abort
 	for {
 		s := b.state.Load()
-		missing := b.Missing(round)
-		if len(missing) == 0 || s&broken != 0 {
+		missing := b.MissingRanks(round)
+		if len(missing) == 0 || s&brokenFlag != 0 {
 			return false
 		}
 		a.Reason, a.missing = r, [MaxRanks / 64]uint64{}
 		for _, m := range missing {
 			a.missing[m/64] |= 1 << (m % 64)
 		}
-		if b.state.CompareAndSwap(s, s|broken|aborted|uint64(rank+1)) {
+		if b.state.CompareAndSwap(s, s|brokenFlag|abortedFlag|uint64(rank+1)) {
 			return true
 		}
 	}
 }
 
 // BrokenBy returns the rank that broke the barrier, or -1 if it is not broken.
-func (b Barrier) Breaker() int { return int(b.state.Load()&breaker) - 1 }
+func (b Barrier) BrokenBy() int { return int(b.state.Load()&breakerMask) - 1 }
 
 // AbortDetails returns the information recorded by Abort: the ranks that had not arrived, the operation being waited
 // for, and the reason. missing is nil if the barrier was not aborted.
-func (b Barrier) Aborted() (missing []int, op collective.Op, r Reason) {
+func (b Barrier) AbortDetails() (missing []int, op collective.Op, r Reason) {
 	s := b.state.Load()
-	if s&aborted == 0 {
+	if s&abortedFlag == 0 {
 		return nil, op, r
 	}
-	rank := int(s&breaker) - 1
+	rank := int(s&breakerMask) - 1
 	a := &b.states[rank].abort
 	for m := range b.states {
 		if a.missing[m/64]>>(m%64)&1 != 0 {
@@ -230,33 +230,33 @@ func (b Barrier) Aborted() (missing []int, op collective.Op, r Reason) {
 
 // Leave records that rank has left the group, and breaks the barrier. isClean is false if the group had already
 // failed.
-func (b Barrier) Leave(rank int, well bool) {
-	how := leftBroken
-	if well {
-		how = leftWell
+func (b Barrier) Leave(rank int, isClean bool) {
+	status := leftAfterFailure
+	if isClean {
+		status = leftCleanly
 	}
-	b.states[rank].left.Store(how)
+	b.states[rank].left.Store(status)
 	b.Break(rank)
 }
 
 // DepartedRanks returns the ranks that left the group cleanly, rather than after a failure.
-func (b Barrier) Left() []int {
-	return b.ranks(func(s *rankState) bool { return s.left.Load() == leftWell })
+func (b Barrier) DepartedRanks() []int {
+	return b.filterRanks(func(s *rankState) bool { return s.left.Load() == leftCleanly })
 }
 
 // RemainingRanks returns the ranks that have not called Leave.
-func (b Barrier) Present() []int {
-	return b.ranks(func(s *rankState) bool { return s.left.Load() == 0 })
+func (b Barrier) RemainingRanks() []int {
+	return b.filterRanks(func(s *rankState) bool { return s.left.Load() == 0 })
 }
 
 // MissingRanks returns the ranks that have not yet arrived at the given barrier round.
-func (b Barrier) Missing(round uint64) []int {
-	return b.ranks(func(s *rankState) bool { return s.arrived.Load() <= round })
+func (b Barrier) MissingRanks(round uint64) []int {
+	return b.filterRanks(func(s *rankState) bool { return s.arrived.Load() <= round })
 }
 
-func (b Barrier) ranks(is func(*rankState) bool) (ranks []int) {
+func (b Barrier) filterRanks(match func(*rankState) bool) (ranks []int) {
 	for rank := range b.states {
-		if is(&b.states[rank]) {
+		if match(&b.states[rank]) {
 			ranks = append(ranks, rank)
 		}
 	}

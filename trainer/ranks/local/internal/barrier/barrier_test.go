@@ -30,7 +30,7 @@ func TestLayout(t *testing.T) {
 			t.Fatalf("byte %d of the buffers is %d, want %d: buffers overlap or leave gaps", i, x, want)
 		}
 	}
-	if b.Left() != nil || len(b.Missing(0)) != 3 {
+	if b.DepartedRanks() != nil || len(b.MissingRanks(0)) != 3 {
 		t.Error("the buffers overlap the states")
 	}
 }
@@ -67,7 +67,7 @@ func TestOp(t *testing.T) {
 	b := New(1)
 	for round := range uint64(5) {
 		b.Arrive(0, round, collective.Op{Length: 100 + round})
-		b.Complete(round, false)
+		b.TryComplete(round, false)
 		for r := max(round, 1) - 1; r <= round; r++ {
 			if op := b.Op(0, r); op.Length != 100+r {
 				t.Errorf("in round %d, the operation of round %d is %v", round, r, op)
@@ -87,22 +87,22 @@ func checkState(t *testing.T, b Barrier, round uint64, complete, broken bool) {
 func TestComplete(t *testing.T) {
 	b := New(2)
 	b.Arrive(0, 0, collective.Op{})
-	if b.Complete(0, false) {
+	if b.TryComplete(0, false) {
 		t.Error("a round completes with one of two ranks")
 	}
-	if missing := b.Missing(0); !slices.Equal(missing, []int{1}) {
+	if missing := b.MissingRanks(0); !slices.Equal(missing, []int{1}) {
 		t.Errorf("Missing returns %v, want [1]", missing)
 	}
 	checkState(t, b, 0, false, false)
 	b.Arrive(1, 0, collective.Op{})
 	checkState(t, b, 0, false, false)
-	if !b.Complete(0, false) || b.Complete(0, false) {
+	if !b.TryComplete(0, false) || b.TryComplete(0, false) {
 		t.Error("Complete does not complete the round exactly once")
 	}
 	checkState(t, b, 0, true, false)
 	checkState(t, b, 1, false, false)
-	if b.Breaker() != -1 {
-		t.Errorf("Breaker returns %d, want -1", b.Breaker())
+	if b.BrokenBy() != -1 {
+		t.Errorf("Breaker returns %d, want -1", b.BrokenBy())
 	}
 }
 
@@ -117,7 +117,7 @@ func TestAbort(t *testing.T) {
 	if b.Abort(0, 0, Reason{}) {
 		t.Error("Abort stopped a round at which all ranks had arrived")
 	}
-	b.Complete(0, false)
+	b.TryComplete(0, false)
 	if b.Abort(0, 0, Reason{}) {
 		t.Error("Abort stopped a complete round")
 	}
@@ -129,7 +129,7 @@ func TestAbort(t *testing.T) {
 			b.Arrive(rank, 1, op)
 		}
 	}
-	if missing, _, _ := b.Aborted(); missing != nil {
+	if missing, _, _ := b.AbortDetails(); missing != nil {
 		t.Errorf("Aborted returns %v before Abort", missing)
 	}
 	if !b.Abort(5, 1, Reason{12, time.Minute}) || b.Abort(6, 1, Reason{13, time.Hour}) {
@@ -138,13 +138,13 @@ func TestAbort(t *testing.T) {
 	for _, rank := range want {
 		b.Arrive(rank, 1, collective.Op{})
 	}
-	if b.Complete(1, false) {
+	if b.TryComplete(1, false) {
 		t.Error("an aborted round completes")
 	}
 	checkState(t, b, 1, false, true)
-	missing, gotOp, r := b.Aborted()
-	if !slices.Equal(missing, want) || gotOp != op || r != (Reason{12, time.Minute}) || b.Breaker() != 5 {
-		t.Errorf("rank %d broke the barrier; Aborted returns %v, %v, %v", b.Breaker(), missing, gotOp, r)
+	missing, gotOp, r := b.AbortDetails()
+	if !slices.Equal(missing, want) || gotOp != op || r != (Reason{12, time.Minute}) || b.BrokenBy() != 5 {
+		t.Errorf("rank %d broke the barrier; Aborted returns %v, %v, %v", b.BrokenBy(), missing, gotOp, r)
 	}
 }
 
@@ -154,16 +154,16 @@ func TestBreak(t *testing.T) {
 	b.states[1].abort.missing[0] = 4
 	b.Break(1)
 	b.Break(2)
-	if missing, _, _ := b.Aborted(); missing != nil || b.Breaker() != 1 {
-		t.Errorf("rank %d broke the barrier, and %v are missing", b.Breaker(), missing)
+	if missing, _, _ := b.AbortDetails(); missing != nil || b.BrokenBy() != 1 {
+		t.Errorf("rank %d broke the barrier, and %v are missing", b.BrokenBy(), missing)
 	}
 	for rank := range 3 {
 		b.Arrive(rank, 0, collective.Op{})
 	}
-	if b.Abort(0, 0, Reason{}) || b.Complete(0, false) {
+	if b.Abort(0, 0, Reason{}) || b.TryComplete(0, false) {
 		t.Error("Abort or Complete succeeds on a broken barrier")
 	}
-	if !b.Complete(0, true) {
+	if !b.TryComplete(0, true) {
 		t.Error("Complete with force fails")
 	}
 	checkState(t, b, 0, true, true)
@@ -174,7 +174,7 @@ func TestLeave(t *testing.T) {
 	b.Leave(1, true)
 	b.Leave(3, true)
 	b.Leave(0, false)
-	if left, present := b.Left(), b.Present(); !slices.Equal(left, []int{1, 3}) || !slices.Equal(present, []int{2}) {
+	if left, present := b.DepartedRanks(), b.RemainingRanks(); !slices.Equal(left, []int{1, 3}) || !slices.Equal(present, []int{2}) {
 		t.Errorf("Left returns %v, Present %v, want [1 3], [2]", left, present)
 	}
 	checkState(t, b, 0, false, true)

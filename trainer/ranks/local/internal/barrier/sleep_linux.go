@@ -9,21 +9,21 @@ import (
 )
 
 // WakeCount returns the number of times that Wake has been called.
-func (b Barrier) Wakes() uint32 { return b.wakes.Load() }
+func (b Barrier) WakeCount() uint32 { return b.wakeCount.Load() }
 
 // Wake wakes all sleeping ranks.
 func (b Barrier) Wake() {
-	b.wakes.Add(1)
+	b.wakeCount.Add(1)
 	if b.sleepers.Load() != 0 {
-		futex(&b.wakes, futexWake, MaxRanks, nil)
+		futex(&b.wakeCount, futexWake, MaxRanks, nil)
 	}
 }
 
 // Sleep blocks until WakeCount differs from wakeCount or d has elapsed. It may also return spuriously.
-func (b Barrier) Sleep(wakes uint32, d time.Duration) {
+func (b Barrier) Sleep(wakeCount uint32, d time.Duration) {
 	timeout := unix.NsecToTimespec(int64(d))
 	b.sleepers.Add(1)
-	futex(&b.wakes, futexWait, wakes, &timeout)
+	futex(&b.wakeCount, futexWait, wakeCount, &timeout)
 	b.sleepers.Add(^uint32(0))
 }
 

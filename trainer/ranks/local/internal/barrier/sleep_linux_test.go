@@ -12,7 +12,7 @@ func TestSleep(t *testing.T) {
 	b.Wake()
 	awake := make(chan struct{})
 	go func() {
-		for wakes := b.Wakes(); b.Wakes() == wakes; {
+		for wakes := b.WakeCount(); b.WakeCount() == wakes; {
 			b.Sleep(wakes, time.Hour)
 		}
 		close(awake)
@@ -23,7 +23,7 @@ func TestSleep(t *testing.T) {
 	for began := time.Now(); ; b.Wake() {
 		select {
 		case <-awake:
-			b.Sleep(b.Wakes()-1, time.Hour)
+			b.Sleep(b.WakeCount()-1, time.Hour)
 			return
 		default:
 		}

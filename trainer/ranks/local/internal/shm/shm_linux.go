@@ -36,20 +36,20 @@ type ticket struct {
 }
 
 const (
-	memfd = "shardfeed" // the file's name as shown in /proc
-	huge  = 2 << 20     // in bytes
+	memfdName    = "shardfeed" // the file's name as shown in /proc
+	hugePageSize = 2 << 20     // in bytes
 	// seals prevents resizing, because truncating the file would crash the other processes.
 	seals = unix.F_SEAL_GROW | unix.F_SEAL_SHRINK | unix.F_SEAL_SEAL
 )
 
 // Create returns size bytes of zeroed shared memory. The size is subject to ulimit -v and ulimit -f.
 func Create(size int) (m *Memory, err error) {
-	fd, err := unix.MemfdCreate(memfd, unix.MFD_CLOEXEC|unix.MFD_ALLOW_SEALING)
+	fd, err := unix.MemfdCreate(memfdName, unix.MFD_CLOEXEC|unix.MFD_ALLOW_SEALING)
 	if err != nil {
 		return nil, fmt.Errorf("memfd_create: %w", err)
 	}
-	m = &Memory{file: os.NewFile(uintptr(fd), "memfd:"+memfd), ticket: ticket{os.Getpid(), fd, size, rand.Text()}}
-	if err = m.file.Truncate(huge + int64(size)); err == nil {
+	m = &Memory{file: os.NewFile(uintptr(fd), "memfd:"+memfdName), ticket: ticket{os.Getpid(), fd, size, rand.Text()}}
+	if err = m.file.Truncate(hugePageSize + int64(size)); err == nil {
 		err = m.mmap()
 	}
 	if err == nil {
@@ -72,10 +72,10 @@ func (m *Memory) Ticket() []byte {
 // Open maps shared memory created by another process, given the result of its Ticket method. The ticket is untrusted
 // and could refer to any file that this user can write. Before opening the file for writing, Open therefore verifies
 // that it is a sealed memfd, is owned by this user, and starts with the ticket's random token.
-func Open(text []byte) (m *Memory, err error) {
+func Open(encodedTicket []byte) (m *Memory, err error) {
 	m = new(Memory)
-	if err := json.Unmarshal(text, &m.ticket); err != nil {
-		return nil, fmt.Errorf("received an invalid shared memory handle %.100q from another rank; check that all ranks run the same program", text)
+	if err := json.Unmarshal(encodedTicket, &m.ticket); err != nil {
+		return nil, fmt.Errorf("received an invalid shared memory handle %.100q from another rank; check that all ranks run the same program", encodedTicket)
 	}
 	path := fmt.Sprintf("/proc/%d/fd/%d", m.ticket.PID, m.ticket.FD)
 	// Opening with O_PATH has no side effects on devices and does not block on pipes.
@@ -84,12 +84,12 @@ func Open(text []byte) (m *Memory, err error) {
 		return nil, fmt.Errorf("failed to open shared memory: %w; run all ranks as the same user in the same container", err)
 	}
 	defer found.Close()
-	if err := m.check(found); err != nil {
+	if err := m.verifyFile(found); err != nil {
 		return nil, fmt.Errorf("cannot share memory with the other ranks because file %s is not this run's shared memory: %w; "+
 			"run all ranks as the same user in the same container, on a rendezvous port that no other program uses",
 			path, err)
 	}
-	if m.file, err = os.OpenFile(self(found), os.O_RDWR, 0); err != nil {
+	if m.file, err = os.OpenFile(procFDPath(found), os.O_RDWR, 0); err != nil {
 		return nil, fmt.Errorf("failed to open shared memory: %w", err)
 	}
 	if err := m.mmap(); err != nil {
@@ -99,33 +99,33 @@ func Open(text []byte) (m *Memory, err error) {
 }
 
 // procFDPath returns the /proc/self/fd path of f, through which even an anonymous file can be reopened.
-func self(f *os.File) string { return fmt.Sprintf("/proc/self/fd/%d", f.Fd()) }
+func procFDPath(f *os.File) string { return fmt.Sprintf("/proc/self/fd/%d", f.Fd()) }
 
 // verifyFile returns an error unless file, which was opened with O_PATH, is the memfd that m.ticket describes.
-func (m *Memory) check(found *os.File) error {
+func (m *Memory) verifyFile(file *os.File) error {
 	var info unix.Stat_t
-	if err := unix.Fstat(int(found.Fd()), &info); err != nil {
+	if err := unix.Fstat(int(file.Fd()), &info); err != nil {
 		return err
 	}
-	name, err := os.Readlink(self(found))
+	name, err := os.Readlink(procFDPath(file))
 	switch {
 	case err != nil:
 		return err
-	case info.Mode&unix.S_IFMT != unix.S_IFREG || name != "/memfd:"+memfd+" (deleted)":
+	case info.Mode&unix.S_IFMT != unix.S_IFREG || name != "/memfd:"+memfdName+" (deleted)":
 		return fmt.Errorf("expected a shardfeed shared memory file (memfd), but found %q", name)
 	case int(info.Uid) != os.Geteuid():
 		return fmt.Errorf("the shared memory file is owned by a different user (uid %d)", info.Uid)
-	case m.ticket.Size < 0 || info.Size != huge+int64(m.ticket.Size):
-		return fmt.Errorf("the shared memory file has the wrong size: got %d bytes, expected %d", info.Size, huge+int64(m.ticket.Size))
+	case m.ticket.Size < 0 || info.Size != hugePageSize+int64(m.ticket.Size):
+		return fmt.Errorf("the shared memory file has the wrong size: got %d bytes, expected %d", info.Size, hugePageSize+int64(m.ticket.Size))
 	}
-	f, err := os.Open(self(found))
+	f, err := os.Open(procFDPath(file))
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	if has, err := unix.FcntlInt(f.Fd(), unix.F_GET_SEALS, 0); err != nil || has&seals != seals { // newer kernels add F_SEAL_EXEC
+	if actualSeals, err := unix.FcntlInt(f.Fd(), unix.F_GET_SEALS, 0); err != nil || actualSeals&seals != seals { // newer kernels add F_SEAL_EXEC
 		return fmt.Errorf("the shared memory file is unsafe to use because another process could resize it "+
-			"(memfd seals: %#x, error reading the seals: %v)", has, err)
+			"(memfd seals: %#x, error reading the seals: %v)", actualSeals, err)
 	}
 	start := make([]byte, len(rand.Text()))
 	if _, err := f.ReadAt(start, 0); err != nil || string(start) != m.ticket.Check {
@@ -135,13 +135,13 @@ func (m *Memory) check(found *os.File) error {
 }
 
 func (m *Memory) mmap() (err error) {
-	size := huge + m.ticket.Size
+	size := hugePageSize + m.ticket.Size
 	at, err := unix.MmapPtr(int(m.file.Fd()), 0, nil, uintptr(size), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED|unix.MAP_NORESERVE)
 	if err != nil {
 		return fmt.Errorf("failed to map %d bytes of shared memory: %w; ulimit -v may be too low", size, err)
 	}
 	m.mapping = unsafe.Slice((*byte)(at), size)
-	m.Bytes = m.mapping[huge:size:size]
+	m.Bytes = m.mapping[hugePageSize:size:size]
 	return nil
 }
 
@@ -177,13 +177,13 @@ func (m *Memory) Close(i, j int) (err error) {
 		return err
 	}
 	page := os.Getpagesize()
-	from, to := huge+i&^(page-1), huge+(j+page-1)&^(page-1)
+	from, to := hugePageSize+i&^(page-1), hugePageSize+(j+page-1)&^(page-1)
 	if i == j {
 		from, to = len(m.mapping), len(m.mapping)
 	}
 	to = min(to, len(m.mapping))
 	err = errors.Join(err, m.unmap(0, from), m.unmap(to, len(m.mapping)))
-	var buf [huge]byte
+	var buf [hugePageSize]byte
 	for ; from < to; from += len(buf) {
 		part := m.mapping[from:min(from+len(buf), to)]
 		copy(buf[:], part)

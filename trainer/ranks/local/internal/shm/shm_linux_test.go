@@ -96,7 +96,7 @@ func TestOpenErrors(t *testing.T) {
 func TestForgedTicket(t *testing.T) {
 	const size = 1 << 20
 	secret := filepath.Join(t.TempDir(), "secret")
-	if err := os.WriteFile(secret, make([]byte, huge+size), 0o400); err != nil {
+	if err := os.WriteFile(secret, make([]byte, hugePageSize+size), 0o400); err != nil {
 		t.Fatal(err)
 	}
 	file, err := os.Open(secret)
@@ -111,12 +111,12 @@ func TestForgedTicket(t *testing.T) {
 	defer read.Close()
 	defer write.Close()
 	// Like our memory, but without seals: its owner could truncate it.
-	open, err := unix.MemfdCreate(memfd, unix.MFD_CLOEXEC|unix.MFD_ALLOW_SEALING)
+	open, err := unix.MemfdCreate(memfdName, unix.MFD_CLOEXEC|unix.MFD_ALLOW_SEALING)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer unix.Close(open)
-	if err := unix.Ftruncate(open, huge+size); err != nil {
+	if err := unix.Ftruncate(open, hugePageSize+size); err != nil {
 		t.Fatal(err)
 	}
 	for name, fd := range map[string]int{"a file": int(file.Fd()), "a pipe": int(read.Fd()), "memory without seals": open} {

@@ -8,28 +8,28 @@ import "github.com/viterin/vek/vek32"
 const blockLen = 2048
 
 // valuesPerCacheLine is the number of float32 values in a 64-byte cache line.
-const lineLen = 16
+const valuesPerCacheLine = 16
 
 // Partition splits n values among numRanks ranks, and returns the range [lo, hi) that rank should sum. The ranges are
 // nearly equal in size, and no two ranks write to the same cache line.
-func Part(n, rank, size int) (lo, hi int) {
-	lines := (n + lineLen - 1) / lineLen
-	each, more := lines/size, lines%size
-	lo = each*rank + min(rank, more)
-	hi = lo + each
-	if rank < more {
+func Partition(n, rank, numRanks int) (lo, hi int) {
+	lines := (n + valuesPerCacheLine - 1) / valuesPerCacheLine
+	perRank, remainder := lines/numRanks, lines%numRanks
+	lo = perRank*rank + min(rank, remainder)
+	hi = lo + perRank
+	if rank < remainder {
 		hi++
 	}
-	return min(lo*lineLen, n), min(hi*lineLen, n)
+	return min(lo*valuesPerCacheLine, n), min(hi*valuesPerCacheLine, n)
 }
 
 // Reduce computes the same sum as AllReduce, but stores it in vectors[dst]. It also overwrites vectors[0], which
 // serves as the accumulator.
-func Reduce(vectors [][]float32, to int) {
-	if to == 0 {
+func Reduce(vectors [][]float32, dst int) {
+	if dst == 0 {
 		reduce(vectors, nil)
 	} else {
-		reduce(vectors, vectors[to:to+1])
+		reduce(vectors, vectors[dst:dst+1])
 	}
 }
 
@@ -38,7 +38,7 @@ func Reduce(vectors [][]float32, to int) {
 func AllReduce(vectors [][]float32) { reduce(vectors, vectors[1:]) }
 
 // reduce accumulates the element-wise sum of vectors in vectors[0], and copies it to each slice in outputs.
-func reduce(vectors, others [][]float32) {
+func reduce(vectors, outputs [][]float32) {
 	n := len(vectors[0])
 	for i := 0; i < n; i += blockLen {
 		j := min(i+blockLen, n)
@@ -46,7 +46,7 @@ func reduce(vectors, others [][]float32) {
 		for _, v := range vectors[1:] {
 			add(sum, v[i:j])
 		}
-		for _, v := range others {
+		for _, v := range outputs {
 			copy(v[i:j], sum)
 		}
 	}

@@ -23,16 +23,16 @@ func FuzzPart(f *testing.F) {
 		}
 		end, least, most := 0, math.MaxInt, 0
 		for rank := range int(size) {
-			lo, hi := Part(int(n), rank, int(size))
+			lo, hi := Partition(int(n), rank, int(size))
 			if lo != end || hi < lo {
 				t.Fatalf("Part(%d, %d, %d) = %d, %d, but the part before ends at %d", n, rank, size, lo, hi, end)
 			}
-			if lo%lineLen != 0 && lo != int(n) {
+			if lo%valuesPerCacheLine != 0 && lo != int(n) {
 				t.Fatalf("Part(%d, %d, %d) begins at %d, inside a cache line", n, rank, size, lo)
 			}
 			end, least, most = hi, min(least, hi-lo), max(most, hi-lo)
 		}
-		if end != int(n) || most-least >= 2*lineLen {
+		if end != int(n) || most-least >= 2*valuesPerCacheLine {
 			t.Fatalf("%d parts of %d values end at %d and have %d to %d values", size, n, end, least, most)
 		}
 	})

@@ -114,31 +114,31 @@ func check(call string, code C.int) error {
 }
 
 // lifecycle coordinates Init and Finalize. It is global because MPI can be initialized only once per process.
-var process struct {
+var lifecycle struct {
 	sync.Mutex
-	end   chan struct{} // closed by Finalize to trigger MPI_Finalize
-	ended chan error
+	finalize    chan struct{} // closed by Finalize to trigger MPI_Finalize
+	finalizeErr chan error
 }
 
 // ErrFinalized is returned by Init if MPI has already been finalized.
-var ErrEnded = errors.New("MPI was already finalized in this process and cannot be initialized again")
+var ErrFinalized = errors.New("MPI was already finalized in this process and cannot be initialized again")
 
 // Init initializes MPI, blocking until all processes in the job have called it. It returns false if MPI was already
 // initialized, in which case the caller must not call Finalize.
 func Init() (first bool, err error) {
-	process.Lock()
-	defer process.Unlock()
+	lifecycle.Lock()
+	defer lifecycle.Unlock()
 	var running, over C.int
 	C.MPI_Initialized(&running)
 	C.MPI_Finalized(&over)
 	if over != 0 {
-		return false, ErrEnded
+		return false, ErrFinalized
 	}
 	if running != 0 {
 		return false, nil
 	}
 	begun := make(chan error)
-	process.end, process.ended = make(chan struct{}), make(chan error, 1)
+	lifecycle.finalize, lifecycle.finalizeErr = make(chan struct{}), make(chan error, 1)
 	go func() {
 		runtime.LockOSThread() // MPI must be finalized on the thread that initialized it
 		var provided C.int
@@ -148,17 +148,17 @@ func Init() (first bool, err error) {
 				"use a build that supports MPI_THREAD_SERIALIZED")
 		}
 		begun <- err
-		<-process.end
-		process.ended <- check("MPI_Finalize", C.MPI_Finalize())
+		<-lifecycle.finalize
+		lifecycle.finalizeErr <- check("MPI_Finalize", C.MPI_Finalize())
 	}()
 	return true, <-begun
 }
 
 // Finalize shuts down MPI. It blocks until all processes in the job have called it or ctx is done.
 func Finalize(ctx context.Context) error {
-	close(process.end)
+	close(lifecycle.finalize)
 	select {
-	case err := <-process.ended:
+	case err := <-lifecycle.finalizeErr:
 		return err
 	case <-ctx.Done():
 		return context.Cause(ctx)
@@ -205,11 +205,11 @@ func (c *Comm) Broadcast(ctx context.Context, v []float32, root int) error {
 
 // AllGather gathers n bytes from each process into buf, in place. The caller must first store its contribution at
 // offset rank*n. Errors have the same consequences as in AllReduce.
-func (c *Comm) AllGather(ctx context.Context, all []byte, n int) error {
+func (c *Comm) AllGather(ctx context.Context, buf []byte, n int) error {
 	if n > math.MaxInt32 {
 		return errors.New("an MPI all-gather must be smaller than 2 GiB per rank; send the data in smaller pieces")
 	}
-	return c.run(ctx, "MPI_Iallgather", C.all_gather, unsafe.Pointer(unsafe.SliceData(all)), n)
+	return c.run(ctx, "MPI_Iallgather", C.all_gather, unsafe.Pointer(unsafe.SliceData(buf)), n)
 }
 
 // run calls c.transfer and waits until it finishes or ctx is done. It uses a separate goroutine, because MPI calls
@@ -234,7 +234,7 @@ func (c *Comm) run(ctx context.Context, call string, root int, values unsafe.Poi
 }
 
 // abandonedBuffers keeps the buffers of failed transfers pinned forever, because MPI may still write to them.
-var lost struct {
+var abandonedBuffers struct {
 	sync.Mutex
 	pins []*runtime.Pinner
 }
@@ -254,9 +254,9 @@ func (c *Comm) transfer(ctx context.Context, call string, root int, values unsaf
 			err = context.Cause(ctx)
 		}
 		if err != nil {
-			lost.Lock()
-			defer lost.Unlock()
-			lost.pins = append(lost.pins, pin)
+			abandonedBuffers.Lock()
+			defer abandonedBuffers.Unlock()
+			abandonedBuffers.pins = append(abandonedBuffers.pins, pin)
 			return err
 		}
 	}

@@ -29,16 +29,16 @@ type File struct {
 }
 
 const (
-	format  = "shardfeed rendezvous 1"
-	maxSize = 4 << 10 // maximum file size in bytes
+	formatID = "shardfeed rendezvous 1"
+	maxSize  = 4 << 10 // maximum file size in bytes
 )
 
 // ErrInvalid is returned by Read if the path does not refer to a valid rendezvous file.
-var ErrForeign = errors.New("not a valid rendezvous file")
+var ErrInvalid = errors.New("not a valid rendezvous file")
 
 // New returns a File with a new secret. The caller sets Addr.
 func New(host string, pid int) File {
-	return File{Format: format, Secret: rand.Text(), Host: host, PID: pid, Time: time.Now().UTC().Truncate(time.Second)}
+	return File{Format: formatID, Secret: rand.Text(), Host: host, PID: pid, Time: time.Now().UTC().Truncate(time.Second)}
 }
 
 // String identifies the process that wrote the file, as in "node7, pid 4711, 2026-01-02T15:04:05Z".
@@ -60,10 +60,10 @@ func Read(path string) (f File, err error) {
 		return f, err
 	}
 	if !info.Mode().IsRegular() {
-		return f, fmt.Errorf("%s: %w: expected a regular file, but got file type %v", path, ErrForeign, info.Mode().Type())
+		return f, fmt.Errorf("%s: %w: expected a regular file, but got file type %v", path, ErrInvalid, info.Mode().Type())
 	}
-	if user, ours := owner(info); !ours {
-		return f, fmt.Errorf("%s: %w: the file is owned by a different user (uid %d)", path, ErrForeign, user)
+	if user, isCurrentUser := fileOwner(info); !isCurrentUser {
+		return f, fmt.Errorf("%s: %w: the file is owned by a different user (uid %d)", path, ErrInvalid, user)
 	}
 	text, err := io.ReadAll(io.LimitReader(file, maxSize+1))
 	if err != nil {
@@ -73,7 +73,7 @@ func Read(path string) (f File, err error) {
 		return f, &fs.PathError{Op: "read", Path: path, Err: fs.ErrNotExist}
 	}
 	if f, err = Parse(text); err != nil {
-		return f, fmt.Errorf("%s is %w: %w", path, ErrForeign, err)
+		return f, fmt.Errorf("%s is %w: %w", path, ErrInvalid, err)
 	}
 	return f, nil
 }
@@ -83,7 +83,7 @@ func Parse(text []byte) (f File, err error) {
 	if len(text) > maxSize {
 		return f, fmt.Errorf("the rendezvous data exceeds the size limit of %d bytes", maxSize)
 	}
-	if json.Unmarshal(text, &f) != nil || f.Format != format {
+	if json.Unmarshal(text, &f) != nil || f.Format != formatID {
 		return File{}, fmt.Errorf("unrecognized rendezvous data starting with %.40q", text)
 	}
 	if !IsValidAddr(f.Addr) {
@@ -125,9 +125,9 @@ func (f File) Watch(ctx context.Context, path string, restore bool) (other File,
 			return other, false
 		case <-time.After(pollInterval):
 		}
-		now, err := Read(path)
-		if err == nil && now.Secret != f.Secret {
-			return now, true
+		current, err := Read(path)
+		if err == nil && current.Secret != f.Secret {
+			return current, true
 		}
 		if restore && errors.Is(err, fs.ErrNotExist) {
 			f.Write(path) // on failure, the next iteration retries
@@ -137,7 +137,7 @@ func (f File) Watch(ctx context.Context, path string, restore bool) (other File,
 
 // Remove removes the file unless another run has replaced it.
 func (f File) Remove(path string) error {
-	if now, err := Read(path); err != nil || now.Secret != f.Secret {
+	if current, err := Read(path); err != nil || current.Secret != f.Secret {
 		return nil
 	}
 	return os.Remove(path)

@@ -82,16 +82,16 @@ func TestReadErrors(t *testing.T) {
 		want string
 	}{
 		{"", fs.ErrNotExist, "does not exist"},
-		{"import torch\n", ErrForeign, `is not a valid rendezvous file: unrecognized rendezvous data starting with "import torch\n"`},
-		{"\x05\x00\x00\x00init/", ErrForeign, "data starting with"}, // PyTorch's FileStore
-		{"{}", ErrForeign, "data starting with"},
-		{string(good[:len(good)-1]), ErrForeign, "data starting with"},
-		{string(good) + strings.Repeat(" ", maxSize), ErrForeign, "size limit of 4096 bytes"},
-		{strings.Replace(string(good), "rendezvous 1", "rendezvous 2", 1), ErrForeign, "rendezvous 2"},
-		{strings.Replace(string(good), "node7:1", "node7", 1), ErrForeign, `invalid address "node7": must be host:port`},
-		{strings.Replace(string(good), "node7:1", ":1", 1), ErrForeign, `invalid address ":1": must be host:port`},
-		{strings.Replace(string(good), "node7:1", "node7:0", 1), ErrForeign, `invalid address "node7:0": must be host:port`},
-		{`{"Format":"shardfeed rendezvous 1","Addr":"a:1","Secret":"x"}`, ErrForeign, "secret has 1 bytes"},
+		{"import torch\n", ErrInvalid, `is not a valid rendezvous file: unrecognized rendezvous data starting with "import torch\n"`},
+		{"\x05\x00\x00\x00init/", ErrInvalid, "data starting with"}, // PyTorch's FileStore
+		{"{}", ErrInvalid, "data starting with"},
+		{string(good[:len(good)-1]), ErrInvalid, "data starting with"},
+		{string(good) + strings.Repeat(" ", maxSize), ErrInvalid, "size limit of 4096 bytes"},
+		{strings.Replace(string(good), "rendezvous 1", "rendezvous 2", 1), ErrInvalid, "rendezvous 2"},
+		{strings.Replace(string(good), "node7:1", "node7", 1), ErrInvalid, `invalid address "node7": must be host:port`},
+		{strings.Replace(string(good), "node7:1", ":1", 1), ErrInvalid, `invalid address ":1": must be host:port`},
+		{strings.Replace(string(good), "node7:1", "node7:0", 1), ErrInvalid, `invalid address "node7:0": must be host:port`},
+		{`{"Format":"shardfeed rendezvous 1","Addr":"a:1","Secret":"x"}`, ErrInvalid, "secret has 1 bytes"},
 	} {
 		path := filepath.Join(dir, "run")
 		if err := os.WriteFile(path, []byte(c.text), 0o600); err != nil {
@@ -104,7 +104,7 @@ func TestReadErrors(t *testing.T) {
 	if _, err := Read(filepath.Join(dir, "none")); !errors.Is(err, fs.ErrNotExist) {
 		t.Error(err)
 	}
-	if _, err := Read(dir); !errors.Is(err, ErrForeign) {
+	if _, err := Read(dir); !errors.Is(err, ErrInvalid) {
 		t.Errorf("a folder: %v", err)
 	}
 }
@@ -119,7 +119,7 @@ func TestOthersFile(t *testing.T) {
 	if err := os.Chown(path, 65534, -1); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Read(path); !errors.Is(err, ErrForeign) || !strings.Contains(err.Error(), "owned by a different user (uid 65534)") {
+	if _, err := Read(path); !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), "owned by a different user (uid 65534)") {
 		t.Error(err)
 	}
 }

@@ -9,7 +9,7 @@ import (
 )
 
 // fileOwner returns the user ID of a file's owner, and whether that is the current user.
-func owner(info fs.FileInfo) (user int, ours bool) {
-	user = int(info.Sys().(*syscall.Stat_t).Uid)
-	return user, user == os.Geteuid()
+func fileOwner(info fs.FileInfo) (uid int, isCurrentUser bool) {
+	uid = int(info.Sys().(*syscall.Stat_t).Uid)
+	return uid, uid == os.Geteuid()
 }

@@ -74,7 +74,7 @@ func TestAskedTwice(t *testing.T) {
 			l.Send(wire.Message{Kind: "get", Key: "key"})
 		}
 		synctest.Wait()
-		if n := len(s.waiting["key"]); n != 1 {
+		if n := len(s.pendingGets["key"]); n != 1 {
 			t.Errorf("it waits %d times", n)
 		}
 	})
@@ -123,7 +123,7 @@ func TestPlaces(t *testing.T) {
 		t.Fatal(err)
 	}
 	newcomer(t, s, zero, wire.Secrets{})
-	const most = maxUnknown + 3
+	const most = maxUnauthenticated + 3
 	for n := range 3 * most {
 		c, err := net.Dial("tcp", l.Addr().String())
 		if err != nil {
@@ -139,8 +139,8 @@ func TestPlaces(t *testing.T) {
 			}
 		}
 		s.mu.Lock()
-		if len(s.unknown) > most {
-			t.Fatalf("%d have a place", len(s.unknown))
+		if len(s.unauthenticated) > most {
+			t.Fatalf("%d have a place", len(s.unauthenticated))
 		}
 		s.mu.Unlock()
 	}

@@ -16,41 +16,41 @@ import (
 
 // Opcodes of the TCPStore requests that this client sends, and other protocol constants.
 const (
-	set      = 1 // followed by a key and a value; there is no reply
-	get      = 3 // followed by a key; the reply is the value
-	wait     = 6 // followed by a count and that many keys; the reply is a 0 byte once all are set
-	validate = 0 // followed by magic; must be the first request, and has no reply
+	opSet      = 1 // followed by a key and a value; there is no reply
+	opGet      = 3 // followed by a key; the reply is the value
+	opWait     = 6 // followed by a count and that many keys; the reply is a 0 byte once all are set
+	opValidate = 0 // followed by magic; must be the first request, and has no reply
 
-	magic    = 0x3C85F7CE
-	maxValue = 1 << 20
+	magic        = 0x3C85F7CE
+	maxValueSize = 1 << 20
 )
 
 // Set sets the value of a key in the store at addr. It returns once the store has
 // the value.
 func Set(ctx context.Context, addr, key string, value []byte) error {
-	return with(ctx, addr, func(c net.Conn) error {
-		if _, err := c.Write(text(request(set, key), string(value))); err != nil {
+	return withConn(ctx, addr, func(c net.Conn) error {
+		if _, err := c.Write(appendString(newRequest(opSet, key), string(value))); err != nil {
 			return err
 		}
-		return await(c, key)
+		return waitForKey(c, key)
 	})
 }
 
 // Get returns the value of key from the store at addr. It blocks until the key exists or ctx is done.
 func Get(ctx context.Context, addr, key string) (value []byte, err error) {
-	err = with(ctx, addr, func(c net.Conn) error {
+	err = withConn(ctx, addr, func(c net.Conn) error {
 		// The store drops a client that asks for a missing key.
-		if err := await(c, key); err != nil {
+		if err := waitForKey(c, key); err != nil {
 			return err
 		}
-		if _, err := c.Write(request(get, key)); err != nil {
+		if _, err := c.Write(newRequest(opGet, key)); err != nil {
 			return err
 		}
 		var n uint64
 		if err := binary.Read(c, binary.LittleEndian, &n); err != nil {
 			return err
 		}
-		if n > maxValue {
+		if n > maxValueSize {
 			return fmt.Errorf("the value returned by the TCPStore is too large (%d bytes)", n)
 		}
 		value = make([]byte, n)
@@ -62,14 +62,14 @@ func Get(ctx context.Context, addr, key string) (value []byte, err error) {
 
 // withConn connects to the TCPStore at addr and calls f with the connection. The connection is closed when f returns
 // or ctx is done.
-func with(ctx context.Context, addr string, f func(net.Conn) error) error {
+func withConn(ctx context.Context, addr string, f func(net.Conn) error) error {
 	c, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
 	defer context.AfterFunc(ctx, func() { c.Close() })()
-	if _, err = c.Write(binary.LittleEndian.AppendUint32([]byte{validate}, magic)); err == nil {
+	if _, err = c.Write(binary.LittleEndian.AppendUint32([]byte{opValidate}, magic)); err == nil {
 		err = f(c)
 	}
 	switch {
@@ -82,9 +82,9 @@ func with(ctx context.Context, addr string, f func(net.Conn) error) error {
 }
 
 // waitForKey blocks until key exists in the store.
-func await(c net.Conn, key string) error {
-	message := binary.LittleEndian.AppendUint64([]byte{wait}, 1)
-	if _, err := c.Write(text(message, "/"+key)); err != nil {
+func waitForKey(c net.Conn, key string) error {
+	message := binary.LittleEndian.AppendUint64([]byte{opWait}, 1)
+	if _, err := c.Write(appendString(message, "/"+key)); err != nil {
 		return err
 	}
 	var answer [1]byte
@@ -99,8 +99,8 @@ func await(c net.Conn, key string) error {
 
 // newRequest encodes an opcode followed by key. It prefixes the key with a slash, which distinguishes client keys
 // from the TCPStore's internal keys.
-func request(kind byte, key string) []byte { return text([]byte{kind}, "/"+key) }
+func newRequest(opcode byte, key string) []byte { return appendString([]byte{opcode}, "/"+key) }
 
-func text(b []byte, s string) []byte {
+func appendString(b []byte, s string) []byte {
 	return append(binary.LittleEndian.AppendUint64(b, uint64(len(s))), s...)
 }

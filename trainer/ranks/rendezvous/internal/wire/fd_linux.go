@@ -15,15 +15,15 @@ func CloseOnExec(fd int) {
 // Report writes text to the pipe fd, which was inherited from the launcher. It does nothing if fd is 0 or not a pipe,
 // because a wrapper program may have closed the descriptor and reused its number.
 func Report(fd int, text string) {
-	var is syscall.Stat_t
-	if fd > 0 && syscall.Fstat(fd, &is) == nil && is.Mode&syscall.S_IFMT == syscall.S_IFIFO {
+	var stat syscall.Stat_t
+	if fd > 0 && syscall.Fstat(fd, &stat) == nil && stat.Mode&syscall.S_IFMT == syscall.S_IFIFO {
 		syscall.Write(fd, []byte(text))
 	}
 }
 
 // PeerName identifies the process at the other end of the Unix socket fd, as in "pid-4711". It returns "" if the peer
 // cannot be determined.
-func Peer(fd int) string {
+func PeerName(fd int) string {
 	peer, err := syscall.GetsockoptUcred(fd, syscall.SOL_SOCKET, syscall.SO_PEERCRED)
 	if err != nil || peer.Pid < 1 {
 		return ""

@@ -9,4 +9,4 @@ func CloseOnExec(int) {}
 func Report(int, string) {}
 
 // PeerName always returns "" on systems other than Linux.
-func Peer(int) string { return "" }
+func PeerName(int) string { return "" }

@@ -71,9 +71,9 @@ func TestKnock(t *testing.T) {
 		answer string
 		want   error
 	}{
-		{"HTTP/1.1 400 Bad Request\r\n\r\n", ErrForeign},
-		{"\x15\x03\x03\x00\x02\x02\x78", ErrForeign}, // the TLS alert no_application_protocol
-		{"", ErrSilent},
+		{"HTTP/1.1 400 Bad Request\r\n\r\n", ErrProtocol},
+		{"\x15\x03\x03\x00\x02\x02\x78", ErrProtocol}, // the TLS alert no_application_protocol
+		{"", ErrNoResponse},
 	} {
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, 1)
@@ -126,10 +126,10 @@ func TestSecrets(t *testing.T) {
 		Secrets
 		want, words string
 	}{
-		{"another run", addr, Secrets{"other", "token"}, "stranger", OtherRun},
-		{"no run", addr, Secrets{"", "token"}, "stranger", OtherRun},
-		{"an impostor", impostor, secrets, "stranger", OtherRun},
-		{"an impostor without a file", impostor, Secrets{Token: "token"}, "stranger", OtherRun},
+		{"another run", addr, Secrets{"other", "token"}, "stranger", ReasonWrongRun},
+		{"no run", addr, Secrets{"", "token"}, "stranger", ReasonWrongRun},
+		{"an impostor", impostor, secrets, "stranger", ReasonWrongRun},
+		{"an impostor without a file", impostor, Secrets{Token: "token"}, "stranger", ReasonWrongRun},
 	} {
 		_, m, err := Dial(soon(t), c.addr, hello, c.Secrets)
 		if err != nil || m.Kind != c.want || m.Words != c.words {

@@ -20,7 +20,7 @@ func TestUserTimeout(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	raw, err := Tune(c).(*net.TCPConn).SyscallConn()
+	raw, err := EnableKeepAlive(c).(*net.TCPConn).SyscallConn()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,4 +8,4 @@ import (
 )
 
 // setUserTimeout is a no-op on systems other than Linux, which rely on TCP keepalive alone to detect dead machines.
-func userTimeout(*net.TCPConn, time.Duration) {}
+func setUserTimeout(*net.TCPConn, time.Duration) {}

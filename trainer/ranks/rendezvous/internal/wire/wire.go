@@ -52,11 +52,11 @@ const Version = 2
 
 // Size limits for messages and their fields, in bytes.
 const (
-	MaxKey     = 1 << 10
-	MaxValue   = 1 << 20
-	MaxWords   = 4 << 10
-	MaxHello   = 4 << 10
-	MaxMessage = 2 << 20 // large enough for a base64-encoded value and an escaped key
+	MaxKey       = 1 << 10
+	MaxValue     = 1 << 20
+	MaxErrorText = 4 << 10
+	MaxHello     = 4 << 10
+	MaxMessage   = 2 << 20 // large enough for a base64-encoded value and an escaped key
 )
 
 // MessageTimeout is the timeout for sending a message, and for receiving the hello message on a new connection.
@@ -67,16 +67,16 @@ const DeadTimeout = 8 * time.Second
 
 // SanitizeErrorText prepares an error string for sending in a Message. The result is non-empty, valid UTF-8, and
 // truncated after MaxErrorText bytes.
-func ErrorText(text string) string {
+func SanitizeErrorText(text string) string {
 	text = strings.ToValidUTF8(cmp.Or(text, "no reason given"), "\uFFFD")
-	if len(text) > MaxWords {
-		text = strings.ToValidUTF8(text[:MaxWords], "") + " …"
+	if len(text) > MaxErrorText {
+		text = strings.ToValidUTF8(text[:MaxErrorText], "") + " …"
 	}
 	return text
 }
 
 // ErrProtocol indicates that the peer does not speak the rendezvous protocol.
-var ErrForeign = errors.New("invalid rendezvous protocol message")
+var ErrProtocol = errors.New("invalid rendezvous protocol message")
 
 // Read reads one message from r. If the message is longer than limit bytes, Read returns an error without reading its
 // body.
@@ -87,14 +87,14 @@ func Read(r io.Reader, limit uint32) (m Message, err error) {
 	}
 	n := binary.BigEndian.Uint32(head[:])
 	if n > limit {
-		return m, fmt.Errorf("%w: message size %d exceeds the limit of %d bytes", ErrForeign, n, limit)
+		return m, fmt.Errorf("%w: message size %d exceeds the limit of %d bytes", ErrProtocol, n, limit)
 	}
 	body := make([]byte, n)
 	if _, err := io.ReadFull(r, body); err != nil {
 		return m, err
 	}
 	if err := json.Unmarshal(body, &m); err != nil {
-		return m, fmt.Errorf("%w: %w", ErrForeign, err)
+		return m, fmt.Errorf("%w: %w", ErrProtocol, err)
 	}
 	m.Host, m.Words = printable.Line(m.Host), printable.Text(m.Words) // these fields may be printed to a terminal
 	return m, nil
@@ -108,11 +108,11 @@ type Link struct {
 }
 
 // Send sends m. If the write fails or takes longer than MessageTimeout, Send closes the connection.
-func (l *Link) Send(m Message) error { return l.Answer(func() Message { return m }) }
+func (l *Link) Send(m Message) error { return l.SendFunc(func() Message { return m }) }
 
 // SendFunc sends the message returned by f. It holds the write lock while f runs, so no other goroutine can send a
 // message in between.
-func (l *Link) Answer(f func() Message) error {
+func (l *Link) SendFunc(f func() Message) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	body, err := json.Marshal(f())
@@ -130,10 +130,10 @@ func (l *Link) Answer(f func() Message) error {
 
 // EnableKeepAlive configures a TCP connection to fail if the remote machine is down or unreachable for DeadTimeout,
 // and returns c. A suspended process does not trigger this, because its kernel still responds.
-func Tune(c net.Conn) net.Conn {
+func EnableKeepAlive(c net.Conn) net.Conn {
 	if tcp, ok := c.(*net.TCPConn); ok {
 		tcp.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: DeadTimeout - 5*time.Second, Interval: time.Second, Count: 5})
-		userTimeout(tcp, DeadTimeout)
+		setUserTimeout(tcp, DeadTimeout)
 	}
 	return c
 }

@@ -35,7 +35,7 @@ func TestMessages(t *testing.T) {
 		{Kind: "leave"},
 		{Kind: "hello", Version: 1, Size: 4, Rank: 3, Host: "node", PID: 7, Token: bytes.Repeat([]byte{7}, 32)},
 		{Kind: "value", Key: strings.Repeat("\x00", MaxKey), Value: make([]byte, MaxValue)},
-		{Kind: "failed", Rank: 1, Words: strings.Repeat("\n", MaxWords)},
+		{Kind: "failed", Rank: 1, Words: strings.Repeat("\n", MaxErrorText)},
 	} {
 		text := encode(t, m)
 		if got, err := Read(bytes.NewReader(text), MaxMessage); err != nil || fmt.Sprint(got) != fmt.Sprint(m) {
@@ -88,16 +88,16 @@ func FuzzRead(f *testing.F) {
 }
 
 func TestLastWords(t *testing.T) {
-	long := strings.Repeat("é", MaxWords)
+	long := strings.Repeat("é", MaxErrorText)
 	for _, c := range []struct{ text, want string }{
 		{"disk full", "disk full"},
 		{"", "no reason given"},
 		{"two\nlines", "two\nlines"},
 		{"a\xffb", "a\uFFFDb"},
-		{long, long[:MaxWords] + " …"},
-		{"x" + long, "x" + long[:MaxWords-2] + " …"},
+		{long, long[:MaxErrorText] + " …"},
+		{"x" + long, "x" + long[:MaxErrorText-2] + " …"},
 	} {
-		if got := ErrorText(c.text); got != c.want {
+		if got := SanitizeErrorText(c.text); got != c.want {
 			t.Errorf("%.20q: %.20q of %d bytes, want %.20q of %d", c.text, got, len(got), c.want, len(c.want))
 		}
 	}

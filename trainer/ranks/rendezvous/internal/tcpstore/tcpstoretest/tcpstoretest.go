@@ -21,7 +21,7 @@ func Serve(t *testing.T) string {
 	t.Cleanup(func() {
 		l.Close()
 		s.mu.Lock()
-		s.ended = true
+		s.isClosed = true
 		for _, c := range s.conns {
 			c.Close()
 		}
@@ -49,11 +49,11 @@ func Serve(t *testing.T) string {
 }
 
 type store struct {
-	mu      sync.Mutex
-	changed sync.Cond
-	values  map[string]string
-	conns   []net.Conn
-	ended   bool
+	mu       sync.Mutex
+	changed  sync.Cond
+	values   map[string]string
+	conns    []net.Conn
+	isClosed bool
 }
 
 func (s *store) serve(c net.Conn) {
@@ -64,32 +64,32 @@ func (s *store) serve(c net.Conn) {
 		}
 		return b
 	}
-	number := func() uint64 { return binary.LittleEndian.Uint64(read(8)) }
-	text := func() string { return string(read(number())) }
+	readUint64 := func() uint64 { return binary.LittleEndian.Uint64(read(8)) }
+	readString := func() string { return string(read(readUint64())) }
 	if string(read(5)) != "\x00\xce\xf7\x85\x3c" {
 		return
 	}
 	for {
 		switch read(1)[0] {
 		case 1: // set
-			key, value := text(), text()
+			key, value := readString(), readString()
 			s.mu.Lock()
 			s.values[key] = value
 			s.mu.Unlock()
 			s.changed.Broadcast()
 		case 3: // get
 			s.mu.Lock()
-			value, found := s.values[text()]
+			value, found := s.values[readString()]
 			s.mu.Unlock()
 			if !found {
 				return
 			}
 			c.Write(append(binary.LittleEndian.AppendUint64(nil, uint64(len(value))), value...))
 		case 6: // wait
-			for range number() {
-				key := text()
+			for range readUint64() {
+				key := readString()
 				s.mu.Lock()
-				for _, found := s.values[key]; !found && !s.ended; _, found = s.values[key] {
+				for _, found := s.values[key]; !found && !s.isClosed; _, found = s.values[key] {
 					s.changed.Wait()
 				}
 				s.mu.Unlock()
