@@ -44,15 +44,15 @@ class Batches(torch.utils.data.Dataset[torch.Tensor]):
 
 
 @contextmanager
-def warm(dataset: Batches, executor: str | None, workers: int, step: float = 0) -> Iterator[Any]:
+def warmed_up_iterator(dataset: Batches, executor: str | None, workers: int, step: float = 0) -> Iterator[Any]:
     """Yield a DataLoader iterator after reading enough batches for all of its workers to have started."""
     with shardfeed.DataLoader(dataset, None, num_workers=workers, executor=executor) as loader:
         batches = iter(loader)
-        waits(batches, 6 * workers, step)
+        time_batches(batches, 6 * workers, step)
         yield batches
 
 
-def waits(batches: Iterator[object], count: int, step: float = 0) -> list[float]:
+def time_batches(batches: Iterator[object], count: int, step: float = 0) -> list[float]:
     """Return the wait in seconds for each of the next count batches, sleeping step seconds after each one."""
     seconds = []
     for _ in range(count):
@@ -78,9 +78,9 @@ def cpu(scale: float) -> None:
         for megabytes in 0.064, 10, 40:
             used = []
             for executor in None, cluster.address:
-                with warm(Batches(megabytes), executor, 2, 0.1) as batches:
+                with warmed_up_iterator(Batches(megabytes), executor, 2, 0.1) as batches:
                     before = cpu_seconds(batches)
-                    waits(batches, count, 0.1)
+                    time_batches(batches, count, 0.1)
                     used.append([1000 * (end - start) / count for start, end in zip(before, cpu_seconds(batches))])
             (local, _), (remote, relay) = used
             print(f"cpu, {megabytes} MB: {remote:.2f} ms per batch, {remote / local:.2f} times that with local workers")
@@ -88,27 +88,27 @@ def cpu(scale: float) -> None:
 
 
 def wait(scale: float) -> None:
-    with Cluster(2, 2) as cluster, warm(Batches(10, 0.2), cluster.address, 4, 0.1) as batches:
+    with Cluster(2, 2) as cluster, warmed_up_iterator(Batches(10, 0.2), cluster.address, 4, 0.1) as batches:
         began = time.perf_counter()
-        waited = sum(waits(batches, int(200 * scale), 0.1))
+        waited = sum(time_batches(batches, int(200 * scale), 0.1))
         print(f"wait, 10 MB every 100 ms: {waited / (time.perf_counter() - began):.2%}")
 
 
 def throughput(scale: float) -> None:
     rounds, seconds = max(2, int(50 * scale)), 0.4
-    with Cluster(4, 4, 4, 4) as cluster, warm(Batches(seconds=seconds), cluster.address, 16) as batches:
+    with Cluster(4, 4, 4, 4) as cluster, warmed_up_iterator(Batches(seconds=seconds), cluster.address, 16) as batches:
         began = time.perf_counter()
-        waits(batches, 16 * rounds)
+        time_batches(batches, 16 * rounds)
         print(f"throughput of 16 threads: {rounds * seconds / (time.perf_counter() - began):.0%} of the ideal")
 
 
 def kill(scale: float) -> None:
-    with Cluster(2, 2) as cluster, warm(Batches(10, 0.05), cluster.address, 4) as batches:
+    with Cluster(2, 2) as cluster, warmed_up_iterator(Batches(10, 0.05), cluster.address, 4) as batches:
         os.kill(cluster.workers[0], signal.SIGKILL)
-        print(f"longest pause after a kill: {max(waits(batches, max(16, int(100 * scale)))):.2f} s")
+        print(f"longest pause after a kill: {max(time_batches(batches, max(16, int(100 * scale)))):.2f} s")
 
 
-def shorten_cache_of_task_names() -> None:
+def shrink_task_name_cache() -> None:
     """Limit Dask's task name cache to 100 entries instead of 100,000. Dask has no setting for this."""
     original = dask.utils.key_split
     shortened = functools.lru_cache(100)(original.__wrapped__)
@@ -124,15 +124,15 @@ def memory(scale: float) -> None:
         "admin.system-monitor.log-length",
         "scheduler.dashboard.tasks.task-stream-length",
     ]
-    shorten_cache_of_task_names()
+    shrink_task_name_cache()
     count = int(2000 * scale)
     with (
         dask.config.set({f"distributed.{name}": 100 for name in logs}),
         Cluster(2, 2) as cluster,
-        warm(Batches(), cluster.address, 4) as batches,
+        warmed_up_iterator(Batches(), cluster.address, 4) as batches,
     ):
         for period in range(1, 11):
-            waits(batches, count)
+            time_batches(batches, count)
             workers = [psutil.Process(pid) for pid in cluster.workers]
             groups = {
                 "relay": [psutil.Process(batches._workers[0].pid)],

@@ -33,7 +33,7 @@ def logged_ranges(test: str) -> str:
     return ",".join(ranges)
 
 
-def counts_in(log: Iterable[str]) -> list[int]:
+def parse_instruction_counts(log: Iterable[str]) -> list[int]:
     """Parse qemu's log, and return the number of instructions that each benchmark case executed."""
     blocks: dict[int, list[int]] = {}  # maps a block's start address to the addresses of its instructions
     block: list[int] = []
@@ -70,7 +70,7 @@ def measure(test: str, cases: str, neon: bool) -> dict[str, float]:
     ) as run:
         os.close(write)
         with open(read) as log:
-            counts = counts_in(log)
+            counts = parse_instruction_counts(log)
         output = run.communicate()[0]
     names = re.findall(r"^BenchmarkKernel/(\S+)", output, re.MULTILINE)
     if run.returncode != 0 or len(names) != len(counts):

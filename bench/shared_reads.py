@@ -31,7 +31,7 @@ KINDS: dict[str, Callable[[int], object]] = {
 }
 
 
-def microseconds(read: Callable[[Any], object], arguments: Sequence[object]) -> float:
+def microseconds_per_call(read: Callable[[Any], object], arguments: Sequence[object]) -> float:
     began = time.perf_counter()
     for argument in arguments:
         read(argument)
@@ -44,7 +44,10 @@ def compare(name: str, plain: Any, keys: Sequence[object]) -> None:
     keys = random.Random(0).sample(keys, len(keys))
     container = shared(plain)
     pickles = [by_key[key] for key in keys]
-    rounds = [(microseconds(pickle.loads, pickles), microseconds(container.__getitem__, keys)) for _ in range(ROUNDS)]
+    rounds = [
+        (microseconds_per_call(pickle.loads, pickles), microseconds_per_call(container.__getitem__, keys))
+        for _ in range(ROUNDS)
+    ]
     loading, reading = map(min, zip(*rounds))
     print(f"{name}: {reading - loading:.1f} µs more than the {loading:.1f} µs of pickle.loads")
 

@@ -16,7 +16,7 @@ from pathlib import Path
 from . import macho
 from .clone import Commit
 from .libraries import GLIBC, MACOS, Target
-from .tools import Failure, new_venv, run, say
+from .tools import Failure, new_venv, run, log_progress
 
 # The conda-forge packages that the examples and optional modules need. conda-forge's PyTorch is much smaller than
 # PyPI's.
@@ -24,8 +24,8 @@ PACKAGES = ("pytorch-cpu", "libblas=*=*openblas", "pyarrow-core")
 
 # Maps each probe name of `shardfeed doctor` to the library that it loads.
 _PROBES = {"turbojpeg": "libturbojpeg.so.0", "deflate": "libdeflate.so.0", "webp": "libwebp.so.7"}
-_OF_GLIBC = re.compile(r"(libc|libm|libdl|libpthread|ld-linux-[\w-]+)\.so\.\d")
-_OF_MACOS = ("/usr/lib/", "/System/Library/")
+_GLIBC_LIBRARY = re.compile(r"(libc|libm|libdl|libpthread|ld-linux-[\w-]+)\.so\.\d")
+_MACOS_LIBRARY_DIRS = ("/usr/lib/", "/System/Library/")
 
 # This program reads the file that installed.py writes.
 _RESUME = """
@@ -80,32 +80,32 @@ def tag(tools: Path, work: Path, wheel: Path, target: Target) -> None:
             raise Failure(f"{name} in {wheel.name} {problem}")
 
 
-def _linux_problem(tools: Path, file: Path, target: Target, beside: Container[str]) -> str:
+def _linux_problem(tools: Path, file: Path, target: Target, bundled: Container[str]) -> str:
     """Return the reason why a Linux binary is incompatible with its wheel, or "" if it is compatible.
 
     bundled contains the names of the wheel's binaries. auditwheel 6.8 cannot be used, because it fails on the Go
     program's .gnu.version_r section.
     """
     content = file.read_bytes()
-    if int.from_bytes(content[18:20], "little") != target.number:
+    if int.from_bytes(content[18:20], "little") != target.cpu_id:
         return "was built for a different CPU"
     needed = re.findall(r"Shared library: \[(.*)\]", run(tools, tools.parent / "readelf.py", "--dynamic", file))
-    foreign = [library for library in needed if library not in beside and not _OF_GLIBC.fullmatch(library)]
+    foreign = [library for library in needed if library not in bundled and not _GLIBC_LIBRARY.fullmatch(library)]
     if foreign:
         return f"requires {foreign}, which neither glibc nor the wheel provides"
     newest = max(map(int, re.findall(rb"\0GLIBC_2\.(\d+)", content)), default=0)
     return f"requires glibc 2.{newest}" if newest > GLIBC else ""
 
 
-def _macos_problem(file: Path, target: Target, beside: Container[str]) -> str:
+def _macos_problem(file: Path, target: Target, bundled: Container[str]) -> str:
     """Return the reason why a macOS binary is incompatible with its wheel, or "" if it is compatible."""
     binary = macho.read(file.name, file.read_bytes())
-    if binary.cpu != target.number:
+    if binary.cpu != target.cpu_id:
         return "was built for a different CPU"
-    looks_beside = "@loader_path/" in binary.folders
+    searches_loader_path = "@loader_path/" in binary.rpaths
     for library in binary.libraries:
-        is_bundled = looks_beside and library.removeprefix("@rpath/") in beside
-        if not library.startswith(_OF_MACOS) and not is_bundled:
+        is_bundled = searches_loader_path and library.removeprefix("@rpath/") in bundled
+        if not library.startswith(_MACOS_LIBRARY_DIRS) and not is_bundled:
             return f"requires {library}, which neither macOS nor the wheel provides"
     if target.cpu == "arm64" and not binary.is_signed:
         return "has no signature, so macOS would refuse it"
@@ -115,11 +115,11 @@ def _macos_problem(file: Path, target: Target, beside: Container[str]) -> str:
 def command(commit: Commit, work: Path, archive: Path, target: Target) -> None:
     """Check that the shardfeed command in archive reports the right version and loads the bundled libraries."""
     if target.system != "linux":
-        say(f"the command for {target} is untested: running it needs a Mac")
+        log_progress(f"the command for {target} is untested: running it needs a Mac")
         return
     emulator = [] if is_native(target) else [f"qemu-{target.machine}"]
     if emulator and not (shutil.which(emulator[0]) and os.environ.get("QEMU_LD_PREFIX")):
-        say(f"the command for {target} is untested: running it needs {emulator[0]} and QEMU_LD_PREFIX")
+        log_progress(f"the command for {target} is untested: running it needs {emulator[0]} and QEMU_LD_PREFIX")
         return
     run("tar", "xf", archive, cwd=work)
     folder = (work / archive.name.removesuffix(".tar.gz")).resolve()
@@ -127,15 +127,15 @@ def command(commit: Commit, work: Path, archive: Path, target: Target) -> None:
     if not printed.startswith(f"shardfeed v{commit.version} "):
         raise Failure(f"the shardfeed command in {archive.name} reports the wrong version: {printed}")
     # System libraries take precedence over the bundled ones, so shadow them with files that can't be loaded.
-    hiding = Path(tempfile.mkdtemp(dir=work))
+    shadow_dir = Path(tempfile.mkdtemp(dir=work))
     for probe, library in _PROBES.items():
-        (hiding / library).write_text("not a library")
+        (shadow_dir / library).write_text("not a library")
         found = json.loads(
-            run(*emulator, folder / "shardfeed", "doctor", "--probe", probe, env={"LD_LIBRARY_PATH": str(hiding)})
+            run(*emulator, folder / "shardfeed", "doctor", "--probe", probe, env={"LD_LIBRARY_PATH": str(shadow_dir)})
         )
         if found.get("version") != str(folder / library):
             raise Failure(f"the shardfeed command in {archive.name} does not load the bundled {library}: {found}")
-    say(printed.strip())
+    log_progress(printed.strip())
 
 
 def installation(commit: Commit, work: Path, python: Path, requirement: str | Path) -> None:

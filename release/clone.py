@@ -20,7 +20,7 @@ class Commit(NamedTuple):
     pythons: tuple[str, str]  # the oldest and newest Python versions listed in pyproject.toml
 
 
-def releasable(clone: Path) -> Commit:
+def find_release_commit(clone: Path) -> Commit:
     """Return the clone's HEAD commit. Raise Failure if it can't be released."""
 
     def git(*arguments: str) -> str:

@@ -11,7 +11,7 @@ import shutil
 from pathlib import Path
 from typing import NamedTuple
 
-from .tools import Failure, from_conda_forge, sha256
+from .tools import Failure, create_conda_env, sha256
 
 GLIBC = 17  # the Linux wheels require glibc 2.17
 MACOS = 12  # the macOS wheels require macOS 12, as Go does
@@ -24,7 +24,7 @@ class Target(NamedTuple):
     cpu: str  # GOARCH
     machine: str  # the architecture name in a wheel's platform tag
     conda: str
-    number: int  # the architecture's ID in an ELF or Mach-O header
+    cpu_id: int  # the architecture's ID in an ELF or Mach-O header
 
     def __str__(self) -> str:
         return f"{self.system}-{self.cpu}"
@@ -98,7 +98,7 @@ def fetch(target: Target, folder: Path) -> None:
     """Download the libraries for target into a new folder, and add a LICENSES file, for python/hatch_build.py."""
     prefix = folder / "packages"
     folder.mkdir()
-    from_conda_forge(prefix, "--platform", target.conda, "--no-deps", *PACKAGES[target])
+    create_conda_env(prefix, "--platform", target.conda, "--no-deps", *PACKAGES[target])
     licenses = ""
     for package, files in PACKAGES[target].items():
         for file, checksum in files.items():

@@ -21,7 +21,7 @@ class Binary(NamedTuple):
     cpu: int
     macos: tuple[int, int]  # the minimum macOS version, as (major, minor)
     libraries: list[str]
-    folders: list[str]  # the directories substituted for @rpath in library names
+    rpaths: list[str]  # the directories substituted for @rpath in library names
     is_signed: bool
 
 
@@ -36,18 +36,18 @@ def read(name: str, content: bytes) -> Binary:
         kind, size = struct.unpack_from("<2I", content, start)
         commands.setdefault(kind, []).append(content[start : start + size])
         start += size
-    versions = [_number(command, 12) for command in commands.get(_BUILD_VERSION, [])]
-    versions += [_number(command, 8) for command in commands.get(_VERSION_MIN, [])]
+    versions = [_read_uint32(command, 12) for command in commands.get(_BUILD_VERSION, [])]
+    versions += [_read_uint32(command, 8) for command in commands.get(_VERSION_MIN, [])]
     if not versions:
         raise Failure(f"{name} does not specify a minimum macOS version")
-    libraries = [_path(command) for command in commands.get(_LOAD_DYLIB, [])]
-    folders = [_path(command) for command in commands.get(_RPATH, [])]
-    return Binary(cpu, divmod(max(versions) >> 8, 256), libraries, folders, _CODE_SIGNATURE in commands)
+    libraries = [_read_path(command) for command in commands.get(_LOAD_DYLIB, [])]
+    rpaths = [_read_path(command) for command in commands.get(_RPATH, [])]
+    return Binary(cpu, divmod(max(versions) >> 8, 256), libraries, rpaths, _CODE_SIGNATURE in commands)
 
 
-def _number(command: bytes, offset: int) -> int:
+def _read_uint32(command: bytes, offset: int) -> int:
     return int.from_bytes(command[offset : offset + 4], "little")
 
 
-def _path(command: bytes) -> str:
-    return command[_number(command, 8) :].partition(b"\0")[0].decode()
+def _read_path(command: bytes) -> str:
+    return command[_read_uint32(command, 8) :].partition(b"\0")[0].decode()

@@ -10,8 +10,8 @@ from pathlib import Path
 
 # Prefixes of environment variables that are not passed to subprocesses. They could make a check run the clone's
 # code, or make the artifacts depend on the caller's environment.
-_IGNORED = ("PYTHONPATH", "PYTHONHOME", "PYTHONOPTIMIZE", "SHARDFEED_", "GOOS", "GOARCH", "GOEXPERIMENT")
-_FIXED = {
+_IGNORED_ENV = ("PYTHONPATH", "PYTHONHOME", "PYTHONOPTIMIZE", "SHARDFEED_", "GOOS", "GOARCH", "GOEXPERIMENT")
+_FIXED_ENV = {
     "GOFLAGS": "-trimpath -buildvcs=false",
     "GOAMD64": "v1",
     "GOARM64": "v8.0",
@@ -25,16 +25,16 @@ class Failure(Exception):
     """Raised when the release cannot be built or fails a check."""
 
 
-def say(text: str) -> None:
+def log_progress(text: str) -> None:
     """Print a progress message to stderr."""
     print(f"--- {text}", file=sys.stderr, flush=True)
 
 
 def run(*command: str | Path, cwd: Path | None = None, env: dict[str, str] | None = None) -> str:
     """Run a command with env added to its environment, and return its stdout. Raise Failure if it fails."""
-    inherited = {name: value for name, value in os.environ.items() if not name.startswith(_IGNORED)}
+    inherited = {name: value for name, value in os.environ.items() if not name.startswith(_IGNORED_ENV)}
     done = subprocess.run(
-        command, cwd=cwd, env={**inherited, **_FIXED, **(env or {})}, capture_output=True, errors="replace"
+        command, cwd=cwd, env={**inherited, **_FIXED_ENV, **(env or {})}, capture_output=True, errors="replace"
     )
     if done.returncode != 0:
         raise Failure(
@@ -48,7 +48,7 @@ def sha256(file: Path) -> str:
     return hashlib.sha256(file.read_bytes()).hexdigest()
 
 
-def from_conda_forge(prefix: Path, *arguments: str) -> None:
+def create_conda_env(prefix: Path, *arguments: str) -> None:
     """Create a conda environment at prefix with packages from conda-forge. arguments are passed to micromamba."""
     run(
         "micromamba",

@@ -70,13 +70,13 @@ def load(file: Path) -> dict[str, Any]:
         sys.exit(f"Cannot read recipe results from {file}: {error!r}")
 
 
-def in_order(results: dict[str, Any]) -> list[Any]:
+def sort_results(results: dict[str, Any]) -> list[Any]:
     return [results[name] for name in {**RECIPES, **results} if name in results]
 
 
 def save(file: Path, results: dict[str, Any]) -> None:
     draft = file.with_name(f"{file.name}.{os.getpid()}")
-    draft.write_text(json.dumps({"hardware": hardware(), "recipes": in_order(results)}, indent=1) + "\n")
+    draft.write_text(json.dumps({"hardware": hardware(), "recipes": sort_results(results)}, indent=1) + "\n")
     draft.replace(file)
 
 
@@ -90,7 +90,7 @@ def run(args: argparse.Namespace) -> None:
     for module in "torch", "torchvision.transforms.v2":  # import once, so that forked processes inherit them
         importlib.import_module(module)
     for name in args.names or RECIPES:
-        contest.say(f"{name}: {RECIPES[name].title}")
+        contest.log_progress(f"{name}: {RECIPES[name].title}")
         job, began = Job(args.root, Path(tempfile.mkdtemp(dir=args.root)), args.seconds, args.tiny), time.monotonic()
         try:
             results[name] = contest.measure(RECIPES[name], job, args.rounds, results.get(name, {}))
@@ -99,8 +99,8 @@ def run(args: argparse.Namespace) -> None:
         results[name]["commit"] = measured_commit
         save(args.results, results)
         for system, why in results[name]["missing"].items():
-            contest.say(f"  left out: {system}: {why}; see {args.root / 'log.txt'}")
-        contest.say(f"  saved in {args.results} after {time.monotonic() - began:.0f} s")
+            contest.log_progress(f"  left out: {system}: {why}; see {args.root / 'log.txt'}")
+        contest.log_progress(f"  saved in {args.results} after {time.monotonic() - began:.0f} s")
     if any("shardfeed" in results[name]["missing"] for name in args.names or RECIPES):
         sys.exit(INCOMPLETE)
 
@@ -122,12 +122,12 @@ def main() -> None:
     elif args.action == "clean":
         print(f"{store.clean(args.root) // 10**6} MB removed from {args.root}")
     elif args.action == "print":
-        print(report.markdown(in_order(load(args.results))))
+        print(report.markdown(sort_results(load(args.results))))
     else:
         run(args)
 
 
-def interrupt(number: int, frame: object) -> None:
+def exit_on_signal(number: int, frame: object) -> None:
     # Ignore further signals, which would interrupt the cleanup and leave processes suspended.
     for other in signal.SIGINT, signal.SIGTERM:
         signal.signal(other, signal.SIG_IGN)
@@ -136,7 +136,7 @@ def interrupt(number: int, frame: object) -> None:
 
 if __name__ == "__main__":
     for number in signal.SIGINT, signal.SIGTERM, signal.SIGHUP:
-        signal.signal(number, interrupt)
+        signal.signal(number, exit_on_signal)
     try:
         main()
     except OSError as error:

@@ -9,12 +9,12 @@ from functools import partial
 from typing import Any
 
 from .meter import memory
-from .recipe import Figure, Job, Recipe, System, Turn, ours, require
+from .recipe import Figure, Job, Recipe, System, Turn, shardfeed_system, require
 
 WORKERS = 8
 
 
-def conversations(count: int) -> list[dict[str, Any]]:
+def generate_conversations(count: int) -> list[dict[str, Any]]:
     """Generate count annotations, round-tripped through JSON so that they are allocated as if loaded from a file."""
     rng = random.Random(0)
 
@@ -44,7 +44,7 @@ def memory_after_an_epoch(is_shared: bool, job: Job) -> Iterator[Turn]:
 
     before = memory().value
     count = job.size(50_000, 500)
-    dataset: Any = Conversations(shared(conversations(count)) if is_shared else conversations(count))
+    dataset: Any = Conversations(shared(generate_conversations(count)) if is_shared else generate_conversations(count))
     kind = DataLoader if is_shared else torch.utils.data.DataLoader
     loader = kind(dataset, 64, shuffle=True, num_workers=WORKERS, persistent_workers=True)
     require(sum(int(ids.sum()) for ids, _ in loader) == sum(range(count)), "the epoch has other rows")
@@ -56,7 +56,7 @@ RECIPES = [
         "annotations",
         f"memory for a list of annotations, with {WORKERS} workers",
         [
-            ours(partial(memory_after_an_epoch, True)),
+            shardfeed_system(partial(memory_after_an_epoch, True)),
             System("DataLoader", "torch", partial(memory_after_an_epoch, False)),
         ],
         cold=True,

@@ -15,7 +15,7 @@ from .recipe import CORES, Job, Recipe, Setting, System, Turn
 from .runner import Failure, Runner
 
 
-def say(text: str) -> None:
+def log_progress(text: str) -> None:
     print(text, file=sys.stderr, flush=True)
 
 
@@ -42,27 +42,27 @@ def take_turn(recipe: Recipe, runner: Runner) -> Turn:
     return turn
 
 
-def release(version: str) -> list[int]:
+def parse_version(version: str) -> list[int]:
     """Return the major and minor numbers of a version string."""
     return [int(number) for number in re.findall(r"\d+", version)[:2]]
 
 
-def lacking(needs: tuple[str, ...]) -> dict[str, str]:
+def find_missing_modules(needs: tuple[str, ...]) -> dict[str, str]:
     """Import the required modules, and return an error message for each one that is missing or too old."""
     reasons = {}
-    for need in needs:
-        name, _, least = need.partition(">=")
+    for requirement in needs:
+        name, _, min_version = requirement.partition(">=")
         try:
             module = importlib.import_module(name)
         except ImportError as error:
-            reasons[need] = f"not installed; run bench/peers/setup ({error})"
+            reasons[requirement] = f"not installed; run bench/peers/setup ({error})"
             continue
-        if least and release(module.__version__) < release(least):
-            reasons[need] = f"version {module.__version__} is too old; run bench/peers/setup"
+        if min_version and parse_version(module.__version__) < parse_version(min_version):
+            reasons[requirement] = f"version {module.__version__} is too old; run bench/peers/setup"
     return reasons
 
 
-def enter(
+def select_best_setting(
     recipe: Recipe, system: System, job: Job, earlier: dict[str, Any], stack: ExitStack
 ) -> tuple[Runner, dict[str, Any]]:
     """Try each of the system's settings, and return a Runner for the best one along with the search results.
@@ -102,16 +102,16 @@ def enter(
     return runners[best], {"version": version, "cores": CORES, "setting": best, "costs": costs, "failed": failed}
 
 
-def pair(turns: dict[str, list[Turn]]) -> list[dict[str, Any]]:
+def compare_systems(turns: dict[str, list[Turn]]) -> list[dict[str, Any]]:
     """Return one report row per figure, containing each system's values and their median.
 
     Ratios compare shardfeed with another system in the same round. A ratio above 1 means that shardfeed did
     better.
     """
     rows: dict[str, dict[str, Any]] = {}
-    for system, own in turns.items():
-        for name, first in own[0].items():
-            figures = [turn[name] for turn in own]
+    for system, system_turns in turns.items():
+        for name, first in system_turns[0].items():
+            figures = [turn[name] for turn in system_turns]
             values = [figure.value for figure in figures]
             entry: dict[str, Any] = {"name": system, "median": median(values), "values": values}
             if first.cpu is not None:
@@ -128,14 +128,14 @@ def pair(turns: dict[str, list[Turn]]) -> list[dict[str, Any]]:
 def measure(recipe: Recipe, job: Job, rounds: int, earlier: dict[str, Any]) -> dict[str, Any]:
     """Run a recipe and return its result. earlier is the result of the previous run, or an empty dict."""
     runners, searches = {}, {}
-    missing = lacking(recipe.needs)
+    missing = find_missing_modules(recipe.needs)
     if missing:
         return {"name": recipe.name, "title": recipe.title, "rows": [], "searches": {}, "missing": missing}
     with ExitStack() as stack:
         systems = recipe.systems
         try:
             recipe.data(job)
-            stack.enter_context(recipe.around(job))
+            stack.enter_context(recipe.context(job))
         except ImportError as error:
             systems, missing = [], {error.name or "a package": f"not installed; run bench/peers/setup ({error})"}
         except Failure as failure:
@@ -143,16 +143,22 @@ def measure(recipe: Recipe, job: Job, rounds: int, earlier: dict[str, Any]) -> d
         for system in systems:
             try:
                 known = earlier.get("searches", {}).get(system.name, {})
-                runners[system.name], searches[system.name] = enter(recipe, system, job, known, stack)
+                runners[system.name], searches[system.name] = select_best_setting(recipe, system, job, known, stack)
             except Failure as failure:
                 missing[system.name] = str(failure)
         turns: dict[str, list[Turn]] = {name: [] for name in runners}
         for number in range(rounds):
-            say(f"  round {number + 1} of {rounds}")
+            log_progress(f"  round {number + 1} of {rounds}")
             for name in list(turns)[:: -1 if number % 2 else 1]:
                 try:
                     turns[name].append(take_turn(recipe, runners[name]))
                 except Failure as failure:
                     missing[name] = str(failure)
                     del turns[name]
-    return {"name": recipe.name, "title": recipe.title, "rows": pair(turns), "searches": searches, "missing": missing}
+    return {
+        "name": recipe.name,
+        "title": recipe.title,
+        "rows": compare_systems(turns),
+        "searches": searches,
+        "missing": missing,
+    }

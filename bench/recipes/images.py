@@ -16,7 +16,7 @@ import numpy as np
 from PIL import Image
 
 from .adapters import dali_batches, spdl_batches, spdl_decoder
-from .meter import Meter, epochs, steady
+from .meter import Meter, epochs, check_and_measure
 from .photos import (
     BATCH,
     CHECKS,
@@ -27,18 +27,18 @@ from .photos import (
     check_augmented,
     check_center,
     check_training,
-    listing,
+    list_images,
     photos,
     png_photos,
     transform,
     webp_photos,
 )
-from .pinning import pins
-from .recipe import CORES, Figure, Job, Recipe, System, Turn, ours, require
-from .store import kept
+from .pinning import should_pin
+from .recipe import CORES, Figure, Job, Recipe, System, Turn, shardfeed_system, require
+from .store import cached_on_disk
 
 
-def pairs(batches: Iterable[Any]) -> Iterator[Any]:
+def image_label_pairs(batches: Iterable[Any]) -> Iterator[Any]:
     return ((batch["image"], batch["label"]) for batch in batches)
 
 
@@ -46,7 +46,7 @@ def training_loader(data: str | Path, **options: Any) -> Any:
     import shardfeed
 
     images = shardfeed.Images(SIZE, crop="random", flip=True, layout="chw", dtype="float32", mean=MEAN, std=STD)
-    return shardfeed.Loader(data, BATCH, images=images, pin_memory=pins(), **options)
+    return shardfeed.Loader(data, BATCH, images=images, pin_memory=should_pin(), **options)
 
 
 def training_transform(decoder: str = "torchvision") -> Callable[[bytes], Any]:
@@ -72,20 +72,22 @@ def training_transform(decoder: str = "torchvision") -> Callable[[bytes], Any]:
 
 
 def train_shardfeed(job: Job, data: Callable[[Job], Path] = photos) -> Iterator[Turn]:
-    return steady(job, pairs(epochs(training_loader(data(job)))), BATCH, "images", check_training)
-
-
-def folder_loader(module: str, folder: Path, work: str, workers: int) -> Any:
-    """Create the named module's DataLoader over an ImageFolder, as a typical torchvision program does."""
-    from torchvision.datasets import ImageFolder
-
-    data = ImageFolder(folder, transform(work))
-    return importlib.import_module(module).DataLoader(
-        data, BATCH, work != "evaluation", num_workers=workers, persistent_workers=True, pin_memory=pins()
+    return check_and_measure(
+        job, image_label_pairs(epochs(training_loader(data(job)))), BATCH, "images", check_training
     )
 
 
-def natively(loader: Any, check: Callable[[Iterable[Any]], None], batches: Iterable[Any]) -> None:
+def folder_loader(module: str, folder: Path, workload: str, workers: int) -> Any:
+    """Create the named module's DataLoader over an ImageFolder, as a typical torchvision program does."""
+    from torchvision.datasets import ImageFolder
+
+    data = ImageFolder(folder, transform(workload))
+    return importlib.import_module(module).DataLoader(
+        data, BATCH, workload != "evaluation", num_workers=workers, persistent_workers=True, pin_memory=should_pin()
+    )
+
+
+def check_native(loader: Any, check: Callable[[Iterable[Any]], None], batches: Iterable[Any]) -> None:
     """Call check on batches, then verify that loader computed nearly all samples entirely in native code."""
     check(batches)
     native = loader.stats()["native"]
@@ -93,9 +95,9 @@ def natively(loader: Any, check: Callable[[Iterable[Any]], None], batches: Itera
     require(is_native, f"the transforms did not run natively: {native}")
 
 
-def of_torchvision(work: str, job: Job, workers: int, data: Callable[[Job], Path] = photos) -> Iterator[Turn]:
-    return steady(
-        job, epochs(folder_loader("torch.utils.data", data(job), work, workers)), BATCH, "images", CHECKS[work]
+def measure_torchvision(workload: str, job: Job, workers: int, data: Callable[[Job], Path] = photos) -> Iterator[Turn]:
+    return check_and_measure(
+        job, epochs(folder_loader("torch.utils.data", data(job), workload, workers)), BATCH, "images", CHECKS[workload]
     )
 
 
@@ -103,10 +105,10 @@ def augmented_loader(job: Job, native: bool) -> Iterator[Turn]:
     import shardfeed
 
     loader = shardfeed.Loader(
-        photos(job), BATCH, transform={"image": transform("augmented")}, native=native, pin_memory=pins()
+        photos(job), BATCH, transform={"image": transform("augmented")}, native=native, pin_memory=should_pin()
     )
-    check = partial(natively, loader, check_augmented) if native else check_augmented
-    return steady(job, pairs(epochs(loader)), BATCH, "images", check)
+    check = partial(check_native, loader, check_augmented) if native else check_augmented
+    return check_and_measure(job, image_label_pairs(epochs(loader)), BATCH, "images", check)
 
 
 def train_torch(job: Job, decoder: str, workers: int) -> Iterator[Turn]:
@@ -114,9 +116,9 @@ def train_torch(job: Job, decoder: str, workers: int) -> Iterator[Turn]:
     from torchvision.datasets import ImageFolder
 
     data = ImageFolder(photos(job), training_transform(decoder), loader=lambda name: Path(name).read_bytes())
-    return steady(
+    return check_and_measure(
         job,
-        epochs(DataLoader(data, BATCH, True, num_workers=workers, persistent_workers=True, pin_memory=pins())),
+        epochs(DataLoader(data, BATCH, True, num_workers=workers, persistent_workers=True, pin_memory=should_pin())),
         BATCH,
         "images",
         check_training,
@@ -138,22 +140,22 @@ def dali_crops(fn: Any, files: Any, decodes: str) -> Any:
     return fn.random_resized_crop(fn.decoders.image(files), size=(SIZE, SIZE))
 
 
-def dali_normalized(fn: Any, images: Any, **options: Any) -> Any:
+def dali_normalize(fn: Any, images: Any, **options: Any) -> Any:
     return fn.crop_mirror_normalize(images, mean=[255 * v for v in MEAN], std=[255 * v for v in STD], **options)
 
 
 def train_dali(job: Job, decodes: str, data: Callable[[Job], Path] = photos) -> Iterator[Turn]:
     def steps(fn: Any, files: Any) -> Any:
-        return dali_normalized(fn, dali_crops(fn, files, decodes), mirror=fn.random.coin_flip())
+        return dali_normalize(fn, dali_crops(fn, files, decodes), mirror=fn.random.coin_flip())
 
-    return steady(job, dali_pairs(data(job), steps), BATCH, "images", check_training)
+    return check_and_measure(job, dali_pairs(data(job), steps), BATCH, "images", check_training)
 
 
-@kept
+@cached_on_disk
 def archive(job: Job, folder: Path) -> None:
     """Write the images to a single tar file, which is the input format that TurboLoader requires."""
     with tarfile.open(folder / "photos.tar", "w", format=tarfile.USTAR_FORMAT) as tar:
-        for file, _ in listing(job):
+        for file, _ in list_images(job):
             tar.add(file, file.name)
 
 
@@ -161,7 +163,7 @@ def turboloader_pairs(job: Job, **options: Any) -> Iterator[Any]:
     """Yield normalized images and their labels from TurboLoader's fast path, which uses all cores."""
     import turboloader
 
-    labels = np.array([label for _, label in listing(job)])
+    labels = np.array([label for _, label in list_images(job)])
     normalize = turboloader.ImageNetNormalize()
     loader = turboloader.DataLoader(
         str(archive(job) / "photos.tar"), BATCH, shuffle=True, transform=normalize, output_format="pytorch", **options
@@ -173,7 +175,7 @@ def turboloader_pairs(job: Job, **options: Any) -> Iterator[Any]:
 
 
 def train_turboloader(job: Job, antialias: bool) -> Iterator[Turn]:
-    return steady(
+    return check_and_measure(
         job,
         turboloader_pairs(job, image_size=SIZE, train_aug=True, antialias=antialias),
         BATCH,
@@ -185,9 +187,9 @@ def train_turboloader(job: Job, antialias: bool) -> Iterator[Turn]:
 def resize_shardfeed(job: Job) -> Iterator[Turn]:
     import shardfeed
 
-    return steady(
+    return check_and_measure(
         job,
-        pairs(epochs(shardfeed.Loader(photos(job), BATCH, image_size=SIZE, pin_memory=pins()))),
+        image_label_pairs(epochs(shardfeed.Loader(photos(job), BATCH, image_size=SIZE, pin_memory=should_pin()))),
         BATCH,
         "images",
         check_center,
@@ -200,10 +202,10 @@ def resize_dali(job: Job, decodes: str) -> Iterator[Turn]:
             return fn.resize(fn.decoders.image_crop(files, crop=(HEIGHT, HEIGHT)), size=(SIZE, SIZE))
         return fn.resize_crop_mirror(fn.decoders.image(files), resize_shorter=SIZE, crop=(SIZE, SIZE))
 
-    return steady(job, dali_pairs(photos(job), steps), BATCH, "images", check_center)
+    return check_and_measure(job, dali_pairs(photos(job), steps), BATCH, "images", check_center)
 
 
-def shuffled(length: int) -> Iterator[list[int]]:
+def shuffled_index_batches(length: int) -> Iterator[list[int]]:
     """Yield batches of indices from range(length) indefinitely, reshuffling for each epoch."""
     rng = np.random.default_rng(0)
     while True:
@@ -211,19 +213,21 @@ def shuffled(length: int) -> Iterator[list[int]]:
 
 
 def resize_spdl(job: Job, threads: int) -> Iterator[Turn]:
-    files, decode = listing(job), spdl_decoder(f"{HEIGHT}:{HEIGHT}", SIZE, SIZE)
+    files, decode = list_images(job), spdl_decoder(f"{HEIGHT}:{HEIGHT}", SIZE, SIZE)
 
     def read(rows: list[int]) -> Any:
         return decode(files[row][0].read_bytes() for row in rows), np.array([files[row][1] for row in rows])
 
-    return steady(job, spdl_batches(shuffled(len(files)), read, threads), BATCH, "images", check_center)
+    return check_and_measure(
+        job, spdl_batches(shuffled_index_batches(len(files)), read, threads), BATCH, "images", check_center
+    )
 
 
 def icon_count(job: Job) -> int:
     return job.size(200_000, 2000)
 
 
-@kept
+@cached_on_disk
 def icons(job: Job, folder: Path) -> None:
     """Write 32×32 JPEG files in 200 classes. Each image's mean pixel value is its label plus 20."""
     rng = np.random.default_rng(0)
@@ -235,7 +239,7 @@ def icons(job: Job, folder: Path) -> None:
             (folder / f"{label:03}" / f"{i:04}.jpg").write_bytes(file.getvalue())
 
 
-def first_icons(meter: Meter, batches: Iterator[Any]) -> Turn:
+def time_first_batch(meter: Meter, batches: Iterator[Any]) -> Turn:
     images, labels = map(np.asarray, next(batches))
     seconds = meter.seconds()
     require(
@@ -250,8 +254,8 @@ def icons_shardfeed(job: Job) -> Iterator[Turn]:
     import shardfeed
 
     meter = Meter()
-    batches = pairs(shardfeed.Loader(icons(job), BATCH, image_size=32))
-    turn = first_icons(meter, batches)
+    batches = image_label_pairs(shardfeed.Loader(icons(job), BATCH, image_size=32))
+    turn = time_first_batch(meter, batches)
     require(
         BATCH + sum(len(labels) for _, labels in batches) == icon_count(job), "the epoch has the wrong number of images"
     )
@@ -264,17 +268,17 @@ def icons_torch(job: Job, workers: int) -> Iterator[Turn]:
     from torchvision import datasets, transforms
 
     meter = Meter()
-    yield first_icons(
+    yield time_first_batch(
         meter,
         iter(DataLoader(datasets.ImageFolder(icons(job), transforms.PILToTensor()), BATCH, True, num_workers=workers)),
     )
 
 
-def in_format(name: str, data: Callable[[Job], Path]) -> Recipe:
+def image_format_recipe(name: str, data: Callable[[Job], Path]) -> Recipe:
     """Return the training benchmark for a non-JPEG format. It omits TurboLoader, which decodes only JPEG."""
     systems = [
-        ours(partial(train_shardfeed, data=data)),
-        System("DataLoader", "torch", partial(of_torchvision, "training", data=data), [{"workers": CORES}]),
+        shardfeed_system(partial(train_shardfeed, data=data)),
+        System("DataLoader", "torch", partial(measure_torchvision, "training", data=data), [{"workers": CORES}]),
         System("DALI", "nvidia-dali-cuda130", partial(train_dali, data=data), DALI),
     ]
     return Recipe(name.lower(), f"{name} to random crop, flip, float32", systems, data)
@@ -291,9 +295,9 @@ RECIPES = [
         "native",
         "Loader(native=True), RandAugment",
         [
-            ours(partial(augmented_loader, native=True)),
+            shardfeed_system(partial(augmented_loader, native=True)),
             System("without native", "shardfeed", partial(augmented_loader, native=False), module="shardfeed"),
-            System("DataLoader", "torch", partial(of_torchvision, "augmented"), [{"workers": CORES}]),
+            System("DataLoader", "torch", partial(measure_torchvision, "augmented"), [{"workers": CORES}]),
         ],
         photos,
     ),
@@ -301,20 +305,20 @@ RECIPES = [
         "train",
         "JPEG to random crop, flip, float32",
         [
-            ours(train_shardfeed),
+            shardfeed_system(train_shardfeed),
             System("DataLoader", "torch", train_torch, TORCH),
             System("DALI", "nvidia-dali-cuda130", train_dali, DALI),
             System("TurboLoader", "turboloader", train_turboloader, TURBOLOADER),
         ],
         photos,
     ),
-    in_format("PNG", png_photos),
-    in_format("WebP", webp_photos),
+    image_format_recipe("PNG", png_photos),
+    image_format_recipe("WebP", webp_photos),
     Recipe(
         "resize",
         "JPEG to 224×224 uint8",
         [
-            ours(resize_shardfeed),
+            shardfeed_system(resize_shardfeed),
             System("SPDL", "spdl-io", resize_spdl, [{"threads": CORES}, {"threads": 2 * CORES}]),
             System("DALI", "nvidia-dali-cuda130", resize_dali, DALI),
         ],
@@ -324,7 +328,7 @@ RECIPES = [
         "files",
         "a folder of 200,000 small images",
         [
-            ours(icons_shardfeed),
+            shardfeed_system(icons_shardfeed),
             System("ImageFolder", "torchvision", icons_torch, [{"workers": 0}, {"workers": CORES}]),
         ],
         icons,

@@ -14,7 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from .pinning import pinned
+from .pinning import ensure_pinned
 from .recipe import CORES, Figure, Job, Turn
 
 try:
@@ -43,14 +43,14 @@ def commit(clone: Path = Path(__file__).parent) -> str:
         return ""
 
 
-def family(pid: int | None = None) -> list[Any]:
+def process_tree(pid: int | None = None) -> list[Any]:
     process = psutil.Process(pid)
     return [process, *process.children(recursive=True)]
 
 
 def cpu_seconds() -> float:
     total = 0.0
-    for process in family() if psutil else []:
+    for process in process_tree() if psutil else []:
         with suppress(psutil.NoSuchProcess):
             total += sum(process.cpu_times()[:4])  # user and system time, including that of exited children
     return total
@@ -62,7 +62,7 @@ def memory(processes: list[Any] | None = None) -> Figure:
     Each page is counted once, and memory-mapped data files are excluded. An open shared-memory file counts in
     full, because PSS misses unmapped pages, such as PyTorch's queued batches.
     """
-    pids = [process.pid for process in processes or family()]
+    pids = [process.pid for process in processes or process_tree()]
     files = {file: size for pid in pids for file, size in open_shared_memory(pid).items()}
     total = sum(files.values())
     for pid in pids:
@@ -131,12 +131,12 @@ def consume(batches: Iterator[Any], seconds: float, burst: int = 1) -> int:
     return count
 
 
-def stretches(job: Job, batches: Iterator[Any], size: float, noun: str) -> Iterator[Turn]:
+def measure_throughput(job: Job, batches: Iterator[Any], size: float, noun: str) -> Iterator[Turn]:
     """Repeatedly time an infinite batch iterator for job.seconds, and yield its throughput each time.
 
     size is the number of items per batch, and noun names the items in the reported unit, such as "images".
     """
-    batches = pinned(batches)
+    batches = ensure_pinned(batches)
     consume(batches, job.seconds / 3)  # drain prefetched batches, which would inflate the result
     while True:
         consume(batches, job.seconds / 10)
@@ -145,9 +145,9 @@ def stretches(job: Job, batches: Iterator[Any], size: float, noun: str) -> Itera
         yield {"": meter.rate(size * count, noun)}
 
 
-def steady(
+def check_and_measure(
     job: Job, batches: Iterator[Any], size: int, noun: str, check: Callable[[Iterable[Any]], None]
 ) -> Iterator[Turn]:
     """Validate the first four batches with check, then measure the throughput of the remaining batches."""
     check(itertools.islice(batches, 4))
-    return stretches(job, batches, size, noun)
+    return measure_throughput(job, batches, size, noun)

@@ -18,25 +18,27 @@ from typing import Any
 import psutil
 
 from . import wait_data as data
-from .meter import Meter, consume, epochs, stretches
+from .meter import Meter, consume, epochs, measure_throughput
 from .recipe import CORES, Figure, Job, Turn, require
 from .runner import Failure
-from .user_code import one_thread
-from .waits import WORKERS, Open, Work, local, scenario, wait_share
+from .user_code import use_one_thread
+from .waits import WORKERS, Factory, Work, local, scenario, measure_stalls
 
 SOURCE = Path(__file__).resolve().parents[2]
-LOADER, OURS, TORCH = "shardfeed:Loader", "shardfeed:DataLoader", "torch.utils.data:DataLoader"
-EPOCH = 24  # number of steps in a short epoch
+LOADER, SHARDFEED, TORCH = "shardfeed:Loader", "shardfeed:DataLoader", "torch.utils.data:DataLoader"
+EPOCH_STEPS = 24  # number of steps in a short epoch
 FIXED_COUNTS = sorted({max(1, CORES // 2), CORES, 2 * CORES})
 
 
 def shuffled(
-    kind: str, dataset: Any, size: int = data.NUMBER_BATCH, workers: int | str = WORKERS, **options: Any
+    loader_name: str, dataset: Any, size: int = data.NUMBER_BATCH, workers: int | str = WORKERS, **options: Any
 ) -> Any:
-    return pkgutil.resolve_name(kind)(dataset, size, shuffle=True, drop_last=True, num_workers=workers, **options)
+    return pkgutil.resolve_name(loader_name)(
+        dataset, size, shuffle=True, drop_last=True, num_workers=workers, **options
+    )
 
 
-def warmed(job: Job, loader: Any, seconds: int, step: Callable[[Any], object]) -> Iterator[Any]:
+def warm_up(job: Job, loader: Any, seconds: int, step: Callable[[Any], object]) -> Iterator[Any]:
     """Call step on the first batch and then for the given number of seconds. Return the remaining batches."""
     batches = epochs(loader)
     step(next(batches))
@@ -45,8 +47,8 @@ def warmed(job: Job, loader: Any, seconds: int, step: Callable[[Any], object]) -
 
 
 def loop(
-    dataset: Open,
-    kind: str,
+    dataset: Factory,
+    loader_name: str,
     steps: int,
     warm: int = 1,
     pause: float = 0.05,
@@ -60,21 +62,21 @@ def loop(
     """
 
     def work(job: Job, folder: Path, *_: object) -> Turn:
-        loader = shuffled(kind, dataset(folder), **options)
-        batches = warmed(job, loader.batches(seed=0) if by_number else loader, warm, lambda batch: time.sleep(pause))
-        return {"wait": wait_share(next(batches), batches, check, job.size(steps, 2), pause)}
+        loader = shuffled(loader_name, dataset(folder), **options)
+        batches = warm_up(job, loader.batches(seed=0) if by_number else loader, warm, lambda batch: time.sleep(pause))
+        return {"wait": measure_stalls(next(batches), batches, check, job.size(steps, 2), pause)}
 
     return work
 
 
-def too_few_workers(dataset: Open, **options: Any) -> dict[str, Work]:
+def io_bound_loops(dataset: Factory, **options: Any) -> dict[str, Work]:
     """Return a training loop over an I/O-bound Dataset for each system, keyed by system name.
 
     Loaders with a fixed worker count need no time to adapt, so their loops are shorter.
     """
     return {
-        "shardfeed": loop(dataset, OURS, 80, warm=10, workers="auto", **options),
-        f"shardfeed with {WORKERS} workers": loop(dataset, OURS, 20, **options),
+        "shardfeed": loop(dataset, SHARDFEED, 80, warm=10, workers="auto", **options),
+        f"shardfeed with {WORKERS} workers": loop(dataset, SHARDFEED, 20, **options),
         "DataLoader": loop(dataset, TORCH, 20, **options),
     }
 
@@ -95,11 +97,13 @@ def go_loops(ranks: int) -> dict[str, Work]:
     return {"shardfeed": partial(work, []), "shardfeed with Prefetch 32": partial(work, ["-prefetch=32", "-warm=32"])}
 
 
-def best_speed(kind: str, counts: list[Any], warm: int, job: Job, *_: object) -> Turn:
+def best_speed(loader_name: str, counts: list[Any], warm: int, job: Job, *_: object) -> Turn:
     """Measure a CPU-bound Dataset with each worker count in counts, and return the highest throughput."""
 
     def speed(workers: int | str) -> Figure:
-        batches = warmed(job, shuffled(kind, data.Numbers(data.compute), workers=workers), warm, data.check_numbers)
+        batches = warm_up(
+            job, shuffled(loader_name, data.Numbers(data.compute), workers=workers), warm, data.check_numbers
+        )
         meter = Meter()
         count = consume(map(data.check_numbers, batches), job.size(2, 0), 2 * CORES)
         return meter.rate(count * data.NUMBER_BATCH, "rows")
@@ -107,20 +111,20 @@ def best_speed(kind: str, counts: list[Any], warm: int, job: Job, *_: object) ->
     return {"": max(map(speed, counts), key=lambda figure: figure.value)}
 
 
-def idle_memory(kind: str, job: Job, folder: Path, *_: object) -> Turn:
+def idle_memory(loader_name: str, job: Job, folder: Path, *_: object) -> Turn:
     """Measure the shared memory that a loader holds while its persistent workers are idle.
 
     This uses the system-wide total, because per-process statistics omit pages that are not mapped.
     """
     before = psutil.virtual_memory().shared
-    loader = shuffled(kind, data.image_folder(folder, 224), 16, job.size(16, 2), persistent_workers=True)
+    loader = shuffled(loader_name, data.image_folder(folder, 224), 16, job.size(16, 2), persistent_workers=True)
     for batch in loader:
-        data.check_photos(batch, 16, 224)
+        data.check_images(batch, 16, 224)
     time.sleep(job.size(2, 0))
     return {"": Figure((psutil.virtual_memory().shared - before) / 1e6, "MB")}
 
 
-def annotated(kind: str, workers: int | str, job: Job, *_: object) -> Turn:
+def measure_annotations(loader_name: str, workers: int | str, job: Job, *_: object) -> Turn:
     """Measure data stalls and peak worker memory for a Dataset backed by a list of dicts.
 
     With workers="auto", the workers' memory is limited to 200 MiB.
@@ -134,46 +138,50 @@ def annotated(kind: str, workers: int | str, job: Job, *_: object) -> Turn:
         require(len(notes[number]["file"]) + notes[number]["box"][0] > 0, "an annotation is wrong")
         time.sleep(0.002)
 
-    batches = warmed(
+    batches = warm_up(
         job,
-        shuffled(kind, data.Numbers(read, len(notes) // data.NUMBER_BATCH), workers=workers),
+        shuffled(loader_name, data.Numbers(read, len(notes) // data.NUMBER_BATCH), workers=workers),
         10,
         lambda batch: time.sleep(0.015),
     )
     waits, sizes = [], []
     for _stretch in range(job.size(10, 1)):
-        waits.append(wait_share(next(batches), batches, data.check_numbers, job.size(60, 2), 0.015).value)
+        waits.append(measure_stalls(next(batches), batches, data.check_numbers, job.size(60, 2), 0.015).value)
         children = psutil.Process().children(recursive=True)
-        sizes.append(sum(map(own_bytes, children)))
+        sizes.append(sum(map(private_bytes, children)))
     return {"wait": Figure(sum(waits) / len(waits), "%"), "workers' memory": Figure(max(sizes) / 1e6, "MB")}
 
 
-def own_bytes(process: psutil.Process) -> int:
+def private_bytes(process: psutil.Process) -> int:
     with suppress(psutil.Error):  # the worker may have just been replaced
         return int(process.memory_full_info().uss)
     return 0
 
 
-def pinned_speed(kind: str, job: Job) -> Figure:
+def pinned_speed(loader_name: str, job: Job) -> Figure:
     import torch
 
-    one_thread()
+    use_one_thread()
     rows = torch.from_numpy(data.token_rows(job.size(19_200, 512), 784, "int32"))
     loader = shuffled(
-        kind, torch.utils.data.TensorDataset(rows.float(), torch.arange(len(rows))), data.ROW_BATCH, 0, pin_memory=True
+        loader_name,
+        torch.utils.data.TensorDataset(rows.float(), torch.arange(len(rows))),
+        data.ROW_BATCH,
+        0,
+        pin_memory=True,
     )
     for values, labels in loader:
         require(values.is_pinned() and labels.is_pinned(), "the batches are not pinned")
         require(torch.equal(values.int(), rows[labels]), "the rows do not match their labels")
         data.check_rows({"values": values.int()})
-    return next(stretches(job, epochs(loader), data.ROW_BATCH, "rows"))[""]
+    return next(measure_throughput(job, epochs(loader), data.ROW_BATCH, "rows"))[""]
 
 
-def pinned(kind: str, job: Job, folder: Path, *_: object) -> Turn:
+def measure_pinning(loader_name: str, job: Job, folder: Path, *_: object) -> Turn:
     import torch
 
     if torch.accelerator.is_available():
-        return {"on an accelerator": pinned_speed(kind, job)}
+        return {"on an accelerator": pinned_speed(loader_name, job)}
     if not (torch.version.cuda or "").startswith("13."):
         raise Failure("no accelerator is available, and the simulated accelerator requires PyTorch built for CUDA 13")
     try:
@@ -185,11 +193,11 @@ def pinned(kind: str, job: Job, folder: Path, *_: object) -> Turn:
     os.environ["LD_PRELOAD"] = str(library)  # takes effect only in a newly started interpreter
     os.environ.pop("CUDA_VISIBLE_DEVICES", None)
     with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
-        return {"on a stand-in for CUDA": pool.submit(pinned_speed, kind, job).result()}
+        return {"on a stand-in for CUDA": pool.submit(pinned_speed, loader_name, job).result()}
 
 
-def both(work: Callable[..., Turn]) -> dict[str, Work]:
-    return {"shardfeed": partial(work, OURS), "DataLoader": partial(work, TORCH)}
+def for_both_loaders(work: Callable[..., Turn]) -> dict[str, Work]:
+    return {"shardfeed": partial(work, SHARDFEED), "DataLoader": partial(work, TORCH)}
 
 
 def no_files(job: Job, folder: Path) -> None:
@@ -198,39 +206,44 @@ def no_files(job: Job, folder: Path) -> None:
 
 # In these two loops, 4 workers are busy for 80 % of the time.
 slow_samples = partial(loop, lambda folder: data.Numbers(data.sleep_unevenly), steps=160, pause=0.04)
-short_epochs = partial(loop, lambda folder: data.Numbers(data.sleep_for(0.005), EPOCH), steps=3 * EPOCH)
+short_epochs = partial(loop, lambda folder: data.Numbers(data.sleep_for(0.005), EPOCH_STEPS), steps=3 * EPOCH_STEPS)
 SLOW_SAMPLES = {
     "shardfeed": slow_samples(LOADER, warm=4),
-    'shardfeed DataLoader with "auto"': slow_samples(OURS, warm=4, workers="auto"),
-    f"shardfeed DataLoader with {WORKERS} workers": slow_samples(OURS),
+    'shardfeed DataLoader with "auto"': slow_samples(SHARDFEED, warm=4, workers="auto"),
+    f"shardfeed DataLoader with {WORKERS} workers": slow_samples(SHARDFEED),
     "DataLoader": slow_samples(TORCH),
 }
-SLEEPING = too_few_workers(lambda folder: data.Numbers(data.sleep_for(0.015)))
-OPENING = too_few_workers(data.OwnPhotos, size=data.PHOTO_BATCH, check=data.check_photos)
+SLEEPING = io_bound_loops(lambda folder: data.Numbers(data.sleep_for(0.015)))
+OPENING = io_bound_loops(data.CustomImages, size=data.IMAGE_BATCH, check=data.check_images)
 SHORT_EPOCHS = {
     "shardfeed": short_epochs(LOADER, overlap_epochs=True),
     "shardfeed without overlap_epochs": short_epochs(LOADER),
-    "shardfeed DataLoader with batches()": short_epochs(OURS, by_number=True),
+    "shardfeed DataLoader with batches()": short_epochs(SHARDFEED, by_number=True),
     "DataLoader": short_epochs(TORCH, persistent_workers=True),
 }
 COMPUTING: dict[str, Work] = {
-    "shardfeed": partial(best_speed, OURS, ["auto"], 5),
-    "shardfeed with the best fixed count": partial(best_speed, OURS, FIXED_COUNTS, 1),
+    "shardfeed": partial(best_speed, SHARDFEED, ["auto"], 5),
+    "shardfeed with the best fixed count": partial(best_speed, SHARDFEED, FIXED_COUNTS, 1),
     "DataLoader": partial(best_speed, TORCH, FIXED_COUNTS, 1),
 }
 ANNOTATIONS: dict[str, Work] = {
-    "shardfeed": partial(annotated, OURS, "auto"),
-    "DataLoader": partial(annotated, TORCH, 6),
+    "shardfeed": partial(measure_annotations, SHARDFEED, "auto"),
+    "DataLoader": partial(measure_annotations, TORCH, 6),
 }
 RECIPES = [
     local("go-1", "slow samples in Go, 1 rank", build_go, go_loops(1)),
     local("go-8", "slow samples in Go, 8 ranks", build_go, go_loops(8)),
     local("slow-samples", "slow samples, with Loader", no_files, SLOW_SAMPLES),
     local("sleeping", '"auto" for a Dataset that sleeps', no_files, SLEEPING),
-    scenario("opening", '"auto" for a Dataset that opens files', partial(data.write_photos, 13_000), OPENING),
+    scenario("opening", '"auto" for a Dataset that opens files', partial(data.write_images, 13_000), OPENING),
     local("epochs", "short epochs, with overlap_epochs", no_files, SHORT_EPOCHS),
     local("computing", '"auto" for a Dataset that computes', no_files, COMPUTING),
     local("annotations", '"auto" for a list of annotations', no_files, ANNOTATIONS),
-    local("idle-memory", "shared memory of 16 idle workers", partial(data.write_photos, 2048), both(idle_memory)),
-    local("pinned", "a pinned TensorDataset", no_files, both(pinned)),
+    local(
+        "idle-memory",
+        "shared memory of 16 idle workers",
+        partial(data.write_images, 2048),
+        for_both_loaders(idle_memory),
+    ),
+    local("pinned", "a pinned TensorDataset", no_files, for_both_loaders(measure_pinning)),
 ]

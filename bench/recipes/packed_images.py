@@ -13,19 +13,19 @@ import numpy as np
 from PIL import Image
 
 from .meter import Meter, consume, epochs
-from .pinning import pins
-from .recipe import CORES, Figure, Job, Recipe, System, Turn, ours, require
-from .store import kept
-from .user_code import one_thread
+from .pinning import should_pin
+from .recipe import CORES, Figure, Job, Recipe, System, Turn, shardfeed_system, require
+from .store import cached_on_disk
+from .user_code import use_one_thread
 
 # A packed batch has ROWS rows of LENGTH tokens. A padded batch has CHATS chats, which is about as many tokens.
 LENGTH, ROWS, CHATS = 2048, 2, 16
-IMAGE = 10**6  # the image placeholder token; each one represents four patches
+IMAGE_TOKEN = 10**6  # the image placeholder token; each one represents four patches
 PATCH = 1176  # number of values in a Qwen2-VL patch
 KEEP = ["pixel_values", "image_grid_thw"]
 
 
-@kept
+@cached_on_disk
 def chats(job: Job, folder: Path) -> None:
     """Write each chat's ID, image size and word count as JSON lines. 75% have an image of 16 to 100 tokens."""
     rng = np.random.default_rng(0)
@@ -53,10 +53,10 @@ def process(row: dict[str, int]) -> dict[str, Any]:
     images = {"pixel_values": np.zeros((0, PATCH), "float32"), "image_grid_thw": np.zeros((0, 3), "int64")}
     if side:
         images = processor()(Image.new("RGB", (28 * side + 9,) * 2, (0, 0, row["id"] % 256)), return_tensors="np")
-    return {"input_ids": np.repeat(np.array([IMAGE, row["id"]], "int32"), [side * side, row["words"]]), **images}
+    return {"input_ids": np.repeat(np.array([IMAGE_TOKEN, row["id"]], "int32"), [side * side, row["words"]]), **images}
 
 
-def padded(rows: list[dict[str, Any]]) -> dict[str, Any]:
+def pad_and_collate(rows: list[dict[str, Any]]) -> dict[str, Any]:
     """Pad the tokens and concatenate the images, as the collators of vision-language models do."""
     import torch
 
@@ -68,48 +68,52 @@ def padded(rows: list[dict[str, Any]]) -> dict[str, Any]:
 def check(batch: Any) -> None:
     """Check that each image token corresponds to four patches from the same chat as the text that follows it."""
     ids = np.asarray(batch["input_ids"]).ravel()
-    texts = np.flatnonzero(ids != IMAGE)
-    owners = ids[texts[np.searchsorted(texts, np.flatnonzero(ids == IMAGE))]]
+    texts = np.flatnonzero(ids != IMAGE_TOKEN)
+    owners = ids[texts[np.searchsorted(texts, np.flatnonzero(ids == IMAGE_TOKEN))]]
     blue = 255 * (np.asarray(batch["pixel_values"])[:, -1] * processor().image_std[2] + processor().image_mean[2])
     require(np.array_equal(np.rint(blue), owners.repeat(4) % 256), "the images do not match the tokens")
 
 
-def speed(job: Job, batches: Iterator[Any]) -> Iterator[Turn]:
+def measure_tokens(job: Job, batches: Iterator[Any]) -> Iterator[Turn]:
     """Yield the throughput in non-padding tokens per second, and the percentage of padding."""
     for batch in itertools.islice(batches, 4):
         check(batch)
     consume(batches, job.seconds)
     while True:
-        meter, tokens, places = Meter(), 0, 0
+        meter, tokens, positions = Meter(), 0, 0
         while not tokens or meter.seconds() < 2 * job.seconds:
             ids = np.asarray(next(batches)["input_ids"])
             tokens += int(np.count_nonzero(ids))
-            places += ids.size
-        yield {"": meter.rate(tokens, "tokens"), "padding": Figure(100 * (1 - tokens / places), "%")}
+            positions += ids.size
+        yield {"": meter.rate(tokens, "tokens"), "padding": Figure(100 * (1 - tokens / positions), "%")}
 
 
-def of_shardfeed(packs: bool, job: Job) -> Iterator[Turn]:
+def measure_shardfeed(packs: bool, job: Job) -> Iterator[Turn]:
     import shardfeed
 
     stream = shardfeed.Stream(chats(job), process)
     loader = (
-        shardfeed.Loader(stream.pack(LENGTH, keep=KEEP), ROWS, pin_memory=pins())
+        shardfeed.Loader(stream.pack(LENGTH, keep=KEEP), ROWS, pin_memory=should_pin())
         if packs
-        else shardfeed.Loader(stream, CHATS, collate_rows=padded, pin_memory=pins())
+        else shardfeed.Loader(stream, CHATS, collate_rows=pad_and_collate, pin_memory=should_pin())
     )
-    return speed(job, epochs(loader))
+    return measure_tokens(job, epochs(loader))
 
 
-def of_torch(job: Job, workers: int) -> Iterator[Turn]:
+def measure_torch(job: Job, workers: int) -> Iterator[Turn]:
     import torch
 
-    one_thread()
+    use_one_thread()
     rows: Any = [json.loads(line) for file in sorted(chats(job).iterdir()) for line in file.read_text().splitlines()]
     options: dict[str, Any] = {"shuffle": True, "num_workers": workers, "persistent_workers": workers > 0}
     loader = torch.utils.data.DataLoader(
-        rows, CHATS, collate_fn=lambda some: padded(list(map(process, some))), pin_memory=pins(), **options
+        rows,
+        CHATS,
+        collate_fn=lambda samples: pad_and_collate(list(map(process, samples))),
+        pin_memory=should_pin(),
+        **options,
     )
-    return speed(job, epochs(loader))
+    return measure_tokens(job, epochs(loader))
 
 
 def prepare(job: Job) -> None:
@@ -118,12 +122,12 @@ def prepare(job: Job) -> None:
 
 
 SYSTEMS = [
-    ours(partial(of_shardfeed, True)),
-    System("shardfeed, padded", "shardfeed", partial(of_shardfeed, False), module="shardfeed"),
+    shardfeed_system(partial(measure_shardfeed, True)),
+    System("shardfeed, padded", "shardfeed", partial(measure_shardfeed, False), module="shardfeed"),
     # These are two systems rather than two settings, because the search for the best setting would keep only the
     # variant without workers, which sends no pixels between processes.
-    System("PyTorch with workers", "torch", of_torch, [{"workers": CORES}]),
-    System("PyTorch without workers", "torch", of_torch, [{"workers": 0}]),
+    System("PyTorch with workers", "torch", measure_torch, [{"workers": CORES}]),
+    System("PyTorch without workers", "torch", measure_torch, [{"workers": 0}]),
 ]
 RECIPES = [
     Recipe(

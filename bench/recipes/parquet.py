@@ -11,8 +11,8 @@ from typing import Any
 import numpy as np
 
 from .meter import Meter
-from .recipe import Job, Recipe, System, Turn, ours, require
-from .wait_data import SCALE, command, repeat
+from .recipe import Job, Recipe, System, Turn, shardfeed_system, require
+from .wait_data import SCALE, command, link_copies
 
 FILES = 6  # the total size stays below 256 MiB, so that shardfeed decodes every file when it opens the dataset
 
@@ -36,10 +36,10 @@ def write(make_row: Callable[[np.random.Generator], dict[str, Any]], job: Job) -
     rng = np.random.default_rng(0)
     table = pa.Table.from_pylist([make_row(rng) for _ in range(job.size(10_000, 50))])
     pq.write_table(table, job.scratch / "00000.parquet", 1000, compression="snappy")
-    repeat(job.scratch / "00000.parquet", FILES)
+    link_copies(job.scratch / "00000.parquet", FILES)
 
 
-def decoding(decode: Callable[[Path, Path], None], job: Job) -> Iterator[Turn]:
+def measure_decoding(decode: Callable[[Path, Path], None], job: Job) -> Iterator[Turn]:
     """Measure the throughput of decode, and verify that it wrote every row to Arrow files in the cache directory."""
     import pyarrow as pa
 
@@ -52,11 +52,11 @@ def decoding(decode: Callable[[Path, Path], None], job: Job) -> Iterator[Turn]:
     yield {"": figure}
 
 
-def with_shardfeed(folder: Path, out: Path) -> None:
+def decode_with_shardfeed(folder: Path, out: Path) -> None:
     command("inspect", folder / "*.parquet")
 
 
-def with_pyarrow(folder: Path, out: Path) -> None:
+def decode_with_pyarrow(folder: Path, out: Path) -> None:
     import pyarrow as pa
     import pyarrow.parquet as pq
 
@@ -67,8 +67,8 @@ def with_pyarrow(folder: Path, out: Path) -> None:
 
 
 SYSTEMS = [
-    ours(partial(decoding, with_shardfeed)),
-    System("pyarrow", "pyarrow", partial(decoding, with_pyarrow), module="pyarrow.dataset"),
+    shardfeed_system(partial(measure_decoding, decode_with_shardfeed)),
+    System("pyarrow", "pyarrow", partial(measure_decoding, decode_with_pyarrow), module="pyarrow.dataset"),
 ]
 RECIPES = [
     Recipe("parquet-tokens", "decoding token lists in Parquet", SYSTEMS, partial(write, tokens), cold=True),

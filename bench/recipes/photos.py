@@ -14,7 +14,7 @@ import numpy as np
 from PIL import Image
 
 from .recipe import Job, require
-from .store import kept
+from .store import cached_on_disk
 
 BATCH, SIZE, WIDTH, HEIGHT, CLASSES = 64, 224, 500, 375, 8
 MEAN, STD = (0.485, 0.456, 0.406), (0.229, 0.224, 0.225)
@@ -22,7 +22,7 @@ RESIZE, JITTER, HUE = 256, 0.4, 0.1  # the arguments of Resize and ColorJitter
 LOW, RISE = 64, 128
 
 
-def photo(rng: np.random.Generator, label: int) -> Image.Image:
+def generate_image(rng: np.random.Generator, label: int) -> Image.Image:
     coarse = Image.fromarray(rng.integers(0, 61, (HEIGHT // 5, WIDTH // 5), "uint8")).resize(
         (WIDTH, HEIGHT), Image.Resampling.BICUBIC
     )
@@ -31,31 +31,31 @@ def photo(rng: np.random.Generator, label: int) -> Image.Image:
     return Image.fromarray(np.stack([(texture + level).clip(0, 255).astype("uint8") for level in levels], -1))
 
 
-def write_photos(folder: Path, count: int, extension: str, **options: int) -> None:
+def write_images(folder: Path, count: int, extension: str, **options: int) -> None:
     """Write count images to folder, with one subdirectory per class. options are passed to Pillow's Image.save."""
     rng = np.random.default_rng(0)
     for i in range(count):
         (folder / str(i % CLASSES)).mkdir(exist_ok=True)
-        photo(rng, i % CLASSES).save(folder / str(i % CLASSES) / f"{i:05}.{extension}", None, **options)
+        generate_image(rng, i % CLASSES).save(folder / str(i % CLASSES) / f"{i:05}.{extension}", None, **options)
 
 
-@kept
+@cached_on_disk
 def photos(job: Job, folder: Path) -> None:
     """Write JPEG files of about 90 KB each, close to the size of a typical ImageNet file."""
-    write_photos(folder, job.size(4096, 256), "jpg", quality=90)
+    write_images(folder, job.size(4096, 256), "jpg", quality=90)
 
 
-@kept
+@cached_on_disk
 def png_photos(job: Job, folder: Path) -> None:
-    write_photos(folder, job.size(1024, 256), "png")
+    write_images(folder, job.size(1024, 256), "png")
 
 
-@kept
+@cached_on_disk
 def webp_photos(job: Job, folder: Path) -> None:
-    write_photos(folder, job.size(1024, 256), "webp", quality=80)
+    write_images(folder, job.size(1024, 256), "webp", quality=80)
 
 
-def transform(work: str) -> Any:
+def transform(workload: str) -> Any:
     """Return the torchvision transforms for a workload: "training", "augmented" or "evaluation"."""
     from torchvision import transforms as t
 
@@ -66,15 +66,15 @@ def transform(work: str) -> Any:
         "augmented": [*crop, t.RandAugment(), t.ColorJitter(JITTER, JITTER, JITTER, HUE), *finish, t.RandomErasing()],
         "evaluation": [t.Resize(RESIZE), t.CenterCrop(SIZE), *finish],
     }
-    return t.Compose(steps[work])
+    return t.Compose(steps[workload])
 
 
-def listing(job: Job) -> list[tuple[Path, int]]:
+def list_images(job: Job) -> list[tuple[Path, int]]:
     """Return a (path, label) pair for each JPEG file, ordered so that the classes are interleaved."""
     return [(file, int(file.parent.name)) for file in sorted(photos(job).glob("*/*.jpg"), key=lambda file: file.name)]
 
 
-def pixels(images: Any, normalized: bool) -> Any:
+def check_and_subsample(images: Any, normalized: bool) -> Any:
     """Validate a batch's shape, dtype and value range, and return every fourth pixel row and column.
 
     The result has NHWC layout and values from 0 to 255.
@@ -96,14 +96,14 @@ def pixels(images: Any, normalized: bool) -> Any:
     return values
 
 
-def crops(batches: Iterable[Any], normalized: bool, shuffled: bool = True) -> Any:
+def estimate_crops(batches: Iterable[Any], normalized: bool, shuffled: bool = True) -> Any:
     """Estimate each crop's width, height and horizontal center, as fractions of the original image size.
 
     A negative width means that the image was flipped.
     """
     found = []
     for images, labels in batches:
-        red, green, blue = np.moveaxis((pixels(images, normalized) - LOW) / RISE, -1, 0)
+        red, green, blue = np.moveaxis((check_and_subsample(images, normalized) - LOW) / RISE, -1, 0)
         labels = np.asarray(labels).reshape(-1)
         require(np.array_equal(np.rint(blue.mean((1, 2)) * CLASSES), labels), "the images don't match their labels")
         require(len(set(labels)) > CLASSES // 2 or not shuffled, "the images are not shuffled")
@@ -115,7 +115,7 @@ def crops(batches: Iterable[Any], normalized: bool, shuffled: bool = True) -> An
 
 def check_training(batches: Iterable[Any]) -> None:
     """Check that the images were randomly cropped, flipped and normalized. Expects about 256 images."""
-    width, height, _ = crops(batches, True)
+    width, height, _ = estimate_crops(batches, True)
     area, flipped = abs(width) * height, (width < 0).mean()
     require(
         0.35 < area.mean() < 0.55 and area.std() > 0.15, f"crops cover {area.mean():.2f} ± {area.std():.2f} of a photo"
@@ -132,7 +132,7 @@ def check_augmented(batches: Iterable[Any]) -> None:
     for images, labels in batches:
         images, labels = np.asarray(images), np.asarray(labels).reshape(-1)
         require(len(set(labels)) > CLASSES // 2, "the images are not shuffled")
-        pixels(images, True)
+        check_and_subsample(images, True)
         erased.append((images == 0).all(1).mean((1, 2)) > 0.01)
         corners = np.stack([images[:, :, y : y + 3, x : x + 3] for y in (0, SIZE - 3) for x in (0, SIZE - 3)], 1)
         filled = (np.ptp(corners, axis=(3, 4)) == 0) & (corners[..., 0, 0] < -0.5)  # dark, uniform corners
@@ -143,7 +143,7 @@ def check_augmented(batches: Iterable[Any]) -> None:
 
 def check_evaluation(batches: Iterable[Any]) -> None:
     side = SIZE / RESIZE
-    found = crops(batches, True, shuffled=False).T
+    found = estimate_crops(batches, True, shuffled=False).T
     require(
         np.allclose(found, [side * HEIGHT / WIDTH, side, 0.5], atol=0.04),
         "the crop is not the center of the resized photo",
@@ -152,7 +152,8 @@ def check_evaluation(batches: Iterable[Any]) -> None:
 
 def check_center(batches: Iterable[Any]) -> None:
     require(
-        np.allclose(crops(batches, False).T, [HEIGHT / WIDTH, 1, 0.5], atol=0.04), "the crop is not the central square"
+        np.allclose(estimate_crops(batches, False).T, [HEIGHT / WIDTH, 1, 0.5], atol=0.04),
+        "the crop is not the central square",
     )
 
 

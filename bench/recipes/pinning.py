@@ -9,7 +9,7 @@ from typing import Any
 import numpy as np
 
 
-def pins() -> bool:
+def should_pin() -> bool:
     """Report whether an accelerator is available, for use as a loader's pin_memory argument.
 
     Call this only in a system's child process, because processes forked after the call can't use the GPU.
@@ -19,12 +19,12 @@ def pins() -> bool:
     return bool(getattr(torch, "accelerator", torch.cuda).is_available())  # older versions lack torch.accelerator
 
 
-def pinned(batches: Iterator[Any]) -> Iterator[Any]:
+def ensure_pinned(batches: Iterator[Any]) -> Iterator[Any]:
     """Return an iterator over batches in pinned memory, for loaders that have no pin_memory option.
 
     The batches pass through unchanged if the first one is already pinned, or if there is no accelerator.
     """
-    if not pins():
+    if not should_pin():
         return batches
     first = next(batches)
     batches = itertools.chain([first], batches)

@@ -16,21 +16,21 @@ import numpy as np
 
 from .meter import Meter, memory
 from .photos import CLASSES, photos
-from .recipe import CORES, Figure, Job, Recipe, System, Turn, ours, require
-from .store import kept
+from .recipe import CORES, Figure, Job, Recipe, System, Turn, shardfeed_system, require
+from .store import cached_on_disk
 from .texts import MIN_SCORE, document, vocabulary
 
 FILES = 8
 COPIES = 3  # copies of each file, so that a turn lasts several seconds and process startup is negligible
 DROPPED_CLASS = 3
-PIECE = 1000  # documents are split into pieces of this many characters
+PIECE_LENGTH = 1000  # documents are split into pieces of this many characters
 MEMORY_FILES = 2
 GROWTH = 10  # factor by which the memory recipe multiplies the number of rows
 
 Row = dict[str, Any]
 
 
-@kept
+@cached_on_disk
 def photo_parquet(job: Job, folder: Path) -> None:
     """Write the images and their class names as Parquet files, in the format that Hugging Face datasets uploads."""
     import pyarrow as pa
@@ -56,13 +56,13 @@ def photo_parquet(job: Job, folder: Path) -> None:
         )
 
 
-@kept
+@cached_on_disk
 def web_text(job: Job, folder: Path) -> None:
     """Write documents as JSON lines, each with a nested metadata object."""
-    rng, words, each = np.random.default_rng(0), vocabulary(), job.size(12_000, 200)
+    rng, words, rows_per_file = np.random.default_rng(0), vocabulary(), job.size(12_000, 200)
     for i in range(FILES):
         with open(folder / f"{i}.jsonl", "w") as file:
-            for number in range(i * each, (i + 1) * each):
+            for number in range(i * rows_per_file, (i + 1) * rows_per_file):
                 row = document(rng, words, number)
                 row["metadata"] = {
                     "url": f"https://example.org/{number}",
@@ -91,41 +91,41 @@ def prepare_text(job: Job) -> None:
     link_source(job, web_text(job))
 
 
-def by_label(row: Row) -> Row | None:
+def filter_by_label(row: Row) -> Row | None:
     return None if row["label"] == DROPPED_CLASS else row
 
 
-def pieces(row: Row) -> list[Row]:
+def split_document(row: Row) -> list[Row]:
     if row["metadata"]["score"] < MIN_SCORE:
         return []
     text = row["text"]
-    return [{**row, "text": text[at : at + PIECE]} for at in range(0, len(text), PIECE)]
+    return [{**row, "text": text[at : at + PIECE_LENGTH]} for at in range(0, len(text), PIECE_LENGTH)]
 
 
-def pieces_of_rows(rows: list[Row]) -> list[Row]:
-    return [piece for row in rows for piece in pieces(row)]
+def split_rows(rows: list[Row]) -> list[Row]:
+    return [piece for row in rows for piece in split_document(row)]
 
 
-def pieces_of_columns(batch: dict[str, list[Any]]) -> dict[str, list[Any]]:
+def split_columns(batch: dict[str, list[Any]]) -> dict[str, list[Any]]:
     """Like split_document, but for a batch of columns, which is the fastest form for Hugging Face datasets."""
     ids, texts, metadata = [], [], []
-    for number, text, about in zip(batch["id"], batch["text"], batch["metadata"]):
-        if about["score"] >= MIN_SCORE:
-            for at in range(0, len(text), PIECE):
+    for number, text, row_metadata in zip(batch["id"], batch["text"], batch["metadata"]):
+        if row_metadata["score"] >= MIN_SCORE:
+            for at in range(0, len(text), PIECE_LENGTH):
                 ids.append(number)
-                texts.append(text[at : at + PIECE])
-                metadata.append(about)
+                texts.append(text[at : at + PIECE_LENGTH])
+                metadata.append(row_metadata)
     return {"id": ids, "text": texts, "metadata": metadata}
 
 
 def photos_shardfeed(job: Job, folder: Path, workers: int) -> int:
     import shardfeed
 
-    return shardfeed.write(folder / "out", job.scratch / "source", transform=by_label, num_workers=workers)
+    return shardfeed.write(folder / "out", job.scratch / "source", transform=filter_by_label, num_workers=workers)
 
 
 def photos_datasets(job: Job, folder: Path, workers: int) -> int:
-    data = loaded("parquet", job.scratch / "source", folder, workers)
+    data = load_hf_dataset("parquet", job.scratch / "source", folder, workers)
     data = data.filter(lambda labels: [label != DROPPED_CLASS for label in labels], input_columns="label", batched=True)
     data.save_to_disk(folder / "out", num_proc=workers or None)
     return len(data)
@@ -134,7 +134,7 @@ def photos_datasets(job: Job, folder: Path, workers: int) -> int:
 def text_shardfeed(job: Job, folder: Path, workers: int, batched: bool = True) -> int:
     import shardfeed
 
-    stream = shardfeed.Stream(job.scratch / "source", pieces_of_rows if batched else pieces, batched=batched)
+    stream = shardfeed.Stream(job.scratch / "source", split_rows if batched else split_document, batched=batched)
     return shardfeed.write(folder / "out", stream, num_workers=workers)
 
 
@@ -144,13 +144,13 @@ def text_datasets(job: Job, folder: Path, workers: int) -> int:
     There is no separate save step: the output stays in the cache files that map writes.
     """
     return len(
-        loaded("json", job.scratch / "source", folder, workers).map(
-            pieces_of_columns, batched=True, num_proc=workers or None
+        load_hf_dataset("json", job.scratch / "source", folder, workers).map(
+            split_columns, batched=True, num_proc=workers or None
         )
     )
 
 
-def loaded(kind: str, source: Path, folder: Path, workers: int) -> Any:
+def load_hf_dataset(kind: str, source: Path, folder: Path, workers: int) -> Any:
     import datasets
 
     datasets.disable_progress_bars()
@@ -160,11 +160,11 @@ def loaded(kind: str, source: Path, folder: Path, workers: int) -> Any:
     )
 
 
-def size_of(files: Iterator[Path]) -> int:
+def total_size(files: Iterator[Path]) -> int:
     return sum(file.stat().st_size for file in files)
 
 
-def photo_turns(write: Callable[..., int], job: Job, workers: int) -> Iterator[Turn]:
+def measure_image_write(write: Callable[..., int], job: Job, workers: int) -> Iterator[Turn]:
     files = COPIES * list(photos(job).glob("*/*"))
     wanted = [file for file in files if int(file.parent.name) != DROPPED_CLASS]
     with tempfile.TemporaryDirectory(dir=job.scratch) as folder:
@@ -172,11 +172,11 @@ def photo_turns(write: Callable[..., int], job: Job, workers: int) -> Iterator[T
         rows = write(job, Path(folder), workers)
         speed = meter.rate(len(files), "images")
         require(rows == len(wanted), "the photos are not filtered")
-        growth = size_of(Path(folder, "out").iterdir()) / size_of(iter(wanted))
+        growth = total_size(Path(folder, "out").iterdir()) / total_size(iter(wanted))
     yield {"": speed, "output over the kept bytes": Figure(100 * growth, "%")}
 
 
-def text_turns(write: Callable[..., int], job: Job, workers: int) -> Iterator[Turn]:
+def measure_text_write(write: Callable[..., int], job: Job, workers: int) -> Iterator[Turn]:
     with tempfile.TemporaryDirectory(dir=job.scratch) as folder:
         meter = Meter()
         rows = write(job, Path(folder), workers)
@@ -187,10 +187,10 @@ def text_turns(write: Callable[..., int], job: Job, workers: int) -> Iterator[Tu
     yield {"": speed}
 
 
-@kept
+@cached_on_disk
 def piece_count(job: Job, folder: Path) -> None:
     lines = (line for file in web_text(job).iterdir() for line in file.read_text().splitlines())
-    (folder / "count").write_text(str(sum(len(pieces(json.loads(line))) for line in lines)))
+    (folder / "count").write_text(str(sum(len(split_document(json.loads(line))) for line in lines)))
 
 
 def peak_memory(source: Path, copies: int, transform: Callable[[Row], Any], job: Job) -> Figure:
@@ -219,8 +219,8 @@ def peak_memory(source: Path, copies: int, transform: Callable[[Row], Any], job:
     return max(samples, key=lambda figure: figure.value)
 
 
-def memory_turns(job: Job) -> Iterator[Turn]:
-    works = {"photos": (photo_parquet(job), by_label), "text": (web_text(job), pieces)}
+def measure_write_memory(job: Job) -> Iterator[Turn]:
+    works = {"photos": (photo_parquet(job), filter_by_label), "text": (web_text(job), split_document)}
     yield {
         f"{name} ×{copies}": peak_memory(source, copies, transform, job)
         for name, (source, transform) in works.items()
@@ -235,12 +235,15 @@ def system(
     return System(name, package, partial(turns, write), [{"workers": count} for count in workers], package)
 
 
-PHOTOS = [system("shardfeed", photo_turns, photos_shardfeed), system("datasets", photo_turns, photos_datasets)]
+PHOTOS = [
+    system("shardfeed", measure_image_write, photos_shardfeed),
+    system("datasets", measure_image_write, photos_datasets),
+]
 TEXT = [
-    system("shardfeed", text_turns, text_shardfeed, [CORES]),
-    system("shardfeed by rows", text_turns, partial(text_shardfeed, batched=False), [CORES]),
-    system("datasets on all cores", text_turns, text_datasets, [CORES]),
-    system("datasets in one process", text_turns, text_datasets, [0]),
+    system("shardfeed", measure_text_write, text_shardfeed, [CORES]),
+    system("shardfeed by rows", measure_text_write, partial(text_shardfeed, batched=False), [CORES]),
+    system("datasets on all cores", measure_text_write, text_datasets, [CORES]),
+    system("datasets in one process", measure_text_write, text_datasets, [0]),
 ]
 RECIPES = [
     Recipe(
@@ -254,7 +257,7 @@ RECIPES = [
     Recipe(
         "write-memory",
         "memory of write",
-        [ours(memory_turns)],
+        [shardfeed_system(measure_write_memory)],
         lambda job: (photo_parquet(job), web_text(job)),
         cold=True,
         spawn=True,

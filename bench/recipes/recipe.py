@@ -60,7 +60,7 @@ class Recipe:
     systems: list[System]
     data: Callable[[Job], object] = lambda job: None  # writes the input data for all systems
     # Returns a context manager that stays active during all rounds, for example to run a server.
-    around: Callable[[Job], AbstractContextManager[object]] = nullcontext
+    context: Callable[[Job], AbstractContextManager[object]] = nullcontext
     cold: bool = False  # run each turn in a new process with an empty cache
     spawn: bool = False  # spawn instead of fork, so that inherited pages don't distort memory measurements
     # Required modules, such as "cv2" or "transformers>=5"; the recipe is skipped if one is missing.
@@ -68,11 +68,11 @@ class Recipe:
     trials: int = 3  # turns per candidate setting, because a single short turn may coincide with a slowdown
 
 
-def ours(run: Callable[..., Iterator[Turn]]) -> System:
+def shardfeed_system(run: Callable[..., Iterator[Turn]]) -> System:
     return System("shardfeed", "shardfeed", run, module="shardfeed")
 
 
-def require(holds: object, otherwise: str) -> None:
+def require(condition: object, message: str) -> None:
     """Raise ValueError with message if condition is false, to disqualify a loader whose output is wrong."""
-    if not holds:
-        raise ValueError(f"not the same work: {otherwise}")
+    if not condition:
+        raise ValueError(f"not the same work: {message}")

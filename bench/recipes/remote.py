@@ -16,18 +16,18 @@ from typing import Any
 from . import s3
 from .images import training_loader, training_transform
 from .meter import Meter
-from .photos import BATCH, check_training, listing, photos
-from .pinning import pin, pins
-from .recipe import CORES, Figure, Job, Recipe, System, Turn, ours, require
-from .store import kept
+from .photos import BATCH, check_training, list_images, photos
+from .pinning import pin, should_pin
+from .recipe import CORES, Figure, Job, Recipe, System, Turn, shardfeed_system, require
+from .store import cached_on_disk
 
 
 def shards(job: Job) -> list[list[tuple[Path, int]]]:
-    files, each = listing(job)[:2048], job.size(128, 64)
-    return [files[i : i + each] for i in range(0, len(files), each)]
+    files, shard_size = list_images(job)[:2048], job.size(128, 64)
+    return [files[i : i + shard_size] for i in range(0, len(files), shard_size)]
 
 
-@kept
+@cached_on_disk
 def tars(job: Job, folder: Path) -> None:
     for i, shard in enumerate(shards(job)):
         with tarfile.open(folder / f"{i:03}.tar", "w") as archive:
@@ -38,7 +38,7 @@ def tars(job: Job, folder: Path) -> None:
                     archive.addfile(member, io.BytesIO(content))
 
 
-@kept
+@cached_on_disk
 def chunks(job: Job, folder: Path) -> None:
     from litdata.streaming import Cache
 
@@ -50,7 +50,7 @@ def chunks(job: Job, folder: Path) -> None:
     writer.merge()
 
 
-@kept
+@cached_on_disk
 def mds(job: Job, folder: Path) -> None:
     from streaming import MDSWriter
 
@@ -61,18 +61,18 @@ def mds(job: Job, folder: Path) -> None:
             writer.write({"jpg": file.read_bytes(), "cls": label})
 
 
-def bucket(job: Job, folder: Path) -> str:
+def create_bucket(job: Job, folder: Path) -> str:
     """Hard-link the files in folder into a bucket on the local S3 server, and return their s3:// URL prefix."""
     if not (job.scratch / folder.name).exists():
         shutil.copytree(folder, job.scratch / folder.name / "train", copy_function=os.link)
     return f"s3://{folder.name}/train"
 
 
-def two_epochs(job: Job, start: Callable[[], Iterable[Any]]) -> Iterator[Turn]:
+def measure_two_epochs(job: Job, start: Callable[[], Iterable[Any]]) -> Iterator[Turn]:
     """Create a loader by calling start, and measure two epochs. The first epoch includes the startup time."""
     want = Counter(label for shard in shards(job) for _, label in shard)
     turn: Turn = {}
-    if pins():
+    if should_pin():
         pin(range(1))  # the first pinned allocation initializes the GPU, which should not count against the loader
     before, meter = s3.sent.value, Meter()
     loader = start()
@@ -98,21 +98,21 @@ def decoder() -> Callable[[Any], Any]:
     return lambda sample: {"jpg": transform(sample["jpg"]), "cls": int(sample["cls"])}
 
 
-def of_shardfeed(job: Job) -> Iterator[Turn]:
-    url, index = bucket(job, tars(job)), job.scratch / "tars" / "train.index"
+def measure_shardfeed(job: Job) -> Iterator[Turn]:
+    url, index = create_bucket(job, tars(job)), job.scratch / "tars" / "train.index"
     if not index.exists():
         env = {**os.environ, "SHARDFEED_CACHE": str(job.scratch / "indexing")}
         subprocess.run([os.environ["SHARDFEED_COMMAND"], "index", f"{url}/", "--out", index], env=env, check=True)
-    return two_epochs(job, lambda: training_loader(f"{url}.index", order="streaming", columns=["jpg", "cls"]))
+    return measure_two_epochs(job, lambda: training_loader(f"{url}.index", order="streaming", columns=["jpg", "cls"]))
 
 
-def of_webdataset(job: Job, workers: int, cache: bool) -> Iterator[Turn]:
+def measure_webdataset(job: Job, workers: int, cache: bool) -> Iterator[Turn]:
     import boto3
     import webdataset
     from botocore.config import Config
     from torch.utils.data import DataLoader
 
-    bucket(job, tars(job))
+    create_bucket(job, tars(job))
     sign = boto3.client(
         "s3", config=Config(signature_version="s3v4")
     ).generate_presigned_url  # presigned URLs allow curl to fetch the objects
@@ -125,15 +125,15 @@ def of_webdataset(job: Job, workers: int, cache: bool) -> Iterator[Turn]:
             .shuffle(256)
             .map(decoder())
         )
-        return DataLoader(data, BATCH, num_workers=workers, persistent_workers=True, pin_memory=pins())
+        return DataLoader(data, BATCH, num_workers=workers, persistent_workers=True, pin_memory=should_pin())
 
-    return two_epochs(job, start)
+    return measure_two_epochs(job, start)
 
 
-def of_litdata(job: Job, workers: int) -> Iterator[Turn]:
+def measure_litdata(job: Job, workers: int) -> Iterator[Turn]:
     import litdata
 
-    url = bucket(job, chunks(job))
+    url = create_bucket(job, chunks(job))
     options = {"endpoint_url": os.environ["AWS_ENDPOINT_URL"]}
 
     def start() -> Any:
@@ -141,17 +141,17 @@ def of_litdata(job: Job, workers: int) -> Iterator[Turn]:
             url, os.environ["SHARDFEED_CACHE"], shuffle=True, storage_options=options, transform=decoder()
         )
         return litdata.StreamingDataLoader(
-            data, batch_size=BATCH, num_workers=workers, persistent_workers=True, pin_memory=pins()
+            data, batch_size=BATCH, num_workers=workers, persistent_workers=True, pin_memory=should_pin()
         )
 
-    return two_epochs(job, start)
+    return measure_two_epochs(job, start)
 
 
-def of_streaming(job: Job, workers: int) -> Iterator[Turn]:
+def measure_streaming(job: Job, workers: int) -> Iterator[Turn]:
     from streaming import StreamingDataset
     from torch.utils.data import DataLoader, default_collate
 
-    url, decode = bucket(job, mds(job)), decoder()
+    url, decode = create_bucket(job, mds(job)), decoder()
     # If this process fetched the index, the forked workers would share its connection and mix up their shards.
     shutil.copy(mds(job) / "index.json", os.environ["SHARDFEED_CACHE"])
 
@@ -163,10 +163,10 @@ def of_streaming(job: Job, workers: int) -> Iterator[Turn]:
             remote=url, local=os.environ["SHARDFEED_CACHE"], shuffle=True, shuffle_block_size=512, batch_size=BATCH
         )
         return DataLoader(
-            data, BATCH, num_workers=workers, collate_fn=collate, persistent_workers=True, pin_memory=pins()
+            data, BATCH, num_workers=workers, collate_fn=collate, persistent_workers=True, pin_memory=should_pin()
         )
 
-    return two_epochs(job, start)
+    return measure_two_epochs(job, start)
 
 
 WORKERS = [{"workers": CORES}, {"workers": 2 * CORES}]
@@ -176,10 +176,10 @@ RECIPES = [
         "s3",
         "photos from S3",
         [
-            ours(of_shardfeed),
-            System("webdataset", "webdataset", of_webdataset, WEBDATASET, "webdataset"),
-            System("LitData", "litdata", of_litdata, WORKERS, "litdata"),
-            System("Streaming", "mosaicml-streaming", of_streaming, WORKERS, "streaming"),
+            shardfeed_system(measure_shardfeed),
+            System("webdataset", "webdataset", measure_webdataset, WEBDATASET, "webdataset"),
+            System("LitData", "litdata", measure_litdata, WORKERS, "litdata"),
+            System("Streaming", "mosaicml-streaming", measure_streaming, WORKERS, "streaming"),
         ],
         photos,
         lambda job: s3.serve(job.scratch),

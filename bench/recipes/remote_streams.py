@@ -13,17 +13,17 @@ from typing import Any
 
 from . import s3
 from .meter import Meter, consume, epochs, memory
-from .recipe import Figure, Job, Recipe, Turn, ours
-from .store import kept
+from .recipe import Figure, Job, Recipe, Turn, shardfeed_system
+from .store import cached_on_disk
 from .streams import packed_stream
-from .texts import Free, check, files
+from .texts import TrivialTokenizer, check, files
 from .tokens import BATCH, LENGTH
 
 RANK, RANKS = 17, 64
-BUDGET = "256MB"  # equal to one compressed file, or a third of its decompressed text
+CACHE_SIZE_LIMIT = "256MB"  # equal to one compressed file, or a third of its decompressed text
 
 
-@kept
+@cached_on_disk
 def large_text(job: Job, folder: Path) -> None:
     """Write a 256 MB file by repeatedly concatenating the raw_text files."""
     with open(folder / "text.jsonl.zst", "wb") as large:
@@ -34,7 +34,7 @@ def large_text(job: Job, folder: Path) -> None:
 
 
 @contextmanager
-def served(job: Job) -> Iterator[None]:
+def serve_corpus(job: Job) -> Iterator[None]:
     """Run a local S3 server whose bucket contains many hard links to the large_text file."""
     folder, file = job.scratch / "corpus" / "web", large_text(job) / "text.jsonl.zst"
     folder.mkdir(parents=True)
@@ -45,18 +45,18 @@ def served(job: Job) -> Iterator[None]:
 
 
 def open_rank() -> Any:
-    os.environ["SHARDFEED_CACHE_SIZE"] = BUDGET
-    return packed_stream("s3://corpus/web/*.jsonl.zst", Free().encode, rank=RANK, world_size=RANKS)
+    os.environ["SHARDFEED_CACHE_SIZE"] = CACHE_SIZE_LIMIT
+    return packed_stream("s3://corpus/web/*.jsonl.zst", TrivialTokenizer().encode, rank=RANK, world_size=RANKS)
 
 
-def start(job: Job) -> Iterator[Turn]:
+def measure_startup(job: Job) -> Iterator[Turn]:
     before, meter = s3.sent.value, Meter()
     loader = open_rank()
     batches = epochs(loader)
     first = next(batches)
     seconds, fetched = meter.seconds(), (s3.sent.value - before) / 1e6
     lanes = len(loader.state_dict()["bookmarks"].split())
-    check(Free(), [first, *itertools.islice(batches, 3)], distinct=False)
+    check(TrivialTokenizer(), [first, *itertools.islice(batches, 3)], distinct=False)
     yield {
         "first batch": Figure(seconds, "s"),
         "fetched for each lane": Figure(fetched / lanes, "MB"),
@@ -74,7 +74,7 @@ def cache_size() -> float:
     return size / 1e6
 
 
-def long_run(job: Job) -> Iterator[Turn]:
+def measure_long_run(job: Job) -> Iterator[Turn]:
     """Yield a rank's saved state size, memory use and cache size, both early in the run and after each round.
 
     The same loader keeps running through all rounds.
@@ -102,11 +102,25 @@ def long_run(job: Job) -> Iterator[Turn]:
     while True:
         taken += consume(batches, 12 * job.seconds)
         late = sizes("late")
-        check(Free(), itertools.islice(batches, 4), distinct=False)
+        check(TrivialTokenizer(), itertools.islice(batches, 4), distinct=False)
         yield {**early, **late, "tokens so far": Figure(taken * BATCH * LENGTH, "tokens")}
 
 
 RECIPES = [
-    Recipe("text-s3", "10,000 text files of 256 MB on S3", [ours(start)], large_text, served, cold=True),
-    Recipe("text-long", "a long run on these files", [ours(long_run)], large_text, served, spawn=True),
+    Recipe(
+        "text-s3",
+        "10,000 text files of 256 MB on S3",
+        [shardfeed_system(measure_startup)],
+        large_text,
+        serve_corpus,
+        cold=True,
+    ),
+    Recipe(
+        "text-long",
+        "a long run on these files",
+        [shardfeed_system(measure_long_run)],
+        large_text,
+        serve_corpus,
+        spawn=True,
+    ),
 ]

@@ -8,8 +8,8 @@ from typing import Any
 
 import numpy as np
 
-from .images import dali_crops, dali_normalized, dali_pairs, turboloader_pairs
-from .meter import epochs, steady
+from .images import dali_crops, dali_normalize, dali_pairs, turboloader_pairs
+from .meter import epochs, check_and_measure
 from .photos import (
     BATCH,
     HEIGHT,
@@ -24,7 +24,7 @@ from .photos import (
     check_evaluation,
     photos,
 )
-from .pinning import pins
+from .pinning import should_pin
 from .recipe import Job, Turn
 
 MAGNITUDE = 9 / 30  # RandAugment's default
@@ -95,8 +95,8 @@ def augmented_albumentations(job: Job, workers: int) -> Iterator[Turn]:
         lambda image: augment(image=image)["image"],
         loader=lambda name: cv2.imread(name, cv2.IMREAD_COLOR_RGB),
     )
-    loader = DataLoader(data, BATCH, True, num_workers=workers, persistent_workers=True, pin_memory=pins())
-    return steady(job, epochs(loader), BATCH, "images", check_augmented)
+    loader = DataLoader(data, BATCH, True, num_workers=workers, persistent_workers=True, pin_memory=should_pin())
+    return check_and_measure(job, epochs(loader), BATCH, "images", check_augmented)
 
 
 def augmented_dali(job: Job, decodes: str) -> Iterator[Turn]:
@@ -116,7 +116,7 @@ def augmented_dali(job: Job, decodes: str) -> Iterator[Turn]:
         images = rand_augment(images, n=2, m=9, shape=(SIZE, SIZE), fill_value=0, interp_type=types.INTERP_NN)
         factors = {name: uniform(1 - JITTER, 1 + JITTER) for name in ("brightness", "contrast", "saturation")}
         images = fn.color_twist(images, **factors, hue=uniform(-360 * HUE, 360 * HUE))
-        images = dali_normalized(fn, images, mirror=fn.random.coin_flip())
+        images = dali_normalize(fn, images, mirror=fn.random.coin_flip())
         area = uniform(*AREA) * fn.random.coin_flip()
         ratio = elementwise.exp(uniform(math.log(RATIO[0]), math.log(RATIO[1])))
         sides = elementwise.min(elementwise.sqrt(fn.stack(area * ratio, area / ratio)), 1.0)
@@ -124,17 +124,17 @@ def augmented_dali(job: Job, decodes: str) -> Iterator[Turn]:
             images, anchor=(1 - sides) * uniform(0, 1, shape=[2]), shape=sides, normalized=True, axis_names="HW"
         )
 
-    return steady(job, dali_pairs(photos(job), steps, conditionals=True), BATCH, "images", check_augmented)
+    return check_and_measure(job, dali_pairs(photos(job), steps, conditionals=True), BATCH, "images", check_augmented)
 
 
 def evaluation_dali(job: Job, decodes: str) -> Iterator[Turn]:
     def steps(fn: Any, files: Any) -> Any:
         if decodes == "all":
-            return dali_normalized(fn, fn.resize(fn.decoders.image(files), resize_shorter=RESIZE), crop=(SIZE, SIZE))
+            return dali_normalize(fn, fn.resize(fn.decoders.image(files), resize_shorter=RESIZE), crop=(SIZE, SIZE))
         side = HEIGHT * SIZE // RESIZE  # all images have the same size
-        return dali_normalized(fn, fn.resize(fn.decoders.image_crop(files, crop=(side, side)), size=(SIZE, SIZE)))
+        return dali_normalize(fn, fn.resize(fn.decoders.image_crop(files, crop=(side, side)), size=(SIZE, SIZE)))
 
-    return steady(job, dali_pairs(photos(job), steps), BATCH, "images", check_evaluation)
+    return check_and_measure(job, dali_pairs(photos(job), steps), BATCH, "images", check_evaluation)
 
 
 def evaluation_turboloader(job: Job, antialias: bool) -> Iterator[Turn]:
@@ -149,4 +149,4 @@ def evaluation_turboloader(job: Job, antialias: bool) -> Iterator[Turn]:
     batches = (
         (np.ascontiguousarray(images[:, :, top : top + SIZE, left : left + SIZE]), labels) for images, labels in resized
     )
-    return steady(job, batches, BATCH, "images", check_evaluation)
+    return check_and_measure(job, batches, BATCH, "images", check_evaluation)

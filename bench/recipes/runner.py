@@ -16,7 +16,7 @@ from typing import Any
 
 import psutil
 
-from .meter import family
+from .meter import process_tree
 from .recipe import Job, Setting, Turn
 
 PATIENCE = 90.0  # base timeout for a turn, in seconds
@@ -59,18 +59,18 @@ class Runner:
         self.run, self.job, self.setting = run, job, setting
         self.context: Any = multiprocessing.get_context("spawn" if spawn else "fork")
         self.process: Any = None
-        self.family: list[Any] = []
+        self.process_tree: list[Any] = []
 
     def start(self) -> None:
         self.cache = tempfile.mkdtemp(dir=self.job.scratch)
-        self.pipe, theirs = self.context.Pipe()
-        process = self.context.Process(target=serve, args=(theirs, self.run, self.job, self.setting, self.cache))
+        self.pipe, child_pipe = self.context.Pipe()
+        process = self.context.Process(target=serve, args=(child_pipe, self.run, self.job, self.setting, self.cache))
         process.start()
         self.process = process
-        theirs.close()
+        child_pipe.close()
 
     def send(self, number: int) -> None:
-        for process in self.family:
+        for process in self.process_tree:
             with suppress(psutil.NoSuchProcess):
                 # Skip the resource tracker, which frees the shared memory of killed processes and then exits.
                 if "multiprocessing.resource_tracker" not in " ".join(process.cmdline()):
@@ -82,13 +82,13 @@ class Runner:
         self.send(signal.SIGCONT)
         try:
             self.pipe.send(True)
-            patience = PATIENCE + 2 * self.job.seconds
-            answer: Turn | str = self.pipe.recv() if self.pipe.poll(patience) else f"no answer within {patience:.0f} s"
+            timeout = PATIENCE + 2 * self.job.seconds
+            answer: Turn | str = self.pipe.recv() if self.pipe.poll(timeout) else f"no answer within {timeout:.0f} s"
         except (EOFError, ConnectionError):
             answer = "its process has died"
         finally:
             with suppress(psutil.NoSuchProcess):
-                self.family = family(self.process.pid)
+                self.process_tree = process_tree(self.process.pid)
         if isinstance(answer, str):
             self.close()
             raise Failure(answer)
@@ -106,5 +106,5 @@ class Runner:
         self.process.kill()
         self.process.join()
         self.pipe.close()
-        self.process, self.family = None, []
+        self.process, self.process_tree = None, []
         shutil.rmtree(self.cache, ignore_errors=True)

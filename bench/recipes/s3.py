@@ -51,7 +51,7 @@ def relay(listener: socket.socket, tls: ssl.SSLContext, port: int) -> None:
         threading.Thread(target=forward, args=(listener.accept()[0], tls, port), daemon=True).start()
 
 
-def certify(certificate: Path) -> ssl.SSLContext:
+def create_tls_context(certificate: Path) -> ssl.SSLContext:
     """Write a self-signed certificate, and return a server TLS context that uses it. LitData requires HTTPS."""
     key = certificate.with_suffix(".key")
     command = f"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={HOST}".split()
@@ -74,14 +74,14 @@ def wait_for(server: subprocess.Popen[bytes], port: int) -> None:
     raise Failure("versitygw did not start")
 
 
-def use_endpoint(endpoint: str, secret: str, **more: str) -> AbstractContextManager[object]:
+def use_endpoint(endpoint: str, secret: str, **extra_env: str) -> AbstractContextManager[object]:
     """Return a context manager that overrides the AWS and proxy variables, so that all requests go to endpoint."""
     env = {name: value for name, value in os.environ.items() if not name.startswith("AWS_")}
     env = {name: value for name, value in env.items() if not name.lower().endswith("_proxy")}
     env.update(AWS_ENDPOINT_URL=endpoint, S3_ENDPOINT_URL=endpoint)
     env.update(AWS_ACCESS_KEY_ID="bench", AWS_SECRET_ACCESS_KEY=secret)
     env.update(AWS_REGION="us-east-1", AWS_DEFAULT_REGION="us-east-1", AWS_EC2_METADATA_DISABLED="true")
-    env.update(AWS_CONFIG_FILE=os.devnull, AWS_SHARED_CREDENTIALS_FILE=os.devnull, **more)
+    env.update(AWS_CONFIG_FILE=os.devnull, AWS_SHARED_CREDENTIALS_FILE=os.devnull, **extra_env)
     context: AbstractContextManager[object] = mock.patch.dict(os.environ, env, clear=True)
     return context
 
@@ -120,7 +120,7 @@ def serve(root: Path) -> Iterator[None]:
         stack.callback(server.kill)
         wait_for(server, port)
         front = multiprocessing.get_context("fork").Process(
-            target=relay, args=(listener, certify(root / "relay.pem"), port)
+            target=relay, args=(listener, create_tls_context(root / "relay.pem"), port)
         )
         front.start()
         stack.callback(front.join)

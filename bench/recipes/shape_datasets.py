@@ -13,9 +13,9 @@ from typing import Any
 import numpy as np
 from PIL import Image, ImageFilter, ImageOps
 
-from .photos import HEIGHT, MEAN, SIZE, STD, WIDTH, listing, photos, transform
+from .photos import HEIGHT, MEAN, SIZE, STD, WIDTH, list_images, photos, transform
 from .recipe import Job
-from .store import kept
+from .store import cached_on_disk
 
 MASKS = 64
 
@@ -35,7 +35,7 @@ class Rows:
         return {"label": label, **self.read(source)}
 
 
-@kept
+@cached_on_disk
 def masks(job: Job, folder: Path) -> None:
     """Write segmentation masks as PNG files, each with smooth regions of two classes."""
     rng = np.random.default_rng(0)
@@ -44,7 +44,7 @@ def masks(job: Job, folder: Path) -> None:
         field.point(lambda value: value // 128).save(folder / f"{number}.png")
 
 
-def normalized(*steps: Any) -> Any:
+def compose_and_normalize(*steps: Any) -> Any:
     """Return a transform that applies steps, followed by ToTensor and Normalize."""
     from torchvision import transforms as t
 
@@ -57,7 +57,7 @@ def image_folder(job: Job, steps: Any) -> Any:
     return ImageFolder(photos(job), steps)
 
 
-def stock(job: Job) -> Any:
+def standard_image_folder(job: Job) -> Any:
     return image_folder(job, transform("training"))
 
 
@@ -80,10 +80,10 @@ def central_square(side: int, image: Image.Image) -> Image.Image:
 def function_first(job: Job) -> Any:
     from torchvision import transforms as t
 
-    return image_folder(job, normalized(t.Lambda(partial(central_square, 256)), t.RandomHorizontalFlip()))
+    return image_folder(job, compose_and_normalize(t.Lambda(partial(central_square, 256)), t.RandomHorizontalFlip()))
 
 
-def view(side: int, scale: tuple[float, float], blur: float, solarize: float = 0) -> Any:
+def view_transform(side: int, scale: tuple[float, float], blur: float, solarize: float = 0) -> Any:
     """Return the augmentation for one view in self-supervised learning. blur and solarize are probabilities."""
     from torchvision import transforms as t
 
@@ -94,30 +94,30 @@ def view(side: int, scale: tuple[float, float], blur: float, solarize: float = 0
 
     crop = t.RandomResizedCrop(side, scale, interpolation=t.InterpolationMode.BICUBIC)
     jitter = t.RandomApply([t.ColorJitter(0.4, 0.4, 0.2, 0.1)], 0.8)
-    return normalized(crop, t.RandomHorizontalFlip(), jitter, t.RandomGrayscale(0.2), distort)
+    return compose_and_normalize(crop, t.RandomHorizontalFlip(), jitter, t.RandomGrayscale(0.2), distort)
 
 
-def views(least_area: float, small: int, job: Job) -> Any:
+def multi_view_dataset(min_area: float, num_small: int, job: Job) -> Any:
     """Return a Dataset that produces two large views and num_small small views of each image."""
-    steps = [view(SIZE, (least_area, 1), blur=1), view(SIZE, (least_area, 1), blur=0.1, solarize=0.2)]
-    steps += [view(96, (0.05, 0.4), blur=0.5) for _ in range(small)]
+    steps = [view_transform(SIZE, (min_area, 1), blur=1), view_transform(SIZE, (min_area, 1), blur=0.1, solarize=0.2)]
+    steps += [view_transform(96, (0.05, 0.4), blur=0.5) for _ in range(num_small)]
     return image_folder(job, lambda image: [step(image) for step in steps])
 
 
-def own(job: Job) -> Any:
+def custom_dataset(job: Job) -> Any:
     from torchvision import transforms as t
 
-    steps = normalized(t.RandomResizedCrop(SIZE, (0.5, 1)), t.RandomHorizontalFlip())
-    return Rows(listing(job), lambda file: {"image": steps(Image.open(file).convert("RGB"))})
+    steps = compose_and_normalize(t.RandomResizedCrop(SIZE, (0.5, 1)), t.RandomHorizontalFlip())
+    return Rows(list_images(job), lambda file: {"image": steps(Image.open(file).convert("RGB"))})
 
 
 def hugging_face(job: Job) -> Any:
     import datasets
     from torchvision import transforms as t
 
-    steps = normalized(t.Resize(256), t.CenterCrop(256), t.RandomHorizontalFlip())
+    steps = compose_and_normalize(t.Resize(256), t.CenterCrop(256), t.RandomHorizontalFlip())
     features = datasets.Features(image=datasets.Image())
-    table = datasets.Dataset.from_dict({"image": [str(file) for file, _ in listing(job)]}, features)
+    table = datasets.Dataset.from_dict({"image": [str(file) for file, _ in list_images(job)]}, features)
     return table.with_transform(lambda batch: {"image": [steps(image.convert("RGB")) for image in batch["image"]]})
 
 
@@ -136,7 +136,7 @@ def segmentation(job: Job) -> Any:
         image, mask = f.crop(image, *window), f.crop(mask, *window)
         return {"image": f.normalize(f.to_tensor(image), MEAN, STD), "mask": f.pil_to_tensor(mask)[0].long()}
 
-    return Rows(listing(job), read)
+    return Rows(list_images(job), read)
 
 
 def cifar(job: Job) -> Any:
@@ -146,7 +146,7 @@ def cifar(job: Job) -> Any:
 
     dataset = object.__new__(datasets.CIFAR10)
     datasets.VisionDataset.__init__(
-        dataset, str(job.scratch), transform=normalized(t.RandomCrop(32, 4), t.RandomHorizontalFlip())
+        dataset, str(job.scratch), transform=compose_and_normalize(t.RandomCrop(32, 4), t.RandomHorizontalFlip())
     )
     rng = np.random.default_rng(0)
     dataset.data = rng.integers(0, 256, (job.size(10_000, 512), 32, 32, 3), "uint8")
@@ -166,20 +166,20 @@ def opencv(job: Job) -> Any:
         bgr: Any = cv2.imread(str(file))
         return dict(steps(image=cv2.cvtColor(bgr, cv2.COLOR_BGR2RGB)))
 
-    return Rows(listing(job), read)
+    return Rows(list_images(job), read)
 
 
 def text(job: Job) -> Any:
     """Return a Dataset that converts each text to word IDs, and pads them to a fixed length."""
     import torch
 
-    from .drop_in import LONGEST, WORDS, texts
+    from .drop_in import MAX_WORDS, VOCABULARY_SIZE, texts
 
-    vocabulary = {f"w{number}": number + 1 for number in range(WORDS)}
+    vocabulary = {f"w{number}": number + 1 for number in range(VOCABULARY_SIZE)}
 
     def read(line: str) -> dict[str, Any]:
         ids = [vocabulary[word] for word in line.split()]
-        return {"ids": torch.tensor(ids + [0] * (LONGEST - len(ids)))}
+        return {"ids": torch.tensor(ids + [0] * (MAX_WORDS - len(ids)))}
 
     return Rows([(line, len(line) % 2) for line in texts(job)], read)
 

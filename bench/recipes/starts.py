@@ -9,23 +9,23 @@ from functools import partial
 from . import shape_datasets as datasets
 from .meter import Meter
 from .photos import photos
-from .pinning import pins
-from .recipe import COST, NATIVE, Figure, Job, Recipe, System, Turn, ours, require
-from .shapes import Draws, check, leaves, native_share
-from .user_code import one_thread
+from .pinning import should_pin
+from .recipe import COST, NATIVE, Figure, Job, Recipe, System, Turn, shardfeed_system, require
+from .shapes import ResizableSampler, check, leaves, native_share
+from .user_code import use_one_thread
 
 WORKERS = 4
 
 
-def starts(module: str, size: int, job: Job) -> Iterator[Turn]:
+def measure_epoch_starts(module: str, size: int, job: Job) -> Iterator[Turn]:
     """Measure epochs in which each new worker loads only one batch, counting every process from start to exit."""
-    one_thread()
-    dataset = datasets.own(job)
+    use_one_thread()
+    dataset = datasets.custom_dataset(job)
     if module == "shardfeed":
         check(dataset, size)
-    sampler = Draws(len(dataset), WORKERS * size)
+    sampler = ResizableSampler(len(dataset), WORKERS * size)
     loader = importlib.import_module(module).DataLoader(
-        dataset, size, sampler=sampler, num_workers=WORKERS, pin_memory=pins()
+        dataset, size, sampler=sampler, num_workers=WORKERS, pin_memory=should_pin()
     )
 
     def one_epoch() -> int:
@@ -46,8 +46,8 @@ def starts(module: str, size: int, job: Job) -> Iterator[Turn]:
 
 def recipe(name: str, size: int) -> Recipe:
     systems = [
-        ours(partial(starts, "shardfeed", size)),
-        System("DataLoader", "torch", partial(starts, "torch.utils.data", size)),
+        shardfeed_system(partial(measure_epoch_starts, "shardfeed", size)),
+        System("DataLoader", "torch", partial(measure_epoch_starts, "torch.utils.data", size)),
     ]
     return Recipe(name, f"the first batches of {WORKERS} new workers, with {size} photos each", systems, photos)
 

@@ -11,7 +11,7 @@ from pathlib import Path
 from .recipe import Job
 
 
-def kept(write: Callable[[Job, Path], None]) -> Callable[[Job], Path]:
+def cached_on_disk(write: Callable[[Job, Path], None]) -> Callable[[Job], Path]:
     """Decorate a function that writes a dataset, so that the dataset is generated only once.
 
     The decorated function takes a Job and returns the dataset's directory. The directory is named after the
@@ -36,8 +36,8 @@ def kept(write: Callable[[Job, Path], None]) -> Callable[[Job], Path]:
 def clean(root: Path) -> int:
     """Remove only the files that cached_on_disk generated under root, and return the number of bytes freed."""
     freed = 0
-    for listing in root.glob("*.written"):
-        folder, written = listing.with_suffix(""), {".", *listing.read_text().splitlines()}
+    for manifest in root.glob("*.written"):
+        folder, written = manifest.with_suffix(""), {".", *manifest.read_text().splitlines()}
         for path in sorted([folder, *folder.rglob("*")], reverse=True):
             if str(path.relative_to(folder)) not in written:
                 continue
@@ -49,5 +49,5 @@ def clean(root: Path) -> int:
                     path.rmdir()
         if folder.exists():  # move leftover files aside, so that they are not mistaken for a cached dataset
             folder.rename(tempfile.mkdtemp(prefix=f"{folder.name}.kept-", dir=root))
-        listing.unlink()
+        manifest.unlink()
     return freed

@@ -14,17 +14,17 @@ from typing import Any
 
 import numpy as np
 
-from .meter import Meter, epochs, stretches
-from .pinning import pins
-from .recipe import Figure, Job, Recipe, System, Turn, ours, require
-from .store import kept
+from .meter import Meter, epochs, measure_throughput
+from .pinning import should_pin
+from .recipe import Figure, Job, Recipe, System, Turn, shardfeed_system, require
+from .store import cached_on_disk
 
 BATCH = 64
 SAVED = {"images": "28×28 images", "tokens": "1,024 tokens"}
 PARQUET = {"tokens": "1,024 tokens", "columns": "40 columns"}
 
 
-@kept
+@cached_on_disk
 def saved(job: Job, folder: Path) -> None:
     from datasets import Array2D, Dataset, Features, List, Value, disable_progress_bars
 
@@ -41,8 +41,11 @@ def saved(job: Job, folder: Path) -> None:
 def saved_shardfeed(name: str, job: Job) -> Iterator[Turn]:
     import shardfeed
 
-    return stretches(
-        job, epochs(shardfeed.Loader(saved(job) / name, BATCH, drop_last=True, pin_memory=pins())), BATCH, "samples"
+    return measure_throughput(
+        job,
+        epochs(shardfeed.Loader(saved(job) / name, BATCH, drop_last=True, pin_memory=should_pin())),
+        BATCH,
+        "samples",
     )
 
 
@@ -52,12 +55,12 @@ def saved_datasets(name: str, job: Job, workers: int) -> Iterator[Turn]:
 
     data = load_from_disk(saved(job) / name).with_format("torch")
     loader = DataLoader(
-        data, BATCH, True, num_workers=workers, drop_last=True, persistent_workers=workers > 0, pin_memory=pins()
+        data, BATCH, True, num_workers=workers, drop_last=True, persistent_workers=workers > 0, pin_memory=should_pin()
     )
-    return stretches(job, epochs(loader), BATCH, "samples")
+    return measure_throughput(job, epochs(loader), BATCH, "samples")
 
 
-@kept
+@cached_on_disk
 def parquet(job: Job, folder: Path) -> None:
     """Write two tables, each as a Parquet file and as Arrow shards."""
     import pyarrow as pa
@@ -77,7 +80,7 @@ def parquet(job: Job, folder: Path) -> None:
         shardfeed.write(folder / name, table)
 
 
-def whole(meter: Meter, batches: Iterable[Any]) -> Figure:
+def time_epoch(meter: Meter, batches: Iterable[Any]) -> Figure:
     """Consume all batches, and return the time elapsed since meter was created."""
     require(sum(1 for _ in batches), "the epoch is empty")
     return Figure(meter.seconds(), "s")
@@ -88,10 +91,10 @@ def read_epochs(name: str, extension: str, job: Job) -> Iterator[Turn]:
 
     data, meter = parquet(job) / (name + extension), Meter()
     loader = shardfeed.Loader(data, BATCH if name == "tokens" else 2048)
-    first = whole(meter, loader)
+    first = time_epoch(meter, loader)
     yield {
         "first epoch": first,
-        "later epochs": min((whole(Meter(), loader) for _ in range(3)), key=lambda figure: figure.value),
+        "later epochs": min((time_epoch(Meter(), loader) for _ in range(3)), key=lambda figure: figure.value),
     }
 
 
@@ -99,26 +102,29 @@ def scan(name: str, job: Job) -> Iterator[Turn]:
     from pyarrow.parquet import ParquetFile
 
     file = parquet(job) / f"{name}.parquet"
-    yield {"first epoch": whole(Meter(), ParquetFile(file).iter_batches())}
+    yield {"first epoch": time_epoch(Meter(), ParquetFile(file).iter_batches())}
 
 
-def on_saved(name: str) -> Recipe:
+def saved_dataset_recipe(name: str) -> Recipe:
     theirs = System("datasets", "datasets", partial(saved_datasets, name), [{"workers": 0}, {"workers": 2}], "datasets")
     return Recipe(
-        f"hf-{name}", f"{SAVED[name]} from save_to_disk", [ours(partial(saved_shardfeed, name)), theirs], saved
+        f"hf-{name}",
+        f"{SAVED[name]} from save_to_disk",
+        [shardfeed_system(partial(saved_shardfeed, name)), theirs],
+        saved,
     )
 
 
-def on_parquet(name: str) -> Recipe:
+def parquet_recipe(name: str) -> Recipe:
     systems = [
-        ours(partial(read_epochs, name, ".parquet")),
+        shardfeed_system(partial(read_epochs, name, ".parquet")),
         System("pyarrow", "pyarrow", partial(scan, name)),
         System("shardfeed on Arrow", "shardfeed", partial(read_epochs, name, ""), module="shardfeed"),
     ]
     return Recipe(f"pq-{name}", f"{PARQUET[name]} in Parquet", systems, parquet, cold=True)
 
 
-RECIPES = [*map(on_parquet, PARQUET), *map(on_saved, SAVED)]
+RECIPES = [*map(parquet_recipe, PARQUET), *map(saved_dataset_recipe, SAVED)]
 
 
 def print_rounds(job: Job, rounds: int) -> None:
@@ -126,7 +132,7 @@ def print_rounds(job: Job, rounds: int) -> None:
     for name in PARQUET:
         for _ in range(rounds):
             os.environ["SHARDFEED_CACHE"] = tempfile.mkdtemp(dir=job.scratch)
-            own, pyarrow, arrow = (next(system.run(job)) for system in on_parquet(name).systems)
+            own, pyarrow, arrow = (next(system.run(job)) for system in parquet_recipe(name).systems)
             first, later = (
                 own["first epoch"].value / pyarrow["first epoch"].value,
                 own["later epochs"].value / arrow["later epochs"].value,
@@ -139,7 +145,7 @@ def print_rounds(job: Job, rounds: int) -> None:
         for _ in range(rounds):
             fast, slow = (
                 max(next(one.run(job, **setting))[""].value for setting in one.settings)
-                for one in on_saved(name).systems
+                for one in saved_dataset_recipe(name).systems
             )
             print(
                 f"{SAVED[name]}: {fast:,.0f} samples/s, datasets and DataLoader {slow:,.0f}: "

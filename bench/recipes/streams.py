@@ -15,10 +15,10 @@ from typing import Any
 import numpy as np
 
 from .meter import Meter, epochs
-from .pinning import pinned, pins
-from .recipe import CORES, Figure, Job, Recipe, Setting, System, Turn, ours, require
-from .texts import GPT2, MIN_SCORE, Counted, Free, check, files, raw_text, read
-from .tokens import BATCH, LENGTH, finish
+from .pinning import ensure_pinned, should_pin
+from .recipe import CORES, Figure, Job, Recipe, Setting, System, Turn, shardfeed_system, require
+from .texts import GPT2, MIN_SCORE, CountingTokenizer, TrivialTokenizer, check, files, raw_text, read
+from .tokens import BATCH, LENGTH, build_batch
 
 CHUNK = 256  # documents per tokenizer call
 # The maximum number of tokens in flight between the tokenizer and the training loop. A system that exceeds it is
@@ -28,16 +28,18 @@ MOST_AHEAD = 40_000_000
 Tokenize = Callable[[list[str]], list[Any]]
 
 
-def speed(start: Callable[..., Iterator[Any]], tokenizer: Free | GPT2, job: Job, **setting: Any) -> Iterator[Turn]:
+def measure_tokens(
+    start: Callable[..., Iterator[Any]], tokenizer: TrivialTokenizer | GPT2, job: Job, **setting: Any
+) -> Iterator[Turn]:
     """Yield the token throughput of the infinite batch iterator that start returns.
 
     Loaders prefetch in bursts of up to millions of tokens, so counting batches for a few seconds is unreliable.
     Each turn therefore counts tokens as they leave the tokenizer, and lasts until the training loop has consumed
     all previously prefetched tokens.
     """
-    counted = Counted(tokenizer, Path(os.environ["SHARDFEED_CACHE"]) / "tokens")
-    batches = pinned(start(job, counted, **setting))
-    count = job.size(192 if isinstance(tokenizer, Free) else 32, 8)
+    counted = CountingTokenizer(tokenizer, Path(os.environ["SHARDFEED_CACHE"]) / "tokens")
+    batches = ensure_pinned(start(job, counted, **setting))
+    count = job.size(192 if isinstance(tokenizer, TrivialTokenizer) else 32, 8)
     packing = check(tokenizer, itertools.islice(batches, count))
     taken = packing.tokens
     while True:
@@ -80,16 +82,16 @@ def packed_stream(
     return shardfeed.Loader(stream.pack(LENGTH), BATCH, **options)
 
 
-def of_shardfeed(job: Job, tokenize: Tokenize) -> Iterator[Any]:
-    return epochs(packed_stream(raw_text(job), tokenize, pin_memory=pins()))
+def shardfeed_batches(job: Job, tokenize: Tokenize) -> Iterator[Any]:
+    return epochs(packed_stream(raw_text(job), tokenize, pin_memory=should_pin()))
 
 
-def with_origins(transform: Callable[..., list[Any]], job: Job, tokenize: Tokenize) -> Iterator[Any]:
+def batches_with_origins(transform: Callable[..., list[Any]], job: Job, tokenize: Tokenize) -> Iterator[Any]:
     """Return batches with origin tracking enabled, after checking the first batch's source files.
 
     This mimics a training run, which records origins for every batch but inspects only a few.
     """
-    batches = epochs(packed_stream(raw_text(job), tokenize, transform, origins=True, pin_memory=pins()))
+    batches = epochs(packed_stream(raw_text(job), tokenize, transform, origins=True, pin_memory=should_pin()))
     first = next(batches)
     found = {origin.file for row in first.origins for origin in row}
     require(found and found <= set(map(os.path.abspath, files(job))), "the batch origins do not match the input files")
@@ -105,7 +107,7 @@ def tokenize_records(tokenize: Tokenize, records: list[Any]) -> list[Any]:
     ]
 
 
-def in_workers(share: Callable[[int, int], Iterator[Any]], workers: int) -> Iterator[Any]:
+def load_in_workers(read_partition: Callable[[int, int], Iterator[Any]], workers: int) -> Iterator[Any]:
     """Yield batches built from the (tokens, positions) pairs that read_partition(index, count) yields.
 
     read_partition runs in each DataLoader worker, or in this process if workers is 0.
@@ -115,18 +117,20 @@ def in_workers(share: Callable[[int, int], Iterator[Any]], workers: int) -> Iter
     class Rows(torch.utils.data.IterableDataset[Any]):
         def __iter__(self) -> Iterator[Any]:
             worker = torch.utils.data.get_worker_info()
-            return share(worker.id if worker else 0, workers)
+            return read_partition(worker.id if worker else 0, workers)
 
     allow_threads(not workers)
     # collate_fn=tuple keeps the arrays from being converted to tensors, which are slower to send between processes.
     for ids, positions in (
-        torch.utils.data.DataLoader(Rows(), None, num_workers=workers, collate_fn=tuple) if workers else share(0, 1)
+        torch.utils.data.DataLoader(Rows(), None, num_workers=workers, collate_fn=tuple)
+        if workers
+        else read_partition(0, 1)
     ):
         for i in range(0, len(ids), BATCH):
-            yield finish(ids[i : i + BATCH], positions[i : i + BATCH])
+            yield build_batch(ids[i : i + BATCH], positions[i : i + BATCH])
 
 
-def of_zephon(job: Job, tokenize: Tokenize, workers: int) -> Iterator[Any]:
+def zephon_batches(job: Job, tokenize: Tokenize, workers: int) -> Iterator[Any]:
     import zephon
     from zephon.build_index import build_index
     from zephon.ops import CountingAccumulator
@@ -134,7 +138,7 @@ def of_zephon(job: Job, tokenize: Tokenize, workers: int) -> Iterator[Any]:
     cache = Path(os.environ["SHARDFEED_CACHE"])
     os.environ["ZEPHON_CATALOG_DIR"] = str(cache / "catalog")
 
-    def share(index: int, count: int) -> Iterator[Any]:
+    def read_partition(index: int, count: int) -> Iterator[Any]:
         folder = cache / f"text{index}"  # Zephon writes decompressed copies next to the input files
         folder.mkdir()
         for file in files(job)[index::count]:
@@ -158,16 +162,16 @@ def of_zephon(job: Job, tokenize: Tokenize, workers: int) -> Iterator[Any]:
             arrays = batch.to_training(dtype=np.int32)
             yield arrays["input_ids"], arrays["positions"]
 
-    return in_workers(share, workers)
+    return load_in_workers(read_partition, workers)
 
 
-def good_texts(table: Any, rng: np.random.Generator) -> list[str]:
+def filter_and_shuffle(table: Any, rng: np.random.Generator) -> list[str]:
     """Return the texts in an Arrow table that score at least MIN_SCORE, in random order."""
     good = np.flatnonzero(table["score"].to_numpy() >= MIN_SCORE)
     return list(table["text"].take(rng.permutation(good)).to_pylist())
 
 
-def of_grain(job: Job, tokenize: Tokenize, packer: str, workers: int) -> Iterator[Any]:
+def grain_batches(job: Job, tokenize: Tokenize, packer: str, workers: int) -> Iterator[Any]:
     import grain
     from absl import flags
 
@@ -182,7 +186,7 @@ def of_grain(job: Job, tokenize: Tokenize, packer: str, workers: int) -> Iterato
     allow_threads(not workers)
     # Grain has no reader for JSON lines.
     tables = grain.MapDataset.source(files(job)).seed(0).shuffle().repeat().map(read)
-    texts = tables.random_map(good_texts).to_iter_dataset(grain.ReadOptions(0, 0))
+    texts = tables.random_map(filter_and_shuffle).to_iter_dataset(grain.ReadOptions(0, 0))
     documents = flat_map(
         flat_map(texts, lambda texts: [texts[i : i + CHUNK] for i in range(0, len(texts), CHUNK)]), split
     )
@@ -192,7 +196,7 @@ def of_grain(job: Job, tokenize: Tokenize, packer: str, workers: int) -> Iterato
         rows = grain.experimental.FirstFitPackIterDataset(
             documents, length_struct={"input_ids": LENGTH}, num_packing_bins=64
         )
-    batches = rows.batch(BATCH).map(lambda batch: finish(batch["input_ids"], batch["input_ids_positions"]))
+    batches = rows.batch(BATCH).map(lambda batch: build_batch(batch["input_ids"], batch["input_ids_positions"]))
     yield from batches.mp_prefetch(grain.MultiprocessingOptions(workers, 8))
 
 
@@ -211,7 +215,7 @@ def concatenate(tokenize: Tokenize, texts: list[str]) -> dict[str, Any]:
     return {"input_ids": ids.reshape(-1, LENGTH), "position_ids": positions}
 
 
-def by_rows(data: Any, tokenize: Tokenize) -> Iterator[Any]:
+def pack_from_rows(data: Any, tokenize: Tokenize) -> Iterator[Any]:
     """Yield packed tokens and positions, using the shuffle, filter and map methods of a Hugging Face dataset."""
     good = data.shuffle(0).filter(
         lambda scores: [score >= MIN_SCORE for score in scores], input_columns="score", batched=True
@@ -223,12 +227,12 @@ def by_rows(data: Any, tokenize: Tokenize) -> Iterator[Any]:
         yield np.stack(batch["input_ids"]), np.stack(batch["position_ids"])
 
 
-def by_tables(data: Any, tokenize: Tokenize) -> Iterator[Any]:
+def pack_from_tables(data: Any, tokenize: Tokenize) -> Iterator[Any]:
     """Read a Hugging Face dataset as Arrow tables, and filter, shuffle, tokenize and pack them in a single map."""
     import pyarrow as pa
 
     def pack(table: Any) -> Any:
-        columns = concatenate(tokenize, good_texts(table, np.random.default_rng(0)))
+        columns = concatenate(tokenize, filter_and_shuffle(table, np.random.default_rng(0)))
         return pa.table(
             {name: pa.FixedSizeListArray.from_arrays(column.ravel(), LENGTH) for name, column in columns.items()}
         )
@@ -238,20 +242,20 @@ def by_tables(data: Any, tokenize: Tokenize) -> Iterator[Any]:
         yield [column.combine_chunks().flatten().to_numpy().reshape(-1, LENGTH) for column in table.columns]
 
 
-def of_datasets(
-    way: Callable[[Any, Tokenize], Iterator[Any]], job: Job, tokenize: Tokenize, workers: int
+def datasets_batches(
+    pack_rows: Callable[[Any, Tokenize], Iterator[Any]], job: Job, tokenize: Tokenize, workers: int
 ) -> Iterator[Any]:
     import datasets
 
-    def share(index: int, count: int) -> Iterator[Any]:
+    def read_partition(index: int, count: int) -> Iterator[Any]:
         names = np.random.default_rng(0).permutation(files(job))[index::count].tolist()
         data = datasets.load_dataset(
             "json", data_files=names, split="train", streaming=True, cache_dir=os.environ["SHARDFEED_CACHE"]
         )
         while True:
-            yield from way(data, tokenize)
+            yield from pack_rows(data, tokenize)
 
-    return in_workers(share, workers)
+    return load_in_workers(read_partition, workers)
 
 
 def tokenize_forever(tokenize: Tokenize, texts: list[str], chunk: int) -> None:
@@ -259,12 +263,12 @@ def tokenize_forever(tokenize: Tokenize, texts: list[str], chunk: int) -> None:
         tokenize(texts[i : i + chunk])
 
 
-def alone(tokenizer: GPT2, job: Job, processes: int, chunk: int) -> Iterator[Turn]:
+def measure_tokenizer(tokenizer: GPT2, job: Job, processes: int, chunk: int) -> Iterator[Turn]:
     """Yield the tokenizer's throughput on in-memory texts. If processes is 1, the tokenizer is multithreaded."""
     allow_threads(processes == 1)
-    counted = Counted(tokenizer, Path(os.environ["SHARDFEED_CACHE"]) / "tokens")
+    counted = CountingTokenizer(tokenizer, Path(os.environ["SHARDFEED_CACHE"]) / "tokens")
     for file in files(job)[:processes]:
-        texts = good_texts(read(file), np.random.default_rng(0))
+        texts = filter_and_shuffle(read(file), np.random.default_rng(0))
         multiprocessing.Process(target=tokenize_forever, args=(counted, texts, chunk), daemon=True).start()
 
     def wait(seconds: float) -> int:
@@ -279,15 +283,15 @@ def alone(tokenizer: GPT2, job: Job, processes: int, chunk: int) -> Iterator[Tur
         yield {"": meter.rate(wait(2 * job.seconds), "tokens")}
 
 
-def recipe(name: str, title: str, tokenizer: Free | GPT2, *others: System) -> Recipe:
+def recipe(name: str, title: str, tokenizer: TrivialTokenizer | GPT2, *others: System) -> Recipe:
     systems = [
-        ours(partial(speed, of_shardfeed, tokenizer)),
-        System("Zephon", "zephon", partial(speed, of_zephon, tokenizer), WORKERS),
-        System("Grain", "grain", partial(speed, of_grain, tokenizer), GRAIN),
+        shardfeed_system(partial(measure_tokens, shardfeed_batches, tokenizer)),
+        System("Zephon", "zephon", partial(measure_tokens, zephon_batches, tokenizer), WORKERS),
+        System("Grain", "grain", partial(measure_tokens, grain_batches, tokenizer), GRAIN),
         System(
             "datasets on tables",
             "datasets",
-            partial(speed, partial(of_datasets, by_tables), tokenizer),
+            partial(measure_tokens, partial(datasets_batches, pack_from_tables), tokenizer),
             WORKERS,
             "datasets",
         ),
@@ -298,32 +302,36 @@ def recipe(name: str, title: str, tokenizer: Free | GPT2, *others: System) -> Re
 
 WORKERS: list[Setting] = [{"workers": 0}, {"workers": CORES}]
 GRAIN: list[Setting] = [{"packer": packer, "workers": CORES} for packer in ("FirstFit", "ConcatThenSplit")]
-ALONE: list[Setting] = [{"processes": 1, "chunk": 4 * CHUNK}, {"processes": CORES, "chunk": CHUNK}]
+TOKENIZER_SETTINGS: list[Setting] = [{"processes": 1, "chunk": 4 * CHUNK}, {"processes": CORES, "chunk": CHUNK}]
 gpt2 = GPT2()
 RECIPES = [
     recipe(
         "text",
         "raw text with GPT-2's tokenizer",
         gpt2,
-        System("the tokenizer alone", "tokenizers", partial(alone, gpt2), ALONE),
+        System("the tokenizer alone", "tokenizers", partial(measure_tokenizer, gpt2), TOKENIZER_SETTINGS),
     ),
     recipe(
         "text-free",
         "raw text with a free tokenizer",
-        Free(),
+        TrivialTokenizer(),
         System(
-            "datasets on rows", "datasets", partial(speed, partial(of_datasets, by_rows), Free()), WORKERS, "datasets"
+            "datasets on rows",
+            "datasets",
+            partial(measure_tokens, partial(datasets_batches, pack_from_rows), TrivialTokenizer()),
+            WORKERS,
+            "datasets",
         ),
         System(
             "shardfeed with origins",
             "shardfeed",
-            partial(speed, partial(with_origins, tokenize_with_inputs), Free()),
+            partial(measure_tokens, partial(batches_with_origins, tokenize_with_inputs), TrivialTokenizer()),
             module="shardfeed",
         ),
         System(
             "shardfeed with candidates",
             "shardfeed",
-            partial(speed, partial(with_origins, tokenize_rows), Free()),
+            partial(measure_tokens, partial(batches_with_origins, tokenize_rows), TrivialTokenizer()),
             module="shardfeed",
         ),
     ),

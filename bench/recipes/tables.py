@@ -11,16 +11,16 @@ from typing import Any
 import numpy as np
 
 from .adapters import grain_elements, torch_batches
-from .meter import Meter, epochs, steady
-from .pinning import pins
-from .recipe import CORES, Job, Recipe, System, Turn, ours, require
-from .store import kept
+from .meter import Meter, epochs, check_and_measure
+from .pinning import should_pin
+from .recipe import CORES, Job, Recipe, System, Turn, shardfeed_system, require
+from .store import cached_on_disk
 
 BATCH, NAMES = 4096, [f"c{i}" for i in range(40)]
 Groups = dict[str, list[str]]  # maps a matrix name to the columns that it combines
 
 
-def length(job: Job) -> int:
+def row_count(job: Job) -> int:
     return BATCH * job.size(512, 8)
 
 
@@ -33,13 +33,13 @@ def values(rows: Any) -> dict[str, Any]:
     return columns
 
 
-@kept
+@cached_on_disk
 def table(job: Job, folder: Path) -> None:
     """Write the table in three formats: Arrow, Parquet (cast to float32), and CSV (first half only)."""
     import pyarrow as pa
     from pyarrow import csv, parquet
 
-    whole = pa.table(values(np.arange(length(job))))
+    whole = pa.table(values(np.arange(row_count(job))))
     (folder / "arrow").mkdir()
     for i in range(4):
         with pa.ipc.new_file(folder / "arrow" / f"{i}.arrow", whole.schema) as file:
@@ -58,11 +58,11 @@ def check(groups: Groups, batches: Iterable[Any]) -> None:
             require(np.array_equal(np.asarray(batch[name]).astype(column.dtype), column), f"column {name} is wrong")
 
 
-def gathered(groups: Groups, job: Job, batches: Iterator[Any]) -> Iterator[Turn]:
-    return steady(job, batches, BATCH, "rows", partial(check, groups))
+def measure_rows(groups: Groups, job: Job, batches: Iterator[Any]) -> Iterator[Turn]:
+    return check_and_measure(job, batches, BATCH, "rows", partial(check, groups))
 
 
-def in_memory(groups: Groups, job: Job) -> tuple[dict[str, Any], Any]:
+def load_arrays(groups: Groups, job: Job) -> tuple[dict[str, Any], Any]:
     """Return the table's columns and matrices as in-memory arrays, and shuffled row indices for each batch.
 
     The competing loaders start from these arrays, and the time to prepare them is not measured.
@@ -73,7 +73,7 @@ def in_memory(groups: Groups, job: Job) -> tuple[dict[str, Any], Any]:
     arrays = {name: np.array(whole[name]) for name in NAMES}
     for group, names in groups.items():
         arrays[group] = np.array([arrays.pop(name) for name in names], "float32" if "c1" in names else "int32").T.copy()
-    return arrays, np.random.default_rng(0).permutation(length(job)).reshape(-1, BATCH)
+    return arrays, np.random.default_rng(0).permutation(row_count(job)).reshape(-1, BATCH)
 
 
 def later_epochs(data: Path, **options: Any) -> Iterator[Any]:
@@ -84,48 +84,54 @@ def later_epochs(data: Path, **options: Any) -> Iterator[Any]:
 
 
 def columns_shardfeed(groups: Groups, job: Job) -> Iterator[Turn]:
-    return gathered(groups, job, later_epochs(table(job) / "arrow", matrices=groups or None, pin_memory=pins()))
+    return measure_rows(
+        groups, job, later_epochs(table(job) / "arrow", matrices=groups or None, pin_memory=should_pin())
+    )
 
 
 def columns_grain(groups: Groups, job: Job, threads: int) -> Iterator[Turn]:
-    columns, order = in_memory(groups, job)
+    columns, order = load_arrays(groups, job)
     batches = grain_elements(
         order, lambda rows: {name: column.take(rows, 0) for name, column in columns.items()}, threads
     )
-    return gathered(groups, job, iter(batches))
+    return measure_rows(groups, job, iter(batches))
 
 
 def columns_torch(groups: Groups, job: Job, workers: int, threads: int) -> Iterator[Turn]:
     import torch
 
     torch.set_num_threads(threads)
-    columns, order = in_memory(groups, job)
+    columns, order = load_arrays(groups, job)
     tensors = {name: torch.from_numpy(column) for name, column in columns.items()}
 
     def read(rows: Any) -> Any:
         rows = torch.from_numpy(rows)
         return {name: column.index_select(0, rows) for name, column in tensors.items()}
 
-    return gathered(groups, job, torch_batches(itertools.cycle(order), read, workers, batched=True, pin_memory=pins()))
+    return measure_rows(
+        groups, job, torch_batches(itertools.cycle(order), read, workers, batched=True, pin_memory=should_pin())
+    )
 
 
 def matrix_shardfeed(job: Job) -> Iterator[Turn]:
-    return gathered({"x": NAMES}, job, later_epochs(table(job) / "table.parquet", matrices={"x": None}, as_="numpy"))
+    return measure_rows(
+        {"x": NAMES}, job, later_epochs(table(job) / "table.parquet", matrices={"x": None}, as_="numpy")
+    )
 
 
 def shuffled_rows(job: Job) -> Iterator[Any]:
     """Yield batches of row indices indefinitely, reshuffling for each epoch."""
     rng = np.random.default_rng(0)
     while True:
-        yield from rng.permutation(length(job)).reshape(-1, BATCH)
+        yield from rng.permutation(row_count(job)).reshape(-1, BATCH)
 
 
 def matrix_numpy(job: Job, output: str) -> Iterator[Turn]:
-    arrays, _ = in_memory({"x": NAMES}, job)
+    arrays, _ = load_arrays({"x": NAMES}, job)
     matrix = arrays["x"]
     # The default mode="raise" would make np.take copy the data twice.
     options: dict[str, Any] = {"out": matrix[:BATCH].copy(), "mode": "clip"} if output == "reused" else {}
-    return gathered({"x": NAMES}, job, ({"x": np.take(matrix, rows, 0, **options)} for rows in shuffled_rows(job)))
+    return measure_rows({"x": NAMES}, job, ({"x": np.take(matrix, rows, 0, **options)} for rows in shuffled_rows(job)))
 
 
 def csv_shardfeed(job: Job) -> Iterator[Turn]:
@@ -134,9 +140,9 @@ def csv_shardfeed(job: Job) -> Iterator[Turn]:
     meter = Meter()
     batches = iter(shardfeed.Loader(table(job) / "table.csv", BATCH, as_="numpy"))
     first = next(batches)  # the batch is shuffled, so it requires decoding the whole file
-    figure = meter.rate(length(job) // 2, "rows")
+    figure = meter.rate(row_count(job) // 2, "rows")
     check({}, [first])
-    require(np.ptp(first["c0"]) > 0.49 * length(job), "the batch was sampled from only part of the file")
+    require(np.ptp(first["c0"]) > 0.49 * row_count(job), "the batch was sampled from only part of the file")
     yield {"": figure}
 
 
@@ -146,35 +152,38 @@ def csv_pyarrow(job: Job, block_mib: int) -> Iterator[Turn]:
     meter = Meter()
     whole = csv.read_csv(table(job) / "table.csv", csv.ReadOptions(block_size=block_mib << 20))
     figure = meter.rate(len(whole), "rows")
-    check({}, [whole.take(np.random.default_rng(0).choice(length(job) // 2, BATCH, replace=False))])
+    check({}, [whole.take(np.random.default_rng(0).choice(row_count(job) // 2, BATCH, replace=False))])
     yield {"": figure}
 
 
-def from_arrow(groups: Groups) -> list[System]:
+def arrow_systems(groups: Groups) -> list[System]:
     settings = [{"workers": workers, "threads": threads} for workers, threads in ((0, 1), (0, CORES), (CORES, 1))]
     return [
-        ours(partial(columns_shardfeed, groups)),
+        shardfeed_system(partial(columns_shardfeed, groups)),
         System("Grain", "grain", partial(columns_grain, groups), [{"threads": 0}, {"threads": CORES}]),
         System("DataLoader", "torch", partial(columns_torch, groups), settings),
     ]
 
 
 RECIPES = [
-    Recipe("columns", "40 Arrow columns as 40 arrays", from_arrow({}), table),
+    Recipe("columns", "40 Arrow columns as 40 arrays", arrow_systems({}), table),
     Recipe(
-        "grouped", "40 Arrow columns as 3 arrays", from_arrow({"floats": NAMES[1:14], "integers": NAMES[14:]}), table
+        "grouped", "40 Arrow columns as 3 arrays", arrow_systems({"floats": NAMES[1:14], "integers": NAMES[14:]}), table
     ),
     Recipe(
         "matrix",
         "40 columns as one matrix",
-        [ours(matrix_shardfeed), System("np.take", "numpy", matrix_numpy, [{"output": "new"}, {"output": "reused"}])],
+        [
+            shardfeed_system(matrix_shardfeed),
+            System("np.take", "numpy", matrix_numpy, [{"output": "new"}, {"output": "reused"}]),
+        ],
         table,
     ),
     Recipe(
         "csv",
         "decoding CSV",
         [
-            ours(csv_shardfeed),
+            shardfeed_system(csv_shardfeed),
             System("pyarrow", "pyarrow", csv_pyarrow, [{"block_mib": 1}, {"block_mib": 8}], "pyarrow.csv"),
         ],
         table,

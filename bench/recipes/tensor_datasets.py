@@ -8,7 +8,7 @@ from typing import Any
 import numpy as np
 from PIL import Image
 
-from .photos import MEAN, SIZE, STD, listing, photo, photos
+from .photos import MEAN, SIZE, STD, list_images, generate_image, photos
 from .recipe import Job
 from .shape_datasets import Rows, image_folder
 
@@ -16,7 +16,7 @@ CLIP_SIDE, CLIP_GRAY = 336, (122, 116, 104)
 SMALL_SIDE = 96
 
 
-def on_square(image: Image.Image) -> Image.Image:
+def pad_to_square(image: Image.Image) -> Image.Image:
     """Return the image centered on a gray square canvas."""
     side = max(image.size)
     square = Image.new("RGB", (side, side), CLIP_GRAY)
@@ -28,10 +28,10 @@ def clip_rows(job: Job, processor_class: Any) -> Rows:
     processor = processor_class(size={"shortest_edge": CLIP_SIDE}, crop_size={"height": CLIP_SIDE, "width": CLIP_SIDE})
 
     def read(file: Path) -> dict[str, Any]:
-        square = on_square(Image.open(file).convert("RGB"))
+        square = pad_to_square(Image.open(file).convert("RGB"))
         return {"image": processor(square, return_tensors="pt")["pixel_values"][0]}
 
-    return Rows(listing(job), read)
+    return Rows(list_images(job), read)
 
 
 def processor(job: Job) -> Any:
@@ -51,15 +51,15 @@ def slow_processor(job: Job) -> Any:
     return clip_rows(job, getattr(transformers, "CLIPImageProcessorPil", transformers.CLIPImageProcessor))
 
 
-def patches(job: Job) -> Any:
+def patch_dataset(job: Job) -> Any:
     """Return a Qwen-VL-style Dataset, whose processor splits each image into patches."""
     import transformers
 
     cut: Any = transformers.Qwen2VLImageProcessor()
-    return Rows(listing(job), lambda file: dict(cut(Image.open(file), return_tensors="pt")))
+    return Rows(list_images(job), lambda file: dict(cut(Image.open(file), return_tensors="pt")))
 
 
-def normalized(*steps: Any) -> Any:
+def compose_and_normalize(*steps: Any) -> Any:
     """Return a transform that applies steps, converts the resulting uint8 tensor to float32, and normalizes it."""
     import torch
     from torchvision.transforms import v2
@@ -67,32 +67,32 @@ def normalized(*steps: Any) -> Any:
     return v2.Compose([*steps, v2.ToDtype(torch.float32, scale=True), v2.Normalize(MEAN, STD)])
 
 
-def cropped(*first: Any) -> Any:
+def training_transform(*initial_steps: Any) -> Any:
     """Return a transform that applies initial_steps, followed by the standard torchvision v2 training transforms."""
     from torchvision.transforms import v2
 
-    return normalized(*first, v2.RandomResizedCrop(SIZE), v2.RandomHorizontalFlip())
+    return compose_and_normalize(*initial_steps, v2.RandomResizedCrop(SIZE), v2.RandomHorizontalFlip())
 
 
-def decoded(job: Job) -> Any:
+def decode_image_dataset(job: Job) -> Any:
     from torchvision.io import decode_image
 
-    steps = cropped()
-    return Rows(listing(job), lambda file: {"image": steps(decode_image(str(file), mode="RGB"))})
+    steps = training_transform()
+    return Rows(list_images(job), lambda file: {"image": steps(decode_image(str(file), mode="RGB"))})
 
 
 def decoded_folder(job: Job) -> Any:
     from torchvision.datasets import ImageFolder
     from torchvision.io import decode_image
 
-    return ImageFolder(photos(job), cropped(), loader=decode_image)
+    return ImageFolder(photos(job), training_transform(), loader=decode_image)
 
 
 def to_image_first(job: Job) -> Any:
     from torchvision.transforms import v2
 
-    steps = cropped(v2.ToImage())
-    return Rows(listing(job), lambda file: {"image": steps(Image.open(file).convert("RGB"))})
+    steps = training_transform(v2.ToImage())
+    return Rows(list_images(job), lambda file: {"image": steps(Image.open(file).convert("RGB"))})
 
 
 def blurred_view(side: int, scale: tuple[float, float]) -> Any:
@@ -102,7 +102,7 @@ def blurred_view(side: int, scale: tuple[float, float]) -> Any:
     crop = v2.RandomResizedCrop(side, scale, interpolation=InterpolationMode.BICUBIC)
     jitter = v2.RandomApply([v2.ColorJitter(0.4, 0.4, 0.2, 0.1)], 0.8)
     blur = v2.RandomApply([v2.GaussianBlur(9)], 0.5)
-    return normalized(crop, v2.RandomHorizontalFlip(), jitter, v2.RandomGrayscale(0.2), blur, v2.ToImage())
+    return compose_and_normalize(crop, v2.RandomHorizontalFlip(), jitter, v2.RandomGrayscale(0.2), blur, v2.ToImage())
 
 
 def blurred_views(job: Job) -> Any:
@@ -131,11 +131,11 @@ def small_views(job: Job) -> Any:
         return {"first": view(image), "second": view(image)}
 
     rng = np.random.default_rng(0)
-    arrays = [np.asarray(photo(rng, 0).resize((SMALL_SIDE, SMALL_SIDE))) for _ in range(job.size(128, 8))]
+    arrays = [np.asarray(generate_image(rng, 0).resize((SMALL_SIDE, SMALL_SIDE))) for _ in range(job.size(128, 8))]
     return Rows([(array, 0) for array in arrays], read)
 
 
-def through_numpy(job: Job) -> Any:
+def numpy_dataset(job: Job) -> Any:
     """Return a Dataset that crops images and scales their values with numpy, as is common in diffusion code."""
     import torch
 
@@ -145,4 +145,4 @@ def through_numpy(job: Job) -> Any:
         scaled = (square / 127.5 - 1).astype("float32")
         return {"image": torch.from_numpy(scaled).permute(2, 0, 1)}
 
-    return Rows(listing(job), read)
+    return Rows(list_images(job), read)

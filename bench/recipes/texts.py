@@ -19,7 +19,7 @@ import numpy as np
 
 from .recipe import Job, require
 from .runner import Failure
-from .store import kept
+from .store import cached_on_disk
 from .tokens import LENGTH, check_layout
 
 MODEL = "distilbert/distilgpt2"  # a model that uses GPT-2's tokenizer
@@ -50,13 +50,16 @@ def document(rng: np.random.Generator, words: Any, number: int) -> dict[str, Any
     return {"id": number, "score": score, "text": (first + body + spaces).decode()}
 
 
-@kept
+@cached_on_disk
 def raw_text(job: Job, folder: Path) -> None:
     import pyarrow as pa
 
-    rng, words, each = np.random.default_rng(0), vocabulary(), job.size(4096, 128)
+    rng, words, rows_per_file = np.random.default_rng(0), vocabulary(), job.size(4096, 128)
     for i in range(32):
-        lines = (json.dumps(document(rng, words, i * each + row), ensure_ascii=False) + "\n" for row in range(each))
+        lines = (
+            json.dumps(document(rng, words, i * rows_per_file + row), ensure_ascii=False) + "\n"
+            for row in range(rows_per_file)
+        )
         (folder / f"{i:02}.jsonl.zst").write_bytes(pa.Codec("zstd", 3).compress("".join(lines).encode(), asbytes=True))
 
 
@@ -71,7 +74,7 @@ def read(file: str) -> Any:
     return read_json(file)
 
 
-class Free:
+class TrivialTokenizer:
     """A tokenizer with negligible cost, which treats every 4 bytes of UTF-8 as one token."""
 
     def prepare(self) -> None:
@@ -112,34 +115,34 @@ class GPT2:
 
 
 @functools.cache
-def appending(file: Path) -> int:
+def open_for_append(file: Path) -> int:
     return os.open(file, os.O_WRONLY | os.O_APPEND)
 
 
-class Counted:
+class CountingTokenizer:
     """Wraps a tokenizer and counts the tokens that it produces, in a file shared by all processes."""
 
-    def __init__(self, tokenizer: Free | GPT2, file: Path) -> None:
+    def __init__(self, tokenizer: TrivialTokenizer | GPT2, file: Path) -> None:
         self.tokenizer, self.file = tokenizer, file
         file.write_bytes(b"")
 
     def __call__(self, texts: list[str]) -> list[Any]:
         documents = self.tokenizer.encode(texts)
-        os.write(appending(self.file), np.int64(sum(map(len, documents))).tobytes())
+        os.write(open_for_append(self.file), np.int64(sum(map(len, documents))).tobytes())
         return documents
 
     def total(self) -> int:
         return int(np.fromfile(self.file, np.int64).sum())
 
 
-class Packing(NamedTuple):
+class PackingStats(NamedTuple):
     """Statistics about packed batches, returned by check."""
 
     tokens: int
     split: float  # fraction of documents that are split across rows
 
 
-def pieces(batch: Any) -> Iterator[tuple[Any, bool]]:
+def iter_fragments(batch: Any) -> Iterator[tuple[Any, bool]]:
     """Yield (tokens, reaches_row_end) for each document or document fragment in a packed batch."""
     for ids, positions in zip(np.asarray(batch["input_ids"]), np.asarray(batch["position_ids"])):
         size = np.count_nonzero(ids)
@@ -148,28 +151,28 @@ def pieces(batch: Any) -> Iterator[tuple[Any, bool]]:
             yield ids[start:end], end == LENGTH
 
 
-def check(tokenizer: Free | GPT2, batches: Iterable[Any], distinct: bool = True) -> Packing:
+def check(tokenizer: TrivialTokenizer | GPT2, batches: Iterable[Any], distinct: bool = True) -> PackingStats:
     """Check that the documents in batches are filtered, shuffled and intact, and return packing statistics.
 
     If distinct is true, also check that no document is duplicated and that long documents are not dropped.
     """
     numbers: list[int] = []
-    tokens = split = rests = 0
+    tokens = split = continuations = 0
     for batch in batches:
         tokens += int(np.count_nonzero(check_layout(batch)))
-        for piece, last in pieces(batch):
+        for piece, last in iter_fragments(batch):
             text = tokenizer.decode(piece)
             first = FIRST_LINE.match(text)
             if not first:
-                rests += 1
+                continuations += 1
                 continue
             require(first[1] == GOOD.encode(), "the documents are not filtered")
             whole = zlib.crc32(text[first.end() :].strip()) % 10_000 == int(first[3])
             require(whole or last, "documents are corrupt")
             split += not whole
             numbers.append(int(first[2]))
-    require(len(numbers) > 4 * rests, "documents are corrupt")
+    require(len(numbers) > 4 * continuations, "documents are corrupt")
     require(not distinct or len(set(numbers)) == len(numbers), "documents are duplicated")
     require(np.mean(np.diff(numbers) == 1) < 0.2, "the documents are not shuffled")
-    require(not distinct or len(numbers) < MANY or (split and rests), "long documents are dropped or truncated")
-    return Packing(tokens, split / len(numbers))
+    require(not distinct or len(numbers) < MANY or (split and continuations), "long documents are dropped or truncated")
+    return PackingStats(tokens, split / len(numbers))

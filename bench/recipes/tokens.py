@@ -16,12 +16,12 @@ from typing import Any
 
 import numpy as np
 
-from .contest import say
-from .meter import Meter, epochs, memory, stretches
-from .pinning import pins
-from .recipe import CORES, Figure, Job, Recipe, System, Turn, ours, require
+from .contest import log_progress
+from .meter import Meter, epochs, memory, measure_throughput
+from .pinning import should_pin
+from .recipe import CORES, Figure, Job, Recipe, System, Turn, shardfeed_system, require
 from .runner import Runner
-from .store import kept
+from .store import cached_on_disk
 
 BATCH, LENGTH, RANGE = 8, 4096, 25000
 WEIGHTS = {"web": 0.7, "code": 0.3}
@@ -45,7 +45,7 @@ def write_arrow(file: Path, table: Any) -> None:
         writer.write_table(table)
 
 
-@kept
+@cached_on_disk
 def corpus(job: Job, folder: Path) -> None:
     rng = np.random.default_rng(0)
     for source, name in enumerate(WEIGHTS):
@@ -60,21 +60,21 @@ class Source:
         import pyarrow as pa
 
         lists = [pa.ipc.open_file(pa.memory_map(str(file))).get_batch(0)[0] for file in sorted(folder.iterdir())]
-        self.folder, self.each = folder, len(lists[0])
+        self.folder, self.rows_per_file = folder, len(lists[0])
         self.shards = [(one.offsets.to_pylist(), np.frombuffer(one.values.buffers()[1], "int32")) for one in lists]
 
     def __reduce__(self) -> tuple[Any, ...]:
         return Source, (self.folder,)
 
     def __len__(self) -> int:
-        return self.each * len(self.shards)
+        return self.rows_per_file * len(self.shards)
 
     def __getitem__(self, i: int) -> dict[str, Any]:
-        (offsets, ids), row = self.shards[i // self.each], i % self.each
+        (offsets, ids), row = self.shards[i // self.rows_per_file], i % self.rows_per_file
         return {"input_ids": ids[offsets[row] : offsets[row + 1]]}
 
 
-def finish(ids: Any, positions: Any) -> dict[str, Any]:
+def build_batch(ids: Any, positions: Any) -> dict[str, Any]:
     """Build the batch that transformers expects from packed tokens and positions, adding labels and lengths."""
     ids, positions = np.asarray(ids, "int64"), np.asarray(positions, "int64")
     padding, starts = ids == 0, positions == 0
@@ -99,7 +99,9 @@ def check_layout(batch: Any) -> Any:
     inside = (ids != 0) & (positions != 0)
     require(inside.mean() > 0.1 and (np.diff(positions)[inside[:, 1:]] == 1).all(), "documents are corrupt")
     require(np.array_equal(labels, np.where(inside, ids, -100)), "the labels are wrong")
-    require(np.array_equal(batch["cu_seq_lens_q"], finish(ids, positions)["cu_seq_lens_q"]), "cu_seq_lens_q is wrong")
+    require(
+        np.array_equal(batch["cu_seq_lens_q"], build_batch(ids, positions)["cu_seq_lens_q"]), "cu_seq_lens_q is wrong"
+    )
     return ids
 
 
@@ -122,9 +124,9 @@ def check(batches: Iterable[Any], share: float) -> float:
     return 1 - tokens / slots
 
 
-def packed(job: Job, batches: Iterator[Any]) -> Iterator[Turn]:
+def measure_packing(job: Job, batches: Iterator[Any]) -> Iterator[Turn]:
     padding = check(itertools.islice(batches, job.size(128, 32)), WEIGHTS["web"])
-    for turn in stretches(job, batches, BATCH * LENGTH * (1 - padding), "tokens"):
+    for turn in measure_throughput(job, batches, BATCH * LENGTH * (1 - padding), "tokens"):
         yield {**turn, "padding": Figure(100 * padding, "%")}
 
 
@@ -134,7 +136,7 @@ def pack_shardfeed(job: Job) -> Iterator[Turn]:
     mixture = shardfeed.mix(
         [shardfeed.Dataset(corpus(job) / name).pack(LENGTH) for name in WEIGHTS], list(WEIGHTS.values())
     )
-    return packed(job, epochs(shardfeed.Loader(mixture, BATCH, drop_last=True, pin_memory=pins())))
+    return measure_packing(job, epochs(shardfeed.Loader(mixture, BATCH, drop_last=True, pin_memory=should_pin())))
 
 
 def pack_grain(job: Job, packer: str, workers: int) -> Iterator[Turn]:
@@ -147,11 +149,11 @@ def pack_grain(job: Job, packer: str, workers: int) -> Iterator[Turn]:
     rows = getattr(grain.experimental, f"{packer}PackIterDataset")(
         mixture, length_struct={"input_ids": LENGTH}, num_packing_bins=64
     )
-    batches = rows.batch(BATCH).map(lambda batch: finish(batch["input_ids"], batch["input_ids_positions"]))
-    return packed(job, iter(batches.mp_prefetch(grain.MultiprocessingOptions(workers, 8))))
+    batches = rows.batch(BATCH).map(lambda batch: build_batch(batch["input_ids"], batch["input_ids_positions"]))
+    return measure_packing(job, iter(batches.mp_prefetch(grain.MultiprocessingOptions(workers, 8))))
 
 
-@kept
+@cached_on_disk
 def prepacked(job: Job, folder: Path) -> None:
     """Mix the documents, pack them into fixed-length rows, and save the rows as a Hugging Face dataset."""
     import datasets
@@ -176,12 +178,12 @@ def pack_datasets(job: Job, reads: str, workers: int) -> Iterator[Turn]:
 
     def collate(batch: Any) -> Any:
         batch = default_collate(batch) if reads == "rows" else batch
-        return finish(batch["input_ids"], batch["position_ids"])
+        return build_batch(batch["input_ids"], batch["position_ids"])
 
     data = datasets.load_from_disk(str(prepacked(job))).with_format("torch" if reads == "rows" else "numpy")
     order = BatchSampler(RandomSampler(data), BATCH, drop_last=True)
     options: dict[str, Any] = {"batch_sampler": order} if reads == "rows" else {"sampler": order, "batch_size": None}
-    return packed(
+    return measure_packing(
         job,
         epochs(
             DataLoader(
@@ -189,7 +191,7 @@ def pack_datasets(job: Job, reads: str, workers: int) -> Iterator[Turn]:
                 collate_fn=collate,
                 num_workers=workers,
                 persistent_workers=workers > 0,
-                pin_memory=pins(),
+                pin_memory=should_pin(),
                 **options,
             )
         ),
@@ -210,10 +212,10 @@ def pack_zephon(job: Job, runner: str) -> Iterator[Turn]:
         LENGTH, num_bins=16, algorithm="best_fit", tokens_field="input_ids", pad_token_id=0
     )
     batches = (batch.to_training(dtype=np.int64) for batch in rows.batch(BATCH).options(runner=runner))
-    return packed(job, (finish(batch["input_ids"], batch["positions"]) for batch in batches))
+    return measure_packing(job, (build_batch(batch["input_ids"], batch["positions"]) for batch in batches))
 
 
-@kept
+@cached_on_disk
 def short_documents(job: Job, folder: Path) -> None:
     """Write two datasets of 5 and 50 million documents. The median length is only 6 tokens, to save disk space."""
     rng = np.random.default_rng(0)
@@ -237,11 +239,11 @@ def start_packed(millions: int, job: Job) -> Iterator[Turn]:
     yield {"first batch": Figure(seconds, "s"), "memory": memory()}
 
 
-def plan(millions: int, job: Job) -> None:
+def prepare_packing_plan(millions: int, job: Job) -> None:
     """Write the documents and cache their packing plan."""
     short_documents(job)
     with closing(Runner(partial(start_packed, millions), job, {}, spawn=True)) as runner:
-        say(f"  without a plan, the first batch takes {runner.turn()['first batch'].value:.1f} s")
+        log_progress(f"  without a plan, the first batch takes {runner.turn()['first batch'].value:.1f} s")
 
 
 GRAIN = [{"packer": packer, "workers": n} for packer, n in (("FirstFit", 0), ("FirstFit", CORES), ("BestFit", CORES))]
@@ -251,7 +253,7 @@ RECIPES = [
         "pack",
         "mix and pack documents",
         [
-            ours(pack_shardfeed),
+            shardfeed_system(pack_shardfeed),
             System("Grain", "grain", pack_grain, GRAIN),
             System("prepacked datasets", "datasets", pack_datasets, DATASETS, "datasets"),
             System("Zephon", "zephon", pack_zephon, [{"runner": "inline"}, {"runner": "threads"}]),
@@ -262,8 +264,8 @@ RECIPES = [
         Recipe(
             f"pack{n}m",
             f"{n} million documents",
-            [ours(partial(start_packed, n))],
-            partial(plan, n),
+            [shardfeed_system(partial(start_packed, n))],
+            partial(prepare_packing_plan, n),
             cold=True,
             spawn=True,
         )

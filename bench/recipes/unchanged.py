@@ -10,22 +10,22 @@ from typing import Any
 import numpy as np
 
 from . import rewritten
-from .images import DALI, TURBOLOADER, folder_loader, natively, of_torchvision, train_dali, train_turboloader
-from .meter import epochs, steady
+from .images import DALI, TURBOLOADER, folder_loader, check_native, measure_torchvision, train_dali, train_turboloader
+from .meter import epochs, check_and_measure
 from .photos import BATCH, CHECKS, photos
-from .pinning import pins
+from .pinning import should_pin
 from .recipe import CORES, Job, Recipe, System, Turn, require
 
 
-def of_shardfeed(work: str, job: Job, workers: int) -> Iterator[Turn]:
-    loader = folder_loader("shardfeed", photos(job), work, workers)
-    return steady(job, epochs(loader), BATCH, "images", partial(natively, loader, CHECKS[work]))
+def measure_shardfeed(workload: str, job: Job, workers: int) -> Iterator[Turn]:
+    loader = folder_loader("shardfeed", photos(job), workload, workers)
+    return check_and_measure(job, epochs(loader), BATCH, "images", partial(check_native, loader, CHECKS[workload]))
 
 
-def on_folder(name: str, title: str, work: str, *others: System) -> Recipe:
+def image_folder_recipe(name: str, title: str, workload: str, *others: System) -> Recipe:
     systems = [
-        System("shardfeed", "shardfeed", partial(of_shardfeed, work), [{"workers": CORES}], "shardfeed"),
-        System("DataLoader", "torch", partial(of_torchvision, work), [{"workers": CORES}]),
+        System("shardfeed", "shardfeed", partial(measure_shardfeed, workload), [{"workers": CORES}], "shardfeed"),
+        System("DataLoader", "torch", partial(measure_torchvision, workload), [{"workers": CORES}]),
         *others,
     ]
     return Recipe(name, title, systems, photos)
@@ -52,9 +52,9 @@ def tensors_speed(module: str, job: Job) -> Iterator[Turn]:
     import torch
 
     data = torch.utils.data.TensorDataset(*map(torch.from_numpy, table(job)))
-    loader = importlib.import_module(module).DataLoader(data, BATCH, shuffle=True, pin_memory=pins())
-    check = partial(natively, loader, check_table) if module == "shardfeed" else check_table
-    return steady(job, epochs(loader), BATCH, "samples", check)
+    loader = importlib.import_module(module).DataLoader(data, BATCH, shuffle=True, pin_memory=should_pin())
+    check = partial(check_native, loader, check_table) if module == "shardfeed" else check_table
+    return check_and_measure(job, epochs(loader), BATCH, "samples", check)
 
 
 def tensors_turboloader(job: Job) -> Iterator[Turn]:
@@ -63,11 +63,11 @@ def tensors_turboloader(job: Job) -> Iterator[Turn]:
 
     loader = turboloader.ArrayDataLoader(*table(job), batch_size=BATCH, shuffle=True)
     batches = ((torch.from_numpy(inputs), torch.from_numpy(labels)) for inputs, labels in epochs(loader))
-    return steady(job, batches, BATCH, "samples", check_table)
+    return check_and_measure(job, batches, BATCH, "samples", check_table)
 
 
 RECIPES = [
-    on_folder(
+    image_folder_recipe(
         "imagefolder",
         "unchanged ImageFolder: crop, flip",
         "training",
@@ -75,7 +75,7 @@ RECIPES = [
         System("TurboLoader", "turboloader", train_turboloader, TURBOLOADER),
     ),
     # TurboLoader is omitted, because it cannot combine its random resized crop with other augmentations.
-    on_folder(
+    image_folder_recipe(
         "augment",
         "unchanged, with RandAugment",
         "augmented",
@@ -87,7 +87,7 @@ RECIPES = [
         ),
         System("DALI", "nvidia-dali-cuda130", rewritten.augmented_dali, DALI),
     ),
-    on_folder(
+    image_folder_recipe(
         "evaluation",
         "unchanged evaluation: resize, crop",
         "evaluation",

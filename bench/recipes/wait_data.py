@@ -18,11 +18,11 @@ from typing import Any
 import numpy as np
 from PIL import Image
 
-from .photos import CLASSES, photo, transform
+from .photos import CLASSES, generate_image, transform
 from .recipe import Job, require
 
 SCALE = int(os.environ.get("SHARDFEED_BENCH_SCALE", "1"))  # multiplies the number of files
-PHOTO_BATCH, ROW_BATCH, SIDE, TOKENS, VOCABULARY = 32, 64, 16, 1024, 50_000
+IMAGE_BATCH, ROW_BATCH, SIDE, TOKENS, VOCABULARY = 32, 64, 16, 1024, 50_000
 NUMBER_BATCH = 32
 
 
@@ -30,12 +30,12 @@ def command(*args: str | Path) -> None:
     subprocess.run([os.environ.get("SHARDFEED_COMMAND", "shardfeed"), *args], check=True, stdout=subprocess.DEVNULL)
 
 
-def repeat(file: Path, count: int) -> None:
+def link_copies(file: Path, count: int) -> None:
     for number in range(1, count * SCALE):
         os.link(file, file.with_stem(f"{number:05}"))
 
 
-def write_photos(count: int, job: Job, folder: Path, padding: int = 0) -> None:
+def write_images(count: int, job: Job, folder: Path, padding: int = 0) -> None:
     """Write images so small that decoding them is almost free.
 
     padding is the number of filler bytes to add to each file, in two JPEG segments before the pixel data.
@@ -44,20 +44,22 @@ def write_photos(count: int, job: Job, folder: Path, padding: int = 0) -> None:
     for label in range(CLASSES):
         file = folder / str(label) / "00000.jpg"
         file.parent.mkdir()
-        photo(np.random.default_rng(label), label).resize((64, 48)).save(file, extra=2 * segment if padding else b"")
-        repeat(file, job.size(count, 256) // CLASSES)
+        generate_image(np.random.default_rng(label), label).resize((64, 48)).save(
+            file, extra=2 * segment if padding else b""
+        )
+        link_copies(file, job.size(count, 256) // CLASSES)
 
 
-def write_full_size_photos(job: Job, folder: Path) -> None:
+def write_full_size_images(job: Job, folder: Path) -> None:
     """Write 4,096 images, each 500×375 pixels and about 90 KB."""
     for label in range(CLASSES):
         file = folder / str(label) / "00000.jpg"
         file.parent.mkdir()
-        photo(np.random.default_rng(label), label).save(file, quality=90)
-        repeat(file, job.size(4096, 256) // CLASSES)
+        generate_image(np.random.default_rng(label), label).save(file, quality=90)
+        link_copies(file, job.size(4096, 256) // CLASSES)
 
 
-def check_photos(batch: Any, count: int = PHOTO_BATCH, side: int = SIDE) -> None:
+def check_images(batch: Any, count: int = IMAGE_BATCH, side: int = SIDE) -> None:
     images, labels = (batch["image"], batch["label"]) if hasattr(batch, "keys") else batch
     require(np.asarray(images).size == count * 3 * side * side, "the images have the wrong size")
     require(len(np.unique(labels)) > 2, "the images are not shuffled")
@@ -81,7 +83,7 @@ def check_rows(batch: Any) -> None:
 
 def write_tokens(job: Job, folder: Path) -> None:
     token_rows(job.size(32_768, 512), TOKENS, "uint16").tofile(folder / "00000.bin")
-    repeat(folder / "00000.bin", job.size(16, 2))
+    link_copies(folder / "00000.bin", job.size(16, 2))
 
 
 def write_tables(extension: str, job: Job, folder: Path, files: int = 32) -> None:
@@ -96,7 +98,7 @@ def write_tables(extension: str, job: Job, folder: Path, files: int = 32) -> Non
     else:
         with pa.ipc.new_stream(str(file), table.schema) as stream:
             stream.write_table(table, max_chunksize=1000)
-    repeat(file, job.size(files, 2))
+    link_copies(file, job.size(files, 2))
 
 
 def write_shards(job: Job, folder: Path) -> None:
@@ -113,7 +115,7 @@ def image_folder(folder: Path, side: int = SIDE) -> Any:
     return datasets.ImageFolder(folder, t.Compose([t.RandomResizedCrop(side), t.RandomHorizontalFlip(), t.ToTensor()]))
 
 
-class OwnPhotos:
+class CustomImages:
     """A custom Dataset that opens image files in __getitem__, so that a loader can't prefetch them."""
 
     def __init__(self, folder: Path) -> None:
@@ -128,7 +130,7 @@ class OwnPhotos:
         return self.transform(Image.open(file).convert("RGB")), label
 
 
-class FilePhotos(OwnPhotos):
+class FileImages(CustomImages):
     """A Dataset that does all I/O in its read method. full_size selects the ImageNet training transforms."""
 
     def __init__(self, folder: Path, full_size: bool = False) -> None:
@@ -148,7 +150,7 @@ class FilePhotos(OwnPhotos):
         return self.decode(index, self.read(index))
 
 
-class HTTPPhotos(FilePhotos):
+class HTTPImages(FileImages):
     """A Dataset that lists a local folder, and downloads each image from s3.serve_minimal on a new connection."""
 
     def __init__(self, folder: Path, full_size: bool = False) -> None:
@@ -163,7 +165,7 @@ class HTTPPhotos(FilePhotos):
             return bytes(response.read())
 
 
-class S3Photos(HTTPPhotos):
+class S3Images(HTTPImages):
     """A Dataset that downloads its images with boto3."""
 
     def __init__(self, folder: Path, full_size: bool = False) -> None:
@@ -178,17 +180,17 @@ class S3Photos(HTTPPhotos):
         return bytes(self.client.get_object(Bucket="photos", Key=self.key(index))["Body"].read())
 
 
-def with_read_ahead(dataset: type[FilePhotos], folder: Path, full_size: bool = False) -> Any:
+def with_read_ahead(dataset: type[FileImages], folder: Path, full_size: bool = False) -> Any:
     """Instantiate a subclass of dataset whose read method is decorated with shardfeed.read_ahead."""
     import shardfeed
 
     return type(dataset.__name__, (dataset,), {"read": shardfeed.read_ahead(dataset.read)})(folder, full_size)
 
 
-class ThreadPoolPhotos:
+class ThreadPoolImages:
     """A Dataset that reads a batch's images in a thread pool, and decodes them in order as they arrive."""
 
-    def __init__(self, dataset: Callable[[Path], FilePhotos], folder: Path, threads: int) -> None:
+    def __init__(self, dataset: Callable[[Path], FileImages], folder: Path, threads: int) -> None:
         self.photos = dataset(folder)
         self.pool = ThreadPoolExecutor(threads)  # threads start on first use, so each worker gets a separate set
 
@@ -202,14 +204,14 @@ class ThreadPoolPhotos:
 class Numbers:
     """A Dataset of numbers and their squares. It calls simulate_work(index) for each sample."""
 
-    def __init__(self, spend: Callable[[int], None], batches: int = 10_000) -> None:
-        self.spend, self.batches = spend, batches
+    def __init__(self, simulate_work: Callable[[int], None], batches: int = 10_000) -> None:
+        self.simulate_work, self.batches = simulate_work, batches
 
     def __len__(self) -> int:
         return self.batches * NUMBER_BATCH
 
     def __getitem__(self, index: int) -> tuple[int, int]:
-        self.spend(index)
+        self.simulate_work(index)
         return index, index**2
 
 

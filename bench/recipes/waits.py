@@ -19,21 +19,21 @@ import psutil
 
 from . import mount, s3
 from . import wait_data as data
-from .meter import epochs, family, memory, timed
+from .meter import epochs, process_tree, memory, timed
 from .photos import SIZE
 from .recipe import Figure, Job, Recipe, Setting, System, Turn
-from .user_code import one_thread
+from .user_code import use_one_thread
 
 WORKERS = 4
 STEPS, PAUSE = 64, 0.05
 BEST, THREAD_POOL = "DataLoader at its best", "DataLoader with a thread pool"
 # The candidate settings for the peers. For Parquet, the setting that matters is the number of processes that decode
 # the files to local disk.
-FOR_MOUNT = {
+MOUNT_SETTINGS = {
     BEST: [{"workers": count} for count in (8, 16, 32)],
     "Grain": [{"threads": count} for count in (8, 16, 32, 64)],
 }
-FOR_PARQUET = {
+PARQUET_SETTINGS = {
     name: [{key: 2, "num_proc": count} for count in (0, 2, 4, 8)]
     for name, key in ((BEST, "workers"), ("Grain", "threads"))
 }
@@ -41,14 +41,14 @@ PROGRAMS = {"sshfs": ("sshfs",), "rclone": ("rclone", "versitygw")}  # the progr
 # Maps the first word of a system's name to its package.
 PACKAGES = {"shardfeed": "shardfeed", "DataLoader": "torch", "Grain": "grain"}
 
-Open = Callable[..., Any]  # takes a folder and a setting, and returns a loader or a Dataset
+Factory = Callable[..., Any]  # takes a folder and a setting, and returns a loader or a Dataset
 # A Work runs one turn. It takes the Job, a folder, a function that counts the bytes read from the folder, and a
 # setting.
 Work = Callable[..., Turn]
 
 
 def train(
-    make: Open,
+    make: Factory,
     check: Callable[[Any], None],
     steps: int,
     pause: float,
@@ -62,7 +62,7 @@ def train(
     The total time lost is reported first, so that the search for the best setting minimizes it.
     """
     parent = psutil.Process().parent()  # included because it shares the memory pages of imported modules
-    of_mount = family()[1:]
+    server_processes = process_tree()[1:]
     before = memory([parent, psutil.Process()]).value
     psutil.cpu_percent()
     began = time.perf_counter()
@@ -72,14 +72,18 @@ def train(
     turn = {"first batch": Figure(start, "s")}
     if size := bytes_read():
         turn["read before it"] = Figure(size / 1e6, "MB")
-    turn["wait"] = wait_share(batch, batches, check, job.size(steps, 2), pause)
+    turn["wait"] = measure_stalls(batch, batches, check, job.size(steps, 2), pause)
     lost = start + (time.perf_counter() - began - start) * turn["wait"].value / 100
     turn["busy cores"] = Figure(psutil.cpu_percent(), "%")
-    turn["memory"] = Figure(memory([parent, *(each for each in family() if each not in of_mount)]).value - before, "MB")
+    turn["memory"] = Figure(
+        memory([parent, *(each for each in process_tree() if each not in server_processes)]).value - before, "MB"
+    )
     return {"lost": Figure(lost, "s"), **turn}
 
 
-def wait_share(batch: Any, batches: Iterator[Any], check: Callable[[Any], None], steps: int, pause: float) -> Figure:
+def measure_stalls(
+    batch: Any, batches: Iterator[Any], check: Callable[[Any], None], steps: int, pause: float
+) -> Figure:
     """Simulate training steps starting with batch, and return the percentage of time spent waiting for data."""
     waited = 0.0
     began = time.perf_counter()
@@ -105,14 +109,14 @@ def loader(size: int, folder: Path, pattern: str = "", **options: Any) -> Any:
 
 
 def dataloader(
-    module: str, dataset: Open, size: int, folder: Path, workers: int | str = WORKERS, **options: int
+    module: str, dataset: Factory, size: int, folder: Path, workers: int | str = WORKERS, **options: int
 ) -> Any:
     return importlib.import_module(module).DataLoader(
         dataset(folder, **options), size, shuffle=True, num_workers=workers
     )
 
 
-def of_grain(dataset: Open, size: int, folder: Path, threads: int, **options: int) -> Any:
+def grain_loader(dataset: Factory, size: int, folder: Path, threads: int, **options: int) -> Any:
     import grain
 
     batches = (
@@ -125,20 +129,20 @@ def of_grain(dataset: Open, size: int, folder: Path, threads: int, **options: in
     return grain.experimental.ThreadPrefetchIterDataset(batches, prefetch_buffer_size=4)
 
 
-def peers(dataset: Open, size: int) -> dict[str, Open]:
+def peers(dataset: Factory, size: int) -> dict[str, Factory]:
     pytorch = partial(dataloader, "torch.utils.data", dataset, size)
-    return {"DataLoader": pytorch, BEST: pytorch, "Grain": partial(of_grain, dataset, size)}
+    return {"DataLoader": pytorch, BEST: pytorch, "Grain": partial(grain_loader, dataset, size)}
 
 
 def loops(
-    dataset: Open, size: int, check: Callable[[Any], None], options: dict[str, Any] | None = None, **setting: Any
+    dataset: Factory, size: int, check: Callable[[Any], None], options: dict[str, Any] | None = None, **setting: Any
 ) -> dict[str, Work]:
     """Return a training loop over dataset for each system, keyed by system name.
 
     If options is set, shardfeed reads the files directly, using a Loader with those options. Otherwise it uses its
     DataLoader, configured by setting.
     """
-    loaders: dict[str, Open] = {
+    loaders: dict[str, Factory] = {
         "shardfeed": partial(dataloader, "shardfeed", dataset, size, **setting)
         if options is None
         else partial(loader, size, **options),
@@ -147,17 +151,17 @@ def loops(
     return {name: partial(train, make, check, STEPS, PAUSE) for name, make in loaders.items()}
 
 
-def read_ahead_loops(dataset: type[data.FilePhotos], full_size: bool = False, pause: float = PAUSE) -> dict[str, Work]:
+def read_ahead_loops(dataset: type[data.FileImages], full_size: bool = False, pause: float = PAUSE) -> dict[str, Work]:
     """Return a training loop over dataset for each system. Only shardfeed's uses the read_ahead decorator."""
-    plain, size = partial(dataset, full_size=full_size), data.PHOTO_BATCH
+    plain, size = partial(dataset, full_size=full_size), data.IMAGE_BATCH
     marked = partial(data.with_read_ahead, dataset, full_size=full_size)
-    pooled = partial(data.ThreadPoolPhotos, plain)
-    loaders: dict[str, Open] = {
+    pooled = partial(data.ThreadPoolImages, plain)
+    loaders: dict[str, Factory] = {
         "shardfeed": partial(dataloader, "shardfeed", marked, size, workers=2),
         **peers(plain, size),
         THREAD_POOL: partial(dataloader, "torch.utils.data", pooled, size, workers=2, threads=16),
     }
-    check = partial(data.check_photos, side=SIZE if full_size else data.SIDE)
+    check = partial(data.check_images, side=SIZE if full_size else data.SIDE)
     return {name: partial(train, make, check, STEPS, pause) for name, make in loaders.items()}
 
 
@@ -166,7 +170,7 @@ def scenario(
     title: str,
     write: Callable[[Job, Path], None],
     works: dict[str, Work],
-    settings: dict[str, list[Setting]] = FOR_MOUNT,
+    settings: dict[str, list[Setting]] = MOUNT_SETTINGS,
     mounted: bool = True,
     client: str = "",
 ) -> Recipe:
@@ -193,7 +197,7 @@ def scenario(
     def run(work: Work, job: Job, **setting: int) -> Iterator[Turn]:
         from shardfeed import DataLoader  # noqa: F401  (it is imported at its first use, and imports aren't timed)
 
-        one_thread()
+        use_one_thread()
         if mounted:
             with mount.mounted(job, job.scratch / "data", flags) as (view, bytes_read):
                 yield work(job, view, bytes_read, **setting)
@@ -229,10 +233,10 @@ def download_scenario(
     return replace(recipe, needs=(*recipe.needs, "boto3")) if boto3 else recipe
 
 
-photos = partial(loops, data.image_folder, data.PHOTO_BATCH, data.check_photos)
+photos = partial(loops, data.image_folder, data.IMAGE_BATCH, data.check_images)
 rows = partial(loops, size=data.ROW_BATCH, check=data.check_rows, options={"pad": {"input_ids": 0}})
 FLAT = {"pattern": "*.bin", "token_type": "uint16"}
-PHOTOS = partial(data.write_photos, 4096, padding=110_000)
+PHOTOS = partial(data.write_images, 4096, padding=110_000)
 PARQUET = rows(data.cached_parquet)
 INTERLEAVED = {
     "shardfeed interleaved": rows(data.cached_parquet, options={"pad": {"input_ids": 0}, "order": "interleaved"})[
@@ -246,7 +250,7 @@ ON_ALL_MOUNTS = [
         "own",
         "a Dataset that opens photos",
         PHOTOS,
-        loops(data.OwnPhotos, data.PHOTO_BATCH, data.check_photos, workers="auto"),
+        loops(data.CustomImages, data.IMAGE_BATCH, data.check_images, workers="auto"),
     ),
     partial(
         scenario,
@@ -256,24 +260,24 @@ ON_ALL_MOUNTS = [
         rows(partial(data.mapped_arrow, "open_stream")),
     ),
     partial(scenario, "tokens", "1 GiB of tokens", data.write_tokens, rows(data.mapped_tokens, options=FLAT)),
-    partial(scenario, "parquet", "Parquet", partial(data.write_tables, "parquet"), PARQUET, FOR_PARQUET),
+    partial(scenario, "parquet", "Parquet", partial(data.write_tables, "parquet"), PARQUET, PARQUET_SETTINGS),
 ]
-local = partial(scenario, settings=FOR_PARQUET, mounted=False)
+local = partial(scenario, settings=PARQUET_SETTINGS, mounted=False)
 READ_AHEAD = [
-    scenario("ahead", "read_ahead", PHOTOS, read_ahead_loops(data.FilePhotos), client="sshfs"),
-    download_scenario("ahead-http", "read_ahead with urllib", PHOTOS, read_ahead_loops(data.HTTPPhotos)),
+    scenario("ahead", "read_ahead", PHOTOS, read_ahead_loops(data.FileImages), client="sshfs"),
+    download_scenario("ahead-http", "read_ahead with urllib", PHOTOS, read_ahead_loops(data.HTTPImages)),
     scenario(
         "ahead-photos",
         "read_ahead for full-size photos",
-        data.write_full_size_photos,
-        read_ahead_loops(data.FilePhotos, full_size=True, pause=0.1),
+        data.write_full_size_images,
+        read_ahead_loops(data.FileImages, full_size=True, pause=0.1),
         client="sshfs",
     ),
     download_scenario(
         "ahead-photos-s3",
         "read_ahead for full-size photos with boto3",
-        data.write_full_size_photos,
-        read_ahead_loops(data.S3Photos, full_size=True, pause=0.15),
+        data.write_full_size_images,
+        read_ahead_loops(data.S3Images, full_size=True, pause=0.15),
         boto3=True,
     ),
 ]
@@ -288,6 +292,6 @@ RECIPES = [
         partial(data.write_tables, "parquet", files=192),
         {**PARQUET, **INTERLEAVED},
     ),
-    scenario("listing", "13,000 photos", partial(data.write_photos, 13_000), photos({"image_size": data.SIDE})),
-    scenario("index", "indexing 13,000 photos", partial(data.write_photos, 13_000), {"shardfeed": index}),
+    scenario("listing", "13,000 photos", partial(data.write_images, 13_000), photos({"image_size": data.SIDE})),
+    scenario("index", "indexing 13,000 photos", partial(data.write_images, 13_000), {"shardfeed": index}),
 ]

@@ -72,7 +72,7 @@ class AllRanks:
         from ._dataloader.state import record  # imports torch
 
         return record.of_all_ranks(
-            gather((state, record.batches_to_compare(state)), self._group, _unwrapped(loader).timeout)
+            gather((state, record.batches_to_compare(state)), self._group, _unwrap(loader).timeout)
         )
 
     def load_state_dict(self, state_dict: Mapping[str, Any] | Sequence[Mapping[str, Any]]) -> None:
@@ -102,9 +102,9 @@ def _is_supported(loader: object) -> bool:
     """Report whether loader is a shardfeed Loader or DataLoader."""
     if isinstance(loader, Loader):
         return True
-    return bool(dataloader_class(_unwrapped(loader))) and hasattr(loader, "state_dict")
+    return bool(dataloader_class(_unwrap(loader))) and hasattr(loader, "state_dict")
 
 
-def _unwrapped(loader: object) -> Any:
+def _unwrap(loader: object) -> Any:
     """Return the DataLoader inside an Accelerate or Fabric wrapper, or the loader itself if it is not wrapped."""
     return getattr(loader, "base_dataloader", getattr(loader, "_dataloader", loader))

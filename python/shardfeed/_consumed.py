@@ -13,7 +13,7 @@ from ._loading.states import BOOKMARKS, joined, parse_note
 from ._options.checks import integer
 
 # Maps each numeric field of Go's sampler.Cursor to its key in a saved state.
-_NUMBERS = {"global": "global_batch", "step": "batch", "epoch": "epoch", "seed": "seed"}
+_CURSOR_FIELDS = {"global": "global_batch", "step": "batch", "epoch": "epoch", "seed": "seed"}
 
 
 def consumed(states: Mapping[str, Any] | Sequence[Mapping[str, Any]]) -> dict[str | int, dict[str, int | None]]:
@@ -40,13 +40,13 @@ def consumed(states: Mapping[str, Any] | Sequence[Mapping[str, Any]]) -> dict[st
     With a Stream, skipped batches are not counted. Other states store only a position, so all rows before that
     position are counted, including rows that were skipped or dropped.
     """
-    answer = _count_in_go(_cursor(joined(states, 0, "consumed")))
+    answer = _count_in_go(_to_cursor(joined(states, 0, "consumed")))
     if answer["Error"]:
         raise ValueError(answer["Error"])
-    return {source["Name"] or number: _counts(source) for number, source in enumerate(answer["Sources"])}
+    return {source["Name"] or number: _convert_counts(source) for number, source in enumerate(answer["Sources"])}
 
 
-def _cursor(state: Mapping[str, Any]) -> dict[str, object]:
+def _to_cursor(state: Mapping[str, Any]) -> dict[str, object]:
     """Convert a saved state to the JSON form of Go's sampler.Cursor."""
     if "position" in state:
         raise ValueError(
@@ -58,12 +58,12 @@ def _cursor(state: Mapping[str, Any]) -> dict[str, object]:
             "consumed() does not support states saved by a Loader with a custom sampler. "
             "Count the rows in your training loop instead."
         )
-    for name in *_NUMBERS.values(), "order", "tail":
+    for name in *_CURSOR_FIELDS.values(), "order", "tail":
         if name not in state:
             raise ValueError(
                 f"The saved state is missing the key {name!r}. Pass the complete result of Loader.state_dict()."
             )
-    numbers = {field: integer(f"state[{name!r}]", state[name], 0, 2**64 - 1) for field, name in _NUMBERS.items()}
+    numbers = {field: integer(f"state[{name!r}]", state[name], 0, 2**64 - 1) for field, name in _CURSOR_FIELDS.items()}
     return {**numbers, "order": state["order"], "tail": state["tail"], BOOKMARKS: state.get(BOOKMARKS, "")}
 
 
@@ -81,7 +81,7 @@ def _count_in_go(cursor: Mapping[str, object]) -> Any:
     return json.loads(answer)
 
 
-def _counts(source: dict[str, Any]) -> dict[str, int | None]:
+def _convert_counts(source: dict[str, Any]) -> dict[str, int | None]:
     """Convert Go's counts for one source to the public form. Go reports an unknown count as a negative number."""
     counts = {"rows": source["Rows"], "passes": source["Passes"]}
     if source["Packed"]:

@@ -20,8 +20,8 @@ class Misfit(OSError):
 
 def check(program: str) -> None:
     """Raise Misfit unless `program` is a working shardfeed executable with the same version as this package."""
-    about = os.stat(program)
-    _check(program, (about.st_ino, about.st_size, about.st_ctime_ns))
+    stat = os.stat(program)
+    _check(program, (stat.st_ino, stat.st_size, stat.st_ctime_ns))
 
 
 @functools.lru_cache(maxsize=8)

@@ -25,7 +25,7 @@ _LENGTH = struct.Struct("=q")
 _HEADER_SIZE = _LENGTH.size
 _CONTROL_SIZE = 256  # enough bytes of ancillary data for about 60 descriptors
 _LINUX_BUFFER = 200 << 10  # roughly Linux's default socket buffer size; macOS defaults to only 8 KiB
-_HUNG_UP = (errno.ENOTCONN, errno.EPROTOTYPE)  # what macOS may report while the other end closes
+_DISCONNECT_ERRNOS = (errno.ENOTCONN, errno.EPROTOTYPE)  # what macOS may report while the other end closes
 
 
 def socket_pair() -> tuple[socket.socket, socket.socket]:
@@ -47,7 +47,7 @@ def widen(end: socket.socket, size: int) -> None:
 
 def has_hung_up(error: BaseException) -> bool:
     """Report whether a socket error means that the other end is closed."""
-    return isinstance(error, ConnectionError) or (isinstance(error, OSError) and error.errno in _HUNG_UP)
+    return isinstance(error, ConnectionError) or (isinstance(error, OSError) and error.errno in _DISCONNECT_ERRNOS)
 
 
 def frame_of(message: bytes) -> bytes:
@@ -59,16 +59,16 @@ def send(to: socket.socket, message: bytes, descriptors: Sequence[int] = ()) -> 
     """Send a message, and wait if the socket is full. Raise ConnectionError if the other end is closed."""
     frame = frame_of(message)
     try:
-        sent = _send_with(to, frame, descriptors) if descriptors else to.send(frame, NO_SIGNAL)
+        sent = _send_with_descriptors(to, frame, descriptors) if descriptors else to.send(frame, NO_SIGNAL)
         if sent < len(frame):
             to.sendall(frame[sent:], NO_SIGNAL)
     except OSError as error:
-        if error.errno in _HUNG_UP:
+        if error.errno in _DISCONNECT_ERRNOS:
             raise BrokenPipeError from None
         raise
 
 
-def _send_with(to: socket.socket, frame: bytes, descriptors: Sequence[int]) -> int:
+def _send_with_descriptors(to: socket.socket, frame: bytes, descriptors: Sequence[int]) -> int:
     """Send file descriptors along with the first bytes of `frame`, and return the number of bytes sent."""
     control = [(socket.SOL_SOCKET, socket.SCM_RIGHTS, array.array("i", descriptors))]
     while True:

@@ -53,12 +53,12 @@ def index_list(indices: Index) -> list[Index]:
 
 def format_rows(indices: list[Index]) -> str:
     """Return a phrase such as "row 7" or "rows 7, 3, 12"."""
-    names = [_name_of(index)[:_MAX_CHARACTERS] for index in indices[:_MAX_LISTED]]
+    names = [_format_index(index)[:_MAX_CHARACTERS] for index in indices[:_MAX_LISTED]]
     if len(indices) > _MAX_LISTED:
         names.append("…")
     return f"{'row' if len(indices) == 1 else 'rows'} {', '.join(names)}"
 
 
-def _name_of(index: Index) -> str:
+def _format_index(index: Index) -> str:
     """Format an index for a message. shardfeed.write uses an int subclass whose repr includes the file name."""
     return repr(index) if isinstance(index, int) else str(row_key(index))

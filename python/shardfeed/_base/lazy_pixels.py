@@ -53,7 +53,7 @@ def _core_name() -> str:
     return name
 
 
-def unknown_version() -> str:
+def unsupported_version_reason() -> str:
     """Return the reason why lazy images don't support the imported Pillow version, or "" if they do."""
     if is_before("PIL", OLDEST["PIL"]) or not is_before("PIL", (_NEWEST_PILLOW + 1,)):
         return f"Pillow version {getattr(sys.modules['PIL'], '__version__', '?')} is not supported by shardfeed"
@@ -61,9 +61,9 @@ def unknown_version() -> str:
 
 
 @functools.cache
-def knows_version() -> bool:
+def is_pillow_supported() -> bool:
     """Report whether lazy images support the installed Pillow version. Pillow must already be imported."""
-    return not unknown_version()
+    return not unsupported_version_reason()
 
 
 def make_lazy(image: Image, promise: Promise) -> None:

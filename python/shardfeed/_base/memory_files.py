@@ -13,7 +13,7 @@ from contextlib import suppress
 
 from .system import is_linux
 
-_ZEROS = 1 << 20  # the number of zero bytes that reserve writes per system call
+_WRITE_SIZE = 1 << 20  # the number of zero bytes that reserve writes per system call
 
 
 def memory_file(label: str) -> int:
@@ -38,7 +38,7 @@ def reserve(descriptor: int, start: int, end: int) -> None:
     """Allocate disk space for a range of a file. Otherwise a full disk would crash a later write to its mapping."""
     try:
         while start < end:
-            start += os.pwrite(descriptor, bytes(min(end - start, _ZEROS)), start)
+            start += os.pwrite(descriptor, bytes(min(end - start, _WRITE_SIZE)), start)
     except OSError as error:
         advice = (
             f"Failed to reserve disk space for batches in {tempfile.gettempdir()}: {error.strerror}. "

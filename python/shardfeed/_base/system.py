@@ -17,7 +17,7 @@ from contextlib import suppress
 
 USE_WSL = "On Windows, install shardfeed in WSL, the Windows Subsystem for Linux (wsl --install)"
 
-_ENOUGH_FILES = 4096
+_TARGET_FILE_LIMIT = 4096
 
 
 def is_unix() -> bool:
@@ -60,7 +60,7 @@ def allow_more_files() -> None:
     import resource
 
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    wanted = _ENOUGH_FILES if hard == resource.RLIM_INFINITY else min(_ENOUGH_FILES, hard)
+    wanted = _TARGET_FILE_LIMIT if hard == resource.RLIM_INFINITY else min(_TARGET_FILE_LIMIT, hard)
     if soft != resource.RLIM_INFINITY and soft < wanted:
         with suppress(OSError, ValueError):  # the kernel may enforce a lower limit
             resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))

@@ -32,12 +32,12 @@ def warn(message: str, category: type[UserWarning] = UserWarning) -> None:
         raise ResumeWarning(message)
     frame = sys._getframe()
     level = 1
-    while frame.f_back is not None and _is_ours(frame):
+    while frame.f_back is not None and _is_internal_frame(frame):
         frame = frame.f_back
         level += 1
     warnings.warn(message, category, stacklevel=level)
 
 
-def _is_ours(frame: FrameType) -> bool:
+def _is_internal_frame(frame: FrameType) -> bool:
     """Report whether a frame belongs to this package, or to a decorator or base class that it uses."""
     return frame.f_code.co_filename.startswith(_PACKAGE) or frame.f_globals.get("__name__") in _WRAPPER_MODULES

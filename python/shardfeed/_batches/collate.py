@@ -41,7 +41,7 @@ def torch_collator(stack: Stack) -> Callable[[Sequence[Any]], Any]:
     import torch
     from torch.utils.data._utils.collate import collate, default_collate_fn_map
 
-    def arrays(values: Sequence[NDArray[Any]], collate_fn_map: Any) -> object:
+    def collate_arrays(values: Sequence[NDArray[Any]], collate_fn_map: Any) -> object:
         first = values[0]
         if first.dtype.kind in _NUMERIC_KINDS and all(
             type(v) is numpy.ndarray and (v.dtype, v.shape) == (first.dtype, first.shape) for v in values
@@ -49,14 +49,19 @@ def torch_collator(stack: Stack) -> Callable[[Sequence[Any]], Any]:
             return torch.from_numpy(stack(values))
         return default_collate_fn_map[numpy.ndarray](values, collate_fn_map=collate_fn_map)
 
-    def integers(values: Sequence[int], collate_fn_map: object) -> torch.Tensor:
+    def collate_integers(values: Sequence[int], collate_fn_map: object) -> torch.Tensor:
         if set(map(type, values)) == {int}:
             with suppress(OverflowError):
                 # Converting through NumPy is several times faster than torch.tensor.
                 return torch.from_numpy(numpy.array(values, numpy.int64))
         return torch.tensor(values)
 
-    functions: Any = {**default_collate_fn_map, torch.Tensor: stack, numpy.ndarray: arrays, int: integers}
+    functions: Any = {
+        **default_collate_fn_map,
+        torch.Tensor: stack,
+        numpy.ndarray: collate_arrays,
+        int: collate_integers,
+    }
 
     def join(samples: Sequence[Any]) -> Any:
         # Tuples are the most common samples, but torch checks for them last, so they get a fast path.
@@ -117,9 +122,9 @@ class Columns:
         for name in rows[0]:
             values = [row[name] for row in rows]
             if name in self.pad:
-                batch.update(self._padded(name, values))
+                batch.update(self._pad_column(name, values))
             else:
-                batch[name] = self._stacked(name, values, stack)
+                batch[name] = self._stack_column(name, values, stack)
         return batch
 
     def _check_rows(self, rows: Sequence[Any]) -> None:
@@ -146,7 +151,7 @@ class Columns:
                     f"{list(rows[0])}."
                 )
 
-    def _stacked(self, name: str, values: list[Any], stack: Stack) -> object:
+    def _stack_column(self, name: str, values: list[Any], stack: Stack) -> object:
         """Stack the values of an unpadded column, or return a list if they cannot be stacked."""
         first = values[0]
         if _is_array(first):
@@ -163,7 +168,7 @@ class Columns:
             return [list(value) if type(value) is StoredList else value for value in values]
         return self._convert(array)
 
-    def _padded(self, name: str, values: list[Any]) -> dict[str, object]:
+    def _pad_column(self, name: str, values: list[Any]) -> dict[str, object]:
         """Return the batch entries for a column in self.pad: a padded array, or concatenated values and offsets."""
         dtype = self.types.get(name) or stored_type(values)
         rows = [_as_numeric_array([] if value is None else value, dtype) for value in values]
@@ -239,8 +244,8 @@ def packed(join: Columns, rows: Sequence[Any], stack: Stack, kept: Sequence[str]
     else:  # There is nothing to leave out, or a row is not a dict, for which join raises an error.
         batch = join(rows, stack)
 
-    has_own_positions = "position_ids" in kept
-    if has_own_positions:
+    has_custom_positions = "position_ids" in kept
+    if has_custom_positions:
         # Custom positions can jump anywhere, so such rows also have seq_idx, the document index of each token. It is
         # only needed here. A flattened batch gets a new seq_idx, which counts across all rows.
         starts = _document_starts(batch.pop("seq_idx", None), "seq_idx", step_within_document=0)
@@ -254,7 +259,7 @@ def packed(join: Columns, rows: Sequence[Any], stack: Stack, kept: Sequence[str]
 
     # Multi-dimensional positions, such as (time, height, width) for images, need a different layout. Copy them
     # before _flatten, which could mistake their axes for tokens.
-    multi_axis_positions = _positions_by_axis(batch) if has_own_positions else None
+    multi_axis_positions = _positions_by_axis(batch) if has_custom_positions else None
     if flatten:
         _flatten(join, batch, starts)
         if multi_axis_positions is not None:  # [axes, batch, length] becomes [axes, 1, batch * length].
@@ -267,7 +272,7 @@ def packed(join: Columns, rows: Sequence[Any], stack: Stack, kept: Sequence[str]
             continue
         values = [row[name] for row in rows if row.get(name) is not None]
         if values:
-            batch[name] = _concatenated(values, join.tensors)
+            batch[name] = _concatenate(values, join.tensors)
     return batch
 
 
@@ -322,7 +327,7 @@ def _flatten(join: Columns, batch: Batch, starts: NDArray[numpy.bool_] | None) -
     batch["seq_idx"] = join._convert(document_indices[None])
 
 
-def _concatenated(values: Sequence[Any], tensors: bool) -> object:
+def _concatenate(values: Sequence[Any], tensors: bool) -> object:
     """Concatenate arrays or tensors along their first axis. Return a tensor if tensors is true, or else an array.
 
     torch and NumPy cannot exchange bfloat16 directly, so that type is converted through an int16 view.

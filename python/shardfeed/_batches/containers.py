@@ -14,7 +14,7 @@ from collections.abc import Callable, Mapping, MutableMapping, MutableSequence, 
 from typing import Any
 
 # These sequence types cannot contain tensors, so they are treated as leaves.
-_FLAT = (str, bytes, bytearray, memoryview, range, array.array, UserString)
+_LEAF_SEQUENCE_TYPES = (str, bytes, bytearray, memoryview, range, array.array, UserString)
 
 
 def map_leaves(function: Callable[[Any], Any], value: Any, is_leaf: Callable[[object], bool]) -> Any:
@@ -23,16 +23,16 @@ def map_leaves(function: Callable[[Any], Any], value: Any, is_leaf: Callable[[ob
     If is_leaf returns True for a container, the whole container is passed to the function. The input is never
     modified: a container is copied if any of its values changes.
     """
-    if is_leaf(value) or isinstance(value, _FLAT):
+    if is_leaf(value) or isinstance(value, _LEAF_SEQUENCE_TYPES):
         return function(value)
     rebuild: Callable[[Any, list[Any]], Any]
     if isinstance(value, Mapping):
-        items, rebuild = list(value.values()), _mapping
+        items, rebuild = list(value.values()), _rebuild_mapping
     elif hasattr(type(value), "__dataclass_fields__"):
         # A field with init=False may be unset, and then counts as None.
-        items, rebuild = [getattr(value, field.name, None) for field in dataclasses.fields(value)], _dataclass
+        items, rebuild = [getattr(value, field.name, None) for field in dataclasses.fields(value)], _rebuild_dataclass
     elif isinstance(value, Sequence):
-        items, rebuild = list(value), _sequence
+        items, rebuild = list(value), _rebuild_sequence
     else:
         return function(value)
     mapped = [map_leaves(function, item, is_leaf) for item in items]
@@ -45,15 +45,15 @@ def leaves(value: object, is_leaf: Callable[[object], bool]) -> list[Any]:
     """Return the leaves of a value, in the order in which map_leaves visits them."""
     found = []
 
-    def note(leaf: object) -> object:
+    def collect(leaf: object) -> object:
         found.append(leaf)
         return leaf
 
-    map_leaves(note, value, is_leaf)
+    map_leaves(collect, value, is_leaf)
     return found
 
 
-def _mapping(original: Any, values: list[object]) -> object:
+def _rebuild_mapping(original: Any, values: list[object]) -> object:
     items = dict(zip(original.keys(), values))
     try:
         if isinstance(original, MutableMapping):
@@ -65,14 +65,14 @@ def _mapping(original: Any, values: list[object]) -> object:
         return items
 
 
-def _dataclass(original: Any, values: list[object]) -> object:
+def _rebuild_dataclass(original: Any, values: list[object]) -> object:
     changed = copy.copy(original)
     for field, value in zip(dataclasses.fields(original), values):
         object.__setattr__(changed, field.name, value)  # This also works for frozen dataclasses.
     return changed
 
 
-def _sequence(original: Any, values: list[Any]) -> object:
+def _rebuild_sequence(original: Any, values: list[Any]) -> object:
     if isinstance(original, tuple) and hasattr(original, "_fields"):  # a named tuple
         return type(original)(*values)
     try:

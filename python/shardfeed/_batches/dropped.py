@@ -30,7 +30,7 @@ def decode(encoded: bytes) -> tuple[DroppedRow, ...]:
     return tuple(map(DroppedRow._make, json.loads(encoded))) if encoded else ()
 
 
-def drops_of(samples: Sequence[Any], padded: int, errors: Mapping[int, str]) -> Drops:
+def summarize_drops(samples: Sequence[Any], padded: int, errors: Mapping[int, str]) -> Drops:
     """Return the Drops for a batch of samples, of which the last `padded` are padding rows.
 
     errors maps the position of each dropped row in the batch to its error message.

@@ -44,7 +44,7 @@ def is_plain(value: object) -> bool:
     return type(value) is torch.Tensor and is_dense(value) and value.numel() > 0
 
 
-def is_minor(size: int, largest: int) -> bool:
+def is_cheap_to_copy(size: int, largest: int) -> bool:
     """Report whether a column is cheap to copy compared with the batch's largest column. Sizes are in bytes."""
     return largest >= LARGE and size * 8 <= largest
 

@@ -47,36 +47,36 @@ class Allowed:
         return Allowed(None, self.key, self._found)
 
 
-def as_set(is_allowed: NDArray[numpy.bool_], rows: int) -> bytes:
+def bitmap_from_mask(is_allowed: NDArray[numpy.bool_], row_count: int) -> bytes:
     """Convert a boolean mask to a bitmap for the given number of rows. Rows past the mask's end are excluded."""
-    is_allowed = is_allowed[:rows]
-    if len(is_allowed) == rows and is_allowed.all():
+    is_allowed = is_allowed[:row_count]
+    if len(is_allowed) == row_count and is_allowed.all():
         return ALL
-    return numpy.packbits(is_allowed, bitorder="little").tobytes().ljust(rows // 8 + 1, b"\0")
+    return numpy.packbits(is_allowed, bitorder="little").tobytes().ljust(row_count // 8 + 1, b"\0")
 
 
-def set_of(indices: Any, rows: int) -> bytes:
+def bitmap_from_indices(indices: Any, row_count: int) -> bytes:
     """Convert indices, which may be negative, to a bitmap. Non-integer or out-of-range indices raise an error."""
-    is_allowed = numpy.zeros(rows, bool)
+    is_allowed = numpy.zeros(row_count, bool)
     if isinstance(indices, range) and indices.step > 0 and indices.start >= 0:
         is_allowed[indices.start : max(0, indices.stop) : indices.step] = True
     elif len(indices):
         is_allowed[numpy.asarray(indices)] = True
-    return as_set(is_allowed, rows)
+    return bitmap_from_mask(is_allowed, row_count)
 
 
-def allows(rows: bytes, row: int) -> bool:
+def bitmap_contains(bitmap: bytes, row: int) -> bool:
     """Report whether the bitmap includes the given row index."""
-    return rows == ALL or bool(rows[row >> 3] >> (row & 7) & 1)
+    return bitmap == ALL or bool(bitmap[row >> 3] >> (row & 7) & 1)
 
 
-def rows_after(row: int, length: int, allowed: bytes) -> Iterator[int]:
+def replacement_candidates(row: int, length: int, allowed: bytes) -> Iterator[int]:
     """Yield the row indices after `row` that are set in the `allowed` bitmap, wrapping around at length.
 
     These are the candidates to replace a bad row. For files, Go's Pipeline.Replacements chooses them.
     """
     others = (other % length for other in range(row + 1, row + length))
-    return (other for other in others if allows(allowed, other))
+    return (other for other in others if bitmap_contains(allowed, other))
 
 
 def may_skip(row: int | str, skipped: Collection[int | str], limit: int) -> bool:
@@ -84,7 +84,7 @@ def may_skip(row: int | str, skipped: Collection[int | str], limit: int) -> bool
     return row in skipped or len(skipped) < limit
 
 
-def samples_in(payload: bytearray) -> list[int]:
+def payload_row_indices(payload: bytearray) -> list[int]:
     """Return the dataset indices of the rows in a payload, which is the reader process's response with encoded rows.
 
     They differ from the requested indices if the reader process replaced the rows of a missing shard.
@@ -95,6 +95,6 @@ def samples_in(payload: bytearray) -> list[int]:
     return numbers[-8 * (2 * count + 2) : -8 * (count + 2)].cast("q").tolist()
 
 
-def too_many(limit: int) -> str:
+def limit_exceeded_suffix(limit: int) -> str:
     """Return the text to append to an error message when the skip_bad limit is exceeded."""
     return f" (the number of bad rows exceeds skip_bad={limit})"

@@ -16,7 +16,7 @@ import traceback
 from collections.abc import Iterator
 from types import FrameType
 
-from .._feed.calls import is_of_reader
+from .._feed.calls import is_reader_error
 
 _ENVIRONMENT_ERRNOS = {
     getattr(errno, name, errno.ENOMEM)  # Some names are not defined on every platform.
@@ -92,7 +92,9 @@ _ENVIRONMENT_MESSAGES = re.compile(
 )
 
 _ALARM = getattr(signal, "SIGALRM", None)  # Windows has no SIGALRM.
-_KILLED = -9  # The return code of a subprocess that received SIGKILL, typically from the out-of-memory killer.
+_SIGKILL_RETURN_CODE = (
+    -9
+)  # The return code of a subprocess that received SIGKILL, typically from the out-of-memory killer.
 _ENVIRONMENT_STATUSES = (401, 407, 408, 429, 500, *range(502, 600))  # 501 means that the request is not supported.
 
 
@@ -102,12 +104,12 @@ def is_bad_row(error: BaseException) -> bool:
     The result is False if the exception or any of its causes is an environment error. The row would be readable in
     another run, so skipping it would lose valid data and make resuming nondeterministic.
     """
-    return not is_wrong_thread(error) and not any(_is_environment_error(each) for each in _with_causes(error))
+    return not is_wrong_thread(error) and not any(_is_environment_error(each) for each in _exception_chain(error))
 
 
 def is_wrong_thread(error: BaseException) -> bool:
     """Report whether an exception was caused by using a SQLite connection outside the thread that opened it."""
-    from_sqlite = (each for each in _with_causes(error) if type(each).__module__ == "sqlite3")
+    from_sqlite = (each for each in _exception_chain(error) if type(each).__module__ == "sqlite3")
     return any("created in a thread" in str(each) for each in from_sqlite)
 
 
@@ -151,9 +153,9 @@ def _is_environment_error(error: BaseException) -> bool:
 
     Chained exceptions are not examined.
     """
-    if is_of_reader(error) or _has_environment_class(error):
+    if is_reader_error(error) or _has_environment_class(error):
         return True
-    if vars(error).get("returncode") == _KILLED:
+    if vars(error).get("returncode") == _SIGKILL_RETURN_CODE:
         return True
     if isinstance(error, OSError) and error.errno in _ENVIRONMENT_ERRNOS:
         return True
@@ -185,7 +187,7 @@ def _has_environment_response(error: BaseException) -> bool:
         details = response.get("Error")
         text = str(details.get("Code")) if isinstance(details, dict) else ""
     else:
-        status = getattr(response, "status_code", None) or _own_status(error)
+        status = getattr(response, "status_code", None) or _http_status_attribute(error)
         body = getattr(response, "_content", None)  # The public attribute might read from the network.
         text = body[:1024].decode("latin-1") if isinstance(body, bytes) else ""
     if not isinstance(status, int):
@@ -195,7 +197,7 @@ def _has_environment_response(error: BaseException) -> bool:
     return status in _ENVIRONMENT_STATUSES
 
 
-def _own_status(error: BaseException) -> object:
+def _http_status_attribute(error: BaseException) -> object:
     """Return the exception's `code` or `status` attribute, where client libraries store the HTTP status."""
     if _package_of(type(error)) in ("gcsfs", "google"):
         return getattr(error, "code", None)
@@ -218,7 +220,7 @@ def _has_environment_message(error: BaseException) -> bool:
     return False
 
 
-def _with_causes(error: BaseException) -> Iterator[BaseException]:
+def _exception_chain(error: BaseException) -> Iterator[BaseException]:
     """Yield an exception and all of its direct and indirect causes, each once."""
     found = [error]
     for each in found:

@@ -27,17 +27,17 @@ from .._feed.rows import decode
 from .._feed.tables import Table
 from .._options import images as image_options
 from .._options.checks import integer, seconds
-from .._options.reading import fill_of
+from .._options.reading import normalize_fill
 from .._options.sequences import is_sequence
 from . import operations
-from .bad_rows import allows, may_skip, rows_after, samples_in
+from .bad_rows import bitmap_contains, may_skip, replacement_candidates, payload_row_indices
 from .blame import is_bad_row
 from .files import Files
-from .holdout import allowed_in
+from .holdout import allowed_replacements
 from .operations import Operation
 from .stream import Stream
-from .summary import counted, listed, name_of, summary
-from .wrappers import parts_of
+from .summary import format_count, format_list, dataset_name, summary
+from .wrappers import leaf_datasets
 
 _Self = TypeVar("_Self", bound="Dataset")
 _Row = TypeVar("_Row")
@@ -177,7 +177,7 @@ class Dataset(_Base):
         # A directory of media files has a file_name column, which is hidden unless it is requested explicitly.
         may_be_hidden = name == "file_name" and name not in self.columns
         if may_be_hidden and not self._files.groups:
-            names = Dataset._of(_only_column(self._files, name, []), self._table)
+            names = Dataset._of(_restrict_to_column(self._files, name, []), self._table)
             try:
                 names._open()
             except ValueError as error:
@@ -198,8 +198,8 @@ class Dataset(_Base):
 
     def _read_column(self, name: str) -> Any:
         """Read all values of the named column, as a NumPy array if possible and as a list otherwise."""
-        stored = [column for column in self._table["stored"] if _within(column["name"], name)]
-        files = _only_column(self._files, name, stored)
+        stored = [column for column in self._table["stored"] if _is_column_or_subfield(column["name"], name)]
+        files = _restrict_to_column(self._files, name, stored)
         dataset = Dataset._of(files, self._table)
         indices = range(self._table["rows"])
         is_flat = [column["name"] for column in stored] == [name]
@@ -217,7 +217,9 @@ class Dataset(_Base):
 
     def select(self, indices: Selection) -> Dataset:
         """Return a Dataset with the rows at the given indices, in that order, or the rows where a mask is true."""
-        return _apply("select", [self], Integers=operations.selection(indices, len(self), self._files.shown_path()))
+        return _apply_operation(
+            "select", [self], Integers=operations.to_row_indices(indices, len(self), self._files.shown_path())
+        )
 
     def split(
         self,
@@ -244,7 +246,7 @@ class Dataset(_Base):
                 "train, rest = dataset.split(0.8); val, test = rest.split(0.5)"
             )
         arguments: dict[str, Any] = {
-            "Floats": operations.floats("fraction", [fraction]),
+            "Floats": operations.to_float_array("fraction", [fraction]),
             "Seed": integer("seed", seed, 0, 2**64 - 1),
         }
         if not isinstance(by, str) or by not in ("row", "shard"):
@@ -256,18 +258,20 @@ class Dataset(_Base):
         if by == "shard":
             arguments["Integers"] = _shard_sizes(self._files)
         elif stratify is not None:
-            arguments["Integers"] = operations.class_numbers(
+            arguments["Integers"] = operations.encode_classes(
                 self.column(stratify) if isinstance(stratify, str) else stratify
             )
         name = "split_shards" if by == "shard" else "split"
-        return _apply(name, [self], **arguments), _apply(name, [self], Rest=True, **arguments)
+        return _apply_operation(name, [self], **arguments), _apply_operation(name, [self], Rest=True, **arguments)
 
     def weighted(self, weights: Numbers, length: int | None = None) -> Dataset:
         """Return a Dataset that samples `length` rows per epoch with replacement, given one weight per row.
 
         Apply this operation last. dataset[i], custom samplers and later operations see the same rows in every epoch.
         """
-        return _apply("weighted", [self], Floats=operations.floats("weights", weights), Length=_epoch_length(length))
+        return _apply_operation(
+            "weighted", [self], Floats=operations.to_float_array("weights", weights), Length=_epoch_length(length)
+        )
 
     def pack(
         self,
@@ -308,8 +312,8 @@ class Dataset(_Base):
         batch is [axes, batch_size, length]. Documents without positions count from 0. Single rows then also have the
         key seq_idx, the document index of each token.
         """
-        return _apply(
-            "pack", [self], **operations.packing(length, column, strategy, pad, loss_mask, flatten, keep, too_long)
+        return _apply_operation(
+            "pack", [self], **operations.pack_fields(length, column, strategy, pad, loss_mask, flatten, keep, too_long)
         )
 
     def bucket(self, tokens: float, column: str | Numbers | None = None) -> Buckets:
@@ -325,10 +329,10 @@ class Dataset(_Base):
         A column of lengths does not have to be listed in the columns option. Each machine reads it once. For remote tar
         or JSON files, that downloads the whole dataset, so prefer an array.
         """
-        size = operations.bucket_size(tokens)
+        size = operations.bucket_size_field(tokens)
         if column is None or isinstance(column, str):
-            return cast("Buckets", _apply("bucket", [self], Column=column, **size))
-        return cast("Buckets", _apply("bucket", [self], Floats=operations.lengths(column), **size))
+            return cast("Buckets", _apply_operation("bucket", [self], Column=column, **size))
+        return cast("Buckets", _apply_operation("bucket", [self], Floats=operations.to_length_array(column), **size))
 
     def close(self) -> None:
         """Close the files, and stop the reader process unless other Datasets share it.
@@ -351,8 +355,13 @@ class Dataset(_Base):
 
     def _facts(self) -> list[str]:
         names = [repr(name) for name in self._table["names"] or ()]
-        size = counted(self._table["rows"], "bucket" if self._table["buckets"] else "row")
-        return [name_of(self), size, f"columns=[{listed(names)}]" if names else "", "closed" if self._is_closed else ""]
+        size = format_count(self._table["rows"], "bucket" if self._table["buckets"] else "row")
+        return [
+            dataset_name(self),
+            size,
+            f"columns=[{format_list(names)}]" if names else "",
+            "closed" if self._is_closed else "",
+        ]
 
     def __getstate__(self) -> dict[str, object]:
         state = {**vars(self), "_feed": None}
@@ -376,7 +385,7 @@ class Dataset(_Base):
         self._check_open()
         feed = self._feed
         if feed is None:
-            feed = _row_feed(self._files)
+            feed = _open_table(self._files)
             weakref.finalize(self, feed.close)
             if self._table and feed.table["rows"] != self._table["rows"]:
                 feed.close()
@@ -397,12 +406,12 @@ class Dataset(_Base):
             return [self._rows(self._ask(methodcaller("resolve", [bucket]))[0]) for bucket in numbers]
         return self._rows(numbers)
 
-    def _rows(self, numbers: list[int]) -> list[dict[str, Any]]:
+    def _rows(self, indices: list[int]) -> list[dict[str, Any]]:
         """Read rows by index, replacing bad rows if skip_bad is set."""
-        rows = self._fetch(numbers)
-        return [self._row_or_replacement(rows, k, number) for k, number in enumerate(numbers)]
+        rows = self._fetch(indices)
+        return [self._row_or_replacement(rows, k, number) for k, number in enumerate(indices)]
 
-    def _fetch(self, numbers: list[int]) -> Sequence[dict[str, Any]]:
+    def _fetch(self, indices: list[int]) -> Sequence[dict[str, Any]]:
         """Fetch rows by index from the reader process, as a lazily decoded sequence.
 
         An unreadable row raises an error when it is accessed.
@@ -411,13 +420,13 @@ class Dataset(_Base):
         # Random crops and flips are seeded by the epoch, which a Dataset does not know. Draw one from the global random
         # number generator, which loaders seed.
         epoch = random.getrandbits(31) if image_options.is_random(options) else 0
-        payload = self._ask(methodcaller("rows", epoch, 0, numbers))
+        payload = self._ask(methodcaller("rows", epoch, 0, indices))
         # With skip_bad, the reader process replaces the rows of missing shards. If it chose held-out rows, repeat the
         # request with the set of allowed rows.
-        if options.get("skip_bad") and (read := samples_in(payload)) != numbers:
-            allowed = allowed_in(self)
-            if not all(allows(allowed, row) for row in read):
-                payload = self._ask(methodcaller("rows", epoch, 0, numbers, allowed=allowed))
+        if options.get("skip_bad") and (read := payload_row_indices(payload)) != indices:
+            allowed = allowed_replacements(self)
+            if not all(bitmap_contains(allowed, row) for row in read):
+                payload = self._ask(methodcaller("rows", epoch, 0, indices, allowed=allowed))
         return decode(payload)
 
     def _replaces_rows(self) -> bool:
@@ -445,32 +454,34 @@ class Dataset(_Base):
                 has_retried = True
                 self._close_feed()
 
-    def _row_or_replacement(self, rows: Sequence[dict[str, Any]], k: int, number: int) -> dict[str, Any]:
+    def _row_or_replacement(self, rows: Sequence[dict[str, Any]], position: int, row_index: int) -> dict[str, Any]:
         """Return rows[position], or a replacement row if it is unreadable and skip_bad allows skipping it.
 
         row_index is the row's index in the dataset. The replacement is the next readable row that is not held out.
         """
-        others = None
+        candidates = None
         while True:
             try:
-                return rows[k]
+                return rows[position]
             except OSError as error:
                 limit = min(self._files.options.get("skip_bad", 0), self._table["samples"] - 1)
-                if not may_skip(number, self._skipped, limit) or not is_bad_row(error):
+                if not may_skip(row_index, self._skipped, limit) or not is_bad_row(error):
                     raise
-                others = others or rows_after(number, self._table["samples"], allowed_in(self))
-                other = next(others, None)
-                if other is None:
+                candidates = candidates or replacement_candidates(
+                    row_index, self._table["samples"], allowed_replacements(self)
+                )
+                replacement = next(candidates, None)
+                if replacement is None:
                     raise
-                if number not in self._skipped:
-                    self._skipped.add(number)
+                if row_index not in self._skipped:
+                    self._skipped.add(row_index)
                     warn(
-                        f"Skipping row {number}: {error}. Row {other} is used instead. Replacements can come from "
+                        f"Skipping row {row_index}: {error}. Row {replacement} is used instead. Replacements can come from "
                         "anywhere in this Dataset, so make sure that it contains no validation rows if you train on "
                         "it. Dataset.select() or Dataset.split() can remove them."
                     )
-            number = other
-            rows, k = self._fetch([number]), 0
+            row_index = replacement
+            rows, position = self._fetch([row_index]), 0
 
 
 if TYPE_CHECKING:
@@ -487,7 +498,7 @@ def concat(sets: Iterable[_Counted], *, timeout: float = 0) -> Dataset:
     The sources must have compatible columns, as described for mix. batch.sources gives the source of each row. timeout
     has the same meaning as for Dataset.
     """
-    return _apply("concat", sets, timeout)
+    return _apply_operation("concat", sets, timeout)
 
 
 # The first two overloads avoid Iterable, because any dict with str keys would match it as an Iterable of paths. The
@@ -534,15 +545,15 @@ def mix(sets: Iterable[Any] | Mapping[str, Any], weights: Any, length: int | Non
     """
     if isinstance(sets, Mapping):
         names = operations.source_names(sets)
-        weights = operations.weights_of(names, weights)
-        files = _operation(
+        weights = operations.source_weights(names, weights)
+        files = _build_operation(
             "mix", list(sets.values()), timeout, Names=names, Floats=weights, Length=_epoch_length(length)
         )
     else:
-        files = _operation(
-            "mix", sets, timeout, Floats=operations.floats("weights", weights), Length=_epoch_length(length)
+        files = _build_operation(
+            "mix", sets, timeout, Floats=operations.to_float_array("weights", weights), Length=_epoch_length(length)
         )
-    return Stream._of(files) if files.streams() else _opened(files)
+    return Stream._of(files) if files.streams() else _create_dataset(files)
 
 
 def _shard_sizes(files: Files) -> NDArray[numpy.int64]:
@@ -551,7 +562,7 @@ def _shard_sizes(files: Files) -> NDArray[numpy.int64]:
     split(by="shard") records these sizes to fix the shard boundaries. Otherwise, a Loader's options could change how
     small files are grouped into shards, and the two splits would overlap.
     """
-    with closing(_row_feed(files)) as feed:
+    with closing(_open_table(files)) as feed:
         return numpy.array(feed.call({"Units": True}) or [], "int64")
 
 
@@ -559,45 +570,45 @@ def _epoch_length(length: int | None) -> int:
     return 0 if length is None else integer("length", length, 1)
 
 
-def _apply(name: str, sets: Iterable[Any], timeout: float = 0, **arguments: object) -> Dataset:
+def _apply_operation(name: str, sources: Iterable[Any], timeout: float = 0, **arguments: object) -> Dataset:
     """Apply the named operation to Datasets or paths, and return the resulting Dataset."""
-    files = _operation(name, sets, timeout, **arguments)
+    files = _build_operation(name, sources, timeout, **arguments)
     if files.streams():
         raise TypeError(
             f"{name}() does not support Streams because their rows are not counted in advance. Use shardfeed.mix, or a "
             "single Stream with a glob pattern that matches all files."
         )
-    return _opened(files)
+    return _create_dataset(files)
 
 
-def _operation(name: str, sets: Iterable[Any], timeout: float, **arguments: object) -> Operation:
+def _build_operation(name: str, sources: Iterable[Any], timeout: float, **arguments: object) -> Operation:
     """Build the Operation node that applies the named operation to the given Datasets, Streams or paths."""
-    if isinstance(sets, (str, bytes, Mapping, set)) or hasattr(sets, "select"):
-        raise TypeError(f"{name}() expects a list of Datasets, but got {type(sets).__name__}.")
+    if isinstance(sources, (str, bytes, Mapping, set)) or hasattr(sources, "select"):
+        raise TypeError(f"{name}() expects a list of Datasets, but got {type(sources).__name__}.")
     parts = []
-    for i, data in enumerate(sets):
-        described = is_plain(data) or isinstance(data, Stream)
+    for i, data in enumerate(sources):
+        has_description = is_plain(data) or isinstance(data, Stream)
         is_path = isinstance(data, (str, bytes, os.PathLike))
         is_hugging_face = type(data).__module__.startswith("datasets.")
-        if not (described or is_path or is_hugging_face):
+        if not (has_description or is_path or is_hugging_face):
             raise TypeError(
                 f"{name}() only supports file-based datasets, but source {i} has type {type(data).__name__}. Use "
                 "shardfeed.Dataset and move any custom code into the Loader's transform, or save the rows with "
                 "shardfeed.write first."
             )
-        parts.append(data._files if described else operations.describe(data, {}))
+        parts.append(data._files if has_description else operations.describe(data, {}))
     files = Operation(name, parts, **arguments)
     files.timeout = seconds(timeout) or files.timeout
     return files
 
 
-def _opened(files: Operation) -> Dataset:
+def _create_dataset(operation: Operation) -> Dataset:
     """Return the Dataset for an operation, after the reader process has validated it and computed its length."""
-    with closing(_row_feed(files)) as feed:
-        return Dataset._of(files, feed.table)
+    with closing(_open_table(operation)) as feed:
+        return Dataset._of(operation, feed.table)
 
 
-def _row_feed(files: Files) -> Table:
+def _open_table(files: Files) -> Table:
     """Open the files for random access in the reader process, and return the handle.
 
     A snapshot of the file listing is stored in `files`, so that later opens read the same files.
@@ -618,17 +629,17 @@ def is_plain(data: Any) -> bool:
     return isinstance(data, Dataset) and kind.__getitem__ is Dataset.__getitem__ and kind.__len__ is Dataset.__len__
 
 
-def end_process_of(data: object) -> None:
+def close_dataset_files(data: object) -> None:
     """Close the files of every Dataset in data, which may be a Subset or ConcatDataset.
 
     The next read reopens them.
     """
-    for part in parts_of(data):
+    for part in leaf_datasets(data):
         if isinstance(part, Dataset) and "_feed" in vars(part):  # a subclass may not have called the constructor
             part._close_feed()
 
 
-def _within(column: str, name: str) -> bool:
+def _is_column_or_subfield(column: str, name: str) -> bool:
     """Report whether column equals name or is a nested field under it, such as "name.field"."""
     return column == name or column.startswith(name + ".")
 
@@ -651,7 +662,7 @@ def _is_list(column: ColumnInfo) -> bool:
     return _is_number(column) and -1 in column.get("shape", ())
 
 
-def _only_column(files: Files, name: str, stored: list[ColumnInfo]) -> Files:
+def _restrict_to_column(files: Files, name: str, stored: list[ColumnInfo]) -> Files:
     """Return a dataset description that reads only the named column, if it can be read alone.
 
     Options that only apply to other columns are removed. stored describes the column, or its nested fields, in the
@@ -661,12 +672,18 @@ def _only_column(files: Files, name: str, stored: list[ColumnInfo]) -> Files:
         return files
     images = files.options.get("images")
     if isinstance(images, Mapping):
-        if any(_within(column, name) for column in images):  # A segmentation mask is cropped to match its image.
+        if any(
+            _is_column_or_subfield(column, name) for column in images
+        ):  # A segmentation mask is cropped to match its image.
             return files
         files = files.changed(images=None)
     fill = files.options.get("fill")
     if isinstance(fill, Mapping):  # A pandas Series needs no filtering, because it may list unknown columns.
-        fill = {column: value for column, value in fill_of(fill).items() if column == "*" or _within(column, name)}
+        fill = {
+            column: value
+            for column, value in normalize_fill(fill).items()
+            if column == "*" or _is_column_or_subfield(column, name)
+        }
     files = files.changed(columns=[name], matrices=None, pad=None, pad_multiple=None, fill=fill)
     if not any(_is_list(column) or column["kind"] in ("value", "json") for column in stored):
         files = files.changed(max_length=None)

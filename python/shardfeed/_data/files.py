@@ -15,7 +15,7 @@ from typing import Any
 from .._base.forks import cached_property
 from .._options.checks import path_of
 from .._options.images import from_omegaconf
-from .._options.reading import config_of, overridden
+from .._options.reading import config_of, apply_overrides
 
 # Matches the user name and password in a URL, like Go's package redact. The first alternative handles a password that
 # contains a slash, and requires a non-digit so that it does not match host:port/path.
@@ -57,8 +57,8 @@ class Files:
     def shown_path(self) -> str:
         """Return the path for display, without the parts of a URL that may contain credentials."""
         start, separator, rest = re.sub(_USERINFO, "://", self.path).partition("://")
-        ends = "[?#]" if start.lower().endswith(("http", "https")) else "[?]"
-        return start + separator + re.split(ends, rest)[0]
+        delimiters = "[?#]" if start.lower().endswith(("http", "https")) else "[?]"
+        return start + separator + re.split(delimiters, rest)[0]
 
     def text(self) -> str:
         """Return a short description for repr. The options are omitted because they can be long."""
@@ -78,7 +78,7 @@ class Files:
 
     def changed(self, **options: object) -> Files:
         """Return a copy with the given options overridden."""
-        other = Files(self.path, overridden(self.options, options), self.folder)
+        other = Files(self.path, apply_overrides(self.options, options), self.folder)
         other._snapshot = self._snapshot
         other.timeout = self.timeout
         other.warned = self.warned

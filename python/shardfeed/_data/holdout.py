@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 import numpy
 
 from .._random.threads import BySample
-from .bad_rows import ALL, as_set, set_of
+from .bad_rows import ALL, bitmap_from_mask, bitmap_from_indices
 from .wrappers import is_concatenation, is_subset
 
 if TYPE_CHECKING:
@@ -35,18 +35,18 @@ def replaces_rows(data: Any) -> bool:
     return hasattr(type(data), "_replaces_rows") and bool(data._replaces_rows())
 
 
-def innermost(data: Any) -> Any:
+def unwrap_subsets(data: Any) -> Any:
     """Strip any Subset wrappers from data and return the underlying dataset."""
-    return innermost(data.dataset) if is_subset(data) else data
+    return unwrap_subsets(data.dataset) if is_subset(data) else data
 
 
-def allowed_in(dataset: Sized) -> bytes:
+def allowed_replacements(dataset: Sized) -> bytes:
     """Return a bitmap of the rows in dataset that may be used in place of an unreadable row.
 
     Outside a Holdout context, all rows are allowed.
     """
     holdout = _current.get()
-    return ALL if holdout is None else holdout.rows_of(dataset)
+    return ALL if holdout is None else holdout.allowed_rows(dataset)
 
 
 class Holdout:
@@ -80,26 +80,26 @@ class Holdout:
         with copy.copy(self):  # Use a copy, because the loader's thread may have entered this object already.
             return function(*args)
 
-    def rows_of(self, dataset: Sized) -> bytes:
+    def allowed_rows(self, dataset: Sized) -> bytes:
         """Return a bitmap of the rows in dataset that the loader may read.
 
         Return ALL if dataset is not found inside the loader's data.
         """
         if id(dataset) not in self._found:
-            sets = list(_reachable(dataset, self._data, self._sampled))
-            masks = [_mask(rows, len(dataset)) for rows in sets]  # A ConcatDataset may contain dataset twice.
-            self._found[id(dataset)] = as_set(numpy.logical_or.reduce(masks), len(dataset)) if masks else ALL
+            sets = list(_reachable_rows(dataset, self._data, self._sampled))
+            masks = [_bitmap_to_mask(rows, len(dataset)) for rows in sets]  # A ConcatDataset may contain dataset twice.
+            self._found[id(dataset)] = bitmap_from_mask(numpy.logical_or.reduce(masks), len(dataset)) if masks else ALL
         return self._found[id(dataset)]
 
 
-def _mask(rows: bytes, length: int) -> NDArray[numpy.bool_]:
+def _bitmap_to_mask(bitmap: bytes, length: int) -> NDArray[numpy.bool_]:
     """Unpack a row bitmap into a boolean array of the given length."""
-    if rows == ALL:
+    if bitmap == ALL:
         return numpy.ones(length, bool)
-    return numpy.unpackbits(numpy.frombuffer(rows, "uint8"), count=length, bitorder="little").view(bool)
+    return numpy.unpackbits(numpy.frombuffer(bitmap, "uint8"), count=length, bitorder="little").view(bool)
 
 
-def _reachable(dataset: object, data: Any, sampled: bytes) -> Iterator[bytes]:
+def _reachable_rows(dataset: object, data: Any, sampled: bytes) -> Iterator[bytes]:
     """Translate sampled, a set of indices into the wrapper data, to indices into the inner dataset.
 
     Yield one set for each occurrence of dataset inside data.
@@ -107,9 +107,11 @@ def _reachable(dataset: object, data: Any, sampled: bytes) -> Iterator[bytes]:
     if data is dataset:
         yield sampled
     elif is_subset(data):
-        indices = data.indices if sampled == ALL else numpy.asarray(data.indices)[_mask(sampled, len(data.indices))]
-        yield from _reachable(dataset, data.dataset, set_of(indices, len(data.dataset)))
+        indices = (
+            data.indices if sampled == ALL else numpy.asarray(data.indices)[_bitmap_to_mask(sampled, len(data.indices))]
+        )
+        yield from _reachable_rows(dataset, data.dataset, bitmap_from_indices(indices, len(data.dataset)))
     elif is_concatenation(data):
-        masks = numpy.split(_mask(sampled, len(data)), data.cumulative_sizes[:-1])
+        masks = numpy.split(_bitmap_to_mask(sampled, len(data)), data.cumulative_sizes[:-1])
         for part, mask in zip(data.datasets, masks):
-            yield from _reachable(dataset, part, as_set(mask, len(mask)))
+            yield from _reachable_rows(dataset, part, bitmap_from_mask(mask, len(mask)))

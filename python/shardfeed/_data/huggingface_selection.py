@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from numpy.typing import NDArray
 
 
-def selected(
+def resolve_selection(
     dataset: datasets.Dataset, options: Mapping[str, Any]
 ) -> tuple[list[datasets.Dataset], NDArray[numpy.int32 | numpy.int64]] | None:
     """Return datasets that cover whole files, and the indices of the selected rows in their concatenation.
@@ -52,8 +52,12 @@ def selected(
     has_all_rows = dataset._indices is None and total_rows == len(dataset)
     if has_all_rows and _own_files(dataset)[0]:
         return None  # A single path already describes this dataset.
-    names = [name for name in dataset.column_names if options.get("matrices") or _is_read(name, options.get("columns"))]
-    if not all(_is_plain(chunk) for table in tables for name in names for chunk in table.column(name).chunks):
+    names = [
+        name
+        for name in dataset.column_names
+        if options.get("matrices") or _is_column_requested(name, options.get("columns"))
+    ]
+    if not all(_has_simple_layout(chunk) for table in tables for name in names for chunk in table.column(name).chunks):
         return None
     if any(map(_refers_to_external_files, tables)):
         return None
@@ -87,19 +91,19 @@ def _refers_to_external_files(table: datasets.table.Table) -> bool:
     return any(any(_outside(chunk)) for column in media_columns for chunk in column.chunks)
 
 
-def _is_read(name: str, columns: Iterable[object] | None) -> bool:
+def _is_column_requested(name: str, columns: Iterable[object] | None) -> bool:
     """Report whether the columns option includes the named column or one of its nested fields."""
     return columns is None or any(str(column) == name or str(column).startswith(name + ".") for column in columns)
 
 
-def _is_plain(array: pyarrow.Array, in_list: bool = False) -> bool:
+def _has_simple_layout(array: pyarrow.Array, in_list: bool = False) -> bool:
     """Report whether an Arrow array is free of nulls and of variable-length lists nested in lists."""
     kind = array.type
     if array.null_count:
         return False
     if types.is_struct(kind):
         is_media = {field.name for field in kind} == {"bytes", "path"}
-        return is_media or all(_is_plain(part, in_list) for part in array.flatten())
+        return is_media or all(_has_simple_layout(part, in_list) for part in array.flatten())
     if types.is_list(kind) or types.is_large_list(kind):
-        return not in_list and _is_plain(array.values, True)
-    return not types.is_fixed_size_list(kind) or _is_plain(array.values, True)
+        return not in_list and _has_simple_layout(array.values, True)
+    return not types.is_fixed_size_list(kind) or _has_simple_layout(array.values, True)

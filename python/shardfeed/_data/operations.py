@@ -20,12 +20,12 @@ from .._options.checks import integer
 from .._options.reading import config_of
 from .files import Files
 from .streamed import NO_TRANSFORM
-from .summary import listed
+from .summary import format_list
 
 if TYPE_CHECKING:
     from numpy.typing import NDArray
 
-_VALUES_AT_ONCE = 1 << 16
+_ENCODE_CHUNK_SIZE = 1 << 16
 
 
 class Operation(Files):
@@ -55,12 +55,14 @@ class Operation(Files):
         length = self._arguments.get("Length")
         if self._name not in ("mix", "concat"):
             return f"{parts[0]}.{self._name}({length if self._name == 'pack' else '...'})"
-        sources = f"[{listed(parts)}]"
+        sources = f"[{format_list(parts)}]"
         if "Names" in self._arguments:
-            sources = "{" + listed([f"{name!r}: {part}" for name, part in zip(self._arguments["Names"], parts)]) + "}"
+            sources = (
+                "{" + format_list([f"{name!r}: {part}" for name, part in zip(self._arguments["Names"], parts)]) + "}"
+            )
         if self._name == "concat":
             return f"concat({sources})"
-        weights = listed([str(weight) for weight in self._arguments["Floats"].tolist()])
+        weights = format_list([str(weight) for weight in self._arguments["Floats"].tolist()])
         return f"mix({sources}, [{weights}]" + (f", length={length})" if length else ")")
 
     def leaves(self) -> list[Files]:
@@ -104,11 +106,11 @@ class Operation(Files):
         return {"Operation": {"Name": self._name, "Of": parts, **self._arguments}}
 
 
-def _merge_options(parts: Sequence[Files]) -> dict[str, Any]:
+def _merge_options(sources: Sequence[Files]) -> dict[str, Any]:
     """Merge the options of an operation's sources. Options that apply to whole batches must agree."""
     common: dict[str, Any] = {}
-    for name in dict.fromkeys(name for part in parts for name in part.options):
-        values = [part.options.get(name) for part in parts]
+    for name in dict.fromkeys(name for part in sources for name in part.options):
+        values = [part.options.get(name) for part in sources]
         # Find the first source that disagrees with source 0, comparing the normalized values.
         first_config = config_of({name: values[0]})
         other = next((i for i, value in enumerate(values) if config_of({name: value}) != first_config), None)
@@ -126,7 +128,7 @@ def _merge_options(parts: Sequence[Files]) -> dict[str, Any]:
     return common
 
 
-def vector(name: str, values: object) -> NDArray[Any]:
+def to_vector(name: str, values: object) -> NDArray[Any]:
     """Convert a list, array, tensor or iterator to a 1-D array, which may share memory with the input.
 
     name identifies the argument in error messages.
@@ -144,27 +146,27 @@ def vector(name: str, values: object) -> NDArray[Any]:
     return array
 
 
-def floats(name: str, values: object) -> NDArray[numpy.float32 | numpy.float64]:
+def to_float_array(name: str, values: object) -> NDArray[numpy.float32 | numpy.float64]:
     """Copy values into a new 1-D float array. name identifies the argument in error messages."""
-    array = vector(name, values)
+    array = to_vector(name, values)
     if array.dtype.kind not in "biuf":
         raise TypeError(f"Expected {name} to contain numbers, but got values such as {array[:3].tolist()}.")
     return array.astype("float32" if array.dtype == "float32" else "float64")
 
 
-def lengths(values: object) -> NDArray[numpy.float32 | numpy.float64]:
+def to_length_array(values: object) -> NDArray[numpy.float32 | numpy.float64]:
     """Copy row lengths into a new float array.
 
     None becomes NaN, so that the reader process can report which row has no length.
     """
     name = "the column of lengths"
-    array = vector(name, values)
+    array = to_vector(name, values)
     if array.dtype == object and all(value is None or isinstance(value, Real) for value in array):
         return array.astype("float64")
-    return floats(name, array)
+    return to_float_array(name, array)
 
 
-def packing(
+def pack_fields(
     length: int,
     column: str | None,
     strategy: str,
@@ -199,7 +201,7 @@ def packing(
     }
 
 
-def bucket_size(size: object) -> dict[str, Any]:
+def bucket_size_field(size: object) -> dict[str, Any]:
     """Validate the tokens argument of Dataset.bucket, an int or a float, and return it as a request field."""
     if not isinstance(size, (float, numpy.floating)):
         return {"Length": integer("tokens", size, 1)}
@@ -208,36 +210,36 @@ def bucket_size(size: object) -> dict[str, Any]:
     return {"Size": float(size)}
 
 
-def source_names(sets: Iterable[object]) -> list[str]:
+def source_names(names: Iterable[object]) -> list[str]:
     """Validate the source names passed to mix(), and return them as a list."""
-    for name in sets:
+    for name in names:
         is_valid_unicode = isinstance(name, str) and name == name.encode(errors="replace").decode()
         if not is_valid_unicode or not name:
             raise TypeError(
                 f"Source names passed to mix() must be non-empty, valid Unicode strings, but got {name!r}. For unnamed "
                 "sources, pass a list of Datasets."
             )
-    return [str(name) for name in sets]
+    return [str(name) for name in names]
 
 
-def weights_of(names: list[str], weights: object) -> NDArray[numpy.float32 | numpy.float64]:
+def source_weights(names: list[str], weights: object) -> NDArray[numpy.float32 | numpy.float64]:
     """Return the mixing weights as an array ordered like names. weights is a list, or a dict keyed by name."""
     if not isinstance(weights, Mapping):
-        return floats("weights", weights)
+        return to_float_array("weights", weights)
     if set(weights) != set(names):
         raise ValueError(
             f"The keys of weights, {list(weights)}, do not match the source names {names}. Specify one weight per "
             "source."
         )
-    return floats("weights", [weights[name] for name in names])
+    return to_float_array("weights", [weights[name] for name in names])
 
 
-def selection(indices: object, length: int, source: str) -> NDArray[numpy.int32 | numpy.int64]:
+def to_row_indices(indices: object, length: int, source: str) -> NDArray[numpy.int32 | numpy.int64]:
     """Convert indices, a boolean mask or a slice to a new array of row indices.
 
     length is the dataset's row count, and source names the dataset in error messages.
     """
-    array = vector("the selection", range(length)[indices] if isinstance(indices, slice) else indices)
+    array = to_vector("the selection", range(length)[indices] if isinstance(indices, slice) else indices)
     if array.dtype == bool:
         if len(array) != length:
             raise ValueError(
@@ -253,9 +255,9 @@ def selection(indices: object, length: int, source: str) -> NDArray[numpy.int32 
     return array.astype("int32" if fits_int32 else "int64")
 
 
-def class_numbers(values: object) -> Any:
+def encode_classes(values: object) -> Any:
     """Encode values as integers in order of first occurrence. For example, ["b", "a", "b"] becomes [0, 1, 0]."""
-    array = vector("stratify", values)
+    array = to_vector("stratify", values)
     if array.dtype == object:
         array = array.astype(str)
     classes = numpy.unique(array)
@@ -263,8 +265,8 @@ def class_numbers(values: object) -> Any:
     number_of = numpy.full(len(classes), -1)  # The number of each class, or -1 until it is first seen.
     seen = 0
     # Work in chunks to keep the temporary arrays small.
-    for start in range(0, len(array), _VALUES_AT_ONCE):
-        chunk = slice(start, start + _VALUES_AT_ONCE)
+    for start in range(0, len(array), _ENCODE_CHUNK_SIZE):
+        chunk = slice(start, start + _ENCODE_CHUNK_SIZE)
         class_indices = numpy.searchsorted(classes, array[chunk])
         unnumbered = class_indices[number_of[class_indices] < 0]
         new_classes, first_positions = numpy.unique(unnumbered, return_index=True)
@@ -283,9 +285,9 @@ def describe(data: object, options: Mapping[str, object], copy_selection: bool =
     """
     if type(data).__module__ != "datasets.arrow_dataset" or copy_selection:
         return Files(data, options)
-    from .huggingface_selection import selected  # imports pyarrow
+    from .huggingface_selection import resolve_selection  # imports pyarrow
 
-    found = selected(data, options)
+    found = resolve_selection(data, options)
     if found is None:
         return Files(data, options)
     whole, rows = found

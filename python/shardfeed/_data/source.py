@@ -25,9 +25,11 @@ from .dataset import Dataset, is_plain
 from .files import Files
 from .operations import describe
 from .stream import Stream
-from .streamed import StreamTransform, check_max_length, transforms_of
+from .streamed import StreamTransform, check_max_length, stream_transforms
 
-_TABLE_FILE = re.compile(r"\.(parquet|pq|arrow|feather|[ct]sv|jsonl?|ndjson|txt|tar|tfrecords?|np[yz])(\.gz|\.zst)?$")
+_DATA_FILE_SUFFIX = re.compile(
+    r"\.(parquet|pq|arrow|feather|[ct]sv|jsonl?|ndjson|txt|tar|tfrecords?|np[yz])(\.gz|\.zst)?$"
+)
 _PATHS_ARE_SAMPLES = (
     "Loader treats each path as a sample and does not open it. To read the files, pass a glob pattern such as "
     '"data/*.parquet", or use shardfeed.concat(paths).'
@@ -119,7 +121,7 @@ class Source:
         options = self.files.options if self.files else options
         self.skip_bad = int(options.get("skip_bad", 0))
         has_user_function = transform is not None or self.collator is not None
-        self.has_code = self.files is None or has_user_function or self.makes_rows
+        self.has_code = self.files is None or has_user_function or self.has_transformed_rows
         self._configure_padding(options, tensors)
 
     def _configure_padding(self, options: Mapping[str, Any], tensors: bool) -> None:
@@ -145,7 +147,7 @@ class Source:
                 self.files = self.files.changed(pad=None, pad_multiple=None, max_length=None)
 
     @property
-    def asks_feed(self) -> bool:
+    def uses_reader_process(self) -> bool:
         """Whether the rows come from the reader process."""
         return self.files is not None or hasattr(self.data, "_is_held")
 
@@ -157,10 +159,10 @@ class Source:
     @property
     def transforms(self) -> list[StreamTransform]:
         """The transforms of all Streams in the data, indexed by the IDs that the reader process uses."""
-        return transforms_of(self.files)
+        return stream_transforms(self.files)
 
     @property
-    def makes_rows(self) -> bool:
+    def has_transformed_rows(self) -> bool:
         """Whether the rows come from a Stream's transform and are not packed afterwards.
 
         In that case, the reader process does not know their columns.
@@ -191,7 +193,7 @@ class Source:
         self._collate_fn = collate_fn
         self.collator = self._collator(collate_fn)
         has_user_function = self.transform is not None or self.collator is not None
-        if not has_user_function and _names_data_files(data):
+        if not has_user_function and _is_list_of_data_files(data):
             warn(f"The batches will contain file names, because {_PATHS_ARE_SAMPLES}")
 
     def _collator(self, collate_fn: Collator | None) -> Collator | None:
@@ -249,8 +251,8 @@ class Source:
         stored = table["stored"] or ()
         declares_images = isinstance(self.files.options.get("images"), Mapping)
         self.has_images = declares_images or any(column["kind"] == "image" for column in stored)
-        first_transform = self.transforms[0].function if self.makes_rows else self.transform
-        image_options.check_code(self.files.options, stored, first_transform, self.has_code, self._tensors)
+        first_transform = self.transforms[0].function if self.has_transformed_rows else self.transform
+        image_options.check_compatibility(self.files.options, stored, first_transform, self.has_code, self._tensors)
         if isinstance(self.transform, Mapping) and not self.transforms:
             for name in self.transform.keys() - set(table["names"]):
                 raise ValueError(
@@ -304,7 +306,7 @@ class Source:
                 "as images, or remove native=True."
             )
         self.native_columns = [
-            name for name in transformed if image_options.allows_rgb_image(image_options.of(options, name))
+            name for name in transformed if image_options.allows_rgb_image(image_options.column_fields(options, name))
         ]
         if not self.native_columns:
             raise ValueError(
@@ -330,9 +332,9 @@ def _is_list_of_paths(data: Any) -> bool:
     return is_list and len(data) > 0 and isinstance(data[0], (str, os.PathLike))
 
 
-def _names_data_files(data: Any) -> bool:
+def _is_list_of_data_files(data: Any) -> bool:
     """Report whether data is a list whose first item is the path of an existing data file, such as a CSV."""
-    return _is_list_of_paths(data) and bool(_TABLE_FILE.search(str(data[0]).lower())) and os.path.isfile(data[0])
+    return _is_list_of_paths(data) and bool(_DATA_FILE_SUFFIX.search(str(data[0]).lower())) and os.path.isfile(data[0])
 
 
 def _is_map_style(data: Any) -> bool:
@@ -341,11 +343,11 @@ def _is_map_style(data: Any) -> bool:
     kind = type(data)
     if kind.__module__ == "datasets.arrow_dataset":
         return bool(data._format_kwargs)  # These hold the transform from with_transform, which only Python can run.
-    streams = tuple(
+    iterable_types = tuple(
         getattr(sys.modules.get(module), "IterableDataset", ()) for module in ("torch.utils.data", "datasets")
     )
-    indexed = hasattr(kind, "__len__") and hasattr(kind, "__getitem__")
-    if isinstance(data, streams) or (isinstance(data, Iterable) and not indexed):
+    is_indexable = hasattr(kind, "__len__") and hasattr(kind, "__getitem__")
+    if isinstance(data, iterable_types) or (isinstance(data, Iterable) and not is_indexable):
         raise TypeError(
             f"Loader does not support an IterableDataset or other iterable (got {kind.__name__}), because it cannot be "
             "shuffled and resumed exactly. Use shardfeed.Stream(path, transform) or a Dataset with __len__ and "
@@ -358,4 +360,4 @@ def _is_map_style(data: Any) -> bool:
             f"Loader does not support data of type {kind.__name__}, which is indexed by column instead of by row. Save "
             "the data with shardfeed.write first."
         )
-    return indexed and not is_plain(data)
+    return is_indexable and not is_plain(data)

@@ -17,7 +17,7 @@ from .._options.reading import check_names
 from . import operations
 from .files import Files
 from .operations import Operation
-from .streamed import Streamed, pattern_of, transforms_of
+from .streamed import Streamed, brace_pattern, stream_transforms
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -86,7 +86,7 @@ class Stream:
             )
         timeout = seconds(options.pop("timeout", 0))
         check_names(options, ("path", "transform", "length", "batched", "lanes", "window", "timeout"))
-        files = Streamed(pattern_of(paths), options, transform, batched, length, lanes, window)
+        files = Streamed(brace_pattern(paths), options, transform, batched, length, lanes, window)
         files.timeout = timeout
         self._open(files)
 
@@ -100,7 +100,7 @@ class Stream:
     def _open(self, files: Files) -> None:
         """Ask the reader process to list the files and validate the options. No transform is run."""
         stored = files
-        if transforms_of(files):
+        if stream_transforms(files):
             # These options apply to the transform's output, so they cannot be checked against the stored columns.
             stored = files.changed(pad=None, pad_multiple=None, max_length=None)
         request = {**stored.request(), "AsRows": True, "OnlyListing": True, "BatchSize": 1}
@@ -128,8 +128,8 @@ class Stream:
         key, or set it to None or an empty array. At least one source must return the key within roughly its first
         16,000 rows. position_ids may have the shape [axes, tokens].
         """
-        packing = operations.packing(length, column, strategy, pad, loss_mask, flatten, keep, too_long)
-        return Stream._of(Operation("pack", [self._files], **packing))
+        pack_fields = operations.pack_fields(length, column, strategy, pad, loss_mask, flatten, keep, too_long)
+        return Stream._of(Operation("pack", [self._files], **pack_fields))
 
     def __repr__(self) -> str:
         return self._files.text() if hasattr(self, "_files") else object.__repr__(self)

@@ -14,7 +14,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from .._options.checks import integer, path_of
-from .._options.reading import config_of, overridden
+from .._options.reading import config_of, apply_overrides
 from .files import Files
 
 NO_TRANSFORM = -1  # The transform index of a Stream that has no transform.
@@ -62,7 +62,7 @@ class Streamed(Files):
 
     def text(self) -> str:
         """Describe the stream for repr."""
-        settings = {"transform": self.function is not None and _name_of(self.function), "length": self.length}
+        settings = {"transform": self.function is not None and _function_name(self.function), "length": self.length}
         settings.update(batched=self.batched, lanes=self.lanes, window=self.window)
         given = [f"{name}={value}" for name, value in settings.items() if value]
         return f"Stream({', '.join([repr(self.shown_path()), *given])})"
@@ -72,14 +72,16 @@ class Streamed(Files):
         if self.function is None:
             return None
         return StreamTransform(
-            self.function, self.batched, _name_of(self.function), int(self.options.get("skip_bad", 0))
+            self.function, self.batched, _function_name(self.function), int(self.options.get("skip_bad", 0))
         )
 
     def changed(self, **options: object) -> Files:
         """Return a copy with the given options overridden."""
         other = copy(self)
         other.warned = self.warned
-        other.options = {name: value for name, value in overridden(self.options, options).items() if value is not None}
+        other.options = {
+            name: value for name, value in apply_overrides(self.options, options).items() if value is not None
+        }
         config_of(other.options)  # Validate the new options.
         return other
 
@@ -101,7 +103,7 @@ class Streamed(Files):
         return {**super().request(), "Stream": stream}
 
 
-def pattern_of(paths: Sequence[object]) -> str:
+def brace_pattern(paths: Sequence[object]) -> str:
     """Return a brace pattern that expands to the given paths, such as data/{a.jsonl,b.jsonl}."""
     names = sorted(map(path_of, paths))
     if not names:
@@ -126,7 +128,7 @@ def pattern_of(paths: Sequence[object]) -> str:
     return directory + "{" + ",".join(endings) + "}"
 
 
-def transforms_of(files: Files | None) -> list[StreamTransform]:
+def stream_transforms(files: Files | None) -> list[StreamTransform]:
     """Return the transform of each Stream in the dataset description, skipping Streams without one.
 
     A transform's position in the list is its index in requests to the reader process.
@@ -151,7 +153,7 @@ def check_max_length(files: Files) -> None:
         )
 
 
-def _name_of(function: object) -> str:
+def _function_name(function: object) -> str:
     while isinstance(function, partial):
         function = function.func
     return str(getattr(function, "__name__", None) or type(function).__name__)

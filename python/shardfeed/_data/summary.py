@@ -17,7 +17,7 @@ def summary(value: object, describe: Callable[[], Iterable[str]]) -> str:
         return object.__repr__(value)
 
 
-def name_of(data: object) -> str:
+def dataset_name(data: object) -> str:
     """Return a short name for a dataset. A custom repr is never called: it may be long, slow, or reveal secrets."""
     files = getattr(data, "__dict__", {}).get("_files")
     if not isinstance(files, Files):
@@ -25,12 +25,12 @@ def name_of(data: object) -> str:
     return files.text() if type(data).__module__.startswith("shardfeed") else f"{type(data).__name__} of {files.text()}"
 
 
-def counted(count: int, noun: str) -> str:
+def format_count(count: int, noun: str) -> str:
     """Format a count with its noun, such as "1 row" or "2,000 rows"."""
     return f"{count:,} {noun}{'' if count == 1 else 's'}"
 
 
-def listed(items: Sequence[str]) -> str:
+def format_list(items: Sequence[str]) -> str:
     """Join items with commas, abbreviating a long list with "... N more"."""
     if len(items) <= _MAX_ITEMS:
         return ", ".join(items)

@@ -33,22 +33,22 @@ def nested_datasets(data: UserDataset) -> Iterator[UserDataset]:
         yield from nested_datasets(dataset)
 
 
-def parts_of(data: UserDataset) -> Iterator[UserDataset]:
+def leaf_datasets(data: UserDataset) -> Iterator[UserDataset]:
     """Yield the underlying datasets after unwrapping every Subset and ConcatDataset."""
     return (dataset for dataset in nested_datasets(data) if not inner_datasets(dataset))
 
 
-def inner_row(data: UserDataset, index: Index) -> tuple[UserDataset, Index] | None:
+def unwrap_index(data: UserDataset, index: Index) -> tuple[UserDataset, Index] | None:
     """Map an index into a Subset or ConcatDataset to (wrapped dataset, index in that dataset).
 
     Return None for any other type of dataset.
     """
     if is_subset(data):
         return data.dataset, data.indices[index]
-    return row_of_concatenation(data, index) if is_concatenation(data) else None
+    return resolve_concat_index(data, index) if is_concatenation(data) else None
 
 
-def row_of_concatenation(concatenation: UserDataset, index: Index) -> tuple[UserDataset, Index]:
+def resolve_concat_index(concatenation: UserDataset, index: Index) -> tuple[UserDataset, Index]:
     """Map an index into a ConcatDataset to (child dataset, index in that child)."""
     ends = concatenation.cumulative_sizes
     if index < 0:

@@ -14,7 +14,7 @@ from torch.utils.data import IterableDataset
 
 from .._base.system import is_linux, is_unix
 from .._base.warning import warn
-from .._frameworks.wrapping import is_of_our_class
+from .._frameworks.wrapping import is_shardfeed_instance
 from .._pace.advice import Setup
 from .._pace.pacer import Settings
 from .._pace.usage import cpu_quota
@@ -167,11 +167,11 @@ def setup_of(loader: TorchLoader, settings: Settings) -> Setup:
     setup.has_custom_dataset = not isinstance(loader.dataset, IterableDataset) and has_custom_dataset(loader.dataset)
     if needs_fixed_workers:
         setup.for_waiting = "increase num_workers, even beyond the number of CPU cores"
-    elif not is_of_our_class(loader):  # PyTorch's DataLoader does not accept num_workers="auto"
+    elif not is_shardfeed_instance(loader):  # PyTorch's DataLoader does not accept num_workers="auto"
         setup.for_waiting = "run python -m shardfeed --workers=auto, with num_workers set to at least 1"
     setup.has_executor = settings.executor is not None
     if not needs_fixed_workers:
-        action = "pass executor=ADDRESS" if is_of_our_class(loader) else "set SHARDFEED_EXECUTOR"
+        action = "pass executor=ADDRESS" if is_shardfeed_instance(loader) else "set SHARDFEED_EXECUTOR"
         setup.for_executor = f"{action}, with a fixed num_workers"
     return setup
 

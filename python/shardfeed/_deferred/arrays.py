@@ -32,11 +32,11 @@ if TYPE_CHECKING:
     from PIL.Image import Image
 
 _SIDE = 16  # side length of the test image that PixelwiseSteps runs functions on
-_MOST_RESULTS = 16  # per PixelwiseSteps object
+_MAX_CACHED_RESULTS = 16  # per PixelwiseSteps object
 _TYPES = ("uint8", "float16", "float32", "float64")
 
 
-class Steps:
+class PixelwiseSteps:
     """A chain of calls that converts an RGB image to an array, treating every pixel the same way.
 
     The calls may also move the channel axis.
@@ -49,19 +49,19 @@ class Steps:
         self.dtype = dtype
         self.is_planar = is_planar  # whether the channels come first
         self.keeps_values = keeps_values  # whether the array still holds the image's original uint8 values
-        self._results: dict[object, Steps] = {}
+        self._results: dict[object, PixelwiseSteps] = {}
 
-    def after(self, function: Callable[..., Array], options: dict[str, object]) -> Steps | None:
+    def with_call(self, function: Callable[..., Array], options: dict[str, object]) -> PixelwiseSteps | None:
         """Return a chain that runs these steps and then function(array, **options).
 
         Return None if an option has an unsupported type, or if the call fails or changes the image size.
         """
-        if not all(map(_is_plain, options.values())):
+        if not all(map(_has_exact_repr, options.values())):
             return None
         key = function, repr(options)
-        result = self._results.get(key) or self._try(functools.partial(function, **copy.deepcopy(options)))
+        result = self._results.get(key) or self._try_append(functools.partial(function, **copy.deepcopy(options)))
         if result is not None:
-            if len(self._results) >= _MOST_RESULTS:
+            if len(self._results) >= _MAX_CACHED_RESULTS:
                 self._results.clear()
             self._results[key] = result
         return result
@@ -70,7 +70,7 @@ class Steps:
         """Apply the steps to image, and return the result as a contiguous tensor."""
         return sys.modules["torch"].from_numpy(numpy.ascontiguousarray(self.apply(image)))
 
-    def _try(self, function: Callable[[Array], Array]) -> Steps | None:
+    def _try_append(self, function: Callable[[Array], Array]) -> PixelwiseSteps | None:
         """Return these steps extended by function, or None if a run on a test image shows it is unsupported."""
 
         def apply(image: Image) -> Array:
@@ -88,19 +88,19 @@ class Steps:
             keeps_values = array.dtype == "uint8" and numpy.array_equal(
                 array.transpose(1, 2, 0) if is_planar else array, image
             )
-        return Steps(apply, array.dtype, is_planar, keeps_values)
+        return PixelwiseSteps(apply, array.dtype, is_planar, keeps_values)
 
 
-_PIXELS = Steps(numpy.array, numpy.dtype("uint8"), is_planar=False, keeps_values=True)
+_RAW_PIXELS = PixelwiseSteps(numpy.array, numpy.dtype("uint8"), is_planar=False, keeps_values=True)
 
 
-def _is_plain(value: object) -> bool:
+def _has_exact_repr(value: object) -> bool:
     """Return whether repr(value) identifies the value completely, so that it can be a cache key.
 
     Classes are accepted because they are used as dtypes.
     """
     if isinstance(value, (list, tuple)):
-        return all(map(_is_plain, value))
+        return all(map(_has_exact_repr, value))
     return value is None or type(value) in (bool, int, float) or isinstance(value, (str, type))
 
 
@@ -116,7 +116,7 @@ class StandIn:
         self,
         recording: Recording,
         spec: ImageSpec,
-        steps: Steps,
+        steps: PixelwiseSteps,
         make: Callable[[], Array],
         family: list[weakref.ref[StandIn]],
     ) -> None:
@@ -129,7 +129,7 @@ class StandIn:
         family.append(weakref.ref(self))
 
     def then(
-        self, function: Callable[..., Array], options: dict[str, object], spec: ImageSpec, steps: Steps
+        self, function: Callable[..., Array], options: dict[str, object], spec: ImageSpec, steps: PixelwiseSteps
     ) -> StandIn:
         """Return a placeholder for function(self, **options). spec and steps describe the result's values."""
         return StandIn(self.recording, spec, steps, lambda: function(self._array, **options), self._family)
@@ -172,14 +172,14 @@ class StandIn:
     def __array_function__(
         self, function: Callable[..., object], types: object, args: tuple[object, ...], kwargs: dict[str, object]
     ) -> object:
-        return function(*real(args), **real(kwargs))
+        return function(*materialize(args), **materialize(kwargs))
 
     def __array_ufunc__(self, ufunc: numpy.ufunc, method: str, *args: object, **kwargs: object) -> object:
-        return getattr(ufunc, method)(*real(args), **real(kwargs))
+        return getattr(ufunc, method)(*materialize(args), **materialize(kwargs))
 
 
-def _forward(name: str) -> Callable[..., object]:
-    return lambda self, *args, **kwargs: getattr(self.get(), name)(*real(args), **kwargs)
+def _forwarding_method(name: str) -> Callable[..., object]:
+    return lambda self, *args, **kwargs: getattr(self.get(), name)(*materialize(args), **kwargs)
 
 
 # Python looks up special methods on the class, so __getattr__ cannot forward them.
@@ -195,15 +195,15 @@ for _name in {
     "__repr__",
 }:
     if _name in vars(numpy.ndarray):
-        setattr(StandIn, _name, _forward(_name))
+        setattr(StandIn, _name, _forwarding_method(_name))
 
 
-def of_image(recording: Recording, spec: ImageSpec) -> StandIn:
+def from_spec(recording: Recording, spec: ImageSpec) -> StandIn:
     """Return a placeholder for numpy.array(image), where spec describes the RGB image."""
-    return StandIn(recording, spec, _PIXELS, lambda: numpy.array(images.new_image(recording, spec)), [])
+    return StandIn(recording, spec, _RAW_PIXELS, lambda: numpy.array(images.new_image(recording, spec)), [])
 
 
-def real(value: Any) -> Any:
+def materialize(value: Any) -> Any:
     """Return value with every StandIn placeholder replaced by its real array, recursively.
 
     Lists and dictionaries are modified in place.
@@ -211,9 +211,9 @@ def real(value: Any) -> Any:
     if type(value) is StandIn:
         return value.get()
     if type(value) is tuple:
-        return tuple(map(real, value))
+        return tuple(map(materialize, value))
     if isinstance(value, (list, dict, UserDict)):
         for key, item in list(enumerate(value) if isinstance(value, list) else value.items()):
-            if (array := real(item)) is not item:
+            if (array := materialize(item)) is not item:
                 value[key] = array
     return value

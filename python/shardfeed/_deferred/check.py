@@ -20,7 +20,7 @@ ImageCall = Callable[[Any], Sample]  # takes a Pillow image
 SIZE = 67, 53  # width and height of the test images
 
 
-def difference(runner: NativeRunner, differing: frozenset[str], calls: dict[str, ImageCall] | None = None) -> str:
+def difference(runner: NativeRunner, mismatched_ops: frozenset[str], calls: dict[str, ImageCall] | None = None) -> str:
     """Run test calls with and without deferral, and describe the first mismatch, or return "".
 
     The library functions must already be intercepted (see interception.diverting). calls defaults to a set of
@@ -30,20 +30,27 @@ def difference(runner: NativeRunner, differing: frozenset[str], calls: dict[str,
     calls = calls or {**_pillow_calls(), **(_torchvision_calls() if has_torchvision() else {})}
     with recording_into(None):
         pictures = files()
-        usual = _results(calls, pictures)
+        usual = _run_calls(calls, pictures)
     recording = Recording(runner, lambda: "")
-    recording.differing = differing
-    recording.cost.insist()  # otherwise the later calls would compare Pillow with itself
+    recording.mismatched_ops = mismatched_ops
+    recording.cost.force_recording()  # otherwise the later calls would compare Pillow with itself
     with recording_into(recording):
         try:
-            deferred = _results(calls, pictures)
-            recording.settle_strays = None  # the cleanup would mistake the user's pending tensors for untracked ones
+            deferred = _run_calls(calls, pictures)
+            recording.convert_untracked = (
+                None  # the cleanup would mistake the user's pending tensors for untracked ones
+            )
             recording.finish()
         except Exception as error:
             return f"the native implementation raised {type(error).__name__}, but Pillow did not: {error}"
     with recording_into(None):
         return next(
-            (name for (name, ours), (_, theirs) in zip(deferred, usual) if _content(ours) != _content(theirs)), ""
+            (
+                name
+                for (name, ours), (_, theirs) in zip(deferred, usual)
+                if _comparison_key(ours) != _comparison_key(theirs)
+            ),
+            "",
         )
 
 
@@ -59,7 +66,7 @@ def files() -> list[bytes]:
     return files
 
 
-def _results(calls: dict[str, ImageCall], files: list[bytes]) -> list[tuple[str, Sample]]:
+def _run_calls(calls: dict[str, ImageCall], files: list[bytes]) -> list[tuple[str, Sample]]:
     pictures = [pillow().open(io.BytesIO(file)).copy() for file in files]
     results = [
         (f"{name} in mode {picture.mode}", call(picture)) for picture in pictures for name, call in calls.items()
@@ -70,7 +77,7 @@ def _results(calls: dict[str, ImageCall], files: list[bytes]) -> list[tuple[str,
     return results
 
 
-def _content(value: Sample) -> tuple[object, ...]:
+def _comparison_key(value: Sample) -> tuple[object, ...]:
     """Return a tuple of the metadata and bytes of an image, array or tensor, for exact comparison."""
     if isinstance(value, pillow().Image):
         return type(value), value.mode, value.size, value.info, value.tobytes()

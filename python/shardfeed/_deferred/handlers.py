@@ -28,13 +28,22 @@ from .._imaging.interception import Diversion, Handler
 from . import images, jpeg, rounding
 from .cost import area
 from .recording import Recording, is_pending
-from .specs import DEPTHS, ENHANCERS, LARGEST, ImageOperation, ImageSpec, has_torchvision, is_size, pillow
+from .specs import (
+    BYTES_PER_PIXEL,
+    ENHANCERS,
+    MAX_MAGNITUDE,
+    ImageOperation,
+    ImageSpec,
+    has_torchvision,
+    is_supported_size,
+    pillow,
+)
 
 if TYPE_CHECKING:
     from PIL.Image import Image
 
 _FEWEST_PIXELS = 80 * 80  # below this, copying an already decoded image for Go does not pay off
-_REALS = frozenset({int, float, numpy.float64, numpy.int64})
+_NUMBER_TYPES = frozenset({int, float, numpy.float64, numpy.int64})
 _RESIZE_FILTERS = range(6)
 _AFFINE_FILTERS = (0, 2, 3)
 # torchvision has deprecated these decoders. If they are missing or patched, all other calls are still recorded.
@@ -42,10 +51,10 @@ _DECODERS = "torchvision.io.image"
 _CODECS = "torchcodec.decoders._image_decoders"  # their replacements, which are optional in the same way
 _NEAREST = 0
 _BICUBIC = 3
-_TURNING = (2, 4, 5, 6)  # the Image.transpose methods that swap width and height
+_AXIS_SWAPPING_METHODS = (2, 4, 5, 6)  # the Image.transpose methods that swap width and height
 
 
-def _spec_of(recording: Recording, image: Image, work: int | None = 0) -> ImageSpec | None:
+def _load_spec(recording: Recording, image: Image, work: int | None = 0) -> ImageSpec | None:
     """Load image and return its ImageSpec, or None if the next operation should run in Pillow.
 
     work is the number of pixels that the operation reads or writes: 0 for a cheap operation, or None for the whole
@@ -55,7 +64,7 @@ def _spec_of(recording: Recording, image: Image, work: int | None = 0) -> ImageS
     cls: Any = type(image)
     # The cache of _is_pillow_class must not keep a pending tensor's class alive, or the batch would end with a
     # search for leftover tensors.
-    if not issubclass(cls, pillow().Image) or not _is_pillows(cls) or recording.cost.is_hopeless():
+    if not issubclass(cls, pillow().Image) or not _is_pillow_class(cls) or recording.cost.is_hopeless():
         return None
     pixels = images.pixels_of(image)
     if pixels is None:
@@ -64,64 +73,64 @@ def _spec_of(recording: Recording, image: Image, work: int | None = 0) -> ImageS
     if pixels is not None:
         spec = pixels.spec
         is_same = (image.mode, image.size) == (spec.mode, spec.size) and image.palette is None
-        return spec if is_same and pixels.recording is recording and spec.is_short() else None
-    if work == 0 or image.mode not in DEPTHS or image.palette is not None:
+        return spec if is_same and pixels.recording is recording and spec.can_extend() else None
+    if work == 0 or image.mode not in BYTES_PER_PIXEL or image.palette is not None:
         return None
     core = image.im
     work = work or area(image.size)
-    is_worth = (
+    is_worth_copying = (
         work >= max(_FEWEST_PIXELS, area(image.size) // 2)
-        and is_size(image.size)
+        and is_supported_size(image.size)
         and (core.mode, core.size) == (image.mode, image.size)
     )
-    return recording.copy_of(core) if is_worth and recording.permit() else None
+    return recording.spec_from_pixels(core) if is_worth_copying and recording.can_defer() else None
 
 
-def _differs(recording: Recording, spec: ImageSpec) -> bool:
+def _has_mismatched_op(recording: Recording, spec: ImageSpec) -> bool:
     """Return whether spec contains an operation for which Go and the installed Pillow differ.
 
     If so, the reason is saved in recording.refused.
     """
-    if not recording.differing:
+    if not recording.mismatched_ops:
         return False
-    name = next((name for name in map(rounding.name_of, spec.operations) if name in recording.differing), "")
+    name = next((name for name in map(rounding.name_of, spec.operations) if name in recording.mismatched_ops), "")
     if name:
         recording.refused = rounding.reason(name)
     return bool(name)
 
 
-def _result(recording: Recording, spec: ImageSpec, like: Image | None = None) -> object:
+def _defer_result(recording: Recording, spec: ImageSpec, like: Image | None = None) -> object:
     """Return a deferred image for spec, or NotImplemented if Go's pixels would differ from Pillow's.
 
     The new image copies its info dictionary from like, if given.
     """
-    return NotImplemented if _differs(recording, spec) else images.new_image(recording, spec, like)
+    return NotImplemented if _has_mismatched_op(recording, spec) else images.new_image(recording, spec, like)
 
 
 @functools.cache
-def _is_pillows(cls: Any) -> bool:
-    return cls.__module__.startswith("PIL.") and originals.is_defined(cls)
+def _is_pillow_class(cls: Any) -> bool:
+    return cls.__module__.startswith("PIL.") and originals.is_original_class(cls)
 
 
-def _integer(value: object) -> int | None:
+def _parse_int(value: object) -> int | None:
     return value if type(value) is int else int(value) if isinstance(value, (numpy.integer, enum.IntEnum)) else None
 
 
-def _integers(values: Any, count: int) -> tuple[Any, ...] | None:
+def _parse_ints(values: Any, count: int) -> tuple[Any, ...] | None:
     """Convert a list or tuple of count integers to a tuple, or return None if invalid or out of range."""
     if type(values) not in (tuple, list) or len(values) != count:
         return None
-    numbers: tuple[Any, ...] = tuple(map(_integer, values))
-    return None if None in numbers or max(map(abs, numbers)) > LARGEST else numbers
+    numbers: tuple[Any, ...] = tuple(map(_parse_int, values))
+    return None if None in numbers or max(map(abs, numbers)) > MAX_MAGNITUDE else numbers
 
 
 def _parse_size(value: object) -> tuple[Any, ...] | None:
     """Convert value to a (width, height) tuple, or return None if it is invalid or too large."""
-    size = _integers(value, 2)
-    return size if size is not None and is_size(size) else None
+    size = _parse_ints(value, 2)
+    return size if size is not None and is_supported_size(size) else None
 
 
-def _reals(values: Any, count: int) -> tuple[float, ...] | None:
+def _parse_floats(values: Any, count: int) -> tuple[float, ...] | None:
     """Convert a list or tuple of count numbers to floats.
 
     Return None if values has the wrong type or length, or if a number is NaN or its magnitude exceeds
@@ -130,12 +139,12 @@ def _reals(values: Any, count: int) -> tuple[float, ...] | None:
     if type(values) not in (tuple, list) or len(values) != count:
         return None
     for value in values:
-        if type(value) not in _REALS or not -LARGEST <= value <= LARGEST:
+        if type(value) not in _NUMBER_TYPES or not -MAX_MAGNITUDE <= value <= MAX_MAGNITUDE:
             return None
     return tuple(map(float, values))
 
 
-def _color(fill: Any, mode: str) -> tuple[int, ...] | None:
+def _parse_color(fill: Any, mode: str) -> tuple[int, ...] | None:
     """Convert a Pillow fill color for the given image mode to (red, green, blue), or None if unsupported."""
     if fill is None or (type(fill) is int and fill == 0):
         return 0, 0, 0
@@ -164,15 +173,15 @@ def _load_file(recording: Recording, self: Any) -> object:
         and isinstance(self.fp, io.IOBase)
         and not self.decoderconfig
     )
-    is_plain_jpeg = is_jpeg and mode in DEPTHS and self.tile == [("jpeg", (0, 0, *size), 0, (mode, ""))]
-    if not is_plain_jpeg or not is_size(size):
+    is_plain_jpeg = is_jpeg and mode in BYTES_PER_PIXEL and self.tile == [("jpeg", (0, 0, *size), 0, (mode, ""))]
+    if not is_plain_jpeg or not is_supported_size(size):
         recording.refused = (
             f"{getattr(self, 'filename', '') or 'a file'} is not a plain JPEG file, so Pillow decoded it"
         )
         return NotImplemented
-    if self.fp.closed or recording.cost.is_hopeless() or not recording.permit_file(size):
+    if self.fp.closed or recording.cost.is_hopeless() or not recording.can_defer_file(size):
         return NotImplemented
-    if rounding.DECODING in recording.differing:
+    if rounding.DECODING in recording.mismatched_ops:
         recording.refused = rounding.reason(rounding.DECODING)
         return NotImplemented
     self.fp.seek(0)
@@ -207,62 +216,68 @@ def _tobytes(recording: Recording, self: Image, *args: object, **kwargs: object)
     if pixels is not None and (args or kwargs):
         recording.replay(pixels, "PIL.Image.tobytes")
         return NotImplemented
-    spec = None if pixels is None or pixels.was_read else _spec_of(recording, self)
+    spec = None if pixels is None or pixels.was_read else _load_spec(recording, self)
     if pixels is None or spec is None:
         return NotImplemented
     pixels.was_read = True
-    return images.Bytes(recording, spec).get()
+    return images.DeferredBytes(recording, spec).get()
 
 
 def _copy(recording: Recording, self: Image) -> object:
-    spec = _spec_of(recording, self)
-    return NotImplemented if spec is None else _result(recording, spec, self)
+    spec = _load_spec(recording, self)
+    return NotImplemented if spec is None else _defer_result(recording, spec, self)
 
 
 def _convert(recording: Recording, self: Image, mode: object = None) -> object:
-    if type(mode) is not str or mode not in DEPTHS:
+    if type(mode) is not str or mode not in BYTES_PER_PIXEL:
         return NotImplemented
-    spec = _spec_of(recording, self)
+    spec = _load_spec(recording, self)
     if spec is None or "transparency" in self.info:
         return NotImplemented
-    return _result(recording, _in_mode(spec, mode), self)
+    return _defer_result(recording, _convert_mode(spec, mode), self)
 
 
-def _in_mode(spec: ImageSpec, mode: str) -> ImageSpec:
+def _convert_mode(spec: ImageSpec, mode: str) -> ImageSpec:
     return spec if mode == spec.mode else spec.then(ImageOperation("gray" if mode == "L" else "rgb"), mode=mode)
 
 
 def _crop(recording: Recording, self: Image, box: object = None) -> object:
-    corners = _reals(box, 4)
+    corners = _parse_floats(box, 4)
     if corners is None:
         return NotImplemented
     left, top, right, bottom = map(round, corners)
     size = right - left, bottom - top
-    spec = _spec_of(recording, self) if is_size(size) else None
+    spec = _load_spec(recording, self) if is_supported_size(size) else None
     if spec is None:
         return NotImplemented
-    return _result(recording, spec.then(ImageOperation("crop", (left, top, right, bottom)), size), self)
+    return _defer_result(recording, spec.then(ImageOperation("crop", (left, top, right, bottom)), size), self)
 
 
 def _resize(
     recording: Recording, self: Image, size: Any, resample: Any = None, box: object = None, reducing_gap: object = None
 ) -> object:
     size = _parse_size(size)
-    resample = _BICUBIC if resample is None else _integer(resample)
+    resample = _BICUBIC if resample is None else _parse_int(resample)
     if resample not in _RESIZE_FILTERS or reducing_gap is not None:
         return NotImplemented
     if size is None or size == self.size:
         return NotImplemented
-    part = () if box is None else _reals(box, 4) if type(box) is tuple else None
-    if part is None:
+    region = () if box is None else _parse_floats(box, 4) if type(box) is tuple else None
+    if region is None:
         return NotImplemented
-    if part and not _contains_box(self, part):
+    if region and not _contains_box(self, region):
         return NotImplemented
-    read = 0 if resample == _NEAREST else int((part[2] - part[0]) * (part[3] - part[1])) if part else area(self.size)
-    spec = _spec_of(recording, self, work=max(read, area(size)))
+    pixels_read = (
+        0
+        if resample == _NEAREST
+        else int((region[2] - region[0]) * (region[3] - region[1]))
+        if region
+        else area(self.size)
+    )
+    spec = _load_spec(recording, self, work=max(pixels_read, area(size)))
     if spec is None:
         return NotImplemented
-    return _result(recording, spec.then(ImageOperation("resize", (*size, resample, *part)), size), self)
+    return _defer_result(recording, spec.then(ImageOperation("resize", (*size, resample, *region)), size), self)
 
 
 def _contains_box(image: Image, box: tuple[float, ...]) -> bool:
@@ -272,13 +287,13 @@ def _contains_box(image: Image, box: tuple[float, ...]) -> bool:
 
 
 def _transpose(recording: Recording, self: Image, method: Any) -> object:
-    method = _integer(method)
-    spec = _spec_of(recording, self) if method in range(7) else None
+    method = _parse_int(method)
+    spec = _load_spec(recording, self) if method in range(7) else None
     if spec is None:
         return NotImplemented
     width, height = spec.size
-    size = (height, width) if method in _TURNING else spec.size
-    return _result(recording, spec.then(ImageOperation("transpose", (method,)), size), self)
+    size = (height, width) if method in _AXIS_SWAPPING_METHODS else spec.size
+    return _defer_result(recording, spec.then(ImageOperation("transpose", (method,)), size), self)
 
 
 def _transform(
@@ -292,25 +307,27 @@ def _transform(
     fillcolor: object = None,
 ) -> object:
     size = _parse_size(size) if type(size) is tuple else None
-    matrix = _reals(data, 6)
-    resample = _integer(resample)
-    color = _color(fillcolor, self.mode)
+    matrix = _parse_floats(data, 6)
+    resample = _parse_int(resample)
+    color = _parse_color(fillcolor, self.mode)
     if size is None or matrix is None or color is None:
         return NotImplemented
-    is_affine = _integer(method) == 0
+    is_affine = _parse_int(method) == 0
     if not is_affine or resample not in _AFFINE_FILTERS:
         return NotImplemented
     mode = self.mode
     # Pillow copies image.info before loading the image, and loading may add entries.
     unloaded = self._new(pillow().core.new("L", (1, 1)))
-    spec = _spec_of(recording, self, work=area(size))
+    spec = _load_spec(recording, self, work=area(size))
     if spec is None or spec.mode != mode:
         return NotImplemented
-    return _result(recording, spec.then(ImageOperation("affine", (*size, *matrix, resample, *color)), size), unloaded)
+    return _defer_result(
+        recording, spec.then(ImageOperation("affine", (*size, *matrix, resample, *color)), size), unloaded
+    )
 
 
 def _point(recording: Recording, self: Image, lut: Any, mode: object = None) -> object:
-    spec = _spec_of(recording, self) if mode is None and not isinstance(lut, pillow().ImagePointHandler) else None
+    spec = _load_spec(recording, self) if mode is None and not isinstance(lut, pillow().ImagePointHandler) else None
     if spec is None:
         return NotImplemented
     bands = len(spec.mode)
@@ -327,7 +344,7 @@ def _point(recording: Recording, self: Image, lut: Any, mode: object = None) -> 
         table = bytes(lut) * (3 // bands)
     except ValueError:  # a value is outside 0-255, and Pillow would clip it
         return NotImplemented
-    return _result(recording, spec.then(ImageOperation("point", table=table)), self)
+    return _defer_result(recording, spec.then(ImageOperation("point", table=table)), self)
 
 
 def _filter(recording: Recording, self: Image, filter: Any) -> object:
@@ -337,26 +354,26 @@ def _filter(recording: Recording, self: Image, filter: Any) -> object:
         or type(filter.radius) not in (int, float)
     ):
         return NotImplemented
-    spec = _spec_of(recording, self, work=None) if 0 < filter.radius <= 1000 else None
+    spec = _load_spec(recording, self, work=None) if 0 < filter.radius <= 1000 else None
     if spec is None:
         return NotImplemented
-    return _result(recording, spec.then(ImageOperation("gaussian_blur", (filter.radius, filter.radius))), self)
+    return _defer_result(recording, spec.then(ImageOperation("gaussian_blur", (filter.radius, filter.radius))), self)
 
 
-def _enhancer(op: str) -> Handler:
+def _enhancer_handler(op: str) -> Handler:
     """Return a handler for the __init__ of the ImageEnhance class that implements op.
 
     __init__ creates the "degenerate" image (the result for factor 0), which enhance() later blends with the input.
     """
 
     def initialize(recording: Recording, self: Any, image: Image) -> object:
-        spec = _spec_of(recording, image) if images.pixels_of(image) is not None else None
+        spec = _load_spec(recording, image) if images.pixels_of(image) is not None else None
         if spec is None or "transparency" in image.info:
             return NotImplemented
         if op == "color" and spec.mode == "L":
             return NotImplemented
         degenerate = spec.then(ImageOperation(op, (0.0,)))
-        if _differs(recording, degenerate):
+        if _has_mismatched_op(recording, degenerate):
             return NotImplemented
         self.image = image
         if op == "color":
@@ -373,20 +390,20 @@ def _blend(recording: Recording, im1: Image, im2: Image, alpha: object) -> objec
 
     im2 is the image being enhanced, and im1 must be the same image enhanced with factor 0.
     """
-    factor = _reals((alpha,), 1)
+    factor = _parse_floats((alpha,), 1)
     if factor is None or images.pixels_of(im1) is None or images.pixels_of(im2) is None:
         return NotImplemented
-    degenerate, spec = _spec_of(recording, im1), _spec_of(recording, im2)
+    degenerate, spec = _load_spec(recording, im1), _load_spec(recording, im2)
     op = degenerate.operations[-1].op if degenerate is not None and degenerate.operations else ""
     if spec is None or op not in ENHANCERS or degenerate != spec.then(ImageOperation(op, (0.0,))):
         return NotImplemented
-    return _result(recording, spec.then(ImageOperation(op, factor)), im1)
+    return _defer_result(recording, spec.then(ImageOperation(op, factor)), im1)
 
 
-def _by_histogram(op: str) -> Handler:
+def _histogram_handler(op: str) -> Handler:
     def handle(recording: Recording, image: Image) -> object:
-        spec = _spec_of(recording, image)
-        return NotImplemented if spec is None else _result(recording, spec.then(ImageOperation(op)), image)
+        spec = _load_spec(recording, image)
+        return NotImplemented if spec is None else _defer_result(recording, spec.then(ImageOperation(op)), image)
 
     return handle
 
@@ -394,7 +411,7 @@ def _by_histogram(op: str) -> Handler:
 def _expand(recording: Recording, image: Image, border: Any = 0, fill: object = 0) -> object:
     if type(border) is int:
         border = (border, border)
-    sides = _integers(border * 2 if len(border) == 2 else border, 4) if type(border) is tuple else None
+    sides = _parse_ints(border * 2 if len(border) == 2 else border, 4) if type(border) is tuple else None
     if sides is None or min(sides) < 0:
         return NotImplemented
     if fill is None:
@@ -402,24 +419,24 @@ def _expand(recording: Recording, image: Image, border: Any = 0, fill: object = 
     if images.pixels_of(image) is None or "transparency" in image.info:
         return NotImplemented
     size = sides[0] + image.width + sides[2], sides[1] + image.height + sides[3]
-    color = _color(fill, image.mode)
-    spec = _spec_of(recording, image)
-    if spec is None or color is None or not is_size(size):
+    color = _parse_color(fill, image.mode)
+    spec = _load_spec(recording, image)
+    if spec is None or color is None or not is_supported_size(size):
         return NotImplemented
-    return _result(recording, spec.then(ImageOperation("pad", (*sides, *color)), size))
+    return _defer_result(recording, spec.then(ImageOperation("pad", (*sides, *color)), size))
 
 
 def _new(recording: Recording, mode: object, size: Any, color: object = 0) -> object:
-    if type(mode) is not str or mode not in DEPTHS:
+    if type(mode) is not str or mode not in BYTES_PER_PIXEL:
         return NotImplemented
     size = _parse_size(size)
     if size is None or area(size) < _FEWEST_PIXELS:
         return NotImplemented
     fill = pillow("ImageColor").getcolor(color, mode) if type(color) is str else color
-    plain = None if fill is None else _color(fill, mode)
-    if plain is None or recording.cost.is_hopeless() or not recording.permit():
+    rgb = None if fill is None else _parse_color(fill, mode)
+    if rgb is None or recording.cost.is_hopeless() or not recording.can_defer():
         return NotImplemented
-    return images.new_canvas(recording, images.Canvas(mode, size, fill, plain))
+    return images.new_canvas(recording, images.Canvas(mode, size, fill, rgb))
 
 
 def _paste(recording: Recording, self: Image, im: Any, box: Any = None, mask: object = None) -> object:
@@ -428,12 +445,12 @@ def _paste(recording: Recording, self: Image, im: Any, box: Any = None, mask: ob
     The call is recorded as a crop of any overhang, followed by padding with the background color.
     """
     box = (0, 0) if box is None else box
-    corners = _integers(box, len(box)) if type(box) is tuple and len(box) in (2, 4) else None
+    corners = _parse_ints(box, len(box)) if type(box) is tuple and len(box) in (2, 4) else None
     if corners is None or mask is not None:
         return NotImplemented
     if images.canvas_of(self) is None or self.palette is not None:
         return NotImplemented
-    spec = _spec_of(recording, im)
+    spec = _load_spec(recording, im)
     canvas = images.canvas_of(self)
     if spec is None or canvas is None or "transparency" in im.info:
         return NotImplemented
@@ -442,8 +459,8 @@ def _paste(recording: Recording, self: Image, im: Any, box: Any = None, mask: ob
     left, top, right, bottom = max(x, 0), max(y, 0), min(x + width, self.width), min(y + height, self.height)
     if corners[2:] not in ((), (x + width, y + height)) or left >= right or top >= bottom:
         return NotImplemented
-    spec = _in_mode(spec, canvas.mode)
-    if _differs(recording, spec):
+    spec = _convert_mode(spec, canvas.mode)
+    if _has_mismatched_op(recording, spec):
         return NotImplemented
     visible = right - left, bottom - top
     if visible != spec.size:
@@ -459,16 +476,16 @@ def _paste(recording: Recording, self: Image, im: Any, box: Any = None, mask: ob
 def _adjust_hue(recording: Recording, img: Image, hue_factor: object) -> object:
     if type(hue_factor) is not float or not -0.5 <= hue_factor <= 0.5:
         return NotImplemented
-    if getattr(img, "mode", None) != "RGB" or not _wraps_hue():
+    if getattr(img, "mode", None) != "RGB" or not _supports_negative_hue():
         return NotImplemented
-    spec = _spec_of(recording, img, work=None)
+    spec = _load_spec(recording, img, work=None)
     if spec is None or spec.mode != "RGB":
         return NotImplemented
-    return _result(recording, spec.then(ImageOperation("hue", (int(hue_factor * 255) % 256,))))
+    return _defer_result(recording, spec.then(ImageOperation("hue", (int(hue_factor * 255) % 256,))))
 
 
 @functools.cache
-def _wraps_hue() -> bool:
+def _supports_negative_hue() -> bool:
     """Return whether torchvision's adjust_hue accepts a negative factor.
 
     With numpy 2, torchvision before 0.20 raises OverflowError.
@@ -482,10 +499,10 @@ def _wraps_hue() -> bool:
 
 
 def _to_grayscale(recording: Recording, img: Image, num_output_channels: object) -> object:
-    spec = _spec_of(recording, img) if type(num_output_channels) is int and num_output_channels == 3 else None
+    spec = _load_spec(recording, img) if type(num_output_channels) is int and num_output_channels == 3 else None
     if spec is None or "transparency" in img.info:
         return NotImplemented
-    return _result(recording, _in_mode(_in_mode(spec, "L"), "RGB"))
+    return _defer_result(recording, _convert_mode(_convert_mode(spec, "L"), "RGB"))
 
 
 def spec_to_convert(recording: Recording, image: Image) -> ImageSpec | None:
@@ -494,7 +511,7 @@ def spec_to_convert(recording: Recording, image: Image) -> ImageSpec | None:
     Return None if the conversion should not be deferred.
     """
     try:
-        spec = _spec_of(recording, image, work=None)
+        spec = _load_spec(recording, image, work=None)
     # This happens after Image.verify, for example. Let the library raise the error: it loads the image through
     # numpy, which may change the exception type.
     except AttributeError:
@@ -505,12 +522,14 @@ def spec_to_convert(recording: Recording, image: Image) -> ImageSpec | None:
     return spec
 
 
-def _to_tensor(name: str) -> Handler:
+def _to_tensor_handler(name: str) -> Handler:
     def convert(recording: Recording, pic: Image) -> object:
         spec = spec_to_convert(recording, pic)
         if spec is None:
             return NotImplemented
-        return _tensors().of_image(recording, spec, _diversion("torchvision.transforms.functional", name).original)
+        return _tensors_module().from_spec(
+            recording, spec, _diversion("torchvision.transforms.functional", name).original
+        )
 
     return convert
 
@@ -518,12 +537,12 @@ def _to_tensor(name: str) -> Handler:
 def _normalize(recording: Recording, tensor: object, mean: object, std: object, inplace: object = False) -> object:
     if not is_pending(tensor):
         return NotImplemented
-    return _tensors().normalized(
+    return _tensors_module().record_normalize(
         _diversion("torchvision.transforms.functional", "normalize").original, tensor, mean, std, inplace
     )
 
 
-def _decoder(module: str, name: str) -> Handler:
+def _decoder_handler(module: str, name: str) -> Handler:
     def decode(recording: Recording, input: object, *args: object, **kwargs: object) -> object:
         from . import decoding
 
@@ -532,15 +551,15 @@ def _decoder(module: str, name: str) -> Handler:
     return decode
 
 
-def _parameter(recording: Recording, cls: type, data: object = None, requires_grad: object = True) -> object:
+def _new_parameter(recording: Recording, cls: type, data: object = None, requires_grad: object = True) -> object:
     """Compute a pending tensor before nn.Parameter receives it, since Parameter checks its exact type."""
     if is_pending(data):
-        _tensors().make_ordinary(data, "torch.nn.Parameter")
+        _tensors_module().make_ordinary(data, "torch.nn.Parameter")
     return NotImplemented
 
 
 @functools.cache
-def _tensors() -> ModuleType:
+def _tensors_module() -> ModuleType:
     from . import tensors
 
     return tensors
@@ -563,20 +582,20 @@ _HANDLERS: dict[str, dict[str, Handler]] = {
         "new": _new,
     },
     "PIL.ImageFile": {"ImageFile.load": _load_file},
-    "PIL.ImageEnhance": {f"{name}.__init__": _enhancer(op) for op, name in ENHANCERS.items()},
+    "PIL.ImageEnhance": {f"{name}.__init__": _enhancer_handler(op) for op, name in ENHANCERS.items()},
     "PIL.ImageOps": {
-        "autocontrast": _by_histogram("autocontrast"),
-        "equalize": _by_histogram("equalize"),
+        "autocontrast": _histogram_handler("autocontrast"),
+        "equalize": _histogram_handler("equalize"),
         "expand": _expand,
     },
-    "torch.nn.parameter": {"Parameter.__new__": _parameter},
-    _CODECS: {"decode_jpeg": _decoder(_CODECS, "decode_jpeg")},  # torchcodec's decode_image calls this too
-    _DECODERS: {name: _decoder(_DECODERS, name) for name in ("decode_image", "decode_jpeg")},
+    "torch.nn.parameter": {"Parameter.__new__": _new_parameter},
+    _CODECS: {"decode_jpeg": _decoder_handler(_CODECS, "decode_jpeg")},  # torchcodec's decode_image calls this too
+    _DECODERS: {name: _decoder_handler(_DECODERS, name) for name in ("decode_image", "decode_jpeg")},
     "torchvision.transforms._functional_pil": {"adjust_hue": _adjust_hue, "to_grayscale": _to_grayscale},
     "torchvision.transforms.functional": {
         "normalize": _normalize,
-        "pil_to_tensor": _to_tensor("pil_to_tensor"),
-        "to_tensor": _to_tensor("to_tensor"),
+        "pil_to_tensor": _to_tensor_handler("pil_to_tensor"),
+        "to_tensor": _to_tensor_handler("to_tensor"),
     },
 }
 # A model may call these too, and replacing their code would make torch.compile recompile it. Pending tensors work
@@ -590,22 +609,24 @@ def diversions(in_worker: bool) -> tuple[list[Diversion], str]:
     The second result is a message naming a required function that is patched or missing, or "" if there is none.
     """
     possible, obstacle = [], ""
-    for module, path in _diverted(has_torchvision()):
+    for module, path in _functions_to_divert(has_torchvision()):
         if path in _ONLY_IN_WORKERS and not in_worker:
             continue
         try:
             diversion = _diversion(module, path)
         except LookupError:
             diversion = None
-        if diversion is not None and diversion.is_possible():
+        if diversion is not None and diversion.can_divert():
             possible.append(diversion)
         elif module not in (_CODECS, _DECODERS):
-            obstacle = obstacle or causes.patched(f"{module}.{path}", originals.member(sys.modules.get(module), path))
+            obstacle = obstacle or causes.patched(
+                f"{module}.{path}", originals.lookup_attribute(sys.modules.get(module), path)
+            )
     return possible, obstacle
 
 
 @functools.cache
-def _diverted(with_torchvision: bool) -> list[tuple[str, str]]:
+def _functions_to_divert(with_torchvision: bool) -> list[tuple[str, str]]:
     """Import the required Pillow modules, and return (module, path) for each function to intercept."""
     for module in ("ImageColor", "ImageEnhance", "ImageFile", "ImageFilter", "ImageOps", "JpegImagePlugin"):
         importlib.import_module(f"PIL.{module}")
@@ -628,7 +649,7 @@ def diversion_to(handler: Handler, module: str, path: str) -> Diversion:
     Raise LookupError if the function is patched or missing.
     """
     cls, _, name = path.rpartition(".")
-    function = originals.member(sys.modules.get(module), path)
+    function = originals.lookup_attribute(sys.modules.get(module), path)
     if not originals.is_original(function, module, cls, name) or function.__closure__:
         raise LookupError(path)
     return Diversion(function, handler)

@@ -29,9 +29,9 @@ class Pixels(Deferred):
         self.was_read = False
 
     def outputs(self) -> list[Output]:
-        return [Output.of_image(self.spec, self.recording.buffer)]
+        return [Output.from_spec(self.spec, self.recording.buffer)]
 
-    def value_of(self, outputs: list[Output]) -> Core:
+    def build_value(self, outputs: list[Output]) -> Core:
         return outputs[0].core()
 
 
@@ -52,7 +52,7 @@ class Canvas:
         return pillow().core.fill(self.mode, self.size, self._fill)
 
 
-class Bytes(Deferred):
+class DeferredBytes(Deferred):
     """The lazily computed result of calling Image.tobytes on a deferred image."""
 
     def __init__(self, recording: Recording, spec: ImageSpec) -> None:
@@ -63,7 +63,7 @@ class Bytes(Deferred):
         width, height = self._spec.size
         return [Output(self._spec, "interleaved", b"", self.recording.buffer(len(self._spec.mode) * width * height))]
 
-    def value_of(self, outputs: list[Output]) -> bytes:
+    def build_value(self, outputs: list[Output]) -> bytes:
         return outputs[0].buffer.array.tobytes()
 
 
@@ -84,7 +84,7 @@ class PixelAccess:
         (self._access or self._open())[xy] = color
 
     def _open(self) -> Any:
-        self._pixels.recording.cost.give_up()  # a loop over the pixels is slower through this class
+        self._pixels.recording.cost.stop_recording()  # a loop over the pixels is slower through this class
         self._access = self._pixels.get().pixel_access(0)
         return self._access
 
@@ -111,7 +111,7 @@ def new_canvas(recording: Recording, canvas: Canvas) -> Image:
     """Return a solid-color Pillow image whose pixels are allocated only on first use."""
     image: Image = pillow().Image()._new(canvas)
     lazy_pixels.make_lazy(image, canvas)
-    recording.watch(image, pixels_of, lazy_pixels.make_ordinary)
+    recording.track(image, pixels_of, lazy_pixels.make_ordinary)
     return image
 
 
@@ -132,7 +132,7 @@ def defer_file(recording: Recording, image: Image, file: bytes) -> Pixels:
 
     file is the content of the JPEG file.
     """
-    recording.make_room(len(file))
+    recording.reserve_source_bytes(len(file))
     recording.cost.add_file(image.size)
     pixels = Pixels(recording, ImageSpec(SourceImage(file, image.mode, image.size), (), image.mode, image.size))
     _defer(image, pixels)
@@ -141,4 +141,4 @@ def defer_file(recording: Recording, image: Image, file: bytes) -> Pixels:
 
 def _defer(image: Image, pixels: Pixels) -> None:
     lazy_pixels.make_lazy(image, pixels)
-    pixels.recording.watch(image, pixels_of, lazy_pixels.make_ordinary)
+    pixels.recording.track(image, pixels_of, lazy_pixels.make_ordinary)

@@ -27,7 +27,7 @@ _UPRIGHT = (0x112, 3, 1, 1)
 _MODES = {1: "L", 3: "RGB"}  # Pillow modes, keyed by the number of color components
 # Results are cached for headers up to this size in bytes. Files with the same encoder and dimensions have identical
 # headers, unless they contain metadata.
-_SHORT_HEADER = 1024
+_MAX_CACHED_HEADER = 1024
 _FIRST_RESTART = 0xD0  # the first of the eight restart markers
 _OTHER_SEGMENTS = frozenset({0xC4, 0xDB, 0xDD, 0xFE, *range(0xE0, 0xF0)})  # tables, the restart interval, and metadata
 
@@ -40,7 +40,7 @@ class Frame(NamedTuple):
     is_upright: bool  # True if no decoder would rotate or flip the image because of its EXIF orientation
 
 
-def frame_of(file: bytes) -> Frame | None:
+def parse_frame(file: bytes) -> Frame | None:
     """Parse the header of a sequential 8-bit grayscale or color JPEG file. Return None for other files."""
     segments = list(_segments(file)) if file.startswith(START + b"\xff") else []
     frames = [file[start:end] for marker, start, end in segments if marker in _SEQUENTIAL_FRAMES]
@@ -80,12 +80,12 @@ def will_load(file: bytes, mode: str, size: Size) -> bool:
 
     mode and size must be the values declared in the file's header.
     """
-    start = _start_of_pixels(file)
-    takes = _libjpeg_takes_again if start <= _SHORT_HEADER else _libjpeg_takes
-    return start > 0 and _ends_well(file, start) and takes(file[:start], mode, size)
+    start = _scan_offset(file)
+    accepts = _libjpeg_accepts_cached if start <= _MAX_CACHED_HEADER else _libjpeg_accepts
+    return start > 0 and _is_scan_complete(file, start) and accepts(file[:start], mode, size)
 
 
-def _start_of_pixels(file: bytes) -> int:
+def _scan_offset(file: bytes) -> int:
     """Return the offset of the compressed pixel data in a JPEG file, or 0 if the header is unsupported."""
     return next((end for marker, _, end in _segments(file) if marker == _START_OF_SCAN), 0)
 
@@ -108,7 +108,7 @@ def _segments(file: bytes) -> Iterator[tuple[int, int, int]]:
         position += 2 + length
 
 
-def _ends_well(file: bytes, start: int) -> bool:
+def _is_scan_complete(file: bytes, start: int) -> bool:
     """Return whether the first JPEG marker after offset start, ignoring restarts, is end-of-image."""
     values = numpy.frombuffer(file, numpy.uint8)[start:]
     following = values[1:].take((values[:-1] == 0xFF).nonzero()[0])
@@ -118,7 +118,7 @@ def _ends_well(file: bytes, start: int) -> bool:
     return False
 
 
-def _libjpeg_takes(header: bytes, mode: str, size: Size) -> bool:
+def _libjpeg_accepts(header: bytes, mode: str, size: Size) -> bool:
     """Return whether libjpeg parses the whole JPEG header without an error and then asks for more data."""
     width, _ = size
     decoder = pillow()._getdecoder(mode, "jpeg", (mode, ""))
@@ -129,4 +129,4 @@ def _libjpeg_takes(header: bytes, mode: str, size: Size) -> bool:
         decoder.cleanup()
 
 
-_libjpeg_takes_again = functools.lru_cache(1024)(_libjpeg_takes)
+_libjpeg_accepts_cached = functools.lru_cache(1024)(_libjpeg_accepts)

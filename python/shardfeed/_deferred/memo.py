@@ -8,16 +8,16 @@ from typing import Any, TypeVar
 _Result = TypeVar("_Result")
 
 
-def recall(
-    results: dict[object, _Result], most: int, key: object, compute: Callable[..., _Result], *args: Any
+def get_or_compute(
+    cache: dict[object, _Result], max_size: int, key: object, compute: Callable[..., _Result], *args: Any
 ) -> _Result:
     """Return cache[key], calling compute(*args) to fill the entry if it is missing or None.
 
     Keys may contain random values, so the cache is cleared when it reaches max_size entries.
     """
-    result = results.get(key)
+    result = cache.get(key)
     if result is None:
-        if len(results) >= most:
-            results.clear()
-        result = results[key] = compute(*args)
+        if len(cache) >= max_size:
+            cache.clear()
+        result = cache[key] = compute(*args)
     return result

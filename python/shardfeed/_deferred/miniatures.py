@@ -14,13 +14,13 @@ from typing import NamedTuple
 
 import torch
 
-from .memo import recall
+from .memo import get_or_compute
 from .pieces import Shape
 
-_LARGEST = 3  # the largest dimension of a miniature; 3, so that per-channel operands still broadcast
-_GAP = 4  # The factor by which a stride grows at a gap. It leaves space for the stride of a dimension of size 1.
-_MOST_VALUES = 1 << 16  # the maximum number of elements in a miniature's storage
-_MOST_OUTCOMES = 1024
+_MAX_DIM_SIZE = 3  # the largest dimension of a miniature; 3, so that per-channel operands still broadcast
+_GAP_FACTOR = 4  # The factor by which a stride grows at a gap. It leaves space for the stride of a dimension of size 1.
+_MAX_ELEMENTS = 1 << 16  # the maximum number of elements in a miniature's storage
+_MAX_CACHED_OUTCOMES = 1024
 _TYPES = (
     torch.uint8,
     torch.int16,
@@ -62,18 +62,18 @@ def miniature_of(shape: Shape, strides: Shape, dtype: torch.dtype) -> Miniature 
     for stride, size in sorted((stride, size) for stride, size in zip(strides, shape) if stride and size > 1):
         if stride < end:
             return None
-        small[stride] = small[end] * (1 if stride == end else _GAP)
+        small[stride] = small[end] * (1 if stride == end else _GAP_FACTOR)
         end = stride * size
-        small[end] = small[stride] * min(size, _LARGEST)
+        small[end] = small[stride] * min(size, _MAX_DIM_SIZE)
     for stride in sorted(set(strides) - set(small)):  # the remaining strides belong to dimensions of size 1
         between = 2 * small[max(known for known in small if known < stride)]
         if any(value <= between for known, value in small.items() if known > stride):
             return None
         small[stride] = between
-    if small[end] > _MOST_VALUES:
+    if small[end] > _MAX_ELEMENTS:
         return None
     return Miniature(
-        tuple([min(size, _LARGEST) for size in shape]), tuple([small[stride] for stride in strides]), dtype
+        tuple([min(size, _MAX_DIM_SIZE) for size in shape]), tuple([small[stride] for stride in strides]), dtype
     )
 
 
@@ -83,7 +83,7 @@ def outcome(key: object, function: Callable[..., torch.Tensor], inputs: Sequence
     Return None if the call fails. Results are cached, so key must uniquely identify the function's behavior.
     """
     key = key, *inputs, torch.get_default_dtype()
-    return recall(_outcomes, _MOST_OUTCOMES, key, _run, function, inputs)
+    return get_or_compute(_outcomes, _MAX_CACHED_OUTCOMES, key, _run, function, inputs)
 
 
 def _run(function: Callable[..., torch.Tensor], inputs: Sequence[Miniature]) -> Outcome | None:

@@ -67,7 +67,7 @@ class Dimension(NamedTuple):
     step: int  # the step along that dimension; 0 repeats the same values, as expand() does
 
 
-def whole(part: Any, shape: Sequence[int]) -> Piece:
+def whole_piece(part: Any, shape: Sequence[int]) -> Piece:
     """Return a Piece (tensor region) that covers all of part, an image or tensor of the given shape."""
     zeros = (0,) * len(shape)
     return Piece(part, zeros, zeros, tuple([_digit(size, axis, 1) for axis, size in enumerate(shape)]))
@@ -86,7 +86,7 @@ def extent(digits: Digits) -> int:
     return size
 
 
-def row_major(shape: Sequence[int]) -> Shape:
+def contiguous_strides(shape: Sequence[int]) -> Shape:
     """Return the strides of a contiguous tensor."""
     strides = []
     stride = 1
@@ -96,7 +96,7 @@ def row_major(shape: Sequence[int]) -> Shape:
     return tuple(reversed(strides))
 
 
-def viewed(pieces: Sequence[Piece], first: Shape, dimensions: Sequence[Dimension]) -> list[Piece] | None:
+def map_to_view(pieces: Sequence[Piece], first: Shape, dimensions: Sequence[Dimension]) -> list[Piece] | None:
     """Map the regions of a base tensor into a view that slices, selects, permutes or expands it.
 
     first is the index of the view's first value in the base tensor. Return None if the result cannot be
@@ -104,7 +104,7 @@ def viewed(pieces: Sequence[Piece], first: Shape, dimensions: Sequence[Dimension
     """
     result = []
     for piece in pieces:
-        boxes = _viewed(piece[1:], first, tuple(dimensions))
+        boxes = _map_box_to_view(piece[1:], first, tuple(dimensions))
         if boxes is None:
             return None
         result += [Piece(piece.part, *box) for box in boxes]
@@ -112,7 +112,7 @@ def viewed(pieces: Sequence[Piece], first: Shape, dimensions: Sequence[Dimension
 
 
 @functools.lru_cache(_CACHE_SIZE)
-def _viewed(box: _Box, first: Shape, dimensions: tuple[Dimension, ...]) -> list[_Box] | None:
+def _map_box_to_view(box: _Box, first: Shape, dimensions: tuple[Dimension, ...]) -> list[_Box] | None:
     """Map a rectangular region (box) of the base tensor into a view that starts at index first.
 
     Return a list of one box, [] if the view excludes the box, or None if the result cannot be represented.
@@ -137,7 +137,7 @@ def _viewed(box: _Box, first: Shape, dimensions: tuple[Dimension, ...]) -> list[
 
     # Restrict the digits to those indexes. _slice_digits also updates origin.
     origin = list(old_origin)
-    sliced: list[Any] = [_sliced(digits, overlap, origin) for digits, overlap in zip(old_digits, overlaps)]
+    sliced: list[Any] = [_slice_digits(digits, overlap, origin) for digits, overlap in zip(old_digits, overlaps)]
     if None in sliced:
         return None
 
@@ -164,7 +164,7 @@ def _intersect(wanted: range, start: int, size: int) -> tuple[int, range]:
     return before, range(rest.start - start, min(rest.stop - start, size), rest.step)
 
 
-def _sliced(digits: Digits, indexes: range, origin: list[int]) -> Digits | None:
+def _slice_digits(digits: Digits, indexes: range, origin: list[int]) -> Digits | None:
     """Restrict the nested index loops of one dimension (digits) to the given indexes.
 
     origin is advanced in place to the first selected index. Return None if the slice cannot be expressed as loops.
@@ -182,7 +182,7 @@ def _sliced(digits: Digits, indexes: range, origin: list[int]) -> Digits | None:
     # If the slice lies within one iteration of the outer loop, that loop is no longer needed.
     outer_last, inner_last = divmod(indexes[-1], inner_size)
     if outer_last == outer_start:
-        return _sliced(inner, range(inner_start, inner_last + 1, indexes.step), origin)
+        return _slice_digits(inner, range(inner_start, inner_last + 1, indexes.step), origin)
 
     # Otherwise, the slice must consist of complete, consecutive iterations of the outer loop.
     is_aligned = inner_start == 0 and len(indexes) % inner_size == 0
@@ -198,7 +198,7 @@ def reshape(pieces: Sequence[Piece], old: Shape, new: Shape) -> list[Piece] | No
     """
     result = []
     for piece in pieces:
-        regrouped = _regrouped(piece.starts, piece.digits, old, new)
+        regrouped = _regroup_digits(piece.starts, piece.digits, old, new)
         if regrouped is None:
             return None
         result.append(Piece(piece.part, piece.origin, *regrouped))
@@ -206,7 +206,7 @@ def reshape(pieces: Sequence[Piece], old: Shape, new: Shape) -> list[Piece] | No
 
 
 @functools.lru_cache(_CACHE_SIZE)
-def _regrouped(
+def _regroup_digits(
     old_starts: Shape, old_digits: tuple[Digits, ...], old_shape: Shape, shape: Shape
 ) -> tuple[Shape, tuple[Digits, ...]] | None:
     """Return the start indexes and index loops (digits) of a tensor region after a reshape, or None.
@@ -214,7 +214,7 @@ def _regrouped(
     Reshaping does not move values in the flattened tensor. So this function lists all digits with their strides in
     the flattened tensor, and then assigns them to the new dimensions, from the innermost to the outermost.
     """
-    old_strides = row_major(old_shape)
+    old_strides = contiguous_strides(old_shape)
     flat_start = sum([start * stride for start, stride in zip(old_starts, old_strides)])
     unassigned = with_strides(old_digits, old_strides)
     starts: list[int] = []
@@ -287,8 +287,8 @@ def flip(piece: Piece, dimension: int, size: int) -> Piece:
     return Piece(
         piece.part,
         tuple(origin),
-        replaced(piece.starts, dimension, start),
-        replaced(piece.digits, dimension, backwards),
+        replace_item(piece.starts, dimension, start),
+        replace_item(piece.digits, dimension, backwards),
     )
 
 
@@ -305,13 +305,13 @@ def repeat(pieces: Sequence[Piece], shape: Shape, repeats: Sequence[int]) -> lis
     return result
 
 
-def moved(piece: Piece, dimension: int, distance: int) -> Piece:
+def shift(piece: Piece, dimension: int, distance: int) -> Piece:
     """Return a copy of the tensor region piece, shifted by distance along dimension."""
-    starts = replaced(piece.starts, dimension, piece.starts[dimension] + distance)
+    starts = replace_item(piece.starts, dimension, piece.starts[dimension] + distance)
     return Piece(piece.part, piece.origin, starts, piece.digits)
 
 
-def stacked(piece: Piece, dimension: int, index: int) -> Piece:
+def insert_dimension(piece: Piece, dimension: int, index: int) -> Piece:
     """Return a copy of the tensor region piece, placed at index in a new dimension, as in torch.stack."""
     part, origin, starts, digits = piece
     starts = (*starts[:dimension], index, *starts[dimension:])
@@ -319,6 +319,6 @@ def stacked(piece: Piece, dimension: int, index: int) -> Piece:
     return Piece(part, origin, starts, digits)
 
 
-def replaced(values: Sequence[Any], index: int, value: object) -> tuple[Any, ...]:
+def replace_item(values: Sequence[Any], index: int, value: object) -> tuple[Any, ...]:
     """Return values as a tuple, with the item at index replaced by value."""
     return (*values[:index], value, *values[index + 1 :])

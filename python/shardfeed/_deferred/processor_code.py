@@ -13,9 +13,9 @@ from collections.abc import Iterator
 from types import CodeType, FunctionType, GetSetDescriptorType
 from typing import Any
 
-_PACKAGES = frozenset({"transformers", "huggingface_hub", "numpy", "PIL", *getattr(sys, "stdlib_module_names", ())}) - {
-    "unittest"
-}
+_TRUSTED_PACKAGES = frozenset(
+    {"transformers", "huggingface_hub", "numpy", "PIL", *getattr(sys, "stdlib_module_names", ())}
+) - {"unittest"}
 # These modules pass other libraries only arrays that they created themselves.
 _SHARED_STEPS = ("transformers.image_transforms", "transformers.image_utils")
 
@@ -32,9 +32,9 @@ def names_used(cls: type, method: FunctionType) -> set[str] | None:
             members.setdefault(name, []).append(member)
     used: set[str] = set()
     seen: set[int] = set()
-    waiting: list[Any] = [method]
-    while waiting:
-        function = waiting.pop()
+    to_visit: list[Any] = [method]
+    while to_visit:
+        function = to_visit.pop()
         function = function.__func__ if type(function) in (staticmethod, classmethod) else function
         function = function.fget if type(function) is property else function
         if not callable(function) and hasattr(function, "__get__") and not isinstance(function, GetSetDescriptorType):
@@ -47,17 +47,19 @@ def names_used(cls: type, method: FunctionType) -> set[str] | None:
             if type(function) is FunctionType
             else getattr(function, "__module__", None)
         )
-        if isinstance(function, functools.partial) or str(module).partition(".")[0] not in _PACKAGES:
+        if isinstance(function, functools.partial) or str(module).partition(".")[0] not in _TRUSTED_PACKAGES:
             return None
-        waiting.append(getattr(function, "__wrapped__", None))
+        to_visit.append(getattr(function, "__wrapped__", None))
         if type(function) is FunctionType and ".image_" in str(module):
-            names = _names(function.__code__)
+            names = _names_in_code(function.__code__)
             used |= set() if module in _SHARED_STEPS else names
-            waiting.extend(_meanings(names, members, function.__globals__))
+            to_visit.extend(_resolve_names(names, members, function.__globals__))
     return used
 
 
-def _meanings(names: frozenset[str], members: dict[str, list[object]], module: dict[str, object]) -> Iterator[object]:
+def _resolve_names(
+    names: frozenset[str], members: dict[str, list[object]], module: dict[str, object]
+) -> Iterator[object]:
     """Yield every class member and module global that one of names could refer to."""
     for name in members.keys() & names:
         yield from members[name]
@@ -66,5 +68,7 @@ def _meanings(names: frozenset[str], members: dict[str, list[object]], module: d
 
 
 @functools.lru_cache(1024)
-def _names(code: CodeType) -> frozenset[str]:
-    return frozenset(code.co_names).union(*(_names(each) for each in code.co_consts if isinstance(each, CodeType)))
+def _names_in_code(code: CodeType) -> frozenset[str]:
+    return frozenset(code.co_names).union(
+        *(_names_in_code(each) for each in code.co_consts if isinstance(each, CodeType))
+    )

@@ -44,17 +44,17 @@ _FEATURES = "transformers.feature_extraction_utils"
 _TRANSFORMS = "transformers.image_transforms"
 _UTILS = "transformers.image_utils"
 
-_FIRST = "channels_first"
-_LAST = "channels_last"
-_SHORTEST_SIDE = 5  # transformers may mistake a shorter side for the channel axis
+_CHANNELS_FIRST = "channels_first"
+_CHANNELS_LAST = "channels_last"
+_MIN_SIDE = 5  # transformers may mistake a shorter side for the channel axis
 _NEED_REAL_ARRAYS = frozenset({"Tensor", "as_tensor", "cv2", "from_numpy", "fromarray", "jnp", "scipy", "tensor", "tf"})
 
 
 class _Scope(threading.local):
-    has_stand_ins = False  # whether converting an image to an array may return a StandIn
+    allows_stand_ins = False  # whether converting an image to an array may return a StandIn
 
 
-class _Findings:
+class _SafetyChecks:
     """Cached results of checking whether transformers image processors are safe to intercept.
 
     They are valid for one batch only, because user code may patch the library between batches.
@@ -66,28 +66,28 @@ class _Findings:
 
 
 _scope = _Scope()
-_findings: weakref.WeakKeyDictionary[Recording, _Findings] = weakref.WeakKeyDictionary()
+_safety_checks: weakref.WeakKeyDictionary[Recording, _SafetyChecks] = weakref.WeakKeyDictionary()
 
 
 @contextmanager
 def _with_stand_ins(are_allowed: bool) -> Iterator[None]:
-    before = _scope.has_stand_ins
-    _scope.has_stand_ins = are_allowed
+    before = _scope.allows_stand_ins
+    _scope.allows_stand_ins = are_allowed
     try:
         yield
     finally:
-        _scope.has_stand_ins = before
+        _scope.allows_stand_ins = before
 
 
-def _findings_of(recording: Recording) -> _Findings:
-    if recording not in _findings:
+def _get_safety_checks(recording: Recording) -> _SafetyChecks:
+    if recording not in _safety_checks:
         runner = recording.runner
         key = f"image processors, with backends: {_BACKENDS in sys.modules}, with torch: {'torch' in sys.modules}"
-        is_trusted = recording.permit() and not runner.difference(
-            runner.verdict(key, lambda: _compare(recording)), "the transformers image processor"
+        is_trusted = recording.can_defer() and not runner.difference(
+            runner.verdict(key, lambda: _run_self_check(recording)), "the transformers image processor"
         )
-        _findings[recording] = _Findings(is_trusted)
-    return _findings[recording]
+        _safety_checks[recording] = _SafetyChecks(is_trusted)
+    return _safety_checks[recording]
 
 
 def _names_used(recording: Recording, processor: object, method: FunctionType) -> set[str] | None:
@@ -95,13 +95,13 @@ def _names_used(recording: Recording, processor: object, method: FunctionType) -
 
     Return None if the method can reach user code, or if recording is disabled or failed its self-check.
     """
-    findings = _findings_of(recording)
-    if not findings.is_trusted or any(map(callable, vars(processor).values())):
+    checks = _get_safety_checks(recording)
+    if not checks.is_trusted or any(map(callable, vars(processor).values())):
         return None
     key = type(processor), method
-    if key not in findings.names:
-        findings.names[key] = processor_code.names_used(*key)
-    return findings.names[key]
+    if key not in checks.names:
+        checks.names[key] = processor_code.names_used(*key)
+    return checks.names[key]
 
 
 def _preprocess(method: FunctionType, recording: Recording, self: object, /, *args: object, **kwargs: object) -> object:
@@ -112,28 +112,28 @@ def _preprocess(method: FunctionType, recording: Recording, self: object, /, *ar
     )
     with _with_stand_ins(names is not None and names.isdisjoint(_NEED_REAL_ARRAYS)):
         result = method(self, *args, **kwargs)
-        return arrays.real(result) if _scope.has_stand_ins else result
+        return arrays.materialize(result) if _scope.allows_stand_ins else result
 
 
-def _spec_of(recording: Recording, image: Any, converts: object = False) -> ImageSpec | None:
+def _rgb_spec(recording: Recording, image: Any, convert_rgb: object = False) -> ImageSpec | None:
     """Return an RGB ImageSpec for image, or None if transformers should create the array itself.
 
     A grayscale image is accepted only if convert_rgb is true.
     """
     spec = handlers.spec_to_convert(recording, image)
-    if spec is None or min(spec.size) < _SHORTEST_SIDE:
+    if spec is None or min(spec.size) < _MIN_SIDE:
         return None
-    if converts and "transparency" in image.info:
+    if convert_rgb and "transparency" in image.info:
         return None
-    return spec if spec.mode == "RGB" else spec.then(ImageOperation("rgb"), mode="RGB") if converts else None
+    return spec if spec.mode == "RGB" else spec.then(ImageOperation("rgb"), mode="RGB") if convert_rgb else None
 
 
 def _to_numpy_array(recording: Recording, img: object) -> object:
-    spec = _spec_of(recording, img) if _scope.has_stand_ins else None
-    return NotImplemented if spec is None else arrays.of_image(recording, spec)
+    spec = _rgb_spec(recording, img) if _scope.allows_stand_ins else None
+    return NotImplemented if spec is None else arrays.from_spec(recording, spec)
 
 
-def _process_image(backend: str) -> Handler:
+def _process_image_handler(backend: str) -> Handler:
     """Return a handler for the process_image method of the named transformers backend class.
 
     That method converts an image to a channels-first array or tensor.
@@ -149,29 +149,29 @@ def _process_image(backend: str) -> Handler:
         **others: object,
     ) -> object:
         cls = getattr(sys.modules[_BACKENDS], backend)
-        gives_array = backend == "PilBackend"
-        if gives_array and not _scope.has_stand_ins:
+        returns_array = backend == "PilBackend"
+        if returns_array and not _scope.allows_stand_ins:
             return NotImplemented
         if input_data_format is not None or str(device) not in ("None", "cpu"):
             return NotImplemented
         has_custom_conversion = do_convert_rgb and type(self).convert_to_rgb is not cls.convert_to_rgb
         if has_custom_conversion or _names_used(recording, self, cls.process_image) is None:
             return NotImplemented
-        spec = _spec_of(recording, image, do_convert_rgb)
-        array = NotImplemented if spec is None else _with_channels(arrays.of_image(recording, spec), _FIRST)
-        return array if gives_array or array is NotImplemented else _tensor_of(array)
+        spec = _rgb_spec(recording, image, do_convert_rgb)
+        array = NotImplemented if spec is None else _to_layout(arrays.from_spec(recording, spec), _CHANNELS_FIRST)
+        return array if returns_array or array is NotImplemented else _to_pending_tensor(array)
 
     return convert
 
 
-def _tensor_of(array: StandIn) -> Any:
+def _to_pending_tensor(array: StandIn) -> Any:
     from . import tensors
 
-    return tensors.of_image(array.recording, array.spec, array.steps.to_tensor)
+    return tensors.from_spec(array.recording, array.spec, array.steps.to_tensor)
 
 
 def _layout(array: StandIn) -> str:
-    return _FIRST if array.steps.is_planar else _LAST
+    return _CHANNELS_FIRST if array.steps.is_planar else _CHANNELS_LAST
 
 
 def _is_deferred(recording: Recording, array: Any, layout: object = None) -> bool:
@@ -187,17 +187,17 @@ def _is_deferred(recording: Recording, array: Any, layout: object = None) -> boo
     )
 
 
-def _with_channels(array: StandIn, layout: object) -> Any:
+def _to_layout(array: StandIn, layout: object) -> Any:
     options = {"channel_dim": layout, "input_channel_dim": _layout(array)}
-    return _after(array, sys.modules[_TRANSFORMS].to_channel_dimension_format, options)
+    return _append_step(array, sys.modules[_TRANSFORMS].to_channel_dimension_format, options)
 
 
-def _after(array: StandIn, function: Callable[..., Any], options: dict[str, object]) -> Any:
-    steps = array.steps.after(function, options)
+def _append_step(array: StandIn, function: Callable[..., Any], options: dict[str, object]) -> Any:
+    steps = array.steps.with_call(function, options)
     return NotImplemented if steps is None else array.then(function, options, array.spec, steps)
 
 
-def _by_pixel(name: str) -> Handler:
+def _pixelwise_handler(name: str) -> Handler:
     """Return a handler for the named per-pixel function of transformers.image_transforms.
 
     pad counts as per-pixel if it adds no padding, which is usual for a single image.
@@ -210,7 +210,7 @@ def _by_pixel(name: str) -> Handler:
         options = dict(zip(function.__code__.co_varnames[1 : function.__code__.co_argcount], args), **kwargs)
         layout = options.get("input_data_format", options.get("input_channel_dim"))
         is_understood = len(options) == len(args) + len(kwargs) and _is_deferred(recording, image, layout)
-        return _after(image, function, options) if is_understood else NotImplemented
+        return _append_step(image, function, options) if is_understood else NotImplemented
 
     return handle
 
@@ -232,7 +232,7 @@ def _resize(
     if (
         not _is_deferred(recording, image, input_data_format)
         or not image.steps.keeps_values
-        or data_format not in (None, _FIRST, _LAST)
+        or data_format not in (None, _CHANNELS_FIRST, _CHANNELS_LAST)
     ):
         return NotImplemented
     resize = _diversion(_TRANSFORMS, "resize").original
@@ -242,24 +242,22 @@ def _resize(
         resample,
         reducing_gap,
         return_numpy=False,
-        input_data_format=_LAST,
+        input_data_format=_CHANNELS_LAST,
     )
     if not return_numpy:
         return resized
     layout = data_format or _layout(image)
     pixels = images.pixels_of(resized)
-    if pixels is None or min(pixels.size) < _SHORTEST_SIDE:
-        return resize(resized, size, data_format=layout, input_data_format=_LAST)  # only converts to an array
-    return _with_channels(arrays.of_image(recording, pixels.spec), layout)
+    if pixels is None or min(pixels.size) < _MIN_SIDE:
+        return resize(resized, size, data_format=layout, input_data_format=_CHANNELS_LAST)  # only converts to an array
+    return _to_layout(arrays.from_spec(recording, pixels.spec), layout)
 
 
 def _center_crop(
     recording: Recording, image: Any, size: Any, data_format: object = None, input_data_format: object = None
 ) -> object:
     is_plain = (
-        type(size) in (list, tuple)
-        and len(size) == 2
-        and all(type(side) is int and side >= _SHORTEST_SIDE for side in size)
+        type(size) in (list, tuple) and len(size) == 2 and all(type(side) is int and side >= _MIN_SIDE for side in size)
     )
     if (
         not is_plain
@@ -285,7 +283,7 @@ def _convert_to_tensors(
     Where possible, a list of placeholders becomes one stacked, lazily computed tensor. Other placeholders become
     real arrays. The original method then converts the remaining values.
     """
-    if not _scope.has_stand_ins or tensor_type is None:
+    if not _scope.allows_stand_ins or tensor_type is None:
         return NotImplemented
     torch: Any = sys.modules.get("torch")
     skips = skip_tensor_conversion or getattr(self, "skip_tensor_conversion", None)
@@ -293,22 +291,24 @@ def _convert_to_tensors(
     # User code may have changed the default device.
     if converts_all_to_torch and default_device_type() == "cpu":
         for key, value in list(self.items()):
-            is_deferred = type(value) is list and all(_is_deferred(recording, array, _FIRST) for array in value)
+            is_deferred = type(value) is list and all(
+                _is_deferred(recording, array, _CHANNELS_FIRST) for array in value
+            )
             if is_deferred and len({(array.shape, array.dtype) for array in value}) == 1:
-                self[key] = torch.stack([_tensor_of(array) for array in value])
-    arrays.real(self)
+                self[key] = torch.stack([_to_pending_tensor(array) for array in value])
+    arrays.materialize(self)
     return NotImplemented
 
 
 HANDLERS: dict[str, dict[str, Handler]] = {
     _BACKENDS: {
-        f"{backend}.process_image": _process_image(backend) for backend in ("PilBackend", "TorchvisionBackend")
+        f"{backend}.process_image": _process_image_handler(backend) for backend in ("PilBackend", "TorchvisionBackend")
     },
     _FEATURES: {"BatchFeature.convert_to_tensors": _convert_to_tensors},
     _TRANSFORMS: {
         "center_crop": _center_crop,
         "resize": _resize,
-        **{name: _by_pixel(name) for name in ("normalize", "pad", "rescale", "to_channel_dimension_format")},
+        **{name: _pixelwise_handler(name) for name in ("normalize", "pad", "rescale", "to_channel_dimension_format")},
     },
     _UTILS: {"to_numpy_array": _to_numpy_array},
 }
@@ -330,8 +330,11 @@ def diversions() -> list[Diversion]:
     except LookupError:
         return []
     methods = (vars(cls).get("preprocess") for cls in _with_subclasses(sys.modules[_BASE].BaseImageProcessor))
-    found = [*steps, *filter(None, (_scope_of(method) for method in methods if type(method) is FunctionType))]
-    return found if all(diversion.is_possible() for diversion in found) else []
+    found = [
+        *steps,
+        *filter(None, (_preprocess_diversion(method) for method in methods if type(method) is FunctionType)),
+    ]
+    return found if all(diversion.can_divert() for diversion in found) else []
 
 
 def _with_subclasses(cls: type) -> set[type]:
@@ -343,7 +346,7 @@ def _diversion(module: str, path: str) -> Diversion:
 
 
 @functools.cache
-def _scope_of(method: FunctionType) -> Diversion | None:
+def _preprocess_diversion(method: FunctionType) -> Diversion | None:
     """Return a Diversion that intercepts a preprocess method defined by transformers, or None.
 
     Methods with a closure are skipped. A method that calls super() has one, and delegates the work to its base
@@ -368,7 +371,7 @@ def _diverted_method(function: FunctionType) -> Diversion:
     return diversion
 
 
-def _compare(recording: Recording) -> Verdict:
+def _run_self_check(recording: Recording) -> Verdict:
     """Check that transformers' image functions return identical results with and without deferral."""
     steps = sys.modules[_TRANSFORMS]
 
@@ -376,18 +379,18 @@ def _compare(recording: Recording) -> Verdict:
         array = sys.modules[_UTILS].to_numpy_array(image.convert("RGB"))
         array = steps.center_crop(steps.resize(array, (41, 48), 3), (30, 33))
         array = steps.normalize(steps.rescale(array, 1 / 255), [0.5, 0.4, 0.3], [0.2, 0.3, 0.4])
-        return steps.to_channel_dimension_format(steps.pad(array, 0), _FIRST)
+        return steps.to_channel_dimension_format(steps.pad(array, 0), _CHANNELS_FIRST)
 
-    def process(backend: str, converts: bool) -> check.ImageCall:
+    def process(backend: str, convert_rgb: bool) -> check.ImageCall:
         cls = getattr(sys.modules[_BACKENDS], backend)
-        return lambda image: object.__new__(cls).process_image(image, converts)
+        return lambda image: object.__new__(cls).process_image(image, convert_rgb)
 
-    def checking(call: check.ImageCall) -> check.ImageCall:
+    def wrap_for_check(call: check.ImageCall) -> check.ImageCall:
         def run(image: Image) -> Sample:
             if thread.recording is not None:
-                _findings.setdefault(thread.recording, _Findings(is_trusted=True))
+                _safety_checks.setdefault(thread.recording, _SafetyChecks(is_trusted=True))
             with _with_stand_ins(True):
-                return arrays.real(call(image))
+                return arrays.materialize(call(image))
 
         return run
 
@@ -399,10 +402,12 @@ def _compare(recording: Recording) -> Verdict:
     if _BACKENDS in sys.modules:
         backends = ["PilBackend", "TorchvisionBackend"] if has_torchvision() else ["PilBackend"]
         calls |= {
-            f"{backend} with do_convert_rgb={converts}": process(backend, converts)
+            f"{backend} with do_convert_rgb={convert_rgb}": process(backend, convert_rgb)
             for backend in backends
-            for converts in (False, True)
+            for convert_rgb in (False, True)
         }
     return Verdict(
-        check.difference(recording.runner, recording.differing, {name: checking(call) for name, call in calls.items()})
+        check.difference(
+            recording.runner, recording.mismatched_ops, {name: wrap_for_check(call) for name, call in calls.items()}
+        )
     )

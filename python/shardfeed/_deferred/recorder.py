@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 
 from .._base.hints import Collated, Collator, Sample
 from .._base.importing import is_imported
-from .._base.lazy_pixels import unknown_version
+from .._base.lazy_pixels import unsupported_version_reason
 from .._feed.calls import Ended
 from .._imaging import causes
 from .._imaging.engine import Unavailable
@@ -22,7 +22,7 @@ from .recording import Recording
 from .specs import has_torchvision
 from .trials import Trials
 
-_LONGEST_PAUSE = 32
+_MAX_PAUSE_BATCHES = 32
 
 # Starting Go and comparing it with Pillow takes about 0.1 s, and a small file saves about 0.05 ms. So the library
 # decodes small files until the loader has produced enough samples to suggest that the startup cost will pay off.
@@ -31,7 +31,7 @@ _SAMPLES_BEFORE_SMALL_FILES = 2048
 
 
 @dataclass
-class _Outcome:
+class _BatchStats:
     """Statistics on how the images of one batch were processed."""
 
     rows: int = 0
@@ -57,10 +57,10 @@ class Recorder:
         self._batches_to_wait = 0  # batches left in the current pause
         self._reason_to_pause = ""
         self._trials = Trials()
-        self._lasting_obstacle = ""
+        self._permanent_obstacle = ""
         self._has_seen_calls = False  # whether any batch has called an intercepted function
         self._samples = runner.earlier_samples  # samples loaded so far, including the loader's earlier iterations
-        self._last = _Outcome()
+        self._last = _BatchStats()
 
     def batch(self, rows: int) -> AbstractContextManager[None]:
         """Return a context manager to wrap around the loading of one batch with the given number of rows.
@@ -76,13 +76,13 @@ class Recorder:
         elif not hasattr(sys.modules.get("PIL.Image"), "Image"):
             reason = self._runner.known_obstacle() or NO_CALLS
         else:
-            reason = self._runner.known_obstacle() or self._lasting_obstacle
-        self._last = _Outcome(rows, reason=str(reason))
+            reason = self._runner.known_obstacle() or self._permanent_obstacle
+        self._last = _BatchStats(rows, reason=str(reason))
         min_file_pixels = _SMALL_FILE_PIXELS if self._samples < _SAMPLES_BEFORE_SMALL_FILES else 0
         self._samples += rows
         if reason:
             return nullcontext()
-        return self._record(min_file_pixels) if self._trials.should_record() else self._measure()
+        return self._record(min_file_pixels) if self._trials.should_record() else self._measure_unrecorded()
 
     def report(self, report: Report | None = None) -> Report:
         """Return the NativeRunner's report, including the deferred images of the last batch.
@@ -90,7 +90,7 @@ class Recorder:
         If you have already taken the report from the runner, pass it in.
         """
         report = report or self._runner.take_report()
-        last, self._last = self._last, _Outcome()
+        last, self._last = self._last, _BatchStats()
         report.has_images = bool(self._has_seen_calls or report.reason or report.transforms)
         if report.reason or not report.transforms:
             report.forced = last.forced
@@ -121,26 +121,26 @@ class Recorder:
     def collator(self, collate: Collator) -> Collator:
         """Wrap collate so that begin_collating is called before it runs."""
 
-        def join(samples: Sample) -> Collated:
+        def collate_samples(samples: Sample) -> Collated:
             self.begin_collating()
             return collate(samples)
 
-        return join
+        return collate_samples
 
     @contextmanager
-    def _measure(self) -> Iterator[None]:
+    def _measure_unrecorded(self) -> Iterator[None]:
         """Measure the CPU time of loading one batch with recording turned off."""
         self._last.reason = ON_TRIAL if self._trials.recording_wins else NO_GAIN
-        began = cpu_time(self._runner)
+        start_time = cpu_time(self._runner)
         yield
-        self._trials.add(cpu_time(self._runner) - began, self._last.rows, has_gained=False)
+        self._trials.add(cpu_time(self._runner) - start_time, self._last.rows, has_saved_time=False)
 
     @contextmanager
     def _record(self, min_file_pixels: int) -> Iterator[None]:
-        began = cpu_time(self._runner)
+        start_time = cpu_time(self._runner)
         diversions, obstacle = all_diversions(self._runner.is_worker())
-        if version := unknown_version():
-            obstacle = causes.of_libraries(version, "PIL")
+        if version := unsupported_version_reason():
+            obstacle = causes.blame_libraries(version, "PIL")
         # Intercept the functions even if nothing may be deferred, to learn whether user code calls them.
         recording = self._recording = Recording(self._runner, self._find_obstacle, obstacle)
         recording.min_file_pixels = min_file_pixels
@@ -159,9 +159,9 @@ class Recorder:
             self._recording = None
             self._runner.engine.end_batch()
             if not has_ended:  # reaching the end of an IterableDataset does not count as a batch
-                self._judge(recording)
+                self._evaluate_batch(recording)
         if not self._pause:
-            self._trials.add(cpu_time(self._runner) - began, self._last.rows, recording.cost.has_gained())
+            self._trials.add(cpu_time(self._runner) - start_time, self._last.rows, recording.cost.has_saved_time())
 
     def _find_obstacle(self) -> str:
         """Return the reason why image operations cannot be deferred to Go, or "" if they can.
@@ -174,21 +174,21 @@ class Recorder:
             if obstacle := runner.obstacle():
                 return obstacle
             try:
-                differing = rounding.differing(runner)
+                mismatched_ops = rounding.mismatched_ops(runner)
             except (Unavailable, Ended, ValueError) as error:
-                return runner.give_up(error)
+                return runner.disable_after_error(error)
             assert self._recording is not None
-            self._recording.differing = differing
-            verdict = runner.verdict(key, lambda: Verdict(check.difference(runner, differing)))
-        return runner.difference(verdict, "Pillow's functions") or runner.any_difference()
+            self._recording.mismatched_ops = mismatched_ops
+            verdict = runner.verdict(key, lambda: Verdict(check.difference(runner, mismatched_ops)))
+        return runner.difference(verdict, "Pillow's functions") or runner.first_mismatch()
 
-    def _judge(self, recording: Recording) -> None:
+    def _evaluate_batch(self, recording: Recording) -> None:
         """Save the statistics of a finished batch, and pause recording if it saved no time."""
-        self._lasting_obstacle = recording.lasting_obstacle
+        self._permanent_obstacle = recording.permanent_obstacle
         self._has_seen_calls = self._has_seen_calls or recording.was_called
-        self._pause = min(max(1, 2 * self._pause), _LONGEST_PAUSE) if recording.cost.has_lost() else 0
+        self._pause = min(max(1, 2 * self._pause), _MAX_PAUSE_BATCHES) if recording.cost.has_lost() else 0
         self._batches_to_wait = self._pause
-        self._reason_to_pause = self._reason_of(recording)
+        self._reason_to_pause = self._explain_no_speedup(recording)
         if isinstance(self._reason_to_pause, causes.LibraryObstacle):
             self._runner.note(self._reason_to_pause)
         self._last.deferred = recording.sources
@@ -196,11 +196,11 @@ class Recorder:
         self._last.forced = dict(recording.forced)
         self._last.refused = recording.refused
 
-    def _reason_of(self, recording: Recording) -> str:
+    def _explain_no_speedup(self, recording: Recording) -> str:
         """Return the explanation to report if recording did not speed up the batch."""
         if not recording.was_called:
             return self._runner.known_obstacle() or (FEW_CALLS if self._has_seen_calls else NO_CALLS)
-        obstacle = recording.obstacle or self._lasting_obstacle or self._runner.known_obstacle()
+        obstacle = recording.obstacle or self._permanent_obstacle or self._runner.known_obstacle()
         if obstacle:
             return obstacle
         if recording.has_computed:
@@ -226,5 +226,5 @@ def cpu_time(runner: NativeRunner) -> float:
 
     In the main process, only the current thread is counted, because other threads do unrelated work.
     """
-    own = time.process_time() if runner.is_worker() else time.thread_time()
-    return own + runner.engine.cpu_time()
+    python_time = time.process_time() if runner.is_worker() else time.thread_time()
+    return python_time + runner.engine.cpu_time()

@@ -11,12 +11,12 @@ import numpy
 from .._base.hints import Array, Json
 from .._imaging.engine import Buffer, resizes_width_first
 from .._imaging.runner import NativeRunner
-from .specs import DEPTHS, Core, ImageOperation, ImageSpec, SourceImage, copy_in, copy_out
+from .specs import BYTES_PER_PIXEL, Core, ImageOperation, ImageSpec, SourceImage, copy_to_core, copy_from_core
 
 if TYPE_CHECKING:
     from PIL.Image import Image
 
-PIXEL = 4  # the distance between adjacent pixels, in the units of Axis.source
+PIXEL_STRIDE = 4  # the distance between adjacent pixels, in the units of Axis.source
 
 
 class Axis(NamedTuple):
@@ -57,10 +57,10 @@ class Output:
         self._replayed: Core = None
 
     @classmethod
-    def of_image(cls, spec: ImageSpec, reserve: Callable[[int], Buffer]) -> Output:
+    def from_spec(cls, spec: ImageSpec, allocate: Callable[[int], Buffer]) -> Output:
         """Return an Output that stores the image in Pillow's pixel layout, in a buffer from allocate(size)."""
         width, height = spec.size
-        return cls(spec, "image", b"", reserve(DEPTHS[spec.mode] * width * height))
+        return cls(spec, "image", b"", allocate(BYTES_PER_PIXEL[spec.mode] * width * height))
 
     def store(self, image: Image) -> None:
         """Store an image computed by Pillow, applying the same layout and lookup table as Go would."""
@@ -73,7 +73,7 @@ class Output:
         table = numpy.frombuffer(content, f"u{len(content) // (256 * bands)}").reshape(bands, 256)
         values = self.buffer.array.view(table.dtype)
         if self.form == "strided":
-            looked_up = numpy.empty((image.height, image.width, PIXEL), table.dtype)
+            looked_up = numpy.empty((image.height, image.width, PIXEL_STRIDE), table.dtype)
         elif self.form == "planes":
             looked_up = values.reshape(bands, image.height, image.width).transpose(1, 2, 0)
         else:
@@ -85,12 +85,16 @@ class Output:
 
     def core(self) -> Core:
         """Return the computed pixels as Pillow's C image object."""
-        return copy_in(self.buffer.array, self.spec.mode, self.spec.size) if self._replayed is None else self._replayed
+        return (
+            copy_to_core(self.buffer.array, self.spec.mode, self.spec.size)
+            if self._replayed is None
+            else self._replayed
+        )
 
     def as_source(self) -> SourceImage:
         """Return the computed image as a SourceImage, so that further operations can start from it."""
         if self._replayed is not None:
-            copy_out(self._replayed, self.buffer.array)
+            copy_from_core(self._replayed, self.buffer.array)
         return SourceImage(self.buffer, self.spec.mode, self.spec.size)
 
 
@@ -108,12 +112,12 @@ class Request:
         self.buffers = packed[:1]
         self._files = dict(zip(files, packed))
         self._tables = dict(zip(tables, packed[len(files) :]))
-        sources = [self._source(source, outputs) for source, outputs in by_source.items()]
+        sources = [self._encode_source(source, outputs) for source, outputs in by_source.items()]
         self.fields = {"WidthFirst": resizes_width_first(), "Sources": sources}
 
-    def _source(self, source: SourceImage, outputs: list[Output]) -> Json:
+    def _encode_source(self, source: SourceImage, outputs: list[Output]) -> Json:
         data, depth = (
-            (source.data, DEPTHS[source.mode]) if isinstance(source.data, Buffer) else (self._files[source], 0)
+            (source.data, BYTES_PER_PIXEL[source.mode]) if isinstance(source.data, Buffer) else (self._files[source], 0)
         )
         self.buffers.append(data)
         width, height = source.size
@@ -128,7 +132,7 @@ class Request:
     def _result(self, output: Output) -> Json:
         buffer = output.buffer
         self.buffers.append(buffer)
-        operations = [_operation(operation) for operation in output.spec.operations if operation.op != "rgb"]
+        operations = [_encode_operation(operation) for operation in output.spec.operations if operation.op != "rgb"]
         result = {
             "Steps": operations,
             "Channels": len(output.spec.mode),
@@ -146,7 +150,7 @@ class Request:
         return result
 
 
-def _operation(operation: ImageOperation) -> Json:
+def _encode_operation(operation: ImageOperation) -> Json:
     return (
         {"Op": operation.op, "Table": b64encode(operation.table).decode()}
         if operation.table

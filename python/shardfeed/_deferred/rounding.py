@@ -21,7 +21,17 @@ import numpy
 from .._imaging.report import Verdict
 from .._imaging.runner import NativeRunner
 from .request import Output, Request
-from .specs import DEPTHS, ENHANCERS, ImageOperation, ImageSpec, Size, SourceImage, copy_out, pillow, replay
+from .specs import (
+    BYTES_PER_PIXEL,
+    ENHANCERS,
+    ImageOperation,
+    ImageSpec,
+    Size,
+    SourceImage,
+    copy_from_core,
+    pillow,
+    replay,
+)
 
 DECODING = "the decoding of JPEG files"
 
@@ -32,7 +42,7 @@ _BICUBIC = 3
 _BOX = 4
 
 
-def differing(runner: NativeRunner) -> frozenset[str]:
+def mismatched_ops(runner: NativeRunner) -> frozenset[str]:
     """Return the names of the operations for which Go and the installed Pillow produce different pixels.
 
     Errors from the Go process propagate to the caller.
@@ -59,8 +69,8 @@ def reason(name: str) -> str:
 def _compare(runner: NativeRunner) -> Verdict:
     for module in "Image", "ImageEnhance", "ImageFilter", "ImageOps":
         importlib.import_module(f"PIL.{module}")
-    specs = list(_specs(runner))
-    sizes = [DEPTHS[spec.mode] * spec.size[0] * spec.size[1] for spec in specs]
+    specs = list(_test_specs(runner))
+    sizes = [BYTES_PER_PIXEL[spec.mode] * spec.size[0] * spec.size[1] for spec in specs]
     buffers = runner.engine.pack([bytes(size) for size in sizes])
     by_source: dict[SourceImage, list[Output]] = {}
     for spec, buffer in zip(specs, buffers):
@@ -73,13 +83,13 @@ def _compare(runner: NativeRunner) -> Verdict:
     names = set()
     for i, (source, outputs) in enumerate(by_source.items()):
         images = replay(source, [output.spec.operations for output in outputs])
-        for k, (output, theirs) in enumerate(zip(outputs, images)):
-            if (i, k) not in refused and theirs._new(output.core()).tobytes() != theirs.tobytes():
+        for k, (output, expected) in enumerate(zip(outputs, images)):
+            if (i, k) not in refused and expected._new(output.core()).tobytes() != expected.tobytes():
                 names.add(name_of(output.spec.operations[0]) if output.spec.operations else DECODING)
     return Verdict(", ".join(sorted(names)), is_compared=False)
 
 
-def _specs(runner: NativeRunner) -> Iterator[ImageSpec]:
+def _test_specs(runner: NativeRunner) -> Iterator[ImageSpec]:
     """Yield the test cases: one that only decodes a JPEG file, and one per operation on a noise image."""
     width, height = _SIZE
     noise = numpy.random.RandomState(0).randint(10, 240, (height, width, 3), "uint8")
@@ -90,15 +100,15 @@ def _specs(runner: NativeRunner) -> Iterator[ImageSpec]:
     picture.save(file, "JPEG")
     yield ImageSpec(SourceImage(file.getvalue(), "RGB", _SIZE), (), "RGB", _SIZE)
 
-    pixels = runner.engine.buffer(DEPTHS["RGB"] * width * height)
-    copy_out(picture.im, pixels.array)
+    pixels = runner.engine.buffer(BYTES_PER_PIXEL["RGB"] * width * height)
+    copy_from_core(picture.im, pixels.array)
     spec = ImageSpec(SourceImage(pixels, "RGB", _SIZE), (), "RGB", _SIZE)
     yield spec.then(ImageOperation("gray"), mode="L")
-    for operation, size in _operations():
+    for operation, size in _test_operations():
         yield spec.then(operation, size)
 
 
-def _operations() -> Iterator[tuple[ImageOperation, Size]]:
+def _test_operations() -> Iterator[tuple[ImageOperation, Size]]:
     """Yield the image operations to test, each with the size of its output."""
     for op in ENHANCERS:
         for factor in 0.3, 1.7:

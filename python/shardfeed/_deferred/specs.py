@@ -21,17 +21,17 @@ if TYPE_CHECKING:
 Size = tuple[int, int]  # width, height
 Core = Any  # the C object in which Pillow keeps the pixels of an image
 
-DEPTHS = {"L": 1, "RGB": 4}  # bytes per pixel in Pillow's memory, for each supported image mode
+BYTES_PER_PIXEL = {"L": 1, "RGB": 4}  # bytes per pixel in Pillow's memory, for each supported image mode
 # Maps the modes of torch's interpolate to Pillow's resampling constants.
 TENSOR_FILTERS = {
     "lanczos": 1,
     "bilinear": 2,
     "bicubic": 3,
 }
-LARGEST = 1 << 15  # the limit on side lengths, coordinates and factors
+MAX_MAGNITUDE = 1 << 15  # the limit on side lengths, coordinates and factors
 
-_MOST_PIXELS = 1 << 26  # Pillow warns about larger images, and may run out of memory
-_MOST_OPERATIONS = 64  # per spec; a loop over one image could otherwise add thousands
+_MAX_PIXELS = 1 << 26  # Pillow warns about larger images, and may run out of memory
+_MAX_OPERATIONS = 64  # per spec; a loop over one image could otherwise add thousands
 
 
 @dataclass(eq=False)
@@ -74,19 +74,19 @@ class ImageSpec(NamedTuple):
         """Return a copy of this spec with operation appended. Pass size or mode if the operation changes it."""
         return ImageSpec(self.source, (*self.operations, operation), mode or self.mode, size or self.size)
 
-    def is_short(self) -> bool:
+    def can_extend(self) -> bool:
         """Return whether this spec is still below the limit on the number of operations."""
-        return len(self.operations) < _MOST_OPERATIONS
+        return len(self.operations) < _MAX_OPERATIONS
 
 
-def is_size(size: Sequence[int]) -> bool:
+def is_supported_size(size: Sequence[int]) -> bool:
     """Return whether size, a (width, height) pair, is within the limits for a deferred image."""
     width, height = size
     limit = pillow().MAX_IMAGE_PIXELS
     return (
-        0 < width <= LARGEST
-        and 0 < height <= LARGEST
-        and width * height <= _MOST_PIXELS
+        0 < width <= MAX_MAGNITUDE
+        and 0 < height <= MAX_MAGNITUDE
+        and width * height <= _MAX_PIXELS
         and (limit is None or width * height <= limit)
     )
 
@@ -102,19 +102,19 @@ def has_torchvision() -> bool:
     return hasattr(sys.modules.get("torchvision.transforms.functional"), "to_tensor")
 
 
-def copy_out(core: Core, memory: Array) -> None:
+def copy_from_core(core: Core, memory: Array) -> None:
     """Copy the pixels from core (Pillow's C image object) into the byte array memory."""
-    _mapped(memory, core.mode, core.size).paste(core, (0, 0, *core.size))
+    _wrap_as_core(memory, core.mode, core.size).paste(core, (0, 0, *core.size))
 
 
-def copy_in(memory: Array, mode: str, size: Size) -> Core:
+def copy_to_core(memory: Array, mode: str, size: Size) -> Core:
     """Create a Pillow C image object with a copy of the pixels in the byte array memory."""
     core = pillow().core.new(mode, size)
-    core.paste(_mapped(memory, mode, size), (0, 0, *size))
+    core.paste(_wrap_as_core(memory, mode, size), (0, 0, *size))
     return core
 
 
-def _mapped(memory: Array, mode: str, size: Size) -> Core:
+def _wrap_as_core(memory: Array, mode: str, size: Size) -> Core:
     return pillow().core.map_buffer(memory, size, "raw", 0, ("RGBX" if mode == "RGB" else mode, 0, 1))
 
 
@@ -125,7 +125,7 @@ def decode(source: SourceImage) -> Image:
     elif isinstance(source.data, bytes):
         image = pillow().frombytes(source.mode, source.size, source.data, "jpeg", source.mode, "")
     else:
-        image = pillow().Image()._new(copy_in(source.data.array, source.mode, source.size))
+        image = pillow().Image()._new(copy_to_core(source.data.array, source.mode, source.size))
     return image
 
 
@@ -158,7 +158,7 @@ def _resize(image: Image, width: int, height: int, resample: int, *box: Any) -> 
     return image.resize((width, height), resample, box or None)
 
 
-def of_tensor(tensor: Any) -> Image:
+def tensor_to_image(tensor: Any) -> Image:
     """Convert a uint8 tensor of shape (channels, height, width) to a Pillow image."""
     channels, height, width = tensor.shape
     image: Image = pillow().frombytes(
@@ -171,7 +171,7 @@ def _tensor_resize(image: Image, width: int, height: int, resample: int) -> Imag
     torch = sys.modules["torch"]
     mode = next(name for name, number in TENSOR_FILTERS.items() if number == resample)
     batch = torch.from_numpy(numpy.array(image)).view(1, image.height, image.width, -1).permute(0, 3, 1, 2)
-    return of_tensor(torch.nn.functional.interpolate(batch, (height, width), mode=mode, antialias=True)[0])
+    return tensor_to_image(torch.nn.functional.interpolate(batch, (height, width), mode=mode, antialias=True)[0])
 
 
 def _affine(image: Image, width: int, height: int, *args: Any) -> Image:

@@ -16,7 +16,7 @@ import torch
 
 from .._base.forks import cached_property
 from .._imaging.interception import recording_into
-from .memo import recall
+from .memo import get_or_compute
 from .miniatures import Miniature
 from .specs import pillow
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from PIL.Image import Image
 
 _SIDE = 16
-_MOST_RESULTS = 16  # per table; limited because operands may be random
+_MAX_CACHED_RESULTS = 16  # per table; limited because operands may be random
 
 
 class LookupTable:
@@ -46,13 +46,13 @@ class LookupTable:
         )
         return b"" if content == bytes(range(256)) * len(self._tensor) else content
 
-    def after(self, key: object, function: Callable[[torch.Tensor], torch.Tensor]) -> LookupTable | None:
+    def apply(self, key: object, function: Callable[[torch.Tensor], torch.Tensor]) -> LookupTable | None:
         """Return the table that results from applying function to this one, or None if that fails.
 
         Results are cached, so key must uniquely identify the function's behavior.
         """
         key = key, torch.get_default_dtype()
-        return recall(self._results, _MOST_RESULTS, key, self._run, function)
+        return get_or_compute(self._results, _MAX_CACHED_RESULTS, key, self._run, function)
 
     def _run(self, function: Callable[[torch.Tensor], torch.Tensor]) -> LookupTable | None:
         try:
@@ -63,7 +63,7 @@ class LookupTable:
 
 
 @functools.cache
-def first_table(convert: Callable[[Image], torch.Tensor], mode: str, default_dtype: torch.dtype) -> LookupTable:
+def conversion_table(convert: Callable[[Image], torch.Tensor], mode: str, default_dtype: torch.dtype) -> LookupTable:
     """Return the lookup table equivalent to convert, an image-to-tensor function such as to_tensor.
 
     mode is the Pillow image mode. default_dtype is only used as part of the cache key.

@@ -18,7 +18,7 @@ from .._options.sequences import is_sequence
 from . import miniatures
 from .pieces import Digit
 from .tables import LookupTable
-from .tensor_values import ImagePart, View, copied
+from .tensor_values import ImagePart, View, copy_piece
 from .tensor_views import Arguments, Function, Keywords
 
 _Change = Callable[[torch.Tensor], torch.Tensor]
@@ -36,16 +36,16 @@ def is_plain(tensor: torch.Tensor) -> bool:
     )
 
 
-def converted(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | None:
+def record_conversion(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | None:
     """Record a clone, or a change of dtype or memory format. Return None if the call is unsupported."""
-    if not all(map(_is_option, [*args, *kwargs.values()])):
+    if not all(map(_is_supported_option, [*args, *kwargs.values()])):
         return None
-    return _changed(
+    return _record_elementwise(
         view, (function, *args, *kwargs.items()), lambda tensor: function(tensor, *args, **kwargs), None, None, False
     )
 
 
-def _is_option(value: object) -> bool:
+def _is_supported_option(value: object) -> bool:
     return (
         value is None
         or type(value) in (bool, torch.dtype, torch.memory_format)
@@ -53,7 +53,7 @@ def _is_option(value: object) -> bool:
     )
 
 
-def computed(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | None:
+def record_arithmetic(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | None:
     """Record elementwise arithmetic with scalar or per-channel operands. Return None if unsupported."""
     name = function.__name__
     if kwargs or len(args) != (2 if name.startswith("clamp") else 1):
@@ -76,8 +76,8 @@ def computed(function: Function, view: View, args: Arguments, kwargs: Keywords) 
         )
 
     in_place = name == "__idiv__" or (name.endswith("_") and not name.endswith("__"))
-    key = function, _described(args)
-    return _changed(
+    key = function, _operands_key(args)
+    return _record_elementwise(
         view,
         key,
         lambda tensor: function(tensor, *args),
@@ -87,36 +87,36 @@ def computed(function: Function, view: View, args: Arguments, kwargs: Keywords) 
     )
 
 
-def normalized(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | None:
+def record_normalize(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | None:
     """Record torchvision's normalize in one step, which is faster than recording each of its operations."""
     args = tuple([list(each) if is_sequence(each) else each for each in args])
     mean, std, in_place = args
-    if type(in_place) is not bool or not _is_by_channel(mean) or not _is_by_channel(std):
+    if type(in_place) is not bool or not _is_per_channel(mean) or not _is_per_channel(std):
         return None
 
     def change(tensor: torch.Tensor) -> Any:
         return function(tensor, *args)
 
-    return _changed(
-        view, (function, _described(args)), change, change, -3 if max(len(mean), len(std)) > 1 else None, in_place
+    return _record_elementwise(
+        view, (function, _operands_key(args)), change, change, -3 if max(len(mean), len(std)) > 1 else None, in_place
     )
 
 
-def _is_by_channel(values: Any) -> bool:
+def _is_per_channel(values: Any) -> bool:
     if type(values) is torch.Tensor:
         return is_plain(values) and values.shape in ((1,), (3,))
     return type(values) is list and len(values) in (1, 3) and all(type(value) in _NUMBERS for value in values)
 
 
-def _described(operands: Arguments) -> str:
+def _operands_key(operands: Arguments) -> str:
     """Return a cache key for operands that distinguishes 1 from 1.0, and 0.0 from -0.0."""
     return repr(
         [(each.dtype, each.stride(), each.tolist()) if isinstance(each, torch.Tensor) else each for each in operands]
     )
 
 
-def _changed(
-    view: View, key: object, change: _Change, change_table: _Change | None, channels: int | None, in_place: bool
+def _record_elementwise(
+    view: View, key: object, change: _Change, change_table: _Change | None, channel_dim: int | None, in_place: bool
 ) -> View | None:
     """Record an elementwise operation on view by updating the pixel lookup tables of its images.
 
@@ -130,7 +130,7 @@ def _changed(
         return None
     if outcome.is_input and not in_place:
         return view
-    if view.pieces is None or (channels is not None and view.shape[channels] != 3):
+    if view.pieces is None or (channel_dim is not None and view.shape[channel_dim] != 3):
         return None
     dtype = outcome.result.dtype
     is_clone = change_table is None and dtype is view.dtype
@@ -139,25 +139,25 @@ def _changed(
     tables: dict[LookupTable, Any] = {}
     for piece in () if is_clone else view.pieces:
         part = piece.part
-        if type(part) is not ImagePart or (channels is not None and piece.digits[channels] != _ALL_CHANNELS):
+        if type(part) is not ImagePart or (channel_dim is not None and piece.digits[channel_dim] != _ALL_CHANNELS):
             return None
         if part.table not in tables:
-            tables[part.table] = part.table.after(key, change_table or (lambda table: table.to(dtype)))
+            tables[part.table] = part.table.apply(key, change_table or (lambda table: table.to(dtype)))
     if any(table is None or table.layout.dtype is not dtype for table in tables.values()):
         return None
     if in_place:
-        return _in_place(view, tables)
+        return _replace_tables(view, tables)
     strides = miniatures.scaled_strides(outcome.result, view.shape)
-    found = list(map(copied, view.pieces))
-    parts = [piece.part for piece in found if type(piece.part) is ImagePart]
+    new_pieces = list(map(copy_piece, view.pieces))
+    parts = [piece.part for piece in new_pieces if type(piece.part) is ImagePart]
     if strides is None or not parts:
         return None
     for part in parts:
         part.table = tables.get(part.table, part.table)
-    return View.of_new_storage(view.storage.recording, view.shape, strides, dtype, found)
+    return View.with_new_storage(view.storage.recording, view.shape, strides, dtype, new_pieces)
 
 
-def _in_place(view: View, tables: dict[LookupTable, LookupTable]) -> View | None:
+def _replace_tables(view: View, tables: dict[LookupTable, LookupTable]) -> View | None:
     """Record an in-place operation by replacing the pixel lookup tables in view's storage.
 
     tables maps each old table to its replacement. Return view, or None if the storage is already computed or view

@@ -28,13 +28,13 @@ _GENERATIONS = 3  # the number of garbage collector generations
 _TensorMeta: Any = type(torch.Tensor)
 
 
-class _PendingClass(_TensorMeta):  # type: ignore[misc]
+class _PendingMeta(_TensorMeta):  # type: ignore[misc]
     """A metaclass that makes a lazy tensor's class compare and hash like the class that it imitates."""
 
     _shardfeed_ordinary: Any
 
     def __eq__(cls, other: object) -> bool:
-        return cls._shardfeed_ordinary is (other._shardfeed_ordinary if type(other) is _PendingClass else other)
+        return cls._shardfeed_ordinary is (other._shardfeed_ordinary if type(other) is _PendingMeta else other)
 
     def __hash__(cls) -> int:
         return hash(cls._shardfeed_ordinary)
@@ -46,10 +46,10 @@ class _PendingClass(_TensorMeta):  # type: ignore[misc]
         return cls._shardfeed_ordinary(*args, **kwargs)
 
 
-copyreg.pickle(_PendingClass, lambda cls: (operator.getitem, ([cls._shardfeed_ordinary], 0)))
+copyreg.pickle(_PendingMeta, lambda cls: (operator.getitem, ([cls._shardfeed_ordinary], 0)))
 
 
-class _Classes(threading.local):
+class _ClassRegistry(threading.local):
     """A per-thread registry of the classes created for pending (not yet computed) tensors.
 
     Their reference counts reveal leftover instances, so they cannot be shared with other threads.
@@ -63,7 +63,7 @@ class _Classes(threading.local):
         return sum(map(sys.getrefcount, self.by_ordinary.values()))
 
 
-_classes = _Classes()
+_classes = _ClassRegistry()
 
 
 def pending_class(base: type, ordinary: type) -> Any:
@@ -74,24 +74,24 @@ def pending_class(base: type, ordinary: type) -> Any:
     if ordinary not in _classes.by_ordinary:
         before = _classes.count_references()
         bases = (base,) if ordinary is torch.Tensor else (base, ordinary)
-        _classes.by_ordinary[ordinary] = _PendingClass(
+        _classes.by_ordinary[ordinary] = _PendingMeta(
             ordinary.__name__, bases, {"__module__": ordinary.__module__, "_shardfeed_ordinary": ordinary}
         )
         _classes.references += _classes.count_references() - before
     return _classes.by_ordinary[ordinary]
 
 
-def settle_strays(make_ordinary: Callable[[object], None]) -> bool:
+def convert_untracked(make_ordinary: Callable[[object], None]) -> bool:
     """Call make_ordinary on tensors that still have one of this thread's lazy classes after a batch.
 
     They are found through the garbage collector, usually in its youngest generation. Return whether the oldest
     generation had to be searched too, which takes about 0.1 s.
     """
-    own = set(map(id, _classes.by_ordinary.values()))
+    class_ids = set(map(id, _classes.by_ordinary.values()))
     searched = 0
     while searched < _GENERATIONS and _classes.count_references() > _classes.references:
-        for stray in [value for value in gc.get_objects(searched) if id(type(value)) in own]:
-            make_ordinary(stray)
+        for tensor in [value for value in gc.get_objects(searched) if id(type(value)) in class_ids]:
+            make_ordinary(tensor)
         searched += 1
     _classes.references = _classes.count_references()  # user code may keep a class, e.g. as a dictionary key
     return searched == _GENERATIONS

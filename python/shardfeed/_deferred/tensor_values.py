@@ -21,15 +21,15 @@ from .._base.hints import Array
 from .._base.system import is_linux
 from .._imaging.engine import Buffer
 from .miniatures import Miniature, miniature_of
-from .pieces import Digit, Digits, Piece, Shape, whole, with_strides
+from .pieces import Digit, Digits, Piece, Shape, whole_piece, with_strides
 from .recording import Deferred, Recording
-from .request import PIXEL, Axis, Output
+from .request import PIXEL_STRIDE, Axis, Output
 from .specs import ImageOperation, ImageSpec, Size, SourceImage
 from .tables import LookupTable
 
 CPU = torch.device("cpu")
 
-_HUGE = 4 << 20  # tensors of at least this many bytes use huge pages
+_HUGE_PAGE_THRESHOLD = 4 << 20  # tensors of at least this many bytes use huge pages
 _CHANNEL, _Y, _X = range(3)  # the axes of an ImagePart
 _FLIPS = {_X: ImageOperation("transpose", (0,)), _Y: ImageOperation("transpose", (1,))}
 
@@ -52,7 +52,7 @@ def image_piece(spec: ImageSpec, table: LookupTable) -> Piece:
 
 @functools.lru_cache(256)
 def _image_digits(mode: str, size: Size) -> tuple[Digits, ...]:
-    return whole(None, (len(mode), size[1], size[0])).digits
+    return whole_piece(None, (len(mode), size[1], size[0])).digits
 
 
 def is_whole_image(piece: Piece) -> bool:
@@ -65,7 +65,7 @@ def is_whole_image(piece: Piece) -> bool:
     )
 
 
-def copied(piece: Piece) -> Piece:
+def copy_piece(piece: Piece) -> Piece:
     """Return a copy of the tensor region piece for use in a different Storage.
 
     Its image is cropped to the pixels that the region uses, and flipped if the region reads them backwards.
@@ -99,9 +99,9 @@ def copied(piece: Piece) -> Piece:
     return Piece(ImagePart(spec, part.table), tuple(origin), piece.starts, forwards)
 
 
-def inference_mode(is_on: bool) -> AbstractContextManager[object]:
+def inference_mode(enabled: bool) -> AbstractContextManager[object]:
     """Return a context manager that turns torch's inference mode on or off, unless it is already so."""
-    return nullcontext() if torch.is_inference_mode_enabled() == is_on else torch.inference_mode(is_on)
+    return nullcontext() if torch.is_inference_mode_enabled() == enabled else torch.inference_mode(enabled)
 
 
 class _Outputs(list[Output]):
@@ -124,7 +124,7 @@ class Storage(Deferred):
         self.is_inference = torch.is_inference_mode_enabled()
         # A worker's batch is sent to the training loop in the shared memory that Go wrote to. Other tensors are
         # copied out of it, since user code may keep or modify them.
-        self.has_memory = recording.is_collating and recording.runner.is_worker()
+        self.keeps_buffer = recording.is_collating and recording.runner.is_worker()
 
     @property
     def source(self) -> SourceImage | None:  # type: ignore[override]
@@ -136,35 +136,37 @@ class Storage(Deferred):
         """Return the deferred images in this storage, skipping regions that come from regular tensors."""
         return [piece.part for piece in self.pieces if type(piece.part) is ImagePart]
 
-    def is_like(self, other: Deferred) -> bool:
+    def is_similar_to(self, other: Deferred) -> bool:
         return type(other) is Storage and other.dtype is self.dtype and len(other.strides) == len(self.strides)
 
-    def relief(self) -> Deferred | None:
+    def compaction_job(self) -> Deferred | None:
         parts = [
             part for part in self.image_parts() if part.spec.operations or not isinstance(part.spec.source.data, Buffer)
         ]
-        return _NewSources(self.recording, parts) if parts else None
+        return _CompactionJob(self.recording, parts) if parts else None
 
     def outputs(self) -> list[Output]:
-        width = self.dtype.itemsize
-        buffer = self.recording.buffer(self.size * width)
+        item_size = self.dtype.itemsize
+        buffer = self.recording.buffer(self.size * item_size)
         outputs = _Outputs()
         outputs.memory = buffer.array
         for piece in self.pieces:
             part = piece.part
             first = sum([start * stride for start, stride in zip(piece.starts, self.strides)])
             if type(part) is not ImagePart:
-                self._fill(buffer.array, first, piece)
+                self._copy_tensor_piece(buffer.array, first, piece)
                 continue
-            form, axes, span = _layout(piece.digits, self.strides, part.spec.mode, part.spec.size)
+            form, axes, span = _output_layout(piece.digits, self.strides, part.spec.mode, part.spec.size)
             channel, y, x = piece.origin
-            origin = channel + PIXEL * (x + y * part.spec.size[0])
+            origin = channel + PIXEL_STRIDE * (x + y * part.spec.size[0])
             outputs.append(
-                Output(part.spec, form, part.table.content, buffer.slice(first * width, span * width), origin, axes)
+                Output(
+                    part.spec, form, part.table.content, buffer.slice(first * item_size, span * item_size), origin, axes
+                )
             )
         return outputs
 
-    def _fill(self, memory: Array, first: int, piece: Piece) -> None:
+    def _copy_tensor_piece(self, memory: Array, first: int, piece: Piece) -> None:
         """Copy piece, a region that comes from a regular tensor, into memory at element offset first.
 
         This uses numpy, because torch would wake up its thread pool.
@@ -178,21 +180,21 @@ class Storage(Deferred):
         ]
         Axis.copy(memory.view(kind)[first:], piece.part.view(-1).view(torch.uint8).numpy().view(kind), origin, axes)
 
-    def value_of(self, outputs: list[Output]) -> torch.Tensor:
+    def build_value(self, outputs: list[Output]) -> torch.Tensor:
         assert isinstance(outputs, _Outputs)
         with inference_mode(self.is_inference):
-            if self.has_memory and outputs[0].buffer.location is not None:
+            if self.keeps_buffer and outputs[0].buffer.location is not None:
                 return torch.from_numpy(outputs.memory).view(self.dtype)
             tensor = torch.empty(self.size, dtype=self.dtype, device="cpu")
             size = outputs.memory.nbytes
-            if size >= _HUGE:
-                _ask_for_huge_pages(tensor.data_ptr(), size)
+            if size >= _HUGE_PAGE_THRESHOLD:
+                _advise_huge_pages(tensor.data_ptr(), size)
             # Copying with torch would wake up its thread pool, and going through numpy would make resize_ fail.
             ctypes.memmove(tensor.data_ptr(), outputs.memory.ctypes.data, size)
             return tensor
 
 
-def _ask_for_huge_pages(address: int, size: int) -> None:
+def _advise_huge_pages(address: int, size: int) -> None:
     """Ask Linux to back the memory range with huge pages, as numpy does for large arrays.
 
     Otherwise, the page faults take longer than copying data into the memory.
@@ -204,13 +206,15 @@ def _ask_for_huge_pages(address: int, size: int) -> None:
 
 
 @functools.lru_cache(256)
-def _layout(digits: tuple[Digits, ...], strides: Shape, mode: str, size: Size) -> tuple[str, tuple[Axis, ...], int]:
+def _output_layout(
+    digits: tuple[Digits, ...], strides: Shape, mode: str, size: Size
+) -> tuple[str, tuple[Axis, ...], int]:
     """Work out how Go should write an image region into a tensor with the given strides.
 
     digits are the region's index loops, and mode and size describe the image. Return the output format ("planes",
     "interleaved" or "strided"), the copy loops for the strided format, and the number of tensor elements spanned.
     """
-    steps = 1, PIXEL * size[0], PIXEL
+    steps = 1, PIXEL_STRIDE * size[0], PIXEL_STRIDE
     axes: list[Axis] = []
     for digit, stride in sorted(with_strides(digits, strides), key=lambda entry: entry[1]):
         axis = Axis(digit.length, digit.step * steps[digit.axis], stride)
@@ -220,14 +224,14 @@ def _layout(digits: tuple[Digits, ...], strides: Shape, mode: str, size: Size) -
             axes.insert(0, axis)
     span = 1 + sum((axis.length - 1) * axis.target for axis in axes)
     pixels = size[0] * size[1]
-    if axes == ([(pixels, PIXEL, 1)] if mode == "L" else [(3, 1, pixels), (pixels, PIXEL, 1)]):
+    if axes == ([(pixels, PIXEL_STRIDE, 1)] if mode == "L" else [(3, 1, pixels), (pixels, PIXEL_STRIDE, 1)]):
         return "planes", (), span
-    if mode == "RGB" and axes == [(pixels, PIXEL, 3), (3, 1, 1)]:
+    if mode == "RGB" and axes == [(pixels, PIXEL_STRIDE, 3), (3, 1, 1)]:
         return "interleaved", (), span
     return "strided", tuple(axes), span
 
 
-class _NewSources(Deferred):
+class _CompactionJob(Deferred):
     """A job that computes a lazy tensor's images early, so that their original sources can be freed.
 
     The 8-bit results become the new sources, and the tensor stays lazy. They take less memory than floats, and Go
@@ -239,11 +243,11 @@ class _NewSources(Deferred):
         self._parts = parts
 
     def outputs(self) -> list[Output]:
-        return [Output.of_image(part.spec, self.recording.buffer) for part in self._parts]
+        return [Output.from_spec(part.spec, self.recording.buffer) for part in self._parts]
 
-    def value_of(self, outputs: list[Output]) -> bool:
+    def build_value(self, outputs: list[Output]) -> bool:
         for part, output in zip(self._parts, outputs):
-            part.spec = self.recording.spec_of_result(output)
+            part.spec = self.recording.spec_from_output(output)
         return True
 
 
@@ -273,7 +277,7 @@ class View:
         self._value: torch.Tensor | None = None
 
     @classmethod
-    def of_new_storage(
+    def with_new_storage(
         cls, recording: Recording, shape: Shape, strides: Shape, dtype: torch.dtype, pieces: Sequence[Piece]
     ) -> View:
         """Create a dense Storage from pieces, and return a View of all of it.

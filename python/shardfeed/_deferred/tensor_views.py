@@ -16,19 +16,19 @@ import numpy
 import torch
 
 from . import pieces
-from .memo import recall
+from .memo import get_or_compute
 from .pieces import Dimension, Piece, Shape
-from .tensor_values import View, copied
+from .tensor_values import View, copy_piece
 
 Function = Callable[..., Any]  # a torch function or Tensor method
 Arguments = Sequence[Any]  # a call's positional arguments, excluding the tensor itself
 Keywords = dict[str, Any]
 
-_MOST_VIEWS = 256  # the maximum number of views from one unbind or split call
-_MOST_SELECTIONS = 256
-_MOST_PROBED = 1 << 60  # the maximum number of elements that a probe tensor may span
+_MAX_VIEWS = 256  # the maximum number of views from one unbind or split call
+_MAX_CACHED_SELECTIONS = 256
+_MAX_PROBE_SPAN = 1 << 60  # the maximum number of elements that a probe tensor may span
 # Larger copies are not deferred: torch may fail to allocate them, and that error must come from the original call.
-_MOST_COPIED = 1 << 32
+_MAX_COPY_ELEMENTS = 1 << 32
 INTEGERS = frozenset({int, numpy.int64, numpy.int32})
 _MAY_COPY = frozenset({torch.Tensor.reshape, torch.Tensor.flatten, torch.reshape, torch.flatten})
 
@@ -49,7 +49,7 @@ class _Selection(NamedTuple):
     dimensions: tuple[Dimension, ...]
 
 
-_ITSELF = _Selection((), (), 0, (), ())  # sentinel for a call that returns its input
+_IDENTITY = _Selection((), (), 0, (), ())  # sentinel for a call that returns its input
 _selections: dict[object, Any] = {}  # cached results of _probe_selection
 
 
@@ -61,41 +61,47 @@ def are_integers(values: Sequence[Any]) -> bool:
     )
 
 
-def _is_basic(index: Any) -> bool:
+def _is_basic_index(index: Any) -> bool:
     """Return whether index is a basic index, which yields a view. List and tensor indexes yield a copy."""
     if type(index) is slice:
         return all(value is None or type(value) in INTEGERS for value in (index.start, index.stop, index.step))
     return index is None or index is Ellipsis or type(index) in INTEGERS
 
 
-def indexed(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | tuple[View, ...] | None:
+def record_getitem(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | tuple[View, ...] | None:
     """Record tensor[index] for basic indexing. Return None if the index is unsupported."""
     indexes = args[0] if type(args[0]) is tuple else args
-    return _selected(function, view, args, kwargs) if all(map(_is_basic, indexes)) else None
+    return _select_views(function, view, args, kwargs) if all(map(_is_basic_index, indexes)) else None
 
 
-def selected(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | tuple[View, ...] | None:
+def record_selection(
+    function: Function, view: View, args: Arguments, kwargs: Keywords
+) -> View | tuple[View, ...] | None:
     """Record a call that slices, selects, permutes or expands view. Return None if it is unsupported."""
-    return _selected(function, view, args, kwargs) if are_integers([*args, *kwargs.values()]) else None
+    return _select_views(function, view, args, kwargs) if are_integers([*args, *kwargs.values()]) else None
 
 
-def _selected(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | tuple[View, ...] | None:
+def _select_views(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | tuple[View, ...] | None:
     key = function, view.shape, view.strides, view.offset, repr(args), repr(kwargs)
-    found = recall(_selections, _MOST_SELECTIONS, key, _select, function, view, args, kwargs)
+    found = get_or_compute(_selections, _MAX_CACHED_SELECTIONS, key, _probe_selection, function, view, args, kwargs)
     if found is None:
         return None
     if isinstance(found, list):
-        return tuple([_view_of(view, each) for each in found])
-    return view if found is _ITSELF else _view_of(view, found)
+        return tuple([_apply_selection(view, each) for each in found])
+    return view if found is _IDENTITY else _apply_selection(view, found)
 
 
-def _select(function: Function, view: View, args: Arguments, kwargs: Keywords) -> _Selection | list[_Selection] | None:
+def _probe_selection(
+    function: Function, view: View, args: Arguments, kwargs: Keywords
+) -> _Selection | list[_Selection] | None:
     """Run function on meta tensors to find out which elements of view it selects.
 
     Return a list if function returns a tuple of views, or None if the call fails or is unsupported.
     """
-    probe_strides = pieces.row_major([2 * size for size in view.shape])  # with gaps, so that no two strides are equal
-    if probe_strides[0] * view.shape[0] > _MOST_PROBED:
+    probe_strides = pieces.contiguous_strides(
+        [2 * size for size in view.shape]
+    )  # with gaps, so that no two strides are equal
+    if probe_strides[0] * view.shape[0] > _MAX_PROBE_SPAN:
         return None
     meta = _META.as_strided(view.shape, view.strides, view.offset)
     try:
@@ -104,14 +110,14 @@ def _select(function: Function, view: View, args: Arguments, kwargs: Keywords) -
     except Exception:  # the error will be raised when the call runs on the real tensor
         return None
     if result is meta:
-        return _ITSELF
+        return _IDENTITY
     if type(result) is not tuple:
-        return _selection(result, probed, probe_strides)
-    selections: list[Any] = [_selection(*pair, probe_strides) for pair in zip(result[:_MOST_VIEWS], probed)]
+        return _selection_from_probe(result, probed, probe_strides)
+    selections: list[Any] = [_selection_from_probe(*pair, probe_strides) for pair in zip(result[:_MAX_VIEWS], probed)]
     return selections if len(selections) == len(result) and None not in selections else None
 
 
-def _selection(result: torch.Tensor, probed: torch.Tensor, probe_strides: Shape) -> _Selection | None:
+def _selection_from_probe(result: torch.Tensor, probed: torch.Tensor, probe_strides: Shape) -> _Selection | None:
     shape = result.shape
     if not shape or 0 in shape:
         return None
@@ -124,14 +130,14 @@ def _selection(result: torch.Tensor, probed: torch.Tensor, probe_strides: Shape)
     return _Selection(shape, result.stride(), int(result.storage_offset()), tuple(first), dimensions)
 
 
-def _view_of(view: View, selection: _Selection) -> View:
+def _apply_selection(view: View, selection: _Selection) -> View:
     shape, strides, offset, first, dimensions = selection
     return View(
         view.storage,
         shape,
         strides,
         offset,
-        None if view.pieces is None else pieces.viewed(view.pieces, first, dimensions),
+        None if view.pieces is None else pieces.map_to_view(view.pieces, first, dimensions),
     )
 
 
@@ -142,7 +148,7 @@ def _dimension(size: int, stride: int, probe_strides: Shape) -> Dimension:
     return Dimension(size, 0, 0)
 
 
-def reshaped(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | None:
+def record_reshape(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | None:
     """Record a reshape, view, flatten or unflatten call. Return None if it fails or is unsupported.
 
     As in torch, the result shares the input's storage if the strides allow. Otherwise, reshape and flatten copy
@@ -154,21 +160,23 @@ def reshaped(function: Function, view: View, args: Arguments, kwargs: Keywords) 
     is_contiguous = meta.is_contiguous()
     try:
         result = function(
-            meta if is_contiguous else _META.as_strided(view.shape, pieces.row_major(view.shape), 0), *args, **kwargs
+            meta if is_contiguous else _META.as_strided(view.shape, pieces.contiguous_strides(view.shape), 0),
+            *args,
+            **kwargs,
         )
     except Exception:
         return None
     shape = tuple(result.shape)
     if not shape:
         return None
-    found = None if view.pieces is None else pieces.reshape(view.pieces, view.shape, shape)
+    regions = None if view.pieces is None else pieces.reshape(view.pieces, view.shape, shape)
     if not is_contiguous:
         if not _can_view(view.shape, view.strides, shape):
-            if found is None or function not in _MAY_COPY:
+            if regions is None or function not in _MAY_COPY:
                 return None
-            return copy_of(view, shape, pieces.row_major(shape), found)
+            return copy_to_new_storage(view, shape, pieces.contiguous_strides(shape), regions)
         result = function(meta, *args, **kwargs)
-    return view if result is meta else View(view.storage, shape, result.stride(), view.offset, found)
+    return view if result is meta else View(view.storage, shape, result.stride(), view.offset, regions)
 
 
 @functools.lru_cache(256)
@@ -180,7 +188,7 @@ def _can_view(shape: Shape, strides: Shape, new_shape: Shape) -> bool:
     return True
 
 
-def unfolded(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | None:
+def record_unfold(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | None:
     """Record a Tensor.unfold call whose windows tile the dimension exactly. Return None for any other."""
     if len(args) + len(kwargs) != 3:
         return None
@@ -194,12 +202,14 @@ def unfolded(function: Function, view: View, args: Arguments, kwargs: Keywords) 
     result = function(_META.as_strided(view.shape, view.strides, view.offset), *args)
     split = (*view.shape[:dimension], view.shape[dimension] // size, size, *view.shape[dimension + 1 :])
     order = [*range(dimension + 1), *range(dimension + 2, len(split)), dimension + 1]
-    found = pieces.reshape(view.pieces, view.shape, split)
-    found = found and pieces.viewed(found, (0,) * len(split), [Dimension(split[base], base, 1) for base in order])
-    return View(view.storage, result.shape, result.stride(), view.offset, found)
+    regions = pieces.reshape(view.pieces, view.shape, split)
+    regions = regions and pieces.map_to_view(
+        regions, (0,) * len(split), [Dimension(split[base], base, 1) for base in order]
+    )
+    return View(view.storage, result.shape, result.stride(), view.offset, regions)
 
 
-def restrided(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | None:
+def record_as_strided(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | None:
     """Record an as_strided call that only changes the strides of size-1 dimensions, or else return None.
 
     torchvision's resize makes calls of this kind.
@@ -213,22 +223,24 @@ def restrided(function: Function, view: View, args: Arguments, kwargs: Keywords)
     shape, strides = map(tuple, args)
     if shape != view.shape or len(strides) != view.ndim:
         return None
-    if min(strides) < 0 or max(strides) > _MOST_PROBED:
+    if min(strides) < 0 or max(strides) > _MAX_PROBE_SPAN:
         return None
     is_same = all(size == 1 or new == old for size, new, old in zip(shape, strides, view.strides))
     return View(view.storage, shape, strides, view.offset, view.pieces) if is_same else None
 
 
-def copy_of(view: View, shape: Shape, strides: Shape | None, found: Sequence[Piece] | None) -> View | None:
+def copy_to_new_storage(
+    view: View, shape: Shape, strides: Shape | None, regions: Sequence[Piece] | None
+) -> View | None:
     """Return a View of a new storage that holds copies of regions, with the same dtype as view.
 
     Return None if strides or regions is None, if the tensor is too large, or if it contains no deferred image.
     """
-    if strides is None or found is None:
+    if strides is None or regions is None:
         return None
-    if math.prod(shape) > _MOST_COPIED:
+    if math.prod(shape) > _MAX_COPY_ELEMENTS:
         return None
-    has_no_images = all(isinstance(piece.part, torch.Tensor) for piece in found)
+    has_no_images = all(isinstance(piece.part, torch.Tensor) for piece in regions)
     if has_no_images:
         return None
-    return View.of_new_storage(view.storage.recording, shape, strides, view.dtype, list(map(copied, found)))
+    return View.with_new_storage(view.storage.recording, shape, strides, view.dtype, list(map(copy_piece, regions)))

@@ -33,14 +33,14 @@ _HEADER = struct.Struct("=2q")  # The kind and size of a response.
 _RESULT = 0
 _FAILURE = 1
 _WARNING = 2
-_WANTS_ARRAY = 3  # Asks for the values of an array in the request: see _EncodedRequest.
-_STUCK = 4  # Reports that opening the dataset has timed out.
-_ARRIVED = 5  # Acknowledges a new socket. Calls ignore it.
+_ARRAY_REQUEST = 3  # Asks for the values of an array in the request: see _EncodedRequest.
+_OPEN_TIMED_OUT = 4  # Reports that opening the dataset has timed out.
+_SOCKET_ACK = 5  # Acknowledges a new socket. Calls ignore it.
 _RESUME_WARNING = 6
 
 WARNING_CATEGORIES: dict[int, type[UserWarning]] = {_WARNING: UserWarning, _RESUME_WARNING: ResumeWarning}
 
-_ARRAY_PIECE = 1 << 16  # Arrays are converted and sent this many values at a time.
+_ARRAY_CHUNK_SIZE = 1 << 16  # Arrays are converted and sent this many values at a time.
 _MAX_BUFFERS = 512  # The maximum number of buffers per sendmsg call.
 _DEFAULT_IO_TIMEOUT = 300  # In seconds. This is the default of Go's shards.Options.Timeout.
 
@@ -153,14 +153,14 @@ class Calls(Caller):
     warned is the set of warnings that were already shown, so that each appears only once.
     """
 
-    def __init__(self, end: socket.socket, warned: set[str]) -> None:
+    def __init__(self, sock: socket.socket, warned: set[str]) -> None:
         self.warned = warned
-        end.settimeout(None)  # override any socket.setdefaulttimeout()
-        self.socket = end
+        sock.settimeout(None)  # override any socket.setdefaulttimeout()
+        self.socket = sock
         self._pid = os.getpid()
         self._lock = threading.Lock()
         self._timeout = 0.0
-        self._limits_all_calls = False
+        self._timeout_applies_to_all = False
         self._timeout_error: Callable[[str], Exception] = TimeoutError
         # An optional callback that does other work until the socket is readable: see Feed.meanwhile. If it returns
         # True, the timeout restarts.
@@ -171,21 +171,21 @@ class Calls(Caller):
     def __reduce__(self) -> tuple[object, ...]:
         return Calls, (self.socket, self.warned)
 
-    def usable(self) -> bool:
+    def is_usable(self) -> bool:
         """Report whether the socket belongs to this process and is still open. An interrupted call closes it."""
         return self._pid == os.getpid() and self.socket.fileno() >= 0
 
-    def limit(self, timeout: float, timed_out: Callable[[str], Exception], all_calls: bool = False) -> None:
+    def set_timeout(self, timeout: float, timed_out: Callable[[str], Exception], all_calls: bool = False) -> None:
         """Set a timeout, in seconds, for the calls that wait for data. With all_calls, it applies to every call.
 
         Other calls time out only if the reader process reports that opening the dataset is stuck. timed_out creates
         the exception to raise. It receives the cause that the reader process reported, or "".
         """
         self._timeout, self._timeout_error = timeout, timed_out
-        self._limits_all_calls = all_calls
+        self._timeout_applies_to_all = all_calls
 
     def exchange(self, request: RequestFields, warn: Warn | None = None) -> bytearray:
-        use_timeout = self._limits_all_calls or not request.keys().isdisjoint(_DATA_FIELDS)
+        use_timeout = self._timeout_applies_to_all or not request.keys().isdisjoint(_DATA_FIELDS)
         return self._exchange(_EncodedRequest(request), warn, use_timeout)
 
     def _exchange(self, message: _EncodedRequest, warn: Warn | None, use_timeout: bool) -> bytearray:
@@ -193,10 +193,10 @@ class Calls(Caller):
 
         use_timeout applies the timeout from set_timeout(), and also enables the self.meanwhile callback.
         """
-        with self._lock, self._closing_on_error():
+        with self._lock, self._close_on_error():
             kind, data = self._round_trip(message, warn, use_timeout)
         if kind == _FAILURE:
-            raise error_of(json.loads(data))
+            raise decode_failure(json.loads(data))
         return data
 
     def put(self, block: Array, warnings: list[str]) -> int:
@@ -208,25 +208,25 @@ class Calls(Caller):
         message.text += block.data  # the raw bytes follow the JSON
         return int(self._exchange(message, warnings.append, use_timeout=False))
 
-    def send(self, pieces: Sequence[bytes | memoryview]) -> None:
+    def send(self, buffers: Sequence[bytes | memoryview]) -> None:
         """Write the buffers to the socket in order, without concatenating them first."""
-        with self._closing_on_error():
+        with self._close_on_error():
             # One sendmsg call usually sends everything. The loop skips the bytes that it sent, and sends the rest.
-            fits_one_call = sum(map(len, pieces)) <= MOST_BYTES
-            to_skip = self.socket.sendmsg(pieces[:_MAX_BUFFERS]) if fits_one_call else 0
-            for piece in pieces:
-                for start in range(to_skip, len(piece), MOST_BYTES):
-                    self.socket.sendall(memoryview(piece)[start : start + MOST_BYTES])
-                to_skip = max(0, to_skip - len(piece))
+            fits_one_call = sum(map(len, buffers)) <= MOST_BYTES
+            to_skip = self.socket.sendmsg(buffers[:_MAX_BUFFERS]) if fits_one_call else 0
+            for buffer in buffers:
+                for start in range(to_skip, len(buffer), MOST_BYTES):
+                    self.socket.sendall(memoryview(buffer)[start : start + MOST_BYTES])
+                to_skip = max(0, to_skip - len(buffer))
 
     def receive(self) -> bytearray:
         """Wait for the next message from the reader process and return its body."""
-        with self._closing_on_error():
+        with self._close_on_error():
             _, size = _HEADER.unpack(receive_exactly(self.socket, _HEADER.size))
             return receive_exactly(self.socket, size)
 
     @contextmanager
-    def _closing_on_error(self) -> Iterator[None]:
+    def _close_on_error(self) -> Iterator[None]:
         """Close the socket if the with block raises an exception.
 
         If the reader process has closed the connection, raise Ended in place of that exception.
@@ -254,11 +254,11 @@ class Calls(Caller):
                 data = receive_exactly(self.socket, size)
                 if kind in (_RESULT, _FAILURE):
                     return kind, data
-                if kind == _WANTS_ARRAY:
+                if kind == _ARRAY_REQUEST:
                     message.send_array(self.socket, int(data))
                 elif kind in WARNING_CATEGORIES:
                     self._warn(data.decode(errors="replace"), WARNING_CATEGORIES[kind], warn)
-                elif kind == _STUCK:
+                elif kind == _OPEN_TIMED_OUT:
                     raise self._timeout_error(data.decode(errors="replace"))
                 if timeout:  # the next response gets only the time that remains
                     self._set_socket_timeout(max(deadline - time.monotonic(), 0.001))
@@ -297,21 +297,21 @@ class _EncodedRequest:
 
     def __init__(self, request: RequestFields) -> None:
         self._arrays: list[Array] = []
-        self.text = json.dumps(request, default=self._refer).encode()
+        self.text = json.dumps(request, default=self._register_array).encode()
 
-    def _refer(self, value: object) -> dict[str, int]:
+    def _register_array(self, value: object) -> dict[str, int]:
         """Register a NumPy array to be sent separately, and return its JSON placeholder."""
         if not isinstance(value, numpy.ndarray):
             raise TypeError(f"Object of type {type(value).__name__} is not JSON serializable")
         self._arrays.append(value)
         return {"Number": len(self._arrays) - 1, "Len": len(value)}
 
-    def send_array(self, to: socket.socket, number: int) -> None:
+    def send_array(self, sock: socket.socket, index: int) -> None:
         """Send the array with the given index over the socket, as int64 or float64 values."""
-        array = self._arrays[number]
+        array = self._arrays[index]
         dtype = "float64" if array.dtype.kind == "f" else "int64"
-        for at in range(0, len(array), _ARRAY_PIECE):
-            to.sendall(numpy.ascontiguousarray(array[at : at + _ARRAY_PIECE], dtype).data)
+        for start in range(0, len(array), _ARRAY_CHUNK_SIZE):
+            sock.sendall(numpy.ascontiguousarray(array[start : start + _ARRAY_CHUNK_SIZE], dtype).data)
 
 
 def timeout_fields(timeout: float) -> dict[str, int]:
@@ -324,12 +324,12 @@ def timeout_fields(timeout: float) -> dict[str, int]:
     return {"OpenTimeout": int(1e9 * timeout), "Timeout": int(1e9 * io_timeout)}  # in nanoseconds
 
 
-def awaited(calls: Calls, pid: int, **fields: object) -> str:
+def query_wait_reason(calls: Calls, pid: int, **fields: object) -> str:
     """Ask the reader process what it is waiting for, to explain a timeout. Return "" if it has exited.
 
     calls must be a new connection, because the one that timed out is unusable. This function closes it.
     """
-    calls.limit(timeout=5, timed_out=lambda _: TimeoutError())
+    calls.set_timeout(timeout=5, timed_out=lambda _: TimeoutError())
     with calls.socket:
         try:
             return str(calls.call({"Waiting": True, **fields}))
@@ -339,16 +339,16 @@ def awaited(calls: Calls, pid: int, **fields: object) -> str:
             return ""
 
 
-def timeout_error(who: str, timeout: float, is_open: bool, cause: str) -> RuntimeError:
+def timeout_error(class_name: str, timeout: float, is_open: bool, cause: str) -> RuntimeError:
     """Build the exception for a Loader or Dataset that timed out while opening or reading data."""
     activity = "reading files" if is_open else "opening the dataset"
     detail = f" It was waiting for {cause}." if cause else ""
     return RuntimeError(
-        f"The {who} timed out after {timeout:g} seconds while {activity}.{detail} Consider increasing the timeout."
+        f"The {class_name} timed out after {timeout:g} seconds while {activity}.{detail} Consider increasing the timeout."
     )
 
 
-def error_of(failure: dict[str, str]) -> Exception:
+def decode_failure(failure: dict[str, str]) -> Exception:
     """Convert a failure response from the reader process to an exception."""
     if failure["kind"] == "transform":  # The response carries a pickled Failure, which wraps the transform's exception.
         error: Exception = pickle.loads(b64decode(failure["exception"]))
@@ -360,7 +360,7 @@ def error_of(failure: dict[str, str]) -> Exception:
     return error
 
 
-def is_of_reader(error: BaseException) -> bool:
+def is_reader_error(error: BaseException) -> bool:
     """Report whether error was caused by the reader process, storage or resuming, rather than by bad data."""
     return isinstance(error, (Ended, ResumeWarning)) or "_of_reader" in vars(error)
 

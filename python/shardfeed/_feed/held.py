@@ -111,7 +111,7 @@ class HeldFiles:
                 )
             return self._files
 
-    def keep(self) -> None:
+    def prefetch(self) -> None:
         """Fetch the image files now if any lazily opened image still depends on them."""
         if self in _unfetched:
             with suppress(OSError):  # the error matters only if an image is used, and _fetched raises one then
@@ -122,11 +122,11 @@ class HeldFiles:
 _unfetched: weakref.WeakSet[HeldFiles] = weakref.WeakSet()
 
 
-def _keep_all() -> None:
+def _prefetch_all() -> None:
     """Fetch all pending image files before a fork, because the child cannot use the parent's socket."""
     for files in list(_unfetched):
-        files.keep()
+        files.prefetch()
 
 
 if hasattr(os, "register_at_fork"):  # a child must not use its parent's socket
-    os.register_at_fork(before=_keep_all)
+    os.register_at_fork(before=_prefetch_all)

@@ -22,8 +22,8 @@ if TYPE_CHECKING:
     from PIL.Image import Image
     from PIL.ImageFile import ImageFile
 
-_GO_PIXELS = 1 << 20  # Go leaves larger JPEG and PNG images to Pillow: see maxPixels in the Go package rows
-_JPEG = ("JPEG", "MPO")
+_MAX_GO_PIXELS = 1 << 20  # Go leaves larger JPEG and PNG images to Pillow: see maxPixels in the Go package rows
+_JPEG_FORMATS = ("JPEG", "MPO")
 _TRANSPOSITIONS = {
     2: "FLIP_LEFT_RIGHT",
     3: "ROTATE_180",
@@ -33,7 +33,7 @@ _TRANSPOSITIONS = {
     7: "TRANSVERSE",
     8: "ROTATE_90",
 }
-_SIDEWAYS = (5, 6, 7, 8)  # the EXIF orientations that swap width and height
+_AXIS_SWAPPING_ORIENTATIONS = (5, 6, 7, 8)  # the EXIF orientations that swap width and height
 
 
 class Turning(Enum):
@@ -55,18 +55,18 @@ class Header(NamedTuple):
     size: tuple[int, int]
     orientation: int  # the EXIF orientation that is applied; 1 changes nothing
     info: Info
-    is_as_opened: bool  # whether the result of Image.open can be passed to user code unmodified
+    can_use_directly: bool  # whether the result of Image.open can be passed to user code unmodified
 
 
-def decoded(file: bytes | memoryview, where: str, rgb: bool) -> Image:
+def decode_image(file: bytes | memoryview, where: str, rgb: bool) -> Image:
     """Decode an image file and rotate it upright. If rgb is true, also convert it to RGB."""
-    image = loaded(opened(file, where), where)
+    image = load_pixels(open_image(file, where), where)
     orientation = image_info.orientation_of(image)
-    info = image_info.upright(image.info, orientation)
-    return converted(image, orientation, "RGB" if rgb else image.mode, info)
+    info = image_info.strip_orientation(image.info, orientation)
+    return orient_and_convert(image, orientation, "RGB" if rgb else image.mode, info)
 
 
-def opened(file: bytes | memoryview, where: str) -> ImageFile:
+def open_image(file: bytes | memoryview, where: str) -> ImageFile:
     """Open an image file, reading only its header."""
     pil = pillow()
     try:
@@ -80,7 +80,7 @@ def opened(file: bytes | memoryview, where: str) -> ImageFile:
     return image
 
 
-def loaded(image: Image, where: str) -> Image:
+def load_pixels(image: Image, where: str) -> Image:
     """Decode an opened image and return it. Any failure is raised as an OSError."""
     try:
         image.load()
@@ -89,7 +89,7 @@ def loaded(image: Image, where: str) -> Image:
     return image
 
 
-def converted(image: Image, orientation: int, mode: str, info: Info) -> Image:
+def orient_and_convert(image: Image, orientation: int, mode: str, info: Info) -> Image:
     """Apply an EXIF orientation to image, replace its info dict, and convert it to the given mode.
 
     The input image may be modified.
@@ -100,18 +100,18 @@ def converted(image: Image, orientation: int, mode: str, info: Info) -> Image:
     return image if image.mode == mode else image.convert(mode)
 
 
-def opened_with_metadata(file: bytes, where: str) -> ImageFile:
+def open_with_metadata(file: bytes, where: str) -> ImageFile:
     """Open an image file and read all of its metadata.
 
     If metadata may be stored after the pixel data, the whole image is decoded.
     """
-    image = opened(file, where)
+    image = open_image(file, where)
     if image.format == "PNG":
-        has_all_metadata = not image_info.has_late_metadata(file)
+        has_all_metadata = not image_info.has_trailing_metadata(file)
     else:
-        has_all_metadata = image.format in (*_JPEG, "WEBP")
+        has_all_metadata = image.format in (*_JPEG_FORMATS, "WEBP")
     if not has_all_metadata:
-        loaded(image, where)
+        load_pixels(image, where)
     return image
 
 
@@ -120,10 +120,10 @@ def read_header(file: bytes, where: str, rgb: bool, turning: Turning) -> Header:
 
     rgb enables conversion to RGB. turning is the rule for rotating the image upright.
     """
-    image = opened_with_metadata(file, where)
+    image = open_with_metadata(file, where)
     mode = "RGB" if rgb else image.mode
     # Go and Pillow read the orientation differently, so work out which of them a Dataset would use.
-    is_too_large_for_go = image.width * image.height > _GO_PIXELS and image.format in (*_JPEG, "PNG")
+    is_too_large_for_go = image.width * image.height > _MAX_GO_PIXELS and image.format in (*_JPEG_FORMATS, "PNG")
     is_from_go = turning is Turning.AS_ROWS and rgb and not is_too_large_for_go
     if turning is Turning.NEVER:
         orientation = 1
@@ -133,28 +133,28 @@ def read_header(file: bytes, where: str, rgb: bool, turning: Turning) -> Header:
         info = image_info.info_for_transform(image, orientation, mode)
     if mode != image.mode:  # the transparent color is expressed in the old mode
         info.pop("transparency", None)
-    size = (image.height, image.width) if orientation in _SIDEWAYS else image.size
+    size = (image.height, image.width) if orientation in _AXIS_SWAPPING_ORIENTATIONS else image.size
     needs_conversion = orientation != 1 or mode != image.mode
-    is_as_opened = not needs_conversion and not is_from_go  # Image.open would decode with Pillow instead of Go
-    return Header(image.format, mode, size, orientation, info, is_as_opened)
+    can_use_directly = not needs_conversion and not is_from_go  # Image.open would decode with Pillow instead of Go
+    return Header(image.format, mode, size, orientation, info, can_use_directly)
 
 
-def _as_in_rows(file: bytes) -> Header:
+def _read_dataset_header(file: bytes) -> Header:
     """Return the Header that an image file has when a Dataset reads it. Only JPEGs are converted to RGB."""
     is_jpeg = file.startswith(b"\xff\xd8")
     return read_header(file, "the image's file", rgb=is_jpeg, turning=Turning.AS_ROWS)
 
 
-def reads_back(file: bytes, header: Header) -> bool:
+def round_trips(file: bytes, header: Header) -> bool:
     """Report whether a Dataset would decode file with the same mode, size and orientation as header."""
     try:
-        stored = _as_in_rows(file)
+        stored = _read_dataset_header(file)
     except OSError:
         return False
     return (stored.mode, stored.size, stored.orientation) == (header.mode, header.size, header.orientation)
 
 
-def read_again(image: Any) -> bytes | None:
+def read_source_file(image: Any) -> bytes | None:
     """Return the contents of the file that a Pillow image was opened from, or None if it is unavailable."""
     stream = getattr(image, "fp", None)
     with suppress(OSError, ValueError):  # The file may have been closed or moved.

@@ -26,9 +26,9 @@ RAW_EXIF = "Raw profile type exif"  # The info key under which PNG files store E
 XMP_TEXT = "XML:com.adobe.xmp"  # The info key under which PNG files store XMP.
 
 _ALIASES = {RAW_EXIF: "exif", XMP_TEXT: "xmp"}  # Maps PNG's keys to the usual keys for the same metadata.
-_BINARY = ("exif", "xmp", "icc_profile", "comment", "photoshop")  # The metadata keys whose values may be binary.
+_BINARY_KEYS = ("exif", "xmp", "icc_profile", "comment", "photoshop")  # The metadata keys whose values may be binary.
 # Valid EXIF data without any tags.
-_NO_TAGS = EXIF_PREFIX + b"MM\0*\0\0\0\x08" + bytes(6)
+_EMPTY_EXIF = EXIF_PREFIX + b"MM\0*\0\0\0\x08" + bytes(6)
 # The EXIF tag that points to the interoperability directory, which is nested in the camera directory.
 _INTEROP_DIRECTORY = 0xA005
 _DIRECTORIES = (0x8769, 0x8825)  # The EXIF tags that point to the camera directory and the GPS directory.
@@ -50,21 +50,21 @@ def as_bytes(value: str | bytes) -> bytes:
     return value.encode() if isinstance(value, str) else bytes(value)
 
 
-def without(info: Info, name: str) -> Info:
+def without_entry(info: Info, name: str) -> Info:
     """Return a copy of an Image.info dict without the named entry or its PNG-specific alias."""
     return {key: value for key, value in info.items() if _ALIASES.get(key, key) != name}
 
 
 def _raw_metadata(info: Info) -> Info:
     """Return the non-empty metadata entries of an Image.info dict, excluding settings such as dpi."""
-    return {key: value for key, value in info.items() if value and (key in _BINARY or _is_text_metadata(value))}
+    return {key: value for key, value in info.items() if value and (key in _BINARY_KEYS or _is_text_metadata(value))}
 
 
 def _is_text_metadata(value: object) -> bool:
     return isinstance(value, str) and not isinstance(value, OwnText)
 
 
-def _canonical(entries: Info) -> Info:
+def _normalize_keys(entries: Info) -> Info:
     """Return a copy of entries with the PNG-specific EXIF and XMP entries converted to "exif" and "xmp"."""
     result = {key: value for key, value in entries.items() if key not in _ALIASES}
     if XMP_TEXT in entries:
@@ -77,9 +77,9 @@ def _canonical(entries: Info) -> Info:
     return result
 
 
-def metadata(info: Info) -> Info:
+def extract_metadata(info: Info) -> Info:
     """Return the metadata in an Image.info dict, with EXIF and XMP under the keys "exif" and "xmp"."""
-    return _canonical(_raw_metadata(info))
+    return _normalize_keys(_raw_metadata(info))
 
 
 def changes(before: Info, after: Info) -> Info:
@@ -93,10 +93,10 @@ def changes(before: Info, after: Info) -> Info:
     # entry.
     if after.get("exif") == b"" and "exif" not in before:
         changed["exif"] = None
-    return _canonical(changed)
+    return _normalize_keys(changed)
 
 
-def _parsed(info: Info) -> Exif | None:
+def _parse_exif(info: Info) -> Exif | None:
     """Parse the EXIF data in an Image.info dict as Image.getexif does. Return None if it is corrupt."""
     image = pillow().Image.Image()
     image.info = {key: value for key, value in info.items() if value}
@@ -108,16 +108,16 @@ def _parsed(info: Info) -> Exif | None:
     return exif
 
 
-def exif_in(info: Info) -> Exif:
+def read_exif(info: Info) -> Exif:
     """Return the EXIF tags in an Image.info dict. The result is empty if the EXIF data is corrupt."""
-    exif: Exif = _parsed(info) or pillow().Image.Exif()
+    exif: Exif = _parse_exif(info) or pillow().Image.Exif()
     return exif
 
 
 def orientation_of(image: Image) -> int:
     """Return the orientation that ImageOps.exif_transpose would apply, or 1 if the EXIF data is broken."""
     # Reading only the info misses a TIFF file's tags. That is intended, since Pillow rotates such a file on loading.
-    orientation = exif_in(image.info).get(ORIENTATION, 1)
+    orientation = read_exif(image.info).get(ORIENTATION, 1)
     return int(orientation) if orientation in range(2, 9) else 1
 
 
@@ -142,22 +142,22 @@ def go_orientation(info: Info) -> int:
     return 1
 
 
-def oriented(entries: Info, orientation: int) -> Info:
+def with_orientation(entries: Info, orientation: int) -> Info:
     """Return new "exif" and "xmp" entries, with the EXIF orientation set and the XMP orientation removed."""
     result = {}
     if entries.get("xmp"):
         result["xmp"] = _XMP_ORIENTATION.sub(b"", as_bytes(entries["xmp"]))
     data = entries.get("exif")
     if data or orientation != 1:
-        result["exif"] = _exif_with(data, orientation)
+        result["exif"] = _set_exif_orientation(data, orientation)
     return result
 
 
-def _exif_with(data: Any, orientation: int) -> bytes:
+def _set_exif_orientation(data: Any, orientation: int) -> bytes:
     """Return EXIF bytes with the orientation tag set, preserving other tags if Pillow can re-encode them."""
     if data and not isinstance(data, bytes):
         data = data.tobytes() if hasattr(data, "tobytes") else as_bytes(data)  # It may be an Exif object.
-    exif = _parsed({"exif": data})
+    exif = _parse_exif({"exif": data})
     if exif is not None:
         # Keep the data as it is if both Pillow and Go already read this orientation from it.
         pillow_agrees = bool(data) and exif.get(ORIENTATION, 1) == orientation
@@ -169,21 +169,21 @@ def _exif_with(data: Any, orientation: int) -> bytes:
         with suppress(Exception):  # a tag that Pillow can't write
             return bytes(exif.tobytes())
     # Pillow can't read or write the tags, so start again without them.
-    return _NO_TAGS if orientation == 1 else _exif_with(None, orientation)
+    return _EMPTY_EXIF if orientation == 1 else _set_exif_orientation(None, orientation)
 
 
-def upright(info: Info, orientation: int) -> Info:
+def strip_orientation(info: Info, orientation: int) -> Info:
     """Return the Image.info dict for an image that was rotated upright, with the orientation removed.
 
     Corrupt EXIF data is replaced with empty EXIF data, so that Image.getexif does not fail.
     """
-    is_exif_corrupt = _parsed(info) is None
+    is_exif_corrupt = _parse_exif(info) is None
     if orientation == 1 and not is_exif_corrupt:
         return info
-    entries = metadata(info)
+    entries = extract_metadata(info)
     if is_exif_corrupt:
-        entries["exif"] = _NO_TAGS
-    without_orientation = oriented(entries, orientation=1)
+        entries["exif"] = _EMPTY_EXIF
+    without_orientation = with_orientation(entries, orientation=1)
 
     # Store the new EXIF data under the key exif only, and drop PNG's text form of the old data.
     result = {key: value for key, value in info.items() if key != RAW_EXIF}
@@ -202,15 +202,15 @@ def info_for_transform(image: Image, orientation: int, mode: str) -> Info:
 
     The color profile is dropped if it does not match that mode, as after a conversion from CMYK to RGB.
     """
-    info = dict(upright(image.info, orientation))
+    info = dict(strip_orientation(image.info, orientation))
     # A profile that names an unknown color space is kept if the image is not converted, or was RGB to begin with.
     keeps_unknown_profile = mode == image.mode or image.mode in _MODES_BY_COLOR_SPACE[b"RGB "]
-    if not profile_fits(info.get("icc_profile"), mode, if_unknown=keeps_unknown_profile):
+    if not profile_matches_mode(info.get("icc_profile"), mode, if_unknown=keeps_unknown_profile):
         del info["icc_profile"]
     return info
 
 
-def profile_fits(profile: bytes | None, mode: str, if_unknown: bool = True) -> bool:
+def profile_matches_mode(profile: bytes | None, mode: str, if_unknown: bool = True) -> bool:
     """Report whether an ICC profile's color space matches a Pillow mode. A missing profile always matches.
 
     if_unknown is the result for a profile whose color space isn't in _MODES_BY_COLOR_SPACE.
@@ -222,7 +222,7 @@ def profile_fits(profile: bytes | None, mode: str, if_unknown: bool = True) -> b
     return if_unknown if modes is None else mode in modes
 
 
-def with_edits(image: Any) -> Info:
+def info_with_exif_edits(image: Any) -> Info:
     """Return a copy of an image's info that includes the program's edits to image.getexif().
 
     Pillow keeps those edits in a separate object, and doesn't update info["exif"]. Without this step, a GPS tag that a
@@ -236,7 +236,7 @@ def with_edits(image: Any) -> Info:
         # A TIFF file's tags are not in its info. If any were deleted, signal that with an empty exif entry.
         has_all_tags = set(image.tag_v2) <= {*exif, ORIENTATION}  # Pillow itself removes the orientation on loading.
         return info if has_all_tags else {**info, "exif": b""}
-    original = _parsed(info)
+    original = _parse_exif(info)
     if original is None:  # The EXIF data is broken, so there is nothing to compare the edits with.
         return info
     if original._loaded_exif != exif._loaded_exif:  # The program replaced info["exif"] after getexif, so the info wins.
@@ -245,7 +245,7 @@ def with_edits(image: Any) -> Info:
     unedited_tags = _expanded_tags(exif=original, original=original)
     if repr(tags) == repr(unedited_tags):  # Compare by repr, because a tag may be NaN.
         return info
-    info = without(info, "exif")
+    info = without_entry(info, "exif")
     if tags:
         edited = pillow().Image.Exif()
         edited.update(tags)
@@ -283,7 +283,7 @@ def png_chunks(file: bytes) -> Iterator[tuple[bytes, int, int]]:
         start = end
 
 
-def has_late_metadata(png: bytes) -> bool:
+def has_trailing_metadata(png: bytes) -> bool:
     """Report whether a PNG file has metadata after its pixel data, where Pillow finds it only on decoding."""
     is_after_pixels = False
     for kind, _, _ in png_chunks(png):

@@ -74,9 +74,9 @@ def send(calls: Calls, result: Sequence[bytes | memoryview]) -> None:
 
 def receive(calls: Calls) -> Job:
     """Wait for the next job from the reader process. It must first be requested with send()."""
-    answer = memoryview(calls.receive())
-    text, rest = _split_first(answer)
-    seeds, payload = _split_first(rest)
+    response = memoryview(calls.receive())
+    text, rest = _split_first_section(response)
+    seeds, payload = _split_first_section(rest)
     job = json.loads(bytes(text))
     return Job(
         job["Transform"],
@@ -92,7 +92,7 @@ def receive(calls: Calls) -> Job:
     )
 
 
-def _split_first(message: memoryview) -> tuple[memoryview, memoryview]:
+def _split_first_section(message: memoryview) -> tuple[memoryview, memoryview]:
     """Split off the first length-prefixed section of message. Return it and the rest, skipping padding."""
     end = 8 + _SIZE.unpack_from(message)[0]  # the size itself takes 8 bytes
     padding = -end % 8

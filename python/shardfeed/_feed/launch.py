@@ -31,7 +31,7 @@ def program() -> str:
     return os.path.abspath(_command.path())
 
 
-def check_before_forks() -> None:
+def check_version_before_fork() -> None:
     """Check the Go executable's version and cache the result, so that forked workers need not repeat it."""
     with suppress(OSError):  # A worker that needs the program will raise the error itself.
         program()  # Looking up the path includes the check.
@@ -50,24 +50,24 @@ def launch(
     system.allow_more_files()
     command = program()
     with starting_child:  # This lock delays forks in other threads, which would inherit the child's descriptors.
-        ours, theirs = frames.socket_pair()
+        local_end, remote_end = frames.socket_pair()
         try:
-            with theirs:
+            with remote_end:
                 process = subprocess.Popen(
-                    [command, "feed", str(theirs.fileno()), *flags],
+                    [command, "feed", str(remote_end.fileno()), *flags],
                     stdin=subprocess.DEVNULL,
                     cwd=usable_folder(folder),
                     env=environment,
-                    pass_fds=[theirs.fileno()],
+                    pass_fds=[remote_end.fileno()],
                     start_new_session=True,  # so that Ctrl-C interrupts only Python
                 )
         except BaseException:
-            ours.close()
+            local_end.close()
             raise
-    return process, ours
+    return process, local_end
 
 
-def most_numbers(to: socket.socket) -> int:
+def max_message_values(control_socket: socket.socket) -> int:
     """Return the maximum number of values in a control message that can still be written atomically.
 
     Threads and forked processes share the socket, so frames must not interleave. See the Go package feed.
@@ -75,32 +75,32 @@ def most_numbers(to: socket.socket) -> int:
     size = _PORTABLE_FRAME_BYTES
     if system.is_linux():
         # Linux splits a write into packets of half the send buffer, less 64 bytes of overhead.
-        largest_packet = to.getsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF) // 2 - 64
+        largest_packet = control_socket.getsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF) // 2 - 64
         size = min(_LINUX_FRAME_BYTES, largest_packet)
     return size // 8 - 1  # Each value takes 8 bytes, and so does the length prefix.
 
 
-def send(to: socket.socket, numbers: Sequence[int], descriptors: Sequence[int] = ()) -> None:
+def send(control_socket: socket.socket, numbers: Sequence[int], descriptors: Sequence[int] = ()) -> None:
     """Send a control message. This is safe in forked processes, finalizers and signal handlers."""
-    frames.send(to, array.array("q", numbers).tobytes(), descriptors)
+    frames.send(control_socket, array.array("q", numbers).tobytes(), descriptors)
 
 
-def connect(to: socket.socket, warned: set[str], *message: int) -> Calls:
+def connect(control_socket: socket.socket, warned: set[str], *message: int) -> Calls:
     """Open a new connection to the reader process. This is safe in forked processes.
 
     One end of a new socket pair is sent over control_socket, attached to the given message. `warned` contains the
     warnings that were already shown, so that the connection does not repeat them.
     """
-    ours, theirs = frames.socket_pair()
-    with theirs, suppress(OSError):  # If the process has exited, the first call will report it.
-        send(to, message, [theirs.fileno()])
+    local_end, remote_end = frames.socket_pair()
+    with remote_end, suppress(OSError):  # If the process has exited, the first call will report it.
+        send(control_socket, message, [remote_end.fileno()])
         # macOS may shut down a socket in transit if no process has it open, so keep remote_end open until the reader
         # process acknowledges it.
         if not system.is_linux():
             arrival = select.poll()
-            arrival.register(ours, select.POLLIN)
+            arrival.register(local_end, select.POLLIN)
             arrival.poll(_ACK_TIMEOUT_MS)
-    return Calls(ours, warned)
+    return Calls(local_end, warned)
 
 
 def died(process: subprocess.Popen[bytes], advice: str) -> RuntimeError:

@@ -14,9 +14,9 @@ from numpy import dtype, ndarray
 from .._batches.batch import Batch
 from .._batches.dropped import decode as decode_dropped
 from .._batches.origins import Origins
-from .._batches.memory import LARGE, is_minor
+from .._batches.memory import LARGE, is_cheap_to_copy
 from .._options import images as image_options
-from .tagged_arrays import ARRAYS_TAG, with_arrays
+from .tagged_arrays import ARRAYS_TAG, decode_array_column
 
 ITEM_AXES = 7  # Go's feed.itemAxes
 _TYPES = {**dict(enumerate("int8 int16 int32 int64 uint8 uint16 uint32 uint64 float16 float32 float64".split(), 1)), 16: "bfloat16"}  # batch.Type
@@ -32,7 +32,7 @@ class Layout:
         self.dropped = dropped
         self.sources = sources
         self.origins = origins
-        self.images = {c["name"]: image_options.of(options or {}, c["name"]) for c in columns if c["kind"] == "image"}
+        self.images = {c["name"]: image_options.column_fields(options or {}, c["name"]) for c in columns if c["kind"] == "image"}
         self.bfloat16 = [c["name"] for c in columns if c["type"] == "bfloat16" and c["kind"] != "kept"]
         self.convert = convert
         self.tensors = tensors
@@ -152,9 +152,9 @@ class Layout:
             half = max(message[4], PAGESIZE) // 2
             return [self._copy if size < half else self.convert for size in sizes]
         largest = max(sizes, default=0)
-        if not is_minor(min(sizes, default=0), largest):
+        if not is_cheap_to_copy(min(sizes, default=0), largest):
             return None
-        return [self._copy if is_minor(size, largest) else self.convert for size in sizes]
+        return [self._copy if is_cheap_to_copy(size, largest) else self.convert for size in sizes]
 
     def _images(self, name: str, kind: Any, convert: Callable[[ndarray], Any], buffer: Any, begin: int, starts: List[int], sizes: List[List[int]]) -> Any:
         """Return one array if all images have the same size, else a list."""
@@ -176,7 +176,7 @@ def _texts(buffer: Any, at: int, starts: List[int], kind: str, convert: Callable
         return [text[begin:end] for begin, end in zip(starts, starts[1:])]
     rows = [data[begin:end] for begin, end in zip(starts, starts[1:])]
     if kind == "json" and data.startswith(ARRAYS_TAG):
-        return with_arrays(rows, convert)
+        return decode_array_column(rows, convert)
     if kind == "json":
         return [loads(row) if row else None for row in rows]
     return [row.decode() for row in rows] if kind == "string" else rows

@@ -76,13 +76,13 @@ def encoded_image(data: object, mode: str, size: tuple[int, int]) -> NoReturn:
     )
 
 
-def lazy(content: Content) -> Any:
+def make_lazy_image(content: Content) -> Any:
     """Return a Pillow image that decodes content when its pixels are first accessed.
 
     This relies on Pillow's internals, so with an unknown version of Pillow, the image is decoded immediately.
     """
     empty = pillow().Image.Image()  # comes first because knows_version requires Pillow to be imported
-    if not lazy_pixels.knows_version():
+    if not lazy_pixels.is_pillow_supported():
         return content.image()
     image = empty._new(content)  # takes the mode and size from content
     lazy_pixels.make_lazy(image, content)
@@ -99,7 +99,7 @@ def content_of(value: Any) -> Content | None:
     return content if (value.mode, value.size) == (content.mode, content.size) else None
 
 
-def reduced(value: Any) -> Any:
+def reduce_lazy_image(value: Any) -> Any:
     """Return the __reduce__ tuple for an unmodified lazy image, or NotImplemented for any other value."""
     content = content_of(value)
     if content is None:

@@ -46,7 +46,7 @@ class Leases:
         self._leases: dict[int, _Lease] = {}  # keyed by id(lease)
         self._dropped: deque[_Lease] = deque()  # the leases whose buffers this process has dropped
         self._forks: list[_Fork] = []
-        self._ending = threading.Lock()  # held while ending leases or removing forks
+        self._lock = threading.Lock()  # held while ending leases or removing forks
         _instances.add(self)
 
     def add(self, buffer: object, label: Any) -> int:
@@ -60,12 +60,12 @@ class Leases:
         """Return the labels of all tracked buffers that collect_released() has not yet returned."""
         return [lease.label for lease in list(self._leases.values())]
 
-    def ended(self) -> list[Any]:
+    def collect_released(self) -> list[Any]:
         """Return the labels of the buffers that have become free since the last call, and stop tracking them."""
         # A finalizer or signal handler may re-enter this method, so waiting for the lock could deadlock.
-        if self._ending.locked():
+        if self._lock.locked():
             return []
-        with self._ending:
+        with self._lock:
             if self._forks:
                 self._forget_exited_forks()
             labels = []
@@ -91,8 +91,8 @@ class Leases:
 
     def _add_fork(self) -> _Fork | None:
         """Record which buffers the child of an upcoming fork will inherit. Return None if there are none."""
-        if not self._ending.locked():  # As in collect_released(), waiting for the lock could deadlock.
-            with self._ending:
+        if not self._lock.locked():  # As in collect_released(), waiting for the lock could deadlock.
+            with self._lock:
                 self._forget_exited_forks()  # Close old pipes here too, in case collect_released() is never called.
         # These strong references keep the buffers alive until the fork is in the list.
         buffers = {key: lease() for key, lease in list(self._leases.items())}
@@ -128,16 +128,16 @@ def _before_fork() -> None:
             fork.pipe = read_end
 
 
-def _in_parent() -> None:
+def _after_fork_in_parent() -> None:
     """Close the parent's write end of the pipe, so that the read end reports EOF when the child exits."""
     _forking.lifeline = None
 
 
-def _in_child() -> None:
+def _after_fork_in_child() -> None:
     """Keep the pipe's write end open until this child exits, so the parent does not reuse shared buffers."""
     _lifelines.append(getattr(_forking, "lifeline", None))
     _instances.clear()  # only the parent may free the inherited buffers
 
 
 if hasattr(os, "register_at_fork"):  # Windows has no fork.
-    os.register_at_fork(before=_before_fork, after_in_parent=_in_parent, after_in_child=_in_child)
+    os.register_at_fork(before=_before_fork, after_in_parent=_after_fork_in_parent, after_in_child=_after_fork_in_child)

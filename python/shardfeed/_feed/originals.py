@@ -28,12 +28,12 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from .._base import lazy_pixels
 from . import image_info
 from .bare_info import ALL_METADATA, BareInfo
-from .image_decoding import Header, converted, loaded, opened_with_metadata, read_header
+from .image_decoding import Header, orient_and_convert, load_pixels, open_with_metadata, read_header
 from .image_decoding import Turning as Turning
 from .image_decoding import are_equal as are_equal
-from .image_decoding import opened as opened
-from .image_decoding import read_again as read_again
-from .image_decoding import reads_back as reads_back
+from .image_decoding import open_image as open_image
+from .image_decoding import read_source_file as read_source_file
+from .image_decoding import round_trips as round_trips
 from .image_info import Info
 from .lazy_images import pillow
 
@@ -42,7 +42,7 @@ if TYPE_CHECKING:
 
 KEY = "shardfeed"  # the key of our _Entry in an image's info
 # shardfeed.write can also reuse the file of an image that user code opened, if it has one of these formats.
-OPENED_FORMATS = ("JPEG", "MPO", "PNG", "WEBP", "GIF")
+REUSABLE_FORMATS = ("JPEG", "MPO", "PNG", "WEBP", "GIF")
 
 _LINK = "_shardfeed_file"  # the name of the image attribute that stores the _Link
 # For an image without a known file, this attribute stores its info from when shardfeed.write first copied it.
@@ -120,17 +120,17 @@ class Original:
             self._header = read_header(self.file, self._where, self._rgb, self.turning)
         return self._header
 
-    def opened(self) -> Image:
+    def open_image(self) -> Image:
         """Open the file as a new Pillow image, deferring the decoding of its pixels if possible."""
         header = self.header()
         image: Any
-        if header.is_as_opened:  # the result of Image.open needs no rotation or conversion
-            image = opened_with_metadata(self.file, self._where)
+        if header.can_use_directly:  # the result of Image.open needs no rotation or conversion
+            image = open_with_metadata(self.file, self._where)
             # Clear Pillow's EXIF cache, so that it is rebuilt from the info that is set below. TIFF files keep the
             # cache, because their tags are not in the info.
             if header.format != "TIFF":
                 image._exif = None
-        elif lazy_pixels.knows_version() and header.mode not in ("P", "PA"):
+        elif lazy_pixels.is_pillow_supported() and header.mode not in ("P", "PA"):
             # Create a lazy image, which calls self.get when its pixels are first used. Pillow's _new expects a pixel
             # buffer. self can stand in for one, because _new reads only its mode and size (except for palette modes).
             image = pillow().Image.Image()._new(self)
@@ -138,7 +138,7 @@ class Original:
         else:  # a palette image, or a Pillow version that lazy_pixels does not support
             image = self.decoded().copy()
         image.info = dict(header.info)
-        return linked(image, self)
+        return link_to_file(image, self)
 
     @property
     def mode(self) -> str:
@@ -152,15 +152,15 @@ class Original:
         """Return the cached decoded image. The caller must not modify it."""
         if self._decoded is None:
             header = self.header()
-            image = loaded(opened(self.file, self._where), self._where)
-            self._decoded = converted(image, header.orientation, header.mode, dict(header.info))
+            image = load_pixels(open_image(self.file, self._where), self._where)
+            self._decoded = orient_and_convert(image, header.orientation, header.mode, dict(header.info))
         return self._decoded
 
     def get(self) -> object:
         """Return a new Pillow pixel buffer (Image.im). A lazy image calls this on first access to its pixels."""
         return self.decoded().copy().im
 
-    def has_pixels_of(self, image: Image, is_its_file: bool = False) -> bool:
+    def matches_pixels(self, image: Image, is_source_file: bool = False) -> bool:
         """Report whether the pixels of image still match this file.
 
         The comparison is skipped for an image that came from this file and was never decoded. Pass
@@ -172,7 +172,7 @@ class Original:
             return False
         if image.info.get("transparency") != header.info.get("transparency"):
             return False
-        is_from_this_file = is_its_file or _linked_original(image) is self
+        is_from_this_file = is_source_file or _linked_original(image) is self
         if is_from_this_file and _is_undecoded(image):
             return True
         try:
@@ -180,9 +180,9 @@ class Original:
         except OSError:  # the file can't be decoded, so the image's pixels come from elsewhere
             return False
 
-    def changes_in(self, image: Image) -> Info:
+    def metadata_changes(self, image: Image) -> Info:
         """Return the metadata entries of image that differ from this file's. Removed entries map to None."""
-        return image_info.changes(self.header().info, info_of(image))
+        return image_info.changes(self.header().info, effective_info(image))
 
 
 # Unopened images.
@@ -195,7 +195,7 @@ class _Unopened:
         if name == "__class__":  # isinstance and == read this, and should not open the file.
             return sys.modules["PIL.Image"].Image
         if name == "__reduce_ex__":
-            original = unopened(self)
+            original = original_if_unopened(self)
             return lambda protocol: (Original.image, (original,))
         return getattr(_open_in_place(self), name)
 
@@ -216,7 +216,7 @@ def _unopened_class() -> type:
     return type("Image", (pillow().Image.Image,), methods)
 
 
-def unopened(value: object) -> Original | None:
+def original_if_unopened(value: object) -> Original | None:
     """Return the source file of a lazy image that has not been opened yet, or None for any other value."""
     if type(value).__getattribute__ is not _Unopened.__getattribute__:
         return None
@@ -226,9 +226,9 @@ def unopened(value: object) -> Original | None:
 
 def _open_in_place(value: object) -> object:
     """Turn a not-yet-opened lazy image into a regular Pillow image, in place. Other values pass through."""
-    original = unopened(value)
+    original = original_if_unopened(value)
     if original is not None:
-        image = original.opened()
+        image = original.open_image()
         object.__setattr__(value, "__dict__", vars(image))
         object.__setattr__(value, "__class__", type(image))
     return value
@@ -248,7 +248,7 @@ def image_of(file: bytes | memoryview | Callable[[], bytes], where: str, rgb: bo
     return original.image()
 
 
-def in_place_of_go(file: memoryview, where: str) -> Image:
+def decode_jpeg_fallback(file: memoryview, where: str) -> Image:
     """Decode a JPEG file with Pillow, as a fallback for when the reader process lacks libjpeg-turbo.
 
     Like the Go decoder, return RGB pixels and no metadata.
@@ -258,12 +258,12 @@ def in_place_of_go(file: memoryview, where: str) -> Image:
     return image
 
 
-def as_in_datasets(file: bytes, where: str) -> Image:
+def open_like_huggingface(file: bytes, where: str) -> Image:
     """Return a lazily opened image that is decoded the same way as in the Hugging Face datasets library."""
     return Original(file, where, False, Turning.AS_PILLOW).image()
 
 
-def remembering(file: memoryview, rgb: bool, image: Image) -> Image:
+def link_decoded_image(file: memoryview, rgb: bool, image: Image) -> Image:
     """Link a decoded image from a Dataset row to its source file, and return the image.
 
     Unlike link_to_file, this adds no _Entry to the info, so derived images cannot be traced to the file.
@@ -274,7 +274,7 @@ def remembering(file: memoryview, rgb: bool, image: Image) -> Image:
     return image
 
 
-def linked(image: Image, original: Original) -> Image:
+def link_to_file(image: Image, original: Original) -> Image:
     """Record original as the source file of image and of any images derived from it. Return image."""
     vars(image)[_LINK] = _Link(original)
     entry = image.info[KEY] = _Entry("original")
@@ -285,7 +285,7 @@ def linked(image: Image, original: Original) -> Image:
 # Preserving the links and the user's metadata edits when images are copied.
 
 
-def memory_of(image: Image) -> tuple[Info | None, dict[str, Any]]:
+def capture_link_state(image: Image) -> tuple[Info | None, dict[str, Any]]:
     """Capture the state that a copy of image needs for shardfeed.write to store the same file for it.
 
     Return (info, attributes), which with_memory applies to the copy. info is None unless the EXIF data was edited.
@@ -293,21 +293,21 @@ def memory_of(image: Image) -> tuple[Info | None, dict[str, Any]]:
     """
     if isinstance(image.info.get(KEY), ReleasedEntry):
         return None, {}
-    info = image_info.with_edits(image)
+    info = image_info.info_with_exif_edits(image)
     edited = None if info == image.info else info
     link = vars(image).get(_LINK)
     if link is None and _has_reusable_buffer(image):
-        file = read_again(image)
+        file = read_source_file(image)
         link = _Link(Original(file, "the image's file", False, Turning.NEVER)) if file else None
     if link is None:
-        return edited, {_INHERITED: inherited_by(image)}
-    return edited, {_LINK: link._replace(removed=_removed(image, link))}
+        return edited, {_INHERITED: inherited_info(image)}
+    return edited, {_LINK: link._replace(removed=_removed_keys(image, link))}
 
 
 def _has_reusable_buffer(image: Image) -> bool:
     """Report whether image is still undecoded and backed by an in-memory file that can be stored as is."""
     is_in_memory = getattr(image, "fp", None) is not None and not getattr(image, "filename", "")
-    return is_in_memory and image.format in OPENED_FORMATS and not lazy_pixels.has_core(image)
+    return is_in_memory and image.format in REUSABLE_FORMATS and not lazy_pixels.has_core(image)
 
 
 def with_memory(image: Image, info: Info | None, attributes: dict[str, Any]) -> Image:
@@ -323,7 +323,7 @@ def with_memory(image: Image, info: Info | None, attributes: dict[str, Any]) -> 
     return image
 
 
-def inherited_by(image: Image) -> Info:
+def inherited_info(image: Image) -> Info:
     """Return the metadata that image had when it was first copied, or else its current metadata.
 
     The earlier metadata is only recorded for images without a known source file.
@@ -332,7 +332,7 @@ def inherited_by(image: Image) -> Info:
     return dict(image.info) if inherited is None else inherited
 
 
-def _removed(image: Image, link: _Link) -> frozenset[str]:
+def _removed_keys(image: Image, link: _Link) -> frozenset[str]:
     """Return the metadata keys to strip from the source file of an image that was decoded without metadata.
 
     These are the keys that user code tried to remove. "exif" also counts if the code only looked for it, because
@@ -346,20 +346,20 @@ def _removed(image: Image, link: _Link) -> frozenset[str]:
     return removed | {"exif"} if called_getexif else removed
 
 
-def info_of(image: Image) -> Info:
+def effective_info(image: Image) -> Info:
     """Return a copy of image.info that includes the user's EXIF edits.
 
     If Go decoded the image without its metadata, add the source file's metadata, except for keys that the user
     removed.
     """
-    info = image_info.with_edits(image)
+    info = image_info.info_with_exif_edits(image)
     link = vars(image).get(_LINK)
     if link is None or not link.is_bare:
         return info
-    removed = _removed(image, link)
+    removed = _removed_keys(image, link)
     from_file = {} if ALL_METADATA in removed else dict(link.original.header().info)
     for name in removed:
-        from_file = image_info.without(from_file, name)
+        from_file = image_info.without_entry(from_file, name)
     return {**from_file, **info}
 
 
@@ -377,14 +377,14 @@ def prepare(value: object) -> None:
     if isinstance(value, (dict, list, tuple)):
         for item in value.values() if isinstance(value, dict) else value:
             prepare(item)
-    elif is_image(value) and unopened(value) is None:
+    elif is_image(value) and original_if_unopened(value) is None:
         image: Any = value
         # Apply to the image itself the attributes that a copy would get: _LINK, or _INHERITED if it has no known file.
-        _, attributes = memory_of(image)
+        _, attributes = capture_link_state(image)
         link = attributes.get(_LINK)
         if link is not None and link.is_bare:
-            image.info = info_of(image)
-            linked(image, link.original)  # the new link is not bare
+            image.info = effective_info(image)
+            link_to_file(image, link.original)  # the new link is not bare
         else:
             vars(image).update(attributes)
 
@@ -396,11 +396,11 @@ def is_image(value: object) -> bool:
     return isinstance(value, getattr(sys.modules.get("PIL.Image"), "Image", ()))
 
 
-def is_image_type(kind: type) -> bool:
+def is_image_type(cls: type) -> bool:
     """Report whether cls is a Pillow image class. Unlike is_image, this accesses no instance attributes."""
-    if kind is dict:  # a shortcut for the most common type
+    if cls is dict:  # a shortcut for the most common type
         return False
-    return issubclass(kind, getattr(sys.modules.get("PIL.Image"), "Image", ()))
+    return issubclass(cls, getattr(sys.modules.get("PIL.Image"), "Image", ()))
 
 
 def _linked_original(image: Image) -> Original | None:
@@ -411,7 +411,7 @@ def _linked_original(image: Image) -> Original | None:
 
 def original_of(image: Image) -> Original | None:
     """Return the source file of image, or of the image it was derived from. Return None if it is unknown."""
-    original = unopened(image) or _linked_original(image)
+    original = original_if_unopened(image) or _linked_original(image)
     if original is not None:
         return original
     entry = image.info.get(KEY)
@@ -435,7 +435,7 @@ def untouched(image: Image) -> Any:
 
     Original.image then creates an equal image, so the caller can copy the image without decoding it.
     """
-    original = unopened(image)
+    original = original_if_unopened(image)
     if original is not None:
         return original
     entry = getattr(image, "info", {}).get(KEY)
@@ -447,21 +447,21 @@ def untouched(image: Image) -> Any:
     if is_derived or not _is_undecoded(image):
         return None
     initial_info = {**entry.original.header().info, KEY: entry}
-    return entry.original if image_info.with_edits(image) == initial_info else None
+    return entry.original if image_info.info_with_exif_edits(image) == initial_info else None
 
 
-def unchanged(value: Any) -> Original | None:
+def original_if_unchanged(value: Any) -> Original | None:
     """Return the source file of an image whose pixels and metadata are unmodified, or None otherwise."""
-    original = unopened(value)
+    original = original_if_unopened(value)
     if original is not None or not is_image(value):
         return original
     original = original_of(value)
     if original is None:
         return None
-    is_modified = not original.has_pixels_of(value) or bool(original.changes_in(value))
+    is_modified = not original.matches_pixels(value) or bool(original.metadata_changes(value))
     if is_modified:
         return None
     header = original.header()
-    if original.turning is Turning.AS_PILLOW and not reads_back(original.file, header):
+    if original.turning is Turning.AS_PILLOW and not round_trips(original.file, header):
         return None  # Reading the stored file would give a different mode or orientation than the transform saw.
     return original

@@ -19,8 +19,8 @@ from typing import Any, Callable, Deque, Dict, List, Optional, Sequence, Set, Tu
 
 from .._base.frames import Receiver
 from .._base.memory_files import name_for_go
-from .calls import WARNING_CATEGORIES, Calls, Ended, awaited, error_of, timeout_error, timeout_fields, warn_once
-from .launch import connect, died, kill, launch, most_numbers, send
+from .calls import WARNING_CATEGORIES, Calls, Ended, query_wait_reason, decode_failure, timeout_error, timeout_fields, warn_once
+from .launch import connect, died, kill, launch, max_message_values, send
 from .layout import ITEM_AXES
 from .leases import Leases, free_pages
 
@@ -86,7 +86,7 @@ class Feed:
         self.temporary = name_for_go()
         self.process, self.socket = launch(folder)
         self.received = Receiver(self.socket, _READ_SIZE)
-        self.longest = most_numbers(self.socket) - 3  # of a list in a message
+        self.longest = max_message_values(self.socket) - 3  # of a list in a message
         try:
             self.socket.settimeout(timeout or None)
             self.table = self.calls().call({**options, **timeout_fields(timeout), "Parent": self.pid, "Temporary": self.temporary})
@@ -120,9 +120,9 @@ class Feed:
 
     def calls(self) -> Calls:
         """Return this process's socket for calls."""
-        if self._calls is None or not self._calls.usable():
+        if self._calls is None or not self._calls.is_usable():
             self._calls = self.connect()
-            self._calls.limit(self.timeout, self._timed_out)
+            self._calls.set_timeout(self.timeout, self._timed_out)
             self._calls.meanwhile = self.meanwhile
             # The process has already adopted the rejected state, and would not warn about it again.
             self._calls.on_resume_error = self.close
@@ -137,7 +137,7 @@ class Feed:
 
     def waiting(self) -> str:
         """Say what the process waits for, after a timeout. Return "" if it doesn't wait."""
-        cause = awaited(self.connect(), self.process.pid)
+        cause = query_wait_reason(self.connect(), self.process.pid)
         if self.workers is not None:  # one may hang, so the next pass starts others
             self.workers.print_stacks()
             self.workers.abort()
@@ -273,7 +273,7 @@ class Feed:
         if not slots:
             return
         used: Dict[mmap.mmap, List[Tuple[int, int]]] = {memory: [] for memory, _, _ in slots}
-        self.leases.ended()
+        self.leases.collect_released()
         for slot in self.leases.labels():
             memory, position, kind = slots[slot]
             used[memory].append((position, ctypes.sizeof(kind)))
@@ -283,7 +283,7 @@ class Feed:
 
     def _give_back(self, stream: int, taken: int) -> None:
         """Tell the process how many batches of a stream were taken, and which slots are free."""
-        slots = self.leases.ended()
+        slots = self.leases.collect_released()
         while len(slots) > self.longest:
             self._send(_TAKEN, 0, 0, *slots[-self.longest:])
             del slots[-self.longest:]
@@ -297,7 +297,7 @@ class Feed:
         with self.lock:
             while not stream.messages and step not in stream.asking:
                 if stream.failure is not None:
-                    raise error_of(stream.failure)
+                    raise decode_failure(stream.failure)
                 message = self._receive()
                 kind, other = _two(message)
                 if kind == stream.id:

@@ -17,7 +17,7 @@ import numpy
 from .._base.warning import warn
 from .._options import images as image_options
 from . import image_decoding, lazy_images
-from .calls import error_of
+from .calls import decode_failure
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 
@@ -26,36 +26,36 @@ def raise_error(message: str, lacks_library: bool = False) -> NoReturn:
     """Raise the error that the reader process sent in place of a value."""
     if lacks_library:
         # A missing library is not the row's fault. decode_failure marks the error so that skip_bad does not skip it.
-        raise error_of({"kind": "data", "error": message})
+        raise decode_failure({"kind": "data", "error": message})
     raise OSError(message)
 
 
-def tensor(dtype: str, data: bytes, *shape: int) -> Any:
+def decode_tensor(dtype: str, data: bytes, *shape: int) -> Any:
     """Build a NumPy array from raw bytes.
 
     NumPy has no built-in bfloat16, so that dtype produces a torch tensor if torch is imported.
     """
     if dtype == "bfloat16":
-        return image_options.bfloat16(tensor("int16", data, *shape), "torch" in sys.modules)
+        return image_options.bfloat16(decode_tensor("int16", data, *shape), "torch" in sys.modules)
     return numpy.frombuffer(data, dtype).reshape(shape).copy()
 
 
-def duration(count: int, nanoseconds: int) -> timedelta:
+def decode_duration(count: int, unit_ns: int) -> timedelta:
     """Convert a number of time units, each unit_ns nanoseconds long, to a timedelta."""
-    if count * nanoseconds % 1000:
+    if count * unit_ns % 1000:
         warn(
             "Nanoseconds are truncated to microseconds when times are converted to Python objects. To keep full "
             "precision, read batches without a transform."
         )
-    return timedelta(microseconds=count * nanoseconds // 1000)
+    return timedelta(microseconds=count * unit_ns // 1000)
 
 
-def timestamp(count: int, nanoseconds: int, zone: str = "") -> datetime:
+def decode_timestamp(count: int, unit_ns: int, zone: str = "") -> datetime:
     """Return the datetime that is count * unit_ns nanoseconds after the Unix epoch.
 
     zone is a time zone name, an offset such as "+01:00", or "" for a naive datetime.
     """
-    moment = _EPOCH + duration(count, nanoseconds)
+    moment = _EPOCH + decode_duration(count, unit_ns)
     if not zone:
         return moment.replace(tzinfo=None)
     if zone == "UTC":  # needs no time zone database
@@ -63,31 +63,31 @@ def timestamp(count: int, nanoseconds: int, zone: str = "") -> datetime:
     return moment.astimezone(datetime.strptime(zone, "%z").tzinfo if zone[0] in "+-" else ZoneInfo(zone))
 
 
-def nested(*fields: tuple[Any, ...]) -> Any:
+def build_nested(*fields: tuple[Any, ...]) -> Any:
     """Build a nested value from flat columns.
 
     Each field is a path followed by a value, and "" in a path stands for a list. For example, the field ("turns", "",
     "role", ["user", "bot"]) gives {"turns": [{"role": "user"}, {"role": "bot"}]}.
     """
-    whole = None
+    container = None
     for *path, value in fields:
-        whole = _insert(whole, path, value)
-    return whole
+        container = _insert(container, path, value)
+    return container
 
 
-def _insert(whole: Any, path: list[str], value: Any) -> Any:
+def _insert(container: Any, path: list[str], value: Any) -> Any:
     """Insert value at path in a nested container, creating the container if it is None. Return the result."""
     if not path:
         return value.item() if isinstance(value, numpy.generic) else value
     key, rest = path[0], path[1:]
     if key:
-        whole = whole or {}
-        whole[key] = _insert(whole.get(key), rest, value)
-        return whole
+        container = container or {}
+        container[key] = _insert(container.get(key), rest, value)
+        return container
     # An empty key stands for a list: insert each item of value into the corresponding element.
     if value is None:  # the list is null, so there are no items
-        return whole
-    return [_insert(element, rest, item) for element, item in zip_longest(whole or (), value)]
+        return container
+    return [_insert(element, rest, item) for element, item in zip_longest(container or (), value)]
 
 
 def image_from_file(
@@ -115,7 +115,7 @@ def image_from_file(
         interpolation: The name of a Pillow filter, or "" for the default.
     """
     pil = lazy_images.pillow()
-    image = image_decoding.decoded(data, where, rgb)
+    image = image_decoding.decode_image(data, where, rgb)
     if size != (0, 0):
         if interpolation:
             resample = getattr(pil.Image, interpolation.upper())
@@ -145,7 +145,7 @@ def image_from_file(
     return pil.ImageOps.mirror(image) if flip else image
 
 
-def rejected_image(data: memoryview, where: str, *arguments: Any) -> object:
+def decode_rejected_image(data: memoryview, where: str, *arguments: Any) -> object:
     """Decode a file that Go has rejected, if the program lets Pillow load truncated images.
 
     The arguments are those of image_from_file, followed by the mode of the result and Go's error message.

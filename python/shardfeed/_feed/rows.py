@@ -54,7 +54,7 @@ def decode(
     return (_StreamRows if streams else _Rows)(payload, _Unpickler, make_image)
 
 
-def in_pieces(payload: bytearray, size: int) -> Iterator[tuple[Sequence[dict[str, Any]], int]]:
+def split_payload(payload: bytearray, size: int) -> Iterator[tuple[Sequence[dict[str, Any]], int]]:
     """Split a payload into pieces that can be pickled for workers. For each row, yield its piece and its index there.
 
     A piece normally has at most size rows. A payload with attachments stays in one piece, because its rows refer to the
@@ -66,36 +66,38 @@ def in_pieces(payload: bytearray, size: int) -> Iterator[tuple[Sequence[dict[str
         if whole.has_attachments():
             yield from zip(repeat(whole), range(first, end))
         else:
-            yield from zip(repeat(whole.piece(first, end)), range(end - first))
+            yield from zip(repeat(whole.copy_range(first, end)), range(end - first))
 
 
-def each(payload: _Payload, make_image: lazy_images.MakeImage = lazy_images.encoded_image) -> Iterator[Any]:
+def iter_rows(payload: _Payload, make_image: lazy_images.MakeImage = lazy_images.encoded_image) -> Iterator[Any]:
     """Yield each decoded row of payload, or the exception if a row fails to decode.
 
     This is faster than iterating over the result of decode().
     """
     rows = _Rows(payload, _Unpickler, make_image)
-    load = rows.load_function(0)
+    load = rows.row_decoder(0)
     for k in range(len(rows)):
         try:
             row = load()
         except Exception as error:
             row = error
-            load = rows.load_function(k + 1)  # The unpickler stopped mid-row, so start a new one at the next row.
+            load = rows.row_decoder(k + 1)  # The unpickler stopped mid-row, so start a new one at the next row.
         yield row
 
 
-def all_good(payload: _Payload, make_image: lazy_images.MakeImage = lazy_images.encoded_image) -> list[Any] | None:
+def try_decode_all(
+    payload: _Payload, make_image: lazy_images.MakeImage = lazy_images.encoded_image
+) -> list[Any] | None:
     """Decode all rows of payload, or return None if any row fails. This is faster than iter_rows()."""
     rows = _Rows(payload, _Unpickler, make_image)
-    load = rows.load_function(0)
+    load = rows.row_decoder(0)
     try:
         return [load() for _ in range(len(rows))]
     except Exception:
         return None
 
 
-def held(payload: bytearray, image: Callable[..., Any]) -> Sequence[dict[str, Any]]:
+def decode_held_rows(payload: bytearray, image: Callable[..., Any]) -> Sequence[dict[str, Any]]:
     """Return the rows of a payload for shardfeed.write. image is HeldFiles.image, which creates the "held" images.
 
     If all rows are good, the result is a list. Otherwise it is a lazy sequence, in which only the bad rows raise
@@ -103,14 +105,14 @@ def held(payload: bytearray, image: Callable[..., Any]) -> Sequence[dict[str, An
     """
     rows = _HeldRows(payload, _HeldUnpickler)
     rows.held_image = image
-    load = rows.load_function(0)
+    load = rows.row_decoder(0)
     try:
         return [load() for _ in range(len(rows))]
     except Exception:
         return rows
 
 
-def undecoded(payload: bytearray, column: str) -> list[Undecoded | None]:
+def find_undecoded_images(payload: bytearray, column: str) -> list[Undecoded | None]:
     """Return each row's still-encoded image in the given column, or None for rows without one.
 
     No image is decoded, and unreadable rows do not raise an error.
@@ -120,14 +122,16 @@ def undecoded(payload: bytearray, column: str) -> list[Undecoded | None]:
     return [value if isinstance(value, Undecoded) else None for value in values]
 
 
-def unchecked(payload: bytearray) -> dict[tuple[int, int], tuple[memoryview, str, tuple[int, int]]]:
+def find_unchecked_images(payload: bytearray) -> dict[tuple[int, int], tuple[memoryview, str, tuple[int, int]]]:
     """Return (bytes, mode, size) for each unvalidated JPEG in payload, keyed by its byte range."""
     files = {}
 
-    def note(span: tuple[int, int], mode: str, size: tuple[int, int]) -> None:
+    def collect(span: tuple[int, int], mode: str, size: tuple[int, int]) -> None:
         files[span] = memoryview(payload)[span[0] : span[1]], mode, size
 
-    list(_Rows(payload, _EncodedImageUnpickler, note))  # Unpickling the rows calls collect for each "unchecked" image.
+    list(
+        _Rows(payload, _EncodedImageUnpickler, collect)
+    )  # Unpickling the rows calls collect for each "unchecked" image.
     return files
 
 
@@ -172,7 +176,7 @@ class _Rows(Sequence[dict[str, Any]]):
         """Report whether the payload contains binary attachments, such as image files, before the pickled rows."""
         return self._offsets[0] > 0
 
-    def piece(self, first: int, end: int) -> _Rows:
+    def copy_range(self, first: int, end: int) -> _Rows:
         """Copy rows [first, end) into a new payload. The rows must not refer to binary attachments."""
         offsets = self._offsets[first : end + 1]
         pickles = self._payload[offsets[0] : offsets[-1]]
@@ -180,7 +184,7 @@ class _Rows(Sequence[dict[str, Any]]):
         trailer.append(end - first)
         return _Rows(b"".join([pickles, trailer]), self._unpickler_type, self._make_image)
 
-    def load_function(self, first: int) -> Callable[[], Any]:
+    def row_decoder(self, first: int) -> Callable[[], Any]:
         """Return a function that decodes the next row on each call, starting at row index `first`.
 
         The function must not be called again after it raises an error.
@@ -243,14 +247,14 @@ class _Unpickler(pickle.Unpickler):
         )
 
     def persistent_load(self, pid: Any) -> Any:
-        kind, argument, *others = pid
+        kind, argument, *extra_arguments = pid
         if kind in _WITH_ATTACHMENT:
             start, end = argument
             argument = self.payload[start:end]
         if kind in ("photo", "unchecked"):
-            return self.make_image(argument, *others)
+            return self.make_image(argument, *extra_arguments)
         try:
-            return _OBJECTS[kind](argument, *others)
+            return _OBJECTS[kind](argument, *extra_arguments)
         except OverflowError:  # a date, time or duration is too large
             raise OSError(
                 f"The {kind} value {argument} is out of range for Python's datetime types. Use the columns option to "
@@ -269,7 +273,7 @@ class _HeldUnpickler(_Unpickler):
             return self.held_image(*pid[1:])
         value = super().persistent_load(pid)
         if kind in ("timestamp", "time", "duration"):
-            stored_times.note(value, count=pid[1], unit=pid[2])
+            stored_times.record(value, count=pid[1], unit=pid[2])
         return value
 
 
@@ -280,12 +284,12 @@ class _EncodedImageUnpickler(_Unpickler):
         return super().persistent_load(pid) if pid[0] in ("undecoded", "unchecked") else None
 
 
-def add_object(kind: str, make: Callable[..., Any]) -> None:
+def register_factory(kind: str, factory: Callable[..., Any]) -> None:
     """Register the factory that builds row values of the given kind during unpickling.
 
     This lets other modules add kinds without being imported here.
     """
-    _OBJECTS[kind] = make
+    _OBJECTS[kind] = factory
 
 
 _OBJECTS: dict[str, Callable[..., Any]] = {
@@ -293,18 +297,18 @@ _OBJECTS: dict[str, Callable[..., Any]] = {
     "pixels": lazy_images.ordinary,
     "array": image_options.array,
     "file": row_values.image_from_file,
-    "rejected": row_values.rejected_image,
-    "jpeg": originals.in_place_of_go,
+    "rejected": row_values.decode_rejected_image,
+    "jpeg": originals.decode_jpeg_fallback,
     "original": originals.image_of,
-    "remembered": originals.remembering,
+    "remembered": originals.link_decoded_image,
     "undecoded": Undecoded,
-    "tensor": row_values.tensor,
+    "tensor": row_values.decode_tensor,
     "list": lambda stored, values: StoredList(values, stored),
-    "struct": row_values.nested,
+    "struct": row_values.build_nested,
     "decimal": Decimal,
     "integer": int,
-    "timestamp": row_values.timestamp,
-    "date": lambda count, unit: row_values.timestamp(count, unit).date(),
-    "time": lambda count, unit: row_values.timestamp(count, unit).time(),
-    "duration": row_values.duration,
+    "timestamp": row_values.decode_timestamp,
+    "date": lambda count, unit: row_values.decode_timestamp(count, unit).date(),
+    "time": lambda count, unit: row_values.decode_timestamp(count, unit).time(),
+    "duration": row_values.decode_duration,
 }

@@ -19,46 +19,46 @@ _MICROSECOND = 1000  # in nanoseconds
 
 
 @dataclass
-class _Noted:
+class _Registry:
     # Maps id(value) to (value, count, unit). The reference to the time value keeps its id from being reused.
     times: dict[int, tuple[object, int, int]] = field(default_factory=dict)
-    finds: int = 0  # The number of successful calls to find().
+    hit_count: int = 0  # The number of successful calls to find().
 
 
-_noted: ContextVar[_Noted | None] = ContextVar("noted", default=None)
+_registry: ContextVar[_Registry | None] = ContextVar("noted", default=None)
 
 
 @contextmanager
-def remembering() -> Iterator[None]:
+def track_units() -> Iterator[None]:
     """Track the on-disk units of time values for the duration of a with block, which covers one batch."""
-    token = _noted.set(_Noted())
+    token = _registry.set(_Registry())
     try:
         yield
     finally:
-        _noted.reset(token)
+        _registry.reset(token)
 
 
-def note(time: object, count: int, unit: int) -> None:
+def record(time: object, count: int, unit: int) -> None:
     """Record that a time value was stored in the file as `count` ticks of `unit` nanoseconds each."""
-    noted = _noted.get()
-    if noted is not None and unit != _MICROSECOND:  # microseconds are Python's resolution, so they need no record
-        noted.times[id(time)] = time, count, unit
+    registry = _registry.get()
+    if registry is not None and unit != _MICROSECOND:  # microseconds are Python's resolution, so they need no record
+        registry.times[id(time)] = time, count, unit
 
 
 def find(time: object) -> tuple[int, int] | None:
     """Return the (tick count, nanoseconds per tick) recorded for a time value, or None if there is none."""
-    noted = _noted.get()
-    if noted is None or id(time) not in noted.times:
+    registry = _registry.get()
+    if registry is None or id(time) not in registry.times:
         return None
-    noted.finds += 1
-    return noted.times[id(time)][1:]
+    registry.hit_count += 1
+    return registry.times[id(time)][1:]
 
 
-def finds() -> int:
+def hit_count() -> int:
     """Return the number of successful calls to find() in the current track_units() block.
 
     The encoder compares this count before and after encoding a column, to learn whether any value kept its
     original unit.
     """
-    noted = _noted.get()
-    return 0 if noted is None else noted.finds
+    registry = _registry.get()
+    return 0 if registry is None else registry.hit_count

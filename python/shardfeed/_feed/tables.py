@@ -15,7 +15,17 @@ from functools import partial
 from typing import Any
 
 from .._base.forks import after_fork
-from .calls import Caller, Calls, Ended, RequestFields, Warn, awaited, timeout_error, timeout_fields, warn_once
+from .calls import (
+    Caller,
+    Calls,
+    Ended,
+    RequestFields,
+    Warn,
+    query_wait_reason,
+    timeout_error,
+    timeout_fields,
+    warn_once,
+)
 from .launch import connect, died, kill, launch, program, send, usable_folder
 
 _SOCKET, _OPEN, _CLOSE = 3, 5, 6  # The control messages that add a socket, open a table and close a table.
@@ -30,7 +40,7 @@ class _SharedProcess:
     def __init__(self, folder: str, key: tuple[object, ...]) -> None:
         self._key = key  # this object's key in _shared_processes
         self.pid = os.getpid()  # the Python process that owns the Go process
-        self.table_numbers: set[int] = set()  # the IDs of the open tables
+        self.table_ids: set[int] = set()  # the IDs of the open tables
         self.idle: deque[Calls] = deque()  # connections that no thread is using
         self.process, self.socket = launch(folder, f"--tables-of={self.pid}")
 
@@ -41,7 +51,7 @@ class _SharedProcess:
                 calls = self.idle.pop()  # Checking the length first would race with other threads.
             except IndexError:
                 break
-            if calls.usable():
+            if calls.is_usable():
                 return calls
             calls.socket.close()  # Its last call was interrupted, or it belongs to the parent process.
         # The socket's set of shown warnings stays empty, because each table handles the warnings of its own calls.
@@ -52,15 +62,15 @@ class _SharedProcess:
         if _shared_processes.get(self._key) is self:
             _shared_processes.pop(self._key, None)
 
-    def remove(self, number: int) -> None:
+    def remove(self, table_id: int) -> None:
         """Close the dataset with the given ID, and kill the process if no open datasets remain.
 
         A finalizer may call this at any time, so it takes no lock.
         """
-        self.table_numbers.discard(number)
-        if self.table_numbers:
+        self.table_ids.discard(table_id)
+        if self.table_ids:
             with suppress(OSError):  # the process has died
-                send(self.socket, [_CLOSE, number])
+                send(self.socket, [_CLOSE, table_id])
             return
         self.retire()
         kill(self.process)
@@ -84,8 +94,8 @@ class Table(Caller):
         self._timeout = timeout
         self.table: dict[str, Any] = {}  # the dataset's metadata: see Go's feed.Table
         while True:
-            self._number = next(_numbers)
-            self._shared, is_new = _join(folder, self._number)
+            self._number = next(_next_table_ids)
+            self._shared, is_new = _assign_process(folder, self._number)
             self.process = self._shared.process
             try:
                 self._open(request)
@@ -104,27 +114,27 @@ class Table(Caller):
     def _open(self, request: RequestFields) -> None:
         """Open the dataset in the shared reader process, and store its metadata in self.table."""
         calls = connect(self._shared.socket, self._warned, _OPEN, self._number)
-        calls.limit(self._timeout, self._timed_out)
+        calls.set_timeout(self._timeout, self._make_timeout_error)
         with calls.socket:
             self.table = calls.call({**request, **timeout_fields(self._timeout)})
 
     def exchange(self, request: RequestFields, warn: Warn | None = None) -> bytearray:
         """Send a request for this table, and return the reply."""
         calls = self._shared.borrow()
-        calls.limit(self._timeout, self._timed_out)
+        calls.set_timeout(self._timeout, self._make_timeout_error)
         try:
             return calls.exchange({"Table": self._number, **request}, warn or partial(warn_once, warned=self._warned))
         finally:
             self._shared.idle.append(calls)
 
-    def _timed_out(self, cause: str) -> RuntimeError:
+    def _make_timeout_error(self, cause: str) -> RuntimeError:
         """Build the exception for a call that timed out.
 
         cause describes what the reader process was waiting for. If it is empty, the process is queried.
         """
         if not cause:  # ask the process what it is waiting for
             calls = connect(self._shared.socket, self._warned, _SOCKET)
-            cause = awaited(calls, self.process.pid, Table=self._number)
+            cause = query_wait_reason(calls, self.process.pid, Table=self._number)
         has_description = bool(self.table)  # false until _open has finished
         return timeout_error("Dataset", self._timeout, is_open=has_description, cause=cause)
 
@@ -136,11 +146,11 @@ class Table(Caller):
 
 # The reader processes that this process started, keyed by program, working directory and environment.
 _shared_processes: dict[tuple[object, ...], _SharedProcess] = {}
-_numbers = itertools.count(1)
-_joining = threading.RLock()
+_next_table_ids = itertools.count(1)
+_processes_lock = threading.RLock()
 
 
-def _join(folder: str, number: int) -> tuple[_SharedProcess, bool]:
+def _assign_process(folder: str, table_id: int) -> tuple[_SharedProcess, bool]:
     """Assign a table to a shared reader process. Return that process, and whether it was newly started.
 
     A process keeps the working directory and the environment that it started with, so Datasets share a process
@@ -152,18 +162,18 @@ def _join(folder: str, number: int) -> tuple[_SharedProcess, bool]:
         status = os.stat(usable_folder(folder) or ".")
         directory = status.st_ino, status.st_dev
     key = program(), folder, directory, frozenset(os.environ.items())
-    with _joining:
+    with _processes_lock:
         shared = _shared_processes.get(key)
         is_new = shared is None
         if shared is None:
             shared = _shared_processes[key] = _SharedProcess(folder, key)
-        shared.table_numbers.add(number)
+        shared.table_ids.add(table_id)
     return shared, is_new
 
 
 @after_fork
 def _after_fork() -> None:
     """Make a forked child start its own reader processes for new Datasets, so that they exit with the child."""
-    global _joining
-    _joining = threading.RLock()
+    global _processes_lock
+    _processes_lock = threading.RLock()
     _shared_processes.clear()

@@ -19,7 +19,7 @@ from .._base.hints import Array
 ARRAYS_TAG = b'{"$$arrays":'  # see Go's value.Meaning.AsArrays
 
 
-def with_arrays(texts: list[bytes], convert: Callable[[Array], Any]) -> Any:
+def decode_array_column(texts: list[bytes], convert: Callable[[Array], Any]) -> Any:
     """Parse a column of tagged JSON, and pass each array in it through convert.
 
     If every row is one array, and all have the same shape and type, return them stacked. Otherwise return a list.

@@ -22,18 +22,20 @@ _MICRO_BATCH = "train_micro_batch_size_per_gpu"
 
 
 @around
-def preparing(original: Function, accelerator: Any, *objects: object, **kwargs: Any) -> object:
+def on_prepare(original: Function, accelerator: Any, *objects: object, **kwargs: Any) -> object:
     """Wrap Accelerator.prepare so that it also prepares any shardfeed Loaders among `objects`."""
     placements = kwargs.get("device_placement") or [None] * len(objects)
     for each, placement in zip(objects, placements):
         if is_loader(each):
             _prepare(accelerator, each, placement)
-    _tell_deepspeed(accelerator, objects)
+    _set_deepspeed_batch_size(accelerator, objects)
     return original(accelerator, *objects, **kwargs)
 
 
 @around
-def preparing_one(original: Function, accelerator: Any, data_loader: object, *args: Any, **kwargs: Any) -> object:
+def on_prepare_data_loader(
+    original: Function, accelerator: Any, data_loader: object, *args: Any, **kwargs: Any
+) -> object:
     """Wrap Accelerator.prepare_data_loader so that a Loader is configured in place instead of being rebuilt."""
     if not is_loader(data_loader):
         return original(accelerator, data_loader, *args, **kwargs)
@@ -50,12 +52,12 @@ def _prepare(accelerator: Any, loader: LoaderLike, placement: bool | None) -> No
     # evaluation.
     if steps > 1 and loader._reader.accumulation() > 1:
         loader._compare_accumulation(steps, "the Accelerator's gradient_accumulation_steps")
-    accelerate_checkpoints.keep(accelerator, loader)
-    moves = accelerator.device_placement if placement is None else placement
-    loader._prepare(accelerator.device if moves and accelerator.device.type != "cpu" else None)
+    accelerate_checkpoints.register_loader(accelerator, loader)
+    should_move = accelerator.device_placement if placement is None else placement
+    loader._prepare(accelerator.device if should_move and accelerator.device.type != "cpu" else None)
 
 
-def _tell_deepspeed(accelerator: Any, objects: tuple[object, ...]) -> None:
+def _set_deepspeed_batch_size(accelerator: Any, objects: tuple[object, ...]) -> None:
     """Resolve DeepSpeed's "auto" micro-batch size from the Loaders in `objects`.
 
     Accelerate resolves it only when it prepares a PyTorch DataLoader.
@@ -71,7 +73,7 @@ def _tell_deepspeed(accelerator: Any, objects: tuple[object, ...]) -> None:
 
 
 @around
-def stepping(original: Function, scheduler: Any, *args: object, **kwargs: object) -> object:
+def on_scheduler_step(original: Function, scheduler: Any, *args: object, **kwargs: object) -> object:
     """Wrap AcceleratedScheduler.step to warn if the learning rate schedule will advance too fast."""
     state = scheduler.gradient_state
     current = state.active_dataloader
@@ -80,12 +82,14 @@ def stepping(original: Function, scheduler: Any, *args: object, **kwargs: object
     if loader_length and for_each_process and state.sync_gradients:
         processes = sys.modules["accelerate"].PartialState().num_processes
         if processes > 1:
-            schedule.check(scheduler, loader_length, processes, state.num_steps)
+            schedule.warn_if_too_fast(scheduler, loader_length, processes, state.num_steps)
     return original(scheduler, *args, **kwargs)
 
 
 @around
-def skipping(original: Function, dataloader: object, num_batches: int = 0, *args: object, **kwargs: object) -> object:
+def on_skip_first_batches(
+    original: Function, dataloader: object, num_batches: int = 0, *args: object, **kwargs: object
+) -> object:
     """Wrap Accelerate's skip_first_batches so that a Loader seeks to the batch instead of being rebuilt."""
     if is_loader(dataloader):
         return Rest(dataloader, num_batches)
@@ -113,7 +117,7 @@ class Rest:
 
 
 @around
-def gathering(original: Function, *args: object, **kwargs: object) -> object:
+def on_gather(original: Function, *args: object, **kwargs: object) -> object:
     """Wrap Accelerate's gather functions so that gather_for_metrics removes a Loader's padding rows."""
     gathered = original(*args, **kwargs)
     if sys._getframe(2).f_code.co_name != "gather_for_metrics":  # frame 1 is wrap's forwarding function
@@ -123,8 +127,8 @@ def gathering(original: Function, *args: object, **kwargs: object) -> object:
     if not isinstance(current, ActiveIteration) or current.world_size != accelerate.PartialState().num_processes:
         return gathered
     if original.__name__ == "gather_object":
-        return current.true_rows(gathered) if current.world_size > 1 else gathered
-    return accelerate.utils.recursively_apply(current.true_rows, gathered)
+        return current.remove_padding(gathered) if current.world_size > 1 else gathered
+    return accelerate.utils.recursively_apply(current.remove_padding, gathered)
 
 
 class ActiveIteration:
@@ -157,46 +161,46 @@ class ActiveIteration:
         if self._state is not None and self._state.initialized:
             self._state._remove_dataloader(self)
 
-    def true_rows(self, gathered: Any) -> Any:
+    def remove_padding(self, gathered: Any) -> Any:
         """Remove the padding rows from a tensor or list gathered from all ranks, and restore the sampling order.
 
         Each rank pads its batch separately, so padding can also occur in the middle. A value that does not have
         one item per row is returned unchanged.
         """
         if self._buckets:
-            return self._without_repeated_buckets(gathered) if self._padding and self.step.last else gathered
-        left = self._rows - self.step.number * self._global_batch
+            return self._drop_repeated_buckets(gathered) if self._padding and self.step.last else gathered
+        remaining = self._rows - self.step.number * self._global_batch
         # Trainer repeats the loss batch_size times, even for a short batch.
-        lengths = min(left + self._padding, self._global_batch), self._global_batch
+        lengths = min(remaining + self._padding, self._global_batch), self._global_batch
         if getattr(gathered, "ndim", 1) == 0 or len(gathered) not in lengths:
             return gathered
         if self.world_size == 1:
-            return gathered[:left]
+            return gathered[:remaining]
         world, size = self.world_size, len(gathered)
         if self._slots:
             order = [
                 rank * size // world + k
                 for rank in range(world)
-                for k in range(len(slots(min(left, size), rank, world)))
+                for k in range(len(slots(min(remaining, size), rank, world)))
             ]
         else:
-            order = numpy.argsort(numpy.argsort(numpy.arange(size) % world, kind="stable"))[:left].tolist()
-        return _take(gathered, order)
+            order = numpy.argsort(numpy.argsort(numpy.arange(size) % world, kind="stable"))[:remaining].tolist()
+        return _select_rows(gathered, order)
 
-    def _without_repeated_buckets(self, gathered: Any) -> Any:
+    def _drop_repeated_buckets(self, gathered: Any) -> Any:
         rows = len(self.step.samples)  # each rank knows only its local batch size
-        true = sys.modules["accelerate"].utils.gather_object([k < rows - self.step.padded for k in range(rows)])
-        if getattr(gathered, "ndim", 1) == 0 or len(gathered) != len(true):
+        is_real_row = sys.modules["accelerate"].utils.gather_object([k < rows - self.step.padded for k in range(rows)])
+        if getattr(gathered, "ndim", 1) == 0 or len(gathered) != len(is_real_row):
             return gathered
-        return _take(gathered, numpy.flatnonzero(true).tolist())
+        return _select_rows(gathered, numpy.flatnonzero(is_real_row).tolist())
 
 
-def _take(rows: Any, order: list[int]) -> Any:
+def _select_rows(rows: Any, order: list[int]) -> Any:
     return [rows[i] for i in order] if isinstance(rows, list) else rows[order]
 
 
 def _gradient_state() -> Any:
     """Return Accelerate's GradientState, or None if Accelerate is not imported or could not be patched."""
-    if not has_wrapper(getattr(sys.modules.get("accelerate.accelerator"), "gather_object", None), gathering):
+    if not has_wrapper(getattr(sys.modules.get("accelerate.accelerator"), "gather_object", None), on_gather):
         return None
     return sys.modules["accelerate.state"].GradientState()

@@ -24,29 +24,34 @@ from .._base.importing import ACCELERATE
 from .._base.warning import ResumeWarning, is_strict, warn
 from .._random.states import set_torch_state
 from . import resumes
-from .accelerate_dataloader import is_a, is_hooked, is_running, prefer_own_state
+from .accelerate_dataloader import is_adapter_type, is_hooked, is_running, substitute_rank_state
 from .epochs import next_epoch
 from .protocols import Adapter, LoaderLike, Record
 from .wrapping import Function, around
 
 # Maps an adapter to a state that was saved mid-iteration, and that is applied only if skip_first_batches is called.
-_offered: WeakKeyDictionary[object, object] = WeakKeyDictionary()
+_deferred_states: WeakKeyDictionary[object, object] = WeakKeyDictionary()
 # Maps each Accelerator to its list of DataLoaders and weak references to the Loaders that it has prepared. The
 # wrapped checkpoint functions receive only the list, so it serves to identify the Accelerator.
-_kept: WeakKeyDictionary[object, tuple[list[Adapter], list[ref[LoaderLike]]]] = WeakKeyDictionary()
+_registry: WeakKeyDictionary[object, tuple[list[Adapter], list[ref[LoaderLike]]]] = WeakKeyDictionary()
 
 
-def keep(accelerator: object, loader: LoaderLike) -> None:
+def register_loader(accelerator: object, loader: LoaderLike) -> None:
     """Register `loader` so that its state is saved in the accelerator's checkpoints."""
     dataloaders = getattr(accelerator, "_dataloaders", [])  # Accelerator.free_memory replaces this list
-    loaders = _kept_with(dataloaders)
+    loaders = _registered_loaders(dataloaders)
     if loader not in loaders:
-        _kept[accelerator] = dataloaders, [ref(each) for each in (*loaders, loader)]
+        _registry[accelerator] = dataloaders, [ref(each) for each in (*loaders, loader)]
 
 
-def _kept_with(dataloaders: list[Adapter]) -> list[LoaderLike]:
+def _registered_loaders(dataloaders: list[Adapter]) -> list[LoaderLike]:
     """Return the Loaders registered with the Accelerator that owns the list `dataloaders`."""
-    found = [reference() for theirs, references in _kept.values() if theirs is dataloaders for reference in references]
+    found = [
+        reference()
+        for owner_list, references in _registry.values()
+        if owner_list is dataloaders
+        for reference in references
+    ]
     return [loader for loader in found if loader is not None]
 
 
@@ -55,12 +60,12 @@ def needs_state(loader: Adapter) -> bool:
 
     Loaders over an IterableDataset are excluded, because Accelerate resumes them by reading the dataset again.
     """
-    if not is_a(loader, "DataLoaderShard") or not is_hooked(loader):
+    if not is_adapter_type(loader, "DataLoaderShard") or not is_hooked(loader):
         return False
     return not isinstance(loader.dataset, sys.modules["torch.utils.data"].IterableDataset)
 
 
-def _file(folder: str, rank: int) -> Path:
+def _state_file(folder: str, rank: int) -> Path:
     return Path(folder, f"shardfeed_loaders_{rank}.json")
 
 
@@ -72,19 +77,19 @@ def save_states(
     folder: str, rank: int, dataloaders: list[Adapter], loaders: list[LoaderLike], accumulation: int = 1
 ) -> None:
     """Write the states of this rank's DataLoaders and Loaders to a JSON file in the checkpoint folder."""
-    states = [_state_of(loader) if needs_state(loader) else None for loader in dataloaders]
+    states = [_get_adapter_state(loader) if needs_state(loader) else None for loader in dataloaders]
     records = [loader._record(accumulation) for loader in loaders]
-    progress = resumes.progress()
-    if not any(states) and not any(records) and progress is None:
+    current_progress = resumes.current_progress()
+    if not any(states) and not any(records) and current_progress is None:
         return
-    file = _file(folder, rank)
-    unfinished = file.with_suffix(".tmp")
-    content = {"world_size": _world_size(), "states": states, "loaders": records, "progress": progress}
-    unfinished.write_text(json.dumps(content), encoding="utf-8")
-    unfinished.replace(file)
+    file = _state_file(folder, rank)
+    temp_file = file.with_suffix(".tmp")
+    content = {"world_size": _world_size(), "states": states, "loaders": records, "progress": current_progress}
+    temp_file.write_text(json.dumps(content), encoding="utf-8")
+    temp_file.replace(file)
 
 
-def _state_of(adapter: Adapter) -> object:
+def _get_adapter_state(adapter: Adapter) -> object:
     """Return the state of a prepared DataLoader, without requiring that its current iteration is finished later.
 
     Abandoning the iteration is normally harmless, because a resumed run continues it only if skip_first_batches is
@@ -100,15 +105,17 @@ def _state_of(adapter: Adapter) -> object:
         return adapter.state_dict()
 
 
-def stored_progress(folder: str, rank: int) -> dict[str, Any] | None:
+def read_progress(folder: str, rank: int) -> dict[str, Any] | None:
     """Read the training progress saved by `rank`, falling back to the lowest rank if its file is missing."""
-    own = _file(folder, rank)
-    progress: dict[str, Any] | None = _read(own if own.exists() else _first_file(folder)).get("progress")
+    rank_file = _state_file(folder, rank)
+    progress: dict[str, Any] | None = _read_json(rank_file if rank_file.exists() else _lowest_rank_file(folder)).get(
+        "progress"
+    )
     return progress
 
 
-def _first_file(folder: str) -> Path:
-    return min(Path(folder).glob("shardfeed_loaders_*.json"), default=_file(folder, 0))
+def _lowest_rank_file(folder: str) -> Path:
+    return min(Path(folder).glob("shardfeed_loaders_*.json"), default=_state_file(folder, 0))
 
 
 def load_states(folder: str, rank: int, loaders: list[Adapter]) -> bool:
@@ -118,17 +125,17 @@ def load_states(folder: str, rank: int, loaders: list[Adapter]) -> bool:
     states of the lowest rank, so that all ranks either accept or reject them. That may not be rank 0, because a
     machine may have only the files of its local ranks.
     """
-    saved = _read(_first_file(folder))
-    other_ranks = saved.get("world_size") != _world_size()
-    of_first_rank = saved.get("states", [])
-    if not other_ranks:
-        saved = _read(_file(folder, rank))
+    saved = _read_json(_lowest_rank_file(folder))
+    world_size_changed = saved.get("world_size") != _world_size()
+    first_rank_states = saved.get("states", [])
+    if not world_size_changed:
+        saved = _read_json(_state_file(folder, rank))
     states = saved.get("states", [])
-    for loader, state, first in zip(loaders, states, chain(of_first_rank, repeat(None))):
+    for loader, state, first in zip(loaders, states, chain(first_rank_states, repeat(None))):
         if state is not None and needs_state(loader) and not is_running(loader):
-            prefer_own_state(loader, first or state, state)
-            _load(loader, state, other_ranks)
-    return other_ranks and any(states)
+            substitute_rank_state(loader, first or state, state)
+            _load_adapter_state(loader, state, world_size_changed)
+    return world_size_changed and any(states)
 
 
 def offer_states(folder: str, rank: int, loaders: list[LoaderLike], accumulation: int = 1) -> None:
@@ -139,31 +146,31 @@ def offer_states(folder: str, rank: int, loaders: list[LoaderLike], accumulation
     """
     if not loaders:
         return
-    file, own = _file(folder, 0), _file(folder, rank)
-    if own.exists() and _read(file).get("world_size") in (None, _world_size()):
-        file = own
-    saved = _read(file)
-    others = []
-    is_own = file == own and saved.get("world_size") == _world_size()
+    file, rank_file = _state_file(folder, 0), _state_file(folder, rank)
+    if rank_file.exists() and _read_json(file).get("world_size") in (None, _world_size()):
+        file = rank_file
+    saved = _read_json(file)
+    rank_contents = []
+    is_from_this_rank = file == rank_file and saved.get("world_size") == _world_size()
     bookmarks = [
         record["state"]["bookmarks"] for record in saved.get("loaders", []) if record and "bookmarks" in record["state"]
     ]
     may_change = any(loader._reader.request.get("AllowChanges") for loader in loaders) or any(
-        ":changed" in words or ":allowed" in words for words in bookmarks
+        ":changed" in encoded or ":allowed" in encoded for encoded in bookmarks
     )
-    if bookmarks and (may_change or not is_own):
-        others = [_read(_file(folder, other)) for other in range(saved["world_size"])]
-    theirs = [record for other in others for record in other.get("loaders", []) if record]
-    for index, loader in _still_open(loaders):
-        loader._offer(_record_of(loader, saved.get("loaders", []), index), accumulation, str(file), theirs)
+    if bookmarks and (may_change or not is_from_this_rank):
+        rank_contents = [_read_json(_state_file(folder, other)) for other in range(saved["world_size"])]
+    all_records = [record for other in rank_contents for record in other.get("loaders", []) if record]
+    for index, loader in _enumerate_open_loaders(loaders):
+        loader._offer(_find_record(loader, saved.get("loaders", []), index), accumulation, str(file), all_records)
 
 
-def _still_open(loaders: list[LoaderLike]) -> list[tuple[int, LoaderLike]]:
+def _enumerate_open_loaders(loaders: list[LoaderLike]) -> list[tuple[int, LoaderLike]]:
     """Return an (index, loader) pair for each Loader that has not been closed."""
     return [(index, loader) for index, loader in enumerate(loaders) if not loader._reader.lifetime.closed]
 
 
-def _record_of(loader: LoaderLike, records: list[Any], index: int) -> Any:
+def _find_record(loader: LoaderLike, records: list[Any], index: int) -> Any:
     """Return the checkpoint record that belongs to `loader`, or None if there is none.
 
     This is records[index], unless only a different record matches the loader's sampling order and seed. The index
@@ -176,12 +183,12 @@ def _record_of(loader: LoaderLike, records: list[Any], index: int) -> Any:
     return at_index
 
 
-def _read(file: Path) -> dict[str, Any]:
+def _read_json(file: Path) -> dict[str, Any]:
     return json.loads(file.read_text(encoding="utf-8")) if file.exists() else {}
 
 
 @around
-def saving(
+def on_save(
     original: Function,
     output_dir: str,
     model_states: object,
@@ -194,12 +201,12 @@ def saving(
 ) -> object:
     """Wrap Accelerate's save_accelerator_state so that it also saves the states of shardfeed's loaders."""
     result = original(output_dir, model_states, optimizers, schedulers, dataloaders, process_index, *args, **kwargs)
-    save_states(output_dir, process_index, dataloaders, _kept_with(dataloaders))
+    save_states(output_dir, process_index, dataloaders, _registered_loaders(dataloaders))
     return result
 
 
 @around
-def loading(
+def on_load(
     original: Function,
     input_dir: str,
     models: object,
@@ -212,23 +219,23 @@ def loading(
 ) -> object:
     """Wrap Accelerate's load_accelerator_state so that it also restores the states of shardfeed's loaders."""
     result = original(input_dir, models, optimizers, schedulers, dataloaders, process_index, *args, **kwargs)
-    between_epochs = _switch_from_torchdata(input_dir, process_index, dataloaders)
+    between_epochs = _check_torchdata_states(input_dir, process_index, dataloaders)
     if optimizers:
-        resumes.expect(
-            resumes.IN_ACCELERATE, between_epochs, stored_progress(input_dir, process_index), has_own_loop=True
+        resumes.begin_resume(
+            resumes.ACCELERATE_ADVICE, between_epochs, read_progress(input_dir, process_index), has_custom_loop=True
         )
-    other_ranks = load_states(input_dir, process_index, dataloaders)
-    loaders = _kept_with(dataloaders)
+    world_size_changed = load_states(input_dir, process_index, dataloaders)
+    loaders = _registered_loaders(dataloaders)
     offer_states(input_dir, process_index, loaders)
     has_step = isinstance(result, dict) and "step" in result
-    if has_step and (other_ranks or _has_other_accumulation(input_dir, loaders)):
+    if has_step and (world_size_changed or _has_accumulation_changed(input_dir, loaders)):
         # Accelerate derives the gradient accumulation boundaries from this batch counter. Newly added ranks have no
         # saved value, so restart it on all ranks.
         result["step"] = 0
     return result
 
 
-def _switch_from_torchdata(folder: str, rank: int, dataloaders: list[Adapter]) -> bool:
+def _check_torchdata_states(folder: str, rank: int, dataloaders: list[Adapter]) -> bool:
     """Report whether the checkpoint contains torchdata loader states that were saved between epochs.
 
     Warn if they were saved mid-epoch. The states are never loaded, because Accelerate alters their counters when
@@ -236,9 +243,9 @@ def _switch_from_torchdata(folder: str, rank: int, dataloaders: list[Adapter]) -
     """
     adapters = list(filter(is_hooked, dataloaders))
     files = list(Path(folder).glob("dl_state_dict*.bin")) if adapters else []
-    if not files or any(_read(_file(folder, rank)).get("states", [])):
+    if not files or any(_read_json(_state_file(folder, rank)).get("states", [])):
         return False
-    between_epochs = all(map(_is_from_the_end_of_an_epoch, files))
+    between_epochs = all(map(_was_saved_at_epoch_end, files))
     if not between_epochs:
         warn(
             "The loader's position cannot be restored, because the checkpoint was saved mid-epoch with "
@@ -252,7 +259,7 @@ def _switch_from_torchdata(folder: str, rank: int, dataloaders: list[Adapter]) -
     return between_epochs
 
 
-def _is_from_the_end_of_an_epoch(file: Path) -> bool:
+def _was_saved_at_epoch_end(file: Path) -> bool:
     """Report whether the torchdata state in `file` has _iterator_finished set.
 
     This only scans the pickle's opcodes, and unpickles nothing.
@@ -277,55 +284,59 @@ def _shuffles_with_default_generator(adapter: Adapter) -> bool:
     )
 
 
-def _has_other_accumulation(folder: str, loaders: list[LoaderLike]) -> bool:
+def _has_accumulation_changed(folder: str, loaders: list[LoaderLike]) -> bool:
     """Report whether any Loader's number of gradient accumulation steps differs from the checkpoint's.
 
     If so, that Loader resumes at the start of an optimizer step. Loaders that do not accumulate are ignored.
     """
-    accumulating = [(index, loader) for index, loader in _still_open(loaders) if loader._reader.accumulation() > 1]
-    records = _read(_file(folder, 0)).get("loaders", []) if accumulating else []
-    saved = [(loader, _record_of(loader, records, index)) for index, loader in accumulating]
+    accumulating = [
+        (index, loader) for index, loader in _enumerate_open_loaders(loaders) if loader._reader.accumulation() > 1
+    ]
+    records = _read_json(_state_file(folder, 0)).get("loaders", []) if accumulating else []
+    saved = [(loader, _find_record(loader, records, index)) for index, loader in accumulating]
     return any(record and not loader._accumulates_as(record["state"]) for loader, record in saved)
 
 
-def _load(adapter: Adapter, state: object, other_ranks: bool) -> None:
+def _load_adapter_state(adapter: Adapter, state: object, world_size_changed: bool) -> None:
     """Restore a prepared DataLoader's epoch and random number generators from `state`.
 
     If the state was saved mid-iteration, the position is not restored until skip_first_batches is called.
     """
     adapter.load_state_dict(state)
     position = adapter.base_dataloader._position()
-    _offered.pop(adapter, None)
+    _deferred_states.pop(adapter, None)
     loaded = position.loaded
     if loaded is None:
         return
     torch = sys.modules["torch"]
-    if other_ranks and loaded.seeds[0] == torch.initial_seed():
+    if world_size_changed and loaded.seeds[0] == torch.initial_seed():
         # Newly added ranks have no RNG state file. Ranks that share a seed must keep identical RNG states, because
         # their samplers may shuffle with the default generator.
         assert loaded.now is not None and loaded.now.states.torch is not None  # true of every saved state
         set_torch_state(torch.default_generator, loaded.now.states.torch)
     if not loaded.over:
-        _offered[adapter] = state
+        _deferred_states[adapter] = state
         if loaded.given:
             resumes.positioned.discard(position.times)
         position.drop_loaded()
-    elif other_ranks and loaded.length is not None and loaded.length != len(adapter):
+    elif world_size_changed and loaded.length is not None and loaded.length != len(adapter):
         # The epoch length has changed, so the program's skip count no longer refers to the saved iteration.
         position.drop_loaded()
 
 
 @around
-def skipping(original: Function, dataloader: Adapter, num_batches: int = 0, *args: object, **kwargs: object) -> object:
+def on_skip_first_batches(
+    original: Function, dataloader: Adapter, num_batches: int = 0, *args: object, **kwargs: object
+) -> object:
     """Wrap Accelerate's skip_first_batches to restore a DataLoader's mid-epoch state before skipping."""
     if num_batches:  # load_state may have run before shardfeed was imported
-        resumes.expect(resumes.IN_ACCELERATE, has_own_loop=True)
-    if is_a(dataloader, "DataLoaderShard") and is_hooked(dataloader):
-        state = _offered.pop(dataloader, None)
+        resumes.begin_resume(resumes.ACCELERATE_ADVICE, has_custom_loop=True)
+    if is_adapter_type(dataloader, "DataLoaderShard") and is_hooked(dataloader):
+        state = _deferred_states.pop(dataloader, None)
         position = dataloader.base_dataloader._position()
         loaded = position.loaded
         if not position.has_loaded() and state is not None and num_batches:
-            _try_state(dataloader, state, num_batches)
+            _try_resume(dataloader, state, num_batches)
         elif loaded is not None and _is_inside_finished_epoch(loaded, num_batches) and needs_state(dataloader):
             warn(
                 f"skip_first_batches will skip the first {num_batches} batches of the next epoch, because the saved "
@@ -341,7 +352,7 @@ def _is_inside_finished_epoch(loaded: Record, num_batches: int) -> bool:
     return loaded.over and 0 < num_batches < loaded.given
 
 
-def _skips_the_saved_rows(adapter: Adapter, loaded: Record, skipped: int) -> bool:
+def _is_equivalent_skip(adapter: Adapter, loaded: Record, skipped: int) -> bool:
     """Report whether, after a world size change, a different number of batches covers the rows already consumed.
 
     This happens, for example, if the number of gradient accumulation steps has changed too. The loaded state does
@@ -357,7 +368,7 @@ def _skips_the_saved_rows(adapter: Adapter, loaded: Record, skipped: int) -> boo
     )
 
 
-def _try_state(adapter: Adapter, state: object, skipped: int) -> None:
+def _try_resume(adapter: Adapter, state: object, skipped: int) -> None:
     """Load `state` so that the saved iteration resumes after `skipped` batches.
 
     If the loader rejects the state, discard it with a warning. Raising an error would be wrong, because the
@@ -367,7 +378,7 @@ def _try_state(adapter: Adapter, state: object, skipped: int) -> None:
     position = adapter.base_dataloader._position()
     loaded = position.loaded
     assert loaded is not None  # _load_adapter_state defers only states that contain a Record
-    if _skips_the_saved_rows(adapter, loaded, skipped):
+    if _is_equivalent_skip(adapter, loaded, skipped):
         position.drop_loaded()
         return
     # load_state_dict sets the epoch only if the sampler has an `epoch` attribute.

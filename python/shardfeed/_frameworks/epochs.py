@@ -8,7 +8,7 @@ from __future__ import annotations
 from .protocols import Record
 
 
-def note_epoch(record: Record | None, epoch: int | None) -> None:
+def record_epoch(record: Record | None, epoch: int | None) -> None:
     """Store the framework's epoch number in `record`, unless the record already contains an epoch.
 
     This is needed for samplers that have no `epoch` attribute.

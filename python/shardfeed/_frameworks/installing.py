@@ -7,7 +7,7 @@ from functools import partial
 from .._base.importing import after_import, is_imported
 from .._base.oldest import is_before
 from .patches import AT_IMPORT, FOR_DATALOADER, FOR_LOADER, Feature
-from .versions import find, mismatch, warn_of_version
+from .versions import find_owner, find_mismatch, warn_incompatible
 from .wrapping import wrap, wrap_in_place
 
 # Maps (package, Feature.impact) to the feature's target functions as they were after it was last applied. Comparing
@@ -28,15 +28,15 @@ def install() -> None:
 
 def hook_dataloaders() -> None:
     """Apply the patches that DataLoader needs to each framework, either now or as soon as it is imported."""
-    _hook(FOR_DATALOADER)
+    _apply_after_import(FOR_DATALOADER)
 
 
 def hook_checkpoints() -> None:
     """Apply the patches that detect checkpoint loading to each framework, either now or as soon as it is imported."""
-    _hook(AT_IMPORT)
+    _apply_after_import(AT_IMPORT)
 
 
-def _hook(features: list[Feature]) -> None:
+def _apply_after_import(features: list[Feature]) -> None:
     for feature in features:
         for package in feature.packages:
             after_import(feature.module or package, partial(_apply_to_module, feature, package))
@@ -48,21 +48,21 @@ def _apply_to_module(feature: Feature, package: str, module: object) -> None:
 
 def apply(feature: Feature, package: str) -> None:
     """Apply the feature's patches to an imported package. If any patch is incompatible, warn and apply none."""
-    key = package, feature.loss
-    if _applied.get(key) == _functions(feature, package):
+    key = package, feature.impact
+    if _applied.get(key) == _target_functions(feature, package):
         return
     library = package.partition(".")[0]
     patches = [patch for patch in feature.patches if not is_before(library, patch.since)]
-    reason = next(filter(None, (mismatch(package, patch) for patch in patches)), "")
+    reason = next(filter(None, (find_mismatch(package, patch) for patch in patches)), "")
     if reason:
-        warn_of_version(package, reason, feature.loss, feature.category)
+        warn_incompatible(package, reason, feature.impact, feature.category)
     else:
         for patch in patches:
             if patch.wrapper is not None:
-                how = wrap_in_place if patch.in_place else wrap
-                how(find(package, patch.owner), patch.name, patch.wrapper)
-    _applied[key] = _functions(feature, package)
+                install_wrapper = wrap_in_place if patch.in_place else wrap
+                install_wrapper(find_owner(package, patch.owner), patch.name, patch.wrapper)
+    _applied[key] = _target_functions(feature, package)
 
 
-def _functions(feature: Feature, package: str) -> list[object]:
-    return [getattr(find(package, patch.owner), patch.name, None) for patch in feature.patches]
+def _target_functions(feature: Feature, package: str) -> list[object]:
+    return [getattr(find_owner(package, patch.owner), patch.name, None) for patch in feature.patches]

@@ -6,25 +6,25 @@ from typing import Any
 from weakref import WeakKeyDictionary
 
 from .._base.warning import ResumeWarning, warn
-from .lightning_cycles import first_epoch, note_loaders, warn_of_old_cycles
-from .lightning_dataloader import batches_ahead, is_ours, lags_by_a_batch
-from .lightning_gathering import joined, needs_gathering, of_ranks
+from .lightning_cycles import first_epoch, register_fit_loop, warn_if_legacy_epochs
+from .lightning_dataloader import count_pending_batches, is_managed, is_one_batch_behind
+from .lightning_gathering import merge_states, needs_gathering, gather_from_ranks
 from .protocols import LoaderLike
 from .wrapping import Function, around, is_loader
 
 # Maps each fit loop to the end-of-epoch states that were already loaded, so that they are not loaded twice.
-_used: WeakKeyDictionary[object, list[object]] = WeakKeyDictionary()
+_loaded_states: WeakKeyDictionary[object, list[object]] = WeakKeyDictionary()
 
 
 @around
-def overfitting(original: Function, dataloader: object, *args: object, **kwargs: object) -> object:
+def disable_shuffling(original: Function, dataloader: object, *args: object, **kwargs: object) -> object:
     """Wrap Lightning's _update_dataloader so that overfit_batches gets an unshuffled copy of a Loader."""
     # Unless the loader is a DataLoader, Lightning calls this function only for overfit_batches.
     return dataloader._in_fixed_order() if is_loader(dataloader) else original(dataloader, *args, **kwargs)
 
 
 @around
-def without_prefetch(original: Function, fetcher: Any) -> object:
+def disable_prefetch(original: Function, fetcher: Any) -> object:
     """Disable Lightning's prefetching for endless Streams, since a prefetched batch would be lost on resuming."""
     if any(is_loader(loader) and loader._endless for loader in fetcher.combined_loader.flattened):
         fetcher.prefetch_batches = 0
@@ -32,49 +32,49 @@ def without_prefetch(original: Function, fetcher: Any) -> object:
 
 
 @around
-def loading_between_epochs(original: Function, loop: Any, *args: object, **kwargs: object) -> None:
+def load_epoch_end_states(original: Function, loop: Any, *args: object, **kwargs: object) -> None:
     """Restore Loader states from an end-of-epoch checkpoint, which Lightning would otherwise ignore."""
     original(loop, *args, **kwargs)
     if loop._combined_loader is None:
         return
-    note_loaders(loop)
+    register_fit_loop(loop)
     states = loop._combined_loader_states_to_load  # empty if Lightning has loaded them
-    if not states or _used.get(loop) is states:
+    if not states or _loaded_states.get(loop) is states:
         return
-    _used[loop] = states
-    stateful = [loader for loader in loop._combined_loader.flattened if _has_state(loader)]
+    _loaded_states[loop] = states
+    stateful = [loader for loader in loop._combined_loader.flattened if _is_saved_by_lightning(loader)]
     for index, loader in enumerate(stateful):
         if not is_loader(loader) or loader._own is not None:
             continue
         saved = _as_list(states[index]) if len(states) == len(stateful) else []
         if saved and "global_batch" in saved[0]:
-            _begin_epoch(loop, loader, saved)
+            _load_at_epoch_start(loop, loader, saved)
         else:  # the checkpoint was saved with different loaders
             loader._offer(None, 1, "")
 
 
 @around
-def loading_late(original: Function, loop: Any, *args: object, **kwargs: object) -> None:
+def on_setup_data(original: Function, loop: Any, *args: object, **kwargs: object) -> None:
     """Wrap _FitLoop.setup_data to restore Loader states even if it first ran before the checkpoint was read."""
     original(loop, *args, **kwargs)
     if loop._combined_loader is None:
         return
-    stateful = list(filter(_has_state, loop._combined_loader.flattened))
+    stateful = list(filter(_is_saved_by_lightning, loop._combined_loader.flattened))
     if stateful and all(is_loader(loader) and loader._position.owner is None for loader in stateful):
         loop._load_combined_loader_states()
 
 
 @around
-def saving_all_ranks(original: Function, loop: Any, *args: object, **kwargs: object) -> object:
+def save_all_ranks(original: Function, loop: Any, *args: object, **kwargs: object) -> object:
     """Wrap _FitLoop.on_save_checkpoint to gather the Loader states of all ranks into the checkpoint."""
     checkpoint = original(loop, *args, **kwargs)
     states = checkpoint.get("combined_loader")
     if states:
-        for index, loader in enumerate(filter(_has_state, loop._combined_loader.flattened)):
+        for index, loader in enumerate(filter(_is_saved_by_lightning, loop._combined_loader.flattened)):
             if is_loader(loader) and _may_have_prefetched(loop):
-                states[index] = loader._state_before(batches_ahead(loop)) or states[index]
+                states[index] = loader._state_before(count_pending_batches(loop)) or states[index]
             if needs_gathering(loader):
-                states[index] = joined(loader, states[index], of_ranks(loop.trainer, states[index]))
+                states[index] = merge_states(loader, states[index], gather_from_ranks(loop.trainer, states[index]))
     return checkpoint
 
 
@@ -85,9 +85,9 @@ def _may_have_prefetched(loop: Any) -> bool:
     return not loop.epoch_loop.batch_progress.is_last_batch and bool(loop._data_fetcher)
 
 
-def _has_state(loader: object) -> bool:
+def _is_saved_by_lightning(loader: object) -> bool:
     """Report whether Lightning's built-in checkpointing saves the state of `loader`."""
-    return hasattr(loader, "state_dict") and hasattr(loader, "load_state_dict") and not is_ours(loader)
+    return hasattr(loader, "state_dict") and hasattr(loader, "load_state_dict") and not is_managed(loader)
 
 
 def _as_list(state: object) -> list[Any]:
@@ -95,7 +95,7 @@ def _as_list(state: object) -> list[Any]:
     return list(state) if isinstance(state, (list, tuple)) else [state]
 
 
-def _begin_epoch(loop: Any, loader: LoaderLike, states: list[dict[str, Any]]) -> None:
+def _load_at_epoch_start(loop: Any, loader: LoaderLike, states: list[dict[str, Any]]) -> None:
     """Load `states` into the Loader, with the position moved to the start of Lightning's next epoch.
 
     With limit_train_batches, the saved position is in the middle of the previous epoch. An endless Stream keeps
@@ -115,11 +115,11 @@ def _begin_epoch(loop: Any, loader: LoaderLike, states: list[dict[str, Any]]) ->
             f"checkpoint was saved. Cause: {error}",
             ResumeWarning,
         )
-    warn_of_old_cycles(loop, loader, states[0]["epoch"])
-    _warn_of_the_rest(loop, loader, states[0])
+    warn_if_legacy_epochs(loop, loader, states[0]["epoch"])
+    _warn_if_epoch_truncated(loop, loader, states[0])
 
 
-def _warn_of_the_rest(loop: Any, loader: LoaderLike, state: dict[str, Any]) -> None:
+def _warn_if_epoch_truncated(loop: Any, loader: LoaderLike, state: dict[str, Any]) -> None:
     """Warn if a resumed Stream will skip batches because Lightning ended the epoch early, as with max_steps."""
     if not loader._reader.table["streams"] or loader._endless or loader._position.changed:
         return
@@ -134,7 +134,7 @@ def _warn_of_the_rest(loop: Any, loader: LoaderLike, state: dict[str, Any]) -> N
 
 
 @around
-def following(original: Function, loop: Any, *args: object, **kwargs: object) -> None:
+def on_epoch_loop_reset(original: Function, loop: Any, *args: object, **kwargs: object) -> None:
     """Wrap _TrainingEpochLoop.reset to synchronize Lightning's batch counters with a resumed Loader."""
     # Lightning uses the batch count in its checkpoint to decide when the epoch ends. If the mixture's length or the
     # global batch size has changed, that count no longer matches the Loader's, and the rest of the epoch would be
@@ -145,17 +145,17 @@ def following(original: Function, loop: Any, *args: object, **kwargs: object) ->
         loader._position.save_check.disable()
         if loop.trainer.lightning_module.automatic_optimization:
             loader._compare_accumulation(loop.trainer.accumulate_grad_batches, "Lightning's accumulate_grad_batches")
-    lags = lags_by_a_batch(loop) and any(is_loader(loader) and loader._position.is_loaded() for loader in loaders)
+    lags = is_one_batch_behind(loop) and any(is_loader(loader) and loader._position.is_loaded() for loader in loaders)
     if lags:
         loop.batch_progress.increment_completed()
     original(loop, *args, **kwargs)
-    _follow_position(loop, loaders)
+    _sync_batch_progress(loop, loaders)
     if lags and loop.batch_progress.is_last_batch:
         # Lightning re-enters the epoch to finish it, and would train on one more batch.
         loop.trainer.fit_loop._data_fetcher.done = True
 
 
-def _follow_position(loop: Any, loaders: list[object]) -> None:
+def _sync_batch_progress(loop: Any, loaders: list[object]) -> None:
     """Set Lightning's batch counters to the Loader's restored position, if there is only one training loader.
 
     This is needed if the data or the global batch size has changed, if batches were skipped, or if the position is
@@ -168,11 +168,11 @@ def _follow_position(loop: Any, loaders: list[object]) -> None:
     if not position.is_loaded():
         return
     if loader._endless:
-        _align_count(loop, loader)
+        _align_accumulation(loop, loader)
         return
     epoch, batch, _ = position.start(loader._reader)
     if epoch > position._loaded["epoch"]:
-        _warn_of_the_rest(loop.trainer.fit_loop, loader, position._loaded)
+        _warn_if_epoch_truncated(loop.trainer.fit_loop, loader, position._loaded)
     count_may_differ = position.changed or position.has_skipped or batch == 0
     if count_may_differ and batch < loop.trainer.num_training_batches:
         count = loop.batch_progress.current
@@ -182,7 +182,7 @@ def _follow_position(loop: Any, loaders: list[object]) -> None:
         epochs.completed = epochs.processed  # as Lightning does without max_steps
 
 
-def _align_count(loop: Any, loader: LoaderLike) -> None:
+def _align_accumulation(loop: Any, loader: LoaderLike) -> None:
     """Adjust Lightning's batch counters so that its optimizer steps line up with those of an endless Stream.
 
     Lightning derives the gradient accumulation boundaries from its batch count, which reflects the saved run's

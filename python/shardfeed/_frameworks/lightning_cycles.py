@@ -19,13 +19,13 @@ from .wrapping import Function, around, is_loader
 _loops: WeakKeyDictionary[object, ref[Any]] = WeakKeyDictionary()  # the fit loop of each training Loader
 
 
-def note_loaders(loop: Any) -> None:
+def register_fit_loop(loop: Any) -> None:
     """Record that the training Loaders of the Lightning fit loop `loop` belong to that loop."""
     for loader in filter(is_loader, loop._combined_loader.flattened):
         _loops[loader] = ref(loop)
 
 
-def _cycles(loop: Any, loader: LoaderLike) -> float:
+def _cycles_per_epoch(loop: Any, loader: LoaderLike) -> float:
     """Return how many times Lightning iterates over `loader` per epoch, or infinity if that is unknown."""
     combined = loop._combined_loader
     if combined._mode != "max_size_cycle" or len(combined.flattened) == 1:
@@ -42,7 +42,7 @@ def first_epoch(loop: Any, loader: LoaderLike, state: dict[str, Any]) -> int:
     `state` is the Loader's state at the end of Lightning's previous epoch.
     """
     epoch: int = loop.epoch_progress.current.processed
-    cycles = _cycles(loop, loader)
+    cycles = _cycles_per_epoch(loop, loader)
     if loader._sampler_epoch() is not None:  # a custom sampler receives Lightning's epoch, as in PyTorch
         return epoch
     if cycles == math.inf:
@@ -51,7 +51,7 @@ def first_epoch(loop: Any, loader: LoaderLike, state: dict[str, Any]) -> int:
 
 
 @around
-def setting_epoch(original: Function, dataloader: object, epoch: int, *args: object, **kwargs: object) -> None:
+def on_set_epoch(original: Function, dataloader: object, epoch: int, *args: object, **kwargs: object) -> None:
     """Wrap Lightning's _set_sampler_epoch so that it also sets the epoch of a shardfeed Loader."""
     original(dataloader, epoch, *args, **kwargs)
     if is_loader(dataloader) and not dataloader._endless:
@@ -59,38 +59,38 @@ def setting_epoch(original: Function, dataloader: object, epoch: int, *args: obj
 
 
 @around
-def setting_training_epoch(original: Function, dataloader: object, epoch: int, *args: object, **kwargs: object) -> None:
+def on_set_training_epoch(original: Function, dataloader: object, epoch: int, *args: object, **kwargs: object) -> None:
     """Set a training Loader's epoch, accounting for Lightning cycling through short loaders several times per epoch."""
     loop = _loops[dataloader]() if is_loader(dataloader) and dataloader in _loops else None
     if loop is None or not is_loader(dataloader) or dataloader._endless:
-        setting_epoch(original)(dataloader, epoch, *args, **kwargs)
+        on_set_epoch(original)(dataloader, epoch, *args, **kwargs)
         return
     position, progress = dataloader._position, loop.epoch_loop.batch_progress
     trained = progress.current.processed
     is_resuming = loop.restarting and position.is_loaded()
-    goes_on = is_resuming and 0 < trained < loop.max_batches and not progress.is_last_batch
-    if _cycles(loop, dataloader) > 1:
+    resumes_mid_epoch = is_resuming and 0 < trained < loop.max_batches and not progress.is_last_batch
+    if _cycles_per_epoch(loop, dataloader) > 1:
         saved_epoch, saved_batch = position.epoch_and_batch()
         first = first_epoch(loop, dataloader, {"epoch": saved_epoch, "batch": saved_batch})
-        warn_of_old_cycles(loop, dataloader, saved_epoch)
-        if goes_on:
+        warn_if_legacy_epochs(loop, dataloader, saved_epoch)
+        if resumes_mid_epoch:
             if dataloader._own is not None:
                 original(dataloader, epoch, *args, **kwargs)
             return
         epoch = first
-    setting_epoch(original)(dataloader, epoch, *args, **kwargs)
-    if goes_on and loop._combined_loader._mode == "max_size" and not position.epoch_and_batch()[1]:
+    on_set_epoch(original)(dataloader, epoch, *args, **kwargs)
+    if resumes_mid_epoch and loop._combined_loader._mode == "max_size" and not position.epoch_and_batch()[1]:
         # The loader was exhausted, and yields nothing more in this epoch.
         position.move_to(epoch, len(dataloader), dataloader._reader)
 
 
-def warn_of_old_cycles(loop: Any, loader: LoaderLike, saved_epoch: int) -> None:
+def warn_if_legacy_epochs(loop: Any, loader: LoaderLike, saved_epoch: int) -> None:
     """Warn if the loaded state appears to use the epoch numbering of shardfeed v0.5.0.
 
     That release reset the Loader's epoch to Lightning's at each epoch, so `saved_epoch` is lower than the total
     number of trained batches implies.
     """
-    cycles = _cycles(loop, loader)
+    cycles = _cycles_per_epoch(loop, loader)
     if not loader._position.is_loaded() or cycles in (1, math.inf) or loader._sampler_epoch() is not None:
         return
     epochs, batch = divmod(loop.epoch_loop.batch_progress.total.processed - 1, max(loop._combined_loader.limits))

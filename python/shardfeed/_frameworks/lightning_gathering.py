@@ -20,10 +20,10 @@ if TYPE_CHECKING:
 
 _T = TypeVar("_T")
 
-_PATIENCE = 10  # seconds to wait for the other ranks after an exception, which may be local
+_INTERRUPT_TIMEOUT = 10  # seconds to wait for the other ranks after an exception, which may be local
 
 
-def of_ranks(trainer: Any, value: _T) -> dict[int, _T] | None:
+def gather_from_ranks(trainer: Any, value: _T) -> dict[int, _T] | None:
     """Gather `value` from all ranks into a dict keyed by rank.
 
     If training was interrupted by an exception and the other ranks do not respond, warn and return None.
@@ -31,26 +31,28 @@ def of_ranks(trainer: Any, value: _T) -> dict[int, _T] | None:
     if trainer.world_size == 1:  # any process group may belong to the program rather than to Lightning
         return {0: value}
     try:
-        return gather(value, timeout=_PATIENCE if trainer.interrupted else 0)
+        return gather(value, timeout=_INTERRUPT_TIMEOUT if trainer.interrupted else 0)
     except RuntimeError:
         if not trainer.interrupted:
             raise
-    _warn_of_one_state(
+    _warn_single_rank_state(
         "The loader states of the other ranks could not be gathered, because an exception interrupted training on "
         "this rank."
     )
     return None
 
 
-def joined(loader: LoaderLike, own: dict[str, Any], states: dict[int, dict[str, Any]] | None) -> dict[str, Any]:
+def merge_states(
+    loader: LoaderLike, local_state: dict[str, Any], states: dict[int, dict[str, Any]] | None
+) -> dict[str, Any]:
     """Merge the per-rank `states` into one. Return `local_state` if they are unavailable or inconsistent."""
     if states is None or len(states) == 1:
-        return own
+        return local_state
     try:
         return dict(loader._of_all_ranks(states))
     except ValueError as error:
-        _warn_of_one_state(str(error))
-        return own
+        _warn_single_rank_state(str(error))
+        return local_state
 
 
 def needs_gathering(loader: object) -> TypeGuard[LoaderLike]:
@@ -59,21 +61,21 @@ def needs_gathering(loader: object) -> TypeGuard[LoaderLike]:
 
 
 @around
-def saving_in_fabric(
+def on_fabric_save(
     original: Function, self: Any, path: object, state: dict[str, Any], *args: object, **kwargs: object
 ) -> object:
     """Wrap Fabric.save to gather the Loader states of all ranks into the checkpoint."""
     if self.world_size > 1:
-        state = {key: _state_in_fabric(value) if needs_gathering(value) else value for key, value in state.items()}
+        state = {key: _gather_state(value) if needs_gathering(value) else value for key, value in state.items()}
     return original(self, path, state, *args, **kwargs)
 
 
-def _state_in_fabric(loader: LoaderLike) -> dict[str, Any]:
-    own = loader.state_dict()
-    return joined(loader, own, gather(own))
+def _gather_state(loader: LoaderLike) -> dict[str, Any]:
+    local_state = loader.state_dict()
+    return merge_states(loader, local_state, gather(local_state))
 
 
-def _warn_of_one_state(reason: str) -> None:
+def _warn_single_rank_state(reason: str) -> None:
     warn(
         "The checkpoint contains the loader's state for only one rank. Resuming from it may be slow or produce "
         "different rows. To avoid this, resume from a checkpoint that all ranks saved after the same batch, such as "

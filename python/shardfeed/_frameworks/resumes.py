@@ -28,29 +28,29 @@ from .._running import ranks
 from .protocols import LoaderTimes
 from .wrapping import Function, around
 
-_REMOVE_SKIPPING = (
+_REMOVE_SKIPPING_ADVICE = (
     "The loader then starts at the saved batch, so also remove any code that skips batches, such as a continue "
     "statement in the training loop. This works only with checkpoints that you save after the change."
 )
-IN_ACCELERATE = (
+ACCELERATE_ADVICE = (
     "Prepare the loader, and pass it to accelerator.register_for_checkpointing before you call save_state or "
-    f"load_state. {_REMOVE_SKIPPING} If the loader was prepared in the run that saved this checkpoint, you can "
+    f"load_state. {_REMOVE_SKIPPING_ADVICE} If the loader was prepared in the run that saved this checkpoint, you can "
     "instead prepare it before load_state, and replace that code with accelerator.skip_first_batches."
 )
-IN_TRAINER = (
+TRAINER_ADVICE = (
     "Make get_train_dataloader return either a Loader or a map-style DataLoader prepared with accelerator.prepare, "
     "and do not delete any files from the checkpoint."
 )
-_IN_LIGHTNING = (
+_LIGHTNING_ADVICE = (
     "Pass the loader directly to Lightning, without a wrapper, both when saving the checkpoint and when resuming."
 )
-_IN_FABRIC = (
+_FABRIC_ADVICE = (
     "Put a shardfeed.DataLoader or Loader into the state that you pass to fabric.save and fabric.load. "
-    + _REMOVE_SKIPPING
+    + _REMOVE_SKIPPING_ADVICE
 )
 
 _FABRIC_KEY = "shardfeed_progress"
-_KEPT_ORDERS = 8  # limits Progress.first_orders; a loader that lost its position repeats the first order
+_MAX_ORDERS = 8  # limits Progress.first_orders; a loader that lost its position repeats the first order
 
 
 @dataclass
@@ -64,7 +64,7 @@ class Iteration:
     length: int | None  # the number of batches; None if unknown, or if the next iteration needs a saved position
     warning: str = ""  # a warning to issue if a training step uses this iteration
     is_finished: bool = False  # whether the iteration has ended, and the next one needs no saved position
-    ahead: int = 0  # the number of batches that Accelerate has prefetched but not yet yielded
+    prefetched: int = 0  # the number of batches that Accelerate has prefetched but not yet yielded
 
 
 class Progress(NamedTuple):
@@ -82,21 +82,21 @@ class _Resume(NamedTuple):
     """Information about a resumed run, kept until the loader positions are checked at the first training step."""
 
     advice: str
-    has_own_loop: bool  # whether the training loop is written by the user rather than run by the framework
+    has_custom_loop: bool  # whether the training loop is written by the user rather than run by the framework
     between_epochs: bool
     saved: Progress | None  # None if the checkpoint has no Progress, or was saved with a different world size
-    is_own: bool  # whether this rank wrote `saved`, so that its shuffle checksums are comparable
+    is_same_rank: bool  # whether this rank wrote `saved`, so that its shuffle checksums are comparable
     batches: dict[LoaderTimes, int]  # the number of batches that each loader had yielded before resuming
-    unless_skipped: list[str]  # the messages passed to warn_unless_loop_skips
+    deferred_warnings: list[str]  # the messages passed to warn_unless_loop_skips
 
 
 _resume: _Resume | None = None
 # The most recent iteration of each loader, ordered by start time.
 _iterations: WeakKeyDictionary[LoaderTimes, Iteration] = WeakKeyDictionary()
 # The iterations that have started at a restored mid-epoch position since begin_resume was called.
-_resumed_at: WeakKeyDictionary[LoaderTimes, Iteration] = WeakKeyDictionary()
+_resumed_iterations: WeakKeyDictionary[LoaderTimes, Iteration] = WeakKeyDictionary()
 # The iteration used by the last training step, and the number of its batches consumed so far.
-_trained: tuple[Iteration, int] | None = None
+_last_training_step: tuple[Iteration, int] | None = None
 _first_orders: list[int] = []
 # Maps each Lightning epoch loop to the path of the checkpoint that it has already been checked for.
 _checked: WeakKeyDictionary[object, object] = WeakKeyDictionary()
@@ -106,68 +106,71 @@ positioned: WeakSet[LoaderTimes] = WeakSet()
 
 
 def note_start(
-    times: LoaderTimes, epoch: int | None, skipped: int, order: int | None = None, length: int | None = None
+    loader_stats: LoaderTimes, epoch: int | None, skipped: int, order: int | None = None, length: int | None = None
 ) -> None:
     """Record that a loader has started an iteration.
 
     `loader_stats` identifies the loader. See Iteration for the other arguments.
     """
-    _iterations.pop(times, None)
-    iteration = _iterations[times] = Iteration(epoch, times.batches, skipped, order, length)
+    _iterations.pop(loader_stats, None)
+    iteration = _iterations[loader_stats] = Iteration(epoch, loader_stats.batches, skipped, order, length)
     if skipped:
-        _resumed_at[times] = iteration
+        _resumed_iterations[loader_stats] = iteration
 
 
-def note_numbered_batches(times: LoaderTimes) -> None:
+def note_numbered_batches(loader_stats: LoaderTimes) -> None:
     """Mark a loader as being read through loader.batches(start=...), so that it needs no restored position."""
-    positioned.add(times)
-    _numbered.add(times)
+    positioned.add(loader_stats)
+    _numbered.add(loader_stats)
 
 
-def is_used_for_training(times: LoaderTimes) -> bool:
+def is_used_for_training(loader_stats: LoaderTimes) -> bool:
     """Report whether the last training step used a batch from the latest iteration of the given loader."""
-    return _trained is not None and _trained[0] is _iterations.get(times)
+    return _last_training_step is not None and _last_training_step[0] is _iterations.get(loader_stats)
 
 
-def warn_if_trained_on(times: LoaderTimes, message: str) -> None:
+def warn_if_trained_on(loader_stats: LoaderTimes, message: str) -> None:
     """Defer the warning `message` until a training step uses the loader's current iteration.
 
     The warning is therefore never issued for an evaluation loop.
     """
-    _iterations[times].warning = message
+    _iterations[loader_stats].warning = message
 
 
-def note_first_batch(times: LoaderTimes, order: int | None, length: int | None) -> None:
+def note_first_batch(loader_stats: LoaderTimes, order: int | None, length: int | None) -> None:
     """Record the current iteration's shuffle checksum and length, which are known only after its first batch."""
-    _iterations[times].order = order
-    _iterations[times].length = length
+    _iterations[loader_stats].order = order
+    _iterations[loader_stats].length = length
 
 
-def note_read_ahead(times: LoaderTimes, batches: int) -> None:
+def record_prefetched(loader_stats: LoaderTimes, batches: int) -> None:
     """Record how many batches the framework has prefetched from a loader but not yet passed to the training loop."""
-    if times in _iterations:
-        _iterations[times].ahead = batches
+    if loader_stats in _iterations:
+        _iterations[loader_stats].prefetched = batches
 
 
-def note_end(times: LoaderTimes) -> None:
+def note_end(loader_stats: LoaderTimes) -> None:
     """Record that a loader has finished its epoch, so that training could resume here without a saved position."""
-    if times in _iterations:
-        _iterations[times].is_finished = True
+    if loader_stats in _iterations:
+        _iterations[loader_stats].is_finished = True
 
 
-def progress() -> dict[str, Any] | None:
+def current_progress() -> dict[str, Any] | None:
     """Return the training progress to save in a checkpoint, or None if training has not used a shardfeed loader."""
-    if _trained is None:
+    if _last_training_step is None:
         return None
-    iteration, batches = _trained
+    iteration, batches = _last_training_step
     between_epochs = iteration.is_finished or batches == iteration.length
     return Progress(
         between_epochs, batches, iteration.order, list(_first_orders), *ranks.rank_and_world_size()
     )._asdict()
 
 
-def expect(
-    advice: str, between_epochs: bool = False, stored: dict[str, Any] | None = None, has_own_loop: bool = False
+def begin_resume(
+    advice: str,
+    between_epochs: bool = False,
+    saved_progress: dict[str, Any] | None = None,
+    has_custom_loop: bool = False,
 ) -> None:
     """Record that a framework is resuming, so that loader positions are checked at the first training step.
 
@@ -176,21 +179,27 @@ def expect(
 
     Further calls before the check are ignored, because Trainer calls into Accelerate afterwards.
     """
-    global _resume, _trained
+    global _resume, _last_training_step
     if _resume is not None:
         return
-    saved = None if stored is None else Progress(*(stored[name] for name in Progress._fields))
+    saved = None if saved_progress is None else Progress(*(saved_progress[name] for name in Progress._fields))
     between_epochs = between_epochs or (saved is not None and saved.between_epochs)
     rank, world_size = ranks.rank_and_world_size()
     if saved is not None and saved.world_size != world_size:  # its counts and checksums no longer apply
         saved = None
-    is_own = saved is not None and saved.rank == rank
+    is_same_rank = saved is not None and saved.rank == rank
     _resume = _Resume(
-        advice, has_own_loop, between_epochs, saved, is_own, {times: times.batches for times in list(_iterations)}, []
+        advice,
+        has_custom_loop,
+        between_epochs,
+        saved,
+        is_same_rank,
+        {loader_stats: loader_stats.batches for loader_stats in list(_iterations)},
+        [],
     )
-    _resumed_at.clear()
-    _trained = None
-    _first_orders[:] = saved.first_orders if saved is not None and is_own else []
+    _resumed_iterations.clear()
+    _last_training_step = None
+    _first_orders[:] = saved.first_orders if saved is not None and is_same_rank else []
 
 
 def warn_unless_loop_skips(message: str) -> None:
@@ -201,10 +210,10 @@ def warn_unless_loop_skips(message: str) -> None:
     if _resume is None or _resume.saved is None:
         warn(message, ResumeWarning)
     else:
-        _resume.unless_skipped.append(message)
+        _resume.deferred_warnings.append(message)
 
 
-def check(only_last: bool = False) -> None:
+def check_positions(only_last: bool = False) -> None:
     """Warn if a loader that has been used since the run resumed is at the wrong position.
 
     If `only_last` is true, check only the most recently started loader, because the others may be for evaluation.
@@ -213,41 +222,47 @@ def check(only_last: bool = False) -> None:
     resume, _resume = _resume, None
     if resume is None:
         return
-    used = [times for times in list(_iterations) if times.batches > resume.batches.get(times, 0)]
-    if resume.unless_skipped and not any(_has_skipped_itself(resume, times) for times in used):
-        warn(resume.unless_skipped[0], ResumeWarning)
+    used = [
+        loader_stats for loader_stats in list(_iterations) if loader_stats.batches > resume.batches.get(loader_stats, 0)
+    ]
+    if resume.deferred_warnings and not any(_has_loop_skipped_ahead(resume, loader_stats) for loader_stats in used):
+        warn(resume.deferred_warnings[0], ResumeWarning)
         return
     if only_last:
-        used = [times for times in used[-1:] if not _precedes_numbered_batch(times)]
-    for times in used:
-        problem = _skipped_twice(resume, times) if times in positioned else _without_position(resume, times)
+        used = [loader_stats for loader_stats in used[-1:] if not _precedes_numbered_batch(loader_stats)]
+    for loader_stats in used:
+        problem = (
+            _double_skip_warning(resume, loader_stats)
+            if loader_stats in positioned
+            else _missing_position_warning(resume, loader_stats)
+        )
         if problem:
             warn(problem, ResumeWarning)
             return
 
 
-def _precedes_numbered_batch(times: LoaderTimes) -> bool:
+def _precedes_numbered_batch(loader_stats: LoaderTimes) -> bool:
     """Report whether any loader's batches() method has yielded a batch more recently than the given loader.
 
     If so, the given loader's last batch is not the one being trained on.
     """
-    return any(numbered.given_at > times.given_at for numbered in _numbered)
+    return any(numbered.given_at > loader_stats.given_at for numbered in _numbered)
 
 
-def _has_skipped_itself(resume: _Resume, times: LoaderTimes) -> bool:
+def _has_loop_skipped_ahead(resume: _Resume, loader_stats: LoaderTimes) -> bool:
     """Report whether the training loop has skipped exactly the batches already trained on, in their saved order."""
-    iteration, saved = _iterations[times], resume.saved
+    iteration, saved = _iterations[loader_stats], resume.saved
     if saved is None:
         return False
-    has_saved_order = iteration.order == saved.order or not resume.is_own  # rank 0 checks for all ranks
-    return has_saved_order and _taken_since(iteration, times) == saved.batches + 1
+    has_saved_order = iteration.order == saved.order or not resume.is_same_rank  # rank 0 checks for all ranks
+    return has_saved_order and _count_batches_since(iteration, loader_stats) == saved.batches + 1
 
 
-def _without_position(resume: _Resume, times: LoaderTimes) -> str:
+def _missing_position_warning(resume: _Resume, loader_stats: LoaderTimes) -> str:
     """Return a warning for a loader whose position was not restored, or "" if resuming without it is harmless."""
-    iteration, saved = _iterations[times], resume.saved
+    iteration, saved = _iterations[loader_stats], resume.saved
     if not resume.between_epochs:
-        if _has_skipped_itself(resume, times):
+        if _has_loop_skipped_ahead(resume, loader_stats):
             return ""
         return (
             f"Training has resumed without the loader's position, so rows may be repeated or skipped. {resume.advice}"
@@ -264,15 +279,15 @@ def _without_position(resume: _Resume, times: LoaderTimes) -> str:
     )
 
 
-def _skipped_twice(resume: _Resume, times: LoaderTimes) -> str:
+def _double_skip_warning(resume: _Resume, loader_stats: LoaderTimes) -> str:
     """Return a warning if both the loader and the training loop appear to have skipped batches to resume, or ""."""
-    resumed = _resumed_at.get(times)
-    if resumed is None or not resume.has_own_loop:
+    resumed = _resumed_iterations.get(loader_stats)
+    if resumed is None or not resume.has_custom_loop:
         return ""
-    taken = _taken_since(resumed, times)
+    taken = _count_batches_since(resumed, loader_stats)
     # A loop that skips more batches than are left has its first training step in a later iteration.
     # Count the batches of the iterations before that one.
-    untrained = _iterations[times].batches_before - resumed.batches_before
+    untrained = _iterations[loader_stats].batches_before - resumed.batches_before
     has_run_out = untrained > 0 and not is_peek(untrained, has_batches_left=not resumed.is_finished)
     if taken <= resumed.skipped and not has_run_out:
         return ""
@@ -283,34 +298,34 @@ def _skipped_twice(resume: _Resume, times: LoaderTimes) -> str:
     )
 
 
-def _taken_since(iteration: Iteration, times: LoaderTimes) -> int:
+def _count_batches_since(iteration: Iteration, loader_stats: LoaderTimes) -> int:
     """Return the number of batches that the training loop has consumed from a loader since `iteration` started."""
-    return times.batches - _iterations[times].ahead - iteration.batches_before
+    return loader_stats.batches - _iterations[loader_stats].prefetched - iteration.batches_before
 
 
-def _note_training_step() -> None:
+def _record_training_step() -> None:
     """Record a training step, and attribute it to the loader that most recently yielded a batch."""
-    global _trained
-    times = max(_iterations, key=lambda each: each.given_at, default=None)
-    if times is None or times.batches == _iterations[times].batches_before:
+    global _last_training_step
+    loader_stats = max(_iterations, key=lambda each: each.given_at, default=None)
+    if loader_stats is None or loader_stats.batches == _iterations[loader_stats].batches_before:
         return
-    iteration = _iterations[times]
+    iteration = _iterations[loader_stats]
     message, iteration.warning = iteration.warning, ""
     if message:
         warn(message, ResumeWarning)
-    is_new = _trained is None or _trained[0] is not iteration
-    is_noted = _trained is None and iteration.order in _first_orders  # restored from the checkpoint
-    should_note = is_new and not is_noted and len(_first_orders) < _KEPT_ORDERS
-    if should_note and iteration.order is not None:
+    is_new = _last_training_step is None or _last_training_step[0] is not iteration
+    is_recorded = _last_training_step is None and iteration.order in _first_orders  # restored from the checkpoint
+    should_record = is_new and not is_recorded and len(_first_orders) < _MAX_ORDERS
+    if should_record and iteration.order is not None:
         _first_orders.append(iteration.order)
-    _trained = iteration, iteration.skipped + _taken_since(iteration, times)
+    _last_training_step = iteration, iteration.skipped + _count_batches_since(iteration, loader_stats)
 
 
 @around
-def checking(original: Function, *args: object, **kwargs: object) -> object:
+def on_backward(original: Function, *args: object, **kwargs: object) -> object:
     """Wrap a framework's backward method to record each training step and check loader positions after resuming."""
-    check(only_last=True)
-    _note_training_step()
+    check_positions(only_last=True)
+    _record_training_step()
     return original(*args, **kwargs)
 
 
@@ -319,43 +334,43 @@ def _has_optimizer(state: dict[str, object] | None) -> bool:
 
 
 @around
-def saving_in_fabric(
+def on_fabric_save(
     original: Function, self: object, path: object, state: dict[str, object], *args: object, **kwargs: object
 ) -> object:
     """Wrap Fabric.save to add the training progress to checkpoints that have an optimizer but no loader."""
     # A state that includes a loader needs no check. A state without an optimizer may be a model's weights, so no key
     # may be added to it.
     has_loader = any(hasattr(value, "stats") and hasattr(value, "state_dict") for value in state.values())
-    stored = progress() if _has_optimizer(state) and not has_loader else None
-    if stored is not None:
-        state = {**state, _FABRIC_KEY: stored}
+    saved_progress = current_progress() if _has_optimizer(state) and not has_loader else None
+    if saved_progress is not None:
+        state = {**state, _FABRIC_KEY: saved_progress}
     return original(self, path, state, *args, **kwargs)
 
 
 @around
-def loading_in_fabric(
+def on_fabric_load(
     original: Function, self: object, path: object, state: Any = None, *args: object, **kwargs: object
 ) -> object:
     """Wrap Fabric.load to detect that training is resuming, which is assumed if `state` contains an optimizer."""
     rest = original(self, path, state, *args, **kwargs)
-    stored = rest.pop(_FABRIC_KEY, None) if isinstance(rest, dict) else None
+    saved_progress = rest.pop(_FABRIC_KEY, None) if isinstance(rest, dict) else None
     if _has_optimizer(state):
-        expect(_IN_FABRIC, stored=stored, has_own_loop=True)
+        begin_resume(_FABRIC_ADVICE, saved_progress=saved_progress, has_custom_loop=True)
     return rest
 
 
 @around
-def advancing_in_lightning(original: Function, loop: Any, *args: object, **kwargs: object) -> object:
+def on_lightning_advance(original: Function, loop: Any, *args: object, **kwargs: object) -> object:
     """Wrap _TrainingEpochLoop.advance to check loader positions at the first batch after resuming."""
     path, counts = loop.trainer.ckpt_path, loop.batch_progress
     taken = counts.total.ready
     if path is None or _checked.get(loop) == path:
         return original(loop, *args, **kwargs)
     if taken:
-        expect(_IN_LIGHTNING, between_epochs=counts.current.ready == 0)
+        begin_resume(_LIGHTNING_ADVICE, between_epochs=counts.current.ready == 0)
     try:
         return original(loop, *args, **kwargs)
     finally:
-        check()
+        check_positions()
         if counts.total.ready > taken:  # the first call may only trigger validation, without fetching a batch
             _checked[loop] = path

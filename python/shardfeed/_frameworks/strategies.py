@@ -11,7 +11,9 @@ from .wrapping import Function, around, is_loader
 
 
 @around
-def sharding(original: Function, connector: Any, dataloader: object, *args: object, **kwargs: object) -> object:
+def on_prepare_dataloader(
+    original: Function, connector: Any, dataloader: object, *args: object, **kwargs: object
+) -> object:
     """Wrap Lightning's _prepare_dataloader to pass the strategy's data-parallel rank and world size to a Loader."""
     # With tensor parallelism, a strategy shards by the data-parallel dimension of its mesh.
     if is_loader(dataloader):

@@ -13,11 +13,11 @@ from weakref import WeakKeyDictionary
 from .._base.oldest import is_before
 from .._base.warning import ResumeWarning, warn
 from . import resumes
-from .accelerate_checkpoints import load_states, needs_state, offer_states, save_states, stored_progress
+from .accelerate_checkpoints import load_states, needs_state, offer_states, save_states, read_progress
 from .protocols import Adapter, LoaderLike
 from .wrapping import Function, around, is_loader
 
-LOSS = (
+IMPACT = (
     "Resuming may produce different rows if the sampler has no set_epoch method (as with group_by_length), or if a "
     "Loader's data has changed"
 )
@@ -32,15 +32,15 @@ _UPGRADE_ADVICE = (
 )
 
 # The checkpoint being resumed, keyed by the Trainer's callback handler. It is kept until training begins.
-_resumed: WeakKeyDictionary[object, str] = WeakKeyDictionary()
+_pending_checkpoints: WeakKeyDictionary[object, str] = WeakKeyDictionary()
 
 
-def _training_loaders(trainer: Any) -> list[Adapter]:
+def _training_dataloaders(trainer: Any) -> list[Adapter]:
     """Return a list containing the first DataLoader that the trainer prepared (its training loader), if any."""
     return list(getattr(trainer.accelerator, "_dataloaders", [])[:1])
 
 
-def _loaders(handler: object) -> list[LoaderLike]:
+def _shardfeed_loaders(handler: object) -> list[LoaderLike]:
     """Return [handler.train_dataloader] if it is a shardfeed Loader, and [] otherwise.
 
     Trainer does not prepare a Loader, so it is looked up through the callback handler.
@@ -50,42 +50,46 @@ def _loaders(handler: object) -> list[LoaderLike]:
 
 
 @around
-def saving(original: Function, self: Any, output_dir: str, *args: object, **kwargs: object) -> object:
+def on_save(original: Function, self: Any, output_dir: str, *args: object, **kwargs: object) -> object:
     """Wrap Trainer._save_rng_state, which runs on every rank, to also save the training loader's state."""
     result = original(self, output_dir, *args, **kwargs)
-    loaders = _loaders(self.callback_handler)
+    loaders = _shardfeed_loaders(self.callback_handler)
     save_states(
-        output_dir, self.args.process_index, _training_loaders(self), loaders, self.args.gradient_accumulation_steps
+        output_dir, self.args.process_index, _training_dataloaders(self), loaders, self.args.gradient_accumulation_steps
     )
     return result
 
 
 @around
-def loading(original: Function, self: Any, checkpoint: str | None, *args: object, **kwargs: object) -> object:
+def on_load(original: Function, self: Any, checkpoint: str | None, *args: object, **kwargs: object) -> object:
     """Wrap Trainer._load_optimizer_and_scheduler to also load the training DataLoader's state."""
-    _resumed.pop(self.callback_handler, None)
+    _pending_checkpoints.pop(self.callback_handler, None)
     if checkpoint is not None and not self.args.ignore_data_skip:
-        load_states(checkpoint, self.args.process_index, _training_loaders(self))
-        _resumed[self.callback_handler] = checkpoint
+        load_states(checkpoint, self.args.process_index, _training_dataloaders(self))
+        _pending_checkpoints[self.callback_handler] = checkpoint
     return original(self, checkpoint, *args, **kwargs)
 
 
 @around
-def beginning(original: Function, self: Any, args: Any, state: Any, *others: object, **kwargs: object) -> object:
+def on_train_begin(
+    original: Function, self: Any, args: Any, state: Any, *extra_args: object, **kwargs: object
+) -> object:
     """Wrap CallbackHandler.on_train_begin to pass a Loader its saved state and check the resume position."""
-    checkpoint = _resumed.pop(self, None)
-    for loader in _loaders(self):
+    checkpoint = _pending_checkpoints.pop(self, None)
+    for loader in _shardfeed_loaders(self):
         loader._compare_accumulation(args.gradient_accumulation_steps, "Trainer's gradient_accumulation_steps")
     if checkpoint is not None:
-        offer_states(checkpoint, args.process_index, _loaders(self), args.gradient_accumulation_steps)
+        offer_states(checkpoint, args.process_index, _shardfeed_loaders(self), args.gradient_accumulation_steps)
     if state.global_step and not args.ignore_data_skip:
-        stored = None if checkpoint is None else stored_progress(checkpoint, args.process_index)
-        resumes.expect(resumes.IN_TRAINER, between_epochs=float(state.epoch or 0).is_integer(), stored=stored)
-        _warn_of_shifted_position(getattr(self, "train_dataloader", None), state, args.gradient_accumulation_steps)
-    return original(self, args, state, *others, **kwargs)
+        saved_progress = None if checkpoint is None else read_progress(checkpoint, args.process_index)
+        resumes.begin_resume(
+            resumes.TRAINER_ADVICE, between_epochs=float(state.epoch or 0).is_integer(), saved_progress=saved_progress
+        )
+        _warn_if_position_shifted(getattr(self, "train_dataloader", None), state, args.gradient_accumulation_steps)
+    return original(self, args, state, *extra_args, **kwargs)
 
 
-def _warn_of_shifted_position(loader: Any, state: Any, accumulation: int) -> None:
+def _warn_if_position_shifted(loader: Any, state: Any, accumulation: int) -> None:
     """Warn if Trainer will resume a DataLoader at a different position than the one in the checkpoint.
 
     Trainer finds its position by dividing the saved step by the current number of steps per epoch. If an epoch had

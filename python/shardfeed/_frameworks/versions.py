@@ -28,32 +28,32 @@ class Patch(NamedTuple):
     since: tuple[int, ...] = ()  # the first library version that needs the patch
 
 
-def find(package: str, owner: str) -> object:
+def find_owner(package: str, owner: str) -> object:
     """Look up `owner` ("module" or "module:Class") in `package`. Return None if it is missing or not imported."""
     module, _, cls = owner.partition(":")
     found = sys.modules.get(f"{package}.{module}")
     return getattr(found, cls, None) if cls else found
 
 
-def mismatch(package: str, patch: Patch) -> str:
+def find_mismatch(package: str, patch: Patch) -> str:
     """Return the reason why `patch` is incompatible with the installed package, or "" if it is compatible."""
-    function = getattr(find(package, patch.owner), patch.name, None)
+    function = getattr(find_owner(package, patch.owner), patch.name, None)
     if not callable(function):
-        return f"{_title(patch.owner, patch.name)} is missing"
-    if not _takes(function, patch.parameters.split()):
-        return f"{_title(patch.owner, patch.name)} has an unexpected signature"
+        return f"{_qualified_name(patch.owner, patch.name)} is missing"
+    if not _accepts_parameters(function, patch.parameters.split()):
+        return f"{_qualified_name(patch.owner, patch.name)} has an unexpected signature"
     for owner, names in patch.needs.items():
         for name in names.split():
-            if not _has(find(package, owner), name):
-                return f"{_title(owner, name)} is missing"
+            if not _has_attribute(find_owner(package, owner), name):
+                return f"{_qualified_name(owner, name)} is missing"
     return ""
 
 
-def _title(owner: str, name: str) -> str:
+def _qualified_name(owner: str, name: str) -> str:
     return f"{owner.rpartition(':')[2]}.{name}"
 
 
-def _takes(function: Function, expected: list[str]) -> bool:
+def _accepts_parameters(function: Function, expected: list[str]) -> bool:
     """Report whether the leading parameters of `function` are named `expected`, and all others are optional.
 
     A *args parameter matches any names, because another library may have wrapped the function.
@@ -71,7 +71,7 @@ def _takes(function: Function, expected: list[str]) -> bool:
     return True
 
 
-def _has(owner: object, name: str) -> bool:
+def _has_attribute(owner: object, name: str) -> bool:
     """Report whether `name` is an attribute of the module or class `owner`, or of the class's instances.
 
     No instance exists yet, so instance attributes are detected by searching the names that the class's methods
@@ -79,10 +79,10 @@ def _has(owner: object, name: str) -> bool:
     """
     if owner is not None and hasattr(owner, name):
         return True
-    return isinstance(owner, type) and any(name in code.co_names for code in _methods(owner))
+    return isinstance(owner, type) and any(name in code.co_names for code in _method_code_objects(owner))
 
 
-def _methods(cls: type) -> Iterator[CodeType]:
+def _method_code_objects(cls: type) -> Iterator[CodeType]:
     for base in cls.__mro__:
         for member in vars(base).values():
             function = inspect.unwrap(member) if isinstance(member, FunctionType) else None
@@ -90,15 +90,15 @@ def _methods(cls: type) -> Iterator[CodeType]:
                 yield function.__code__
 
 
-def warn_of_version(package: str, reason: str, loss: str, category: type[UserWarning] = UserWarning) -> None:
+def warn_incompatible(package: str, reason: str, impact: str, category: type[UserWarning] = UserWarning) -> None:
     """Warn that shardfeed cannot patch the installed version of `package`.
 
     `impact` describes the consequence for the user. The warning is issued once per package and impact.
     """
-    if (package, loss) in _warned:
+    if (package, impact) in _warned:
         return
     name = package.partition(".")[0]
     version = getattr(sys.modules.get(name), "__version__", "(unknown version)")
     advice = upgrade_advice(name) or f"Upgrade shardfeed, or install a different version of {name}"
-    warn(f"shardfeed is not compatible with {name} {version}: {reason}. {loss}. {advice}.", category)
-    _warned.add((package, loss))  # not reached if warn raises, so that the error is raised again next time
+    warn(f"shardfeed is not compatible with {name} {version}: {reason}. {impact}. {advice}.", category)
+    _warned.add((package, impact))  # not reached if warn raises, so that the error is raised again next time

@@ -86,17 +86,17 @@ def is_dataloader(loader: object) -> TypeGuard[DataLoaderLike]:
     return dataloader_class(loader) is not None
 
 
-def is_of_our_class(loader: object) -> bool:
+def is_shardfeed_instance(loader: object) -> bool:
     """Report whether `loader` is an instance of shardfeed.DataLoader, as opposed to a patched PyTorch DataLoader."""
-    ours = dataloader_class(loader)
-    return isinstance(ours, type) and isinstance(loader, ours)
+    loader_class = dataloader_class(loader)
+    return isinstance(loader_class, type) and isinstance(loader, loader_class)
 
 
-def class_of(loader: DataLoaderLike) -> DataLoaderClass:
+def require_dataloader_class(loader: DataLoaderLike) -> DataLoaderClass:
     """Return the class shardfeed.DataLoader, asserting that `loader` uses shardfeed's iterator."""
-    ours = dataloader_class(loader)
-    assert ours is not None
-    return ours
+    loader_class = dataloader_class(loader)
+    assert loader_class is not None
+    return loader_class
 
 
 def dataloader_class(loader: object) -> DataLoaderClass | None:

@@ -15,9 +15,9 @@ from pathlib import Path
 from types import FunctionType, MethodType, ModuleType
 from typing import Any
 
-from .interception import own_code
+from .interception import undiverted_code
 
-CHECKED = ("PIL", "torchvision", "torch")  # the libraries whose work Go takes over
+CHECKED_LIBRARIES = ("PIL", "torchvision", "torch")  # the libraries whose work Go takes over
 
 
 class LibraryObstacle(str):
@@ -29,30 +29,32 @@ class LibraryObstacle(str):
     versions: str
 
 
-def of_libraries(reason: str, *libraries: str) -> LibraryObstacle:
+def blame_libraries(reason: str, *libraries: str) -> LibraryObstacle:
     """Return reason as a LibraryObstacle that lists the versions of the given libraries and of Python."""
     obstacle = LibraryObstacle(reason)
     obstacle.versions = f"{', '.join(map(_with_version, libraries))} on Python {platform.python_version()}"
     return obstacle
 
 
-def of_code(reason: str, value: object) -> str:
+def blame_owner(reason: str, value: object) -> str:
     """Return reason as a LibraryObstacle if value comes from a library, or unchanged if it is user code.
 
     value is the offending function, class, module or object, or None if it is missing. A missing function, or one
     wrapped by a standard library decorator, is also blamed on a library, since a new release may have changed it.
     """
-    file = _file_of(value)
-    for library in CHECKED:
+    file = _source_file(value)
+    for library in CHECKED_LIBRARIES:
         if any(
             file.startswith(os.path.join(folder, "")) for folder in getattr(sys.modules.get(library), "__path__", ())
         ):
-            return of_libraries(reason, *CHECKED)
+            return blame_libraries(reason, *CHECKED_LIBRARIES)
     if package := package_of(file):
-        return of_libraries(reason, package)
+        return blame_libraries(reason, package)
     is_standard = file.startswith((os.path.dirname(os.__file__), "<frozen")) and "unittest" not in file
     return (
-        of_libraries(reason, *CHECKED) if value is None or (is_standard and hasattr(value, "__wrapped__")) else reason
+        blame_libraries(reason, *CHECKED_LIBRARIES)
+        if value is None or (is_standard and hasattr(value, "__wrapped__"))
+        else reason
     )
 
 
@@ -61,10 +63,10 @@ def patched(name: str, value: object) -> str:
 
     The message is a LibraryObstacle if a library is responsible for the patch.
     """
-    return of_code(f"{name} is patched", value)
+    return blame_owner(f"{name} is patched", value)
 
 
-def prefixed(prefix: str, reason: str) -> str:
+def add_prefix(prefix: str, reason: str) -> str:
     """Return prefix + reason, preserving the LibraryObstacle type and its versions."""
     if not isinstance(reason, LibraryObstacle):
         return prefix + reason
@@ -90,14 +92,14 @@ def _with_version(library: str) -> str:
     return f"{'Pillow' if library == 'PIL' else library} {version}".rstrip()
 
 
-def _file_of(value: Any) -> str:
+def _source_file(value: Any) -> str:
     """Return the path of the source file that defines value (or its class), or "" if it is unknown."""
     if type(value) is MethodType:
         value = value.__func__
     elif type(value) is property:
         value = value.fget
     if type(value) is FunctionType:
-        return own_code(value).co_filename
+        return undiverted_code(value).co_filename
     cls = value if isinstance(value, type) else type(value)
     module = value if isinstance(value, ModuleType) else sys.modules.get(cls.__module__)
     return getattr(module, "__file__", None) or ""

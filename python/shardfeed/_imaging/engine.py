@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     import torch
 
 _SOCKET, _SHARE = 3, 7  # the types of the control messages sent to the process
-_STATE_SIZE = 5056  # the size in bytes of the state of torch's random number generator
+_RNG_STATE_SIZE = 5056  # the size in bytes of the state of torch's random number generator
 
 FileBytes = Union[bytes, bytearray, memoryview]
 File = Union[str, FileBytes]  # a file's path or its content
@@ -175,7 +175,7 @@ class Series(NamedTuple):
     draws: bool
 
 
-class _Idle(NamedTuple):
+class _IdleProcess(NamedTuple):
     """A Go process and its shared memory, kept by a closed Engine for the next Engine to reuse."""
 
     share: Json
@@ -185,7 +185,7 @@ class _Idle(NamedTuple):
 
 # The idle process, keyed by the owner whose lifetime it is tied to. There is at most one entry, since a program may
 # keep hundreds of loaders.
-_idle: weakref.WeakKeyDictionary[object, _Idle] = weakref.WeakKeyDictionary()
+_idle: weakref.WeakKeyDictionary[object, _IdleProcess] = weakref.WeakKeyDictionary()
 
 
 class Engine:
@@ -203,7 +203,7 @@ class Engine:
         self._memory: Memory | None = None
         self._process: _Process | None = None
 
-    def supported(self, ops: list[Json]) -> tuple[int, str, Shape]:
+    def check_support(self, ops: list[Json]) -> tuple[int, str, Shape]:
         """Return how many leading operations Go can run, why it cannot run the next, and the shape of the result."""
         plan = json.loads(self._exchange({"Plan": ops}, []))
         return plan["Count"], plan["Reason"], Shape(**plan["Shape"])
@@ -223,7 +223,7 @@ class Engine:
         specs, forms, files, seeds, numbers = zip(*requests)
         distinct = {id(spec): spec for spec in specs}
         indices = {key: index for index, key in enumerate(distinct)}
-        contents = _contents(files)
+        contents = _encode_files(files)
         sizes = list(map(len, contents))
         data = self.buffer(sum(sizes))
         buffers = [data]
@@ -245,7 +245,7 @@ class Engine:
         return _parse_results(self._exchange({"Run": jobs}, buffers), forms)
 
     def series(
-        self, sources: Sequence[tuple[list[Json], ImageRows]], order: list[int], shape: Shape, draws: bool
+        self, sources: Sequence[tuple[list[Json], ImageRows]], order: list[int], shape: Shape, is_random: bool
     ) -> Series:
         """Copy in-memory images to shared memory, and return a request to pass to run_series.
 
@@ -253,7 +253,7 @@ class Engine:
         sample, and shape is the output shape. is_random is whether the operations use random numbers.
         """
         self.end_batch()
-        generator = self.buffer(_STATE_SIZE)
+        generator = self.buffer(_RNG_STATE_SIZE)
         buffers = [generator]
         described = []
         for ops, images in sources:
@@ -271,9 +271,9 @@ class Engine:
         }
         if len(sources) > 1:
             request["Order"] = order
-        if draws:
+        if is_random:
             request["Generator"] = generator.describe()
-        return Series(request, [*buffers, rows.buffer], generator, rows, draws)
+        return Series(request, [*buffers, rows.buffer], generator, rows, is_random)
 
     def run_series(self, series: Series, start: int, generator: torch.Generator) -> tuple[list[int], str]:
         """Transform the images in series from index start, stopping at the first failure.
@@ -283,12 +283,12 @@ class Engine:
         """
         if series.draws:
             state = generator.get_state().numpy()
-            if len(state) != _STATE_SIZE:
+            if len(state) != _RNG_STATE_SIZE:
                 return [], "the state of PyTorch's random number generator has an unsupported format"
             series.generator.array[:] = state
-        answer = self._exchange({"Series": {**series.request, "Start": start}}, series.buffers)
-        count = int.from_bytes(answer[:8], sys.byteorder)
-        return numpy.frombuffer(answer, "int64", count, 8).tolist(), answer[8 + 8 * count :].decode()
+        response = self._exchange({"Series": {**series.request, "Start": start}}, series.buffers)
+        count = int.from_bytes(response[:8], sys.byteorder)
+        return numpy.frombuffer(response, "int64", count, 8).tolist(), response[8 + 8 * count :].decode()
 
     def decode_images(self, images: Sequence[FileBytes], sizes: Sequence[int]) -> tuple[list[Array], list[str]]:
         """Decode encoded images in Go. sizes holds the decoded size of each image in bytes.
@@ -309,7 +309,7 @@ class Engine:
 
     def buffer(self, size: int) -> Buffer:
         """Allocate size bytes of memory shared with the Go process."""
-        memory = self._own_memory()
+        memory = self._get_memory()
         array = memory.allocate(size)
         return Buffer(array, memory.locate(array))
 
@@ -348,14 +348,14 @@ class Engine:
 
         The idle process is stopped when owner is garbage collected, or when end_idle is called.
         """
-        self._leave_parent()
+        self._reset_if_forked()
         process, self._process = self._process, None
         if process is not None:
             if self._memory is not None:
                 self._memory.trim()
             process.reset_cpu_time()
             _idle.clear()
-            _idle[owner] = _Idle(self._share, process, self._memory)
+            _idle[owner] = _IdleProcess(self._share, process, self._memory)
         self.close()
 
     def close(self) -> None:
@@ -363,21 +363,21 @@ class Engine:
         self._end_process()
         self._memory = None
 
-    def _own_memory(self) -> Memory:
-        self._leave_parent()
-        self._take_idle()
+    def _get_memory(self) -> Memory:
+        self._reset_if_forked()
+        self._reuse_idle_process()
         if self._memory is None:
             self._memory = self._new_memory()
         return self._memory
 
-    def _take_idle(self) -> None:
+    def _reuse_idle_process(self) -> None:
         """Take over the Go process and shared memory of an idle Engine, if this Engine has neither."""
         if self._process is None and self._memory is None:
             for owner, idle in list(_idle.items()):
                 if idle.share == self._share and _idle.pop(owner, None) is idle:  # another thread may take it first
                     self._process, self._memory = idle.process, idle.memory
 
-    def _leave_parent(self) -> None:
+    def _reset_if_forked(self) -> None:
         """If this is a forked child, drop the Go process and shared memory inherited from the parent."""
         if self._pid != os.getpid():
             self._pid = os.getpid()
@@ -385,14 +385,14 @@ class Engine:
 
     def _exchange(self, request: Json, buffers: Sequence[Buffer]) -> bytearray:
         """Send request to the Go process and return its response, retrying once if the process exits."""
-        self._leave_parent()
-        self._take_idle()
-        locations = _locations(buffers)
+        self._reset_if_forked()
+        self._reuse_idle_process()
+        locations = _distinct_locations(buffers)
         with suppress(Ended):
-            return self._attempt(request, locations)
-        return self._attempt(request, locations)
+            return self._exchange_once(request, locations)
+        return self._exchange_once(request, locations)
 
-    def _attempt(self, request: Json, locations: list[Location]) -> bytearray:
+    def _exchange_once(self, request: Json, locations: list[Location]) -> bytearray:
         try:
             if self._process is None:
                 self._process = _Process()
@@ -424,14 +424,16 @@ class _Process:
         self._shared: set[int] = set()
         self.calls = connect(self._socket, set(), _SOCKET)
         # Unlike weakref.finalize, this also runs when a worker exits, so no zombie is left. In a fork it does nothing.
-        self.end = multiprocessing.util.Finalize(self, _end, (process, self._socket, self.calls), exitpriority=0)
+        self.end = multiprocessing.util.Finalize(
+            self, _kill_and_close, (process, self._socket, self.calls), exitpriority=0
+        )
 
     def exchange(self, request: Json) -> bytearray:
         """Send request and return the response, after removing and saving the CPU time appended to it."""
-        answer = self.calls.exchange(request)
-        self._seconds = int.from_bytes(answer[-8:], sys.byteorder) / 1e9
-        del answer[-8:]
-        return answer
+        response = self.calls.exchange(request)
+        self._seconds = int.from_bytes(response[-8:], sys.byteorder) / 1e9
+        del response[-8:]
+        return response
 
     def share(self, number: int, descriptor: int) -> None:
         if number not in self._shared:
@@ -463,13 +465,13 @@ def resizes_width_first() -> bool:
     return int(sys.modules["PIL"].__version__.partition(".")[0]) < 13
 
 
-def _end(process: subprocess.Popen[bytes], messages: socket.socket, calls: Calls) -> None:
+def _kill_and_close(process: subprocess.Popen[bytes], messages: socket.socket, calls: Calls) -> None:
     kill(process)
     messages.close()
     calls.socket.close()
 
 
-def _contents(files: Sequence[File]) -> list[FileBytes]:
+def _encode_files(files: Sequence[File]) -> list[FileBytes]:
     """Return the bytes to send to Go for each file: either its content or its path.
 
     Paths are made absolute, since the program may change its working directory.
@@ -478,27 +480,27 @@ def _contents(files: Sequence[File]) -> list[FileBytes]:
         folder = os.path.join(os.getcwd(), "")
     except OSError:
         folder = "\0"  # makes relative paths fail in Go, so that they fall back to Python
-    return [_path(file, folder) if isinstance(file, str) else memoryview(file).cast("B") for file in files]
+    return [_encode_path(file, folder) if isinstance(file, str) else memoryview(file).cast("B") for file in files]
 
 
-def _path(path: str, folder: str) -> bytes:
+def _encode_path(path: str, folder: str) -> bytes:
     try:
         return os.fsencode(path if path.startswith("/") else folder + path)
     except UnicodeError:
         return b""
 
 
-def _locations(buffers: Sequence[Buffer]) -> list[Location]:
+def _distinct_locations(buffers: Sequence[Buffer]) -> list[Location]:
     """Return one Location for each distinct shared memory file that buffers use."""
     return list({buffer.location.file: buffer.location for buffer in buffers if buffer.location is not None}.values())
 
 
-def _parse_results(answer: bytearray, forms: Sequence[str]) -> list[FileResult]:
+def _parse_results(response: bytearray, forms: Sequence[str]) -> list[FileResult]:
     """Parse Go's binary response into one FileResult per file. forms holds each file's output format.
 
     The Go type feed.FileImages documents the encoding.
     """
-    numbers = numpy.frombuffer(answer, "int64", 5 * len(forms)).reshape(-1, 5)
+    numbers = numpy.frombuffer(response, "int64", 5 * len(forms)).reshape(-1, 5)
     end = numbers.nbytes
     results = []
     for form, (channels, height, width, drawn, size) in zip(forms, numbers.tolist()):
@@ -508,9 +510,11 @@ def _parse_results(answer: bytearray, forms: Sequence[str]) -> list[FileResult]:
         start = end + -end % 64
         end = start + size
         if drawn < 0:
-            results.append(FileResult(0, None, answer[start:end].decode() or "the native decoder cannot read the file"))
+            results.append(
+                FileResult(0, None, response[start:end].decode() or "the native decoder cannot read the file")
+            )
             continue
         shape = Shape(form, channels, height, width)
-        pixels = numpy.frombuffer(answer, "uint8", size, start)
+        pixels = numpy.frombuffer(response, "uint8", size, start)
         results.append(FileResult(drawn, pixels.view(shape.dtype()).reshape(shape.dimensions()), ""))
     return results

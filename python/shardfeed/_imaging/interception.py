@@ -21,15 +21,15 @@ from .._base.forks import after_fork
 Handler = Callable[..., object]
 
 
-class _Thread(threading.local):
+class _ThreadState(threading.local):
     recording: Any = None
 
 
-thread = _Thread()
+thread = _ThreadState()
 lock = threading.RLock()
-_users: dict[Diversion, int] = {}  # the number of threads using each diversion
+_use_counts: dict[Diversion, int] = {}  # the number of threads using each diversion
 dispatchers: dict[str, Callable[..., object]] = {}  # the replacement code looks up its dispatcher here
-_replaced: dict[int, CodeType] = {}  # original code objects, keyed by the id of their replacement
+_original_codes: dict[int, CodeType] = {}  # original code objects, keyed by the id of their replacement
 
 
 class Diversion:
@@ -42,34 +42,36 @@ class Diversion:
 
     def __init__(self, function: FunctionType, handler: Handler) -> None:
         self._function = function
-        self._old = function.__code__
-        self.original = FunctionType(self._old, function.__globals__, function.__name__, function.__defaults__)
+        self._original_code = function.__code__
+        self.original = FunctionType(
+            self._original_code, function.__globals__, function.__name__, function.__defaults__
+        )
         self.original.__kwdefaults__ = function.__kwdefaults__
         key = f"{function.__module__}.{function.__qualname__} {len(dispatchers)}"
-        dispatchers[key] = _dispatcher(self.original, handler)
-        self._new = _code_that_calls(key, self._old.co_name)
-        _replaced[id(self._new)] = self._old
+        dispatchers[key] = _make_dispatcher(self.original, handler)
+        self._forwarding_code = _make_forwarding_code(key, self._original_code.co_name)
+        _original_codes[id(self._forwarding_code)] = self._original_code
 
-    def is_possible(self) -> bool:
+    def can_divert(self) -> bool:
         """Return whether the function can be intercepted, meaning that nothing else has replaced its code."""
-        return self._function.__code__ is self._old or self._function.__code__ is self._new
+        return self._function.__code__ is self._original_code or self._function.__code__ is self._forwarding_code
 
     def begin(self) -> None:
         """Start intercepting calls by installing the replacement code in the function."""
         vars(self._function)["__wrapped__"] = self.original  # inspect reads the signature and the source from it
-        self._function.__code__ = self._new
+        self._function.__code__ = self._forwarding_code
 
     def end(self) -> None:
         """Stop intercepting calls by restoring the function's original code."""
-        if self._function.__code__ is self._new:
-            self._function.__code__ = self._old
+        if self._function.__code__ is self._forwarding_code:
+            self._function.__code__ = self._original_code
         vars(self._function).pop("__wrapped__", None)
 
 
-def own_code(function: FunctionType) -> CodeType:
+def undiverted_code(function: FunctionType) -> CodeType:
     """Return the code object of function, ignoring any temporary replacement by a Diversion."""
     code = function.__code__
-    return _replaced.get(id(code), code)
+    return _original_codes.get(id(code), code)
 
 
 @contextmanager
@@ -80,15 +82,15 @@ def diverting(diversions: Sequence[Diversion]) -> Iterator[None]:
     """
     with lock:
         for diversion in diversions:
-            _users[diversion] = _users.get(diversion, 0) + 1
+            _use_counts[diversion] = _use_counts.get(diversion, 0) + 1
             diversion.begin()
     try:
         yield
     finally:
         with lock:
             for diversion in diversions:
-                _users[diversion] -= 1
-                if not _users[diversion]:
+                _use_counts[diversion] -= 1
+                if not _use_counts[diversion]:
                     diversion.end()
 
 
@@ -107,7 +109,7 @@ def recording_into(recording: object) -> Iterator[None]:
         thread.recording = before if pid == os.getpid() else None
 
 
-def _dispatcher(original: Callable[..., object], handler: Handler) -> Callable[..., object]:
+def _make_dispatcher(original: Callable[..., object], handler: Handler) -> Callable[..., object]:
     is_for_images = original.__name__ != "convert_to_tensors"  # transformers also calls it for audio
 
     def dispatch(*args: object, **kwargs: object) -> object:
@@ -127,7 +129,7 @@ def _dispatcher(original: Callable[..., object], handler: Handler) -> Callable[.
     return dispatch
 
 
-def _code_that_calls(key: str, name: str) -> CodeType:
+def _make_forwarding_code(key: str, name: str) -> CodeType:
     """Return a code object that forwards its arguments to dispatchers[key], and works in any module.
 
     The code finds the dispatcher through an import rather than a constant, because another thread may run

@@ -20,7 +20,7 @@ from collections.abc import Iterator, Sequence
 from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
 from typing import Any
 
-from .interception import own_code
+from .interception import undiverted_code
 
 _LIBRARIES = frozenset(
     ("PIL", "numpy", "torch", "torchvision", "abc", "collections", "contextlib", "enum", "pathlib", "types", "typing")
@@ -38,10 +38,10 @@ class Snapshot:
         self._views = [vars(owner).values() for owner in owners]
         self._sizes = list(map(len, self._views))
         self._members = list(itertools.chain.from_iterable(self._views))
-        self._functions = [function for function in map(_unwrapped, self._members) if type(function) is FunctionType]
-        self._codes = list(map(own_code, self._functions))
+        self._functions = [function for function in map(_unwrap, self._members) if type(function) is FunctionType]
+        self._codes = list(map(undiverted_code, self._functions))
 
-    def holds(self) -> bool:
+    def is_unchanged(self) -> bool:
         """Return whether every attribute and code object is the same as when the snapshot was taken.
 
         Changes to ints are ignored, since Pillow stores the state of its plugins in an int.
@@ -52,7 +52,7 @@ class Snapshot:
         changed = itertools.compress(zip(members, self._members), map(operator.is_not, members, self._members))
         if not all(type(now) is int and type(then) is int for now, then in changed):
             return False
-        return all(map(operator.is_, map(own_code, self._functions), self._codes))
+        return all(map(operator.is_, map(undiverted_code, self._functions), self._codes))
 
 
 @functools.cache
@@ -64,27 +64,27 @@ def _module_code(name: str) -> CodeType | None:
     return code
 
 
-def read_source(module: str) -> None:
+def preload_source(module: str) -> None:
     """Load and cache the code needed to check module for monkey patches, without importing it."""
-    functions(module)
+    source_functions(module)
     _imports(module)
-    for code in _nested(_module_code(module)):
+    for code in _nested_code(_module_code(module)):
         if not code.co_flags & inspect.CO_NEWLOCALS:
-            functions(module, code.co_name)
+            source_functions(module, code.co_name)
 
 
-def _nested(code: CodeType | None) -> list[CodeType]:
+def _nested_code(code: CodeType | None) -> list[CodeType]:
     return [each for each in code.co_consts if isinstance(each, CodeType)] if code else []
 
 
 @functools.cache
-def functions(module: str, cls: str = "") -> dict[str, list[CodeType]]:
+def source_functions(module: str, cls: str = "") -> dict[str, list[CodeType]]:
     """Return, by name, the code of the functions defined in the source of a module or one of its classes."""
     body = _module_code(module)
     if cls:
-        body = next((each for each in _nested(body) if each.co_name == cls), None)
+        body = next((each for each in _nested_code(body) if each.co_name == cls), None)
     found: dict[str, list[CodeType]] = {}
-    for code in _nested(body):
+    for code in _nested_code(body):
         # Class bodies don't have the CO_NEWLOCALS flag.
         if code.co_flags & inspect.CO_NEWLOCALS and code.co_name not in _ANNOTATORS:
             found.setdefault(code.co_name, []).append(code)
@@ -96,11 +96,11 @@ def is_original(value: Any, module: str, cls: str, name: str) -> bool:
 
     Pass cls="" for a module-level function.
     """
-    value = _unwrapped(value)
-    return type(value) is FunctionType and own_code(value) in functions(module, cls).get(name, ())
+    value = _unwrap(value)
+    return type(value) is FunctionType and undiverted_code(value) in source_functions(module, cls).get(name, ())
 
 
-def _unwrapped(value: Any) -> Any:
+def _unwrap(value: Any) -> Any:
     """Return the function behind a staticmethod, classmethod or property, or else value itself."""
     if type(value) in (staticmethod, classmethod):
         return value.__func__
@@ -109,19 +109,19 @@ def _unwrapped(value: Any) -> Any:
     return value.func if type(value) is functools.cached_property else value
 
 
-def member(owner: object, path: str) -> Any:
+def lookup_attribute(owner: object, path: str) -> Any:
     """Return the attribute of owner at the dotted path, or None if it doesn't exist."""
     for name in path.split("."):
         owner = getattr(owner, name, None)
     return owner
 
 
-def replaced(owner: type | ModuleType) -> list[str]:
+def patched_functions(owner: type | ModuleType) -> list[str]:
     """Return the names of the functions in a module or class that were monkey-patched or deleted."""
     module, cls = (owner.__module__, owner.__name__) if isinstance(owner, type) else (owner.__name__, "")
     members = vars(owner)
     names = []
-    for name in functions(module, cls):
+    for name in source_functions(module, cls):
         is_private = bool(cls) and name.startswith("__") and not name.endswith("__")
         value = members.get(f"_{cls.lstrip('_')}{name}" if is_private else name)
         if name.isidentifier() and not is_original(value, module, cls, name):
@@ -136,7 +136,7 @@ def rebound(module: ModuleType, only_packages: bool = False) -> list[str]:
     changing the module's globals.
     """
     members = vars(module)
-    imports = _imports_of_packages(module.__name__) if only_packages else _imports(module.__name__)
+    imports = _package_imports(module.__name__) if only_packages else _imports(module.__name__)
     return [name for name, path in imports if name in members and not _is_imported_from(members[name], name, path)]
 
 
@@ -152,7 +152,7 @@ def _is_imported_from(value: object, name: str, path: str) -> bool:
         if path.startswith(f"{name}."):  # import PIL.Image binds PIL, and code reaches the module through that
             if value is not sys.modules.get(name):
                 return False
-            value = member(value, path.partition(".")[2])
+            value = lookup_attribute(value, path.partition(".")[2])
         if path.startswith(("PIL.", "torchvision.")) and (type(value) is not ModuleType or value.__name__ != path):
             return False  # a replacement, even if it is also in sys.modules
         return value is sys.modules[path]
@@ -169,7 +169,7 @@ def _imports(module: str) -> list[tuple[str, str]]:
     found = []
     operands: list[Any] = [None, None]  # the last two values loaded: an import's level and fromlist
     source = path = ""
-    for instruction in _until_last_import(_module_code(module)):
+    for instruction in _import_instructions(_module_code(module)):
         if instruction.opname == "IMPORT_NAME":
             level, names = operands
             package = importlib.util.find_spec(module).parent  # type: ignore[union-attr]
@@ -187,11 +187,11 @@ def _imports(module: str) -> list[tuple[str, str]]:
 
 
 @functools.cache
-def _imports_of_packages(module: str) -> list[tuple[str, str]]:
+def _package_imports(module: str) -> list[tuple[str, str]]:
     return [(name, path) for name, path in _imports(module) if path.startswith(f"{name}.")]
 
 
-def _until_last_import(code: CodeType | None) -> Iterator[dis.Instruction]:
+def _import_instructions(code: CodeType | None) -> Iterator[dis.Instruction]:
     """Yield a module's bytecode instructions through its last import. Decoding them all would be slow."""
     if code is None:
         return
@@ -202,12 +202,12 @@ def _until_last_import(code: CodeType | None) -> Iterator[dis.Instruction]:
             return
 
 
-def overridden(cls: type) -> list[str]:
+def added_overrides(cls: type) -> list[str]:
     """Return the names of properties and overriding methods that were added to cls after its definition."""
-    own = functions(cls.__module__, cls.__name__)
+    defined = source_functions(cls.__module__, cls.__name__)
     names = []
     for name, value in vars(cls).items():
-        if name in own or name in ("__dict__", "__weakref__", *_ANNOTATORS) or isinstance(value, type):
+        if name in defined or name in ("__dict__", "__weakref__", *_ANNOTATORS) or isinstance(value, type):
             continue
         is_method = callable(value) or hasattr(value, "__get__")
         if hasattr(value, "__set__") or (is_method and any(name in vars(base) for base in cls.__mro__[1:])):
@@ -221,16 +221,16 @@ def is_from_library(value: object) -> bool:
         return True
     if type(value) is FunctionType:
         module = value.__globals__.get("__name__", "")
-        return module.partition(".")[0] in _LIBRARIES and is_original(value, module, "", own_code(value).co_name)
+        return module.partition(".")[0] in _LIBRARIES and is_original(value, module, "", undiverted_code(value).co_name)
     if isinstance(value, type):
         return value.__module__.partition(".")[0] in _LIBRARIES or value.__module__ == "builtins"
     return type(value).__module__ in ("typing", "types", "collections.abc")
 
 
-def is_defined(cls: type) -> bool:
+def is_original_class(cls: type) -> bool:
     """Return whether a class is the one defined in its module's source, rather than a subclass that replaced it."""
     body = _module_code(cls.__module__)
-    if not any(code.co_name == cls.__qualname__ for code in _nested(body)):
+    if not any(code.co_name == cls.__qualname__ for code in _nested_code(body)):
         return False
     return not any(
         (base.__module__, base.__qualname__) == (cls.__module__, cls.__qualname__) for base in cls.__mro__[1:]

@@ -33,7 +33,7 @@ SMALL_FILES = "the images are so small that native execution only pays off after
 ON_TRIAL = "a few batches run in Python to measure whether native execution is faster"
 _NOTHING_TO_GAIN = frozenset({NO_CALLS, FEW_CALLS, CHEAP_CALLS, NO_GAIN, SMALL_FILES, ON_TRIAL})
 
-_MOST_REMEMBERED = 256  # limited because a schedule may change the transforms for every batch
+_MAX_CACHE_ENTRIES = 256  # limited because a schedule may change the transforms for every batch
 
 
 def is_enabled() -> bool:
@@ -41,11 +41,11 @@ def is_enabled() -> bool:
     return os.environ.get("SHARDFEED_NATIVE") != "0"
 
 
-def remember(known: dict[str, _Value], key: str, value: _Value) -> None:
+def add_to_cache(cache: dict[str, _Value], key: str, value: _Value) -> None:
     """Set cache[key] to value, and evict the oldest entry if the cache exceeds its size limit."""
-    known[key] = value
-    if len(known) > _MOST_REMEMBERED:
-        del known[next(iter(known))]
+    cache[key] = value
+    if len(cache) > _MAX_CACHE_ENTRIES:
+        del cache[next(iter(cache))]
 
 
 class Verdict(NamedTuple):
@@ -164,7 +164,7 @@ class Tally:
         if report.forced:
             self._forced.update(report.forced)
         for key, verdict in report.verdicts.items():
-            remember(self._verdicts, key, verdict)
+            add_to_cache(self._verdicts, key, verdict)
         cause = report.warning.partition(":")[0]  # the rest may change with each batch
         if cause and cause not in self._warned:
             self._warned.add(cause)

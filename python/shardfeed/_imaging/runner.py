@@ -13,18 +13,18 @@ from . import stock
 from .causes import LibraryObstacle
 from .engine import Buffer, Engine, FileBytes, Memory, Unavailable
 from .interception import recording_into
-from .report import Report, Settings, Verdict, remember
+from .report import Report, Settings, Verdict, add_to_cache
 
-_DIFFERS = (
+_MISMATCH_WARNING = (
     "Falling back to slower Python code because the native results do not match for these transforms: %s. Your "
     "batches are still correct. Please report this with your torchvision and Pillow versions. Set SHARDFEED_NATIVE=0 "
     "to use Python without this warning."
 )
-_BY_LIBRARY = (
+_LIBRARY_WARNING = (
     "With %s, image processing falls back to slower Python code: %s. Your batches are still correct. Try upgrading "
     "shardfeed, or set SHARDFEED_NATIVE=0 to use Python without this warning."
 )
-_ENDS = (
+_EXIT_WARNING = (
     "The reader process that runs the native transforms exited twice in a row, so the transforms now run in Python, "
     "which is slower. The machine may be out of memory."
 )
@@ -79,17 +79,17 @@ class NativeRunner:
         """Return any already known reason why Go cannot be used, or "", without searching for monkey patches."""
         return self._obstacle or self._settings.obstacle
 
-    def give_up(self, error: Exception) -> str:
+    def disable_after_error(self, error: Exception) -> str:
         """Disable native processing for this iteration after an Engine error, and return the reason."""
-        self._obstacle = self.explain(error)
+        self._obstacle = self.describe_error(error)
         return self._obstacle
 
-    def explain(self, error: Exception) -> str:
+    def describe_error(self, error: Exception) -> str:
         """Return a message that describes an Engine error. Add a warning to the report if it is unexpected."""
         if isinstance(error, ValueError):  # the shardfeed executable is a different version
             return str(error)
         if isinstance(error, Ended):
-            self.report.warning = _ENDS
+            self.report.warning = _EXIT_WARNING
             return "the reader process exited twice in a row"
         if isinstance(error.args[0], Misfit):
             self.report.warning = f"The transforms will run in Python, which is slower: {error}"
@@ -101,13 +101,13 @@ class NativeRunner:
 
     def compute(self, deferred: Json, buffers: Sequence[Buffer]) -> list[Json] | None:
         """Call Engine.compute and return the images that Go rejected, or None if Go is disabled or failed."""
-        began = perf_counter()
+        start_time = perf_counter()
         try:
             return None if self._obstacle else self.engine.compute(deferred, buffers)
         except (Unavailable, Ended, ValueError) as error:
-            self.give_up(error)
+            self.disable_after_error(error)
         finally:
-            self.report.seconds += perf_counter() - began
+            self.report.seconds += perf_counter() - start_time
         return None
 
     def decode_images(self, images: Sequence[FileBytes], sizes: Sequence[int]) -> tuple[list[Array | None], str]:
@@ -118,7 +118,7 @@ class NativeRunner:
         try:
             arrays, errors = self.engine.decode_images(images, sizes)
         except (Unavailable, Ended, ValueError) as error:
-            return [None] * len(images), self.give_up(error)
+            return [None] * len(images), self.disable_after_error(error)
         return [None if error else array for array, error in zip(arrays, errors)], next(filter(None, errors), "")
 
     def verdict(self, key: str, compare: Callable[[], Verdict]) -> Verdict:
@@ -130,7 +130,7 @@ class NativeRunner:
             shared = self._settings.shared
             with recording_into(None):
                 self.report.verdicts[key] = compare() if shared is None else shared.verdict(key, compare)
-            remember(self._verdicts, key, self.report.verdicts[key])
+            add_to_cache(self._verdicts, key, self.report.verdicts[key])
         return self._verdicts[key]
 
     def difference(self, verdict: Verdict, names: str) -> str:
@@ -140,10 +140,10 @@ class NativeRunner:
         """
         if not verdict.difference:
             return ""
-        self.report.warning = _DIFFERS % f"{names} ({verdict.difference})"
+        self.report.warning = _MISMATCH_WARNING % f"{names} ({verdict.difference})"
         return f"the native results do not match {names}: {verdict.difference}"
 
-    def any_difference(self) -> str:
+    def first_mismatch(self) -> str:
         """Return the first unexpected mismatch that any self-check found between Go and Python, or ""."""
         differences = (verdict.difference for verdict in self._verdicts.values() if verdict.is_compared)
         return next(filter(None, differences), "")
@@ -157,7 +157,7 @@ class NativeRunner:
         """Record reason for a fallback to Python in the report, with a warning if a library caused it."""
         self.report.reason = self.report.reason or str(reason)
         if isinstance(reason, LibraryObstacle):
-            self.report.warning = _BY_LIBRARY % (reason.versions, reason)
+            self.report.warning = _LIBRARY_WARNING % (reason.versions, reason)
 
     def take_report(self) -> Report:
         """Return the statistics collected since the last call, and start a new report."""

@@ -60,7 +60,7 @@ _PREFIXES = (
 )
 
 
-class _Finding(NamedTuple):
+class _ClassCheck(NamedTuple):
     """The cached result of checking a class for monkey patches, valid until it or a base class changes."""
 
     views: Sequence[Mapping[str, object]]  # live views of the __dict__ of the class and of each base
@@ -80,7 +80,7 @@ class _ModuleNames(NamedTuple):
     last: str = ""
 
 
-_findings: dict[type, _Finding] = {}
+_class_checks: dict[type, _ClassCheck] = {}
 _unpatched: dict[ModuleType, originals.Snapshot] = {}  # snapshots of the modules found to be unpatched
 _module_names = _ModuleNames()
 
@@ -90,7 +90,7 @@ def search_before_forks() -> None:
     changed()
     # Pillow imports its plugins when it opens the first file. Importing them here would change their order.
     for name in _PLUGINS.values():
-        originals.read_source(name)
+        originals.preload_source(name)
 
 
 def changed() -> str:
@@ -98,27 +98,28 @@ def changed() -> str:
 
     Only modules that are new or have changed since the last call are searched.
     """
-    _findings.clear()  # the cache would miss a function whose code was replaced in place
+    _class_checks.clear()  # the cache would miss a function whose code was replaced in place
     try:
-        return next(_changes(), "")
+        return next(_find_changes(), "")
     except (AttributeError, KeyError, TypeError) as error:  # the checks use private APIs that may be missing
         problem = f"cannot check this version of torch, torchvision or Pillow for monkey patches ({error!r})"
-        return causes.of_libraries(
-            ". ".join(filter(None, [problem, *map(upgrade_advice, causes.CHECKED)])), *causes.CHECKED
+        return causes.blame_libraries(
+            ". ".join(filter(None, [problem, *map(upgrade_advice, causes.CHECKED_LIBRARIES)])),
+            *causes.CHECKED_LIBRARIES,
         )
 
 
 def patched(transform: Transform) -> str:
     """Describe a monkey patch or forward hook on transform or its class, or return "" if there is none."""
     cls = type(transform)
-    finding = _findings.get(cls)
-    if finding is None or not _holds(finding):
-        finding = _findings[cls] = _examine(cls)
-    if finding.patch:
-        return finding.patch
+    check = _class_checks.get(cls)
+    if check is None or not _is_up_to_date(check):
+        check = _class_checks[cls] = _check_class(cls)
+    if check.patch:
+        return check.patch
     members = vars(transform)
-    if not finding.names.isdisjoint(members):
-        return f"attribute {min(finding.names.intersection(members))} is patched"
+    if not check.names.isdisjoint(members):
+        return f"attribute {min(check.names.intersection(members))} is patched"
     if "_forward_hooks" not in members:
         return ""
     if members["_forward_hooks"] or members["_forward_pre_hooks"]:
@@ -129,28 +130,28 @@ def patched(transform: Transform) -> str:
     return ""
 
 
-def _holds(finding: _Finding) -> bool:
+def _is_up_to_date(check: _ClassCheck) -> bool:
     try:
-        return all(map(operator.eq, finding.views, finding.copies))
+        return all(map(operator.eq, check.views, check.copies))
     except (RuntimeError, ValueError):  # an attribute was replaced by an array, whose == has no truth value
         return False
 
 
-def _examine(cls: type) -> _Finding:
+def _check_class(cls: type) -> _ClassCheck:
     classes = [each for each in cls.__mro__ if each.__module__ not in ("builtins", "typing")]
     patches = [
         causes.patched(f"{each.__name__}.{name}", getattr(each, name, None))
         for each in classes
-        for name in _patches_of(each)
+        for name in _class_patches(each)
     ]
     views = [vars(each) for each in classes]
-    return _Finding(
+    return _ClassCheck(
         views, [dict(view) for view in views], frozenset(dir(cls)) - _HARMLESS, patches[0] if patches else ""
     )
 
 
-def _patches_of(cls: type) -> list[str]:
-    names = originals.replaced(cls) + originals.overridden(cls)
+def _class_patches(cls: type) -> list[str]:
+    names = originals.patched_functions(cls) + originals.added_overrides(cls)
     if cls.__module__ != "torch.nn.modules.module":
         return [name for name in names if name not in _HARMLESS]
     # torch.compile and frameworks patch other methods of nn.Module.
@@ -160,24 +161,24 @@ def _patches_of(cls: type) -> list[str]:
     return names
 
 
-def _changes() -> Iterator[str]:
+def _find_changes() -> Iterator[str]:
     modules = sys.modules
     if type(builtins.open) is not BuiltinFunctionType:
         yield causes.patched("open", builtins.open)
     if "torch" in modules:
-        yield from _changes_of_torch(modules["torch"])
+        yield from _find_torch_changes(modules["torch"])
     if "PIL.Image" in modules:
-        yield from _changes_of_plugins(modules["PIL.Image"])
+        yield from _find_plugin_changes(modules["PIL.Image"])
     if "torchvision" in modules and modules["torchvision"].get_image_backend() != "PIL":
         yield f"torchvision's image backend is {modules['torchvision'].get_image_backend()}"
     if getattr(modules.get("torchvision.tv_tensors._torch_function_helpers"), "_TORCHFUNCTION_SUBCLASS", False):
         yield ("the tv_tensors return type is set to TVTensor")
     for name in _names_to_search():
         if (module := modules.get(name)) is not None:
-            for path in _patches_in(module, with_classes=name in _MODULES):
-                yield causes.patched(f"{name}.{path}", originals.member(module, path))
+            for path in _module_patches(module, with_classes=name in _MODULES):
+                yield causes.patched(f"{name}.{path}", originals.lookup_attribute(module, path))
     if f"{_V2_FUNCTIONS}._utils" in modules:
-        yield from _foreign_kernels(modules[f"{_V2_FUNCTIONS}._utils"]._KERNEL_REGISTRY)
+        yield from _find_custom_kernels(modules[f"{_V2_FUNCTIONS}._utils"]._KERNEL_REGISTRY)
 
 
 def _names_to_search() -> tuple[str, ...]:
@@ -192,17 +193,17 @@ def _names_to_search() -> tuple[str, ...]:
         newest = list(itertools.islice(reversed(sys.modules), max(0, length - known.length) + 1))
     if length < known.length or newest[-1:] != [known.last]:
         known, newest = _ModuleNames(), list(sys.modules)[::-1]
-    added = [name for name in reversed(newest) if name != known.last and _makes_samples(name)]
+    added = [name for name in reversed(newest) if name != known.last and _affects_samples(name)]
     _module_names = _ModuleNames((*known.names, *added), length, newest[0])
     return _module_names.names
 
 
-def _makes_samples(module: str) -> bool:
+def _affects_samples(module: str) -> bool:
     has_transforms = module.startswith("torchvision.transforms.") and module != "torchvision.transforms.v2"
     return has_transforms or module in _MODULES or module == "torchvision.datasets.folder"
 
 
-def _changes_of_torch(torch: ModuleType) -> Iterator[str]:
+def _find_torch_changes(torch: ModuleType) -> Iterator[str]:
     for name in _TORCH_FUNCTIONS:
         if getattr(torch, name) != getattr(torch._C._VariableFunctions, name):
             yield causes.patched(f"torch.{name}", getattr(torch, name))
@@ -229,18 +230,18 @@ def _has_cpu_autocast(torch: ModuleType) -> bool:
         return bool(torch.is_autocast_cpu_enabled())
 
 
-def _changes_of_plugins(image: ModuleType) -> Iterator[str]:
+def _find_plugin_changes(image: ModuleType) -> Iterator[str]:
     for name, (factory, accept) in list(image.OPEN.items()):
         if name in _PLUGINS:
             plugin = sys.modules.get(_PLUGINS[name])
-            is_own = plugin is not None and factory in vars(plugin).values() and accept is plugin._accept
+            is_harmless = plugin is not None and factory in vars(plugin).values() and accept is plugin._accept
         else:
-            is_own = getattr(factory, "__module__", "").startswith("PIL.") or not _accepts_ordinary_files(accept)
-        if not is_own:
-            yield causes.of_code(f"the Pillow plugin {name} may handle JPEG, PNG or WebP files", factory)
+            is_harmless = getattr(factory, "__module__", "").startswith("PIL.") or not _accepts_ordinary_files(accept)
+        if not is_harmless:
+            yield causes.blame_owner(f"the Pillow plugin {name} may handle JPEG, PNG or WebP files", factory)
     for name in ("jpeg", "zip", "raw"):
         if name in image.DECODERS:
-            yield causes.of_code(f"the Pillow decoder {name} has been replaced", image.DECODERS[name])
+            yield causes.blame_owner(f"the Pillow decoder {name} has been replaced", image.DECODERS[name])
 
 
 def _accepts_ordinary_files(accept: Callable[[bytes], object] | None) -> bool:
@@ -250,8 +251,8 @@ def _accepts_ordinary_files(accept: Callable[[bytes], object] | None) -> bool:
         return True
 
 
-def _patches_in(module: ModuleType, with_classes: bool) -> list[str]:
-    if module in _unpatched and _unpatched[module].holds():
+def _module_patches(module: ModuleType, with_classes: bool) -> list[str]:
+    if module in _unpatched and _unpatched[module].is_unchanged():
         return originals.rebound(module, only_packages=True)
     classes = [value for value in list(vars(module).values()) if with_classes and _is_class_of(module, value)]
     snapshot = originals.Snapshot([module, *classes])  # taken first, since another thread may patch meanwhile
@@ -262,9 +263,9 @@ def _patches_in(module: ModuleType, with_classes: bool) -> list[str]:
 
 
 def _search(module: ModuleType, with_classes: bool) -> Iterator[str]:
-    yield from (name for name in originals.replaced(module) if name not in _HARMLESS)
+    yield from (name for name in originals.patched_functions(module) if name not in _HARMLESS)
     yield from originals.rebound(module)
-    defined = originals.functions(module.__name__)
+    defined = originals.source_functions(module.__name__)
     for name, value in vars(module).copy().items():
         if name in defined or name.startswith("__") or not callable(value):  # Python and torch.compile add __ names
             continue
@@ -274,19 +275,19 @@ def _search(module: ModuleType, with_classes: bool) -> Iterator[str]:
         elif with_classes and not originals.is_from_library(value):
             yield name
         elif with_classes and _is_class_of(module, value):
-            yield from (f"{name}.{method}" for method in _patches_of(value))
+            yield from (f"{name}.{method}" for method in _class_patches(value))
 
 
 def _is_class_of(module: ModuleType, value: object) -> bool:
-    return isinstance(value, type) and value.__module__ == module.__name__ and _has_behaviour(value)
+    return isinstance(value, type) and value.__module__ == module.__name__ and _is_regular_class(value)
 
 
-def _has_behaviour(cls: type) -> bool:
+def _is_regular_class(cls: type) -> bool:
     """Return whether cls is not an enum, named tuple or protocol, to which Python itself adds methods."""
     return not (issubclass(cls, tuple) or hasattr(cls, "__members__") or getattr(cls, "_is_protocol", False))
 
 
-def _foreign_kernels(registry: dict[Any, dict[type, Any]]) -> Iterator[str]:
+def _find_custom_kernels(registry: dict[Any, dict[type, Any]]) -> Iterator[str]:
     """Yield a message for each custom image or tensor kernel in torchvision's v2 kernel registry."""
     for function, kernels in registry.items():
         for cls, kernel in kernels.items():
@@ -295,4 +296,4 @@ def _foreign_kernels(registry: dict[Any, dict[type, Any]]) -> Iterator[str]:
             if getattr(kernel, "__globals__", {}).get("__name__") == f"{_V2_FUNCTIONS}._utils":
                 kernel = getattr(kernel, "__wrapped__", None)
             if not originals.is_from_library(kernel):
-                yield causes.of_code(f"a custom kernel is registered for {function.__name__}", kernel)
+                yield causes.blame_owner(f"a custom kernel is registered for {function.__name__}", kernel)

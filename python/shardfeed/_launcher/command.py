@@ -44,7 +44,7 @@ _STARTUP = _PACKAGE / "_launcher" / "startup"
 
 def main() -> NoReturn:
     """Replace this process with the user's program, which inherits the process ID, standard streams and signals."""
-    command = [sys.executable, *_interpreter_options(), *_program(sys.argv[1:])]
+    command = [sys.executable, *_interpreter_options(), *_parse_arguments(sys.argv[1:])]
     if sys.flags.ignore_environment or sys.flags.no_site:
         _fail(
             "The Python options -E, -I and -S are not supported. Remove them, or import DataLoader from shardfeed "
@@ -57,13 +57,13 @@ def main() -> NoReturn:
     os.execv(sys.executable, command)
 
 
-def _program(arguments: list[str]) -> list[str]:
+def _parse_arguments(arguments: list[str]) -> list[str]:
     """Validate the arguments of `python -m shardfeed`, and return the Python arguments that run the user's program."""
     # torch.distributed.launch and DeepSpeed put the rank before all other arguments.
     rank = []
     if arguments and re.fullmatch(r"--local[-_]rank=\d+", arguments[0]):
         rank, arguments = arguments[:1], arguments[1:]
-    arguments = _take_options(arguments)
+    arguments = _consume_options(arguments)
     if not arguments:
         _fail("No script or module was specified.")
     first = arguments[0]
@@ -85,7 +85,7 @@ def _program(arguments: list[str]) -> list[str]:
     return [first, *rank, *arguments[1:]]
 
 
-def _take_options(arguments: list[str]) -> list[str]:
+def _consume_options(arguments: list[str]) -> list[str]:
     """Export the leading --seeds and --workers options as environment variables, and return the remaining arguments."""
     name, has_value, choice = "".join(arguments[:1]).partition("=")
     if name not in _OPTIONS:
@@ -95,7 +95,7 @@ def _take_options(arguments: list[str]) -> list[str]:
     if choice not in _OPTIONS[name]:
         _fail(f"Invalid value {choice!r} for {name}: expected {' or '.join(_OPTIONS[name])}.")
     os.environ[f"SHARDFEED_{name[2:].upper()}"] = choice
-    return _take_options(arguments[1 if has_value else 2 :])
+    return _consume_options(arguments[1 if has_value else 2 :])
 
 
 def _interpreter_options() -> list[str]:

@@ -23,19 +23,19 @@ _unavailable = False  # set once this process has fallen back to PyTorch's itera
 
 def watch(after_import: Callable[[str, Callable[[Any], object]], None], frameworks: Iterable[str]) -> None:
     """Register import hooks that patch the DataLoader and each framework as soon as they are imported."""
-    after_import(_MODULE, _patch)
+    after_import(_MODULE, _patch_dataloader)
     for name in frameworks:
         after_import(name, _hook_frameworks)
 
 
 def _hook_frameworks(module: object) -> None:
-    if _connect() is not None:
+    if _import_dataloader() is not None:
         from shardfeed._frameworks import hook_dataloaders
 
         hook_dataloaders()  # repeated for each framework, since an earlier call may have seen it half imported
 
 
-def _patch(module: Any) -> None:
+def _patch_dataloader(module: Any) -> None:
     """Replace DataLoader._get_iterator.
 
     This patch is listed in _frameworks/patches.py, but that module cannot be imported in the middle of importing torch.
@@ -54,17 +54,17 @@ def _patch(module: Any) -> None:
         return
 
     def _get_iterator(self: object) -> object:
-        ours = _connect()
-        return original(self) if ours is None else ours._get_iterator(self)
+        loader_class = _import_dataloader()
+        return original(self) if loader_class is None else loader_class._get_iterator(self)
 
     _get_iterator.__wrapped__ = original  # type: ignore[attr-defined]  # exposes the original signature
     _get_iterator._shardfeed = None  # type: ignore[attr-defined]
     module.DataLoader._get_iterator = _get_iterator
     if os.environ.get("SHARDFEED_STATS", "0") not in ("", "0"):
-        _report_other_iterators(module._BaseDataLoaderIter)
+        _report_custom_iterators(module._BaseDataLoaderIter)
 
 
-def _report_other_iterators(base: Any) -> None:
+def _report_custom_iterators(base: Any) -> None:
     """Patch PyTorch's base iterator class to print a notice when a DataLoader bypasses shardfeed's iterator.
 
     Those loaders report no statistics. The notice is printed once per loader class.
@@ -78,8 +78,8 @@ def _report_other_iterators(base: Any) -> None:
     def __init__(self: object, loader: Any) -> None:
         kind = type(loader)
         is_patched = hasattr(getattr(kind, "_get_iterator", None), "_shardfeed")
-        is_ours = is_patched or type(self).__module__.startswith("shardfeed.")
-        if not is_ours and kind not in reported:
+        uses_shardfeed = is_patched or type(self).__module__.startswith("shardfeed.")
+        if not uses_shardfeed and kind not in reported:
             reported.add(kind)
             print(
                 f"shardfeed: {kind.__name__} uses its own iterator, so its batches are not loaded by shardfeed.",
@@ -90,7 +90,7 @@ def _report_other_iterators(base: Any) -> None:
     base.__init__ = __init__
 
 
-def _connect() -> Any:
+def _import_dataloader() -> Any:
     """Import shardfeed.DataLoader and attach it to PyTorch's patched DataLoader class.
 
     Return shardfeed's class, or None if it is unavailable.
@@ -107,7 +107,7 @@ def _connect() -> Any:
             file=sys.stderr,
         )
         return None
-    stock = sys.modules[_MODULE].DataLoader
-    stock._position = DataLoader._position
-    stock._get_iterator._shardfeed = DataLoader
+    torch_class = sys.modules[_MODULE].DataLoader
+    torch_class._position = DataLoader._position
+    torch_class._get_iterator._shardfeed = DataLoader
     return DataLoader

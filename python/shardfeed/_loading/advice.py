@@ -95,12 +95,14 @@ def _trainer_warnings(
     """Yield a warning, or "", for each Trainer setting that may not work with this Loader."""
     grouping = reader.source.files.groups if reader.source.files else ""  # set by pack() and bucket()
     if grouping == "pack":
-        yield trainers.attention_leak(trainer, batch)  # the model may let packed documents attend to each other
+        yield trainers.attention_leak_warning(trainer, batch)  # the model may let packed documents attend to each other
     # The remaining warnings apply only to the training data, and only without a custom sampler.
-    if own is not None or not trainers.trains_on(trainer, loader):
+    if own is not None or not trainers.is_training_loader(trainer, loader):
         return
     if not grouping:
-        yield trainers.lost_groups(trainer)  # the Trainer may expect its own sampler to choose each batch's rows
+        yield trainers.ignored_sampler_warning(
+            trainer
+        )  # the Trainer may expect its own sampler to choose each batch's rows
     # split_batches means that the Trainer's batch size is to be divided among the ranks, which a Loader does not do.
     each_rank_has_full_batch = reader.place.world_size > 1 and batch_size == trainer.args.per_device_train_batch_size
     if each_rank_has_full_batch and trainer.accelerator.split_batches:

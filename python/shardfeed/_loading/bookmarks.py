@@ -92,7 +92,7 @@ class Bookmarks:
         with suppress(RuntimeError, OSError):
             # Open a new socket, since we may be in a signal handler that has interrupted a call on the usual one.
             calls = feed.connect()
-            calls.limit(_TIMEOUT, lambda _: TimeoutError())
+            calls.set_timeout(_TIMEOUT, lambda _: TimeoutError())
             with calls.socket:
                 text = str(calls.call({"Bookmarks": {"Epoch": epoch, "Index": batch}}))
             if not self._seen or self._seen[-1] != ((epoch, batch), text):

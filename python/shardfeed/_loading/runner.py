@@ -271,7 +271,7 @@ class Runner:
 
     def _new_dealer(self, spec: BatchSpec, feed: Feed, reader: Reader, pacer: Pacer) -> Dealer | None:
         """Start the workers. Return None if they cannot start and the user did not explicitly request them."""
-        needs_reader_process = spec.source.asks_feed
+        needs_reader_process = spec.source.uses_reader_process
 
         def connect(number: int) -> Calls | None:
             return feed.connect() if needs_reader_process else None
@@ -330,7 +330,7 @@ def _in_process(spec: BatchSpec, feed: Feed, steps: Iterator[Step], reader: Read
     """Run the user's code for each step in this process."""
     pacer.begin(Settings())
     stopwatch = Stopwatch()
-    context = WorkerContext.without_pool(feed.calls() if spec.source.asks_feed else None)
+    context = WorkerContext.without_pool(feed.calls() if spec.source.uses_reader_process else None)
     builder = BatchBuilder(spec, context, generators.GeneratorWatch(code_of(spec.source), in_loop=True))
     with closing(builder):
         for step in steps:

@@ -12,8 +12,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import suppress
 
-from .._data.dataset import end_process_of
-from .._data.summary import counted, name_of
+from .._data.dataset import close_dataset_files
+from .._data.summary import format_count, dataset_name
 from .._pace.advice import Setup
 from .._running.stats import Stats, Times
 from .._workers.reach import has_custom_dataset
@@ -27,10 +27,10 @@ _NO_ANSWER = f"Cannot get statistics, because shardfeed's reader process did not
 
 def of_loader(loader: object, batch_size: int | None, reader: Reader, position: Position) -> Iterator[str]:
     """Yield the parts of a Loader's repr: its data, settings and position. The caller omits empty parts."""
-    yield f"{type(loader).__name__} of {name_of(reader.source.dataset)}"
+    yield f"{type(loader).__name__} of {dataset_name(reader.source.dataset)}"
     unit = "bucket" if reader.table["buckets"] else "row"
     # counted formats a number with its unit, as in "3 rows".
-    yield "endless" if is_endless(reader) else counted(reader.table["rows"], unit)
+    yield "endless" if is_endless(reader) else format_count(reader.table["rows"], unit)
     has_custom_batch_sampler = "batch_sampler" in vars(loader)
     yield "batch_sampler" if has_custom_batch_sampler else f"batch_size={batch_size}"
     yield f"rank {reader.place.rank} of {reader.place.world_size}"
@@ -48,7 +48,7 @@ def stats_of(reader: Reader, runner: Runner | None, times: Times) -> Stats:
     if times.at_close is not None:  # the Loader is closed, and these are its final statistics
         return times.at_close
     calls = reader.running().connect()  # a new connection, since the training loop may be using the usual one
-    calls.limit(_TIMEOUT, lambda _: TimeoutError(_NO_ANSWER), all_calls=True)
+    calls.set_timeout(_TIMEOUT, lambda _: TimeoutError(_NO_ANSWER), all_calls=True)
     with calls.socket:
         reader_stats = calls.call({"Stats": True})
     # Setup describes the Loader's configuration, so that the statistics can include suitable advice.
@@ -91,4 +91,4 @@ def last_answers(reader: Reader, runner: Runner | None, position: Position, time
 def close(reader: Reader) -> None:
     """End the processes and threads of a Loader, and close the files of its Datasets."""
     reader.lifetime.close()
-    end_process_of(reader.source.dataset)
+    close_dataset_files(reader.source.dataset)

@@ -136,7 +136,7 @@ class InLoop:
                 return
             with self._lock, suppress(Ended):  # if Go has exited, the caller finds out by reading from `waiting`
                 # Poll again under the lock, since another thread may have taken the job.
-                if calls.usable() and calls.socket.fileno() in dict(poll.poll(0)):
+                if calls.is_usable() and calls.socket.fileno() in dict(poll.poll(0)):
                     self._do_job(calls)
 
     def is_needed(self) -> bool:
@@ -150,7 +150,7 @@ class InLoop:
 
     def _ensure_connected(self) -> Calls:
         """Return the connection for jobs. If there is no usable one, register with Go and request the first job."""
-        if self._calls is None or not self._calls.usable():
+        if self._calls is None or not self._calls.is_usable():
             self._calls = _register_worker(self._feed, jobs.LOOP)  # LOOP is the worker number of the main process
             weakref.finalize(self, self._calls.socket.close)
             jobs.send(self._calls, [])  # sending a result, even an empty one, requests the next job

@@ -14,7 +14,7 @@ from .arguments import Refusal
 from .folders import is_sequence
 
 
-class _Kind(NamedTuple):
+class _DatasetLayout(NamedTuple):
     """Describes how one of torchvision's in-memory Dataset classes stores its images and labels."""
 
     module: str
@@ -24,17 +24,17 @@ class _Kind(NamedTuple):
 
 
 # Keyed by the class that defines __getitem__. FashionMNIST, KMNIST, EMNIST and CIFAR100 inherit theirs.
-_KINDS = {
-    "QMNIST": _Kind("torchvision.datasets.mnist", "targets", {3: "yx"}, is_tensor=True),
-    "MNIST": _Kind("torchvision.datasets.mnist", "targets", {3: "yx"}, is_tensor=True),
-    "CIFAR10": _Kind("torchvision.datasets.cifar", "targets", {3: "yx", 4: "yxc"}),
-    "SVHN": _Kind("torchvision.datasets.svhn", "labels", {4: "cyx"}),
-    "STL10": _Kind("torchvision.datasets.stl10", "labels", {4: "cyx"}),
-    "USPS": _Kind("torchvision.datasets.usps", "targets", {3: "yx"}),
+_LAYOUTS = {
+    "QMNIST": _DatasetLayout("torchvision.datasets.mnist", "targets", {3: "yx"}, is_tensor=True),
+    "MNIST": _DatasetLayout("torchvision.datasets.mnist", "targets", {3: "yx"}, is_tensor=True),
+    "CIFAR10": _DatasetLayout("torchvision.datasets.cifar", "targets", {3: "yx", 4: "yxc"}),
+    "SVHN": _DatasetLayout("torchvision.datasets.svhn", "labels", {4: "cyx"}),
+    "STL10": _DatasetLayout("torchvision.datasets.stl10", "labels", {4: "cyx"}),
+    "USPS": _DatasetLayout("torchvision.datasets.usps", "targets", {3: "yx"}),
 }
 # A subclass that defines one of these may run custom code for each row.
 _HOOKS = frozenset("__getattribute__ __getitems__ data targets labels compat transform target_transform".split())
-_LARGEST = 1024  # the maximum image width and height
+_MAX_SIDE = 1024  # the maximum image width and height
 
 
 def kind_of(dataset: UserDataset) -> str:
@@ -43,7 +43,11 @@ def kind_of(dataset: UserDataset) -> str:
     Return "" if it is not an instance of a supported class.
     """
     return next(
-        (name for name, kind in _KINDS.items() if isinstance(dataset, getattr(sys.modules.get(kind.module), name, ()))),
+        (
+            name
+            for name, layout in _LAYOUTS.items()
+            if isinstance(dataset, getattr(sys.modules.get(layout.module), name, ()))
+        ),
         "",
     )
 
@@ -54,9 +58,9 @@ def read(dataset: UserDataset, rows: Array) -> tuple[ImageRows, list[Sample]]:
     Raise Refusal if the dataset is unsupported, and must be read in Python.
     """
     name = kind_of(dataset)
-    _check_code(dataset, name)
+    _check_unmodified(dataset, name)
     try:
-        return _images(dataset.data, _KINDS[name], rows), _targets(dataset, name, rows)
+        return _select_images(dataset.data, _LAYOUTS[name], rows), _read_targets(dataset, name, rows)
     except (
         AttributeError,
         IndexError,
@@ -68,12 +72,12 @@ def read(dataset: UserDataset, rows: Array) -> tuple[ImageRows, list[Sample]]:
         raise Refusal(f"the data or targets of {name} have an unsupported format ({error})") from None
 
 
-def _check_code(dataset: UserDataset, name: str) -> None:
+def _check_unmodified(dataset: UserDataset, name: str) -> None:
     """Raise Refusal unless dataset reads samples with the unmodified code of the named torchvision class."""
     cls = type(dataset)
     if not name:
         raise Refusal(f"{cls.__module__}.{cls.__qualname__} is not a supported in-memory torchvision dataset")
-    module = _KINDS[name].module
+    module = _LAYOUTS[name].module
     stock_reader = getattr(sys.modules[module], name).__getitem__
     if not originals.is_original(stock_reader, module, name, "__getitem__"):
         raise Refusal(causes.patched(f"{name}.__getitem__", stock_reader))
@@ -91,27 +95,27 @@ def _check_code(dataset: UserDataset, name: str) -> None:
             raise Refusal(causes.patched(f"{module}.{alias}", names[alias]))
 
 
-def _images(data: Any, kind: _Kind, rows: Array) -> ImageRows:
-    if type(data) not in ((sys.modules["torch"].Tensor,) if kind.is_tensor else (numpy.ndarray, numpy.memmap)):
+def _select_images(data: Any, layout: _DatasetLayout, rows: Array) -> ImageRows:
+    if type(data) not in ((sys.modules["torch"].Tensor,) if layout.is_tensor else (numpy.ndarray, numpy.memmap)):
         raise TypeError(f"dataset.data has unsupported type {type(data).__name__}")
-    array = data.numpy() if kind.is_tensor else numpy.asarray(data)
-    if array.dtype != numpy.uint8 or array.ndim not in kind.axes:
+    array = data.numpy() if layout.is_tensor else numpy.asarray(data)
+    if array.dtype != numpy.uint8 or array.ndim not in layout.axes:
         raise TypeError(
             f"dataset.data has an unsupported dtype or number of dimensions: {array.dtype}, ndim={array.ndim}"
         )
     if not -len(array) <= rows.min() <= rows.max() < len(array):
         raise IndexError("a sample index is out of range for dataset.data")
-    axes = kind.axes[array.ndim]
+    axes = layout.axes[array.ndim]
     # CIFAR, SVHN and STL10 hold transposed views. Copying them in memory order is many times faster.
     order = sorted(range(1, array.ndim), key=lambda axis: -array.strides[axis])
     images = ImageRows(array.transpose(0, *order), "".join(axes[axis - 1] for axis in order), rows)
-    if ("c" in axes and images.side("c") != 3) or not all(1 <= side <= _LARGEST for side in array.shape[1:]):
+    if ("c" in axes and images.side("c") != 3) or not all(1 <= side <= _MAX_SIDE for side in array.shape[1:]):
         raise ValueError(f"dataset.data has unsupported shape {array.shape}")
     return images
 
 
-def _targets(dataset: UserDataset, name: str, rows: Array) -> list[Sample]:
-    values = getattr(dataset, _KINDS[name].targets)
+def _read_targets(dataset: UserDataset, name: str, rows: Array) -> list[Sample]:
+    values = getattr(dataset, _LAYOUTS[name].targets)
     if values is None and name == "STL10":
         return [None] * len(rows)
     if not is_sequence(values):

@@ -14,7 +14,7 @@ from .plan import Plan, skip_draws
 if TYPE_CHECKING:
     import torch
 
-_SMALL_GROUP = 1 << 22  # the group size grows while a group's results are smaller than this
+_SMALL_GROUP_BYTES = 1 << 22  # the group size grows while a group's results are smaller than this
 
 
 class SampleJob(NamedTuple):
@@ -41,19 +41,19 @@ class NativeBatch:
         self,
         jobs: Sequence[SampleJob | None],
         rows: BatchArray | None,
-        group: int,
+        group_size: int,
         run: Callable[..., list[FileResult]],
-        in_loop: bool,
+        in_main_process: bool,
     ) -> None:
-        self._jobs, self._rows, self._group, self._run = jobs, rows, group, run
-        self._in_loop = in_loop
+        self._jobs, self._rows, self._group_size, self._run = jobs, rows, group_size, run
+        self._in_main_process = in_main_process
         self._results: dict[int, FileResult] = {}  # the latest group's successful results, by sample index
         self._end = 0  # the index just past the latest group
-        self._make_group()
+        self._process_next_group()
         self.is_stacked = False  # whether Go's results are all fully transformed tensors in the batch array
         if rows is not None and rows.shape.Form != "picture" and self._results:
-            is_whole = not any(job.plan.rest for job in jobs if job is not None)
-            self.is_stacked = is_whole and all(result.array is None for result in self._results.values())
+            is_fully_native = not any(job.plan.rest for job in jobs if job is not None)
+            self.is_stacked = is_fully_native and all(result.array is None for result in self._results.values())
 
     @cached_property
     def stacked(self) -> torch.Tensor:
@@ -63,12 +63,12 @@ class NativeBatch:
         """
         assert self._rows is not None
         tensor: torch.Tensor = sys.modules["torch"].from_numpy(self._rows.array)
-        return tensor.clone() if self._in_loop else tensor
+        return tensor.clone() if self._in_main_process else tensor
 
     def has(self, k: int) -> bool:
         """Return whether Go produced sample k successfully, processing more samples first if necessary."""
         while k >= self._end:
-            self._make_group()
+            self._process_next_group()
         return k in self._results
 
     def drawn(self, k: int) -> int:
@@ -91,7 +91,7 @@ class NativeBatch:
         array = result.array
         if array is None:
             assert self._rows is not None
-            array = self._rows.array[k].copy() if self._in_loop else self._rows.array[k]
+            array = self._rows.array[k].copy() if self._in_main_process else self._rows.array[k]
         value = job.plan.value(array, job.file)
         for transform in job.plan.rest:
             value = transform(value)
@@ -120,9 +120,9 @@ class NativeBatch:
         row.copy_(value)
         return True
 
-    def _make_group(self) -> None:
+    def _process_next_group(self) -> None:
         start = self._end
-        self._end += self._group
+        self._end += self._group_size
         jobs = enumerate(self._jobs[start : self._end], start)
         requests = [
             FileRequest(job.plan.spec, job.plan.shape.Form, job.file, job.seed, k) for k, job in jobs if job is not None
@@ -131,6 +131,6 @@ class NativeBatch:
         self._results = {request.row: result for request, result in zip(requests, results) if not result.error}
         if (
             self._end < len(self._jobs)
-            and sum(result.array.nbytes for result in results if result.array is not None) < _SMALL_GROUP
+            and sum(result.array.nbytes for result in results if result.array is not None) < _SMALL_GROUP_BYTES
         ):
-            self._group *= 4  # for small images, the per-call overhead would dominate
+            self._group_size *= 4  # for small images, the per-call overhead would dominate

@@ -21,17 +21,19 @@ from .._imaging.report import Verdict
 from .._random.states import get_states, set_states, torch_state
 from .._random.threads import private_torch_generator
 from .loaders import TensorLoader
-from .plan import Plan, all_of, skip_draws
+from .plan import Plan, walk_ops, skip_draws
 
 if TYPE_CHECKING:
     import torch
 
 _SEEDS = (11, 2**32 + 12, 2**63 - 13, 14, 15, 16)
-_ARRAYS = 16  # the number of test images for in-memory datasets
+_NUM_TEST_ARRAYS = 16  # the number of test images for in-memory datasets
 _SIDE = 283  # the shorter side of the test images, which typical output sizes scale down
-_LIMIT = 0.5  # the largest mean pixel difference that rounding can explain, on a 0-255 scale
-_OTHER_NUMBERS = "the native and Python transforms consume different random numbers"
-_OTHER_BITS = Verdict("the native and Python transforms produce different values on this machine", is_compared=False)
+_MAX_MEAN_DIFFERENCE = 0.5  # the largest mean pixel difference that rounding can explain, on a 0-255 scale
+_RNG_MISMATCH = "the native and Python transforms consume different random numbers"
+_VALUE_MISMATCH = Verdict(
+    "the native and Python transforms produce different values on this machine", is_compared=False
+)
 
 
 def compare(plan: Plan, engine: Engine) -> Verdict:
@@ -42,29 +44,29 @@ def compare(plan: Plan, engine: Engine) -> Verdict:
     if plan.input_shape is not None:
         return _compare_arrays(plan, engine)
     # The test images must be large enough for these crops.
-    crops = [max(op["Height"], op["Width"]) + 8 for op in all_of(plan.ops) if op["Op"] == "RandomCrop"]
-    files = _files(max([_SIDE, *crops]))
+    crops = [max(op["Height"], op["Width"]) + 8 for op in walk_ops(plan.ops) if op["Op"] == "RandomCrop"]
+    files = _make_test_files(max([_SIDE, *crops]))
     if plan.loader is not None:
         files = files[:1]
     requests = [
         FileRequest(plan.spec, plan.shape.Form, files[k % len(files)], seed, k) for k, seed in enumerate(_SEEDS)
     ]
     results = engine.run(requests)
-    made = [(request, result) for request, result in zip(requests, results) if not result.error]
-    if not made:
+    successes = [(request, result) for request, result in zip(requests, results) if not result.error]
+    if not successes:
         return Verdict(f"the native transforms failed on every test image: {results[0].error}", is_compared=False)
     before = get_states() if threading.active_count() == 1 else None  # other threads could change the states
     with private_torch_generator() as generator:
-        verdicts = [_compare_sample(plan, request, result, generator) for request, result in made]
+        verdicts = [_compare_sample(plan, request, result, generator) for request, result in successes]
     if before is not None and get_states() != before:
         set_states(before)
-        return Verdict(_OTHER_NUMBERS)
+        return Verdict(_RNG_MISMATCH)
     if different := [each for each in verdicts if each.difference]:
         return max(different, key=lambda each: each.is_compared)  # prefer a mismatch that causes a warning
     return Verdict("", all(each.interleaves for each in verdicts))
 
 
-def failure_of(loader: TensorLoader) -> str:
+def try_loader(loader: TensorLoader) -> str:
     """Call an image loader on a small file, and describe its error or return "".
 
     The call also triggers the loader's warnings, which a filter may turn into errors.
@@ -80,7 +82,7 @@ def failure_of(loader: TensorLoader) -> str:
 @functools.cache
 def small_file() -> bytes:
     """Return the bytes of a small JPEG test image."""
-    return _files(48)[0]
+    return _make_test_files(48)[0]
 
 
 def _compare_arrays(plan: Plan, engine: Engine) -> Verdict:
@@ -93,7 +95,7 @@ def _compare_arrays(plan: Plan, engine: Engine) -> Verdict:
     assert plan.input_shape is not None
     if not plan.shape.Height:
         return Verdict("the output image size is random", is_compared=False)
-    pixels = numpy.random.RandomState(0).randint(20, 236, (_ARRAYS, *plan.input_shape.dimensions()), "uint8")
+    pixels = numpy.random.RandomState(0).randint(20, 236, (_NUM_TEST_ARRAYS, *plan.input_shape.dimensions()), "uint8")
     verdict = Verdict("the transforms failed on every test image", is_compared=False)
     with private_torch_generator() as generator:
         generator.manual_seed(_SEEDS[0])
@@ -109,25 +111,28 @@ def _compare_arrays(plan: Plan, engine: Engine) -> Verdict:
             skip_draws(drawn[0])
             after_go = torch_state(generator)
             generator.set_state(before)
-            theirs: Sample = Image.fromarray(picture[..., 0] if plan.input_shape.Channels == 1 else picture)
+            expected: Sample = Image.fromarray(picture[..., 0] if plan.input_shape.Channels == 1 else picture)
             try:
                 for transform in plan.native:
-                    theirs = transform(theirs)
+                    expected = transform(expected)
             except Exception as error:
                 return Verdict(
                     f"the Python transforms raised {type(error).__name__}, but the native ones did not: {error}",
                     is_compared=False,
                 )
             if torch_state(generator) != after_go:
-                return Verdict(_OTHER_NUMBERS)
-            ours = plan.value(series.rows.array[0], None)
-            if _kind(ours) != _kind(theirs) or numpy.asarray(ours).tobytes() != numpy.asarray(theirs).tobytes():
-                return _OTHER_BITS
-            verdict = Verdict("", plan.shape.Form != "picture" and theirs.stride(0) == 1)
+                return Verdict(_RNG_MISMATCH)
+            actual = plan.value(series.rows.array[0], None)
+            if (
+                _describe(actual) != _describe(expected)
+                or numpy.asarray(actual).tobytes() != numpy.asarray(expected).tobytes()
+            ):
+                return _VALUE_MISMATCH
+            verdict = Verdict("", plan.shape.Form != "picture" and expected.stride(0) == 1)
     return verdict
 
 
-def _files(side: int) -> list[bytes]:
+def _make_test_files(side: int) -> list[bytes]:
     """Return two encoded test images, a landscape JPEG and a portrait PNG, with the given shorter side.
 
     They contain enough detail to reveal a one-pixel shift.
@@ -155,31 +160,31 @@ def _compare_sample(plan: Plan, request: FileRequest, result: FileResult, genera
     generator.manual_seed(request.seed)
     assert isinstance(request.file, bytes)
     try:
-        theirs: Sample = (
+        expected: Sample = (
             Image.open(io.BytesIO(request.file)).convert("RGB")
             if plan.loader is None
             else plan.loader.load(request.file)
         )
         for transform in plan.native:
-            theirs = transform(theirs)
+            expected = transform(expected)
     except Exception as error:
         return Verdict(f"the Python transforms raised {type(error).__name__}, but the native ones did not: {error}")
     if torch_state(generator) != after_go:
-        return Verdict(_OTHER_NUMBERS)
+        return Verdict(_RNG_MISMATCH)
     assert result.array is not None  # no batch array was passed to engine.run
-    ours = plan.value(result.array, request.file)
-    if _kind(ours) != _kind(theirs):
-        return Verdict(f"the native transforms returned {_kind(ours)}, but Python returned {_kind(theirs)}")
-    mean = (abs(numpy.asarray(ours).astype("float32") - numpy.asarray(theirs)) / _level(plan)).mean()
-    if not mean <= _LIMIT:
+    actual = plan.value(result.array, request.file)
+    if _describe(actual) != _describe(expected):
+        return Verdict(f"the native transforms returned {_describe(actual)}, but Python returned {_describe(expected)}")
+    mean = (abs(numpy.asarray(actual).astype("float32") - numpy.asarray(expected)) / _output_scale(plan)).mean()
+    if not mean <= _MAX_MEAN_DIFFERENCE:
         return Verdict(f"the native and Python pixel values differ by {mean:.1f}/255 on average")
     # Only a blur may differ, because PyTorch does not sum in a fixed order.
-    if mean and not any(op["Op"] == "GaussianBlur" for op in all_of(plan.ops)):
-        return _OTHER_BITS
-    return Verdict("", plan.shape.Form != "picture" and theirs.stride(0) == 1)
+    if mean and not any(op["Op"] == "GaussianBlur" for op in walk_ops(plan.ops)):
+        return _VALUE_MISMATCH
+    return Verdict("", plan.shape.Form != "picture" and expected.stride(0) == 1)
 
 
-def _kind(value: Sample) -> str:
+def _describe(value: Sample) -> str:
     """Describe the type and format of a tensor or Pillow image, excluding its pixel values."""
     name = f"{type(value).__module__}.{type(value).__name__}"
     if isinstance(value, sys.modules["torch"].Tensor):
@@ -187,10 +192,10 @@ def _kind(value: Sample) -> str:
     return f"a {name} of mode {getattr(value, 'mode', None)} and size {getattr(value, 'size', None)}"
 
 
-def _level(plan: Plan) -> float | Array:
+def _output_scale(plan: Plan) -> float | Array:
     """Return how much plan's output changes, per channel, when an 8-bit pixel value changes by 1."""
     level: float | Array = 1 / 255 if plan.shape.Form == "floats" else 1.0
-    for op in all_of(plan.ops):
+    for op in walk_ops(plan.ops):
         if op["Op"] == "Normalize":
             level = level / abs(numpy.array(op["Std"], "float32").reshape(-1, 1, 1))
     return level

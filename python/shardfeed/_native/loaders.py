@@ -47,8 +47,8 @@ def tensor_loader(loader: Any) -> TensorLoader | None:
     return TensorLoader(loader, f"{name} with {options}", mode == "UNCHANGED")
 
 
-def patch() -> str:
+def find_patch() -> str:
     """Describe a monkey patch in torchvision.io.image, or return "" if there is none."""
     module = sys.modules[_MODULE]
-    names = originals.replaced(module) + originals.rebound(module)
-    return causes.patched(f"{_MODULE}.{names[0]}", originals.member(module, names[0])) if names else ""
+    names = originals.patched_functions(module) + originals.rebound(module)
+    return causes.patched(f"{_MODULE}.{names[0]}", originals.lookup_attribute(module, names[0])) if names else ""

@@ -13,7 +13,7 @@ from .._imaging.engine import File
 Info = dict[Any, Any]
 
 # These Image.info keys only describe how a file is encoded.
-_ENCODING = frozenset(
+_ENCODING_KEYS = frozenset(
     (
         "adobe",
         "adobe_transform",
@@ -35,9 +35,9 @@ _ENCODING = frozenset(
 def info_of(file: File) -> Info:
     """Return Image.open(file).convert("RGB").info. file is either a path or the file's content."""
     pillow = sys.modules["PIL.Image"]
-    with _open(file) as opened:
-        image = pillow.open(opened)
-        added = None if "transparency" in image.info else _added_by_loading(image, opened)
+    with _open(file) as stream:
+        image = pillow.open(stream)
+        added = None if "transparency" in image.info else _info_added_by_load(image, stream)
         if added is not None:
             # Convert a 1×1 image instead, so that Pillow still decides how the conversion affects the info.
             header = image
@@ -50,9 +50,9 @@ def info_of(file: File) -> Info:
 def may_have_metadata(file: File) -> bool:
     """Return whether an image file may contain metadata such as EXIF, an ICC profile or a resolution."""
     try:
-        with _open(file) as opened:
-            image = sys.modules["PIL.Image"].open(opened)
-            return not _ENCODING.issuperset(image.info) or _added_by_loading(image, opened) is None
+        with _open(file) as stream:
+            image = sys.modules["PIL.Image"].open(stream)
+            return not _ENCODING_KEYS.issuperset(image.info) or _info_added_by_load(image, stream) is None
     except Exception:  # Python then reads the file, and raises the usual error
         return True
 
@@ -61,15 +61,15 @@ def _open(file: File) -> BinaryIO:
     return io.BytesIO(file) if isinstance(file, (bytes, bytearray, memoryview)) else open(file, "rb")
 
 
-def _added_by_loading(image: Any, opened: BinaryIO) -> Info | None:
+def _info_added_by_load(image: Any, stream: BinaryIO) -> Info | None:
     """Return the entries that image.load() would add to image.info, or None if they can't be predicted."""
     if image.format == "JPEG":
         return {}
     is_still_png = image.format == "PNG" and not image.is_animated
-    if is_still_png and _ends_with_pixels(opened):
+    if is_still_png and _ends_with_pixels(stream):
         return {}
-    if image.format == "WEBP" and not _is_animation(opened):
-        return _added_to_still_webp()
+    if image.format == "WEBP" and not _is_animation(stream):
+        return _still_webp_info()
     return None
 
 
@@ -95,7 +95,7 @@ def _is_animation(webp: BinaryIO) -> bool:
 
 
 @functools.cache
-def _added_to_still_webp() -> Info:
+def _still_webp_info() -> Info:
     """Return the Image.info entries (timestamp and duration) that Pillow adds on loading a still WebP."""
     pillow, file = sys.modules["PIL.Image"], io.BytesIO()
     pillow.new("RGB", (1, 1)).save(file, "WEBP")

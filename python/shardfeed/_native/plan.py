@@ -14,7 +14,9 @@ from .loaders import TensorLoader
 from .transforms import Translation
 
 # These operations use no random numbers.
-_FIXED = frozenset({"CenterCrop", "Compose", "Grayscale", "Identity", "Normalize", "Resize", "ToBytes", "ToFloats"})
+_DETERMINISTIC_OPS = frozenset(
+    {"CenterCrop", "Compose", "Grayscale", "Identity", "Normalize", "Resize", "ToBytes", "ToFloats"}
+)
 
 
 class Plan:
@@ -33,7 +35,7 @@ class Plan:
         self.spec = {"Ops": input_operations(translation.input_shape, loader) + self.ops, "Strict": True, **options}
         self.native = translation.transforms[:count]  # the transforms that Go replaces
         self.rest = translation.transforms[count:]
-        self.is_random = any(op["Op"] not in _FIXED for op in all_of(self.ops))
+        self.is_random = any(op["Op"] not in _DETERMINISTIC_OPS for op in walk_ops(self.ops))
         self.interleaves = False  # whether the tensors produced in Python are stored channels-last
         self._translation = translation
 
@@ -59,11 +61,11 @@ def input_operations(input_shape: Shape | None, loader: TensorLoader | None) -> 
     return [size, {"Op": "Grayscale", "Channels": 1}] if input_shape.Channels == 1 else [size]
 
 
-def all_of(ops: list[Json]) -> Iterator[Json]:
+def walk_ops(ops: list[Json]) -> Iterator[Json]:
     """Yield each operation in ops, followed by its nested operations, recursively."""
     for op in ops:
         yield op
-        yield from all_of(op.get("Then", []))
+        yield from walk_ops(op.get("Then", []))
 
 
 def skip_draws(words: int) -> None:

@@ -12,7 +12,7 @@ from .._base.hints import Json, Transform
 from .._feed.calls import Ended
 from .._imaging import NativeRunner
 from .._imaging.engine import BatchArray, FileRequest, FileResult, Series, Shape, Unavailable
-from .._imaging.report import remember
+from .._imaging.report import add_to_cache
 from . import check, loaders, rounding
 from .batch import NativeBatch, SampleJob
 from .loaders import TensorLoader
@@ -46,15 +46,15 @@ class Planner:
         plan, reason = None, self.runner.obstacle()
         options = {"Upright": upright, "OnlyRGB": only_rgb}
         if loader is not None:
-            reason = reason or loaders.patch() or check.failure_of(loader)
+            reason = reason or loaders.find_patch() or check.try_loader(loader)
             options.update(OnlyJPEG=True, OnlyRGB=loader.keeps_gray)
         if not reason:
             try:
-                plan, reason = self._divide(
+                plan, reason = self._make_plan(
                     translate(transform, not upright, input_shape, loader is not None), options, loader
                 )
             except (Unavailable, Ended) as error:
-                reason = self.runner.give_up(error)
+                reason = self.runner.disable_after_error(error)
         self.runner.note(reason)
         if plan is not None:
             self.runner.report.transforms = _names(plan.native)
@@ -64,14 +64,14 @@ class Planner:
         """Decode and transform a batch in Go. The caller must load any sample whose job is None."""
         plans = {job.plan for job in jobs if job is not None}
         self.runner.count(0, sum(job is None for job in jobs))
-        has_rest = any(plan.rest for plan in plans)
-        in_loop = not self.runner.is_worker()
-        shape = self._expected_shape(plans, has_rest)
+        has_python_transforms = any(plan.rest for plan in plans)
+        in_main_process = not self.runner.is_worker()
+        shape = self._expected_shape(plans, has_python_transforms)
         if shape is not None:
-            return NativeBatch(jobs, self._engine.rows(len(jobs), shape), len(jobs), self._run, in_loop)
+            return NativeBatch(jobs, self._engine.rows(len(jobs), shape), len(jobs), self._run, in_main_process)
         # Go's images may be far larger than the output of the remaining transforms, so keep only a few in memory.
-        group = max(4, (os.cpu_count() or 1) // self.runner.readers) if has_rest else len(jobs)
-        return NativeBatch(jobs, None, group, self._run, in_loop)
+        group_size = max(4, (os.cpu_count() or 1) // self.runner.readers) if has_python_transforms else len(jobs)
+        return NativeBatch(jobs, None, group_size, self._run, in_main_process)
 
     def run_series(self, series: Series, start: int) -> list[int]:
         """Transform the images in series from index start, until Go rejects one.
@@ -81,13 +81,13 @@ class Planner:
         """
         if self.runner.known_obstacle():
             return []
-        began, report = perf_counter(), self.runner.report
+        start_time, report = perf_counter(), self.runner.report
         try:
             drawn, why = self._engine.run_series(series, start, sys.modules["torch"].default_generator)
         except (Unavailable, Ended) as error:
             drawn = []
-            why = self.runner.give_up(error)
-        report.seconds += perf_counter() - began
+            why = self.runner.disable_after_error(error)
+        report.seconds += perf_counter() - start_time
         report.refused = why.removeprefix("images: ") or report.refused
         return drawn
 
@@ -96,11 +96,13 @@ class Planner:
         self.runner.report.transforms = []
         self.runner.note(reason)
 
-    def refuse(self, file: str, why: str) -> None:
+    def refuse(self, file: str, reason: str) -> None:
         """Record in the report that file is loaded in Python instead of Go, and why."""
-        self.runner.report.refused = f"{file}: {why}"
+        self.runner.report.refused = f"{file}: {reason}"
 
-    def _divide(self, translation: Translation, options: Json, loader: TensorLoader | None) -> tuple[Plan | None, str]:
+    def _make_plan(
+        self, translation: Translation, options: Json, loader: TensorLoader | None
+    ) -> tuple[Plan | None, str]:
         """Split the translated transforms into a prefix that runs in Go and a remainder that runs in Python.
 
         Return the Plan (None if nothing can run in Go), and the reason why the remainder needs Python.
@@ -108,14 +110,16 @@ class Planner:
         if not translation.ops:
             return None, translation.reason or "there is no transform"
         leading = input_operations(translation.input_shape, loader)
-        count, why, shape = self._ask(leading + translation.ops)
+        count, why, shape = self._check_support_cached(leading + translation.ops)
         count = max(0, count - len(leading))
-        reason = translation.reason if count == len(translation.ops) else _refusal(translation, count, why)
-        alike, why = rounding.count_alike(self.runner, translation.ops[:count], translation.input_shape is None, loader)
-        if alike < count:
-            count = alike
+        reason = translation.reason if count == len(translation.ops) else _describe_rejection(translation, count, why)
+        matching, why = rounding.count_matching_ops(
+            self.runner, translation.ops[:count], translation.input_shape is None, loader
+        )
+        if matching < count:
+            count = matching
             reason = f"{name_of(translation.transforms[count])}: {why}"
-            _, _, shape = self._ask(leading + translation.ops[:count])
+            _, _, shape = self._check_support_cached(leading + translation.ops[:count])
         if all(op["Op"] == "Identity" for op in translation.ops[:count]):
             return None, reason or "the transform is a no-op"
         limit = sys.modules["PIL.Image"].MAX_IMAGE_PIXELS  # Pillow warns about larger images
@@ -135,16 +139,16 @@ class Planner:
             return None, self.runner.difference(verdict, ", ".join(_names(plan.native)))
         return plan, reason
 
-    def _ask(self, ops: list[Json]) -> tuple[int, str, Shape]:
+    def _check_support_cached(self, ops: list[Json]) -> tuple[int, str, Shape]:
         key = json.dumps(ops)
         if key not in self._supported:
             try:
-                remember(self._supported, key, self._engine.supported(ops))
+                add_to_cache(self._supported, key, self._engine.check_support(ops))
             except ValueError as error:  # the shardfeed executable is a different version
-                remember(self._supported, key, (0, str(error), Shape("picture", 0, 0, 0)))
+                add_to_cache(self._supported, key, (0, str(error), Shape("picture", 0, 0, 0)))
         return self._supported[key]
 
-    def _expected_shape(self, plans: set[Plan], has_rest: bool) -> Shape | None:
+    def _expected_shape(self, plans: set[Plan], has_python_transforms: bool) -> Shape | None:
         """Predict the common shape of Go's output images for a batch, or return None if that is not possible."""
         shapes = {plan.shape for plan in plans}
         if len(shapes) != 1:
@@ -154,15 +158,15 @@ class Planner:
             return shape
         # The images in a folder often all have the same size.
         last = self._last_shape
-        return last if last is not None and last[:2] == shape[:2] and not has_rest else None
+        return last if last is not None and last[:2] == shape[:2] and not has_python_transforms else None
 
     def _run(self, requests: list[FileRequest], rows: BatchArray | None) -> list[FileResult]:
-        began, report = perf_counter(), self.runner.report
+        start_time, report = perf_counter(), self.runner.report
         try:
             results = self._engine.run(requests, rows)
         except (Unavailable, Ended) as error:
-            results = [FileResult(0, None, self.runner.explain(error))] * len(requests)
-        report.seconds += perf_counter() - began
+            results = [FileResult(0, None, self.runner.describe_error(error))] * len(requests)
+        report.seconds += perf_counter() - start_time
         refused = [(request.file, result.error) for request, result in zip(requests, results) if result.error]
         report.samples += len(requests) - len(refused)
         report.python_samples += len(refused)
@@ -180,9 +184,9 @@ class Planner:
         return results
 
 
-def _refusal(translation: Translation, count: int, why: str) -> str:
+def _describe_rejection(translation: Translation, index: int, reason: str) -> str:
     """Reword Go's reason for rejecting the operation at index, so that it names the Python transform."""
-    return f"{name_of(translation.transforms[count])}: {why.removeprefix(translation.ops[count]['Op'] + ': ')}"
+    return f"{name_of(translation.transforms[index])}: {reason.removeprefix(translation.ops[index]['Op'] + ': ')}"
 
 
 def _names(transforms: Sequence[Transform]) -> list[str]:

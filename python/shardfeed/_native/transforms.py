@@ -12,7 +12,7 @@ from .._imaging import causes, originals, stock
 from .._imaging.engine import File, Shape
 from .._options.sequences import is_sequence
 from . import metadata, operations
-from .arguments import Refusal, number
+from .arguments import Refusal, parse_number
 from .operations import BYTES, DROPPED, KEPT, PICTURE, UNKNOWN, ImageState, Op, Translated
 
 _V1, _V2, _TORCH = "v1", "v2", "torch"
@@ -38,7 +38,7 @@ class Translation:
         self.ops = ops  # one Go operation per translated transform
         self.reason = reason  # why translation stopped, or "" if all transforms were translated
         self._states = states  # the image's state before each operation, and after the last
-        self._shows_info: dict[int, bool] = {}
+        self._info_visibility: dict[int, bool] = {}
 
     def admits(self, n: int, file: File) -> bool:
         """Return whether Go can run the first n transforms on file without visibly changing its Image.info.
@@ -46,7 +46,7 @@ class Translation:
         A later custom transform may read Image.info, and some operations keep or drop it depending on random
         choices.
         """
-        return self._states[n].info != UNKNOWN or not self._info_is_seen(n) or not metadata.may_have_metadata(file)
+        return self._states[n].info != UNKNOWN or not self._is_info_visible(n) or not metadata.may_have_metadata(file)
 
     def value(self, n: int, array: Array, file: File | None) -> Sample:
         """Convert Go's output array to the Pillow image or tensor that the first n transforms would return.
@@ -57,18 +57,18 @@ class Translation:
         state = self._states[n]
         if state.form != PICTURE:
             tensor = sys.modules["torch"].from_numpy(array if array.flags.writeable else array.copy())
-            return tensor.as_subclass(sys.modules["torchvision.tv_tensors"].Image) if state.wrapped else tensor
+            return tensor.as_subclass(sys.modules["torchvision.tv_tensors"].Image) if state.is_tv_image else tensor
         image = sys.modules["PIL.Image"].frombytes(
             "RGB" if state.channels == 3 else "L", (array.shape[1], array.shape[0]), array
         )
-        if file is not None and state.info == KEPT and self._info_is_seen(n):
+        if file is not None and state.info == KEPT and self._is_info_visible(n):
             image.info = metadata.info_of(file)
         return image
 
-    def _info_is_seen(self, n: int) -> bool:
-        if n not in self._shows_info:
-            self._shows_info[n] = _may_read_info(self.transforms[n:])
-        return self._shows_info[n]
+    def _is_info_visible(self, n: int) -> bool:
+        if n not in self._info_visibility:
+            self._info_visibility[n] = _may_read_info(self.transforms[n:])
+        return self._info_visibility[n]
 
 
 def translate(
@@ -86,20 +86,23 @@ def translate(
     if input_shape is not None:
         states = [
             ImageState(
-                channels=input_shape.Channels, least=(input_shape.Height, input_shape.Width), info=DROPPED, exact=True
+                channels=input_shape.Channels,
+                min_size=(input_shape.Height, input_shape.Width),
+                info=DROPPED,
+                must_be_exact=True,
             )
         ]
     reason = ""
     # Flatten only up to the first custom transform, which may modify the later ones for each sample.
     while len(ops) < len(transforms):
         each = transforms[len(ops)]
-        if parts := _parts(each):
+        if parts := _child_transforms(each):
             transforms[len(ops) : len(ops) + 1] = parts
             continue
         try:
             op, state = _translate_one(each, states[-1])
         except Refusal as refusal:
-            reason = causes.prefixed(f"{name_of(each)}: ", refusal.args[0])
+            reason = causes.add_prefix(f"{name_of(each)}: ", refusal.args[0])
             break
         ops.append(op)
         states.append(state)
@@ -109,17 +112,17 @@ def translate(
 def name_of(transform: Transform) -> str:
     """Return a display name for transform, qualified by its module unless it is a torch(vision) class."""
     named = transform if inspect.isroutine(transform) or isinstance(transform, type) else type(transform)
-    if _library(type(transform)):
+    if _defining_library(type(transform)):
         return str(named.__name__)
     return f"{getattr(named, '__module__', None) or 'builtins'}.{getattr(named, '__qualname__', type(named).__name__)}"
 
 
-def _library(cls: type) -> str:
+def _defining_library(cls: type) -> str:
     """Return which library defines cls: "v1" or "v2" for torchvision transforms, "torch", or "" if none."""
     if cls in _libraries:
         return _libraries[cls]
     module = cls.__module__
-    if not module.startswith(("torchvision.transforms.", "torch.nn.modules.")) or not originals.is_defined(cls):
+    if not module.startswith(("torchvision.transforms.", "torch.nn.modules.")) or not originals.is_original_class(cls):
         return ""
     _libraries[cls] = (
         _TORCH if module.startswith("torch.") else _V2 if module.startswith("torchvision.transforms.v2.") else _V1
@@ -128,20 +131,22 @@ def _library(cls: type) -> str:
 
 
 def _is_stock(value: object, *names: str) -> bool:
-    return type(value).__name__ in names and bool(_library(type(value))) and not stock.patched(value)
+    return type(value).__name__ in names and bool(_defining_library(type(value))) and not stock.patched(value)
 
 
-def _members(transforms: Transform) -> list[Transform]:
+def _list_transforms(transforms: Transform) -> list[Transform]:
     """Convert the transforms attribute of a Compose or RandomApply to a list.
 
     Return [] if it is a custom container whose iteration order cannot be trusted.
     """
-    if (is_sequence(transforms) and _has_plain_order(transforms)) or _is_stock(transforms, "ModuleList", "Sequential"):
+    if (is_sequence(transforms) and _has_standard_iter(transforms)) or _is_stock(
+        transforms, "ModuleList", "Sequential"
+    ):
         return list(transforms)
     return []
 
 
-def _has_plain_order(items: Any) -> bool:
+def _has_standard_iter(items: Any) -> bool:
     """Return whether items uses a standard or OmegaConf __iter__. A user-defined one might shuffle."""
     return getattr(type(items).__iter__, "__module__", "builtins") in (
         "builtins",
@@ -150,14 +155,14 @@ def _has_plain_order(items: Any) -> bool:
     )
 
 
-def _parts(transform: Transform) -> list[Transform]:
+def _child_transforms(transform: Transform) -> list[Transform]:
     """Return the children of a Compose, Sequential or trivial wrapper, or [] for any other transform."""
     if _is_stock(transform, "Compose"):
-        return _members(transform.transforms)
+        return _list_transforms(transform.transforms)
     if _is_stock(transform, "Sequential"):
         return list(transform)
-    inner = None if _library(type(transform)) else _wrapped_transform(transform)
-    return [inner] if inner is not None and _library(type(inner)) else []
+    inner = None if _defining_library(type(transform)) else _wrapped_transform(transform)
+    return [inner] if inner is not None and _defining_library(type(inner)) else []
 
 
 # Never called: _wrapped_transform compares a wrapper's __call__ with this function's bytecode.
@@ -172,7 +177,7 @@ def _wrapped_transform(wrapper: Transform) -> Transform:
     """
     cls = type(wrapper)
     call = inspect.getattr_static(cls, "__call__", None)
-    if type(call) is not FunctionType or _behavior(call.__code__) != _behavior(_wrapper_pattern.__code__):
+    if type(call) is not FunctionType or _bytecode_key(call.__code__) != _bytecode_key(_wrapper_pattern.__code__):
         return None
     (name,) = call.__code__.co_names
     # A property or __getattribute__ may run any code.
@@ -181,7 +186,7 @@ def _wrapped_transform(wrapper: Transform) -> Transform:
     return getattr(wrapper, "__dict__", {}).get(name)
 
 
-def _behavior(code: CodeType) -> tuple[object, ...]:
+def _bytecode_key(code: CodeType) -> tuple[object, ...]:
     """Return a key that is equal for functions with the same bytecode, even if they use different names."""
     return code.co_code, code.co_argcount, code.co_kwonlyargcount, len(code.co_names)
 
@@ -189,16 +194,16 @@ def _behavior(code: CodeType) -> tuple[object, ...]:
 def _flatten(transforms: list[Transform]) -> list[Transform]:
     flat = []
     for each in transforms:
-        parts = _parts(each)
+        parts = _child_transforms(each)
         flat += _flatten(parts) if parts else [each]
     return flat
 
 
 def _translate_one(transform: Transform, state: ImageState) -> Translated:
     cls = type(transform)
-    library, name = _library(cls), cls.__name__
+    library, name = _defining_library(cls), cls.__name__
     if not library:
-        base = next((base for base in cls.__mro__ if _library(base) in (_V1, _V2)), None)
+        base = next((base for base in cls.__mro__ if _defining_library(base) in (_V1, _V2)), None)
         raise Refusal(
             f"the transform is a subclass of {base.__name__}" if base else "the transform is not from torchvision"
         )
@@ -208,10 +213,10 @@ def _translate_one(transform: Transform, state: ImageState) -> Translated:
     is_empty_compose = name == "Compose" and library == _V1 and type(transform.transforms) is list
     if name == "Identity" or is_empty_compose:
         return {"Op": "Identity"}, state
-    translator = _OF_SEVERAL.get(name) or operations.TRANSLATORS.get(name)
+    translator = _COMPOSITE_TRANSLATORS.get(name) or operations.TRANSLATORS.get(name)
     if translator is None or library == _TORCH:
         raise Refusal("the transform has no native implementation")
-    if library == _V1 and state.wrapped and name != "Normalize":
+    if library == _V1 and state.is_tv_image and name != "Normalize":
         raise Refusal(
             "torchvision v1 transforms are not supported natively on a tv_tensors.Image, because their output type "
             "can vary"
@@ -230,20 +235,20 @@ def _translate_one(transform: Transform, state: ImageState) -> Translated:
 
 
 def _random_apply(transform: Transform, v2: bool, state: ImageState) -> Translated:
-    members = _members(transform.transforms)
+    members = _list_transforms(transform.transforms)
     if not members:
         raise Refusal("the list of nested transforms is empty or invalid")
     ops, after = _translate_all(_flatten(members), state)
-    if (after.form, after.channels, after.wrapped) != (state.form, state.channels, state.wrapped):
+    if (after.form, after.channels, after.is_tv_image) != (state.form, state.channels, state.is_tv_image):
         raise Refusal(
             "a randomly applied transform that changes the image's type or channels is not supported natively"
         )
-    least = (min(state.least[0], after.least[0]), min(state.least[1], after.least[1]))
-    state = state.with_info(KEPT if after.info == state.info else UNKNOWN)._replace(least=least)
-    return {"Op": "RandomApply", "P": number("p", transform.p), "Then": ops, "V2": v2}, state
+    min_size = (min(state.min_size[0], after.min_size[0]), min(state.min_size[1], after.min_size[1]))
+    state = state.with_info(KEPT if after.info == state.info else UNKNOWN)._replace(min_size=min_size)
+    return {"Op": "RandomApply", "P": parse_number("p", transform.p), "Then": ops, "V2": v2}, state
 
 
-def _preset(preset: Transform, v2: bool, state: ImageState) -> Translated:
+def _translate_preset(preset: Transform, v2: bool, state: ImageState) -> Translated:
     """Translate torchvision's ImageClassification preset, from weights.transforms(), into a Go operation."""
     v1 = sys.modules["torchvision.transforms"]
     parts = [
@@ -257,7 +262,7 @@ def _preset(preset: Transform, v2: bool, state: ImageState) -> Translated:
     return {"Op": "Compose", "Then": ops}, state
 
 
-_OF_SEVERAL = {"RandomApply": _random_apply, "ImageClassification": _preset}
+_COMPOSITE_TRANSLATORS = {"RandomApply": _random_apply, "ImageClassification": _translate_preset}
 
 
 def _translate_all(transforms: list[Transform], state: ImageState) -> tuple[list[Op], ImageState]:
@@ -270,7 +275,7 @@ def _translate_all(transforms: list[Transform], state: ImageState) -> tuple[list
         try:
             op, state = _translate_one(each, state)
         except Refusal as refusal:
-            raise Refusal(causes.prefixed(f"{name_of(each)}: ", refusal.args[0])) from None
+            raise Refusal(causes.add_prefix(f"{name_of(each)}: ", refusal.args[0])) from None
         ops.append(op)
     return ops, state
 
@@ -288,9 +293,9 @@ def _may_read_info(transforms: list[Transform]) -> bool:
 def _ignores_info(transform: Transform) -> bool:
     """Return whether transform runs only torchvision code, which never reads a Pillow image's metadata."""
     name = type(transform).__name__
-    if _library(type(transform)) not in (_V1, _V2) or name == "Lambda" or stock.patched(transform):
+    if _defining_library(type(transform)) not in (_V1, _V2) or name == "Lambda" or stock.patched(transform):
         return False
     if not hasattr(transform, "transforms"):
         return True
-    members = _members(transform.transforms)
+    members = _list_transforms(transform.transforms)
     return bool(members) and all(map(_ignores_info, members))

@@ -78,7 +78,7 @@ class Images:
     std: float | Sequence[float] | Array | None = None
 
     def __post_init__(self) -> None:
-        _fields(self)  # Validate the settings.
+        _to_go_fields(self)  # Validate the settings.
 
 
 # OmegaConf, which Hydra uses, converts dataclasses to config nodes and rejects the union types above. So replace the
@@ -102,7 +102,7 @@ def from_omegaconf(options: Mapping[str, Any]) -> Mapping[str, Any]:
     return {**options, "images": images}
 
 
-def _fields(images: Images) -> dict[str, Any]:
+def _to_go_fields(images: Images) -> dict[str, Any]:
     """Validate an Images object, and return it as fields of Go's pipeline.Images."""
     if images.layout not in _LAYOUTS:
         raise ValueError(f'layout must be "hwc" or "chw", but got {images.layout!r}.')
@@ -115,25 +115,25 @@ def _fields(images: Images) -> dict[str, Any]:
     if images.resize is not None:
         fields["Resize"] = integer("resize", images.resize, 1)
     if images.dtype is not None:
-        fields["Type"] = _type(images.dtype)
+        fields["Type"] = _dtype_name(images.dtype)
     for name in "crop", "interpolation", "mode":
         value = getattr(images, name)
         if value is not None and (name, value) != ("crop", "center"):
             fields[name.title()] = str(getattr(value, "name", value)).lower()  # torchvision and Pillow have enums
     for name in "scale", "ratio", "mean", "std":
         if getattr(images, name) is not None:
-            fields[name.title()] = _numbers(name, getattr(images, name))
+            fields[name.title()] = _finite_floats(name, getattr(images, name))
     return fields
 
 
-def _type(dtype: object) -> str:
+def _dtype_name(dtype: object) -> str:
     name = str(getattr(dtype, "__name__", dtype)).removeprefix("torch.")
     if name not in _TYPES:
         raise ValueError(f"dtype must be one of {', '.join(_TYPES)}, but got {dtype!r}.")
     return name
 
 
-def _numbers(name: str, given: ArrayLike) -> list[float]:
+def _finite_floats(name: str, given: ArrayLike) -> list[float]:
     try:
         values = numpy.asarray(given, float).ravel()
     except (TypeError, ValueError):
@@ -146,13 +146,13 @@ def _numbers(name: str, given: ArrayLike) -> list[float]:
 def config(images: object) -> dict[str, object]:
     """Validate the images option, and convert it to fields of Go's pipeline.Config."""
     if isinstance(images, Images):
-        return {"Images": _fields(images)}
+        return {"Images": _to_go_fields(images)}
     if not isinstance(images, Mapping) or not all(isinstance(each, Images) for each in images.values()):
         raise TypeError(
             "images must be a shardfeed.Images object or a dict that maps column names to Images objects, but got "
             f"{images!r}."
         )
-    return {"Images": {"Columns": {str(name): _fields(each) for name, each in images.items()}}}
+    return {"Images": {"Columns": {str(name): _to_go_fields(each) for name, each in images.items()}}}
 
 
 def check_shorthand(options: Mapping[str, object]) -> None:
@@ -165,24 +165,24 @@ def check_shorthand(options: Mapping[str, object]) -> None:
             )
 
 
-def of(options: Mapping[str, Any], column: str) -> dict[str, Any]:
+def column_fields(options: Mapping[str, Any], column: str) -> dict[str, Any]:
     """Return the image settings for a column, as fields of Go's pipeline.Images, or {} if it has none."""
     images = options.get("images")
-    own = images.get(column) if isinstance(images, Mapping) else images
-    return {} if own is None else _fields(own)
+    settings = images.get(column) if isinstance(images, Mapping) else images
+    return {} if settings is None else _to_go_fields(settings)
 
 
 def is_random(options: Mapping[str, Any]) -> bool:
     """Report whether the options enable random crops or flips."""
     images = options.get("images") or {}
     for settings in images.values() if isinstance(images, Mapping) else [images]:
-        fields = _fields(settings)
+        fields = _to_go_fields(settings)
         if fields["Flip"] or fields.get("Crop") == "random":
             return True
     return bool(options.get("image_flip")) or options.get("image_crop") == "random"
 
 
-def check_code(
+def check_compatibility(
     options: Mapping[str, Any], columns: Sequence[Mapping[str, Any]], transform: object, has_code: bool, tensors: bool
 ) -> None:
     """Reject image options that conflict with the user's transform or with the output type.
@@ -195,7 +195,7 @@ def check_code(
     else:
         names = [column["name"] for column in columns if column["kind"] in ("image", "value")]
     for name in names:
-        fields = of(options, name)
+        fields = column_fields(options, name)
         if isinstance(transform, Mapping):
             top_level_name = name.split(".")[0]
             transformed = name in transform or top_level_name in transform

@@ -23,7 +23,7 @@ class Series(Protocol):
     def items(self) -> Iterable[tuple[Any, Any]]: ...
 
 
-def _columns(names: Any) -> dict[str, object]:
+def _columns_config(names: Any) -> dict[str, object]:
     if isinstance(names, str):
         raise TypeError(f"columns must be a list of column names, but got a string. Use columns=[{names!r}].")
     if not all(isinstance(name, str) for name in names):
@@ -35,21 +35,21 @@ def _columns(names: Any) -> dict[str, object]:
     return {"Columns": list(names)}
 
 
-def fill_of(values: object) -> Mapping[str, object]:
+def normalize_fill(values: object) -> Mapping[str, object]:
     """Normalize the fill option to a dict keyed by column. A scalar gets the key "*", which means all columns."""
     if hasattr(values, "items"):
         return {str(name): value for name, value in values.items()}
     return {"*": values} if numpy.isscalar(values) else by_column("fill", values)
 
 
-def _fill(given: object) -> dict[str, object]:
-    values = fill_of(given)
+def _fill_config(given: object) -> dict[str, object]:
+    values = normalize_fill(given)
     texts = {name: value for name, value in values.items() if isinstance(value, str)}
     numbers = {name: number("fill", name, value) for name, value in values.items() if name not in texts}
     return {"FillText": texts, "Fill": numbers, "LooseFill": not isinstance(given, Mapping)}
 
 
-def _types(types: Any) -> dict[str, object]:
+def _types_config(types: Any) -> dict[str, object]:
     """Split the types option into columns with a type name and columns with a list of categories."""
     plain, categories = {}, {}
     for column, declared in types.items():
@@ -62,7 +62,7 @@ def _types(types: Any) -> dict[str, object]:
     return {"Types": plain, "Categories": categories}
 
 
-def _csv(settings: object) -> dict[str, object]:
+def _csv_config(settings: object) -> dict[str, object]:
     if not isinstance(settings, Mapping):
         raise TypeError(f"csv must be a dict such as {{'skiprows': 2}}, but got {settings!r}.")
     encoded = {}
@@ -78,9 +78,9 @@ def _csv(settings: object) -> dict[str, object]:
 OPTIONS: dict[str, Callable[[Any], dict[str, Any]]] = {
     "split": lambda v: {"Split": "+".join(map(str, v)) if is_sequence(v) else str(v)},
     "config": lambda v: {"Config": str(v)},
-    "columns": _columns,
+    "columns": _columns_config,
     "matrices": lambda v: {"Matrices": {name: list(of or ()) for name, of in v.items()}},
-    "fill": _fill,
+    "fill": _fill_config,
     "pad": lambda v: {
         "Pad": {name: None if x is None else number("pad", name, x) for name, x in by_column("pad", v).items()}
     },
@@ -92,8 +92,8 @@ OPTIONS: dict[str, Callable[[Any], dict[str, Any]]] = {
     "image_flip": lambda v: {"Images": {"Flip": bool(v)}},
     "skip_bad": lambda v: {"SkipBad": integer("skip_bad", v, 0)},
     "copy_files": lambda v: {"CopyFiles": bool(v)},
-    "types": _types,
-    "csv": _csv,
+    "types": _types_config,
+    "csv": _csv_config,
     "field": lambda v: {"Field": str(v)},
     "orient": lambda v: {"Orient": str(v)},
     "tokens": lambda v: {"Tokens": integer("tokens", v, 1)},
@@ -146,43 +146,45 @@ def without_defaults(options: Mapping[str, object]) -> dict[str, Any]:
     }
 
 
-def overridden(options: Mapping[str, Any], given: Mapping[str, Any]) -> dict[str, Any]:
+def apply_overrides(options: Mapping[str, Any], overrides: Mapping[str, Any]) -> dict[str, Any]:
     """Return a copy of options with overrides applied.
 
     images=Images(...) and the shorthand options, such as image_size, control the same settings, so either form
     overrides the other.
     """
-    given = image_options.from_omegaconf(given)
-    replaced = set(given)
-    if isinstance(given.get("images"), Images):
+    overrides = image_options.from_omegaconf(overrides)
+    replaced = set(overrides)
+    if isinstance(overrides.get("images"), Images):
         replaced.update(image_options.SHORTHAND)
     # end_of_text and marker only apply with documents=True.
-    if not given.get("documents", True):
+    if not overrides.get("documents", True):
         replaced.update(["end_of_text", "marker"])
     merged = {name: value for name, value in options.items() if name not in replaced}
-    merged.update(without_defaults(given))
+    merged.update(without_defaults(overrides))
 
     # Apply any new shorthand options to the inherited images option.
     images = merged.get("images")
     fields = {
-        name.removeprefix("image_"): given[name] for name in image_options.SHORTHAND if given.get(name) is not None
+        name.removeprefix("image_"): overrides[name]
+        for name in image_options.SHORTHAND
+        if overrides.get(name) is not None
     }
-    if "images" in given or not fields:
+    if "images" in overrides or not fields:
         return merged
     if isinstance(images, Images):
         merged = {name: value for name, value in merged.items() if name not in image_options.SHORTHAND}
-        merged["images"] = _replaced(images, fields)
+        merged["images"] = _replace_fields(images, fields)
     elif images is not None:
         # images is a dict by column. Shorthand options normally affect only the columns that it does not list, but
         # image_flip=False and image_crop="center" turn augmentation off for every column.
         resets = {
             name: value for name, value in fields.items() if name != "size" and value == _DEFAULTS["image_" + name]
         }
-        merged["images"] = {column: _replaced(each, resets) for column, each in images.items()}
+        merged["images"] = {column: _replace_fields(each, resets) for column, each in images.items()}
     return merged
 
 
-def _replaced(images: Images, fields: Mapping[str, Any]) -> Images:
+def _replace_fields(images: Images, fields: Mapping[str, Any]) -> Images:
     """Return a copy of images with fields replaced. Changing the crop also clears scale, ratio and resize."""
     if fields.get("crop", images.crop) != images.crop:
         fields = {**fields, "scale": None, "ratio": None, "resize": None}

@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass
 
-from .meter import MOST_AHEAD
+from .meter import MAX_PREFETCH_FACTOR
 
 # The causes. Each completes "Training waited for data ..., because". Keep the wording in sync with pace.Cause in Go.
 GAPS = "each epoch starts with an empty prefetch queue"
@@ -20,7 +20,7 @@ UNKNOWN = "of an unknown cause (this system does not report whether workers are 
 BURSTS = "the training loop requests more batches at once than are prefetched, as with gradient accumulation"
 SAMPLER = "the sampler is slow"
 NO_DATA = "some workers have no data"
-_MANY_ROWS = 32  # with this many row reads in flight, more workers do not make a file system faster
+_SATURATING_READS = 32  # with this many row reads in flight, more workers do not make a file system faster
 
 
 @dataclass
@@ -119,20 +119,20 @@ def suggest_fix(cause: str, stage: str, report: Report, setup: Setup) -> str:
     if stage == "download" and not setup.streams:
         return 'increase SHARDFEED_CACHE_SIZE until the dataset fits, and make sure that order is "streaming:auto"'
     if report.main_process_is_busy():
-        return _for_busy_main_process(setup)
+        return _busy_main_process_advice(setup)
     if setup.has_executor and cause != BURSTS:
         return (
             "add Dask workers to the executor and increase num_workers to match. If the Dask workers are idle, "
             "increase prefetch_factor, and check that the network is fast enough for the batches"
         )
     if cause in (SLOW_SAMPLES, BURSTS):
-        return _for_short_queue(cause, report, setup)
+        return _short_queue_advice(cause, report, setup)
     if cause in (WAITING, UNKNOWN):
-        return _for_waiting(cause, stage, report, setup)
-    return _for_computing(stage, report, setup)
+        return _io_bound_advice(cause, stage, report, setup)
+    return _cpu_bound_advice(stage, report, setup)
 
 
-def _for_busy_main_process(setup: Setup) -> str:
+def _busy_main_process_advice(setup: Setup) -> str:
     if setup.collates_in_loop:
         return (
             "collate_fn runs in the main process, so move its work to transform or collate_rows, which run in the "
@@ -144,9 +144,9 @@ def _for_busy_main_process(setup: Setup) -> str:
     )
 
 
-def _for_short_queue(cause: str, report: Report, setup: Setup) -> str:
+def _short_queue_advice(cause: str, report: Report, setup: Setup) -> str:
     """Return the advice for a prefetch queue that runs empty although the workers are fast enough on average."""
-    if cause == SLOW_SAMPLES and report.prefetch >= MOST_AHEAD * report.workers:  # the depth is at its maximum
+    if cause == SLOW_SAMPLES and report.prefetch >= MAX_PREFETCH_FACTOR * report.workers:  # the depth is at its maximum
         return (
             "the prefetch queue is large, but starts empty in each epoch, "
             f"so {setup.for_gaps}, or speed up the slowest samples"
@@ -155,7 +155,7 @@ def _for_short_queue(cause: str, report: Report, setup: Setup) -> str:
     return f"set prefetch_factor={4 * current_factor} if there is enough memory"
 
 
-def _for_computing(stage: str, report: Report, setup: Setup) -> str:
+def _cpu_bound_advice(stage: str, report: Report, setup: Setup) -> str:
     """Return the advice for CPU-bound loading: use more CPUs, or do less work."""
     cores = int(setup.cores)
     add_cpus = (
@@ -172,24 +172,24 @@ def _for_computing(stage: str, report: Report, setup: Setup) -> str:
     return advice
 
 
-def _for_waiting(cause: str, stage: str, report: Report, setup: Setup) -> str:
+def _io_bound_advice(cause: str, stage: str, report: Report, setup: Setup) -> str:
     """Return the advice for loading that is, or may be, I/O-bound."""
     waits_for_files = cause == WAITING and stage == "gather" and not setup.streams
-    if waits_for_files and report.workers * report.batch_rows >= _MANY_ROWS:
+    if waits_for_files and report.workers * report.batch_rows >= _SATURATING_READS:
         return "rows are already read in parallel, so copy the data to a faster disk or file system"
     may_read_ahead = setup.has_custom_dataset or report.read_threads > 0
     if stage == "user code" and may_read_ahead:
-        return _for_waiting_dataset(report, setup)
-    return _more_workers(report, setup)
+        return _io_bound_dataset_advice(report, setup)
+    return _add_workers_advice(report, setup)
 
 
-def _for_waiting_dataset(report: Report, setup: Setup) -> str:
+def _io_bound_dataset_advice(report: Report, setup: Setup) -> str:
     """Return the advice for a map-style Dataset that is blocked on I/O."""
     if report.read_ahead_is_ineffective:
         return "@read_ahead has little or no effect on a method that it decorates (the earlier warning explains why)"
     threads = report.read_threads
     if not threads:
-        otherwise = _more_workers(report, setup)
+        otherwise = _add_workers_advice(report, setup)
         return f"decorate the Dataset method that reads from storage with @shardfeed.read_ahead. Otherwise, {otherwise}"
     # The threads can only read the rows that are queued for their worker, so the queue must exceed their number.
     queues_one_batch = setup.auto or not report.workers
@@ -212,7 +212,7 @@ def _for_waiting_dataset(report: Report, setup: Setup) -> str:
     return f"{problem}. {setting}, only the current batch is queued, so set num_workers and prefetch_factor explicitly"
 
 
-def _more_workers(report: Report, setup: Setup) -> str:
+def _add_workers_advice(report: Report, setup: Setup) -> str:
     """Return the general advice for I/O-bound loading, which is to add workers."""
     if setup.streams:
         return "increase num_workers and the Stream's lanes argument"

@@ -13,7 +13,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 _MAX_LOSS = 0.1  # the fraction of the workers' time that replacements may take
-_ROOM_TO_GROW = 1.5  # a worker's share must be at least this multiple of a new worker's memory
+_GROWTH_HEADROOM = 1.5  # a worker's share must be at least this multiple of a new worker's memory
 
 
 @dataclass
@@ -55,7 +55,7 @@ class WorkerBudget:
 
     def workers_that_fit(self, batch_bytes: int) -> int:
         """Return how many new workers fit, if each also needs batch_bytes for its batches."""
-        return int(self.bytes // (_ROOM_TO_GROW * self.new_worker_bytes + batch_bytes))
+        return int(self.bytes // (_GROWTH_HEADROOM * self.new_worker_bytes + batch_bytes))
 
     def workers_after(self, usage: WorkerUsage, workers: int) -> int:
         """Record that one of `workers` exceeded its share. Return the new number of workers.

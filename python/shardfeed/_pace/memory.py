@@ -10,7 +10,7 @@ from time import perf_counter
 
 from . import procfs
 
-_SPACING = 200  # the interval between measurements, as a multiple of the time that one measurement takes
+_INTERVAL_FACTOR = 200  # the interval between measurements, as a multiple of the time that one measurement takes
 _MIN_BYTES = 8 << 20  # the memory that any worker copies at startup
 SMALL_WORKER_BYTES = 24 << 20  # up to this size, a worker's memory is only estimated, and causes no advice
 _REMEASURE_FACTOR = 9 / 8  # without a limit, a worker is measured again once it may have grown by this factor
@@ -64,7 +64,7 @@ class MemoryWatch:
         self._bytes_per_fault = max(0, size - self._bytes) / max(1, faults - self._faults)
         self._bytes = size
         self._faults = faults
-        self._next_measurement = began + _SPACING * (perf_counter() - began)
+        self._next_measurement = began + _INTERVAL_FACTOR * (perf_counter() - began)
         return size
 
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-MOST_AHEAD = 16  # the maximum number of prefetched batches per worker
+MAX_PREFETCH_FACTOR = 16  # the maximum number of prefetched batches per worker
 
 
 @dataclass
@@ -38,7 +38,7 @@ class Sums:
         """Return the duration `part` as a fraction of the elapsed time."""
         return part / (self.elapsed() or 1)
 
-    def need_of_step(self) -> float:
+    def mean_loading_time(self) -> float:
         """Return the mean loading time per step."""
         return self.need / max(1, self.steps)
 
@@ -83,7 +83,7 @@ class Meter:
         """
         return max(0, steps.need - steps.work - self._lead)
 
-    def outdate(self) -> None:
+    def mark_outdated(self) -> None:
         """Mark the steps so far as outdated after adding workers. They are dropped after two new steps per worker."""
         self._older += self._newer
         self._older_is_outdated = True
@@ -102,7 +102,7 @@ class Meter:
 
         # The workers' lead grows when training (work) takes longer than loading (need). It is at most the time that
         # training takes to consume a full queue.
-        full_queue_batches = MOST_AHEAD * workers
+        full_queue_batches = MAX_PREFETCH_FACTOR * workers
         greatest_lead = full_queue_batches * self.others.work / max(1, self.others.steps)
         self._lead = min(max(0, self._lead + steps.work - steps.need), greatest_lead)
 

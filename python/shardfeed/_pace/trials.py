@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-_JUDGED_GROWTH = 1.5  # the workers must grow by this factor before the gain can be distinguished from noise
+_MIN_GROWTH = 1.5  # the workers must grow by this factor before the gain can be distinguished from noise
 _MIN_GAIN = 0.25  # a trial must achieve this fraction of the ideal gain
 
 # After a failed trial, the next one waits for some rounds. A round has one step for each worker.
@@ -53,7 +53,7 @@ class Trials:
 
     def _has_grown_enough(self, workers: int) -> bool:
         """Report whether the current trial has added enough workers for its gain to stand out from noise."""
-        return workers >= _JUDGED_GROWTH * self._baselines[-1].workers
+        return workers >= _MIN_GROWTH * self._baselines[-1].workers
 
     def accept_all(self) -> None:
         """Stop evaluating the trials so far, so that their workers stay."""

@@ -24,7 +24,7 @@ from .._base.system import is_linux
 from .._random.threads import READ_AHEAD_THREAD
 from . import procfs
 
-_SPACING = 200  # the interval between measurements, as a multiple of the time that one takes (but at most 1 s)
+_INTERVAL_FACTOR = 200  # the interval between measurements, as a multiple of the time that one takes (but at most 1 s)
 
 
 class Cost(NamedTuple):
@@ -63,7 +63,7 @@ class Stopwatch:
             self._before = self._measure()
             now = perf_counter()
             measuring_seconds = now - self._began
-            self._next_measurement = now + min(1, _SPACING * measuring_seconds)
+            self._next_measurement = now + min(1, _INTERVAL_FACTOR * measuring_seconds)
             self._began = now  # the measurement is not part of the task
         if self._reading_threads or self._before is not None:
             self._cpu_at_start = time.process_time()
@@ -103,13 +103,13 @@ class Stopwatch:
         self._reading_threads = {
             str(each.native_id) for each in threading.enumerate() if each.name == READ_AHEAD_THREAD
         }
-        running, queued = _demand(os.getpid(), self._reading_threads)
+        running, queued = _cpu_demand(os.getpid(), self._reading_threads)
         running = running or cpu_time  # _cpu_demand returns 0 on systems that don't report it
         running = running + times.children_user + times.children_system  # add the children that have exited
-        return numpy.array([(running, queued), _demand(self._reader_pid)])
+        return numpy.array([(running, queued), _cpu_demand(self._reader_pid)])
 
 
-def _demand(pid: int, reading_threads: Container[str] = ()) -> tuple[float, float]:
+def _cpu_demand(pid: int, reading_threads: Container[str] = ()) -> tuple[float, float]:
     """Return the seconds that a process and its descendants have run and have waited for a core, or zeros if unknown.
 
     The waiting time matters because workers that compete for cores would otherwise appear I/O-bound. It is ignored for
@@ -121,7 +121,7 @@ def _demand(pid: int, reading_threads: Container[str] = ()) -> tuple[float, floa
             directory = f"/proc/{pid}/task/{thread}"
             running, queued, *_ = procfs.text(f"{directory}/schedstat").split() or ["0", "0"]
             parts.append((int(running) / 1e9, 0 if thread in reading_threads else int(queued) / 1e9))
-            parts += [_demand(int(child)) for child in procfs.text(f"{directory}/children").split()]
+            parts += [_cpu_demand(int(child)) for child in procfs.text(f"{directory}/children").split()]
     return sum(part[0] for part in parts), sum(part[1] for part in parts)
 
 

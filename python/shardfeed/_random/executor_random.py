@@ -38,13 +38,13 @@ def _redirect(variables: dict[str, Any]) -> None:
     """In a module's global variables, replace random and the functions imported from it with the private copy."""
     for name, value in variables.copy().items():
         if value is random:
-            variables[name] = _other_random()
+            variables[name] = _private_random()
         elif type(value) in (MethodType, BuiltinMethodType) and value.__self__ is vars(random)["_inst"]:
-            variables[name] = getattr(_other_random(), value.__name__)
+            variables[name] = getattr(_private_random(), value.__name__)
 
 
 @cache
-def _other_random() -> ModuleType:
+def _private_random() -> ModuleType:
     """Return a private copy of the random module, which has a separate generator."""
     spec = random.__spec__
     assert spec is not None and spec.loader is not None

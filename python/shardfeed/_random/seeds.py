@@ -24,12 +24,12 @@ from .states import get_states, keep_states, seed_torch
 from .threads import BySample, claim_warning, claiming_generators, owns_generators
 from .twisters import RANDOM
 
-_IN_THREAD = (
+_BACKGROUND_THREAD_WARNING = (
     "This loader has no workers and is being iterated outside the main thread, so shardfeed cannot seed it without "
     "affecting other threads. Random augmentation is not reproducible after a restart, and a Stream with a random "
     "transform cannot resume. Set num_workers to 1 or more."
 )
-_BORROWED = (
+_REWIND_WARNING = (
     "To resume the %s, shardfeed had to temporarily rewind the global random number generators from a background "
     "thread. Any other thread that used them during that time will get the same random numbers again. To avoid this, "
     "give the %s its own generator."
@@ -87,7 +87,7 @@ def seed_from(text: bytes, torch_mask: int = 2**64 - 1) -> None:
 
     torch_mask selects the bits of torch's seed to keep, for callers that need the seed to fit in an int64.
     """
-    for_random, for_torch, for_numpy, for_sample = _derive(text)
+    for_random, for_torch, for_numpy, for_sample = _derive_seeds(text)
     _current.replace(for_sample)
     if not owns_generators():
         return
@@ -102,14 +102,14 @@ def seed_generator(generator: Any, key: str) -> None:
     seed = int.from_bytes(blake2b(key.encode(), digest_size=4).digest(), "little")
     if isinstance(generator, numpy.random.Generator):
         generator.bit_generator.state = type(generator.bit_generator)(seed).state
-    elif _is_legacy_with_another_algorithm(generator):  # RandomState.seed supports only MT19937
+    elif _is_non_mt19937_random_state(generator):  # RandomState.seed supports only MT19937
         seeded = numpy.random.RandomState(type(generator._bit_generator)(seed))
         generator.set_state(seeded.get_state(legacy=False))
     else:  # the method is named manual_seed in torch, and seed elsewhere
         getattr(generator, "manual_seed", generator.seed)(seed)
 
 
-def _is_legacy_with_another_algorithm(generator: Any) -> bool:
+def _is_non_mt19937_random_state(generator: Any) -> bool:
     if not isinstance(generator, numpy.random.RandomState):
         return False
     return not isinstance(generator._bit_generator, numpy.random.MT19937)
@@ -117,7 +117,7 @@ def _is_legacy_with_another_algorithm(generator: Any) -> bool:
 
 def torch_seed(text: bytes, torch_mask: int = 2**64 - 1) -> int:
     """Return the seed that seed_from gives torch, without seeding anything."""
-    _, for_torch, _, _ = _derive(text)
+    _, for_torch, _, _ = _derive_seeds(text)
     return for_torch & torch_mask
 
 
@@ -129,7 +129,7 @@ def torch_seeder(*key: object) -> Callable[[int], int]:
 
 def set_sample_seed(text: bytes) -> None:
     """Set the value of sample_seed as seed_from does, without seeding the global generators."""
-    _, _, _, for_sample = _derive(text)
+    _, _, _, for_sample = _derive_seeds(text)
     _current.replace(for_sample)
 
 
@@ -138,7 +138,7 @@ def _template(key: tuple[object, ...]) -> bytes:
     return " ".join(map(str, key)).encode() + b" %d"
 
 
-def _derive(text: bytes) -> tuple[int, ...]:
+def _derive_seeds(text: bytes) -> tuple[int, ...]:
     """Return the seeds for random, torch, numpy and sample_seed. Resumed runs rely on these exact values."""
     # Each generator needs a different seed, because numpy and torch produce the same numbers from the same seed.
     return _split(blake2b(text, digest_size=24).digest())
@@ -193,7 +193,7 @@ class ThreadWarning:
         yield
         if not self._has_warned and get_states() != before:
             self._has_warned = True
-            warn(_IN_THREAD)
+            warn(_BACKGROUND_THREAD_WARNING)
 
 
 @contextmanager
@@ -201,7 +201,7 @@ def borrowing_generators(user: str) -> Iterator[None]:
     """Let a background thread set the global generators, and warn afterwards. `user` names what is being resumed."""
     with claiming_generators():
         yield
-    warn(_BORROWED % (user, user))
+    warn(_REWIND_WARNING % (user, user))
 
 
 @contextmanager

@@ -25,7 +25,7 @@ from .._base.hints import RandomGenerator
 from .._base.importing import after_import
 from . import twisters
 from .threads import owns_generators, private_generator
-from .twisters import NUMPY, RANDOM, WORDS_AND_INDEX, without_arrays
+from .twisters import NUMPY, RANDOM, WORDS_AND_INDEX, arrays_to_lists
 
 if TYPE_CHECKING:
     import numpy
@@ -179,9 +179,9 @@ def generator_state(generator: RandomGenerator) -> Any:
     if isinstance(generator, random.Random):
         return generator.getstate()
     if isinstance(generator, numpy.random.Generator):
-        return without_arrays(generator.bit_generator.state)
+        return arrays_to_lists(generator.bit_generator.state)
     if isinstance(generator, numpy.random.RandomState):
-        return without_arrays(generator.get_state(legacy=False))
+        return arrays_to_lists(generator.get_state(legacy=False))
     return torch_state(generator)
 
 

@@ -103,7 +103,7 @@ def private_torch_generator() -> Iterator[torch.Generator]:
     generator.set_state((before or torch.default_generator).get_state())
     _thread.generator = generator
     try:
-        redirection_class = _redirection()
+        redirection_class = _redirection_mode_class()
         with redirection_class():  # makes torch's random functions use _thread.generator
             yield generator
     finally:
@@ -116,7 +116,7 @@ def settable_torch_generator() -> AbstractContextManager[object]:
 
 
 @functools.cache
-def _redirection() -> Any:
+def _redirection_mode_class() -> Any:
     """Return a TorchFunctionMode subclass that passes the thread's private generator to torch's random functions."""
     from torch.overrides import TorchFunctionMode
 

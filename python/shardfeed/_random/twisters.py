@@ -55,7 +55,7 @@ def get_numpy() -> Any:
     """Return numpy's state as (raw memory, cached normal), or as a dict if its memory can't be copied."""
     memory = memory_of_numpy(NUMPY._bit_generator)
     if memory is None:
-        return without_arrays(NUMPY.get_state(legacy=False))
+        return arrays_to_lists(NUMPY.get_state(legacy=False))
     data = memory.raw
     # The fast path below temporarily changes the generator. A thread that doesn't own it must use get_state instead.
     if not owns_generators():
@@ -91,10 +91,10 @@ def pop_cached_normal(memory: ctypes.Array[ctypes.c_char]) -> float | None:
     return None
 
 
-def without_arrays(state: Any) -> Any:
+def arrays_to_lists(state: Any) -> Any:
     """Replace the arrays in a numpy generator's state with lists, so that states can be compared with ==."""
     if isinstance(state, dict):
-        return {name: without_arrays(value) for name, value in state.items()}
+        return {name: arrays_to_lists(value) for name, value in state.items()}
     return state.tolist() if isinstance(state, numpy.ndarray) else state
 
 

@@ -136,7 +136,7 @@ def _python_report(times: Times, stall: Sums) -> Report:
         wait=recent.share(recent.wait),
         blocked=recent.share(recent.blocked),
         shortfall=min(1, recent.share(recent.shortfall)),
-        fetch=recent.need_of_step() * pacer.workers,  # the mean time for one worker to build a batch
+        fetch=recent.mean_loading_time() * pacer.workers,  # the mean time for one worker to build a batch
         computing=recent.computing / (recent.need or 1),
         lacks_memory=has_lowered_cap and pacer.workers == pacer.most_workers,
         sampling=recent.share(recent.sampling) + sampling_in_gaps,

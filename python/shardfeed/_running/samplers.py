@@ -27,7 +27,7 @@ from typing import Any, TypeVar
 import numpy
 
 from .._base.stand_ins import plain_type
-from .._data.bad_rows import ALL, as_set, set_of
+from .._data.bad_rows import ALL, bitmap_from_mask, bitmap_from_indices
 from .._data.wrappers import torch_class
 
 # A sampler may be endless, so an epoch examines only this many indices per dataset row, within the two bounds below.
@@ -121,7 +121,7 @@ def known_rows(sampler: Any, row_count: int) -> bytes | None:
         return _listed(sampler, row_count)
     if _iterates_as(sampler, "WeightedRandomSampler"):
         weights = sampler.weights.detach().cpu() if hasattr(sampler.weights, "cpu") else sampler.weights
-        return as_set(numpy.asarray(weights) > 0, row_count)
+        return bitmap_from_mask(numpy.asarray(weights) > 0, row_count)
     for name, attribute in (
         ("RandomSampler", "data_source"),
         ("SequentialSampler", "data_source"),
@@ -130,7 +130,7 @@ def known_rows(sampler: Any, row_count: int) -> bytes | None:
         if _iterates_as(sampler, name):
             length = len(getattr(sampler, attribute))
             # The sampler yields 0 to length-1, which is only some of the rows if it was built for a shorter dataset.
-            return ALL if length >= row_count else as_set(numpy.ones(length, bool), row_count)
+            return ALL if length >= row_count else bitmap_from_mask(numpy.ones(length, bool), row_count)
     return None
 
 
@@ -139,7 +139,7 @@ def _listed(indices: Any, row_count: int) -> bytes | None:
     with suppress(TypeError, ValueError, IndexError, RuntimeError):
         if plain_type(indices) in (list, tuple) and indices and type(indices[0]) in (list, tuple):  # a list of batches
             indices = [index for batch in indices for index in batch]
-        return set_of(indices, row_count)
+        return bitmap_from_indices(indices, row_count)
     return None
 
 
@@ -178,7 +178,7 @@ class SampledRows:
             except Exception as error:  # includes StopIteration; __next__ raises it after the buffered batches
                 self._ahead.append(error)
                 self._indices_left = 0
-        return as_set(self._seen, self._row_count)
+        return bitmap_from_mask(self._seen, self._row_count)
 
     def _draw(self) -> list[object]:
         """Take the sampler's next batch, and mark its valid indices as seen until the limit is reached."""

@@ -83,7 +83,7 @@ class Attempt:
         seeds = self._job.seeds
         inputs = self.inputs
         after_call = self._state_watch.after_call
-        for k, row in enumerate(rows.each(self._job.payload, self._decoder.undecoded)):
+        for k, row in enumerate(rows.iter_rows(self._job.payload, self._decoder.undecoded)):
             if status[MUST_EXIT]:
                 raise SystemExit
             try:
@@ -131,11 +131,11 @@ class Attempt:
 
     def _read_rows(self) -> dict[int, Sample]:
         """Return the rows that can be decoded, by index, and record the others in self.bad."""
-        decoded = rows.all_good(self._job.payload, self._decoder.undecoded)  # None if any row is bad
+        decoded = rows.try_decode_all(self._job.payload, self._decoder.undecoded)  # None if any row is bad
         if decoded is not None:
             return dict(enumerate(decoded))
         good = {}
-        for k, row in enumerate(rows.each(self._job.payload, self._decoder.undecoded)):
+        for k, row in enumerate(rows.iter_rows(self._job.payload, self._decoder.undecoded)):
             if type(row) is dict:
                 good[k] = row
             else:  # rows.each has yielded the exception in place of the row

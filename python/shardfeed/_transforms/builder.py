@@ -30,7 +30,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from .._base.hints import Collated, Index, Sample, Transform, UserDataset
 from .._batches.batch import Batch
-from .._batches.dropped import Drops, drops_of
+from .._batches.dropped import Drops, summarize_drops
 from .._batches.origins import Origins
 from .._batches.step import Step
 from .._data.blame import as_exception, is_bad_row
@@ -143,7 +143,7 @@ class BatchBuilder:
         try:
             self._read_ahead.begin_batch(step)
             # For write(), remember the exact stored value of each time that is decoded.
-            remember_times = stored_times.remembering() if reader.holds_rows else nullcontext()
+            remember_times = stored_times.track_units() if reader.holds_rows else nullcontext()
             with self._recorder.batch(len(rows)), remember_times:
                 batch = self._load_and_collate(step, rows)
             origins = reader.origins(rows) if self._spec.origins else None
@@ -174,7 +174,7 @@ class BatchBuilder:
             finding=self._state_watch.end_batch(),
             origins=origins,
             read_ahead=read_ahead_report,
-            drops=drops_of(step.samples, step.padded, bad_rows.dropped) if bad_rows.dropped else None,
+            drops=summarize_drops(step.samples, step.padded, bad_rows.dropped) if bad_rows.dropped else None,
         )
 
     def _end_batch(self) -> tuple[ReadAheadReport | None, Report]:

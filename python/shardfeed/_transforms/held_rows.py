@@ -15,7 +15,7 @@ from typing import Any
 from .._base.hints import Sample
 from .._feed.calls import Calls
 from .._feed.held import HeldFiles
-from .._feed.rows import held
+from .._feed.rows import decode_held_rows
 from .copies import source_row
 
 
@@ -36,7 +36,7 @@ class HeldRowDecoder:
     def fetch_files_in_use(self) -> None:
         """Fetch the image files of the latest rows, if any of their images is still in use."""
         if self._latest_files is not None and (files := self._latest_files()) is not None:
-            files.keep()
+            files.prefetch()
 
     @staticmethod
     def decode(payload: bytearray, files: HeldFiles, key_order: list[str] | None) -> Sequence[Sample]:
@@ -44,7 +44,7 @@ class HeldRowDecoder:
 
         source_row tags each row with its index in the reply, by which the reader process can find its values later.
         """
-        rows = held(payload, files.image)
+        rows = decode_held_rows(payload, files.image)
         all_rows_are_good = type(rows) is list  # if any row is bad, held returns a lazy sequence instead
         if all_rows_are_good and key_order is None:
             return list(map(source_row, rows, range(len(rows))))

@@ -59,7 +59,7 @@ class ImageDecoder:
 
     def undecoded(self, encoded: memoryview, mode: str, size: tuple[int, int]) -> Sample:
         """Return a lazy image for a Stream's transform. The image is decoded only if its pixels are used."""
-        return lazy_images.lazy(Content(bytes(encoded), mode, size, self._decode))
+        return lazy_images.make_lazy_image(Content(bytes(encoded), mode, size, self._decode))
 
     def stream_rows(self, payload: bytearray) -> Sequence[Sample]:
         """Return a Stream's rows for the Loader's transform or the batch. Call finish after the batch.
@@ -72,7 +72,7 @@ class ImageDecoder:
         def image(encoded: memoryview, mode: str, size: tuple[int, int]) -> Sample:
             content = Content(encoded, mode, size, self._decode)
             pending.append(content)
-            lazy_image = lazy_images.lazy(content)
+            lazy_image = lazy_images.make_lazy_image(content)
             if not self._stays_lazy:
                 self._lazy_images.append(weakref.ref(lazy_image))
             return lazy_image
@@ -94,7 +94,7 @@ class ImageDecoder:
 
         All unchecked images are decoded now. Accessing a row whose image failed to decode raises NotDecoded.
         """
-        encoded_images = rows.unchecked(payload)  # (bytes, mode, size), keyed by byte range in the payload
+        encoded_images = rows.find_unchecked_images(payload)  # (bytes, mode, size), keyed by byte range in the payload
         contents = {key: Content(*encoded, self._decode) for key, encoded in encoded_images.items()}
         # The error can be ignored: a failed image has no pixels, which image() reports when its row is accessed.
         self._decode_or_error(list(contents.values()))
@@ -105,7 +105,7 @@ class ImageDecoder:
             content = contents[key]
             if content.pixels is None:
                 raise NotDecoded
-            return lazy_images.lazy(content) if self._stays_lazy else content.image()
+            return lazy_images.make_lazy_image(content) if self._stays_lazy else content.image()
 
         return rows.decode(payload, make_image=image)
 

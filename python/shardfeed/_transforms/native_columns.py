@@ -15,7 +15,7 @@ from collections.abc import Callable, Mapping, Sequence
 from .._base.hints import Collated, Sample, Transform
 from .._data.source import Source
 from .._deferred import is_pending
-from .._feed.rows import Undecoded, undecoded
+from .._feed.rows import Undecoded, find_undecoded_images
 from .._imaging.report import Report, is_enabled
 from .._imaging.runner import NativeRunner
 from .._native import NativeBatch, Plan, Planner, SampleJob
@@ -75,7 +75,9 @@ class NativeColumns:
 
     def _jobs(self, name: str, payload: bytearray, seeds: Sequence[int]) -> list[SampleJob | None]:
         """Return the job for each row's image in a column, or None for an image that Python must transform."""
-        images = undecoded(payload, name)  # one entry per row, which is None if the row has no encoded image
+        images = find_undecoded_images(
+            payload, name
+        )  # one entry per row, which is None if the row has no encoded image
         # The usual plan converts every image to RGB. For images that must keep their color mode, make a second plan,
         # which accepts only files that are RGB already. Python transforms the other files.
         already_rgb_plan = None

@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Any
 from .._base.hints import Index, Sample, UserDataset
 from .._batches.origins import Origins
 from .._batches.step import Step
-from .._data.bad_rows import ALL, Allowed, allows, rows_after, samples_in
+from .._data.bad_rows import ALL, Allowed, bitmap_contains, replacement_candidates, payload_row_indices
 from .._feed.calls import Calls
 from .._feed.held import HeldRows
 from .._feed.rows import decode
@@ -119,12 +119,12 @@ class RowReader:
         began = perf_counter()
         payload = self.process.rows(step.epoch, step.number, rows, self.warnings, encoded, unchecked=unchecked)
         # With skip_bad, the row numbers in the payload may differ from those requested.
-        if self._source.skip_bad and (rows_read := samples_in(payload)) != rows:
+        if self._source.skip_bad and (rows_read := payload_row_indices(payload)) != rows:
             # Lost rows were replaced. If the user's sampler excludes a replacement, ask again with the allowed set.
             allowed = self._allowed_in(step)
-            if not all(allows(allowed, row) for row in rows_read):
+            if not all(bitmap_contains(allowed, row) for row in rows_read):
                 payload = self.process.rows(step.epoch, step.number, rows, self.warnings, encoded, allowed, unchecked)
-            rows[:] = samples_in(payload)
+            rows[:] = payload_row_indices(payload)
             self.has_lost_rows = True
         self.wait_seconds += perf_counter() - began
         return payload
@@ -153,7 +153,7 @@ class RowReader:
     def replacements(self, step: Step, row: int) -> Iterator[int]:
         """Return the rows that may replace a bad one, the best first."""
         if self.process is None:
-            return rows_after(row, self._length, self._allowed_in(step))
+            return replacement_candidates(row, self._length, self._allowed_in(step))
         return self.process.replacements(step.epoch, row, self._allowed_in(step), self.warnings)
 
     def _allowed_in(self, step: Step) -> bytes:

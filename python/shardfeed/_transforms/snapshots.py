@@ -52,7 +52,7 @@ class Snapshots(pickle.Pickler):
     def of(self, value: Sample) -> Hashable:
         """Return the snapshot of a value, or None if it has none."""
         if originals.is_image_type(type(value)):
-            return originals.unchanged(value)
+            return originals.original_if_unchanged(value)
         self._parts.clear()
         try:
             self.dump(value)
@@ -85,7 +85,7 @@ class Snapshots(pickle.Pickler):
             # Allow functions too: a pickle names the function that rebuilds a value, such as an array.
             if is_known or inspect.isroutine(value):
                 return NotImplemented  # pickle the value as usual
-        original = originals.unchanged(value)  # None for anything but an unmodified image
+        original = originals.original_if_unchanged(value)  # None for anything but an unmodified image
         if original is None:
             raise _Unknown
         self._originals.append(original)

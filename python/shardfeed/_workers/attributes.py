@@ -25,7 +25,7 @@ import numpy
 
 from .._base.stand_ins import plain_type
 from .._batches.memory import is_dense
-from .._data.summary import name_of
+from .._data.summary import dataset_name
 from .._data.wrappers import torch_class
 from .reach import is_users, origin_of
 
@@ -144,7 +144,7 @@ def _inspect(value: Any, is_root: bool) -> tuple[Summary, dict[Any, object]]:
     if kind is partial:
         return Summary(kind), {Item("function"): value.func, Item("arguments"): value.args, **value.keywords}
     if kind.__module__.partition(".")[0] == "shardfeed":
-        return Summary(kind, name_of(value), identity=id(value)), {}
+        return Summary(kind, dataset_name(value), identity=id(value)), {}
     is_standard = origin_of(sys.modules.get(kind.__module__)) == "standard" and kind not in (Namespace, SimpleNamespace)
     has_attributes = hasattr(value, "__dict__") or hasattr(kind, "__slots__")
     if is_standard or not has_attributes:  # such as a lock, a file or a random number generator

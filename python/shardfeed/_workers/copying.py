@@ -49,7 +49,9 @@ def _copy_other(value: Sample) -> Sample:
     """Copy a value whose type has no fast path in copy_row."""
     if isinstance(value, int):  # a subclass such as an IntEnum, which is treated as immutable too
         return value
-    if (original := originals.unopened(value)) is not None:  # an image whose encoded bytes haven't been read yet
+    if (
+        original := originals.original_if_unopened(value)
+    ) is not None:  # an image whose encoded bytes haven't been read yet
         return original.image()
     if type(value) is StoredList:
         return StoredList(copy_row(list(value)), value.stored, value.column)
@@ -111,8 +113,8 @@ def _copy_image(image: Any) -> Any:
         return image
     lazy_content = lazy_images.content_of(image)  # None unless this is an unmodified lazy image
     # Capture the user's metadata edits and the link to the source file first, because image.copy() closes that file.
-    edited_info, link_attributes = originals.memory_of(image)
-    other = image.copy() if lazy_content is None else lazy_images.lazy(lazy_content)
+    edited_info, link_attributes = originals.capture_link_state(image)
+    other = image.copy() if lazy_content is None else lazy_images.make_lazy_image(lazy_content)
     originals.with_memory(other, edited_info, link_attributes)  # gives both to the copy
     other.copy_of = getattr(image, "copy_of", type(image))  # write() needs the image's class, which copy() loses
     if not getattr(image, "is_animated", False):  # the copy of an animation is one frame, so it doesn't match the file

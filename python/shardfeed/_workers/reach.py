@@ -18,7 +18,7 @@ from types import CodeType, FunctionType, GeneratorType, MethodType, ModuleType
 from typing import Any
 
 from .._data.source import Source
-from .._data.wrappers import parts_of
+from .._data.wrappers import leaf_datasets
 from .._imaging.causes import package_of
 from .results import WriteTransforms
 
@@ -68,7 +68,7 @@ def is_users(value: Any) -> bool:
 
 def has_custom_dataset(data: object) -> bool:
     """Report whether the user has written the class of a Dataset, or of one within its Subsets and ConcatDatasets."""
-    return any(map(is_users, {type(part) for part in parts_of(data)}))
+    return any(map(is_users, {type(part) for part in leaf_datasets(data)}))
 
 
 def code_of(source: Source) -> list[object]:

@@ -6,7 +6,7 @@ from collections import defaultdict
 
 from .._base.hints import Index, UserDataset
 from .._base.indices import format_rows, index_list
-from .._data.wrappers import inner_row, is_concatenation, torch_class
+from .._data.wrappers import unwrap_index, is_concatenation, torch_class
 from .context import NO_ROW, Task
 
 
@@ -50,7 +50,7 @@ def _underlying_rows(indices: list[Index], dataset: UserDataset) -> str:
 def _locate(index: Index, dataset: UserDataset) -> tuple[str, Index]:
     """Return the name of the innermost Dataset that contains a row, and the row's index in that Dataset."""
     parts = []  # the row's part in each ConcatDataset
-    while _forwards_rows(dataset) and (location := inner_row(dataset, index)) is not None:
+    while _forwards_rows(dataset) and (location := unwrap_index(dataset, index)) is not None:
         inner, index = location
         if is_concatenation(dataset):
             number = list(map(id, dataset.datasets)).index(id(inner))

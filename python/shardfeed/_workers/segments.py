@@ -124,7 +124,7 @@ class Allocator(MappedFiles):
 
     def _collect(self) -> None:
         """Add the segments that are no longer referenced to the warm lists."""
-        for segment in self._leases.ended():
+        for segment in self._leases.collect_released():
             _, _, size = segment
             self._warm[size].append((self._batches, segment))
 

@@ -27,7 +27,7 @@ from typing import Any
 import numpy
 
 from .._base.hints import Array
-from .._batches.memory import is_minor
+from .._batches.memory import is_cheap_to_copy
 from .._feed.leases import Leases
 from .segments import Allocator, MappedFiles, Segment, free_unused
 from .tensor_pickling import dumps
@@ -117,12 +117,14 @@ class Inbox(MappedFiles):
             # Copy the arrays that are much smaller than the largest, such as class labels. Programs often keep those,
             # and a shared array would keep its worker's file open long after the worker has exited.
             largest_in_batch = max(map(len, buffers))
-            buffers = [bytearray(buffer) if is_minor(len(buffer), largest_in_batch) else buffer for buffer in buffers]
+            buffers = [
+                bytearray(buffer) if is_cheap_to_copy(len(buffer), largest_in_batch) else buffer for buffer in buffers
+            ]
         return pickle.loads(pickled, buffers=buffers)
 
     def returned(self) -> list[int]:
         """Return the loans that have ended since the last call."""
-        return [number for number, _ in self._leases.ended()]
+        return [number for number, _ in self._leases.collect_released()]
 
     def close(self) -> None:
         """Release the unused segments after the worker has exited, so that one live array doesn't pin a whole file."""
@@ -133,7 +135,7 @@ class Inbox(MappedFiles):
 
 def _labels_in_use(leases: Leases) -> list[Any]:
     """Forget the buffers that have been garbage collected, and return the labels of the others."""
-    leases.ended()
+    leases.collect_released()
     return leases.labels()
 
 

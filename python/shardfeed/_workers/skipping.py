@@ -12,7 +12,7 @@ from typing import TypeVar
 from .._base.hints import Index, UserDataset
 from .._base.indices import row_key
 from .._base.warning import warn
-from .._data.bad_rows import may_skip, too_many
+from .._data.bad_rows import may_skip, limit_exceeded_suffix
 from .._data.blame import as_exception, is_bad_row
 from .errors import Failure
 from .row_names import describe_row
@@ -74,4 +74,4 @@ def count_bad_rows(skipped: dict[int | str, Failure], seen: set[int | str], limi
 
 def _check_limit(key: int | str, failure: Failure, seen: Collection[int | str], limit: int) -> None:
     if not may_skip(key, seen, limit):
-        raise Failure(failure.error, failure.where + too_many(limit), failure.trace)
+        raise Failure(failure.error, failure.where + limit_exceeded_suffix(limit), failure.trace)

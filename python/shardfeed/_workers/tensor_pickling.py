@@ -43,7 +43,7 @@ class _Pickler(pickle.Pickler):
             if original is not None:  # neither decoded nor edited, so send its file; unpickling calls original.image()
                 return type(original).image, (original,)
             # This handles lazily decoded images. For other values, it tells pickle to proceed as usual.
-            return lazy_images.reduced(value)
+            return lazy_images.reduce_lazy_image(value)
         import torch
 
         subclass = None if type(value) is torch.Tensor else type(value)  # such as torchvision's BoundingBoxes

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     import pyarrow
 
 
-def classes_of(schema: pyarrow.Schema) -> dict[str, str]:
+def class_label_types(schema: pyarrow.Schema) -> dict[str, str]:
     """Return the integer type of each ClassLabel column, as in {"label": "int64"}."""
     features = json.loads((schema.metadata or {}).get(b"huggingface", "{}")).get("info", {}).get("features") or {}
     labels = [
@@ -28,15 +28,15 @@ def classes_of(schema: pyarrow.Schema) -> dict[str, str]:
 
 def converts_images(data: datasets.Dataset) -> bool:
     """Return whether any Image feature in `data` specifies a mode, such as "RGB", to convert images to."""
-    return any(getattr(leaf, "mode", None) for leaf in leaves(data.features))
+    return any(getattr(leaf, "mode", None) for leaf in leaf_features(data.features))
 
 
-def decodes_sounds(feature: object) -> bool:
+def decodes_audio(feature: object) -> bool:
     """Return whether `feature` contains audio that is decoded to arrays (only in datasets < 4.0)."""
     import datasets  # type: ignore[import-untyped, import-not-found, unused-ignore]
 
     return not hasattr(datasets, "List") and any(
-        isinstance(leaf, datasets.Audio) and leaf.decode for leaf in leaves(feature)
+        isinstance(leaf, datasets.Audio) and leaf.decode for leaf in leaf_features(feature)
     )
 
 
@@ -52,73 +52,76 @@ class DatasetRows:
         self._data = copy.copy(data)
         self._data._info = copy.deepcopy(data.info)
         for name in self._features:
-            self._data._info.features[name] = _with_leaves(self._features[name], _undecoded)
+            self._data._info.features[name] = _map_leaf_features(self._features[name], _disable_image_decoding)
 
     def __call__(self, number: int) -> dict[str, Any]:
         row: dict[str, Any] = self._data[number]
         for name, feature in self._features.items():
-            row[name] = map_leaves(row[name], feature, partial(_with_image, f"column {name!r}"))
+            row[name] = map_leaves(row[name], feature, partial(_load_if_image, f"column {name!r}"))
         return row
 
 
-def remembering(features: datasets.Features) -> datasets.Features:
+def link_images_to_files(features: datasets.Features) -> datasets.Features:
     """Return a copy of `features` whose decoded images keep a reference to their original files."""
     return type(features)(
-        {name: _with_leaves(feature, partial(_remembering, f"column {name!r}")) for name, feature in features.items()}
+        {
+            name: _map_leaf_features(feature, partial(_patch_image_decoder, f"column {name!r}"))
+            for name, feature in features.items()
+        }
     )
 
 
-def _remembering(where: str, feature: Any) -> Any:
+def _patch_image_decoder(location: str, feature: Any) -> Any:
     """Return a copy of an Image feature whose decoded images keep a reference to their original files.
 
     Features that do not decode images are returned unchanged. `location` identifies the column in error messages.
     """
     if not _is_decoded_image(feature):
         return feature
-    other = copy.copy(feature)
-    other.decode_example = partial(_decoded, feature, where)
-    return other
+    clone = copy.copy(feature)
+    clone.decode_example = partial(_decode_linked_image, feature, location)
+    return clone
 
 
-def _decoded(feature: datasets.Image, where: str, value: Any, **options: Any) -> object:
+def _decode_linked_image(feature: datasets.Image, location: str, value: Any, **options: Any) -> object:
     """Replacement for datasets.Image.decode_example that keeps a reference to the original file.
 
     Falls back to the standard decoder if the file is neither embedded in `value` nor on the local disk.
     """
-    is_here = isinstance(value, dict) and (value["bytes"] is not None or os.path.isfile(value["path"] or ""))
-    return image_of(value, feature, where) if is_here else feature.decode_example(value, **options)
+    is_local = isinstance(value, dict) and (value["bytes"] is not None or os.path.isfile(value["path"] or ""))
+    return load_image(value, feature, location) if is_local else feature.decode_example(value, **options)
 
 
 def has_images(features: object) -> bool:
     """Return whether `features` contains an Image feature with decoding enabled, at any depth."""
-    return any(map(_is_decoded_image, leaves(features)))
+    return any(map(_is_decoded_image, leaf_features(features)))
 
 
 def _is_decoded_image(feature: object) -> bool:
     return type(feature).__name__ == "Image" and bool(getattr(feature, "decode", False))
 
 
-def _undecoded(feature: Any) -> Any:
+def _disable_image_decoding(feature: Any) -> Any:
     return type(feature)(decode=False) if _is_decoded_image(feature) else feature
 
 
-def leaves(feature: object) -> list[Any]:
+def leaf_features(feature: object) -> list[Any]:
     """Return the innermost features of a nested feature, such as the Image in a list of images."""
     innermost: list[Any] = []
-    _with_leaves(feature, innermost.append)
+    _map_leaf_features(feature, innermost.append)
     return innermost
 
 
-def _with_leaves(feature: Any, replace: Callable[[Any], Any]) -> Any:
+def _map_leaf_features(feature: Any, replace: Callable[[Any], Any]) -> Any:
     """Return a copy of a nested Hugging Face feature with `replace` applied to each leaf feature."""
     if isinstance(feature, Mapping):
-        return {name: _with_leaves(field, replace) for name, field in feature.items()}
+        return {name: _map_leaf_features(field, replace) for name, field in feature.items()}
     if isinstance(feature, list):
-        return [_with_leaves(item, replace) for item in feature]
+        return [_map_leaf_features(item, replace) for item in feature]
     if hasattr(feature, "feature"):
-        other = copy.copy(feature)
-        other.feature = _with_leaves(feature.feature, replace)
-        return other
+        clone = copy.copy(feature)
+        clone.feature = _map_leaf_features(feature.feature, replace)
+        return clone
     return replace(feature)
 
 
@@ -136,15 +139,15 @@ def map_leaves(value: Any, feature: Any, replace: Callable[[Any, Any], Any]) -> 
     return replace(value, feature)
 
 
-def _with_image(where: str, value: Any, feature: Any) -> Any:
-    return image_of(value, feature, where) if _is_decoded_image(feature) else value
+def _load_if_image(location: str, value: Any, feature: Any) -> Any:
+    return load_image(value, feature, location) if _is_decoded_image(feature) else value
 
 
-def image_of(
+def load_image(
     value: dict[str, Any],
     feature: datasets.Image,
-    where: str,
-    image_in: Callable[[bytes, str], Any] = originals.as_in_datasets,
+    location: str,
+    open_image: Callable[[bytes, str], Any] = originals.open_like_huggingface,
 ) -> object:
     """Convert a {"bytes", "path"} dict to the same image that `feature.decode_example` would return.
 
@@ -156,7 +159,7 @@ def image_of(
         file = Path(value["path"]).read_bytes()
     if file is None:
         return feature.decode_example(value)
-    image = image_in(file, where)
+    image = open_image(file, location)
     mode = getattr(feature, "mode", None)
     if mode and mode != image.mode:
         return image.convert(mode)

@@ -22,8 +22,8 @@ class Block(NamedTuple):
     rows: int  # number of output rows
     used: int  # number of source rows consumed; differs from `rows` if the transform drops or adds rows
     data: Any  # the encoded bytes as a uint8 array, or None if they were already sent to the Go process
-    unhashed: int = 0  # offset in `data` at which the checksummed bytes start
-    held: int = 0  # ID that the Go process assigned to the block if it was already sent, otherwise 0
+    hash_offset: int = 0  # offset in `data` at which the checksummed bytes start
+    held_id: int = 0  # ID that the Go process assigned to the block if it was already sent, otherwise 0
     images: ImageNotes | None = None
 
 
@@ -32,11 +32,11 @@ def encode(header: dict[str, Any], columns: Sequence[Column] = (), source: bytes
 
     `source` is the serialized Arrow data that the columns reference, if any.
     """
-    described = [
+    descriptions = [
         {"name": c.name, "cells": c.cells is not None, "pieces": [piece.description for piece in c.pieces]}
         for c in columns
     ]
-    parts: list[Any] = [source, json.dumps({**header, "columns": described}).encode(), b"\n"]
+    parts: list[Any] = [source, json.dumps({**header, "columns": descriptions}).encode(), b"\n"]
     for column in columns:
         arrays = [column.cells, *(array for piece in column.pieces for array in piece.arrays)]
         parts += [

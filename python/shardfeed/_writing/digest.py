@@ -32,7 +32,7 @@ import numpy
 
 from .._base.stand_ins import is_instance, plain_type
 from .._workers.reach import origin, origin_of
-from .fingerprint import spread
+from .fingerprint import spaced_indices
 
 if TYPE_CHECKING:
     import pyarrow
@@ -41,9 +41,9 @@ if TYPE_CHECKING:
 _MAX_VALUES = 500_000  # a container of numbers or strings counts as one value
 _MAX_BYTES = 1 << 30
 
-_PLAIN = frozenset({int, float, complex, bool, str, bytes, type(None)})
+_PRIMITIVE_TYPES = frozenset({int, float, complex, bool, str, bytes, type(None)})
 # Python or PyTorch calls these methods implicitly, so they are hashed even if user code never mentions them.
-_IMPLICIT = {
+_IMPLICIT_METHODS = {
     "__call__",
     "__getitem__",
     "__getitems__",
@@ -55,7 +55,7 @@ _IMPLICIT = {
     "forward",
 }
 # Objects from these modules, such as locks and loggers, differ from run to run, so they aren't hashed.
-_VOLATILE = re.compile(
+_VOLATILE_MODULES = re.compile(
     r"_?(logging|thread|threading|multiprocessing|concurrent|queue|asyncio|random|socket|ssl|subprocess|io|os|tempfile|weakref|tqdm|numpy\.random)(\.|$)"
 )
 
@@ -65,14 +65,14 @@ class DataDigest:
 
     def __init__(self, root: object) -> None:
         self.objects: list[object] = []  # the values of other types, which the caller can pass to CodeDigest
-        self._sum = sha256()
+        self._hasher = sha256()
         self._values_left = _MAX_VALUES
         self._bytes_left = _MAX_BYTES
         self._walk([root])
 
     @property
     def hash(self) -> str:
-        return self._sum.hexdigest()[:16]
+        return self._hasher.hexdigest()[:16]
 
     def _walk(self, values: Iterable[object]) -> None:
         queue = deque(values)
@@ -84,7 +84,7 @@ class DataDigest:
 
     def _add(self, *values: object) -> None:
         text = ascii(values).encode()
-        self._sum.update(text)
+        self._hasher.update(text)
         self._bytes_left -= 8 * len(text)  # formatting is slow, so each byte counts eight times
 
     def _visit(self, value: Any) -> Iterable[object]:
@@ -95,24 +95,28 @@ class DataDigest:
             self._add_bytes(
                 numpy.frombuffer(value.encode(errors="surrogatepass") if isinstance(value, str) else value, numpy.uint8)
             )
-        elif kind in _PLAIN or kind is range or isinstance(value, os.PathLike):
+        elif kind in _PRIMITIVE_TYPES or kind is range or isinstance(value, os.PathLike):
             self._add(os.fspath(value) if isinstance(value, os.PathLike) else value)
         elif is_instance(value, (list, tuple, deque)):
-            return self._sequence(value)
+            return self._visit_sequence(value)
         elif is_instance(value, dict):
-            return self._dict(value)
+            return self._visit_dict(value)
         elif isinstance(value, (set, frozenset)):
-            return [sorted(value, key=lambda item: ascii(item) if type(item) in _PLAIN or type(item) is tuple else "")]
+            return [
+                sorted(
+                    value, key=lambda item: ascii(item) if type(item) in _PRIMITIVE_TYPES or type(item) is tuple else ""
+                )
+            ]
         elif hasattr(kind, "dtype") and hasattr(kind, "shape"):
-            return self._array(value)
+            return self._visit_array(value)
         elif kind.__module__.startswith("pyarrow") and hasattr(value, "column_names"):
-            return self._table(value)
+            return self._visit_table(value)
         else:
             self._add(kind.__qualname__)
-            return self._object(value)
+            return self._visit_object(value)
         return ()
 
-    def _sequence(self, values: Sequence[object]) -> Iterable[object]:
+    def _visit_sequence(self, values: Sequence[object]) -> Iterable[object]:
         """Hash a sequence, and return the items that remain to be hashed individually.
 
         Sequences of primitive values are normally hashed in one step. If the sequence is too long for the
@@ -120,21 +124,21 @@ class DataDigest:
         """
         self._add(len(values))
         if self._bytes_left < 16 * len(values):
-            values = [values[k] for k in spread(len(values), 64)]
+            values = [values[k] for k in spaced_indices(len(values), 64)]
         kinds = set(map(type, values))
-        if not kinds <= _PLAIN:
+        if not kinds <= _PRIMITIVE_TYPES:
             return values
         if kinds & {str, bytes} and sum(len(value) for value in values if isinstance(value, (str, bytes))) > 1 << 22:
             return values  # long strings are faster to hash individually than through ascii()
         self._add(list(values))
         return ()
 
-    def _dict(self, mapping: dict[object, object]) -> Iterable[object]:
+    def _visit_dict(self, mapping: dict[object, object]) -> Iterable[object]:
         # Sort the keys, since the order of a dict such as a vocabulary may vary between processes.
-        keys = sorted(mapping, key=ascii) if _PLAIN.issuperset(map(type, mapping)) else list(mapping)
-        return chain(self._sequence(keys), self._sequence([mapping[key] for key in keys]))
+        keys = sorted(mapping, key=ascii) if _PRIMITIVE_TYPES.issuperset(map(type, mapping)) else list(mapping)
+        return chain(self._visit_sequence(keys), self._visit_sequence([mapping[key] for key in keys]))
 
-    def _array(self, value: Any) -> Iterable[object]:
+    def _visit_array(self, value: Any) -> Iterable[object]:
         self._add(str(value.dtype), tuple(value.shape))
         if hasattr(value, "detach"):
             if value.numel() * value.element_size() > self._bytes_left:  # e.g. model weights on a GPU
@@ -153,10 +157,10 @@ class DataDigest:
     def _add_bytes(self, array: Any) -> None:
         if array.nbytes > self._bytes_left:
             array = array.flat[:: array.size // 4096 + 1]
-        self._sum.update(numpy.ascontiguousarray(array).reshape(-1).view(numpy.uint8).data)
+        self._hasher.update(numpy.ascontiguousarray(array).reshape(-1).view(numpy.uint8).data)
         self._bytes_left -= array.nbytes
 
-    def _table(self, table: pyarrow.Table) -> Iterable[object]:
+    def _visit_table(self, table: pyarrow.Table) -> Iterable[object]:
         """Hash an Arrow table by value, because equal tables can have different underlying buffers."""
         from pyarrow import types  # type: ignore[import-untyped, unused-ignore]
 
@@ -171,7 +175,7 @@ class DataDigest:
                     self._add(column.to_pylist())
         return ()
 
-    def _object(self, value: object) -> Iterable[object]:
+    def _visit_object(self, value: object) -> Iterable[object]:
         self.objects.append(value)
         return ()
 
@@ -189,10 +193,10 @@ class CodeDigest(DataDigest):
     def __init__(self, root: object) -> None:
         self._functions: set[bytes] = set()
         self._seen: dict[int, object] = {}
-        self._names = set(_IMPLICIT)
+        self._names = set(_IMPLICIT_METHODS)
         self._namespaces: list[tuple[Mapping[str, object], set[str]]] = []  # (namespace, names already hashed)
         super().__init__(root)
-        while attributes := self._new_attributes():
+        while attributes := self._take_pending_attributes():
             self._walk(attributes)
 
     @property
@@ -200,7 +204,7 @@ class CodeDigest(DataDigest):
         """The hash of the functions' code, excluding the variables that they reference."""
         return sha256(b"".join(sorted(self._functions))).hexdigest()[:16]
 
-    def _new_attributes(self) -> list[object]:
+    def _take_pending_attributes(self) -> list[object]:
         """Return (name, value) pairs for the attributes that visited code mentions but that aren't hashed yet.
 
         Each attribute is returned only once. Hashing it may uncover more code, so call this until the result is
@@ -213,7 +217,7 @@ class CodeDigest(DataDigest):
             attributes += [(name, namespace[name]) for name in names]
         return attributes
 
-    def _object(self, value: object) -> Iterable[object]:
+    def _visit_object(self, value: object) -> Iterable[object]:
         """Return the values that an object's behavior depends on, such as a function's closure.
 
         Each object is visited only once.
@@ -222,12 +226,12 @@ class CodeDigest(DataDigest):
             return ()
         self._seen[id(value)] = value
         if isinstance(value, (ModuleType, type)):
-            return self._namespace(value)
+            return self._visit_namespace(value)
         if type(value) in (Namespace, SimpleNamespace):  # parsed arguments: see the class's docstring
             self._namespaces.append((vars(value), set()))
             return ()
         if isinstance(value, FunctionType):
-            cells = [_content(cell) for cell in value.__closure__ or ()]
+            cells = [_cell_contents(cell) for cell in value.__closure__ or ()]
             if origin(value.__code__.co_filename) != "user":
                 return [value.__qualname__, value.__defaults__, *cells]
             return [
@@ -235,10 +239,10 @@ class CodeDigest(DataDigest):
                 value.__kwdefaults__,
                 vars(value),
                 *cells,
-                *self._code(value.__code__, value.__globals__),
+                *self._visit_code(value.__code__, value.__globals__),
             ]
         if isinstance(value, GeneratorType) and value.gi_frame is not None:
-            return [dict(value.gi_frame.f_locals), *self._code(value.gi_code, value.gi_frame.f_globals)]
+            return [dict(value.gi_frame.f_locals), *self._visit_code(value.gi_code, value.gi_frame.f_globals)]
         if isinstance(value, MethodType):
             return [value.__func__, value.__self__]
         if isinstance(value, (staticmethod, classmethod)):
@@ -247,9 +251,9 @@ class CodeDigest(DataDigest):
             return [value.fget]
         if isinstance(value, functools.partial):
             return [value.func, value.args, value.keywords]
-        return self._instance(value)
+        return self._visit_instance(value)
 
-    def _code(self, code: CodeType, variables: Mapping[str, object]) -> list[object]:
+    def _visit_code(self, code: CodeType, variables: Mapping[str, object]) -> list[object]:
         """Hash a code object's bytecode and constants, and return the values of the globals that it reads.
 
         For library code, only return the function name.
@@ -259,14 +263,14 @@ class CodeDigest(DataDigest):
         constants = [constant for constant in code.co_consts if not isinstance(constant, CodeType)]
         instructions = code.co_code + DataDigest([code.co_names, constants]).hash.encode()
         self._functions.add(sha256(instructions).digest())
-        self._sum.update(instructions)
+        self._hasher.update(instructions)
         # A string constant counts as a name, since it may be passed to getattr.
         self._names.update(code.co_names, (text for text in constants if isinstance(text, str)))
-        inner = [self._code(constant, variables) for constant in code.co_consts if isinstance(constant, CodeType)]
+        inner = [self._visit_code(constant, variables) for constant in code.co_consts if isinstance(constant, CodeType)]
         loaded = {step.argval for step in dis.get_instructions(code) if step.opname in ("LOAD_GLOBAL", "LOAD_NAME")}
         return [*(variables.get(name) for name in sorted(loaded)), *chain.from_iterable(inner)]
 
-    def _namespace(self, value: ModuleType | type) -> list[object]:
+    def _visit_namespace(self, value: ModuleType | type) -> list[object]:
         """Register a module or class so that the attributes referenced by user code are hashed later.
 
         Return a list containing its name. __mp_main__, the main module of a spawned process, is normalized to
@@ -282,11 +286,13 @@ class CodeDigest(DataDigest):
             self._namespaces.append((vars(value), set()))
         return [value.__name__.replace("__mp_main__", "__main__")]
 
-    def _instance(self, value: Any) -> list[object]:
+    def _visit_instance(self, value: Any) -> list[object]:
         """Return the values to hash for an arbitrary object, usually its class and its attributes."""
         kind = type(value)
         module = kind.__module__
-        if (_VOLATILE.match(module) and origin_of(sys.modules.get(module)) != "user") or kind.__name__ == "Generator":
+        if (
+            _VOLATILE_MODULES.match(module) and origin_of(sys.modules.get(module)) != "user"
+        ) or kind.__name__ == "Generator":
             return []
         if module == "datasets.arrow_dataset":
             return [value._fingerprint, value._format_kwargs]
@@ -316,7 +322,7 @@ class CodeDigest(DataDigest):
         return [re.sub("0x[0-9a-f]+", "", repr(value))]
 
 
-def _content(cell: CellType) -> object:
+def _cell_contents(cell: CellType) -> object:
     try:
         return cell.cell_contents
     except ValueError:  # the variable has no value yet

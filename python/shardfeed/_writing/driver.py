@@ -19,22 +19,22 @@ from .._data.dataset import is_plain
 from .._data.stream import Stream
 from .._version import __version__
 from . import Executor, job, target
-from .division import Division, divide
-from .executors import TaskLost, TaskRunner, died, unsendable
-from .fingerprint import spread
+from .division import FilePartitioner, make_partitioner
+from .executors import TaskLost, TaskRunner, lost_task_error, dry_run_error
+from .fingerprint import spaced_indices
 from .images import ImageFormat
 from .iterable import NO_END
-from .probes import ProbeRecord, warn_of, warn_of_memory
-from .program import BLOCK
+from .probes import ProbeRecord, warn_unverified, warn_if_stateful
+from .program import BLOCK_ROWS
 from .rows import Rows
-from .sources import lists_paths
-from .tasks import TOKEN, Check, Outcome, Settings, WriteTask, process
+from .sources import is_path_list
+from .tasks import TOKEN_KEY, Check, Outcome, Settings, WriteTask, process_id
 
 # A write uses _DEFAULT_TASKS tasks, or fewer if the data is small. It uses more, up to _MAX_TASKS, if each task
 # would otherwise exceed _TASK_BYTES or _TASK_ROWS.
-_USUAL_TASKS, _MOST_TASKS = 64, 4096
+_DEFAULT_TASKS, _MAX_TASKS = 64, 4096
 _TASK_BYTES, _TASK_ROWS = 256 << 20, 250_000
-_MOST_CHECKS = 128  # maximum number of stored parts to verify after the code or settings change
+_MAX_CHECKS = 128  # maximum number of stored parts to verify after the code or settings change
 
 _WORKERS_DIFFER = "The executor's workers do not all have the same code, settings or transform state"
 
@@ -59,14 +59,14 @@ def write(
 
     `path` must already have been validated by target.check().
     """
-    division = None
-    if isinstance(data, (str, bytes, os.PathLike, Stream)) or is_plain(data) or lists_paths(data, transform, names):
-        division = divide(data, transform, seed, job_version == target.RELEASED_VERSION)
+    partitioner = None
+    if isinstance(data, (str, bytes, os.PathLike, Stream)) or is_plain(data) or is_path_list(data, transform, names):
+        partitioner = make_partitioner(data, transform, seed, job_version == target.LEGACY_VERSION)
     if isinstance(data, Iterator):
-        raise _indivisible(data)
+        raise _sequential_source_error(data)
     with closing(
         Rows(
-            data if division is None else division,
+            data if partitioner is None else partitioner,
             names,
             transform,
             0,
@@ -76,16 +76,16 @@ def write(
             job_version=job_version,
         )
     ) as rows:
-        if rows.is_sequential and division is None:
-            raise _indivisible(data)
+        if rows.is_sequential and partitioner is None:
+            raise _sequential_source_error(data)
         if rows.is_table_copy:  # sending the table to workers would take longer than writing it here
             return job.run(path, rows, rows_per_shard, None, resume)
-        rows.identify()
-    with closing(target.StatusWatcher(path)) as watch:
-        earlier = watch.status(probes=True) if resume else target.Status(False, 0, {}, {})
-        parts = earlier.parts or _count(rows, division, rows_per_shard, tasks)
-        if not earlier.parts or TOKEN in earlier.plan:
-            rows.plan[TOKEN] = earlier.plan.get(TOKEN) or f"given (write {uuid.uuid4().hex})"
+        rows.compute_identity()
+    with closing(target.StatusWatcher(path)) as watcher:
+        initial_status = watcher.status(probes=True) if resume else target.Status(False, 0, {}, {})
+        parts = initial_status.parts or _choose_task_count(rows, partitioner, rows_per_shard, tasks)
+        if not initial_status.parts or TOKEN_KEY in initial_status.plan:
+            rows.plan[TOKEN_KEY] = initial_status.plan.get(TOKEN_KEY) or f"given (write {uuid.uuid4().hex})"
         settings = Settings(
             path,
             parts,
@@ -95,48 +95,51 @@ def write(
             workers,
             seed,
             rows.identity(),
-            process(),
+            process_id(),
             __version__,
             image_format,
             job_version,
         )
-        target.begin(path, job.describe(rows, rows_per_shard, parts, resume))
-        driver = _Driver(settings, rows, division, TaskRunner(executor), watch)
+        target.begin(path, job.common_job_fields(rows, rows_per_shard, parts, resume))
+        driver = _Driver(settings, rows, partitioner, TaskRunner(executor), watcher)
         try:
-            driver.try_out(earlier, data)
+            driver.dry_run(initial_status, data)
         except Exception:
-            if not earlier.parts:  # no earlier progress to preserve
+            if not initial_status.parts:  # no earlier progress to preserve
                 with suppress(OSError, ValueError):
                     target.discard(path)
             raise
         try:
-            driver.complete(earlier)
+            driver.write_remaining_parts(initial_status)
         except TaskLost as lost:
-            raise died(lost) from lost.__cause__
+            raise lost_task_error(lost) from lost.__cause__
     return target.join(path)
 
 
-def _indivisible(data: object) -> TypeError:
+def _sequential_source_error(data: object) -> TypeError:
     return TypeError(
         f"Writing with an executor requires random access to the rows, but {type(data).__name__} can only be read "
         "sequentially. Pass files, a list, or a Dataset with __len__ and __getitem__, or omit executor."
     )
 
 
-def _count(rows: Rows, division: Division | None, rows_per_shard: int, tasks: int | None) -> int:
+def _choose_task_count(rows: Rows, partitioner: FilePartitioner | None, rows_per_shard: int, tasks: int | None) -> int:
     """Return how many tasks to split the write into. `tasks` is the number requested, if any.
 
     The result does not depend on the executor's worker count, which may change.
     """
-    if division is not None:
-        return min(len(division), tasks or min(_MOST_TASKS, max(_USUAL_TASKS, division.size // _TASK_BYTES)))
+    if partitioner is not None:
+        return min(len(partitioner), tasks or min(_MAX_TASKS, max(_DEFAULT_TASKS, partitioner.size // _TASK_BYTES)))
     if not rows.length:
         raise ValueError("Cannot write an empty dataset.")
-    most = -(-rows.length // BLOCK) if rows.is_batched else rows.length
+    max_tasks = -(-rows.length // BLOCK_ROWS) if rows.is_batched else rows.length
     if tasks is not None:
-        return min(most, tasks)
+        return min(max_tasks, tasks)
     return min(
-        most, -(-rows.length // (rows_per_shard or BLOCK)), _MOST_TASKS, max(_USUAL_TASKS, rows.length // _TASK_ROWS)
+        max_tasks,
+        -(-rows.length // (rows_per_shard or BLOCK_ROWS)),
+        _MAX_TASKS,
+        max(_DEFAULT_TASKS, rows.length // _TASK_ROWS),
     )
 
 
@@ -144,52 +147,65 @@ class _Driver:
     """Coordinates a distributed write: submits its tasks, reports progress and verifies the results."""
 
     def __init__(
-        self, settings: Settings, rows: Rows, division: Division | None, runner: TaskRunner, watch: target.StatusWatcher
+        self,
+        settings: Settings,
+        rows: Rows,
+        partitioner: FilePartitioner | None,
+        runner: TaskRunner,
+        watcher: target.StatusWatcher,
     ) -> None:
-        self._settings, self._rows, self._division, self._runner, self._watch = settings, rows, division, runner, watch
-        self._spans = [] if division is None else division.spans(settings.parts)
-        self._length = rows.length if division is None else division.length
-        self._checked: dict[int, object] = {}  # probe record of each changed part that has been verified
-        self._checkers: set[str] = set()  # code hashes of the workers that verified parts
-        self._memory = rows.memory  # accumulates the tasks' statefulness findings
-        self._next_look = 0.0  # earliest time at which to poll the job status again
+        self._settings, self._rows, self._partitioner, self._runner, self._watcher = (
+            settings,
+            rows,
+            partitioner,
+            runner,
+            watcher,
+        )
+        self._spans = [] if partitioner is None else partitioner.split(settings.parts)
+        self._length = rows.length if partitioner is None else partitioner.length
+        self._verified: dict[int, object] = {}  # probe record of each changed part that has been verified
+        self._verifier_hashes: set[str] = set()  # code hashes of the workers that verified parts
+        self._diagnostics = rows.diagnostics  # accumulates the tasks' statefulness findings
+        self._next_poll_time = 0.0  # earliest time at which to poll the job status again
 
-    def try_out(self, earlier: target.Status, data: object) -> None:
+    def dry_run(self, initial_status: target.Status, data: object) -> None:
         """Check, without writing, that the workers can run the job and reproduce any rows already stored."""
-        stored = {number: part for number, part in earlier.progress.items() if part.probe}
-        changed = self._changed(stored)
+        stored = {number: part for number, part in initial_status.progress.items() if part.probe}
+        changed = self._find_changed_parts(stored)
         try:
             if changed:
-                self._check_changed(changed)
+                self._verify_changed_parts(changed)
             elif stored:
-                self._check(dict([min(stored.items())]))
+                self._verify_parts(dict([min(stored.items())]))
             else:
-                list(self._runner.outcomes([self._task(Check, 0)], lambda: None))
+                list(self._runner.outcomes([self._make_task(Check, 0)], lambda: None))
         except TaskLost as lost:
-            raise unsendable(lost, data) from lost.__cause__
+            raise dry_run_error(lost, data) from lost.__cause__
 
-    def complete(self, earlier: target.Status) -> None:
+    def write_remaining_parts(self, initial_status: target.Status) -> None:
         """Write the unfinished parts, and then verify that all parts are consistent with each other."""
-        if earlier.finished:
+        if initial_status.finished:
             return
-        done = {number for number, part in earlier.progress.items() if part.done}
-        tasks = (self._task(WriteTask, number) for number in range(self._settings.parts) if number not in done)
+        done = {number for number, part in initial_status.progress.items() if part.done}
+        tasks = (self._make_task(WriteTask, number) for number in range(self._settings.parts) if number not in done)
         total = Outcome()
-        with closing(job.ProgressLine(self._length, sum(part.used for part in earlier.progress.values()))) as progress:
-            with closing(self._runner.outcomes(tasks, lambda: self._show(progress))) as outcomes:
+        with closing(
+            job.ProgressLine(self._length, sum(part.used for part in initial_status.progress.values()))
+        ) as progress:
+            with closing(self._runner.outcomes(tasks, lambda: self._update_progress(progress))) as outcomes:
                 for outcome in outcomes:
                     self._count_skipped(total, outcome)
-                    self._memory.finding = max(self._memory.finding, outcome.finding)
+                    self._diagnostics.finding = max(self._diagnostics.finding, outcome.finding)
                     if outcome.finding.is_certain:
-                        warn_of_memory(self._memory)
-        if not self._memory.finding.is_certain:
-            warn_of_memory(self._memory)
-        parts = self._watch.status(probes=True).progress
-        self._check_changed(self._changed(parts))  # an earlier driver's tasks may have written parts
-        self._compare_workers(parts)
-        if self._division is None:
+                        warn_if_stateful(self._diagnostics)
+        if not self._diagnostics.finding.is_certain:
+            warn_if_stateful(self._diagnostics)
+        parts = self._watcher.status(probes=True).progress
+        self._verify_changed_parts(self._find_changed_parts(parts))  # an earlier driver's tasks may have written parts
+        self._check_worker_consistency(parts)
+        if self._partitioner is None:
             return
-        self._division.check_unchanged()
+        self._partitioner.check_unchanged()
         used = sum(part.used for part in parts.values())
         if self._length is not None and used != self._length:
             raise ValueError(
@@ -199,7 +215,7 @@ class _Driver:
                 "that index to write()."
             )
 
-    def _compare_workers(self, parts: dict[int, target.PartStatus]) -> None:
+    def _check_worker_consistency(self, parts: dict[int, target.PartStatus]) -> None:
         """Recompute a sample of the written rows if the workers ran different code or settings.
 
         A mismatch raises ValueError. A match still causes a warning, because the executor may have run the check
@@ -209,14 +225,17 @@ class _Driver:
         workers = {
             number: ProbeRecord(part.probe).workers
             for number, part in parts.items()
-            if self._checked.get(number) != part.probe
+            if self._verified.get(number) != part.probe
         }
         numbers = sorted(number for number in workers if workers[number])
-        one_of_each = {worker: number for number in numbers for worker in workers[number]}
-        if not numbers or len(self._checkers.union(one_of_each)) < 2:
+        part_by_worker = {worker: number for number in numbers for worker in workers[number]}
+        if not numbers or len(self._verifier_hashes.union(part_by_worker)) < 2:
             return
-        some = {*one_of_each.values(), *(numbers[k] for k in spread(len(numbers), _MOST_CHECKS // 2))}
-        checks = self._checks(sorted(some), parts)
+        sampled_parts = {
+            *part_by_worker.values(),
+            *(numbers[k] for k in spaced_indices(len(numbers), _MAX_CHECKS // 2)),
+        }
+        checks = self._make_check_tasks(sorted(sampled_parts), parts)
         for check in checks:
             check.is_comparison = True
         try:
@@ -227,7 +246,7 @@ class _Driver:
             ) from error
         verdict = (
             "A sample of the rows was compared and matched"
-            if any(outcome.checker for outcome in outcomes)
+            if any(outcome.verifier_hash for outcome in outcomes)
             else "The rows from different workers could not be compared"
         )
         warn(
@@ -235,70 +254,70 @@ class _Driver:
             f"delete {self._settings.path} and write it again with identical workers."
         )
 
-    def _checks(self, numbers: list[int], parts: dict[int, target.PartStatus]) -> list[Check]:
-        checks = [self._task(Check, number) for number in numbers]
+    def _make_check_tasks(self, numbers: list[int], parts: dict[int, target.PartStatus]) -> list[Check]:
+        checks = [self._make_task(Check, number) for number in numbers]
         for check in checks:
             check.stored = parts[check.number]
         return checks
 
-    def _task(self, kind: type[_Task], number: int) -> _Task:
+    def _make_task(self, task_class: type[_Task], number: int) -> _Task:
         """Create a task of type `task_class` for part `number`, with the rows or files assigned to that part."""
         settings = self._settings
-        if self._division is None:
-            span = job._span(number, settings.parts, self._rows, settings.rows_per_shard)
-            return kind(
-                settings, number, self._rows.excerpt(span), span, f"task {number} (starting at row {span.start})"
+        if self._partitioner is None:
+            span = job._part_row_range(number, settings.parts, self._rows, settings.rows_per_shard)
+            return task_class(
+                settings, number, self._rows.slice_for_task(span), span, f"task {number} (starting at row {span.start})"
             )
         span = self._spans[number]
-        name = f"task {number} (rows counted from the start of {self._division.name(span.start)})"
-        return kind(settings, number, self._division.share(span), range(NO_END), name)
+        name = f"task {number} (rows counted from the start of {self._partitioner.name(span.start)})"
+        return task_class(settings, number, self._partitioner.make_share(span), range(NO_END), name)
 
-    def _changed(self, parts: dict[int, target.PartStatus]) -> dict[int, target.PartStatus]:
+    def _find_changed_parts(self, parts: dict[int, target.PartStatus]) -> dict[int, target.PartStatus]:
         """Return the parts that were written with different code, settings or files and aren't verified yet."""
         changed = {number: part for number, part in parts.items() if ProbeRecord(part.probe).changes(self._rows)}
-        return {number: part for number, part in changed.items() if self._checked.get(number) != part.probe}
+        return {number: part for number, part in changed.items() if self._verified.get(number) != part.probe}
 
-    def _check(self, parts: dict[int, target.PartStatus]) -> None:
+    def _verify_parts(self, parts: dict[int, target.PartStatus]) -> None:
         """Verify already written parts by having workers recompute a sample of their rows.
 
         Raise ValueError on a mismatch, and warn if the result is inconclusive.
         """
         numbers = sorted(parts)
-        checks = self._checks([numbers[k] for k in spread(len(numbers), _MOST_CHECKS)], parts)
-        doubts: set[str] = set()
+        checks = self._make_check_tasks([numbers[k] for k in spaced_indices(len(numbers), _MAX_CHECKS)], parts)
+        unverified: set[str] = set()
         for outcome in self._runner.outcomes(checks, lambda: None):
-            doubts |= outcome.doubts
-            self._checkers.add(outcome.checker)
-            self._memory.finding = max(self._memory.finding, outcome.finding)
+            unverified |= outcome.unverified
+            self._verifier_hashes.add(outcome.verifier_hash)
+            self._diagnostics.finding = max(self._diagnostics.finding, outcome.finding)
         if len(checks) < len(parts):
-            doubts = doubts.union(*(ProbeRecord(part.probe).changes(self._rows) for part in parts.values()))
-        if doubts:
-            warn_of(doubts, f"the rows in {self._settings.path}", self._memory)
+            unverified = unverified.union(*(ProbeRecord(part.probe).changes(self._rows) for part in parts.values()))
+        if unverified:
+            warn_unverified(unverified, f"the rows in {self._settings.path}", self._diagnostics)
 
-    def _check_changed(self, changed: dict[int, target.PartStatus]) -> None:
+    def _verify_changed_parts(self, changed: dict[int, target.PartStatus]) -> None:
         """Verify the parts returned by _find_changed_parts, and mark them so that they aren't verified again."""
-        self._check(changed)
-        self._checked.update({number: part.probe for number, part in changed.items()})
+        self._verify_parts(changed)
+        self._verified.update({number: part.probe for number, part in changed.items()})
 
     def _count_skipped(self, total: Outcome, outcome: Outcome) -> None:
         """Add a task's skipped-row counts to `total`. Raise OSError if a count exceeds the skip_bad limit."""
         total.undecodable += outcome.undecodable
         total.failed += outcome.failed
-        limits = 0 if self._division is None else self._division.may_skip, self._rows.skip_bad
+        limits = 0 if self._partitioner is None else self._partitioner.max_skipped_rows, self._rows.skip_bad
         for count, limit in zip((total.undecodable, total.failed), limits):
             if count > limit:
                 raise OSError(
                     f"The number of unreadable rows exceeds skip_bad={limit}. See the warnings for the affected rows."
                 )
 
-    def _show(self, progress: job.ProgressLine) -> None:
+    def _update_progress(self, progress: job.ProgressLine) -> None:
         """Poll the job's status and refresh the progress display, if an update is due."""
-        began = time.monotonic()
-        if began < self._next_look or not progress.is_due(began):
+        start_time = time.monotonic()
+        if start_time < self._next_poll_time or not progress.is_due(start_time):
             return
-        parts = self._watch.status().progress.values()
+        parts = self._watcher.status().progress.values()
         # Listing an object store can be slow, so spend at most a tenth of the time on it.
-        self._next_look = began + max(1, 10 * (time.monotonic() - began))
+        self._next_poll_time = start_time + max(1, 10 * (time.monotonic() - start_time))
         used = sum(part.used for part in parts)
         prefix = f"{sum(part.done for part in parts)} / {self._settings.parts} tasks, "
         if target.is_url(self._settings.path):  # the count only advances when a whole shard is uploaded

@@ -13,10 +13,10 @@ from typing import Any
 
 from .._base.warning import warn
 from . import Executor, Future
-from .task_pickling import pickle_module_of
+from .task_pickling import detect_pickle_module
 from .tasks import Outcome, WriteTask, run
 
-_PAUSE = 0.02  # minimum time between polls, in seconds
+_MIN_POLL_INTERVAL = 0.02  # minimum time between polls, in seconds
 
 
 class TaskLost(Exception):
@@ -35,10 +35,10 @@ class TaskRunner:
         self._options: dict[str, object] = {}
         if any(kind.__module__ == "distributed.client" for kind in type(executor).__mro__):
             self._options["pure"] = False  # otherwise Dask pickles each task a second time to hash it
-        self._pickle_module = pickle_module_of(executor)
+        self._pickle_module = detect_pickle_module(executor)
         self._warned: set[str] = set()
 
-    def outcomes(self, tasks: Iterable[WriteTask], meanwhile: Callable[[], None]) -> Generator[Outcome, None, None]:
+    def outcomes(self, tasks: Iterable[WriteTask], on_poll: Callable[[], None]) -> Generator[Outcome, None, None]:
         """Submit `tasks` and yield their outcomes as they finish, calling `on_poll` between polls.
 
         The first exception from a task is re-raised, and a failure of the executor itself raises TaskLost. The
@@ -53,16 +53,16 @@ class TaskRunner:
                 except Exception as error:
                     raise TaskLost(task) from error
                 if hasattr(future, "done") and future.done():  # some executors run tasks synchronously
-                    yield self._outcome(task, pending.pop(task))
+                    yield self._get_outcome(task, pending.pop(task))
             while pending:
-                began = time.monotonic()
+                start_time = time.monotonic()
                 ready = [task for task, future in pending.items() if not hasattr(future, "done") or future.done()]
                 if not ready:
-                    time.sleep(min(1, max(_PAUSE, 10 * (time.monotonic() - began))))
-                    meanwhile()
+                    time.sleep(min(1, max(_MIN_POLL_INTERVAL, 10 * (time.monotonic() - start_time))))
+                    on_poll()
                 for task in ready:
-                    yield self._outcome(task, pending.pop(task))
-                    meanwhile()
+                    yield self._get_outcome(task, pending.pop(task))
+                    on_poll()
         except TaskLost as lost:
             # A broken executor fails the other tasks itself, and may hang if one is cancelled.
             if isinstance(lost.__cause__, BrokenExecutor):
@@ -74,7 +74,7 @@ class TaskRunner:
                 with suppress(Exception):  # the future may have no cancel method, or the executor may have shut down
                     future.cancel()
 
-    def _outcome(self, task: WriteTask, future: Future) -> Outcome:
+    def _get_outcome(self, task: WriteTask, future: Future) -> Outcome:
         try:
             outcome: Outcome = future.result()
         except Exception as error:
@@ -95,7 +95,7 @@ class TaskRunner:
             warnings.warn(message, category, stacklevel=1)
 
 
-def died(lost: TaskLost) -> RuntimeError:
+def lost_task_error(lost: TaskLost) -> RuntimeError:
     """Build the user-facing error for an executor failure in mid-job, such as a crashed worker."""
     return RuntimeError(
         f"The executor failed to complete {lost.task.name} ({_summary(lost)}). A worker may have died, for example by "
@@ -104,12 +104,14 @@ def died(lost: TaskLost) -> RuntimeError:
     )
 
 
-def unsendable(lost: TaskLost, data: object) -> Exception:
+def dry_run_error(lost: TaskLost, data: object) -> Exception:
     """Build the user-facing error for an executor failure during the initial dry run.
 
     The dry run doesn't transform any new rows, so the likely cause is a pickling problem.
     """
-    code = " and ".join(_code_of(lost.task.settings.transform, data)) or f"the rows of the {type(data).__name__}"
+    code = (
+        " and ".join(_user_code_names(lost.task.settings.transform, data)) or f"the rows of the {type(data).__name__}"
+    )
     advice = (
         "Define functions and classes at the top level of a module that the workers can import, and create files, "
         "locks and connections on first use. Functions decorated with functools.cache cannot be defined in the main "
@@ -124,16 +126,16 @@ def unsendable(lost: TaskLost, data: object) -> Exception:
     )
 
 
-def _code_of(transform: object, data: object) -> list[str]:
+def _user_code_names(transform: object, data: object) -> list[str]:
     """Return the names of the user's functions and classes that are pickled with a task, for an error message."""
     functions = transform.values() if isinstance(transform, Mapping) else getattr(transform, "functions", [transform])
-    names = [f"the transform {_name_of(function)}" for function in functions if function is not None]
+    names = [f"the transform {_function_name(function)}" for function in functions if function is not None]
     if type(data).__module__.partition(".")[0] not in ("builtins", "shardfeed", "numpy", "pathlib"):
         names.append(f"the dataset {type(data).__qualname__}")
     return names
 
 
-def _name_of(function: object) -> str:
+def _function_name(function: object) -> str:
     while isinstance(function, partial):
         function = function.func
     return str(getattr(function, "__qualname__", None) or type(function).__qualname__)

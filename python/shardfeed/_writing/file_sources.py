@@ -12,8 +12,8 @@ from .._data.dataset import Dataset
 from .._data.files import Files
 from .._loading.stepper import Stepper
 from .._options.reading import config_of
-from .division import Division
-from .held import HeldScan
+from .division import FilePartitioner
+from .held import FileScanner
 from .iterable import SequentialRows
 from .scanning import FileShare
 from .source import SourceOptions, WriteSource
@@ -25,22 +25,22 @@ class CountedFiles(WriteSource):
     Call load_metadata() before any other method.
     """
 
-    is_files = True
+    is_file_based = True
 
     def __init__(self, data: Dataset) -> None:
         super().__init__(data, data, len(data))
 
-    def learn(self, stepper: Stepper) -> None:
+    def load_metadata(self, stepper: Stepper) -> None:
         """Copy the column schema and read options from the Loader that opened the files."""
         if stepper.table["buckets"]:
             raise ValueError("Cannot write a bucketed Dataset. Pass the Dataset to write() before calling bucket().")
         self._stepper = stepper
         self.options = {f"the source's option {name}": repr(value) for name, value in stepper.options.items()}
         self.skip_bad = stepper.skip_bad
-        self.changes_images = _changes_images(self.data._files)
+        self.changes_images = _has_image_options(self.data._files)
         self.stored, self.classes = stepper.table["stored"], self.data.categories
 
-    def sample(self) -> object:
+    def fingerprint_input(self) -> object:
         return self._stepper.table["version"], self._stepper.table["order"]
 
     def stamp(self) -> str:
@@ -54,55 +54,55 @@ class UncountedFiles(WriteSource):
     executor task, they are the files assigned to that task, and `partitioner` is None.
     """
 
-    is_files = True
+    is_file_based = True
 
-    def __init__(self, share: FileShare, division: Division | None, options: SourceOptions) -> None:
-        super().__init__(share, _HeldRows(), None)
-        self._division = division
+    def __init__(self, share: FileShare, partitioner: FilePartitioner | None, options: SourceOptions) -> None:
+        super().__init__(share, _PlaceholderDataset(), None)
+        self._partitioner = partitioner
         self._is_batched = options.is_batched
-        self.iterable = HeldScan(share)
-        if options.is_released:  # in a write started by v0.2.0 or v0.3.0, rows pass through the calling process
+        self.iterable = FileScanner(share)
+        if options.is_legacy:  # in a write started by v0.2.0 or v0.3.0, rows pass through the calling process
             from .released import scanning
 
-            self.indexed = scanning.SentRows()
-            self.iterable = SequentialRows(scanning.ShareRows(share), None)
-        self.changes_images = any(_changes_images(group.files) for group in share.groups)
+            self.indexed = scanning.SentRowDataset()
+            self.iterable = SequentialRows(scanning.FileShareRows(share), None)
+        self.changes_images = any(_has_image_options(group.files) for group in share.groups)
         self.skip_bad = share.skip_bad
         self.stored, self.classes = share.columns.stored, share.columns.classes
-        if division is not None:
+        if partitioner is not None:
             self.options = {"the division of the source": "by file"}
-            for number, reading in enumerate(division.options):
+            for number, read_options in enumerate(partitioner.options):
                 self.options.update(
-                    {f"source {number}'s option {name}": repr(value) for name, value in reading.items()}
+                    {f"source {number}'s option {name}": repr(value) for name, value in read_options.items()}
                 )
 
-    def sample(self) -> object:
-        return self._division and self._division.version
+    def fingerprint_input(self) -> object:
+        return self._partitioner and self._partitioner.version
 
     def stamp(self) -> str | None:
-        return None if self._division is None else self._division.stamp
+        return None if self._partitioner is None else self._partitioner.stamp
 
-    def steps(self, span: range, stepper: Stepper, size: Callable[[], int]) -> Generator[Step, None, None]:
-        if isinstance(self.iterable, HeldScan):
-            for number, held in enumerate(self.iterable.read(span, stepper.calls(), size)):
+    def steps(self, span: range, stepper: Stepper, block_size: Callable[[], int]) -> Generator[Step, None, None]:
+        if isinstance(self.iterable, FileScanner):
+            for number, held in enumerate(self.iterable.read(span, stepper.calls(), block_size)):
                 yield Step(0, number, held, 0, False, held.rows)
             return
         # The rest is only for resuming a write of v0.2.0 or v0.3.0.
-        from .released.scanning import within_files
+        from .released.scanning import regroup_by_file
 
         blocks = (rows for _, rows in self.iterable.read(span))
-        for number, rows in enumerate(within_files(blocks) if self._is_batched else blocks):
+        for number, rows in enumerate(regroup_by_file(blocks) if self._is_batched else blocks):
             yield Step(0, number, rows, 0, False, list(map(int, rows)))
 
-    def numbers(self, step: Step) -> Sequence[int]:
-        numbers: Sequence[int] = step.samples
-        return numbers
+    def row_numbers(self, step: Step) -> Sequence[int]:
+        row_numbers: Sequence[int] = step.samples
+        return row_numbers
 
-    def undecodable(self) -> int:
+    def undecodable_count(self) -> int:
         return int(self.data.bad)
 
 
-class _HeldRows:
+class _PlaceholderDataset:
     """A placeholder that satisfies the Loader's need for a Dataset.
 
     It is never indexed, because the workers fetch their rows directly from the Go process.
@@ -118,6 +118,6 @@ class _HeldRows:
         raise IndexError("Internal error: write() tried to index a Dataset that only supports sequential reads.")
 
 
-def _changes_images(files: Files) -> bool:
+def _has_image_options(files: Files) -> bool:
     """Return whether any of the files are read with image options, which may alter the stored images."""
     return any("Images" in config_of(each.options) for each in (files, *files.leaves()))

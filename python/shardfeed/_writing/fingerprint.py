@@ -15,39 +15,41 @@ from typing import Any
 
 from .._base.stand_ins import is_instance, plain_type
 
-_SAMPLE = 4096  # approximate number of items to hash from a long list or array
-_BUDGET = 200_000  # maximum total number of values to visit
+_SAMPLE_SIZE = 4096  # approximate number of items to hash from a long list or array
+_MAX_VALUES = 200_000  # maximum total number of values to visit
 
 
-def of_data(value: object) -> str:
+def hash_data(value: object) -> str:
     """Return a hash of `value` that is stable across processes. Large arrays and containers are sampled."""
-    return _Walk().hash(value)
+    return _SamplingHasher().hash(value)
 
 
-def spread(length: int, most: int = _SAMPLE) -> list[int]:
+def spaced_indices(length: int, max_count: int = _SAMPLE_SIZE) -> list[int]:
     """Return up to `max_count` evenly spaced indices in range(length), including the first and last.
 
     For example, spaced_indices(10, 4) returns [0, 3, 6, 9].
     """
-    return list(range(length)) if length <= most else [k * (length - 1) // (most - 1) for k in range(most)]
+    return (
+        list(range(length)) if length <= max_count else [k * (length - 1) // (max_count - 1) for k in range(max_count)]
+    )
 
 
-class _Walk:
+class _SamplingHasher:
     """Hashes a nested data structure, sampling large arrays and containers."""
 
     def __init__(self) -> None:
-        self._sum = blake2b(digest_size=8)
+        self._hasher = blake2b(digest_size=8)
 
     def hash(self, root: object) -> str:
         queue = [root]
         for value in queue:  # breadth-first, so that one large value can't use up the whole budget
             # Skip the contents of a value that can't be read, such as a tensor that can't be converted to NumPy.
             with suppress(Exception):
-                queue += islice(self._visit(value), _BUDGET - len(queue))
-        return self._sum.hexdigest()
+                queue += islice(self._visit(value), _MAX_VALUES - len(queue))
+        return self._hasher.hexdigest()
 
     def _add(self, *values: object) -> None:
-        self._sum.update(ascii(values).encode())
+        self._hasher.update(ascii(values).encode())
 
     def _visit(self, value: Any) -> Iterable[object]:
         """Hash `value` itself, and return the nested values that remain to be hashed."""
@@ -55,21 +57,21 @@ class _Walk:
         kind = getattr(value, "copy_of", type(value)) if type(value).__module__ == "PIL.Image" else plain_type(value)
         self._add(kind.__qualname__)
         if isinstance(value, (str, bytes)):
-            self._add(len(value), value[:_SAMPLE])
+            self._add(len(value), value[:_SAMPLE_SIZE])
         elif value is None or isinstance(value, (int, float)):
             self._add(value)
         elif is_instance(value, (list, tuple, range)):
             self._add(len(value))
-            return (value[k] for k in spread(len(value)))
+            return (value[k] for k in spaced_indices(len(value)))
         elif is_instance(value, dict):
-            return (part for item in islice(value.items(), _SAMPLE) for part in item)
+            return (part for item in islice(value.items(), _SAMPLE_SIZE) for part in item)
         elif isinstance(value, (set, frozenset)):
             return [sorted(value)]
         elif hasattr(type(value), "dtype") and hasattr(type(value), "shape"):
-            return self._array(value)
+            return self._visit_array(value)
         return ()
 
-    def _array(self, value: Any) -> Iterable[object]:
+    def _visit_array(self, value: Any) -> Iterable[object]:
         """Hash an array's dtype, shape and an evenly spaced sample of its elements.
 
         For object and variable-length string arrays, return the sampled elements for the caller to hash.
@@ -79,8 +81,8 @@ class _Walk:
             value = value.detach().numpy()
         elif hasattr(value, "to_numpy"):
             value = value.to_numpy()
-        sample = value.flat[:: value.size // _SAMPLE + 1]
+        sample = value.flat[:: value.size // _SAMPLE_SIZE + 1]
         if sample.dtype.kind in "OT":
             return list(sample)
-        self._sum.update(sample.tobytes())
+        self._hasher.update(sample.tobytes())
         return ()

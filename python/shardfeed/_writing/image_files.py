@@ -13,8 +13,8 @@ from .._feed.image_info import EXIF_PREFIX, RAW_EXIF, XMP_TEXT, Info, as_bytes, 
 _JPEG, _PNG = b"\xff\xd8", b"\x89PNG"
 # Matches a JPEG marker that ends the image, or that begins a segment with a length.
 _MARKER = re.compile(rb"\xff[^\x00\x01\xd0-\xd8\xff]")
-_END = b"\xff\xd9"
-_RARE_FRAMES = (
+_END_OF_IMAGE = b"\xff\xd9"
+_UNSUPPORTED_FRAMES = (
     # Frame markers for lossless, hierarchical and arithmetic-coded JPEG files, none of which the Go decoder
     # supports.
     b"\xc3\xc5\xc6\xc7\xc9\xca\xcb\xcd\xce\xcf"
@@ -41,8 +41,8 @@ _WEBP_ALPHA = 0x10
 def is_readable(file: bytes) -> bool:
     """Return whether shardfeed can read an image file, judging by its structure without decoding it."""
     if file.startswith(_JPEG):
-        markers = [segment[:2] for segment in _segments(file)]
-        return _END in markers and not any(marker[1] in _RARE_FRAMES for marker in markers)
+        markers = [segment[:2] for segment in _jpeg_segments(file)]
+        return _END_OF_IMAGE in markers and not any(marker[1] in _UNSUPPORTED_FRAMES for marker in markers)
     if file.startswith(_PNG):
         chunks = [memoryview(file)[start + 4 : end] for _, start, end in png_chunks(file)]
         return (
@@ -53,7 +53,7 @@ def is_readable(file: bytes) -> bool:
     return True
 
 
-def with_metadata(file: bytes, changes: Info) -> bytes | None:
+def replace_metadata(file: bytes, changes: Info) -> bytes | None:
     """Return a copy of an image file with the metadata `changes` applied. A None value removes an entry.
 
     Return None if the file format cannot store the new metadata.
@@ -66,24 +66,24 @@ def with_metadata(file: bytes, changes: Info) -> bytes | None:
     if "exif" in entries:
         entries["exif"] = entries["exif"].removeprefix(EXIF_PREFIX)
     if file.startswith(_JPEG):
-        return _jpeg_with(file, entries)
+        return _replace_jpeg_metadata(file, entries)
     if file.startswith(_PNG):
-        return _png_with(file, entries)
-    return _webp_with(file, entries) if file[8:12] == b"WEBP" else None
+        return _replace_png_metadata(file, entries)
+    return _replace_webp_metadata(file, entries) if file[8:12] == b"WEBP" else None
 
 
-def _segments(file: bytes) -> Iterator[bytes]:
+def _jpeg_segments(file: bytes) -> Iterator[bytes]:
     """Yield the segments of a JPEG file's primary image, each including any scan data that follows it."""
     marker = _MARKER.search(file, 2)
-    while marker is not None and marker[0] != _END:
+    while marker is not None and marker[0] != _END_OF_IMAGE:
         start = marker.start()
         marker = _MARKER.search(file, start + 2 + int.from_bytes(file[start + 2 : start + 4], "big"))
         yield file[start : None if marker is None else marker.start()]
     if marker is not None:
-        yield _END
+        yield _END_OF_IMAGE
 
 
-def _jpeg_with(file: bytes, entries: dict[str, bytes]) -> bytes | None:
+def _replace_jpeg_metadata(file: bytes, entries: dict[str, bytes]) -> bytes | None:
     """Return a copy of a JPEG file with the given metadata entries replaced, or None if one is too large.
 
     Embedded images, such as previews, are dropped because they contain the old metadata. Text entries other than
@@ -93,7 +93,7 @@ def _jpeg_with(file: bytes, entries: dict[str, bytes]) -> bytes | None:
     replaced = [_SEGMENTS[name] for name in names if name in _SEGMENTS]
     kept = [
         old
-        for old in _segments(file)
+        for old in _jpeg_segments(file)
         if not any(old.startswith(marker) and old.startswith(prefix, 4) for marker, prefix in replaced)
     ]
     added = []
@@ -113,7 +113,7 @@ def _jpeg_with(file: bytes, entries: dict[str, bytes]) -> bytes | None:
     return b"".join([_JPEG, *kept[:first], *added, *kept[first:]])
 
 
-def _png_with(file: bytes, entries: dict[str, bytes]) -> bytes:
+def _replace_png_metadata(file: bytes, entries: dict[str, bytes]) -> bytes:
     """Return a copy of a PNG file with the given metadata entries replaced.
 
     New chunks are inserted directly after the IHDR chunk.
@@ -142,7 +142,7 @@ def _png_chunk(name: str, data: bytes) -> bytes:
     return struct.pack(">I", len(chunk) - 4) + chunk + struct.pack(">I", zlib.crc32(chunk))
 
 
-def _webp_with(file: bytes, entries: dict[str, bytes]) -> bytes | None:
+def _replace_webp_metadata(file: bytes, entries: dict[str, bytes]) -> bytes | None:
     """Return a copy of a WebP file with the given metadata entries replaced.
 
     Return None if `entries` includes a comment, which WebP cannot store.
@@ -159,7 +159,7 @@ def _webp_with(file: bytes, entries: dict[str, bytes]) -> bytes | None:
     if chunks[0][0] == b"VP8X":
         header = bytearray(chunks.pop(0)[1])
     else:
-        image = originals.opened(file, "the image's file")
+        image = originals.open_image(file, "the image's file")
         header = bytearray([_WEBP_ALPHA if image.mode == "RGBA" else 0, 0, 0, 0])
         header += b"".join((side - 1).to_bytes(3, "little") for side in image.size)
     for name, (kind, flag) in _WEBP_CHUNKS.items():

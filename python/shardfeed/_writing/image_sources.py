@@ -16,7 +16,7 @@ from .._feed import originals
 from . import arrow_rows
 
 
-def map_style(data: Any) -> Any:
+def adapt_map_style(data: Any) -> Any:
     """Adapt a map-style Dataset so that its images keep a reference to their original files, if possible.
 
     A torchvision DatasetFolder is copied and its loader is wrapped, including inside a Subset or ConcatDataset.
@@ -24,60 +24,62 @@ def map_style(data: Any) -> Any:
     """
     changes: dict[str, Any] = {}
     if _is_instance(data, "torchvision.datasets", "DatasetFolder") and "loader" in vars(data):
-        changes["loader"] = partial(_loaded, data.loader)
+        changes["loader"] = partial(_load_linked_image, data.loader)
     elif _is_instance(data, "torch.utils.data", "Subset"):
-        if (inner := map_style(data.dataset)) is not data.dataset:
+        if (inner := adapt_map_style(data.dataset)) is not data.dataset:
             changes["dataset"] = inner
     elif _is_instance(data, "torch.utils.data", "ConcatDataset"):
-        parts = list(map(map_style, data.datasets))
+        parts = list(map(adapt_map_style, data.datasets))
         if any(new is not old for new, old in zip(parts, data.datasets)):
             changes["datasets"] = parts
-    return _with(data, changes)
+    return _replace_attributes(data, changes)
 
 
-def iterable(data: Any) -> Any:
+def adapt_iterable(data: Any) -> Any:
     """Adapt a datasets.IterableDataset so that its images keep a reference to their original files.
 
     Any other iterable is returned unchanged.
     """
-    return _of_stream(data) if is_stream_of_datasets(data) else data
+    return _patch_features(data) if is_hf_iterable_dataset(data) else data
 
 
-def is_stream_of_datasets(data: object) -> bool:
+def is_hf_iterable_dataset(data: object) -> bool:
     return type(data) is getattr(sys.modules.get("datasets"), "IterableDataset", None)
 
 
-def _of_stream(part: Any) -> Any:
+def _patch_features(node: Any) -> Any:
     """Recursively patch the Features in a datasets.IterableDataset to link images to their original files.
 
     Every pipeline stage, such as a filter, has a separate Features object for decoding images. `node` is the
     dataset or an object nested in it, and is copied rather than modified.
     """
-    if _is_instance(part, "datasets", "Features"):
-        return arrow_rows.remembering(part) if arrow_rows.has_images(part) else part
-    if type(part) is list:
-        items = list(map(_of_stream, part))
-        return part if all(new is old for new, old in zip(items, part)) else items
-    if type(part).__module__ not in ("datasets.iterable_dataset", "datasets.info") or not hasattr(part, "__dict__"):
-        return part
-    members = {name: _of_stream(member) for name, member in vars(part).items()}
-    return _with(part, {name: member for name, member in members.items() if member is not vars(part)[name]})
+    if _is_instance(node, "datasets", "Features"):
+        return arrow_rows.link_images_to_files(node) if arrow_rows.has_images(node) else node
+    if type(node) is list:
+        items = list(map(_patch_features, node))
+        return node if all(new is old for new, old in zip(items, node)) else items
+    if type(node).__module__ not in ("datasets.iterable_dataset", "datasets.info") or not hasattr(node, "__dict__"):
+        return node
+    members = {name: _patch_features(member) for name, member in vars(node).items()}
+    return _replace_attributes(
+        node, {name: member for name, member in members.items() if member is not vars(node)[name]}
+    )
 
 
-def _with(value: Any, changes: dict[str, Any]) -> Any:
+def _replace_attributes(value: Any, changes: dict[str, Any]) -> Any:
     """Return a shallow copy of `value` with the attributes in `changes` set, or `value` if there are none."""
     if not changes:
         return value
-    other = object.__new__(type(value))  # with copy.copy, an IterableDataset would share its attributes
-    vars(other).update(vars(value), **changes)
-    return other
+    clone = object.__new__(type(value))  # with copy.copy, an IterableDataset would share its attributes
+    vars(clone).update(vars(value), **changes)
+    return clone
 
 
 def _is_instance(value: object, module: str, name: str) -> bool:
     return isinstance(value, getattr(sys.modules.get(module), name, ()))
 
 
-def _loaded(loader: Callable[[Any], Any], path: Any) -> object:
+def _load_linked_image(loader: Callable[[Any], Any], path: Any) -> object:
     """Load an image with a DatasetFolder's `loader`, and attach a reference to its original file.
 
     An image that comes straight from Image.open is returned unchanged.
@@ -86,4 +88,4 @@ def _loaded(loader: Callable[[Any], Any], path: Any) -> object:
     if not originals.is_image(image) or image.format is not None or not os.path.isfile(path):
         return image
     original = originals.Original(Path(path).read_bytes, os.fspath(path), image.mode == "RGB", originals.Turning.NEVER)
-    return originals.linked(image, original)
+    return originals.link_to_file(image, original)

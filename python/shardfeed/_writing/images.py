@@ -29,10 +29,10 @@ _DEFAULT_QUALITY = 90
 _LOSSY_MODES = {"jpeg": ("L", "RGB"), "webp": ("RGB", "RGBA")}  # image modes that each lossy format supports
 _PNG_MODES = ("1", "L", "LA", "P", "RGB", "RGBA", "I;16")
 _TIFF_MODES = ("CMYK", "F", "I", "I;16B", "LAB", "PA")
-_KEPT_FORMATS = ("JPEG", "MPO", "PNG", "WEBP")  # formats that are pickled as files rather than as pixels
+_REUSABLE_FORMATS = ("JPEG", "MPO", "PNG", "WEBP")  # formats that are pickled as files rather than as pixels
 _SCALARS = frozenset({int, float, bool, str, bytes, type(None)})
-_FEW_VALUES = 64  # a grayscale image with at most this many distinct values is treated as a mask
-_WHERE = "the image's file"
+_MAX_MASK_VALUES = 64  # a grayscale image with at most this many distinct values is treated as a mask
+_ERROR_LOCATION = "the image's file"
 
 
 class Codec(NamedTuple):
@@ -59,16 +59,18 @@ class ImageFormat(NamedTuple):
     columns: Mapping[str, Codec] = {}
 
     @classmethod
-    def of(cls, name: object, quality: object) -> ImageFormat:
+    def from_options(cls, name: object, quality: object) -> ImageFormat:
         """Build an ImageFormat from the image_format (`name`) and image_quality arguments of write().
 
         Each is either a single value or a dict keyed by column name.
         """
-        names = _by_column("image_format", name)
-        qualities = _by_column("image_quality", quality)
+        names = _to_column_dict("image_format", name)
+        qualities = _to_column_dict("image_quality", quality)
         codecs = {}
         for column in {None, *names, *qualities}:
-            codecs[column] = _codec(names.get(column, names.get(None)), qualities.get(column, qualities.get(None)))
+            codecs[column] = _parse_codec(
+                names.get(column, names.get(None)), qualities.get(column, qualities.get(None))
+            )
         for column in qualities:
             if not any(codec.quality for key, codec in codecs.items() if column in (None, key)):
                 subject = "image_quality" if column is None else f"image_quality[{column!r}]"
@@ -90,7 +92,7 @@ class ImageFormat(NamedTuple):
                 plan[f"image_format and image_quality of column {column!r}"] = f"{codec.name} {codec.quality}"
         return plan
 
-    def warnings_for(self, columns: Collection[str]) -> list[str]:
+    def unknown_column_warnings(self, columns: Collection[str]) -> list[str]:
         """Return a warning for each column that has image settings but is not in `columns`."""
         unknown = [name for name in self.columns if name not in columns]
         return [
@@ -98,16 +100,16 @@ class ImageFormat(NamedTuple):
             for name in unknown
         ]
 
-    def file_of(self, column: str, image: Image, notes: ImageNotes | None = None) -> bytes:
+    def to_bytes(self, column: str, image: Image, notes: ImageNotes | None = None) -> bytes:
         """Return the encoded bytes to store for `image`, reusing its original file if possible.
 
         Otherwise, the image is encoded with the codec for `column`. Any warnings are added to `notes`.
         """
-        original = _original_of(image)
-        if original is not None and (file := _kept_file(image, original)):
+        original = _find_original(image)
+        if original is not None and (file := _reuse_original_file(image, original)):
             return file
         codec = self.columns.get(column, self.default)
-        if codec.quality and image.mode == "L" and image.getcolors(_FEW_VALUES) is not None:
+        if codec.quality and image.mode == "L" and image.getcolors(_MAX_MASK_VALUES) is not None:
             if notes is not None:
                 notes.warnings.add(
                     f"Column {column!r} contains grayscale images with few distinct values, such as masks. They are "
@@ -115,13 +117,13 @@ class ImageFormat(NamedTuple):
                     f"format per column, for example image_format={{'image': {codec.name!r}}}."
                 )
             codec = Codec()
-        return _new_file(image, codec, original)
+        return _encode_with_metadata(image, codec, original)
 
 
 LOSSLESS = ImageFormat()
 
 
-def _by_column(option: str, value: object) -> dict[str | None, object]:
+def _to_column_dict(option: str, value: object) -> dict[str | None, object]:
     """Normalize an option's value to a dict keyed by column name, where the key None means all columns."""
     if not isinstance(value, Mapping):
         return {} if value is None else {None: value}
@@ -131,7 +133,7 @@ def _by_column(option: str, value: object) -> dict[str | None, object]:
     return dict(value)
 
 
-def _codec(name: object, quality: object) -> Codec:
+def _parse_codec(name: object, quality: object) -> Codec:
     if name is not None and (not isinstance(name, str) or name.lower() not in ("png", "jpg", *_LOSSY_MODES)):
         raise ValueError(f'image_format must be "png", "jpeg" or "webp", but got {name!r}.')
     name = (name or "png").lower().replace("jpg", "jpeg")
@@ -140,76 +142,76 @@ def _codec(name: object, quality: object) -> Codec:
     return Codec(name, _DEFAULT_QUALITY if quality is None else integer("image_quality", quality, 1, 100))
 
 
-def _original_of(image: Image) -> Original | None:
+def _find_original(image: Image) -> Original | None:
     """Return the file that `image` was loaded from, or None if it is unknown or unreadable."""
     original = originals.original_of(image)
-    if original is None and image.format in originals.OPENED_FORMATS and (file := originals.read_again(image)):
-        original = Original(file, _WHERE, False, Turning.NEVER)
+    if original is None and image.format in originals.REUSABLE_FORMATS and (file := originals.read_source_file(image)):
+        original = Original(file, _ERROR_LOCATION, False, Turning.NEVER)
     with suppress(OSError):
         if original is not None and original.header():
             return original
     return None
 
 
-def _kept_file(image: Image, original: Original) -> bytes | None:
+def _reuse_original_file(image: Image, original: Original) -> bytes | None:
     """Return the bytes of the image's original file, updated with the image's current metadata.
 
     Return None if the file can't be reused because reading it back would not reproduce `image`.
     """
-    has_same_pixels = original.has_pixels_of(image, is_its_file=originals.original_of(image) is None)
+    has_same_pixels = original.matches_pixels(image, is_source_file=originals.original_of(image) is None)
     if not has_same_pixels or not image_files.is_readable(original.file):
         return None
     header = original.header()
-    changes = original.changes_in(image)
-    reads_back = originals.reads_back(original.file, header)
-    if reads_back and not changes:
+    changes = original.metadata_changes(image)
+    round_trips = originals.round_trips(original.file, header)
+    if round_trips and not changes:
         return original.file
-    if changes.keys() & {"exif", "xmp"} or not reads_back:
+    if changes.keys() & {"exif", "xmp"} or not round_trips:
         changes = {
             **changes,
-            **image_info.oriented({**image_info.metadata(header.info), **changes}, header.orientation),
+            **image_info.with_orientation({**image_info.extract_metadata(header.info), **changes}, header.orientation),
         }
-    file = image_files.with_metadata(original.file, changes)
-    return file if file is not None and originals.reads_back(file, header) else None
+    file = image_files.replace_metadata(original.file, changes)
+    return file if file is not None and originals.round_trips(file, header) else None
 
 
-def _new_file(image: Image, codec: Codec, original: Original | None) -> bytes:
+def _encode_with_metadata(image: Image, codec: Codec, original: Original | None) -> bytes:
     """Encode an image with its metadata, falling back to PNG and then TIFF if `codec` can't store it."""
-    info = originals.info_of(image)
-    inherited = originals.inherited_by(image) if original is None else original.header().info
+    info = originals.effective_info(image)
+    inherited = originals.inherited_info(image) if original is None else original.header().info
     changed = image_info.changes(inherited, info)
     entries = {
         key: value
         for key, value in {"comment": info.get("comment"), "icc_profile": info.get("icc_profile"), **changed}.items()
         if value
     }
-    if "icc_profile" not in changed and not image_info.profile_fits(entries.get("icc_profile"), image.mode):
+    if "icc_profile" not in changed and not image_info.profile_matches_mode(entries.get("icc_profile"), image.mode):
         del entries["icc_profile"]
     if entries.keys() & {"exif", "xmp"}:
-        entries.update(image_info.oriented(entries, 1))
+        entries.update(image_info.with_orientation(entries, 1))
     profile = entries.pop("icc_profile", None) or b""
     if codec.name == "webp" and image.mode in _LOSSY_MODES["webp"]:
         entries.pop("comment", None)  # WebP has no comments
     for attempt in codec, Codec():
-        file = encoded(image, attempt, profile)
+        file = encode_image(image, attempt, profile)
         if entries:
-            file = image_files.with_metadata(file, entries) or b""
+            file = image_files.replace_metadata(file, entries) or b""
         with suppress(OSError):  # Pillow rejects PNG files with a profile or text chunk larger than 1 MiB
-            originals.opened(file, _WHERE)
+            originals.open_image(file, _ERROR_LOCATION)
             return file
-    file = _tiff_file(image, profile, entries)
-    originals.opened(file, _WHERE)  # raises if the image exceeds Pillow's pixel limit
+    file = _encode_tiff(image, profile, entries)
+    originals.open_image(file, _ERROR_LOCATION)  # raises if the image exceeds Pillow's pixel limit
     return file
 
 
-def _tiff_file(image: Image, profile: bytes, entries: Info) -> bytes:
+def _encode_tiff(image: Image, profile: bytes, entries: Info) -> bytes:
     """Encode an image as TIFF, the fallback for modes and metadata that PNG does not support.
 
     An image with a "transparency" entry is encoded as PNG without the metadata instead.
     """
     if "transparency" in image.info:  # only PNG supports this entry
-        return encoded(image, Codec(), b"")
-    tags = image_info.exif_in({"exif": entries.get("exif")})
+        return encode_image(image, Codec(), b"")
+    tags = image_info.read_exif({"exif": entries.get("exif")})
     for key, tag in ("xmp", 700), ("comment", 270):
         if entries.get(key):
             tags[tag] = image_info.as_bytes(entries[key])
@@ -218,7 +220,7 @@ def _tiff_file(image: Image, profile: bytes, entries: Info) -> bytes:
     return file.getvalue()
 
 
-def encoded(image: Image, codec: Codec, profile: bytes | None = None) -> bytes:
+def encode_image(image: Image, codec: Codec, profile: bytes | None = None) -> bytes:
     """Encode an image with `codec`, or as PNG or TIFF if the codec does not support the image's mode.
 
     If `profile` is given, it replaces the image's ICC color profile.
@@ -247,26 +249,30 @@ def encoded(image: Image, codec: Codec, profile: bytes | None = None) -> bytes:
 
 
 def _fits_16_bits(image: Any) -> bool:
-    least, most = image.getextrema() or (0, 0)
-    return bool(least >= 0 and most < 1 << 16)
+    minimum, maximum = image.getextrema() or (0, 0)
+    return bool(minimum >= 0 and maximum < 1 << 16)
 
 
-def opened_file(image: Image) -> bytes | None:
+def read_file_if_unmodified(image: Image) -> bytes | None:
     """Return the contents of the file from which user code opened `image` with Image.open.
 
     Return None if the pixels have been modified, or if the file is unavailable or is not a JPEG, PNG or WebP file.
     """
-    file = originals.read_again(image) if image.format in _KEPT_FORMATS and originals.KEY not in image.info else None
+    file = (
+        originals.read_source_file(image)
+        if image.format in _REUSABLE_FORMATS and originals.KEY not in image.info
+        else None
+    )
     if not file:
         return None
-    with pillow().Image.open(io.BytesIO(file)) as same:
-        if (same.format, same.size, same.mode) != (image.format, image.size, image.mode):
+    with pillow().Image.open(io.BytesIO(file)) as reopened:
+        if (reopened.format, reopened.size, reopened.mode) != (image.format, image.size, image.mode):
             return None
         is_unread = bool(getattr(image, "tile", None)) and image.tell() == 0
-        return file if is_unread or originals.are_equal(image, same) else None
+        return file if is_unread or originals.are_equal(image, reopened) else None
 
 
-def for_pickle(value: Any) -> Any:
+def wrap_for_pickling(value: Any) -> Any:
     """Wrap the PIL images in `value` so that pickling preserves their original files.
 
     Pillow would pickle only the pixels, forcing the receiving process to re-encode the image. Dicts, lists and
@@ -276,18 +282,18 @@ def for_pickle(value: Any) -> Any:
     if kind in _SCALARS or "PIL.Image" not in sys.modules:
         return value
     if kind is dict:
-        return {name: for_pickle(item) for name, item in value.items()}
+        return {name: wrap_for_pickling(item) for name, item in value.items()}
     if kind is list or kind is tuple:
-        return value if _SCALARS.issuperset(map(type, value)) else kind(map(for_pickle, value))
+        return value if _SCALARS.issuperset(map(type, value)) else kind(map(wrap_for_pickling, value))
     if not isinstance(value, sys.modules["PIL.Image"].Image) or originals.untouched(value) is not None:
         return value
-    memory = originals.memory_of(value)
-    file = opened_file(value)
-    image = _Pickled(_open, file, getattr(value, "filename", ""), value.info) if file else value
-    return _Pickled(originals.with_memory, image, *memory)
+    link_state = originals.capture_link_state(value)
+    file = read_file_if_unmodified(value)
+    image = _CallOnUnpickle(_open, file, getattr(value, "filename", ""), value.info) if file else value
+    return _CallOnUnpickle(originals.with_memory, image, *link_state)
 
 
-class _Pickled:
+class _CallOnUnpickle:
     """An object that becomes function(*arguments) when it is unpickled."""
 
     def __init__(self, function: object, *arguments: object) -> None:

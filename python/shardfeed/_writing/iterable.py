@@ -10,7 +10,7 @@ from typing import Any
 from .._base.forks import cached_property
 from .._base.warning import warn
 from .._workers.copying import copy_row
-from .program import BLOCK
+from .program import BLOCK_ROWS
 
 NO_END = sys.maxsize  # the stop value of an open-ended row range
 
@@ -25,14 +25,14 @@ class SequentialRows:
     def __init__(self, data: Iterable[object], length: int | None) -> None:
         self._data = data
         self._length = length
-        self._rows: Iterator[object] = self._read()
-        self._next = 0  # index of the row that _rows yields next
-        self._last: list[Any] = []  # the most recent block, which ends just before _next_row
+        self._rows: Iterator[object] = self._iter_rows()
+        self._next_row = 0  # index of the row that _rows yields next
+        self._last_block: list[Any] = []  # the most recent block, which ends just before _next_row
 
     @cached_property
     def head(self) -> list[Any]:
         """The first block of rows, peeked without consuming them. Access this before calling read()."""
-        head = list(islice(self._rows, BLOCK))
+        head = list(islice(self._rows, BLOCK_ROWS))
         self._rows = chain(head, self._rows)
         return head
 
@@ -40,27 +40,27 @@ class SequentialRows:
         """Yield the rows in `span` one block at a time, as (row indices, rows) pairs."""
         first = span.start
         # Only a multi-part write rewinds this far, and its data can be iterated again.
-        if first < self._next - len(self._last):
-            self._rows, self._next = self._read(), 0
-        elif first < self._next:
-            self._rows, self._next = chain(self._last[first - self._next :], self._rows), first
-        self._last = []
-        self._next += sum(1 for _ in islice(self._rows, first - self._next))
-        if self._next < first:
+        if first < self._next_row - len(self._last_block):
+            self._rows, self._next_row = self._iter_rows(), 0
+        elif first < self._next_row:
+            self._rows, self._next_row = chain(self._last_block[first - self._next_row :], self._rows), first
+        self._last_block = []
+        self._next_row += sum(1 for _ in islice(self._rows, first - self._next_row))
+        if self._next_row < first:
             raise ValueError(
-                f"The source has only {self._next} rows, but write() needs to continue from row {first}. Make sure "
+                f"The source has only {self._next_row} rows, but write() needs to continue from row {first}. Make sure "
                 "that the source has not changed since the write started."
             )
-        while rows := list(islice(self._rows, min(BLOCK, span.stop - self._next))):
-            positions = range(self._next, self._next + len(rows))
-            self._next, self._last = positions.stop, rows
+        while rows := list(islice(self._rows, min(BLOCK_ROWS, span.stop - self._next_row))):
+            positions = range(self._next_row, self._next_row + len(rows))
+            self._next_row, self._last_block = positions.stop, rows
             yield positions, rows
 
     def close(self) -> None:
         """Release the iterator, so that a generator is finalized now rather than by the garbage collector."""
         self._rows = iter(())
 
-    def _read(self) -> Iterator[object]:
+    def _iter_rows(self) -> Iterator[object]:
         """Iterate over the data from the start, yielding a copy of each row.
 
         A StopIteration that escapes from user code looks like the end of the data, and would silently lose rows.

@@ -14,8 +14,8 @@ from .._options.checks import integer
 from .._options.sequences import is_sequence
 from .block import Block
 from .iterable import NO_END
-from .probes import ProbeRecord, check_other_parts, check_own, warn_of, warn_of_memory
-from .program import BLOCK, Conversation, Overtaken, Program
+from .probes import ProbeRecord, verify_other_parts, verify_part, warn_unverified, warn_if_stateful
+from .program import BLOCK_ROWS, WriterSession, Overtaken, SubprocessSession
 from .rows import Rows
 from .target import StatusWatcher, is_url
 
@@ -30,7 +30,7 @@ def run(
     resume: bool,
     *,
     span: range | None = None,
-    driven: bool = False,
+    is_task: bool = False,
 ) -> int:
     """Write one part of the dataset to `path`, and return the number of rows in that part.
 
@@ -39,23 +39,23 @@ def run(
     responsible for verifying and joining the parts.
     """
     with closing(rows):
-        number, parts = _checked(part)
+        number, parts = _parse_part(part)
         rows.is_partial = parts > 1
         if span is None:
-            span = _span(number, parts, rows, rows_per_shard)
+            span = _part_row_range(number, parts, rows, rows_per_shard)
         job: dict[str, Any] | None = None  # None tells the Go process not to save progress
-        if rows.keeps_progress:
-            rows.identify()
+        if rows.saves_progress:
+            rows.compute_identity()
             job = {
-                **describe(rows, rows_per_shard, parts, resume),
+                **common_job_fields(rows, rows_per_shard, parts, resume),
                 "Part": number,
                 "First": span.start,
-                "Driven": driven,
+                "Driven": is_task,
             }
-        return _Attempt(path, rows, rows_per_shard, span, resume, driven).finish(job)
+        return _Attempt(path, rows, rows_per_shard, span, resume, is_task).finish(job)
 
 
-def describe(rows: Rows, rows_per_shard: int, parts: int, resume: bool) -> dict[str, object]:
+def common_job_fields(rows: Rows, rows_per_shard: int, parts: int, resume: bool) -> dict[str, object]:
     """Return the job settings that all parts share, as fields of the Go struct writing.Job.
 
     Call rows.compute_identity() first.
@@ -77,11 +77,11 @@ class _Attempt:
     In object storage, other processes may be trying to write the same part concurrently.
     """
 
-    def __init__(self, path: str, rows: Rows, rows_per_shard: int, span: range, resume: bool, driven: bool) -> None:
-        self._path, self._rows, self._rows_per_shard, self._span = path, rows, rows_per_shard, span
-        self._resume, self._driven = resume, driven
+    def __init__(self, path: str, rows: Rows, rows_per_shard: int, span: range, resume: bool, is_task: bool) -> None:
+        self._path, self._rows, self._rows_per_shard, self._part_row_range = path, rows, rows_per_shard, span
+        self._resume, self._is_task = resume, is_task
         self._expected = range(rows.length or 0)[span.start : span.stop]
-        self._begun = False  # whether this attempt has started sending rows
+        self._has_started = False  # whether this attempt has started sending rows
 
     def finish(self, job: dict[str, Any] | None) -> int:
         """Write the part to completion, and return its row count.
@@ -95,82 +95,82 @@ class _Attempt:
                 if job is None:
                     raise
                 if self._rows.is_sequential and self._rows.length is None:  # the source can't be read again
-                    with closing(StatusWatcher(self._path)) as watch:
-                        status = watch.status()
+                    with closing(StatusWatcher(self._path)) as watcher:
+                        status = watcher.status()
                     if not status.finished or status.plan != job["Plan"]:
                         raise
                     return status.progress[job["Part"]].rows
                 job = {**job, "Resume": True}
             except BaseException as error:
                 # This text comes from Go's atomicdir.ErrKept.
-                kept = isinstance(error, OSError) and "the written files are kept" in str(error)
-                has_partial_output = self._begun and job is not None
-                should_keep_output = self._resume or kept or is_url(self._path)
+                are_files_kept = isinstance(error, OSError) and "the written files are kept" in str(error)
+                has_partial_output = self._has_started and job is not None
+                should_keep_output = self._resume or are_files_kept or is_url(self._path)
                 if has_partial_output and not should_keep_output:
-                    with suppress(OSError, ValueError), Program(self._path, self._rows_per_shard) as program:
+                    with suppress(OSError, ValueError), SubprocessSession(self._path, self._rows_per_shard) as session:
                         # Remove the failed part's files, by starting its job again and sending no rows.
-                        program.line({"job": job})
+                        session.send_json({"job": job})
                 raise
 
     def _run(self, job: dict[str, Any] | None) -> int:
         """Verify the rows already stored for this part, send the remaining rows, and return the total count."""
         arrow = None
-        if self._rows.is_released and self._rows.arrow is not None and self._expected:
+        if self._rows.is_legacy and self._rows.arrow is not None and self._expected:
             from .released.arrow import Stream as ArrowSender  # imports pyarrow
 
             arrow = ArrowSender(self._rows.arrow)
-        with self._rows.program(self._path, self._rows_per_shard) as program:
-            program.line({"job": job, "arrow": arrow is not None, "schema": self._rows.schema()})
-            stored = _StoredPart(self._rows, program)
+        with self._rows.session(self._path, self._rows_per_shard) as session:
+            session.send_json({"job": job, "arrow": arrow is not None, "schema": self._rows.schema()})
+            writer = _PartWriter(self._rows, session)
             if job is not None:
-                stored.check(self._span.start)
+                writer.load_and_verify(self._part_row_range.start)
             try:
-                if not stored.done:
-                    self._begun = True
-                    with closing(ProgressLine(len(self._expected), stored.used, self._driven)) as progress:
+                if not writer.done:
+                    self._has_started = True
+                    with closing(ProgressLine(len(self._expected), writer.used, self._is_task)) as progress:
                         if arrow is not None:
                             shard = self._rows_per_shard if is_url(self._path) else None
                             arrow.send(
-                                self._expected[stored.used :],
+                                self._expected[writer.used :],
                                 shard,
-                                program.input,
-                                lambda sent: progress.show(stored.used + sent),
+                                session.input,
+                                lambda sent: progress.show(writer.used + sent),
                             )
                             return len(self._expected)
-                        self._send_blocks(stored, progress)
-                    stored.send_probes()
-                    program.line({"rows": 0})
-                stored.check_before_join()
-                return stored.rows
+                        self._send_blocks(writer, progress)
+                    writer.send_probes()
+                    session.send_json({"rows": 0})
+                writer.check_before_join()
+                return writer.rows
             except BaseException as error:
                 if isinstance(error, Exception):  # an interrupt may have cut a block short
                     with suppress(OSError):
-                        stored.send_probes()
-                if stored.give_up and not self._resume and not isinstance(error, BrokenPipeError):
+                        writer.send_probes()
+                if writer.failure_marker and not self._resume and not isinstance(error, BrokenPipeError):
                     with suppress(OSError):
-                        Path(stored.give_up).touch()
+                        Path(writer.failure_marker).touch()
                 raise
 
-    def _send_blocks(self, stored: _StoredPart, progress: ProgressLine) -> None:
+    def _send_blocks(self, writer: _PartWriter, progress: ProgressLine) -> None:
         """Send the rows that are not stored yet to the Go writer.
 
         Warn if the transform is stateful and the rows are split among several processes or calls.
         """
         rows = self._rows
-        rows.is_partial = rows.is_partial or stored.used > 0
-        with closing(rows.blocks(self._span[stored.used :])) as blocks:
+        rows.is_partial = rows.is_partial or writer.used > 0
+        with closing(rows.blocks(self._part_row_range[writer.used :])) as blocks:
             for number, block in enumerate(blocks):
                 if number > 0 and rows.workers > 1:  # from the second block on, no single worker sees all rows
                     rows.is_partial = True
-                if rows.memory.finding.is_certain and rows.is_partial and not self._driven:
-                    warn_of_memory(rows.memory)
-                stored.add(self._span.start + stored.used, block)
-                progress.show(stored.used, max(0, stored.used - stored.rows))
-        if rows.is_partial and not self._driven:  # the driver warns for all tasks
-            warn_of_memory(rows.memory)
+                if rows.diagnostics.finding.is_certain and rows.is_partial and not self._is_task:
+                    warn_if_stateful(rows.diagnostics)
+                writer.add(self._part_row_range.start + writer.used, block)
+                progress.show(writer.used, max(0, writer.used - writer.rows))
+        if rows.is_partial and not self._is_task:  # the driver warns for all tasks
+            warn_if_stateful(rows.diagnostics)
 
 
-def _checked(part: object) -> tuple[int, int]:
+def _parse_part(part: object) -> tuple[int, int]:
     """Validate the `part` argument of write(), and return (part index, number of parts)."""
     if part is None:
         return 0, 1
@@ -180,7 +180,7 @@ def _checked(part: object) -> tuple[int, int]:
     return integer("part[0]", part[0], 0, parts - 1), parts
 
 
-def _span(number: int, parts: int, rows: Rows, rows_per_shard: int) -> range:
+def _part_row_range(number: int, parts: int, rows: Rows, rows_per_shard: int) -> range:
     """Return the range of source rows assigned to part `number` out of `parts`.
 
     The last part is open-ended, because an iterable's len() may be an estimate.
@@ -195,69 +195,69 @@ def _span(number: int, parts: int, rows: Rows, rows_per_shard: int) -> range:
     # Divide at shard boundaries if each part gets at least one shard.
     multiple = rows_per_shard if rows_per_shard and length > rows_per_shard * (parts - 1) else 1
     if rows.is_batched:  # the transform's batches must not depend on the number of parts
-        multiple = BLOCK
+        multiple = BLOCK_ROWS
     first, end = (-(-length // multiple) * k // parts * multiple for k in (number, number + 1))
     return range(first, end if number + 1 < parts else NO_END)
 
 
-class _StoredPart:
+class _PartWriter:
     """Sends the blocks for one part of the dataset to the Go writer, and tracks the part's progress.
 
     When a write is resumed, it also verifies the rows that are already stored.
     """
 
-    def __init__(self, source: Rows, program: Conversation) -> None:
-        self._source, self._program = source, program
+    def __init__(self, source: Rows, session: WriterSession) -> None:
+        self._source, self._session = source, session
         self.rows = 0
         self.used = 0  # number of source rows consumed so far
         self.done = False
-        self.give_up = ""  # file to create after an exception, to distinguish a failure from a kill
+        self.failure_marker = ""  # file to create after an exception, to distinguish a failure from a kill
         self._record: ProbeRecord | None = None  # None if the write doesn't save progress
         self._has_new_probes = False
-        self._probes_due = 0.0
-        self._warned = False
+        self._next_probe_time = 0.0
+        self._has_warned = False
 
-    def check(self, first: int) -> None:
+    def load_and_verify(self, first_row: int) -> None:
         """Load the progress of earlier runs, and verify that this process reproduces their output.
 
         The Go process supplies block checksums for this part and, if there is one, for one other part. `first_row`
         is the index of this part's first source row.
         """
-        status = self._program.expect()
+        status = self._session.expect_reply()
         self.rows = status["rows"]
         self.used = status["used"]
         self.done = status["done"]
-        self.give_up = status.get("give_up", "")
+        self.failure_marker = status.get("give_up", "")
         record, *others = map(ProbeRecord, status["probes"])
         if not self.done:
-            record.truncate(first + self.used)
-        doubts = check_own(self._source, record, range(first, first + self.used), status)
-        kept = f"the {self.rows} rows" if doubts else "the other parts"
-        doubts |= check_other_parts(self._source, others, status["dir"])
-        if doubts:
-            self._warned = True
-            warn_of(doubts, f"{kept} in {status['dir']}", self._source.memory)
-        record.continue_with(self._source)
+            record.truncate(first_row + self.used)
+        unverified = verify_part(self._source, record, range(first_row, first_row + self.used), status)
+        kept_output = f"the {self.rows} rows" if unverified else "the other parts"
+        unverified |= verify_other_parts(self._source, others, status["dir"])
+        if unverified:
+            self._has_warned = True
+            warn_unverified(unverified, f"{kept_output} in {status['dir']}", self._source.diagnostics)
+        record.update_fingerprints(self._source)
         self._record = record
-        self._program.line({})
+        self._session.send_json({})
 
-    def add(self, first: int, block: Block) -> None:
+    def add(self, first_row: int, block: Block) -> None:
         """Send a block to the Go writer, periodically recording a checksum for verification on resume.
 
         `first_row` is the index of the block's first source row.
         """
         is_first_output = bool(block.rows and not self.rows)
-        is_probed = self._record is not None and self._record.add(first, block, is_first_output, self._source)
+        is_probed = self._record is not None and self._record.add(first_row, block, is_first_output, self._source)
         if is_probed:
             self._has_new_probes = True
             # Large blocks arrive quickly, so their probe updates are throttled.
-            if block.used <= BLOCK or perf_counter() > self._probes_due or not self.rows:
+            if block.used <= BLOCK_ROWS or perf_counter() > self._next_probe_time or not self.rows:
                 self.send_probes()
-        if block.held:
-            self._program.send_held(block.held)
+        if block.held_id:
+            self._session.send_block_id(block.held_id)
         else:
-            self._program.input.write(block.data)
-            self._program.input.flush()  # so that the block isn't lost if this process is killed
+            self._session.input.write(block.data)
+            self._session.input.flush()  # so that the block isn't lost if this process is killed
         self.rows += block.rows
         self.used += block.used
 
@@ -265,18 +265,18 @@ class _StoredPart:
         """Send the recorded block checksums (probes) to the Go writer, if there are new ones."""
         if self._has_new_probes and self._record is not None:
             self._has_new_probes = False
-            self._probes_due = perf_counter() + _PROBE_SECONDS
-            self._program.line({"probe": self._record.stored()})
+            self._next_probe_time = perf_counter() + _PROBE_SECONDS
+            self._session.send_json({"probe": self._record.stored()})
 
     def check_before_join(self) -> None:
         """If this part is the last to finish, verify the other parts before the Go writer joins them."""
-        status = None if self._record is None else self._program.answer()
+        status = None if self._record is None else self._session.reply()
         if status is None:
             return
-        doubts = check_other_parts(self._source, [ProbeRecord(probe) for probe in status["probes"]], status["dir"])
-        if doubts and not self._warned:
-            warn_of(doubts, f"the other parts in {status['dir']}", self._source.memory)
-        self._program.line({})
+        unverified = verify_other_parts(self._source, [ProbeRecord(probe) for probe in status["probes"]], status["dir"])
+        if unverified and not self._has_warned:
+            warn_unverified(unverified, f"the other parts in {status['dir']}", self._source.diagnostics)
+        self._session.send_json({})
 
 
 class ProgressLine:
@@ -285,28 +285,36 @@ class ProgressLine:
     On a terminal, one line is updated in place. In a log, a new line is printed every 10 to 300 seconds.
     """
 
-    def __init__(self, total: int | None, before: int, is_hidden: bool = False) -> None:
-        self.total, self.before, self.is_hidden = total, before, is_hidden
-        self.began = self.shown = time.monotonic()
-        self.visible = False
-        self.terminal = sys.stderr is not None and sys.stderr.isatty()
+    def __init__(self, total: int | None, initial_count: int, is_hidden: bool = False) -> None:
+        self.total, self.initial_count, self.is_hidden = total, initial_count, is_hidden
+        self.start_time = self.last_update = time.monotonic()
+        self.is_visible = False
+        self.is_terminal = sys.stderr is not None and sys.stderr.isatty()
 
     def is_due(self, now: float) -> bool:
         """Return whether enough time has passed since the last update to print another."""
-        return now - self.shown >= (0.1 if self.terminal else min(max(10, self.shown - self.began), 300))
+        return now - self.last_update >= (
+            0.1 if self.is_terminal else min(max(10, self.last_update - self.start_time), 300)
+        )
 
     def show(self, done: int, dropped: int = 0, prefix: str = "") -> None:
         now = time.monotonic()
         if self.is_hidden or not self.is_due(now):
             return
-        self.shown, self.visible = now, self.terminal
-        rate = (done - self.before) / (now - self.began)
-        of = f" / {self.total:,}" if self.total else ""
-        line = f"{prefix}{done:,}{of} rows, " + (f"{dropped:,} dropped, " if dropped else "") + f"{rate:,.0f} rows/s"
+        self.last_update, self.is_visible = now, self.is_terminal
+        rate = (done - self.initial_count) / (now - self.start_time)
+        total_text = f" / {self.total:,}" if self.total else ""
+        line = (
+            f"{prefix}{done:,}{total_text} rows, "
+            + (f"{dropped:,} dropped, " if dropped else "")
+            + f"{rate:,.0f} rows/s"
+        )
         if self.total and rate and done < self.total:
             line += f", {timedelta(seconds=round((self.total - done) / rate))} left"
-        print(f"\r{line}\x1b[K" if self.terminal else f"shardfeed.write: {line}\n", end="", file=sys.stderr, flush=True)
+        print(
+            f"\r{line}\x1b[K" if self.is_terminal else f"shardfeed.write: {line}\n", end="", file=sys.stderr, flush=True
+        )
 
     def close(self) -> None:
-        if self.visible:
+        if self.is_visible:
             print("\r\x1b[K", end="", file=sys.stderr, flush=True)

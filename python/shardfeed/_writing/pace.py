@@ -10,21 +10,21 @@ from __future__ import annotations
 from collections import deque
 from time import perf_counter
 
-from .program import BLOCK
+from .program import BLOCK_ROWS
 
-MOST_ROWS = 16 * BLOCK  # matches the limit in feed/writescan.go
-_SECONDS = 0.06  # target time for a worker to process one block
-_LEAST_BLOCKS = 16  # a block is at most 1/16 the size of the work completed so far
-_RECENT = 16  # number of recent blocks over which throughput is measured
+MAX_BLOCK_ROWS = 16 * BLOCK_ROWS  # matches the limit in feed/writescan.go
+_TARGET_SECONDS = 0.06  # target time for a worker to process one block
+_MIN_BLOCKS = 16  # a block is at most 1/16 the size of the work completed so far
+_RATE_WINDOW = 16  # number of recent blocks over which throughput is measured
 
 
-class Pace:
+class BlockSizer:
     """Adapts the number of rows per block to the measured throughput."""
 
     def __init__(self) -> None:
-        self.rows = BLOCK  # size of the next block, a multiple of BLOCK_ROWS
+        self.rows = BLOCK_ROWS  # size of the next block, a multiple of BLOCK_ROWS
         self._done = 0
-        self._recent: deque[tuple[float, int]] = deque(maxlen=_RECENT)  # (time, total rows done)
+        self._recent: deque[tuple[float, int]] = deque(maxlen=_RATE_WINDOW)  # (time, total rows done)
 
     def note(self, rows: int, workers: int) -> None:
         """Record a completed block and update the size of the next one.
@@ -34,8 +34,8 @@ class Pace:
         self._done += rows
         now = perf_counter()
         self._recent.append((now, self._done))
-        began, before = self._recent[0]
-        if now > began:
-            rate = (self._done - before) / (now - began) / max(1, workers)
-            wanted = min(MOST_ROWS, int(rate * _SECONDS), self._done // _LEAST_BLOCKS)
-            self.rows = max(1, wanted // BLOCK) * BLOCK
+        start_time, start_rows = self._recent[0]
+        if now > start_time:
+            rate = (self._done - start_rows) / (now - start_time) / max(1, workers)
+            target_rows = min(MAX_BLOCK_ROWS, int(rate * _TARGET_SECONDS), self._done // _MIN_BLOCKS)
+            self.rows = max(1, target_rows // BLOCK_ROWS) * BLOCK_ROWS

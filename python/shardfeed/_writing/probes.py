@@ -13,13 +13,13 @@ from typing import Any, NamedTuple
 
 from .._base.warning import warn
 from .block import Block
-from .fingerprint import spread
-from .program import BLOCK
-from .rows import Rows, TransformMemory
+from .fingerprint import spaced_indices
+from .program import BLOCK_ROWS
+from .rows import Rows, WriteDiagnostics
 
 _MOST = 128  # maximum number of probes per part
 
-_MEMORY_ADVICE = (
+_STATEFUL_ADVICE = (
     " State is not shared between workers, tasks, parts or resumed calls, so deduplication can miss duplicates, "
     "counters can repeat, and buffered rows can be lost. If this affects your transform, delete the output and write "
     "it in a single call with num_workers=0 and without executor or part."
@@ -50,7 +50,7 @@ class ProbeRecord:
         self.fingerprints: dict[str, str] = stored.get("fingerprints", {})
         # `main` covers the first non-empty block. `samples` are spread over the part, at least `gap` rows apart.
         self.main = Probe(stored["first"], stored["rows"], stored["hash"]) if stored else None
-        self.others = [Probe(*probe) for probe in stored.get("others", ())]
+        self.samples = [Probe(*probe) for probe in stored.get("others", ())]
         self.gap: int = stored.get("gap", 0)
         # Code hashes of the executor workers that stored rows: see Rows.hash_code.
         self.workers: list[str] = stored.get("workers", [])
@@ -64,7 +64,7 @@ class ProbeRecord:
             **self.main._asdict(),
             "code": "",
             "fingerprints": self.fingerprints,
-            "others": self.others,
+            "others": self.samples,
             "gap": self.gap,
         }
         return {**stored, "workers": self.workers} if self.workers else stored
@@ -74,7 +74,7 @@ class ProbeRecord:
 
         A checksum is sent before its block, so a killed write can leave checksums for rows that were never stored.
         """
-        self.others = [probe for probe in self.others if probe.first < end]
+        self.samples = [probe for probe in self.samples if probe.first < end]
         if self.main is not None and self.main.first >= end:
             self.main = None
 
@@ -85,38 +85,38 @@ class ProbeRecord:
         always recorded. Initially, every block is sampled. Whenever the number of samples exceeds the limit, every
         other one is dropped and the sampling interval doubles, which keeps them evenly spaced.
         """
-        due = first >= self._next_probe
-        if not (due or is_main):
+        is_due = first >= self._next_probe
+        if not (is_due or is_main):
             return False
         probe = Probe(first, block.used, rows.digest(block))
         if is_main or self.main is None:
             self.main = probe
-        if due:
-            self.others.append(probe)
-        if len(self.others) > _MOST:
-            self.others = self.others[::2]
-            self.gap = 2 * max(self.gap, BLOCK, block.used)
-        self._next_probe = self.others[-1].first + self.gap
+        if is_due:
+            self.samples.append(probe)
+        if len(self.samples) > _MOST:
+            self.samples = self.samples[::2]
+            self.gap = 2 * max(self.gap, BLOCK_ROWS, block.used)
+        self._next_probe = self.samples[-1].first + self.gap
         return True
 
     def covers(self, span: range) -> bool:
         """Return whether every source row in `span` is covered by a recorded checksum."""
         end = span.start
-        for probe in self.others:
+        for probe in self.samples:
             if probe.first <= end:
                 end = max(end, probe.span.stop)
         return end >= span.stop
 
-    def continue_with(self, rows: Rows) -> None:
+    def update_fingerprints(self, rows: Rows) -> None:
         """Record the fingerprints and worker code hash of `rows`, which will produce the remaining output.
 
         If the fingerprints have changed, the current worker has just verified the stored rows, so it replaces the
         previously recorded workers.
         """
-        if not self.others or self.changes(rows):
+        if not self.samples or self.changes(rows):
             self.workers = []
-        if rows.worker and rows.worker not in self.workers:
-            self.workers.append(rows.worker)
+        if rows.worker_hash and rows.worker_hash not in self.workers:
+            self.workers.append(rows.worker_hash)
         self.fingerprints = rows.fingerprints
 
     def changes(self, rows: Rows) -> set[str]:
@@ -124,7 +124,7 @@ class ProbeRecord:
         return {name for name, value in self.fingerprints.items() if rows.fingerprints.get(name) != value}
 
 
-def check_own(rows: Rows, record: ProbeRecord, stored: range, status: dict[str, Any]) -> set[str]:
+def verify_part(rows: Rows, record: ProbeRecord, stored: range, status: dict[str, Any]) -> set[str]:
     """Verify the rows already stored for a part by recomputing a sample. Raise ValueError on a mismatch.
 
     Return the kinds of change ("code", "settings", "files" or "state") that may have affected the output without
@@ -136,37 +136,39 @@ def check_own(rows: Rows, record: ProbeRecord, stored: range, status: dict[str, 
     if record.main is None:
         return set()
     changes = record.changes(rows)
-    others = record.others if changes else []
+    samples = record.samples if changes else []
     if rows.is_sequential and not changes and not status["done"]:
-        others = record.others[-1:]  # detects whether the iterable has gained or lost rows
+        samples = record.samples[-1:]  # detects whether the iterable has gained or lost rows
     will_transform = rows.has_transform and not status["done"]
-    is_proven = _compare(rows, record.main, others, bool(changes), status["dir"], "in the previous run", will_transform)
-    if not is_proven and (will_transform or rows.memory.finding.variable):
+    is_conclusive = _verify_probes(
+        rows, record.main, samples, bool(changes), status["dir"], "in the previous run", will_transform
+    )
+    if not is_conclusive and (will_transform or rows.diagnostics.finding.variable):
         return {"state"}
     if will_transform and not record.fingerprints:
         return {"code"}
-    complete = bool(record.others) and not record.gap and record.covers(stored)
-    return changes - {"settings"} if complete else changes
+    is_fully_covered = bool(record.samples) and not record.gap and record.covers(stored)
+    return changes - {"settings"} if is_fully_covered else changes
 
 
-def check_other_parts(rows: Rows, records: Sequence[ProbeRecord], folder: str) -> set[str]:
+def verify_other_parts(rows: Rows, records: Sequence[ProbeRecord], folder: str) -> set[str]:
     """Verify that this process reproduces a sample of the rows stored by other parts of the write.
 
     Raise ValueError on a mismatch. Return the names of the changed fingerprints whose effect on the output could
     not be ruled out.
     """
     changed = [record for record in records if record.changes(rows)]
-    most = max(2, _MOST // max(1, len(changed)))
-    doubts: set[str] = set()
+    max_per_part = max(2, _MOST // max(1, len(changed)))
+    unverified: set[str] = set()
     for record in records:
         if record.main is None:
             continue
         changes = record.changes(rows)
-        others = [record.others[k] for k in spread(len(record.others), most)] if changes else []
-        _compare(rows, record.main, others, bool(changes), folder, "in another part")
-        if "files" in changes or record.gap or len(others) < len(record.others):
-            doubts |= changes
-    return doubts
+        samples = [record.samples[k] for k in spaced_indices(len(record.samples), max_per_part)] if changes else []
+        _verify_probes(rows, record.main, samples, bool(changes), folder, "in another part")
+        if "files" in changes or record.gap or len(samples) < len(record.samples):
+            unverified |= changes
+    return unverified
 
 
 def is_repeatable(rows: Rows, probe: Probe) -> bool:
@@ -175,14 +177,20 @@ def is_repeatable(rows: Rows, probe: Probe) -> bool:
     This is false for a deduplicating filter, for example.
     """
     try:
-        blocks = _computed(rows, probe, 2)
+        blocks = _recompute_block(rows, probe, 2)
     except Exception:  # the transform may raise on a row that it has already seen
         return False
     return len({block.hash for block in blocks}) == 1 and blocks[0].rows > 0
 
 
-def _compare(
-    rows: Rows, main: Probe, others: Sequence[Probe], changed: bool, folder: str, when: str, twice: bool = False
+def _verify_probes(
+    rows: Rows,
+    main: Probe,
+    samples: Sequence[Probe],
+    has_changed: bool,
+    folder: str,
+    when: str,
+    run_twice: bool = False,
 ) -> bool:
     """Recompute the blocks for `main` and `samples`, and raise ValueError if a checksum doesn't match.
 
@@ -193,70 +201,70 @@ def _compare(
     and `when` are only used in the error message.
     """
     # An earlier task or check in this process may already have modified the transform's state.
-    has_memory = bool(rows.memory.finding.variable)
+    is_stateful = bool(rows.diagnostics.finding.variable)
     try:
-        blocks = _computed(rows, main, 2 if twice else 1)
+        blocks = _recompute_block(rows, main, 2 if run_twice else 1)
     except Exception:
-        if changed:
+        if has_changed:
             raise
         return True  # nothing suggests a change, and the input of finished rows may have been removed
-    equal = bool(blocks) and blocks[0].hash == main.hash
-    may_be_stateful = has_memory or not changed
-    if not equal and not twice and may_be_stateful:
-        blocks = _computed(rows, main, 2)
+    matches = bool(blocks) and blocks[0].hash == main.hash
+    may_be_stateful = is_stateful or not has_changed
+    if not matches and not run_twice and may_be_stateful:
+        blocks = _recompute_block(rows, main, 2)
     varies = len({block.hash for block in blocks}) > 1
-    if varies and (equal or not changed):
+    if varies and (matches or not has_changed):
         return False
     # State only explains a mismatch if it affects the output, which a statistics counter, for example, doesn't.
-    state_affects_output = has_memory and (varies or not any(block.rows for block in blocks))
-    if not equal and state_affects_output:
+    state_affects_output = is_stateful and (varies or not any(block.rows for block in blocks))
+    if not matches and state_affects_output:
         return False
-    different = main
-    if equal:
-        others = [probe for probe in others if probe.first > main.first or (probe != main and not rows.is_sequential)]
-        hashes = _hashes(rows, others) if others else []
-        wrong = [probe for k, probe in enumerate(others) if hashes[k : k + 1] != [probe.hash]]
-        if not wrong:
+    mismatch = main
+    if matches:
+        samples = [probe for probe in samples if probe.first > main.first or (probe != main and not rows.is_sequential)]
+        hashes = _recompute_hashes(rows, samples) if samples else []
+        mismatches = [probe for k, probe in enumerate(samples) if hashes[k : k + 1] != [probe.hash]]
+        if not mismatches:
             return True
-        different = wrong[0]
-    variable = rows.memory.finding.variable
+        mismatch = mismatches[0]
+    variable = rows.diagnostics.finding.variable
     advice = (
         f" If the transform keeps state in {variable!r}, for example to drop duplicates, write the data in a single "
         "call with num_workers=0."
     )
     raise ValueError(
         f"Directory {folder} contains rows from a different write. The transform or the source has changed: rows "
-        f"{different.first} to {different.span[-1]} now have different values than {when}. Restore the original "
+        f"{mismatch.first} to {mismatch.span[-1]} now have different values than {when}. Restore the original "
         "source, transform and settings, or delete the directory to start over." + (advice if variable else "")
     )
 
 
-def warn_of_memory(memory: TransformMemory) -> None:
+def warn_if_stateful(diagnostics: WriteDiagnostics) -> None:
     """Warn once if the transform is stateful. Call this only if rows are split among workers, parts or calls."""
-    if memory.finding.variable and not memory.has_warned:
-        memory.has_warned = True
-        warn(memory.finding.warning("The transform") + _MEMORY_ADVICE)
+    if diagnostics.finding.variable and not diagnostics.has_warned:
+        diagnostics.has_warned = True
+        warn(diagnostics.finding.warning("The transform") + _STATEFUL_ADVICE)
 
 
-def warn_of(doubts: set[str], kept: str, memory: TransformMemory) -> None:
+def warn_unverified(unverified: set[str], kept: str, diagnostics: WriteDiagnostics) -> None:
     """Warn that previously written rows are being kept, although they could not be fully verified.
 
     `unverified` contains the kinds of change returned by verify_part or verify_other_parts. `kept`
     describes the rows in the message, as in "the 100 rows in /data/out".
     """
-    memory.has_warned = memory.has_warned or "state" in doubts
-    if "files" in doubts:
+    diagnostics.has_warned = diagnostics.has_warned or "state" in unverified
+    if "files" in unverified:
         what = (
             "A source file was replaced or touched, although its size and modification time are unchanged. If its "
             "contents have changed,"
         )
-    elif "state" in doubts and memory.finding.variable:
+    elif "state" in unverified and diagnostics.finding.variable:
         what = (
-            memory.finding.warning("The transform")
+            diagnostics.finding.warning("The transform")
             + " The transform returned different rows when called again, and its state is not restored on resume. "
             "To get consistent output,"
         )
-    elif "state" in doubts:
+    elif "state" in unverified:
         what = (
             "The transform returned different rows when called again. Any state that it keeps, for example to drop "
             "duplicates, has been lost. If the transform is stateful,"
@@ -272,23 +280,23 @@ def warn_of(doubts: set[str], kept: str, memory: TransformMemory) -> None:
     )
 
 
-class _Computed(NamedTuple):
+class _BlockSummary(NamedTuple):
     """The row count and checksum of a recomputed block."""
 
     rows: int
     hash: str
 
 
-def _computed(rows: Rows, probe: Probe, times: int) -> list[_Computed]:
+def _recompute_block(rows: Rows, probe: Probe, times: int) -> list[_BlockSummary]:
     """Recompute the block for `probe` the given number of times, and return each row count and checksum.
 
     All repetitions run in one process, so that a stateful transform sees the same rows again.
     """
     return [
-        _Computed(block.rows, rows.digest(block, drop=True))
-        for block in rows.blocks_again([probe.span] * times, in_one_process=True)
+        _BlockSummary(block.rows, rows.digest(block, drop=True))
+        for block in rows.recompute_blocks([probe.span] * times, in_one_process=True)
     ]
 
 
-def _hashes(rows: Rows, probes: Sequence[Probe]) -> list[str]:
-    return [rows.digest(block, drop=True) for block in rows.blocks_again([probe.span for probe in probes])]
+def _recompute_hashes(rows: Rows, probes: Sequence[Probe]) -> list[str]:
+    return [rows.digest(block, drop=True) for block in rows.recompute_blocks([probe.span for probe in probes])]

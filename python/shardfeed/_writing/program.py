@@ -16,9 +16,9 @@ from .._base.forks import after_fork, starting_child
 from .._base.system import is_linux, is_unix
 from .._workers.results import CALL_ROWS
 
-BLOCK = CALL_ROWS  # default number of rows encoded together
+BLOCK_ROWS = CALL_ROWS  # default number of rows encoded together
 
-_running: weakref.WeakSet[Program] = weakref.WeakSet()
+_running: weakref.WeakSet[SubprocessSession] = weakref.WeakSet()
 
 
 class Overtaken(OSError):
@@ -30,63 +30,63 @@ EXCEPTIONS: dict[str, type[Exception]] = {
 }
 
 
-class Conversation(ABC):
+class WriterSession(ABC):
     """A session with the Go shard writer: Python sends JSON lines and data blocks, and Go replies in JSON.
 
     Use it as a context manager. On exit, the session ends, and any error from the Go process is raised.
     """
 
     input: IO[bytes]
-    answers: IO[bytes]
+    replies: IO[bytes]
 
     def __init__(self) -> None:
-        self._told = False  # whether the "waiting because ..." message was printed
+        self._has_reported_wait = False  # whether the "waiting because ..." message was printed
 
-    def line(self, value: object) -> None:
+    def send_json(self, value: object) -> None:
         """Send a line of JSON."""
         self.input.write(json.dumps(value).encode() + b"\n")
         self.input.flush()
 
-    def send_held(self, number: int) -> None:
+    def send_block_id(self, block_id: int) -> None:
         """Tell the Go process to write a block that it has already received, identified by `block_id`."""
         raise NotImplementedError
 
-    def answer(self) -> Any:
+    def reply(self) -> Any:
         """Wait for the next JSON reply from the Go process. Return None if the session ends first."""
         while True:
-            answer = self._next_answer()
-            if answer is None or "waiting" not in answer:
-                return answer
-            if not self._told:
-                self._told = True
+            reply = self._next_reply()
+            if reply is None or "waiting" not in reply:
+                return reply
+            if not self._has_reported_wait:
+                self._has_reported_wait = True
                 print(
-                    f"shardfeed.write: waiting because {answer['waiting'].partition('; wait ')[0]}",
+                    f"shardfeed.write: waiting because {reply['waiting'].partition('; wait ')[0]}",
                     file=sys.stderr,
                     flush=True,
                 )
-            self.line({})
+            self.send_json({})
 
-    def _next_answer(self) -> Any:
-        return json.loads(self.answers.readline() or "null")
+    def _next_reply(self) -> Any:
+        return json.loads(self.replies.readline() or "null")
 
-    def expect(self) -> Any:
+    def expect_reply(self) -> Any:
         """Wait for the next JSON reply from the Go process, and raise BrokenPipeError if there is none.
 
         __exit__ replaces that exception with the error that the Go process reported.
         """
-        answer = self.answer()
-        if answer is None:
+        reply = self.reply()
+        if reply is None:
             raise BrokenPipeError
-        return answer
+        return reply
 
-    def __enter__(self) -> Conversation:
+    def __enter__(self) -> WriterSession:
         return self
 
     @abstractmethod
-    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None: ...
+    def __exit__(self, exc_type: type[BaseException] | None, *_: object) -> None: ...
 
 
-class Program(Conversation):
+class SubprocessSession(WriterSession):
     """A WriterSession that starts a new Go process. The Go function writing.Write documents the protocol.
 
     If its input ends early, the process deletes its output, unless the write saves progress for resuming.
@@ -95,14 +95,14 @@ class Program(Conversation):
     waits out an outage. Otherwise it fails quickly, because the address may be wrong.
     """
 
-    def __init__(self, path: str, rows_per_shard: int = 0, action: str = "write", was_reached: bool = False) -> None:
+    def __init__(self, path: str, rows_per_shard: int = 0, action: str = "write", has_connected: bool = False) -> None:
         super().__init__()
-        warnings = _copy_of_stderr() if "://" in path else ()  # for warnings about object store outages
+        warning_fds = _dup_stderr() if "://" in path else ()  # for warnings about object store outages
         flags = [
             f"--action={action}",
             f"--rows={rows_per_shard}",
-            f"--reached={was_reached}",
-            *(f"--warnings={copy}" for copy in warnings),
+            f"--reached={has_connected}",
+            *(f"--warnings={fd}" for fd in warning_fds),
         ]
         try:
             with starting_child:
@@ -111,14 +111,14 @@ class Program(Conversation):
                     stdin=subprocess.PIPE,
                     stdout=subprocess.PIPE,
                     stderr=subprocess.PIPE,
-                    pass_fds=warnings,
+                    pass_fds=warning_fds,
                     start_new_session=True,  # so that Ctrl-C only interrupts Python
                 )
         finally:
-            for copy in warnings:
-                os.close(copy)
+            for fd in warning_fds:
+                os.close(fd)
         assert self.process.stdin and self.process.stdout and self.process.stderr
-        self.input, self.answers, self.errors = self.process.stdin, self.process.stdout, self.process.stderr
+        self.input, self.replies, self.errors = self.process.stdin, self.process.stdout, self.process.stderr
         _running.add(self)
         if is_linux():
             import fcntl
@@ -126,7 +126,7 @@ class Program(Conversation):
             with suppress(OSError):  # a pipe that buffers several blocks reduces context switches
                 fcntl.fcntl(self.input, 1031, 1 << 20)  # F_SETPIPE_SZ, which Python 3.9 doesn't define
 
-    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+    def __exit__(self, exc_type: type[BaseException] | None, *_: object) -> None:
         try:
             self.input.close()
         except BrokenPipeError:
@@ -140,8 +140,8 @@ class Program(Conversation):
             raise
         finally:
             self.errors.close()
-            self.answers.close()
-        if self.process.wait() != 0 and (kind is None or issubclass(kind, BrokenPipeError)):
+            self.replies.close()
+        if self.process.wait() != 0 and (exc_type is None or issubclass(exc_type, BrokenPipeError)):
             if self.process.returncode == 2 and message.startswith("shardfeed: "):  # the data is invalid
                 raise ValueError(message.splitlines()[0].removeprefix("shardfeed: ")) from None
             name, _newline, rest = message.partition("\n")
@@ -152,7 +152,7 @@ class Program(Conversation):
             ) from None
 
 
-def _copy_of_stderr() -> tuple[int, ...]:
+def _dup_stderr() -> tuple[int, ...]:
     """Duplicate the stderr file descriptor for a child process. Return (fd,), or () if that fails."""
     if is_unix() and sys.__stderr__ is not None:
         import fcntl
@@ -165,7 +165,7 @@ def _copy_of_stderr() -> tuple[int, ...]:
 @after_fork
 def _after_fork() -> None:
     """Close a forked child's copies of the Go writers' stdin pipes, so that the writers still see EOF."""
-    for program in _running:
-        if not program.input.closed:
+    for session in _running:
+        if not session.input.closed:
             with open(os.devnull, "wb") as null:
-                os.dup2(null.fileno(), program.input.fileno(), inheritable=False)
+                os.dup2(null.fileno(), session.input.fileno(), inheritable=False)

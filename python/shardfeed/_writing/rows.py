@@ -24,17 +24,17 @@ from .block import Block
 from .digest import CodeDigest, DataDigest
 from .encoder import Encoder
 from .file_sources import CountedFiles, UncountedFiles
-from .held import FeedProgram
+from .held import ReaderProcessSession
 from .images import LOSSLESS, ImageFormat
-from .pace import MOST_ROWS, Pace
-from .program import BLOCK, Conversation, Program
+from .pace import MAX_BLOCK_ROWS, BlockSizer
+from .program import BLOCK_ROWS, WriterSession, SubprocessSession
 from .source import Excerpt, SourceOptions
-from .sources import source_of
+from .sources import make_source
 from .target import VERSION
-from .transforms import ResultEncoder, users_code
+from .transforms import ResultEncoder, unwrap_transform
 from .values import RowError
 
-_Encoded = Generator[tuple[Sequence[int], Any], None, None]
+_EncodedBlocks = Generator[tuple[Sequence[int], Any], None, None]
 
 _HAS_LOADER = is_unix()
 _SEED_WARNING = (
@@ -57,7 +57,7 @@ class Identity(NamedTuple):
 
 
 @dataclass
-class TransformMemory:
+class WriteDiagnostics:
     """Tracks whether the transform was detected to be stateful, and which warnings have been shown.
 
     Tasks that belong to the same write and run in the same process share one instance.
@@ -85,72 +85,72 @@ class Rows:
         transform: Any,
         workers: int | None,
         seed: int | None,
-        keep: bool,
+        save_progress: bool,
         identity: Identity | None = None,
         image_format: ImageFormat = LOSSLESS,
         job_version: int = VERSION,
     ) -> None:
         self._names, self._transform, self._workers, self._seed = names, transform, workers, seed
         self._has_identity = identity is not None
-        self.worker = ""  # result of hash_code(); only set in an executor task
-        self.memory = TransformMemory()
+        self.worker_hash = ""  # result of hash_code(); only set in an executor task
+        self.diagnostics = WriteDiagnostics()
         self._columns: set[str] = set()  # column names seen so far
         if identity is not None:
             self.plan, self.checks, self.fingerprints = identity
         # With a batched transform, each part must begin at a block boundary.
         self.is_batched = isinstance(transform, WriteTransforms) and transform.batched
-        options = SourceOptions(names, transform, seed, keep, self.is_batched, job_version)
+        options = SourceOptions(names, transform, seed, save_progress, self.is_batched, job_version)
         self.job_version = job_version
-        self.is_released = options.is_released
-        source = self._source = source_of(data, options)
-        self._encoder = _encoder_class(self.is_released)(names, transform is not None or source.is_files)
+        self.is_legacy = options.is_legacy
+        source = self._source = make_source(data, options)
+        self._encoder = _encoder_class(self.is_legacy)(names, transform is not None or source.is_file_based)
         self._collator = self._encoder
         if isinstance(transform, WriteTransforms):
             self._collator = ResultEncoder(self._encoder, self.is_batched, bool(names))
-        self.keeps_progress = keep or source.is_files  # whether a killed write can be resumed
+        self.saves_progress = save_progress or source.is_file_based  # whether a killed write can be resumed
         if isinstance(source, CountedFiles):
-            source.learn(self._stepper)
+            source.load_metadata(self._stepper)
         self.length, self.skip_bad, self.arrow = source.length, source.skip_bad, source.arrow
         self.is_sequential = source.iterable is not None
         self.is_table_copy = source.arrow is not None and source.in_memory  # in-memory Arrow data, copied as is
         self.has_transform = transform is not None
         self._encoder.image_format = image_format
         self.job_fields: dict[str, object] = {}  # extra fields for the Go struct writing.Job
-        if self.is_released:
-            self.job_fields = self._encoder.keep_types(source.stored, source.classes, transform)
+        if self.is_legacy:
+            self.job_fields = self._encoder.preserve_types(source.stored, source.classes, transform)
         else:
             self._encoder.tracking = source.tracking()
             self._encoder.mixed = {column["name"] for column in source.stored if column["kind"] in ("json", "value")}
-            self._encoder.arrow = source.copied
+            self._encoder.arrow = source.copy_source
         if source.may_hold_file:
-            self._prefer_this_process()
+            self._default_to_no_workers()
         if transform is None and not names and identity is None:
-            _warn_of_paths(source.head())
+            _warn_if_file_paths(source.head())
 
-    def program(self, path: str, rows_per_shard: int) -> Conversation:
+    def session(self, path: str, rows_per_shard: int) -> WriterSession:
         """Open a session with the Go shard writer, reusing the process that reads the source if possible."""
-        if self._source.is_files and not self.is_released:
-            return FeedProgram(self._stepper.connect(), path, rows_per_shard)
-        return Program(path, rows_per_shard)
+        if self._source.is_file_based and not self.is_legacy:
+            return ReaderProcessSession(self._stepper.connect(), path, rows_per_shard)
+        return SubprocessSession(path, rows_per_shard)
 
     def schema(self) -> str | None:
         """Return the source's Arrow schema, serialized and base64-encoded, or None if it isn't Arrow data."""
-        copied = self._source.copied
-        return None if copied is None else b64encode(copied.schema()).decode()
+        copy_source = self._source.copy_source
+        return None if copy_source is None else b64encode(copy_source.schema()).decode()
 
     def digest(self, block: Block, drop: bool = False) -> str:
         """Return the checksum of `block`. Set `drop` if it won't be written, so that the Go process frees it."""
-        if block.held:
-            return str(self._stepper.calls().call({"Digest": {"Block": block.held, "Drop": drop}}))
-        return blake2b(block.data[block.unhashed :].data, digest_size=8).hexdigest()
+        if block.held_id:
+            return str(self._stepper.calls().call({"Digest": {"Block": block.held_id, "Drop": drop}}))
+        return blake2b(block.data[block.hash_offset :].data, digest_size=8).hexdigest()
 
-    def _prefer_this_process(self) -> None:
+    def _default_to_no_workers(self) -> None:
         """Default to num_workers=0, because forked workers would share any file that the source has open.
 
         There are two exceptions: resumable writes, and map-style Datasets in programs that import torch, which are
         probably designed for multiprocess loading.
         """
-        if self._workers is not None or self.keeps_progress:
+        if self._workers is not None or self.saves_progress:
             return
         if isinstance(self._source.data, Iterable) or "torch" not in sys.modules:
             self._workers = 0
@@ -160,7 +160,7 @@ class Rows:
         """The number of worker processes, or 0 if no Loader has been created."""
         return self._loader.num_workers if "_loader" in vars(self) else 0
 
-    def identify(self) -> None:
+    def compute_identity(self) -> None:
         """Collect the options and hashes used to detect a changed source or transform on resume.
 
         This sets `plan`, `checks` and `fingerprints`. Call it before reading any rows.
@@ -168,21 +168,25 @@ class Rows:
         if self._has_identity:
             return
         source = self._source
-        whole = DataDigest(source.data if source.in_memory else None)
-        program = CodeDigest(
-            [users_code(self._transform), whole.objects if source.in_memory or source.is_files else source.data]
+        data_digest = DataDigest(source.data if source.in_memory else None)
+        code_digest = CodeDigest(
+            [
+                unwrap_transform(self._transform),
+                data_digest.objects if source.in_memory or source.is_file_based else source.data,
+            ]
         )
         # A mismatch in the plan or checks rejects the job. A fingerprint mismatch only causes more verification.
-        self.checks = {"the source's data": whole.hash}
-        self.fingerprints = {"code": program.code, "settings": program.hash}
+        self.checks = {"the source's data": data_digest.hash}
+        self.fingerprints = {"code": code_digest.code, "settings": code_digest.hash}
         if (stamp := source.stamp()) is not None:
             self.fingerprints["files"] = stamp
         self.plan = {
             "names": repr(list(self._names)) if self._names else "",
             "transform": "" if self._transform is None else "given",
             "the source's number of rows": str(self.length),
-            "the hash of the source's " + ("files and selection" if source.is_files else "data"): fingerprint.of_data(
-                source.sample()
+            "the hash of the source's "
+            + ("files and selection" if source.is_file_based else "data"): fingerprint.hash_data(
+                source.fingerprint_input()
             ),
             **source.options,
             **self._encoder.image_format.plan(),
@@ -192,20 +196,22 @@ class Rows:
 
     def hash_code(self) -> str:
         """Return a hash of the user's code and settings, as currently loaded in this process."""
-        program = CodeDigest([users_code(self._transform), self._source.data if self._source.has_code else None])
-        return program.code + program.hash
+        code_digest = CodeDigest(
+            [unwrap_transform(self._transform), self._source.data if self._source.runs_user_code else None]
+        )
+        return code_digest.code + code_digest.hash
 
     def identity(self) -> Identity:
         """Return the values set by compute_identity(), for sending to executor tasks."""
         return Identity(self.plan, self.checks, self.fingerprints)
 
-    def excerpt(self, span: range) -> Excerpt:
+    def slice_for_task(self, span: range) -> Excerpt:
         """Return the source data to send to an executor task that writes the rows in `span`."""
-        return self._source.excerpt(span)
+        return self._source.slice_for_task(span)
 
     def skipped(self) -> tuple[int, int]:
         """Return the number of rows dropped by skip_bad, as (while scanning files, later in the Loader)."""
-        return self._source.undecodable(), self._stepper.skipped if "_loader" in vars(self) else 0
+        return self._source.undecodable_count(), self._stepper.skipped if "_loader" in vars(self) else 0
 
     @cached_property
     def _loader(self) -> Loader:
@@ -214,7 +220,7 @@ class Rows:
         options: dict[str, Any] = {"skip_bad": source.skip_bad} if isinstance(source, UncountedFiles) else {}
         return Loader(
             source.indexed,
-            BLOCK,
+            BLOCK_ROWS,
             shuffle=False,
             seed=self._seed or 0,
             rank=0,
@@ -224,7 +230,7 @@ class Rows:
             collate_rows=self._collator,
             num_workers=self._workers,
             prefetch_factor=4,
-            worker_init_fn=_one_thread,
+            worker_init_fn=_disable_tokenizer_threads,
             persistent_workers=False,
             **options,
         )
@@ -235,28 +241,30 @@ class Rows:
 
     def blocks(self, span: range) -> Generator[Block, None, None]:
         """Yield encoded blocks for the source rows in `span`, which may extend past the end of the data."""
-        pace = Pace()
-        with closing(self._blocks([span], False, lambda: BLOCK if self.is_released else pace.rows)) as blocks:
+        sizer = BlockSizer()
+        with closing(
+            self._generate_blocks([span], False, lambda: BLOCK_ROWS if self.is_legacy else sizer.rows)
+        ) as blocks:
             for block in blocks:
-                pace.note(min(block.rows, block.used), self.workers)
+                sizer.note(min(block.rows, block.used), self.workers)
                 if block.images is not None:
                     self._columns |= block.images.columns
-                    self._warn_of_images(block.images.warnings)
+                    self._emit_image_warnings(block.images.warnings)
                 yield block
-        if self.arrow is not None and self._source.copied is not None:
-            self._columns.update(self._source.copied.names)
+        if self.arrow is not None and self._source.copy_source is not None:
+            self._columns.update(self._source.copy_source.names)
 
-    def blocks_again(self, spans: Sequence[range], in_one_process: bool = False) -> Generator[Block, None, None]:
+    def recompute_blocks(self, spans: Sequence[range], in_one_process: bool = False) -> Generator[Block, None, None]:
         """Recompute previously written blocks for verification. `spans` contains each block's source rows."""
-        return self._blocks(spans, in_one_process, lambda: BLOCK if self.is_released else MOST_ROWS)
+        return self._generate_blocks(spans, in_one_process, lambda: BLOCK_ROWS if self.is_legacy else MAX_BLOCK_ROWS)
 
-    def _warn_of_images(self, messages: Iterable[str]) -> None:
-        for message in sorted(set(messages) - self.memory.image_warnings):
-            self.memory.image_warnings.add(message)
+    def _emit_image_warnings(self, messages: Iterable[str]) -> None:
+        for message in sorted(set(messages) - self.diagnostics.image_warnings):
+            self.diagnostics.image_warnings.add(message)
             warn(message)
 
-    def _blocks(
-        self, spans: Sequence[range], in_one_process: bool, size: Callable[[], int]
+    def _generate_blocks(
+        self, spans: Sequence[range], in_one_process: bool, block_size: Callable[[], int]
     ) -> Generator[Block, None, None]:
         """Yield encoded blocks for the source rows in `spans`. Raise ValueError if a row can't be stored.
 
@@ -267,30 +275,32 @@ class Rows:
             spans = [range(self.length or 0)[span.start : span.stop] for span in spans]
         if source.arrays is not None:
             for span in spans:
-                yield from self._encoder.of_arrays(
+                yield from self._encoder.encode_arrays(
                     source.arrays, range(span.start - source.first, span.stop - source.first), source.first
                 )
             return
-        if source.arrow is not None and source.copied is not None:
+        if source.arrow is not None and source.copy_source is not None:
             for span in spans:
-                yield from source.copied.blocks(
+                yield from source.copy_source.blocks(
                     range(span.start - source.first, span.stop - source.first), source.first
                 )
             return
-        with closing(self._encoded(spans, in_one_process, size)) as blocks:
+        with closing(self._encode_rows(spans, in_one_process, block_size)) as blocks:
             while True:
                 with self.task_lock:
                     positions, block = next(blocks, ((), None))
                 if block is None:
                     return
                 if isinstance(block, RowError) and self.is_batched:
-                    call = positions[block.row :][:BLOCK]
+                    call = positions[block.row :][:BLOCK_ROWS]
                     raise ValueError(f"Cannot write rows {call[0]} to {call[-1]}: {block.problem}")
                 if isinstance(block, RowError):
                     raise ValueError(f"Cannot write row {positions[block.row]}: {block.problem}")
                 yield block
 
-    def _encoded(self, spans: Sequence[range], in_one_process: bool, size: Callable[[], int]) -> _Encoded:
+    def _encode_rows(
+        self, spans: Sequence[range], in_one_process: bool, block_size: Callable[[], int]
+    ) -> _EncodedBlocks:
         """Read, transform and encode the rows in `spans`, yielding (row indices, Block or RowError) pairs."""
         source = self._source
         read = source.read(spans) if self._transform is None else None
@@ -300,25 +310,27 @@ class Rows:
         elif self._transform is None and not isinstance(source, CountedFiles) and not _HAS_LOADER:
             yield from without_loader.blocks(source.indexed, spans, self._encoder, self._workers, self._seed or 0)
         else:
-            with closing(self._from_loader(spans, in_one_process, size)) as steps:
-                yield from self._collator.finished(steps) if isinstance(self._collator, ResultEncoder) else steps
+            with closing(self._encode_with_loader(spans, in_one_process, block_size)) as steps:
+                yield from self._collator.finalize(steps) if isinstance(self._collator, ResultEncoder) else steps
 
-    def _from_loader(self, spans: Sequence[range], in_one_process: bool, size: Callable[[], int]) -> _Encoded:
+    def _encode_with_loader(
+        self, spans: Sequence[range], in_one_process: bool, block_size: Callable[[], int]
+    ) -> _EncodedBlocks:
         """Process the rows in `spans` with a Loader, yielding (row indices, encoded result) pairs.
 
         If `in_one_process` is set, a single process transforms all rows, which is needed to detect stateful
         transforms.
         """
         stepper = self._stepper
-        seed_warning = _SEED_WARNING if self._seed is None and not self.keeps_progress else ""
+        seed_warning = _SEED_WARNING if self._seed is None and not self.saves_progress else ""
         with (
-            closing(self._steps(spans, size)) as steps,
+            closing(self._steps(spans, block_size)) as steps,
             closing(stepper.run(steps, in_one_process, seed_warning)) as blocks,
         ):
             try:
                 for step, block in blocks:
-                    self.memory.finding = max(self.memory.finding, stepper.finding)
-                    yield self._source.numbers(step), block
+                    self.diagnostics.finding = max(self.diagnostics.finding, stepper.finding)
+                    yield self._source.row_numbers(step), block
             except RuntimeError as error:
                 if isinstance(error.__cause__, StopIteration):  # Python's default message omits the row
                     raise RuntimeError(
@@ -327,9 +339,9 @@ class Rows:
                     ) from error.__cause__
                 raise
 
-    def _steps(self, spans: Sequence[range], size: Callable[[], int]) -> Generator[Step, None, None]:
+    def _steps(self, spans: Sequence[range], block_size: Callable[[], int]) -> Generator[Step, None, None]:
         for span in spans:
-            yield from self._source.steps(span, self._stepper, size)
+            yield from self._source.steps(span, self._stepper, block_size)
 
     def close(self) -> None:
         """Close the source and the Loader, and warn about image options for columns that were never seen."""
@@ -337,26 +349,26 @@ class Rows:
         if "_loader" in vars(self):
             self._stepper.close()
         if self._columns:
-            self._warn_of_images(self._encoder.image_format.warnings_for(self._columns))
+            self._emit_image_warnings(self._encoder.image_format.unknown_column_warnings(self._columns))
 
 
-def _encoder_class(is_released: bool) -> Any:
-    if not is_released:
+def _encoder_class(is_legacy: bool) -> Any:
+    if not is_legacy:
         return Encoder
     from .released import blocks
 
     return blocks.Encoder
 
 
-def _warn_of_paths(first: Sequence[object]) -> None:
+def _warn_if_file_paths(rows: Sequence[object]) -> None:
     """Warn if the rows are paths to existing files, since the user probably meant to write their contents."""
-    if first and all(isinstance(row, str) and os.path.exists(row) for row in first):
+    if rows and all(isinstance(row, str) and os.path.exists(row) for row in rows):
         warn(
-            f"write() is storing file paths such as {str(first[0])!r}, not the contents of the files. To write the "
+            f"write() is storing file paths such as {str(rows[0])!r}, not the contents of the files. To write the "
             "contents, pass shardfeed.concat(list(paths)) as the source. If you meant to store the paths, pass "
             'names=["path"] to silence this warning.'
         )
 
 
-def _one_thread(worker: int) -> None:
+def _disable_tokenizer_threads(worker: int) -> None:
     os.environ.setdefault("TOKENIZERS_PARALLELISM", "false")  # the workers use all cores already

@@ -16,7 +16,7 @@ from .._feed.calls import ColumnInfo, RequestFields
 from .._feed.tables import Table
 
 
-class _Opened(Protocol):
+class _FileReader(Protocol):
     """A handle to data files that are open in a Go reader process."""
 
     table: dict[str, Any]  # dataset metadata, such as the columns; mirrors the Go struct feed.Table
@@ -24,14 +24,14 @@ class _Opened(Protocol):
     def close(self) -> None: ...
 
 
-_Feed = TypeVar("_Feed", bound=_Opened)
+_Feed = TypeVar("_Feed", bound=_FileReader)
 
 _DECLARABLE = ("int64", "uint64", "float64")
 
-_INDEX = "run `shardfeed index` and pass the index to write()"
+_INDEX_ADVICE = "run `shardfeed index` and pass the index to write()"
 _ADVICE = (
     ". write() does not scan these files in advance, so it infers the columns from the first rows. To set reader "
-    f"options, use write(out, shardfeed.Stream(path, columns=[...], types={{...}})). Alternatively, {_INDEX}."
+    f"options, use write(out, shardfeed.Stream(path, columns=[...], types={{...}})). Alternatively, {_INDEX_ADVICE}."
 )
 
 
@@ -42,19 +42,19 @@ class Columns(NamedTuple):
     stored: list[ColumnInfo]
     classes: dict[str, list[str]]
     origin: str  # describes the rows that the schema was inferred from, for error messages
-    are_counted: bool  # whether the schema was inferred from all rows rather than only the first ones
+    is_from_full_scan: bool  # whether the schema was inferred from all rows rather than only the first ones
 
     @classmethod
-    def of(cls, table: dict[str, Any], origin: str, are_counted: bool) -> Columns:
+    def from_table(cls, table: dict[str, Any], origin: str, is_from_full_scan: bool) -> Columns:
         classes = {name: list(names or ()) for name, names in table["classes"].items()}
-        return cls(table["names"], table["stored"], classes, origin, are_counted)
+        return cls(table["names"], table["stored"], classes, origin, is_from_full_scan)
 
     def types(self) -> dict[str, str]:
         """Map each column name to a human-readable type name."""
-        return {column["name"]: _type_of(column, self.classes.get(column["name"])) for column in self.stored}
+        return {column["name"]: _type_name(column, self.classes.get(column["name"])) for column in self.stored}
 
 
-def _type_of(column: ColumnInfo, classes: list[str] | None) -> str:
+def _type_name(column: ColumnInfo, classes: list[str] | None) -> str:
     """Return a column's type name as accepted by the `types` option, or a description if there is none."""
     kind = "json" if column["kind"] == "value" else str(column["kind"])  # "value" columns have mixed types
     if classes:
@@ -69,8 +69,8 @@ class FileGroup(NamedTuple):
 
     files: Files
     number: int  # index of the source path
-    known: str | None  # opaque result of the initial scan of the path's first rows; None to read all files
-    numbers: list[int] | None  # indices of the files to read, if scan_metadata is set
+    scan_metadata: str | None  # opaque result of the initial scan of the path's first rows; None to read all files
+    file_indices: list[int] | None  # indices of the files to read, if scan_metadata is set
     declared: str | None  # column types declared by the source, as serialized by the Go process
 
 
@@ -84,9 +84,9 @@ class FileShare:
     skip_bad: int  # maximum number of rows for which the transform may fail
     bad: int = 0  # number of rows skipped so far because they couldn't be decoded
 
-    def request_of(self, group: FileGroup) -> dict[str, Any]:
+    def build_request(self, group: FileGroup) -> dict[str, Any]:
         """Build the request that asks the Go process to read the rows of the files in `group`."""
-        scan = {"Rows": True, "Known": group.known, "Files": group.numbers}
+        scan = {"Rows": True, "Known": group.scan_metadata, "Files": group.file_indices}
         return {
             **self.request,
             "Seed": (self.request["Seed"] + group.number) % 2**64,
@@ -100,8 +100,8 @@ def open_files(files: Files, request: RequestFields) -> Table:
     return Table({**files.request(), **request}, files.folder, files.warned, files.timeout)
 
 
-def open_like(
-    files: Files, request: RequestFields, wanted: Columns, open_files: Callable[[Files, RequestFields], _Feed]
+def open_with_schema(
+    files: Files, request: RequestFields, schema: Columns, open_files: Callable[[Files, RequestFields], _Feed]
 ) -> tuple[Files, _Feed]:
     """Open `files`, and raise ValueError if the columns in their first rows don't match `schema`.
 
@@ -109,36 +109,36 @@ def open_like(
     was inferred from all rows, the files are reopened with explicit types. Return the files with their final
     options, and the open reader.
     """
-    feed = open_files(files, request)
-    differing = _differing(feed, wanted)
-    if differing and wanted.are_counted:
-        feed.close()
-        types = wanted.types()
+    reader = open_files(files, request)
+    mismatches = _find_type_mismatches(reader, schema)
+    if mismatches and schema.is_from_full_scan:
+        reader.close()
+        types = schema.types()
         declared = {
-            name: types[name] for name in differing if types.get(name) in (*_DECLARABLE, "bool", "string", "json")
+            name: types[name] for name in mismatches if types.get(name) in (*_DECLARABLE, "bool", "string", "json")
         }
         files = files.changed(types={**files.options.get("types", {}), **declared})
-        feed = open_files(files, request)
-        differing = _differing(feed, wanted)
-    if not differing:
-        return files, feed
-    feed.close()
-    name, (actual, expected) = next(iter(differing.items()))
+        reader = open_files(files, request)
+        mismatches = _find_type_mismatches(reader, schema)
+    if not mismatches:
+        return files, reader
+    reader.close()
+    name, (actual, expected) = next(iter(mismatches.items()))
     raise ValueError(
-        f"Column {name!r} is {actual} in the first rows of {files.shown_path()}, but {expected} in {wanted.origin}. "
+        f"Column {name!r} is {actual} in the first rows of {files.shown_path()}, but {expected} in {schema.origin}. "
         f"List only the columns you need in columns=[...], or specify this column's type in types={{...}}."
     )
 
 
-def _differing(feed: _Opened, wanted: Columns) -> dict[str, tuple[str, str]]:
+def _find_type_mismatches(reader: _FileReader, schema: Columns) -> dict[str, tuple[str, str]]:
     """Return {column name: (actual type, expected type)} for the columns that don't match `schema`."""
-    actual, expected = Columns.of(feed.table, "", False).types(), wanted.types()
+    actual, expected = Columns.from_table(reader.table, "", False).types(), schema.types()
     pairs = {name: (actual.get(name, "missing"), expected.get(name, "missing")) for name in {**expected, **actual}}
     return {name: pair for name, pair in pairs.items() if pair[0] != pair[1]}
 
 
 @contextmanager
-def advising() -> Iterator[None]:
+def add_stream_advice() -> Iterator[None]:
     """Extend errors that suggest the `columns` or `types` option with advice on how to set it.
 
     write() only accepts these options through a Stream.

@@ -9,9 +9,9 @@ from typing import Any
 import numpy
 
 
-def plain(columns: Mapping[Any, Any]) -> dict[Any, Any]:
+def to_encodable(columns: Mapping[Any, Any]) -> dict[Any, Any]:
     """Convert each Series to a numpy array, Arrow array or list for encoding. Lists use None for missing values."""
-    return {name: _plain(values) for name, values in columns.items()}
+    return {name: _convert_series(values) for name, values in columns.items()}
 
 
 def by_row(columns: Mapping[Any, Any]) -> dict[Any, Any]:
@@ -19,10 +19,13 @@ def by_row(columns: Mapping[Any, Any]) -> dict[Any, Any]:
 
     A pandas Series keeps its scalar types, such as Timestamp, and returns None for missing values.
     """
-    return {name: _Scalars(values) if _is_typed_series(values) else _plain(values) for name, values in columns.items()}
+    return {
+        name: _PositionalSeries(values) if _has_special_dtype(values) else _convert_series(values)
+        for name, values in columns.items()
+    }
 
 
-class _Scalars:
+class _PositionalSeries:
     """Wraps a pandas Series to index it by position instead of label, returning None for missing values."""
 
     def __init__(self, values: Any) -> None:
@@ -33,7 +36,7 @@ class _Scalars:
         return None if self._is_missing[row] else self._values[row]
 
 
-def _is_typed_series(values: Any) -> bool:
+def _has_special_dtype(values: Any) -> bool:
     """Return whether `values` is a pandas Series or Index with a dtype other than NumPy int, float or object.
 
     Examples are datetimes, categoricals and nullable integers.
@@ -54,7 +57,7 @@ def lacks_arrow_type(values: Any) -> bool:
     return str(values.dtype) in ("Object", "Int128", "UInt128")
 
 
-def _plain(values: Any) -> Any:
+def _convert_series(values: Any) -> Any:
     library = type(values).__module__.partition(".")[0]
     if library == "polars":
         return values.to_list() if lacks_arrow_type(values) else values.to_arrow()

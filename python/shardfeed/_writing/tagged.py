@@ -23,47 +23,47 @@ from .._feed.originals import is_image
 from .._options.sequences import is_sequence
 from .values import to_numpy
 
-AS_THEY_ARE = frozenset({str, int, float, bool, type(None)})
+JSON_SCALAR_TYPES = frozenset({str, int, float, bool, type(None)})
 
 _PREFIX = "$$"
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 _MICROSECOND = timedelta(microseconds=1)
 _DAY = 86_400 * 10**9  # nanoseconds
 _encode = json.JSONEncoder(ensure_ascii=False, check_circular=False, separators=(",", ":")).encode
-_file_of: ContextVar[Callable[[Any], bytes]] = ContextVar("file_of")
+_image_encoder: ContextVar[Callable[[Any], bytes]] = ContextVar("file_of")
 
 
 @contextmanager
-def images_by(file_of: Callable[[Any], bytes]) -> Iterator[None]:
+def use_image_encoder(encoder: Callable[[Any], bytes]) -> Iterator[None]:
     """Use `encoder` to convert images to bytes for the duration of the `with` block."""
-    token = _file_of.set(file_of)
+    token = _image_encoder.set(encoder)
     try:
         yield
     finally:
-        _file_of.reset(token)
+        _image_encoder.reset(token)
 
 
-def image_file(image: Any) -> bytes:
+def encode_image(image: Any) -> bytes:
     """Convert an image to bytes with the encoder installed by use_image_encoder()."""
-    return _file_of.get()(image)
+    return _image_encoder.get()(image)
 
 
-def dumps(plain: object) -> bytes:
+def dumps(value: object) -> bytes:
     """Serialize a value returned by to_jsonable() as UTF-8 JSON."""
-    return _encode(plain).encode()
+    return _encode(value).encode()
 
 
-def dumps_each(plains: Sequence[object]) -> list[bytes]:
+def dumps_each(values: Sequence[object]) -> list[bytes]:
     """Serialize each of `values`, which come from to_jsonable(), as a separate JSON document.
 
     A single encoder call is much faster than one call per value, so this encodes one list with separators between
     the values, and then splits the output.
     """
     # The separator can't occur inside a value: to_jsonable never emits this tag, and quotes in strings are escaped.
-    border = tag("border")
-    items: list[object] = [border] * (2 * len(plains) - 1)
-    items[::2] = plains
-    return dumps(items)[1:-1].split(b",%s," % dumps(border)) if plains else []
+    separator = tag("border")
+    items: list[object] = [separator] * (2 * len(values) - 1)
+    items[::2] = values
+    return dumps(items)[1:-1].split(b",%s," % dumps(separator)) if values else []
 
 
 def tag(name: str, *body: object) -> dict[str, object]:
@@ -78,22 +78,22 @@ def is_object(value: Mapping[Any, Any]) -> bool:
         return False
 
 
-def to_plain(value: Any) -> object:
+def to_jsonable(value: Any) -> object:
     """Make `value` JSON-serializable by replacing non-JSON types with tags such as {"$$tuple": [1, 2]}.
 
     Raise TypeError for an unsupported type.
     """
-    if type(value) in AS_THEY_ARE:
+    if type(value) in JSON_SCALAR_TYPES:
         return value
     if isinstance(value, (list, tuple)):
-        items = value if AS_THEY_ARE.issuperset(map(type, value)) else [to_plain(item) for item in value]
+        items = value if JSON_SCALAR_TYPES.issuperset(map(type, value)) else [to_jsonable(item) for item in value]
         return tag("tuple", *items) if isinstance(value, tuple) else items
     if type(value) is dict or isinstance(value, Mapping):
         if not is_object(value):
-            return tag("dict", *(to_plain(part) for entry in value.items() for part in entry))
-        if type(value) is dict and AS_THEY_ARE.issuperset(map(type, value.values())):
+            return tag("dict", *(to_jsonable(part) for entry in value.items() for part in entry))
+        if type(value) is dict and JSON_SCALAR_TYPES.issuperset(map(type, value.values())):
             return value
-        return {key: to_plain(item) for key, item in value.items()}
+        return {key: to_jsonable(item) for key, item in value.items()}
     if isinstance(value, (bytes, bytearray, memoryview)):
         return tag("bytes", base64.b64encode(value).decode())
     if isinstance(value, (str, int, float)):
@@ -101,17 +101,17 @@ def to_plain(value: Any) -> object:
     if isinstance(value, Decimal):
         return tag("decimal", str(value))
     if isinstance(value, (date, time, timedelta)):
-        return _time(value)
+        return _encode_temporal(value)
     if is_image(value):
-        return tag("image", base64.b64encode(image_file(value)).decode())
-    return to_plain(list(value)) if is_sequence(value) else _array(value)
+        return tag("image", base64.b64encode(encode_image(value)).decode())
+    return to_jsonable(list(value)) if is_sequence(value) else _encode_array(value)
 
 
-def each_to_plain(values: Sequence[Any]) -> Sequence[Any]:
+def to_jsonable_each(values: Sequence[Any]) -> Sequence[Any]:
     """Apply to_jsonable() to each value, with a fast path for lists of JSON scalars."""
-    if set(map(type, values)) == {list} and AS_THEY_ARE.issuperset(map(type, chain.from_iterable(values))):
+    if set(map(type, values)) == {list} and JSON_SCALAR_TYPES.issuperset(map(type, chain.from_iterable(values))):
         return values
-    return list(map(to_plain, values))
+    return list(map(to_jsonable, values))
 
 
 def count_of(value: date | time | timedelta) -> int:
@@ -135,7 +135,7 @@ def count_of(value: date | time | timedelta) -> int:
     return ((value.hour * 60 + value.minute) * 60 + value.second) * 10**6 + value.microsecond
 
 
-def _time(value: date | time | timedelta) -> dict[str, object]:
+def _encode_temporal(value: date | time | timedelta) -> dict[str, object]:
     """Encode a date, time or duration as a JSON tag containing a tick count and the nanoseconds per tick.
 
     For example, timedelta(seconds=2) becomes {"$$duration": [2000000, 1000]}.
@@ -148,20 +148,20 @@ def _time(value: date | time | timedelta) -> dict[str, object]:
     if nanoseconds:
         count, unit = count * 1000 + nanoseconds, 1
     if isinstance(value, datetime):
-        return tag("timestamp", count, unit, _zone(value))
+        return tag("timestamp", count, unit, _zone_name(value))
     if isinstance(value, date):
         return tag("date", count, _DAY)
     return tag("time" if isinstance(value, time) else "duration", count, unit)
 
 
-def _zone(moment: datetime) -> str:
+def _zone_name(moment: datetime) -> str:
     """Return a datetime's time zone name, falling back to its UTC offset. Return "" if it is naive."""
     if moment.tzinfo is timezone.utc:
         return "UTC"
     return getattr(moment.tzinfo, "key", None) or getattr(moment.tzinfo, "zone", None) or moment.strftime("%z")
 
 
-def _array(value: Any) -> object:
+def _encode_array(value: Any) -> object:
     """Convert an array or tensor to a JSON-serializable value. Raise TypeError for unsupported types.
 
     A numeric array becomes a "$$tensor" tag, a scalar becomes a Python scalar, and an object or string array
@@ -172,9 +172,11 @@ def _array(value: Any) -> object:
     if isinstance(value, (numpy.ndarray, numpy.generic)) and getattr(value, "_mask", None) is None:
         array = numpy.asarray(value)
         if array.dtype.kind in "OU":
-            return to_plain(array.tolist())
+            return to_jsonable(array.tolist())
         if array.dtype.kind in "biuf" and array.dtype.itemsize <= 8:
             data = array.astype(array.dtype.newbyteorder("=")).tobytes()
-            return tag("tensor", array.dtype.name, to_plain(data), *array.shape) if array.ndim else array.item()
-    what = f"an array of {value.dtype}" if type(value) is numpy.ndarray else f"a value of type {type(value).__name__}"
-    raise TypeError(f"Cannot store {what}. Convert it to an int, float, str, bytes, list or dict.")
+            return tag("tensor", array.dtype.name, to_jsonable(data), *array.shape) if array.ndim else array.item()
+    description = (
+        f"an array of {value.dtype}" if type(value) is numpy.ndarray else f"a value of type {type(value).__name__}"
+    )
+    raise TypeError(f"Cannot store {description}. Convert it to an int, float, str, bytes, list or dict.")

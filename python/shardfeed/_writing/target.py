@@ -8,11 +8,11 @@ from contextlib import ExitStack
 from typing import Any, NamedTuple
 
 from .._data.stream import Stream
-from .program import Program
+from .program import SubprocessSession
 
 # Job format versions, matching those in Go. An unfinished job is resumed with the version that started it, because
 # resuming compares the checksums of encoded blocks.
-RELEASED_VERSION = 1  # started by v0.2.0 or v0.3.0; encoded by the `released` subpackage
+LEGACY_VERSION = 1  # started by v0.2.0 or v0.3.0; encoded by the `released` subpackage
 UNTYPED_STREAMS_VERSION = 2  # ignores the features of a datasets.IterableDataset
 UNTYPED_VIEWS_VERSION = 3  # ignores the column types underlying a Subset or a formatted IterableDataset
 VERSION = 4
@@ -48,19 +48,19 @@ class Target(NamedTuple):
     job_version: int
 
 
-def check(path: str, again: bool, sources: list[str]) -> Target:
+def check(path: str, allow_existing_job: bool, sources: list[str]) -> Target:
     """Check that `path` is writable, contains no other data, and is not inside one of `sources`.
 
     If `allow_existing_job` is set, the path may contain an earlier job, finished or not. The result then carries
     that job's format version.
     """
-    with Program(path, action="check-again" if again else "check") as program:
-        program.line(sources)
-        version = program.expect()["version"] if again else VERSION
+    with SubprocessSession(path, action="check-again" if allow_existing_job else "check") as session:
+        session.send_json(sources)
+        version = session.expect_reply()["version"] if allow_existing_job else VERSION
     return Target(path if is_url(path) else os.path.abspath(path), version)
 
 
-def check_source(data: object) -> None:
+def check_swapped_arguments(data: object) -> None:
     """Raise an error about swapped arguments if `data` is a path that matches no files.
 
     Call this when the output path already exists. The error is still a FileExistsError, because programs catch
@@ -84,15 +84,15 @@ def begin(path: str, job: Mapping[str, object]) -> None:
 
     If job["Resume"] is set, any existing job at `path` must have the same settings. Otherwise it is discarded.
     """
-    with Program(path, action="begin", was_reached=True) as program:
-        program.line(job)
-        program.answer()
+    with SubprocessSession(path, action="begin", has_connected=True) as session:
+        session.send_json(job)
+        session.reply()
 
 
 def discard(path: str) -> None:
     """Delete the unfinished job at `path`. For a directory, first wait for any parts still being written."""
-    with Program(path, action="discard") as program:
-        program.answer()
+    with SubprocessSession(path, action="discard") as session:
+        session.reply()
 
 
 def join(path: str) -> int:
@@ -100,16 +100,16 @@ def join(path: str) -> int:
 
     The caller must already have verified that the parts are consistent.
     """
-    with Program(path, action="join", was_reached=True) as program:
-        return sum(part.rows for part in _status(program.expect()).progress.values())
+    with SubprocessSession(path, action="join", has_connected=True) as session:
+        return sum(part.rows for part in _parse_status(session.expect_reply()).progress.values())
 
 
 class StatusWatcher:
     """Polls a write job's status through a long-lived Go process, so that each poll only reads the changes."""
 
-    def __init__(self, path: str, was_reached: bool = True) -> None:
+    def __init__(self, path: str, has_connected: bool = True) -> None:
         self._stack = ExitStack()
-        self._program = self._stack.enter_context(Program(path, action="watch", was_reached=was_reached))
+        self._session = self._stack.enter_context(SubprocessSession(path, action="watch", has_connected=has_connected))
 
     def status(self, probes: bool = False) -> Status:
         """Return the job's current status, including block checksums if `probes` is set.
@@ -119,15 +119,15 @@ class StatusWatcher:
         # On an exception, exiting the session raises the Go process's error. On success, pop_all keeps the session
         # open.
         with self._stack as running:
-            self._program.line({"probes": probes})
-            answer = self._program.expect()
+            self._session.send_json({"probes": probes})
+            reply = self._session.expect_reply()
             self._stack = running.pop_all()
-        return _status(answer)
+        return _parse_status(reply)
 
     def close(self) -> None:
         self._stack.close()
 
 
-def _status(answer: dict[str, Any]) -> Status:
-    progress = {int(number): PartStatus(**part) for number, part in (answer["progress"] or {}).items()}
-    return Status(answer["finished"], answer["parts"], answer["plan"] or {}, progress)
+def _parse_status(reply: dict[str, Any]) -> Status:
+    progress = {int(number): PartStatus(**part) for number, part in (reply["progress"] or {}).items()}
+    return Status(reply["finished"], reply["parts"], reply["plan"] or {}, progress)

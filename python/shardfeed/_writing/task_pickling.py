@@ -13,7 +13,7 @@ from .._random.pickling import reductions_by_id
 _USE_CLOUDPICKLE = {"distributed", "joblib", "loky", "submitit"}
 
 
-def pickle_module_of(executor: object) -> str:
+def detect_pickle_module(executor: object) -> str:
     """Return the serializer that `executor` uses: "pickle", "cloudpickle", or "" if it is unknown."""
     if any(kind.__module__.partition(".")[0] in _USE_CLOUDPICKLE for kind in type(executor).__mro__):
         return "cloudpickle"
@@ -34,11 +34,11 @@ def dumps_if_needed(value: object, module: str) -> bytes | None:
         base: Any = import_module(module).Pickler
 
         class Pickler(base):  # type: ignore[misc]
-            def reducer_override(self, part: object) -> object:
-                if id(part) in reductions:
-                    found.append(part)
-                    return reductions[id(part)]
-                return NotImplemented if base is pickle.Pickler else super().reducer_override(part)
+            def reducer_override(self, obj: object) -> object:
+                if id(obj) in reductions:
+                    found.append(obj)
+                    return reductions[id(obj)]
+                return NotImplemented if base is pickle.Pickler else super().reducer_override(obj)
 
         Pickler(file, pickle.HIGHEST_PROTOCOL).dump(value)
     except Exception:  # leave it to the executor to pickle the value or report the error

@@ -26,17 +26,17 @@ from .._version import __version__
 from .._workers.errors import Failure
 from . import job, task_pickling
 from .images import ImageFormat
-from .probes import ProbeRecord, check_own, is_repeatable
+from .probes import ProbeRecord, verify_part, is_repeatable
 from .program import Overtaken
-from .rows import Identity, Rows, TransformMemory
+from .rows import Identity, Rows, WriteDiagnostics
 from .target import PartStatus, StatusWatcher, is_url
 
-TOKEN = "executor"  # plan key for a random token that distinguishes this write from earlier ones
+TOKEN_KEY = "executor"  # plan key for a random token that distinguishes this write from earlier ones
 
-_MOST_WARNINGS = 100  # maximum number of warnings that a task returns to the driver
+_MAX_WARNINGS = 100  # maximum number of warnings that a task returns to the driver
 
 _code_hashes: dict[str, str] = {}  # hash of the user's code in this process, keyed by write token
-_memories: dict[str, TransformMemory] = {}  # keyed by write token
+_diagnostics: dict[str, WriteDiagnostics] = {}  # keyed by write token
 
 
 class Settings(NamedTuple):
@@ -65,9 +65,9 @@ class Outcome:
     def __init__(self) -> None:
         self.failure: Failure | None = None
         self.warnings: dict[tuple[str, type[Warning]], None] = {}
-        self.doubts: set[str] = set()  # changes that may have affected the output: see probes.verify_part
+        self.unverified: set[str] = set()  # changes that may have affected the output: see probes.verify_part
         self.finding = Finding()  # whether the transform is stateful; only set if the task saw a subset of the rows
-        self.checker = ""  # the worker's code hash, if it verified stored rows
+        self.verifier_hash = ""  # the worker's code hash, if it verified stored rows
         self.undecodable = 0  # number of rows skipped because they couldn't be decoded
         self.failed = 0  # number of rows skipped because the transform failed
 
@@ -89,10 +89,10 @@ class WriteTask:
     def __setstate__(self, state: dict[str, Any] | bytes) -> None:
         vars(self).update(pickle.loads(state) if isinstance(state, bytes) else state)
 
-    def do(self, outcome: Outcome) -> None:
+    def execute(self, outcome: Outcome) -> None:
         settings = self.settings
         while True:
-            rows = self._rows()
+            rows = self._make_rows()
             with suppress(Overtaken):  # a task of an earlier driver has stored rows first, so resume after them
                 job.run(
                     settings.path,
@@ -101,14 +101,14 @@ class WriteTask:
                     (self.number, settings.parts),
                     True,
                     span=self.span,
-                    driven=True,
+                    is_task=True,
                 )
                 outcome.undecodable, outcome.failed = rows.skipped()
                 if rows.is_partial:
-                    outcome.finding = rows.memory.finding
+                    outcome.finding = rows.diagnostics.finding
                 return
 
-    def _rows(self) -> Rows:
+    def _make_rows(self) -> Rows:
         """Create the Rows object that reads, transforms and encodes this task's data.
 
         Tasks that belong to the same write and run in the same process share a lock, a code hash and diagnostics.
@@ -126,12 +126,12 @@ class WriteTask:
             settings.job_version,
         )
         rows.task_lock = executor_random.reserve()
-        token = settings.identity.plan.get(TOKEN, "")
+        token = settings.identity.plan.get(TOKEN_KEY, "")
         with rows.task_lock:
             if token not in _code_hashes:  # hash the code only once, before it runs and fills its caches
                 _code_hashes[token] = rows.hash_code()
-        rows.worker = _code_hashes[token]
-        rows.memory = _memories.setdefault(token, TransformMemory())
+        rows.worker_hash = _code_hashes[token]
+        rows.diagnostics = _diagnostics.setdefault(token, WriteDiagnostics())
         return rows
 
 
@@ -141,11 +141,11 @@ class Check(WriteTask):
     stored: PartStatus | None = None
     is_comparison = False  # whether the purpose is to compare workers that may run different code
 
-    def do(self, outcome: Outcome) -> None:
-        path, token = self.settings.path, self.settings.identity.plan.get(TOKEN)
-        with closing(StatusWatcher(path, was_reached=token in _code_hashes)) as watch:
-            status = watch.status()
-        if not status.parts or status.plan.get(TOKEN) != token:
+    def execute(self, outcome: Outcome) -> None:
+        path, token = self.settings.path, self.settings.identity.plan.get(TOKEN_KEY)
+        with closing(StatusWatcher(path, has_connected=token in _code_hashes)) as watcher:
+            status = watcher.status()
+        if not status.parts or status.plan.get(TOKEN_KEY) != token:
             advice = (
                 "Make sure that all machines use the same storage endpoint and credentials."
                 if is_url(path)
@@ -157,14 +157,14 @@ class Check(WriteTask):
         if self.stored is None:
             return
         record, rows = ProbeRecord(self.stored.probe), range(self.span.start, self.span.start + self.stored.used)
-        with closing(self._rows()) as source:
+        with closing(self._make_rows()) as source:
             if self.is_comparison:
                 if not _can_compare(source, record):
                     return
                 # Simulate a changed fingerprint, so that verify_part checks all probes instead of one.
                 record.fingerprints = {**record.fingerprints, "workers": "differ"}
-            outcome.doubts = check_own(source, record, rows, {"done": self.stored.done, "dir": path})
-            outcome.checker, outcome.finding = source.worker, source.memory.finding
+            outcome.unverified = verify_part(source, record, rows, {"done": self.stored.done, "dir": path})
+            outcome.verifier_hash, outcome.finding = source.worker_hash, source.diagnostics.finding
 
 
 def _can_compare(source: Rows, record: ProbeRecord) -> bool:
@@ -173,32 +173,32 @@ def _can_compare(source: Rows, record: ProbeRecord) -> bool:
     It would not if there are no checksums, if the rows were written by identical code, or if the transform's state
     makes its output unrepeatable.
     """
-    if record.main is None or record.workers == [source.worker]:
+    if record.main is None or record.workers == [source.worker_hash]:
         return False
-    has_changed = source.hash_code() != source.worker  # user code has filled a cache, or is stateful
+    has_changed = source.hash_code() != source.worker_hash  # user code has filled a cache, or is stateful
     return not has_changed or is_repeatable(source, record.main)
 
 
-def process() -> tuple[str, int]:
+def process_id() -> tuple[str, int]:
     """Return an ID for the current process that is unique across machines."""
-    return _IMPORT, os.getpid()
+    return _PROCESS_UUID, os.getpid()
 
 
 def run(task: WriteTask) -> Outcome:
     """Run a task, and return its outcome with any exception and warnings. The executor calls this function."""
     outcome = Outcome()
-    where = f"{task.name}, on {socket.gethostname()}"
-    with nullcontext() if process() == task.settings.driver else _warnings.kept_in(outcome):
+    location = f"{task.name}, on {socket.gethostname()}"
+    with nullcontext() if process_id() == task.settings.driver else _warnings.capture(outcome):
         try:
             _check_worker(task.settings)
             with claiming_generators():  # seed each row, even when running in an executor thread
-                task.do(outcome)
+                task.execute(outcome)
         except SystemExit as error:  # re-raising this in the driver would exit the program silently
             if "submitit" in sys.modules and is_from_signal(error):  # a requeued job must not leave a result
                 raise
-            outcome.failure = Failure(RuntimeError(f"The Dataset or transform called exit({error.code!r})."), where)
+            outcome.failure = Failure(RuntimeError(f"The Dataset or transform called exit({error.code!r})."), location)
         except BaseException as error:
-            outcome.failure = Failure(as_exception(error), where)
+            outcome.failure = Failure(as_exception(error), location)
     return outcome
 
 
@@ -223,7 +223,7 @@ def _check_worker(settings: Settings) -> None:
         )
 
 
-class _Warnings:
+class _WarningCollector:
     """Collects each task's warnings in its Outcome, so that the driver can show them.
 
     Tasks may run in several threads, and catch_warnings isn't thread-safe. So the first task enters it for all, and the
@@ -233,17 +233,17 @@ class _Warnings:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._outcomes: dict[int, Outcome] = {}  # keyed by thread ID
-        self._catching = warnings.catch_warnings()
-        self._show = warnings.showwarning
+        self._catch_context = warnings.catch_warnings()
+        self._original_showwarning = warnings.showwarning
 
     @contextmanager
-    def kept_in(self, outcome: Outcome) -> Iterator[None]:
+    def capture(self, outcome: Outcome) -> Iterator[None]:
         with self._lock:
             if not self._outcomes:
-                self._catching, self._show = warnings.catch_warnings(), warnings.showwarning
-                self._catching.__enter__()
+                self._catch_context, self._original_showwarning = warnings.catch_warnings(), warnings.showwarning
+                self._catch_context.__enter__()
                 warnings.simplefilter("always", append=True)  # the driver removes duplicates
-                warnings.showwarning = self._keep
+                warnings.showwarning = self._record_warning
             self._outcomes[threading.get_ident()] = outcome
         try:
             yield
@@ -251,23 +251,23 @@ class _Warnings:
             with self._lock:
                 del self._outcomes[threading.get_ident()]
                 if not self._outcomes:
-                    self._catching.__exit__(None, None, None)
+                    self._catch_context.__exit__(None, None, None)
 
-    def _keep(self, message: Warning | str, category: type[Warning], *location: Any, **more: Any) -> None:
+    def _record_warning(self, message: Warning | str, category: type[Warning], *location: Any, **kwargs: Any) -> None:
         outcome = self._outcomes.get(threading.get_ident())
-        if outcome is None or len(outcome.warnings) >= _MOST_WARNINGS:
-            self._show(message, category, *location, **more)
+        if outcome is None or len(outcome.warnings) >= _MAX_WARNINGS:
+            self._original_showwarning(message, category, *location, **kwargs)
         else:  # send the built-in base class, since the driver may be unable to import a custom category
             outcome.warnings[str(message), next(kind for kind in category.__mro__ if kind.__module__ == "builtins")] = (
                 None
             )
 
 
-_IMPORT = uuid.uuid4().hex  # distinguishes processes that have the same PID on different machines
-_warnings = _Warnings()
+_PROCESS_UUID = uuid.uuid4().hex  # distinguishes processes that have the same PID on different machines
+_warnings = _WarningCollector()
 
 
 @after_fork
 def _after_fork() -> None:
     global _warnings
-    _warnings = _Warnings()
+    _warnings = _WarningCollector()

@@ -13,11 +13,11 @@ from .._transforms.copies import Copy, MarkedColumns
 from .._transforms.passing import call_by_column
 from .._workers.results import BOOLEANS_WARNING, WriteTransform, WriteTransforms, is_boolean
 from .block import Block
-from .encoder import Put
+from .encoder import BlockSender
 from .values import RowError
 
 
-def joined(data: object, transform: object, batched: bool, names: Sequence[str] | None) -> object:
+def chain_transforms(data: object, transform: object, batched: bool, names: Sequence[str] | None) -> object:
     """Combine the transform of `data`, if it is a Stream, with the `transform` passed to write().
 
     The Stream's transform runs first. If neither is a function, `transform` is returned unchanged: it is then None
@@ -47,14 +47,14 @@ def joined(data: object, transform: object, batched: bool, names: Sequence[str] 
     return WriteTransforms(transforms) if transforms else None
 
 
-def users_code(transform: object) -> object:
+def unwrap_transform(transform: object) -> object:
     """Extract the user's functions from a result of chain_transforms(), to hash them without the wrapper."""
     if not isinstance(transform, WriteTransforms):
         return transform
     return transform.functions[0] if len(transform.functions) == 1 else transform.functions
 
 
-class _Encoded(NamedTuple):
+class _WorkerResult(NamedTuple):
     """A worker's output for one block of source rows.
 
     An empty list returned by the transform can mean either "no rows" or "one row whose value is []". If the other
@@ -78,14 +78,14 @@ class ResultEncoder:
     _lists_are_values: bool | None = None  # whether [] is a row value rather than "no rows"; None until known
     _has_warned = False
 
-    def __init__(self, encoder: Any, batched: bool, is_named: bool) -> None:
+    def __init__(self, encoder: Any, batched: bool, has_names: bool) -> None:
         self._encoder = encoder
         self.batched = (
             # For a batched transform, a RowError points to the first row of the batch, and its message identifies
             # the invalid item in the result.
             batched
         )
-        self.is_named = is_named  # whether `names` was passed to write()
+        self.has_names = has_names  # whether `names` was passed to write()
 
     def __getattr__(self, name: str) -> Any:
         """Delegate the attributes that the Loader looks up on a collate function to the wrapped Encoder."""
@@ -93,58 +93,63 @@ class ResultEncoder:
             raise AttributeError(name)
         return getattr(self._encoder, name)
 
-    def __call__(self, results: list[Any], put: Put | None = None) -> Any:
-        example = next((result for result in results if result is not None and not _is_empty(result)), None)
-        if example is None and any(map(_is_empty, results)):
-            return _Encoded(None, None, results)
-        are_values = None if example is None else _is_one_list(example)
-        return _Encoded(self._block(results, bool(are_values), put), are_values, [], is_boolean(example))
+    def __call__(self, results: list[Any], send_block: BlockSender | None = None) -> Any:
+        example = next((result for result in results if result is not None and not _is_empty_list(result)), None)
+        if example is None and any(map(_is_empty_list, results)):
+            return _WorkerResult(None, None, results)
+        are_values = None if example is None else _is_single_list_row(example)
+        return _WorkerResult(
+            self._encode_results(results, bool(are_values), send_block), are_values, [], is_boolean(example)
+        )
 
-    def finished(
-        self, steps: Iterable[tuple[Sequence[int], _Encoded]]
+    def finalize(
+        self, steps: Iterable[tuple[Sequence[int], _WorkerResult]]
     ) -> Generator[tuple[Sequence[int], Any], None, None]:
         """Yield (row indices, Block or RowError) for each worker result, in order, in the main process.
 
         Results that contain only empty lists are buffered until another result reveals whether [] means "no rows"
         or "one row whose value is []".
         """
-        waiting: list[tuple[Sequence[int], _Encoded]] = []
+        pending: list[tuple[Sequence[int], _WorkerResult]] = []
         for numbers, encoded in steps:
-            if encoded.are_booleans and not self.is_named and not self._has_warned:
+            if encoded.are_booleans and not self.has_names and not self._has_warned:
                 self._has_warned = True
                 warn(BOOLEANS_WARNING)
-            waiting.append((numbers, encoded))
+            pending.append((numbers, encoded))
             if encoded.lists_are_values is not None:
                 self._lists_are_values = encoded.lists_are_values
-            _, oldest = waiting[0]
+            _, oldest = pending[0]
             if self._lists_are_values is not None or oldest.block is not None:
-                yield from self._encode_waiting(waiting)
-                waiting = []
-        yield from self._encode_waiting(waiting)
+                yield from self._encode_pending(pending)
+                pending = []
+        yield from self._encode_pending(pending)
 
-    def _encode_waiting(
-        self, steps: list[tuple[Sequence[int], _Encoded]]
+    def _encode_pending(
+        self, steps: list[tuple[Sequence[int], _WorkerResult]]
     ) -> Generator[tuple[Sequence[int], Any], None, None]:
         """Yield (row indices, block) for each buffered step, encoding the results that workers left unencoded.
 
         If it is still unknown what an empty list means, it is treated as a row value if `names` was passed to
         write(), and as "no rows" otherwise.
         """
-        are_values = self.is_named if self._lists_are_values is None else self._lists_are_values
+        are_values = self.has_names if self._lists_are_values is None else self._lists_are_values
         for numbers, encoded in steps:
-            yield numbers, self._block(encoded.results, are_values) if encoded.block is None else encoded.block
+            yield numbers, self._encode_results(encoded.results, are_values) if encoded.block is None else encoded.block
 
-    def _block(self, results: list[Any], lists_are_values: bool, put: Put | None = None) -> Any:
+    def _encode_results(self, results: list[Any], lists_are_values: bool, send_block: BlockSender | None = None) -> Any:
         """Flatten transform results into rows and encode them as a Block.
 
         On failure, return a RowError with the index of the invalid result. If `lists_are_values` is set, an empty
         list becomes one row whose value is [], instead of no rows.
         """
         kinds = set(map(type, results)) - {type(None)}
-        if kinds == {MarkedColumns} and (whole := self._encoder.of_calls(results, put)) is not None:
-            return whole
+        if (
+            kinds == {MarkedColumns}
+            and (columnar_block := self._encoder.encode_batched_results(results, send_block)) is not None
+        ):
+            return columnar_block
         if kinds.isdisjoint({list, MarkedColumns}):
-            return self._encoder(results, put)
+            return self._encoder(results, send_block)
         results = [result.as_rows() if type(result) is MarkedColumns else result for result in results]
         rows: list[Any] = []  # None marks a source row that produced no output
         inputs: list[int] = []  # for each row, the index of the result that it comes from
@@ -159,7 +164,7 @@ class ResultEncoder:
             if result_rows[0] is not None:
                 continued += range(count, count + len(result_rows) - 1)
                 count += len(result_rows)
-        block = self._encoder(rows, put, continued)
+        block = self._encoder(rows, send_block, continued)
         if not isinstance(block, RowError):
             return block
         k = inputs[block.row]
@@ -167,11 +172,11 @@ class ResultEncoder:
         return RowError(k, item + block.problem)
 
 
-def _is_empty(result: object) -> bool:
+def _is_empty_list(result: object) -> bool:
     return type(result) is list and not result
 
 
-def _is_one_list(result: object) -> bool:
+def _is_single_list_row(result: object) -> bool:
     """Return whether a transform result is a single-column row whose value is a list or an array."""
     if type(result) is tuple and len(result) == 1:
         value = result[0].value if type(result[0]) is Copy else result[0]

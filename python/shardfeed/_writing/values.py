@@ -12,9 +12,9 @@ import numpy
 from .._base.hints import Array
 
 # The exceptions that libraries raise for an invalid value.
-BAD_VALUE = (TypeError, ValueError, OverflowError, OSError, RuntimeError)
+CONVERSION_ERRORS = (TypeError, ValueError, OverflowError, OSError, RuntimeError)
 
-_EXACT = 2**53  # float64 represents every integer up to this value exactly
+_MAX_EXACT_INT = 2**53  # float64 represents every integer up to this value exactly
 
 
 class RowError(ValueError):
@@ -29,7 +29,7 @@ class RowError(ValueError):
         self.row, self.problem = row, problem
 
 
-def named(number: int, row: Any, names: Sequence[str] | None) -> Mapping[Any, Any]:
+def named(row_index: int, row: Any, names: Sequence[str] | None) -> Mapping[Any, Any]:
     """Return `row` as a mapping from column names to values. `row_index` is only used in errors.
 
     For a tuple, the column names come from `names` or the fields of a namedtuple, and default to "0", "1" and so
@@ -37,24 +37,24 @@ def named(number: int, row: Any, names: Sequence[str] | None) -> Mapping[Any, An
     """
     if type(row) is dict or isinstance(row, Mapping):
         if names:
-            raise RowError(number, "The names argument only applies to tuple rows, but this row is a dict.")
+            raise RowError(row_index, "The names argument only applies to tuple rows, but this row is a dict.")
         return row
     if not isinstance(row, tuple):
         kind = type(row).__name__
         if not names and kind in ("DataFrame", "Table", "RecordBatch") and hasattr(row, "columns"):
             raise RowError(
-                number,
+                row_index,
                 f"Expected a single row, but got a {kind}. Pass a file path or a single table to write(), or "
                 "yield the rows one at a time.",
             )
         if type(row) is list and row and type(row[0]) is dict:
             advice = "Return one row or None, or pass a generator of rows to write()."
-            raise RowError(number, f"Expected a single row, but got a list of rows. {advice}")
+            raise RowError(row_index, f"Expected a single row, but got a list of rows. {advice}")
         row = (row,)
     names = names or getattr(row, "_fields", None) or [str(k) for k in range(len(row))]
     if len(names) != len(row):
         raise RowError(
-            number, f"The row has {len(row)} values, but {len(names)} column names were specified: {list(names)}."
+            row_index, f"The row has {len(row)} values, but {len(names)} column names were specified: {list(names)}."
         )
     return dict(zip(names, row))
 
@@ -143,7 +143,7 @@ def numbers(value: Any) -> Array:
             "item is a separate column."
         ) from None
     if array.dtype.kind not in "biuf" or array.dtype.itemsize > 8:
-        what = (
+        description = (
             f"an array of {array.dtype}"
             if isinstance(value, numpy.ndarray)
             else f"a value of type {type(value).__name__}"
@@ -152,7 +152,7 @@ def numbers(value: Any) -> Array:
             "Convert the value to numbers, str, bytes, a list, a dict or a PIL image. To store multiple columns, "
             "return a tuple or dict."
         )
-        raise TypeError(f"Cannot store {what} in a column. {advice}")
+        raise TypeError(f"Cannot store {description} in a column. {advice}")
     # numpy converts a list such as [2**60 + 1, 0.5] to floats, which would silently round the integer.
     is_inferred_float = array.dtype.kind == "f" and array.ndim > 0 and not hasattr(value, "dtype")
     if is_inferred_float and not {float}.issuperset(map(type, value)) and may_be_rounded(array):
@@ -162,7 +162,7 @@ def numbers(value: Any) -> Array:
 
 def may_be_rounded(array: Array) -> bool:
     """Return whether `array` has 64-bit values of magnitude 2**53 or more, which float64 may round."""
-    return array.dtype.itemsize == 8 and bool((numpy.abs(array) >= _EXACT).any())
+    return array.dtype.itemsize == 8 and bool((numpy.abs(array) >= _MAX_EXACT_INT).any())
 
 
 def check_exact(value: Any) -> None:

@@ -10,31 +10,31 @@ from typing import Any
 
 from .._base.warning import warn
 from .._data.dataset import is_plain
-from .._data.operations import vector
-from .._data.wrappers import parts_of
+from .._data.operations import to_vector
+from .._data.wrappers import leaf_datasets
 from . import arrow_rows
-from .image_sources import is_stream_of_datasets
+from .image_sources import is_hf_iterable_dataset
 from .values import is_arrow
 
-_LOST = (
+_TYPES_LOST_WARNING = (
     "write() infers the column types of this {} from its values, so class names are lost and numeric types may "
     "change. To preserve them, {}."
 )
 
 
-def with_types(data: Any, has_transform: bool) -> Any:
+def unwrap_typed_dataset(data: Any, has_transform: bool) -> Any:
     """Replace a Subset or formatted IterableDataset with an equivalent dataset that exposes column types.
 
     Other data is returned unchanged. Warn if a wrapper hides the column types and can't be removed.
     """
-    if is_stream_of_datasets(data) and data.features and getattr(data._formatting, "format_type", None) is not None:
+    if is_hf_iterable_dataset(data) and data.features and getattr(data._formatting, "format_type", None) is not None:
         if not has_transform and not _has_images(data):
             return data.with_format(None)
-        warn(_LOST.format("formatted stream", "pass stream.with_format(None)"))
-    data = _selected(data)
-    if any(part is not data and _has_types(part) for part in parts_of(data)):
+        warn(_TYPES_LOST_WARNING.format("formatted stream", "pass stream.with_format(None)"))
+    data = _subset_to_select(data)
+    if any(part is not data and _has_column_types(part) for part in leaf_datasets(data)):
         warn(
-            _LOST.format(
+            _TYPES_LOST_WARNING.format(
                 type(data).__name__,
                 "build the dataset with select(), shardfeed.concat() or datasets.concatenate_datasets()",
             )
@@ -42,23 +42,25 @@ def with_types(data: Any, has_transform: bool) -> Any:
     return data
 
 
-def _selected(data: Any) -> Any:
+def _subset_to_select(data: Any) -> Any:
     """Convert a torch Subset to dataset.select(indices) if possible, or else return `data` unchanged.
 
     Subclasses of Subset are not converted, because they may modify the rows.
     """
     if type(data) is not getattr(sys.modules.get("torch.utils.data"), "Subset", None) or not len(data):
         return data
-    whole = _selected(data.dataset)
-    if not _has_types(whole) or (getattr(whole, "_format_type", None) is not None and _has_images(whole)):
+    base_dataset = _subset_to_select(data.dataset)
+    if not _has_column_types(base_dataset) or (
+        getattr(base_dataset, "_format_type", None) is not None and _has_images(base_dataset)
+    ):
         return data
-    indices = vector("indices", data.indices)
-    if indices.dtype.kind not in "iu" or indices.min() < -len(whole) or indices.max() >= len(whole):
+    indices = to_vector("indices", data.indices)
+    if indices.dtype.kind not in "iu" or indices.min() < -len(base_dataset) or indices.max() >= len(base_dataset):
         return data  # an invalid index raises an error when its row is read
-    return whole.select(indices.astype("int64") % len(whole))
+    return base_dataset.select(indices.astype("int64") % len(base_dataset))
 
 
-def _has_types(data: Any) -> bool:
+def _has_column_types(data: Any) -> bool:
     return is_plain(data) or (type(data).__module__ == "datasets.arrow_dataset" and is_arrow(data))
 
 

@@ -11,7 +11,7 @@ from .._random.seeds import like_a_worker, seeder
 from .._workers.copying import copy_row
 from .._workers.errors import Failure
 from .block import Block
-from .program import BLOCK
+from .program import BLOCK_ROWS
 from .values import RowError
 
 Encoder = Callable[[list[Any]], Union[Block, RowError]]
@@ -25,17 +25,17 @@ def blocks(
     PyTorch DataLoader workers are used if torch has been imported and `workers` is not 0. Otherwise, the rows are
     read in the current process.
     """
-    reader = _Blocks(data, spans, encoder, seed)
+    reader = _BlockDataset(data, spans, encoder, seed)
     if workers == 0 or "torch" not in sys.modules:
         return (reader[number] for number in range(len(reader)))
     count = min(workers or os.cpu_count() or 1, len(reader))
     loader: Iterable[tuple[range, Block | RowError]] = sys.modules["torch"].utils.data.DataLoader(
-        reader, None, num_workers=count, collate_fn=_itself
+        reader, None, num_workers=count, collate_fn=_identity
     )
-    return _ending_workers(iter(loader))
+    return _iterate_and_shut_down(iter(loader))
 
 
-def _ending_workers(blocks: Any) -> Iterator[tuple[range, Block | RowError]]:
+def _iterate_and_shut_down(blocks: Any) -> Iterator[tuple[range, Block | RowError]]:
     """Yield from a DataLoader's iterator, and stop its workers even after an error.
 
     If that were left to the garbage collector, PyTorch would wait five seconds for each worker.
@@ -47,18 +47,20 @@ def _ending_workers(blocks: Any) -> Iterator[tuple[range, Block | RowError]]:
             blocks._shutdown_workers()
 
 
-def _itself(block: object) -> object:
+def _identity(block: object) -> object:
     return block
 
 
-class _Blocks:
+class _BlockDataset:
     """A map-style Dataset in which each item is an encoded block of consecutive rows from `data`."""
 
     def __init__(self, data: Any, spans: Sequence[range], encoder: Encoder, seed: int) -> None:
         self._seed = seed
         self._data = data
         self._encoder = encoder
-        self._positions = [range(first, min(first + BLOCK, span.stop)) for span in spans for first in span[::BLOCK]]
+        self._positions = [
+            range(first, min(first + BLOCK_ROWS, span.stop)) for span in spans for first in span[::BLOCK_ROWS]
+        ]
 
     def __len__(self) -> int:
         return len(self._positions)

@@ -100,15 +100,15 @@ def write(
     from . import driver, job, target, transforms
     from .images import ImageFormat
     from .rows import Rows
-    from .sources import urls_of
+    from .sources import source_urls
 
     _check_executor(executor, tasks, part)
-    images = ImageFormat.of(image_format, image_quality)
-    transform = transforms.joined(data, transform, batched, names)
+    images = ImageFormat.from_options(image_format, image_quality)
+    transform = transforms.chain_transforms(data, transform, batched, names)
     try:
-        path, job_version = target.check(with_home(os.fsdecode(path)), bool(resume) or part is not None, urls_of(data, transform, names))
+        path, job_version = target.check(with_home(os.fsdecode(path)), bool(resume) or part is not None, source_urls(data, transform, names))
     except FileExistsError:
-        target.check_source(data)
+        target.check_swapped_arguments(data)
         raise
     one_split(data)
     if rows_per_shard is not None and rows_per_shard < 1:

@@ -17,8 +17,8 @@ psutil = pytest.importorskip("psutil")
 sys.path.append(str(Path(__file__).parents[3] / "bench"))
 
 from recipes import contest, drop_in, meter, photos, report, runner, store, tables, tokens, unchanged
-from recipes.images import natively
-from recipes.recipe import Figure, Job, Recipe, System, ours
+from recipes.images import check_native
+from recipes.recipe import Figure, Job, Recipe, System, shardfeed_system
 
 
 @pytest.fixture
@@ -32,7 +32,7 @@ def speeds(*values):
 
 def test_settings_pairs_and_failures(job):
     systems = [
-        ours(speeds(10, 40, 30)),
+        shardfeed_system(speeds(10, 40, 30)),
         System("peer", "numpy", speeds(1, 1, 1, 10, 10, 50), [{"factor": 1}, {"factor": 2}]),
         System("absent", "no such package", speeds()),
         System("dying", "numpy", lambda job: os._exit(1)),
@@ -90,7 +90,7 @@ def test_commit_says_whether_the_sources_were_edited(tmp_path):
 
 
 def test_clean_keeps_other_files(job):
-    @store.kept
+    @store.cached_on_disk
     def data(job, folder):
         (folder / "ours").write_text("12345")
 
@@ -102,9 +102,9 @@ def test_clean_keeps_other_files(job):
 
 def test_other_work_on_photos_is_rejected():
     rng, labels = np.random.default_rng(0), np.arange(64) % 8
-    images = np.array([photos.photo(rng, label).resize((224, 224), box=(62, 0, 437, 375)) for label in range(8)])[
-        labels
-    ]
+    images = np.array(
+        [photos.generate_image(rng, label).resize((224, 224), box=(62, 0, 437, 375)) for label in range(8)]
+    )[labels]
     photos.check_center([(images, labels)])
     with pytest.raises(ValueError, match="central square"):
         photos.check_center([(images[:, :, ::-1].copy(), labels)])
@@ -125,7 +125,7 @@ def test_other_work_on_photos_is_rejected():
 def test_work_in_python_is_rejected(python_samples, reason):
     stats = {"native": {"samples": 8, "python_samples": python_samples, "reason": reason}}
     with pytest.raises(ValueError, match="natively"):
-        natively(SimpleNamespace(stats=lambda: stats), list, [])
+        check_native(SimpleNamespace(stats=lambda: stats), list, [])
 
 
 def test_other_work_on_rows_is_rejected():
@@ -135,11 +135,11 @@ def test_other_work_on_rows_is_rejected():
         tables.check({}, [tables.values(np.arange(4096))])
     positions = np.tile(np.arange(4096) % 1024, (8, 1))
     ids = (positions + 7) * (np.arange(4096) < 3072)
-    assert tokens.check([tokens.finish(ids, positions)], 1) == 0.25
+    assert tokens.check([tokens.build_batch(ids, positions)], 1) == 0.25
     with pytest.raises(ValueError, match="first source has 100%"):
-        tokens.check([tokens.finish(ids, positions)], 0.7)
+        tokens.check([tokens.build_batch(ids, positions)], 0.7)
     with pytest.raises(ValueError, match="labels"):
-        tokens.check([{**tokens.finish(ids, positions), "labels": ids}], 1)
+        tokens.check([{**tokens.build_batch(ids, positions), "labels": ids}], 1)
 
 
 @pytest.mark.parametrize("recipe", drop_in.RECIPES, ids=lambda recipe: recipe.name)

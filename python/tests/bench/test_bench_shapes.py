@@ -26,7 +26,7 @@ def job(tmp_path_factory):
     "recipe", [each for each in shapes.RECIPES if each not in shapes.TENSORS], ids=lambda recipe: recipe.name
 )
 def test_both_dataloaders_run_a_shape(job, recipe):
-    if reasons := contest.lacking(recipe.needs):
+    if reasons := contest.find_missing_modules(recipe.needs):
         pytest.skip(str(reasons))
     result = contest.measure(recipe, job, 1, {})
     assert result["missing"] == {}
@@ -48,7 +48,7 @@ SIZES = {  # of the images in a sample
 
 @pytest.mark.parametrize("recipe", shapes.TENSORS, ids=lambda recipe: recipe.name)
 def test_a_tensor_shape_has_its_images(job, recipe):
-    if reasons := contest.lacking(recipe.needs):
+    if reasons := contest.find_missing_modules(recipe.needs):
         pytest.skip(str(reasons))
     _, make, _, _ = recipe.systems[0].run.args
     values = shapes.leaves(make(job)[0])
@@ -56,7 +56,7 @@ def test_a_tensor_shape_has_its_images(job, recipe):
 
 
 def test_a_shape_without_its_package_is_left_out(job):
-    result = contest.measure(shapes.recipe("shape-x", "title", shape_datasets.own, 8, "absent"), job, 1, {})
+    result = contest.measure(shapes.recipe("shape-x", "title", shape_datasets.custom_dataset, 8, "absent"), job, 1, {})
     assert list(result["missing"]) == ["absent"]
     assert report.markdown([result]).startswith("- `shape-x` lacks absent: not installed")
 
@@ -67,7 +67,7 @@ def test_a_shape_without_its_package_is_left_out(job):
 def test_a_package_may_be_too_old(monkeypatch, least, is_too_old):
     monkeypatch.setitem(sys.modules, "library", SimpleNamespace(__version__="1.10.2+cpu"))
     reasons = {f"library>={least}": "version 1.10.2+cpu is too old; run bench/peers/setup"}
-    assert contest.lacking((f"library>={least}",)) == (reasons if is_too_old else {})
+    assert contest.find_missing_modules((f"library>={least}",)) == (reasons if is_too_old else {})
 
 
 def test_other_batches_are_rejected():
@@ -82,7 +82,7 @@ def test_the_medians_are_over_the_measured_shapes_alone():
             "shardfeed": [{COST: Figure(0.001, "s"), NATIVE: Figure(50, "%")}],
             "DataLoader": [{COST: Figure(0.001 * gain, "s")}],
         }
-        return {"name": name, "title": "title", "rows": contest.pair(turns), "searches": {}, "missing": {}}
+        return {"name": name, "title": "title", "rows": contest.compare_systems(turns), "searches": {}, "missing": {}}
 
     skipped = {
         "name": "shape-patches",

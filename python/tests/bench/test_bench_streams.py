@@ -16,7 +16,7 @@ sys.path.append(str(Path(__file__).parents[3] / "bench"))
 from recipes import contest, packed_images, remote_streams, streams, texts, tokens
 from recipes.recipe import Job
 
-FREE = texts.Free()
+FREE = texts.TrivialTokenizer()
 
 
 @pytest.fixture(scope="module")
@@ -35,7 +35,7 @@ def good(rows):
 
 
 def batch_of(documents, encode=FREE.encode):
-    return tokens.finish(*(array[: tokens.BATCH] for array in streams.concatenate(encode, documents).values()))
+    return tokens.build_batch(*(array[: tokens.BATCH] for array in streams.concatenate(encode, documents).values()))
 
 
 def test_other_work_is_rejected(rows, monkeypatch):
@@ -65,7 +65,7 @@ def test_lost_tokens_are_rejected(job, monkeypatch, tmp_path):
     monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path))
     monkeypatch.setattr(streams, "MOST_AHEAD", 100_000)
     with pytest.raises(ValueError, match="the tokenizer produced"):
-        next(streams.speed(wasteful, FREE, job))
+        next(streams.measure_tokens(wasteful, FREE, job))
 
 
 @pytest.mark.parametrize(

@@ -62,30 +62,30 @@ def test_the_peers_of_read_ahead_do_the_work(job, request, recipe, peer):
     assert [entry["name"] for entry in result["rows"][0]["systems"]] == [peer]
 
 
-@pytest.mark.parametrize("dataset", [wait_data.FilePhotos, wait_data.HTTPPhotos, wait_data.S3Photos])
+@pytest.mark.parametrize("dataset", [wait_data.FileImages, wait_data.HTTPImages, wait_data.S3Images])
 def test_read_ahead_and_the_thread_pool_return_the_samples_of_the_files(job, dataset):
     import torch
 
-    if dataset is wait_data.S3Photos:
+    if dataset is wait_data.S3Images:
         pytest.importorskip("boto3")
-    wait_data.write_photos(256, job, job.root)
+    wait_data.write_images(256, job, job.root)
     indices = [200, 3, 100, 40]
     torch.manual_seed(0)
-    local = wait_data.OwnPhotos(job.root)
+    local = wait_data.CustomImages(job.root)
     expected = [local[index] for index in indices]
     with s3.serve_minimal(job.root):
         marked = wait_data.with_read_ahead(dataset, job.root)
         torch.manual_seed(0)
         torch.testing.assert_close([marked[index] for index in indices], expected)
-        pooled = wait_data.ThreadPoolPhotos(dataset, job.root, threads=4)
+        pooled = wait_data.ThreadPoolImages(dataset, job.root, threads=4)
         torch.manual_seed(0)
         torch.testing.assert_close(pooled.__getitems__(indices), expected)
 
 
 def test_shardfeed_reads_ahead_with_two_workers(job, command, monkeypatch):
     monkeypatch.setenv("SHARDFEED_COMMAND", command)
-    wait_data.write_photos(256, job, job.root)
-    make_loader = waits.read_ahead_loops(wait_data.FilePhotos)["shardfeed"].args[0]
+    wait_data.write_images(256, job, job.root)
+    make_loader = waits.read_ahead_loops(wait_data.FileImages)["shardfeed"].args[0]
     loader = make_loader(job.root)
     assert (len(list(loader)), loader.num_workers) == (8, 2)
     assert loader.stats()["read_ahead"]["reads"] > 0
@@ -127,7 +127,9 @@ def test_the_wait_leaves_out_the_warm_seconds(job, monkeypatch):
     for module in waits, meter, pace:
         monkeypatch.setattr(module, "time", clock)
     monkeypatch.setattr(pace, "shuffled", lambda kind, costs: map(spent.append, costs))
-    work = pace.loop(lambda folder: [70, 4, 4, 4, 2, 0], pace.OURS, steps=2, warm=10, pause=3, check=lambda batch: None)
+    work = pace.loop(
+        lambda folder: [70, 4, 4, 4, 2, 0], pace.SHARDFEED, steps=2, warm=10, pause=3, check=lambda batch: None
+    )
     assert work(dataclasses.replace(job, tiny=False), job.root)["wait"].value == 25
 
 
@@ -148,7 +150,7 @@ def test_a_missing_stand_in_is_reported(job, monkeypatch, cuda, reason):
     monkeypatch.setattr("torch.version.cuda", cuda)
     monkeypatch.setenv("PATH", str(job.root))
     with pytest.raises(runner.Failure, match=reason):
-        pace.pinned(pace.OURS, job, job.root)
+        pace.measure_pinning(pace.SHARDFEED, job, job.root)
 
 
 def test_other_numbers_are_rejected():

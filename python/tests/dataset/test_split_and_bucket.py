@@ -181,7 +181,7 @@ def test_bad_lengths(clips):
 )
 def test_classes_are_numbered_as_they_come(values):
     numbers = {}
-    assert operations.class_numbers(values).tolist() == [
+    assert operations.encode_classes(values).tolist() == [
         numbers.setdefault(str(value), len(numbers)) for value in values.tolist()
     ]
 

@@ -33,7 +33,7 @@ def simulate(ratio, batches, rows=32, spread=0.0, seed=0):
         load = 1 + number // 37 % 2  # another program comes and goes
         usual = 0.002 * load * sum(generator.lognormvariate(0, spread) for _ in range(rows))
         seconds = usual * ratio(number) if trials.should_record() else usual
-        trials.add(seconds + (number == 0), rows, has_gained=False)  # the first batch starts a process
+        trials.add(seconds + (number == 0), rows, has_saved_time=False)  # the first batch starts a process
         taken += seconds
         best += usual * min(ratio(number), 1)
     return taken / best
@@ -49,7 +49,7 @@ def test_the_faster_way_makes_nearly_all_batches(ratio, rows, spread):
 def test_one_trial_with_cheap_rows_doesnt_end_the_recording():
     trials = Trials()
     for seconds in 9, 1.0, 0.3:
-        trials.add(seconds, 4, has_gained=False)
+        trials.add(seconds, 4, has_saved_time=False)
     assert trials.should_record()
 
 

@@ -183,7 +183,7 @@ def test_a_change_to_a_stand_in_reaches_only_its_views():
             assert (type(scaled) is arrays.StandIn) == (thread.recording is not None)
             array[:20] = 7
             view //= 2
-            return arrays.real(
+            return arrays.materialize(
                 {
                     "all": [
                         array,
@@ -203,7 +203,7 @@ def test_a_resize_after_rescaling_gets_the_rescaled_values():
     def process(row):
         with processors._with_stand_ins(True):
             scaled = image_transforms.rescale(transformers.image_utils.to_numpy_array(photo(row)), 1 / 255)
-            return arrays.real({"array": image_transforms.resize(scaled, (50, 60))})
+            return arrays.materialize({"array": image_transforms.resize(scaled, (50, 60))})
 
     run(process)
 
@@ -222,7 +222,7 @@ def test_the_self_check_leaves_the_programs_tensors_pending():
 @needs_pending_tensors
 def test_a_pending_tensor_as_the_input_costs_no_search_for_strays():
     processor = clip("")
-    handlers._is_pillows.cache_clear()
+    handlers._is_pillow_class.cache_clear()
     stats = compare(
         lambda: Rows(lambda row: processor(functional.pil_to_tensor(photo(row)), return_tensors="pt")["pixel_values"])
     )

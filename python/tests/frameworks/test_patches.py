@@ -44,7 +44,7 @@ def test_only_the_table_is_applied():
 def test_each_feature_is_used_and_says_what_is_lost():
     features = [value for value in vars(patches).values() if isinstance(value, patches.Feature)]
     assert all(feature in patches.FOR_LOADER + patches.FOR_DATALOADER for feature in features)
-    assert len({feature.loss for feature in features}) == len(features)
+    assert len({feature.impact for feature in features}) == len(features)
     assert all(patch.why for feature in features for patch in feature.patches)
 
 
@@ -58,7 +58,7 @@ def test_wrappers_pass_on_new_optional_arguments():
 def test_albumentations_fits():
     pytest.importorskip("albumentations")
     (feature,) = (each for each in patches.FOR_DATALOADER if "albumentations" in each.packages)
-    assert [versions.mismatch("albumentations", patch) for patch in feature.patches] == [""]
+    assert [versions.find_mismatch("albumentations", patch) for patch in feature.patches] == [""]
 
 
 def doubling(original):

@@ -34,5 +34,7 @@ def test_loaders_pin_by_themselves(module, tmp_path, monkeypatch):
 
 def test_the_loop_pins_for_other_systems(tmp_path, monkeypatch):
     batches = meter.epochs([({"x": np.arange(3)}, 7)])
-    columns, number = timed_batch(monkeypatch, meter.stretches(Job(tmp_path, tmp_path, 0, True), batches, 3, "rows"))
+    columns, number = timed_batch(
+        monkeypatch, meter.measure_throughput(Job(tmp_path, tmp_path, 0, True), batches, 3, "rows")
+    )
     assert columns["x"].is_pinned() and columns["x"].tolist() == [0, 1, 2] and number == 7

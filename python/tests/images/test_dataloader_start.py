@@ -271,7 +271,7 @@ def test_a_go_process_starts_with_one_core(monkeypatch, capfd):
     monkeypatch.setenv("GOMAXPROCS", "96")
     monkeypatch.setenv("GODEBUG", "schedtrace=100000")  # Go's runtime prints its settings when it starts
     reader = engine.Engine(None, {"LocalRanks": 8, "RanksOnCores": 8, "Readers": 4})
-    reader.supported([])
+    reader.check_support([])
     reader.close()
     assert "gomaxprocs=1 " in capfd.readouterr().err
 

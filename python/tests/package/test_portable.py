@@ -21,7 +21,7 @@ import pytest
 
 import shardfeed
 from shardfeed._base import frames
-from shardfeed._feed.launch import most_numbers
+from shardfeed._feed.launch import max_message_values
 from stream_data import load, write_files
 
 SUPPORT = Path(__file__).parents[1] / "support"
@@ -284,7 +284,7 @@ def test_the_longest_frame_is_written_whole_or_not_at_all(monkeypatch, portable,
         with suppress(OSError):  # like_macos refuses
             ours.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, buffer)
         ours.setblocking(False)
-        frame = frames.frame_of(bytes(8 * most_numbers(ours)))
+        frame = frames.frame_of(bytes(8 * max_message_values(ours)))
         with pytest.raises(BlockingIOError):
             while True:
                 assert ours.send(frame) == len(frame)

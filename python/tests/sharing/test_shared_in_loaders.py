@@ -13,7 +13,7 @@ from torch.utils import data
 from shardfeed import DataLoader, Dataset, Loader, shared, write
 from shardfeed._workers.large_containers import describe_largest_containers
 from shardfeed._writing.digest import DataDigest
-from shardfeed._writing.fingerprint import of_data
+from shardfeed._writing.fingerprint import hash_data
 
 
 class Chats(data.Dataset):
@@ -132,7 +132,7 @@ def test_search_finds_nested_containers_and_counts_common_objects_once(many_rows
     assert describe_largest_containers(Chats([(row, vocabulary) for row in range(10_000)])) == ""
 
 
-@pytest.mark.parametrize("hash_of", [lambda value: DataDigest(value).hash, of_data])
+@pytest.mark.parametrize("hash_of", [lambda value: DataDigest(value).hash, hash_data])
 def test_write_hashes_a_shared_dict_like_the_plain_one(hash_of):
     assert hash_of(shared({"a": 1})) == hash_of({"a": 1}) != hash_of(shared({"a": 2}))
 

@@ -51,9 +51,9 @@ def test_a_list_that_only_begins_alike_loses_its_type(tmp_path):
 
 
 def test_an_untouched_column_keeps_values_that_its_stored_type_lacks(tmp_path):
-    from shardfeed._writing.released.column_types import Kept
+    from shardfeed._writing.released.column_types import PreservedTypes
 
-    assert Kept({"n": "uint8"}, {}).typed("n", numpy.array([1, -1])).tolist() == [1, -1]
+    assert PreservedTypes({"n": "uint8"}, {}).restore_dtype("n", numpy.array([1, -1])).tolist() == [1, -1]
 
 
 def test_keys_that_look_like_tags_are_data(tmp_path):

@@ -43,7 +43,7 @@ def block_rows(monkeypatch):
             seen.append(rows)
             self.rows = sizes[len(seen) % len(sizes)]
 
-        monkeypatch.setattr(pace.Pace, "note", note)
+        monkeypatch.setattr(pace.BlockSizer, "note", note)
         return seen
 
     return choose
@@ -144,7 +144,7 @@ def test_dropped_rows_dont_make_blocks_larger(tmp_path, source, block_rows):
 
 def test_only_quick_rows_come_in_large_blocks(monkeypatch):
     def sizes(seconds_a_row, workers):
-        now, watch, found = [0.0], pace.Pace(), []
+        now, watch, found = [0.0], pace.BlockSizer(), []
         monkeypatch.setattr(pace, "perf_counter", lambda: now[0])
         for _ in range(400):
             found.append(watch.rows)
@@ -154,7 +154,7 @@ def test_only_quick_rows_come_in_large_blocks(monkeypatch):
 
     quick = sizes(1e-6, 2)
     assert quick[:32] == [64] * 32
-    assert quick[-1] == pace.MOST_ROWS
+    assert quick[-1] == pace.MAX_BLOCK_ROWS
     assert set(sizes(1e-3, 1)) == set(sizes(1e-3, 32)) == {64}
 
 

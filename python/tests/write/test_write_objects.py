@@ -53,7 +53,9 @@ def test_dicts_give_the_same_block_by_field_and_by_row(monkeypatch):
     "values", [[], [[]], [["a"], [], [1, None]], SCALARS + OTHERS, [{"$$border": []}, [1, {"$$border": []}, 2]]]
 )
 def test_values_give_the_same_text_together_and_alone(values):
-    assert tagged.dumps_each(tagged.each_to_plain(values)) == [tagged.dumps(tagged.to_plain(value)) for value in values]
+    assert tagged.dumps_each(tagged.to_jsonable_each(values)) == [
+        tagged.dumps(tagged.to_jsonable(value)) for value in values
+    ]
 
 
 @pytest.mark.parametrize("bad", ["\ud800", [object()]])

@@ -13,7 +13,7 @@ from functools import partial
 
 from ..._base.hints import Index, Sample
 from ..._base.indices import row_key
-from ..._data.bad_rows import rows_after
+from ..._data.bad_rows import replacement_candidates
 from ..._data.blame import is_bad_row
 from ..._workers.context import CURRENT_OFFSET, CURRENT_ROW, Status, row_in_status
 from ..._workers.read_ahead.scheduler import Scheduler
@@ -77,7 +77,7 @@ class BadRows(Skipper):
         length, bitmap = self._allowed
         if bitmap is not None and isinstance(row_key(row), int):
             zero = row * 0  # keeps the index's type, since a Dataset may expect a NumPy integer or a tensor
-            yield from (zero + other for other in rows_after(int(row), length, bitmap))
+            yield from (zero + other for other in replacement_candidates(int(row), length, bitmap))
             return
         # A custom sampler may hold out rows or group them by shape, so stay within its batch.
         rows = list(self._task.indices)

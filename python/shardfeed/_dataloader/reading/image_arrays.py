@@ -21,7 +21,7 @@ import numpy
 import torch
 
 from ..._base.hints import Array, Index, Sample, Transform, UserDataset
-from ..._data.wrappers import parts_of
+from ..._data.wrappers import leaf_datasets
 from ..._imaging import NativeRunner
 from ..._imaging.engine import ImageRows, Series, Shape
 from ..._native import Plan, Planner, arrays, folders
@@ -41,7 +41,7 @@ def uses_array_reader(dataset: UserDataset) -> bool:
 
     An ImageFolder is seeded per sample, but ImageArrayReader requires one seed per batch.
     """
-    return any(map(arrays.kind_of, parts_of(dataset))) and not has_image_folder(dataset)
+    return any(map(arrays.kind_of, leaf_datasets(dataset))) and not has_image_folder(dataset)
 
 
 class _DatasetRows(NamedTuple):

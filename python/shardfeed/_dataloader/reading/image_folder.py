@@ -24,7 +24,7 @@ from collections.abc import Callable, Sequence
 from pathlib import PosixPath
 
 from ..._base.hints import Index, Sample, Transform, UserDataset
-from ..._data.wrappers import parts_of
+from ..._data.wrappers import leaf_datasets
 from ..._imaging import NativeRunner
 from ..._native import NativeBatch, Plan, Planner, SampleJob, folders, loaders
 
@@ -33,7 +33,7 @@ def has_image_folder(dataset: UserDataset) -> bool:
     """Report whether a Dataset, or a part of it, is an ImageFolder."""
     # If torchvision is not imported, kind is the empty tuple, for which isinstance is always False.
     kind = getattr(sys.modules.get("torchvision.datasets"), "ImageFolder", ())
-    return any(isinstance(part, kind) for part in parts_of(dataset))
+    return any(isinstance(part, kind) for part in leaf_datasets(dataset))
 
 
 class FolderSamples:

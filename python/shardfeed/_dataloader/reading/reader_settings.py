@@ -16,7 +16,7 @@ from ..._base.hints import UserDataset
 from ..._data.bad_rows import ALL
 from ..._data.holdout import replaces_rows
 from ..._deferred import all_diversions
-from ..._feed.launch import check_before_forks
+from ..._feed.launch import check_version_before_fork
 from ..._imaging import Settings, Tally, stock
 from ..._running.ranks import local_ranks, ranks_on_my_cores
 from ..._running.samplers import known_rows
@@ -91,4 +91,4 @@ def _prepare_for_forks(dataset: UserDataset, has_used_go: bool) -> None:
         stock.search_before_forks()
     if expects_go:
         importlib.import_module("..._deferred.tensors", __package__)  # saves an import in every new worker
-        check_before_forks()
+        check_version_before_fork()

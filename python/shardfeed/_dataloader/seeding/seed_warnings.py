@@ -31,7 +31,7 @@ from torch.utils.data.dataloader import _BaseDataLoaderIter as TorchIterator
 
 from ..._base.hints import UserDataset
 from ..._base.warning import warn
-from ..._data.holdout import innermost
+from ..._data.holdout import unwrap_subsets
 from ..._running.gathering import first_value
 from ..state.fingerprint import dataset_checksum
 from ..state.record import Record
@@ -226,7 +226,7 @@ class LoaderSetup:
         self.is_sharded = samplers.rank() is not None  # whether the sampler gives each rank its own rows
         init = getattr(loader.worker_init_fn, "func", loader.worker_init_fn)  # unwrap a functools.partial
         self._init = getattr(init, "__code__", None)  # the same for all closures made from one definition
-        dataset = innermost(loader.dataset)
+        dataset = unwrap_subsets(loader.dataset)
         root = root_of(dataset)
         split = [inspect.getattr_static(dataset, name, None) for name in ("split", "train")]  # torchvision's attributes
         self._files = None if root is None else (root, str(split))

@@ -19,7 +19,7 @@ from torch.utils.data._utils import fetch, worker
 
 from ..._base.hints import Index
 from ..._base.warning import ResumeWarning, warn
-from ..._frameworks.wrapping import is_of_our_class
+from ..._frameworks.wrapping import is_shardfeed_instance
 from ..state.sampler_stack import TorchLoader
 from .position import Position
 
@@ -49,7 +49,9 @@ def torch_iterator_if_needed(loader: TorchLoader, position: Position) -> TorchIt
         reason = "its multiprocessing_context does not start real processes"
         fix = "remove the multiprocessing_context argument"
     elif patch := _find_patch(loader):
-        if is_of_our_class(loader):  # a shardfeed.DataLoader keeps our iterator, as the program may need its state_dict
+        if is_shardfeed_instance(
+            loader
+        ):  # a shardfeed.DataLoader keeps our iterator, as the program may need its state_dict
             position.warn_once(
                 f"The program has patched PyTorch's {patch}, but shardfeed.DataLoader may not call it, so the patch "
                 "may have no effect. If you rely on the patch, use torch.utils.data.DataLoader."

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from ..._base.hints import Index, UserDataset
-from ..._data.wrappers import inner_datasets, inner_row
+from ..._data.wrappers import inner_datasets, unwrap_index
 from .decorator import Mark, marks_of
 
 
@@ -36,7 +36,7 @@ class MarkedDatasets:
             for mark in self._marks.get(id(dataset), ()):
                 yield dataset, mark, index
             try:
-                location = inner_row(dataset, index)  # None if the Dataset is not a wrapper
+                location = unwrap_index(dataset, index)  # None if the Dataset is not a wrapper
             except Exception:  # the row is invalid, and __getitem__ will raise the program's own error
                 return
 

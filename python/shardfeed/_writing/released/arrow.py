@@ -13,7 +13,7 @@ from pyarrow import types
 
 from ..._data.huggingface import formatted
 from ..._base.forks import cached_property
-from .type_inference import deciding_rows, is_list, values_decide
+from .type_inference import find_extreme_rows, is_list, is_value_dependent
 
 BLOCK_BYTES = 8 << 20
 SHARD_BYTES = 128 << 20
@@ -83,11 +83,11 @@ class Stream:
 
     def _deciding_rows(self) -> list[int]:
         """Return a few rows that give any other rows the types of the whole table."""
-        columns = [i for i, kind in enumerate(self.schema.types) if values_decide(kind)]
+        columns = [i for i, kind in enumerate(self.schema.types) if is_value_dependent(kind)]
         if not columns:
             return []
         data = self.data.select(columns) if isinstance(self.data, pa.Table) else self.data.select_columns([self.schema.names[i] for i in columns])
-        return deciding_rows(self._blocks(data, range(self.rows)))
+        return find_extreme_rows(self._blocks(data, range(self.rows)))
 
     def _blocks(self, data: Any, rows: range) -> Iterator[Any]:
         for first in rows[:: self.step]:

@@ -15,7 +15,7 @@ import numpy as np
 from ..._feed.originals import is_image
 from .. import tagged, values as shared
 from ..values import RowError, first_item as _first_item, item_types as _item_types, named, offsets
-from .widening import widened, wider
+from .widening import widen, common_dtype
 
 # What columns of bytes hold, in the words of Hugging Face's datasets.
 TEXT = {"dtype": "string", "_type": "Value"}
@@ -187,9 +187,9 @@ def _each(name: str, values: Sequence[Any], convert: Callable[[Any], Any]) -> li
 def _json(name: str, values: Sequence[Any], feature: dict[str, Any], holds: str, key: str = "") -> Column:
     """Return a column of tagged JSON."""
     try:
-        texts = tagged.dumps_each(tagged.each_to_plain(values))
+        texts = tagged.dumps_each(tagged.to_jsonable_each(values))
     except _BAD_VALUE:  # this finds the row
-        texts = _each(key or name, values, lambda value: tagged.dumps(tagged.to_plain(value)))
+        texts = _each(key or name, values, lambda value: tagged.dumps(tagged.to_jsonable(value)))
     return _texts(name, texts, feature)._replace(key=key, holds=holds)
 
 
@@ -234,13 +234,13 @@ def _split_by_row(name: str, values: Sequence[Any]) -> _Split:
             if kind is dict and tagged.is_object(item):
                 plain[key] = take(f"{prefix}.{key}", item)
             elif item is None or (is_file and key == "path"):
-                plain[key] = tagged.to_plain(item)
+                plain[key] = tagged.to_jsonable(item)
             elif fields.setdefault(column, {}).setdefault(len(plains), item) is not item:
                 raise ValueError(f"Two fields of a nested dict map to the same column name, {column!r}.")
-            elif kind is bytes or (kind is str and len(item) >= _LONG_TEXT) or (kind not in tagged.AS_THEY_ARE and is_image(item)):
+            elif kind is bytes or (kind is str and len(item) >= _LONG_TEXT) or (kind not in tagged.JSON_SCALAR_TYPES and is_image(item)):
                 plain[key] = tagged.tag("field", column, 0)
             else:
-                plain[key] = item if kind in tagged.AS_THEY_ARE else tagged.to_plain(item)
+                plain[key] = item if kind in tagged.JSON_SCALAR_TYPES else tagged.to_jsonable(item)
         return plain
 
     if not all(map(tagged.is_object, values)):
@@ -270,10 +270,10 @@ def _split_by_field(name: str, values: Sequence[Any]) -> Optional[_Split]:
 def _split_items(column: str, items: Sequence[Any]) -> Optional[_Split]:
     """Do the work of _split_by_field for the values of one key."""
     types = set(map(type, items))
-    if not types - {list} <= tagged.AS_THEY_ARE:
+    if not types - {list} <= tagged.JSON_SCALAR_TYPES:
         return _split_by_field(column, items)
     by_row = {row: item for row, item in enumerate(items) if item is not None} if type(None) in types else dict(enumerate(items))
-    plains = tagged.each_to_plain(items) if list in types else items
+    plains = tagged.to_jsonable_each(items) if list in types else items
     if str in types:
         reference = tagged.tag("field", column, 0)
         plains = [reference if type(item) is str and len(item) >= _LONG_TEXT else item for item in plains]
@@ -343,7 +343,7 @@ def from_values(name: str, values: Sequence[Any]) -> Column:
         if like is None:
             like, feature, dtype = array, meaning, array.dtype
             continue
-        both = dtype if array.dtype == dtype else wider(dtype, array.dtype)
+        both = dtype if array.dtype == dtype else common_dtype(dtype, array.dtype)
         if meaning != feature or both is None:
             raise RowError(i, f"Column {name!r} is {describe(array, meaning)} in this row, but {describe(like, feature)} in earlier rows. Convert the values to the same type.")
         if array.shape != like.shape and (array.ndim == 0 or array.ndim != like.ndim or array.shape[1:] != like.shape[1:]):
@@ -356,7 +356,7 @@ def from_values(name: str, values: Sequence[Any]) -> Column:
         if array.ndim and not like.ndim:
             raise RowError(i, f"Column {name!r} is an empty list in this row, but a scalar in other rows. Use a list in every row.")
         try:
-            arrays[i] = array if array.dtype == dtype else widened(array, dtype)
+            arrays[i] = array if array.dtype == dtype else widen(array, dtype)
         except ValueError as error:
             raise RowError(i, f"column {name!r}: {error}") from None
     if feature is None and like.size > 0 and all(a.shape == like.shape for a in arrays):
@@ -389,7 +389,7 @@ def to_array(value: Any) -> tuple[np.ndarray, Optional[dict[str, Any]]]:
         return np.frombuffer(value, np.uint8), BINARY
     pil = sys.modules.get("PIL.Image")
     if pil and isinstance(value, pil.Image):
-        return np.frombuffer(tagged.image_file(value), np.uint8), IMAGE
+        return np.frombuffer(tagged.encode_image(value), np.uint8), IMAGE
     return numbers(value), None
 
 

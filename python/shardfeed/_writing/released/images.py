@@ -13,29 +13,29 @@ from ..._base import lazy_pixels
 from ..._feed import originals, rows
 from ..._feed.image_info import ORIENTATION
 from ..._feed.lazy_images import pillow
-from ..images import ImageFormat, encoded, opened_file
+from ..images import ImageFormat, encode_image, read_file_if_unmodified
 
 if TYPE_CHECKING:
     from PIL.Image import Image
 
 _UNKNOWN_SIZE = (0, 0)
-_TURNS_SIDEWAYS = (5, 6, 7, 8)  # the EXIF orientations that swap width and height
+_TRANSPOSING_ORIENTATIONS = (5, 6, 7, 8)  # the EXIF orientations that swap width and height
 # A PNG file can have an orientation only if it contains one of these.
-_ORIENTING_CHUNKS = (b"eXIf", b"Raw profile type exif", b"tiff:Orientation", b"tEXtexif")
+_ORIENTATION_MARKERS = (b"eXIf", b"Raw profile type exif", b"tiff:Orientation", b"tEXtexif")
 
 
-def _decoded(file: bytes | memoryview, where: str, rgb: bool) -> Image:
+def _decoded(file: bytes | memoryview, location: str, rgb: bool) -> Image:
     """Decode an image file, apply its EXIF orientation, and convert it to RGB if `rgb` is set.
 
     `location` identifies the file in error messages.
     """
-    image: Image = originals.opened(file, where)
+    image: Image = originals.open_image(file, location)
     try:
         image.load()
         if image.getexif().get(ORIENTATION, 1) != 1:
             image = pillow().ImageOps.exif_transpose(image)
     except Exception as error:  # Pillow's decoders raise many different exception types
-        raise OSError(f"{where}: {error}") from error
+        raise OSError(f"{location}: {error}") from error
     return image.convert("RGB") if rgb and image.mode != "RGB" else image
 
 
@@ -44,7 +44,7 @@ class Original:
 
     mode = "RGB"  # lazily loaded images are always RGB
 
-    def __init__(self, file: bytes, where: str, rgb: bool, size: tuple[int, int] = _UNKNOWN_SIZE) -> None:
+    def __init__(self, file: bytes, location: str, rgb: bool, size: tuple[int, int] = _UNKNOWN_SIZE) -> None:
         """Wrap the encoded bytes in `file`. `location` identifies the file in error messages.
 
         If `rgb` is set, the image is converted to RGB. If `size` is given, the image is always RGB and has no
@@ -52,7 +52,7 @@ class Original:
         """
         self.file = file
         self.size = size
-        self._where = where
+        self._where = location
         self._rgb = rgb
         self._has_info = size == _UNKNOWN_SIZE
         self._decoded: Image | None = None  # never exposed to user code, which might modify it
@@ -65,16 +65,16 @@ class Original:
 
     def image(self) -> Image:
         """Create a new PIL image from the file, deferring decoding if possible."""
-        image = self._from_header() if self._has_info else self._lazy({})
-        if self._is_converted():
+        image = self._open_with_metadata() if self._has_info else self._make_lazy_image({})
+        if self._needs_rgb_conversion():
             return image
         entry = image.info[originals.KEY] = _Entry("original")
         entry.original = self
-        entry.metadata = _metadata(image.info)
+        entry.metadata = _metadata_entries(image.info)
         entry.tags = len(getattr(image, "_exif", None) or ())
         return image
 
-    def _is_converted(self) -> bool:
+    def _needs_rgb_conversion(self) -> bool:
         """Return whether storing the file unchanged would lose a conversion to RGB, as for a grayscale PNG.
 
         This never applies to JPEG files, which are always read as RGB.
@@ -82,7 +82,7 @@ class Original:
         return (
             self._rgb
             and not self.file.startswith(b"\xff\xd8")
-            and originals.opened(self.file, self._where).mode != "RGB"
+            and originals.open_image(self.file, self._where).mode != "RGB"
         )
 
     def decoded(self) -> Image:
@@ -95,15 +95,15 @@ class Original:
         """Return a new copy of the decoded pixels, as Pillow's internal buffer object (Image.im)."""
         return self.decoded().copy().im
 
-    def _from_header(self) -> Image:
+    def _open_with_metadata(self) -> Image:
         """Open the image with its metadata, and with its EXIF orientation applied.
 
         Decoding is deferred if the file header is enough to determine the result's size and mode.
         """
-        image = originals.opened(self.file, self._where)
+        image = originals.open_image(self.file, self._where)
         if image.format in ("JPEG", "MPO", "WEBP"):
             orientation = image.getexif().get(ORIENTATION, 1)
-        elif image.format == "PNG" and not any(chunk in self.file for chunk in _ORIENTING_CHUNKS):
+        elif image.format == "PNG" and not any(chunk in self.file for chunk in _ORIENTATION_MARKERS):
             orientation = 1  # getexif() would decode the image
         else:
             return _decoded(self.file, self._where, self._rgb)
@@ -111,15 +111,15 @@ class Original:
             return image  # Pillow decodes it on demand
         if image.format == "PNG" or not (self._rgb or image.mode == "RGB"):
             return _decoded(self.file, self._where, self._rgb)
-        self.size = image.size[::-1] if orientation in _TURNS_SIDEWAYS else image.size
+        self.size = image.size[::-1] if orientation in _TRANSPOSING_ORIENTATIONS else image.size
         pixel = pillow().Image.new("L", (1, 1))
         pixel.info = image.info
         # Transposing a one-pixel placeholder removes the orientation from the metadata without decoding the image.
-        return self._lazy(pillow().ImageOps.exif_transpose(pixel).info)
+        return self._make_lazy_image(pillow().ImageOps.exif_transpose(pixel).info)
 
-    def _lazy(self, info: dict[Any, Any]) -> Image:
+    def _make_lazy_image(self, info: dict[Any, Any]) -> Image:
         empty = pillow().Image.Image()
-        if lazy_pixels.knows_version():
+        if lazy_pixels.is_pillow_supported():
             image: Image = empty._new(self)
             lazy_pixels.make_lazy(image, self)
         else:
@@ -139,25 +139,25 @@ class _Entry(originals.ReleasedEntry):
         return _undecoded_original(image)
 
 
-def _metadata(info: dict[Any, Any]) -> list[object]:
+def _metadata_entries(info: dict[Any, Any]) -> list[object]:
     """Return the EXIF, XMP, ICC profile and comment entries of an Image.info dict (None where missing)."""
     return [info.get(key) for key in ("exif", "xmp", "icc_profile", "comment")]
 
 
-def image_of(
-    file: bytes | memoryview, where: str, rgb: bool, size: tuple[int, int] = _UNKNOWN_SIZE, is_checked: bool = False
+def load_image(
+    file: bytes | memoryview, location: str, rgb: bool, size: tuple[int, int] = _UNKNOWN_SIZE, is_checked: bool = False
 ) -> Any:
     """Create a PIL image that keeps a reference to its encoded file.
 
     If `is_checked` is set, the file is decoded immediately, so that a corrupt file raises OSError here.
     """
-    original = Original(bytes(file), where, rgb, size)
+    original = Original(bytes(file), location, rgb, size)
     if is_checked:
         original.decoded()
     return original.image()
 
 
-def _original_of(image: object) -> Original | None:
+def _find_original(image: object) -> Original | None:
     """Return the file that `image` was read from, or None if it is unknown or metadata has been stripped."""
     info = getattr(image, "info", None)
     if not isinstance(info, dict):
@@ -165,7 +165,9 @@ def _original_of(image: object) -> Original | None:
     entry: _Entry | None = info.get(originals.KEY)
     if not isinstance(entry, _Entry):
         return None
-    is_stripped = any(then is not None and now != then for now, then in zip(_metadata(info), entry.metadata))
+    is_stripped = any(
+        initial is not None and current != initial for current, initial in zip(_metadata_entries(info), entry.metadata)
+    )
     exif = getattr(image, "_exif", None)  # the mutable object that getexif() returns
     is_stripped = is_stripped or (exif is not None and len(exif) < entry.tags)
     return None if is_stripped else entry.original
@@ -173,25 +175,25 @@ def _original_of(image: object) -> Original | None:
 
 def _undecoded_original(image: Any) -> Original | None:
     """Return the file that `image` was read from if the image is still undecoded and unmodified, else None."""
-    original = _original_of(image)
+    original = _find_original(image)
     if original is None:
         return None
     # An image is undecoded in two cases: it is one of our lazy images, which are decoded on first use, or Pillow has
     # only opened its file. In the second case, seek(), draft() or a palette edit may still have changed it.
-    is_promised = lazy_pixels.promise_of(image) is original
-    if is_promised:
+    is_lazy = lazy_pixels.promise_of(image) is original
+    if is_lazy:
         return original
     # Image.draft sets decoderconfig.
     is_as_opened = not lazy_pixels.has_core(image) and image.tell() == 0 and not getattr(image, "decoderconfig", ())
     return original if is_as_opened and image.mode != "P" and "transparency" not in image.info else None
 
 
-def file_of(wanted: ImageFormat, image: Image) -> bytes:
+def image_to_bytes(image_format: ImageFormat, image: Image) -> bytes:
     """Return the bytes of the image's original file if the image is unchanged, or else encode the image."""
-    original = _original_of(image)
+    original = _find_original(image)
     if original is not None and (_undecoded_original(image) or originals.are_equal(image, original.decoded())):
         return original.file
-    return opened_file(image) or encoded(image, wanted.default)
+    return read_file_if_unmodified(image) or encode_image(image, image_format.default)
 
 
-rows.add_object("released", image_of)
+rows.register_factory("released", load_image)

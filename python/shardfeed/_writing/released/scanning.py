@@ -9,12 +9,12 @@ from dataclasses import dataclass
 from itertools import chain, groupby, islice
 from operator import attrgetter
 
-from ..._data.bad_rows import samples_in
+from ..._data.bad_rows import payload_row_indices
 from ..._feed.held import FileRow
-from ..._feed.rows import in_pieces
+from ..._feed.rows import split_payload
 from ..._feed.tables import Table
-from ..program import BLOCK
-from ..scanning import FileShare, advising, open_files, open_like
+from ..program import BLOCK_ROWS
+from ..scanning import FileShare, add_stream_advice, open_files, open_with_schema
 
 
 class SentRow(FileRow):
@@ -32,7 +32,7 @@ class SentRow(FileRow):
         return row if self.names is None else {name: row[name] for name in self.names}
 
 
-class SentRows:
+class SentRowDataset:
     """A map-style Dataset that stores no data: each index is a SentRow, which __getitem__ decodes."""
 
     _makes_new_rows = True  # no user code creates these rows, so they need no seeding or copying
@@ -44,18 +44,18 @@ class SentRows:
         return row.unpack()
 
 
-def within_files(blocks: Iterable[list[SentRow]]) -> Iterator[list[SentRow]]:
+def regroup_by_file(blocks: Iterable[list[SentRow]]) -> Iterator[list[SentRow]]:
     """Regroup rows so that no block spans two files.
 
     A batched transform then receives the same batches regardless of how the files are divided among tasks.
     """
     for _, rows in groupby(chain.from_iterable(blocks), attrgetter("file_number")):
-        while block := list(islice(rows, BLOCK)):
+        while block := list(islice(rows, BLOCK_ROWS)):
             yield block
 
 
 @dataclass
-class ShareRows:
+class FileShareRows:
     """An iterable over the rows in the files assigned to this process."""
 
     share: FileShare
@@ -63,27 +63,27 @@ class ShareRows:
     def __iter__(self) -> Generator[SentRow, None, None]:
         self.share.bad = 0
         for group in self.share.groups:
-            request = self.share.request_of(group)
-            with advising():
-                if group.known is None:
-                    _, feed = open_like(group.files, request, self.share.columns, open_files)
+            request = self.share.build_request(group)
+            with add_stream_advice():
+                if group.scan_metadata is None:
+                    _, reader = open_with_schema(group.files, request, self.share.columns, open_files)
                 else:
-                    feed = open_files(group.files, request)
-                with closing(feed):
-                    yield from self._read(feed, group.number)
+                    reader = open_files(group.files, request)
+                with closing(reader):
+                    yield from self._read(reader, group.number)
 
-    def _read(self, feed: Table, number: int) -> Generator[SentRow, None, None]:
+    def _read(self, reader: Table, number: int) -> Generator[SentRow, None, None]:
         share = self.share
-        before = share.bad
+        earlier_bad_rows = share.bad
         while True:
-            answer = feed.exchange({"Next": True})
+            answer = reader.exchange({"Next": True})
             end = 8 + memoryview(answer)[:8].cast("q")[0]
-            described, payload = json.loads(answer[8:end]), answer[end:]
-            share.bad = before + described["bad"]
+            header, payload = json.loads(answer[8:end]), answer[end:]
+            share.bad = earlier_bad_rows + header["bad"]
             if not payload:
                 return
-            names = None if described["names"] == share.columns.names else share.columns.names
-            for sample, (rows, index) in zip(samples_in(payload), in_pieces(payload, BLOCK // 2)):
+            names = None if header["names"] == share.columns.names else share.columns.names
+            for sample, (rows, index) in zip(payload_row_indices(payload), split_payload(payload, BLOCK_ROWS // 2)):
                 row = SentRow(FileRow.number(number, sample))
-                row.file, row.names, row.rows, row.index = described["file"], names, rows, index
+                row.file, row.names, row.rows, row.index = header["file"], names, rows, index
                 yield row

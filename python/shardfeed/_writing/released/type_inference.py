@@ -19,27 +19,30 @@ from ..._base.hints import Array
 _FLOAT_DIGITS = 15  # float64 represents every integer with this many digits exactly
 
 
-def is_list(kind: pa.DataType) -> bool:
-    return bool(types.is_list(kind) or types.is_large_list(kind) or types.is_fixed_size_list(kind))
+def is_list(arrow_type: pa.DataType) -> bool:
+    return bool(types.is_list(arrow_type) or types.is_large_list(arrow_type) or types.is_fixed_size_list(arrow_type))
 
 
-def values_decide(kind: pa.DataType, within: bool = False) -> bool:
+def is_value_dependent(arrow_type: pa.DataType, in_list: bool = False) -> bool:
     """Return whether the type used to store an Arrow column depends on the column's values.
 
     `in_list` indicates that `arrow_type` is nested inside a list.
     """
-    kind = getattr(kind, "storage_type", kind)
-    if types.is_dictionary(kind):
-        return values_decide(kind.value_type, within)
-    is_nested_variable_list = within and is_list(kind) and not types.is_fixed_size_list(kind)
-    if is_nested_variable_list or _is_long_integer(kind):
+    arrow_type = getattr(arrow_type, "storage_type", arrow_type)
+    if types.is_dictionary(arrow_type):
+        return is_value_dependent(arrow_type.value_type, in_list)
+    is_nested_variable_list = in_list and is_list(arrow_type) and not types.is_fixed_size_list(arrow_type)
+    if is_nested_variable_list or _is_long_integer(arrow_type):
         return True
-    if not is_list(kind) and not types.is_struct(kind):
+    if not is_list(arrow_type) and not types.is_struct(arrow_type):
         return False
-    return any(values_decide(kind.field(i).type, within or is_list(kind)) for i in range(kind.num_fields))
+    return any(
+        is_value_dependent(arrow_type.field(i).type, in_list or is_list(arrow_type))
+        for i in range(arrow_type.num_fields)
+    )
 
 
-def deciding_rows(blocks: Iterable[pa.Table]) -> list[int]:
+def find_extreme_rows(blocks: Iterable[pa.Table]) -> list[int]:
     """Return the indices of the rows whose extreme list lengths or values determine the stored types.
 
     `blocks` yields consecutive slices of a single table.
@@ -50,7 +53,9 @@ def deciding_rows(blocks: Iterable[pa.Table]) -> list[int]:
         for i, column in enumerate(block.columns):
             start = first
             for chunk in column.chunks:
-                for key, score, row in _candidates(chunk, numpy.arange(start, start + len(chunk)), (i,), False):
+                for key, score, row in _extreme_row_candidates(
+                    chunk, numpy.arange(start, start + len(chunk)), (i,), False
+                ):
                     if key not in best or score > best[key][0]:
                         best[key] = score, row
                 start += len(chunk)
@@ -58,8 +63,8 @@ def deciding_rows(blocks: Iterable[pa.Table]) -> list[int]:
     return sorted({row for _, row in best.values()})
 
 
-def _candidates(
-    array: pa.Array, rows: Array, path: tuple[int, ...], within: bool
+def _extreme_row_candidates(
+    array: pa.Array, rows: Array, path: tuple[int, ...], in_list: bool
 ) -> Iterator[tuple[tuple[object, ...], int, int]]:
     """Yield (key, score, row index) for the rows with extreme list lengths or decimal values in `array`.
 
@@ -67,15 +72,15 @@ def _candidates(
     "most" (maximum) or "rounded" (not exact in float64). `rows` contains the row index of each array element, and
     `in_list` indicates that the array is nested inside a list.
     """
-    if not values_decide(array.type, within):
+    if not is_value_dependent(array.type, in_list):
         return
     if isinstance(array, pa.ExtensionArray):
-        yield from _candidates(array.storage, rows, path, within)
+        yield from _extreme_row_candidates(array.storage, rows, path, in_list)
     elif types.is_dictionary(array.type):
-        yield from _candidates(array.dictionary_decode(), rows, path, within)
+        yield from _extreme_row_candidates(array.dictionary_decode(), rows, path, in_list)
     elif types.is_struct(array.type):
         for i, field in enumerate(array.flatten()):
-            yield from _candidates(field, rows, (*path, i), within)
+            yield from _extreme_row_candidates(field, rows, (*path, i), in_list)
     else:
         rows = rows[array.is_valid().to_numpy(zero_copy_only=False)]
         array = array.drop_null()
@@ -83,15 +88,15 @@ def _candidates(
             return
         if is_list(array.type):
             values = pc.list_value_length(array).to_numpy()
-            yield from _candidates(array.flatten(), numpy.repeat(rows, values), (*path, 0), True)
+            yield from _extreme_row_candidates(array.flatten(), numpy.repeat(rows, values), (*path, 0), True)
         else:
             values = numpy.array([int(value) for value in array.to_pylist()], object)
             for k in [k for k, value in enumerate(values) if float(value) != value][:1]:
                 yield (path, "rounded"), 0, int(rows[k])
-        if within or not is_list(array.type):
+        if in_list or not is_list(array.type):
             yield (path, "least"), -int(values.min()), int(rows[values.argmin()])
             yield (path, "most"), int(values.max()), int(rows[values.argmax()])
 
 
-def _is_long_integer(kind: pa.DataType) -> bool:
-    return bool(types.is_decimal(kind) and kind.scale == 0 and kind.precision > _FLOAT_DIGITS)
+def _is_long_integer(arrow_type: pa.DataType) -> bool:
+    return bool(types.is_decimal(arrow_type) and arrow_type.scale == 0 and arrow_type.precision > _FLOAT_DIGITS)

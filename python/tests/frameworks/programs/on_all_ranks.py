@@ -169,7 +169,7 @@ def check_lightning(rank):
     next(iter(wrapped))
     assert f"{rank}:{wrapped.state_dict()['position']}" in AllRanks(wrapped).state_dict()["position"].split()
 
-    lightning_gathering._PATIENCE = 0.1
+    lightning_gathering._INTERRUPT_TIMEOUT = 0.1
     with load() as loader:
         with (
             pytest.raises(ZeroDivisionError),

@@ -63,18 +63,18 @@ def changes_only_what_the_table_has(use, features):
     use()
     changed = {now[0] for place, now in functions().items() if place in before and now != before[place]}
     listed = {
-        getattr(versions.find(package, patch.owner), patch.name)
+        getattr(versions.find_owner(package, patch.owner), patch.name)
         for package, _, patch in entries(features)
         if patch.wrapper
     }
     at_import = {
-        getattr(versions.find(package, patch.owner), patch.name)
+        getattr(versions.find_owner(package, patch.owner), patch.name)
         for package, _, patch in entries(patches.AT_IMPORT)
         if patch.wrapper
     }
     assert changed | at_import == listed | at_import, changed ^ listed
     assert all(
-        has_wrapper(getattr(versions.find(package, patch.owner), patch.name), patch.wrapper)
+        has_wrapper(getattr(versions.find_owner(package, patch.owner), patch.name), patch.wrapper)
         for package, _, patch in entries(features)
         if patch.wrapper
     )
@@ -86,13 +86,13 @@ def warning_of(feature, reason):
     versions._warned.clear()
     with pytest.warns(UserWarning) as caught:
         yield
-    messages = [str(warning.message) for warning in caught if feature.loss in str(warning.message)]
-    assert len(messages) == 1 and f"{reason}. {feature.loss}. " in messages[0], (reason, messages)
+    messages = [str(warning.message) for warning in caught if feature.impact in str(warning.message)]
+    assert len(messages) == 1 and f"{reason}. {feature.impact}. " in messages[0], (reason, messages)
 
 
 def notices_each_change(use, features):
     for package, feature, patch in entries(features):
-        owner = versions.find(package, patch.owner)
+        owner = versions.find_owner(package, patch.owner)
         parameters = patch.parameters.split()
         renamed = eval(f"lambda {', '.join([*parameters[:-1], 'other'])}: None")
         longer = eval(f"lambda {', '.join(parameters)}, *, more: None")
@@ -120,7 +120,7 @@ def advises_by_the_version(use, features):
             versions._warned.clear()
             installing._applied.clear()
             with (
-                mock.patch.object(versions.find(package, patch.owner), patch.name, None),
+                mock.patch.object(versions.find_owner(package, patch.owner), patch.name, None),
                 mock.patch.object(sys.modules[library], "__version__", version),
             ):
                 with pytest.warns(UserWarning, match=f"is not compatible with {library} {version}: .*{advice}"):
