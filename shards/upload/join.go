@@ -85,8 +85,8 @@ func (a *Attempt) Join(parts []Part, hidden map[string][]byte) error {
 	failure := a.commit(c, shards)
 	finished, err := a.Finished()
 	isConflict := errors.Is(err, fs.ErrExist) || errors.Is(err, ErrOvertaken)
-	onlyCheckFailed := err != nil && failure == nil
-	if finished || isConflict || onlyCheckFailed {
+	isCommitUnconfirmed := err != nil && failure == nil
+	if finished || isConflict || isCommitUnconfirmed {
 		return err
 	}
 	if failure == nil {

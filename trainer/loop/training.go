@@ -166,7 +166,6 @@ func (t *training) run(ctx context.Context) error {
 
 // runSteps trains until the run's last update.
 func (t *training) runSteps(ctx context.Context) error {
-	waitStart := time.Now()
 	if t.ddp.Steps() >= t.finalUpdate {
 		t.result.Training = time.Nanosecond // programs divide by it to compute their speed
 		return nil
@@ -175,6 +174,7 @@ func (t *training) runSteps(ctx context.Context) error {
 		data.Seek(t.position.Epoch, t.position.Step)
 	}
 	batches := t.newBatchSource(t.plan(), t.Data, nil)(ctx, t.position.Epoch, t.position.Step, t.Epochs)
+	waitStart := time.Now()
 	for b, err := range t.fillMissingSteps(batches) {
 		t.result.Wait += time.Since(waitStart)
 		if err == nil {

@@ -294,9 +294,9 @@ func (t *Type) limitFields() {
 		return
 	}
 	switch {
-	case t.Has(FromPython | AsJSON), n > maxJSONFields:
-		t.resetKind(Tagged)
-	case n > maxOptionalFields && slices.ContainsFunc(t.Of, isOptional):
+	case t.Has(FromPython | AsJSON),
+		n > maxJSONFields,
+		n > maxOptionalFields && slices.ContainsFunc(t.Of, isOptional):
 		t.resetKind(Tagged)
 	}
 }

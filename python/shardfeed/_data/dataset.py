@@ -476,7 +476,8 @@ class Dataset(_Base):
                 if row_index not in self._skipped:
                     self._skipped.add(row_index)
                     warn(
-                        f"Skipping row {row_index}: {error}. Row {replacement} is used instead. Replacements can come from "
+                        f"Skipping row {row_index}: {error}. Row {replacement} is used instead. "
+                        "Replacements can come from "
                         "anywhere in this Dataset, so make sure that it contains no validation rows if you train on "
                         "it. Dataset.select() or Dataset.split() can remove them."
                     )

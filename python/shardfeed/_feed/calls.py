@@ -344,7 +344,8 @@ def timeout_error(class_name: str, timeout: float, is_open: bool, cause: str) ->
     activity = "reading files" if is_open else "opening the dataset"
     detail = f" It was waiting for {cause}." if cause else ""
     return RuntimeError(
-        f"The {class_name} timed out after {timeout:g} seconds while {activity}.{detail} Consider increasing the timeout."
+        f"The {class_name} timed out after {timeout:g} seconds while {activity}.{detail} "
+        "Consider increasing the timeout."
     )
 
 

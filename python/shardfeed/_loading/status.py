@@ -77,8 +77,10 @@ def _advice_for_epoch_gaps(reader: Reader, runner: Runner | None) -> str:
 def last_answers(reader: Reader, runner: Runner | None, position: Position, times: Times) -> Stats | None:
     """Fetch what a Loader must still report after close. Return the stats, or None if they can't be fetched."""
     feed = reader.feed  # the connection to the reader process
+    if feed is None or reader.lifetime.closed:
+        return None
     # A connection that was inherited through a fork belongs to the parent process.
-    if feed is None or reader.lifetime.closed or feed.forked or feed.broken:
+    if feed.forked or feed.broken:
         return None
     stats = None
     with suppress(RuntimeError, OSError, ValueError):  # closing must succeed even if the reader process fails to answer

@@ -292,7 +292,8 @@ func (b *Builder) acceptsShape(shape []int) bool {
 		return false
 	}
 	for i, size := range b.Shape {
-		if shape[i] != size && (i > 0 || size >= 0) { // a ragged column accepts any first dimension
+		isRagged := i == 0 && size < 0
+		if shape[i] != size && !isRagged { // a ragged column accepts any first dimension
 			return false
 		}
 	}

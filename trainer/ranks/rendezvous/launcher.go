@@ -142,8 +142,7 @@ func (v *envParser) checkRankConflict() {
 	if outer == nil || outer.hasPodPerRank { // not running under mpirun or srun
 		return
 	}
-	isSameWorld := size != "1" && env(outer.names["WORLD_SIZE"]) == size
-	if !isSameWorld {
+	if size == "1" || env(outer.names["WORLD_SIZE"]) != size {
 		return
 	}
 	if name := outer.names["RANK"]; env(name) != "" && env(name) != rank {

@@ -87,7 +87,7 @@ func appendPadded(parts [][]byte, part []byte) [][]byte {
 func (s *imageServer) newFileJobs(req *FileImages) ([]fileJob, error) {
 	n := len(req.Seeds)
 	lengths := []int{len(req.Transform), len(req.Sizes), len(req.Paths), len(req.Rows)}
-	if slices.ContainsFunc(lengths, func(length int) bool { return length != n }) {
+	if slices.Min(lengths) != n || slices.Max(lengths) != n {
 		return nil, errors.New("feed: internal error: invalid image request: Seeds, Transform, Sizes, Paths and Rows must have the same length")
 	}
 	input, err := s.resolveRange(req.Input)

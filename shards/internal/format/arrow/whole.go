@@ -52,8 +52,8 @@ func newWholeEncoder(f *ipcfile.File, field, original arrow.Field, imageNames bo
 		}
 	case value.List: // lists of uint8 keep the kind Value, because existing indexes record that kind
 		item := e.children[0]
-		hasNumericItems := item.tag == value.Number && item.numberType != batch.Uint8
-		if !e.isFixedSize && hasNumericItems && underlyingType(field.Type) == field.Type {
+		hasNonByteNumbers := item.tag == value.Number && item.numberType != batch.Uint8
+		if !e.isFixedSize && hasNonByteNumbers && underlyingType(field.Type) == field.Type {
 			return nil, nil
 		}
 	}

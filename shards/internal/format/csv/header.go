@@ -213,8 +213,11 @@ func (t *rowReader) isHeader(fields [][]byte) bool {
 		return false
 	case !hasHeaderText(fields):
 		header := !set.firstRowsDiffer && areConsecutiveIntegers(fields)
+		if !header || set.firstRowsMatch {
+			return header
+		}
 		isPandasDefaultOrYear := string(fields[0]) == "0" || len(fields[0]) == 4
-		if header && !set.firstRowsMatch && !isPandasDefaultOrYear {
+		if !isPandasDefaultOrYear {
 			t.warnings.add(t.Line, "", doubt)
 		}
 		return header

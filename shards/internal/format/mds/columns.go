@@ -44,7 +44,7 @@ func (c *column) parse(text string) error {
 			}
 		}
 	}
-	isUnsupportedType := typ == "bfloat16" || c.Type.UnmarshalText([]byte(typ)) != nil
+	isUnsupportedType := typ == "bfloat16" || c.Type.UnmarshalText([]byte(typ)) != nil // this also sets c.Type
 	if isUnsupportedType && c.encoding == "ndarray" {
 		c.encoding = text // unsupported element type; the values are read as raw bytes
 	}
