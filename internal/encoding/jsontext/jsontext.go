@@ -6,9 +6,7 @@ package jsontext
 import (
 	"encoding/json"
 	"fmt"
-	"strconv"
 	"strings"
-	"unicode/utf16"
 	"unicode/utf8"
 )
 
@@ -142,25 +140,13 @@ func unescape(text string) (char rune, size int) {
 	if i := strings.IndexByte(`"\/bfnrt`, text[1]); i >= 0 {
 		return rune("\"\\/\b\f\n\r\t"[i]), 2
 	}
-	char = parseCodeUnit(text)
-	if char < 0 {
-		return 0, 0
+	if char, size = DecodeEscapedRune(text); size > 0 {
+		return char, size
 	}
-	if pair := utf16.DecodeRune(char, parseCodeUnit(text[6:])); pair != utf8.RuneError {
-		return pair, 12
+	if _, isLoneSurrogate := ParseUnicodeEscape(text); isLoneSurrogate {
+		return utf8.RuneError, 6
 	}
-	return char, 6
-}
-
-// parseCodeUnit returns the UTF-16 code unit of the \uXXXX escape at the start of text, or -1 if there is no valid
-// escape.
-func parseCodeUnit(text string) rune {
-	if len(text) >= 6 && text[:2] == `\u` {
-		if n, err := strconv.ParseUint(text[2:6], 16, 16); err == nil {
-			return rune(n)
-		}
-	}
-	return -1
+	return 0, 0
 }
 
 // NonFiniteWord returns the next token, without consuming it, if r.NonFinite is set and the token is NaN, Infinity or

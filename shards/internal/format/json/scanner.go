@@ -11,6 +11,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/text"
+
+	"github.com/shardfeed/shardfeed/internal/encoding/jsontext"
 )
 
 // scanner reads tokens from JSON text in memory.
@@ -221,13 +223,13 @@ func (s *scanner) unescape(raw []byte) ([]byte, error) {
 			text, raw = append(text, c), raw[2:]
 			continue
 		}
-		r, ok := parseUnicodeEscape(raw)
+		r, ok := jsontext.ParseUnicodeEscape(raw)
 		if !ok {
 			return nil, fmt.Errorf("invalid JSON: bad escape sequence %q in a string", raw[:min(len(raw), 6)])
 		}
 		raw = raw[6:]
 		if r >= 0xd800 && r < 0xe000 { // a UTF-16 surrogate
-			low, ok := parseUnicodeEscape(raw)
+			low, ok := jsontext.ParseUnicodeEscape(raw)
 			switch {
 			case ok && r < 0xdc00 && low >= 0xdc00 && low < 0xe000:
 				r, raw = 0x10000+(r-0xd800)<<10+(low-0xdc00), raw[6:]
@@ -240,26 +242,6 @@ func (s *scanner) unescape(raw []byte) ([]byte, error) {
 		text = utf8.AppendRune(text, r)
 	}
 	return text, nil
-}
-
-// parseUnicodeEscape parses a \uXXXX escape at the start of raw. It returns the UTF-16 code unit, and whether the
-// escape is valid.
-func parseUnicodeEscape(raw []byte) (rune, bool) {
-	if len(raw) < 6 || raw[0] != '\\' || raw[1] != 'u' {
-		return 0, false
-	}
-	var r rune
-	for _, c := range raw[2:6] {
-		switch {
-		case c-'0' <= 9:
-			r = r<<4 | rune(c-'0')
-		case (c|0x20)-'a' <= 5:
-			r = r<<4 | rune((c|0x20)-'a'+10)
-		default:
-			return 0, false
-		}
-	}
-	return r, true
 }
 
 // readNumber consumes a JSON number. If it is an integer that fits in int64 (or in uint64, if s.unsigned is set),
