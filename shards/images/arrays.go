@@ -26,7 +26,7 @@ func (d Decoder) heightAxis(shape []int) int {
 func (d Decoder) arrayOutputField(f batch.Field) (batch.Field, error) {
 	out := batch.Field{Name: f.Name, Type: cmp.Or(d.Type, f.Type), Shape: slices.Clone(f.Shape)}
 	switch {
-	case out.Type != f.Type && isFloat(f.Type) && f.Type.Size() == 2:
+	case out.Type != f.Type && value.IsFloat(f.Type) && f.Type.Size() == 2:
 		return f, fmt.Errorf("images: cannot convert the masks in column %v to %v; keep their original type", f, out.Type)
 	case !d.keepsSize():
 		copy(out.Shape[d.heightAxis(f.Shape):], []int{d.Height, d.Width})
@@ -97,7 +97,7 @@ func (d Decoder) resizeArray(dst, mask batch.Column, size image.Point, epoch, sa
 	mask.Data = picked
 	switch {
 	case dst.Type == mask.Type:
-	case isFloat(mask.Type):
+	case value.IsFloat(mask.Type):
 		err = putLabels(dst.Data, batch.Append[float64](nil, mask), dst.Type)
 	case mask.Type == batch.Uint64:
 		err = putLabels(dst.Data, batch.View[uint64](mask), dst.Type)

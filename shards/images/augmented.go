@@ -12,6 +12,7 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/value"
 	"github.com/shardfeed/shardfeed/shards/images/augment"
 	"github.com/shardfeed/shardfeed/shards/images/internal/canvas"
 	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
@@ -39,7 +40,7 @@ func (d Decoder) validateAugment() error {
 			return fmt.Errorf("images: Decoder.Augment cannot contain %T; "+
 				"use Decoder.Type, Decoder.Mean and Decoder.Std instead", op)
 		case augment.RandomErasing:
-			if op.Noise && !isFloat(d.valueType()) {
+			if op.Noise && !value.IsFloat(d.valueType()) {
 				return errors.New("images: RandomErasing with noise requires a floating-point type; " +
 					"set Decoder.Type to float32, float16 or bfloat16")
 			}
@@ -82,7 +83,7 @@ var errAugmentResizes = errors.New("images: Decoder.Augment must not change the 
 // tensor conversion to run between the two lists: ToFloats or ToBytes, depending on d.Type.
 func (d Decoder) augmentStages() (before, conversion, after augment.List) {
 	conversion = augment.List{augment.ToBytes{}}
-	if isFloat(d.valueType()) {
+	if value.IsFloat(d.valueType()) {
 		conversion = augment.List{augment.ToFloats{}}
 	}
 	for i := range d.Augment {
@@ -107,7 +108,7 @@ func (d Decoder) augmentSeed(epoch, sample int) uint64 {
 // decodeAugmented decodes a region of image s to 8-bit pixels, applies d.Augment with the given random seed, and
 // writes the result to dst.
 func (d Decoder) decodeAugmented(dst []byte, s source, region image.Rectangle, out target, seed uint64) error {
-	if isFloat(out.typ) && isGray16(s) {
+	if value.IsFloat(out.typ) && isGray16(s) {
 		return errors.New("images: Augment does not support 16-bit grayscale images; convert the image to 8 bits, or omit Augment")
 	}
 	w := recipeWorkerPool.Get().(*recipeWorker)

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/encoding/float16"
 	"github.com/shardfeed/shardfeed/shards/images/augment"
 )
 
@@ -55,7 +56,7 @@ func TestAugmentAsRecipe(t *testing.T) {
 			for i := range len(want) / 4 {
 				v := floatAt(planes, i)
 				half := binary.NativeEndian.Uint16(halves[2*(i%(height*width)*mode.channels()+i/(height*width)):])
-				if math.Abs(float64(v-floatAt(want, i))) > 1e-6 || half != toFloat16(math.Float32bits(v)) {
+				if math.Abs(float64(v-floatAt(want, i))) > 1e-6 || half != float16.FromFloat32Bits(math.Float32bits(v)) {
 					t.Fatalf("%s, sample %d: value %d is %v, and %#x in float16, want %v", mode, sample, i, v, half, floatAt(want, i))
 				}
 			}

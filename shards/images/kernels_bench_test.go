@@ -4,6 +4,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"github.com/shardfeed/shardfeed/internal/value"
 	"github.com/shardfeed/shardfeed/shards/images/internal/kerneltest"
 	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
 )
@@ -39,7 +40,7 @@ func BenchmarkKernel(b *testing.B) {
 		n.factor[i] = 1.0 / 255
 	}
 	for _, typ := range pixelTypes {
-		if isFloat(typ) {
+		if value.IsFloat(typ) {
 			run("normalize_"+typ.String(), func(int) { normalize(dst, src[:width], &n, typ) })
 		}
 	}

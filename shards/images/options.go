@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/value"
 )
 
 // Mode is the color mode of decoded images.
@@ -47,8 +48,6 @@ var (
 	pixelTypes = []batch.Type{batch.Uint8, batch.Uint16, batch.Float16, batch.BFloat16, batch.Float32}
 	labelTypes = []batch.Type{batch.Uint8, batch.Uint16, batch.Int16, batch.Int32, batch.Int64, batch.Float32}
 )
-
-func isFloat(t batch.Type) bool { return t >= batch.Float16 }
 
 // valueType returns the element type of decoded images: d.Type if it is set, or else the default for d.Mode.
 func (d Decoder) valueType() batch.Type {
@@ -98,7 +97,7 @@ func (d Decoder) validateNorm(name string, values []float64) error {
 		return fmt.Errorf("images: invalid Decoder.%s %v: all values must be finite", name, values)
 	case name == "Std" && float32(slices.Min(values)) <= 0:
 		return fmt.Errorf("images: invalid Decoder.Std %v: all values must be positive", values)
-	case !isFloat(d.valueType()):
+	case !value.IsFloat(d.valueType()):
 		return fmt.Errorf("images: normalizing with Decoder.Mean and Decoder.Std requires a floating-point type, "+
 			"but got %v; set Decoder.Type to float32, float16 or bfloat16", d.valueType())
 	}

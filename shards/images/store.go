@@ -5,6 +5,7 @@ import (
 	"math"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/encoding/float16"
 	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
 )
 
@@ -96,18 +97,8 @@ func putValue(dst []byte, i int, v float32, t batch.Type) {
 	case batch.BFloat16: // ties round to even
 		binary.NativeEndian.PutUint16(dst[2*i:], uint16((bits+0x7fff+bits>>16&1)>>16))
 	case batch.Float16:
-		binary.NativeEndian.PutUint16(dst[2*i:], toFloat16(bits))
+		binary.NativeEndian.PutUint16(dst[2*i:], float16.FromFloat32Bits(bits))
 	default:
 		binary.NativeEndian.PutUint16(dst[2*i:], uint16(v))
 	}
-}
-
-// toFloat16 rounds a float32 to the nearest float16. Both the argument and the result are IEEE 754 bit patterns.
-func toFloat16(bits uint32) uint16 {
-	const infinity = 0x7c00
-	sign, abs := uint16(bits>>16&0x8000), bits&^(1<<31)
-	if v := math.Float32frombits(abs); v < 0x1p-14 { // subnormal
-		return sign | uint16(math.RoundToEven(float64(v)*0x1p24))
-	}
-	return sign | uint16(min((abs+0xfff+abs>>13&1)>>13-(127-15)<<10, infinity))
 }

@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"github.com/shardfeed/shardfeed/internal/value"
 	"github.com/shardfeed/shardfeed/shards/images/internal/kerneltest"
 )
 
@@ -31,7 +32,7 @@ func TestNormalizeKernel(t *testing.T) {
 				return dst
 			}
 			m.Compare(call, "%d values as %v", count, typ)
-			if count == normPeriod && isFloat(typ) {
+			if count == normPeriod && value.IsFloat(typ) {
 				m.RequireKernel(call, "normalize")
 			}
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/rows/skipping"
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/trainer/internal/gpupanic"
+	"github.com/shardfeed/shardfeed/trainer/internal/hostloss"
 	"github.com/shardfeed/shardfeed/trainer/nn"
 )
 
@@ -77,7 +78,7 @@ func (t *training) evaluateLocal(ctx context.Context) (score nn.Score, rows int,
 	if t.testBatches == nil {
 		order := sampler.Distributed{Order: sampler.Sequential(t.Test.Len()), Rank: t.group.Rank(), World: t.group.Size(), Tail: sampler.Uneven}
 		plan := planOrDefault(t.Test, batch.Plan{Samples: order.Epoch, Size: evalBatchSize})
-		t.testBatches = t.newBatchSource(plan, t.Test, trimPadding)
+		t.testBatches = t.newBatchSource(plan, t.Test, hostloss.TrimPadding)
 	}
 	for b, err := range t.testBatches(skipping.WithEachOnce(ctx), 0, 0, 1) {
 		if err != nil {
@@ -95,18 +96,4 @@ func (t *training) evaluateLocal(ctx context.Context) (score nn.Score, rows int,
 		rows += b.Rows()
 	}
 	return score, rows, nil
-}
-
-// trimPadding returns step without its padding rows. A step that consists only of padding is returned unchanged.
-func trimPadding(step batch.Step) batch.Step {
-	rows := step.Rows()
-	if rows == 0 || step.Padded == 0 {
-		return step
-	}
-	step.Samples = step.Samples[:rows]
-	step.Padded = 0
-	for len(step.Groups) > 0 && step.Groups[len(step.Groups)-1] > rows {
-		step.Groups = step.Groups[:len(step.Groups)-1]
-	}
-	return step
 }

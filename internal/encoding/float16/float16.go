@@ -14,3 +14,14 @@ func Float32(half uint16) float32 {
 	}
 	return math.Float32frombits(b | uint32(half&0x8000)<<16)
 }
+
+// FromFloat32Bits rounds a float32 to the nearest float16. Both the argument and the result are IEEE 754 bit patterns.
+// NaN becomes an infinity.
+func FromFloat32Bits(bits uint32) uint16 {
+	const infinity = 0x7c00
+	sign, abs := uint16(bits>>16&0x8000), bits&^(1<<31)
+	if v := math.Float32frombits(abs); v < 0x1p-14 { // subnormal
+		return sign | uint16(math.RoundToEven(float64(v)*0x1p24))
+	}
+	return sign | uint16(min((abs+0xfff+abs>>13&1)>>13-(127-15)<<10, infinity))
+}

@@ -40,10 +40,7 @@ func stripPadding(b *batch.Batch, slab []byte) (*batch.Batch, error) {
 	if b.Padded == 0 {
 		return host, nil
 	}
-	host.Samples, host.Padded = b.Samples[:rows], 0
-	for len(host.Groups) > 0 && host.Groups[len(host.Groups)-1] > rows {
-		host.Groups = host.Groups[:len(host.Groups)-1]
-	}
+	host.Step = TrimPadding(b.Step)
 	host.Nulls = make(map[string][]batch.Null, len(b.Nulls))
 	for name, nulls := range b.Nulls {
 		host.Nulls[name] = truncate(nulls, rows)
@@ -70,3 +67,17 @@ func stripPadding(b *batch.Batch, slab []byte) (*batch.Batch, error) {
 
 // truncate returns the first n elements of s, or all of s if it is shorter.
 func truncate[T any](s []T, n int) []T { return s[:min(len(s), n)] }
+
+// TrimPadding returns step without its padding rows. A step that consists only of padding is returned unchanged.
+func TrimPadding(step batch.Step) batch.Step {
+	rows := step.Rows()
+	if rows == 0 || step.Padded == 0 {
+		return step
+	}
+	step.Samples = step.Samples[:rows]
+	step.Padded = 0
+	for len(step.Groups) > 0 && step.Groups[len(step.Groups)-1] > rows {
+		step.Groups = step.Groups[:len(step.Groups)-1]
+	}
+	return step
+}

@@ -6,6 +6,8 @@ import (
 	"math"
 	"unicode/utf8"
 
+	"google.golang.org/protobuf/encoding/protowire"
+
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
@@ -23,38 +25,28 @@ var errExample = errors.New("the record is not a tf.train.Example")
 // nil. For other fields, data contains the raw bytes.
 func eachField(message []byte, do func(field, number uint64, data []byte) error) error {
 	for len(message) > 0 {
-		tag, n := binary.Uvarint(message)
-		if n <= 0 {
+		tag, n := protowire.ConsumeVarint(message)
+		if n < 0 {
 			return errExample
 		}
 		message = message[n:]
-		number, size := uint64(0), 0
-		switch tag & 7 {
-		case 0:
-			if number, n = binary.Uvarint(message); n <= 0 {
-				return errExample
-			}
-			message = message[n:]
-		case 1:
-			size = 8
-		case 2:
-			length, n := binary.Uvarint(message)
-			if n <= 0 || length > uint64(len(message)-n) {
-				return errExample
-			}
-			message, size = message[n:], int(length)
-		case 5:
-			size = 4
+		var number uint64
+		var data []byte
+		switch field, wireType := protowire.DecodeTag(tag); wireType {
+		case protowire.VarintType:
+			number, n = protowire.ConsumeVarint(message)
+		case protowire.BytesType:
+			data, n = protowire.ConsumeBytes(message)
+		case protowire.Fixed32Type, protowire.Fixed64Type:
+			n = protowire.ConsumeFieldValue(field, wireType, message)
+			data = message[:max(n, 0)]
 		default:
 			return errExample
 		}
-		if size > len(message) {
+		if n < 0 {
 			return errExample
 		}
-		var data []byte
-		if tag&7 != 0 {
-			data, message = message[:size], message[size:]
-		}
+		message = message[n:]
 		if err := do(tag>>3, number, data); err != nil {
 			return err
 		}
