@@ -8,6 +8,7 @@ import (
 	"os"
 	"sync"
 
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 	storage "github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
@@ -140,25 +141,28 @@ func (f *diskFile) ReadAt(b []byte, off int64) (int, error) {
 	return bytes.NewReader(head).ReadAt(b, off)
 }
 
-// readUncached reads from the file system, bypassing the header cache. On a network mount, it retries once with a new
+// readUncached reads from the file system, bypassing the header cache. On a network mount, it retries with a new
 // handle, because a reconnect invalidates open handles.
 func (f *diskFile) readUncached(b []byte, off int64) (n int, err error) {
 	var h *handle
-	for range 2 {
-		if h, err = f.handleAt(off, h); err == nil {
-			err = f.limiter.Do(f.ctx, f.listed.Name, len(b), func() error {
-				n, err = f.read(h, b, off)
-				return err
-			})
+	attempts := 0
+	mayBeReconnecting := func(err error) bool {
+		isFinal := err == io.EOF || errors.Is(err, remote.ErrChanged) || f.ctx.Err() != nil
+		if !f.mount.Remote || isFinal {
+			return false
 		}
-		if err == nil || err == io.EOF {
-			break
-		}
-		mayBeStaleHandle := f.mount.Remote && !errors.Is(err, remote.ErrChanged)
-		if !mayBeStaleHandle {
-			break
-		}
+		return attempts == 1 || fault.IsTransient(err) // a stale handle can fail with any error
 	}
+	err = retryOnReconnect(mayBeReconnecting, func() (err error) {
+		attempts++
+		if h, err = f.handleAt(off, h); err != nil {
+			return err
+		}
+		return f.limiter.Do(f.ctx, f.listed.Name, len(b), func() error {
+			n, err = f.read(h, b, off)
+			return err
+		})
+	})
 	return n, reportFailure(f.ctx, err)
 }
 

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
@@ -37,7 +38,7 @@ func (d *Folder) Read(number int, content []byte) error {
 	if !filepath.IsAbs(f.Name) && !os.IsPathSeparator(f.Name[0]) {
 		f.Name = d.dir + f.Name
 	}
-	err := retryOnReconnect(func() error { return readStart(f, content) })
+	err := retryOnReconnect(fault.IsTransient, func() error { return readStart(f, content) })
 	if f.indexed != nil && errors.Is(err, remote.ErrChanged) { // accept the file if it still matches the checksum in the index
 		if f, err = Revalidate(context.Background(), f); err == nil {
 			err = readStart(f, content)

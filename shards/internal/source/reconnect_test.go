@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 )
 
 func TestAcrossReconnect(t *testing.T) {
@@ -19,7 +21,7 @@ func TestAcrossReconnect(t *testing.T) {
 			{time.Millisecond, syscall.ENOENT, syscall.ENOENT},
 		} {
 			start := time.Now()
-			err := retryOnReconnect(func() error {
+			err := retryOnReconnect(fault.IsTransient, func() error {
 				if time.Since(start) < c.outage {
 					return c.failure
 				}
