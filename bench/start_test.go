@@ -21,9 +21,9 @@ func TestSpecialCharacters(t *testing.T) {
 		t.Skip(err)
 	}
 	for name, read := range map[string]func() error{
-		"readBatch": func() error { return readRawBatch(&workload.Data{Dir: dir}) },
-		"readFiles": func() error { return readFiles(dir) },
-		"dropCache": func() error { return dropCache(dir) },
+		"readRawBatch": func() error { return readRawBatch(&workload.Data{Dir: dir}) },
+		"readFiles":    func() error { return readFiles(dir) },
+		"dropCache":    func() error { return dropCache(dir) },
 	} {
 		if name == "dropCache" && !canDropCache {
 			continue

@@ -109,11 +109,11 @@ func TestQuickRunsTheTestsOfAChangedPackage(t *testing.T) {
 	for _, module := range modules {
 		folders := quickTestDirs([]string{module})
 		if len(folders) == 0 {
-			t.Errorf("--quick runs no tests for %s; add its package to testFoldersOf", module)
+			t.Errorf("--quick runs no tests for %s; add its package to testDirsByPackage", module)
 		}
 		for _, folder := range folders {
 			if !slices.Contains(pythonTestDirs(), folder) {
-				t.Errorf("testFoldersOf maps %s to the folder %s, which has no tests", module, folder)
+				t.Errorf("testDirsByPackage maps %s to the folder %s, which has no tests", module, folder)
 			}
 		}
 	}

@@ -42,11 +42,11 @@ var mayFuse = exceptions{
 }
 
 var mayUseInexactMath = exceptions{
-	"internal/torchrand/normal:fillFew":    "the values are rounded to float32",
-	"shards/images:RandomWithin":           "the sizes are rounded to whole pixels",
-	"shards/images:hamming":                "setExact reports a weight that depends on the last bits",
-	"shards/images/augment:drawSize":       "it has a doubt if a box depends on the last bit",
-	"shards/images/augment:possibleRatios": "as drawSize",
+	"internal/torchrand/normal:fillSmall": "the values are rounded to float32",
+	"shards/images:RandomWithin":          "the sizes are rounded to whole pixels",
+	"shards/images:hamming":               "setExact reports a weight that depends on the last bits",
+	"shards/images/augment:sampleBoxSize": "it has a doubt if a box depends on the last bit",
+	"shards/images/augment:ratioBounds":   "as sampleBoxSize",
 }
 
 func mustRoundAlike(s source) bool {
@@ -96,7 +96,7 @@ func TestNoMathThatDependsOnTheProcessor(t *testing.T) {
 		})
 	}
 	if found == 0 {
-		t.Error("no such function was found, not even in drawSize: the test is broken")
+		t.Error("no such function was found, not even in sampleBoxSize: the test is broken")
 	}
 }
 

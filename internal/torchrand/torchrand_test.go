@@ -268,7 +268,7 @@ func TestVectors(t *testing.T) {
 		state, block := m.state, m.block
 		renew(&m.state, &m.block)
 		if renewGeneric(&state, &block); m.state != state || m.block != block {
-			t.Fatal("renew and renewPlain differ")
+			t.Fatal("renew and renewGeneric differ")
 		}
 		copy(m.state[:words], m.state[words:])
 	}
@@ -283,7 +283,7 @@ func TestVectors(t *testing.T) {
 			block := m.block
 			remainders(draws, n)
 			if remaindersGeneric(block[:len(draws)], n); m.block != block {
-				t.Fatalf("n %d: remainders and remaindersPlain differ for %d draws", n, len(draws))
+				t.Fatalf("n %d: remainders and remaindersGeneric differ for %d draws", n, len(draws))
 			}
 		}
 	}

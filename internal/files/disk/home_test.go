@@ -15,7 +15,7 @@ func TestWithHome(t *testing.T) {
 	}
 	for path, want := range map[string]string{"": "", "~/cache": "/home/me/cache", "~cache": "~cache", "a/~/b": "a/~/b", "~/checkpoints": "~/checkpoints"} {
 		if got := ExpandHome(path); got != want {
-			t.Errorf("WithHome(%q) = %q, want %q", path, got, want)
+			t.Errorf("ExpandHome(%q) = %q, want %q", path, got, want)
 		}
 	}
 }

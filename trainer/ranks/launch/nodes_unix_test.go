@@ -27,10 +27,10 @@ func TestInvalidNode(t *testing.T) {
 		}()
 		n, err := joinCluster(ctx, 0, 2, addr, "secret", 1, 20*time.Second)
 		if err == nil {
-			t.Errorf("%s: meetNodes returns %d ranks", text, n.worldSize)
+			t.Errorf("%s: joinCluster returns %d ranks", text, n.worldSize)
 			n.close()
 		} else if !strings.Contains(err.Error(), "node 1 has ") {
-			t.Errorf("%s: meetNodes returns %v", text, err)
+			t.Errorf("%s: joinCluster returns %v", text, err)
 		}
 		if err := <-ended; err != nil {
 			t.Error(err)

@@ -30,7 +30,7 @@ func TestStores(t *testing.T) {
 		check("Interleave", rgb, func(dst []byte) { Interleave(dst, &m, 3) })
 		check("Interleave of gray", planes[:n], func(dst []byte) { Interleave(dst, &m, 1) })
 		check("Planes", planes, func(dst []byte) { StorePlanar(dst, &m, 3) })
-		check("dropAlphaSlowly", rgb, func(dst []byte) { dropAlphaGeneric(dst, m.Pix) })
-		check("pickChannelSlowly", planes[2*n:], func(dst []byte) { pickChannelGeneric(dst, m.Pix, 2) })
+		check("dropAlphaGeneric", rgb, func(dst []byte) { dropAlphaGeneric(dst, m.Pix) })
+		check("pickChannelGeneric", planes[2*n:], func(dst []byte) { pickChannelGeneric(dst, m.Pix, 2) })
 	}
 }

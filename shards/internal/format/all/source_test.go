@@ -136,7 +136,7 @@ func identityTests(f *ast.File, formats []variable) (found []string) {
 		v := variableOf(f, e)
 		v.name = strings.TrimSuffix(v.name, ".Name")
 		call, _ := e.(*ast.CallExpr)
-		return slices.Contains(formats, v) || call != nil && variableOf(f, call.Fun) == variable{"all", "Named"} && isName(call.Args[0])
+		return slices.Contains(formats, v) || call != nil && variableOf(f, call.Fun) == variable{"all", "Lookup"} && isName(call.Args[0])
 	}
 	compare := func(a, b ast.Expr) {
 		if isFormat(b) || isName(b) && nameLike.MatchString(types.ExprString(a)) {
@@ -193,7 +193,7 @@ func TestIdentityTestsAreFound(t *testing.T) {
 		`_ = d.format.Name == "csv"`:                          1,
 		`_ = "parquet" != x.Format`:                           1,
 		`_ = f == csv.Format`:                                 1,
-		`_ = f == all.Named("mds")`:                           1,
+		`_ = f == all.Lookup("mds")`:                          1,
 		`_ = kind == csv.Format.Name`:                         1,
 		`switch f.Name { case "jsonl", "mds": }`:              2,
 		`_ = slices.Contains([]string{"idx", "mds"}, f.Name)`: 2,

@@ -215,7 +215,7 @@ func TestRunsInLoop(t *testing.T) {
 			w.send(<-w.jobs)
 			<-done
 			if during != (number == MainProcess) || q.IsMainProcessBusy() {
-				t.Errorf("worker %d: RunsInLoop is %t during its job, and %t afterwards", number, during, q.IsMainProcessBusy())
+				t.Errorf("worker %d: IsMainProcessBusy is %t during its job, and %t afterwards", number, during, q.IsMainProcessBusy())
 			}
 		})
 	}
