@@ -75,7 +75,7 @@ func (s Stats) adviceFor(cause pace.Cause, stage string) string {
 
 // slowSamplesAdvice applies if occasional slow samples empty the prefetch queue.
 func (s Stats) slowSamplesAdvice() string {
-	largestAutoPrefetch := pace.MaxDepthPerWorker * s.Pace.Workers // MostAhead is in batches per worker
+	largestAutoPrefetch := pace.MaxDepthPerWorker * s.Pace.Workers // in batches
 	if s.Pace.Prefetch >= largestAutoPrefetch {
 		return "the prefetch queue is large, but starts empty in each loop, so iterate with Epochs or speed up the slowest samples"
 	}

@@ -124,7 +124,7 @@ def orientation_of(image: Image) -> int:
 def go_orientation(info: Info) -> int:
     """Return the orientation that the Go decoders apply. Unlike Pillow, they read only binary EXIF data, not XMP.
 
-    This mirrors orientationIn in the Go package images.
+    This mirrors parseOrientation in the Go package images.
     """
     tiff = bytes(info.get("exif") or b"").removeprefix(EXIF_PREFIX)
     order = {b"II": "<", b"MM": ">"}.get(tiff[:2])

@@ -18,7 +18,7 @@ from .._batches.memory import LARGE, is_cheap_to_copy
 from .._options import images as image_options
 from .tagged_arrays import ARRAYS_TAG, decode_array_column
 
-ITEM_AXES = 7  # Go's feed.itemAxes
+ITEM_AXES = 7  # Go's feed.maxItemDims
 _TYPES = {**dict(enumerate("int8 int16 int32 int64 uint8 uint16 uint32 uint64 float16 float32 float64".split(), 1)), 16: "bfloat16"}  # batch.Type
 
 

@@ -81,7 +81,7 @@ def make_lazy_image(content: Content) -> Any:
 
     This relies on Pillow's internals, so with an unknown version of Pillow, the image is decoded immediately.
     """
-    empty = pillow().Image.Image()  # comes first because knows_version requires Pillow to be imported
+    empty = pillow().Image.Image()  # comes first because is_pillow_supported requires Pillow to be imported
     if not lazy_pixels.is_pillow_supported():
         return content.image()
     image = empty._new(content)  # takes the mode and size from content

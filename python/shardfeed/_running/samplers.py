@@ -10,8 +10,8 @@ In the last case, the sampler may be random, so it cannot be run a second time t
 runs it ahead and buffers the indices. That has a cost: a sampler that adapts to the training loss, for example, cannot
 change indices that are already buffered. So the Loader runs ahead only once it has found a bad row.
 
-Sets of rows are encoded as bytes (_data/bad_rows.py). as_set builds one from a boolean mask, set_of builds one from
-indices, and ALL is the set of all rows.
+Sets of rows are encoded as bytes (_data/bad_rows.py). bitmap_from_mask builds one from a boolean mask,
+bitmap_from_indices builds one from indices, and ALL is the set of all rows.
 """
 
 from __future__ import annotations

@@ -87,7 +87,7 @@ class Attempt:
             if status[MUST_EXIT]:
                 raise SystemExit
             try:
-                if type(row) is not dict:  # rows.each yields an exception for a row that can't be decoded
+                if type(row) is not dict:  # rows.iter_rows yields an exception for a row that can't be decoded
                     raise row
                 if draws is None:
                     result = function(row)
@@ -138,7 +138,7 @@ class Attempt:
         for k, row in enumerate(rows.iter_rows(self._job.payload, self._decoder.undecoded)):
             if type(row) is dict:
                 good[k] = row
-            else:  # rows.each has yielded the exception in place of the row
+            else:  # rows.iter_rows has yielded the exception in place of the row
                 self._record_error(k, row)
                 if self.has_failed():
                     break

@@ -43,7 +43,7 @@ class MappedFiles:
         self._leases = Leases()
 
     def _buffer(self, segment: Segment, label: object) -> Any:
-        """Return a buffer for a segment. Once it is garbage collected, self._leases.ended() returns the label."""
+        """Return a buffer for a segment. Once it is garbage collected, collect_released() returns the label."""
         file, offset, size = segment
         buffer = _buffer_type(size).from_buffer(self._maps[file], offset)
         self._leases.add(buffer, label)

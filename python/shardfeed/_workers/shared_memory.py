@@ -100,7 +100,7 @@ class Inbox(MappedFiles):
         """Return the bytes of a loan, which lasts while anything refers to them."""
         number, segment, size = loan
         self.largest = max(self.largest, size)
-        # _leases.ended() returns the label once the buffer has been garbage collected.
+        # _leases.collect_released() returns the label once the buffer has been garbage collected.
         return memoryview(self._buffer(segment, label=(number, segment))).cast("B")[:size]
 
     def unpack(self, data: bytes, loans: list[Loan]) -> Any:

@@ -38,7 +38,7 @@ _get_column, _get_row = attrgetter("column"), attrgetter("row")
 class Piece(NamedTuple):
     """A subset of a column's values that all have the same type or are copied from the same source column."""
 
-    description: dict[str, object]  # type and shape metadata, as fields of the Go struct writing.sentPiece
+    description: dict[str, object]  # type and shape metadata, as fields of the Go struct writing.pieceHeader
     arrays: Sequence[Array | bytes] = ()  # buffers that contain the encoded values
     rows: Sequence[int] | None = None  # source row index of each value, if the values are copied
 

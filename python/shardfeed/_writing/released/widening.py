@@ -1,4 +1,4 @@
-"""Losslessly convert a column's numbers to one type. Go's writing.widen applies the same rule across blocks."""
+"""Losslessly convert a column's numbers to one type. Go's writing.widenType applies the same rule across blocks."""
 
 from __future__ import annotations
 

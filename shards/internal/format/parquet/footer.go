@@ -23,7 +23,7 @@ func readFooter(ctx context.Context, in *format.File) (footer *file, isPlain boo
 	isDownloaded := source.IsRemote(in.Name) || source.MountOf(ctx, in.Name).Bucket
 	if isDownloaded && format.TrimCompression(in.Name) == in.Name {
 		tail, err := source.Footer(ctx, in.File, footerLength)
-		if err != nil && !errors.Is(err, source.ErrDecompressed) { // in.Open handles ErrDecoded below
+		if err != nil && !errors.Is(err, source.ErrDecompressed) { // in.Open handles ErrDecompressed below
 			return nil, false, err
 		}
 		footerOnly := bytes.NewReader(append([]byte(magic), tail...))
