@@ -88,8 +88,8 @@ func (m *measurement) readFirstEpoch(ctx context.Context) (t trial, err error) {
 }
 
 // firstEpochLoop consumes the batches of epoch 0 and records their timing in t. It stops early when the time allotted
-// to the first epoch expires, unless files are still being downloaded into the cache. began is the time at which
-// opening the dataset started.
+// to the first epoch expires, unless downloading is the bottleneck and the dataset has no streams. began is the time
+// at which opening the dataset started.
 func (m *measurement) firstEpochLoop(ctx context.Context, p *pipeline.Pipeline, t *trial, began time.Time) error {
 	if p.Steps() == 0 {
 		return errors.New("bench: the epoch has no batches: the dataset is empty or has too few samples for one step")

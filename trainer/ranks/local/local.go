@@ -44,7 +44,7 @@ type Group struct {
 	mu           sync.Mutex // guards the fields below and this rank's arena
 	hasLeft      bool       // whether this rank has left, and so must no longer modify the barrier
 	pids         []int      // process IDs, indexed by rank; nil if the ranks are goroutines
-	closeErr     error      // non-nil if calls were still pending when Close was called
+	closeErr     error      // non-nil if Close found pending calls and the group had not already failed
 	pendingSends sync.WaitGroup
 }
 

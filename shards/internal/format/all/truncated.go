@@ -17,6 +17,7 @@ const (
 
 // FindTruncated checks whether truncation explains why files with a known extension were not recognized. It returns
 // an error if the first non-empty file of any format ends before the format can be detected, and nil otherwise.
+// It skips Folder and LastResort formats.
 func FindTruncated(ctx context.Context, files []source.File) error {
 	formats := slices.DeleteFunc(Formats(), func(f *format.Format) bool { return f.Folder || f.LastResort })
 	for _, f := range formats {
