@@ -81,7 +81,7 @@ func listed(t *testing.T) (all []variable) {
 func TestEachFormatRunsTheSuite(t *testing.T) {
 	for _, v := range listed(t) {
 		var runs, fuzzes bool
-		for _, f := range parse(t, filepath.Join("..", v.dir, "*.go"), true) {
+		for _, f := range parse(t, filepath.Join("../conformance", v.dir+"_*.go"), true) {
 			for n := range ast.Preorder(f) {
 				switch n := n.(type) {
 				case *ast.CallExpr:
@@ -92,7 +92,7 @@ func TestEachFormatRunsTheSuite(t *testing.T) {
 			}
 		}
 		if !runs || !fuzzes {
-			t.Errorf("%s.%s isn't tested <- call formattest.Run(t, %[1]s.%[2]s, ...) and formattest.Fuzz in its package", v.dir, v.name)
+			t.Errorf("%s.%s isn't tested <- call formattest.Run(t, %[1]s.%[2]s, ...) and formattest.Fuzz in conformance/%[1]s_test.go", v.dir, v.name)
 		}
 	}
 }

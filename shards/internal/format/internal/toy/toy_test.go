@@ -20,6 +20,6 @@ var example = formattest.Case{
 	Want:  "n=1|2|3|4|5",
 }
 
-func TestConformance(t *testing.T) { formattest.Run(t, toy.Format, example) }
+func TestToyConformance(t *testing.T) { formattest.Run(t, toy.Format, example) }
 
 func FuzzToy(f *testing.F) { formattest.Fuzz(f, toy.Format, example) }

@@ -1,4 +1,4 @@
-package csv_test
+package conformance_test
 
 import (
 	"strings"

@@ -1,4 +1,4 @@
-package mds_test
+package conformance_test
 
 import (
 	"fmt"
@@ -10,7 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format/mds"
 )
 
-func TestConformance(t *testing.T) {
+func TestMDSConformance(t *testing.T) {
 	formattest.Run(t, mds.Format, formattest.RecordedCases(t, "mds/*")...)
 }
 

@@ -1,4 +1,4 @@
-package csv_test
+package conformance_test
 
 import (
 	"testing"
@@ -7,7 +7,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format/formattest"
 )
 
-func TestConformance(t *testing.T) {
+func TestCSVConformance(t *testing.T) {
 	formattest.Run(t, csv.Format, formattest.RecordedCases(t, "csv/*")...)
 	formattest.Run(t, csv.ByContent, formattest.Case{Files: []string{"a.txt", "n\tword\n1\ta\n2\tb\n", "b.txt", "n\tword\n2.5\tc\n"}, Want: "n=1|2|2.5 word=a|b|c", StreamTypes: map[string]string{"n": "float64"}})
 }

@@ -1,4 +1,4 @@
-package parquet_test
+package conformance_test
 
 import (
 	"testing"
@@ -7,7 +7,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format/parquet"
 )
 
-func TestConformance(t *testing.T) {
+func TestParquetConformance(t *testing.T) {
 	formattest.Run(t, parquet.Format, formattest.RecordedCases(t, "*.parquet")...)
 }
 

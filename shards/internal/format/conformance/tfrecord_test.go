@@ -1,9 +1,11 @@
-package tfrecord_test
+package conformance_test
 
 import (
 	"compress/zlib"
 	"encoding/binary"
 	"fmt"
+	"hash/crc32"
+	"math/bits"
 	"strings"
 	"testing"
 
@@ -13,7 +15,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format/tfrecord"
 )
 
-func TestConformance(t *testing.T) {
+func TestTFRecordConformance(t *testing.T) {
 	formattest.Run(t, tfrecord.Format, formattest.RecordedCases(t, "tfrecord*")...)
 }
 
@@ -26,7 +28,10 @@ func recordOf(name, content string) string {
 	field := func(number byte, body string) string {
 		return string(binary.AppendUvarint([]byte{number<<3 | 2}, uint64(len(body)))) + body
 	}
-	summed := func(s string) string { return s + parttest.LittleEndian(tfrecord.Masked([]byte(s))) }
+	summed := func(s string) string {
+		crc := crc32.Checksum([]byte(s), crc32.MakeTable(crc32.Castagnoli))
+		return s + parttest.LittleEndian(bits.RotateLeft32(crc, -15)+0xa282ead8) // TFRecord's masked checksum
+	}
 	example := field(1, field(1, field(1, name)+field(2, field(1, field(1, content)))))
 	return summed(parttest.LittleEndian(uint64(len(example)))) + summed(example)
 }

@@ -1,4 +1,4 @@
-package parquet_test
+package conformance_test
 
 import (
 	"path/filepath"

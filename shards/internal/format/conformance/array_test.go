@@ -1,4 +1,4 @@
-package array_test
+package conformance_test
 
 import (
 	"compress/gzip"
@@ -14,7 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format/internal/parttest"
 )
 
-func TestConformance(t *testing.T) {
+func TestArrayConformance(t *testing.T) {
 	formattest.Run(t, array.NPY, formattest.RecordedCases(t, "*npy")...)
 	formattest.Run(t, array.NPZ, formattest.RecordedCases(t, "*.npz")...)
 	formattest.Run(t, array.IDX, formattest.RecordedCases(t, "*idx")...)

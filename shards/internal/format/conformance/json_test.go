@@ -1,4 +1,4 @@
-package json_test
+package conformance_test
 
 import (
 	"testing"
@@ -7,7 +7,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format/json"
 )
 
-func TestConformance(t *testing.T) {
+func TestJSONConformance(t *testing.T) {
 	formattest.Run(t, json.Lines(), formattest.RecordedCases(t, "jsonl/lines.jsonl")...)
 	formattest.Run(t, json.Files(), formattest.RecordedCases(t, "jsonl/list.json.gz")...)
 	formattest.Run(t, json.ByContent(), formattest.Case{Files: []string{"a.txt", `{"a":1}` + "\n" + `{"a":2,"b":true}`}, Want: "a=1|2 b=null|true"})

@@ -1,4 +1,4 @@
-package webdataset_test
+package conformance_test
 
 import (
 	"compress/gzip"
@@ -24,7 +24,7 @@ func cases(t testing.TB) []formattest.Case {
 	return append(all, mixed)
 }
 
-func TestConformance(t *testing.T) { formattest.Run(t, webdataset.Format, cases(t)...) }
+func TestWebDatasetConformance(t *testing.T) { formattest.Run(t, webdataset.Format, cases(t)...) }
 
 func FuzzWebDataset(f *testing.F) { formattest.Fuzz(f, webdataset.Format, cases(f)...) }
 

@@ -1,4 +1,4 @@
-package tfrecord_test
+package conformance_test
 
 import (
 	"strings"

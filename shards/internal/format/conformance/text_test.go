@@ -1,4 +1,4 @@
-package text_test
+package conformance_test
 
 import (
 	"compress/gzip"
@@ -11,7 +11,7 @@ import (
 
 var lines = formattest.Case{Files: []string{"a.txt", "one\r\ntwo\rthree\n"}, Want: "text=one|two|three"}
 
-func TestConformance(t *testing.T) { formattest.Run(t, text.Format, lines) }
+func TestTextConformance(t *testing.T) { formattest.Run(t, text.Format, lines) }
 
 func FuzzText(f *testing.F) { formattest.Fuzz(f, text.Format, lines) }
 

@@ -1,4 +1,4 @@
-package folder_test
+package conformance_test
 
 import (
 	"testing"
@@ -8,7 +8,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format/internal/parttest"
 )
 
-func TestConformance(t *testing.T) {
+func TestFolderConformance(t *testing.T) {
 	formattest.Run(t, folder.Images(), formattest.RecordedCases(t, "images", "images/cat", "described/*")...)
 	formattest.Run(t, folder.RareImages(), formattest.Case{Files: []string{"a.tga", "A", "b.ico", "B"}, Want: "image=<A>|<B>"})
 	formattest.Run(t, folder.Audio(), formattest.Case{Files: []string{"no/1.wav", "1,2\n", "yes/0.FLAC", "F"}, Want: "audio=1,2\n|F label=0|1"})

@@ -1,4 +1,4 @@
-package arrow_test
+package conformance_test
 
 import (
 	"testing"
@@ -7,7 +7,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format/formattest"
 )
 
-func TestConformance(t *testing.T) {
+func TestArrowConformance(t *testing.T) {
 	formattest.Run(t, arrow.Format, formattest.RecordedCases(t, "*.arrow", "*.feather")...)
 }
 

@@ -1,3 +1,0 @@
-package tfrecord
-
-var Masked = maskedCRC
