@@ -38,7 +38,7 @@ batch    <
 sampler  <
 shards   < github.com/apache/arrow/go/v15 github.com/google/flatbuffers github.com/ebitengine/purego
 shards/internal/discover < go.yaml.in/yaml/v3 github.com/zeebo/xxh3
-shards/internal/format < github.com/apache/arrow/go/v15 github.com/parquet-go github.com/klauspost/compress
+shards/internal/format < github.com/apache/arrow/go/v15 github.com/parquet-go github.com/klauspost/compress google.golang.org/protobuf
 shards/internal/source < github.com/Azure/azure-sdk-for-go github.com/aws/aws-sdk-go-v2 github.com/aws/smithy-go github.com/minio/crc64nvme golang.org/x/oauth2
 loader   <
 python   <
