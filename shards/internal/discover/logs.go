@@ -88,7 +88,7 @@ func (s *search) findEnclosingTables(ctx context.Context, first source.File) (ta
 			at = strings.TrimSuffix(dir, "data/")
 			likely = path.Base(dir) == "data" && (!source.IsRemote(dir) || icebergData().MatchString(first.Name))
 		}
-		if likely && !strings.HasPrefix(dir, "http") {
+		if likely && !strings.HasPrefix(dir, "http://") && !strings.HasPrefix(dir, "https://") {
 			log, _ := source.List(ctx, at+kind.logDir) // most directories have no log
 			if _, ok := newestMetadata(log); ok || kind != iceberg && log != nil {
 				tables = append(tables, &lakehouseTable{dir: at, kind: kind, log: log})

@@ -75,7 +75,7 @@ func startSearch(ctx context.Context, name string, opts Options) (*search, error
 	hidden := source.Filter(all, func(f *source.File) bool { return f.Hidden && !logs[f.Name] })
 	if data := excludeNames(files, logs); len(data) > 0 {
 		files = data
-	} else if !strings.Contains(name, "metadata") { // otherwise the user wants to read the log itself
+	} else if !selectsIcebergLog(name, files) {
 		return nil, fmt.Errorf("shards: %s is an Iceberg table without data files", redact.Path(name))
 	}
 	common := Found{Manifests: manifest.NewSet(), Lost: lost}
@@ -90,6 +90,15 @@ func startSearch(ctx context.Context, name string, opts Options) (*search, error
 	s.common = common
 	s.recorder = recorder
 	return s, nil
+}
+
+// selectsIcebergLog reports whether the path name selects the files in log explicitly, rather than through the
+// directory of their Iceberg table.
+func selectsIcebergLog(name string, log []source.File) bool {
+	foundViaTable := func(f source.File) bool {
+		return f.Root != f.Name && strings.Contains("/"+f.Below(), "/"+iceberg.logDir)
+	}
+	return strings.Contains(name, "metadata") && !slices.ContainsFunc(log, foundViaTable)
 }
 
 // newSearch returns a search over files, which were listed from the path name. files must not be empty.
