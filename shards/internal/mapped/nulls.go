@@ -22,6 +22,7 @@ func (t *Table) Null(column, row int) (null, hasInnerNulls bool, err error) {
 // second case, it also sets mask[i] for each null value i. mask may be nil.
 func (t *Table) findNulls(column, row int, mask []bool) (null, hasInnerNulls bool, err error) {
 	err = t.withRecord(row, func(r *record, row int) {
+		rest := mask // starts at the current matrix member
 		for _, k := range t.members[column] {
 			v, f := &r.values[k], t.columns[k].Field
 			null = null || v.IsNull(row, f.Values())
@@ -30,8 +31,9 @@ func (t *Table) findNulls(column, row int, mask []bool) (null, hasInnerNulls boo
 			}
 			if v.HasInnerNulls(row, f.Values()) {
 				hasInnerNulls = true
-				v.MarkNulls(row, f.Values(), mask)
+				v.MarkNulls(row, f.Values(), rest)
 			}
+			rest = rest[min(f.Values(), len(rest)):]
 		}
 	})
 	return null, hasInnerNulls, err
