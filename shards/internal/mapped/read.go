@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/files/mmap"
 	"github.com/shardfeed/shardfeed/internal/rows/padding"
 	"github.com/shardfeed/shardfeed/shards/internal/cpucache"
@@ -382,7 +383,9 @@ func (r *batchReader) copyRows(ctx context.Context, b *batch.Batch) error {
 		}
 		t.Offsets[0] = 0
 		if t.items*r.sizes[i] != len(t.Data) {
-			return r.fileChangedError() // the rows have shrunk since batchLayout measured them
+			// The rows have shrunk since batchLayout measured them. Any file in the batch may be the cause.
+			return fault.MarkTransient(fmt.Errorf("shards: a data file was modified while column %q was being read; "+
+				"open the dataset again", r.fields[i].Name))
 		}
 	}
 	if r.pendingReads != nil {
