@@ -512,7 +512,8 @@ func numericType(f table) (batch.Type, string) {
 			typ := batch.Float16 + batch.Type(p)
 			return typ, typ.String()
 		}
-	case kind == typeDate && f.table(slotType).has(4) && f.table(slotType).int16(4) == 0, kind == typeTime && !f.table(slotType).has(6):
+	case kind == typeDate && f.table(slotType).has(4) && f.table(slotType).int16(4) == 0,
+		kind == typeTime && (!f.table(slotType).has(6) || f.table(slotType).int32(6) == 32):
 		return batch.Int32, arrowTypes[kind].name // date32 and time32
 	case isTemporal(kind):
 		return batch.Int64, arrowTypes[kind].name
