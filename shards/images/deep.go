@@ -25,6 +25,18 @@ func newPixelReader16(m image.Image) pixelReader16 {
 		}
 	case *image.RGBA64:
 		return colors(m.Pix, m.Stride)
+	case premultiplied16:
+		read := colors(m.Pix, m.Stride)
+		return func(p image.Point) [4]uint32 {
+			v := read(p)
+			if v[3] == 0 {
+				return [4]uint32{}
+			}
+			for c := range 3 {
+				v[c] = min(v[c]*math.MaxUint16/v[3], math.MaxUint16)
+			}
+			return v
+		}
 	case *image.NRGBA64:
 		return colors(m.Pix, m.Stride)
 	}

@@ -35,6 +35,13 @@ func (c *codec) lines(m image.Image) (lineReader, error) {
 		return rgba16Reader(m.Pix, m.Stride), nil
 	case *image.NRGBA64:
 		return rgba16Reader(m.Pix, m.Stride), nil
+	case premultiplied16:
+		read := rgba16Reader(m.Pix, m.Stride)
+		return func(line []byte, x, y int) []byte {
+			line = read(line, x, y)
+			unpremultiply(line)
+			return line
+		}, nil
 	case *image.CMYK:
 		return func(line []byte, x, y int) []byte {
 			pix := m.Pix[y*m.Stride+4*x:]

@@ -40,7 +40,7 @@ func (s *scaler) scale(dst []byte, read lineReader, region image.Rectangle, down
 	s.y.set(vertical, false)
 	s.resample(read, out.sourceRegion(region, downscale), false, func(y int, line []byte) {
 		if blend {
-			unpremultiply(line, 1)
+			unpremultiply(line)
 		}
 		s.writeLine(dst, y, line)
 	})

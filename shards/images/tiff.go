@@ -110,6 +110,10 @@ func tiffHeader(file []byte) (image.Config, error) {
 	return c, nil
 }
 
+// premultiplied16 is a 16-bit image with associated alpha. Its colors are divided by alpha only when they are read,
+// because 8-bit output must match Pillow, which discards the low bytes before it divides.
+type premultiplied16 struct{ *image.RGBA64 }
+
 // decodeTIFF decodes a TIFF file whose header has already been validated by tiffHeader.
 func decodeTIFF(file []byte) (image.Image, error) {
 	m, err := tiff.Decode(bytes.NewReader(file))
@@ -118,9 +122,11 @@ func decodeTIFF(file []byte) (image.Image, error) {
 	}
 	switch m := m.(type) {
 	case *image.RGBA:
-		unpremultiply(m.Pix, 1)
+		unpremultiply(m.Pix)
 	case *image.RGBA64:
-		unpremultiply(m.Pix, 2)
+		if !m.Opaque() {
+			return premultiplied16{m}, nil
+		}
 	case *image.Gray:
 		if isFax(file) && tiffTag(file, tagPhotometric) == 1 { // package tiff swaps black and white in this case
 			for i := range m.Pix {
@@ -131,15 +137,14 @@ func decodeTIFF(file []byte) (image.Image, error) {
 	return m, nil
 }
 
-// unpremultiply divides the color channels of each RGBA pixel by its alpha, in place, as Pillow does. Each channel is
-// bytesPerValue bytes wide, but only its first (most significant) byte is used.
-func unpremultiply(pix []byte, bytesPerValue int) {
-	for ; len(pix) > 0; pix = pix[4*bytesPerValue:] {
-		alpha := int(pix[3*bytesPerValue])
+// unpremultiply divides the color channels of each RGBA pixel by its alpha, in place, as Pillow does.
+func unpremultiply(pix []byte) {
+	for ; len(pix) > 0; pix = pix[4:] {
+		alpha := int(pix[3])
 		if alpha == 255 {
 			continue
 		}
-		for i := 0; i < 3*bytesPerValue; i += bytesPerValue {
+		for i := range 3 {
 			if alpha == 0 {
 				pix[i] = 0
 			} else {
