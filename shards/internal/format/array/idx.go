@@ -110,10 +110,14 @@ func readIDXHeader(ctx context.Context, f *format.File, column string) (a array,
 	}
 	a.open = func(ctx context.Context) (io.ReadCloser, error) {
 		in, err := f.OpenSequential(ctx)
-		if err == nil {
-			_, err = io.CopyN(io.Discard, in, int64(begin))
+		if err != nil {
+			return nil, err
 		}
-		return in, err
+		if _, err := io.CopyN(io.Discard, in, int64(begin)); err != nil {
+			in.Close()
+			return nil, err
+		}
+		return in, nil
 	}
 	return a, nil
 }
