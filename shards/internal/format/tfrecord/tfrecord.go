@@ -97,8 +97,12 @@ func eachRecord(ctx context.Context, file *format.File, limit int, do func(recor
 			return &format.RowError{File: file.Name, Row: row, Err: format.ExplainEOF(err)}
 		}
 		size := binary.LittleEndian.Uint64(head[:])
-		if maskedCRC(head[:8]) != binary.LittleEndian.Uint32(head[8:]) || size > format.MaxBlockBytes {
+		if maskedCRC(head[:8]) != binary.LittleEndian.Uint32(head[8:]) {
 			return &format.RowError{File: file.Name, Row: row, Err: format.ErrChecksum}
+		}
+		if size > format.MaxBlockBytes {
+			err := fmt.Errorf("the record (%d bytes) exceeds the size limit of 1 GiB; split it into smaller records", size)
+			return &format.RowError{File: file.Name, Row: row, Err: err}
 		}
 		record.Reset()
 		n, err := io.CopyN(&record, in, int64(size)+4)
