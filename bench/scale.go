@@ -105,7 +105,10 @@ func measureScaleOrder(_ context.Context, c Config, _ *workload.Data, compare fu
 			name: "index, " + order.name, sizeUnit: "samples", metric: timePerItem(indicesPerOp, "ns"),
 			op: func(n int) op { return indexOp(order.build(n), c.Seed) },
 		}
-		if err := errors.Join(epochs.run("scale/order", order.sizes, compare), samples.run("scale/order", order.sizes, compare)); err != nil {
+		if err := epochs.run("scale/order", order.sizes, compare); err != nil {
+			return err
+		}
+		if err := samples.run("scale/order", order.sizes, compare); err != nil {
 			return err
 		}
 	}
