@@ -221,10 +221,7 @@ func (o *options) chooseDevice(f *pflag.FlagSet) error {
 	if n := o.device.DefaultRanks(); n > 0 && !f.Changed("nproc") && o.compare == "" {
 		o.launch.Nproc = n
 	}
-	maxRanks := o.launch.Nproc
-	for _, e := range o.compareEntries {
-		maxRanks = max(maxRanks, e.Ranks)
-	}
+	maxRanks := o.maxLocalRanks()
 	choice, err := o.device.Choose(maxRanks, maxRanks*int(o.launch.Nodes))
 	if err != nil {
 		return err
@@ -240,6 +237,17 @@ func (o *options) chooseDevice(f *pflag.FlagSet) error {
 		cli.Logf("--device %s: %s", choice.Kind(), choice.Reason)
 	}
 	return f.Set("device", choice.Kind())
+}
+
+// maxLocalRanks returns the largest number of ranks that will run on this machine at the same time.
+func (o *options) maxLocalRanks() (n int) {
+	if len(o.compareEntries) == 0 {
+		return o.launch.Nproc
+	}
+	for _, e := range o.compareEntries {
+		n = max(n, e.Ranks)
+	}
+	return n
 }
 
 // isRank reports whether this process was started as a rank of a distributed job. With --nnodes, a process started by
