@@ -148,6 +148,9 @@ func (o *options) prepare() (err error) {
 	case o.order == "lanes" && o.data == "" && !o.isSet("shards"):
 		return cli.Usagef("--order lanes requires shard sizes; " +
 			"pass --data DIR, or --shards N to simulate N shards of equal size")
+	case o.order == "interleaved" && o.data == "" && !o.isSet("shards"): // not an error, because earlier releases accept it
+		cli.Logf("--order interleaved depends on shard sizes, and assumes a single shard; " +
+			"pass --data DIR, or --shards N to simulate N shards of equal size")
 	}
 	if err := o.countRows(); err != nil {
 		return err
