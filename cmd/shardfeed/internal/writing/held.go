@@ -17,8 +17,13 @@ type BlockStore struct {
 }
 
 // Put reads a block from message, stores it, and returns its ID. The block may refer to the rows in source, and takes
-// ownership of them.
-func (h *BlockStore) Put(message io.Reader, source Source) (int64, error) {
+// ownership of them. If Put fails, it releases them.
+func (h *BlockStore) Put(message io.Reader, source Source) (id int64, err error) {
+	defer func() {
+		if err != nil && source.Release != nil {
+			source.Release()
+		}
+	}()
 	in := bufio.NewReader(message)
 	var first header
 	if err := readJSONLine(in, &first); err != nil {
