@@ -218,7 +218,7 @@ func (d *Decoder) write(columns []format.Column) (err error) {
 	for i := range data {
 		d.NewBytes += int64(len(data[i].Data) + 4*len(data[i].Offsets))
 	}
-	return d.w.WriteJoined(data, null, columns[0].SegmentEnds)
+	return d.w.WriteJoined(data, null, columns[0].PassageEnds)
 }
 
 // isMatchingScalar reports whether c is a scalar numeric column that already has the target type, and so needs no

@@ -43,9 +43,9 @@ type Column struct {
 	// Fault is the error message if the column cannot be read. Note is a warning that its values were altered, for
 	// example rounded. Both are reported only if the user selects the column.
 	Fault, Note string
-	// SegmentEnds is set in every column of a block that combines several segments (runs of lines) of a text file. It
+	// PassageEnds is set in every column of a block that combines several segments (runs of lines) of a text file. It
 	// lists the row at which each segment ends. Shard boundaries are placed as if each segment were a separate block.
-	SegmentEnds []int
+	PassageEnds []int
 
 	// Exact indicates that converting the column's lists to JSON must preserve NaN, and distinguish 1.0 from 1.
 	Exact bool

@@ -108,7 +108,7 @@ func (t Retyper) Columns(columns []format.Column) []format.Column {
 		if err != nil {
 			c = format.UnreadableColumn(c.Name, c.Rows, err)
 		}
-		c.SegmentEnds = columns[i].PassageEnds
+		c.PassageEnds = columns[i].PassageEnds
 		retyped[i] = c
 	}
 	return retyped

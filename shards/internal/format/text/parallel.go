@@ -203,7 +203,7 @@ func (r ParallelDecoder) decodeJoined(ctx context.Context, segments []*Segment) 
 		if c := &b.columns[i]; c.Fault != "" || c.Kind == ipcfile.JSON {
 			return block{}, false
 		}
-		b.columns[i].SegmentEnds = ends
+		b.columns[i].PassageEnds = ends
 	}
 	return b, true
 }

@@ -71,7 +71,7 @@ func TestParallelJoinsOnlyPassagesWithoutDefects(t *testing.T) {
 			if columns[0].Fault == "" {
 				values = string(batch.Append[byte](nil, columns[0].Column))
 			}
-			got = append(got, written{values, columns[0].SegmentEnds})
+			got = append(got, written{values, columns[0].PassageEnds})
 			return nil
 		})
 		if !reflect.DeepEqual(got, c.want) || err != c.err {
