@@ -60,7 +60,7 @@ func ClassesFromPaths(files []source.File) []string {
 	return classes
 }
 
-// remapLabels changes parts so that each label is an index into classes, the user's Options.Classes, instead of into
+// remapLabels changes parts so that each label is an index into classes, which discovery supplies, instead of into
 // the sorted class names. It does nothing if classes is already sorted.
 func remapLabels(parts []format.Part, classes []string) []format.Part {
 	if slices.IsSorted(classes) {
