@@ -1,6 +1,6 @@
-"""Data sets for test_compat.py. Each function fills a folder, and returns the data for a Loader.
+"""Datasets for test_compat.py. Each function writes files to a folder and returns the data for a Loader.
 
-Shard boundaries depend on the sizes of files, so don't change what these functions write.
+Shard boundaries depend on file sizes, so don't change what these functions write.
 """
 
 import io
@@ -9,12 +9,12 @@ import tarfile
 
 import pytest
 
-UNEVEN = [30, 7, 1, 52, 19]  # rows of each file
+UNEVEN = [30, 7, 1, 52, 19]  # the number of rows in each file
 MANY = [1 + i * i % 3 for i in range(2600)]
 
 
 def ranges(sizes):
-    """Yield a name and the row numbers for each file."""
+    """Yield a file name and a range of consecutive row IDs for each row count in sizes."""
     first = 0
     for i, size in enumerate(sizes):
         yield f"{i:05}", range(first, first + size)
@@ -56,7 +56,7 @@ def tar(folder, sizes, width=4, gzip=False):
 
 
 def images(folder, count, size):
-    """Write images of one pixel, which holds the image's number. Zeros fill each file to about size."""
+    """Write count 1x1 PNG images whose color encodes their index, each zero-padded to about size bytes."""
     image = pytest.importorskip("PIL.Image")
     classes = [folder / name for name in ("oak", "Elm", "ash")]
     for place in classes:
@@ -69,10 +69,10 @@ def images(folder, count, size):
 
 
 def selected(folder, rows, first_text=1):
-    """Return some of the 100 rows of a datasets.Dataset that has four files.
+    """Save a 100-row Hugging Face dataset as four files, reload it, and select the given rows.
 
-    datasets starts a shard every 500 MB, and estimates sizes from the mean of all rows. So
-    a long first row gives a selection several shards, although it has few bytes.
+    The datasets library starts a shard every 500 MB, and estimates sizes from the mean row size. A long first row
+    therefore splits even a small selection into several shards.
     """
     datasets = pytest.importorskip("datasets")
     whole = datasets.Dataset.from_dict({"id": list(range(100)), "text": ["x" * first_text] + ["y"] * 99})
@@ -80,8 +80,8 @@ def selected(folder, rows, first_text=1):
     return datasets.load_from_disk(str(folder)).select(rows)
 
 
-# The large ones have over 128 MiB, the size at which some formats are split and others must stay whole.
-# Small files, except tar files, are joined up to a thousandth of the data set.
+# The "large" datasets exceed 128 MiB, the size above which a file is split if its format allows that.
+# Small files, except tar files, are grouped into shards of up to a thousandth of the dataset.
 DATA = {
     "parquet": lambda folder: parquet(folder, UNEVEN, group=16),
     "parquet-joined": lambda folder: parquet(folder, [1, 2, 1] * 20 + [4600], group=4600, width=4096),

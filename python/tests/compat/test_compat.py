@@ -1,7 +1,9 @@
-"""Programs and states made for the released versions keep working.
+"""Programs written for earlier releases, and the states that they saved, keep working.
 
-The tests use public interfaces only. The releases wrote the fixtures: see
-internal/compat/testdata/record. If a test fails, change the code, not the fixtures.
+The tests use only public interfaces.
+
+The fixtures were written by earlier releases: see internal/compat/testdata/record.
+If a test fails, change the code, not the fixtures.
 """
 
 import hashlib
@@ -21,9 +23,9 @@ import shardfeed
 FIXTURES = pathlib.Path(__file__).parents[3] / "internal/compat/testdata"
 LATER_RELEASES = ("462510b", "332288a", "39bebf54", "0c057455", "71d2427d", "4b2b8afc", "6d25c446", "58873604")
 RELEASES = {"082d2ce": FIXTURES, **{commit: FIXTURES / commit for commit in LATER_RELEASES}}
-# The releases whose fixtures contain only their API and what no earlier release stored.
+# These releases recorded only their API and the formats that no earlier release had stored.
 PARTIAL = ["6d25c446", "58873604"]
-# The releases that have recorded the states of each order, and the shard boundaries.
+# These releases recorded shard boundaries, and saved states for each sampling order.
 WITH_ORDERS = ["082d2ce", "332288a", "39bebf54", "0c057455", "71d2427d", "4b2b8afc"]
 ORDERS = {
     "default": {},
@@ -35,12 +37,12 @@ ORDERS = {
 
 
 def all_since(oldest):
-    """Return a release and all later ones."""
+    """Return the commit IDs of all releases, starting with oldest."""
     return list(RELEASES)[list(RELEASES).index(oldest) :]
 
 
 def since(oldest):
-    """Return the releases that have a fixture: the oldest one with it, and all later ones that are not partial."""
+    """Return the release oldest, followed by every later release that recorded a full set of fixtures."""
     return [release for release in all_since(oldest) if release == oldest or release not in PARTIAL]
 
 
@@ -54,12 +56,12 @@ def released_case(kind, release, name):
 
 
 def distinct(cases):
-    """Return each case once, since releases often record the same."""
+    """Return cases without duplicates. Different releases often record identical results."""
     return [case for i, case in enumerate(cases) if case not in cases[:i]]
 
 
 def released_cases(kind, oldest, name):
-    """Return the different records of a case, by a release and all later ones."""
+    """Return the distinct results recorded for the named test case, from release oldest onward."""
     return distinct([released_case(kind, release, name) for release in since(oldest)])
 
 
@@ -68,12 +70,12 @@ def record(name, release, cases):
 
 
 def stored(options, release):
-    """Return a Loader of the shards that a release wrote."""
+    """Return a Loader that reads the shard files written by the given release."""
     return shardfeed.Loader(RELEASES[release] / "shards", as_="numpy", columns=["image"], **options)
 
 
 def two_passes(loader, state):
-    """Return the epoch, index, padding and rows of the batches that follow a state."""
+    """Load state, iterate over loader twice, and return each batch's epoch, index, padding and rows."""
     loader.load_state_dict(state)
     return [[[b.epoch, b.index, b.padded, b["image"][:, 0, 0].tolist()] for b in loader] for _ in range(2)]
 
@@ -83,7 +85,7 @@ def test_state(order):
     cases = [case for release in WITH_ORDERS for case in released("orders", release) if case["order"] == order]
     assert cases
     for case in distinct(cases):
-        loader = stored(case["options"], "082d2ce")  # the shards of all releases have the same rows
+        loader = stored(case["options"], "082d2ce")  # every release's shards contain the same rows
         assert two_passes(loader, case["state"]) == case["passes"], case["options"]
 
 
@@ -92,7 +94,7 @@ def interleaved(data):
 
 
 def rest_of_epoch(loader, state):
-    """Summarize the rows that follow a state, by the numbers that the data has in them."""
+    """Resume from state and return the count, first 16 IDs and hash of the epoch's remaining rows."""
     loader.load_state_dict(state)
     rows = []
     for batch in loader:
@@ -105,10 +107,10 @@ def rest_of_epoch(loader, state):
 
 @pytest.mark.parametrize("name", DATA)
 def test_shard_boundaries(name, monkeypatch):
-    """The interleaved order depends on shard boundaries, so they are a stored format."""
+    """Shard boundaries match earlier releases, because saved states of the interleaved order rely on them."""
     cases = [case for release in WITH_ORDERS for case in released("boundaries", release) if case["data"] == name]
     assert len(cases) == len(WITH_ORDERS)
-    # pytest would keep the large files of tmp_path.
+    # Avoid tmp_path, because pytest would keep the large files after the test.
     with tempfile.TemporaryDirectory() as folder, tempfile.TemporaryDirectory() as cache:
         monkeypatch.setenv("SHARDFEED_CACHE", cache)
         data = DATA[name](pathlib.Path(folder))
@@ -118,7 +120,7 @@ def test_shard_boundaries(name, monkeypatch):
 
 
 def parameters(function):
-    """Return the kind, position and default of each parameter. Keyword-only ones have no position."""
+    """Map each parameter name to its kind, position and default. The position is None if it is keyword-only."""
     return {
         p.name: [
             p.kind.name,
@@ -132,11 +134,11 @@ def parameters(function):
 @pytest.mark.parametrize("release", RELEASES)
 def test_signatures(release):
     if release in all_since("332288a"):
-        pytest.importorskip("torch")  # for DataLoader
+        pytest.importorskip("torch")  # DataLoader requires PyTorch
     for case in released("signatures", release):
         now = parameters(operator.attrgetter(case["name"])(shardfeed))
         for parameter in [*now.values(), *case["parameters"].values()]:
-            if parameter[0] == "VAR_KEYWORD":  # it moves if a keyword is added, which no caller sees
+            if parameter[0] == "VAR_KEYWORD":  # adding a keyword moves **kwargs, which does not affect callers
                 parameter[1] = None
         assert {name: now.pop(name, None) for name in case["parameters"]} == case["parameters"], case["name"]
         required = [name for name, (kind, _, default) in now.items() if default is None and not kind.startswith("VAR_")]
@@ -200,7 +202,7 @@ def record_signatures(release):
             names.append(owner)
         methods = inspect.getmembers(getattr(shardfeed, owner), inspect.isfunction)
         names += [f"{owner}.{name}" for name, _ in methods if not name.startswith("_") or name == "__getitems__"]
-    if release in all_since("332288a"):  # the constructor is PyTorch's
+    if release in all_since("332288a"):  # DataLoader inherits its constructor from PyTorch
         names += [f"DataLoader.{name}" for name in ("state_dict", "load_state_dict", "stats", "close")]
     if release in all_since("58873604"):
         names.append("DataLoader.batches")

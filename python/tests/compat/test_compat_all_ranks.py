@@ -1,6 +1,6 @@
-"""What AllRanks has saved on two ranks, as JSON or with torch.distributed.checkpoint, goes on with the same rows.
+"""States that AllRanks saved on two ranks, as JSON or as a distributed checkpoint, resume with the same rows.
 
-The releases wrote the fixtures: see internal/compat/testdata/record.
+The fixtures were written by earlier releases: see internal/compat/testdata/record.
 If a test fails, change the code, not the fixtures.
 """
 
@@ -28,7 +28,7 @@ from shardfeed import AllRanks, DataLoader, Loader
 torch = pytest.importorskip("torch", "2.6")
 dcp = pytest.importorskip("torch.distributed.checkpoint")
 
-pytestmark = pytest.mark.filterwarnings("ignore")  # a release may add warnings
+pytestmark = pytest.mark.filterwarnings("ignore")  # newer releases may add warnings
 
 # ruff: noqa: F811
 
@@ -41,7 +41,7 @@ def share() -> Any:
     return torch.utils.data.DistributedSampler(range(28), seed=4)
 
 
-# Each returns the loader of a rank.
+# Each function creates the loader for the current rank.
 CASES: dict[str, Callable[[pathlib.Path], Any]] = {
     "dataset": lambda f: load(f / "web", **PAD),
     "stream": lambda f: load(web(f).pack(32)),
@@ -62,7 +62,10 @@ def new_loader(name: str, folder: pathlib.Path) -> Any:
 
 
 def on_one_rank(state: dict[str, Any], folder: pathlib.Path) -> list[str]:
-    """Return the batches of a changed Stream, which needs the bookmarks of both ranks."""
+    """Resume a two-rank Stream on one rank with a new packing length, and return six batch hashes.
+
+    Changing the Stream requires the bookmarks of both ranks.
+    """
     with load(web(folder).pack(48), 4, rank=0, world_size=1, allow_changes=True) as loader:
         AllRanks(loader).load_state_dict(state)
         return take(loader, 6)
@@ -112,8 +115,8 @@ def run_rank(rank: int, store: str, work: Work, release: str, folder: pathlib.Pa
 
 
 def on_two_ranks(work: Work, release: str, folder: pathlib.Path) -> None:
-    # A fork needn't import PyTorch again.
-    # But forks aren't safe on macOS, and can't start threads in the emulator for arm64.
+    # Forking avoids importing PyTorch again. However, it is unsafe on macOS, and forked processes cannot start
+    # threads in the arm64 emulator.
     method = "fork" if (sys.platform, platform.machine()) == ("linux", "x86_64") else "spawn"
     with tempfile.TemporaryDirectory() as temporary:
         torch.multiprocessing.start_processes(

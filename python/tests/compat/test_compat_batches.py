@@ -1,6 +1,6 @@
-"""The order and seeds of batches() stay the same, because programs store only a batch number to resume it.
+"""The order and seeds of batches() must not change, because programs resume from a batch number alone.
 
-The releases wrote the fixtures: see internal/compat/testdata/record.
+The fixtures were written by earlier releases: see internal/compat/testdata/record.
 If a test fails, change the code, not the fixtures.
 """
 
@@ -23,7 +23,7 @@ import shardfeed
 
 torch = pytest.importorskip("torch")
 data = torch.utils.data
-pytestmark = pytest.mark.filterwarnings("ignore")  # a release may add warnings
+pytestmark = pytest.mark.filterwarnings("ignore")  # newer releases may add warnings
 
 SEED = 2**63 + 5
 ROWS = len(Rows())
@@ -31,7 +31,7 @@ RESUME_AT, STOP = 7, 12  # in every case, RESUME_AT is after the first epoch
 
 
 class GlobalSampler:
-    """Draws from the global generators. Each epoch is longer than the previous one."""
+    """A sampler that uses the global RNGs. Each epoch is longer than the previous one."""
 
     epoch = 0
 
@@ -49,7 +49,7 @@ class GlobalSampler:
 
 
 class GeneratorSampler(GlobalSampler):
-    """Draws from its own generator of each type."""
+    """A sampler that has private PyTorch, Python and NumPy generators."""
 
     def __init__(self) -> None:
         self.torch = torch.Generator()
@@ -98,7 +98,7 @@ CASES = {
 
 
 def batch_hashes(name: str, start: int) -> list[str]:
-    seed_all(start)  # the program's generators must not matter
+    seed_all(start)  # the global RNG state must not affect the result
     with CASES[name]() as loader:
         assert len(loader) < RESUME_AT
         options = {} if isinstance(loader, shardfeed.Loader) else {"seed": SEED}

@@ -1,6 +1,6 @@
-"""Shards with exact columns of each kind give the same rows and batches.
+"""Old shard files with every kind of exact column still produce the same rows and batches.
 
-The releases wrote the fixtures: see internal/compat/testdata/record.
+The fixtures were written by earlier releases: see internal/compat/testdata/record.
 If a test fails, change the code, not the fixtures.
 """
 
@@ -29,12 +29,12 @@ Image = pytest.importorskip("PIL.Image")
 
 pytestmark = [
     pytest.mark.parametrize("release", since("39bebf54")),
-    pytest.mark.filterwarnings("ignore"),  # a release may add warnings
+    pytest.mark.filterwarnings("ignore"),  # newer releases may add warnings
 ]
 
 NOON = datetime(2020, 7, 1, 12, 0, 1, 5)
-# The keys of tagged JSON, and the fields of the metadata shardfeed:kind. These lack $$bad, which needs a source
-# that can't be read, and "json", which write turns into an exact column.
+# TAGS lists the keys of tagged JSON, and MEANINGS the fields of the shardfeed:kind metadata. Two are omitted: $$bad,
+# which requires an unreadable source, and "json", which write converts to an exact column.
 TAGS = "bytes image decimal date time duration timestamp tuple dict tensor field".split()
 MEANINGS = (
     '"bool": "list": "tagged": "unit": "key": "columns": "exact": "member": "nulls":"none" "nulls":"list"'.split()
@@ -42,7 +42,7 @@ MEANINGS = (
 
 
 def typed_rows() -> list[dict[str, Any]]:
-    """Return rows that Arrow has types for. Each column has a null, and so has each field."""
+    """Return rows whose values all have Arrow types, including null columns and null struct fields."""
     full = {
         "price": Decimal("1.50"),
         "day": date(1969, 12, 30),
@@ -75,7 +75,7 @@ def typed_rows() -> list[dict[str, Any]]:
 
 
 def object_rows() -> list[dict[str, Any]]:
-    """Return rows that only Python has."""
+    """Return rows containing Python objects that have no Arrow type."""
     picture = Image.new("RGB", (2, 1), (1, 2, 3))
     tensor = numpy.arange(6, dtype="int16").reshape(2, 3)
     return [
@@ -121,7 +121,7 @@ def typed_table() -> Any:
 
 
 def flat_table() -> Any:
-    """Return columns without nulls, whose types in shards don't tell their rows."""
+    """Return an Arrow table without nulls, whose column types must be restored from shard metadata."""
     pa = pytest.importorskip("pyarrow")
     documents = pa.array(['{"a": 1}', "[2]", '"b"'], pa.json_())
     small = pa.array([[1], [], [2, 3]], pa.list_(pa.uint8()))
@@ -138,7 +138,7 @@ def json_lines(folder: pathlib.Path) -> pathlib.Path:
     return folder / "source.jsonl"
 
 
-# Each writes shards. It gets their path, and a folder for its source.
+# Each function writes shard files to out, and may put its source files in folder.
 WRITERS: dict[str, Callable[[pathlib.Path, pathlib.Path], None]] = {
     "typed-rows": lambda out, folder: write(out, typed_rows()),
     "object-rows": lambda out, folder: write(out, object_rows()),
@@ -147,7 +147,7 @@ WRITERS: dict[str, Callable[[pathlib.Path, pathlib.Path], None]] = {
     "converted-parquet": lambda out, folder: convert(out, parquet(folder, typed_table())),
     "converted-json": lambda out, folder: convert(out, json_lines(folder)),
 }
-# The lists of numbers in typed columns, which a batch must pad.
+# The typed columns that contain lists of numbers, which must be padded to form a batch.
 TYPED_LISTS = {
     "typed-rows": ["meta.ids"],
     "arrow": ["meta.ids", "chat.at"],
@@ -157,7 +157,7 @@ TYPED_LISTS = {
 
 
 def described(value: object) -> object:
-    """Return a value as JSON takes it, in a form that is equal only if the types are."""
+    """Convert value to a JSON-serializable form in which values of different types compare unequal."""
     if isinstance(value, dict):
         return {repr(key): described(each) for key, each in value.items()}
     if isinstance(value, list):
@@ -174,13 +174,13 @@ def described(value: object) -> object:
 
 
 def contents(path: pathlib.Path) -> dict[str, object]:
-    """Return the rows as they are and with their nulls filled, and the batch of all."""
+    """Read the dataset at path in three ways: as rows, as rows with nulls filled, and as one batch."""
     index = json.loads((path / "index.json").read_text())
     ragged = [column for column in index["schema"] if -1 in column.get("shape", ())]
     pad = {
         column["name"]: 0 for column in ragged if column["type"] != "uint8" or column["name"] == "flags"
-    }  # not text or bytes
-    if index["version"] == 2:  # its schema lacks the typed columns
+    }  # text and bytes are not padded
+    if index["version"] == 2:  # the schema in version 2 omits the typed columns
         pad.update(dict.fromkeys(TYPED_LISTS.get(path.name, ()), 0))
     with Loader(path, 3, shuffle=False, fill=7, pad=pad, as_="numpy", num_workers=0) as loader:
         (batch,) = (described(dict(batch)) for batch in loader)
@@ -195,7 +195,7 @@ def test_shards(name: str, release: str) -> None:
 def test_the_fixtures_have_each_kind(release: str) -> None:
     stored = b"".join(path.read_bytes() for path in (RELEASES[release] / "columns").rglob("*.arrow"))
     marks = {*(f'"$${tag}":' for tag in TAGS), *MEANINGS}
-    if release in since("0c057455"):  # it stores these fields and times in typed columns
+    if release in since("0c057455"):  # these releases store struct fields and times in typed columns
         marks -= {'"$$field":', '"unit":'}
         marks |= {'"typed":', '"as_json":'}
     assert [mark for mark in marks if mark.encode() not in stored] == []

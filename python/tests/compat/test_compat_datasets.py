@@ -1,6 +1,6 @@
-"""States of Datasets, and indexes, go on with the same rows.
+"""Dataset states and indexes from earlier releases still produce the same rows.
 
-The releases wrote the fixtures: see internal/compat/testdata/record.
+The fixtures were written by earlier releases: see internal/compat/testdata/record.
 If a test fails, change the code, not the fixtures.
 """
 
@@ -23,11 +23,11 @@ import shardfeed
 from shardfeed import Dataset, Images, Loader, concat, mix
 
 each_release = pytest.mark.parametrize("release", since("462510b"))
-pytestmark = pytest.mark.filterwarnings("ignore")  # a release may add warnings
+pytestmark = pytest.mark.filterwarnings("ignore")  # newer releases may add warnings
 
 
 def write_data(folder):
-    """Write three sources of documents, and photos. The states depend on them."""
+    """Write three JSONL datasets and an image folder. The recorded states depend on this exact data."""
     for name, files, rows in ("web", 9, 17), ("code", 7, 11), ("books", 5, 8):
         (folder / name).mkdir()
         for file in range(files):
@@ -52,7 +52,7 @@ def folder(tmp_path_factory):
 
 
 class Draws:
-    """A map-style Dataset whose samples tell their seeds."""
+    """A map-style Dataset whose samples contain their seed and random numbers generated from it."""
 
     def __len__(self):
         return 50
@@ -62,7 +62,7 @@ class Draws:
 
 
 class ByEpoch:
-    """A sampler of the user's."""
+    """A custom sampler whose order depends only on the epoch."""
 
     epoch = 0
 
@@ -90,7 +90,7 @@ def weighted(data):
 
 PAD = {"pad": {"input_ids": 0}}
 CROPS = {"images": Images((8, 6), crop="random", flip=True)}
-# Each returns the data and the options of a Loader.
+# Each function returns the data and the options for a Loader.
 CASES = {
     "default": lambda f: (f / "web", PAD),
     "streaming": lambda f: (f / "web", {"order": "streaming", **PAD}),
@@ -116,7 +116,8 @@ CASES = {
     "own-sampler": lambda f: (f / "web", {"sampler": ByEpoch(), **PAD}),
     "own-sampler-map-style": lambda f: (Draws(), {"sampler": ByEpoch()}),
 }
-# The steps before each checkpoint. A state with the user's sampler has "indices" after a step, and not before.
+# Each entry is (case, steps before the checkpoint). With a custom sampler, the state has an "indices" key only after
+# the first step.
 CHECKPOINTS = [("streaming-mixture", 2), ("own-sampler", 2), ("own-sampler", 0)]
 
 
@@ -126,7 +127,7 @@ def loader_of(name, folder):
 
 
 def plain(value):
-    """Return a value as JSON takes it."""
+    """Convert value recursively to JSON-serializable dicts, lists and strings."""
     if isinstance(value, dict):
         return {str(key): plain(each) for key, each in value.items()}
     if isinstance(value, (list, tuple)):
@@ -141,7 +142,7 @@ def digest(value):
 
 
 def next_rows(loader):
-    """Return the samples and a hash of each batch: the rest of epoch 1, and the start of epoch 2."""
+    """Return each batch's sample indices and hash, for the rest of epoch 1 and two batches of epoch 2."""
     rows = []
     for epoch, steps in (1, None), (2, 2):
         loader.set_epoch(epoch)
@@ -150,14 +151,14 @@ def next_rows(loader):
 
 
 def after(steps, loader):
-    """Return the Loader after some steps of epoch 1."""
+    """Advance loader by the given number of steps in epoch 1, and return it."""
     loader.set_epoch(1)
     list(itertools.islice(loader, steps))
     return loader
 
 
 def keys_of_states(loader):
-    """Return the keys of a state before an epoch, after its first and last step, and after the loop."""
+    """Return the state_dict keys before an epoch, at its first and last batch, and after it ends."""
     states = [loader.state_dict()]
     during = [loader.state_dict() for _ in loader]
     return [sorted(state) for state in [*states, during[0], during[-1], loader.state_dict()]]
@@ -167,7 +168,7 @@ def keys_of_states(loader):
 def test_state(name, folder):
     for case in released_cases("states", "462510b", name):
         loader = loader_of(name, folder)
-        # torch.distributed.checkpoint fails on a key that its checkpoint lacks, so a state never gains one.
+        # torch.distributed.checkpoint fails if a key is missing from the checkpoint, so no key may be added.
         assert keys_of_states(loader) == case["keys"]
         loader.load_state_dict(case["state"])
         assert next_rows(loader) == case["rows"]
@@ -199,7 +200,10 @@ def rows_of_index(name, release):
 
 @each_release
 def test_rows_of_indexes(release, tmp_path, monkeypatch):
-    """An index has a second table for Python's rows, which Go's tests don't read."""
+    """Dataset reads the same rows from index files written by earlier releases.
+
+    An index contains a second table for the rows in Python, which the Go tests do not read.
+    """
     monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path))
     pytest.importorskip("PIL")
     for case in released("indexes", release):

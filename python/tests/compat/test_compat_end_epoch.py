@@ -1,6 +1,6 @@
-"""A state that was saved with end_epoch=True still resumes with the next epoch.
+"""A state that was saved with end_epoch=True still resumes at the next epoch.
 
-The releases wrote the fixtures: see internal/compat/testdata/record.
+The fixtures were written by earlier releases: see internal/compat/testdata/record.
 If a test fails, change the code, not the fixtures.
 """
 
@@ -20,10 +20,10 @@ import shardfeed
 torch = pytest.importorskip("torch")
 pytestmark = pytest.mark.filterwarnings("error::shardfeed.ResumeWarning")
 
-# Each has the loader, and the number of batches after which the training loop leaves epoch 1.
+# Each entry is (loader factory, number of batches after which the training loop breaks out of epoch 1).
 CASES = {
     "dataloader": (lambda: loader_of("generator", 0), 2),
-    # The last batch is full, so the sampler has not yet drawn the random numbers that follow its last index.
+    # The last batch is full, so the sampler has not yet consumed the random numbers that follow its last index.
     "dataloader-last-batch": (
         lambda: shardfeed.DataLoader(Rows(), 2, shuffle=True, collate_fn=collate, generator=torch.Generator()),
         7,
@@ -49,7 +49,7 @@ def test_resumes_with_next_epoch(name: str) -> None:
 
 
 def record_case(name: str) -> dict[str, Any]:
-    """Return a state of an uninterrupted run, and hashes of the batches that followed it."""
+    """Save a state with end_epoch=True, and return it together with the next epoch's batch hashes."""
     make, steps = CASES[name]
     seed_all(3)
     with make() as loader:

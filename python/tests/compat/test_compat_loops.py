@@ -1,6 +1,6 @@
-"""States of samplers that learn, of iterators, and of runs that change their accumulation resume with the same rows.
+"""Old states resume exactly with adaptive samplers, stateful iterators and changed gradient accumulation.
 
-The releases wrote the fixtures: see internal/compat/testdata/record.
+The fixtures were written by earlier releases: see internal/compat/testdata/record.
 If a test fails, change the code, not the fixtures.
 """
 
@@ -20,7 +20,7 @@ from shardfeed import DataLoader, Loader, StatefulDataLoader, Stream
 
 torch = pytest.importorskip("torch")
 
-pytestmark = pytest.mark.filterwarnings("ignore")  # a release may add warnings
+pytestmark = pytest.mark.filterwarnings("ignore")  # newer releases may add warnings
 OLDEST = "4b2b8afc"
 ROWS = [{"n": n} for n in range(48)]
 
@@ -36,14 +36,14 @@ def take(batches, count=None):
 
 
 def load(loader, state):
-    """Load a state, and check that the loader's own state has the same keys before and after."""
+    """Load state into loader, and check that its keys match loader.state_dict() before and after loading."""
     assert loader.state_dict().keys() == state.keys()
     loader.load_state_dict(state)
     assert loader.state_dict().keys() == state.keys()
 
 
 class Learning:
-    """A sampler that shuffles each epoch by a score, which the training loop changes. Its state has no position."""
+    """A sampler whose shuffle is seeded by a score that the training loop updates. It saves no position."""
 
     def __init__(self):
         self.state = {"score": 0, "at": 0}
@@ -68,10 +68,10 @@ class Learning:
 
 
 class Adapting(Learning):
-    """A sampler that chooses each row by the latest score, so that no replay can find the rows."""
+    """A sampler that picks each row using the latest score, so that replaying it cannot reproduce the rows."""
 
     def __len__(self):
-        return 16  # more than two workers prefetch
+        return 16  # more rows than two workers prefetch
 
     def __iter__(self):
         while self.state["at"] < len(self):
@@ -80,7 +80,8 @@ class Adapting(Learning):
         self.state["at"] = 0
 
 
-# Each has the sampler, the number of workers, and the checkpoint: an epoch and a batch, or None for after that epoch.
+# Each entry is (sampler class, num_workers, (epoch, batch) of the checkpoint). A batch of None means after the
+# epoch.
 SAMPLERS = {
     f"{kind.__name__.lower()}-{place}-{workers}-workers": (kind, workers, checkpoint)
     for kind in (Learning, Adapting)
@@ -90,7 +91,7 @@ SAMPLERS = {
 
 
 def train(name, state=None):
-    """Train until three epochs have ended. Return the checkpoint, and the rows and the score of each later step."""
+    """Train to the end of the third epoch. Return the checkpoint, and each later step's rows and sampler score."""
     kind, workers, (saved_epoch, saved_batch) = SAMPLERS[name]
     torch.manual_seed(3)
     sampler = kind()
@@ -105,7 +106,7 @@ def train(name, state=None):
             steps.append([batch["n"].tolist(), sampler.state["score"]])
             if not state and (epoch, index) == (saved_epoch, saved_batch):
                 state, steps = loader.state_dict(), []
-        sampler.report([1000])  # as after a validation
+        sampler.report([1000])  # simulate feedback from validation
         if not state and epoch == saved_epoch:
             state, steps = loader.state_dict(), []
     assert loader.state_dict().keys() == state.keys()
@@ -120,7 +121,7 @@ def test_sampler_that_learns(name):
 
 
 class Cursor:
-    """An iterator with a state. It begins at another row each time, so only its state gives the right rows."""
+    """A stateful iterator that starts at a random row, so that it can resume only from its saved state."""
 
     def __init__(self):
         self.at = random.SystemRandom().randrange(1 << 40)
@@ -142,7 +143,7 @@ class StateInIterator(torch.utils.data.IterableDataset):
 
 
 class StateInBoth(torch.utils.data.IterableDataset):
-    """A dataset whose own state is an offset of the rows, and whose iterator's state is the position."""
+    """A dataset that saves a row offset in its state, while its iterator saves the position."""
 
     def __init__(self):
         self.offset = 0
@@ -172,7 +173,7 @@ def nothing(loader):
     pass
 
 
-# Each has a loader, and what happens to it in the middle of the training loop.
+# Each entry is (loader factory, action applied to the loader in the middle of the training loop).
 ITERATORS = {
     "files-peek": (lambda path: Loader(path, 4), peek),
     "list-set-epoch": (lambda path: Loader(ROWS, 4, num_workers=0), lambda loader: loader.set_epoch(3)),
@@ -190,9 +191,10 @@ ITERATORS = {
 
 
 def resume_iterator(name, path, state, iterator_exists=False):
-    """Return the batches that follow a state, and the keys of the loader's state when it is new, loaded and running.
+    """Resume from state, and return the next four batches and three lists of state_dict keys.
 
-    These keys can differ: with a custom sampler, a new Loader's state has no "indices".
+    The keys are collected before loading, after loading and after iterating. They can differ: with a custom
+    sampler, a new Loader's state has no "indices".
     """
     make, _ = ITERATORS[name]
     torch.manual_seed(3)
@@ -206,7 +208,7 @@ def resume_iterator(name, path, state, iterator_exists=False):
 
 
 def record_iterator(name, path):
-    """Return the state after five batches of an iterator, its next batches, and the keys in a resume."""
+    """Return a fixture with the state after five batches, the next four batches, and the state_dict keys."""
     make, disturb = ITERATORS[name]
     torch.manual_seed(3)
     with make(path) as loader:
@@ -229,7 +231,7 @@ def test_iterator(name, iterator_exists, tmp_path):
 
 
 def distributed(kind):
-    """Return a function that makes a rank's DataLoader, whose batches the training loop accumulates."""
+    """Return a factory that creates one rank's loader of class kind, with a DistributedSampler."""
     return lambda path, rank, ranks: kind(ROWS, 2, sampler=torch.utils.data.DistributedSampler(ROWS, ranks, rank))
 
 
@@ -239,7 +241,7 @@ def accumulating(data):
     )
 
 
-# Each has the loader of a rank, and the number of ranks in each stage of a run. An optimizer step always has 8 rows.
+# Each entry is (loader factory, world size in each stage of the run). The global batch size is always 8.
 ACCUMULATIONS = {
     "dataloader": (distributed(DataLoader), (4, 2, 1)),
     "stateful": (distributed(StatefulDataLoader), (1, 4, 2)),
@@ -249,7 +251,7 @@ ACCUMULATIONS = {
 
 
 def run_stage(name, path, ranks, state):
-    """Run two optimizer steps from a state. Return rank 0's state after them, and each rank's batches."""
+    """Resume from state and run two optimizer steps. Return rank 0's new state and every rank's batches."""
     make, _ = ACCUMULATIONS[name]
     states, rows = [], []
     for rank in range(ranks):
@@ -266,7 +268,7 @@ def record_accumulation(name, path):
     stages = []
     for ranks in ACCUMULATIONS[name][1]:
         stages.append(run_stage(name, path, ranks, stages[-1]["state"] if stages else None))
-    del stages[-1]["state"]  # nothing resumes from it
+    del stages[-1]["state"]  # no stage resumes from the final state
     return {"stages": stages}
 
 

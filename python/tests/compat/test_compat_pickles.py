@@ -1,6 +1,6 @@
-"""What a release has pickled still loads, and gives the same rows.
+"""Objects pickled by earlier releases still load, and produce the same rows.
 
-The releases wrote the fixtures: see internal/compat/testdata/record.
+The fixtures were written by earlier releases: see internal/compat/testdata/record.
 If a test fails, change the code, not the fixtures.
 """
 
@@ -26,7 +26,7 @@ from shardfeed import Dataset, Images, Loader
 
 MEDIA = RELEASES["462510b"] / "data/images"
 PLACEHOLDER_ADDRESS = "tcp://127.0.0.1:0"
-# By the first release that has pickled them.
+# The names of the pickled objects, keyed by the first release that recorded them.
 NAMES = {
     "462510b": (
         "dataset images started transform sampler packed buckets list single skipped batch with-jax others"
@@ -47,7 +47,7 @@ def put_data(folder):
     (folder / "rows.jsonl").write_text("".join(f'{{"id": {i}, "tokens": {[i] * (1 + i % 3)}}}\n' for i in range(12)))
     shutil.copytree(MEDIA, folder / "images")
     for path in folder.rglob("*"):
-        os.utime(path, (10**9, 10**9))  # a pickle refuses files that have changed
+        os.utime(path, (10**9, 10**9))  # unpickled objects reject files whose modification time has changed
 
 
 def started(loader):
@@ -56,7 +56,7 @@ def started(loader):
 
 
 def make():
-    """Return objects that together use every class and function that a pickle may name."""
+    """Return objects to pickle, which together cover every class and function that a pickle may refer to."""
     import accelerate
 
     rows = Dataset("rows.jsonl")
@@ -80,7 +80,7 @@ def make():
 
 
 def make_later():
-    """Return such objects for Stream, named mixtures and DataLoader."""
+    """Return objects to pickle that cover Stream, named mixtures and DataLoader."""
     rows = Dataset("rows.jsonl")
     stream = shardfeed.Stream("rows.jsonl", dict).pack(4, "tokens")
     load = functools.partial(Loader, batch_size=2, seed=3, as_="numpy", num_workers=0)
@@ -95,7 +95,7 @@ def make_later():
 
 
 def make_long_runs():
-    """Return such objects for accumulation, skip, changed Streams and origins, and a DataLoader with a loaded state."""
+    """Return objects to pickle that cover accumulation, skip(), changed Streams, origins and a resumed DataLoader."""
     load = functools.partial(Loader, batch_size=2, seed=3, as_="numpy", num_workers=0)
     stream = shardfeed.Stream("rows.jsonl", dict, length=10, window=4)
     skipping = started(load(stream.pack(4, "tokens")))
@@ -116,7 +116,7 @@ def make_long_runs():
 
 
 def make_kept():
-    """Return such objects for keep and AllRanks."""
+    """Return objects to pickle that cover pack(keep=...) and AllRanks."""
     load = functools.partial(Loader, batch_size=2, seed=3, as_="numpy", num_workers=0)
     stream = shardfeed.Stream("rows.jsonl", dict, length=10)
     return {
@@ -127,7 +127,7 @@ def make_kept():
 
 
 def make_auto_and_stateful():
-    """Return such objects for num_workers="auto", StatefulDataLoader, drop_bad and read_ahead."""
+    """Return objects to pickle that cover num_workers="auto", StatefulDataLoader, drop_bad and read_ahead."""
     import torch
 
     torch.manual_seed(3)
@@ -151,7 +151,7 @@ def make_auto_and_stateful():
 
 
 def summary(value):
-    """Return rows, batches and other objects as plain values."""
+    """Convert a row, batch or other object to built-in types for comparison."""
     if isinstance(value, dict):
         return [
             type(value).__name__,
@@ -164,18 +164,18 @@ def summary(value):
 
 
 def as_pickled(text):
-    """Return text as it stands in a pickle of protocol 2, which torch.save uses."""
+    """Encode text as a length-prefixed string in pickle protocol 2, which torch.save uses."""
     return struct.pack("<I", len(os.fsencode(text))) + os.fsencode(text)
 
 
 def stored_names(pickled):
-    """Return the module and name of each of shardfeed's classes and functions in a pickle of protocol 2."""
+    """Return (module, name) for each shardfeed class or function that a protocol 2 pickle refers to."""
     return re.findall(r"c(shardfeed[\w.]*)\n(\w+)\n", pickled.decode("latin-1"))
 
 
 @pytest.fixture(scope="module")
 def released(tmp_path_factory):
-    """Return by release the pickle of each object, for data in a new folder, and what the release got from it."""
+    """Return {release: {name: (pickled bytes, expected items)}}, with data paths set to a temporary folder."""
     folder = tmp_path_factory.mktemp("pickled")
     put_data(folder)
 
@@ -189,7 +189,7 @@ def released(tmp_path_factory):
     return {release: cases_of(release) for release in all_since("462510b")}
 
 
-@pytest.mark.filterwarnings("ignore::UserWarning")  # a release may add warnings
+@pytest.mark.filterwarnings("ignore::UserWarning")  # newer releases may add warnings
 @pytest.mark.parametrize(
     "release, name", [case for oldest, names in NAMES.items() for case in itertools.product(since(oldest), names)]
 )
@@ -211,7 +211,10 @@ def test_pickle_imports_the_package(released, release):
 
 @pytest.mark.parametrize("release", since("462510b"))
 def test_weights_only(released, release):
-    """torch allows a class by the name that it has now, and looks for the stored one."""
+    """An Images object saved by an earlier release loads with torch.load(weights_only=True).
+
+    This fails if the class moves, because PyTorch compares the stored name with the allowed class's current name.
+    """
     torch = pytest.importorskip("torch")
     with torch.serialization.safe_globals([Images]):
         assert torch.load(io.BytesIO(released[release]["torch"][0]), weights_only=True) == {"images": Images(size=2)}
@@ -227,12 +230,12 @@ def test_weights_only(released, release):
     ],
 )
 def test_fixture_names_private_class(released, name, module, stored_class):
-    """The fixtures refer to these private classes, so test_pickle fails if one of them moves."""
+    """The stored pickles refer to these private classes, so moving one of them fails the unpickling tests."""
     assert (module, stored_class) in stored_names(released["6d25c446"][name][0])
 
 
 def test_stored_names_are_current(released):
-    """weights_only=True needs each class and function to report the module that recent releases stored for it."""
+    """Classes and functions keep the __module__ that recent releases pickled, as weights_only=True requires."""
     pickles = b"".join(pickled for release in all_since("4b2b8afc") for pickled, _ in released[release].values())
     names = stored_names(pickles)
     assert ("shardfeed._workers.seeds", "sample_seed") in names

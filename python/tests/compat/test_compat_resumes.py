@@ -1,6 +1,6 @@
-"""States of tokens in place, of StatefulDataLoader and of samplers go on with the same rows, also on other ranks.
+"""Old states for token files, StatefulDataLoader and samplers resume exactly, even with a new world size.
 
-The releases wrote the fixtures: see internal/compat/testdata/record.
+The fixtures were written by earlier releases: see internal/compat/testdata/record.
 If a test fails, change the code, not the fixtures.
 """
 
@@ -21,12 +21,12 @@ import shardfeed
 
 torch = pytest.importorskip("torch")
 
-pytestmark = pytest.mark.filterwarnings("ignore")  # a release may add warnings
+pytestmark = pytest.mark.filterwarnings("ignore")  # newer releases may add warnings
 ROWS = range(48)
 
 
 class Counting:
-    """A sampler whose order depends on a count that only its state shows."""
+    """A sampler whose order depends on an iteration count, which it saves in its state_dict."""
 
     def __init__(self):
         self.passes = 0
@@ -63,7 +63,7 @@ def distributed(kind):
     )
 
 
-# Each has the loader of a rank, and the numbers of ranks that save and that resume.
+# Each entry is (loader factory, world size when saving, world size when resuming).
 CASES = {
     **{
         f"tokens-{order}": (of_files("*.bin", tokens=2, token_type="uint16", order=order), 2, 3)
@@ -82,15 +82,15 @@ def as_rank(rank, ranks):
     torch.manual_seed(3)
     try:
         position = importlib.import_module("shardfeed._dataloader.tracking.position")
-    except ModuleNotFoundError:  # v0.7.0 or earlier, which is recording its fixtures
+    except ModuleNotFoundError:  # when recording fixtures with v0.7.0 or earlier
         position = importlib.import_module("shardfeed._dataloader.position")
-    if hasattr(position, "_get_distributed_settings"):  # an earlier release, which is recording its fixtures
+    if hasattr(position, "_get_distributed_settings"):  # when recording fixtures with an earlier release
         return mock.patch.object(position, "_get_distributed_settings", return_value=(ranks, rank))
     return mock.patch("shardfeed._running.ranks.rank_and_world_size", return_value=(rank, ranks))
 
 
 def saved(name, folder):
-    """Return rank 0's state after two batches of the second iteration."""
+    """Return rank 0's state_dict after one full epoch and two more batches."""
     make, ranks, _ = CASES[name]
     with as_rank(0, ranks):
         loader = make(folder, 0, ranks)
@@ -101,7 +101,7 @@ def saved(name, folder):
 
 
 def resumed(name, folder, state):
-    """Return each rank's batches in the two iterations that follow a state."""
+    """Load state on each rank, iterate over the loader twice, and return the batches by rank."""
     make, _, ranks = CASES[name]
     rows = []
     for rank in range(ranks):

@@ -1,6 +1,6 @@
-"""States of runs with accumulation, skipped batches or a changed Stream go on with the same rows and counts.
+"""Old states with accumulation, skipped batches or a changed Stream resume with the same rows and counts.
 
-The releases wrote the fixtures: see internal/compat/testdata/record.
+The fixtures were written by earlier releases: see internal/compat/testdata/record.
 If a test fails, change the code, not the fixtures.
 """
 
@@ -24,23 +24,23 @@ from test_compat_streams import add_draws, datasets, streams, tokenize, tokenize
 
 from shardfeed import Dataset, Loader, Stream, consumed, mix, write
 
-pytestmark = pytest.mark.filterwarnings("ignore")  # a release may add warnings
+pytestmark = pytest.mark.filterwarnings("ignore")  # newer releases may add warnings
 
 # ruff: noqa: F811
 
-States = list[dict[str, Any]]  # of all ranks
+States = list[dict[str, Any]]  # one state per rank
 
 
 class Stage(NamedTuple):
-    """A part of a run, which ends with the states of its ranks."""
+    """The settings for one stage of a training run. Every rank saves its state at the end of the stage."""
 
     data: object
     options: dict[str, Any] = {}
     ranks: int = 2
     batch_size: int = 2
     accumulation: int = 2
-    batches: int = 6  # that each rank takes
-    skipped: int = 0  # the batches that it leaves out after those
+    batches: int = 6  # the number of batches that each rank reads
+    skipped: int = 0  # the number of batches that each rank then skips
 
 
 def tokenize_fewer(row: dict[str, Any]) -> object:
@@ -52,7 +52,7 @@ def web(f: pathlib.Path, transform: Callable[[Any], object] | None = tokenize, *
 
 
 def repaired(f: pathlib.Path) -> pathlib.Path:
-    """Return a folder with a copy of web, in which each file has other rows and one more."""
+    """Copy the "web" dataset, edit every row, append a row to each file, and return the copy's parent folder."""
     shutil.copytree(f / "web", f / "repaired/web", dirs_exist_ok=True)
     for file in (f / "repaired/web").iterdir():
         file.write_text(file.read_text().replace("[", "[7, ") + '{"label": "a", "input_ids": [9]}\n')
@@ -60,7 +60,7 @@ def repaired(f: pathlib.Path) -> pathlib.Path:
 
 
 def illustrate(row: dict[str, Any]) -> dict[str, object]:
-    """Return a document with 0 to 2 patches of an image, and two positions for each token."""
+    """Return the row's tokens with 0 to 2 fake image patches, and two position IDs per token."""
     tokens = [int(token) for token in row["input_ids"]]
     patches = numpy.full((tokens[0] % 3, 2), tokens[0], "float32")
     return {"input_ids": tokens, "pixel_values": patches, "position_ids": numpy.arange(2 * len(tokens)).reshape(-1, 2)}
@@ -77,7 +77,7 @@ def keeping(data: Any, length: int = 16, **options: Any) -> Any:
 
 
 DRAWS = {"transform": add_draws, **PAD}
-# Each returns the stages of a run.
+# Each function returns the stages of a run.
 CASES = {
     "dataset": lambda f: [Stage(f / "web", DRAWS)],
     "dataset-within-a-step": lambda f: [Stage(f / "books", {"order": "streaming", **PAD}, accumulation=3, batches=8)],
@@ -99,7 +99,7 @@ CASES = {
     "skip": lambda f: [Stage(streams(f, web=5, books=2), skipped=10)],
     "change-after-skip": lambda f: [Stage(web(f).pack(32), skipped=10), Stage(web(f, tokenize_fewer).pack(32))],
 }
-# These need 0c057455.
+# These cases require release 0c057455 or later.
 LATER_CASES = {
     "kept": lambda f: [Stage(keeping(illustrated(f), 11, too_long="drop"))],
     "kept-positions": lambda f: [Stage(illustrated(f).pack(16, keep=["pixel_values", "position_ids"], flatten=True))],
@@ -118,7 +118,7 @@ def oldest_with(name: str) -> str:
 
 
 def run(stage: Stage, states: States | None, allow_changes: bool, workers: int = 0) -> tuple[States, list[list[str]]]:
-    """Run a stage from the states of all earlier ranks. Return for each rank its state, and a hash of each batch."""
+    """Run one training stage, resuming from states if given. Return each rank's final state and batch hashes."""
     options = {
         "accumulation": stage.accumulation,
         "allow_changes": allow_changes,
@@ -148,11 +148,11 @@ def counts(states: States) -> dict[str, object]:
 
 
 def what_follows(stages: list[Stage], saved: list[States], workers: int = 0) -> dict[str, object]:
-    """Go on from the states after each stage, and return the batches and the counts."""
+    """Resume from the saved states in several configurations, and return the batch hashes and consumed() counts."""
     last = stages[-1]._replace(batches=12, skipped=0)
     one_rank = last._replace(ranks=1, accumulation=last.ranks * last.accumulation)
     ways = {"same shape": (last, saved[-1], False)}
-    if saved[-1][0]["batch"] % last.accumulation == 0:  # the shape can't change within an optimizer step
+    if saved[-1][0]["batch"] % last.accumulation == 0:  # the world size cannot change within an optimizer step
         ways["one rank"] = one_rank, saved[-1], False
     if len(stages) > 1:
         ways["changed now"] = one_rank, saved[-2], True

@@ -1,6 +1,6 @@
-"""States of Streams, of streaming:auto and of changed mixtures go on with the same rows.
+"""Old states for Streams, streaming:auto and changed mixtures resume with the same rows.
 
-The releases wrote the fixtures: see internal/compat/testdata/record.
+The fixtures were written by earlier releases: see internal/compat/testdata/record.
 If a test fails, change the code, not the fixtures.
 """
 
@@ -21,7 +21,7 @@ import shardfeed
 from shardfeed import Dataset, Images, Loader, Stream, mix
 
 torch = pytest.importorskip("torch")
-pytestmark = pytest.mark.filterwarnings("ignore")  # a release may add warnings
+pytestmark = pytest.mark.filterwarnings("ignore")  # newer releases may add warnings
 
 # ruff: noqa: F811
 
@@ -36,7 +36,7 @@ def draws():
 
 
 def tokenize(row):
-    """Drop some rows, and give others twice. The tokens tell the seeds."""
+    """Drop rows labeled "c", duplicate rows labeled "a", and append random tokens to detect seed changes."""
     if row["label"] == "c":
         return None
     rows = [{"input_ids": [*map(int, row["input_ids"]), *draws()]} for _ in range(2)]
@@ -52,7 +52,7 @@ def add_draws(row):
 
 
 def streams(f, length=None, **weights):
-    """Return a mixture of packed Streams, and of a Dataset if books has a weight."""
+    """Return a weighted mixture of packed sources. The "books" source is a Dataset, and the rest are Streams."""
     sources = {
         name: Dataset(f / name) if name == "books" else Stream(f / name, tokenize, window=12) for name in weights
     }
@@ -64,7 +64,7 @@ def datasets(f, length, **weights):
 
 
 AUTO = {"order": "streaming:auto", **PAD}
-# Each returns the data of each stage of a run, and the options of its Loaders.
+# Each function returns the data for each stage of a run, and the Loader options.
 CASES = {
     "plain": lambda f: ([Stream(f / "web")], PAD),
     "stored-order": lambda f: ([Stream(f / "code")], {"shuffle": False, **PAD}),
@@ -108,13 +108,16 @@ def loader_of(data, options, rank, world, workers=0):
 
 
 def take(loader, steps):
-    """Return the epoch, the index and a hash of some batches, over as many passes as that needs."""
+    """Read the given number of batches, across epochs if needed, and return each one's epoch, index and hash."""
     batches = itertools.chain.from_iterable(itertools.repeat(loader))
     return [f"{batch.epoch}/{batch.index} {digest(dict(batch))}" for batch in itertools.islice(batches, steps)]
 
 
 def next_rows(name, folder, states, workers=0):
-    """Return the batches after resuming both ranks' states on one rank, and rank 0's state on rank 1."""
+    """Resume a two-rank run in two ways, and return the next 16 batch hashes for each.
+
+    The first resumes on a single rank. The second loads rank 0's state on rank 1 of 2.
+    """
     stages, options = CASES[name](folder)
     rows = []
     for rank, world, state in (0, 1, states if "bookmarks" in states[0] else states[1]), (1, 2, states[0]):
@@ -132,7 +135,7 @@ def test_state(name, workers, folder):
 
 
 def states_of(name, folder):
-    """Return the states of two ranks after five steps of each stage."""
+    """Run each stage of the named test case for five steps on two ranks, and return both final states."""
     stages, options = CASES[name](folder)
     states = []
     for data in stages:

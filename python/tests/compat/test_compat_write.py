@@ -1,6 +1,6 @@
-"""A write that a release has left unfinished, in a folder or in a bucket, goes on with the same rows.
+"""A write job that an earlier release left unfinished, in a folder or a bucket, resumes with the same rows.
 
-The releases wrote the fixtures: see internal/compat/testdata/record.
+The fixtures were written by earlier releases: see internal/compat/testdata/record.
 If a test fails, change the code, not the fixtures.
 """
 
@@ -30,12 +30,12 @@ from test_compat_datasets import digest
 import shardfeed
 from shardfeed import _command
 
-pytestmark = pytest.mark.filterwarnings("ignore")  # another Python has other bytecode, which gives a warning
+pytestmark = pytest.mark.filterwarnings("ignore")  # bytecode differs between Python versions, which causes a warning
 
 # ruff: noqa: F811
 
 ROWS = 900
-# A write of files resumes only with the same URL and the same working directory, so neither can be temporary.
+# A job that reads files can resume only with the same source URL and working directory, so both must be fixed.
 SOURCE, WORKING_DIRECTORY = "s3://source/rows", "/"
 
 
@@ -46,7 +46,7 @@ def transform(n):
 
 
 def objects(n: int) -> Iterator[dict[str, object]]:
-    """Give several rows with exact columns. The last ones need wider columns than the stored shards have."""
+    """Yield zero or two rows with decimals and dates. The last input forces the column types to be widened."""
     row = transform(n)
     if row and n % 150 == 0 or n == ROWS - 1:
         meta = {"day": date(2020, 1, 1 + n % 28), "draw": random.randrange(100)}
@@ -63,7 +63,7 @@ def of_line(row: dict[str, int]) -> object:
 
 
 class InPlace:
-    """An executor that runs each task at once."""
+    """An executor that runs each task synchronously in the calling thread."""
 
     def submit(self, function: Callable[[Any], object], argument: object) -> Future[object]:
         future: Future[object] = Future()
@@ -75,7 +75,7 @@ class InPlace:
 
 
 def chat(n: int) -> dict[str, object]:
-    """Return a chat with a call of one of two tools, whose arguments differ."""
+    """Return a chat that calls one of two tools, which have different argument schemas."""
     call = (
         {"name": "add", "arguments": {"a": n, "b": 2}} if n % 3 else {"name": "weather", "arguments": {"city": "Oslo"}}
     )
@@ -85,7 +85,8 @@ def chat(n: int) -> dict[str, object]:
     }
 
 
-# Each returns the text of a file with some rows. The first column of the CSV file is the index, as pandas writes it.
+# Each function returns the contents of a file with the given rows. The first CSV column is an unnamed index, as
+# pandas writes it.
 TEXTS: dict[str, Callable[[range], str]] = {
     "chats.jsonl": lambda rows: "".join(json.dumps(chat(n)) + "\n" for n in rows),
     "frame.csv": lambda rows: ",n,half\n" + "".join(f"{n},{n},{n / 2}\n" for n in rows),
@@ -94,7 +95,8 @@ TEXTS: dict[str, Callable[[range], str]] = {
 
 
 def unchanged(row: dict[str, Any]) -> dict[str, Any]:
-    transform(row["n"])  # which may fail
+    """Return row unchanged, or raise OSError if the environment variable FAIL_AT equals its number."""
+    transform(row["n"])
     return row
 
 
@@ -104,7 +106,7 @@ def labeled() -> Iterator[dict[str, object]]:
 
 
 def put_source(beside: S3Bucket) -> None:
-    """Store two files at SOURCE, and two for each of TEXTS, on the server of another bucket."""
+    """Upload the input files to a new bucket named "source", on the same server as the given bucket."""
     bucket = copy.copy(beside)
     bucket.name = "source"
     bucket.put("", b"")  # creates the bucket
@@ -127,7 +129,7 @@ def write_parts(path: str, first: int) -> None:
 def parts_from(first: int) -> Iterator[int]:
     for part in range(first, 2):
         if part == 1:
-            transform(ROWS - 1)  # which fails, as for the other jobs
+            transform(ROWS - 1)  # raises OSError if FAIL_AT is set, as in the other jobs
         yield part
 
 
@@ -154,7 +156,7 @@ def write_iterable(path: str, first: int) -> None:
     write(path, datasets.IterableDataset.from_generator(labeled, features), 400)
 
 
-# Each writes to a path, from a part on. With FAIL_AT, it fails near the end of the last part.
+# Each job writes to path, starting at part number first. If FAIL_AT is set, it fails near the end of the last part.
 JOBS: dict[str, Callable[[str, int], None]] = {
     "whole": write_parts,
     "objects": lambda path, first: write(path, range(ROWS), transform=objects),
@@ -163,7 +165,7 @@ JOBS: dict[str, Callable[[str, int], None]] = {
     "executor": lambda path, first: write(path, SOURCE, transform=of_line, executor=InPlace(), tasks=2),
     "convert": convert,
 }
-# A new job may store these sources with other types, but an unfinished one must keep those that it has begun with.
+# A new job may choose different column types for these sources, but a resumed job must keep its original types.
 TYPED_JOBS: dict[str, Callable[[str, int], None]] = {
     f"{folder}-{way}": partial(job, source=f"s3://source/{folder}")
     for folder in ("chats", "frame", "nulls")
@@ -198,7 +200,7 @@ def rows_of(path):
 
 
 def types_of(shards: Iterable[bytes]) -> list[list[str]]:
-    """Return the distinct column lists that pyarrow finds in some shards. The last item is the table's metadata."""
+    """Return the distinct Arrow schemas in shards, each as a list of fields followed by the metadata."""
     ipc = pytest.importorskip("pyarrow.ipc")
     schemas = [ipc.open_file(shard).schema for shard in shards]
     return distinct(
@@ -211,7 +213,10 @@ def types_in(folder: pathlib.Path) -> list[list[str]]:
 
 
 def check_kept(name: str, stored: set[Any], now: set[Any]) -> None:
-    """Check that a job has kept the stored shards. The one that widens its columns must copy them."""
+    """Check that a resumed write job reused its existing shard files.
+
+    The "objects" job is exempt, because it must rewrite them to widen its columns.
+    """
     assert stored
     assert stored <= now or name == "objects"
 

@@ -1,4 +1,4 @@
-"""A Dataset and samplers for the tests of resuming."""
+"""A Dataset, a sampler and helper functions for the resume tests."""
 
 import contextlib
 import random
@@ -10,7 +10,7 @@ from torch.testing._internal.distributed.fake_pg import FakeStore
 
 
 class Rows(torch.utils.data.Dataset):
-    """A sample is its row number and one number from each global generator, which stand for augmentation."""
+    """A dataset that simulates augmentation: each sample is its index plus a number from each global RNG."""
 
     def __init__(self, count):
         self.count = count

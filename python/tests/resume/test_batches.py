@@ -56,7 +56,7 @@ class DrawsLazily(ByEpoch):
 
 
 class RandomLength(ByEpoch):
-    """A batch sampler that draws its length in both methods, and reuses its list."""
+    """A batch sampler with a random length in both __len__ and __iter__. It reuses one list for all batches."""
 
     def __init__(self, count):
         super().__init__(count)
@@ -249,7 +249,7 @@ def test_one_call_keeps_its_workers_and_prefetches_across_epochs(cls):
 
     with make(cls, Reporting(3), num_workers=1, persistent_workers=False) as loader:
         batches = numbered(loader)
-        worker = next(batches)[0].item()  # the whole first epoch
+        worker = next(batches)[0].item()  # this batch is the entire first epoch
         assert all(reads.acquire(timeout=60) for _ in range(6))
         assert lists(itertools.islice(batches, 4)) == [[worker] * 3] * 4
         del batches

@@ -1,4 +1,4 @@
-"""batches() reports the changes between epochs that it cannot follow, and no others."""
+"""batches() warns about a change between epochs only if it cannot apply that change."""
 
 import random
 from concurrent.futures import ThreadPoolExecutor
@@ -45,7 +45,7 @@ def numbered(loader, start=0, stop=3 * STEPS):
 
 
 def train(loader, before_epoch, call_per_epoch=False):
-    """Return the first batch of each epoch."""
+    """Run three epochs, calling before_epoch before each, and return the first batch of every epoch."""
     batches = numbered(loader)
     firsts = []
     for epoch in range(3):
@@ -170,7 +170,8 @@ def test_a_change_is_noticed_behind_a_prefetcher():
         batches = numbered(loader)
         list(islice(batches, STEPS + 1))
         data.offset = 1
-        with warns_once("offset", "appears to have changed"):  # the main thread might be about to undo it
+        # The warning is tentative, because the main thread might be about to undo the change.
+        with warns_once("offset", "appears to have changed"):
             thread.submit(next, batches).result()
 
 

@@ -1,4 +1,4 @@
-"""Tests of the check of saved states against what training does next, and of state_dict(end_epoch=True)."""
+"""Tests of end_epoch=True, and of the warnings for a saved state that would not resume as training continued."""
 
 import itertools
 import warnings
@@ -45,7 +45,7 @@ def test_a_peek_between_epochs_warns(cls):
     list(loader)
     next(iter(loader))
     loader.state_dict()
-    next(iter(loader))  # another peek proves nothing
+    next(iter(loader))  # a second peek does not show that the saved iteration was abandoned
     with pytest.warns(ResumeWarning, match="left unfinished"):
         take(loader, 2)
 
@@ -80,10 +80,10 @@ def test_a_loop_that_continues_its_saved_iteration_is_quiet(cls):
         if step:
             next(iter(loader))
         state = loader.state_dict()
-        list(loader)  # an evaluation on the training data
+        list(loader)  # evaluate on the training data
     take(loader, 2)
     state = loader.state_dict()
-    assert len(list(resumed(loader, state))) == 4  # a rollback
+    assert len(list(resumed(loader, state))) == 4  # roll back to the saved state
 
 
 def test_a_later_epoch_of_the_sampler_is_quiet_until_the_resume():

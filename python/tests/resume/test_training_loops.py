@@ -1,4 +1,4 @@
-"""Property tests: random training programs must resume as their uninterrupted runs continue."""
+"""Property tests: a randomly generated training loop must resume with the batches of an uninterrupted run."""
 
 import collections
 import warnings
@@ -22,9 +22,10 @@ def test_every_loop_with_batches_resumes_exactly(cls):
 
 
 def rows_by_epoch(habits, log):
-    """Describe what a run has trained on, in a way that a different shuffle of a later epoch does not change.
+    """Summarize the rows of each epoch, ignoring how the epochs after the first checkpoint were shuffled.
 
-    An epoch that began before the first checkpoint has its rows, and a later one has its number of distinct rows.
+    An epoch that began before that checkpoint is represented by its sorted rows, and a later epoch by its number
+    of distinct rows.
     """
     epochs = [len(log)]
     for source, batches in enumerate(zip(*log)):
@@ -48,7 +49,7 @@ def outcome_with_states(habits, cls):
             return "raised"
     messages = [str(each.message) for each in caught if issubclass(each.category, ResumeWarning)]
     if got == wanted:
-        # The warnings of the check of saved states are those that recommend batches().
+        # Only warnings from the saved-state check count as false alarms. They all recommend batches().
         return "warned in vain" if any("batches(" in message for message in messages) else "exact"
     if messages:
         return "warned"

@@ -1,7 +1,7 @@
-"""Draw training programs from the habits of ordinary scripts, and run them with and without an interruption.
+"""Generate random training loops from common patterns, and run them with and without interruptions.
 
-Every program follows the manual's rules for its kind of checkpoint, except for the habits that no state can describe:
-itertools.cycle, one loader twice in a zip, and a peek just before a save between epochs.
+Every loop follows the manual's rules for its kind of checkpoint, except for three patterns that a saved state
+cannot represent: itertools.cycle, zipping a loader with itself, and peeking just before a save between epochs.
 """
 
 import contextlib
@@ -20,12 +20,14 @@ STEPS_PAST_SAVE = 3
 
 
 def habit(usual, share, *others):
-    """Declare a field that has one of the other values in the given share of all programs."""
+    """Declare a dataclass field that takes one of the alternatives with the given probability."""
     return dataclasses.field(default=usual, metadata={"share": share, "others": others})
 
 
 @dataclasses.dataclass
 class Habits:
+    """The features of a generated training loop, such as its sampler and when it saves checkpoints."""
+
     workers: int = habit(0, 0.02, 1)
     ranks: int = habit(1, 0.25, 2)
     sampler: str = habit("shuffle", 0.7, "sequential", "distributed", "custom", "weighted", "subset", "batch")
@@ -87,7 +89,7 @@ def one_ahead(batches):
 
 
 class Program:
-    """One process of the last rank. A subclass provides the training loop and the loaders' part of a checkpoint."""
+    """A training program on the last rank. Subclasses implement the training loop and checkpointing."""
 
     def __init__(self, habits, cls):
         seed_globals(7)
@@ -130,7 +132,10 @@ class Program:
             loader.close()
 
     def run(self, checkpoint, save_at):
-        """Train until a few steps after the next checkpoint, or to the end. Return the batches before it."""
+        """Resume from checkpoint, and return the batches consumed up to step save_at.
+
+        Training continues for a few steps after that save, or to the end if save_at is None.
+        """
         self.log, self.save_at, self.checkpoint = [], save_at, None
         self.load(checkpoint)
         if self.habits.unused_iterator:
@@ -144,7 +149,7 @@ class Program:
         if self.checkpoint is None:
             self.log.append([batch.tolist() for batch in batches])
         self.step += 1
-        torch.rand(3)  # dropout
+        torch.rand(3)  # consume random numbers, as dropout does
         if self.step in habits.save_steps() or self.step % 5 == 0:
             if habits.peek == "in loop" and self.may_peek():
                 self.peek()
@@ -166,7 +171,10 @@ class Program:
 
 
 class WithBatches(Program):
-    """Saves only its step. It shares one generator, peeks at any time, and restores no random numbers."""
+    """A program that uses batches() and saves only its step number.
+
+    Its loaders share one generator. It may peek at any time, and does not restore any RNG state.
+    """
 
     def make_generator(self):
         return self.generators[0] if self.generators else torch.Generator()
@@ -201,7 +209,7 @@ class WithBatches(Program):
 
 
 class WithStates(Program):
-    """Saves the loaders' states."""
+    """A program that saves and restores each loader's state_dict."""
 
     def make_generator(self):
         return torch.Generator().manual_seed(len(self.generators))
@@ -237,7 +245,7 @@ class WithStates(Program):
         torch.set_rng_state(rng)
 
     def epoch_of(self, number, epoch):
-        """Prepare a loader for an epoch, and return it. A Loader's custom sampler must be seeded for each epoch."""
+        """Prepare self.loaders[number] for epoch and return it. Custom samplers of a Loader are reseeded."""
         loader, sampler = self.loaders[number], self.samplers[number]
         if hasattr(sampler, "set_epoch"):
             if self.habits.sets_epoch or self.cls is Loader:
@@ -293,7 +301,7 @@ class WithStates(Program):
 
 
 def train(program_class, habits, cls, saves):
-    """Return the batches of each step, from a run that is resumed after each step in `saves`."""
+    """Run a training loop, interrupting and resuming it at each step in saves, and return all its batches."""
     log, checkpoint, program = [], None, None
     with contextlib.ExitStack() as stack:
         for save_at in [*saves, None]:

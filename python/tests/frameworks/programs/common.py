@@ -1,4 +1,4 @@
-"""What the programs in this folder share."""
+"""Helpers shared by the test programs in this folder."""
 
 import os
 import socket
@@ -11,7 +11,10 @@ def rows(batches):
 
 
 def share(rank, world, seed=0):
-    """Return a rank's batches of 64 in two epochs of data/train, cut from those of a single process."""
+    """Return the row indices of each batch that rank should receive in two epochs of data/train.
+
+    Each batch has 64 rows, and is a slice of the global batch that a single process loads.
+    """
     whole = Loader("data/train", 64 * world, seed=seed, rank=0, world_size=1, as_="numpy")
     return [batch[rank::world] for batch in rows(whole) + rows(whole)]
 
@@ -27,11 +30,15 @@ def passed(rank):
 
 
 def fork(check, world):
-    """Call check(rank, world) in forks, which needn't import again, with the variables of torchrun."""
+    """Call check(rank, world) in one forked process per rank, with torchrun's environment variables.
+
+    Forking avoids importing the frameworks again.
+    """
     import torch
 
     port = str(free_port())
-    if not hasattr(torch.cpu, "set_device"):  # Accelerate calls it on several CPU ranks, and PyTorch 2.1 lacks it
+    # Accelerate calls this function when there are several CPU ranks, but PyTorch 2.1 does not have it.
+    if not hasattr(torch.cpu, "set_device"):
         torch.cpu.set_device = lambda device: None
 
     def start(rank):

@@ -1,4 +1,4 @@
-"""DataLoader under Accelerate."""
+"""Check that DataLoader trains and resumes correctly with Accelerate."""
 
 import copy
 import itertools
@@ -8,7 +8,9 @@ from unittest import mock
 import accelerate
 import pytest
 import torch
-from accelerate import Accelerator, DataLoaderConfiguration, skip_first_batches  # before shardfeed has wrapped it
+
+# skip_first_batches is deliberately imported before shardfeed wraps it.
+from accelerate import Accelerator, DataLoaderConfiguration, skip_first_batches
 
 from common import fork
 from drop_in import SAVE_AT, Model, Rows, Stream, compare, only_our_iterator
@@ -20,9 +22,10 @@ def train(run):
     loader = run.DataLoader(Rows(run.noisy), 3, shuffle=True)
     model = Model()
     optimizer = torch.optim.SGD(model.parameters(), 0.1, momentum=0.9)
-    schedule = torch.optim.lr_scheduler.LinearLR(optimizer, 1, 0, 3 * len(loader))  # the length before prepare
+    # The schedule uses the loader's length from before prepare() shards it.
+    schedule = torch.optim.lr_scheduler.LinearLR(optimizer, 1, 0, 3 * len(loader))
     model, optimizer, loader, schedule = accelerator.prepare(model, optimizer, loader, schedule)
-    if run.noisy and run.DataLoader is DataLoader:  # under the launcher, the program is unchanged
+    if run.noisy and run.DataLoader is DataLoader:  # With python -m shardfeed, the program must work unmodified.
         accelerator.register_for_checkpointing(loader)
     step = 0
     if run.resume:
@@ -55,7 +58,7 @@ def of_rank_0(value):
 
 
 def resumes(make, **options):
-    """Check a resume from each batch of the second of three epochs, and from its end."""
+    """Check that the loader resumes exactly after each batch of the second epoch, and at its end."""
 
     def prepare():
         torch.manual_seed(1)
@@ -86,7 +89,7 @@ def resumes(make, **options):
             assert values(loader) == second[steps:], label
         assert values(loader) == third, label
 
-    # A state that is saved while the skipping loader runs.
+    # A state saved while iterating over the result of skip_first_batches also resumes correctly.
     _, loader = prepare()
     loader.load_state_dict(saved[0][0])
     next(iter(skip_first_batches(loader, 1)))
@@ -126,7 +129,7 @@ def resumes_without_registering():
     accelerator.load_state("step-1")
     with pytest.warns(UserWarning, match="cannot restore the order of this epoch"):
         assert len(values(skip_first_batches(loader, 1))) == len(loader) - 1
-    for _ in loader:  # a program that goes back within a pass
+    for _ in loader:  # roll back to a checkpoint in the middle of an iteration
         accelerator.load_state(f"step-{len(second)}")
         assert loader._position().loaded is None
 
@@ -200,8 +203,10 @@ def check(rank, world):
         skips_without_a_state()
         skips_in_a_loader_that_is_not_prepared(Rows(noisy=False))
         skips_in_a_loader_that_is_not_prepared(Stream())
-        skips_in_a_loader_that_is_not_prepared(torch.utils.data.ChainDataset([Stream()]))  # it has no epoch
-        if hasattr(torch.Generator, "__setstate__"):  # older versions can't copy the Generators that Accelerate holds
+        # ChainDataset has no set_epoch method.
+        skips_in_a_loader_that_is_not_prepared(torch.utils.data.ChainDataset([Stream()]))
+        # Older PyTorch versions cannot copy the Generators that Accelerate holds.
+        if hasattr(torch.Generator, "__setstate__"):
             assert len(values(copy.deepcopy(Accelerator().prepare(DataLoader(Rows(), 3))))) == 8 // world
     leaves_other_loaders_alone()
     if world == 1:

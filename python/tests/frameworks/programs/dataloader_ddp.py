@@ -1,4 +1,4 @@
-"""DataLoader in a plain DDP loop."""
+"""Check that DataLoader trains and resumes correctly in a plain DDP training loop."""
 
 import torch
 

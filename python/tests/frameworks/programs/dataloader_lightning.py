@@ -1,4 +1,4 @@
-"""DataLoader under the Trainer of Lightning, and under Fabric."""
+"""Check that DataLoader trains and resumes correctly with Lightning's Trainer and with Fabric."""
 
 import logging
 import warnings
@@ -48,7 +48,7 @@ def fit(world, note, loader, validation=None, resume=None, callbacks=(), **optio
     if "max_steps" not in options:
         options.update(max_epochs=3)
     if world > 1:
-        options.update(strategy="ddp", plugins=TorchElasticEnvironment())  # the ranks run already
+        options.update(strategy="ddp", plugins=TorchElasticEnvironment())  # the ranks are already running
     quiet = dict(
         logger=False, enable_progress_bar=False, enable_model_summary=False, enable_checkpointing=bool(callbacks)
     )
@@ -71,7 +71,7 @@ def losses(world, loader, **options):
 
 
 def saving(folder, world, loader, **options):
-    """Train, save after each second step and each epoch, and return the losses."""
+    """Train with a checkpoint every two steps and after every epoch, and return the losses."""
     savers = [
         ModelCheckpoint(folder, "{step}", every_n_train_steps=2, save_top_k=-1),
         ModelCheckpoint(folder, "{epoch}", save_top_k=-1),
@@ -85,7 +85,8 @@ def saving(folder, world, loader, **options):
     return whole
 
 
-POINTS = {"step=4": 4, "epoch=0": 4, "step=6": 6}  # an epoch's last batch, its end, and the middle of the next
+# The step count of each checkpoint: at an epoch's last batch, after that epoch, and in the middle of the next one.
+POINTS = {"step=4": 4, "epoch=0": 4, "step=6": 6}
 STEPS = {**POINTS, "validated-step=4": 4, "step=8": 8}
 
 
@@ -123,7 +124,7 @@ def original_answers_for_the_rebuilt_loader(world):
         assert trainer.train_dataloader is not loader
         assert loader.state_dict() == trainer.train_dataloader.state_dict()
 
-    # Validation uses the same rows and epoch as training.
+    # The warning is expected, because validation uses the same rows and the same epoch as training.
     with pytest.warns(UserWarning, match="two augmented views"):
         fit(
             world,
@@ -178,7 +179,7 @@ def on_fabric(rank, world):
 
 
 class Counting(torch.utils.data.Sampler):
-    """Shuffles a rank's own rows by a seed that only its state_dict shows."""
+    """A sampler that shuffles one rank's rows with a seed that is visible only through state_dict."""
 
     def __init__(self, rank):
         self._state = {"first": 12 * rank, "seed": 100 * rank}
@@ -203,7 +204,8 @@ def on_two_ranks(rank, world):
     resumes(
         "counting", world, lambda: DataLoader(Rows(False), 3, sampler=Counting(rank)), use_distributed_sampler=False
     )
-    with pytest.warns(UserWarning, match="4 batches per epoch, but the loader now has 6"):  # only rank 0 can tell
+    # Only rank 0 can detect the changed batch size.
+    with pytest.warns(UserWarning, match="4 batches per epoch, but the loader now has 6"):
         assert len(losses(world, DataLoader(Rows(), 2, shuffle=True), resume="plain-2/step=6.ckpt")) == 10
     saver = ModelCheckpoint("tail", "{step}", every_n_train_steps=3, save_top_k=-1)
     losses(world, DataLoader(Rows(False, 31), 4, drop_last=True), callbacks=[saver])
@@ -212,7 +214,7 @@ def on_two_ranks(rank, world):
 
 
 def resumes_twice(make):
-    """Resume from an epoch's last batch, and then from the checkpoints of that run."""
+    """Check that a run resumed at an epoch's last batch writes checkpoints that also resume exactly."""
     whole = saving("once", 1, make())
     saver = ModelCheckpoint("twice", "{step}", every_n_train_steps=2, save_top_k=-1)
     assert losses(1, make(), resume="once/step=4.ckpt", callbacks=[saver]) == whole[4:]
@@ -221,7 +223,7 @@ def resumes_twice(make):
 
 
 def accumulates(make):
-    """The same batches share a step after a resume."""
+    """Check that gradient accumulation groups the same batches into optimizer steps after resuming."""
     saver = ModelCheckpoint("accumulated", "{step}", every_n_train_steps=2, save_top_k=-1, enable_version_counter=False)
     whole = losses(1, make(), callbacks=[saver], accumulate_grad_batches=3)
     for step in 4, 6:
@@ -265,7 +267,7 @@ def exact_on_one_rank():
     assert (
         losses(1, CombinedLoader([shuffled(), shuffled(6)], "max_size"), resume="short/step=6.ckpt")[:2] == short[6:8]
     )
-    for make in shuffled, lambda: DataLoader(Stream(), 6):  # a run that max_steps has ended is made longer
+    for make in shuffled, lambda: DataLoader(Stream(), 6):  # extend a run that stopped at max_steps
         whole = losses(1, make(), max_steps=8)
         torch.manual_seed(1)
         fit(1, lambda loss, rate: None, make(), max_steps=6).save_checkpoint("stopped.ckpt")
@@ -274,7 +276,8 @@ def exact_on_one_rank():
 
 
 def with_other_settings():
-    # Two ranks pad 31 rows to four steps. One rank has only three, so this checkpoint is at the end of its epoch.
+    # With two ranks, 31 rows are padded to four steps. With one rank, an epoch has only three steps, so this
+    # checkpoint is at the end of the epoch.
     assert len(losses(1, DataLoader(Rows(False, 31), 8, drop_last=True), resume="tail/step=3.ckpt")) == 6
     with pytest.warns(UserWarning, match="some rows will be repeated.*4 batches per epoch, but the loader now has 6"):
         assert len(losses(1, DataLoader(Rows(), 4, shuffle=True), resume="plain-1/step=6.ckpt")) == 10
@@ -283,7 +286,7 @@ def with_other_settings():
     assert len(losses(1, DataLoader(Rows(), 6, shuffle=True), resume="plain-2/epoch=0.ckpt")) == 8
     assert (
         len(losses(1, DataLoader(Rows(), 4, shuffle=True), resume="plain-1/epoch=0.ckpt")) == 12
-    )  # with another batch size
+    )  # the batch size may change between epochs
 
 
 def with_and_without_the_launcher():
@@ -299,10 +302,10 @@ def with_and_without_the_launcher():
         with pytest.warns(
             UserWarning, match="does not contain the DataLoader's state|before the epoch ended"
         ) as caught:
-            repeated = is_before("lightning", (2, 5))  # which counts the last batch again
+            repeated = is_before("lightning", (2, 5))  # older versions count the last batch twice
             assert len(losses(1, stock(), resume="stock/step=6.ckpt")) == 6 + repeated
         assert any("does not contain the DataLoader's state" in str(warning.message) for warning in caught)
-    # Lightning itself reads only this key, and would need a loader with load_state_dict for it.
+    # Lightning itself reads only this key. If it were present, resuming would require a loader with load_state_dict.
     assert "combined_loader" not in torch.load("launched-1/step=6.ckpt")["loops"]["fit_loop"]["state_dict"]
 
 

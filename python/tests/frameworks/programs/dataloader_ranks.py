@@ -1,7 +1,7 @@
-"""Programs with a DataLoader are killed on two ranks under torchrun, and go on with three, with the same losses.
+"""Check that a torchrun job that is killed on two ranks resumes on three with the same losses.
 
-Each has three epochs of four steps, with 12 rows in a step.
-It takes its folder, a function for its losses, and the step to resume at.
+Each training function uses a DataLoader for three epochs of four steps, with a global batch size of 12. Its
+arguments are the checkpoint folder, a callback that records each loss, and the step to resume from.
 """
 
 import json
@@ -83,7 +83,7 @@ def with_trainer(folder, note, step, sampler=None, accumulates=False):
     shape = dict(per_device_train_batch_size=size, gradient_accumulation_steps=batch_size() // size)
     quiet = dict(use_cpu=True, report_to="none", disable_tqdm=True)
     args = TrainingArguments(folder, learning_rate=0.1, save_steps=100 if step else 2, **shape, **quiet)
-    if step:  # transformers 4 would take the batch size from the checkpoint
+    if step:  # otherwise, transformers 4 takes the batch size from the checkpoint
         Noting._train_batch_size = property(lambda self: size, lambda self, saved: None)
     Noting(Model(), args, None, ROWS).train(f"{folder}/checkpoint-{step}" if step else None)
 
@@ -155,11 +155,11 @@ PROGRAMS = {
 
 
 def losses(name, step=0, folder=None, at_step_7=lambda: None):
-    """Run a program, and return the mean loss of all ranks for each step."""
+    """Run the named training function and return the loss of each step, averaged over all ranks."""
     seen = [0.0]
 
     def note(loss, ends_step=True):
-        torch.rand(1)  # as dropout does
+        torch.rand(1)  # consume a random number, as dropout does
         if len(seen) == 7:
             at_step_7()
         seen[-1] += loss.item()
@@ -184,20 +184,20 @@ def until_killed():
     whole = {name: losses(name, folder=f"whole-{name}" if name in ("ddp", "trainer") else name) for name in PROGRAMS}
     if dist.get_rank() == 0:
         Path("whole.json").write_text(json.dumps(whole))
-    # The Trainer runs within a step of the other program, so that one signal ends both in mid-epoch.
+    # The Trainer runs inside a step of the DDP loop, so that one signal kills both in the middle of an epoch.
     losses("ddp", at_step_7=partial(losses, "trainer", at_step_7=kill))
 
 
 def resumed():
     for name, whole in json.loads(Path("whole.json").read_text()).items():
         assert len(whole) == 12
-        for step in 6, 4:  # the later one first, since a program may save it again
+        for step in 6, 4:  # step 6 comes first, because resuming from step 4 may overwrite its checkpoint
             assert losses(name, step) == pytest.approx(whole[step:], rel=1e-4), (name, step)
     passed(dist.get_rank())
 
 
 def torchrun(ranks):
-    """Run this file under torchrun, in forks that needn't import again, and return the exit status."""
+    """Run this file with torchrun and return the exit status. The ranks are forked to save import time."""
     args = [
         "--standalone",
         f"--nproc-per-node={ranks}",
@@ -214,9 +214,10 @@ def torchrun(ranks):
 
 if "RANK" in os.environ:
     os.environ.update(ACCELERATE_USE_CPU="true")
-    if not hasattr(torch.cpu, "set_device"):  # as in common.fork
+    if not hasattr(torch.cpu, "set_device"):  # see common.fork_ranks
         torch.cpu.set_device = lambda device: None
-    # On several CPU ranks, transformers 4.57 loads the optimizer to "cpu:0", which torch.load doesn't know.
+    # With several CPU ranks, transformers 4.57 loads the optimizer state to "cpu:0", which torch.load does not
+    # support.
     torch.serialization.register_package(
         0, lambda storage: None, lambda storage, to: storage if to == "cpu:0" else None
     )

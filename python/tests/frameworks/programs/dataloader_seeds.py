@@ -1,4 +1,4 @@
-"""With PyTorch's seeds, Trainer and Lightning train bit for bit as without shardfeed, on two ranks."""
+"""With SHARDFEED_SEEDS=pytorch, Trainer and Lightning on two ranks match PyTorch's losses exactly."""
 
 import logging
 import os
@@ -19,7 +19,7 @@ from common import fork
 from drop_in import only_our_iterator, start_launcher
 
 logging.getLogger("lightning.pytorch").setLevel(logging.ERROR)
-SETTINGS = [(0, False), (2, False), (1, True)]  # workers, and whether they persist
+SETTINGS = [(0, False), (2, False), (1, True)]  # (num_workers, persistent_workers)
 
 
 def photos():
@@ -33,7 +33,7 @@ def collate(samples):
 
 
 class Model(torch.nn.Module):
-    """It notes each loss, also of evaluations. Its dropout and noise come from the loop's generators."""
+    """A model that records its training and evaluation losses. Its dropout and noise use the global RNGs."""
 
     def __init__(self, seen):
         super().__init__()

@@ -1,4 +1,4 @@
-"""A job under Lightning, Fabric or Accelerate switches from torchdata's StatefulDataLoader to ours."""
+"""Check switching from torchdata's StatefulDataLoader to shardfeed's in Lightning, Fabric and Accelerate."""
 
 import warnings
 
@@ -55,7 +55,7 @@ def on_lightning(rank, world):
         for point, done in {"step=2": 2, "step=4": 4, "epoch=0": 4, "step=6": 6}.items():
             rest = fit(make(StatefulDataLoader), resume=f"{name}/{point}.ckpt")
             assert rest == whole[done:], (name, point, rest, whole)
-    for name, size in ("shuffled", 6), ("sharded", 3):  # refused by load_state_dict, and by iter
+    for name, size in ("shuffled", 6), ("sharded", 3):  # load_state_dict rejects the first state, and iter the second
         with pytest.warns(UserWarning, match="cannot resume in the middle.*state saved by torchdata"):
             fit([StatefulDataLoader(ROWS, size, sampler=RandomSampler(ROWS))], resume=f"{name}/step=6.ckpt")
 

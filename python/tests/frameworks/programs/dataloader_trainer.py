@@ -1,4 +1,4 @@
-"""The Trainer of transformers under the launcher."""
+"""Check that the Hugging Face Trainer trains and resumes correctly with python -m shardfeed."""
 
 import torch
 from transformers import Trainer, TrainingArguments
@@ -7,7 +7,7 @@ from transformers.trainer_pt_utils import LengthGroupedSampler
 from common import fork
 from drop_in import SAVE_AT, Model, Rows, Stream, compare, only_our_iterator, start_launcher
 
-# On several CPU ranks, 4.57 loads the optimizer to "cpu:0", which torch.load doesn't know.
+# With several CPU ranks, transformers 4.57 loads the optimizer state to "cpu:0", which torch.load does not support.
 torch.serialization.register_package(0, lambda storage: None, lambda storage, to: storage if to == "cpu:0" else None)
 
 
@@ -45,7 +45,10 @@ def losses(data, resume=None, **options):
 
 
 def resumes(rank, world):
-    """Checkpoints from an epoch's end and of IterableDatasets resume, also if the launcher didn't write them."""
+    """Check resuming with an IterableDataset, at the end of an epoch, and with LengthGroupedSampler.
+
+    The IterableDataset's checkpoint is written before shardfeed is enabled.
+    """
     want = losses(Stream(), save_steps=2)
     start_launcher()
     with only_our_iterator():
@@ -54,7 +57,7 @@ def resumes(rank, world):
         assert losses(Rows(), 4, save_strategy="no", dataloader_num_workers=1) == want[4:]
         grouped = LengthGroupedSampler(
             3, lengths=list(range(24))
-        )  # it has no epoch, and draws from the loop's generator
+        )  # this sampler has no set_epoch, and uses the global RNG
         want = losses(Rows(), sampler=grouped, save_steps=2)
         for step in 4, 6:
             assert losses(Rows(), step, sampler=grouped, save_strategy="no") == want[step:], step

@@ -1,4 +1,4 @@
-"""What the programs for DataLoader share: data, and a comparison of whole, killed and resumed runs."""
+"""Datasets for the DataLoader programs, and a check that a killed run resumes exactly."""
 
 import json
 import os
@@ -20,7 +20,7 @@ from common import fork
 
 
 class Rows(torch.utils.data.Dataset):
-    """Rows of a regression. With noisy, they draw from all three generators."""
+    """A regression dataset. If noisy is set, samples use the global RNGs of PyTorch, Python and NumPy."""
 
     def __init__(self, noisy=True, rows=24):
         self.noisy = noisy
@@ -35,7 +35,7 @@ class Rows(torch.utils.data.Dataset):
 
 
 class Stream(torch.utils.data.IterableDataset):
-    """Rows without a length, in an order for each epoch. Each rank can have rows of its own."""
+    """An iterable dataset without a length. Its order depends on the epoch, and its rows depend on rank."""
 
     def __init__(self, rows=24, rank=0):
         self.rows = rows
@@ -61,16 +61,16 @@ class Model(torch.nn.Linear):
 
 
 def start_launcher():
-    """Do in this process what the launcher does at the start of a new one."""
+    """Run the startup hook of python -m shardfeed in the current process."""
     startup = Path(shardfeed.__file__).parent / "_launcher" / "startup"
     runpy.run_path(str(startup / "sitecustomize.py"), run_name="sitecustomize")
 
 
 @contextmanager
 def only_our_iterator():
-    """Fail if PyTorch's iterator starts.
+    """Fail if PyTorch's DataLoader iterator is created inside the with block.
 
-    This patches the base class, since shardfeed gives way to a patch of PyTorch's subclasses.
+    This patches the base class, because shardfeed falls back to PyTorch's iterator if a subclass is patched.
     """
     construct = stock._BaseDataLoaderIter.__init__
 
@@ -86,7 +86,7 @@ def only_our_iterator():
 
 @dataclass
 class Run:
-    """The settings of one run of a program, and the loss and learning rate of its steps."""
+    """The settings of one training run, and the loss and learning rate recorded at each step."""
 
     DataLoader: type
     folder: str
@@ -102,11 +102,11 @@ class Run:
             os.kill(os.getpid(), signal.SIGKILL)
 
 
-SAVE_AT = 6  # a program has three epochs of four steps on two ranks, and saves after this step
+SAVE_AT = 6  # the step after which a checkpoint is saved; a run has three epochs of four steps on two ranks
 
 
 def compare(train, launcher=False):
-    """Check train(run) on two ranks: it equals a run with PyTorch's loader, and resumes exactly after SIGKILL."""
+    """Check that training on two ranks matches PyTorch's DataLoader and resumes exactly after SIGKILL."""
     loader_class = stock.DataLoader if launcher else shardfeed.DataLoader
 
     def steps(DataLoader, name, **options):

@@ -1,4 +1,7 @@
-"""Accelerate. With 3 ranks, padding can lie in the middle of what is gathered."""
+"""Check evaluation and resuming with Loader and Accelerate, on one to three ranks.
+
+Three ranks are needed to put padding in the middle of a gathered batch.
+"""
 
 import itertools
 import runpy
@@ -16,7 +19,7 @@ def evaluates(accelerator, world):
     ):
         loader = Loader(f"data/{count}", size, shuffle=False, tail=tail, drop_last=drop_last)
         if tail == "uneven" and 0 < count % (size * world) < world:
-            continue  # some ranks have no last batch to gather
+            continue  # at least one rank has no final batch to gather
         dealt = {"pad": count + -count % world, "drop": count - count % world, "uneven": count}[tail]
         want = list(range(min(count, dealt - dealt % (size * world) if drop_last else dealt)))
         objects = [row for batch in loader.epoch(0) for row in accelerator.gather_for_metrics(batch.samples.tolist())]
@@ -27,7 +30,7 @@ def evaluates(accelerator, world):
             ]
             assert tensors == want, (count, size, tail, drop_last, tensors)
 
-    buckets = Loader(Dataset("data/7").bucket(2 * 28, "image"), 1)  # 4 of them
+    buckets = Loader(Dataset("data/7").bucket(2 * 28, "image"), 1)  # 4 buckets
     assert sorted(row for batch in buckets for row in accelerator.gather_for_metrics(batch.samples.tolist())) == list(
         range(7)
     )

@@ -1,6 +1,7 @@
-"""A run on 2 ranks × 2 rows × 3 goes on with another shape, and has the same optimizer steps in each framework.
+"""Check that optimizer steps keep their rows when a run resumes with different gradient accumulation.
 
-on_long_run.py does that with Trainer.
+The world size or the batch size changes too, so that the global batch size stays 12. on_long_run.py checks a
+changed world size with Trainer.
 """
 
 import itertools
@@ -20,7 +21,8 @@ from trainer_run import by_trainer
 
 logging.getLogger("lightning.pytorch").setLevel(logging.ERROR)
 
-STOP, END = 3, 7  # optimizer steps. After an odd number, the old count of batches is no multiple of 2.
+# In optimizer steps. STOP is odd, so that the saved batch count is not a multiple of the new accumulation of 2.
+STOP, END = 3, 7
 
 
 def load(length, accumulation, size=2):
@@ -77,7 +79,7 @@ def by_lightning(name, loader, accumulation, start, end):
 
 
 def part(rank, world, start, end):
-    """Run some steps on 2 or 3 ranks."""
+    """Train with Accelerate from optimizer step start to end, and check the rows that this rank receives."""
     accumulation, share = 6 // world, 12 // world
     for length in None, 60:
         got = by_accelerate(f"accelerate-{length}", load(length, accumulation), accumulation, start, end)
@@ -107,7 +109,10 @@ def alone(rank, world):
 
 
 def over_epochs():
-    """Trainer's count of batches follows another shape and a skip, in epochs that end with a short step."""
+    """Check that Trainer resumes correctly across epochs after a change of accumulation or Loader.skip.
+
+    In the first case, each epoch ends with an incomplete optimizer step.
+    """
 
     def rows(size, accumulation):
         return Loader(Dataset("data", columns=["id"]).select(range(41)), size, accumulation=accumulation)

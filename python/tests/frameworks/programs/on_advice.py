@@ -1,7 +1,7 @@
-"""Get each warning about a resume, and follow its advice. The oracle is an unbroken run.
+"""Trigger each resume warning, follow its advice, and compare the result with an uninterrupted run.
 
-The variable GROUP selects the checks whose names begin with check_GROUP.
-Each check has its own directory, and each run is a fork.
+The environment variable GROUP selects the checks whose names begin with check_GROUP. Each check runs in a separate
+directory, and each training run in a forked process.
 """
 
 import gc
@@ -26,8 +26,8 @@ from scenarios import scenario
 
 EPOCHS, STEPS = 3, 6  # STEPS is the number of batches in an epoch
 ROWS = range(2 * STEPS)
-MIDDLE, BETWEEN = STEPS + 2, STEPS  # the steps after which a run saves
-SAVED_STEPS = BETWEEN, STEPS + 1, MIDDLE, 2 * STEPS - 1  # by the programs with their own loop
+MIDDLE, BETWEEN = STEPS + 2, STEPS  # the steps of a mid-epoch checkpoint and of one between epochs
+SAVED_STEPS = BETWEEN, STEPS + 1, MIDDLE, 2 * STEPS - 1  # the steps after which run_training_loop saves
 NO_POSITION = "rows may be repeated or skipped"
 EARLIER_ORDER = "order of an earlier epoch"
 SKIPS_TWICE = "remove that code"
@@ -37,7 +37,7 @@ unpickled = []
 
 
 def run(program, *arguments, **options):
-    """Run a program in a fork. Return the batches that it has trained on, and shardfeed's warnings."""
+    """Call program in a forked process. Return the batches it trained on and shardfeed's warnings."""
 
     def child():
         said, warn = [], warnings.warn
@@ -65,10 +65,10 @@ def run(program, *arguments, **options):
 
 
 def unbroken(program, **options):
-    """Run a program from the start, which saves its checkpoints. Return its batches."""
+    """Run program from the beginning, saving checkpoints, and return the batches it trained on."""
     for folder in filter(
         Path.is_dir, Path().glob("step-*")
-    ):  # Accelerate would load files that an earlier run has left
+    ):  # otherwise, Accelerate would load files left by an earlier run
         shutil.rmtree(folder)
     batches, said = run(program, 0, **options)
     assert batches and not said, (options, said)
@@ -76,16 +76,19 @@ def unbroken(program, **options):
 
 
 def assert_exact(program, step, whole=None, **options):
-    """Check that a resume after a step is exact and silent. Without the batches of the whole run, run that first."""
+    """Assert that resuming from step reproduces the uninterrupted run, without warnings.
+
+    whole contains the batches of the uninterrupted run. If it is None, that run is performed first.
+    """
     whole = whole or unbroken(program, **options)
     result = run(program, step, **options)
     assert result == (whole[step:], []), (step, options, result, whole[step:])
 
 
 def assert_warns(phrases, program, step, whole=None, **options):
-    """Check that a resume after a step gets other batches, and one warning with these phrases.
+    """Assert that resuming from step yields the wrong batches, and one warning containing all phrases.
 
-    Return the whole run's batches.
+    Return the batches of the uninterrupted run.
     """
     whole = whole or unbroken(program, **options)
     batches, said = run(program, step, **options)
@@ -94,7 +97,7 @@ def assert_warns(phrases, program, step, whole=None, **options):
     return whole
 
 
-# Loaders. Each imports shardfeed only when it is made.
+# Loader factories. They do not import shardfeed until they are called.
 
 
 def ours():
@@ -146,13 +149,13 @@ class StatefulWrapper(Wrapper):
         self.inner.load_state_dict(state)
 
 
-# Programs. The first argument is the step of the checkpoint to resume from, or 0 to run from the start and save.
+# Training programs. The first argument is the step to resume from, or 0 to start a new run that saves checkpoints.
 
 
 def own_loop(start, batches_of, backward, save, continues, saves_in_loop=False):
-    """Train from a step. With continues, skip the trained batches of the first epoch.
+    """Train from step start. If continues is set, the loop itself skips the batches before that step.
 
-    An epoch's last checkpoint follows its loop.
+    The checkpoint at the end of an epoch is saved after the epoch's loop, unless saves_in_loop is set.
     """
     step, saves = start, not start
     for epoch in range(start // STEPS, EPOCHS):
@@ -180,7 +183,10 @@ def in_accelerate(
     saves_in_loop=False,
     **config,
 ):
-    """renews makes a loader for each epoch. skips is the argument of skip_first_batches."""
+    """Train with Accelerate from step start, using the loader that make returns.
+
+    If renews is set, each epoch gets a new loader. skips is the number of batches to pass to skip_first_batches.
+    """
     import accelerate
 
     accelerator = accelerate.Accelerator(cpu=True, dataloader_config=accelerate.DataLoaderConfiguration(**config))
@@ -247,7 +253,7 @@ def in_trainer(start, make, prepares=False):
 
 
 class Notes:
-    """A harmless object that weights_only=True rejects. It records that it is unpickled."""
+    """A harmless object that weights_only=True rejects. It records each time it is unpickled."""
 
     def __init__(self):
         self.text = "from another lab"
@@ -262,7 +268,7 @@ def module_of(make, has_notes=False, sizes_schedule=False):
     class Module(lightning.LightningModule):
         def setup(self, stage):
             self.weight = torch.nn.Parameter(torch.ones(1))
-            if sizes_schedule:  # this makes the loader before the checkpoint is read
+            if sizes_schedule:  # this creates the loader before the checkpoint is read
                 self.total_steps = self.trainer.estimated_stepping_batches
 
         def train_dataloader(self):
@@ -283,7 +289,11 @@ def module_of(make, has_notes=False, sizes_schedule=False):
 
 
 def lightning_trainer(saves=False, **options):
-    """Return a Trainer. It saves after MIDDLE steps and at each epoch's end, which max_steps may bring about early."""
+    """Return a Lightning Trainer that optionally saves checkpoints.
+
+    If saves is True, it saves every MIDDLE steps and at the end of each epoch, including an epoch that max_steps
+    cuts short. saves may also be a dict of ModelCheckpoint options.
+    """
     import lightning
 
     saver = partial(
@@ -367,7 +377,7 @@ def check_accelerate_without_a_position():
 def check_accelerate_registered_and_still_skipping():
     for make in shuffled, loader:
         whole = unbroken(in_accelerate, make=make, registers=True)
-        for step in STEPS + 1, MIDDLE, 2 * STEPS - 1:  # the last skips more batches than are left
+        for step in STEPS + 1, MIDDLE, 2 * STEPS - 1:  # the last case skips more batches than remain
             assert_warns([SKIPS_TWICE], in_accelerate, step, whole, make=make, registers=True, continues=True)
             assert_exact(in_accelerate, step, whole, make=make, registers=True)
 
@@ -381,7 +391,7 @@ def check_accelerate_skipping_the_same_shuffle():
         dict(make=loader, prepares=False),
     ):
         whole = unbroken(in_accelerate, sets_epoch=True, **options)
-        for step in MIDDLE, 2 * STEPS - 1:  # Accelerate has read the epoch's last batch ahead by then
+        for step in MIDDLE, 2 * STEPS - 1:  # in the second case, Accelerate has prefetched the epoch's last batch
             assert_exact(in_accelerate, step, whole, sets_epoch=True, continues=True, **options)
 
 
@@ -459,7 +469,7 @@ def check_accelerate_with_other_data():
     assert_exact(in_accelerate, MIDDLE, whole, make=shuffled, skips=MIDDLE - STEPS)
 
 
-# A switch from torchdata
+# Switching from torchdata
 
 
 @scenario
@@ -511,7 +521,7 @@ def check_trainer_without_a_position():
 
 @scenario
 def check_trainer_between_epochs():
-    assert_exact(in_trainer, BETWEEN, make=shuffled)  # Trainer restores the generator that shuffles
+    assert_exact(in_trainer, BETWEEN, make=shuffled)  # Trainer restores the RNG used for shuffling
 
 
 # Fabric
@@ -604,7 +614,7 @@ def main():
     logging.disable(logging.WARNING)
     group = os.environ["GROUP"]
     if group != "unpickling":
-        _ = ours().DataLoader, ours().Loader  # so that no run has to import them
+        _ = ours().DataLoader, ours().Loader  # import them once, instead of in every forked run
     gc.freeze()
     checks = [check for name, check in globals().items() if name.startswith(f"check_{group}_")]
     assert checks

@@ -1,4 +1,4 @@
-"""AllRanks, Lightning and Fabric save the states of all ranks."""
+"""Check that AllRanks, Lightning and Fabric save the loader states of all ranks."""
 
 import json
 import logging
@@ -96,7 +96,7 @@ def check_own_sampler(rank):
         AllRanks(second).load_state_dict(state)
         assert [batch.tolist() for batch in second] == [batch.tolist() for batch in batches]
         AllRanks(wrong).load_state_dict(state)
-        if rank == 1:  # which one rank's state wouldn't notice
+        if rank == 1:  # rank 0's state alone would not reveal the wrong seed
             with pytest.raises(ValueError, match="sampler"):
                 next(iter(wrong))
 
@@ -131,7 +131,8 @@ def fit(loader, steps, callback, path=None, fails=False):
 
         def on_train_batch_end(self, *arguments):
             if fails:
-                self.trainer.strategy.barrier = lambda *_: None  # Lightning waits there after it has written the file
+                # Lightning would wait at a barrier after writing the checkpoint.
+                self.trainer.strategy.barrier = lambda *_: None
                 raise ZeroDivisionError
 
         def configure_optimizers(self):
@@ -188,7 +189,10 @@ def on_two_ranks(rank, world):
 
 
 def alone(rank, world):
-    """Follow the advice of the warning about one rank's state: resume from the checkpoint of ModelCheckpoint."""
+    """Check that a two-rank checkpoint from ModelCheckpoint resumes on one rank without a warning.
+
+    shardfeed recommends this checkpoint when it warns that only one rank's state was saved.
+    """
     warnings.filterwarnings(
         "error", ".*(rank|world size|rows|shuffle order|not resume from the saved position)", UserWarning
     )

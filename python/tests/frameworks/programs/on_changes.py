@@ -1,9 +1,9 @@
-"""Trainer, Accelerate and Lightning resume a Loader whose mixture or ranks have changed.
+"""Check that Trainer, Accelerate and Lightning resume a Loader after its mixture or world size changes.
 
-A run is a list of legs, each with a mixture and the step at which it ends. It must read the rows of a plain loop
-that passes state_dict to load_state_dict.
+A run is a list of stages, each with a mixture and the step at which it ends. It must read the same rows as a plain
+training loop that uses state_dict and load_state_dict.
 
-Some scenarios load the checkpoints of earlier ones, so start with the first that fails in on_one_rank.
+Later scenarios load the checkpoints of earlier ones, so debug the first one that fails in check_one_rank.
 """
 
 import itertools
@@ -29,7 +29,7 @@ warnings.filterwarnings(
     "error", ".*(without its saved state|loaded state was saved in epoch|cannot resume from the exact)"
 )
 
-FIRST = {"a": 3, "b": 1}, 32  # the weights, and the length: 8 batches
+FIRST = {"a": 3, "b": 1}, 32  # the source weights and the epoch length in rows (8 batches)
 OTHER = {"b": 3, "a": 1, "c": 1}, 32
 LONGER = {"b": 3, "a": 1, "c": 1}, 52
 SHORTER = {"b": 3, "a": 1, "c": 1}, 12
@@ -47,6 +47,7 @@ def take(loader, steps):
 
 
 def plain(legs, **options):
+    """Return the batches that a plain training loop reads, given a list of (mixture, last step) stages."""
     seen, state = [], None
     for mixture, end in legs:
         loader = load(mixture, **options)
@@ -86,7 +87,8 @@ def by_lightning(loader, start, end, at_epoch_end=False, estimates=False, **opti
             return self.weight.sum()
 
         def configure_optimizers(self):
-            assert not estimates or self.trainer.estimated_stepping_batches  # which sets up the loader early
+            # Reading estimated_stepping_batches makes Lightning set up the loader early.
+            assert not estimates or self.trainer.estimated_stepping_batches
             return torch.optim.SGD(self.parameters(), 0.001)
 
     model = Model()
@@ -110,8 +112,8 @@ def follows_changes(train):
     for legs in (
         [(FIRST, 3), (OTHER, 8), (OTHER, 16), (OTHER, 19), (OTHER, 26)],
         [(FIRST, 11), (LONGER, 17), (LONGER, 26), (LONGER, 42)],
-        [(FIRST, 8), (LONGER, 21), (FIRST, 24), (FIRST, 29), (LONGER, 44)],  # from an epoch's last batch
-        [(FIRST, 13), (SHORTER, 17), (LONGER, 32)],  # from beyond the new length
+        [(FIRST, 8), (LONGER, 21), (FIRST, 24), (FIRST, 29), (LONGER, 44)],  # resumes at an epoch's last batch
+        [(FIRST, 13), (SHORTER, 17), (LONGER, 32)],  # resumes beyond the new epoch length
     ):
         seen = []
         for mixture, end in legs:
@@ -119,7 +121,7 @@ def follows_changes(train):
         assert seen == plain(legs), (train.__name__, legs)
     with pytest.raises(ValueError, match="(?i)allow_?changes"):
         train(load(OTHER, allow_changes=False), 13, 15)
-    if train is not by_lightning:  # which has always refused other data in the middle of an epoch
+    if train is not by_lightning:  # with Lightning, a different dataset in mid-epoch has always been an error
         with pytest.warns(UserWarning, match="cannot resume from the exact"):
             assert train(Loader("c", 4), 13, 15) == take(Loader("c", 4), 15)[13:]
 
@@ -297,7 +299,7 @@ def on_one_rank(rank, world):
 
 @scenario
 def resumes_on_two_ranks(rank, world):
-    Accelerator()  # which starts the group
+    Accelerator()  # initializes the process group
     alone = load(FIRST, order="streaming:auto", rank=0, world_size=1)
     take(alone, 2)
     for mixture in FIRST, OTHER:

@@ -1,4 +1,4 @@
-"""Lightning trains on two ranks, with data from the stand-in for the Hub. test_hub.py checks the rows and requests."""
+"""Train with Lightning on two ranks from a fake Hugging Face Hub. test_hub.py checks the rows and requests."""
 
 import json
 import os
@@ -28,7 +28,7 @@ class Model(lightning.LightningModule):
 
 
 def train(rank, world):
-    # The stand-in tells the ranks apart by their tokens. Each has a cache, as on two machines.
+    # The fake Hub identifies each rank by its token. The ranks use separate caches, as if on two machines.
     for name in "HF_TOKEN", "SHARDFEED_CACHE":
         os.environ[name] += str(rank)
     trainer = lightning.Trainer(accelerator="cpu", devices=world, max_epochs=1, logger=False, enable_progress_bar=False)

@@ -1,4 +1,4 @@
-"""batches() warns if two ranks draw the same rows, unless their samplers declare the same rank."""
+"""batches() warns if two ranks sample the same rows, unless their samplers declare the same rank."""
 
 import warnings
 
@@ -25,7 +25,7 @@ class SeededByRank:
 
 
 def compare(cls, sampler, seed=0, data=range(96)):
-    """Return whether the ranks get the same rows, and whether any rank warns of that."""
+    """Return whether both ranks load the same rows, and whether either rank warns about the duplication."""
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
         if cls is DataLoader:

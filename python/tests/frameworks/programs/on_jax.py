@@ -1,4 +1,4 @@
-"""JAX, with Loaders that are made before jax.distributed.initialize."""
+"""Check that Loaders created before jax.distributed.initialize shard the data correctly."""
 
 import multiprocessing
 import runpy

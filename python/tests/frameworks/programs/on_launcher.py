@@ -1,4 +1,4 @@
-"""A program that doesn't know shardfeed. It runs under the launcher, in a new interpreter."""
+"""Check python -m shardfeed in a new interpreter, with a program that never imports shardfeed."""
 
 import multiprocessing
 import pickle
@@ -47,7 +47,7 @@ def main():
     child.join()
     assert child.exitcode == 0
 
-    import accelerate  # after the loader was made
+    import accelerate  # deliberately imported after the loader is created
 
     prepared = accelerate.Accelerator(cpu=True).prepare(loader)
     next(iter(prepared))

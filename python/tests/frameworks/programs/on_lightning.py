@@ -1,4 +1,4 @@
-"""Lightning, with Loaders that are made before fit."""
+"""Check training, resuming and evaluation in Lightning, with Loaders that are created before fit."""
 
 import gc
 import multiprocessing
@@ -17,7 +17,7 @@ from with_lightning import Model
 
 
 class Checked(Model):
-    """Checks the rows that each rank gets."""
+    """A model that asserts that each rank receives the expected training and validation rows."""
 
     def __init__(self, first=0):
         super().__init__()
@@ -44,7 +44,7 @@ class Checked(Model):
 
 
 def validation():
-    return Loader("data/test", 25, shuffle=False, tail="uneven")  # rank 0 has one batch more
+    return Loader("data/test", 25, shuffle=False, tail="uneven")  # rank 0 gets one extra batch
 
 
 def fit(strategy, folder, resume=None, first=0):
@@ -67,7 +67,7 @@ def fit(strategy, folder, resume=None, first=0):
 
 
 def resumes(strategy, steps):
-    """Check that a run goes on exactly, in the middle of an epoch and at its end."""
+    """Check that resuming in the middle or at the end of an epoch produces the same final weights."""
     trainer, model = fit(strategy, strategy)
     for name, first in ("step=4", 4), (f"step={steps}", steps), ("epoch=0", steps), (f"step={steps + 4}", steps + 4):
         assert torch.equal(fit(strategy, strategy, name, first)[1].layer.weight, model.layer.weight), name
@@ -75,7 +75,7 @@ def resumes(strategy, steps):
 
 
 class Augmented(lightning.LightningModule):
-    """Notes the batches of a map-style Dataset. options returns the arguments of its Loaders."""
+    """A module that records randomly augmented batches. options() returns the arguments for its Loaders."""
 
     def __init__(self, options):
         super().__init__()
@@ -98,7 +98,7 @@ class Augmented(lightning.LightningModule):
 
 
 def with_user_code(folder, options):
-    """Check resuming and overfit_batches on two ranks, with four batches an epoch."""
+    """Check resuming and overfit_batches with a map-style dataset, on two ranks with four batches per epoch."""
 
     def seen(resume=None, **more):
         model = Augmented(options)
@@ -121,20 +121,20 @@ def with_user_code(folder, options):
 
 
 if __name__ == "__main__":
-    gc.freeze()  # or rank 1 spends seconds on passes over the libraries
-    if "LOCAL_RANK" not in os.environ:  # ddp runs this file again for rank 1
+    gc.freeze()  # otherwise, rank 1 spends seconds in garbage collection, scanning the imported libraries
+    if "LOCAL_RANK" not in os.environ:  # the ddp strategy runs this file again for rank 1
         runpy.run_module("with_lightning", run_name="__main__")
         resumes("auto", 16)
-        # A checkpoint of one rank with batches of 128, for two ranks with 64.
+        # Save a checkpoint on one rank with batch size 128, to be resumed on two ranks with batch size 64.
         point = ModelCheckpoint("ddp_spawn", "{step}", every_n_train_steps=4)
         lightning.Trainer(max_steps=4, callbacks=point, logger=False).fit(Model(), Loader("data/train", 128))
-        # As in ddp_spawn, the ranks get pickles of the Loaders. But they share one import.
+        # As with ddp_spawn, the ranks receive pickled Loaders. The fork server imports Lightning only once.
         multiprocessing.set_forkserver_preload(["lightning"])
         fit(DDPStrategy(start_method="forkserver"), "ddp_spawn", "step=4", 4)
     trainer, model = resumes("ddp", 8)
     (whole,) = Loader("data/test", 151, world_size=1)
     with torch.no_grad():
-        model.layer.bias[0] = 1000  # so that only some rows are right
+        model.layer.bias[0] = 1000  # always predict class 0, so that the expected accuracy is known
     assert abs(trainer.validate(model, validation())[0]["accuracy"] - (whole["label"] == 0).float().mean()) < 1e-6
     assert sum(trainer.predict(model, validation()), []) == list(range(trainer.global_rank, 151, 2))
     with_user_code("ours", lambda: {"batch_size": 2})

@@ -1,4 +1,4 @@
-"""Run examples/python/long_run.py, and then the snippets of its guide on its checkpoints."""
+"""Run examples/python/long_run.py, then run the Trainer guide's snippets on the resulting checkpoints."""
 
 import json
 import re
@@ -73,7 +73,7 @@ def check_validation():
 
 
 def check_skip(rank):
-    """The resume from step 3 skips two steps, and the one from step 6 no more."""
+    """Check that SkipSpike skips two steps of data on resuming from step 3, and none on resuming from step 6."""
     seen = []
 
     class Trainer(long_run.StreamTrainer):
@@ -99,7 +99,7 @@ def alone(rank, world):
     check_validation()
 
 
-if not hasattr(torch.cpu, "set_device"):  # as in common.fork
+if not hasattr(torch.cpu, "set_device"):  # see common.fork_ranks
     torch.cpu.set_device = lambda device: None
 long_run.main()
 fork(alone, 1)

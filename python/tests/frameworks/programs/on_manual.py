@@ -1,4 +1,4 @@
-"""The manual's recipes for Trainer and for AllRanks with torch.save save on two ranks and resume on three."""
+"""Check that the manual's Trainer and AllRanks examples can save on two ranks and resume on three."""
 
 import re
 import sys
@@ -15,7 +15,7 @@ DOCS = Path(__file__).parents[4] / "docs"
 
 
 def block(page, phrase):
-    """Return the only code block of a page that contains the phrase."""
+    """Return the code block in a documentation page that contains phrase. There must be exactly one."""
     blocks = re.findall(r"```\w+\n(.*?)```", (DOCS / page).read_text(encoding="utf-8"), re.S)
     (found,) = [code for code in blocks if phrase in code]
     return found

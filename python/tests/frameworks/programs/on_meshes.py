@@ -1,4 +1,4 @@
-"""A program with a DeviceMesh gives tensor-parallel ranks the same rows, and reshards a distributed checkpoint."""
+"""Check that tensor-parallel ranks in a DeviceMesh get the same rows, and that checkpoints are resharded."""
 
 import copy
 import json
@@ -40,7 +40,7 @@ def share(rank, world):
 
 
 class App:
-    """A program's own state, as in PyTorch's recipe."""
+    """Application state that wraps a loader, as in PyTorch's distributed checkpoint recipe."""
 
     def __init__(self, loader):
         self.loader = AllRanks(loader)
@@ -117,7 +117,8 @@ def on_two_ranks(rank, world):
         dcp.load({"app": App(loader)}, checkpoint_id="of-four")
         assert consumed(AllRanks(loader).state_dict())[0]["tokens"] == STEPS * 12 * 4
         assert ids(loader, 2) == share(rank, 2)[STEPS:][:2]
-        assert set(transformed).isdisjoint(row for batch in WANT[: STEPS // 2] for row in batch)  # nothing was replayed
+        # Resuming must not replay the earlier rows.
+        assert set(transformed).isdisjoint(row for batch in WANT[: STEPS // 2] for row in batch)
         dcp.save({"loader": AllRanks(loader)}, checkpoint_id="of-two")
     check_other_loaders(rank)
     mesh = init_device_mesh("cpu", (1, 2), mesh_dim_names=("dp", "tp"))

@@ -1,4 +1,7 @@
-"""Each patch is in the table and is checked. One process tries those for Loader, the other those for DataLoader."""
+"""Check that the patch table lists every patched function, and that incompatible libraries cause a warning.
+
+One process checks the patches for Loader, and a second checks the patches for DataLoader.
+"""
 
 import importlib
 import importlib.util
@@ -19,7 +22,7 @@ from shardfeed._frameworks.wrapping import has_wrapper
 from shardfeed._base.oldest import OLDEST, is_before
 
 LIBRARIES = "torch", "accelerate", "lightning", "transformers"
-BACKENDS = "transformers.image_processing_backends"  # which transformers 4 doesn't have
+BACKENDS = "transformers.image_processing_backends"  # this module does not exist in transformers 4
 
 importlib.import_module(BACKENDS if importlib.util.find_spec(BACKENDS) else "transformers.image_processing_utils")
 
@@ -30,11 +33,11 @@ def use_loader():
 
 def use_dataloader():
     shardfeed.DataLoader(range(4), 2).close()
-    hook_dataloaders()  # as the first import has done
+    hook_dataloaders()  # normally called only on the first import
 
 
 def entries(features):
-    """Yield the patches for the installed versions, each with its package and feature."""
+    """Yield (package, feature, patch) for each patch that applies to the installed library versions."""
     for feature in features:
         package = feature.packages[0]
         for patch in feature.patches:
@@ -43,7 +46,7 @@ def entries(features):
 
 
 def functions():
-    """Return the code of all functions in the libraries' modules and classes, by owner and name."""
+    """Map (module or class, name) to (function, code object) for every loaded function in LIBRARIES."""
     modules = [
         module
         for name, module in sys.modules.items()
@@ -128,7 +131,7 @@ def advises_by_the_version(use, features):
 
 
 def fits_without_a_missing_function():
-    """Our wrapper of setup_data must not call a function that Lightning 2.1 lacks."""
+    """Check that shardfeed's setup_data wrapper does not call a method that is missing in Lightning 2.1."""
 
     class Model(lightning.LightningModule):
         def training_step(self, batch):

@@ -1,4 +1,4 @@
-"""A Loader does what programs for Accelerate, Trainer and Lightning expect of a DataLoader, or warns with advice."""
+"""Check that a Loader can replace a DataLoader in Accelerate, Trainer and Lightning, or warns with advice."""
 
 import contextlib
 import itertools
@@ -28,7 +28,7 @@ from with_transformers import ShardTrainer
 
 @contextlib.contextmanager
 def loader_warnings():
-    """Yield a list that receives the Loader's warnings when the block ends."""
+    """Yield a list that is filled with the Loader's warning messages when the with block exits."""
     phrases = "a Loader", "A Loader", "without its saved state", "The Loader's length", "Documents packed"
     messages = []
     with warnings.catch_warnings(record=True) as caught:
@@ -110,7 +110,7 @@ def samplers(rank):
 
 @scenario
 def deepspeed():
-    """DeepSpeed isn't installed, so a function that reads the setting stands for Accelerate's call of it."""
+    """Accelerator.prepare passes the Loader's batch size to DeepSpeed, which is mocked as it isn't installed."""
     accelerator = Accelerator()
     plugin = mock.Mock(DeepSpeedPlugin, deepspeed_config={}, is_train_batch_min=True)
     plugin.is_auto.side_effect = lambda name: name not in plugin.deepspeed_config
@@ -124,7 +124,10 @@ def deepspeed():
 
 @scenario
 def checkpoints(rank):
-    """With each further key, the checkpoint takes the Loader's values from other ranks."""
+    """A distributed checkpoint resumes exactly, and a changed sampler seed is detected.
+
+    Adding a key to the state changes which rank's Loader values the checkpoint stores, so both cases are checked.
+    """
 
     def start(seed):
         return make(sampler=DistributedSampler(range(16), seed=seed))
@@ -237,7 +240,7 @@ def mesh_of_accelerate(rank):
 @scenario
 def mesh_of_lightning():
     class TensorParallel(DDPStrategy):
-        distributed_sampler_kwargs = {"num_replicas": 1, "rank": 0}  # as ModelParallelStrategy has them
+        distributed_sampler_kwargs = {"num_replicas": 1, "rank": 0}  # the same values as in ModelParallelStrategy
 
     class Predicting(lightning.LightningModule):
         def predict_step(self, batch):
@@ -258,7 +261,7 @@ def mesh_of_fabric():
 
 @scenario
 def device():
-    """The device meta stands for a GPU."""
+    """A prepared Loader moves batches to the Accelerator's device. The meta device stands in for a GPU."""
     os.environ["ACCELERATE_TORCH_DEVICE"] = "meta"
     del os.environ["ACCELERATE_USE_CPU"]
     accelerator = Accelerator()

@@ -1,4 +1,4 @@
-"""PyTorch's own DataLoader reads ahead under the launcher, also after Accelerate or Lightning has sharded it."""
+"""Check read_ahead with PyTorch's DataLoader and python -m shardfeed, sharded by Accelerate or Lightning."""
 
 import threading
 
@@ -29,7 +29,7 @@ def new_loader():
 
 
 def check_batches(batches):
-    """Each of two ranks has half of the rows, and threads have read all but its first."""
+    """Check that each rank gets half of the rows, and that background threads read every row but the first."""
     indices, in_thread = (torch.cat(column) for column in zip(*batches))
     assert in_thread.tolist() == [False] + [True] * 15
     of_ranks = [torch.empty_like(indices) for _ in range(2)]

@@ -1,6 +1,7 @@
-"""Each framework resumes each class, whenever the program imports shardfeed and wherever it makes the loader.
+"""Check that each framework resumes each loader class, wherever the loader is imported and created.
 
-This process never imports shardfeed. Each run is a fork, whose rows equal those of an unbroken run, or which warns.
+This process never imports shardfeed. Each run is a forked process, which must either read the same rows as an
+uninterrupted run or issue a warning.
 """
 
 import importlib
@@ -20,7 +21,7 @@ import torch
 import transformers
 from trl import SFTConfig, SFTTrainer
 
-STEPS, STOP = 4, 6  # in an epoch, and before the checkpoint
+STEPS, STOP = 4, 6  # the steps per epoch, and the step at which the checkpoint is saved
 ROWS = [{"input_ids": torch.tensor([row, 1]), "labels": torch.tensor([row, 1])} for row in range(2 * STEPS)]
 CLASSES = "DataLoader", "StatefulDataLoader", "Loader"
 IMPORTS = "from", "plain", "hydra"
@@ -103,7 +104,7 @@ def in_trl(*arguments):
 
 
 def in_manual(make, place, resumes):
-    """Run the example of trainer.md."""
+    """Run the SFTTrainer example from docs/guides/trainer.md."""
     with open(os.path.join(os.path.dirname(__file__), "../../../../docs/guides/trainer.md"), encoding="utf-8") as page:
         (code,) = [block.partition("```")[0] for block in page.read().split("```py\n") if "(SFTTrainer)" in block]
     os.makedirs("data/train", exist_ok=True)
@@ -172,7 +173,8 @@ def in_fabric(make, place, resumes):
     own_loop([loader] * (3 - resumes), STOP * resumes, fabric.backward, lambda: fabric.save("saved", state))
 
 
-# The framework, the place of the loader, and what a DataLoader and a Loader do at the resume.
+# Each row lists the training function, how the loader is set up, and the expected result of resuming with a
+# DataLoader and with a Loader.
 TABLE = [
     (in_lightning, "fit", "exact", "exact"),
     (in_lightning, "setup", "exact", "exact"),
@@ -241,12 +243,12 @@ def check(framework, place, name, outcome, moments):
 
 logging.disable(logging.WARNING)
 failures = []
-rotation = int(os.environ["ROTATION"])  # the three rotations together try each place with each class
+rotation = int(os.environ["ROTATION"])  # together, the three rotations test every setup with every class
 for number, (framework, place, of_dataloader, of_loader) in enumerate(TABLE):
     class_number = (number + rotation) % len(CLASSES)
     name = CLASSES[class_number]
-    # Each place meets each class and each import.
-    # All pairs matter only if the checkpoint is loaded before the loader is made.
+    # Each setup is tested with every class and every import style. All combinations of the two are needed only if
+    # the checkpoint is loaded before the loader is created.
     moments = IMPORTS if place in ("train_dataloader", "after load") else [IMPORTS[(number + class_number) % 3]]
     check(framework, place, name, of_loader if name == "Loader" else of_dataloader, moments)
 if rotation == 0:

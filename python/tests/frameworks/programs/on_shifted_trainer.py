@@ -1,4 +1,4 @@
-"""Trainer gets a warning if a changed number of steps per epoch makes its resume skip or repeat rows."""
+"""Check for a warning if Trainer skips or repeats rows on resuming because the steps per epoch changed."""
 
 import warnings
 
@@ -10,7 +10,7 @@ from drop_in import start_launcher
 
 
 def train(folder, accumulation, resume=None):
-    """Return the rows that a run with a global batch size of 8 trains on, and its warnings about a shifted position."""
+    """Train with a global batch size of 8. Return the rows seen and any warnings about steps per epoch."""
     rows = []
 
     class Model(torch.nn.Linear):

@@ -1,4 +1,4 @@
-"""mp.spawn, with Loaders that are made before init_process_group."""
+"""Check that Loaders created before init_process_group work with torch.multiprocessing.spawn."""
 
 import gc
 from pathlib import Path
@@ -8,7 +8,7 @@ import torch
 from common import passed, rows, share
 from shardfeed import Loader
 
-gc.freeze()  # or each process spends a second on passes over PyTorch when it ends
+gc.freeze()  # otherwise, each process spends a second at exit in garbage collection, scanning PyTorch's objects
 
 
 def check(rank, resumed):

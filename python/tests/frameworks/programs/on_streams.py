@@ -1,4 +1,4 @@
-"""Trainer, Accelerate and Lightning train from a Stream, and resume it with the rows of a run that never stopped."""
+"""Check that Trainer, Accelerate and Lightning resume a Stream with the rows of an uninterrupted run."""
 
 import itertools
 import json
@@ -29,7 +29,7 @@ def ids(batches, steps):
 
 
 def by_accelerate(loader, start, end, skips=False, registers=False):
-    """Run a loop that never calls set_epoch."""
+    """Train from step start to end without calling set_epoch, save a checkpoint, and return the row IDs."""
     accelerator = Accelerator()
     accelerator.prepare(loader)
     if registers:
@@ -54,7 +54,7 @@ def by_lightning(loader, start, end, at_epoch_end=False, as_list=False, **option
             return torch.optim.SGD(self.parameters(), 0.001)
 
         def on_save_checkpoint(self, checkpoint):
-            if as_list:  # as a program does that gathers the states of all ranks
+            if as_list:  # imitate a program that gathers the states of all ranks
                 checkpoint["loops"]["fit_loop"]["state_dict"]["combined_loader"] = [
                     [self.trainer.train_dataloader.state_dict()]
                 ]
@@ -106,7 +106,7 @@ def before_two_ranks(rank, world):
 
 
 def on_two_ranks(rank, world):
-    accelerator = Accelerator()  # which starts the group
+    accelerator = Accelerator()  # initializes the process group
     share = [batch[2 * rank : 2 * rank + 2] for batch in WANT]
     assert by_trainer(load(None, 2), 2, 9) == share[2:9]
     assert by_accelerate(load(None, 2), 0, 9, registers=True) == share[:9]

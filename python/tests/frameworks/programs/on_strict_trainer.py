@@ -1,4 +1,4 @@
-"""SHARDFEED_STRICT_RESUME stops Trainer under python -m shardfeed if, and only if, its position has shifted."""
+"""With SHARDFEED_STRICT_RESUME, Trainer raises an error if and only if it would resume at the wrong position."""
 
 import os
 
@@ -13,7 +13,7 @@ from shardfeed._base.oldest import is_before
 
 
 def train(folder, length, resume=None, accumulation=2):
-    """Return the rows of a run, each with the number of optimizer steps before it."""
+    """Train for two epochs, and return a (global_step, row) pair for each row that the model sees."""
     rows = []
 
     class Model(torch.nn.Linear):

@@ -1,4 +1,4 @@
-"""The timm example is killed on 2 ranks and resumed on 3. Each sample has the bits that it has in a whole run."""
+"""Kill the timm example on 2 ranks and resume it on 3. Every sample must match an uninterrupted run exactly."""
 
 import hashlib
 import os

@@ -1,4 +1,4 @@
-"""The Trainer of transformers."""
+"""Check evaluation and resuming with Loader and the Hugging Face Trainer, on one to three ranks."""
 
 import runpy
 
@@ -9,7 +9,7 @@ from common import fork, share
 from shardfeed import Loader
 from with_transformers import Model, ShardTrainer, metrics
 
-# On several CPU ranks, 4.57 loads the optimizer to "cpu:0", which torch.load doesn't know.
+# With several CPU ranks, transformers 4.57 loads the optimizer state to "cpu:0", which torch.load does not support.
 torch.serialization.register_package(0, lambda storage: None, lambda storage, to: storage if to == "cpu:0" else None)
 
 
@@ -52,7 +52,7 @@ def make(kind=Noted, **options):
 
 
 def evaluates(world):
-    trainer = make(per_device_eval_batch_size=4)  # before the first Loader
+    trainer = make(per_device_eval_batch_size=4)  # created before any Loader exists
     for name in "7", "1", "11", "12", "test":
         got = trainer.predict(f"data/{name}")
         (whole,) = Loader(f"data/{name}", 1000, shuffle=False, world_size=1)
@@ -82,7 +82,7 @@ def resumes_with_user_code(own_sampler):
     Augmented.own_sampler = own_sampler
     whole = make(Augmented, save_steps=2)
     whole.train()
-    for step in 4, 6:  # an epoch has 4
+    for step in 4, 6:  # an epoch has 4 steps
         whole.accelerator.wait_for_everyone()
         rest = make(Augmented, save_strategy="no")
         rest.train(resume_from_checkpoint=f"run/checkpoint-{step}")

@@ -1,4 +1,4 @@
-"""The DDP tutorial on two ranks, with a DataLoader beside its Loader."""
+"""Run the DDP tutorial on two ranks, and compare its Loader's batches with those of PyTorch's DataLoader."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""Run examples/python/vision_language.py, and compare the loss and gradients of packed rows and single chats."""
+"""Run examples/python/vision_language.py, and check that packing does not change the loss or gradients."""
 
 import json
 from itertools import islice
@@ -14,7 +14,7 @@ from vision_language import END, IMAGE, LENGTH
 
 
 def gradients(model, tower, batches):
-    """Return the mean loss over the answer tokens of some batches, and the gradients of the vision tower."""
+    """Return the mean loss over all answer tokens in batches, and the gradients of the vision tower."""
     model.zero_grad()
     counts = [(batch["labels"] != -100).sum() for batch in batches]
     loss = sum(model(**batch, use_cache=False).loss * count for batch, count in zip(batches, counts)) / sum(counts)
@@ -25,7 +25,10 @@ def gradients(model, tower, batches):
 
 
 def compare(model, tower, stream, alone):
-    """alone returns the model's inputs for a stored row, without position_ids."""
+    """Check that a packed batch has the same loss and gradients as its chats processed one at a time.
+
+    unpacked_inputs(chat) returns the model's inputs for a single chat, without position_ids.
+    """
     with Loader(stream, 6, origins=True, num_workers=0) as loader:
         batch = next(iter(loader))
     chats = [
@@ -46,7 +49,7 @@ def text_inputs(document):
 
 
 def with_large_weights(model):
-    """Make attention depend on positions, which it hardly does with the first weights."""
+    """Enlarge the query and key weights, since attention barely depends on position at initialization."""
     with torch.no_grad():
         for name, weight in model.named_parameters():
             if "q_proj.weight" in name or "k_proj.weight" in name:
@@ -81,7 +84,7 @@ def check_qwen():
     get_rope_index = model.model.get_rope_index
 
     def process(chat):
-        """Give each image a size and patches that follow from its name. Four patches make a token."""
+        """Tokenize a chat and generate deterministic fake image patches, four for each image token."""
         grids = [[1, 4, 2 * (1 + len(name) % 3)] for name in chat["images"]]
         prompt = [token for _, height, width in grids for token in [*b"<", *[IMAGE] * (height * width // 4)]] + [
             *chat["question"].encode()

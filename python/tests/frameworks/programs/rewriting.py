@@ -27,7 +27,7 @@ class RewritingLoader(SourceFileLoader):
 
 
 def explain_comparison(operator, left, right):
-    """Show both operands of a comparison of containers. By default, pytest shows only their first six items."""
+    """Format both operands of a failed container comparison. By default, pytest shows only six items of each."""
     if not any(isinstance(value, (list, tuple, dict, set)) for value in (left, right)):
         return None
     lines = [f"left {operator} right"]
@@ -41,7 +41,7 @@ def explain_comparison(operator, left, right):
 
 
 def install():
-    """Rewrite the modules that are imported from this folder from now on."""
+    """Enable assertion rewriting for modules that are subsequently imported from this folder."""
     folder = str(Path(__file__).parent)
     sys.path_importer_cache[folder] = FileFinder(folder, (RewritingLoader, [".py"]))
     util._reprcompare = explain_comparison

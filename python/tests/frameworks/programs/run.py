@@ -1,8 +1,8 @@
-"""Run the program that SHARDFEED_TEST_PROGRAM names, so that its failing assertions show their values.
+"""Run the program in SHARDFEED_TEST_PROGRAM with assertion rewriting, so that failures show their values.
 
-The program runs in this module, whose __file__ stays the same. Thus spawn, torchrun and Lightning,
-which run the main file again for each rank, also get the rewritten assertions.
-shardfeed looks for a __main__ guard in this file too, so the main process cannot spawn the workers of a loader.
+The program runs inside this module and keeps its __file__. As a result, assertions are also rewritten under spawn,
+torchrun and Lightning, which run the main file again for each rank. shardfeed also searches this file for a
+__main__ guard, so loaders in the main process cannot use the spawn start method.
 """
 
 import os

@@ -10,11 +10,14 @@ from pathlib import Path
 
 import pytest
 
-RESULTS = Path.cwd()  # the program may change its directory later
+RESULTS = Path.cwd()  # the program may change its working directory later
 
 
 def scenario(check):
-    """Mark a top-level function as a scenario. After a failure, the program continues if it has a single rank."""
+    """Decorate a top-level function so that its result is reported as a separate test.
+
+    If the function fails, a single-rank program continues with the next scenario.
+    """
 
     @functools.wraps(check)
     def run(*args):

@@ -1,7 +1,7 @@
-"""Import the frameworks once, which takes ten seconds, and run each program in a fork.
+"""Import the frameworks once, which takes ten seconds, and run each test program in a forked process.
 
-A line of standard input has a program, its folder and its environment. The answer is a line with
-the fork's process id, and then one with its exit status.
+Each line of standard input is a JSON list with a program, its working directory and its environment. The server
+replies with two lines: the child's process ID, and then its exit status.
 """
 
 import gc
@@ -14,9 +14,9 @@ from contextlib import suppress
 
 gc.disable()
 for name in "torch._dynamo", "accelerate", "lightning", "transformers.trainer", "timm", "rewriting":
-    with suppress(ImportError):  # the tests that need it are skipped
+    with suppress(ImportError):  # tests that need a missing library are skipped
         importlib.import_module(name)
-gc.freeze()  # or each fork's collector would copy all memory
+gc.freeze()  # otherwise, garbage collection in each child would trigger copy-on-write of the whole heap
 gc.enable()
 
 for line in sys.stdin:

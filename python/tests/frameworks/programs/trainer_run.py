@@ -1,9 +1,9 @@
-"""Train with Trainer from one step to another, and note the rows."""
+"""Run the Hugging Face Trainer over a range of steps, and record the rows that it trains on."""
 
 import torch
 import transformers
 
-# On several CPU ranks, transformers 4.57 loads the optimizer to "cpu:0", which torch.load doesn't know.
+# With several CPU ranks, transformers 4.57 loads the optimizer state to "cpu:0", which torch.load does not support.
 torch.serialization.register_package(0, lambda storage: None, lambda storage, to: storage if to == "cpu:0" else None)
 
 
