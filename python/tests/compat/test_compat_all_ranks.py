@@ -97,7 +97,7 @@ def resume(release: str, folder: pathlib.Path) -> None:
             AllRanks(loader).load_state_dict(case["state"])
         else:
             dcp.load({"loader": AllRanks(loader)}, checkpoint_id=RELEASES[release] / "all-ranks" / name)
-        assert sorted(AllRanks(loader).state_dict()) == sorted(case["state"]), "a state never gains a key"
+        assert sorted(AllRanks(loader).state_dict()) == sorted(case["state"]), "the state_dict keys changed"
         assert take(loader, 4) == case["rows"][torch.distributed.get_rank()], (name, way)
         loader.close()
 

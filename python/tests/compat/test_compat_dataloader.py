@@ -184,7 +184,7 @@ def resumed(name, workers, steps, state):
         loader.load_state_dict(state)
         epoch = 2 if steps in (None, 5) else 1
         batches = passes(loader, [epoch, epoch + 1])
-        assert sorted(loader.state_dict()) == sorted(state), "a state never gains a key"
+        assert sorted(loader.state_dict()) == sorted(state), "the state_dict keys changed"
         return batches
 
 
@@ -251,7 +251,7 @@ def native_passes(folder, recipe, version, workers=0):
 @pytest.mark.parametrize("recipe, version, workers", [*((*case, 0) for case in PIXELS), ("training", "transforms", 2)])
 def test_native_pixels(recipe, version, workers, tmp_path):
     if recipe in ONLY_X86 and platform.machine() != "x86_64":
-        pytest.skip("the release has recorded the pixels of x86-64")
+        pytest.skip("the expected pixels were recorded on x86-64")
     write_photos(tmp_path)
     for case in released_cases("dataloader-pixels", "332288a", [recipe, version]):
         assert native_passes(tmp_path, recipe, version, workers) == case["passes"]

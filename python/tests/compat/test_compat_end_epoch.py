@@ -45,7 +45,7 @@ def test_resumes_with_next_epoch(name: str) -> None:
         with make() as loader:
             loader.load_state_dict(case["state"])
             assert list(map(digest, begin(loader, 2))) == case["batches"]
-            assert sorted(loader.state_dict(end_epoch=True)) == sorted(case["state"]), "a state never gains a key"
+            assert sorted(loader.state_dict(end_epoch=True)) == sorted(case["state"]), "the state_dict keys changed"
 
 
 def record_case(name: str) -> dict[str, Any]:

@@ -276,7 +276,7 @@ def record_accumulation(name, path):
 def test_another_accumulation(name, tmp_path):
     for case in released_cases("accumulations", OLDEST, name):
         rows = [row for stage in case["stages"] for batches in stage["rows"] for batch in batches for row in batch]
-        assert sorted(rows) == list(range(len(ROWS))), "the three stages are one epoch"
+        assert sorted(rows) == list(range(len(ROWS))), "the three stages must cover exactly one epoch"
         for before, after in zip(case["stages"], case["stages"][1:]):
             resumed = run_stage(name, write_data(tmp_path), after["ranks"], before["state"])
             assert resumed["rows"] == after["rows"]

@@ -139,7 +139,7 @@ def run(stage: Stage, states: States | None, allow_changes: bool, workers: int =
             if stage.skipped:
                 loader.skip(stage.skipped)
             after.append(json.loads(json.dumps(loader.state_dict())))
-        assert all(each == sorted(after[-1]) for each in keys), "a state never gains a key"
+        assert all(each == sorted(after[-1]) for each in keys), "the state_dict keys changed"
     return after, rows
 
 

@@ -124,7 +124,7 @@ def next_rows(name, folder, states, workers=0):
         with loader_of(stages[-1], options, rank, world, workers) as loader:
             loader.load_state_dict(state)
             rows.append(take(loader, 16))
-            assert sorted(loader.state_dict()) == sorted(states[0]), "a state never gains a key"
+            assert sorted(loader.state_dict()) == sorted(states[0]), "the state_dict keys changed"
     return rows
 
 

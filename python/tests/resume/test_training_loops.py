@@ -50,7 +50,7 @@ def outcome_with_states(habits, cls):
     messages = [str(each.message) for each in caught if issubclass(each.category, ResumeWarning)]
     if got == wanted:
         # Only warnings from the saved-state check count as false alarms. They all recommend batches().
-        return "warned in vain" if any("batches(" in message for message in messages) else "exact"
+        return "false alarm" if any("batches(" in message for message in messages) else "exact"
     if messages:
         return "warned"
     return "reshuffled" if rows_by_epoch(habits, got) == rows_by_epoch(habits, wanted) else "silently wrong rows"
@@ -64,5 +64,5 @@ def test_loops_with_states_resume_exactly_or_warn(cls):
             outcomes[outcome_with_states(habits, cls)].append(habits)
     print({outcome: len(each) for outcome, each in outcomes.items()})
     assert len(outcomes["silently wrong rows"]) <= 0.01 * len(programs), outcomes["silently wrong rows"]
-    assert len(outcomes["warned in vain"]) <= 0.01 * len(programs), outcomes["warned in vain"]
+    assert len(outcomes["false alarm"]) <= 0.01 * len(programs), outcomes["false alarm"]
     assert len(outcomes["exact"]) >= 0.8 * len(programs)

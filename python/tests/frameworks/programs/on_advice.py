@@ -93,7 +93,7 @@ def assert_warns(phrases, program, step, whole=None, **options):
     whole = whole or unbroken(program, **options)
     batches, said = run(program, step, **options)
     assert len(said) == 1 and all(phrase in said[0] for phrase in phrases), (step, options, said)
-    assert batches != whole[step:], (step, options, "the warning isn't true")
+    assert batches != whole[step:], (step, options, "warned although the resume was exact")
     return whole
 
 

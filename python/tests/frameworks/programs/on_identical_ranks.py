@@ -1,6 +1,7 @@
 """batches() warns if two ranks sample the same rows, unless their samplers declare the same rank."""
 
 import warnings
+from typing import NamedTuple
 
 import numpy
 import torch.distributed as dist
@@ -8,6 +9,11 @@ from torch.utils.data import DistributedSampler, WeightedRandomSampler
 
 from common import fork
 from shardfeed import DataLoader, Loader
+
+
+class Outcome(NamedTuple):
+    same_rows: bool
+    warned: bool
 
 
 class SeededByRank:
@@ -36,7 +42,7 @@ def compare(cls, sampler, seed=0, data=range(96)):
     results = [None, None]
     dist.all_gather_object(results, (rows, any("same rows" in str(each.message) for each in caught)))
     (first_rows, first_warns), (second_rows, second_warns) = results
-    return first_rows == second_rows, first_warns or second_warns
+    return Outcome(first_rows == second_rows, first_warns or second_warns)
 
 
 def check(rank, world):
@@ -44,12 +50,14 @@ def check(rank, world):
         dist.init_process_group("gloo")
     weighted = WeightedRandomSampler([1.0] * 96, 96)
     for cls in DataLoader, Loader:
-        assert compare(cls, SeededByRank(rank)) == (True, True)
-        assert compare(cls, weighted) == (True, True)
-        assert compare(cls, weighted, seed=1 + rank) == (False, False)
-        assert compare(cls, weighted, data=list(range(rank, 192, 2))) == (False, False)
-        assert compare(cls, DistributedSampler(range(96))) == (False, False)
-        assert compare(cls, DistributedSampler(range(96), num_replicas=1, rank=0)) == (True, False)
+        assert compare(cls, SeededByRank(rank)) == Outcome(same_rows=True, warned=True)
+        assert compare(cls, weighted) == Outcome(same_rows=True, warned=True)
+        assert compare(cls, weighted, seed=1 + rank) == Outcome(same_rows=False, warned=False)
+        assert compare(cls, weighted, data=list(range(rank, 192, 2))) == Outcome(same_rows=False, warned=False)
+        assert compare(cls, DistributedSampler(range(96))) == Outcome(same_rows=False, warned=False)
+        assert compare(cls, DistributedSampler(range(96), num_replicas=1, rank=0)) == Outcome(
+            same_rows=True, warned=False
+        )
 
 
 fork(check, 2)

@@ -260,7 +260,7 @@ def mesh_of_fabric():
 
 
 @scenario
-def device():
+def prepare_moves_batches_to_device():
     """A prepared Loader moves batches to the Accelerator's device. The meta device stands in for a GPU."""
     os.environ["ACCELERATE_TORCH_DEVICE"] = "meta"
     del os.environ["ACCELERATE_USE_CPU"]
@@ -277,7 +277,7 @@ def device():
 
 def check(rank, world):
     if world == 1:
-        device()
+        prepare_moves_batches_to_device()
         return
     schedules()
     samplers(rank)

@@ -31,7 +31,7 @@ def new_loader():
 def check_batches(batches):
     """Check that each rank gets half of the rows, and that background threads read every row but the first."""
     indices, in_thread = (torch.cat(column) for column in zip(*batches))
-    assert in_thread.tolist() == [False] + [True] * 15
+    assert in_thread.tolist() == [False] + [True] * 15, "only the first row should be read in the main thread"
     of_ranks = [torch.empty_like(indices) for _ in range(2)]
     torch.distributed.all_gather(of_ranks, indices)
     assert sorted(torch.cat(of_ranks).tolist()) == list(range(32))

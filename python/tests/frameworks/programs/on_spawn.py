@@ -23,7 +23,7 @@ def check(rank, resumed):
     for batch in test:
         counts[batch.samples[: len(batch.samples) - batch.padded]] += 1
     torch.distributed.all_reduce(counts)
-    assert counts.tolist() == [1] * 151
+    assert counts.tolist() == [1] * 151, "each row should be evaluated exactly once"
 
     torch.distributed.destroy_process_group()
     assert train.state_dict()["global_batch"] == 128
