@@ -1,8 +1,9 @@
 """Programs that import only shardfeed.
 
-test_fresh_interpreter.py makes their files, and runs each in an interpreter of its own.
+test_fresh_interpreter.py creates their input files, and runs each program in a new interpreter.
 
-A program is a function whose name begins with check_. All data has 8 rows. In row k, the red of an image is 30 * k.
+A program is a function whose name begins with check_. Every dataset has 8 rows. The red channel of the image in
+row k has the value 30 * k.
 """
 
 import sys
@@ -14,6 +15,7 @@ ROWS = list(range(8))
 
 
 def number_of(image):
+    """Return the row number that is encoded in the image's red channel."""
     return round(image.getpixel((0, 0))[0] / 30)
 
 
@@ -69,6 +71,8 @@ def check_write_of_times_decimals_and_audio():
 
 
 def check_resumewarning_after_batches_of_a_custom_sampler():
+    """With a custom sampler, calling state_dict() after Loader.batches() emits a ResumeWarning."""
+
     class Rotating:
         def set_epoch(self, epoch):
             self.rows = ROWS[epoch:] + ROWS[:epoch]

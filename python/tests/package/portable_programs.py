@@ -1,6 +1,6 @@
-"""The programs of test_portable.py. Each prints its result as JSON.
+"""Programs that test_portable.py runs. Each prints its result as JSON.
 
-Their code is importable, which spawned processes require.
+They are in an importable module, because spawned processes must be able to import them.
 """
 
 import ctypes
@@ -28,7 +28,7 @@ SETTINGS = {}
 
 
 def unseen(row):
-    """Drop the rows that this process has seen."""
+    """Drop any row whose id this process has already seen."""
     is_new = row["id"] not in SEEN
     SEEN.add(row["id"])
     return {"input_ids": [row["id"]] * 4} if is_new else None
@@ -55,8 +55,8 @@ class Squares:
 
 
 def everything(folder):
-    """Read the files in all ways."""
-    multiprocessing.Lock()  # which settles the start method, as tqdm does
+    """Exercise Stream, Loader, Dataset and write() on the files in `folder`, and return the results."""
+    multiprocessing.Lock()  # creating a lock fixes the start method, as tqdm does
     packed = shardfeed.Stream(folder, tokenize, window=40).pack(16)
     with load(packed, num_workers=2) as loader:
         result = {"packed": take(loader, 20, "input_ids")}
@@ -79,7 +79,7 @@ def everything(folder):
 
 
 def photos(folder):
-    """Compare the native images of a DataLoader with those of its Dataset."""
+    """Compare the images that DataLoader computes natively (in Go) with those that torchvision returns."""
     import torch
     from torchvision import datasets, transforms
 
@@ -96,8 +96,8 @@ def photos(folder):
 
 
 def remembered(folder, how):
-    """Return the first documents of a Stream whose transform drops those that it has seen, and the warnings."""
-    lock = threading.Lock()  # which no pickle can hold
+    """Read a Stream with a stateful deduplicating transform, and return the first row ids and the warnings."""
+    lock = threading.Lock()  # a lock cannot be pickled
     transform = {
         "loop": unseen,
         "worker": needs_init,
@@ -112,27 +112,28 @@ def remembered(folder, how):
 
 
 def hang(row):
-    """Start a child, and then wait without letting any other thread run."""
+    """Start a child process, and then sleep while holding the GIL."""
     subprocess.Popen([sys.executable, "-c", "import signal; signal.pause()"])
     os.write(os.open(os.environ["READY"], os.O_WRONLY), b"hanging")
     ctypes.PyDLL(None).sleep(600)
 
 
 def hanging(folder, how):
+    """Start a loader whose transform hangs, so that the test can kill this process."""
     kept = shardfeed.Dataset(folder), next(iter(load(folder, columns=["id"])))
     data = shardfeed.Stream(folder, hang)
     return kept, next(iter(load(data.pack(4)) if how == "trial" else load(data, num_workers=1)))
 
 
 def large_batches(how):
-    """Keep 4 MB of batches."""
+    """Hold 4 MB of batches in memory at once, and return the number of batches."""
     path = os.path.join(os.environ["SHARDFEED_CACHE"], "rows")
     shardfeed.write(path, {"x": numpy.zeros((100, 5000), "int64")})
     return len(list(load(path) if how == "files" else load(path, transform=dict, num_workers=1)))
 
 
 def many_loaders(folder):
-    """Have more files open than macOS allows at first."""
+    """Open enough loaders to exceed a low soft limit on open files, like the default on macOS."""
     resource.setrlimit(resource.RLIMIT_NOFILE, (64, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
     loaders = [iter(load(folder, columns=["id"], shuffle=False)) for _ in range(30)]
     return [next(loader)["id"].tolist() for loader in loaders]

@@ -104,7 +104,7 @@ def write_saved_objects(folder):
 
 @pytest.fixture(scope="module")
 def run(tmp_path_factory, command):
-    """Return a function that runs Python with some arguments in the folder of the data."""
+    """Return a function that runs a new Python interpreter in the test data directory and asserts success."""
     folder = tmp_path_factory.mktemp("fresh")
     write_data(folder)
     write_saved_objects(folder)
@@ -136,7 +136,7 @@ def test_program(run, name, tmp_path):
 
 
 def test_later_import_of_torch_gets_no_seed_of_a_sample(run, tmp_path):
-    (tmp_path / "torch.py").touch()  # it imports fast, and seeding it would raise AttributeError
+    (tmp_path / "torch.py").touch()  # a stub that imports quickly; seeding it would raise AttributeError
     run("-c", IMPORTS_LATER, tmp_path)
 
 
@@ -146,7 +146,10 @@ def test_launcher(run):
 
 @pytest.mark.parametrize("name", [*shardfeed.__all__, "DataLoader"])
 def test_public_name_has_a_program(name):
-    """The program must be named after it, since one that only uses it late may have imported what it lacks."""
+    """Every public name must have a check_* program named after it in fresh_programs.py.
+
+    Using the name later in another program is not enough, because earlier calls could hide a missing import.
+    """
     assert any(
         f"_{name.lower()}_" in f"{program}_" and name in function.__code__.co_names
         for program, function in PROGRAMS.items()

@@ -1,4 +1,4 @@
-"""Python refuses a command that doesn't fit it."""
+"""The Python package rejects an incompatible `shardfeed` executable."""
 
 import multiprocessing
 import os
@@ -28,6 +28,7 @@ def script(path, line):
 
 
 def refusal(monkeypatch, path, use=_command.path):
+    """Assert that `use()` raises OSError when SHARDFEED_COMMAND is `path`, and return the message."""
     monkeypatch.setenv("SHARDFEED_COMMAND", str(path))
     with pytest.raises(OSError) as error:
         use()
@@ -94,7 +95,7 @@ def test_other_builds(command, tmp_path, monkeypatch):
 
     vax = program(
         tmp_path / "vax", content[:18] + struct.pack("<H", 75) + content[20:]
-    )  # a CPU that no emulator claims
+    )  # an architecture that no emulator is registered for
     assert "built for a different platform" in refusal(monkeypatch, vax)
 
     refusal(monkeypatch, program(tmp_path / "short", content[:30]))

@@ -1,4 +1,4 @@
-"""Tests of python -m shardfeed that need no torch. frameworks/programs/on_launcher.py has the others."""
+"""Tests for `python -m shardfeed` that do not need torch. See also frameworks/programs/on_launcher.py."""
 
 import json
 import os
@@ -31,6 +31,7 @@ sys.exit(7)
 
 @pytest.fixture(autouse=True)
 def folder(tmp_path, monkeypatch):
+    """Run each test in its own working directory, with only shardfeed on PYTHONPATH."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("PYTHONPATH", str(PACKAGE.parent))
     monkeypatch.delenv("PYTHONUNBUFFERED", raising=False)
@@ -130,7 +131,10 @@ def test_package_in_the_current_folder_is_found_by_the_script(tmp_path, monkeypa
 
 
 def test_child_without_shardfeed_keeps_its_iterator():
-    """The child has a stand-in for torch, since a Python without shardfeed has no packages here."""
+    """A child interpreter that cannot import shardfeed falls back to PyTorch's iterator, and warns once.
+
+    The child uses a stub for torch, because its virtual environment has no packages.
+    """
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", "other"], check=True)
     write("torch/utils/data/dataloader.py", "class DataLoader:\n    def _get_iterator(self): return 'stock'")
     write(

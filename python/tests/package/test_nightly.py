@@ -1,4 +1,4 @@
-"""The plugin in support/nightly.py postpones only what its rules say."""
+"""The plugin in support/nightly.py marks only the test variants that its rules select."""
 
 import itertools
 from types import SimpleNamespace
@@ -22,6 +22,7 @@ def test_each_value_keeps_every_value_of_every_parameter():
 
 
 def test_the_other_rules():
+    """In nightly.txt, "first N" keeps the first N variants of a test in regular CI, and "covered-by" keeps none."""
     assert variants_for_every_change(VARIANTS, "first 2") == VARIANTS[:2]
     assert variants_for_every_change(VARIANTS, "covered-by test_other.py") == []
 
@@ -44,6 +45,7 @@ def test_only_the_other_variants_of_a_listed_test_are_marked(monkeypatch):
 
 
 def test_a_covering_test_runs_for_every_change():
+    """A test that a "covered-by" rule in nightly.txt refers to must not itself be nightly-only."""
     rules = nightly.read_rules()
     for rule in rules.values():
         if rule.startswith("covered-by"):

@@ -1,4 +1,4 @@
-"""Tests of how the package is put together."""
+"""Tests for the package's structure and import dependencies."""
 
 import ast
 import importlib.util
@@ -11,7 +11,7 @@ import shardfeed
 from shardfeed._workers.reach import origin
 
 ROOT = Path(shardfeed.__file__).parent
-# Each may import only those before it.
+# Each layer may import only the layers listed before it.
 LAYERS = [
     "_version",
     "_base",
@@ -46,11 +46,12 @@ DATALOADER_LAYERS = ["state", "seeding", "tracking", "reading", "remote", "fetch
 
 
 def layer_of(file):
+    """Return the name of the top-level shardfeed module or subpackage that contains `file`."""
     return file.relative_to(ROOT).parts[0].removesuffix(".py")
 
 
 def imported_names(file):
-    """Yield each name that a file imports from shardfeed, also within functions, as a list of its parts."""
+    """Yield each dotted name that `file` imports from shardfeed, split into a list. Local imports are included."""
     package = ".".join(file.relative_to(ROOT.parent).parts[:-1])
     for node in ast.walk(ast.parse(file.read_text(encoding="utf-8"))):
         if isinstance(node, ast.Import):

@@ -1,4 +1,7 @@
-"""The portable path, which macOS takes, with spawned processes. On Linux, SHARDFEED_PORTABLE=1 chooses it."""
+"""Tests for the portable mode that macOS uses, in which processes are spawned rather than forked.
+
+On Linux, SHARDFEED_PORTABLE=1 enables this mode.
+"""
 
 import errno
 import json
@@ -30,6 +33,7 @@ PROGRAMS = [sys.executable, str(Path(__file__).with_name("portable_programs.py")
 
 @pytest.fixture(scope="module")
 def folder(tmp_path_factory):
+    """Return the path of a directory of gzipped JSON Lines files."""
     path = tmp_path_factory.mktemp("files")
     write_files(path)
     return str(path)
@@ -48,6 +52,7 @@ def variables(tmp_path, portable="1"):
 
 
 def run(environment, *arguments):
+    """Run a program from portable_programs.py, and return its parsed JSON output."""
     done = subprocess.run([*PROGRAMS, *arguments], env=environment, capture_output=True, text=True, timeout=300)
     assert done.returncode == 0 and "Traceback" not in done.stderr, done.stderr
     return json.loads(done.stdout)
@@ -118,7 +123,7 @@ def test_closing_removes_a_file_that_go_had_no_time_to(folder, monkeypatch):
     with load(folder, columns=["id"]) as loader:
         left = Path(loader._feed.temporary)
         left.touch()
-        with pytest.raises(OSError, match=left.name):  # so Go uses this name
+        with pytest.raises(OSError, match=left.name):  # the error proves that the Go process uses this file name
             next(iter(loader))
     assert not left.exists()
 
@@ -151,7 +156,7 @@ def test_the_search_sees_the_variables_that_the_program_has_set(folder, tmp_path
     assert (tmp_path / "runs").read_text() == "once"
     done = subprocess.run(
         [*command, "5"], env=environment, capture_output=True, text=True
-    )  # a library's setting doesn't travel
+    )  # a library's settings are not passed to the spawned process
     assert (
         done.returncode == 1
         and "with keys ['extra', 'input_ids', 'labels', 'weight'], but it returned keys ['input_ids'" in done.stderr
@@ -199,7 +204,7 @@ def descendants(root):
 
 
 def await_exit(pid):
-    """Report whether a process that isn't our child ends within a minute."""
+    """Wait up to a minute for a process that is not our child to exit, and report whether it did."""
     try:
         if hasattr(select, "kqueue"):
             return bool(
@@ -222,13 +227,13 @@ def test_a_kill_leaves_no_process_and_no_file(folder, tmp_path, how):
         try:
             assert select.select([ready], [], [], 120)[0]
             family = descendants(loop.pid)
-            assert len(family) >= 5  # two of Go's, the one that hangs, its shell, and its child
+            assert len(family) >= 5  # two Go processes, the hanging process, its shell and its child
             for pid in family:
                 if b"/bin/sh" in subprocess.check_output(["ps", "-o", "args=", str(pid)]):
-                    os.kill(pid, signal.SIGTERM)  # as a scheduler does, before it kills
+                    os.kill(pid, signal.SIGTERM)  # job schedulers send SIGTERM before SIGKILL
         finally:
             loop.kill()
-        assert [pid for pid in family if not await_exit(pid)] == []  # although nobody has asked for the loop's status
+        assert [pid for pid in family if not await_exit(pid)] == []  # even though the parent has not been reaped yet
     assert os.listdir(environment["TMPDIR"]) == []
 
 
@@ -238,7 +243,10 @@ def test_more_files_than_the_soft_limit(folder, tmp_path):
 
 @pytest.mark.parametrize("portable", "01")
 def test_long_messages_and_those_of_forks_and_threads_do_not_interleave(tmp_path, monkeypatch, portable):
-    """The socket is full in both directions: each batch has a long message, and each step has many."""
+    """Messages from a thread, a forked child and the loader stay intact while the socket is full in both directions.
+
+    Each batch needs a long message, and each step needs many messages.
+    """
     monkeypatch.setenv("SHARDFEED_PORTABLE", portable)
     monkeypatch.setattr(frames, "widen", lambda end, _: end.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 2048))
     numpy.savez(tmp_path / "wide.npz", **{f"c{number}": numpy.arange(500, dtype="int16") for number in range(1200)})
@@ -281,7 +289,7 @@ def test_the_longest_frame_is_written_whole_or_not_at_all(monkeypatch, portable,
     monkeypatch.setenv("SHARDFEED_PORTABLE", portable)
     ours, theirs = socket.socketpair()
     with ours, theirs:
-        with suppress(OSError):  # like_macos refuses
+        with suppress(OSError):  # like_macos rejects this option
             ours.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, buffer)
         ours.setblocking(False)
         frame = frames.frame_of(bytes(8 * max_message_values(ours)))
@@ -323,11 +331,11 @@ def test_a_lost_descriptor_is_an_error():
                 frames.Receiver(ours, 100).read()
         finally:
             resource.setrlimit(resource.RLIMIT_NOFILE, limits)
-    assert caught.value.errno in (errno.EMFILE, errno.EMSGSIZE)  # macOS gives either
+    assert caught.value.errno in (errno.EMFILE, errno.EMSGSIZE)  # macOS may report either error
 
 
 def test_on_windows_the_error_names_wsl(folder, tmp_path, monkeypatch):
-    shardfeed.write(tmp_path / "first", folder)  # which imports what it needs, as on this system
+    shardfeed.write(tmp_path / "first", folder)  # triggers the lazy imports before sys.platform is patched
     monkeypatch.setattr(sys, "platform", "win32")
     for use in (
         lambda: load(folder),

@@ -1,4 +1,4 @@
-"""The release command refuses a clone that it can't release. It checks its own results."""
+"""The release command rejects a checkout that is not ready, and validates the packages that it builds."""
 
 import os
 import shutil
@@ -27,7 +27,7 @@ TAG = f"v{shardfeed.__version__}"
         ("git tag v99.0.0", "has the tag v99.0.0"),
         (f"git tag {TAG} && {GIT} commit -q --allow-empty -m next", "points to a different commit"),
         ("mkdir dist && touch dist/mine", "dist exists and is not an empty directory"),
-        (f"git tag {TAG}", "micromamba create"),  # which is its first work
+        (f"git tag {TAG}", "micromamba create"),  # the checks pass, and the first build step fails
     ],
     ids=["changed", "untracked", "changelog", "other tag", "tag elsewhere", "dist", "failed step"],
 )
@@ -79,7 +79,7 @@ def test_the_license_check(kind, state, tmp_path, monkeypatch):
 
 
 def mach_o(cpu=0x100000C, macos=(11, 0), needs=("/usr/lib/libSystem.B.dylib",), rpath="@loader_path/", signed=True):
-    """Return the header and the load commands of a library for macOS."""
+    """Return the header and load commands of a fake Mach-O (macOS) library."""
 
     def with_path(kind, fields, path):
         text = path.encode().ljust(64, b"\0")

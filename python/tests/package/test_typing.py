@@ -19,7 +19,7 @@ HINTS = ast.parse((ROOT / "python/shardfeed/_options/hints.py").read_text(encodi
 
 
 def declared(name="Options"):
-    """Return the annotation of each field of a class in hints."""
+    """Return the field annotations of the class `name` in _options/hints.py, keyed by field name."""
     classes = [node for node in HINTS.body if getattr(node, "name", "") in (name, "_SharedOptions")]
     return {
         field.target.id: field.annotation for each in classes for field in each.body if isinstance(field, ast.AnnAssign)

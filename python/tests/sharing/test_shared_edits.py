@@ -1,4 +1,4 @@
-"""Lost edits cause an error or a warning, and correct edits cause neither."""
+"""An edit to a shared container raises or warns if it would be lost, and is silent otherwise."""
 
 import functools
 import operator

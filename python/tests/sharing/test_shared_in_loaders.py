@@ -1,4 +1,4 @@
-"""The loaders and write treat a shared list as the plain one, and recommend it to programs that need it."""
+"""Loaders and write() treat a shared list like a plain list. Loaders recommend shared() when it helps."""
 
 import multiprocessing
 import signal
@@ -17,6 +17,8 @@ from shardfeed._writing.fingerprint import hash_data
 
 
 class Chats(data.Dataset):
+    """A dataset that returns the length of each row's repr, and kills its process at `fatal_row`."""
+
     fatal_row = None
 
     def __init__(self, rows):
@@ -33,6 +35,7 @@ class Chats(data.Dataset):
 
 @pytest.fixture(scope="module")
 def many_rows():
+    """Return 25,000 chat records, enough to measurably increase a worker's memory usage."""
     return list(chats(25_000))
 
 
@@ -138,6 +141,7 @@ def test_write_hashes_a_shared_dict_like_the_plain_one(hash_of):
 
 
 def test_large_batches_count_for_all_workers_but_cause_no_advice(many_rows):
+    """Large batches count toward `worker_bytes` in every worker, but stats() does not recommend shared()."""
     options = {"sampler": range(8), "num_workers": 2, "collate_fn": lambda _: torch.ones(8 << 20)}
     loader = DataLoader(Chats(many_rows), **options)
     list(loader)

@@ -44,7 +44,10 @@ def test_new_process_maps_the_same_file(method, portable, tmp_path):
 
 @pytest.fixture
 def start_rank():
-    """Return a function that forks a process with shared rows. It returns the process and a function that reads."""
+    """Yield a function that forks a process, which calls shared(rows).
+
+    The function returns the process, and a callable that fetches the rows as that process sees them.
+    """
     processes = []
 
     def start(rows, prepare=lambda: None):
@@ -74,6 +77,7 @@ def start_rank():
 
 @pytest.fixture
 def rows():
+    """Return 1,500 chat records, seeded by PID so that concurrent test runs do not share memory."""
     return list(chats(1500, seed=os.getpid()))
 
 

@@ -1,4 +1,4 @@
-"""A shared container reads like the plain list or dict, which is the oracle."""
+"""Reading a shared container returns the same results as reading the equivalent list or dict."""
 
 import collections
 import copy

@@ -4,6 +4,8 @@ import os
 
 
 class Changing:
+    """A dataset whose samples contain its current `value` attribute and the reading process's PID."""
+
     value = 1
 
     def __len__(self):
@@ -14,7 +16,10 @@ class Changing:
 
 
 class Reopening:
-    """It can be unpickled once, and shares a counter with the loop."""
+    """A dataset that opens a file when it is unpickled, so it cannot be pickled again.
+
+    It counts its reads in `reads`, a counter shared with the main process.
+    """
 
     def __init__(self, reads):
         self.reads = reads

@@ -23,7 +23,7 @@ TIMEOUT = 2  # seconds
 
 @pytest.fixture(autouse=True)
 def without_pytest_faulthandler():
-    """Disable the handler that pytest has enabled, which workers would treat as the program's own."""
+    """Disable pytest's faulthandler, so that workers do not mistake it for one that the user enabled."""
     faulthandler.disable()
     yield
     faulthandler.enable(sys.__stderr__)
@@ -57,7 +57,10 @@ def is_first_time(marker):
 
 
 class Rows(data.Dataset):
-    """Each sample is its index plus a random fraction. With a directory as `once`, each fault occurs only once."""
+    """A dataset that fails at the indices in `faults`. Each sample is its index plus a random fraction.
+
+    If `once` is a directory, each fault occurs only once.
+    """
 
     rng = None
 
@@ -81,7 +84,7 @@ class BatchedRows(Rows):
 
 
 class ReusingBatchSampler:
-    """Yields the same list each time, with new contents."""
+    """A batch sampler that refills and yields the same list object for every batch."""
 
     def __iter__(self):
         batch = []
@@ -100,10 +103,11 @@ def samples_of(batches):
 
 
 def rows_of(batches):
+    """Return the dataset index of each sample in `batches`."""
     return [int(value) for value in samples_of(batches)]
 
 
 def torch_rows(replacements, **options):
-    """Return the rows of PyTorch's own loader, with the given replacements."""
+    """Return the row indices that PyTorch's DataLoader yields, remapped by the `replacements` dict."""
     rows = rows_of(seeded_loader(Rows(), num_workers=0, kind=data.DataLoader, **options))
     return [replacements.get(row, row) for row in rows]

@@ -1,11 +1,11 @@
-"""An HTTP server for the files of a folder."""
+"""An HTTP server that serves the files in a directory."""
 
 import http.server
 import re
 
 
 class Files(http.server.BaseHTTPRequestHandler):
-    """Serves the server's folder at /ranges/ and at /whole/, where it ignores Range."""
+    """Serves `server.folder` under /ranges/, which honors Range headers, and under /whole/, which ignores them."""
 
     def do_HEAD(self):
         _, mode, name = self.path.split("/", 2)
@@ -37,8 +37,10 @@ class Files(http.server.BaseHTTPRequestHandler):
 
 
 class Server(http.server.ThreadingHTTPServer):
+    """A threaded HTTP server that counts GET requests in `gets`."""
+
     request_queue_size = 128
     gets = 0
 
     def handle_error(self, request, address):
-        """Stay quiet if a reader hangs up."""
+        """Suppress the traceback that is printed when a client disconnects."""

@@ -1,4 +1,4 @@
-"""Small Datasets of torchvision, and the comparison of native batches with those of Python.
+"""Small torchvision datasets, and helpers that compare native (Go) batches with torchvision's.
 
 Importing this module requires torchvision.
 """
@@ -22,11 +22,13 @@ NORMALIZE = (0.485, 0.456, 0.406), (0.229, 0.224, 0.225)
 
 
 def picture(number, size):
+    """Return a smooth random RGB image, using `number` as the seed."""
     colors = numpy.random.default_rng(number).integers(0, 256, (9, 9, 3), "uint8")
     return Image.fromarray(colors).resize(size, Image.Resampling.BICUBIC)
 
 
 def write_folder(root, size=lambda number: (70 + 3 * number, 90 - number), suffix="png"):
+    """Write ROWS images into three class directories under `root`, and return `root`."""
     for number in range(ROWS):
         (root / str(number % 3)).mkdir(exist_ok=True, parents=True)
         picture(number, size(number)).save(root / str(number % 3) / f"{number:02}.{suffix}")
@@ -35,6 +37,7 @@ def write_folder(root, size=lambda number: (70 + 3 * number, 90 - number), suffi
 
 @pytest.fixture(autouse=True)
 def no_warnings():
+    """Turn UserWarnings into errors, except for the warning about too many workers."""
     with warnings.catch_warnings():
         warnings.simplefilter("error", UserWarning)
         warnings.filterwarnings("ignore", "This DataLoader will create")
@@ -42,13 +45,14 @@ def no_warnings():
 
 
 def training(*rest, size=40):
+    """Return the standard ImageNet training transform, followed by the transforms in `rest`."""
     return v1.Compose(
         [v1.RandomResizedCrop(size), v1.RandomHorizontalFlip(), v1.ToTensor(), v1.Normalize(*NORMALIZE), *rest]
     )
 
 
 def exact(value):
-    """Return a batch as values that are equal only if its types, strides and bits are."""
+    """Convert a batch so that == compares its types, strides and raw bytes."""
     if isinstance(value, torch.Tensor):
         return type(value), value.dtype, value.shape, value.stride(), value.numpy().tobytes()
     if isinstance(value, Image.Image):
@@ -57,17 +61,19 @@ def exact(value):
 
 
 def make(dataset, batch_size=4, **options):
+    """Return a shuffling DataLoader with a fixed seed."""
     return DataLoader(dataset, batch_size, shuffle=True, generator=torch.Generator().manual_seed(5), **options)
 
 
 def in_python(function):
+    """Call `function` with native (Go) image processing disabled."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("SHARDFEED_NATIVE", "0")
         return function()
 
 
 def same_as_python(dataset, passes=1, **options):
-    """Compare the batches of both ways, and return what stats says of the native one."""
+    """Assert that native (Go) and Python image loading yield identical batches, and return the native stats."""
     loader, oracle = make(dataset, **options), make(dataset, **options)
     for _ in range(passes):
         assert exact(list(loader)) == in_python(lambda: exact(list(oracle)))
@@ -76,7 +82,7 @@ def same_as_python(dataset, passes=1, **options):
 
 
 def engines(parent=None):
-    """Return the ids of the Go processes of a reader, zombies included."""
+    """Return the PIDs of the Go image processes and zombies that are children of `parent` (default: this process)."""
     found = []
     for stat in Path("/proc").glob("[0-9]*/stat"):
         try:
@@ -91,9 +97,10 @@ def engines(parent=None):
 
 
 def build(name, transform, target_transform=None, members=None):
-    """Return a Dataset whose arrays are laid out as after reading its files.
+    """Create the torchvision dataset class `name` with random in-memory data, without reading any files.
 
-    If members is set, the Dataset is an instance of a subclass that defines them.
+    The arrays have the same layout as in the real dataset. If `members` is set, the result is an instance of a
+    subclass with those attributes.
     """
     cls = getattr(datasets, name) if members is None else type("Own", (getattr(datasets, name),), members)
     data = cls.__new__(cls)

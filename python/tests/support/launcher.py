@@ -21,13 +21,16 @@ TIMEOUT = 300
 
 
 def on_loopback(variables):
-    """Return the variables with which the ranks of a Python program, and torchrun, listen on loopback only."""
+    """Return environment variables that make torchrun and its ranks listen only on the loopback interface."""
     path = filter(None, [str(LOOPBACK), variables.get("PYTHONPATH")])
     return {"PYTHONPATH": os.pathsep.join(path), "GLOO_SOCKET_IFNAME": "lo", "PET_LOCAL_ADDR": "127.0.0.1"}
 
 
 def environment(variables=None):
-    """Return the variables of a program. By default, they are those of this process, with the Hub offline."""
+    """Return the environment for a test program.
+
+    It extends `variables`, which defaults to this process's environment with the Hugging Face Hub set to offline.
+    """
     variables = variables or dict(os.environ, HF_HUB_OFFLINE="1")
     path = [str(PROGRAMS.parents[3] / "examples" / "python"), variables.get("PYTHONPATH", "")]
     variables = dict(variables, PYTHONPATH=os.pathsep.join(path), OMP_NUM_THREADS="1", CUDA_VISIBLE_DEVICES="")
@@ -43,19 +46,25 @@ def scenarios_of(program):
 
 
 def failed_scenarios(folder):
-    """Return the traceback of each scenario that has failed in a folder, by the scenario's name."""
+    """Return a dict that maps the name of each failed scenario in `folder` to its traceback."""
     return {path.stem: path.read_text(encoding="utf-8") for path in sorted(folder.glob("*.failed"))}
 
 
 class Launcher:
-    """Starts programs as forks of frameworks/programs/server.py, so that they needn't import the frameworks again."""
+    """Runs test programs by forking a server process that has already imported the frameworks.
+
+    The server is frameworks/programs/server.py.
+    """
 
     def __init__(self):
         self._server = None
         self._runs = {}  # the folder and the error of each run that check_scenario has started
 
     def __call__(self, folder, program, *libraries, fresh=False, variables=None, options=(), ranks=2):
-        """Run a program in a directory and return its output. With fresh, use a new interpreter with these options."""
+        """Run `program` in `folder`, assert that every rank passed, and return the output.
+
+        If `fresh` is true, start a new interpreter with the command-line `options` instead of forking.
+        """
         for name in libraries:
             if importlib.util.find_spec(name) is None:
                 pytest.importorskip(name)
@@ -65,11 +74,11 @@ class Launcher:
         try:
             status = wait()
         except BaseException:
-            self.close()  # the next program would get this one's status
+            self.close()  # otherwise, the next program would receive this program's exit status
             raise
         finally:
             with suppress(ProcessLookupError):
-                os.killpg(pid, signal.SIGKILL)  # ranks that wait for one that has failed
+                os.killpg(pid, signal.SIGKILL)  # kill any ranks that are still waiting for a failed rank
             printed = (folder / "log").read_text(encoding="utf-8")
             print(printed)
         assert status == 0, f"{program} failed; its traceback is in the captured output"
@@ -79,7 +88,7 @@ class Launcher:
         return printed
 
     def check_scenario(self, folder, name, program, *libraries, group=None, **options):
-        """Report the result of one scenario. The program runs only once for all scenarios of the same group."""
+        """Fail the test unless the scenario `name` passed. The program runs only once per `group` of scenarios."""
         if (program, group) not in self._runs:
             try:
                 self(folder, program, *libraries, **options)

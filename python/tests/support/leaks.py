@@ -1,4 +1,4 @@
-"""Find what a loader has left behind in this process."""
+"""Detect resources that a loader has leaked in this process."""
 
 import gc
 import os
@@ -9,7 +9,7 @@ import pytest
 
 
 def resources():
-    """Return this process's children, descriptors, shared memory and threads."""
+    """Return this process's children, file descriptors, shared memory mappings and threads."""
     found = {f"thread {thread.ident}" for thread in threading.enumerate()}
     for task in Path("/proc/self/task").iterdir():
         try:
@@ -22,7 +22,10 @@ def resources():
 
 @pytest.fixture
 def left():
-    """Return a function that lists the resources that are new. The garbage collector doesn't help."""
+    """Yield a function that returns the resources leaked since the test began.
+
+    Garbage collection is disabled during the test, so that it cannot hide a leak.
+    """
     gc.collect()
     before = resources()
     gc.disable()

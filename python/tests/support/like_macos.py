@@ -1,7 +1,7 @@
-"""Make Python on Linux lack what it lacks on macOS, and make its sockets as awkward as they are there.
+"""Simulate macOS on Linux, by hiding Linux-only APIs and imposing macOS's socket limitations.
 
-conftest.py imports this file if SHARDFEED_PORTABLE=1, and so do the programs of test_portable.py. The tests may
-still use Linux's calls, to look at processes: only the package is refused them.
+conftest.py imports this file if SHARDFEED_PORTABLE=1, and so do the programs that test_portable.py runs. Tests may
+still use Linux APIs to inspect processes: those calls fail only when the shardfeed package makes them.
 """
 
 import errno
@@ -12,7 +12,7 @@ import os
 import socket
 import sys
 
-_BUFFER = 4096  # Linux doubles it
+_BUFFER = 4096  # Linux doubles the requested size
 
 
 def _is_of_package(depth):
@@ -20,7 +20,7 @@ def _is_of_package(depth):
 
 
 def _refuse_linux(event, arguments):
-    """Fail with an error that the package doesn't catch."""
+    """An audit hook that rejects Linux-only calls. It raises SystemExit, which shardfeed does not catch."""
     if event in ("open", "os.listdir", "os.scandir", "glob.glob") and str(arguments[0]).startswith("/proc"):
         if any(_is_of_package(depth) for depth in (1, 2) if sys._getframe(depth).f_back):
             raise SystemExit(f"macOS has no {arguments[0]}")
@@ -31,6 +31,7 @@ def _refuse_linux(event, arguments):
 
 
 def _hide(module, name):
+    """Make the function `module.name` raise AttributeError when shardfeed calls it."""
     function = getattr(module, name)
 
     def hidden(*arguments):

@@ -1,4 +1,4 @@
-"""Datasets with a method that is marked with read_ahead. Spawned workers can import them."""
+"""Datasets with a method decorated with @read_ahead. Spawned workers can import them."""
 
 import random
 import threading
@@ -10,7 +10,11 @@ import shardfeed
 
 
 class Plain:
-    """Augments with all global generators, sometimes reads a second row, and has rows that can't be read."""
+    """A reference dataset that does not use @read_ahead.
+
+    It uses the global RNGs of Python, NumPy and PyTorch, sometimes reads a second row, and fails to read the
+    indices in `bad`.
+    """
 
     def __init__(self, first, length, bad=(), catches=False):
         self.first, self.length, self.bad, self.catches = first, length, set(bad), catches
@@ -32,11 +36,13 @@ class Plain:
             if not self.catches:
                 raise
             row = [str(error)]
-        row.append((random.random(), numpy.random.random(), torch.rand(()).item()))  # it changes read's result
+        row.append((random.random(), numpy.random.random(), torch.rand(()).item()))  # mutates the result of read()
         return repr(row)
 
 
 def with_decorator(threads):
+    """Return a subclass of Plain whose read() method is decorated with @read_ahead."""
+
     class Marked(Plain):
         read = shardfeed.read_ahead(threads=threads)(Plain.read)
 
@@ -45,7 +51,7 @@ def with_decorator(threads):
 
 
 class InThreads:
-    """Each row is its index, and whether a thread of read_ahead has read it."""
+    """A dataset whose samples are pairs: the index, and whether a read-ahead thread read the sample."""
 
     def __init__(self, length=32):
         self.length = length

@@ -1,4 +1,4 @@
-"""A pytest plugin that gives the mark nightly to the slow variants that nightly.txt selects.
+"""A pytest plugin that adds the `nightly` marker to the slow test variants that nightly.txt selects.
 
 `.ci/run` passes `-m "not nightly"`. `.ci/run --all` and a plain pytest run all variants.
 """
@@ -12,7 +12,7 @@ TESTS = Path(__file__).parents[1]
 
 
 def read_rules():
-    """Return the rule of each test in nightly.txt, by the test's file and name."""
+    """Parse nightly.txt into a dict that maps (file, test name) to the test's rule."""
     rules = {}
     for line in (TESTS / "nightly.txt").read_text(encoding="utf-8").splitlines():
         if entry := line.partition("#")[0].strip():
@@ -23,7 +23,7 @@ def read_rules():
 
 
 def variants_for_every_change(variants, rule):
-    """Return the variants of one test that run for every change, and not only at night."""
+    """Return the variants of a parametrized test that CI runs on every change, rather than only nightly."""
     kind, _, argument = rule.partition(" ")
     if kind == "first" and argument.isdecimal() and int(argument) > 0:
         return variants[: int(argument)]
@@ -35,10 +35,10 @@ def variants_for_every_change(variants, rule):
 
 
 def covering_each_value(variants):
-    """Return a few variants, among which each parameter has each of its values."""
+    """Return a small subset of `variants` that covers every value of every parameter."""
 
     def values_of(variant):
-        # All variants share the objects of a parametrize list, and some of these can't be hashed.
+        # Compare by id: all variants share the objects in a parametrize list, and those may be unhashable.
         return {(name, id(value)) for name, value in variant.callspec.params.items()}
 
     missing = set().union(*map(values_of, variants))
@@ -53,7 +53,7 @@ def pytest_configure(config):
     config.addinivalue_line("markers", "nightly: a slow variant that only .ci/run --all runs; see nightly.txt")
 
 
-@pytest.hookimpl(tryfirst=True)  # before -m selects by the marks
+@pytest.hookimpl(tryfirst=True)  # run before -m filters the tests by marker
 def pytest_collection_modifyitems(items):
     variants_of = defaultdict(list)
     for item in items:

@@ -1,4 +1,4 @@
-"""Datasets and loops for the tests of DataLoader."""
+"""Randomized datasets and RNG helpers for the DataLoader tests."""
 
 import itertools
 import random
@@ -9,7 +9,7 @@ from torch.utils.data import IterableDataset, get_worker_info
 
 
 def draws():
-    """Return a number from each global generator. They stand for augmentation."""
+    """Return one random number each from Python, NumPy and PyTorch, to simulate data augmentation."""
     return [random.random(), numpy.random.standard_normal(), torch.rand(()).item()]
 
 
@@ -20,29 +20,34 @@ def seed_all(seed):
 
 
 def generators():
+    """Return the global RNG states of Python, NumPy and PyTorch."""
     return random.getstate(), numpy.random.get_state(), torch.get_rng_state()
 
 
 def set_generators(states):
+    """Restore the global RNG states of Python, NumPy and PyTorch."""
     random.setstate(states[0])
     numpy.random.set_state(states[1])
     torch.set_rng_state(states[2])
 
 
 def lists(batches, most=None):
+    """Convert the first `most` batches (by default, all of them) to lists."""
     return [batch.tolist() for batch in itertools.islice(batches, most)]
 
 
 def rows_of(batches):
+    """Return the row index of each sample in `batches`."""
     return [int(sample[0]) for batch in batches for sample in batch]
 
 
 def noise_of(batches):
+    """Return the random numbers of all samples in `batches`, as a flat list."""
     return [number for batch in batches for sample in batch for number in sample[1:]]
 
 
 class Noisy:
-    """A sample is its row, and three random numbers."""
+    """A dataset whose samples consist of the row index followed by three random numbers."""
 
     def __init__(self, length=22):
         self.length, self.read = length, []
@@ -56,7 +61,7 @@ class Noisy:
 
 
 class Repeating:
-    """A batch sampler without an end, as timm has one."""
+    """A batch sampler that repeats `sampler` forever, like the one in timm."""
 
     def __init__(self, sampler):
         self.sampler = sampler
@@ -67,7 +72,7 @@ class Repeating:
 
 
 class Stream(IterableDataset):
-    """Each worker has a share of another length, and shuffles it with the global generator."""
+    """An iterable dataset in which each worker yields a different number of rows, shuffled by the global RNG."""
 
     def __init__(self, length=9, first=0):
         self.length, self.first = length, first

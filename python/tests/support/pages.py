@@ -1,12 +1,13 @@
-"""Run the examples of the manual, and compare their output.
+"""Run the examples in the manual, and check their output.
 
-A worked example is a block of python or sh that a text block follows at once. The examples of a page run in order,
-in one empty folder and with the same variables, and must print that text. Two comments may stand above the text block:
+A worked example is a python or sh block that is immediately followed by a text block. The examples on a page run
+in order, in one empty directory and with shared variables, and must print that text. Two comments may precede the
+text block:
 
-    <!-- numbers vary -->         numbers aren't compared, as for times
-    <!-- compared by FILE -->     that test compares it, since it needs ranks or a server
+    <!-- numbers vary -->         numbers, such as timings, are not compared
+    <!-- compared by FILE -->     the test in FILE checks the output, since it needs ranks or a server
 
-A line with only "..." stands for any lines. internal/lint compares the output of Go's examples.
+A line with only "..." matches any number of lines. internal/lint checks the output of the Go examples.
 """
 
 import contextlib
@@ -25,8 +26,8 @@ EXAMPLE = re.compile(
 )
 Example = namedtuple("Example", "language code numbers_vary shown")
 
-# test_docs.py runs all Python blocks of these pages, with the data that they need.
-# manual/test_doc_outputs.py has the other pages.
+# test_docs.py runs all Python blocks on these pages, with the data that they need.
+# manual/test_doc_outputs.py covers the other pages.
 OF_TEST_DOCS = [
     "README.md",
     "python/README.md",
@@ -39,12 +40,15 @@ OF_TEST_DOCS = [
 
 
 def examples_of(page):
+    """Return the Python and shell examples on a Markdown page."""
     return [Example(*match.groups()) for match in EXAMPLE.finditer((ROOT / page).read_text(encoding="utf-8"))]
 
 
 def is_shown(printed, shown, numbers_vary):
+    """Report whether an example's printed output matches the output shown in the manual."""
+
     def lines(text):
-        if numbers_vary:  # and with them, their units and the widths of columns
+        if numbers_vary:  # units and column widths vary along with the numbers
             text = re.sub(r" +", " ", re.sub(r"\d[\d.,]*(e-\d+)?( ?([nµm]?s|[kKMGT]?i?B)\b)?", "0", text))
         return [line.rstrip() + "\n" for line in text.rstrip().splitlines()]
 
@@ -53,7 +57,10 @@ def is_shown(printed, shown, numbers_vary):
 
 
 def run_examples(examples, names):
-    """Run examples with these variables. One without output isn't the main program, so it starts no ranks."""
+    """Run documentation examples with `names` as their globals, and check their output.
+
+    An example without expected output does not run as __main__, so it starts no ranks.
+    """
     from shardfeed import _command  # pytest loads this file before conftest.py, which may have to prepare that import
 
     for language, code, numbers_vary, shown in examples:
@@ -71,12 +78,13 @@ def run_examples(examples, names):
 
 
 def run_page(page, names):
+    """Run the examples on a documentation page, with `names` as their globals."""
     assert page in OF_TEST_DOCS
     examples = [example for example in examples_of(page) if example.language == "python" or example.shown is not None]
     assert examples
     supplied = dict(names)
     for example in examples:
-        # A worked example must do without the variables that the test supplies.
+        # A worked example must not depend on the variables that the test supplies.
         hidden = {
             name: names.pop(name)
             for name, value in supplied.items()
@@ -88,6 +96,6 @@ def run_page(page, names):
 
 @pytest.fixture(autouse=True)
 def outputs_in_test_docs(request):
-    """Let test_docs.py compare the output of the examples that it runs, so that none has to run twice."""
+    """Make test_docs.py check the output of the examples that it runs, so that no example has to run twice."""
     if request.path.name == "test_docs.py":
         request.module.run = run_page

@@ -1,4 +1,4 @@
-"""Random Arrow types, nested to some depth, with random values."""
+"""Generate random nested Arrow types, and random values for them."""
 
 import io
 from datetime import date, timedelta
@@ -11,12 +11,15 @@ from PIL import Image
 
 
 class Kind(NamedTuple):
+    """An Arrow column type, with a function that generates random values for it."""
+
     type: Any
-    draw: Callable  # takes a random.Random, and returns a value that pyarrow.array takes
-    feature: Any = None  # of datasets, if the type doesn't tell it
+    draw: Callable  # takes a random.Random, and returns a value that pyarrow.array accepts
+    feature: Any = None  # the Hugging Face feature, if it cannot be inferred from the type
 
 
 def integers(kind):
+    """Return a Kind that generates values of the given Arrow integer type, including its extremes."""
     info = np.iinfo(kind.to_pandas_dtype())
     return Kind(
         kind, lambda r: r.choice([0, 1, 7, int(info.min), int(info.max), r.randint(int(info.min), int(info.max))])
@@ -24,16 +27,19 @@ def integers(kind):
 
 
 def floats(kind):
+    """Return a Kind that generates values of the given Arrow float type, including NaN and infinity."""
     as_stored = kind.to_pandas_dtype()
     return Kind(kind, lambda r: as_stored(r.choice([0.1, 1, -0.0, r.uniform(-100, 100), float("inf"), float("nan")])))
 
 
 def decimals(kind):
+    """Return a Kind that generates values of the given Arrow decimal type."""
     most = 10 ** min(kind.precision, 18) - 1
     return Kind(kind, lambda r: Decimal(r.choice([0, 5, most, r.randint(-most, most)])).scaleb(-kind.scale))
 
 
 def counts(kind, most):
+    """Return a Kind that generates values of the given Arrow time type, as tick counts below `most`."""
     return Kind(kind, lambda r: r.randrange(most))
 
 
@@ -86,11 +92,12 @@ DICTIONARY = Kind(pa.dictionary(pa.int8(), pa.string()), lambda r: r.choice("pqr
 
 
 def with_nulls(kind):
+    """Return a copy of `kind` that generates None for about 20% of its values."""
     return kind._replace(draw=lambda r: None if r.random() < 0.2 else kind.draw(r))
 
 
 def feature_of(kind):
-    """Return the feature of datasets for a kind, or None if it has none."""
+    """Return the Hugging Face feature for a column type, or None if there is no equivalent."""
     import datasets
 
     try:
@@ -100,7 +107,10 @@ def feature_of(kind):
 
 
 def draw_kind(r, is_json, depth=0, in_fixed=False):
-    """Return a kind that JSON holds, or any. Parquet holds no nulls in lists of a fixed size."""
+    """Return a random column type with its value generator. If `is_json`, use only types that JSON supports.
+
+    Fixed-size lists never contain nulls, because Parquet cannot store them.
+    """
     shape = (
         r.choice(["scalar"] * (1 + 2 * depth) + ["list", "struct"] + ["fixed", "map"] * (not is_json))
         if depth < 3

@@ -1,9 +1,9 @@
-"""The seeds of the tests that draw random cases."""
+"""Seed ranges for randomized tests."""
 
 import os
 
 
 def seeds(variable: str, usual: str) -> range:
-    """Return the seeds that an environment variable names as FIRST:END (excluding END), or else the usual ones."""
+    """Return the seed range FIRST:END (excluding END) from an environment variable, or from `default` if unset."""
     first, end = os.environ.get(variable, usual).split(":")
     return range(int(first), int(end))

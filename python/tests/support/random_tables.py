@@ -1,4 +1,4 @@
-"""Make random tables with all kinds of column, and store them in each format without shardfeed."""
+"""Generate random tables with every column type, and write them in each format without shardfeed."""
 
 import csv
 import io
@@ -17,12 +17,12 @@ from PIL import Image
 
 CLASSES = ["owl", "ant", "emu"]
 FILE = pa.struct({"bytes": pa.binary(), "path": pa.string()})
-SHORTEST_FILE = 70  # rows. The first 64, which are converted together, may all be null.
+SHORTEST_FILE = 70  # in rows; the first 64 rows are converted together, and may all be null
 
 
 @dataclass(frozen=True)
 class Photo:
-    """An image, which stands for its file."""
+    """The bytes of an encoded image file."""
 
     content: bytes
 
@@ -32,10 +32,12 @@ class Photo:
 
 @dataclass
 class Kind:
+    """A column type, with a random value generator and its representation in each file format."""
+
     draw: Callable  # returns a value, given a random.Random
     arrow: Any
-    feature: Any = None  # of datasets
-    formats: tuple = ()  # that hold it, besides those that hold all
+    feature: Any = None  # the Hugging Face feature
+    formats: tuple = ()  # the text formats that support this type
     member: str = ""  # the extension in a tar file
 
 
@@ -61,6 +63,7 @@ def record(**fields):
 
 
 def or_none(draw):
+    """Wrap the value generator `draw` so that it returns None 30% of the time."""
     return lambda r: None if r.random() < 0.3 else draw(r)
 
 
@@ -149,19 +152,19 @@ KINDS = {
         lambda r: r.randrange(len(CLASSES)), pa.int64(), {"_type": "ClassLabel", "names": CLASSES}, member="cls"
     ),
 }
-TYPED = ("parquet", "arrow", "datasets")  # the formats that have Arrow's types and the features of datasets
+TYPED = ("parquet", "arrow", "datasets")  # the formats that store Arrow types and Hugging Face features
 FORMATS = (*TYPED, "jsonl", "csv", "tar", "generator")
 
 
 def kinds_in(format):
-    """Return the kinds of column that a format holds, by the names that its rows give them."""
+    """Return the column types that `format` supports, keyed by column name."""
     if format == "tar":
         return {kind.member: kind for kind in KINDS.values() if kind.member}
     return {name: kind for name, kind in KINDS.items() if format in (*TYPED, "generator", *kind.formats)}
 
 
 def draw_files(r, kinds, format):
-    """Return some files, each a list of rows. The column id numbers the rows."""
+    """Return the rows of two or three random files, as one list per file. The `id` column numbers the rows."""
     sizes = [r.randint(SHORTEST_FILE, 100) for _ in range(r.randint(2, 3))]
     rows = [{"id": n} if format != "tar" else {"__key__": f"{n:04}", "id": n} for n in range(sum(sizes))]
     patterns = [

@@ -20,7 +20,7 @@ KEY, SECRET = "test-key", "test-secret-0123456789"
 
 
 def program(name):
-    """Return the path of an emulator, which .ci/run installs."""
+    """Return the path of an emulator that .ci/run installs. If it is missing, skip the test (or fail, in CI)."""
     path = shutil.which(name)
     if path is None:
         (pytest.fail if os.environ.get("CI") else pytest.skip)(f"needs {name}: see .ci/README.md")
@@ -29,8 +29,8 @@ def program(name):
 
 @contextmanager
 def serving(command, **environment):
-    """Run command(port) until the block ends, and yield its address on loopback."""
-    with socket.socket() as reserved:  # it doesn't listen, and keeps other programs from choosing the port
+    """Run the server `command(port)` for the duration of the with block, and yield its loopback address."""
+    with socket.socket() as reserved:  # bound but not listening, so that no other program picks the port
         reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         reserved.bind(("127.0.0.1", 0))
         address = reserved.getsockname()
@@ -52,7 +52,7 @@ def _listens(address):
 
 
 def request(address, method, path, body=b"", headers=None):
-    """Return the body of a successful answer."""
+    """Send an HTTP request, assert that it succeeded, and return the response body."""
     with closing(http.client.HTTPConnection(address)) as connection:
         connection.request(method, path, body, headers or {})
         answer = connection.getresponse()
@@ -62,7 +62,7 @@ def request(address, method, path, body=b"", headers=None):
 
 
 class S3Bucket:
-    """A bucket of versitygw, which keeps its objects as files in folder."""
+    """A bucket on the versitygw S3 emulator, which stores the objects as files in `self.folder`."""
 
     def __init__(self, address, root):
         self.address, self.name = address, f"bucket-{uuid.uuid4().hex}"
@@ -82,7 +82,7 @@ class S3Bucket:
         }
 
     def _put(self, path, content):
-        """Send a request with AWS Signature Version 4."""
+        """Send a PUT request signed with AWS Signature Version 4."""
         now = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
         scope = f"{now[:8]}/us-east-1/s3/aws4_request"
         digest = hashlib.sha256(content).hexdigest()
@@ -103,7 +103,7 @@ class S3Bucket:
 
 @contextmanager
 def versitygw(root, *flags):
-    """Serve the folders in root as buckets, and yield the address."""
+    """Run the versitygw S3 emulator with the directories in `root` as buckets, and yield its address."""
     path = program("versitygw")
     with serving(
         lambda port: [path, "--quiet", *flags, "--port", f"127.0.0.1:{port}", "posix", root],
@@ -115,7 +115,7 @@ def versitygw(root, *flags):
 
 @pytest.fixture
 def s3(monkeypatch, tmp_path_factory):
-    """Return an empty S3Bucket. The environment has its endpoint and credentials, and hides the user's."""
+    """Yield an empty S3Bucket, and replace the user's AWS settings with the emulator's endpoint and credentials."""
     root = tmp_path_factory.mktemp("s3")
     with versitygw(root) as address:
         for name in [name for name in os.environ if name.startswith("AWS_")]:
@@ -131,7 +131,7 @@ def s3(monkeypatch, tmp_path_factory):
 
 @pytest.fixture
 def gs(monkeypatch):
-    """Return the URL of an empty bucket of fake-gcs-server."""
+    """Yield the URL of an empty bucket on the Google Cloud Storage emulator, fake-gcs-server."""
     command = [
         program("fake-gcs-server"),
         "-scheme",
@@ -152,7 +152,7 @@ def gs(monkeypatch):
 
 @pytest.fixture
 def az(monkeypatch):
-    """Return the URL of an empty container of Azurite."""
+    """Yield the URL of an empty container on the Azure Storage emulator, Azurite."""
     command = [
         program("azurite-blob"),
         "--blobHost",
@@ -170,7 +170,7 @@ def az(monkeypatch):
             "srt": "c",
             "se": "2100-01-01T00:00:00Z",
             "sv": "2019-12-12",
-        }  # a SAS token of the account
+        }  # an account SAS token
         signed = "tests\n{sp}\n{ss}\n{srt}\n\n{se}\n\n\n{sv}\n".format(**token)
         token["sig"] = base64.b64encode(hmac.digest(SECRET.encode(), signed.encode(), "sha256"))
         request(address, "PUT", f"/tests/bucket?restype=container&{urlencode(token)}")

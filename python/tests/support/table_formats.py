@@ -29,6 +29,7 @@ ARRAYS = ("id", "small", "score", "point")
 
 
 def array(rows, column):
+    """Return one column of `rows` as a NumPy array."""
     if column == "point":
         return numpy.array([row[column] for row in rows], "float32").reshape(-1, 3)
     return numpy.array([row[column] for row in rows], SCHEMA.field(column).type.to_pandas_dtype())
@@ -48,6 +49,7 @@ def arrow(rows, new=pyarrow.ipc.new_file, compression=None):
 
 
 def parquet(rows, **options):
+    """Encode `rows` as a Parquet file and return its bytes."""
     out = io.BytesIO()
     pyarrow.parquet.write_table(pyarrow.Table.from_pylist(rows, SCHEMA), out, **options)
     return out.getvalue()
@@ -109,7 +111,7 @@ def varint(n):
 
 
 def message(number, content):
-    """Return a field of a protocol buffer that has bytes or another message."""
+    """Encode a length-delimited protobuf field with the given field number."""
     return varint(8 * number + 2) + varint(len(content)) + content
 
 
@@ -186,6 +188,8 @@ def write_npy(folder, files):
 
 
 def each_file(extension, encode):
+    """Return a function that writes each list of rows to a separate file, using `encode`."""
+
     def write(folder, files):
         for number, rows in enumerate(files):
             content = encode(rows)
@@ -201,10 +205,12 @@ def each_file(extension, encode):
 
 @dataclass
 class Format:
-    write: Callable  # fills a folder, and returns the name or pattern that opens it over HTTP
-    columns: tuple = tuple(SCHEMA.names)  # that the format can hold
-    names: dict = field(default_factory=dict)  # of the columns that it calls otherwise
-    ragged: tuple = ("tokens",)  # the columns whose length it doesn't fix
+    """A file format: how to write the test table in it, and which columns it supports."""
+
+    write: Callable  # writes the files to a directory, and returns the name or pattern that opens them over HTTP
+    columns: tuple = tuple(SCHEMA.names)  # the columns that the format supports
+    names: dict = field(default_factory=dict)  # the format's names for the columns that it renames
+    ragged: tuple = ("tokens",)  # the columns that the format stores as variable-length lists
 
 
 ALL_LISTS = ("point", "tokens")

@@ -1,4 +1,4 @@
-"""Check which warnings some code gives."""
+"""Context managers that assert which warnings a block of code emits."""
 
 import contextlib
 import warnings
@@ -6,7 +6,7 @@ import warnings
 
 @contextlib.contextmanager
 def warns_once(phrase, *more_phrases):
-    """Expect exactly one UserWarning, which contains all of these phrases."""
+    """Assert that the block emits exactly one UserWarning, and that it contains all the given phrases."""
     with _user_warnings() as messages:
         yield
     assert len(messages) == 1, "\n".join(messages)
@@ -16,7 +16,7 @@ def warns_once(phrase, *more_phrases):
 
 @contextlib.contextmanager
 def does_not_warn():
-    """Expect no UserWarning."""
+    """Assert that the block emits no UserWarning."""
     with _user_warnings() as messages:
         yield
     assert not messages, "\n".join(messages)

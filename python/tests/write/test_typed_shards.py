@@ -1,4 +1,4 @@
-"""Written shards give the batches of their source, wherever they are read from."""
+"""Written shards produce the same batches as their source, from local disk and from object storage."""
 
 import datetime as dt
 from decimal import Decimal
@@ -37,6 +37,7 @@ def same(row):
 
 @pytest.fixture
 def source(tmp_path):
+    """Return the path of a Parquet file with list, struct and decimal columns."""
     rows = [
         {"input_ids": [i, 2, 3], "meta": {"ids": [7, i]}, "tags": ["a"] * i, "price": Decimal(i) / 4} for i in range(4)
     ]

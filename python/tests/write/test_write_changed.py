@@ -1,4 +1,4 @@
-"""What a transform has changed is stored as it is now, however much it resembles the source."""
+"""write() stores a transform's modifications, even if the new value closely resembles the original."""
 
 import io
 

@@ -49,7 +49,7 @@ def increment_ids_in_batch(rows):
 
 
 def expected_table(transform, table):
-    """Return the table that a transform should give."""
+    """Return the expected result of applying `transform` to `table`."""
     if transform is drop_every_third:
         return table.filter(np.arange(len(table)) % 3 > 0)
     if transform in (increment_id, increment_ids_in_batch):
@@ -81,7 +81,7 @@ def save_table(table, path, format):
 
 
 def comparable(value):
-    """Return a form of a value that compares both its contents and its types."""
+    """Convert a value so that == compares its type as well as its contents."""
     if isinstance(value, Image.Image):
         return value.mode, value.size, value.tobytes()
     if isinstance(value, np.ndarray):
@@ -154,7 +154,7 @@ def read_with_pyarrow(table, with_types):
 
 
 def drop_columns_of_types(table, type_names):
-    """Remove the columns that contain one of these types at any depth."""
+    """Remove the columns whose type contains any of `type_names`, at any nesting depth."""
     kept = [field.name for field in table.schema if not any(name in str(field.type) for name in type_names)]
     return table.select(kept)
 
@@ -177,7 +177,7 @@ def first_difference(got, want):
 
 
 def differences(operation, out, expected, format, command):
-    """Yield a message for each column that a reader reads differently from the output and from the expected table."""
+    """Compare the shards in `out` with `expected` using each reader, and yield a message per mismatch."""
     path, expected = save_table(expected, out.with_name(f"expected-{out.name}"), format)
     written = concat_shards(out)
     with_types = format != "jsonl"
@@ -202,6 +202,7 @@ def without_image_decoding(table):
 
 
 def source_for_write(rng, table, path, format):
+    """Return the `data` argument for write(): a table, a Hugging Face dataset, a path or a Stream."""
     if format == "table":
         return table
     if format == "datasets":

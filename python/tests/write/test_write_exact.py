@@ -1,4 +1,7 @@
-"""Exact columns agree with fill, with convert's options, and with the columns beside them."""
+"""Tests for exact columns, which preserve details that batches lose, such as a decimal's digits.
+
+They must stay consistent with `fill`, with the options of `convert`, and with the columns that they supplement.
+"""
 
 import json
 import subprocess
@@ -46,12 +49,14 @@ def convert(source, *flags):
 
 
 def write(out, data):
+    """Write `data` as shards without workers, and return the output path."""
     shardfeed.write(out, data, num_workers=0)
     return out
 
 
 @pytest.fixture
 def source(tmp_path):
+    """Write ROWS to a Parquet file and return its path."""
     pq.write_table(pa.Table.from_pylist(ROWS), tmp_path / "source.parquet")
     return tmp_path / "source.parquet"
 
@@ -83,6 +88,7 @@ def test_fill_means_the_same_in_converted_json(tmp_path, flags):
 
 
 def test_a_replaced_column_outdates_its_exact_column(tmp_path):
+    """If pyarrow replaces `price`, readers ignore the old values in the auxiliary `price.__exact__` column."""
     given = [{"price": Decimal(text), "cost": Decimal(text), "time": NOON} for text in ("1.50", "2.5")]
     table = pa.ipc.open_file(next(write(tmp_path / "shards", given).glob("*.arrow"))).read_all()
     assert "price.__exact__" in table.column_names
@@ -94,6 +100,7 @@ def test_a_replaced_column_outdates_its_exact_column(tmp_path):
 
 
 def test_a_replaced_field_outdates_the_exact_column_of_a_release(tmp_path):
+    """If pyarrow replaces a nested field in a shard from an older release, readers return the new values."""
     path = Path(__file__).parents[3] / "internal/compat/testdata/39bebf54/columns/object-rows/part-00000.arrow"
     table = pa.ipc.open_file(path).read_all()
     name = next(field.name for field in table.schema if "." in field.name and pa.types.is_integer(field.type))

@@ -1,4 +1,4 @@
-"""write with an executor gives what one process gives."""
+"""write() produces the same output with an executor as in a single process."""
 
 import gzip
 import io
@@ -28,12 +28,16 @@ numbers = itertools.count()
 
 @pytest.fixture(autouse=True)
 def folder(tmp_path, monkeypatch):
+    """Run each test in its own working directory, with an empty cache."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path / "cache"))
 
 
 class Serial:
-    """Runs each task at once, from its pickle. The workers die at the task with the number dies_at."""
+    """A fake executor that pickles each task and runs it synchronously.
+
+    The write task numbered `dies_at` fails as if its worker had died. `before` is called before each task runs.
+    """
 
     def __init__(self, dies_at=None, before=lambda task: None):
         self.dies_at, self.before = dies_at, before
@@ -58,6 +62,7 @@ def pool(method="fork"):
 
 
 def content(path):
+    """Return the stored column types, the categories and the rows of the dataset at `path`."""
     data = shardfeed.Dataset(path)
     rows = [
         {name: np.asarray(value).tolist() for name, value in row.items()} for row in data.__getitems__(range(len(data)))
@@ -74,7 +79,7 @@ def written(data, **options):
 
 
 def files(*texts, suffix="jsonl"):
-    """Return a new folder with a file for each text, or each list of rows."""
+    """Create a directory with one file per argument (a string or a list of rows), and return its path."""
     path = Path(f"in-{next(numbers)}")
     path.mkdir()
     for n, text in enumerate(texts):
@@ -88,7 +93,7 @@ def corpus(count=4, rows=70):
 
 
 def shown(row):
-    """Keep the keys, their order and the types of their values."""
+    """Replace a row with its repr, which captures the key order and the value types."""
     return {"row": repr(row)}
 
 
@@ -117,13 +122,15 @@ BAD_ROW = None
 
 
 def multiplied_unless_bad(row):
+    """Multiply every 140th row by FACTOR, and raise KeyError on the row numbered BAD_ROW."""
     if row["n"] == BAD_ROW:
         raise KeyError(BAD_ROW)
     return {"n": row["n"] * (FACTOR if row["n"] % 140 == 139 else 1)}
 
 
 def multiplied_until_bad(row):
-    if str(row["n"]) == os.environ["BAD_ROW"]:  # which no hash sees
+    """Multiply every 70th row by FACTOR, and raise KeyError on the row that $BAD_ROW specifies."""
+    if str(row["n"]) == os.environ["BAD_ROW"]:  # the code hash does not cover environment variables
         raise KeyError(row["n"])
     return multiplied_late(row)
 
@@ -160,6 +167,7 @@ def changed_late(row):
 
 
 def failing(row):
+    """Raise ZeroDivisionError on rows 75, 175, 275 and so on."""
     return {"n": 1 // (row["n"] % 100 - 75)}
 
 
@@ -211,7 +219,7 @@ COUNTED = {
 @pytest.mark.parametrize("kind", COUNTED)
 def test_counted_data_has_the_rows_and_draws_of_one_process(kind):
     data = COUNTED[kind]()
-    if kind in ("list", "columns", "parquet"):  # these are read in another way without a transform
+    if kind in ("list", "columns", "parquet"):  # these sources use a different code path without a transform
         assert written(data, executor=Serial(), tasks=2) == written(data)
     assert written(data, transform=drawing, seed=3, executor=Serial(), tasks=2) == written(
         data, transform=drawing, seed=3
@@ -241,7 +249,7 @@ def tars():
     return str(path)
 
 
-# Later files fit the first rows.
+# Sources whose later files are compatible with the types inferred from the first rows.
 FITTING = {
     "narrower": lambda: files([{"x": 0.5, "k": "a"}], [{"k": "b", "x": 1}], [{"x": None}], suffix="jsonl.gz"),
     "empty files": lambda: files("", [{"x": 1}], "", [{"x": 2}]),
@@ -252,7 +260,7 @@ FITTING = {
     "tar": tars,
 }
 
-# A later file changes the rows before it.
+# Sources in which a later file changes the types or columns of earlier rows.
 WIDENING = {
     "float": lambda: files([{"x": 1}], [{"x": 1.5}]),
     "text": lambda: files([{"x": 1.5}, {"x": 1}], [{"x": "a"}]),
@@ -275,6 +283,7 @@ def test_uncounted_files_have_the_rows_of_one_process(kind):
 @pytest.mark.filterwarnings("ignore::UserWarning")
 @pytest.mark.parametrize("kind", WIDENING)
 def test_a_later_type_is_an_error_unless_a_dataset_knows_it(kind):
+    """Passing a Dataset instead of a path avoids the error, because it infers the schema from all files."""
     path = WIDENING[kind]()
     with pytest.raises((ValueError, OSError), match=r"(?s)1\.(jsonl|csv).*types.*shardfeed\.Stream.*index"):
         written(path, transform=shown, executor=Serial(), tasks=1)
@@ -426,7 +435,7 @@ def test_different_workers_that_fill_a_cache(monkeypatch):
 
 
 @pytest.mark.filterwarnings("ignore:the transform or the source may have changed")
-@pytest.mark.parametrize("bad_row", [90, 140])  # the first run ends within part 0, or after it
+@pytest.mark.parametrize("bad_row", [90, 140])  # the first run fails within part 0, or just after it
 def test_different_workers_resume_after_a_changed_setting(monkeypatch, bad_row):
     def move_to_worker(task):
         monkeypatch.setattr(tasks, "_code_hashes", {})
@@ -453,7 +462,10 @@ def test_different_workers_resume_after_a_changed_setting(monkeypatch, bad_row):
 
 
 class Retrying(Serial):
-    """Runs each task on a series of new workers. An attempt is a worker's FACTOR, and the row at which it fails."""
+    """A fake executor that runs each write task once per attempt, each time on a new simulated worker.
+
+    An attempt is a pair: the worker's value of FACTOR, and the row at which the worker fails.
+    """
 
     def __init__(self, monkeypatch, *attempts):
         super().__init__()
@@ -490,12 +502,12 @@ def test_other_workers_resume_a_part(monkeypatch, factor):
     "attempts",
     [
         [(1, 200), (2, None)],
-        [(1, 200), (2, 400), (2, None)],  # the one that took over is gone, with all that it knew
-        [(1, 520), (2, 600), (1, None)],  # no probe is due for the rows of the second
+        [(1, 200), (2, 400), (2, None)],  # the second worker also fails, so its in-memory state is lost
+        [(1, 520), (2, 600), (1, None)],  # no probe covers the rows that the second worker writes
     ],
 )
 def test_other_workers_retry_a_part(monkeypatch, attempts):
-    monkeypatch.setattr(probes, "_MOST", 2)  # as in a large part, most rows are in no probe
+    monkeypatch.setattr(probes, "_MOST", 2)  # as in a large part, most rows are not covered by a probe
     rows = [{"n": n} for n in range(700)]
     with (
         pytest.raises((ValueError, UserWarning), match="workers do not all have the same code"),
@@ -535,7 +547,7 @@ def test_changed_code_that_fails_on_stored_rows(monkeypatch):
         write(Serial(dies_at=1))
     monkeypatch.setattr(tasks, "_code_hashes", {})
     monkeypatch.setitem(globals(), "FACTOR", 2)
-    monkeypatch.setitem(globals(), "BAD_ROW", 0)  # so the check never comes to row 139, which has changed
+    monkeypatch.setitem(globals(), "BAD_ROW", 0)  # verification fails before it reaches the changed row, 139
     with pytest.raises(KeyError):
         write(Serial())
 
@@ -543,7 +555,7 @@ def test_changed_code_that_fails_on_stored_rows(monkeypatch):
 @pytest.mark.filterwarnings("ignore:The transform is stateful")
 @pytest.mark.parametrize("transform", [unseen, unique])
 def test_workers_that_remember_other_rows(monkeypatch, transform):
-    def move_to_worker(task):  # each part has a new one, which knows the rows before
+    def move_to_worker(task):  # each part gets a new worker, which has already seen the earlier rows
         if type(task) is tasks.WriteTask:
             monkeypatch.setattr(tasks, "_code_hashes", {})
 

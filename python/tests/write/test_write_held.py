@@ -1,6 +1,6 @@
-"""The rows of files stay in the Go process.
+"""Tests for writing from files, where the source rows stay in the Go process.
 
-Neither the size of a block nor an image's late fetch changes what is stored.
+The output depends neither on the block size nor on when an image's bytes are fetched.
 """
 
 import io
@@ -18,11 +18,12 @@ pq = pytest.importorskip("pyarrow.parquet")
 
 pytestmark = pytest.mark.filterwarnings("ignore:.*(is stateful|may have changed)")
 
-SIZES = [2100, 30, 1500]  # of the files
+SIZES = [2100, 30, 1500]  # number of rows in each file
 
 
 @pytest.fixture
 def source(tmp_path):
+    """Return a directory of JSON Lines files whose row counts are SIZES."""
     (tmp_path / "raw").mkdir()
     first = 0
     for number, size in enumerate(SIZES):
@@ -34,7 +35,10 @@ def source(tmp_path):
 
 @pytest.fixture
 def block_rows(monkeypatch):
-    """Let a test choose the sizes of the blocks after the first, and return those that there were."""
+    """Return a function that overrides the number of rows in each block after the first.
+
+    The function returns a list that records the row counts reported to BlockSizer.
+    """
 
     def choose(sizes):
         seen = []
@@ -54,6 +58,7 @@ def drawn(row):
 
 
 def calls(rows):
+    """Repeat each row 0 to 2 times, adding the batch's first row number, its size and a random number."""
     about = {"first": rows[0]["n"], "size": len(rows), "drawn": random.random()}
     return [{**row, **about} for row in rows for _ in range(row["n"] % 3)]
 
@@ -160,6 +165,7 @@ def test_only_quick_rows_come_in_large_blocks(monkeypatch):
 
 @pytest.fixture
 def photos(tmp_path):
+    """Return the path of a Parquet file with 200 PNG images. The pixels of image n have the value n."""
     Image = pytest.importorskip("PIL.Image")
 
     def png(n):

@@ -1,4 +1,4 @@
-"""An image comes back from write as the transform saw it, and keeps its file if it can."""
+"""Written images read back as the transform saw them, and are not re-encoded unnecessarily."""
 
 import copy
 import io
@@ -63,7 +63,7 @@ def folder(tmp_path, files):
 
 
 def table(tmp_path, files):
-    """Return a file with images that keep their modes."""
+    """Write encoded images to an Arrow file and return its path. Reading it preserves the image modes."""
     data = pa.table({"image": [{"bytes": file, "path": None} for file in files]})
     data = data.replace_schema_metadata({"huggingface": '{"info": {"features": {"image": {"_type": "Image"}}}}'})
     with pa.ipc.new_file(tmp_path / "a.arrow", data.schema) as writer:
@@ -79,7 +79,7 @@ def of_datasets(files):
 
 
 def stored(tmp_path, data, column="image", **options):
-    """Write some data, and return the stored files of a column and the images that a Dataset gives."""
+    """Write `data`, and return the images in `column` both as stored bytes and as decoded by Dataset."""
     write(tmp_path / "out", data, **{"num_workers": 0, **options})
     shards = [pa.ipc.open_file(path).read_all() for path in sorted((tmp_path / "out").glob("*.arrow"))]
     files = [value["bytes"] for shard in shards for value in shard[column].to_pylist()]

@@ -1,4 +1,4 @@
-"""The quick ways to encode objects give the bytes that the general ones give."""
+"""The fast paths for encoding objects produce the same bytes as the general paths."""
 
 import random
 from datetime import date
@@ -27,7 +27,7 @@ OTHERS = [
 
 
 def dicts(rng, rows, depth=0):
-    """Return dicts with the same keys."""
+    """Return `rows` random dicts that all have the same keys."""
     fields = {}
     for key in rng.sample(KEYS, rng.randrange(4)):
         choices = rng.sample(rng.choice([SCALARS, SCALARS + OTHERS]), rng.randint(1, 3))

@@ -1,4 +1,7 @@
-"""A copy equals its source, also for datasets. SHARDFEED_TEST_WRITES=FIRST:END runs other seeds."""
+"""Hugging Face datasets reads the same values from written shards as from their source.
+
+Set SHARDFEED_TEST_WRITES=FIRST:END to run other seeds.
+"""
 
 import json
 import random
@@ -35,18 +38,18 @@ def load(format, pattern, tmp_path, **options):
 
 
 def make_source(format, r, tmp_path):
-    """Return the data for write, and the same as datasets has it."""
+    """Return random data to pass to write(), and the equivalent Hugging Face dataset."""
     if format in WRITERS:
         kinds = kinds_in(format)
-        kinds.pop("scores", None)  # beside the feature Json, datasets rounds the floats of a file to 10 digits
+        kinds.pop("scores", None)  # datasets rounds floats to 10 digits in a file that has a Json feature
         kinds.pop("meta", None)
-        kinds.pop("gaps", None)  # pyarrow misreads lists of JSON that begin with nulls
+        kinds.pop("gaps", None)  # pyarrow misreads JSON lists that begin with nulls
         kinds["float64"] = Kind(lambda r: r.randrange(99) + 0.25, None)
         if format == "jsonl":
             kinds.update(chat=Kind(several(message), None), nothing=Kind(lambda r: None, None))
         path = tmp_path / f"source.{format}"
         WRITERS[format](path, sum(draw_files(r, kinds, format), []), kinds)
-        if format == "csv":  # by default, pandas reads integers beside nulls as floats
+        if format == "csv":  # by default, pandas reads an integer column with nulls as floats
             return path, datasets.Dataset.from_pandas(pd.read_csv(path, engine="pyarrow", dtype_backend="pyarrow"))
         return path, load("json", path, tmp_path)
     kinds = {name: kind for name, kind in kinds_in("datasets").items() if format == "stream" or not kind.feature}
@@ -88,6 +91,7 @@ def test_datasets_reads_the_same_from_a_copy(seed, format, tmp_path, command):
 
 
 def copies_of(path, tmp_path, command):
+    """Copy the file at `path` with `convert` and with four kinds of write(), and return the output paths."""
     subprocess.run([command, "convert", path, "--out", tmp_path / "converted"], check=True)
     shardfeed.write(tmp_path / "written", path)
     shardfeed.write(tmp_path / "transformed", path, transform=identity, num_workers=0)

@@ -1,6 +1,6 @@
-"""What Dataset gives, write and convert store, and Dataset gives it back. Plain Python says what the rows must be.
+"""Random rows survive a round trip through write or convert. Plain Python computes the expected rows.
 
-SHARDFEED_TEST_WRITES=FIRST:END runs other seeds.
+Set SHARDFEED_TEST_WRITES=FIRST:END to run other seeds.
 """
 
 import json
@@ -58,7 +58,10 @@ def in_plain_python(transform, rows):
 
 
 def described(value):
-    """Return a value in a form that is equal only if the types are. Shards may give an array for a list."""
+    """Convert a value so that == also compares types.
+
+    Arrays are treated as lists, because a written list may be read back as an array.
+    """
     if isinstance(value, Photo):
         value = value.open()
     if isinstance(value, Image.Image):
@@ -73,7 +76,7 @@ def described(value):
 
 
 def number_type(kind):
-    """Return the type of the numbers in an Arrow type, however they are nested in lists, or None."""
+    """Return the numeric element type of a possibly nested Arrow type, or None if it is not numeric."""
     kind = getattr(kind, "storage_type", kind)
     if pa.types.is_integer(kind) or pa.types.is_floating(kind):
         return kind
@@ -81,7 +84,7 @@ def number_type(kind):
 
 
 def faults(out, expected, kinds, format):
-    """Yield the first difference in each column."""
+    """Compare the shards in `out` with the expected rows, and yield messages that describe the mismatches."""
     dataset = shardfeed.Dataset(out)
     rows = dataset.__getitems__(range(len(dataset)))
     if [row["id"] for row in rows] != [row["id"] for row in expected] or any(
@@ -105,7 +108,7 @@ def faults(out, expected, kinds, format):
                 image = value and value.open()
                 if (
                     format == "generator" and image and (image.format, image.mode) == ("JPEG", "L")
-                ):  # its file would come back as RGB
+                ):  # the original file would be decoded as RGB
                     is_same = (row[name].mode, row[name].tobytes()) == ("L", image.tobytes())
                 else:
                     is_same = value is None or file == value.content
@@ -117,7 +120,7 @@ def faults(out, expected, kinds, format):
             and name in kinds
             and name not in ("gaps", "spans")
             and (number := number_type(kinds[name].arrow))
-        ):  # those two may be JSON
+        ):  # "gaps" and "spans" may be stored as JSON
             if number_type(stored[name].type) != number:
                 yield f"{name} is stored as {stored[name].type}, not as {number}"
     if format in TYPED and "label" in kinds and dataset.categories != {"label": CLASSES}:
@@ -125,7 +128,7 @@ def faults(out, expected, kinds, format):
 
 
 def source(folder, files, kinds, format):
-    """Return a function that gives the data for a write in some place."""
+    """Return a function that builds the input for write(), given an execution mode such as "executor"."""
     rows = [row for file in files for row in file]
     if format == "datasets":
         data = pytest.importorskip("datasets").Dataset(arrow_table(rows, kinds))
@@ -133,7 +136,7 @@ def source(folder, files, kinds, format):
     if format == "generator":
         return lambda place: (
             list(opened(rows)) if place == "executor" else opened(rows)
-        )  # an executor can't divide a generator
+        )  # an executor cannot split a generator into tasks
     folder.mkdir()
     for number, file in enumerate(files):
         WRITERS[format](folder / f"{number}.{format}", file, kinds)
@@ -146,6 +149,7 @@ def opened(rows):
 
 
 def write(out, data, transform, place, r):
+    """Call shardfeed.write in this process, in workers or on an executor, and return the row count."""
     with ExitStack() as stack:
         options = {"num_workers": 2 * (place == "workers"), "rows_per_shard": r.choice([None, 60])}
         if place == "executor":
@@ -165,7 +169,7 @@ def test_the_rows_are_those_of_plain_python(seed, format, tmp_path, command):
     data = source(tmp_path / "source", files, kinds, format)
     found = []
     for number, transform in enumerate([None, identity, some, r.choice(SPLITTING)]):
-        place = PLACES[(seed + FORMATS.index(format) + number) % len(PLACES)]  # three seeds give all pairs
+        place = PLACES[(seed + FORMATS.index(format) + number) % len(PLACES)]  # three seeds cover all combinations
         out, expected = tmp_path / f"out-{number}", in_plain_python(transform, rows)
         assert write(out, data(place), transform, place, r) == len(expected)
         found += [

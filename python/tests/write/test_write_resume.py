@@ -1,4 +1,4 @@
-"""A resume or another part notices a changed setting, and goes on if nothing has changed."""
+"""A resumed or multi-part write detects changed settings, and continues if nothing has changed."""
 
 import os
 import subprocess
@@ -22,12 +22,17 @@ def read(path):
 
 
 def fail_at(n):
-    """Fail in a row, if the environment says so. write doesn't take that for a setting."""
+    """Raise OSError if $FAIL_AT equals `n`.
+
+    write() does not hash environment variables, so changing FAIL_AT does not count as changing the transform.
+    """
     if os.environ.get("FAIL_AT") == str(n):
         raise OSError("the disk went away")
 
 
 def class_attribute():
+    """Return functions that read and modify a setting stored in an inherited class attribute."""
+
     class Base:
         end = 1
 
@@ -38,32 +43,39 @@ def class_attribute():
 
 
 def module_attribute():
+    """Return functions that read and modify a setting stored in a module attribute."""
     config = types.ModuleType("config")
     config.MAX = 1
     return lambda: config.MAX, lambda: setattr(config, "MAX", 2)
 
 
 def long_template():
+    """Return functions that read and modify a setting stored at the end of a long string."""
     chat = types.SimpleNamespace(template="a" * 5000 + "1")
     return lambda: int(chat.template[-1]), lambda: setattr(chat, "template", "a" * 5000 + "2")
 
 
 def large_vocabulary():
+    """Return functions that read and modify one entry of a large dict."""
     words = {f"w{n}": 1 for n in range(20_000)}
     return lambda: words["w15001"], lambda: words.update(w15001=2)
 
 
 def large_array():
+    """Return functions that read and modify one element of a large array."""
     table = np.ones(100_000, np.int64)
     return lambda: int(table[777]), lambda: table.put(777, 2)
 
 
 def data_frame():
+    """Return functions that read and modify a setting stored in a pandas DataFrame."""
     frame = pytest.importorskip("pandas").DataFrame({"end": ["1"]})
     return lambda: int(frame.end[0]), lambda: frame.update({"end": ["2"]})
 
 
 def slots():
+    """Return functions that read and modify an attribute of an object that uses __slots__."""
+
     class Config:
         __slots__ = ["end"]
 
@@ -73,6 +85,7 @@ def slots():
 
 
 def tokenizer():
+    """Return functions that read and modify a token ID in a Hugging Face tokenizer."""
     tokenizers = pytest.importorskip("tokenizers")
 
     def make(first, second):
@@ -84,7 +97,7 @@ def tokenizer():
     return lambda: made[0].token_to_id("a") - 899, lambda: made.__setitem__(0, make("b", "a"))
 
 
-# Each returns a function that reads a setting, and one that changes it from 1 to 2.
+# Each entry returns two functions: one reads a setting, and the other changes it from 1 to 2.
 SETTINGS = [
     class_attribute,
     module_attribute,
@@ -136,7 +149,7 @@ def test_a_setting_that_no_hash_sees(tmp_path, monkeypatch):
 @pytest.mark.parametrize("kind", [list, iter])
 @pytest.mark.parametrize("probes, warns", [(128, False), (2, True)])
 def test_a_setting_that_changes_no_row(tmp_path, monkeypatch, kind, probes, warns):
-    """write warns only if it can't compare all stored rows."""
+    """If a changed setting affects no stored row, write() resumes, and warns only if it cannot verify all rows."""
     monkeypatch.setattr("shardfeed._writing.probes._MOST", probes)
     bad = [350]
 
@@ -196,7 +209,7 @@ def test_parts_of_data_that_differs_in_one_row(tmp_path, kind):
 
 
 def test_parts_that_begin_together(tmp_path):
-    """Part 0 runs while part 1 computes its first row, so neither finds rows of the other at its start."""
+    """Two parts of a write use different transforms, and both start before either has stored any rows."""
     first = (
         "import shardfeed, sys; "
         "shardfeed.write(sys.argv[1], range(2), transform=lambda n: 1, part=(0, 2), num_workers=0)"

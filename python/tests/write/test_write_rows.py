@@ -1,4 +1,4 @@
-"""write stores the right rows or refuses, in the same way with and without resume, transform and part."""
+"""write() stores the same rows and raises the same errors with or without resume, transform and part."""
 
 import array
 import collections
@@ -27,7 +27,7 @@ def read(path):
 
 
 def write(path, data, mode, **options):
-    """Write in one of the MODES, and return the table."""
+    """Write `data` in the given mode (one of MODES), and return the output as an Arrow table."""
     options.setdefault("num_workers", 0)
     if mode == "parts":
         for part in 1, 0:
@@ -93,7 +93,7 @@ def test_paths_are_read(tmp_path, monkeypatch, mode):
     assert not list(tmp_path.glob("*out*"))
 
 
-# Two kinds of values, and the type of their numbers.
+# Each entry holds two values of different types, and the numeric type that both are widened to.
 MIXED = {
     "scalars": (0, 0.5, "double"),
     "largest": (-(2**63), 0.5, "double"),
@@ -108,7 +108,10 @@ MIXED = {
 
 
 def both_orders(change, rows):
-    """Return rows whose columns change their kind of value at a row."""
+    """Return `rows` rows whose columns switch to a different type at row index `change`.
+
+    Each pair of values in MIXED appears in both orders.
+    """
     before = {
         **{name: pair[0] for name, pair in MIXED.items()},
         **{name + " back": pair[1] for name, pair in MIXED.items()},
@@ -191,6 +194,8 @@ def test_a_random_dataset_is_seeded_by_row(tmp_path, monkeypatch):
 
 
 class Failing:
+    """A base class for 200-row datasets that raise `error` at row 150."""
+
     def __init__(self, error):
         self.error = error
 
@@ -213,7 +218,7 @@ class ByBatch(Failing):
 
 
 class Sequence(ByRow, collections.abc.Sequence):
-    """Its __iter__ ends at an IndexError."""
+    """A Sequence whose inherited __iter__ stops silently when __getitem__ raises IndexError."""
 
 
 @pytest.mark.parametrize("error", [StopIteration, IndexError])
@@ -261,7 +266,7 @@ def test_iterables_that_end_early(tmp_path):
 
 
 class Reusing:
-    """Fills the same objects for each row."""
+    """A dataset that overwrites and returns the same mutable objects for every row."""
 
     def __init__(self):
         self.row = {"array": np.zeros(1), "list": [[0]], "bytes": bytearray(1), "ints": array.array("i", [0])}
@@ -332,7 +337,7 @@ def test_a_failure_ends_the_iterator(tmp_path):
 
 @pytest.mark.parametrize("mode", ["once", "resume"])
 def test_a_failure_does_not_wait_for_forks_of_the_source(tmp_path, mode):
-    """The persistent workers of a DataLoader are such forks."""
+    """A failed write returns even if the source has forked a live child, such as a persistent DataLoader worker."""
     context = multiprocessing.get_context("fork")
     over = context.Event()
     child = context.Process(target=over.wait, args=[60])

@@ -1,4 +1,4 @@
-"""The transform of write means what that of a Stream does: it may give several rows for one, and take a list."""
+"""As in a Stream, a transform in write() may return several rows per input, and may be batched."""
 
 import os
 import random
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.filterwarnings("error::UserWarning")
 
 # ruff: noqa: F811
 
-ROWS = [{"n": n} for n in range(280)]  # those of corpus()
+ROWS = [{"n": n} for n in range(280)]  # the same rows as in make_jsonl_corpus()
 
 
 def rows_of(data, **options):
@@ -26,12 +26,14 @@ def rows_of(data, **options):
 
 
 def as_list(row):
+    """Expand a row into 0 to 10 rows. Raise KeyError on the row that $FAILS_AT specifies."""
     if row["n"] == int(os.environ.get("FAILS_AT", -1)):
         raise KeyError("broken")
     return [{"n": row["n"], "k": k} for k in range(row["n"] * 7 % 11)]
 
 
 def as_generator(row):
+    """Yield the same rows as expand_to_list, reusing one dict and yielding None after each row."""
     reused = {}
     for made in as_list(row):
         reused.update(made)
@@ -44,7 +46,7 @@ def as_batch(rows):
 
 
 def joining(rows):
-    """Give rows that depend on all rows of the call, and on its seed."""
+    """A batched transform whose output depends on the batch boundaries and on the random seed."""
     made = as_batch(rows)
     return [{"first": rows[0]["n"], "rows": len(rows), "n": row["n"], "draw": random.random()} for row in made[::3]]
 
@@ -70,7 +72,7 @@ def test_the_rows_dont_depend_on_the_division(form):
     assert rows_of(ROWS, executor=Serial(), tasks=3, **options) == CUT
     assert (
         rows_of(shardfeed.Dataset(path), executor=Serial(), tasks=2, **options) == CUT
-    )  # which checks the count of the source's rows
+    )  # with a Dataset, write() also verifies the source's row count
     assert rows_of(shardfeed.Stream(path, **options)) == CUT
     with pool() as executor:
         assert rows_of(shardfeed.Stream(path, **options), executor=executor, tasks=3) == CUT

@@ -1,4 +1,4 @@
-"""Slips in a transform of write get a warning or a clear error, and class names follow their numbers."""
+"""Common mistakes in a transform cause a warning or a clear error, and labels keep the right class names."""
 
 import warnings
 from concurrent.futures import ThreadPoolExecutor
@@ -14,6 +14,7 @@ NAMES = ["cat", "dog", "fox"]
 
 @pytest.fixture
 def pets(tmp_path):
+    """Return a 150-row Dataset whose categorical labels cycle through cat, dog and fox."""
     (tmp_path / "a.csv").write_text("id,label\n" + "".join(f"{k},{NAMES[k % 3]}\n" for k in range(150)))
     return Dataset(tmp_path / "a.csv", types={"label": "category"})
 

@@ -1,4 +1,4 @@
-"""write gives an object store the rows that it gives a folder."""
+"""write() produces the same output in object storage as in a local directory."""
 
 import json
 import os
@@ -28,7 +28,7 @@ pytestmark = pytest.mark.filterwarnings("error::UserWarning")
 
 @pytest.fixture(autouse=True)
 def temp(tmp_path, monkeypatch):
-    """Return the temporary directory, and check that no shards stay there."""
+    """Use a new directory as TMPDIR, and check after the test that no upload files remain in it."""
     (tmp_path / "temp").mkdir()
     monkeypatch.setenv("TMPDIR", str(tmp_path / "temp"))
     monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path / "cache"))
@@ -37,7 +37,7 @@ def temp(tmp_path, monkeypatch):
 
 
 def stored(bucket, prefix):
-    """Return the shards of a finished output, which must have nothing else."""
+    """Return the contents of the shards under `prefix`, and assert that there are no stray objects."""
     objects = {key.removeprefix(f"{prefix}/"): content for key, content in bucket.objects(f"{prefix}/").items()}
     names = [shard["name"] for shard in json.loads(objects["index.json"])["shards"]]
     assert sorted(set(objects) - {"index.json", ".lengths", ".written"}) == names
@@ -53,7 +53,7 @@ def table_of(shards):
 
 
 def late(n):
-    """Return a row whose columns widen in row 150."""
+    """Return row `n`, or None for every seventh row. The column types become wider at row 150."""
     return (
         None if n % 7 == 3 else {"x": n if n < 150 else n / 2, "ids": [n] * (2 if n < 150 else n % 3), "text": f"é{n}"}
     )
@@ -90,7 +90,7 @@ def test_each_kind_of_data(tmp_path, s3, kind):
 
 
 def test_arrow_whose_types_depend_on_one_row(tmp_path, s3, monkeypatch):
-    """Each shard is sent alone, and must get the types of the whole table."""
+    """Each shard is uploaded separately, but must use the column types inferred from the whole table."""
 
     def column(usual, rare, kind=None):
         return pa.array([usual] * 6 + [rare] + [usual] * 2, kind)
@@ -148,7 +148,7 @@ print(shardfeed.write(sys.argv[1], range(1000), transform=transform, **options))
 
 
 def start(*arguments, **environment):
-    """Start PROGRAM, and wait for its pause if it has one."""
+    """Start the writer script. If PAUSE_AT is passed, wait until the script pauses at that row."""
     pipes = {name: subprocess.PIPE for name in ("stdin", "stdout", "stderr")}
     process = subprocess.Popen(
         [sys.executable, "-c", PROGRAM, *arguments], env={**os.environ, **environment}, text=True, **pipes
@@ -159,7 +159,7 @@ def start(*arguments, **environment):
 
 
 def finish(process):
-    """Return the rows that PROGRAM has computed since its pause, and its result."""
+    """Let the writer script finish, and return the rows computed since its pause and the result of write()."""
     output, errors = process.communicate("\n")
     assert process.returncode == 0, errors
     *computed, result = map(int, output.split())
@@ -194,13 +194,13 @@ def test_a_kill_and_a_resume_on_another_machine(tmp_path, s3):
             os.kill(pid, signal.SIGKILL)
     computed, result = finish(start(url, RESUME=""))
     assert result == 1000
-    assert set(computed) == {*range(64), *range(600, 1000)}  # the probe, and the rest
+    assert set(computed) == {*range(64), *range(600, 1000)}  # the verified first block, and the remaining rows
     assert stored(s3, "out") == expected(tmp_path)
 
 
 @pytest.mark.parametrize("kind, parts, random", [(list, 1, False), (iter, 1, False), (list, 2, False), (list, 2, True)])
 def test_a_doubled_attempt_in_a_store(s3, monkeypatch, kind, parts, random):
-    """The second attempt runs while the first computes row 70."""
+    """A duplicate write runs to completion while the original is at row 70. Each row is still stored once."""
 
     def write(part=0):
         return shardfeed.write(

@@ -1,4 +1,4 @@
-"""The numbers in objects keep their types, if those hold them."""
+"""Numeric struct fields keep their types, as long as those types can represent the values."""
 
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -14,6 +14,7 @@ TABLE = pa.table({"k": range(ROWS), "s": pa.array([{"a": 0.1, "b": 1, "c": {"d":
 
 @pytest.fixture
 def file(tmp_path):
+    """Write TABLE to a Parquet file and return its path."""
     pq.write_table(TABLE, tmp_path / "a.parquet")
     return tmp_path / "a.parquet"
 

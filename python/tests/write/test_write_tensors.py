@@ -1,4 +1,4 @@
-"""write takes the frames and tensors that training programs make, or names the column that it refuses."""
+"""write() accepts common data frames and tensors, and its errors name any unsupported column."""
 
 import multiprocessing
 from concurrent.futures import ProcessPoolExecutor
@@ -29,7 +29,7 @@ def exactly(arrays):
 
 
 def test_narrow_floats_keep_their_values(tmp_path):
-    wide = np.float32([2.0**100, -1.0078125, 2.0**-100])  # float16 lacks two of these
+    wide = np.float32([2.0**100, -1.0078125, 2.0**-100])  # float16 cannot represent two of these values
     narrow = torch.from_numpy(wide).bfloat16()
     row = {"tensor": narrow, "array": wide.astype(ml_dtypes.bfloat16), "list": [narrow], "dict": {"a": narrow}}
     shardfeed.write(tmp_path / "out", [{**row, "eight": torch.tensor([1.125]).to(torch.float8_e4m3fn)}])

@@ -1,4 +1,4 @@
-"""The units that times have in the batches of what write and convert have stored."""
+"""Tests for the units of timestamps and durations in the output of write and convert."""
 
 import datetime
 import os
@@ -89,7 +89,7 @@ def test_copies_with_different_units_are_converted(tmp_path):
 
 
 def test_shards_without_a_unit_open_beside_new_ones(tmp_path):
-    write(tmp_path / "out-a", [{"at": SECONDS * 10**6}])  # as earlier releases have stored a time
+    write(tmp_path / "out-a", [{"at": SECONDS * 10**6}])  # earlier releases stored timestamps as plain integers
     write(tmp_path / "out-b", [{"at": NOON}])
     assert batch(tmp_path / "out-*/*.arrow") == {"at": ("int64", [SECONDS * 10**6] * 2)}
 

@@ -31,7 +31,10 @@ def dicts(rows=ROWS):
 
 
 def tokenize(row):
-    """Lists are empty at first, and then have equal lengths. The second third of the rows is dropped."""
+    """A fake tokenizer that drops rows 100 to 199 and every seventh row.
+
+    Its token lists are empty at first, then have a fixed length, and vary in length from row 280 on.
+    """
     n = int(row["n"])
     if 100 <= n < 200 or n % 7 == 3:
         return None

@@ -1,4 +1,4 @@
-"""Ordinary data keeps its types and units through write, and a transform's changes are never taken for copies."""
+"""write() preserves types and units, and never mistakes a modified value for an unmodified one."""
 
 import copy
 import datetime as dt
@@ -153,7 +153,7 @@ def twice(row):
 
 
 class Earlier:
-    """Gives each row the list of the one before, which it has changed meanwhile."""
+    """A stateful transform that appends to the previous row's `ids` list and returns it in the current row."""
 
     ids = None
 

@@ -1,4 +1,4 @@
-"""What a transform doesn't touch stays as it was: the files of images, class names, and the types of numbers."""
+"""Columns that a transform does not modify keep their image bytes, class names and numeric types."""
 
 import copy
 import io

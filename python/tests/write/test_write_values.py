@@ -1,4 +1,4 @@
-"""What Dataset gives, write and convert store, and Dataset gives back."""
+"""Every type of value that Dataset returns survives a round trip through write and convert."""
 
 import itertools
 import json
@@ -18,7 +18,7 @@ from shardfeed import Dataset, Loader, Stream, _command
 ROWS = 200
 SOUND = bytes(range(256)) * 8
 
-# The value of each column in row i. Most change their form after the first blocks.
+# The value of each column in row i. Most columns change their type or shape after the first few blocks.
 VALUES = {
     "id": lambda i: i,
     "none": lambda i: None,
@@ -72,7 +72,7 @@ def rows(names=VALUES):
 
 
 def assert_same(got, want):
-    """repr tells types apart, and takes NaN for equal."""
+    """Assert that the rows are equal. Values are compared by repr, so types must match and NaN equals NaN."""
     got = list(got)
     assert len(got) == len(want)
     for i, (row, wanted) in enumerate(zip(got, want)):
@@ -162,6 +162,7 @@ def convert(source, out):
 
 
 def table():
+    """Return an Arrow table with scalar, temporal, decimal and nested columns."""
     names = [
         "id",
         "late_text",
@@ -218,7 +219,7 @@ def test_datasets_reads_the_shards(tmp_path):
     datasets = pytest.importorskip("datasets")
     shardfeed.write(
         tmp_path / "a", rows([name for name in VALUES if name != "huge"]), rows_per_shard=100
-    )  # its JSON parser stops at 64 bits
+    )  # the JSON parser of datasets only supports integers of up to 64 bits
     loaded = datasets.load_dataset(
         "arrow", data_files=str(tmp_path / "a/*.arrow"), cache_dir=str(tmp_path / "cache"), split="train"
     )

@@ -1,4 +1,4 @@
-"""write() keeps the types behind a Subset and a formatted stream, or warns."""
+"""write() preserves the column types of a Subset or a formatted Hugging Face stream, or else warns."""
 
 import pytest
 
