@@ -1,7 +1,7 @@
-"""Try an installed package as a user would. Run it in an empty folder, with the Python that has the package.
+"""Smoke-test an installed package. Run this in an empty directory, with the Python that it is installed in.
 
-test_wheel.py and the release command use it. With PyTorch and pyarrow, it runs all examples of the READMEs as they are.
-With numpy alone, it leaves out what needs them, and its Loaders give numpy's arrays.
+test_wheel.py and the release command use this script. With PyTorch and pyarrow, it runs all README examples
+unchanged. With only NumPy, it skips the code that needs those libraries, and Loaders yield NumPy arrays.
 """
 
 import importlib
@@ -43,7 +43,7 @@ def run_readmes():
 
 def import_modules():
     for module in pkgutil.walk_packages(shardfeed.__path__, "shardfeed.", onerror=lambda name: None):
-        if module.name.endswith((".__main__", ".sitecustomize")):  # importing runs them
+        if module.name.endswith((".__main__", ".sitecustomize")):  # importing these modules would run them
             continue
         try:
             importlib.import_module(module.name)
@@ -52,7 +52,7 @@ def import_modules():
             if (module.name, missing) == (
                 "shardfeed._writing.stream_rows",
                 "datasets",
-            ):  # only an object of datasets leads to it
+            ):  # this module is only imported for Hugging Face datasets
                 continue
             is_in_dask_extra = missing in ("dask", "distributed", "cloudpickle")
             if ".remote" in module.name and is_in_dask_extra:
@@ -66,7 +66,7 @@ def double(row):
 
 
 def check_doubled(data, **options):
-    batches = list(itertools.islice(shardfeed.Loader(data, 10, as_="numpy", **options), 10))  # a Stream has no end
+    batches = list(itertools.islice(shardfeed.Loader(data, 10, as_="numpy", **options), 10))  # a Stream is infinite
     assert sorted(n for batch in batches for n in batch["n"]) == list(range(0, 200, 2))
     assert os.getpid() not in {pid for batch in batches for pid in batch["pid"]}
 

@@ -1,4 +1,4 @@
-"""A peek, next(iter(loader)), has the same effect under Accelerate, which prefetches a batch, as without it."""
+"""Peeking with next(iter(loader)) has the same effect with and without Accelerate, which prefetches one batch."""
 
 from itertools import islice, product
 

@@ -1,4 +1,4 @@
-"""An optimizer step has the same rows however ranks, batch_size and accumulation share it."""
+"""An optimizer step contains the same rows for any world size, batch_size and accumulation with the same product."""
 
 import pickle
 import random
@@ -49,6 +49,7 @@ KINDS = {
 
 
 def shaped(data, shape, **options):
+    """Return one Loader per rank, where `shape` is (world size, batch size, accumulation steps)."""
     world, size, accumulation = shape
     return [
         load(data, size, accumulation=accumulation, rank=rank, world_size=world, **options) for rank in range(world)
@@ -56,7 +57,7 @@ def shaped(data, shape, **options):
 
 
 def optimizer_steps(loaders, accumulation, count):
-    """Return the sorted rows of some optimizer steps, without padding."""
+    """Run `count` optimizer steps on all ranks, and return each step's sorted rows, excluding padding."""
     steps = [[] for _ in range(count)]
     for loader in loaders:
         batches = chain.from_iterable(repeat(loader))

@@ -1,4 +1,4 @@
-"""AllRanks makes one state of those of all ranks, and a Loader takes its rank from a DeviceMesh."""
+"""AllRanks merges the states of all ranks into one, and a Loader can take its rank from a DeviceMesh."""
 
 import json
 

@@ -1,6 +1,6 @@
-"""Lightning's checkpoints of a Loader that it cycles beside a longer loader resume with the same rows.
+"""Old Lightning checkpoints of a Loader that is cycled alongside a longer loader resume with the same rows.
 
-The releases wrote the fixtures: see internal/compat/testdata/record.
+Earlier releases wrote the fixtures: see internal/compat/testdata/record.
 If a test fails, change the code, not the fixtures.
 """
 
@@ -37,7 +37,7 @@ def loader_of(rows):
     return Loader(range(rows), 2, transform=add_draw, num_workers=0)
 
 
-# Each has the longer loader, the steps between checkpoints or None for one after each epoch, and the recorded step.
+# Each case is (factory for the longer loader, steps between checkpoints or None for once per epoch, recorded step).
 CASES = {
     "within-a-cycle": (lambda: loader_of(14), 1, 11),
     "end-of-a-cycle": (lambda: loader_of(14), 1, 10),
@@ -51,7 +51,7 @@ def fixture_of(release, name):
 
 
 def fit(name, folder, checkpoint=None):
-    """Train, and save checkpoints in a folder. Return the batches of both loaders in each step."""
+    """Train with Lightning, saving checkpoints in `folder`, and return both loaders' batches at each step."""
     longer, every, _ = CASES[name]
     rows = []
 
@@ -75,7 +75,7 @@ def fit(name, folder, checkpoint=None):
 
 
 def keys_of(checkpoint):
-    """Return the keys of what the loaders and shardfeed have stored in a checkpoint."""
+    """Return the keys that shardfeed and the loaders stored in a Lightning checkpoint."""
     state = torch.load(checkpoint, weights_only=True)["loops"]["fit_loop"]["state_dict"]
     return [sorted(state), sorted(state.get("shardfeed", {})), [sorted(loader) for loader in state["combined_loader"]]]
 
@@ -90,11 +90,12 @@ def test_checkpoint(release, name, tmp_path):
     assert len(rows) == STEPS - step
     assert rows == released_case("cycles", release, name)["rows"]
     assert not [each.message for each in caught if "numbered epochs differently" in str(each.message)]
-    assert keys_of(tmp_path / f"step={step + 7}.ckpt") == keys_of(checkpoint)  # the same place in the next epoch
+    # The checkpoint at the same position in the next epoch must have the same keys.
+    assert keys_of(tmp_path / f"step={step + 7}.ckpt") == keys_of(checkpoint)
 
 
 def record_case(release, name):
-    """Store a checkpoint of an uninterrupted run, and return the batches that have followed it."""
+    """Save a checkpoint of an uninterrupted run as a fixture, and return the batches that followed it."""
     step = CASES[name][2]
     with tempfile.TemporaryDirectory() as folder:
         rows = fit(name, folder)

@@ -1,9 +1,9 @@
-"""The `progress` in a checkpoint of Accelerate or Fabric still distinguishes an exact resume from a wrong one.
+"""The `progress` in an old Accelerate or Fabric checkpoint still distinguishes an exact resume from a wrong one.
 
-The framework doesn't know the loader here, so the training loop sets the epoch and skips batches itself.
+The loader is not registered with the framework here, so the training loop sets the epoch and skips batches.
 test_compat_trainer.py covers the Hugging Face Trainer.
 
-The releases wrote the fixtures: see internal/compat/testdata/record.
+Earlier releases wrote the fixtures: see internal/compat/testdata/record.
 If a test fails, change the code, not the fixtures.
 """
 
@@ -31,7 +31,7 @@ ROWS = range(2 * BATCHES)
 
 @contextlib.contextmanager
 def in_accelerate(optimizer):
-    """Yield the framework's functions for the backward pass, for saving and for loading."""
+    """Prepare the optimizer with Accelerate, and yield the backward, save and load functions."""
     accelerator = accelerate.Accelerator(cpu=True)
     accelerator.prepare(optimizer)
     try:
@@ -58,7 +58,7 @@ def make_dataloader():
     return DataLoader(ROWS, 2, sampler=sampler), sampler.set_epoch
 
 
-# Each has the framework, the loader, and the number of steps before the checkpoint.
+# Each case is (framework setup, loader factory, number of steps before the checkpoint).
 CASES = {
     "accelerate-within-an-epoch": (in_accelerate, make_dataloader, 6),
     "accelerate-between-epochs": (in_accelerate, make_loader, 8),
@@ -69,7 +69,11 @@ pytestmark = [pytest.mark.parametrize("release", since("6d25c446")), pytest.mark
 
 
 def train(release, name, resume_at=None):
-    """Load the fixture and train from step resume_at, or else train from the start and save it. Return the batches."""
+    """Run the training loop, and return its batches.
+
+    If resume_at is set, load the checkpoint fixture and start at that step. Otherwise, start at step 0 and write
+    the fixture.
+    """
     framework, make, saved_step = CASES[name]
     checkpoint = str(RELEASES[release] / "progress" / name)
     weight = torch.ones((), requires_grad=True)
@@ -100,13 +104,13 @@ def test_resume_in_an_earlier_epoch_warns(release, name):
 
 
 def record_case(release, name):
-    """Store a checkpoint of an uninterrupted run, and return the batches that followed it."""
+    """Save a checkpoint of an uninterrupted run as a fixture, and return the batches that followed it."""
     accelerate.utils.set_seed(3)  # Accelerate stores the states of the random number generators
     return {"name": name, "rows": train(release, name)[CASES[name][2] :]}
 
 
 if __name__ == "__main__":
     warnings.simplefilter("ignore")
-    # The progress covers all training in a process, so each case needs a new one.
+    # The recorded progress covers all training in a process, so each case runs in a new process.
     with multiprocessing.get_context("fork").Pool(1, maxtasksperchild=1) as pool:
         record("progress", sys.argv[1], [pool.apply(record_case, (sys.argv[1], name)) for name in CASES])

@@ -1,8 +1,8 @@
-"""The `progress` in a checkpoint of Trainer still distinguishes an exact resume from a wrong one.
+"""The `progress` in an old Trainer checkpoint still distinguishes an exact resume from a wrong one.
 
-The fixtures contain only shardfeed's file. The installed version of transformers writes the rest of each checkpoint.
+The fixtures contain only shardfeed's file. The installed transformers writes the rest of each checkpoint.
 
-The releases wrote the fixtures: see internal/compat/testdata/record.
+Earlier releases wrote the fixtures: see internal/compat/testdata/record.
 If a test fails, change the code, not the fixtures.
 """
 
@@ -33,7 +33,7 @@ pytestmark = [pytest.mark.parametrize("release", since("58873604")), pytest.mark
 
 
 class HiddenLoader(torch.utils.data.IterableDataset):
-    """Hides a DataLoader from Trainer, so that the checkpoint has its progress but not its state."""
+    """Hides a DataLoader from Trainer, so that checkpoints record the loader's progress but not its state."""
 
     def __init__(self, first_epoch: int) -> None:
         self.next_epoch = first_epoch
@@ -50,7 +50,10 @@ class HiddenLoader(torch.utils.data.IterableDataset):
 
 
 def train(folder: Path, first_epoch: int = 0, checkpoint: str | None = None) -> list[list[int]]:
-    """Resume from a checkpoint, or else train from the start and save after each step. Return the batches."""
+    """Run Trainer, and return the batches that the model received.
+
+    Resume from `checkpoint` if it is given. Otherwise, train from the start and save after each step.
+    """
     batches = []
 
     class Model(torch.nn.Linear):

@@ -1,4 +1,7 @@
-"""Tests of a DataLoader that resumes on other ranks, or with a sampler's own state. The samplers are the oracle."""
+"""Tests of resuming a DataLoader with a different world size or with a stateful sampler.
+
+The expected batches come from the samplers themselves.
+"""
 
 import contextlib
 import dataclasses
@@ -28,7 +31,7 @@ def take(batches, count=None):
 
 
 def batch_sampler(kind, rows, rank, ranks, drop_last=False, pads=True, seed=3, size=12):
-    """Return a rank's batch sampler in epoch 2."""
+    """Return the batch sampler for the given rank, with its epoch set to 2."""
     if kind in ("batches", "parts"):
         accelerate = pytest.importorskip("accelerate.data_loader")
         sampler = accelerate.SeedableRandomSampler(range(rows), data_seed=seed)
@@ -47,7 +50,7 @@ def batch_sampler(kind, rows, rank, ranks, drop_last=False, pads=True, seed=3, s
 
 
 def run(rank, ranks, state=None, count=None, kind=DistributedSampler, rows=96, options=(), in_group=True, **sharding):
-    """Return a rank's batches, and its state after them."""
+    """Read up to `count` batches as the given rank, and return them with the loader's final state."""
     with as_rank(rank, ranks) if in_group else contextlib.nullcontext():
         loader = DataLoader(
             range(rows), batch_sampler=batch_sampler(kind, rows, rank, ranks, **sharding), **dict(options)
@@ -87,7 +90,10 @@ def test_ranks_change_several_times_in_an_epoch(kind):
 
 
 def test_epoch_with_a_step_less_on_other_ranks():
-    """On 4 ranks, padding fills the second step. On 1 rank it is dropped, and the epoch must not start again."""
+    """If no batches remain at the new world size, the resumed epoch ends instead of restarting.
+
+    With 4 ranks, padding completes the second batch. With 1 rank, that batch is incomplete and is dropped.
+    """
     _, state = run(0, 4, count=1, rows=22, drop_last=True)
     assert run(0, 1, state, rows=22, drop_last=True)[0] == []
 
@@ -135,7 +141,10 @@ def test_other_ranks_refuse_batches_out_of_order():
 
 
 class Turns:
-    """Shuffles by a count that only its state shows. With step=0, only set_epoch changes that."""
+    """A sampler that shuffles based on a counter, which is exposed only through state_dict.
+
+    Each iteration adds `step` to the counter. With step=0, only a subclass's set_epoch advances it.
+    """
 
     def __init__(self, step=1, seed=0, rank=0, batched=False):
         self._state, self._step, self._offset, self._batched = {"turn": 0, "seed": seed}, step, rank, batched
@@ -161,6 +170,8 @@ class Settable(Turns):
 
 
 class Unstorable(Settable):
+    """A sampler whose state_dict cannot be serialized."""
+
     def state_dict(self):
         return {"file": object()}
 
@@ -174,7 +185,10 @@ def loader_of(sampler, workers=0):
 
 
 def train(sampler, workers=0, sets_epoch=False, done=0, state=None):
-    """Return the batches after so many, and each state with the number of batches before it."""
+    """Train until the end of the fourth epoch, starting from `state`, which was saved after `done` batches.
+
+    Return the batches, and a (total batches read, state) pair after every batch and every epoch.
+    """
     loader, batches, states = loader_of(sampler, workers), [], []
     if state is not None:
         loader.load_state_dict(state)

@@ -1,4 +1,4 @@
-"""A failing assertion in a program or in a helper module shows its values."""
+"""A failing assertion in a launched test program or in a helper module prints the compared values."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""A warning about a resume is true, and following its advice gives the rows of an unbroken run, without a warning."""
+"""Each resume warning is accurate, and following its advice reproduces an uninterrupted run without a warning."""
 
 import pytest
 

@@ -1,6 +1,6 @@
-"""The real frameworks train, evaluate and resume on several ranks.
+"""Tests of training, evaluating and resuming on several ranks with the real frameworks.
 
-Each framework has one program in frameworks/programs/ with all its checks.
+The checks for each framework are in a program in frameworks/programs/.
 """
 
 import pickle
@@ -16,7 +16,10 @@ from shardfeed import Batch, Loader
 
 @pytest.fixture
 def run(launch, tmp_path):
-    """Return a function that runs a program beside data/, whose images show their labels."""
+    """Write small image classification datasets to data/, and return a function that launches a program.
+
+    Each image encodes its label as the position of a white line.
+    """
     for name, rows in ("train", 1000), ("test", 151), ("1", 1), ("7", 7), ("11", 11), ("12", 12):
         label = numpy.arange(rows) % 10
         image = numpy.zeros((rows, 28, 28), "uint8")
@@ -38,7 +41,7 @@ def test_accelerate(run):
     printed = run("on_accelerate.py", "torch", "accelerate")
     assert "151 of 151 right" in printed and printed.count(" of 151 right") == 3
     for epoch in 0, 1, 2:
-        for steps in 6, 3, 2:  # 16, 8 and 6 batches, 3 a step
+        for steps in 6, 3, 2:  # 16, 8 and 6 batches, with 3 batches per optimizer step
             assert f"epoch {epoch}: {steps} steps" in printed
 
 
@@ -105,7 +108,7 @@ def test_dataloader_on_other_ranks(launch, tmp_path):
 
 
 def test_manual_resumes_with_a_different_world_size(launch, tmp_path):
-    """Run the recipes in trainer.md and resuming.md."""
+    """The examples in trainer.md and resuming.md can save on two ranks and resume on three."""
     pytest.importorskip("transformers", "5")
     launch(tmp_path, "on_manual.py", "torch", "accelerate", ranks=3)
 

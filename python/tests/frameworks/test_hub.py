@@ -1,6 +1,7 @@
-"""A Parquet data set behind a loopback stand-in for the Hugging Face Hub.
+"""Tests of reading a Parquet dataset from a fake Hugging Face Hub on the loopback interface.
 
-The stand-in is internal/testsupport/hubtest: TLS, HTTP/2, redirects to a CDN, and 429 with RateLimit.
+The fake is internal/testsupport/hubtest. It supports TLS, HTTP/2, CDN redirects, and 429 responses with a
+RateLimit header.
 """
 
 import collections
@@ -18,12 +19,12 @@ pyarrow = pytest.importorskip("pyarrow")
 parquet = pytest.importorskip("pyarrow.parquet")
 
 FILES = [f"data/train-{i:05}-of-00004.parquet" for i in range(4)]
-ROWS = 240  # of each file, in 12 row groups
+ROWS = 240  # rows per file, in 12 row groups
 URL = "hf://datasets/user/set"
 
 
 def needs(module):
-    """Skip a test if a module is missing. Importing it here would take seconds."""
+    """Return a mark that skips the test if `module` is not installed, avoiding a slow import."""
     return pytest.mark.skipif(importlib.util.find_spec(module) is None, reason=f"needs {module}")
 
 
@@ -99,7 +100,7 @@ for entry in hub.list_repo_tree("user/set", repo_type="dataset", revision=commit
 
 @needs("huggingface_hub")
 def test_the_real_client_reads_the_stand_in(hub):
-    assert "Rate limited" in hub.python(CLIENT).stderr  # it has understood the header
+    assert "Rate limited" in hub.python(CLIENT).stderr  # the client parsed the RateLimit header
     for name in [*FILES, "README.md"]:
         assert (hub.folder / "copy" / name).read_bytes() == (hub.folder / "set" / name).read_bytes()
 
@@ -123,13 +124,13 @@ def test_two_lightning_ranks_train_on_each_row_once(hub, launch):
 
     requests = hub.requests()
     resolves = collections.Counter((r["Client"], r["File"]) for r in requests if r["Kind"] == "resolve")
-    assert len(resolves) == 2 * (len(FILES) + 1)  # with the data set card
-    assert max(resolves.values()) <= 2  # with those that were refused
+    assert len(resolves) == 2 * (len(FILES) + 1)  # the extra file is the dataset card
+    assert max(resolves.values()) <= 2  # including rate-limited requests
     assert {r["Kind"] for r in requests if r["Limited"]} == {"api", "resolve"}
     assert "rate limit" in printed
 
     written = [path.read_bytes() for path in hub.folder.rglob("*") if path.is_file()]
-    for text in written:  # the log is one of them
+    for text in written:  # these files include the log
         assert hub.about["token"].encode() not in text
         assert hub.about["signature"].encode() not in text
 

@@ -1,4 +1,4 @@
-"""The example of a long run works, and its guide shows its code and its output."""
+"""The long_run.py example works, and the code and output in its guide are up to date."""
 
 import re
 from pathlib import Path
@@ -10,7 +10,8 @@ GUIDE = (ROOT / "docs/guides/trainer.md").read_text(encoding="utf-8").partition(
 def test_guide_has_the_code_of_the_example():
     example = (ROOT / "examples/python/long_run.py").read_text(encoding="utf-8")
     programs = re.findall("```python\n(.*?)```", GUIDE, re.S)
-    assert [program in example for program in programs] == [True] * 3 + [False] * 3  # on_long_run.py runs the others
+    # on_long_run.py runs the last three snippets.
+    assert [program in example for program in programs] == [True] * 3 + [False] * 3
 
 
 def test_example_and_snippets(launch, tmp_path):

@@ -1,4 +1,4 @@
-"""The ranks that tests start listen on loopback only."""
+"""Ranks started by the tests listen only on the loopback interface."""
 
 import os
 import subprocess

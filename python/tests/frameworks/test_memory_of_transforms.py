@@ -1,4 +1,4 @@
-"""A transform whose own variables keep changing gets a warning, and finding a Stream's columns costs it no row."""
+"""A stateful transform causes a warning, and loses no rows to the trial calls that infer a Stream's columns."""
 
 import atexit
 import collections
@@ -47,7 +47,7 @@ def path(tmp_path):
 
 @contextmanager
 def messages():
-    """Yield a list, which afterwards has the warnings."""
+    """Yield a list that is filled with the messages of all UserWarnings when the with block exits."""
     texts = []
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always", UserWarning)
@@ -75,7 +75,7 @@ class Bloom:
 
 
 class Seen:
-    """Drops duplicates. Its set is in an object of its own."""
+    """Drops duplicate rows, using a set that is stored in an instance attribute."""
 
     __slots__ = ["keys"]
 
@@ -126,6 +126,7 @@ def tallied(tally, key=lambda n: n % 3):
 
 
 def late():
+    """Return a transform that modifies its state only from row 290 onward."""
     kept = []
     return lambda row: (row["n"] >= 290 and kept.append(row["n"])) or row
 
@@ -151,6 +152,7 @@ def numbered():
 
 
 def every(n, keeps=True):
+    """Return a transform that keeps only every nth row, or drops every nth row if `keeps` is false."""
     count = 0
 
     def thin(row):
@@ -198,7 +200,7 @@ def under_a_lock():
     return locked
 
 
-# Each has a function that makes the transform, and the variable that changes.
+# Each entry is (function that creates the transform, name of the variable that the transform modifies).
 REMEMBERING = {
     "labels": (labelled, "ids"),
     "lock": (under_a_lock, "SEEN"),
@@ -276,7 +278,7 @@ def with_a_tokenizer():
 
 
 def with_a_librarys_base():
-    class Log(logging.Logger):  # its base caches the levels
+    class Log(logging.Logger):  # logging.Logger caches the result of isEnabledFor
         def __call__(self, row):
             return {**row, "logs": self.isEnabledFor(row["n"])}
 
@@ -311,11 +313,12 @@ def note_worker(number):
 def assert_warns_of(variable, said):
     [text] = said
     assert f"is stateful: calling it modifies the variable {variable!r}." in text
-    assert "remembers earlier rows" in text  # the warning filter that released manuals recommend
+    assert "remembers earlier rows" in text  # earlier manuals recommend filtering the warning by this phrase
     assert "This is only a problem if the output depends on that variable" in text
 
 
 def streamed(path, transform, count, workers=0, batched=False, **options):
+    """Read `count` rows from a Stream with the given transform, and return their "n" values."""
     function = in_batches(transform) if batched else transform
     stream = Stream(path, function, batched=batched, window=20, **options)
     with Loader(stream, 1, shuffle=False, num_workers=workers, collate_rows=list, worker_init_fn=note_worker) as loader:
@@ -323,7 +326,7 @@ def streamed(path, transform, count, workers=0, batched=False, **options):
 
 
 def packed(path, transform, count, workers=0, **options):
-    """Return the first values of n, sorted, since packing changes the order within a window."""
+    """Read `count` rows from a packed Stream, and return their "n" values, sorted since packing reorders rows."""
 
     def tokens(row):
         row = transform(row)
@@ -608,7 +611,7 @@ def test_a_blocked_fork_ends_early_and_releases_its_locks(path, monkeypatch):
     monkeypatch.setattr(trial, "_GRACE_SECONDS", 20)
     lock = multiprocessing.Lock()
     with ThreadPoolExecutor(1) as executor:
-        executor.submit(int).result()  # a fork lacks its thread
+        executor.submit(int).result()  # starts the pool's thread, which a forked child doesn't inherit
 
         def in_thread(function, row):
             with lock:

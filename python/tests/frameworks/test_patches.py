@@ -1,6 +1,6 @@
-"""Tests of the table of patches, and of the versions that we support.
+"""Tests of the table of framework patches, and of the supported library versions.
 
-frameworks/programs/on_patches.py tries the real libraries.
+frameworks/programs/on_patches.py checks the patches against the real libraries.
 """
 
 import ast
@@ -26,7 +26,10 @@ def test_each_patch_is_listed_and_checked(launch, tmp_path):
 
 
 def test_only_the_table_is_applied():
-    """A function can be replaced by our two helpers, by setattr, or by assigning to it."""
+    """Only installing.py imports the patching helpers, and only wrapping.py patches with setattr.
+
+    Patching by plain assignment is not detected here.
+    """
     wrapping, setting = set(), set()
     for file in PACKAGE.rglob("*.py"):
         for node in ast.walk(ast.parse(file.read_text(encoding="utf-8"))):
@@ -51,7 +54,8 @@ def test_each_feature_is_used_and_says_what_is_lost():
 def test_wrappers_pass_on_new_optional_arguments():
     for feature in patches.FOR_LOADER + patches.FOR_DATALOADER:
         for patch in feature.patches:
-            if patch.wrapper is not None and patch.name not in ("__iter__", "__getattr__"):  # Python calls those
+            # Python calls these special methods with fixed arguments.
+            if patch.wrapper is not None and patch.name not in ("__iter__", "__getattr__"):
                 inspect.signature(patch.wrapper(None)).bind(*patch.parameters.split(), "new", newer=1)
 
 
@@ -67,7 +71,7 @@ def doubling(original):
 
 @pytest.fixture
 def loop(monkeypatch):
-    """Return a class of the module library.loops, in version 1.5."""
+    """Install a fake package `library` with version 1.5.0rc1, and return its class library.loops.Loop."""
 
     class Loop:
         def __init__(self):
@@ -89,6 +93,7 @@ def loop(monkeypatch):
 
 
 def apply(**more):
+    """Patch Loop.step and Loop.reset to double their results, passing `more` to the patch for reset."""
     step = Patch("loops:Loop", "step", "self batch", doubling, "")
     reset = Patch("loops:Loop", "reset", "self", doubling, "", **more)
     installing.apply(patches.Feature(("library",), "It is lost", [step, reset]), "library")

@@ -1,4 +1,4 @@
-"""What training programs need from a Loader: the sampler's epoch, an earlier state, and distributed checkpoints."""
+"""Tests of Loader features that ported programs need: sampler epochs, state rewinding and distributed checkpoints."""
 
 import itertools
 import json
@@ -17,7 +17,7 @@ data_utils = torch.utils.data
 
 
 def noisy(row):
-    """Return a row's number with a random fraction, which stands for augmentation."""
+    """Add a random fraction to the row number, to simulate data augmentation."""
     return row + torch.rand(()).item() / 2
 
 
@@ -26,7 +26,7 @@ def make(size=4, **options):
 
 
 class Wrapped:
-    """Holds a batch sampler, as that of Accelerate does."""
+    """Wraps another batch sampler, as Accelerate's batch sampler does."""
 
     def __init__(self, batch_sampler):
         self.batch_sampler = batch_sampler
@@ -36,14 +36,14 @@ class Wrapped:
 
 
 class LateEpoch(list):
-    """Has the attribute epoch only after set_epoch."""
+    """A sampler that has no `epoch` attribute until set_epoch is called."""
 
     def set_epoch(self, epoch):
         self.epoch = numpy.int64(epoch)
 
 
 def with_sampler(kind="shuffled"):
-    """Return a Loader with three batches, and the sampler that programs tell the epoch."""
+    """Return a Loader with three batches per epoch, and the sampler on which to call set_epoch."""
     sampler = (
         LateEpoch(range(12))
         if kind == "late"
@@ -55,14 +55,17 @@ def with_sampler(kind="shuffled"):
 
 
 def train(loader, sampler, epochs):
-    """Return the batches of some epochs, and for each state its epoch's index and the number of batches before it."""
+    """Iterate over the given epochs, and return the batches and the checkpoints.
+
+    Each checkpoint is (index in `epochs` to resume at, number of batches read, loader state).
+    """
     batches, states = [], []
     for i, epoch in enumerate(epochs):
         sampler.set_epoch(epoch)
         for batch in loader:
             batches.append(batch)
             states.append((i, len(batches), loader.state_dict()))
-        states.append((i + 1, len(batches), states[-1][2]))  # the program counts the epoch as done
+        states.append((i + 1, len(batches), states[-1][2]))  # saved at the last batch, with the epoch counted as done
         states.append((i + 1, len(batches), loader.state_dict()))
     return batches, states
 
@@ -100,7 +103,7 @@ def test_extra_passes_have_their_own_seeds(kind):
     whole, states = run(range(3))
     assert len(set(numpy.ravel(whole))) == 19 * 4
     assert run([1, 2])[0][1:] == whole[7:]
-    for epoch, done, state in states[::3]:  # after the first batch of each pass
+    for epoch, done, state in states[::3]:  # the states after the first batch of each iteration
         loader, sampler = with_sampler(kind)
         loader.load_state_dict(state)
         sampler.set_epoch(epoch)
@@ -171,7 +174,10 @@ def test_resume_of_a_sampler_that_was_told_once():
 
 @pytest.mark.parametrize("batch", [0, 1, 3])
 def test_released_state_goes_on_counting_passes(batch):
-    """Release 462510b was in its epoch 1 when the sampler had the epoch 2."""
+    """After loading a state from release 462510b, the Loader counts epochs independently of the sampler.
+
+    In that release, the Loader could be in epoch 1 while the sampler was in epoch 2.
+    """
     loader, sampler = with_sampler("sequential")
     loader.load_state_dict({"epoch": 1, "batch": batch, "order": "sampler", "seed": 0, "rank": 0, "world_size": 1})
     got = []
@@ -235,7 +241,10 @@ def test_distributed_checkpoint_checks_the_replay(tmp_path):
 
 
 def test_state_that_the_program_has_moved_back():
-    """Before back=, a program behind a prefetcher had to do this."""
+    """A state whose batch number was decremented by hand can be loaded.
+
+    Programs with a prefetcher had to do this before state_dict(back=...) existed.
+    """
     loader, _ = with_sampler()
     first, second = itertools.islice(loader, 2)
     state = loader.state_dict()

@@ -1,4 +1,4 @@
-"""The examples with Datasets, transforms and collators run, with the real libraries."""
+"""Run the examples that use Datasets, transforms and collate functions, with the real libraries."""
 
 import json
 import os
@@ -20,7 +20,7 @@ EXAMPLES = Path(__file__).parents[3] / "examples" / "python"
 
 @pytest.fixture
 def example(monkeypatch):
-    """Return a function that runs an example as a program, and returns its Loader."""
+    """Return a function that runs an example script and returns the script's Loader."""
 
     def run(name, data):
         monkeypatch.setattr(sys, "argv", [name, str(data)])
@@ -45,7 +45,10 @@ def photos(folder, count):
 
 @pytest.fixture
 def scenes(tmp_path):
-    """Return a file whose row i has i % 3 objects. Class 7 is red, and class 15 is green."""
+    """Return a Parquet file of images, masks and bounding boxes, in which row i contains i % 3 objects.
+
+    Objects of class 7 are red, and objects of class 15 are green.
+    """
     datasets = pytest.importorskip("datasets")
     rows = []
     for i in range(14):
@@ -83,7 +86,7 @@ def test_segmentation(example, scenes):
     images, masks = (torch.cat([batch[name] for batch in batches]) for name in ("image", "mask"))
     assert masks.shape == (14, 128, 128) and masks.unique().tolist() == [0, 7, 15]
     seen = 7 * (images[:, 0] > 0.5) + 15 * (images[:, 1] > 0.5)
-    assert (seen != masks).float().mean((1, 2)).max() < 0.03  # edges are interpolated only in the image
+    assert (seen != masks).float().mean((1, 2)).max() < 0.03  # edges are interpolated in images, but not in masks
 
 
 def test_detection(example, scenes):

@@ -1,4 +1,4 @@
-"""A framework's resume is exact, or warns. The oracle is an unbroken run."""
+"""Resuming under a framework either matches an uninterrupted run exactly or warns."""
 
 import random
 import warnings
@@ -27,7 +27,7 @@ def loader_of(rows):
 
 
 def fit(folder, checkpoint=None, mode="max_size_cycle", long=lambda: loader_of(14), every=1):
-    """Return the batches of a long and a short loader, and the warnings about rows or their order."""
+    """Train with Lightning on a long and a short loader, and return the batches and any data order warnings."""
     seen = []
 
     class Model(lightning.LightningModule):
@@ -82,7 +82,8 @@ def test_cycles_beside_a_loader_without_a_length(tmp_path):
 def test_a_released_checkpoint_keeps_its_epoch_and_warns(tmp_path):
     fit(tmp_path)
     checkpoint = torch.load(tmp_path / "step=11.ckpt")
-    checkpoint["loops"]["fit_loop"]["state_dict"]["combined_loader"][1]["epoch"] = 2  # the second cycle of epoch 1
+    # Earlier releases stored epoch 2 for the second cycle of epoch 1.
+    checkpoint["loops"]["fit_loop"]["state_dict"]["combined_loader"][1]["epoch"] = 2
     torch.save(checkpoint, tmp_path / "step=11.ckpt")
     got, said = fit(tmp_path, 11)
     assert [short for _, short in got[:3]] == epochs_of(6, [2, 3])[1:4]

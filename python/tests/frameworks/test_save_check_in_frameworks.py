@@ -1,4 +1,4 @@
-"""Tests of batches() and of the check of saved states under Accelerate and Lightning."""
+"""Tests of batches() and of saved-state validation under Accelerate and Lightning."""
 
 from itertools import cycle, islice
 
@@ -94,7 +94,7 @@ def test_fabrics_loader_refuses_batches_and_detects_a_cycle():
 
 @pytest.fixture
 def train_strictly(accelerator, monkeypatch):
-    """Return a function that takes one training step in strict mode."""
+    """Enable SHARDFEED_STRICT_RESUME, and return a function that runs a training step on a batch."""
     monkeypatch.setenv("SHARDFEED_STRICT_RESUME", "1")
     model = torch.nn.Linear(2, 1)
     model, _ = accelerator.prepare(model, torch.optim.SGD(model.parameters(), 0.1))

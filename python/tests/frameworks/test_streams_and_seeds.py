@@ -1,4 +1,4 @@
-"""Under the real frameworks, a Stream resumes, and a DataLoader draws the random numbers of PyTorch's."""
+"""Under the real frameworks, a Stream resumes exactly, and DataLoader uses the same random numbers as PyTorch's."""
 
 
 def test_frameworks(launch, tmp_path):

@@ -1,4 +1,4 @@
-"""The warnings for Ray Train, DeepSpeed and Megatron, whose modules are imitated."""
+"""Tests of the warnings for Ray Train, DeepSpeed and Megatron, using fake modules."""
 
 import sys
 from types import ModuleType, SimpleNamespace

@@ -1,4 +1,4 @@
-"""The example of a vision-language model works, and its guide shows its code and its output."""
+"""The vision-language example works, and the code and output in its guide are up to date."""
 
 import re
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""Tests of how functions of frameworks are wrapped."""
+"""Tests of the helpers that wrap framework functions."""
 
 import functools
 import importlib.util
@@ -34,6 +34,8 @@ def test_each_wrapper_is_applied_once(how):
 
 
 def test_a_name_that_was_imported_before_another_library_wrapped_it():
+    """The patch also applies to a reference that was imported before another library wrapped the function."""
+
     def three():
         return 3
 

@@ -1,1 +1,1 @@
-"""Tests of pinned memory and GPUs. test_gpu.py runs the files check_*.py on a stand-in for the CUDA runtime."""
+"""Tests of pinned memory and GPUs. test_gpu.py runs the check_*.py files on a fake CUDA runtime, the stand-in."""

@@ -1,6 +1,6 @@
-"""Nothing before the first iteration asks CUDA, so a program can make its loaders and then fork its ranks.
+"""CUDA is not called before the first iteration, so a program can create its loaders and then fork its ranks.
 
-The first question can't be undone, so this is a program of its own. Its argument is an empty folder.
+Initializing CUDA can't be undone, so this check runs as a separate program. Its argument is an empty directory.
 """
 
 import os
@@ -22,7 +22,7 @@ def check_untouched(after):
 
 
 def make_loaders(path):
-    """Return loaders on which all but iteration has been tried."""
+    """Create GPU loaders, check that using them without iterating doesn't initialize CUDA, and return them."""
     sources = [path, shardfeed.Dataset(path), shardfeed.Stream(path, dict, length=8), [{"n": n} for n in range(8)]]
     options = [{"pin_memory": True}, {"device": "cuda"}, {"device": "cuda:1", "pin_memory": True}, {"device": 0}]
     loaders = [shardfeed.Loader(source, 2, num_workers=1, **each) for source, each in zip(sources, options)]
@@ -46,7 +46,7 @@ def main():
     shardfeed.write(path, [{"n": n} for n in range(8)], transform=dict, num_workers=1)
     check_untouched("write")
 
-    # Without a launcher's variables, the number of ranks on this machine is estimated from its GPUs.
+    # Without torchrun's environment variables, the number of local ranks is estimated from the number of GPUs.
     torch.distributed.init_process_group("gloo", store=torch.distributed.HashStore(), rank=0, world_size=1)
     pinning, *moving, dataloader = make_loaders(path)
     torch.distributed.destroy_process_group()

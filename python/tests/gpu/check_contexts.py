@@ -1,4 +1,7 @@
-"""A context takes hundreds of megabytes on its GPU, and stays. So this file runs first."""
+"""Loaders create no unnecessary CUDA contexts, each of which takes hundreds of megabytes of GPU memory.
+
+This file must run first, because a context lasts until the process exits.
+"""
 
 import torch
 

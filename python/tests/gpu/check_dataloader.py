@@ -1,4 +1,4 @@
-"""DataLoader with pin_memory. PyTorch's is the oracle."""
+"""Tests of DataLoader with pin_memory, compared with PyTorch's DataLoader."""
 
 import io
 import multiprocessing
@@ -19,7 +19,10 @@ class Stream(torch.utils.data.IterableDataset):
 
 
 def with_rows(loader):
-    """Yield the batches of two epochs, with their rows as the host sees them at first."""
+    """Yield (batch, row indices) for two epochs, and check that every batch is pinned.
+
+    The indices are read on the CPU as soon as the batch arrives.
+    """
     for _ in range(2):
         rows = []
         for x, y in loader:
@@ -43,7 +46,7 @@ def test_copies_by_the_loop_are_right(schedule, dataset, workers, persistent):
 
 
 def test_copies_of_a_part_of_each_batch_are_right(schedule):
-    """PyTorch must hold a tensor's memory back for its copy, although the loop has dropped the batch."""
+    """A pinned tensor's memory is not reused during an asynchronous copy, even after its batch is freed."""
     loader = DataLoader([(-row, row) for row in range(64)], 4, pin_memory=True)
     moved = [second.to("cuda", non_blocking=True) for _, second in loader]
     assert [row for batch in moved for row in batch.tolist()] == list(range(64))
@@ -58,7 +61,7 @@ def test_kinds_of_batch_are_as_in_pytorch(kind):
             return str(error)
         return describe(batch, lambda tensor: tensor.is_pinned())
 
-    if kind == "expanded":  # which PyTorch can't pin
+    if kind == "expanded":  # PyTorch can't pin expanded tensors
         assert outcome(DataLoader) == describe(KINDS[kind](), lambda tensor: True)
     else:
         assert outcome(DataLoader) == outcome(torch.utils.data.DataLoader)
@@ -122,7 +125,7 @@ def test_nothing_outlives_a_loop(end):
 
 def test_the_prefetcher_of_timm(schedule, monkeypatch):
     timm = pytest.importorskip("timm.data.loader")
-    monkeypatch.setattr(RUNTIME, "ignore_kernels", True)  # those that it starts subtract 0 and divide by 1
+    monkeypatch.setattr(RUNTIME, "ignore_kernels", True)  # timm's kernels only subtract 0 and divide by 1 here
     images = [(torch.full((1, 8, 8), float(row)), row) for row in range(64)]
     loader = timm.PrefetchLoader(
         DataLoader(images, 4, num_workers=2, pin_memory=True), mean=[0], std=[1 / 255], channels=1

@@ -1,4 +1,4 @@
-"""Loader with device and pin_memory."""
+"""Tests of the Loader options device and pin_memory."""
 
 import copy
 import io
@@ -36,7 +36,7 @@ MOVES = pytest.mark.parametrize("move", [{"device": "cuda"}, {"pin_memory": True
 
 @pytest.fixture(scope="module")
 def files(tmp_path_factory):
-    """Return a file with the rows of Numbers."""
+    """Return the path of an .npz file that contains the same rows as the Numbers dataset."""
     path = tmp_path_factory.mktemp("numbers") / "numbers.npz"
     numpy.savez(path, x=numpy.arange(64, dtype="float32").repeat(5000).reshape(64, -1), y=numpy.arange(64))
     return path
@@ -119,7 +119,7 @@ def test_a_batch_is_copied_and_awaited_once(tmp_path):
     for batch in batches:
         assert all(batch[name].tolist() == column[batch.samples].tolist() for name, column in columns.items())
     pinned = next(iter(Loader(tmp_path / "wide.npz", 7, pin_memory=True)))
-    assert len({column.untyped_storage().data_ptr() for column in pinned.values()}) == 3  # one for each type
+    assert len({column.untyped_storage().data_ptr() for column in pinned.values()}) == 3  # one per dtype
 
 
 @MOVES
@@ -138,7 +138,7 @@ def test_columns_are_independent(move):
     version = batch["tokens"]._version
     batch["labels"].copy_(torch.zeros(3))
     assert batch["tokens"].tolist() == [1, 2, 3] and batch["tokens"]._version == version
-    assert batch["labels"].untyped_storage().nbytes() < 1000  # keeping them doesn't keep the image
+    assert batch["labels"].untyped_storage().nbytes() < 1000  # retaining the labels doesn't keep the image alive
     assert copy.copy(batch)["mask"] is batch["mask"]
 
     file = io.BytesIO()
@@ -220,7 +220,7 @@ def test_ctrl_c_while_pinning(move):
 
     with pytest.raises(KeyboardInterrupt):
         only_batch(Interrupts, **move)
-    for thread in pin_threads():  # the signal may have come while the thread started
+    for thread in pin_threads():  # the signal may have arrived while the thread was starting
         thread.join(PATIENCE)
     assert not pin_threads()
 
@@ -264,7 +264,7 @@ def test_a_stopped_source_tells_that_it_is_behind(files):
     next(batches)
     os.kill(feed.process.pid, signal.SIGSTOP)
     os.waitid(os.P_PID, feed.process.pid, os.WSTOPPED)
-    while feed.has_batch():  # those that the process has sent before it stopped
+    while feed.has_batch():  # drain the batches that the process sent before it was stopped
         next(batches)
     assert loader.state_dict()["batch"] < len(loader)
     feed.close()

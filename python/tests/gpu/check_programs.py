@@ -1,4 +1,4 @@
-"""Programs whose default device, generators, indices or batches are on the GPU."""
+"""Tests of programs whose default device, random number generators, indices or batches are on the GPU."""
 
 import json
 from concurrent.futures import ThreadPoolExecutor
@@ -26,7 +26,10 @@ def kernels():
 
 @contextmanager
 def random_kernels():
-    """Supply two random kernels. Like real ones, they depend on the generator's seed and offset, and advance it."""
+    """Register fake CUDA kernels for random_ and randperm.
+
+    Like the real kernels, they depend on the generator's seed and offset, and advance the offset.
+    """
 
     def numbers(generator):
         generator = generator or torch.cuda.default_generators[torch.cuda.current_device()]
@@ -65,6 +68,8 @@ def own():
 
 
 class Order:
+    """A sampler that yields three batches of shuffled indices as CUDA tensors."""
+
     def __init__(self, generator=None):
         self.generator = generator
 
@@ -113,7 +118,7 @@ def take(batches, count=None):
 
 
 def unbroken(make, stop):
-    """Return the state after `stop` batches, and the next five batches."""
+    """Return a new loader's state after `stop` batches, and the five batches that follow."""
     torch.manual_seed(0)
     loader = make()
     batches = chain.from_iterable(repeat(loader))
@@ -122,6 +127,7 @@ def unbroken(make, stop):
 
 
 def resumed(make, state):
+    """Load `state` into a new loader, and return its next five batches."""
     torch.manual_seed(0)
     loader = make()
     loader.load_state_dict(state)
@@ -172,7 +178,10 @@ def test_resume_is_exact(name, stop):
 
 @pytest.mark.parametrize("name", PROGRAMS)
 def test_state_without_gpu_values_resumes(name):
-    """The file has the results of unbroken(make, 1) from before states covered CUDA generators and tensors."""
+    """A state saved before CUDA generators and tensors were recorded still resumes, with a warning.
+
+    earlier_states.json contains the results of run_uninterrupted(make, 1) from that version.
+    """
     state, wanted = json.loads(Path(__file__).with_name("earlier_states.json").read_text())[name]
     with pytest.warns(ResumeWarning, match="cannot be verified"):
         assert resumed(PROGRAMS[name], state) == wanted

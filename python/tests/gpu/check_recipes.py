@@ -1,4 +1,4 @@
-"""With a GPU, the benchmarks time pinned batches for all systems."""
+"""With a GPU, the benchmarks include memory pinning in the measured time of every loader."""
 
 import sys
 from pathlib import Path
@@ -13,7 +13,7 @@ from recipes.recipe import Job
 
 
 def timed_batch(monkeypatch, turns):
-    """Return the last batch that a turn takes."""
+    """Run one round of a benchmark with a fake timer, and return the last batch loaded under the timer."""
     taken = []
 
     def timed(step, count):

@@ -1,6 +1,6 @@
-"""States with CUDA generators and tensors still resume, and batches() gives CUDA generators the same seeds.
+"""Old states with CUDA generators and tensors still resume, and batches() seeds CUDA generators as before.
 
-The releases wrote the fixtures: see internal/compat/testdata/record.
+Earlier releases wrote the fixtures: see internal/compat/testdata/record.
 If a test fails, change the code, not the fixtures.
 """
 

@@ -1,4 +1,4 @@
-"""What the checks in this folder share."""
+"""Datasets, batch types and helpers shared by the GPU tests."""
 
 import dataclasses
 import multiprocessing
@@ -21,7 +21,7 @@ def pin_threads():
 
 
 class Numbers(torch.utils.data.Dataset):
-    """Rows of a large and a small tensor, which both hold the row's number."""
+    """A dataset whose row i is a pair of a large tensor filled with i, and the label i."""
 
     def __len__(self):
         return 64
@@ -31,9 +31,10 @@ class Numbers(torch.utils.data.Dataset):
 
 
 def wrong_batches(batches):
-    """Count the batches of Numbers that a training step sees wrongly. batches yields each with its rows.
+    """Return how many batches of the Numbers dataset contain wrong data when a training step reads them.
 
-    The step is a copy on the GPU, which still waits in the loop's stream when the batch is dropped.
+    `batches` yields (batch, row indices). The simulated step is a copy on the GPU, which is still queued on the
+    current CUDA stream when the batch is freed.
     """
     steps = [([tensor.to("cuda", non_blocking=True).clone() for tensor in batch], rows) for batch, rows in batches]
     assert steps
@@ -41,7 +42,7 @@ def wrong_batches(batches):
 
 
 class Gated(torch.utils.data.Dataset):
-    """Gives a row only when the loop has got the one before."""
+    """A dataset that blocks on each row until the training loop has received the previous row."""
 
     def __init__(self):
         self.gates = [multiprocessing.Event() for _ in range(5)]
@@ -63,7 +64,7 @@ class Gated(torch.utils.data.Dataset):
 
 
 class FailsAtThree:
-    """A collator, and the batch that it makes."""
+    """A collate function, and also its batch type, that fails at row 3 while collating ("row") or pinning ("pin")."""
 
     def __init__(self, where, row=None):
         self.where, self.row = where, row
@@ -95,7 +96,7 @@ class Subclass(torch.Tensor):
 
 
 class Graph:
-    """As a batch of PyTorch Geometric, it changes in place, and has record_stream but no device."""
+    """Imitates a PyTorch Geometric batch, which is moved in place and has record_stream() but no `device`."""
 
     def __init__(self, x):
         self.x = x
@@ -121,7 +122,7 @@ class OnlyMoves:
 
 
 class Encoding(UserDict):
-    """As BatchEncoding, it has an attribute, and a method to that changes it in place."""
+    """Imitates BatchEncoding, a mapping with an extra attribute and an in-place to() that must not be called."""
 
     words = None
 
@@ -130,7 +131,7 @@ class Encoding(UserDict):
 
 
 class ReadOnly(Mapping):
-    """Its constructor doesn't take a dict."""
+    """A read-only mapping that cannot be constructed from a dict."""
 
     def __init__(self, *, x):
         self.x = x
@@ -177,7 +178,7 @@ TYPES = [
     torch.uint32,
 ]
 
-# Functions that make each kind of batch.
+# A factory function for each type of batch.
 KINDS = {
     "tensor": lambda: numbers(2, 3),
     "types": lambda: [numbers(3, dtype=dtype) for dtype in TYPES],
@@ -207,7 +208,10 @@ KINDS = {
 
 
 def describe(value, place):
-    """Return all that can be seen of a batch, as lists. place says what to note of a tensor's memory."""
+    """Convert a batch to nested lists of its types, metadata and values, for comparison.
+
+    For each tensor, the result includes place(tensor), such as its device or whether it is pinned.
+    """
     if isinstance(value, torch.Tensor):
         on_cpu = value.detach().cpu().to_dense()
         strides = None if value.is_sparse else torch.empty_like(value, device="cpu").stride()

@@ -1,4 +1,4 @@
-"""Build the stand-in for the CUDA runtime, and reach its settings and counts."""
+"""Build the stand-in, a fake CUDA runtime, and access its settings and counters."""
 
 import ctypes
 import subprocess
@@ -6,7 +6,10 @@ from pathlib import Path
 
 
 def build(folder):
-    """Return the path of a library for LD_PRELOAD. It has the driver's name, since PyTorch also opens that."""
+    """Compile the fake CUDA runtime in `folder`, and return the library's path for LD_PRELOAD.
+
+    The library is named after the CUDA driver, because PyTorch also loads the driver by name.
+    """
     library = Path(folder) / "libcuda.so.1"
     options = ["-std=c++17", "-Wall", "-Wextra", "-Werror", "-shared", "-fPIC", f"-Wl,-soname,{library.name}"]
     subprocess.run(["g++", *options, "-o", library, Path(__file__).with_name("cudart.cpp")], check=True)
@@ -14,7 +17,7 @@ def build(folder):
 
 
 class State(ctypes.Structure):
-    """standinState of cudart.cpp, which explains the fields."""
+    """Mirrors standinState in cudart.cpp, where the fields are documented."""
 
     _fields_ = [
         ("eager_side_streams", ctypes.c_int64),
@@ -29,5 +32,5 @@ class State(ctypes.Structure):
 
 
 def state():
-    """Return the state of the stand-in that this process has loaded."""
+    """Return the settings and counters of the fake CUDA runtime that is loaded in this process."""
     return State.in_dll(ctypes.CDLL(None), "standinState")

@@ -1,4 +1,4 @@
-"""Run the tests in gpu/ in a process that has the stand-in for the CUDA runtime."""
+"""Run the tests in gpu/ in a subprocess with a fake CUDA runtime."""
 
 import os
 import shutil
@@ -16,7 +16,7 @@ torch = pytest.importorskip("torch")
 
 @pytest.fixture(scope="module")
 def variables(tmp_path_factory):
-    """Return the environment of a process with the stand-in."""
+    """Build the fake CUDA runtime, and return environment variables that preload it in a subprocess."""
     if not os.environ.get("CI") and not (shutil.which("g++") and (torch.version.cuda or "").startswith("13.")):
         pytest.skip("the stand-in needs g++, and a PyTorch for CUDA 13")
     variables = dict(os.environ, LD_PRELOAD=str(standin.build(tmp_path_factory.mktemp("standin"))))

@@ -1,4 +1,4 @@
-"""A replacement is a row that the user's sampler allows."""
+"""With skip_bad, a bad row is only replaced by a row that the user's sampler is allowed to select."""
 
 import io
 import itertools
@@ -24,7 +24,7 @@ def checked(number):
 
 
 class Own:
-    """A sampler that counts its passes and its indices."""
+    """A sampler that counts how often it is iterated and how many indices it yields."""
 
     def __init__(self, indices):
         self.indices, self.passes, self.drawn = indices, 0, 0
@@ -38,6 +38,7 @@ class Own:
 
 @pytest.fixture(scope="module")
 def photos(tmp_path_factory):
+    """Return the path of a tar file of PNG images, in which the image of row BAD is truncated."""
     file = io.BytesIO()
     Image.new("RGB", (8, 8)).save(file, "PNG")
     path = tmp_path_factory.mktemp("photos") / "photos.tar"
@@ -52,6 +53,8 @@ def photos(tmp_path_factory):
 
 @pytest.fixture(params=["map-style", "map-style in workers", "transform in workers", "go"])
 def read(request, photos):
+    """Return a function that creates a Loader with skip_bad=1 over a dataset with one bad row."""
+
     def loader(**options):
         workers = 2 if "workers" in request.param else 0
         if "map-style" in request.param:
@@ -85,7 +88,7 @@ def test_a_replacement_is_the_next_allowed_row(read):
 
 
 def test_the_allowed_rows_take_several_messages(tmp_path, monkeypatch):
-    monkeypatch.setenv("SHARDFEED_PORTABLE", "1")  # whose messages are short
+    monkeypatch.setenv("SHARDFEED_PORTABLE", "1")  # the portable transport has a small maximum message size
     file = io.BytesIO()
     Image.new("RGB", (1, 1)).save(file, "PNG")
     rows, bad = 17_000, 9_000
@@ -107,7 +110,7 @@ def test_if_all_rows_are_allowed_it_is_the_next_row(read):
 
 
 def test_a_resume_replaces_alike(read):
-    rows = [9, 0, 18, 12, BAD, 3]  # the replacement lies before the resume
+    rows = [9, 0, 18, 12, BAD, 3]  # the replacement, row 9, is read before the state is saved
     with read(batch_size=2, sampler=rows) as loader:
         next(iter(loader))
         state = loader.state_dict()
@@ -154,7 +157,7 @@ def test_a_mixture_with_a_stream(photos, tmp_path):
     ) as loader:
         batch = next(iter(loader))
     assert (batch["id"] >= 100).tolist() == (batch.sources == 1).tolist()
-    assert batch.sources.sum() == 22  # twice, the first sample of the stream replaces the row before it
+    assert batch.sources.sum() == 22  # 20, plus two bad rows that the Stream's first sample replaces
 
 
 @pytest.mark.parametrize("code", [{}, {"transform": dict, "num_workers": 1}])

@@ -1,4 +1,4 @@
-"""skip_bad covers the errors of rows, and not those of the machine or the scheduler."""
+"""skip_bad skips errors caused by a row's data, but not errors caused by the machine or the job scheduler."""
 
 import asyncio
 import errno
@@ -28,7 +28,7 @@ Image = pytest.importorskip("PIL.Image")
 
 
 class Panic(BaseException):
-    """As pyo3's PanicException."""
+    """Imitates pyo3's PanicException, which does not derive from Exception."""
 
 
 def throw(error):
@@ -68,6 +68,7 @@ def png():
 
 
 def verdict(fail):
+    """Call `fail`, and return whether its exception is classified as a bad row."""
     try:
         fail()
     except BaseException as error:
@@ -127,7 +128,7 @@ def test_a_loop_within_a_handler_still_skips():
 
 @pytest.fixture(params=["map-style", "transform", "stream", "batched stream", "write"])
 def read(request, tmp_path):
-    """Returns a function that reads 8 rows, of which row 5 raises an error."""
+    """Return a function that loads 8 rows, raising a given error at row 5, and returns the loaded IDs."""
     path = tmp_path / "rows.jsonl"
     path.write_text("".join(json.dumps({"id": row}) + "\n" for row in range(8)))
 
@@ -195,7 +196,7 @@ shardfeed.write("out", shardfeed.Stream("rows.jsonl", skip_bad=10), transform=tr
 
 @pytest.mark.parametrize(
     "minutes", [60, 5], ids=["preempted", "time limit"]
-)  # submitit takes the last ten for the time limit
+)  # submitit attributes a signal in the last ten minutes to the time limit
 def test_submitit_requeues_a_task(tmp_path, minutes):
     pytest.importorskip("submitit")
     subprocess.run([sys.executable, "-c", SUBMITIT, str(minutes)], cwd=tmp_path, check=True, timeout=300)
@@ -204,6 +205,7 @@ def test_submitit_requeues_a_task(tmp_path, minutes):
 
 
 def archive_without(path, member):
+    """Write a tar archive of 10 samples, in which sample 7 lacks the file with extension `member`."""
     with tarfile.open(path, "w") as archive:
         for key, (extension, content) in itertools.product(
             range(10), [("png", png()), ("txt", b"a photo"), ("cls", b"3")]

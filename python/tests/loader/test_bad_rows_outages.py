@@ -14,7 +14,7 @@ from shardfeed._workers.errors import Failure
 
 
 class Failing(http.server.BaseHTTPRequestHandler):
-    """Answers /data/STATUS-CODE with that error, or hangs up if the status is 0."""
+    """Responds to /data/STATUS-CODE with that HTTP status and S3 error code, or disconnects if STATUS is 0."""
 
     def do_GET(self):
         status, code = self.path.rpartition("/")[2].split("-")

@@ -1,4 +1,4 @@
-"""The user's code runs once for each row, except as guides/transforms.md lists."""
+"""A transform is called once per row, except in the cases listed in guides/transforms.md."""
 
 import collections
 import functools
@@ -24,7 +24,7 @@ STATISTICS = collections.Counter()
 
 
 def logged(log, row, opener=pa.OSFile):
-    """Append the row's id to a file, by default from native code."""
+    """Transform a row and append its ID to the file `log`, which by default is opened in native code."""
     STATISTICS["rows"] += 1
     with opener(str(log), "ab") as file:
         file.write(b"%d\n" % row["id"])
@@ -50,7 +50,7 @@ def transform(tmp_path):
 
 @pytest.fixture
 def calls(tmp_path):
-    """Return a function that counts the calls for each row since it was last called."""
+    """Return a function that returns the number of transform calls per row ID and resets the counts."""
 
     def count():
         counts = collections.Counter(map(int, (tmp_path / "log").read_text().split()))
@@ -98,7 +98,7 @@ def test_a_resume_checks_the_first_block_twice(tmp_path, raw, transform, calls, 
         write(tmp_path / "out", raw, transform=transform, num_workers=workers, resume=True)
     calls()
     monkeypatch.delenv("FAIL_AT")
-    STATISTICS.clear()  # as in a new process
+    STATISTICS.clear()  # simulate a new process
     write(tmp_path / "out", raw, transform=transform, num_workers=workers, resume=True)
     assert calls() == {**dict.fromkeys(range(64), 2), **dict.fromkeys(range(128, ROWS), 1)}
 
@@ -125,7 +125,7 @@ def test_a_batched_call_that_fails(tmp_path, raw, transform, calls, monkeypatch)
 
 @pytest.fixture
 def long(tmp_path):
-    """Return a file whose second pass no test reaches."""
+    """Return the path of a JSONL file that is so long that no test reads to its end."""
     (tmp_path / "long.jsonl").write_text("".join(json.dumps({"id": n}) + "\n" for n in range(20_000)))
     return tmp_path / "long.jsonl"
 

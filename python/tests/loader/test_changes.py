@@ -1,4 +1,4 @@
-"""allow_changes, the names of sources, and the order streaming:auto."""
+"""Tests of resuming on changed data: allow_changes, named sources, and order="streaming:auto"."""
 
 import copy
 import json
@@ -57,7 +57,7 @@ def test_a_run_changes_its_sources_and_resumes_on_other_ranks(sources, order):
     seen += flat(steps(second, 10))
     last = mix({"math": math, "web": web}, {"web": 2, "math": 1}, 600)
     third = load(last, state=second.state_dict(), order=order, allow_changes=True)
-    state = third.state_dict()  # has the change already
+    state = third.state_dict()  # already includes the changed mixture
     rest = steps(third, 15)
     assert Counter(i // 1000 for i in seen + flat(rest)) == {0: 240, 1: 60, 2: 120}
     assert len(set(seen + flat(rest))) == 420
@@ -121,7 +121,7 @@ def test_files_are_appended_between_epochs(tmp_path, inside_loop):
     with pytest.raises(ValueError, match="has grown by 20 rows.* allow_changes"):
         load(tmp_path / "d", state=first.state_dict())
     second = load(tmp_path / "d", state=first.state_dict(), allow_changes=True)
-    assert not inside_loop or steps(second) == []  # the loop ends the old epoch
+    assert not inside_loop or steps(second) == []  # this iteration only finishes the saved epoch
     assert steps(second) == steps(load(tmp_path / "d").epoch(1))
     with pytest.raises(ValueError, match="as a separate source"):
         load(Dataset(tmp_path / "d").split(0.5)[0], state=part.state_dict(), allow_changes=True)

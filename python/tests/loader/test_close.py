@@ -1,4 +1,4 @@
-"""close ends all that a loader has started, at any moment, and repr describes it."""
+"""Tests of repr() and of close(), which must release all of a loader's resources whenever it is called."""
 
 import json
 import pickle
@@ -18,7 +18,7 @@ from test_loader_bad import in_child
 torch = pytest.importorskip("torch")
 
 ROWS = 64
-WIDTH = 4096  # so that the batches of workers are in shared memory
+WIDTH = 4096  # large enough that workers send their batches through shared memory
 
 
 @pytest.fixture(scope="module")
@@ -132,7 +132,7 @@ def test_native_process_and_pinning_thread(data, left, monkeypatch):
 
 
 class Stalls:
-    """Rows of which the third tells a socket that it has begun, and waits for an answer."""
+    """A dataset that, while loading row 2, sends a byte on a socket and blocks until it gets a reply."""
 
     def __init__(self, end):
         self.end = end
@@ -185,7 +185,7 @@ def test_in_a_signal_handler_within_next(make, left):
     loop = iter(loader)
     before = signal.signal(signal.SIGUSR1, lambda *_: loader.close())
     try:
-        next(loop)  # the batch that was begun counts
+        next(loop)  # the batch in progress is still returned and counted
     finally:
         signal.signal(signal.SIGUSR1, before)
     assert "batch 1," in repr(loader)

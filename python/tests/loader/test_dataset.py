@@ -1,4 +1,4 @@
-"""shardfeed.Dataset."""
+"""Tests of shardfeed.Dataset."""
 
 import pickle
 

@@ -1,4 +1,4 @@
-"""Transforms under a debugger, and a look at a Dataset."""
+"""Tests of interactive use: quitting a debugger inside a transform, and indexing a Dataset."""
 
 import bdb
 
@@ -8,7 +8,7 @@ from shardfeed import DataLoader, Dataset, Loader, Stream
 
 
 def quits(row):
-    raise bdb.BdbQuit  # what "q" does, and breakpoint() in a worker
+    raise bdb.BdbQuit  # raised by pdb's "q" command, and by breakpoint() in a worker
 
 
 @pytest.fixture

@@ -1,4 +1,4 @@
-"""Loader(drop_bad=True) leaves out bad rows, and lists them with the batch of their step."""
+"""Loader(drop_bad=True) omits bad rows from a batch, and reports them in `dropped`."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from shardfeed import Loader
 pytestmark = pytest.mark.filterwarnings("ignore:.*(skipping|dropping)")
 
 ROWS, BAD = 11, (1, 4, 5, 6, 7)
-STEPS = [([0, 2, 3], [1]), ([], [4, 5, 6, 7]), ([8, 9, 10], [])]  # the kept and the dropped rows
+STEPS = [([0, 2, 3], [1]), ([], [4, 5, 6, 7]), ([8, 9, 10], [])]  # (kept rows, dropped rows) for each batch
 OPTIONS: dict[str, Any] = {"shuffle": False, "skip_bad": len(BAD), "drop_bad": True}
 
 
@@ -61,6 +61,7 @@ def folder(tmp_path: Path) -> str:
 
 
 def steps_of(loader: Loader, error: str = "{:02}.png") -> list[tuple[list[int], list[int]]]:
+    """Verify each batch of one epoch, and return its kept and dropped row indices."""
     steps = []
     for batch in loader:
         if loader.samples:
@@ -171,7 +172,7 @@ class Photos:
 
 @pytest.mark.parametrize("is_custom", [False, True])
 def test_jpeg_files_with_torchvision(tmp_path: Path, is_custom: bool) -> None:
-    """Go may decode and transform these images later, directly into the batch."""
+    """Truncated JPEG files are dropped, even though decoding may be deferred until the batch is built."""
     transforms = pytest.importorskip("torchvision.transforms")
     for index in range(48):
         path = tmp_path / f"{index:02}.jpg"

@@ -1,4 +1,4 @@
-"""The state of a loader follows the loop, whichever iterator gives the batches."""
+"""A loader's state tracks the training loop, whichever iterator yields the batches."""
 
 import json
 from itertools import islice
@@ -45,6 +45,7 @@ def take(batches, count):
 
 
 def after(state, kind, path):
+    """Load `state` into a new loader, and return its next two batches."""
     with KINDS[kind](path) as loader:
         loader.load_state_dict(state)
         return take(loader, 2)

@@ -1,4 +1,4 @@
-"""Remote data without an index is downloaded once, and a run goes on after a shard is lost."""
+"""Remote data without an index is downloaded only once, and skip_bad lets a run continue past a missing shard."""
 
 import io
 import json
@@ -46,7 +46,7 @@ def put_parquet(folder, first=0):
 
 @pytest.fixture
 def indexed(server, command, tmp_path):
-    """Return an index of remote Parquet files, of which one is gone."""
+    """Index a set of remote Parquet files, delete one of the files, and return the path of the index."""
     put_parquet(tmp_path / "data")
     index = tmp_path / "data.index"
     subprocess.run(
@@ -63,7 +63,7 @@ def unchanged(row):
 
 
 def ids(loader):
-    """Return the ids of each batch of a pass, and check that the batch knows them."""
+    """Return the row IDs of each batch in one epoch, and check that they match batch.samples."""
     steps = []
     for batch in loader:
         assert batch.samples.tolist() == batch["id"].tolist()

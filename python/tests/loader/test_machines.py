@@ -1,4 +1,4 @@
-"""Schedulers that signal each process and bind ranks to cores, and workers that start by forkserver."""
+"""Tests of job schedulers that signal every process or bind ranks to cores, and of the forkserver start method."""
 
 import multiprocessing
 import os
@@ -22,14 +22,14 @@ SIGNALS = signal.SIGTERM, signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2
 def descendants(pid):
     found = []
     for file in Path(f"/proc/{pid}/task").glob("*/children"):
-        with suppress(OSError):  # the thread has ended
+        with suppress(OSError):  # the thread may have exited
             found += map(int, file.read_text().split())
     return found + [other for child in found for other in descendants(child)]
 
 
 @pytest.fixture
 def preempt(tmp_path):
-    """Install handlers, and return a function that signals this process and those that the test has started."""
+    """Install signal handlers, and yield a function that signals this process and all its new descendants."""
     log, before = tmp_path / "handled", set(descendants(os.getpid()))
 
     def handler(*_):
@@ -55,7 +55,7 @@ def test_the_loop_goes_on_after_signals(table, preempt, kind):
     else:
         loader = shardfeed.DataLoader(shardfeed.Dataset(table(100)), 2, num_workers=2)
     batches = iter(loader)
-    preempt()  # the workers of a DataLoader are starting
+    preempt()  # a DataLoader's workers are still starting at this point
     next(batches)
     preempt()
     assert sum(1 for _ in batches) == 49
@@ -64,7 +64,7 @@ def test_the_loop_goes_on_after_signals(table, preempt, kind):
 def test_write_goes_on_after_signals(tmp_path, preempt):
     def rows():
         for number in range(40_000):
-            if number == 30_000:  # the Go program has started, since its pipe can't hold so many rows
+            if number == 30_000:  # the Go process must be running, since this many rows don't fit in its pipe
                 preempt()
             yield {"text": "a" * 100}
 
@@ -85,7 +85,7 @@ def test_workers_and_their_children_can_be_terminated():
     loader = Loader([0], collate_fn=statuses, as_="numpy", num_workers=1)
     assert list(loader) == [(-signal.SIGTERM, -signal.SIGTERM)]
     [worker] = set(multiprocessing.active_children()) - before
-    worker.terminate()  # as multiprocessing does at exit
+    worker.terminate()  # multiprocessing does this at exit
     worker.join(60)
     assert worker.pid not in children()
 
@@ -131,7 +131,8 @@ def test_sigterm_with_a_handler_and_without(tmp_path):
         assert python.stdout.readline() == b"39 39\n"
         python.terminate()
         assert python.wait() == -signal.SIGTERM
-        assert select.select([python.stdout], [], [], 60)[0] and python.stdout.read() == b""  # no process has the pipe
+        # End of file means that every process holding the pipe has exited.
+        assert select.select([python.stdout], [], [], 60)[0] and python.stdout.read() == b""
 
 
 PYTHON_3_14 = """
@@ -207,19 +208,19 @@ SLURM = {"SLURM_STEP_NUM_TASKS": 8, "SLURM_STEP_TASKS_PER_NODE": 8}
     "variables, mine, of_launcher, workers",
     [
         ({**SLURM, "SLURM_CPUS_PER_TASK": 12}, 12, 12, 12),
-        ({**SLURM, "SLURM_CPUS_PER_TASK": 12}, 96, 96, 12),  # not bound
-        ({**SLURM, "SLURM_CPUS_ON_NODE": 16}, 16, 96, 2),  # a part of the node, for all tasks
+        ({**SLURM, "SLURM_CPUS_PER_TASK": 12}, 96, 96, 12),  # ranks are not bound to cores
+        ({**SLURM, "SLURM_CPUS_ON_NODE": 16}, 16, 96, 2),  # all tasks share 16 of the node's cores
         (SLURM, 12, 96, 12),
         (
             {"SLURM_STEP_TASKS_PER_NODE": 1, "SLURM_CPUS_PER_TASK": 96, "LOCAL_WORLD_SIZE": 8},
             96,
             96,
             12,
-        ),  # srun torchrun
+        ),  # torchrun started by srun
         ({"OMPI_COMM_WORLD_LOCAL_SIZE": 8}, 12, 96, 12),
-        ({"OMPI_COMM_WORLD_LOCAL_SIZE": 8}, 48, 96, 12),  # bound to a socket
-        ({"LOCAL_WORLD_SIZE": 8}, 11, 96, 11),  # taskset for each rank
-        ({"LOCAL_WORLD_SIZE": 8}, 16, 16, 2),  # taskset for torchrun
+        ({"OMPI_COMM_WORLD_LOCAL_SIZE": 8}, 48, 96, 12),  # each rank is bound to a CPU socket
+        ({"LOCAL_WORLD_SIZE": 8}, 11, 96, 11),  # each rank runs under taskset
+        ({"LOCAL_WORLD_SIZE": 8}, 16, 16, 2),  # torchrun runs under taskset
         ({}, 12, 96, 12),
     ],
 )
@@ -242,7 +243,7 @@ def test_a_script_between_launcher_and_rank_is_no_launcher(monkeypatch):
 
 
 def test_write_keeps_to_the_usable_cores(tmp_path, monkeypatch):
-    """Go counts them, and reads a container's quota for that."""
+    """By default, write() starts one worker per core available to Go, which respects container CPU quotas."""
     monkeypatch.setenv("GOMAXPROCS", "3")
     monkeypatch.setattr(os, "cpu_count", lambda: 8)
     shardfeed.write(tmp_path / "data", [{"x": 0}] * 1000, transform=lambda row: {"pid": os.getpid()})

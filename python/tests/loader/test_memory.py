@@ -1,4 +1,4 @@
-"""Memory stays flat in a loop that keeps labels, forks, or stops early."""
+"""Memory usage stays bounded in a training loop that retains labels, forks, or stops early."""
 
 import gc
 import itertools
@@ -19,8 +19,8 @@ from test_loader_bad import left
 pytest.importorskip("torch")
 
 ROWS, BATCH = 128, 4
-IMAGES = BATCH << 16  # the bytes of a batch's images
-FLAT = 16  # a bound for the batches in shared memory, well below the 96 of three epochs
+IMAGES = BATCH << 16  # size in bytes of the images in one batch
+FLAT = 16  # upper bound on the batches in shared memory, well below the 96 batches of three epochs
 
 
 def row(number):
@@ -56,7 +56,7 @@ def load(data, **options):
 
 
 def shared_files():
-    """Return the bytes of each file of shared memory that this process has open, by inode."""
+    """Return the size in bytes of each shared memory file that this process has open, keyed by inode."""
     sizes = {}
     for link in Path("/proc/self/fd").iterdir():
         if link.exists() and "memfd:shardfeed" in os.readlink(link):
@@ -66,7 +66,7 @@ def shared_files():
 
 @pytest.fixture
 def shared():
-    """Return a function that counts the shared memory of the test, in batches of images."""
+    """Return a function that measures the test's shared memory usage, in units of one image batch."""
     gc.collect()
     before = shared_files()
     return lambda: sum(size for inode, size in shared_files().items() if inode not in before) / IMAGES
@@ -106,7 +106,8 @@ def test_labels_keep_no_images(files, shared, kind):
 def test_masks_keep_a_few_images(files, shared, options):
     loader = load(files, **options)
     kept = [(batch["mask"], batch["label"]) for _ in range(3) for batch in loader]
-    own = sum(mask.nbytes for mask, _ in kept) / IMAGES if options else 0  # the masks of workers stay in shared memory
+    # Masks produced by workers stay in shared memory, so subtract their size.
+    own = sum(mask.nbytes for mask, _ in kept) / IMAGES if options else 0
     assert shared() - own < 1.5 * FLAT
     del loader
     assert shared() - own < 8
@@ -116,7 +117,8 @@ def test_masks_keep_a_few_images(files, shared, options):
 def test_large_columns_are_not_copied(files):
     for batch in load(files):
         assert not batch["image"].flags.owndata and not batch["mask"].flags.owndata and batch["scores"].flags.owndata
-    for batch in load(files, columns=["scores", "label"], pad=None):  # a narrow table
+    # without large columns, the labels aren't copied either
+    for batch in load(files, columns=["scores", "label"], pad=None):
         assert not batch["label"].flags.owndata
 
 
@@ -133,7 +135,7 @@ def is_right(batch):
 
 @contextmanager
 def child(check):
-    """Fork a process that calls check when the block ends. The result must be true."""
+    """Fork a child process, and assert that check() returns true in the child when the with block exits."""
     read, write = os.pipe()
     pid = os.fork()
     if pid == 0:
@@ -153,7 +155,10 @@ def child(check):
 
 @pytest.mark.parametrize("options", [{}, {"transform": dict}])
 def test_forks_leave_nothing(files, shared, options):
-    """Each child lives until the next has started, as one that saves a checkpoint may."""
+    """Forking at every step does not leak shared memory or file descriptors.
+
+    Each child lives until the next one has started, as can happen when checkpoints are saved in the background.
+    """
     before = left()
     loader, children, held = load(files, **options), [], []
     for batch in loader:
@@ -203,11 +208,14 @@ def test_short_passes(files, shared):
     loader = load(files, columns=["image"], pad=None, prefetch_factor=8)
     for _ in range(100):
         next(iter(loader))
-    assert shared() < 3 * FLAT  # passes that have ended may still read ahead
+    assert shared() < 3 * FLAT  # abandoned iterations may still be prefetching
 
 
 def test_gvisor(monkeypatch):
-    """It has no MADV_REMOVE. A worker calls that for a block that only the short last batch has used."""
+    """Loading still works if madvise fails, as MADV_REMOVE does under gVisor.
+
+    A worker calls madvise to release a block that only the short last batch has used.
+    """
     refused = multiprocessing.Value("i", 0)
 
     class Map(mmap.mmap):
@@ -224,7 +232,10 @@ def test_gvisor(monkeypatch):
 
 
 def test_freeing_a_segment_leaves_the_other_memory_files_alone():
-    """Two batches of 20 MiB fill a worker's first file, so the third has the first one's offset in the next file."""
+    """Freeing a segment must not erase the segment at the same offset in another shared memory file.
+
+    Two batches of 20 MiB fill a worker's first file, so the first and the third batch both have offset 0.
+    """
     outbox = OwnMemory()
     batches = [outbox.allocate(20 << 20) for _ in range(3)]
     assert [(place.file, place.offset) for place in map(outbox.locate, batches[::2])] == [(0, 0), (1, 0)]
@@ -234,4 +245,4 @@ def test_freeing_a_segment_leaves_the_other_memory_files_alone():
     del batches[0]
     outbox.trim()
     assert [(batch.min(), batch.max()) for batch in batches] == [(2, 2), (3, 3)]
-    assert not outbox.allocate(20 << 20).any()  # the first has given its pages back
+    assert not outbox.allocate(20 << 20).any()  # the first batch's pages were released

@@ -1,6 +1,6 @@
-"""A random table gives the same rows, however it is stored, fetched and read.
+"""A random table yields the same rows, however it is stored, fetched and read.
 
-A seed makes a table, and cases that combine the values of DIMENSIONS at random. To try other seeds:
+Each seed generates a table, and test cases that combine the values of DIMENSIONS at random. To try other seeds:
 
     SHARDFEED_CASES=36 SHARDFEED_TEST_METAMORPHIC=2:50 python -m pytest python/tests/loader/test_metamorphic.py
 """
@@ -40,13 +40,14 @@ DIMENSIONS = {
     "reading": ["batches", "padded batches", "rows", "dataset"],
     "resume": ["no", "on the same ranks", "on other ranks"],
 }
-CASES = int(os.environ.get("SHARDFEED_CASES", "28"))  # with these, seed 1 reaches every value and event within a minute
+# With 28 cases, seed 1 covers every dimension value and every event within a minute.
+CASES = int(os.environ.get("SHARDFEED_CASES", "28"))
 GLOBAL_BATCH = 12
-PAD = -(2**30)  # which no list has
+PAD = -(2**30)  # a value that occurs in no list
 
 
 def random_files(rng):
-    """Return the rows of each file. Some files are empty, and in some all lists are."""
+    """Return a list of random rows for each file, including empty files and files with only empty token lists."""
     sizes = [0, 0, 1, 2, 90] + [rng.randrange(3, 40) for _ in range(rng.randrange(4, 9))]
     rng.shuffle(sizes)
     words = ["a", "Zoë", "雨", "🙂", ",", ";", '"', "'", "\n", "\t", " ", "12", "null", "{}"]
@@ -69,7 +70,7 @@ def random_files(rng):
 
 
 def random_cases(rng):
-    """Return cases that have each value of each dimension at least once."""
+    """Return random test cases that together cover every value in DIMENSIONS."""
     columns = [
         rng.sample(list(itertools.islice(itertools.cycle(values), CASES)), CASES) for values in DIMENSIONS.values()
     ]
@@ -89,7 +90,7 @@ class Interrupted(Exception):
     pass
 
 
-# The transform of a resumed write has to look the same in both calls, so its state is in the environment.
+# A resumed write requires an unchanged transform, so the countdown is kept in an environment variable.
 def counting_transform(row):
     left = int(os.environ["ROWS_LEFT"])
     if left == 0:
@@ -103,7 +104,7 @@ def plain(value):
 
 
 class Run:
-    """One case. Each step adds to seen what it has really done."""
+    """Runs one test case, and records in `seen` the dimension values and events that it actually exercised."""
 
     def __init__(self, case, rng, rows, folder, command, server, monkeypatch, seen):
         self.case = case
@@ -131,14 +132,14 @@ class Run:
             raise ValueError(done.stderr)
 
     def path(self, folder, name):
-        """Return the path or URL of a name in a folder."""
+        """Return the local path or the HTTP URL of folder/name, depending on the test case."""
         if self.case.place == "local":
             return str(folder / name)
         mode = "ranges" if self.case.place == "http" else "whole"
         return f"http://127.0.0.1:{self.server.server_port}/{mode}/{folder.relative_to(self.server.folder)}/{name}"
 
     def indexed(self, folder, name):
-        """Return what opens the data: its path, or that of a new index."""
+        """Return the path or URL to open: a newly built index if the test case uses one, or else the data."""
         if self.case.index == "no":
             return self.path(folder, name)
         source = folder / name if self.case.index == "made locally" else self.path(folder, name)
@@ -146,7 +147,7 @@ class Run:
         return self.path(folder, "data.index")
 
     def rewrite(self, path):
-        """Store the data as shards, and return their folder."""
+        """Convert the dataset at `path` to shard files, and return their directory."""
         out = self.folder / f"shards-{self.budget}"
         how = self.case.rewrite
         rows = self.rng.randrange(20, 70)
@@ -181,12 +182,13 @@ class Run:
         row = {
             **row,
             **{f"json.{key}": value for key, value in row.get("json", {}).items()},
-        }  # rows keep a tar file's JSON whole
+        }  # rows from a tar file keep their JSON fields nested
         got = {column: plain(row[name]) for column, name in self.names.items()}
         assert got == {column: self.rows[sample][column] for column in self.names}, f"row {sample}"
 
     def watch_cache(self):
-        shards = set(glob.glob(f"{self.cache}/*/0*/shards*/*.arrow"))  # Path.glob fails if a folder vanishes
+        # Path.glob fails if a directory is deleted during the scan.
+        shards = set(glob.glob(f"{self.cache}/*/0*/shards*/*.arrow"))
         if self.budget and self.cached - shards:
             self.seen["events"].add("an eviction")
         self.cached = shards
@@ -204,7 +206,7 @@ class Run:
                 self.compare(sample, row)
 
     def lists(self):
-        """Return the names of the columns whose type doesn't fix their length."""
+        """Return the names of the variable-length list columns."""
         ragged = FORMATS[self.case.format].ragged if not self.case.rewrite.startswith("write") else ["tokens"]
         return [self.names[column] for column in ragged if column in self.names]
 
@@ -241,7 +243,10 @@ class Run:
         return [dict(zip(columns, values)) for values in zip(*columns.values())]
 
     def steps(self, loaders, count=None):
-        """Let the ranks read in step, and return the samples of each step without padding."""
+        """Read and verify batches from all ranks in lockstep.
+
+        Return the sorted sample indices of each step, excluding padding.
+        """
         steps = []
         for batches in itertools.islice(itertools.zip_longest(*loaders), count):
             step = []
@@ -270,7 +275,7 @@ class Run:
             ranks = case.ranks if case.resume == "on the same ranks" else case.ranks % 4 + 1
             steps += self.steps(self.loaders(path, ranks, options, state))
         assert sorted(itertools.chain(*steps)) == list(range(len(self.rows)))
-        if case.order in ("sequential", "shuffled", "torch"):  # the others depend on the shard boundaries
+        if case.order in ("sequential", "shuffled", "torch"):  # the other orders depend on shard boundaries
             samples = range(len(self.rows))
             alone = shardfeed.Loader(
                 samples, GLOBAL_BATCH, order=case.order, seed=self.order_seed, collate_fn=sorted, num_workers=0
@@ -286,7 +291,7 @@ class Run:
             self.read_epoch(path, options)
 
     def within_budget(self, step, *args):
-        """Run a step. While it is refused since the cache is too small for its order, raise the budget."""
+        """Call step(*args), and retry with a larger cache size limit whenever the cache is too small."""
         while True:
             self.env.setenv("SHARDFEED_CACHE_SIZE", str(self.budget or ""))
             try:
@@ -329,7 +334,7 @@ class Run:
         self.note("format", "rewrite", "place", "index", "budget", "cache", "columns", "reading")
 
 
-@pytest.mark.filterwarnings("ignore")  # small and damaged caches warn
+@pytest.mark.filterwarnings("ignore")  # small or corrupt caches cause warnings
 @pytest.mark.parametrize("seed", seeds("SHARDFEED_TEST_METAMORPHIC", "1:2"))
 def test_same_rows(seed, tmp_path, command, server, monkeypatch):
     rng = random.Random(seed)

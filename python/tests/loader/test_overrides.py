@@ -1,4 +1,4 @@
-"""An option that a Loader gets overrides that of its Dataset, even if it equals the default."""
+"""An option passed to a Loader overrides the same option of its Dataset, even if the value is the default."""
 
 import numpy as np
 import pytest

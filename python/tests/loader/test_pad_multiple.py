@@ -1,4 +1,4 @@
-"""pad_multiple gives the same lengths whether Go or Python pads the rows."""
+"""pad_multiple produces the same lengths whether Go or Python pads the rows."""
 
 import itertools
 import json

@@ -1,4 +1,4 @@
-"""A Loader finds its rank late, and can be sent to the process of a rank."""
+"""A Loader detects its rank lazily, so it can be created first and then sent to each rank's process."""
 
 import copy
 import pickle

@@ -1,4 +1,4 @@
-"""A refusal of Go speaks of Python's state and options."""
+"""When the reader process rejects a saved state, the error uses the terms of the Python API."""
 
 import pytest
 
@@ -17,6 +17,7 @@ def test_another_global_batch_is_explained(accumulation, product):
 
 
 def test_the_words_of_an_order_get_no_explanation():
+    """The hint about batch sizes is not added just because an order's name contains "global batch"."""
     with (
         load(range(100), 4) as loader,
         pytest.raises(ValueError, match=r"^the saved state does not match the current run: .* to keyed/1\(100\)$"),

@@ -1,4 +1,4 @@
-"""The user's own sampler or batch sampler."""
+"""Tests of Loader with a custom sampler or batch sampler."""
 
 import itertools
 import json

@@ -1,4 +1,4 @@
-"""The Datasets of a program share a process."""
+"""The Datasets in a program share one reader process."""
 
 import os
 import pickle
@@ -32,7 +32,7 @@ def first(data):
 
 
 def eventually(condition):
-    """Wait for what another process does without telling."""
+    """Poll until condition() is true, and fail after two minutes."""
     deadline = time.monotonic() + 120
     while not condition():
         assert time.monotonic() < deadline
@@ -111,8 +111,8 @@ def test_forks(tmp_path):
 
     assert in_child(read_and_drop) == "([0, 5, 10], [])"
     table = sets[1]._feed
-    assert first(sets[1]) == 5 and sets[1]._feed is table  # the child has closed nothing
-    table.close()  # as if the parent had dropped it after the fork
+    assert first(sets[1]) == 5 and sets[1]._feed is table  # the child did not close the parent's dataset
+    table.close()  # simulate the parent deleting the Dataset after the fork
     assert in_child(lambda: (list(map(first, sets)), len(children()))) == "([0, 5, 10], 1)"
 
 
@@ -122,7 +122,7 @@ def test_an_interrupted_opening_ends_alone(tmp_path, store):  # noqa: F811
 
     def interrupt(request):
         signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
-        request.connection.recv(1)  # until the process hangs up
+        request.connection.recv(1)  # blocks until the reader process disconnects
         hung_up.set()
 
     hung_up, store.fault = threading.Event(), interrupt
@@ -130,7 +130,7 @@ def test_an_interrupted_opening_ends_alone(tmp_path, store):  # noqa: F811
     with pytest.raises(KeyboardInterrupt):
         Dataset(store.url + "/0.parquet")
     signal.signal(signal.SIGINT, handler)
-    assert hung_up.wait(25)  # before a request would end by itself
+    assert hung_up.wait(25)  # shorter than the request's timeout
     assert first(data) == 5 and data._feed is table
 
 

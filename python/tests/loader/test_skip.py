@@ -1,4 +1,4 @@
-"""Loader.skip leaves out batches, and the state follows."""
+"""Loader.skip skips batches and advances the saved state accordingly."""
 
 import pytest
 
@@ -10,7 +10,7 @@ pytestmark = pytest.mark.filterwarnings("error::UserWarning")
 
 @pytest.fixture(params=["dataset", "epochs", "endless"])
 def make(request, tmp_path):
-    """Return a function that makes a Loader. An epoch has 10 batches."""
+    """Return a function that creates a Loader, which is either infinite or has 10 batches per epoch."""
     write_files(tmp_path)
     data = (
         Dataset(tmp_path).select(range(20))

@@ -1,4 +1,7 @@
-"""stats names the stage that was made slow. The slow parts compute, so a busy machine slows all alike."""
+"""Loader.stats() reports the stage that a test has slowed down as the bottleneck.
+
+The delays use the CPU instead of sleeping, so that a busy machine slows all stages equally.
+"""
 
 import http.server
 import threading
@@ -16,6 +19,7 @@ def busy(value=None):
 
 
 def stats(data, size, work=lambda: None, **options):
+    """Iterate over a new Loader for one epoch, calling work() after each batch, and return its stats."""
     loader = Loader(data, size, as_="numpy", **options)
     for _ in loader:
         work()
@@ -53,7 +57,10 @@ def test_download(tmp_path, monkeypatch):
     content = b'{"a": 1, "text": "%s"}\n' % (b"x" * 1000) * 1000
 
     class Slow(http.server.BaseHTTPRequestHandler):
-        """It obeys Range. Otherwise the look at the file's format would fetch all of it, which stats doesn't count."""
+        """Serves the file slowly, with support for range requests.
+
+        Without ranges, format detection would download the whole file, and stats() doesn't count that time.
+        """
 
         def do_HEAD(self):
             first, last = map(

@@ -1,4 +1,4 @@
-"""timeout covers opening and reading, and its error names what the Loader waits for."""
+"""The timeout option applies to opening and reading, and its error says what the Loader was waiting for."""
 
 import os
 import pickle
@@ -16,11 +16,11 @@ from file_server import Files, Server
 
 pyarrow = pytest.importorskip("pyarrow")
 parquet = pytest.importorskip("pyarrow.parquet")
-pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # of the outages
+pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the simulated outages cause warnings
 
 
 class Faulty(Files):
-    """Calls the server's function fault first, which may answer in its place."""
+    """A file handler that first calls server.fault(request), and serves the file only if that returns false."""
 
     def do_HEAD(self):
         return b"" if self.server.fault(self) else super().do_HEAD()
@@ -56,7 +56,10 @@ def outage(request):
 
 
 def times_out(load, *texts):
-    """Check the error of a loop. A slow machine needs a longer timeout to get to the wait."""
+    """Assert that loading times out with an error message that contains all of `texts`.
+
+    Retry with longer timeouts, because a slow machine may time out before it reaches the blocking operation.
+    """
     for timeout in 1.5, 6, 24:
         with pytest.raises(RuntimeError, match=f"timed out after {timeout} s") as caught:
             list(load(as_="numpy", timeout=timeout))
@@ -80,7 +83,7 @@ def test_reading(store, index, options):
         store.fault = outage
         return loader
 
-    # With workers, the error comes from the wait for their batch, and does not say "reading files".
+    # With workers, the timeout occurs while waiting for a worker's batch, so the error doesn't say "reading files".
     activity = "waiting for" if options.get("num_workers") else "reading files"
     times_out(load, activity, ".parquet", "503")
 
@@ -149,7 +152,10 @@ def test_a_stopped_process_is_named(store, index):
 
 @pytest.mark.parametrize("timeout, seconds", [(0, None), (60, 300), (3600, 3600)])
 def test_go_outlasts_an_outage_of_the_timeout(monkeypatch, timeout, seconds):
-    """Go's own tests show that it waits so long."""
+    """The Loader passes its timeout to the reader process as the I/O timeout, raised to at least 300 s.
+
+    The Go tests check that the reader process keeps retrying for that long.
+    """
     requests, call = [], Calls.call
     monkeypatch.setattr(Calls, "call", lambda calls, request: requests.append(request) or call(calls, request))
     Loader([0], as_="numpy", timeout=timeout)
@@ -172,7 +178,7 @@ def test_a_stored_listing_ends_the_wait_for_a_store(store):
 
 
 def test_work_is_no_wait(store, tmp_path):
-    """No machine opens or resumes within this timeout."""
+    """Opening and resuming a local dataset succeed with a 1 µs timeout, because only waiting counts."""
     data = Dataset(tmp_path / "0.parquet").split(0.5)[0]
     state = Loader(data, 1, as_="numpy").state_dict()
     loader = Loader(data, 1, as_="numpy", timeout=1e-6)
@@ -198,7 +204,7 @@ def test_an_uploaded_index_names_the_likely_url_of_its_files(store, command, tmp
 
 
 def test_close_returns_if_the_process_outlives_its_kill(tmp_path, monkeypatch):
-    """A process that waits for a hung mount does that."""
+    """close() returns even if the reader process survives SIGKILL, as it does on a hung mount."""
     (tmp_path / "a.csv").write_text("x\n1\n")
     loader, survivors = Loader(tmp_path / "a.csv", as_="numpy"), []
     with monkeypatch.context() as patch:

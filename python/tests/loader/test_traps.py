@@ -1,4 +1,4 @@
-"""What spoils training warns once, when it happens, and correct programs get no warning."""
+"""Mistakes that would silently harm training cause one warning when they occur, and correct programs cause none."""
 
 import argparse
 import functools
@@ -15,6 +15,7 @@ from warned import does_not_warn, warns_once
 
 
 def parquet(path, **columns):
+    """Write the columns to a Parquet file, and open it as a Dataset."""
     pq.write_table(pa.table(columns), path)
     return Dataset(path)
 
@@ -29,7 +30,7 @@ PROMPT = [[int(token % 100 > 3) for token in document] for document in DOCUMENTS
 
 
 def counted(batches):
-    """Return the tokens that count for the loss."""
+    """Return the set of tokens that contribute to the loss, that is, all labels other than -100."""
     return {int(label) for batch in batches for label in batch["labels"].ravel() if label != -100}
 
 
@@ -97,7 +98,7 @@ def test_masks_that_change_nothing(tmp_path):
 @pytest.mark.parametrize("left", [False, True])
 @pytest.mark.parametrize("stored", [False, True])
 def test_padded_rows(tmp_path, left, stored):
-    def padded(values):  # only the last rows
+    def padded(values):  # pads only the last two rows
         return [row if i < 38 else [0] * 3 * left + row + [0] * 3 * (not left) for i, row in enumerate(values)]
 
     data = parquet(
@@ -226,10 +227,12 @@ def test_generators_that_do_no_harm():
             return random.random() + np.random.random() + np.random.default_rng(sample_seed()).random() + bool(SHARED)
 
         for _ in Loader(range(16), 2, transform=transform, collate_rows=list, num_workers=0, as_="numpy"):
-            SHARED.random()  # only the loop draws from it
+            SHARED.random()  # used by the training loop, but not by the transform
 
 
 class Frames:
+    """A dataset whose samples all equal the epoch that was passed to set_epoch."""
+
     def __init__(self, shared=False):
         self.epoch = multiprocessing.Value("i", 0) if shared else 0
 
@@ -247,6 +250,7 @@ class Frames:
 
 
 def epochs_seen(frames, wrap=lambda data: data, calls=True, **options):
+    """Run three epochs, and return the epoch number that the dataset saw while loading each one."""
     loader = Loader(wrap(frames), 4, collate_fn=max, as_="numpy", **{"num_workers": 1, **options})
     return [frames.set_epoch(epoch * calls) or max(loader) for epoch in range(3)]
 

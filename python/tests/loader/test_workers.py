@@ -1,4 +1,4 @@
-"""The user's Dataset, transforms and collators run in the Loader. DataLoader is the oracle."""
+"""Tests of custom Datasets, transforms and collate functions in a Loader, compared with PyTorch's DataLoader."""
 
 import collections
 import dataclasses
@@ -37,10 +37,12 @@ class Samples:
 
 
 def draw(i):
+    """Return the index, one random number each from Python, NumPy and PyTorch, and the sample's seed."""
     return i, random.random(), numpy.random.rand(), torch.rand((), dtype=torch.float64).item(), shardfeed.sample_seed()
 
 
 def same(got, want):
+    """Assert that two nested structures have exactly the same types and values."""
     assert type(got) is type(want)
     if isinstance(want, torch.Tensor):
         torch.testing.assert_close(got, want, rtol=0, atol=0)
@@ -119,7 +121,7 @@ def test_samples_are_the_same_on_any_ranks_and_workers():
 
 
 def test_seeds_stay():
-    """A resumed run must get the augmentation that it would have got before an upgrade."""
+    """Per-sample seeds must not change between releases, so that resumed runs get the same augmentations."""
     want = (0, 0.41683352276030294, 0.27224668726832313, 0.8627168030045167, 3763714829)
     assert next(iter(Loader(Samples(1, draw), seed=7, num_workers=0, collate_fn=list))) == [want]
 

@@ -1,4 +1,4 @@
-"""User code that raises, crashes or hangs, and wrong arguments."""
+"""Tests of user code that raises, crashes or hangs, and of invalid arguments."""
 
 import faulthandler
 import json
@@ -26,6 +26,7 @@ class Odd(Exception):
 
 
 def failing(fail, rows=(13,)):
+    """Return a dataset of 20 samples that calls fail() for the indices in `rows`."""
     return Samples(20, lambda i: fail() if i in rows else draw(i))
 
 
@@ -131,17 +132,17 @@ def test_nothing_is_left(table):
         for _ in Loader(data, 4, transform=dict, num_workers=2):
             break
         del _
-        assert len(children()) == before[0]  # without the garbage collector
+        assert len(children()) == before[0]  # the processes exit without a garbage collection
         assert left() == before
     for _ in Loader(path, 50, collate_fn=dict):
-        assert len(children()) == before[0] + 1  # no worker
+        assert len(children()) == before[0] + 1  # only the reader process, and no workers
 
 
 def test_ended_workers_keep_no_lock():
     lock, inside = multiprocessing.Lock(), multiprocessing.Semaphore(0)
 
     def locked(row):
-        with lock:  # as tqdm does within datasets
+        with lock:  # tqdm takes a lock like this inside Hugging Face datasets
             inside.release()
             return sum(range(2_000_000))
 
@@ -166,7 +167,8 @@ def test_stuck_workers_end_with_python():
     with subprocess.Popen([sys.executable, "-c", STUCK], stdout=subprocess.PIPE, bufsize=0) as python:
         python.stdout.readline(), python.stdout.readline()
         python.kill()
-        assert select.select([python.stdout], [], [], 30)[0] and python.stdout.read() == b""  # no process has the pipe
+        # End of file means that every process holding the pipe has exited.
+        assert select.select([python.stdout], [], [], 30)[0] and python.stdout.read() == b""
 
 
 @pytest.mark.parametrize("then", [crash, lambda: 1 / 0])
@@ -175,7 +177,7 @@ def test_children_of_workers_end(then):
     with pytest.raises((RuntimeError, ZeroDivisionError), match="row 13"):
         list(Loader(failing(lambda: (subprocess.Popen(["sleep", "60"], stdout=write), then())), 4))
     os.close(write)
-    assert select.select([read], [], [], 20)[0]  # no process has the pipe
+    assert select.select([read], [], [], 20)[0]  # every process holding the pipe has exited
     os.close(read)
 
 
