@@ -12,14 +12,16 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// unread is data of which only the plan is used.
+// planOnlyData is a dataset with the given number of rows, for tests that inspect only the plan. Its Read method
+// always fails.
 type unread int
 
 func (n unread) Len() int { return int(n) }
 
 func (unread) Read(context.Context, batch.Step) (*batch.Batch, error) { return nil, context.Canceled }
 
-// accumulating returns the pipelines of all ranks for a shape: ranks, batch size and accumulation.
+// openRanks returns one pipeline per rank. shape contains the world size, the batch size and the number of gradient
+// accumulation steps.
 func accumulating(t *testing.T, rows int, cfg pipeline.Config, shape [3]int) (all []*pipeline.Pipeline) {
 	t.Helper()
 	cfg.World, cfg.BatchSize, cfg.Accumulation = shape[0], shape[1], shape[2]
@@ -107,7 +109,8 @@ func TestAccumulationResumes(t *testing.T) {
 	}
 }
 
-// Earlier releases ignore the name of the order if the first " over " is followed by a run state.
+// The accumulation settings must come before the first " over " in a cursor's Order. Otherwise, earlier releases
+// would overlook them, because they ignore the order's name if the first " over " is followed by a run state.
 func TestAccumulationStandsBeforeTheFirstOver(t *testing.T) {
 	plain := accumulating(t, 41, pipeline.Config{Order: pipeline.StreamingAuto}, [3]int{2, 6, 1})[0].Cursor(batch.Step{})
 	got := accumulating(t, 41, pipeline.Config{Order: pipeline.StreamingAuto}, [3]int{2, 2, 3})[0].Cursor(batch.Step{})
@@ -137,7 +140,8 @@ func TestAccumulationRefuses(t *testing.T) {
 	}
 }
 
-// The first batches of the step were trained with the old weights, and the rest must match them.
+// Resuming with new mixture weights fails in the middle of an optimizer step, because the step's first batches were
+// sampled with the old weights. It succeeds at the end of the step.
 func TestNoChangeWithinAnOptimizerStep(t *testing.T) {
 	web, code := newFolder(t, "web", 0, 50), newFolder(t, "code", 1, 50)
 	cfg := pipeline.Config{BatchSize: 2, Accumulation: 3, AllowChanges: true}

@@ -23,8 +23,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// The tests of this file, with TestFollowingTheAdviceHalvesTheWait and TestAdviceTellsTheStartFromGaps, get each
-// piece of advice from a pipeline whose data has that problem.
+// Each test in this file creates a bottleneck in a pipeline, and checks the advice from Stats.Bottleneck.
+// TestFollowingAdviceHalvesStallTime and TestAdviceDistinguishesStartupFromEpochGaps cover the remaining advice.
 
 func TestAdviceForWorkersThatWait(t *testing.T) {
 	path := write(t, ids(640))
@@ -32,7 +32,7 @@ func TestAdviceForWorkersThatWait(t *testing.T) {
 		time.Sleep(12 * tick)
 		return b, nil
 	}
-	slowMemory := shards.Options{Alloc: &slow{}} // it delays the stage that gathers rows, as a slow mount does
+	slowMemory := shards.Options{Alloc: &slow{}} // delays the gather stage, like a slow file system
 	for want, openPipeline := range map[string]func(*testing.T) *pipeline.Pipeline{
 		"copy the data to a faster disk": func(t *testing.T) *pipeline.Pipeline {
 			return open(t, path, pipeline.Config{BatchSize: 16, Workers: 2, Options: slowMemory})
@@ -71,7 +71,8 @@ func TestAdviceForWorkersThatWait(t *testing.T) {
 	}
 }
 
-// awaitAdvice runs epochs until the advice has all fragments. On a busy machine, a short run may rightly get other advice.
+// awaitAdvice runs epochs until the advice from Stats.Bottleneck contains all the fragments, and fails after a
+// minute. It retries because a short run on a busy machine may have a different bottleneck.
 func awaitAdvice(t *testing.T, p *pipeline.Pipeline, fragments ...string) {
 	t.Helper()
 	deadline := time.Now().Add(time.Minute)
@@ -92,7 +93,7 @@ func awaitAdvice(t *testing.T, p *pipeline.Pipeline, fragments ...string) {
 	}
 }
 
-// jsonRows returns a folder with the file rows.jsonl.
+// writeJSONRows writes the given number of rows to rows.jsonl in a new directory, and returns the directory.
 func jsonRows(t *testing.T, rows int) string {
 	dir := t.TempDir()
 	content := strings.Repeat(`{"id": 1, "score": 0.12345}`+"\n", rows)
@@ -102,7 +103,8 @@ func jsonRows(t *testing.T, rows int) string {
 	return dir
 }
 
-// These run on the real clock, because synctest's stands still while a goroutine computes.
+// When the workers are CPU-bound, Stats.Bottleneck suggests a fix that suits the workload. The test uses the real
+// clock, because synctest's fake clock doesn't advance while a goroutine computes.
 func TestAdviceForWorkersThatCompute(t *testing.T) {
 	long.Test(t)
 	if runtime.NumCPU() < 2 {
@@ -137,7 +139,7 @@ func TestAdviceForDownloads(t *testing.T) {
 	t.Setenv("SHARDFEED_CACHE", t.TempDir())
 	files := http.FileServer(http.Dir(jsonRows(t, 1000)))
 	server := testserver.Start(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		time.Sleep(100 * time.Millisecond) // the latency of the network
+		time.Sleep(100 * time.Millisecond) // simulate network latency
 		files.ServeHTTP(w, r)
 	}))
 	p := open(t, server.URL+"/rows.jsonl", pipeline.Config{BatchSize: 500, Workers: 2})

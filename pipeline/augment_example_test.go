@@ -20,7 +20,7 @@ func ExampleImages_augment() {
 			augment.RandomErasing{P: new(0.25), Noise: true},
 		},
 	}
-	// A program sets Config.Images to these options. Their decoder also works on single files.
+	// A training program assigns these options to Config.Images. You can also use them to decode a single file.
 	decoder, err := training.Decoder(1)
 	if err != nil {
 		log.Fatal(err)

@@ -19,7 +19,8 @@ var (
 	warps  = augment.List{augment.RandAugment{}}
 )
 
-// Augment depends on the seed and the epoch, and a resumed epoch has the same bits.
+// A resumed epoch yields the same augmented pixels as an uninterrupted one. A different seed or epoch yields
+// different pixels.
 func TestAugmentResumes(t *testing.T) {
 	path := write(t, ramps(t, "photo", 12, 20, 16))
 	pixels := func(seed uint64, epoch, skip int) (all []byte) {
@@ -43,7 +44,8 @@ func TestAugmentResumes(t *testing.T) {
 	}
 }
 
-// Changes of color differ between columns, and leave masks and crops alone.
+// Color jitter is applied independently to each image column. It doesn't change the mask column or the mask's random
+// crop.
 func TestAugmentBesideOtherColumns(t *testing.T) {
 	columns := []batch.Column{ramps(t, "left", 7, 20, 16), ramps(t, "right", 7, 20, 16), grays(t, "mask", 7, 20, 16)}
 	both := func(own pipeline.Images) pipeline.Images {
@@ -61,7 +63,8 @@ func TestAugmentBesideOtherColumns(t *testing.T) {
 	}
 }
 
-// Only their values show that these columns belong to the photo.
+// A geometric augmentation causes a warning if it would misalign an image with another column, here a thumbnail or
+// bounding boxes. Both columns can be recognized only from their values.
 func TestAugmentWarns(t *testing.T) {
 	boxes := batch.Ragged("objects", [][]byte{[]byte(`{"bbox": [1, 2, 3, 4]}`)})
 	for _, other := range []batch.Column{ramps(t, "small", 1, 2, 2), boxes} {
@@ -72,7 +75,7 @@ func TestAugmentWarns(t *testing.T) {
 	}
 }
 
-// grays returns a column of n gray images whose values count up.
+// grayImages returns a column of n identical grayscale PNG images with increasing pixel values.
 func grays(t *testing.T, name string, n, width, height int) batch.Column {
 	m := image.NewGray(image.Rect(0, 0, width, height))
 	for i := range m.Pix {

@@ -11,7 +11,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// shardsRead returns how many shards of 10 rows some steps read.
+// countShardsRead returns the number of distinct shards that the row IDs in steps belong to, assuming 10 rows per
+// shard.
 func shardsRead(steps ...[]int) int {
 	seen := map[int]bool{}
 	for _, id := range slices.Concat(steps...) {
@@ -20,7 +21,8 @@ func shardsRead(steps ...[]int) int {
 	return len(seen)
 }
 
-// The first batch of a rank needs a quarter of the rank's shards, and an epoch only its share.
+// With StreamingAuto, each of 3 ranks reads only 16 of the 48 shards in an epoch, and only 4 shards for its first
+// batch.
 func TestAutoBoundsTheFirstBatch(t *testing.T) {
 	dir := write(t, ids(480))
 	for rank := range 3 {
@@ -43,7 +45,8 @@ func TestAutoWarnsOfFewLanes(t *testing.T) {
 	}
 }
 
-// The lanes of light sources don't make up for those that a heavy one lacks.
+// StreamingAuto warns if a heavily weighted source reads too few shards at a time, even if the mixture has enough
+// lanes in total.
 func TestAutoWarnsOfAStarvedSource(t *testing.T) {
 	large := newFolder(t, "large", 0, slices.Repeat([]int{9000}, 7)...)
 	small := pipeline.Source{Name: "small", Data: pipeline.Files(write(t, ids(160)), shards.Options{}), Weight: 1}
@@ -58,7 +61,8 @@ func TestAutoWarnsOfAStarvedSource(t *testing.T) {
 	}
 }
 
-// 5 ranks choose other lanes than 2, unless they resume, also from the very start.
+// StreamingAuto chooses its lanes based on the world size. A run that is saved on 2 ranks and resumed on 5 must keep
+// the original lanes and yield the same rows, even if it was saved before the first step.
 func TestAutoResumesWithItsLanes(t *testing.T) {
 	web, code := newFolder(t, "web", 0, slices.Repeat([]int{10}, 24)...), newFolder(t, "code", 1, slices.Repeat([]int{10}, 8)...)
 	for _, data := range []pipeline.Dataset{web.data(), unnamed(0, web.at(3), code.at(1))} {

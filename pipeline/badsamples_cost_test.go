@@ -24,7 +24,8 @@ import (
 
 func jpegPath(dir string, i int) string { return filepath.Join(dir, fmt.Sprintf("%04d.jpg", i)) }
 
-// jpegFolder writes n noisy images, and truncates the bad ones to half their length.
+// writeJPEGs writes n JPEG images of random noise to a new directory, and returns the directory. The files whose
+// indices are in bad are truncated to half their length.
 func jpegFolder(t testing.TB, n, width, height int, bad []int) string {
 	var files [7]bytes.Buffer
 	for i := range files {
@@ -47,7 +48,7 @@ func jpegFolder(t testing.TB, n, width, height int, bad []int) string {
 	return dir
 }
 
-// attemptCounter counts slabs. Each attempt to read a step allocates one.
+// attemptCounter is an allocator that counts the attempts to read a batch. Each attempt allocates one slab.
 type attemptCounter struct{ atomic.Int64 }
 
 func (a *attemptCounter) Get(n int) ([]byte, error) { a.Add(1); return batch.Heap.Get(n) }
@@ -64,7 +65,7 @@ func TestBadImagesAreFoundInOneAttempt(t *testing.T) {
 		for _, drop := range []bool{false, true} {
 			cfg := pipeline.Config{BatchSize: 32, Order: "sequential", Images: images, DropBad: drop}
 			cfg.SkipBad = len(bad)
-			// The reference reads intact files, and learns of one bad sample in each attempt.
+			// The reference pipeline reads intact files, and its transform rejects one bad sample per attempt.
 			slow := cfg
 			slow.Transform = func(_ context.Context, b *batch.Batch) (*batch.Batch, error) {
 				for _, sample := range b.Samples {
@@ -127,6 +128,7 @@ func BenchmarkDamagedImages(b *testing.B) {
 	}
 }
 
+// firstEpochCPU opens the dataset in dir, and returns the CPU time needed to read its first epoch.
 func firstEpochCPU(b *testing.B, dir string, cfg pipeline.Config) time.Duration {
 	p, err := pipeline.Files(dir, cfg.Options).Open(b.Context(), cfg)
 	if err != nil {
@@ -142,7 +144,7 @@ func firstEpochCPU(b *testing.B, dir string, cfg pipeline.Config) time.Duration 
 	return pace.CPUTime() - before
 }
 
-// rejections returns a SampleError for each sample that is bad.
+// sampleErrors returns a SampleError for each sample for which isBad returns true.
 func rejections(samples []int, isBad func(int) bool) (errs []error) {
 	for _, sample := range samples {
 		if isBad(sample) {
@@ -152,7 +154,8 @@ func rejections(samples []int, isBad func(int) bool) (errs []error) {
 	return errs
 }
 
-// validatedRows is a dataset of 40 numbers, whose Read first validates the samples.
+// validatedRows is a dataset of the numbers 0 to 39. Its Read method calls the function with the requested samples,
+// and fails if the function returns an error.
 type validatedRows func(samples []int) error
 
 func (validatedRows) Len() int { return 40 }
@@ -164,7 +167,8 @@ func (validate validatedRows) Read(_ context.Context, step batch.Step) (*batch.B
 	return batch.From(step, batch.Values("n", step.Samples))
 }
 
-// Joined errors give the same batch as one error at a time, with fewer failed calls.
+// Reporting all bad samples at once with errors.Join yields the same batch as reporting them one at a time, but needs
+// fewer retries.
 func TestJoinedSampleErrorsAreHandledInOneAttempt(t *testing.T) {
 	isBad := func(sample int) bool { return sample%5 == 2 }
 	valid := pipeline.Own("valid", validatedRows(func([]int) error { return nil }))

@@ -23,13 +23,15 @@ import (
 
 const shardRows = 16
 
-// lossy is a directory of shards, with an index beside it, on a disk and on a server. Row i has the
-// id first+i, and tokens that all have that value.
+// shardFixture is an indexed directory of shard files that a test can read locally or over HTTP, and delete shards
+// from.
 type lossy struct {
 	dir    string
 	server *testserver.Server
 }
 
+// newShardFixture writes the given number of shard files, indexes them and serves them over HTTP. Row i has the ID
+// first+i, and between width and width+2 tokens that all equal its ID.
 func newLossy(t *testing.T, first, files, width int) lossy {
 	t.Helper()
 	root := t.TempDir()
@@ -64,7 +66,7 @@ func (l lossy) lose(t *testing.T, numbers ...int) {
 	}
 }
 
-// paths returns all ways to open the data.
+// paths returns the local paths and the URLs from which the dataset can be opened, with and without its index.
 func (l lossy) paths() []string {
 	return []string{l.dir, l.dir + ".index", l.server.URL + "/data/index.json", l.remote()}
 }
@@ -73,9 +75,9 @@ func (l lossy) remote() string { return l.server.URL + "/data.index" }
 
 func filesAt(path string) pipeline.Dataset { return pipeline.Files(path, shards.Options{}) }
 
-// pass is an epoch, or its end, with a new cache.
+// epochResult contains the rows, warnings and error that runEpoch collected.
 type pass struct {
-	steps    [][]int // the ids, or for packed rows the tokens
+	steps    [][]int // the row IDs of each step, or the tokens if rows are packed
 	sources  []int
 	warnings []string
 	err      error
@@ -83,6 +85,7 @@ type pass struct {
 
 func (p pass) ids() []int { return slices.Concat(p.steps...) }
 
+// runEpoch opens d with an empty cache, and reads one epoch starting at step skip.
 func passOf(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, epoch, skip int) (got pass) {
 	var mu sync.Mutex
 	cfg.Cache = t.TempDir()
@@ -118,8 +121,8 @@ func skipping(rows int, cfg pipeline.Config) pipeline.Config {
 	return cfg
 }
 
-// replacements checks that only the rows of some shards differ between two passes, and returns the
-// rows that took their places.
+// checkReplacements checks that two epochs are identical, except that every row of the lost shards was replaced. It
+// returns the IDs of the replacement rows.
 func replacements(t *testing.T, before, after pass, lost ...int) (others []int) {
 	t.Helper()
 	was, is := before.ids(), after.ids()
@@ -141,6 +144,7 @@ func replacements(t *testing.T, before, after pass, lost ...int) (others []int) 
 	return others
 }
 
+// countDistinctGroups returns the number of distinct values of n/groupSize, for n in numbers.
 func distinct(numbers []int, per int) int {
 	seen := map[int]bool{}
 	for _, n := range numbers {
@@ -171,7 +175,7 @@ func TestLostShardIsReplacedAlike(t *testing.T) {
 				t.Errorf("%s, %s: %v: %+v, want the steps %v", order, path, got.err, got, want.steps)
 			}
 		}
-		// Two ranks resume in the middle, so they meet the losses in another order.
+		// Two ranks resume in the middle of the epoch, so they encounter the missing shards in a different order.
 		const skip = 13
 		cfg.World = 2
 		even := passOf(t, filesAt(l.remote()), cfg, 1, skip)
@@ -204,7 +208,7 @@ func TestLostShardCountsAgainstTheLimit(t *testing.T) {
 		t.Errorf("with the limit of the source: %v", got.err)
 	}
 
-	// The next good row after a bad one lies behind the lost shards, which count only once.
+	// The search for a bad row's replacement crosses the missing shards, which must count toward the limit only once.
 	cfg := skipping(2*shardRows+1, pipeline.Config{BatchSize: 4, Order: "sequential"})
 	cfg.Transform = func(_ context.Context, b *batch.Batch) (*batch.Batch, error) {
 		if slices.Contains(b.Samples, shardRows-1) {
@@ -284,7 +288,8 @@ func TestLostRowsAreReplacedWithinTheirSet(t *testing.T) {
 	}
 }
 
-// A cache that doesn't know of the replacements evicts their shard whenever another lane needs room.
+// The shard that supplies replacement rows for a missing shard is downloaded only a few times. If the cache didn't
+// know that this shard is still needed, it would evict it whenever another lane needs space.
 func TestLostShardDoesNotThrashTheCache(t *testing.T) {
 	l := newLossy(t, 0, 48, 2048)
 	info, err := os.Stat(filepath.Join(l.dir, shardName(0)))

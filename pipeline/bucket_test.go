@@ -15,7 +15,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// clips returns documents with their lengths as integers, and as seconds.
+// writeClips writes n documents, each with a token count and a duration in seconds. It returns the dataset's path and
+// the durations.
 func clips(t *testing.T, n int) (path string, seconds []float64) {
 	rows, counts := make([][]int32, n), make([]int32, n)
 	for i := range rows {
@@ -76,7 +77,7 @@ func TestBucketsOfSeconds(t *testing.T) {
 	if got := tokenRows(t, all.BucketBy(pipeline.Bucketing{Size: size, Lengths: seconds}), after, cursor); !reflect.DeepEqual(got, want) {
 		t.Errorf("a resume gives %v, want %v", got, want)
 	}
-	slices.Reverse(seconds) // as many buckets, with other rows
+	slices.Reverse(seconds) // the same number of buckets, but with different rows
 	if _, _, err := openSet(t, all.BucketBy(pipeline.Bucketing{Size: size, Lengths: seconds}), after).Resume(cursor); err == nil {
 		t.Error("the position fits other lengths")
 	}

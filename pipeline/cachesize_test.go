@@ -17,16 +17,19 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// machine runs the ranks of one machine on remote sources of equal shards.
+// machine simulates several ranks that share one cache, and read a mixture of remote datasets with equally sized
+// shards.
 type machine struct {
 	t       *testing.T
 	server  *testserver.Server
 	data    pipeline.Dataset
-	bytes   int64 // of all sources
+	bytes   int64 // total size of all sources
 	ranks   int
-	perRank int // samples in a step
+	perRank int // batch size of each rank
 }
 
+// newMachine starts a server with the given number of sources and files per source, and returns a simulated machine
+// whose ranks read them in batches of perRank rows.
 func newMachine(t *testing.T, sources, files, ranks, perRank int) machine {
 	const fileBytes = 128 << 10 // 64 rows
 	dir := t.TempDir()
@@ -45,7 +48,8 @@ func newMachine(t *testing.T, sources, files, ranks, perRank int) machine {
 	return m
 }
 
-// open opens all ranks with an empty cache. warnings returns those about the cache.
+// open opens one pipeline per rank, with an empty shared cache of the given size. It also returns a function that
+// lists the cache warnings so far.
 func (m machine) open(order, size string) (ranks []*pipeline.Pipeline, warnings func() []string) {
 	m.t.Setenv("SHARDFEED_CACHE_SIZE", size)
 	var mu sync.Mutex
@@ -69,7 +73,7 @@ func (m machine) open(order, size string) (ranks []*pipeline.Pipeline, warnings 
 	}
 }
 
-// read reads an epoch on all ranks in step, or less if enough returns true.
+// read reads one epoch on all ranks in lockstep. It stops early if shouldStop returns true.
 func (m machine) read(ranks []*pipeline.Pipeline, enough func() bool) {
 	var loops []func() (*batch.Batch, error, bool)
 	for _, p := range ranks {
@@ -86,7 +90,8 @@ func (m machine) read(ranks []*pipeline.Pipeline, enough func() bool) {
 	}
 }
 
-// wantFit checks that an epoch fetches each shard about once.
+// checkFitsInCache checks that, with the given sampling order and cache size, an epoch downloads each shard about
+// once and causes no cache warning.
 func (m machine) wantFit(order, size string) {
 	m.t.Helper()
 	ranks, warnings := m.open(order, size)
@@ -97,8 +102,8 @@ func (m machine) wantFit(order, size string) {
 	}
 }
 
-// If each source fits for each rank, and all together don't, the pipeline opens with a warning. The
-// cache size and the order that it names both fit.
+// Open warns if the cache is large enough for one source on one rank, but not for all sources and ranks together. The
+// warning suggests a cache size and a sampling order, and either one must fix the problem.
 func TestAdviceFits(t *testing.T) {
 	for name, c := range map[string]struct {
 		sources, files, ranks, perRank int
@@ -120,7 +125,8 @@ func TestAdviceFits(t *testing.T) {
 	}
 }
 
-// The refusal of a source that doesn't fit by itself names lanes that do.
+// Open fails if the cache is too small for even one source. The error suggests a larger cache or fewer lanes, and
+// either one must fix the problem.
 func TestRefusalNamesLanes(t *testing.T) {
 	m := newMachine(t, 1, 16, 1, 16)
 	cfg := pipeline.Config{BatchSize: m.perRank, Order: "streaming"}
@@ -134,7 +140,8 @@ func TestRefusalNamesLanes(t *testing.T) {
 	m.wantFit(advice[2], "900KB")
 }
 
-// Ranks that don't know of each other learn of it when they run short, and then name a size for all.
+// Without LOCAL_WORLD_SIZE, the ranks discover that they share a cache only when it runs out of space. The warning
+// must then suggest a cache size that is large enough for all ranks.
 func TestAdviceCountsUnknownRanks(t *testing.T) {
 	m := newMachine(t, 1, 24, 4, 2)
 	t.Setenv("LOCAL_WORLD_SIZE", "")

@@ -17,7 +17,7 @@ func TestCountingPlansNoStepAgain(t *testing.T) {
 	p, finder := new(plan), new(stepFinder)
 	finder.loaderPlan.Store(p)
 	finder.latestEpoch.Store(&epochSteps{at: at})
-	p.recent.caching(at)(3).Samples[0] = -1 // as a reader does that replaces a row
+	p.recent.caching(at)(3).Samples[0] = -1 // simulate a reader that replaces a bad row
 	if got := finder.find(tally.Position{Step: 3}).Samples; !slices.Equal(got, []int{3}) || planned != 1 {
 		t.Errorf("step 3 has the samples %v, and was planned %d times", got, planned)
 	}

@@ -41,7 +41,7 @@ func TestConsumedOmitsBatchesPrefetchedAtABreak(t *testing.T) {
 		"Map":    behindMap,
 		"both":   func(t *testing.T, s pinned.Source) pinned.Source { return behindFeeder(t, behindMap(t, s)) },
 	} {
-		for _, stride := range []int{3, 10} { // continue at the next step, or skip some
+		for _, stride := range []int{3, 10} { // 3 continues at the next step, and 10 skips steps
 			p, err := pipeline.Stream(path, pipeline.Streaming{Window: 8}).Open(t.Context(), pipeline.Config{BatchSize: 4})
 			if err != nil {
 				t.Fatal(err)

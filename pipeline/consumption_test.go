@@ -10,7 +10,8 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// Runs are resumed on other shapes, skip steps and leave epochs early.
+// Consumed reports exactly the rows and tokens that the training loop received, even if the run skips steps, leaves
+// epochs early, and resumes with a different world size or gradient accumulation.
 func TestConsumedIsWhatWasDelivered(t *testing.T) {
 	for seed := range streamCases(t, 12) {
 		random := rand.New(rand.NewPCG(seed, 6))
@@ -51,7 +52,8 @@ func TestConsumedIsWhatWasDelivered(t *testing.T) {
 	}
 }
 
-// countSteps adds some optimizer steps to the counts, and returns the last batch.
+// consumeSteps reads the given number of optimizer steps, and adds each source's rows, tokens and padding to counts.
+// It returns the position of the last batch.
 func countSteps(t *testing.T, p *pipeline.Pipeline, epoch, skip, steps, accumulation int, counts []pipeline.Consumption) (last batch.Step) {
 	for b, err := range p.Epochs(t.Context(), epoch, skip, epoch+9) {
 		if err != nil {

@@ -19,7 +19,7 @@ func TestSourcesOpenInParallel(t *testing.T) {
 	const sources = 4
 	dir := t.TempDir()
 	server := testserver.Dir(t, dir)
-	var skipped []string // the hook takes no lock
+	var skipped []string // deliberately not guarded by a lock
 	opts := shards.Options{SkipBad: 1, Skipped: func(err error) { skipped = append(skipped, err.Error()) }}
 	var sets []pipeline.Dataset
 	var asked sync.WaitGroup
@@ -35,7 +35,7 @@ func TestSourcesOpenInParallel(t *testing.T) {
 	}
 	server.SetFault(testserver.Hook(func(_ http.ResponseWriter, r *http.Request) {
 		arrive[r.URL.Path]()
-		asked.Wait() // no source gets an answer until all have asked
+		asked.Wait() // respond only after every source has sent a request
 	}))
 	cfg := pipeline.Config{}
 	cfg.Cache = t.TempDir()
@@ -43,7 +43,7 @@ func TestSourcesOpenInParallel(t *testing.T) {
 	if p.Len() != sources || len(skipped) < sources {
 		t.Fatalf("there are %d packed rows, and %q were skipped", p.Len(), skipped)
 	}
-	for some := range slices.Chunk(skipped, sources) { // pack opens the files again
+	for some := range slices.Chunk(skipped, sources) { // Pack opens the files a second time
 		for i, message := range some {
 			if !strings.Contains(message, fmt.Sprintf("/%d.jsonl", i)) {
 				t.Errorf("the rows were skipped in the order %q", skipped)

@@ -19,17 +19,19 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Document d has the tokens 100d, 100d+1, and so on.
+// documentLength returns the number of tokens, from 1 to 23, in the test document with the given ID.
 func lengthOf(document int) int { return 1 + document*document*7%23 }
 
-// model is a data set and what it should give.
+// datasetModel pairs a dataset with the IDs of the documents that it is expected to yield.
 type model struct {
 	pipeline.Dataset
 	name      string
 	documents []int
-	drawn     bool // whether an epoch may repeat and omit them
+	drawn     bool // whether an epoch may repeat or omit documents
 }
 
+// writeDocuments writes a dataset of n documents whose IDs start at first. Document d contains the tokens 100*d,
+// 100*d+1, and so on.
 func documents(t *testing.T, first, n int) model {
 	m, rows := model{name: fmt.Sprint(n)}, make([][]int32, n)
 	for i := range rows {
@@ -55,8 +57,8 @@ func openSet(t testing.TB, d pipeline.Dataset, cfg pipeline.Config) *pipeline.Pi
 	return p
 }
 
-// tokenRows returns the rows of each step on all ranks, sorted and without padding. A row has its
-// source, and then its tokens.
+// readTokenRows resumes d from a cursor on all ranks, and returns the sorted rows of each remaining step in the
+// epoch. Each row is its source index followed by its tokens, without padding.
 func tokenRows(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, from sampler.Cursor) (steps [][][]int) {
 	t.Helper()
 	for cfg.Rank = range max(1, cfg.World) {
@@ -89,6 +91,8 @@ func tokenRows(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, from sampl
 	return steps
 }
 
+// randomComposition combines the datasets in files with random Select, Weighted, Mix and Concat operations, nested to
+// the given depth.
 func randomModel(random *rand.Rand, files []model, depth int) model {
 	if depth == 0 {
 		return files[random.IntN(len(files))]
@@ -101,7 +105,7 @@ func randomModel(random *rand.Rand, files []model, depth int) model {
 		if op == 0 {
 			slices.Sort(rows)
 		}
-		if a.drawn { // keep the length, which the model takes from the documents
+		if a.drawn { // select every row, because the model's length must equal len(documents)
 			return model{a.Select(random.Perm(len(a.documents))), a.name + ".select", a.documents, true}
 		}
 		m := model{Dataset: a.Select(rows), name: a.name + ".select"}
@@ -226,7 +230,8 @@ func TestPlanIsMadeAgain(t *testing.T) {
 	}
 }
 
-// Saved positions rely on these rows. A change needs a new name for the order or the strategy.
+// The rows and cursors of plain, mixed and bucketed datasets must match the recorded checksums, because saved
+// checkpoints depend on them. To change the rows, introduce a new name for the sampling order or packing strategy.
 func TestCompositionsKeepTheirRows(t *testing.T) {
 	a, b := documents(t, 1, 57), documents(t, 100, 38)
 	some, _ := a.Split(0.8, 3, nil)

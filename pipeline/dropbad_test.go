@@ -17,7 +17,8 @@ import (
 
 var errDamagedRow = errors.New("damaged row")
 
-// rowsWithDamage has 11 rows whose values are their numbers. Reading the listed ones fails.
+// rowsWithDamage is a dataset of the numbers 0 to 10. Reading any of the rows listed in the slice returns a
+// SampleError.
 type rowsWithDamage []int
 
 func (rowsWithDamage) Len() int { return 11 }
@@ -42,7 +43,8 @@ func (d rowsWithDamage) Read(_ context.Context, step batch.Step) (*batch.Batch, 
 	return batch.From(step, batch.Values("id", values))
 }
 
-// keptAndDropped describes each batch as "[values] padding [dropped samples]".
+// describeBatches reads epoch 0 from step skip, and formats each batch as "[IDs] padding [dropped samples]". It
+// checks that the error of each dropped sample satisfies isCause.
 func keptAndDropped(t *testing.T, p *pipeline.Pipeline, skip int, isCause func(error) bool) (steps []string) {
 	t.Helper()
 	for b, err := range p.Epoch(t.Context(), 0, skip) {
@@ -61,7 +63,7 @@ func keptAndDropped(t *testing.T, p *pipeline.Pipeline, skip int, isCause func(e
 	return steps
 }
 
-// shardsOfIDs writes the rows 0 to 10 into shards of 4 rows.
+// writeIDShards writes the IDs 0 to 10 into shards of 4 rows, and returns the directory.
 func shardsOfIDs(t *testing.T) string {
 	dir := filepath.Join(t.TempDir(), "shards")
 	w, err := shards.Create(dir, shards.WriterConfig{RowsPerShard: 4})
@@ -99,7 +101,7 @@ func TestDropBad(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer p.Close()
-			for skip := range want { // later passes know the bad rows, and must still list them
+			for skip := range want { // later iterations already know the bad rows, but must still report them
 				if got := keptAndDropped(t, p, skip, isCause); !slices.Equal(got, want[skip:]) {
 					t.Errorf("from step %d: got %q, want %q", skip, got, want[skip:])
 				}
@@ -169,7 +171,8 @@ func TestDropBadErrors(t *testing.T) {
 	}
 }
 
-// An empty batch has all its columns, whatever their kind and however the data was put together.
+// If DropBad drops every sample, the empty batch still contains all columns. This applies to each column type, with
+// or without padding and concatenation.
 func TestDropBadEmptyBatchHasColumns(t *testing.T) {
 	text := filepath.Join(t.TempDir(), "rows.jsonl")
 	rows := `{"id":0,"name":"a","tokens":[1],"score":null}` + "\n" + `{"id":1,"name":"bc","tokens":[2,3],"score":1.5}` + "\n"

@@ -13,7 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Open reads a file, a folder, a pattern or a URL. Here it is a CSV file.
+// Open accepts a file, a directory, a glob pattern or a URL. This example reads a CSV file.
 func ExampleOpen() {
 	dir, err := os.MkdirTemp("", "trees")
 	exitOn(err)
@@ -34,7 +34,7 @@ func ExampleOpen() {
 	// [12]
 }
 
-// The same loop starts a run and continues it.
+// With From, the same training loop can start a new run or resume from a checkpoint.
 func ExamplePipeline_From() {
 	data, err := pipeline.New(words{"ash", "elm", "oak", "yew"}, pipeline.Config{BatchSize: 2})
 	exitOn(err)
@@ -65,7 +65,8 @@ func (s sentences) Read(_ context.Context, step batch.Step) (*batch.Batch, error
 	return batch.From(step, batch.Ragged("tokens", rows))
 }
 
-// Any type with the methods of Data gets the operations of a Dataset. Here, sentences are packed.
+// Own wraps any implementation of Data in a Dataset. This example uses it to pack in-memory sentences into rows of 4
+// tokens.
 func ExampleOwn() {
 	ctx := context.Background()
 	text := pipeline.Own("text", sentences{{1, 2, 3}, {4, 5}, {6}, {7, 8}})
@@ -81,7 +82,7 @@ func ExampleOwn() {
 	// [4 5 7 8]
 }
 
-// A fifth of the rows is held out. The same seed always gives the same parts.
+// This example holds out 20% of the rows as a test set. The same seed always produces the same split.
 func ExampleDataset_Split() {
 	test, train := pipeline.Own("trees", words{"ash", "elm", "fir", "oak", "yew"}).Split(0.2, 42, nil)
 	for _, part := range []pipeline.Dataset{train, test} {
@@ -95,7 +96,7 @@ func ExampleDataset_Split() {
 	// 1
 }
 
-// An epoch has 8 rows, and three quarters of them are trees.
+// This example mixes two datasets in a ratio of 3 to 1, with 8 rows per epoch.
 func ExampleMix() {
 	ctx := context.Background()
 	trees := pipeline.Own("trees", words{"ash", "elm", "oak"})
@@ -114,7 +115,7 @@ func ExampleMix() {
 	// Output: [6 2]
 }
 
-// A batch has rows of similar length, and at most 8 tokens with its padding.
+// This example groups rows of similar length into batches of at most 8 tokens, including padding.
 func ExampleDataset_Bucket() {
 	ctx := context.Background()
 	text := pipeline.Own("text", sentences{{1}, {2, 2, 2, 2}, {3, 3}, {4, 4, 4}, {5, 5}})
@@ -130,7 +131,8 @@ func ExampleDataset_Bucket() {
 	// 3 rows: [5 5 3 3 1 0] [1 1 1 1 1 0]
 }
 
-// GoMLX and JAX compile a model for each shape. With PadMultiple, batches have only a few.
+// GoMLX and JAX compile a model once for each input shape. PadMultiple rounds up the padded length, which reduces the
+// number of distinct shapes.
 func ExampleConfig_padMultiple() {
 	ctx := context.Background()
 	text := pipeline.Own("text", sentences{{1}, {2, 2, 2}, {3, 3, 3, 3, 3}})

@@ -12,7 +12,8 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline"
 )
 
-// Text is filtered, tokenized and packed while it is read. After the last row, the stream starts again.
+// This example filters, tokenizes and packs text while reading it. After the last row, the stream restarts from the
+// beginning.
 func ExampleStream() {
 	dir, err := os.MkdirTemp("", "stream")
 	if err != nil {
@@ -36,7 +37,7 @@ func ExampleStream() {
 			for word := range strings.FieldsSeq(rows.Text("text", i)) {
 				tokens = append(tokens, int32(len(word))) // use your model's tokenizer
 			}
-			if len(tokens) > 1 { // the filter
+			if len(tokens) > 1 { // filter out one-word documents
 				documents = append(documents, tokens)
 			}
 		}

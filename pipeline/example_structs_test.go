@@ -13,7 +13,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Structs are written as shards, and read in shuffled batches. Parquet, CSV and JSON are read in the same way.
+// This example writes structs to shard files, and reads them back in shuffled batches. Parquet, CSV and JSON files
+// are read in the same way.
 func Example_structs() {
 	check := func(err error) {
 		if err != nil {

@@ -16,7 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// A run stops after two steps, and goes on with another batch size.
+// This example stops a run after two steps, and resumes it with a different batch size.
 func ExamplePipeline_Resume() {
 	ctx := context.Background()
 	var cursor sampler.Cursor // from the checkpoint, or zero
@@ -47,7 +47,7 @@ func ExamplePipeline_Resume() {
 	// [8 9]
 }
 
-// words is a program's own data.
+// words is a custom in-memory dataset with one word per row.
 type words []string
 
 func (w words) Len() int { return len(w) }
@@ -66,7 +66,7 @@ func ExampleNew() {
 		log.Fatal(err)
 	}
 	defer data.Close()
-	for b, err := range data.Epochs(context.Background(), 0, 0, 2) { // each epoch has another order
+	for b, err := range data.Epochs(context.Background(), 0, 0, 2) { // each epoch is shuffled differently
 		if err != nil {
 			log.Fatal(err)
 		}
@@ -80,7 +80,7 @@ func ExampleNew() {
 	// epoch 1: elm oak
 }
 
-// A Transform drops the long words, and gives the others a column with their lengths.
+// This example uses a Transform to drop long words, and to return the lengths of the remaining words.
 func ExampleConfig_transform() {
 	short := func(_ context.Context, b *batch.Batch) (*batch.Batch, error) {
 		var kept []int
@@ -111,7 +111,8 @@ func ExampleConfig_transform() {
 	// step 1 [5] [3]
 }
 
-// A folder with a subfolder for each class becomes normalized crops, channels first.
+// This example reads an image directory with one subdirectory per class, and yields normalized random crops in
+// channels-first layout.
 func ExampleConfig_images() {
 	folder := makePhotos("cat/1.png", "cat/2.png", "dog/1.png")
 	defer os.RemoveAll(folder)
@@ -120,7 +121,7 @@ func ExampleConfig_images() {
 		BatchSize: 3,
 		Images: pipeline.Images{
 			Height: 32, Width: 32, Crop: "random", Flip: true,
-			Planar: true, // as nn.Conv2D and PyTorch take them
+			Planar: true, // channels first, as nn.Conv2D and PyTorch expect
 			Type:   batch.Float32, Mean: []float64{0.485, 0.456, 0.406}, Std: []float64{0.229, 0.224, 0.225},
 		},
 	})
@@ -139,7 +140,7 @@ func ExampleConfig_images() {
 	// 3 [3 32 32] 9216 [cat dog]
 }
 
-// makePhotos returns a new folder with black images.
+// writeBlackImages writes a black PNG image for each name to a new temporary directory, and returns the directory.
 func makePhotos(names ...string) string {
 	folder, err := os.MkdirTemp("", "photos")
 	var file bytes.Buffer

@@ -17,7 +17,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// floatFields has a float in each kind of field. CSV files contain only X.
+// floatFields is a row type that uses the float type F directly, and inside a pointer, a slice, an array and nested
+// structs. The CSV test files contain only X.
 type floatFields[F any] struct {
 	X       F
 	Pointer *F
@@ -31,7 +32,8 @@ func floatFieldsJSON(number string) string {
 	return strings.ReplaceAll(`{"X":#,"Pointer":#,"Slice":[#,1],"Array":[2,#],"Nested":{"X":#},"Structs":[{"X":#}]}`, "#", number)
 }
 
-// floatSource writes one row for each number. kind is "jsonl" or "csv", with the prefix "stream." for a Stream.
+// writeFloatDataset writes a file with one row per number, and returns it as a dataset. kind is "jsonl" or "csv",
+// prefixed with "stream." to get a Stream. If typ is not empty, it sets the column types in Options.Types.
 func floatSource(t *testing.T, kind, typ string, numbers ...string) pipeline.Dataset {
 	text, columns := "X\n"+strings.Join(numbers, "\n")+"\n", []string{"X"}
 	if strings.HasSuffix(kind, "jsonl") {
@@ -56,7 +58,8 @@ func floatSource(t *testing.T, kind, typ string, numbers ...string) pipeline.Dat
 	return pipeline.Files(path, opts)
 }
 
-// scanFloats returns the rows of an epoch, the type of column X, and the warnings about options without an effect.
+// scanFloats scans one epoch of d into values of type T. It also returns the type of column X, and any warnings that
+// an option has no effect.
 func scanFloats[T any](t *testing.T, d pipeline.Dataset) (all []T, typ batch.Type, warnings []string, _ error) {
 	t.Setenv("SHARDFEED_CACHE", t.TempDir())
 	cfg := pipeline.Config{BatchSize: 2, Order: "sequential"}
@@ -83,7 +86,8 @@ func scanFloats[T any](t *testing.T, d pipeline.Dataset) (all []T, typ batch.Typ
 	return all, typ, warnings, nil
 }
 
-// checkFloats compares the rows of d, in any order, with those that encoding/json decodes. It returns the type of X.
+// checkFloats checks that d contains a row for each number, with the same values that encoding/json decodes. It
+// returns the type of column X.
 func checkFloats[F any](t *testing.T, kind string, d pipeline.Dataset, numbers []string) batch.Type {
 	if strings.HasSuffix(kind, "csv") {
 		return checkFloatRows[struct{ X *F }](t, d, numbers)
@@ -135,7 +139,7 @@ func TestTypesCombinesTextFloats(t *testing.T) {
 	for _, kind := range floatSourceKinds {
 		for _, typ := range []string{"float32", "float64"} {
 			if typ == "float32" && kind != "jsonl" {
-				continue // the parsers of CSV and streams reject this type
+				continue // the CSV and Stream parsers don't support float32
 			}
 			t.Run(kind+"/"+typ, func(t *testing.T) {
 				whole, fractions := floatSource(t, kind, typ, numbers[:2]...), floatSource(t, kind, typ, numbers[2:]...)
@@ -162,7 +166,8 @@ func TestTextFloatsKeepACommonType(t *testing.T) {
 }
 
 func TestErrorsOfTextFloats(t *testing.T) {
-	// NumPy files count as Arrow: their integers are typed.
+	// Like Arrow files, NumPy files declare their types, so their integers aren't converted like numbers in text
+	// files.
 	npy := filepath.Join(t.TempDir(), "X.npy")
 	header := fmt.Sprintf("\x93NUMPY\x01\x00\x76\x00%-117s\n", "{'descr': '<i8', 'fortran_order': False, 'shape': (1,), }")
 	if err := os.WriteFile(npy, []byte(header+"\x01\x00\x00\x01\x00\x00\x00\x00"), 0o600); err != nil {

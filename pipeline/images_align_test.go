@@ -13,7 +13,8 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline"
 )
 
-// ramps returns a column of n images whose red is x and whose green is y, as shares of the sides.
+// gradientImages returns a column of n identical PNG images in which red increases from left to right and green from
+// top to bottom. A pixel's color therefore identifies its relative position.
 func ramps(t *testing.T, name string, n, width, height int) batch.Column {
 	m := image.NewRGBA(image.Rect(0, 0, width, height))
 	for y := range height {
@@ -28,7 +29,8 @@ func ramps(t *testing.T, name string, n, width, height int) batch.Column {
 	return batch.Ragged(name, slices.Repeat([][]byte{file.Bytes()}, n))
 }
 
-// decoded returns the bytes of each column in an epoch, and the warnings.
+// decodeEpoch writes the columns to a dataset, and reads one epoch with the given image options. It returns the bytes
+// of each column, and the warnings.
 func decoded(t *testing.T, images pipeline.Images, columns ...batch.Column) (data map[string][]byte, said []string) {
 	cfg := pipeline.Config{Images: images, BatchSize: 7, Order: "sequential"}
 	cfg.Warn = func(message string) { said = append(said, message) }
@@ -46,7 +48,8 @@ func decoded(t *testing.T, images pipeline.Images, columns ...batch.Column) (dat
 
 var training = pipeline.Images{Height: 16, Width: 16, Crop: "random", Flip: true}
 
-// A smaller copy shows the part of the large image, which keeps the crops that it has alone.
+// If a row contains the same image at two resolutions, both are cropped to the same region. Adding the smaller image
+// doesn't change the crops of the larger one.
 func TestTwoResolutions(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it takes long with the race detector")
@@ -143,7 +146,8 @@ func TestMeanOf255(t *testing.T) {
 	}
 }
 
-// After Weighted, the crop of a sample depends on the optimizer step, however that is split into batches.
+// When Weighted repeats a sample, the sample gets a different random crop in each optimizer step. Gradient
+// accumulation doesn't change the crops.
 func TestRepeatedSampleGetsOtherCrops(t *testing.T) {
 	const length = 8
 	data := filesAt(write(t, ramps(t, "photo", 1, 40, 30))).Weighted([]float64{1}, length)

@@ -10,7 +10,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/augment"
 )
 
-// A field that Images.options forgets would be ignored without an error.
+// Images.options must copy every field of Images to imaging.Options. A field that isn't copied would be silently
+// ignored.
 func TestAllImageOptionsAreConverted(t *testing.T) {
 	column := Images{
 		Height: 1, Width: 2, Crop: "random", Scale: []float64{3}, Ratio: []float64{4}, Resize: 5, Flip: true,

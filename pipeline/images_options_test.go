@@ -40,7 +40,8 @@ func TestBadImageOptions(t *testing.T) {
 	}
 }
 
-// A mask with a size of its own shows the same part as the photo, among other images.
+// With several image columns, a mask is paired with the main image and cropped to the same region, even if their
+// output sizes differ.
 func TestMaskFindsPhoto(t *testing.T) {
 	var columns []shards.Column
 	for _, name := range []string{"preview", "depth", "mask", "photo"} {

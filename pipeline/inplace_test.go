@@ -18,7 +18,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// numberedTokenFiles writes files in which each uint32 is its own number. The last tokens of each fill no row of 8.
+// writeTokenFiles writes three files of consecutive uint32 tokens, starting at 0, and returns their paths. Two of the
+// files end with an incomplete row of fewer than 8 tokens.
 func numberedTokenFiles(t *testing.T, dir string, header bool) (names []string) {
 	t.Helper()
 	first := uint32(0)
@@ -81,7 +82,8 @@ func TestTokensInPlaceEqualTheirCopy(t *testing.T) {
 	}
 }
 
-// A changed file gives its old rows, or an error that names it and that SkipBad doesn't hide.
+// If a file changes after it was opened, Read must return either the original rows or an error that names the file.
+// SkipBad must not suppress that error.
 func TestFilesThatChangeInPlace(t *testing.T) {
 	rewrite := func(name string) error {
 		content, _ := os.ReadFile(name)

@@ -10,8 +10,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// withImages returns documents whose tokens are their numbers. Document n has n%3 patches of two
-// values, and two positions for each token. Each tenth has more than 16 tokens.
+// multimodalDocuments returns token, position and image patch columns, with one document for each n in numbers.
+// Document n repeats the token n, and has two position IDs per token and n%3 patches. Only multiples of 10 have more
+// than 16 tokens.
 func withImages(numbers []int) []batch.Column {
 	var tokens, positions [][]int32
 	var patches [][]float32
@@ -84,12 +85,12 @@ func TestPackKeepsTheColumnsOfItsDocuments(t *testing.T) {
 }
 
 func TestPackFillsTheTokenColumnsThatDocumentsLack(t *testing.T) {
-	// The odd documents from 41 to 99 have both columns, with their tokens as values.
+	// Only the odd documents from 41 to 99 have token_type_ids and weights. Both columns are copies of the tokens.
 	has := func(n int64) bool { return n > 40 && n < 100 && n%2 == 1 }
 	documents := func(numbers []int64) []batch.Column {
 		tokens, values := make([][]int64, len(numbers)), make([][]int64, len(numbers))
 		for i, n := range numbers {
-			tokens[i] = slices.Repeat([]int64{n}, 2+int(n%19)) // some are split
+			tokens[i] = slices.Repeat([]int64{n}, 2+int(n%19)) // documents longer than 16 tokens are split
 			if has(n) {
 				values[i] = tokens[i]
 			}

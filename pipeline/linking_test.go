@@ -10,7 +10,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 )
 
-// A program with only its own data links no format and no object store. They would add about 18 MB.
+// A program that reads only a custom dataset must not link the file format readers or the object storage clients,
+// which would add about 18 MB to its binary.
 func TestOwnDataLinksNoFormatsOrStores(t *testing.T) {
 	long.Test(t)
 	t.Parallel()
@@ -23,7 +24,7 @@ func TestOwnDataLinksNoFormatsOrStores(t *testing.T) {
 		t.Fatalf("%v\n%s", err, out)
 	}
 
-	// The linker prints "a -> b" if it keeps b for the sake of a.
+	// The linker prints "a -> b" if it keeps symbol b because symbol a refers to it.
 	keptBy := map[string]string{}
 	shorten := strings.NewReplacer("github.com/shardfeed/shardfeed/", "", " <UsedInIface>", "")
 	for line := range strings.SplitSeq(shorten.Replace(string(out)), "\n") {
@@ -35,7 +36,7 @@ func TestOwnDataLinksNoFormatsOrStores(t *testing.T) {
 		t.Fatal("the linker's list lacks pipeline.New")
 	}
 
-	// Each format reads through package source, so any of them would bring in the SDK too.
+	// Every format reader uses package source, so linking any reader would also link the AWS SDK.
 	if symbol := "github.com/aws/aws-sdk-go-v2/config.LoadDefaultConfig"; keptBy[symbol] != "" {
 		var chain []string
 		for ; symbol != "" && !slices.Contains(chain, symbol); symbol = keptBy[symbol] {

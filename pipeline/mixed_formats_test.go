@@ -14,7 +14,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// joinFiles writes a file for each content, and returns their concatenation.
+// concatFiles writes each string in contents to a separate file named base, and returns a dataset that concatenates
+// the files.
 func joinFiles(t *testing.T, base string, contents ...string) pipeline.Dataset {
 	t.Helper()
 	var sets []pipeline.Dataset
@@ -28,7 +29,8 @@ func joinFiles(t *testing.T, base string, contents ...string) pipeline.Dataset {
 	return pipeline.Concat(sets...)
 }
 
-// concatOf returns the first rows of the concatenation of some files, which it writes.
+// readConcatenatedRows writes each string in contents to a separate file, concatenates the files, and reads the given
+// rows as one batch.
 func concatOf(t *testing.T, opts shards.Options, rows []int, base string, contents ...string) *batch.Batch {
 	t.Helper()
 	opts.Cache = t.TempDir()
@@ -59,7 +61,7 @@ func TestNestedColumnsKeepTheirNulls(t *testing.T) {
 	}
 }
 
-// npyOfFive returns a .npy file with the number 5, in a type of 8 bytes.
+// singleValueNPY returns the contents of a .npy file whose only element is 5. descr must be an 8-byte NumPy dtype.
 func npyOfFive(descr string) string {
 	header := fmt.Sprintf("%-117s\n", "{'descr': '"+descr+"', 'fortran_order': False, 'shape': (1,), }")
 	return string(binary.LittleEndian.AppendUint64([]byte("\x93NUMPY\x01\x00\x76\x00"+header), 5))

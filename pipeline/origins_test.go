@@ -14,7 +14,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// selfNamingLines writes text files in which each line names its file and its row. Row 2 is bad.
+// writeOriginFiles writes two text files in which each line states its location as "path:row", and returns their
+// directory. Row 2 of each file is invalid UTF-8.
 func selfNamingLines(t *testing.T) string {
 	dir := t.TempDir()
 	for _, name := range []string{"a.txt", "b.txt"} {
@@ -32,7 +33,7 @@ func selfNamingLines(t *testing.T) string {
 
 func lineAt(o batch.Origin) string { return fmt.Sprint(o.File, ":", o.Row) }
 
-// eachOrigin calls check with the text and the origin of each row in an epoch.
+// forEachOrigin reads one epoch of d, and calls check with each row's text and origin.
 func eachOrigin(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, check func(text string, o batch.Origin)) {
 	t.Helper()
 	cfg.BatchSize, cfg.Origins, cfg.SkipBad, cfg.Cache = 4, true, 2, t.TempDir()
@@ -71,7 +72,8 @@ func TestOriginsFollowTheTransformOfBatches(t *testing.T) {
 	})
 }
 
-// reversedLines returns a stream whose transform reverses its rows. inputs may change what it tells SetInputs.
+// reversingStream returns a stream whose transform reverses the order of the rows. The transform passes the input row
+// indices through editInputs before it calls SetInputs.
 func reversedLines(t *testing.T, inputs func([]int) []int) pipeline.Dataset {
 	reverse := func(_ context.Context, rows pipeline.Rows) ([]batch.Column, error) {
 		var texts [][]byte

@@ -16,7 +16,8 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline"
 )
 
-// posts is a live table of 300 rows. The function sees each row that is read, and may change its length.
+// postTable is a custom dataset that simulates a live database table with 300 rows. Read calls the function for each
+// row, so that a test can change the row's length or inject an error.
 type posts func(row int) (more int, err error)
 
 func (posts) Len() int { return 300 }
@@ -40,6 +41,7 @@ func (d posts) own() pipeline.Dataset { return pipeline.Own("posts", d) }
 
 var errNoPost = errors.New("no such post")
 
+// postsWithMissingRows returns a dataset in which reading any of the given rows fails with errNoPost.
 func postsWithout(gone ...int) posts {
 	return func(row int) (int, error) {
 		if slices.Contains(gone, row) {
@@ -49,7 +51,8 @@ func postsWithout(gone ...int) posts {
 	}
 }
 
-// eachPostView calls f for each combination of a selection and a grouping. All have row 12, and row 47 with its 7 tokens.
+// forEachDatasetView runs f as a subtest for each combination of a row selection (such as Split) and a grouping (such
+// as Pack). Every selection includes rows 12 and 47. Row 47 has 7 tokens.
 func eachPostView(t *testing.T, f func(t *testing.T, grouping string, view func(pipeline.Dataset) pipeline.Dataset)) {
 	type set = pipeline.Dataset
 	other := pipeline.Own("other", postsWithout()).Select([]int{1, 2, 3, 4, 5})
@@ -79,16 +82,16 @@ func eachPostView(t *testing.T, f func(t *testing.T, grouping string, view func(
 	}
 }
 
-// postRun is what one epoch has reported.
+// postsResult contains the results that readPosts collected during one epoch.
 type postRun struct {
 	err      error
 	warnings string
 	skipped  []error
-	rows     map[int]bool // that were delivered
+	rows     map[int]bool // the rows that were delivered
 	stats    pipeline.Stats
 }
 
-// runPosts reads an epoch. It calls opened after Open, unless that is nil.
+// readPosts opens d and reads one epoch. If afterOpen is not nil, it is called before the epoch starts.
 func runPosts(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, opened func()) *postRun {
 	run := &postRun{rows: map[int]bool{}}
 	var mu sync.Mutex
@@ -119,6 +122,7 @@ func runPosts(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, opened func
 	return run
 }
 
+// checkPostError checks that err wraps errNoPost and contains wantMessage.
 func checkPostError(t *testing.T, err error, words string) {
 	t.Helper()
 	if !errors.Is(err, errNoPost) || !strings.Contains(err.Error(), words) {

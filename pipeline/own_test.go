@@ -17,7 +17,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// notes is own data whose rows follow from a seed. If change is set, it sees each batch.
+// seededData is a custom dataset whose rows are generated from a seed. If change is not nil, Read passes each batch
+// through it.
 type notes struct {
 	seed, rows int
 	change     func(*batch.Batch) (*batch.Batch, error)
@@ -66,7 +67,7 @@ func (d notes) name() string { return fmt.Sprint("notes", d.seed) }
 
 func (d notes) own() pipeline.Dataset { return pipeline.Own(d.name(), d) }
 
-// written stores the rows in one shard, and returns its folder.
+// writeShard writes all rows to a single shard file, and returns the file's directory.
 func (d notes) written(t *testing.T) string {
 	dir := filepath.Join(t.TempDir(), d.name())
 	w, err := shards.Create(dir, shards.WriterConfig{Kinds: map[string]string{"text": "string", "odd": "bool", "marks": "bool"}})
@@ -83,13 +84,13 @@ func (d notes) written(t *testing.T) string {
 	return dir
 }
 
-// printedStep is a batch as text, and the position after it.
+// recordedStep contains a batch formatted as text, and the cursor after that batch.
 type printedStep struct {
 	text   string
 	cursor sampler.Cursor
 }
 
-// printedRun reads the data from a position to the end of epoch 1.
+// recordRun resumes data from a cursor, and records every step until the end of epoch 1.
 func printedRun(t *testing.T, data pipeline.Dataset, cfg pipeline.Config, from sampler.Cursor) (steps []printedStep) {
 	t.Helper()
 	p, err := data.Open(t.Context(), cfg)
@@ -176,7 +177,7 @@ func TestOwnDataEqualsAFile(t *testing.T) {
 				cfg := pipeline.Config{GlobalBatch: 4, World: 1 + (i+k)%4, Seed: random.Uint64(), Origins: true}
 				cfg.Order = []string{"shuffled", "sequential", "torch"}[random.IntN(3)]
 				cfg.Options = shards.Options{Cache: cache, MaxLength: 15 * random.IntN(2), Warn: func(string) {}}
-				if grouping == "keeping" { // which refuses it
+				if grouping == "keeping" { // Packing.Keep can't be combined with MaxLength
 					cfg.MaxLength = 0
 				}
 				if grouping == "padded" {
@@ -212,7 +213,8 @@ func TestOwnDataMixesWithAStream(t *testing.T) {
 	checkSameSteps(t, "resumed", printedRun(t, mixed(data.own()), cfg, got[2].cursor), got[3:])
 }
 
-// The data has the same name and number of rows as before, and the cache has the earlier plan.
+// If a custom dataset's contents change, but its name and row count don't, packing and bucketing must not reuse a
+// plan from an earlier run with the same cache.
 func TestChangedOwnDataIsPlannedAgain(t *testing.T) {
 	for _, group := range []func(pipeline.Dataset) pipeline.Dataset{
 		func(d pipeline.Dataset) pipeline.Dataset { return d.Pack(pipeline.Packing{Length: 32}) },
@@ -276,7 +278,8 @@ func TestOwnDataThatBreaksItsContract(t *testing.T) {
 	}
 }
 
-// The lengths of own data are read in several parts.
+// A custom dataset yields the same buckets as a file with the same rows, even if it is so large that collecting its
+// row lengths takes several reads.
 func TestManyOwnRowsAreBucketedLikeAFile(t *testing.T) {
 	data := notes{seed: 1, rows: 600}
 	cfg := pipeline.Config{Options: shards.Options{Cache: t.TempDir()}}

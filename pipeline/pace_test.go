@@ -18,14 +18,15 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// tick is the time of a training step. It is long, so that the real CPU time of a test is nothing beside it.
+// tick is the simulated duration of a training step. It is long enough that a test's real CPU time is negligible in
+// comparison.
 const tick = time.Minute
 
-// paced is data whose batches take time on synctest's clock.
+// delayedData is a dataset whose Read method calls delay to simulate loading time, usually on synctest's fake clock.
 type paced struct {
 	rows  int
 	spend func(batch.Step)
-	bytes func(batch.Step) int // of a row
+	bytes func(batch.Step) int // returns the size of a row
 	alloc batch.Allocator
 	made  atomic.Int64
 }
@@ -50,7 +51,8 @@ func taking(ticks time.Duration) func(batch.Step) {
 	return func(batch.Step) { time.Sleep(ticks * tick) }
 }
 
-// unevenly gives 4 workers a load of 70 %, of which a few samples make a third.
+// sleepWithStragglers simulates a read that takes 2 ticks, or 22 ticks for every 25th sample. At one batch per tick,
+// this keeps 4 workers 70% busy.
 func unevenly(step batch.Step) {
 	time.Sleep(2 * tick)
 	if step.Samples[0]%25 == 0 {
@@ -67,7 +69,8 @@ func (d *paced) open(t *testing.T, cfg pipeline.Config) *pipeline.Pipeline {
 	return p
 }
 
-// stepThrough trains ranks that step together. It returns the share of the time after the first batch that they waited.
+// simulateTraining iterates over all ranks in lockstep, and sleeps for one tick per step. It returns the fraction of
+// time spent waiting for data after the first batch.
 func stepThrough[T any](t *testing.T, ranks ...iter.Seq2[T, error]) float64 {
 	t.Helper()
 	var nexts []func() (T, error, bool)
@@ -110,7 +113,8 @@ func TestSlowSamplesDeepenTheQueue(t *testing.T) {
 	}
 }
 
-// mostAhead returns the most batches that have been made and not used, after some steps. The loop pauses now and then.
+// maxPrefetched consumes the batches, and returns the largest number that were loaded but not yet consumed, ignoring
+// the first warmup steps. It pauses every 100 steps to let the prefetch queue fill.
 func mostAhead[T any](t *testing.T, d *paced, after int, batches iter.Seq2[T, error]) (most int) {
 	used := 0
 	for _, err := range batches {
@@ -230,6 +234,7 @@ func TestAutoWorkers(t *testing.T) {
 	}
 }
 
+// Applying the settings that Stats.Bottleneck suggests at least halves the fraction of time spent waiting for data.
 func TestFollowingTheAdviceHalvesTheWait(t *testing.T) {
 	for want, c := range map[string]struct {
 		data          *paced
@@ -251,6 +256,8 @@ func TestFollowingTheAdviceHalvesTheWait(t *testing.T) {
 	}
 }
 
+// Stats.Bottleneck reports the wait before the first batch as startup time. If the wait recurs in the next epoch, it
+// suggests iterating with Epochs.
 func TestAdviceTellsTheStartFromGaps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		data := paced{rows: 12, spend: taking(3)}

@@ -11,7 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// staircase returns sentences of 0 to n-1 tokens. Each token is the length of its sentence.
+// sentencesOfEachLength returns n sentences with lengths from 0 to n-1. Each token equals the length of its sentence.
 func staircase(n int) (rows sentences) {
 	for length := range n {
 		rows = append(rows, slices.Repeat([]int64{int64(length)}, length))
@@ -43,7 +43,7 @@ func TestPadMultiple(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			opts := shards.Options{Pad: map[string]float64{"tokens": -1}, Cache: t.TempDir()}
 			cfg := pipeline.Config{BatchSize: c.batchSize, Options: opts}
-			unrounded := openSet(t, c.data, cfg).Cursor(batch.Step{}) // also leaves its buckets in the cache
+			unrounded := openSet(t, c.data, cfg).Cursor(batch.Step{}) // also caches the buckets computed without PadMultiple
 			cfg.PadMultiple = 8
 			p := openSet(t, c.data, cfg)
 			seen := 0
@@ -64,7 +64,8 @@ func TestPadMultiple(t *testing.T) {
 	}
 }
 
-// checkPaddedTo8 checks a batch of a staircase. limit is the size of a bucket, or 0.
+// checkPaddedTo8 checks that the rows of b, which come from sentencesOfEachLength, are padded to a multiple of 8
+// tokens. limit is the maximum number of tokens per batch, or 0 without bucketing.
 func checkPaddedTo8(t *testing.T, b *batch.Batch, limit int) {
 	t.Helper()
 	tokens := batch.View[int64](b.Column("tokens"))
@@ -89,7 +90,7 @@ func checkPaddedTo8(t *testing.T, b *batch.Batch, limit int) {
 	}
 }
 
-// tokenPairs has rows of a fixed shape.
+// tokenPairs is a dataset whose rows have a fixed shape of two tokens.
 type tokenPairs struct{}
 
 func (tokenPairs) Len() int { return 4 }

@@ -23,7 +23,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// write writes shards of 10 rows. The columns "photo" and "mask" have images.
+// writeShards writes the columns to shards of 10 rows, and returns the directory. Columns named "photo" or "mask" are
+// marked as images.
 func write(t *testing.T, columns ...batch.Column) string {
 	t.Helper()
 	dir, kinds := filepath.Join(t.TempDir(), "data"), map[string]string{}
@@ -42,7 +43,7 @@ func write(t *testing.T, columns ...batch.Column) string {
 	return dir
 }
 
-// ids returns a column with the numbers of n rows.
+// idColumn returns a column named "id" with the values 0 to n-1.
 func ids(n int) batch.Column {
 	all := make([]int64, n)
 	for i := range all {
@@ -51,7 +52,8 @@ func ids(n int) batch.Column {
 	return batch.Values("id", all)
 }
 
-// pictures returns n PNG files. File i is 2 pixels high and i+1 wide, and has the color i.
+// encodePNGs returns n grayscale PNG files. Image i is i+1 pixels wide and 2 pixels high, and all its pixels have the
+// value i.
 func pictures(t *testing.T, n int) (files [][]byte) {
 	for i := range n {
 		m := image.NewGray(image.Rect(0, 0, i+1, 2))
@@ -75,7 +77,7 @@ func open(t *testing.T, path string, cfg pipeline.Config) *pipeline.Pipeline {
 	return p
 }
 
-// read returns the column "id" of each batch.
+// readBatchIDs reads an epoch starting at step skip, and returns the "id" column of each batch.
 func read(t *testing.T, p *pipeline.Pipeline, epoch, skip int) (steps [][]int) {
 	t.Helper()
 	for b, err := range p.Epoch(t.Context(), epoch, skip) {
@@ -87,13 +89,13 @@ func read(t *testing.T, p *pipeline.Pipeline, epoch, skip int) (steps [][]int) {
 	return steps
 }
 
-// slabs counts the slabs that were taken, and those in use.
+// countingAllocator counts the total number of slabs allocated, and the number still in use.
 type slabs struct{ taken, out atomic.Int64 }
 
 func (s *slabs) Get(n int) ([]byte, error) { s.taken.Add(1); s.out.Add(1); return batch.Heap.Get(n) }
 func (s *slabs) Put([]byte)                { s.out.Add(-1) }
 
-// numbers is data whose samples are their own numbers.
+// numbers is a dataset of the given length, in which row i has the ID i.
 type numbers int
 
 func (n numbers) Len() int { return int(n) }
@@ -122,7 +124,7 @@ func TestEndings(t *testing.T) {
 	})
 }
 
-// DropLast keeps exactly the steps that are whole on all ranks.
+// DropLast keeps exactly the steps in which every rank has a full batch.
 func TestDropLast(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 300 {
@@ -162,7 +164,7 @@ func TestResume(t *testing.T) {
 	if slices.Sort(seen); !slices.Equal(seen, batch.Append([]int{}, ids(50))) {
 		t.Errorf("the two runs read %v", seen)
 	}
-	// After the last whole step, any global batch fits.
+	// After the last full step of an epoch, a run can resume with any global batch size.
 	at.Step = 8
 	p := open(t, path, pipeline.Config{BatchSize: 7, Tail: sampler.Uneven, DropLast: true})
 	if epoch, skip, err := p.Resume(at); epoch != 2 || skip != 0 || err != nil {
@@ -170,7 +172,8 @@ func TestResume(t *testing.T) {
 	}
 }
 
-// Several columns are decoded, and only the last copy takes the program's memory.
+// Two image columns are decoded, with and without cropping. Only the final batch is allocated from Options.Alloc;
+// intermediate copies are not.
 func TestImages(t *testing.T) {
 	path := write(t, batch.Ragged("photo", pictures(t, 12)), ids(12), batch.Ragged("mask", pictures(t, 12)))
 	for want, im := range map[string]pipeline.Images{

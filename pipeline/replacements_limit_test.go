@@ -19,7 +19,7 @@ import (
 
 const limitTexts, limitTokens = 203, 128
 
-// limitLength returns the length of a text, from 1 to 50 tokens.
+// textLength returns the number of tokens in the given sample, from 1 to 50.
 func limitLength(sample int) int { return 1 + sample*37%50 }
 
 func limitFile(t *testing.T) pipeline.Dataset {
@@ -35,7 +35,8 @@ func limitFile(t *testing.T) pipeline.Dataset {
 	return pipeline.Files(file, shards.Options{Cache: t.TempDir()})
 }
 
-// failingFor returns options with which the transform fails for the bad samples.
+// configRejecting returns a Config that skips bad samples, and whose transform rejects each sample for which isBad
+// returns true.
 func failingFor(isBad func(sample int) bool) pipeline.Config {
 	transform := func(_ context.Context, b *batch.Batch) (*batch.Batch, error) {
 		if i := slices.IndexFunc(b.Samples, isBad); i >= 0 {
@@ -46,8 +47,9 @@ func failingFor(isBad func(sample int) bool) pipeline.Config {
 	return pipeline.Config{Options: shards.Options{SkipBad: limitTexts}, Transform: transform}
 }
 
-// checkLimit reads an epoch from its start, and again from its end. No group may take more than limitTokens, and
-// one that fits with the next good samples must have those. It returns how many samples were left out.
+// checkTokenLimit checks that no batch exceeds tokenLimit after its bad samples are replaced, and that each
+// replacement is the next good sample whenever that fits. It reads an epoch forward and backward, and expects the
+// same batches. It returns the number of samples that were dropped instead of replaced.
 func checkLimit(t *testing.T, open func() (*pipeline.Pipeline, error), isBad func(int) bool, takes func(group []int) int) (missing int) {
 	t.Helper()
 	var passes [2]map[int][]int
@@ -91,6 +93,7 @@ func checkLimit(t *testing.T, open func() (*pipeline.Pipeline, error), isBad fun
 	return missing
 }
 
+// paddedTokens returns the total number of tokens in group when every sample is padded to the longest one.
 func paddedTokens(group []int) (tokens int) {
 	for _, sample := range group {
 		tokens = max(tokens, len(group)*limitLength(sample))

@@ -10,7 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// limitData has the samples of limitLength, without their tokens.
+// columnlessData is a dataset of numTexts rows with no columns, for tests that need only the sample indices.
 type limitData struct{}
 
 func (limitData) Len() int { return limitTexts }
@@ -19,6 +19,7 @@ func (limitData) Read(_ context.Context, step batch.Step) (*batch.Batch, error) 
 	return batch.From(step)
 }
 
+// packedTokens returns the total number of tokens in group, without padding.
 func packedTokens(group []int) (tokens int) {
 	for _, sample := range group {
 		tokens += limitLength(sample)

@@ -12,7 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// failingAt returns cfg with a transform that rejects the row with this id.
+// withBadRow returns cfg with a transform that rejects the row with the given ID, and with SkipBad increased by one.
 func failingAt(id int, cfg pipeline.Config) pipeline.Config {
 	cfg.SkipBad++
 	cfg.Transform = func(_ context.Context, b *batch.Batch) (*batch.Batch, error) {
@@ -24,7 +24,7 @@ func failingAt(id int, cfg pipeline.Config) pipeline.Config {
 	return cfg
 }
 
-// everyThird is a Config.Sampler for four shards.
+// sampleEveryThirdRow is a Config.Sampler that yields every third row of a four-shard dataset, in shuffled order.
 func everyThird([]int) (sampler.Order, error) {
 	var rows []int
 	for row := 0; row < 4*shardRows; row += 3 {
@@ -117,7 +117,7 @@ func TestEvaluationsLeaveOutLostRows(t *testing.T) {
 
 func TestLostRowsOfALaterPartAreReplacedByAllowedOnes(t *testing.T) {
 	l := newLossy(t, 0, 4, 2)
-	// After one row of other data, everyThird allows the rows 2, 5, 8 and so on of l.
+	// One row of another dataset comes first, so sampleEveryThirdRow selects rows 2, 5, 8 and so on of l.
 	data := func() pipeline.Dataset {
 		return pipeline.Concat(filesAt(newLossy(t, 1000, 1, 2).dir).Select([]int{0}), filesAt(l.dir))
 	}

@@ -21,10 +21,10 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// perSource separates the ids of sources: source s has the ids from s·perSource on.
+// idsPerSource is the size of each source's ID range. The IDs of source s start at s*idsPerSource.
 const perSource = 100_000
 
-// folder is a source whose files have a column "id".
+// sourceDir is a directory of Arrow files with consecutive row IDs, which tests use as one source of a mixture.
 type folder struct {
 	name, dir    string
 	number, rows int
@@ -41,7 +41,7 @@ func newFolder(t testing.TB, name string, number int, files ...int) *folder {
 	return f
 }
 
-// add writes a file with the next ids.
+// addFile adds a file with the given name and number of rows. Its IDs continue where the previous file ended.
 func (f *folder) add(t testing.TB, name string, rows int) {
 	t.Helper()
 	column := make([]int64, rows)
@@ -83,8 +83,8 @@ func unnamed(length int, sources ...pipeline.Source) pipeline.Dataset {
 	return pipeline.Mix(sets, weights, length)
 }
 
-// train runs some steps on all ranks from a cursor. It returns the sorted ids of each step without
-// padding, and the cursor after each, which has been through JSON.
+// runSteps resumes d from a cursor, and reads n steps on all ranks. For each step, it returns the sorted row IDs
+// without padding, and the resulting cursor after a JSON round trip.
 func train(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, from sampler.Cursor, n int) (steps [][]int, cursors []sampler.Cursor) {
 	t.Helper()
 	steps, cursors = make([][]int, n), make([]sampler.Cursor, n)
@@ -114,11 +114,12 @@ func train(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, from sampler.C
 	return steps, cursors
 }
 
-// tally counts how often each row has come since its source last had all its rows equally often.
+// repeatTracker maps each row ID to the number of times it was delivered, not counting complete passes over its
+// source.
 type tally map[int]int
 
-// add counts a step, and returns the largest number of rows that have come again while their source
-// had rows that hadn't come.
+// add records the row IDs of a step, and returns the largest number of early repeats in any source. A repeat is early
+// if it occurs before all other rows of the same source were delivered.
 func (c tally) add(step []int, folders []*folder) (early int) {
 	for _, id := range step {
 		c[id]++
@@ -141,8 +142,9 @@ func (c tally) add(step []int, folders []*folder) (early int) {
 
 var stageRuns = flag.Int("stage-runs", 16, "the number of random runs in TestRandomStages, with SHARDFEED_TEST_LONG=1")
 
-// Random runs change their weights, lengths and sources, and get new files between epochs. No row
-// comes twice before all of its source have come, and a resume on other ranks gives the same steps.
+// A run is resumed several times with random changes to its mixture weights, epoch length and sources, and files are
+// added between epochs. No row may be repeated before its source is exhausted, and resuming with a different world
+// size must yield the same steps.
 func TestRandomStages(t *testing.T) {
 	orders := []string{"shuffled", "interleaved", "streaming:auto", "streaming", "torch", "streaming:auto", "sequential", "streaming:3"}
 	runs := long.PickNightly(t, *stageRuns, len(orders))
@@ -167,7 +169,8 @@ func randomStages(t *testing.T, seed uint64, order string) {
 	}
 	cfg := pipeline.Config{Order: order, Seed: seed, GlobalBatch: 4 + random.IntN(21), Workers: 1}
 	withNames, used := random.IntN(3) > 0, 1
-	// The slots of a mixture that begins with plain streaming end a source's epoch one by one.
+	// If a run starts as a mixture with a plain streaming order, the slots of the global batch finish a source's
+	// epoch at different times, so a few early repeats are allowed.
 	slack := 0
 	counts, at := tally{}, sampler.Cursor{}
 	for stage := range 5 {
@@ -179,7 +182,7 @@ func randomStages(t *testing.T, seed uint64, order string) {
 		mix := unnamed
 		if withNames && stage > 0 {
 			mix = named
-			if stage > 1 { // the first names are given in the old order
+			if stage > 1 { // when the sources are first named, they must keep their order
 				random.Shuffle(used, func(i, j int) { sources[i], sources[j] = sources[j], sources[i] })
 				sources = sources[:1+random.IntN(used)]
 			}
@@ -205,7 +208,7 @@ func randomStages(t *testing.T, seed uint64, order string) {
 			t.Fatalf("stage %d: a resume after step %d on %d ranks gives\n%v, want\n%v", stage, from, cfg.World, again, steps[from+1:])
 		}
 		at = cursors[n-1]
-		// Now and then, the run finishes its epoch, and a source gets a file.
+		// Sometimes, finish the epoch and add a file to one source.
 		if left := openSet(t, data, cfg).Steps() - at.Step; left > 0 && random.IntN(2) == 0 && slack == 0 {
 			steps, cursors = train(t, data, cfg, at, left)
 			if early := counts.add(slices.Concat(steps...), folders); early > 0 {
@@ -226,8 +229,8 @@ func sharesOf(steps [][]int) map[int]int {
 	return shares
 }
 
-// After a change, the steps have the new weights, and each source goes on with the rows that it
-// would have given without the change.
+// After resuming with new mixture weights, the batches follow the new weights, and each source continues with the
+// same sequence of rows as in an unchanged run.
 func TestNewWeights(t *testing.T) {
 	web, code := newFolder(t, "web", 0, 500, 500), newFolder(t, "code", 1, 500, 500)
 	cfg := pipeline.Config{BatchSize: 10, AllowChanges: true}
@@ -250,7 +253,8 @@ func TestNewWeights(t *testing.T) {
 	}
 }
 
-// The sources of an inner mixture go on too, although the new weights would give them other lanes.
+// When the weight of a nested mixture changes on resume, its sources continue without repeating rows early, even
+// though a new run with that weight would choose different lanes.
 func TestChangeAroundAMixture(t *testing.T) {
 	files := slices.Repeat([]int{20}, 12)
 	folders := []*folder{newFolder(t, "web", 0, files...), newFolder(t, "books", 1, files...), newFolder(t, "code", 2, files...)}
@@ -266,7 +270,8 @@ func TestChangeAroundAMixture(t *testing.T) {
 	}
 }
 
-// A run without a mixture goes on as the source that has its size, wherever that stands.
+// A run that was saved with a single dataset can resume as a mixture. The saved position is applied to the source of
+// the same size, wherever it is listed. Resume warns if several sources match.
 func TestMixtureAfterOneSource(t *testing.T) {
 	web, code, twin := newFolder(t, "web", 0, 20, 20), newFolder(t, "code", 1, 70), newFolder(t, "twin", 2, 20, 20)
 	cfg := pipeline.Config{BatchSize: 5, AllowChanges: true}
@@ -300,7 +305,8 @@ func TestOtherLength(t *testing.T) {
 	}
 }
 
-// A refusal says what differs, and leaves the pipeline as it was.
+// If a cursor is incompatible with the dataset or the configuration, Resume returns an error that describes the
+// difference, and leaves the pipeline unchanged.
 func TestRefusedChanges(t *testing.T) {
 	web, code, math := newFolder(t, "web", 0, 40, 40), newFolder(t, "code", 1, 40, 40), newFolder(t, "math", 2, 30)
 	other, alike := newFolder(t, "books", 3, 50, 30), newFolder(t, "papers", 4, 40, 40)
@@ -313,7 +319,7 @@ func TestRefusedChanges(t *testing.T) {
 	}
 	for _, c := range []struct {
 		then, now pipeline.Dataset
-		cfg       pipeline.Config // now
+		cfg       pipeline.Config // the configuration when resuming
 		edit      func(*sampler.Cursor)
 		want      []string
 	}{
@@ -371,8 +377,8 @@ func TestAppendedFiles(t *testing.T) {
 		file   string
 		midway bool
 		cfg    pipeline.Config
-		refuse bool // AllowChanges is off
-		rows   int  // of the next epoch
+		refuse bool // whether to resume without AllowChanges
+		rows   int  // expected number of rows in the next epoch
 		want   string
 	}{
 		"plain":            {of: same, rows: 50},
@@ -414,7 +420,7 @@ func TestAppendedFiles(t *testing.T) {
 	}
 }
 
-// A copy of a source goes on under its name, with a warning.
+// If a named source has moved to another directory, the run resumes with the same rows and warns about the move.
 func TestMovedSource(t *testing.T) {
 	web, code, moved := newFolder(t, "web", 0, 50), newFolder(t, "code", 1, 20, 30), newFolder(t, "moved", 1, 20, 30)
 	want, cursors := train(t, named(0, web.at(1), code.at(1)), pipeline.Config{}, sampler.Cursor{}, 20)
@@ -429,7 +435,8 @@ func TestMovedSource(t *testing.T) {
 	}
 }
 
-// A pipeline reads the run state of the cursor that it got last, and its first one after the zero Cursor.
+// When Resume is called several times on one pipeline, only the latest cursor takes effect. The zero Cursor restores
+// the initial state.
 func TestResumeAgain(t *testing.T) {
 	web, code := newFolder(t, "web", 0, 50), newFolder(t, "code", 1, 50)
 	cfg := pipeline.Config{BatchSize: 4, AllowChanges: true}

@@ -17,7 +17,7 @@ var recordRunStates = flag.Bool("record-run-states", false, "write "+runStatesFi
 
 const runStatesFile = "testdata/runstates.jsonl"
 
-// storedRunState is a cursor with a run state, and the steps that follow it.
+// storedRunState is one entry in the golden file: a saved cursor, and the row IDs expected after resuming from it.
 type storedRunState struct {
 	Order  string
 	Cursor sampler.Cursor
@@ -38,7 +38,8 @@ func storedRunStates(t testing.TB) (all []storedRunState) {
 	return all
 }
 
-// A stored cursor of a run that began without a mixture, and has changed three times, goes on with the same rows.
+// Resuming from each cursor in the golden file yields the recorded rows. The cursors come from runs that started with
+// a single dataset, and then changed their sources three times.
 func TestStoredRunStates(t *testing.T) {
 	var recorded []byte
 	for i, order := range []string{"shuffled", "streaming", "streaming:auto"} {
@@ -68,7 +69,7 @@ func TestStoredRunStates(t *testing.T) {
 	}
 }
 
-// Any cursor gives an error or a step.
+// FuzzResume checks that Resume either rejects a cursor, or continues with sample indices that are in range.
 func FuzzResume(f *testing.F) {
 	web := newFolder(f, "web", 0, slices.Repeat([]int{3, 5}, 8)...)
 	code, math := newFolder(f, "code", 1, 9, 4, 7, 6), newFolder(f, "math", 2, 5)

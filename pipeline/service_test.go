@@ -84,7 +84,7 @@ func TestEndOfOpensContextIsTheCause(t *testing.T) {
 	}))
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	// A pipeline would prefetch, and might have all rows before the context ends.
+	// Open a table directly, because a pipeline might prefetch all rows before the context is canceled.
 	table, err := shards.Open(server.URL+"/x.parquet", shards.Options{Context: ctx, Cache: t.TempDir()})
 	if err != nil {
 		t.Fatal(err)
@@ -96,7 +96,8 @@ func TestEndOfOpensContextIsTheCause(t *testing.T) {
 	}
 }
 
-// Allocations measure the work, since they don't depend on the load of the machine.
+// Adding 1,000 entries to the cache must not make Open much more expensive. The test measures allocations instead of
+// time, because they don't depend on the machine's load.
 func TestOpenCostsTheSameInALargeCache(t *testing.T) {
 	for _, limit := range []int64{0, 1 << 30} {
 		cfg := pipeline.Config{Options: shards.Options{Cache: t.TempDir(), CacheSize: limit}}

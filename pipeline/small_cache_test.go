@@ -12,7 +12,8 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline"
 )
 
-// If the first steps don't fit into the cache, only a shuffle of all rows is refused.
+// If the cache is too small for the data that the first steps need, Open rejects a shuffle of the whole dataset. It
+// only warns for a selection of rows, and accepts sequential reading without a warning.
 func TestCacheSmallerThanFirstSteps(t *testing.T) {
 	const files, rows = 8, 64
 	dir := t.TempDir()
@@ -42,7 +43,7 @@ func TestCacheSmallerThanFirstSteps(t *testing.T) {
 			}
 			got += b.Rows()
 		}
-		if got != want || warned != (cfg.Select != nil) { // a sequential pass needs one file at a time
+		if got != want || warned != (cfg.Select != nil) { // sequential reading needs only one file at a time
 			t.Errorf("%d rows, want %d; warned: %t", got, want, warned)
 		}
 	}

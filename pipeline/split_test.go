@@ -14,7 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// putIDs writes a file of JSON lines with the ids from first to end-1.
+// writeIDFile writes a JSON Lines file with the IDs from first to end-1.
 func putIDs(t *testing.T, file string, first, end int) {
 	var text strings.Builder
 	for id := first; id < end; id++ {
@@ -25,7 +25,7 @@ func putIDs(t *testing.T, file string, first, end int) {
 	}
 }
 
-// readIDs returns the ids of an epoch in their order, and the warnings.
+// readIDs reads one epoch of d sequentially, and returns the row IDs and the warnings.
 func readIDs(t *testing.T, d pipeline.Dataset) (ids []int, warnings []string) {
 	cfg := pipeline.Config{Order: "sequential", BatchSize: 64}
 	cfg.Warn = func(message string) { warnings = append(warnings, message) }
@@ -78,7 +78,7 @@ func TestSplitRefusesChangedFiles(t *testing.T) {
 	for want, change := range map[string]func(file string) error{
 		"is missing files": os.Remove,
 		"b.jsonl has changed": func(file string) error {
-			putIDs(t, file, 250, 300) // of the same size
+			putIDs(t, file, 250, 300) // the file size stays the same
 			return os.Chtimes(file, time.Time{}, time.Unix(1e9, 0))
 		},
 	} {

@@ -16,7 +16,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// putShards writes a file of each size. File k has ids from 1000k on.
+// writeJSONShards writes one JSON Lines file for each row count in sizes, and returns the directory. The IDs in file
+// k start at 1000*k.
 func putShards(t *testing.T, sizes ...int) (dir string) {
 	dir = t.TempDir()
 	for k, n := range sizes {
@@ -25,7 +26,8 @@ func putShards(t *testing.T, sizes ...int) (dir string) {
 	return dir
 }
 
-// shardsOf returns the files of putShards that have some ids.
+// shardIndices returns the indices of the files that contain the given sorted IDs, in a dataset written by
+// writeJSONShards.
 func shardsOf(ids []int) (files []int) {
 	for _, id := range ids {
 		files = append(files, id/1000)
@@ -37,7 +39,7 @@ func TestSplitShards(t *testing.T) {
 	for _, c := range []struct {
 		sizes    []int
 		fraction float64
-		second   int // rows
+		second   int // expected number of rows in the second split
 		warning  string
 	}{
 		{slices.Repeat([]int{10}, 10), 0.8, 20, ""},
@@ -63,7 +65,8 @@ func TestSplitShards(t *testing.T) {
 	}
 }
 
-// Users rely on the same split in each release, and on each machine.
+// For a given seed, SplitShards always holds out the same shards, with or without an index. Users rely on getting the
+// same split in every release and on every machine.
 func TestSplitShardsStaysTheSame(t *testing.T) {
 	dir, index := putShards(t, 5, 7, 6, 5, 9, 5, 6, 8, 5, 7, 6, 5), filepath.Join(t.TempDir(), "all.index")
 	if _, err := shards.WriteIndex(dir, index, shards.IndexOptions{}); err != nil {

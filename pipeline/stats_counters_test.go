@@ -11,7 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/loader"
 )
 
-// unansweredData answers only when its context ends.
+// blockingData is a dataset whose Read method blocks until its context is done.
 type unansweredData struct{}
 
 func (unansweredData) Len() int { return 8 }
@@ -53,7 +53,8 @@ func TestWaitCountsRunningAndCancelledWaitsOnce(t *testing.T) {
 	})
 }
 
-// Work in the background changes the ratio in which the wait for the cache is divided.
+// The Download, Decode and Gather times in Stats never decrease. Time spent waiting for the cache is divided between
+// Download and Decode, and later background work must not change how earlier waits were divided.
 func TestTimesOfStagesNeverDecrease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := openUnanswered(t)

@@ -12,12 +12,12 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// slow is memory that takes time to get. The last stage that copies rows asks for it.
+// slowAllocator sleeps for one second in each allocation. This delays the last pipeline stage that copies rows.
 type slow struct{ slabs }
 
 func (s *slow) Get(n int) ([]byte, error) { time.Sleep(time.Second); return s.slabs.Get(n) }
 
-// The bottleneck is the stage that was made slow. Python's tests add a slow server.
+// Stats.Bottleneck identifies the pipeline stage that the test slows down. The Python tests cover a slow server.
 func TestBottleneck(t *testing.T) {
 	path := write(t, batch.Ragged("photo", pictures(t, 6)), ids(6))
 	wait := func(_ context.Context, b *batch.Batch) (*batch.Batch, error) { time.Sleep(time.Second); return b, nil }

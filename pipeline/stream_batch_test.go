@@ -64,7 +64,8 @@ func TestStreamResumesWithAnyBatchSize(t *testing.T) {
 	}
 }
 
-// readAfterResume resumes on size ranks, and returns the rows of the next steps and the cursor after them.
+// readAfterResume resumes d on worldSize ranks, and reads the given number of steps. It returns their rows and the
+// resulting cursor.
 func readAfterResume(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, size int, from sampler.Cursor, steps int) ([][][]int, sampler.Cursor) {
 	t.Helper()
 	w := resumedWorld(t, d, cfg, size, from)
@@ -85,8 +86,9 @@ func cursorAfterResume(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, gl
 	return w.ranks[0].Cursor(batch.Step{Epoch: w.epoch, Index: w.skip + steps - 1})
 }
 
-// A cursor's order records a new global batch size only if necessary. After 5 steps of 4 rows, a size of 20 needs no
-// record, since it is a multiple of the 4 slots and a step begins at row 20. A size of 7 needs one.
+// A cursor records a change of the global batch size only if necessary. After 5 steps of 4 rows, changing to 20 isn't
+// recorded, because 20 is a multiple of the original size and row 20 is still a step boundary. Changing to 7 is
+// recorded.
 func TestStreamRecordsOnlyBatchesThatNeedIt(t *testing.T) {
 	d := newCorpus(t, 1, 40, 40).stream(pipeline.Streaming{Length: 100}, once)
 	for name, cfg := range map[string]pipeline.Config{"default": {}, "DropLast": {DropLast: true}, "Drop": {Tail: sampler.Drop}} {
@@ -134,7 +136,8 @@ func TestStreamAfterARamp(t *testing.T) {
 	}
 }
 
-// With accumulation, the last step of the epoch in which the batch changes fits into its batches.
+// After a stream resumes with gradient accumulation and an arbitrary global batch size, no batch is empty or too
+// large, even in the last step of the epoch. No row is repeated or lost.
 func TestStreamAccumulatesAtAnyBatch(t *testing.T) {
 	corpus := newCorpus(t, 1, 40, 40, 40, 40)
 	for seed := range streamCases(t, 80) {

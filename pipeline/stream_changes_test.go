@@ -12,8 +12,8 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// Weights, sources, the length, the ranks and the global batch change at random. Each source keeps
-// its place, so no row comes twice and none is lost.
+// A mixture of streams is resumed repeatedly with random weights, sources, epoch lengths, world sizes and global
+// batch sizes. Each source continues from its saved position, so no row is repeated or lost.
 func TestStreamChanges(t *testing.T) {
 	for seed := range streamCases(t, 4) {
 		random := rand.New(rand.NewPCG(seed, 3))
@@ -73,7 +73,8 @@ func TestStreamChanges(t *testing.T) {
 	}
 }
 
-// A stream becomes a source of a mixture, whose other source is new.
+// With AllowChanges, a run that was saved with a single stream can resume as a mixture that adds a new source. The
+// original stream continues from its saved position.
 func TestStreamJoinsAMixture(t *testing.T) {
 	web, code := newCorpus(t, 1, 50, 50).stream(pipeline.Streaming{}, once), newCorpus(t, 1001, 50).stream(pipeline.Streaming{}, once)
 	cfg := pipeline.Config{GlobalBatch: 2}
@@ -99,7 +100,8 @@ func TestStreamJoinsAMixture(t *testing.T) {
 	wantText(t, w.resume(later), "settings were changed at that point")
 }
 
-// A corpus grows by a folder. The error names it, and the run goes on from the old folder.
+// If a new directory starts to match a stream's glob pattern, Resume fails with an error that names a new file.
+// Opening only the original directory lets the run resume with the same rows.
 func TestStreamResumesFromAnotherRoot(t *testing.T) {
 	root := t.TempDir()
 	if err := os.Rename(newCorpus(t, 1, 20, 20, 20, 20).dir, filepath.Join(root, "old")); err != nil {

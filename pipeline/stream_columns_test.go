@@ -12,7 +12,8 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline"
 )
 
-// The second file differs in the column y. That stops only a transform that uses it.
+// If a column is missing or has a different type in a stream's second file, reading fails only if the transform uses
+// that column.
 func TestTransformOfFilesWithOtherColumns(t *testing.T) {
 	for _, later := range []string{`{"x": 2}`, `{"x": 2, "y": "a"}`} {
 		dir := t.TempDir()

@@ -20,14 +20,15 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// corpus is files of JSON lines. A row has its id, and a text that is the id too.
+// corpus is a directory of gzipped JSON Lines files. Each row contains an ID, and a "text" field with the same ID as
+// a string.
 type corpus struct {
 	dir   string
 	ids   []int
-	calls atomic.Int64 // rows that its transforms got
+	calls atomic.Int64 // number of rows passed to its transforms
 }
 
-// newCorpus writes a file for each count of rows. The ids begin with first.
+// newCorpus writes one file for each row count in counts. The row IDs are consecutive and start at first.
 func newCorpus(t testing.TB, first int, counts ...int) *corpus {
 	c := &corpus{dir: t.TempDir()}
 	for i, n := range counts {
@@ -46,7 +47,8 @@ func (c *corpus) file(i int) string {
 	return filepath.Join(c.dir, fmt.Sprintf("part-%03d.jsonl.gz", i))
 }
 
-// put writes a file whose size follows its rows.
+// writeFile writes lines to the corpus's i-th file. It uses gzip without compression, so that the file size is
+// proportional to the number of rows.
 func (c *corpus) put(t testing.TB, i int, lines []byte) {
 	var file bytes.Buffer
 	z, _ := gzip.NewWriterLevel(&file, gzip.NoCompression)
@@ -57,7 +59,8 @@ func (c *corpus) put(t testing.TB, i int, lines []byte) {
 	}
 }
 
-// Document id has the tokens id·100+1, id·100+2, and so on.
+// documentTokens returns the tokens of the document with the given ID: id*100+1, id*100+2, and so on, up to 41
+// tokens.
 func tokensOf(id int) (tokens []int32) {
 	for i := range 1 + id*id*7%41 {
 		tokens = append(tokens, int32(id*100+1+i))
@@ -65,7 +68,8 @@ func tokensOf(id int) (tokens []int32) {
 	return tokens
 }
 
-// stream returns the corpus with a transform that gives each id copies(id) times, with its tokens.
+// stream returns the corpus as a Stream whose transform tokenizes each row and emits it copies(id) times. Zero copies
+// filter the row out.
 func (c *corpus) stream(s pipeline.Streaming, copies func(id int) int) pipeline.Dataset {
 	s.Name = "tokenize"
 	s.Transform = func(_ context.Context, rows pipeline.Rows) ([]batch.Column, error) {
@@ -87,9 +91,11 @@ func (c *corpus) stream(s pipeline.Streaming, copies func(id int) int) pipeline.
 	return pipeline.Stream(c.dir, s)
 }
 
+// keepAll is a filter for corpus.stream that emits every document exactly once.
 func once(int) int { return 1 }
 
-// world is the ranks of a run.
+// rankGroup simulates a distributed run. It contains one pipeline per rank, their current position, and their
+// warnings.
 type world struct {
 	t     *testing.T
 	ranks []*pipeline.Pipeline
@@ -136,7 +142,7 @@ func (w *world) resume(c sampler.Cursor) (err error) {
 	return nil
 }
 
-// valuesOf returns the tokens of each packed row, or else its id, without padding.
+// rowValues returns the tokens of each row if b is packed, and each row's ID otherwise. It omits padding.
 func valuesOf(b *batch.Batch) (rows [][]int) {
 	column := "id"
 	if slices.ContainsFunc(b.Layout.Fields(), func(f batch.Field) bool { return f.Name == "position_ids" }) {
@@ -154,7 +160,8 @@ func valuesOf(b *batch.Batch) (rows [][]int) {
 	return rows
 }
 
-// try returns the rows of the next steps, and the cursor of each rank after them.
+// tryRun reads the next n steps on every rank. It returns the rows of each step and the final cursor of each rank, or
+// the first error.
 func (w *world) try(n int) (steps [][][]int, cursors []sampler.Cursor, err error) {
 	steps = make([][][]int, n)
 	var last batch.Step
@@ -176,7 +183,8 @@ func (w *world) try(n int) (steps [][][]int, cursors []sampler.Cursor, err error
 	return steps, cursors, nil
 }
 
-// run is try with all cursors joined.
+// run reads the next n steps on every rank, and returns their rows and the combined cursor of all ranks. It fails the
+// test on error.
 func (w *world) run(n int) ([][][]int, sampler.Cursor) {
 	w.t.Helper()
 	steps, cursors, err := w.try(n)
@@ -196,7 +204,7 @@ func (w *world) close() {
 	}
 }
 
-// flat returns the values of some steps in one list.
+// flatten concatenates the values of all rows in all steps.
 func flat(steps [][][]int) []int { return slices.Concat(slices.Concat(steps...)...) }
 
 func wantText(t *testing.T, err error, parts ...string) {

@@ -18,7 +18,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// streamError returns the error of opening some data, or of reading its first 200 steps.
+// streamError opens d and reads 200 steps. It returns the first error, or nil.
 func streamError(t *testing.T, d pipeline.Dataset, cfg pipeline.Config) error {
 	cfg.Warn = func(string) {}
 	p, err := d.Open(t.Context(), cfg)
@@ -137,7 +137,8 @@ func TestStreamNoticesAnotherTransform(t *testing.T) {
 	}
 }
 
-// The rows and their number stay, and only a token changes.
+// A resumed stream fails if its transform now returns different token values, even though the number and lengths of
+// the rows are unchanged.
 func TestStreamNoticesOtherTokens(t *testing.T) {
 	c := newCorpus(t, 1, 50)
 	of := func(token int32) *world {
@@ -295,7 +296,7 @@ func FuzzStreamCursor(f *testing.F) {
 	})
 }
 
-// A damaged image counts once, although it has another number in each pass.
+// A corrupt image counts toward SkipBad only once, even though its sample index differs in each pass over the stream.
 func TestStreamSkipsADamagedImage(t *testing.T) {
 	files := pictures(t, 6)
 	files[4] = files[4][:40]
@@ -322,7 +323,8 @@ func TestStreamSkipsADamagedImage(t *testing.T) {
 	}
 }
 
-// Whichever files are lost, and wherever the bookmarks are, a resumed run goes on with the others.
+// With SkipBad, a stream resumes after files were deleted, and yields all rows of the remaining files. It doesn't
+// matter which files were being read when the cursor was saved.
 func TestStreamResumesWithoutAnyFile(t *testing.T) {
 	for _, lost := range [][]int{{0}, {1}, {2}, {3}, {0, 1, 2}, {1, 3, 5, 7, 8, 9, 10, 11}} {
 		files := max(4, slices.Max(lost)+1)
@@ -338,7 +340,8 @@ func TestStreamResumesWithoutAnyFile(t *testing.T) {
 		}
 		steps, _ := w.run(60)
 		got := slices.Compact(slices.Sorted(slices.Values(flat(steps))))
-		want := slices.DeleteFunc(c.ids, func(id int) bool { return id == 0 || slices.Contains(lost, id/10) }) // 0 looks like padding
+		// rowValues treats ID 0 as padding
+		want := slices.DeleteFunc(c.ids, func(id int) bool { return id == 0 || slices.Contains(lost, id/10) })
 		if !slices.Equal(got, want) {
 			t.Errorf("rows read without the files %v = %v, want %v", lost, got, want)
 		}

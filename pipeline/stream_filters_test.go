@@ -18,12 +18,13 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// oneIn returns a filter that keeps each n-th document.
+// keepEveryNth returns a filter that keeps only the documents whose ID is a multiple of n.
 func oneIn(n int) func(int) int { return func(id int) int { return 1 - min(1, id%n) } }
 
+// dropEveryNth returns a filter that drops the documents whose ID is a multiple of n.
 func without(n int) func(int) int { return func(id int) int { return min(1, id%n) } }
 
-// inFirstFormat returns a cursor as the first format has it, with one bookmark of 8 numbers for a lane.
+// toV1Cursor converts c to the legacy stream/1 format, which stores only each lane's earliest bookmark, as 8 numbers.
 func inFirstFormat(c sampler.Cursor) sampler.Cursor {
 	c.Order = strings.NewReplacer("stream/2", "stream/1", `,"full_rows":true`, "").Replace(c.Order)
 	earliest := map[string][]string{}
@@ -44,7 +45,8 @@ func inFirstFormat(c sampler.Cursor) sampler.Cursor {
 	return c
 }
 
-// longTexts writes files whose rows have about 2 KB, so that a default window has 500 of them.
+// newLongTextCorpus writes a corpus with about 2 KB per row, so that the default shuffle window contains about 500
+// rows.
 func longTexts(t *testing.T, files, rows int) *corpus {
 	c := &corpus{dir: t.TempDir()}
 	for file := range files {
@@ -86,7 +88,7 @@ func TestSelectiveFiltersGiveFullRows(t *testing.T) {
 			t.Errorf("%s: rows after resuming = %v, want %v", strategy, again, rest)
 		}
 
-		// A run of the first format keeps its windows.
+		// A run that was saved in the stream/1 format keeps its original windows, and therefore needs more padding.
 		w = newWorld(t, d, cfg, 1)
 		if err := w.resume(inFirstFormat(begin)); err != nil {
 			t.Fatalf("resuming failed: %v", err)
@@ -121,8 +123,9 @@ func TestPaddingThatRemainsHasAWarning(t *testing.T) {
 	}
 }
 
-// A cursor of the first format has one bookmark for a lane, which may have given rows of its next section too.
-// A rare filter may change only that section, and the lane must still jump.
+// Resuming from a legacy stream/1 cursor with a new filter that drops few documents must not repeat any tokens. That
+// format stores one bookmark per lane, although the lane may already have delivered rows from its next section. The
+// lane must skip ahead even if the filter affects only that next section.
 func TestRareFilterAfterTheFirstFormatRepeatsNothing(t *testing.T) {
 	a := newCorpus(t, 1, 400, 400, 400, 400)
 	b := newCorpus(t, 10_001, 400, 400)
@@ -153,7 +156,7 @@ func TestRareFilterAfterTheFirstFormatRepeatsNothing(t *testing.T) {
 	}
 }
 
-// checkNoRepeats fails if a token, or the id of an unpacked row, has come twice.
+// checkNoRepeats fails the test if any token or row ID occurs more than once in steps.
 func checkNoRepeats(t *testing.T, steps [][][]int) {
 	t.Helper()
 	seen := map[int]bool{}
@@ -167,7 +170,8 @@ func checkNoRepeats(t *testing.T, steps [][][]int) {
 	}
 }
 
-// withoutRecords returns a cursor as the releases before records would have saved it.
+// stripPendingRows removes the lists of undelivered rows (see bookmark.Record) from the bookmarks in c, to simulate a
+// cursor saved by an older release.
 func withoutRecords(c sampler.Cursor) sampler.Cursor {
 	var words []string
 	for word := range strings.FieldsSeq(c.Bookmarks) {
@@ -180,7 +184,8 @@ func withoutRecords(c sampler.Cursor) sampler.Cursor {
 	return c
 }
 
-// A run changes its filter and its length several times, on other ranks, within its first pass.
+// During its first pass over the data, a stream is resumed several times with a different filter, packed length and
+// world size. It must apply the new filter, yield the same rows for any world size, and repeat nothing.
 func TestStreamGoesOnAfterChanges(t *testing.T) {
 	for seed := range streamCases(t, 16) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -207,7 +212,8 @@ func TestStreamGoesOnAfterChanges(t *testing.T) {
 			if err != nil {
 				t.Fatalf("reading steps failed: %v", err)
 			}
-			// The first format has no bookmark for a section that has just begun, so one blocked document there goes unseen.
+			// The stream/1 format stores no bookmark for a section that has just begun, so it can't detect that a
+			// single document there is now filtered out. Use a filter that drops more documents with that format.
 			rare := 50
 			if random.IntN(2) == 0 && s.Lanes <= cfg.GlobalBatch {
 				rare = 7
@@ -235,7 +241,7 @@ func TestStreamGoesOnAfterChanges(t *testing.T) {
 				var steps [][][]int
 				steps, at = w.run(n)
 
-				cfg.AllowChanges = false // later resumes need no option
+				cfg.AllowChanges = false // only the first resume after a change needs the option
 				later := newWorld(t, d, cfg, 1+random.IntN(3))
 				if err := later.resume(at); err != nil {
 					t.Fatalf("resuming failed: %v", err)
@@ -260,7 +266,8 @@ func TestStreamGoesOnAfterChanges(t *testing.T) {
 	}
 }
 
-// Without records, the pass gives all documents after a change but those of one window for each lane.
+// Cursors from older releases don't list the undelivered rows. Resuming from one with a new packed length causes a
+// warning, and skips at most one shuffle window per lane.
 func TestChangeOfAnEarlierFormatLeavesOutOneWindowALane(t *testing.T) {
 	const lanes, window = 4, 30
 	c := newCorpus(t, 1, slices.Repeat([]int{150}, 8)...)
@@ -272,7 +279,7 @@ func TestChangeOfAnEarlierFormatLeavesOutOneWindowALane(t *testing.T) {
 		if err := w.resume(format(at)); err != nil {
 			t.Fatalf("resuming failed: %v", err)
 		}
-		after, at := w.run(46) // the second pass would begin next
+		after, at := w.run(46) // up to the end of the first pass
 		if consumed, _ := pipeline.Consumed(at); consumed[0].LeftOut != -1 {
 			t.Errorf("Consumed reports LeftOut = %d, want -1 (unknown)", consumed[0].LeftOut)
 		}
@@ -290,7 +297,8 @@ func TestChangeOfAnEarlierFormatLeavesOutOneWindowALane(t *testing.T) {
 	}
 }
 
-// Each rank checks only some of the 16 lanes.
+// If nothing has changed, resuming with AllowChanges yields the same rows and cursor as an uninterrupted run, without
+// warnings. This must be true even though each rank verifies only a subset of the 16 lanes.
 func TestAllowChangesWithoutAChange(t *testing.T) {
 	d := newCorpus(t, 1, slices.Repeat([]int{200}, 16)...).stream(pipeline.Streaming{Window: 30}, once).Pack(pipeline.Packing{Length: 64})
 	cfg := pipeline.Config{GlobalBatch: 16, AllowChanges: true}
@@ -306,7 +314,9 @@ func TestAllowChangesWithoutAChange(t *testing.T) {
 	}
 }
 
-// One blocked document shows in only one lane, but every rank learns of the change.
+// Filtering out one more document affects only one rank, but the cursor of every rank must record the change. By
+// default, the next resume then requires the cursors of all ranks, unless each rank resumes from the cursor that it
+// saved.
 func TestChangeNeedsAllRanks(t *testing.T) {
 	c := newCorpus(t, 1, 200, 200, 200, 200)
 	s, packing := pipeline.Streaming{Window: 30}, pipeline.Packing{Length: 64}
@@ -315,7 +325,7 @@ func TestChangeNeedsAllRanks(t *testing.T) {
 	if err != nil {
 		t.Fatalf("reading steps failed: %v", err)
 	}
-	blocked := steps[14][3][0] / 100 // rank 1 has it
+	blocked := steps[14][3][0] / 100 // a document that rank 1 read
 	d := c.stream(s, func(id int) int { return min(1, max(id-blocked, blocked-id)) }).Pack(packing)
 	joined, _ := pipeline.JoinCursors(cursors...)
 	goOn := func(d pipeline.Dataset, at sampler.Cursor, rank int) (sampler.Cursor, error) {
@@ -422,7 +432,8 @@ func TestFileReplacedByAShorterOne(t *testing.T) {
 	}
 }
 
-// After a loss spike, a run skips some steps and blocks documents.
+// A run resumes with a new filter and also skips steps, as one might after a loss spike. It warns, and yields the
+// same rows at each step as a run that only changes the filter.
 func TestChangeAfterSkipping(t *testing.T) {
 	c := newCorpus(t, 1, 600, 600, 600)
 	s, packing := pipeline.Streaming{Window: 30}, pipeline.Packing{Length: 64}
@@ -452,7 +463,8 @@ func TestChangeAfterSkipping(t *testing.T) {
 	}
 }
 
-// An earlier release has noted that lanes which rank 0 hasn't checked may have changed.
+// Older releases flagged a cursor if lanes that its rank hadn't verified might have changed. Resume rejects a flagged
+// cursor from a single rank. With the bookmarks of all ranks, it succeeds and clears the flag.
 func TestLanesThatMayHaveChanged(t *testing.T) {
 	d := newCorpus(t, 1, slices.Repeat([]int{100}, 16)...).stream(pipeline.Streaming{Window: 30}, once)
 	cfg := pipeline.Config{GlobalBatch: 16}

@@ -14,10 +14,11 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// documentKey names one of the documents that a stored row gives in a pass.
+// documentKey identifies a document by the pass over the stream, the ID of its input row, and its index among the
+// documents generated from that row.
 type documentKey struct{ pass, id, copy int }
 
-// token returns a token that tells its document and position. version stands for the tokenizer.
+// encodeToken returns a token that encodes the document d, the token's position in it, and the tokenizer version.
 func (d documentKey) token(position, version int) int64 {
 	return int64(1 + position + 100*(version+10*(d.copy+10*(d.id+100_000*d.pass))))
 }
@@ -27,20 +28,21 @@ func documentOf(token int) (d documentKey, position int) {
 	return documentKey{pass: token / 1e9, id: token / 1e4 % 1e5, copy: token / 1000 % 10}, token % 100
 }
 
-// historySource is a stream whose options change in the course of a run.
+// scenarioSource is a stream in a resumeScenario. Its filter, tokenizer and other options change between resumes.
 type historySource struct {
 	*corpus
 	pipeline.Streaming
 	namesInputs      bool
-	copies           int // each stored row gives up to so many documents
+	copies           int // maximum number of documents generated from one input row
 	blocked, version int
 	weight           float64
 
 	everBlocked []int
-	isExact     bool // whether all documents that it has given are still made the same
+	isExact     bool // whether the tokenizer is unchanged, so that no tokens may be lost
 }
 
-// history is a run that is changed and resumed at random. It notes each token that comes.
+// resumeScenario simulates a training run that is repeatedly resumed with random configuration changes. It records
+// every delivered token, to detect repeats and losses.
 type history struct {
 	t       *testing.T
 	random  *rand.Rand
@@ -50,7 +52,7 @@ type history struct {
 	packing pipeline.Packing
 	cfg     pipeline.Config
 	at      sampler.Cursor
-	seen    map[documentKey][]int // the positions
+	seen    map[documentKey][]int // the delivered token positions of each document
 }
 
 func (h *history) tokensIn(id int) int {
@@ -109,7 +111,7 @@ func newHistory(t *testing.T, seed uint64) *history {
 	h.cfg = pipeline.Config{Seed: seed, GlobalBatch: anyOf(random, 4, 6, 12), Prefetch: 1}
 	scale := 1
 	if random.IntN(4) == 0 {
-		h.cfg.GlobalBatch = 128 // has fewer slots than rows
+		h.cfg.GlobalBatch = 128 // large enough that each slot contains several rows
 		scale = 4
 	}
 	for i := range 1 + random.IntN(2) {
@@ -171,7 +173,8 @@ func (h *history) resumed(ranks int, allowChanges bool) *world {
 	return w
 }
 
-// period takes some steps, in two runs on any ranks. They must be those of one rank that is left alone.
+// runAndResume reads a random number of steps, with a checkpoint and a random world size change partway through. It
+// checks that the rows match those of an uninterrupted run on one rank.
 func (h *history) period() {
 	first, second := anyOf(h.random, 0, 1, 1, 4, 9), anyOf(h.random, 1, 1, 6)
 	if h.cfg.GlobalBatch > 100 {
@@ -187,7 +190,7 @@ func (h *history) period() {
 			var steps [][][]int
 			steps, h.at = w.run(n)
 			got = append(got, steps...)
-		} else { // it saves before it reads a row
+		} else { // save a checkpoint before reading any rows
 			var cursors []sampler.Cursor
 			for _, p := range w.ranks {
 				cursors = append(cursors, p.Cursor(batch.Step{Epoch: w.epoch, Index: w.skip - 1}))
@@ -215,7 +218,8 @@ func (h *history) note(steps [][][]int) {
 	}
 }
 
-// finish goes on until each source has ended the passes that it has begun, and returns what the run has consumed.
+// finishPasses reads until every source has completed the passes over its files that it has started. It returns the
+// result of pipeline.Consumed.
 func (h *history) finish() []pipeline.Consumption {
 	begun := make([]int, len(h.sources))
 	for d := range h.seen {
@@ -243,9 +247,10 @@ func (h *history) finish() []pipeline.Consumption {
 	return nil
 }
 
-// checkLosses compares the finished passes of a source with its files.
+// checkLostDocuments checks that the completed passes over s delivered every unfiltered document, except where a
+// tokenizer change permits a loss. It also checks that consumed.LeftOut accounts for the lost documents.
 func (h *history) checkLosses(s *historySource, consumed pipeline.Consumption) {
-	lost, lostOfAny := 0, 0 // without and with the documents that some filter has dropped
+	lost, lostOfAny := 0, 0 // lostOfAny includes documents that were filtered out at any time
 	for pass := range consumed.Passes {
 		for _, id := range s.ids {
 			came, incomplete := 0, 0
@@ -271,8 +276,9 @@ func (h *history) checkLosses(s *historySource, consumed pipeline.Consumption) {
 	}
 }
 
-// Whatever changes, no token comes twice in a pass. All come, unless the tokenizer has changed after a part of
-// their stored row, or of their call if the transform doesn't name its inputs. Those documents are counted.
+// A stream that is resumed with random configuration changes never repeats a token within a pass, and Consumed counts
+// any lost documents. Tokens may be lost only if the tokenizer changes while an input row is partly delivered. If the
+// transform doesn't call SetInputs, the loss may extend to all rows of the same transform call.
 func TestChangesRepeatNothingAndCountTheirLosses(t *testing.T) {
 	for seed := range streamCases(t, 16) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

@@ -9,7 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// Under a selective filter, a section spans several windows. A change must go on after the last of them.
+// If a filter drops most rows, a stream packs several shuffle windows together. Resuming with a new packed length
+// must not repeat tokens from any of these windows.
 func TestChangeLeavesAllWindowsOfASection(t *testing.T) {
 	c := longTexts(t, 1, 10_000)
 	data := func(length int) pipeline.Dataset {
@@ -25,7 +26,8 @@ func TestChangeLeavesAllWindowsOfASection(t *testing.T) {
 	checkNoRepeats(t, slices.Concat(before, after))
 }
 
-// The first format has one bookmark for a lane, although some of its slots may be in the next section.
+// Resuming from a legacy stream/1 cursor with a new packed length must not repeat any tokens. That format stores only
+// one bookmark per lane, although the lane may already have delivered rows from its next section.
 func TestChangeLeavesTheBegunSectionOfTheFirstFormat(t *testing.T) {
 	a := newCorpus(t, 1, 400, 400)
 	b := newCorpus(t, 10_001, 400, 400)
@@ -51,8 +53,9 @@ func TestChangeLeavesTheBegunSectionOfTheFirstFormat(t *testing.T) {
 	}
 }
 
-// If the Go process has ended, Python saves a later step with the bookmarks of an earlier one. The
-// steps between them were delivered, so a jump from those bookmarks may repeat their documents.
+// Resuming with a new packed length from out-of-date bookmarks must warn that documents may be repeated, because the
+// steps after those bookmarks were already delivered. The Python package saves out-of-date bookmarks if the reader
+// process has exited.
 func TestChangeWithStaleBookmarks(t *testing.T) {
 	c := newCorpus(t, 1, 400, 400)
 	data := func(length int) pipeline.Dataset {

@@ -25,14 +25,15 @@ func resumedWorld(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, ranks i
 	return w
 }
 
-// All new lanes end the pass at about the same time, so no document comes again before nearly all have come.
+// When a stream resumes with a different number of lanes, the unread rows are divided evenly among the new lanes. No
+// document is repeated until nearly all documents have been delivered.
 func TestOtherLanesDivideTheRestOfThePass(t *testing.T) {
 	c := newCorpus(t, 1, slices.Repeat([]int{300}, 16)...)
 	for _, lanes := range [][2]int{{2, 16}, {4, 16}, {16, 4}, {4, 8}} {
 		data := func(lanes int) pipeline.Dataset { return c.stream(pipeline.Streaming{Lanes: lanes, Window: 100}, once) }
 		cfg := pipeline.Config{GlobalBatch: 16, AllowChanges: true}
 		before, at := newWorld(t, data(lanes[0]), cfg, 2).run(107)
-		after, at := resumedWorld(t, data(lanes[1]), cfg, 3, at).run(185) // of the 193 that are left
+		after, at := resumedWorld(t, data(lanes[1]), cfg, 3, at).run(185) // 193 steps remain in the pass
 		checkNoRepeats(t, slices.Concat(before, after))
 		if consumed, err := pipeline.Consumed(at); err != nil || consumed[0].LeftOut != 0 || consumed[0].Passes != 0 {
 			t.Errorf("with lanes %v, Consumed = %+v, %v; want LeftOut 0, Passes 0 and no error", lanes, consumed, err)
@@ -52,11 +53,12 @@ func TestLanesStayWithoutAllowChanges(t *testing.T) {
 			t.Errorf("resuming with Lanes 4 gave rows %v and warnings %q, want %v and a warning that the run keeps 2 lanes",
 				got, w.warnings, want)
 		}
-		at = withoutRecords(at) // which an earlier release would have continued with the same rows
+		at = withoutRecords(at) // with an older release's cursor, even AllowChanges keeps the lanes
 	}
 }
 
-// One rank of 1,024 follows the advice of its warning, from its own cursor.
+// One of 1,024 ranks gets a warning that suggests more lanes, and resumes from its cursor with that setting. It must
+// then transform at most twice as many documents as it delivers.
 func TestAdvisedLanesTransformEachDocumentAboutOnce(t *testing.T) {
 	var corpora []*corpus
 	for i := range 2 {
@@ -99,7 +101,8 @@ func TestAdvisedLanesTransformEachDocumentAboutOnce(t *testing.T) {
 	}
 }
 
-// With one cursor of a changed run, the other lanes are within about a window of their places.
+// After a filter change, a run resumes from the cursor of only one rank. It warns, and the lanes of the other ranks
+// resume within about one shuffle window of their true positions.
 func TestMissingCursorsGoOnNearby(t *testing.T) {
 	const lanes, window = 4, 20
 	c := newCorpus(t, 1, 300, 100, 200, 200, 150, 250, 200, 200)
@@ -151,8 +154,9 @@ func TestMissingCursorsGoOnNearby(t *testing.T) {
 	}
 }
 
-// The records of 64 lanes with 1,500 documents each fit into a cursor, unless their inputs are unknown. It then
-// leaves out some, and a change counts their documents.
+// A cursor for 64 lanes of 1,500 documents each stays below 64 KB. If the transform calls SetInputs, the cursor can
+// list all undelivered rows. Otherwise the lists are incomplete, so resuming with a new packed length skips
+// documents, warns, and counts them in LeftOut.
 func TestCursorsStayBelow64KB(t *testing.T) {
 	long.Test(t)
 	s := &historySource{corpus: newCorpus(t, 1, slices.Repeat([]int{1500}, 64)...), copies: 1, blocked: 1 << 30, weight: 1}
@@ -176,7 +180,8 @@ func TestCursorsStayBelow64KB(t *testing.T) {
 	}
 }
 
-// A window has 2,000 documents with 1 MiB of pixels each.
+// When packing keeps a large extra column, a stream must not buffer a whole shuffle window of transformed rows. Here,
+// a window would contain 2,000 documents with 1 MiB of pixels each.
 func TestKeptColumnsBoundWhatALaneHolds(t *testing.T) {
 	c := newCorpus(t, 1, 2000)
 	pixels := make([]float32, 1<<18)
@@ -198,7 +203,8 @@ func TestKeptColumnsBoundWhatALaneHolds(t *testing.T) {
 	}
 }
 
-// A document that is longer than a row ends a run with kept columns. This test checks the suggested fix.
+// With AllowChanges, a run can resume with Packing.TooLong set to "drop", and then omits documents longer than a
+// packed row. This is the suggested fix when a long document makes a run with Packing.Keep fail.
 func TestLongDocumentsCanBeDroppedFromAResumeOn(t *testing.T) {
 	c := newCorpus(t, 1, 300)
 	data := func(tooLong string) pipeline.Dataset {
@@ -215,7 +221,8 @@ func TestLongDocumentsCanBeDroppedFromAResumeOn(t *testing.T) {
 	}
 }
 
-// The rows that the old filter has dropped from the current window haven't come, so they come now.
+// If a run resumes without its earlier filter, it delivers the rows that the filter had dropped from the current
+// shuffle window.
 func TestAWeakerFilterGetsTheDroppedRows(t *testing.T) {
 	s := &historySource{corpus: newCorpus(t, 1, 200), namesInputs: true, copies: 1, blocked: 2, weight: 1}
 	h := &history{t: t, sources: []*historySource{s}, cfg: pipeline.Config{GlobalBatch: 2}, seen: map[documentKey][]int{}}
@@ -228,7 +235,8 @@ func TestAWeakerFilterGetsTheDroppedRows(t *testing.T) {
 	h.checkLosses(s, h.finish()[0])
 }
 
-// The current window has a file that is lost at the resume.
+// If a file in the current shuffle window is deleted, a run with SkipBad and AllowChanges resumes without repeating
+// any tokens.
 func TestALostFileIsAChange(t *testing.T) {
 	c := newCorpus(t, 1, 100, 100, 100)
 	s := pipeline.Streaming{Lanes: 1, Options: shards.Options{SkipBad: 1, Skipped: func(error) {}}}

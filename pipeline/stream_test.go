@@ -24,7 +24,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// streamCases returns the number of random cases, which SHARDFEED_CASES may raise.
+// numRandomCases returns how many random cases a test should run: defaultCount in nightly runs, and fewer otherwise
+// or with -short. Set SHARDFEED_CASES to run more.
 func streamCases(t *testing.T, usual int) uint64 {
 	n, _ := strconv.Atoi(os.Getenv("SHARDFEED_CASES"))
 	if testing.Short() {
@@ -43,7 +44,8 @@ var filters = []func(id int) int{
 	func(id int) int { return id / 40 % 2 }, // drops whole files
 }
 
-// randomStream returns one to three sources with uneven and empty files.
+// randomStream returns a randomly configured stream, or a mixture of up to three sources. The files vary in size and
+// may be empty.
 func randomStream(t *testing.T, random *rand.Rand) pipeline.Dataset {
 	packing := pipeline.Packing{Length: anyOf(random, 0, 16, 64), Strategy: anyOf(random, "best_fit", "concat")}
 	length := anyOf(random, 0, 0, 60, 77)
@@ -71,6 +73,8 @@ func randomStream(t *testing.T, random *rand.Rand) pipeline.Dataset {
 	return pipeline.Mix(sets, weights, length)
 }
 
+// writeTokenizedDataset writes n tokenized documents whose IDs start at first, and returns them as a random-access
+// dataset.
 func countedDocuments(t *testing.T, first, n int) pipeline.Dataset {
 	var ids []int64
 	var documents [][]int32
@@ -81,7 +85,8 @@ func countedDocuments(t *testing.T, first, n int) pipeline.Dataset {
 	return pipeline.Files(write(t, batch.Values("id", ids), batch.Ragged("input_ids", documents)), shards.Options{})
 }
 
-// A run that is resumed again and again, on other ranks and workers, has the rows of an unbroken one.
+// A stream that is resumed repeatedly, with varying world sizes and worker counts, yields the same rows as an
+// uninterrupted run.
 func TestStreamResumesOnAnyRanks(t *testing.T) {
 	for seed := range streamCases(t, 16) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -96,7 +101,7 @@ func TestStreamResumesOnAnyRanks(t *testing.T) {
 			for len(got) < len(want) {
 				cfg.Workers, cfg.Prefetch = 1+random.IntN(3), 1+random.IntN(3)
 				w := newWorld(t, d, cfg, 1+random.IntN(4))
-				if len(got) == 0 && cfg.Order == "streaming:auto" { // its data sets choose their lanes by the ranks
+				if len(got) == 0 && cfg.Order == "streaming:auto" { // this order's lanes depend on the initial world size
 					at = newWorld(t, d, cfg, 1).ranks[0].Cursor(batch.Step{Index: -1})
 				}
 				if err := w.resume(at); err != nil {
@@ -148,7 +153,8 @@ func TestStreamRepeatsNoRowEarly(t *testing.T) {
 	}
 }
 
-// With equal files, each pass has each token once, in another order. Pieces count their positions.
+// Each pass over a packed stream yields every token exactly once, and the two passes use different orders. Position
+// IDs and labels must respect the document boundaries.
 func TestStreamPacksEachTokenOnceInAPass(t *testing.T) {
 	for _, strategy := range []string{"best_fit", "concat"} {
 		c := newCorpus(t, 1, 50, 0, 70, 30)
@@ -189,7 +195,8 @@ func TestStreamPacksEachTokenOnceInAPass(t *testing.T) {
 	}
 }
 
-// Lanes take the files in turn, so rows come equally often however unevenly a filter treats the files.
+// Over many passes, all rows that a filter keeps are delivered equally often, even if the filter drops far more rows
+// from some files than from others. This works because the files rotate among the lanes.
 func TestStreamIsFairInTheLongRun(t *testing.T) {
 	c := newCorpus(t, 1, 40, 40, 40)
 	keep := func(id int) int {
@@ -277,7 +284,7 @@ func TestStreamWithoutTransform(t *testing.T) {
 	}
 }
 
-// columnsRead returns the columns of the batches of epoch 0 as text.
+// readColumnsAsText reads epoch 0, and returns one string for each column of each batch.
 func columnsRead(t *testing.T, p *pipeline.Pipeline) (all []string) {
 	for b, err := range p.Epoch(t.Context(), 0, 0) {
 		if err != nil {
@@ -342,7 +349,8 @@ func TestStreamBookmarksSaveWork(t *testing.T) {
 		if err := w.resume(at); err != nil {
 			t.Fatalf("resuming failed: %v", err)
 		}
-		if kept := w.ranks[0].Cursor(batch.Step{Index: 249}).Bookmarks; len(strings.Fields(kept)) != 3 { // one word has the counts
+		// two bookmarks and the counts
+		if kept := w.ranks[0].Cursor(batch.Step{Index: 249}).Bookmarks; len(strings.Fields(kept)) != 3 {
 			t.Errorf("bookmarks of a rank before its first read = %q, want 3 fields: two lanes and the counts", kept)
 		}
 		c.calls.Store(0)
@@ -374,14 +382,15 @@ func TestStreamRankFetchesItsShare(t *testing.T) {
 			files++
 		}
 	}
-	if files < 3 || files > 4 { // Open may have kept the first file
+	if files < 3 || files > 4 { // Open may have already fetched the first file
 		t.Errorf("one of 4 ranks fetched %d of 16 files, want 3 or 4", files)
 	}
 }
 
 func countedIDs(t *testing.T) pipeline.Dataset { return filesAt(newCorpus(t, 90_000, 10).dir) }
 
-// Two loops at different places, and one that goes back, get the rows of a single loop.
+// Concurrent iterations over one stream pipeline, starting at different steps, each yield the same rows as a single
+// iteration does at those steps.
 func TestStreamServesSeveralLoops(t *testing.T) {
 	c := newCorpus(t, 1, 200, 200)
 	d := c.stream(pipeline.Streaming{Window: 10}, filters[2])

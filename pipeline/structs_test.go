@@ -19,7 +19,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// scanAll returns the rows of a shuffled epoch, in their stored order.
+// scanAll scans one shuffled epoch of the dataset at path into values of type T, and returns them in file order.
 func scanAll[T any](t *testing.T, path string) []T {
 	t.Helper()
 	data, err := pipeline.Open(t.Context(), path, pipeline.Config{BatchSize: 7, Options: shards.Options{Nulls: true, Cache: t.TempDir()}})
@@ -47,7 +47,8 @@ func scanAll[T any](t *testing.T, path string) []T {
 	return all
 }
 
-// roundTrip writes random rows with a field of the type T, and checks what comes back.
+// checkRoundTrip writes random structs with a field of type T to shard files, and checks that they are read back
+// unchanged. kind is the expected kind of the first column.
 func roundTrip[T any](t *testing.T, kind string) {
 	type row struct {
 		Value    T
@@ -99,7 +100,7 @@ func roundTrip[T any](t *testing.T, kind string) {
 	})
 }
 
-// instant is a time that testing/quick can draw.
+// instant wraps time.Time so that testing/quick can generate random values.
 type instant struct{ time.Time }
 
 func (instant) Generate(r *rand.Rand, _ int) reflect.Value {

@@ -19,7 +19,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// own is data that a function reads.
+// funcData is a custom dataset of n rows whose Read method calls the function read.
 type own struct {
 	n    int
 	read func(context.Context, batch.Step) (*batch.Batch, error)
@@ -39,7 +39,7 @@ func openOwn(t *testing.T, data pipeline.Data, cfg pipeline.Config) *pipeline.Pi
 	return p
 }
 
-// firstError returns the error that ends epoch 0.
+// firstError reads epoch 0, and returns the first error, or nil.
 func firstError(t *testing.T, p *pipeline.Pipeline) error {
 	for _, err := range p.Epoch(t.Context(), 0, 0) {
 		if err != nil {
@@ -54,7 +54,7 @@ func TestBreakMarksNoSampleAsBad(t *testing.T) {
 	get := func(ctx context.Context, _, sample int) (int64, error) {
 		if slow.Load() && sample >= 4 {
 			<-ctx.Done()
-			return 0, errors.New("the query was interrupted") // without the context's error
+			return 0, errors.New("the query was interrupted") // deliberately doesn't wrap ctx.Err()
 		}
 		return int64(sample), nil
 	}
@@ -119,7 +119,8 @@ func TestMistakesOfOwnData(t *testing.T) {
 	}
 }
 
-// Rank 1 of 2 reads 1 3 5, and then 7 and the padding 0.
+// The pipeline sets each batch's Epoch, Index and Padded fields, even if Read or Transform returns a new batch with
+// different rows. In each case, rank 1 of 2 requests samples 1, 3 and 5, and then sample 7 with sample 0 as padding.
 func TestThePipelineOwnsThePosition(t *testing.T) {
 	fresh := func(ctx context.Context, samples []int) (*batch.Batch, error) {
 		return numbers(0).Read(ctx, batch.Step{Samples: samples})
@@ -260,6 +261,8 @@ func TestNullsOfBatches(t *testing.T) {
 	}
 }
 
+// If a transform moves a padding row away from the end of the batch, the pipeline warns and treats it as a real
+// sample. Stats doesn't count the rows that the transform drops.
 func TestMovedPaddingAndDroppedRowsAreCounted(t *testing.T) {
 	var said []string
 	cfg := pipeline.Config{BatchSize: 3, Order: "sequential", Rank: 1, World: 2}
@@ -297,7 +300,8 @@ func TestSelectionOfDataThatDropsRows(t *testing.T) {
 	}
 }
 
-// Nulls pass the lazy decoding of an index, the decoder of images, a move and the copy to a device.
+// A batch's null flags survive lazy decoding through an index, image decoding, a copy to another allocator, and the
+// transfer to a device.
 func TestNullsOnEveryWay(t *testing.T) {
 	dir, files := t.TempDir(), pictures(t, 2)
 	index := filepath.Join(t.TempDir(), "a.index")
