@@ -1,8 +1,8 @@
-"""Each piece of advice, from a real loader whose data has that problem.
+"""Tests that a real loader with a given bottleneck reports the matching advice in stats().
 
-A pause stands for storage, or for a training step on a GPU. The advice about samplers and shards is in test_reports.py,
-about downloads in loader/test_stats.py, about transforms that run in Python in images/test_dataloader_native.py, and
-about mounts in bench/test_mount_advice.py.
+Sleeping simulates slow storage, or a training step on a GPU. Other files test the advice about samplers and shards
+(test_reports.py), downloads (loader/test_stats.py), transforms that run in Python
+(images/test_dataloader_native.py) and mounts (bench/test_mount_advice.py).
 """
 
 import os
@@ -38,7 +38,10 @@ def compute(row):
 
 
 def assert_advice(loader, *fragments, train=lambda step: None):
-    """Run epochs until the advice has all fragments. On a busy machine, a short run may rightly get other advice."""
+    """Run epochs until loader.stats()["advice"] contains every fragment, or fail after a timeout.
+
+    Retrying is necessary because a short run on a busy machine may really have a different bottleneck.
+    """
     deadline = time.monotonic() + PATIENCE
     with loader:
         while True:
@@ -58,7 +61,8 @@ def two_cores(monkeypatch):
 @BOTH
 def test_no_bottleneck(kind, monkeypatch):
     steps = []
-    monkeypatch.setattr(stats, "perf_counter", lambda: time.perf_counter() + 60 * len(steps))  # a minute for each step
+    # Make each training step appear to take a minute.
+    monkeypatch.setattr(stats, "perf_counter", lambda: time.perf_counter() + 60 * len(steps))
     assert_advice(kind(range(12), num_workers=0), "not the bottleneck", train=steps.append)
 
 
@@ -159,7 +163,7 @@ def test_storage_behind_a_stream(tmp_path):
             time.sleep(0.2)
             super().do_GET()
 
-    for number in range(20):  # so that the loop also waits after its first batch
+    for number in range(20):  # many files, so that training also stalls after the first batch
         (tmp_path / f"{number}.jsonl").write_text('{"id": 1}\n' * 10)
     with Server(("127.0.0.1", 0), SlowFiles) as server:
         server.folder = tmp_path
@@ -176,7 +180,8 @@ def test_a_system_that_hides_the_queue_for_cores(kind, monkeypatch):
     read = procfs.text
     monkeypatch.setattr(usage, "is_linux", lambda: True)
     monkeypatch.setattr(procfs, "is_linux", lambda: True)
-    monkeypatch.setattr(procfs, "text", lambda path: "" if path.endswith("schedstat") else read(path))  # as gVisor
+    # Simulate gVisor, which has no schedstat file.
+    monkeypatch.setattr(procfs, "text", lambda path: "" if path.endswith("schedstat") else read(path))
     assert_advice(kind(Rows(20, from_storage), num_workers=2, persistent_workers=True), "unknown cause")
 
 

@@ -1,4 +1,8 @@
-"""The workers of "auto" all begin from one moment, and are replaced if they outgrow their memory."""
+"""Tests for num_workers="auto".
+
+All workers start from the same snapshot of the training process, and are replaced if they exceed their memory
+limit.
+"""
 
 import mmap
 import multiprocessing
@@ -216,7 +220,7 @@ def test_fewer_workers_than_at_the_start_give_a_warning():
 
 def test_no_more_workers_than_batches():
     def wanted_workers(batches):
-        """Return how many workers a loader wants if its training loop does nothing but wait for storage."""
+        """Return the worker count chosen for a fully I/O-bound epoch with the given number of batches."""
         loader = DataLoader(range(batches), num_workers="auto")
         iter(loader)
         return loader._position().times.pacer._wanted_workers(Sums(steps=8, wait=8, blocked=8, need=8))
@@ -253,7 +257,7 @@ def test_workers_that_have_not_helped_end(kind):
     server = FORK.Lock()
 
     def get(row):
-        with server:  # it serves one request at a time
+        with server:  # simulates a server that handles one request at a time
             time.sleep(0.05)
         return row, os.getpid()
 

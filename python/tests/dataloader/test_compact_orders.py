@@ -1,4 +1,4 @@
-"""Large orders take no list. The oracle is PyTorch's loader."""
+"""Tests that large samplers match PyTorch's order without storing their indices in a Python list."""
 
 import tracemalloc
 from itertools import islice

@@ -1,4 +1,4 @@
-"""Tests of DataLoader's class and workers. test_dataloader_differential.py compares its batches with PyTorch's."""
+"""Tests for DataLoader's API and workers. test_dataloader_differential.py compares its batches with PyTorch's."""
 
 import gc
 import inspect
@@ -150,7 +150,7 @@ def test_goes_on_after_a_timeout():
     while len(got) < 22:
         try:
             got += next(batches).tolist()
-        except RuntimeError as error:  # on a busy machine
+        except RuntimeError as error:  # a busy machine may cause further timeouts
             assert "timed out" in str(error)
     assert got == list(range(22))
 

@@ -1,6 +1,7 @@
-"""shardfeed.DataLoader does what PyTorch's does, and a resumed one goes on as if it had never stopped.
+"""Randomized tests that DataLoader behaves like PyTorch's, and that resuming matches an uninterrupted run.
 
-A seed chooses a dataset, a sampler, a collator, arguments, a fault and the steps of a loop. To try more seeds:
+Each seed selects a dataset, a sampler, a collate function, loader arguments, an injected fault and a sequence of
+operations. To try more seeds:
 
     SHARDFEED_DATALOADERS=2000 python -m pytest python/tests/dataloader/test_dataloader_differential.py
 """
@@ -36,7 +37,7 @@ END = ("raised", StopIteration, False)
 
 pytestmark = [
     pytest.mark.filterwarnings("ignore:This DataLoader will create", "ignore:'pin_memory' argument"),
-    # PyTorch's iterator fails in __del__ if it has refused its arguments.
+    # PyTorch's iterator raises in __del__ if its constructor rejected the arguments.
     pytest.mark.filterwarnings("ignore:Exception ignored in. <function _MultiProcessingDataLoaderIter"),
 ]
 
@@ -78,17 +79,17 @@ ERRORS = [
 
 @pytest.fixture(autouse=True)
 def impatient_pytorch(monkeypatch):
-    """If the garbage collector frees an iterator, PyTorch waits this long for each worker."""
+    """Shorten the time that PyTorch waits for each worker when an iterator is garbage collected."""
     monkeypatch.setattr(data._utils, "MP_STATUS_CHECK_INTERVAL", 0.05)
 
 
 def draw():
-    """Draw from all global generators, as augmentation and dropout do."""
+    """Consume a random number from each global RNG, as augmentation and dropout do, and return the sum."""
     return torch.rand(()).item() + numpy.random.rand() + random.random()
 
 
 def digest_generators(own):
-    """Return a hash of each global generator, and of the loader's own."""
+    """Return hashes of the states of the torch, NumPy and Python RNGs, and of loader_generator."""
     of_python, of_numpy, of_torch = get_generators()
     return {
         "torch": hash(of_torch.numpy().tobytes()),
@@ -98,7 +99,7 @@ def digest_generators(own):
     }
 
 
-# Each function makes the sample for a number.
+# Each function builds a sample from a number.
 SAMPLES = {
     "number": lambda x: x,
     "text": lambda x: f"Zoë {x}",
@@ -109,7 +110,7 @@ SAMPLES = {
         torch.tensor(x).to(kind) for kind in (torch.bfloat16, torch.bool, torch.uint8, torch.complex64)
     ],
     "large": lambda x: {"image": torch.arange(3 * 96 * 96.0).reshape(3, 96, 96) + x, "mask": numpy.full((200, 200), x)},
-    "growing": lambda x: torch.full((int(x) % 7 * 9000,), x),  # default_collate refuses these
+    "growing": lambda x: torch.full((int(x) % 7 * 9000,), x),  # default_collate rejects unequal shapes
     "views": lambda x: (
         torch.arange(24.0).reshape(4, 6).add(x).T[::2],
         numpy.asfortranarray(numpy.arange(6).reshape(2, 3) + x),
@@ -120,7 +121,7 @@ SAMPLES = {
 
 
 def numbers(batch):
-    """Return a tensor that depends on all values of a batch."""
+    """Return a small tensor that contains a hash of all values in the batch."""
     return torch.tensor([hash(repr(describe(batch))) % 1000, 1.0, 0.0, 2.0])
 
 
@@ -151,7 +152,7 @@ COLLATORS = {
 
 
 def describe(value, seen=None):
-    """Return the types and values of a batch, in a form that == compares."""
+    """Convert a batch to a summary of its types and values that can be compared with ==."""
     seen = {} if seen is None else seen
     kind = type(value).__name__
     if isinstance(value, torch.Tensor):
@@ -229,7 +230,7 @@ class KeyedRows(Rows):
         return super().__getitem__(KEYS[self.case.key][1](key))
 
 
-# Each pair turns a row into a key, and back.
+# Each pair of functions converts a row number to a key, and back.
 KEYS = {
     "text": (str, int),
     "tuple": (lambda row: (row, "crop"), lambda key: key[0]),
@@ -243,7 +244,7 @@ KEYS = {
 
 
 class Stream(data.IterableDataset):
-    """Gives each worker other rows, and another number of them."""
+    """An IterableDataset whose rows and length differ between workers."""
 
     offset = 0
 
@@ -259,7 +260,7 @@ class Stream(data.IterableDataset):
 
     def __iter__(self):
         fail(self.case, "__iter__")
-        return map(partial(sample, self.case), self.rows())  # unlike a generator, it goes on after an error
+        return map(partial(sample, self.case), self.rows())  # unlike a generator, map continues after an error
 
 
 class SizedStream(Stream):
@@ -293,7 +294,7 @@ class StatefulStream(Stream):
 
 
 class RewindingStream(Stream):
-    """Its own iterator, which starts again after its end."""
+    """An IterableDataset that is its own iterator, and restarts after raising StopIteration."""
 
     def __iter__(self):
         self.left = super().__iter__()
@@ -331,7 +332,7 @@ STREAMS = {
 
 
 class Eager:
-    """A sampler that draws its whole order in __iter__."""
+    """A sampler that shuffles all its indices as soon as __iter__ is called."""
 
     def __init__(self, case, length):
         self.case = case
@@ -351,7 +352,7 @@ class Eager:
 
 
 class Lazy(Eager):
-    """A sampler that draws each row when it is asked for it."""
+    """A sampler that picks each random index on demand."""
 
     def __iter__(self):
         fail(self.case, "iter(sampler)")
@@ -368,7 +369,7 @@ class Unsized:
 
 
 class EagerBatches:
-    """A batch sampler with uneven batches, which reads its whole sampler in __iter__."""
+    """A batch sampler that consumes its whole sampler in __iter__, and yields batches of varying size."""
 
     def __init__(self, sampler, kind):
         self.sampler = sampler
@@ -397,7 +398,8 @@ BATCH_SAMPLERS = {
     "lists": lambda sampler: EagerBatches(sampler, list),
     "tuples": lambda sampler: EagerBatches(sampler, tuple),
 }
-# PyTorch refuses most of these, at once or in iter, and some only beside other arguments.
+# PyTorch rejects most of these, in the constructor or in iter(). Several are invalid only in combination with other
+# arguments.
 ODD_ARGUMENTS = [
     {"num_workers": -1},
     {"batch_size": 0},
@@ -418,7 +420,7 @@ ODD_ARGUMENTS = [
     {"collate_fn": 1},
     {"seed": 1},
 ]
-# What a loop does, and how often.
+# The operations that a simulated training loop performs, with their relative frequencies.
 STEPS = {
     "next": 9,
     "next of the older": 3,
@@ -433,7 +435,7 @@ ATTRIBUTES = "batch_size drop_last num_workers prefetch_factor persistent_worker
 
 
 def choose_case(seed):
-    """Return a valid combination without a fault."""
+    """Return a random, valid test case with no injected fault, and the RNG that generated it."""
     rng = random.Random(seed)
     case = SimpleNamespace(seed=seed, fault=None, error=rng.choice(ERRORS), bad_row=rng.randrange(5))
     case.rows = rng.choice([1, 2, 6, 12, 13, 23])
@@ -469,7 +471,7 @@ def choose_workers(rng):
 
 
 class Loop:
-    """A program with a loader. It records each outcome, and the generators after it."""
+    """A simulated training loop that records the outcome of each loader operation, and the RNG states after it."""
 
     def __init__(self, case):
         seed_all(case.seed)
@@ -479,7 +481,7 @@ class Loop:
         self.loader = None
         self.trace = []
         self.batches = []
-        self.ended = weakref.WeakSet()  # iterators
+        self.ended = weakref.WeakSet()  # exhausted iterators
 
     def build(self, loader_class, **changes):
         case = self.case
@@ -498,7 +500,7 @@ class Loop:
         self.loader = loader_class(dataset, **{**arguments, **case.arguments, **changes})
 
     def record(self, name, action):
-        """Run an action, and return its result or a description of its exception."""
+        """Call action, append its outcome (return value or exception) to the trace, and return that outcome."""
         with warnings.catch_warnings(record=True) as caught:
             warnings.simplefilter("ignore")
             warnings.filterwarnings("always", WARNINGS)
@@ -519,13 +521,16 @@ class Loop:
             return END
         outcome = self.record("next", take)
         if outcome == END and self.case.stream and not self.loader.num_workers:
-            self.ended.add(iterator)  # PyTorch would read on after the end
+            self.ended.add(iterator)  # PyTorch would keep reading the dataset after StopIteration
         if self.case.loop_draws and outcome != END:
             draw()
         return outcome
 
     def finish(self, iterator):
-        """Return the outcomes up to the end of a pass. The loop goes on after errors, of which some never stop."""
+        """Call next() until the iterator is exhausted, and return the outcome of each call.
+
+        Exceptions do not stop the loop. Since an error can repeat forever, it makes at most MAX_BATCHES calls.
+        """
         outcomes = []
         while len(outcomes) < LONGEST_PASS and (outcome := self.next(iterator)) != END:
             outcomes.append(outcome)
@@ -545,16 +550,16 @@ class Loop:
 
 
 def play(case, steps, loader_class):
-    """Run the steps of a loop, and return its trace."""
+    """Build a loader for the test case, perform the operations named in steps, and return the trace."""
     loop = Loop(case)
     iterators = []
     if loop.record("build", lambda: loop.build(loader_class))[0] == "raised":
         return loop.trace
     for number, step in enumerate(steps):
         if step == "iter" or not iterators:
-            del iterators[:-1]  # at most two are alive
+            del iterators[:-1]  # keep at most two iterators alive
             outcome = loop.record("iter", lambda: iterators.append(iter(loop.loader)))
-            if outcome[1] is AssertionError:  # the arguments are refused, so no training follows
+            if outcome[1] is AssertionError:  # the arguments were rejected, so training cannot start
                 return [*loop.trace[:-1], outcome]
         elif step == "next":
             loop.next(iterators[-1])
@@ -593,13 +598,14 @@ def test_a_loop_sees_what_it_sees_with_pytorch(seed):
         case.rows = 0
     else:
         case.fault = rng.choice(faults)
-    # Only a stream's draws are PyTorch's. Those of other datasets must not reach the loop, as with PyTorch's workers.
+    # Only an IterableDataset gets the same random numbers as in PyTorch. A map-style dataset's use of the RNGs must
+    # not affect the training loop, as with PyTorch's workers.
     case.noise = rng.choice(["none", "kept" if case.stream else "dropped" if case.arguments["num_workers"] else "none"])
     if case.noise == "kept" and case.arguments["persistent_workers"]:
-        case.noise = "dropped"  # timing decides how far PyTorch's uneven workers have read at a break
+        case.noise = "dropped"  # after a break, the position of PyTorch's workers depends on timing
     steps = ["iter", *rng.choices(list(STEPS), STEPS.values(), k=14), "finish", "next"]
     if case.fault in ("worker_init_fn", "__iter__") and case.arguments["num_workers"]:
-        steps = ["iter", "next"]  # after that, PyTorch's workers fail on an unset variable
+        steps = ["iter", "next"]  # any further step makes PyTorch's workers fail on an unset variable
     assert_same(play(case, steps, shardfeed.DataLoader), play(case, steps, data.DataLoader), case)
 
 
@@ -617,7 +623,7 @@ def test_batches_out_of_order_are_those_of_pytorch(seed):
 
 
 def run_epochs(loop, first=0):
-    """Return the outcomes of each epoch."""
+    """Run the epochs from first_epoch onward, and return a list of batch outcomes for each epoch."""
     epochs = []
     for epoch in range(first, EPOCHS):
         loop.set_epoch(epoch)
@@ -626,7 +632,10 @@ def run_epochs(loop, first=0):
 
 
 def checkpoint(case, epoch, given, back):
-    """Return the loader's state and the loop's generators after some batches. The loader is back batches ahead."""
+    """Train until num_batches into the given epoch, and return the loader's state and the global RNG states.
+
+    Before saving, prefetch `back` extra batches, which state_dict(back=back) must treat as unconsumed.
+    """
     loop = Loop(case)
     loop.build(shardfeed.DataLoader)
     for earlier in range(epoch):
@@ -655,7 +664,8 @@ def test_a_resumed_loop_goes_on_as_if_it_had_not_stopped(seed):
     whole.build(shardfeed.DataLoader)
     expected = run_epochs(whole)
 
-    # A replay can't repeat the loop's draws between those of a sampler or stream. It must then refuse, or be right.
+    # If the training loop shares the global RNGs with a sampler or IterableDataset, a replay cannot reproduce their
+    # interleaving. Resuming must then either raise ValueError or be exact.
     shares_generators = case.sampler == "lazy" or (case.stream and not case.arguments["num_workers"])
     may_refuse = shares_generators and case.loop_draws
     epoch = rng.randrange(EPOCHS - 1)
@@ -664,7 +674,8 @@ def test_a_resumed_loop_goes_on_as_if_it_had_not_stopped(seed):
     if not may_refuse and rng.random() < 0.3:
         given = length
     back = 0 if may_refuse else min(rng.choice([0, 0, 1, 3]), length + 1 - given)
-    ended = given == length and (back > 0 or (length > 0 and not case.stream))  # only next finds the end of a stream
+    # The end of an IterableDataset is only detected by another call to next().
+    ended = given == length and (back > 0 or (length > 0 and not case.stream))
     workers = {} if case.stream or ended or may_refuse else rng.choice([{}, choose_workers(rng)])
     state, generators = checkpoint(case, epoch, given, back)
     expected = expected[epoch + 1 :] if ended else [expected[epoch][given:], *expected[epoch + 1 :]]
@@ -681,6 +692,7 @@ def test_a_resumed_loop_goes_on_as_if_it_had_not_stopped(seed):
         raise
     where = f"{case}, resumed in epoch {epoch} after {given} of {length} batches with back={back} and {workers}"
     assert_same(got[0], expected[0], where)
-    if length and not workers:  # PyTorch's draws for a new pass, and the end of an empty one, depend on the workers
+    # The worker options affect how PyTorch uses the RNG when an epoch starts, and how an empty epoch ends.
+    if length and not workers:
         assert got == expected, where
         assert resumed.trace[-1] == whole.trace[-1], where

@@ -1,4 +1,4 @@
-"""Tests of DataLoader's state_dict for an IterableDataset. The oracle is a run that wasn't interrupted."""
+"""Tests that a DataLoader over an IterableDataset resumes with the same batches as an uninterrupted run."""
 
 import collections
 import dataclasses
@@ -21,7 +21,7 @@ from shardfeed._dataloader.state.dataset_state import DatasetState
 
 
 class Stateful(IterableDataset):
-    """Counts its own epochs, and sets its place back at the end."""
+    """An IterableDataset with a state_dict, which counts epochs and resets its position after each one."""
 
     def __init__(self, extra=None):
         self.passes = self.place = 0
@@ -45,7 +45,7 @@ class Stateful(IterableDataset):
 
 
 class Shuffled(Stateful):
-    """Its state lacks the shuffle."""
+    """A shuffling dataset whose state_dict omits the shuffle order."""
 
     def __iter__(self):
         order = torch.randperm(9).tolist()
@@ -56,7 +56,7 @@ class Shuffled(Stateful):
 
 
 class Counted(Stateful):
-    """It draws nothing."""
+    """A stateful dataset that uses no random numbers."""
 
     def __iter__(self):
         while self.place < 8:
@@ -82,7 +82,7 @@ class Plain(IterableDataset):
 
 
 def train(loader, first):
-    """Yield each batch, and None after each epoch."""
+    """Yield every batch from first_epoch through epoch 2, with None marking the end of each epoch."""
     for _ in range(first, 3):
         yield from (batch.tolist() for batch in loader)
         yield None
@@ -146,7 +146,7 @@ def test_loop_that_reads_ahead_without_workers(taken):
     loader = DataLoader(Stream(), 2)
     lists(loader, taken)
     state = loader.state_dict(back=1)
-    for _ in range(2):  # it is stopped again at once
+    for _ in range(2):  # the resumed run is interrupted again immediately
         seed_all(5)
         loader = with_state(state, Stream(), 2)
         batches = iter(loader)
@@ -194,7 +194,7 @@ def test_own_state_skips_all_but_one_batch(kind):
 
 
 class Late(Counted):
-    """It counts a row only when the next is asked for."""
+    """A dataset that advances its position after yielding, so its state_dict is one row behind."""
 
     def __iter__(self):
         while self.place < 20:
@@ -203,7 +203,7 @@ class Late(Counted):
 
 
 class Wrapper(IterableDataset):
-    """Passes on the state of a stream of datasets, and reads that again and again."""
+    """Repeats a Hugging Face IterableDataset forever, and delegates saving and loading state to it."""
 
     def __init__(self, sets_epoch):
         self.inner = (
@@ -224,7 +224,7 @@ class Wrapper(IterableDataset):
 
 
 def resumed_and_unbroken(make, stop, workers):
-    """Return the next 10 batches after some, from both kinds of run."""
+    """Checkpoint after `stop` batches, and return the next 10 batches of the resumed and the original run."""
     loader = DataLoader(make(), 2, num_workers=workers)
     batches = iter(loader)
     lists(batches, stop)
@@ -235,7 +235,7 @@ def resumed_and_unbroken(make, stop, workers):
 @pytest.mark.parametrize("make, stop", [(Late, 3), (Late, 6), (lambda: Wrapper(True), 9)])
 def test_wrong_own_state_is_replayed(make, stop, workers):
     if workers and make is not Late:
-        workers = 1  # the workers of one stream share its epoch
+        workers = 1  # all workers share the Hugging Face dataset's epoch
     with pytest.warns(UserWarning, match=r"returned different rows .* its first \d batches are read again"):
         got, want = resumed_and_unbroken(make, stop, workers)
     assert got == want
@@ -271,7 +271,7 @@ def test_batches_that_differ_each_time_go_on_from_own_state(stop):
 
 
 class Tagged(Counted):
-    """Its rows have a value that differs between processes, like the order of a set of strings."""
+    """A dataset whose tag simulates a value that differs between processes, such as the order of a set of strings."""
 
     def __init__(self, tag):
         super().__init__()
@@ -316,7 +316,10 @@ class WithOwnNoise(Counted):
 
 
 class Restarting(IterableDataset):
-    """Starts anew in each pass, unless it has got a state. Until then, its state is missing or stale."""
+    """A dataset that restarts in each epoch, unless a state was loaded.
+
+    Its state is missing or stale until the first row is read.
+    """
 
     start = 0
 
@@ -344,7 +347,7 @@ def peeked(data):
 
 
 def rolled_back(data, stop):
-    """Return the next 3 batches after some, from after a rollback and from before it."""
+    """Checkpoint after `stop` batches, read 3 more, roll back and reread them. Return (reread, original)."""
     loader = DataLoader(data, 2)
     batches = iter(loader)
     lists(batches, stop)
@@ -384,7 +387,7 @@ def test_rollback_with_a_stale_opening_state():
 
 
 class Sticky(IterableDataset):
-    """Its state is stale until it is read, and a loaded one holds until the epoch changes."""
+    """A dataset whose state is stale until a row is read, and which keeps a loaded position until the epoch changes."""
 
     epoch = start = place = 0
 
@@ -428,7 +431,7 @@ def test_rollback_to_the_start_warns_if_own_state_is_ignored():
 @pytest.mark.filterwarnings("error:.*IterableDataset")
 @pytest.mark.parametrize("stop", [0, 1])
 def test_rollback_to_a_state_without_an_opening_state(stop, monkeypatch):
-    with monkeypatch.context() as patch:  # as earlier releases saved it
+    with monkeypatch.context() as patch:  # save the state as earlier releases did
         patch.setattr(DatasetState, "take_for_rewind", lambda self: None)
         loader = DataLoader(Counted(), 2)
         batches = iter(loader)

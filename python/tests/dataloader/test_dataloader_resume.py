@@ -1,4 +1,4 @@
-"""Tests of DataLoader's state_dict for a map-style Dataset. The oracle is a run that wasn't interrupted."""
+"""Tests that a DataLoader over a map-style Dataset resumes with the same batches as an uninterrupted run."""
 
 import copy
 import io
@@ -28,7 +28,7 @@ from shardfeed import DataLoader
 
 
 class Eager:
-    """Draws when iter is called, from a generator of its own."""
+    """A sampler that shuffles with a private RNG as soon as __iter__ is called."""
 
     def __init__(self, generator):
         self.generator = generator
@@ -48,7 +48,7 @@ class Unsized:
 
 
 class Counting:
-    """Goes on to the next epoch by itself, as a sampler of Accelerate does."""
+    """A sampler that increments its epoch automatically, as Accelerate's sampler does."""
 
     epoch = 0
 
@@ -96,7 +96,7 @@ ARGUMENTS = {
 
 
 def train(loader, first=0, dropout=True):
-    """Yield the epoch, the batch and a draw of the loop, in each step."""
+    """Yield (epoch, batch, noise) for each training step. The noise is a random number that simulates dropout."""
     for epoch in range(first, 3):
         if isinstance(loader.sampler, DistributedSampler):
             loader.sampler.set_epoch(epoch)
@@ -112,7 +112,10 @@ def stored(state):
 
 
 def checkpoints(loader, dropout=True):
-    """Return the steps of a run, and the checkpoint after each: the next epoch, the state and the generators."""
+    """Train, and return the steps and a checkpoint after each step except the last.
+
+    A checkpoint consists of the next step's epoch, the loader's state and the global RNG states.
+    """
     steps, states = [], []
     for step in train(loader, dropout=dropout):
         steps.append(step)
@@ -144,7 +147,7 @@ def test_program_that_does_not_restore_its_generator(name, seed):
     seed_all(1)
     steps, saved = checkpoints(DataLoader(Noisy(), **ARGUMENTS[name]()), dropout=False)
     for done, (epoch, state, _) in enumerate(saved, 1):
-        for _ in range(2):  # it is stopped again after one step
+        for _ in range(2):  # the resumed run is interrupted again after one step
             seed_all(seed)
             loader = DataLoader(Noisy(), **ARGUMENTS[name]())
             loader.load_state_dict(state)
@@ -188,6 +191,7 @@ def test_sampler_that_draws_in_each_step():
 
 
 def state_after(loader, batches):
+    """Read the given number of batches (a whole epoch if None), and return the loader's state_dict."""
     lists(loader, batches)
     return loader.state_dict()
 
@@ -238,7 +242,7 @@ def test_another_iterator_in_the_loop():
     next(iter(loader))
     assert rows_of(with_state(loader.state_dict())) == list(range(8, 22))
     assert rows_of(with_state(loader.state_dict(back=1))) == list(range(4, 22))
-    # A later loop counts, although the first iterator is still alive.
+    # The state follows a later loop, even though the first iterator is still alive.
     assert rows_of(with_state(state_after(loader, 3))) == list(range(12, 22))
 
 
@@ -321,7 +325,7 @@ def distributed(rank=0, world=2, length=22, size=2, **options):
 def test_refuses_another_replay(other, words):
     loader = other()
     loader.load_state_dict(state_after(distributed(), 3))
-    for _ in range(2):  # and doesn't start the epoch afresh the second time
+    for _ in range(2):  # the second attempt must also raise, instead of restarting the epoch
         with pytest.raises(ValueError, match=words):
             iter(loader)
 
@@ -549,7 +553,7 @@ def test_distributed_checkpoint(tmp_path):
     batches = iter(first)
     next(batches)
     with warnings.catch_warnings():
-        warnings.simplefilter("ignore")  # that there is no process group
+        warnings.simplefilter("ignore")  # PyTorch warns that there is no process group
         checkpoint.save({"loader": first}, checkpoint_id=tmp_path)
         for loader in second, third:
             checkpoint.load({"loader": loader}, checkpoint_id=tmp_path)

@@ -1,4 +1,4 @@
-"""Tests of the seeds that DataLoader gives the user's code."""
+"""Tests for how DataLoader seeds the RNGs that datasets and collate functions use."""
 
 import hashlib
 import random
@@ -32,7 +32,7 @@ def epochs(first=0, seed=0, rank=0, sampler=DistributedSampler, data=None, **opt
 
 
 class Hidden:
-    """A sampler that doesn't show its epoch."""
+    """A sampler that has set_epoch, but no epoch attribute."""
 
     def __init__(self, *arguments):
         inner = DistributedSampler(*arguments)
@@ -98,7 +98,7 @@ def test_ranks_share_seeds_only_if_they_share_rows():
         with as_rank(rank):
             return lists(DataLoader(data, 4, **options))
 
-    assert run(0, Noisy()) == run(1, Noisy())  # as tensor parallelism needs
+    assert run(0, Noisy()) == run(1, Noisy())  # required for tensor parallelism
     assert all_differ(run(0, Subset(Noisy(), range(0, 22, 2))), run(1, Subset(Noisy(), range(1, 22, 2))))
     assert all_differ(run(0, Noisy(), sampler=range(8)), run(1, Noisy(), sampler=range(8, 16)))
     assert all_differ(*(run(rank, Noisy(), num_workers=1, worker_init_fn=int) for rank in (0, 1)))
@@ -169,7 +169,10 @@ def test_states_as_numpy_saves_them(bits):
 
 
 def documented(text):
-    """Return the draws for a key, as the docstring of _dataloader/seeding/batch_seeds.py derives their seeds."""
+    """Return the first Python, NumPy and torch random numbers expected for a seed key.
+
+    The seeds are derived as documented in _dataloader/seeding/batch_seeds.py.
+    """
     of_random, of_torch, of_numpy, _ = struct.unpack("<QQII", hashlib.blake2b(text.encode(), digest_size=24).digest())
     generator = torch.Generator().manual_seed(of_torch % 2**63)
     return [
@@ -268,12 +271,8 @@ def test_albumentations():
     whole = epochs(data=Flipped())
     assert epochs(1, data=Flipped(), num_workers=2) == whole[1:]
     assert whole[0] != whole[1]
-    assert {corner for batches in whole for batch in batches for corner in batch} == {
-        0,
-        1,
-        2,
-        3,
-    }  # the flips don't go together
+    # All four corners occur only if the two flips are independent.
+    assert {corner for batches in whole for batch in batches for corner in batch} == {0, 1, 2, 3}
 
     class Making(Flipped):
         flips = property(
@@ -295,7 +294,8 @@ def test_albumentations():
             return corners
 
     assert all(torch.equal(*pair) for pair in DataLoader(Paired(), 1))
-    assert Flipped.flips.py_random is vars(Flipped.flips)["py_random"]  # outside a sample
+    # The original RNG is used while no sample is being loaded.
+    assert Flipped.flips.py_random is vars(Flipped.flips)["py_random"]
 
     class Flowing(torch.utils.data.IterableDataset):
         rows = Flipped()

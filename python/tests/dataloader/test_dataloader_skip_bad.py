@@ -1,4 +1,4 @@
-"""A DataLoader's skip_bad replaces rows that raise and, with restart_workers, rows that crash or hang workers."""
+"""Tests that skip_bad replaces rows that raise and, with restart_workers, rows that crash or hang a worker."""
 
 import random
 import re
@@ -72,7 +72,7 @@ def test_handwritten_fallback_is_reproducible():
         (lambda: data.SubsetRandomSampler(ODD), 41),
         (lambda: data.WeightedRandomSampler([0, 1] * 32, 32, replacement=False), 41),
         (lambda: torch.tensor(ODD), 41),
-        (lambda: iter(ODD), 33),  # a custom sampler's replacement comes from the batch 33, 35, 37, 39
+        (lambda: iter(ODD), 33),  # with a custom sampler, the replacement comes from the same batch: 33, 35, 37, 39
         (lambda: map(str, ODD), 33),
     ],
 )

@@ -1,4 +1,4 @@
-"""StatefulDataLoader gives the rows of torchdata's class, and goes on from its states."""
+"""Tests that StatefulDataLoader yields the same rows as torchdata's, and resumes from torchdata's checkpoints."""
 
 import io
 import pickle
@@ -21,7 +21,7 @@ EPOCHS = 3
 
 
 class Counting:
-    """A sampler whose state has its epoch and its position."""
+    """A sampler whose state_dict contains its epoch and its position."""
 
     def __init__(self):
         self.passes = self.at = self.start = 0
@@ -74,7 +74,7 @@ def stored(state):
 
 
 def run(loader, first_epoch=0):
-    """Return the batches with their epochs, and each state with its epoch and the number of batches before it."""
+    """Train, and return lists of (epoch, batch) pairs and of (state, epoch, batches consumed) checkpoints."""
     batches, states = [], []
     for epoch in range(first_epoch, EPOCHS):
         if hasattr(loader.sampler, "set_epoch"):
@@ -201,7 +201,7 @@ def test_a_state_that_is_loaded_after_iter():
 @pytest.mark.parametrize("workers", [0, 1])
 @pytest.mark.parametrize("epoch_of_program", [None, 0, 3])
 def test_the_epoch_in_a_state_of_a_distributed_sampler(workers, epoch_of_program):
-    """Versions of torchdata after 0.11 save that epoch, and set it when they load the state."""
+    """Loading a checkpoint restores the sampler's epoch, which torchdata saves in versions after 0.11."""
     torchdata = pytest.importorskip("torchdata.stateful_dataloader")
     kind = torchdata.sampler.StatefulDistributedSampler
     theirs = torchdata.StatefulDataLoader(range(20), 2, sampler=kind(range(20), 1, 0), num_workers=workers)

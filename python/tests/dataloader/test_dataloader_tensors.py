@@ -1,4 +1,4 @@
-"""A TensorDataset is gathered by batch. PyTorch's DataLoader is the oracle."""
+"""Tests that the TensorDataset fast path, which gathers a whole batch at once, matches PyTorch's DataLoader."""
 
 import functools
 
@@ -24,7 +24,7 @@ def plain():
 
 @pytest.fixture
 def gathered(monkeypatch):
-    """Note for each batch of the loop's process whether it was gathered."""
+    """Return a list that records whether each batch loaded in the main process used the gather fast path."""
     notes, gather = [], map_reader.gather
 
     def spy(*arguments):

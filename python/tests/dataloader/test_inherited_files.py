@@ -1,4 +1,4 @@
-"""Both loaders warn if forked workers read through a file position that they share."""
+"""Tests that both loaders warn if forked workers read from an inherited file, whose offset they share."""
 
 import contextlib
 import os

@@ -1,4 +1,4 @@
-"""Random generators that worker_init_fn seeds, as those of MONAI's transforms."""
+"""Tests for RNGs that are seeded by worker_init_fn, such as those in MONAI's transforms."""
 
 import itertools
 import random
@@ -17,7 +17,7 @@ BOTH = pytest.mark.parametrize("kind", [DataLoader, Loader])
 
 
 class Noisy:
-    """Each sample has its index, and a number from each kind of generator."""
+    """A dataset whose samples contain their index and a random number from each type of RNG."""
 
     def __init__(self, seeds_each_sample=False, draws=True):
         self.seeds_each_sample, self.draws = seeds_each_sample, draws
@@ -59,7 +59,7 @@ def rows(batches, count=None):
 
 
 def run_and_resume(make, steps):
-    """Return the rows of an epoch before and after a step, and those of a resume at that step."""
+    """Checkpoint after `steps` batches. Return the rows read before it, after it, and after resuming from it."""
     loader = make()
     batches = iter(loader)
     before, state = rows(batches, steps), loader.state_dict()
@@ -123,7 +123,7 @@ def test_the_advice_of_that_warning_makes_a_resume_exact(kind, options):
 
 @BOTH
 def test_auto_seeds_for_each_batch(kind):
-    # Other seeds in the workers stand for another assignment of batches to workers.
+    # Seeding the workers differently simulates a different assignment of batches to workers.
     first, second = (loader_of(kind, init=init, num_workers="auto") for init in (from_worker_seed, from_worker_id))
     torch.manual_seed(0)
     one, two = rows(first), rows(first)
@@ -161,7 +161,7 @@ def with_the_seeds_of_the_constructor(number):
     dataset.of_pcg = numpy.random.RandomState(numpy.random.PCG64(number))
 
 
-# In the first run, worker 0's generators look unseeded.
+# In the first run, worker 0's RNGs appear unseeded, because worker_init_fn reuses the constructor's seeds.
 @pytest.mark.filterwarnings("ignore:.*its own random number generator")
 def test_worker_0_gives_a_generator_the_seed_that_it_had():
     with pytest.warns(UserWarning, match="Augmentation after this resume will differ"):

@@ -1,4 +1,7 @@
-"""Tests of samplers that the loop changes, and of the states of IterableDatasets. The oracle is an unbroken run."""
+"""Tests for resuming stateful IterableDatasets, and samplers that the training loop updates.
+
+Each resumed run is compared with an uninterrupted run.
+"""
 
 import collections
 import copy
@@ -30,7 +33,7 @@ def take(batches, count=None):
 
 
 class Weights:
-    """Has an order for each epoch, and no position in its state."""
+    """A sampler that derives each epoch's order from a score, and does not track its position in the epoch."""
 
     def __init__(self):
         self.state = {"score": 0, "at": 0}
@@ -60,7 +63,7 @@ class Global(Weights):
 
 
 class Adapting(Weights):
-    """Chooses each row by the latest score."""
+    """A sampler that uses the latest score to choose each row."""
 
     def __iter__(self):
         while self.state["at"] < ROWS:
@@ -78,7 +81,7 @@ class WithoutOrder(Weights):
 
 
 class Waiting(Weights):
-    """Keeps a loaded position for its next iteration, as torchdata's samplers do."""
+    """A sampler that applies a loaded position to its next iteration, as torchdata's samplers do."""
 
     first = 0
 
@@ -113,7 +116,7 @@ def with_noise(rows):
 
 
 def train(kind, saved=None, workers=0, back=0, loads_too=False, loader_class=DataLoader, steps=STEPS):
-    """Return each step's rows with the sampler's score, and each checkpoint."""
+    """Train with a sampler_class instance, and return each step's (rows, sampler score) and checkpoint."""
     torch.manual_seed(0)
     sampler = kind()
     loader = loader_class(range(99), 2, sampler=sampler, collate_fn=with_noise, num_workers=workers)
@@ -275,7 +278,7 @@ class InIterator(IterableDataset):
 
 
 class InBoth(Cursor, IterableDataset):
-    """Counts its iterations, and begins each with other rows."""
+    """A dataset with state both in itself and in its iterator. Each iteration starts at a different row."""
 
     def __iter__(self):
         self.state["at"] += 1000

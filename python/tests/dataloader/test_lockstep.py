@@ -1,6 +1,6 @@
-"""A resume calls iter(sampler) equally often on all ranks, so a sampler may make collective calls.
+"""Tests that resuming calls iter(sampler) equally often on all ranks, so that samplers can use collectives.
 
-The oracle is an unbroken run.
+Ranks that need fewer calls make extra ones, called padding. Resumed runs are compared with uninterrupted runs.
 """
 
 import datetime
@@ -25,7 +25,10 @@ ROWS, WORLD, BATCH, STEPS, EPOCHS = 32, 2, 4, 4, 3
 
 
 class Curriculum:
-    """Puts the rows with high scores last, so its first batches hardly depend on them. Its state has no position."""
+    """A sampler that puts high-scoring rows last, so the scores barely affect the first batches.
+
+    Its state_dict does not include its position.
+    """
 
     def __init__(self, rank, share):
         self.rank, self.share = rank, share
@@ -55,7 +58,7 @@ class Curriculum:
 
 
 class WithRest(Curriculum):
-    """Its state has the rest of the epoch, which it changes in place."""
+    """A sampler whose state includes the epoch's remaining rows, in a list that it mutates in place."""
 
     rest, is_loaded = (), False
 
@@ -76,7 +79,7 @@ class WithRest(Curriculum):
 
 
 class EagerBatches(Curriculum):
-    """A batch sampler that communicates in iter itself, and is its own iterator."""
+    """A batch sampler that is its own iterator, and runs its collective as soon as __iter__ is called."""
 
     def __len__(self):
         return STEPS
@@ -97,7 +100,10 @@ class Cursor:
 
 
 class WithHelper(EagerBatches):
-    """Keeps its position in a helper object. Its load_state_dict doesn't restore that, so only a replay is exact."""
+    """A batch sampler that stores its position in a helper object.
+
+    load_state_dict does not restore that position, so only a replay resumes exactly.
+    """
 
     def __init__(self, *args):
         super().__init__(*args)
@@ -122,7 +128,10 @@ class WithHelper(EagerBatches):
 
 
 def train(kind, rank, share, learners, workers=0, saved=None, after_step=lambda: None):
-    """Return the batches, and a checkpoint after each."""
+    """Train one rank, and return its batches and a checkpoint after each batch.
+
+    The sampler calls sync_scores as its collective. Only the ranks listed in learners update the scores.
+    """
     sampler = kind(rank, share)
     sampling = (
         dict(batch_sampler=sampler) if isinstance(sampler, EagerBatches) else dict(sampler=sampler, batch_size=BATCH)
@@ -145,7 +154,7 @@ def train(kind, rank, share, learners, workers=0, saved=None, after_step=lambda:
 
 
 def on_ranks(folder, program):
-    """Run program(rank) in forks that have a gloo group, and return its results."""
+    """Run program(rank) in one forked process per rank, with a gloo process group, and return the results."""
 
     def run(rank):
         timeout = datetime.timedelta(seconds=60)
@@ -272,7 +281,10 @@ def test_samplers_that_cannot_communicate_get_no_padding():
 
 
 def calls_of_a_resume(rank, sampler_of, before_saving):
-    """Return how often a rank has communicated after load_state_dict, and after the first batch of the next epoch."""
+    """Resume a loader, and count its sampler's collective calls.
+
+    Return the totals after load_state_dict and after the first batch of the next epoch.
+    """
     calls = []
     with mock.patch("shardfeed._running.ranks.rank_and_world_size", return_value=(rank, WORLD)):
         first = DataLoader(range(ROWS), BATCH, sampler=sampler_of(rank, lambda _: None))
@@ -286,7 +298,7 @@ def calls_of_a_resume(rank, sampler_of, before_saving):
 
 
 class Uneven(Curriculum):
-    """Rank 1 has one batch more."""
+    """A sampler that yields one extra batch on rank 1."""
 
     def __len__(self):
         return ROWS // WORLD + BATCH * self.rank
@@ -312,7 +324,7 @@ def test_ranks_at_unusual_positions_communicate_equally_often(kind, before_savin
 
 
 class Stateless:
-    """Rank 0 shuffles with a global generator, so outside the main thread it needs a second replay."""
+    """A sampler that shuffles with a global RNG on rank 0, which then needs a second replay outside the main thread."""
 
     def __init__(self, rank, share):
         self.rank, self.share, self.epoch = rank, share, 0

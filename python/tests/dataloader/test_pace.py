@@ -1,6 +1,6 @@
-"""Real workers whose number and depth change.
+"""Tests that change the worker count and the prefetch depth while real workers are running.
 
-A stand-in for the rule makes the changes, so no test depends on timing.
+A stub replaces the Pacer's tuning rule, so the changes do not depend on timing.
 """
 
 import inspect
@@ -45,7 +45,7 @@ class Rows:
 
 
 def steer(monkeypatch, workers, depth):
-    """After each step, want workers() and depth(), as far as the settings allow."""
+    """Patch Pacer to take its worker count and prefetch depth from callbacks, within its configured limits."""
 
     def add_step(pacer, wait, is_first):
         pacer.workers = min(max(pacer.workers, workers()), pacer.most_workers)
@@ -64,7 +64,10 @@ def steer_at_random(monkeypatch, seed):
 
 
 def outgrow(monkeypatch, when):
-    """Let a worker exceed any share if when(its batches) is true. Its replacement costs nothing."""
+    """Make a worker appear to exceed its memory limit whenever predicate(batches loaded) is true.
+
+    The Pacer ignores the cost of replacing the worker, so the worker count does not drop.
+    """
     batches = counter(1)
     monkeypatch.setattr(MemoryWatch, "own_bytes", lambda *_: 2**50 if when(next(batches)) else 1)
     monkeypatch.setattr(Pacer, "note_outgrown", lambda *_: None)
@@ -296,7 +299,7 @@ def test_the_launcher_and_the_report_at_exit():
 
 @pytest.fixture
 def submitted(monkeypatch):
-    """The epoch and number of each step that goes to a worker."""
+    """Return a list that records the (epoch, batch number) of each task submitted to the worker pool."""
     steps, submit = [], Pool.submit
     monkeypatch.setattr(Pool, "submit", lambda pool, step, number: steps.append(step[:2]) or submit(pool, step, number))
     return steps

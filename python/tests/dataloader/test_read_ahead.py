@@ -1,4 +1,7 @@
-"""read_ahead calls a marked method early and in threads, and changes no batch. The unmarked Dataset is the oracle."""
+"""Tests that @read_ahead prefetches a method's results in threads, without changing any batch.
+
+The expected batches come from the same Dataset without the decorator.
+"""
 
 import functools
 import gc
@@ -72,7 +75,10 @@ def random_dataset(base, draws, catches, depth=0):
 
 
 def random_run(base, seed):
-    """Return the batches, errors and states of three epochs, with a break and a resume in each."""
+    """Run a randomly configured loader for three epochs, each with a break and possibly a resume.
+
+    Return a list of all batches, errors and states, and the read_ahead statistics.
+    """
     draws = random.Random(seed)
     kind, workers = draws.choice([DataLoader, Loader]), draws.choice([0, 1, 2, "auto"])
     dataset = random_dataset(base, draws, catches=draws.random() < 0.5)
@@ -98,7 +104,9 @@ def random_run(base, seed):
         if kind is Loader:
             loader.set_epoch(epoch)
         take(loader, draws.randrange(1, 3))
-        gc.collect()  # a caught error may keep the iterator alive, and a state tells whether the loop has left it
+        # A caught exception may keep the iterator alive, and the saved state records whether the iterator was
+        # abandoned.
+        gc.collect()
         if draws.random() < 0.5:
             state = loader.state_dict()
             loader.close()
@@ -132,14 +140,15 @@ def test_all_calls_but_the_first_run_in_threads(kind, workers, method):
         if workers:
             assert all(in_thread for _, in_thread in rows_of(loader))
     assert [index for index, _ in rows] == [7, 0, 1, 2, 3, 0, 1, 2, 3, 4, 5, 6]
-    assert [in_thread for _, in_thread in rows] == [False, False] + [True] * 10  # a first call for each Dataset
+    # The first call on each of the two Datasets runs in the main thread.
+    assert [in_thread for _, in_thread in rows] == [False, False] + [True] * 10
     assert (stats["read_ahead"]["threads"], stats["read_ahead"]["reads"]) == (16, 12)
     assert "read_ahead: 16 threads per worker" in str(stats)
 
 
 @BOTH
 def test_a_worker_reads_all_its_queued_batches_at_once(kind):
-    together = threading.Barrier(11, timeout=PATIENCE)  # three batches of four rows, without the first call
+    together = threading.Barrier(11, timeout=PATIENCE)  # three batches of four rows, minus the first call
     dataset = dataset_with(lambda self, index: index and together.wait() * 0 + index, length=12)
     assert rows_of(load(kind, dataset, workers=1, prefetch_factor=3)) == list(range(12))
 
@@ -186,7 +195,7 @@ def test_workers_of_auto_read_only_their_own_batch_also_when_replaced(kind, monk
     loader = load(kind, dataset_with(read, length=96), workers="auto")
     rows = rows_of(loader)
     assert [index for index, _ in rows] == list(range(96))
-    assert min(calls) == 1 and max(calls) <= 3  # the check for shared state reads a few rows two more times
+    assert min(calls) == 1 and max(calls) <= 3  # the thread-safety check rereads a few rows twice
     assert len({pid for _, pid in rows}) >= 8 and loader.stats()["replacements"]
 
 
@@ -282,7 +291,7 @@ def test_two_marked_methods_and_other_decorators():
         @read_ahead(threads=2)
         @logged
         def label(self, index):
-            return InThreads.read(self, -index)  # a marked method that another one calls runs directly
+            return InThreads.read(self, -index)  # a nested call to a decorated method is not prefetched
 
         def __getitem__(self, index):
             return *self.read(index), *self.label(index)
@@ -304,7 +313,7 @@ def test_a_result_is_used_once_and_dropped_with_its_batch(workers):
         return value
 
     def get(self, index):
-        if index % 4 == 3:  # this row's result stays unused
+        if index % 4 == 3:  # this row's prefetched result is never used
             return len(alive)
         assert self.read(index) is not self.read(index)
         return len(alive)
@@ -325,7 +334,7 @@ def test_an_unused_call_that_has_not_begun_is_cancelled():
         assert index != 1 or release.wait(PATIENCE)
 
     def get(self, index):
-        if index == 4:  # the first batch has ended, while the only thread is busy with its row 1 at the latest
+        if index == 4:  # the first batch is done, and the only thread has not got past row 1
             release.set()
         return self.read(index) if index in (0, 4) else None
 
@@ -345,7 +354,7 @@ def test_the_reads_of_a_cancelled_batch_are_dropped():
     scheduler = Scheduler(dataset, context, lambda task: task, Holdout(dataset))
     scheduler.begin_batch([0, 1])
     dataset.read(0)
-    queued[:] = [following := [4]]  # as after a break
+    queued[:] = [following := [4]]  # replace the queued batch, as happens after a break
     dataset.read(100)
     release.set()
     dataset.read(1)
@@ -386,7 +395,8 @@ def test_a_bad_row_is_not_replaced_by_a_held_out_one(kind, tmp_path):
     class Labels(shardfeed.Dataset):
         @read_ahead
         def read(self, index):
-            assert holdout._current._of_thread.value is not None  # whatever the reader's thread is doing now
+            # This must hold regardless of what the thread that builds the batch is doing.
+            assert holdout._current._of_thread.value is not None
             return int(super().__getitem__(index)["label"])
 
         def __getitems__(self, indices):
@@ -440,7 +450,7 @@ def test_the_timeout_names_the_hung_row_and_the_worker_ends_by_itself(kind, base
     del batches
     gc.collect()
     worker.join(PATIENCE)
-    assert worker.exitcode == 0  # it wasn't killed
+    assert worker.exitcode == 0  # the worker exited without being killed
 
 
 def test_ctrl_c_and_the_exit_do_not_wait_for_a_hung_read():
@@ -638,7 +648,8 @@ def test_native_images_keep_working():
     ],
 )
 def test_advice_for_a_dataset_that_waits(kind, marked, batch_size, options, advice):
-    dataset = dataset_with(lambda self, index: time.sleep(0.05), length=8 * batch_size, threads=8)  # slow storage
+    # Sleeping simulates slow storage.
+    dataset = dataset_with(lambda self, index: time.sleep(0.05), length=8 * batch_size, threads=8)
     if not marked:
         type(dataset).read = type(dataset).read.__wrapped__
     loader = load(kind, dataset, batch_size, **options)
@@ -675,7 +686,7 @@ def test_the_dataset_of_a_library_gets_no_advice_to_mark_a_method(tmp_path):
 
 
 class BusyOnce(http.server.BaseHTTPRequestHandler):
-    """An S3 server that answers the first request for the key 2 with 503."""
+    """A fake S3 handler that can answer the first request for the key "2" with status 503."""
 
     def do_GET(self):
         is_busy = self.path.endswith("/2") and self.server.busy.pop(self.path, False)
@@ -688,7 +699,10 @@ class BusyOnce(http.server.BaseHTTPRequestHandler):
 
 
 def test_retries_of_boto3_change_only_the_numbers_of_the_random_module(monkeypatch):
-    """The manual warns of this, and recommends the generators of torch and numpy, or one seeded from them."""
+    """A boto3 retry changes the output of Python's random module, but not of the torch or NumPy RNGs.
+
+    The manual warns about this, and recommends using those two RNGs, or one that is seeded from them.
+    """
     boto3 = pytest.importorskip("boto3")
     monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
     monkeypatch.setenv("no_proxy", "127.0.0.1")

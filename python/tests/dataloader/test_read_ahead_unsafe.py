@@ -1,4 +1,4 @@
-"""A method that breaks the rules of read_ahead gives the right rows, or a message that names the decorator."""
+"""Tests that misusing @read_ahead results in either the correct rows or a message that mentions the decorator."""
 
 import functools
 import io
@@ -138,7 +138,7 @@ def test_an_outage_in_a_thread_is_raised_without_a_second_call():
 def test_the_check_compares_later_rows_with_what_was_delivered():
     check, pool = RepeatCheck(), ThreadPool(1, Gate())
     for row in range(32):
-        check.add(functools.partial(int, row), row % 8)  # as from a method that keeps its first file of 8 rows
+        check.add(functools.partial(int, row), row % 8)  # simulates a method that keeps reading its first 8-row file
     check.start(pool)
     assert pool.submit(int).wait(PATIENCE)
     assert check.has_failed()

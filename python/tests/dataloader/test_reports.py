@@ -1,4 +1,4 @@
-"""What stats() blames, and who prints it."""
+"""Tests for the bottleneck that stats() reports, and for which ranks print the report."""
 
 from unittest import mock
 

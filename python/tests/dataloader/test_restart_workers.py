@@ -1,4 +1,4 @@
-"""restart_workers replaces workers that crash or hang, and changes no batch."""
+"""Tests that restart_workers replaces workers that crash or hang, without changing any batch."""
 
 import copy
 import inspect
@@ -80,7 +80,7 @@ def test_replacement_has_the_same_worker_info_and_the_original_dataset(tmp_path)
 
     dataset = Informed({BAD: "SIGKILL"}, tmp_path)
     iterator = iter(seeded_loader(dataset, 1, batch_sampler=ReusingBatchSampler(), restart_workers=True))
-    dataset.width = 0  # a late fork of this process would see the change
+    dataset.width = 0  # a worker forked from this process after this point would see the change
     assert samples_of(iterator) == samples_of(seeded_loader(Informed()))
 
 

@@ -1,6 +1,7 @@
-"""Each test gets a warning about a resume, and follows its advice literally.
+"""Tests that the advice in each warning about resuming works.
 
-It must then get the rows of an unbroken run, without a warning.
+Each test triggers a warning, and then follows its advice literally. The corrected program must yield the same rows
+as an uninterrupted run, without a warning.
 """
 
 import contextlib
@@ -28,7 +29,7 @@ from warned import does_not_warn, warns_once
 from shardfeed import AllRanks, DataLoader, StatefulDataLoader, sample_seed
 from shardfeed._dataloader.state.record import from_state, to_state
 
-ROWS, BATCH, STEPS, EPOCHS = 12, 4, 3, 4  # of each rank
+ROWS, BATCH, STEPS, EPOCHS = 12, 4, 3, 4  # per rank
 DATA = range(2 * ROWS)
 OWN_STATE = "save and load AllRanks(loader)"
 NO_SKIP = "skips batches itself after a resume, remove that code"
@@ -47,9 +48,10 @@ def loader_of(sampler):
 
 
 class Run:
-    """A training loop.
+    """Runs a training loop, and records its batches and checkpoints.
 
-    states has the state after each step, and ended the one after each epoch's for loop, by the number of steps.
+    `states` contains the state saved after each step, and `ended` the state saved after each epoch's for loop.
+    Both are keyed by the number of completed steps.
     """
 
     def __init__(self, loader, state=None, epoch=0, skips=0, learns=False):
@@ -71,7 +73,7 @@ class Run:
 
 
 def on_ranks(make, ranks=2, **options):
-    """Return each rank's unbroken Run. make takes the rank."""
+    """Train on loader_factory(rank) for each simulated rank, and return the list of runs."""
     runs = []
     for rank in range(ranks):
         with as_rank(rank, ranks):
@@ -81,7 +83,10 @@ def on_ranks(make, ranks=2, **options):
 
 @contextlib.contextmanager
 def warns(*words):
-    """Expect a warning with these words. One mistake may cause other warnings too."""
+    """Assert that the block emits a warning that contains every fragment.
+
+    Other warnings are allowed, because one mistake may cause several.
+    """
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
         yield
@@ -90,7 +95,7 @@ def warns(*words):
 
 
 class Hidden:
-    """Counts its epochs, and doesn't show that count."""
+    """A sampler that counts epochs internally, with no epoch attribute or state_dict."""
 
     def __init__(self, rank=0):
         self.offset, self.turn, self.score = rank, 0, 0
@@ -125,7 +130,7 @@ class WithEpoch(Hidden):
 
 
 class Settable(WithState):
-    """Has set_epoch, but no attribute named epoch."""
+    """A sampler that has set_epoch, but no epoch attribute."""
 
     def set_epoch(self, epoch):
         self.turn = epoch
@@ -138,7 +143,7 @@ def distributed(rank=0, ranks=2, batch_size=BATCH):
     return DataLoader(DATA, batch_size, sampler=DistributedSampler(DATA, ranks, rank))
 
 
-# The epoch that the training loop starts at.
+# Warnings about the epoch at which the training loop resumes.
 
 
 def test_a_later_epoch_leaves_out_the_rest():
@@ -192,7 +197,7 @@ def test_a_peek_uses_the_state_up():
         assert Run(loader, right.states[4], epoch=1).batches == right.batches[4:]
 
 
-# What the sampler shows and saves.
+# Warnings about samplers with missing or incomplete state.
 
 
 @pytest.mark.parametrize("fixed", [WithEpoch, WithState])
@@ -232,14 +237,14 @@ def test_a_state_of_v050_lacks_the_scores():
 
 
 class Adapting(WithState):
-    """Chooses each row by the latest score."""
+    """A sampler that uses the latest score to choose each row."""
 
     def __iter__(self):
         return (self.order(self.score)[at] for at in range(ROWS))
 
 
 class WithPosition(WithState):
-    """Adapts in the same way, and keeps its position in turn."""
+    """Like AdaptiveSampler, but saves its position in the epoch as `turn`."""
 
     def __iter__(self):
         while self.turn < ROWS:
@@ -257,7 +262,7 @@ def test_a_samplers_state_lacks_its_position():
         assert Run(loader_of(WithPosition()), right.states[5], epoch=1, learns=True).batches == right.batches[5:]
 
 
-# Another rank's state.
+# Warnings about loading a state that another rank saved.
 
 
 def with_scores(rank, kind=WithState):
@@ -271,7 +276,7 @@ def with_own_seed(rank):
 
 
 class Endless(IterableDataset):
-    """Continues in each epoch where the previous one has ended."""
+    """A dataset that starts each epoch where the previous epoch ended."""
 
     def __init__(self, rank=0):
         self.rank, self.at = rank, 0
@@ -302,9 +307,8 @@ class Endless(IterableDataset):
 )
 def test_the_state_of_another_rank(make, steps, learns, words):
     runs = on_ranks(make, learns=learns)
-    states = [
-        run.ended.get(steps) or run.states[steps] for run in runs
-    ]  # AllRanks loads this list as it does its own state
+    # AllRanks also accepts a list with one state per rank.
+    states = [run.ended.get(steps) or run.states[steps] for run in runs]
     with as_rank(1):
         with warns(words, OWN_STATE):
             Run(make(1), states[0], steps // STEPS, learns=learns)
@@ -349,11 +353,11 @@ def test_another_global_batch_size():
         assert Run(distributed(0, 1, 8), state, epoch=1).batches == Run(distributed(0, 1, 8)).batches[4:]
 
 
-# IterableDatasets.
+# Warnings about IterableDatasets.
 
 
 def resumed_and_unbroken(make, steps=2):
-    """Return the next batch after some steps, from both kinds of run."""
+    """Checkpoint after `steps` batches, and return the next batch of the resumed and the original run."""
     first, second = DataLoader(make(), BATCH), DataLoader(make(), BATCH)
     batches = iter(first)
     take(batches, steps)
@@ -399,7 +403,7 @@ def stream(rows):
 
 
 class Cycling(IterableDataset):
-    """Reads a Hugging Face IterableDataset again and again, in a new epoch each time."""
+    """Repeats a Hugging Face IterableDataset forever, incrementing its epoch each time."""
 
     def __init__(self):
         self.inner = stream(range(ROWS))
@@ -487,7 +491,7 @@ def test_a_rollback_of_a_dataset_that_cannot_rewind():
         assert take(loader) == right
 
 
-# Augmentation.
+# Warnings about random augmentation.
 
 
 class Noisy:
@@ -555,14 +559,14 @@ def test_a_generator_that_worker_init_fn_seeds(kind, workers):
     assert not repeats_noise(got)
 
 
-# PyTorch's iterator.
+# Warnings about falling back to PyTorch's iterator.
 
 
 def test_workers_that_are_threads(monkeypatch):
     class Threads(multiprocessing.context.BaseContext):
         Process = multiprocessing.dummy.Process
 
-    # Only the warnings matter here, so start no threads. test_torch_calls.py runs them.
+    # Only the warnings matter here, so don't start any threads. test_torch_calls.py tests real thread workers.
     monkeypatch.setattr(torch.utils.data.dataloader, "_MultiProcessingDataLoaderIter", lambda loader: iter(()))
     advice = "remove the multiprocessing_context argument", "also remove any code that skips batches"
     loader = DataLoader(DATA, BATCH, num_workers=1, multiprocessing_context=Threads())
@@ -587,7 +591,7 @@ def test_workers_that_are_threads(monkeypatch):
         iter(loader)
 
 
-# Programs that come from torchdata.
+# Warnings for programs that migrate from torchdata.
 
 
 @pytest.mark.filterwarnings("ignore:'set_vital' is deprecated")
@@ -644,7 +648,7 @@ def test_a_map_style_dataset_with_a_state():
         assert take(second) == take(batches)
 
 
-# No warning without a reason.
+# Correct programs must not trigger a warning.
 
 
 def of_torchdata(rank):
@@ -670,7 +674,7 @@ USUAL = {
 @pytest.mark.parametrize("rank", [0, 1])
 @pytest.mark.parametrize("name", USUAL)
 def test_an_exact_resume_between_epochs_gets_no_warning(name, rank):
-    """Both ranks load rank 0's state, as most programs do."""
+    """Common samplers resume exactly and without a warning when every rank loads rank 0's checkpoint."""
 
     def run(rank, *resume):
         torch.manual_seed(0)

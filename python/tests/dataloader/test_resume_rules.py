@@ -1,8 +1,8 @@
-"""Each row of the table in resume_rules.py, reached through a DataLoader. The oracle is an unbroken run.
+"""Tests that trigger each rule in resume_rules.py through a DataLoader, and compare with an uninterrupted run.
 
-The three actions differ only in whether they replay an iteration that has ended, and one that has only given its last
-batch. So each scenario resumes from both kinds of checkpoint, and the sampler's count of iter calls shows whether
-it was replayed.
+The rules' three actions differ only in whether they replay an iteration that has ended, and one that has just
+yielded its last batch. Each scenario therefore resumes from both kinds of checkpoint, and counts the calls to
+iter(sampler) to detect a replay.
 """
 
 import random
@@ -23,7 +23,8 @@ from shardfeed._dataloader.tracking import resume_rules, sampler_history
 from shardfeed._dataloader.state.record import from_state, to_state
 
 ROWS, BATCH, STEPS = 12, 4, 3
-calls = []  # of iter(sampler). The list is outside the samplers, whose attributes a resume may set back.
+# One entry per call to iter(sampler). The list is global because resuming may roll back a sampler's attributes.
+calls = []
 
 
 def as_rank(rank, ranks=2):
@@ -35,7 +36,7 @@ def take(batches):
 
 
 class Stateless:
-    """Draws from its generator again after its last row, as PyTorch's RandomSampler does."""
+    """A sampler that uses its RNG once more after the last row, as PyTorch's RandomSampler does."""
 
     def __init__(self, rank=0):
         self.generator = torch.Generator().manual_seed(rank)
@@ -50,7 +51,7 @@ class Stateless:
 
 
 class Constant(Stateless):
-    """Has a state that never changes."""
+    """A sampler whose state_dict never changes."""
 
     def state_dict(self):
         return {"version": 1}
@@ -60,7 +61,7 @@ class Constant(Stateless):
 
 
 class Counting:
-    """Shuffles by its state, and counts an epoch after its last row."""
+    """A sampler that seeds its shuffle from its state, and increments its epoch after the last row."""
 
     step = 1
 
@@ -84,7 +85,7 @@ class Counting:
 
 
 class CountingEarly(Counting):
-    """Counts an epoch before its first row."""
+    """A sampler that increments its epoch before the first row."""
 
     step = 0
 
@@ -94,7 +95,7 @@ class CountingEarly(Counting):
 
 
 class Settable(Counting):
-    """Has set_epoch, but no attribute named epoch."""
+    """A sampler that has set_epoch, but no epoch attribute."""
 
     step = 0
 
@@ -103,7 +104,7 @@ class Settable(Counting):
 
 
 class Showing(Stateless):
-    """Shuffles by its attribute epoch. Its state is the number of rows that it has yielded in this epoch."""
+    """A sampler that seeds its shuffle from self.epoch. Its state is the number of rows yielded in this epoch."""
 
     def __init__(self, rank=0):
         self.offset = rank
@@ -127,7 +128,7 @@ class Showing(Stateless):
 
 
 def as_v050(state):
-    """Return a state without the samplers' latest states, as v0.5.0 saved it."""
+    """Convert a loader state to the v0.5.0 format, which omits the samplers' latest states."""
     record = from_state(state)
     record.sampler_states = record.sampler_states._replace(latest=None)
     return to_state(record)
@@ -160,13 +161,13 @@ class Scenario(NamedTuple):
     """A program that saves a checkpoint at the end of epoch 1, and resumes from it."""
 
     kind: type
-    replays: set  # the checkpoints for which the first iteration after the load replays the saved one
-    before_load: Callable = do_nothing  # gets the new sampler, and the saved sampler's state_dict
-    before_epoch: Callable = do_nothing  # gets the sampler before epoch 2, also in the unbroken run
+    replays: set  # the kinds of checkpoint for which the first iteration after loading replays the saved epoch
+    before_load: Callable = do_nothing  # called with the new sampler and the saved sampler's state_dict
+    before_epoch: Callable = do_nothing  # called with the sampler before epoch 2, in both runs
     is_old: bool = False  # whether v0.5.0 saved the state
-    rank: int = 0  # that loads rank 0's state
+    rank: int = 0  # the rank that loads rank 0's state
     warning: str = ""
-    repeats_from: dict = {}  # for a checkpoint whose resume isn't exact, the epoch whose rows come next
+    repeats_from: dict = {}  # maps each checkpoint that resumes inexactly to the epoch that is repeated
 
 
 SCENARIOS = {
@@ -204,7 +205,10 @@ def begin_epoch(scenario, sampler, epoch):
 
 
 def unbroken(scenario, rank):
-    """Return the batches of four epochs, and the states of the loader and the sampler at three points of epoch 1."""
+    """Run four epochs, and return their batches and the checkpoints saved during epoch 1.
+
+    The checkpoints are (loader state, sampler state) pairs, keyed by "mid-epoch", "last batch" and "ended".
+    """
     sampler = scenario.kind(rank)
     loader, epochs, checkpoints = loader_of(sampler), [], {}
 
@@ -225,7 +229,7 @@ def unbroken(scenario, rank):
 
 @pytest.fixture
 def rules(monkeypatch):
-    """Return a list that gets the name of each rule that decides a resume."""
+    """Return a list that records the name of each rule that resume_rules.rule_for selects."""
     names = []
 
     def spy(facts):
@@ -258,7 +262,8 @@ def test_end_of_an_epoch(name, checkpoint, rules):
     ranks = scenario.rank + 1
     with as_rank(0, ranks):
         state, of_sampler = unbroken(scenario, 0)[1][checkpoint]
-    # Padding would hide the replay from the count of calls. The tests below cover it.
+    # Disable the extra iter(sampler) calls that keep ranks in lockstep, because they would hide whether a replay
+    # happened. The tests below cover those calls.
     with (
         as_rank(scenario.rank, ranks),
         mock.patch("shardfeed._dataloader.map_style.lockstep.calls_of_each_stage", return_value={}),
@@ -285,7 +290,7 @@ def test_end_of_an_epoch(name, checkpoint, rules):
 
 
 def calls_in_resume(loader, state):
-    """Return how often a resume and the first iteration after it call iter(sampler)."""
+    """Load state, run one epoch, and return the number of calls to iter(sampler)."""
     calls.clear()
     loader.load_state_dict(state)
     take(loader)
@@ -307,7 +312,7 @@ def state_after_one_batch(sampler, learns=False):
         (Stateless, False, 1),
         (Counting, True, 1 + 2),
         (Counting, False, 2 * (1 + 2 + 2 + 2 + 1)),
-    ],  # twice: in the load and in iter
+    ],  # the factor 2 is for load_state_dict and iter(loader)
     ids=["no states", "no latest state", "latest state"],
 )
 def test_calls_with_the_same_world_size(kind, is_old, expected):
@@ -325,13 +330,15 @@ def test_calls_with_states_and_another_world_size():
         state = loader.state_dict()
     for rank in range(2):
         with as_rank(rank):
-            assert calls_in_resume(loader_of(Showing(rank)), state) == 1 + 1 + 1, (
-                rank
-            )  # a replay in the load, one in iter, and the next epoch
+            # One call replays in load_state_dict, one replays in iter(loader), and one starts the next epoch.
+            assert calls_in_resume(loader_of(Showing(rank)), state) == 1 + 1 + 1, rank
 
 
 def test_calls_if_the_shares_differ():
-    """Accelerate deals out the order of any sampler, so that sampler may communicate."""
+    """After the world size changes, every rank calls iter(sampler) twice under Accelerate's BatchSamplerShard.
+
+    The counts must match because Accelerate can shard any sampler, including one that uses collectives.
+    """
     shard = pytest.importorskip("accelerate.data_loader").BatchSamplerShard
 
     class InOrder(Stateless):
@@ -349,4 +356,4 @@ def test_calls_if_the_shares_differ():
     for rank in range(2):
         with as_rank(rank):
             loader = DataLoader(range(2 * ROWS), batch_sampler=shard(BatchSampler(InOrder(), BATCH, False), 2, rank))
-            assert calls_in_resume(loader, state) == 1 + 1, rank  # the order of all ranks, and the replay
+            assert calls_in_resume(loader, state) == 1 + 1, rank  # once for the global order, and once for the replay

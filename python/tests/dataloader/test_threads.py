@@ -1,4 +1,4 @@
-"""Tests of loaders that another thread than the main one reads, and of forks beside such a thread."""
+"""Tests for iterating over a loader in a background thread, and for forking while that thread runs."""
 
 import functools
 import itertools
@@ -34,7 +34,7 @@ def in_thread(function):
 
 
 class Interleaving:
-    """Lets the main thread draw, as its training loop would, whenever the reading thread calls pause."""
+    """Simulates a training loop: the main thread uses the global RNGs whenever the background thread calls pause()."""
 
     def __init__(self):
         self.drawn = []
@@ -132,9 +132,9 @@ def test_sample_seed_belongs_to_its_thread():
     class Seeds(Noisy):
         def __getitem__(self, row):
             before = shardfeed.sample_seed()
-            if row == 0 and self.length == 4:  # another loader is read meanwhile
+            if row == 0 and self.length == 4:  # iterate over a second loader while this sample is loading
                 assert in_thread(lambda: read(6)) == others
-                assert in_thread(shardfeed.sample_seed) == before  # as a Dataset's own threads need
+                assert in_thread(shardfeed.sample_seed) == before  # needed by threads that a Dataset starts
             return before - shardfeed.sample_seed() or before
 
     def read(rows):
@@ -153,7 +153,7 @@ def test_states_are_only_read_in_a_thread():
 
 
 class Shuffled:
-    """A sampler that lets the loop draw while it shuffles."""
+    """A shuffling sampler that lets the main thread use the global RNGs before each row."""
 
     def __init__(self, permutation, loop=None):
         self.permutation, self.loop = permutation, loop
@@ -292,7 +292,7 @@ def test_the_comparison_with_python_ignores_other_threads(photos, monkeypatch):
     monkeypatch.setattr(check, "skip_draws", lambda words: (drawn.extend(in_thread(draws)), skip_draws(words)))
     loader = DataLoader(photos, 4)
     with ThreadPoolExecutor(1) as other:
-        other.submit(int)  # the thread exists before the comparison, as a program's does
+        other.submit(int)  # start the thread before the comparison, as a real program would
         list(loader)
     assert loader.stats()["native"]["samples"] == len(photos)
     assert len(set(drawn)) == len(drawn) > 3
@@ -347,7 +347,7 @@ def test_a_fork_waits_until_a_child_has_started():
 
     def start(*arguments, **options):
         forking.start()
-        forking.join(0.3)  # which must time out
+        forking.join(0.3)  # must time out, because the fork is blocked
         events.append("started")
         return popen(*arguments, **options)
 

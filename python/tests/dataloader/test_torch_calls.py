@@ -1,4 +1,4 @@
-"""The iterator calls PyTorch's overridable methods as PyTorch's iterators do. Those are the oracle."""
+"""Tests that shardfeed's iterator calls PyTorch's overridable methods exactly as PyTorch's iterators do."""
 
 import itertools
 import multiprocessing.context
@@ -29,7 +29,7 @@ class Rows(IterableDataset):
 
 
 def calls_of(kind, monkeypatch, dataset, **options):
-    """Return the calls of two iterations and a broken one, in their order and with their arguments."""
+    """Run a full, a partial and another full epoch, and return a log of PyTorch method calls and batches."""
     calls = []
 
     def spy(owner, name):
@@ -60,9 +60,8 @@ def calls_of(kind, monkeypatch, dataset, **options):
 )
 @pytest.mark.parametrize("dataset", [range(11), Rows()], ids=["map-style", "iterable"])
 def test_the_calls_are_those_of_pytorch(dataset, options, monkeypatch):
-    if options and isinstance(
-        dataset, Rows
-    ):  # with several workers, PyTorch's calls depend on which of them ends first
+    # With several workers, PyTorch's calls depend on which worker finishes first.
+    if options and isinstance(dataset, Rows):
         options = {**options, "num_workers": 1}
     assert calls_of(DataLoader, monkeypatch, dataset, **options) == calls_of(
         TorchLoader, monkeypatch, dataset, **options
@@ -103,7 +102,7 @@ def test_what_a_patch_of_the_base_class_changes_is_used(workers, monkeypatch):
 
 
 class Refilled:
-    """A batch sampler that has more batches after it has raised StopIteration."""
+    """A batch sampler that yields more batches after raising StopIteration."""
 
     def __iter__(self):
         self.waiting = [[0], None, [1], [2]]
@@ -145,7 +144,7 @@ class Threads(multiprocessing.context.SpawnContext):
 
 
 def in_thread(monkeypatch):
-    """Keep PyTorch's worker loop from changing this process, since it runs here."""
+    """Stub out the process-wide side effects of PyTorch's worker loop, so that it can run in a thread."""
     monkeypatch.setattr(torch.utils.data._utils.signal_handling, "_set_worker_signal_handlers", lambda: None)
     monkeypatch.setattr(torch.utils.data._utils.worker, "_worker_info", None)
     monkeypatch.setattr(torch, "set_num_threads", lambda _: None)
@@ -167,7 +166,7 @@ def test_workers_that_are_threads_get_pytorchs_iterator(monkeypatch):
 
 
 class UnderTheLauncher(TorchLoader):
-    """PyTorch's class with our iterator, as python -m shardfeed makes it."""
+    """PyTorch's DataLoader with shardfeed's iterator, as patched by python -m shardfeed."""
 
     _get_iterator, _position = DataLoader._get_iterator, DataLoader._position
 

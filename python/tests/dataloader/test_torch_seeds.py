@@ -1,8 +1,8 @@
-"""With SHARDFEED_SEEDS=pytorch, a program gets PyTorch's random numbers.
+"""Tests that SHARDFEED_SEEDS=pytorch reproduces PyTorch's random numbers.
 
-With the default seeds, it gets a warning if they change its meaning.
+With the default seeding, a program must get a warning if it relies on PyTorch's seeding behavior.
 
-A seed chooses a program with several loaders. To try more seeds:
+In the randomized test, each seed generates a program with up to three loaders. To try more seeds:
 
     SHARDFEED_DATALOADERS=2000 python -m pytest python/tests/dataloader/test_torch_seeds.py
 """
@@ -38,7 +38,7 @@ pytestmark = pytest.mark.filterwarnings("error::UserWarning", "ignore:This DataL
 
 @pytest.fixture(autouse=True)
 def new_program(monkeypatch):
-    """Forget the passes of earlier tests."""
+    """Clear the history kept by seed_warnings, so that earlier tests cannot trigger a warning."""
     monkeypatch.setattr(seed_warnings, "_seen", [])
 
 
@@ -57,7 +57,7 @@ def photos(tmp_path_factory):
 
 
 class Drawing(data.Dataset):
-    """Each row draws another number of times from some global generators, and from one of its own."""
+    """A dataset whose rows use a private RNG once, and each of the named global RNGs a varying number of times."""
 
     def __init__(self, length, names):
         self.length, self.names = length, names
@@ -135,9 +135,9 @@ def choose_loader(rng, photos, kind):
 
 
 def run_program(seed, photos, kind):
-    """Return all that a program sees.
+    """Run a randomly generated training program, and return its batches, random numbers and final RNG states.
 
-    It reads its loaders in turn or together, and may leave a pass early, or seed again.
+    The program reads its loaders one after another or zipped together. It may break out of an epoch, or reseed.
     """
     rng = random.Random(seed)
     seed_all(seed)
@@ -150,7 +150,7 @@ def run_program(seed, photos, kind):
                 getattr(loader.sampler, "set_epoch", int)(epoch)
             if rng.random() < 0.2:
                 seed_all(1)
-            # At a break, timing decides how far PyTorch's persistent workers have read a stream.
+            # After a break, the position of PyTorch's persistent workers in an IterableDataset depends on timing.
             streams = [loader for loader in group if isinstance(loader.dataset, Stream) and loader.persistent_workers]
             steps = (
                 itertools.zip_longest(*group) if streams else itertools.islice(zip(*group), rng.choice([None, None, 2]))
@@ -245,7 +245,7 @@ def test_a_state_resumes_the_rows_and_repeats_no_augmentation(options, given, to
         assert got == want
 
 
-# The default seeds.
+# Tests for the default seeding.
 
 
 def warnings_of(program):
@@ -273,7 +273,7 @@ def views_in_turn(dataset, **options):
 
 
 def views_with_one_seed(dataset, **options):
-    # With workers, PyTorch gives equal views too.
+    # Ignore the options, because with workers PyTorch also produces two identical views.
     epochs(*(DataLoader(dataset(), 4, shuffle=True, generator=torch.Generator().manual_seed(1)) for _ in range(2)))
 
 

@@ -1,4 +1,4 @@
-"""Without any option, both loaders say where a worker has crashed, hung or raised an exception."""
+"""Tests that both loaders report by default where a worker crashed, hung or raised an exception."""
 
 import ctypes
 import faulthandler

@@ -1,4 +1,4 @@
-"""The manual shows real output. support/pages.py says what is compared."""
+"""Tests that the manual's examples print the output shown. See support/pages.py for the comparison rules."""
 
 import pytest
 
@@ -26,7 +26,7 @@ def test_output(page, tmp_path, monkeypatch):
     monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path / ".cache"))
     names = {}
     run_examples(WORKED[page], names)
-    names.clear()  # ends its Loaders
+    names.clear()  # shuts down the Loaders that the examples created
 
 
 def test_the_other_pages_are_those_of_test_docs():

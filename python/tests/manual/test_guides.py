@@ -1,7 +1,8 @@
-"""The guides run as they are printed.
+"""Tests that run the guides' programs and commands as written.
 
-A Python block that begins with "# NAME.py" is that file, and an sh block has commands. To save the
-time of importing PyTorch, each rank is a fork of the test, with the variables that torchrun sets.
+A Python block that begins with "# NAME.py" is saved to that file, and sh blocks contain the commands. To avoid
+importing PyTorch repeatedly, each rank is forked from the test process, with the environment variables that
+torchrun would set.
 """
 
 import contextlib
@@ -33,7 +34,7 @@ sys.path.append(str(ROOT / "bench"))
 
 
 class Guide:
-    """A page whose programs are in the current directory."""
+    """A page of the manual. The constructor writes the page's programs to the current directory."""
 
     def __init__(self, page, command):
         self.command = command
@@ -46,24 +47,24 @@ class Guide:
         return re.findall(f"```{language}\n(.*?)```", self.text, re.S)
 
     def outputs(self):
-        """Return the text blocks that are marked as compared by this file."""
+        """Return the page's expected outputs: the text blocks marked with a comment that names test_guides.py."""
         return re.findall(r"test_guides\.py -->\n```text\n(.*?)```", self.text, re.S)
 
     def check_output(self, printed, numbers_vary=False):
-        """Compare the page's only marked text block."""
+        """Assert that the printed text matches the page's single block of expected output."""
         (shown,) = self.outputs()
         assert is_shown(printed, shown, numbers_vary), printed
 
     def shell(self, line):
-        """Run a line that starts the command, and return what it prints."""
+        """Run a `shardfeed ...` command line, and return its standard output."""
         program, *arguments = shlex.split(line)
         assert program == "shardfeed"
         return subprocess.run([self.command, *arguments], check=True, stdout=subprocess.PIPE, encoding="utf-8").stdout
 
     def python(self, line, kill_after=None):
-        """Run a line that starts python or torchrun. All ranks are killed after kill_after batches.
+        """Run a python or torchrun command line. If kill_after is set, kill each rank after that many batches.
 
-        Return what rank 0 prints, and the rows of each Loader's steps: {(loader, epoch, index): rows}.
+        Return rank 0's output, and the rows that the Loaders yielded, as {(loader, epoch, batch index): rows}.
         """
         options = dict(re.findall(r"--([\w-]+)=(\S+)", line))
         argv = [word for word in line.split()[1:] if not word.startswith("--")]
@@ -90,7 +91,7 @@ class Guide:
                 process.kill()
         statuses = [process.exitcode for process in ranks]
         if kill_after:
-            assert -signal.SIGKILL in statuses  # the others may have failed without that rank
+            assert -signal.SIGKILL in statuses  # other ranks may fail first, when their peer dies
         else:
             assert statuses == [0] * world
         steps = defaultdict(list)
@@ -102,13 +103,13 @@ class Guide:
 
 
 def run_rank(argv, rank, env, kill_after):
-    """Run a script, and log the number and a checksum of each row that its loops get."""
+    """Run a script as one rank, and log the index and checksum of every row that its Loaders yield."""
     os.environ.update({name: str(value) for name, value in env.items()})
     sys.argv = argv
     sys.path.insert(0, os.getcwd())
     if "torch" in sys.modules:
-        sys.modules["torch"].set_num_threads(1)  # a fork has no thread pool
-        sys.modules["torch"].manual_seed(0)  # or the first weights would depend on earlier tests
+        sys.modules["torch"].set_num_threads(1)  # the thread pool does not survive a fork
+        sys.modules["torch"].manual_seed(0)  # otherwise, the initial weights would depend on earlier tests
     log = open(f"rank-{rank}.jsonl", "w", buffering=1)
     loaders = []
     delivered = 0
@@ -146,7 +147,7 @@ def size_of(folder):
 
 @pytest.fixture
 def guide(command, tmp_path, monkeypatch):
-    """Return a function that opens a page in an empty directory."""
+    """Change to an empty directory, and return a function that loads a Guide by its file name."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path / "cache"))
     return lambda page: Guide(page, command)
@@ -154,7 +155,7 @@ def guide(command, tmp_path, monkeypatch):
 
 @pytest.fixture
 def torch():
-    pytest.importorskip("torch._dynamo")  # or each rank's optimizer would import it
+    pytest.importorskip("torch._dynamo")  # import it once here, instead of in each rank's optimizer
     return pytest.importorskip("torch")
 
 
@@ -177,7 +178,7 @@ def test_object_storage(guide, torch, tmp_path):
     from recipes import s3
 
     page = guide("object-storage.md")
-    index, train = page.lines[:2]  # test_sizing runs the rest
+    index, train = page.lines[:2]  # test_cache_sizing_commands runs the remaining lines
     losses, _ = page.outputs()
     write_archives(tmp_path / "s3/photos/train", archives=48, rows=11)  # 11 steps
     with contextlib.ExitStack() as stack:
@@ -189,7 +190,7 @@ def test_object_storage(guide, torch, tmp_path):
         before = s3.sent.value
         printed, whole = page.python(train)
         assert is_shown(printed, losses, numbers_vary=True), printed
-        assert s3.sent.value - before < 1.2 * size_of("s3/photos")  # both machines, in both epochs
+        assert s3.sent.value - before < 1.2 * size_of("s3/photos")  # total for both machines and both epochs
         assert samples_of(whole, epoch=0) == samples_of(whole, epoch=1) == list(range(528))
         expected = torch.load("checkpoint.pt")["model"]
         os.remove("checkpoint.pt")
@@ -213,7 +214,8 @@ def test_from_pytorch(guide, torch):
 def test_from_pytorch_with_a_validation_loop(guide, torch):
     page = guide("../start/pytorch.md")
     program, last_line = Path("train.py").read_text().rstrip().rsplit("\n", 1)
-    program = program.replace("step % 40 == 0", "step == 200")  # an epoch's last step, so a resume omits a validation
+    # Checkpoint at the last step of an epoch, so that the resumed run skips one validation loop.
+    program = program.replace("step % 40 == 0", "step == 200")
     Path("train.py").write_text(f"{program}\n    list(DataLoader(dataset, 640))\n{last_line}")
     whole, resumed = (page.python(line)[0] for line in page.lines)
     assert resumed == "resuming after step 200\n" + whole
@@ -233,8 +235,8 @@ def test_frameworks(guide, torch):
 
 @pytest.fixture
 def pretraining(guide, torch):
-    """Return the pretraining guide, after running its corpus.py."""
-    pytest.importorskip("transformers.models.llama.modeling_llama")  # once, for all ranks
+    """Return the pretraining guide, after running its corpus.py script to generate the training data."""
+    pytest.importorskip("transformers.models.llama.modeling_llama")  # import it once, before forking the ranks
     page = guide("pretraining.md")
     page.python(page.lines[0])
     return page
@@ -287,7 +289,7 @@ def test_pretraining(pretraining, torch):
     assert {**killed, **resumed} == whole
     torch.testing.assert_close(
         torch.load("tokens.pt")["model"], expected, rtol=0, atol=0.005
-    )  # ranks weigh tokens differently
+    )  # the weighting of tokens depends on the world size
 
 
 def test_tables(guide, torch):
@@ -303,10 +305,11 @@ def test_tables(guide, torch):
     assert "Bern" in page.shell(inspect)
     printed, steps = page.python(train)
     page.check_output(printed, numbers_vary=True)
-    assert float(re.fullmatch(r"RMSE (\S+) on 500 houses\n", printed)[1]) < 0.2  # the prices vary by 1.4
+    # The standard deviation of the prices is 1.4.
+    assert float(re.fullmatch(r"RMSE (\S+) on 500 houses\n", printed)[1]) < 0.2
     assert samples_of(steps, epoch=9) == list(range(4500))
     prices = [price for step, rows in steps.items() if step[1] == 0 for _, price in rows]
-    assert len(set(prices)) == len(prices) == 5000  # each house is in one split
+    assert len(set(prices)) == len(prices) == 5000  # each house is in exactly one split
 
 
 def test_sizing(guide, monkeypatch):
@@ -328,6 +331,7 @@ def test_sizing(guide, monkeypatch):
     rows = samples_of(steps)
     assert len(set(rows)) == len(rows) == 128_000 // 8
     assert len({row // 1000 for row in rows}) == 128 // 8
-    assert len({row // 1000 for row, _ in steps[0, 0, 0]}) == 64 // 8  # the download before the first step
+    # The number of shards that must be downloaded before the first step.
+    assert len({row // 1000 for row, _ in steps[0, 0, 0]}) == 64 // 8
     assert math.isclose(size_of("rehearsal"), size_of("shards") / 8, rel_tol=0.25)
     assert "shards.index" in page.shell(cache)

@@ -1,4 +1,7 @@
-"""The example for Streams runs, and its guide shows its output. test_guides.py runs the guide's own program."""
+"""Tests that examples/python/stream.py prints the output shown in the pretraining guide.
+
+test_guides.py runs the programs that are listed in the guide itself.
+"""
 
 import multiprocessing
 import os
@@ -16,19 +19,19 @@ GUIDE = (ROOT / "docs/guides/pretraining.md").read_text(encoding="utf-8")
 
 
 def run_forked(command, stderr, text):
-    """Do what subprocess.run does for torchrun, in a fork. That saves importing PyTorch."""
+    """Emulate subprocess.run for a torchrun command by forking, which avoids importing PyTorch again."""
     assert command[1:3] == ["-m", "torch.distributed.run"] and text
 
     def torchrun():
         if stderr is not None:
             sys.stderr = open("stderr.txt", "w", buffering=1)
-        sys.modules["torch"].set_num_threads(1)  # a fork has no thread pool
+        sys.modules["torch"].set_num_threads(1)  # the thread pool does not survive a fork
         sys.modules["torch.distributed.run"].main(["--run-path", "--start-method=fork", *command[3:]])
 
     process = multiprocessing.get_context("fork").Process(target=torchrun)
     process.start()
     process.join(300)
-    process.terminate()  # torchrun then ends its ranks
+    process.terminate()  # torchrun then terminates its ranks
     return subprocess.CompletedProcess(command, process.exitcode, stderr=stderr and Path("stderr.txt").read_text())
 
 
@@ -49,6 +52,6 @@ def test_kill_on_two_ranks_and_resume_on_three(command, tmp_path, monkeypatch, c
 
     monkeypatch.setattr(stream, "subprocess", SimpleNamespace(run=run_forked, PIPE=subprocess.PIPE))
     with warnings.catch_warnings():
-        warnings.filterwarnings("error", message=".*(replay|its share)")  # the ranks inherit it
+        warnings.filterwarnings("error", message=".*(replay|its share)")  # the forked ranks inherit this filter
         stream.compare(tmp_path, [])
     assert f"```text\n{capfd.readouterr().out}```" in GUIDE

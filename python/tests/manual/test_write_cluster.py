@@ -1,4 +1,4 @@
-"""The Dask program of the guide to converting, from S3 to S3."""
+"""Tests the Dask program in the conversion guide, with both its input and its output on S3."""
 
 import gzip
 import http.client
@@ -55,7 +55,7 @@ dist.destroy_process_group()
 
 
 class Proxy(ThreadingHTTPServer):
-    """Counts the bytes that a store sends of each source file, and holds back the requests for some."""
+    """An S3 proxy that counts the bytes sent for each source file, and blocks requests for the files in `holds`."""
 
     def __init__(self, store):
         super().__init__(("127.0.0.1", 0), Forward)
@@ -67,7 +67,7 @@ class Proxy(ThreadingHTTPServer):
         self.released = threading.Event()
 
     def handle_error(self, request, address):
-        """Ignore the clients that were killed."""
+        """Suppress connection errors, which are expected because the test kills clients."""
 
 
 class Forward(BaseHTTPRequestHandler):
@@ -111,7 +111,7 @@ def proxy_of(store):
 
 @contextmanager
 def cluster():
-    """Yield the scheduler's address, and a function that scales the cluster and returns its workers."""
+    """Start a Dask cluster, and yield its address and a scale(count) function that returns the worker processes."""
     Path("cluster.py").write_text(CLUSTER)
     with subprocess.Popen(
         [sys.executable, "cluster.py"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
@@ -132,7 +132,7 @@ def has_ended(process):
 
 
 def make_corpus(bucket):
-    """Store the texts and a tokenizer. Return the size of each file."""
+    """Upload random text files to bucket, save a tokenizer locally, and return the file sizes by name."""
     tokenizers = pytest.importorskip("tokenizers")
     words = [f"w{n}" for n in range(63)]
     tokenizer = tokenizers.Tokenizer(
@@ -150,7 +150,10 @@ def make_corpus(bucket):
 
 
 def dask_guide(command):
-    """Write the pretraining guide's prepare.py with the main block for Dask, and return the page of that block."""
+    """Write a Dask version of prepare.py, and return the conversion guide.
+
+    The script combines the definitions from the pretraining guide with the main block from the conversion guide.
+    """
     Guide("pretraining.md", command)
     definitions, _ = Path("prepare.py").read_text().split('if __name__ == "__main__":')
     guide = Guide("converting.md", command)
@@ -169,7 +172,8 @@ def test_dask_goes_on_after_a_dead_worker_and_a_dead_driver(s3, command, tmp_pat
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path / "cache"))
     monkeypatch.setenv("DASK_TEMPORARY_DIRECTORY", str(tmp_path))
-    monkeypatch.setenv("DASK_DISTRIBUTED__WORKER__PROFILE__ENABLED", "False")  # these two keep idle processes busy
+    # Dask's profiler and its frequent ticks would use CPU time in idle processes.
+    monkeypatch.setenv("DASK_DISTRIBUTED__WORKER__PROFILE__ENABLED", "False")
     monkeypatch.setenv("DASK_DISTRIBUTED__ADMIN__TICK__INTERVAL", "1s")
     guide, sizes, raw = dask_guide(command), make_corpus(s3), f"{s3.url}/raw"
     count = shardfeed.write("alone", raw, transform=runpy.run_path("prepare.py")["tokenize"], num_workers=0)
@@ -183,17 +187,18 @@ def test_dask_goes_on_after_a_dead_worker_and_a_dead_driver(s3, command, tmp_pat
             workers = scale(2)
             assert subprocess.check_output([*prepare, f"{s3.url}/unbroken"], text=True) == f"{count} documents\n"
             read = {name: proxy.sent[name] / size for name, size in sizes.items()}
-            assert read.pop("0.jsonl.gz") >= 1  # its first rows also tell the format and the columns
+            assert read.pop("0.jsonl.gz") >= 1  # this file is also read to detect the format and the columns
             assert set(read.values()) == {1}
 
             proxy.sent.clear()
             proxy.holds = set(sorted(sizes)[FILES // 2 :])
             with subprocess.Popen([*prepare, f"{s3.url}/tokens"]) as driver:
                 try:
-                    waiting = {proxy.held.get(timeout=PATIENCE) for _ in workers}  # each is in the middle of a task
+                    # Wait until every worker is blocked in the middle of a task.
+                    waiting = {proxy.held.get(timeout=PATIENCE) for _ in workers}
                     children = workers[0].children(recursive=True)
                     workers[0].kill()
-                    waiting.add(proxy.held.get(timeout=PATIENCE))  # by the worker that replaces it
+                    waiting.add(proxy.held.get(timeout=PATIENCE))  # a request from the replacement worker
                 finally:
                     driver.kill()
             assert children
@@ -209,9 +214,10 @@ def test_dask_goes_on_after_a_dead_worker_and_a_dead_driver(s3, command, tmp_pat
             proxy.sent.clear()
             proxy.holds = set()
             with subprocess.Popen([*prepare, f"{s3.url}/tokens"], stdout=subprocess.PIPE, text=True) as driver:
-                proxy.released.set()  # the tasks of the dead driver go on, too
+                proxy.released.set()  # the killed driver's tasks also continue
                 assert driver.stdout.read() == f"{count} documents\n"
-            assert sum(proxy.sent[name] > 0 for name in finished) <= 1  # of one part, some rows are compared
+            # A few rows of one finished part are read again for verification.
+            assert sum(proxy.sent[name] > 0 for name in finished) <= 1
 
     assert tokens_in(f"{s3.url}/tokens") == tokens_in(f"{s3.url}/unbroken") == tokens_in("alone")
     Path("train.py").write_text(TRAIN)
