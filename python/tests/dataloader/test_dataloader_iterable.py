@@ -102,7 +102,7 @@ def test_goes_on_as_if_not_stopped(kind, workers, persistent):
         loader = start(2)
         loader.load_state_dict(stored(states[done - 1]))
         set_generators(loops[done - 1])
-        assert list(train(loader, done // per_epoch)) == list(steps[done:]), done
+        assert list(train(loader, done // per_epoch)) == list(steps[done:]), f"resumed after {done} steps"
 
 
 def test_state_of_a_resumed_pass():

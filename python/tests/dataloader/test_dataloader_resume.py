@@ -137,7 +137,7 @@ def test_goes_on_as_if_not_stopped(name, workers, then, persistent):
         loader = DataLoader(Noisy(), num_workers=then, persistent_workers=persistent, **ARGUMENTS[name]())
         loader.load_state_dict(stored(state))
         set_generators(loops)
-        assert list(train(loader, epoch)) == steps[done:], done
+        assert list(train(loader, epoch)) == steps[done:], f"resumed after {done} steps"
 
 
 @pytest.mark.parametrize(

@@ -113,10 +113,10 @@ def test_rows_are_those_of_an_unbroken_run_of_torchdata(kind, workers):
     for number in 0, per_epoch + 1, 2 * per_epoch - 3, 2 * per_epoch - 2, 2 * per_epoch - 1:
         state, epoch, done = states[number]
         got, ours = run(new(StatefulDataLoader, 1, state), epoch)
-        assert got == want[done:], number
+        assert got == want[done:], f"resumed from torchdata checkpoint {number}"
         state, _, more = ours[1]
         rest = want[done + more :]
-        assert run(new(StatefulDataLoader, 2, state), rest[0][0])[0] == rest, number
+        assert run(new(StatefulDataLoader, 2, state), rest[0][0])[0] == rest, f"second resume, checkpoint {number}"
 
 
 def test_other_ranks_after_the_switch():

@@ -168,8 +168,8 @@ def test_a_sampler_keeps_what_it_has_learned(kind, way, rows, monkeypatch):
         else checkpoints[rows % 2 : 14 : 2][: 2 if "steps" in way else 7]
     ):
         got, later = train(kind, saved, **way)
-        assert got == right[saved[0] :], saved[0]
-        assert "workers" in way or train(kind, later[0], **way)[0] == got[1:], saved[0]
+        assert got == right[saved[0] :], f"resumed after step {saved[0]}"
+        assert "workers" in way or train(kind, later[0], **way)[0] == got[1:], f"resumed after step {saved[0]}"
 
 
 def test_rows_that_no_replay_confirms_get_a_warning():

@@ -193,7 +193,7 @@ def test_a_sampler_that_communicates_resumes_exactly(kind, workers, share, learn
             if train(kind, rank, share, learners, workers, saved, all_reduce_gradients)[0] != right[saved[0] :]
         ]
 
-    assert on_ranks(tmp_path, program) == [[], []], "the resumes after these steps gave other rows"
+    assert on_ranks(tmp_path, program) == [[], []], "resuming after these steps yielded different rows"
 
 
 @pytest.mark.filterwarnings("ignore")
@@ -220,7 +220,9 @@ def test_padding_does_not_disturb_a_position_in_a_helper_object(workers):
     with mock.patch("shardfeed._running.ranks.rank_and_world_size", return_value=(1, WORLD)):
         right, checkpoints = train(WithHelper, 1, lambda _: None, [], workers)
         for saved in checkpoints[0:6:4] if workers else checkpoints[:8]:
-            assert train(WithHelper, 1, lambda _: None, [], workers, saved)[0] == right[saved[0] :], saved[0]
+            assert train(WithHelper, 1, lambda _: None, [], workers, saved)[0] == right[saved[0] :], (
+                f"resumed after step {saved[0]}"
+            )
 
 
 def test_a_state_that_no_backup_reaches_gets_a_warning_and_its_advice_works():

@@ -81,7 +81,7 @@ def values(batches):
 def eventually(condition):
     deadline = time.monotonic() + PATIENCE
     while not condition():
-        assert time.monotonic() < deadline
+        assert time.monotonic() < deadline, "timed out waiting for the condition"
         os.sched_yield()
 
 

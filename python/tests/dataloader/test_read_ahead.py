@@ -728,4 +728,6 @@ def test_retries_of_boto3_change_only_the_numbers_of_the_random_module(monkeypat
         finally:
             server.shutdown()
     assert calm == again
-    assert [left == right for left, right in zip(calm, retried)] == [True, False, True, True]
+    names = "body", "random", "numpy", "torch"
+    is_unchanged = {name: left == right for name, left, right in zip(names, calm, retried)}
+    assert is_unchanged == {"body": True, "random": False, "numpy": True, "torch": True}

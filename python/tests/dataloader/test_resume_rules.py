@@ -319,7 +319,9 @@ def test_calls_with_the_same_world_size(kind, is_old, expected):
     for rank in range(2):
         with as_rank(rank):
             state = state_after_one_batch(kind(rank), learns=kind is Counting and rank == 0)
-            assert calls_in_resume(loader_of(kind(rank)), as_v050(state) if is_old else state) == expected, rank
+            assert calls_in_resume(loader_of(kind(rank)), as_v050(state) if is_old else state) == expected, (
+                f"rank {rank}"
+            )
 
 
 @pytest.mark.filterwarnings("ignore:The state was saved at the end of epoch 0")
@@ -331,7 +333,7 @@ def test_calls_with_states_and_another_world_size():
     for rank in range(2):
         with as_rank(rank):
             # One call replays in load_state_dict, one replays in iter(loader), and one starts the next epoch.
-            assert calls_in_resume(loader_of(Showing(rank)), state) == 1 + 1 + 1, rank
+            assert calls_in_resume(loader_of(Showing(rank)), state) == 1 + 1 + 1, f"rank {rank}"
 
 
 def test_calls_if_the_shares_differ():
@@ -356,4 +358,5 @@ def test_calls_if_the_shares_differ():
     for rank in range(2):
         with as_rank(rank):
             loader = DataLoader(range(2 * ROWS), batch_sampler=shard(BatchSampler(InOrder(), BATCH, False), 2, rank))
-            assert calls_in_resume(loader, state) == 1 + 1, rank  # once for the global order, and once for the replay
+            # One call computes the global order, and one replays the epoch.
+            assert calls_in_resume(loader, state) == 1 + 1, f"rank {rank}"

@@ -79,7 +79,7 @@ def test_reports_need_a_minute_on_one_row_and_become_rarer(capsys):
         return re.findall(r"for (\d+) seconds", capsys.readouterr().err)
 
     assert reports_during(1, 59 * 8) == reports_during(2, 59 * 8) == []
-    assert reports_during(3, 2, seconds=3600) == [], "the job was suspended"
+    assert reports_during(3, 2, seconds=3600) == [], "a suspended job must not be reported as stalled"
     assert reports_during(4, 300 * 8) == ["60", "120", "240"]
     assert reports_during(5, 300 * 8) == []
 
@@ -117,7 +117,7 @@ def test_simultaneous_crashes_print_separate_stacks(capsys):
     _, *stacks = capsys.readouterr().err.split("had this stack:\n")
     assert len(stacks) == 2
     for stack in stacks:
-        assert "test_simultaneous" not in stack, "the training process's frames are omitted"
+        assert "test_simultaneous" not in stack, "the training process's frames must be omitted"
         assert len(re.findall(r'  File ".*", line \d+ in faulty_decoder\n  File ".*", line \d+ in crash_', stack)) == 1
 
 
