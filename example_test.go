@@ -10,7 +10,8 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// Rank 0 of two reads its half of each step, ahead of the loop. For files, see package pipeline.
+// In this example, the first of two ranks loads its half of each global batch, and the loader prefetches batches in
+// the background. To read data from files, see package pipeline.
 func Example() {
 	trees := []string{"ash", "elm", "fir", "oak", "yew", "box"}
 	read := func(_ context.Context, step batch.Step) (names []string, err error) {

@@ -18,7 +18,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// compressedAs returns a text in the compression that a name ends with.
+// compressByExtension compresses text with gzip or zstd, depending on the extension of the file name. For any other
+// extension, it returns text unchanged.
 func compressedAs(t *testing.T, name, text string) string {
 	var b bytes.Buffer
 	var w io.WriteCloser
@@ -26,7 +27,7 @@ func compressedAs(t *testing.T, name, text string) string {
 	case strings.HasSuffix(name, "gz"), strings.HasSuffix(name, ".gzip"):
 		w = gzip.NewWriter(&b)
 	case strings.HasSuffix(name, ".zst"):
-		w, _ = zstd.NewWriter(&b) // only options can fail
+		w, _ = zstd.NewWriter(&b) // only invalid options cause an error
 	default:
 		return text
 	}
@@ -37,7 +38,8 @@ func compressedAs(t *testing.T, name, text string) string {
 	return b.String()
 }
 
-// filesWith returns files that have the same text, each in the compression of its name.
+// filesWithContent returns a map from each of the space-separated file names to text, compressed according to the
+// file's extension.
 func filesWith(t *testing.T, text, names string) map[string]string {
 	files := map[string]string{}
 	for name := range strings.FieldsSeq(names) {
@@ -46,7 +48,8 @@ func filesWith(t *testing.T, text, names string) map[string]string {
 	return files
 }
 
-// readers each read all rows of a path in their own way, and count them.
+// rowCounters contains a function for each API that reads a dataset: Open, OpenStream and VerifyWith. Each function
+// returns the number of rows at path.
 var readers = map[string]func(path string, opts shards.Options) (int, error){
 	"table": func(path string, opts shards.Options) (int, error) {
 		table, err := shards.Open(path, opts)
@@ -84,15 +87,17 @@ var readers = map[string]func(path string, opts shards.Options) (int, error){
 	},
 }
 
-// folderCase is a directory, and what every reader gives for it, locally and remotely.
+// folderCase is a test case for checkFolders: the files in a directory, and the expected row count and messages.
 type folderCase struct {
 	files map[string]string
-	path  string // below the directory
+	path  string // path to open, relative to the directory
 	opts  shards.Options
-	rows  int    // 0 means an error
-	said  string // matches the error and the warnings, without the directory; "" means that there are none
+	rows  int    // expected row count; 0 if an error is expected
+	said  string // regexp for the warnings and the error, with the directory removed; "" if none are expected
 }
 
+// checkFolders reads each case with every function in rowCounters, from a local directory and from a mock Hugging
+// Face Hub, and checks the row count and the messages.
 func checkFolders(t *testing.T, cases map[string]folderCase) {
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
@@ -178,6 +183,8 @@ func TestFilesWithoutBytes(t *testing.T) {
 	}
 }
 
+// Opening a Zarr store, a Lance table or a similar directory causes an error or a warning, so that its metadata
+// files are not silently read as rows.
 func TestFilesOfOtherLibraries(t *testing.T) {
 	const object, binary = "{\n\"a\": 1\n}", "\x01\x00\x02\x00\x03\x00\x04\x00"
 	with := func(files map[string]string, text, names string) map[string]string {

@@ -23,15 +23,16 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-const partRows, partBytes = 8000, 66_000 // of writeParts, in the cache
+const partRows, partBytes = 8000, 66_000 // rows and cached size of each file that writeEqualParts writes
 
-// follower is a table with its order.
+// orderedTable pairs a table with the sampling order that was passed to its Follow method.
 type follower struct {
 	*shards.Table
 	epoch func(epoch, skip int) iter.Seq[batch.Step]
 }
 
-// stream opens data for a rank that reads two parts at a time, each in 16 steps.
+// openWithStreamingOrder opens the dataset at path for one rank of a distributed job. The rank's streaming order
+// interleaves two files at a time, and takes 16 steps to finish them.
 func stream(t *testing.T, path string, opts shards.Options, rank, world int) follower {
 	t.Helper()
 	table, global := open(t, path, opts), 1024*world
@@ -47,11 +48,13 @@ func (f follower) steps() []batch.Step {
 	return slices.AppendSeq(slices.Collect(f.epoch(0, 0)), f.epoch(1, 0))
 }
 
+// writeEqualParts writes n IDX files of partRows rows each, and returns their directory.
 func writeEqualParts(t *testing.T, n int) string {
 	return writeParts(t, slices.Repeat([]int{partRows}, n)...)
 }
 
-// checkBudget waits until the tables rest, and checks the space that the cache takes.
+// checkCacheSizeLimit waits until all background goroutines are blocked. It then checks that the cache is within
+// opts.CacheSize, and that no evicted file is still open or mapped.
 func checkBudget(t *testing.T, opts shards.Options) {
 	t.Helper()
 	synctest.Wait()
@@ -63,7 +66,8 @@ func checkBudget(t *testing.T, opts shards.Options) {
 	}
 }
 
-// The first steps fit, so the order isn't refused.
+// A sampling order that keeps refetching evicted data causes a warning that reading is slow. Follow accepts this
+// order because the data for its first steps fits in the cache.
 func TestShuffleThatRefetchesWarns(t *testing.T) {
 	defer shards.SetSmall(0)()
 	var warned atomic.Bool
@@ -91,11 +95,12 @@ func TestShuffleThatRefetchesWarns(t *testing.T) {
 	}
 }
 
-// Tables take turns, as ranks do that wait for each other. Some are slower, or stand still.
+// Three tables that share a cache stay within its size limit together. They read in turn, like synchronized ranks,
+// but at different rates. A warning is expected only if the cache is smaller than their combined working set.
 func TestOneBudgetForAll(t *testing.T) {
 	defer shards.SetSmall(0)()
 	a, b := writeEqualParts(t, 12), writeEqualParts(t, 6)
-	for _, parts := range []int64{4, 10} { // the tables read 6 at a time
+	for _, parts := range []int64{4, 10} { // the combined working set is 6 parts
 		synctest.Test(t, func(t *testing.T) {
 			var warned atomic.Bool
 			opts := shards.Options{Cache: t.TempDir(), CacheSize: parts*partBytes + partBytes/2, Warn: func(string) { warned.Store(true) }}
@@ -116,7 +121,8 @@ func TestOneBudgetForAll(t *testing.T) {
 	}
 }
 
-// Ranks that each need most of the cache for one batch don't block each other.
+// Four ranks share a cache, and each needs a large fraction of it for a single batch. They neither deadlock nor
+// exceed the cache size limit.
 func TestRanksCompete(t *testing.T) {
 	defer shards.SetSmall(0)()
 	dir := writeEqualParts(t, 16)
@@ -141,7 +147,8 @@ func TestRanksCompete(t *testing.T) {
 	readers.Wait()
 }
 
-// A data set that has filled the cache gives room to the next one, and both stay readable.
+// When one dataset fills the cache, its data is evicted to make space for a second dataset. Both datasets remain
+// readable.
 func TestCompleteTableGivesRoom(t *testing.T) {
 	a, b := writeEqualParts(t, 6), writeEqualParts(t, 6)
 	synctest.Test(t, func(t *testing.T) {
@@ -155,7 +162,8 @@ func TestCompleteTableGivesRoom(t *testing.T) {
 	})
 }
 
-// What an earlier run has left is evicted before the share of this one.
+// The cache evicts data left by an earlier run before data that the current rank needs. The rank can therefore read
+// its second epoch after the source files are deleted.
 func TestShareStays(t *testing.T) {
 	defer shards.SetSmall(0)()
 	dir := writeEqualParts(t, 12)
@@ -191,7 +199,8 @@ func TestFewPartsAreMapped(t *testing.T) {
 	})
 }
 
-// In a mixture, most steps may read other tables.
+// Prefetching looks past steps that read no rows from the table. Empty steps are common in a mixture, where most
+// steps may read from other datasets.
 func TestFetchAheadOverEmptySteps(t *testing.T) {
 	defer shards.SetSmall(0)()
 	dir, opts := writeEqualParts(t, 8), shards.Options{Cache: t.TempDir()}
@@ -212,7 +221,7 @@ func TestFetchAheadOverEmptySteps(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for i, want := range [][2]int{{1, 1}, {3, 4}, {4, 4}, {4, 4}} { // and none of the next epoch
+		for i, want := range [][2]int{{1, 1}, {3, 4}, {4, 4}, {4, 4}} { // nothing is prefetched for the next epoch
 			checkRows(t, table, stepAt(0, 100*i))
 			synctest.Wait()
 			if n := len(matches(t, opts.Cache, "*", "*", "shards")); n < want[0] || n > want[1] {
@@ -222,7 +231,7 @@ func TestFetchAheadOverEmptySteps(t *testing.T) {
 	})
 }
 
-// Ranks download a shard once, also if the first one to ask has given up.
+// Tables that share a cache download a shard only once, even if the Read that started the download is canceled.
 func TestSharedShard(t *testing.T) {
 	defer shards.SetSmall(0)()
 	server := testserver.Dir(t, writeParts(t, 50_000, 50_000))
@@ -253,7 +262,8 @@ func TestSharedShard(t *testing.T) {
 	}
 }
 
-// BenchmarkShare reads the same small rows from a table that has half of its parts, and all.
+// BenchmarkShare compares reading small rows from a table that has cached only one rank's half of the dataset with
+// reading them from a fully cached table.
 func BenchmarkShare(b *testing.B) {
 	dir := b.TempDir()
 	for i := range 128 {

@@ -12,7 +12,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// plant writes a user's files below dir, and checks at the end of the test that they are unchanged.
+// writeUserFiles creates the named files under dir, to simulate files that belong to the user. At the end of the
+// test, it checks that they are unchanged.
 func plant(t *testing.T, dir string, names ...string) {
 	t.Helper()
 	const text = `{"source": "mine", "parts": [{"dir": "a"}]}`
@@ -29,6 +30,7 @@ func plant(t *testing.T, dir string, names ...string) {
 	}
 }
 
+// mustGlob joins the elements of pattern into a path, and returns the names of the matching files.
 func matches(t *testing.T, pattern ...string) []string {
 	t.Helper()
 	names, err := filepath.Glob(filepath.Join(pattern...))
@@ -38,7 +40,8 @@ func matches(t *testing.T, pattern ...string) []string {
 	return names
 }
 
-// newEntry decodes a data set into a new cache.
+// newCacheEntry writes a small dataset and decodes it into a new cache. It returns the directories of the dataset,
+// the cache and the cache entry.
 func newEntry(t *testing.T) (data, cache, entry string) {
 	t.Helper()
 	data, cache = writeParts(t, 3), t.TempDir()
@@ -64,7 +67,8 @@ func TestEvictionKeepsForeignFiles(t *testing.T) {
 	}
 }
 
-// Entries of the first release have no tag, and no about.json if their process was killed.
+// A cache entry can be evicted even if it lacks CACHEDIR.TAG and about.json. The first release wrote no CACHEDIR.TAG,
+// and left no about.json if the process was killed.
 func TestEvictionOfUntaggedEntries(t *testing.T) {
 	for _, without := range []string{"", "CACHEDIR.TAG", "CACHEDIR.TAG about.json"} {
 		_, cache, entry := newEntry(t)
@@ -94,6 +98,8 @@ func TestRepairKeepsForeignFiles(t *testing.T) {
 	}
 }
 
+// CACHEDIR.TAG is written to the directories that the cache creates, but not to an existing directory that the user
+// passes as Options.Cache.
 func TestCacheTag(t *testing.T) {
 	data, users, entry := newEntry(t)
 	ours := filepath.Join(t.TempDir(), "new")
@@ -112,11 +118,12 @@ func TestJoinKeepsFiles(t *testing.T) {
 		if err := shards.Join(dir, table); !errors.Is(err, os.ErrExist) || !strings.Contains(err.Error(), name) {
 			t.Fatalf("Join over %s: %v", name, err)
 		}
-		open(t, table, shards.Options{Checksums: true}) // it still has all shards
+		open(t, table, shards.Options{Checksums: true}) // the failed Join must not have moved any shards
 	}
 }
 
-// The parts of a conversion compare the categories, and only the first one finds the cache empty.
+// For a dataset without categorical columns, Categories returns nil with both a cold and a warm cache. The processes
+// of a distributed conversion compare their categories, and only the first process sees a cold cache.
 func TestCategoriesAreTheSameFromTheCache(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "data.index")
 	opts := shards.Options{Cache: t.TempDir()}

@@ -14,14 +14,16 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
+// After one file is added to a cached remote dataset of 16 files, or one file is modified, at most 4 files are
+// downloaded.
 func TestOneNewFileDecodesLittle(t *testing.T) {
-	defer shards.SetJoinedParts(5)() // 3 files in a shard
+	defer shards.SetJoinedParts(5)() // 3 files per shard
 	for _, ending := range thinned([]string{".jsonl", ".parquet"}) {
 		files, warm := numberedFiles(t, ending, 16), shards.Options{Cache: t.TempDir()}
 		dir := putFiles(t, t.TempDir(), files)
 		store := newWatchedStore(t, dir)
 		sameContent(t, dir, shards.Options{}, warm, store.url+braced(files))
-		for _, name := range []string{"09" + ending, "20" + ending} { // a new one, and a changed one
+		for _, name := range []string{"09" + ending, "20" + ending} { // add one file, then modify another
 			files[name] = numberedFile(t, ending, 77)
 			if err := os.Chtimes(filepath.Join(putFiles(t, dir, map[string]string{name: files[name]}), name), time.Time{}, time.Unix(1e9, 0)); err != nil {
 				t.Fatal(err)
@@ -32,7 +34,7 @@ func TestOneNewFileDecodesLittle(t *testing.T) {
 				t.Errorf("after writing %s, it has read %q", name, got)
 			}
 		}
-		if got := matches(t, warm.Cache, "*", "about.json"); len(got) != 2 { // one for each path
+		if got := matches(t, warm.Cache, "*", "about.json"); len(got) != 2 { // one entry for each distinct URL pattern
 			t.Errorf("the cache has %q", got)
 		}
 		warm.Columns = []string{"id"}

@@ -15,7 +15,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/cache"
 )
 
-// writeValues writes a Parquet file with the columns ID and V, and a row group for each value.
+// writeParquetValues writes a Parquet file with the columns ID and V. Each value is in a separate row group.
 func writeValues[T any](t *testing.T, name string, values ...T) {
 	t.Helper()
 	type row struct {
@@ -31,6 +31,7 @@ func writeValues[T any](t *testing.T, name string, values ...T) {
 	}
 }
 
+// readInt64Column reads the given rows from table, and returns the values in the named column as int64.
 func integersIn(t *testing.T, table *shards.Table, column string, rows ...int) []int64 {
 	t.Helper()
 	b, err := table.Read(t.Context(), batch.Step{Samples: rows})
@@ -41,7 +42,8 @@ func integersIn(t *testing.T, table *shards.Table, column string, rows ...int) [
 	return batch.Append[int64](nil, b.Column(column))
 }
 
-// Data that is decoded while it is read can't change its types.
+// When a file is decoded lazily, its column types are fixed at Open. A later row group with an incompatible shape
+// makes Read fail, but only if the affected column is selected.
 func TestLateFault(t *testing.T) {
 	defer shards.SetSmall(0)()
 	defer func(old int64) { cache.MaxResolveBytes = old }(cache.MaxResolveBytes)
@@ -75,7 +77,7 @@ func TestCategoriesOfSplits(t *testing.T) {
 			writeValues(t, name, values...)
 		}
 		opts := shards.Options{Cache: t.TempDir(), Split: c.split, Types: map[string]string{"V": "category"}, Warn: func(s string) { t.Error(s) }}
-		for range 2 { // the second time from the cache
+		for range 2 { // the second iteration reads from the cache
 			table := open(t, filepath.Join(dir, c.path), opts)
 			if got := fmt.Sprint(integersIn(t, table, "V", 0, 1), table.Columns()[1].Classes); got != "[2 1] [a b c]" {
 				t.Errorf("%s: %s", c.other, got)

@@ -18,22 +18,22 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// encoding says how a bucket stores and sends its objects.
+// encodingMode specifies how a mock bucket compresses its objects in storage and in HTTP responses.
 type encoding string
 
 const (
 	asStored     encoding = "plain"
-	gzipped      encoding = "gzipped"      // sends the stored bytes with Content-Encoding: gzip
-	transcoded   encoding = "transcoded"   // decompresses them unless the client accepts gzip
-	rangeless    encoding = "rangeless"    // does that, and always ignores Range
-	decompressed encoding = "decompressed" // decompresses them for every client
+	gzipped      encoding = "gzipped"      // stores gzipped objects, and sends them with Content-Encoding: gzip
+	transcoded   encoding = "transcoded"   // decompresses gzipped objects unless the client accepts gzip
+	rangeless    encoding = "rangeless"    // like transcoded, but always ignores the Range header
+	decompressed encoding = "decompressed" // decompresses gzipped objects for every client
 	compressing  encoding = "compressing"  // compresses plain objects if the client accepts gzip
 )
 
-// bucket serves the files of a directory by S3 and HTTP.
+// bucketURLs contains the s3:// URL and the HTTP URL of a mock bucket.
 type bucket struct{ url, web string }
 
-// A new gzip.Writer takes about 1 MB.
+// gzipWriters pools gzip writers, because each new writer allocates about 1 MB.
 var gzipWriters = sync.Pool{New: func() any { return gzip.NewWriter(nil) }}
 
 func gzipOf(content []byte) []byte {
@@ -46,11 +46,12 @@ func gzipOf(content []byte) []byte {
 	return packed.Bytes()
 }
 
+// startMockBucket starts a mock S3 server that serves the files in dir with the content encoding e.
 func newBucket(t *testing.T, dir string, e encoding) bucket {
 	objects := new(testserver.Bucket)
 	server := testserver.StartS3(t, objects)
 	packed := e != asStored && e != compressing
-	plain, tags := map[string][]byte{}, map[string]string{} // by the path in the URL
+	plain, tags := map[string][]byte{}, map[string]string{} // keyed by URL path
 	for _, key := range filesBelow(t, dir) {
 		content, err := os.ReadFile(filepath.Join(dir, key))
 		if err != nil {
@@ -76,7 +77,7 @@ func newBucket(t *testing.T, dir string, e encoding) bucket {
 			fallthrough
 		case e == decompressed, !accepts && (e == transcoded || e == rangeless):
 			w.Header().Set("ETag", tags[r.URL.Path])
-			http.NewResponseController(w).Flush() // so that the answer has no Content-Length
+			http.NewResponseController(w).Flush() // so that the response has no Content-Length
 			w.Write(content)
 			return nil
 		case e == rangeless:
@@ -131,7 +132,8 @@ func TestContentEncoding(t *testing.T) {
 	}
 }
 
-// A file's name often repeats its content encoding.
+// A .gz file that is also stored with Content-Encoding: gzip is read correctly, whether or not the server
+// decompresses it.
 func TestEncodingInName(t *testing.T) {
 	text := strings.Repeat("{\"x\":1}\n", 100)
 	dir := putFiles(t, t.TempDir(), map[string]string{"a.jsonl.gz": text, "b.jsonl.gz": text})
@@ -152,7 +154,8 @@ func TestEncodedShards(t *testing.T) {
 	}
 }
 
-// Without a length, only a second download shows that the first was truncated.
+// Without a Content-Length header, a truncated download can be detected only when a second download is longer.
+// Reading must then fail with an error that mentions truncation.
 func TestUnsizedFileThatChanges(t *testing.T) {
 	var gets atomic.Int32
 	server := testserver.Start(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -169,7 +172,8 @@ func TestUnsizedFileThatChanges(t *testing.T) {
 	}
 }
 
-// Other content of the same size has another ETag.
+// A file without a Content-Length is replaced by a file of the same size between two downloads. Reading fails because
+// the ETag has changed.
 func TestUnsizedFileThatIsReplaced(t *testing.T) {
 	var gets atomic.Int32
 	server := testserver.Start(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

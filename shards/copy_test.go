@@ -16,7 +16,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// writeRows writes rows of a table to a new directory, a few at a time.
+// copyRowsToShards copies the given rows of a table into new shard files, seven rows per call to Writer.Copy, and
+// returns the output directory.
 func writeRows(t *testing.T, from *shards.Table, rows []int, perShard int) (dir string) {
 	t.Helper()
 	dir = filepath.Join(t.TempDir(), "copy")
@@ -36,7 +37,8 @@ func writeRows(t *testing.T, from *shards.Table, rows []int, perShard int) (dir 
 	return dir
 }
 
-// rowOf returns all that a table tells about a row. Nulls of some columns were replaced.
+// formatRow returns the value and the null flag of each column in a row, as text for comparisons. Columns listed in
+// filled are reported as non-null, because Options.Fill has replaced their nulls.
 func rowOf(t *testing.T, table *shards.Table, row int, filled map[string]float64) (text string) {
 	t.Helper()
 	b, err := table.Read(t.Context(), batch.Step{Samples: []int{row}})
@@ -51,7 +53,7 @@ func rowOf(t *testing.T, table *shards.Table, row int, filled map[string]float64
 	return text
 }
 
-// Copy keeps values, nulls, kinds and classes.
+// Writer.Copy preserves values, nulls, column kinds and class names.
 func TestCopy(t *testing.T) {
 	for _, path := range []string{
 		"testdata/huggingface/images", "testdata/huggingface/tensors", "testdata/huggingface/mixed", "testdata/huggingface/nulls",
@@ -59,12 +61,12 @@ func TestCopy(t *testing.T) {
 	} {
 		opts := shards.Options{Nulls: true, Cache: t.TempDir()}
 		if strings.HasSuffix(path, "nulls") {
-			opts.Fill = map[string]float64{"list": 7, "pair": 7} // they have nulls in lists
+			opts.Fill = map[string]float64{"list": 7, "pair": 7} // these columns have null list elements
 		}
 		from := open(t, path, opts)
 		rows := make([]int, from.Len())
 		for i := range rows {
-			rows[i] = (i*7 + 3) % len(rows) // some rows come twice
+			rows[i] = (i*7 + 3) % len(rows) // rows may repeat
 		}
 		to := open(t, writeRows(t, from, rows, 5), shards.Options{Nulls: true, Checksums: true})
 		if !reflect.DeepEqual(to.Columns(), from.Columns()) {
@@ -81,7 +83,8 @@ func TestCopy(t *testing.T) {
 	}
 }
 
-// Nulls in lists stay nulls: a value for them lands in the same places.
+// Writer.Copy preserves null list elements, so Options.Fill replaces the same elements in the copy as in the
+// original.
 func TestCopyNullInList(t *testing.T) {
 	const path = "testdata/huggingface/nulls"
 	from := open(t, path, shards.Options{Nulls: true})
@@ -98,7 +101,8 @@ func TestCopyNullInList(t *testing.T) {
 	}
 }
 
-// What is decoded for an order that ends is removed when no step needs it any more.
+// If the sampling order has only one epoch, each decoded file is removed from the cache as soon as no remaining step
+// needs it.
 func TestFollowOnce(t *testing.T) {
 	defer shards.SetSmall(0)()
 	const parts, rows = 12, 100
@@ -137,7 +141,8 @@ func TestFollowOnce(t *testing.T) {
 	}
 }
 
-// Join completes an interrupted join, and puts the shards in order.
+// Join concatenates the shards of its inputs in order, and can be rerun after a failed or a successful call. It
+// rejects inputs with different schemas.
 func TestJoin(t *testing.T) {
 	from := open(t, "testdata/huggingface/images", shards.Options{})
 	rows := make([]int, from.Len())
@@ -172,7 +177,8 @@ func TestJoin(t *testing.T) {
 	}
 }
 
-// Braces and patterns name several tables. Each is read once.
+// A glob or brace pattern can select several shard directories, and each directory is read only once. A missing shard
+// or a mix of file formats is an error.
 func TestOpenSeveral(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"a1", "a2", "b"} {
@@ -180,7 +186,7 @@ func TestOpenSeveral(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	t.Setenv("SHARDFEED_CACHE", "/dev/null/none") // nothing is copied
+	t.Setenv("SHARDFEED_CACHE", "/dev/null/none") // the shards must be read without a cache
 	for path, rows := range map[string]int{"{a1,b}": 10, "a*": 10, "a?": 10, "*": 15, "{b,b}": 5, "b/*": 5, "b*/part*": 5} {
 		if got := open(t, filepath.Join(dir, path), shards.Options{}).Len(); got != rows {
 			t.Errorf("%s: %d rows, want %d", path, got, rows)
@@ -203,7 +209,7 @@ func TestOpenSeveral(t *testing.T) {
 	}
 }
 
-// Directories of Arrow files can have values of a column in their names.
+// Hive-style directory names, such as year=2025, add a partition column to the Arrow files inside them.
 func TestPartitions(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"year=2025", "year=2026"} {

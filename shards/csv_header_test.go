@@ -10,7 +10,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// lines returns 30 lines, in which # is the number of the line, and each {a/b} goes through its words.
+// generateLines expands pattern into 30 lines. Each # is replaced by a counter that starts at 11, and each {a/b}
+// cycles through its alternatives from line to line.
 func lines(pattern string) (text string) {
 	for i := range 30 {
 		line := strings.ReplaceAll(pattern, "#", fmt.Sprint(i+11))
@@ -68,7 +69,8 @@ func TestMissingHeader(t *testing.T) {
 	checkWarning(t, list, shards.Options{CSV: map[string]string{"header": "0"}}, 29, "")
 }
 
-// Making the index is the time to give another setting.
+// WriteIndex warns if a CSV file seems to have no header row, because the header option must be set when the index is
+// created.
 func TestIndexingWarnsOfMissingHeader(t *testing.T) {
 	dir := putFiles(t, t.TempDir(), map[string]string{"list.csv": lines("wavs/#.wav|It rang # times.")})
 	var warnings []string

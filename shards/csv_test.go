@@ -41,7 +41,8 @@ func TestCSVEncodingOfOtherColumns(t *testing.T) {
 	}
 }
 
-// Column c makes the first file be read again, with the types of both.
+// A fractional fill value converts integer and boolean CSV columns with missing values to float64. Column c has a
+// different type in each file, which forces the first file to be read again with the merged types.
 func TestCSVFillNeedsFloat(t *testing.T) {
 	dir := jsonFolder(t, ".csv", "a,b,c\n1,true,1\n,,2\n", "a,b,c\n3,false,0.5\n")
 	checkJSON(t, dir, shards.Options{Fill: map[string]float64{"*": 0.5}},

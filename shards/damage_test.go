@@ -18,7 +18,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// events collects texts from several goroutines.
+// eventLog collects strings, such as warnings. It is safe for concurrent use.
 type events struct {
 	mu  sync.Mutex
 	all []string
@@ -30,7 +30,7 @@ func (e *events) add(text string) {
 	e.all = append(e.all, text)
 }
 
-// take returns the texts since the last call, sorted.
+// drain returns the collected strings in sorted order, and clears the log.
 func (e *events) take() []string {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -40,14 +40,15 @@ func (e *events) take() []string {
 	return all
 }
 
-// reboot changes the boot ID until the end of the test.
+// simulateReboot changes the boot ID that the cache sees until the end of the test.
 func reboot(t *testing.T) {
 	before := cachedir.BootID
 	cachedir.BootID = func() string { return before() + " again" }
 	t.Cleanup(func() { cachedir.BootID = before })
 }
 
-// watchChecks collects the parts whose shard is read for its checksum.
+// recordChecksumReads returns a log that receives the directory name of each cached shard that is opened for checksum
+// verification.
 func watchChecks(t *testing.T) *events {
 	parts := new(events)
 	cachedir.OpenToCheck = func(name string) (*os.File, error) {
@@ -60,7 +61,8 @@ func watchChecks(t *testing.T) *events {
 	return parts
 }
 
-// rewrite changes a file in place. A crash keeps its modification time.
+// rewriteFile replaces the content of a file with the result of change. If crash is true, it preserves the
+// modification time, to simulate corruption caused by a system crash.
 func rewrite(t *testing.T, name string, crash bool, change func([]byte) []byte) {
 	t.Helper()
 	info, err := os.Stat(name)
@@ -76,12 +78,13 @@ func rewrite(t *testing.T, name string, crash bool, change func([]byte) []byte) 
 	}
 }
 
-// withHole zeroes the third quarter of a file.
+// zeroThirdQuarter overwrites the third quarter of content with zeros, and returns content.
 func withHole(content []byte) []byte {
 	clear(content[len(content)/2 : len(content)*3/4])
 	return content
 }
 
+// sequentialStep returns a batch.Step that selects rows 0 to n-1.
 func stepOf(n int) (step batch.Step) {
 	for i := range n {
 		step.Samples = append(step.Samples, i)
@@ -116,7 +119,8 @@ func TestDamagedShardIsDecodedAgain(t *testing.T) {
 	}
 }
 
-// A shard is read for its checksum when it is first used after a reboot, by one of the tables.
+// A cached shard's checksum is verified only when the shard is first used after a reboot or a modification. If
+// several tables share the cache, only one of them verifies it.
 func TestChecksAreLazyAndShared(t *testing.T) {
 	defer shards.SetSmall(0)()
 	checked := watchChecks(t)
@@ -137,7 +141,7 @@ func TestChecksAreLazyAndShared(t *testing.T) {
 	expect("at a cold start", stepOf(300))
 	expect("at a warm start", stepOf(300))
 	reboot(t)
-	opts.CacheSize = 1 // data that is already cached needs no more room
+	opts.CacheSize = 1 // data that is already cached needs no additional space
 	expect("after a reboot", batch.Step{Samples: []int{150}}, "00001")
 	if err := open(t, data, opts).Follow(func(int, int) iter.Seq[batch.Step] { return slices.Values([]batch.Step{stepOf(300)}) }); err != nil {
 		t.Error(err)
@@ -150,6 +154,8 @@ func TestChecksAreLazyAndShared(t *testing.T) {
 	expect("at the last start", stepOf(300))
 }
 
+// If a cached shard is corrupt and the server denies a new download, the error reports both problems. Reading
+// succeeds again once the server recovers.
 func TestDamageWithoutTheSource(t *testing.T) {
 	server := testserver.Dir(t, writeParts(t, 2000, 2000))
 	url := server.URL + "/{000..001}.idx"
@@ -170,7 +176,8 @@ func TestDamageWithoutTheSource(t *testing.T) {
 	checkRows(t, table, stepOf(4000))
 }
 
-// A new entry links the parts of an older one, with their damage.
+// When a dataset gains a file, its new cache entry links to the shards of the old entry. Corruption in a linked shard
+// is still detected and repaired.
 func TestDamageInLinkedPart(t *testing.T) {
 	var warnings events
 	data := writeParts(t, 2000, 2000, 2000)
@@ -192,7 +199,8 @@ func TestDamageInLinkedPart(t *testing.T) {
 	}
 }
 
-// describeRows returns all that a table says about its rows.
+// formatTable opens the dataset at path, and returns its schema, shard sizes and values as text. If opening or
+// reading fails, it returns the error message instead.
 func describeRows(t *testing.T, path string, opts shards.Options) string {
 	t.Helper()
 	table, err := shards.Open(path, opts)
@@ -212,8 +220,8 @@ func describeRows(t *testing.T, path string, opts shards.Options) string {
 	return text
 }
 
-// No file of the cache changes the rows: not its metadata, a stored listing, or an entry with more
-// columns that a table borrows.
+// Corrupting any single file in the cache does not change the rows that are read. This includes metadata, cached file
+// listings, and entries that a table reuses for a subset of their columns.
 func TestDamageInAnyFile(t *testing.T) {
 	files := map[string]string{}
 	for i := range 80 {

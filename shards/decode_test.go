@@ -25,8 +25,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// writeParts writes files whose rows are numbers from 0 on, with the given numbers of
-// rows. Each is a part that can be decoded alone.
+// writeIDXFiles writes one IDX file for each row count in rows, and returns their directory. Row i of the dataset
+// contains the values i and -i. Each file can be decoded independently.
 func writeParts(t *testing.T, rows ...int) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
@@ -46,7 +46,8 @@ func writeParts(t *testing.T, rows ...int) (dir string) {
 	return dir
 }
 
-// checkRows reads rows that writeParts has written.
+// checkIDXRows reads the samples of step from table, and checks that they contain the values that writeIDXFiles
+// wrote.
 func checkRows(t *testing.T, table *shards.Table, step batch.Step) {
 	t.Helper()
 	b, err := table.Read(t.Context(), step)
@@ -62,13 +63,14 @@ func checkRows(t *testing.T, table *shards.Table, step batch.Step) {
 	}
 }
 
+// A lazily decoded table returns the correct rows whether its cache is cold, warm, truncated or deleted.
 func TestDecode(t *testing.T) {
 	defer shards.SetSmall(0)()
 	rows := []int{5, 1, 30, 7, 12, 100, 3, 3}
 	opts := shards.Options{Cache: t.TempDir()}
 	dir := writeParts(t, rows...)
 	order := rand.New(rand.NewPCG(1, 2)).Perm(161)
-	for range 3 { // first, the table decodes what it needs
+	for range 3 { // the first iteration decodes on demand, and later ones use the cache
 		table := open(t, dir, opts)
 		if table.Len() != 161 || !slices.Equal(table.Rows(), rows) {
 			t.Fatalf("%d rows, %v", table.Len(), table.Rows())
@@ -83,7 +85,7 @@ func TestDecode(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// A machine that crashes may leave truncated files.
+	// A system crash may leave truncated files in the cache.
 	files, err := filepath.Glob(filepath.Join(opts.Cache, "*", "*", "shards", "part-00000.arrow"))
 	if err != nil || len(files) < len(rows) {
 		t.Fatal(files, err)
@@ -93,7 +95,7 @@ func TestDecode(t *testing.T) {
 	}
 	checkRows(t, open(t, dir, opts), batch.Step{Samples: order})
 
-	// The cache may vanish at any time.
+	// The cache directory may be deleted at any time.
 	table := open(t, dir, opts)
 	if err := os.RemoveAll(opts.Cache); err != nil {
 		t.Fatal(err)
@@ -102,11 +104,11 @@ func TestDecode(t *testing.T) {
 	checkRows(t, open(t, dir, opts), batch.Step{Samples: order})
 }
 
-// Another process may remove the data set from the cache while this one reads it. Later runs still
-// find the parts that this one decodes afterwards.
+// Reading continues if another process removes the dataset's cache entry. The entry's metadata is recreated, so that
+// later runs can find the newly decoded data.
 func TestCacheRemovedWhileRead(t *testing.T) {
 	defer shards.SetSmall(0)()
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // a few parts are decoded ahead
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // limit prefetching to a few parts
 	rows, opts := slices.Repeat([]int{100}, 50), shards.Options{Cache: t.TempDir(), CacheSize: 10_000}
 	table := open(t, writeParts(t, rows...), opts)
 	checkRows(t, table, batch.Step{Samples: []int{0}})
@@ -118,7 +120,7 @@ func TestCacheRemovedWhileRead(t *testing.T) {
 		return all
 	}
 	for _, name := range names() {
-		_ = os.RemoveAll(filepath.Dir(name)) // as the other process does; a part that is being decoded may stay
+		_ = os.RemoveAll(filepath.Dir(name)) // may fail for a part that is being decoded, as it would in another process
 	}
 	for row := 4999; row > 0; row -= 500 {
 		checkRows(t, table, batch.Step{Samples: []int{row}})
@@ -128,14 +130,18 @@ func TestCacheRemovedWhileRead(t *testing.T) {
 	}
 }
 
+// millis is a Parquet row with a timestamp in milliseconds.
 type millis struct {
 	When int64 `parquet:"when,timestamp(millisecond)"`
 }
+
+// micros is a Parquet row with a timestamp in microseconds.
 type micros struct {
 	When int64 `parquet:"when,timestamp(microsecond)"`
 }
 
-// Files that count times in other units have the same times.
+// If Parquet files store a timestamp column in different units, all values are converted to the finest unit. A value
+// that overflows is an error.
 func TestUnits(t *testing.T) {
 	dir := t.TempDir()
 	err := errors.Join(
@@ -162,11 +168,12 @@ func TestUnits(t *testing.T) {
 	}
 }
 
+// floatList is a Parquet row with a list of nullable floats.
 type floatList struct {
 	X []*float64 `parquet:"x,list"`
 }
 
-// Nulls in lists of Parquet files are like those in Arrow files.
+// A null list element in a Parquet file is an error unless Options.Fill replaces it, as in Arrow files.
 func TestNullInList(t *testing.T) {
 	name, one := filepath.Join(t.TempDir(), "a.parquet"), 1.5
 	if err := parquet.WriteFile(name, []floatList{{[]*float64{&one}}, {nil}, {[]*float64{&one, nil, &one}}}, parquet.MaxRowsPerRowGroup(2)); err != nil {
@@ -187,7 +194,7 @@ func TestNullInList(t *testing.T) {
 	}
 }
 
-// An error about a null counts the rows of the file, not of a record batch.
+// The error for a null value reports the row number within the file, not within the record batch.
 func TestNullRow(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "shards")
 	w, err := shards.Create(dir, shards.WriterConfig{RowsPerBatch: 50})
@@ -205,14 +212,15 @@ func TestNullRow(t *testing.T) {
 	}
 }
 
-// The cache removes what killed processes have left, if it needs room.
+// When the cache needs space, it removes incomplete entries that killed processes left behind. It keeps recent
+// entries and unrelated directories.
 func TestCacheRemovesRemains(t *testing.T) {
 	cache, old := t.TempDir(), time.Now().Add(-48*time.Hour)
 	for _, name := range []string{"csv-0123456789abcdef", "csv-00000000deadbeef", "photos", "trip-0123456789abcdef"} {
 		if err := os.MkdirAll(filepath.Join(cache, name, "00000"), 0o777); err != nil {
 			t.Fatal(err)
 		}
-		if name != "csv-00000000deadbeef" { // which another process is decoding
+		if name != "csv-00000000deadbeef" { // this entry is recent, as if another process were still writing it
 			if err := os.Chtimes(filepath.Join(cache, name), old, old); err != nil {
 				t.Fatal(err)
 			}
@@ -225,12 +233,13 @@ func TestCacheRemovesRemains(t *testing.T) {
 	}
 }
 
-// A cache that is too small for the data has what the next steps need.
+// A dataset that is larger than the cache can be read in an interleaved order, and the cache stays near its size
+// limit. Follow rejects a full shuffle, which would need all files at once.
 func TestSmallCache(t *testing.T) {
 	defer shards.SetSmall(0)()
 	rows := slices.Repeat([]int{3000}, 20)
 	dir := writeParts(t, rows...)
-	opts := shards.Options{Cache: t.TempDir(), CacheSize: 200_000} // 24 KB a part
+	opts := shards.Options{Cache: t.TempDir(), CacheSize: 200_000} // each part takes 24 KB
 	order := sampler.Distributed{Order: sampler.Interleaved(rows, 2), Global: 100}
 	table := open(t, dir, opts)
 	if err := table.Follow(order.Batches().Epoch); err != nil {
@@ -263,7 +272,7 @@ func TestSmallCache(t *testing.T) {
 	}
 }
 
-// firstRows returns the first row of each part.
+// firstRowIndexes returns the index of the first row in each file, given the files' row counts.
 func firstRows(rows []int) (first []int) {
 	row := 0
 	for _, n := range rows {
@@ -272,11 +281,11 @@ func firstRows(rows []int) (first []int) {
 	return first
 }
 
-// sizeOf returns the size of the files below a directory.
+// dirSize returns the total size of the files under dir.
 func sizeOf(dir string) (bytes int64) {
 	filepath.WalkDir(dir, func(_ string, e os.DirEntry, err error) error {
 		if err != nil {
-			return nil // it was just removed
+			return nil // the file was removed concurrently
 		}
 		if info, err := e.Info(); err == nil && !e.IsDir() {
 			bytes += info.Size()
@@ -286,14 +295,16 @@ func sizeOf(dir string) (bytes int64) {
 	return bytes
 }
 
-// Ranks that share a cache leave each other room on the disk.
+// Two ranks that share a cache on a small disk never use more space together than the disk has.
 func TestRanksFillDisk(t *testing.T) {
 	defer shards.SetSmall(0)()
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // each decodes one part ahead
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // each rank prefetches one part
 	const size = 300_000
 	opts := shards.Options{Cache: t.TempDir()}
-	t.Cleanup(shards.SetDiskFree(func(string) (int64, int64) { return max(0, size-sizeOf(opts.Cache)), size })) // after the tables are closed
-	rows := slices.Repeat([]int{1000}, 60)                                                                      // 10 KB a part
+	// restored after the tables are closed
+	t.Cleanup(shards.SetDiskFree(func(string) (int64, int64) { return max(0, size-sizeOf(opts.Cache)), size }))
+	// Each part takes 10 KB.
+	rows := slices.Repeat([]int{1000}, 60)
 	dir := writeParts(t, rows...)
 	var tables []*shards.Table
 	for rank := range 2 {
@@ -317,11 +328,11 @@ func TestRanksFillDisk(t *testing.T) {
 	}
 }
 
-// If the disk is full, a table waits until other processes have made room. If none does, the
-// error says what to do.
+// If the disk is full, Read waits for other processes to free space. If the disk stays full, Read returns ENOSPC with
+// advice on how to fix the problem.
 func TestFullDisk(t *testing.T) {
 	defer shards.SetSmall(0)()
-	var full atomic.Int64 // the number of times that the disk has no room
+	var full atomic.Int64 // number of remaining calls that report a full disk
 	t.Cleanup(shards.SetDiskFree(func(string) (int64, int64) {
 		if full.Add(-1) >= 0 {
 			return 0, 1 << 30
@@ -386,11 +397,11 @@ func TestSplits(t *testing.T) {
 	}
 }
 
-// Files that belong to no split don't hide that others do.
+// Open detects train, validation and test splits even if the directory also contains files that belong to no split.
 func TestSplitsWithOthers(t *testing.T) {
 	for _, c := range []struct {
 		names string
-		want  int // splits
+		want  int // number of splits
 	}{
 		{"train.csv test.csv sample_submission.csv", 2},
 		{"00.csv val.csv test.csv", 2},
@@ -417,8 +428,8 @@ func TestSplitsWithOthers(t *testing.T) {
 	}
 }
 
-// A column that has numbers in one file and text in another is text in both, and 007
-// stays 007. The same holds after a part of the cache was lost.
+// A column that contains numbers in one CSV file and text in another is read as text in both, so "007" keeps its
+// zeros. The result is the same after one file's cached data is deleted.
 func TestTypesOfSeveralFiles(t *testing.T) {
 	defer shards.SetSmall(0)()
 	dir, opts := t.TempDir(), shards.Options{Cache: t.TempDir()}
@@ -477,7 +488,7 @@ func TestSkipBad(t *testing.T) {
 	}
 }
 
-// Empty files among others have no rows, and no say about the columns.
+// Empty files in a dataset add no rows and do not affect the schema. Opening only an empty file is an error.
 func TestEmptyFiles(t *testing.T) {
 	for _, suffix := range []string{".csv", ".jsonl"} {
 		dir, opts := t.TempDir(), shards.Options{Cache: t.TempDir()}

@@ -9,6 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
+// An index written by v0.5.0 stores no warnings. A token file that is shorter than its .ds.index file specifies must
+// still cause a warning and fail verification.
 func TestATruncatedFileInAReleasedIndex(t *testing.T) {
 	dir := putFiles(t, t.TempDir(), map[string]string{"a.ds": "12345678"})
 	opts := shards.Options{Cache: t.TempDir(), Tokens: 4, TokenType: batch.Uint8}

@@ -19,16 +19,18 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// tree is a directory, and what opening it gives.
+// discoveryCase is a test case for file discovery: a directory tree, the options to open it with, and the expected
+// rows and messages.
 type tree struct {
-	files         string            // each has one row, with its position in this list
-	texts         map[string]string // further files
-	path          string            // below the directory
+	files         string            // space-separated names; each file has one row, whose value is the file's position in this list
+	texts         map[string]string // contents of additional files, by name
+	path          string            // path to open, relative to the directory
 	split, config string
-	rows          string // for images with their labels; "" means an error
-	said          string // matches the error and the warnings; "" means that there are none
+	rows          string // expected result of readFirstColumn; "" if an error is expected
+	said          string // regexp for the warnings and the error; "" if none are expected
 }
 
+// encodeParquet returns the content of a Parquet file that contains rows.
 func parquetOf[T any](t *testing.T, rows ...T) string {
 	var b bytes.Buffer
 	if err := parquet.Write(&b, rows); err != nil {
@@ -37,7 +39,8 @@ func parquetOf[T any](t *testing.T, rows ...T) string {
 	return b.String()
 }
 
-// roots writes the files to a directory and to a mock of the Hub.
+// createDatasets writes the test case's files to a local directory and to a mock Hugging Face Hub, and returns the
+// paths of both copies.
 func (c tree) roots(t *testing.T) []string {
 	dir, hub := filepath.Join(t.TempDir(), "set"), hubtest.Start(t)
 	put := func(name, text string) {
@@ -65,6 +68,8 @@ func (c tree) roots(t *testing.T) []string {
 	return []string{dir, "hf://datasets/user/set"}
 }
 
+// readFirstColumn opens a dataset, and returns the values in its first column, separated by spaces. An image is
+// represented by its file number, followed by its class name and label if it has one, as in "3:ant0".
 func rowsAt(t *testing.T, name string, opts shards.Options) (string, error) {
 	table, err := shards.Open(name, opts)
 	if err != nil {
@@ -89,6 +94,8 @@ func rowsAt(t *testing.T, name string, opts shards.Options) (string, error) {
 	return strings.Join(rows, " "), nil
 }
 
+// checkDiscoveryCases opens each case locally and remotely, and checks the rows and messages. If Open returns a
+// SplitError, it also checks that each suggested path selects the same rows as Options.Split.
 func checkTrees(t *testing.T, trees []tree) {
 	for _, c := range thinned(trees) {
 		for _, root := range c.roots(t) {
@@ -216,6 +223,8 @@ func TestMergedMDS(t *testing.T) {
 	})
 }
 
+// Opening the directory of a Delta, Iceberg or Hudi table fails if the table's metadata shows that reading all its
+// Parquet files would return the wrong rows.
 func TestTableLogs(t *testing.T) {
 	const files, added = "k=1/a.parquet k=1/b.parquet", `{"add": {"path": "k%3D1/a.parquet"}}` + "\n" + `{"add": {"path": "k=1/b.parquet"}}`
 	const removed = `{"remove": {"path": "k=1/a.parquet"}}`
@@ -259,6 +268,8 @@ func TestTableLogs(t *testing.T) {
 	})
 }
 
+// Table.OldRows returns a hint about how earlier releases read a dataset differently. The hint for each of CSV, JSON
+// and tar files must appear exactly once.
 func TestOldRowsOfFormats(t *testing.T) {
 	var archive bytes.Buffer
 	w := tar.NewWriter(&archive)

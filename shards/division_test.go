@@ -13,8 +13,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// writeCSVs writes a file for each list of values of the column a. Its rows are long, so that a few
-// fill the start of a file. Open compares the starts of the files.
+// writeCSVs writes one CSV file for each slice, with its values in column "a", and returns the directory. The rows
+// are padded, so that a few of them fill the file prefix that Open samples to infer types.
 func writeCSVs(t *testing.T, files ...[]string) string {
 	dir := t.TempDir()
 	for i, values := range files {
@@ -27,7 +27,7 @@ func writeCSVs(t *testing.T, files ...[]string) string {
 	return dir
 }
 
-// typedRows returns the type and the bytes of each row.
+// formatTypedRows returns one string per row, with the type and the bytes of the value in column "a".
 func typedRows(t *testing.T, table *shards.Table) (rows []string) {
 	for row := range table.Len() {
 		b, err := table.Read(t.Context(), batch.Step{Samples: []int{row}})
@@ -41,7 +41,8 @@ func typedRows(t *testing.T, table *shards.Table) (rows []string) {
 	return rows
 }
 
-// dividedRows reads each file with a stream of its own, as the tasks of Python's write do.
+// readFilesSeparately reads each file in dir with a separate Stream, as the parallel tasks of Python's
+// shardfeed.write do. It formats the rows with formatTypedRows.
 func dividedRows(t *testing.T, dir string, opts shards.Options) (rows []string, err error) {
 	listing, err := shards.List(dir, opts)
 	if err != nil {
@@ -79,7 +80,8 @@ func dividedRows(t *testing.T, dir string, opts shards.Options) (rows []string, 
 	return rows, nil
 }
 
-// Whatever value comes late, divided files give the rows of Open, or an error that names the cure.
+// Reading each CSV file with a separate Stream returns the same rows as Open. If a late value does not fit the
+// inferred column type, the read may instead fail with an error that suggests Options.Types.
 func TestDivisionEqualsOpen(t *testing.T) {
 	const inexact, unsigned = "9007199254740993", "18446744073709551615"
 	heads := []string{"1.5", "1e3", "3", "-3", inexact, unsigned, "true", "word", ""}
@@ -90,7 +92,8 @@ func TestDivisionEqualsOpen(t *testing.T) {
 	fits := map[[2]string]bool{{"1.5", "2.5"}: true, {"1.5", "4"}: true, {"1.5", ""}: true, {"3", inexact}: true, {"word", "007"}: true}
 	for i, head := range heads {
 		for k, late := range lates {
-			if head != "1.5" && (i+k)%sized(4, 8) != 0 && !fits[[2]string{head, late}] { // floats take the most values
+			// test every pair for floats, which accept the most values
+			if head != "1.5" && (i+k)%sized(4, 8) != 0 && !fits[[2]string{head, late}] {
 				continue
 			}
 			opts := shards.Options{Cache: t.TempDir(), Columns: []string{"a"}, Whole: true, Nulls: true, Warn: func(string) {}}
@@ -116,7 +119,8 @@ func TestDivisionEqualsOpen(t *testing.T) {
 	}
 }
 
-// Open has uint64 only if the start of a file shows it.
+// Open infers uint64 only if a value above the int64 range appears near the start of a file. Reading the files with
+// separate Streams must match Open, or fail with an error that suggests Options.Types.
 func TestDivisionOfUnsigned(t *testing.T) {
 	const unsigned = "18446744073709551615"
 	opts := shards.Options{Cache: t.TempDir(), Columns: []string{"a"}, Whole: true}

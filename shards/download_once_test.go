@@ -8,7 +8,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// linesFiles returns four files of 20 long lines. line gets the number of the row, and a long text.
+// generateTextFiles returns four files and their total size. Each file contains header and 20 lines, which formatLine
+// builds from the row number and 4000 bytes of filler text.
 func linesFiles(ending, head string, line func(row int, text string) string) (files map[string]string, size int64) {
 	files = map[string]string{}
 	for i := range 4 {
@@ -22,8 +23,9 @@ func linesFiles(ending, head string, line func(row int, text string) string) (fi
 	return files, size
 }
 
-// sameAsAlone opens some remote files with several options and one cache. It checks that each gives
-// what it gives with an empty cache, and returns the bytes that were downloaded, and the cache.
+// checkSharedCache serves files over HTTP, and reads them through one shared cache with each set of options. Each
+// result must match the result with an empty cache. It returns the number of bytes downloaded into the shared cache,
+// and the cache directory.
 func sameAsAlone(t *testing.T, files map[string]string, all ...shards.Options) (bytes int64, cache string) {
 	t.Helper()
 	store, cache := newWatchedStore(t, putFiles(t, t.TempDir(), files)), t.TempDir()
@@ -40,6 +42,8 @@ func sameAsAlone(t *testing.T, files map[string]string, all ...shards.Options) (
 	return bytes, cache
 }
 
+// With Options.KeepDownloads, remote JSON files are downloaded only once, even if they are read both with nested
+// objects intact and with objects flattened into columns.
 func TestWholeAndFlatTablesShareADownload(t *testing.T) {
 	for name, member := range map[string]string{"flat": `[1,2]`, "objects": `{"a":1,"b":{"c":"x"}}`, "nulls": `null`} {
 		files, size := linesFiles(".jsonl", "", func(row int, text string) string {
@@ -50,7 +54,7 @@ func TestWholeAndFlatTablesShareADownload(t *testing.T) {
 			shards.Options{Nulls: true, Columns: []string{"id"}},
 			shards.Options{Nulls: true},
 			shards.Options{Nulls: true, Whole: true, Columns: []string{"text"}},
-			shards.Options{Nulls: true}, // it finds all rows decoded, and removes the downloads
+			shards.Options{Nulls: true}, // all rows are decoded by now, so this removes the downloads
 		)
 		entries := matches(t, cache, "jsonl-*")
 		if kept := matches(t, cache, "downloads-*"); bytes > size*11/10 || kept != nil || name == "flat" && len(entries) != 1 {
@@ -84,14 +88,14 @@ func TestAnotherSkipBadKeepsTheCache(t *testing.T) {
 		t.Errorf("Parquet: %d bytes were fetched, and %d for one table", bytes, once)
 	}
 
-	// Only the last file differs with the limit. A lower limit is still an error.
+	// Only the last file depends on the SkipBad limit. A limit that is too low must fail even with a warm cache.
 	malformed, size := lines(`{"id":`)
 	if bytes, _ := sameAsAlone(t, malformed, limits(nil, 2, 3, 1, 0, 2)...); bytes > size*3/2 {
 		t.Errorf("with malformed rows: %d bytes were fetched for %d", bytes, size)
 	}
 	sameAsAlone(t, malformed, limits(nil, 0, 1, 2)...)
 
-	// Without a limit, a bad value only spoils its column. With one, its row is left out.
+	// Without SkipBad, an invalid value makes only its column unreadable. With SkipBad, the whole row is skipped.
 	spoiled, _ := lines("{\"id\":1,\"text\":\"\xff\"}")
 	sameAsAlone(t, spoiled, append(limits([]string{"id"}, 0, 2, 0), limits(nil, 2, 0)...)...)
 }

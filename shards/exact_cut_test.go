@@ -11,6 +11,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
+// Writer.Copy preserves each original JSON object in an extra __exact__ column. It omits that column only for
+// objects that contain a list truncated by Options.MaxLength.
 func TestCopyDropsOnlyTheExactColumnsOfCutLists(t *testing.T) {
 	dir := t.TempDir()
 	source, out := filepath.Join(dir, "rows.jsonl"), filepath.Join(dir, "out")

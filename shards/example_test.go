@@ -13,7 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Write a table, and read it in batches of 4 rows.
+// This example writes a table, and reads it back in batches of 4 rows.
 func Example() {
 	temp, err := os.MkdirTemp("", "")
 	if err != nil {
@@ -48,6 +48,7 @@ func Example() {
 	// [8 9] [64 81]
 }
 
+// writeSquares writes a table of the numbers 0 to 9 and their squares to dir.
 func writeSquares(dir string) error {
 	w, err := shards.Create(dir, shards.WriterConfig{})
 	if err != nil {
@@ -63,7 +64,7 @@ func writeSquares(dir string) error {
 	return w.Close()
 }
 
-// Images, their labels and their captions, which differ in length.
+// This example writes images, labels and variable-length captions.
 func ExampleWriter_Write() {
 	temp, err := os.MkdirTemp("", "")
 	if err != nil {
@@ -102,7 +103,7 @@ func ExampleWriter_Write() {
 	// Output: 2 rows of [image uint8[28 28] label int64 caption uint8[-1]]
 }
 
-// Batches have the numbers of several columns as one matrix, as models of tables take them.
+// This example combines several numeric columns into one feature matrix, which is the usual input of a tabular model.
 func ExampleOptions_matrices() {
 	temp, err := os.MkdirTemp("", "")
 	if err != nil {
@@ -148,7 +149,7 @@ func ExampleOptions_matrices() {
 	// [3 70.5 40 5 120 2]
 }
 
-// A folder that Python's datasets has saved opens like any other.
+// This example lists the columns of a dataset that was saved by the Hugging Face datasets library.
 func ExampleTable_Columns() {
 	table, err := shards.Open("testdata/huggingface/images", shards.Options{})
 	if err != nil {

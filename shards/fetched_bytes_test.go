@@ -26,7 +26,8 @@ import (
 
 const photoRows, photoBytes = 64, 16 << 10
 
-// photoFile returns a file with the columns id, which counts the rows, and photo.
+// encodeImageDataset returns the content of a file in the given format with two columns: "id" contains the row
+// number, and "photo" contains 16 KiB of random data.
 func photoFile(t *testing.T, format string) []byte {
 	var out bytes.Buffer
 	photos := make([]byte, photoRows*photoBytes)
@@ -85,7 +86,7 @@ func photoFile(t *testing.T, format string) []byte {
 	return out.Bytes()
 }
 
-// serveFiles serves files from memory.
+// serveFiles starts an HTTP server that serves files from memory.
 func serveFiles(t *testing.T, files map[string][]byte) *testserver.Server {
 	served := fstest.MapFS{}
 	for name, content := range files {
@@ -94,7 +95,8 @@ func serveFiles(t *testing.T, files map[string][]byte) *testserver.Server {
 	return testserver.Start(t, http.FileServerFS(served))
 }
 
-// serveCopies serves three copies of a file, and returns their URL.
+// serveCopies starts an HTTP server with three copies of file. It returns the server and a URL pattern that matches
+// all three.
 func serveCopies(t *testing.T, format string, file []byte) (*testserver.Server, string) {
 	s := serveFiles(t, map[string][]byte{"0." + format: file, "1." + format: file, "2." + format: file})
 	return s, s.URL + "/{0..2}." + format
@@ -102,7 +104,8 @@ func serveCopies(t *testing.T, format string, file []byte) (*testserver.Server, 
 
 func TestFetchedBytes(t *testing.T) {
 	for format, alone := range map[string]float64{"parquet": 0.02, "arrow": 0.02, "npz": 0.02, "tar": 1, "jsonl": 1} {
-		if testing.Short() && format != "parquet" && format != "tar" { // one is read in ranges, one as a stream
+		// Parquet covers range requests, and tar covers sequential reads
+		if testing.Short() && format != "parquet" && format != "tar" {
 			continue
 		}
 		file := photoFile(t, format)
@@ -139,7 +142,7 @@ func TestFooterRequests(t *testing.T) {
 	file := photoFile(t, "parquet")
 	s, url := serveCopies(t, "parquet", file)
 	open(t, url, shards.Options{Cache: t.TempDir()})
-	if len(s.Requests("parquet")) > 2*3+1 || s.Bytes("parquet") > int64(3*len(file)/50) { // one tells the format
+	if len(s.Requests("parquet")) > 2*3+1 || s.Bytes("parquet") > int64(3*len(file)/50) { // one extra request detects the format
 		t.Errorf("%d requests with %d bytes", len(s.Requests("parquet")), s.Bytes("parquet"))
 	}
 }

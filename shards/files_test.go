@@ -33,7 +33,7 @@ func TestFilesWithAndWithoutIndex(t *testing.T) {
 	}
 }
 
-// The rows that SkipBad leaves don't depend on the state of the cache.
+// Options.SkipBad skips the same number of rows with an empty cache as with a cache that was filled without SkipBad.
 func TestSkippedRowsIgnoreTheCache(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "a.jsonl")
 	if err := os.WriteFile(file, []byte("{\"y\":[0]}\n{\"y\":[1]}\n{\"y\":\"oops\"}\n{\"y\":[3]}\n{\"y\":[4]}\n{\"y\":[5]}\n"), 0o644); err != nil {

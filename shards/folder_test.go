@@ -17,13 +17,14 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// mediaContent returns about 1 KB that begin like a JPEG file.
+// fakeJPEG returns about 1 KB of data that starts with the JPEG signature, followed by name.
 func mediaContent(name string) string { return "\xff\xd8\xff" + name + strings.Repeat(".", 1000) }
 
-// writeMedia writes files, with mediaContent if their content is "".
+// writeMediaFiles writes files to a new temporary directory, and returns its path. Empty content is replaced by
+// fakeJPEG(name).
 func writeMedia(t *testing.T, files map[string]string) (dir string) {
 	t.Helper()
-	dir, old := t.TempDir(), time.Now().Add(-time.Hour) // so that any change is seen
+	dir, old := t.TempDir(), time.Now().Add(-time.Hour) // so that any later write changes the modification time
 	for name, content := range files {
 		if content == "" {
 			content = mediaContent(name)
@@ -36,6 +37,8 @@ func writeMedia(t *testing.T, files map[string]string) (dir string) {
 	return dir
 }
 
+// openMedia opens the dataset at path with nulls allowed and warnings discarded. The table is closed at the end of
+// the test.
 func openMedia(t *testing.T, path string, opts shards.Options) *shards.Table {
 	t.Helper()
 	opts.Nulls, opts.Warn = true, func(string) {}
@@ -47,7 +50,7 @@ func openMedia(t *testing.T, path string, opts shards.Options) *shards.Table {
 	return table
 }
 
-// mediaRows returns the bytes of each value, from the last row to the first.
+// readValuesInReverse reads the rows of table from last to first, and returns the raw bytes of every value.
 func mediaRows(t *testing.T, table *shards.Table) (values []string) {
 	t.Helper()
 	var step batch.Step
@@ -67,7 +70,7 @@ func mediaRows(t *testing.T, table *shards.Table) (values []string) {
 	return values
 }
 
-// allBytes returns the contents of all files below a directory.
+// concatAllFiles returns the concatenated contents of all files under dir.
 func allBytes(t *testing.T, dir string) (all []byte) {
 	t.Helper()
 	err := filepath.WalkDir(dir, func(name string, e fs.DirEntry, err error) error {
@@ -84,6 +87,8 @@ func allBytes(t *testing.T, dir string) (all []byte) {
 	return all
 }
 
+// A media folder has the same rows whether its files are read in place or copied into the cache with
+// Options.CopyFiles.
 func TestFolderInPlaceEqualsItsCopy(t *testing.T) {
 	for name, files := range map[string]map[string]string{
 		"classes":  {"cat/1.jpg": "", "cat/0/2.JPG": "", "cat-x/3.png": "", "loose.jpg": "", "README.md": "a"},
@@ -94,7 +99,7 @@ func TestFolderInPlaceEqualsItsCopy(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir, cache, copies := writeMedia(t, files), t.TempDir(), t.TempDir()
-			for _, whole := range []bool{false, true, false} { // the last one finds the cache filled
+			for _, whole := range []bool{false, true, false} { // the last iteration has a warm cache
 				got, want := openMedia(t, dir, shards.Options{Cache: cache, Whole: whole}), openMedia(t, dir, shards.Options{Cache: copies, Whole: whole, CopyFiles: true})
 				describe := func(table *shards.Table) []any {
 					lengths, _ := table.Lengths(table.Fields()[0].Name)
@@ -159,7 +164,8 @@ func TestFolderWithLongRelativePaths(t *testing.T) {
 	}
 }
 
-// Saved positions depend on the shards, which end after 128 MiB of images.
+// An image folder starts a new shard after every 128 MiB of images. These boundaries must not change, because saved
+// iterator states depend on them.
 func TestFolderShards(t *testing.T) {
 	dir, cache := writeMedia(t, map[string]string{
 		"metadata.csv": "file_name,mask_file_name\nbig.jpg,\nbig.jpg,\n1.jpg,1.png\nbig.jpg,\nbig.jpg,\n1.jpg,\n", "big.jpg": "", "1.jpg": "", "1.png": "",

@@ -21,14 +21,17 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// table is a table with random content.
+// testTable is an in-memory table of random values. Tests write it to shards, and use it as the expected result when
+// reading them.
 type table struct {
 	fields  []batch.Field
 	rows    int
 	columns [][]byte
-	ends    [][]int // for ragged columns, the end of each row in columns
+	ends    [][]int // for variable-length columns, the byte offset in columns at which each row ends
 }
 
+// newRandomTable returns a table with the given fields, filled with pseudorandom bytes. The row count determines the
+// seed.
 func newTable(rows int, fields ...batch.Field) table {
 	t := table{fields: fields, rows: rows}
 	random := rand.NewChaCha8([32]byte{byte(rows)})
@@ -48,18 +51,18 @@ func newTable(rows int, fields ...batch.Field) table {
 	return t
 }
 
-// ragged returns a table with ragged columns.
+// newRaggedTable returns a random table with an ID column and three variable-length columns.
 func ragged(rows int) table {
 	return newTable(rows, batch.Field{Name: "tokens", Type: batch.Int32, Shape: []int{-1}}, batch.Field{Name: "id", Type: batch.Int64},
 		batch.Field{Name: "boxes", Type: batch.Float32, Shape: []int{-1, 2, 2}}, batch.Field{Name: "text", Type: batch.Uint8, Shape: []int{-1}})
 }
 
-// small returns a table of images and labels.
+// newImageTable returns a random table of 3×5 images and integer labels.
 func small(rows int) table {
 	return newTable(rows, batch.Field{Name: "image", Type: batch.Uint8, Shape: []int{3, 5}}, batch.Field{Name: "label", Type: batch.Int32})
 }
 
-// row returns the bytes of a row.
+// valueBytes returns the raw bytes of the value at the given column and row.
 func (t table) row(column, row int) []byte {
 	n := t.fields[column].RowBytes()
 	begin, end := row*n, (row+1)*n
@@ -72,10 +75,10 @@ func (t table) row(column, row int) []byte {
 	return t.columns[column][begin:end]
 }
 
-// all returns copies of all rows.
+// allRows returns a copy of the whole table as batch columns.
 func (t table) all() []batch.Column { return t.slice(0, t.rows) }
 
-// slice returns copies of the rows from first to end.
+// slice returns a copy of the rows in [first, end) as batch columns.
 func (t table) slice(first, end int) (columns []batch.Column) {
 	for i, f := range t.fields {
 		c := batch.Column{Field: f, Rows: end - first}
@@ -93,7 +96,7 @@ func (t table) slice(first, end int) (columns []batch.Column) {
 	return columns
 }
 
-// write writes the table and returns its directory.
+// write writes the table as shard files to a new temporary directory, and returns its path.
 func (t table) write(tb testing.TB, rowsPerShard, rowsPerBatch int) string {
 	tb.Helper()
 	dir := filepath.Join(tb.TempDir(), "shards")
@@ -111,6 +114,7 @@ func (t table) write(tb testing.TB, rowsPerShard, rowsPerBatch int) string {
 	return dir
 }
 
+// mustOpen opens the dataset at path, and fails the test on error. The table is closed at the end of the test.
 func open(tb testing.TB, path string, opts shards.Options) *shards.Table {
 	tb.Helper()
 	s, err := shards.Open(path, opts)
@@ -125,7 +129,8 @@ func open(tb testing.TB, path string, opts shards.Options) *shards.Table {
 	return s
 }
 
-// compare reads a batch of the samples and compares its rows with the table.
+// checkSamples reads the given samples from s as one batch, and checks that they equal the corresponding rows in
+// want.
 func compare(tb testing.TB, s *shards.Table, want table, samples ...int) {
 	tb.Helper()
 	step := batch.Step{Epoch: 3, Index: 4, Samples: samples}
@@ -153,8 +158,8 @@ func compare(tb testing.TB, s *shards.Table, want table, samples ...int) {
 	}
 }
 
-// readArrow reads shards with Arrow's library. It also returns the number of rows of
-// each record batch.
+// readArrow reads the shards in dir with the Apache Arrow library. It returns their content and the row count of each
+// record batch.
 func readArrow(tb testing.TB, dir string, fields []batch.Field) (t table, batches []int) {
 	tb.Helper()
 	t = newTable(0, fields...)
@@ -202,7 +207,7 @@ func readArrow(tb testing.TB, dir string, fields []batch.Field) (t table, batche
 	return t, batches
 }
 
-// typeString returns the name of a field's type in Arrow's library.
+// arrowTypeName returns the name that the Apache Arrow library uses for the type of f.
 func typeString(f batch.Field) string {
 	if f.Ragged() && f.Type == batch.Uint8 && len(f.Shape) == 1 {
 		return "binary"
@@ -217,6 +222,7 @@ func typeString(f batch.Field) string {
 	return s
 }
 
+// arrowValueBytes returns the raw bytes of the values in an Arrow array, with nested lists flattened.
 func values(a arrow.Array) []byte {
 	switch a := a.(type) {
 	case array.ListLike:
@@ -225,13 +231,14 @@ func values(a arrow.Array) []byte {
 		return a.ValueBytes()
 	}
 	if a.Len() == 0 {
-		return nil // it may have no buffers
+		return nil // an empty array may have no buffers
 	}
 	n := a.Len() * a.DataType().(arrow.FixedWidthDataType).Bytes()
 	return a.Data().Buffers()[1].Bytes()[:n]
 }
 
-// sized returns full, or short with the flag -short, which the race detector's pass sets.
+// fullOrShort returns short if the tests run with -short, and full otherwise. CI passes -short when it uses the race
+// detector.
 func sized(full, short int) int {
 	if testing.Short() {
 		return short
@@ -239,8 +246,8 @@ func sized(full, short int) int {
 	return full
 }
 
-// thinned returns all cases, or every third with the flag -short. It is for tables of inputs
-// that all run through the same goroutines.
+// subsampleIfShort returns every third test case if the tests run with -short, and all cases otherwise. Use it when
+// all cases exercise the same concurrent code, so that a subset is enough for the race detector.
 func thinned[T any](cases []T) (some []T) {
 	for i := 0; i < len(cases); i += sized(1, 3) {
 		some = append(some, cases[i])
@@ -248,7 +255,7 @@ func thinned[T any](cases []T) (some []T) {
 	return some
 }
 
-// readAndListen reads all rows. It returns their number, the warnings, and the error.
+// readAllWithWarnings reads all rows of the dataset at path. It returns the row count, the warnings and any error.
 func readAndListen(t *testing.T, path string, opts shards.Options) (rows int, warnings []string, err error) {
 	var mu sync.Mutex
 	opts.Warn = func(message string) {
@@ -271,8 +278,9 @@ func readAndListen(t *testing.T, path string, opts shards.Options) (rows int, wa
 	return table.Len(), warnings, err
 }
 
-// checkWarning expects one warning with a text, or none if that is "": from a cold cache, a warm
-// one, and an index.
+// checkWarning checks that reading the dataset at path returns the given number of rows, with exactly one warning
+// that contains want. If want is empty, no warning is expected. It reads both directly and through an index, each
+// with a cold and a warm cache.
 func checkWarning(t *testing.T, path string, opts shards.Options, rows int, want string) {
 	t.Helper()
 	index := writeIndex(t, path, filepath.Join(t.TempDir(), "data.index"), opts)
@@ -286,7 +294,7 @@ func checkWarning(t *testing.T, path string, opts shards.Options, rows int, want
 	}
 }
 
-// filesBelow returns the paths of the files in a directory.
+// listFilesRecursively returns the paths of all files under dir, relative to dir.
 func filesBelow(t *testing.T, dir string) (names []string) {
 	err := fs.WalkDir(os.DirFS(dir), ".", func(name string, entry fs.DirEntry, err error) error {
 		if err == nil && !entry.IsDir() {
@@ -300,6 +308,7 @@ func filesBelow(t *testing.T, dir string) (names []string) {
 	return names
 }
 
+// writeZip writes files to a new zip archive, and returns its path. Empty content is replaced by fakeJPEG(name).
 func zipOf(t *testing.T, files map[string]string) string {
 	var archive bytes.Buffer
 	z := zip.NewWriter(&archive)

@@ -17,7 +17,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// all returns steps that read all rows in order.
+// allRowsStep returns a batch.Step that selects every row of s, in order.
 func all(s *shards.Table) batch.Step {
 	samples := make([]int, s.Len())
 	for i := range samples {
@@ -26,8 +26,8 @@ func all(s *shards.Table) batch.Step {
 	return batch.Step{Samples: samples}
 }
 
-// Tables have the values that Python's datasets reads: see
-// testdata/huggingface/make.py.
+// Open reads the same values as the Hugging Face datasets library. testdata/huggingface/make.py generates the
+// datasets and the expected hashes.
 func TestDatasets(t *testing.T) {
 	text, err := os.ReadFile("testdata/huggingface/expected.json")
 	if err != nil {
@@ -55,7 +55,7 @@ func TestDatasets(t *testing.T) {
 		defer b.Release()
 		for i, c := range s.Columns() {
 			if c.Kind == "image" {
-				continue // the digest is of its pixels: cmd/shardfeed tests it
+				continue // the expected hash covers decoded pixels, which the tests in cmd/shardfeed check
 			}
 			sum := sha256.Sum256(b.Layout.At(b.Slab, i).Data)
 			if got := hex.EncodeToString(sum[:]); got != want.Columns[c.Name] {
@@ -84,7 +84,7 @@ func TestColumns(t *testing.T) {
 	}
 }
 
-// Nulls are an error that names the row, or get a value.
+// A null value makes Open fail with an error that reports its row, unless Options.Fill provides a replacement.
 func TestNulls(t *testing.T) {
 	const dir = "testdata/huggingface/nulls"
 	for column, want := range map[string]string{
@@ -147,7 +147,8 @@ func TestNulls(t *testing.T) {
 	}
 }
 
-// Open reads the files that a folder of datasets lists, in their order.
+// In a directory saved by Hugging Face datasets, Open reads the files in the order that state.json lists them. It
+// rejects an invalid state.json, and a directory with several splits.
 func TestDatasetFolders(t *testing.T) {
 	dir := t.TempDir()
 	write := func(name, content string) {
@@ -165,7 +166,7 @@ func TestDatasetFolders(t *testing.T) {
 	}
 	write("cache-1.arrow", "of map")
 
-	write("dataset_info.json", "{}") // the cache of load_dataset
+	write("dataset_info.json", "{}") // marks the directory as a load_dataset cache
 	if _, err := shards.Open(dir, shards.Options{}); err == nil || !strings.Contains(err.Error(), `several tables ["a-train" "b-test"]`) {
 		t.Error(err)
 	}
@@ -195,7 +196,7 @@ func TestDatasetFolders(t *testing.T) {
 	}
 }
 
-// Verify finds a tensor whose lists have the right length only together.
+// Verify reports a tensor column whose inner lists have the wrong lengths, even though their total length is correct.
 func TestVerifyTensors(t *testing.T) {
 	content, err := os.ReadFile("testdata/huggingface/tensors/data-00000-of-00002.arrow")
 	if err != nil {

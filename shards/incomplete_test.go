@@ -71,7 +71,8 @@ func TestNumberedShards(t *testing.T) {
 	})
 }
 
-// archiveOf returns a tar archive without padding, in which each file takes 1024 bytes.
+// encodeTar returns a tar archive with a one-byte file for each name. Each file occupies 1024 bytes, and no padding
+// follows the end-of-archive marker.
 func archiveOf(t *testing.T, names ...string) string {
 	var archive bytes.Buffer
 	w := tar.NewWriter(&archive)
@@ -114,7 +115,8 @@ func TestBytesAfterTheEndOfAnArchive(t *testing.T) {
 	checkFolders(t, cases)
 }
 
-// The warning comes before any row is read, from a cold and a warm cache and from an index, and verification fails.
+// An incomplete dataset causes a warning every time it is opened, before any row is read: with a cold cache, a warm
+// cache or an index. It also fails verification.
 func TestEveryStartReportsIncompleteData(t *testing.T) {
 	defer func(size int64) { cache.MaxEagerBytes = size }(cache.MaxEagerBytes)
 	cache.MaxEagerBytes = 0 // so that opening loads no chunk
@@ -174,6 +176,8 @@ func TestIndexOfASubsetOfShards(t *testing.T) {
 	checkWarning(t, putFiles(t, t.TempDir(), files), shards.Options{}, 4, "")
 }
 
+// The splits in Megatron Energon's split.yaml are not applied, so a warning or an error must mention that file,
+// unless the user explicitly selects all splits or lists the shards.
 func TestSplitsOfEnergon(t *testing.T) {
 	files := filesWith(t, archiveOf(t, "0.txt"), "shards/0.tar shards/1.tar")
 	files["shards/0.tar.idx"] = "offsets"
@@ -189,7 +193,8 @@ func TestSplitsOfEnergon(t *testing.T) {
 	})
 }
 
-// Indexes of v0.6.0 store neither warnings about numbered shards nor the pattern that chose the files.
+// Indexes written by v0.6.0 store neither warnings about numbered shards nor the pattern that selected the files.
+// Opening one must still warn about a missing shard, but not about a deliberately selected subset.
 func TestNumberedShardsInAnOlderIndex(t *testing.T) {
 	files := filesWith(t, twoLines, "gap/a-0-of-3.jsonl gap/a-1-of-3.jsonl card/a-0-of-3.jsonl card/a-1-of-3.jsonl card/a-2-of-3.jsonl")
 	files["card/README.md"] = "---\nconfigs:\n- config_name: default\n  data_files: a-[01]-*\n---\n"

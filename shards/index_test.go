@@ -20,18 +20,20 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// watchedStore serves a directory, and knows which files were downloaded.
+// recordingServer is an HTTP file server that records which files are downloaded.
 type watchedStore struct {
 	*testserver.Server
-	url string // ends in a slash
+	url string // base URL, with a trailing slash
 }
 
+// newRecordingServer starts an HTTP server that serves the files in dir and records the requests.
 func newWatchedStore(t *testing.T, dir string) watchedStore {
 	s := testserver.Dir(t, dir)
 	return watchedStore{s, s.URL + "/"}
 }
 
-// touched returns the data files that were read since the last call.
+// takeDownloads returns the sorted names of the data files that were downloaded since the last call, and clears the
+// request log.
 func (s watchedStore) touched() (names []string) {
 	for _, r := range s.Requests("") {
 		if r.Method == http.MethodGet && !strings.HasSuffix(r.Path, ".index") {
@@ -43,6 +45,7 @@ func (s watchedStore) touched() (names []string) {
 	return slices.Compact(names)
 }
 
+// writeFiles writes files, a map from relative path to content, under dir. It returns dir.
 func putFiles(t *testing.T, dir string, files map[string]string) string {
 	t.Helper()
 	for name, text := range files {
@@ -63,6 +66,8 @@ func copyOfDir(t *testing.T, dir string) string {
 	return to
 }
 
+// quietOptions returns a copy of opts that discards warnings. If opts.Cache is empty, the copy uses a new temporary
+// directory.
 func quietly(t *testing.T, opts shards.Options) shards.Options {
 	if opts.Warn = func(string) {}; opts.Cache == "" {
 		opts.Cache = t.TempDir()
@@ -70,6 +75,7 @@ func quietly(t *testing.T, opts shards.Options) shards.Options {
 	return opts
 }
 
+// writeIndex writes an index for the dataset at path to file, and returns file.
 func writeIndex(t *testing.T, path, file string, opts shards.Options) string {
 	t.Helper()
 	if complete, err := shards.WriteIndex(path, file, shards.IndexOptions{Options: quietly(t, opts)}); err != nil || !complete {
@@ -78,7 +84,8 @@ func writeIndex(t *testing.T, path, file string, opts shards.Options) string {
 	return file
 }
 
-// contentOf returns the shards, the columns and all rows of a data set.
+// summarizeDataset reads the dataset at path, and returns a string for comparisons that contains its shard sizes, its
+// schema and a hash of each column.
 func contentOf(t *testing.T, path string, opts shards.Options) (string, error) {
 	table, err := shards.Open(path, quietly(t, opts))
 	if err != nil {
@@ -98,11 +105,14 @@ func contentOf(t *testing.T, path string, opts shards.Options) (string, error) {
 	return text, nil
 }
 
+// checkSameContent checks that each dataset in paths, opened with opts, has the same content as the dataset at
+// wantPath, opened with wantOpts.
 func sameContent(t *testing.T, data string, of shards.Options, with shards.Options, others ...string) {
 	t.Helper()
 	hasContent(t, mustContent(t, data, of), with, others...)
 }
 
+// mustSummarizeDataset is like summarizeDataset, but fails the test on error.
 func mustContent(t *testing.T, path string, opts shards.Options) string {
 	t.Helper()
 	content, err := contentOf(t, path, opts)
@@ -112,7 +122,7 @@ func mustContent(t *testing.T, path string, opts shards.Options) string {
 	return content
 }
 
-// hasContent checks that contentOf returns want for each path.
+// checkSummary checks that summarizeDataset returns want for each path.
 func hasContent(t *testing.T, want string, with shards.Options, paths ...string) {
 	t.Helper()
 	for _, path := range paths {
@@ -122,12 +132,14 @@ func hasContent(t *testing.T, want string, with shards.Options, paths ...string)
 	}
 }
 
+// idRow is a Parquet row with an ID column and a text column.
 type idRow struct {
 	ID   int64  `parquet:"id"`
 	Text string `parquet:"text"`
 }
 
-// numberedFiles returns files with the even numbers below 2n in their names, and one row each.
+// numberedFiles returns the contents of n single-row files, keyed by name. The names are even numbers (00, 02, ...)
+// with the extension ext.
 func numberedFiles(t *testing.T, ending string, n int) map[string]string {
 	files := map[string]string{}
 	for i := 0; i < 2*n; i += 2 {
@@ -136,6 +148,8 @@ func numberedFiles(t *testing.T, ending string, n int) map[string]string {
 	return files
 }
 
+// encodeSingleRowFile returns the content of a Parquet or JSON Lines file, depending on ext. Its only row has the ID
+// 100+i and 10 kB of text.
 func numberedFile(t *testing.T, ending string, i int) string {
 	row := idRow{int64(100 + i), strings.Repeat("a", 10_000)}
 	if ending == ".parquet" {
@@ -144,6 +158,7 @@ func numberedFile(t *testing.T, ending string, i int) string {
 	return fmt.Sprintf("{\"id\":%d,\"text\":%q}\n", row.ID, row.Text)
 }
 
+// bracePattern returns a pattern, such as "{a.csv,b.csv}", that lists the names in files in sorted order.
 func braced(files map[string]string) string {
 	return "{" + strings.Join(slices.Sorted(maps.Keys(files)), ",") + "}"
 }
@@ -182,7 +197,7 @@ func TestIndexOfEveryFormat(t *testing.T) {
 			opts.Nulls = true
 			sameContent(t, data, opts, shards.Options{Nulls: true}, file, store.url+name)
 			if testing.Short() {
-				return // the rest runs through the same goroutines
+				return // the remaining checks exercise no additional concurrent code
 			}
 			opts.Whole = true
 			sameContent(t, data, opts, opts, file)
@@ -278,7 +293,7 @@ func TestRemoteIndexStaysOnItsHost(t *testing.T) {
 	other, host := newWatchedStore(t, private), newWatchedStore(t, public)
 	for _, data := range []string{private, other.url + braced(files)} {
 		opts := shards.Options{Cache: t.TempDir()}
-		sameContent(t, data, opts, opts, writeIndex(t, data, filepath.Join(public, "a.index"), opts)) // the cache has the rows now
+		sameContent(t, data, opts, opts, writeIndex(t, data, filepath.Join(public, "a.index"), opts)) // this fills the cache
 		other.touched()
 		if _, err := contentOf(t, host.url+"a.index", opts); err == nil || !strings.Contains(err.Error(), "only refer to its own host") || other.touched() != nil {
 			t.Errorf("an index of %s: %v", data, err)
@@ -286,6 +301,8 @@ func TestRemoteIndexStaysOnItsHost(t *testing.T) {
 	}
 }
 
+// An index that is built by several partial jobs, in any order, equals an index that is built at once. Rerunning a
+// finished or canceled job does not download the indexed files again.
 func TestIndexInPartsAndAfterAnInterruption(t *testing.T) {
 	for _, ending := range []string{".jsonl", ".parquet"} {
 		files, out := numberedFiles(t, ending, 6), t.TempDir()
@@ -325,6 +342,8 @@ func TestIndexInPartsAndAfterAnInterruption(t *testing.T) {
 	}
 }
 
+// WriteIndex takes the row counts from a WebDataset shard list (wids.json) instead of downloading every tar file. A
+// wrong count is detected when the file is read.
 func TestIndexUsesTheCountsOfWids(t *testing.T) {
 	dir := t.TempDir()
 	store := newWatchedStore(t, dir)

@@ -32,7 +32,8 @@ func TestIndexInAStore(t *testing.T) {
 	}
 	var warnings []string
 	index := func(data, out string, part, parts int) (bool, error) {
-		opts := shards.Options{Cache: t.TempDir(), Warn: func(w string) { warnings = append(warnings, w) }} // of another machine
+		// A new cache simulates a different machine.
+		opts := shards.Options{Cache: t.TempDir(), Warn: func(w string) { warnings = append(warnings, w) }}
 		return shards.WriteIndex(data, out, shards.IndexOptions{Options: opts, Part: part, Parts: parts})
 	}
 	wantRows := func(url string, want int) {
@@ -71,7 +72,7 @@ func TestIndexInAStore(t *testing.T) {
 		t.Errorf("the warnings are %q", warnings)
 	}
 
-	// These fail before the data, which is missing, is opened.
+	// The output is checked before the dataset is opened, so these errors are not about the missing dataset.
 	for _, out := range []string{"data/0.jsonl", "data"} {
 		if _, err := index(root+"missing", root+out, 0, 1); !errors.Is(err, fs.ErrExist) {
 			t.Errorf("%s: %v", out, err)

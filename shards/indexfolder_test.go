@@ -10,6 +10,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
+// If the modification time of an indexed audio file changes, reading fails only if the file's content has also
+// changed.
 func TestIndexComparesTouchedFilesOfAFolder(t *testing.T) {
 	var none shards.Options
 	const sound = "RIFF\x04\x00\x00\x00WAVE"

@@ -45,6 +45,8 @@ func TestIndexStoresLengths(t *testing.T) {
 	}
 }
 
+// With an index, Version and StoredLengths work without the data files. Indexing different data changes the version,
+// and corrupt sequence lengths make Open fail.
 func TestVersionAndLengthsOfAnIndex(t *testing.T) {
 	defer shards.SetSmall(0)()
 	dir, file := ragged(50).write(t, 20, 0), filepath.Join(t.TempDir(), "index")

@@ -13,7 +13,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// jsonFolder writes a file for each text.
+// writeTextFiles writes each text to a numbered file with the extension ext in a new temporary directory, and returns
+// the directory.
 func jsonFolder(t *testing.T, ending string, texts ...string) string {
 	dir := t.TempDir()
 	for i, text := range texts {
@@ -24,7 +25,8 @@ func jsonFolder(t *testing.T, ending string, texts ...string) string {
 	return dir
 }
 
-// jsonHead returns the columns with their first three values, and the warnings or the error.
+// formatFirstRows opens the dataset in dir, and formats each column's name and first three values. messages contains
+// the warnings, or the error if Open fails.
 func jsonHead(t *testing.T, dir string, opts shards.Options) (got, said string) {
 	opts.Nulls, opts.Warn = true, func(message string) { said += message }
 	table, err := shards.Open(dir, opts)
@@ -54,7 +56,8 @@ func jsonHead(t *testing.T, dir string, opts shards.Options) (got, said string) 
 	return got[1:], said
 }
 
-// checkJSON compares with jsonHead. Messages must also come with a warm cache.
+// checkFirstRows checks that formatFirstRows returns want, with a warning or an error that contains wantMessage. The
+// message must also appear with a warm cache. If wantMessage is empty, no message is expected.
 func checkJSON(t *testing.T, dir string, opts shards.Options, want, say string) {
 	t.Helper()
 	opts.Cache = t.TempDir()
@@ -66,6 +69,7 @@ func checkJSON(t *testing.T, dir string, opts shards.Options, want, say string) 
 	}
 }
 
+// numberedRows returns n copies of row, with each # replaced by the index of the copy.
 func numberedRows(n int, row string) (rows []string) {
 	for i := range n {
 		rows = append(rows, strings.ReplaceAll(row, "#", fmt.Sprint(i)))
@@ -73,7 +77,7 @@ func numberedRows(n int, row string) (rows []string) {
 	return rows
 }
 
-// The values are the same in one file and in several.
+// JSON columns get the expected types and values, whether the rows are in one file or in separate files.
 func TestJSONValues(t *testing.T) {
 	for _, c := range thinned([]struct{ rows, columns, want, say string }{
 		{`{"a":"007"} {"a":52}`, "", `a=json|"007"|52`, ""},
@@ -128,7 +132,8 @@ func TestJSONMaps(t *testing.T) {
 	}
 }
 
-// Short blocks of wide rows are joined in the cache.
+// JSON rows with 2000 columns are decoded a few at a time, and the cache merges these small blocks. Every row must
+// still be read back correctly.
 func TestJSONWideRows(t *testing.T) {
 	row := "{" + strings.ReplaceAll(strings.Join(numberedRows(1000, `"n#":?,"s#":"row number ?"`), ","), "?", "#") + "}"
 	table, err := shards.Open(jsonFolder(t, ".jsonl", strings.Join(numberedRows(sized(150, 50), row), "\n")), shards.Options{Cache: t.TempDir(), Columns: []string{"n999", "s999"}})
@@ -162,6 +167,8 @@ func TestJSONInTar(t *testing.T) {
 	checkJSON(t, dir, shards.Options{}, `__key__=string|0|1 json.a=json|1|"x" json.b=[1 2]`, "")
 }
 
+// A JSON file may store its table by row, by column or under a key. Open detects the layout, or takes it from
+// Options.Orient and Options.Field.
 func TestJSONLayouts(t *testing.T) {
 	const rows, want = `[{"a":1,"b":"x"},{"a":2,"b":"y"}]`, "a=[1 2] b=string|x|y"
 	for _, c := range []struct{ text, field, orient, want, say string }{

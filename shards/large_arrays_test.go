@@ -31,7 +31,7 @@ func TestLargeArraysAreFetchedInSlices(t *testing.T) {
 	for _, c := range []struct {
 		name          string
 		opts          shards.Options
-		shards, units []int // saved positions depend on both
+		shards, units []int // expected sizes, on which saved iterator states depend
 	}{
 		{"x_{0,1}.npy", shards.Options{}, []int{rows, 3}, []int{8192, 8193, 3}},
 		{"x.bin", shards.Options{TokenType: batch.Uint32}, []int{rows}, []int{8192, 8193}},

@@ -10,7 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// held returns the descriptors and mappings that this process has of files in dir.
+// openFilesUnder lists this process's file descriptors and memory mappings that refer to files under dir.
 func held(t *testing.T, dir string) (held []string) {
 	t.Helper()
 	fds, err := os.ReadDir("/proc/self/fd")
@@ -34,7 +34,7 @@ func held(t *testing.T, dir string) (held []string) {
 	return held
 }
 
-// Neither Close, nor a failed Open, nor Verify, nor a Writer leaves files open.
+// No file stays open or mapped after Table.Close, a failed Open, Verify, Writer.Close or Writer.Abort.
 func TestNothingLeft(t *testing.T) {
 	dir := small(30).write(t, 10, 5)
 	s, err := shards.Open(dir, shards.Options{})

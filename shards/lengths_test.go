@@ -11,9 +11,9 @@ import (
 )
 
 func TestLengths(t *testing.T) {
-	t.Cleanup(shards.SetMaxFiles(20)) // a table uses half of them
+	t.Cleanup(shards.SetMaxFiles(20)) // one table may use half of this limit
 	want := ragged(120)
-	for _, rowsPerShard := range []int{0, 2} { // 1 shard, and more than can be mapped at once
+	for _, rowsPerShard := range []int{0, 2} { // a single shard, then more shards than can be mapped at once
 		dir := want.write(t, rowsPerShard, 1)
 		s := open(t, dir, shards.Options{})
 		for i, f := range want.fields {

@@ -13,7 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// tokenFiles writes three Parquet files of 20 rows. Row i has i%7 tokens.
+// writeTokenFiles writes three Parquet files of 20 rows each, and returns their directory. Row i contains i%7 tokens.
 func tokenFiles(t *testing.T) (dir string) {
 	type row struct {
 		Tokens []int32 `parquet:"tokens,list"`
@@ -31,6 +31,8 @@ func tokenFiles(t *testing.T) (dir string) {
 	return dir
 }
 
+// Table.LengthsIn returns the same sequence lengths as Read for a range of rows. It rejects an out-of-range row and
+// a scalar column.
 func TestLengthsIn(t *testing.T) {
 	defer shards.SetSmall(0)()
 	t.Cleanup(shards.SetMaxFiles(4))
@@ -73,6 +75,8 @@ func TestLengthsIn(t *testing.T) {
 	}
 }
 
+// Table.Version changes with a file's modification time and with Options.MaxLength, but is the same for relative and
+// absolute paths.
 func TestVersion(t *testing.T) {
 	for _, dir := range []string{ragged(60).write(t, 7, 3), tokenFiles(t)} {
 		version := func(path string, most int) string {

@@ -11,6 +11,8 @@ import (
 
 var lfsPointer = "version https://git-lfs.github.com/spec/v1\noid sha256:" + strings.Repeat("7c", 32) + "\nsize 90210\n"
 
+// checkLFSPointerError checks that reading the dataset at path fails with an error that mentions the file name and
+// suggests "git lfs pull".
 func checkPointer(t *testing.T, path, name string, opts shards.Options) {
 	t.Helper()
 	_, _, err := readAndListen(t, path, opts)
@@ -50,7 +52,7 @@ func TestSomeLFSPointers(t *testing.T) {
 	}
 	for _, original := range dirs {
 		for _, name := range filesBelow(t, original) {
-			if name == ".lengths" { // only packing reads it
+			if name == ".lengths" { // only sequence packing reads this file
 				continue
 			}
 			dir := putFiles(t, copyOfDir(t, original), map[string]string{name: lfsPointer})
@@ -70,7 +72,8 @@ func TestLFSPointerAmongSmallFiles(t *testing.T) {
 	checkPointer(t, zipOf(t, files), "1.wav", shards.Options{})
 }
 
-// Users may pull only the files that they read.
+// Git LFS pointers in another format or split do not prevent reading, because users may pull only the files that they
+// need.
 func TestLFSPointersBesideData(t *testing.T) {
 	dir := putFiles(t, t.TempDir(), map[string]string{"a.csv": "x\n1\n", "a.parquet": lfsPointer})
 	rows, warnings, err := readAndListen(t, dir, shards.Options{})

@@ -16,7 +16,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 )
 
-// rowsOrLosses returns the values of each row, or "lost: " and the base name of its file.
+// readRowsAllowingMissing returns each row of table as text. A row whose file is missing is returned as "lost:
+// <file>, <n> rows".
 func rowsOrLosses(t *testing.T, table *shards.Table) (rows []string) {
 	t.Helper()
 	for row := range table.Len() {
@@ -38,7 +39,8 @@ func rowsOrLosses(t *testing.T, table *shards.Table) (rows []string) {
 	return rows
 }
 
-// losing returns the result of rowsOrLosses after the loss of a file.
+// expectedRowsWithoutFile returns the result that readRowsAllowingMissing should have after the named file is
+// deleted.
 func losing(t *testing.T, table *shards.Table, lost string) []string {
 	t.Helper()
 	rows := rowsOrLosses(t, table)
@@ -111,7 +113,8 @@ func TestLostFileOfAnIndex(t *testing.T) {
 			before := open(t, local, warm)
 			whole, want := rowsOrLosses(t, before), losing(t, before, c.lost)
 			before.Close()
-			opened := open(t, local, quietly(t, shards.Options{Columns: c.opts.Columns, CopyFiles: true})) // mapped tokens would keep their rows
+			// without CopyFiles, a memory-mapped token file would stay readable after its deletion
+			opened := open(t, local, quietly(t, shards.Options{Columns: c.opts.Columns, CopyFiles: true}))
 			removeFile(t, filepath.Join(dir, c.lost))
 			for name, table := range map[string]*shards.Table{
 				"opened before": opened,
@@ -122,7 +125,7 @@ func TestLostFileOfAnIndex(t *testing.T) {
 					t.Errorf("%s: the rows are\n%q, want\n%q", name, got, want)
 				}
 			}
-			// The cache has the rows, unless it refers to the file.
+			// A warm cache still returns the deleted file's rows, unless it stores only references into that file.
 			if got := rowsOrLosses(t, open(t, local, warm)); !slices.Equal(got, want) && !slices.Equal(got, whole) {
 				t.Errorf("with a warm cache, the rows are\n%q, want\n%q", got, want)
 			}
@@ -130,6 +133,8 @@ func TestLostFileOfAnIndex(t *testing.T) {
 	}
 }
 
+// A directory with a missing shard can be opened if Options.SkipBad is at least the shard's row count. Reading the
+// missing rows returns a LostError, and all other rows keep their indexes.
 func TestLostShardOfADirectory(t *testing.T) {
 	root := t.TempDir()
 	bucket := new(testserver.Bucket)
@@ -173,7 +178,7 @@ func TestLostShardOfADirectory(t *testing.T) {
 		}
 	}
 
-	// A snapshot still notices that other rows are gone, or have changed.
+	// Opening with a snapshot still fails if a whole shard directory is missing.
 	if err := os.RemoveAll(filepath.Join(root, "a")); err != nil {
 		t.Fatal(err)
 	}
@@ -182,6 +187,7 @@ func TestLostShardOfADirectory(t *testing.T) {
 	}
 }
 
+// Read returns a LostError if an S3 object is missing, but an ordinary error if the whole bucket is missing.
 func TestMissingBucketIsNoLoss(t *testing.T) {
 	bucket := new(testserver.Bucket)
 	server := testserver.StartS3(t, bucket)
@@ -209,7 +215,7 @@ func TestMissingBucketIsNoLoss(t *testing.T) {
 func TestLostShardThatWasMapped(t *testing.T) {
 	most := mapped.MaxFiles
 	t.Cleanup(func() { mapped.MaxFiles = most })
-	mapped.MaxFiles = func() int { return 2 } // so that shards are mapped again and again
+	mapped.MaxFiles = func() int { return 2 } // so that shards are repeatedly unmapped and remapped
 	dir := small(40).write(t, 5, 5)
 	table := open(t, dir, shards.Options{})
 	const lost = "part-00002.arrow"

@@ -13,7 +13,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// cluttered returns a directory with two tables of 10 rows. Other data lies beside the shards of a.
+// writeShardsWithUnlistedFiles returns a new directory with two datasets of 10 rows, in the subdirectories "a" and
+// "b". Subdirectory "a" also contains files that its manifest does not list.
 func cluttered(t *testing.T) (root string) {
 	t.Helper()
 	root, table := t.TempDir(), os.DirFS(small(10).write(t, 4, 0))
@@ -78,7 +79,7 @@ func TestRemoteIndexDecides(t *testing.T) {
 		}
 	}
 
-	// The cache command knows everything that this has stored.
+	// Removing all entries, as the cache command does, must leave only the user's file.
 	plant(t, opts.Cache, "remote-listings/abc.list")
 	entries, err := cachedir.Describe(opts.Cache)
 	for _, e := range entries {

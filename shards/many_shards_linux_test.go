@@ -12,9 +12,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Read works if there are more shards than can be mapped at once.
+// Read returns the correct rows when a table has more shards than can be memory-mapped at once.
 func TestManyShards(t *testing.T) {
-	t.Cleanup(shards.SetMaxFiles(20)) // a table uses half of them
+	t.Cleanup(shards.SetMaxFiles(20)) // one table may use half of this limit
 	want := ragged(120)
 	dir := want.write(t, 2, 1) // 60 shards
 	s, err := shards.Open(dir, shards.Options{Checksums: true})
@@ -43,7 +43,7 @@ func TestManyShards(t *testing.T) {
 		t.Errorf("a step of 11 shards: %v", err)
 	}
 
-	// Read finds files that were changed while they weren't mapped.
+	// Read detects files that changed while they were not mapped.
 	compare(t, s, want, 100, 102, 104, 106, 108, 110, 112, 114, 116, 118)
 	cut, replaced, gone := filepath.Join(dir, "part-00000.arrow"), filepath.Join(dir, "part-00001.arrow"), filepath.Join(dir, "part-00002.arrow")
 	if err := os.Truncate(cut, 100); err != nil {

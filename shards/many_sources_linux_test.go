@@ -7,7 +7,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Tables whose shards can each be mapped at once share the mappings of the process.
+// The limit on memory-mapped files applies to all open tables together, even if each table alone is below it. Closing
+// tables makes their mappings available to new tables.
 func TestSourcesShareMappings(t *testing.T) {
 	const limit = 64
 	t.Cleanup(shards.SetMaxFiles(limit))
@@ -17,7 +18,7 @@ func TestSourcesShareMappings(t *testing.T) {
 	var tables []*shards.Table
 	readAll := func() {
 		for _, table := range tables {
-			for rows := range 8 { // 8 shards are more than the share of a late table
+			for rows := range 8 { // 8 shards exceed the mapping quota of the tables that are opened last
 				compare(t, table, want, random.Perm(48)[:1+rows]...)
 				if n := len(held(t, dir)); n > limit {
 					t.Fatalf("%d tables have %d mappings", len(tables), n)

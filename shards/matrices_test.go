@@ -12,7 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/index"
 )
 
-// asReleased rewrites an index as v0.5.0 wrote it.
+// downgradeIndex rewrites an index file in the format of v0.5.0, and returns its path.
 func asReleased(t *testing.T, file string) string {
 	x, err := index.ReadFile(file)
 	if err != nil {
@@ -33,6 +33,8 @@ func asReleased(t *testing.T, file string) string {
 	return file
 }
 
+// The columns of a feature matrix follow the order of the JSON keys, even if a key's first value is null. A warning
+// reports the order that earlier releases used.
 func TestMatrixHasTheOrderOfTheKeys(t *testing.T) {
 	for oldOrder, files := range map[string][]string{
 		`["b", "c", "a"]`:     {`{"a":null,"b":2,"c":3}`, `{"a":1,"b":2,"c":3}`},

@@ -26,7 +26,7 @@ func TestAdviceForLeRobot(t *testing.T) {
 	}
 	checkWarning(t, pattern, shards.Options{}, 2, "")
 
-	// Newer folders also have Parquet files in meta/.
+	// Newer LeRobot datasets also have Parquet files in meta/.
 	delete(files, "meta/episodes.jsonl")
 	files["meta/tasks.parquet"] = parquetOf(t, struct{ Task string }{"push"})
 	dir = putFiles(t, t.TempDir(), files)
@@ -36,6 +36,8 @@ func TestAdviceForLeRobot(t *testing.T) {
 	}
 }
 
+// writeTarWithNames writes a.tar to a new temporary directory, and returns the directory. The archive contains a
+// one-byte file for each of the comma-separated names.
 func tarOf(t *testing.T, names string) string {
 	var archive bytes.Buffer
 	w := tar.NewWriter(&archive)
@@ -50,6 +52,8 @@ func tarOf(t *testing.T, names string) string {
 	return putFiles(t, t.TempDir(), map[string]string{"a.tar": archive.String()})
 }
 
+// A WebDataset sample key ends at the first dot in the file name. An accidental dot, as in "Dr.No.png", causes an
+// error or a warning, but a compound extension, as in "a.left.png", does not.
 func TestDotCutsKey(t *testing.T) {
 	for names, cut := range map[string]string{
 		"a.png,a.cls,no.3 east.png,no.3 east.cls,b.png,b.cls": "no.3 east.png",
@@ -74,6 +78,8 @@ func TestDotCutsKey(t *testing.T) {
 	}
 }
 
+// readFileNameColumn returns the values in the dataset's file_name column, joined by commas. If a media column is
+// also selected, it checks that each row contains the named file.
 func fileNames(t *testing.T, path string, opts shards.Options) string {
 	t.Helper()
 	table, err := shards.Open(path, quietly(t, opts))

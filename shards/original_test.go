@@ -17,7 +17,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// writeArchive writes samples with a label, and an image unless that is nil.
+// writeImageTar writes a WebDataset tar file with one labeled sample for each element of images. If an element is
+// nil, its sample has only a label.
 func writeArchive(t *testing.T, name string, images [][]byte) {
 	t.Helper()
 	var text bytes.Buffer
@@ -37,13 +38,14 @@ func writeArchive(t *testing.T, name string, images [][]byte) {
 			add(fmt.Sprint(i, ".jpg"), image)
 		}
 	}
-	old := time.Now().Add(-time.Hour) // so that any change is seen
+	old := time.Now().Add(-time.Hour) // so that any later write changes the modification time
 	if err := errors.Join(w.Close(), os.WriteFile(name, text.Bytes(), 0o666), os.Chtimes(name, old, old)); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// randomImages returns images of about the given size. Every fifth is nil.
+// randomImages returns n random byte slices of roughly size bytes each, to be used as image files. Every fifth slice
+// is nil.
 func randomImages(n, size int) [][]byte {
 	random := rand.New(rand.NewPCG(1, uint64(size)))
 	images := make([][]byte, n)
@@ -58,7 +60,8 @@ func randomImages(n, size int) [][]byte {
 	return images
 }
 
-// checkImages reads images in a random order.
+// checkImages reads the rows of table in random order, and checks that the "jpg" column matches images. A nil image
+// must be read as null.
 func checkImages(t *testing.T, table *shards.Table, images [][]byte) {
 	t.Helper()
 	for samples := range slices.Chunk(rand.New(rand.NewPCG(1, 2)).Perm(len(images)), 9) {
@@ -78,7 +81,8 @@ func checkImages(t *testing.T, table *shards.Table, images [][]byte) {
 	}
 }
 
-// Large files stay in their archive, and small ones are copied.
+// Large images are read directly from their tar archive, and only small images are copied into the cache. Shards that
+// are converted from the archive remain readable after it is deleted.
 func TestOriginals(t *testing.T) {
 	dir, cache := t.TempDir(), t.TempDir()
 	large, small := randomImages(50, 40_000), randomImages(50, 100)
@@ -117,7 +121,7 @@ func TestOriginals(t *testing.T) {
 	}
 	converted := writeRows(t, table, rows, 30)
 
-	// A part of the cache may be lost.
+	// A part that is deleted from the cache is decoded again.
 	parts, err := filepath.Glob(filepath.Join(cache, "*", "00000*"))
 	if err != nil || len(parts) != 1 {
 		t.Fatal(parts, err)
@@ -138,7 +142,8 @@ func TestOriginals(t *testing.T) {
 	checkImages(t, open(t, converted, shards.Options{Nulls: true}), all)
 }
 
-// If an archive changes while a table needs it, Read fails. Later tables read what it is.
+// Read fails if a tar archive is modified or removed while a table reads images from it. Opening the archive again
+// sees its current state.
 func TestOriginalChanges(t *testing.T) {
 	images := randomImages(20, 20_000)
 	last := len(images) - 1
@@ -198,7 +203,7 @@ func TestOriginalChanges(t *testing.T) {
 	}
 }
 
-// Labels are read without the archive.
+// Labels are copied into the cache, so they remain readable after their tar archive is truncated.
 func TestWithoutOriginal(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "a.tar")
 	writeArchive(t, file, randomImages(20, 20_000))

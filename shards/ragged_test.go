@@ -20,8 +20,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Read returns ragged columns of all types that pyarrow writes: see
-// testdata/ragged.py.
+// Read returns the correct values for the variable-length list, binary and string types that PyArrow writes.
+// testdata/ragged.py generates the file.
 func TestGoldenRagged(t *testing.T) {
 	s := open(t, "testdata/ragged.arrow", shards.Options{})
 	if got := fmt.Sprint(s.Fields()); got != "[list int32[-1] large_list float64[-1] pairs float32[-1 2] binary uint8[-1] large_binary uint8[-1] utf8 uint8[-1] large_utf8 uint8[-1]]" || s.Len() != 40 {
@@ -62,7 +62,8 @@ func TestGoldenRagged(t *testing.T) {
 	}
 }
 
-// Padded and cut rows begin with the items of the others.
+// Options.MaxLength truncates lists, and Options.Pad pads them to the longest list in the batch. Open rejects invalid
+// uses of either option.
 func TestPad(t *testing.T) {
 	plain := open(t, "testdata/ragged.arrow", shards.Options{})
 	pad := map[string]float64{"list": -1, "pairs": 0.5}
@@ -82,7 +83,7 @@ func TestPad(t *testing.T) {
 				for row := range step.Samples {
 					want, got := batch.Append[float64](nil, from.Row(row)), batch.Append[float64](nil, to.Row(row))
 					size := f.Item().Values()
-					if most > 0 && f.Type != batch.Uint8 { // text isn't cut
+					if most > 0 && f.Type != batch.Uint8 { // text is not truncated
 						want = want[:min(len(want), most*size)]
 					}
 					longest = max(longest, len(want)/size)
@@ -113,7 +114,7 @@ func TestPad(t *testing.T) {
 	}
 }
 
-// Ragged batches, which differ in size, arrive on a device unchanged.
+// Batches with variable-length columns are transferred to a device intact, even though their sizes differ.
 func TestRaggedToDevice(t *testing.T) {
 	want := ragged(100)
 	dir := want.write(t, 40, 7)
@@ -156,7 +157,7 @@ func TestRaggedToDevice(t *testing.T) {
 	}
 }
 
-// damage replaces old by new in a file. It must occur once.
+// replaceInFile replaces old with new in the named file. It fails the test unless old occurs exactly once.
 func damage(t *testing.T, name string, old, new []byte) {
 	t.Helper()
 	content, err := os.ReadFile(name)
@@ -171,7 +172,8 @@ func damage(t *testing.T, name string, old, new []byte) {
 	}
 }
 
-// A row with wrong offsets is an error of Read for that row, and of Verify.
+// If a variable-length column has invalid offsets, Read fails for the affected rows only, and Verify reports the
+// file.
 func TestWrongOffsets(t *testing.T) {
 	offsets := func(of ...int32) (b []byte) {
 		for _, v := range of {
@@ -180,8 +182,8 @@ func TestWrongOffsets(t *testing.T) {
 		return b
 	}
 	for _, tt := range []struct {
-		second, third int32 // of the offsets 0, 3, 5, 9
-		bad           []int // rows
+		second, third int32 // replacements for 3 and 5 in the offsets 0, 3, 5, 9
+		bad           []int // rows that must fail
 		want          string
 	}{
 		{-1, 5, []int{0, 1}, "row 0: offsets 0 to 4294967295 are out of range for 9 items"},
@@ -219,9 +221,10 @@ func TestWrongOffsets(t *testing.T) {
 		if n := alloc.out.Load(); n != 0 {
 			t.Errorf("%d slabs are out", n)
 		}
-		// Reading other columns works.
+		// The other column is still readable.
 		compare(t, open(t, dir, shards.Options{Columns: []string{"y"}}), table{fields: []batch.Field{y.Field}, rows: 3, columns: [][]byte{y.Data}, ends: make([][]int, 1)}, 0, 1, 2)
-		if err := os.Remove(filepath.Join(dir, "index.json")); err != nil { // its checksum would find the fault first
+		// Otherwise Verify would report a checksum mismatch first.
+		if err := os.Remove(filepath.Join(dir, "index.json")); err != nil {
 			t.Fatal(err)
 		}
 		var problems []string
@@ -231,7 +234,7 @@ func TestWrongOffsets(t *testing.T) {
 	}
 }
 
-// A file with ragged rows is truncated after Open.
+// If a shard with variable-length columns is truncated after Open, Read returns a SampleError and leaks no buffers.
 func TestCutShortRagged(t *testing.T) {
 	rows := ragged(3000)
 	dir := rows.write(t, 0, 0)
@@ -258,7 +261,8 @@ func TestCutShortRagged(t *testing.T) {
 	}
 }
 
-// With ragged columns, record batches end at about 1 MiB and shards at RowsPerShard.
+// With variable-length columns, the Writer starts a new record batch after about 1 MiB, and a new shard after
+// RowsPerShard rows.
 func TestRaggedWriter(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "shards")
 	w, err := shards.Create(dir, shards.WriterConfig{RowsPerShard: 5})

@@ -41,7 +41,8 @@ func TestRawTokensNamedNPY(t *testing.T) {
 		t.Errorf("got the tokens %v", got)
 	}
 
-	// The format is chosen by the first ten files.
+	// Mixing files with and without a header is an error, even beyond the first ten files, which determine the
+	// format.
 	for _, files := range []map[string]string{
 		{"0.npy": saved, "z.npy": raw + raw},
 		{"0.npy": raw, "1.npy": raw, "2.npy": raw, "3.npy": raw, "4.npy": raw, "5.npy": raw, "6.npy": raw, "7.npy": raw, "8.npy": raw, "9.npy": raw, "z.npy": saved},

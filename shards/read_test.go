@@ -22,7 +22,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Read returns the same rows if the shards are larger than memory.
+// Read returns the same rows and errors when the shards do not fit in memory.
 func TestReadOnDisk(t *testing.T) {
 	defer shards.SetMemory(0)()
 	TestRead(t)
@@ -31,7 +31,8 @@ func TestReadOnDisk(t *testing.T) {
 	TestWrongOffsets(t)
 }
 
-// Random steps, with shards and record batches of several sizes.
+// Read returns the correct rows for random batches, with various shard sizes, record batch sizes and column
+// selections.
 func TestRead(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for _, tt := range []struct{ rows, perShard, perBatch int }{
@@ -54,7 +55,7 @@ func TestRead(t *testing.T) {
 				samples := make([]int, 1+random.IntN(40))
 				next := random.IntN(tt.rows)
 				for k := range samples {
-					if random.IntN(3) == 0 { // otherwise continue the run, across record batches
+					if random.IntN(3) == 0 { // otherwise take the next row, which may be in another record batch
 						next = random.IntN(tt.rows)
 					}
 					samples[k] = next
@@ -66,7 +67,7 @@ func TestRead(t *testing.T) {
 	}
 }
 
-// Shards and record batches of very different sizes, some of them empty.
+// Read returns the correct rows when shards and record batches vary widely in size, including empty shards.
 func TestReadUneven(t *testing.T) {
 	dir := t.TempDir()
 	want := newTable(0, small(0).fields...)
@@ -91,7 +92,7 @@ func TestReadUneven(t *testing.T) {
 	compare(t, s, want, rand.New(rand.NewPCG(3, 4)).Perm(want.rows)...)
 }
 
-// slabs is an Allocator that counts the slabs in use.
+// countingAllocator is an Allocator that counts its unreleased buffers, so that tests can detect leaks.
 type slabs struct {
 	out  atomic.Int64
 	free sync.Pool
@@ -148,7 +149,7 @@ func TestReadRefuses(t *testing.T) {
 	}
 }
 
-// The number of allocations doesn't depend on the size of the batch.
+// The number of allocations per Read does not grow with the batch size.
 func TestReadAllocates(t *testing.T) {
 	s := open(t, small(1000).write(t, 100, 10), shards.Options{Alloc: &slabs{}})
 	count := func(samples []int) float64 {
@@ -162,7 +163,8 @@ func TestReadAllocates(t *testing.T) {
 		if !testing.Short() {
 			return testing.AllocsPerRun(100, read)
 		}
-		// The race detector, which runs with -short, drops items from a sync.Pool at random. That adds allocations to some reads.
+		// CI uses -short with the race detector, which makes sync.Pool drop items at random. That adds allocations to
+		// individual reads, so take the minimum.
 		fewest := math.Inf(1)
 		for range 100 {
 			fewest = min(fewest, testing.AllocsPerRun(1, read))
@@ -269,7 +271,7 @@ func TestShardsDiffer(t *testing.T) {
 		if _, err := shards.Open(dir, shards.Options{}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %s", err, want)
 		}
-		// Columns that aren't read may differ.
+		// The schemas may differ in columns that are not selected.
 		if s, err := shards.Open(dir, shards.Options{Columns: []string{"a"}}); err != nil {
 			t.Error(err)
 		} else if err := s.Close(); err != nil {
@@ -278,13 +280,12 @@ func TestShardsDiffer(t *testing.T) {
 	}
 }
 
-// If a directory doesn't match its index.json, Open fails and Verify reports a
-// problem, both for the same reason.
+// If a directory does not match its index.json, Open fails, and Verify reports the same problem.
 func TestManifestDisagrees(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
 		change func(dir string) error
-		file   string // the bad file
+		file   string // file that the error must mention
 		want   string
 	}{
 		{"a shard is missing", func(dir string) error { return os.Remove(filepath.Join(dir, "part-00001.arrow")) },
@@ -313,7 +314,7 @@ func TestManifestDisagrees(t *testing.T) {
 			var problems []shards.Problem
 			v, err := shards.Verify(dir, nil, func(p shards.Problem) { problems = append(problems, p) })
 			if err != nil || v.Bad != 1 || len(problems) != 1 || problems[0].File != filepath.Join(dir, tt.file) || !strings.Contains(problems[0].Err.Error(), want) {
-				// If the schema is wrong, all shards are bad.
+				// A wrong schema makes Verify report all three shards.
 				if tt.name != "another schema" || v.Bad != 3 {
 					t.Errorf("Verify: %+v, %v, %v, want %s", v, err, problems, want)
 				}
@@ -335,7 +336,8 @@ func copyFile(from, to string) error {
 	return os.WriteFile(to, b, 0o666)
 }
 
-// replace changes index.json.
+// replaceInManifest returns a function that replaces the first occurrence of old with new in a directory's
+// index.json.
 func replace(old, new string) func(dir string) error {
 	return func(dir string) error {
 		name := filepath.Join(dir, "index.json")
@@ -350,7 +352,7 @@ func replace(old, new string) func(dir string) error {
 	}
 }
 
-// Checksums find damage to any byte.
+// A flipped bit in any byte of a shard is detected by Verify, and by Open with Options.Checksums.
 func TestChecksums(t *testing.T) {
 	dir := small(3).write(t, 0, 0)
 	name := filepath.Join(dir, "part-00000.arrow")
@@ -363,7 +365,7 @@ func TestChecksums(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	quiet := 0 // how many damaged bytes only the checksum finds
+	quiet := 0 // number of corruptions that only the checksum detects
 	for i := 0; i < len(content); i += sized(1, 5) {
 		b := content[i]
 		if _, err := f.WriteAt([]byte{b ^ 1<<(i%8)}, int64(i)); err != nil {
@@ -388,8 +390,8 @@ func TestChecksums(t *testing.T) {
 	open(t, dir, shards.Options{Checksums: true})
 }
 
-// A file is truncated after Open. Reading its rows is an error, even on the last
-// page, whose missing bytes read as zeros.
+// If a shard is truncated after Open, reading its rows fails. This includes truncation within the last memory page,
+// where the missing bytes read as zeros instead of causing a fault.
 func TestCutShort(t *testing.T) {
 	rows := newTable(400, batch.Field{Name: "x", Type: batch.Uint8, Shape: []int{50}}, batch.Field{Name: "y", Type: batch.Uint8, Shape: []int{50}})
 	const page = 4096
@@ -415,6 +417,8 @@ func TestCutShort(t *testing.T) {
 	}
 }
 
+// checkTruncationAfterOpen opens the shards in dir, and then truncates the second shard to the length that
+// truncatedSize returns. It checks that reading that shard fails, and that the first shard is still readable.
 func testCutShort(t *testing.T, rows table, dir string, at func(size int) int) {
 	t.Helper()
 	name := filepath.Join(dir, "part-00001.arrow")
@@ -449,8 +453,8 @@ func testCutShort(t *testing.T, rows table, dir string, at func(size int) int) {
 	}
 }
 
-// Large batches are copied past the CPU caches. The result is the same, and a
-// truncated file is an error.
+// Large batches use a copy routine that bypasses the CPU caches. It must also return the correct rows and detect a
+// truncated file.
 func TestLargeSlab(t *testing.T) {
 	rows := newTable(8, batch.Field{Name: "x", Type: batch.Uint8, Shape: []int{1<<20 + 3}})
 	dir := rows.write(t, 0, 0)
@@ -465,7 +469,8 @@ func TestLargeSlab(t *testing.T) {
 	}
 }
 
-// Read panics if the fault isn't in a shard.
+// Read recovers only from memory faults in mapped shards. A fault elsewhere, here in a read-only output buffer, must
+// cause a panic.
 func TestForeignFault(t *testing.T) {
 	dir := small(3).write(t, 0, 0)
 	f, err := os.Open(filepath.Join(dir, "part-00000.arrow"))
@@ -488,13 +493,14 @@ func TestForeignFault(t *testing.T) {
 	t.Errorf("a slab that cannot be written: %v", err)
 }
 
+// readOnlyAllocator is an Allocator that returns read-only memory, so that writing to a batch causes a memory fault.
 type readOnly []byte
 
 func (r readOnly) Get(n int) ([]byte, error) { return r[:n], nil }
 func (readOnly) Put([]byte)                  {}
 
-// If Close is called during calls of Read, each call succeeds or fails because the
-// table is closed.
+// If Close runs concurrently with Read, each Read either returns the correct rows or reports that the table is
+// closed.
 func TestReadAndClose(t *testing.T) {
 	want := small(5000)
 	dir := want.write(t, 1000, 100)
@@ -541,7 +547,8 @@ func TestReadAndClose(t *testing.T) {
 	}
 }
 
-// Long rows are asked for until each was read once, and then by the system's read-ahead.
+// Large rows are read correctly both in the first epoch, when Read prefetches them explicitly, and in later epochs,
+// when it relies on the kernel's read-ahead.
 func TestLongRows(t *testing.T) {
 	const rows, size = 12, 20_000
 	data := make([]uint8, rows*size)

@@ -15,14 +15,18 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 )
 
-// rowCache is a cache in which even small tables get a row-wise copy.
+// rowCopyFixture provides a cache directory for testing the row-major copies that speed up random access to Arrow
+// files.
 type rowCache struct {
 	*testing.T
 	dir string
 }
 
+// newRowCopyFixture returns a fixture with an empty cache. It lowers the thresholds for the duration of the test, so
+// that even a small table gets a row-major copy.
 func newRowCache(t *testing.T) rowCache {
-	t.Cleanup(shards.SetDiskFree(func(string) (free, size int64) { return 1 << 40, 1 << 40 })) // a nearly full disk gets no copy
+	// No copy is made if the real disk is nearly full.
+	t.Cleanup(shards.SetDiskFree(func(string) (free, size int64) { return 1 << 40, 1 << 40 }))
 	after, least := mapped.CopyAfter, mapped.MinCopy
 	mapped.CopyAfter, mapped.MinCopy = 1, 1
 	t.Cleanup(func() { mapped.CopyAfter, mapped.MinCopy = after, least })
@@ -35,7 +39,8 @@ func (c rowCache) ok(err error) {
 	}
 }
 
-// open returns a table that must read a copy or not, and a function that compares it with its files.
+// open opens the dataset at path, reads it in random order, and checks that it uses a row-major copy if and only if
+// wantCopy is true. The returned function checks that the table's rows still match the original files.
 func (c rowCache) open(path string, opts shards.Options, copied bool) (_ *shards.Table, compare func()) {
 	c.Helper()
 	opts.Cache = c.dir
@@ -51,7 +56,7 @@ func (c rowCache) open(path string, opts shards.Options, copied bool) (_ *shards
 	return table, compare
 }
 
-// file returns the file of the only copy.
+// copyPath returns the path of the row-major copy in the cache. It fails the test unless there is exactly one.
 func (c rowCache) file() string {
 	c.Helper()
 	files, _ := filepath.Glob(filepath.Join(c.dir, "*", "*rows*"))
@@ -61,6 +66,7 @@ func (c rowCache) file() string {
 	return files[0]
 }
 
+// newInt32Table returns a random table with five int32 columns and one column of int32 vectors.
 func narrowTable(rows int) table {
 	var fields []batch.Field
 	for _, name := range "abcde" {
@@ -138,7 +144,8 @@ func TestRowCopyIsNeverStale(t *testing.T) {
 		func() {},
 		func() { flip(c.file()) },
 		func() { c.ok(os.Truncate(c.file(), 100)) },
-		func() { c.ok(os.Rename(c.file(), filepath.Join(filepath.Dir(c.file()), ".rows-1"))) }, // as after a kill
+		// The temporary file that a killed process leaves.
+		func() { c.ok(os.Rename(c.file(), filepath.Join(filepath.Dir(c.file()), ".rows-1"))) },
 		func() { flip(filepath.Join(dir, "part-00000.arrow")) },
 	} {
 		change()
@@ -156,7 +163,7 @@ func TestRowCopyIsNeverStale(t *testing.T) {
 
 func TestCloseEndsRowCopy(t *testing.T) {
 	c, dir := newRowCache(t), narrowTable(500).write(t, 0, 0)
-	now := time.Now().Round(time.Second) // the copy waits for such a timestamp to pass
+	now := time.Now().Round(time.Second) // copying waits while a whole-second modification time is recent
 	c.ok(os.Chtimes(filepath.Join(dir, "part-00000.arrow"), now, now))
 	table := open(t, dir, shards.Options{Cache: c.dir})
 	for files := []string(nil); files == nil; files, _ = filepath.Glob(filepath.Join(c.dir, "*", "*rows*")) {
@@ -177,7 +184,7 @@ func TestRowCopyKeepsTheBudget(t *testing.T) {
 	c.open(b, one, false)
 	c.ok(os.Chtimes(filepath.Join(filepath.Dir(c.file()), "about.json"), time.Unix(1, 0), time.Unix(1, 0)))
 	c.open(b, shards.Options{CacheSize: 1000}, false)
-	c.file() // evicting it wouldn't have helped
+	c.file() // the first copy is kept, because evicting it would not free enough space
 	c.open(b, one, true)
 	c.ok(os.RemoveAll(b))
 	c.open(a, one, true)

@@ -15,7 +15,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// signedServer serves files by path or by the parameter id. Each needs its own signature.
+// startSignedURLServer starts an HTTP server that requires a password and a per-path signature, and returns its base
+// URL with the credentials. A request selects a file by its path, or by the query parameter "id" or "file".
 func signedServer(t *testing.T, files map[string]string) string {
 	server := testserver.Start(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, password, _ := r.BasicAuth()
@@ -28,10 +29,13 @@ func signedServer(t *testing.T, files map[string]string) string {
 	return strings.Replace(server.URL, "//", "//me:hush@", 1) + "/"
 }
 
+// Datasets can be opened through signed URLs, and a new signature reuses the cached data. Passwords and signatures
+// never appear in the cache, in progress reports or in errors.
 func TestSignedURLs(t *testing.T) {
 	root := signedServer(t, map[string]string{
 		"a.csv": "x\n1\n", "b.csv": "x\n2\n", "1": `{"one":1}`, "2": `{"two":2}`, "3": `{"two":3}`, "t.bin": "\x01\x01\x02\x02",
-		"m.bin": "\x01\x01\x02\x02", "m.idx": "MMIDIDX\x00\x00\x01\x00\x00\x00\x00\x00\x00\x00\x01" + strings.Repeat("\x00", 16), // says uint8
+		// declares uint8 tokens
+		"m.bin": "\x01\x01\x02\x02", "m.idx": "MMIDIDX\x00\x00\x01\x00\x00\x00\x00\x00\x00\x00\x01" + strings.Repeat("\x00", 16),
 		"bad.jsonl": "{\"x\":1}\n{", "unknown": "\x00\x01",
 	})
 	opts := shards.Options{Cache: t.TempDir(), Tokens: 1, TokenType: batch.Uint16, Progress: func(p shards.Progress) {
@@ -50,14 +54,14 @@ func TestSignedURLs(t *testing.T) {
 		return files
 	}
 	for _, c := range []struct {
-		path, column string // $ is the part of the signature that changes
+		path, column string // $ stands for the variable part of the signature
 		rows         int
 	}{
 		{"{a.csv?sig=husha.csv$,b.csv?sig=hushb.csv$&se=$}", "x", 2},
 		{"t.bin?sig=husht.bin$", "tokens", 2},
 		{"{m.bin?sig=hushm.bin$,m.idx?sig=hushm.idx$}", "tokens", 4},
 		{"get?sig=hushget$&file=a.csv", "x", 1},
-		{"get?id=1&sig=hushget$", "one", 1}, // these have the same name, size and time
+		{"get?id=1&sig=hushget$", "one", 1}, // these files have the same name, size and modification time
 		{"get?id=2&sig=hushget$", "two", 1},
 		{"get?id={2,3}&sig=hushget$", "two", 2},
 	} {
@@ -77,7 +81,7 @@ func TestSignedURLs(t *testing.T) {
 			t.Errorf("%s: a new signature makes a new copy in the cache", c.path)
 		}
 	}
-	opts.TokenType = 0 // with it, an unknown file has tokens
+	opts.TokenType = 0 // otherwise a file of unknown format would be read as tokens
 	for _, path := range []string{"bad.jsonl?sig=hushbad.jsonl", "unknown?sig=hushunknown", "a.csv?sig=hush", "{a,b}{?sig=hush", "%zz?sig=hush", "?sig=hush"} {
 		if _, err := shards.Open(root+path, opts); err == nil || strings.Contains(err.Error(), "hush") {
 			t.Errorf("Open of %s: %v", path, err)

@@ -10,8 +10,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Many small files become a few shards, with the same rows as a single file. This also holds if a
-// column appears only in later files, or has another type there.
+// Many small files are merged into a few shards, and return the same rows as a single concatenated file, even if
+// later files add a column or change its type.
 func TestManySmallFiles(t *testing.T) {
 	defer shards.SetSmall(0)()
 	defer shards.SetJoinedParts(32)()
@@ -66,7 +66,7 @@ func TestManySmallFiles(t *testing.T) {
 			if err != nil || len(parts) < 10 {
 				t.Fatal(parts, err)
 			}
-			for _, part := range parts { // the second time, some parts are decoded again
+			for _, part := range parts { // force the second iteration to decode these parts again
 				if err := os.RemoveAll(part); err != nil {
 					t.Fatal(err)
 				}
@@ -75,7 +75,7 @@ func TestManySmallFiles(t *testing.T) {
 	}
 }
 
-// Errors name the file, even if it is decoded together with others.
+// When several small files are decoded into one shard, an error still reports the file and row that caused it.
 func TestErrorsInSmallFiles(t *testing.T) {
 	defer shards.SetJoinedParts(10)()
 	write := func(bad string) (dir string) {

@@ -11,7 +11,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// checkStored compares the stored lengths of a column with those of its rows.
+// checkStoredLengths checks that each shard's stored histogram of sequence lengths matches the actual lengths in the
+// named column.
 func checkStored(t *testing.T, s *shards.Table, column string) {
 	t.Helper()
 	counts, err := s.StoredLengths(t.Context(), column)

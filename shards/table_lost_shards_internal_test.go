@@ -8,6 +8,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 )
 
+// When a shard is missing, every SampleError from a read must report the sample's index in the full dataset, not its
+// index among the remaining shards.
 func TestLostShardsRenumberAllFailures(t *testing.T) {
 	g := &sparseReader{shards: mapped.NewSubtables([]int{10, 10}), firstRows: []int{-1, 0}}
 	step := batch.Step{Samples: []int{11, 12}}

@@ -19,15 +19,17 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// truncation is a valid data set, of which one file is cut.
+// truncationCase describes a valid dataset and the file in it that the test truncates.
 type truncation struct {
-	name, content string            // of the file that is cut
-	others        map[string]string // the files beside it
+	name, content string            // name and complete content of the file to truncate
+	others        map[string]string // other files in the same directory
 	opts          shards.Options
-	// looksWhole reports whether a start of the file is a valid file too, so that nothing shows the cut.
+	// isValidPrefix reports whether a prefix of the file is itself a valid file, which makes the truncation
+	// undetectable.
 	looksWhole func(start string) bool
 }
 
+// readFormatTestdata returns the content of the named file in internal/format/testdata.
 func formatSample(t *testing.T, name string) string {
 	content, err := os.ReadFile(filepath.Join("internal/format/testdata", name))
 	if err != nil {
@@ -36,6 +38,7 @@ func formatSample(t *testing.T, name string) string {
 	return string(content)
 }
 
+// compressString compresses content with the given method: "gzip", "zlib", "zstd" or "zip".
 func compressedWith(t *testing.T, method, content string) string {
 	var out bytes.Buffer
 	var w io.WriteCloser
@@ -45,7 +48,7 @@ func compressedWith(t *testing.T, method, content string) string {
 	case "zlib":
 		w = zlib.NewWriter(&out)
 	case "zstd":
-		w, _ = zstd.NewWriter(&out) // only options can fail
+		w, _ = zstd.NewWriter(&out) // only invalid options cause an error
 	case "zip":
 		archive := zip.NewWriter(&out)
 		member, _ := archive.Create("cat/0.wav") // Close returns the error
@@ -63,6 +66,7 @@ func compressedWith(t *testing.T, method, content string) string {
 	return out.String()
 }
 
+// truncationCases returns the test cases for truncated files in each format, including compressed variants.
 func truncations(t *testing.T) []truncation {
 	sample := func(name string) string { return formatSample(t, name) }
 	shard, err := os.ReadFile(filepath.Join(small(20).write(t, 20, 5), "part-00000.arrow"))
@@ -135,7 +139,7 @@ func truncations(t *testing.T) []truncation {
 		cases = append(cases, truncation{name: c.name + ".gz", content: compressedWith(t, "gzip", c.content), opts: c.opts})
 		cases = append(cases, truncation{name: c.name + ".zst", content: compressedWith(t, "zstd", c.content), opts: c.opts})
 	}
-	for _, c := range cases { // a whole file before the truncated one decides the format
+	for _, c := range cases { // add cases in which an intact first file determines the format
 		if c.others == nil && strings.HasPrefix(c.name, "a.") {
 			c.others = map[string]string{"a_0" + c.name[1:]: c.content}
 			c.name = "a_1" + c.name[1:]
@@ -145,14 +149,16 @@ func truncations(t *testing.T) []truncation {
 	return cases
 }
 
-// withoutTarPadding returns an archive up to the first block of its end marker, since no data is lost by a later cut.
+// trimTarPadding removes the zero padding after a tar archive's end marker, because truncating the padding loses no
+// data.
 func withoutTarPadding(archive string) string {
 	const block = 512
 	used := len(strings.TrimRight(archive, "\x00"))
 	return archive[:(used+block-1)/block*block+2*block]
 }
 
-// messagesOf reads all rows of a table or a stream, and returns the warnings and the error.
+// readTableOrStream reads all rows at path, with OpenStream if streamed is true and with Open otherwise. It returns
+// the warnings and any error.
 func messagesOf(t *testing.T, path string, opts shards.Options, streamed bool) (warnings []string, err error) {
 	opts.Nulls = true
 	if !streamed {
@@ -194,7 +200,7 @@ func TestEveryFormatReportsTruncation(t *testing.T) {
 			size := len(c.content)
 			cuts := []int{4, 7, 11, 30, size / 7, size / 3, size/2 + 3, size * 4 / 5, size - 9, size - 1}
 			for _, at := range append([]int{size}, thinned(cuts)...) {
-				if at < 4 || at > size { // fewer bytes than a magic number say nothing
+				if at < 4 || at > size { // a prefix shorter than a magic number cannot be recognized
 					continue
 				}
 				start := c.content[:at]

@@ -42,7 +42,7 @@ func TestVerify(t *testing.T) {
 	}
 }
 
-// Verify reports each bad file once, and no good ones.
+// Verify reports each missing or corrupt file exactly once, and does not report intact files.
 func TestVerifyBad(t *testing.T) {
 	dir := small(60).write(t, 10, 3)
 	shard := func(k string) string { return filepath.Join(dir, "part-0000"+k+".arrow") }
@@ -60,13 +60,14 @@ func TestVerifyBad(t *testing.T) {
 		_, err = f.WriteAt(b, at)
 		return err
 	}
-	// Find the second record batch in the third shard, to damage its length.
+	// Find the second record batch in the third shard, in order to corrupt its length. Each Arrow message starts with
+	// four 0xff bytes.
 	content, err := os.ReadFile(shard("2"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	second := bytes.Index(content[8:], []byte{0xff, 0xff, 0xff, 0xff}) + 8                // after the schema: the first record batch
-	second = bytes.Index(content[second+4:], []byte{0xff, 0xff, 0xff, 0xff}) + second + 4 // the second
+	second := bytes.Index(content[8:], []byte{0xff, 0xff, 0xff, 0xff}) + 8                // the schema
+	second = bytes.Index(content[second+4:], []byte{0xff, 0xff, 0xff, 0xff}) + second + 4 // the first record batch
 	second = bytes.Index(content[second+4:], []byte{0xff, 0xff, 0xff, 0xff}) + second + 4
 	if err := errors.Join(
 		os.Remove(shard("0")),
@@ -94,7 +95,7 @@ func TestVerifyBad(t *testing.T) {
 	}
 }
 
-// Table.Verify finds a shard whose values are lost.
+// Table.Verify uses the checksums in index.json to detect a shard whose values were overwritten with zeros.
 func TestTableVerify(t *testing.T) {
 	dir := newTable(60, batch.Field{Name: "x", Type: batch.Uint8, Shape: []int{100}}).write(t, 20, 0)
 	s := open(t, dir, shards.Options{})
@@ -116,7 +117,7 @@ func TestTableVerify(t *testing.T) {
 	if _, err := f.WriteAt(make([]byte, 1000), 1000); err != nil { // half of the values
 		t.Fatal(err)
 	}
-	again := open(t, dir, shards.Options{}) // Open finds nothing wrong
+	again := open(t, dir, shards.Options{}) // Open does not verify checksums by default
 	want := "shards: " + name + ": file is corrupt: its checksum is "
 	for _, s := range []*shards.Table{s, again} {
 		if err := s.Verify(t.Context()); err == nil || !strings.HasPrefix(err.Error(), want) || !strings.Contains(err.Error(), "shardfeed verify") {
@@ -131,7 +132,7 @@ func TestTableVerify(t *testing.T) {
 	}
 }
 
-// A good shard is bad if its columns differ from those of the others.
+// Verify reports an otherwise valid shard whose schema differs from that of the other shards.
 func TestVerifyDiffer(t *testing.T) {
 	dir := t.TempDir()
 	for name, typ := range map[string]batch.Type{"a.arrow": batch.Int8, "b.arrow": batch.Int16, "c.arrow": batch.Int8} {
@@ -147,8 +148,8 @@ func TestVerifyDiffer(t *testing.T) {
 	}
 }
 
-// Files with columns that Table can't read are reported as unsupported. Nulls are no
-// reason: Options replace them.
+// Verify reports ErrUnsupported for exactly the files whose column types Open rejects. Null values are not reported,
+// because Options can replace them.
 func TestVerifyUnsupported(t *testing.T) {
 	t.Setenv("SHARDFEED_CACHE", t.TempDir())
 	names, err := filepath.Glob("testdata/valid/*.arrow")
@@ -173,8 +174,8 @@ func TestVerifyUnsupported(t *testing.T) {
 	}
 }
 
-// try verifies, opens and reads a file that may be malformed. It returns the number
-// of rows, or 0 if they can't be read, or -1 if the file can't be opened.
+// tryReadFile verifies, opens and reads a file that may be malformed. It returns the row count, 0 if Read fails, or
+// -1 if Open fails.
 func try(tb testing.TB, name string) (rows int) {
 	v, err := shards.Verify(name, nil, func(p shards.Problem) {
 		if p.Err == nil || p.File != name {
@@ -210,7 +211,7 @@ func try(tb testing.TB, name string) (rows int) {
 	return s.Len()
 }
 
-// Reading a damaged Arrow file or stream fails or returns rows, and takes little memory.
+// Reading a corrupt Arrow file or stream either fails or returns rows. It never panics or allocates more than 64 MiB.
 func TestMalformed(t *testing.T) {
 	names, err := filepath.Glob("testdata/valid/*.arrow")
 	if err != nil || len(names) < 20 {
@@ -251,7 +252,6 @@ func TestMalformed(t *testing.T) {
 	}
 }
 
-// Opening a truncated shard fails.
 func TestTruncated(t *testing.T) {
 	content, err := os.ReadFile(filepath.Join(small(5).write(t, 0, 2), "part-00000.arrow"))
 	if err != nil {
@@ -274,7 +274,7 @@ func TestTruncated(t *testing.T) {
 	}
 }
 
-// Reading any bytes fails or returns rows. It never panics.
+// FuzzOpen checks that verifying, opening and reading a file with arbitrary content never panics.
 func FuzzOpen(f *testing.F) {
 	if testing.Short() {
 		f.Skip("it takes long with the race detector, and has one goroutine")
@@ -313,7 +313,7 @@ func FuzzOpen(f *testing.F) {
 	})
 }
 
-// Verify reads data that isn't Arrow completely, names each bad file, and stores nothing.
+// For formats other than Arrow, Verify decodes every row, reports each corrupt file, and writes nothing to the cache.
 func TestVerifyDecoded(t *testing.T) {
 	cache := t.TempDir()
 	t.Setenv("SHARDFEED_CACHE", cache)

@@ -17,7 +17,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// mixed returns a table with columns of all types, small and large.
+// newMixedTypeTable returns a random table with scalar columns of every numeric type, several fixed-size array
+// columns, and a text column.
 func mixed(rows int) table {
 	var fields []batch.Field
 	for typ := batch.Int8; typ <= batch.Float64; typ++ {
@@ -32,8 +33,8 @@ func mixed(rows int) table {
 	)...)
 }
 
-// writeTwins writes the same rows packed and as ordinary Arrow shards. If nulls is set,
-// some values are null.
+// writePackedAndPlain writes want twice, in the packed row-major layout and as ordinary Arrow shards, and returns
+// both directories. If nulls is true, about a fifth of the values in every third column are null.
 func writeTwins(t *testing.T, want table, nulls bool) (packed, plain string) {
 	null := make([][]bool, len(want.fields))
 	for i := range null {
@@ -63,7 +64,7 @@ func writeTwins(t *testing.T, want table, nulls bool) (packed, plain string) {
 	return dirs[0], dirs[1]
 }
 
-// someSamples returns random samples, then some in order.
+// randomSamples returns a list of random row indexes, followed by a run of consecutive indexes.
 func someSamples(rows int) (samples []int) {
 	for range rand.IntN(100) {
 		samples = append(samples, rand.IntN(rows))
@@ -74,7 +75,7 @@ func someSamples(rows int) (samples []int) {
 	return samples
 }
 
-// Packed shards have the same columns and rows as others.
+// Shards in the packed row-major layout have the same schema, nulls and values as ordinary Arrow shards.
 func TestPacked(t *testing.T) {
 	want := mixed(500)
 	for _, nulls := range []bool{false, true} {
@@ -92,7 +93,7 @@ func TestPacked(t *testing.T) {
 				sameRows(t, a, b, someSamples(want.rows))
 			}
 		}
-		if nulls { // Verify refuses them
+		if nulls { // Verify is checked only for shards without nulls
 			continue
 		}
 		if v, err := shards.Verify(packed, nil, func(p shards.Problem) { t.Error(p) }); err != nil || v.Rows != want.rows {
@@ -101,7 +102,7 @@ func TestPacked(t *testing.T) {
 	}
 }
 
-// sameRows reads a batch from two tables and compares all columns.
+// checkSameRows reads the given samples from tables a and b, and checks that all columns are equal.
 func sameRows(t *testing.T, a, b *shards.Table, samples []int) {
 	t.Helper()
 	x, errA := a.Read(t.Context(), batch.Step{Samples: samples})
@@ -118,9 +119,11 @@ func sameRows(t *testing.T, a, b *shards.Table, samples []int) {
 	}
 }
 
+// Shards in the packed row-major layout report the same errors for null values as ordinary Arrow shards, and apply
+// Options.Fill in the same way.
 func TestPackedNulls(t *testing.T) {
 	packed, plain := writeTwins(t, mixed(500), true)
-	for _, column := range []string{"int16 again", "pair", "text"} { // 3, 21 and 24 are null
+	for _, column := range []string{"int16 again", "pair", "text"} { // the columns at indexes 3, 21 and 24 contain nulls
 		opts := shards.Options{Columns: []string{column}}
 		_, errA := shards.Open(packed, opts)
 		_, errB := shards.Open(plain, opts)
@@ -175,7 +178,7 @@ func TestMatrices(t *testing.T) {
 	}
 }
 
-// floats converts the values of a column one by one.
+// toFloat32s converts the values in c to float32.
 func floats(c batch.Column) (values []float32) {
 	if c.Type != batch.Float16 {
 		return batch.Append(values, c)
@@ -186,6 +189,8 @@ func floats(c batch.Column) (values []float32) {
 	return values
 }
 
+// A matrix in Options.Matrices contains the listed columns, or all remaining columns if its list is nil. Open
+// rejects conflicting or invalid selections.
 func TestMatrixOfOthers(t *testing.T) {
 	dir := newTable(9, batch.Field{Name: "a", Type: batch.Int32}, batch.Field{Name: "label", Type: batch.Int32}, batch.Field{Name: "b", Type: batch.Int32}).write(t, 5, 0)
 	for _, c := range []struct {
@@ -222,20 +227,20 @@ func TestMatrixOfOthers(t *testing.T) {
 	}
 }
 
-// BenchmarkTable reads a table of 40 small columns in random order, beside a loop that
-// copies the same rows of one matrix.
+// BenchmarkTable reads a table of 40 scalar columns in random order. It reports the speed relative to a plain loop
+// that copies rows from an in-memory matrix.
 func BenchmarkTable(b *testing.B) {
 	const rows, numbers, size = 500_000, 40, 2048
 	var fields []batch.Field
 	for i := range numbers {
 		typ := batch.Float32
-		if i == 0 || i > 13 { // as in Criteo's logs of clicks
+		if i == 0 || i > 13 { // as in the Criteo click logs
 			typ = batch.Int32
 		}
 		fields = append(fields, batch.Field{Name: fmt.Sprint(i), Type: typ})
 	}
 	columns := newTable(rows, fields...).all()
-	all, err := mmap.Anonymous(4 * rows * numbers) // in huge pages, as numpy has it
+	all, err := mmap.Anonymous(4 * rows * numbers) // uses huge pages, as NumPy does
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -295,7 +300,7 @@ func BenchmarkTable(b *testing.B) {
 				}
 				rows.Release()
 			}
-			// They take turns, so that other work on the machine slows both.
+			// Alternate between the baseline and the table, so that background load affects both equally.
 			var ratios []float64
 			for i := 0; b.Loop(); i++ {
 				var times [2]time.Duration

@@ -14,8 +14,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// A block of a wide table has several passages of text, and a shard ends inside such a block. The
-// numbers of rows are those of the release 462510b.
+// A CSV file with 3000 columns is divided into shards at the same rows as in commit 462510b. The decoder combines
+// several sections of a wide file into one block, and here a shard boundary falls inside a block.
 func TestShardsOfAWideTableEndWhereTheyDid(t *testing.T) {
 	long.Test(t)
 	if testing.Short() {

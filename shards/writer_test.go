@@ -17,7 +17,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
 )
 
-// Arrow's library and Read find what was written, for all types and kinds of shapes.
+// Both Table.Read and the Apache Arrow library read back the values that a Writer wrote, for every element type and
+// for scalar, fixed-size and variable-length shapes.
 func TestRoundTrip(t *testing.T) {
 	for typ := batch.Int8; typ <= batch.Float64; typ++ {
 		for _, shape := range [][]int{nil, {1}, {3}, {2, 3}, {4, 1, 2}, {-1}, {-1, 1}, {-1, 3, 2}} {
@@ -45,7 +46,7 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
-// However many rows a Write has, the files are the same.
+// The output files are identical regardless of how the rows are divided among calls to Write.
 func TestWriteInPieces(t *testing.T) {
 	for _, want := range []table{small(100), ragged(100)} {
 		whole := want.write(t, 33, 7)
@@ -60,7 +61,7 @@ func TestWriteInPieces(t *testing.T) {
 				if err := w.Write(columns...); err != nil {
 					t.Fatal(err)
 				}
-				for _, c := range columns { // Write must not keep their memory
+				for _, c := range columns { // Write must not retain the caller's buffers
 					clear(c.Data)
 					clear(c.Offsets)
 				}
@@ -98,14 +99,14 @@ func TestManifestOfWriter(t *testing.T) {
 	}
 }
 
-// By default a record batch has about 1 MiB.
+// By default, the Writer limits a record batch to about 1 MiB.
 func TestWriterDefaults(t *testing.T) {
 	row := batch.Field{Name: "x", Type: batch.Uint8, Shape: []int{300_000}}
 	dir := newTable(10, row).write(t, 0, 0)
 	if _, batches := readArrow(t, dir, []batch.Field{row}); !slices.Equal(batches, []int{3, 3, 3, 1}) {
 		t.Errorf("record batches of %v rows", batches)
 	}
-	// Large limits allocate nothing.
+	// Huge limits must not cause huge allocations.
 	w, err := shards.Create(filepath.Join(t.TempDir(), "shards"), shards.WriterConfig{RowsPerShard: 1 << 50, RowsPerBatch: 1 << 50})
 	if err != nil {
 		t.Fatal(err)
@@ -142,7 +143,7 @@ func TestCreateErrors(t *testing.T) {
 	}
 }
 
-// Write refuses wrong columns, and says what is wrong. Then right ones work.
+// Write rejects invalid columns with a descriptive error, and the Writer remains usable afterwards.
 func TestWriteErrors(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "shards")
 	w, err := shards.Create(dir, shards.WriterConfig{})
@@ -208,7 +209,7 @@ func TestWriteErrors(t *testing.T) {
 	compare(t, s, want, 0, 1)
 }
 
-// The first Write says which columns there are. Without one, Close fails.
+// Close fails and leaves no files if Write was never called, because the first Write defines the schema.
 func TestCloseWithoutWrite(t *testing.T) {
 	parent := t.TempDir()
 	w, err := shards.Create(filepath.Join(parent, "shards"), shards.WriterConfig{})
@@ -225,7 +226,7 @@ func TestCloseWithoutWrite(t *testing.T) {
 	}
 }
 
-// list returns the names of the files in a directory.
+// listDir returns the names of the entries in dir.
 func list(t *testing.T, dir string) (names []string) {
 	t.Helper()
 	entries, err := os.ReadDir(dir)
@@ -287,7 +288,7 @@ func TestCreateInTheWay(t *testing.T) {
 	}
 }
 
-// Close replaces a directory that was created after Create only if it is empty.
+// If the output directory appears between Create and Close, Close replaces it only if it is empty.
 func TestCloseInTheWay(t *testing.T) {
 	for _, files := range []bool{false, true} {
 		parent := t.TempDir()
@@ -329,7 +330,7 @@ func TestCloseInTheWay(t *testing.T) {
 	}
 }
 
-// A relative path stays valid if the process changes its directory.
+// A Writer resolves a relative output path in Create, so a later change of the working directory does not affect it.
 func TestWriterChdir(t *testing.T) {
 	start := t.TempDir()
 	t.Chdir(start)
@@ -348,7 +349,7 @@ func TestWriterChdir(t *testing.T) {
 	compare(t, open(t, filepath.Join(start, "shards"), shards.Options{}), want, 2, 1)
 }
 
-// If writing fails, so do all later calls, and no files are left.
+// After an I/O error, Write and Close keep returning that error, and no files are left behind.
 func TestWriteFails(t *testing.T) {
 	parent := t.TempDir()
 	want := small(25)

@@ -22,7 +22,8 @@ func zstdOf(t *testing.T, content []byte) []byte {
 	return z.EncodeAll(content, nil)
 }
 
-// pzstd puts a skippable frame with its size before each frame.
+// Zstandard files that contain skippable frames are read correctly. The pzstd tool writes a skippable frame before
+// each data frame, to record the data frame's size.
 func TestZstdSkippableFrames(t *testing.T) {
 	for i, name := range []string{"jsonl/lines.jsonl", "csv/a.csv", "webdataset/train-0.tar", "x.npy", "datasets.parquet", "tokens/gpt2.bin"} {
 		plain := filepath.Join("internal/format/testdata", name)
@@ -46,14 +47,14 @@ func TestZstdSkippableFrames(t *testing.T) {
 		}
 		sameContent(t, plain, opts, opts, dir, newWatchedStore(t, dir).url+packed)
 	}
-	// These tokens only look like such a frame.
+	// This token file happens to start with the magic number of a skippable frame, but is not compressed.
 	dir := putFiles(t, t.TempDir(), map[string]string{"train.bin": "\x50\x2a\x4d\x18\x02\x00\x00\x00\x01\x00\x02\x00\x03\x00\x04\x00"})
 	checkWarning(t, dir, shards.Options{Tokens: 4}, 2, "")
 }
 
 func TestZstdWindow(t *testing.T) {
 	const text = "{\"a\":1}\n"
-	frame := func(windowLog byte) string { // one raw block
+	frame := func(windowLog byte) string { // a frame with one uncompressed block
 		return "\x28\xb5\x2f\xfd\x00" + string([]byte{(windowLog - 10) << 3, byte(len(text))<<3 | 1, 0, 0}) + text
 	}
 	checkWarning(t, putFiles(t, t.TempDir(), map[string]string{"a.jsonl.zst": frame(27)}), shards.Options{}, 1, "")

@@ -6,7 +6,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	if os.Getenv("MIXTURE_JOB") != "" { // the test has started itself as a rank
+	if os.Getenv("MIXTURE_JOB") != "" { // the test binary was re-executed as one of the ranks
 		main()
 		return
 	}
