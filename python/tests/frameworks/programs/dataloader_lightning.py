@@ -284,9 +284,8 @@ def with_other_settings():
     with pytest.warns(UserWarning, match="some rows will be repeated.*world size changed from 2 to 1"):
         losses(1, DataLoader(Rows(), 6, shuffle=True), resume="plain-2/step=6.ckpt")
     assert len(losses(1, DataLoader(Rows(), 6, shuffle=True), resume="plain-2/epoch=0.ckpt")) == 8
-    assert (
-        len(losses(1, DataLoader(Rows(), 4, shuffle=True), resume="plain-1/epoch=0.ckpt")) == 12
-    )  # the batch size may change between epochs
+    # The batch size may change between epochs.
+    assert len(losses(1, DataLoader(Rows(), 4, shuffle=True), resume="plain-1/epoch=0.ckpt")) == 12
 
 
 def with_and_without_the_launcher():

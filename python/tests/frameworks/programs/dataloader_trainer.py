@@ -55,9 +55,8 @@ def resumes(rank, world):
         assert losses(Stream(), 2, save_strategy="no") == want[2:]
         want = losses(Rows(), save_steps=4)
         assert losses(Rows(), 4, save_strategy="no", dataloader_num_workers=1) == want[4:]
-        grouped = LengthGroupedSampler(
-            3, lengths=list(range(24))
-        )  # this sampler has no set_epoch, and uses the global RNG
+        # This sampler has no set_epoch, and uses the global RNG.
+        grouped = LengthGroupedSampler(3, lengths=list(range(24)))
         want = losses(Rows(), sampler=grouped, save_steps=2)
         for step in 4, 6:
             assert losses(Rows(), step, sampler=grouped, save_strategy="no") == want[step:], step
