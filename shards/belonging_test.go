@@ -179,7 +179,7 @@ func TestFilesWithoutBytes(t *testing.T) {
 	var bad []string
 	v, err := shards.Verify(putFiles(t, t.TempDir(), lines), nil, func(p shards.Problem) { bad = append(bad, p.File) })
 	if err != nil || v != (shards.Verified{Files: 4, Bad: 1, Rows: 4}) || !strings.HasSuffix(fmt.Sprint(bad), "/1.jsonl.zst]") {
-		t.Errorf("got %+v, %q and %v", v, bad, err)
+		t.Errorf("Verify = %+v, bad files %q, error %v; want 4 files and 4 rows, with only 1.jsonl.zst bad", v, bad, err)
 	}
 }
 

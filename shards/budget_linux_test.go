@@ -91,7 +91,7 @@ func TestShuffleThatRefetchesWarns(t *testing.T) {
 		b.Release()
 	}
 	if !warned.Load() {
-		t.Error("no warning")
+		t.Error("got no warning that reading is slow")
 	}
 }
 
@@ -115,7 +115,7 @@ func TestOneBudgetForAll(t *testing.T) {
 				checkBudget(t, opts)
 			}
 			if warned.Load() != (parts < 6) {
-				t.Errorf("room for %d parts: warned: %t", parts, warned.Load())
+				t.Errorf("cache of %d parts: warned = %t, want a warning only below 6 parts", parts, warned.Load())
 			}
 		})
 	}

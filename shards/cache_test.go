@@ -93,7 +93,7 @@ func TestRepairKeepsForeignFiles(t *testing.T) {
 		}
 		checkRows(t, open(t, data, shards.Options{Cache: cache}), batch.Step{Samples: []int{2, 0}})
 		if got := matches(t, dir+".kept-*", "*"); len(got) != 1 || filepath.Base(got[0]) != "notes" {
-			t.Errorf("%s: kept %q", part, got)
+			t.Errorf("%s: preserved files = %q, want only notes", part, got)
 		}
 	}
 }
@@ -132,7 +132,7 @@ func TestCategoriesAreTheSameFromTheCache(t *testing.T) {
 	}
 	for _, cache := range []string{"cold", "warm"} {
 		if got := open(t, file, opts).Categories(); got != nil {
-			t.Errorf("with a %s cache, they are %#v", cache, got)
+			t.Errorf("%s cache: Categories() = %#v, want nil", cache, got)
 		}
 	}
 }

@@ -31,15 +31,15 @@ func TestOneNewFileDecodesLittle(t *testing.T) {
 			store.touched()
 			sameContent(t, dir, shards.Options{}, warm, store.url+braced(files))
 			if got := store.touched(); len(got) > 4 || !slices.Contains(got, name) {
-				t.Errorf("after writing %s, it has read %q", name, got)
+				t.Errorf("after writing %s, downloaded %q; want that file and at most 3 more", name, got)
 			}
 		}
 		if got := matches(t, warm.Cache, "*", "about.json"); len(got) != 2 { // one entry for each distinct URL pattern
-			t.Errorf("the cache has %q", got)
+			t.Errorf("cache entries = %q, want 2", got)
 		}
 		warm.Columns = []string{"id"}
 		if sameContent(t, dir, shards.Options{Columns: warm.Columns}, warm, store.url+braced(files)); store.touched() != nil {
-			t.Error("a complete entry doesn't serve for one of its columns")
+			t.Error("selecting one column of a fully cached dataset downloaded files again")
 		}
 	}
 }
@@ -67,10 +67,10 @@ func TestCountingKeepsToTheBudget(t *testing.T) {
 	}
 	table := open(t, store.url+braced(files), opts)
 	if kept := matches(t, opts.Cache, "*", "*", "shards"); len(kept) == 0 || len(kept) > 10 {
-		t.Errorf("it has kept %d files of 10 kB", len(kept))
+		t.Errorf("%d files of 10 kB are cached, want 1 to 10", len(kept))
 	}
 	if len(said) != 1 || !strings.Contains(said[0], "downloading 30") || !strings.Contains(said[0], "shardfeed index") {
-		t.Errorf("it has said %q", said)
+		t.Errorf("warnings = %q, want one that reports 30 downloads and suggests an index", said)
 	}
 	if err := table.Follow(func(int, int) iter.Seq[batch.Step] { return slices.Values([]batch.Step{all(table)}) }); err != nil {
 		t.Errorf("an order that needs all files: %v", err)

@@ -53,7 +53,7 @@ func TestLateFault(t *testing.T) {
 	writeValues(t, name, []item{{[]int64{1, 2}}}, []item{{[]int64{3}}})
 	table := open(t, name, shards.Options{Cache: dir, Columns: []string{"ID"}})
 	if got := integersIn(t, table, "ID", 1, 0); !slices.Equal(got, []int64{1, 0}) || !slices.Equal(table.Rows(), []int{1, 1}) {
-		t.Errorf("rows %v in shards of %v", got, table.Rows())
+		t.Errorf("IDs = %v, shard sizes = %v; want [1 0] and [1 1]", got, table.Rows())
 	}
 	if _, err := open(t, name, shards.Options{Cache: dir}).Read(t.Context(), batch.Step{Samples: []int{1}}); err == nil || !strings.Contains(err.Error(), `row group 1: column "V.X"`) {
 		t.Errorf("with all columns: %v", err)
@@ -80,7 +80,7 @@ func TestCategoriesOfSplits(t *testing.T) {
 		for range 2 { // the second iteration reads from the cache
 			table := open(t, filepath.Join(dir, c.path), opts)
 			if got := fmt.Sprint(integersIn(t, table, "V", 0, 1), table.Columns()[1].Classes); got != "[2 1] [a b c]" {
-				t.Errorf("%s: %s", c.other, got)
+				t.Errorf("%s: codes and categories = %s, want [2 1] [a b c]", c.other, got)
 			}
 		}
 	}

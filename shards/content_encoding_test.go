@@ -168,7 +168,7 @@ func TestUnsizedFileThatChanges(t *testing.T) {
 	}))
 	_, _, err := readAndListen(t, server.URL+"/a.jsonl", shards.Options{})
 	if err == nil || !strings.Contains(err.Error(), "truncated") {
-		t.Error(err)
+		t.Errorf("got error %v, want one that contains %q", err, "truncated")
 	}
 }
 
@@ -187,6 +187,6 @@ func TestUnsizedFileThatIsReplaced(t *testing.T) {
 	}))
 	_, _, err := readAndListen(t, server.URL+"/a.jsonl", shards.Options{})
 	if err == nil || !strings.Contains(err.Error(), "changed") {
-		t.Error(err)
+		t.Errorf("got error %v, want one that contains %q", err, "changed")
 	}
 }

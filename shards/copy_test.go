@@ -132,7 +132,7 @@ func TestFollowOnce(t *testing.T) {
 		for part := range parts {
 			names, err := filepath.Glob(filepath.Join(cache, "*", fmt.Sprintf("%05d", part), "shards"))
 			if err != nil || part < (step.Index+1)/2 && len(names) > 0 || part == step.Index/2 && step.Index%2 == 0 && len(names) == 0 {
-				t.Fatalf("after step %d: part %d: %v, %v", step.Index, part, names, err)
+				t.Fatalf("after step %d: part %d has cached shards %v (error %v); want finished parts evicted and the current part cached", step.Index, part, names, err)
 			}
 		}
 	}
@@ -160,7 +160,7 @@ func TestJoin(t *testing.T) {
 		}
 		table := open(t, dir, shards.Options{Checksums: true})
 		if !slices.Equal(table.Rows(), []int{4, 4, 2, 5, 5, 4}) {
-			t.Fatalf("shards of %v rows", table.Rows())
+			t.Fatalf("shard sizes = %v, want [4 4 2 5 5 4]", table.Rows())
 		}
 		for _, row := range rows {
 			if rowOf(t, table, row, nil) != rowOf(t, from, row, nil) {
@@ -169,7 +169,7 @@ func TestJoin(t *testing.T) {
 		}
 	}
 	if names, _ := filepath.Glob(filepath.Join(dir, ".*")); len(names) > 0 {
-		t.Errorf("%v are left", names)
+		t.Errorf("leftover temporary files: %v", names)
 	}
 	other := writeRows(t, open(t, "testdata/huggingface/tensors", shards.Options{}), rows[:3], 4)
 	if err := shards.Join(filepath.Join(t.TempDir(), "joined"), other, a); err == nil || !strings.Contains(err.Error(), "schema mismatch") {
@@ -220,7 +220,7 @@ func TestPartitions(t *testing.T) {
 	for _, path := range []string{"", "year=*", "*/*.arrow", "{year=2025,year=2026}"} {
 		table := open(t, filepath.Join(dir, path), shards.Options{Cache: t.TempDir()})
 		if c := table.Columns(); table.Len() != 10 || c[len(c)-1].Name != "year" {
-			t.Errorf("%s: %d rows of %v", path, table.Len(), c)
+			t.Errorf("%s: got %d rows with columns %v, want 10 rows with year as the last column", path, table.Len(), c)
 		}
 	}
 }

@@ -58,7 +58,7 @@ func TestMissingHeader(t *testing.T) {
 				rows, warnings, err := readAndListen(t, filepath.Join(dir, name), shards.Options{})
 				warnings = slices.DeleteFunc(warnings, func(s string) bool { return !strings.Contains(s, "looks like a row of data") })
 				if err != nil || rows != 30-want || len(warnings) != want {
-					t.Errorf("%s: %d rows, %q, %v", name, rows, warnings, err)
+					t.Errorf("%s: got %d rows, warnings %q, error %v; want %d rows and %d warnings", name, rows, warnings, err, 30-want, want)
 				}
 			}
 		})
@@ -77,7 +77,7 @@ func TestIndexingWarnsOfMissingHeader(t *testing.T) {
 	opts := shards.Options{Cache: t.TempDir(), Warn: func(message string) { warnings = append(warnings, message) }}
 	_, err := shards.WriteIndex(dir, filepath.Join(t.TempDir(), "list.index"), shards.IndexOptions{Options: opts})
 	if err != nil || len(warnings) != 1 || !strings.Contains(warnings[0], "looks like a row of data") {
-		t.Errorf("%q, %v", warnings, err)
+		t.Errorf("got warnings %q, error %v; want one warning about a missing header", warnings, err)
 	}
 }
 
@@ -104,7 +104,7 @@ func TestHeadersThatResembleData(t *testing.T) {
 		dir := putFiles(t, t.TempDir(), map[string]string{"a.csv": header + "\n" + lines(row)})
 		rows, warnings, err := readAndListen(t, dir, shards.Options{})
 		if rows != 30 || warnings != nil || err != nil {
-			t.Errorf("%s: %d rows, %q, %v", header, rows, warnings, err)
+			t.Errorf("%s: got %d rows, warnings %q, error %v; want 30 rows and no warnings", header, rows, warnings, err)
 		}
 	}
 }

@@ -35,7 +35,7 @@ func TestCSVEncodingOfOtherColumns(t *testing.T) {
 	} {
 		dir := jsonFolder(t, ".csv", texts...)
 		if got, said := jsonHead(t, dir, shards.Options{Cache: t.TempDir(), Columns: []string{"n"}}); got != "n=[1 1 1]" {
-			t.Errorf("%s: got %s (%s)", line, got, said)
+			t.Errorf("%s: got %s (%s), want n=[1 1 1]", line, got, said)
 		}
 		checkJSON(t, dir, shards.Options{}, "", line+": the text is not valid UTF-8")
 	}

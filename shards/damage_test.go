@@ -169,7 +169,7 @@ func TestDamageWithoutTheSource(t *testing.T) {
 	for range 2 {
 		_, err := table.Read(t.Context(), stepOf(4000))
 		if err == nil || !strings.Contains(err.Error(), shard+": the cache file is corrupt") || !strings.Contains(err.Error(), "403") {
-			t.Errorf("the error is %v", err)
+			t.Errorf("Read error = %v, want both the corrupt cache file and status 403", err)
 		}
 	}
 	server.SetFault(nil)

@@ -73,13 +73,13 @@ func TestDecode(t *testing.T) {
 	for range 3 { // the first iteration decodes on demand, and later ones use the cache
 		table := open(t, dir, opts)
 		if table.Len() != 161 || !slices.Equal(table.Rows(), rows) {
-			t.Fatalf("%d rows, %v", table.Len(), table.Rows())
+			t.Fatalf("got %d rows in shards of %v, want 161 in shards of %v", table.Len(), table.Rows(), rows)
 		}
 		for i := 0; i < 161; i += 7 {
 			checkRows(t, table, batch.Step{Samples: order[i : i+7]})
 		}
 		if _, err := table.Read(t.Context(), batch.Step{Samples: []int{161}}); err == nil {
-			t.Error("row 161 was read")
+			t.Error("reading the out-of-range row 161 succeeded")
 		}
 		if err := table.Close(); err != nil {
 			t.Fatal(err)
@@ -88,7 +88,7 @@ func TestDecode(t *testing.T) {
 	// A system crash may leave truncated files in the cache.
 	files, err := filepath.Glob(filepath.Join(opts.Cache, "*", "*", "shards", "part-00000.arrow"))
 	if err != nil || len(files) < len(rows) {
-		t.Fatal(files, err)
+		t.Fatalf("cached shards = %q, error %v; want one per file", files, err)
 	}
 	if err := os.Truncate(files[3], 100); err != nil {
 		t.Fatal(err)
@@ -126,7 +126,7 @@ func TestCacheRemovedWhileRead(t *testing.T) {
 		checkRows(t, table, batch.Step{Samples: []int{row}})
 	}
 	if got := names(); len(got) != 1 {
-		t.Errorf("the cache has %q", got)
+		t.Errorf("metadata files in the cache = %q, want 1", got)
 	}
 }
 
@@ -158,13 +158,13 @@ func TestUnits(t *testing.T) {
 	}
 	defer b.Release()
 	if got := batch.View[int64](b.Column("when")); !slices.Equal(got, []int64{1_000_000, -2_000_000, 1, 3_000_000}) {
-		t.Errorf("the times are %v", got)
+		t.Errorf("timestamps = %v, want [1000000 -2000000 1 3000000]", got)
 	}
 	if err := parquet.WriteFile(filepath.Join(dir, "2.parquet"), []millis{{1 << 60}}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := shards.Open(dir, opts); err == nil || !strings.Contains(err.Error(), `column "when" mixes time units 1ms and 1µs, and some values are out of range`) {
-		t.Errorf("a time that microseconds can't have: %v", err)
+		t.Errorf("Open error = %v, want a timestamp overflow", err)
 	}
 }
 
@@ -190,7 +190,7 @@ func TestNullInList(t *testing.T) {
 	}
 	defer b.Release()
 	if got := batch.View[float64](b.Column("x")); !slices.Equal(got, []float64{1.5, -1, 1.5, 1.5}) {
-		t.Errorf("the values are %v", got)
+		t.Errorf("values = %v, want [1.5 -1 1.5 1.5]", got)
 	}
 }
 
@@ -229,7 +229,7 @@ func TestCacheRemovesRemains(t *testing.T) {
 	open(t, writeParts(t, 3), shards.Options{Cache: cache, CacheSize: 1})
 	got, err := filepath.Glob(filepath.Join(cache, "[^i.]*"))
 	if err != nil || len(got) != 3 || slices.Contains(got, filepath.Join(cache, "csv-0123456789abcdef")) {
-		t.Errorf("the cache has %q, %v", got, err)
+		t.Errorf("cache directories = %q, error %v; want only csv-0123456789abcdef removed", got, err)
 	}
 }
 
@@ -250,7 +250,7 @@ func TestSmallCache(t *testing.T) {
 			checkRows(t, table, step)
 		}
 		if size := sizeOf(opts.Cache); size > 300_000 {
-			t.Errorf("the cache has %d bytes", size)
+			t.Errorf("cache size = %d bytes, want at most 300000", size)
 		}
 	}
 	table = open(t, dir, opts)
@@ -259,11 +259,11 @@ func TestSmallCache(t *testing.T) {
 		checkRows(t, table, batch.Step{Samples: []int{0}})
 	}
 	if size := sizeOf(opts.Cache); size > 300_000 {
-		t.Errorf("the cache keeps %d bytes", size)
+		t.Errorf("cache size = %d bytes, want at most 300000", size)
 	}
 	large := sampler.Distributed{Order: order.Order, Global: 6000}
 	if err := open(t, dir, opts).Follow(large.Batches().Epoch); err != nil {
-		t.Errorf("each step finishes its two parts: %v", err)
+		t.Errorf("Follow rejected an order that needs only two parts per step: %v", err)
 	}
 	order.Order = sampler.Shuffled(60_000)
 	err := open(t, dir, opts).Follow(order.Batches().Epoch)
@@ -375,7 +375,7 @@ func TestDecodeFails(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := shards.Open(dir, shards.Options{Cache: t.TempDir(), Context: ctx}); !errors.Is(err, context.Canceled) {
-		t.Errorf("after the end of the context: %v", err)
+		t.Errorf("Open error = %v, want context.Canceled", err)
 	}
 }
 
@@ -423,7 +423,7 @@ func TestSplitsWithOthers(t *testing.T) {
 		}
 		split, ok := errors.AsType[*shards.SplitError](err)
 		if ok != (c.want > 0) || ok && len(split.Splits) != c.want || !ok && err != nil {
-			t.Errorf("%s: %v", c.names, err)
+			t.Errorf("%s: Open error = %v, want %d splits", c.names, err, c.want)
 		}
 	}
 }
@@ -445,7 +445,7 @@ func TestTypesOfSeveralFiles(t *testing.T) {
 			t.Fatal(err)
 		}
 		if zip, n := string(b.Column("zip").Data), batch.View[float64](b.Column("n")); zip != "007K1Atrue" || !slices.Equal(n, []float64{1, 2.5, 3}) {
-			t.Errorf("got %q and %v", zip, n)
+			t.Errorf("zip = %q, n = %v; want 007K1Atrue and [1 2.5 3]", zip, n)
 		}
 		b.Release()
 		if err := table.Close(); err != nil {
@@ -477,10 +477,10 @@ func TestSkipBad(t *testing.T) {
 	}
 	defer b.Release()
 	if got := batch.View[int64](b.Column("a")); table.Len() != 3 || !slices.Equal(got, []int64{1, 3, 5}) {
-		t.Errorf("%d rows, %v", table.Len(), got)
+		t.Errorf("got %d rows with values %v, want [1 3 5]", table.Len(), got)
 	}
 	if len(skipped) != 2 || !strings.HasPrefix(skipped[0], name+": row 1: line 2: ") || !strings.HasPrefix(skipped[1], name+": row 3: line 4: ") {
-		t.Errorf("skipped %q", skipped)
+		t.Errorf("skipped %q, want rows 1 and 3", skipped)
 	}
 	opts.SkipBad, opts.Cache = 1, t.TempDir()
 	if _, err := shards.Open(name, opts); err == nil || !strings.Contains(err.Error(), "more than 1 rows cannot be read") {

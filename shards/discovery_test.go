@@ -182,7 +182,7 @@ func TestFilesOfConfigs(t *testing.T) {
 	}
 	opts.Config = "en"
 	if rows, err := rowsAt(t, converted, opts); rows != "1" {
-		t.Errorf("%q, %v", rows, err)
+		t.Errorf("config en: got rows %q, error %v; want row 1", rows, err)
 	}
 }
 

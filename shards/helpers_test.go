@@ -136,11 +136,11 @@ func compare(tb testing.TB, s *shards.Table, want table, samples ...int) {
 	step := batch.Step{Epoch: 3, Index: 4, Samples: samples}
 	b, err := s.Read(tb.Context(), step)
 	if err != nil {
-		tb.Fatalf("%v: %v", samples, err)
+		tb.Fatalf("Read(%v): %v", samples, err)
 	}
 	defer b.Release()
 	if b.Epoch != 3 || b.Index != 4 || !slices.Equal(b.Samples, samples) || b.Layout.Rows() != len(samples) {
-		tb.Errorf("%+v of %d rows for %+v", b.Step, b.Layout.Rows(), step)
+		tb.Errorf("got step %+v with %d rows, want step %+v", b.Step, b.Layout.Rows(), step)
 	}
 	for _, field := range s.Fields() {
 		c := slices.IndexFunc(want.fields, func(f batch.Field) bool { return f.Equal(field) })

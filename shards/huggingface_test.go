@@ -38,7 +38,7 @@ func TestDatasets(t *testing.T) {
 		Columns map[string]string
 	}
 	if err := json.Unmarshal(text, &sets); err != nil || len(sets) < 4 {
-		t.Fatal(len(sets), err)
+		t.Fatalf("expected.json has %d datasets, error %v; want at least 4", len(sets), err)
 	}
 	for name, want := range sets {
 		if len(want.Columns) == 0 {
@@ -72,15 +72,15 @@ func TestColumns(t *testing.T) {
 	s := open(t, "testdata/huggingface/images", shards.Options{})
 	c := s.Columns()
 	if c[0].Kind != "image" || !c[0].Ragged() || c[1].Kind != "number" || !slices.Equal(c[1].Classes, []string{"cat", "dog", "owl"}) {
-		t.Errorf("%v", c)
+		t.Errorf("columns = %v, want a variable-length image and a label with the classes cat, dog and owl", c)
 	}
 	s = open(t, "testdata/huggingface/images", shards.Options{Columns: []string{"label", "image.bytes"}})
 	if got := fmt.Sprint(s.Fields()); got != "[label int64 image.bytes uint8[-1]]" {
-		t.Error(got)
+		t.Errorf("fields = %s, want [label int64 image.bytes uint8[-1]]", got)
 	}
 	s = open(t, "testdata/huggingface/mixed", shards.Options{Columns: []string{"tags", "pos.deep.y"}})
 	if c := s.Columns(); !slices.Equal(c[0].Classes, []string{"a", "b"}) || c[1].Kind != "bool" || c[1].Type != batch.Uint8 {
-		t.Errorf("%v", c)
+		t.Errorf("columns = %v, want the classes a and b, and a bool stored as uint8", c)
 	}
 }
 
@@ -98,7 +98,7 @@ func TestNulls(t *testing.T) {
 	}
 	for _, fill := range []map[string]float64{{"none": 1}, {"n": 0.5}, {"n": 1 << 31}, {"ok": -1}} {
 		if _, err := shards.Open(dir, shards.Options{Fill: fill}); err == nil || !strings.Contains(err.Error(), "Options.Fill") {
-			t.Errorf("%v: %v", fill, err)
+			t.Errorf("Fill %v: got %v, want an error about Options.Fill", fill, err)
 		}
 	}
 	s := open(t, dir, shards.Options{Fill: map[string]float64{"n": -100, "ok": 0, "text": 0, "list": 2.5, "pair": 7, "image": 0}})
@@ -171,7 +171,7 @@ func TestDatasetFolders(t *testing.T) {
 		t.Error(err)
 	}
 	if s := open(t, filepath.Join(dir, "a-train*.arrow"), shards.Options{}); s.Len() != 5 {
-		t.Errorf("%d rows", s.Len())
+		t.Errorf("got %d rows, want 5", s.Len())
 	}
 	write("state.json", `{"_split": null, "_data_files": [{"filename": "b-test.arrow"}, {"filename": "a-train-00000-of-00001.arrow"}]}`)
 	s := open(t, dir, shards.Options{})
@@ -204,7 +204,7 @@ func TestVerifyTensors(t *testing.T) {
 	}
 	at := bytes.Index(content, []byte("\x00\x00\x00\x00\x03\x00\x00\x00\x06\x00\x00\x00\x09\x00\x00\x00"))
 	if at < 0 {
-		t.Fatal("no offsets")
+		t.Fatal("list offsets not found in the test file")
 	}
 	content[at+4] = 2
 	name := filepath.Join(t.TempDir(), "x.arrow")
@@ -213,6 +213,6 @@ func TestVerifyTensors(t *testing.T) {
 	}
 	var problems []shards.Problem
 	if v, err := shards.Verify(name, nil, func(p shards.Problem) { problems = append(problems, p) }); err != nil || v.Bad != 1 || !strings.Contains(problems[0].String(), `column "a2"`) {
-		t.Errorf("%+v, %v, %v", v, err, problems)
+		t.Errorf("Verify = %+v, %v with problems %v; want one problem in column a2", v, err, problems)
 	}
 }

@@ -224,7 +224,7 @@ func TestIndexReadsOnlyWhatIsNeeded(t *testing.T) {
 	table := open(t, writeIndex(t, data, filepath.Join(t.TempDir(), "any name"), shards.Options{}), quietly(t, shards.Options{}))
 	store.touched()
 	if ids, got := integersIn(t, table, "id", 3), store.touched(); ids[0] != 106 || !table.Remote() || !slices.Equal(got, []string{"06.parquet"}) {
-		t.Errorf("row 3 is %v, from %q", ids, got)
+		t.Errorf("row 3 has ID %v and downloaded %q, want 106 from the remote file 06.parquet", ids, got)
 	}
 	cache := t.TempDir()
 	if open(t, data, shards.Options{Cache: cache}); matches(t, cache, "*", "*", "shards") != nil {
@@ -271,7 +271,7 @@ func TestIndexOfAServerWithoutVersions(t *testing.T) {
 	data, file, warnings := server.URL+"/a.csv", filepath.Join(t.TempDir(), "a.index"), ""
 	opts := shards.Options{Cache: t.TempDir(), Warn: func(message string) { warnings += message }}
 	if _, err := shards.WriteIndex(data, file, shards.IndexOptions{Options: opts}); err != nil || !strings.Contains(warnings, "no ETag") {
-		t.Fatalf("%v, with the warnings %q", err, warnings)
+		t.Fatalf("got error %v, warnings %q; want a warning about the missing ETag", err, warnings)
 	}
 	server.SetFault(testserver.ETag("1"))
 	sameContent(t, data, shards.Options{}, shards.Options{}, file)
@@ -280,7 +280,7 @@ func TestIndexOfAServerWithoutVersions(t *testing.T) {
 func TestIndexDoesNotSpoilItsFolder(t *testing.T) {
 	dir := putFiles(t, t.TempDir(), map[string]string{"a.json": `[{"x":1},{"x":2}]`})
 	if _, err := shards.WriteIndex(dir, filepath.Join(dir, "idx.json"), shards.IndexOptions{Options: quietly(t, shards.Options{})}); err == nil || !strings.Contains(err.Error(), "use the extension .index") {
-		t.Errorf("a name like those of the data: %v", err)
+		t.Errorf("index named like a data file: got %v, want advice to use .index", err)
 	}
 	for _, file := range []string{filepath.Join(dir, "index.json"), dir + "-idx.json"} {
 		sameContent(t, dir, shards.Options{}, shards.Options{}, writeIndex(t, dir, file, shards.Options{}))
@@ -317,7 +317,7 @@ func TestIndexInPartsAndAfterAnInterruption(t *testing.T) {
 			}
 		}
 		if got, _ := os.ReadFile(file); string(got) != string(want) || len(list(t, out)) != 1 || matches(t, opts.Cache, "*", "*", "shards") != nil {
-			t.Errorf("the parts have made another index, or left files: %q", list(t, out))
+			t.Errorf("the partial jobs built a different index or left files behind: %q", list(t, out))
 		}
 		if ending == ".parquet" {
 			continue
@@ -354,7 +354,7 @@ func TestIndexUsesTheCountsOfWids(t *testing.T) {
 		store.touched()
 		file := writeIndex(t, store.url+"wids.json", filepath.Join(dir, "a.index"), shards.Options{})
 		if got := store.touched(); slices.Contains(got, "1.tar") {
-			t.Errorf("it has read %q", got)
+			t.Errorf("downloaded %q, want no download of 1.tar", got)
 		}
 		if rows == 3 {
 			sameContent(t, store.url+"{0,1}.tar", shards.Options{Nulls: true}, shards.Options{Nulls: true}, file, store.url+"wids.json", filepath.Join(dir, "wids.json"))

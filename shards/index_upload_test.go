@@ -51,7 +51,7 @@ func TestIndexInAStore(t *testing.T) {
 			t.Fatalf("run %d: complete is %t, error %v", i, complete, err)
 		}
 		if reads := server.Requests("2.jsonl"); i == 3 && len(reads) > 0 {
-			t.Errorf("the last part has read a file of another: %v", reads)
+			t.Errorf("the last job read a file that another job had indexed: %v", reads)
 		}
 	}
 	wantRows(root+"all.index", 8)
@@ -69,13 +69,13 @@ func TestIndexInAStore(t *testing.T) {
 		wantRows(root+c.out, c.rows)
 	}
 	if len(warnings) != 2 || !strings.Contains(warnings[0], "the same bucket") {
-		t.Errorf("the warnings are %q", warnings)
+		t.Errorf("warnings = %q, want 2, the first about using the same bucket", warnings)
 	}
 
 	// The output is checked before the dataset is opened, so these errors are not about the missing dataset.
 	for _, out := range []string{"data/0.jsonl", "data"} {
 		if _, err := index(root+"missing", root+out, 0, 1); !errors.Is(err, fs.ErrExist) {
-			t.Errorf("%s: %v", out, err)
+			t.Errorf("output %s: got %v, want fs.ErrExist", out, err)
 		}
 	}
 	bucket.SetReadOnly(true)
@@ -84,7 +84,7 @@ func TestIndexInAStore(t *testing.T) {
 	}
 	bucket.SetReadOnly(false)
 	if _, err := index(root+"data", root+"data/x.jsonl", 0, 1); err == nil || !strings.Contains(err.Error(), "mistaken for a data file") {
-		t.Errorf("a name of data: %v", err)
+		t.Errorf("index named like a data file: got %v, want the name to be rejected", err)
 	}
 
 	for _, key := range []string{"all.index", "new.index"} {

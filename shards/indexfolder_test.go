@@ -27,6 +27,6 @@ func TestIndexComparesTouchedFilesOfAFolder(t *testing.T) {
 	sameContent(t, dir, none, none, file)
 	rewrite(sound + "2")
 	if _, err := contentOf(t, file, none); err == nil || !strings.Contains(err.Error(), "1.wav") || !strings.Contains(err.Error(), "run shardfeed index again") {
-		t.Errorf("another content: %v", err)
+		t.Errorf("modified 1.wav: got %v, want advice to rebuild the index", err)
 	}
 }

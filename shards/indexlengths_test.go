@@ -63,7 +63,7 @@ func TestVersionAndLengthsOfAnIndex(t *testing.T) {
 		t.Fatal(err)
 	}
 	if writeIndex(t, dir, file, shards.Options{}); opened().Version() == before {
-		t.Error("other rows have the same version")
+		t.Error("Version did not change after different data was indexed")
 	}
 	damage(t, file, []byte("lengths 1\n\x14"), []byte("lengths 1\n\x15"))
 	if _, err := shards.Open(file, quietly(t, shards.Options{})); err == nil || !strings.Contains(err.Error(), "the index is corrupt") {

@@ -71,7 +71,7 @@ func TestLengthsIn(t *testing.T) {
 		t.Errorf("too many rows: got %v", err)
 	}
 	if _, err := s.LengthsIn(t.Context(), "label", 0, 1); err == nil || !strings.Contains(err.Error(), `one of ["image"]`) {
-		t.Errorf("numbers: got %v", err)
+		t.Errorf("scalar column: got %v, want an error that suggests the image column", err)
 	}
 }
 

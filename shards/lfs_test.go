@@ -78,7 +78,7 @@ func TestLFSPointersBesideData(t *testing.T) {
 	dir := putFiles(t, t.TempDir(), map[string]string{"a.csv": "x\n1\n", "a.parquet": lfsPointer})
 	rows, warnings, err := readAndListen(t, dir, shards.Options{})
 	if rows != 1 || err != nil || len(warnings) != 1 || !strings.Contains(warnings[0], "git lfs pull") {
-		t.Errorf("%d rows, %q, %v", rows, warnings, err)
+		t.Errorf("got %d rows, warnings %q, error %v; want 1 row and one Git LFS warning", rows, warnings, err)
 	}
 	dir = putFiles(t, t.TempDir(), map[string]string{"train.csv": "x\n1\n", "test.csv": lfsPointer})
 	checkWarning(t, dir, shards.Options{Split: "train"}, 1, "")

@@ -86,6 +86,6 @@ func TestRemoteIndexDecides(t *testing.T) {
 		err = errors.Join(err, e.Remove())
 	}
 	if left := matches(t, opts.Cache, "*", "*"); err != nil || len(left) != 1 {
-		t.Errorf("%q are left: %v", left, err)
+		t.Errorf("remaining files = %q, error %v; want only the user's file", left, err)
 	}
 }

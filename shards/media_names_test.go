@@ -32,7 +32,7 @@ func TestAdviceForLeRobot(t *testing.T) {
 	dir = putFiles(t, t.TempDir(), files)
 	_, warnings, _ := readAndListen(t, dir, shards.Options{})
 	if !strings.Contains(fmt.Sprint(warnings), "'"+dir+"/data/**/*.parquet'") {
-		t.Error(warnings)
+		t.Errorf("warnings = %q, want a suggested pattern for data/", warnings)
 	}
 }
 
@@ -64,7 +64,7 @@ func TestDotCutsKey(t *testing.T) {
 		dir := tarOf(t, names)
 		_, _, err := readAndListen(t, dir, shards.Options{})
 		if err == nil || !strings.Contains(err.Error(), fmt.Sprintf("%q", cut)) || !strings.Contains(err.Error(), "first dot") {
-			t.Errorf("%s: %v", names, err)
+			t.Errorf("%s: got %v, want an error about the first dot in %q", names, err, cut)
 		}
 	}
 	checkWarning(t, tarOf(t, "no.3 east.png,no.4 west.png"), shards.Options{}, 1, "first dot")
@@ -141,7 +141,7 @@ func TestFileNameOnRequest(t *testing.T) {
 			}
 			_, _, err := readAndListen(t, path, shards.Options{Columns: []string{"filename"}})
 			if err == nil || !strings.Contains(err.Error(), `"file_name" is also available if you add it to Options.Columns`) {
-				t.Errorf("%s: %v", path, err)
+				t.Errorf("%s: got %v, want an error that suggests file_name", path, err)
 			}
 		}
 	}
@@ -149,7 +149,7 @@ func TestFileNameOnRequest(t *testing.T) {
 	for path, split := range map[string]string{dir: "train", dir + "/train/*/*.jpg": "", newWatchedStore(t, dir).url + "train/{cat,dog}/a%20b.jpg": ""} {
 		got := fileNames(t, path, shards.Options{Split: split, Columns: []string{"image", "file_name"}})
 		if got != "cat/a b.jpg,dog/a b.jpg" {
-			t.Errorf("%s: %s", path, got)
+			t.Errorf("%s: file names = %s, want cat/a b.jpg,dog/a b.jpg", path, got)
 		}
 	}
 }

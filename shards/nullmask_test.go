@@ -53,7 +53,7 @@ func TestNullsWithinLists(t *testing.T) {
 		}
 		b.Release()
 		if got != want {
-			t.Errorf("%+v: the nulls are %s", opts, got)
+			t.Errorf("%+v: nulls = %s, want %s", opts, got, want)
 		}
 	}
 }

@@ -124,7 +124,7 @@ func TestOriginals(t *testing.T) {
 	// A part that is deleted from the cache is decoded again.
 	parts, err := filepath.Glob(filepath.Join(cache, "*", "00000*"))
 	if err != nil || len(parts) != 1 {
-		t.Fatal(parts, err)
+		t.Fatalf("cached parts = %q, error %v; want 1", parts, err)
 	}
 	if _, err := shards.Open(parts[0], shards.Options{}); err == nil || !strings.Contains(err.Error(), "cache file, which cannot be read on its own") {
 		t.Errorf("a shard of the cache by itself: %v", err)
@@ -217,6 +217,6 @@ func TestWithoutOriginal(t *testing.T) {
 	}
 	defer b.Release()
 	if got := batch.View[int64](b.Column("cls")); !slices.Equal(got, []int64{7, 3}) {
-		t.Errorf("got %v", got)
+		t.Errorf("labels = %v, want [7 3]", got)
 	}
 }

@@ -25,7 +25,7 @@ import (
 func TestGoldenRagged(t *testing.T) {
 	s := open(t, "testdata/ragged.arrow", shards.Options{})
 	if got := fmt.Sprint(s.Fields()); got != "[list int32[-1] large_list float64[-1] pairs float32[-1 2] binary uint8[-1] large_binary uint8[-1] utf8 uint8[-1] large_utf8 uint8[-1]]" || s.Len() != 40 {
-		t.Fatalf("%d rows of %s", s.Len(), got)
+		t.Fatalf("got %d rows with fields %s, want the 40 rows and 7 fields of testdata/ragged.py", s.Len(), got)
 	}
 	samples := rand.New(rand.NewPCG(1, 1)).Perm(40)
 	b, err := s.Read(t.Context(), batch.Step{Samples: samples})
@@ -58,7 +58,7 @@ func TestGoldenRagged(t *testing.T) {
 		}
 	}
 	if v, err := shards.Verify("testdata/ragged.arrow", nil, func(p shards.Problem) { t.Error(p) }); err != nil || v.Rows != 40 {
-		t.Errorf("%+v, %v", v, err)
+		t.Errorf("Verify = %+v, %v; want 40 rows", v, err)
 	}
 }
 
@@ -219,7 +219,7 @@ func TestWrongOffsets(t *testing.T) {
 			}
 		}
 		if n := alloc.out.Load(); n != 0 {
-			t.Errorf("%d slabs are out", n)
+			t.Errorf("%d buffers were not released", n)
 		}
 		// The other column is still readable.
 		compare(t, open(t, dir, shards.Options{Columns: []string{"y"}}), table{fields: []batch.Field{y.Field}, rows: 3, columns: [][]byte{y.Data}, ends: make([][]int, 1)}, 0, 1, 2)
@@ -254,7 +254,7 @@ func TestCutShortRagged(t *testing.T) {
 			t.Errorf("cut at %d of %d: %v", size, info.Size(), err)
 		}
 		if n := alloc.out.Load(); n != 0 {
-			t.Errorf("%d slabs are out", n)
+			t.Errorf("%d buffers were not released", n)
 		}
 		dir = rows.write(t, 0, 0)
 		name = filepath.Join(dir, "part-00000.arrow")
@@ -276,6 +276,6 @@ func TestRaggedWriter(t *testing.T) {
 	}
 	fields := []batch.Field{x.Field}
 	if _, batches := readArrow(t, dir, fields); !slices.Equal(batches, []int{3, 2, 2}) {
-		t.Errorf("record batches of %v rows", batches)
+		t.Errorf("record batch sizes = %v, want [3 2 2]", batches)
 	}
 }

@@ -38,7 +38,7 @@ func TestRawTokensNamedNPY(t *testing.T) {
 	}
 	defer b.Release()
 	if got := batch.View[uint16](b.Column("tokens")); !slices.Equal(got, []uint16{1, 2, 3, 4, 1, 2, 3, 4}) {
-		t.Errorf("got the tokens %v", got)
+		t.Errorf("tokens = %v, want [1 2 3 4 1 2 3 4]", got)
 	}
 
 	// Mixing files with and without a header is an error, even beyond the first ten files, which determine the

@@ -48,7 +48,7 @@ func TestRead(t *testing.T) {
 		for _, columns := range [][]string{nil, {}, {"b"}, {"c", "a"}, {"d"}, {"e", "b", "d"}} {
 			s := open(t, dir, shards.Options{Columns: columns})
 			if len(columns) > 0 && !slices.EqualFunc(s.Fields(), columns, func(f batch.Field, name string) bool { return f.Name == name }) {
-				t.Errorf("columns %v of %q", s.Fields(), columns)
+				t.Errorf("fields = %v, want %q", s.Fields(), columns)
 			}
 			compare(t, s, want)
 			for range 30 {
@@ -84,7 +84,7 @@ func TestReadUneven(t *testing.T) {
 	}
 	s := open(t, dir, shards.Options{})
 	if !slices.Equal(s.Rows(), []int{3, 0, 50, 1, 0, 17, 2}) || s.Len() != 73 {
-		t.Errorf("%d rows %v", s.Len(), s.Rows())
+		t.Errorf("got %d rows in shards of %v, want 73 in shards of [3 0 50 1 0 17 2]", s.Len(), s.Rows())
 	}
 	for sample := range want.rows {
 		compare(t, s, want, sample)
@@ -206,7 +206,7 @@ func TestOpenPaths(t *testing.T) {
 		}
 	}
 	if s := open(t, filepath.Join(root, "*", "*.arrow"), shards.Options{Checksums: true}); !slices.Equal(s.Rows(), []int{2, 3}) {
-		t.Errorf("%v rows", s.Rows())
+		t.Errorf("shard sizes = %v, want [2 3]", s.Rows())
 	}
 }
 
@@ -490,7 +490,7 @@ func TestForeignFault(t *testing.T) {
 		}
 	}()
 	_, err = s.Read(t.Context(), batch.Step{Samples: []int{1}})
-	t.Errorf("a slab that cannot be written: %v", err)
+	t.Errorf("Read into read-only memory returned %v, want a panic", err)
 }
 
 // readOnlyAllocator is an Allocator that returns read-only memory, so that writing to a batch causes a memory fault.

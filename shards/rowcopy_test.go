@@ -41,7 +41,7 @@ func (c rowCache) ok(err error) {
 
 // open opens the dataset at path, reads it in random order, and checks that it uses a row-major copy if and only if
 // wantCopy is true. The returned function checks that the table's rows still match the original files.
-func (c rowCache) open(path string, opts shards.Options, copied bool) (_ *shards.Table, compare func()) {
+func (c rowCache) open(path string, opts shards.Options, wantCopy bool) (_ *shards.Table, compare func()) {
 	c.Helper()
 	opts.Cache = c.dir
 	table := open(c, path, opts)
@@ -49,8 +49,8 @@ func (c rowCache) open(path string, opts shards.Options, copied bool) (_ *shards
 	plain := open(c, path, opts)
 	compare = func() { sameRows(c.T, table, plain, rand.New(rand.NewPCG(1, 2)).Perm(table.Len())) }
 	compare()
-	if got := table.AwaitCopy(); got != copied || plain.AwaitCopy() {
-		c.Fatalf("a copy is read: %v, want %v", got, copied)
+	if got := table.AwaitCopy(); got != wantCopy || plain.AwaitCopy() {
+		c.Fatalf("a copy is read: %v, want %v", got, wantCopy)
 	}
 	compare()
 	return table, compare
@@ -121,7 +121,7 @@ func TestRowCopyIsMadeOnce(t *testing.T) {
 	}
 	c.ok(entries[0].Remove())
 	if left, _ := os.ReadDir(c.dir); len(left) > 0 {
-		t.Errorf("%v is left", left)
+		t.Errorf("leftover files in the cache: %v", left)
 	}
 	compare()
 }
@@ -173,7 +173,7 @@ func TestCloseEndsRowCopy(t *testing.T) {
 	}
 	c.ok(table.Close())
 	if left, _ := os.ReadDir(c.dir); len(left) > 0 && time.Since(now) < 2*time.Second {
-		t.Errorf("%v is left", left)
+		t.Errorf("leftover files in the cache: %v", left)
 	}
 }
 

@@ -40,7 +40,7 @@ func TestSignedURLs(t *testing.T) {
 	})
 	opts := shards.Options{Cache: t.TempDir(), Tokens: 1, TokenType: batch.Uint16, Progress: func(p shards.Progress) {
 		if strings.Contains(p.Source, "hush") {
-			t.Errorf("progress of %s", p.Source)
+			t.Errorf("progress report leaks a secret: %s", p.Source)
 		}
 	}}
 	cached := func() (files int) {

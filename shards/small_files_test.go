@@ -64,7 +64,7 @@ func TestManySmallFiles(t *testing.T) {
 			}
 			parts, err := filepath.Glob(filepath.Join(opts.Cache, "*", "00[12]*"))
 			if err != nil || len(parts) < 10 {
-				t.Fatal(parts, err)
+				t.Fatalf("cached parts = %q, error %v; want at least 10", parts, err)
 			}
 			for _, part := range parts { // force the second iteration to decode these parts again
 				if err := os.RemoveAll(part); err != nil {

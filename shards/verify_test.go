@@ -23,7 +23,7 @@ func TestVerify(t *testing.T) {
 	none := func(p shards.Problem) { t.Error(p) }
 	for _, path := range []string{dir, filepath.Join(dir, "*.arrow")} {
 		if v, err := shards.Verify(path, nil, none); err != nil || v != (shards.Verified{Files: 3, Rows: 25}) {
-			t.Errorf("%s: %+v, %v", path, v, err)
+			t.Errorf("Verify(%s) = %+v, %v; want 3 files and 25 rows", path, v, err)
 		}
 	}
 	if v, err := shards.Verify(filepath.Join(dir, "part-00002.arrow"), nil, none); err != nil || v != (shards.Verified{Files: 1, Rows: 5}) {
@@ -37,7 +37,7 @@ func TestVerify(t *testing.T) {
 	}
 	for _, path := range []string{t.TempDir(), filepath.Join(dir, "none"), filepath.Join(dir, "none*")} {
 		if v, err := shards.Verify(path, nil, none); !errors.Is(err, fs.ErrNotExist) || v != (shards.Verified{}) {
-			t.Errorf("%s: %+v, %v", path, v, err)
+			t.Errorf("Verify(%s) = %+v, %v; want fs.ErrNotExist", path, v, err)
 		}
 	}
 }
@@ -86,7 +86,7 @@ func TestVerifyBad(t *testing.T) {
 		shard("4") + ": not an Arrow IPC file: ",
 	}
 	if err != nil || v.Bad != len(want) || v.Files != 5 || len(got) != len(want) {
-		t.Fatalf("%+v, %v\n%s", v, err, strings.Join(got, "\n"))
+		t.Fatalf("Verify = %+v, %v; want 5 files and 4 problems, got:\n%s", v, err, strings.Join(got, "\n"))
 	}
 	for k := range want {
 		if !strings.HasPrefix(got[k], want[k]) {
@@ -144,7 +144,7 @@ func TestVerifyDiffer(t *testing.T) {
 	var got []string
 	v, err := shards.Verify(dir, nil, func(p shards.Problem) { got = append(got, p.String()) })
 	if err != nil || v != (shards.Verified{Files: 3, Bad: 1, Rows: 6}) || !strings.Contains(strings.Join(got, "\n"), "b.arrow: ") {
-		t.Errorf("%+v, %v, %q", v, err, got)
+		t.Errorf("Verify = %+v, %v with problems %q; want 3 files and 6 rows, with only b.arrow bad", v, err, got)
 	}
 }
 
@@ -154,7 +154,7 @@ func TestVerifyUnsupported(t *testing.T) {
 	t.Setenv("SHARDFEED_CACHE", t.TempDir())
 	names, err := filepath.Glob("testdata/valid/*.arrow")
 	if err != nil || len(names) < 20 {
-		t.Fatal(names, err)
+		t.Fatalf("test files = %q, error %v; want at least 20", names, err)
 	}
 	for _, name := range names {
 		v, err := shards.Verify(name, nil, func(p shards.Problem) {
@@ -169,7 +169,7 @@ func TestVerifyUnsupported(t *testing.T) {
 			t.Error(err)
 		}
 		if err != nil || v.Bad != bad {
-			t.Errorf("%s: %+v, %v", name, v, err)
+			t.Errorf("Verify(%s) = %+v, %v; want %d bad files", name, v, err, bad)
 		}
 	}
 }
@@ -179,7 +179,7 @@ func TestVerifyUnsupported(t *testing.T) {
 func try(tb testing.TB, name string) (rows int) {
 	v, err := shards.Verify(name, nil, func(p shards.Problem) {
 		if p.Err == nil || p.File != name {
-			tb.Errorf("%+v", p)
+			tb.Errorf("problem = %+v, want an error for %s", p, name)
 		}
 	})
 	if err != nil {
@@ -215,7 +215,7 @@ func try(tb testing.TB, name string) (rows int) {
 func TestMalformed(t *testing.T) {
 	names, err := filepath.Glob("testdata/valid/*.arrow")
 	if err != nil || len(names) < 20 {
-		t.Fatal(names, err)
+		t.Fatalf("test files = %q, error %v; want at least 20", names, err)
 	}
 	tried, refused := 0, 0
 	dir := t.TempDir()
@@ -262,7 +262,7 @@ func TestTruncated(t *testing.T) {
 		t.Fatal(err)
 	}
 	if rows := try(t, name); rows != 5 {
-		t.Fatalf("%d rows", rows)
+		t.Fatalf("the intact shard has %d rows, want 5", rows)
 	}
 	for n := len(content) - 1; n >= 0; n -= sized(1, 5) {
 		if err := os.Truncate(name, int64(n)); err != nil {
@@ -282,7 +282,7 @@ func FuzzOpen(f *testing.F) {
 	f.Setenv("SHARDFEED_CACHE", f.TempDir())
 	names, err := filepath.Glob("testdata/valid/*.arrow")
 	if err != nil || len(names) == 0 {
-		f.Fatal(names, err)
+		f.Fatalf("seed files = %q, error %v; want at least one", names, err)
 	}
 	for _, name := range names {
 		content, err := os.ReadFile(name)
@@ -320,7 +320,7 @@ func TestVerifyDecoded(t *testing.T) {
 	dir := writeParts(t, 5, 5, 5, 5)
 	none := func(p shards.Problem) { t.Error(p) }
 	if v, err := shards.Verify(dir, nil, none); err != nil || v != (shards.Verified{Files: 4, Rows: 20}) {
-		t.Errorf("%+v, %v", v, err)
+		t.Errorf("Verify = %+v, %v; want 4 files and 20 rows", v, err)
 	}
 	file := func(i string) string { return filepath.Join(dir, i+".idx") }
 	text, err := os.ReadFile(file("001"))
@@ -334,7 +334,7 @@ func TestVerifyDecoded(t *testing.T) {
 	v, err := shards.Verify(dir, nil, func(p shards.Problem) { got = append(got, p.String()) })
 	want := []string{file("002") + " is not an IDX file", file("001") + ": row 3: the file is truncated"}
 	if err != nil || v != (shards.Verified{Files: 4, Bad: 2, Rows: 10}) || len(got) != 2 || !strings.Contains(got[0], want[0]) || !strings.HasPrefix(got[1], want[1]) {
-		t.Errorf("%+v, %v, %q", v, err, got)
+		t.Errorf("Verify = %+v, %v with problems %q; want 4 files, 10 rows and problems %q", v, err, got, want)
 	}
 	if left, _ := os.ReadDir(cache); len(left) > 0 {
 		t.Errorf("the cache has %v", left)

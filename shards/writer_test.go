@@ -27,14 +27,14 @@ func TestRoundTrip(t *testing.T) {
 				dir := want.write(t, 10, 4)
 				got, batches := readArrow(t, dir, want.fields)
 				if !bytes.Equal(got.columns[0], want.columns[0]) || !bytes.Equal(got.columns[1], want.columns[1]) || !slices.Equal(got.ends[0], want.ends[0]) {
-					t.Error("Arrow's library reads other values")
+					t.Error("the Arrow library read values that differ from those written")
 				}
 				if !slices.Equal(batches, []int{4, 4, 2, 4, 4, 2, 3}) {
-					t.Errorf("record batches of %v rows", batches)
+					t.Errorf("record batch sizes = %v, want [4 4 2 4 4 2 3]", batches)
 				}
 				s := open(t, dir, shards.Options{Checksums: true})
 				if s.Len() != 23 || !slices.Equal(s.Rows(), []int{10, 10, 3}) || !slices.EqualFunc(s.Fields(), want.fields, batch.Field.Equal) {
-					t.Errorf("%d rows %v of %v", s.Len(), s.Rows(), s.Fields())
+					t.Errorf("got %d rows in shards of %v with fields %v, want 23, [10 10 3] and %v", s.Len(), s.Rows(), s.Fields(), want.fields)
 				}
 				all := make([]int, 23)
 				for k := range all {
@@ -88,13 +88,13 @@ func TestManifestOfWriter(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !slices.EqualFunc(m.Schema, want.fields, batch.Field.Equal) || len(m.Shards) != 3 {
-		t.Errorf("%+v", m)
+		t.Errorf("manifest = %+v, want 3 shards with schema %v", m, want.fields)
 	}
 	for i, s := range m.Shards {
 		content, err := os.ReadFile(filepath.Join(dir, s.Name))
 		if err != nil || s.Name != fmt.Sprintf("part-%05d.arrow", i) || s.Bytes != int64(len(content)) || s.Rows != min(10, 25-10*i) ||
 			s.CRC32C != fmt.Sprintf("%08x", crc32.Checksum(content, crc32.MakeTable(crc32.Castagnoli))) {
-			t.Errorf("%+v for %d bytes, %v", s, len(content), err)
+			t.Errorf("manifest entry %+v does not match its file of %d bytes (read error %v)", s, len(content), err)
 		}
 	}
 }
@@ -104,7 +104,7 @@ func TestWriterDefaults(t *testing.T) {
 	row := batch.Field{Name: "x", Type: batch.Uint8, Shape: []int{300_000}}
 	dir := newTable(10, row).write(t, 0, 0)
 	if _, batches := readArrow(t, dir, []batch.Field{row}); !slices.Equal(batches, []int{3, 3, 3, 1}) {
-		t.Errorf("record batches of %v rows", batches)
+		t.Errorf("record batch sizes = %v, want [3 3 3 1]", batches)
 	}
 	// Huge limits must not cause huge allocations.
 	w, err := shards.Create(filepath.Join(t.TempDir(), "shards"), shards.WriterConfig{RowsPerShard: 1 << 50, RowsPerBatch: 1 << 50})
@@ -123,7 +123,7 @@ func TestNoRows(t *testing.T) {
 	want := small(0)
 	s := open(t, want.write(t, 10, 0), shards.Options{Checksums: true})
 	if s.Len() != 0 || !slices.Equal(s.Rows(), []int{0}) || len(s.Fields()) != 2 {
-		t.Errorf("%d rows %v of %v", s.Len(), s.Rows(), s.Fields())
+		t.Errorf("got %d rows in shards of %v with fields %v, want one empty shard with 2 fields", s.Len(), s.Rows(), s.Fields())
 	}
 	compare(t, s, want)
 	if _, err := s.Read(t.Context(), batch.Step{Samples: []int{0}}); err == nil || err.Error() != "sample 0: sample index is out of range: the dataset has 0 rows" {
@@ -135,7 +135,7 @@ func TestCreateErrors(t *testing.T) {
 	for _, cfg := range []shards.WriterConfig{{RowsPerShard: -1}, {RowsPerBatch: -1}} {
 		parent := t.TempDir()
 		if _, err := shards.Create(filepath.Join(parent, "shards"), cfg); err == nil || !strings.Contains(err.Error(), "must not be negative") {
-			t.Errorf("%+v: %v", cfg, err)
+			t.Errorf("Create(%+v) = %v, want an error about the negative limit", cfg, err)
 		}
 		if left := list(t, parent); len(left) > 0 {
 			t.Errorf("%+v: %v is left", cfg, left)
@@ -200,7 +200,7 @@ func TestWriteErrors(t *testing.T) {
 		t.Error(err)
 	}
 	if err := w.Write(good...); err == nil || !strings.Contains(err.Error(), "after Close") {
-		t.Error(err)
+		t.Errorf("got error %v, want one that contains %q", err, "after Close")
 	}
 	s := open(t, dir, shards.Options{})
 	if s.Len() != 4 {
@@ -218,11 +218,11 @@ func TestCloseWithoutWrite(t *testing.T) {
 	}
 	for range 2 {
 		if err := w.Close(); err == nil || !strings.Contains(err.Error(), "Close called before Write") {
-			t.Error(err)
+			t.Errorf("got error %v, want one that contains %q", err, "Close called before Write")
 		}
 	}
 	if left := list(t, parent); len(left) > 0 {
-		t.Errorf("%v is left", left)
+		t.Errorf("leftover files: %q", left)
 	}
 }
 
@@ -256,10 +256,10 @@ func TestAbort(t *testing.T) {
 			}
 		}
 		if got := list(t, parent); len(got) > 0 {
-			t.Errorf("%q is left", got)
+			t.Errorf("leftover files: %q", got)
 		}
 		if err := w.Write(want.all()...); err == nil || !strings.Contains(err.Error(), "aborted") {
-			t.Error(err)
+			t.Errorf("got error %v, want one that contains %q", err, "aborted")
 		}
 		if err := w.Close(); err == nil || !strings.Contains(err.Error(), "aborted") {
 			t.Errorf("Close after Abort: %v", err)
@@ -275,16 +275,16 @@ func TestCreateInTheWay(t *testing.T) {
 	}
 	for _, name := range []string{full, file, link} {
 		if _, err := shards.Create(name, shards.WriterConfig{}); !errors.Is(err, fs.ErrExist) || !strings.Contains(err.Error(), name) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("Create(%s) = %v, want fs.ErrExist with the path", name, err)
 		}
 	}
 	for _, below := range []string{filepath.Join(file, "shards"), filepath.Join(file, "deep", "shards")} {
 		if _, err := shards.Create(below, shards.WriterConfig{}); err == nil || !strings.Contains(err.Error(), file) {
-			t.Errorf("%s: %v", below, err)
+			t.Errorf("Create(%s) = %v, want an error that mentions %s", below, err, file)
 		}
 	}
 	if got := list(t, parent); len(got) != 3 {
-		t.Errorf("%q is left", got)
+		t.Errorf("directory contains %q, want only the 3 original entries", got)
 	}
 }
 
@@ -302,7 +302,7 @@ func TestCloseInTheWay(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := list(t, parent); len(got) != 1 || got[0] == "shards" || got[0][0] != '.' {
-			t.Errorf("%q is there before Close", got)
+			t.Errorf("before Close, directory contains %q, want one hidden entry", got)
 		}
 		if err := os.Mkdir(dir, 0o777); err != nil {
 			t.Fatal(err)
@@ -314,18 +314,18 @@ func TestCloseInTheWay(t *testing.T) {
 		}
 		err = w.Close()
 		if files != errors.Is(err, fs.ErrExist) || !files && err != nil {
-			t.Errorf("files %v: %v", files, err)
+			t.Errorf("output contains files: %v; Close = %v, want fs.ErrExist if it does and nil otherwise", files, err)
 		}
 		if again := w.Close(); (again == nil) != (err == nil) {
 			t.Errorf("the second Close: %v after %v", again, err)
 		}
 		if got := list(t, parent); len(got) != 1 || got[0] != "shards" {
-			t.Errorf("%q is left", got)
+			t.Errorf("parent directory contains %q, want only shards", got)
 		}
 		if !files {
 			compare(t, open(t, dir, shards.Options{}), want, 4, 0)
 		} else if got := list(t, dir); len(got) != 1 {
-			t.Errorf("%q is left", got)
+			t.Errorf("output directory contains %q, want only the user's file", got)
 		}
 	}
 }
@@ -371,6 +371,6 @@ func TestWriteFails(t *testing.T) {
 		t.Errorf("Close after that: %v", err)
 	}
 	if got := list(t, parent); len(got) > 0 {
-		t.Errorf("%q is left", got)
+		t.Errorf("leftover files: %q", got)
 	}
 }
