@@ -42,7 +42,7 @@ func optimizerSteps(t *testing.T, ranks []*pipeline.Pipeline, size, accumulation
 		batches := 0
 		for step := range p.Plan().Epoch(1, 0) {
 			if step.Index != batches || len(step.Samples) == 0 || len(step.Samples) > size {
-				t.Fatalf("batch %d is %+v, at a size of %d", batches, step, size)
+				t.Fatalf("batch %d = %+v, want a matching Index and 1 to %d samples", batches, step, size)
 			}
 			number := batches / accumulation
 			if number == len(steps) {
@@ -53,7 +53,7 @@ func optimizerSteps(t *testing.T, ranks []*pipeline.Pipeline, size, accumulation
 			batches++
 		}
 		if batches != p.Steps() || accumulation > 1 && batches != ranks[0].Steps() {
-			t.Fatalf("a rank has %d batches, its Steps are %d, and those of rank 0 are %d", batches, p.Steps(), ranks[0].Steps())
+			t.Fatalf("a rank planned %d batches, want Steps() = %d (rank 0 has %d)", batches, p.Steps(), ranks[0].Steps())
 		}
 	}
 	return steps
@@ -150,6 +150,6 @@ func TestNoChangeWithinAnOptimizerStep(t *testing.T) {
 	_, _, err := after.Resume(before.Cursor(batch.Step{Index: 3}))
 	wantText(t, err, "Config.AllowChanges applies only between optimizer steps", "after batch 3 or 6")
 	if _, skip, err := after.Resume(before.Cursor(batch.Step{Index: 5})); err != nil || skip != 6 {
-		t.Errorf("at the end of the optimizer step, the run goes on with batch %d: %v", skip, err)
+		t.Errorf("Resume at the end of the optimizer step = skip %d, %v; want 6, nil", skip, err)
 	}
 }

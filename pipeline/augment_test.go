@@ -56,7 +56,7 @@ func TestAugmentBesideOtherColumns(t *testing.T) {
 	augmented.Augment = colors
 	got, said := decoded(t, both(augmented), columns...)
 	if bytes.Equal(got["left"], plain["left"]) || bytes.Equal(got["left"], got["right"]) {
-		t.Error("a photo is unchanged, or equal to the other")
+		t.Error("color jitter left an image unchanged, or changed both columns identically")
 	}
 	if !bytes.Equal(got["mask"], plain["mask"]) || said != nil {
 		t.Errorf("the mask has changed, or there are warnings: %q", said)
@@ -70,7 +70,7 @@ func TestAugmentWarns(t *testing.T) {
 	for _, other := range []batch.Column{ramps(t, "small", 1, 2, 2), boxes} {
 		_, said := decoded(t, pipeline.Images{Augment: warps}, ramps(t, "photo", 1, 4, 4), other)
 		if len(said) != 1 || !strings.Contains(said[0], other.Name) {
-			t.Errorf("the warnings for column %s are %q", other.Name, said)
+			t.Errorf("column %s: warnings = %q, want one that names the column", other.Name, said)
 		}
 	}
 }
@@ -109,14 +109,14 @@ func TestAugmentRefuses(t *testing.T) {
 	} {
 		_, err := pipeline.Open(t.Context(), write(t, photo, c.other), pipeline.Config{Images: c.images})
 		if err == nil || !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%v, want %s", err, c.want)
+			t.Errorf("Open returned %v, want an error containing %q", err, c.want)
 		}
 	}
 	whole := pipeline.Config{Images: options{Augment: colors}, Options: shards.Options{Whole: true}}
 	if _, err := pipeline.Open(t.Context(), write(t, photo), whole); err == nil || !strings.Contains(err.Error(), "Options.Whole") {
-		t.Errorf("whole rows: %v", err)
+		t.Errorf("Open with Options.Whole returned %v, want an error that names the option", err)
 	}
 	if _, err := pipeline.Open(t.Context(), write(t, ids(2)), pipeline.Config{Images: options{Augment: colors}}); err == nil || !strings.Contains(err.Error(), "no column contains images") {
-		t.Errorf("no images: %v", err)
+		t.Errorf("Open returned %v, want an error that no column contains images", err)
 	}
 }

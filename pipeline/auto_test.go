@@ -40,7 +40,7 @@ func TestAutoWarnsOfFewLanes(t *testing.T) {
 		p := open(t, dir, pipeline.Config{Order: pipeline.StreamingAuto, BatchSize: global, Options: shards.Options{Warn: func(w string) { warnings = append(warnings, w) }}})
 		read(t, p, 0, 0)
 		if len(warnings) != want || want > 0 && !strings.Contains(warnings[0], "convert --shuffle") {
-			t.Errorf("a global batch of %d gives the warnings %q", global, warnings)
+			t.Errorf("global batch size %d: warnings = %q, want %d suggesting convert --shuffle", global, warnings, want)
 		}
 	}
 }
@@ -56,7 +56,7 @@ func TestAutoWarnsOfAStarvedSource(t *testing.T) {
 		cfg.Warn = func(w string) { warnings = append(warnings, w) }
 		openSet(t, named(0, small, large.at(weight)), cfg)
 		if len(warnings) != want || want > 0 && !strings.Contains(warnings[0], `1 shard of source "large"`) {
-			t.Errorf("the weight %v gives the warnings %q", weight, warnings)
+			t.Errorf("weight %v: warnings = %q, want %d about the large source", weight, warnings, want)
 		}
 	}
 }
@@ -71,7 +71,7 @@ func TestAutoResumesWithItsLanes(t *testing.T) {
 		five.World = 5
 		want, cursors := train(t, data, two, sampler.Cursor{}, 20)
 		if fresh, _ := train(t, data, five, sampler.Cursor{}, 20); reflect.DeepEqual(fresh, want) {
-			t.Error("5 ranks choose the same lanes")
+			t.Error("new runs on 2 and 5 ranks read the same rows, want different lanes")
 		}
 		for done, from := range map[int]sampler.Cursor{0: openSet(t, data, two).Sampler().Cursor(0, 0), 3: cursors[2], 11: cursors[10]} {
 			if got, _ := train(t, data, five, from, 20-done); !reflect.DeepEqual(got, want[done:]) {
@@ -80,12 +80,12 @@ func TestAutoResumesWithItsLanes(t *testing.T) {
 		}
 		five.GlobalBatch = 10
 		if _, _, err := openSet(t, data, five).Resume(cursors[2]); err == nil || !strings.Contains(err.Error(), "until the epoch ends") {
-			t.Errorf("another global batch in mid-epoch: %v", err)
+			t.Errorf("Resume with a new global batch size returned %v, want an error about the unfinished epoch", err)
 		}
 		ended := cursors[0]
 		ended.Epoch, ended.Step = 1, 0
 		if epoch, skip, err := openSet(t, data, five).Resume(ended); epoch != 1 || skip != 0 || err != nil {
-			t.Errorf("another global batch between epochs: epoch %d, skip %d, %v", epoch, skip, err)
+			t.Errorf("Resume with a new global batch size between epochs = %d, %d, %v; want 1, 0, nil", epoch, skip, err)
 		}
 	}
 }

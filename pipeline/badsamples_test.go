@@ -127,19 +127,19 @@ func replacements(t *testing.T, before, after pass, lost ...int) (others []int) 
 	t.Helper()
 	was, is := before.ids(), after.ids()
 	if before.err != nil || after.err != nil || len(was) != len(is) {
-		t.Fatalf("%d rows (%v), and after the loss %d (%v)", len(was), before.err, len(is), after.err)
+		t.Fatalf("read %d rows (error %v) before deleting shards and %d (error %v) after, want equal counts", len(was), before.err, len(is), after.err)
 	}
 	for k := range was {
 		wasLost := slices.Contains(lost, was[k]/shardRows)
 		if slices.Contains(lost, is[k]/shardRows) || !wasLost && is[k] != was[k] {
-			t.Fatalf("position %d had row %d, and has %d", k, was[k], is[k])
+			t.Fatalf("position %d had row %d and now has %d, want exactly the missing rows replaced", k, was[k], is[k])
 		}
 		if wasLost {
 			others = append(others, is[k])
 		}
 	}
 	if len(others) == 0 {
-		t.Fatal("the pass has no lost row")
+		t.Fatal("the epoch contains no row from the deleted shards")
 	}
 	return others
 }
@@ -182,7 +182,7 @@ func TestLostShardIsReplacedAlike(t *testing.T) {
 		cfg.Rank = 1
 		odd := passOf(t, filesAt(l.remote()), cfg, 1, skip)
 		if len(even.steps) != len(want.steps)-skip || len(odd.steps) != len(even.steps) {
-			t.Fatalf("%s: %+v and %+v", order, even, odd)
+			t.Fatalf("%s: the resumed ranks read %+v and %+v, want %d steps each", order, even, odd, len(want.steps)-skip)
 		}
 		for k, step := range want.steps[skip:] {
 			if both := slices.Concat(even.steps[k], odd.steps[k]); !slices.Equal(slices.Sorted(slices.Values(both)), slices.Sorted(slices.Values(step))) {
@@ -199,13 +199,13 @@ func TestLostShardCountsAgainstTheLimit(t *testing.T) {
 		for limit, needs := range map[int]string{0: "Options.SkipBad to ", 2*shardRows - 1: "Options.SkipBad to 32 or more"} {
 			err := passOf(t, filesAt(path), skipping(limit, pipeline.Config{BatchSize: 4}), 0, 0).err
 			if err == nil || !strings.Contains(err.Error(), needs) || !strings.Contains(err.Error(), "part-0000") {
-				t.Errorf("%s, limit %d: %v", path, limit, err)
+				t.Errorf("%s, limit %d: error = %v, want the shard's name and %q", path, limit, err, needs)
 			}
 		}
 	}
 	own := pipeline.Files(l.remote(), shards.Options{SkipBad: 2 * shardRows})
 	if got := passOf(t, own, pipeline.Config{BatchSize: 4}, 0, 0); got.err != nil {
-		t.Errorf("with the limit of the source: %v", got.err)
+		t.Errorf("reading with SkipBad set on the source failed: %v", got.err)
 	}
 
 	// The search for a bad row's replacement crosses the missing shards, which must count toward the limit only once.
@@ -218,10 +218,10 @@ func TestLostShardCountsAgainstTheLimit(t *testing.T) {
 	}
 	got := passOf(t, filesAt(l.remote()), cfg, 0, 0)
 	if got.err != nil || got.ids()[shardRows-1] != 3*shardRows {
-		t.Errorf("with a bad row: %v: %v", got.err, got.steps)
+		t.Errorf("got error %v and steps %v, want the bad row replaced by row %d", got.err, got.steps, 3*shardRows)
 	}
 	if got := passOf(t, filesAt(l.remote()), skipping(2*shardRows, cfg), 0, 0); got.err == nil {
-		t.Error("the bad row didn't count")
+		t.Error("reading succeeded, want the bad row to exceed SkipBad")
 	}
 }
 
@@ -243,14 +243,14 @@ func TestOnlyAMissingFileIsLost(t *testing.T) {
 	} {
 		l.server.SetFault(fault)
 		if got := passOf(t, filesAt(index), cfg, 0, 0); got.err == nil || !strings.Contains(got.err.Error(), says) || got.warnings != nil {
-			t.Errorf("%s: %v, with the warnings %q", says, got.err, got.warnings)
+			t.Errorf("got error %v and warnings %q, want an error containing %q and no warnings", got.err, got.warnings, says)
 		}
 	}
 	if err := os.RemoveAll(l.dir); err != nil {
 		t.Fatal(err)
 	}
 	if got := passOf(t, filesAt(l.dir+".index"), cfg, 0, 0); !errors.Is(got.err, fs.ErrNotExist) || !strings.Contains(got.err.Error(), "mounted") || got.warnings != nil {
-		t.Errorf("without the folder: %v, with the warnings %q", got.err, got.warnings)
+		t.Errorf("deleted directory: got error %v and warnings %q, want only ErrNotExist with a hint about mounting", got.err, got.warnings)
 	}
 }
 
@@ -279,7 +279,7 @@ func TestLostRowsAreReplacedWithinTheirSet(t *testing.T) {
 		replacements(t, before[name], got, 2, second/shardRows+1)
 		for k := range is {
 			if !slices.Contains(was, is[k]) || (is[k] < second) != (was[k] < second) {
-				t.Errorf("%s: row %d replaces %d", name, is[k], was[k])
+				t.Errorf("%s: row %d replaces %d, want a selected row from the same source", name, is[k], was[k])
 			}
 		}
 		if !slices.Equal(got.sources, before[name].sources) {
@@ -318,7 +318,7 @@ func TestLostShardOfGroups(t *testing.T) {
 	for _, path := range l.paths() {
 		got := passOf(t, filesAt(path).Pack(packing), cfg, 0, 0)
 		if got.err != nil || len(got.steps) != len(before.steps) || len(got.warnings) != 1 || slices.ContainsFunc(got.ids(), isLost) {
-			t.Fatalf("%s: %v: %+v", path, got.err, got)
+			t.Fatalf("%s: got error %v and %+v, want %d steps, one warning and no deleted tokens", path, got.err, got, len(before.steps))
 		}
 		for k, row := range before.steps {
 			if !isLost(row[0]) && !slices.Equal(got.steps[k], row) {
@@ -331,7 +331,7 @@ func TestLostShardOfGroups(t *testing.T) {
 		"requires the row lengths": filesAt(l.remote()).Select([]int{1, 20, 40}).Pack(packing),
 	} {
 		if err := passOf(t, d, cfg, 0, 0).err; err == nil || !strings.Contains(err.Error(), says) || !strings.Contains(err.Error(), shardName(0)) {
-			t.Errorf("%s: %v", says, err)
+			t.Errorf("error = %v, want the shard's name and %q", err, says)
 		}
 	}
 }

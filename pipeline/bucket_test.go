@@ -68,7 +68,7 @@ func TestBucketsOfSeconds(t *testing.T) {
 		}
 	}
 	if slices.Reverse(seen); !slices.Equal(seen, slices.Sorted(slices.Values(seconds))) {
-		t.Errorf("the buckets have the lengths %v", seen)
+		t.Errorf("row lengths in reverse bucket order = %v, want all lengths in ascending order", seen)
 	}
 
 	before, after := pipeline.Config{GlobalBatch: 2, World: 2}, pipeline.Config{GlobalBatch: 2}
@@ -79,7 +79,7 @@ func TestBucketsOfSeconds(t *testing.T) {
 	}
 	slices.Reverse(seconds) // the same number of buckets, but with different rows
 	if _, _, err := openSet(t, all.BucketBy(pipeline.Bucketing{Size: size, Lengths: seconds}), after).Resume(cursor); err == nil {
-		t.Error("the position fits other lengths")
+		t.Error("Resume with different row lengths succeeded, want an error")
 	}
 }
 

@@ -117,7 +117,7 @@ func TestAdviceFits(t *testing.T) {
 			_, warnings := m.open("streaming", c.size)
 			advice := regexp.MustCompile(`SHARDFEED_CACHE_SIZE=([\d.]+[KM]B).*Config.Order="(streaming:\w+)"$`).FindStringSubmatch(strings.Join(warnings(), "\n"))
 			if advice == nil || len(warnings()) != c.ranks {
-				t.Fatalf("the warnings are %q", warnings())
+				t.Fatalf("warnings = %q, want one per rank that suggests a cache size and an order", warnings())
 			}
 			m.wantFit("streaming", advice[1])
 			m.wantFit(advice[2], c.size)
@@ -147,12 +147,12 @@ func TestAdviceCountsUnknownRanks(t *testing.T) {
 	t.Setenv("LOCAL_WORLD_SIZE", "")
 	ranks, warnings := m.open("streaming", "700KB")
 	if len(warnings()) > 0 {
-		t.Fatalf("before reading: %q", warnings())
+		t.Fatalf("warnings before reading = %q, want none", warnings())
 	}
 	m.read(ranks, func() bool { return len(warnings()) > 0 })
 	advice := regexp.MustCompile(`with 4 ranks .*SHARDFEED_CACHE_SIZE=([\d.]+[KM]B)`).FindStringSubmatch(strings.Join(warnings(), "\n"))
 	if advice == nil {
-		t.Fatalf("the warnings are %q", warnings())
+		t.Fatalf("warnings = %q, want a suggested cache size for 4 ranks", warnings())
 	}
 	m.wantFit("streaming", advice[1])
 }

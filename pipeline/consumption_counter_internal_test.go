@@ -19,10 +19,10 @@ func TestCountingPlansNoStepAgain(t *testing.T) {
 	finder.latestEpoch.Store(&epochSteps{at: at})
 	p.recent.caching(at)(3).Samples[0] = -1 // simulate a reader that replaces a bad row
 	if got := finder.find(tally.Position{Step: 3}).Samples; !slices.Equal(got, []int{3}) || planned != 1 {
-		t.Errorf("step 3 has the samples %v, and was planned %d times", got, planned)
+		t.Errorf("step 3 has the samples %v, and was planned %d times; want [3], planned once", got, planned)
 	}
 	other := 3 + len(p.recent)
 	if got := finder.find(tally.Position{Step: other}).Samples; !slices.Equal(got, []int{other}) {
-		t.Errorf("step %d has the samples %v", other, got)
+		t.Errorf("samples of step %d = %v, want [%d]", other, got, other)
 	}
 }

@@ -152,7 +152,7 @@ func TestRandomCompositions(t *testing.T) {
 			done := round % len(whole)
 			cfg.World = 3
 			if rest := tokenRows(t, m.Dataset, cfg, p.Cursor(batch.Step{Epoch: epoch, Index: done - 1})); !reflect.DeepEqual(rest, whole[done:]) {
-				t.Errorf("3 ranks go on with %v, want %v", rest, whole[done:])
+				t.Errorf("rows after resuming on 3 ranks = %v, want %v", rest, whole[done:])
 			}
 			left := map[int]int{}
 			for _, d := range m.documents {
@@ -181,7 +181,7 @@ func TestRandomCompositions(t *testing.T) {
 			}
 			for token, n := range left {
 				if n != 0 && !m.drawn {
-					t.Fatalf("token %d lacks %d times", token, n)
+					t.Fatalf("token %d: expected count minus delivered count = %d, want 0", token, n)
 				}
 			}
 		})
@@ -220,13 +220,13 @@ func TestPlanIsMadeAgain(t *testing.T) {
 					t.Fatal(err)
 				}
 				if got := tokenRows(t, d, cfg, sampler.Cursor{}); !reflect.DeepEqual(got, want) {
-					t.Fatalf("damage at %d of %s gives other rows", at, name)
+					t.Fatalf("the rows changed after corrupting byte %d of %s", at, name)
 				}
 			}
 		}
 	}
 	if cfg.Cache = files[0]; !reflect.DeepEqual(tokenRows(t, d, cfg, sampler.Cursor{}), want) {
-		t.Error("a cache that can't be written gives other rows")
+		t.Error("the rows changed with an unwritable cache")
 	}
 }
 

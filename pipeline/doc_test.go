@@ -36,6 +36,6 @@ func TestPackageCommentResume(t *testing.T) {
 		t.Errorf("a global batch of 128 resumes at step %d, want 5: %v", skip, err)
 	}
 	if _, _, err := open(pipeline.Config{GlobalBatch: 96}).Resume(cursor); err == nil {
-		t.Error("a global batch of 96 resumes at position 640")
+		t.Error("Resume at row 640 with global batch size 96 succeeded, want an error")
 	}
 }

@@ -118,7 +118,7 @@ func TestArraysThatDontFollow(t *testing.T) {
 		for _, c := range columns {
 			_, said := decoded(t, training, ramps(t, "photo", 1, 8, 6), c)
 			if want != (len(said) == 1) || want && !strings.Contains(said[0], c.Name) {
-				t.Errorf("%v: the warnings are %q", c.Field, said)
+				t.Errorf("%v: warnings = %q, want a warning about the column: %t", c.Field, said, want)
 			}
 		}
 	}
@@ -141,7 +141,7 @@ func TestMeanOf255(t *testing.T) {
 		each := pipeline.Images{Type: batch.Float32, Mean: c.mean, Std: c.std}
 		_, said := decoded(t, pipeline.Images{Columns: byColumn{"photo": each, "clean": each}}, ramps(t, "photo", 1, 2, 2), ramps(t, "clean", 1, 2, 2))
 		if len(said) != c.warnings || said != nil && !strings.Contains(said[0], "divide both by 255") {
-			t.Errorf("mean %v, std %v: the warnings are %q", c.mean, c.std, said)
+			t.Errorf("mean %v, std %v: warnings = %q, want %d about dividing by 255", c.mean, c.std, said, c.warnings)
 		}
 	}
 }
@@ -169,6 +169,6 @@ func TestRepeatedSampleGetsOtherCrops(t *testing.T) {
 		t.Error("accumulation changes the crops")
 	}
 	if different := len(slices.Compact(want)); different != length/2 {
-		t.Errorf("%d steps have %d crops", length/2, different)
+		t.Errorf("%d steps have %d distinct crops, want one per step", length/2, different)
 	}
 }

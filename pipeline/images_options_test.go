@@ -35,7 +35,7 @@ func TestBadImageOptions(t *testing.T) {
 		`"masks", which is not among the loaded`:      {"masks": labels},
 	} {
 		if _, err := pipeline.Open(t.Context(), path, pipeline.Config{Images: pipeline.Images{Columns: columns}}); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%v, want %s", err, want)
+			t.Errorf("Open returned %v, want an error containing %q", err, want)
 		}
 	}
 }
@@ -51,7 +51,7 @@ func TestMaskFindsPhoto(t *testing.T) {
 	all, err := im.Decoders(0, columns)
 	part, _, _ := all["mask"].Part(image.Pt(40, 40), 0, 0)
 	if err != nil || all["mask"].Photo != "photo" || part != image.Rect(0, 10, 40, 30) {
-		t.Errorf("the mask has the part %v of %q: %v", part, all["mask"].Photo, err)
+		t.Errorf("mask crop = %v of column %q, error %v; want (0,10)-(40,30) of column photo", part, all["mask"].Photo, err)
 	}
 }
 

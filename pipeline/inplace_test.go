@@ -143,7 +143,7 @@ func TestFilesThatChangeInPlace(t *testing.T) {
 						}
 						<-time.After(time.Second)
 						if _, err := p.Read(t.Context(), batch.Step{Samples: []int{5000}}); err == nil {
-							t.Error("the changed rows come after the file was replaced")
+							t.Error("Read succeeded after the modified file was replaced, want an error")
 						}
 						return
 					}
@@ -152,7 +152,7 @@ func TestFilesThatChangeInPlace(t *testing.T) {
 					}
 					defer b.Release()
 					if first := binary.NativeEndian.Uint32(b.Column("tokens").Data); first != 40_000 {
-						t.Errorf("row 5000 begins with %d", first)
+						t.Errorf("first token of row 5000 = %d, want 40000", first)
 					}
 				})
 			})

@@ -139,7 +139,7 @@ func TestPackFillsTheTokenColumnsThatDocumentsLack(t *testing.T) {
 				}
 			}
 			if !seen[true] {
-				t.Error("no document with the columns has come")
+				t.Error("no document with token_type_ids and weights was delivered")
 			}
 		})
 	}

@@ -72,10 +72,10 @@ func TestTimesBesideNumbersWarn(t *testing.T) {
 	opts := shards.Options{Warn: func(message string) { warnings = append(warnings, message) }}
 	b := concatOf(t, opts, []int{0, 1, 2}, "at.npy", npyOfFive("<M8[s]"), npyOfFive("<M8[ms]"), npyOfFive("<i8"))
 	if got := batch.Append([]int64(nil), b.Layout.At(b.Slab, 0)); !slices.Equal(got, []int64{5000, 5, 5}) {
-		t.Errorf("the times are %v", got)
+		t.Errorf("timestamps = %v, want [5000 5 5]", got)
 	}
 	if len(warnings) != 1 || !strings.Contains(warnings[0], "plain numbers in source 2") {
-		t.Errorf("the warnings are %q", warnings)
+		t.Errorf("warnings = %q, want one about plain numbers in source 2", warnings)
 	}
 }
 

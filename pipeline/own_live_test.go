@@ -157,7 +157,7 @@ func TestOwnBadRowIsSkippedOnce(t *testing.T) {
 		cfg.SkipBad = 1
 		run := runPosts(t, data, cfg, nil)
 		if run.err != nil || len(run.skipped) != 1 || strings.Contains(run.warnings, "other ranks find different bad rows") {
-			t.Fatalf("error %v, skipped %v, warnings %q", run.err, run.skipped, run.warnings)
+			t.Fatalf("got error %v, skipped %v, warnings %q; want one skipped row, and no error or warning about ranks", run.err, run.skipped, run.warnings)
 		}
 		checkPostError(t, run.skipped[0], "row 12 of posts")
 		cfg.World = 2
@@ -175,12 +175,12 @@ func TestOwnRowsOutsideTheSelectionAreNotRead(t *testing.T) {
 		}
 		strict := posts(func(row int) (int, error) {
 			if !selected[row] {
-				t.Errorf("row %d was read", row)
+				t.Errorf("unselected row %d was read", row)
 			}
 			return 0, nil
 		})
 		if run := runPosts(t, view(strict.own()), pipeline.Config{}, nil); run.err != nil || strings.Contains(run.warnings, "changed") {
-			t.Errorf("error %v, warnings %q", run.err, run.warnings)
+			t.Errorf("got error %v and warnings %q, want no error and no warning about changed rows", run.err, run.warnings)
 		}
 	})
 }
@@ -197,10 +197,10 @@ func TestOwnRowThatChangesItsLength(t *testing.T) {
 			want := fmt.Sprint("row 47 of posts: the row length has changed from 7 to ", length)
 			warning := fmt.Sprint("length of row 47 of posts has changed from 7 to ", length)
 			if (got.err != nil) != strings.HasPrefix(grouping, "pack") || got.err != nil && !strings.Contains(got.err.Error(), want) {
-				t.Errorf("length %d: the error is %v", length, got.err)
+				t.Errorf("length %d: error = %v, want %q only when packing", length, got.err, want)
 			}
 			if strings.Contains(got.warnings, warning) != strings.HasPrefix(grouping, "bucket") {
-				t.Errorf("length %d: the warnings are %q", length, got.warnings)
+				t.Errorf("length %d: warnings = %q, want %q only when bucketing", length, got.warnings, warning)
 			}
 		}
 	})
@@ -235,7 +235,7 @@ func TestOwnReadCountsAsUserCode(t *testing.T) {
 			slow := posts(func(int) (int, error) { time.Sleep(delay); return 0, nil })
 			stats := runPosts(t, view(slow.own()), pipeline.Config{}, func() { delay = time.Millisecond }).stats
 			if stats.Gather != 0 || stats.Transform < 5*delay {
-				t.Errorf("Gather is %v, and Transform %v", stats.Gather, stats.Transform)
+				t.Errorf("Gather = %v and Transform = %v, want 0 and at least %v", stats.Gather, stats.Transform, 5*delay)
 			}
 		})
 	})
@@ -276,7 +276,7 @@ func TestOwnErrorAboutAnotherRowKeepsItsCause(t *testing.T) {
 	run := runPosts(t, failing.own(), cfg, func() { failure = &batch.SampleError{Sample: 999, Err: errNoPost} })
 	checkPostError(t, run.err, "was not requested")
 	if _, ok := errors.AsType[*batch.SampleError](run.err); ok || len(run.skipped) > 0 {
-		t.Errorf("a sample got the blame: error %v, skipped %v", run.err, run.skipped)
+		t.Errorf("got error %v and skipped %v, want no SampleError and no skipped rows", run.err, run.skipped)
 	}
 }
 
@@ -295,6 +295,6 @@ func TestOwnRowsAreNotBadBecauseOpenWasCancelled(t *testing.T) {
 	cfg.SkipBad = 1
 	cfg.Skipped = func(err error) { t.Errorf("skipped %v", err) }
 	if _, err := interrupted.own().Pack(pipeline.Packing{Length: 32}).Open(ctx, cfg); !errors.Is(err, context.Canceled) {
-		t.Errorf("the error is %v", err)
+		t.Errorf("Open returned %v, want context.Canceled", err)
 	}
 }

@@ -250,7 +250,7 @@ func TestOwnDataWithBadRows(t *testing.T) {
 	}
 	_, err := after.Bucket(40, "").Open(t.Context(), pipeline.Config{Options: shards.Options{Cache: t.TempDir(), SkipBad: 3, Warn: func(string) {}}})
 	if err == nil || !strings.Contains(err.Error(), "SkipBad") {
-		t.Errorf("with room for 3 of 4 bad rows: %v", err)
+		t.Errorf("Open with SkipBad 3 and 4 bad rows returned %v, want an error that names SkipBad", err)
 	}
 }
 

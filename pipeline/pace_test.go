@@ -107,7 +107,7 @@ func TestSlowSamplesDeepenTheQueue(t *testing.T) {
 				return stepThrough(t, ranks...)
 			}
 			if grown, fixed := wait(0), wait(8); grown > 0.03 || fixed < 0.2 {
-				t.Errorf("%d ranks wait %.3f, and %.3f with a fixed depth", world, grown, fixed)
+				t.Errorf("%d ranks: stall fraction = %.3f, and %.3f with a fixed depth; want <= 0.03 and >= 0.2", world, grown, fixed)
 			}
 		})
 	}
@@ -175,7 +175,7 @@ func TestBatchesOfUnknownSizeKeepTheDepth(t *testing.T) {
 			data.made.Store(0)
 			l := loader.New(data.open(t, pipeline.Config{}).Plan(), fetch, cfg)
 			if got := mostAhead(t, data, 0, l.Epoch(t.Context(), 0, 0)); got != 8 {
-				t.Errorf("%+v: %d batches ahead", cfg, got)
+				t.Errorf("%+v: prefetched %d batches, want 8", cfg, got)
 			}
 		}
 	})
@@ -197,7 +197,7 @@ func TestStreamsKeepTheDepth(t *testing.T) {
 		stepThrough(t, p.Epoch(t.Context(), 0, 0))
 		stepThrough(t, own.Epoch(t.Context(), 1, 0))
 		if got := p.Stats().Pace.Prefetch; got != p.Prefetch().Prefetch || own.Pace().Prefetch != 8 {
-			t.Errorf("the depths are %d and %d", got, own.Pace().Prefetch)
+			t.Errorf("prefetch depths = %d and %d, want %d and 8", got, own.Pace().Prefetch, p.Prefetch().Prefetch)
 		}
 	})
 }
@@ -208,7 +208,7 @@ func TestAutoWorkersInShortEpochs(t *testing.T) {
 		p := data.open(t, pipeline.Config{Workers: 2, AutoWorkers: true})
 		for epoch := range 10 {
 			if wait := stepThrough(t, p.Epoch(t.Context(), epoch, 0)); epoch == 9 && wait > 0 {
-				t.Errorf("it waits %.2f with %d workers", wait, p.Stats().Pace.Workers)
+				t.Errorf("stall fraction in the last epoch = %.2f with %d workers, want 0", wait, p.Stats().Pace.Workers)
 			}
 		}
 	})
@@ -250,7 +250,7 @@ func TestFollowingTheAdviceHalvesTheWait(t *testing.T) {
 			before := stepThrough(t, p.Epoch(t.Context(), 0, 0))
 			after := stepThrough(t, c.data.open(t, c.after).Epoch(t.Context(), 0, 0))
 			if _, advice := p.Stats().Bottleneck(); !strings.Contains(advice, want) || after > before/2 {
-				t.Errorf("the wait goes from %.2f to %.2f: %s", before, after, advice)
+				t.Errorf("stall fraction went from %.2f to %.2f with advice %q, want it halved and advice %q", before, after, advice, want)
 			}
 		})
 	}
@@ -265,7 +265,7 @@ func TestAdviceTellsTheStartFromGaps(t *testing.T) {
 		for epoch, want := range []string{"180.0 s at startup): data loading is not the bottleneck", "iterate with Epochs"} {
 			stepThrough(t, p.Epoch(t.Context(), epoch, 0))
 			if _, advice := p.Stats().Bottleneck(); !strings.Contains(advice, want) {
-				t.Error(advice)
+				t.Errorf("advice after epoch %d = %q, want it to contain %q", epoch, advice, want)
 			}
 		}
 	})
@@ -284,7 +284,7 @@ func TestAStalledReadCounts(t *testing.T) {
 		p = data.open(t, pipeline.Config{Workers: 2})
 		stepThrough(t, p.Epoch(t.Context(), 0, 0))
 		if stage, advice := during.Bottleneck(); stage != "user code" || !strings.Contains(advice, "I/O-bound") || during.WaitShare() < 0.85 {
-			t.Errorf("%s, %.2f: %s", stage, during.WaitShare(), advice)
+			t.Errorf("got stage %q, WaitShare %.2f and advice %q; want user code, at least 0.85 and I/O-bound", stage, during.WaitShare(), advice)
 		}
 	})
 }

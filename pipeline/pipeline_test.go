@@ -162,7 +162,7 @@ func TestResume(t *testing.T) {
 		seen = append(seen, slices.Concat(read(t, p, epoch, skip)...)...)
 	}
 	if slices.Sort(seen); !slices.Equal(seen, batch.Append([]int{}, ids(50))) {
-		t.Errorf("the two runs read %v", seen)
+		t.Errorf("the two runs read %v, want each of the 50 rows once", seen)
 	}
 	// After the last full step of an epoch, a run can resume with any global batch size.
 	at.Step = 8
@@ -204,7 +204,7 @@ func TestImages(t *testing.T) {
 			}
 		}
 		if alloc.taken.Load() != 3 || alloc.out.Load() != 0 {
-			t.Errorf("3 batches took %d slabs, and left %d", alloc.taken.Load(), alloc.out.Load())
+			t.Errorf("3 batches allocated %d slabs and leaked %d, want 3 and 0", alloc.taken.Load(), alloc.out.Load())
 		}
 	}
 }
@@ -223,11 +223,11 @@ func TestSelectAndSkipBad(t *testing.T) {
 	}}
 	_, err := open(t, path, cfg).Read(t.Context(), batch.Step{Samples: []int{0, 1}})
 	if want := "sample 1: " + filepath.Join(path, "part-00001.arrow") + `: column "photo"`; err == nil || !strings.HasPrefix(err.Error(), want) {
-		t.Errorf("%v, want %s", err, want)
+		t.Errorf("Read returned %v, want an error starting with %q", err, want)
 	}
 	cfg.SkipBad, cfg.Skipped = 1, func(err error) { skipped = append(skipped, err) }
 	if got := read(t, open(t, path, cfg), 0, 0); !slices.Equal(got[0], []int{3, 17, 17, 24}) || len(skipped) != 1 {
-		t.Errorf("read %v, skipped %v", got, skipped)
+		t.Errorf("read %v and skipped %v, want [[3 17 17 24]] and one skipped sample", got, skipped)
 	}
 }
 
@@ -242,7 +242,7 @@ func TestFillText(t *testing.T) {
 		t.Fatal(err)
 	}
 	if c := b.Column("a"); string(c.Data) != "??x" || !slices.Equal(c.Offsets, []int32{0, 2, 2, 3}) {
-		t.Errorf("%q at %v", c.Data, c.Offsets)
+		t.Errorf("got text %q with offsets %v, want ??x and [0 2 2 3]", c.Data, c.Offsets)
 	}
 }
 
@@ -262,7 +262,7 @@ func TestWrongConfig(t *testing.T) {
 		`a string for non-text column "id"`:    {Options: shards.Options{FillText: map[string]string{"id": "x"}}},
 	} {
 		if _, err := pipeline.Open(t.Context(), path, cfg); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%v, want %q", err, want)
+			t.Errorf("Open returned %v, want an error containing %q", err, want)
 		}
 	}
 }

@@ -112,10 +112,10 @@ func TestReplacementsFitTheirBucket(t *testing.T) {
 			return checkLimit(t, open, isBad, paddedTokens)
 		}
 		if n := missing(func(sample int) bool { return sample%10 == 0 }); n != 0 {
-			t.Errorf("%d rows are left out, although others fit", n)
+			t.Errorf("%d rows were dropped, want 0 because replacements fit", n)
 		}
 		if missing(func(sample int) bool { return limitLength(sample) < 15 }) == 0 {
-			t.Error("all short rows are bad, and no bucket is smaller")
+			t.Error("no rows were dropped, want smaller buckets when all short rows are bad")
 		}
 	}
 }
@@ -145,7 +145,7 @@ func TestReplacementsYieldsRowsThatExceedTheLimitLast(t *testing.T) {
 		most = tokens
 	}
 	if most != 50*len(bucket.Samples) {
-		t.Errorf("the last row needs %d tokens: the longest never came", most)
+		t.Errorf("the last row needs %d tokens, want the longest row last", most)
 	}
 }
 

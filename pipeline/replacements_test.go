@@ -111,7 +111,7 @@ func TestEvaluationsLeaveOutLostRows(t *testing.T) {
 		}
 	}
 	if !slices.Equal(got, want) {
-		t.Errorf("the rows %v count, want %v", got, want)
+		t.Errorf("evaluated rows = %v, want %v", got, want)
 	}
 }
 

@@ -40,7 +40,7 @@ func TestCloseEndsStalledReads(t *testing.T) {
 			p.Close()
 			for range 2 {
 				if err := <-ended; !errors.Is(err, pipeline.ErrClosed) {
-					t.Errorf("a read that began %s Close: %v", when, err)
+					t.Errorf("a read that began %s Close returned %v, want ErrClosed", when, err)
 				}
 			}
 		}

@@ -46,7 +46,7 @@ func TestSplitKeepsItsFiles(t *testing.T) {
 	train, test := pipeline.Concat(all).Split(0.8, 0, nil)
 	trained, warnings := readIDs(t, train)
 	if len(trained) != 80 || warnings != nil {
-		t.Fatalf("%d training rows, and the warnings %q", len(trained), warnings)
+		t.Fatalf("got %d training rows and warnings %q, want 80 and none", len(trained), warnings)
 	}
 	selected := all.Select([]int{50})
 	weights := make([]float64, 100)
@@ -55,7 +55,7 @@ func TestSplitKeepsItsFiles(t *testing.T) {
 
 	putIDs(t, filepath.Join(dir, "b.jsonl"), 200, 210)
 	if ids, warnings := readIDs(t, all); len(ids) != 110 || warnings != nil {
-		t.Errorf("plain files have %d rows, and the warnings %q", len(ids), warnings)
+		t.Errorf("the unsplit dataset has %d rows and warnings %q, want 110 and none", len(ids), warnings)
 	}
 	tested, warnings := readIDs(t, test)
 	both := slices.Sorted(slices.Values(append(trained, tested...)))
@@ -63,7 +63,7 @@ func TestSplitKeepsItsFiles(t *testing.T) {
 		t.Errorf("the test rows %v aren't the rest of the first 100", tested)
 	}
 	if len(warnings) != 1 || !strings.Contains(warnings[0], "b.jsonl") {
-		t.Errorf("the warnings are %q", warnings)
+		t.Errorf("warnings = %q, want one about b.jsonl", warnings)
 	}
 	for want, d := range map[int][]pipeline.Dataset{150: {selected, weighted}, 200: {all.Select([]int{50})}} {
 		for _, d := range d {

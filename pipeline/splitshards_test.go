@@ -98,7 +98,7 @@ func TestSplitShardsAfterOtherOperations(t *testing.T) {
 	}
 	_, second = all.SplitShards(0.8, 0, []int{7, 3, 6})
 	if ids, _ := readIDs(t, second); !slices.Equal(ids, []int{1003, 2000, 2001}) {
-		t.Errorf("given sizes hold out %v", ids)
+		t.Errorf("held-out rows with explicit shard sizes = %v, want [1003 2000 2001]", ids)
 	}
 	side := func(some, _ pipeline.Dataset) pipeline.Dataset { return some }
 	for want, d := range map[string]pipeline.Dataset{
@@ -159,7 +159,7 @@ func TestSplitShardsFetchesOnlyItsPart(t *testing.T) {
 		"packed first": {fetched(packedTrain, ""), fetched(packedTest, "")},
 	} {
 		if len(parts[0]) != 9 || len(parts[1]) != 3 {
-			t.Errorf("%s: the parts have fetched %q", name, parts)
+			t.Errorf("%s: the splits downloaded %q, want 9 and 3 files", name, parts)
 		}
 	}
 

@@ -204,10 +204,10 @@ func TestScanTellsTextFromJSON(t *testing.T) {
 			return batch.Scan[row](b)
 		}
 		if rows, err := scan(0, data.Len()-2); err != nil || rows[1] != (row{"a", "12", 2}) {
-			t.Errorf("got %#v, %v", rows, err)
+			t.Errorf("Scan = %#v, %v; want the second row to be {a 12 2}", rows, err)
 		}
 		if rows, err := scan(1); err == nil {
-			t.Errorf("the number 3 has become %#v", rows)
+			t.Errorf("scanning the number 3 into a string returned %#v, want an error", rows)
 		}
 	}
 }

@@ -79,7 +79,7 @@ func TestBreakMarksNoSampleAsBad(t *testing.T) {
 			}
 			slow.Store(false)
 			if got := fmt.Sprint(read(t, p, 1, 0)); got != "[[0 1 2 3] [4 5 6 7] [8 9 10 11]]" {
-				t.Errorf("after a break, the epoch is %s", got)
+				t.Errorf("epoch after a break = %s, want rows 0 to 11 in order", got)
 			}
 		})
 	}
@@ -192,7 +192,7 @@ func TestOwnBatchesReachTheAllocator(t *testing.T) {
 			}
 		}
 		if alloc.taken.Load() != c.slabs || alloc.out.Load() != 0 {
-			t.Errorf("case %d took %d slabs, and kept %d", i, alloc.taken.Load(), alloc.out.Load())
+			t.Errorf("case %d allocated %d slabs and leaked %d, want %d and 0", i, alloc.taken.Load(), alloc.out.Load(), c.slabs)
 		}
 	}
 }
@@ -205,7 +205,7 @@ func TestOwnReadIsUserCode(t *testing.T) {
 		}}, pipeline.Config{})
 		read(t, p, 0, 0)
 		if stage, advice := p.Stats().Bottleneck(); stage != "user code" {
-			t.Error(advice)
+			t.Errorf("Bottleneck = %q, %q; want user code", stage, advice)
 		}
 	})
 }
@@ -280,7 +280,7 @@ func TestMovedPaddingAndDroppedRowsAreCounted(t *testing.T) {
 		got += fmt.Sprint(b.Samples, b.Padded, "; ")
 	}
 	if got != "[5 1] 0; [0 7] 0; " || p.Stats().Samples != 4 || len(said) != 1 || !strings.Contains(said[0], "padding") {
-		t.Errorf("the batches are %s with %d samples and the warnings %q", got, p.Stats().Samples, said)
+		t.Errorf("got batches %q, %d samples and warnings %q; want unpadded [5 1] and [0 7], 4 and a padding warning", got, p.Stats().Samples, said)
 	}
 }
 
@@ -296,7 +296,7 @@ func TestSelectionOfDataThatDropsRows(t *testing.T) {
 	}
 	defer b.Release()
 	if got := fmt.Sprint(b.Samples, batch.View[int64](b.Column("id"))); got != "[0 2 3] [2 6 8]" {
-		t.Errorf("the samples and ids are %s", got)
+		t.Errorf("samples and IDs = %s, want [0 2 3] [2 6 8]", got)
 	}
 }
 
@@ -330,6 +330,6 @@ func TestNullsOnEveryWay(t *testing.T) {
 		got += fmt.Sprint(b.Null("x", 0).Any(), b.Null("x", 1).Any())
 	}
 	if got != "false true" {
-		t.Errorf("the nulls are %q", got)
+		t.Errorf("null flags = %q, want only the second row to be null", got)
 	}
 }
