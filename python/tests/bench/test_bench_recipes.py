@@ -1,4 +1,4 @@
-"""The machinery of `shardfeed bench --recipes`, without the peers."""
+"""Tests of the benchmark harness behind `shardfeed bench --recipes`. They need no competing loaders."""
 
 import mmap
 import os
@@ -27,6 +27,7 @@ def job(tmp_path):
 
 
 def speeds(*values):
+    """Return a benchmark function that reports the given throughputs, one per round."""
     return lambda job, factor=1: ({"": Figure(factor * value, "rows/s", 0.002, 0.25)} for value in values)
 
 
@@ -42,10 +43,11 @@ def test_settings_pairs_and_failures(job):
     text = report.markdown([result])
     assert (
         "| peer (factor=2) | 20 rows/s | 0.5 × (0.3 to 2) | 2 ms | 25.0 % |" in text
-    )  # the ratio of the medians is 1.5
+    )  # the median of the per-round ratios; the ratio of the medians would be 1.5
     assert "| `train` | shardfeed | 1.01 |" in text
     assert "lacks absent: not installed" in text and "lacks dying: its process has died" in text
-    assert contest.measure(recipe, job, 1, result)["rows"][0]["systems"][1]["values"] == [2]  # no turn went to a search
+    # The tuned setting is reused.
+    assert contest.measure(recipe, job, 1, result)["rows"][0]["systems"][1]["values"] == [2]
 
 
 def test_a_slow_turn_does_not_choose_the_setting(job):
@@ -145,7 +147,7 @@ def test_other_work_on_rows_is_rejected():
 @pytest.mark.parametrize("recipe", drop_in.RECIPES, ids=lambda recipe: recipe.name)
 def test_both_dataloaders_do_the_work_of_a_recipe(job, recipe):
     pytest.importorskip("torch")
-    pytest.importorskip("transformers.models.bert.tokenization_bert")  # once, for all forked processes
+    pytest.importorskip("transformers.models.bert.tokenization_bert")  # import once, before forking
     result = contest.measure(recipe, job, 1, {})
     assert result["missing"] == {}
     assert [system["name"] for system in result["rows"][0]["systems"]] == ["shardfeed", "DataLoader"]
@@ -189,5 +191,5 @@ def test_memory_counts_a_shared_memory_file_once_whether_or_not_it_is_mapped():
         os.posix_fallocate(file.fileno(), 0, 100_000_000)
         assert meter.memory().value - before == pytest.approx(100, abs=20)
         with mmap.mmap(file.fileno(), 0) as mapping:
-            assert mapping.find(b"x") == -1  # maps every page
+            assert mapping.find(b"x") == -1  # touches every page
             assert meter.memory().value - before == pytest.approx(100, abs=20)

@@ -1,4 +1,4 @@
-"""The shapes of `shardfeed bench --recipes`."""
+"""Tests of the `shape-*` benchmarks of `shardfeed bench --recipes`, which cover common image pipelines."""
 
 import os
 import sys
@@ -33,7 +33,7 @@ def test_both_dataloaders_run_a_shape(job, recipe):
     assert f"| `{recipe.name}`: " in report.markdown([result])
 
 
-SIZES = {  # of the images in a sample
+SIZES = {  # expected shapes of the image tensors in one sample
     "shape-processor": [(3, 336, 336)],
     "shape-slow-processor": [(3, 336, 336)],
     "shape-patches": [(26 * 36, 3 * 2 * 14 * 14)],

@@ -1,4 +1,4 @@
-"""The recipes for raw text, without the peers."""
+"""Tests of the raw text streaming benchmarks. They need no competing loaders."""
 
 import itertools
 import os
@@ -79,8 +79,8 @@ def test_shardfeed_does_the_work_of_a_recipe(job, recipe, tmp_path):
         pytest.skip(result["missing"]["shardfeed"])
     assert result["missing"] == {}
     figures = {row["figure"]: row["systems"][0]["median"] for row in result["rows"]}
-    # A bookmark lists the undelivered rows of its window,
-    # so the state's limit is the 64 KB of docs/concepts/streams.md.
+    # A bookmark lists the undelivered rows of its shuffle window, so the saved state may grow up to the 64 KB limit
+    # documented in docs/concepts/streams.md.
     limits = {"text-free": ("padding", 5), "text-s3": ("fetched for each lane", 64), "text-long": ("state, late", 64)}
     name, most = {**limits, "pack-images": ("padding", 15)}[recipe.name]
     assert 0 < figures[name] < most

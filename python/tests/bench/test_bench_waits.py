@@ -1,4 +1,4 @@
-"""The recipes of `shardfeed bench --recipes=waits`. Grain runs only if it is installed."""
+"""Tests of the data stall benchmarks, `shardfeed bench --recipes=waits`. Grain runs only if installed."""
 
 import dataclasses
 import importlib.util
@@ -31,13 +31,14 @@ def job(tmp_path):
 
 @pytest.fixture
 def may_mount():
+    """Skip the test unless this process can mount a FUSE file system."""
     if not os.access("/dev/fuse", os.W_OK) or subprocess.run(["unshare", "--mount", "true"]).returncode:
         pytest.skip("a mount needs root and /dev/fuse")
 
 
 @pytest.mark.parametrize("recipe", waits.RECIPES, ids=lambda recipe: recipe.name)
 def test_systems_do_the_work(job, may_mount, recipe, command, monkeypatch):
-    monkeypatch.setenv("SHARDFEED_COMMAND", command)  # as shardfeed bench does; it may not be in PATH
+    monkeypatch.setenv("SHARDFEED_COMMAND", command)  # like `shardfeed bench`, since it may not be on PATH
     result = contest.measure(dataclasses.replace(recipe, systems=recipe.systems[:2]), job, 1, {})
     if absent := result["missing"].keys() & {"sshfs", "rclone", "versitygw", "boto3"}:
         pytest.skip(f"it needs {absent}")
@@ -174,7 +175,7 @@ def test_nothing_stays_mounted_after_a_kill(job, may_mount):
     def run(job):
         with mount.mounted(job, job.root) as (view, _):
             assert os.path.ismount(view)
-            os.killpg(os.getpid(), signal.SIGKILL)  # this process and the server
+            os.killpg(os.getpid(), signal.SIGKILL)  # kills this process and the FUSE server
 
     mount.build(job)
     with pytest.raises(runner.Failure, match="died"):

@@ -1,4 +1,4 @@
-"""The advice of a Loader whose files are on the slow mount of bench/slowfs."""
+"""Tests of the advice in Loader.stats() when the files are on the slow file system in bench/slowfs."""
 
 import multiprocessing
 import os
@@ -30,6 +30,7 @@ def job(tmp_path_factory):
 
 
 def advice_on_a_mount(job, folder, batch_size, options):
+    """Read eight batches through a high-latency mount, and return the tuning advice from Loader.stats()."""
     with mount.mounted(job, folder, "-latency 400ms") as (view, _):
         tokens = {"tokens": 1024, "token_type": "uint16"}
         with Loader(view / "tokens.bin", batch_size, as_="numpy", num_workers=2, **tokens, **options) as loader:
@@ -47,8 +48,9 @@ def advice_on_a_mount(job, folder, batch_size, options):
     ],
 )
 def test_the_mount_is_the_limit_if_many_rows_are_requested_at_once(job, tmp_path, batch_size, options, fix):
+    """On a slow mount, stats() recommends faster storage for large batches, and more workers for small ones."""
     with open(tmp_path / "tokens.bin", "wb") as file:
         file.truncate(1 << 30)
-    # The mount moves its process to another namespace.
+    # Use a subprocess, because mounting moves the calling process into a new mount namespace.
     with ProcessPoolExecutor(1, multiprocessing.get_context("fork")) as process:
         assert fix in process.submit(advice_on_a_mount, job, tmp_path, batch_size, options).result()

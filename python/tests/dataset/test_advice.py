@@ -1,4 +1,4 @@
-"""Each test makes a newcomer's mistake, and then does what the message says."""
+"""Each test makes a common beginner's mistake, then checks that the fix in the error message works."""
 
 import json
 import os
@@ -10,13 +10,13 @@ import pytest
 
 from shardfeed import Dataset, Loader, Stream, _command, concat, write
 
-# Root must give up these capabilities, so that file modes count.
+# Root must drop these capabilities for file permissions to be enforced.
 AS_USER = ["setpriv", "--bounding-set=-dac_override,-dac_read_search"] if os.geteuid() == 0 else []
 
 
 @pytest.fixture
 def data(tmp_path, monkeypatch):
-    """Return a folder with two files of ten rows."""
+    """Return a directory with two JSON Lines files of ten rows each."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path / "cache"))
     folder = tmp_path / "data"
@@ -27,6 +27,7 @@ def data(tmp_path, monkeypatch):
 
 
 def message(kind, function, *arguments, **keywords):
+    """Call function, assert that it raises an exception of type `kind`, and return the message."""
     with pytest.raises(kind) as caught:
         function(*arguments, **keywords)
     return str(caught.value)
@@ -37,7 +38,7 @@ def load(data, **options):
 
 
 def count_as_user():
-    """Read the folder data in another process, and return what it prints."""
+    """Count the rows in ./data in a subprocess that is subject to file permissions, and return its output."""
     command = [*AS_USER, sys.executable, "-c", "import shardfeed; print(len(list(shardfeed.Dataset('data'))))"]
     return subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True).stdout.strip()
 
@@ -174,7 +175,7 @@ def test_an_entry_of_the_cache_that_is_read_only(data, tmp_path):
     next(entry.glob("00000*")).rename("evicted")
     entry.chmod(0o555)
     advice = re.search("`(chmod .*)` and to use umask 002", count_as_user())
-    subprocess.run(advice[1].replace("g+", "u+").split(), check=True)  # here the user is the owner
+    subprocess.run(advice[1].replace("g+", "u+").split(), check=True)  # in this test, the user owns the directory
     assert count_as_user() == "20"
 
 

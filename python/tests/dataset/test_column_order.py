@@ -1,4 +1,4 @@
-"""The order of JSON's columns is that of the keys, wherever the nulls are."""
+"""Tests that JSON columns follow the order of the keys, regardless of which values are null."""
 
 import io
 import json
@@ -25,7 +25,7 @@ def lines(path, rows):
 
 
 def read(make, size=2, **options):
-    """Return the first batch of what make returns, and the warnings about matrices."""
+    """Load the data source that make() returns. Return its first batch and any warnings about matrices."""
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
         with Loader(make(), size, shuffle=False, as_="numpy", num_workers=0, **options) as loader:
@@ -135,7 +135,7 @@ def test_sources_with_other_orders_warn(tmp_path, join):
 def test_a_split_with_another_order_warns(tmp_path):
     lines(tmp_path / "train.jsonl", [ROW])
     lines(tmp_path / "validation.jsonl", [ROW])
-    lines(tmp_path / "test.jsonl", [{"rooms": 2, "area": 80, "y": 1}, ROW])  # Spark leaves out nulls
+    lines(tmp_path / "test.jsonl", [{"rooms": 2, "area": 80, "y": 1}, ROW])  # Spark omits null fields
     _, (warning,) = read(lambda: tmp_path, split="test", **MATRIX)
     assert "training split" in warning and old_order(warning) == ["age", "rooms", "area"]
     assert not read(lambda: tmp_path, split="validation", **MATRIX)[1]

@@ -1,4 +1,4 @@
-"""Types, nulls, matrices and categories, in files that other libraries wrote."""
+"""Tests of column types, nulls, matrices and categories in files written by other libraries."""
 
 import datetime
 import decimal
@@ -24,6 +24,7 @@ SAVE = {
 
 @pytest.fixture(autouse=True)
 def folder(tmp_path, tmp_path_factory, monkeypatch):
+    """Run each test in an empty working directory, with an empty cache."""
     monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path_factory.mktemp("cache")))
     monkeypatch.chdir(tmp_path)
 
@@ -34,6 +35,7 @@ def read(path=".", **options):
 
 
 def files(*columns, **options):
+    """Write one Parquet file per positional argument, with its values in column "v"."""
     for i, column in enumerate(columns):
         parquet.write_table(pa.table({"id": [i] * len(column), "v": column}), f"{i}.parquet", **options)
 

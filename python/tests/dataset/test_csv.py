@@ -1,4 +1,4 @@
-"""CSV files of other libraries give the values that were written."""
+"""Tests that CSV files written by other libraries are read back with their original values."""
 
 import csv
 

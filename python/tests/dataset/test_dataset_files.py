@@ -1,4 +1,4 @@
-"""A Dataset means the files that it saw."""
+"""Tests that a Dataset stays bound to the files that existed when it was created."""
 
 import functools
 import http.server
@@ -18,7 +18,7 @@ from shardfeed import Dataset, Loader, concat, mix
 
 
 def put(path, first, end):
-    """Write the ids from first to end-1, in the format of the file's extension."""
+    """Write a table whose "id" column is range(first, end). The path's extension selects the file format."""
     path.parent.mkdir(parents=True, exist_ok=True)
     table = pa.table({"id": range(first, end)})
     if path.suffix == ".parquet":
@@ -99,7 +99,7 @@ def test_a_changed_or_removed_file_is_an_error(tmp_path):
     put(tmp_path / "a.csv", 10, 50)
     file = put(tmp_path / "b.csv", 50, 70)
     _, test = Dataset(tmp_path).split(0.5)
-    os.utime(put(file, 70, 90), (1, 1))  # of the same size
+    os.utime(put(file, 70, 90), (1, 1))  # the file size is unchanged
     with pytest.raises(OSError, match="b.csv has changed.*recreate the Dataset"):
         Loader(test)
     file.unlink()
@@ -137,7 +137,7 @@ def test_a_replaced_remote_file_is_an_error(tmp_path):
 
 
 def test_pickles_without_the_newer_attributes(tmp_path):
-    """Release 462510b pickled neither snapshots nor the warnings that were given."""
+    """A Loader still works if its pickle lacks the file snapshot and warning state, as in release 462510b."""
 
     class Earlier(pickle.Unpickler):
         def load(self):

@@ -1,4 +1,4 @@
-"""Batches and Python's rows share an entry of the cache, if that changes neither."""
+"""Tests that Loader batches and Dataset rows share a cache entry whenever sharing preserves their values."""
 
 import datetime
 import decimal
@@ -45,7 +45,10 @@ def batches(path):
 
 @pytest.fixture
 def entries(tmp_path, monkeypatch):
-    """Return a function that reads rows and batches in both orders, and returns the size of each cache in entries."""
+    """Return a function that counts the cache entries created by reading a file as both rows and batches.
+
+    It tries both read orders, each with an empty cache, checks that the values agree, and returns the two counts.
+    """
 
     def count(path, table):
         results, counts = [], []
@@ -64,6 +67,7 @@ def entries(tmp_path, monkeypatch):
 
 @pytest.fixture
 def url(tmp_path):
+    """Serve tmp_path over HTTP, and yield the base URL."""
     with ThreadingHTTPServer(("127.0.0.1", 0), partial(SimpleHTTPRequestHandler, directory=str(tmp_path))) as server:
         threading.Thread(target=server.serve_forever, args=[0.01]).start()
         yield f"http://127.0.0.1:{server.server_port}"

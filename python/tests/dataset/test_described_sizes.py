@@ -1,4 +1,4 @@
-"""Files that differ from their header or index, and token files without a row."""
+"""Tests of files whose size disagrees with their header or index, and token files shorter than one row."""
 
 import io
 import json

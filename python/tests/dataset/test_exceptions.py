@@ -1,4 +1,4 @@
-"""Opening data raises the documented type, and leaves the user's text as it is."""
+"""Tests that opening bad data raises the documented exception type, and quotes user input verbatim."""
 
 import gzip
 import http.server
@@ -15,7 +15,7 @@ FILES = Path(__file__).parents[3] / "internal/compat/testdata/462510b"
 
 
 def raised(path, **options):
-    """Return the exception of a Loader, which must have the type that a Dataset raises."""
+    """Assert that Dataset and Loader raise the same exception type for path, and return Loader's exception."""
     errors = []
     for make in Dataset, lambda *given, **more: Loader(*given, as_="numpy", **more):
         with pytest.raises((OSError, ValueError)) as error:
@@ -95,6 +95,7 @@ def test_options_that_do_not_fit(name, options):
 
 @pytest.mark.parametrize("name", ["Images.Train/a.csv", "Options.Fill", "my Config.Seed data", "Options.SkipBad.csv"])
 def test_a_name_like_an_option(tmp_path, monkeypatch, name):
+    """A path or column name that resembles a Go option name is not rewritten in error messages."""
     monkeypatch.chdir(tmp_path)
     assert name in str(raised(name))
     (tmp_path / "a.csv").write_text("x\n1\n")

@@ -1,4 +1,4 @@
-"""A tensor column that declares a shape, but is delivered flat, gets a warning that says how to restore the shape."""
+"""Tests that a tensor column that is returned flattened causes a warning on how to restore its shape."""
 
 import itertools
 import re
@@ -46,7 +46,7 @@ def first_batch(data: Any, **options: Any) -> dict[str, Any]:
 
 
 def follow(warning: str, batch: Any) -> Any:
-    """Restore the shape of a batch as the warning says."""
+    """Apply the reshape and permute calls that the warning suggests to the batch."""
     calls = re.findall(r"(reshape|permute)\((.*?)\)", warning)
     arguments = {call: [int(number) for number in numbers.split(",")] for call, numbers in calls}
     return batch.reshape(arguments["reshape"]).transpose(arguments.get("permute", range(len(arguments["reshape"]))))
@@ -80,8 +80,8 @@ def test_rows_warn_too(tmp_path, name, is_nested):
 @pytest.mark.parametrize("permutation", list(itertools.permutations(range(3))))
 def test_the_advice_restores_permuted_tensors(tmp_path, permutation):
     column = tensors([2, 3, 4], list(permutation))
-    right = np.stack([row.reshape(2, 3, 4).transpose(permutation) for row in FLAT])  # as Arrow's specification says
-    if permutation not in [(1, 2, 0), (2, 0, 1)]:  # for these, pyarrow 26 repeats some values and loses others
+    right = np.stack([row.reshape(2, 3, 4).transpose(permutation) for row in FLAT])  # per the Arrow specification
+    if permutation not in [(1, 2, 0), (2, 0, 1)]:  # pyarrow 26 duplicates and drops values for these two
         assert column.to_numpy_ndarray().tolist() == right.tolist()
     batch, (warning,) = listen(lambda: first_batch(save(tmp_path, pa.table({"x": column}))))
     assert str(right.shape[1:]) in warning

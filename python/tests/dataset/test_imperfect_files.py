@@ -1,4 +1,4 @@
-"""Files that are missing, truncated or padded, and mistakes in naming them."""
+"""Tests of missing, truncated and padded files, and of mistakes in paths and column names."""
 
 import gzip
 import io
@@ -51,7 +51,7 @@ def rows_of(data, **options):
 def test_arrow_file_with_padded_magic_bytes(tmp_path, alignment):
     table = pa.table({"id": range(5), "name": pa.array(list("abcab")).dictionary_encode()})
     sink = pa.BufferOutputStream()
-    sink.write(bytes(alignment - 8))  # moves the offsets in the footer
+    sink.write(bytes(alignment - 8))  # shifts the offsets recorded in the footer
     with pa.ipc.new_file(sink, table.schema, options=pa.ipc.IpcWriteOptions(compression="lz4")) as writer:
         writer.write_table(table, max_chunksize=2)
     (tmp_path / "a.arrow").write_bytes(b"ARROW1".ljust(alignment, b"\0") + sink.getvalue().to_pybytes()[alignment:])

@@ -1,4 +1,4 @@
-"""Token files and folders are read where they are."""
+"""Tests that token files and image folders are read in place, without being copied to the cache."""
 
 import os
 import shutil
@@ -33,6 +33,7 @@ def test_a_changed_file_of_an_index_fails_only_if_it_is_needed(tmp_path, command
 
 @pytest.fixture
 def photos(tmp_path):
+    """Return an image folder with eight PNG files in two classes."""
     for number in range(8):
         (tmp_path / f"mount/{number % 2}").mkdir(parents=True, exist_ok=True)
         pytest.importorskip("PIL.Image").new("RGB", (4, 4)).save(tmp_path / f"mount/{number % 2}/{number}.png")

@@ -1,4 +1,4 @@
-"""JSON files give the values that their writers put in."""
+"""Tests that JSON files are read back with their original values."""
 
 import json
 
@@ -10,7 +10,7 @@ pandas = pytest.importorskip("pandas")
 
 
 def both(path, **options):
-    """Return the rows of a Dataset, after comparing them with a batch."""
+    """Return the rows that Dataset reads from path, after checking that Loader returns the same values."""
     data = Dataset(path, **options)
     rows = [data[i] for i in range(len(data))]
     (batch,) = Loader(path, len(rows), shuffle=False, **options)

@@ -1,4 +1,4 @@
-"""Compare the files, splits and labels of generated directories with those of datasets.
+"""Compare file, split and label discovery with Hugging Face datasets, on random directory layouts.
 
 SHARDFEED_LAYOUTS sets the number of layouts. docs/formats/files.md lists the intended differences.
 """
@@ -24,13 +24,13 @@ def some(rng, items, least=1):
 
 
 def keywords(rng):
-    """Return a decorated keyword for train and for some other splits."""
+    """Return names such as "train2017" for the training split and a random subset of the other splits."""
     form = rng.choice(["{}", "{}", "{}2017", "{}_set", "data-{}", "1 {}", "{}.7"])
     return [form.format(rng.choice(words)) for words in [KEYWORDS[0], *some(rng, KEYWORDS[1:], 0)]]
 
 
 def tables(rng):
-    """Return the names of files without their ending."""
+    """Return the relative paths, without extensions, of the files in a random tabular dataset."""
     above, count = rng.choice([[""], ["data/"], ["en/", "de/x/"]]), range(rng.randint(1, 2))
     sharded = some(rng, ["train", "test", "val", "unsupervised", "train_sft"])
     return rng.choice(
@@ -54,7 +54,7 @@ def tables(rng):
 
 
 def card(rng, root):
-    """Write a data set card. Return the names of the files and of the configs."""
+    """Write a random Hugging Face dataset card. Return the data file names and the config names."""
     names, configs = [], []
     for config in some(rng, ["en", "de", "sample"]):
         if rng.random() < 0.3:
@@ -82,7 +82,7 @@ def images(rng):
 
 
 def generate(seed, root):
-    """Write files that each have one row with a number. Return the configs to open."""
+    """Write a random dataset in which each file holds one uniquely numbered row. Return the config names."""
     rng = random.Random(seed)
     root.mkdir()
     names, configs = card(rng, root) if seed % 4 == 0 else (images(rng) if seed % 4 == 1 else tables(rng), [None])
@@ -122,7 +122,7 @@ def test_layout(seed, tmp_path, monkeypatch):
             with pytest.raises(ValueError, match="has multiple configs"):
                 ours(root)
             continue
-        want = {split: sorted(set(numbers(rows))) for split, rows in theirs.items()}  # we read a file once
+        want = {split: sorted(set(numbers(rows))) for split, rows in theirs.items()}  # shardfeed reads each file once
         assert {split: ours(root, config=config, split=split) for split in want} == want
         assert ours(root, config=config, split="all") == sorted({n for rows in want.values() for n in rows})
         if all(rows == min(want.values()) for rows in want.values()):
@@ -130,12 +130,13 @@ def test_layout(seed, tmp_path, monkeypatch):
         else:
             with pytest.raises(ValueError, match="has the splits"):
                 ours(root, config=config)
-        if seed % 4 == 1 and len(want) > 1:  # the directory of a split has the same labels
+        if seed % 4 == 1 and len(want) > 1:  # opening a split's directory directly must yield the same labels
             folders = (root / "data" if (root / "data").exists() else root).iterdir()
             assert sorted(ours(folder) for folder in folders) == sorted(want.values())
 
 
 def test_state_of_joined_splits(tmp_path):
+    """Loading a state saved with split="*" into a Loader that reads fewer files raises an error with the fix."""
     for name in "train", "holdout":
         (tmp_path / f"{name}.jsonl").write_text('{"n": 1}\n' * 4)
     with warnings.catch_warnings():

@@ -1,4 +1,4 @@
-"""Folders of media and numpy's files, compared with datasets, Pillow and numpy."""
+"""Tests of media folders and NumPy files, compared with Hugging Face datasets, Pillow and NumPy."""
 
 import json
 import shutil
@@ -18,7 +18,7 @@ def picture(seed, width=5):
 
 
 def plain(value):
-    """Return a row with lists in place of images and arrays."""
+    """Recursively convert images and arrays to nested lists."""
     if isinstance(value, dict):
         return {key: plain(item) for key, item in value.items()}
     if isinstance(value, list):

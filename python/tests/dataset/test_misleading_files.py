@@ -1,4 +1,4 @@
-"""Files that would give other rows than users expect cause a warning or an error that says what to do."""
+"""Tests that files that would yield unexpected rows cause an actionable warning or error."""
 
 import gzip
 import io
@@ -17,7 +17,7 @@ Image = pytest.importorskip("PIL.Image")
 
 
 def put(folder, *names, content=None):
-    """Create files. By default, they contain an image."""
+    """Create the named files in folder, and return folder. The default content is a small PNG image."""
     image = io.BytesIO()
     Image.new("RGB", (4, 4)).save(image, "png")
     for name in names:
@@ -87,7 +87,7 @@ def test_a_missing_file_is_one_bad_row_if_its_column_is_requested(tmp_path, colu
         put(tmp_path, "0.png", "1.png", "2.png", "m0.png", "m2.png")
         rows = [{"file_name": f"{row}.png", "mask_file_name": f"m{row}.png", "id": row} for row in range(3)]
     (tmp_path / "metadata.jsonl").write_text("\n".join(map(json.dumps, rows)))
-    for _ in range(2):  # the second time, both come from the cache
+    for _ in range(2):  # the second iteration reads both datasets from the cache
         with pytest.warns(UserWarning, match=f'set skip_bad and add "{column}"'):
             assert [row["id"] for row in Dataset(tmp_path, skip_bad=1)] == [0, 1, 2]
         with pytest.warns(UserWarning, match="cannot find"):

@@ -1,4 +1,4 @@
-"""concat and mix of sources whose nested columns, times or classes are stored in different ways."""
+"""Tests of concat and mix with sources that store nested columns, timestamps or classes differently."""
 
 import datetime
 import json
@@ -48,6 +48,7 @@ def first(data, size, **options):
 
 
 def same(row):
+    """Return the input unchanged."""
     return row
 
 
@@ -57,6 +58,7 @@ def in_any_order(values):
 
 @pytest.fixture
 def chats(tmp_path):
+    """Return the paths of three chat datasets, each with a different file format and message schema."""
     return [
         store(tmp_path / "text.parquet", n=[0, 1], messages=TEXT),
         store(tmp_path / "other.jsonl", n=[2, 3], messages=OTHER),
@@ -71,7 +73,7 @@ def test_chats_in_rows_and_batches(chats):
     batch = first(both, 6)
     assert list(batch) == ["n", "messages"]
     assert batch["n"].tolist() == list(range(6))
-    assert json.dumps(batch["messages"]) == json.dumps(want)  # 1.0 stays apart from 1
+    assert json.dumps(batch["messages"]) == json.dumps(want)  # JSON text distinguishes 1.0 from 1
     assert first(concat(chats[::-1]), 6)["messages"] == PARTS + OTHER + TEXT
 
 
@@ -189,6 +191,7 @@ def test_times_beside_plain_numbers(tmp_path):
 
 
 def test_classes_that_differ_after_a_source_without_any(tmp_path):
+    """Conflicting class names in later sources are detected even if the first source has no class names."""
     paths = [store(tmp_path / "plain.parquet", label=[0])]
     for names in ["cat", "dog"], ["dog", "cat"]:
         info = {"info": {"features": {"label": {"_type": "ClassLabel", "names": names}}}}

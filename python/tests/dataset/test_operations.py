@@ -1,4 +1,4 @@
-"""select, split, weighted, concat, mix, pack and bucket."""
+"""Tests of the dataset operations select, split, weighted, concat, mix, pack and bucket."""
 
 import json
 import pickle
@@ -14,7 +14,10 @@ from shardfeed import Dataset, Loader, concat, mix
 
 @pytest.fixture(scope="module")
 def data(tmp_path_factory):
-    """Return web as Parquet, code as JSON lines, and the rows of both. A document starts with its id."""
+    """Return a Parquet Dataset, a JSON Lines Dataset, and a list of their combined rows.
+
+    The first token of each document is its ID plus one.
+    """
     folder, random = tmp_path_factory.mktemp("operations"), np.random.default_rng(0)
     rows = []
     for i in range(200):
@@ -26,14 +29,17 @@ def data(tmp_path_factory):
 
 
 def ids(dataset, **options):
+    """Return the values of the "id" column for one epoch, in the order that a Loader yields them."""
     return [i for batch in Loader(dataset, 7, columns=["id"], as_="numpy", **options) for i in batch["id"].tolist()]
 
 
 def same(row):
+    """Return the input unchanged."""
     return row
 
 
 def test_select_concat_and_split(data):
+    """select and concat yield the requested rows in order, and a stratified split keeps the class ratio."""
     web, code, rows = data
     both = concat([code.select([5, 3, 3]), web.select(web.column("id") < 2)])
     assert list(pickle.loads(pickle.dumps(both))) == [rows[i] for i in (105, 103, 103, 0, 1)]
@@ -48,7 +54,7 @@ def test_select_concat_and_split(data):
 
 
 def test_a_long_selection_reaches_go_whole(tmp_path):
-    rows = np.random.default_rng(0).permutation(150_000)  # Python sends it in three pieces
+    rows = np.random.default_rng(0).permutation(150_000)  # large enough to be sent in three pieces
     shardfeed.write(tmp_path / "numbers", {"id": np.arange(len(rows))})
     assert np.array_equal(Dataset(tmp_path / "numbers").select(rows).column("id"), rows)
 
@@ -353,7 +359,7 @@ def test_selections_of_datasets_arent_copied(tmp_path, monkeypatch):
     ):
         assert ids(some, shuffle=False) == list(some["id"])
     assert not list(tmp_path.glob("cache/datasets-*"))
-    assert next(iter(Loader(odd, 30, as_="numpy")))["x"].tolist() == [1] * 30  # the nulls are in other rows
+    assert next(iter(Loader(odd, 30, as_="numpy")))["x"].tolist() == [1] * 30  # only the unselected rows have nulls
 
 
 @pytest.mark.parametrize(

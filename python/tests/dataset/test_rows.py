@@ -1,4 +1,4 @@
-"""The rows of Dataset, compared with those of datasets and with the images of Pillow."""
+"""Tests that compare Dataset rows with Hugging Face datasets, and decoded images with Pillow."""
 
 import io
 import json
@@ -64,7 +64,7 @@ def read(path, **options):
 
 
 def exact(value):
-    """Return something that is equal only for the same types, order of keys and values."""
+    """Convert a value to a form in which == compares types and dict key order as well as contents."""
     if isinstance(value, dict):
         return dict, [(key, exact(item)) for key, item in value.items()]
     if isinstance(value, (list, tuple)):
@@ -94,7 +94,8 @@ def random_type(rng, depth):
 
 
 def random_value(rng, kind):
-    if rng.random() < 0.2 and "fixed_size_list" not in str(kind):  # pyarrow can't read those from Parquet
+    # pyarrow can't read null fixed-size lists from Parquet.
+    if rng.random() < 0.2 and "fixed_size_list" not in str(kind):
         return None
     if pa.types.is_struct(kind):
         return {field.name: random_value(rng, field.type) for field in kind}
@@ -105,7 +106,10 @@ def random_value(rng, kind):
 
 @pytest.fixture(params=["parquet", "save_to_disk", "compressed"])
 def store(request, tmp_path, cache):
-    """Return a function that writes a datasets.Dataset. What save_to_disk writes must be read in place."""
+    """Yield a function that saves a Hugging Face dataset in the parametrized format and returns its path.
+
+    On teardown, check that save_to_disk output was read in place, and that the other formats were cached.
+    """
 
     def write(data):
         path, table = str(tmp_path / "data"), data.data.table

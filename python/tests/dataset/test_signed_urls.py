@@ -1,4 +1,4 @@
-"""The commands and the Loader neither print nor store the secrets of a URL."""
+"""Tests that the command-line tool and Loader never print or store the credentials in a URL."""
 
 import functools
 import http.server
@@ -20,7 +20,7 @@ class Quiet(http.server.SimpleHTTPRequestHandler):
 
 @pytest.fixture
 def url(tmp_path, monkeypatch):
-    """Return a function that signs the URL of a file. Afterwards, no file may have the secret."""
+    """Yield a function that returns a file's signed URL. On teardown, check that no file contains the secret."""
     monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path / "cache"))
     monkeypatch.chdir(tmp_path)
     numpy.save("image.npy", numpy.zeros((40, 8, 8), "uint8"))

@@ -1,4 +1,4 @@
-"""split by shards, bucket by given lengths, and the memory of arguments with a value for each row."""
+"""Tests of splitting by shard, bucketing by explicit lengths, and the memory use of per-row arguments."""
 
 import functools
 import http.server
@@ -25,6 +25,7 @@ def ids(dataset, **options):
 
 
 def same(row):
+    """Return the input unchanged."""
     return row
 
 
@@ -62,7 +63,11 @@ def test_split_by_shards_fetches_only_its_files(tmp_path, command, monkeypatch):
 
 
 def test_split_by_shards_is_the_same_for_rows_and_batches(tmp_path):
-    """Tiny files are joined by their share of the bytes, which a compressed struct changes between rows and batches."""
+    """split(by="shard") partitions the rows identically whether they are read as rows or as batches.
+
+    Tiny files are merged into shards by their share of the total size. With a compressed struct column, that share
+    differs between the two ways of reading.
+    """
     ones = np.ones(200_000)
     table = pa.table({"id": np.arange(len(ones)) % 20, "s": pa.StructArray.from_arrays([ones] * 4, list("abcd"))})
     for k in range(21):
@@ -73,6 +78,7 @@ def test_split_by_shards_is_the_same_for_rows_and_batches(tmp_path):
 
 @pytest.fixture(scope="module")
 def clips(tmp_path_factory):
+    """Return a Dataset of 60 fake audio clips of varying length, and its rows as a list."""
     path, random = tmp_path_factory.mktemp("clips") / "clips.parquet", np.random.default_rng(0)
     rows = []
     for i, size in enumerate(random.integers(1, 40, 60).tolist()):
@@ -112,6 +118,7 @@ def test_bucket_by_seconds(clips, options):
 
 
 def fail_for_each_tenth(row):
+    """Raise ValueError for every tenth row, and return the other rows unchanged."""
     if row["id"] % 10 == 0:
         raise ValueError("damaged")
     return row
@@ -194,7 +201,7 @@ def test_arguments_are_copied(clips):
 
 
 def peaks_of_children():
-    """Return the most bytes of memory that each child process has had."""
+    """Return a dict from the PID of each child process to its peak resident memory, in bytes."""
     pids = [pid for task in Path("/proc/self/task").iterdir() for pid in (task / "children").read_text().split()]
     return {
         pid: int(kib) << 10
@@ -204,7 +211,7 @@ def peaks_of_children():
 
 
 def test_memory_of_a_selection(tmp_path):
-    # The peak of a reader process varies by tens of megabytes, so the selection must be much larger than that.
+    # A reader process's peak memory varies by tens of megabytes, so the selection must be much larger than that.
     rows = 16_000_000
     shardfeed.write(tmp_path / "d", {"x": np.zeros(rows, "uint8")})
     data, mask, peaks = Dataset(tmp_path / "d"), np.arange(rows) % 100 > 0, []

@@ -1,4 +1,7 @@
-"""Compare generated tables with what pandas, Polars and pyarrow wrote. SHARDFEED_TABLES sets how many."""
+"""Round-trip tests of random tables written by pandas, Polars and pyarrow.
+
+SHARDFEED_TABLES sets the number of tables.
+"""
 
 import datetime
 import decimal
@@ -40,9 +43,9 @@ EPOCH = datetime.datetime(1970, 1, 1)
 
 
 def kinds(rng, writer):
-    """Return types, each with values that the writer keeps."""
+    """Return (Arrow type, sample values) pairs that the named writer can store without loss."""
     floats = [0.5, -1024.25, 3.0]
-    if not writer.startswith("pandas.json"):  # it rounds to 10 digits
+    if not writer.startswith("pandas.json"):  # pandas rounds JSON floats to 10 digits
         floats += [rng.random(), 5e-324, 1.7976931348623157e308, -1e22]
     found = [
         (pa.float64(), floats),
@@ -70,7 +73,7 @@ def kinds(rng, writer):
 
 
 def in_batch(value, kind):
-    """Return a value as a batch with fill=0 has it."""
+    """Return the value that a batch loaded with fill=0 should contain for this Python value."""
     if isinstance(value, datetime.datetime):
         return (value - EPOCH) // datetime.timedelta(microseconds=1)
     if isinstance(value, datetime.date):

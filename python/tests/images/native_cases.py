@@ -1,4 +1,4 @@
-"""Image files of many kinds, and seeded random recipes of torchvision's transforms, for testing the native path."""
+"""Image files in many formats and seeded random torchvision pipelines, for testing the native transforms."""
 
 import io
 import random
@@ -19,12 +19,12 @@ ENCODING = (
     "background",
     "duration",
     "timestamp",
-)  # keys of a Pillow image's info
+)  # prefixes of the Image.info keys that only describe the file's encoding
 FILTERS = [InterpolationMode.NEAREST, InterpolationMode.BILINEAR, InterpolationMode.BICUBIC]
 
 
 def picture(width, height, seed=0):
-    """Return an RGB image with gradients, edges and noise, which doesn't use the whole range."""
+    """Return an RGB image with gradients, edges and noise, whose values don't span the full 0-255 range."""
     generator = numpy.random.default_rng(seed)
     coarse = Image.fromarray(generator.integers(20, 235, (4, 5, 3), dtype="u1")).resize(
         (width, height), Image.Resampling.BILINEAR
@@ -41,7 +41,7 @@ def encode(image, format, **options):
 
 
 def ordinary_files():
-    """Return files that Go must take, by name."""
+    """Return a dict from file name to content, for common images that must be decoded natively."""
     rotated = Image.Exif()
     rotated[0x0112] = 6
     text = PngImagePlugin.PngInfo()
@@ -57,7 +57,7 @@ def ordinary_files():
 
 
 def unusual_files():
-    """Return files that Pillow reads, and that Go may leave to it."""
+    """Return a dict from file name to content, for valid but uncommon images that may fall back to Pillow."""
     alpha = picture(52, 47, 10).convert("RGBA")
     alpha.putalpha(picture(52, 47, 11).convert("L"))
     with_late_text = encode(picture(40, 40, 12), "PNG")
@@ -94,7 +94,7 @@ def unusual_files():
 
 
 def damaged_files():
-    """Return files for which Pillow raises an error."""
+    """Return a dict from file name to content, for corrupt images on which Pillow raises an error."""
     files = {**ordinary_files(), **unusual_files()}
     cut = {
         f"truncated-{name}": files[name][: len(files[name]) * 3 // 4]
@@ -104,7 +104,7 @@ def damaged_files():
 
 
 def write_folder(root, files):
-    """Write the files into two classes, and return root."""
+    """Write the files into two class directories under root, and return root."""
     for number, (name, content) in enumerate(files.items()):
         path = root / "ab"[number % 2] / name
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -113,7 +113,7 @@ def write_folder(root, files):
 
 
 def describe(image):
-    """Return all that a transform can see of an image, except its pixels and how its file was encoded."""
+    """Return an image's type, size and metadata as a string, omitting pixels and file encoding details."""
     if isinstance(image, Image.Image):
         info = {key: value for key, value in image.info.items() if not key.startswith(ENCODING)}
         return f"{type(image).__name__} {image.mode} {image.size} {image.format} {info}"
@@ -121,7 +121,7 @@ def describe(image):
 
 
 class Witness:
-    """An unknown transform. It notes its input and its draws from each generator, and passes the image on."""
+    """A pass-through transform that records a description of its input and values from each global RNG."""
 
     def __init__(self):
         self.seen = []
@@ -137,7 +137,7 @@ class Witness:
 
 
 class Recipes:
-    """Makes random lists of transforms. Most are valid; some raise errors for small files."""
+    """A seeded generator of random transform pipelines. Most are valid, but a few fail on small images."""
 
     def __init__(self, seed):
         self._random = random.Random(seed)
@@ -145,7 +145,7 @@ class Recipes:
         self._channels = 3
 
     def recipe(self):
-        """Return a list of transforms."""
+        """Return a random list of torchvision transforms."""
         choice, chance = self._random.choice, self._random.random
         early_tensor = self._versions == [v2] and chance() < 0.3
         steps = [v2.ToImage()] if early_tensor else []
@@ -238,7 +238,7 @@ class Recipes:
                 [[v1.ToTensor()], [v1.ToTensor()], [v1.PILToTensor(), v1.ConvertImageDtype(torch.float32)]]
             )
         with warnings.catch_warnings():
-            warnings.simplefilter("ignore")  # that ToTensor is deprecated
+            warnings.simplefilter("ignore")  # v2.ToTensor is deprecated
             deprecated = v2.ToTensor()
         first = self._random.choice([v2.ToImage(), v2.PILToTensor()])
         return self._random.choice(

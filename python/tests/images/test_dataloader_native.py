@@ -1,4 +1,4 @@
-"""Tests of DataLoader with an ImageFolder that Go reads. The oracle is the same loader with SHARDFEED_NATIVE=0."""
+"""Tests of DataLoader's native ImageFolder path, compared with the same loader under SHARDFEED_NATIVE=0."""
 
 import ctypes
 import gc
@@ -49,6 +49,7 @@ def root(tmp_path_factory):
 
 
 def draws():
+    """Return random numbers from the torch, Python and NumPy RNGs, followed by the current seeds."""
     return [
         torch.rand(()).item(),
         torch.randn(()).item(),
@@ -60,14 +61,17 @@ def draws():
 
 
 def noisy(image):
+    """Add a random offset to the image, using every global RNG."""
     return image + sum(draws()[:4])
 
 
 def with_draws(target):
+    """Return the target together with random numbers that reveal the global RNG states."""
     return target, draws()
 
 
 def collate_with_draws(samples):
+    """Return the samples together with random numbers that reveal the global RNG states."""
     return samples, draws()
 
 
@@ -95,7 +99,11 @@ def test_python_goes_on_with_the_same_generators(root, rest, options):
 
 
 def test_python_goes_on_after_noise(root):
-    """Noise takes thousands of words, and its values may differ in their last bits."""
+    """After native RandomErasing with noise, Python code gets the same random numbers as in a Python run.
+
+    The noise consumes thousands of RNG outputs. Its last bits may differ, so the images are compared
+    approximately.
+    """
     dataset = ImageFolder(root, training(v1.RandomErasing(0.8, value="random")), with_draws)
     loader = make(dataset, ROWS)
     (ours,), (theirs,) = list(loader), in_python(lambda: list(make(dataset, ROWS)))
@@ -124,7 +132,10 @@ def test_sizes_differ_before_the_rest(root):
 
 
 def test_sizes_that_depend_on_the_files(tmp_path):
-    """After a batch of one size, Go writes the next in place, unless a file has another."""
+    """An image with a different size raises PyTorch's collation error, even after batches of uniform size.
+
+    After a uniform batch, the native code writes the next batch in place, so it must detect the size change.
+    """
     dataset = ImageFolder(write_folder(tmp_path, lambda number: (50, 40 + (number == 11))), v1.ToTensor())
     batches = iter(DataLoader(dataset, 4))
     for first in 0, 4:
@@ -134,6 +145,8 @@ def test_sizes_that_depend_on_the_files(tmp_path):
 
 
 class Other:
+    """A dataset of random tensors, which cannot be loaded natively."""
+
     def __init__(self, dtype):
         self.dtype = dtype
 
@@ -155,6 +168,8 @@ def test_concatenation(root, workers, dtype):
 @pytest.mark.parametrize("workers", [0, 1])
 def test_an_image_from_python_is_copied_before_the_next_is_read(root, workers):
     class OneBuffer(torch.utils.data.Dataset):
+        """A dataset that reuses the same tensor for every sample."""
+
         image = torch.zeros(3, 64, 64)
 
         def __len__(self):
@@ -264,6 +279,8 @@ def test_a_reader_looks_for_patches_when_an_epoch_repeats(monkeypatch):
 
 def test_a_subclass_is_named(root):
     class Mine(ImageFolder):
+        """An ImageFolder subclass that overrides __getitem__."""
+
         def __getitem__(self, row):
             return super().__getitem__(row)[0], row
 
@@ -286,7 +303,7 @@ def one_more_draw(flip):
 )
 def test_another_torchvision_runs_in_python(root, monkeypatch, change, why, workers):
     monkeypatch.setattr(v1.functional, "hflip", change(v1.functional.hflip))
-    monkeypatch.setattr(stock, "changed", lambda: "")  # as if a release had this code
+    monkeypatch.setattr(stock, "changed", lambda: "")  # simulate a torchvision release with this behavior
     with pytest.warns(UserWarning, match=f"RandomHorizontalFlip.*{why}") as given:
         stats = same_as_python(ImageFolder(root, training()), 2, num_workers=workers)
     assert len([each for each in given if why in str(each.message)]) == 1
@@ -345,7 +362,7 @@ def test_a_killed_process_starts_again(root):
     assert exact(got) == exact(list(make(loader.dataset))) and loader.stats()["native"]["samples"] == ROWS
 
 
-PIDFD_OPEN = 434  # the number of that system call. conda-forge's Python, which .ci/stack may use, lacks os.pidfd_open.
+PIDFD_OPEN = 434  # The system call number. conda-forge's Python, which .ci/stack may use, lacks os.pidfd_open.
 
 
 def test_a_killed_worker_takes_its_process_along(root):
@@ -438,9 +455,10 @@ if __name__ == "__main__":
 
 
 def test_a_killed_run_under_the_launcher_resumes_with_the_same_bits(root, tmp_path, monkeypatch):
+    """A program that is killed under `python -m shardfeed` resumes from its saved state bit for bit."""
     (tmp_path / "train.py").write_text(PROGRAM, encoding="utf-8")
     command = [sys.executable, "-m", "shardfeed", tmp_path / "train.py", root, tmp_path / "saved"]
-    # This returns when all have closed the pipes, so also the worker and its Go process.
+    # subprocess.run waits for the pipes to close, so it also waits for the worker and its Go process to exit.
     done = subprocess.run(
         command, env={**os.environ, "SHARDFEED_STATS": "1"}, capture_output=True, text=True, timeout=200
     )
@@ -475,7 +493,7 @@ def test_a_trained_model_sees_the_same(tmp_path):
         ours, theirs = model(next(iter(loader))[0]), in_python(lambda: model(next(iter(loader))[0]))
     assert loader.stats()["native"]["samples"] == 4
     assert torch.cosine_similarity(ours, theirs).min() >= 0.999
-    assert torch.cosine_similarity(ours, theirs.roll(1, 0)).max() < 0.9999  # the model tells the pictures apart
+    assert torch.cosine_similarity(ours, theirs.roll(1, 0)).max() < 0.9999  # the model distinguishes the images
 
 
 @pytest.mark.parametrize("options", [{}, {"collate_fn": lambda samples: samples[0]}], ids=["stacked", "samples"])
@@ -536,7 +554,7 @@ def test_a_version_that_cant_be_checked_runs_in_python(root, monkeypatch):
 
 
 class Lazy:
-    """Sets itself up at its first call."""
+    """A transform that initializes itself lazily, on the first call."""
 
     def __init__(self):
         self.function = self.first
@@ -550,6 +568,7 @@ class Lazy:
 
 
 def switching():
+    """Return two transforms, the first of which reconfigures the second for each image."""
     inner = v1.Compose([v1.ToTensor()])
 
     def pick(image):
@@ -560,6 +579,8 @@ def switching():
 
 
 class Configured:
+    """A transform whose __getattr__ raises KeyError instead of AttributeError."""
+
     def __getattr__(self, name):
         raise KeyError(name)
 

@@ -1,4 +1,4 @@
-"""Tests of DataLoader with torchvision's Datasets in memory. The oracle is torchvision, run in Python."""
+"""Tests of DataLoader with torchvision's in-memory datasets, compared with running torchvision in Python."""
 
 import json
 import warnings
@@ -28,6 +28,7 @@ def augment(*rest):
 
 
 def with_draw(value):
+    """Return the value together with a random number that reveals torch's RNG state."""
     return value, torch.rand(()).item()
 
 
@@ -69,10 +70,11 @@ def test_pytorch_seeds(workers, monkeypatch):
         results.append([(exact(batch), torch.randn(()).item()) for _ in range(3) for batch in loader])
     assert results[0] == results[1]
     stats = loader.stats()["native"]
-    assert stats["samples"] and stats["python_samples"]  # Go refuses some tiny boxes of noise
+    assert stats["samples"] and stats["python_samples"]  # tiny noise rectangles may fall back to Python
 
 
 def test_python_that_draws_between_samples():
+    """A custom transform causes a fallback to Python if it uses torch's RNG, but not if it uses NumPy's."""
     for data in build("CIFAR10", augment(), with_draw), build("CIFAR10", augment(lambda image: image + torch.rand(()))):
         assert "between samples" in same_as_python(data)["reason"]
     assert same_as_python(build("CIFAR10", augment(lambda image: image + numpy.random.rand())))["samples"] == ROWS
@@ -192,7 +194,7 @@ def test_resuming_in_mid_epoch(workers_before, workers_after, was_native):
 @pytest.mark.parametrize("seed", range(24))
 def test_random_recipes(seed):
     data = build(["CIFAR10", "MNIST"][seed % 2], v1.Compose(Recipes(seed).recipe()))
-    warnings.filterwarnings("ignore", "The default value of the antialias")  # of old versions
+    warnings.filterwarnings("ignore", "The default value of the antialias")  # emitted by old torchvision versions
     torch.manual_seed(seed)
     try:
         same_as_python(data, collate_fn=values_and_draw)
@@ -202,4 +204,5 @@ def test_random_recipes(seed):
 
 
 def values_and_draw(samples):
+    """Collate samples into exactly comparable values, plus a random number that reveals torch's RNG state."""
     return with_draw([(type(image), numpy.asarray(image).tobytes(), target) for image, target in samples])

@@ -1,4 +1,4 @@
-"""An iteration repeats little of the work of starting, and still notices what the program has changed."""
+"""Tests that iterations reuse startup work, but still detect changes that the program has made."""
 
 import gc
 import io
@@ -29,6 +29,8 @@ SMALL_FILE_PIXELS = recorder._SMALL_FILE_PIXELS  # read before any fixture chang
 
 
 class Photos:
+    """A dataset that processes a JPEG file with Pillow. It calls the hook `first` before each sample."""
+
     def __init__(self, first=lambda: None):
         self.first = first
         file = io.BytesIO()
@@ -48,17 +50,19 @@ class Photos:
 
 
 def same_as_torch(loader, **options):
+    """Assert that the loader yields the same batches as PyTorch's DataLoader, and return its native stats."""
     wanted = list(torch.utils.data.DataLoader(loader.dataset, 2, **options))
     torch.testing.assert_close(list(loader), wanted, rtol=0, atol=0)
     return loader.stats()["native"]
 
 
 def unchanged(image, *rest):
+    """Return the image unchanged. Tests use this function to monkeypatch Pillow."""
     return image
 
 
 class Proxy:
-    """Equals the function that it replaces, as the wrappers of wrapt do."""
+    """A callable that compares equal to the function that it replaces, like a wrapt proxy."""
 
     __call__ = staticmethod(unchanged)
 
@@ -112,7 +116,7 @@ def test_only_changed_and_new_modules_are_searched_again(monkeypatch):
     assert stock.changed() == "" and searched == ["PIL.ImageOps"]
     added = types.ModuleType("torchvision.transforms.added")
     added.resize = unchanged
-    monkeypatch.delitem(sys.modules, "PIL.ImageOps")  # so that their number stays
+    monkeypatch.delitem(sys.modules, "PIL.ImageOps")  # keep the module count unchanged
     monkeypatch.setitem(sys.modules, added.__name__, added)
     monkeypatch.setattr(stock.originals, "rebound", lambda *args, **options: [])
     assert stock.changed() == "torchvision.transforms.added.resize is patched"
@@ -143,7 +147,7 @@ def test_a_worker_that_dies_in_a_comparison_leaves_it_to_the_next():
 
 @pytest.fixture
 def launches(monkeypatch):
-    """Return the Go processes that readers in this process start."""
+    """Return a list that collects every Go image process that this process starts."""
     processes = []
 
     def noting(*args, **options):
@@ -187,7 +191,7 @@ def test_an_idle_go_process_that_was_killed_is_replaced(launches):
 
 
 class SmallPhotos:
-    """Has 16 JPEG files of one size, and reads them with Pillow or with torchvision's decoder."""
+    """A dataset of 16 crops of a small JPEG file, decoded with either Pillow or torchvision."""
 
     def __init__(self, size=(64, 48), decoder="Pillow"):
         self.decoder = decoder
@@ -208,7 +212,7 @@ class SmallPhotos:
 
 @pytest.fixture
 def small_files_wait(monkeypatch):
-    """Undo the fixture small_files_at_once."""
+    """Restore the default delay before small JPEG files are decoded natively, which conftest.py disables."""
     monkeypatch.setattr(recorder, "_SMALL_FILE_PIXELS", SMALL_FILE_PIXELS)
 
 
@@ -269,7 +273,7 @@ def test_small_files_are_native_after_some_short_iterations(small_files_wait, mo
 
 def test_a_go_process_starts_with_one_core(monkeypatch, capfd):
     monkeypatch.setenv("GOMAXPROCS", "96")
-    monkeypatch.setenv("GODEBUG", "schedtrace=100000")  # Go's runtime prints its settings when it starts
+    monkeypatch.setenv("GODEBUG", "schedtrace=100000")  # makes the Go runtime print its settings at startup
     reader = engine.Engine(None, {"LocalRanks": 8, "RanksOnCores": 8, "Readers": 4})
     reader.check_support([])
     reader.close()

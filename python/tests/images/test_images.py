@@ -1,4 +1,4 @@
-"""shardfeed.Images against torchvision and Pillow."""
+"""Tests that compare shardfeed.Images with torchvision and Pillow."""
 
 import io
 import json
@@ -31,6 +31,7 @@ def encoded(image, kind="PNG", turn=1):
 
 
 def opened(file):
+    """Decode an image from bytes, and apply its EXIF orientation."""
     return ImageOps.exif_transpose(Image.open(io.BytesIO(file)))
 
 
@@ -39,6 +40,7 @@ def noise(*shape, dtype="uint8"):
 
 
 def table(folder, **columns):
+    """Write a Parquet file in which bytes columns are Hugging Face Image features, and return its path."""
     files = {
         name: [{"bytes": file, "path": ""} for file in column]
         for name, column in columns.items()
@@ -99,7 +101,7 @@ def test_modes(tmp_path, mode, pillows):
         assert off(batch["a"][k].squeeze(), want).max() <= (3 if name.suffix == ".jpeg" else 0), name
         wide = want.convert(pillows.replace("A", "a")).resize(
             (40, want.height), Image.BILINEAR
-        )  # Pillow may begin with either side
+        )  # resize the width first, since Pillow may start with either axis
         assert off(batch["b"][k].squeeze(), wide.resize((40, 9), Image.BILINEAR).convert(pillows)).mean() < 0.4, name
 
 
@@ -125,7 +127,10 @@ def test_16_bits(tmp_path):
 )
 @pytest.mark.parametrize("width", [24, 31])
 def test_masks_follow_their_photo(tmp_path, geometry, width):
-    """The photo shows its classes, so nearest interpolation must give its mask."""
+    """Masks get the same crop and flip as their image.
+
+    The image's pixel values are its class IDs, so with nearest interpolation it must equal every mask.
+    """
     random = numpy.random.default_rng(0)
     masks = [random.choice([0, 7, 20], (18, n)).astype("uint8") for n in (24, width) * 3]
     palettes = [Image.fromarray(mask).convert("P") for mask in masks]
@@ -192,7 +197,7 @@ def test_bad_options(tmp_path, images, options, message):
 
 
 def ramp(width, height, kind="PNG"):
-    """Return the file of an image whose red is x and whose green is y, as shares of the sides."""
+    """Return an encoded image whose red and green channels are the normalized x and y coordinates."""
     rows, columns = numpy.indices((height, width)) + 0.5
     file = io.BytesIO()
     colors = numpy.stack([columns / width, rows / height, numpy.zeros_like(rows)], -1)
@@ -201,7 +206,7 @@ def ramp(width, height, kind="PNG"):
 
 
 def media(folder, *rows):
-    """Write a media folder. Bytes in the rows become files."""
+    """Write the rows to metadata.jsonl in folder, saving each bytes value as a separate image file."""
     written = []
 
     def store(file):
@@ -215,7 +220,7 @@ def media(folder, *rows):
 
 
 def warned(path, images, **options):
-    """Return the first batch and the warnings."""
+    """Return the first batch and the messages of all UserWarnings raised while loading it."""
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
         batch = first(path, images, **options)
@@ -316,7 +321,7 @@ def test_depth_follows_or_warns(tmp_path, size, depth, message, options):
 )
 def test_coordinates_warn(tmp_path, fields, name, options):
     path = media(tmp_path, *[{"file_name": ramp(8, 6), **fields}] * 2)
-    if not options:  # a batch has the lists of a struct as columns
+    if not options:  # batches flatten a struct's list fields into columns, which need padding
         structs = {key: value for key, value in fields.items() if isinstance(value, dict)}
         options = dict(
             pad={

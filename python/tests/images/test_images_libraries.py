@@ -1,4 +1,7 @@
-"""Good images stay good if the optional libraries are missing. Run these tests also under .ci/without-libraries."""
+"""Tests that valid images are never treated as corrupt when optional decoder libraries are missing.
+
+Also run these tests under .ci/without-libraries.
+"""
 
 import subprocess
 from pathlib import Path
@@ -15,11 +18,13 @@ NOISE = np.random.default_rng(0).integers(0, 256, (37, 53, 4), "uint8")
 
 @pytest.fixture(scope="module")
 def has_turbo():
+    """Return whether shardfeed can load libjpeg-turbo."""
     return subprocess.run([_command.path(), "doctor", "--need", "turbojpeg"], capture_output=True).returncode == 0
 
 
 @pytest.fixture
 def photos(tmp_path):
+    """Return the root of an image folder with one empty class directory."""
     (tmp_path / "photos/cats").mkdir(parents=True)
     return tmp_path / "photos"
 

@@ -1,4 +1,4 @@
-"""A Loader defers the images of its Dataset and transform, and gives the batches that Pillow gives."""
+"""Tests that a Loader defers image operations in datasets and transforms, and still matches Pillow."""
 
 import warnings
 
@@ -28,6 +28,8 @@ def folder(tmp_path_factory):
 
 
 class Photos:
+    """A map-style dataset that opens each JPEG file with Pillow and returns make(image, index)."""
+
     def __init__(self, folder, make):
         self.paths = sorted(folder.glob("a/*.jpg"))
         self.make = make
@@ -44,7 +46,7 @@ def pair(image, i):
 
 
 def some_computed(image, i):
-    """Return a row whose tensor is ordinary for some i, and pending for others."""
+    """Return a row whose image tensor is computed eagerly for every third index, and deferred otherwise."""
     tensor = RECIPE(image)
     return {"image": tensor.flip(1) if i % 3 == 0 else tensor, "ids": [i] * (1 + i % 4)}
 
@@ -61,6 +63,7 @@ def with_image(image, i):
 
 
 def described(value):
+    """Recursively replace arrays and images with tuples that can be compared with ==."""
     if isinstance(value, dict):
         return {name: described(item) for name, item in value.items()}
     if isinstance(value, (list, tuple)):
@@ -72,7 +75,7 @@ def described(value):
 
 
 def compare(monkeypatch, data, **options):
-    """Check two passes against those of Python alone, and return what ran natively."""
+    """Assert that two epochs match a run with SHARDFEED_NATIVE=0, and return the native stats."""
 
     def read():
         with Loader(data, 8, **options) as loader:
@@ -126,7 +129,7 @@ def test_write_stores_the_same_rows(folder, tmp_path, monkeypatch):
     calls = []
 
     def transform(row):
-        calls.append(1)  # which is no memory of rows
+        calls.append(1)  # counting calls must not trigger the warning about stateful transforms
         return {"image": CROP(row["image"]), "tensor": RECIPE(row["image"])}
 
     def stored(name):

@@ -1,4 +1,4 @@
-"""Loader(native=True) gives the batches that the same Loader gives without it."""
+"""Tests that Loader yields the same batches with and without native=True."""
 
 import functools
 import http.server
@@ -45,7 +45,7 @@ def encoded(number, format="JPEG", mode="RGB", size=None, orientation=None, **op
 
 
 def write_tar(path, rows):
-    """Write a WebDataset shard. A row has the content of its members by their extension."""
+    """Write a WebDataset shard. Each row is a dict from file extension to file content."""
     with tarfile.open(path, "w") as archive:
         for number, row in enumerate(rows):
             for extension, content in row.items():
@@ -64,17 +64,19 @@ def write_folder(folder, files):
 
 @pytest.fixture(scope="module")
 def photos(tmp_path_factory):
+    """Return an image folder whose JPEG files cover every EXIF orientation."""
     return write_folder(tmp_path_factory.mktemp("photos"), [encoded(n, orientation=n % 9) for n in range(ROWS)])
 
 
 @pytest.fixture(scope="module")
 def pairs(tmp_path_factory):
+    """Return a WebDataset shard in which each row has a label, a JPEG image and a PNG image."""
     rows = [{"cls": b"%d" % n, "jpg": encoded(n), "png": encoded(n + 1, "PNG")} for n in range(ROWS)]
     return write_tar(tmp_path_factory.mktemp("pairs") / "0.tar", rows)
 
 
 def plain(value):
-    """Return a value that == compares exactly, with the types of its parts."""
+    """Recursively replace arrays and images with tuples, so that == compares their types and bytes."""
     if isinstance(value, dict):
         return [(key, plain(item)) for key, item in value.items()]
     if isinstance(value, (list, tuple)):
@@ -95,7 +97,7 @@ def epoch(loader):
 
 
 def compare(data, transform, epochs=1, **options):
-    """Check that native=True changes no batch, and return what stats says about it."""
+    """Assert that the batches are the same with and without native=True, and return the native stats."""
     options = {"batch_size": 5, "seed": 7, "num_workers": 0, "transform": transform, **options}
     python, native = Loader(data, **options), Loader(data, native=True, **options)
     for _ in range(epochs):
@@ -105,7 +107,7 @@ def compare(data, transform, epochs=1, **options):
 
 
 def draws(value):
-    """Return a value with a number from each global generator."""
+    """Return a list of the value, a random number from each global RNG, and the sample's seed."""
     return [value, torch.rand(1).item(), random.random(), numpy.random.rand(), shardfeed.sample_seed()]
 
 
@@ -206,7 +208,7 @@ def test_sizes_may_differ(photos):
     "collator", [torch.utils.data.default_collate, lambda rows: rows[::-1]], ids=["default", "reversed"]
 )
 def test_collators(photos, collator):
-    large = T.Compose([T.RandomResizedCrop(64), T.ToTensor()])  # which travels in shared memory
+    large = T.Compose([T.RandomResizedCrop(64), T.ToTensor()])  # large enough to be sent through shared memory
     assert compare(photos, {"image": large}, collate_rows=collator, num_workers=1)["samples"] == ROWS
 
 
@@ -215,7 +217,7 @@ def test_pixels_are_written_once(tmp_path, monkeypatch, steps):
     data = write_folder(tmp_path, [encoded(0), encoded(1, mode="CMYK"), encoded(2), encoded(3, "PNG", "I;16")])
     transform = {"image": T.Compose([T.Resize((128, 128)), *steps])}
     want = epoch(Loader(data, 4, transform=transform, num_workers=0))
-    for name in "stack_early", "stack":  # which copy
+    for name in "stack_early", "stack":  # these methods copy pixels, so they must not be called
         monkeypatch.delattr(Stacker, name)
     put, left_to_python = NativeBatch.put, []
     monkeypatch.setattr(NativeBatch, "put", lambda made, k, value: left_to_python.append(k) or put(made, k, value))
@@ -256,6 +258,8 @@ def test_a_remote_mixture(pairs, tmp_path):
 
 
 def test_a_state_or_a_copy_resumes_with_or_without_it(photos):
+    """Saved states are interchangeable between native=True and native=False, and pickling keeps the option."""
+
     def new(native):
         return Loader(photos, 4, transform={"image": TRAIN}, native=native, num_workers=0)
 
@@ -301,7 +305,7 @@ def test_wrong_uses(photos, options, message):
 
 
 def with_orientation(kind, value):
-    """Return big-endian EXIF data whose orientation has one of TIFF's types, and these four bytes."""
+    """Return big-endian EXIF data whose orientation tag has TIFF type `kind` and the four-byte `value`."""
     return b"Exif\0\0MM\0*\0\0\0\x08\0\x01\x01\x12\0" + bytes([kind]) + b"\0\0\0\x01" + value + bytes(4)
 
 

@@ -1,4 +1,4 @@
-"""A DataLoader's skip_bad gives the same batches with native image transforms as with Python's."""
+"""Tests that DataLoader's skip_bad yields the same batches with native and Python image transforms."""
 
 from pathlib import Path
 

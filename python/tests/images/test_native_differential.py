@@ -1,6 +1,6 @@
-"""Run torchvision's recipes through DataLoader natively and in Python, and compare all that a program can see.
+"""Differential tests that run torchvision pipelines natively and in Python, and compare the results.
 
-SHARDFEED_CASES sets the number of random recipes, and SHARDFEED_SEED the first one's seed.
+SHARDFEED_CASES sets the number of random pipelines, and SHARDFEED_SEED sets the first seed.
 """
 
 import functools
@@ -46,12 +46,13 @@ both_versions = pytest.mark.parametrize("module", [v1, v2], ids=["v1", "v2"])
 
 @pytest.fixture(scope="module")
 def roots(tmp_path_factory):
+    """Return the paths of three image folders, keyed by "ordinary", "unusual" and "damaged"."""
     kinds = {"ordinary": ordinary_files(), "unusual": unusual_files(), "damaged": damaged_files()}
     return {kind: write_folder(tmp_path_factory.mktemp(kind), files) for kind, files in kinds.items()}
 
 
 class Label:
-    """A target_transform that returns, as text, what a Witness has seen and the next random numbers."""
+    """A target_transform that formats the target, the last recorded image and two random numbers as text."""
 
     def __init__(self, witness):
         self.witness = witness
@@ -63,7 +64,7 @@ class Label:
 
 
 def one_pass(dataset, native, seed=0, **options):
-    """Return for each batch its samples or its error, and the loader's statistics of the native path."""
+    """Run one epoch. Return a list with each batch's samples or error message, and the native stats."""
     with mock.patch.dict(os.environ, SHARDFEED_NATIVE=str(int(native))), warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
         loader = shardfeed.DataLoader(dataset, generator=torch.Generator().manual_seed(seed), **options)
@@ -72,7 +73,7 @@ def one_pass(dataset, native, seed=0, **options):
             try:
                 batch = next(iterator)
             except Exception as error:
-                # A worker's message begins with its traceback, and Pillow's may have an address.
+                # Strip the traceback from a worker's message, and memory addresses from Pillow's.
                 batches.append(
                     f"{type(error).__name__}: {re.sub('0x[0-9a-f]+', '', str(error).strip().splitlines()[-1])}"
                 )
@@ -80,7 +81,7 @@ def one_pass(dataset, native, seed=0, **options):
             if options.get("collate_fn") is not list:
                 batch = [(batch[0], batch[1])]
             batches.append([(describe(image), numpy.asarray(image).copy(), str(label)) for image, label in batch])
-    # The comparison at run time must not hide a difference by falling back to Python.
+    # The runtime self-check must not hide a mismatch by falling back to Python.
     assert [str(each.message) for each in caught if "shardfeed" in str(each.message).lower()] == []
     return batches, loader.stats()["native"]
 
@@ -88,14 +89,14 @@ def one_pass(dataset, native, seed=0, **options):
 def tolerance_of(transform):
     """Return the allowed mean difference between two samples, which is 0 unless the transform blurs."""
     text = str(translate(transform).ops)
-    if "GaussianBlur" in text:  # the order of PyTorch's sums depends on the processor
+    if "GaussianBlur" in text:  # PyTorch's summation order depends on the CPU
         scale = min(min(op["Std"]) for op in [{"Std": [1]}, *translate(transform).ops] if "Std" in op)
         return 1 / 255 / scale
     return 0
 
 
 def compare(dataset, tolerance=0, **options):
-    """Check that both ways give the same batches and errors. Return the batches and the native statistics."""
+    """Assert that native and Python runs yield the same batches and errors. Return the batches and stats."""
     ours, stats = one_pass(dataset, True, **options)
     theirs, python_stats = one_pass(dataset, False, **options)
     assert python_stats["samples"] == 0
@@ -149,11 +150,11 @@ def test_random_recipes(roots, seed):
     if all(op["Op"] == "Identity" for op in translated.ops):
         assert stats["transforms"] == []
         return
-    if "cannot follow RandomErasing" in stats["reason"]:  # Go flips floats only before it
+    if "cannot follow RandomErasing" in stats["reason"]:  # a native flip of floats must precede RandomErasing
         assert 0 < len(stats["transforms"]) < expected
     elif (
         made == 0 or "failed on every test image" in stats["reason"]
-    ):  # the recipe raises errors, also for the pictures of the comparison
+    ):  # the pipeline raises errors, even on the self-check's images
         assert made < len(ordinary)
         return
     else:
@@ -162,7 +163,7 @@ def test_random_recipes(roots, seed):
 
 
 def extremes(module):
-    """Yield transforms at the ends of their ranges, each with the number of samples that covers its draws."""
+    """Yield (transform, count) pairs with extreme parameters. count samples cover the random choices."""
     for interpolation in FILTERS:
         yield module.RandAugment(1, 30, interpolation=interpolation, fill=(255, 0, 7)), 120
         yield module.TrivialAugmentWide(2, interpolation), 180
@@ -197,9 +198,9 @@ def extremes(module):
 
 @both_versions
 def test_each_op_at_its_extremes(roots, module, monkeypatch):
-    monkeypatch.setattr(check, "compare", lambda plan, engine: check.Verdict(""))  # which takes longer than the samples
+    monkeypatch.setattr(check, "compare", lambda plan, engine: check.Verdict(""))  # skip the slow self-check
     has_same_noise = torch.backends.cpu.get_cpu_capability() in ("AVX2", "AVX512")
-    parts = {}  # by their tolerance, and the reason that they give
+    parts = {}  # subsets, keyed by tolerance and expected fallback reason
     for transform, count in extremes(module):
         folder = folder_of(roots["ordinary"], [transform, v2.PILToTensor()])
         is_noise = any(
@@ -220,7 +221,7 @@ def test_each_op_at_its_extremes(roots, module, monkeypatch):
         assert stats["reason"] == reason
         assert stats["python_samples"] <= 3 * (
             "normal sample" in stats["refused"]
-        )  # for noise in a box of under 16 values
+        )  # noise rectangles with fewer than 16 values fall back to Python
 
 
 def usual_recipe(module):
@@ -259,6 +260,7 @@ def test_an_unknown_transform_sees_the_info_of_every_file(roots):
 
 
 def test_an_unknown_transform_follows_a_policy_natively_unless_the_file_has_metadata(roots):
+    """If a custom transform follows RandAugment, only images without metadata are processed natively."""
     dataset = folder_of(roots["ordinary"], [v1.RandomCrop(32, 4), v1.RandAugment(), Witness(), v1.ToTensor()])
     _, stats = compare(dataset, batch_size=2)
     assert (stats["transforms"], stats["samples"], stats["python_samples"]) == (["RandomCrop", "RandAugment"], 3, 3)
@@ -318,6 +320,6 @@ def test_a_patch_is_called_for_each_sample(roots, owner, name, reason):
         assert (len(calls), stats["transforms"]) == (len(dataset), [])
         with mock.patch(
             "shardfeed._deferred.cost.CostEstimate.is_hopeless", return_value=True
-        ):  # deferred images need no reason
+        ):  # disable deferred images, for which no fallback reason is reported
             _, stats = one_pass(dataset, True, batch_size=2)
     assert f"{reason} is patched" in stats["reason"]

@@ -1,4 +1,4 @@
-"""An ImageFolder whose loader is of torchvision.io. The oracle is the same loader with SHARDFEED_NATIVE=0."""
+"""Tests of an ImageFolder with a torchvision.io loader, compared with a run under SHARDFEED_NATIVE=0."""
 
 import functools
 import os

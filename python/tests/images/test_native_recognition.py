@@ -1,4 +1,4 @@
-"""Tests of what is taken for torchvision's own, and what is not. None of them needs Go."""
+"""Tests of which transforms and datasets are recognized as unmodified torchvision. They don't need Go."""
 
 import functools
 import json
@@ -108,7 +108,7 @@ def test_timm_stops_at_its_own_classes():
 
 
 def test_a_function_in_the_middle_is_named():
-    def to_rgb(image):  # as in open_clip
+    def to_rgb(image):  # open_clip uses a function like this
         return image.convert("RGB")
 
     steps = translate(v1.Compose([v1.Resize(224, 3), v1.CenterCrop(224), to_rgb, v1.ToTensor()]))
@@ -201,6 +201,7 @@ def test_other_arguments_are_left_to_python(recipe, reason):
 
 
 def as_go_gives_it(image):
+    """Convert a Pillow image or a tensor to the array layout that the native code returns."""
     if isinstance(image, Image.Image):
         return numpy.array(image).reshape(image.height, image.width, -1)
     return numpy.ascontiguousarray(image.numpy())
@@ -237,6 +238,7 @@ def test_info_is_that_of_the_decoded_file(root):
 
 
 def test_files_with_metadata_are_left_to_python_if_its_fate_depends_on_the_draws(root):
+    """Files with metadata run in Python if random choices decide whether a custom transform sees Image.info."""
     paths = {path.name: path for path in root.glob("*/*")}
     start = [v1.RandomResizedCrop(8), v1.RandAugment(), v1.RandomHorizontalFlip()]
     steps = translate(v1.Compose([*start, Witness()]))
@@ -395,7 +397,7 @@ def test_a_patched_function_is_named(owner, name, patch):
 
 
 class Forwarding:
-    """Stands for a module, and could change any of its functions."""
+    """A proxy that forwards attribute access to a module, and so could override any of its functions."""
 
     def __init__(self, module):
         self._module = module
@@ -499,16 +501,17 @@ def test_common_settings_stay_native(monkeypatch):
     monkeypatch.setattr(torch.nn.Module, "__init__", wrapping(torch.nn.Module.__init__))  # as torch.compile does
     monkeypatch.setattr(
         torch.nn.functional, "interpolate", wrapping(torch.nn.functional.interpolate)
-    )  # torchvision has the original
+    )  # torchvision has already imported the original
     monkeypatch.setitem(
         sys.modules, "torchvision.transforms.functional_tensor", v1.functional
-    )  # for packages that import a removed module
+    )  # a common shim for packages that import this removed module
     with torch.device("cpu"):
         assert stock.changed() == ""
     assert translate(v2.Resize(8)).reason == ""
 
 
 def test_a_patch_that_is_older_than_our_import_is_seen_and_nothing_is_imported():
+    """A Pillow patch applied before shardfeed is imported is detected, and the check doesn't import torch."""
     program = """
 import functools, sys
 from PIL import Image
@@ -530,7 +533,7 @@ print("torch" in sys.modules)
 
 @pytest.fixture
 def paths(root, monkeypatch):
-    """Return a function that makes an ImageFolder whose images are (the folder, the path)."""
+    """Return a factory for ImageFolders that yield (dataset, file path) in place of each image."""
     monkeypatch.setattr(folder, "pil_loader", lambda path: path)
 
     def make():
@@ -617,11 +620,13 @@ def test_a_patched_dataset_is_not_bypassed(root, owner, method):
 
 
 class Preset:
+    """A wrapper class that only calls a Compose, like the presets in torchvision's reference scripts."""
+
     def __init__(self, *steps):
         self.steps = v1.Compose(list(steps))
 
     def __call__(self, picture):
-        """A docstring and other names make no difference."""
+        """Apply the pipeline. This docstring and the choice of names must not prevent native translation."""
         return self.steps(picture)
 
 

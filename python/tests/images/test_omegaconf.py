@@ -1,4 +1,4 @@
-"""OmegaConf's lists and dicts, which Hydra passes, give what Python's give."""
+"""Tests that OmegaConf containers, which Hydra passes, work like plain lists and dicts."""
 
 import dataclasses
 import inspect
@@ -47,6 +47,7 @@ def root(tmp_path_factory):
 
 @pytest.fixture(autouse=True)
 def in_root(root, monkeypatch):
+    """Run each test with the data directory as the working directory."""
     monkeypatch.chdir(root)
 
 
@@ -153,6 +154,8 @@ TRANSFORMS = {
 @pytest.mark.parametrize("library", [transforms, v2])
 @pytest.mark.parametrize("name", TRANSFORMS)
 def test_transforms_run_in_go_or_fail_as_in_torchvision(name, library):
+    """Transforms built from OmegaConf lists run natively, or raise the same error type as in torchvision."""
+
     def dataset(c):
         return datasets.ImageFolder("photos", library.Compose(c(TRANSFORMS[name](library, c))))
 

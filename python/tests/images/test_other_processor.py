@@ -1,6 +1,6 @@
-"""Tests with a command for arm64 and one for x86-64. .ci/arm64 runs them in a Python for arm64.
+"""Cross-architecture tests of the arm64 and x86-64 executables. .ci/arm64 runs them in an arm64 Python.
 
-SHARDFEED_COMMAND is the command for arm64, and SHARDFEED_OTHER_COMMAND the one for x86-64.
+SHARDFEED_COMMAND is the path of the arm64 executable, and SHARDFEED_OTHER_COMMAND is the path of the x86-64 one.
 """
 
 import json
@@ -25,7 +25,8 @@ from shardfeed._deferred import rounding
 from shardfeed._imaging import engine
 
 COMMANDS = {"arm64": os.environ["SHARDFEED_COMMAND"], "amd64": os.environ["SHARDFEED_OTHER_COMMAND"]}
-FUSED = {"affine", "color", "contrast", "resize", "sharpness"}  # the operations in which Pillow's two wheels differ
+# Pillow's arm64 and x86-64 wheels round these operations differently, because of fused multiply-add.
+FUSED = {"affine", "color", "contrast", "resize", "sharpness"}
 
 
 def output_of(*arguments, **variables):
@@ -49,7 +50,10 @@ def test_go_decodes_and_resizes_tensors_as_the_wheels(root, mode):  # noqa: F811
 
 @pytest.fixture
 def other_command(monkeypatch):
-    """Use the command for x86-64, which rounds differently than this Pillow. No other test's process is reused."""
+    """Switch to the x86-64 executable, which rounds differently from the installed arm64 Pillow.
+
+    Idle Go processes from earlier tests are not reused.
+    """
     monkeypatch.setenv("SHARDFEED_COMMAND", COMMANDS["amd64"])
     monkeypatch.setattr(engine, "_idle", type(engine._idle)())
 
@@ -70,7 +74,7 @@ def test_a_plan_ends_before_a_fused_operation(root, other_command):  # noqa: F81
     assert (stats["samples"], stats["transforms"]) == (ROWS, ["RandomCrop", "ColorJitter"])
 
 
-# Prints the first epoch of each source, packed and unpacked.
+# This script prints the first epoch of each source, both unpacked and packed.
 READ = """
 import json, numpy, sys, warnings
 from shardfeed import Dataset, Loader
@@ -96,10 +100,10 @@ def write_documents(folder):
 
 
 def files_in(folder):
-    """Return the inode and the content of each file, so that one that is written again shows."""
+    """Return the inode and content of each file under folder, so that rewritten files can be detected."""
     files = [
         path for path in folder.rglob("*") if path.is_file() and path.name != ".shardfeed-budget"
-    ]  # each reader changes that
+    ]  # every reader updates the budget file
     return {path.relative_to(folder): (path.stat().st_ino, path.read_bytes()) for path in files}
 
 

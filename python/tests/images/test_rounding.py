@@ -1,6 +1,6 @@
-"""An operation in which a library rounds differently than Go runs in that library.
+"""Tests that an operation falls back to Pillow or PyTorch if the native code rounds it differently.
 
-All other operations stay native, and there is no warning.
+All other operations still run natively, and there is no warning.
 """
 
 import os
@@ -19,8 +19,8 @@ from torchvision.datasets import ImageFolder
 from shardfeed._deferred import rounding, specs
 from shardfeed._imaging import NativeRunner, stock
 
-SIZE = 150, 140  # of the photos
-# A call for each name that is compared.
+SIZE = 150, 140  # width and height of the test images
+# An example call for each operation whose rounding is checked.
 CALLS = {
     "affine": lambda image: image.rotate(20, Image.BICUBIC),
     "nearest affine": lambda image: image.rotate(20),
@@ -39,7 +39,7 @@ CALLS = {
 
 
 class EachCall:
-    """Row k has the result of each call for a photo."""
+    """A dataset in which each sample contains the results of all operations in CALLS for one image."""
 
     def __init__(self, root):
         self.paths = sorted(root.glob("*/*"))
@@ -60,12 +60,12 @@ def root(tmp_path_factory):
 
 @pytest.fixture
 def computed(monkeypatch):
-    """Return a set that gets the name of each operation that Go computes for deferred images."""
+    """Return a set that collects the names of the image operations that run natively."""
     names, compute = set(), NativeRunner.compute
 
     def note(self, fields, buffers):
         for source in fields["Sources"]:
-            if (source["Width"], source["Height"]) == SIZE:  # the self-check has other pictures
+            if (source["Width"], source["Height"]) == SIZE:  # ignore the self-check's images
                 steps = [step for result in source["Results"] for step in result["Steps"]]
                 names.update(rounding.name_of(specs.ImageOperation(step["Op"], step.get("Args", ()))) for step in steps)
                 names.update([rounding.DECODING] if source["Depth"] == 0 else [])
@@ -77,7 +77,7 @@ def computed(monkeypatch):
 
 
 def change_one_bit(monkeypatch, name):
-    """Let the comparison see another last bit in one pixel of Pillow's results for an operation."""
+    """Simulate a rounding mismatch by flipping one bit in Pillow's reference result for the named operation."""
 
     def replay(source, chains):
         for chain, image in zip(chains, specs.replay(source, chains)):
@@ -136,7 +136,7 @@ def test_each_part_of_a_jitter_has_its_own_comparison(root, monkeypatch, jitter,
 
 
 class Pasted(EachCall):
-    """Pasting a color photo on a gray canvas converts it."""
+    """A dataset that pastes a color image onto a grayscale canvas, which implicitly converts the image."""
 
     def __getitem__(self, row):
         canvas = Image.new("L", (160, 160))
@@ -154,7 +154,7 @@ def test_a_paste_leaves_its_conversion_to_pillow(root, computed, monkeypatch, na
 def test_a_plan_with_another_last_bit_runs_in_python(root, monkeypatch):
     normalize = v1.functional.normalize
     monkeypatch.setattr(v1.functional, "normalize", lambda *args: normalize(*args) * (1 + 2**-23))
-    monkeypatch.setattr(stock, "changed", lambda: "")  # as if a release had this code
+    monkeypatch.setattr(stock, "changed", lambda: "")  # simulate a torchvision release with this behavior
     stats = same_as_python(ImageFolder(root, v1.Compose([v1.ToTensor(), v1.Normalize(0.4, 0.3)])))
     assert stats["transforms"] == []
 

@@ -1,4 +1,4 @@
-"""Photos that a transform leaves alone pass through it without a copy in Pillow."""
+"""Tests that images pass through a transform without being copied into Pillow, unless it accesses them."""
 
 import copy
 import io
@@ -19,6 +19,7 @@ Image = pytest.importorskip("PIL.Image")
 
 @pytest.fixture
 def photos(tmp_path):
+    """Return a tar file with 300 captioned JPEG images, including truncated and corrupt ones."""
     random = numpy.random.default_rng(0)
     with tarfile.open(tmp_path / "0.tar", "w") as archive:
         for i in range(300):
@@ -29,7 +30,7 @@ def photos(tmp_path):
             image.convert("L" if i % 7 == 0 else "RGB").save(photo, "JPEG", exif=exif, progressive=i % 11 == 0)
             if i % 37 == 5:
                 photo.truncate(photo.tell() // 2)
-            elif i % 5 == 3:  # damage in the compressed pixels
+            elif i % 5 == 3:  # corrupt the compressed pixel data
                 photo.seek(random.integers(700, photo.tell() - 10))
                 photo.write(random.bytes(4))
             for extension, data in ("jpg", photo.getvalue()), ("txt", b"%d" % i):
@@ -40,6 +41,7 @@ def photos(tmp_path):
 
 
 def use_some(row):
+    """Record whether the row's image is still lazy, then modify, copy or pickle it for a few rows."""
     image, case = row["jpg"], int(row["txt"]) % 100
     assert isinstance(image, Image.Image)
     row["seen"] = f"{image.size} {image.mode} {image.width}"
@@ -99,7 +101,7 @@ def test_crops_follow_the_seed_and_the_epoch(photos, monkeypatch, streams):
 
 
 def twice(row):
-    """Yield one dict twice, and change its image in between for some rows."""
+    """Yield the same row dict twice. For every hundredth row, modify the image between the two yields."""
     yield row
     if row["txt"].endswith("00"):
         row["jpg"].putpixel((0, 0), (1, 2, 3))
@@ -108,6 +110,7 @@ def twice(row):
 
 
 def captions(rows):
+    """Append " lazy" to the caption of each row whose image has not been loaded into Pillow."""
     return [{**row, "txt": row["txt"] + (" lazy" if content_of(row["jpg"]) else " ")} for row in rows]
 
 
