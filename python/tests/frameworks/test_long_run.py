@@ -10,8 +10,11 @@ GUIDE = (ROOT / "docs/guides/trainer.md").read_text(encoding="utf-8").partition(
 def test_guide_has_the_code_of_the_example():
     example = (ROOT / "examples/python/long_run.py").read_text(encoding="utf-8")
     programs = re.findall("```python\n(.*?)```", GUIDE, re.S)
-    # on_long_run.py runs the last three snippets.
-    assert [program in example for program in programs] == [True] * 3 + [False] * 3
+    assert len(programs) == 6
+    for excerpt in programs[:3]:
+        assert excerpt in example, "the guide's excerpt differs from long_run.py"
+    for snippet in programs[3:]:  # on_long_run.py runs these
+        assert snippet not in example, "expected a standalone snippet, but found an excerpt from long_run.py"
 
 
 def test_example_and_snippets(launch, tmp_path):

@@ -146,7 +146,7 @@ def counted(row):
     return row
 
 
-def numbered():
+def make_numbering_transform():
     numbers = itertools.count()
     return lambda row: {"n": next(numbers)}
 
@@ -211,7 +211,7 @@ REMEMBERING = {
     "large array": (lambda: tallied(numpy.zeros(10**6), lambda n: 5000 + n), "tally"),
     "large list": (lambda: tallied([0] * 10**6, lambda n: 5000 + n), "tally"),
     "counter": (lambda: tallied(collections.Counter()), "tally"),
-    "numbers": (numbered, "numbers"),
+    "numbers": (make_numbering_transform, "numbers"),
     "third": (lambda: every(3), "count"),
     "all but the hundredth": (lambda: every(100, keeps=False), "count"),
     "buffer": (buffered, "buffer"),
@@ -645,11 +645,11 @@ def test_a_fork_fills_no_shared_queue(path):
 def test_a_stream_that_isnt_packed_costs_a_shared_memory_no_row(path):
     total = multiprocessing.Value("q", 0)
 
-    def numbered(row):
+    def assign_number(row):
         total.value += 1
         return {"n": total.value}
 
-    assert streamed(path, numbered, 5) == [1, 2, 3, 4, 5]
+    assert streamed(path, assign_number, 5) == [1, 2, 3, 4, 5]
 
 
 def test_shared_memory_counts_each_row_once(tmp_path):

@@ -92,7 +92,7 @@ def loop(monkeypatch):
     return Loop
 
 
-def apply(**more):
+def apply_patches(**more):
     """Patch Loop.step and Loop.reset to double their results, passing `more` to the patch for reset."""
     step = Patch("loops:Loop", "step", "self batch", doubling, "")
     reset = Patch("loops:Loop", "reset", "self", doubling, "", **more)
@@ -112,21 +112,21 @@ def test_a_missing_attribute_stops_the_whole_feature(loop):
     with pytest.warns(
         UserWarning, match=r"not compatible with library 1.5.0rc1: Loop._counter is missing\. It is lost"
     ):
-        apply(needs={"loops:Loop": "_count _counter"})
+        apply_patches(needs={"loops:Loop": "_count _counter"})
     assert (loop().step(1), loop().reset()) == (1, 1)
 
 
 @pytest.mark.filterwarnings("error")
 def test_an_older_version_needs_no_patch(loop):
-    apply(needs={"loops:Loop": "_counter"}, since=(1, 6))
+    apply_patches(needs={"loops:Loop": "_counter"}, since=(1, 6))
     assert (loop().step(1), loop().reset()) == (2, 1)
 
 
 @pytest.mark.filterwarnings("error")
 def test_a_function_that_another_library_replaces_is_patched_again(loop):
-    apply(needs={"loops:Loop": "_count"}, since=(1, 5))
+    apply_patches(needs={"loops:Loop": "_count"}, since=(1, 5))
     loop.step = lambda self, *args, **kwargs: 10
-    apply()
+    apply_patches()
     assert (loop().step(1), loop().reset()) == (20, 2)
 
 

@@ -11,7 +11,10 @@ GUIDE = (ROOT / "docs/guides/vision-language.md").read_text(encoding="utf-8")
 
 def test_guide_has_the_code_of_the_example():
     example = (ROOT / "examples/python/vision_language.py").read_text(encoding="utf-8")
-    assert [program in example for program in re.findall("```python\n(.*?)```", GUIDE, re.S)] == [True] * 4
+    excerpts = re.findall("```python\n(.*?)```", GUIDE, re.S)
+    assert len(excerpts) == 4
+    for excerpt in excerpts:
+        assert excerpt in example, "the guide's excerpt differs from vision_language.py"
 
 
 def test_example_and_gradients(launch, tmp_path):

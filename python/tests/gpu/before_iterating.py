@@ -18,7 +18,7 @@ def check_untouched(after):
     if pid == 0:
         os._exit(torch.cuda._is_in_bad_fork())
     assert os.waitpid(pid, 0)[1] == 0, f"forks can't use CUDA after {after}"
-    assert standin.state().device_counts == 0, f"CUDA was asked in {after}"
+    assert standin.state().device_counts == 0, f"the CUDA device count was queried by {after}"
 
 
 def make_loaders(path):

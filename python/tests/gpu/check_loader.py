@@ -247,7 +247,7 @@ def test_the_next_batch_is_copied_while_the_loop_has_one(files, monkeypatch, sou
 def test_a_source_tells_when_it_is_ahead(files, source):
     loader, deadline = loader_of(source, files), time.monotonic() + PATIENCE
     while not any((loader._runner or loader._reader).has_batch() for _ in loader):
-        assert time.monotonic() < deadline
+        assert time.monotonic() < deadline, "has_batch() never returned True"
 
 
 def test_a_batch_of_files_does_not_wait_for_the_next(files, monkeypatch):

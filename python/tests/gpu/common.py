@@ -52,7 +52,7 @@ class Gated(torch.utils.data.Dataset):
         return 4
 
     def __getitem__(self, index):
-        assert self.gates[index].wait(PATIENCE), "a batch waits for the next"
+        assert self.gates[index].wait(PATIENCE), "the loader withheld a batch while waiting for the next one"
         return index
 
     def read(self, loader):
@@ -127,7 +127,7 @@ class Encoding(UserDict):
     words = None
 
     def to(self, device):
-        raise AssertionError("its tensors should move with the others")
+        raise AssertionError("to() was called, but the tensors should be moved together with the rest of the batch")
 
 
 class ReadOnly(Mapping):

@@ -73,7 +73,7 @@ def verdict(fail):
         fail()
     except BaseException as error:
         return is_bad_row(error)
-    pytest.fail("no exception")
+    pytest.fail("expected the function to raise an exception")
 
 
 def http(status):

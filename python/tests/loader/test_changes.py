@@ -39,7 +39,7 @@ def steps(loader, n=None):
     return [batch["id"].tolist() for batch in islice(loader, n)]
 
 
-def flat(batches):
+def flatten(batches):
     return [i for batch in batches for i in batch]
 
 
@@ -47,22 +47,22 @@ def flat(batches):
 def test_a_run_changes_its_sources_and_resumes_on_other_ranks(sources, order):
     web, code, math = sources.values()
     first = load(mix([web, code], [3, 1]), order=order)
-    seen = flat(steps(first, 10))
+    seen = flatten(steps(first, 10))
     second = load(
         mix({"web": web, "code": code, "math": math}, [1, 1, 2]),
         state=first.state_dict(),
         order=order,
         allow_changes=True,
     )
-    seen += flat(steps(second, 10))
+    seen += flatten(steps(second, 10))
     last = mix({"math": math, "web": web}, {"web": 2, "math": 1}, 600)
     third = load(last, state=second.state_dict(), order=order, allow_changes=True)
     state = third.state_dict()  # already includes the changed mixture
     rest = steps(third, 15)
-    assert Counter(i // 1000 for i in seen + flat(rest)) == {0: 240, 1: 60, 2: 120}
-    assert len(set(seen + flat(rest))) == 420
+    assert Counter(i // 1000 for i in seen + flatten(rest)) == {0: 240, 1: 60, 2: 120}
+    assert len(set(seen + flatten(rest))) == 420
     ranks = [steps(load(last, 4, state, order=order, rank=rank, world_size=3), 15) for rank in range(3)]
-    assert [sorted(flat(step)) for step in zip(*ranks)] == [sorted(step) for step in rest]
+    assert [sorted(flatten(step)) for step in zip(*ranks)] == [sorted(step) for step in rest]
 
 
 def test_a_change_outlasts_a_copy_and_a_new_process(sources):

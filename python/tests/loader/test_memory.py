@@ -150,7 +150,7 @@ def child(check):
         os.write(write, b"1")
         os.close(read)
         os.close(write)
-        assert os.waitpid(pid, 0)[1] == 0
+        assert os.waitpid(pid, 0)[1] == 0, "the check failed in the forked child"
 
 
 @pytest.mark.parametrize("options", [{}, {"transform": dict}])

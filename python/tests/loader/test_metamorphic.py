@@ -131,7 +131,7 @@ class Run:
         if done.returncode != 0:
             raise ValueError(done.stderr)
 
-    def path(self, folder, name):
+    def path_or_url(self, folder, name):
         """Return the local path or the HTTP URL of folder/name, depending on the test case."""
         if self.case.place == "local":
             return str(folder / name)
@@ -141,10 +141,10 @@ class Run:
     def indexed(self, folder, name):
         """Return the path or URL to open: a newly built index if the test case uses one, or else the data."""
         if self.case.index == "no":
-            return self.path(folder, name)
-        source = folder / name if self.case.index == "made locally" else self.path(folder, name)
+            return self.path_or_url(folder, name)
+        source = folder / name if self.case.index == "made locally" else self.path_or_url(folder, name)
         self.shardfeed("index", source, "--out", folder / "data.index")
-        return self.path(folder, "data.index")
+        return self.path_or_url(folder, "data.index")
 
     def rewrite(self, path):
         """Convert the dataset at `path` to shard files, and return their directory."""
@@ -210,7 +210,7 @@ class Run:
         ragged = FORMATS[self.case.format].ragged if not self.case.rewrite.startswith("write") else ["tokens"]
         return [self.names[column] for column in ragged if column in self.names]
 
-    def loaders(self, path, ranks, options, state=None):
+    def make_loaders(self, path, ranks, options, state=None):
         """Return a Loader for each rank."""
         case = self.case
         options = {
@@ -242,7 +242,7 @@ class Run:
                 columns[name] = numpy.split(batch[name], batch[name + "_offsets"][1:-1])
         return [dict(zip(columns, values)) for values in zip(*columns.values())]
 
-    def steps(self, loaders, count=None):
+    def read_steps(self, loaders, count=None):
         """Read and verify batches from all ranks in lockstep.
 
         Return the sorted sample indices of each step, excluding padding.
@@ -265,15 +265,15 @@ class Run:
 
     def read_epoch(self, path, options):
         case = self.case
-        loaders = self.loaders(path, case.ranks, options)
+        loaders = self.make_loaders(path, case.ranks, options)
         if case.resume == "no":
-            steps = self.steps(loaders)
+            steps = self.read_steps(loaders)
         else:
-            steps = self.steps(loaders, self.rng.randrange(1, len(self.rows) // GLOBAL_BATCH))
+            steps = self.read_steps(loaders, self.rng.randrange(1, len(self.rows) // GLOBAL_BATCH))
             state = self.rng.choice(loaders).state_dict()
             del loaders
             ranks = case.ranks if case.resume == "on the same ranks" else case.ranks % 4 + 1
-            steps += self.steps(self.loaders(path, ranks, options, state))
+            steps += self.read_steps(self.make_loaders(path, ranks, options, state))
         assert sorted(itertools.chain(*steps)) == list(range(len(self.rows)))
         if case.order in ("sequential", "shuffled", "torch"):  # the other orders depend on shard boundaries
             samples = range(len(self.rows))

@@ -35,7 +35,7 @@ def eventually(condition):
     """Poll until condition() is true, and fail after two minutes."""
     deadline = time.monotonic() + 120
     while not condition():
-        assert time.monotonic() < deadline
+        assert time.monotonic() < deadline, "timed out waiting for the condition"
         select.select([], [], [], 0.01)
 
 

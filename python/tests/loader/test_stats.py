@@ -18,7 +18,7 @@ def busy(value=None):
     return value
 
 
-def stats(data, size, work=lambda: None, **options):
+def collect_stats(data, size, work=lambda: None, **options):
     """Iterate over a new Loader for one epoch, calling work() after each batch, and return its stats."""
     loader = Loader(data, size, as_="numpy", **options)
     for _ in loader:
@@ -31,17 +31,17 @@ def stats(data, size, work=lambda: None, **options):
     "options", [dict(transform=busy), dict(collate_rows=busy, num_workers=0), dict(collate_fn=busy)]
 )
 def test_user_code(table, options):
-    got = stats(table(10), 2, **options)
+    got = collect_stats(table(10), 2, **options)
     assert got["bottleneck"] == "user code" and "num_workers" in str(got) and got["wait_share"] > 0.5
 
 
 def test_loop(table):
-    assert stats(table(20), 1, busy)["wait_share"] < 0.5
+    assert collect_stats(table(20), 1, busy)["wait_share"] < 0.5
 
 
 def test_gather(tmp_path):
     shardfeed.write(tmp_path / "wide", {"x": numpy.zeros((64, 1 << 18), "uint8")})
-    assert stats(tmp_path / "wide", 16)["bottleneck"] == "gather"
+    assert collect_stats(tmp_path / "wide", 16)["bottleneck"] == "gather"
 
 
 @pytest.mark.parametrize("transform", [None, dict])
@@ -49,7 +49,7 @@ def test_decode(tmp_path, transform):
     image = pytest.importorskip("PIL.Image").new("RGB", (3000, 3000))
     for i in range(12):
         image.save(tmp_path / f"{i}.jpg")
-    assert stats(tmp_path, 2, image_size=256, transform=transform)["bottleneck"] == "decode"
+    assert collect_stats(tmp_path, 2, image_size=256, transform=transform)["bottleneck"] == "decode"
 
 
 def test_download(tmp_path, monkeypatch):
@@ -79,6 +79,6 @@ def test_download(tmp_path, monkeypatch):
 
     with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Slow) as server:
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
-        got = stats(f"http://127.0.0.1:{server.server_port}/a.jsonl", 500)
+        got = collect_stats(f"http://127.0.0.1:{server.server_port}/a.jsonl", 500)
         server.shutdown()
     assert got["bottleneck"] == "download" and "SHARDFEED_CACHE_SIZE" in got["advice"]

@@ -65,7 +65,7 @@ def times_out(load, *texts):
             list(load(as_="numpy", timeout=timeout))
         if all(text in str(caught.value) for text in texts):
             return
-    pytest.fail(f"{caught.value} lacks one of {texts}")
+    pytest.fail(f"expected the error to contain all of {texts}, but got: {caught.value}")
 
 
 def test_opening(store):

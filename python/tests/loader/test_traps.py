@@ -14,7 +14,7 @@ from shardfeed import Dataset, Loader, concat, mix, sample_seed, write
 from warned import does_not_warn, warns_once
 
 
-def parquet(path, **columns):
+def make_parquet_dataset(path, **columns):
     """Write the columns to a Parquet file, and open it as a Dataset."""
     pq.write_table(pa.table(columns), path)
     return Dataset(path)
@@ -36,7 +36,7 @@ def counted(batches):
 
 @pytest.mark.parametrize("name", ["completion_mask", "assistant_masks", "loss_mask"])
 def test_a_mask_that_the_labels_lack(tmp_path, name):
-    data = parquet(tmp_path / "a.parquet", input_ids=DOCUMENTS, **{name: PROMPT})
+    data = make_parquet_dataset(tmp_path / "a.parquet", input_ids=DOCUMENTS, **{name: PROMPT})
     with warns_once(f'set loss_mask to "{name}"'):
         assert 2 in counted(epochs(mix([data, data], [1, 1]).pack(32)))
 
@@ -44,7 +44,9 @@ def test_a_mask_that_the_labels_lack(tmp_path, name):
 @pytest.mark.parametrize("kind", [pa.int8(), pa.bool_(), pa.uint8(), pa.float32()])
 @pytest.mark.parametrize("length, strategy", [(32, "best_fit"), (7, "best_fit"), (7, "concat")])
 def test_loss_mask(tmp_path, kind, length, strategy):
-    data = parquet(tmp_path / "a.parquet", input_ids=DOCUMENTS, answer=pa.array(PROMPT).cast(pa.list_(kind)))
+    data = make_parquet_dataset(
+        tmp_path / "a.parquet", input_ids=DOCUMENTS, answer=pa.array(PROMPT).cast(pa.list_(kind))
+    )
     with warns_once("split a document") if length == 7 else does_not_warn():
         plain = epochs(data.pack(length, strategy=strategy))
         masked = data.pack(length, strategy=strategy, loss_mask="answer")
@@ -57,8 +59,8 @@ def test_loss_mask(tmp_path, kind, length, strategy):
 
 
 def test_loss_mask_of_one_source(tmp_path):
-    chat = parquet(tmp_path / "chat.parquet", input_ids=DOCUMENTS[:20], completion_mask=PROMPT[:20])
-    web = parquet(tmp_path / "web.parquet", input_ids=DOCUMENTS[20:])
+    chat = make_parquet_dataset(tmp_path / "chat.parquet", input_ids=DOCUMENTS[:20], completion_mask=PROMPT[:20])
+    web = make_parquet_dataset(tmp_path / "web.parquet", input_ids=DOCUMENTS[20:])
     with does_not_warn():
         batches = epochs(concat([web.pack(32), chat.pack(32, loss_mask="completion_mask")]))
     tokens = {token for document in DOCUMENTS for token in document[1:]}
@@ -67,7 +69,7 @@ def test_loss_mask_of_one_source(tmp_path):
 
 
 def test_wrong_loss_mask(tmp_path):
-    data = parquet(tmp_path / "a.parquet", input_ids=DOCUMENTS, n=range(40), short=PROMPT[:39] + [[1]])
+    data = make_parquet_dataset(tmp_path / "a.parquet", input_ids=DOCUMENTS, n=range(40), short=PROMPT[:39] + [[1]])
     for name in "nope", "n", "input_ids":
         with pytest.raises(ValueError, match=f"loss_mask column.*{name}"):
             data.pack(32, loss_mask=name)
@@ -80,9 +82,13 @@ def test_masks_that_change_nothing(tmp_path):
     labels = [[token if token % 100 > 3 else -100 for token in document] for document in DOCUMENTS]
     repeated = [[7, 7, 7, *document[3:]] for document in DOCUMENTS]
     with does_not_warn():
-        epochs(parquet(tmp_path / "a.parquet", input_ids=DOCUMENTS, labels=labels, completion_mask=PROMPT).pack(32))
         epochs(
-            parquet(
+            make_parquet_dataset(
+                tmp_path / "a.parquet", input_ids=DOCUMENTS, labels=labels, completion_mask=PROMPT
+            ).pack(32)
+        )
+        epochs(
+            make_parquet_dataset(
                 tmp_path / "b.parquet",
                 input_ids=repeated,
                 loss_mask=ones,
@@ -91,8 +97,16 @@ def test_masks_that_change_nothing(tmp_path):
             ).pack(32)
         )
         inverse = [[1 - x for x in row] for row in PROMPT]
-        epochs(parquet(tmp_path / "c.parquet", input_ids=DOCUMENTS, labels=labels, question_mask=inverse).pack(32))
-        epochs(parquet(tmp_path / "d.parquet", input_ids=DOCUMENTS, prompt_mask=inverse, image_mask=inverse).pack(32))
+        epochs(
+            make_parquet_dataset(
+                tmp_path / "c.parquet", input_ids=DOCUMENTS, labels=labels, question_mask=inverse
+            ).pack(32)
+        )
+        epochs(
+            make_parquet_dataset(
+                tmp_path / "d.parquet", input_ids=DOCUMENTS, prompt_mask=inverse, image_mask=inverse
+            ).pack(32)
+        )
 
 
 @pytest.mark.parametrize("left", [False, True])
@@ -101,7 +115,7 @@ def test_padded_rows(tmp_path, left, stored):
     def padded(values):  # pads only the last two rows
         return [row if i < 38 else [0] * 3 * left + row + [0] * 3 * (not left) for i, row in enumerate(values)]
 
-    data = parquet(
+    data = make_parquet_dataset(
         tmp_path / "a.parquet",
         input_ids=padded(DOCUMENTS),
         attention_mask=padded([[1] * len(row) for row in DOCUMENTS]),
@@ -118,7 +132,7 @@ def test_padded_rows(tmp_path, left, stored):
 
 
 def test_a_rounded_weight(tmp_path):
-    data = parquet(tmp_path / "a.parquet", n=range(10))
+    data = make_parquet_dataset(tmp_path / "a.parquet", n=range(10))
     with warns_once("weight of source 1", "rounded from 1e-06 to 1.53e-05"):
         epochs(mix([data, data], [1 - 1e-6, 1e-6]))
     with does_not_warn():
@@ -127,7 +141,7 @@ def test_a_rounded_weight(tmp_path):
 
 
 def test_classes_that_a_split_lacks(tmp_path):
-    data = parquet(tmp_path / "a.parquet", label=np.repeat(range(40), 5))
+    data = make_parquet_dataset(tmp_path / "a.parquet", label=np.repeat(range(40), 5))
     with warns_once("second part", "20 of the 40 classes", "class of row 0"):
         train, test = data.split(0.9, stratify="label")
         assert test.column("label").tolist() == list(range(20, 40))

@@ -214,7 +214,7 @@ def test_fork_keeps_its_batch():
     assert sum(1 for _ in batches) == 39
     os.write(write, b"1")
     os.close(read), os.close(write)
-    assert os.waitpid(pid, 0)[1] == 0
+    assert os.waitpid(pid, 0)[1] == 0, "the batch was overwritten in the forked child"
 
 
 def test_loops_at_once_with_huge_steps():
