@@ -178,8 +178,10 @@ def test_without_workers_one_go_process_serves_all_iterations(launches, left, cl
 def test_iterations_at_the_same_time_have_their_own_go_processes(launches):
     loader = DataLoader(Photos(), 2)
     list(loader)
-    assert [first.equal(second) for first, second in zip(loader, loader)] == [True] * 3
-    assert sorted(process.poll() is None for process in launches) == [False, True]
+    batches_match = [first.equal(second) for first, second in zip(loader, loader)]
+    assert len(batches_match) == 3 and all(batches_match)
+    states = ["running" if process.poll() is None else "exited" for process in launches]
+    assert sorted(states) == ["exited", "running"]
 
 
 def test_an_idle_go_process_that_was_killed_is_replaced(launches):

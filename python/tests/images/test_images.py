@@ -39,7 +39,7 @@ def noise(*shape, dtype="uint8"):
     return Image.fromarray(numpy.random.default_rng(shape).integers(0, numpy.iinfo(dtype).max, shape, dtype))
 
 
-def table(folder, **columns):
+def write_parquet(folder, **columns):
     """Write a Parquet file in which bytes columns are Hugging Face Image features, and return its path."""
     files = {
         name: [{"bytes": file, "path": ""} for file in column]
@@ -66,7 +66,7 @@ def test_evaluation(tmp_path, interpolation):
     files = [encoded(noise(*size, 3), turn=turn) for size in sizes for turn in range(1, 9)] + [
         encoded(noise(700, 810, 3), "JPEG")
     ]
-    path, images = table(tmp_path, image=files), Images((28, 25), resize=32, interpolation=interpolation)
+    path, images = write_parquet(tmp_path, image=files), Images((28, 25), resize=32, interpolation=interpolation)
     recipe = T.Compose([T.Resize(32, T.InterpolationMode(interpolation)), T.CenterCrop((28, 25))])
     for options in {}, dict(transform={"image": numpy.array}):
         for got, file in zip(first(path, images, **options)["image"], files):
@@ -76,7 +76,7 @@ def test_evaluation(tmp_path, interpolation):
 @pytest.mark.parametrize("layout, size", [("chw", 43), ("hwc", None)])
 def test_normalized(tmp_path, layout, size):
     types, files = ["float32", "float16", "bfloat16"], [encoded(noise(50, n, 3), "JPEG") for n in (61, 70)]
-    path = table(tmp_path, id=[0, 1], **dict.fromkeys(["plain", *types], files))
+    path = write_parquet(tmp_path, id=[0, 1], **dict.fromkeys(["plain", *types], files))
     images = {name: Images(size, flip=True, layout=layout, dtype=getattr(torch, name), **NORM) for name in types}
     shorthand = dict(image_size=size, image_flip=True)
     for options in {}, dict(transform={"id": abs, "plain": numpy.array}):
@@ -94,7 +94,8 @@ def test_modes(tmp_path, mode, pillows):
     names = [name for name in sorted(GOOD.iterdir()) if "16" not in name.name]
     files = [name.read_bytes() for name in names]
     batch = first(
-        table(tmp_path, a=files, b=files), {"a": Images(mode=mode), "b": Images((9, 40), crop="whole", mode=mode)}
+        write_parquet(tmp_path, a=files, b=files),
+        {"a": Images(mode=mode), "b": Images((9, 40), crop="whole", mode=mode)},
     )
     for k, name in enumerate(names):
         want = opened(files[k]).convert(pillows)
@@ -112,7 +113,7 @@ def test_16_bits(tmp_path):
         "b": Images(16, resize=20, dtype="float32", layout="chw"),
         "c": Images(mode="labels"),
     }
-    batch = first(table(tmp_path, a=files, b=files, c=files), images)
+    batch = first(write_parquet(tmp_path, a=files, b=files, c=files), images)
     for k, want in enumerate(map(opened, files)):
         assert off(batch["a"][k][..., 0], want).max() == 0
         assert (
@@ -143,7 +144,7 @@ def test_masks_follow_their_photo(tmp_path, geometry, width):
     )
     if width == 24:
         columns["tensor"] = pyarrow.array(columns["lists"], pyarrow.list_(pyarrow.list_(pyarrow.uint8(), 24), 18))
-    path = table(
+    path = write_parquet(
         tmp_path, **columns, bits=[encoded(Image.fromarray(m > 0)) for m in masks], photo=pyarrow.array(columns["gray"])
     )
     images = {
@@ -162,7 +163,7 @@ def test_masks_follow_their_photo(tmp_path, geometry, width):
 
 
 def test_dataset(tmp_path):
-    path = table(tmp_path, id=[5], image=[encoded(noise(8, 9, 3))], mask=[encoded(noise(8, 9))])
+    path = write_parquet(tmp_path, id=[5], image=[encoded(noise(8, 9, 3))], mask=[encoded(noise(8, 9))])
     data = Dataset(path, images={"image": Images(4, layout="chw", dtype="float32", **NORM), "mask": LABELS})
     batch = first(data, None)
     assert off(data[0]["image"], batch["image"][0]).max() == off(data.column("mask"), batch["mask"]).max() == 0
@@ -171,7 +172,9 @@ def test_dataset(tmp_path):
 
 @pytest.mark.parametrize("transform", [None, dict])
 def test_mask_of_another_size(tmp_path, transform):
-    path = table(tmp_path, image=[encoded(noise(8, 9, 3))] * 2, mask=[encoded(noise(8, 9)), encoded(noise(9, 8))])
+    path = write_parquet(
+        tmp_path, image=[encoded(noise(8, 9, 3))] * 2, mask=[encoded(noise(8, 9)), encoded(noise(9, 8))]
+    )
     with pytest.raises(OSError, match=r'column "mask".* size 8×9 .* "image" \(9×8\)') as raised:
         first(path, {"mask": LABELS}, image_size=4, transform=transform)
     raised.match("(sample|row) 1")
@@ -193,7 +196,7 @@ def test_mask_of_another_size(tmp_path, transform):
 )
 def test_bad_options(tmp_path, images, options, message):
     with pytest.raises(ValueError, match=message):
-        Loader(table(tmp_path, image=[encoded(noise(2, 2))]), images=Images(4, **images), **options)
+        Loader(write_parquet(tmp_path, image=[encoded(noise(2, 2))]), images=Images(4, **images), **options)
 
 
 def ramp(width, height, kind="PNG"):
@@ -236,7 +239,9 @@ BATCHES_AND_ROWS = pytest.mark.parametrize("options", [{}, ROWS], ids=["batches"
 @pytest.mark.parametrize("large, small", [("PNG", "PNG"), ("JPEG", "JPEG"), ("JPEG", "PNG"), ("PNG", "JPEG")])
 def test_two_resolutions(tmp_path, large, small, options):
     mask = encoded(opened(ramp(64, 48)).getchannel("R"))
-    path = table(tmp_path, small=[ramp(64, 48, small)] * 100, large=[ramp(256, 192, large)] * 100, mask=[mask] * 100)
+    path = write_parquet(
+        tmp_path, small=[ramp(64, 48, small)] * 100, large=[ramp(256, 192, large)] * 100, mask=[mask] * 100
+    )
     batch, said = warned(path, {"small": TRAINING, "large": TRAINING, "mask": LABELS}, **options)
     assert said == []
     assert off(batch["small"], batch["large"]).max() <= 5
@@ -332,7 +337,10 @@ def test_coordinates_warn(tmp_path, fields, name, options):
             }
         )
     said = warned(path, TRAINING, **options)[1]
-    assert [f'"{name}" appears to contain masks or coordinates' in message for message in said] == [True] * bool(name)
+    if name:
+        assert len(said) == 1 and f'"{name}" appears to contain masks or coordinates' in said[0]
+    else:
+        assert said == []
     assert warned(path, None, **options)[1] == []
 
 
@@ -356,6 +364,6 @@ def test_tiff_of_32_bits(tmp_path, dtype, options):
 
 
 def test_mean_of_255(tmp_path):
-    path = table(tmp_path, image=[ramp(8, 6)])
+    path = write_parquet(tmp_path, image=[ramp(8, 6)])
     with pytest.warns(UserWarning, match=r"mean \[124 116 104\] and std \[58 57 57\].* divide both by 255"):
         first(path, Images(dtype="float32", mean=(124, 116, 104), std=(58, 57, 57)))

@@ -56,7 +56,9 @@ def test_a_rare_jpeg_file_is_never_skipped(photos, has_turbo, kind, reader):
     Image.new("RGB", (150, 103)).save(photos / "cats/0.jpg")
     (photos / "cats/1.jpg").write_bytes((RARE / f"{kind}.jpeg").read_bytes())
     if has_turbo:
-        assert [np.any(image) for image in READERS[reader](photos, image_size=128, skip_bad=5)] == [False, True]
+        black_image, rare_image = READERS[reader](photos, image_size=128, skip_bad=5)
+        assert not np.any(black_image)
+        assert np.any(rare_image), "the rare JPEG file was decoded as black, or replaced by the black image"
         return
     with pytest.raises(OSError, match=r"1\.jpg.*requires libjpeg-turbo.*install") as caught:
         READERS[reader](photos, image_size=128, skip_bad=5)

@@ -219,9 +219,9 @@ def test_each_op_at_its_extremes(roots, module, monkeypatch):
         batches, stats = compare(dataset, tolerance / 100, batch_size=6, collate_fn=list)
         assert not any(isinstance(batch, str) for batch in batches)
         assert stats["reason"] == reason
-        assert stats["python_samples"] <= 3 * (
-            "normal sample" in stats["refused"]
-        )  # noise rectangles with fewer than 16 values fall back to Python
+        # Noise rectangles with fewer than 16 values fall back to Python.
+        max_fallbacks = 3 if "normal sample" in stats["refused"] else 0
+        assert stats["python_samples"] <= max_fallbacks
 
 
 def usual_recipe(module):
