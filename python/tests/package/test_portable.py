@@ -64,7 +64,8 @@ def test_both_paths_give_the_same_batches(folder, tmp_path):
     assert got.pop("how") == "spawn"
     del want["how"]
     assert got == want
-    assert [len(got[name]) for name in ("packed", "resumed", "files", "own", "written")] == [20, 10, 60, 5, 300]
+    expected_lengths = {"packed": 20, "resumed": 10, "files": 60, "own": 5, "written": 300}
+    assert {name: len(got[name]) for name in expected_lengths} == expected_lengths
     assert os.listdir(portable["TMPDIR"]) == []
 
 

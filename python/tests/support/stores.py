@@ -39,7 +39,7 @@ def serving(command, **environment):
         ) as server:
             try:
                 while not _listens(address):
-                    assert server.poll() is None, f"{server.args} has ended"
+                    assert server.poll() is None, f"{server.args} exited before it started listening"
                     time.sleep(0.02)
                 yield "{}:{}".format(*address)
             finally:

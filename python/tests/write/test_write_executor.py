@@ -41,7 +41,7 @@ class Serial:
 
     def __init__(self, dies_at=None, before=lambda task: None):
         self.dies_at, self.before = dies_at, before
-        self.written, self.sizes = [], []
+        self.written_tasks, self.sizes = [], []
 
     def submit(self, function, task):
         future, sent = Future(), pickle.dumps(task)
@@ -51,7 +51,7 @@ class Serial:
             future.set_exception(ConnectionError("the worker is gone"))
             return future
         if type(task) is tasks.WriteTask:
-            self.written.append(task.number)
+            self.written_tasks.append(task.number)
             self.sizes.append(len(sent))
         future.set_result(pickle.loads(pickle.dumps(function(task))))
         return future
@@ -312,7 +312,7 @@ def test_a_list_of_paths():
     )
     paths, executor = [f"{first}/0.jsonl", f"{others}/[01].jsonl", f"{others}/0.jsonl"], Serial()
     assert written(paths, executor=executor) == written(paths)
-    assert executor.written == [0, 1, 2, 3]
+    assert executor.written_tasks == [0, 1, 2, 3]
     assert len({row["seed"] for row in written(shardfeed.concat(paths), transform=seeded, executor=Serial())[2]}) == 4
     with pytest.raises(ValueError, match=r"'a' is float64 in the first rows of .*2\.jsonl, but int64"):
         written([*paths, f"{others}/2.jsonl"], executor=Serial())
@@ -390,7 +390,7 @@ def test_resume(counted, monkeypatch):
         shardfeed.write("out", data, transform=scaled, executor=executor, resume=True)
     for _ in range(2):
         assert shardfeed.write("out", data, transform=scaled, executor=executor, tasks=3, resume=True) == 280
-    assert executor.written == [2, 3]
+    assert executor.written_tasks == [2, 3]
     assert content("out")[2] == [{"n": n} for n in range(280)]
 
 

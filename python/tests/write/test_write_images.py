@@ -62,7 +62,7 @@ def folder(tmp_path, files):
     return tmp_path / "photos"
 
 
-def table(tmp_path, files):
+def write_image_table(tmp_path, files):
     """Write encoded images to an Arrow file and return its path. Reading it preserves the image modes."""
     data = pa.table({"image": [{"bytes": file, "path": None} for file in files]})
     data = data.replace_schema_metadata({"huggingface": '{"info": {"features": {"image": {"_type": "Image"}}}}'})
@@ -109,14 +109,14 @@ ODD_FILES = [
 ]
 
 
-@pytest.mark.parametrize("source", [folder, table])
+@pytest.mark.parametrize("source", [folder, write_image_table])
 def test_a_changed_image_comes_back_as_the_rows_have_it(tmp_path, source):
     path = source(tmp_path, ODD_FILES[:-3] if source is folder else ODD_FILES)
     _, images = stored(tmp_path, path, transform={"image": lambda image: image.resize((9, 7))})
     assert list(map(pixels, images)) == [pixels(row["image"].resize((9, 7))) for row in Dataset(path)]
 
 
-@pytest.mark.parametrize("source", [folder, table])
+@pytest.mark.parametrize("source", [folder, write_image_table])
 @pytest.mark.parametrize("look", [id, np.asarray, Image.Image.getexif, pickle.dumps])
 def test_an_unchanged_image_keeps_its_file(tmp_path, source, look):
     wanted = ODD_FILES[:-3] if source is folder else ODD_FILES
@@ -128,7 +128,7 @@ def test_an_unchanged_image_keeps_its_file(tmp_path, source, look):
 
 def test_nothing_asks_for_the_file_of_an_untouched_image(tmp_path, monkeypatch):
     path = folder(tmp_path, ODD_FILES[:4])
-    monkeypatch.setattr(originals.Original, "file", property(lambda original: pytest.fail("the file was asked for")))
+    monkeypatch.setattr(originals.Original, "file", property(lambda original: pytest.fail("image bytes were fetched")))
     write(tmp_path / "out", path, transform=lambda row: {"photo": row["image"], **row}, num_workers=0)
 
 
@@ -145,7 +145,7 @@ def test_a_transform_sees_the_metadata_that_fits(tmp_path):
         for mode, space in (("RGB", b"RGB "), ("L", b"GRAY"), ("CMYK", b"CMYK"))
     ]
     seen = []
-    stored(tmp_path, table(tmp_path, files), transform=in_place(seen.append))
+    stored(tmp_path, write_image_table(tmp_path, files), transform=in_place(seen.append))
     assert [image.info.get("icc_profile") for image in seen] == [profile(), None, None]
     for image in seen:
         assert (image.mode, image.size, image.getexif().get(ORIENTATION), image.getexif()[ARTIST]) == (
@@ -169,7 +169,7 @@ STRIPS = {
 @pytest.mark.parametrize("source", ["files", "opened", "rows"])
 def test_a_transform_strips_the_location_and_keeps_the_encoding(tmp_path, source, strip):
     before = [file_of(kind, exif=tags(orientation)) for kind in KINDS for orientation in (1, 6)]
-    path = table(tmp_path, before)
+    path = write_image_table(tmp_path, before)
     data = {"files": path, "opened": [{"image": opened(file)} for file in before], "rows": list(Dataset(path))}[source]
     files, images = stored(tmp_path, data, transform=in_place(STRIPS[strip]))
     for old, new, image in zip(before, files, images):
@@ -188,7 +188,7 @@ BLIND_STRIPS = {
 
 @pytest.mark.parametrize("strip", BLIND_STRIPS)
 def test_a_generator_strips_the_rows_of_a_dataset(tmp_path, strip):
-    rows = map(in_place(BLIND_STRIPS[strip]), Dataset(table(tmp_path, [file_of(exif=tags())])))
+    rows = map(in_place(BLIND_STRIPS[strip]), Dataset(write_image_table(tmp_path, [file_of(exif=tags())])))
     files, _ = stored(tmp_path, rows)
     assert not opened(files[0]).getexif()
 
@@ -203,7 +203,7 @@ def test_new_metadata_is_stored(tmp_path, kind, is_resized):
         return image
 
     before = file_of(kind)
-    [file], [image] = stored(tmp_path, table(tmp_path, [before]), transform={"image": describe})
+    [file], [image] = stored(tmp_path, write_image_table(tmp_path, [before]), transform={"image": describe})
     assert (opened(file).getexif()[ARTIST], opened(file).info["icc_profile"]) == ("Grace", profile(size=70_000))
     assert b"<new/>" in file and b"seen" in file
     assert pixels(image) == pixels(opened(before).reduce(2 if is_resized else 1))
@@ -211,7 +211,7 @@ def test_new_metadata_is_stored(tmp_path, kind, is_resized):
 
 @pytest.mark.parametrize("image_format", ["png", "jpeg", "webp"])
 def test_a_changed_image_inherits_its_profile_and_no_location(tmp_path, image_format):
-    path = table(tmp_path, [file_of(exif=tags(6), icc_profile=profile())])
+    path = write_image_table(tmp_path, [file_of(exif=tags(6), icc_profile=profile())])
     [file], [image] = stored(tmp_path, path, transform={"image": ImageOps.mirror}, image_format=image_format)
     assert (image.size, opened(file).info["icc_profile"], dict(opened(file).getexif())) == ((24, 40), profile(), {})
 
@@ -264,7 +264,7 @@ def test_images_in_lists_and_dicts(tmp_path):
 @pytest.mark.parametrize("options", [{}, {"transform": dict, "num_workers": 1}])
 def test_the_rows_of_a_dataset_keep_their_files(tmp_path, options):
     before = [file_of(exif=tags(6)), file_of(mode="L"), file_of("PNG", "LA"), file_of("WEBP")]
-    rows = list(Dataset(table(tmp_path, before)))
+    rows = list(Dataset(write_image_table(tmp_path, before)))
     assert rows[0]["image"].info == {}
     files, _ = stored(tmp_path, iter(rows), **options)
     assert files == before
@@ -346,7 +346,9 @@ def test_formats_by_column(tmp_path):
 @pytest.mark.parametrize("transform", [None, dict])
 def test_a_generator_that_only_looks_keeps_the_files(tmp_path, transform, workers):
     before = [file_of(exif=tags(orientation)) for orientation in (1, 6)]
-    rows = (row for row in Dataset(table(tmp_path, before)) if row["image"].convert("L").getpixel((0, 0)) >= 0)
+    rows = (
+        row for row in Dataset(write_image_table(tmp_path, before)) if row["image"].convert("L").getpixel((0, 0)) >= 0
+    )
     files, _ = stored(tmp_path, rows, transform=transform, num_workers=workers)
     assert files == before
 

@@ -113,7 +113,7 @@ def faults(out, expected, kinds, format):
                 else:
                     is_same = value is None or file == value.content
                 if not is_same:
-                    yield f"{name} has other bytes"
+                    yield f"the stored image bytes in column {name} differ from the source"
                     break
         if (
             format in TYPED

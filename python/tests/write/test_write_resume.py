@@ -164,7 +164,8 @@ def test_a_setting_that_changes_no_row(tmp_path, monkeypatch, kind, probes, warn
     with warnings.catch_warnings(record=True) as said:
         warnings.simplefilter("always", UserWarning)
         write()
-    assert [w.filename for w in said if "write() keeps the 320 rows" in str(w.message)] == [__file__] * warns
+    warning_locations = [w.filename for w in said if "write() keeps the 320 rows" in str(w.message)]
+    assert warning_locations == ([__file__] if warns else [])
     assert read(tmp_path / "a") == {"0": list(range(400))}
 
 
