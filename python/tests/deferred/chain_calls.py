@@ -1,7 +1,7 @@
-"""The calls that random chains are made of.
+"""Templates for the calls in the random programs that chains.py generates.
 
-A call is Python source. Its last line is an expression, whose value is the call's result.
-{x} is the image or tensor that the call works on, and each other name in braces is a method of Arguments.
+Each template is Python source whose last line is an expression that produces the result. {x} is the input image or
+tensor. The Arguments class fills in all names in braces.
 """
 
 from chain_files import ODD_SIZES, SIZES
@@ -34,7 +34,7 @@ MEMORY_SOURCES = [
     "Image.new({plain_mode}, {source_size}, {byte})",
 ]
 
-# These change what an image was made from. If the chain lacks the name, they raise NameError.
+# Calls that modify the array, buffer or file behind an image. They raise NameError if that variable is undefined.
 SOURCE_CHANGES = {
     "array": ["array[...] = 255 - array\nNone"],
     "buffer": ["buffer.close()", "buffer.seek(700)\nbuffer.write(bytes(900))", "buffer.truncate(100)", "buffer.closed"],
@@ -42,7 +42,7 @@ SOURCE_CHANGES = {
     "scratch": ["scratch.unlink()", "overwrite(scratch)"],
 }
 
-# Calls on images that need no pixels, and so can be deferred.
+# Pillow calls that do not need pixel data immediately, and so can be deferred.
 PILLOW = [
     *2
     * [
@@ -131,7 +131,7 @@ TO_TENSOR = [
     "T.Compose([T.ToTensor(), T.Normalize({means}, {deviations})])({x})",
 ]
 
-# Calls on tensors that treat each value by itself, and so can be deferred.
+# Elementwise tensor operations, which can be deferred.
 ARITHMETIC = [
     "{x}.to({dtype})",
     "{x}.float()",
@@ -158,7 +158,7 @@ ARITHMETIC = [
     "torch.stack([{x}, {other}], {axis})",
 ]
 
-# Calls on tensors that only move values, or resize bytes.
+# Tensor operations that only rearrange values, or resize uint8 images.
 MOVING = [
     "{x}[0]",
     "{x}[None]",
@@ -184,7 +184,7 @@ MOVING = [
     *2 * ["v2.RandomResizedCrop({side}, antialias={flag})({x})"],
 ]
 
-# Calls in which a library looks at the class of a tensor.
+# Calls whose behavior depends on the tensor's class.
 BY_TYPE = [
     "v2.Pad({small}, fill={fills})({x})",
     "v2.Pad({small}, fill={fills})({x}, tv_tensors.Mask(torch.ones({x}.shape[-2:], dtype=torch.uint8)))",
@@ -210,7 +210,7 @@ BY_TYPE = [
     "torch.broadcast_tensors(tv_tensors.Image(torch.ones(1, 1, 1)), {x})",
 ]
 
-# Calls on images that other threads finish.
+# Calls that finish processing an image in a thread pool.
 IN_POOL = [
     "in_pool(F.to_tensor, [{x}.crop({box}), {x}.resize({size}), {x}.resize({size}).transpose(0)])",
     "image = {x}.copy()\nin_pool(lambda side: image.resize((side, side)), [{side}, {side}])",
@@ -260,7 +260,8 @@ UNKNOWN_ON_IMAGES = [
     "ImageOps.exif_transpose({x})",
     "{x}.convert({any_mode})",
     "{x}.convert('L', (0.5, 0.2, 0.3, 0))",
-    "{x}.convert('L').point(list(range(256)), 'F')",  # from RGB to a named mode, Pillow's result may vary between calls
+    # Convert to L first, because Pillow's point() from RGB to an explicit mode may be nondeterministic.
+    "{x}.convert('L').point(list(range(256)), 'F')",
     "{x}.reduce({small} + 1)",
     "{x}.filter(ImageFilter.{unknown_filter})",
     "{x}.transform({size}, Image.PERSPECTIVE, {matrix} + (0.001, 0.0005), {affine_filter})",
@@ -323,7 +324,7 @@ UNKNOWN_ON_TENSORS = [
     "in_thread(lambda: {x} * 2)",
 ]
 
-# The names that stand for one of some texts.
+# Placeholders that are replaced with a random entry from their list.
 CHOICES = {
     "F": ["F", "v2.functional"],
     "T": ["T", "v2"],
@@ -352,10 +353,10 @@ WRONG = ["None", "'1'", "-1", "0", "-7.5", "2.5", "True", "()", "(1, 2, 3)", "30
 
 
 class Arguments:
-    """Random arguments for one call, as source text.
+    """Generates random arguments for one call, as Python source.
 
-    x and other are names of values. size and bands describe x, and oddity is the chance that an argument is
-    unusual or wrong.
+    `x` and `other` are variable names, and `size` and `bands` describe the image in `x`. `oddity` is the
+    probability that an argument is unusual or invalid.
     """
 
     def __init__(self, rng, files, oddity, x="", other="", size=(1, 1), bands=3):
@@ -373,7 +374,7 @@ class Arguments:
         return self.rng.random() < self.oddity
 
     def number(self, value):
-        """Return a number as it is, as another type, or something wrong."""
+        """Return Python source for `value`, occasionally converted to another type or replaced by an invalid value."""
         if not self.is_odd():
             return repr(value)
         if self.rng.random() < 0.4:
@@ -382,7 +383,7 @@ class Arguments:
         return f"{self.rng.choice([*types, 'torch.tensor'])}({value})"
 
     def numbers(self, *values):
-        """Return a tuple, in which one number may be odd, or another kind of sequence."""
+        """Return Python source for a tuple of `values`, occasionally with an unusual element, type, length or order."""
         texts = [repr(value) for value in values]
         k = self.rng.randrange(len(values))
         texts[k] = self.number(values[k])
@@ -519,7 +520,7 @@ class Arguments:
         return f"torch.tensor({self.deviations()}{self.rng.choice(['', '', ', dtype=torch.float64'])}).view(-1, 1, 1)"
 
     def by_type(self, value):
-        """Return a dictionary by the classes of v2, with some of its usual keys."""
+        """Return Python source for a dict that maps tensor classes to `value()`, as v2 transforms accept."""
         keys = self.rng.sample(
             ["tv_tensors.Image", "torch.Tensor", "tv_tensors.Mask", "'others'"], self.rng.randint(2, 4)
         )

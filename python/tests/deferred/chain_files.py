@@ -1,4 +1,4 @@
-"""The image files that random chains open: all modes and formats, whole and damaged."""
+"""Generates the image files for the random programs in chains.py: valid and corrupt, in many modes and formats."""
 
 import io
 import random
@@ -11,7 +11,7 @@ ODD_SIZES = [(1, 1), (2, 3), (7, 5), (17, 16), (1, 140), (230, 2), (33, 47)]
 
 
 def picture(seed, size, mode="RGB"):
-    """Return an image with smooth areas, edges, noise and saturated pixels."""
+    """Return a synthetic test image with smooth areas, edges, noise and saturated pixels."""
     rng = np.random.default_rng(seed)
     width, height = size
     y, x, _ = np.ogrid[:height, :width, :1]
@@ -37,7 +37,7 @@ def exif(orientation):
 
 
 def common_files():
-    """Yield the name and the content of baseline JPEG files in RGB and gray."""
+    """Yield (file name, contents) for RGB and grayscale baseline JPEG files."""
     for k, size in enumerate(SIZES):
         for subsampling in 0, 1, 2:
             yield (
@@ -49,7 +49,7 @@ def common_files():
     plain = encode(photo, "JPEG")
     yield "optimized.jpg", encode(photo, "JPEG", optimize=True)
     yield "coarse.jpg", encode(photo, "JPEG", quality=2)
-    # Pillow ignores these three options before 10.2.
+    # Pillow versions before 10.2 ignore the next three options.
     yield "restart-blocks.jpg", encode(photo, "JPEG", restart_marker_blocks=5)
     yield "restart-rows.jpg", encode(photo, "JPEG", restart_marker_rows=1)
     yield "without-ycbcr.jpg", encode(photo, "JPEG", keep_rgb=True)
@@ -62,7 +62,7 @@ def common_files():
 
 
 def rare_files():
-    """Yield the name and the content of all other valid files."""
+    """Yield (file name, contents) for valid images with less common sizes, modes and formats."""
     for k, size in enumerate(ODD_SIZES):
         yield f"odd-{k}.jpg", encode(picture(k, size), "JPEG", subsampling=2 - k % 3)
         yield f"odd-{k}.png", encode(picture(k, size, "L" if k % 2 else "RGB"), "PNG")
@@ -92,7 +92,7 @@ def rare_files():
 
 
 def damage(content, rng):
-    """Return the name of a random fault, and the content with that fault."""
+    """Corrupt the image file `content` at random, and return (kind of corruption, corrupted bytes)."""
     data = bytearray(content)
     header = min(data.find(b"\xff\xda") + 14 if data.startswith(b"\xff\xd8") else 60, len(data) - 1)
     inside = rng.randrange(header, len(data))
@@ -103,7 +103,7 @@ def damage(content, rng):
         del data[-rng.randint(1, 4) :]
     elif fault == "header":
         data[rng.randrange(header)] ^= 1 << rng.randrange(8)
-    elif fault == "tables":  # or the scan's own header
+    elif fault == "tables":  # this may also hit the scan header
         data[max(0, header - rng.randint(1, rng.choice([14, 450])))] = rng.randrange(256)
     elif fault == "scan":
         data[inside] ^= rng.randint(1, 255)
@@ -119,7 +119,7 @@ def damage(content, rng):
 
 
 class Files:
-    """A folder of files, with their names in three lists."""
+    """Writes the test images to a folder, and lists their names in `common`, `rare` and `damaged`."""
 
     def __init__(self, folder, damaged=400):
         self.folder = folder

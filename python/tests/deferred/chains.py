@@ -1,8 +1,8 @@
-"""Random chains of Pillow's and torchvision's calls.
+"""Generates and runs chains: random sequences of Pillow and torchvision calls.
 
-A chain writes a small program from a seed, and runs each call as soon as it is written. Its trace has the source
-of each call and its outcome. The trace includes an image's size and mode but not its pixels, since reading them
-would compute them.
+A chain builds a small program from a seed, and runs each call as soon as it is generated. Its trace records the
+source and outcome of each call. The trace includes an image's size and mode but not its pixels, because reading
+them would force a deferred image to be computed.
 """
 
 import copy
@@ -29,13 +29,13 @@ from torchvision.transforms import v2
 import chain_calls as calls
 from chain_files import encode, picture
 
-MOST_PIXELS = 500_000  # of an image that a chain goes on with. A damaged header may claim far more.
+MOST_PIXELS = 500_000  # later calls do not use larger images; a corrupt header may claim a huge size
 CLASSES = {cls: cls.__name__ for cls in (torch.Tensor, torch.nn.Parameter, tv_tensors.Image, tv_tensors.Mask)}
 
 
 @pytest.fixture(autouse=True)
 def always_recording(monkeypatch):
-    """Go on recording although the small images of these tests make that a loss."""
+    """Keep deferring image operations, even though the test images are too small to benefit from it."""
     monkeypatch.setattr("shardfeed._deferred.cost._MOST_LOSS", 1 << 60)
     monkeypatch.setattr("shardfeed._deferred.handlers._FEWEST_PIXELS", 1)
 
@@ -49,7 +49,7 @@ def failure(error):
 
 
 def outline(value):
-    """Describe a value without looking at the pixels of images and tensors."""
+    """Return a string that describes `value` for comparison, without reading image or tensor data."""
     if isinstance(value, Image.Image):
         is_file = isinstance(value, ImageFile.ImageFile)
         return f"image({value.mode}, {value.size}, {value.format}, is_file={is_file}, info={outline(value.info)})"
@@ -69,7 +69,7 @@ def outline(value):
 
 
 def pixels(value):
-    """Return a digest of all the values of an image or a tensor."""
+    """Return a hash of the pixel data in an image or tensor."""
     if isinstance(value, torch.Tensor):
         return digest(
             torch.empty(value.shape, dtype=value.dtype).copy_(value).view(-1).view(torch.uint8).numpy().tobytes()
@@ -86,12 +86,12 @@ class Unpickler(pickle.Unpickler):
 
 
 def repickle(value):
-    """Return a copy from a pickle, which may name only Pillow, torch and Python itself."""
+    """Pickle and unpickle `value`, checking that it uses only Pillow, torch, torchvision and standard classes."""
     return Unpickler(io.BytesIO(pickle.dumps(value))).load()
 
 
 def read_memory(tensor):
-    """Read a tensor as an extension does."""
+    """Return the bytes of `tensor` by reading from its data pointer, as a C extension would."""
     tensor = tensor.contiguous()
     return ctypes.string_at(tensor.data_ptr(), tensor.numel() * tensor.element_size())
 
@@ -102,14 +102,14 @@ def in_thread(function):
 
 
 def overwrite(path):
-    """Change a file in place. It keeps its length, since Pillow may have mapped it."""
+    """Overwrite a file with zeros. Its size is preserved, because Pillow may have memory-mapped it."""
     with open(path, "r+b") as file:
         file.write(bytes(path.stat().st_size))
 
 
 @functools.cache
 def script(code):
-    """Compile a module or function with TorchScript, which PyTorch 2.16 doesn't have."""
+    """Compile a module or function with TorchScript, if available. PyTorch 2.16 does not include TorchScript."""
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")
         return torch.jit.script(code) if hasattr(torch.jit, "script") else code
@@ -124,7 +124,8 @@ def add_axis(tensor):
 
 
 def scripted(tensor, code=PADDING):
-    with getattr(torch.jit, "optimized_execution", nullcontext)(False):  # or its first calls differ from later ones
+    # Disable optimization, which would make the first calls differ from later ones.
+    with getattr(torch.jit, "optimized_execution", nullcontext)(False):
         return script(code)(tensor)
 
 
@@ -134,12 +135,12 @@ def in_pool(function, values):
 
 
 def collate_by_type(values):
-    """Collate as programs for detection do: images stay a list, and other tensors are stacked."""
+    """Collate as object detection programs do: keep images in a list, and stack all other tensors."""
     functions = dict(collate.default_collate_fn_map)
     functions[tv_tensors.Image] = lambda batch, collate_fn_map: list(batch)
     functions[torch.Tensor] = lambda batch, collate_fn_map: torch.stack(
         batch
-    )  # torch's own has other errors in a worker
+    )  # PyTorch's default function raises different errors inside a worker
     return collate.collate(values, collate_fn_map=functions)
 
 
@@ -172,32 +173,32 @@ GLOBALS.update(np=np, T=transforms, F=transforms.functional)
 
 
 class Chain:
-    """The program of one seed."""
+    """A random program of image and tensor operations, generated from a seed."""
 
     def __init__(self, seed, files):
         self.seed, self.files = seed, files
         self.rng = random.Random(seed)
         self.oddity = self.rng.choice([0, 0, 0.03, 0.15])
-        self.curiosity = self.rng.choice([0, 0, 0.1, 0.35])  # the chance that a call is an unknown one
+        self.curiosity = self.rng.choice([0, 0, 0.1, 0.35])  # the probability of a call that cannot be deferred
         self.scope = {**GLOBALS, "path": files.folder.joinpath, "duplicate": self.duplicate}
-        self.names = []  # of the images and tensors that are alive, the newest last
+        self.names = []  # the variable names of live images and tensors, newest last
         self.trace = []
 
     def duplicate(self, name):
-        """Return the path of a copy that the chain may change."""
+        """Copy the image file `name` so that the generated program can modify it, and return the copy's path."""
         path = self.files.folder / f"copy-{self.seed}-{len(self.trace)}"
         path.unlink(missing_ok=True)
         path.write_bytes((self.files.folder / name).read_bytes())
         return path
 
     def call(self, source):
-        """Run a call and trace it. Return the name of its result, or None if it has failed."""
+        """Execute `source` and log its outcome. Return the name of the result variable, or None if it raised."""
         name = f"x{len(self.trace)}"
         *statements, expression = source.split("\n")
         source = "\n".join([*statements, f"{name} = {expression}"])
         with warnings.catch_warnings(record=True) as caught:
             warnings.simplefilter("always")
-            warnings.simplefilter("ignore", ResourceWarning)  # which comes when the garbage collector runs
+            warnings.simplefilter("ignore", ResourceWarning)  # its timing depends on the garbage collector
             warnings.simplefilter("ignore", SyntaxWarning)
             try:
                 exec(source, self.scope)
@@ -213,7 +214,10 @@ class Chain:
         return name
 
     def adopt(self, name):
-        """Let later calls use a result. Its parts get names such as x3_0."""
+        """Make the image or tensor in the variable `name` available as an input to later calls.
+
+        The items of a short list or tuple are registered separately, under names such as x3_0.
+        """
         value = self.scope[name]
         if isinstance(value, (list, tuple)) and len(value) <= 5:
             for k, part in enumerate(value):
@@ -228,7 +232,7 @@ class Chain:
         return [name for name in self.names if isinstance(self.scope[name], kind)]
 
     def choose(self, templates, x=""):
-        """Make one of some calls, on the value with the name x."""
+        """Run a randomly chosen call from `templates`, using the variable named `x` as its input."""
         value = self.scope.get(x)
         if isinstance(value, Image.Image):
             about = x, self.rng.choice(self.named(Image.Image)), value.size, len(value.getbands())
@@ -269,7 +273,10 @@ class Chain:
             self.forget(x)
 
     def results(self):
-        """Return the newest value and some others, by name. Images are loaded, so that they can be pickled."""
+        """Return the newest image or tensor and a random subset of the older ones, keyed by variable name.
+
+        Images are loaded first, so that they can be pickled.
+        """
         chosen = [name for name in self.names if name == self.names[-1] or self.rng.random() < 0.4]
         if self.rng.random() < self.curiosity:
             for name in chosen:
@@ -278,14 +285,17 @@ class Chain:
         return {name: self.scope[name] for name in chosen if name not in images or self.call(f"{name}.load()\nNone")}
 
     def stackable(self, ending):
-        """Return a tensor of 3×56×72 values, which the calls in ending make from the newest image."""
+        """Resize the newest image and convert it to a 3×56×72 tensor with the code template `ending`."""
         for x in self.named(Image.Image)[-1:]:
             if name := self.call(ending.format(f"{x}.convert('RGB').resize((72, 56), {self.rng.randrange(6)})")):
                 return self.scope[name]
         return self.scope[self.call(ending.format("Image.new('RGB', (72, 56))"))]
 
     def run(self, ending=None):
-        """Run the chain. Return its results, or one stackable tensor if there is an ending."""
+        """Generate and run the program, and return a dict of its results.
+
+        If the code template `ending` is given, return the fixed-size tensor that it produces instead.
+        """
         try:
             self.call(f"random.seed({self.seed})\ntorch.default_generator.manual_seed({self.seed})\nNone")
             if self.rng.random() < 0.15:

@@ -1,4 +1,4 @@
-"""A reader defers images only while that saves time. The clocks of these tests are made up."""
+"""Tests that a loader defers image operations only while doing so saves time. The tests use fake clocks."""
 
 import io
 import random
@@ -22,18 +22,18 @@ from shardfeed._imaging.interception import thread
 
 
 def simulate(ratio, batches, rows=32, spread=0.0, seed=0):
-    """Return the time that Trials takes over that of the faster way.
+    """Simulate a run in which Trials decides when to defer, and return its time relative to the optimum.
 
-    Recording multiplies the time of batch k by ratio(k).
+    Deferring multiplies the time of batch k by ratio(k).
     """
     trials = Trials()
     generator = random.Random(seed)
     taken = best = 0.0
     for number in range(batches):
-        load = 1 + number // 37 % 2  # another program comes and goes
+        load = 1 + number // 37 % 2  # simulates a competing program that starts and stops
         usual = 0.002 * load * sum(generator.lognormvariate(0, spread) for _ in range(rows))
         seconds = usual * ratio(number) if trials.should_record() else usual
-        trials.add(seconds + (number == 0), rows, has_saved_time=False)  # the first batch starts a process
+        trials.add(seconds + (number == 0), rows, has_saved_time=False)  # the first batch includes process startup
         taken += seconds
         best += usual * min(ratio(number), 1)
     return taken / best
@@ -64,9 +64,9 @@ def test_the_choice_follows_rows_that_change(first, then):
 
 
 def read_with_clock(monkeypatch, read, recorded_seconds):
-    """Read 12 batches, in which a row takes 0.1 seconds without recording.
+    """Read 12 batches with a fake clock, and return the indices of the deferred batches and the loader's stats.
 
-    Return the numbers of the recorded batches, and the statistics.
+    A row takes `recorded_seconds` when its operations are deferred, and 0.1 seconds otherwise.
     """
     recorded = set()
     times = []

@@ -1,6 +1,6 @@
-"""The decoders of torchvision and torchcodec return pending tensors.
+"""Tests that the torchvision and torchcodec decoders return pending (not yet computed) tensors.
 
-The oracle is the library itself, under PyTorch's DataLoader.
+The expected results come from the same decoders under PyTorch's DataLoader.
 """
 
 import functools
@@ -38,7 +38,10 @@ def decode_upright(request):
 
 
 def run(calls):
-    """Compare the results of some calls under both loaders. Return for each whether it was pending."""
+    """Check that each function in `calls` returns the same result under PyTorch's and shardfeed's DataLoader.
+
+    Return a list that indicates, for each call, whether shardfeed deferred the decoding.
+    """
     pending = []
 
     def read(row):
@@ -131,7 +134,7 @@ def test_the_decoder_for_gpus_gets_an_ordinary_file():
     def read(row):
         try:
             return torchvision.io.decode_jpeg(as_tensor(file_of()), device="cuda").cpu()
-        except Exception as error:  # without a GPU
+        except Exception as error:  # raised on machines without a GPU
             return f"{type(error).__name__}: {error}"
 
     assert list(DataLoader(Rows(read, 1), collate_fn=str)) == [str([read(0)])]

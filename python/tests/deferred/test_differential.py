@@ -1,6 +1,6 @@
-"""Random chains of calls give the same results, errors and warnings in a DataLoader as in plain Python.
+"""Tests that random image programs have the same results, errors and warnings in a DataLoader as in plain Python.
 
-SHARDFEED_CHAINS=5000 runs more chains in each test, and SHARDFEED_CHAINS=120:128 runs those seeds in all tests.
+Set SHARDFEED_CHAINS=5000 to run more programs per test, or SHARDFEED_CHAINS=120:128 to run that range of seeds.
 """
 
 import json
@@ -18,9 +18,9 @@ from chains import PADDING, Chain, add_axis, always_recording, collate_by_type, 
 import shardfeed
 
 BATCH = 4
-ROWS = 16  # of one loader. A loader stops deferring for a while if that doesn't pay, so each one gets few batches.
+ROWS = 16  # rows per loader; kept small, because a loader pauses deferring when it saves no time
 
-# The last calls of a chain whose result is stacked. The rows of a loader have the same one.
+# Templates for the final calls of a chain whose result is stacked. All rows of a loader use the same template.
 ENDINGS = [
     "F.normalize(F.to_tensor({}), [0.5, 0.4, 0.3], [0.2, 0.3, 0.4])",
     "F.pil_to_tensor({})",
@@ -32,7 +32,7 @@ ENDINGS = [
 
 
 class Chains(torch.utils.data.Dataset):
-    """Row k is the trace and the results of the chain with seed k."""
+    """A Dataset whose item k is the trace and the results of the random program with seed k."""
 
     def __init__(self, files, ending):
         self.files, self.ending = files, ending
@@ -51,14 +51,14 @@ def as_they_are(samples):
 
 
 def look(samples):
-    """Read the pixels within the collator."""
+    """Collate samples by hashing their pixels, which forces deferred images to be computed inside collate_fn."""
     return [trace for trace, _ in samples], [
         {name: pixels(value) for name, value in results.items()} for _, results in samples
     ]
 
 
 def stack_and_change(samples):
-    """Stack the tensors, change them and the stack in place, and return both."""
+    """Stack the samples' tensors, then modify an input and the stack in place to expose any shared memory."""
     traces, tensors = as_they_are(samples)
     stack = torch.stack(tensors)
     tensors[0].add_(1)
@@ -67,7 +67,7 @@ def stack_and_change(samples):
 
 
 def describe(results, has_strides):
-    """Return lines that tell all about the results of one row, with their exact types."""
+    """Return a [label, description] pair for each value in `results`, covering its type, layout and pixels."""
     lines = []
     for name, value in results.items() if isinstance(results, dict) else [("row", results)]:
         if not isinstance(value, str):
@@ -82,12 +82,12 @@ def describe(results, has_strides):
 
 
 def rows(batches, has_strides):
-    """Return the lines of each row. A line is a call and its outcome."""
+    """Return a list of [source code, outcome] pairs for each sample in `batches`."""
     return [json.loads(trace) + describe(results, has_strides) for batch in batches for trace, results in zip(*batch)]
 
 
 def difference(seed, want, got):
-    """Return the chain up to its first wrong line, or "" if there is none."""
+    """Format the traces `want` and `got` up to their first mismatch, or return "" if they match."""
     lines = [f"# seed {seed}"]
     for (source, expected), (_, outcome) in zip([*want, ["# the end", ""]], [*got, ["", ""]]):
         if outcome != expected:
@@ -108,7 +108,7 @@ def files(tmp_path_factory):
 
 @pytest.fixture(autouse=True)
 def repeatable_torch():
-    """Let torch compute as in a worker, and give each warning each time."""
+    """Make PyTorch single-threaded, as in a DataLoader worker, and stop it from suppressing repeated warnings."""
     threads, warns_always = torch.get_num_threads(), torch.is_warn_always_enabled()
     torch.set_num_threads(1)
     torch.set_warn_always(True)
@@ -132,6 +132,7 @@ def repeatable_torch():
     ],
 )
 def test_chains(files, monkeypatch, case, collate, workers, seeding, count):
+    """Random chains of image operations behave the same in shardfeed.DataLoader as in plain Python."""
     if seeding:
         monkeypatch.setenv("SHARDFEED_SEEDS", seeding)
     chosen = seeds(case, count)
@@ -153,5 +154,5 @@ def test_chains(files, monkeypatch, case, collate, workers, seeding, count):
         pytest.fail(
             f"{len(differences)} of {len(chosen)} chains differ:\n\n" + "\n\n".join(differences[:40]), pytrace=False
         )
-    if len(chosen) >= 64:  # a few seeds may all have files that stay in Pillow
+    if len(chosen) >= 64:  # with only a few seeds, Pillow might have to handle every file
         assert native >= len(chosen) / 2, f"Go has computed only {native} of {len(chosen)} samples"

@@ -1,6 +1,6 @@
-"""Deferred images don't change a program.
+"""Tests that deferring image operations does not change a program's behavior.
 
-The oracle is PyTorch's DataLoader, and each test checks that images were deferred.
+The expected results come from PyTorch's DataLoader. The tests also check that images really were deferred.
 """
 
 import dataclasses
@@ -79,7 +79,7 @@ def is_deferred(value):
 
 
 class Rows(data.Dataset):
-    """Row k is read(k)."""
+    """A Dataset whose item k is read(k)."""
 
     def __init__(self, read, count=ROWS):
         self.read, self.count = read, count
@@ -92,7 +92,7 @@ class Rows(data.Dataset):
 
 
 def exact(value):
-    """Return a batch as values that are equal only if its types, attributes and bits are."""
+    """Return a snapshot of a batch that compares equal only if the types, attributes and data are identical."""
     if isinstance(value, torch.Tensor):
         return id(type(value)), value.dtype, value.shape, value.is_inference(), sorted(vars(value)), pixels(value)
     if isinstance(value, Image.Image):
@@ -105,7 +105,10 @@ def exact(value):
 
 
 def compare(make_dataset, workers=0, passes=1, loop=exact, **options):
-    """Check that a loop sees the same with both loaders, each with a new Dataset. Return our statistics."""
+    """Check that PyTorch's and shardfeed's DataLoader yield the same batches, and return stats()["native"].
+
+    Each loader gets a new Dataset from make_dataset(). `loop` converts each batch to the value that is compared.
+    """
     seen = []
     for kind in data.DataLoader, DataLoader:
         loader = kind(make_dataset(), **{"batch_size": BATCH, "num_workers": workers, **options})
@@ -121,7 +124,7 @@ def compare_rows(read, workers=0, **options):
 
 @pytest.fixture
 def requests(monkeypatch):
-    """Return a list that gets the sources of each call to Go, apart from the self-check's."""
+    """Return a list that records the source images of each request to the Go process, except for self-checks."""
     calls, compute = [], NativeRunner.compute
     width_of_check = Image.open(io.BytesIO(check.files()[0])).width
 
@@ -134,7 +137,7 @@ def requests(monkeypatch):
     return calls
 
 
-# What a Dataset keeps
+# Datasets that cache images and tensors
 
 
 def look_and_spoil(batch):
@@ -160,14 +163,14 @@ def test_caches_survive_a_loop_that_changes_its_batches(make_dataset, options):
 
 @pytest.mark.parametrize("make_dataset", [cached_images, cached_tensors])
 def test_cached_files_are_decoded_in_the_first_epoch_only(make_dataset, requests, monkeypatch):
-    monkeypatch.setattr("shardfeed._deferred.recording.replay", None)  # Pillow replays nothing
+    monkeypatch.setattr("shardfeed._deferred.recording.replay", None)  # fail if Pillow replays any operation
     monkeypatch.setattr("shardfeed._deferred.cost.CostEstimate.has_lost", lambda _: False)
     with DataLoader(make_dataset(), BATCH) as loader:
         list(loader)
         assert loader.stats()["native"]["samples"] == ROWS
         requests.clear()
         list(loader)
-    assert all(source["Depth"] for sources in requests for source in sources)  # only copies of pixels have a depth
+    assert all(source["Depth"] for sources in requests for source in sources)  # only decoded pixels have a depth
 
 
 @both_readers
@@ -208,7 +211,7 @@ def test_batches_that_the_loop_keeps_stay_valid(workers):
 
 
 class Shuffled(data.IterableDataset):
-    """Holds the results of read in a shuffle buffer, and yields those of finish."""
+    """An IterableDataset that buffers the results of `read`, shuffles them, and applies `finish` to each."""
 
     def __init__(self, read, finish):
         self.read, self.finish = read, finish
@@ -243,7 +246,7 @@ def test_what_was_kept_before_an_error_is_valid(error):
     assert not is_deferred(photo(0))
 
 
-# What a batch holds
+# Batch contents
 
 
 def several_views(row):
@@ -318,11 +321,11 @@ def test_the_default_collator_raises_its_own_errors():
         assert loader.stats()["native"]["samples"]
 
 
-# Uses that aren't recorded
+# Operations that cannot be deferred
 
 
 def compare_use(make, use):
-    """Compare the result of a use, and the value after it."""
+    """Check that `use` has the same result and side effects on a deferred image or tensor as on an ordinary one."""
     deferred = []
 
     def read(row):
@@ -413,7 +416,10 @@ def test_a_stack_keeps_the_class_of_tv_tensors_on_request():
 
 @needs_pending_tensors
 def test_a_compiled_function():
-    """It compiles in a worker. After compiling in this process, the forks of later tests couldn't run autograd."""
+    """Calling a torch.compile function in the Dataset returns correct results, and stops further deferring.
+
+    Compilation runs in a worker, because compiling in this process would break autograd in later tests' forks.
+    """
     compiled = torch.compile(lambda value: value.sin() * 2, backend="eager")
     stats = compare_rows(lambda row: compiled(tensor(row)), 1)
     assert stats["samples"] == 1
@@ -428,7 +434,7 @@ def test_a_programs_own_class_of_tensors():
         return compare_rows(lambda row: Own(tensor(row)), collate_fn=list)
 
     assert run()["samples"] > 0
-    gc.collect()  # or the class would stay for later tests
+    gc.collect()  # otherwise, the subclass would still exist in later tests
 
 
 @pytest.mark.skipif(torch.__version__ < "2.15", reason="older versions may ask for the memory before the device")
@@ -469,10 +475,11 @@ def test_v2_finds_the_class_of_an_image(transform, workers):
 def test_an_old_stray_is_found():
     def read(row):
         stray = torch.ones(2).as_subclass(type(tensor(row)))
-        gc.collect()  # which moves it to the oldest generation
+        gc.collect()  # moves the tensor to the garbage collector's oldest generation
         return stray, tensor(row)
 
-    assert compare(lambda: Rows(read, 2), batch_size=1, collate_fn=list)["samples"] == 1  # and recording pauses
+    # Only the first sample is processed natively, because deferring then pauses.
+    assert compare(lambda: Rows(read, 2), batch_size=1, collate_fn=list)["samples"] == 1
 
 
 @both_readers
@@ -503,7 +510,8 @@ def test_a_transformed_image_has_the_info_from_before_loading():
         [v2.RandomHorizontalFlip(1), v2.Resize(30, antialias=True), v2.ToDtype(torch.float16, scale=True)],
         [v2.ToDtype(torch.float32), v2.Normalize([0.5], [0.2], inplace=True), v2.ToPureTensor()],
         [v2.Grayscale(), v2.ToPILImage()],
-        [functools.partial(v2.functional.adjust_gamma, gamma=0.7)],  # which computes only a tensor that it has derived
+        # adjust_gamma forces only a derived tensor to be computed, not its input.
+        [functools.partial(v2.functional.adjust_gamma, gamma=0.7)],
         [
             v2.ToDtype(torch.float32, scale=True),
             functools.partial(v2.functional.adjust_brightness, brightness_factor=1.2),
@@ -525,7 +533,7 @@ def test_inference_mode(place, collate):
         assert compare_rows(read, collate_fn=join)["samples"] == ROWS
 
 
-# Sources and errors
+# Modified and corrupt input files
 
 
 @pytest.mark.parametrize("change", [overwrite, os.remove])
@@ -547,7 +555,7 @@ def test_memory_changes_after_the_call():
         array = numpy.array(picture(row, (300, 200), "L"))
         results = [
             image.resize((150, 150)) for image in (Image.open(file), Image.fromarray(array))
-        ]  # which shares a gray array
+        ]  # Image.fromarray shares memory with a grayscale array
         deferred.append(all(map(is_deferred, results)))
         file.getbuffer()[:] = bytes(len(file_of(row)))
         file.close()
@@ -664,7 +672,10 @@ def test_a_replay_keeps_only_the_images_at_which_chains_part(monkeypatch):
 
 
 def compile_beside_a_batch():
-    """Return how many graphs each function needs while another thread is in the middle of a batch."""
+    """Call torch.compile functions from a second thread while the loader is building a batch.
+
+    Return how many graphs were recompiled for Normalize, and the number of natively processed samples.
+    """
     graphs = []
 
     def backend(graph, _):
@@ -693,7 +704,11 @@ def compile_beside_a_batch():
 
 
 def test_a_compiled_model_in_another_thread():
-    """It compiles in a fork. After compiling in this process, the forks of later tests couldn't run autograd."""
+    """Loading a batch does not make a compiled module in another thread recompile.
+
+    Compilation runs in a child process, because compiling in this process would break autograd in later tests'
+    forks.
+    """
     with multiprocessing.get_context("fork").Pool(1, torch.set_num_threads, [1]) as pool:
         assert pool.apply(compile_beside_a_batch) == (0, 1)
 
@@ -778,7 +793,8 @@ def test_other_threads_and_the_loop_have_plain_pillow():
 def test_a_spawned_worker():
     with DataLoader(Rows(tensor), BATCH, num_workers=1, multiprocessing_context="spawn") as loader:
         assert exact(list(loader)) == exact(list(data.DataLoader(Rows(tensor), BATCH)))
-        assert loader.stats()["native"]["samples"] >= BATCH  # our fixture doesn't reach it, so it may pause
+        # The always_recording fixture does not affect a spawned worker, so the worker may pause deferring.
+        assert loader.stats()["native"]["samples"] >= BATCH
 
 
 def test_a_killed_process_starts_again():
@@ -796,7 +812,7 @@ def test_a_killed_process_starts_again():
     assert len(set(killed)) == ROWS // BATCH
 
 
-# When Python runs
+# Falling back to Python
 
 
 def assert_python_runs(reason):
@@ -968,7 +984,7 @@ def test_few_files_wait_for_go(read, collate, monkeypatch):
         return read(row)
 
     assert compare_rows(measure_and_read, batch_size=ROWS, collate_fn=collate)["samples"] == ROWS
-    assert size < max(sizes) <= 4 * size  # the estimate of the cost refers to Go's last file
+    assert size < max(sizes) <= 4 * size  # the cost estimate also keeps the last file sent to Go alive
 
 
 @needs_pending_tensors

@@ -1,4 +1,4 @@
-"""A photo that is pasted on a plain canvas stays deferred. The oracle is PyTorch's DataLoader."""
+"""Tests that an image pasted onto a solid-color canvas stays deferred, and matches PyTorch's DataLoader."""
 
 import pytest
 
@@ -31,7 +31,7 @@ def test_the_canvas_is_deferred(mode, fill, size):
         return canvas
 
     compare_rows(read, collate_fn=list, batch_size=12)
-    assert deferred == [True] * 10 + [size == (220, 220)] * 2  # the last box misses the smaller canvas
+    assert deferred == [True] * 10 + [size == (220, 220)] * 2  # the last box lies outside the smaller canvas
 
 
 USES = {

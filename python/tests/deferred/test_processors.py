@@ -1,6 +1,6 @@
-"""The image processors of transformers keep an image deferred.
+"""Tests that images stay deferred in Hugging Face transformers image processors.
 
-The oracle is the library itself, under PyTorch's DataLoader.
+The expected results come from the same processors under PyTorch's DataLoader.
 """
 
 import functools
@@ -24,7 +24,7 @@ from shardfeed._frameworks import patches
 from shardfeed._imaging.interception import thread
 
 HAS_BACKENDS = hasattr(transformers, "CLIPImageProcessorPil")
-ON_ARRAYS = "Pil" if HAS_BACKENDS else ""  # the end of the name of a processor that works on arrays
+ON_ARRAYS = "Pil" if HAS_BACKENDS else ""  # the class name suffix of the NumPy-based processors
 BACKENDS = ["", "Pil"] if HAS_BACKENDS else [""]
 MODELS = [
     "Beit",
@@ -49,16 +49,16 @@ def clip(backend=ON_ARRAYS, **options):
 
 
 def described(value):
-    """Return a result as values that are equal only if its types, dtypes, strides and bits are."""
+    """Return a snapshot of `value` that compares equal only if the types, dtypes, strides and data are identical."""
     if hasattr(value, "items") or type(value) in (list, tuple):
         return type(value), [described(item) for item in (value.items() if hasattr(value, "items") else value)]
     return type(value), outline(value), pixels(value) if isinstance(value, torch.Tensor) else None
 
 
 def run(process, rows=2):
-    """Compare the results of process(row) under both loaders.
+    """Check that process(row) returns the same result under PyTorch's and shardfeed's DataLoader.
 
-    Return for each row whether its pixels were left to Go until the end.
+    Return a list that indicates, for each row, whether the image stayed deferred through the whole processor.
     """
     deferred = []
 
@@ -70,7 +70,7 @@ def run(process, rows=2):
             result = {"error": failure(error)}
         if recording is not None and tensors._CAN_DEFER:
             deferred.append(is_pending(result.get("pixel_values")) and not recording.forced)
-        elif recording is not None:  # Go computes the final tensor at once
+        elif recording is not None:  # this PyTorch version cannot defer tensors, so Go computes them immediately
             deferred.append(set(recording.forced) == {"the conversion to a tensor"})
         return result
 
@@ -101,7 +101,7 @@ def test_a_detector_that_pads_nothing(backend):
     assert run(lambda row: processor([photo(0), photo(40)][: row + 1], return_tensors="pt"))[0]
 
 
-OPTIONS = {  # and whether a processor that works on arrays keeps the image deferred
+OPTIONS = {  # name: (processor options, whether a NumPy-based processor keeps the image deferred)
     "no resize": ({"do_resize": False}, True),
     "bytes": ({"do_rescale": False, "do_normalize": False}, True),
     "one mean": ({"image_mean": 0.3, "image_std": 0.7}, True),

@@ -1,8 +1,8 @@
-"""Calls on pending tensors give torch's own values, strides, errors and sharing of memory.
+"""Tests that operations on pending tensors match PyTorch's values, strides, errors and memory aliasing.
 
-The oracle is the same code without a recording.
+The expected results come from running the same code without deferring.
 
-SHARDFEED_TENSOR_PROGRAMS=20000 runs more random programs.
+Set SHARDFEED_TENSOR_PROGRAMS=20000 to run more random programs.
 """
 
 import functools
@@ -52,7 +52,7 @@ def source(seed, size, mode, way):
 
 
 def new_shape(rng, shape):
-    """Split a dimension, merge two, or add one of size 1."""
+    """Return `shape` with a random dimension split in two, or with adjacent dimensions merged."""
     at = rng.randrange(len(shape))
     if rng.random() < 0.4:
         return (*shape[:at], -1, *shape[at + rng.randint(2, 3) :])
@@ -78,7 +78,7 @@ def index(rng, size):
 
 
 def draw_call(rng, x, other, shape):
-    """Return the text of a call on the tensor x."""
+    """Return Python source for a random operation on the tensor variable named `x`."""
     ndim = len(shape)
     dim = rng.randrange(-ndim, ndim)
     size = shape[dim]
@@ -89,7 +89,7 @@ def draw_call(rng, x, other, shape):
     sides = [rng.choice([2, 6, 12, 17, 24, 30]) for _ in range(2)]
     resizes = (
         3 if min(shape[-2:]) > 1 else 0
-    )  # for a single column with gaps, torch reads memory that it hasn't written
+    )  # PyTorch reads uninitialized memory when it resizes a single non-contiguous column
     return rng.choice([
         *3 * [f"{x}[{', '.join(index(rng, each) for each in shape[: rng.randint(1, ndim)])}]"],
         f"{x}[..., {rng.randrange(3)}:, {rng.randrange(3)}:]",
@@ -128,7 +128,7 @@ def draw_call(rng, x, other, shape):
 
 
 def program(seed):
-    """Run a random program. Return its trace, and some of its tensors."""
+    """Run a random sequence of tensor operations. Return a log of the calls and a subset of the resulting tensors."""
     rng = random.Random(seed)
     scope = {"torch": torch, "torchvision": torchvision, "v2": v2}
     size = rng.choice([(24, 12), (12, 12), (18, 6), (13, 7), (3, 3)])
@@ -159,7 +159,7 @@ def program(seed):
 
 
 def seen(batch):
-    """Describe the results of programs, and what a change of the first tensor does to the others."""
+    """Snapshot each sample's tensors before and after modifying the first one, to reveal which share memory."""
     descriptions = []
     for trace, kept in batch:
         before = [(outline(tensor), pixels(tensor)) for tensor in kept]
@@ -170,7 +170,7 @@ def seen(batch):
 
 @pytest.mark.parametrize("uses_go", [True, False])
 def test_random_programs(uses_go, monkeypatch):
-    """Without Go, Pillow, torch and numpy compute the same outputs."""
+    """Random tensor operations match eager PyTorch, whether they are computed in Go or by the Python fallback."""
     forms = set()
     describe = request.Request._result
 
@@ -293,7 +293,10 @@ def test_a_join_keeps_the_values_that_an_ordinary_tensor_had():
 
 
 def test_torch_resizes_if_it_rounds_differently(monkeypatch):
-    """So it does without AVX2. All other calls are still recorded, and there is no warning."""
+    """If PyTorch rounds differently from the native resize, as it does without AVX2, PyTorch does the resizing.
+
+    All other operations are still deferred, and there is no warning.
+    """
     resize = specs._IN_PILLOW["tensor_resize"]
     monkeypatch.setitem(specs._IN_PILLOW, "tensor_resize", lambda *args: resize(*args).point(lambda level: level ^ 1))
     pending = []

@@ -1,4 +1,7 @@
-"""The installed libraries run natively. If a version or a library turns that off, one warning names it."""
+"""Tests that native image processing works with the installed library versions.
+
+If an unsupported version or a third-party patch disables it, a single warning must name the cause.
+"""
 
 import functools
 import warnings
@@ -40,7 +43,7 @@ def dataset(request, folder):
 
 
 def read_twice(dataset, **options):
-    """Check two epochs against PyTorch's loader. Return the statistics and the warnings."""
+    """Check that two epochs match PyTorch's DataLoader. Return stats()["native"] and the warning messages."""
     want = exact(list(torch.utils.data.DataLoader(dataset, 4)))
     with warnings.catch_warnings(record=True) as caught, DataLoader(dataset, 4, **options) as loader:
         warnings.simplefilter("always")
@@ -52,7 +55,7 @@ def read_twice(dataset, **options):
 
 
 def wrapped_in(file, function):
-    """Return a wrapper of a function whose code is from a file."""
+    """Return a pass-through wrapper for `function` that appears to be defined in `file`."""
     names = {}
     exec(compile(WRAPPER, str(file), "exec"), names)
     return functools.wraps(function)(names["wrap"](function))

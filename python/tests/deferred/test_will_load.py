@@ -1,6 +1,6 @@
-"""If will_load accepts a damaged JPEG file, Pillow loads it, and the deferred image has Pillow's pixels.
+"""Tests that Pillow can load every corrupt JPEG that will_load accepts, and that the deferred image matches it.
 
-SHARDFEED_DAMAGED=50000 tries more files.
+Set SHARDFEED_DAMAGED=50000 to try more files.
 """
 
 import io
@@ -21,7 +21,7 @@ from shardfeed._deferred import images, jpeg
 pytestmark = pytest.mark.filterwarnings("ignore::PIL.Image.DecompressionBombWarning")
 
 BATCH = 250
-MOST_PIXELS = 300_000  # a damaged header may claim far more
+MOST_PIXELS = 300_000  # a corrupt header may claim a huge size
 OPTIONS = [
     {},
     {"optimize": True},
@@ -34,7 +34,7 @@ OPTIONS = [
 
 
 def whole_files():
-    """Return small files of each kind, and one that Pillow reads in several blocks."""
+    """Return small valid JPEGs with various encoder options, plus one that Pillow needs several reads to load."""
     files = []
     for k, options in enumerate(OPTIONS):
         files += [
@@ -50,7 +50,7 @@ def places_of(data, markers):
 
 
 def damage_structure(content, rng):
-    """Return the content with a fault in a segment's fields, in the segment order, or in a restart marker."""
+    """Return the JPEG `content` with a randomly corrupted header field, segment order, restart marker or scan."""
     data = bytearray(content)
     segments = places_of(data, [0xC0, 0xC4, 0xDA, 0xDB, 0xDD, 0xE0, 0xEE])
     restarts = places_of(data, range(0xD0, 0xD8))
@@ -104,7 +104,7 @@ def is_accepted(content):
 
 
 def views(content):
-    """Return a whole image and a part, for which Go decodes less."""
+    """Return the full image and its bottom-right quarter, which exercises partial JPEG decoding."""
     image = Image.open(io.BytesIO(content))
     return image.copy(), image.crop((image.width // 2, image.height // 2, image.width, image.height))
 
@@ -117,7 +117,8 @@ class Views:
         return len(self.contents)
 
     def __getitem__(self, row):
-        whole, part = views(self.contents[row])[0], views(self.contents[row])[1]  # separate sources
+        # open the file twice, to decode each separately
+        whole, part = views(self.contents[row])[0], views(self.contents[row])[1]
         return whole, part, images.pixels_of(whole) is not None
 
 

@@ -1,4 +1,4 @@
-"""A Dask cluster on loopback, whose processes a test can kill. bench/executor.py uses it too."""
+"""A Dask cluster on the loopback interface, whose processes a test can kill. bench/executor.py also uses it."""
 
 import asyncio
 import contextlib
@@ -18,16 +18,16 @@ FORK = multiprocessing.get_context("fork")
 
 
 def own_address(host, port, family):
-    """Replace Dask's search for its own address, which by default connects a UDP socket to a public one."""
+    """Return the loopback address. This replaces Dask's IP lookup, which connects a UDP socket to a public host."""
     assert host == HOST, f"Dask asked for the route to {host}"
     return HOST
 
 
 def serve(pipe, folder, scheduler, threads, setup):
-    """Run a worker, or the scheduler if there is none yet."""
+    """Run a Dask worker that connects to `scheduler`, or run the scheduler itself if `scheduler` is None."""
 
     async def run():
-        # Dask has an HTTP server even without a dashboard.
+        # Dask starts an HTTP server even when the dashboard is disabled.
         options = {"host": HOST, "port": 0, "dashboard": False, "dashboard_address": f"{HOST}:0"}
         if scheduler is None:
             server = distributed.Scheduler(**options)
@@ -39,7 +39,7 @@ def serve(pipe, folder, scheduler, threads, setup):
 
     sys.modules["__main__"] = types.ModuleType("__main__")  # another machine would not have this program's classes
     distributed.utils._get_ip = own_address
-    distributed.utils._offload_executor = ThreadPoolExecutor(1)  # its thread does not survive a fork
+    distributed.utils._offload_executor = ThreadPoolExecutor(1)  # the original pool's thread is lost in a fork
     logging.disable(logging.CRITICAL)
     dask.config.set({"temporary-directory": folder, "distributed.worker.profile.enabled": False})
     os.chdir(folder)
@@ -48,7 +48,10 @@ def serve(pipe, folder, scheduler, threads, setup):
 
 
 class Cluster:
-    """Its processes are daemons, as under Dask's nanny. They are forked from a process without threads."""
+    """A Dask scheduler and its workers, each in a separate process.
+
+    The processes are daemonic, as under Dask's nanny, and are forked from a single-threaded helper process.
+    """
 
     def __init__(self, *threads):
         self.pipe, theirs = FORK.Pipe()

@@ -1,4 +1,4 @@
-"""Datasets for the tests of executors, and comparisons with local workers."""
+"""Datasets and helpers for comparing a remote executor with local DataLoader workers."""
 
 import contextlib
 import dataclasses
@@ -21,7 +21,7 @@ import shardfeed
 
 @pytest.fixture
 def cluster(monkeypatch):
-    """Return a cluster that has no workers yet."""
+    """Yield a local Dask cluster with a scheduler but no workers."""
     monkeypatch.setattr("distributed.utils._get_ip", own_address)
     for limit in "_MIN_OVERDUE_SECONDS", "_FIRST_OVERDUE_SECONDS":  # a busy machine must not cause resubmissions
         monkeypatch.setattr(f"shardfeed._dataloader.remote.dispatch.{limit}", 600)
@@ -30,7 +30,7 @@ def cluster(monkeypatch):
 
 
 def plain(value):
-    """Convert a batch to values that compare exactly, including its types."""
+    """Return a snapshot of a batch that compares equal only if the types and data are identical."""
     if isinstance(value, torch.Tensor):
         data = value.contiguous().flatten().view(torch.uint8).numpy()
         return str(value.dtype), tuple(value.shape), value.stride(), hashlib.sha256(data).hexdigest()[:12]
@@ -49,7 +49,7 @@ def make(dataset, executor=None, **options):
 
 
 def read(loader, epochs=1, at=None):
-    """Return the batches. `at` maps a number of batches to a function to call after so many."""
+    """Return snapshots of all batches in `epochs` epochs. If `at` has the key n, call at[n]() after the nth batch."""
     batches = []
     for epoch in range(epochs):
         for each in loader.dataset, loader.sampler:
@@ -66,13 +66,13 @@ def our_warnings():
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
         yield texts
-    expected = re.compile("suggested max|has waited")  # these depend on the machine and its load
+    expected = re.compile("suggested max|has waited")  # these warnings depend on the machine and its load
     messages = [str(each.message) for each in caught if issubclass(each.category, UserWarning)]
     texts += [message for message in messages if not expected.search(message)]
 
 
 def as_local(dataset, executor, epochs=1, at=None, **options):
-    """Check that the executor gives the batches of local workers, and causes no new warning."""
+    """Check that `executor` produces the same batches as local workers, without extra warnings. Return its loader."""
     with our_warnings() as usual:
         wanted = read(make(dataset, **options), epochs)
     with our_warnings() as told:
@@ -84,7 +84,7 @@ def as_local(dataset, executor, epochs=1, at=None, **options):
 
 
 def eventually(condition, seconds=120):
-    """Poll for a change in another process."""
+    """Poll until condition() is true, and fail if that takes longer than `seconds`."""
     end = time.monotonic() + seconds
     while not condition():
         assert time.monotonic() < end
@@ -98,11 +98,12 @@ def is_running(pid):
 
 
 def named(name):
+    """Return setup code that labels a Dask worker by setting its MACHINE environment variable to `name`."""
     return f"import os; os.environ['MACHINE'] = {name!r}\n"
 
 
 def readers(folder, machine="*"):
-    """Return the processes in which a Noisy with this log folder has read rows."""
+    """Return the PIDs of the remote processes that read from a RandomDataset whose log directory is `folder`."""
     return [int(path.name.split("-")[2]) for path in folder.glob(f"read-{machine}-*")]
 
 

@@ -1,6 +1,6 @@
-"""A DataLoader that a release pickled with an executor still builds its batches on the cluster.
+"""Tests that a DataLoader with an executor, pickled by an earlier release, still builds batches on the cluster.
 
-The releases wrote the fixtures: see internal/compat/testdata/record.
+The fixtures were written by those releases; see internal/compat/testdata/record.
 If a test fails, change the code, not the fixtures.
 """
 

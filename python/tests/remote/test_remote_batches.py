@@ -1,4 +1,4 @@
-"""An executor gives the batches and states of local workers."""
+"""Tests that a remote executor produces the same batches and saved states as local workers."""
 
 import inspect
 import os
@@ -63,7 +63,7 @@ def test_warning_about_identical_views(cluster, threads):
 
 
 def test_references_to_the_global_generators(cluster):
-    # A script has such references after "from random import uniform", for example.
+    # A script holds bound methods of the global generators after, for example, "from random import uniform".
     draws = [random.random, random.uniform, np.random.rand, np.random.Generator(np.random.get_bit_generator()).random]
     generator = torch.default_generator
 
@@ -178,7 +178,7 @@ def test_native_images(cluster, tmp_path):
 
 def test_threads_build_at_the_same_time(cluster, tmp_path):
     def sample(row):
-        if row >= 1:  # the first batch is also built alone, for the comparison
+        if row >= 1:  # the first batch must not wait, because it is also built alone to compare the workers
             (tmp_path / str(os.getpid())).touch()
             eventually(lambda: len(os.listdir(tmp_path)) == 3)
         return row

@@ -1,4 +1,4 @@
-"""Executors on clusters as users have them: with nannies, other packages, other programs and bad machines."""
+"""Tests for executors on realistic clusters, with nannies, conflicting packages, competing jobs and faulty hosts."""
 
 import importlib
 import os

@@ -1,4 +1,4 @@
-"""Failures of a cluster change no batch, and differences or unsupported loaders are reported."""
+"""Tests that cluster failures never change batches, and that mismatched workers and bad options are reported."""
 
 import importlib
 import multiprocessing

@@ -1,4 +1,4 @@
-"""consumed against a count of what the loops have got."""
+"""Tests that consumed() matches an independent count of the rows and tokens that the training loop received."""
 
 import json
 import pickle
@@ -14,7 +14,7 @@ pytestmark = pytest.mark.filterwarnings(
     "ignore:.*(has to replay|ranks share|cannot be divided evenly|repeat|shards of the data)"
 )
 
-ROWS = 60  # in each folder
+ROWS = 60  # rows per folder
 
 
 def tokens(row):
@@ -42,7 +42,7 @@ def load(data, size=4, **options):
 
 
 class Counted:
-    """What some loops have got."""
+    """Counts the rows, tokens and padding that training loops receive from each source."""
 
     def __init__(self):
         self.sources = defaultdict(Counter)

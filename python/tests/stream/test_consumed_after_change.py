@@ -1,4 +1,4 @@
-"""What consumed says right after a Stream has changed."""
+"""Tests for consumed() immediately after resuming with a changed Stream."""
 
 from collections import Counter
 
@@ -23,7 +23,11 @@ def test_passes_of_lanes_that_have_given_nothing_since(tmp_path):
 
 @pytest.mark.parametrize("plan", ["12 123", "12 312", "123 13 13", "12 21", "123 3", "123 31 123"])
 def test_sources_without_names_have_their_present_numbers(tmp_path, plan):
-    """Each word of the plan is a mixture, and each digit a source that has only that token."""
+    """After sources are added, removed or reordered, consumed() uses their new indices.
+
+    Each word in `plan` is a mixture, and each digit is a source whose documents contain only that token. Removed
+    sources are listed after the current ones.
+    """
     for token in 1, 2, 3:
         (tmp_path / f"{token}.jsonl").write_text(f'{{"input_ids": {[token] * (token + 4)}}}\n' * 200)
     delivered, state = Counter(), None

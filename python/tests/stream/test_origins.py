@@ -1,4 +1,4 @@
-"""Every origin leads to its text, as plain Python reads it from the same files."""
+"""Tests that each row's origin points to the right file and row, by reading the files independently in Python."""
 
 import csv
 import io
@@ -25,15 +25,16 @@ from shardfeed import Dataset, Loader, Stream
 
 LENGTH = 16
 SIZES = (30, 1, 45)
-BAD = (0, 7, 8, 29)  # the rows that are damaged on request
+BAD = (0, 7, 8, 29)  # indices of the rows that write(damaged=True) corrupts
 
 
 def tokens(number):
-    """Return a document's tokens, which all tell its number. Some documents are longer than a packed row."""
+    """Return a document made of 1 to 23 copies of the token `number`, so it may exceed the packed length."""
     return [number] * (1 + number * 7 % 23)
 
 
 def write(folder, suffix, first=1, damaged=False):
+    """Write three data files in the format `suffix`, with corrupt rows if `damaged` is true. Return the folder."""
     folder.mkdir(exist_ok=True)
     for i, size in enumerate(SIZES):
         numbers = range(first + 100 * i, first + 100 * i + size)
@@ -66,7 +67,7 @@ def write(folder, suffix, first=1, damaged=False):
 
 @cache
 def stored(file):
-    """Return the number in each row of a file, or something else for a bad row."""
+    """Return the document ID in each row of `file`. Corrupt rows also get an entry, which may be None."""
     suffix = file.rsplit(".", 1)[1]
     if suffix in ("parquet", "arrow"):
         return (pyarrow.parquet if suffix == "parquet" else pyarrow.feather).read_table(file)["id"].to_pylist()
@@ -87,7 +88,7 @@ def numbers_at(origins):
 
 
 def numbers_in(batch):
-    """Return the numbers of the documents in each row."""
+    """Return a list of document IDs for each row of `batch`."""
     if "position_ids" in batch:
         return [
             [int(n) for n in ids[positions == 0] if n]
@@ -102,6 +103,7 @@ def load(data, batch_size=4, **options):
 
 
 def check(loader, steps=30):
+    """Read up to `steps` batches, check that every row is traced to its exact source row, and return them."""
     with loader, warnings.catch_warnings():
         warnings.filterwarnings("ignore", ".*skipping")
         batches = list(islice(loader, steps))
@@ -117,16 +119,19 @@ def same(row):
 
 
 def one_by_one(row):
+    """Transform a single row into zero to three documents, using a different return type for each count."""
     number = row["id"]
     document = {"input_ids": tokens(number)}
     return [None, document, [document, None, document], (document for _ in range(3))][number % 4]
 
 
 def together(rows):
+    """Filter, tokenize and reverse a batch of rows, without recording which input produced each output."""
     return [{"input_ids": tokens(row["id"])} for row in rows if row["id"] % 5][::-1]
 
 
 def together_and_named(rows):
+    """Filter, tokenize and reverse a batch of rows, storing the input index of each output in "__input__"."""
     return [{"input_ids": tokens(row["id"]), "__input__": i} for i, row in enumerate(rows) if row["id"] % 5][::-1]
 
 
@@ -302,7 +307,7 @@ def test_a_batched_transform_that_does_not_say_gets_candidates(tmp_path):
                 assert len(set(origins)) == len(origins)
                 assert not any(origin.exact for origin in origins)
     with load(Stream(folder, lambda rows: [{"id": row["id"]} for row in rows[::-1]], batched=True, lanes=1)) as loader:
-        assert not next(iter(loader)).origins[0][0].exact  # although the counts are equal
+        assert not next(iter(loader)).origins[0][0].exact  # inexact even with as many outputs as inputs
 
 
 @pytest.mark.parametrize(

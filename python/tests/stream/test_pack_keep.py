@@ -1,4 +1,7 @@
-"""The options keep and too_long of pack. A document's tokens name it, so its other columns can be made again."""
+"""Tests for the `keep` and `too_long` options of pack().
+
+A document's text tokens equal its ID, so a test can recompute the document's other columns from a packed row.
+"""
 
 import json
 import pickle
@@ -13,7 +16,7 @@ from stream_data import load
 import shardfeed
 from shardfeed import Dataset, Stream, concat, mix
 
-IMAGE = 10**6  # the token for a part of an image
+IMAGE = 10**6  # the image placeholder token
 KEEP = ["pixel_values", "image_grid_thw"]
 LENGTH = 32
 
@@ -27,7 +30,10 @@ def text(number):
 
 
 def document(number):
-    """Return what a processor makes of a text with 0 to 2 images, of 4 patches each. Numbers above 1,000 have none."""
+    """Return simulated image-text processor output for the document with ID `number`.
+
+    A document contains 0 to 2 images of 4 patches each. Documents with IDs above 1,000 contain no images.
+    """
     images = number % 3 if number <= 1000 else 0
     return {
         "input_ids": [IMAGE] * images + text(number)["input_ids"],
@@ -86,7 +92,7 @@ def check(batch, make=document, names=KEEP):
 
 
 def said(data, pattern, **options):
-    """Return the warnings of making and reading some data."""
+    """Read batches from the dataset that `data()` creates, and return the warnings that contain `pattern`."""
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
         batches(data(), **options)
@@ -248,7 +254,10 @@ def test_positions_stay_with_their_tokens(tmp_path, source, axes, form, flatten,
 
 
 def with_long_documents(number):
-    """Each tenth document is longer than a row. Of these, 30 and 60 have no image."""
+    """Return a document that exceeds the packed length if `number` is a multiple of 10.
+
+    The long documents 30 and 60 contain no images.
+    """
     row = document(number)
     ids = row["input_ids"] + [number] * LENGTH * (number % 10 == 0)
     return {**row, "input_ids": ids, "answer": [int(token != IMAGE) for token in ids]}
@@ -337,7 +346,8 @@ def test_a_name_that_no_document_has_is_refused(tmp_path, source):
 
 
 @pytest.mark.parametrize(
-    ("odd", "why", "window"),  # with a window of 1, each document has a call of its own, and Go compares them
+    # With window=1, each document is transformed in a separate call, so the reader process detects the mismatch.
+    ("odd", "why", "window"),
     [
         ({"pixel_values": np.ones((4, 5), "float32")}, r"pixel_values. has trailing dimensions \[5\]", None),
         ({"pixel_values": np.ones((4, 5), "float32")}, r"pixel_values. has trailing dimensions \[5\]", 1),

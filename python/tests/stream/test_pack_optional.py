@@ -1,4 +1,7 @@
-"""Token columns that only some documents or sources have. Each token of a document is its number."""
+"""Tests for packing per-token columns that are missing from some documents or sources.
+
+Every token in a document equals the document's ID.
+"""
 
 import json
 import tempfile
@@ -34,7 +37,7 @@ def documents(column=TYPES, has=lambda n: n % 3 == 0, first=1, count=120, images
 
 @pytest.fixture
 def source(tmp_path):
-    """Return a function that makes a source of some kind from documents."""
+    """Return a factory that writes documents to a temporary folder and opens them as a Dataset or Stream."""
 
     def make(kind, rows, **options):
         folder = Path(tempfile.mkdtemp(dir=tmp_path))
@@ -58,7 +61,10 @@ def batches(data, size=8, **options):
 
 
 def check(data, rows, column=TYPES, fill=0, **options):
-    """Compare each token's value with that of its document. Documents with and without the column must come."""
+    """Check that the packed `column` matches the documents in `rows`, or equals `fill` where they lack it.
+
+    The batches must include documents both with and without the column.
+    """
     seen = set()
     for batch in batches(data, **options):
         assert batch[column].shape == batch["input_ids"].shape
@@ -291,7 +297,7 @@ def test_a_column_that_begins_in_a_later_file(source, tmp_path, suffix, transfor
     if transform is None:
         with pytest.warns(UserWarning, match="is ignored.*separate streams, and mix the streams"):
             assert TYPES not in batches(Stream(both, lanes=1).pack(32))[0]
-        # A later file may lack the column.
+        # It is not an error if the first file contains the column and a later file lacks it.
         paths[0].rename(tmp_path / f"c.{suffix}")
         check(Stream(both, lanes=1).pack(32), {**text, **chats})
 
@@ -325,7 +331,8 @@ def test_a_source_takes_only_a_fill_on_which_the_others_agree(source, kind):
 
 
 def test_an_added_column_does_not_move_the_end_of_a_window(source):
-    # With kept columns, a window ends after 32 MiB. These token types alone would reach that.
+    # With kept columns, a shuffle window is limited to 32 MiB. These token types alone would reach that limit if
+    # they counted toward it, which would change the row order.
     length = 1 << 17
     rows = {n: {"input_ids": numpy.full(length, n, "int32"), "pixel_values": [0.5]} for n in range(1, 71)}
     data = source("transform", rows).pack(length, keep=["pixel_values"])

@@ -1,4 +1,4 @@
-"""The reader process's warnings about an inexact resume are ResumeWarnings, and an exact resume gives none."""
+"""Tests that the reader process reports an inexact resume as a ResumeWarning, and that an exact resume does not."""
 
 import warnings
 from itertools import count, islice
@@ -11,7 +11,7 @@ from shardfeed import ResumeWarning, Stream
 
 
 def write(folder, sizes):
-    """Write files with these numbers of rows. All rows have the same number of bytes."""
+    """Write one JSONL file for each row count in `sizes`. Every row takes the same number of bytes."""
     folder.mkdir(exist_ok=True)
     ids = count(100_000)
     for name, size in enumerate(sizes):

@@ -1,4 +1,4 @@
-"""What a Loader makes of a Stream: rows, transforms, packing, mixtures, epochs and ranks."""
+"""Tests for loading a Stream: rows, transforms, packing, mixtures, epochs and ranks."""
 
 import io
 import os
@@ -61,7 +61,7 @@ def test_without_shuffle_rows_come_in_stored_order(web):
 
 
 def copies(row):
-    """Return no row, one, or a list of two."""
+    """Transform `row` into zero, one or two output rows, depending on its ID."""
     number = row["id"]
     return [None, {"id": number, "copy": 0}, [{"id": number, "copy": 0}, {"id": number, "copy": 1}]][number % 3]
 
@@ -95,11 +95,11 @@ def test_the_loaders_transform_draws_alike_on_any_ranks(web):
     want = drawn(1)
     assert drawn(3) == want
     assert len(set(want.values())) == 20
-    assert sum(want.values()) == pytest.approx(8.102855759567346)  # resumed runs rely on these numbers
+    assert sum(want.values()) == pytest.approx(8.102855759567346)  # resuming requires stable random numbers
 
 
 def test_the_digest_of_rows_stays():
-    """Stored bookmarks depend on it."""
+    """The hash of a row must not change between releases, because saved checkpoints depend on it."""
     row = {"text": "é", "bytes": b"x", "ids": numpy.arange(3), "pair": (1, None), "score": 0.5}
     assert digest(row) == 1395167126
 
@@ -146,7 +146,7 @@ def test_steps_are_the_same_on_any_ranks_and_workers(web, code, packed):
 
 
 def documents(batch):
-    """Return the documents of a packed batch, and check the other columns by them."""
+    """Split a packed batch into its documents, and check that position_ids and labels match them."""
     found = []
     for tokens, positions, labels in zip(
         *(batch[name].tolist() for name in ("input_ids", "position_ids", "labels")), strict=True

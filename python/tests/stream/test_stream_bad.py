@@ -1,4 +1,4 @@
-"""Bad arguments and bad data for a Stream: an error that says what to do, and never a hang or other rows."""
+"""Tests that bad arguments or data make a Stream raise an actionable error, and never hang or yield wrong rows."""
 
 import gzip
 

@@ -1,4 +1,4 @@
-"""A Stream goes on at another global batch."""
+"""Tests for resuming a Stream with a different global batch size."""
 
 from itertools import islice
 
@@ -38,7 +38,8 @@ def test_a_ramp_goes_on_where_the_lane_was(web):
         loaders = resumed(stream, world, global_batch, loaders)
         ids += flat(together(loaders, 2))
     assert len(set(ids)) == len(ids) == 64
-    assert set(unbroken[:56]) <= set(ids) <= set(unbroken[:72])  # each slot may be a turn ahead of another
+    # The positions in the global batch take rows from the lane in turn, so one may be a round ahead of another.
+    assert set(unbroken[:56]) <= set(ids) <= set(unbroken[:72])
 
 
 @pytest.mark.parametrize("steps", [1, 5, 12, 13])

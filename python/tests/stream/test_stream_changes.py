@@ -1,4 +1,7 @@
-"""A changed Stream goes on with the documents that haven't come. Each token of a document is its number."""
+"""Tests that a changed Stream resumes with the documents that have not been delivered yet.
+
+Every token in a document equals the document's ID.
+"""
 
 import json
 import random
@@ -16,7 +19,7 @@ pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")
 
 @pytest.fixture(scope="module")
 def web(tmp_path_factory):
-    """Eight files, each of which is a single window."""
+    """Return a folder of eight JSONL files, each small enough to fit in one shuffle window."""
     folder, draw = tmp_path_factory.mktemp("web"), random.Random(1)
     for file in range(8):
         rows = [{"id": 1 + 150 * file + i, "size": draw.randint(100, 900)} for i in range(150)]
@@ -39,7 +42,7 @@ def stream(folder, batched=False, every=10**9, length=2048, **options):
 
 
 def run(data, ranks, steps, states=None, skip=0, **options):
-    """Return the tokens that have come of each document, and the states."""
+    """Read `steps` batches on every rank. Return the token count per document and each rank's final state."""
     counts, after = Counter(), []
     for rank in range(ranks):
         with Loader(data, 8 // ranks, rank=rank, world_size=ranks, as_="numpy", num_workers=0, **options) as loader:
@@ -57,7 +60,10 @@ def run(data, ranks, steps, states=None, skip=0, **options):
 @pytest.mark.parametrize("batched", [False, True])
 @pytest.mark.parametrize("change, steps", [({"every": 100}, 16), ({"length": 512}, 64), ({"lanes": 8}, 16)])
 def test_a_change_in_a_small_source_repeats_and_loses_nothing(web, batched, change, steps):
-    """The run takes 0.9 passes, and then ends the pass."""
+    """Changing the filter, packed length or lane count in the middle of a pass repeats and loses no tokens.
+
+    The test checks for repeats after about 90% of the pass, and for losses after the pass ends.
+    """
     sizes = sizes_of(web)
     before, states = run(stream(web, batched, lanes=2 if "lanes" in change else 8), 2, 17)
     changed = stream(web, batched, **change)
@@ -70,7 +76,8 @@ def test_a_change_in_a_small_source_repeats_and_loses_nothing(web, batched, chan
     assert all(document % change.get("every", 10**9) == 0 for document in missing)
     counts = consumed(states)[0]
     assert counts["passes"] == 1
-    assert counts["left_out"] == (len(missing) if batched else 0)  # a batched call doesn't tell that a row was blocked
+    # A batched transform does not report which rows it filtered out, so they are counted as left out.
+    assert counts["left_out"] == (len(missing) if batched else 0)
 
 
 def warnings_of(*args, **options):
@@ -96,7 +103,10 @@ def test_a_replay_that_may_hide_a_change_warns(web):
 
 @pytest.mark.parametrize("batched", [False, True])
 def test_kept_images_come_once_after_a_change(web, batched):
-    """A window has several sections, and only the images tell its documents apart."""
+    """After the packed length changes, every image is still delivered exactly once per pass.
+
+    Each shuffle window consists of several sections, and its documents differ only in their images.
+    """
 
     def process(row):
         return {"input_ids": np.arange(1, 41), "pixels": np.full((1, 2), row["id"], "float32")}

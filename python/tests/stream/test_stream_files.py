@@ -1,4 +1,4 @@
-"""Files of a Stream that are lost, or whose columns differ, and how often the user hears of it."""
+"""Tests for the errors and warnings that a Stream reports when files are missing or have different columns."""
 
 import json
 import threading
@@ -35,7 +35,7 @@ def url(tmp_path):
             pass
 
     with ThreadingHTTPServer(("127.0.0.1", 0), partial(Quiet, directory=tmp_path)) as server:
-        server.handle_error = lambda *_: None  # a lane that is closed drops its connection
+        server.handle_error = lambda *_: None  # closing a lane drops its connection, which is expected
         threading.Thread(target=server.serve_forever, args=[0.01]).start()
         yield f"http://127.0.0.1:{server.server_port}"
         server.shutdown()

@@ -1,4 +1,4 @@
-"""A Stream resumes with a new transform, packed length or repaired file, and its rows are full under any filter."""
+"""Tests for resuming a Stream with a new filter, a new packed length or a repaired file."""
 
 import json
 import pickle
@@ -13,7 +13,7 @@ pytestmark = pytest.mark.filterwarnings("ignore:.*produces different rows than w
 
 
 class Blocking:
-    """Drop each n-th row."""
+    """A transform that drops every nth row and tokenizes the rest."""
 
     def __init__(self, n=10**9):
         self.n = n

@@ -1,12 +1,16 @@
-"""Random histories of a run on Streams, checked against plain Python over the same files.
+"""Property tests that simulate random training runs on Streams, and check them against the files in plain Python.
 
-A history has several periods. Each has a shape, may begin with a change, and may be killed or skip steps.
-A token says which document and position it is, and carries the row's seed, which differs in each pass.
-So a token that comes twice is a repeat within a pass, and counting tells what was lost.
-Most histories also change their lanes, may keep an image with their documents, and are resumed from one rank's
-state instead of all states.
+A simulated run, called a history, consists of several periods. Each period has a shape (world size, batch size and
+accumulation steps). It may start with a configuration change, skip steps, or be killed and resumed.
 
-SHARDFEED_TEST_STREAMS=100:400 runs these seeds in place of the usual few.
+Each token encodes its document, its position and the row's seed, which differs in each pass. A duplicate token
+therefore means a repeat within a pass, and counting tokens reveals lost data. Most histories also change the lane
+count, may attach images to their documents, and resume from a single rank's state.
+
+A slot is a position in the global batch. Slots take rows from a lane in round-robin order, and a turn is one
+round.
+
+Set SHARDFEED_TEST_STREAMS=100:400 to run that range of seeds instead of the default ones.
 """
 
 from __future__ import annotations
@@ -30,31 +34,31 @@ from random_seeds import seeds
 import shardfeed
 from shardfeed import Loader, Stream, mix
 
-pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # few, small files
+pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # having only a few small files causes warnings
 
 SEEDS = seeds("SHARDFEED_TEST_STREAMS", "9:11")
-SHAPES = list(product((1, 2, 3), repeat=3))  # ranks, batch size, accumulation
-LENGTHS = 16, 24, 40  # of packed rows; a document has up to 20 tokens
-BALLAST = 40_000  # bytes in each row, so that a default window of 1 MiB has 27 of them
-LANE_ROWS = 2**40  # the samples of a lane are consecutive, and begin at a multiple of this
+SHAPES = list(product((1, 2, 3), repeat=3))  # (world size, batch size, accumulation steps)
+LENGTHS = 16, 24, 40  # packed row lengths; a document has up to 20 tokens
+BALLAST = 40_000  # filler bytes per row, so that the default 1 MiB window holds 27 rows
+LANE_ROWS = 2**40  # a lane's sample indices are consecutive, and start at a multiple of this value
 
 
 class Scale(NamedTuple):
-    """The ranges from which a history draws."""
+    """The ranges from which a simulated run picks its random parameters."""
 
-    files: tuple[int, int]  # of a source
-    rows: tuple[int, int]  # of a file
+    files: tuple[int, int]  # files per source
+    rows: tuple[int, int]  # rows per file
     window: tuple[int, int]
-    default_windows: float  # the share of packed sources that have one
-    filters: tuple[tuple[int, ...], ...]  # each blocks the multiples of its numbers
+    default_windows: float  # the fraction of packed sources that use the default window size
+    filters: tuple[tuple[int, ...], ...]  # each filter drops the IDs that are multiples of its numbers
     shapes: list[tuple[int, ...]]
-    steps: int  # of a period, at most
-    ids: int  # between the first documents of two sources
-    unrepaired: int  # the line index at which the first file is cut off until its repair
-    rounds: int  # how often all documents come after the last change
+    steps: int  # the maximum number of steps per period
+    ids: int  # the size of the document ID range reserved for each source
+    unrepaired: int  # the line at which the first file is truncated until it is repaired
+    rounds: int  # how many times every document must be delivered after the last change
 
 
-# Small sources go through many passes. Large ones have many windows in one.
+# Small sources are read for many passes. Large sources have many windows per pass.
 SCALES = {
     "small": Scale(
         files=(1, 5),
@@ -82,21 +86,21 @@ SCALES = {
     ),
 }
 
-# Small histories with a case that few have, by seed. The checksum of their events shows that a seed still
-# gives that history.
+# Seeds of small histories that reach a rare case. Each maps to a checksum of the history's events, which verifies
+# that the seed still generates the same history.
 RARE = {
-    0: 3473403762,  # a stricter filter follows skipped steps, which then pass over more of the files
-    6: 3281086923,  # a filter changes while slots are rows ahead of others
-    11: 1533455605,  # after a smaller global batch, some slots are two passes ahead of the slowest, which sets passes
-    18: 2058400907,  # in a mixture with changed weights, slots are ahead by more than a pass of 7 documents
-    27: 3774857343,  # other weights and other global batches add up to a lead of more than a pass
-    29: 3173072975,  # 18 slots share a source of 6 documents, so one turn has three passes
-    38: 588054551,  # the slots are more windows apart than a state must have bookmarks for a lane
-    44: 1340755296,  # global batches of 2 in a mixture of 8 slots leave some of them more than a pass ahead
-    54: 599711341,  # a weaker filter follows skipped steps, and some of their documents come
-    61: 3290518917,  # another length follows a skipped step that began a window, and one of its documents comes
-    63: 3659553975,  # a pass has come whole, but the slowest slot's last turn began before its end
-    147: 3849274491,  # two steps lie between a skip and another length, but one lane has no row in them
+    0: 3473403762,  # the filter becomes stricter after a skip, so the skipped steps cover more of the files
+    6: 3281086923,  # the filter changes while the slots are several rows apart
+    11: 1533455605,  # the global batch shrinks, and slots get two passes ahead of the slowest, which sets `passes`
+    18: 2058400907,  # the mixture weights change, and slots drift apart by more than a pass of 7 documents
+    27: 3774857343,  # weight and batch size changes together put a slot more than a pass ahead
+    29: 3173072975,  # 18 slots share a source of 6 documents, so one turn spans three passes
+    38: 588054551,  # the slots span more windows than the minimum number of bookmarks saved per lane
+    44: 1340755296,  # with a global batch size of 2 in a mixture with 8 slots, slots get more than a pass apart
+    54: 599711341,  # the filter becomes weaker after a skip, so some skipped documents are delivered
+    61: 3290518917,  # the packed length changes after a skip into a new window, so a skipped document is delivered
+    63: 3659553975,  # a whole pass has been delivered, but the slowest slot's last turn began before the pass ended
+    147: 3849274491,  # one lane delivers no row in the two steps between a skip and a change of the packed length
 }
 
 
@@ -109,7 +113,7 @@ def document_of(value):
 
 
 def first_token(value: int) -> int:
-    """Return the first token of the document that has a token."""
+    """Return the first token of the document that contains the token `value`."""
     return value >> 5 << 5
 
 
@@ -126,7 +130,7 @@ def tokenize(blocked, packed, row, keeps=False):
 
 
 def pixels_of(document, length):
-    """Return up to two images. A document that may be longer than a row has none."""
+    """Return up to two fake images for a document, or none if it might be too long for a packed row."""
     return np.full((document % 3 * (length <= min(LENGTHS)), 2), document, "float32")
 
 
@@ -146,22 +150,23 @@ class Source:
     window: int | None
     blocked: tuple
     weight: int
-    tail: str = ""  # the lines that its first file lacks until it is repaired
-    skipped_again: int = 0  # the tokens that a skip may leave out in place of its own: see History.cut
+    tail: str = ""  # the lines missing from the first file until it is repaired
+    skipped_again: int = 0  # how many tokens may be lost when a skip is redone; see History.record_change
     was_repaired: bool = False
-    skipped: dict = field(default_factory=dict)  # by sample, the skipped rows after which their lane has given none
-    given: list = field(default_factory=list)  # the rows that the loop has got
-    always: set = field(default_factory=set)  # the documents that it has had in all periods
-    fresh: set = field(default_factory=set)  # those that have come since the last change
-    counts: Counter = field(default_factory=Counter)  # what the loop has got
+    # Skipped rows whose lane has not delivered a row since, keyed by sample index.
+    skipped: dict = field(default_factory=dict)
+    given: list = field(default_factory=list)  # the rows delivered to the training loop
+    always: set = field(default_factory=set)  # the documents that were present in every period
+    fresh: set = field(default_factory=set)  # the documents seen since the last change
+    counts: Counter = field(default_factory=Counter)  # the numbers of rows, tokens and padding tokens delivered
 
     def documents(self):
-        """Return the length of each document that the filter keeps."""
+        """Return a dict from document ID to length, for the documents that pass the filter."""
         rows = [row for path in self.folder.iterdir() for row in rows_of(path)]
         return {row["id"]: len(row["text"]) for row in rows if is_kept(row["id"], self.blocked)}
 
     def follow(self, sample: int, values: tuple[int, ...], is_skipped: bool) -> None:
-        """Update skipped for the next row of the run."""
+        """Record a skipped row in `self.skipped`. A delivered row instead clears the earlier skips in its lane."""
         if is_skipped:
             self.skipped[sample] = values
         else:
@@ -172,7 +177,8 @@ class Source:
 
 class History:
     def __init__(self, seed, scale, folder, is_rare):
-        self.more = None if is_rare else random.Random(-seed)  # draws what the rare histories lack
+        # A separate generator makes the choices that the RARE histories omit, so that their seeds remain valid.
+        self.more = None if is_rare else random.Random(-seed)
         self.draw = draw = random.Random(seed)
         self.seed = seed
         self.scale = scale
@@ -183,11 +189,11 @@ class History:
         self.sources = {name: self.write(folder / str(name), 1 + scale.ids * i) for i, name in enumerate(self.names)}
         self.keeps = bool(self.more and self.length and not self.strategy and self.more.random() < 0.7)
         self.states = None
-        self.seen = set()  # all tokens of the run, also those that it has skipped
-        self.may_return = set()  # see cut
-        self.slots = self.global_batch()  # which take the rows of a lane in turn
-        self.turns = 0  # how many turns one slot may be ahead of another in a source
-        self.stage = None, None  # the global batch and the weights
+        self.seen = set()  # all tokens so far, including skipped ones
+        self.may_return = set()  # skipped tokens that may still be delivered; see record_change
+        self.slots = self.global_batch()  # the number of slots that take rows from a lane in turn
+        self.turns = 0  # the maximum lead of one slot over another within a source, in turns
+        self.stage = None, None  # the most recent global batch size and mixture weights
         self.events = [f"length {self.length} {self.strategy}"]
         for name, source in self.sources.items():
             self.events.append(
@@ -225,7 +231,7 @@ class History:
         return int(np.prod(self.shape))
 
     def name_of(self, value: int) -> str | int:
-        """Return the name of the source that has a token."""
+        """Return the name of the source that the token `value` came from."""
         return self.names[document_of(value) // self.scale.ids]
 
     def loader(self, shape, rank, states, allow_changes):
@@ -244,7 +250,7 @@ class History:
         return loader
 
     def change(self):
-        """Change the run, or don't. Report whether it needs allow_changes."""
+        """Randomly change the data configuration or leave it as is. Return whether to resume with allow_changes."""
         draw = self.draw
         source = self.sources[draw.choice(self.names)]
         kind = draw.choice(("nothing", "nothing", "allowed", "filter", "length", "weight", "repair"))
@@ -285,10 +291,11 @@ class History:
         self.events.append(f"{lanes} lanes in {source.folder.name}")
 
     def cut(self, source: Source) -> None:
-        """Note what a change may do to a source.
+        """Update the expected results for `source` after its configuration has changed.
 
-        A lane that has given no row since a skip goes back to its last row, and skips as many again. These may have
-        other documents, and only then may a skipped token come after all.
+        A lane that has delivered no row since a skip rewinds to its last delivered row, and redoes the skip. The
+        newly skipped rows may contain different documents. This is the only case in which a skipped token may
+        still be delivered.
         """
         source.skipped_again += len(source.skipped) * (max(LENGTHS) if self.length else 1)
         self.may_return.update(*source.skipped.values())
@@ -300,7 +307,11 @@ class History:
         self.shape = self.draw.choice(self.draw.choice((alike, self.scale.shapes)))
 
     def drift(self) -> None:
-        """Add a turn if the slots begin to mix sources anew, and one if they begin to share a step unequally."""
+        """Raise the bound on how far the slots may drift apart.
+
+        The bound grows by one turn when the mixture weights change, and by one when a new configuration's global
+        batch does not divide evenly among the slots.
+        """
         stage = self.global_batch(), [source.weight for source in self.sources.values()]
         if len(self.sources) > 1 and stage[1] != self.stage[1]:
             self.turns += 1
@@ -309,7 +320,7 @@ class History:
         self.stage = stage
 
     def rows(self, batch):
-        """Return the source and the tokens of each row, and check its origins against the files."""
+        """Return (source name, tokens) for each row of `batch`, and check the batch against the input files."""
         found = []
         for values, origins in zip(batch["input_ids"].tolist(), batch.origins):
             documents = [document for document, _ in groupby(document_of(value) for value in values if value)]
@@ -328,7 +339,7 @@ class History:
         return found
 
     def note(self, rows):
-        """Check rows that the run has given or skipped."""
+        """Mark the tokens in `rows` as seen, and check that none is filtered out or unexpectedly repeated."""
         for name, values in rows:
             for value in filter(None, values):
                 assert is_kept(document_of(value), self.sources[name].blocked), (
@@ -357,7 +368,7 @@ class History:
         return consumed
 
     def period(self, allow_changes):
-        """Take some steps on the current shape, and compare them with those of one rank that is left alone."""
+        """Run a random number of steps on all ranks, and compare them with an uninterrupted single-rank run."""
         draw = self.draw
         self.drift()
         ranks, _, accumulation = self.shape
@@ -365,7 +376,7 @@ class History:
         first = draw.randint(1, steps)
         skipped = range(first, draw.choice((first, draw.randint(first, steps))))
         batches = [i for i in range(steps * accumulation) if i // accumulation not in skipped]
-        kill = draw.choice((None, draw.choice(batches)))  # after this batch
+        kill = draw.choice((None, draw.choice(batches)))  # the batch after which the loaders are restarted
         self.events.append(
             f"shape {self.shape}, {steps} steps, skips {skipped}, killed after batch {kill}, "
             f"allow_changes={allow_changes}"
@@ -403,7 +414,7 @@ class History:
             assert sorted(rows, key=str) == sorted(expected[step], key=str), f"step {step} depends on the shape"
 
     def try_one_state(self):
-        """Resume from one rank's state, and expect either the same rows as from all states or a warning."""
+        """Check that resuming from a single rank's state is exact, or else warns or raises an error."""
         shape = 1, self.global_batch(), 1
         with self.loader(shape, 0, self.states, False) as exact:
             expected = [self.rows(batch) for batch in islice(exact, 3)]
@@ -420,7 +431,7 @@ class History:
             assert got == expected or has_warned
 
     def finish(self):
-        """Go on until all documents have come since the last change, and return what the run has consumed."""
+        """Read until every document has been seen since the last configuration change, and return consumed()."""
         self.events.append("finish")
         self.shape = 1, 16, 1
         self.drift()
@@ -441,10 +452,10 @@ class History:
             return self.save([loader])
 
     def passes_of(self, name: str | int) -> dict[int, int]:
-        """Return the pass of each document that a source has given, by its first token.
+        """Return a dict from the first token of each document in source `name` to the pass that produced it.
 
-        A run in the stored order gives one pass after another. It has the same seeds if the source has the same
-        place in the mixture.
+        The reference is an unshuffled run, which reads one pass after another. It uses the same seeds as long as
+        the source keeps its position in the mixture.
         """
         streams = {
             each: Stream(str(source.folder), partial(tokenize, (), False)) for each, source in self.sources.items()
@@ -463,20 +474,24 @@ class History:
         pytest.fail(f"{len(missing)} documents of {name} have come with a seed that they have in no pass")
 
     def pass_begun(self, source: Source, pass_of: dict[int, int]) -> int:
-        """Return a pass that all slots of a source have reached. A few rows may have come ahead of the slowest slot."""
+        """Return a lower bound on the pass that every slot of `source` has started.
+
+        The most recent rows are ignored, because they may have been delivered ahead of the slowest slot.
+        """
         ahead = (self.slots - 1) * self.turns
         file_of = {row["id"]: path for path in source.folder.iterdir() for row in rows_of(path)}
         given = [(pass_of[first_token(row[0])], file_of[document_of(row[0])]) for row in source.given]
         if source.lanes == 1:
             return max((number for number, _ in sorted(given)[: max(0, len(given) - ahead)]), default=0)
-        # The lanes of the files aren't known. But once each file has given a row in a pass, all lanes have begun it.
+        # The assignment of files to lanes is unknown. But once every file has delivered a row in a pass, all lanes
+        # have started that pass.
         files = Counter(number for number, _ in set(given[: max(0, len(given) - 2 * ahead)]))
         return max((number for number in files if files[number] == len(set(file_of.values()))), default=0)
 
     def check_passes(self, name: str | int, counts: dict) -> None:
-        """Check a source's number of finished passes: they lack nothing, and no later one is finished.
+        """Check that the passes reported in `counts` are complete, and that no later pass has finished.
 
-        A repair may lose the rest of documents that have come in part, which are counted.
+        Repairing a file may lose the remainder of partly delivered documents, which are counted in "left_out".
         """
         passes = counts["passes"]
         source, pass_of = self.sources[name], self.passes_of(name)
@@ -489,7 +504,8 @@ class History:
         )
         lost = whole - came
         left_out = counts.get("left_out", 0)
-        if not source.was_repaired:  # then only the rest of a document that a new filter blocks is left out
+        # Without a repair, only the remainder of a document that a new filter drops can be left out.
+        if not source.was_repaired:
             assert left_out <= sum(document not in source.always for document, _ in came)
             left_out = 0
         for document in sorted((each for each in lost if came[each]), key=lost.get, reverse=True)[:left_out]:
@@ -516,7 +532,7 @@ def run(seed: int, scale: str, folder: Path, is_rare: bool = False) -> History:
         for name, counts in history.finish().items():
             history.check_passes(name, counts)
     finally:
-        print(*history.events, sep="\n")  # which pytest shows if the test fails
+        print(*history.events, sep="\n")  # pytest shows this output if the test fails
     return history
 
 

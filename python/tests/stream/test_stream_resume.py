@@ -1,4 +1,4 @@
-"""The state of a Loader that reads a Stream."""
+"""Tests for saving and restoring the state of a Loader that reads a Stream."""
 
 import json
 import pickle
@@ -13,7 +13,7 @@ WINDOW = 8
 
 @pytest.fixture(scope="module")
 def folders(tmp_path_factory):
-    """Return folders by name. A row's id divided by 1000 is the number of its folder."""
+    """Return a dict of three data folders, "a", "b" and "c", whose row IDs start at 0, 1000 and 2000."""
     root = tmp_path_factory.mktemp("streams")
     for number, name in enumerate("abc"):
         write_files(root / name, 1000 * number)
@@ -63,7 +63,7 @@ def test_bookmarks_save_the_replay(folders):
         calls.clear()
         assert take(loader, 1) == want
         counts.append(len(calls))
-    assert counts[0] < 200 and counts[1] >= 300  # a lane has given 300 rows, and the Loader reads ahead
+    assert counts[0] < 200 and counts[1] >= 300  # each lane has delivered 300 rows, and the Loader reads ahead
 
 
 def test_only_the_state_of_a_stream_has_bookmarks(folders, stream):

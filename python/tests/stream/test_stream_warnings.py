@@ -1,4 +1,4 @@
-"""What a Stream says of uneven lanes and sorted files, and what it does with files whose columns differ."""
+"""Tests for Stream warnings about unbalanced lanes and sorted files, and for files with different columns."""
 
 import json
 import random
@@ -21,7 +21,7 @@ REPEATS = "repeated long before"
 
 @contextmanager
 def hearing(text):
-    """Give a list that has, after the block, the warnings with some text."""
+    """Yield a list that is filled, when the block exits, with the warning messages that contain `text`."""
     heard = []
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
@@ -39,7 +39,7 @@ def write(path, rows):
 
 
 def run(data, world, steps, states=None, size=8, **options):
-    """Return the states of all ranks after some steps."""
+    """Read `steps` batches on each of `world` ranks, and return every rank's saved state."""
     saved = []
     for rank in range(world):
         with load(data, size, rank=rank, world_size=world, **options) as loader:
@@ -51,7 +51,7 @@ def run(data, world, steps, states=None, size=8, **options):
 
 
 def two_files(folder, kept):
-    """Return two equal files of 1,000 rows, of which a filter keeps some shares."""
+    """Return a Stream over two 1,000-row files that randomly keeps the fraction `kept[i]` of the rows in file i."""
     for file in range(2):
         write(folder / f"{file}.jsonl", [{"id": 10_000 + 1000 * file + i} for i in range(1000)])
     return Stream(str(folder), lambda row: row if random.random() < kept[row["id"] // 11_000] else None, window=100)
@@ -79,7 +79,7 @@ def test_bookmarks_tell_of_early_repeats_at_once(tmp_path):
     for file in range(16):
         write(tmp_path / f"{file:02}.jsonl", [{"id": 10_000 + 100 * file + i} for i in range(100)])
     with load(Stream(str(tmp_path), lanes=2), 800, rank=0, world_size=2) as loader:
-        thinned = set(next(iter(loader))["id"].tolist())  # the first pass of lane 0
+        thinned = set(next(iter(loader))["id"].tolist())  # the IDs in lane 0's first pass
     data = Stream(
         str(tmp_path), lambda row: None if row["id"] in thinned and row["id"] % 4 else row, lanes=2, window=50
     )

@@ -1,4 +1,4 @@
-"""The transforms of Streams: their workers, results, seeds and errors."""
+"""Tests for Stream transforms: worker processes, return values, seeding and errors."""
 
 import gc
 import itertools
@@ -28,12 +28,12 @@ from shardfeed._transforms.pickled import digest
 from shardfeed._transforms.tokens import Tokens
 from test_loader_bad import left
 
-FILES, ROWS = 4, 100  # in each
+FILES, ROWS = 4, 100  # the number of files, and the rows per file
 
 
 @pytest.fixture(scope="module")
 def corpus(tmp_path_factory):
-    """Row r of file f has the id 100 f + r."""
+    """Return a folder of JSONL files in which row r of file f has the ID 100 * f + r."""
     folder = tmp_path_factory.mktemp("corpus")
     for file in range(FILES):
         rows = [{"id": i, "text": "x" * (1 + i % 7)} for i in range(file * ROWS, (file + 1) * ROWS)]
@@ -46,7 +46,7 @@ def tokenize(row):
 
 
 def take(loader, n):
-    """Return the next batches, with lists in place of tensors."""
+    """Return the next `n` batches from `loader`, with tensors converted to lists."""
     return [{name: plain(value) for name, value in batch.items()} for batch in itertools.islice(loader, n)]
 
 
@@ -64,7 +64,7 @@ def packed(corpus, transform, workers=0, batched=False, skip_bad=0, **options):
 
 
 def in_order(corpus, transform, workers=0, batched=False, skip_bad=0, **options):
-    """Return a Loader whose batches are lists of 10 rows."""
+    """Return an unshuffled Loader that yields each batch as a list of 10 rows."""
     stream = Stream(corpus, transform, batched=batched, window=50, skip_bad=skip_bad)
     return Loader(stream, 10, shuffle=False, num_workers=workers, collate_rows=list, **options)
 
@@ -95,7 +95,7 @@ def test_workers_give_the_same_batches(corpus, expected, tmp_path, monkeypatch, 
         'def tokenize(row):\n    return {"input_ids": [1 + row["id"]] * len(row["text"])}\n'
     )
     monkeypatch.syspath_prepend(tmp_path)
-    from light_tokenizer import tokenize  # whose workers needn't import torch
+    from light_tokenizer import tokenize  # a separate module, so that spawned workers need not import torch
 
     loader = packed(corpus, tokenize, 2, multiprocessing_context=method, as_="numpy")
     assert take(loader, 15) + take(loader, 25) == expected
@@ -276,7 +276,7 @@ def test_digest():
             **changes,
         }
 
-    assert digest(row()) == 4197370349  # saved bookmarks depend on it
+    assert digest(row()) == 4197370349  # saved bookmarks depend on this value
     assert digest(dict(reversed(row().items()))) == digest(row())
     for same in (
         {"x": [0.25]},
@@ -467,7 +467,7 @@ def test_a_worker_that_dies_in_a_row(corpus, expected, tmp_path, collate):
     def transform(row):
         if row["id"] == 399 and not (tmp_path / "died").exists():
             (tmp_path / "died").touch()
-            if os.fork() == 0:  # a child of the worker doesn't hide its end
+            if os.fork() == 0:  # a surviving child process must not hide the worker's death
                 signal.pause()
             os.kill(os.getpid(), signal.SIGKILL)
         return tokenize(row)
@@ -518,9 +518,10 @@ def test_timeout_names_the_transform(corpus, expected, tmp_path):
 
     loader = packed(corpus, stuck, 1, timeout=60)
     waiting = loader._feed.waiting
-    loader._feed.waiting = lambda: started.wait(60) and waiting()  # a busy machine may time out before the first job
-    loader._feed.timeout = 0.2  # the opening may take longer on a busy machine
-    loader._feed.calls().socket.close()  # its next has the new timeout
+    # Wait until the transform has started, because a busy machine could otherwise time out before the first job.
+    loader._feed.waiting = lambda: started.wait(60) and waiting()
+    loader._feed.timeout = 0.2  # set only now, because opening the Stream may take longer on a busy machine
+    loader._feed.calls().socket.close()  # the next connection uses the new timeout
     with pytest.raises(RuntimeError, match="timed out after 0.2 s.* the transform stuck"):
         take(loader, 1)
     (tmp_path / "go").touch()
@@ -538,7 +539,7 @@ def test_ctrl_c(corpus, expected, tmp_path, workers):
             os.kill(loop, signal.SIGINT)
         return tokenize(row)
 
-    gc.collect()  # or the finalizer of an earlier test's Loader may swallow the interrupt
+    gc.collect()  # otherwise, the finalizer of an earlier test's Loader may swallow the interrupt
     loader = packed(corpus, transform, workers)
     with pytest.raises(KeyboardInterrupt):
         take(loader, 1000)
@@ -556,7 +557,7 @@ def test_a_break_repeats_no_work(corpus):
 
     loader = packed(corpus, transform)
     take(loader, 1)
-    calls.clear()  # of the search for the columns
+    calls.clear()  # discard the calls made to discover the columns
     for _ in range(30):
         take(loader, 5)
     assert len(calls) > 400 and len(set(calls)) == len(calls)
@@ -630,4 +631,4 @@ print("read", flush=True)
         assert process.stdout.readline() == b"read\n"
         assert (
             select.select([process.stdout], [], [], 60)[0] and process.stdout.read() == b""
-        )  # the workers have the pipe too
+        )  # the workers inherit the pipe, so EOF means that they have exited too

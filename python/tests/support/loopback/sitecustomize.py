@@ -1,8 +1,9 @@
 """Make PyTorch's TCPStore listen on loopback only.
 
-The store of init_process_group and torchrun listens on all interfaces, whatever address it gets.
-But it also takes a socket that listens already, and this file gives it one. conftest.py runs the file in
-pytest's process. Programs that tests start run it too, if they have the variables of launcher.on_loopback.
+The store that init_process_group and torchrun create listens on all interfaces, regardless of the address passed
+to it. It also accepts a socket that is already listening, so this module passes one that is bound to loopback.
+conftest.py runs this file in the pytest process. Subprocesses run it too, if their environment comes from
+launcher.on_loopback.
 """
 
 import socket
@@ -10,7 +11,7 @@ import sys
 
 
 def bind_to_loopback(store):
-    """Wrap the constructor of the class TCPStore."""
+    """Patch the TCPStore class `store` so that its server listens only on 127.0.0.1."""
     original = store.__init__
 
     def __init__(self, host_name, port, world_size=None, is_master=False, *arguments, **options):
@@ -28,7 +29,10 @@ def bind_to_loopback(store):
 
 
 class Finder:
-    """Finds no module, but sees when torch.distributed, which has TCPStore by then, imports its rendezvous."""
+    """An import hook that patches TCPStore when torch.distributed.rendezvous is imported.
+
+    TCPStore is already defined at that point. The hook never loads a module itself.
+    """
 
     done = False
 
