@@ -86,7 +86,7 @@ def test_only_upright_photos_are_pending(decode_upright, order):
     turned = [[exif(order, other, (0x112, 3, 1, turn))] for turn in range(2, 9)]
     turned += [[xmp, exif(order, (0x112, 3, 1, 3))], [exif(order, (0x112, 3, 1, 3), (0x112, 3, 1, 1))]]
     calls = [functools.partial(decode_upright, with_segments(*segments)) for segments in upright + turned]
-    assert run(calls) == [True] * len(upright) + [False] * len(turned)
+    assert run(calls) == [True] * len(upright) + [False] * len(turned), "only upright images should be deferred"
 
 
 def test_damaged_metadata(decode_upright):
@@ -119,7 +119,9 @@ def test_the_sources_and_modes_of_torchcodec(tmp_path):
         for decode in (decoders.decode_image, decoders.decode_jpeg)
         for source in sources
     ]
-    assert run(plain + others) == [True] * len(plain) + [False] * len(others)
+    assert run(plain + others) == [True] * len(plain) + [False] * len(others), (
+        "only valid baseline JPEGs should be deferred"
+    )
     modes = ["UNCHANGED", "GRAY", "GRAY_ALPHA", "RGB_ALPHA", "none"]
     run(
         [

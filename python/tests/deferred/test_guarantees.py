@@ -334,7 +334,7 @@ def compare_use(make, use):
         return use(value), value
 
     compare(lambda: Rows(read, 2), collate_fn=list)
-    assert deferred == [False, False, True, True]  # PyTorch's loader runs first
+    assert deferred == [False, False, True, True], "only shardfeed's loader, which runs second, should defer its rows"
 
 
 IMAGE_USES = {
@@ -564,7 +564,7 @@ def test_memory_changes_after_the_call():
 
     deferred = []
     compare_rows(read, collate_fn=list)
-    assert deferred == [False] * ROWS + [True] * ROWS
+    assert deferred == [False] * ROWS + [True] * ROWS, "only shardfeed's loader, which runs second, should defer"
 
 
 def test_the_position_of_a_file_after_loading():
@@ -1054,4 +1054,4 @@ def test_a_large_image_isnt_copied_for_a_step_that_reads_little_of_it():
 
     deferred = []
     compare(lambda: Rows(read, 1), batch_size=1, collate_fn=list)
-    assert [False, False, True] in deferred
+    assert [False, False, True] in deferred, "only the last resize reads enough pixels to be worth copying the image"

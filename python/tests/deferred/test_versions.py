@@ -123,4 +123,6 @@ def test_a_decorator_of_a_new_torchvision_is_named_once(dataset, name, monkeypat
 def test_only_a_librarys_patch_gets_a_warning(owner, name, make, file, culprits, folder, monkeypatch):
     monkeypatch.setattr(owner, name, wrapped_in(file, getattr(owner, name)))
     _, warned = read_twice(make(folder))
-    assert ["With helpers on Python" in warning and "is patched" in warning for warning in warned] == [True] * culprits
+    assert len(warned) == culprits
+    for warning in warned:
+        assert "With helpers on Python" in warning and "is patched" in warning

@@ -137,7 +137,7 @@ def test_accepted_files_load_with_pillows_pixels():
                 wrong.append(seed)
             deferred += was_deferred
         accepted += len(contents)
-    assert not wrong
+    assert not wrong, f"the pixels differ from Pillow's for seeds {wrong}"
     assert count / 10 < accepted < count * 0.9
     assert deferred == accepted
     assert native > accepted / 2

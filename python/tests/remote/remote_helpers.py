@@ -78,8 +78,8 @@ def as_local(dataset, executor, epochs=1, at=None, **options):
     with our_warnings() as told:
         loader = make(dataset, executor, **options)
         got = read(loader, epochs, at)
-    assert got == wanted, (got, wanted)
-    assert set(told) <= set(usual), told
+    assert got == wanted, f"the executor produced {got}, but local workers produced {wanted}"
+    assert set(told) <= set(usual), f"the executor warned {told}, but local workers only warned {usual}"
     return loader
 
 
@@ -87,7 +87,7 @@ def eventually(condition, seconds=120):
     """Poll until condition() is true, and fail if that takes longer than `seconds`."""
     end = time.monotonic() + seconds
     while not condition():
-        assert time.monotonic() < end
+        assert time.monotonic() < end, f"the condition was still false after {seconds} s"
         time.sleep(0.05)
 
 

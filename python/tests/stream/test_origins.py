@@ -343,7 +343,10 @@ def test_origins_can_be_turned_on_after_a_checkpoint(tmp_path):
 
 def test_the_loader_has_the_origins_of_any_collated_batch(tmp_path):
     with load(Dataset(write(tmp_path, "parquet"), columns=["id"]), collate_fn=numbers_in) as loader:
-        assert [numbers_at(loader.origins) == batch for batch in loader] == [True] * 19
+        steps = [(numbers_at(loader.origins), batch) for batch in loader]
+    assert len(steps) == 19  # 76 rows in batches of 4
+    for ids_at_origins, batch in steps:
+        assert ids_at_origins == batch
 
 
 def test_origins_survive_pickling_and_moving(tmp_path):

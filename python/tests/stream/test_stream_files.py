@@ -51,7 +51,8 @@ def test_a_file_that_is_lost_before_the_loader(tmp_path, heard, capfd):
     seen = together(on_ranks(lenient, 2), 30)
     assert seen == together(early, 30)
     assert set(flat(seen)) == set(range(80)) - set(range(50, 60))
-    assert ["part-5.jsonl.gz" in message for message in heard()] == [True]
+    (warning,) = heard()
+    assert "part-5.jsonl.gz" in warning
     assert "skipping" not in capfd.readouterr().err.lower()
 
 
@@ -66,7 +67,8 @@ def test_a_url_that_is_lost(tmp_path, url, heard, capfd):
         Stream(path)
     left = set(range(40)) - set(range(20, 30))
     assert set(flat(take(load(Stream(path, lanes=1, skip_bad=1)), 5))) == left
-    assert ["part-2.jsonl.gz" in message for message in heard()] == [True]
+    (warning,) = heard()
+    assert "part-2.jsonl.gz" in warning
     resumed = load(Stream(path, lanes=1, skip_bad=1))
     resumed.load_state_dict(state)
     assert set(flat(take(resumed, 20))) >= left
@@ -86,7 +88,8 @@ def test_a_late_object_or_list(tmp_path, heard, transform, value):
     late = [{"id": 1}, {"id": 2, "rare": value}]
     write(tmp_path, [{"id": 0}], late, late)
     assert first_rows(Stream(tmp_path, transform), 5)[2] == {"id": 2}
-    assert ["json for objects and lists" in message for message in heard()] == [True]
+    (warning,) = heard()
+    assert "json for objects and lists" in warning
     for columns in None, ["id", "rare"]:
         rows = first_rows(Stream(tmp_path, transform, columns=columns, types={"rare": "json"}), 3)
         assert [row["rare"] for row in rows] == [None, None, value]
@@ -134,7 +137,8 @@ def test_a_folder_of_classes(tmp_path, heard):
     take(load(stream, shuffle=False), 1, "label")
     assert heard() == []
     take(load(stream), 1, "label")
-    assert ["few classes" in message and "Dataset" in message for message in heard()] == [True]
+    (warning,) = heard()
+    assert "few classes" in warning and "Dataset" in warning
 
 
 def test_errors_about_categories_name_the_option_that_python_has(tmp_path):

@@ -254,13 +254,13 @@ class History:
         draw = self.draw
         source = self.sources[draw.choice(self.names)]
         kind = draw.choice(("nothing", "nothing", "allowed", "filter", "length", "weight", "repair"))
-        cut = []
+        changed = []
         if kind == "filter":
             source.blocked = draw.choice([other for other in self.scale.filters if other != source.blocked])
-            cut = [source]
+            changed = [source]
         elif kind == "length" and self.length:
             self.length = draw.choice([other for other in LENGTHS if other != self.length])
-            cut = list(self.sources.values())
+            changed = list(self.sources.values())
         elif kind == "weight":
             source.weight = source.weight % 3 + 1
         elif kind == "repair" and source.tail:
@@ -268,8 +268,8 @@ class History:
                 file.write(source.tail)
             source.tail = ""
             source.was_repaired = True
-            cut = [source]
-        for each in cut:
+            changed = [source]
+        for each in changed:
             self.cut(each)
         if self.more and kind != "nothing" and self.more.random() < 0.5:
             self.change_lanes(source)
@@ -343,10 +343,10 @@ class History:
         for name, values in rows:
             for value in filter(None, values):
                 assert is_kept(document_of(value), self.sources[name].blocked), (
-                    f"the blocked document {document_of(value)} has come"
+                    f"document {document_of(value)} was delivered although the filter drops it"
                 )
                 assert value not in self.seen or value in self.may_return, (
-                    f"document {document_of(value)} has come twice in one pass"
+                    f"document {document_of(value)} was delivered twice in one pass"
                 )
                 self.may_return.discard(value)
                 self.seen.add(value)
@@ -411,7 +411,9 @@ class History:
             for loader in loaders:
                 loader.close()
         for step, rows in got.items():
-            assert sorted(rows, key=str) == sorted(expected[step], key=str), f"step {step} depends on the shape"
+            assert sorted(rows, key=str) == sorted(expected[step], key=str), (
+                f"step {step} differs from a single-rank run"
+            )
 
     def try_one_state(self):
         """Check that resuming from a single rank's state is exact, or else warns or raises an error."""
@@ -446,7 +448,7 @@ class History:
                     if all(source.fresh >= wanted[name] for name, source in self.sources.items()):
                         break
                 else:
-                    pytest.fail("some documents never come")
+                    pytest.fail("some documents were not delivered within 3000 batches")
                 for source in self.sources.values():
                     source.fresh.clear()
             return self.save([loader])
@@ -471,7 +473,7 @@ class History:
                     missing.discard(value)
                 if not missing:
                     return passes
-        pytest.fail(f"{len(missing)} documents of {name} have come with a seed that they have in no pass")
+        pytest.fail(f"{len(missing)} documents of {name} were delivered with a seed that matches no pass")
 
     def pass_begun(self, source: Source, pass_of: dict[int, int]) -> int:
         """Return a lower bound on the pass that every slot of `source` has started.
@@ -513,7 +515,7 @@ class History:
         assert sum(lost.values()) <= source.skipped_again, f"{passes} passes of {name} lack {len(lost)} documents"
 
         begun = self.pass_begun(source, pass_of)
-        assert passes >= begun, f"all lanes of {name} have begun pass {begun}"
+        assert passes >= begun, f"consumed() reports {passes} passes of {name}, but all lanes started pass {begun}"
         if self.scale is SCALES["large"]:
             assert begun > 0 and sum(whole.values()) > source.skipped_again, (
                 "the source is too small for these checks to fail"
@@ -546,5 +548,5 @@ def test_history(seed, scale, tmp_path):
 def test_rare_history(seed: int, tmp_path: Path) -> None:
     events = "\n".join(run(seed, "small", tmp_path, is_rare=True).events)
     assert zlib.crc32(events.encode()) == RARE[seed], (
-        "the seed gives another history now: keep the order and ranges of the draws"
+        "this seed now generates a different history; do not change the order or ranges of the random choices"
     )

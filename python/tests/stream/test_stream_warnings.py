@@ -119,7 +119,9 @@ def test_sorted_files_in_few_lanes(tmp_path, name, values, options, warns):
     write(tmp_path / "0.parquet", [{name: value} for value in values])
     with hearing("sorted by") as heard:
         run(Stream(str(tmp_path), window=1000), 1, 1, **options)
-    assert [repr(name)[1:-1] in message for message in heard] == [True] * warns
+    assert len(heard) == (1 if warns else 0)
+    for message in heard:
+        assert name in message
 
 
 def test_sorting_that_the_first_rows_dont_show(tmp_path):
@@ -158,7 +160,10 @@ class TestOtherColumns:
     def test_one_less_without_a_transform(self, tmp_path, ending):
         with hearing(""):
             rows = rows_of(Stream(differing(tmp_path, ending, {"made": 1}, {})))
-        assert ["made" in row for row in rows] == [True] * 4 + [False] * 4
+        assert len(rows) == 8
+        first_file, second_file = rows[:4], rows[4:]
+        assert all("made" in row for row in first_file)
+        assert not any("made" in row for row in second_file)
 
     @pytest.mark.parametrize("skip_bad", [0, 2])
     def test_one_less_fails_if_it_is_used(self, tmp_path, ending, skip_bad):
