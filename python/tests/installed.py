@@ -32,7 +32,7 @@ def check_files():
     assert printed.startswith(f"shardfeed v{shardfeed.__version__} ")
 
 
-def run_readmes():
+def run_readme_examples():
     for page in "README.md", "python/README.md":
         names = {}
         for program in re.findall("```python\n(.*?)```", (ROOT / page).read_text(encoding="utf-8"), re.S):
@@ -71,7 +71,7 @@ def check_doubled(data, **options):
     assert os.getpid() not in {pid for batch in batches for pid in batch["pid"]}
 
 
-def use_workers():
+def check_workers():
     Path("rows.jsonl").write_text("".join(json.dumps({"n": n}) + "\n" for n in range(100)))
     check_doubled("rows.jsonl", transform=double, num_workers=1)
     check_doubled(shardfeed.Stream("rows.jsonl", transform=double), shuffle=False, num_workers=1)
@@ -81,6 +81,6 @@ def use_workers():
 
 if __name__ == "__main__":
     check_files()
-    run_readmes()
-    use_workers()
+    run_readme_examples()
+    check_workers()
     import_modules()

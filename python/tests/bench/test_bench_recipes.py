@@ -26,16 +26,16 @@ def job(tmp_path):
     return Job(tmp_path, tmp_path, 0, True)
 
 
-def speeds(*values):
+def make_fake_benchmark(*values):
     """Return a benchmark function that reports the given throughputs, one per round."""
     return lambda job, factor=1: ({"": Figure(factor * value, "rows/s", 0.002, 0.25)} for value in values)
 
 
-def test_settings_pairs_and_failures(job):
+def test_report_shows_best_setting_speedup_and_failures(job):
     systems = [
-        shardfeed_system(speeds(10, 40, 30)),
-        System("peer", "numpy", speeds(1, 1, 1, 10, 10, 50), [{"factor": 1}, {"factor": 2}]),
-        System("absent", "no such package", speeds()),
+        shardfeed_system(make_fake_benchmark(10, 40, 30)),
+        System("peer", "numpy", make_fake_benchmark(1, 1, 1, 10, 10, 50), [{"factor": 1}, {"factor": 2}]),
+        System("absent", "no such package", make_fake_benchmark()),
         System("dying", "numpy", lambda job: os._exit(1)),
     ]
     recipe = Recipe("train", "title", systems)
@@ -50,15 +50,15 @@ def test_settings_pairs_and_failures(job):
     assert contest.measure(recipe, job, 1, result)["rows"][0]["systems"][1]["values"] == [2]
 
 
-def test_a_slow_turn_does_not_choose_the_setting(job):
+def test_tuning_is_not_misled_by_one_slow_measurement(job):
     def run(job, kind):
-        return speeds(*{"steady": (5, 5, 5, 5), "disturbed": (1, 9, 1, 9)}[kind])(job)
+        return make_fake_benchmark(*{"steady": (5, 5, 5, 5), "disturbed": (1, 9, 1, 9)}[kind])(job)
 
     recipe = Recipe("train", "title", [System("peer", "numpy", run, [{"kind": "steady"}, {"kind": "disturbed"}])])
     assert contest.measure(recipe, job, 1, {})["searches"]["peer"]["setting"] == "kind=disturbed"
 
 
-def test_a_hanging_system_is_ended(job, monkeypatch):
+def test_hung_benchmark_process_is_killed(job, monkeypatch):
     monkeypatch.setattr(runner, "PATIENCE", 0.01)
     hanging = runner.Runner(lambda job: signal.pause(), job, {}, spawn=False)
     hanging.start()
@@ -68,7 +68,7 @@ def test_a_hanging_system_is_ended(job, monkeypatch):
     assert not psutil.pid_exists(pid)
 
 
-def test_cpu_time_includes_children():
+def test_cpu_time_includes_child_processes():
     watch = meter.Meter()
     work = "import sys, time\nwhile time.process_time() < 0.2: pass\nprint(flush=True)\nsys.stdin.read()"
     with subprocess.Popen([sys.executable, "-c", work], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as child:
@@ -77,7 +77,7 @@ def test_cpu_time_includes_children():
     assert watch.rate(1, "rows").cpu > 0.15
 
 
-def test_commit_says_whether_the_sources_were_edited(tmp_path):
+def test_commit_id_is_marked_dirty_after_edits(tmp_path):
     def git(*arguments):
         identity = ["-c", "user.name=test", "-c", "user.email=test@example.com"]
         return subprocess.check_output(["git", "-C", tmp_path, *identity, *arguments], text=True)
@@ -91,7 +91,7 @@ def test_commit_says_whether_the_sources_were_edited(tmp_path):
     assert meter.commit(tmp_path) == f"{head}-dirty"
 
 
-def test_clean_keeps_other_files(job):
+def test_clean_deletes_only_generated_benchmark_files(job):
     @store.cached_on_disk
     def data(job, folder):
         (folder / "ours").write_text("12345")
@@ -102,7 +102,7 @@ def test_clean_keeps_other_files(job):
     assert (data(job) / "ours").exists()
 
 
-def test_other_work_on_photos_is_rejected():
+def test_benchmark_rejects_incorrectly_processed_images():
     rng, labels = np.random.default_rng(0), np.arange(64) % 8
     images = np.array(
         [photos.generate_image(rng, label).resize((224, 224), box=(62, 0, 437, 375)) for label in range(8)]
@@ -124,13 +124,13 @@ def test_other_work_on_photos_is_rejected():
 
 
 @pytest.mark.parametrize("python_samples, reason", [(8, ""), (0, "Lambda")])
-def test_work_in_python_is_rejected(python_samples, reason):
+def test_native_benchmark_rejects_python_fallback(python_samples, reason):
     stats = {"native": {"samples": 8, "python_samples": python_samples, "reason": reason}}
     with pytest.raises(ValueError, match="natively"):
         check_native(SimpleNamespace(stats=lambda: stats), list, [])
 
 
-def test_other_work_on_rows_is_rejected():
+def test_benchmark_rejects_incorrect_table_and_token_batches():
     with pytest.raises(ValueError, match="samples are wrong"):
         unchanged.check_table([(np.zeros((64, 784), "float32"), np.arange(64)[::-1])])
     with pytest.raises(ValueError, match="not shuffled"):
@@ -145,7 +145,7 @@ def test_other_work_on_rows_is_rejected():
 
 
 @pytest.mark.parametrize("recipe", drop_in.RECIPES, ids=lambda recipe: recipe.name)
-def test_both_dataloaders_do_the_work_of_a_recipe(job, recipe):
+def test_drop_in_benchmarks_run_with_shardfeed_and_pytorch(job, recipe):
     pytest.importorskip("torch")
     pytest.importorskip("transformers.models.bert.tokenization_bert")  # import once, before forking
     result = contest.measure(recipe, job, 1, {})
@@ -153,7 +153,7 @@ def test_both_dataloaders_do_the_work_of_a_recipe(job, recipe):
     assert [system["name"] for system in result["rows"][0]["systems"]] == ["shardfeed", "DataLoader"]
 
 
-def test_other_work_on_texts_is_rejected():
+def test_benchmark_rejects_wrong_tokens_and_missing_texts():
     ids = np.tile(np.arange(2, 42), (64, 1))
     drop_in.check_tokens([{"input_ids": ids, "attention_mask": np.ones_like(ids)}])
     with pytest.raises(ValueError, match="tokens are wrong"):
@@ -162,7 +162,7 @@ def test_other_work_on_texts_is_rejected():
         drop_in.check_tokens([{"input_ids": ids[1:], "attention_mask": np.ones_like(ids[1:])}])
 
 
-def test_bench_py_needs_only_the_installed_package_and_datasets(tmp_path):
+def test_bench_script_uses_installed_package_without_psutil(tmp_path):
     pytest.importorskip("datasets")
     pytest.importorskip("torch")
     root = Path(__file__).parents[3]
@@ -185,7 +185,7 @@ def test_bench_py_needs_only_the_installed_package_and_datasets(tmp_path):
     assert all(re.search(r"\d times as (fast|long as from Arrow)$", line) for line in lines)
 
 
-def test_memory_counts_a_shared_memory_file_once_whether_or_not_it_is_mapped():
+def test_memory_meter_counts_memfd_once_mapped_or_not():
     before = meter.memory().value
     with open(os.memfd_create("batch"), "r+b") as file:
         os.posix_fallocate(file.fileno(), 0, 100_000_000)

@@ -25,7 +25,7 @@ def job(tmp_path_factory):
 @pytest.mark.parametrize(
     "recipe", [each for each in shapes.RECIPES if each not in shapes.TENSORS], ids=lambda recipe: recipe.name
 )
-def test_both_dataloaders_run_a_shape(job, recipe):
+def test_image_benchmarks_run_with_shardfeed_and_pytorch(job, recipe):
     if reasons := contest.find_missing_modules(recipe.needs):
         pytest.skip(str(reasons))
     result = contest.measure(recipe, job, 1, {})
@@ -47,7 +47,7 @@ SIZES = {  # expected shapes of the image tensors in one sample
 
 
 @pytest.mark.parametrize("recipe", shapes.TENSORS, ids=lambda recipe: recipe.name)
-def test_a_tensor_shape_has_its_images(job, recipe):
+def test_tensor_benchmark_samples_have_expected_shapes(job, recipe):
     if reasons := contest.find_missing_modules(recipe.needs):
         pytest.skip(str(reasons))
     _, make, _, _ = recipe.systems[0].run.args
@@ -55,7 +55,7 @@ def test_a_tensor_shape_has_its_images(job, recipe):
     assert [value.shape for value in values if getattr(value, "dtype", None) == torch.float32] == SIZES[recipe.name]
 
 
-def test_a_shape_without_its_package_is_left_out(job):
+def test_benchmark_is_skipped_if_its_package_is_missing(job):
     result = contest.measure(shapes.recipe("shape-x", "title", shape_datasets.custom_dataset, 8, "absent"), job, 1, {})
     assert list(result["missing"]) == ["absent"]
     assert report.markdown([result]).startswith("- `shape-x` lacks absent: not installed")
@@ -64,23 +64,23 @@ def test_a_shape_without_its_package_is_left_out(job):
 @pytest.mark.parametrize(
     ("least", "is_too_old"), [("1", False), ("1.9", False), ("1.10", False), ("1.11", True), ("2", True)]
 )
-def test_a_package_may_be_too_old(monkeypatch, least, is_too_old):
+def test_outdated_package_is_reported_as_too_old(monkeypatch, least, is_too_old):
     monkeypatch.setitem(sys.modules, "library", SimpleNamespace(__version__="1.10.2+cpu"))
     reasons = {f"library>={least}": "version 1.10.2+cpu is too old; run bench/peers/setup"}
     assert contest.find_missing_modules((f"library>={least}",)) == (reasons if is_too_old else {})
 
 
-def test_other_batches_are_rejected():
+def test_benchmark_fails_if_native_and_python_batches_differ():
     dataset = shape_datasets.Rows([(0, 0)], lambda source: {"value": int(os.environ.get("SHARDFEED_NATIVE", 1))})
     with pytest.raises(ValueError, match="batches differ"):
         shapes.check(dataset, 2)
 
 
-def test_the_medians_are_over_the_measured_shapes_alone():
-    def result(name, gain):
+def test_medians_exclude_skipped_and_unrelated_benchmarks():
+    def result(name, speedup):
         turns = {
             "shardfeed": [{COST: Figure(0.001, "s"), NATIVE: Figure(50, "%")}],
-            "DataLoader": [{COST: Figure(0.001 * gain, "s")}],
+            "DataLoader": [{COST: Figure(0.001 * speedup, "s")}],
         }
         return {"name": name, "title": "title", "rows": contest.compare_systems(turns), "searches": {}, "missing": {}}
 

@@ -30,48 +30,50 @@ def rows(job):
     return [row for file in texts.files(job)[:2] for row in texts.read(file).to_pylist()]
 
 
-def good(rows):
+def filter_and_reverse_texts(rows):
     return [row["text"] for row in reversed(rows) if row["score"] >= texts.MIN_SCORE]
 
 
-def batch_of(documents, encode=FREE.encode):
+def pack_batch(documents, encode=FREE.encode):
     return tokens.build_batch(*(array[: tokens.BATCH] for array in streams.concatenate(encode, documents).values()))
 
 
-def test_other_work_is_rejected(rows, monkeypatch):
-    packing = texts.check(FREE, [batch_of(good(rows))])
+def test_benchmark_rejects_incorrectly_processed_text(rows, monkeypatch):
+    packing = texts.check(FREE, [pack_batch(filter_and_reverse_texts(rows))])
     assert packing.tokens == tokens.BATCH * tokens.LENGTH
     assert 0.02 < packing.split < 0.1
     for why, documents in {
         "not filtered": [row["text"] for row in reversed(rows)],
-        "not shuffled": good(rows)[::-1],
-        "duplicated": good(rows)[:50] * 4,
-        "corrupt": [text.replace(" the ", " eht ") for text in good(rows)],
+        "not shuffled": filter_and_reverse_texts(rows)[::-1],
+        "duplicated": filter_and_reverse_texts(rows)[:50] * 4,
+        "corrupt": [text.replace(" the ", " eht ") for text in filter_and_reverse_texts(rows)],
     }.items():
         with pytest.raises(ValueError, match=why):
-            texts.check(FREE, [batch_of(documents)])
+            texts.check(FREE, [pack_batch(documents)])
     monkeypatch.setattr(texts, "MANY", tokens.BATCH)
-    short = [streams.concatenate(FREE.encode, [text]) for text in good(rows)[: tokens.BATCH]]
+    short = [streams.concatenate(FREE.encode, [text]) for text in filter_and_reverse_texts(rows)[: tokens.BATCH]]
     monkeypatch.setattr(texts, "check_layout", lambda batch: batch["input_ids"])
     with pytest.raises(ValueError, match="long documents are dropped"):
         texts.check(FREE, short)
 
 
-def test_lost_tokens_are_rejected(job, monkeypatch, tmp_path):
-    def wasteful(job, tokenize):
+def test_benchmark_rejects_loader_that_drops_tokens(job, monkeypatch, tmp_path):
+    def load_and_drop_tokens(job, tokenize):
         for files in itertools.cycle(np.split(np.array(texts.files(job)), 16)):
-            yield batch_of([text for file in files for text in good(texts.read(file).to_pylist())], tokenize)
+            yield pack_batch(
+                [text for file in files for text in filter_and_reverse_texts(texts.read(file).to_pylist())], tokenize
+            )
 
     monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path))
     monkeypatch.setattr(streams, "MOST_AHEAD", 100_000)
     with pytest.raises(ValueError, match="the tokenizer produced"):
-        next(streams.measure_tokens(wasteful, FREE, job))
+        next(streams.measure_tokens(load_and_drop_tokens, FREE, job))
 
 
 @pytest.mark.parametrize(
     "recipe", [streams.RECIPES[1], *remote_streams.RECIPES, *packed_images.RECIPES], ids=lambda recipe: recipe.name
 )
-def test_shardfeed_does_the_work_of_a_recipe(job, recipe, tmp_path):
+def test_streaming_benchmark_metrics_stay_within_limits(job, recipe, tmp_path):
     pytest.importorskip("torch")
     alone = replace(recipe, systems=recipe.systems[:1], spawn=False)
     result = contest.measure(alone, replace(job, scratch=tmp_path), 1, {})

@@ -37,7 +37,7 @@ def may_mount():
 
 
 @pytest.mark.parametrize("recipe", waits.RECIPES, ids=lambda recipe: recipe.name)
-def test_systems_do_the_work(job, may_mount, recipe, command, monkeypatch):
+def test_data_stall_benchmarks_produce_results(job, may_mount, recipe, command, monkeypatch):
     monkeypatch.setenv("SHARDFEED_COMMAND", command)  # like `shardfeed bench`, since it may not be on PATH
     result = contest.measure(dataclasses.replace(recipe, systems=recipe.systems[:2]), job, 1, {})
     if absent := result["missing"].keys() & {"sshfs", "rclone", "versitygw", "boto3"}:
@@ -48,7 +48,7 @@ def test_systems_do_the_work(job, may_mount, recipe, command, monkeypatch):
 
 @pytest.mark.parametrize("peer", [waits.BEST, "Grain", waits.THREAD_POOL])
 @pytest.mark.parametrize("recipe", waits.READ_AHEAD, ids=lambda recipe: recipe.name)
-def test_the_peers_of_read_ahead_do_the_work(job, request, recipe, peer):
+def test_read_ahead_benchmarks_run_with_competing_loaders(job, request, recipe, peer):
     if recipe.name.endswith("sshfs"):
         request.getfixturevalue("may_mount")
     (system,) = (system for system in recipe.systems if system.name == peer)
@@ -64,7 +64,7 @@ def test_the_peers_of_read_ahead_do_the_work(job, request, recipe, peer):
 
 
 @pytest.mark.parametrize("dataset", [wait_data.FileImages, wait_data.HTTPImages, wait_data.S3Images])
-def test_read_ahead_and_the_thread_pool_return_the_samples_of_the_files(job, dataset):
+def test_read_ahead_and_thread_pool_match_local_dataset(job, dataset):
     import torch
 
     if dataset is wait_data.S3Images:
@@ -92,7 +92,7 @@ def test_shardfeed_reads_ahead_with_two_workers(job, command, monkeypatch):
     assert loader.stats()["read_ahead"]["reads"] > 0
 
 
-def test_the_object_server_delays_requests_and_serves_only_its_folder(job):
+def test_fake_s3_adds_latency_and_rejects_path_traversal(job):
     folder = job.root / "served"
     folder.mkdir()
     (folder / "inside").write_bytes(b"content")
@@ -107,7 +107,7 @@ def test_the_object_server_delays_requests_and_serves_only_its_folder(job):
             opener.open(f"{endpoint}/bucket/../outside")
 
 
-def test_the_wait_leaves_out_the_first_batch(job, monkeypatch):
+def test_stall_percentage_excludes_the_first_batch(job, monkeypatch):
     spent = []
     clock = SimpleNamespace(perf_counter=lambda: sum(spent), sleep=spent.append)
     monkeypatch.setattr(waits, "time", clock)
@@ -117,12 +117,12 @@ def test_the_wait_leaves_out_the_first_batch(job, monkeypatch):
     turn = waits.train(
         lambda folder: map(spent.append, [7, 2, 0]), lambda batch: spent.append(1), 2, 3, job, job.root, lambda: 5e6
     )
-    right = {"lost": 9, "memory": 20, "wait": 25, "first batch": 7, "read before it": 5}
-    assert {name: turn[name].value for name in right} == right
+    expected = {"lost": 9, "memory": 20, "wait": 25, "first batch": 7, "read before it": 5}
+    assert {name: turn[name].value for name in expected} == expected
     assert contest.cost(turn) == 9
 
 
-def test_the_wait_leaves_out_the_warm_seconds(job, monkeypatch):
+def test_stall_percentage_excludes_the_warmup_period(job, monkeypatch):
     spent = []
     clock = SimpleNamespace(perf_counter=lambda: sum(spent), sleep=spent.append)
     for module in waits, meter, pace:
@@ -135,7 +135,7 @@ def test_the_wait_leaves_out_the_warm_seconds(job, monkeypatch):
 
 
 @pytest.mark.parametrize("name", ["wait-epochs", "wait-computing"])
-def test_a_loader_sets_its_pace(job, name):
+def test_worker_autotuning_benchmarks_produce_results(job, name):
     (recipe,) = (recipe for recipe in pace.RECIPES if recipe.name == name)
     result = contest.measure(dataclasses.replace(recipe, systems=recipe.systems[:1]), job, 1, {})
     assert result["missing"] == {}
@@ -146,7 +146,7 @@ def test_a_loader_sets_its_pace(job, name):
     ("cuda", "reason"),
     [(None, "requires PyTorch built for CUDA 13"), ("13.0", "failed to build the simulated accelerator")],
 )
-def test_a_missing_stand_in_is_reported(job, monkeypatch, cuda, reason):
+def test_unavailable_simulated_accelerator_is_reported(job, monkeypatch, cuda, reason):
     monkeypatch.setattr("torch.accelerator", SimpleNamespace(is_available=lambda: False), raising=False)
     monkeypatch.setattr("torch.version.cuda", cuda)
     monkeypatch.setenv("PATH", str(job.root))
@@ -154,7 +154,7 @@ def test_a_missing_stand_in_is_reported(job, monkeypatch, cuda, reason):
         pace.measure_pinning(pace.SHARDFEED, job, job.root)
 
 
-def test_other_numbers_are_rejected():
+def test_check_numbers_rejects_unshuffled_or_wrong_rows():
     rows = wait_data.Numbers(lambda number: None)
     numbers, squares = zip(*(rows[index] for index in range(64)))
     wait_data.check_numbers((numbers[::2], squares[::2]))
@@ -164,14 +164,14 @@ def test_other_numbers_are_rejected():
         wait_data.check_numbers((numbers[::2], squares[1::2]))
 
 
-def test_a_refused_mount_is_reported(job, monkeypatch):
+def test_mount_permission_error_is_reported(job, monkeypatch):
     libc = SimpleNamespace(unshare=lambda flags: -1)
     monkeypatch.setattr(mount, "ctypes", SimpleNamespace(CDLL=lambda *args, **options: libc, get_errno=lambda: 1))
     recipe = waits.scenario("name", "title", lambda job, folder: None, {"shardfeed": waits.index})
     assert "can't mount" in contest.measure(recipe, job, 1, {})["missing"]["shardfeed"]
 
 
-def test_nothing_stays_mounted_after_a_kill(job, may_mount):
+def test_killed_benchmark_leaves_no_mount_behind(job, may_mount):
     def run(job):
         with mount.mounted(job, job.root) as (view, _):
             assert os.path.ismount(view)
@@ -183,7 +183,7 @@ def test_nothing_stays_mounted_after_a_kill(job, may_mount):
     assert str(job.scratch) not in Path("/proc/self/mounts").read_text()
 
 
-def test_other_work_is_rejected():
+def test_check_rows_rejects_unshuffled_or_wrong_rows():
     rows = wait_data.token_rows(128, 8, "int32")
     wait_data.check_rows({"input_ids": rows[::2]})
     with pytest.raises(ValueError, match="not shuffled"):
@@ -192,7 +192,7 @@ def test_other_work_is_rejected():
         wait_data.check_rows({"input_ids": rows[::2, 1:]})
 
 
-def test_a_setting_reaches_the_loader_and_its_dataset(job):
+def test_benchmark_settings_are_passed_to_loader_and_dataset(job):
     loader = waits.dataloader(
         "torch.utils.data", lambda folder, num_proc: range(num_proc), 1, job.root, workers=2, num_proc=7
     )
@@ -200,7 +200,7 @@ def test_a_setting_reaches_the_loader_and_its_dataset(job):
 
 
 @pytest.mark.skipif(not shutil.which("sshfs"), reason="it needs sshfs")
-def test_a_recipe_runs_on_its_client(job, may_mount):
+def test_sshfs_benchmark_runs_on_an_sshfs_mount(job, may_mount):
     def work(job, folder, bytes_read):
         return {"": waits.Figure(Path("/proc/self/mounts").read_text().count(f"{folder} fuse.sshfs"), "mounts")}
 
@@ -208,7 +208,7 @@ def test_a_recipe_runs_on_its_client(job, may_mount):
     assert contest.measure(recipe, job, 1, {})["rows"][0]["systems"][0]["values"] == [1]
 
 
-def test_a_recipe_without_its_client_is_left_out(job, monkeypatch):
+def test_benchmark_is_skipped_if_sshfs_is_missing(job, monkeypatch):
     monkeypatch.setattr(mount, "PATH", str(job.root))
     recipe = waits.scenario("name", "title", lambda job, folder: None, {"shardfeed": waits.index}, client="sshfs")
     assert list(contest.measure(recipe, job, 1, {})["missing"]) == ["sshfs"]

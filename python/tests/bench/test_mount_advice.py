@@ -29,7 +29,7 @@ def job(tmp_path_factory):
     return job
 
 
-def advice_on_a_mount(job, folder, batch_size, options):
+def get_advice_on_slow_mount(job, folder, batch_size, options):
     """Read eight batches through a high-latency mount, and return the tuning advice from Loader.stats()."""
     with mount.mounted(job, folder, "-latency 400ms") as (view, _):
         tokens = {"tokens": 1024, "token_type": "uint16"}
@@ -47,10 +47,10 @@ def advice_on_a_mount(job, folder, batch_size, options):
         (2, {}, 'num_workers="auto"'),
     ],
 )
-def test_the_mount_is_the_limit_if_many_rows_are_requested_at_once(job, tmp_path, batch_size, options, fix):
+def test_slow_mount_advice_depends_on_batch_size(job, tmp_path, batch_size, options, fix):
     """On a slow mount, stats() recommends faster storage for large batches, and more workers for small ones."""
     with open(tmp_path / "tokens.bin", "wb") as file:
         file.truncate(1 << 30)
     # Use a subprocess, because mounting moves the calling process into a new mount namespace.
     with ProcessPoolExecutor(1, multiprocessing.get_context("fork")) as process:
-        assert fix in process.submit(advice_on_a_mount, job, tmp_path, batch_size, options).result()
+        assert fix in process.submit(get_advice_on_slow_mount, job, tmp_path, batch_size, options).result()

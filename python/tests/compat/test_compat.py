@@ -81,7 +81,7 @@ def two_passes(loader, state):
 
 
 @pytest.mark.parametrize("order", ORDERS)
-def test_state(order):
+def test_old_state_resumes_with_same_batches(order):
     cases = [case for release in WITH_ORDERS for case in released("orders", release) if case["order"] == order]
     assert cases
     for case in distinct(cases):
@@ -106,7 +106,7 @@ def rest_of_epoch(loader, state):
 
 
 @pytest.mark.parametrize("name", DATA)
-def test_shard_boundaries(name, monkeypatch):
+def test_shard_boundaries_are_unchanged(name, monkeypatch):
     """Shard boundaries match earlier releases, because saved states of the interleaved order rely on them."""
     cases = [case for release in WITH_ORDERS for case in released("boundaries", release) if case["data"] == name]
     assert len(cases) == len(WITH_ORDERS)
@@ -132,7 +132,7 @@ def parameters(function):
 
 
 @pytest.mark.parametrize("release", RELEASES)
-def test_signatures(release):
+def test_signatures_are_backward_compatible(release):
     if release in all_since("332288a"):
         pytest.importorskip("torch")  # DataLoader requires PyTorch
     for case in released("signatures", release):
@@ -158,7 +158,7 @@ def public_names(release):
 
 
 @pytest.mark.parametrize("release", RELEASES)
-def test_names(release):
+def test_released_public_names_still_exist(release):
     assert set(released("names", release)) <= set(public_names(release))
 
 

@@ -125,12 +125,12 @@ def on_two_ranks(work: Work, release: str, folder: pathlib.Path) -> None:
 
 
 @pytest.mark.parametrize("release", since("0c057455"))
-def test_on_the_same_ranks(release: str, folder: pathlib.Path) -> None:
+def test_old_state_resumes_with_same_world_size(release: str, folder: pathlib.Path) -> None:
     on_two_ranks(resume, release, folder)
 
 
 @pytest.mark.parametrize("release", since("0c057455"))
-def test_a_changed_stream_on_one_rank(release: str, folder: pathlib.Path) -> None:
+def test_old_state_resumes_changed_stream_on_one_rank(release: str, folder: pathlib.Path) -> None:
     case = released_case("all-ranks", release, "stream")
     assert on_one_rank(case["state"], folder) == case["changed"]
 

@@ -107,7 +107,7 @@ def batch_hashes(name: str, start: int) -> list[str]:
 
 @pytest.mark.parametrize("start", [0, RESUME_AT])
 @pytest.mark.parametrize("name", CASES)
-def test_order_and_seeds(name: str, start: int) -> None:
+def test_order_and_seeds_are_unchanged(name: str, start: int) -> None:
     for case in released_cases("batches", "58873604", name):
         assert batch_hashes(name, start) == case["batches"][start:]
 

@@ -188,11 +188,11 @@ def contents(path: pathlib.Path) -> dict[str, object]:
 
 
 @pytest.mark.parametrize("name", WRITERS)
-def test_shards(name: str, release: str) -> None:
+def test_old_shards_have_same_contents(name: str, release: str) -> None:
     assert contents(RELEASES[release] / "columns" / name) == released_case("columns", release, name)["contents"]
 
 
-def test_the_fixtures_have_each_kind(release: str) -> None:
+def test_fixtures_cover_every_column_kind(release: str) -> None:
     stored = b"".join(path.read_bytes() for path in (RELEASES[release] / "columns").rglob("*.arrow"))
     marks = {*(f'"$${tag}":' for tag in TAGS), *MEANINGS}
     if release in since("0c057455"):  # these releases store struct fields and times in typed columns

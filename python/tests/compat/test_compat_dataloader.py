@@ -164,7 +164,7 @@ def seeded(name, workers):
 
 
 @pytest.mark.parametrize("name, workers", SEEDS)
-def test_seeds(name, workers):
+def test_default_seeds_are_unchanged(name, workers):
     for case in released_cases("dataloader-seeds", "332288a", [name, workers]):
         assert seeded(name, workers) == case["passes"]
 
@@ -189,7 +189,7 @@ def resumed(name, workers, steps, state):
 
 
 @pytest.mark.parametrize("name, workers, steps", STATES)
-def test_state(name, workers, steps):
+def test_old_state_resumes_with_same_batches(name, workers, steps):
     for case in released_cases("dataloader-states", "332288a", [name, workers, steps]):
         assert resumed(name, workers, steps, case["state"]) == case["passes"]
 
@@ -249,7 +249,7 @@ def native_passes(folder, recipe, version, workers=0):
 
 
 @pytest.mark.parametrize("recipe, version, workers", [*((*case, 0) for case in PIXELS), ("training", "transforms", 2)])
-def test_native_pixels(recipe, version, workers, tmp_path):
+def test_native_transform_output_is_unchanged(recipe, version, workers, tmp_path):
     if recipe in ONLY_X86 and platform.machine() != "x86_64":
         pytest.skip("the expected pixels were recorded on x86-64")
     write_photos(tmp_path)

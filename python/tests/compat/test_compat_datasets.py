@@ -165,7 +165,7 @@ def keys_of_states(loader):
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_state(name, folder):
+def test_old_state_resumes_with_same_batches(name, folder):
     for case in released_cases("states", "462510b", name):
         loader = loader_of(name, folder)
         # torch.distributed.checkpoint fails if a key is missing from the checkpoint, so no key may be added.
@@ -180,7 +180,7 @@ def checkpoint_of(name, steps):
 
 @each_release
 @pytest.mark.parametrize("name, steps", CHECKPOINTS)
-def test_distributed_checkpoint(name, steps, release, folder):
+def test_old_distributed_checkpoint_resumes(name, steps, release, folder):
     dcp = pytest.importorskip("torch.distributed.checkpoint")
     case = released_case("checkpoints", release, checkpoint_of(name, steps))
     loader = loader_of(name, folder)
@@ -199,7 +199,7 @@ def rows_of_index(name, release):
 
 
 @each_release
-def test_rows_of_indexes(release, tmp_path, monkeypatch):
+def test_old_indexes_return_same_rows(release, tmp_path, monkeypatch):
     """Dataset reads the same rows from index files written by earlier releases.
 
     An index contains a second table for the rows in Python, which the Go tests do not read.

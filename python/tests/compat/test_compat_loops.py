@@ -114,7 +114,7 @@ def train(name, state=None):
 
 
 @pytest.mark.parametrize("name", SAMPLERS)
-def test_sampler_that_learns(name):
+def test_old_adaptive_sampler_state_resumes(name):
     for case in released_cases("samplers", OLDEST, name):
         assert case["steps"]
         assert train(name, case["state"])["steps"] == case["steps"]
@@ -222,7 +222,7 @@ def record_iterator(name, path):
 
 @pytest.mark.parametrize("name", ITERATORS)
 @pytest.mark.parametrize("iterator_exists", [False, True])
-def test_iterator(name, iterator_exists, tmp_path):
+def test_old_iterator_state_resumes(name, iterator_exists, tmp_path):
     for case in released_cases("iterators", OLDEST, name):
         rows, keys = resume_iterator(name, write_data(tmp_path), case["state"], iterator_exists)
         assert rows == case["rows"]
@@ -273,7 +273,7 @@ def record_accumulation(name, path):
 
 
 @pytest.mark.parametrize("name", ACCUMULATIONS)
-def test_another_accumulation(name, tmp_path):
+def test_old_state_resumes_with_different_accumulation(name, tmp_path):
     for case in released_cases("accumulations", OLDEST, name):
         rows = [row for stage in case["stages"] for batches in stage["rows"] for batch in batches for row in batch]
         assert sorted(rows) == list(range(len(ROWS))), "the three stages must cover exactly one epoch"

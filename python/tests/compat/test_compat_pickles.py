@@ -193,7 +193,7 @@ def released(tmp_path_factory):
 @pytest.mark.parametrize(
     "release, name", [case for oldest, names in NAMES.items() for case in itertools.product(since(oldest), names)]
 )
-def test_pickle(released, release, name):
+def test_old_pickle_yields_same_items(released, release, name):
     if library := LIBRARIES.get(name):
         pytest.importorskip(library)
     pickled, want = released[release][name]
@@ -201,7 +201,7 @@ def test_pickle(released, release, name):
 
 
 @pytest.mark.parametrize("release", since("462510b"))
-def test_pickle_imports_the_package(released, release):
+def test_old_pickle_loads_in_fresh_interpreter(released, release):
     program = "import pickle, sys; print(len(pickle.load(sys.stdin.buffer)))"
     assert (
         subprocess.check_output([sys.executable, "-c", program], input=released[release]["transform"][0]).strip()
@@ -210,7 +210,7 @@ def test_pickle_imports_the_package(released, release):
 
 
 @pytest.mark.parametrize("release", since("462510b"))
-def test_weights_only(released, release):
+def test_old_checkpoint_loads_with_weights_only(released, release):
     """An Images object saved by an earlier release loads with torch.load(weights_only=True).
 
     This fails if the class moves, because PyTorch compares the stored name with the allowed class's current name.
@@ -229,12 +229,12 @@ def test_weights_only(released, release):
         ("dropped", "shardfeed._batches.dropped", "DroppedRow"),
     ],
 )
-def test_fixture_names_private_class(released, name, module, stored_class):
+def test_fixtures_cover_private_classes(released, name, module, stored_class):
     """The stored pickles refer to these private classes, so moving one of them fails the unpickling tests."""
     assert (module, stored_class) in stored_names(released["6d25c446"][name][0])
 
 
-def test_stored_names_are_current(released):
+def test_pickled_module_names_are_unchanged(released):
     """Classes and functions keep the __module__ that recent releases pickled, as weights_only=True requires."""
     pickles = b"".join(pickled for release in all_since("4b2b8afc") for pickled, _ in released[release].values())
     names = stored_names(pickles)

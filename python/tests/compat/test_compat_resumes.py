@@ -118,7 +118,7 @@ def resumed(name, folder, state):
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_state(name, tmp_path):
+def test_old_state_resumes_with_same_batches(name, tmp_path):
     write_data(tmp_path)
     for case in released_cases("resumes", "71d2427d", name):
         assert [len(iteration) for iteration in case["rows"][0]] == [6, 8]

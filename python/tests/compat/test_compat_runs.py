@@ -169,12 +169,12 @@ def what_follows(stages: list[Stage], saved: list[States], workers: int = 0) -> 
 
 
 @pytest.mark.parametrize("name, workers", [*((name, 0) for name in CASES), ("change-after-skip", 2)])
-def test_states(name: str, workers: int, folder: pathlib.Path) -> None:
+def test_old_states_resume_with_same_rows_and_counts(name: str, workers: int, folder: pathlib.Path) -> None:
     for case in released_cases("runs", oldest_with(name), name):
         assert what_follows(CASES[name](folder), case["states"], workers) == case["follows"]
 
 
-def test_the_fixtures_have_the_third_format() -> None:
+def test_fixtures_cover_stream_state_version_3() -> None:
     assert "stream/3 " in json.dumps(released("runs", "0c057455"))
 
 

@@ -129,7 +129,7 @@ def next_rows(name, folder, states, workers=0):
 
 
 @pytest.mark.parametrize("name, workers", [*((name, 0) for name in CASES), ("transform", 2), ("mixed-changed", 2)])
-def test_state(name, workers, folder):
+def test_old_state_resumes_with_same_batches(name, workers, folder):
     for case in released_cases("streams", "332288a", name):
         assert next_rows(name, folder, case["states"], workers) == case["rows"]
 

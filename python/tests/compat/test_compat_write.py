@@ -222,7 +222,7 @@ def check_kept(name: str, stored: set[Any], now: set[Any]) -> None:
 
 
 @each_job
-def test_folder(release, name, s3, tmp_path, monkeypatch):
+def test_unfinished_write_resumes_in_folder(release, name, s3, tmp_path, monkeypatch):
     put_source(s3)
     monkeypatch.chdir(WORKING_DIRECTORY)
     folder = shutil.copytree(fixture_of(release, name, "folder"), tmp_path / "folder")
@@ -237,7 +237,7 @@ def test_folder(release, name, s3, tmp_path, monkeypatch):
 
 
 @each_job
-def test_bucket(release, name, s3, monkeypatch):
+def test_unfinished_write_resumes_in_bucket(release, name, s3, monkeypatch):
     put_source(s3)
     monkeypatch.chdir(WORKING_DIRECTORY)
     stored = fixture_of(release, name, "bucket")

@@ -15,24 +15,24 @@ import numpy
 import pytest
 import torch
 from file_server import Files, Server
-from test_pace import BOTH, Rows
+from test_pace import BOTH_LOADERS, Rows
 
 import shardfeed
 from shardfeed import DataLoader, Loader, Stream
 from shardfeed._running import stats
 from shardfeed._pace import procfs, usage
 
-PATIENCE = 60  # seconds
+TIMEOUT_SECONDS = 60  # seconds
 
 pytestmark = pytest.mark.filterwarnings("ignore:This DataLoader will create")
 
 
-def from_storage(row):
+def simulate_slow_read(row):
     time.sleep(0.02)
     return row
 
 
-def compute(row):
+def burn_cpu(row):
     sum(range(500_000))
     return row
 
@@ -42,7 +42,7 @@ def assert_advice(loader, *fragments, train=lambda step: None):
 
     Retrying is necessary because a short run on a busy machine may really have a different bottleneck.
     """
-    deadline = time.monotonic() + PATIENCE
+    deadline = time.monotonic() + TIMEOUT_SECONDS
     with loader:
         while True:
             for step, _ in enumerate(loader):
@@ -58,27 +58,27 @@ def two_cores(monkeypatch):
     monkeypatch.setenv("GOMAXPROCS", "2")
 
 
-@BOTH
-def test_no_bottleneck(kind, monkeypatch):
+@BOTH_LOADERS
+def test_advice_when_loader_is_not_the_bottleneck(kind, monkeypatch):
     steps = []
     # Make each training step appear to take a minute.
     monkeypatch.setattr(stats, "perf_counter", lambda: time.perf_counter() + 60 * len(steps))
     assert_advice(kind(range(12), num_workers=0), "not the bottleneck", train=steps.append)
 
 
-@BOTH
-def test_too_few_batches(kind):
-    loader = kind(Rows(2, from_storage), num_workers=0)
+@BOTH_LOADERS
+def test_advice_when_too_few_batches_were_measured(kind):
+    loader = kind(Rows(2, simulate_slow_read), num_workers=0)
     list(loader)
     assert "too few batches" in loader.stats()["advice"]
 
 
-class Counting(torch.utils.data.IterableDataset):
+class SlowIterableDataset(torch.utils.data.IterableDataset):
     def __init__(self, count):
         self.count = count
 
     def __iter__(self):
-        return map(from_storage, range(self.count))
+        return map(simulate_slow_read, range(self.count))
 
 
 @pytest.mark.parametrize(
@@ -88,45 +88,53 @@ class Counting(torch.utils.data.IterableDataset):
         (lambda rows: Loader(rows, sampler=range(2), num_workers=2), "remove the custom sampler"),
         (lambda rows: DataLoader(rows, num_workers=2), "set persistent_workers=True"),
         (lambda rows: DataLoader(rows, num_workers=2, persistent_workers=True), "; use shardfeed.Loader with overlap"),
-        (lambda rows: DataLoader(Counting(1), num_workers=2, persistent_workers=True), "; make epochs longer"),
+        (
+            lambda rows: DataLoader(SlowIterableDataset(1), num_workers=2, persistent_workers=True),
+            "; make epochs longer",
+        ),
     ],
 )
-def test_short_epochs(make, fix):
+def test_advice_for_short_epochs(make, fix):
     assert_advice(
-        make(Rows(2, from_storage)), "each epoch starts with an empty prefetch queue", fix, train=from_storage
+        make(Rows(2, simulate_slow_read)),
+        "each epoch starts with an empty prefetch queue",
+        fix,
+        train=simulate_slow_read,
     )
 
 
-@BOTH
-def test_slow_samples(kind):
+@BOTH_LOADERS
+def test_advice_for_slow_samples(kind):
     rows = Rows(48, lambda row: time.sleep(0.2 * (row % 24 == 12)) or row)
     loader = kind(rows, shuffle=False, num_workers=4, prefetch_factor=1, persistent_workers=True)
     assert_advice(loader, "slow samples", "set prefetch_factor=8", train=lambda step: time.sleep(0.01))
 
 
-@BOTH
-def test_slow_samples_behind_a_deep_queue(kind):
+@BOTH_LOADERS
+def test_advice_for_slow_samples_with_large_prefetch_queue(kind):
     rows = Rows(60, lambda row: time.sleep(0.3 * (row == 2)) or row)
     loader = kind(rows, shuffle=False, num_workers=3, prefetch_factor=16, persistent_workers=True)
     assert_advice(loader, "the prefetch queue is large", train=lambda step: time.sleep(0.01))
 
 
-@BOTH
-def test_gradient_accumulation(kind):
+@BOTH_LOADERS
+def test_advice_for_gradient_accumulation(kind):
     def train(step):
         time.sleep(0.2 * (step % 12 == 0))
 
-    loader = kind(Rows(48, from_storage), num_workers=2, prefetch_factor=2, persistent_workers=True)
+    loader = kind(Rows(48, simulate_slow_read), num_workers=2, prefetch_factor=2, persistent_workers=True)
     assert_advice(loader, "gradient accumulation", "set prefetch_factor=8", train=train)
 
 
-@BOTH
-def test_storage(kind):
-    assert_advice(kind(Rows(20, from_storage), num_workers=2, persistent_workers=True), 'num_workers="auto"')
+@BOTH_LOADERS
+def test_advice_for_slow_storage(kind):
+    assert_advice(kind(Rows(20, simulate_slow_read), num_workers=2, persistent_workers=True), 'num_workers="auto"')
 
 
-def test_storage_behind_an_iterable_dataset():
-    assert_advice(DataLoader(Counting(10), num_workers=2, persistent_workers=True), "beyond the number of CPU cores")
+def test_advice_for_io_bound_iterable_dataset():
+    assert_advice(
+        DataLoader(SlowIterableDataset(10), num_workers=2, persistent_workers=True), "beyond the number of CPU cores"
+    )
 
 
 PROGRAM = """
@@ -137,27 +145,27 @@ list(DataLoader(range(8), num_workers=1, collate_fn=lambda rows: time.sleep(0.2)
 """
 
 
-def test_storage_under_the_launcher():
+def test_advice_for_slow_storage_under_python_m_shardfeed():
     command = [sys.executable, "-m", "shardfeed", "-c", PROGRAM]
     done = subprocess.run(command, env={**os.environ, "SHARDFEED_STATS": "1"}, capture_output=True, text=True)
     assert "--workers=auto" in done.stderr
 
 
-@BOTH
-def test_storage_with_auto(kind):
+@BOTH_LOADERS
+def test_advice_for_slow_storage_with_auto_workers(kind):
     rows = Rows(4, lambda row: time.sleep(0.1) or row)
     assert_advice(kind(rows, num_workers="auto", persistent_workers=True), "workers are added automatically")
 
 
-@BOTH
+@BOTH_LOADERS
 @pytest.mark.filterwarnings("ignore:.*SHARDFEED_WORKER_BYTES")
-def test_storage_without_memory_for_more_workers(kind, monkeypatch):
+def test_advice_when_memory_limits_the_worker_count(kind, monkeypatch):
     monkeypatch.setenv("SHARDFEED_WORKER_BYTES", "1000")
-    loader = kind(Rows(20, from_storage), num_workers="auto", persistent_workers=True)
+    loader = kind(Rows(20, simulate_slow_read), num_workers="auto", persistent_workers=True)
     assert_advice(loader, "allows only 1 worker", "increase SHARDFEED_WORKER_BYTES")
 
 
-def test_storage_behind_a_stream(tmp_path):
+def test_advice_for_io_bound_stream(tmp_path):
     class SlowFiles(Files):
         def do_GET(self):
             time.sleep(0.2)
@@ -175,76 +183,78 @@ def test_storage_behind_a_stream(tmp_path):
             server.shutdown()
 
 
-@BOTH
-def test_a_system_that_hides_the_queue_for_cores(kind, monkeypatch):
+@BOTH_LOADERS
+def test_cause_is_reported_as_unknown_without_schedstat(kind, monkeypatch):
     read = procfs.text
     monkeypatch.setattr(usage, "is_linux", lambda: True)
     monkeypatch.setattr(procfs, "is_linux", lambda: True)
     # Simulate gVisor, which has no schedstat file.
     monkeypatch.setattr(procfs, "text", lambda path: "" if path.endswith("schedstat") else read(path))
-    assert_advice(kind(Rows(20, from_storage), num_workers=2, persistent_workers=True), "unknown cause")
+    assert_advice(kind(Rows(20, simulate_slow_read), num_workers=2, persistent_workers=True), "unknown cause")
 
 
-@BOTH
+@BOTH_LOADERS
 @pytest.mark.parametrize("workers, fix", [(1, "set num_workers=2"), (2, "use more cores")])
-def test_code_that_computes(kind, workers, fix, two_cores):
-    loader = kind(Rows(20, compute), num_workers=workers, persistent_workers=True)
+def test_advice_for_cpu_bound_dataset(kind, workers, fix, two_cores):
+    loader = kind(Rows(20, burn_cpu), num_workers=workers, persistent_workers=True)
     assert_advice(loader, "CPU-bound", fix, "precompute the deterministic preprocessing steps")
     is_dataloader = isinstance(loader, shardfeed.DataLoader)
     assert ("executor" in loader.stats()["advice"]) == (is_dataloader and workers == 2)
 
 
-def test_a_collate_fn_in_the_main_process(table):
-    assert_advice(Loader(table(20), 2, collate_fn=compute), "collate_fn runs in the main process")
+def test_advice_for_slow_collate_fn_in_main_process(table):
+    assert_advice(Loader(table(20), 2, collate_fn=burn_cpu), "collate_fn runs in the main process")
 
 
-@BOTH
-def test_batches_of_many_objects(kind):
+@BOTH_LOADERS
+def test_advice_for_batches_that_are_slow_to_unpickle(kind):
     loader = kind(Rows(20, lambda _: SlowToUnpickle()), num_workers=1, persistent_workers=True, collate_fn=list)
     assert_advice(loader, "few arrays instead of many objects")
 
 
 class SlowToUnpickle:
     def __reduce__(self):
-        return compute, (0,)
+        return burn_cpu, (0,)
 
 
-def test_wide_rows(tmp_path):
+def test_advice_for_wide_rows(tmp_path):
     shardfeed.write(tmp_path / "wide", {"x": numpy.zeros((128, 1 << 19), "uint8")})
     assert_advice(Loader(tmp_path / "wide", 16, num_workers=1), "read fewer columns in larger batches")
 
 
-def test_files_that_are_slow_to_parse(tmp_path):
+def test_advice_for_files_that_are_slow_to_parse(tmp_path):
     (tmp_path / "a.jsonl").write_text('{"id": 1, "score": 0.12345}\n' * 50_000)
     assert_advice(Loader(Stream(tmp_path, length=200_000), 5000), "run shardfeed convert once")
 
 
-def large_images(folder, ending):
+def write_large_images(folder, extension):
     image = pytest.importorskip("PIL.Image").new("RGB", (1500, 1500))
     (folder / "class").mkdir()
     for number in range(8):
-        image.save(folder / "class" / f"{number}.{ending}")
+        image.save(folder / "class" / f"{number}.{extension}")
     return folder
 
 
-def image_folder(folder):
+def make_image_folder(folder):
     torchvision = pytest.importorskip("torchvision")
     steps = [torchvision.transforms.Resize(16), torchvision.transforms.ToTensor()]
     return torchvision.datasets.ImageFolder(folder, torchvision.transforms.Compose(steps))
 
 
-def test_large_images(tmp_path):
-    folder = large_images(tmp_path, "jpg")
+def test_advice_for_large_images(tmp_path):
+    folder = write_large_images(tmp_path, "jpg")
     assert_advice(Loader(folder, image_size=256), "store smaller images")
-    assert_advice(DataLoader(image_folder(folder)), "store smaller images")
+    assert_advice(DataLoader(make_image_folder(folder)), "store smaller images")
 
 
-def test_images_that_go_leaves_to_python(tmp_path):
-    assert_advice(DataLoader(image_folder(large_images(tmp_path, "bmp"))), "store the images as plain JPEG files")
+def test_advice_for_images_decoded_in_python(tmp_path):
+    assert_advice(
+        DataLoader(make_image_folder(write_large_images(tmp_path, "bmp"))), "store the images as plain JPEG files"
+    )
 
 
 @pytest.mark.parametrize("options", [{}, {"transform": dict}, {"sampler": range(64), "transform": dict}])
-def test_the_reader_process_counts_the_rows_that_are_requested_at_once(table, options):
+def test_reader_process_reports_rows_per_request(table, options):
     with Loader(table(64), 16, **options) as loader:
         list(loader)
         assert loader._reader.calls().call({"Stats": True})["batch_rows"] == 16

@@ -22,7 +22,7 @@ import psutil
 import pytest
 import torch
 from changing import Changing, Reopening
-from test_pace import BOTH, FORK, Rows, eventually, outgrow, steer, values
+from test_pace import BOTH_LOADERS, FORK, Rows, eventually, simulate_memory_overuse, override_pacer, values
 
 from shardfeed import DataLoader, Loader
 from shardfeed._pace import budget, procfs
@@ -42,9 +42,9 @@ def is_running(process):
 @pytest.mark.parametrize(
     "kind, method", [(DataLoader, "fork"), (Loader, "fork"), (partial(Loader, as_="numpy"), "spawn")]
 )
-def test_later_workers_have_the_dataset_and_the_files_of_the_start(kind, method, monkeypatch):
+def test_added_workers_inherit_initial_dataset_and_open_files(kind, method, monkeypatch):
     data, seen = Changing(), set()
-    steer(monkeypatch, lambda: 2 if data.value == 1 else 3, lambda: 0)
+    override_pacer(monkeypatch, lambda: 2 if data.value == 1 else 3, lambda: 0)
     with kind(data, shuffle=False, num_workers="auto", multiprocessing_context=method, collate_fn=set) as loader:
         batches = iter(loader)
         next(batches)
@@ -55,15 +55,15 @@ def test_later_workers_have_the_dataset_and_the_files_of_the_start(kind, method,
     assert {value for value, _ in seen} == {1}
 
 
-@BOTH
-def test_growing_workers_stay_within_the_budget(kind, monkeypatch):
+@BOTH_LOADERS
+def test_leaking_workers_stay_within_memory_budget(kind, monkeypatch):
     leaked = []
 
     def get(row):
         leaked.append(b"x" * (8 << 20))
         return numpy.full(1 << 14, row), len(leaked)
 
-    steer(monkeypatch, lambda: 2, lambda: 0)
+    override_pacer(monkeypatch, lambda: 2, lambda: 0)
     monkeypatch.setattr(budget, "_MAX_LOSS", 9)
     monkeypatch.setenv("SHARDFEED_WORKER_BYTES", str(256 << 20))
     loader = kind(Rows(80, get), shuffle=False, num_workers="auto")
@@ -74,15 +74,15 @@ def test_growing_workers_stay_within_the_budget(kind, monkeypatch):
     assert max(count for _, count in fixed) == 20 and fixed.stats()["replacements"] == 0
 
 
-def test_a_replacement_reads_files(tmp_path, monkeypatch):
+def test_replacement_worker_can_read_data_files(tmp_path, monkeypatch):
     (tmp_path / "a.csv").write_text("id\n" + "".join(f"{row}\n" for row in range(12)))
-    outgrow(monkeypatch, lambda batches: batches == 2)
+    simulate_memory_overuse(monkeypatch, lambda batches: batches == 2)
     loader = Loader(tmp_path, shuffle=False, transform=dict, num_workers="auto")
     assert values(batch["id"] for batch in loader) == [[row] for row in range(12)] and loader.stats()["replacements"]
 
 
-@BOTH
-def test_a_replacement_repeats_no_random_numbers(kind, monkeypatch):
+@BOTH_LOADERS
+def test_replacement_worker_does_not_repeat_random_numbers(kind, monkeypatch):
     own = []
 
     def init(number):
@@ -102,22 +102,22 @@ def test_a_replacement_repeats_no_random_numbers(kind, monkeypatch):
             torch.rand((), dtype=float, generator=own[-1]).item()
         ], torch.utils.data.get_worker_info().seed
 
-    steer(monkeypatch, lambda: 2, lambda: 0)
-    outgrow(monkeypatch, lambda batches: True)
+    override_pacer(monkeypatch, lambda: 2, lambda: 0)
+    simulate_memory_overuse(monkeypatch, lambda batches: True)
     draws, seeds = zip(*kind(Rows(8, get), num_workers="auto", worker_init_fn=init, collate_fn=lambda rows: rows[0]))
     assert len(set(sum(draws, []))) == 40 and len(set(seeds)) == 8
 
 
-@BOTH
-def test_a_dead_replacement_is_reported_with_its_signal(kind, monkeypatch):
-    steer(monkeypatch, lambda: 2, lambda: 0)
-    outgrow(monkeypatch, lambda batches: True)
+@BOTH_LOADERS
+def test_killed_replacement_worker_is_reported_with_signal(kind, monkeypatch):
+    override_pacer(monkeypatch, lambda: 2, lambda: 0)
+    simulate_memory_overuse(monkeypatch, lambda batches: True)
     with pytest.raises(RuntimeError, match=r"signal 9 \(SIGKILL\) while loading row 5"):
         list(kind(Rows(9, lambda row: os.kill(os.getpid(), 9) if row == 5 else row), shuffle=False, num_workers="auto"))
 
 
-def test_the_run_survives_its_template(monkeypatch):
-    outgrow(monkeypatch, lambda batches: batches > 9)
+def test_iteration_continues_if_template_process_dies(monkeypatch):
+    simulate_memory_overuse(monkeypatch, lambda batches: batches > 9)
     batches = iter(DataLoader(range(99), num_workers="auto"))
     template = batches._fetcher._pool._group.templates[0].process
     template.kill()
@@ -127,7 +127,7 @@ def test_the_run_survives_its_template(monkeypatch):
 
 
 @pytest.mark.parametrize("is_killed", [False, True])
-def test_no_process_outlives_the_run(is_killed, monkeypatch):
+def test_child_processes_exit_on_close_or_parent_death(is_killed, monkeypatch):
     ours, theirs = FORK.Pipe()
 
     def run():
@@ -137,7 +137,7 @@ def test_no_process_outlives_the_run(is_killed, monkeypatch):
             theirs.recv()
         theirs.recv()
 
-    outgrow(monkeypatch, lambda batches: True)
+    simulate_memory_overuse(monkeypatch, lambda batches: True)
     loop = FORK.Process(target=run)
     loop.start()
     ours.recv()
@@ -149,7 +149,7 @@ def test_no_process_outlives_the_run(is_killed, monkeypatch):
     assert family
 
 
-def test_ctrl_c_in_a_hook_of_fork_is_not_lost():
+def test_ctrl_c_during_fork_hook_is_not_lost():
     def run():
         signal.signal(signal.SIGINT, signal.default_int_handler)
         os.register_at_fork(after_in_parent=lambda: signal.raise_signal(signal.SIGINT))
@@ -164,8 +164,8 @@ def test_ctrl_c_in_a_hook_of_fork_is_not_lost():
 
 
 @pytest.mark.parametrize("method", ["spawn", "forkserver"])
-def test_later_workers_unpickle_once_and_share_memory(method, monkeypatch):
-    steer(monkeypatch, lambda: 4, lambda: 0)
+def test_added_workers_unpickle_once_and_share_memory(method, monkeypatch):
+    override_pacer(monkeypatch, lambda: 4, lambda: 0)
     data, reads, seen = Reopening(multiprocessing.get_context(method).Value("q")), [], set()
     with Loader(
         data, shuffle=False, as_="numpy", num_workers="auto", multiprocessing_context=method, collate_fn=list
@@ -179,10 +179,10 @@ def test_later_workers_unpickle_once_and_share_memory(method, monkeypatch):
     assert len(seen) == 4 and len(set(reads)) == len(reads)
 
 
-def test_a_replaced_worker_loses_nothing_of_a_queue(monkeypatch):
+def test_replaced_worker_flushes_multiprocessing_queue(monkeypatch):
     queue = FORK.Queue()
-    steer(monkeypatch, lambda: 2, lambda: 0)
-    outgrow(monkeypatch, lambda batches: True)
+    override_pacer(monkeypatch, lambda: 2, lambda: 0)
+    simulate_memory_overuse(monkeypatch, lambda batches: True)
     monkeypatch.setattr(group, "_IDLE_SECONDS", 0.01)
     with DataLoader(
         Rows(8, lambda row: queue.put((row, bytes(1 << 20))) or row), num_workers="auto", persistent_workers=True
@@ -191,26 +191,26 @@ def test_a_replaced_worker_loses_nothing_of_a_queue(monkeypatch):
         assert sorted(queue.get(timeout=60)[0] for _ in range(8)) == list(range(8))
 
 
-def test_the_last_worker_stays_if_no_other_can_start(monkeypatch):
-    def refuse(fork=os.fork, loop=os.getpid()):  # noqa: B008
+def test_last_worker_is_kept_if_fork_fails(monkeypatch):
+    def fork_only_in_main_process(fork=os.fork, loop=os.getpid()):  # noqa: B008
         if os.getpid() != loop:
             raise OSError("no more processes")
         return fork()
 
-    outgrow(monkeypatch, lambda batches: True)
-    monkeypatch.setattr(os, "fork", refuse)
+    simulate_memory_overuse(monkeypatch, lambda batches: True)
+    monkeypatch.setattr(os, "fork", fork_only_in_main_process)
     with pytest.warns(UserWarning, match="no more processes.*no longer replace workers"):
         assert values(DataLoader(range(30), num_workers="auto")) == [[row] for row in range(30)]
 
 
-def test_a_replacement_keeps_the_generators_that_init_leaves_alone(monkeypatch):
+def test_replacement_keeps_rngs_not_seeded_by_worker_init_fn(monkeypatch):
     fixed = random.Random(7)
-    outgrow(monkeypatch, lambda batches: True)
+    simulate_memory_overuse(monkeypatch, lambda batches: True)
     loader = DataLoader(Rows(8, lambda row: hash(fixed.getstate())), num_workers="auto", worker_init_fn=abs)
     assert values(loader) == [[hash(fixed.getstate())]] * 8
 
 
-def test_fewer_workers_than_at_the_start_give_a_warning():
+def test_warns_if_worker_count_drops_below_initial_count():
     pacer = Pacer()
     pacer.begin(Settings(8, auto=True))
     pacer.memory.bytes = 60 << 20
@@ -218,18 +218,18 @@ def test_fewer_workers_than_at_the_start_give_a_warning():
         pacer.note_outgrown(budget.WorkerUsage(batches=1, size=25 << 20))
 
 
-def test_no_more_workers_than_batches():
-    def wanted_workers(batches):
+def test_target_worker_count_is_capped_at_batch_count():
+    def choose_worker_count(num_batches):
         """Return the worker count chosen for a fully I/O-bound epoch with the given number of batches."""
-        loader = DataLoader(range(batches), num_workers="auto")
+        loader = DataLoader(range(num_batches), num_workers="auto")
         iter(loader)
         return loader._position().times.pacer._wanted_workers(Sums(steps=8, wait=8, blocked=8, need=8))
 
-    assert [wanted_workers(3), wanted_workers(100)] == [3, 8]
+    assert [choose_worker_count(3), choose_worker_count(100)] == [3, 8]
 
 
 @pytest.mark.parametrize("options", [{}, {"sampler": range(3)}, {"overlap_epochs": True}])
-def test_a_loader_starts_no_more_workers_than_it_has_batches(options):
+def test_loader_starts_no_more_workers_than_batches(options):
     started = FORK.Value("i")
 
     def count(_):
@@ -245,15 +245,15 @@ def test_a_loader_starts_no_more_workers_than_it_has_batches(options):
         eventually(lambda: started.value == 3)
 
 
-@BOTH
-def test_a_single_batch_gets_a_single_worker(kind):
+@BOTH_LOADERS
+def test_single_batch_uses_one_worker(kind):
     with kind(Rows(4), 4, num_workers="auto", persistent_workers=True) as loader:
         assert [len(batch) for batch in loader] == [4]
         assert loader.stats()["workers"] == 1
 
 
-@BOTH
-def test_workers_that_have_not_helped_end(kind):
+@BOTH_LOADERS
+def test_added_workers_exit_if_throughput_does_not_improve(kind):
     server = FORK.Lock()
 
     def get(row):
@@ -263,7 +263,7 @@ def test_workers_that_have_not_helped_end(kind):
 
     rows, processes = counter(), {}
 
-    def has_workers(condition):
+    def step_and_check_worker_count(condition):
         row, pid = map(int, next(batches))
         assert row == next(rows)
         with suppress(psutil.NoSuchProcess):
@@ -272,8 +272,8 @@ def test_workers_that_have_not_helped_end(kind):
 
     with kind(Rows(10**5, get), shuffle=False, num_workers="auto") as loader:
         batches = iter(loader)
-        eventually(lambda: has_workers(lambda count: count > 3))
-        eventually(lambda: has_workers(lambda count: count <= 3))
+        eventually(lambda: step_and_check_worker_count(lambda count: count > 3))
+        eventually(lambda: step_and_check_worker_count(lambda count: count <= 3))
         assert loader.stats()["replacements"] == 0
 
 
@@ -282,7 +282,7 @@ needs_smaps = pytest.mark.skipif(not procfs.text("/proc/self/smaps_rollup"), rea
 
 @needs_smaps
 @pytest.mark.parametrize("mode, writes", [("r", False), ("r+", True), ("c", False), ("c", True)])
-def test_only_copies_of_a_mapped_file_are_a_workers_memory(mode, writes):
+def test_worker_memory_counts_only_copied_pages_of_mapped_file(mode, writes):
     makes_copies = mode == "c" and writes
     size = 64 << 20
     with tempfile.NamedTemporaryFile(dir="/dev/shm") as file:
@@ -297,7 +297,7 @@ def test_only_copies_of_a_mapped_file_are_a_workers_memory(mode, writes):
 
 
 @needs_smaps
-def test_the_shared_memory_of_its_batches_is_a_workers_memory():
+def test_worker_memory_includes_shared_batch_buffers():
     size = 64 << 20
     before = MemoryWatch(is_fork=False).own_bytes(limit=1)
     block = Outbox().allocate(size)
@@ -313,7 +313,7 @@ def test_the_shared_memory_of_its_batches_is_a_workers_memory():
         lambda size: torch.empty(size, dtype=torch.uint8).share_memory_(),
     ],
 )
-def test_its_anonymous_shared_memory_is_a_workers_memory(allocate):
+def test_worker_memory_includes_anonymous_shared_memory(allocate):
     size = 16 << 20
     before = MemoryWatch(is_fork=False).own_bytes(limit=1)
     values = allocate(size)
@@ -322,8 +322,8 @@ def test_its_anonymous_shared_memory_is_a_workers_memory(allocate):
 
 
 @needs_smaps
-def test_a_mapped_file_replaces_no_worker(monkeypatch):
-    steer(monkeypatch, lambda: 2, lambda: 0)
+def test_reading_mapped_file_does_not_trigger_replacement(monkeypatch):
+    override_pacer(monkeypatch, lambda: 2, lambda: 0)
     monkeypatch.setenv("SHARDFEED_WORKER_BYTES", str(96 << 20))
     with tempfile.NamedTemporaryFile(dir="/dev/shm") as file:
         file.write(bytes(128 << 20))

@@ -13,7 +13,7 @@ from shardfeed._dataloader.map_style.compact_orders import LARGE
 ROWS = range(LARGE + 4)
 
 
-class Reversed(data.DistributedSampler):
+class ReversedSampler(data.DistributedSampler):
     def __iter__(self):
         return reversed(list(super().__iter__()))
 
@@ -22,7 +22,7 @@ SAMPLERS = {
     "padded": lambda _: data.DistributedSampler(ROWS, 3, 2),
     "dropped": lambda _: data.DistributedSampler(ROWS, 3, 0, drop_last=True),
     "unshuffled": lambda _: data.DistributedSampler(ROWS, 3, 2, shuffle=False),
-    "subclass": lambda _: Reversed(ROWS, 99, 1),
+    "subclass": lambda _: ReversedSampler(ROWS, 99, 1),
     "global": lambda _: data.RandomSampler(ROWS),
     "longer": lambda generator: data.RandomSampler(ROWS, num_samples=len(ROWS) + 9, generator=generator),
     "subset": lambda generator: data.SubsetRandomSampler(ROWS[::-1], generator),
@@ -31,7 +31,7 @@ SAMPLERS = {
 
 
 @pytest.mark.parametrize("name", SAMPLERS)
-def test_rows_and_generators_are_pytorchs(name):
+def test_batches_and_rng_states_match_pytorch(name):
     def run(kind):
         torch.manual_seed(1)
         generator = torch.Generator().manual_seed(2)
@@ -43,7 +43,7 @@ def test_rows_and_generators_are_pytorchs(name):
 
 
 @pytest.mark.parametrize("name", [*SAMPLERS, "torchdata's"])
-def test_a_start_and_a_resume_take_little_memory(name):
+def test_starting_and_resuming_use_little_memory(name):
     def make():
         return (
             DataLoader(ROWS, 8, sampler=SAMPLERS[name](None)) if name in SAMPLERS else StatefulDataLoader(ROWS, 8, True)

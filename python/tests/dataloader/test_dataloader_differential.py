@@ -31,7 +31,7 @@ from torch.utils.data.datapipes.map import SequenceWrapper
 
 CASES = int(os.environ.get("SHARDFEED_DATALOADERS", "50"))
 EPOCHS = 3
-LONGEST_PASS = 100  # batches
+MAX_BATCHES = 100  # batches
 WARNINGS = "Length of IterableDataset|This DataLoader will create|'pin_memory' argument"
 END = ("raised", StopIteration, False)
 
@@ -50,11 +50,11 @@ class Record:
     note: str
 
 
-class Tagged(torch.Tensor):
+class TensorSubclass(torch.Tensor):
     pass
 
 
-class OwnError(Exception):
+class CustomError(Exception):
     pass
 
 
@@ -71,7 +71,7 @@ ERRORS = [
     KeyError,
     IndexError,
     FileNotFoundError,
-    OwnError,
+    CustomError,
     partial(ErrorWithFields, code=3),
     StopIteration,
 ]
@@ -83,19 +83,19 @@ def impatient_pytorch(monkeypatch):
     monkeypatch.setattr(data._utils, "MP_STATUS_CHECK_INTERVAL", 0.05)
 
 
-def draw():
+def consume_global_rngs():
     """Consume a random number from each global RNG, as augmentation and dropout do, and return the sum."""
     return torch.rand(()).item() + numpy.random.rand() + random.random()
 
 
-def digest_generators(own):
+def hash_rng_states(loader_generator):
     """Return hashes of the states of the torch, NumPy and Python RNGs, and of loader_generator."""
-    of_python, of_numpy, of_torch = get_generators()
+    python_state, numpy_state, torch_state = get_generators()
     return {
-        "torch": hash(of_torch.numpy().tobytes()),
-        "numpy": hash((of_numpy[1].tobytes(), *of_numpy[2:])),
-        "random": hash(of_python),
-        "own": hash(own.get_state().numpy().tobytes()),
+        "torch": hash(torch_state.numpy().tobytes()),
+        "numpy": hash((numpy_state[1].tobytes(), *numpy_state[2:])),
+        "random": hash(python_state),
+        "own": hash(loader_generator.get_state().numpy().tobytes()),
     }
 
 
@@ -120,13 +120,13 @@ SAMPLES = {
 }
 
 
-def numbers(batch):
+def hash_to_tensor(batch):
     """Return a small tensor that contains a hash of all values in the batch."""
     return torch.tensor([hash(repr(describe(batch))) % 1000, 1.0, 0.0, 2.0])
 
 
-def one_tensor_twice(batch):
-    ids = numbers(batch).repeat(5000)
+def collate_with_aliased_tensor(batch):
+    ids = hash_to_tensor(batch).repeat(5000)
     return {"input_ids": ids, "labels": ids}
 
 
@@ -136,17 +136,17 @@ COLLATORS = {
     "in a tuple": lambda batch: (batch,),
     "record": lambda batch: Record(batch, "note"),
     "None": lambda batch: None,
-    "one tensor twice": one_tensor_twice,
+    "one tensor twice": collate_with_aliased_tensor,
     "channels last": lambda batch: (
-        numbers(batch).repeat(6000).reshape(2, 3, 40, 100).contiguous(memory_format=torch.channels_last)
+        hash_to_tensor(batch).repeat(6000).reshape(2, 3, 40, 100).contiguous(memory_format=torch.channels_last)
     ),
-    "sparse": lambda batch: numbers(batch).to_sparse(),
-    "subclass": lambda batch: numbers(batch).as_subclass(Tagged),
-    "gradient": lambda batch: numbers(batch).requires_grad_(),
+    "sparse": lambda batch: hash_to_tensor(batch).to_sparse(),
+    "subclass": lambda batch: hash_to_tensor(batch).as_subclass(TensorSubclass),
+    "gradient": lambda batch: hash_to_tensor(batch).requires_grad_(),
     "arrays": lambda batch: [
         numpy.array(["a", "雨"]),
         numpy.array([{}, None]),
-        numpy.ma.masked_equal(numbers(batch).numpy(), 0),
+        numpy.ma.masked_equal(hash_to_tensor(batch).numpy(), 0),
     ],
 }
 
@@ -182,26 +182,26 @@ def describe(value, seen=None):
     return kind, value
 
 
-def fail(case, place):
+def maybe_inject_fault(case, place):
     if case.fault == place:
         raise case.error("planned")
 
 
 def sample(case, row):
     if row % 5 == case.bad_row:
-        fail(case, "sample")
-    noise = draw() / 4 if case.noise != "none" else 0.0
+        maybe_inject_fault(case, "sample")
+    noise = consume_global_rngs() / 4 if case.noise != "none" else 0.0
     return SAMPLES[case.sample](row + noise if case.noise == "kept" else float(row))
 
 
 def collate(case, batch):
-    if numbers(batch)[0] % 3 == 0:
-        fail(case, "collator")
+    if hash_to_tensor(batch)[0] % 3 == 0:
+        maybe_inject_fault(case, "collator")
     return (COLLATORS[case.collator] or data.default_convert)(batch)
 
 
 def init_worker(case, worker):
-    fail(case, "worker_init_fn")
+    maybe_inject_fault(case, "worker_init_fn")
     info = data.get_worker_info()
     assert (info.id, info.seed) == (worker, torch.initial_seed())
     if isinstance(info.dataset, Stream):
@@ -259,7 +259,7 @@ class Stream(data.IterableDataset):
         return range(first, first + self.case.shares[info.id])
 
     def __iter__(self):
-        fail(self.case, "__iter__")
+        maybe_inject_fault(self.case, "__iter__")
         return map(partial(sample, self.case), self.rows())  # unlike a generator, map continues after an error
 
 
@@ -268,7 +268,7 @@ class SizedStream(Stream):
         return self.case.rows
 
     def __iter__(self):
-        fail(self.case, "__iter__")
+        maybe_inject_fault(self.case, "__iter__")
         for row in self.rows():
             yield sample(self.case, row)
 
@@ -331,7 +331,7 @@ STREAMS = {
 }
 
 
-class Eager:
+class EagerSampler:
     """A sampler that shuffles all its indices as soon as __iter__ is called."""
 
     def __init__(self, case, length):
@@ -342,25 +342,25 @@ class Eager:
         return self.length
 
     def __iter__(self):
-        fail(self.case, "iter(sampler)")
-        return map(self.key, sorted(range(self.length), key=lambda row: draw()))
+        maybe_inject_fault(self.case, "iter(sampler)")
+        return map(self.key, sorted(range(self.length), key=lambda row: consume_global_rngs()))
 
     def key(self, row):
         if row == self.case.bad_row:
-            fail(self.case, "sampler")
+            maybe_inject_fault(self.case, "sampler")
         return KEYS[self.case.key][0](row) if self.case.dataset == "keys" else row
 
 
-class Lazy(Eager):
+class LazySampler(EagerSampler):
     """A sampler that picks each random index on demand."""
 
     def __iter__(self):
-        fail(self.case, "iter(sampler)")
+        maybe_inject_fault(self.case, "iter(sampler)")
         for _ in range(self.length):
-            yield self.key(int(draw() * 1000) % self.length)
+            yield self.key(int(consume_global_rngs() * 1000) % self.length)
 
 
-class Unsized:
+class UnsizedSampler:
     def __init__(self, items):
         self.items = items
 
@@ -368,7 +368,7 @@ class Unsized:
         return iter(self.items)
 
 
-class EagerBatches:
+class EagerBatchSampler:
     """A batch sampler that consumes its whole sampler in __iter__, and yields batches of varying size."""
 
     def __init__(self, sampler, kind):
@@ -389,14 +389,14 @@ SAMPLERS = {
     "subset": lambda case, length, own: data.SubsetRandomSampler(range(0, length, 2)),
     "distributed": lambda case, length, own: data.DistributedSampler(range(length), 2, case.seed % 2, seed=case.seed),
     "list": lambda case, length, own: [row // 2 for row in range(length)],
-    "unsized": lambda case, length, own: Unsized(range(length)),
-    "eager": lambda case, length, own: Eager(case, length),
-    "lazy": lambda case, length, own: Lazy(case, length),
+    "unsized": lambda case, length, own: UnsizedSampler(range(length)),
+    "eager": lambda case, length, own: EagerSampler(case, length),
+    "lazy": lambda case, length, own: LazySampler(case, length),
 }
 BATCH_SAMPLERS = {
     "stock": lambda sampler: data.BatchSampler(sampler, 3, False),
-    "lists": lambda sampler: EagerBatches(sampler, list),
-    "tuples": lambda sampler: EagerBatches(sampler, tuple),
+    "lists": lambda sampler: EagerBatchSampler(sampler, list),
+    "tuples": lambda sampler: EagerBatchSampler(sampler, tuple),
 }
 # PyTorch rejects most of these, in the constructor or in iter(). Several are invalid only in combination with other
 # arguments.
@@ -470,7 +470,7 @@ def choose_workers(rng):
     }
 
 
-class Loop:
+class TracingLoop:
     """A simulated training loop that records the outcome of each loader operation, and the RNG states after it."""
 
     def __init__(self, case):
@@ -509,7 +509,7 @@ class Loop:
             except Exception as error:
                 outcome = ("raised", type(error), "planned" in str(error) and not isinstance(error, StopIteration))
         warned = sorted({str(warning.message)[:25] for warning in caught})
-        self.trace.append({"step": name, "outcome": outcome, "warnings": warned, **digest_generators(self.own)})
+        self.trace.append({"step": name, "outcome": outcome, "warnings": warned, **hash_rng_states(self.own)})
         return outcome
 
     def next(self, iterator):
@@ -523,16 +523,16 @@ class Loop:
         if outcome == END and self.case.stream and not self.loader.num_workers:
             self.ended.add(iterator)  # PyTorch would keep reading the dataset after StopIteration
         if self.case.loop_draws and outcome != END:
-            draw()
+            consume_global_rngs()
         return outcome
 
-    def finish(self, iterator):
+    def exhaust(self, iterator):
         """Call next() until the iterator is exhausted, and return the outcome of each call.
 
         Exceptions do not stop the loop. Since an error can repeat forever, it makes at most MAX_BATCHES calls.
         """
         outcomes = []
-        while len(outcomes) < LONGEST_PASS and (outcome := self.next(iterator)) != END:
+        while len(outcomes) < MAX_BATCHES and (outcome := self.next(iterator)) != END:
             outcomes.append(outcome)
         return outcomes
 
@@ -549,9 +549,9 @@ class Loop:
         return values, types
 
 
-def play(case, steps, loader_class):
+def trace_steps(case, steps, loader_class):
     """Build a loader for the test case, perform the operations named in steps, and return the trace."""
-    loop = Loop(case)
+    loop = TracingLoop(case)
     iterators = []
     if loop.record("build", lambda: loop.build(loader_class))[0] == "raised":
         return loop.trace
@@ -566,7 +566,7 @@ def play(case, steps, loader_class):
         elif step == "next of the older":
             loop.next(iterators[0])
         elif step == "finish":
-            loop.finish(iterators[-1])
+            loop.exhaust(iterators[-1])
         elif step == "break":
             iterators.pop()
         elif step == "set_epoch":
@@ -588,7 +588,7 @@ def assert_same(got, expected, case):
 
 
 @pytest.mark.parametrize("seed", range(CASES))
-def test_a_loop_sees_what_it_sees_with_pytorch(seed):
+def test_random_operations_match_pytorch(seed):
     case, rng = choose_case(seed)
     faults = [None, None, "sample", "collator", "worker_init_fn"]
     faults += ["__iter__"] if case.stream else ["sampler", "iter(sampler)"] if case.sampler in ("eager", "lazy") else []
@@ -606,44 +606,44 @@ def test_a_loop_sees_what_it_sees_with_pytorch(seed):
     steps = ["iter", *rng.choices(list(STEPS), STEPS.values(), k=14), "finish", "next"]
     if case.fault in ("worker_init_fn", "__iter__") and case.arguments["num_workers"]:
         steps = ["iter", "next"]  # any further step makes PyTorch's workers fail on an unset variable
-    assert_same(play(case, steps, shardfeed.DataLoader), play(case, steps, data.DataLoader), case)
+    assert_same(trace_steps(case, steps, shardfeed.DataLoader), trace_steps(case, steps, data.DataLoader), case)
 
 
 @pytest.mark.parametrize("seed", range(CASES // 20))
-def test_batches_out_of_order_are_those_of_pytorch(seed):
+def test_in_order_false_yields_same_batches_as_pytorch(seed):
     case, _ = choose_case(seed)
     case.noise = "none"
     case.loop_draws = False
     passes = []
     for loader_class, in_order in (shardfeed.DataLoader, False), (data.DataLoader, True):
-        loop = Loop(case)
+        loop = TracingLoop(case)
         loop.build(loader_class, num_workers=2, in_order=in_order)
-        passes.append([sorted(map(repr, loop.finish(iter(loop.loader)))) for _ in range(2)])
+        passes.append([sorted(map(repr, loop.exhaust(iter(loop.loader)))) for _ in range(2)])
     assert passes[0] == passes[1], case
 
 
-def run_epochs(loop, first=0):
+def run_epochs(loop, first_epoch=0):
     """Run the epochs from first_epoch onward, and return a list of batch outcomes for each epoch."""
     epochs = []
-    for epoch in range(first, EPOCHS):
+    for epoch in range(first_epoch, EPOCHS):
         loop.set_epoch(epoch)
-        epochs.append(loop.finish(iter(loop.loader)))
+        epochs.append(loop.exhaust(iter(loop.loader)))
     return epochs
 
 
-def checkpoint(case, epoch, given, back):
+def train_and_checkpoint(case, epoch, num_batches, back):
     """Train until num_batches into the given epoch, and return the loader's state and the global RNG states.
 
     Before saving, prefetch `back` extra batches, which state_dict(back=back) must treat as unconsumed.
     """
-    loop = Loop(case)
+    loop = TracingLoop(case)
     loop.build(shardfeed.DataLoader)
     for earlier in range(epoch):
         loop.set_epoch(earlier)
-        loop.finish(iter(loop.loader))
+        loop.exhaust(iter(loop.loader))
     loop.set_epoch(epoch)
     iterator = iter(loop.loader)
-    for _ in range(given):
+    for _ in range(num_batches):
         loop.next(iterator)
     for _ in range(back):
         loop.record("prefetch", lambda: next(iterator))
@@ -654,13 +654,13 @@ def checkpoint(case, epoch, given, back):
 
 
 @pytest.mark.parametrize("seed", range(CASES // 2))
-def test_a_resumed_loop_goes_on_as_if_it_had_not_stopped(seed):
+def test_resume_matches_uninterrupted_run(seed):
     case, rng = choose_case(seed)
     case.rows += 4
-    case.error = OwnError
+    case.error = CustomError
     case.fault = rng.choice([None, None, None, "sample"])
     case.noise = "kept"
-    whole = Loop(case)
+    whole = TracingLoop(case)
     whole.build(shardfeed.DataLoader)
     expected = run_epochs(whole)
 
@@ -677,10 +677,10 @@ def test_a_resumed_loop_goes_on_as_if_it_had_not_stopped(seed):
     # The end of an IterableDataset is only detected by another call to next().
     ended = given == length and (back > 0 or (length > 0 and not case.stream))
     workers = {} if case.stream or ended or may_refuse else rng.choice([{}, choose_workers(rng)])
-    state, generators = checkpoint(case, epoch, given, back)
+    state, generators = train_and_checkpoint(case, epoch, given, back)
     expected = expected[epoch + 1 :] if ended else [expected[epoch][given:], *expected[epoch + 1 :]]
 
-    resumed = Loop(case)
+    resumed = TracingLoop(case)
     resumed.build(shardfeed.DataLoader, **workers)
     set_generators(generators)
     resumed.loader.load_state_dict(state)

@@ -10,8 +10,8 @@ import pytest
 
 torch = pytest.importorskip("torch")
 
-from noisy import Stream, draws, generators, lists, rows_of, seed_all, set_generators
-from test_dataloader_resume import as_rank, state_after, stored, with_state
+from noisy import Stream, draw_from_global_rngs, generators, batches_to_lists, rows_of, seed_all, set_generators
+from test_dataloader_resume import as_rank, state_after, save_and_reload, make_resumed_loader
 from torch.utils.data import IterableDataset, get_worker_info
 from torch.utils.data.datapipes.iter import IterableWrapper
 
@@ -20,7 +20,7 @@ from shardfeed._dataloader.state import typed_json
 from shardfeed._dataloader.state.dataset_state import DatasetState
 
 
-class Stateful(IterableDataset):
+class StatefulDataset(IterableDataset):
     """An IterableDataset with a state_dict, which counts epochs and resets its position after each one."""
 
     def __init__(self, extra=None):
@@ -33,7 +33,7 @@ class Stateful(IterableDataset):
         while self.place < 8 + 3 * worker:
             self.place += 1
             self.reads.value += 1
-            yield numpy.array([1000 * self.passes + 100 * worker + self.place, *draws()])
+            yield numpy.array([1000 * self.passes + 100 * worker + self.place, *draw_from_global_rngs()])
         self.place = 0
         self.passes += 1
 
@@ -44,18 +44,18 @@ class Stateful(IterableDataset):
         self.place, self.passes = state["place"], state["passes"]
 
 
-class Shuffled(Stateful):
+class ShuffledDataset(StatefulDataset):
     """A shuffling dataset whose state_dict omits the shuffle order."""
 
     def __iter__(self):
         order = torch.randperm(9).tolist()
         while self.place < 9:
             self.place += 1
-            yield numpy.array([order[self.place - 1], *draws()])
+            yield numpy.array([order[self.place - 1], *draw_from_global_rngs()])
         self.place = 0
 
 
-class Counted(Stateful):
+class CountingDataset(StatefulDataset):
     """A stateful dataset that uses no random numbers."""
 
     def __iter__(self):
@@ -65,7 +65,7 @@ class Counted(Stateful):
             yield numpy.array([self.place])
 
 
-class WithGenerator(IterableDataset):
+class DatasetWithRng(IterableDataset):
     def __init__(self):
         self.generator = numpy.random.default_rng(0)
 
@@ -73,7 +73,7 @@ class WithGenerator(IterableDataset):
         return iter(self.generator.permutation(9)[:, None])
 
 
-class Plain(IterableDataset):
+class StatelessDataset(IterableDataset):
     def __init__(self, rows=range(12)):
         self.rows = rows
 
@@ -81,92 +81,94 @@ class Plain(IterableDataset):
         return (numpy.array([row]) for row in self.rows)
 
 
-def train(loader, first):
+def train(loader, first_epoch):
     """Yield every batch from first_epoch through epoch 2, with None marking the end of each epoch."""
-    for _ in range(first, 3):
+    for _ in range(first_epoch, 3):
         yield from (batch.tolist() for batch in loader)
         yield None
 
 
-@pytest.mark.parametrize("kind", [Stream, Stateful, Shuffled, WithGenerator, lambda: Stateful(extra=bytes(100_000))])
+@pytest.mark.parametrize(
+    "kind", [Stream, StatefulDataset, ShuffledDataset, DatasetWithRng, lambda: StatefulDataset(extra=bytes(100_000))]
+)
 @pytest.mark.parametrize("workers, persistent", [(0, False), (2, False), (2, True)])
-def test_goes_on_as_if_not_stopped(kind, workers, persistent):
+def test_resume_matches_uninterrupted_run(kind, workers, persistent):
     def start(seed):
         seed_all(seed)
         return DataLoader(kind(), 4, num_workers=workers, persistent_workers=persistent)
 
     loader = start(1)
-    steps, states, loops = zip(*((step, loader.state_dict(), generators()) for step in train(loader, 0)))
+    steps, states, rng_states = zip(*((step, loader.state_dict(), generators()) for step in train(loader, 0)))
     per_epoch = len(steps) // 3
     for done in range(per_epoch, 2 * per_epoch + 1) if workers else range(1, len(steps)):
         loader = start(2)
-        loader.load_state_dict(stored(states[done - 1]))
-        set_generators(loops[done - 1])
+        loader.load_state_dict(save_and_reload(states[done - 1]))
+        set_generators(rng_states[done - 1])
         assert list(train(loader, done // per_epoch)) == list(steps[done:]), f"resumed after {done} steps"
 
 
-def test_state_of_a_resumed_pass():
+def test_resume_twice_in_one_epoch():
     def start():
         return DataLoader(Stream(), 2, num_workers=2)
 
     first, second, third = start(), start(), start()
     batches = iter(first)
-    lists(batches, 3)
+    batches_to_lists(batches, 3)
     second.load_state_dict(first.state_dict())
-    lists(second, 8)
+    batches_to_lists(second, 8)
     third.load_state_dict(second.state_dict(back=1))
-    assert lists(third) == lists(batches)[7:]
+    assert batches_to_lists(third) == batches_to_lists(batches)[7:]
 
 
-def test_generator_that_only_the_dataset_draws_from():
+def test_resume_restores_rngs_used_only_by_dataset():
     loader = DataLoader(Stream(), 2)
     batches = iter(loader)
-    lists(batches, 2)
+    batches_to_lists(batches, 2)
     state = loader.state_dict()
-    rest = lists(batches)
+    rest = batches_to_lists(batches)
     seed_all(5)
-    assert lists(with_state(state, Stream(), 2)) == rest
+    assert batches_to_lists(make_resumed_loader(state, Stream(), 2)) == rest
 
 
-def test_resume_keeps_generators_that_the_dataset_does_not_draw_from():
+def test_resume_does_not_change_rngs_unused_by_dataset():
     seed_all(0)
-    state = state_after(DataLoader(Plain(), 2), 2)
+    state = state_after(DataLoader(StatelessDataset(), 2), 2)
     seed_all(5)
-    want = draws()
+    want = draw_from_global_rngs()
     seed_all(5)
-    assert rows_of(with_state(state, Plain(), 2)) == list(range(4, 12))
-    assert draws() == want
+    assert rows_of(make_resumed_loader(state, StatelessDataset(), 2)) == list(range(4, 12))
+    assert draw_from_global_rngs() == want
 
 
 @pytest.mark.parametrize("taken", [1, 3])
-def test_loop_that_reads_ahead_without_workers(taken):
+def test_resume_with_prefetched_batch_and_no_workers(taken):
     seed_all(0)
-    whole = lists(DataLoader(Stream(), 2))
+    whole = batches_to_lists(DataLoader(Stream(), 2))
     seed_all(0)
     loader = DataLoader(Stream(), 2)
-    lists(loader, taken)
+    batches_to_lists(loader, taken)
     state = loader.state_dict(back=1)
     for _ in range(2):  # the resumed run is interrupted again immediately
         seed_all(5)
-        loader = with_state(state, Stream(), 2)
+        loader = make_resumed_loader(state, Stream(), 2)
         batches = iter(loader)
-        first = lists(batches, 1)
+        first = batches_to_lists(batches, 1)
         state = loader.state_dict(back=1)
-        assert first + lists(batches) == whole[taken - 1 :]
+        assert first + batches_to_lists(batches) == whole[taken - 1 :]
 
 
-def test_worker_that_has_ended():
+def test_resume_after_one_worker_is_exhausted():
     def start():
         return DataLoader(Stream(1), None, num_workers=2)
 
     first, second = start(), start()
     batches = iter(first)
-    lists(batches, 5)
+    batches_to_lists(batches, 5)
     second.load_state_dict(first.state_dict())
-    assert lists(second, 9) == lists(batches)
+    assert batches_to_lists(second, 9) == batches_to_lists(batches)
 
 
-def test_reader_that_rewinds_at_its_end():
+def test_rewinding_iterator_is_not_read_past_its_end():
     class Rewinding(IterableDataset):
         place = 0
 
@@ -184,16 +186,16 @@ def test_reader_that_rewinds_at_its_end():
 
 
 @pytest.mark.filterwarnings("error::UserWarning")
-@pytest.mark.parametrize("kind", [Counted, Stateful])
-def test_own_state_skips_all_but_one_batch(kind):
+@pytest.mark.parametrize("kind", [CountingDataset, StatefulDataset])
+def test_stateful_dataset_rereads_only_one_batch_on_resume(kind):
     loader, data = DataLoader(kind(), 2), kind()
     for _ in zip(range(3), loader):
-        draws()
-    assert rows_of(with_state(loader.state_dict(), data, 2)) == [7, 8]
+        draw_from_global_rngs()
+    assert rows_of(make_resumed_loader(loader.state_dict(), data, 2)) == [7, 8]
     assert data.reads.value == 4
 
 
-class Late(Counted):
+class LaggingStateDataset(CountingDataset):
     """A dataset that advances its position after yielding, so its state_dict is one row behind."""
 
     def __iter__(self):
@@ -202,7 +204,7 @@ class Late(Counted):
             self.place += 1
 
 
-class Wrapper(IterableDataset):
+class HuggingFaceWrapper(IterableDataset):
     """Repeats a Hugging Face IterableDataset forever, and delegates saving and loading state to it."""
 
     def __init__(self, sets_epoch):
@@ -223,54 +225,58 @@ class Wrapper(IterableDataset):
         self.inner.load_state_dict(state)
 
 
-def resumed_and_unbroken(make, stop, workers):
+def read_with_and_without_resume(make_dataset, stop, workers):
     """Checkpoint after `stop` batches, and return the next 10 batches of the resumed and the original run."""
-    loader = DataLoader(make(), 2, num_workers=workers)
+    loader = DataLoader(make_dataset(), 2, num_workers=workers)
     batches = iter(loader)
-    lists(batches, stop)
-    return lists(with_state(stored(loader.state_dict()), make(), 2, num_workers=workers), 10), lists(batches, 10)
+    batches_to_lists(batches, stop)
+    return batches_to_lists(
+        make_resumed_loader(save_and_reload(loader.state_dict()), make_dataset(), 2, num_workers=workers), 10
+    ), batches_to_lists(batches, 10)
 
 
 @pytest.mark.parametrize("workers", [0, 2])
-@pytest.mark.parametrize("make, stop", [(Late, 3), (Late, 6), (lambda: Wrapper(True), 9)])
-def test_wrong_own_state_is_replayed(make, stop, workers):
-    if workers and make is not Late:
+@pytest.mark.parametrize(
+    "make, stop", [(LaggingStateDataset, 3), (LaggingStateDataset, 6), (lambda: HuggingFaceWrapper(True), 9)]
+)
+def test_incorrect_dataset_state_falls_back_to_replay(make, stop, workers):
+    if workers and make is not LaggingStateDataset:
         workers = 1  # all workers share the Hugging Face dataset's epoch
     with pytest.warns(UserWarning, match=r"returned different rows .* its first \d batches are read again"):
-        got, want = resumed_and_unbroken(make, stop, workers)
+        got, want = read_with_and_without_resume(make, stop, workers)
     assert got == want
 
 
 @pytest.mark.filterwarnings("error:.*IterableDataset")
 @pytest.mark.parametrize("workers", [0, 2])
 @pytest.mark.parametrize("stop", [1, 3])
-def test_state_of_a_wrapped_stream_applies_to_one_pass(stop, workers):
-    got, want = resumed_and_unbroken(lambda: Wrapper(False), stop, workers)
+def test_wrapped_huggingface_state_is_applied_only_once(stop, workers):
+    got, want = read_with_and_without_resume(lambda: HuggingFaceWrapper(False), stop, workers)
     assert got == want
 
 
 @pytest.mark.filterwarnings("ignore:.*different rows after load_state_dict")
-def test_refuses_own_state_that_is_ignored():
-    class Deaf(Counted):
+def test_resume_raises_if_dataset_ignores_loaded_state():
+    class IgnoresLoadedState(CountingDataset):
         def load_state_dict(self, state):
             pass
 
     with pytest.raises(ValueError, match="do not match the saved run.*after load_state_dict"):
-        resumed_and_unbroken(Deaf, 3, 0)
+        read_with_and_without_resume(IgnoresLoadedState, 3, 0)
 
 
 @pytest.mark.parametrize("stop", [1, 3])
-def test_batches_that_differ_each_time_go_on_from_own_state(stop):
-    class Stamped(Counted):
+def test_nondeterministic_batches_resume_from_dataset_state(stop):
+    class TimestampedDataset(CountingDataset):
         def __iter__(self):
             return (numpy.array([*row, time.perf_counter_ns()]) for row in super().__iter__())
 
     with pytest.warns(UserWarning, match="was restored from its state_dict"):
-        got, want = resumed_and_unbroken(Stamped, stop, 0)
+        got, want = read_with_and_without_resume(TimestampedDataset, stop, 0)
     assert [batch[0][0] for batch in got] == [batch[0][0] for batch in want]
 
 
-class Tagged(Counted):
+class TaggedDataset(CountingDataset):
     """A dataset whose tag simulates a value that differs between processes, such as the order of a set of strings."""
 
     def __init__(self, tag):
@@ -284,11 +290,11 @@ class Tagged(Counted):
 
 
 @pytest.mark.parametrize("workers", [0, 2])
-def test_values_that_differ_between_processes_go_on_from_own_state(workers):
-    whole = rows_of(DataLoader(Tagged(0), 2, num_workers=workers))
-    state = state_after(DataLoader(Tagged(0), 2, num_workers=workers), 5)
+def test_process_dependent_values_resume_from_dataset_state(workers):
+    whole = rows_of(DataLoader(TaggedDataset(0), 2, num_workers=workers))
+    state = state_after(DataLoader(TaggedDataset(0), 2, num_workers=workers), 5)
     for tag in 1, 2, 3:
-        loader = with_state(stored(state), Tagged(tag), 2, num_workers=workers)
+        loader = make_resumed_loader(save_and_reload(state), TaggedDataset(tag), 2, num_workers=workers)
         with pytest.warns(UserWarning, match="was restored from its state_dict") as caught:
             batches = iter(loader)
         assert not any("returned different rows" in str(each.message) for each in caught)
@@ -297,16 +303,16 @@ def test_values_that_differ_between_processes_go_on_from_own_state(workers):
 
 
 @pytest.mark.filterwarnings("ignore:.*different rows after load_state_dict")
-def test_refuses_wrong_own_state_with_values_that_differ_between_processes():
-    class TaggedLate(Tagged):
+def test_incorrect_state_with_process_dependent_values_raises():
+    class TaggedLaggingDataset(TaggedDataset):
         def __iter__(self):
-            return (numpy.array([*row, self.tag]) for row in Late.__iter__(self))
+            return (numpy.array([*row, self.tag]) for row in LaggingStateDataset.__iter__(self))
 
     with pytest.raises(ValueError, match="do not match the saved run"):
-        iter(with_state(state_after(DataLoader(TaggedLate(0), 2), 3), TaggedLate(1), 2))
+        iter(make_resumed_loader(state_after(DataLoader(TaggedLaggingDataset(0), 2), 3), TaggedLaggingDataset(1), 2))
 
 
-class WithOwnNoise(Counted):
+class DatasetWithUnsavedRng(CountingDataset):
     def __init__(self):
         super().__init__()
         self.generator = numpy.random.default_rng(0)
@@ -315,7 +321,7 @@ class WithOwnNoise(Counted):
         return (numpy.array([*row, self.generator.integers(99)]) for row in super().__iter__())
 
 
-class Restarting(IterableDataset):
+class RestartingDataset(IterableDataset):
     """A dataset that restarts in each epoch, unless a state was loaded.
 
     Its state is missing or stale until the first row is read.
@@ -336,26 +342,26 @@ class Restarting(IterableDataset):
         self.start = state["place"]
 
 
-class EmptyAtFirst(Restarting):
+class InitiallyEmptyStateDataset(RestartingDataset):
     def state_dict(self):
         return super().state_dict() if hasattr(self, "place") else {}
 
 
-def peeked(data):
+def consume_first_row(data):
     next(iter(data))
     return data
 
 
-def rolled_back(data, stop):
+def roll_back_and_reread(data, stop):
     """Checkpoint after `stop` batches, read 3 more, roll back and reread them. Return (reread, original)."""
     loader = DataLoader(data, 2)
     batches = iter(loader)
-    lists(batches, stop)
-    state, loops = stored(loader.state_dict()), generators()
-    want = lists(batches, 3)
+    batches_to_lists(batches, stop)
+    state, rng_states = save_and_reload(loader.state_dict()), generators()
+    want = batches_to_lists(batches, 3)
     loader.load_state_dict(state)
-    set_generators(loops)
-    return lists(loader, 3), want
+    set_generators(rng_states)
+    return batches_to_lists(loader, 3), want
 
 
 @pytest.mark.filterwarnings("error:.*IterableDataset")
@@ -363,30 +369,30 @@ def rolled_back(data, stop):
 @pytest.mark.parametrize(
     "make",
     [
-        Counted,
-        Stateful,
-        WithOwnNoise,
-        Restarting,
-        EmptyAtFirst,
-        lambda: peeked(Counted()),
-        lambda: peeked(Wrapper(False)),
+        CountingDataset,
+        StatefulDataset,
+        DatasetWithUnsavedRng,
+        RestartingDataset,
+        InitiallyEmptyStateDataset,
+        lambda: consume_first_row(CountingDataset()),
+        lambda: consume_first_row(HuggingFaceWrapper(False)),
     ],
 )
-def test_rollback_of_a_used_dataset(make, stop):
-    got, want = rolled_back(make(), stop)
+def test_rollback_repeats_the_same_batches(make, stop):
+    got, want = roll_back_and_reread(make(), stop)
     assert got == want
 
 
 @pytest.mark.filterwarnings("error:.*IterableDataset")
-def test_rollback_with_a_stale_opening_state():
-    got, want = rolled_back(peeked(Restarting()), 1)
+def test_rollback_with_stale_initial_dataset_state():
+    got, want = roll_back_and_reread(consume_first_row(RestartingDataset()), 1)
     assert got == want
     with pytest.warns(UserWarning, match="before the first batch"):
-        got, want = rolled_back(peeked(Restarting()), 0)
+        got, want = roll_back_and_reread(consume_first_row(RestartingDataset()), 0)
     assert got == want
 
 
-class Sticky(IterableDataset):
+class StickyPositionDataset(IterableDataset):
     """A dataset whose state is stale until a row is read, and which keeps a loaded position until the epoch changes."""
 
     epoch = start = place = 0
@@ -410,49 +416,49 @@ class Sticky(IterableDataset):
 
 @pytest.mark.filterwarnings("error:.*IterableDataset")
 @pytest.mark.parametrize("stop", [0, 1])
-def test_a_new_dataset_gets_no_stale_opening_state(stop):
-    loader = DataLoader(Sticky(), 2)
-    lists(loader)
+def test_stale_initial_state_is_not_loaded_into_new_dataset(stop):
+    loader = DataLoader(StickyPositionDataset(), 2)
+    batches_to_lists(loader)
     loader.dataset.set_epoch(1)
     batches = iter(loader)
-    lists(batches, stop)
-    loader = with_state(loader.state_dict(), Sticky(), 2)
+    batches_to_lists(batches, stop)
+    loader = make_resumed_loader(loader.state_dict(), StickyPositionDataset(), 2)
     loader.dataset.set_epoch(1)
     assert rows_of(loader) == list(range(101 + 2 * stop, 113))
 
 
-def test_rollback_to_the_start_warns_if_own_state_is_ignored():
-    data = Tagged(0)
+def test_rollback_to_start_warns_if_dataset_ignores_state():
+    data = TaggedDataset(0)
     data.load_state_dict = lambda state: None
     with pytest.warns(UserWarning, match="before the first batch"):
-        rolled_back(data, 0)
+        roll_back_and_reread(data, 0)
 
 
 @pytest.mark.filterwarnings("error:.*IterableDataset")
 @pytest.mark.parametrize("stop", [0, 1])
-def test_rollback_to_a_state_without_an_opening_state(stop, monkeypatch):
+def test_rollback_to_checkpoint_without_initial_dataset_state(stop, monkeypatch):
     with monkeypatch.context() as patch:  # save the state as earlier releases did
         patch.setattr(DatasetState, "take_for_rewind", lambda self: None)
-        loader = DataLoader(Counted(), 2)
+        loader = DataLoader(CountingDataset(), 2)
         batches = iter(loader)
-        lists(batches, stop)
+        batches_to_lists(batches, stop)
         state = loader.state_dict()
-    loader = DataLoader(Counted(), 2)
+    loader = DataLoader(CountingDataset(), 2)
     for _ in range(2):
         loader.load_state_dict(state)
         assert rows_of(loader) == list(range(2 * stop + 1, 9))
 
 
 @pytest.mark.filterwarnings("error:.*IterableDataset")
-def test_own_state_after_passes_of_one_batch():
-    loader = DataLoader(Counted(), 2)
-    lists(loader, 1)
-    lists(loader, 1)
-    assert rows_of(with_state(loader.state_dict(), Counted(), 2)) == [5, 6, 7, 8]
+def test_resume_after_several_one_batch_iterations():
+    loader = DataLoader(CountingDataset(), 2)
+    batches_to_lists(loader, 1)
+    batches_to_lists(loader, 1)
+    assert rows_of(make_resumed_loader(loader.state_dict(), CountingDataset(), 2)) == [5, 6, 7, 8]
 
 
-def test_passes_that_take_from_one_endless_stream():
-    class Endless(Counted):
+def test_dataset_position_carries_across_epochs_on_same_rank():
+    class Endless(CountingDataset):
         def __iter__(self):
             for _ in range(4):
                 self.place += 1
@@ -460,14 +466,14 @@ def test_passes_that_take_from_one_endless_stream():
 
     with as_rank(0):
         state = state_after(DataLoader(Endless(), 2), None)
-        assert rows_of(with_state(state, Endless(), 2)) == [5, 6, 7, 8]
+        assert rows_of(make_resumed_loader(state, Endless(), 2)) == [5, 6, 7, 8]
     with as_rank(1), pytest.warns(UserWarning, match="restarts from its first epoch"):
-        iter(with_state(state, Endless(), 2))
+        iter(make_resumed_loader(state, Endless(), 2))
 
 
 @pytest.mark.parametrize("name", ["epoch", "hidden"])
-def test_set_epoch_after_a_finished_pass(name):
-    class Epochs(Counted):
+def test_set_epoch_applies_after_resume_between_epochs(name):
+    class Epochs(CountingDataset):
         epoch = property(lambda self: self.passes if name == "epoch" else None)
 
         def set_epoch(self, epoch):
@@ -476,7 +482,7 @@ def test_set_epoch_after_a_finished_pass(name):
         def __iter__(self):
             return (row + 100 * self.passes for row in super().__iter__())
 
-    loader = with_state(state_after(DataLoader(Epochs(), 2), None), Epochs(), 2)
+    loader = make_resumed_loader(state_after(DataLoader(Epochs(), 2), None), Epochs(), 2)
     loader.dataset.set_epoch(1)
     assert rows_of(loader) == list(range(101, 109))
 
@@ -489,33 +495,33 @@ def test_set_epoch_after_a_finished_pass(name):
         lambda rows: types.SimpleNamespace(inner={"rows": rows}),
     ],
 )
-def test_replay_of_objects_is_checked(wrap):
-    first = DataLoader(Plain(), 2, collate_fn=wrap)
+def test_replay_detects_changed_rows_inside_custom_objects(wrap):
+    first = DataLoader(StatelessDataset(), 2, collate_fn=wrap)
     next(iter(first))
-    assert len(list(with_state(first.state_dict(), Plain(), 2, collate_fn=wrap))) == 5
+    assert len(list(make_resumed_loader(first.state_dict(), StatelessDataset(), 2, collate_fn=wrap))) == 5
     with pytest.raises(ValueError, match="do not match"):
-        iter(with_state(first.state_dict(), Plain(range(1, 13)), 2, collate_fn=wrap))
+        iter(make_resumed_loader(first.state_dict(), StatelessDataset(range(1, 13)), 2, collate_fn=wrap))
 
 
-def test_state_that_cannot_be_stored_is_replayed():
-    data = Stateful(extra=object())
-    state = state_after(DataLoader(Stateful(extra=object()), 2), 3)
-    assert rows_of(with_state(state, data, 2)) == [7, 8]
+def test_unserializable_dataset_state_falls_back_to_replay():
+    data = StatefulDataset(extra=object())
+    state = state_after(DataLoader(StatefulDataset(extra=object()), 2), 3)
+    assert rows_of(make_resumed_loader(state, data, 2)) == [7, 8]
     assert data.reads.value == 8
 
 
-def test_module_has_no_place_in_its_state():
-    class Sampling(Plain, torch.nn.Module):
+def test_nn_module_state_dict_is_not_used_as_position():
+    class ModuleDataset(StatelessDataset, torch.nn.Module):
         def __init__(self):
             torch.nn.Module.__init__(self)
-            Plain.__init__(self)
+            StatelessDataset.__init__(self)
 
-    assert rows_of(with_state(state_after(DataLoader(Sampling(), 5), 2), Sampling(), 5)) == [10, 11]
+    assert rows_of(make_resumed_loader(state_after(DataLoader(ModuleDataset(), 5), 2), ModuleDataset(), 5)) == [10, 11]
 
 
 @pytest.mark.parametrize("workers", [0, 2])
 @pytest.mark.parametrize("shuffled", [False, True])
-def test_stream_of_datasets(workers, shuffled):
+def test_huggingface_iterable_dataset_resumes_exactly(workers, shuffled):
     datasets = pytest.importorskip("datasets")
 
     def start():
@@ -527,41 +533,49 @@ def test_stream_of_datasets(workers, shuffled):
 
     loader = start()
     loader.dataset.set_epoch(1)
-    whole = lists(loader)
+    whole = batches_to_lists(loader)
     other = start()
     other.load_state_dict(state_after(loader, 3))
-    assert lists(other) == whole[3:]
-    assert lists(other) == whole
+    assert batches_to_lists(other) == whole[3:]
+    assert batches_to_lists(other) == whole
 
 
 @pytest.mark.parametrize(
     "workers, other, words",
     [
-        (0, lambda: DataLoader(Plain(range(1, 13)), 2), "first 3 batches do not match"),
-        (0, lambda: DataLoader(Plain(range(4)), 2), "first 3 batches do not match"),
-        (0, lambda: DataLoader(Plain(), 3), "first 3 batches do not match"),
-        (2, lambda: DataLoader(Plain(range(1, 13)), 2, num_workers=2), "first 2 batches in worker 0 do not match"),
-        (2, lambda: DataLoader(Plain(), 2, num_workers=1), "num_workers=2, but the loader has num_workers=1"),
+        (0, lambda: DataLoader(StatelessDataset(range(1, 13)), 2), "first 3 batches do not match"),
+        (0, lambda: DataLoader(StatelessDataset(range(4)), 2), "first 3 batches do not match"),
+        (0, lambda: DataLoader(StatelessDataset(), 3), "first 3 batches do not match"),
+        (
+            2,
+            lambda: DataLoader(StatelessDataset(range(1, 13)), 2, num_workers=2),
+            "first 2 batches in worker 0 do not match",
+        ),
+        (
+            2,
+            lambda: DataLoader(StatelessDataset(), 2, num_workers=1),
+            "num_workers=2, but the loader has num_workers=1",
+        ),
         (0, lambda: DataLoader(range(12), 2), "map-style"),
     ],
 )
-def test_refuses_another_replay(workers, other, words):
-    first, second = DataLoader(Plain(), 2, num_workers=workers), other()
+def test_resume_raises_if_dataset_or_options_changed(workers, other, words):
+    first, second = DataLoader(StatelessDataset(), 2, num_workers=workers), other()
     list(zip(range(3), first))
     second.load_state_dict(first.state_dict())
     with pytest.raises(ValueError, match=words):
         iter(second)
 
 
-def test_refuses_if_the_loop_drew_between_the_rows():
+def test_resume_raises_if_training_shares_rng_with_dataset():
     loader = DataLoader(Stream(), 2)
     for _ in zip(range(3), loader):
         torch.rand(())
     with pytest.raises(ValueError, match="set num_workers > 0"):
-        iter(with_state(loader.state_dict(), Stream(), 2))
+        iter(make_resumed_loader(loader.state_dict(), Stream(), 2))
 
 
-def test_state_of_rank_0_on_rank_1():
+def test_rank_0_state_on_rank_1_needs_workers_and_same_seed():
     def start(rank, seed=0, workers=2):
         seed_all(seed)
         return DataLoader(Stream(first=1000 * rank), 2, num_workers=workers)
@@ -569,10 +583,10 @@ def test_state_of_rank_0_on_rank_1():
     with as_rank(0):
         state, alone = state_after(start(0), 3), state_after(start(0, workers=0), 3)
     with as_rank(1):
-        whole = lists(start(1))
+        whole = batches_to_lists(start(1))
         loader = start(1)
         loader.load_state_dict(state)
-        assert lists(loader) == whole[3:]
+        assert batches_to_lists(loader) == whole[3:]
         for seed, workers, saved in (1, 2, state), (0, 0, alone):
             loader = start(1, seed, workers)
             loader.load_state_dict(saved)
@@ -580,7 +594,7 @@ def test_state_of_rank_0_on_rank_1():
                 iter(loader)
 
 
-def test_workers_shuffle_a_datapipe_alike():
+def test_datapipe_shuffle_in_workers_matches_pytorch():
     def rows(loader_class):
         torch.manual_seed(0)
         return list(loader_class(IterableWrapper(range(40)).shuffle().sharding_filter(), None, num_workers=2))
@@ -590,7 +604,7 @@ def test_workers_shuffle_a_datapipe_alike():
     assert ours == rows(torch.utils.data.DataLoader)
 
 
-def test_values_of_a_state_keep_their_types():
+def test_typed_json_round_trip_preserves_types():
     state = {
         (1, "a"): [None, True, 2**70, -0.0, float("inf"), "\ud800é\n", b"\0\xff"],
         "tuple": ((), {"dict": 1}, {1, 2}, frozenset([3])),

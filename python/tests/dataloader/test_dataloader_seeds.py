@@ -10,7 +10,7 @@ import pytest
 
 torch = pytest.importorskip("torch")
 
-from noisy import Noisy, Repeating, draws, generators, lists, noise_of, rows_of, seed_all
+from noisy import Noisy, Repeating, draw_from_global_rngs, generators, batches_to_lists, noise_of, rows_of, seed_all
 from test_dataloader_resume import as_rank
 from torch.utils.data import BatchSampler, ConcatDataset, DistributedSampler, Subset
 
@@ -19,19 +19,19 @@ from shardfeed import DataLoader
 from shardfeed._random.states import get_states, keep_states, set_states
 
 
-def epochs(first=0, seed=0, rank=0, sampler=DistributedSampler, data=None, **options):
+def run_epochs(first=0, seed=0, rank=0, sampler=DistributedSampler, data=None, **options):
     seed_all(seed)
     sampler = sampler(range(22), 2, rank)
     loader = DataLoader(data or Noisy(), batch_sampler=BatchSampler(sampler, 4, False), **options)
     result = []
     for epoch in range(first, 3):
         sampler.set_epoch(epoch)
-        result.append(lists(loader))
-        draws()
+        result.append(batches_to_lists(loader))
+        draw_from_global_rngs()
     return result
 
 
-class Hidden:
+class HiddenEpochSampler:
     """A sampler that has set_epoch, but no epoch attribute."""
 
     def __init__(self, *arguments):
@@ -42,35 +42,37 @@ class Hidden:
         return self.rows()
 
 
-def all_differ(*runs):
+def is_noise_unique(*runs):
     noise = [number for batches in runs for number in noise_of(batches)]
     return len(set(noise)) == len(noise) > 0
 
 
-@pytest.mark.parametrize("sampler", [DistributedSampler, Hidden])
-def test_restart_with_set_epoch_and_other_workers(sampler):
-    whole = epochs(sampler=sampler)
-    assert epochs(1, sampler=sampler, num_workers=2, persistent_workers=True) == whole[1:]
-    assert epochs(2, sampler=sampler, num_workers=1) == epochs(2, sampler=sampler) == whole[2:]
-    assert all_differ(*whole, *epochs(seed=1, sampler=sampler), *epochs(rank=1, sampler=sampler))
+@pytest.mark.parametrize("sampler", [DistributedSampler, HiddenEpochSampler])
+def test_augmentation_depends_on_epoch_but_not_on_workers(sampler):
+    whole = run_epochs(sampler=sampler)
+    assert run_epochs(1, sampler=sampler, num_workers=2, persistent_workers=True) == whole[1:]
+    assert run_epochs(2, sampler=sampler, num_workers=1) == run_epochs(2, sampler=sampler) == whole[2:]
+    assert is_noise_unique(*whole, *run_epochs(seed=1, sampler=sampler), *run_epochs(rank=1, sampler=sampler))
 
 
-def test_seed_of_the_generator():
+def test_generator_argument_overrides_global_seed():
     def run(seed, own):
-        return epochs(seed=seed, generator=torch.Generator().manual_seed(own))
+        return run_epochs(seed=seed, generator=torch.Generator().manual_seed(own))
 
     assert run(0, 5) == run(1, 5)
-    assert all_differ(*run(0, 5), *run(0, 6))
+    assert is_noise_unique(*run(0, 5), *run(0, 6))
 
 
 @pytest.mark.parametrize("options", [{}, {"num_workers": 1, "persistent_workers": True}])
 @pytest.mark.parametrize("sampler", [[3, 3, 3, 3], DistributedSampler(range(4), 1, 0, shuffle=False)])
-def test_repeated_rows_and_passes_differ(sampler, options):
+def test_repeated_rows_and_epochs_get_different_seeds(sampler, options):
     loader = DataLoader(Noisy(), 2, sampler=sampler, **options)
-    assert all_differ(lists(loader), lists(loader), lists(DataLoader(Noisy(), 2, sampler=sampler)))
+    assert is_noise_unique(
+        batches_to_lists(loader), batches_to_lists(loader), batches_to_lists(DataLoader(Noisy(), 2, sampler=sampler))
+    )
 
 
-def test_subclass_with_an_endless_sampler():
+def test_subclass_with_infinite_sampler_gets_same_seeds():
     class Endless(DataLoader):
         def __init__(self, sampler):
             super().__init__(Noisy(), batch_sampler=Repeating(BatchSampler(sampler, 4, False)))
@@ -86,40 +88,40 @@ def test_subclass_with_an_endless_sampler():
         seed_all(0)
         sampler = DistributedSampler(range(22), 2, 0)
         loader = Endless(sampler)
-        return [(sampler.set_epoch(epoch), lists(loader))[1] for epoch in range(first, 3)]
+        return [(sampler.set_epoch(epoch), batches_to_lists(loader))[1] for epoch in range(first, 3)]
 
-    assert run(0) == epochs()
-    assert run(2) == epochs(2)
+    assert run(0) == run_epochs()
+    assert run(2) == run_epochs(2)
 
 
 def test_ranks_share_seeds_only_if_they_share_rows():
     def run(rank, data, **options):
         seed_all(0)
         with as_rank(rank):
-            return lists(DataLoader(data, 4, **options))
+            return batches_to_lists(DataLoader(data, 4, **options))
 
     assert run(0, Noisy()) == run(1, Noisy())  # required for tensor parallelism
-    assert all_differ(run(0, Subset(Noisy(), range(0, 22, 2))), run(1, Subset(Noisy(), range(1, 22, 2))))
-    assert all_differ(run(0, Noisy(), sampler=range(8)), run(1, Noisy(), sampler=range(8, 16)))
-    assert all_differ(*(run(rank, Noisy(), num_workers=1, worker_init_fn=int) for rank in (0, 1)))
+    assert is_noise_unique(run(0, Subset(Noisy(), range(0, 22, 2))), run(1, Subset(Noisy(), range(1, 22, 2))))
+    assert is_noise_unique(run(0, Noisy(), sampler=range(8)), run(1, Noisy(), sampler=range(8, 16)))
+    assert is_noise_unique(*(run(rank, Noisy(), num_workers=1, worker_init_fn=int) for rank in (0, 1)))
     same_rows = [DistributedSampler([0], 2, rank) for rank in (0, 1)]
-    assert all_differ(*(run(0, Noisy(), sampler=sampler) for sampler in same_rows))
+    assert is_noise_unique(*(run(0, Noisy(), sampler=sampler) for sampler in same_rows))
 
 
 @pytest.mark.parametrize("normals", [0, 1])
-def test_loop_draws_as_with_workers_of_torch(normals):
+def test_training_loop_rng_matches_pytorch_with_workers(normals):
     def run(kind, workers):
         seed_all(3)
         numpy.random.standard_normal(normals)
         loader = kind(Noisy(), 8, shuffle=True, num_workers=workers)
-        return [(rows_of([batch]), draws()) for _ in range(2) for batch in loader]
+        return [(rows_of([batch]), draw_from_global_rngs()) for _ in range(2) for batch in loader]
 
     assert run(DataLoader, 0) == run(torch.utils.data.DataLoader, 1)
 
 
 @pytest.mark.parametrize("before", [0, 1])
 @pytest.mark.parametrize("between", [0, 1, 2, 701])
-def test_kept_states_come_back_with_their_left_normal_numbers(before, between):
+def test_keep_states_restores_cached_gaussian_values(before, between):
     def normals(count):
         return [(random.gauss(0, 1), numpy.random.standard_normal(), torch.randn(()).item()) for _ in range(count)]
 
@@ -133,7 +135,7 @@ def test_kept_states_come_back_with_their_left_normal_numbers(before, between):
     assert normals(3) == wanted
 
 
-def test_sampler_that_shuffles_to_find_its_length():
+def test_state_dict_keeps_order_if_sampler_shuffles_in_len():
     class Buckets:
         def __iter__(self):
             return iter(numpy.random.permutation(20).reshape(5, 4).tolist())
@@ -150,7 +152,7 @@ def test_sampler_that_shuffles_to_find_its_length():
 
 
 @pytest.mark.parametrize("bits", [numpy.random.MT19937, numpy.random.PCG64])
-def test_states_as_numpy_saves_them(bits):
+def test_rng_states_round_trip_for_numpy_bit_generators(bits):
     before = numpy.random.get_bit_generator()
     numpy.random.set_bit_generator(bits(1))
     try:
@@ -159,45 +161,50 @@ def test_states_as_numpy_saves_them(bits):
             slow = numpy.random.get_state(legacy=False)
             states = get_states()
             assert repr(numpy.random.get_state(legacy=False)) == repr(slow)
-            want = draws() + draws()
+            want = draw_from_global_rngs() + draw_from_global_rngs()
             seed_all(9)
             set_states(states)
             assert get_states() == states
-            assert draws() + draws() == want
+            assert draw_from_global_rngs() + draw_from_global_rngs() == want
     finally:
         numpy.random.set_bit_generator(before)
 
 
-def documented(text):
+def expected_random_numbers(key):
     """Return the first Python, NumPy and torch random numbers expected for a seed key.
 
     The seeds are derived as documented in _dataloader/seeding/batch_seeds.py.
     """
-    of_random, of_torch, of_numpy, _ = struct.unpack("<QQII", hashlib.blake2b(text.encode(), digest_size=24).digest())
-    generator = torch.Generator().manual_seed(of_torch % 2**63)
+    python_seed, torch_seed, numpy_seed, _ = struct.unpack(
+        "<QQII", hashlib.blake2b(key.encode(), digest_size=24).digest()
+    )
+    generator = torch.Generator().manual_seed(torch_seed % 2**63)
     return [
-        random.Random(of_random).random(),
-        numpy.random.RandomState(of_numpy).standard_normal(),
+        random.Random(python_seed).random(),
+        numpy.random.RandomState(numpy_seed).standard_normal(),
         torch.rand((), generator=generator).item(),
     ]
 
 
-def test_stored_seed_of_a_batch():
+def test_batch_seed_matches_documented_derivation():
     seed_all(7)
     sampler = DistributedSampler(range(22), 2, 1, shuffle=False)
     sampler.set_epoch(4)
     checksum = zlib.crc32(struct.pack("<2q", 5, 7))
-    assert lists(DataLoader(Noisy(), 2, sampler=sampler))[1][0] == [5, *documented(f"7 4 0 1 1 batch {checksum}")]
+    assert batches_to_lists(DataLoader(Noisy(), 2, sampler=sampler))[1][0] == [
+        5,
+        *expected_random_numbers(f"7 4 0 1 1 batch {checksum}"),
+    ]
 
 
 @pytest.mark.parametrize("workers", [0, 1])
 @pytest.mark.parametrize("wrap", ["", "concat", "subset"])
-def test_stored_seed_of_each_image(wrap, workers, tmp_path):
+def test_per_image_seed_matches_documented_derivation(wrap, workers, tmp_path):
     folder = pytest.importorskip("torchvision.datasets").ImageFolder
     (tmp_path / "a").mkdir()
     for n in range(4):
         (tmp_path / f"a/{n}.jpg").touch()
-    data, shard = folder(tmp_path, lambda _: numpy.array(draws()), loader=str), "0"
+    data, shard = folder(tmp_path, lambda _: numpy.array(draw_from_global_rngs()), loader=str), "0"
     if wrap:
         data = ConcatDataset([data])
     if wrap == "subset":
@@ -205,30 +212,30 @@ def test_stored_seed_of_each_image(wrap, workers, tmp_path):
     seed_all(7)
     loader = DataLoader(data, 2, sampler=DistributedSampler(data, 1, 0, shuffle=False), num_workers=workers)
     got = [sample for images, _ in loader for sample in images.tolist()]
-    assert got == [documented(f"7 0 0 {shard} {row // 2} {row % 2} {row}") for row in range(4)]
+    assert got == [expected_random_numbers(f"7 0 0 {shard} {row // 2} {row % 2} {row}") for row in range(4)]
 
 
-def test_collator_and_getitems_are_seeded():
-    class Together(Noisy):
+def test_collate_fn_and_getitems_are_seeded():
+    class BatchedDataset(Noisy):
         def __getitems__(self, rows):
-            return [[row, *draws()] for row in rows]
+            return [[row, *draw_from_global_rngs()] for row in rows]
 
     def collate(samples):
-        return torch.tensor([*samples, [0, *draws()]], dtype=torch.float64)
+        return torch.tensor([*samples, [0, *draw_from_global_rngs()]], dtype=torch.float64)
 
-    data = Subset(Together(), range(22))
-    assert epochs(1, data=data, collate_fn=collate, num_workers=2) == epochs(data=data, collate_fn=collate)[1:]
-    assert all_differ(*epochs(data=data, collate_fn=collate))
+    data = Subset(BatchedDataset(), range(22))
+    assert run_epochs(1, data=data, collate_fn=collate, num_workers=2) == run_epochs(data=data, collate_fn=collate)[1:]
+    assert is_noise_unique(*run_epochs(data=data, collate_fn=collate))
 
 
-def test_collator_of_a_tensor_dataset_is_seeded():
+def test_collate_fn_is_seeded_for_tensor_dataset():
     data = torch.utils.data.TensorDataset(torch.arange(22))
-    assert epochs(data=data, collate_fn=lambda _: torch.rand(2))[2:] == epochs(
+    assert run_epochs(data=data, collate_fn=lambda _: torch.rand(2))[2:] == run_epochs(
         2, data=data, collate_fn=lambda _: torch.rand(2), num_workers=1
     )
 
 
-def test_seeds_that_the_code_can_read():
+def test_seeds_visible_to_dataset_differ_between_batches():
     class Seeds(Noisy):
         def __getitem__(self, row):
             return torch.initial_seed(), shardfeed.sample_seed()
@@ -240,7 +247,7 @@ def test_seeds_that_the_code_can_read():
         shardfeed.sample_seed()
 
 
-class Own(Noisy):
+class DatasetWithRng(Noisy):
     def __init__(self):
         super().__init__()
         self.generator = numpy.random.default_rng(0)
@@ -250,16 +257,16 @@ class Own(Noisy):
 
 
 @pytest.mark.parametrize("workers", [0, 2])
-def test_warns_of_a_generator_that_is_not_seeded(workers):
+def test_warns_once_if_dataset_has_private_rng(workers):
     with pytest.warns(UserWarning, match="its own random number generator") as caught:
-        loader = DataLoader(Own(), 2, num_workers=workers)
-        lists(loader)
-        lists(loader)
+        loader = DataLoader(DatasetWithRng(), 2, num_workers=workers)
+        batches_to_lists(loader)
+        batches_to_lists(loader)
     assert len(caught) == 1
 
 
 @pytest.mark.filterwarnings("error")
-def test_albumentations():
+def test_albumentations_transforms_are_seeded():
     library = pytest.importorskip("albumentations")
 
     class Flipped(Noisy):
@@ -268,19 +275,19 @@ def test_albumentations():
         def __getitem__(self, row):
             return self.flips(image=numpy.arange(4, dtype="uint8").reshape(2, 2, 1))["image"][0, 0, 0]
 
-    whole = epochs(data=Flipped())
-    assert epochs(1, data=Flipped(), num_workers=2) == whole[1:]
+    whole = run_epochs(data=Flipped())
+    assert run_epochs(1, data=Flipped(), num_workers=2) == whole[1:]
     assert whole[0] != whole[1]
     # All four corners occur only if the two flips are independent.
     assert {corner for batches in whole for batch in batches for corner in batch} == {0, 1, 2, 3}
 
-    class Making(Flipped):
+    class RebuildsTransform(Flipped):
         flips = property(
             lambda self: library.Compose([library.HorizontalFlip(), library.OneOf([library.VerticalFlip()])])
         )
 
-    many = ConcatDataset([Flipped(0) for _ in range(100)] + [Making()])
-    assert epochs(data=many) == whole
+    many = ConcatDataset([Flipped(0) for _ in range(100)] + [RebuildsTransform()])
+    assert run_epochs(data=many) == whole
 
     class Paired(Flipped):
         def __getitem__(self, row):
@@ -297,7 +304,7 @@ def test_albumentations():
     # The original RNG is used while no sample is being loaded.
     assert Flipped.flips.py_random is vars(Flipped.flips)["py_random"]
 
-    class Flowing(torch.utils.data.IterableDataset):
+    class FlippedIterable(torch.utils.data.IterableDataset):
         rows = Flipped()
 
         def __iter__(self):
@@ -306,8 +313,8 @@ def test_albumentations():
     def stream(rank):
         seed_all(0)
         with as_rank(rank):
-            loader = DataLoader(Flowing(), 11)
-            return [tuple(batch) for _ in range(2) for batch in lists(loader)]
+            loader = DataLoader(FlippedIterable(), 11)
+            return [tuple(batch) for _ in range(2) for batch in batches_to_lists(loader)]
 
     assert stream(0) == stream(0)
     assert len({*stream(0), *stream(1)}) == 8

@@ -41,7 +41,7 @@ class ReadAheadRows(Rows):
 
 
 @pytest.mark.parametrize("kind", [Rows, BatchedRows, ReadAheadRows])
-def test_next_good_row_replaces_a_bad_one_up_to_the_limit(kind):
+def test_bad_row_is_replaced_by_next_good_row_up_to_limit(kind):
     dataset = kind(dict.fromkeys([BAD, BAD + 1, ROWS - 1], "raise"))
     in_loop, in_workers = (samples_of(seeded_loader(dataset, 4, n, shuffle=True, skip_bad=3)) for n in (0, 2))
     assert in_loop == in_workers
@@ -58,7 +58,7 @@ def test_each_bad_row_is_counted_and_reported_once():
     assert loader.stats()["skipped_rows"] == 1
 
 
-def test_handwritten_fallback_is_reproducible():
+def test_random_fallback_in_getitem_is_reproducible():
     class Fallback(Rows):
         def __getitem__(self, index):
             return self[random.randrange(ROWS)] if index % 7 == 0 else super().__getitem__(index)
@@ -90,7 +90,7 @@ def test_replacement_is_one_of_the_samplers_rows(sampler, replacement, fault):
         data.DistributedSampler(range(41), 2, 1, shuffle=False, drop_last=True),
     ],
 )
-def test_replacement_wraps_around_before_the_rows_that_the_sampler_omits(sampler):
+def test_replacement_avoids_rows_that_sampler_omits(sampler):
     loader = seeded_loader(Rows({39: "raise"}), 4, 0, sampler=sampler, skip_bad=1)
     assert sorted(rows_of(loader)) == sorted(0 if row == 39 else row for row in sampler)
 
@@ -114,7 +114,7 @@ def test_composite_indices_are_replaced_and_counted_once(index_of):
 
 
 @pytest.mark.parametrize("library", [numpy, torch])
-def test_getitems_gets_the_batch_samplers_type_for_replacements_too(library):
+def test_getitems_receives_same_index_type_for_replacements(library):
     class NeedsArrays(BatchedRows):
         def __getitems__(self, indices):
             return super().__getitems__(indices.tolist())
@@ -123,7 +123,7 @@ def test_getitems_gets_the_batch_samplers_type_for_replacements_too(library):
     assert rows_of(loader) == [0, 2, 2]
 
 
-def test_replacement_stays_in_its_bucket():
+def test_replacement_comes_from_same_bucket():
     buckets = [list(range(start, ROWS, 16)) for start in range(16)]
     loader = seeded_loader(Rows({BAD: "raise"}), 1, batch_sampler=buckets, skip_bad=1)
     assert rows_of(loader) == [53 if row == BAD else row for bucket in buckets for row in bucket]
@@ -138,13 +138,13 @@ def test_replacement_has_the_type_of_the_samplers_indices():
     assert rows_of(loader) == [0, 2, 2]
 
 
-def test_shuffling_stateful_dataloader_replaces_a_batch_of_one_row():
+def test_stateful_dataloader_replaces_row_with_batch_size_1():
     loader = StatefulDataLoader(Rows({BAD: "raise"}), shuffle=True, skip_bad=1)
     assert sorted(rows_of(loader)) == torch_rows({BAD: BAD + 1})
 
 
 @pytest.mark.parametrize("workers", [2, "auto"])
-def test_persistent_workers_follow_a_change_of_the_samplers_rows(workers):
+def test_persistent_workers_see_updated_sampler_indices(workers):
     sampler = data.SubsetRandomSampler([1, 2, 3])
     with seeded_loader(Rows({1: "raise"}), 4, workers, sampler=sampler, persistent_workers=True, skip_bad=1) as loader:
         assert sorted(rows_of(loader)) == [2, 2, 3]
@@ -152,7 +152,7 @@ def test_persistent_workers_follow_a_change_of_the_samplers_rows(workers):
         assert sorted(rows_of(loader)) == [5, 5, 6]
 
 
-def test_fatal_rows_are_replaced_like_rows_that_raise_and_resume_exactly():
+def test_crashing_and_hanging_rows_are_replaced_and_resumable():
     faults = {36: "SIGSEGV", 37: "SIGABRT", 38: "SIGFPE", 50: "hang"}
     options = {"restart_workers": True, "skip_bad": 4, "timeout": TIMEOUT}
     loader = seeded_loader(Rows(faults), **options)
@@ -173,12 +173,12 @@ def test_fatal_rows_are_replaced_like_rows_that_raise_and_resume_exactly():
 
 
 @pytest.mark.parametrize("fault, error", [("outage", OSError), ("SIGKILL", RuntimeError), ("SIGBUS", RuntimeError)])
-def test_machine_failures_make_no_row_bad(fault, error):
+def test_machine_failures_are_not_treated_as_bad_rows(fault, error):
     with pytest.raises(error, match="row 37"):
         list(seeded_loader(Rows({BAD: fault}), restart_workers=True, skip_bad=9))
 
 
-def test_storage_that_is_frozen_for_two_timeouts_makes_no_row_bad(tmp_path):
+def test_temporary_storage_hang_does_not_skip_rows(tmp_path):
     def freeze_first_two_workers(worker):
         if is_first_time(tmp_path / "first") or is_first_time(tmp_path / "second"):
             data.get_worker_info().dataset.faults = dict.fromkeys(range(ROWS), "hang")
@@ -203,7 +203,7 @@ def test_error_says_why_a_row_cannot_be_replaced(dataset, options, reason):
         list(seeded_loader(dataset, restart_workers=True, skip_bad=100, **options))
 
 
-def test_row_that_a_thread_has_misread_is_not_bad():
+def test_row_corrupted_by_read_ahead_thread_is_not_skipped():
     class Unsafe(Rows):
         @read_ahead
         def read(self, index):

@@ -20,7 +20,7 @@ ROWS = list(range(18))
 EPOCHS = 3
 
 
-class Counting:
+class StatefulSampler:
     """A sampler whose state_dict contains its epoch and its position."""
 
     def __init__(self):
@@ -61,19 +61,19 @@ KINDS = {
     },
     "distributed": lambda: {"sampler": DistributedSampler(ROWS, 2, 1)},
     "stateful": lambda: {"sampler": their_samplers.StatefulDistributedSampler(ROWS, 2, 1)},
-    "own": lambda: {"sampler": Counting(), "batch_size": 3},
+    "own": lambda: {"sampler": StatefulSampler(), "batch_size": 3},
 }
 PERSISTENT = {"num_workers": 1, "persistent_workers": True, "snapshot_every_n_steps": 4}
 
 
-def stored(state):
+def save_and_reload(state):
     file = io.BytesIO()
     torch.save(state, file)
     file.seek(0)
     return torch.load(file, weights_only=True)
 
 
-def run(loader, first_epoch=0):
+def train_with_checkpoints(loader, first_epoch=0):
     """Train, and return lists of (epoch, batch) pairs and of (state, epoch, batches consumed) checkpoints."""
     batches, states = [], []
     for epoch in range(first_epoch, EPOCHS):
@@ -88,7 +88,7 @@ def run(loader, first_epoch=0):
     return batches, states
 
 
-def state_after_two(dataset=ROWS, batch_size=4, **options):
+def torchdata_state_after_two_batches(dataset=ROWS, batch_size=4, **options):
     loader = theirs.StatefulDataLoader(dataset, batch_size, **options)
     iterator = iter(loader)
     next(iterator)
@@ -100,29 +100,31 @@ def state_after_two(dataset=ROWS, batch_size=4, **options):
     ("kind", "workers"),
     [*((kind, {}) for kind in KINDS), ("generator", {"num_workers": 1}), ("shuffle", PERSISTENT), ("own", PERSISTENT)],
 )
-def test_rows_are_those_of_an_unbroken_run_of_torchdata(kind, workers):
-    def new(cls, seed, state=None):
+def test_fresh_and_resumed_runs_match_torchdata(kind, workers):
+    def make_loader(cls, seed, state=None):
         torch.manual_seed(seed)
         loader = cls(ROWS, **{"batch_size": 4, **KINDS[kind](), **workers})
-        loader.load_state_dict(stored(state or {}))
+        loader.load_state_dict(save_and_reload(state or {}))
         return loader
 
-    want, states = run(new(theirs.StatefulDataLoader, 0))
-    assert run(new(StatefulDataLoader, 0))[0] == want
+    want, states = train_with_checkpoints(make_loader(theirs.StatefulDataLoader, 0))
+    assert train_with_checkpoints(make_loader(StatefulDataLoader, 0))[0] == want
     per_epoch = len(states) // EPOCHS
     for number in 0, per_epoch + 1, 2 * per_epoch - 3, 2 * per_epoch - 2, 2 * per_epoch - 1:
         state, epoch, done = states[number]
-        got, ours = run(new(StatefulDataLoader, 1, state), epoch)
+        got, ours = train_with_checkpoints(make_loader(StatefulDataLoader, 1, state), epoch)
         assert got == want[done:], f"resumed from torchdata checkpoint {number}"
         state, _, more = ours[1]
         rest = want[done + more :]
-        assert run(new(StatefulDataLoader, 2, state), rest[0][0])[0] == rest, f"second resume, checkpoint {number}"
+        assert train_with_checkpoints(make_loader(StatefulDataLoader, 2, state), rest[0][0])[0] == rest, (
+            f"second resume, checkpoint {number}"
+        )
 
 
-def test_other_ranks_after_the_switch():
+def test_world_size_can_change_after_migrating_from_torchdata():
     rows = range(36)
     loader = StatefulDataLoader(rows, 3, sampler=DistributedSampler(rows, 2, 0))
-    loader.load_state_dict(state_after_two(rows, 3, sampler=DistributedSampler(rows, 2, 0)))
+    loader.load_state_dict(torchdata_state_after_two_batches(rows, 3, sampler=DistributedSampler(rows, 2, 0)))
     next(iter(loader))
     for rank in range(3):
         resumed = StatefulDataLoader(rows, 2, sampler=DistributedSampler(rows, 3, rank))
@@ -130,9 +132,9 @@ def test_other_ranks_after_the_switch():
         assert torch.cat(list(resumed)).tolist() == list(DistributedSampler(rows, 3, rank))[6:]
 
 
-def test_a_pickle_keeps_a_loaded_state():
+def test_pickling_preserves_loaded_state():
     loader = StatefulDataLoader(ROWS, 4)
-    loader.load_state_dict(state_after_two())
+    loader.load_state_dict(torchdata_state_after_two_batches())
     assert torch.cat(list(pickle.loads(pickle.dumps(loader)))).tolist() == ROWS[8:]
 
 
@@ -162,45 +164,45 @@ class Stream(torch.utils.data.IterableDataset):
         ({"sampler": WithState(ROWS)}, {"sampler": WithState(ROWS)}, "the position of WithState"),
     ],
 )
-def test_refusals(then, now, message):
-    state = state_after_two(**then)
+def test_incompatible_torchdata_states_raise(then, now, message):
+    state = torchdata_state_after_two_batches(**then)
     loader = StatefulDataLoader(ROWS, 4, **now)
     with pytest.raises(ValueError, match=message):
         loader.load_state_dict(state)
         iter(loader)
 
 
-def test_dataloader_names_the_class_that_shuffles_as_torchdata():
+def test_shuffled_torchdata_state_requires_stateful_dataloader():
     with pytest.raises(ValueError, match=r"Use shardfeed\.StatefulDataLoader"):
-        shardfeed.DataLoader(ROWS, 4, shuffle=True).load_state_dict(state_after_two(shuffle=True))
+        shardfeed.DataLoader(ROWS, 4, shuffle=True).load_state_dict(torchdata_state_after_two_batches(shuffle=True))
 
 
-def test_a_dataset_with_a_state_gets_a_warning():
+def test_warns_that_dataset_state_is_not_saved():
     with pytest.warns(UserWarning, match="does not save the state_dict"):
         StatefulDataLoader(WithState(ROWS))
 
 
-def test_batches_out_of_order_are_refused():
+def test_torchdata_state_with_in_order_false_raises():
     loader = StatefulDataLoader(ROWS, 4, num_workers=2)
     loader.in_order = False
-    loader.load_state_dict(state_after_two())
+    loader.load_state_dict(torchdata_state_after_two_batches())
     with pytest.raises(ValueError, match="in_order=False"):
         iter(loader)
 
 
-def test_a_state_that_is_loaded_after_iter():
+def test_state_loaded_after_iter_applies_only_before_first_batch():
     loader = StatefulDataLoader(ROWS, 4)
     batches = iter(loader)
-    loader.load_state_dict(state_after_two())
+    loader.load_state_dict(torchdata_state_after_two_batches())
     assert next(batches).tolist() == ROWS[8:12]
-    loader.load_state_dict(state_after_two())
+    loader.load_state_dict(torchdata_state_after_two_batches())
     with pytest.raises(RuntimeError, match="load_state_dict"):
         next(batches)
 
 
 @pytest.mark.parametrize("workers", [0, 1])
 @pytest.mark.parametrize("epoch_of_program", [None, 0, 3])
-def test_the_epoch_in_a_state_of_a_distributed_sampler(workers, epoch_of_program):
+def test_sampler_epoch_is_restored_from_torchdata_state(workers, epoch_of_program):
     """Loading a checkpoint restores the sampler's epoch, which torchdata saves in versions after 0.11."""
     torchdata = pytest.importorskip("torchdata.stateful_dataloader")
     kind = torchdata.sampler.StatefulDistributedSampler
@@ -208,11 +210,11 @@ def test_the_epoch_in_a_state_of_a_distributed_sampler(workers, epoch_of_program
     theirs.sampler.set_epoch(3)
     batches = iter(theirs)
     next(batches)
-    state, right = theirs.state_dict(), [batch.tolist() for batch in batches]
+    state, expected = theirs.state_dict(), [batch.tolist() for batch in batches]
     main = state["_snapshot"]["_main_snapshot"] if workers else state
     main["_sampler_iter_state"]["sampler_state"]["epoch"] = 3
 
-    def resumed(epoch):
+    def resume_at_epoch(epoch):
         ours = StatefulDataLoader(range(20), 2, sampler=kind(range(20), 1, 0), num_workers=workers)
         ours.load_state_dict(state)
         assert ours.sampler.epoch == 3
@@ -220,7 +222,7 @@ def test_the_epoch_in_a_state_of_a_distributed_sampler(workers, epoch_of_program
             ours.sampler.set_epoch(epoch)
         return [batch.tolist() for batch in ours]
 
-    assert resumed(epoch_of_program) == right
+    assert resume_at_epoch(epoch_of_program) == expected
     theirs.sampler.set_epoch(4)
     with pytest.warns(UserWarning, match="rest of epoch 3 is skipped"):
-        assert resumed(4) == [batch.tolist() for batch in theirs]
+        assert resume_at_epoch(4) == [batch.tolist() for batch in theirs]

@@ -14,12 +14,12 @@ from shardfeed._dataloader.map_style import map_reader
 ROWS = 40
 
 
-def numbers(*shape, dtype=torch.float32):
+def make_tensor(*shape, dtype=torch.float32):
     return torch.arange(ROWS * int(numpy.prod(shape))).reshape(ROWS, *shape).to(dtype)
 
 
-def plain():
-    return TensorDataset(numbers(784), numbers(dtype=torch.int64))
+def make_dataset():
+    return TensorDataset(make_tensor(784), make_tensor(dtype=torch.int64))
 
 
 @pytest.fixture
@@ -36,7 +36,7 @@ def gathered(monkeypatch):
     return notes
 
 
-def compare(dataset, **options):
+def assert_matches_pytorch(dataset, **options):
     def batches(kind):
         seeded = {"generator": torch.Generator().manual_seed(1), "batch_size": 16, "shuffle": True}
         return list(kind(dataset, **(options if "batch_sampler" in options else {**seeded, **options})))
@@ -52,25 +52,29 @@ def compare(dataset, **options):
 
 
 GATHERED = {
-    "plain": plain,
+    "plain": make_dataset,
     "types": lambda: TensorDataset(
-        *(numbers(600, dtype=t) for t in (torch.bool, torch.uint8, torch.bfloat16, torch.float64, torch.complex64))
+        *(make_tensor(600, dtype=t) for t in (torch.bool, torch.uint8, torch.bfloat16, torch.float64, torch.complex64))
     ),
-    "no values": lambda: TensorDataset(numbers(0), numbers(3, 0)),
-    "views": lambda: TensorDataset(numbers(700)[:, 1::2], numbers(20, 30).transpose(1, 2), numbers(1).expand(-1, 500)),
-    "images": lambda: TensorDataset(numbers(3, 16, 16)),
-    "list": lambda: Subset(plain(), list(range(39, 3, -1))),
-    "nested": lambda: Subset(Subset(Subset(plain(), torch.arange(ROWS).flip(0)), numpy.arange(2, 38)), range(1, 30)),
-    "negative rows": lambda: Subset(plain(), range(-1, -20, -1)),
-    "split": lambda: torch.utils.data.random_split(plain(), [30, 10])[0],
+    "no values": lambda: TensorDataset(make_tensor(0), make_tensor(3, 0)),
+    "views": lambda: TensorDataset(
+        make_tensor(700)[:, 1::2], make_tensor(20, 30).transpose(1, 2), make_tensor(1).expand(-1, 500)
+    ),
+    "images": lambda: TensorDataset(make_tensor(3, 16, 16)),
+    "list": lambda: Subset(make_dataset(), list(range(39, 3, -1))),
+    "nested": lambda: Subset(
+        Subset(Subset(make_dataset(), torch.arange(ROWS).flip(0)), numpy.arange(2, 38)), range(1, 30)
+    ),
+    "negative rows": lambda: Subset(make_dataset(), range(-1, -20, -1)),
+    "split": lambda: torch.utils.data.random_split(make_dataset(), [30, 10])[0],
 }
 
 
 @pytest.mark.parametrize("name", GATHERED)
-def test_gathers(name, gathered):
-    compare(GATHERED[name]())
+def test_supported_datasets_use_fast_path(name, gathered):
+    assert_matches_pytorch(GATHERED[name]())
     assert gathered and all(gathered)
-    compare(GATHERED[name](), num_workers=1)
+    assert_matches_pytorch(GATHERED[name](), num_workers=1)
 
 
 class Doubled(TensorDataset):
@@ -78,38 +82,38 @@ class Doubled(TensorDataset):
         return tuple(2 * value for value in super().__getitem__(row))
 
 
-def with_batches():
-    dataset = plain()
+def make_dataset_with_getitems():
+    dataset = make_dataset()
     dataset.__getitems__ = lambda rows: [(torch.tensor(-row),) for row in rows]
     return dataset
 
 
 BY_ROW = {
-    "subclass": lambda: Doubled(numbers(3)),
-    "own __getitems__": with_batches,
-    "gradients": lambda: TensorDataset(numbers(3).requires_grad_()),
-    "channels last": lambda: TensorDataset(numbers(8, 8, 3).permute(0, 3, 1, 2)),
-    "rows of rows": lambda: Subset(plain(), torch.arange(ROWS).reshape(-1, 2)),
-    "masks": lambda: Subset(plain(), [True] * 20),
+    "subclass": lambda: Doubled(make_tensor(3)),
+    "own __getitems__": make_dataset_with_getitems,
+    "gradients": lambda: TensorDataset(make_tensor(3).requires_grad_()),
+    "channels last": lambda: TensorDataset(make_tensor(8, 8, 3).permute(0, 3, 1, 2)),
+    "rows of rows": lambda: Subset(make_dataset(), torch.arange(ROWS).reshape(-1, 2)),
+    "masks": lambda: Subset(make_dataset(), [True] * 20),
 }
 
 
 @pytest.mark.parametrize("name", BY_ROW)
-def test_reads_others_by_row(name, gathered):
-    compare(BY_ROW[name]())
+def test_unsupported_datasets_are_read_row_by_row(name, gathered):
+    assert_matches_pytorch(BY_ROW[name]())
     assert not any(gathered)
 
 
-def test_follows_a_patched_method(monkeypatch):
+def test_patched_getitem_is_respected(monkeypatch):
     original = TensorDataset.__getitem__
     monkeypatch.setattr(TensorDataset, "__getitem__", functools.wraps(original)(lambda self, row: original(self, 0)))
-    compare(plain())
+    assert_matches_pytorch(make_dataset())
 
 
-def test_follows_the_collator_and_the_switch(gathered, monkeypatch):
-    compare(plain(), collate_fn=lambda rows: [torch.stack([x for x, _ in rows]).flip(0)])
+def test_collate_fn_or_env_var_disables_fast_path(gathered, monkeypatch):
+    assert_matches_pytorch(make_dataset(), collate_fn=lambda rows: [torch.stack([x for x, _ in rows]).flip(0)])
     monkeypatch.setenv("SHARDFEED_NATIVE", "0")
-    compare(plain())
+    assert_matches_pytorch(make_dataset())
     assert not any(gathered)
 
 
@@ -117,21 +121,21 @@ def test_follows_the_collator_and_the_switch(gathered, monkeypatch):
     "batch",
     [[3, 3, 1], (2, 0), numpy.array([5, 4]), torch.tensor([7, 6]), [torch.tensor([1]), torch.tensor([2])], [1, -1]],
 )
-def test_takes_any_indices(batch):
-    compare(plain(), batch_sampler=[batch])
+def test_all_index_types_match_pytorch(batch):
+    assert_matches_pytorch(make_dataset(), batch_sampler=[batch])
 
 
-def test_follows_new_tensors_and_copies_rows():
-    dataset = plain()
+def test_batches_are_copies_and_reflect_replaced_tensors():
+    dataset = make_dataset()
     batches = iter(shardfeed.DataLoader(dataset, 4))
     next(batches)[0].zero_()
-    assert torch.equal(dataset.tensors[0], numbers(784))
-    dataset.tensors = (-numbers(),)
+    assert torch.equal(dataset.tensors[0], make_tensor(784))
+    dataset.tensors = (-make_tensor(),)
     assert next(batches)[0].tolist() == [-4, -5, -6, -7]
 
 
-@pytest.mark.parametrize("dataset", [plain(), Subset(plain(), [0, 1])])
-def test_a_missing_row_gives_the_error_of_pytorch(dataset):
+@pytest.mark.parametrize("dataset", [make_dataset(), Subset(make_dataset(), [0, 1])])
+def test_out_of_range_index_raises_same_error_as_pytorch(dataset):
     errors = []
     for kind in shardfeed.DataLoader, DataLoader:
         with pytest.raises(IndexError) as caught:
@@ -140,8 +144,8 @@ def test_a_missing_row_gives_the_error_of_pytorch(dataset):
     assert errors[0] == errors[1]
 
 
-def test_follows_a_collator_that_is_registered_for_tuples(monkeypatch):
+def test_collate_fn_registered_for_tuples_is_respected(monkeypatch):
     monkeypatch.setitem(
         torch.utils.data._utils.collate.default_collate_fn_map, tuple, lambda rows, collate_fn_map: [rows[0][0]]
     )
-    compare(plain())
+    assert_matches_pytorch(make_dataset())

@@ -49,7 +49,7 @@ def path(tmp_path):
         ("rb", -1, lambda file, _: len(numpy.fromfile(file, "uint8", 1))),
     ],
 )
-def test_reading_warns_once_in_all_epochs(kind, path, mode, buffering, read):
+def test_reading_inherited_file_warns_once_across_epochs(kind, path, mode, buffering, read):
     with open(path, mode, buffering) as file, warns_once(str(path), "worker_init_fn"):
         loader = kind(Records(file, read), 4, num_workers=1, persistent_workers=False)
         assert len(list(loader) + list(loader)) == 4
@@ -70,13 +70,13 @@ def test_zip_file_warns_even_if_the_first_batch_fails(kind, path, fault):
         list(kind(data.Subset(dataset, range(8)), 4, num_workers=1))
 
 
-def test_pread_is_quiet_although_the_training_process_moves_the_position(kind, path):
+def test_pread_does_not_warn_if_main_process_moves_offset(kind, path):
     with open(path, "rb", 0) as file, does_not_warn():
         for _ in kind(Records(file, lambda file, index: os.pread(file.fileno(), 1, index)), 1, num_workers=1):
             assert file.read(1)
 
 
-def test_following_the_advice_ends_the_warning(kind, path):
+def test_reopening_file_in_each_worker_avoids_warning(kind, path):
     def reopen(worker):
         dataset.file.close()
         dataset.file = open(path, "rb")
@@ -87,13 +87,13 @@ def test_following_the_advice_ends_the_warning(kind, path):
     assert b"".join(batch) == b"abcdefgh"
 
 
-def test_log_file_is_quiet(kind, path):
+def test_writing_to_log_file_does_not_warn(kind, path):
     with open(path, "w+", buffering=1) as log, does_not_warn():
         list(kind(Records(log, lambda log, index: log.write(f"{index}\n")), 4, num_workers=1))
     assert len(path.read_text().split()) == 8
 
 
-def test_file_in_the_last_of_many_parts_warns(kind, path):
+def test_file_at_end_of_large_concat_dataset_warns(kind, path):
     with open(path, "rb") as file, warns_once(str(path)):
         parts = [[b"x"] for _ in range(300)] + [Records(file, seek_and_read)]
         list(kind(data.ConcatDataset(parts), 100, num_workers=1))

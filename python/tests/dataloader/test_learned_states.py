@@ -32,7 +32,7 @@ def take(batches, count=None):
     return [batch.tolist() for batch in itertools.islice(batches, count)]
 
 
-class Weights:
+class ScoreSampler:
     """A sampler that derives each epoch's order from a score, and does not track its position in the epoch."""
 
     def __init__(self):
@@ -57,12 +57,12 @@ class Weights:
         self.state = copy.deepcopy(state)
 
 
-class Global(Weights):
+class GlobalRngSampler(ScoreSampler):
     def order(self):
         return ((torch.randperm(ROWS) + self.state["score"]) % 99).tolist()
 
 
-class Adapting(Weights):
+class AdaptiveSampler(ScoreSampler):
     """A sampler that uses the latest score to choose each row."""
 
     def __iter__(self):
@@ -72,7 +72,7 @@ class Adapting(Weights):
         self.state["at"] = 0
 
 
-class WithoutOrder(Weights):
+class SamplerWithUnsavedOrder(ScoreSampler):
     def __iter__(self):
         for row in self.order()[self.state["at"] :]:
             self.state["at"] += 1
@@ -80,7 +80,7 @@ class WithoutOrder(Weights):
         self.state["at"] = 0
 
 
-class Waiting(Weights):
+class DeferredLoadSampler(ScoreSampler):
     """A sampler that applies a loaded position to its next iteration, as torchdata's samplers do."""
 
     first = 0
@@ -99,33 +99,33 @@ class Waiting(Weights):
         return self.order()
 
 
-class WithOrder(Waiting):
+class SamplerWithSavedOrder(DeferredLoadSampler):
     def rows(self):
         if not self.state["at"]:
             self.state["order"] = self.order()
         return self.state["order"]
 
 
-class WithoutPosition(Weights):
+class SamplerWithUnsavedPosition(ScoreSampler):
     def __iter__(self):
         return (self.order()[at] for at in range(ROWS))
 
 
-def with_noise(rows):
+def collate_with_noise(rows):
     return torch.tensor([*rows, random.randrange(99)])
 
 
-def train(kind, saved=None, workers=0, back=0, loads_too=False, loader_class=DataLoader, steps=STEPS):
+def train(sampler_class, saved=None, workers=0, back=0, loads_too=False, loader_class=DataLoader, steps=STEPS):
     """Train with a sampler_class instance, and return each step's (rows, sampler score) and checkpoint."""
     torch.manual_seed(0)
-    sampler = kind()
-    loader = loader_class(range(99), 2, sampler=sampler, collate_fn=with_noise, num_workers=workers)
+    sampler = sampler_class()
+    loader = loader_class(range(99), 2, sampler=sampler, collate_fn=collate_with_noise, num_workers=workers)
     done, seen, checkpoints = 0, [], []
     if saved:
-        done, state, of_sampler = saved
+        done, state, sampler_state = saved
         loader.load_state_dict(json.loads(state))
         if loads_too:
-            sampler.load_state_dict(of_sampler)
+            sampler.load_state_dict(sampler_state)
     for _ in range(done // steps, EPOCHS):
         if done % steps == 0 and not loads_too:
             sampler.report([1000])
@@ -157,45 +157,55 @@ WAYS = [
 
 @pytest.mark.parametrize("rows", [13, 14])
 @pytest.mark.parametrize("way", WAYS, ids=lambda way: "".join(way))
-@pytest.mark.parametrize("kind", [Weights, Global, Adapting, WithoutOrder, Waiting, WithOrder])
-def test_a_sampler_keeps_what_it_has_learned(kind, way, rows, monkeypatch):
+@pytest.mark.parametrize(
+    "kind",
+    [
+        ScoreSampler,
+        GlobalRngSampler,
+        AdaptiveSampler,
+        SamplerWithUnsavedOrder,
+        DeferredLoadSampler,
+        SamplerWithSavedOrder,
+    ],
+)
+def test_resume_preserves_updates_to_sampler(kind, way, rows, monkeypatch):
     monkeypatch.setitem(globals(), "ROWS", rows)
     monkeypatch.setitem(globals(), "EPOCHS", 2 if "steps" in way else 3)
-    right, checkpoints = train(kind, **way)
+    expected, checkpoints = train(kind, **way)
     for saved in (
         [checkpoints[8 if rows == 13 else 13]]
         if "workers" in way
         else checkpoints[rows % 2 : 14 : 2][: 2 if "steps" in way else 7]
     ):
         got, later = train(kind, saved, **way)
-        assert got == right[saved[0] :], f"resumed after step {saved[0]}"
+        assert got == expected[saved[0] :], f"resumed after step {saved[0]}"
         assert "workers" in way or train(kind, later[0], **way)[0] == got[1:], f"resumed after step {saved[0]}"
 
 
-def test_rows_that_no_replay_confirms_get_a_warning():
-    right, checkpoints = train(WithoutPosition)
+def test_warns_if_replay_cannot_verify_position():
+    expected, checkpoints = train(SamplerWithUnsavedPosition)
     with warns_once("could not be verified"):
-        assert train(WithoutPosition, checkpoints[9])[0] == right[10:]
-    assert train(WithoutPosition, checkpoints[13])[0] == right[14:]
+        assert train(SamplerWithUnsavedPosition, checkpoints[9])[0] == expected[10:]
+    assert train(SamplerWithUnsavedPosition, checkpoints[13])[0] == expected[14:]
 
 
-class WithLocalGenerator(Adapting):
+class SamplerWithUnsavedRng(AdaptiveSampler):
     def __iter__(self):
         draws = random.Random(0)
         return ((row + draws.randrange(99)) % 99 for row in super().__iter__())
 
 
-def test_a_generator_outside_the_state_gets_a_warning():
+def test_warns_if_sampler_rng_is_missing_from_state():
     with warns_once("could not be verified"):
-        train(WithLocalGenerator, train(WithLocalGenerator)[1][2])
+        train(SamplerWithUnsavedRng, train(SamplerWithUnsavedRng)[1][2])
 
 
-class AlikeAtFirst(Weights):
+class FixedPrefixSampler(ScoreSampler):
     def order(self):
         return [0, 1, 2, 3, *super().order()[4:]]
 
 
-class HiddenCount(Weights):
+class HiddenEpochSampler(ScoreSampler):
     count = 0
 
     def order(self):
@@ -203,18 +213,20 @@ class HiddenCount(Weights):
         return random.Random(self.count).sample(range(99), ROWS)
 
 
-class Module(Weights, torch.nn.Module):
+class Module(ScoreSampler, torch.nn.Module):
     pass
 
 
-@pytest.mark.parametrize("kind, step", [(AlikeAtFirst, 8), (HiddenCount, 3), (AlikeAtFirst, 14), (Module, 9)])
+@pytest.mark.parametrize(
+    "kind, step", [(FixedPrefixSampler, 8), (HiddenEpochSampler, 3), (FixedPrefixSampler, 14), (Module, 9)]
+)
 @pytest.mark.parametrize("loads_too", [False, True])
-def test_unusual_samplers(kind, step, loads_too):
-    right, checkpoints = train(kind, loads_too=loads_too)
-    assert train(kind, checkpoints[step - 1], loads_too=loads_too)[0] == right[step:]
+def test_unusual_samplers_resume_exactly(kind, step, loads_too):
+    expected, checkpoints = train(kind, loads_too=loads_too)
+    assert train(kind, checkpoints[step - 1], loads_too=loads_too)[0] == expected[step:]
 
 
-def test_another_seed_is_not_taken_for_feedback():
+def test_changed_seed_is_not_mistaken_for_sampler_update():
     stateful = pytest.importorskip("torchdata.stateful_dataloader.sampler").StatefulDistributedSampler
     first, second = (DataLoader(range(99), 2, sampler=stateful(range(99), 1, 0, seed=seed)) for seed in (0, 1))
     take(first, 3)
@@ -223,32 +235,32 @@ def test_another_seed_is_not_taken_for_feedback():
         iter(second)
 
 
-def test_a_released_state_warns_of_what_it_lacks():
-    right, checkpoints = train(Weights)
+def test_v050_state_warns_that_sampler_updates_are_lost():
+    expected, checkpoints = train(ScoreSampler)
     record = from_state(json.loads(checkpoints[2][1]))
     record.sampler_states = record.sampler_states._replace(latest=None)
     with warns_once("are lost", "v0.5.0"):
-        got, _ = train(Weights, (3, json.dumps(to_state(record)), None))
-    assert [rows for rows, _ in got[:4]] == [rows for rows, _ in right[3:7]]
+        got, _ = train(ScoreSampler, (3, json.dumps(to_state(record)), None))
+    assert [rows for rows, _ in got[:4]] == [rows for rows, _ in expected[3:7]]
 
 
 @pytest.mark.parametrize("step", [2, 6])
-def test_another_rank_is_warned_and_loads_nothing(step):
+def test_sampler_state_from_other_rank_warns_and_is_not_loaded(step):
     with mock.patch("shardfeed._running.ranks.rank_and_world_size", return_value=(0, 2)) as settings:
-        _, checkpoints = train(Weights)
+        _, checkpoints = train(ScoreSampler)
         settings.return_value = 1, 2
-        with mock.patch.object(Weights, "load_state_dict") as load, pytest.warns(UserWarning, match="own state"):
-            train(Weights, checkpoints[step])
+        with mock.patch.object(ScoreSampler, "load_state_dict") as load, pytest.warns(UserWarning, match="own state"):
+            train(ScoreSampler, checkpoints[step])
     load.assert_not_called()
 
 
-def test_a_sampler_that_refuses_its_state():
-    _, checkpoints = train(Weights, loads_too=True)
+def test_error_in_sampler_load_state_dict_is_reported():
+    _, checkpoints = train(ScoreSampler, loads_too=True)
     with (
-        mock.patch.object(Weights, "load_state_dict", side_effect=KeyError("old")),
+        mock.patch.object(ScoreSampler, "load_state_dict", side_effect=KeyError("old")),
         pytest.raises(ValueError, match="KeyError"),
     ):
-        train(Weights, checkpoints[2])
+        train(ScoreSampler, checkpoints[2])
 
 
 class Cursor:
@@ -272,12 +284,12 @@ class InDataset(Cursor, IterableDataset):
         return iter(self.__next__, None)
 
 
-class InIterator(IterableDataset):
+class StateInIterator(IterableDataset):
     def __iter__(self):
         return Cursor()
 
 
-class InBoth(Cursor, IterableDataset):
+class StateInDatasetAndIterator(Cursor, IterableDataset):
     """A dataset with state both in itself and in its iterator. Each iteration starts at a different row."""
 
     def __iter__(self):
@@ -287,7 +299,7 @@ class InBoth(Cursor, IterableDataset):
         return cursor
 
 
-class KeepsItsPosition(Cursor, IterableDataset):
+class DeferredLoadDataset(Cursor, IterableDataset):
     first = iterations = 0
 
     def __iter__(self):
@@ -299,7 +311,7 @@ class KeepsItsPosition(Cursor, IterableDataset):
         self.first, self.iterations = state["at"], state["iterations"]
 
 
-class OwnIterator(Cursor, IterableDataset):
+class SelfIteratingDataset(Cursor, IterableDataset):
     def __init__(self):
         pass
 
@@ -311,61 +323,63 @@ class OwnIterator(Cursor, IterableDataset):
 reads = []
 
 
-def reads_of_resume(first, second, workers=0):
+def resume_and_count_reads(first, second, workers=0):
     first, second = (DataLoader(dataset, 5, num_workers=workers) for dataset in (first, second))
-    if isinstance(first.dataset, InBoth):
+    if isinstance(first.dataset, StateInDatasetAndIterator):
         take(first, 2)
     batches = iter(first)
     take(batches, 21)
     first.state_dict()
     second.load_state_dict(json.loads(json.dumps(first.state_dict())))
-    right = take(batches, 3)
+    expected = take(batches, 3)
     reads.clear()
-    assert take(second, 3) == right
+    assert take(second, 3) == expected
     count = len(reads)
     assert take(second, 2) == take(first, 2)
     return count
 
 
 @pytest.mark.parametrize("workers", [0, 2])
-@pytest.mark.parametrize("kind", [InIterator, InBoth, OwnIterator, KeepsItsPosition])
-def test_a_state_in_the_iterator(kind, workers):
-    assert reads_of_resume(kind(), kind(), workers) == (0 if workers else 20)
+@pytest.mark.parametrize(
+    "kind", [StateInIterator, StateInDatasetAndIterator, SelfIteratingDataset, DeferredLoadDataset]
+)
+def test_stateful_iterator_resumes_without_full_replay(kind, workers):
+    assert resume_and_count_reads(kind(), kind(), workers) == (0 if workers else 20)
 
 
 @pytest.mark.parametrize("extra", [collections.defaultdict(list, web=[3]), collections.Counter(web=3), Path("a/é")])
-def test_values_in_a_state(extra):
+def test_dataset_state_preserves_collections_and_paths(extra):
     second = InDataset()
-    assert reads_of_resume(InDataset(extra), second) == 20
+    assert resume_and_count_reads(InDataset(extra), second) == 20
     assert repr(second.state["extra"]) == repr(extra)
 
 
 @pytest.mark.parametrize("workers", [0, 2])
-def test_the_first_save_names_a_value_that_it_cannot_store(workers):
+def test_first_save_warns_about_unserializable_value(workers):
     extra = dataclasses.make_dataclass("Place", [])()
     with warnings.catch_warnings():
         warnings.simplefilter("error")
         take(DataLoader(InDataset(extra)), 3)
     with warns_once("InDataset", "Place", "again"):
-        reads_of_resume(InDataset(extra), InDataset(extra), workers)
+        resume_and_count_reads(InDataset(extra), InDataset(extra), workers)
 
 
 @pytest.mark.parametrize("before, after, steps", [(4, 2, 3), (2, 4, 4), (3, 2, 2), (4, 1, 1), (1, 2, 6)])
-def test_other_ranks_with_another_global_batch(before, after, steps):
-    def loader_of(rank, ranks):
+def test_resume_with_new_world_size_and_global_batch_size(before, after, steps):
+    def make_loader(rank, ranks):
         return DataLoader(range(61), 2, sampler=DistributedSampler(range(61), ranks, rank))
 
-    first = loader_of(before - 1, before)
+    first = make_loader(before - 1, before)
     take(first, steps)
     for rank in range(after):
-        loader = loader_of(rank, after)
+        loader = make_loader(rank, after)
         loader.load_state_dict(first.state_dict())
         with warns_once(f"now has {len(loader)} steps instead of {len(first)}"):
             got = take(loader, 2)
-        again = loader_of(rank, after)
+        again = make_loader(rank, after)
         again.load_state_dict(loader.state_dict())
-        assert got + take(again) == take(loader_of(rank, after))[steps * before // after :]
-    uneven = loader_of(0, 5)
+        assert got + take(again) == take(make_loader(rank, after))[steps * before // after :]
+    uneven = make_loader(0, 5)
     uneven.load_state_dict(first.state_dict())
     with pytest.raises(ValueError, match="global batch size"):
         iter(uneven)

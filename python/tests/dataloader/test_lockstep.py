@@ -24,7 +24,7 @@ from shardfeed import DataLoader
 ROWS, WORLD, BATCH, STEPS, EPOCHS = 32, 2, 4, 4, 3
 
 
-class Curriculum:
+class CurriculumSampler:
     """A sampler that puts high-scoring rows last, so the scores barely affect the first batches.
 
     Its state_dict does not include its position.
@@ -57,7 +57,7 @@ class Curriculum:
         self.scores = torch.tensor(state["scores"])
 
 
-class WithRest(Curriculum):
+class RemainingRowsSampler(CurriculumSampler):
     """A sampler whose state includes the epoch's remaining rows, in a list that it mutates in place."""
 
     rest, is_loaded = (), False
@@ -78,7 +78,7 @@ class WithRest(Curriculum):
         self.rest, self.is_loaded = list(state["rest"]), bool(state["rest"])
 
 
-class EagerBatches(Curriculum):
+class EagerBatchSampler(CurriculumSampler):
     """A batch sampler that is its own iterator, and runs its collective as soon as __iter__ is called."""
 
     def __len__(self):
@@ -99,7 +99,7 @@ class Cursor:
         self.rows, self.counts = iter(()), {}
 
 
-class WithHelper(EagerBatches):
+class CursorBatchSampler(EagerBatchSampler):
     """A batch sampler that stores its position in a helper object.
 
     load_state_dict does not restore that position, so only a replay resumes exactly.
@@ -127,14 +127,16 @@ class WithHelper(EagerBatches):
         self.parts[0].counts[self.epoch] = [state["batches"]]
 
 
-def train(kind, rank, share, learners, workers=0, saved=None, after_step=lambda: None):
+def train(sampler_class, rank, sync_scores, learners, workers=0, saved=None, after_step=lambda: None):
     """Train one rank, and return its batches and a checkpoint after each batch.
 
     The sampler calls sync_scores as its collective. Only the ranks listed in learners update the scores.
     """
-    sampler = kind(rank, share)
+    sampler = sampler_class(rank, sync_scores)
     sampling = (
-        dict(batch_sampler=sampler) if isinstance(sampler, EagerBatches) else dict(sampler=sampler, batch_size=BATCH)
+        dict(batch_sampler=sampler)
+        if isinstance(sampler, EagerBatchSampler)
+        else dict(sampler=sampler, batch_size=BATCH)
     )
     loader = DataLoader(range(ROWS), num_workers=workers, **sampling)
     done, batches, checkpoints = 0, [], []
@@ -153,7 +155,7 @@ def train(kind, rank, share, learners, workers=0, saved=None, after_step=lambda:
     return batches, checkpoints
 
 
-def on_ranks(folder, program):
+def run_on_ranks(folder, program):
     """Run program(rank) in one forked process per rank, with a gloo process group, and return the results."""
 
     def run(rank):
@@ -178,29 +180,32 @@ def on_ranks(folder, program):
     [(lambda scores: dist.broadcast(scores, 0), [0]), (dist.all_reduce, [1])],
     ids=["broadcast", "all_reduce"],
 )
-@pytest.mark.parametrize("kind, workers", [(Curriculum, 0), (EagerBatches, 0), (WithRest, 0), (WithRest, 1)])
-def test_a_sampler_that_communicates_resumes_exactly(kind, workers, share, learners, tmp_path):
+@pytest.mark.parametrize(
+    "kind, workers",
+    [(CurriculumSampler, 0), (EagerBatchSampler, 0), (RemainingRowsSampler, 0), (RemainingRowsSampler, 1)],
+)
+def test_sampler_with_collectives_resumes_exactly(kind, workers, share, learners, tmp_path):
     def all_reduce_gradients():
         dist.all_reduce(torch.ones(ROWS))
 
     def program(rank):
         warnings.simplefilter("error", UserWarning)
-        right, checkpoints = train(kind, rank, share, learners, workers, after_step=all_reduce_gradients)
+        expected, checkpoints = train(kind, rank, share, learners, workers, after_step=all_reduce_gradients)
         chosen = checkpoints[4:8:3] if workers else checkpoints[:8]
         return [
             saved[0]
             for saved in chosen
-            if train(kind, rank, share, learners, workers, saved, all_reduce_gradients)[0] != right[saved[0] :]
+            if train(kind, rank, share, learners, workers, saved, all_reduce_gradients)[0] != expected[saved[0] :]
         ]
 
-    assert on_ranks(tmp_path, program) == [[], []], "resuming after these steps yielded different rows"
+    assert run_on_ranks(tmp_path, program) == [[], []], "resuming after these steps yielded different rows"
 
 
 @pytest.mark.filterwarnings("ignore")
 @pytest.mark.parametrize("has_own_state", [True, False])
-@pytest.mark.parametrize("kind", [Curriculum, WithRest, EagerBatches])
+@pytest.mark.parametrize("kind", [CurriculumSampler, RemainingRowsSampler, EagerBatchSampler])
 def test_all_ranks_communicate_at_the_same_steps(kind, has_own_state):
-    def events(rank, saved):
+    def record_events(rank, saved):
         log = []
         with mock.patch("shardfeed._running.ranks.rank_and_world_size", return_value=(rank, WORLD)):
             _, checkpoints = train(
@@ -208,26 +213,28 @@ def test_all_ranks_communicate_at_the_same_steps(kind, has_own_state):
             )
         return log, checkpoints
 
-    of_ranks = [events(rank, None)[1] for rank in range(WORLD)]
+    checkpoints_by_rank = [record_events(rank, None)[1] for rank in range(WORLD)]
     for step in range(2 * STEPS):
-        first, second = (events(rank, of_ranks[rank if has_own_state else 0][step])[0] for rank in range(WORLD))
+        first, second = (
+            record_events(rank, checkpoints_by_rank[rank if has_own_state else 0][step])[0] for rank in range(WORLD)
+        )
         assert first == second, f"after step {step + 1}"
 
 
 @pytest.mark.filterwarnings("error::UserWarning")
 @pytest.mark.parametrize("workers", [0, 1])
-def test_padding_does_not_disturb_a_position_in_a_helper_object(workers):
+def test_extra_iter_calls_preserve_position_in_helper_object(workers):
     with mock.patch("shardfeed._running.ranks.rank_and_world_size", return_value=(1, WORLD)):
-        right, checkpoints = train(WithHelper, 1, lambda _: None, [], workers)
+        expected, checkpoints = train(CursorBatchSampler, 1, lambda _: None, [], workers)
         for saved in checkpoints[0:6:4] if workers else checkpoints[:8]:
-            assert train(WithHelper, 1, lambda _: None, [], workers, saved)[0] == right[saved[0] :], (
+            assert train(CursorBatchSampler, 1, lambda _: None, [], workers, saved)[0] == expected[saved[0] :], (
                 f"resumed after step {saved[0]}"
             )
 
 
-def test_a_state_that_no_backup_reaches_gets_a_warning_and_its_advice_works():
+def test_sampler_state_outside_instance_attributes_warns():
     def resume(owner_of):
-        class Counting(Curriculum):
+        class Counting(CurriculumSampler):
             count = 0
 
             def __iter__(self):
@@ -241,8 +248,8 @@ def test_a_state_that_no_backup_reaches_gets_a_warning_and_its_advice_works():
                 owner_of(self).count = state["count"]
 
         with mock.patch("shardfeed._running.ranks.rank_and_world_size", return_value=(1, WORLD)):
-            right, checkpoints = train(Counting, 1, lambda _: None, [])
-            assert train(Counting, 1, lambda _: None, [], saved=checkpoints[1])[0] == right[2:]
+            expected, checkpoints = train(Counting, 1, lambda _: None, [])
+            assert train(Counting, 1, lambda _: None, [], saved=checkpoints[1])[0] == expected[2:]
 
     with warns_once("in its instance attributes"):
         resume(type)
@@ -250,11 +257,11 @@ def test_a_state_that_no_backup_reaches_gets_a_warning_and_its_advice_works():
         resume(lambda sampler: sampler)
 
 
-def test_padding_leaves_the_objects_of_a_sampler_alone():
+def test_extra_iter_calls_leave_nested_objects_unchanged():
     class Holder:
         iterations = 0
 
-    class WithHolder(Curriculum):
+    class WithHolder(CurriculumSampler):
         def __init__(self, *args):
             super().__init__(*args)
             self.holder = holder
@@ -271,7 +278,7 @@ def test_padding_leaves_the_objects_of_a_sampler_alone():
     assert holder.iterations == EPOCHS
 
 
-def test_samplers_that_cannot_communicate_get_no_padding():
+def test_samplers_without_collectives_get_no_extra_iter_calls():
     kind = pytest.importorskip("torchdata.stateful_dataloader.sampler").StatefulDistributedSampler
     with mock.patch("shardfeed._running.ranks.rank_and_world_size", return_value=(1, WORLD)):
         first, second = (DataLoader(range(ROWS), BATCH, sampler=kind(range(ROWS), WORLD, 1)) for _ in range(2))
@@ -282,16 +289,16 @@ def test_samplers_that_cannot_communicate_get_no_padding():
     assert shuffles.call_count == 1
 
 
-def calls_of_a_resume(rank, sampler_of, before_saving):
+def count_collectives_on_resume(rank, make_sampler, before_saving):
     """Resume a loader, and count its sampler's collective calls.
 
     Return the totals after load_state_dict and after the first batch of the next epoch.
     """
     calls = []
     with mock.patch("shardfeed._running.ranks.rank_and_world_size", return_value=(rank, WORLD)):
-        first = DataLoader(range(ROWS), BATCH, sampler=sampler_of(rank, lambda _: None))
+        first = DataLoader(range(ROWS), BATCH, sampler=make_sampler(rank, lambda _: None))
         before_saving(first)
-        second = DataLoader(range(ROWS), BATCH, sampler=sampler_of(rank, calls.append))
+        second = DataLoader(range(ROWS), BATCH, sampler=make_sampler(rank, calls.append))
         second.load_state_dict(first.state_dict())
         at_load = len(calls)
         second.sampler.set_epoch(1)
@@ -299,7 +306,7 @@ def calls_of_a_resume(rank, sampler_of, before_saving):
     return at_load, len(calls)
 
 
-class Uneven(Curriculum):
+class UnevenSampler(CurriculumSampler):
     """A sampler that yields one extra batch on rank 1."""
 
     def __len__(self):
@@ -309,23 +316,26 @@ class Uneven(Curriculum):
         yield from self.order() + [0] * BATCH * self.rank
 
 
-def learn_and_break(loader):
+def break_then_update_scores(loader):
     list(itertools.islice(loader, STEPS))
     loader.sampler.scores[0] += loader.sampler.rank == 0
 
 
-def learn_before_the_first_batch(loader):
+def update_scores_before_first_batch(loader):
     iter(loader)
     loader.sampler.scores[0] += loader.sampler.rank == 0
 
 
 @pytest.mark.filterwarnings("ignore")
-@pytest.mark.parametrize("kind, before_saving", [(Uneven, learn_and_break), (Curriculum, learn_before_the_first_batch)])
-def test_ranks_at_unusual_positions_communicate_equally_often(kind, before_saving):
-    assert calls_of_a_resume(0, kind, before_saving) == calls_of_a_resume(1, kind, before_saving)
+@pytest.mark.parametrize(
+    "kind, before_saving",
+    [(UnevenSampler, break_then_update_scores), (CurriculumSampler, update_scores_before_first_batch)],
+)
+def test_collective_counts_match_at_epoch_boundaries(kind, before_saving):
+    assert count_collectives_on_resume(0, kind, before_saving) == count_collectives_on_resume(1, kind, before_saving)
 
 
-class Stateless:
+class StatelessSampler:
     """A sampler that shuffles with a global RNG on rank 0, which then needs a second replay outside the main thread."""
 
     def __init__(self, rank, share):
@@ -340,10 +350,12 @@ class Stateless:
 
 
 @pytest.mark.filterwarnings("ignore")
-def test_ranks_communicate_equally_often_outside_the_main_thread():
+def test_collective_counts_match_outside_main_thread():
     with ThreadPoolExecutor(1) as thread:
         first, second = (
-            thread.submit(calls_of_a_resume, rank, Stateless, lambda loader: next(iter(loader))).result()
+            thread.submit(
+                count_collectives_on_resume, rank, StatelessSampler, lambda loader: next(iter(loader))
+            ).result()
             for rank in range(WORLD)
         )
     assert first == second == (0, 3)

@@ -29,8 +29,8 @@ from shardfeed._pace.pacer import Pacer, Settings
 from shardfeed._workers.pool import Pool
 
 FORK = multiprocessing.get_context("fork")
-BOTH = pytest.mark.parametrize("kind", [DataLoader, Loader])
-PATIENCE = 120
+BOTH_LOADERS = pytest.mark.parametrize("kind", [DataLoader, Loader])
+TIMEOUT_SECONDS = 120
 
 
 class Rows:
@@ -44,7 +44,7 @@ class Rows:
         return row + random.random() / 2 + torch.rand(()).item() / 2 if self.get is None else self.get(row)
 
 
-def steer(monkeypatch, workers, depth):
+def override_pacer(monkeypatch, workers, depth):
     """Patch Pacer to take its worker count and prefetch depth from callbacks, within its configured limits."""
 
     def add_step(pacer, wait, is_first):
@@ -54,22 +54,22 @@ def steer(monkeypatch, workers, depth):
     monkeypatch.setattr(Pacer, "add_step", add_step)
 
 
-def steer_at_random(monkeypatch, seed):
+def randomize_pacer(monkeypatch, seed):
     draws = random.Random(seed)
-    steer(monkeypatch, lambda: int(draws.expovariate(1)) + 1, lambda: draws.randrange(40))
-    outgrow(
+    override_pacer(monkeypatch, lambda: int(draws.expovariate(1)) + 1, lambda: draws.randrange(40))
+    simulate_memory_overuse(
         monkeypatch,
         lambda ticks: random.Random(f"{seed} {torch.utils.data.get_worker_info().seed} {ticks}").random() < 0.05,
     )
 
 
-def outgrow(monkeypatch, when):
+def simulate_memory_overuse(monkeypatch, predicate):
     """Make a worker appear to exceed its memory limit whenever predicate(batches loaded) is true.
 
     The Pacer ignores the cost of replacing the worker, so the worker count does not drop.
     """
     batches = counter(1)
-    monkeypatch.setattr(MemoryWatch, "own_bytes", lambda *_: 2**50 if when(next(batches)) else 1)
+    monkeypatch.setattr(MemoryWatch, "own_bytes", lambda *_: 2**50 if predicate(next(batches)) else 1)
     monkeypatch.setattr(Pacer, "note_outgrown", lambda *_: None)
     monkeypatch.setattr(Pacer, "fit_workers", lambda *_: None)
 
@@ -79,15 +79,15 @@ def values(batches):
 
 
 def eventually(condition):
-    deadline = time.monotonic() + PATIENCE
+    deadline = time.monotonic() + TIMEOUT_SECONDS
     while not condition():
         assert time.monotonic() < deadline, "timed out waiting for the condition"
         os.sched_yield()
 
 
-@BOTH
+@BOTH_LOADERS
 @pytest.mark.parametrize("seed", range(2))
-def test_the_pace_changes_no_batch_also_across_kills(kind, seed, monkeypatch, tmp_path):
+def test_batches_are_unaffected_by_tuning_and_kills(kind, seed, monkeypatch, tmp_path):
     steps, log = 150, tmp_path / "log"
 
     def train(workers, done, state):
@@ -104,29 +104,29 @@ def test_the_pace_changes_no_batch_also_across_kills(kind, seed, monkeypatch, tm
             for batch in loader:
                 yield batch.tolist(), loader
 
-    def killed(workers, got, state, count):
-        steer_at_random(monkeypatch, count)
+    def train_until_killed(workers, got, state, count):
+        randomize_pacer(monkeypatch, count)
         batches = train(workers, len(got), state)
         taken = list(islice(batches, count))
         log.write_text(json.dumps([got + [batch for batch, _ in taken], taken[-1][1].state_dict()]))
         os.kill(os.getpid(), signal.SIGKILL)
 
-    right = [batch for batch, _ in train(1, 0, None)]
+    expected = [batch for batch, _ in train(1, 0, None)]
     got, state, draws = [], None, random.Random(seed)
-    while len(got) < len(right):
+    while len(got) < len(expected):
         process = FORK.Process(
-            target=killed, args=(draws.choice(["auto", "auto", 3]), got, state, draws.randrange(10, 200))
+            target=train_until_killed, args=(draws.choice(["auto", "auto", 3]), got, state, draws.randrange(10, 200))
         )
         process.start()
         process.join()
         assert process.exitcode == -signal.SIGKILL
         got, state = json.loads(log.read_text())
-    assert got == right
+    assert got == expected
 
 
 @pytest.mark.parametrize("kind, workers", [(DataLoader, "auto"), (Loader, "auto"), (Loader, 2)])
-def test_timing_moves_neither_the_sampler_nor_the_state(kind, workers, monkeypatch):
-    class Refilling:
+def test_tuning_does_not_affect_sampler_position_or_state(kind, workers, monkeypatch):
+    class ListReusingBatchSampler:
         drawn = 0
 
         def __iter__(self):
@@ -136,9 +136,9 @@ def test_timing_moves_neither_the_sampler_nor_the_state(kind, workers, monkeypat
                 yield indices
 
     def run(seed):
-        steer_at_random(monkeypatch, seed)
+        randomize_pacer(monkeypatch, seed)
         torch.manual_seed(0)
-        sampler = Refilling()
+        sampler = ListReusingBatchSampler()
         with kind(range(200), batch_sampler=sampler, num_workers=workers) as loader:
             return [(batch.item(), sampler.drawn, loader.state_dict()) for batch in loader]
 
@@ -146,43 +146,43 @@ def test_timing_moves_neither_the_sampler_nor_the_state(kind, workers, monkeypat
     assert first == run(2) and [row for row, *_ in first] == list(range(200))
 
 
-@BOTH
-def test_auto_gives_a_batch_to_the_first_free_worker(kind):
+@BOTH_LOADERS
+def test_auto_assigns_batch_to_first_idle_worker(kind):
     passed = FORK.Event()
-    rows = Rows(4, lambda row: passed.wait(PATIENCE) if row == 0 else row != 2 or not passed.set())
+    rows = Rows(4, lambda row: passed.wait(TIMEOUT_SECONDS) if row == 0 else row != 2 or not passed.set())
     assert values(kind(rows, shuffle=False, num_workers="auto")) == [[True]] * 4
 
 
-@BOTH
-def test_auto_adds_workers_and_remembers_them(kind, monkeypatch):
+@BOTH_LOADERS
+def test_auto_keeps_increased_worker_count_across_epochs(kind, monkeypatch):
     together = FORK.Barrier(5)
 
     def get(row):
         if row >= 5:
-            together.wait(PATIENCE)
+            together.wait(TIMEOUT_SECONDS)
         return torch.utils.data.get_worker_info().id, torch.utils.data.get_worker_info().num_workers
 
     loader = kind(Rows(10, get), shuffle=False, num_workers="auto", persistent_workers=False)
     for wanted in 5, 0:
-        steer(monkeypatch, lambda wanted=wanted: wanted, lambda: 0)
+        override_pacer(monkeypatch, lambda wanted=wanted: wanted, lambda: 0)
         assert {(int(number), int(most)) for number, most in loader} == {(number, 32) for number in range(5)}
     assert loader.stats()["workers"] == 5 and isinstance(loader.num_workers, int)
 
 
-@BOTH
-def test_auto_stops_at_the_memory_and_at_the_system(kind, monkeypatch):
-    def refuse(fork=os.fork, loop=os.getpid()):  # noqa: B008
+@BOTH_LOADERS
+def test_auto_stops_growing_at_memory_limit_or_fork_failure(kind, monkeypatch):
+    def fork_only_in_main_process(fork=os.fork, loop=os.getpid()):  # noqa: B008
         if os.getpid() != loop:
             raise OSError("no more processes")
         return fork()
 
-    steer(monkeypatch, lambda: 6, lambda: 0)
+    override_pacer(monkeypatch, lambda: 6, lambda: 0)
     monkeypatch.setenv("SHARDFEED_WORKER_BYTES", "1000")
     loader = kind(range(9), num_workers="auto")
     with pytest.warns(UserWarning, match="A single worker uses"):
         assert len(list(loader)) == 9 and loader.stats()["workers"] == 1
     monkeypatch.delenv("SHARDFEED_WORKER_BYTES")
-    monkeypatch.setattr(os, "fork", refuse)
+    monkeypatch.setattr(os, "fork", fork_only_in_main_process)
     batches = iter(kind(range(10**7), shuffle=False, num_workers="auto"))
     rows = counter()
     with pytest.warns(UserWarning, match="no more processes.*will continue with 2 workers") as caught:
@@ -190,8 +190,8 @@ def test_auto_stops_at_the_memory_and_at_the_system(kind, monkeypatch):
     assert values(islice(batches, 9)) == [[next(rows)] for _ in range(9)]
 
 
-@BOTH
-def test_auto_with_long_tasks_a_break_and_a_dead_worker(kind):
+@BOTH_LOADERS
+def test_auto_handles_huge_batches_break_and_dead_worker(kind):
     size = 100_000
     loader = kind(
         range(6 * size),
@@ -207,13 +207,13 @@ def test_auto_with_long_tasks_a_break_and_a_dead_worker(kind):
         list(kind(Rows(9, lambda row: os._exit(3) if row == 5 else row), num_workers="auto"))
 
 
-def test_spawned_workers_share_the_queue(monkeypatch):
-    steer(monkeypatch, lambda: 3, lambda: 9)
+def test_auto_works_with_spawned_workers(monkeypatch):
+    override_pacer(monkeypatch, lambda: 3, lambda: 9)
     loader = Loader(range(50), shuffle=False, as_="numpy", num_workers="auto", multiprocessing_context="spawn")
     assert values(loader) == [[row] for row in range(50)] and loader.stats()["workers"] == 3
 
 
-def test_a_default_timeout_of_sockets_changes_nothing():
+def test_default_socket_timeout_does_not_affect_workers():
     socket.setdefaulttimeout(1e-6)
     try:
         assert values(DataLoader(range(50), num_workers="auto")) == [[row] for row in range(50)]
@@ -221,7 +221,7 @@ def test_a_default_timeout_of_sockets_changes_nothing():
         socket.setdefaulttimeout(None)
 
 
-def test_auto_reads_files_and_streams(tmp_path):
+def test_auto_matches_fixed_workers_for_files_and_streams(tmp_path):
     path = tmp_path / "rows.jsonl"
     path.write_text("".join(f'{{"id": {row}}}\n' for row in range(600)))
     for data, options in (
@@ -236,7 +236,7 @@ def test_auto_reads_files_and_streams(tmp_path):
         assert auto == fixed
 
 
-def test_frameworks_and_copies_keep_auto():
+def test_auto_survives_pickling_and_accelerate_prepare():
     accelerate = pytest.importorskip("accelerate")
     assert inspect.signature(DataLoader.__init__) == inspect.signature(torch.utils.data.DataLoader.__init__)
     loader = pickle.loads(pickle.dumps(DataLoader(range(4), 1, False, None, None, "auto")))
@@ -244,7 +244,7 @@ def test_frameworks_and_copies_keep_auto():
     assert list(accelerate.data_loader.prepare_data_loader(loader, num_processes=2, process_index=0)) == [32, 32]
 
 
-def test_refusals(monkeypatch):
+def test_invalid_worker_and_prefetch_options_raise(monkeypatch):
     with pytest.raises(ValueError, match="IterableDataset"):
         DataLoader(torch.utils.data.ChainDataset([]), num_workers="auto")
     for kind in DataLoader, Loader:
@@ -284,7 +284,7 @@ next(kept)
 """
 
 
-def test_the_launcher_and_the_report_at_exit():
+def test_python_m_shardfeed_applies_auto_and_prints_stats():
     command = [sys.executable, "-m", "shardfeed", "--workers=auto", "--seeds", "shardfeed", "-c", PROGRAM]
     done = subprocess.run(
         command, env={**os.environ, "SHARDFEED_STATS": "1"}, capture_output=True, text=True, check=True
@@ -305,7 +305,7 @@ def submitted(monkeypatch):
     return steps
 
 
-def test_overlap_makes_each_batch_once_and_early(submitted):
+def test_overlap_epochs_prefetches_next_epoch_once(submitted):
     loader = Loader(Rows(6), num_workers=2, prefetch_factor=2, overlap_epochs=True)
     for epoch in range(3):
         loader.set_epoch(epoch)
@@ -320,14 +320,14 @@ def test_overlap_makes_each_batch_once_and_early(submitted):
     assert submitted.count((4, 0)) == 2
 
 
-def test_overlap_leaves_streams_alone(submitted, tmp_path):
+def test_overlap_epochs_has_no_effect_on_streams(submitted, tmp_path):
     (tmp_path / "rows.jsonl").write_text('{"id": 1}\n' * 50)
     list(Loader(Stream(tmp_path, length=6), collate_rows=list, num_workers=2, overlap_epochs=True))
     assert submitted == [(0, number) for number in range(6)]
 
 
 @pytest.mark.parametrize("rows", [60, 100])
-def test_after_a_break_auto_has_the_order_of_pytorch_at_the_same_distance(rows):
+def test_auto_order_after_break_matches_pytorch_prefetching_64(rows):
     def run(kind, **options):
         loader = kind(range(rows), shuffle=True, generator=torch.Generator().manual_seed(0), **options)
         return [values(islice(loader, 4)) for _ in range(3)]
@@ -335,13 +335,13 @@ def test_after_a_break_auto_has_the_order_of_pytorch_at_the_same_distance(rows):
     assert run(DataLoader, num_workers="auto") == run(torch.utils.data.DataLoader, num_workers=1, prefetch_factor=64)
 
 
-def test_the_advice_for_pytorchs_class_is_the_launchers_option():
+def test_advice_for_torch_dataloader_uses_command_line_flag():
     assert "--workers=auto" in setup_of(torch.utils.data.DataLoader([0]), Settings()).for_waiting
     assert 'num_workers="auto"' in setup_of(DataLoader([0]), Settings()).for_waiting
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_overlap_changes_no_batch_and_no_state(seed):
+def test_overlap_epochs_does_not_change_batches_or_state(seed):
     def run(**options):
         draws = random.Random(seed)
         loader = Loader(Rows([3, 13][seed % 2]), 2, **options)
@@ -362,21 +362,21 @@ def test_overlap_changes_no_batch_and_no_state(seed):
 
 
 @pytest.mark.parametrize("options, depth", [({"prefetch_bytes": 11 << 20}, 10), ({"prefetch_factor": 3}, 6), ({}, 30)])
-def test_large_batches_stay_within_the_budget(options, depth, submitted, monkeypatch):
-    steer(monkeypatch, lambda: 0, lambda: 30)
+def test_prefetch_depth_respects_configured_limits(options, depth, submitted, monkeypatch):
+    override_pacer(monkeypatch, lambda: 0, lambda: 30)
     loader = Loader(Rows(40, lambda _: numpy.ones(1 << 20, "uint8")), num_workers=2, **options)
     assert max(len(submitted) - used for used, _ in enumerate(loader, 1)) == depth
 
 
-def test_workers_hold_back_if_batches_get_larger(monkeypatch):
+def test_workers_prefetch_less_when_batches_grow(monkeypatch):
     used, asked = FORK.Value("i"), FORK.Event()
 
     def get(row):
         if row == 2:
-            asked.wait(PATIENCE)
+            asked.wait(TIMEOUT_SECONDS)
         return row - used.value, numpy.ones(1 if row < 2 else 1 << 20, "uint8")
 
-    steer(monkeypatch, lambda: 0, lambda: 30)
+    override_pacer(monkeypatch, lambda: 0, lambda: 30)
     for used.value, (ahead, _) in enumerate(
         Loader(Rows(30, get), shuffle=False, num_workers=1, prefetch_bytes=1 << 20), 1
     ):
@@ -386,8 +386,8 @@ def test_workers_hold_back_if_batches_get_larger(monkeypatch):
         assert ahead <= 3
 
 
-def test_idle_workers_give_their_memory_back():
-    def held():
+def test_idle_workers_release_shared_memory():
+    def shared_memory_bytes():
         links = [link for worker in loader._iterator._workers for link in os.scandir(f"/proc/{worker.pid}/fd")]
         files = [link.stat() for link in links if "shardfeed-worker" in os.readlink(link)]
         return sum({file.st_ino: 512 * file.st_blocks for file in files if file.st_ino not in inherited}.values())
@@ -397,12 +397,12 @@ def test_idle_workers_give_their_memory_back():
     for _ in range(2):
         for row, batch in enumerate(loader):
             assert (batch == row).all()
-        eventually(lambda: 1 << 20 <= held() < 2 << 20)
+        eventually(lambda: 1 << 20 <= shared_memory_bytes() < 2 << 20)
         assert (batch == 19).all()
 
 
-@BOTH
-def test_a_stalled_read_counts(kind):
+@BOTH_LOADERS
+def test_stats_include_read_that_is_still_blocked(kind):
     mount = FORK.Event()
     loader = kind(Rows(2, lambda _: mount.wait()), num_workers=1)
     loop = threading.Thread(target=list, args=(loader,))
@@ -415,15 +415,15 @@ def test_a_stalled_read_counts(kind):
         loop.join()
 
 
-@BOTH
+@BOTH_LOADERS
 @pytest.mark.parametrize("workers", [0, 3])
-def test_code_that_computes_is_not_taken_for_storage(kind, workers):
+def test_cpu_bound_dataset_is_not_reported_as_io_bound(kind, workers):
     loader = kind(Rows(24, lambda _: sum(range(10**6))), num_workers=workers)
     list(loader)
     assert "I/O-bound" not in loader.stats()["advice"] and loader.stats()["bottleneck"] == "user code"
 
 
-def test_the_profiler_shows_the_wait():
+def test_profiler_records_one_event_per_batch():
     batches = iter(Loader(range(9), num_workers=0))
     with torch.profiler.profile(activities=[torch.profiler.ProfilerActivity.CPU]) as profile:
         list(islice(batches, 3))

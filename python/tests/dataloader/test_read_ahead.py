@@ -25,7 +25,7 @@ import numpy
 import pytest
 import torch
 from marked_datasets import InThreads, Plain, with_decorator
-from test_pace import BOTH, FORK, PATIENCE, eventually, outgrow, steer
+from test_pace import BOTH_LOADERS, FORK, TIMEOUT_SECONDS, eventually, simulate_memory_overuse, override_pacer
 from torch.utils.data import ConcatDataset, Subset
 from warned import does_not_warn, warns_once
 
@@ -39,7 +39,7 @@ from shardfeed._workers.read_ahead.scheduler import Scheduler
 WORKERS = pytest.mark.parametrize("workers", [0, 2])
 
 
-def load(kind, dataset, batch_size=4, workers=0, **options):
+def make_loader(kind, dataset, batch_size=4, workers=0, **options):
     return kind(dataset, batch_size, shuffle=False, num_workers=workers, collate_fn=list, **options)
 
 
@@ -51,12 +51,12 @@ def reading_threads():
     return [thread for thread in threading.enumerate() if thread.name == "shardfeed read_ahead"]
 
 
-def dataset_with(read, get=lambda self, index: self.read(index), length=32, threads=16):
+def make_dataset(read, get=lambda self, index: self.read(index), length=32, threads=16):
     members = {"read": read_ahead(threads=threads)(read), "__getitem__": get, "__len__": lambda self: length}
     return type("Rows", (), members)()
 
 
-class Batched:
+class GetitemsMixin:
     def __getitems__(self, indices):
         return [self[index] for index in reversed(indices)]
 
@@ -69,12 +69,12 @@ def random_dataset(base, draws, catches, depth=0):
         return Subset(inner, draws.choice([list, numpy.array, torch.tensor])(indices))
     if shape == "concat":
         return ConcatDataset([random_dataset(base, draws, catches, depth + 1) for _ in range(2)])
-    kind = type("Plain", (Batched, base) if shape == "batched" else (base,), {})
+    kind = type("Plain", (GetitemsMixin, base) if shape == "batched" else (base,), {})
     length = draws.randrange(12, 30)
     return kind(1000 * draws.randrange(100), length, draws.sample(range(length), draws.randrange(3)), catches)
 
 
-def random_run(base, seed):
+def run_random_scenario(base, seed):
     """Run a randomly configured loader for three epochs, each with a break and possibly a resume.
 
     Return a list of all batches, errors and states, and the read_ahead statistics.
@@ -119,22 +119,22 @@ def random_run(base, seed):
 
 
 @pytest.mark.parametrize("seed", range(60))
-def test_batches_and_states_are_those_without_the_decorator(seed):
+def test_batches_and_states_match_undecorated_dataset(seed):
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
-        expected, no_stats = random_run(Plain, seed)
-        events, stats = random_run(with_decorator(threads=[1, 3, 16][seed % 3]), seed)
+        expected, no_stats = run_random_scenario(Plain, seed)
+        events, stats = run_random_scenario(with_decorator(threads=[1, 3, 16][seed % 3]), seed)
     assert events == expected
     assert no_stats is None and stats["reads"] > 0
     assert not [each for each in caught if "read_ahead" in str(each.message)]
 
 
-@BOTH
+@BOTH_LOADERS
 @pytest.mark.parametrize("workers, method", [(0, None), (1, "fork"), (1, "spawn")])
 def test_all_calls_but_the_first_run_in_threads(kind, workers, method):
     options = {"multiprocessing_context": method, "persistent_workers": True} if workers else {}
     dataset = Subset(ConcatDataset([InThreads(4), InThreads(8)]), [-1, *range(11)])
-    with does_not_warn(), load(kind, dataset, workers=workers, **options) as loader:
+    with does_not_warn(), make_loader(kind, dataset, workers=workers, **options) as loader:
         rows = rows_of(loader)
         stats = loader.stats()
         if workers:
@@ -146,35 +146,35 @@ def test_all_calls_but_the_first_run_in_threads(kind, workers, method):
     assert "read_ahead: 16 threads per worker" in str(stats)
 
 
-@BOTH
-def test_a_worker_reads_all_its_queued_batches_at_once(kind):
-    together = threading.Barrier(11, timeout=PATIENCE)  # three batches of four rows, minus the first call
-    dataset = dataset_with(lambda self, index: index and together.wait() * 0 + index, length=12)
-    assert rows_of(load(kind, dataset, workers=1, prefetch_factor=3)) == list(range(12))
+@BOTH_LOADERS
+def test_worker_reads_all_queued_batches_concurrently(kind):
+    together = threading.Barrier(11, timeout=TIMEOUT_SECONDS)  # three batches of four rows, minus the first call
+    dataset = make_dataset(lambda self, index: index and together.wait() * 0 + index, length=12)
+    assert rows_of(make_loader(kind, dataset, workers=1, prefetch_factor=3)) == list(range(12))
 
 
-def test_threads_limits_the_concurrent_calls_which_begin_oldest_first():
+def test_single_thread_runs_calls_in_order():
     calls = []
-    dataset = dataset_with(lambda self, index: calls.append((index, threading.get_ident())), threads=1)
-    rows_of(load(DataLoader, dataset, 8))
+    dataset = make_dataset(lambda self, index: calls.append((index, threading.get_ident())), threads=1)
+    rows_of(make_loader(DataLoader, dataset, 8))
     assert [index for index, _ in calls] == list(range(32))
     assert len({thread for _, thread in calls[1:]}) == 1
 
 
-def test_the_share_of_ready_reads_is_measured():
+def test_stats_report_fraction_of_reads_ready_in_time():
     asked, done = threading.Event(), threading.Event()
 
     def read(self, index):
         if index == 3:  # with one thread, rows 1 and 2 are complete by now
             done.set()
-            assert asked.wait(PATIENCE)
+            assert asked.wait(TIMEOUT_SECONDS)
 
     def get(self, index):
         if index == 1:
-            assert done.wait(PATIENCE)
+            assert done.wait(TIMEOUT_SECONDS)
         return self.read(index)
 
-    loader = load(DataLoader, dataset_with(read, get, length=4, threads=1))
+    loader = make_loader(DataLoader, make_dataset(read, get, length=4, threads=1))
     with pytest.MonkeyPatch.context() as patch:
         wait = Scheduler._wait
         patch.setattr(Scheduler, "_wait", lambda *args: (asked.set(), wait(*args)))
@@ -182,8 +182,8 @@ def test_the_share_of_ready_reads_is_measured():
     assert loader.stats()["read_ahead"] == {"threads": 1, "reads": 4, "ready_share": 0.5}
 
 
-@BOTH
-def test_workers_of_auto_read_only_their_own_batch_also_when_replaced(kind, monkeypatch):
+@BOTH_LOADERS
+def test_auto_workers_prefetch_only_their_assigned_batch(kind, monkeypatch):
     calls = FORK.Array("i", 96)
 
     def read(self, index):
@@ -191,15 +191,15 @@ def test_workers_of_auto_read_only_their_own_batch_also_when_replaced(kind, monk
             calls[index] += 1
         return index, os.getpid()
 
-    outgrow(monkeypatch, lambda batches: batches == 3)
-    loader = load(kind, dataset_with(read, length=96), workers="auto")
+    simulate_memory_overuse(monkeypatch, lambda batches: batches == 3)
+    loader = make_loader(kind, make_dataset(read, length=96), workers="auto")
     rows = rows_of(loader)
     assert [index for index, _ in rows] == list(range(96))
     assert min(calls) == 1 and max(calls) <= 3  # the thread-safety check rereads a few rows twice
     assert len({pid for _, pid in rows}) >= 8 and loader.stats()["replacements"]
 
 
-def test_a_lazy_client_is_created_once_even_if_the_first_rows_are_bad():
+def test_lazy_client_is_created_once_even_if_first_rows_fail():
     clients = []
 
     def read(self, index):
@@ -217,11 +217,11 @@ def test_a_lazy_client_is_created_once_even_if_the_first_rows_are_bad():
             return -1
 
     eventually(lambda: not reading_threads())
-    assert rows_of(load(DataLoader, dataset_with(read, get, length=8), 8)) == [-1, -1, *range(2, 8)]
+    assert rows_of(make_loader(DataLoader, make_dataset(read, get, length=8), 8)) == [-1, -1, *range(2, 8)]
     assert clients == [2]
 
 
-@BOTH
+@BOTH_LOADERS
 @pytest.mark.parametrize(
     "draw, name",
     [
@@ -232,14 +232,14 @@ def test_a_lazy_client_is_created_once_even_if_the_first_rows_are_bad():
     ],
     ids=["random", "numpy", "torch", "sample_seed"],
 )
-def test_a_method_that_draws_gets_a_warning_and_keeps_its_batches(kind, draw, name):
-    marked = dataset_with(lambda self, index: draw())
+def test_method_using_rng_warns_and_batches_are_unchanged(kind, draw, name):
+    marked = make_dataset(lambda self, index: draw())
     plain = type("Rows", (), {"__len__": lambda self: 32, "__getitem__": lambda self, index: draw()})()
     torch.manual_seed(0)
-    expected = rows_of(load(kind, plain, workers=1))
+    expected = rows_of(make_loader(kind, plain, workers=1))
     torch.manual_seed(0)
     with warns_once("would make the batches nondeterministic", name):
-        assert rows_of(load(kind, marked, workers=1)) == expected
+        assert rows_of(make_loader(kind, marked, workers=1)) == expected
 
 
 @pytest.mark.parametrize(
@@ -251,45 +251,45 @@ def test_a_method_that_draws_gets_a_warning_and_keeps_its_batches(kind, draw, na
         (list(range(8)), lambda index: index),
     ],
 )
-def test_the_method_gets_the_type_of_index_that_getitem_passes(indices, convert):
+def test_method_receives_index_type_passed_by_getitem(indices, convert):
     def read(self, index):
         return type(index), threading.current_thread() is not threading.main_thread()
 
-    dataset = dataset_with(read, lambda self, index: self.read(index=convert(index)))
+    dataset = make_dataset(read, lambda self, index: self.read(index=convert(index)))
     kind = type(convert(indices[0]))
-    assert rows_of(load(DataLoader, Subset(dataset, indices))) == [(kind, False)] + [(kind, True)] * 7
+    assert rows_of(make_loader(DataLoader, Subset(dataset, indices))) == [(kind, False)] + [(kind, True)] * 7
 
 
-def test_an_equal_index_of_another_type_runs_directly():
-    dataset = dataset_with(
+def test_equal_index_of_different_type_bypasses_prefetch():
+    dataset = make_dataset(
         lambda self, index: repr(index), lambda self, index: self.read(float(index) if index % 2 else index), 4
     )
-    assert rows_of(load(DataLoader, dataset)) == ["0", "1.0", "2", "3.0"]
+    assert rows_of(make_loader(DataLoader, dataset)) == ["0", "1.0", "2", "3.0"]
 
 
 @pytest.mark.parametrize("batch_size", [None, 2])
-def test_indices_may_be_any_key(batch_size):
+def test_non_integer_indices_are_supported(batch_size):
     keys = ["a", "b", ("c", 1), [4]]
     loader = DataLoader(
-        dataset_with(lambda self, key: repr(key)), batch_size, sampler=keys, collate_fn=lambda batch: batch
+        make_dataset(lambda self, key: repr(key)), batch_size, sampler=keys, collate_fn=lambda batch: batch
     )
     assert numpy.hstack(list(loader)).tolist() == list(map(repr, keys))
 
 
-def test_a_call_with_other_arguments_runs_directly():
-    dataset = dataset_with(
+def test_call_with_extra_arguments_bypasses_prefetch():
+    dataset = make_dataset(
         lambda self, index, scale=1: index * scale, lambda self, index: (self.read(index, 2), self.read(index)), 4
     )
-    assert rows_of(load(DataLoader, dataset)) == [(0, 0), (2, 1), (4, 2), (6, 3)]
+    assert rows_of(make_loader(DataLoader, dataset)) == [(0, 0), (2, 1), (4, 2), (6, 3)]
 
 
-def test_two_marked_methods_and_other_decorators():
-    def logged(method):
+def test_multiple_methods_and_inner_decorators_are_supported():
+    def passthrough_decorator(method):
         return functools.wraps(method)(lambda self, index: method(self, index))
 
     class Pairs(InThreads):
         @read_ahead(threads=2)
-        @logged
+        @passthrough_decorator
         def label(self, index):
             return InThreads.read(self, -index)  # a nested call to a decorated method is not prefetched
 
@@ -297,12 +297,12 @@ def test_two_marked_methods_and_other_decorators():
             return *self.read(index), *self.label(index)
 
     with does_not_warn():
-        rows = rows_of(load(DataLoader, Pairs()))
+        rows = rows_of(make_loader(DataLoader, Pairs()))
     assert rows == [(index, index > 0, -index, index > 0) for index in range(32)]
 
 
 @WORKERS
-def test_a_result_is_used_once_and_dropped_with_its_batch(workers):
+def test_prefetched_result_is_used_once_and_freed_with_batch(workers):
     class Value:
         pass
 
@@ -320,36 +320,36 @@ def test_a_result_is_used_once_and_dropped_with_its_batch(workers):
 
     gc.disable()
     try:
-        counts = rows_of(load(DataLoader, dataset_with(read, get, length=400, threads=1), workers=workers))
+        counts = rows_of(make_loader(DataLoader, make_dataset(read, get, length=400, threads=1), workers=workers))
     finally:
         gc.enable()
     assert max(counts) <= 16
 
 
-def test_an_unused_call_that_has_not_begun_is_cancelled():
+def test_unused_pending_call_is_cancelled():
     calls, release = [], threading.Event()
 
     def read(self, index):
         calls.append(index)
-        assert index != 1 or release.wait(PATIENCE)
+        assert index != 1 or release.wait(TIMEOUT_SECONDS)
 
     def get(self, index):
         if index == 4:  # the first batch is done, and the only thread has not got past row 1
             release.set()
         return self.read(index) if index in (0, 4) else None
 
-    rows_of(load(DataLoader, dataset_with(read, get, length=5, threads=1)))
+    rows_of(make_loader(DataLoader, make_dataset(read, get, length=5, threads=1)))
     assert [index for index in calls if index != 1] == [0, 4]
 
 
-def test_the_reads_of_a_cancelled_batch_are_dropped():
+def test_pending_reads_of_cancelled_batch_are_dropped():
     calls, release, queued = [], threading.Event(), [[2, 3]]
 
     def read(self, index):
         calls.append(index)
-        assert index != 1 or release.wait(PATIENCE)
+        assert index != 1 or release.wait(TIMEOUT_SECONDS)
 
-    dataset = dataset_with(read, threads=1)
+    dataset = make_dataset(read, threads=1)
     context = WorkerContext.without_pool()._replace(next_tasks=lambda: queued)
     scheduler = Scheduler(dataset, context, lambda task: task, Holdout(dataset))
     scheduler.begin_batch([0, 1])
@@ -367,8 +367,8 @@ def test_the_reads_of_a_cancelled_batch_are_dropped():
     assert sorted(calls) == [0, 1, 4, 100]
 
 
-def test_a_deeper_queue_reads_no_more_than_prefetch_factor_batches_ahead(monkeypatch):
-    steer(monkeypatch, lambda: 1, lambda: 16)
+def test_read_ahead_distance_is_limited_by_prefetch_factor(monkeypatch):
+    override_pacer(monkeypatch, lambda: 1, lambda: 16)
     furthest = FORK.Value("i")
 
     def read(self, index):
@@ -378,12 +378,12 @@ def test_a_deeper_queue_reads_no_more_than_prefetch_factor_batches_ahead(monkeyp
         self.read(index)
         return furthest.value - index
 
-    loader = load(Loader, dataset_with(read, get, length=400, threads=1), workers=1)
+    loader = make_loader(Loader, make_dataset(read, get, length=400, threads=1), workers=1)
     assert max(rows_of(loader)) < 2 * 4 and loader.stats()["prefetch"] == 16
 
 
-@BOTH
-def test_a_bad_row_is_not_replaced_by_a_held_out_one(kind, tmp_path):
+@BOTH_LOADERS
+def test_bad_row_is_not_replaced_by_held_out_row(kind, tmp_path):
     from PIL import Image
 
     for row in range(16):
@@ -408,39 +408,39 @@ def test_a_bad_row_is_not_replaced_by_a_held_out_one(kind, tmp_path):
     dataset = Subset(Labels(tmp_path, skip_bad=100, image_size=8), range(0, 16, 2))
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")
-        labels = rows_of(load(kind, dataset, 2, workers=1))
+        labels = rows_of(make_loader(kind, dataset, 2, workers=1))
     assert len(labels) == 8 and set(labels) <= {0, 4, 8, 12}
 
 
-def test_a_later_epoch_gets_no_stale_result():
-    dataset = dataset_with(
+def test_prefetched_results_are_not_reused_in_next_epoch():
+    dataset = make_dataset(
         lambda self, index: self.version, lambda self, index: self.read(index) if index < 2 or self.version else 0, 4
     )
     dataset.version = 0
-    loader = load(DataLoader, dataset)
+    loader = make_loader(DataLoader, dataset)
     rows_of(loader)
     dataset.version = 1
     assert rows_of(loader) == [1] * 4
 
 
-@BOTH
+@BOTH_LOADERS
 @WORKERS
-def test_an_exception_keeps_its_type_row_and_traceback(kind, workers):
+def test_exception_preserves_type_row_and_traceback(kind, workers):
     def read_file(self, index):
         if index == 6:
             raise FileNotFoundError("no file 6")
 
     with pytest.raises(FileNotFoundError, match="no file 6") as raised:
-        rows_of(load(kind, dataset_with(read_file), workers=workers))
-    assert "read_file" in str(raised.getrepr())
+        rows_of(make_loader(kind, make_dataset(read_file), workers=workers))
+    assert ", in read_file\n" in str(raised.getrepr(style="native"))
     assert "row 6" in str(raised.value) or (kind, workers) == (DataLoader, 0)
 
 
-@BOTH
-@pytest.mark.parametrize("bases", [(), (Batched,)])
-def test_the_timeout_names_the_hung_row_and_the_worker_ends_by_itself(kind, bases):
-    hanging = type(dataset_with(lambda self, index: index == 6 and threading.Event().wait()))
-    loader = load(kind, type("Hanging", (*bases, hanging), {})(), workers=1, timeout=1.5)
+@BOTH_LOADERS
+@pytest.mark.parametrize("bases", [(), (GetitemsMixin,)])
+def test_timeout_reports_hung_row_and_worker_exits_cleanly(kind, bases):
+    hanging = type(make_dataset(lambda self, index: index == 6 and threading.Event().wait()))
+    loader = make_loader(kind, type("Hanging", (*bases, hanging), {})(), workers=1, timeout=1.5)
     before = set(multiprocessing.active_children())
     batches = iter(loader)
     next(batches)
@@ -449,11 +449,11 @@ def test_the_timeout_names_the_hung_row_and_the_worker_ends_by_itself(kind, base
         next(batches)
     del batches
     gc.collect()
-    worker.join(PATIENCE)
+    worker.join(TIMEOUT_SECONDS)
     assert worker.exitcode == 0  # the worker exited without being killed
 
 
-def test_ctrl_c_and_the_exit_do_not_wait_for_a_hung_read():
+def test_ctrl_c_exits_without_waiting_for_hung_read():
     program = """
 import sys, threading, shardfeed
 class Rows:
@@ -472,13 +472,13 @@ list(shardfeed.Loader(Rows(), 4, shuffle=False, num_workers=0, as_="numpy"))
     ) as process:
         assert process.stdout.readline() == "False\n"
         process.send_signal(signal.SIGINT)
-        assert "KeyboardInterrupt" in process.communicate(timeout=PATIENCE)[1]
+        assert "KeyboardInterrupt" in process.communicate(timeout=TIMEOUT_SECONDS)[1]
 
 
-@BOTH
+@BOTH_LOADERS
 @pytest.mark.parametrize("batches", [1, 100])
-def test_the_threads_end_with_the_iteration(kind, batches):
-    loader = load(kind, InThreads())
+def test_threads_exit_when_iteration_ends(kind, batches):
+    loader = make_loader(kind, InThreads())
     iterator = iter(loader)
     next(iterator)
     assert reading_threads()
@@ -488,15 +488,15 @@ def test_the_threads_end_with_the_iteration(kind, batches):
     eventually(lambda: not reading_threads())
 
 
-def test_without_threads_the_calls_run_directly(monkeypatch):
-    def refuse(thread):
+def test_calls_run_synchronously_if_threads_cannot_start(monkeypatch):
+    def fail_to_start(thread):
         raise RuntimeError("can't start new thread")
 
-    monkeypatch.setattr(threading.Thread, "start", refuse)
-    assert rows_of(load(DataLoader, InThreads(8))) == [(index, False) for index in range(8)]
+    monkeypatch.setattr(threading.Thread, "start", fail_to_start)
+    assert rows_of(make_loader(DataLoader, InThreads(8))) == [(index, False) for index in range(8)]
 
 
-def test_a_process_that_the_dataset_forks_calls_directly():
+def test_process_forked_by_dataset_bypasses_prefetch():
     def get(self, index):
         if index != 1:
             return self.read(index)
@@ -506,19 +506,21 @@ def test_a_process_that_the_dataset_forks_calls_directly():
         return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
 
     release, parent = threading.Event(), os.getpid()
-    dataset = dataset_with(
-        lambda self, index: index if index == 0 or os.getpid() != parent or release.wait(PATIENCE) else -1, get, 3
+    dataset = make_dataset(
+        lambda self, index: index if index == 0 or os.getpid() != parent or release.wait(TIMEOUT_SECONDS) else -1,
+        get,
+        3,
     )
-    assert rows_of(load(DataLoader, dataset)) == [0, 2, 2]
+    assert rows_of(make_loader(DataLoader, dataset)) == [0, 2, 2]
 
 
-@BOTH
+@BOTH_LOADERS
 @WORKERS
 @pytest.mark.parametrize(
     "get", [lambda self, index: self.read(index + 100), lambda self, index: index + 100], ids=["other", "never"]
 )
-def test_unused_results_get_one_warning(kind, workers, get):
-    loader = load(kind, dataset_with(lambda self, index: index, get), workers=workers)
+def test_warns_once_if_prefetched_results_are_unused(kind, workers, get):
+    loader = make_loader(kind, make_dataset(lambda self, index: index, get), workers=workers)
     with warns_once("Most results that @read_ahead prefetched", "Pass that index unchanged"):
         assert rows_of(loader) + rows_of(loader) == 2 * list(range(100, 132))
 
@@ -534,25 +536,26 @@ class Wrapper:
         return self.inner[index]
 
 
-class Overriding(InThreads):
+class OverridingDataset(InThreads):
     def read(self, index):
         return super().read(index)
 
 
-class Streaming(torch.utils.data.IterableDataset):
+class StreamingDataset(torch.utils.data.IterableDataset):
     def __iter__(self):
         return map(InThreads().read, range(32))
 
 
 @pytest.mark.parametrize(
-    "kind, dataset", [(DataLoader, Wrapper), (Loader, Wrapper), (DataLoader, Overriding), (DataLoader, Streaming)]
+    "kind, dataset",
+    [(DataLoader, Wrapper), (Loader, Wrapper), (DataLoader, OverridingDataset), (DataLoader, StreamingDataset)],
 )
-def test_a_hidden_method_gets_one_warning(kind, dataset):
+def test_warns_once_if_loader_cannot_find_decorated_method(kind, dataset):
     with warns_once("@read_ahead has no effect on InThreads.read"):
-        assert rows_of(load(kind, dataset(), workers=1)) == [(index, False) for index in range(32)]
+        assert rows_of(make_loader(kind, dataset(), workers=1)) == [(index, False) for index in range(32)]
 
 
-def test_it_is_a_plain_method_elsewhere():
+def test_decorator_has_no_effect_outside_shardfeed_loaders():
     dataset = InThreads(4)
     assert (
         dataset[1]
@@ -560,12 +563,14 @@ def test_it_is_a_plain_method_elsewhere():
         == pickle.loads(pickle.dumps(dataset.read))(1)
         == (1, False)
     )
-    assert rows_of(load(torch.utils.data.DataLoader, dataset, workers=1)) == [(index, False) for index in range(4)]
+    assert rows_of(make_loader(torch.utils.data.DataLoader, dataset, workers=1)) == [
+        (index, False) for index in range(4)
+    ]
     assert InThreads.read.__name__ == "read"
 
 
-def test_a_class_that_cloudpickle_copies_stays_marked():
-    dataset = dataset_with(lambda self, index: threading.current_thread().name, length=2)
+def test_decorator_survives_cloudpickle():
+    dataset = make_dataset(lambda self, index: threading.current_thread().name, length=2)
     program = (
         "import pickle, sys, shardfeed; "
         "print(*shardfeed.Loader(pickle.load(sys.stdin.buffer), 2, collate_fn=list, num_workers=0, as_='numpy'))"
@@ -574,7 +579,7 @@ def test_a_class_that_cloudpickle_copies_stays_marked():
     assert printed.strip() == b"['MainThread', 'shardfeed read_ahead']"
 
 
-def test_wrong_uses_are_errors():
+def test_invalid_decorator_usage_raises():
     async def fetch(self, index):
         pass
 
@@ -590,17 +595,17 @@ def test_wrong_uses_are_errors():
         read_ahead(threads=0)
 
 
-def test_write_reads_ahead(tmp_path):
+def test_write_supports_read_ahead(tmp_path):
     with does_not_warn():
         shardfeed.write(
             tmp_path / "out",
-            dataset_with(lambda self, index: {"name": threading.current_thread().name}, length=8),
+            make_dataset(lambda self, index: {"name": threading.current_thread().name}, length=8),
             num_workers=0,
         )
     assert shardfeed.Dataset(tmp_path / "out")[7]["name"] == "shardfeed read_ahead"
 
 
-def test_native_images_keep_working():
+def test_native_image_transforms_work_with_read_ahead():
     from PIL import Image
     from torchvision import transforms
 
@@ -609,7 +614,7 @@ def test_native_images_keep_working():
         file, "JPEG"
     )
     transform = transforms.Compose([transforms.RandomResizedCrop(224), transforms.ToTensor()])
-    dataset = dataset_with(
+    dataset = make_dataset(
         lambda self, index: file.getvalue(),
         lambda self, index: transform(Image.open(io.BytesIO(self.read(index))).convert("RGB")),
         16,
@@ -647,45 +652,45 @@ def test_native_images_keep_working():
         (Loader, True, 16, {}, "try read_ahead(threads=16)"),
     ],
 )
-def test_advice_for_a_dataset_that_waits(kind, marked, batch_size, options, advice):
+def test_advice_for_io_bound_dataset(kind, marked, batch_size, options, advice):
     # Sleeping simulates slow storage.
-    dataset = dataset_with(lambda self, index: time.sleep(0.05), length=8 * batch_size, threads=8)
+    dataset = make_dataset(lambda self, index: time.sleep(0.05), length=8 * batch_size, threads=8)
     if not marked:
         type(dataset).read = type(dataset).read.__wrapped__
-    loader = load(kind, dataset, batch_size, **options)
+    loader = make_loader(kind, dataset, batch_size, **options)
     rows_of(loader)
     assert advice in loader.stats()["advice"]
 
 
-def test_advice_refers_to_the_warning_if_a_marked_method_is_not_read_ahead():
-    loader = load(
-        DataLoader, dataset_with(lambda self, index: time.sleep(0.01), lambda self, index: self.read(-1 - index))
+def test_advice_refers_to_warning_if_prefetching_is_ineffective():
+    loader = make_loader(
+        DataLoader, make_dataset(lambda self, index: time.sleep(0.01), lambda self, index: self.read(-1 - index))
     )
     with warns_once("Pass that index unchanged"):
         rows_of(loader)
     assert "the earlier warning explains why" in loader.stats()["advice"]
 
 
-def test_advice_ignores_a_warning_that_only_the_first_call_has_caused():
-    dataset = dataset_with(lambda self, index: time.sleep(0.05) if index else random.random())
-    loader = load(DataLoader, dataset)
+def test_advice_ignores_warning_caused_only_by_first_call():
+    dataset = make_dataset(lambda self, index: time.sleep(0.05) if index else random.random())
+    loader = make_loader(DataLoader, dataset)
     with warns_once("would make the batches nondeterministic"):
         rows_of(loader)
     assert "Without workers" in loader.stats()["advice"]
 
 
-def test_the_dataset_of_a_library_gets_no_advice_to_mark_a_method(tmp_path):
+def test_decorator_is_not_suggested_for_library_dataset(tmp_path):
     from torchvision.datasets import DatasetFolder
 
     (tmp_path / "cat").mkdir()
     for row in range(8):
         (tmp_path / "cat" / f"{row}.bin").touch()
-    loader = load(DataLoader, DatasetFolder(tmp_path, lambda path: time.sleep(0.05), ".bin"), 1)
+    loader = make_loader(DataLoader, DatasetFolder(tmp_path, lambda path: time.sleep(0.05), ".bin"), 1)
     rows_of(loader)
     assert 'I/O-bound; set num_workers="auto"' in loader.stats()["advice"]
 
 
-class BusyOnce(http.server.BaseHTTPRequestHandler):
+class BusyOnceHandler(http.server.BaseHTTPRequestHandler):
     """A fake S3 handler that can answer the first request for the key "2" with status 503."""
 
     def do_GET(self):
@@ -698,7 +703,7 @@ class BusyOnce(http.server.BaseHTTPRequestHandler):
         pass
 
 
-def test_retries_of_boto3_change_only_the_numbers_of_the_random_module(monkeypatch):
+def test_boto3_retries_affect_only_python_random_module(monkeypatch):
     """A boto3 retry changes the output of Python's random module, but not of the torch or NumPy RNGs.
 
     The manual warns about this, and recommends using those two RNGs, or one that is seeded from them.
@@ -706,13 +711,13 @@ def test_retries_of_boto3_change_only_the_numbers_of_the_random_module(monkeypat
     boto3 = pytest.importorskip("boto3")
     monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
     monkeypatch.setenv("no_proxy", "127.0.0.1")
-    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), BusyOnce) as server:
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), BusyOnceHandler) as server:
         threading.Thread(target=server.serve_forever, args=(0.01,)).start()
         address = f"http://127.0.0.1:{server.server_port}"
         client = boto3.client(
             "s3", "us-east-1", endpoint_url=address, aws_access_key_id="test", aws_secret_access_key="test"
         )
-        dataset = dataset_with(
+        dataset = make_dataset(
             lambda self, index: client.get_object(Bucket="bucket", Key=str(index))["Body"].read(),
             lambda self, index: (self.read(index), random.random(), numpy.random.random(), torch.rand(()).item()),
             length=4,
@@ -721,7 +726,7 @@ def test_retries_of_boto3_change_only_the_numbers_of_the_random_module(monkeypat
         def columns(is_busy):
             server.busy = {"/bucket/2": is_busy}
             torch.manual_seed(0)
-            return list(zip(*rows_of(load(DataLoader, dataset))))
+            return list(zip(*rows_of(make_loader(DataLoader, dataset))))
 
         try:
             calm, again, retried = columns(False), columns(False), columns(True)

@@ -4,27 +4,27 @@ from unittest import mock
 
 import pytest
 import torch
-from test_pace import BOTH, Rows
+from test_pace import BOTH_LOADERS, Rows
 
 from shardfeed import DataLoader
 from shardfeed._running import stats
 
 
-def compute(row):
+def burn_cpu(row):
     return sum(range(10**6)) and row
 
 
-@BOTH
-def test_a_slow_sampler_is_named(kind):
-    loader = kind(range(30), batch_sampler=([compute(row)] for row in range(30)), num_workers=0)
+@BOTH_LOADERS
+def test_advice_reports_slow_sampler(kind):
+    loader = kind(range(30), batch_sampler=([burn_cpu(row)] for row in range(30)), num_workers=0)
     list(loader)
     assert "the sampler is slow" in loader.stats()["advice"]
 
 
-def test_workers_without_data_are_named():
+def test_advice_reports_workers_without_data():
     class OneShard(torch.utils.data.IterableDataset):
         def __iter__(self):
-            return map(compute, range(0 if torch.utils.data.get_worker_info().id else 30))
+            return map(burn_cpu, range(0 if torch.utils.data.get_worker_info().id else 30))
 
     loader = DataLoader(OneShard(), num_workers=3)
     list(loader)
@@ -32,18 +32,18 @@ def test_workers_without_data_are_named():
 
 
 @pytest.mark.parametrize("rank, waits", [(0, False), (1, False), (1, True)])
-def test_rank_0_and_those_that_wait_report_after_a_minute(rank, waits, monkeypatch, capsys):
+def test_only_rank_0_and_stalled_ranks_print_stats(rank, waits, monkeypatch, capsys):
     clock = [0]
 
-    def spend(seconds):
+    def advance_clock(seconds):
         clock[0] += seconds
         return 0
 
     monkeypatch.setenv("SHARDFEED_STATS", "1")
     monkeypatch.setattr(stats, "perf_counter", lambda: clock[0])
     with mock.patch("shardfeed._running.ranks.rank_and_world_size", return_value=(rank, 2)):
-        for _ in DataLoader(Rows(20, lambda _: spend(9 * waits))):
-            spend(9)
+        for _ in DataLoader(Rows(20, lambda _: advance_clock(9 * waits))):
+            advance_clock(9)
     titles = [line for line in capsys.readouterr().err.splitlines() if "with 20 rows" in line]
     name = "shardfeed: the DataLoader of Rows with 20 rows" + " on rank 1" * rank
     assert titles == (

@@ -43,7 +43,7 @@ class StatefulRows(Rows):
 
 
 @pytest.mark.parametrize("workers", [2, "auto"])
-def test_deaths_change_no_batch_and_leak_nothing(workers, tmp_path, left):
+def test_crashes_do_not_change_batches_or_leak_resources(workers, tmp_path, left):
     options = {"shuffle": True, "worker_init_fn": seed_generator}
     expected = samples_of(seeded_loader(Rows(), num_workers="auto", **options))
     faults = {5: "SIGKILL", 20: "SIGBUS", BAD: "SIGSEGV", 60: "SIGABRT"}
@@ -58,7 +58,7 @@ def test_deaths_change_no_batch_and_leak_nothing(workers, tmp_path, left):
 
 
 @pytest.mark.parametrize("workers", [2, "auto"])
-def test_random_kills_of_persistent_workers_change_no_batch(workers):
+def test_killing_persistent_workers_does_not_change_batches(workers):
     choices = random.Random(0)
     options = {"num_workers": workers, "shuffle": True, "persistent_workers": True}
     with seeded_loader(Rows(), **options) as plain, seeded_loader(Rows(), restart_workers=True, **options) as loader:
@@ -72,19 +72,19 @@ def test_random_kills_of_persistent_workers_change_no_batch(workers):
         assert loader.stats()["restarts"] == 5
 
 
-def test_replacement_has_the_same_worker_info_and_the_original_dataset(tmp_path):
-    class Informed(Rows):
+def test_replacement_gets_same_worker_info_and_initial_dataset(tmp_path):
+    class WorkerInfoRows(Rows):
         def __getitem__(self, index):
             info = data.get_worker_info()
             return super().__getitem__(index) + info.seed % 1000 + info.id + info.num_workers
 
-    dataset = Informed({BAD: "SIGKILL"}, tmp_path)
+    dataset = WorkerInfoRows({BAD: "SIGKILL"}, tmp_path)
     iterator = iter(seeded_loader(dataset, 1, batch_sampler=ReusingBatchSampler(), restart_workers=True))
     dataset.width = 0  # a worker forked from this process after this point would see the change
-    assert samples_of(iterator) == samples_of(seeded_loader(Informed()))
+    assert samples_of(iterator) == samples_of(seeded_loader(WorkerInfoRows()))
 
 
-def test_restart_is_exact_if_the_sampler_reuses_its_index_objects(tmp_path):
+def test_restart_is_exact_if_sampler_reuses_index_objects(tmp_path):
     def batch_sampler():
         index = numpy.array(0)
         for row in range(ROWS):
@@ -101,7 +101,7 @@ def test_spawned_worker_is_replaced(tmp_path):
     assert samples_of(loader) == samples_of(seeded_loader(Rows()))
 
 
-def test_row_that_hangs_once_changes_no_numbered_batch(tmp_path, capsys):
+def test_batches_method_recovers_from_row_that_hangs_once(tmp_path, capsys):
     options = {"shuffle": True, "worker_init_fn": seed_generator}
     loader = seeded_loader(Rows({BAD: "hang"}, tmp_path), restart_workers=True, skip_bad=5, timeout=TIMEOUT, **options)
     plain = seeded_loader(Rows(), **options)
@@ -116,7 +116,7 @@ def test_suspended_idle_worker_is_replaced():
         assert rows_of(loader) == list(range(ROWS))
 
 
-def test_timeout_limits_each_row_and_not_the_batch():
+def test_timeout_applies_per_row_not_per_batch():
     class Slow(Rows):
         def __getitem__(self, index):
             threading.Event().wait(TIMEOUT / 10)
@@ -145,7 +145,7 @@ def test_deliberate_exit_causes_no_restart(fault, tmp_path):
         list(seeded_loader(Rows({BAD: fault}, tmp_path), restart_workers=True))
 
 
-def test_dead_template_causes_an_error(tmp_path):
+def test_restart_raises_if_template_process_died(tmp_path):
     iterator = iter(seeded_loader(Rows({BAD: "SIGKILL"}, tmp_path), restart_workers=True))
     (template,) = iterator._fetcher._pool._group.templates
     template.process.kill()
@@ -163,7 +163,7 @@ def test_unsupported_loaders_raise_unless_they_have_no_workers(monkeypatch):
         seeded_loader(Rows(), restart_workers=True)
 
 
-def test_variable_applies_unless_the_argument_or_the_dataset_forbids_it(tmp_path, monkeypatch):
+def test_env_var_applies_unless_overridden_or_unsupported(tmp_path, monkeypatch):
     monkeypatch.setenv("SHARDFEED_RESTART_WORKERS", "1")
     assert rows_of(seeded_loader(Rows({1: "SIGKILL"}, tmp_path))) == list(range(ROWS))
     with pytest.raises(RuntimeError):
@@ -181,7 +181,7 @@ def test_options_survive_copying_and_a_new_timeout(kind, clone):
     assert rows_of(loader) == torch_rows({39: 40})
 
 
-def test_options_are_in_neither_the_signature_nor_the_attributes():
+def test_options_do_not_appear_in_signature_or_attributes():
     class Subclass(DataLoader):
         skip_bad = restart_workers = "its own"
 

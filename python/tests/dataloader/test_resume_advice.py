@@ -43,7 +43,7 @@ def take(batches, count=None):
     return [batch.tolist() for batch in itertools.islice(batches, count)]
 
 
-def loader_of(sampler):
+def make_loader(sampler):
     return DataLoader(DATA, BATCH, sampler=sampler)
 
 
@@ -72,17 +72,17 @@ class Run:
             self.ended[len(self.batches)] = loader.state_dict()
 
 
-def on_ranks(make, ranks=2, **options):
+def run_on_ranks(loader_factory, ranks=2, **options):
     """Train on loader_factory(rank) for each simulated rank, and return the list of runs."""
     runs = []
     for rank in range(ranks):
         with as_rank(rank, ranks):
-            runs.append(Run(make(rank), **options))
+            runs.append(Run(loader_factory(rank), **options))
     return runs
 
 
 @contextlib.contextmanager
-def warns(*words):
+def assert_warns(*fragments):
     """Assert that the block emits a warning that contains every fragment.
 
     Other warnings are allowed, because one mistake may cause several.
@@ -91,10 +91,10 @@ def warns(*words):
         warnings.simplefilter("always")
         yield
     messages = [str(each.message) for each in caught]
-    assert any(all(word in message for word in words) for message in messages), messages
+    assert any(all(fragment in message for fragment in fragments) for message in messages), messages
 
 
-class Hidden:
+class HiddenEpochSampler:
     """A sampler that counts epochs internally, with no epoch attribute or state_dict."""
 
     def __init__(self, rank=0):
@@ -111,7 +111,7 @@ class Hidden:
         return iter(self.order(self.turn, self.score))
 
 
-class WithState(Hidden):
+class StatefulSampler(HiddenEpochSampler):
     def state_dict(self):
         return {"turn": self.turn, "score": self.score}
 
@@ -119,7 +119,7 @@ class WithState(Hidden):
         self.turn, self.score = state["turn"], state["score"]
 
 
-class WithEpoch(Hidden):
+class EpochSampler(HiddenEpochSampler):
     epoch = 0
 
     def set_epoch(self, epoch):
@@ -129,7 +129,7 @@ class WithEpoch(Hidden):
         return iter(self.order(self.epoch))
 
 
-class Settable(WithState):
+class SetEpochOnlySampler(StatefulSampler):
     """A sampler that has set_epoch, but no epoch attribute."""
 
     def set_epoch(self, epoch):
@@ -139,111 +139,114 @@ class Settable(WithState):
         return iter(self.order(self.turn, self.score))
 
 
-def distributed(rank=0, ranks=2, batch_size=BATCH):
+def make_distributed_loader(rank=0, ranks=2, batch_size=BATCH):
     return DataLoader(DATA, batch_size, sampler=DistributedSampler(DATA, ranks, rank))
 
 
 # Warnings about the epoch at which the training loop resumes.
 
 
-def test_a_later_epoch_leaves_out_the_rest():
-    right = Run(distributed())
+def test_advice_when_resuming_at_later_epoch():
+    expected = Run(make_distributed_loader())
     with warns_once("the rest of epoch 1 is skipped", "start the training loop at epoch 1", NO_SKIP):
-        Run(distributed(), right.states[4], epoch=2, skips=1)
+        Run(make_distributed_loader(), expected.states[4], epoch=2, skips=1)
     with does_not_warn():
-        assert Run(distributed(), right.states[4], epoch=1, skips=0).batches == right.batches[4:]
+        assert Run(make_distributed_loader(), expected.states[4], epoch=1, skips=0).batches == expected.batches[4:]
 
 
 @pytest.mark.parametrize("skips", [0, STEPS])
-def test_the_finished_epoch_is_set_again(skips):
-    right = Run(distributed())
+def test_advice_when_finished_epoch_is_repeated(skips):
+    expected = Run(make_distributed_loader())
     with warns_once("the epoch will be repeated", "Start the training loop at epoch 2", NO_SKIP):
-        Run(distributed(), right.states[6], epoch=1, skips=skips)
+        Run(make_distributed_loader(), expected.states[6], epoch=1, skips=skips)
     with does_not_warn():
-        assert Run(distributed(), right.states[6], epoch=2, skips=0).batches == right.batches[6:]
+        assert Run(make_distributed_loader(), expected.states[6], epoch=2, skips=0).batches == expected.batches[6:]
 
 
-def test_the_loop_counts_its_epochs_from_zero():
-    right = Run(loader_of(Settable()))
+def test_advice_when_epoch_counter_restarts_at_zero():
+    expected = Run(make_loader(SetEpochOnlySampler()))
     with warns_once(
         "same first batch as in an earlier epoch", "save the epoch number with the checkpoint and continue"
     ):
-        Run(loader_of(Settable()), right.ended[6], epoch=0)
+        Run(make_loader(SetEpochOnlySampler()), expected.ended[6], epoch=0)
     with does_not_warn():
-        assert Run(loader_of(Settable()), right.ended[6], epoch=2).batches == right.batches[6:]
+        assert Run(make_loader(SetEpochOnlySampler()), expected.ended[6], epoch=2).batches == expected.batches[6:]
 
 
-def test_an_epoch_that_is_set_before_the_load():
-    right, sampler = Run(loader_of(Settable())), Settable()
+def test_advice_when_set_epoch_precedes_load_state_dict():
+    expected, sampler = Run(make_loader(SetEpochOnlySampler())), SetEpochOnlySampler()
     sampler.set_epoch(2)
     with warns_once("neither the saved state", "set its epoch after you call load_state_dict"):
-        Run(loader_of(sampler), right.ended[6], epoch=2)
+        Run(make_loader(sampler), expected.ended[6], epoch=2)
     with does_not_warn():
-        assert Run(loader_of(Settable()), right.ended[6], epoch=2).batches == right.batches[6:]
+        assert Run(make_loader(SetEpochOnlySampler()), expected.ended[6], epoch=2).batches == expected.batches[6:]
 
 
-def test_a_peek_uses_the_state_up():
+def test_advice_when_peeking_consumes_loaded_state():
     def make():
         return DataLoader(DATA, 8, shuffle=True, generator=torch.Generator().manual_seed(0))
 
-    right, loader = Run(make()), make()
-    loader.load_state_dict(right.states[4])
+    expected, loader = Run(make()), make()
+    loader.load_state_dict(expected.states[4])
     next(iter(loader))
     with warns_once("an earlier iterator used up the loaded state", "move that call before load_state_dict"):
         Run(loader, epoch=1)
     loader = make()
     with does_not_warn():
         next(iter(loader))
-        assert Run(loader, right.states[4], epoch=1).batches == right.batches[4:]
+        assert Run(loader, expected.states[4], epoch=1).batches == expected.batches[4:]
 
 
 # Warnings about samplers with missing or incomplete state.
 
 
-@pytest.mark.parametrize("fixed", [WithEpoch, WithState])
+@pytest.mark.parametrize("fixed", [EpochSampler, StatefulSampler])
 @pytest.mark.parametrize(
     "checkpoint, words",
     [("ended", "same first batch as in an earlier epoch"), ("states", "did not reproduce the order")],
 )
-def test_a_sampler_hides_its_epoch(checkpoint, words, fixed):
-    state = getattr(Run(loader_of(Hidden())), checkpoint)[6]
-    with warns(words, "stores self.epoch", "call set_epoch before each epoch", "state_dict and load_state_dict"):
-        Run(loader_of(Hidden()), state, epoch=2)
+def test_advice_for_sampler_with_hidden_epoch(checkpoint, words, fixed):
+    state = getattr(Run(make_loader(HiddenEpochSampler())), checkpoint)[6]
+    with assert_warns(words, "stores self.epoch", "call set_epoch before each epoch", "state_dict and load_state_dict"):
+        Run(make_loader(HiddenEpochSampler()), state, epoch=2)
     with does_not_warn():
-        right = Run(loader_of(fixed()))
-        assert Run(loader_of(fixed()), getattr(right, checkpoint)[6], epoch=2).batches == right.batches[6:]
+        expected = Run(make_loader(fixed()))
+        assert Run(make_loader(fixed()), getattr(expected, checkpoint)[6], epoch=2).batches == expected.batches[6:]
 
 
-def test_a_samplers_state_cannot_be_saved():
-    class Unstorable(WithState):
+def test_advice_for_unserializable_sampler_state():
+    class UnserializableState(StatefulSampler):
         def state_dict(self):
             return {**super().state_dict(), "file": object()}
 
     with warns_once("made to the sampler will be lost", "only numbers, strings, arrays and containers"):
-        Run(loader_of(Unstorable()), learns=True)
+        Run(make_loader(UnserializableState()), learns=True)
     with does_not_warn():
-        right = Run(loader_of(WithState()), learns=True)
-        assert Run(loader_of(WithState()), right.states[4], epoch=1, learns=True).batches == right.batches[4:]
+        expected = Run(make_loader(StatefulSampler()), learns=True)
+        assert (
+            Run(make_loader(StatefulSampler()), expected.states[4], epoch=1, learns=True).batches
+            == expected.batches[4:]
+        )
 
 
-def test_a_state_of_v050_lacks_the_scores():
-    right = Run(loader_of(WithState()), learns=True)
-    record = from_state(right.states[1])
+def test_advice_for_v050_state_without_sampler_updates():
+    expected = Run(make_loader(StatefulSampler()), learns=True)
+    record = from_state(expected.states[1])
     record.sampler_states = record.sampler_states._replace(latest=None)
     with warns_once("are lost", "a checkpoint saved by a later version"):
-        Run(loader_of(WithState()), to_state(record), learns=True)
+        Run(make_loader(StatefulSampler()), to_state(record), learns=True)
     with does_not_warn():
-        assert Run(loader_of(WithState()), right.states[1], learns=True).batches == right.batches[1:]
+        assert Run(make_loader(StatefulSampler()), expected.states[1], learns=True).batches == expected.batches[1:]
 
 
-class Adapting(WithState):
+class AdaptiveSampler(StatefulSampler):
     """A sampler that uses the latest score to choose each row."""
 
     def __iter__(self):
         return (self.order(self.score)[at] for at in range(ROWS))
 
 
-class WithPosition(WithState):
+class AdaptiveSamplerWithPosition(StatefulSampler):
     """Like AdaptiveSampler, but saves its position in the epoch as `turn`."""
 
     def __iter__(self):
@@ -253,29 +256,32 @@ class WithPosition(WithState):
         self.turn = 0
 
 
-def test_a_samplers_state_lacks_its_position():
-    state = Run(loader_of(Adapting()), learns=True).states[5]
+def test_advice_for_sampler_state_without_position():
+    state = Run(make_loader(AdaptiveSampler()), learns=True).states[5]
     with warns_once("position could not be verified", "including the position in the epoch"):
-        Run(loader_of(Adapting()), state, epoch=1, learns=True)
+        Run(make_loader(AdaptiveSampler()), state, epoch=1, learns=True)
     with does_not_warn():
-        right = Run(loader_of(WithPosition()), learns=True)
-        assert Run(loader_of(WithPosition()), right.states[5], epoch=1, learns=True).batches == right.batches[5:]
+        expected = Run(make_loader(AdaptiveSamplerWithPosition()), learns=True)
+        assert (
+            Run(make_loader(AdaptiveSamplerWithPosition()), expected.states[5], epoch=1, learns=True).batches
+            == expected.batches[5:]
+        )
 
 
 # Warnings about loading a state that another rank saved.
 
 
-def with_scores(rank, kind=WithState):
+def make_loader_with_rank_score(rank, kind=StatefulSampler):
     sampler = kind(rank)
     sampler.score = rank
-    return loader_of(sampler)
+    return make_loader(sampler)
 
 
-def with_own_seed(rank):
-    return loader_of(RandomSampler(DATA, num_samples=ROWS, generator=torch.Generator().manual_seed(rank)))
+def make_loader_with_rank_seed(rank):
+    return make_loader(RandomSampler(DATA, num_samples=ROWS, generator=torch.Generator().manual_seed(rank)))
 
 
-class Endless(IterableDataset):
+class ContinuingDataset(IterableDataset):
     """A dataset that starts each epoch where the previous epoch ended."""
 
     def __init__(self, rank=0):
@@ -296,27 +302,32 @@ class Endless(IterableDataset):
 @pytest.mark.parametrize(
     "make, steps, learns, words",
     [
-        (lambda rank: loader_of(WithState(rank)), 6, False, "this rank's sampler may repeat earlier epochs"),
-        (lambda rank: loader_of(Settable(rank)), 6, False, "this rank's sampler may repeat earlier epochs"),
-        (with_own_seed, 6, False, "uses a different seed"),
-        (lambda rank: DataLoader(Endless(rank), BATCH), 6, False, "restarts from its first epoch"),
-        (lambda rank: loader_of(WithState(rank)), 1, True, "are lost"),
-        (with_scores, 1, False, "may not resume with the same rows"),
+        (lambda rank: make_loader(StatefulSampler(rank)), 6, False, "this rank's sampler may repeat earlier epochs"),
+        (
+            lambda rank: make_loader(SetEpochOnlySampler(rank)),
+            6,
+            False,
+            "this rank's sampler may repeat earlier epochs",
+        ),
+        (make_loader_with_rank_seed, 6, False, "uses a different seed"),
+        (lambda rank: DataLoader(ContinuingDataset(rank), BATCH), 6, False, "restarts from its first epoch"),
+        (lambda rank: make_loader(StatefulSampler(rank)), 1, True, "are lost"),
+        (make_loader_with_rank_score, 1, False, "may not resume with the same rows"),
     ],
     ids=["hidden epoch", "changed sampler", "other seed", "IterableDataset", "lost scores", "other scores"],
 )
-def test_the_state_of_another_rank(make, steps, learns, words):
-    runs = on_ranks(make, learns=learns)
+def test_advice_for_state_saved_by_another_rank(make, steps, learns, words):
+    runs = run_on_ranks(make, learns=learns)
     # AllRanks also accepts a list with one state per rank.
     states = [run.ended.get(steps) or run.states[steps] for run in runs]
     with as_rank(1):
-        with warns(words, OWN_STATE):
+        with assert_warns(words, OWN_STATE):
             Run(make(1), states[0], steps // STEPS, learns=learns)
         with does_not_warn():
             assert Run(make(1), states, steps // STEPS, learns=learns).batches == runs[1].batches[steps:]
 
 
-class WithEpochAndState(WithEpoch):
+class StatefulEpochSampler(EpochSampler):
     def state_dict(self):
         return {"epoch": self.epoch}
 
@@ -328,56 +339,59 @@ class WithEpochAndState(WithEpoch):
     "make, fixed, words",
     [
         (
-            lambda rank: loader_of(WithState(rank)),
-            lambda rank: loader_of(WithEpochAndState(rank)),
+            lambda rank: make_loader(StatefulSampler(rank)),
+            lambda rank: make_loader(StatefulEpochSampler(rank)),
             "only from self.epoch",
         ),
-        (with_own_seed, distributed, "such as DistributedSampler"),
+        (make_loader_with_rank_seed, make_distributed_loader, "such as DistributedSampler"),
     ],
     ids=["hidden epoch", "other seed"],
 )
-def test_a_new_rank_has_no_state_of_its_own(make, fixed, words):
-    state = on_ranks(make, 1)[0].ended[6]
-    with as_rank(1), warns("If the world size must change", words):
+def test_advice_for_added_rank_without_saved_state(make, fixed, words):
+    state = run_on_ranks(make, 1)[0].ended[6]
+    with as_rank(1), assert_warns("If the world size must change", words):
         Run(make(1), state, epoch=2)
-    state = on_ranks(fixed, 1)[0].ended[6]
+    state = run_on_ranks(fixed, 1)[0].ended[6]
     with as_rank(1), does_not_warn():
         assert Run(fixed(1), state, epoch=2).batches == Run(fixed(1)).batches[6:]
 
 
-def test_another_global_batch_size():
-    state = on_ranks(distributed)[0].states[4]
+def test_advice_for_changed_global_batch_size():
+    state = run_on_ranks(make_distributed_loader)[0].states[4]
     with warns_once("6 steps instead of 3", "set batch_size so that the global batch size is 8"):
-        Run(distributed(0, 1), state, epoch=1)
+        Run(make_distributed_loader(0, 1), state, epoch=1)
     with does_not_warn():
-        assert Run(distributed(0, 1, 8), state, epoch=1).batches == Run(distributed(0, 1, 8)).batches[4:]
+        assert (
+            Run(make_distributed_loader(0, 1, 8), state, epoch=1).batches
+            == Run(make_distributed_loader(0, 1, 8)).batches[4:]
+        )
 
 
 # Warnings about IterableDatasets.
 
 
-def resumed_and_unbroken(make, steps=2):
+def read_with_and_without_resume(make_dataset, steps=2):
     """Checkpoint after `steps` batches, and return the next batch of the resumed and the original run."""
-    first, second = DataLoader(make(), BATCH), DataLoader(make(), BATCH)
+    first, second = DataLoader(make_dataset(), BATCH), DataLoader(make_dataset(), BATCH)
     batches = iter(first)
     take(batches, steps)
     second.load_state_dict(first.state_dict())
     return take(second, 1), take(batches, 1)
 
 
-class Unstorable(Endless):
+class UnserializableState(ContinuingDataset):
     def state_dict(self):
         return {**super().state_dict(), "file": object()}
 
 
-class CountingLate(Endless):
+class LaggingStateDataset(ContinuingDataset):
     def __iter__(self):
         while True:
             yield self.at
             self.at += 1
 
 
-class Stamped(Endless):
+class TimestampedDataset(ContinuingDataset):
     def __iter__(self):
         return (numpy.array([row, time.perf_counter_ns()]) for row in super().__iter__())
 
@@ -385,28 +399,31 @@ class Stamped(Endless):
 @pytest.mark.parametrize(
     "kind, words",
     [
-        (Unstorable, ["read the epoch's earlier batches again", "only numbers, strings, arrays and containers"]),
-        (CountingLate, ["its first 2 batches are read again", "advance the saved position before each yield"]),
-        (Stamped, ["position, and that batch does not match", "such as timestamps"]),
+        (
+            UnserializableState,
+            ["read the epoch's earlier batches again", "only numbers, strings, arrays and containers"],
+        ),
+        (LaggingStateDataset, ["its first 2 batches are read again", "advance the saved position before each yield"]),
+        (TimestampedDataset, ["position, and that batch does not match", "such as timestamps"]),
     ],
 )
-def test_an_iterable_dataset_with_a_faulty_state(kind, words):
+def test_advice_for_faulty_iterable_dataset_state(kind, words):
     with warns_once(*words):
-        resumed_and_unbroken(kind)
+        read_with_and_without_resume(kind)
     with does_not_warn():
-        got, right = resumed_and_unbroken(Endless)
-    assert got == right
+        got, expected = read_with_and_without_resume(ContinuingDataset)
+    assert got == expected
 
 
-def stream(rows):
+def make_huggingface_dataset(rows):
     return pytest.importorskip("datasets").Dataset.from_dict({"row": rows}).to_iterable_dataset()
 
 
-class Cycling(IterableDataset):
+class HuggingFaceWrapper(IterableDataset):
     """Repeats a Hugging Face IterableDataset forever, incrementing its epoch each time."""
 
     def __init__(self):
-        self.inner = stream(range(ROWS))
+        self.inner = make_huggingface_dataset(range(ROWS))
 
     def __iter__(self):
         while True:
@@ -420,20 +437,20 @@ class Cycling(IterableDataset):
         self.inner.load_state_dict(state)
 
 
-def test_a_wrapped_stream_loses_its_epoch():
-    class Fixed(Cycling):
+def test_advice_when_wrapped_huggingface_dataset_loses_epoch():
+    class Fixed(HuggingFaceWrapper):
         def load_state_dict(self, state):
             self.inner.set_epoch(state["epoch"])
             super().load_state_dict(state)
 
     with warns_once("batches are read again", "call that dataset's set_epoch in load_state_dict"):
-        resumed_and_unbroken(Cycling, 5)
+        read_with_and_without_resume(HuggingFaceWrapper, 5)
     with does_not_warn():
-        got, right = resumed_and_unbroken(Fixed, 5)
-    assert got == right
+        got, expected = read_with_and_without_resume(Fixed, 5)
+    assert got == expected
 
 
-def test_a_stream_with_a_shuffle_buffer():
+def test_advice_for_huggingface_shuffle_buffer():
     def resume(make):
         first, second = (
             DataLoader(make(), BATCH, collate_fn=lambda samples: torch.tensor([each["row"] for each in samples]))
@@ -445,15 +462,15 @@ def test_a_stream_with_a_shuffle_buffer():
         assert take(second) == take(batches)
 
     with warns_once("shuffle buffer", "shuffle the data before you store it"):
-        resume(lambda: stream(DATA).shuffle(seed=0, buffer_size=4))
+        resume(lambda: make_huggingface_dataset(DATA).shuffle(seed=0, buffer_size=4))
     with does_not_warn():
-        resume(lambda: stream(random.Random(0).sample(DATA, len(DATA))))
+        resume(lambda: make_huggingface_dataset(random.Random(0).sample(DATA, len(DATA))))
 
 
-def test_a_rollback_to_before_the_first_iteration():
-    loader = DataLoader(Endless(), BATCH)
+def test_advice_for_rollback_to_before_first_iteration():
+    loader = DataLoader(ContinuingDataset(), BATCH)
     state = loader.state_dict()
-    right = take(loader)
+    expected = take(loader)
     with warns_once(
         "before the loader's first iteration",
         "a loader with a new Dataset",
@@ -461,40 +478,40 @@ def test_a_rollback_to_before_the_first_iteration():
     ):
         loader.load_state_dict(state)
     with does_not_warn():
-        loader = DataLoader(Endless(), BATCH)
+        loader = DataLoader(ContinuingDataset(), BATCH)
         loader.load_state_dict(state)
-        assert take(loader) == right
+        assert take(loader) == expected
 
-        loader = DataLoader(Endless(), BATCH)
+        loader = DataLoader(ContinuingDataset(), BATCH)
         batches = iter(loader)
         state = loader.state_dict()
         take(batches)
         loader.load_state_dict(state)
-        assert take(loader) == right
+        assert take(loader) == expected
 
 
-def test_a_rollback_of_a_dataset_that_cannot_rewind():
-    class ForwardOnly(Endless):
+def test_advice_for_rollback_if_dataset_cannot_rewind():
+    class ForwardOnly(ContinuingDataset):
         def load_state_dict(self, state):
             self.at = max(self.at, state["at"])
 
     loader = DataLoader(ForwardOnly(), BATCH)
     batches = iter(loader)
     state = loader.state_dict()
-    right = take(batches)
+    expected = take(batches)
     with warns_once("before the first batch of an epoch", "a loader with a new Dataset"):
         loader.load_state_dict(state)
         take(loader)
     with does_not_warn():
         loader = DataLoader(ForwardOnly(), BATCH)
         loader.load_state_dict(state)
-        assert take(loader) == right
+        assert take(loader) == expected
 
 
 # Warnings about random augmentation.
 
 
-class Noisy:
+class DatasetWithRng:
     def __init__(self):
         self.generator = numpy.random.default_rng(0)
 
@@ -505,13 +522,13 @@ class Noisy:
         return numpy.array([row, self.generator.integers(2**62)])
 
 
-class SeededFromRandom(Noisy):
+class SeededFromRandom(DatasetWithRng):
     def __getitem__(self, row):
         self.generator = numpy.random.default_rng(random.getrandbits(32))
         return super().__getitem__(row)
 
 
-class SeededWithIndex(Noisy):
+class SeededWithIndex(DatasetWithRng):
     def __getitem__(self, row):
         self.generator = numpy.random.default_rng([sample_seed(), row])
         return super().__getitem__(row)
@@ -522,17 +539,17 @@ def repeats_noise(batches):
     return len(set(noise)) < len(noise)
 
 
-def test_a_dataset_with_a_generator_of_its_own():
+def test_advice_for_dataset_with_private_rng():
     def run(kind, *resume):
         torch.manual_seed(0)
         return Run(DataLoader(kind(), BATCH), *resume)
 
     with warns_once("its own random number generator", "numpy.random.default_rng(random.getrandbits(32))"):
-        run(Noisy)
+        run(DatasetWithRng)
     with does_not_warn():
-        right = run(SeededFromRandom)
-        assert run(SeededFromRandom, right.states[4], 1).batches == right.batches[4:]
-    assert not repeats_noise(right.batches)
+        expected = run(SeededFromRandom)
+        assert run(SeededFromRandom, expected.states[4], 1).batches == expected.batches[4:]
+    assert not repeats_noise(expected.batches)
 
 
 def seed_dataset(worker):
@@ -540,8 +557,8 @@ def seed_dataset(worker):
     info.dataset.generator = numpy.random.default_rng(info.seed)
 
 
-@pytest.mark.parametrize("kind, workers", [(Noisy, "auto"), (SeededWithIndex, 1)])
-def test_a_generator_that_worker_init_fn_seeds(kind, workers):
+@pytest.mark.parametrize("kind, workers", [(DatasetWithRng, "auto"), (SeededWithIndex, 1)])
+def test_advice_for_rng_seeded_by_worker_init_fn(kind, workers):
     def resume(kind, workers):
         first, second = (DataLoader(kind(), BATCH, num_workers=workers, worker_init_fn=seed_dataset) for _ in range(2))
         batches = iter(first)
@@ -552,17 +569,17 @@ def test_a_generator_that_worker_init_fn_seeds(kind, workers):
     with warns_once(
         "Augmentation after this resume will differ", 'num_workers="auto"', "default_rng([sample_seed(), index])"
     ):
-        resume(Noisy, 1)
+        resume(DatasetWithRng, 1)
     with does_not_warn():
-        right, got = resume(kind, workers)
-    assert got == right
+        expected, got = resume(kind, workers)
+    assert got == expected
     assert not repeats_noise(got)
 
 
 # Warnings about falling back to PyTorch's iterator.
 
 
-def test_workers_that_are_threads(monkeypatch):
+def test_advice_for_thread_based_workers(monkeypatch):
     class Threads(multiprocessing.context.BaseContext):
         Process = multiprocessing.dummy.Process
 
@@ -595,7 +612,7 @@ def test_workers_that_are_threads(monkeypatch):
 
 
 @pytest.mark.filterwarnings("ignore:'set_vital' is deprecated")
-def test_torchdatas_state_lacks_the_order():
+def test_advice_for_torchdata_state_without_shuffle_order():
     theirs = pytest.importorskip("torchdata.stateful_dataloader").StatefulDataLoader
 
     def make(kind):
@@ -603,7 +620,7 @@ def test_torchdatas_state_lacks_the_order():
 
     first = make(theirs)
     take(first)
-    state, of_generator = first.state_dict(), first.sampler.generator.get_state()
+    state, generator_state = first.state_dict(), first.sampler.generator.get_state()
     loader = make(StatefulDataLoader)
     with warns_once(
         "not record the shuffle order of RandomSampler", "do not need to load it", "restore the random number generator"
@@ -612,12 +629,12 @@ def test_torchdatas_state_lacks_the_order():
         take(loader)
     loader = make(StatefulDataLoader)
     with does_not_warn():
-        loader.sampler.generator.set_state(of_generator)
+        loader.sampler.generator.set_state(generator_state)
         got = take(loader)
     assert got == take(first)
 
 
-def test_a_map_style_dataset_with_a_state():
+def test_advice_for_stateful_map_style_dataset():
     class Renamed:
         reads = 0
 
@@ -651,39 +668,39 @@ def test_a_map_style_dataset_with_a_state():
 # Correct programs must not trigger a warning.
 
 
-def of_torchdata(rank):
-    return loader_of(
+def make_loader_with_torchdata_sampler(rank):
+    return make_loader(
         pytest.importorskip("torchdata.stateful_dataloader.sampler").StatefulDistributedSampler(DATA, 2, rank)
     )
 
 
-USUAL = {
+COMMON_LOADERS = {
     "sequential": lambda rank: DataLoader(range(ROWS), BATCH),
     "shuffle": lambda rank: DataLoader(range(ROWS), BATCH, shuffle=True),
     "generator": lambda rank: DataLoader(range(ROWS), BATCH, shuffle=True, generator=torch.Generator().manual_seed(1)),
     "StatefulDataLoader": lambda rank: StatefulDataLoader(range(ROWS), BATCH, shuffle=True),
-    "weighted": lambda rank: loader_of(WeightedRandomSampler(range(1, 2 * ROWS), ROWS)),
-    "subset": lambda rank: loader_of(SubsetRandomSampler(range(ROWS))),
-    "distributed": distributed,
-    "torchdata": of_torchdata,
-    "epoch": lambda rank: loader_of(WithEpoch(rank)),
-    "epoch and state": lambda rank: loader_of(WithEpochAndState(rank)),
+    "weighted": lambda rank: make_loader(WeightedRandomSampler(range(1, 2 * ROWS), ROWS)),
+    "subset": lambda rank: make_loader(SubsetRandomSampler(range(ROWS))),
+    "distributed": make_distributed_loader,
+    "torchdata": make_loader_with_torchdata_sampler,
+    "epoch": lambda rank: make_loader(EpochSampler(rank)),
+    "epoch and state": lambda rank: make_loader(StatefulEpochSampler(rank)),
 }
 
 
 @pytest.mark.parametrize("rank", [0, 1])
-@pytest.mark.parametrize("name", USUAL)
-def test_an_exact_resume_between_epochs_gets_no_warning(name, rank):
+@pytest.mark.parametrize("name", COMMON_LOADERS)
+def test_exact_resume_between_epochs_does_not_warn(name, rank):
     """Common samplers resume exactly and without a warning when every rank loads rank 0's checkpoint."""
 
     def run(rank, *resume):
         torch.manual_seed(0)
         with as_rank(rank):
-            return Run(USUAL[name](rank), *resume)
+            return Run(COMMON_LOADERS[name](rank), *resume)
 
-    saved, right = run(0), run(rank)
+    saved, expected = run(0), run(rank)
     with warnings.catch_warnings():
         warnings.simplefilter("error", UserWarning)
         for steps in STEPS, 2 * STEPS:
             for state in saved.states[steps], saved.ended[steps]:
-                assert run(rank, state, steps // STEPS).batches == right.batches[steps:]
+                assert run(rank, state, steps // STEPS).batches == expected.batches[steps:]

@@ -35,7 +35,7 @@ def take(batches):
     return [batch.tolist() for batch in batches]
 
 
-class Stateless:
+class StatelessSampler:
     """A sampler that uses its RNG once more after the last row, as PyTorch's RandomSampler does."""
 
     def __init__(self, rank=0):
@@ -50,7 +50,7 @@ class Stateless:
         torch.randperm(ROWS, generator=self.generator)
 
 
-class Constant(Stateless):
+class ConstantStateSampler(StatelessSampler):
     """A sampler whose state_dict never changes."""
 
     def state_dict(self):
@@ -60,7 +60,7 @@ class Constant(Stateless):
         pass
 
 
-class Counting:
+class CountingSampler:
     """A sampler that seeds its shuffle from its state, and increments its epoch after the last row."""
 
     step = 1
@@ -84,7 +84,7 @@ class Counting:
         self.state = dict(state)
 
 
-class CountingEarly(Counting):
+class EarlyCountingSampler(CountingSampler):
     """A sampler that increments its epoch before the first row."""
 
     step = 0
@@ -94,7 +94,7 @@ class CountingEarly(Counting):
         return super().__iter__()
 
 
-class Settable(Counting):
+class SetEpochOnlySampler(CountingSampler):
     """A sampler that has set_epoch, but no epoch attribute."""
 
     step = 0
@@ -103,7 +103,7 @@ class Settable(Counting):
         self.state = {**self.state, "turn": epoch}
 
 
-class Showing(Stateless):
+class EpochSampler(StatelessSampler):
     """A sampler that seeds its shuffle from self.epoch. Its state is the number of rows yielded in this epoch."""
 
     def __init__(self, rank=0):
@@ -127,7 +127,7 @@ class Showing(Stateless):
         self.yielded = state["yielded"]
 
 
-def as_v050(state):
+def to_v050_state(state):
     """Convert a loader state to the v0.5.0 format, which omits the samplers' latest states."""
     record = from_state(state)
     record.sampler_states = record.sampler_states._replace(latest=None)
@@ -171,29 +171,35 @@ class Scenario(NamedTuple):
 
 
 SCENARIOS = {
-    "no states": Scenario(Stateless, UNLESS_ENDED),
-    "finished by the load": Scenario(Counting, NEVER),
-    "loaded by the program": Scenario(Counting, ALWAYS, before_load=load_sampler),
-    "already in the saved state": Scenario(Constant, UNLESS_ENDED),
-    "changed after the load finished it": Scenario(Counting, NEVER, before_epoch=report_score),
-    "changed from the saved state": Scenario(CountingEarly, NEVER, before_load=load_sampler, before_epoch=report_score),
-    "changed, with a state of v0.5.0": Scenario(Settable, NEVER, is_old=True),
-    "another rank's, and changed": Scenario(Settable, NEVER, rank=1, warning="saved by rank 0 of 2"),
-    "another rank's, with a hidden epoch": Scenario(
-        CountingEarly, UNLESS_ENDED, rank=1, warning="saved by rank 0 of 2", repeats_from={"last batch": 1, "ended": 0}
+    "no states": Scenario(StatelessSampler, UNLESS_ENDED),
+    "finished by the load": Scenario(CountingSampler, NEVER),
+    "loaded by the program": Scenario(CountingSampler, ALWAYS, before_load=load_sampler),
+    "already in the saved state": Scenario(ConstantStateSampler, UNLESS_ENDED),
+    "changed after the load finished it": Scenario(CountingSampler, NEVER, before_epoch=report_score),
+    "changed from the saved state": Scenario(
+        EarlyCountingSampler, NEVER, before_load=load_sampler, before_epoch=report_score
     ),
-    "another rank's, with its latest state": Scenario(Showing, ALWAYS, rank=1),
-    "another rank's": Scenario(Showing, UNLESS_ENDED, is_old=True, rank=1),
-    "shows its epoch": Scenario(Showing, ALWAYS, is_old=True),
-    "new sampler": Scenario(Counting, ALWAYS, is_old=True),
-    "counts by itself": Scenario(CountingEarly, ALWAYS, before_load=use_another_seed, is_old=True),
+    "changed, with a state of v0.5.0": Scenario(SetEpochOnlySampler, NEVER, is_old=True),
+    "another rank's, and changed": Scenario(SetEpochOnlySampler, NEVER, rank=1, warning="saved by rank 0 of 2"),
+    "another rank's, with a hidden epoch": Scenario(
+        EarlyCountingSampler,
+        UNLESS_ENDED,
+        rank=1,
+        warning="saved by rank 0 of 2",
+        repeats_from={"last batch": 1, "ended": 0},
+    ),
+    "another rank's, with its latest state": Scenario(EpochSampler, ALWAYS, rank=1),
+    "another rank's": Scenario(EpochSampler, UNLESS_ENDED, is_old=True, rank=1),
+    "shows its epoch": Scenario(EpochSampler, ALWAYS, is_old=True),
+    "new sampler": Scenario(CountingSampler, ALWAYS, is_old=True),
+    "counts by itself": Scenario(EarlyCountingSampler, ALWAYS, before_load=use_another_seed, is_old=True),
     "unknown state": Scenario(
-        Settable, NEVER, before_load=set_later_epoch, warning="neither the saved state nor its initial state"
+        SetEpochOnlySampler, NEVER, before_load=set_later_epoch, warning="neither the saved state nor its initial state"
     ),
 }
 
 
-def loader_of(sampler):
+def make_loader(sampler):
     return DataLoader(range(2 * ROWS), BATCH, sampler=sampler)
 
 
@@ -204,18 +210,21 @@ def begin_epoch(scenario, sampler, epoch):
         scenario.before_epoch(sampler)
 
 
-def unbroken(scenario, rank):
+def run_uninterrupted(scenario, rank):
     """Run four epochs, and return their batches and the checkpoints saved during epoch 1.
 
     The checkpoints are (loader state, sampler state) pairs, keyed by "mid-epoch", "last batch" and "ended".
     """
     sampler = scenario.kind(rank)
-    loader, epochs, checkpoints = loader_of(sampler), [], {}
+    loader, epochs, checkpoints = make_loader(sampler), [], {}
 
     def save(name):
         if epoch == 1:
             state = loader.state_dict()
-            checkpoints[name] = as_v050(state) if scenario.is_old else state, getattr(sampler, "state_dict", dict)()
+            checkpoints[name] = (
+                to_v050_state(state) if scenario.is_old else state,
+                getattr(sampler, "state_dict", dict)(),
+            )
 
     for epoch in range(4):
         begin_epoch(scenario, sampler, epoch)
@@ -245,35 +254,35 @@ def test_each_rule_has_a_scenario():
     assert [rule.name for rule in resume_rules.RULES] == ["mid-epoch", *SCENARIOS]
 
 
-@pytest.mark.parametrize("kind", [Stateless, Counting, Showing])
-def test_mid_epoch(kind, rules):
-    right, checkpoints = unbroken(Scenario(kind, ALWAYS), 0)
-    loader = loader_of(kind())
+@pytest.mark.parametrize("kind", [StatelessSampler, CountingSampler, EpochSampler])
+def test_mid_epoch_checkpoint_resumes_exactly(kind, rules):
+    expected, checkpoints = run_uninterrupted(Scenario(kind, ALWAYS), 0)
+    loader = make_loader(kind())
     with does_not_warn():
         loader.load_state_dict(checkpoints["mid-epoch"][0])
-        assert take(loader) == right[1][STEPS - 1 :]
+        assert take(loader) == expected[1][STEPS - 1 :]
     assert rules == ["mid-epoch"]
 
 
 @pytest.mark.parametrize("checkpoint", ["last batch", "ended"])
 @pytest.mark.parametrize("name", SCENARIOS)
-def test_end_of_an_epoch(name, checkpoint, rules):
+def test_epoch_end_checkpoint_follows_expected_rule(name, checkpoint, rules):
     scenario = SCENARIOS[name]
     ranks = scenario.rank + 1
     with as_rank(0, ranks):
-        state, of_sampler = unbroken(scenario, 0)[1][checkpoint]
+        state, sampler_state = run_uninterrupted(scenario, 0)[1][checkpoint]
     # Disable the extra iter(sampler) calls that keep ranks in lockstep, because they would hide whether a replay
     # happened. The tests below cover those calls.
     with (
         as_rank(scenario.rank, ranks),
         mock.patch("shardfeed._dataloader.map_style.lockstep.calls_of_each_stage", return_value={}),
     ):
-        right, _ = unbroken(scenario, scenario.rank)
+        expected, _ = run_uninterrupted(scenario, scenario.rank)
         sampler = scenario.kind(scenario.rank)
-        loader = loader_of(sampler)
+        loader = make_loader(sampler)
         with warnings.catch_warnings(record=True) as caught:
             warnings.simplefilter("always")
-            scenario.before_load(sampler, of_sampler)
+            scenario.before_load(sampler, sampler_state)
             loader.load_state_dict(state)
             begin_epoch(scenario, sampler, 2)
             calls.clear()
@@ -283,13 +292,13 @@ def test_end_of_an_epoch(name, checkpoint, rules):
             got.append(take(loader))
     assert rules == [name]
     first = scenario.repeats_from.get(checkpoint, 2)
-    assert got == right[first : first + 2]
+    assert got == expected[first : first + 2]
     assert has_replayed == (checkpoint in scenario.replays)
     messages = [str(each.message) for each in caught]
     assert scenario.warning in messages[0] if scenario.warning else messages == []
 
 
-def calls_in_resume(loader, state):
+def count_iter_calls_on_resume(loader, state):
     """Load state, run one epoch, and return the number of calls to iter(sampler)."""
     calls.clear()
     loader.load_state_dict(state)
@@ -298,7 +307,7 @@ def calls_in_resume(loader, state):
 
 
 def state_after_one_batch(sampler, learns=False):
-    loader = loader_of(sampler)
+    loader = make_loader(sampler)
     next(iter(loader))
     if learns:
         report_score(sampler)
@@ -309,41 +318,42 @@ def state_after_one_batch(sampler, learns=False):
 @pytest.mark.parametrize(
     "kind, is_old, expected",
     [
-        (Stateless, False, 1),
-        (Counting, True, 1 + 2),
-        (Counting, False, 2 * (1 + 2 + 2 + 2 + 1)),
+        (StatelessSampler, False, 1),
+        (CountingSampler, True, 1 + 2),
+        (CountingSampler, False, 2 * (1 + 2 + 2 + 2 + 1)),
     ],  # the factor 2 is for load_state_dict and iter(loader)
     ids=["no states", "no latest state", "latest state"],
 )
-def test_calls_with_the_same_world_size(kind, is_old, expected):
+def test_iter_call_count_with_same_world_size(kind, is_old, expected):
     for rank in range(2):
         with as_rank(rank):
-            state = state_after_one_batch(kind(rank), learns=kind is Counting and rank == 0)
-            assert calls_in_resume(loader_of(kind(rank)), as_v050(state) if is_old else state) == expected, (
-                f"rank {rank}"
-            )
+            state = state_after_one_batch(kind(rank), learns=kind is CountingSampler and rank == 0)
+            assert (
+                count_iter_calls_on_resume(make_loader(kind(rank)), to_v050_state(state) if is_old else state)
+                == expected
+            ), f"rank {rank}"
 
 
 @pytest.mark.filterwarnings("ignore:The state was saved at the end of epoch 0")
-def test_calls_with_states_and_another_world_size():
+def test_iter_call_count_for_stateful_sampler_and_new_world_size():
     with as_rank(0, 3):
-        loader = loader_of(Showing())
+        loader = make_loader(EpochSampler())
         take(loader)
         state = loader.state_dict()
     for rank in range(2):
         with as_rank(rank):
             # One call replays in load_state_dict, one replays in iter(loader), and one starts the next epoch.
-            assert calls_in_resume(loader_of(Showing(rank)), state) == 1 + 1 + 1, f"rank {rank}"
+            assert count_iter_calls_on_resume(make_loader(EpochSampler(rank)), state) == 1 + 1 + 1, f"rank {rank}"
 
 
-def test_calls_if_the_shares_differ():
+def test_iter_call_count_after_accelerate_reshards():
     """After the world size changes, every rank calls iter(sampler) twice under Accelerate's BatchSamplerShard.
 
     The counts must match because Accelerate can shard any sampler, including one that uses collectives.
     """
     shard = pytest.importorskip("accelerate.data_loader").BatchSamplerShard
 
-    class InOrder(Stateless):
+    class InOrder(StatelessSampler):
         def __iter__(self):
             calls.append(None)
             return iter(range(2 * ROWS))
@@ -359,4 +369,4 @@ def test_calls_if_the_shares_differ():
         with as_rank(rank):
             loader = DataLoader(range(2 * ROWS), batch_sampler=shard(BatchSampler(InOrder(), BATCH, False), 2, rank))
             # One call computes the global order, and one replays the epoch.
-            assert calls_in_resume(loader, state) == 1 + 1, f"rank {rank}"
+            assert count_iter_calls_on_resume(loader, state) == 1 + 1, f"rank {rank}"

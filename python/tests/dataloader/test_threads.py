@@ -17,7 +17,17 @@ import pytest
 
 torch = pytest.importorskip("torch")
 
-from noisy import Noisy, Stream, draws, generators, lists, noise_of, rows_of, seed_all, set_generators
+from noisy import (
+    Noisy,
+    Stream,
+    draw_from_global_rngs,
+    generators,
+    batches_to_lists,
+    noise_of,
+    rows_of,
+    seed_all,
+    set_generators,
+)
 from torch.utils.data import DistributedSampler, TensorDataset
 
 import shardfeed
@@ -28,12 +38,12 @@ from shardfeed._random.states import get_states
 pytestmark = pytest.mark.filterwarnings("error::UserWarning", "ignore:This DataLoader will create")
 
 
-def in_thread(function):
+def run_in_thread(function):
     with ThreadPoolExecutor(1) as thread:
         return thread.submit(function).result()
 
 
-class Interleaving:
+class InterleavedLoop:
     """Simulates a training loop: the main thread uses the global RNGs whenever the background thread calls pause()."""
 
     def __init__(self):
@@ -57,9 +67,9 @@ class Interleaving:
         with ThreadPoolExecutor(1) as thread:
             result = thread.submit(reading)
             while self._turn.wait() is not None and not self._is_over:
-                self.drawn += draws()
+                self.drawn += draw_from_global_rngs()
                 self._turn.wait()
-            self.drawn += draws()
+            self.drawn += draw_from_global_rngs()
             return result.result()
 
     def has_repeats(self, *others):
@@ -68,7 +78,7 @@ class Interleaving:
         return len(set(numbers)) < len(numbers)
 
 
-class Pausing(Noisy):
+class PausingDataset(Noisy):
     def __init__(self, loop):
         super().__init__(8)
         self.loop = loop
@@ -79,20 +89,20 @@ class Pausing(Noisy):
 
 
 @pytest.mark.parametrize("kind", [DataLoader, functools.partial(Loader, num_workers=0)], ids=["DataLoader", "Loader"])
-def test_the_loop_keeps_its_draws(kind):
+def test_background_loader_does_not_reseed_global_rngs(kind):
     seed_all(5)
-    loop = Interleaving()
-    loader = kind(Pausing(loop), 2)
+    loop = InterleavedLoop()
+    loader = kind(PausingDataset(loop), 2)
     with pytest.warns(UserWarning, match="thread.*not reproducible") as caught:
-        batches = loop.run(lambda: lists(loader) + lists(loader))
+        batches = loop.run(lambda: batches_to_lists(loader) + batches_to_lists(loader))
     assert len(caught) == 1
     assert not loop.has_repeats(*noise_of(batches))
     assert torch.initial_seed() == 5
 
 
-def test_the_loop_keeps_its_draws_beside_a_stream(tmp_path):
+def test_background_stream_does_not_reseed_global_rngs(tmp_path):
     (tmp_path / "rows.jsonl").write_text('{"n": 1}\n' * 40)
-    loop = Interleaving()
+    loop = InterleavedLoop()
     pauses = []
 
     def transform(row):
@@ -109,50 +119,50 @@ def test_the_loop_keeps_its_draws_beside_a_stream(tmp_path):
     assert not loop.has_repeats()
 
 
-def test_a_thread_draws_as_in_pytorch():
+def test_random_numbers_in_background_thread_match_pytorch():
     def run(kind):
         seed_all(1)
         loader = kind(Noisy(), 4, shuffle=True)
-        return lists(loader) + lists(loader), draws()
+        return batches_to_lists(loader) + batches_to_lists(loader), draw_from_global_rngs()
 
     with pytest.warns(UserWarning, match="thread"):
-        assert in_thread(lambda: run(DataLoader)) == run(torch.utils.data.DataLoader)
+        assert run_in_thread(lambda: run(DataLoader)) == run(torch.utils.data.DataLoader)
 
 
 @pytest.mark.parametrize("data, workers", [(Noisy(), 1), (range(8), 0), (TensorDataset(torch.arange(8)), 0)])
-def test_no_warning_if_nothing_is_lost(data, workers):
+def test_no_warning_in_thread_if_batches_stay_reproducible(data, workers):
     def run():
         seed_all(1)
         return repr(list(DataLoader(data, 4, shuffle=True, num_workers=workers)))
 
-    assert in_thread(run) == run()
+    assert run_in_thread(run) == run()
 
 
-def test_sample_seed_belongs_to_its_thread():
+def test_sample_seed_is_unaffected_by_loader_in_other_thread():
     class Seeds(Noisy):
         def __getitem__(self, row):
             before = shardfeed.sample_seed()
             if row == 0 and self.length == 4:  # iterate over a second loader while this sample is loading
-                assert in_thread(lambda: read(6)) == others
-                assert in_thread(shardfeed.sample_seed) == before  # needed by threads that a Dataset starts
+                assert run_in_thread(lambda: read(6)) == others
+                assert run_in_thread(shardfeed.sample_seed) == before  # needed by threads that a Dataset starts
             return before - shardfeed.sample_seed() or before
 
     def read(rows):
-        return lists(DataLoader(Seeds(rows), 1, generator=torch.Generator().manual_seed(rows)))
+        return batches_to_lists(DataLoader(Seeds(rows), 1, generator=torch.Generator().manual_seed(rows)))
 
     others = read(6)
     assert len({seed for (seed,) in read(4) + others}) == 10
 
 
-def test_states_are_only_read_in_a_thread():
+def test_get_states_does_not_modify_rngs_in_background_thread():
     for normals in 0, 1, 1:
         numpy.random.standard_normal(normals)
         with mock.patch("shardfeed._random.twisters.pop_cached_normal", side_effect=AssertionError):
-            states = in_thread(get_states)
+            states = run_in_thread(get_states)
         assert states == get_states()
 
 
-class Shuffled:
+class PausingSampler:
     """A shuffling sampler that lets the main thread use the global RNGs before each row."""
 
     def __init__(self, permutation, loop=None):
@@ -168,79 +178,79 @@ class Shuffled:
             yield row
 
 
-def saved_run(sampler):
+def run_with_checkpoint(sampler):
     seed_all(2)
     loader = DataLoader(range(22), 4, sampler=sampler)
     batches = iter(loader)
-    lists(batches, 2)
-    return loader.state_dict(), generators(), lists(batches) + lists(loader)
+    batches_to_lists(batches, 2)
+    return loader.state_dict(), generators(), batches_to_lists(batches) + batches_to_lists(loader)
 
 
 @pytest.mark.parametrize("restores", [False, True])
-def test_resume_in_a_thread_leaves_the_generators_to_the_loop(restores):
-    state, saved, want = saved_run(Shuffled(torch.randperm))
+def test_resume_in_thread_does_not_rewind_global_rngs(restores):
+    state, saved, want = run_with_checkpoint(PausingSampler(torch.randperm))
     seed_all(2)
     if restores:
         set_generators(saved)
-    loop = Interleaving()
-    loader = DataLoader(range(22), 4, sampler=Shuffled(torch.randperm, loop))
+    loop = InterleavedLoop()
+    loader = DataLoader(range(22), 4, sampler=PausingSampler(torch.randperm, loop))
     loader.load_state_dict(state)
     with warnings.catch_warnings():
         warnings.filterwarnings("ignore", ".*is being iterated outside the main thread")
-        assert loop.run(lambda: lists(loader)) == want[:4]
+        assert loop.run(lambda: batches_to_lists(loader)) == want[:4]
     assert not loop.has_repeats()
 
 
 def test_resume_in_a_thread_does_not_repeat_the_first_shuffle():
-    state, _, want = saved_run(Shuffled(torch.randperm))
+    state, _, want = run_with_checkpoint(PausingSampler(torch.randperm))
 
-    def resumed():
+    def resume_and_read():
         seed_all(2)
-        loader = DataLoader(range(22), 4, sampler=Shuffled(torch.randperm))
+        loader = DataLoader(range(22), 4, sampler=PausingSampler(torch.randperm))
         loader.load_state_dict(state)
-        return lists(loader) + lists(loader)
+        return batches_to_lists(loader) + batches_to_lists(loader)
 
-    assert in_thread(resumed) == want
+    assert run_in_thread(resume_and_read) == want
 
 
-def test_resume_in_a_thread_borrows_numpy_only_if_the_sampler_needs_it():
-    state, saved, want = saved_run(Shuffled(numpy.random.permutation))
+def test_resume_in_thread_warns_if_sampler_uses_numpy_rng():
+    state, saved, want = run_with_checkpoint(PausingSampler(numpy.random.permutation))
     set_generators(saved)
-    loader = DataLoader(range(22), 4, sampler=Shuffled(numpy.random.permutation))
+    loader = DataLoader(range(22), 4, sampler=PausingSampler(numpy.random.permutation))
     loader.load_state_dict(state)
     with pytest.warns(UserWarning, match="its own generator"):
-        assert in_thread(lambda: lists(loader) + lists(loader)) == want
+        assert run_in_thread(lambda: batches_to_lists(loader) + batches_to_lists(loader)) == want
 
 
-def test_resume_in_a_thread_borrows_numpy_for_the_state_of_another_rank(monkeypatch):
+def test_numpy_sampler_resumes_in_thread_from_other_rank_state(monkeypatch):
     settings = "shardfeed._running.ranks.rank_and_world_size"
     monkeypatch.setattr(settings, lambda: (0, 2))
-    state, saved, want = saved_run(Shuffled(numpy.random.permutation))
+    state, saved, want = run_with_checkpoint(PausingSampler(numpy.random.permutation))
     monkeypatch.setattr(settings, lambda: (1, 2))
     seed_all(2)
-    loader = DataLoader(range(22), 4, sampler=Shuffled(numpy.random.permutation))
+    loader = DataLoader(range(22), 4, sampler=PausingSampler(numpy.random.permutation))
     set_generators(saved)
     loader.load_state_dict(state)
     with warnings.catch_warnings():
         warnings.filterwarnings("ignore", ".*its own generator")
-        assert in_thread(lambda: lists(loader) + lists(loader)) == want
+        assert run_in_thread(lambda: batches_to_lists(loader) + batches_to_lists(loader)) == want
 
 
-def test_resume_of_a_random_stream_in_a_thread():
+def test_random_iterable_dataset_resumes_in_thread_with_warning():
     seed_all(2)
     loader = DataLoader(Stream(), 2)
     batches = iter(loader)
-    lists(batches, 2)
-    state, saved, want = loader.state_dict(), generators(), lists(batches)
+    batches_to_lists(batches, 2)
+    state, saved, want = loader.state_dict(), generators(), batches_to_lists(batches)
     set_generators(saved)
     loader = DataLoader(Stream(), 2)
     loader.load_state_dict(state)
     with pytest.warns(UserWarning, match="give the IterableDataset its own generator"):
-        assert in_thread(lambda: lists(loader)) == want
+        assert run_in_thread(lambda: batches_to_lists(loader)) == want
 
 
-def test_a_subclass_with_a_length_leaves_the_generators_to_the_loop():
-    loop = Interleaving()
+def test_subclass_len_in_thread_does_not_rewind_global_rngs():
+    loop = InterleavedLoop()
 
     class Sized(DataLoader):
         def __len__(self):
@@ -249,47 +259,49 @@ def test_a_subclass_with_a_length_leaves_the_generators_to_the_loop():
             return 6
 
     loader = Sized(Noisy(), 4, sampler=DistributedSampler(range(22), 1, 0), num_workers=1)
-    assert sorted(rows_of(loop.run(lambda: lists(iter(loader))))) == list(range(22))
+    assert sorted(rows_of(loop.run(lambda: batches_to_lists(iter(loader))))) == list(range(22))
     assert not loop.has_repeats()
 
 
-def test_write_seeds_its_rows_in_a_thread(tmp_path):
-    def written(name, workers=0):
+def test_write_is_reproducible_in_background_thread(tmp_path):
+    def write_and_read_noise(name, workers=0):
         shardfeed.write(
             tmp_path / name, [{"n": 1}] * 5, transform=lambda row: {"noise": random.random()}, num_workers=workers
         )
         return [row["noise"] for row in shardfeed.Dataset(tmp_path / name)]
 
     with pytest.warns(UserWarning, match=r"write\(\) .* reseeds the global") as caught:
-        rows = in_thread(lambda: written("thread"))
+        rows = run_in_thread(lambda: write_and_read_noise("thread"))
     assert len(caught) == 1
-    assert rows == written("main") == in_thread(lambda: written("worker", workers=1))
+    assert rows == write_and_read_noise("main") == run_in_thread(lambda: write_and_read_noise("worker", workers=1))
 
 
 @pytest.fixture
 def photos(tmp_path):
     torchvision = pytest.importorskip("torchvision")
-    from image_folders import training, write_folder
+    from image_folders import training_transform, write_folder
 
-    return torchvision.datasets.ImageFolder(write_folder(tmp_path), training())
+    return torchvision.datasets.ImageFolder(write_folder(tmp_path), training_transform())
 
 
-def test_native_transforms_keep_their_seeds_in_a_thread(photos):
+def test_native_transforms_are_reproducible_in_thread(photos):
     def run():
         seed_all(3)
         loader = DataLoader(photos, 4)
         images = torch.cat([images for images, _ in loader])
         assert loader.stats()["native"]["samples"] == len(photos)
-        return images.numpy().tobytes(), draws()
+        return images.numpy().tobytes(), draw_from_global_rngs()
 
-    assert in_thread(run) == run()
+    assert run_in_thread(run) == run()
 
 
-def test_the_comparison_with_python_ignores_other_threads(photos, monkeypatch):
+def test_native_self_check_tolerates_rng_use_in_other_threads(photos, monkeypatch):
     from shardfeed._native import check
 
     drawn, skip_draws = [], check.skip_draws
-    monkeypatch.setattr(check, "skip_draws", lambda words: (drawn.extend(in_thread(draws)), skip_draws(words)))
+    monkeypatch.setattr(
+        check, "skip_draws", lambda words: (drawn.extend(run_in_thread(draw_from_global_rngs)), skip_draws(words))
+    )
     loader = DataLoader(photos, 4)
     with ThreadPoolExecutor(1) as other:
         other.submit(int)  # start the thread before the comparison, as a real program would
@@ -298,7 +310,7 @@ def test_the_comparison_with_python_ignores_other_threads(photos, monkeypatch):
     assert len(set(drawn)) == len(drawn) > 3
 
 
-def test_a_fork_can_read_while_a_thread_copies_a_batch(photos):
+def test_fork_while_thread_copies_batch_does_not_deadlock(photos):
     inside, forked = threading.Event(), threading.Event()
 
     def wait_in_clone(frame, event, function):
@@ -321,7 +333,7 @@ def test_a_fork_can_read_while_a_thread_copies_a_batch(photos):
         assert reading.result() == 3
 
 
-def test_no_class_has_the_lock_of_cached_property():
+def test_no_class_uses_lock_based_functools_cached_property():
     modules = [
         module.name for module in pkgutil.walk_packages(shardfeed.__path__, "shardfeed.") if module.name in sys.modules
     ]
@@ -336,7 +348,7 @@ def test_no_class_has_the_lock_of_cached_property():
     ]
 
 
-def test_a_fork_waits_until_a_child_has_started():
+def test_fork_blocks_while_reader_process_is_starting():
     events, popen = [], subprocess.Popen
 
     def fork():

@@ -19,7 +19,7 @@ BASE = dataloader._BaseDataLoaderIter
 TorchLoader = torch.utils.data.DataLoader
 
 
-def lists(batches):
+def to_lists(batches):
     return [batch.tolist() for batch in batches]
 
 
@@ -28,26 +28,26 @@ class Rows(IterableDataset):
         return iter(range(6))
 
 
-def calls_of(kind, monkeypatch, dataset, **options):
+def record_calls(loader_class, monkeypatch, dataset, **options):
     """Run a full, a partial and another full epoch, and return a log of PyTorch method calls and batches."""
     calls = []
 
     def spy(owner, name):
         original = getattr(owner, name)
 
-        def logged(self, *args, **kwargs):
+        def logging_wrapper(self, *args, **kwargs):
             calls.append((name, *("the loader" if each is loader else each for each in args), kwargs))
             return original(self, *args, **kwargs)
 
-        patch.setattr(owner, name, logged)
+        patch.setattr(owner, name, logging_wrapper)
 
-    loader = kind(dataset, 2, **options)
+    loader = loader_class(dataset, 2, **options)
     with monkeypatch.context() as patch:
         for name in "__init__", "_reset", "_next_index", "__next__", "__iter__", "__len__":
             spy(BASE, name)
         spy(TorchLoader, "check_worker_number_rationality")
         for count in None, 2, None:
-            batches = lists(itertools.islice(loader, count))
+            batches = to_lists(itertools.islice(loader, count))
             # After the last batch of an IterableDataset, PyTorch asks for an index whenever a worker runs out of rows.
             while options and isinstance(dataset, Rows) and count is None and calls[-1][0] == "_next_index":
                 calls.pop()
@@ -59,49 +59,49 @@ def calls_of(kind, monkeypatch, dataset, **options):
     "options", [{}, dict(num_workers=1), dict(num_workers=2, persistent_workers=True, prefetch_factor=1)], ids=str
 )
 @pytest.mark.parametrize("dataset", [range(11), Rows()], ids=["map-style", "iterable"])
-def test_the_calls_are_those_of_pytorch(dataset, options, monkeypatch):
+def test_method_calls_match_pytorch(dataset, options, monkeypatch):
     # With several workers, PyTorch's calls depend on which worker finishes first.
     if options and isinstance(dataset, Rows):
         options = {**options, "num_workers": 1}
-    assert calls_of(DataLoader, monkeypatch, dataset, **options) == calls_of(
+    assert record_calls(DataLoader, monkeypatch, dataset, **options) == record_calls(
         TorchLoader, monkeypatch, dataset, **options
     )
 
 
 @pytest.mark.parametrize("options", [{}, dict(num_workers=2), dict(num_workers=2, persistent_workers=True)], ids=str)
-def test_a_framework_advances_the_sampler_in_the_constructor(options, monkeypatch):
+def test_patched_iterator_constructor_can_skip_batches(options, monkeypatch):
     construct, reset = BASE.__init__, BASE._reset
 
-    def constructing(self, loader):
+    def patched_init(self, loader):
         construct(self, loader)
         self._num_yielded = vars(loader).pop("done", 0)
         for _ in range(self._num_yielded):
             next(self._sampler_iter)
 
-    monkeypatch.setattr(BASE, "__init__", constructing)
+    monkeypatch.setattr(BASE, "__init__", patched_init)
     monkeypatch.setattr(BASE, "_reset", lambda self, loader, first_iter=False: first_iter or reset(self, loader))
     loader = DataLoader(range(12), 2, **options)
     loader.done = 3
     batches = iter(loader)
-    assert lists(batches) == [[6, 7], [8, 9], [10, 11]]
+    assert to_lists(batches) == [[6, 7], [8, 9], [10, 11]]
     assert batches._num_yielded == 6
-    assert len(lists(loader)) == 6
+    assert len(to_lists(loader)) == 6
 
 
 @pytest.mark.parametrize("workers", [0, 1])
-def test_what_a_patch_of_the_base_class_changes_is_used(workers, monkeypatch):
+def test_patches_to_base_iterator_take_effect(workers, monkeypatch):
     construct, next_index = BASE.__init__, BASE._next_index
 
-    def constructing(self, loader):
+    def patched_init(self, loader):
         construct(self, loader)
         self._collate_fn = lambda rows: -torch.tensor(rows)
 
-    monkeypatch.setattr(BASE, "__init__", constructing)
+    monkeypatch.setattr(BASE, "__init__", patched_init)
     monkeypatch.setattr(BASE, "_next_index", lambda self: next_index(self)[::-1])
-    assert lists(DataLoader(range(4), 2, num_workers=workers)) == [[-1, 0], [-3, -2]]
+    assert to_lists(DataLoader(range(4), 2, num_workers=workers)) == [[-1, 0], [-3, -2]]
 
 
-class Refilled:
+class RefillingBatchSampler:
     """A batch sampler that yields more batches after raising StopIteration."""
 
     def __iter__(self):
@@ -115,16 +115,16 @@ class Refilled:
 
 
 @pytest.mark.parametrize("workers", [0, 1])
-def test_the_sampler_is_asked_again_after_its_end(workers):
-    def two_loops(kind):
-        batches = iter(kind(range(3), batch_sampler=Refilled(), num_workers=workers))
-        return lists(batches), lists(batches)
+def test_sampler_is_polled_again_after_stop_iteration(workers):
+    def iterate_twice(kind):
+        batches = iter(kind(range(3), batch_sampler=RefillingBatchSampler(), num_workers=workers))
+        return to_lists(batches), to_lists(batches)
 
     with warns_once("after it raised StopIteration") if workers else does_not_warn():
-        assert two_loops(DataLoader) == two_loops(TorchLoader)
+        assert iterate_twice(DataLoader) == iterate_twice(TorchLoader)
 
 
-def test_an_endless_random_sampler():
+def test_random_sampler_with_huge_num_samples_is_read_lazily():
     sampler = torch.utils.data.RandomSampler(range(9), replacement=True, num_samples=10**100)
     assert len(next(iter(DataLoader(range(9), 2, sampler=sampler)))) == 2
 
@@ -137,24 +137,24 @@ class LocalQueue(queue.Queue):
     close = cancel_join_thread = lambda self: None
 
 
-class Threads(multiprocessing.context.SpawnContext):
+class ThreadContext(multiprocessing.context.SpawnContext):
     _name = "threads"
     Process = ThreadAsProcess
     Queue = LocalQueue
 
 
-def in_thread(monkeypatch):
+def allow_thread_workers(monkeypatch):
     """Stub out the process-wide side effects of PyTorch's worker loop, so that it can run in a thread."""
     monkeypatch.setattr(torch.utils.data._utils.signal_handling, "_set_worker_signal_handlers", lambda: None)
     monkeypatch.setattr(torch.utils.data._utils.worker, "_worker_info", None)
     monkeypatch.setattr(torch, "set_num_threads", lambda _: None)
 
 
-def test_workers_that_are_threads_get_pytorchs_iterator(monkeypatch):
-    in_thread(monkeypatch)
-    loader = DataLoader(range(6), 2, num_workers=1, multiprocessing_context=Threads(), persistent_workers=True)
+def test_thread_workers_fall_back_to_pytorch_iterator(monkeypatch):
+    allow_thread_workers(monkeypatch)
+    loader = DataLoader(range(6), 2, num_workers=1, multiprocessing_context=ThreadContext(), persistent_workers=True)
     with warns_once("PyTorch's iterator", "real processes"):
-        assert lists(loader) == lists(loader) == [[0, 1], [2, 3], [4, 5]]
+        assert to_lists(loader) == to_lists(loader) == [[0, 1], [2, 3], [4, 5]]
     with warns_once("does not record a position"):
         loader.state_dict()
 
@@ -162,10 +162,10 @@ def test_workers_that_are_threads_get_pytorchs_iterator(monkeypatch):
     next(iter(other))
     loader.load_state_dict(other.state_dict())
     with warns_once("state is ignored"):
-        assert len(lists(loader)) == 3
+        assert len(to_lists(loader)) == 3
 
 
-class UnderTheLauncher(TorchLoader):
+class PatchedTorchLoader(TorchLoader):
     """PyTorch's DataLoader with shardfeed's iterator, as patched by python -m shardfeed."""
 
     _get_iterator, _position = DataLoader._get_iterator, DataLoader._position
@@ -179,13 +179,13 @@ class UnderTheLauncher(TorchLoader):
         (fetch._MapDatasetFetcher, "fetch", 1),
     ],
 )
-def test_a_patch_of_code_that_we_do_not_run(owner, name, workers, monkeypatch):
+def test_patching_bypassed_pytorch_method_warns(owner, name, workers, monkeypatch):
     original = getattr(owner, name)
     monkeypatch.setattr(owner, name, lambda *args: original(*args) + 10)
     with warns_once("PyTorch's iterator", f"{owner.__name__}.{name}"):
-        assert lists(UnderTheLauncher(range(2), num_workers=workers)) == [[10], [11]]
+        assert to_lists(PatchedTorchLoader(range(2), num_workers=workers)) == [[10], [11]]
     with warns_once("may not call", f"{owner.__name__}.{name}"):
-        assert len(lists(DataLoader(range(2), num_workers=workers))) == 2
+        assert len(to_lists(DataLoader(range(2), num_workers=workers))) == 2
 
 
 class Counting:
@@ -201,16 +201,16 @@ class Counting:
         return {"at": self.at}
 
 
-def batches_lost_by_saving_the_sampler(kind, workers=2):
+def count_prefetched_batches(kind, workers=2):
     sampler = Counting()
-    assert len(lists(itertools.islice(kind(range(200), batch_sampler=sampler, num_workers=workers), 10))) == 10
+    assert len(to_lists(itertools.islice(kind(range(200), batch_sampler=sampler, num_workers=workers), 10))) == 10
     return sampler.at - 10
 
 
-@pytest.mark.parametrize("kind", [DataLoader, UnderTheLauncher])
-def test_automatic_workers_do_not_read_a_stateful_sampler_further_ahead(kind, monkeypatch):
+@pytest.mark.parametrize("kind", [DataLoader, PatchedTorchLoader])
+def test_auto_env_var_keeps_prefetch_depth_for_stateful_sampler(kind, monkeypatch):
     monkeypatch.setenv("SHARDFEED_WORKERS", "auto")
     with warns_once("at most 4 workers", "Counting"):
-        assert batches_lost_by_saving_the_sampler(kind) == batches_lost_by_saving_the_sampler(TorchLoader) == 4
+        assert count_prefetched_batches(kind) == count_prefetched_batches(TorchLoader) == 4
     with does_not_warn():
-        assert batches_lost_by_saving_the_sampler(DataLoader, "auto") == 64
+        assert count_prefetched_batches(DataLoader, "auto") == 64

@@ -18,7 +18,17 @@ import pytest
 
 torch = pytest.importorskip("torch")
 
-from noisy import Noisy, Stream, draws, generators, lists, noise_of, rows_of, seed_all, set_generators
+from noisy import (
+    Noisy,
+    Stream,
+    draw_from_global_rngs,
+    generators,
+    batches_to_lists,
+    noise_of,
+    rows_of,
+    seed_all,
+    set_generators,
+)
 from test_dataloader_differential import describe
 from torch.utils import data
 
@@ -56,7 +66,7 @@ def photos(tmp_path_factory):
     return write_folder(tmp_path_factory.mktemp("photos"), suffix="jpg")
 
 
-class Drawing(data.Dataset):
+class RandomDataset(data.Dataset):
     """A dataset whose rows use a private RNG once, and each of the named global RNGs a varying number of times."""
 
     def __init__(self, length, names):
@@ -70,12 +80,12 @@ class Drawing(data.Dataset):
         return int(row), sum(DRAWS[name]() for name in self.names for _ in range(1 + row % 3)) + self.own.random()
 
 
-class DrawingTogether(Drawing):
+class BatchedRandomDataset(RandomDataset):
     def __getitems__(self, rows):
         return [self[row] for row in reversed(rows)]
 
 
-def image_folder(photos):
+def make_image_folder(photos):
     from torchvision import datasets, transforms
 
     steps = [
@@ -85,20 +95,22 @@ def image_folder(photos):
         transforms.ToTensor(),
     ]
     return datasets.ImageFolder(
-        photos, transforms.Compose([*steps, transforms.RandomErasing(value="random")]), lambda target: draws()[target]
+        photos,
+        transforms.Compose([*steps, transforms.RandomErasing(value="random")]),
+        lambda target: draw_from_global_rngs()[target],
     )
 
 
-def mixing(samples):
-    return data.default_collate(samples), draws()
+def collate_with_noise(samples):
+    return data.default_collate(samples), draw_from_global_rngs()
 
 
-def from_torchs_seed(worker):
+def seed_from_worker_seed(worker):
     numpy.random.seed(torch.initial_seed() % 2**32)
     data.get_worker_info().dataset.own = numpy.random.default_rng(data.get_worker_info().seed)
 
 
-def fixed(worker):
+def seed_from_worker_id(worker):
     numpy.random.seed(12 + worker)
 
 
@@ -107,11 +119,11 @@ def choose_loader(rng, photos, kind):
     length = rng.choice([5, 12, 17])
     dataset = rng.choice(
         [
-            lambda: Drawing(length, names),
-            lambda: DrawingTogether(length, names),
-            lambda: data.Subset(Drawing(length, names) + Drawing(4, ["numpy"]), range(1, length + 3)),
+            lambda: RandomDataset(length, names),
+            lambda: BatchedRandomDataset(length, names),
+            lambda: data.Subset(RandomDataset(length, names) + RandomDataset(4, ["numpy"]), range(1, length + 3)),
             lambda: data.TensorDataset(torch.arange(length)),
-            lambda: image_folder(photos),
+            lambda: make_image_folder(photos),
             lambda: Stream(length),
         ]
     )()
@@ -122,11 +134,11 @@ def choose_loader(rng, photos, kind):
         "num_workers": workers,
         "prefetch_factor": rng.choice([None, 1, 3]) if workers else None,
         "persistent_workers": workers > 0 and rng.random() < 0.5,
-        "worker_init_fn": rng.choice([None, from_torchs_seed, fixed]),
+        "worker_init_fn": rng.choice([None, seed_from_worker_seed, seed_from_worker_id]),
         "generator": rng.choice([None, None, torch.Generator().manual_seed(7)]),
     }
     if options["batch_size"] and rng.random() < 0.3:
-        options["collate_fn"] = mixing
+        options["collate_fn"] = collate_with_noise
     if not is_stream:
         options.update(
             rng.choice([{}, {"shuffle": True}, {"sampler": data.DistributedSampler(dataset, 2, rng.randrange(2))}])
@@ -156,7 +168,7 @@ def run_program(seed, photos, kind):
                 itertools.zip_longest(*group) if streams else itertools.islice(zip(*group), rng.choice([None, None, 2]))
             )
             for batches in steps:
-                seen.append((describe(batches), draws()))
+                seen.append((describe(batches), draw_from_global_rngs()))
                 if kind is DataLoader and len(seen) % 5 == 0:
                     group[0].state_dict()
     return [
@@ -167,16 +179,16 @@ def run_program(seed, photos, kind):
 
 
 @pytest.mark.parametrize("seed", range(PROGRAMS))
-def test_a_program_gets_the_numbers_of_pytorch(seed, photos, torch_seeds):
+def test_random_program_matches_pytorch(seed, photos, torch_seeds):
     assert run_program(seed, photos, DataLoader) == run_program(seed, photos, data.DataLoader)
 
 
 @pytest.mark.parametrize("workers", [0, 2])
-def test_an_image_folder_gets_the_pixels_of_pytorch(workers, photos, torch_seeds):
+def test_image_folder_pixels_match_pytorch(workers, photos, torch_seeds):
     def run(kind):
         seed_all(0)
-        loader = kind(image_folder(photos), 4, shuffle=True, num_workers=workers)
-        return loader, [(describe(batch), draws()) for _ in range(2) for batch in loader]
+        loader = kind(make_image_folder(photos), 4, shuffle=True, num_workers=workers)
+        return loader, [(describe(batch), draw_from_global_rngs()) for _ in range(2) for batch in loader]
 
     loader, got = run(DataLoader)
     assert got == run(data.DataLoader)[1]
@@ -185,10 +197,10 @@ def test_an_image_folder_gets_the_pixels_of_pytorch(workers, photos, torch_seeds
 
 @pytest.mark.parametrize("workers", [0, 2])
 @pytest.mark.parametrize("is_stream", [False, True])
-def test_albumentations_keeps_its_generators(workers, is_stream, torch_seeds):
+def test_albumentations_output_matches_pytorch(workers, is_stream, torch_seeds):
     library = pytest.importorskip("albumentations")
 
-    class Turned(Noisy):
+    class AugmentedDataset(Noisy):
         def __init__(self):
             super().__init__()
             self.turn = library.Compose([library.HorizontalFlip(), library.RandomRotate90()], seed=3)
@@ -196,18 +208,18 @@ def test_albumentations_keeps_its_generators(workers, is_stream, torch_seeds):
         def __getitem__(self, row):
             return self.turn(image=numpy.arange(4, dtype="uint8").reshape(2, 2, 1))["image"].copy()
 
-    class Flowing(Turned, data.IterableDataset):
+    class AugmentedIterable(AugmentedDataset, data.IterableDataset):
         def __iter__(self):
             return map(self.__getitem__, range(22))
 
     def run(kind):
-        loader = kind(Flowing() if is_stream else Turned(), 4, num_workers=workers)
-        return lists(iter(loader)) + lists(iter(loader))
+        loader = kind(AugmentedIterable() if is_stream else AugmentedDataset(), 4, num_workers=workers)
+        return batches_to_lists(iter(loader)) + batches_to_lists(iter(loader))
 
     assert run(DataLoader) == run(data.DataLoader)
 
 
-def test_sample_seed_is_the_same_with_both_seeds(monkeypatch):
+def test_sample_seed_is_independent_of_seeding_mode(monkeypatch):
     class Seeds(Noisy):
         def __getitem__(self, row):
             return shardfeed.sample_seed()
@@ -215,7 +227,7 @@ def test_sample_seed_is_the_same_with_both_seeds(monkeypatch):
     def run(seeds):
         monkeypatch.setenv("SHARDFEED_SEEDS", seeds)
         seed_all(0)
-        return lists(DataLoader(Seeds(), 4))
+        return batches_to_lists(DataLoader(Seeds(), 4))
 
     assert run("pytorch") == run("shardfeed") == run("")
     with pytest.raises(RuntimeError, match="no sample"):
@@ -226,19 +238,19 @@ def test_sample_seed_is_the_same_with_both_seeds(monkeypatch):
 
 @pytest.mark.parametrize("given", [2, 6])
 @pytest.mark.parametrize("options", [{}, {"num_workers": 2}, {"num_workers": 2, "persistent_workers": True}])
-def test_a_state_resumes_the_rows_and_repeats_no_augmentation(options, given, torch_seeds):
+def test_resume_keeps_row_order_without_repeating_augmentation(options, given, torch_seeds):
     seed_all(0)
     loader = DataLoader(Noisy(), 4, shuffle=True, **options)
     batches = iter(loader)
-    before = lists(batches, given)
+    before = batches_to_lists(batches, given)
     state, saved = loader.state_dict(), generators()
-    want = lists(batches) + lists(loader)
+    want = batches_to_lists(batches) + batches_to_lists(loader)
 
     seed_all(0)
     loader = DataLoader(Noisy(), 4, shuffle=True, **options)
     set_generators(saved)
     loader.load_state_dict(state)
-    got = lists(loader) + (lists(loader) if given < 6 else [])
+    got = batches_to_lists(loader) + (batches_to_lists(loader) if given < 6 else [])
     assert rows_of(got) == rows_of(want)
     assert set(noise_of(before)).isdisjoint(noise_of(got))
     if not options:
@@ -248,43 +260,43 @@ def test_a_state_resumes_the_rows_and_repeats_no_augmentation(options, given, to
 # Tests for the default seeding.
 
 
-def warnings_of(program):
+def collect_warnings(program):
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
         program()
     return [str(each.message) for each in caught if "This DataLoader will create" not in str(each.message)]
 
 
-def sharded(dataset, **options):
+def make_sharded_loader(dataset, **options):
     return DataLoader(dataset, 4, sampler=data.DistributedSampler(dataset, 2, 0), **options)
 
 
-def epochs(*loaders):
+def run_epochs(*loaders):
     for epoch in range(3):
         for loader in loaders:
             getattr(loader.sampler, "set_epoch", int)(epoch)
         list(zip(*loaders))
 
 
-def views_in_turn(dataset, **options):
-    loaders = sharded(dataset(), **options), sharded(dataset(), **options)
+def read_two_views_alternately(dataset, **options):
+    loaders = make_sharded_loader(dataset(), **options), make_sharded_loader(dataset(), **options)
     for loader in loaders * 2:
         list(loader)
 
 
-def views_with_one_seed(dataset, **options):
+def read_two_views_with_same_seed(dataset, **options):
     # Ignore the options, because with workers PyTorch also produces two identical views.
-    epochs(*(DataLoader(dataset(), 4, shuffle=True, generator=torch.Generator().manual_seed(1)) for _ in range(2)))
+    run_epochs(*(DataLoader(dataset(), 4, shuffle=True, generator=torch.Generator().manual_seed(1)) for _ in range(2)))
 
 
 def new_sampler_for_each_epoch(dataset, **options):
     rows = dataset()
     for _ in range(2):
-        list(sharded(data.Subset(rows, range(12)), **options))
+        list(make_sharded_loader(data.Subset(rows, range(12)), **options))
 
 
-def seeded_before_each_pass(dataset, **options):
-    loader = sharded(dataset(), **options)
+def reseed_before_each_epoch(dataset, **options):
+    loader = make_sharded_loader(dataset(), **options)
     for _ in range(3):
         seed_all(4)
         list(loader)
@@ -296,43 +308,45 @@ def seeded_before_each_pass(dataset, **options):
     "program, words",
     [
         (
-            lambda dataset, **options: epochs(sharded(dataset(), **options), sharded(dataset(), **options)),
+            lambda dataset, **options: run_epochs(
+                make_sharded_loader(dataset(), **options), make_sharded_loader(dataset(), **options)
+            ),
             "two augmented views",
         ),
-        (views_in_turn, "two augmented views"),
-        (views_with_one_seed, "two augmented views"),
+        (read_two_views_alternately, "two augmented views"),
+        (read_two_views_with_same_seed, "two augmented views"),
         (new_sampler_for_each_epoch, "two augmented views"),
-        (seeded_before_each_pass, "fixed noise"),
+        (reseed_before_each_epoch, "fixed noise"),
     ],
 )
-def test_warns_once_if_the_default_changes_the_meaning(program, words, name, workers, photos):
+def test_warns_once_if_program_relies_on_pytorch_seeding(program, words, name, workers, photos):
     class Rows(Noisy):
         def __getitem__(self, row):
             return DRAWS[name]()
 
     dataset = Rows
     if name == "photos":
-        from image_folders import training
+        from image_folders import training_transform
         from torchvision.datasets import ImageFolder
 
-        dataset = partial(ImageFolder, photos, training())
+        dataset = partial(ImageFolder, photos, training_transform())
     seed_all(100)
-    said = warnings_of(lambda: program(dataset, num_workers=workers))
+    said = collect_warnings(lambda: program(dataset, num_workers=workers))
     assert len(said) == 1
     assert words in said[0] and "SHARDFEED_SEEDS=pytorch" in said[0]
 
 
-def test_warns_if_each_pass_makes_its_image_folder(photos):
+def test_warns_if_image_folder_is_recreated_each_epoch(photos):
     def predict():
-        list(sharded(image_folder(photos)))
+        list(make_sharded_loader(make_image_folder(photos)))
 
-    assert warnings_of(predict) == []
-    [said] = warnings_of(predict)
+    assert collect_warnings(predict) == []
+    [said] = collect_warnings(predict)
     assert "two augmented views" in said
 
 
-def test_warns_of_an_evaluation_that_seeds_its_workers():
-    loader = DataLoader(Noisy(), 4, num_workers=2, worker_init_fn=fixed)
+def test_warns_if_evaluation_uses_fixed_worker_seeds():
+    loader = DataLoader(Noisy(), 4, num_workers=2, worker_init_fn=seed_from_worker_id)
     list(loader)
     with pytest.warns(UserWarning, match="fixed noise.*SHARDFEED_SEEDS=pytorch"):
         list(loader)
@@ -340,59 +354,59 @@ def test_warns_of_an_evaluation_that_seeds_its_workers():
 
 
 @pytest.mark.parametrize("first_noisy_row", [0, 9])
-def test_warns_if_each_evaluation_makes_its_dataset_and_loader(first_noisy_row):
+def test_fixed_worker_seeds_warn_even_if_loader_is_recreated(first_noisy_row):
     class Masked(Noisy):
         def __getitem__(self, row):
             return numpy.random.rand() if row >= first_noisy_row else 0.0
 
     def evaluate():
-        list(DataLoader(Masked(), 4, num_workers=1, worker_init_fn=fixed))
+        list(DataLoader(Masked(), 4, num_workers=1, worker_init_fn=seed_from_worker_id))
 
-    assert warnings_of(evaluate) == []
-    [said] = warnings_of(evaluate)
+    assert collect_warnings(evaluate) == []
+    [said] = collect_warnings(evaluate)
     assert "fixed noise" in said
 
 
-class SeedsItself(Noisy):
+class SelfSeedingDataset(Noisy):
     def __getitem__(self, row):
         seed_all(row)
         return super().__getitem__(row)
 
 
-class DrawsInVain(Noisy):
+class UnusedNoiseDataset(Noisy):
     def __getitem__(self, row):
         return super().__getitem__(row)[0]
 
 
-def evaluations(dataset, **options):
+def evaluate_three_times(dataset, **options):
     loader = DataLoader(dataset, 4, **options)
     for _ in range(3):
         list(loader)
 
 
-def run_again(workers):
+def rerun_with_same_seed(workers):
     dataset = Noisy()
     for count in workers, workers, 1 - workers:
         torch.manual_seed(8)
         random.random()
-        list(sharded(dataset, num_workers=count))
+        list(make_sharded_loader(dataset, num_workers=count))
 
 
-def restart(workers):
-    whole, rest = sharded(Noisy(), num_workers=workers), sharded(Noisy(), num_workers=workers)
-    epochs(whole)
+def restart_at_last_epoch(workers):
+    whole, rest = make_sharded_loader(Noisy(), num_workers=workers), make_sharded_loader(Noisy(), num_workers=workers)
+    run_epochs(whole)
     rest.sampler.set_epoch(2)
     list(rest)
 
 
-def peek(workers):
-    loader = sharded(Noisy(), num_workers=workers)
+def peek_then_train(workers):
+    loader = make_sharded_loader(Noisy(), num_workers=workers)
     next(iter(loader))
-    epochs(loader)
-    epochs(loader)
+    run_epochs(loader)
+    run_epochs(loader)
 
 
-def fixed_by_generator(workers):
+def reseed_generator_each_epoch(workers):
     loader = DataLoader(Noisy(), 4, num_workers=workers, generator=torch.Generator())
     for _ in range(2):
         loader.generator.manual_seed(3)
@@ -400,38 +414,43 @@ def fixed_by_generator(workers):
 
 
 CORRECT = {
-    "training and validation": lambda workers: epochs(
-        sharded(Noisy(), num_workers=workers), sharded(Noisy(14), num_workers=workers)
+    "training and validation": lambda workers: run_epochs(
+        make_sharded_loader(Noisy(), num_workers=workers), make_sharded_loader(Noisy(14), num_workers=workers)
     ),
-    "views with two seeds": lambda workers: epochs(
-        *(sharded(Noisy(), num_workers=workers, generator=torch.Generator().manual_seed(seed)) for seed in range(2))
+    "views with two seeds": lambda workers: run_epochs(
+        *(
+            make_sharded_loader(Noisy(), num_workers=workers, generator=torch.Generator().manual_seed(seed))
+            for seed in range(2)
+        )
     ),
-    "two loaders without noise": lambda workers: epochs(
-        sharded(range(22), num_workers=workers), sharded(range(22), num_workers=workers)
+    "two loaders without noise": lambda workers: run_epochs(
+        make_sharded_loader(range(22), num_workers=workers), make_sharded_loader(range(22), num_workers=workers)
     ),
-    "a Dataset that seeds itself": lambda workers: epochs(
-        *(sharded(SeedsItself(), num_workers=workers) for _ in range(2))
+    "a Dataset that seeds itself": lambda workers: run_epochs(
+        *(make_sharded_loader(SelfSeedingDataset(), num_workers=workers) for _ in range(2))
     ),
-    "evaluation with new noise": lambda workers: evaluations(
-        Noisy(), num_workers=workers, worker_init_fn=from_torchs_seed
+    "evaluation with new noise": lambda workers: evaluate_three_times(
+        Noisy(), num_workers=workers, worker_init_fn=seed_from_worker_seed
     ),
-    "evaluation with a sampler": lambda workers: evaluations(
+    "evaluation with a sampler": lambda workers: evaluate_three_times(
         Noisy(), num_workers=workers, sampler=data.DistributedSampler(Noisy(), 2, 0)
     ),
-    "evaluation whose draws change nothing": lambda workers: evaluations(
-        DrawsInVain(), num_workers=workers, worker_init_fn=fixed
+    "evaluation whose draws change nothing": lambda workers: evaluate_three_times(
+        UnusedNoiseDataset(), num_workers=workers, worker_init_fn=seed_from_worker_id
     ),
-    "persistent workers": lambda workers: evaluations(
-        Noisy(), num_workers=1, persistent_workers=True, worker_init_fn=fixed
+    "persistent workers": lambda workers: evaluate_three_times(
+        Noisy(), num_workers=1, persistent_workers=True, worker_init_fn=seed_from_worker_id
     ),
-    "shuffled with fixed workers": lambda workers: evaluations(
-        Noisy(), num_workers=workers, shuffle=True, worker_init_fn=fixed
+    "shuffled with fixed workers": lambda workers: evaluate_three_times(
+        Noisy(), num_workers=workers, shuffle=True, worker_init_fn=seed_from_worker_id
     ),
-    "a batch without values": lambda workers: evaluations(Noisy(), collate_fn=lambda _: torch.empty(2, device="meta")),
-    "a run again": run_again,
-    "a restart": restart,
-    "a peek": peek,
-    "fixed by the generator": fixed_by_generator,
+    "a batch without values": lambda workers: evaluate_three_times(
+        Noisy(), collate_fn=lambda _: torch.empty(2, device="meta")
+    ),
+    "a run again": rerun_with_same_seed,
+    "a restart": restart_at_last_epoch,
+    "a peek": peek_then_train,
+    "fixed by the generator": reseed_generator_each_epoch,
 }
 
 
@@ -439,16 +458,16 @@ CORRECT = {
 @pytest.mark.parametrize("name", CORRECT)
 def test_no_warning_for_a_correct_program(name, workers):
     seed_all(100)
-    assert warnings_of(lambda: CORRECT[name](workers)) == []
+    assert collect_warnings(lambda: CORRECT[name](workers)) == []
 
 
 @pytest.mark.parametrize("numpy_seeds, warned", [((0, 1), 1), ((0, 0), 0)])
-def test_ranks_that_differ_only_in_numpy(numpy_seeds, warned, tmp_path, monkeypatch):
+def test_warns_if_ranks_differ_only_in_numpy_seed(numpy_seeds, warned, tmp_path, monkeypatch):
     def run(rank):
         torch.distributed.init_process_group("gloo", init_method=f"file://{tmp_path}/store", rank=rank, world_size=2)
         seed_all(31)
         numpy.random.seed(numpy_seeds[rank])
-        said = warnings_of(lambda: evaluations(Noisy()))
+        said = collect_warnings(lambda: evaluate_three_times(Noisy()))
         (tmp_path / f"said-{rank}").write_text("\n".join(said))
         torch.distributed.barrier()
 

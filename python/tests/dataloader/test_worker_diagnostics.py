@@ -61,7 +61,7 @@ def test_slow_row_is_reported_but_not_interrupted(kind, monkeypatch):
     os.close(write_end)
 
 
-def test_reports_need_a_minute_on_one_row_and_become_rarer(capsys):
+def test_stall_reports_start_after_a_minute_and_back_off(capsys):
     class FakeWorker:
         row = 0
         name = describe = lambda *_: ""
@@ -121,7 +121,7 @@ def test_simultaneous_crashes_print_separate_stacks(capsys):
         assert len(re.findall(r'  File ".*", line \d+ in faulty_decoder\n  File ".*", line \d+ in crash_', stack)) == 1
 
 
-def test_faulthandler_settings_of_the_program_still_apply(tmp_path):
+def test_user_faulthandler_settings_still_apply(tmp_path):
     def dump_and_crash(worker):
         signal.raise_signal(signal.SIGURG)
         faulty_decoder("SIGSEGV")
@@ -144,25 +144,25 @@ def test_restarts_are_not_suggested_for_a_deliberate_exit(fault):
 
 @both_loaders
 @pytest.mark.parametrize("fault, error", [("raise", ValueError), ("SIGKILL", RuntimeError)])
-def test_errors_name_the_underlying_rows(kind, fault, error):
-    def nested(faults):
+def test_errors_report_row_numbers_in_nested_datasets(kind, fault, error):
+    def make_nested_dataset(faults):
         return data.ConcatDataset([Rows(length=2), data.Subset(Rows(faults), range(30, 40))])
 
     with pytest.raises(error, match=re.escape("row 9 (row 37 of Rows in datasets[1])")):
-        list(kind(nested({BAD: fault}), 4, shuffle=False, num_workers=1))
+        list(kind(make_nested_dataset({BAD: fault}), 4, shuffle=False, num_workers=1))
     collator = {"collate_fn" if kind is DataLoader else "collate_rows": lambda _: faulty_decoder(fault)}
     rows = "rows 0, 1, 2, 3 (rows 0, 1 of Rows in datasets[0]; rows 30, 31 of Rows in datasets[1])"
     with pytest.raises(error, match=re.escape(rows)):
-        list(kind(nested({}), 4, shuffle=False, num_workers=1, **collator))
+        list(kind(make_nested_dataset({}), 4, shuffle=False, num_workers=1, **collator))
 
 
 @pytest.mark.parametrize("index_type, name", [(numpy.int64, "37"), (torch.tensor, "37"), (str, "'37'")])
-def test_crash_names_an_index_of_any_type(index_type, name):
+def test_crash_reports_index_of_any_type(index_type, name):
     with pytest.raises(RuntimeError, match=f"while loading row {name}"):
         list(DataLoader(Rows({BAD: "SIGKILL"}), 4, sampler=map(index_type, range(ROWS)), num_workers=1))
 
 
-def test_crash_in_getitems_lists_the_indices_although_the_sampler_has_reused_its_list():
+def test_getitems_crash_reports_indices_if_sampler_reuses_list():
     with pytest.raises(RuntimeError, match="rows 36, 37, 38, 39"):
         list(DataLoader(BatchedRows({BAD: "SIGKILL"}), batch_sampler=ReusingBatchSampler(), num_workers=1))
 
@@ -175,7 +175,7 @@ def test_error_without_workers_keeps_its_text_and_gets_a_note():
         assert caught.value.__notes__ == ["The error occurred in batch 9, with the rows 36, 37, 38, 39."]
 
 
-def test_workers_do_not_keep_alive_a_dataset_that_refers_to_its_loader():
+def test_dataset_loader_reference_cycle_is_garbage_collected():
     dataset = Rows()
     dataset.loader = DataLoader(dataset, 4, num_workers=1, persistent_workers=True, restart_workers=True)
     list(dataset.loader)

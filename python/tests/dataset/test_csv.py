@@ -13,7 +13,7 @@ import pytest
 from shardfeed import Loader
 
 
-def read(path, **options):
+def read_columns(path, **options):
     (batch,) = Loader(path, 1000, shuffle=False, as_="numpy", **options)
     return {
         name: values.tolist() if isinstance(values, numpy.ndarray) else list(values) for name, values in batch.items()
@@ -45,34 +45,34 @@ WRITERS = {
 
 
 @pytest.mark.parametrize("writer", WRITERS)
-def test_writers(tmp_path, writer):
+def test_csv_written_by_other_libraries_round_trips(tmp_path, writer):
     tables = [random_table(seed, rows) for seed, rows in enumerate([40, 1, 1, 2, 2, 3, 5, 40])]
     for i, table in enumerate(tables):
         WRITERS[writer](table, tmp_path / f"{i}.csv")
-    assert read(tmp_path) == pyarrow.concat_tables(tables).to_pydict()
+    assert read_columns(tmp_path) == pyarrow.concat_tables(tables).to_pydict()
 
 
 @pytest.mark.parametrize(("name", "columns"), [("a.txt", 1), ("a.txt", 3), ("a.txt", 200), ("a.csv", 3)])
-def test_savetxt(tmp_path, name, columns):
+def test_reads_numpy_savetxt_output(tmp_path, name, columns):
     matrix = numpy.random.default_rng(0).normal(size=(4, columns))
     numpy.savetxt(tmp_path / name, matrix)
-    assert list(read(tmp_path / name).values()) == matrix.T.tolist()
+    assert list(read_columns(tmp_path / name).values()) == matrix.T.tolist()
 
 
-def test_parts_of_spark(tmp_path):
+def test_reads_headerless_spark_part_files(tmp_path):
     (tmp_path / "part-00000-1f-c000.csv").write_text('1,"a \\"b\\""\n2,""\n')
     (tmp_path / "part-00001-1f-c000.csv").write_text("3,c\n")
-    assert read(tmp_path) == {"f0": [1, 2, 3], "f1": ['a "b"', "", "c"]}
+    assert read_columns(tmp_path) == {"f0": [1, 2, 3], "f1": ['a "b"', "", "c"]}
 
 
-def test_types_differ_between_files(tmp_path):
+def test_column_types_are_unified_across_csv_files(tmp_path):
     (tmp_path / "0.csv").write_text("a,b,c\n1,0.5,1\n")
     (tmp_path / "1.csv").write_text(f"a,b,c\n{2**64 - 1},{2**53 + 1},2.5\n")
     with pytest.warns(Warning, match='column "b"'):
-        assert read(tmp_path) == {"a": [1, 2**64 - 1], "b": ["0.5", str(2**53 + 1)], "c": [1, 2.5]}
+        assert read_columns(tmp_path) == {"a": [1, 2**64 - 1], "b": ["0.5", str(2**53 + 1)], "c": [1, 2.5]}
 
 
-def test_settings_are_those_of_pandas(tmp_path):
+def test_csv_options_behave_like_pandas_read_csv(tmp_path):
     path = tmp_path / "a.csv"
     path.write_text('Ernte\nOrt;Menge\n;kg\n"Köln;1.200,5\nUlm;7\nSumme;1.207,5\n', "cp1252")
     settings = {
@@ -84,10 +84,10 @@ def test_settings_are_those_of_pandas(tmp_path):
         "encoding": "cp1252",
         "quoting": csv.QUOTE_NONE,
     }
-    assert read(path, csv=settings) == pandas.read_csv(path, engine="python", **settings).to_dict("list")
+    assert read_columns(path, csv=settings) == pandas.read_csv(path, engine="python", **settings).to_dict("list")
 
 
-def test_index_is_no_feature(tmp_path):
+def test_pandas_index_is_excluded_from_feature_matrix(tmp_path):
     pandas.DataFrame({"a": [0.5, 1.5], "y": [0, 1]}, index=[7, 9]).to_csv(tmp_path / "a.csv")
-    assert read(tmp_path)["f0"] == [7, 9]
-    assert read(tmp_path, columns=["x", "y"], matrices={"x": None})["x"] == [[0.5], [1.5]]
+    assert read_columns(tmp_path)["f0"] == [7, 9]
+    assert read_columns(tmp_path, columns=["x", "y"], matrices={"x": None})["x"] == [[0.5], [1.5]]

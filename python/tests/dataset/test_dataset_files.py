@@ -17,7 +17,7 @@ from PIL import Image
 from shardfeed import Dataset, Loader, concat, mix
 
 
-def put(path, first, end):
+def write_ids(path, first, end):
     """Write a table whose "id" column is range(first, end). The path's extension selects the file format."""
     path.parent.mkdir(parents=True, exist_ok=True)
     table = pa.table({"id": range(first, end)})
@@ -31,34 +31,34 @@ def put(path, first, end):
     return path
 
 
-def ids(data, **options):
+def read_ids(data, **options):
     return [i for batch in Loader(data, 64, shuffle=False, as_="numpy", **options) for i in batch["id"].tolist()]
 
 
 @pytest.mark.parametrize("extension", ["parquet", "arrow", "csv"])
 @pytest.mark.parametrize("pattern", ["", "*/part.*"])
-def test_a_new_file_is_left_out(tmp_path, extension, pattern):
-    put(tmp_path / f"a/part.{extension}", 0, 50)
-    put(tmp_path / f"c/part.{extension}", 50, 100)
+def test_file_added_after_dataset_creation_is_ignored(tmp_path, extension, pattern):
+    write_ids(tmp_path / f"a/part.{extension}", 0, 50)
+    write_ids(tmp_path / f"c/part.{extension}", 50, 100)
     data = Dataset(tmp_path / pattern)
     train, test = data.split(0.9)
     even = data.select(data.column("id") % 2 == 0)
     joined = concat([tmp_path / pattern, tmp_path / f"a/part.{extension}"])
     loader = Loader(tmp_path / pattern, 200, as_="numpy")
-    trained = ids(train)
+    trained = read_ids(train)
 
-    put(tmp_path / f"b/part.{extension}", 100, 110)
+    write_ids(tmp_path / f"b/part.{extension}", 100, 110)
     with pytest.warns(UserWarning, match=f"added after the Dataset.*b/part.{extension}"):
-        assert sorted(trained + ids(test)) == list(range(100))
+        assert sorted(trained + read_ids(test)) == list(range(100))
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")
         assert (
-            ids(even)
-            == ids(even, transform=dict, num_workers=0)
+            read_ids(even)
+            == read_ids(even, transform=dict, num_workers=0)
             == even.column("id").tolist()
             == list(range(0, 100, 2))
         )
-        assert ids(joined) == [*range(100), *range(50)]
+        assert read_ids(joined) == [*range(100), *range(50)]
         assert pickle.loads(pickle.dumps(data))[50] == loader.dataset[50] == {"id": 50}
         assert len(next(iter(pickle.loads(pickle.dumps(Loader(data, 200, as_="numpy")))))["id"]) == 100
         assert len(mix([data, data], [1, 1])) == 200
@@ -66,40 +66,40 @@ def test_a_new_file_is_left_out(tmp_path, extension, pattern):
 
 
 @pytest.mark.filterwarnings("ignore:.*added after")
-def test_a_new_class_or_split_changes_nothing(tmp_path):
-    def photo(name):
+def test_new_class_or_split_directory_is_ignored_after_open(tmp_path):
+    def write_image(name):
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         Image.new("RGB", (2, 2)).save(tmp_path / name)
 
-    photo("cat/0.png")
-    photo("dog/0.png")
+    write_image("cat/0.png")
+    write_image("dog/0.png")
     data = Dataset(tmp_path)
-    photo("ant/0.png")
-    photo("test/0.png")
+    write_image("ant/0.png")
+    write_image("test/0.png")
     loader = Loader(data, 4, shuffle=False, as_="numpy")
     assert next(iter(loader))["label"].tolist() == [0, 1] and data.classes == ["cat", "dog"]
 
 
 @pytest.mark.filterwarnings("error")
-def test_other_files_may_change(tmp_path, monkeypatch):
-    put(tmp_path / "data/train.parquet", 0, 5)
-    put(tmp_path / "data/test.parquet", 5, 8)
+def test_changes_to_unrelated_files_are_ignored(tmp_path, monkeypatch):
+    write_ids(tmp_path / "data/train.parquet", 0, 5)
+    write_ids(tmp_path / "data/test.parquet", 5, 8)
     (tmp_path / "data/README.md").write_text("one")
     monkeypatch.chdir(tmp_path)
     data = Dataset("./data", split="train")
     (tmp_path / "data/README.md").write_text("another")
     (tmp_path / "data/run.log").write_text("a log")
-    put(tmp_path / "data/test.parquet", 5, 9)
+    write_ids(tmp_path / "data/test.parquet", 5, 9)
     monkeypatch.chdir(tmp_path / "data")
-    assert ids(concat([Dataset("test.parquet"), data])) == [5, 6, 7, 8, 0, 1, 2, 3, 4]
-    assert ids(data, split="test") == [5, 6, 7, 8]
+    assert read_ids(concat([Dataset("test.parquet"), data])) == [5, 6, 7, 8, 0, 1, 2, 3, 4]
+    assert read_ids(data, split="test") == [5, 6, 7, 8]
 
 
-def test_a_changed_or_removed_file_is_an_error(tmp_path):
-    put(tmp_path / "a.csv", 10, 50)
-    file = put(tmp_path / "b.csv", 50, 70)
+def test_modified_or_deleted_file_raises(tmp_path):
+    write_ids(tmp_path / "a.csv", 10, 50)
+    file = write_ids(tmp_path / "b.csv", 50, 70)
     _, test = Dataset(tmp_path).split(0.5)
-    os.utime(put(file, 70, 90), (1, 1))  # the file size is unchanged
+    os.utime(write_ids(file, 70, 90), (1, 1))  # the file size is unchanged
     with pytest.raises(OSError, match="b.csv has changed.*recreate the Dataset"):
         Loader(test)
     file.unlink()
@@ -107,39 +107,39 @@ def test_a_changed_or_removed_file_is_an_error(tmp_path):
         test[0]
 
 
-def test_another_index_is_an_error(tmp_path, command):
-    def index():
+def test_dataset_raises_if_its_index_file_changes(tmp_path, command):
+    def build_index():
         subprocess.run([command, "index", tmp_path / "data", "--out", tmp_path / "data.index"], check=True)
 
-    put(tmp_path / "data/b.csv", 0, 20)
-    index()
+    write_ids(tmp_path / "data/b.csv", 0, 20)
+    build_index()
     _, test = Dataset(tmp_path / "data.index").split(0.5)
-    before = ids(test)
-    put(tmp_path / "data/a.csv", 20, 30)
-    assert ids(test) == before
-    index()
+    before = read_ids(test)
+    write_ids(tmp_path / "data/a.csv", 20, 30)
+    assert read_ids(test) == before
+    build_index()
     with pytest.raises(OSError, match="data.index has changed"):
-        ids(test)
+        read_ids(test)
 
 
-def test_a_replaced_remote_file_is_an_error(tmp_path):
-    file = put(tmp_path / "a.csv", 10, 50)
+def test_replaced_remote_file_raises(tmp_path):
+    file = write_ids(tmp_path / "a.csv", 10, 50)
     with http.server.ThreadingHTTPServer(
         ("127.0.0.1", 0), functools.partial(http.server.SimpleHTTPRequestHandler, directory=tmp_path)
     ) as server:
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         data = Dataset(f"http://127.0.0.1:{server.server_port}/a.csv").select([0])
-        assert ids(data) == [10]
-        os.utime(put(file, 50, 90), (1, 1))
+        assert read_ids(data) == [10]
+        os.utime(write_ids(file, 50, 90), (1, 1))
         with pytest.raises(OSError, match="a.csv has changed"):
-            ids(data)
+            read_ids(data)
         server.shutdown()
 
 
-def test_pickles_without_the_newer_attributes(tmp_path):
+def test_pickle_from_older_release_still_loads(tmp_path):
     """A Loader still works if its pickle lacks the file snapshot and warning state, as in release 462510b."""
 
-    class Earlier(pickle.Unpickler):
+    class OldReleaseUnpickler(pickle.Unpickler):
         def load(self):
             loader = super().load()
             files = loader._reader.source.files
@@ -148,6 +148,8 @@ def test_pickles_without_the_newer_attributes(tmp_path):
                     vars(each).pop(name, None)
             return loader
 
-    data = Dataset(put(tmp_path / "a.csv", 0, 4)).select([3, 1])
-    loader = Earlier(io.BytesIO(pickle.dumps(Loader(data, 2, shuffle=False, transform=dict, as_="numpy")))).load()
+    data = Dataset(write_ids(tmp_path / "a.csv", 0, 4)).select([3, 1])
+    loader = OldReleaseUnpickler(
+        io.BytesIO(pickle.dumps(Loader(data, 2, shuffle=False, transform=dict, as_="numpy")))
+    ).load()
     assert [batch["id"].tolist() for batch in loader] == [[3, 1]]

@@ -34,11 +34,11 @@ OTHERS = {
 }
 
 
-def rows(path):
+def read_rows(path):
     return list(Dataset(str(path)))
 
 
-def batches(path):
+def read_batches(path):
     with Loader(str(path), 2, shuffle=False, as_="numpy", fill=0, pad={"ids": 0}) as loader:
         return [repr(dict(batch)) for batch in loader]
 
@@ -50,19 +50,19 @@ def entries(tmp_path, monkeypatch):
     It tries both read orders, each with an empty cache, checks that the values agree, and returns the two counts.
     """
 
-    def count(path, table):
+    def count_cache_entries(path, table):
         results, counts = [], []
-        for order in (rows, batches), (batches, rows):
+        for order in (read_rows, read_batches), (read_batches, read_rows):
             cache = tmp_path / order[0].__name__
             monkeypatch.setenv("SHARDFEED_CACHE", str(cache))
             results.append({read: read(path) for read in order})
             counts.append(len(list(cache.rglob("about.json"))))
-        assert repr(results[0][rows]) == repr(results[1][rows])
-        assert results[0][batches] == results[1][batches]
-        assert pa.Table.from_pylist(results[0][rows], table.schema).to_pylist() == table.to_pylist()
+        assert repr(results[0][read_rows]) == repr(results[1][read_rows])
+        assert results[0][read_batches] == results[1][read_batches]
+        assert pa.Table.from_pylist(results[0][read_rows], table.schema).to_pylist() == table.to_pylist()
         return counts
 
-    return count
+    return count_cache_entries
 
 
 @pytest.fixture
@@ -74,21 +74,21 @@ def url(tmp_path):
         server.shutdown()
 
 
-def store(table, path):
+def write_compressed(table, path):
     (pq.write_table if path.suffix == ".parquet" else feather.write_feather)(table, path, compression="zstd")
 
 
 @pytest.mark.parametrize("name", ["a.parquet", "a.arrow"])
 @pytest.mark.parametrize("way", ["local", "remote", "indexed"])
-def test_flat_columns(tmp_path, entries, url, command, name, way):
-    store(pa.table(FLAT), tmp_path / name)
+def test_rows_and_batches_share_cache_entry_for_flat_columns(tmp_path, entries, url, command, name, way):
+    write_compressed(pa.table(FLAT), tmp_path / name)
     paths = {"local": tmp_path / name, "remote": f"{url}/{name}", "indexed": tmp_path / "a.index"}
     if way == "indexed":
         subprocess.run([command, "index", tmp_path / name, "--out", paths[way]], check=True)
     assert entries(paths[way], pa.table(FLAT)) == [1, 1]
 
 
-def test_remote_shards(tmp_path, entries, url):
+def test_rows_and_batches_share_cache_entry_for_remote_shard(tmp_path, entries, url):
     table = pa.table(FLAT).select(["id", "text", "ids"])
     write(str(tmp_path / "out"), table.to_pylist(), num_workers=0)
     (shard,) = (tmp_path / "out").glob("*.arrow")
@@ -97,22 +97,22 @@ def test_remote_shards(tmp_path, entries, url):
 
 @pytest.mark.parametrize("name", ["a.parquet", "a.arrow"])
 @pytest.mark.parametrize("other", OTHERS)
-def test_other_columns_keep_their_values(tmp_path, entries, name, other):
+def test_complex_types_cache_rows_and_batches_separately(tmp_path, entries, name, other):
     table = pa.table({**FLAT, other: OTHERS[other]})
-    store(table, tmp_path / name)
+    write_compressed(table, tmp_path / name)
     assert entries(tmp_path / name, table) == [2, 2]
 
 
-def test_fixed_lists_of_parquet_keep_their_values(tmp_path, entries):
+def test_fixed_size_lists_cache_rows_and_batches_separately(tmp_path, entries):
     table = pa.table({**FLAT, "vector": pa.array([[1, 2], [3, 4]], pa.list_(pa.float32(), 2))})
-    store(table, tmp_path / "a.parquet")
+    write_compressed(table, tmp_path / "a.parquet")
     assert entries(tmp_path / "a.parquet", table) == [2, 2]
 
 
-def test_write_shares_the_entry(tmp_path, monkeypatch):
+def test_write_reuses_cache_entry_created_by_loader(tmp_path, monkeypatch):
     monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path / "cache"))
-    store(pa.table(FLAT), tmp_path / "a.parquet")
-    right = batches(tmp_path / "a.parquet")
+    write_compressed(pa.table(FLAT), tmp_path / "a.parquet")
+    right = read_batches(tmp_path / "a.parquet")
     write(str(tmp_path / "out"), Dataset(str(tmp_path / "a.parquet")).select([0, 1]), num_workers=0)
-    assert batches(tmp_path / "out") == right
+    assert read_batches(tmp_path / "out") == right
     assert len(list((tmp_path / "cache").rglob("about.json"))) == 1

@@ -14,7 +14,7 @@ from shardfeed import Dataset, Loader
 FILES = Path(__file__).parents[3] / "internal/compat/testdata/462510b"
 
 
-def raised(path, **options):
+def get_open_error(path, **options):
     """Assert that Dataset and Loader raise the same exception type for path, and return Loader's exception."""
     errors = []
     for make in Dataset, lambda *given, **more: Loader(*given, as_="numpy", **more):
@@ -26,21 +26,21 @@ def raised(path, **options):
 
 
 @pytest.mark.parametrize("name", ["a.parquet", "*.nope", "{a,b}.csv", "**/*.csv", ""])
-def test_missing_files(tmp_path, name):
-    assert type(raised(tmp_path / name)) is FileNotFoundError
+def test_missing_path_raises_file_not_found_error(tmp_path, name):
+    assert type(get_open_error(tmp_path / name)) is FileNotFoundError
 
 
 @pytest.mark.parametrize("status, kind", [(404, FileNotFoundError), (403, OSError), (500, OSError)])
-def test_refusal_of_a_server(status, kind):
-    class Refuse(http.server.BaseHTTPRequestHandler):
+def test_http_error_status_maps_to_exception_type(status, kind):
+    class ErrorStatusHandler(http.server.BaseHTTPRequestHandler):
         def do_GET(self):
             self.send_error(status)
 
         do_HEAD = do_GET
 
-    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Refuse) as server:
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), ErrorStatusHandler) as server:
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
-        error = raised(f"http://127.0.0.1:{server.server_port}/a.parquet")
+        error = get_open_error(f"http://127.0.0.1:{server.server_port}/a.parquet")
         server.shutdown()
     assert type(error) is kind and str(status) in str(error)
 
@@ -56,24 +56,24 @@ def test_refusal_of_a_server(status, kind):
         "indexes/text.index",
     ],
 )
-def test_truncated_file(tmp_path, name):
+def test_truncated_binary_file_raises_os_error(tmp_path, name):
     content = (FILES / name).read_bytes()
     file = tmp_path / (FILES / name).name
     file.write_bytes(content[: len(content) * 3 // 4])
-    assert type(raised(file)) is OSError
+    assert type(get_open_error(file)) is OSError
 
 
 @pytest.mark.parametrize("name, line", [("a.jsonl.gz", '{"a": %d}\n'), ("a.csv.gz", "x%d,1\n")])
-def test_truncated_text(tmp_path, name, line):
+def test_truncated_gzip_text_file_raises_os_error(tmp_path, name, line):
     (tmp_path / name).write_bytes(gzip.compress("".join(line % i for i in range(50_000)).encode())[:-1000])
-    assert type(raised(tmp_path / name)) is OSError
+    assert type(get_open_error(tmp_path / name)) is OSError
 
 
 @pytest.mark.parametrize("name", ["part-00001.arrow", "index.json"])
-def test_damaged_shards(tmp_path, name):
+def test_truncated_shard_or_manifest_raises_os_error(tmp_path, name):
     folder = shutil.copytree(FILES / "shards", tmp_path / "shards")
     (folder / name).write_bytes((folder / name).read_bytes()[:300])
-    assert type(raised(folder)) is OSError
+    assert type(get_open_error(folder)) is OSError
 
 
 @pytest.mark.parametrize(
@@ -89,14 +89,14 @@ def test_damaged_shards(tmp_path, name):
         ("{a", {}),
     ],
 )
-def test_options_that_do_not_fit(name, options):
-    assert type(raised(FILES / "data" / name, **options)) is ValueError
+def test_options_incompatible_with_data_raise_value_error(name, options):
+    assert type(get_open_error(FILES / "data" / name, **options)) is ValueError
 
 
 @pytest.mark.parametrize("name", ["Images.Train/a.csv", "Options.Fill", "my Config.Seed data", "Options.SkipBad.csv"])
-def test_a_name_like_an_option(tmp_path, monkeypatch, name):
+def test_errors_quote_user_supplied_names_verbatim(tmp_path, monkeypatch, name):
     """A path or column name that resembles a Go option name is not rewritten in error messages."""
     monkeypatch.chdir(tmp_path)
-    assert name in str(raised(name))
+    assert name in str(get_open_error(name))
     (tmp_path / "a.csv").write_text("x\n1\n")
-    assert re.search(f'no column "{re.escape(name)}"', str(raised("a.csv", columns=[name])))
+    assert re.search(f'no column "{re.escape(name)}"', str(get_open_error("a.csv", columns=[name])))

@@ -18,7 +18,7 @@ Image = pytest.importorskip("PIL.Image")
 ImageFile = pytest.importorskip("PIL.ImageFile")
 
 
-def write_lines(path, rows):
+def write_jsonl(path, rows):
     path.write_text("".join(json.dumps(row) + "\n" for row in rows))
     return path
 
@@ -31,7 +31,7 @@ def write_images(folder, count, ending="jpg"):
         )
 
 
-def archive(rows, size=1):
+def make_tar_bytes(rows, size=1):
     file = io.BytesIO()
     with tarfile.open(fileobj=file, mode="w") as tar:
         for i in range(rows):
@@ -42,7 +42,7 @@ def archive(rows, size=1):
     return file.getvalue()
 
 
-def rows_of(data, **options):
+def read_rows(data, **options):
     with Loader(data, 1, shuffle=False, num_workers=0, collate_rows=list, **options) as loader:
         return [row for batch in loader for row in batch]
 
@@ -59,8 +59,8 @@ def test_arrow_file_with_padded_magic_bytes(tmp_path, alignment):
 
 
 @pytest.mark.parametrize("codec, ending", [("gzip", "gz"), ("zstd", "zst")])
-def test_padding_after_compression(tmp_path, codec, ending):
-    plain, path = archive(3), tmp_path / f"a.tar.{ending}"
+def test_compressed_tar_allows_only_short_zero_padding(tmp_path, codec, ending):
+    plain, path = make_tar_bytes(3), tmp_path / f"a.tar.{ending}"
     packed = b"".join(pa.compress(part, codec, asbytes=True) for part in (plain[:999], plain[999:]))
     path.write_bytes(packed.ljust(10240, b"\0"))
     assert [row["cls"] for row in Dataset(path)] == [0, 1, 2]
@@ -71,25 +71,25 @@ def test_padding_after_compression(tmp_path, codec, ending):
 
 
 @pytest.mark.parametrize("size", [4096, 4096 + 512])
-def test_truncated_tar_names_other_causes(tmp_path, size):
-    (tmp_path / "a.tar").write_bytes(archive(3)[:size])
+def test_truncated_tar_error_lists_likely_causes(tmp_path, size):
+    (tmp_path / "a.tar").write_bytes(make_tar_bytes(3)[:size])
     with pytest.raises(OSError, match="writer was not closed.*split into parts"):
         Dataset(tmp_path)
 
 
-def test_stream_names_the_first_lost_row(tmp_path):
-    (tmp_path / "a.tar.gz").write_bytes(gzip.compress(archive(20, 100_000)[:1_700_000]))
+def test_truncated_stream_warning_reports_first_lost_row(tmp_path):
+    (tmp_path / "a.tar.gz").write_bytes(gzip.compress(make_tar_bytes(20, 100_000)[:1_700_000]))
     with pytest.warns(Warning, match="from row") as caught:
-        rows = rows_of(Stream(tmp_path, length=40, skip_bad=1))
+        rows = read_rows(Stream(tmp_path, length=40, skip_bad=1))
     first = int(re.search(r"from row (\d+) on", " ".join(str(w.message) for w in caught))[1])
     assert {row["cls"] for row in rows} == set(range(first))
 
 
 @pytest.mark.parametrize("has_metadata, has_links", [(True, False), (True, True), (False, True)])
-def test_absent_images_are_bad_rows(tmp_path, has_metadata, has_links):
+def test_missing_image_files_count_as_bad_rows(tmp_path, has_metadata, has_links):
     write_images(tmp_path, 5)
     if has_metadata:
-        write_lines(tmp_path / "metadata.jsonl", [{"file_name": f"{i}.jpg"} for i in range(5)])
+        write_jsonl(tmp_path / "metadata.jsonl", [{"file_name": f"{i}.jpg"} for i in range(5)])
     for name in "0.jpg", "3.jpg":
         (tmp_path / name).unlink()
         if has_links:
@@ -97,14 +97,14 @@ def test_absent_images_are_bad_rows(tmp_path, has_metadata, has_links):
     options = {"columns": ["image", "file_name"], "skip_bad": 2}
     for make in Dataset, Dataset, lambda path, **options: Stream(path, length=3, **options):
         with pytest.warns(Warning, match="[03].jpg"):
-            assert [row["file_name"] for row in rows_of(make(tmp_path, **options))] == ["1.jpg", "2.jpg", "4.jpg"]
+            assert [row["file_name"] for row in read_rows(make(tmp_path, **options))] == ["1.jpg", "2.jpg", "4.jpg"]
     for limit in 0, 1:
         with pytest.raises((OSError, ValueError), match="[03].jpg"):
             Dataset(tmp_path, skip_bad=limit)
 
 
 @pytest.mark.parametrize("link", ["cat", "cat/0.jpg"])
-def test_lost_class_is_an_error(tmp_path, link):
+def test_broken_symlink_that_hides_a_whole_class_raises(tmp_path, link):
     write_images(tmp_path / "dog", 1)
     (tmp_path / link).parent.mkdir(exist_ok=True)
     (tmp_path / link).symlink_to("gone")
@@ -113,7 +113,7 @@ def test_lost_class_is_an_error(tmp_path, link):
 
 
 @pytest.mark.parametrize("ending", ["jpg", "png"])
-def test_load_truncated_images(tmp_path, monkeypatch, ending):
+def test_pillow_load_truncated_images_is_respected(tmp_path, monkeypatch, ending):
     write_images(tmp_path / "cat", 1, ending)
     path = tmp_path / "cat" / f"0.{ending}"
     path.write_bytes(path.read_bytes()[:4000])
@@ -121,7 +121,7 @@ def test_load_truncated_images(tmp_path, monkeypatch, ending):
     with pytest.raises(OSError, match=path.name):
         data[0]
     monkeypatch.setattr(ImageFile, "LOAD_TRUNCATED_IMAGES", True)
-    for row in data[0], *rows_of(tmp_path, transform=dict), *rows_of(Stream(tmp_path, dict, length=1)):
+    for row in data[0], *read_rows(tmp_path, transform=dict), *read_rows(Stream(tmp_path, dict, length=1)):
         assert numpy.array_equal(row["image"], Image.open(path))
     assert Dataset(tmp_path, image_size=8)[0]["image"].size == (8, 8)
 
@@ -136,27 +136,27 @@ def test_load_truncated_images(tmp_path, monkeypatch, ending):
         ("train/0 train/1 val/2 train/3", None),
     ],
 )
-def test_verify_warns_of_gaps(tmp_path, names, missing):
+def test_verify_warns_about_gaps_in_shard_numbering(tmp_path, names, missing):
     for name in names.split():
         (tmp_path / name).parent.mkdir(exist_ok=True)
-        (tmp_path / f"{name}.tar").write_bytes(archive(1))
+        (tmp_path / f"{name}.tar").write_bytes(make_tar_bytes(1))
     report = subprocess.run([program(), "verify", tmp_path], capture_output=True, text=True, check=True)
     assert re.findall("these are missing: (.*);", report.stderr) == ([missing] if missing else [])
 
 
 @pytest.mark.filterwarnings("error")
 @pytest.mark.parametrize("make", [Dataset, lambda path, **options: Stream(path, dict, length=2, **options)])
-def test_misspelled_nested_fill_key(tmp_path, make):
-    write_lines(tmp_path / "a.jsonl", [{"meta": {"score": 1}}, {"meta": {"score": None}}])
-    assert rows_of(make(tmp_path, fill={"meta.score": 9}))[1] == {"meta": {"score": 9}}
+def test_misspelled_nested_column_in_fill_option_warns(tmp_path, make):
+    write_jsonl(tmp_path / "a.jsonl", [{"meta": {"score": 1}}, {"meta": {"score": None}}])
+    assert read_rows(make(tmp_path, fill={"meta.score": 9}))[1] == {"meta": {"score": 9}}
     with pytest.warns(Warning, match="meta.scroe"):
-        rows_of(make(tmp_path, fill={"meta.scroe": 9}))
+        read_rows(make(tmp_path, fill={"meta.scroe": 9}))
 
 
-def test_stream_of_a_list(tmp_path):
-    files = [write_lines(tmp_path / f"{name}.jsonl", [{"n": n}]) for n, name in enumerate(["train", "test", "other"])]
-    assert {row["n"] for row in rows_of(Stream(files[:2], length=8))} == {0, 1}
-    assert {row["n"] for row in rows_of(Stream(files[2:], length=2))} == {2}
+def test_stream_accepts_a_list_of_paths_and_validates_it(tmp_path):
+    files = [write_jsonl(tmp_path / f"{name}.jsonl", [{"n": n}]) for n, name in enumerate(["train", "test", "other"])]
+    assert {row["n"] for row in read_rows(Stream(files[:2], length=8))} == {0, 1}
+    assert {row["n"] for row in read_rows(Stream(files[2:], length=2))} == {2}
     for paths, message in (
         ([], "empty"),
         (files * 2, "more than once"),

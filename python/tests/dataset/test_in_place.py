@@ -11,13 +11,13 @@ from shardfeed import Dataset, Loader
 
 
 @pytest.mark.parametrize("types", [("<u2", "<u2"), (">u4", ">u4"), ("<i4", ">i4")])
-def test_flat_arrays_in_either_byte_order(types, tmp_path):
+def test_npy_token_files_are_read_in_either_byte_order(types, tmp_path):
     np.save(tmp_path / "0.npy", np.arange(8).astype(types[0]))
     np.save(tmp_path / "1.npy", np.arange(8, 20).astype(types[1]))
     assert [row["tokens"].tolist() for row in Dataset(tmp_path, tokens=4)] == np.arange(20).reshape(5, 4).tolist()
 
 
-def test_a_changed_file_of_an_index_fails_only_if_it_is_needed(tmp_path, command):
+def test_file_changed_after_indexing_fails_only_when_read(tmp_path, command):
     (tmp_path / "data").mkdir()
     for number in range(3):
         np.full(8 << 20, 300 + number, "uint16").tofile(tmp_path / f"data/{number}.bin")
@@ -42,7 +42,7 @@ def photos(tmp_path):
 
 @pytest.mark.filterwarnings("error::UserWarning")
 @pytest.mark.parametrize("transform", [None, lambda row: row["label"]])
-def test_skipping_does_not_hide_a_mount_that_has_gone(transform, photos):
+def test_missing_data_directory_raises_despite_skip_bad(transform, photos):
     with Loader(photos, 2, skip_bad=100, as_="numpy", transform=transform) as loader:
         shutil.rmtree(photos)
         with pytest.raises(OSError, match="check that it is mounted") as caught:
@@ -50,7 +50,7 @@ def test_skipping_does_not_hide_a_mount_that_has_gone(transform, photos):
         assert "skip_bad" not in str(caught.value)
 
 
-def test_a_worker_reports_a_wrong_bound(photos, monkeypatch):
+def test_worker_reports_invalid_max_requests_setting(photos, monkeypatch):
     torchvision = pytest.importorskip("torchvision")
     from shardfeed import DataLoader
 

@@ -9,7 +9,7 @@ from shardfeed import Dataset, Loader
 pandas = pytest.importorskip("pandas")
 
 
-def both(path, **options):
+def read_and_cross_check(path, **options):
     """Return the rows that Dataset reads from path, after checking that Loader returns the same values."""
     data = Dataset(path, **options)
     rows = [data[i] for i in range(len(data))]
@@ -21,27 +21,27 @@ def both(path, **options):
 
 
 @pytest.mark.parametrize("orient", [None, "records", "index", "split", "table", "values"])
-def test_layouts_of_pandas(tmp_path, orient):
+def test_reads_every_pandas_to_json_orient(tmp_path, orient):
     frame = pandas.DataFrame(
         {'te"xt/ä': ["a", "ö\n", "}"], "n": [1, -2, 2**62 + 1], "x": [0.5, 1.0, -2.25]}, index=[9, 2, 5]
     )
     frame.to_json(tmp_path / "frame.json", orient=orient, indent=1)
     if orient == "values":
         frame.columns = ["0", "1", "2"]
-    assert both(tmp_path / "frame.json") == frame.to_dict("records")
+    assert read_and_cross_check(tmp_path / "frame.json") == frame.to_dict("records")
 
 
-def test_mixed_types_and_large_integers(tmp_path):
+def test_mixed_types_and_large_integers_round_trip(tmp_path):
     values = ["007", 52, 1.0, True, {"a": [10**30 + 1]}, [1, None], -(2**64) - 1, float("inf")]
     rows = [{"mixed": value, "hash": 2**64 - 1 - i} for i, value in enumerate(values)]
     (tmp_path / "rows.json").write_text(json.dumps({"some": rows, "others": rows[:1]}))
-    assert repr(both(tmp_path / "rows.json", field="some")) == repr(rows)
+    assert repr(read_and_cross_check(tmp_path / "rows.json", field="some")) == repr(rows)
 
 
-def test_mixed_types_in_metadata(tmp_path):
+def test_column_type_may_differ_between_metadata_files(tmp_path):
     image = pytest.importorskip("PIL.Image").new("RGB", (2, 2))
     for folder, value in ("a", 1), ("b", "x"):
         (tmp_path / folder).mkdir()
         image.save(tmp_path / folder / "0.png")
         (tmp_path / folder / "metadata.jsonl").write_text(json.dumps({"file_name": "0.png", "id": value}))
-    assert both(tmp_path, columns=["id"]) == [{"id": 1}, {"id": "x"}]
+    assert read_and_cross_check(tmp_path, columns=["id"]) == [{"id": 1}, {"id": "x"}]

@@ -19,20 +19,20 @@ KEYWORDS = [["train", "training"], ["validation", "valid", "dev", "val"], ["test
 NEUTRAL = ["extra", "contest", "trains", "device", "holdout"]
 
 
-def some(rng, items, least=1):
-    return rng.sample(items, rng.randint(least, len(items)))
+def random_subset(rng, items, min_size=1):
+    return rng.sample(items, rng.randint(min_size, len(items)))
 
 
-def keywords(rng):
+def random_split_names(rng):
     """Return names such as "train2017" for the training split and a random subset of the other splits."""
     form = rng.choice(["{}", "{}", "{}2017", "{}_set", "data-{}", "1 {}", "{}.7"])
-    return [form.format(rng.choice(words)) for words in [KEYWORDS[0], *some(rng, KEYWORDS[1:], 0)]]
+    return [form.format(rng.choice(words)) for words in [KEYWORDS[0], *random_subset(rng, KEYWORDS[1:], 0)]]
 
 
-def tables(rng):
+def random_table_paths(rng):
     """Return the relative paths, without extensions, of the files in a random tabular dataset."""
     above, count = rng.choice([[""], ["data/"], ["en/", "de/x/"]]), range(rng.randint(1, 2))
-    sharded = some(rng, ["train", "test", "val", "unsupervised", "train_sft"])
+    sharded = random_subset(rng, ["train", "test", "val", "unsupervised", "train_sft"])
     return rng.choice(
         [
             [
@@ -43,22 +43,27 @@ def tables(rng):
             ],
             [
                 f"{folder}{word}/{name}"
-                for word in keywords(rng)
+                for word in random_split_names(rng)
                 for folder in above
-                for name in some(rng, ["a", "b/c"])
+                for name in random_subset(rng, ["a", "b/c"])
             ],
-            [f"{folder}{word}{rng.choice('-_. 0')}{i}" for word in keywords(rng) for folder in above for i in count],
-            [f"{folder}{name}" for folder in above for name in some(rng, NEUTRAL)],
+            [
+                f"{folder}{word}{rng.choice('-_. 0')}{i}"
+                for word in random_split_names(rng)
+                for folder in above
+                for i in count
+            ],
+            [f"{folder}{name}" for folder in above for name in random_subset(rng, NEUTRAL)],
         ]
-    ) + some(rng, [rng.choice(NEUTRAL) + "s", ".hidden/test", "__cache__/test"], 0)
+    ) + random_subset(rng, [rng.choice(NEUTRAL) + "s", ".hidden/test", "__cache__/test"], 0)
 
 
-def card(rng, root):
+def write_dataset_card(rng, root):
     """Write a random Hugging Face dataset card. Return the data file names and the config names."""
     names, configs = [], []
-    for config in some(rng, ["en", "de", "sample"]):
+    for config in random_subset(rng, ["en", "de", "sample"]):
         if rng.random() < 0.3:
-            names += [f"{config}/{name}" for name in tables(rng)]
+            names += [f"{config}/{name}" for name in random_table_paths(rng)]
             configs.append({"config_name": config, "data_dir": config})
             continue
         names += [f"{config}/{name}" for name in ["a", "test", "x/b", "x/y/train"]]
@@ -70,22 +75,26 @@ def card(rng, root):
     return names, [None, *(c["config_name"] for c in configs)]
 
 
-def images(rng):
-    classes = some(rng, ["ant", "Bee", "cat 2", "dog"], 2)
+def random_image_paths(rng):
+    classes = random_subset(rng, ["ant", "Bee", "cat 2", "dog"], 2)
     above, below = rng.choice(["", "data/"]), rng.choice(["", "photos/"])
-    folders = rng.choice([[""], *3 * [[f"{word}/" for word in keywords(rng)]]])
+    folders = rng.choice([[""], *3 * [[f"{word}/" for word in random_split_names(rng)]]])
     return [
         f"{above}{folder}{below}{name}/0"
         for i, folder in enumerate(folders)
-        for name in (some(rng, classes) if i else classes)
+        for name in (random_subset(rng, classes) if i else classes)
     ]
 
 
-def generate(seed, root):
+def write_random_layout(seed, root):
     """Write a random dataset in which each file holds one uniquely numbered row. Return the config names."""
     rng = random.Random(seed)
     root.mkdir()
-    names, configs = card(rng, root) if seed % 4 == 0 else (images(rng) if seed % 4 == 1 else tables(rng), [None])
+    names, configs = (
+        write_dataset_card(rng, root)
+        if seed % 4 == 0
+        else (random_image_paths(rng) if seed % 4 == 1 else random_table_paths(rng), [None])
+    )
     ending = ".png" if seed % 4 == 1 else rng.choice([".csv", ".jsonl"])
     for n, name in enumerate(sorted(names)):
         file = root / (name + ending)
@@ -97,45 +106,47 @@ def generate(seed, root):
     return configs
 
 
-def numbers(rows):
+def sorted_row_ids(rows):
     return sorted(
         row["n"] if "n" in row else (row["image"].convert("L").getpixel((0, 0)), row["label"]) for row in rows
     )
 
 
-def ours(path, **options):
+def read_row_ids(path, **options):
     data = Dataset(path, **options)
-    return numbers(data[i] for i in range(len(data)))
+    return sorted_row_ids(data[i] for i in range(len(data)))
 
 
 @pytest.mark.filterwarnings("ignore:.*(not read|alphabetical order)")
 @pytest.mark.parametrize("seed", range(int(os.environ.get("SHARDFEED_LAYOUTS", "8"))))
-def test_layout(seed, tmp_path, monkeypatch):
+def test_file_discovery_matches_hugging_face_datasets(seed, tmp_path, monkeypatch):
     monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path / "cache"))
     monkeypatch.setattr(datasets.config, "HF_HUB_OFFLINE", True)
     root = tmp_path / "set"
-    for config in generate(seed, root):
+    for config in write_random_layout(seed, root):
         try:
             theirs = datasets.load_dataset(str(root), config, streaming=True, cache_dir=str(tmp_path / "theirs"))
         except ValueError as error:
             assert "Config name is missing" in str(error)
             with pytest.raises(ValueError, match="has multiple configs"):
-                ours(root)
+                read_row_ids(root)
             continue
-        want = {split: sorted(set(numbers(rows))) for split, rows in theirs.items()}  # shardfeed reads each file once
-        assert {split: ours(root, config=config, split=split) for split in want} == want
-        assert ours(root, config=config, split="all") == sorted({n for rows in want.values() for n in rows})
+        want = {
+            split: sorted(set(sorted_row_ids(rows))) for split, rows in theirs.items()
+        }  # shardfeed reads each file once
+        assert {split: read_row_ids(root, config=config, split=split) for split in want} == want
+        assert read_row_ids(root, config=config, split="all") == sorted({n for rows in want.values() for n in rows})
         if all(rows == min(want.values()) for rows in want.values()):
-            assert ours(root, config=config) == min(want.values())
+            assert read_row_ids(root, config=config) == min(want.values())
         else:
             with pytest.raises(ValueError, match="has the splits"):
-                ours(root, config=config)
+                read_row_ids(root, config=config)
         if seed % 4 == 1 and len(want) > 1:  # opening a split's directory directly must yield the same labels
             folders = (root / "data" if (root / "data").exists() else root).iterdir()
-            assert sorted(ours(folder) for folder in folders) == sorted(want.values())
+            assert sorted(read_row_ids(folder) for folder in folders) == sorted(want.values())
 
 
-def test_state_of_joined_splits(tmp_path):
+def test_state_saved_with_all_splits_rejects_default_split(tmp_path):
     """Loading a state saved with split="*" into a Loader that reads fewer files raises an error with the fix."""
     for name in "train", "holdout":
         (tmp_path / f"{name}.jsonl").write_text('{"n": 1}\n' * 4)

@@ -13,35 +13,35 @@ from shardfeed import Dataset, Loader
 Image = pytest.importorskip("PIL.Image")
 
 
-def picture(seed, width=5):
+def random_image(seed, width=5):
     return Image.fromarray(numpy.random.default_rng(seed).integers(0, 256, (3, width, 3), numpy.uint8))
 
 
-def plain(value):
+def to_lists(value):
     """Recursively convert images and arrays to nested lists."""
     if isinstance(value, dict):
-        return {key: plain(item) for key, item in value.items()}
+        return {key: to_lists(item) for key, item in value.items()}
     if isinstance(value, list):
-        return [plain(item) for item in value]
+        return [to_lists(item) for item in value]
     return numpy.asarray(value).tolist() if isinstance(value, (Image.Image, numpy.ndarray)) else value
 
 
-def rows_of(data):
-    return [plain(data[i]) for i in range(len(data))]
+def read_rows(data):
+    return [to_lists(data[i]) for i in range(len(data))]
 
 
-def batch_of(path, **options):
+def first_batch(path, **options):
     return next(iter(Loader(path, batch_size=100, shuffle=False, as_="numpy", **options)))
 
 
 @pytest.mark.parametrize("kind", ["jsonl", "parquet", "zip"])
-def test_metadata_as_in_datasets(tmp_path, kind):
+def test_metadata_file_is_read_like_hugging_face_imagefolder(tmp_path, kind):
     datasets, pandas = pytest.importorskip("datasets"), pytest.importorskip("pandas")
     folder = tmp_path / "photos"
     (folder / "more").mkdir(parents=True)
     names = ["0.png", "more/1.tga", "more/2.bmp"]
     for i, name in enumerate(names):
-        picture(i).save(folder / name)
+        random_image(i).save(folder / name)
     rows = [
         {
             "before_file_name": names[i],
@@ -58,17 +58,17 @@ def test_metadata_as_in_datasets(tmp_path, kind):
     want = datasets.load_dataset("imagefolder", data_dir=str(folder), cache_dir=str(tmp_path / "hf"), split="train")
     if kind == "zip":
         folder = Path(shutil.make_archive(str(folder), "zip", folder))
-    assert rows_of(Dataset(folder)) == rows_of(want)
+    assert read_rows(Dataset(folder)) == read_rows(want)
 
 
-def test_bitmaps(tmp_path):
-    bitmap = picture(0, width=11).convert("1")
+def test_pbm_bitmap_decoding_matches_pillow(tmp_path):
+    bitmap = random_image(0, width=11).convert("1")
     bitmap.save(tmp_path / "a.pbm")
-    assert plain(batch_of(tmp_path)["image"][0]) == plain(bitmap.convert("RGB"))
+    assert to_lists(first_batch(tmp_path)["image"][0]) == to_lists(bitmap.convert("RGB"))
 
 
-def test_mds_images_of_different_sizes(tmp_path):
-    images = [picture(i, 9 + i).convert(mode) for i, mode in enumerate(["RGB", "L", "RGBA", "1", "LA", "I;16"])]
+def test_reads_mds_images_with_different_sizes_and_modes(tmp_path):
+    images = [random_image(i, 9 + i).convert(mode) for i, mode in enumerate(["RGB", "L", "RGBA", "1", "LA", "I;16"])]
     shards = []
     for i, image in enumerate(images):
         value = struct.pack("<3I", *image.size, len(image.mode)) + image.mode.encode() + image.tobytes()
@@ -76,10 +76,10 @@ def test_mds_images_of_different_sizes(tmp_path):
         columns = {"column_encodings": ["pil"], "column_names": ["x"], "column_sizes": [None]}
         shards.append({**columns, "samples": 1, "raw_data": {"basename": f"{i}.mds", "bytes": size}})
     (tmp_path / "index.json").write_text(json.dumps({"shards": shards}))
-    assert plain(batch_of(tmp_path)["x"]) == [plain(image.convert("RGB")) for image in images]
+    assert to_lists(first_batch(tmp_path)["x"]) == [to_lists(image.convert("RGB")) for image in images]
 
 
-def test_dtypes_of_numpy(tmp_path):
+def test_numpy_dtypes_round_trip_through_npz(tmp_path):
     arrays = {"bool": numpy.array([True, False]), "bytes": numpy.array([b"a\0b", b"\xff"])}
     for order, prefix in ("<", "little_"), (">", "big_"):
         for code in ["i1", "i2", "i4", "i8", "u1", "u2", "u4", "u8", "f2", "f4", "f8"]:
@@ -87,31 +87,31 @@ def test_dtypes_of_numpy(tmp_path):
             arrays[prefix + code] = numpy.array([[ends.min, 0, 1], [2, 3, ends.max]], order + code, order="F")
         arrays[prefix + "text"] = numpy.array(["", "\u0100 \U0001f600"], order + "U4")
     arrays["words"] = numpy.array([["a", "bb", ""], ["c", "d", '"']], order="F")
-    want = plain(arrays)
+    want = to_lists(arrays)
     record = numpy.dtype([("n", "u1"), ("at", [("x", ">f8", (2,))]), ("café", "U2")], align=True)
     arrays["r"] = numpy.array([(1, ([0.5, 2],), "ab"), (2, ([3, 4],), "c")], record)
     want.update({"r.n": [1, 2], "r.at.x": [[0.5, 2], [3, 4]], "r.café": ["ab", "c"]})
     arrays["complex"], want["complex"] = numpy.array([1 + 2j, 3j]), [[1, 2], [0, 3]]
     numpy.savez_compressed(tmp_path / "a.npz", version=3, **arrays)
     with pytest.warns(UserWarning, match="skipping .*version.npy"):
-        assert plain(dict(batch_of(tmp_path))) == want
+        assert to_lists(dict(first_batch(tmp_path))) == want
 
 
-def test_arrays_that_were_not_asked_for(tmp_path):
+def test_npz_object_array_raises_only_if_selected(tmp_path):
     numpy.savez(tmp_path / "a.npz", objects=numpy.array([{}, None]), names=["a", "b", "c"], x=[5, 6])
-    assert batch_of(tmp_path, columns=["x"])["x"].tolist() == [5, 6]
+    assert first_batch(tmp_path, columns=["x"])["x"].tolist() == [5, 6]
     with pytest.raises(ValueError, match="pickle"):
-        batch_of(tmp_path, columns=["objects"])
+        first_batch(tmp_path, columns=["objects"])
 
 
-def test_times_get_the_finest_unit(tmp_path):
+def test_datetime_arrays_are_converted_to_the_finest_unit(tmp_path):
     times = [numpy.array(["2001-02-03"], "M8[D]"), numpy.array(["1969-12-31T23:59:58"], "M8[s]")]
     for i, array in enumerate(times):
         numpy.save(tmp_path / f"time_{i}.npy", array)
-    assert batch_of(tmp_path)["time"].tolist() == numpy.concatenate(times).view("i8").tolist()
+    assert first_batch(tmp_path)["time"].tolist() == numpy.concatenate(times).view("i8").tolist()
 
 
-def test_file_names_on_request(tmp_path):
+def test_media_folder_has_an_opt_in_file_name_column(tmp_path):
     names = ["no/3_bob.wav", "yes/7_ann.wav"]
     for name in names:
         (tmp_path / "clips" / name).parent.mkdir(parents=True)

@@ -16,7 +16,7 @@ pq = pytest.importorskip("pyarrow.parquet")
 Image = pytest.importorskip("PIL.Image")
 
 
-def put(folder, *names, content=None):
+def write_files(folder, *names, content=None):
     """Create the named files in folder, and return folder. The default content is a small PNG image."""
     image = io.BytesIO()
     Image.new("RGB", (4, 4)).save(image, "png")
@@ -26,8 +26,8 @@ def put(folder, *names, content=None):
     return folder
 
 
-def archive(path, *names):
-    folder = put(path.parent / ".unpacked", *names)
+def write_archive(path, *names):
+    folder = write_files(path.parent / ".unpacked", *names)
     shutil.make_archive(str(path.with_suffix("")), path.suffix[1:], folder)
     shutil.rmtree(folder)
     return path
@@ -38,38 +38,38 @@ def first_batch(data, rows=1, **options):
         return next(iter(loader))
 
 
-def test_default_train_split_with_a_test_set(tmp_path):
-    put(tmp_path, "trainset.csv", content=b"id,y\n1,0\n")
+def test_warns_if_the_default_split_includes_a_test_set(tmp_path):
+    write_files(tmp_path, "trainset.csv", content=b"id,y\n1,0\n")
     with does_not_warn():
         assert len(Dataset(tmp_path, split="train")) == 1
-    put(tmp_path, "testset.csv", content=b"id,y\n2,0\n3,1\n")
+    write_files(tmp_path, "testset.csv", content=b"id,y\n2,0\n3,1\n")
     with warns_once("testset.csv", "open one of them"):
         assert len(Dataset(tmp_path, split="train")) == 3
     with pytest.warns(UserWarning, match="testset.csv"):
         first_batch(Stream(tmp_path, split="train"))
 
 
-def test_splits_that_only_lists_name(tmp_path):
-    put(tmp_path, "photos/0.png", "photos/1.png")
-    put(tmp_path, "lists/train.txt", "lists/val.txt", content=b"0\n")
+def test_warns_if_splits_are_defined_only_by_list_files(tmp_path):
+    write_files(tmp_path, "photos/0.png", "photos/1.png")
+    write_files(tmp_path, "lists/train.txt", "lists/val.txt", content=b"0\n")
     with pytest.warns(UserWarning, match="lists/train.txt and lists/val.txt suggest several splits"):
         assert len(Dataset(tmp_path, split="train")) == 2
 
 
-def test_splits_inside_a_tar_archive(tmp_path):
+def test_warns_if_tar_archives_contain_multiple_splits(tmp_path):
     with warns_once("pets/train", "pets/val", "__key__"):
-        assert len(Dataset(archive(tmp_path / "a.tar", "pets/train/0.png", "pets/val/0.png"), split="train")) == 2
+        assert len(Dataset(write_archive(tmp_path / "a.tar", "pets/train/0.png", "pets/val/0.png"), split="train")) == 2
     with does_not_warn():
-        assert len(Dataset(archive(tmp_path / "b.tar", "train/0.png", "test_tube/0.png"))) == 2
+        assert len(Dataset(write_archive(tmp_path / "b.tar", "train/0.png", "test_tube/0.png"))) == 2
     for number, folder in enumerate(["seg_train", "seg_test"]):
-        archive(tmp_path / f"shards/{number}.tar", f"{folder}/0.png")
+        write_archive(tmp_path / f"shards/{number}.tar", f"{folder}/0.png")
     with warns_once("seg_train", "seg_test"):
         assert len(Dataset(tmp_path / "shards", split="train")) == 2
 
 
-def test_zip_archives_with_other_class_numbers(tmp_path):
+def test_warns_if_class_indices_differ_between_zip_archives(tmp_path):
     for split, classes in {"train": "abc", "val": "ac", "test": "ab"}.items():
-        archive(tmp_path / f"{split}.zip", *(f"{name}/0.png" for name in classes))
+        write_archive(tmp_path / f"{split}.zip", *(f"{name}/0.png" for name in classes))
     for path, split in (tmp_path, "val"), (tmp_path / "val.zip", None):
         with warns_once('label 1 is the class "c", but it is "b" in', "train.zip"):
             assert Dataset(path, split=split).column("label").tolist() == [0, 1]
@@ -79,12 +79,12 @@ def test_zip_archives_with_other_class_numbers(tmp_path):
 
 
 @pytest.mark.parametrize("column", ["audio", "mask"])
-def test_a_missing_file_is_one_bad_row_if_its_column_is_requested(tmp_path, column):
+def test_missing_file_skips_row_only_if_column_is_requested(tmp_path, column):
     if column == "audio":
-        put(tmp_path, "0.wav", "2.wav", content=b"RIFF\x24\0\0\0WAVE" + bytes(32))
+        write_files(tmp_path, "0.wav", "2.wav", content=b"RIFF\x24\0\0\0WAVE" + bytes(32))
         rows = [{"file_name": f"{row}.wav", "id": row} for row in range(3)]
     else:
-        put(tmp_path, "0.png", "1.png", "2.png", "m0.png", "m2.png")
+        write_files(tmp_path, "0.png", "1.png", "2.png", "m0.png", "m2.png")
         rows = [{"file_name": f"{row}.png", "mask_file_name": f"m{row}.png", "id": row} for row in range(3)]
     (tmp_path / "metadata.jsonl").write_text("\n".join(map(json.dumps, rows)))
     for _ in range(2):  # the second iteration reads both datasets from the cache
@@ -97,31 +97,31 @@ def test_a_missing_file_is_one_bad_row_if_its_column_is_requested(tmp_path, colu
 
 
 @pytest.mark.parametrize("layout", ["{kind}/train/{town}/0.png", "train/{town}/{kind}/0.png"])
-def test_masks_above_or_below_the_classes(tmp_path, layout):
-    put(tmp_path, *(layout.format(kind=kind, town=town) for kind in ("gtFine", "leftImg8bit") for town in "ab"))
+def test_warns_if_image_folder_contains_segmentation_masks(tmp_path, layout):
+    write_files(tmp_path, *(layout.format(kind=kind, town=town) for kind in ("gtFine", "leftImg8bit") for town in "ab"))
     with warns_once("gtFine", "mask_file_name"):
         assert len(Dataset(tmp_path, split="train")) == 4
 
 
-def test_text_with_another_extension(tmp_path):
+def test_text_file_with_wrong_extension_suggests_txt(tmp_path):
     text = "Ein Hund läuft.\n".encode() * 500
     with pytest.raises(ValueError, match="ends in .txt"):
-        len(Dataset(put(tmp_path, "a.de.gz", content=gzip.compress(text)) / "a.de.gz"))
+        len(Dataset(write_files(tmp_path, "a.de.gz", content=gzip.compress(text)) / "a.de.gz"))
     with warns_once("read as audio", "ends in .txt"):
-        len(Dataset(put(tmp_path, "wiki.raw", content=text) / "wiki.raw"))
+        len(Dataset(write_files(tmp_path, "wiki.raw", content=text) / "wiki.raw"))
     with does_not_warn():
-        len(Dataset(put(tmp_path, "clip.raw", content=bytes(range(256))) / "clip.raw"))
+        len(Dataset(write_files(tmp_path, "clip.raw", content=bytes(range(256))) / "clip.raw"))
 
 
 @pytest.mark.parametrize("other", ["b.md", "b.txt.1"])
-def test_a_listed_file_that_is_not_read(tmp_path, other):
-    put(tmp_path, "a.txt", other, content=b"line\n")
+def test_warns_if_explicitly_listed_file_is_ignored(tmp_path, other):
+    write_files(tmp_path, "a.txt", other, content=b"line\n")
     with pytest.warns(UserWarning, match=f"{other}; their names or extensions"):
         first_batch(Stream([tmp_path / "a.txt", tmp_path / other]))
 
 
-def test_a_loader_over_the_names_of_data_files(tmp_path):
-    names = [str(put(tmp_path, "a.csv", content=b"id\n1\n") / "a.csv")]
+def test_loader_warns_if_given_a_list_of_data_file_paths(tmp_path):
+    names = [str(write_files(tmp_path, "a.csv", content=b"id\n1\n") / "a.csv")]
     with warns_once("glob pattern"):
         assert list(first_batch(names)) == names
     with does_not_warn():
@@ -133,30 +133,30 @@ def test_a_loader_over_the_names_of_data_files(tmp_path):
     "kind, value, differs",
     [("boolean", "false", True), ("string", "01", True), ("string", "a", False), ("long", "1", False)],
 )
-def test_delta_partition_types(tmp_path, kind, value, differs):
+def test_warns_if_delta_partition_type_differs_from_schema(tmp_path, kind, value, differs):
     name = f"part={value}/0.parquet"
-    pq.write_table(pa.table({"id": [1]}), put(tmp_path, name) / name)
+    pq.write_table(pa.table({"id": [1]}), write_files(tmp_path, name) / name)
     schema = json.dumps({"fields": [{"name": "part", "type": kind}]})
     log = json.dumps({"metaData": {"schemaString": schema}}) + json.dumps({"add": {"path": name}})
-    put(tmp_path, "_delta_log/0.json", content=log.encode())
+    write_files(tmp_path, "_delta_log/0.json", content=log.encode())
     with warns_once(f'"part" has type "{kind}"') if differs else does_not_warn():
         assert len(Dataset(tmp_path)) == 1
 
 
 @pytest.mark.parametrize("names, differs", [(["id", "label"], True), (["id"], True), (["id", "y", "z"], False)])
-def test_iceberg_schema_changes(tmp_path, names, differs):
-    pq.write_table(pa.table({"id": [1], "y": [2]}), put(tmp_path, "data/0.parquet") / "data/0.parquet")
+def test_warns_if_iceberg_column_was_renamed_or_dropped(tmp_path, names, differs):
+    pq.write_table(pa.table({"id": [1], "y": [2]}), write_files(tmp_path, "data/0.parquet") / "data/0.parquet")
     schemas = [
         {"schema-id": version, "fields": [{"id": number, "name": name} for number, name in enumerate(columns)]}
         for version, columns in enumerate([["id", "y"], names])
     ]
     table = {"current-schema-id": 1, "schemas": schemas, "snapshots": [{"summary": {"total-data-files": "1"}}]}
-    put(tmp_path, "metadata/v1.metadata.json", content=json.dumps(table).encode())
+    write_files(tmp_path, "metadata/v1.metadata.json", content=json.dumps(table).encode())
     with warns_once('"y" was renamed, dropped') if differs else does_not_warn():
         assert len(Dataset(tmp_path)) == 1
 
 
-def test_every_float16_value_equals_numpys(tmp_path):
+def test_float16_conversion_matches_numpy_for_all_values(tmp_path):
     halves = np.arange(1 << 16, dtype="uint16").view("float16")
     wanted = halves.astype("float32")
     pq.write_table(pa.table({"a": halves, "b": wanted}), tmp_path / "flat.parquet")

@@ -44,8 +44,8 @@ def test_select_concat_and_split(data):
     both = concat([code.select([5, 3, 3]), web.select(web.column("id") < 2)])
     assert list(pickle.loads(pickle.dumps(both))) == [rows[i] for i in (105, 103, 103, 0, 1)]
     assert ids(both, shuffle=False) == both.column("id").tolist() == [105, 103, 103, 0, 1]
-    for code_of_user in {}, {"transform": same, "num_workers": 0}, {"transform": same, "sampler": range(5)}:
-        [batch] = Loader(both, 5, shuffle=False, pad={"input_ids": 0, "labels": -1}, as_="numpy", **code_of_user)
+    for options in {}, {"transform": same, "num_workers": 0}, {"transform": same, "sampler": range(5)}:
+        [batch] = Loader(both, 5, shuffle=False, pad={"input_ids": 0, "labels": -1}, as_="numpy", **options)
         assert batch.sources.tolist() == [0, 0, 0, 1, 1] and batch["kind"] == list("bbbab")
         assert [row[row != -1].tolist() for row in batch["labels"]] == [row["labels"] for row in both]
     train, test = web.split(0.8, seed=1, stratify="kind")
@@ -53,13 +53,13 @@ def test_select_concat_and_split(data):
     assert sorted(ids(web.split(0.8, seed=2, stratify="kind")[1])) != sorted(ids(test))
 
 
-def test_a_long_selection_reaches_go_whole(tmp_path):
+def test_select_handles_a_large_index_array(tmp_path):
     rows = np.random.default_rng(0).permutation(150_000)  # large enough to be sent in three pieces
     shardfeed.write(tmp_path / "numbers", {"id": np.arange(len(rows))})
     assert np.array_equal(Dataset(tmp_path / "numbers").select(rows).column("id"), rows)
 
 
-def test_weighted_is_torchs(data):
+def test_weighted_matches_torch_weighted_random_sampler(data):
     torch = pytest.importorskip("torch")
     weights = torch.arange(100.0)
     assert ids(data[0].weighted(weights, 30), seed=4) == list(
@@ -67,7 +67,7 @@ def test_weighted_is_torchs(data):
     )
 
 
-def test_mix(data):
+def test_mix_follows_weights_and_reshuffles_repeated_source(data):
     web, code, _ = data
     mixed = mix([web, code.select(range(10))], [0.7, 0.3], 100)
     got = np.array(ids(mixed))
@@ -78,7 +78,7 @@ def test_mix(data):
 
 
 @pytest.mark.parametrize("options", [{}, {"columns": ["input_ids"]}, {"transform": same, "num_workers": 1}])
-def test_pack_is_what_transformers_takes(data, options):
+def test_packed_batches_match_transformers_collator(data, options):
     torch, transformers = pytest.importorskip("torch"), pytest.importorskip("transformers")
     web, code, rows = data
     collate = transformers.DataCollatorWithFlattening(return_flash_attn_kwargs=True)
@@ -119,7 +119,7 @@ def test_pack_is_what_transformers_takes(data, options):
 
 
 @pytest.mark.parametrize("options", [{}, {"transform": same, "num_workers": 1}])
-def test_flattened_pack_is_what_transformers_takes(data, options):
+def test_flattened_packed_batches_match_transformers_collator(data, options):
     torch, transformers = pytest.importorskip("torch"), pytest.importorskip("transformers")
     collate = transformers.DataCollatorWithFlattening(return_flash_attn_kwargs=True, return_seq_idx=True)
     plain, flat = (
@@ -134,7 +134,7 @@ def test_flattened_pack_is_what_transformers_takes(data, options):
         torch.testing.assert_close(dict(batch), want)
 
 
-def test_flatten_with_other_columns(tmp_path):
+def test_flattened_packing_handles_extra_per_token_columns(tmp_path):
     shardfeed.write(
         tmp_path / "a", [{"input_ids": [7] * n, "seq_idx": [9] * n, "xy": np.ones((n, 2), "float32")} for n in (3, 4)]
     )
@@ -149,7 +149,7 @@ def test_flatten_with_other_columns(tmp_path):
         concat([data.pack(4), data.pack(4, flatten=True)])
 
 
-def test_pack_columns(tmp_path):
+def test_pack_builds_labels_positions_and_per_token_columns(tmp_path):
     tokens = pa.array([[1, 2, 3, 4, 65535], [], [6, 7]], pa.list_(pa.uint16()))
     columns = {
         "tokens": tokens,
@@ -173,7 +173,7 @@ def test_pack_columns(tmp_path):
 
 
 @pytest.mark.parametrize("options", [{}, {"transform": same, "num_workers": 0}])
-def test_bucket(data, options):
+def test_bucket_limits_batch_tokens_and_yields_each_row_once(data, options):
     web, code, rows = data
     buckets, seen = concat([web, code]).bucket(100), []
     assert [len(row["input_ids"]) for row in buckets[0]] == [30] * 3
@@ -192,7 +192,7 @@ def test_bucket(data, options):
     assert sorted(seen) == list(range(200))
 
 
-def test_streaming_seeds_dont_depend_on_ranks(data):
+def test_streaming_sample_seeds_are_independent_of_world_size(data):
     def run(world):
         options = {
             "order": "streaming",
@@ -211,7 +211,7 @@ def test_streaming_seeds_dont_depend_on_ranks(data):
 
 
 @pytest.mark.parametrize("shape", [(3,), (2, 3)])
-def test_fixed_size_lists_of_parquet_keep_their_floats(tmp_path, shape):
+def test_parquet_fixed_size_lists_stay_float32(tmp_path, shape):
     values = np.random.default_rng(0).random((4, *shape), "float32")
     lists = pa.array(values.ravel())
     for size in reversed(shape):
@@ -239,7 +239,7 @@ def test_fixed_size_lists_of_parquet_keep_their_floats(tmp_path, shape):
         np.testing.assert_array_equal(both.column("v"), np.concatenate([values, values]), strict=True)
 
 
-def test_sources_with_integers_of_different_widths(tmp_path):
+def test_concat_promotes_integers_of_different_widths(tmp_path):
     shardfeed.write(tmp_path / "narrow", {"id": np.int8([-1]), "input_ids": np.uint16([[1, 65535]])})
     (tmp_path / "wide.jsonl").write_text('{"id": 300, "input_ids": [100000]}')
     both = concat([tmp_path / "narrow", tmp_path / "wide.jsonl"])
@@ -255,7 +255,7 @@ def test_sources_with_integers_of_different_widths(tmp_path):
             concat([Dataset(both, columns=["id"]), tmp_path / name])
 
 
-def test_pack_loses_no_mask_silently(tmp_path):
+def test_pack_keeps_mask_columns_or_warns_if_dropped(tmp_path):
     rows = [{"input_ids": [5, 6], "completion_mask": [False, True]}, {"input_ids": [7], "completion_mask": [True]}]
     shardfeed.write(tmp_path / "written", rows, num_workers=0)
     pq.write_table(pa.Table.from_pylist(rows), tmp_path / "rows.parquet")
@@ -273,7 +273,7 @@ def test_pack_loses_no_mask_silently(tmp_path):
             Dataset(tmp_path / "rows.jsonl", columns=["input_ids", lost]).pack(4)
 
 
-def test_pack_keeps_the_documents_of_token_files_whole(tmp_path):
+def test_pack_preserves_document_boundaries_in_token_files(tmp_path):
     np.uint16([5] * 1499 + [9, 6, 9]).tofile(tmp_path / "train.bin")
     documents = Dataset(tmp_path / "train.bin", documents=True, end_of_text=9)
     [batch] = Loader(documents.pack(2048), as_="numpy")
@@ -288,7 +288,7 @@ def test_pack_keeps_the_documents_of_token_files_whole(tmp_path):
         Dataset(tmp_path / "bytes").pack(4)
 
 
-def test_repeated_rows_get_other_crops(tmp_path):
+def test_repeated_rows_get_different_random_crops(tmp_path):
     image = pytest.importorskip("PIL.Image")
     mask = np.arange(256, dtype="uint8").reshape(16, 16)
     shardfeed.write(
@@ -308,7 +308,7 @@ def test_repeated_rows_get_other_crops(tmp_path):
         Loader(repeated, images={"flat": images["mask"]}, as_="numpy")
 
 
-def test_bad_input(data):
+def test_dataset_operations_reject_invalid_arguments(data):
     web, code, _ = data
     for make, words in [
         (lambda: web.select([]), "web.parquet.*empty"),
@@ -329,7 +329,7 @@ def test_bad_input(data):
         ids(web.weighted([1] * 100), order="streaming")
 
 
-def test_state_of_other_data(data):
+def test_loading_state_from_a_different_dataset_raises(data):
     web, code, _ = data
     for then, now, words in [
         (mix([web, code], [7, 3]), mix([web, code], [1, 1]), r"weights changed from \[0.7 0.3\] to \[0.5 0.5\]"),
@@ -343,7 +343,7 @@ def test_state_of_other_data(data):
             now.load_state_dict(then.state_dict())
 
 
-def test_selections_of_datasets_arent_copied(tmp_path, monkeypatch):
+def test_hugging_face_subsets_are_read_without_copying(tmp_path, monkeypatch):
     datasets = pytest.importorskip("datasets")
     monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path / "cache"))
     datasets.Dataset.from_dict({"id": range(60), "x": [None, 1] * 30}).save_to_disk(tmp_path / "d", num_shards=4)
@@ -366,12 +366,12 @@ def test_selections_of_datasets_arent_copied(tmp_path, monkeypatch):
     "value, pad",
     [(["a", "b"], None), ([{"role": "user"}], None), ([0.5], {"history": None}), ([[1, 2]], {"history": None})],
 )
-def test_lists_that_are_always_empty_in_one_source(tmp_path, value, pad):
-    def source(name, values):
+def test_concat_accepts_source_whose_lists_are_all_empty(tmp_path, value, pad):
+    def write_source(name, values):
         (tmp_path / name).write_text("".join(json.dumps({"history": each}) + "\n" for each in values))
         return Dataset(tmp_path / name)
 
-    empty, full = source("empty.jsonl", [[]] * 3), source("full.jsonl", [value] * 2)
+    empty, full = write_source("empty.jsonl", [[]] * 3), write_source("full.jsonl", [value] * 2)
     for sets in [empty, full], [full, empty], [empty, empty, full]:
         want = [each for data in sets for each in ([[]] * 3 if data is empty else [value] * 2)]
         assert [list(np.array(row["history"], object).tolist()) for row in concat(sets)] == want
@@ -383,7 +383,7 @@ def test_lists_that_are_always_empty_in_one_source(tmp_path, value, pad):
     assert len(mix([empty, full], [1, 1])) == 5
 
 
-def test_a_list_that_is_only_empty_at_first(tmp_path):
+def test_list_type_mismatch_is_detected_after_empty_lists(tmp_path):
     (tmp_path / "late.jsonl").write_text('{"history": []}\n' * 2000 + '{"history": [7]}\n')
     (tmp_path / "text.jsonl").write_text('{"history": ["a"]}\n')
     with pytest.raises(OSError, match='row 2000.*list type of column "history" differs'):

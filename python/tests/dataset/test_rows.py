@@ -58,28 +58,28 @@ def cache(tmp_path, monkeypatch):
     return tmp_path / "cache"
 
 
-def read(path, **options):
+def read_rows(path, **options):
     data = shardfeed.Dataset(path, **options)
     return [data[i] for i in range(len(data))]
 
 
-def exact(value):
+def to_comparable(value):
     """Convert a value to a form in which == compares types and dict key order as well as contents."""
     if isinstance(value, dict):
-        return dict, [(key, exact(item)) for key, item in value.items()]
+        return dict, [(key, to_comparable(item)) for key, item in value.items()]
     if isinstance(value, (list, tuple)):
-        return type(value), [exact(item) for item in value]
+        return type(value), [to_comparable(item) for item in value]
     if isinstance(value, Image.Image):
         return value.mode, value.size, value.tobytes(), value.getpalette()
     return type(value), str(value)
 
 
-def assert_same(got, want):
+def assert_rows_equal(got, want):
     assert len(got) == len(want) > 0
     for i, row in enumerate(want):
         assert list(got[i]) == list(row)
         for name, value in row.items():
-            assert exact(got[i][name]) == exact(value), (i, name)
+            assert to_comparable(got[i][name]) == to_comparable(value), (i, name)
 
 
 def random_type(rng, depth):
@@ -127,29 +127,29 @@ def store(request, tmp_path, cache):
 
 
 @pytest.mark.parametrize("seed", range(2))
-def test_random_types(store, seed):
+def test_random_arrow_types_match_hugging_face_rows(store, seed):
     rng = random.Random(seed)
     kinds = [*LEAVES, *map(pa.list_, LEAVES), *(random_type(rng, 3) for _ in range(25))]
     columns = {f"c.{i}": pa.array([random_value(rng, kind) for _ in range(20)], kind) for i, kind in enumerate(kinds)}
     data = datasets.Dataset(pa.table(columns))
-    assert_same(read(store(data)), data)
+    assert_rows_equal(read_rows(store(data)), data)
 
 
-def noise(mode, size=(12, 8)):
+def random_image(mode, size=(12, 8)):
     return Image.frombytes(mode, size, random.Random(0).randbytes(4 * size[0] * size[1]))
 
 
-def encoded(image, kind="PNG", **options):
+def encode_image(image, kind="PNG", **options):
     file = io.BytesIO()
     image.save(file, kind, **options)
     return {"bytes": file.getvalue(), "path": None}
 
 
-def test_features(store):
+def test_feature_types_decode_as_in_hugging_face_datasets(store):
     turned = Image.Exif()
     turned[0x112] = 6
-    files = [encoded(noise(mode)) for mode in ("1", "L", "LA", "I;16", "RGB", "RGBA")]
-    files += [encoded(noise("RGB").quantize(5), exif=turned), encoded(noise("F"), "TIFF"), None]
+    files = [encode_image(random_image(mode)) for mode in ("1", "L", "LA", "I;16", "RGB", "RGBA")]
+    files += [encode_image(random_image("RGB").quantize(5), exif=turned), encode_image(random_image("F"), "TIFF"), None]
     columns = {
         "image": (datasets.Image(), files),
         "pages": (datasets.List(datasets.Image()), [files[i:] for i in range(9)]),
@@ -163,17 +163,17 @@ def test_features(store):
     }
     features = datasets.Features({name: feature for name, (feature, _) in columns.items()})
     data = datasets.Dataset.from_dict({name: values for name, (_, values) in columns.items()}, features)
-    assert_same(read(store(data)), data)
+    assert_rows_equal(read_rows(store(data)), data)
 
 
-def test_audio_stays_a_file(store):
+def test_audio_is_returned_as_undecoded_bytes(store):
     rows = [{"audio": {"bytes": b"RIFF" * 9000, "path": "a.wav"}}, {"audio": None}]
     data = datasets.Dataset.from_list(rows).cast_column("audio", datasets.Audio())
-    assert_same(read(store(data)), rows)
+    assert_rows_equal(read_rows(store(data)), rows)
 
 
 @pytest.mark.parametrize("suffix", ["parquet", "arrow"])
-def test_types_of_pyarrow(tmp_path, suffix):
+def test_map_dictionary_and_null_columns_match_pyarrow(tmp_path, suffix):
     words = pa.dictionary(pa.int32(), pa.string())
     table = pa.table(
         {
@@ -189,25 +189,25 @@ def test_types_of_pyarrow(tmp_path, suffix):
     path = tmp_path / f"data.{suffix}"
     with (parquet.ParquetWriter if suffix == "parquet" else pa.ipc.new_file)(path, table.schema) as file:
         file.write_table(table)
-    assert_same(read(path), table.to_pylist())
-    assert_same(read(path, columns=["map"]), table.select(["map"]).to_pylist())
+    assert_rows_equal(read_rows(path), table.to_pylist())
+    assert_rows_equal(read_rows(path, columns=["map"]), table.select(["map"]).to_pylist())
 
 
-def test_timestamps_of_spark(tmp_path):
+def test_spark_int96_timestamps_are_read_as_datetimes(tmp_path):
     path = tmp_path / "data.parquet"
     parquet.write_table(pa.table({"at": MOMENTS}), path, use_deprecated_int96_timestamps=True, store_schema=False)
-    assert read(path) == [{"at": moment} for moment in MOMENTS]
+    assert read_rows(path) == [{"at": moment} for moment in MOMENTS]
 
 
-def test_files_with_other_types(tmp_path):
+def test_parquet_schemas_are_unified_across_files(tmp_path):
     files = [[{"x": [], "y": [[1, 2]]}], [{"x": [None, 1, 2], "y": [[1], []]}, {"x": None, "y": None}], [{"x": [3]}]]
     (tmp_path / "data").mkdir()
     for i, rows in enumerate(files):
         parquet.write_table(pa.Table.from_pylist(rows), tmp_path / "data" / f"{i}.parquet")
-    assert read(tmp_path / "data") == [{"y": None, **row} for rows in files for row in rows]
+    assert read_rows(tmp_path / "data") == [{"y": None, **row} for rows in files for row in rows]
 
 
-def test_json_lines(tmp_path):
+def test_jsonl_rows_match_hugging_face_datasets(tmp_path):
     rng = random.Random(0)
     choices = {
         "nothing": [None],
@@ -223,42 +223,42 @@ def test_json_lines(tmp_path):
     path.write_text(
         "".join(json.dumps({name: rng.choice(of) for name, of in choices.items()}) + "\n" for _ in range(30))
     )
-    assert_same(read(path), datasets.Dataset.from_json(str(path)))
+    assert_rows_equal(read_rows(path), datasets.Dataset.from_json(str(path)))
 
 
-def test_json_that_is_not_finite(tmp_path):
+def test_json_nan_and_infinity_are_preserved(tmp_path):
     row = {"a": {"b": [NAN, -numpy.inf]}, "c": [NAN, 1.0]}
     rows = [row, {**row, "c": [None]}, row]
     (tmp_path / "data.jsonl").write_text("\n".join(map(json.dumps, rows)))
-    assert_same(read(tmp_path / "data.jsonl"), rows)
+    assert_rows_equal(read_rows(tmp_path / "data.jsonl"), rows)
 
 
-def test_csv(tmp_path):
+def test_csv_rows_match_hugging_face_datasets(tmp_path):
     path = tmp_path / "data.csv"
     path.write_text('id,sepal.length,text,ok\n1,0.5,"a,b",True\n0,,,False\n')
-    assert_same(read(path), datasets.Dataset.from_csv(str(path)))
+    assert_rows_equal(read_rows(path), datasets.Dataset.from_csv(str(path)))
 
 
-def test_tensors_are_arrays(tmp_path):
+def test_tensor_columns_are_writable_numpy_arrays(tmp_path):
     want = numpy.arange(24, dtype="f2").reshape(2, 3, 4)
     numpy.save(tmp_path / "x.npy", want)
     shardfeed.write(tmp_path / "shards", {"x": want})
     for name in ("x.npy", "shards"):
-        got = read(tmp_path / name)[1]["x"]
+        got = read_rows(tmp_path / name)[1]["x"]
         numpy.testing.assert_array_equal(got, want[1], strict=True)
         assert got.flags.writeable
 
 
-def test_options(store):
+def test_read_options_apply_to_nested_fields(store):
     first = {"ids": [1, None, 3], "text": None, "s": {"x": None, "t": None, "ids": [1, 2, 3], "words": list("abc")}}
     second = {"ids": None, "text": "", "s": {"x": 0.5, "t": "a", "ids": None, "words": []}}
     path = store(datasets.Dataset.from_list([first, second]))
-    got = read(path, max_length=2, fill={"ids": 7, "text": "?", "s.x": 1, "s.t": "!"})
+    got = read_rows(path, max_length=2, fill={"ids": 7, "text": "?", "s.x": 1, "s.t": "!"})
     filled = {"ids": [1, 7], "text": "?", "s": {"x": 1.0, "t": "!", "ids": [1, 2], "words": list("abc")}}
-    assert_same(got, [filled, {**second, "ids": []}])
-    assert read(path, columns=["s"]) == [{"s": first["s"]}, {"s": second["s"]}]
-    assert read(path, columns=["s.x"]) == [{"s.x": None}, {"s.x": 0.5}]
-    assert [row["m"].tolist() for row in read(path, columns=["m"], matrices={"m": ["s.x"]}, fill={"s.x": 2})] == [
+    assert_rows_equal(got, [filled, {**second, "ids": []}])
+    assert read_rows(path, columns=["s"]) == [{"s": first["s"]}, {"s": second["s"]}]
+    assert read_rows(path, columns=["s.x"]) == [{"s.x": None}, {"s.x": 0.5}]
+    assert [row["m"].tolist() for row in read_rows(path, columns=["m"], matrices={"m": ["s.x"]}, fill={"s.x": 2})] == [
         [2],
         [0.5],
     ]
@@ -270,15 +270,15 @@ def write_images(path, **columns):
     return path
 
 
-def test_masks_stay_aligned(tmp_path):
+def test_masks_stay_aligned_after_random_crop_and_flip(tmp_path):
     classes = Image.fromarray(numpy.random.default_rng(0).choice([0, 100, 200], (4, 6)).astype("u1"))
     full, half = (classes.resize((6 * n, 4 * n), Image.NEAREST) for n in (48, 24))
-    masks = {"P": encoded(full.convert("P")), "L": encoded(half), "I;16": encoded(full.convert("I;16"))}
-    masks["F"] = encoded(full.convert("F"), "TIFF")
-    columns = {**masks, "photo": encoded(full, "JPEG", quality=95)}
+    masks = {"P": encode_image(full.convert("P")), "L": encode_image(half), "I;16": encode_image(full.convert("I;16"))}
+    masks["F"] = encode_image(full.convert("F"), "TIFF")
+    columns = {**masks, "photo": encode_image(full, "JPEG", quality=95)}
     path = write_images(tmp_path / "data.parquet", **{name: [file] * 12 for name, file in columns.items()})
     random.seed(0)
-    rows = read(path, image_size=(40, 60), image_crop="random", image_flip=True)
+    rows = read_rows(path, image_size=(40, 60), image_crop="random", image_flip=True)
     assert len({row["P"].tobytes() for row in rows}) > 6
     for row in rows:
         assert (row["photo"].mode, row["photo"].size) == ("RGB", (60, 40))
@@ -288,32 +288,32 @@ def test_masks_stay_aligned(tmp_path):
             assert (abs(mask - numpy.asarray(row["photo"])[..., 0]) < 60).mean() > 0.95
 
 
-def test_class_folders_are_rgb(tmp_path):
-    images = {"a": noise("LA"), "b": noise("RGB").quantize(5), "c": noise("1", (1100, 1000))}
+def test_images_in_class_folders_are_converted_to_rgb(tmp_path):
+    images = {"a": random_image("LA"), "b": random_image("RGB").quantize(5), "c": random_image("1", (1100, 1000))}
     for name, image in images.items():
         (tmp_path / "data" / name).mkdir(parents=True)
         image.save(tmp_path / "data" / name / "0.png")
-    assert_same(
-        read(tmp_path / "data"),
+    assert_rows_equal(
+        read_rows(tmp_path / "data"),
         [{"image": image.convert("RGB"), "label": i} for i, image in enumerate(images.values())],
     )
-    assert_same(
-        read(tmp_path / "data", columns=["image"]), [{"image": image.convert("RGB")} for image in images.values()]
+    assert_rows_equal(
+        read_rows(tmp_path / "data", columns=["image"]), [{"image": image.convert("RGB")} for image in images.values()]
     )
-    assert_same(read(tmp_path / "data" / "a"), [{"image": images["a"]}])
+    assert_rows_equal(read_rows(tmp_path / "data" / "a"), [{"image": images["a"]}])
 
 
-def test_photos_are_upright(tmp_path):
+def test_exif_orientation_is_applied(tmp_path):
     turned = Image.Exif()
     turned[0x112] = 8
-    files = [encoded(noise("L").resize(size), "JPEG", exif=turned) for size in [(24, 16), (1200, 900)]]
-    for row, file in zip(read(write_images(tmp_path / "data.parquet", image=files)), files):
+    files = [encode_image(random_image("L").resize(size), "JPEG", exif=turned) for size in [(24, 16), (1200, 900)]]
+    for row, file in zip(read_rows(write_images(tmp_path / "data.parquet", image=files)), files):
         want = ImageOps.exif_transpose(Image.open(io.BytesIO(file["bytes"]))).convert("RGB")
         assert abs(numpy.asarray(row["image"], "i2") - numpy.asarray(want)).max() <= 3
 
 
-def test_a_damaged_image_fails_alone(tmp_path):
-    good = [encoded(noise("RGB"), kind) for kind in ("JPEG", "PNG")]
+def test_corrupt_image_does_not_affect_other_rows(tmp_path):
+    good = [encode_image(random_image("RGB"), kind) for kind in ("JPEG", "PNG")]
     bad = [{"bytes": file["bytes"][:-60]} for file in good] + [{"bytes": b"text"}, {"path": "elsewhere.png"}]
     data = shardfeed.Dataset(write_images(tmp_path / "data.parquet", scan=bad + good))
     for i in range(4):
@@ -322,23 +322,23 @@ def test_a_damaged_image_fails_alone(tmp_path):
     assert data[4]["scan"].size == data[5]["scan"].size == (12, 8)
 
 
-def test_without_pillow(tmp_path, monkeypatch):
-    path = write_images(tmp_path / "data.parquet", image=[encoded(noise("L"))])
+def test_reading_images_without_pillow_raises_import_error(tmp_path, monkeypatch):
+    path = write_images(tmp_path / "data.parquet", image=[encode_image(random_image("L"))])
     monkeypatch.setitem(sys.modules, "PIL.Image", None)
     pillow.cache_clear()
     with pytest.raises(ImportError, match="pip install pillow"):
-        read(path)
+        read_rows(path)
 
 
-def test_a_payload_imports_nothing():
+def test_row_unpickler_rejects_arbitrary_globals():
     row = pickle.dumps({"x": len})
     with pytest.raises(pickle.UnpicklingError, match=r"builtins\.len"):
         decode(bytearray(row + struct.pack("3q", 0, len(row), 1)))[0]
 
 
-def test_json_in_tar_files(tmp_path):
+def test_json_in_tar_file_is_parsed_into_nested_dict(tmp_path):
     about = {"caption": "a", "size": {"width": 2, "height": None}}
     (tmp_path / "0.json").write_text(json.dumps(about))
     with tarfile.open(tmp_path / "data.tar", "w") as archive:
         archive.add(tmp_path / "0.json", "0.json")
-    assert read(tmp_path / "data.tar") == [{"__key__": "0", "json": about}]
+    assert read_rows(tmp_path / "data.tar") == [{"__key__": "0", "json": about}]

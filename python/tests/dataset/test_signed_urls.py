@@ -13,7 +13,7 @@ from shardfeed import Loader
 SECRET = "hush-hush"
 
 
-class Quiet(http.server.SimpleHTTPRequestHandler):
+class QuietHandler(http.server.SimpleHTTPRequestHandler):
     def log_message(self, *args):
         pass
 
@@ -26,7 +26,9 @@ def url(tmp_path, monkeypatch):
     numpy.save("image.npy", numpy.zeros((40, 8, 8), "uint8"))
     numpy.save("label.npy", numpy.arange(40) % 4)
     (tmp_path / "bad.jsonl").write_text('{"a": 1}\n{')
-    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), functools.partial(Quiet, directory=tmp_path)) as server:
+    with http.server.ThreadingHTTPServer(
+        ("127.0.0.1", 0), functools.partial(QuietHandler, directory=tmp_path)
+    ) as server:
         threading.Thread(target=server.serve_forever, args=(0.01,)).start()
         yield lambda name: f"http://me:{SECRET}@127.0.0.1:{server.server_port}/{name}?sig={SECRET}"
         server.shutdown()
@@ -45,13 +47,13 @@ def url(tmp_path, monkeypatch):
         "train --steps 1 --global-batch 4 --checkpoint run --data",
     ],
 )
-def test_commands(command, url, args, name):
+def test_commands_do_not_leak_url_credentials(command, url, args, name):
     done = subprocess.run([command, *args.split(), url(name)], capture_output=True, text=True, check=False)
     assert done.returncode == (0 if name.endswith(".npy") else 1), done.stderr
     assert SECRET not in done.stdout + done.stderr
 
 
-def test_loader(url, capfd):
+def test_loader_does_not_leak_url_credentials(url, capfd):
     loader = Loader(url("{image,label}.npy"), batch_size=4)
     assert sorted(next(iter(loader))) == ["image", "label"]
     with pytest.raises((OSError, ValueError, RuntimeError), match="missing") as error:

@@ -20,7 +20,7 @@ from shardfeed import Dataset, Loader, mix
 from shardfeed._data import operations
 
 
-def ids(dataset, **options):
+def read_ids(dataset, **options):
     return [i for batch in Loader(dataset, 64, as_="numpy", **options) for i in batch["id"].tolist()]
 
 
@@ -29,25 +29,27 @@ def same(row):
     return row
 
 
-def test_split_by_shards_fetches_only_its_files(tmp_path, command, monkeypatch):
+def test_split_by_shard_downloads_only_the_needed_files(tmp_path, command, monkeypatch):
     for k in range(10):
         pq.write_table(pa.table({"id": range(100 * k, 100 * k + 100)}), tmp_path / f"{k}.parquet")
     fetched = set()
 
-    class Counting(http.server.SimpleHTTPRequestHandler):
+    class RecordingHandler(http.server.SimpleHTTPRequestHandler):
         def log_request(self, *args):
             if self.command == "GET" and self.path.endswith(".parquet"):
                 fetched.add(int(self.path[1]))
 
     subprocess.run([command, "index", tmp_path, "--out", tmp_path / "all.index"], check=True)
     monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path / "cache"))
-    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), functools.partial(Counting, directory=tmp_path)) as server:
+    with http.server.ThreadingHTTPServer(
+        ("127.0.0.1", 0), functools.partial(RecordingHandler, directory=tmp_path)
+    ) as server:
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         try:
             train, test = Dataset(f"http://127.0.0.1:{server.server_port}/all.index").split(0.8, seed=3, by="shard")
-            tested = ids(pickle.loads(pickle.dumps(test)))
+            tested = read_ids(pickle.loads(pickle.dumps(test)))
             assert len(tested) == 200 and fetched == {i // 100 for i in tested}
-            assert sorted(ids(train, order="streaming") + tested) == list(range(1000))
+            assert sorted(read_ids(train, order="streaming") + tested) == list(range(1000))
         finally:
             server.shutdown()
     local = Dataset(tmp_path / "*.parquet")
@@ -73,7 +75,7 @@ def test_split_by_shards_is_the_same_for_rows_and_batches(tmp_path):
     for k in range(21):
         feather.write_feather(table.take([k]) if k < 20 else table, tmp_path / f"{k:02}.arrow", compression="zstd")
     train, test = Dataset(tmp_path).select(range(20)).split(0.5, by="shard")
-    assert sorted(ids(train, columns=["id"]) + [row["id"] for row in test]) == list(range(20))
+    assert sorted(read_ids(train, columns=["id"]) + [row["id"] for row in test]) == list(range(20))
 
 
 @pytest.fixture(scope="module")
@@ -102,7 +104,7 @@ def decode(row):
 @pytest.mark.parametrize(
     "options", [{}, {"transform": same, "num_workers": 0}, {"transform": decode, "num_workers": 1}]
 )
-def test_bucket_by_seconds(clips, options):
+def test_bucket_by_duration_limits_seconds_per_batch(clips, options):
     data, rows = clips
     buckets, seen = data.bucket(12.5, "meta.seconds"), []
     for rank in range(2):
@@ -125,7 +127,7 @@ def fail_for_each_tenth(row):
 
 
 @pytest.mark.filterwarnings("ignore:.*corrupt")
-def test_a_replacement_fits_its_bucket(tmp_path):
+def test_replacing_a_bad_row_respects_bucket_token_limit(tmp_path):
     pq.write_table(
         pa.table({"id": range(203), "input_ids": [[1] * (1 + i * 37 % 50) for i in range(203)]}),
         tmp_path / "texts.parquet",
@@ -144,7 +146,7 @@ def test_a_replacement_fits_its_bucket(tmp_path):
     assert read(num_workers=1, rank=1, world_size=2)[: len(alone) // 2] == alone[1::2]
 
 
-def test_bucket_by_an_array_resumes_in_a_mixture(clips):
+def test_mixture_bucketed_by_length_array_can_resume(clips):
     data, rows = clips
     seconds = np.array([row["meta"]["seconds"] for row in rows], "float32")
 
@@ -162,7 +164,7 @@ def test_bucket_by_an_array_resumes_in_a_mixture(clips):
         loader(seconds[::-1]).load_state_dict(state)
 
 
-def test_bad_lengths(clips):
+def test_bucket_rejects_invalid_lengths(clips):
     data = clips[0].select([0, 1])
     for size, lengths, words in [
         (4, [1, None], "row 1 is null"),
@@ -186,21 +188,21 @@ def test_bad_lengths(clips):
         np.array(["b", "a", "b"]),
     ],
 )
-def test_classes_are_numbered_as_they_come(values):
+def test_classes_are_numbered_in_order_of_first_appearance(values):
     numbers = {}
     assert operations.encode_classes(values).tolist() == [
         numbers.setdefault(str(value), len(numbers)) for value in values.tolist()
     ]
 
 
-def test_arguments_are_copied(clips):
+def test_select_copies_its_index_array(clips):
     rows = np.array([3, 4], "int32")
     selected = clips[0].select(rows)
     rows[0] = 5
     assert selected.column("id").tolist() == [3, 4]
 
 
-def peaks_of_children():
+def peak_rss_by_child():
     """Return a dict from the PID of each child process to its peak resident memory, in bytes."""
     pids = [pid for task in Path("/proc/self/task").iterdir() for pid in (task / "children").read_text().split()]
     return {
@@ -210,7 +212,7 @@ def peaks_of_children():
     }
 
 
-def test_memory_of_a_selection(tmp_path):
+def test_select_uses_under_16_bytes_per_row_in_each_process(tmp_path):
     # A reader process's peak memory varies by tens of megabytes, so the selection must be much larger than that.
     rows = 16_000_000
     shardfeed.write(tmp_path / "d", {"x": np.zeros(rows, "uint8")})
@@ -219,10 +221,10 @@ def test_memory_of_a_selection(tmp_path):
     try:
         for selection in [0], mask:
             selected = data.select(selection)
-            others = peaks_of_children()
+            others = peak_rss_by_child()
             loader = Loader(selected, 64, as_="numpy")
             next(iter(loader))
-            [peak] = [peak for pid, peak in peaks_of_children().items() if pid not in others]
+            [peak] = [peak for pid, peak in peak_rss_by_child().items() if pid not in others]
             peaks.append(peak)
         assert tracemalloc.get_traced_memory()[1] < 16 * rows
     finally:

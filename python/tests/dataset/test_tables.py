@@ -17,17 +17,17 @@ pa, pd, pl = (pytest.importorskip(name) for name in ("pyarrow", "pandas", "polar
 csv, feather, parquet = (pytest.importorskip(f"pyarrow.{name}") for name in ("csv", "feather", "parquet"))
 
 
-def frame(table):
+def to_nullable_dataframe(table):
     nullable = {pa.type_for_alias(name.lower()): pd.api.types.pandas_dtype(name) for name in INTEGERS}
     return table.to_pandas(types_mapper=nullable.get)
 
 
 WRITERS = {
-    "pandas.parquet": lambda t, to: frame(t).to_parquet(to),
-    "pandas.feather": lambda t, to: frame(t).to_feather(to),
-    "pandas.csv": lambda t, to: frame(t).to_csv(to, index=False),
-    "pandas.jsonl": lambda t, to: frame(t).astype(object).to_json(to, orient="records", lines=True),
-    "pandas.json": lambda t, to: frame(t).astype(object).to_json(to),
+    "pandas.parquet": lambda t, to: to_nullable_dataframe(t).to_parquet(to),
+    "pandas.feather": lambda t, to: to_nullable_dataframe(t).to_feather(to),
+    "pandas.csv": lambda t, to: to_nullable_dataframe(t).to_csv(to, index=False),
+    "pandas.jsonl": lambda t, to: to_nullable_dataframe(t).astype(object).to_json(to, orient="records", lines=True),
+    "pandas.json": lambda t, to: to_nullable_dataframe(t).astype(object).to_json(to),
     "polars.parquet": lambda t, to: pl.from_arrow(t).write_parquet(to),
     "polars.arrow": lambda t, to: pl.from_arrow(t).write_ipc(to),
     "polars.csv": lambda t, to: pl.from_arrow(t).write_csv(to),
@@ -42,7 +42,7 @@ TEXTS = ["oat", "a,b", 'say "hi"', "two\nlines", "größe 😀", "x;y\tz", "back
 EPOCH = datetime.datetime(1970, 1, 1)
 
 
-def kinds(rng, writer):
+def supported_types(rng, writer):
     """Return (Arrow type, sample values) pairs that the named writer can store without loss."""
     floats = [0.5, -1024.25, 3.0]
     if not writer.startswith("pandas.json"):  # pandas rounds JSON floats to 10 digits
@@ -72,7 +72,7 @@ def kinds(rng, writer):
     return found
 
 
-def in_batch(value, kind):
+def expected_batch_value(value, kind):
     """Return the value that a batch loaded with fill=0 should contain for this Python value."""
     if isinstance(value, datetime.datetime):
         return (value - EPOCH) // datetime.timedelta(microseconds=1)
@@ -90,12 +90,12 @@ def in_batch(value, kind):
 
 @pytest.mark.filterwarnings("error::UserWarning")
 @pytest.mark.parametrize("seed", range(int(os.environ.get("SHARDFEED_TABLES", len(WRITERS)))))
-def test_values_are_those_written(tmp_path, monkeypatch, seed):
+def test_random_tables_round_trip_in_every_format(tmp_path, monkeypatch, seed):
     monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path / "cache"))
     rng, writer = random.Random(seed), list(WRITERS)[seed % len(WRITERS)]
     rows, files = rng.randint(2, 12), rng.randint(1, 3)
     columns = {"id": pa.array(range(rows * files))}
-    for i, (kind, values) in enumerate(rng.sample(kinds(rng, writer), rng.randint(3, 12))):
+    for i, (kind, values) in enumerate(rng.sample(supported_types(rng, writer), rng.randint(3, 12))):
         nulls = rng.choice([0, 0.3])
         columns[f"c{i}"] = pa.array(
             [None if row and rng.random() < nulls else rng.choice(values) for row in range(rows * files)], kind
@@ -110,5 +110,5 @@ def test_values_are_those_written(tmp_path, monkeypatch, seed):
     batches = list(Loader(data, batch_size=1, shuffle=False, as_="numpy", fill=0, pad=pad))
     for field in table.schema:
         got = [batch[field.name][0] for batch in batches]
-        want = [in_batch(value, field.type) for value in table[field.name].to_pylist()]
+        want = [expected_batch_value(value, field.type) for value in table[field.name].to_pylist()]
         assert [value.tolist() if hasattr(value, "tolist") else value for value in got] == want, (writer, field)

@@ -370,26 +370,28 @@ class Arguments:
             return self.names[name]
         return self.rng.choice(CHOICES[name]) if name in CHOICES else getattr(self, name)()
 
-    def is_odd(self):
+    def should_be_unusual(self):
         return self.rng.random() < self.oddity
 
-    def number(self, value):
+    def format_number(self, value):
         """Return Python source for `value`, occasionally converted to another type or replaced by an invalid value."""
-        if not self.is_odd():
+        if not self.should_be_unusual():
             return repr(value)
         if self.rng.random() < 0.4:
             return self.rng.choice(WRONG)
         types = ["np.int64", "np.int32", "float"] if isinstance(value, int) else ["np.float64", "np.float32", "int"]
         return f"{self.rng.choice([*types, 'torch.tensor'])}({value})"
 
-    def numbers(self, *values):
+    def format_numbers(self, *values):
         """Return Python source for a tuple of `values`, occasionally with an unusual element, type, length or order."""
         texts = [repr(value) for value in values]
         k = self.rng.randrange(len(values))
-        texts[k] = self.number(values[k])
+        texts[k] = self.format_number(values[k])
         text = f"({', '.join(texts)},)".replace(",)", ")" if len(texts) > 1 else ",)")
         return (
-            self.rng.choice(["list({})", "np.array({})", "{}[1:]", "{}[::-1]"]).format(text) if self.is_odd() else text
+            self.rng.choice(["list({})", "np.array({})", "{}[1:]", "{}[::-1]"]).format(text)
+            if self.should_be_unusual()
+            else text
         )
 
     def uniform(self, low, high):
@@ -406,18 +408,20 @@ class Arguments:
         return self.rng.choice(2 * SIZES + ODD_SIZES)
 
     def plain_mode(self):
-        return self.rng.choice(["None", "'rgb'", "'RGBA'"] if self.is_odd() else ["'RGB'", "'RGB'", "'RGB'", "'L'"])
+        return self.rng.choice(
+            ["None", "'rgb'", "'RGBA'"] if self.should_be_unusual() else ["'RGB'", "'RGB'", "'RGB'", "'L'"]
+        )
 
     def length(self):
         return self.rng.randint(1, 12) if self.rng.random() < 0.08 else self.rng.randint(40, 240)
 
     def side(self):
-        return self.number(self.length())
+        return self.format_number(self.length())
 
     def size(self):
         width = self.width if self.rng.random() < 0.1 else self.length()
         height = self.height if self.rng.random() < 0.1 else self.length()
-        return self.numbers(width, height)
+        return self.format_numbers(width, height)
 
     def corners(self):
         left, top = self.rng.randint(0, self.width // 3), self.rng.randint(0, self.height // 3)
@@ -429,29 +433,29 @@ class Arguments:
         )
 
     def box(self):
-        return self.numbers(*self.corners())
+        return self.format_numbers(*self.corners())
 
     def wide_box(self):
-        return self.numbers(*(edge + self.rng.randint(-50, 50) for edge in self.corners()))
+        return self.format_numbers(*(edge + self.rng.randint(-50, 50) for edge in self.corners()))
 
     def float_box(self):
         inward = zip(self.corners(), [1, 1, -1, -1])
-        return self.numbers(*(edge + sign * self.rng.choice([0.5, self.uniform(0, 1)]) for edge, sign in inward))
+        return self.format_numbers(*(edge + sign * self.rng.choice([0.5, self.uniform(0, 1)]) for edge, sign in inward))
 
     def filter(self):
-        return self.number(self.rng.randrange(6))
+        return self.format_number(self.rng.randrange(6))
 
     def affine_filter(self):
-        return self.number(self.rng.choice([0, 2, 3]))
+        return self.format_number(self.rng.choice([0, 2, 3]))
 
     def transposition(self):
-        return self.number(self.rng.choice([0, 0, *range(7)]))
+        return self.format_number(self.rng.choice([0, 0, *range(7)]))
 
     def gap(self):
-        return self.number(self.rng.choice([1.0, 1.5, 2.0, 3.0]))
+        return self.format_number(self.rng.choice([1.0, 1.5, 2.0, 3.0]))
 
     def angle(self):
-        return self.number(
+        return self.format_number(
             self.rng.choice([0, 90, 180, -90, 360, 45]) if self.rng.random() < 0.3 else self.uniform(-180, 180)
         )
 
@@ -466,49 +470,51 @@ class Arguments:
             (1, 0, 0, 0, 1, round(f)),
             (a, 0, c, 0, e, f),
         ]
-        return self.numbers(*self.rng.choice([*forms, (-a, 0, self.width, 0, e, 0)]))
+        return self.format_numbers(*self.rng.choice([*forms, (-a, 0, self.width, 0, e, 0)]))
 
     def offset(self):
-        return self.number(self.rng.randint(-10, 30))
+        return self.format_number(self.rng.randint(-10, 30))
 
     def small(self):
-        return self.number(self.rng.randint(0, 8))
+        return self.format_number(self.rng.randint(0, 8))
 
     def bits(self):
-        return self.number(self.rng.randint(1, 8))
+        return self.format_number(self.rng.randint(1, 8))
 
     def byte(self):
-        return self.number(self.rng.randrange(256))
+        return self.format_number(self.rng.randrange(256))
 
     def fraction(self):
-        return self.number(self.uniform(0, 1))
+        return self.format_number(self.uniform(0, 1))
 
     def factor(self):
-        return self.number(
+        return self.format_number(
             self.rng.choice([0.0, 1.0, 1, 2, -0.5]) if self.rng.random() < 0.2 else self.uniform(0.1, 1.9)
         )
 
     def radius(self):
-        return self.number(self.rng.choice([0, 1, 2, 25]) if self.rng.random() < 0.2 else self.uniform(0.1, 3))
+        return self.format_number(self.rng.choice([0, 1, 2, 25]) if self.rng.random() < 0.2 else self.uniform(0.1, 3))
 
     def border(self):
         return self.rng.choice(
-            [self.small(), *(self.numbers(*(self.rng.randint(-1, 12) for _ in range(n))) for n in (2, 4))]
+            [self.small(), *(self.format_numbers(*(self.rng.randint(-1, 12) for _ in range(n))) for n in (2, 4))]
         )
 
     def color(self):
         values = [self.rng.randrange(256) for _ in range(self.bands)]
-        return self.rng.choice([self.byte(), "'orange'", "None", self.numbers(*values), self.numbers(*values)])
+        return self.rng.choice(
+            [self.byte(), "'orange'", "None", self.format_numbers(*values), self.format_numbers(*values)]
+        )
 
     def table(self):
         entry = f"(k * {self.rng.randint(1, 9)} + k // 256 * 40) % 256"
-        if self.is_odd():
+        if self.should_be_unusual():
             entry = self.rng.choice(["k * 2 - 100", "k * 0.7", "np.uint8(k % 200)", "None"])
-        return f"[{entry} for k in range({256 * self.bands + self.is_odd()})]"
+        return f"[{entry} for k in range({256 * self.bands + self.should_be_unusual()})]"
 
     def channel_values(self, low, high):
-        count = self.rng.choice([1, 2, 3]) if self.is_odd() else min(self.bands, 4)
-        return f"[{', '.join(self.number(self.uniform(low, high)) for _ in range(count))}]"
+        count = self.rng.choice([1, 2, 3]) if self.should_be_unusual() else min(self.bands, 4)
+        return f"[{', '.join(self.format_number(self.uniform(low, high)) for _ in range(count))}]"
 
     def means(self):
         return self.channel_values(0, 1)
@@ -519,7 +525,7 @@ class Arguments:
     def per_channel(self):
         return f"torch.tensor({self.deviations()}{self.rng.choice(['', '', ', dtype=torch.float64'])}).view(-1, 1, 1)"
 
-    def by_type(self, value):
+    def format_dict_by_class(self, value):
         """Return Python source for a dict that maps tensor classes to `value()`, as v2 transforms accept."""
         keys = self.rng.sample(
             ["tv_tensors.Image", "torch.Tensor", "tv_tensors.Mask", "'others'"], self.rng.randint(2, 4)
@@ -527,10 +533,10 @@ class Arguments:
         return f"{{{', '.join(f'{key}: {value()}' for key in keys)}}}"
 
     def fills(self):
-        return self.by_type(lambda: self.rng.randrange(256))
+        return self.format_dict_by_class(lambda: self.rng.randrange(256))
 
     def dtypes(self):
-        return self.by_type(lambda: self["dtype"])
+        return self.format_dict_by_class(lambda: self["dtype"])
 
     def operand(self):
         return self.rng.choice(

@@ -29,7 +29,7 @@ from torchvision.transforms import v2
 import chain_calls as calls
 from chain_files import encode, picture
 
-MOST_PIXELS = 500_000  # later calls do not use larger images; a corrupt header may claim a huge size
+MAX_PIXELS = 500_000  # later calls do not use larger images; a corrupt header may claim a huge size
 CLASSES = {cls: cls.__name__ for cls in (torch.Tensor, torch.nn.Parameter, tv_tensors.Image, tv_tensors.Mask)}
 
 
@@ -44,15 +44,15 @@ def digest(data):
     return hashlib.sha1(data).hexdigest()[:12]
 
 
-def failure(error):
+def format_error(error):
     return f"{type(error).__name__}: {re.sub('0x[0-9a-fA-F]{6,}', '0x', str(error))}"
 
 
-def outline(value):
+def summarize(value):
     """Return a string that describes `value` for comparison, without reading image or tensor data."""
     if isinstance(value, Image.Image):
         is_file = isinstance(value, ImageFile.ImageFile)
-        return f"image({value.mode}, {value.size}, {value.format}, is_file={is_file}, info={outline(value.info)})"
+        return f"image({value.mode}, {value.size}, {value.format}, is_file={is_file}, info={summarize(value.info)})"
     if isinstance(value, torch.Tensor):
         return f"tensor({tuple(value.shape)}, {value.dtype}, strides={value.stride()}, {CLASSES.get(type(value))})"
     if isinstance(value, np.ndarray):
@@ -61,9 +61,9 @@ def outline(value):
     if isinstance(value, bytes):
         return f"bytes({len(value)}, {digest(value)})"
     if isinstance(value, dict):
-        return outline(list(value.items()))
+        return summarize(list(value.items()))
     if isinstance(value, (list, tuple)):
-        text = ", ".join(map(outline, value))
+        text = ", ".join(map(summarize, value))
         return f"[{text}]" if len(value) < 20 else f"list({len(value)}, {digest(text.encode())})"
     return repr(value) if isinstance(value, (int, float, str, type(None), torch.device, torch.layout)) else "an object"
 
@@ -179,7 +179,9 @@ class Chain:
         self.seed, self.files = seed, files
         self.rng = random.Random(seed)
         self.oddity = self.rng.choice([0, 0, 0.03, 0.15])
-        self.curiosity = self.rng.choice([0, 0, 0.1, 0.35])  # the probability of a call that cannot be deferred
+        self.unknown_call_probability = self.rng.choice(
+            [0, 0, 0.1, 0.35]
+        )  # the probability of a call that cannot be deferred
         self.scope = {**GLOBALS, "path": files.folder.joinpath, "duplicate": self.duplicate}
         self.names = []  # the variable names of live images and tensors, newest last
         self.trace = []
@@ -202,18 +204,18 @@ class Chain:
             warnings.simplefilter("ignore", SyntaxWarning)
             try:
                 exec(source, self.scope)
-                outcome = outline(self.scope[name])
+                outcome = summarize(self.scope[name])
             except Exception as error:
-                outcome, name = failure(error), None
+                outcome, name = format_error(error), None
         if name:
             outcome += "".join(f", is {other}" for other in self.names if self.scope[other] is self.scope[name])
-            self.adopt(name)
+            self.register_result(name)
         for temporary in "image", "tensor":
             self.scope.pop(temporary, None)
-        self.trace.append([source, outcome + "".join(f", warns {failure(each.message)}" for each in caught)])
+        self.trace.append([source, outcome + "".join(f", warns {format_error(each.message)}" for each in caught)])
         return name
 
-    def adopt(self, name):
+    def register_result(self, name):
         """Make the image or tensor in the variable `name` available as an input to later calls.
 
         The items of a short list or tuple are registered separately, under names such as x3_0.
@@ -222,71 +224,71 @@ class Chain:
         if isinstance(value, (list, tuple)) and len(value) <= 5:
             for k, part in enumerate(value):
                 self.scope[f"{name}_{k}"] = part
-                self.adopt(f"{name}_{k}")
-        elif isinstance(value, Image.Image) and value.width * value.height <= MOST_PIXELS:
+                self.register_result(f"{name}_{k}")
+        elif isinstance(value, Image.Image) and value.width * value.height <= MAX_PIXELS:
             self.names.append(name)
-        elif isinstance(value, torch.Tensor) and value.numel() <= MOST_PIXELS:
+        elif isinstance(value, torch.Tensor) and value.numel() <= MAX_PIXELS:
             self.names.append(name)
 
-    def named(self, kind):
+    def variables_of_type(self, kind):
         return [name for name in self.names if isinstance(self.scope[name], kind)]
 
-    def choose(self, templates, x=""):
+    def run_random_call(self, templates, x=""):
         """Run a randomly chosen call from `templates`, using the variable named `x` as its input."""
         value = self.scope.get(x)
         if isinstance(value, Image.Image):
-            about = x, self.rng.choice(self.named(Image.Image)), value.size, len(value.getbands())
+            about = x, self.rng.choice(self.variables_of_type(Image.Image)), value.size, len(value.getbands())
         elif isinstance(value, torch.Tensor):
             bands, height, width = (1, 1, 1, *value.shape)[-3:]
-            about = x, self.rng.choice(self.named(torch.Tensor)), (width, height), bands
+            about = x, self.rng.choice(self.variables_of_type(torch.Tensor)), (width, height), bands
         else:
             about = ()
         return self.call(
             self.rng.choice(templates).format_map(calls.Arguments(self.rng, self.files, self.oddity, *about))
         )
 
-    def forget(self, name):
+    def delete_variable(self, name):
         self.names.remove(name)
         self.call(f"del {name}\nNone")
 
     def step(self):
         rng = self.rng
         if not self.names or rng.random() < 0.03:
-            self.choose(calls.FILE_SOURCES if rng.random() < 0.8 else calls.MEMORY_SOURCES)
+            self.run_random_call(calls.FILE_SOURCES if rng.random() < 0.8 else calls.MEMORY_SOURCES)
             return
         changes = [call for name in calls.SOURCE_CHANGES if name in self.scope for call in calls.SOURCE_CHANGES[name]]
         if changes and rng.random() < 0.2:
-            self.choose(changes)
+            self.run_random_call(changes)
             return
         x = self.names[-1] if rng.random() < 0.75 else rng.choice(self.names)
         is_image = isinstance(self.scope[x], Image.Image)
-        if rng.random() < self.curiosity:
-            x = rng.choice([x, rng.choice(self.named(Image.Image if is_image else torch.Tensor))])
-            self.choose(calls.UNKNOWN_ON_IMAGES if is_image else calls.UNKNOWN_ON_TENSORS, x)
+        if rng.random() < self.unknown_call_probability:
+            x = rng.choice([x, rng.choice(self.variables_of_type(Image.Image if is_image else torch.Tensor))])
+            self.run_random_call(calls.UNKNOWN_ON_IMAGES if is_image else calls.UNKNOWN_ON_TENSORS, x)
         elif is_image:
-            self.choose(
+            self.run_random_call(
                 rng.choices([calls.PILLOW, calls.TORCHVISION, calls.TO_TENSOR, calls.IN_POOL], [6, 2, 2, 0.2])[0], x
             )
         else:
-            self.choose(rng.choices([calls.ARITHMETIC, calls.MOVING, calls.BY_TYPE], [3, 4, 2])[0], x)
+            self.run_random_call(rng.choices([calls.ARITHMETIC, calls.MOVING, calls.BY_TYPE], [3, 4, 2])[0], x)
         if x != self.names[-1] and rng.random() < 0.3:
-            self.forget(x)
+            self.delete_variable(x)
 
-    def results(self):
+    def select_results(self):
         """Return the newest image or tensor and a random subset of the older ones, keyed by variable name.
 
         Images are loaded first, so that they can be pickled.
         """
         chosen = [name for name in self.names if name == self.names[-1] or self.rng.random() < 0.4]
-        if self.rng.random() < self.curiosity:
+        if self.rng.random() < self.unknown_call_probability:
             for name in chosen:
                 self.call(f"pixels({name})")
-        images = self.named(Image.Image)
+        images = self.variables_of_type(Image.Image)
         return {name: self.scope[name] for name in chosen if name not in images or self.call(f"{name}.load()\nNone")}
 
-    def stackable(self, ending):
+    def make_fixed_size_tensor(self, ending):
         """Resize the newest image and convert it to a 3×56×72 tensor with the code template `ending`."""
-        for x in self.named(Image.Image)[-1:]:
+        for x in self.variables_of_type(Image.Image)[-1:]:
             if name := self.call(ending.format(f"{x}.convert('RGB').resize((72, 56), {self.rng.randrange(6)})")):
                 return self.scope[name]
         return self.scope[self.call(ending.format("Image.new('RGB', (72, 56))"))]
@@ -305,7 +307,7 @@ class Chain:
                 if self.rng.random() < 0.01:
                     self.call("ImageFile.LOAD_TRUNCATED_IMAGES ^= True\nNone")
             self.call("(random.random(), torch.rand(1).item())")
-            return self.stackable(ending) if ending else self.results()
+            return self.make_fixed_size_tensor(ending) if ending else self.select_results()
         finally:
             ImageFile.LOAD_TRUNCATED_IMAGES = False
             if "file" in self.scope:

@@ -13,7 +13,7 @@ torch = pytest.importorskip("torch")
 pytest.importorskip("torchvision")
 
 from chain_files import Files
-from chains import PADDING, Chain, add_axis, always_recording, collate_by_type, outline, pixels, script  # noqa: F401
+from chains import PADDING, Chain, add_axis, always_recording, collate_by_type, summarize, pixels, script  # noqa: F401
 
 import shardfeed
 
@@ -31,7 +31,7 @@ ENDINGS = [
 ]
 
 
-class Chains(torch.utils.data.Dataset):
+class RandomProgramDataset(torch.utils.data.Dataset):
     """A Dataset whose item k is the trace and the results of the random program with seed k."""
 
     def __init__(self, files, ending):
@@ -50,14 +50,14 @@ def as_they_are(samples):
     return [trace for trace, _ in samples], [results for _, results in samples]
 
 
-def look(samples):
+def collate_pixel_hashes(samples):
     """Collate samples by hashing their pixels, which forces deferred images to be computed inside collate_fn."""
     return [trace for trace, _ in samples], [
         {name: pixels(value) for name, value in results.items()} for _, results in samples
     ]
 
 
-def stack_and_change(samples):
+def stack_and_mutate(samples):
     """Stack the samples' tensors, then modify an input and the stack in place to expose any shared memory."""
     traces, tensors = as_they_are(samples)
     stack = torch.stack(tensors)
@@ -66,7 +66,7 @@ def stack_and_change(samples):
     return traces, [{"row": row, "sample": tensor} for row, tensor in zip(stack, tensors)]
 
 
-def describe(results, has_strides):
+def describe_results(results, has_strides):
     """Return a [label, description] pair for each value in `results`, covering its type, layout and pixels."""
     lines = []
     for name, value in results.items() if isinstance(results, dict) else [("row", results)]:
@@ -76,17 +76,21 @@ def describe(results, has_strides):
                 if has_strides or not torch.is_tensor(value)
                 else value.clone(memory_format=torch.contiguous_format)
             )
-            value = f"{type(value).__mro__} {outline(shown)} {pixels(value)}"
+            value = f"{type(value).__mro__} {summarize(shown)} {pixels(value)}"
         lines.append([f"# {name} in the batch", value])
     return lines
 
 
-def rows(batches, has_strides):
+def extract_traces(batches, has_strides):
     """Return a list of [source code, outcome] pairs for each sample in `batches`."""
-    return [json.loads(trace) + describe(results, has_strides) for batch in batches for trace, results in zip(*batch)]
+    return [
+        json.loads(trace) + describe_results(results, has_strides)
+        for batch in batches
+        for trace, results in zip(*batch)
+    ]
 
 
-def difference(seed, want, got):
+def format_mismatch(seed, want, got):
     """Format the traces `want` and `got` up to their first mismatch, or return "" if they match."""
     lines = [f"# seed {seed}"]
     for (source, expected), (_, outcome) in zip([*want, ["# the end", ""]], [*got, ["", ""]]):
@@ -96,7 +100,7 @@ def difference(seed, want, got):
     return ""
 
 
-def seeds(case, count):
+def select_seeds(case, count):
     first, _, last = os.environ.get("SHARDFEED_CHAINS", str(count)).rpartition(":")
     return range(int(first), int(last)) if first else range(case * 1_000_000, case * 1_000_000 + int(last))
 
@@ -124,10 +128,10 @@ def repeatable_torch():
     [
         (0, as_they_are, 0, "", 256),
         (1, as_they_are, 1, "pytorch", 64),
-        (2, look, 0, "pytorch", 64),
+        (2, collate_pixel_hashes, 0, "pytorch", 64),
         (3, torch.utils.data.default_collate, 0, "", 96),
         (4, torch.utils.data.default_collate, 1, "", 64),
-        (5, stack_and_change, 0, "", 96),
+        (5, stack_and_mutate, 0, "", 96),
         (6, collate_by_type, 1, "", 96),
     ],
 )
@@ -135,21 +139,21 @@ def test_chains(files, monkeypatch, case, collate, workers, seeding, count):
     """Random chains of image operations behave the same in shardfeed.DataLoader as in plain Python."""
     if seeding:
         monkeypatch.setenv("SHARDFEED_SEEDS", seeding)
-    chosen = seeds(case, count)
+    chosen = select_seeds(case, count)
     differences = []
     native = 0
     for start in range(0, len(chosen), ROWS):
         part = chosen[start : start + ROWS]
-        ending = None if collate in (as_they_are, look) else ENDINGS[part[0] // ROWS % len(ENDINGS)]
-        dataset = Chains(files, ending)
+        ending = None if collate in (as_they_are, collate_pixel_hashes) else ENDINGS[part[0] // ROWS % len(ENDINGS)]
+        dataset = RandomProgramDataset(files, ending)
         plain = [collate([dataset[seed] for seed in part[k : k + BATCH]]) for k in range(0, len(part), BATCH)]
-        want = rows(pickle.loads(pickle.dumps(plain)) if workers else plain, has_strides=not workers)
+        want = extract_traces(pickle.loads(pickle.dumps(plain)) if workers else plain, has_strides=not workers)
         with shardfeed.DataLoader(dataset, BATCH, sampler=part, num_workers=workers, collate_fn=collate) as loader:
             batches = list(loader)
             native += loader.stats()["native"]["samples"]
-        got = rows(batches, has_strides=not workers)
+        got = extract_traces(batches, has_strides=not workers)
         assert len(got) == len(part)
-        differences += filter(None, map(difference, part, want, got))
+        differences += filter(None, map(format_mismatch, part, want, got))
     if differences:
         pytest.fail(
             f"{len(differences)} of {len(chosen)} chains differ:\n\n" + "\n\n".join(differences[:40]), pytrace=False

@@ -28,9 +28,9 @@ from chain_files import encode, picture
 from chains import (  # noqa: F401
     add_axis,
     always_recording,
-    failure,
+    format_error,
     in_thread,
-    outline,
+    summarize,
     overwrite,
     pixels,
     read_memory,
@@ -38,7 +38,7 @@ from chains import (  # noqa: F401
     scripted,
 )
 from PIL import Image, ImageDraw, ImageFilter, ImageOps
-from image_folders import engines, no_warnings  # noqa: F401
+from image_folders import engine_pids, no_warnings  # noqa: F401
 from torch.utils import data
 from torch.utils.dlpack import to_dlpack
 from torchvision import datasets, transforms, tv_tensors
@@ -51,23 +51,23 @@ from shardfeed._imaging.runner import NativeRunner
 
 ROWS, BATCH = 12, 4
 SIZE = 64, 56
-both_readers = pytest.mark.parametrize("workers", [0, 1])
+with_and_without_workers = pytest.mark.parametrize("workers", [0, 1])
 needs_pending_tensors = pytest.mark.skipif(
     not tensors._CAN_DEFER, reason="tensors are computed at once before PyTorch 2.3"
 )
 
 
 @functools.cache
-def file_of(row):
+def make_jpeg_bytes(row):
     return encode(picture(row, (200 + row, 160)), "JPEG")
 
 
-def photo(row):
-    return Image.open(io.BytesIO(file_of(row))).convert("RGB")
+def open_image(row):
+    return Image.open(io.BytesIO(make_jpeg_bytes(row))).convert("RGB")
 
 
 def thumbnail(row):
-    return photo(row).resize(SIZE)
+    return open_image(row).resize(SIZE)
 
 
 def tensor(row):
@@ -91,20 +91,20 @@ class Rows(data.Dataset):
         return self.read(row)
 
 
-def exact(value):
+def snapshot(value):
     """Return a snapshot of a batch that compares equal only if the types, attributes and data are identical."""
     if isinstance(value, torch.Tensor):
         return id(type(value)), value.dtype, value.shape, value.is_inference(), sorted(vars(value)), pixels(value)
     if isinstance(value, Image.Image):
-        return type(value), outline(value), sorted(vars(value)), pixels(value)
+        return type(value), summarize(value), sorted(vars(value)), pixels(value)
     if isinstance(value, (list, tuple)):
-        return type(value), [exact(item) for item in value]
+        return type(value), [snapshot(item) for item in value]
     if isinstance(value, dict) or dataclasses.is_dataclass(value):
-        return type(value), exact(list((value if isinstance(value, dict) else vars(value)).items()))
-    return outline(value) if isinstance(value, numpy.ndarray) else value
+        return type(value), snapshot(list((value if isinstance(value, dict) else vars(value)).items()))
+    return summarize(value) if isinstance(value, numpy.ndarray) else value
 
 
-def compare(make_dataset, workers=0, passes=1, loop=exact, **options):
+def compare_loaders(make_dataset, workers=0, passes=1, loop=snapshot, **options):
     """Check that PyTorch's and shardfeed's DataLoader yield the same batches, and return stats()["native"].
 
     Each loader gets a new Dataset from make_dataset(). `loop` converts each batch to the value that is compared.
@@ -119,7 +119,7 @@ def compare(make_dataset, workers=0, passes=1, loop=exact, **options):
 
 
 def compare_rows(read, workers=0, **options):
-    return compare(lambda: Rows(read), workers, **options)
+    return compare_loaders(lambda: Rows(read), workers, **options)
 
 
 @pytest.fixture
@@ -128,40 +128,40 @@ def requests(monkeypatch):
     calls, compute = [], NativeRunner.compute
     width_of_check = Image.open(io.BytesIO(check.files()[0])).width
 
-    def note(self, fields, buffers):
+    def record_request(self, fields, buffers):
         if fields["Sources"][0]["Width"] != width_of_check:
             calls.append(fields["Sources"])
         return compute(self, fields, buffers)
 
-    monkeypatch.setattr(NativeRunner, "compute", note)
+    monkeypatch.setattr(NativeRunner, "compute", record_request)
     return calls
 
 
 # Datasets that cache images and tensors
 
 
-def look_and_spoil(batch):
-    seen = exact(batch)
+def snapshot_and_zero(batch):
+    seen = snapshot(batch)
     batch.zero_()
     return seen
 
 
-def cached_images():
+def make_image_caching_dataset():
     cached = functools.cache(thumbnail)
     return Rows(lambda row: functional.to_tensor(cached(row)))
 
 
-def cached_tensors():
+def make_tensor_caching_dataset():
     return Rows(functools.cache(tensor))
 
 
-@pytest.mark.parametrize("make_dataset", [cached_images, cached_tensors])
+@pytest.mark.parametrize("make_dataset", [make_image_caching_dataset, make_tensor_caching_dataset])
 @pytest.mark.parametrize("options", [{}, {"workers": 1}, {"workers": 1, "persistent_workers": True}])
-def test_caches_survive_a_loop_that_changes_its_batches(make_dataset, options):
-    assert compare(make_dataset, passes=3, loop=look_and_spoil, **options)["samples"] >= ROWS
+def test_mutating_batches_does_not_corrupt_dataset_cache(make_dataset, options):
+    assert compare_loaders(make_dataset, passes=3, loop=snapshot_and_zero, **options)["samples"] >= ROWS
 
 
-@pytest.mark.parametrize("make_dataset", [cached_images, cached_tensors])
+@pytest.mark.parametrize("make_dataset", [make_image_caching_dataset, make_tensor_caching_dataset])
 def test_cached_files_are_decoded_in_the_first_epoch_only(make_dataset, requests, monkeypatch):
     monkeypatch.setattr("shardfeed._deferred.recording.replay", None)  # fail if Pillow replays any operation
     monkeypatch.setattr("shardfeed._deferred.cost.CostEstimate.has_lost", lambda _: False)
@@ -173,8 +173,8 @@ def test_cached_files_are_decoded_in_the_first_epoch_only(make_dataset, requests
     assert all(source["Depth"] for sources in requests for source in sources)  # only decoded pixels have a depth
 
 
-@both_readers
-def test_a_cached_image_keeps_the_changes_of_each_epoch(workers):
+@with_and_without_workers
+def test_edits_to_cached_image_persist_across_epochs(workers):
     def make_dataset():
         cached = functools.cache(thumbnail)
 
@@ -186,11 +186,11 @@ def test_a_cached_image_keeps_the_changes_of_each_epoch(workers):
 
         return Rows(read)
 
-    assert compare(make_dataset, workers, passes=3, persistent_workers=workers > 0)["samples"] >= ROWS
+    assert compare_loaders(make_dataset, workers, passes=3, persistent_workers=workers > 0)["samples"] >= ROWS
 
 
-@both_readers
-def test_a_collator_may_keep_its_last_stack(workers):
+@with_and_without_workers
+def test_collate_fn_can_reuse_previous_batch(workers):
     last = {}
 
     def mix(samples):
@@ -199,18 +199,20 @@ def test_a_collator_may_keep_its_last_stack(workers):
         last["stack"] = stack
         return mixed
 
-    assert compare_rows(lambda row: (row, tensor(row)), workers, collate_fn=mix, loop=look_and_spoil)["samples"] == ROWS
+    assert (
+        compare_rows(lambda row: (row, tensor(row)), workers, collate_fn=mix, loop=snapshot_and_zero)["samples"] == ROWS
+    )
 
 
-@both_readers
-def test_batches_that_the_loop_keeps_stay_valid(workers):
+@with_and_without_workers
+def test_retained_batches_stay_valid(workers):
     with DataLoader(Rows(tensor), 2, num_workers=workers, persistent_workers=workers > 0) as loader:
         kept = [batch for _ in range(3) for batch in loader]
         assert loader.stats()["native"]["samples"] == 3 * ROWS
-    assert exact(kept) == exact(3 * list(data.DataLoader(Rows(tensor), 2)))
+    assert snapshot(kept) == snapshot(3 * list(data.DataLoader(Rows(tensor), 2)))
 
 
-class Shuffled(data.IterableDataset):
+class ShuffleBufferDataset(data.IterableDataset):
     """An IterableDataset that buffers the results of `read`, shuffles them, and applies `finish` to each."""
 
     def __init__(self, read, finish):
@@ -225,14 +227,19 @@ class Shuffled(data.IterableDataset):
         yield from map(self.finish, buffer)
 
 
-@both_readers
+@with_and_without_workers
 @pytest.mark.parametrize("read, finish", [(thumbnail, functional.to_tensor), (tensor, torch.Tensor.neg_)])
-def test_a_shuffle_buffer(read, finish, workers):
-    assert compare(lambda: Shuffled(read, finish), workers, passes=2, loop=look_and_spoil)["samples"] >= ROWS
+def test_dataset_with_shuffle_buffer_matches_pytorch(read, finish, workers):
+    assert (
+        compare_loaders(lambda: ShuffleBufferDataset(read, finish), workers, passes=2, loop=snapshot_and_zero)[
+            "samples"
+        ]
+        >= ROWS
+    )
 
 
 @pytest.mark.parametrize("error", [ValueError, KeyboardInterrupt])
-def test_what_was_kept_before_an_error_is_valid(error):
+def test_retained_images_stay_valid_after_exception(error):
     kept = []
 
     def read(row):
@@ -243,25 +250,25 @@ def test_what_was_kept_before_an_error_is_valid(error):
     with DataLoader(Rows(read), BATCH) as loader, pytest.raises(error):
         list(loader)
     assert list(map(pixels, kept)) == [pixels(thumbnail(0)), pixels(tensor(0))]
-    assert not is_deferred(photo(0))
+    assert not is_deferred(open_image(0))
 
 
 # Batch contents
 
 
-def several_views(row):
-    image = photo(row)
+def make_three_crops(row):
+    image = open_image(row)
     return [functional.to_tensor(image.crop((k, 2 * k, 150, 140)).resize(SIZE)) for k in range(3)]
 
 
-@both_readers
-def test_several_views(workers):
-    assert compare_rows(several_views, workers)["samples"] == ROWS
+@with_and_without_workers
+def test_multiple_crops_match_pytorch(workers):
+    assert compare_rows(make_three_crops, workers)["samples"] == ROWS
 
 
 @needs_pending_tensors
-def test_the_views_of_a_photo_share_one_source(requests):
-    compare_rows(several_views)
+def test_crops_of_one_image_share_one_source(requests):
+    compare_rows(make_three_crops)
     assert [[len(source["Results"]) for source in sources] for sources in requests] == [[3] * BATCH] * (ROWS // BATCH)
 
 
@@ -276,12 +283,12 @@ class Pair(NamedTuple):
     second: Any
 
 
-def nested(row):
+def make_nested_sample(row):
     shared = tensor(row)
     return {"pair": Pair(shared, shared), "list": [functional.pil_to_tensor(thumbnail(row).convert("L"))], "row": row}
 
 
-def in_dataclass(row):
+def make_dataclass_sample(row):
     return Sample(thumbnail(row), v2.ToImage()(thumbnail(row)))
 
 
@@ -289,16 +296,16 @@ def stack_in_dataclass(samples):
     return Sample([sample.image for sample in samples], torch.stack([sample.tensor for sample in samples]))
 
 
-@both_readers
+@with_and_without_workers
 @pytest.mark.parametrize(
     "read, options",
     [
-        (nested, {}),
-        (nested, {"batch_size": None}),
-        (nested, {"collate_fn": list}),
-        (in_dataclass, {"batch_size": None}),
-        (in_dataclass, {"collate_fn": list}),
-        (in_dataclass, {"collate_fn": stack_in_dataclass}),
+        (make_nested_sample, {}),
+        (make_nested_sample, {"batch_size": None}),
+        (make_nested_sample, {"collate_fn": list}),
+        (make_dataclass_sample, {"batch_size": None}),
+        (make_dataclass_sample, {"collate_fn": list}),
+        (make_dataclass_sample, {"collate_fn": stack_in_dataclass}),
         (tensor, {"collate_fn": torch.cat}),
         (tensor, {"collate_fn": numpy.stack}),
         (tensor, {"collate_fn": functools.partial(torch.stack, dim=1)}),
@@ -309,14 +316,14 @@ def test_batches_have_ordinary_types(read, options, workers):
     assert compare_rows(read, workers, **options)["samples"] == ROWS
 
 
-def test_the_default_collator_raises_its_own_errors():
-    for read in thumbnail, lambda row: functional.to_tensor(photo(row)):
+def test_default_collate_errors_match_pytorch():
+    for read in thumbnail, lambda row: functional.to_tensor(open_image(row)):
         errors = []
         for kind in data.DataLoader, DataLoader:
             loader = kind(Rows(read), BATCH)
             with pytest.raises((TypeError, RuntimeError)) as caught:
                 list(loader)
-            errors.append(failure(caught.value))
+            errors.append(format_error(caught.value))
         assert errors[1].startswith(errors[0])
         assert loader.stats()["native"]["samples"]
 
@@ -324,7 +331,7 @@ def test_the_default_collator_raises_its_own_errors():
 # Operations that cannot be deferred
 
 
-def compare_use(make, use):
+def check_operation(make, use):
     """Check that `use` has the same result and side effects on a deferred image or tensor as on an ordinary one."""
     deferred = []
 
@@ -333,7 +340,7 @@ def compare_use(make, use):
         deferred.append(is_deferred(value))
         return use(value), value
 
-    compare(lambda: Rows(read, 2), collate_fn=list)
+    compare_loaders(lambda: Rows(read, 2), collate_fn=list)
     assert deferred == [False, False, True, True], "only shardfeed's loader, which runs second, should defer its rows"
 
 
@@ -353,11 +360,11 @@ IMAGE_USES = {
 
 
 @pytest.mark.parametrize("use", IMAGE_USES)
-def test_unknown_uses_of_images(use):
-    compare_use(thumbnail, IMAGE_USES[use])
+def test_non_deferrable_image_operations_match_pillow(use):
+    check_operation(thumbnail, IMAGE_USES[use])
 
 
-def saved_and_loaded(value):
+def save_and_load(value):
     file = io.BytesIO()
     torch.save(value, file)
     assert b"shardfeed" not in file.getvalue()
@@ -367,7 +374,7 @@ def saved_and_loaded(value):
 TENSOR_USES = {
     "pickle": repickle,
     "pickle of a stack": lambda value: repickle(torch.stack([value, value])),
-    "torch.save": saved_and_loaded,
+    "torch.save": save_and_load,
     "data_ptr": read_memory,
     "from_dlpack": lambda value: torch.from_dlpack(value).add_(1),
     "numpy": lambda value: value.numpy().fill(3),
@@ -392,12 +399,12 @@ TENSOR_USES = {
 
 @needs_pending_tensors
 @pytest.mark.parametrize("use", TENSOR_USES)
-def test_unknown_uses_of_tensors(use):
-    compare_use(tensor, TENSOR_USES[use])
+def test_non_deferrable_tensor_operations_match_pytorch(use):
+    check_operation(tensor, TENSOR_USES[use])
 
 
-@both_readers
-def test_operands_that_print_alike_give_their_own_results(workers):
+@with_and_without_workers
+def test_operands_with_same_repr_are_not_confused(workers):
     def read(row):
         operand = torch.tensor([0.5, 0.4, 0.3]) + row * 1e-6
         return tensor(row) * operand.view(3, 1, 1), functional.normalize(tensor(row), operand, [0.2])
@@ -406,16 +413,16 @@ def test_operands_that_print_alike_give_their_own_results(workers):
 
 
 @needs_pending_tensors
-def test_a_stack_keeps_the_class_of_tv_tensors_on_request():
+def test_stack_honors_tv_tensors_return_type():
     def stack(image):
         with tv_tensors.set_return_type("TVTensor"):
             return torch.stack([image, image])
 
-    compare_use(lambda row: v2.ToImage()(thumbnail(row)), stack)
+    check_operation(lambda row: v2.ToImage()(thumbnail(row)), stack)
 
 
 @needs_pending_tensors
-def test_a_compiled_function():
+def test_torch_compile_in_dataset_stops_deferring():
     """Calling a torch.compile function in the Dataset returns correct results, and stops further deferring.
 
     Compilation runs in a worker, because compiling in this process would break autograd in later tests' forks.
@@ -426,7 +433,7 @@ def test_a_compiled_function():
     assert "torch.compile" in stats["reason"]
 
 
-def test_a_programs_own_class_of_tensors():
+def test_custom_tensor_subclass_matches_pytorch():
     def run():
         class Own(torch.Tensor):
             pass
@@ -438,12 +445,12 @@ def test_a_programs_own_class_of_tensors():
 
 
 @pytest.mark.skipif(torch.__version__ < "2.15", reason="older versions may ask for the memory before the device")
-def test_an_extension_gets_the_values():
-    compare_use(tensor, lambda value: torch.from_dlpack(to_dlpack(value)).add_(1))
+def test_to_dlpack_exports_computed_values():
+    check_operation(tensor, lambda value: torch.from_dlpack(to_dlpack(value)).add_(1))
 
 
 @needs_pending_tensors
-def test_code_that_takes_the_memory_unnoticed_gets_an_error_with_advice():
+def test_assigning_pending_tensor_to_data_raises_with_advice():
     def read(row):
         other = torch.zeros(1)
         other.data = tensor(row)
@@ -453,7 +460,7 @@ def test_code_that_takes_the_memory_unnoticed_gets_an_error_with_advice():
         list(loader)
 
 
-@both_readers
+@with_and_without_workers
 @pytest.mark.parametrize(
     "transform",
     [
@@ -462,28 +469,29 @@ def test_code_that_takes_the_memory_unnoticed_gets_an_error_with_advice():
         lambda image, mask: (tv_tensors.wrap(mask + 1, like=image), mask),
     ],
 )
-def test_v2_finds_the_class_of_an_image(transform, workers):
+def test_v2_transforms_dispatch_on_image_class(transform, workers):
     def read(row):
         return transform(v2.ToImage()(thumbnail(row)), tv_tensors.Mask(torch.ones(SIZE[::-1], dtype=torch.uint8)))
 
     assert (
-        compare(lambda: Rows(lambda row: (read(row), tensor(row)), BATCH), workers, collate_fn=list)["samples"] == BATCH
+        compare_loaders(lambda: Rows(lambda row: (read(row), tensor(row)), BATCH), workers, collate_fn=list)["samples"]
+        == BATCH
     )
 
 
 @needs_pending_tensors
-def test_an_old_stray_is_found():
+def test_stray_pending_subclass_is_found_after_gc():
     def read(row):
         stray = torch.ones(2).as_subclass(type(tensor(row)))
         gc.collect()  # moves the tensor to the garbage collector's oldest generation
         return stray, tensor(row)
 
     # Only the first sample is processed natively, because deferring then pauses.
-    assert compare(lambda: Rows(read, 2), batch_size=1, collate_fn=list)["samples"] == 1
+    assert compare_loaders(lambda: Rows(read, 2), batch_size=1, collate_fn=list)["samples"] == 1
 
 
-@both_readers
-def test_the_default_collator_finds_the_class_of_an_image(workers, monkeypatch):
+@with_and_without_workers
+def test_default_collate_dispatches_on_image_class(workers, monkeypatch):
     monkeypatch.setitem(
         data._utils.collate.default_collate_fn_map, tv_tensors.Image, lambda batch, collate_fn_map: list(batch)
     )
@@ -496,12 +504,12 @@ def test_a_tv_image_stays_pending():
     assert compare_rows(lambda row: steps(thumbnail(row)))["reason"] == ""
 
 
-def test_a_transformed_image_has_the_info_from_before_loading():
+def test_rotated_webp_image_info_matches_pillow():
     file = encode(picture(0, (200, 160)), "WEBP")
     assert compare_rows(lambda row: Image.open(io.BytesIO(file)).rotate(10), collate_fn=list)["samples"] == ROWS
 
 
-@both_readers
+@with_and_without_workers
 @pytest.mark.parametrize(
     "rest",
     [
@@ -519,14 +527,14 @@ def test_a_transformed_image_has_the_info_from_before_loading():
         ],
     ],
 )
-def test_v2_transforms_after_to_image(rest, workers):
+def test_v2_transforms_after_to_image_match_pytorch(rest, workers):
     transform = v2.Compose([v2.ToImage(), *rest])
     assert compare_rows(lambda row: transform(thumbnail(row)), workers, collate_fn=list)["samples"] == ROWS
 
 
 @pytest.mark.parametrize("place", ["loop", "dataset", "collator"])
 @pytest.mark.parametrize("collate", [data.default_collate, list])
-def test_inference_mode(place, collate):
+def test_inference_mode_matches_pytorch(place, collate):
     read = torch.inference_mode()(tensor) if place == "dataset" else tensor
     join = torch.inference_mode()(lambda samples: collate(samples)) if place == "collator" else collate
     with torch.inference_mode(place == "loop"):
@@ -537,10 +545,10 @@ def test_inference_mode(place, collate):
 
 
 @pytest.mark.parametrize("change", [overwrite, os.remove])
-def test_a_file_changes_after_the_call(change, tmp_path):
+def test_changing_source_file_does_not_affect_deferred_image(change, tmp_path):
     def read(row):
         path = tmp_path / "photo.jpg"
-        path.write_bytes(file_of(row))
+        path.write_bytes(make_jpeg_bytes(row))
         with Image.open(path) as image:
             result = image.resize(SIZE)
         change(path)
@@ -549,15 +557,15 @@ def test_a_file_changes_after_the_call(change, tmp_path):
     assert compare_rows(read)["samples"] == ROWS
 
 
-def test_memory_changes_after_the_call():
+def test_changing_source_buffer_does_not_affect_deferred_image():
     def read(row):
-        file = io.BytesIO(file_of(row))
+        file = io.BytesIO(make_jpeg_bytes(row))
         array = numpy.array(picture(row, (300, 200), "L"))
         results = [
             image.resize((150, 150)) for image in (Image.open(file), Image.fromarray(array))
         ]  # Image.fromarray shares memory with a grayscale array
         deferred.append(all(map(is_deferred, results)))
-        file.getbuffer()[:] = bytes(len(file_of(row)))
+        file.getbuffer()[:] = bytes(len(make_jpeg_bytes(row)))
         file.close()
         array[:] = 0
         return results
@@ -567,17 +575,17 @@ def test_memory_changes_after_the_call():
     assert deferred == [False] * ROWS + [True] * ROWS, "only shardfeed's loader, which runs second, should defer"
 
 
-def test_the_position_of_a_file_after_loading():
+def test_file_offset_after_loading_matches_pillow():
     def read(row):
-        file = io.BytesIO(file_of(row) + bytes(row % 2 * 200_000))
+        file = io.BytesIO(make_jpeg_bytes(row) + bytes(row % 2 * 200_000))
         return functional.to_tensor(Image.open(file).resize(SIZE)), file.tell()
 
     assert compare_rows(read)["samples"] == ROWS
 
 
-@both_readers
-def test_a_datasets_own_try_catches_damaged_files(workers):
-    whole = file_of(0)
+@with_and_without_workers
+def test_dataset_can_catch_errors_from_corrupt_files(workers):
+    whole = make_jpeg_bytes(0)
     scan = whole.index(b"\xff\xda")
     damaged = [
         b"",
@@ -591,11 +599,11 @@ def test_a_datasets_own_try_catches_damaged_files(workers):
     def read(row):
         stage = "open"
         try:
-            image = Image.open(io.BytesIO(file_of(row) if row % 2 else damaged[row // 2]))
+            image = Image.open(io.BytesIO(make_jpeg_bytes(row) if row % 2 else damaged[row // 2]))
             stage = "convert"
             image = image.convert("RGB")
         except OSError as error:
-            return tensor(0), f"{stage}: {failure(error)}"
+            return tensor(0), f"{stage}: {format_error(error)}"
         return functional.to_tensor(image.resize(SIZE)), ""
 
     assert [read(row)[1].partition(":")[0] for row in range(0, 10, 2)] == [
@@ -611,26 +619,26 @@ def test_a_datasets_own_try_catches_damaged_files(workers):
 # Threads and processes
 
 
-@both_readers
-def test_a_dataset_with_a_thread_pool(workers, monkeypatch):
+@with_and_without_workers
+def test_dataset_with_thread_pool_matches_pytorch(workers, monkeypatch):
     monkeypatch.setattr("shardfeed._deferred.cost.CostEstimate.has_lost", lambda _: False)
 
     def read(row):
-        image = photo(row)
+        image = open_image(row)
         with ThreadPoolExecutor(3) as pool:
             views = list(pool.map(lambda side: functional.to_tensor(image.resize((side, side))), [50, 60, 70]))
-            return views, functional.to_tensor(pool.submit(photo, row).result().resize(SIZE)), tensor(row)
+            return views, functional.to_tensor(pool.submit(open_image, row).result().resize(SIZE)), tensor(row)
 
     assert compare_rows(read, workers)["samples"] == ROWS
 
 
 @pytest.mark.parametrize("convert", [lambda tile: tile, functional.to_tensor])
-def test_threads_decode_and_resize_a_photo_once(convert, monkeypatch):
+def test_threads_decode_and_resize_shared_image_once(convert, monkeypatch):
     calls = []
     decode, resize = specs.decode, specs._IN_PILLOW["resize"]
 
     def read(row):
-        image = photo(row).resize((180, 180))
+        image = open_image(row).resize((180, 180))
         tiles = [convert(image.crop((left, 0, left + 20, 20))) for left in range(24)]
         del image
         with monkeypatch.context() as patch, ThreadPoolExecutor(3) as pool:
@@ -638,7 +646,7 @@ def test_threads_decode_and_resize_a_photo_once(convert, monkeypatch):
             patch.setitem(specs._IN_PILLOW, "resize", lambda *args: calls.append("resize") or resize(*args))
             return list(pool.map(numpy.asarray, tiles))
 
-    stats = compare(lambda: Rows(read, 1), batch_size=1, collate_fn=list)
+    stats = compare_loaders(lambda: Rows(read, 1), batch_size=1, collate_fn=list)
     if tensors._CAN_DEFER or convert is not functional.to_tensor:
         assert calls == ["decode", "resize"]
         assert "in another thread (1 times)" in stats["reason"]
@@ -654,7 +662,7 @@ def test_replayed_copies_share_no_pixels():
     compare_rows(read, collate_fn=list)
 
 
-def test_a_replay_keeps_only_the_images_at_which_chains_part(monkeypatch):
+def test_replay_keeps_intermediates_only_at_branch_points(monkeypatch):
     made, alive = [], []
 
     def transpose(image, method):
@@ -665,13 +673,13 @@ def test_a_replay_keeps_only_the_images_at_which_chains_part(monkeypatch):
     monkeypatch.setitem(specs._IN_PILLOW, "transpose", transpose)
     chains = [[0, 1, 2, 3, 4], [0, 1, 5], [0, 1], [6], [0, 1, 5]]
     operations = [tuple(specs.ImageOperation("transpose", (method,)) for method in chain) for chain in chains]
-    got = list(map(pixels, specs.replay(specs.SourceImage(file_of(0), "RGB", (200, 160)), operations)))
-    assert got == [pixels(functools.reduce(Image.Image.transpose, chain, photo(0))) for chain in chains]
+    got = list(map(pixels, specs.replay(specs.SourceImage(make_jpeg_bytes(0), "RGB", (200, 160)), operations)))
+    assert got == [pixels(functools.reduce(Image.Image.transpose, chain, open_image(0))) for chain in chains]
     assert alive[:5] == [0, 1, 1, 2, 2]
     assert len(alive) == 7
 
 
-def compile_beside_a_batch():
+def count_recompilations_during_batch():
     """Call torch.compile functions from a second thread while the loader is building a batch.
 
     Return how many graphs were recompiled for Normalize, and the number of natively processed samples.
@@ -703,17 +711,17 @@ def compile_beside_a_batch():
         return counts[0], loader.stats()["native"]["samples"]
 
 
-def test_a_compiled_model_in_another_thread():
+def test_compiled_model_in_other_thread_is_not_recompiled():
     """Loading a batch does not make a compiled module in another thread recompile.
 
     Compilation runs in a child process, because compiling in this process would break autograd in later tests'
     forks.
     """
     with multiprocessing.get_context("fork").Pool(1, torch.set_num_threads, [1]) as pool:
-        assert pool.apply(compile_beside_a_batch) == (0, 1)
+        assert pool.apply(count_recompilations_during_batch) == (0, 1)
 
 
-def test_a_fork_keeps_its_images_while_the_parent_goes_on():
+def test_images_stay_valid_in_fork_while_parent_continues():
     context = multiprocessing.get_context("fork")
     ours, theirs = context.Pipe()
     children = []
@@ -740,7 +748,7 @@ def test_a_fork_keeps_its_images_while_the_parent_goes_on():
         return values
 
     with DataLoader(Rows(read), 1, collate_fn=list) as loader:
-        assert exact(list(loader)) == exact([[values_of(row)] for row in range(ROWS)])
+        assert snapshot(list(loader)) == snapshot([[values_of(row)] for row in range(ROWS)])
         ours.send("look now")
         assert ours.poll(60)
     children[0].join()
@@ -749,26 +757,26 @@ def test_a_fork_keeps_its_images_while_the_parent_goes_on():
 
 @pytest.mark.parametrize("kind", [data.DataLoader, DataLoader])
 @pytest.mark.parametrize("workers", [0, 1])
-def test_a_dataset_reads_another_loader(kind, workers):
+def test_dataset_can_iterate_nested_loader(kind, workers):
     def read(row):
         image = thumbnail(row)
         inner = Rows(lambda k: tensor(k) + functional.to_tensor(image), 2)
         return list(kind(inner, 2, num_workers=workers)), tensor(row)
 
-    assert compare(lambda: Rows(read, 2))["samples"] == 2
+    assert compare_loaders(lambda: Rows(read, 2))["samples"] == 2
 
 
-def test_two_threads_read_their_own_loaders():
+def test_two_threads_can_run_separate_loaders():
     def read_all(_):
         with DataLoader(Rows(tensor), 2) as loader:
-            return exact(list(loader)), loader.stats()["native"]["samples"]
+            return snapshot(list(loader)), loader.stats()["native"]["samples"]
 
     with ThreadPoolExecutor(2) as pool, pytest.MonkeyPatch.context() as patch:
         patch.setenv("SHARDFEED_SEEDS", "pytorch")
-        assert list(pool.map(read_all, range(2))) == [(exact(list(data.DataLoader(Rows(tensor), 2))), ROWS)] * 2
+        assert list(pool.map(read_all, range(2))) == [(snapshot(list(data.DataLoader(Rows(tensor), 2))), ROWS)] * 2
 
 
-def test_other_threads_and_the_loop_have_plain_pillow():
+def test_other_threads_and_training_loop_see_plain_pillow():
     def functions():
         return [
             (each, each.__code__, dict(vars(each)))
@@ -790,20 +798,20 @@ def test_other_threads_and_the_loop_have_plain_pillow():
             assert functions() == before
 
 
-def test_a_spawned_worker():
+def test_spawned_worker_defers_images():
     with DataLoader(Rows(tensor), BATCH, num_workers=1, multiprocessing_context="spawn") as loader:
-        assert exact(list(loader)) == exact(list(data.DataLoader(Rows(tensor), BATCH)))
+        assert snapshot(list(loader)) == snapshot(list(data.DataLoader(Rows(tensor), BATCH)))
         # The always_recording fixture does not affect a spawned worker, so the worker may pause deferring.
         assert loader.stats()["native"]["samples"] >= BATCH
 
 
-def test_a_killed_process_starts_again():
-    others, killed = set(engines()), []
+def test_killed_go_process_is_restarted():
+    others, killed = set(engine_pids()), []
 
     def read(row):
         value = tensor(row)
         if row % BATCH == 2:
-            for engine in set(engines()) - others:
+            for engine in set(engine_pids()) - others:
                 os.kill(engine, signal.SIGKILL)
                 killed.append(engine)
         return value
@@ -815,60 +823,60 @@ def test_a_killed_process_starts_again():
 # Falling back to Python
 
 
-def assert_python_runs(reason):
-    stats = compare_rows(lambda row: (tensor(row), is_deferred(photo(row))))
+def assert_falls_back_to_python(reason):
+    stats = compare_rows(lambda row: (tensor(row), is_deferred(open_image(row))))
     assert (stats["samples"], stats["python_samples"]) == (0, ROWS)
     assert reason in stats["reason"]
 
 
-def test_the_switch(monkeypatch):
+def test_environment_variable_disables_deferring(monkeypatch):
     monkeypatch.setenv("SHARDFEED_NATIVE", "0")
-    assert_python_runs("SHARDFEED_NATIVE is 0")
+    assert_falls_back_to_python("SHARDFEED_NATIVE is 0")
 
 
 @pytest.mark.parametrize(
     "owner, name", [(Image.Image, "resize"), (Image.Image, "_new"), (ImageOps, "expand"), (functional, "to_tensor")]
 )
-def test_a_patched_function(owner, name, monkeypatch):
+def test_monkeypatched_function_disables_deferring(owner, name, monkeypatch):
     assert compare_rows(tensor)["samples"] == ROWS
     original = getattr(owner, name)
     monkeypatch.setattr(owner, name, functools.wraps(original)(lambda *args, **kwargs: original(*args, **kwargs)))
-    assert_python_runs(f"{name} is patched")
+    assert_falls_back_to_python(f"{name} is patched")
 
 
-def test_a_patch_between_two_passes(monkeypatch):
+def test_monkeypatch_between_epochs_takes_effect(monkeypatch):
     dataset = Rows(lambda row: functional.to_tensor(thumbnail(row).filter(ImageFilter.GaussianBlur(2))))
     with DataLoader(dataset, BATCH) as loader:
-        blurred = exact(list(loader))
+        blurred = snapshot(list(loader))
         monkeypatch.setattr(ImageFilter.GaussianBlur, "filter", lambda self, core: core.copy())
-        assert exact(list(loader)) == exact(list(data.DataLoader(dataset, BATCH))) != blurred
+        assert snapshot(list(loader)) == snapshot(list(data.DataLoader(dataset, BATCH))) != blurred
         assert loader.stats()["native"]["samples"] == ROWS
 
 
-def test_a_failed_self_check(monkeypatch):
+def test_failed_self_check_warns_and_disables_deferring(monkeypatch):
     monkeypatch.setattr(
         check, "_pillow_calls", lambda: {"a trial": lambda image: image.rotate(90 if is_deferred(image) else 180)}
     )
     with pytest.warns(UserWarning, match="the native results do not match.*a trial") as caught:
-        assert_python_runs("a trial")
+        assert_falls_back_to_python("a trial")
     assert len(caught) == 1
 
 
-def test_pillow_replays_if_go_is_gone(monkeypatch):
+def test_falls_back_to_pillow_if_go_is_unavailable(monkeypatch):
     replayed = []
     monkeypatch.setattr(NativeRunner, "compute", lambda *_: None)
     decode = specs.decode
     monkeypatch.setattr(specs, "decode", lambda source: replayed.append(source.size) or decode(source))
-    assert compare_rows(nested)["samples"] == 0
+    assert compare_rows(make_nested_sample)["samples"] == 0
     assert (200, 160) in replayed
 
 
 # Statistics
 
 
-@both_readers
-def test_the_statistics_have_the_share(workers):
-    progressive = encode(photo(0), "JPEG", progressive=True)
+@with_and_without_workers
+def test_stats_count_native_and_python_samples(workers):
+    progressive = encode(open_image(0), "JPEG", progressive=True)
     stats = compare_rows(
         lambda row: thumbnail(row) if row % BATCH else Image.open(io.BytesIO(progressive)).crop((0, 0, 9, 9)),
         workers,
@@ -878,7 +886,7 @@ def test_the_statistics_have_the_share(workers):
     assert "progressive" in stats["refused"]
 
 
-@both_readers
+@with_and_without_workers
 @pytest.mark.parametrize(
     "read, call",
     [
@@ -892,54 +900,56 @@ def test_the_statistics_have_the_share(workers):
         ),
     ],
 )
-def test_the_statistics_name_the_forcing_call(read, call, workers):
+def test_stats_name_call_that_forced_computation(read, call, workers):
     assert f"{call} ({ROWS} times)" in compare_rows(read, workers)["reason"]
 
 
-def test_the_statistics_of_a_dataset_without_images():
+def test_stats_report_dataset_without_images():
     stats = compare_rows(str)
     assert (stats["samples"], stats["python_samples"]) == (0, ROWS)
     assert "does not call any Pillow" in stats["reason"]
 
 
 @pytest.mark.parametrize("format, mode", [("PNG", "RGB"), ("WEBP", "RGB"), ("JPEG", "CMYK")])
-def test_the_statistics_say_that_pillow_has_decoded_a_file(format, mode):
-    file = encode(photo(0).convert(mode), format)
+def test_stats_report_files_decoded_by_pillow(format, mode):
+    file = encode(open_image(0).convert(mode), format)
     stats = compare_rows(lambda row: Image.open(io.BytesIO(file)).convert("RGB").resize(SIZE), collate_fn=list)
     assert "Pillow decoded it" in stats["refused"]
 
 
-def test_the_statistics_of_cheap_calls():
+def test_stats_report_calls_too_cheap_to_defer():
     assert "too cheap" in compare_rows(lambda row: Image.new("RGB", (9, 9)).transpose(0), collate_fn=list)["reason"]
 
 
-class Batches(data.IterableDataset):
+class PrebatchedDataset(data.IterableDataset):
     def __iter__(self):
         for _ in range(3):
             yield torch.stack([tensor(row) for row in range(BATCH)])
 
 
-@both_readers
-def test_the_end_of_a_stream_starts_no_pause(workers):
-    stats = compare(Batches, workers, passes=3, batch_size=None, persistent_workers=workers > 0)
+@with_and_without_workers
+def test_end_of_iterable_dataset_does_not_pause_deferring(workers):
+    stats = compare_loaders(PrebatchedDataset, workers, passes=3, batch_size=None, persistent_workers=workers > 0)
     assert (stats["samples"], stats["python_samples"]) == (9, 0)
     assert "does not call any Pillow" not in stats["reason"]
 
 
-def test_the_statistics_of_a_cached_dataset_are_true():
-    stats = compare(cached_tensors, passes=2, workers=1, persistent_workers=True)
+def test_stats_report_partial_deferring_for_cached_dataset():
+    stats = compare_loaders(make_tensor_caching_dataset, passes=2, workers=1, persistent_workers=True)
     assert "only some batches" in stats["reason"]
 
 
 @needs_pending_tensors
-def test_a_deferred_transform_isnt_said_to_run_in_python(tmp_path):
+def test_stats_count_deferred_transform_as_native(tmp_path):
     (tmp_path / "cats").mkdir()
-    (tmp_path / "cats" / "0.jpg").write_bytes(file_of(0))
-    stats = compare(lambda: datasets.ImageFolder(tmp_path, lambda image: functional.to_tensor(image.resize(SIZE))))
+    (tmp_path / "cats" / "0.jpg").write_bytes(make_jpeg_bytes(0))
+    stats = compare_loaders(
+        lambda: datasets.ImageFolder(tmp_path, lambda image: functional.to_tensor(image.resize(SIZE)))
+    )
     assert (stats["samples"], stats["python_samples"], stats["reason"]) == (1, 0, "")
 
 
-def test_the_statistics_are_printed(monkeypatch, capfd):
+def test_environment_variable_prints_stats(monkeypatch, capfd):
     monkeypatch.setenv("SHARDFEED_STATS", "1")
     compare_rows(lambda row: numpy.array(thumbnail(row)))
     printed = capfd.readouterr().err
@@ -947,33 +957,35 @@ def test_the_statistics_are_printed(monkeypatch, capfd):
     assert "numpy.asarray" in printed
 
 
-def test_recording_pauses_while_it_gains_nothing():
+def test_deferring_backs_off_while_rows_have_no_images():
     def read(row):
         if thread.recording is not None:
             recorded.append(row)
-        return row if row < 12 else photo(0)
+        return row if row < 12 else open_image(0)
 
     recorded = []
-    compare(lambda: Rows(read, 22), batch_size=1, collate_fn=list)
+    compare_loaders(lambda: Rows(read, 22), batch_size=1, collate_fn=list)
     assert recorded == [0, 2, 5, 10, 19, 20, 21]
 
 
-def test_many_kept_images_are_computed_in_groups(monkeypatch, requests):
-    width, height = photo(0).size
+def test_large_image_list_is_split_across_requests(monkeypatch, requests):
+    width, height = open_image(0).size
     monkeypatch.setattr(recording, "_MOST_IN_CALL", 2 * 4 * width * height)
     assert (
-        compare(lambda: Rows(lambda row: photo(row).resize((width, height + 1)), 6), batch_size=6, collate_fn=list)[
-            "samples"
-        ]
+        compare_loaders(
+            lambda: Rows(lambda row: open_image(row).resize((width, height + 1)), 6), batch_size=6, collate_fn=list
+        )["samples"]
         == 6
     )
     assert list(map(len, requests)) == [2, 2, 2]
 
 
 @needs_pending_tensors
-@pytest.mark.parametrize("read, collate", [(tensor, None), (thumbnail, list), (nested, None), (in_dataclass, list)])
-def test_few_files_wait_for_go(read, collate, monkeypatch):
-    size = max(len(file_of(row)) for row in range(ROWS))
+@pytest.mark.parametrize(
+    "read, collate", [(tensor, None), (thumbnail, list), (make_nested_sample, None), (make_dataclass_sample, list)]
+)
+def test_memory_held_by_deferred_files_is_bounded(read, collate, monkeypatch):
+    size = max(len(make_jpeg_bytes(row)) for row in range(ROWS))
     monkeypatch.setattr(recording, "_MOST_WAITING", 3 * size)
     alive, sizes = weakref.WeakSet(), []
     source = specs.SourceImage
@@ -988,20 +1000,20 @@ def test_few_files_wait_for_go(read, collate, monkeypatch):
 
 
 @needs_pending_tensors
-def test_pillow_replays_what_any_call_refuses(monkeypatch):
+def test_falls_back_to_pillow_if_split_requests_fail(monkeypatch):
     monkeypatch.setattr(recording, "_MOST_IN_CALL", 1)
     monkeypatch.setattr(NativeRunner, "compute", lambda *_: None)
     assert compare_rows(tensor)["samples"] == 0
 
 
-def test_pillow_makes_room_if_go_is_gone(monkeypatch):
+def test_falls_back_to_pillow_at_memory_limit_without_go(monkeypatch):
     monkeypatch.setattr(recording, "_MOST_WAITING", 1)
     monkeypatch.setattr(NativeRunner, "compute", lambda *_: None)
-    assert compare_rows(nested)["samples"] == 0
+    assert compare_rows(make_nested_sample)["samples"] == 0
 
 
 @needs_pending_tensors
-def test_large_files_add_little_to_the_peak_of_memory(tmp_path):
+def test_large_files_add_little_to_peak_memory(tmp_path):
     Image.fromarray(numpy.random.default_rng(0).integers(0, 255, (1200, 1600, 3), "uint8")).save(
         tmp_path / "large.jpg", quality=100, subsampling=0
     )
@@ -1023,24 +1035,24 @@ def test_large_files_add_little_to_the_peak_of_memory(tmp_path):
 
 
 @needs_pending_tensors
-def test_the_files_of_a_stack_go_in_several_calls(monkeypatch, requests):
-    monkeypatch.setattr(recording, "_MOST_IN_CALL", 2 * max(len(file_of(row)) for row in range(BATCH)))
-    assert compare(lambda: Rows(tensor, BATCH))["samples"] == BATCH
+def test_large_stacked_batch_is_split_across_requests(monkeypatch, requests):
+    monkeypatch.setattr(recording, "_MOST_IN_CALL", 2 * max(len(make_jpeg_bytes(row)) for row in range(BATCH)))
+    assert compare_loaders(lambda: Rows(tensor, BATCH))["samples"] == BATCH
     assert list(map(len, requests)) == [2, 2]
 
 
-def test_patches_for_numpy_are_soon_left_to_pillow(monkeypatch):
+def test_small_numpy_crops_quickly_fall_back_to_pillow(monkeypatch):
     monkeypatch.undo()
 
     def read(row):
-        image = photo(row)
+        image = open_image(row)
         return numpy.stack([numpy.array(image.crop((left, 0, left + 8, 8))) for left in range(40)])
 
-    reason = compare(lambda: Rows(read, 4), batch_size=4)["reason"]
+    reason = compare_loaders(lambda: Rows(read, 4), batch_size=4)["reason"]
     assert 0 < int(reason.split()[-2].removeprefix("(")) < 10, reason
 
 
-def test_a_large_image_isnt_copied_for_a_step_that_reads_little_of_it():
+def test_resize_that_reads_few_pixels_is_not_deferred():
     large = picture(0, (600, 600))
 
     def read(row):
@@ -1053,5 +1065,5 @@ def test_a_large_image_isnt_copied_for_a_step_that_reads_little_of_it():
         return parts
 
     deferred = []
-    compare(lambda: Rows(read, 1), batch_size=1, collate_fn=list)
+    compare_loaders(lambda: Rows(read, 1), batch_size=1, collate_fn=list)
     assert [False, False, True] in deferred, "only the last resize reads enough pixels to be worth copying the image"

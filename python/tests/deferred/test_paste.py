@@ -5,9 +5,9 @@ import pytest
 pytest.importorskip("torch")
 pytest.importorskip("torchvision")
 
-from chains import always_recording, failure  # noqa: F401
+from chains import always_recording, format_error  # noqa: F401
 from PIL import Image, ImageDraw
-from test_guarantees import compare_rows, is_deferred, photo
+from test_guarantees import compare_rows, is_deferred, open_image
 
 from shardfeed._imaging.interception import thread
 
@@ -17,11 +17,11 @@ FILLS = [("RGB", (122, 116, 104)), ("RGB", 0), ("RGB", "white"), ("L", 77), ("L"
 
 @pytest.mark.parametrize("size", [(220, 220), (200, 160)])
 @pytest.mark.parametrize(("mode", "fill"), FILLS)
-def test_the_canvas_is_deferred(mode, fill, size):
+def test_canvas_is_deferred_after_paste(mode, fill, size):
     deferred = []
 
     def read(row):
-        image = photo(0).convert("L" if row % 2 else "RGB")
+        image = open_image(0).convert("L" if row % 2 else "RGB")
         image.info["of the photo"] = row
         canvas = Image.new(mode, size, fill)
         canvas.paste(image, BOXES[row // 2])
@@ -54,14 +54,14 @@ USES = {
 
 
 @pytest.mark.parametrize("use", USES)
-def test_other_uses_of_a_canvas(use):
+def test_canvas_results_and_errors_match_pillow(use):
     def read(row):
         canvas = Image.new("RGB", (220, 220), (1, 2, 3))
-        image = photo(row)
+        image = open_image(row)
         try:
             USES[use](canvas, image)
         except (TypeError, ValueError) as error:
-            return failure(error), photo(row)
+            return format_error(error), open_image(row)
         return canvas, image
 
     assert compare_rows(read, collate_fn=list, batch_size=12)["samples"]

@@ -13,9 +13,9 @@ torch = pytest.importorskip("torch")
 pytest.importorskip("torchvision")
 transformers = pytest.importorskip("transformers")
 
-from chains import always_recording, failure, outline, pixels  # noqa: F401
+from chains import always_recording, format_error, summarize, pixels  # noqa: F401
 from PIL import Image
-from test_guarantees import Rows, compare, needs_pending_tensors, photo
+from test_guarantees import Rows, compare_loaders, needs_pending_tensors, open_image
 from torchvision.transforms import functional
 from transformers import image_transforms
 
@@ -44,18 +44,18 @@ MODELS = [
 SMALL = {"size": {"shortest_edge": 48}, "crop_size": {"height": 40, "width": 44}}
 
 
-def clip(backend=ON_ARRAYS, **options):
+def make_clip_processor(backend=ON_ARRAYS, **options):
     return getattr(transformers, f"CLIPImageProcessor{backend}")(**{**SMALL, **options})
 
 
-def described(value):
+def snapshot(value):
     """Return a snapshot of `value` that compares equal only if the types, dtypes, strides and data are identical."""
     if hasattr(value, "items") or type(value) in (list, tuple):
-        return type(value), [described(item) for item in (value.items() if hasattr(value, "items") else value)]
-    return type(value), outline(value), pixels(value) if isinstance(value, torch.Tensor) else None
+        return type(value), [snapshot(item) for item in (value.items() if hasattr(value, "items") else value)]
+    return type(value), summarize(value), pixels(value) if isinstance(value, torch.Tensor) else None
 
 
-def run(process, rows=2):
+def compare_processing(process, rows=2):
     """Check that process(row) returns the same result under PyTorch's and shardfeed's DataLoader.
 
     Return a list that indicates, for each row, whether the image stayed deferred through the whole processor.
@@ -67,18 +67,18 @@ def run(process, rows=2):
         try:
             result = process(row)
         except (RuntimeError, TypeError, ValueError) as error:
-            result = {"error": failure(error)}
+            result = {"error": format_error(error)}
         if recording is not None and tensors._CAN_DEFER:
             deferred.append(is_pending(result.get("pixel_values")) and not recording.forced)
         elif recording is not None:  # this PyTorch version cannot defer tensors, so Go computes them immediately
             deferred.append(set(recording.forced) == {"the conversion to a tensor"})
         return result
 
-    compare(lambda: Rows(read, rows), batch_size=rows, collate_fn=list, loop=described)
+    compare_loaders(lambda: Rows(read, rows), batch_size=rows, collate_fn=list, loop=snapshot)
     return deferred
 
 
-def on_square(image):
+def pad_to_square(image):
     canvas = Image.new("RGB", (image.width, image.width), (122, 116, 104))
     canvas.paste(image, (0, (image.width - image.height) // 2))
     return canvas
@@ -86,19 +86,19 @@ def on_square(image):
 
 @pytest.mark.parametrize("backend", BACKENDS)
 @pytest.mark.parametrize("model", MODELS)
-def test_default_processors(model, backend):
+def test_default_processors_keep_images_deferred(model, backend):
     processor = getattr(transformers, f"{model}ImageProcessor{backend}")()
     calls = [
-        lambda: processor(photo(0), return_tensors="pt"),
-        lambda: processor.preprocess([on_square(photo(1)), photo(2)], return_tensors="pt"),
+        lambda: processor(open_image(0), return_tensors="pt"),
+        lambda: processor.preprocess([pad_to_square(open_image(1)), open_image(2)], return_tensors="pt"),
     ]
-    assert run(lambda row: calls[row]()) == [True, True]
+    assert compare_processing(lambda row: calls[row]()) == [True, True]
 
 
 @pytest.mark.parametrize("backend", BACKENDS)
-def test_a_detector_that_pads_nothing(backend):
+def test_detr_processor_defers_when_no_padding_is_needed(backend):
     processor = getattr(transformers, f"DetrImageProcessor{backend}")(size={"shortest_edge": 64, "longest_edge": 99})
-    assert run(lambda row: processor([photo(0), photo(40)][: row + 1], return_tensors="pt"))[0]
+    assert compare_processing(lambda row: processor([open_image(0), open_image(40)][: row + 1], return_tensors="pt"))[0]
 
 
 OPTIONS = {  # name: (processor options, whether a NumPy-based processor keeps the image deferred)
@@ -116,30 +116,33 @@ OPTIONS = {  # name: (processor options, whether a NumPy-based processor keeps t
 
 
 @pytest.mark.parametrize("name", OPTIONS)
-def test_options(name):
+def test_processor_defers_only_with_supported_options(name):
     options, stays_deferred = OPTIONS[name]
-    processor = clip()
-    assert run(lambda row: processor(photo(row), **{"return_tensors": "pt", **options})) == [stays_deferred] * 2
+    processor = make_clip_processor()
+    assert (
+        compare_processing(lambda row: processor(open_image(row), **{"return_tensors": "pt", **options}))
+        == [stays_deferred] * 2
+    )
 
 
 @pytest.mark.parametrize("backend", BACKENDS)
 @pytest.mark.parametrize("converts", [False, True])
-def test_other_images(backend, converts):
+def test_non_rgb_and_array_inputs_match_pytorch(backend, converts):
     def image(row):
-        picture = photo(row).convert(["L", "RGB", "RGBA", "P", "RGB"][row])
+        picture = open_image(row).convert(["L", "RGB", "RGBA", "P", "RGB"][row])
         if row == 1:
-            picture.info["transparency"] = photo(row).getpixel((99, 99))
+            picture.info["transparency"] = open_image(row).getpixel((99, 99))
         return numpy.array(picture) if row == 4 else picture
 
-    processor = clip(backend, do_convert_rgb=converts)
-    assert run(lambda row: processor(image(row), return_tensors="pt"), rows=5)[0] == converts
+    processor = make_clip_processor(backend, do_convert_rgb=converts)
+    assert compare_processing(lambda row: processor(image(row), return_tensors="pt"), rows=5)[0] == converts
 
 
 @pytest.mark.parametrize(
     "place", ["subclass", "property", "partialmethod", "constructor", "instance", "class", "module"]
 )
-def test_the_programs_code_gets_real_arrays(place, monkeypatch):
-    processor = clip()
+def test_overridden_rescale_receives_real_arrays(place, monkeypatch):
+    processor = make_clip_processor()
     seen = set()
 
     def rescale(image, *args, **kwargs):
@@ -160,24 +163,24 @@ def test_the_programs_code_gets_real_arrays(place, monkeypatch):
         )
     else:
         monkeypatch.setattr(processor if place == "instance" else type(processor), "rescale", staticmethod(rescale))
-    assert run(lambda row: processor(photo(row), return_tensors="pt")) == [False, False]
+    assert compare_processing(lambda row: processor(open_image(row), return_tensors="pt")) == [False, False]
     assert seen == {numpy.ndarray}
 
 
-def test_the_shared_steps_give_the_program_real_arrays():
-    processor = clip()
+def test_to_numpy_array_outside_processor_returns_real_array():
+    processor = make_clip_processor()
 
     def process(row):
-        processor(photo(row), return_tensors="pt")
-        return {"array": transformers.image_utils.to_numpy_array(photo(row))}
+        processor(open_image(row), return_tensors="pt")
+        return {"array": transformers.image_utils.to_numpy_array(open_image(row))}
 
-    run(process)
+    compare_processing(process)
 
 
-def test_a_change_to_a_stand_in_reaches_only_its_views():
+def test_mutating_placeholder_array_affects_only_its_views():
     def process(row):
         with processors._with_stand_ins(True):
-            array = transformers.image_utils.to_numpy_array(photo(row))
+            array = transformers.image_utils.to_numpy_array(open_image(row))
             view = image_transforms.center_crop(array, (150, 190))
             scaled = image_transforms.rescale(array, 0.5)
             assert (type(scaled) is arrays.StandIn) == (thread.recording is not None)
@@ -196,40 +199,42 @@ def test_a_change_to_a_stand_in_reaches_only_its_views():
                 }
             )
 
-    run(process)
+    compare_processing(process)
 
 
-def test_a_resize_after_rescaling_gets_the_rescaled_values():
+def test_resize_after_rescale_uses_rescaled_values():
     def process(row):
         with processors._with_stand_ins(True):
-            scaled = image_transforms.rescale(transformers.image_utils.to_numpy_array(photo(row)), 1 / 255)
+            scaled = image_transforms.rescale(transformers.image_utils.to_numpy_array(open_image(row)), 1 / 255)
             return arrays.materialize({"array": image_transforms.resize(scaled, (50, 60))})
 
-    run(process)
+    compare_processing(process)
 
 
 @needs_pending_tensors
-def test_the_self_check_leaves_the_programs_tensors_pending():
-    processor = clip()
+def test_self_check_leaves_user_tensors_pending():
+    processor = make_clip_processor()
 
     def process(row):
-        tensor = functional.to_tensor(photo(row))
-        return {"other": tensor, **processor(photo(row), return_tensors="pt")}
+        tensor = functional.to_tensor(open_image(row))
+        return {"other": tensor, **processor(open_image(row), return_tensors="pt")}
 
-    assert run(process) == [True, True]
+    assert compare_processing(process) == [True, True]
 
 
 @needs_pending_tensors
-def test_a_pending_tensor_as_the_input_costs_no_search_for_strays():
-    processor = clip("")
+def test_pending_tensor_input_does_not_pause_deferring():
+    processor = make_clip_processor("")
     handlers._is_pillow_class.cache_clear()
-    stats = compare(
-        lambda: Rows(lambda row: processor(functional.pil_to_tensor(photo(row)), return_tensors="pt")["pixel_values"])
+    stats = compare_loaders(
+        lambda: Rows(
+            lambda row: processor(functional.pil_to_tensor(open_image(row)), return_tensors="pt")["pixel_values"]
+        )
     )
     assert (stats["python_samples"], stats["reason"]) == (0, "")
 
 
-def test_the_self_check_notices_another_crop(monkeypatch):
+def test_self_check_detects_incorrect_crop(monkeypatch):
     handler = processors.HANDLERS["transformers.image_transforms"]["center_crop"]
 
     def mirrored(recording, image, *args, **kwargs):
@@ -241,12 +246,12 @@ def test_the_self_check_notices_another_crop(monkeypatch):
     diversion = processors.Diversion(image_transforms.center_crop, mirrored)
     usual = handlers.diversion_to
     monkeypatch.setattr(handlers, "diversion_to", lambda *key: diversion if key[0] is handler else usual(*key))
-    processor = clip()
+    processor = make_clip_processor()
     with pytest.warns(UserWarning, match="the transformers image processor"):
-        assert run(lambda row: processor(photo(row), return_tensors="pt")) == [False, False]
+        assert compare_processing(lambda row: processor(open_image(row), return_tensors="pt")) == [False, False]
 
 
-def test_the_table_of_patches_has_the_diverted_steps():
+def test_patch_table_lists_all_intercepted_functions():
     declared = {
         f"transformers.{patch.owner}.{patch.name}".replace(":", ".")
         for feature in patches.FOR_DATALOADER

@@ -18,9 +18,9 @@ torch = pytest.importorskip("torch")
 torchvision = pytest.importorskip("torchvision")
 
 from chain_files import encode, picture
-from chains import always_recording, failure, outline, pixels  # noqa: F401
+from chains import always_recording, format_error, summarize, pixels  # noqa: F401
 from PIL import Image
-from test_guarantees import ROWS, Rows, compare, compare_rows, needs_pending_tensors
+from test_guarantees import ROWS, Rows, compare_loaders, compare_rows, needs_pending_tensors
 from torchvision.transforms import v2
 
 from shardfeed import DataLoader
@@ -30,28 +30,28 @@ from shardfeed._imaging.runner import NativeRunner
 pytestmark = [needs_pending_tensors, pytest.mark.filterwarnings("ignore::DeprecationWarning")]
 
 PROGRAMS = int(os.environ.get("SHARDFEED_TENSOR_PROGRAMS", 400))
-MOST_VALUES = 40_000
+MAX_ELEMENTS = 40_000
 MEAN, STD = [0.5, 0.4, 0.3], [0.2, 0.3, 0.4]
 
 
 @functools.cache
-def file_of(seed, size, mode="RGB"):
+def make_jpeg_bytes(seed, size, mode="RGB"):
     return encode(picture(seed, size, mode), "JPEG")
 
 
-def decoded(row, size=(120, 84), mode="RGB"):
-    data = torch.frombuffer(bytearray(file_of(row, size, mode)), dtype=torch.uint8)
+def decode_test_image(row, size=(120, 84), mode="RGB"):
+    data = torch.frombuffer(bytearray(make_jpeg_bytes(row, size, mode)), dtype=torch.uint8)
     return torchvision.io.decode_image(data, torchvision.io.ImageReadMode.RGB)
 
 
-def source(seed, size, mode, way):
-    file = file_of(seed, size, mode)
+def make_input_tensor(seed, size, mode, way):
+    file = make_jpeg_bytes(seed, size, mode)
     if way == "decode":
         return torchvision.io.decode_jpeg(torch.frombuffer(bytearray(file), dtype=torch.uint8))
     return getattr(torchvision.transforms.functional, way)(Image.open(io.BytesIO(file)))
 
 
-def new_shape(rng, shape):
+def random_reshape(rng, shape):
     """Return `shape` with a random dimension split in two, or with adjacent dimensions merged."""
     at = rng.randrange(len(shape))
     if rng.random() < 0.4:
@@ -77,7 +77,7 @@ def index(rng, size):
     )
 
 
-def draw_call(rng, x, other, shape):
+def generate_random_call(rng, x, other, shape):
     """Return Python source for a random operation on the tensor variable named `x`."""
     ndim = len(shape)
     dim = rng.randrange(-ndim, ndim)
@@ -106,8 +106,8 @@ def draw_call(rng, x, other, shape):
         f"list({x})[-1]",
         f"{x}.unfold({dim}, {rng.choice([2, 3, 6])}, {rng.choice([2, 3, 6])})",
         f"{x}.unfold({dim}, {rng.choice(['6, 6', 'size=6, step=6', 'step=3, size=6', '6, stride=6'])})",
-        *4 * [f"{x}.reshape({new_shape(rng, shape)})"],
-        f"{x}.view({new_shape(rng, shape)})",
+        *4 * [f"{x}.reshape({random_reshape(rng, shape)})"],
+        f"{x}.view({random_reshape(rng, shape)})",
         f"{x}.flatten({dim})",
         *2 * [f"{x}.flip({order[: rng.randint(1, 2)]})"],
         f"{x}.repeat({[rng.choice([1, 1, 2]) for _ in range(ndim + rng.randrange(2))]})",
@@ -127,71 +127,71 @@ def draw_call(rng, x, other, shape):
     ])  # fmt: skip
 
 
-def program(seed):
+def run_random_program(seed):
     """Run a random sequence of tensor operations. Return a log of the calls and a subset of the resulting tensors."""
     rng = random.Random(seed)
     scope = {"torch": torch, "torchvision": torchvision, "v2": v2}
     size = rng.choice([(24, 12), (12, 12), (18, 6), (13, 7), (3, 3)])
     ways = ["decode", "pil_to_tensor", "to_tensor"]
-    tensors = {f"x{k}": source(k, size, rng.choice(["RGB", "RGB", "L"]), rng.choice(ways)) for k in range(2)}
+    tensors = {f"x{k}": make_input_tensor(k, size, rng.choice(["RGB", "RGB", "L"]), rng.choice(ways)) for k in range(2)}
     trace = []
     for number in range(2, rng.randint(4, 14)):
         names = list(tensors)
         x = names[-1] if rng.random() < 0.8 else rng.choice(names)
-        call = draw_call(rng, x, rng.choice(names), tuple(tensors[x].shape))
+        call = generate_random_call(rng, x, rng.choice(names), tuple(tensors[x].shape))
         try:
             result = eval(call, scope, tensors)
         except Exception as error:
-            trace.append((call, failure(error)))
+            trace.append((call, format_error(error)))
             continue
         trace.append(
             (
                 f"x{number} = {call}",
-                outline(result),
+                summarize(result),
                 result.storage_offset(),
                 [name for name in names if tensors[name] is result],
             )
         )
-        if result.ndim and 0 < result.numel() < MOST_VALUES:
+        if result.ndim and 0 < result.numel() < MAX_ELEMENTS:
             tensors[f"x{number}"] = result
     kept = [tensor for name, tensor in tensors.items() if name == list(tensors)[-1] or rng.random() < 0.3]
     return trace, kept
 
 
-def seen(batch):
+def snapshot_with_aliasing(batch):
     """Snapshot each sample's tensors before and after modifying the first one, to reveal which share memory."""
     descriptions = []
     for trace, kept in batch:
-        before = [(outline(tensor), pixels(tensor)) for tensor in kept]
+        before = [(summarize(tensor), pixels(tensor)) for tensor in kept]
         kept[0][(0,) * kept[0].ndim] = 77
         descriptions.append((trace, before, list(map(pixels, kept))))
     return descriptions
 
 
 @pytest.mark.parametrize("uses_go", [True, False])
-def test_random_programs(uses_go, monkeypatch):
+def test_random_programs_match_pytorch(uses_go, monkeypatch):
     """Random tensor operations match eager PyTorch, whether they are computed in Go or by the Python fallback."""
     forms = set()
     describe = request.Request._result
 
-    def note_form(self, output):
+    def record_form(self, output):
         forms.add(output.form)
         return describe(self, output)
 
-    monkeypatch.setattr(request.Request, "_result", note_form)
+    monkeypatch.setattr(request.Request, "_result", record_form)
     monkeypatch.setattr("shardfeed._deferred.trials.Trials.should_record", lambda self: True)
     if not uses_go:
         monkeypatch.setattr(NativeRunner, "compute", lambda *args: None)
     count = PROGRAMS if uses_go else PROGRAMS // 4
     first = 0 if uses_go else PROGRAMS
-    expected = seen(map(program, range(first, first + count)))
+    expected = snapshot_with_aliasing(map(run_random_program, range(first, first + count)))
 
     class Programs(torch.utils.data.Dataset):
         def __getitem__(self, seed):
-            return program(seed)
+            return run_random_program(seed)
 
     with DataLoader(Programs(), batch_size=20, sampler=range(first, first + count), collate_fn=list) as loader:
-        results = [each for batch in loader for each in seen(batch)]
+        results = [each for batch in loader for each in snapshot_with_aliasing(batch)]
     assert len(results) == count
     for ours, theirs in zip(results, expected):
         assert ours[0] == theirs[0]
@@ -235,37 +235,37 @@ RECIPES = {
 }
 
 
-def seeded(recipe, row):
+def run_seeded_recipe(recipe, row):
     torch.manual_seed(row)
-    return recipe(decoded(row))
+    return recipe(decode_test_image(row))
 
 
 @pytest.mark.parametrize("workers", [0, 1])
 @pytest.mark.parametrize("name", RECIPES)
-def test_recipes_stay_pending(name, workers):
-    stats = compare_rows(functools.partial(seeded, RECIPES[name]), workers)
+def test_common_pipelines_keep_tensors_pending(name, workers):
+    stats = compare_rows(functools.partial(run_seeded_recipe, RECIPES[name]), workers)
     assert (stats["samples"], stats["reason"]) == (ROWS, "")
 
 
 def test_a_large_tensor_owns_its_memory():
     def read(row):
-        image = v2.functional.resize(decoded(row), [700, 600]).float().contiguous()
+        image = v2.functional.resize(decode_test_image(row), [700, 600]).float().contiguous()
         image.resize_(4, 700, 600)[3] = 0
         return image[:, ::7, ::7].clone()
 
-    compare(lambda: Rows(read, 2), workers=1)
+    compare_loaders(lambda: Rows(read, 2), workers=1)
 
 
-def test_the_statistics_name_a_call_in_the_collator():
+def test_stats_name_collate_fn_call_that_forced_computation():
     def collate(rows):
-        return [decoded(row).sum() for row in rows]
+        return [decode_test_image(row).sum() for row in rows]
 
     assert "torch.Tensor.sum" in compare_rows(int, collate_fn=collate)["reason"]
 
 
-def test_a_view_has_its_base():
+def test_views_preserve_base_and_autograd_state():
     def read(row):
-        image = decoded(row).float()
+        image = decode_test_image(row).float()
         first, second = image[0], image.permute(1, 2, 0)[5:]
         weight = torch.full((1,), 2.0, requires_grad=True)
         first.mul_(weight)
@@ -282,17 +282,17 @@ def test_a_view_has_its_base():
     assert compare_rows(read)["samples"]
 
 
-def test_a_join_keeps_the_values_that_an_ordinary_tensor_had():
+def test_cat_is_unaffected_by_later_change_to_input():
     def read(row):
         ones = torch.ones(3, 84, 120, dtype=torch.uint8)
-        both = torch.cat([decoded(row), ones])
+        both = torch.cat([decode_test_image(row), ones])
         ones.zero_()
         return both
 
     assert compare_rows(read)["samples"] == ROWS
 
 
-def test_torch_resizes_if_it_rounds_differently(monkeypatch):
+def test_resize_falls_back_to_pytorch_if_rounding_differs(monkeypatch):
     """If PyTorch rounds differently from the native resize, as it does without AVX2, PyTorch does the resizing.
 
     All other operations are still deferred, and there is no warning.
@@ -302,7 +302,7 @@ def test_torch_resizes_if_it_rounds_differently(monkeypatch):
     pending = []
 
     def read(row):
-        image = decoded(row)
+        image = decode_test_image(row)
         pending.append(is_pending(image))
         image = v2.functional.resize(image, [30, 40])
         assert not is_pending(image)

@@ -21,7 +21,7 @@ from shardfeed._deferred import images, jpeg
 pytestmark = pytest.mark.filterwarnings("ignore::PIL.Image.DecompressionBombWarning")
 
 BATCH = 250
-MOST_PIXELS = 300_000  # a corrupt header may claim a huge size
+MAX_PIXELS = 300_000  # a corrupt header may claim a huge size
 OPTIONS = [
     {},
     {"optimize": True},
@@ -33,7 +33,7 @@ OPTIONS = [
 ]
 
 
-def whole_files():
+def make_valid_jpegs():
     """Return small valid JPEGs with various encoder options, plus one that Pillow needs several reads to load."""
     files = []
     for k, options in enumerate(OPTIONS):
@@ -45,15 +45,15 @@ def whole_files():
     return [*files, encode(picture(0, (280, 220)), "JPEG", quality=100, subsampling=0)]
 
 
-def places_of(data, markers):
+def find_markers(data, markers):
     return [place for marker in markers for place in [data.find(bytes([0xFF, marker]))] if place > 0]
 
 
-def damage_structure(content, rng):
+def corrupt_jpeg_structure(content, rng):
     """Return the JPEG `content` with a randomly corrupted header field, segment order, restart marker or scan."""
     data = bytearray(content)
-    segments = places_of(data, [0xC0, 0xC4, 0xDA, 0xDB, 0xDD, 0xE0, 0xEE])
-    restarts = places_of(data, range(0xD0, 0xD8))
+    segments = find_markers(data, [0xC0, 0xC4, 0xDA, 0xDB, 0xDD, 0xE0, 0xEE])
+    restarts = find_markers(data, range(0xD0, 0xD8))
     if not segments:
         return content
     start = rng.choice(segments)
@@ -79,7 +79,7 @@ def damage_structure(content, rng):
     return bytes(data)
 
 
-def damaged_file(seed, files):
+def make_corrupt_jpeg(seed, files):
     rng = random.Random(seed)
     content = rng.choice(files)
     if rng.random() < 0.6:
@@ -87,7 +87,7 @@ def damaged_file(seed, files):
         if rng.random() < 0.7:
             return content
     for _ in range(rng.choice([1, 1, 2])):
-        content = damage_structure(content, rng)
+        content = corrupt_jpeg_structure(content, rng)
     return content
 
 
@@ -98,18 +98,18 @@ def is_accepted(content):
         return False
     return (
         image.mode in ("L", "RGB")
-        and image.width * image.height <= MOST_PIXELS
+        and image.width * image.height <= MAX_PIXELS
         and jpeg.will_load(content, image.mode, image.size)
     )
 
 
-def views(content):
+def open_full_and_cropped(content):
     """Return the full image and its bottom-right quarter, which exercises partial JPEG decoding."""
     image = Image.open(io.BytesIO(content))
     return image.copy(), image.crop((image.width // 2, image.height // 2, image.width, image.height))
 
 
-class Views:
+class FullAndCroppedDataset:
     def __init__(self, contents):
         self.contents = contents
 
@@ -118,22 +118,22 @@ class Views:
 
     def __getitem__(self, row):
         # open the file twice, to decode each separately
-        whole, part = views(self.contents[row])[0], views(self.contents[row])[1]
+        whole, part = open_full_and_cropped(self.contents[row])[0], open_full_and_cropped(self.contents[row])[1]
         return whole, part, images.pixels_of(whole) is not None
 
 
-def test_accepted_files_load_with_pillows_pixels():
-    files, count = whole_files(), int(os.environ.get("SHARDFEED_DAMAGED", "1000"))
+def test_accepted_corrupt_jpegs_match_pillow():
+    files, count = make_valid_jpegs(), int(os.environ.get("SHARDFEED_DAMAGED", "1000"))
     accepted = deferred = native = 0
     wrong = []
     for start in range(0, count, BATCH):
-        contents = {seed: damaged_file(seed, files) for seed in range(start, start + BATCH)}
+        contents = {seed: make_corrupt_jpeg(seed, files) for seed in range(start, start + BATCH)}
         contents = {seed: content for seed, content in contents.items() if is_accepted(content)}
-        with shardfeed.DataLoader(Views(list(contents.values())), BATCH, collate_fn=list) as loader:
+        with shardfeed.DataLoader(FullAndCroppedDataset(list(contents.values())), BATCH, collate_fn=list) as loader:
             (batch,) = loader
             native += loader.stats()["native"]["samples"]
         for (seed, content), (whole, part, was_deferred) in zip(contents.items(), batch):
-            if [image.tobytes() for image in views(content)] != [whole.tobytes(), part.tobytes()]:
+            if [image.tobytes() for image in open_full_and_cropped(content)] != [whole.tobytes(), part.tobytes()]:
                 wrong.append(seed)
             deferred += was_deferred
         accepted += len(contents)
@@ -143,5 +143,5 @@ def test_accepted_files_load_with_pillows_pixels():
     assert native > accepted / 2
 
 
-def test_whole_files_are_accepted():
-    assert all(map(is_accepted, whole_files()))
+def test_valid_jpegs_are_accepted():
+    assert all(map(is_accepted, make_valid_jpegs()))

@@ -44,7 +44,7 @@ def test_warns_only_if_a_peek_used_the_loaded_state(make_loader, saved_after, ta
 
 
 @pytest.mark.parametrize("peek_after, back", [*product([2, 3, BATCHES - 1], [0, 1]), (BATCHES, 1)])
-def test_a_peek_within_a_loop_leaves_the_position(make_loader, peek_after, back):
+def test_peeking_during_iteration_does_not_change_position(make_loader, peek_after, back):
     loader, batches = make_loader(), []
     for batch in loader:
         batches.append(batch.tolist())
@@ -57,7 +57,7 @@ def test_a_peek_within_a_loop_leaves_the_position(make_loader, peek_after, back)
 
 
 @pytest.mark.parametrize("peek_after", [1, 3, BATCHES - 1])
-def test_back_skips_a_peek_of_an_earlier_step(make_loader, peek_after):
+def test_rewinding_state_does_not_count_peeked_batch(make_loader, peek_after):
     loader, batches = make_loader(), []
     for batch in loader:
         batches.append(batch.tolist())
@@ -80,15 +80,15 @@ def test_a_peek_in_the_last_step_leaves_the_epoch_finished(make_loader):
     assert [batch.tolist() for batch in resumed] == [batch.tolist() for batch in loader]
 
 
-def test_an_iterator_left_by_a_peek_is_not_a_running_loop(make_loader):
-    def two_iterations(loader):
+def test_leftover_peek_iterator_does_not_affect_state(make_loader):
+    def peek_then_iterate(loader):
         left_behind = iter(loader)
         next(left_behind)
         return left_behind, iter(loader)
 
-    expected = [batch.tolist() for batch in two_iterations(make_loader())[1]]
+    expected = [batch.tolist() for batch in peek_then_iterate(make_loader())[1]]
     loader = make_loader()
-    _left_behind, loop = two_iterations(loader)
+    _left_behind, loop = peek_then_iterate(loader)
     next(loop)
     del loop
     resumed = make_loader()

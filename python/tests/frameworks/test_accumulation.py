@@ -14,7 +14,7 @@ from stream_data import flat, load, take, tokenize, write_files
 pytestmark = pytest.mark.filterwarnings("ignore:.*(ranks share|cannot be divided evenly)")
 
 
-class Drawing:
+class NoisyDataset:
     def __len__(self):
         return 40
 
@@ -22,7 +22,7 @@ class Drawing:
         return {"id": index + random.random()}
 
 
-def draw(row):
+def add_noise(row):
     return {"id": row["id"] + random.random()}
 
 
@@ -39,16 +39,16 @@ def folder(tmp_path_factory):
 
 
 KINDS = {
-    "own": lambda folder: (Drawing(), {"tail": "uneven"}),
-    "streaming": lambda folder: (folder / "rows", {"order": "streaming", "transform": draw, "tail": "uneven"}),
+    "own": lambda folder: (NoisyDataset(), {"tail": "uneven"}),
+    "streaming": lambda folder: (folder / "rows", {"order": "streaming", "transform": add_noise, "tail": "uneven"}),
     "flips": lambda folder: (Dataset(folder / "photos").weighted([1] * 41), {"image_size": 4, "image_flip": True}),
     "packed": lambda folder: (Dataset(folder / "tokens").pack(8), {}),
-    "stream": lambda folder: (Stream(folder / "text", length=41), {"transform": draw}),
+    "stream": lambda folder: (Stream(folder / "text", length=41), {"transform": add_noise}),
     "endless": lambda folder: (Stream(folder / "text", tokenize, window=16).pack(16), {}),
 }
 
 
-def shaped(data, shape, **options):
+def make_rank_loaders(data, shape, **options):
     """Return one Loader per rank, where `shape` is (world size, batch size, accumulation steps)."""
     world, size, accumulation = shape
     return [
@@ -56,7 +56,7 @@ def shaped(data, shape, **options):
     ]
 
 
-def optimizer_steps(loaders, accumulation, count):
+def read_optimizer_steps(loaders, accumulation, count):
     """Run `count` optimizer steps on all ranks, and return each step's sorted rows, excluding padding."""
     steps = [[] for _ in range(count)]
     for loader in loaders:
@@ -71,22 +71,22 @@ def optimizer_steps(loaders, accumulation, count):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_other_shapes_have_the_same_steps(folder, kind):
+def test_optimizer_steps_depend_only_on_global_batch_size(folder, kind):
     data, options = KINDS[kind](folder)
-    want = optimizer_steps(shaped(data, (1, 12, None), **options), 1, 9)
+    want = read_optimizer_steps(make_rank_loaders(data, (1, 12, None), **options), 1, 9)
     got, states = [], None
     for shape, steps in ((1, 12, None), 1), ((2, 2, 3), 3), ((3, 2, 2), 2), ((1, 2, 6), 2), ((1, 12, 1), 1):
-        loaders = shaped(data, shape, **options)
+        loaders = make_rank_loaders(data, shape, **options)
         for loader in loaders if states else ():
             loader.load_state_dict(states)
-        got += optimizer_steps(loaders, shape[2] or 1, steps)
+        got += read_optimizer_steps(loaders, shape[2] or 1, steps)
         states = [loader.state_dict() for loader in loaders]
         assert set(states[0]) - {"bookmarks"} == {"epoch", "batch", "global_batch", "order", "seed", "tail"}
     assert got == want
 
 
 @pytest.mark.parametrize("kind", ["streaming", "stream", "endless"])
-def test_within_a_step(folder, kind):
+def test_resume_mid_optimizer_step_requires_same_batch_size(folder, kind):
     data, options = KINDS[kind](folder)
     column = "input_ids" if kind == "endless" else "id"
     first, second, other = (load(data, size, accumulation=12 // size, **options) for size in (4, 4, 6))
@@ -102,7 +102,7 @@ def test_within_a_step(folder, kind):
     assert flat(take(other, 2, column)) == flat(want[:3])
 
 
-def test_data_changes_only_between_steps(folder):
+def test_mixture_can_change_only_between_optimizer_steps(folder):
     def mixture(weights):
         return load(mix([Dataset(folder / "rows")] * 2, weights), 2, accumulation=3, allow_changes=True)
 
@@ -119,15 +119,15 @@ def test_data_changes_only_between_steps(folder):
 @pytest.mark.parametrize(
     "tail, drop_last, batches", [("pad", False, 11), ("drop", False, 10), ("uneven", False, 11), ("pad", True, 9)]
 )
-def test_ranks_have_equally_many_batches(folder, tail, drop_last, batches):
+def test_all_ranks_get_the_same_number_of_batches(folder, tail, drop_last, batches):
     for data in folder / "rows", Stream(folder / "text", length=41):
-        for loader in shaped(data, (2, 2, 3), tail=tail, drop_last=drop_last):
+        for loader in make_rank_loaders(data, (2, 2, 3), tail=tail, drop_last=drop_last):
             assert len(loader) == batches
             for _ in range(2):
                 assert [batch.index for batch in loader if 1 <= len(batch["id"]) <= 2] == list(range(batches))
 
 
-def test_mistakes(folder):
+def test_invalid_accumulation_raises(folder):
     with pytest.raises(ValueError, match="custom sampler.*omit accumulation"):
         load(folder / "rows", sampler=range(4), accumulation=2)
     with pytest.raises(ValueError, match="accumulation cannot be combined with bucketing"):
@@ -139,16 +139,16 @@ def test_mistakes(folder):
 
 
 @pytest.mark.parametrize("length", [48, 53])
-def test_a_stream_goes_on_with_another_optimizer_batch(folder, length):
+def test_stream_resumes_with_different_global_batch_size(folder, length):
     data, seen, states = Stream(folder / "text", length=length), [], None
     for shape, steps in ((2, 2, 2), 2), ((3, 1, 3), 6), ((1, 5, 2), 6):
-        loaders = shaped(data, shape)
+        loaders = make_rank_loaders(data, shape)
         for loader in loaders if states else ():
             loader.load_state_dict(states)
-        seen += flat(optimizer_steps(loaders, shape[2], steps))
+        seen += flat(read_optimizer_steps(loaders, shape[2], steps))
         states = [loader.state_dict() for loader in loaders]
     assert len(seen) == len(set(seen)) > 2 * length
 
 
-def test_frameworks(launch, tmp_path):
+def test_frameworks_resume_with_different_accumulation(launch, tmp_path):
     launch(tmp_path, "on_accumulation.py", "torch", "accelerate", "transformers", "lightning")

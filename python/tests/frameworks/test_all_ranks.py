@@ -9,16 +9,16 @@ from shardfeed._loading.states import joined, of_all_ranks
 from stream_data import load, take, write_files
 
 
-def test_gathering(launch, tmp_path):
+def test_states_are_gathered_from_all_ranks(launch, tmp_path):
     launch(tmp_path, "on_all_ranks.py", "torch", "lightning")
 
 
-def test_meshes_and_distributed_checkpoints(launch, tmp_path):
+def test_device_mesh_with_distributed_checkpoint(launch, tmp_path):
     pytest.importorskip("torch", "2.6")
     launch(tmp_path, "on_meshes.py")
 
 
-def test_without_a_group(tmp_path):
+def test_single_rank_works_without_process_group(tmp_path):
     write_files(tmp_path)
     with load(Stream(tmp_path)) as first, load(Stream(tmp_path)) as second:
         take(first, 3)
@@ -28,7 +28,7 @@ def test_without_a_group(tmp_path):
         assert take(second, 2)[1:] == take(first, 1)
 
 
-def test_ranks_that_no_group_has_are_refused(tmp_path):
+def test_multiple_ranks_without_process_group_raise(tmp_path):
     write_files(tmp_path)
     with load(Stream(tmp_path), rank=0, world_size=2) as loader:
         assert AllRanks(loader).state_dict()["batch"] == 0
@@ -37,7 +37,7 @@ def test_ranks_that_no_group_has_are_refused(tmp_path):
             AllRanks(loader).state_dict()
 
 
-def test_only_our_loaders_are_taken():
+def test_all_ranks_requires_a_shardfeed_loader():
     with pytest.raises(TypeError, match="Expected a shardfeed.Loader .* but got <class 'list'>"):
         AllRanks([])
 

@@ -33,20 +33,20 @@ def add_draw(row):
     return 100 * row + random.randrange(100)
 
 
-def loader_of(rows):
+def make_loader(rows):
     return Loader(range(rows), 2, transform=add_draw, num_workers=0)
 
 
 # Each case is (factory for the longer loader, steps between checkpoints or None for once per epoch, recorded step).
 CASES = {
-    "within-a-cycle": (lambda: loader_of(14), 1, 11),
-    "end-of-a-cycle": (lambda: loader_of(14), 1, 10),
-    "between-epochs": (lambda: loader_of(14), None, 7),
+    "within-a-cycle": (lambda: make_loader(14), 1, 11),
+    "end-of-a-cycle": (lambda: make_loader(14), 1, 10),
+    "between-epochs": (lambda: make_loader(14), None, 7),
     "without-a-length": (lambda: DataLoader(Unsized()), 1, 11),
 }
 
 
-def fixture_of(release, name):
+def fixture_path(release, name):
     return RELEASES[release] / "cycles" / f"{name}.ckpt"
 
 
@@ -68,13 +68,13 @@ def fit(name, folder, checkpoint=None):
     trainer = lightning.Trainer(accelerator="cpu", max_epochs=3, callbacks=[saver], **quiet)
     trainer.fit(
         Model(),
-        lightning.pytorch.utilities.CombinedLoader([longer(), loader_of(6)], "max_size_cycle"),
+        lightning.pytorch.utilities.CombinedLoader([longer(), make_loader(6)], "max_size_cycle"),
         ckpt_path=checkpoint,
     )
     return rows
 
 
-def keys_of(checkpoint):
+def read_checkpoint_keys(checkpoint):
     """Return the keys that shardfeed and the loaders stored in a Lightning checkpoint."""
     state = torch.load(checkpoint, weights_only=True)["loops"]["fit_loop"]["state_dict"]
     return [sorted(state), sorted(state.get("shardfeed", {})), [sorted(loader) for loader in state["combined_loader"]]]
@@ -82,8 +82,8 @@ def keys_of(checkpoint):
 
 @pytest.mark.parametrize("release", since("4b2b8afc"))
 @pytest.mark.parametrize("name", CASES)
-def test_checkpoint(release, name, tmp_path):
-    checkpoint, step = fixture_of(release, name), CASES[name][2]
+def test_checkpoint_from_earlier_release_resumes_exactly(release, name, tmp_path):
+    checkpoint, step = fixture_path(release, name), CASES[name][2]
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
         rows = fit(name, tmp_path, checkpoint)
@@ -91,7 +91,7 @@ def test_checkpoint(release, name, tmp_path):
     assert rows == released_case("cycles", release, name)["rows"]
     assert not [each.message for each in caught if "numbered epochs differently" in str(each.message)]
     # The checkpoint at the same position in the next epoch must have the same keys.
-    assert keys_of(tmp_path / f"step={step + 7}.ckpt") == keys_of(checkpoint)
+    assert read_checkpoint_keys(tmp_path / f"step={step + 7}.ckpt") == read_checkpoint_keys(checkpoint)
 
 
 def record_case(release, name):
@@ -99,8 +99,8 @@ def record_case(release, name):
     step = CASES[name][2]
     with tempfile.TemporaryDirectory() as folder:
         rows = fit(name, folder)
-        fixture_of(release, name).parent.mkdir(exist_ok=True)
-        shutil.copy(f"{folder}/step={step}.ckpt", fixture_of(release, name))
+        fixture_path(release, name).parent.mkdir(exist_ok=True)
+        shutil.copy(f"{folder}/step={step}.ckpt", fixture_path(release, name))
     return {"name": name, "rows": rows[step:]}
 
 

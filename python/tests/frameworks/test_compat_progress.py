@@ -30,7 +30,7 @@ ROWS = range(2 * BATCHES)
 
 
 @contextlib.contextmanager
-def in_accelerate(optimizer):
+def set_up_accelerate(optimizer):
     """Prepare the optimizer with Accelerate, and yield the backward, save and load functions."""
     accelerator = accelerate.Accelerator(cpu=True)
     accelerator.prepare(optimizer)
@@ -41,7 +41,7 @@ def in_accelerate(optimizer):
 
 
 @contextlib.contextmanager
-def in_fabric(optimizer):
+def set_up_fabric(optimizer):
     fabric = lightning.Fabric(accelerator="cpu")
     state = {"optimizer": fabric.setup_optimizers(optimizer)}
     yield fabric.backward, lambda path: fabric.save(path, state), lambda path: fabric.load(path, state)
@@ -60,10 +60,10 @@ def make_dataloader():
 
 # Each case is (framework setup, loader factory, number of steps before the checkpoint).
 CASES = {
-    "accelerate-within-an-epoch": (in_accelerate, make_dataloader, 6),
-    "accelerate-between-epochs": (in_accelerate, make_loader, 8),
-    "fabric-within-an-epoch": (in_fabric, make_loader, 6),
-    "fabric-between-epochs": (in_fabric, make_dataloader, 8),
+    "accelerate-within-an-epoch": (set_up_accelerate, make_dataloader, 6),
+    "accelerate-between-epochs": (set_up_accelerate, make_loader, 8),
+    "fabric-within-an-epoch": (set_up_fabric, make_loader, 6),
+    "fabric-between-epochs": (set_up_fabric, make_dataloader, 8),
 }
 pytestmark = [pytest.mark.parametrize("release", since("6d25c446")), pytest.mark.parametrize("name", CASES)]
 

@@ -49,7 +49,9 @@ def batch_sampler(kind, rows, rank, ranks, drop_last=False, pads=True, seed=3, s
     return BatchSampler(sampler, size // ranks, drop_last)
 
 
-def run(rank, ranks, state=None, count=None, kind=DistributedSampler, rows=96, options=(), in_group=True, **sharding):
+def run_rank(
+    rank, ranks, state=None, count=None, kind=DistributedSampler, rows=96, options=(), in_group=True, **sharding
+):
     """Read up to `count` batches as the given rank, and return them with the loader's final state."""
     with as_rank(rank, ranks) if in_group else contextlib.nullcontext():
         loader = DataLoader(
@@ -62,7 +64,7 @@ def run(rank, ranks, state=None, count=None, kind=DistributedSampler, rows=96, o
 
 
 @pytest.mark.parametrize("kind", [DistributedSampler, "torchdata", "lightning", "batches", "parts"])
-def test_ranks_change_several_times_in_an_epoch(kind):
+def test_world_size_can_change_repeatedly_within_an_epoch(kind):
     draw = random.Random(str(kind))
     for _ in range(25):
         rows, in_group = draw.randrange(24, 90), draw.random() < 0.7
@@ -75,7 +77,7 @@ def test_ranks_change_several_times_in_an_epoch(kind):
             states = []
             for rank in range(ranks):
                 options = dict(num_workers=2 if draw.random() < 0.05 else 0)
-                got, saved = run(
+                got, saved = run_rank(
                     rank, ranks, state, None if is_last else count, kind, rows, options, in_group, **sharding
                 )
                 assert got == right[rank][done : None if is_last else done + count]
@@ -89,29 +91,29 @@ def test_ranks_change_several_times_in_an_epoch(kind):
         assert len(seen) >= rows or sharding != dict(drop_last=False, pads=True)
 
 
-def test_epoch_with_a_step_less_on_other_ranks():
+def test_resume_when_new_world_size_shortens_the_epoch():
     """If no batches remain at the new world size, the resumed epoch ends instead of restarting.
 
     With 4 ranks, padding completes the second batch. With 1 rank, that batch is incomplete and is dropped.
     """
-    _, state = run(0, 4, count=1, rows=22, drop_last=True)
-    assert run(0, 1, state, rows=22, drop_last=True)[0] == []
+    _, state = run_rank(0, 4, count=1, rows=22, drop_last=True)
+    assert run_rank(0, 1, state, rows=22, drop_last=True)[0] == []
 
 
-def test_epoch_with_a_step_more_on_other_ranks_stays_ended():
-    _, state = run(0, 1, count=1, rows=22, drop_last=True)
+def test_finished_epoch_is_not_extended_by_new_world_size():
+    _, state = run_rank(0, 1, count=1, rows=22, drop_last=True)
     with pytest.warns(UserWarning, match="saved at the end of epoch 2"):
-        assert len(run(0, 4, state, rows=22, drop_last=True)[0]) == 2
+        assert len(run_rank(0, 4, state, rows=22, drop_last=True)[0]) == 2
 
 
-def test_state_without_a_share():
-    state = to_state(dataclasses.replace(from_state(run(1, 2, count=3)[1]), share=None))
-    assert run(2, 3, state)[0] == run(2, 3)[0][3:]
+def test_elastic_resume_from_state_without_sharding_info():
+    state = to_state(dataclasses.replace(from_state(run_rank(1, 2, count=3)[1]), share=None))
+    assert run_rank(2, 3, state)[0] == run_rank(2, 3)[0][3:]
     with pytest.raises(ValueError, match="global batch size"):
-        run(2, 3, state, size=18)
+        run_rank(2, 3, state, size=18)
 
 
-class Blocks(DistributedSampler):
+class ContiguousSampler(DistributedSampler):
     def __iter__(self):
         return iter(range(self.rank * self.num_samples, (self.rank + 1) * self.num_samples))
 
@@ -123,24 +125,24 @@ class Blocks(DistributedSampler):
         ({}, dict(seed=4), "sampling order does not match"),
         ({}, dict(rows=95), "Dataset has changed"),
         ({}, dict(size=24), "global batch size of 12"),
-        (dict(kind=Blocks), dict(kind=Blocks), "__iter__ is not overridden"),
-        (dict(kind=Blocks), {}, "__iter__ is not overridden"),
+        (dict(kind=ContiguousSampler), dict(kind=ContiguousSampler), "__iter__ is not overridden"),
+        (dict(kind=ContiguousSampler), {}, "__iter__ is not overridden"),
     ],
 )
-def test_other_ranks_refuse(before, after, words, rank, ranks):
-    _, state = run(0, 2, count=3, **before)
+def test_elastic_resume_rejects_incompatible_loader(before, after, words, rank, ranks):
+    _, state = run_rank(0, 2, count=3, **before)
     with pytest.raises(ValueError, match=words):
-        run(rank, ranks, state, **after)
+        run_rank(rank, ranks, state, **after)
 
 
 @pytest.mark.skipif(not hasattr(DataLoader([]), "in_order"), reason="this PyTorch has no in_order")
-def test_other_ranks_refuse_batches_out_of_order():
-    _, state = run(0, 2, count=3, options=dict(num_workers=2, in_order=False))
+def test_elastic_resume_rejects_out_of_order_loading():
+    _, state = run_rank(0, 2, count=3, options=dict(num_workers=2, in_order=False))
     with pytest.raises(ValueError, match="in_order=False"):
-        run(1, 3, state)
+        run_rank(1, 3, state)
 
 
-class Turns:
+class StatefulSampler:
     """A sampler that shuffles based on a counter, which is exposed only through state_dict.
 
     Each iteration adds `step` to the counter. With step=0, only a subclass's set_epoch advances it.
@@ -164,19 +166,19 @@ class Turns:
         self._state = state
 
 
-class Settable(Turns):
+class SamplerWithSetEpoch(StatefulSampler):
     def set_epoch(self, epoch):
         self._state["turn"] = epoch
 
 
-class Unstorable(Settable):
+class Unstorable(SamplerWithSetEpoch):
     """A sampler whose state_dict cannot be serialized."""
 
     def state_dict(self):
         return {"file": object()}
 
 
-def loader_of(sampler, workers=0):
+def make_loader(sampler, workers=0):
     return DataLoader(
         range(24),
         num_workers=workers,
@@ -189,7 +191,7 @@ def train(sampler, workers=0, sets_epoch=False, done=0, state=None):
 
     Return the batches, and a (total batches read, state) pair after every batch and every epoch.
     """
-    loader, batches, states = loader_of(sampler, workers), [], []
+    loader, batches, states = make_loader(sampler, workers), [], []
     if state is not None:
         loader.load_state_dict(state)
     for epoch in range(done // 3, 4):
@@ -204,11 +206,19 @@ def train(sampler, workers=0, sets_epoch=False, done=0, state=None):
 
 @pytest.mark.parametrize("workers, batched", [(0, False), (0, True), (1, True)])
 @pytest.mark.parametrize(
-    "kind, step, sets_epoch", [(Turns, 1, False), (Settable, 1, False), (Settable, 1, True), (Settable, 0, True)]
+    "kind, step, sets_epoch",
+    [
+        (StatefulSampler, 1, False),
+        (SamplerWithSetEpoch, 1, False),
+        (SamplerWithSetEpoch, 1, True),
+        (SamplerWithSetEpoch, 0, True),
+    ],
 )
-def test_sampler_with_a_state(kind, step, sets_epoch, workers, batched):
+def test_stateful_sampler_resumes_exactly(kind, step, sets_epoch, workers, batched):
     def resume(*saved):
-        return train(kind(step, os.urandom(8) if kind is Turns else 0, batched=batched), workers, sets_epoch, *saved)
+        return train(
+            kind(step, os.urandom(8) if kind is StatefulSampler else 0, batched=batched), workers, sets_epoch, *saved
+        )
 
     right, states = resume()
     for done, state in states[5:8] if workers else states[:9]:
@@ -218,18 +228,18 @@ def test_sampler_with_a_state(kind, step, sets_epoch, workers, batched):
 
 
 @pytest.mark.parametrize("index", [5, 6, 7])
-def test_sampler_with_a_state_rolls_back(index):
-    right, states = train(Settable())
+def test_stateful_sampler_can_be_rolled_back(index):
+    right, states = train(SamplerWithSetEpoch())
     done, state = states[index]
-    loader = loader_of(Settable())
+    loader = make_loader(SamplerWithSetEpoch())
     take(itertools.chain(loader, loader, loader))
     loader.load_state_dict(state)
     assert take(itertools.chain(loader, loader), 3) == right[done : done + 3]
 
 
-def test_epoch_that_is_set_before_loading_is_kept():
-    right, states = train(Settable(0), sets_epoch=True)
-    sampler = Settable(0)
+def test_epoch_set_before_load_state_dict_is_kept():
+    right, states = train(SamplerWithSetEpoch(0), sets_epoch=True)
+    sampler = SamplerWithSetEpoch(0)
     sampler.set_epoch(2)
     with pytest.warns(UserWarning, match="set its epoch after you call load_state_dict"):
         assert train(sampler, 0, True, *states[7])[0] == right[6:]
@@ -237,7 +247,7 @@ def test_epoch_that_is_set_before_loading_is_kept():
 
 @pytest.mark.parametrize("index", [3, 6, 7])
 @pytest.mark.filterwarnings("ignore:.*the state_dict of Unstorable")
-def test_state_that_cannot_be_stored_is_never_silent(index):
+def test_unserializable_sampler_state_warns_or_raises(index):
     with pytest.warns(UserWarning, match="the state_dict of Unstorable cannot be saved"):
         _, states = train(Unstorable())
     with pytest.raises(ValueError, match="built-in types"):
@@ -246,20 +256,20 @@ def test_state_that_cannot_be_stored_is_never_silent(index):
         train(Unstorable(), 0, False, *states[index])
 
 
-def test_state_of_another_rank_is_not_loaded():
+def test_sampler_state_from_another_rank_is_not_loaded():
     with as_rank(0, 2):
-        _, states = train(Settable())
-    with as_rank(1, 2), mock.patch.object(Turns, "load_state_dict") as load:
+        _, states = train(SamplerWithSetEpoch())
+    with as_rank(1, 2), mock.patch.object(StatefulSampler, "load_state_dict") as load:
         with pytest.raises(ValueError, match="a separate state for each rank"):
-            train(Settable(rank=1), 0, False, *states[4])
+            train(SamplerWithSetEpoch(rank=1), 0, False, *states[4])
         with pytest.warns(UserWarning, match="may repeat earlier"):
-            train(Settable(rank=1), 0, False, *states[7])
-        assert train(Settable(rank=1), 0, True, *states[4])[0] == train(Settable(rank=1))[0][4:]
+            train(SamplerWithSetEpoch(rank=1), 0, False, *states[7])
+        assert train(SamplerWithSetEpoch(rank=1), 0, True, *states[4])[0] == train(SamplerWithSetEpoch(rank=1))[0][4:]
     load.assert_not_called()
 
 
 @pytest.mark.parametrize("rank", [0, 1])
-def test_sampler_of_torchdata_gets_no_empty_epoch(rank):
+def test_torchdata_sampler_resumes_without_an_empty_epoch(rank):
     def make(rank):
         sampler = pytest.importorskip("torchdata.stateful_dataloader.sampler").StatefulDistributedSampler(
             range(24), 2, rank
@@ -276,26 +286,26 @@ def test_sampler_of_torchdata_gets_no_empty_epoch(rank):
             assert got == right[done:]
 
 
-class Showing(Settable):
+class SamplerWithEpochAttribute(SamplerWithSetEpoch):
     @property
     def epoch(self):
         return self._state["turn"]
 
 
-def test_sampler_with_an_epoch_and_a_random_seed():
-    right, states = train(Showing(0, seed=1), sets_epoch=True)
+def test_seed_is_restored_for_sampler_with_epoch_attribute():
+    right, states = train(SamplerWithEpochAttribute(0, seed=1), sets_epoch=True)
     for done, state in states:
-        assert train(Showing(0, seed=2), 0, True, done, state)[0] == right[done:]
+        assert train(SamplerWithEpochAttribute(0, seed=2), 0, True, done, state)[0] == right[done:]
 
 
-def test_last_batch_of_another_rank_is_replayed():
+def test_last_batch_state_from_another_rank_replays_sampler():
     with as_rank(0, 2):
-        _, states = train(Turns())
+        _, states = train(StatefulSampler())
     with as_rank(1, 2), pytest.warns(UserWarning, match="may repeat earlier"):
-        assert train(Turns(rank=1), 0, False, *states[2])[0] == train(Turns(rank=1))[0][3:]
+        assert train(StatefulSampler(rank=1), 0, False, *states[2])[0] == train(StatefulSampler(rank=1))[0][3:]
 
 
-class SavingItsRank(DistributedSampler):
+class RankSavingSampler(DistributedSampler):
     def state_dict(self):
         return {"rank": self.rank}
 
@@ -303,36 +313,36 @@ class SavingItsRank(DistributedSampler):
         self.rank = state["rank"]
 
 
-def test_state_of_another_share_is_not_loaded_without_a_group():
-    _, state = run(0, 2, count=3, kind=SavingItsRank, in_group=False)
+def test_rank_mismatch_is_detected_without_process_group():
+    _, state = run_rank(0, 2, count=3, kind=RankSavingSampler, in_group=False)
     with pytest.raises(ValueError, match="a separate state for each rank"):
-        run(1, 2, state, kind=SavingItsRank, in_group=False)
+        run_rank(1, 2, state, kind=RankSavingSampler, in_group=False)
 
 
-def test_warns_if_the_program_counts_its_epochs_anew():
-    _, states = train(Settable(), sets_epoch=True)
+def test_warns_if_epoch_counter_restarts_after_resume():
+    _, states = train(SamplerWithSetEpoch(), sets_epoch=True)
     with pytest.warns(UserWarning, match="save the epoch number with the checkpoint"):
-        train(Settable(), 0, True, 0, states[6][1])
+        train(SamplerWithSetEpoch(), 0, True, 0, states[6][1])
 
 
 def test_registered_loader_gets_the_state_of_its_own_rank(tmp_path):
     from shardfeed._frameworks.accelerate_checkpoints import load_states, save_states
 
-    def prepared(rank):
+    def make_prepared_loader(rank):
         return pytest.importorskip("accelerate.data_loader").prepare_data_loader(
-            loader_of(Turns(rank=rank)), num_processes=1, process_index=0
+            make_loader(StatefulSampler(rank=rank)), num_processes=1, process_index=0
         )
 
     states = []
     for rank in 0, 1:
         with as_rank(rank, 2):
-            loader = prepared(rank)
+            loader = make_prepared_loader(rank)
             batches = itertools.chain(loader, loader)
             take(batches, 4)
             save_states(tmp_path, rank, [loader], [])
             states.append(loader.state_dict())
     with as_rank(1, 2):
-        loader = prepared(1)
+        loader = make_prepared_loader(1)
         load_states(tmp_path, 1, [loader])
         loader.load_state_dict(states[0])
         assert take(loader) == take(batches)

@@ -33,7 +33,7 @@ print("rank 0 passed")
 """
 
 
-def test_one_run_reports_each_scenario(launch, tmp_path, capsys):
+def test_single_launch_reports_each_scenario_separately(launch, tmp_path, capsys):
     program = tmp_path / "program.py"
     program.write_text(THREE_SCENARIOS)
     launch.check_scenario(tmp_path, "right", program, fresh=True, ranks=1)
@@ -43,7 +43,7 @@ def test_one_run_reports_each_scenario(launch, tmp_path, capsys):
     assert capsys.readouterr().out.count("rank 0 passed") == 1
 
 
-def test_a_program_and_its_rank_print_both_values(launch, tmp_path, capsys):
+def test_failed_assert_in_subprocess_prints_both_values(launch, tmp_path, capsys):
     program = tmp_path / "program.py"
     program.write_text(WRONG_ROW_IN_A_RANK)
     with pytest.raises(AssertionError, match="program.py failed"):
@@ -54,6 +54,6 @@ def test_a_program_and_its_rank_print_both_values(launch, tmp_path, capsys):
     assert "assert 1 == 0" in printed
 
 
-def test_a_helper_module_prints_both_values():
+def test_failed_assert_in_helper_module_prints_both_values():
     with pytest.raises(AssertionError, match="assert 0 == 1"), warns_once("a missing warning"):
         pass

@@ -15,7 +15,7 @@ LIBRARIES = {
 
 
 @pytest.mark.parametrize("scenario", scenarios_of("on_advice.py"))
-def test_advice(launch, tmp_path, monkeypatch, scenario):
+def test_following_warning_advice_makes_resume_exact(launch, tmp_path, monkeypatch, scenario):
     group = scenario.split("_")[1]
     monkeypatch.setenv("GROUP", group)
     launch.check_scenario(tmp_path, scenario, "on_advice.py", "torch", *LIBRARIES[group], group=group, ranks=1)

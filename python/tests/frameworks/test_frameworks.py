@@ -29,15 +29,15 @@ def run(launch, tmp_path):
     return partial(launch, tmp_path)
 
 
-def test_spawn(run):
+def test_loader_with_multiprocessing_spawn(run):
     run("on_spawn.py", "torch", fresh=True)
 
 
-def test_lightning(run):
+def test_loader_with_lightning(run):
     assert "`max_epochs=3` reached" in run("on_lightning.py", "torch", "lightning")
 
 
-def test_accelerate(run):
+def test_loader_with_accelerate(run):
     printed = run("on_accelerate.py", "torch", "accelerate")
     assert "151 of 151 right" in printed and printed.count(" of 151 right") == 3
     for epoch in 0, 1, 2:
@@ -45,21 +45,21 @@ def test_accelerate(run):
             assert f"epoch {epoch}: {steps} steps" in printed
 
 
-def test_trainer(run):
+def test_loader_with_hugging_face_trainer(run):
     assert "'eval_rows': 151" in run("on_trainer.py", "torch", "accelerate", "transformers")
 
 
 @pytest.mark.parametrize("scenario", scenarios_of("on_changes.py"))
-def test_changes(launch, tmp_path, scenario):
+def test_resume_with_changed_mixture_or_world_size(launch, tmp_path, scenario):
     launch.check_scenario(tmp_path, scenario, "on_changes.py", "torch", "accelerate", "transformers", "lightning")
 
 
-def test_allow_changes_is_a_bool():
+def test_allow_changes_must_be_a_bool():
     with pytest.raises(TypeError, match="allow_changes must be True or False, but got 'no'"):
         Loader(range(4), allow_changes="no")
 
 
-def test_jax(run):
+def test_loader_with_distributed_jax(run):
     assert "epoch 2: loss 0." in run("on_jax.py", "jax", fresh=True)
 
 
@@ -77,7 +77,7 @@ def test_jax_warns_of_truncation(tmp_path, kind, large):
         assert [batch["id"].item() for batch in loader] == [2**31 - 1, large]
 
 
-def test_device_moves_lists(tmp_path):
+def test_device_option_moves_tensors_inside_lists(tmp_path):
     torch = pytest.importorskip("torch")
     image = pytest.importorskip("PIL.Image")
     shardfeed.write(tmp_path / "data", [{"image": image.new("RGB", (n, 2)), "text": "a"} for n in (2, 3)])
@@ -99,21 +99,21 @@ def test_device_moves_lists(tmp_path):
     ],
     ids=["ddp", "accelerate", "trainer", "lightning"],
 )
-def test_dataloader(launch, tmp_path, program, libraries):
+def test_dataloader_with_each_framework(launch, tmp_path, program, libraries):
     launch(tmp_path, f"dataloader_{program}.py", "torch", *libraries)
 
 
-def test_dataloader_on_other_ranks(launch, tmp_path):
+def test_dataloader_resumes_with_different_world_size(launch, tmp_path):
     launch(tmp_path, "dataloader_ranks.py", "torch", "accelerate", "transformers", "lightning")
 
 
-def test_manual_resumes_with_a_different_world_size(launch, tmp_path):
+def test_documented_examples_resume_with_new_world_size(launch, tmp_path):
     """The examples in trainer.md and resuming.md can save on two ranks and resume on three."""
     pytest.importorskip("transformers", "5")
     launch(tmp_path, "on_manual.py", "torch", "accelerate", ranks=3)
 
 
-def test_trainer_with_different_steps_per_epoch(launch, tmp_path):
+def test_trainer_warns_if_steps_per_epoch_changed(launch, tmp_path):
     pytest.importorskip("transformers", "4.52")
     launch(tmp_path, "on_shifted_trainer.py", "torch", "accelerate", ranks=1)
 
@@ -122,11 +122,11 @@ def test_switch_from_torchdata(launch, tmp_path):
     launch(tmp_path, "dataloader_torchdata.py", "torch", "torchdata", "accelerate", "lightning")
 
 
-def test_launcher(launch, tmp_path):
+def test_python_m_shardfeed_runs_unmodified_program(launch, tmp_path):
     launch(tmp_path, "on_launcher.py", "torch", "accelerate", fresh=True, options=["-m", "shardfeed"])
 
 
-def test_read_ahead_under_the_launcher(launch, tmp_path):
+def test_read_ahead_under_python_m_shardfeed(launch, tmp_path):
     launch(tmp_path, "on_read_ahead.py", "torch", "accelerate", "lightning")
 
 

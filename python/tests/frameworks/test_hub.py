@@ -23,12 +23,12 @@ ROWS = 240  # rows per file, in 12 row groups
 URL = "hf://datasets/user/set"
 
 
-def needs(module):
+def skip_unless_installed(module):
     """Return a mark that skips the test if `module` is not installed, avoiding a slow import."""
     return pytest.mark.skipif(importlib.util.find_spec(module) is None, reason=f"needs {module}")
 
 
-class Hub:
+class FakeHub:
     def __init__(self, server, folder):
         self.server, self.folder = server, folder
         self.about = json.loads(server.stdout.readline())
@@ -81,7 +81,7 @@ def hub(program, tmp_path):
         rows = pyarrow.table({"id": range(i * ROWS, (i + 1) * ROWS)})
         parquet.write_table(rows, files / name, row_group_size=20)
     with subprocess.Popen([program, files], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as server:
-        yield Hub(server, tmp_path)
+        yield FakeHub(server, tmp_path)
 
 
 CLIENT = """
@@ -98,15 +98,15 @@ for entry in hub.list_repo_tree("user/set", repo_type="dataset", revision=commit
 """
 
 
-@needs("huggingface_hub")
-def test_the_real_client_reads_the_stand_in(hub):
+@skip_unless_installed("huggingface_hub")
+def test_official_client_can_download_from_fake_hub(hub):
     assert "Rate limited" in hub.python(CLIENT).stderr  # the client parsed the RateLimit header
     for name in [*FILES, "README.md"]:
         assert (hub.folder / "copy" / name).read_bytes() == (hub.folder / "set" / name).read_bytes()
 
 
-@needs("huggingface_hub")
-def test_the_real_client_renews_a_browser_login(hub, command):
+@skip_unless_installed("huggingface_hub")
+def test_official_client_refreshes_expired_token(hub, command):
     home = hub.folder / "home"
     home.mkdir()
     (home / "token").write_text("hf_expired")
@@ -115,7 +115,7 @@ def test_the_real_client_renews_a_browser_login(hub, command):
     assert (home / "token").read_text() == hub.about["token"]
 
 
-@needs("lightning")
+@skip_unless_installed("lightning")
 def test_two_lightning_ranks_train_on_each_row_once(hub, launch):
     printed = launch(hub.folder, "on_hub.py", variables=hub.env)
     first, second = (json.loads((hub.folder / f"seen-{rank}.json").read_text()) for rank in range(2))

@@ -7,7 +7,7 @@ ROOT = Path(__file__).parents[3]
 GUIDE = (ROOT / "docs/guides/trainer.md").read_text(encoding="utf-8").partition("## A long run")[2]
 
 
-def test_guide_has_the_code_of_the_example():
+def test_guide_snippets_match_the_example():
     example = (ROOT / "examples/python/long_run.py").read_text(encoding="utf-8")
     programs = re.findall("```python\n(.*?)```", GUIDE, re.S)
     assert len(programs) == 6
@@ -17,7 +17,7 @@ def test_guide_has_the_code_of_the_example():
         assert snippet not in example, "expected a standalone snippet, but found an excerpt from long_run.py"
 
 
-def test_example_and_snippets(launch, tmp_path):
+def test_example_and_snippets_print_documented_output(launch, tmp_path):
     printed = launch(tmp_path, "on_long_run.py", "torch", "accelerate", "transformers")
     (output,) = re.findall("```text\n(.*?)```", GUIDE, re.S)
     assert output in printed

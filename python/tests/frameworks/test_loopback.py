@@ -18,7 +18,7 @@ dist.destroy_process_group()
 
 
 @pytest.mark.parametrize("fresh", [False, True])
-def test_store_and_gloo(fresh, capfd):
+def test_tcp_store_and_gloo_listen_only_on_loopback(fresh, capfd):
     pytest.importorskip("torch")
     pytest.importorskip("psutil")
     if fresh:

@@ -25,7 +25,7 @@ def test_each_patch_is_listed_and_checked(launch, tmp_path):
     launch(tmp_path, "on_patches.py", "torch", "accelerate", "transformers", "lightning")
 
 
-def test_only_the_table_is_applied():
+def test_monkey_patching_is_centralized():
     """Only installing.py imports the patching helpers, and only wrapping.py patches with setattr.
 
     Patching by plain assignment is not detected here.
@@ -44,7 +44,7 @@ def test_only_the_table_is_applied():
     assert (wrapping, setting) == ({"installing.py"}, {"wrapping.py"})
 
 
-def test_each_feature_is_used_and_says_what_is_lost():
+def test_each_feature_is_registered_and_describes_its_impact():
     features = [value for value in vars(patches).values() if isinstance(value, patches.Feature)]
     assert all(feature in patches.FOR_LOADER + patches.FOR_DATALOADER for feature in features)
     assert len({feature.impact for feature in features}) == len(features)
@@ -59,13 +59,13 @@ def test_wrappers_pass_on_new_optional_arguments():
                 inspect.signature(patch.wrapper(None)).bind(*patch.parameters.split(), "new", newer=1)
 
 
-def test_albumentations_fits():
+def test_patch_is_compatible_with_installed_albumentations():
     pytest.importorskip("albumentations")
     (feature,) = (each for each in patches.FOR_DATALOADER if "albumentations" in each.packages)
     assert [versions.find_mismatch("albumentations", patch) for patch in feature.patches] == [""]
 
 
-def doubling(original):
+def double_result(original):
     return lambda *args, **kwargs: 2 * original(*args, **kwargs)
 
 
@@ -94,12 +94,12 @@ def loop(monkeypatch):
 
 def apply_patches(**more):
     """Patch Loop.step and Loop.reset to double their results, passing `more` to the patch for reset."""
-    step = Patch("loops:Loop", "step", "self batch", doubling, "")
-    reset = Patch("loops:Loop", "reset", "self", doubling, "", **more)
+    step = Patch("loops:Loop", "step", "self batch", double_result, "")
+    reset = Patch("loops:Loop", "reset", "self", double_result, "", **more)
     installing.apply(patches.Feature(("library",), "It is lost", [step, reset]), "library")
 
 
-def test_strict_mode_raises_only_if_the_loss_concerns_resuming(loop, monkeypatch):
+def test_strict_mode_raises_only_for_resume_related_patches(loop, monkeypatch):
     monkeypatch.setenv("SHARDFEED_STRICT_RESUME", "1")
     for _ in range(2):
         with pytest.raises(shardfeed.ResumeWarning, match="not compatible with library"):
@@ -108,7 +108,7 @@ def test_strict_mode_raises_only_if_the_loss_concerns_resuming(loop, monkeypatch
         installing.apply(patches._ACCELERATE_SCHEDULES, "library")
 
 
-def test_a_missing_attribute_stops_the_whole_feature(loop):
+def test_missing_attribute_disables_all_patches_of_feature(loop):
     with pytest.warns(
         UserWarning, match=r"not compatible with library 1.5.0rc1: Loop._counter is missing\. It is lost"
     ):
@@ -117,13 +117,13 @@ def test_a_missing_attribute_stops_the_whole_feature(loop):
 
 
 @pytest.mark.filterwarnings("error")
-def test_an_older_version_needs_no_patch(loop):
+def test_patch_is_skipped_for_older_library_version(loop):
     apply_patches(needs={"loops:Loop": "_counter"}, since=(1, 6))
     assert (loop().step(1), loop().reset()) == (2, 1)
 
 
 @pytest.mark.filterwarnings("error")
-def test_a_function_that_another_library_replaces_is_patched_again(loop):
+def test_function_replaced_by_another_library_is_repatched(loop):
     apply_patches(needs={"loops:Loop": "_count"}, since=(1, 5))
     loop.step = lambda self, *args, **kwargs: 10
     apply_patches()

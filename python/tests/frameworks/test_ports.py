@@ -16,16 +16,16 @@ torch = pytest.importorskip("torch")
 data_utils = torch.utils.data
 
 
-def noisy(row):
+def add_noise(row):
     """Add a random fraction to the row number, to simulate data augmentation."""
     return row + torch.rand(()).item() / 2
 
 
-def make(size=4, **options):
-    return Loader(range(12), size, transform=noisy, collate_fn=list, num_workers=0, **options)
+def make_loader(size=4, **options):
+    return Loader(range(12), size, transform=add_noise, collate_fn=list, num_workers=0, **options)
 
 
-class Wrapped:
+class BatchSamplerWrapper:
     """Wraps another batch sampler, as Accelerate's batch sampler does."""
 
     def __init__(self, batch_sampler):
@@ -35,23 +35,23 @@ class Wrapped:
         return iter(self.batch_sampler)
 
 
-class LateEpoch(list):
+class LazyEpochSampler(list):
     """A sampler that has no `epoch` attribute until set_epoch is called."""
 
     def set_epoch(self, epoch):
         self.epoch = numpy.int64(epoch)
 
 
-def with_sampler(kind="shuffled"):
+def make_loader_and_sampler(kind="shuffled"):
     """Return a Loader with three batches per epoch, and the sampler on which to call set_epoch."""
     sampler = (
-        LateEpoch(range(12))
+        LazyEpochSampler(range(12))
         if kind == "late"
         else data_utils.DistributedSampler(range(12), 1, 0, shuffle=kind != "sequential")
     )
     if kind == "nested":
-        return make(1, batch_sampler=Wrapped(data_utils.BatchSampler(sampler, 4, False))), sampler
-    return make(sampler=sampler), sampler
+        return make_loader(1, batch_sampler=BatchSamplerWrapper(data_utils.BatchSampler(sampler, 4, False))), sampler
+    return make_loader(sampler=sampler), sampler
 
 
 def train(loader, sampler, epochs):
@@ -71,16 +71,16 @@ def train(loader, sampler, epochs):
 
 
 @pytest.mark.parametrize("kind", ["shuffled", "sequential", "nested", "late"])
-def test_restart_that_tells_only_the_sampler(kind):
-    whole, _ = train(*with_sampler(kind), range(3))
-    assert train(*with_sampler(kind), [2])[0] == whole[6:]
-    loader, _ = with_sampler(kind)
+def test_set_epoch_on_sampler_or_loader_reproduces_the_epoch(kind):
+    whole, _ = train(*make_loader_and_sampler(kind), range(3))
+    assert train(*make_loader_and_sampler(kind), [2])[0] == whole[6:]
+    loader, _ = make_loader_and_sampler(kind)
     loader.set_epoch(2)
     assert list(loader) == whole[6:]
 
 
-def test_each_pass_differs_without_set_epoch():
-    loader, _ = with_sampler("sequential")
+def test_augmentation_varies_without_set_epoch():
+    loader, _ = make_loader_and_sampler("sequential")
     passes = [list(loader) for _ in range(3)]
     assert passes[0] == list(loader.epoch(0))
     assert len(set(numpy.ravel(passes))) == 36
@@ -88,9 +88,9 @@ def test_each_pass_differs_without_set_epoch():
 
 
 @pytest.mark.parametrize("kind", ["sequential", "nested"])
-def test_extra_passes_have_their_own_seeds(kind):
+def test_repeating_a_sampler_epoch_uses_new_seeds(kind):
     def run(epochs):
-        loader, sampler = with_sampler(kind)
+        loader, sampler = make_loader_and_sampler(kind)
         batches, states = [next(iter(loader))], []
         for epoch in epochs:
             sampler.set_epoch(epoch)
@@ -104,13 +104,13 @@ def test_extra_passes_have_their_own_seeds(kind):
     assert len(set(numpy.ravel(whole))) == 19 * 4
     assert run([1, 2])[0][1:] == whole[7:]
     for epoch, done, state in states[::3]:  # the states after the first batch of each iteration
-        loader, sampler = with_sampler(kind)
+        loader, sampler = make_loader_and_sampler(kind)
         loader.load_state_dict(state)
         sampler.set_epoch(epoch)
         assert list(loader) == whole[done : done + 2], state
 
 
-def test_extra_pass_over_files(table):
+def test_repeating_a_sampler_epoch_keeps_the_row_order(table):
     sampler = torch.utils.data.DistributedSampler(range(100), 1, 0)
     loader = Loader(table(100), 50, sampler=sampler)
     first, second = list(loader), list(loader)
@@ -118,7 +118,7 @@ def test_extra_pass_over_files(table):
     assert [row for batch in second for row in batch.samples.tolist()] == list(sampler)
 
 
-def test_extra_pass_over_files_has_its_own_crops(tmp_path):
+def test_repeating_a_sampler_epoch_uses_new_crops(tmp_path):
     image = pytest.importorskip("PIL.Image").fromarray(numpy.arange(256, dtype="uint8").reshape(16, 16))
     write(tmp_path / "images", [{"image": image}] * 8, num_workers=0)
 
@@ -138,8 +138,8 @@ def test_extra_pass_over_files_has_its_own_crops(tmp_path):
     assert extra != first and extra != second
 
 
-def test_released_state_keeps_its_seeds_in_extra_passes():
-    loader, sampler = with_sampler("sequential")
+def test_legacy_state_keeps_its_seeds_when_an_epoch_repeats():
+    loader, sampler = make_loader_and_sampler("sequential")
     loader.load_state_dict({"epoch": 0, "batch": 1, "order": "sampler", "seed": 0, "rank": 0, "world_size": 1})
     got = [*loader, *loader]
     sampler.set_epoch(1)
@@ -148,9 +148,9 @@ def test_released_state_keeps_its_seeds_in_extra_passes():
 
 @pytest.mark.parametrize("kind", ["sequential", "nested"])
 @pytest.mark.parametrize("epochs", [(0, 1), (1, 2), (100, 7000)])
-def test_resume_with_any_numbers_of_epochs(kind, epochs):
-    whole, states = train(*with_sampler(kind), epochs)
-    loader, sampler = with_sampler(kind)
+def test_resume_with_arbitrary_epoch_numbers(kind, epochs):
+    whole, states = train(*make_loader_and_sampler(kind), epochs)
+    loader, sampler = make_loader_and_sampler(kind)
     for first, done, state in states:
         loader.load_state_dict(json.loads(json.dumps(state)))
         rest = []
@@ -160,11 +160,11 @@ def test_resume_with_any_numbers_of_epochs(kind, epochs):
         assert rest == whole[done:], state
 
 
-def test_resume_of_a_sampler_that_was_told_once():
-    loader, sampler = with_sampler("sequential")
+def test_resume_when_set_epoch_is_called_only_once():
+    loader, sampler = make_loader_and_sampler("sequential")
     sampler.set_epoch(5)
     list(loader)
-    resumed, sampler = with_sampler("sequential")
+    resumed, sampler = make_loader_and_sampler("sequential")
     resumed.load_state_dict(loader.state_dict())
     sampler.set_epoch(5)
     second = list(resumed)
@@ -173,12 +173,12 @@ def test_resume_of_a_sampler_that_was_told_once():
 
 
 @pytest.mark.parametrize("batch", [0, 1, 3])
-def test_released_state_goes_on_counting_passes(batch):
+def test_legacy_state_keeps_its_epoch_numbering(batch):
     """After loading a state from release 462510b, the Loader counts epochs independently of the sampler.
 
     In that release, the Loader could be in epoch 1 while the sampler was in epoch 2.
     """
-    loader, sampler = with_sampler("sequential")
+    loader, sampler = make_loader_and_sampler("sequential")
     loader.load_state_dict({"epoch": 1, "batch": batch, "order": "sampler", "seed": 0, "rank": 0, "world_size": 1})
     got = []
     for epoch in 2, 3:
@@ -188,7 +188,7 @@ def test_released_state_goes_on_counting_passes(batch):
     assert got == [*loader.epoch(1, batch), *loader.epoch(2)]
 
 
-def test_state_behind_the_prefetcher_of_timm():
+def test_rewound_state_compensates_for_timm_prefetcher():
     prefetcher = pytest.importorskip("timm.data.loader").PrefetchLoader
     loader = Loader([(torch.zeros(3, 1, 1), i) for i in range(4)], 1, shuffle=False, num_workers=0)
     assert loader.state_dict(back=1) == loader.state_dict()
@@ -198,8 +198,8 @@ def test_state_behind_the_prefetcher_of_timm():
 
 
 @pytest.mark.parametrize("own", [False, True])
-def test_state_behind_a_prefetcher_that_runs_on(own):
-    loader, resumed = (with_sampler()[0] if own else make() for _ in range(2))
+def test_state_can_be_rewound_across_epoch_boundaries(own):
+    loader, resumed = (make_loader_and_sampler()[0] if own else make_loader() for _ in range(2))
     batches = itertools.chain.from_iterable(itertools.repeat(loader))
     whole, states = zip(*[(next(batches), loader.state_dict(back=1)) for _ in range(7)])
     for ahead, state in zip(whole, states):
@@ -207,7 +207,7 @@ def test_state_behind_a_prefetcher_that_runs_on(own):
         assert next(iter(resumed)) == ahead
 
 
-def test_state_too_far_back(table):
+def test_rewinding_state_too_far_raises(table):
     loader = Loader(table(100), 1)
     batches = iter(loader)
     states = [loader.state_dict() for _ in itertools.islice(batches, 20)]
@@ -225,10 +225,11 @@ def test_state_too_far_back(table):
 
 
 @pytest.mark.filterwarnings("ignore:torch.distributed is")
-def test_distributed_checkpoint_checks_the_replay(tmp_path):
+def test_distributed_checkpoint_detects_changed_sampler(tmp_path):
     checkpoint = pytest.importorskip("torch.distributed.checkpoint")
     first, same, other = (
-        make(sampler=data_utils.RandomSampler(range(12), generator=torch.Generator().manual_seed(n))) for n in (1, 1, 2)
+        make_loader(sampler=data_utils.RandomSampler(range(12), generator=torch.Generator().manual_seed(n)))
+        for n in (1, 1, 2)
     )
     batches = iter(first)
     next(batches)
@@ -240,12 +241,12 @@ def test_distributed_checkpoint_checks_the_replay(tmp_path):
         list(other)
 
 
-def test_state_that_the_program_has_moved_back():
+def test_manually_rewound_state_is_accepted():
     """A state whose batch number was decremented by hand can be loaded.
 
     Programs with a prefetcher had to do this before state_dict(back=...) existed.
     """
-    loader, _ = with_sampler()
+    loader, _ = make_loader_and_sampler()
     first, second = itertools.islice(loader, 2)
     state = loader.state_dict()
     del state["indices"]
@@ -255,7 +256,7 @@ def test_state_that_the_program_has_moved_back():
 
 def test_skip_first_batches_after_the_last_batch():
     skip = pytest.importorskip("accelerate").skip_first_batches
-    for loader in make(), make(sampler=range(12)):
+    for loader in make_loader(), make_loader(sampler=range(12)):
         *_, state = (loader.state_dict() for _ in loader)
         following = list(loader)
         for batches, want in (0, following), (1, following[1:]), (3, []):
@@ -266,15 +267,15 @@ def test_skip_first_batches_after_the_last_batch():
         assert list(skip(loader, 0)) == []
 
 
-def test_batch_size_for_the_deepspeed_of_lightning():
+def test_lightning_deepspeed_strategy_detects_batch_size():
     strategy = pytest.importorskip("lightning.pytorch.strategies").DeepSpeedStrategy
-    source = SimpleNamespace(is_defined=lambda: True, dataloader=lambda: make(3))
+    source = SimpleNamespace(is_defined=lambda: True, dataloader=lambda: make_loader(3))
     module = SimpleNamespace(trainer=SimpleNamespace(fit_loop=SimpleNamespace(_data_source=source)))
     assert strategy._auto_select_batch_size(SimpleNamespace(lightning_module=module)) == 3
-    assert make(3).batch_sampler is None
+    assert make_loader(3).batch_sampler is None
 
 
-def test_order_without_shuffle(table):
+def test_order_option_warns_if_shuffle_is_false(table):
     with warns_once('order="torch" has no effect with shuffle=False'):
         assert sum(
             (batch.samples.tolist() for batch in Loader(table(100), 50, shuffle=False, order="torch")), []
@@ -285,5 +286,5 @@ def test_order_without_shuffle(table):
 
 
 @pytest.mark.parametrize("scenario", scenarios_of("on_ports.py"))
-def test_frameworks_on_two_ranks(launch, tmp_path, scenario):
+def test_loader_replaces_dataloader_in_frameworks(launch, tmp_path, scenario):
     launch.check_scenario(tmp_path, scenario, "on_ports.py", "torch", "accelerate", "transformers", "lightning")

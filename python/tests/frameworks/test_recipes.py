@@ -34,7 +34,7 @@ def cache(tmp_path, monkeypatch):
     monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path / "cache"))
 
 
-def photos(folder, count):
+def write_image_folder(folder, count):
     random = numpy.random.default_rng(0)
     for i in range(count):
         path = folder / "photos" / "abc"[i % 3] / f"{i}.{'jpg' if i % 4 else 'png'}"
@@ -67,13 +67,13 @@ def test_ddp_tutorial(launch, tmp_path):
     assert launch(tmp_path, "on_tutorial.py").count("epoch 2, loss 0.000") == 2
 
 
-def test_timm_resumes_on_other_ranks(launch, tmp_path):
-    photos(tmp_path, 48)
+def test_timm_example_resumes_with_different_world_size(launch, tmp_path):
+    write_image_folder(tmp_path, 48)
     assert "rank 2 passed" in launch(tmp_path, "on_timm.py", "timm")
 
 
-def test_multi_crop(example, tmp_path):
-    loader = example("multi_crop.py", photos(tmp_path, 8))
+def test_multi_crop_views_are_distinct_and_reproducible(example, tmp_path):
+    loader = example("multi_crop.py", write_image_folder(tmp_path, 8))
     [first], [second], [again] = loader.epoch(0), loader.epoch(1), loader.epoch(0)
     for name, shape in ("large", (8, 2, 3, 224, 224)), ("small", (8, 4, 3, 96, 96)):
         assert first[name].shape == shape and torch.equal(first[name], again[name])
@@ -81,7 +81,7 @@ def test_multi_crop(example, tmp_path):
         assert len({view.numpy().tobytes() for view in views}) == len(views)
 
 
-def test_segmentation(example, scenes):
+def test_segmentation_masks_stay_aligned_with_images(example, scenes):
     batches = list(example("segmentation.py", scenes))
     images, masks = (torch.cat([batch[name] for batch in batches]) for name in ("image", "mask"))
     assert masks.shape == (14, 128, 128) and masks.unique().tolist() == [0, 7, 15]
@@ -89,7 +89,7 @@ def test_segmentation(example, scenes):
     assert (seen != masks).float().mean((1, 2)).max() < 0.03  # edges are interpolated in images, but not in masks
 
 
-def test_detection(example, scenes):
+def test_detection_boxes_stay_aligned_with_images(example, scenes):
     loader, rows, flipped = example("detection.py", scenes), [], set()
     for images, targets in loader:
         assert len({image.shape[2] > image.shape[1] for image in images}) == 1
@@ -102,7 +102,7 @@ def test_detection(example, scenes):
     assert sorted(rows) == list(range(14)) and flipped == {False, True}
 
 
-def test_audio(example, tmp_path):
+def test_audio_example_pads_and_scales_waveforms(example, tmp_path):
     soundfile = pytest.importorskip("soundfile")
     waves, gains = [0.9 * numpy.cos(numpy.arange(4000 + 500 * i) / (i + 2)) for i in range(6)], set()
     for i, wave in enumerate(waves):
@@ -116,7 +116,7 @@ def test_audio(example, tmp_path):
     assert len(gains) == 6
 
 
-def test_chat(tmp_path, monkeypatch):
+def test_chat_example_learns_from_last_reply_only(tmp_path, monkeypatch):
     transformers, hub = pytest.importorskip("transformers"), pytest.importorskip("huggingface_hub")
     monkeypatch.syspath_prepend(EXAMPLES)
     import chat

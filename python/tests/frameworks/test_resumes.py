@@ -12,21 +12,21 @@ lightning = pytest.importorskip("lightning")
 
 
 @pytest.mark.parametrize("rotation", range(3))
-def test_each_framework_class_import_and_place(launch, tmp_path, monkeypatch, rotation):
+def test_frameworks_resume_each_loader_in_any_import_order(launch, tmp_path, monkeypatch, rotation):
     monkeypatch.setenv("ROTATION", str(rotation))
     launch(tmp_path, "on_resumes.py", "accelerate", "transformers", "hydra", "trl", ranks=1)
 
 
-class Unsized(torch.utils.data.IterableDataset):
+class UnsizedDataset(torch.utils.data.IterableDataset):
     def __iter__(self):
         return iter(range(7))
 
 
-def loader_of(rows):
+def make_loader(rows):
     return Loader(range(rows), 2, transform=lambda row: row + random.random(), num_workers=0)
 
 
-def fit(folder, checkpoint=None, mode="max_size_cycle", long=lambda: loader_of(14), every=1):
+def fit(folder, checkpoint=None, mode="max_size_cycle", long=lambda: make_loader(14), every=1):
     """Train with Lightning on a long and a short loader, and return the batches and any data order warnings."""
     seen = []
 
@@ -43,48 +43,48 @@ def fit(folder, checkpoint=None, mode="max_size_cycle", long=lambda: loader_of(1
     )
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
-        combined = lightning.pytorch.utilities.CombinedLoader([long(), loader_of(6)], mode)
+        combined = lightning.pytorch.utilities.CombinedLoader([long(), make_loader(6)], mode)
         trainer.fit(Model(), combined, ckpt_path=checkpoint and folder / f"step={checkpoint}.ckpt")
     messages = [str(each.message) for each in caught]
     phrases = "rows", "shuffle", "epoch will be repeated", "not resume from the saved position"
     return seen, [text for text in messages if any(phrase in text for phrase in phrases)]
 
 
-def epochs_of(rows, epochs):
-    loader = loader_of(rows)
+def expected_batches(rows, epochs):
+    loader = make_loader(rows)
     return [batch.tolist() for epoch in epochs for batch in loader.epoch(epoch)]
 
 
 def test_each_cycle_is_an_epoch_of_the_short_loader(tmp_path):
-    want = [batch for first in (0, 3, 6) for batch in epochs_of(6, range(first, first + 3))[:7]]
+    want = [batch for first in (0, 3, 6) for batch in expected_batches(6, range(first, first + 3))[:7]]
     long, short = zip(*fit(tmp_path)[0])
-    assert (list(long), list(short)) == (epochs_of(14, range(3)), want)
+    assert (list(long), list(short)) == (expected_batches(14, range(3)), want)
 
 
 @pytest.mark.parametrize(
     "options, steps", [({}, (2, 3, 7, 11, 13, 14)), (dict(every=None), (7, 14)), (dict(mode="max_size"), (2, 3, 5, 12))]
 )
-def test_two_loaders_resume(tmp_path, options, steps):
+def test_combined_loader_resumes_exactly(tmp_path, options, steps):
     right, _ = fit(tmp_path, **options)
     for step in steps:
         assert fit(tmp_path, step, **options) == (right[step:], []), step
 
 
-def test_cycles_beside_a_loader_without_a_length(tmp_path):
+def test_cycled_loader_resumes_alongside_unsized_loader(tmp_path):
     from shardfeed import DataLoader
 
-    right, _ = fit(tmp_path, long=lambda: DataLoader(Unsized()))
+    right, _ = fit(tmp_path, long=lambda: DataLoader(UnsizedDataset()))
     assert len({str(short) for _, short in right}) == 21
     for step in 2, 3, 7, 11:
-        assert fit(tmp_path, step, long=lambda: DataLoader(Unsized())) == (right[step:], []), step
+        assert fit(tmp_path, step, long=lambda: DataLoader(UnsizedDataset())) == (right[step:], []), step
 
 
-def test_a_released_checkpoint_keeps_its_epoch_and_warns(tmp_path):
+def test_legacy_checkpoint_keeps_its_epoch_and_warns(tmp_path):
     fit(tmp_path)
     checkpoint = torch.load(tmp_path / "step=11.ckpt")
     # Earlier releases stored epoch 2 for the second cycle of epoch 1.
     checkpoint["loops"]["fit_loop"]["state_dict"]["combined_loader"][1]["epoch"] = 2
     torch.save(checkpoint, tmp_path / "step=11.ckpt")
     got, said = fit(tmp_path, 11)
-    assert [short for _, short in got[:3]] == epochs_of(6, [2, 3])[1:4]
+    assert [short for _, short in got[:3]] == expected_batches(6, [2, 3])[1:4]
     assert len(said) == 1 and "v0.5.0" in said[0]

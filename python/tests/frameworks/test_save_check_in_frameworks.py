@@ -17,17 +17,17 @@ def accelerator():
     accelerate.state.AcceleratorState._reset_state(reset_partial_state=True)
 
 
-def shuffled(cls=shardfeed.DataLoader):
+def make_shuffled_loader(cls=shardfeed.DataLoader):
     return cls(range(12), 2, shuffle=True, num_workers=0)
 
 
-def test_batches_refuses_a_prepared_dataloader(accelerator):
+def test_batches_method_raises_after_accelerate_prepare(accelerator):
     with pytest.raises(ValueError, match="has prepared this DataLoader"):
-        accelerator.prepare(shuffled()).batches(seed=0)
+        accelerator.prepare(make_shuffled_loader()).batches(seed=0)
 
 
-def test_only_the_programs_own_saves_are_checked_under_accelerate(accelerator, tmp_path):
-    loader = accelerator.prepare(shuffled())
+def test_only_explicit_state_dict_warns_of_unfinished_epoch(accelerator, tmp_path):
+    loader = accelerator.prepare(make_shuffled_loader())
     with does_not_warn():
         list(islice(loader, 3))
         accelerator.save_state(tmp_path)
@@ -39,15 +39,15 @@ def test_only_the_programs_own_saves_are_checked_under_accelerate(accelerator, t
 
 
 def test_end_epoch_under_accelerate(accelerator):
-    loader = accelerator.prepare(shuffled())
+    loader = accelerator.prepare(make_shuffled_loader())
     with does_not_warn():
         list(islice(loader, 3))
         loader.load_state_dict(loader.state_dict(end_epoch=True))
         assert len(list(loader)) == 6
 
 
-def test_a_resumed_cycle_of_a_prepared_loader_warns(accelerator):
-    loader = accelerator.prepare(shuffled())
+def test_itertools_cycle_over_resumed_loader_warns(accelerator):
+    loader = accelerator.prepare(make_shuffled_loader())
     list(islice(loader, 3))
     loader.load_state_dict(loader.state_dict())
     with warns_once("itertools.cycle"):
@@ -73,7 +73,7 @@ def test_lightning_may_end_epochs_early(cls, tmp_path, monkeypatch):
     trainer = lightning.Trainer(
         accelerator="cpu", max_epochs=2, limit_train_batches=3, default_root_dir=tmp_path, logger=False
     )
-    trainer.fit(Model(), shuffled(cls))
+    trainer.fit(Model(), make_shuffled_loader(cls))
     assert trainer.global_step == 6
     assert list(tmp_path.glob("checkpoints/*.ckpt"))
 
@@ -82,8 +82,8 @@ def test_ranks_with_identical_batches_are_reported(launch, tmp_path):
     launch(tmp_path, "on_identical_ranks.py", "torch", ranks=1)
 
 
-def test_fabrics_loader_refuses_batches_and_detects_a_cycle():
-    loader = pytest.importorskip("lightning").Fabric(accelerator="cpu").setup_dataloaders(shuffled())
+def test_fabric_rejects_batches_method_and_warns_on_cycle():
+    loader = pytest.importorskip("lightning").Fabric(accelerator="cpu").setup_dataloaders(make_shuffled_loader())
     with pytest.raises(ValueError, match="has prepared this DataLoader"):
         loader.batches(seed=0)
     list(islice(loader, 3))
@@ -101,17 +101,17 @@ def train_strictly(accelerator, monkeypatch):
     return lambda batch: accelerator.backward(model(batch.float()).sum())
 
 
-def test_validation_before_numbered_batches_has_no_position_to_lose(accelerator, train_strictly, tmp_path):
-    validation = shuffled()
+def test_resume_does_not_warn_if_validation_runs_first(accelerator, train_strictly, tmp_path):
+    validation = make_shuffled_loader()
     accelerator.save_state(tmp_path)
     with does_not_warn():
         accelerator.load_state(tmp_path)
         list(islice(validation, 2))
-        for batch in shuffled().batches(3, 5, seed=0):
+        for batch in make_shuffled_loader().batches(3, 5, seed=0):
             train_strictly(batch)
 
 
-def test_strict_mode_reports_a_step_limit_in_the_run_that_saves(accelerator, train_strictly, tmp_path):
+def test_strict_mode_raises_after_saving_in_truncated_epoch(accelerator, train_strictly, tmp_path):
     loader = accelerator.prepare(shardfeed.DataLoader(range(12), 2, shuffle=True, generator=torch.Generator()))
     for limit in None, 6, 3:
         for batch in islice(loader, limit):
@@ -122,8 +122,8 @@ def test_strict_mode_reports_a_step_limit_in_the_run_that_saves(accelerator, tra
             train_strictly(batch)
 
 
-def test_strict_mode_allows_a_final_evaluation_of_a_prepared_loader(accelerator, train_strictly, tmp_path):
-    loader = accelerator.prepare(shuffled())
+def test_strict_mode_allows_final_evaluation_after_saving(accelerator, train_strictly, tmp_path):
+    loader = accelerator.prepare(make_shuffled_loader())
     for batch in islice(loader, 3):
         train_strictly(batch)
     accelerator.save_state(tmp_path)
@@ -134,7 +134,7 @@ def test_use_stateful_dataloader_is_reported_at_checkpoints(accelerator, tmp_pat
     pytest.importorskip("torchdata")
     accelerator.dataloader_config.use_stateful_dataloader = True
     with pytest.warns(UserWarning, match="loaded by torchdata") as caught:
-        list(accelerator.prepare(shuffled()))
+        list(accelerator.prepare(make_shuffled_loader()))
     assert shardfeed.ResumeWarning not in [each.category for each in caught]
     for action in accelerator.save_state, accelerator.load_state:
         with pytest.warns(shardfeed.ResumeWarning, match="use_stateful_dataloader"):

@@ -12,13 +12,13 @@ from shardfeed import DataLoader, Loader, ResumeWarning
 pytestmark = pytest.mark.filterwarnings("error::UserWarning")
 
 
-def add_module(monkeypatch, name, **attributes):
+def install_fake_module(monkeypatch, name, **attributes):
     monkeypatch.setitem(sys.modules, name, ModuleType(name))
     vars(sys.modules[name]).update(attributes)
 
 
 @pytest.mark.parametrize("framework", ["DeepSpeed", "Megatron"])
-def test_smaller_data_parallel_group(monkeypatch, framework):
+def test_warns_if_data_parallel_size_is_below_world_size(monkeypatch, framework):
     def read(size, **options):
         def get_size():
             assert size, "data parallel group is not initialized"
@@ -26,9 +26,9 @@ def test_smaller_data_parallel_group(monkeypatch, framework):
 
         getters = {"get_data_parallel_world_size": get_size}
         if framework == "DeepSpeed":
-            add_module(monkeypatch, "deepspeed.utils.groups", mpu=SimpleNamespace(**getters))
+            install_fake_module(monkeypatch, "deepspeed.utils.groups", mpu=SimpleNamespace(**getters))
         else:
-            add_module(monkeypatch, "megatron.core.parallel_state", **getters)
+            install_fake_module(monkeypatch, "megatron.core.parallel_state", **getters)
         list(Loader(range(8), 2, num_workers=0, **options))
 
     for name, value in {"RANK": "0", "LOCAL_RANK": "0", "WORLD_SIZE": "2"}.items():
@@ -40,8 +40,8 @@ def test_smaller_data_parallel_group(monkeypatch, framework):
     read(None)
 
 
-def test_saving_a_loader_that_ray_has_replaced(monkeypatch):
-    add_module(monkeypatch, "ray.train.torch")
+def test_saving_an_unused_loader_under_ray_warns(monkeypatch):
+    install_fake_module(monkeypatch, "ray.train.torch")
     used, new, loaded = (DataLoader(range(8), 2) for _ in range(3))
     list(used)
     loaded.load_state_dict(used.state_dict())

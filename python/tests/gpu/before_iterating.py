@@ -13,7 +13,7 @@ import shardfeed
 import standin
 
 
-def check_untouched(after):
+def assert_cuda_uninitialized(after):
     pid = os.fork()
     if pid == 0:
         os._exit(torch.cuda._is_in_bad_fork())
@@ -27,7 +27,7 @@ def make_loaders(path):
     options = [{"pin_memory": True}, {"device": "cuda"}, {"device": "cuda:1", "pin_memory": True}, {"device": 0}]
     loaders = [shardfeed.Loader(source, 2, num_workers=1, **each) for source, each in zip(sources, options)]
     loaders.append(shardfeed.DataLoader(sources[-1], 2, shuffle=True, num_workers=1, pin_memory=True))
-    check_untouched("the constructors")
+    assert_cuda_uninitialized("the constructors")
     for loader in loaders:
         assert len(loader) == 4
         loader.load_state_dict(loader.state_dict())
@@ -36,15 +36,15 @@ def make_loaders(path):
             loader.skip(1)
         assert loader.stats()["batches"] == 0
         assert len(pickle.loads(pickle.dumps(loader))) == 4
-        check_untouched(f"the methods of {loader!r}")
+        assert_cuda_uninitialized(f"the methods of {loader!r}")
     return loaders
 
 
 def main():
-    check_untouched("the imports")
+    assert_cuda_uninitialized("the imports")
     path = os.path.join(sys.argv[1], "rows")
     shardfeed.write(path, [{"n": n} for n in range(8)], transform=dict, num_workers=1)
-    check_untouched("write")
+    assert_cuda_uninitialized("write")
 
     # Without torchrun's environment variables, the number of local ranks is estimated from the number of GPUs.
     torch.distributed.init_process_group("gloo", store=torch.distributed.HashStore(), rank=0, world_size=1)

@@ -9,16 +9,26 @@ import torch
 import faults
 from shardfeed import DataLoader
 
-from .common import KINDS, RUNTIME, FailsAtThree, Gated, Numbers, describe, numbers, pin_threads, wrong_batches
+from .common import (
+    KINDS,
+    RUNTIME,
+    FailsAtThree,
+    LockstepDataset,
+    Numbers,
+    describe,
+    make_tensor,
+    pin_threads,
+    count_corrupt_batches,
+)
 
 
-class Stream(torch.utils.data.IterableDataset):
+class IterableNumbers(torch.utils.data.IterableDataset):
     def __iter__(self):
         worker = torch.utils.data.get_worker_info()
         return map(Numbers().__getitem__, range(worker.id, 64, worker.num_workers) if worker else range(64))
 
 
-def with_rows(loader):
+def batches_with_indices(loader):
     """Yield (batch, row indices) for two epochs, and check that every batch is pinned.
 
     The indices are read on the CPU as soon as the batch arrives.
@@ -32,20 +42,22 @@ def with_rows(loader):
         assert sorted(rows) == list(range(64))
 
 
-@pytest.mark.parametrize("dataset", [Numbers, Stream])
+@pytest.mark.parametrize("dataset", [Numbers, IterableNumbers])
 @pytest.mark.parametrize("workers, persistent", [(0, False), (2, False), (2, True)])
-def test_copies_by_the_loop_are_right(schedule, dataset, workers, persistent):
+def test_async_copies_of_pinned_batches_are_correct(schedule, dataset, workers, persistent):
     before = RUNTIME.pageable_uploads
     assert (
-        wrong_batches(
-            with_rows(DataLoader(dataset(), 4, num_workers=workers, persistent_workers=persistent, pin_memory=True))
+        count_corrupt_batches(
+            batches_with_indices(
+                DataLoader(dataset(), 4, num_workers=workers, persistent_workers=persistent, pin_memory=True)
+            )
         )
         == 0
     )
     assert RUNTIME.pageable_uploads == before
 
 
-def test_copies_of_a_part_of_each_batch_are_right(schedule):
+def test_async_copy_of_one_tensor_per_batch_is_correct(schedule):
     """A pinned tensor's memory is not reused during an asynchronous copy, even after its batch is freed."""
     loader = DataLoader([(-row, row) for row in range(64)], 4, pin_memory=True)
     moved = [second.to("cuda", non_blocking=True) for _, second in loader]
@@ -53,7 +65,7 @@ def test_copies_of_a_part_of_each_batch_are_right(schedule):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_kinds_of_batch_are_as_in_pytorch(kind):
+def test_pinning_matches_pytorch_for_each_batch_type(kind):
     def outcome(loader_class):
         try:
             [batch] = loader_class([0], collate_fn=lambda rows: KINDS[kind](), pin_memory=True)
@@ -75,8 +87,10 @@ def test_expanded_tensors_are_pinned_within_containers():
 
 
 @pytest.mark.parametrize("workers", [0, 2])
-def test_a_tensor_dataset_is_as_in_pytorch(workers):
-    data = torch.utils.data.TensorDataset(numbers(10, 3), torch.arange(10), numbers(2, 10, dtype=torch.bfloat16).T)
+def test_pinning_matches_pytorch_for_tensor_dataset(workers):
+    data = torch.utils.data.TensorDataset(
+        make_tensor(10, 3), torch.arange(10), make_tensor(2, 10, dtype=torch.bfloat16).T
+    )
 
     def outcome(loader_class):
         batches = list(loader_class(data, 4, num_workers=workers, pin_memory=True))
@@ -86,7 +100,7 @@ def test_a_tensor_dataset_is_as_in_pytorch(workers):
 
 
 def test_a_pinned_batch_can_be_saved():
-    [batch] = DataLoader([(numbers(2), 1, 0.5, numbers(3))], pin_memory=True)
+    [batch] = DataLoader([(make_tensor(2), 1, 0.5, make_tensor(3))], pin_memory=True)
     file = io.BytesIO()
     torch.save(batch, file)
     file.seek(0)
@@ -94,7 +108,7 @@ def test_a_pinned_batch_can_be_saved():
 
 
 @pytest.mark.parametrize("workers", [0, 2])
-def test_the_loop_can_go_on_after_an_error_in_pinning(workers):
+def test_iteration_can_continue_after_a_pinning_error(workers):
     batches = iter(DataLoader(range(6), collate_fn=FailsAtThree("pin"), num_workers=workers, pin_memory=True))
     assert [next(batches) for _ in range(3)] == [0, 1, 2]
     with pytest.raises(ZeroDivisionError):
@@ -103,13 +117,13 @@ def test_the_loop_can_go_on_after_an_error_in_pinning(workers):
 
 
 @pytest.mark.parametrize("workers", [0, 2])
-def test_a_batch_does_not_wait_for_the_next(workers):
-    dataset = Gated()
+def test_batch_is_yielded_before_next_batch_is_ready(workers):
+    dataset = LockstepDataset()
     assert dataset.read(DataLoader(dataset, num_workers=workers, pin_memory=True)) == [0, 1, 2, 3]
 
 
 @pytest.mark.parametrize("end", ["exhausted", "break", "error"])
-def test_nothing_outlives_a_loop(end):
+def test_threads_and_workers_stop_when_iteration_ends(end):
     before = set(pin_threads()), set(multiprocessing.active_children())
     try:
         for _ in DataLoader(
@@ -123,7 +137,7 @@ def test_nothing_outlives_a_loop(end):
     assert set(pin_threads()) <= before[0] and set(multiprocessing.active_children()) <= before[1]
 
 
-def test_the_prefetcher_of_timm(schedule, monkeypatch):
+def test_timm_prefetcher_yields_correct_batches(schedule, monkeypatch):
     timm = pytest.importorskip("timm.data.loader")
     monkeypatch.setattr(RUNTIME, "ignore_kernels", True)  # timm's kernels only subtract 0 and divide by 1 here
     images = [(torch.full((1, 8, 8), float(row)), row) for row in range(64)]
@@ -135,7 +149,7 @@ def test_the_prefetcher_of_timm(schedule, monkeypatch):
     assert all((x.cpu().flatten(1) == y.cpu()[:, None]).all() for x, y in steps)
 
 
-def test_batches_are_pinned_after_a_restart_and_a_replacement():
+def test_batches_are_pinned_after_worker_restart_and_bad_row():
     dataset = faults.Rows({3: "raise", 37: "SIGSEGV"}, width=40_000)
     with pytest.warns(UserWarning, match="Restarted|Skipping"):
         batches = list(faults.seeded_loader(dataset, pin_memory=True, restart_workers=True, skip_bad=2))

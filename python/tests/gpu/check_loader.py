@@ -23,12 +23,12 @@ from .common import (
     PATIENCE,
     RUNTIME,
     FailsAtThree,
-    Gated,
+    LockstepDataset,
     Numbers,
     describe,
-    numbers,
+    make_tensor,
     pin_threads,
-    wrong_batches,
+    count_corrupt_batches,
 )
 
 MOVES = pytest.mark.parametrize("move", [{"device": "cuda"}, {"pin_memory": True}], ids=["device", "pin_memory"])
@@ -42,32 +42,32 @@ def files(tmp_path_factory):
     return path
 
 
-def loader_of(source, files, **options):
+def make_loader(source, files, **options):
     if source == "files":
         return Loader(files, 4, collate_fn=lambda batch: (batch["x"], batch["y"]), **options)
     return Loader(Numbers(), 4, num_workers=2 if source == "workers" else 0, **options)
 
 
-def with_rows(loader, epochs=2):
+def batches_with_indices(loader, epochs=2):
     return ((batch, loader.samples) for _ in range(epochs) for batch in loader)
 
 
-def only_batch(make, **options):
+def load_single_batch(make, **options):
     [batch] = Loader(range(1), collate_rows=lambda rows: make(), num_workers=0, **options)
     return batch
 
 
 @MOVES
 @pytest.mark.parametrize("source", ["files", "workers", "here"])
-def test_data_is_right(files, schedule, source, move):
+def test_batches_reach_the_gpu_intact(files, schedule, source, move):
     before = RUNTIME.pageable_uploads
-    assert wrong_batches(with_rows(loader_of(source, files, **move))) == 0
+    assert count_corrupt_batches(batches_with_indices(make_loader(source, files, **move))) == 0
     assert RUNTIME.pageable_uploads == before
 
 
-def test_data_is_right_on_a_stream_of_the_loop(files, schedule):
+def test_batches_are_correct_on_a_non_default_cuda_stream(files, schedule):
     with torch.cuda.stream(torch.cuda.Stream()):
-        assert wrong_batches(with_rows(loader_of("files", files, device="cuda"))) == 0
+        assert count_corrupt_batches(batches_with_indices(make_loader("files", files, device="cuda"))) == 0
 
 
 @pytest.mark.parametrize(
@@ -75,40 +75,40 @@ def test_data_is_right_on_a_stream_of_the_loop(files, schedule):
     [("late", torch.cuda.Stream, "wait_event"), ("eager", torch.Tensor, "record_stream")],
     indirect=["schedule"],
 )
-def test_the_stand_in_notices_a_missing_call(files, monkeypatch, schedule, owner, method):
+def test_fake_runtime_exposes_missing_synchronization(files, monkeypatch, schedule, owner, method):
     monkeypatch.setattr(owner, method, lambda *arguments: None)
-    assert wrong_batches(with_rows(loader_of("files", files, device="cuda"))) > 16
+    assert count_corrupt_batches(batches_with_indices(make_loader("files", files, device="cuda"))) > 16
 
 
 @MOVES
-def test_batches_that_are_kept_stay_right(files, move):
+def test_retained_batches_stay_valid(files, move):
     loader, kept = Loader(files, 4, **move), []
     for _ in range(2):
         for batch in loader:
             assert loader.state_dict()["batch"] == batch.index + 1
             assert isinstance(batch, Batch) and (batch["x"].is_cuda if "device" in move else batch["x"].is_pinned())
             kept.append(batch)
-    assert wrong_batches(((batch["x"], batch["y"]), batch.samples.tolist()) for batch in kept) == 0
+    assert count_corrupt_batches(((batch["x"], batch["y"]), batch.samples.tolist()) for batch in kept) == 0
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_kinds_of_batch_on_the_gpu(kind):
+def test_each_batch_type_is_moved_to_the_gpu(kind):
     want = dict(KINDS[kind]()) if kind == "read_only" else KINDS[kind]()
-    assert describe(only_batch(KINDS[kind], device="cuda"), lambda tensor: tensor.is_cuda) == describe(
+    assert describe(load_single_batch(KINDS[kind], device="cuda"), lambda tensor: tensor.is_cuda) == describe(
         want, lambda tensor: True
     )
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_kinds_of_batch_in_pinned_memory(kind):
+def test_each_batch_type_is_pinned(kind):
     def is_ready(tensor):
         return tensor.is_pinned() or tensor.is_cuda or tensor.numel() == 0 or kind in ("only_moves", "graph_expanded")
 
     want = dict(KINDS[kind]()) if kind == "read_only" else KINDS[kind]()
-    assert describe(only_batch(KINDS[kind], pin_memory=True), is_ready) == describe(want, lambda tensor: True)
+    assert describe(load_single_batch(KINDS[kind], pin_memory=True), is_ready) == describe(want, lambda tensor: True)
 
 
-def test_a_batch_is_copied_and_awaited_once(tmp_path):
+def test_each_batch_needs_one_upload_and_one_stream_wait(tmp_path):
     columns = {
         f"c{number}": numpy.arange(number, number + 35).astype(["u1", "f4", "i8"][number % 3]) for number in range(100)
     }
@@ -123,18 +123,18 @@ def test_a_batch_is_copied_and_awaited_once(tmp_path):
 
 
 @MOVES
-def test_large_labels_keep_no_images(move):
-    batch = only_batch(lambda: Batch(image=numbers(200_000), scores=numbers(50_000)), **move)
+def test_large_labels_do_not_share_storage_with_images(move):
+    batch = load_single_batch(lambda: Batch(image=make_tensor(200_000), scores=make_tensor(50_000)), **move)
     assert batch["scores"].untyped_storage().nbytes() < 1.1 * batch["scores"].nbytes
 
 
 @MOVES
 def test_columns_are_independent(move):
     def make():
-        tokens = numbers(3)
-        return Batch(image=numbers(100_000), tokens=tokens, labels=tokens, mask=numbers(3, dtype=torch.bool))
+        tokens = make_tensor(3)
+        return Batch(image=make_tensor(100_000), tokens=tokens, labels=tokens, mask=make_tensor(3, dtype=torch.bool))
 
-    batch = only_batch(make, **move)
+    batch = load_single_batch(make, **move)
     version = batch["tokens"]._version
     batch["labels"].copy_(torch.zeros(3))
     assert batch["tokens"].tolist() == [1, 2, 3] and batch["tokens"]._version == version
@@ -165,15 +165,15 @@ def test_gpu_memory_does_not_grow_with_epochs_or_copies(tmp_path):
 
 
 @MOVES
-def test_only_the_pin_thread_has_one_torch_thread(move):
-    class Counts:
+def test_torch_thread_limit_applies_only_to_pinning_thread(move):
+    class ThreadCountProbe:
         def pin_memory(self):
             return torch.get_num_threads()
 
     before = torch.get_num_threads()
     torch.set_num_threads(3)
     try:
-        assert only_batch(Counts, **move) == 1
+        assert load_single_batch(ThreadCountProbe, **move) == 1
         with ThreadPoolExecutor(1) as later:
             assert (torch.get_num_threads(), later.submit(torch.get_num_threads).result()) == (3, 3)
     finally:
@@ -182,15 +182,15 @@ def test_only_the_pin_thread_has_one_torch_thread(move):
 
 @MOVES
 @pytest.mark.parametrize("workers", [0, 2])
-def test_a_batch_does_not_wait_for_the_next(move, workers):
-    dataset = Gated()
+def test_batch_is_yielded_before_next_batch_is_ready(move, workers):
+    dataset = LockstepDataset()
     assert dataset.read(Loader(dataset, shuffle=False, num_workers=workers, **move)) == [0, 1, 2, 3]
 
 
 @MOVES
 @pytest.mark.parametrize("failing", ["row", "pin"])
 @pytest.mark.parametrize("workers", [0, 2])
-def test_an_error_comes_after_the_batches_before_it(move, failing, workers):
+def test_error_is_raised_after_earlier_batches_are_yielded(move, failing, workers):
     got, before = [], set(multiprocessing.active_children())
     with pytest.raises(ZeroDivisionError):
         for batch in Loader(range(8), shuffle=False, collate_rows=FailsAtThree(failing), num_workers=workers, **move):
@@ -201,33 +201,33 @@ def test_an_error_comes_after_the_batches_before_it(move, failing, workers):
 
 @MOVES
 @pytest.mark.parametrize("source", ["files", "workers"])
-def test_nothing_outlives_a_loop(files, source, move):
-    loader = loader_of(source, files, **move)
+def test_break_releases_pinning_thread_and_gpu_memory(files, source, move):
+    loader = make_loader(source, files, **move)
     before = torch.cuda.memory_allocated()
     for _ in loader:
         assert pin_threads()
         break
     del _
     assert not pin_threads() and torch.cuda.memory_allocated() == before
-    assert wrong_batches(with_rows(loader, 1)) == 0
+    assert count_corrupt_batches(batches_with_indices(loader, 1)) == 0
 
 
 @MOVES
 def test_ctrl_c_while_pinning(move):
-    class Interrupts:
+    class InterruptingBatch:
         def pin_memory(self):
             signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
 
     with pytest.raises(KeyboardInterrupt):
-        only_batch(Interrupts, **move)
+        load_single_batch(InterruptingBatch, **move)
     for thread in pin_threads():  # the signal may have arrived while the thread was starting
         thread.join(PATIENCE)
     assert not pin_threads()
 
 
 @pytest.mark.parametrize("source", ["files", "workers"])
-def test_the_next_batch_is_copied_while_the_loop_has_one(files, monkeypatch, source):
-    loader, moved, move = loader_of(source, files, device="cuda"), threading.Semaphore(0), memory.Allocation.move
+def test_exactly_one_batch_is_prefetched_to_the_gpu(files, monkeypatch, source):
+    loader, moved, move = make_loader(source, files, device="cuda"), threading.Semaphore(0), memory.Allocation.move
 
     def count(block, device):
         move(block, device)
@@ -244,13 +244,13 @@ def test_the_next_batch_is_copied_while_the_loop_has_one(files, monkeypatch, sou
 
 
 @pytest.mark.parametrize("source", ["files", "workers"])
-def test_a_source_tells_when_it_is_ahead(files, source):
-    loader, deadline = loader_of(source, files), time.monotonic() + PATIENCE
+def test_has_batch_is_true_once_a_batch_is_prefetched(files, source):
+    loader, deadline = make_loader(source, files), time.monotonic() + PATIENCE
     while not any((loader._runner or loader._reader).has_batch() for _ in loader):
         assert time.monotonic() < deadline, "has_batch() never returned True"
 
 
-def test_a_batch_of_files_does_not_wait_for_the_next(files, monkeypatch):
+def test_file_batch_is_yielded_before_next_batch_is_ready(files, monkeypatch):
     loader, taken = Loader(files, 4, device="cuda"), []
     take = loader._feed.take
     monkeypatch.setattr(loader._feed, "has_batch", lambda: False)
@@ -258,7 +258,7 @@ def test_a_batch_of_files_does_not_wait_for_the_next(files, monkeypatch):
     assert [len(taken) for _ in loader] == list(range(1, 17))
 
 
-def test_a_stopped_source_tells_that_it_is_behind(files):
+def test_has_batch_becomes_false_when_reader_is_suspended(files):
     loader = Loader(files, 1, num_workers=1, prefetch_factor=2, timeout=PATIENCE)
     batches, feed = iter(loader), loader._feed
     next(batches)
@@ -270,14 +270,14 @@ def test_a_stopped_source_tells_that_it_is_behind(files):
     feed.close()
 
 
-def test_timing_does_not_change_what_a_sampler_draws(files, monkeypatch):
-    class Draws:
+def test_prefetch_timing_does_not_affect_random_sampler(files, monkeypatch):
+    class GlobalRandomSampler:
         def __iter__(self):
             return (random.randrange(64) for _ in range(64))
 
     def run(has_batch):
         random.seed(0)
-        loader = Loader(files, 2, sampler=Draws(), num_workers=1, prefetch_factor=1, device="cuda")
+        loader = Loader(files, 2, sampler=GlobalRandomSampler(), num_workers=1, prefetch_factor=1, device="cuda")
         monkeypatch.setattr(loader._reader, "has_batch", lambda: has_batch)
         return [(batch["y"].tolist(), random.random()) for batch in loader]
 

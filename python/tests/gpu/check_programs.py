@@ -20,18 +20,18 @@ ROWS = torch.arange(12)
 
 @pytest.fixture(autouse=True, scope="module")
 def kernels():
-    with random_kernels():
+    with fake_random_kernels():
         yield
 
 
 @contextmanager
-def random_kernels():
+def fake_random_kernels():
     """Register fake CUDA kernels for random_ and randperm.
 
     Like the real kernels, they depend on the generator's seed and offset, and advance the offset.
     """
 
-    def numbers(generator):
+    def next_numpy_rng(generator):
         generator = generator or torch.cuda.default_generators[torch.cuda.current_device()]
         assert generator.device.type == "cuda"
         offset = generator.get_offset()
@@ -39,10 +39,12 @@ def random_kernels():
         return numpy.random.default_rng([generator.initial_seed(), offset])
 
     def fill(out, generator=None):
-        return out.copy_(torch.from_numpy(numpy.asarray(numbers(generator).integers(2**62, size=tuple(out.shape)))))
+        return out.copy_(
+            torch.from_numpy(numpy.asarray(next_numpy_rng(generator).integers(2**62, size=tuple(out.shape))))
+        )
 
     def permute(count, generator, out):
-        return out.resize_(count).copy_(torch.from_numpy(numbers(generator).permutation(count)))
+        return out.resize_(count).copy_(torch.from_numpy(next_numpy_rng(generator).permutation(count)))
 
     library = torch.library.Library("aten", "IMPL")
     library.impl("random_", fill, "CUDA")
@@ -63,7 +65,7 @@ def cuda_by_default(request):
         torch.set_default_tensor_type(torch.FloatTensor)
 
 
-def own():
+def make_cuda_generator():
     return torch.Generator("cuda").manual_seed(1)
 
 
@@ -117,7 +119,7 @@ def take(batches, count=None):
     return [batch.tolist() for batch in islice(batches, count)]
 
 
-def unbroken(make, stop):
+def run_uninterrupted(make, stop):
     """Return a new loader's state after `stop` batches, and the five batches that follow."""
     torch.manual_seed(0)
     loader = make()
@@ -126,7 +128,7 @@ def unbroken(make, stop):
     return loader.state_dict(), take(batches, 5)
 
 
-def resumed(make, state):
+def run_resumed(make, state):
     """Load `state` into a new loader, and return its next five batches."""
     torch.manual_seed(0)
     loader = make()
@@ -135,15 +137,15 @@ def resumed(make, state):
 
 
 PROGRAMS = {
-    "indices": lambda: DataLoader(Augmented(), None, sampler=Order(own())),
+    "indices": lambda: DataLoader(Augmented(), None, sampler=Order(make_cuda_generator())),
     "state": lambda: DataLoader(Augmented(), None, sampler=StatefulOrder()),
-    "batches": lambda: DataLoader(Batches(own()), None),
+    "batches": lambda: DataLoader(Batches(make_cuda_generator()), None),
 }
 
 
 @pytest.mark.parametrize("workers", [0, 1])
 @pytest.mark.parametrize("pin", [False, True])
-def test_default_device(cuda_by_default, workers, pin):
+def test_loaders_work_with_cuda_as_default_device(cuda_by_default, workers, pin):
     options = dict(batch_size=4, shuffle=False, num_workers=workers, pin_memory=pin)
     data_loader, loader = DataLoader(ROWS, **options), Loader(list(ROWS), **options)
     for batches in data_loader, data_loader.batches(0, 3, seed=0), loader, loader.batches(0, 3):
@@ -152,19 +154,19 @@ def test_default_device(cuda_by_default, workers, pin):
         assert all(batch.is_pinned() == pin for batch in batches)
 
 
-def test_workers_of_loader_collate_scalars(cuda_by_default):
+def test_workers_collate_scalars_with_cuda_as_default_device(cuda_by_default):
     (batch,) = Loader([(1.5, True, numpy.int64(2))], 1, num_workers=1)
     assert take(batch) == [[1.5], [True], [2]]
 
 
 @pytest.mark.parametrize("workers", [0, 1])
-def test_generator_of_loader(cuda_by_default, workers):
+def test_dataloader_with_cuda_generator_resumes_exactly(cuda_by_default, workers):
     def make():
-        return DataLoader(ROWS, 4, shuffle=True, generator=own(), num_workers=workers)
+        return DataLoader(ROWS, 4, shuffle=True, generator=make_cuda_generator(), num_workers=workers)
 
     for stop in 6, 7:
-        state, wanted = unbroken(make, stop)
-        assert resumed(make, state) == wanted
+        state, wanted = run_uninterrupted(make, stop)
+        assert run_resumed(make, state) == wanted
     numbered = take(make().batches(0, 8, seed=0))
     assert take(DataLoader(ROWS, 4, shuffle=True).batches(4, 8, seed=0)) == numbered[4:]
 
@@ -172,8 +174,8 @@ def test_generator_of_loader(cuda_by_default, workers):
 @pytest.mark.parametrize("name", PROGRAMS)
 @pytest.mark.parametrize("stop", [1, 6, 7])
 def test_resume_is_exact(name, stop):
-    state, wanted = unbroken(PROGRAMS[name], stop)
-    assert resumed(PROGRAMS[name], state) == wanted
+    state, wanted = run_uninterrupted(PROGRAMS[name], stop)
+    assert run_resumed(PROGRAMS[name], state) == wanted
 
 
 @pytest.mark.parametrize("name", PROGRAMS)
@@ -184,7 +186,7 @@ def test_state_without_gpu_values_resumes(name):
     """
     state, wanted = json.loads(Path(__file__).with_name("earlier_states.json").read_text())[name]
     with pytest.warns(ResumeWarning, match="cannot be verified"):
-        assert resumed(PROGRAMS[name], state) == wanted
+        assert run_resumed(PROGRAMS[name], state) == wanted
 
 
 @pytest.mark.parametrize(
@@ -194,25 +196,25 @@ def test_state_without_gpu_values_resumes(name):
         (lambda: DataLoader(Batches(), None), ResumeWarning),
     ],
 )
-def test_wrong_resume_is_noticed(make, error):
-    state, _ = unbroken(make, 10)
+def test_inexact_resume_with_global_cuda_rng_is_detected(make, error):
+    state, _ = run_uninterrupted(make, 10)
     with pytest.raises(error, match="global CUDA generator is not saved"):
-        resumed(make, state)
+        run_resumed(make, state)
 
 
-def test_changed_subset_is_noticed():
-    def over(indices):
+def test_changed_subset_indices_on_gpu_are_detected():
+    def subset_loader_factory(indices):
         return lambda: DataLoader(torch.utils.data.Subset(range(12), indices.cuda()), 4)
 
-    state, wanted = unbroken(over(ROWS), 1)
-    assert resumed(over(ROWS), state) == wanted
+    state, wanted = run_uninterrupted(subset_loader_factory(ROWS), 1)
+    assert run_resumed(subset_loader_factory(ROWS), state) == wanted
     with pytest.raises(ValueError):
-        resumed(over(ROWS.flip(0)), state)
+        run_resumed(subset_loader_factory(ROWS.flip(0)), state)
 
 
-@pytest.mark.parametrize("generator", [own, lambda: None])
+@pytest.mark.parametrize("generator", [make_cuda_generator, lambda: None])
 @pytest.mark.parametrize("kind, options", [(DataLoader, {"seed": 0}), (Loader, {})])
-def test_numbered_batches_seed_cuda_generators(generator, kind, options):
+def test_batches_method_seeds_cuda_generators(generator, kind, options):
     loader = kind(range(12), batch_sampler=EpochOrder(generator()), num_workers=0)
     before = torch.cuda.get_rng_state()
     whole = take(loader.batches(0, 9, **options))
@@ -231,7 +233,7 @@ def test_ordinary_steps_do_not_wait_for_the_gpu(kind):
     assert RUNTIME.host_waits == before
 
 
-class DatasetThatRuns(torch.utils.data.IterableDataset):
+class DatasetWithCallback(torch.utils.data.IterableDataset):
     def __init__(self, function):
         self.function = function
 
@@ -240,7 +242,7 @@ class DatasetThatRuns(torch.utils.data.IterableDataset):
         yield from range(12)
 
 
-class SamplerThatRuns(torch.utils.data.DistributedSampler):
+class SamplerWithCallback(torch.utils.data.DistributedSampler):
     def __init__(self, function):
         super().__init__(range(12), 1, 0)
         self.function = function
@@ -254,31 +256,31 @@ def reseed():
     torch.manual_seed(1)
 
 
-def draw_like_dropout():
+def simulate_dropout():
     return torch.randperm(12, device="cuda").tolist()
 
 
 @pytest.mark.parametrize(
     "make",
     [
-        lambda: DataLoader(range(12), 2, sampler=SamplerThatRuns(reseed)),
-        lambda: Loader(range(12), 2, sampler=SamplerThatRuns(reseed), num_workers=0),
-        lambda: DataLoader(DatasetThatRuns(reseed), 2),
+        lambda: DataLoader(range(12), 2, sampler=SamplerWithCallback(reseed)),
+        lambda: Loader(range(12), 2, sampler=SamplerWithCallback(reseed), num_workers=0),
+        lambda: DataLoader(DatasetWithCallback(reseed), 2),
     ],
 )
-def test_a_replay_leaves_dropout_alone(make):
+def test_resuming_does_not_change_cuda_rng_state(make):
     loader, other = make(), make()
-    draws = (draw_like_dropout() for _ in loader)
+    draws = (simulate_dropout() for _ in loader)
     list(islice(draws, 3))
     state, cuda_state = loader.state_dict(), torch.cuda.get_rng_state()
     wanted = list(draws)
     torch.cuda.set_rng_state(cuda_state)
     other.load_state_dict(state)
-    assert [draw_like_dropout() for _ in other] == wanted
+    assert [simulate_dropout() for _ in other] == wanted
 
 
 def test_dropout_in_another_thread_is_not_blamed_on_the_sampler():
     with ThreadPoolExecutor(2) as threads:
-        sampler = SamplerThatRuns(lambda: threads.submit(draw_like_dropout).result())
+        sampler = SamplerWithCallback(lambda: threads.submit(simulate_dropout).result())
         batches = DataLoader(range(12), 6, sampler=sampler, num_workers=1).batches(0, 4, seed=0)
         assert threads.submit(take, batches).result() == ROWS.view(2, 6).tolist() * 2

@@ -30,7 +30,7 @@ class Numbers(torch.utils.data.Dataset):
         return torch.full((5000,), float(index)), index
 
 
-def wrong_batches(batches):
+def count_corrupt_batches(batches):
     """Return how many batches of the Numbers dataset contain wrong data when a training step reads them.
 
     `batches` yields (batch, row indices). The simulated step is a copy on the GPU, which is still queued on the
@@ -41,7 +41,7 @@ def wrong_batches(batches):
     return sum(y.cpu().tolist() != rows or not (x.cpu() == torch.tensor(rows)[:, None]).all() for (x, y), rows in steps)
 
 
-class Gated(torch.utils.data.Dataset):
+class LockstepDataset(torch.utils.data.Dataset):
     """A dataset that blocks on each row until the training loop has received the previous row."""
 
     def __init__(self):
@@ -113,12 +113,12 @@ class Graph:
         self.x.record_stream(stream)
 
 
-class OnlyMoves:
+class BatchWithoutPinMemory:
     def __init__(self, x):
         self.x = x
 
     def to(self, device):
-        return OnlyMoves(self.x.to(device))
+        return BatchWithoutPinMemory(self.x.to(device))
 
 
 class Encoding(UserDict):
@@ -146,7 +146,7 @@ class ReadOnly(Mapping):
         return 1
 
 
-class Row(Sequence):
+class CustomSequence(Sequence):
     def __init__(self, items):
         self.items = list(items)
 
@@ -157,12 +157,12 @@ class Row(Sequence):
         return len(self.items)
 
 
-def numbers(*shape, dtype=torch.float32):
+def make_tensor(*shape, dtype=torch.float32):
     return torch.arange(1, torch.Size(shape).numel() + 1).reshape(shape).to(dtype)
 
 
-def encoding():
-    made = Encoding(input_ids=numbers(2, 3, dtype=torch.int64), mask=numbers(2, 3, dtype=torch.bool))
+def make_encoding():
+    made = Encoding(input_ids=make_tensor(2, 3, dtype=torch.int64), mask=make_tensor(2, 3, dtype=torch.bool))
     made.words = ["a", "b"]
     return made
 
@@ -180,29 +180,37 @@ TYPES = [
 
 # A factory function for each type of batch.
 KINDS = {
-    "tensor": lambda: numbers(2, 3),
-    "types": lambda: [numbers(3, dtype=dtype) for dtype in TYPES],
-    "sizes": lambda: [numbers(70_001, dtype=torch.uint8), numbers(3), numbers(20_000), numbers()],
-    "empty": lambda: [numbers(0, 3), numbers(2), [], {}],
-    "channels_last": lambda: [numbers(2, 3, 4, 5).contiguous(memory_format=torch.channels_last), numbers(2, 3).T],
-    "slices": lambda: [numbers(4, 6)[1:, ::2], numbers(9)[4:]],
-    "conjugate": lambda: (numbers(3) * 1j).conj(),
-    "aliased": lambda: [numbers(3)] * 2,
-    "expanded": lambda: numbers(3).expand(2, 3),
-    "pinned": lambda: [numbers(3).pin_memory(), numbers(2)],
-    "on_gpu": lambda: [numbers(3).cuda(), numbers(2)],
-    "requires_grad": lambda: numbers(3).requires_grad_(),
-    "sparse": lambda: [numbers(2, 3).to_sparse(), numbers(2)],
-    "subclass": lambda: numbers(3).as_subclass(Subclass),
-    "packed": lambda: (pack_sequence([numbers(3), numbers(2)]), numbers(2)),
-    "graph": lambda: {"graph": Graph(numbers(3)), "y": numbers(2)},
-    "graph_expanded": lambda: Graph(numbers(3).expand(2, 3)),
-    "only_moves": lambda: OnlyMoves(numbers(3)),
-    "mappings": lambda: OrderedDict(b=defaultdict(list, x=numbers(2)), a=MappingProxyType({"x": numbers(3)})),
-    "read_only": lambda: ReadOnly(x=numbers(3)),
-    "encoding": encoding,
-    "sequences": lambda: (Pair(numbers(1), "a"), deque([numbers(2)], 5), UserList([numbers(3)]), Row([numbers(4)])),
-    "dataclass": lambda: Fields(numbers(3)),
+    "tensor": lambda: make_tensor(2, 3),
+    "types": lambda: [make_tensor(3, dtype=dtype) for dtype in TYPES],
+    "sizes": lambda: [make_tensor(70_001, dtype=torch.uint8), make_tensor(3), make_tensor(20_000), make_tensor()],
+    "empty": lambda: [make_tensor(0, 3), make_tensor(2), [], {}],
+    "channels_last": lambda: [
+        make_tensor(2, 3, 4, 5).contiguous(memory_format=torch.channels_last),
+        make_tensor(2, 3).T,
+    ],
+    "slices": lambda: [make_tensor(4, 6)[1:, ::2], make_tensor(9)[4:]],
+    "conjugate": lambda: (make_tensor(3) * 1j).conj(),
+    "aliased": lambda: [make_tensor(3)] * 2,
+    "expanded": lambda: make_tensor(3).expand(2, 3),
+    "pinned": lambda: [make_tensor(3).pin_memory(), make_tensor(2)],
+    "on_gpu": lambda: [make_tensor(3).cuda(), make_tensor(2)],
+    "requires_grad": lambda: make_tensor(3).requires_grad_(),
+    "sparse": lambda: [make_tensor(2, 3).to_sparse(), make_tensor(2)],
+    "subclass": lambda: make_tensor(3).as_subclass(Subclass),
+    "packed": lambda: (pack_sequence([make_tensor(3), make_tensor(2)]), make_tensor(2)),
+    "graph": lambda: {"graph": Graph(make_tensor(3)), "y": make_tensor(2)},
+    "graph_expanded": lambda: Graph(make_tensor(3).expand(2, 3)),
+    "only_moves": lambda: BatchWithoutPinMemory(make_tensor(3)),
+    "mappings": lambda: OrderedDict(b=defaultdict(list, x=make_tensor(2)), a=MappingProxyType({"x": make_tensor(3)})),
+    "read_only": lambda: ReadOnly(x=make_tensor(3)),
+    "encoding": make_encoding,
+    "sequences": lambda: (
+        Pair(make_tensor(1), "a"),
+        deque([make_tensor(2)], 5),
+        UserList([make_tensor(3)]),
+        CustomSequence([make_tensor(4)]),
+    ),
+    "dataclass": lambda: Fields(make_tensor(3)),
     "no_tensors": lambda: ["text", b"bytes", None, 1.5, range(3), torch.Size([2])],
 }
 

@@ -24,13 +24,13 @@ def variables(tmp_path_factory):
     return variables
 
 
-def test_cuda_starts_with_the_first_iteration(variables, tmp_path):
+def test_cuda_is_not_initialized_before_first_iteration(variables, tmp_path):
     variables = dict(variables, SHARDFEED_TEST_PROGRAM=str(Path(__file__).with_name("before_iterating.py")))
     command = [sys.executable, RUNNER, tmp_path]
     assert subprocess.run(command, env=variables, cwd=Path(__file__).parents[1], timeout=600).returncode == 0
 
 
-def test_on_the_stand_in(variables, tmp_path):
+def test_gpu_checks_pass_on_fake_cuda_runtime(variables, tmp_path):
     files = sorted(Path(standin.__file__).parent.glob("check_*.py"))
     command = [
         sys.executable,

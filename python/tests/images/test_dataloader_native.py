@@ -27,13 +27,13 @@ from torchvision.transforms import v2
 from image_folders import (
     NORMALIZE,
     ROWS,
-    engines,
-    exact,
-    in_python,
-    make,
-    picture,
+    engine_pids,
+    to_bitwise_comparable,
+    call_without_native,
+    make_shuffled_loader,
+    make_random_image,
     same_as_python,
-    training,
+    training_transform,
     write_folder,
 )
 from image_folders import no_warnings  # noqa: F401
@@ -48,7 +48,7 @@ def root(tmp_path_factory):
     return write_folder(tmp_path_factory.mktemp("photos"))
 
 
-def draws():
+def sample_global_rngs():
     """Return random numbers from the torch, Python and NumPy RNGs, followed by the current seeds."""
     return [
         torch.rand(()).item(),
@@ -62,63 +62,65 @@ def draws():
 
 def noisy(image):
     """Add a random offset to the image, using every global RNG."""
-    return image + sum(draws()[:4])
+    return image + sum(sample_global_rngs()[:4])
 
 
 def with_draws(target):
     """Return the target together with random numbers that reveal the global RNG states."""
-    return target, draws()
+    return target, sample_global_rngs()
 
 
 def collate_with_draws(samples):
     """Return the samples together with random numbers that reveal the global RNG states."""
-    return samples, draws()
+    return samples, sample_global_rngs()
 
 
 @pytest.mark.parametrize(
     "options", [{}, {"num_workers": 2}, {"batch_size": None}, {"batch_size": None, "num_workers": 1}, {"batch_size": 5}]
 )
-def test_whole_recipe(root, options):
-    stats = same_as_python(ImageFolder(root, training()), **options)
+def test_standard_pipeline_runs_entirely_natively(root, options):
+    stats = same_as_python(ImageFolder(root, training_transform()), **options)
     names = ["RandomResizedCrop", "RandomHorizontalFlip", "ToTensor", "Normalize"]
     assert stats == {"samples": ROWS, "python_samples": 0, "transforms": names, "reason": "", "refused": ""}
 
 
 @pytest.mark.parametrize("last", [v2.ToDtype(torch.float32, scale=True), v2.ToPureTensor()])
 @pytest.mark.parametrize("size", [4, None])
-def test_types_and_strides_of_version_2(root, last, size):
+def test_v2_output_types_and_strides_match_python(root, last, size):
     transform = v2.Compose([v2.RandomResizedCrop(40), v2.ToImage(), last])
     assert same_as_python(ImageFolder(root, transform), batch_size=size)["samples"] == ROWS
 
 
 @pytest.mark.parametrize("options", [{}, {"num_workers": 1}, {"batch_size": None}, {"collate_fn": collate_with_draws}])
 @pytest.mark.parametrize("rest", [[], [noisy]])
-def test_python_goes_on_with_the_same_generators(root, rest, options):
-    stats = same_as_python(ImageFolder(root, training(v1.RandomErasing(0.8), *rest), with_draws), **options)
+def test_rng_state_matches_python_after_native_transforms(root, rest, options):
+    stats = same_as_python(ImageFolder(root, training_transform(v1.RandomErasing(0.8), *rest), with_draws), **options)
     assert stats["samples"] == ROWS and ("noisy" in stats["reason"]) == bool(rest)
 
 
-def test_python_goes_on_after_noise(root):
+def test_rng_state_matches_python_after_noise_erasing(root):
     """After native RandomErasing with noise, Python code gets the same random numbers as in a Python run.
 
     The noise consumes thousands of RNG outputs. Its last bits may differ, so the images are compared
     approximately.
     """
-    dataset = ImageFolder(root, training(v1.RandomErasing(0.8, value="random")), with_draws)
-    loader = make(dataset, ROWS)
-    (ours,), (theirs,) = list(loader), in_python(lambda: list(make(dataset, ROWS)))
-    assert torch.allclose(ours[0], theirs[0], atol=1e-4) and exact(ours[1]) == exact(theirs[1])
+    dataset = ImageFolder(root, training_transform(v1.RandomErasing(0.8, value="random")), with_draws)
+    loader = make_shuffled_loader(dataset, ROWS)
+    (ours,), (theirs,) = list(loader), call_without_native(lambda: list(make_shuffled_loader(dataset, ROWS)))
+    assert torch.allclose(ours[0], theirs[0], atol=1e-4) and to_bitwise_comparable(ours[1]) == to_bitwise_comparable(
+        theirs[1]
+    )
     assert loader.stats()["native"]["samples"] == ROWS
 
 
-def test_go_names_what_it_cant_run(root):
-    stats = same_as_python(ImageFolder(root, training(v1.Resize(20))))
+def test_stats_explain_why_a_transform_is_not_native(root):
+    stats = same_as_python(ImageFolder(root, training_transform(v1.Resize(20))))
     assert stats["samples"] == ROWS and stats["reason"].startswith(
         "Resize: the image has already been converted to floats, but the operation requires 8-bit pixels"
     )
 
 
-def test_sizes_differ_before_the_rest(root):
+def test_native_prefix_may_output_variable_size_images(root):
     transform = v1.Compose(
         [
             v1.Resize(50),
@@ -131,7 +133,7 @@ def test_sizes_differ_before_the_rest(root):
     assert (stats["samples"], stats["transforms"]) == (ROWS, ["Resize"]) and "Lambda" in stats["reason"]
 
 
-def test_sizes_that_depend_on_the_files(tmp_path):
+def test_mismatched_image_size_in_later_batch_raises(tmp_path):
     """An image with a different size raises PyTorch's collation error, even after batches of uniform size.
 
     After a uniform batch, the native code writes the next batch in place, so it must detect the size change.
@@ -139,7 +141,9 @@ def test_sizes_that_depend_on_the_files(tmp_path):
     dataset = ImageFolder(write_folder(tmp_path, lambda number: (50, 40 + (number == 11))), v1.ToTensor())
     batches = iter(DataLoader(dataset, 4))
     for first in 0, 4:
-        assert exact(next(batches)[0]) == exact(torch.stack([dataset[row][0] for row in range(first, first + 4)]))
+        assert to_bitwise_comparable(next(batches)[0]) == to_bitwise_comparable(
+            torch.stack([dataset[row][0] for row in range(first, first + 4)])
+        )
     with pytest.raises(RuntimeError, match="equal size"):
         next(batches)
 
@@ -158,15 +162,15 @@ class Other:
 
 
 @pytest.mark.parametrize("workers, dtype", [(0, torch.float32), (1, torch.float32), (0, torch.float64)])
-def test_concatenation(root, workers, dtype):
+def test_concat_dataset_mixes_native_and_python_samples(root, workers, dtype):
     evaluation = v1.Compose([v1.Resize(44), v1.CenterCrop(40), v1.ToTensor()])
-    parts = [ImageFolder(root, training()), Other(dtype), Subset(ImageFolder(root, evaluation), [7, -1, 2])]
+    parts = [ImageFolder(root, training_transform()), Other(dtype), Subset(ImageFolder(root, evaluation), [7, -1, 2])]
     stats = same_as_python(Subset(ConcatDataset(parts), range(20)), num_workers=workers, batch_size=10)
     assert (stats["samples"], stats["python_samples"]) == (15, 5) and "Other" in stats["reason"]
 
 
 @pytest.mark.parametrize("workers", [0, 1])
-def test_an_image_from_python_is_copied_before_the_next_is_read(root, workers):
+def test_reused_buffer_is_copied_before_next_sample_is_read(root, workers):
     class OneBuffer(torch.utils.data.Dataset):
         """A dataset that reuses the same tensor for every sample."""
 
@@ -178,7 +182,7 @@ def test_an_image_from_python_is_copied_before_the_next_is_read(root, workers):
         def __getitem__(self, row):
             return self.image.fill_(row), 100 + row
 
-    dataset = ConcatDataset([OneBuffer(), ImageFolder(root, training(size=64))])
+    dataset = ConcatDataset([OneBuffer(), ImageFolder(root, training_transform(size=64))])
     with DataLoader(dataset, 4, sampler=[0, 3, 1, 2], num_workers=workers) as loader:
         ((images, targets),) = loader
         assert loader.stats()["native"]["samples"] == 1
@@ -186,19 +190,19 @@ def test_an_image_from_python_is_copied_before_the_next_is_read(root, workers):
     assert [images[k].unique().tolist() for k in (0, 2, 3)] == [[0], [1], [2]]
 
 
-def test_concatenation_of_several_sizes(root):
+def test_concat_dataset_with_different_image_sizes(root):
     parts = [
-        ImageFolder(root, training()),
-        ImageFolder(root, training(noisy, size=33)),
+        ImageFolder(root, training_transform()),
+        ImageFolder(root, training_transform(noisy, size=33)),
         ImageFolder(root, v1.RandomCrop(20)),
     ]
     assert same_as_python(ConcatDataset(parts), collate_fn=collate_with_draws)["samples"] == 3 * ROWS
 
 
 @pytest.mark.parametrize("workers", [0, 1])
-def test_python_gets_the_files_that_go_refuses(tmp_path, workers):
-    picture(1, (60, 60)).save(write_folder(tmp_path) / "0" / "other.png", "PCX")
-    dataset = ImageFolder(tmp_path, training(), with_draws)
+def test_unsupported_files_fall_back_to_python(tmp_path, workers):
+    make_random_image(1, (60, 60)).save(write_folder(tmp_path) / "0" / "other.png", "PCX")
+    dataset = ImageFolder(tmp_path, training_transform(), with_draws)
     stats = same_as_python(dataset, num_workers=workers)
     assert (stats["samples"], stats["python_samples"]) == (ROWS, 1) and "other.png" in stats["refused"]
 
@@ -212,7 +216,7 @@ def test_python_gets_the_files_that_go_refuses(tmp_path, workers):
     assert len(next(batches)[0]) == 4
 
 
-def test_relative_and_odd_paths(tmp_path, monkeypatch):
+def test_relative_non_utf8_paths_resolve_after_chdir(tmp_path, monkeypatch):
     name = os.fsdecode(b"caf\xe9")
     write_folder(tmp_path / "a" / name)
     write_folder(tmp_path / "b" / name, lambda number: (50, 50))
@@ -226,10 +230,10 @@ def test_relative_and_odd_paths(tmp_path, monkeypatch):
     assert torch.equal(next(batches)[0][0], dataset[4][0]) and loader.stats()["native"]["samples"] == 8
 
 
-def test_changes_during_a_pass(root):
+def test_dataset_changes_take_effect_mid_epoch(root):
     def run():
-        dataset = ImageFolder(root, training())
-        batches = iter(make(dataset, 2))
+        dataset = ImageFolder(root, training_transform())
+        batches = iter(make_shuffled_loader(dataset, 2))
         got = [next(batches)]
         dataset.transform.transforms[0].size = 24, 24
         got.append(next(batches))
@@ -237,24 +241,28 @@ def test_changes_during_a_pass(root):
         got.append(next(batches))
         dataset.samples = dataset.samples[::-1]
         dataset.target_transform = with_draws
-        return exact(got + list(batches))
+        return to_bitwise_comparable(got + list(batches))
 
-    assert run() == in_python(run)
-
-
-def smaller(worker):
-    torch.utils.data.get_worker_info().dataset.transform = training(size=20 + worker)
+    assert run() == call_without_native(run)
 
 
-def test_workers_use_their_own_copies(root):
+def set_per_worker_crop_size(worker):
+    torch.utils.data.get_worker_info().dataset.transform = training_transform(size=20 + worker)
+
+
+def test_worker_init_fn_can_replace_the_transform(root):
     stats = same_as_python(
-        ImageFolder(root, training()), 2, num_workers=2, persistent_workers=True, worker_init_fn=smaller
+        ImageFolder(root, training_transform()),
+        2,
+        num_workers=2,
+        persistent_workers=True,
+        worker_init_fn=set_per_worker_crop_size,
     )
     assert stats["samples"] == 2 * ROWS
 
 
-def test_a_patch_between_passes(root, monkeypatch):
-    loader = make(ImageFolder(root, training()))
+def test_monkeypatch_between_epochs_disables_native_path(root, monkeypatch):
+    loader = make_shuffled_loader(ImageFolder(root, training_transform()))
     list(loader)
     monkeypatch.setattr(v1.functional, "normalize", lambda tensor, *rest: tensor * 0)
     assert not any(images.any() for images, _ in loader)
@@ -267,7 +275,7 @@ def test_a_patch_between_passes(root, monkeypatch):
     assert "normalize is patched" in stats["native"]["reason"] and "normalize is patched" in stats["advice"]
 
 
-def test_a_reader_looks_for_patches_when_an_epoch_repeats(monkeypatch):
+def test_runner_rechecks_monkeypatches_when_epoch_restarts(monkeypatch):
     runner = NativeRunner(Settings("", 1, 1, {}), None, 1)
     runner.note_batch(0, 0)
     assert runner.obstacle() == ""
@@ -277,18 +285,18 @@ def test_a_reader_looks_for_patches_when_an_epoch_repeats(monkeypatch):
     assert "normalize is patched" in runner.obstacle()
 
 
-def test_a_subclass_is_named(root):
+def test_stats_report_unsupported_image_folder_subclass(root):
     class Mine(ImageFolder):
         """An ImageFolder subclass that overrides __getitem__."""
 
         def __getitem__(self, row):
             return super().__getitem__(row)[0], row
 
-    stats = same_as_python(Mine(root, training()))
+    stats = same_as_python(Mine(root, training_transform()))
     assert stats["transforms"] == [] and "Mine is a subclass of ImageFolder" in stats["reason"]
 
 
-def one_more_draw(flip):
+def with_extra_rng_call(flip):
     return lambda image: [torch.rand(1), flip(image)][1]
 
 
@@ -297,79 +305,82 @@ def one_more_draw(flip):
     [
         (lambda flip: lambda image: image, "pixel values differ", 0),
         (lambda flip: lambda image: flip(image).point(lambda value: value + 3), "pixel values differ", 2),
-        (one_more_draw, "different random numbers", 0),
+        (with_extra_rng_call, "different random numbers", 0),
         (lambda flip: lambda image: [random.random(), flip(image)][1], "different random numbers", 1),
     ],
 )
-def test_another_torchvision_runs_in_python(root, monkeypatch, change, why, workers):
+def test_changed_torchvision_behavior_falls_back_to_python(root, monkeypatch, change, why, workers):
     monkeypatch.setattr(v1.functional, "hflip", change(v1.functional.hflip))
     monkeypatch.setattr(stock, "changed", lambda: "")  # simulate a torchvision release with this behavior
     with pytest.warns(UserWarning, match=f"RandomHorizontalFlip.*{why}") as given:
-        stats = same_as_python(ImageFolder(root, training()), 2, num_workers=workers)
+        stats = same_as_python(ImageFolder(root, training_transform()), 2, num_workers=workers)
     assert len([each for each in given if why in str(each.message)]) == 1
     assert stats["samples"] == 0 and why in stats["reason"]
 
 
-def test_a_recipe_that_cant_be_compared_runs_in_python_without_a_warning(root):
-    loader = make(ImageFolder(root, v1.Compose([v1.Resize(20), v1.RandomCrop(64)])))
+def test_unverifiable_pipeline_silently_falls_back_to_python(root):
+    loader = make_shuffled_loader(ImageFolder(root, v1.Compose([v1.Resize(20), v1.RandomCrop(64)])))
     with pytest.raises(ValueError, match="crop size"):
         next(iter(loader))
     assert "failed on every test image" in loader.stats()["native"]["reason"]
 
 
-def test_later_workers_dont_check_again(root, monkeypatch):
-    loader = make(ImageFolder(root, training()), num_workers=2)
+def test_native_self_check_is_not_repeated_in_later_epochs(root, monkeypatch):
+    loader = make_shuffled_loader(ImageFolder(root, training_transform()), num_workers=2)
     list(loader)
     monkeypatch.setattr(check, "compare", None)
     list(loader)
     assert loader.stats()["native"]["samples"] == 2 * ROWS
 
 
-def test_the_loops_generators_are_left_alone(root):
-    batches = iter(make(ImageFolder(root, training(noisy))))
+def test_loading_batches_leaves_global_rng_state_unchanged(root):
+    batches = iter(make_shuffled_loader(ImageFolder(root, training_transform(noisy))))
     before = get_states()
     list(batches)
     assert get_states() == before
 
 
-def test_without_the_command(root, monkeypatch):
+def test_missing_executable_falls_back_to_python(root, monkeypatch):
     monkeypatch.setenv("SHARDFEED_COMMAND", str(root / "missing"))
-    assert "was not found" in same_as_python(ImageFolder(root, training()))["reason"]
+    assert "was not found" in same_as_python(ImageFolder(root, training_transform()))["reason"]
 
 
-def test_a_command_that_does_not_fit(root, monkeypatch):
+def test_wrong_executable_warns_and_falls_back_to_python(root, monkeypatch):
     monkeypatch.setenv("SHARDFEED_COMMAND", "/bin/false")
     with pytest.warns(UserWarning, match="run in Python.*/bin/false. The executable is corrupt or is not shardfeed"):
-        assert same_as_python(ImageFolder(root, training()))["samples"] == 0
+        assert same_as_python(ImageFolder(root, training_transform()))["samples"] == 0
 
 
-def test_a_command_that_always_ends(root, monkeypatch, command, tmp_path):
+def test_repeatedly_exiting_executable_falls_back_to_python(root, monkeypatch, command, tmp_path):
     script = tmp_path / "ends"
     script.write_text(f'#!/bin/sh\n[ "$1" = --version ] && exec "{command}" --version\n')
     script.chmod(0o755)
     monkeypatch.setenv("SHARDFEED_COMMAND", str(script))
     with pytest.warns(UserWarning, match="exited twice"):
-        assert same_as_python(ImageFolder(root, training()))["samples"] == 0
+        assert same_as_python(ImageFolder(root, training_transform()))["samples"] == 0
 
 
-def test_a_killed_process_starts_again(root):
-    loader = make(ImageFolder(root, training()))
-    others, got = engines(), []
+def test_killed_go_process_is_restarted(root):
+    loader = make_shuffled_loader(ImageFolder(root, training_transform()))
+    others, got = engine_pids(), []
     for batch in loader:
         got.append(batch)
-        (engine,) = set(engines()) - set(others)
+        (engine,) = set(engine_pids()) - set(others)
         os.kill(engine, signal.SIGKILL)
-    assert exact(got) == exact(list(make(loader.dataset))) and loader.stats()["native"]["samples"] == ROWS
+    assert (
+        to_bitwise_comparable(got) == to_bitwise_comparable(list(make_shuffled_loader(loader.dataset)))
+        and loader.stats()["native"]["samples"] == ROWS
+    )
 
 
 PIDFD_OPEN = 434  # The system call number. conda-forge's Python, which .ci/stack may use, lacks os.pidfd_open.
 
 
-def test_a_killed_worker_takes_its_process_along(root):
-    batches = iter(make(ImageFolder(root, training()), 1, num_workers=1))
+def test_go_process_exits_when_its_worker_is_killed(root):
+    batches = iter(make_shuffled_loader(ImageFolder(root, training_transform()), 1, num_workers=1))
     next(batches)
     worker = batches._workers[0].pid
-    (engine,) = engines(worker)
+    (engine,) = engine_pids(worker)
     with open(ctypes.CDLL(None).syscall(PIDFD_OPEN, engine, 0), "rb", 0) as ended:
         os.kill(worker, signal.SIGKILL)
         assert select.select([ended], [], [], 60)[0]
@@ -377,53 +388,57 @@ def test_a_killed_worker_takes_its_process_along(root):
         list(batches)
 
 
-def test_ctrl_c_ends_the_process_before_its_memory_is_used_again(root, monkeypatch):
+def test_ctrl_c_stops_go_process_before_buffers_are_reused(root, monkeypatch):
     def interrupt(*_):
         raise KeyboardInterrupt
 
-    dataset, others = ImageFolder(root, training()), engines()
-    batches = iter(make(dataset))
+    dataset, others = ImageFolder(root, training_transform()), engine_pids()
+    batches = iter(make_shuffled_loader(dataset))
     first = next(batches)
     with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
         patch.setattr("shardfeed._feed.calls.receive_exactly", interrupt)
         next(batches)
-    assert engines() == others
-    assert exact([first, *batches]) == exact(list(make(dataset)))
+    assert engine_pids() == others
+    assert to_bitwise_comparable([first, *batches]) == to_bitwise_comparable(list(make_shuffled_loader(dataset)))
 
 
-def test_nothing_outlives_a_loop(root):
-    dataset = ImageFolder(root, training())
+def test_iteration_leaks_no_processes_or_file_descriptors(root):
+    dataset = ImageFolder(root, training_transform())
     gc.collect()
-    before = engines(), len(os.listdir("/proc/self/fd"))
-    ended = iter(make(dataset))
+    before = engine_pids(), len(os.listdir("/proc/self/fd"))
+    ended = iter(make_shuffled_loader(dataset))
     assert len(list(ended)) == 3
-    next(iter(make(dataset)))
-    assert (engines(), len(os.listdir("/proc/self/fd"))) == before
+    next(iter(make_shuffled_loader(dataset)))
+    assert (engine_pids(), len(os.listdir("/proc/self/fd"))) == before
 
-    batches = iter(make(dataset, num_workers=1))
+    batches = iter(make_shuffled_loader(dataset, num_workers=1))
     next(batches)
-    (engine,) = engines(batches._workers[0].pid)
+    (engine,) = engine_pids(batches._workers[0].pid)
     del batches
     assert not os.path.exists(f"/proc/{engine}")
 
 
-def test_a_fork_goes_on_by_itself(root):
-    dataset = ImageFolder(root, training())
-    want = exact(list(make(dataset)))
-    loader = make(dataset)
+def test_forked_child_continues_iterating_independently(root):
+    dataset = ImageFolder(root, training_transform())
+    want = to_bitwise_comparable(list(make_shuffled_loader(dataset)))
+    loader = make_shuffled_loader(dataset)
     batches = iter(loader)
     first = next(batches)
     if (child := os.fork()) == 0:
         try:
             torch.set_num_threads(1)
-            os._exit(0 if exact([first, *batches]) == want and loader.stats()["native"]["samples"] == ROWS else 1)
+            os._exit(
+                0
+                if to_bitwise_comparable([first, *batches]) == want and loader.stats()["native"]["samples"] == ROWS
+                else 1
+            )
         finally:
             os._exit(2)
     rest = list(batches)
-    assert os.waitpid(child, 0)[1] == 0 and exact([first, *rest]) == want
+    assert os.waitpid(child, 0)[1] == 0 and to_bitwise_comparable([first, *rest]) == want
 
 
-def test_stats_of_a_tensor_dataset():
+def test_stats_count_tensor_dataset_samples_as_native():
     loader = DataLoader(TensorDataset(torch.arange(10)), 4)
     list(loader)
     assert loader.stats()["native"]["samples"] == 10 and "10 samples were processed natively" in str(loader.stats())
@@ -454,7 +469,7 @@ if __name__ == "__main__":
 """
 
 
-def test_a_killed_run_under_the_launcher_resumes_with_the_same_bits(root, tmp_path, monkeypatch):
+def test_killed_run_resumes_with_identical_batches(root, tmp_path, monkeypatch):
     """A program that is killed under `python -m shardfeed` resumes from its saved state bit for bit."""
     (tmp_path / "train.py").write_text(PROGRAM, encoding="utf-8")
     command = [sys.executable, "-m", "shardfeed", tmp_path / "train.py", root, tmp_path / "saved"]
@@ -474,10 +489,10 @@ def test_a_killed_run_under_the_launcher_resumes_with_the_same_bits(root, tmp_pa
     resumed.load_state_dict(json.loads(json.dumps(state)))
     got = [torch.from_numpy(images) for images in seen] + [images for images, _ in resumed]
     assert resumed.stats()["native"]["samples"] == ROWS - 4
-    assert exact(got) == exact([images for images, _ in program["loader"]()])
+    assert to_bitwise_comparable(got) == to_bitwise_comparable([images for images, _ in program["loader"]()])
 
 
-def test_a_trained_model_sees_the_same(tmp_path):
+def test_resnet_outputs_agree_on_native_and_python_batches(tmp_path):
     timm = pytest.importorskip("timm")
     hub = pytest.importorskip("huggingface_hub")
     weights = hub.try_to_load_from_cache("timm/resnet18.a1_in1k", "model.safetensors")
@@ -490,17 +505,17 @@ def test_a_trained_model_sees_the_same(tmp_path):
     write_folder(tmp_path, lambda number: (500 - 20 * number, 375), "jpg")
     loader = DataLoader(Subset(ImageFolder(tmp_path, transform), range(4)), 4)
     with torch.no_grad():
-        ours, theirs = model(next(iter(loader))[0]), in_python(lambda: model(next(iter(loader))[0]))
+        ours, theirs = model(next(iter(loader))[0]), call_without_native(lambda: model(next(iter(loader))[0]))
     assert loader.stats()["native"]["samples"] == 4
     assert torch.cosine_similarity(ours, theirs).min() >= 0.999
     assert torch.cosine_similarity(ours, theirs.roll(1, 0)).max() < 0.9999  # the model distinguishes the images
 
 
 @pytest.mark.parametrize("options", [{}, {"collate_fn": lambda samples: samples[0]}], ids=["stacked", "samples"])
-def test_a_batch_without_workers_is_the_loops_own(root, options):
+def test_batch_uses_private_memory_without_workers(root, options):
     gc.collect()
     descriptors = len(os.listdir("/proc/self/fd"))
-    loader = make(ImageFolder(root, training()), **options)
+    loader = make_shuffled_loader(ImageFolder(root, training_transform()), **options)
     images = next(iter(loader))[0]
     assert loader.stats()["native"]["samples"] == 4
     del loader
@@ -516,41 +531,41 @@ def test_a_batch_without_workers_is_the_loops_own(root, options):
 
 
 @pytest.mark.parametrize("weights", ["ResNet50_Weights.IMAGENET1K_V2", "EfficientNet_B0_Weights.IMAGENET1K_V1"])
-def test_the_preset_of_pretrained_weights(root, weights):
+def test_pretrained_weights_preset_runs_natively(root, weights):
     from torchvision.models import get_weight
 
     stats = same_as_python(ImageFolder(root, get_weight(weights).transforms()))
     assert (stats["samples"], stats["transforms"], stats["reason"]) == (ROWS, ["ImageClassification"], "")
 
 
-def test_autocast_is_followed(root):
+def test_cpu_autocast_disables_native_transforms(root):
     with torch.autocast("cpu"):
-        assert same_as_python(ImageFolder(root, training()))["reason"] == "CPU autocast is enabled"
+        assert same_as_python(ImageFolder(root, training_transform()))["reason"] == "CPU autocast is enabled"
 
 
-def test_other_arguments_are_compared_again(root, monkeypatch):
+def test_native_self_check_runs_once_per_crop_size(root, monkeypatch):
     compared, compare = [], check.compare
     monkeypatch.setattr(
         check, "compare", lambda plan, engine: compared.append(plan.shape.Height) or compare(plan, engine)
     )
-    dataset = ImageFolder(root, training())
-    loader = make(dataset)
+    dataset = ImageFolder(root, training_transform())
+    loader = make_shuffled_loader(dataset)
     for size in 40, 32, 40:
         dataset.transform.transforms[0].size = (size, size)
         next(iter(loader))
     assert compared == [40, 32]
 
 
-def test_a_turned_size_does_not_fit_the_rows_of_the_last_batch(tmp_path):
+def test_width_and_height_may_swap_between_batches(tmp_path):
     write_folder(tmp_path, size=lambda number: (30, 40) if number % 4 else (40, 30))
     stats = same_as_python(ImageFolder(tmp_path, v1.ToTensor()), batch_size=1)
     assert stats["samples"] == ROWS
 
 
-def test_a_version_that_cant_be_checked_runs_in_python(root, monkeypatch):
+def test_unsupported_torch_version_falls_back_to_python(root, monkeypatch):
     monkeypatch.delattr(torch._C, "_len_torch_dispatch_stack")
     with pytest.warns(UserWarning, match="With Pillow .*, torch .*cannot check"):
-        assert "cannot check" in same_as_python(ImageFolder(root, training()))["reason"]
+        assert "cannot check" in same_as_python(ImageFolder(root, training_transform()))["reason"]
 
 
 class Lazy:
@@ -567,7 +582,7 @@ class Lazy:
         return image
 
 
-def switching():
+def make_self_modifying_pipeline():
     """Return two transforms, the first of which reconfigures the second for each image."""
     inner = v1.Compose([v1.ToTensor()])
 
@@ -590,17 +605,21 @@ class Configured:
 
 @pytest.mark.parametrize(
     "rest",
-    [lambda: [v1.ToTensor(), Lazy()], switching, lambda: [v1.ToTensor(), Configured()]],
+    [lambda: [v1.ToTensor(), Lazy()], make_self_modifying_pipeline, lambda: [v1.ToTensor(), Configured()]],
     ids=["lazy", "switching", "getattr"],
 )
-def test_the_programs_own_transforms_run_as_they_are(root, rest):
-    loader, oracle = (make(ImageFolder(root, v1.Compose([v1.Resize((8, 8)), *rest()]))) for _ in range(2))
-    assert exact(list(loader)) == in_python(lambda: exact(list(oracle)))
+def test_dynamic_custom_transforms_behave_as_in_python(root, rest):
+    loader, oracle = (
+        make_shuffled_loader(ImageFolder(root, v1.Compose([v1.Resize((8, 8)), *rest()]))) for _ in range(2)
+    )
+    assert to_bitwise_comparable(list(loader)) == call_without_native(lambda: to_bitwise_comparable(list(oracle)))
     assert loader.stats()["native"]["samples"] == ROWS
 
 
-def test_a_function_gets_the_resolution(tmp_path):
+def test_custom_transform_receives_dpi_metadata(tmp_path):
     (tmp_path / "a").mkdir()
-    picture(0, (40, 40)).save(tmp_path / "a" / "0.jpg", dpi=(300, 300))
-    loader = make(ImageFolder(tmp_path, v1.Compose([v1.CenterCrop(32), lambda image: image.info["dpi"][0]])))
+    make_random_image(0, (40, 40)).save(tmp_path / "a" / "0.jpg", dpi=(300, 300))
+    loader = make_shuffled_loader(
+        ImageFolder(tmp_path, v1.Compose([v1.CenterCrop(32), lambda image: image.info["dpi"][0]]))
+    )
     assert next(iter(loader))[0].tolist() == [300]

@@ -28,7 +28,7 @@ pytestmark = pytest.mark.filterwarnings("ignore:This DataLoader will create")
 SMALL_FILE_PIXELS = recorder._SMALL_FILE_PIXELS  # read before any fixture changes it
 
 
-class Photos:
+class JPEGDataset:
     """A dataset that processes a JPEG file with Pillow. It calls the hook `first` before each sample."""
 
     def __init__(self, first=lambda: None):
@@ -49,7 +49,7 @@ class Photos:
         )
 
 
-def same_as_torch(loader, **options):
+def assert_matches_torch(loader, **options):
     """Assert that the loader yields the same batches as PyTorch's DataLoader, and return its native stats."""
     wanted = list(torch.utils.data.DataLoader(loader.dataset, 2, **options))
     torch.testing.assert_close(list(loader), wanted, rtol=0, atol=0)
@@ -81,31 +81,31 @@ PATCHES = {
 
 @pytest.mark.parametrize("place", ["worker_init_fn", "Dataset"])
 @pytest.mark.parametrize("patch", PATCHES)
-def test_a_worker_notices_its_own_patch(patch, place):
+def test_monkeypatch_applied_in_worker_is_detected(patch, place):
     options = {"num_workers": 1, "worker_init_fn": (lambda _: PATCHES[patch]()) if place == "worker_init_fn" else None}
-    native = same_as_torch(
-        DataLoader(Photos(PATCHES[patch]) if place == "Dataset" else Photos(), 2, **options), **options
+    native = assert_matches_torch(
+        DataLoader(JPEGDataset(PATCHES[patch]) if place == "Dataset" else JPEGDataset(), 2, **options), **options
     )
     assert native["samples"] == 0 and "is patched" in native["reason"]
 
 
-def test_a_worker_notices_its_own_patch_in_a_later_iteration():
-    loader = DataLoader(Photos(), 2, num_workers=1)
-    before = same_as_torch(loader)["samples"]
+def test_worker_monkeypatch_in_later_epoch_is_detected():
+    loader = DataLoader(JPEGDataset(), 2, num_workers=1)
+    before = assert_matches_torch(loader)["samples"]
     loader.worker_init_fn = lambda _: PATCHES["method"]()
-    native = same_as_torch(loader, num_workers=1, worker_init_fn=loader.worker_init_fn)
+    native = assert_matches_torch(loader, num_workers=1, worker_init_fn=loader.worker_init_fn)
     assert native["samples"] == before > 0 and "is patched" in native["reason"]
 
 
 @pytest.mark.parametrize("limit", [None, 7])
-def test_a_worker_has_the_programs_limit_of_tracebacks(monkeypatch, limit):
+def test_worker_inherits_sys_tracebacklimit(monkeypatch, limit):
     if limit is not None:
         monkeypatch.setattr(sys, "tracebacklimit", limit, raising=False)
     loader = DataLoader([0], num_workers=1, collate_fn=lambda _: vars(sys).get("tracebacklimit", "unset"))
     assert list(loader) == [limit or "unset"]
 
 
-def test_only_changed_and_new_modules_are_searched_again(monkeypatch):
+def test_patch_detection_rescans_only_changed_or_new_modules(monkeypatch):
     searched, search = [], stock._search
     stock.changed()
     monkeypatch.setattr(
@@ -122,7 +122,7 @@ def test_only_changed_and_new_modules_are_searched_again(monkeypatch):
     assert stock.changed() == "torchvision.transforms.added.resize is patched"
 
 
-def test_workers_compare_with_pillow_once(tmp_path, monkeypatch):
+def test_pillow_self_check_runs_once_for_all_workers(tmp_path, monkeypatch):
     def difference(runner, differing):
         with open(tmp_path / "log", "a") as log:
             log.write("x")
@@ -130,11 +130,11 @@ def test_workers_compare_with_pillow_once(tmp_path, monkeypatch):
 
     monkeypatch.setattr(check, "difference", difference)
     with pytest.warns(UserWarning, match="native results do not match.*resize"):
-        assert same_as_torch(DataLoader(Photos(), 2, num_workers=3))["samples"] == 0
+        assert assert_matches_torch(DataLoader(JPEGDataset(), 2, num_workers=3))["samples"] == 0
     assert (tmp_path / "log").read_text() == "x"
 
 
-def test_a_worker_that_dies_in_a_comparison_leaves_it_to_the_next():
+def test_self_check_is_retried_if_a_worker_dies_during_it():
     with SharedVerdicts.for_forks() as shared:
         if (pid := os.fork()) == 0:
             shared.verdict("first", lambda: Verdict("differs", True, False))
@@ -150,22 +150,22 @@ def launches(monkeypatch):
     """Return a list that collects every Go image process that this process starts."""
     processes = []
 
-    def noting(*args, **options):
+    def launch_and_record(*args, **options):
         process, messages = launch.launch(*args, **options)
         processes.append(process)
         return process, messages
 
     gc.collect()
     engine._idle.clear()
-    monkeypatch.setattr(engine, "launch", noting)
+    monkeypatch.setattr(engine, "launch", launch_and_record)
     return processes
 
 
 @pytest.mark.parametrize("closes", [True, False])
-def test_without_workers_one_go_process_serves_all_iterations(launches, left, closes):
-    loaders = [DataLoader(Photos(), 2), DataLoader(Photos(), 2)]
+def test_go_process_is_reused_across_epochs_without_workers(launches, left, closes):
+    loaders = [DataLoader(JPEGDataset(), 2), DataLoader(JPEGDataset(), 2)]
     kept = next(iter(loaders[0]))
-    assert [same_as_torch(loader)["python_samples"] for loader in 2 * loaders] == [0, 0, 0, 0]
+    assert [assert_matches_torch(loader)["python_samples"] for loader in 2 * loaders] == [0, 0, 0, 0]
     assert kept.equal(next(iter(loaders[1])))
     assert len(launches) == 1 and launches[0].poll() is None
     if closes:
@@ -175,8 +175,8 @@ def test_without_workers_one_go_process_serves_all_iterations(launches, left, cl
     assert launches[0].poll() is not None and not left()
 
 
-def test_iterations_at_the_same_time_have_their_own_go_processes(launches):
-    loader = DataLoader(Photos(), 2)
+def test_concurrent_iterators_use_separate_go_processes(launches):
+    loader = DataLoader(JPEGDataset(), 2)
     list(loader)
     batches_match = [first.equal(second) for first, second in zip(loader, loader)]
     assert len(batches_match) == 3 and all(batches_match)
@@ -184,15 +184,15 @@ def test_iterations_at_the_same_time_have_their_own_go_processes(launches):
     assert sorted(states) == ["exited", "running"]
 
 
-def test_an_idle_go_process_that_was_killed_is_replaced(launches):
-    loader = DataLoader(Photos(), 2)
+def test_killed_idle_go_process_is_replaced(launches):
+    loader = DataLoader(JPEGDataset(), 2)
     list(loader)
     launches[0].kill()
     launches[0].wait()
-    assert same_as_torch(loader)["python_samples"] == 0 and len(launches) == 2
+    assert assert_matches_torch(loader)["python_samples"] == 0 and len(launches) == 2
 
 
-class SmallPhotos:
+class SmallJPEGDataset:
     """A dataset of 16 crops of a small JPEG file, decoded with either Pillow or torchvision."""
 
     def __init__(self, size=(64, 48), decoder="Pillow"):
@@ -220,8 +220,8 @@ def small_files_wait(monkeypatch):
 
 @pytest.mark.filterwarnings("ignore:The image decoding and encoding capabilities")
 @pytest.mark.parametrize("decoder", ["Pillow", "torchvision"])
-def test_small_files_dont_start_go(launches, small_files_wait, decoder):
-    native = same_as_torch(DataLoader(SmallPhotos(decoder=decoder), 2))
+def test_small_images_do_not_start_a_go_process(launches, small_files_wait, decoder):
+    native = assert_matches_torch(DataLoader(SmallJPEGDataset(decoder=decoder), 2))
     assert (launches, native["samples"]) == ([], 0)
     assert "so small" in native["reason"]
 
@@ -249,31 +249,31 @@ assert started() == ([], False), started()
 """
 
 
-def test_for_small_files_no_process_runs_go_or_imports_pending_tensors():
+def test_small_images_skip_native_startup_in_all_processes():
     subprocess.run([sys.executable, "-c", SMALL_FILES_IN_WORKERS], check=True)
 
 
-def test_larger_files_are_native_from_the_first_batch(launches, small_files_wait):
-    loader = DataLoader(SmallPhotos((80, 80)), 2)
+def test_larger_images_load_natively_from_the_first_batch(launches, small_files_wait):
+    loader = DataLoader(SmallJPEGDataset((80, 80)), 2)
     next(iter(loader))
     assert (len(launches), loader.stats()["native"]["samples"]) == (1, 2)
 
 
 @pytest.mark.parametrize("workers", [0, 1])
-def test_small_files_are_native_later_in_a_long_iteration(small_files_wait, monkeypatch, workers):
+def test_small_images_load_natively_after_sample_threshold(small_files_wait, monkeypatch, workers):
     monkeypatch.setattr(recorder, "_SAMPLES_BEFORE_SMALL_FILES", 4)
-    native = same_as_torch(DataLoader(SmallPhotos(), 2, num_workers=workers))
+    native = assert_matches_torch(DataLoader(SmallJPEGDataset(), 2, num_workers=workers))
     assert (native["python_samples"], native["samples"]) == (4, 12)
 
 
 @pytest.mark.parametrize("workers", [0, 2])
-def test_small_files_are_native_after_some_short_iterations(small_files_wait, monkeypatch, workers):
+def test_small_images_load_natively_after_several_short_epochs(small_files_wait, monkeypatch, workers):
     monkeypatch.setattr(recorder, "_SAMPLES_BEFORE_SMALL_FILES", 32)
-    loader = DataLoader(SmallPhotos(), 2, num_workers=workers)
-    assert [same_as_torch(loader)["samples"] for _ in range(3)] == [0, 0, 16]
+    loader = DataLoader(SmallJPEGDataset(), 2, num_workers=workers)
+    assert [assert_matches_torch(loader)["samples"] for _ in range(3)] == [0, 0, 16]
 
 
-def test_a_go_process_starts_with_one_core(monkeypatch, capfd):
+def test_go_process_starts_with_gomaxprocs_1(monkeypatch, capfd):
     monkeypatch.setenv("GOMAXPROCS", "96")
     monkeypatch.setenv("GODEBUG", "schedtrace=100000")  # makes the Go runtime print its settings at startup
     reader = engine.Engine(None, {"LocalRanks": 8, "RanksOnCores": 8, "Readers": 4})
@@ -282,7 +282,7 @@ def test_a_go_process_starts_with_one_core(monkeypatch, capfd):
     assert "gomaxprocs=1 " in capfd.readouterr().err
 
 
-def test_the_benchmark_of_starts_runs(tmp_path, monkeypatch):
+def test_epoch_start_benchmark_runs(tmp_path, monkeypatch):
     pytest.importorskip("psutil")
     monkeypatch.syspath_prepend(Path(__file__).parents[3] / "bench")
     from recipes import contest, recipe, report, starts

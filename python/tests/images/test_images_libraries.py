@@ -33,7 +33,7 @@ def first_batch(data, **options):
     return next(iter(Loader(data, 2, shuffle=False, as_="numpy", num_workers=1, **options)))["image"]
 
 
-def written(path, **options):
+def write_and_read_images(path, **options):
     write(path.with_name("out"), Dataset(path, **options), num_workers=0)
     return [row["image"] for row in Dataset(path.with_name("out"))]
 
@@ -46,13 +46,13 @@ READERS = {
     "stream's transform": lambda path, **options: first_batch(
         Stream(path, lambda row: {"image": np.array(row["image"])}, lanes=1, **options)
     ),
-    "write": written,
+    "write": write_and_read_images,
 }
 
 
 @pytest.mark.parametrize("reader", READERS)
 @pytest.mark.parametrize("kind", ["restarts", "arithmetic"])
-def test_a_rare_jpeg_file_is_never_skipped(photos, has_turbo, kind, reader):
+def test_uncommon_jpeg_encoding_is_never_skipped_as_corrupt(photos, has_turbo, kind, reader):
     Image.new("RGB", (150, 103)).save(photos / "cats/0.jpg")
     (photos / "cats/1.jpg").write_bytes((RARE / f"{kind}.jpeg").read_bytes())
     if has_turbo:
@@ -78,7 +78,7 @@ def test_a_rare_jpeg_file_is_never_skipped(photos, has_turbo, kind, reader):
         ("webp", "RGB", {"save_all": True, "append_images": [Image.new("RGB", (53, 37))]}),
     ],
 )
-def test_rows_and_write_have_the_pixels_of_pillow(tmp_path, photos, suffix, mode, options):
+def test_dataset_and_write_decode_same_pixels_as_pillow(tmp_path, photos, suffix, mode, options):
     path = photos / f"cats/0.{suffix}"
     Image.fromarray(NOISE).convert(mode).save(path, **options)
     write(tmp_path / "out", photos, transform={"image": np.array}, num_workers=0)

@@ -41,45 +41,45 @@ class Photos:
         return self.make(Image.open(self.paths[i]).convert("RGB"), i)
 
 
-def pair(image, i):
+def make_tuple_row(image, i):
     return RECIPE(image), i
 
 
-def some_computed(image, i):
+def make_eager_or_deferred_row(image, i):
     """Return a row whose image tensor is computed eagerly for every third index, and deferred otherwise."""
     tensor = RECIPE(image)
     return {"image": tensor.flip(1) if i % 3 == 0 else tensor, "ids": [i] * (1 + i % 4)}
 
 
-def some_bad(image, i):
+def make_row_or_raise(image, i):
     tensor = RECIPE(image)
     if i % 5 == 2:
         raise OSError("a bad row")
     return tensor, i
 
 
-def with_image(image, i):
+def make_row_with_pil_image(image, i):
     return {"image": CROP(image), "tensor": RECIPE(image), "i": i}
 
 
-def described(value):
+def to_comparable(value):
     """Recursively replace arrays and images with tuples that can be compared with ==."""
     if isinstance(value, dict):
-        return {name: described(item) for name, item in value.items()}
+        return {name: to_comparable(item) for name, item in value.items()}
     if isinstance(value, (list, tuple)):
-        return [described(item) for item in value]
+        return [to_comparable(item) for item in value]
     if isinstance(value, (torch.Tensor, numpy.ndarray, Image.Image)):
         array = numpy.asarray(value)
         return type(value), array.dtype, array.shape, hash(array.tobytes())
     return value
 
 
-def compare(monkeypatch, data, **options):
+def assert_matches_python(monkeypatch, data, **options):
     """Assert that two epochs match a run with SHARDFEED_NATIVE=0, and return the native stats."""
 
     def read():
         with Loader(data, 8, **options) as loader:
-            return described([*loader, *loader]), loader.stats()["native"]
+            return to_comparable([*loader, *loader]), loader.stats()["native"]
 
     got, native = read()
     monkeypatch.setenv("SHARDFEED_NATIVE", "0")
@@ -95,55 +95,60 @@ def compare(monkeypatch, data, **options):
 @pytest.mark.parametrize(
     ("make", "options"),
     [
-        (pair, {}),
-        (pair, {"as_": "numpy"}),
-        (some_computed, {"pad": {"ids": 0}}),
-        (some_bad, {"skip_bad": 10}),
-        (with_image, {"collate_fn": list}),
+        (make_tuple_row, {}),
+        (make_tuple_row, {"as_": "numpy"}),
+        (make_eager_or_deferred_row, {"pad": {"ids": 0}}),
+        (make_row_or_raise, {"skip_bad": 10}),
+        (make_row_with_pil_image, {"collate_fn": list}),
     ],
 )
-def test_map_style_dataset(folder, monkeypatch, workers, make, options):
-    assert compare(monkeypatch, Photos(folder, make), num_workers=workers, **options)["samples"] == 2 * COUNT
+def test_map_style_dataset_images_are_processed_natively(folder, monkeypatch, workers, make, options):
+    assert (
+        assert_matches_python(monkeypatch, Photos(folder, make), num_workers=workers, **options)["samples"] == 2 * COUNT
+    )
 
 
-def test_spawned_worker(folder, monkeypatch):
+def test_spawned_worker_processes_images_natively(folder, monkeypatch):
     options = {"num_workers": 1, "multiprocessing_context": "spawn", "persistent_workers": True}
-    assert compare(monkeypatch, Photos(folder, pair), **options)["samples"] == 2 * COUNT
+    assert assert_matches_python(monkeypatch, Photos(folder, make_tuple_row), **options)["samples"] == 2 * COUNT
 
 
 @pytest.mark.parametrize("workers", [0, 1])
-def test_transform_of_files(folder, monkeypatch, workers):
-    assert compare(monkeypatch, str(folder), transform={"image": RECIPE}, num_workers=workers)["samples"] == 2 * COUNT
+def test_column_transform_on_image_files_runs_natively(folder, monkeypatch, workers):
+    assert (
+        assert_matches_python(monkeypatch, str(folder), transform={"image": RECIPE}, num_workers=workers)["samples"]
+        == 2 * COUNT
+    )
 
 
-def test_dataset_of_hugging_face(folder, monkeypatch):
+def test_hugging_face_set_transform_runs_natively(folder, monkeypatch):
     datasets = pytest.importorskip("datasets")
     data = datasets.Dataset.from_dict({"image": sorted(map(str, folder.glob("a/*.jpg")))}).cast_column(
         "image", datasets.Image()
     )
     data.set_transform(lambda rows: {"pixels": [RECIPE(image.convert("RGB")) for image in rows["image"]]})
-    assert compare(monkeypatch, data, num_workers=0)["samples"] == 2 * COUNT
+    assert assert_matches_python(monkeypatch, data, num_workers=0)["samples"] == 2 * COUNT
 
 
-def test_write_stores_the_same_rows(folder, tmp_path, monkeypatch):
+def test_write_output_is_same_with_and_without_native_path(folder, tmp_path, monkeypatch):
     calls = []
 
     def transform(row):
         calls.append(1)  # counting calls must not trigger the warning about stateful transforms
         return {"image": CROP(row["image"]), "tensor": RECIPE(row["image"])}
 
-    def stored(name):
+    def write_and_read(name):
         with warnings.catch_warnings():
             warnings.filterwarnings("error", ".*is stateful")
             write(str(tmp_path / name), Dataset(str(folder)), transform=transform, num_workers=0, seed=1)
-        return described(list(Dataset(str(tmp_path / name))))
+        return to_comparable(list(Dataset(str(tmp_path / name))))
 
-    got = stored("deferred")
+    got = write_and_read("deferred")
     monkeypatch.setenv("SHARDFEED_NATIVE", "0")
-    assert got == stored("plain")
+    assert got == write_and_read("plain")
 
 
-def test_printed_stats_name_the_call_that_needs_pixels(folder, monkeypatch, capsys):
+def test_printed_stats_report_which_call_accessed_pixels(folder, monkeypatch, capsys):
     monkeypatch.setenv("SHARDFEED_STATS", "1")
     with Loader(Photos(folder, lambda image, _: numpy.asarray(CROP(image))), 8, num_workers=0) as loader:
         list(loader)

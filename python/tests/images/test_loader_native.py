@@ -33,7 +33,7 @@ TRAIN = T.Compose(
 EVALUATE = T.Compose([T.Resize(28), T.CenterCrop(24), T.ToTensor()])
 
 
-def encoded(number, format="JPEG", mode="RGB", size=None, orientation=None, **options):
+def encode_random_image(number, format="JPEG", mode="RGB", size=None, orientation=None, **options):
     pixels = numpy.random.default_rng(number).integers(0, 256, (6, 8, 3), "uint8")
     image = Image.fromarray(pixels).resize(size or (48 + number, 40)).convert(mode)
     if orientation:
@@ -65,22 +65,26 @@ def write_folder(folder, files):
 @pytest.fixture(scope="module")
 def photos(tmp_path_factory):
     """Return an image folder whose JPEG files cover every EXIF orientation."""
-    return write_folder(tmp_path_factory.mktemp("photos"), [encoded(n, orientation=n % 9) for n in range(ROWS)])
+    return write_folder(
+        tmp_path_factory.mktemp("photos"), [encode_random_image(n, orientation=n % 9) for n in range(ROWS)]
+    )
 
 
 @pytest.fixture(scope="module")
 def pairs(tmp_path_factory):
     """Return a WebDataset shard in which each row has a label, a JPEG image and a PNG image."""
-    rows = [{"cls": b"%d" % n, "jpg": encoded(n), "png": encoded(n + 1, "PNG")} for n in range(ROWS)]
+    rows = [
+        {"cls": b"%d" % n, "jpg": encode_random_image(n), "png": encode_random_image(n + 1, "PNG")} for n in range(ROWS)
+    ]
     return write_tar(tmp_path_factory.mktemp("pairs") / "0.tar", rows)
 
 
-def plain(value):
+def to_comparable(value):
     """Recursively replace arrays and images with tuples, so that == compares their types and bytes."""
     if isinstance(value, dict):
-        return [(key, plain(item)) for key, item in value.items()]
+        return [(key, to_comparable(item)) for key, item in value.items()]
     if isinstance(value, (list, tuple)):
-        return [plain(item) for item in value]
+        return [to_comparable(item) for item in value]
     if isinstance(value, (torch.Tensor, numpy.ndarray, Image.Image)):
         array = numpy.asarray(value)
         return (
@@ -92,16 +96,16 @@ def plain(value):
     return value
 
 
-def epoch(loader):
-    return [(plain(batch), loader.samples) for batch in loader]
+def read_epoch(loader):
+    return [(to_comparable(batch), loader.samples) for batch in loader]
 
 
-def compare(data, transform, epochs=1, **options):
+def assert_matches_python(data, transform, epochs=1, **options):
     """Assert that the batches are the same with and without native=True, and return the native stats."""
     options = {"batch_size": 5, "seed": 7, "num_workers": 0, "transform": transform, **options}
     python, native = Loader(data, **options), Loader(data, native=True, **options)
     for _ in range(epochs):
-        assert epoch(native) == epoch(python)
+        assert read_epoch(native) == read_epoch(python)
     assert python.stats()["native"]["transforms"] == []
     return native.stats()["native"]
 
@@ -114,22 +118,22 @@ def draws(value):
 @pytest.mark.parametrize(
     "options", [{}, {"num_workers": 2, "epochs": 2}, {"as_": "numpy"}, {"sampler": [3, 3, 0, 11, 5, 3]}], ids=str
 )
-def test_a_whole_recipe(photos, options):
-    stats = compare(photos, {"image": TRAIN}, **options)
+def test_augmentation_pipeline_runs_entirely_natively(photos, options):
+    stats = assert_matches_python(photos, {"image": TRAIN}, **options)
     assert stats["transforms"] == [type(each).__name__ for each in TRAIN.transforms]
     assert stats["samples"] > 0 and (stats["python_samples"], stats["reason"]) == (0, "")
 
 
-def test_later_functions_find_the_generators_where_python_leaves_them(photos):
+def test_rng_state_matches_python_after_native_transforms(photos):
     rest = T.Compose([*CROP, ImageOps.exif_transpose, T.RandomGrayscale(0.5), draws])
-    stats = compare(photos, {"image": rest, "label": draws})
+    stats = assert_matches_python(photos, {"image": rest, "label": draws})
     assert stats["transforms"] == ["RandomResizedCrop", "RandomHorizontalFlip"]
     assert stats["samples"] == ROWS and "exif_transpose" in stats["reason"]
 
 
-def test_v2(photos):
+def test_torchvision_v2_transforms_run_natively(photos):
     steps = [v2.RandomResizedCrop(24), v2.TrivialAugmentWide(), v2.ToImage(), v2.ToDtype(torch.float32, scale=True)]
-    assert compare(photos, {"image": v2.Compose(steps)})["samples"] == ROWS
+    assert assert_matches_python(photos, {"image": v2.Compose(steps)})["samples"] == ROWS
 
 
 @pytest.mark.parametrize(
@@ -141,8 +145,8 @@ def test_v2(photos):
         ({"cls": draws, "jpg": TRAIN, "png": EVALUATE}, ROWS, "a column before 'jpg'"),
     ],
 )
-def test_several_columns(pairs, transform, samples, reason):
-    stats = compare(pairs, transform)
+def test_native_transforms_on_multiple_columns_match_python(pairs, transform, samples, reason):
+    stats = assert_matches_python(pairs, transform)
     assert (stats["samples"], stats["python_samples"]) == (samples, 2 * ROWS - samples)
     assert reason in stats["reason"] and bool(reason) == bool(stats["reason"])
 
@@ -151,7 +155,7 @@ XMP = b'<x:xmpmeta><rdf:Description tiff:Orientation="6"/></x:xmpmeta>'
 
 
 @functools.cache
-def odd_files():
+def unusual_image_files():
     kinds = [
         ("JPEG", "L"),
         ("JPEG", "CMYK"),
@@ -162,26 +166,35 @@ def odd_files():
         ("TIFF", "RGB"),
     ]
     kinds += [("PNG", mode) for mode in ("RGB", "RGBA", "L", "P", "1")]
-    files = [encoded(n, *kind) for n, kind in enumerate(kinds)]
-    files += [encoded(1, format, orientation=6) for format in ("PNG", "WEBP", "TIFF")]
-    files += [encoded(2, progressive=True), encoded(3, size=(1, 1)), encoded(4, "WEBP", xmp=XMP), encoded(5, xmp=XMP)]
-    return [*files, encoded(6, size=(1100, 1000), xmp=XMP), encoded(7, size=(1100, 1000), orientation=8)]
+    files = [encode_random_image(n, *kind) for n, kind in enumerate(kinds)]
+    files += [encode_random_image(1, format, orientation=6) for format in ("PNG", "WEBP", "TIFF")]
+    files += [
+        encode_random_image(2, progressive=True),
+        encode_random_image(3, size=(1, 1)),
+        encode_random_image(4, "WEBP", xmp=XMP),
+        encode_random_image(5, xmp=XMP),
+    ]
+    return [
+        *files,
+        encode_random_image(6, size=(1100, 1000), xmp=XMP),
+        encode_random_image(7, size=(1100, 1000), orientation=8),
+    ]
 
 
 @pytest.mark.parametrize("kind", ["class folders", "tar", "parquet"])
-def test_modes_and_orientations(tmp_path, kind):
+def test_image_modes_and_exif_orientations_match_python(tmp_path, kind):
     options = {}
     if kind == "class folders":
-        data, column = write_folder(tmp_path, odd_files()), "image"
+        data, column = write_folder(tmp_path, unusual_image_files()), "image"
     elif kind == "tar":
-        data, column = write_tar(tmp_path / "0.tar", [{"png": file} for file in odd_files()]), "png"
+        data, column = write_tar(tmp_path / "0.tar", [{"png": file} for file in unusual_image_files()]), "png"
     else:
         pyarrow, parquet = pytest.importorskip("pyarrow"), pytest.importorskip("pyarrow.parquet")
         data, column, options = tmp_path / "0.parquet", "file", {"images": {"file": Images()}}
-        parquet.write_table(pyarrow.table({"file": odd_files()}), data)
-    stats = compare(data, {column: T.Compose([*CROP, T.PILToTensor()])}, **options)
+        parquet.write_table(pyarrow.table({"file": unusual_image_files()}), data)
+    stats = assert_matches_python(data, {column: T.Compose([*CROP, T.PILToTensor()])}, **options)
     assert stats["samples"] >= 5 and stats["python_samples"] >= 1
-    assert stats["samples"] + stats["python_samples"] == len(odd_files())
+    assert stats["samples"] + stats["python_samples"] == len(unusual_image_files())
 
 
 @pytest.mark.parametrize(
@@ -189,48 +202,58 @@ def test_modes_and_orientations(tmp_path, kind):
     [{"image_size": 32, "image_crop": "random", "image_flip": True}, {"images": Images(flip=True, mode="rgb")}],
     ids=str,
 )
-def test_images_come_first(photos, options):
-    assert compare(photos, {"image": TRAIN}, epochs=2, **options)["samples"] == 2 * ROWS
+def test_image_options_are_applied_before_native_transforms(photos, options):
+    assert assert_matches_python(photos, {"image": TRAIN}, epochs=2, **options)["samples"] == 2 * ROWS
 
 
-def test_an_image_that_does_not_fit_among_those_of_go(tmp_path):
+def test_grayscale_image_in_rgb_batch_falls_back_to_python(tmp_path):
     data = write_tar(
-        tmp_path / "0.tar", [{"png": encoded(n, "PNG", mode)} for n, mode in enumerate(["RGB", "L", "RGB"])]
+        tmp_path / "0.tar", [{"png": encode_random_image(n, "PNG", mode)} for n, mode in enumerate(["RGB", "L", "RGB"])]
     )
-    assert compare(data, {"png": v2.Compose([v2.Resize((8, 8)), v2.ToImage()])})["samples"] == 2
+    assert assert_matches_python(data, {"png": v2.Compose([v2.Resize((8, 8)), v2.ToImage()])})["samples"] == 2
 
 
-def test_sizes_may_differ(photos):
-    assert compare(photos, {"image": T.Compose([T.RandomHorizontalFlip(), T.ToTensor()])})["samples"] == ROWS
+def test_native_transforms_support_variable_image_sizes(photos):
+    assert (
+        assert_matches_python(photos, {"image": T.Compose([T.RandomHorizontalFlip(), T.ToTensor()])})["samples"] == ROWS
+    )
 
 
 @pytest.mark.parametrize(
     "collator", [torch.utils.data.default_collate, lambda rows: rows[::-1]], ids=["default", "reversed"]
 )
-def test_collators(photos, collator):
+def test_native_transforms_work_with_collate_rows(photos, collator):
     large = T.Compose([T.RandomResizedCrop(64), T.ToTensor()])  # large enough to be sent through shared memory
-    assert compare(photos, {"image": large}, collate_rows=collator, num_workers=1)["samples"] == ROWS
+    assert assert_matches_python(photos, {"image": large}, collate_rows=collator, num_workers=1)["samples"] == ROWS
 
 
 @pytest.mark.parametrize("steps", [[T.ToTensor()], [v2.ToImage()]], ids=["v1", "v2"])
-def test_pixels_are_written_once(tmp_path, monkeypatch, steps):
-    data = write_folder(tmp_path, [encoded(0), encoded(1, mode="CMYK"), encoded(2), encoded(3, "PNG", "I;16")])
+def test_native_batch_is_built_without_a_stacking_copy(tmp_path, monkeypatch, steps):
+    data = write_folder(
+        tmp_path,
+        [
+            encode_random_image(0),
+            encode_random_image(1, mode="CMYK"),
+            encode_random_image(2),
+            encode_random_image(3, "PNG", "I;16"),
+        ],
+    )
     transform = {"image": T.Compose([T.Resize((128, 128)), *steps])}
-    want = epoch(Loader(data, 4, transform=transform, num_workers=0))
+    want = read_epoch(Loader(data, 4, transform=transform, num_workers=0))
     for name in "stack_early", "stack":  # these methods copy pixels, so they must not be called
         monkeypatch.delattr(Stacker, name)
     put, left_to_python = NativeBatch.put, []
     monkeypatch.setattr(NativeBatch, "put", lambda made, k, value: left_to_python.append(k) or put(made, k, value))
-    assert epoch(Loader(data, 4, transform=transform, native=True, num_workers=0)) == want
+    assert read_epoch(Loader(data, 4, transform=transform, native=True, num_workers=0)) == want
     assert left_to_python
 
 
-def test_bad_files(tmp_path):
-    files = [encoded(n) for n in range(ROWS)]
+def test_corrupt_files_are_skipped_or_raise_as_in_python(tmp_path):
+    files = [encode_random_image(n) for n in range(ROWS)]
     files[0], files[3], files[4] = b"no image", files[3][:700], b""
     data = write_folder(tmp_path, files)
     with pytest.warns(UserWarning, match="(?i)skipping"):
-        assert compare(data, {"image": TRAIN}, skip_bad=3, shuffle=False)["samples"] == ROWS - 3
+        assert assert_matches_python(data, {"image": TRAIN}, skip_bad=3, shuffle=False)["samples"] == ROWS - 3
     for row in 0, 2, 7:
         errors = []
         for native in False, True:
@@ -240,7 +263,7 @@ def test_bad_files(tmp_path):
         assert errors[0] == errors[1]
 
 
-def test_a_remote_mixture(pairs, tmp_path):
+def test_mixture_of_remote_datasets_loads_natively(pairs, tmp_path):
     for name in "a.tar", "b.tar":
         shutil.copy(pairs, tmp_path / name)
     with http.server.ThreadingHTTPServer(
@@ -252,38 +275,41 @@ def test_a_remote_mixture(pairs, tmp_path):
                 shardfeed.Dataset(f"http://127.0.0.1:{server.server_port}/{name}", columns=["jpg", "cls"])
                 for name in ("a.tar", "b.tar")
             ]
-            assert compare(shardfeed.mix(sources, [0.7, 0.3]), {"jpg": TRAIN}, num_workers=1)["samples"] == 2 * ROWS
+            assert (
+                assert_matches_python(shardfeed.mix(sources, [0.7, 0.3]), {"jpg": TRAIN}, num_workers=1)["samples"]
+                == 2 * ROWS
+            )
         finally:
             server.shutdown()
 
 
-def test_a_state_or_a_copy_resumes_with_or_without_it(photos):
+def test_native_loader_supports_resuming_and_pickling(photos):
     """Saved states are interchangeable between native=True and native=False, and pickling keeps the option."""
 
-    def new(native):
+    def make_loader(native):
         return Loader(photos, 4, transform={"image": TRAIN}, native=native, num_workers=0)
 
-    whole = epoch(new(False))
+    whole = read_epoch(make_loader(False))
     for native in False, True:
-        first, second = new(native), new(not native)
+        first, second = make_loader(native), make_loader(not native)
         next(iter(first))
         second.load_state_dict(first.state_dict())
-        assert epoch(second) == whole[1:]
-    copy = pickle.loads(pickle.dumps(new(True)))
-    assert epoch(copy) == whole and copy.stats()["native"]["samples"] == ROWS
+        assert read_epoch(second) == whole[1:]
+    copy = pickle.loads(pickle.dumps(make_loader(True)))
+    assert read_epoch(copy) == whole and copy.stats()["native"]["samples"] == ROWS
 
 
-def test_a_warning_if_nothing_runs_natively(photos):
+def test_warns_once_if_no_transform_runs_natively(photos):
     with pytest.warns(UserWarning, match="native=True has no effect.*Lambda") as caught:
-        stats = compare(photos, {"image": T.Compose([T.Lambda(ImageOps.invert), TRAIN])}, epochs=2)
+        stats = assert_matches_python(photos, {"image": T.Compose([T.Lambda(ImageOps.invert), TRAIN])}, epochs=2)
     assert len(caught) == 1 and stats["samples"] == 0
 
 
-def test_the_switch(photos, monkeypatch):
+def test_environment_variable_silently_disables_native_path(photos, monkeypatch):
     monkeypatch.setenv("SHARDFEED_NATIVE", "0")
     with warnings.catch_warnings():
         warnings.simplefilter("error")
-        stats = compare(photos, {"image": TRAIN})
+        stats = assert_matches_python(photos, {"image": TRAIN})
     assert stats["samples"] == 0 and "SHARDFEED_NATIVE" in stats["reason"]
 
 
@@ -299,36 +325,36 @@ def test_the_switch(photos, monkeypatch):
         ({"native": "yes"}, "must be True or False"),
     ],
 )
-def test_wrong_uses(photos, options, message):
+def test_native_option_rejects_incompatible_arguments(photos, options, message):
     with pytest.raises((ValueError, TypeError), match=message):
         Loader(**{"data": photos, "transform": {"image": TRAIN}, "native": True, **options})
 
 
-def with_orientation(kind, value):
+def make_orientation_exif(kind, value):
     """Return big-endian EXIF data whose orientation tag has TIFF type `kind` and the four-byte `value`."""
     return b"Exif\0\0MM\0*\0\0\0\x08\0\x01\x01\x12\0" + bytes([kind]) + b"\0\0\0\x01" + value + bytes(4)
 
 
-def test_an_unusual_orientation_is_left_to_python(tmp_path):
-    as_long, as_byte = with_orientation(4, b"\0\0\0\x06"), with_orientation(1, b"\0\x06\0\0")
+def test_nonstandard_exif_tag_type_falls_back_to_python(tmp_path):
+    as_long, as_byte = make_orientation_exif(4, b"\0\0\0\x06"), make_orientation_exif(1, b"\0\x06\0\0")
     files = [
-        encoded(0, size=(1100, 1000), exif=as_long),
-        encoded(1, "PNG", exif=as_long),
-        encoded(2, "PNG", exif=as_byte),
-        encoded(3, "PNG"),
+        encode_random_image(0, size=(1100, 1000), exif=as_long),
+        encode_random_image(1, "PNG", exif=as_long),
+        encode_random_image(2, "PNG", exif=as_byte),
+        encode_random_image(3, "PNG"),
     ]
     data = write_tar(tmp_path / "0.tar", [{"png": file} for file in files])
-    assert "orientation" in compare(data, {"png": EVALUATE})["refused"].lower()
+    assert "orientation" in assert_matches_python(data, {"png": EVALUATE})["refused"].lower()
 
 
-def test_a_later_function_gets_the_metadata(tmp_path):
-    color = Image.open(io.BytesIO(encoded(0, "PNG"))).getpixel((24, 20))
-    files = [encoded(0, "PNG", transparency=color), encoded(1, "PNG")]
+def test_custom_transform_receives_png_transparency_info(tmp_path):
+    color = Image.open(io.BytesIO(encode_random_image(0, "PNG"))).getpixel((24, 20))
+    files = [encode_random_image(0, "PNG", transparency=color), encode_random_image(1, "PNG")]
     data = write_tar(tmp_path / "0.tar", [{"png": file} for file in files])
     transform = T.Compose([T.CenterCrop(32), lambda image: image.convert("RGBA"), T.PILToTensor()])
-    assert compare(data, {"png": transform})["samples"] == 1
+    assert assert_matches_python(data, {"png": transform})["samples"] == 1
 
 
-def test_a_transform_that_changes_nothing_runs_in_python(photos):
+def test_native_option_warns_about_identity_transform(photos):
     with pytest.warns(UserWarning, match="the transform is a no-op"):
         list(Loader(photos, 4, transform={"image": torch.nn.Identity()}, native=True, num_workers=0, collate_rows=len))

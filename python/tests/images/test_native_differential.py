@@ -21,11 +21,11 @@ torchvision = pytest.importorskip("torchvision")
 import torch
 from native_cases import (
     FILTERS,
-    Recipes,
+    PipelineGenerator,
     Witness,
     damaged_files,
-    describe,
-    encode,
+    describe_image,
+    encode_image,
     ordinary_files,
     unusual_files,
     write_folder,
@@ -63,7 +63,7 @@ class Label:
         return f"{target} {seen} {torch.rand(1).item()} {torch.randn(1).item()}"
 
 
-def one_pass(dataset, native, seed=0, **options):
+def run_epoch(dataset, native, seed=0, **options):
     """Run one epoch. Return a list with each batch's samples or error message, and the native stats."""
     with mock.patch.dict(os.environ, SHARDFEED_NATIVE=str(int(native))), warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
@@ -80,13 +80,13 @@ def one_pass(dataset, native, seed=0, **options):
                 continue
             if options.get("collate_fn") is not list:
                 batch = [(batch[0], batch[1])]
-            batches.append([(describe(image), numpy.asarray(image).copy(), str(label)) for image, label in batch])
+            batches.append([(describe_image(image), numpy.asarray(image).copy(), str(label)) for image, label in batch])
     # The runtime self-check must not hide a mismatch by falling back to Python.
     assert [str(each.message) for each in caught if "shardfeed" in str(each.message).lower()] == []
     return batches, loader.stats()["native"]
 
 
-def tolerance_of(transform):
+def pixel_tolerance(transform):
     """Return the allowed mean difference between two samples, which is 0 unless the transform blurs."""
     text = str(translate(transform).ops)
     if "GaussianBlur" in text:  # PyTorch's summation order depends on the CPU
@@ -95,10 +95,10 @@ def tolerance_of(transform):
     return 0
 
 
-def compare(dataset, tolerance=0, **options):
+def assert_matches_python(dataset, tolerance=0, **options):
     """Assert that native and Python runs yield the same batches and errors. Return the batches and stats."""
-    ours, stats = one_pass(dataset, True, **options)
-    theirs, python_stats = one_pass(dataset, False, **options)
+    ours, stats = run_epoch(dataset, True, **options)
+    theirs, python_stats = run_epoch(dataset, False, **options)
     assert python_stats["samples"] == 0
     for number, (got, want) in enumerate(zip(ours, theirs)):
         if isinstance(got, str) or isinstance(want, str):
@@ -117,19 +117,21 @@ def compare(dataset, tolerance=0, **options):
     return ours, stats
 
 
-def folder_of(root, steps, compose=v1.Compose):
+def make_image_folder(root, steps, compose=v1.Compose):
     witness = next((each for each in steps if isinstance(each, Witness)), Witness())
     return ImageFolder(root, compose(steps), Label(witness))
 
 
 @pytest.mark.parametrize("seed", range(FIRST, FIRST + CASES))
-def test_random_recipes(roots, seed):
+def test_random_native_pipelines_match_python(roots, seed):
     chance = random.Random(-seed)
-    steps = Recipes(seed).recipe()
+    steps = PipelineGenerator(seed).recipe()
     if steps and chance.random() < 0.4:
         steps.insert(chance.randint(1, len(steps)), Witness())
     compose = chance.choice([v1.Compose, v2.Compose]) if steps else v1.Compose
-    ordinary, unusual, damaged = (folder_of(roots[kind], steps, compose) for kind in ("ordinary", "unusual", "damaged"))
+    ordinary, unusual, damaged = (
+        make_image_folder(roots[kind], steps, compose) for kind in ("ordinary", "unusual", "damaged")
+    )
     print(ordinary.transform)
     dataset = ConcatDataset(
         [ordinary, Subset(unusual, chance.sample(range(len(unusual)), 7)), Subset(damaged, [seed % len(damaged)])]
@@ -138,8 +140,8 @@ def test_random_recipes(roots, seed):
     options = (
         {"batch_size": 1} if gives_tensors and seed % 3 else {"batch_size": chance.choice([1, 2]), "collate_fn": list}
     )
-    batches, stats = compare(
-        dataset, tolerance_of(ordinary.transform), seed=seed, num_workers=int(seed % 12 == 11), **options
+    batches, stats = assert_matches_python(
+        dataset, pixel_tolerance(ordinary.transform), seed=seed, num_workers=int(seed % 12 == 11), **options
     )
 
     assert isinstance(batches[-1], str)
@@ -162,7 +164,7 @@ def test_random_recipes(roots, seed):
     assert stats["samples"] >= made - with_metadata or expected == 0
 
 
-def extremes(module):
+def extreme_transforms(module):
     """Yield (transform, count) pairs with extreme parameters. count samples cover the random choices."""
     for interpolation in FILTERS:
         yield module.RandAugment(1, 30, interpolation=interpolation, fill=(255, 0, 7)), 120
@@ -197,12 +199,12 @@ def extremes(module):
 
 
 @both_versions
-def test_each_op_at_its_extremes(roots, module, monkeypatch):
+def test_transforms_with_extreme_parameters_match_python(roots, module, monkeypatch):
     monkeypatch.setattr(check, "compare", lambda plan, engine: check.Verdict(""))  # skip the slow self-check
     has_same_noise = torch.backends.cpu.get_cpu_capability() in ("AVX2", "AVX512")
     parts = {}  # subsets, keyed by tolerance and expected fallback reason
-    for transform, count in extremes(module):
-        folder = folder_of(roots["ordinary"], [transform, v2.PILToTensor()])
+    for transform, count in extreme_transforms(module):
+        folder = make_image_folder(roots["ordinary"], [transform, v2.PILToTensor()])
         is_noise = any(
             step.value in ("random", None) for step in getattr(transform, "transforms", []) if hasattr(step, "value")
         )
@@ -211,12 +213,12 @@ def test_each_op_at_its_extremes(roots, module, monkeypatch):
             if is_noise and not has_same_noise
             else ""
         )
-        parts.setdefault((tolerance_of(folder.transform), reason), []).append(
+        parts.setdefault((pixel_tolerance(folder.transform), reason), []).append(
             Subset(folder, [row % len(folder) for row in range(count)])
         )
     for (tolerance, reason), subsets in parts.items():
         dataset = ConcatDataset(subsets)
-        batches, stats = compare(dataset, tolerance / 100, batch_size=6, collate_fn=list)
+        batches, stats = assert_matches_python(dataset, tolerance / 100, batch_size=6, collate_fn=list)
         assert not any(isinstance(batch, str) for batch in batches)
         assert stats["reason"] == reason
         # Noise rectangles with fewer than 16 values fall back to Python.
@@ -224,7 +226,7 @@ def test_each_op_at_its_extremes(roots, module, monkeypatch):
         assert stats["python_samples"] <= max_fallbacks
 
 
-def usual_recipe(module):
+def typical_training_transforms(module):
     to_floats = [v1.ToTensor()] if module is v1 else [v2.ToImage(), v2.ToDtype(torch.float32, scale=True)]
     augmentation = [
         module.RandomResizedCrop(32),
@@ -242,56 +244,62 @@ def usual_recipe(module):
 
 @both_versions
 @pytest.mark.parametrize("workers", [0, 2])
-def test_every_file_in_stacked_batches(roots, module, workers):
-    dataset = ConcatDataset([folder_of(root, usual_recipe(module)) for root in roots.values()])
-    batches, stats = compare(dataset, batch_size=3, shuffle=True, num_workers=workers)
+def test_collated_batches_match_python_for_all_image_formats(roots, module, workers):
+    dataset = ConcatDataset([make_image_folder(root, typical_training_transforms(module)) for root in roots.values()])
+    batches, stats = assert_matches_python(dataset, batch_size=3, shuffle=True, num_workers=workers)
     assert 0 < sum(isinstance(batch, str) for batch in batches) <= len(damaged_files())
     assert stats["samples"] >= len(ordinary_files())
     assert stats["reason"] == ""
 
 
-def test_an_unknown_transform_sees_the_info_of_every_file(roots):
+def test_custom_transform_receives_image_metadata(roots):
     steps = [v1.Resize(20), v1.CenterCrop(20), Witness(), v1.ToTensor()]
-    batches, stats = compare(
-        ConcatDataset([folder_of(roots[kind], steps) for kind in ("ordinary", "unusual")]), batch_size=1
+    batches, stats = assert_matches_python(
+        ConcatDataset([make_image_folder(roots[kind], steps) for kind in ("ordinary", "unusual")]), batch_size=1
     )
     assert stats["transforms"] == ["Resize", "CenterCrop"]
     assert any("a profile" in label and "exif" in label for ((_, _, label),) in batches)
 
 
-def test_an_unknown_transform_follows_a_policy_natively_unless_the_file_has_metadata(roots):
+def test_randaugment_falls_back_for_files_with_metadata(roots):
     """If a custom transform follows RandAugment, only images without metadata are processed natively."""
-    dataset = folder_of(roots["ordinary"], [v1.RandomCrop(32, 4), v1.RandAugment(), Witness(), v1.ToTensor()])
-    _, stats = compare(dataset, batch_size=2)
+    dataset = make_image_folder(roots["ordinary"], [v1.RandomCrop(32, 4), v1.RandAugment(), Witness(), v1.ToTensor()])
+    _, stats = assert_matches_python(dataset, batch_size=2)
     assert (stats["transforms"], stats["samples"], stats["python_samples"]) == (["RandomCrop", "RandAugment"], 3, 3)
     assert "metadata" in stats["refused"]
 
 
-def test_truncated_files_are_loaded_if_the_program_asks_for_it(roots, monkeypatch):
+def test_pillow_load_truncated_images_is_respected(roots, monkeypatch):
     monkeypatch.setattr(ImageFile, "LOAD_TRUNCATED_IMAGES", True)
-    dataset = ConcatDataset([folder_of(roots[kind], usual_recipe(v1)) for kind in ("ordinary", "damaged")])
-    batches, stats = compare(dataset, batch_size=1)
+    dataset = ConcatDataset(
+        [make_image_folder(roots[kind], typical_training_transforms(v1)) for kind in ("ordinary", "damaged")]
+    )
+    batches, stats = assert_matches_python(dataset, batch_size=1)
     assert sum(isinstance(batch, str) for batch in batches) < len(damaged_files())
     assert stats["samples"] == len(ordinary_files())
 
 
-def test_the_limit_of_pixels_is_the_programs(tmp_path, monkeypatch):
-    files = {"small.jpg": ordinary_files()["wide.jpg"], "large.png": encode(Image.new("RGB", (700, 700)), "PNG")}
+def test_pillow_max_image_pixels_is_respected(tmp_path, monkeypatch):
+    files = {"small.jpg": ordinary_files()["wide.jpg"], "large.png": encode_image(Image.new("RGB", (700, 700)), "PNG")}
     monkeypatch.setattr(Image, "MAX_IMAGE_PIXELS", 200_000)
-    batches, stats = compare(folder_of(write_folder(tmp_path, files), usual_recipe(v1)), batch_size=1)
+    batches, stats = assert_matches_python(
+        make_image_folder(write_folder(tmp_path, files), typical_training_transforms(v1)), batch_size=1
+    )
     assert batches[1].startswith("DecompressionBombError")
     assert stats["samples"] == 1
 
 
-def test_samples_may_have_any_kind_of_path(tmp_path, monkeypatch):
+def test_relative_absolute_and_non_ascii_paths_load_natively(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     photo = ordinary_files()["wide.jpg"]
-    dataset = folder_of(write_folder(Path("photos"), {"ü.jpg": photo, "\udcff.jpg": photo}), usual_recipe(v1))
+    dataset = make_image_folder(
+        write_folder(Path("photos"), {"ü.jpg": photo, "\udcff.jpg": photo}), typical_training_transforms(v1)
+    )
     dataset.samples = [
         (kind(path), target) for path, target in dataset.samples for kind in (str, Path, os.path.abspath)
     ]
     dataset.samples.append(("photos/missing.jpg", 0))
-    batches, stats = compare(dataset, batch_size=1)
+    batches, stats = assert_matches_python(dataset, batch_size=1)
     assert batches[-1].startswith("FileNotFoundError")
     assert stats["samples"] == 6
 
@@ -304,7 +312,7 @@ def test_samples_may_have_any_kind_of_path(tmp_path, monkeypatch):
         (torch, "rand", "torch.rand"),
     ],
 )
-def test_a_patch_is_called_for_each_sample(roots, owner, name, reason):
+def test_monkeypatched_function_is_called_for_each_sample(roots, owner, name, reason):
     dataset = ImageFolder(
         roots["ordinary"], v1.Compose([v1.RandomResizedCrop(8), v1.RandomHorizontalFlip(), v1.ToTensor()])
     )
@@ -316,10 +324,10 @@ def test_a_patch_is_called_for_each_sample(roots, owner, name, reason):
         return original(*arguments)
 
     with mock.patch.object(owner, name, patch):
-        _, stats = one_pass(dataset, True, batch_size=2)
+        _, stats = run_epoch(dataset, True, batch_size=2)
         assert (len(calls), stats["transforms"]) == (len(dataset), [])
         with mock.patch(
             "shardfeed._deferred.cost.CostEstimate.is_hopeless", return_value=True
         ):  # disable deferred images, for which no fallback reason is reported
-            _, stats = one_pass(dataset, True, batch_size=2)
+            _, stats = run_epoch(dataset, True, batch_size=2)
     assert f"{reason} is patched" in stats["reason"]

@@ -14,7 +14,15 @@ from torchvision import io
 from torchvision.datasets import ImageFolder
 from torchvision.transforms import v2
 
-from image_folders import NORMALIZE, ROWS, make, no_warnings, picture, same_as_python, write_folder  # noqa: F401
+from image_folders import (
+    NORMALIZE,
+    ROWS,
+    make_shuffled_loader,
+    no_warnings,  # noqa: F401
+    make_random_image,
+    same_as_python,
+    write_folder,
+)
 
 pytestmark = pytest.mark.filterwarnings("ignore:The image decoding:DeprecationWarning")
 AS_RGB = functools.partial(io.read_image, mode=io.ImageReadMode.RGB)
@@ -27,7 +35,7 @@ def root(tmp_path):
 
 
 @pytest.mark.parametrize("loader", [io.read_image, AS_RGB])
-def test_a_whole_recipe(root, loader):
+def test_read_image_pipeline_runs_entirely_natively(root, loader):
     recipe = v2.Compose(
         [v2.RandomCrop(40), v2.RandomHorizontalFlip(), v2.ToDtype(torch.float32, scale=True), v2.Normalize(*NORMALIZE)]
     )
@@ -36,8 +44,8 @@ def test_a_whole_recipe(root, loader):
 
 
 @pytest.mark.parametrize("loader", [io.read_image, AS_RGB])
-def test_other_files_keep_their_pixels_and_modes(root, loader):
-    image = picture(0, (70, 60))
+def test_unusual_image_files_match_torchvision_decoder(root, loader):
+    image = make_random_image(0, (70, 60))
     exif = image.getexif()
     exif[0x112] = 6
     image.save(root / "0/turned.jpg", exif=exif)
@@ -50,14 +58,14 @@ def test_other_files_keep_their_pixels_and_modes(root, loader):
     )
 
 
-def test_a_file_that_is_cut_short_raises_the_error_of_torchvision(root):
+def test_incomplete_jpeg_raises_torchvision_error(root):
     file = root / "0/00.jpg"
     file.write_bytes(file.read_bytes()[:-2])
     with pytest.raises(RuntimeError, match="truncated"):
-        list(make(ImageFolder(root, v2.CenterCrop(40), loader=AS_RGB)))
+        list(make_shuffled_loader(ImageFolder(root, v2.CenterCrop(40), loader=AS_RGB)))
 
 
-def test_a_patch_is_followed(root, monkeypatch):
+def test_monkeypatched_decode_image_disables_native_path(root, monkeypatch):
     decode = io.image.decode_image
     monkeypatch.setattr(io.image, "decode_image", lambda *args, **options: 255 - decode(*args, **options))
     assert same_as_python(ImageFolder(root, v2.CenterCrop(40), loader=AS_RGB))["transforms"] == []
@@ -73,6 +81,6 @@ assert same_as_python(ImageFolder(sys.argv[1], v2.Compose([v2.ToImage(), resize]
 """
 
 
-def test_pytorch_resizes_tensors_if_it_rounds_differently(root):
+def test_tensor_resize_falls_back_to_pytorch_without_avx2(root):
     environment = {**os.environ, "ATEN_CPU_CAPABILITY": "default", "PYTHONPATH": os.pathsep.join(sys.path)}
     subprocess.run([sys.executable, "-c", WITHOUT_AVX2, root], env=environment, check=True)

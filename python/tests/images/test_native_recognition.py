@@ -14,7 +14,7 @@ import pytest
 torchvision = pytest.importorskip("torchvision")
 
 import torch
-from native_cases import Recipes, Witness, describe, ordinary_files, unusual_files, write_folder
+from native_cases import PipelineGenerator, Witness, describe_image, ordinary_files, unusual_files, write_folder
 from PIL import Image, ImageEnhance, ImageFile, ImageOps, JpegImagePlugin
 from torch.utils.data import ConcatDataset, Dataset, Subset
 from torchvision import transforms as v1
@@ -35,11 +35,11 @@ def root(tmp_path_factory):
     return write_folder(tmp_path_factory.mktemp("photos"), {**ordinary_files(), **unusual_files()})
 
 
-def names(steps):
+def op_names(steps):
     return [op["Op"] for op in steps.ops]
 
 
-def wrapping(function):
+def wrap_function(function):
     @functools.wraps(function)
     def wrapper(*arguments, **options):
         return function(*arguments, **options)
@@ -49,12 +49,12 @@ def wrapping(function):
 
 PATCHES = pytest.mark.parametrize(
     "patch",
-    [wrapping, lambda function: mock.Mock(wraps=function), functools.partial, torch.no_grad()],
+    [wrap_function, lambda function: mock.Mock(wraps=function), functools.partial, torch.no_grad()],
     ids=["wraps", "mock", "partial", "decorator"],
 )
 
 
-def test_the_imagenet_example_is_translated():
+def test_imagenet_pipeline_translates_to_native_ops():
     steps = translate(
         v1.Compose([v1.RandomResizedCrop(224), v1.RandomHorizontalFlip(), v1.ToTensor(), v1.Normalize(MEAN, STD)])
     )
@@ -76,7 +76,7 @@ def test_the_imagenet_example_is_translated():
 
 
 @both_versions
-def test_the_reference_presets_are_translated_whole(module):
+def test_torchvision_presets_translate_fully_to_native_ops(module):
     bilinear = InterpolationMode.BILINEAR
     to_floats = v2.ToDtype(torch.float, scale=True) if module is v2 else v1.ConvertImageDtype(torch.float)
     end = [module.PILToTensor(), to_floats, module.Normalize(MEAN, STD), module.RandomErasing(0.1)] + [
@@ -93,38 +93,38 @@ def test_the_reference_presets_are_translated_whole(module):
 
 
 @pytest.mark.parametrize("version, width_first", [("9.5.0.post1", True), ("12.1.0", True), ("13.0.0", False)])
-def test_resizing_follows_the_version_of_pillow(monkeypatch, version, width_first):
+def test_resize_axis_order_depends_on_pillow_version(monkeypatch, version, width_first):
     monkeypatch.setattr("PIL.__version__", version)
     assert translate(v1.Resize(8)).ops[0]["WidthFirst"] is width_first
 
 
-def test_timm_stops_at_its_own_classes():
+def test_translate_stops_at_timm_specific_transforms():
     timm = pytest.importorskip("timm")
     evaluation, training = (translate(timm.data.create_transform(224, is_training=each)) for each in (False, True))
-    assert names(evaluation) == ["Resize", "CenterCrop"]
+    assert op_names(evaluation) == ["Resize", "CenterCrop"]
     assert evaluation.reason == "timm.data.transforms.MaybeToTensor: the transform is a subclass of ToTensor"
     assert training.ops == []
     assert "RandomResizedCropAndInterpolation" in training.reason
 
 
-def test_a_function_in_the_middle_is_named():
+def test_translate_stops_at_custom_function_and_reports_it():
     def to_rgb(image):  # open_clip uses a function like this
         return image.convert("RGB")
 
     steps = translate(v1.Compose([v1.Resize(224, 3), v1.CenterCrop(224), to_rgb, v1.ToTensor()]))
-    assert names(steps) == ["Resize", "CenterCrop"]
+    assert op_names(steps) == ["Resize", "CenterCrop"]
     assert "to_rgb: the transform is not from torchvision" in steps.reason
     assert len(steps.transforms) == 4
 
 
 @both_versions
-def test_containers_are_flattened(module):
+def test_nested_compose_and_sequential_are_flattened(module):
     flip, crop, blur = module.RandomHorizontalFlip(), module.Resize(8), module.GaussianBlur(3)
     apply = module.RandomApply([module.Compose([blur, flip])], 0.25)
     steps = translate(
         module.Compose([v1.Compose([crop, torch.nn.Sequential(flip, torch.nn.Identity())]), v1.Compose([]), apply])
     )
-    assert names(steps)[:4] == ["Resize", "RandomHorizontalFlip", "Identity", "Identity"]
+    assert op_names(steps)[:4] == ["Resize", "RandomHorizontalFlip", "Identity", "Identity"]
     assert [op["Op"] for op in translate(v1.Compose([apply, v1.ToTensor()])).ops[0]["Then"]] == [
         "GaussianBlur",
         "RandomHorizontalFlip",
@@ -133,7 +133,7 @@ def test_containers_are_flattened(module):
 
 
 @both_versions
-def test_attributes_are_read_anew(module):
+def test_translate_detects_modified_transform_attributes(module):
     crop = module.RandomResizedCrop(64)
     recipe = module.Compose([crop])
     translate(recipe)
@@ -151,7 +151,7 @@ def test_attributes_are_read_anew(module):
 @pytest.mark.parametrize(
     "mean", [0.5, [0.5], numpy.full(3, 0.5), torch.full((3,), 0.5), list(torch.full((3,), 0.5))], ids=repr
 )
-def test_means_come_in_many_types(mean):
+def test_normalize_mean_may_be_scalar_list_array_or_tensor(mean):
     assert translate(v1.Compose([v1.ToTensor(), v1.Normalize(mean, STD)])).ops[1]["Mean"] == [0.5] * 3
 
 
@@ -194,25 +194,25 @@ def test_means_come_in_many_types(mean):
     ],
     ids=lambda value: value if isinstance(value, str) else "",
 )
-def test_other_arguments_are_left_to_python(recipe, reason):
+def test_unsupported_transform_arguments_fall_back_to_python(recipe, reason):
     steps = translate(v1.Compose(recipe))
     assert len(steps.ops) == len(recipe) - 1
     assert steps.reason.startswith(reason)
 
 
-def as_go_gives_it(image):
+def to_native_array(image):
     """Convert a Pillow image or a tensor to the array layout that the native code returns."""
     if isinstance(image, Image.Image):
         return numpy.array(image).reshape(image.height, image.width, -1)
     return numpy.ascontiguousarray(image.numpy())
 
 
-def test_the_next_transform_gets_what_python_would_give_it(root):
+def test_custom_transform_gets_same_input_after_native_ops(root):
     paths = sorted(root.glob("*/*"))
     (keyed,) = root.glob("*/keyed.png")
     with_info = 0
     for seed in range(CASES):
-        recipe = Recipes(seed).recipe()
+        recipe = PipelineGenerator(seed).recipe()
         steps = translate(v1.Compose([*recipe[: seed % 4 + 1], Witness()]))
         json.dumps(steps.ops, allow_nan=False)
         for path in (keyed, paths[seed % len(paths)]):
@@ -223,21 +223,21 @@ def test_the_next_transform_gets_what_python_would_give_it(root):
                 want = v1.Compose(steps.transforms[: len(steps.ops)])(folder.default_loader(path))
             except (RuntimeError, ValueError):  # the image is too small
                 continue
-            got = steps.value(len(steps.ops), as_go_gives_it(want), path)
-            assert describe(got) == describe(want), (seed, path.name, recipe)
-            assert numpy.array_equal(as_go_gives_it(got), as_go_gives_it(want))
+            got = steps.value(len(steps.ops), to_native_array(want), path)
+            assert describe_image(got) == describe_image(want), (seed, path.name, recipe)
+            assert numpy.array_equal(to_native_array(got), to_native_array(want))
             with_info += bool(getattr(got, "info", None))
     assert with_info > CASES // 10
 
 
-def test_info_is_that_of_the_decoded_file(root):
+def test_extracted_metadata_matches_pillow_image_info(root):
     for path in root.glob("*/*"):
         assert metadata.info_of(path) == metadata.info_of(path.read_bytes()) == folder.default_loader(path).info, (
             path.name
         )
 
 
-def test_files_with_metadata_are_left_to_python_if_its_fate_depends_on_the_draws(root):
+def test_randomly_dropped_metadata_forces_python_fallback(root):
     """Files with metadata run in Python if random choices decide whether a custom transform sees Image.info."""
     paths = {path.name: path for path in root.glob("*/*")}
     start = [v1.RandomResizedCrop(8), v1.RandAugment(), v1.RandomHorizontalFlip()]
@@ -261,13 +261,13 @@ def test_files_with_metadata_are_left_to_python_if_its_fate_depends_on_the_draws
         assert steps.admits(len(steps.ops), paths["rotated.jpg"])
 
 
-def test_info_that_is_kept_is_complete(root):
+def test_native_resize_preserves_all_image_metadata(root):
     info = translate(v1.Resize(1)).value(1, numpy.zeros((1, 1, 3), "u1"), root / "b/tall.jpg").info
     assert info == folder.default_loader(root / "b/tall.jpg").info
     assert info["dpi"] == (72, 72)
 
 
-def test_a_value_is_writable_and_a_picture_is_a_copy():
+def test_output_tensor_is_writable_and_pil_image_is_a_copy():
     array = numpy.zeros((1, 2, 1), "u1")
     image = translate(v1.Compose([v1.Grayscale(), v1.ToTensor()])).value(1, array, None)
     array += 1
@@ -277,7 +277,7 @@ def test_a_value_is_writable_and_a_picture_is_a_copy():
 
 
 @both_versions
-def test_a_subclass_is_not_bypassed(module):
+def test_transform_subclass_falls_back_to_python(module):
     class Crop(module.Resize):
         pass
 
@@ -308,7 +308,7 @@ def test_a_subclass_is_not_bypassed(module):
     ],
     ids=lambda value: getattr(value, "__name__", None),
 )
-def test_a_patched_class_is_not_bypassed(module, owner, method, patch):
+def test_monkeypatched_transform_class_falls_back_to_python(module, owner, method, patch):
     recipe = module.Compose([module.RandomResizedCrop(8)])
     assert len(translate(recipe).ops) == 1
     with mock.patch.object(owner, method, patch(getattr(owner, method))):
@@ -318,12 +318,12 @@ def test_a_patched_class_is_not_bypassed(module, owner, method, patch):
     assert len(translate(recipe).ops) == 1
 
 
-def test_a_method_of_another_stock_class_is_a_patch(monkeypatch):
+def test_method_copied_from_another_transform_counts_as_patch(monkeypatch):
     monkeypatch.setattr(v1.RandomHorizontalFlip, "forward", v1.RandomVerticalFlip.forward)
     assert translate(v1.RandomHorizontalFlip()).ops == []
 
 
-def test_replaced_code_is_seen_in_the_next_pass(monkeypatch):
+def test_replaced_code_object_is_detected_on_next_patch_scan(monkeypatch):
     flip = v1.RandomHorizontalFlip()
     assert translate(flip).ops
     with monkeypatch.context() as patches:
@@ -334,14 +334,14 @@ def test_replaced_code_is_seen_in_the_next_pass(monkeypatch):
 
 
 @both_versions
-def test_a_patched_instance_is_not_bypassed(module):
+def test_monkeypatched_instance_falls_back_to_python(module):
     crop = module.Resize(8)
-    crop.forward = types.MethodType(wrapping(module.Resize.forward), crop)
+    crop.forward = types.MethodType(wrap_function(module.Resize.forward), crop)
     assert translate(crop).reason == "Resize: attribute forward is patched"
     assert translate(module.Resize(8)).reason == ""
 
 
-def test_changed_tables_of_v2_are_not_bypassed(monkeypatch):
+def test_modified_v2_randaugment_tables_are_detected(monkeypatch):
     recipe = v2.Compose([v2.RandAugment(), v2.ToImage()])
     space = v2.RandAugment._AUGMENTATION_SPACE
     for change in ({"Rotate": space["ShearX"]}, {"Rotate": (space["Rotate"][0], False)}, {"Invert": space["Identity"]}):
@@ -353,7 +353,7 @@ def test_changed_tables_of_v2_are_not_bypassed(monkeypatch):
 
 
 @both_versions
-def test_hooks_are_not_bypassed(module):
+def test_transform_with_forward_hook_falls_back_to_python(module):
     crop, hooks = module.Resize(8), torch.nn.modules.module
     for register in (
         crop.register_forward_hook,
@@ -390,13 +390,13 @@ def test_hooks_are_not_bypassed(module):
     ],
     ids=lambda value: getattr(value, "__name__", None),
 )
-def test_a_patched_function_is_named(owner, name, patch):
+def test_monkeypatched_function_is_reported_by_name(owner, name, patch):
     with mock.patch.object(owner, name, patch(getattr(owner, name))):
         reason = stock.changed()
     assert reason.endswith(f"{name} is patched")
 
 
-class Forwarding:
+class ModuleProxy:
     """A proxy that forwards attribute access to a module, and so could override any of its functions."""
 
     def __init__(self, module):
@@ -406,13 +406,13 @@ class Forwarding:
         return getattr(self._module, name)
 
 
-def copy_of(module):
+def copy_module(module):
     copy = types.ModuleType(module.__name__)
     vars(copy).update(vars(module))
     return copy
 
 
-@pytest.mark.parametrize("replace", [Forwarding, copy_of, lambda module: json], ids=["object", "copy", "other"])
+@pytest.mark.parametrize("replace", [ModuleProxy, copy_module, lambda module: json], ids=["object", "copy", "other"])
 @pytest.mark.parametrize(
     "owner, name",
     [
@@ -435,18 +435,18 @@ def copy_of(module):
     ],
     ids=lambda value: getattr(value, "__name__", None),
 )
-def test_a_replaced_module_is_named(owner, name, replace):
+def test_replaced_module_is_reported_by_name(owner, name, replace):
     with mock.patch.object(owner, name, replace(getattr(owner, name))):
         assert stock.changed() == f"{owner.__name__}.{name} is patched"
     assert stock.changed() == ""
 
 
-def test_a_module_that_is_replaced_in_its_package_is_named():
-    with mock.patch("PIL.Image", Forwarding(Image)):
+def test_replaced_submodule_is_reported_as_patched():
+    with mock.patch("PIL.Image", ModuleProxy(Image)):
         assert stock.changed().endswith(".PIL is patched")
 
 
-def test_one_function_of_a_library_in_place_of_another_is_named():
+def test_swapped_library_function_is_reported_as_patched():
     for owner, name, other in (
         (v2.functional, "resize", v1.functional.resize),
         (v1._functional_tensor, "conv2d", torch.conv1d),
@@ -455,7 +455,7 @@ def test_one_function_of_a_library_in_place_of_another_is_named():
             assert stock.changed() == f"{owner.__name__}.{name} is patched"
 
 
-def test_other_replacements_are_named():
+def test_custom_kernels_plugins_and_defaults_are_detected():
     class Brightness(ImageEnhance.Brightness):
         pass
 
@@ -466,9 +466,9 @@ def test_other_replacements_are_named():
             "horizontal_flip is patched",
         ),
         (mock.patch.object(ImageEnhance, "Brightness", Brightness), "Brightness is patched"),
-        (mock.patch.object(folder, "open", wrapping(open), create=True), "folder.open is patched"),
+        (mock.patch.object(folder, "open", wrap_function(open), create=True), "folder.open is patched"),
         (
-            mock.patch.dict(kernels, {Image.Image: wrapping(kernels[Image.Image])}),
+            mock.patch.dict(kernels, {Image.Image: wrap_function(kernels[Image.Image])}),
             "a custom kernel is registered for resize",
         ),
         (mock.patch.dict(Image.OPEN, JPEG=(lambda file, name: None, JpegImagePlugin._accept)), "plugin JPEG"),
@@ -492,15 +492,15 @@ def test_other_replacements_are_named():
         torch.set_default_dtype(torch.float32)
 
 
-def test_common_settings_stay_native(monkeypatch):
+def test_common_global_settings_keep_native_path_enabled(monkeypatch):
     Image.init()
     monkeypatch.setattr(ImageFile, "LOAD_TRUNCATED_IMAGES", True)
     monkeypatch.setattr(Image, "MAX_IMAGE_PIXELS", None)
     monkeypatch.setattr(Image, "ANTIALIAS", Image.Resampling.LANCZOS, raising=False)
     monkeypatch.setitem(Image.OPEN, "HEIF", (lambda file, name: None, lambda prefix: prefix[4:8] == b"ftyp"))
-    monkeypatch.setattr(torch.nn.Module, "__init__", wrapping(torch.nn.Module.__init__))  # as torch.compile does
+    monkeypatch.setattr(torch.nn.Module, "__init__", wrap_function(torch.nn.Module.__init__))  # as torch.compile does
     monkeypatch.setattr(
-        torch.nn.functional, "interpolate", wrapping(torch.nn.functional.interpolate)
+        torch.nn.functional, "interpolate", wrap_function(torch.nn.functional.interpolate)
     )  # torchvision has already imported the original
     monkeypatch.setitem(
         sys.modules, "torchvision.transforms.functional_tensor", v1.functional
@@ -510,7 +510,7 @@ def test_common_settings_stay_native(monkeypatch):
     assert translate(v2.Resize(8)).reason == ""
 
 
-def test_a_patch_that_is_older_than_our_import_is_seen_and_nothing_is_imported():
+def test_monkeypatch_applied_before_import_is_detected():
     """A Pillow patch applied before shardfeed is imported is detected, and the check doesn't import torch."""
     program = """
 import functools, sys
@@ -543,7 +543,7 @@ def paths(root, monkeypatch):
     return make
 
 
-def test_rows_are_located_as_python_reads_them(paths):
+def test_locate_resolves_nested_subset_and_concat_indices(paths):
     first, second, other = paths(), paths(), [((None, ""), 0)] * 3
     inner = ConcatDataset(
         [
@@ -565,7 +565,7 @@ def test_rows_are_located_as_python_reads_them(paths):
     assert folders.refusal(Subset(first + second, [0])) == ""
 
 
-def test_rows_that_are_no_index_are_left_to_python(paths):
+def test_locate_returns_none_for_invalid_indices(paths):
     leaf = paths()
     for dataset in (leaf, Subset(leaf, numpy.arange(len(leaf))), ConcatDataset([leaf])):
         for row in (len(leaf), -len(leaf) - 1, 1.0, "1", None, [1], slice(2), True, torch.tensor(1, dtype=torch.uint8)):
@@ -578,7 +578,7 @@ def test_imagenet_is_read_as_an_image_folder(paths):
     assert folders.locate(dataset, 1) == (dataset, 1)
 
 
-def test_other_datasets_are_left_to_python(root):
+def test_unsupported_datasets_fall_back_to_python(root):
     class Mine(ImageFolder):
         pass
 
@@ -610,10 +610,10 @@ def test_other_datasets_are_left_to_python(root):
     ],
     ids=lambda value: getattr(value, "__name__", None),
 )
-def test_a_patched_dataset_is_not_bypassed(root, owner, method):
+def test_monkeypatched_dataset_falls_back_to_python(root, owner, method):
     dataset = Subset(ConcatDataset([ImageFolder(root)]), [0])
     assert folders.locate(dataset, 0)
-    with mock.patch.object(owner, method, wrapping(getattr(owner, method, Subset.__getitems__)), create=True):
+    with mock.patch.object(owner, method, wrap_function(getattr(owner, method, Subset.__getitems__)), create=True):
         assert folders.locate(dataset, 0) is None
         assert "is patched" in folders.refusal(dataset)
     assert folders.locate(dataset, 0)
@@ -630,9 +630,9 @@ class Preset:
         return self.steps(picture)
 
 
-def test_a_class_that_only_calls_a_transform_is_looked_into():
+def test_translate_unwraps_trivial_wrapper_class():
     steps = translate(v1.Compose([Preset(v1.Resize(8), v1.CenterCrop(4)), v1.ToTensor()]))
-    assert (names(steps), steps.reason) == (["Resize", "CenterCrop", "ToFloats"], "")
+    assert (op_names(steps), steps.reason) == (["Resize", "CenterCrop", "ToFloats"], "")
 
 
 @pytest.mark.parametrize(
@@ -648,5 +648,5 @@ def test_a_class_that_only_calls_a_transform_is_looked_into():
         {"__getattribute__": lambda self, name: abs if name == "steps" else object.__getattribute__(self, name)},
     ],
 )
-def test_a_class_that_does_more_is_left_to_python(members):
+def test_wrapper_class_with_extra_logic_falls_back_to_python(members):
     assert translate(type("Other", (Preset,), members)(v1.ToTensor())).ops == []

@@ -11,7 +11,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 import torch
-from image_folders import exact, same_as_python, write_folder
+from image_folders import to_bitwise_comparable, same_as_python, write_folder
 from torchvision import datasets, transforms
 from torchvision.transforms import v2
 
@@ -24,7 +24,7 @@ omegaconf = pytest.importorskip("omegaconf")
 TRAIN = "rows/train.jsonl"
 
 
-def config(value):
+def to_omegaconf(value):
     return (
         omegaconf.OmegaConf.create(value, flags={"allow_objects": True}) if isinstance(value, (list, dict)) else value
     )
@@ -51,20 +51,20 @@ def in_root(root, monkeypatch):
     monkeypatch.chdir(root)
 
 
-def ids():
+def make_ids_dataset():
     return Dataset(TRAIN, columns=["ids"], pad={"ids": 0})
 
 
-def written(out, data, **options):
+def write_and_read(out, data, **options):
     write(out, data, num_workers=0, **options)
     return list(Dataset(out))
 
 
-def resumed(c):
-    loader = Loader(ids(), 2)
+def make_resumed_loader(convert):
+    loader = Loader(make_ids_dataset(), 2)
     next(iter(loader))
-    other = Loader(ids(), 2)
-    other.load_state_dict(c([loader.state_dict()]))
+    other = Loader(make_ids_dataset(), 2)
+    other.load_state_dict(convert([loader.state_dict()]))
     return other
 
 
@@ -74,8 +74,8 @@ LOADERS = {
     "columns": lambda c: Loader(TRAIN, 4, columns=c(["kind", "a"])),
     "matrices": lambda c: Loader(TRAIN, 4, columns=["x"], matrices=c({"x": ["b", "a"]}), fill=0),
     "fill": lambda c: Loader(TRAIN, 4, columns=["b"], fill=c({"b": -1})),
-    "pad": lambda c: Loader(ids(), 4, pad=c({"ids": -1})),
-    "pad with code": lambda c: Loader(ids(), 4, pad=c({"ids": -1}), transform=dict, num_workers=1),
+    "pad": lambda c: Loader(make_ids_dataset(), 4, pad=c({"ids": -1})),
+    "pad with code": lambda c: Loader(make_ids_dataset(), 4, pad=c({"ids": -1}), transform=dict, num_workers=1),
     "types": lambda c: Loader(TRAIN, 4, types=c({"kind": ["y", "x"]}), columns=["kind"]),
     "csv": lambda c: Loader("table.csv", 4, csv=c({"na_values": ["?"], "skiprows": [0]}), fill=0),
     "image_size": lambda c: Loader("photos", 4, image_size=c([8, 12])),
@@ -90,26 +90,26 @@ LOADERS = {
     "sampler": lambda c: Loader(TRAIN, 4, sampler=c([3, 1, 2]), **A),
     "batch_sampler": lambda c: Loader(TRAIN, batch_sampler=c([[3, 1], [2]]), **A),
     "DataLoader": lambda c: DataLoader(Dataset(TRAIN, columns=c(["a"])), batch_sampler=c([[3, 1], [2]]), num_workers=1),
-    "select": lambda c: Loader(ids().select(c([3, 1])), 4),
-    "stratify": lambda c: Loader(ids().split(0.5, stratify=c([0, 1] * 4))[0], 4),
+    "select": lambda c: Loader(make_ids_dataset().select(c([3, 1])), 4),
+    "stratify": lambda c: Loader(make_ids_dataset().split(0.5, stratify=c([0, 1] * 4))[0], 4),
     "concat": lambda c: Loader(concat(c([TRAIN, "rows/test.jsonl"])), 4, **A),
     "mix": lambda c: Loader(mix(c([TRAIN, "rows/test.jsonl"]), c([1, 3])), 4, **A),
     "mix by name": lambda c: Loader(mix(c({"p": TRAIN, "q": "rows/test.jsonl"}), c({"q": 1, "p": 3})), 4, **A),
     "keep": lambda c: Loader(Dataset(TRAIN, columns=["ids", "more"]).pack(8, "ids", keep=c(["more"])), 1),
     "Stream": lambda c: Loader(Stream(TRAIN, columns=c(["a", "b"]), fill=c({"b": 0}), types=c({"a": "float64"})), 4),
-    "state": resumed,
+    "state": make_resumed_loader,
 }
 WRITES = {
-    "part": lambda c, out: written(out, ids(), part=c([0, 1])),
-    "names": lambda c, out: written(out, [(1, 2), (3, 4)], names=c(["p", "q"]), resume=True),
-    "paths": lambda c, out: written(out, c([TRAIN, "rows/test.jsonl"])),
-    "columns": lambda c, out: written(out, c({"p": [1, 2], "q": [["a"], ["b", "c"]]})),
-    "rows": lambda c, out: written(out, c([{"p": ["a"], "q": {"r": [1, 2]}}])),
-    "transform": lambda c, out: written(out, TRAIN, transform=c({"a": str})),
+    "part": lambda c, out: write_and_read(out, make_ids_dataset(), part=c([0, 1])),
+    "names": lambda c, out: write_and_read(out, [(1, 2), (3, 4)], names=c(["p", "q"]), resume=True),
+    "paths": lambda c, out: write_and_read(out, c([TRAIN, "rows/test.jsonl"])),
+    "columns": lambda c, out: write_and_read(out, c({"p": [1, 2], "q": [["a"], ["b", "c"]]})),
+    "rows": lambda c, out: write_and_read(out, c([{"p": ["a"], "q": {"r": [1, 2]}}])),
+    "transform": lambda c, out: write_and_read(out, TRAIN, transform=c({"a": str})),
 }
 
 
-def first(loader):
+def first_batch_as_lists(loader):
     return {
         name: [np.asarray(row).tolist() for row in values] if np.iterable(values) else values
         for name, values in next(iter(loader)).items()
@@ -117,16 +117,16 @@ def first(loader):
 
 
 @pytest.mark.parametrize("name", LOADERS)
-def test_options(name):
-    assert first(LOADERS[name](config)) == first(LOADERS[name](lambda value: value))
+def test_loader_options_accept_omegaconf_containers(name):
+    assert first_batch_as_lists(LOADERS[name](to_omegaconf)) == first_batch_as_lists(LOADERS[name](lambda value: value))
 
 
 @pytest.mark.parametrize("name", WRITES)
-def test_options_of_write(name, tmp_path):
-    assert repr(WRITES[name](config, tmp_path / "a")) == repr(WRITES[name](lambda value: value, tmp_path / "b"))
+def test_write_options_accept_omegaconf_containers(name, tmp_path):
+    assert repr(WRITES[name](to_omegaconf, tmp_path / "a")) == repr(WRITES[name](lambda value: value, tmp_path / "b"))
 
 
-def test_all_reading_options_with_lists_or_dicts_are_tested():
+def test_every_list_or_dict_read_option_has_a_test_case():
     parameters = inspect.signature(shardfeed.Loader.__init__).parameters
     hints = {name: str(parameters[name].annotation) for name in OPTIONS if name in parameters}
     nested = {name for name, hint in hints.items() if "Sequence" in hint or "Mapping" in hint}
@@ -153,7 +153,7 @@ TRANSFORMS = {
 @pytest.mark.filterwarnings("ignore:The transform `ToTensor")
 @pytest.mark.parametrize("library", [transforms, v2])
 @pytest.mark.parametrize("name", TRANSFORMS)
-def test_transforms_run_in_go_or_fail_as_in_torchvision(name, library):
+def test_transforms_with_omegaconf_arguments(name, library):
     """Transforms built from OmegaConf lists run natively, or raise the same error type as in torchvision."""
 
     def dataset(c):
@@ -162,21 +162,21 @@ def test_transforms_run_in_go_or_fail_as_in_torchvision(name, library):
     def run(c):
         torch.manual_seed(0)
         loader = DataLoader(dataset(c), 4)
-        return [exact(batch) for batch in loader], loader.stats()["native"]["transforms"]
+        return [to_bitwise_comparable(batch) for batch in loader], loader.stats()["native"]["transforms"]
 
     torch.manual_seed(0)
     try:
-        list(torch.utils.data.DataLoader(dataset(config), 4))
+        list(torch.utils.data.DataLoader(dataset(to_omegaconf), 4))
     except (TypeError, ValueError) as error:
         assert name not in ("crop", "resize", "apply")
         with pytest.raises(type(error)):
-            run(config)
+            run(to_omegaconf)
     else:
         right = run(list)
-        assert right[1] and run(config) == right
+        assert right[1] and run(to_omegaconf) == right
 
 
-def test_a_sequence_that_shuffles_its_transforms_stays_in_python():
+def test_compose_with_self_shuffling_list_matches_python():
     class Shuffled(UserList):
         def __iter__(self):
             return iter(random.sample(self.data, len(self)))
@@ -188,12 +188,12 @@ def test_a_sequence_that_shuffles_its_transforms_stays_in_python():
 @pytest.mark.parametrize(
     ("text", "size"), [("123", 123), ("4GB", 4 * 10**9), ("1.5 MB", 1_500_000), ("2KB", 2000), ("7B", 7)]
 )
-def test_sizes_take_units(monkeypatch, text, size):
+def test_byte_sizes_accept_unit_suffixes(monkeypatch, text, size):
     monkeypatch.setenv("SHARDFEED_WORKER_BYTES", text)
     assert bytes_in("SHARDFEED_WORKER_BYTES") == size
 
 
-def test_the_config_in_the_manual():
+def test_hydra_config_from_the_docs_builds_a_loader():
     page = (Path(__file__).parents[3] / "docs/guides/frameworks.md").read_text(encoding="utf-8")
     text = page.split("```yaml\n")[1].split("```")[0]
     loader = pytest.importorskip("hydra.utils").instantiate(omegaconf.OmegaConf.create(text))
@@ -205,28 +205,30 @@ CROP = {"size": [8, 12], "crop": "random", "scale": [0.5, 1.0], "dtype": "float3
 
 @pytest.mark.parametrize("conversion", ["none", "partial", "object", "all"])
 @pytest.mark.parametrize("target", ["Loader", "Dataset", "Stream"])
-def test_hydra_builds_images_by_column(conversion, target):
+def test_hydra_instantiates_per_column_image_options(conversion, target):
     def load(data):
-        return first(data if isinstance(data, Loader) else Loader(data, 4))
+        return first_batch_as_lists(data if isinstance(data, Loader) else Loader(data, 4))
 
     arguments = {"data": "photos", "batch_size": 4} if target == "Loader" else {"path": "photos"}
     images = {"image": {"_target_": "shardfeed.Images", **CROP}}
-    described = config({"_target_": f"shardfeed.{target}", "_convert_": conversion, "images": images, **arguments})
+    described = to_omegaconf(
+        {"_target_": f"shardfeed.{target}", "_convert_": conversion, "images": images, **arguments}
+    )
     built = pytest.importorskip("hydra.utils").instantiate(described)
     assert load(built) == load(getattr(shardfeed, target)(**arguments, images={"image": Images(**CROP)}))
 
 
 @pytest.mark.parametrize("is_by_column", [False, True])
-def test_hydra_passes_images_objects(is_by_column):
+def test_image_options_object_survives_hydra_instantiate(is_by_column):
     images = Images((8, 12), dtype=torch.float16, mean=np.full(3, 0.5), std=2)
     images = {"image": images} if is_by_column else images
-    described = config({"_target_": "shardfeed.Loader", "batch_size": 4})
+    described = to_omegaconf({"_target_": "shardfeed.Loader", "batch_size": 4})
     for data in "photos", Dataset("photos", image_size=4):
         built = pytest.importorskip("hydra.utils").instantiate(described, data, images=images)
-        assert first(built) == first(Loader(data, 4, images=images))
+        assert first_batch_as_lists(built) == first_batch_as_lists(Loader(data, 4, images=images))
 
 
-def test_images_stays_a_frozen_dataclass():
+def test_images_class_is_a_frozen_dataclass():
     images = Images((8, 12), flip=True)
     assert {images} == {pickle.loads(pickle.dumps(images)), dataclasses.replace(Images((8, 12)), flip=True)}
     assert "Sequence[int]" in dataclasses.fields(Images)[0].type
@@ -235,11 +237,11 @@ def test_images_stays_a_frozen_dataclass():
         images.flip = False
 
 
-@pytest.mark.parametrize("container", [list, tuple, config, lambda paths: [Path(path) for path in paths]])
-def test_a_list_of_files_gets_the_advice_to_join_them(container):
+@pytest.mark.parametrize("container", [list, tuple, to_omegaconf, lambda paths: [Path(path) for path in paths]])
+def test_error_for_list_of_files_suggests_glob_or_concat(container):
     paths = container([TRAIN, "rows/test.jsonl"])
     with pytest.raises(ValueError, match=r"columns.*pattern.*concat"):
         Loader(paths, 2, columns=["a"])
     with pytest.raises(TypeError, match=r"pattern.*concat"):
         Dataset(paths, columns=["a"])
-    assert sorted(first(Loader(Stream(paths, columns=["a"]), 16))["a"]) == sorted([*range(8)] * 2)
+    assert sorted(first_batch_as_lists(Loader(Stream(paths, columns=["a"]), 16))["a"]) == sorted([*range(8)] * 2)

@@ -15,7 +15,7 @@ if "SHARDFEED_OTHER_COMMAND" not in os.environ:
     pytest.skip("it needs an emulator: run .ci/arm64", allow_module_level=True)
 
 from image_folders import ROWS, no_warnings, same_as_python  # noqa: F401
-from test_rounding import CALLS, EachCall, computed, root  # noqa: F401
+from test_rounding import CALLS, AllOperationsDataset, computed, root  # noqa: F401
 from torchvision import io
 from torchvision import transforms as v1
 from torchvision.datasets import ImageFolder
@@ -29,21 +29,21 @@ COMMANDS = {"arm64": os.environ["SHARDFEED_COMMAND"], "amd64": os.environ["SHARD
 FUSED = {"affine", "color", "contrast", "resize", "sharpness"}
 
 
-def output_of(*arguments, **variables):
+def run_and_capture(*arguments, **variables):
     return subprocess.run(
         arguments, env={**os.environ, **variables}, check=True, stdout=subprocess.PIPE, text=True
     ).stdout
 
 
-def test_processors(command):
+def test_python_and_executables_have_expected_architectures(command):
     assert platform.machine() == "aarch64"
-    assert "linux/arm64" in output_of(command, "--version")
-    assert "linux/amd64" in output_of(COMMANDS["amd64"], "--version")
+    assert "linux/arm64" in run_and_capture(command, "--version")
+    assert "linux/amd64" in run_and_capture(COMMANDS["amd64"], "--version")
 
 
 @pytest.mark.filterwarnings("ignore:The image decoding:DeprecationWarning")
 @pytest.mark.parametrize("mode", [v1.InterpolationMode.BILINEAR, v1.InterpolationMode.BICUBIC])
-def test_go_decodes_and_resizes_tensors_as_the_wheels(root, mode):  # noqa: F811
+def test_native_decode_and_resize_match_arm64_torchvision(root, mode):  # noqa: F811
     folder = ImageFolder(root, v2.RandomResizedCrop(40, interpolation=mode), loader=io.read_image)
     assert same_as_python(folder)["transforms"] == ["RandomResizedCrop"]
 
@@ -58,12 +58,12 @@ def other_command(monkeypatch):
     monkeypatch.setattr(engine, "_idle", type(engine._idle)())
 
 
-def test_deferred_images_leave_the_fused_operations_to_pillow(root, computed, other_command):  # noqa: F811
-    same_as_python(EachCall(root))
+def test_architecture_dependent_ops_fall_back_to_pillow(root, computed, other_command):  # noqa: F811
+    same_as_python(AllOperationsDataset(root))
     assert computed == {*CALLS, rounding.DECODING} - FUSED
 
 
-def test_a_plan_ends_before_a_fused_operation(root, other_command):  # noqa: F811
+def test_native_pipeline_stops_at_architecture_dependent_op(root, other_command):  # noqa: F811
     steps = [
         v1.RandomCrop(100),
         v1.ColorJitter(brightness=0.4, hue=0.1),
@@ -99,7 +99,7 @@ def write_documents(folder):
     return folder
 
 
-def files_in(folder):
+def snapshot_files(folder):
     """Return the inode and content of each file under folder, so that rewritten files can be detected."""
     files = [
         path for path in folder.rglob("*") if path.is_file() and path.name != ".shardfeed-budget"
@@ -108,7 +108,7 @@ def files_in(folder):
 
 
 @pytest.mark.parametrize("writer, reader", [("arm64", "amd64"), ("amd64", "arm64")])
-def test_one_reads_what_the_other_has_written(tmp_path, writer, reader):
+def test_written_files_are_portable_across_architectures(tmp_path, writer, reader):
     documents, shards, index, cache = (
         write_documents(tmp_path / "documents"),
         tmp_path / "shards",
@@ -118,26 +118,26 @@ def test_one_reads_what_the_other_has_written(tmp_path, writer, reader):
 
     def read(processor):
         variables = {"SHARDFEED_COMMAND": COMMANDS[processor], "SHARDFEED_CACHE": str(cache)}
-        return json.loads(output_of(sys.executable, "-c", READ, documents, shards, index, **variables))
+        return json.loads(run_and_capture(sys.executable, "-c", READ, documents, shards, index, **variables))
 
-    output_of(COMMANDS[writer], "convert", documents, "--out", shards, "--rows", "50")
-    output_of(COMMANDS[writer], "index", documents, "--out", index, "--lengths", "input_ids")
+    run_and_capture(COMMANDS[writer], "convert", documents, "--out", shards, "--rows", "50")
+    run_and_capture(COMMANDS[writer], "index", documents, "--out", index, "--lengths", "input_ids")
     rows = read(writer)
-    cached = files_in(cache)
+    cached = snapshot_files(cache)
     assert (shards / ".lengths").exists()
     assert any(content for _, content in cached.values())
     assert [sorted(i for batch in epoch for i in batch["id"]) for epoch in rows[::2]] == [list(range(120))] * 3
 
     assert read(reader) == rows
-    assert files_in(cache) == cached
-    output_of(COMMANDS[reader], "verify", shards)
+    assert snapshot_files(cache) == cached
+    run_and_capture(COMMANDS[reader], "verify", shards)
 
 
-def test_both_write_the_same_shards(tmp_path):
+def test_arm64_and_amd64_write_identical_shards(tmp_path):
     documents = write_documents(tmp_path / "documents")
     written = []
     for processor, command in COMMANDS.items():
-        output_of(
+        run_and_capture(
             command,
             "convert",
             documents,
@@ -149,5 +149,5 @@ def test_both_write_the_same_shards(tmp_path):
             "--split",
             "test=0.15",
         )
-        written.append({path: content for path, (_, content) in files_in(tmp_path / processor).items()})
+        written.append({path: content for path, (_, content) in snapshot_files(tmp_path / processor).items()})
     assert written[0] and written[0] == written[1]

@@ -38,7 +38,7 @@ CALLS = {
 }
 
 
-class EachCall:
+class AllOperationsDataset:
     """A dataset in which each sample contains the results of all operations in CALLS for one image."""
 
     def __init__(self, root):
@@ -63,7 +63,7 @@ def computed(monkeypatch):
     """Return a set that collects the names of the image operations that run natively."""
     names, compute = set(), NativeRunner.compute
 
-    def note(self, fields, buffers):
+    def record_and_compute(self, fields, buffers):
         for source in fields["Sources"]:
             if (source["Width"], source["Height"]) == SIZE:  # ignore the self-check's images
                 steps = [step for result in source["Results"] for step in result["Steps"]]
@@ -71,12 +71,12 @@ def computed(monkeypatch):
                 names.update([rounding.DECODING] if source["Depth"] == 0 else [])
         return compute(self, fields, buffers)
 
-    monkeypatch.setattr(NativeRunner, "compute", note)
+    monkeypatch.setattr(NativeRunner, "compute", record_and_compute)
     monkeypatch.setattr("shardfeed._deferred.cost._MOST_LOSS", 1 << 60)
     return names
 
 
-def change_one_bit(monkeypatch, name):
+def inject_rounding_mismatch(monkeypatch, name):
     """Simulate a rounding mismatch by flipping one bit in Pillow's reference result for the named operation."""
 
     def replay(source, chains):
@@ -90,20 +90,20 @@ def change_one_bit(monkeypatch, name):
     monkeypatch.setattr(rounding, "replay", replay)
 
 
-def test_go_computes_all_operations_of_the_wheels(root, computed):
-    same_as_python(EachCall(root))
+def test_all_operations_run_natively_with_official_wheels(root, computed):
+    same_as_python(AllOperationsDataset(root))
     assert computed == {*CALLS, rounding.DECODING}
 
 
 @pytest.mark.parametrize("name", CALLS)
-def test_deferred_images_leave_only_one_operation_to_pillow(root, computed, monkeypatch, name):
-    change_one_bit(monkeypatch, name)
-    assert same_as_python(EachCall(root))["refused"] == rounding.reason(name)
+def test_only_the_mismatched_operation_falls_back_to_pillow(root, computed, monkeypatch, name):
+    inject_rounding_mismatch(monkeypatch, name)
+    assert same_as_python(AllOperationsDataset(root))["refused"] == rounding.reason(name)
     assert computed == {*CALLS, rounding.DECODING} - {name}
 
 
-def test_go_resizes_what_pillow_has_to_decode(root, computed, monkeypatch):
-    change_one_bit(monkeypatch, rounding.DECODING)
+def test_resize_stays_native_if_decoding_falls_back_to_pillow(root, computed, monkeypatch):
+    inject_rounding_mismatch(monkeypatch, rounding.DECODING)
     stats = same_as_python(ImageFolder(root, v1.Compose([v1.Resize((100, 100)), v1.ToTensor()])))
     assert (stats["transforms"], computed) == ([], {"resize"})
 
@@ -111,8 +111,8 @@ def test_go_resizes_what_pillow_has_to_decode(root, computed, monkeypatch):
 @pytest.mark.parametrize(
     "name, count", [("resize", 1), ("contrast", 2), ("hue", 2), ("nearest affine", 3), ("sharpness", 3), ("affine", 5)]
 )
-def test_a_plan_ends_before_the_operation(root, monkeypatch, name, count):
-    change_one_bit(monkeypatch, name)
+def test_native_pipeline_stops_at_first_rounding_mismatch(root, monkeypatch, name, count):
+    inject_rounding_mismatch(monkeypatch, name)
     steps = [
         v1.CenterCrop(120),
         v1.Resize(50),
@@ -127,15 +127,15 @@ def test_a_plan_ends_before_the_operation(root, monkeypatch, name, count):
 
 @pytest.mark.parametrize("name", ["brightness", "contrast", "color", "hue"])
 @pytest.mark.parametrize("jitter", ["brightness", "contrast", "saturation", "hue"])
-def test_each_part_of_a_jitter_has_its_own_comparison(root, monkeypatch, jitter, name):
-    change_one_bit(monkeypatch, name)
+def test_rounding_is_checked_per_color_jitter_component(root, monkeypatch, jitter, name):
+    inject_rounding_mismatch(monkeypatch, name)
     stats = same_as_python(
         ImageFolder(root, v1.Compose([v1.CenterCrop(40), v1.ColorJitter(**{jitter: 0.3}), v1.ToTensor()]))
     )
     assert ("ColorJitter" in stats["transforms"]) == (name != jitter.replace("saturation", "color"))
 
 
-class Pasted(EachCall):
+class PasteDataset(AllOperationsDataset):
     """A dataset that pastes a color image onto a grayscale canvas, which implicitly converts the image."""
 
     def __getitem__(self, row):
@@ -145,13 +145,13 @@ class Pasted(EachCall):
 
 
 @pytest.mark.parametrize("name", ["gray", "hue"])
-def test_a_paste_leaves_its_conversion_to_pillow(root, computed, monkeypatch, name):
-    change_one_bit(monkeypatch, name)
-    same_as_python(Pasted(root))
+def test_paste_uses_pillow_if_grayscale_rounding_differs(root, computed, monkeypatch, name):
+    inject_rounding_mismatch(monkeypatch, name)
+    same_as_python(PasteDataset(root))
     assert ("gray" in computed) == (name != "gray")
 
 
-def test_a_plan_with_another_last_bit_runs_in_python(root, monkeypatch):
+def test_last_bit_mismatch_in_normalize_falls_back_to_python(root, monkeypatch):
     normalize = v1.functional.normalize
     monkeypatch.setattr(v1.functional, "normalize", lambda *args: normalize(*args) * (1 + 2**-23))
     monkeypatch.setattr(stock, "changed", lambda: "")  # simulate a torchvision release with this behavior
@@ -170,6 +170,6 @@ for last in v1.ColorJitter(0.4), v1.RandomResizedCrop(40), v1.RandAugment():
 
 
 @pytest.mark.skipif(os.uname().machine != "x86_64", reason="PyTorch's plain kernels are unfused only on x86-64")
-def test_pytorch_draws_if_it_rounds_differently(root):
+def test_random_transforms_fall_back_if_torch_rounding_differs(root):
     environment = {**os.environ, "ATEN_CPU_CAPABILITY": "default", "PYTHONPATH": os.pathsep.join(sys.path)}
     subprocess.run([sys.executable, "-c", UNFUSED_TORCH, root], env=environment, check=True)

@@ -68,7 +68,7 @@ def use_some(row):
 @pytest.mark.parametrize(
     "images", [None, Images(80, crop="random", flip=True), {"jpg": Images((40, 50), resize=60, mode="gray")}]
 )
-def test_batches_equal_those_of_decoded_photos(photos, monkeypatch, images, workers):
+def test_lazy_images_match_eagerly_decoded_images(photos, monkeypatch, images, workers):
     def read():
         with Loader(
             Stream(photos, use_some, images=images, skip_bad=200), 50, num_workers=workers, as_="numpy"
@@ -88,7 +88,7 @@ def test_batches_equal_those_of_decoded_photos(photos, monkeypatch, images, work
 
 @pytest.mark.filterwarnings("ignore:.*skipping")
 @pytest.mark.parametrize("streams", [False, True])
-def test_crops_follow_the_seed_and_the_epoch(photos, monkeypatch, streams):
+def test_lazy_and_eager_images_get_the_same_random_crops(photos, monkeypatch, streams):
     def read():
         options = {"transform": dict, "images": Images(112, crop="random", flip=True), "skip_bad": 200}
         data, options = (Stream(photos, **options), {}) if streams else (photos, options)
@@ -123,7 +123,7 @@ def captions(rows):
         (captions, {"num_workers": 1, "multiprocessing_context": "spawn"}),
     ],
 )
-def test_generators_and_batched_transforms(photos, monkeypatch, transform, options):
+def test_lazy_images_in_generator_and_batched_transforms(photos, monkeypatch, transform, options):
     def read():
         stream = Stream(
             photos, transform, batched=transform is captions, images=Images(80, crop="random"), skip_bad=200
@@ -140,8 +140,8 @@ def test_generators_and_batched_transforms(photos, monkeypatch, transform, optio
 
 @pytest.mark.filterwarnings("ignore:.*skipping")
 @pytest.mark.parametrize("workers", [0, 1])
-def test_write_stores_the_same_images(photos, tmp_path, monkeypatch, workers):
-    def stored(name):
+def test_write_output_is_the_same_for_lazy_and_eager_images(photos, tmp_path, monkeypatch, workers):
+    def write_and_read(name):
         stream = Stream(photos, images=Images(112), skip_bad=200)
         write(
             str(tmp_path / name),
@@ -151,16 +151,16 @@ def test_write_stores_the_same_images(photos, tmp_path, monkeypatch, workers):
         )
         return [(row["txt"], row["jpg"].tobytes()) for row in Dataset(str(tmp_path / name))]
 
-    got = stored("lazy")
+    got = write_and_read("lazy")
     monkeypatch.setenv("SHARDFEED_NATIVE", "0")
-    assert len(got) > 200 and got == stored("decoded")
+    assert len(got) > 200 and got == write_and_read("decoded")
 
 
 @pytest.mark.parametrize("workers", [0, 1])
 @pytest.mark.parametrize(
     "images", [None, Images(112, crop="random", flip=True), {"jpg": Images((180, 190), resize=200, mode="gray")}]
 )
-def test_counted_rows_have_the_same_images_and_bad_rows(photos, monkeypatch, images, workers):
+def test_lazy_and_eager_loaders_agree_on_images_and_bad_rows(photos, monkeypatch, images, workers):
     def read():
         with warnings.catch_warnings(record=True) as caught:
             warnings.simplefilter("always")

@@ -17,13 +17,13 @@ ROWS, BAD = 20, 6
 THIRDS = list(range(0, ROWS, 3))
 
 
-def checked(number):
+def fail_on_bad_row(number):
     if number == BAD:
         raise ValueError("damaged")
     return number
 
 
-class Own:
+class CountingSampler:
     """A sampler that counts how often it is iterated and how many indices it yields."""
 
     def __init__(self, indices):
@@ -58,36 +58,40 @@ def read(request, photos):
     def loader(**options):
         workers = 2 if "workers" in request.param else 0
         if "map-style" in request.param:
-            return Loader(Samples(ROWS, lambda i: {"id": checked(i)}), skip_bad=1, num_workers=workers, **options)
+            return Loader(
+                Samples(ROWS, lambda i: {"id": fail_on_bad_row(i)}), skip_bad=1, num_workers=workers, **options
+            )
         if request.param == "go":
             return Loader(photos, skip_bad=1, image_size=4, **options)
-        return Loader(photos, skip_bad=1, columns=["id"], transform={"id": checked}, num_workers=workers, **options)
+        return Loader(
+            photos, skip_bad=1, columns=["id"], transform={"id": fail_on_bad_row}, num_workers=workers, **options
+        )
 
     return loader
 
 
-def ids(batches):
+def collect_ids(batches):
     return [row for batch in batches for row in batch["id"].tolist()]
 
 
-def test_a_replacement_is_the_next_allowed_row(read):
+def test_bad_row_is_replaced_by_next_row_that_sampler_allows(read):
     weights = [float(row in THIRDS) for row in range(ROWS)]
     for options in [
         {"batch_size": 2, "sampler": THIRDS},
-        {"batch_size": 1, "sampler": Own(lambda: THIRDS)},
+        {"batch_size": 1, "sampler": CountingSampler(lambda: THIRDS)},
         {"batch_size": 2, "sampler": data_utils.SubsetRandomSampler(THIRDS)},
         {"batch_sampler": [THIRDS[:3], THIRDS[3:]]},
     ]:
         with read(**options) as loader:
             for _ in range(2):
-                assert sorted(ids(loader)) == [0, 3, 9, 9, 12, 15, 18]
+                assert sorted(collect_ids(loader)) == [0, 3, 9, 9, 12, 15, 18]
     with read(
         batch_sampler=data_utils.BatchSampler(data_utils.WeightedRandomSampler(weights, 400), 50, True)
     ) as loader:
-        assert set(ids(loader)) == set(THIRDS) - {BAD}
+        assert set(collect_ids(loader)) == set(THIRDS) - {BAD}
 
 
-def test_the_allowed_rows_take_several_messages(tmp_path, monkeypatch):
+def test_allowed_row_set_can_exceed_message_size(tmp_path, monkeypatch):
     monkeypatch.setenv("SHARDFEED_PORTABLE", "1")  # the portable transport has a small maximum message size
     file = io.BytesIO()
     Image.new("RGB", (1, 1)).save(file, "PNG")
@@ -99,37 +103,37 @@ def test_the_allowed_rows_take_several_messages(tmp_path, monkeypatch):
                 member.size = len(content)
                 archive.addfile(member, io.BytesIO(content))
     with Loader(tmp_path / "many.tar", 3, sampler=[2_000, bad, 16_500], skip_bad=1, image_size=4) as loader:
-        assert ids(loader) == [2_000, 16_500, 16_500]
+        assert collect_ids(loader) == [2_000, 16_500, 16_500]
 
 
-def test_if_all_rows_are_allowed_it_is_the_next_row(read):
+def test_unrestricted_sampler_replaces_bad_row_with_next_row(read):
     ranked = data_utils.DistributedSampler(range(ROWS), num_replicas=2, rank=0, shuffle=False)
-    for sampler, rows in (ranked, range(0, ROWS, 2)), (Own(lambda: range(ROWS)), range(ROWS)):
+    for sampler, rows in (ranked, range(0, ROWS, 2)), (CountingSampler(lambda: range(ROWS)), range(ROWS)):
         with read(batch_size=2, sampler=sampler) as loader:
-            assert ids(loader) == [row + (row == BAD) for row in rows]
+            assert collect_ids(loader) == [row + (row == BAD) for row in rows]
 
 
-def test_a_resume_replaces_alike(read):
+def test_resumed_run_picks_the_same_replacement_row(read):
     rows = [9, 0, 18, 12, BAD, 3]  # the replacement, row 9, is read before the state is saved
     with read(batch_size=2, sampler=rows) as loader:
         next(iter(loader))
         state = loader.state_dict()
     with read(batch_size=2, sampler=rows) as loader:
         loader.load_state_dict(state)
-        assert ids(loader) == [18, 12, 9, 3]
+        assert collect_ids(loader) == [18, 12, 9, 3]
 
 
-def test_an_endless_sampler_runs_ahead_only_after_a_bad_row(read):
-    sampler = Own(lambda: itertools.chain([0] * 200, itertools.cycle(THIRDS)))
+def test_infinite_sampler_is_scanned_only_after_a_bad_row(read):
+    sampler = CountingSampler(lambda: itertools.chain([0] * 200, itertools.cycle(THIRDS)))
     with read(batch_size=1, sampler=sampler, prefetch_factor=1) as loader:
         batches = iter(loader)
-        assert ids(itertools.islice(batches, 10)) == [0] * 10
+        assert collect_ids(itertools.islice(batches, 10)) == [0] * 10
         assert sampler.drawn < 200
-        assert ids(itertools.islice(batches, 190, 194)) == [0, 3, 9, 9]
+        assert collect_ids(itertools.islice(batches, 190, 194)) == [0, 3, 9, 9]
     assert sampler.passes == 1
 
 
-def test_no_other_row_is_allowed(read):
+def test_raises_if_sampler_yields_only_bad_rows(read):
     with (
         read(batch_size=1, sampler=[BAD]) as loader,
         pytest.raises((OSError, ValueError), match="no readable row was found|no readable samples remain"),
@@ -137,23 +141,23 @@ def test_no_other_row_is_allowed(read):
         list(loader)
 
 
-def test_weights_and_sources(photos):
+def test_replacement_respects_weights_and_reports_its_source(photos):
     data = Dataset(photos, columns=["id"], skip_bad=1)
     first, second = data.select(range(BAD + 1)), data.select(range(10, ROWS))
-    code = {"transform": {"id": checked}, "num_workers": 0}
-    assert set(ids(Loader(data.weighted([float(row in THIRDS) for row in range(ROWS)], 400), 50, **code))) == set(
-        THIRDS
-    ) - {BAD}
-    assert sorted(ids(Loader(mix([first, second], [1, 0], 7), 7, **code))) == [0, 0, 1, 2, 3, 4, 5]
+    code = {"transform": {"id": fail_on_bad_row}, "num_workers": 0}
+    assert set(
+        collect_ids(Loader(data.weighted([float(row in THIRDS) for row in range(ROWS)], 400), 50, **code))
+    ) == set(THIRDS) - {BAD}
+    assert sorted(collect_ids(Loader(mix([first, second], [1, 0], 7), 7, **code))) == [0, 0, 1, 2, 3, 4, 5]
     for batch in Loader(concat([first, second]), 4, **code):
         assert (batch["id"] >= 10).tolist() == (batch.sources == 1).tolist()
 
 
-def test_a_mixture_with_a_stream(photos, tmp_path):
+def test_replacement_from_a_mixed_stream_reports_its_source(photos, tmp_path):
     (tmp_path / "rows.jsonl").write_text("".join(f'{{"id": {row}}}\n' for row in range(100, 200)))
     counted = Dataset(photos, columns=["id"], skip_bad=1).select(range(BAD + 1))
     with Loader(
-        mix([counted, Stream(tmp_path / "rows.jsonl")], [1, 1]), 40, transform={"id": checked}, num_workers=0
+        mix([counted, Stream(tmp_path / "rows.jsonl")], [1, 1]), 40, transform={"id": fail_on_bad_row}, num_workers=0
     ) as loader:
         batch = next(iter(loader))
     assert (batch["id"] >= 100).tolist() == (batch.sources == 1).tolist()
@@ -161,23 +165,23 @@ def test_a_mixture_with_a_stream(photos, tmp_path):
 
 
 @pytest.mark.parametrize("code", [{}, {"transform": dict, "num_workers": 1}])
-def test_rows_of_a_lost_shard(tmp_path, code):
+def test_missing_shard_is_replaced_by_rows_from_the_sampler(tmp_path, code):
     write(tmp_path / "data", [{"id": row} for row in range(32)], rows_per_shard=8)
     (tmp_path / "data" / "part-00001.arrow").unlink()
     with Loader(tmp_path / "data", 4, sampler=range(0, 32, 3), skip_bad=8, **code) as loader:
-        rows = ids(loader)
+        rows = collect_ids(loader)
     assert len(rows) == 11 and set(rows) == set(range(0, 32, 3)) - set(range(8, 16))
 
 
-def ids_of(rows):
+def collate_ids(rows):
     return [int(row["id"]) for row in rows]
 
 
 @pytest.mark.parametrize("workers", [0, 1])
-def test_a_dataset_keeps_to_a_subset_and_a_sampler(photos, workers):
+def test_dataset_replaces_bad_row_within_subset_or_sampler(photos, workers):
     data = Dataset(photos, skip_bad=1)
     thirds = data_utils.Subset(data, THIRDS)
-    options = {"batch_size": 7, "collate_fn": ids_of, "num_workers": workers}
+    options = {"batch_size": 7, "collate_fn": collate_ids, "num_workers": workers}
     for loader in [
         shardfeed.DataLoader(thirds, **options),
         shardfeed.DataLoader(data, sampler=THIRDS, **options),
@@ -187,7 +191,7 @@ def test_a_dataset_keeps_to_a_subset_and_a_sampler(photos, workers):
         ),
         shardfeed.DataLoader(data_utils.Subset(data_utils.Subset(data, range(0, ROWS)), THIRDS), **options),
         shardfeed.DataLoader(data_utils.Subset(data, THIRDS[:3]) + data_utils.Subset(data, THIRDS[3:]), **options),
-        shardfeed.DataLoader(data, batch_sampler=[THIRDS, [0]], collate_fn=ids_of, num_workers=workers),
+        shardfeed.DataLoader(data, batch_sampler=[THIRDS, [0]], collate_fn=collate_ids, num_workers=workers),
         Loader(thirds, **options),
     ]:
         assert sorted(next(iter(loader))) == [0, 3, 9, 9, 12, 15, 18]
@@ -197,9 +201,9 @@ def test_a_dataset_keeps_to_a_subset_and_a_sampler(photos, workers):
         list(shardfeed.DataLoader(data, sampler=[BAD], **options))
 
 
-def test_a_dataset_replaces_lost_rows_within_a_subset(tmp_path):
+def test_dataset_replaces_missing_shard_within_subset(tmp_path):
     write(tmp_path / "data", [{"id": row} for row in range(32)], rows_per_shard=8)
     (tmp_path / "data" / "part-00001.arrow").unlink()
     thirds = data_utils.Subset(Dataset(tmp_path / "data", skip_bad=8), range(0, 32, 3))
-    [rows] = shardfeed.DataLoader(thirds, 11, collate_fn=ids_of)
+    [rows] = shardfeed.DataLoader(thirds, 11, collate_fn=collate_ids)
     assert len(rows) == 11 and set(rows) == {0, 3, 6, 18, 21, 24, 27, 30}

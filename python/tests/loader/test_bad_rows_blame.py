@@ -35,21 +35,21 @@ def throw(error):
     raise error
 
 
-def wrapped(fail):
+def reraise_as_value_error(fail):
     try:
         fail()
     except BaseException:
         raise ValueError("can't tokenize") from None
 
 
-def fall_back():
+def fail_in_fallback_decoder():
     try:
         import no_such_decoder  # noqa: F401
     except ImportError:
         json.loads("{")
 
 
-def signalled(number=signal.SIGUSR1):
+def raise_from_signal_handler(number=signal.SIGUSR1):
     before = signal.signal(number, lambda *_: throw(ValueError("time is up")))
     try:
         signal.raise_signal(number)
@@ -61,13 +61,13 @@ class OrderCancelled(ValueError):
     pass
 
 
-def png():
+def make_png():
     file = io.BytesIO()
     Image.effect_noise((32, 32), 50).save(file, "PNG")
     return file.getvalue()
 
 
-def verdict(fail):
+def raises_bad_row_error(fail):
     """Call `fail`, and return whether its exception is classified as a bad row."""
     try:
         fail()
@@ -76,34 +76,34 @@ def verdict(fail):
     pytest.fail("expected the function to raise an exception")
 
 
-def http(status):
+def make_http_error(status):
     return urllib.error.HTTPError("http://127.0.0.1/a.jpg", status, "", {}, None)
 
 
-def test_errors_of_rows():
+def test_data_errors_count_as_bad_rows():
     for fail in [
         lambda: open("/no/such/photo.jpg"),
-        lambda: Image.open(io.BytesIO(png()[:200])).load(),
+        lambda: Image.open(io.BytesIO(make_png()[:200])).load(),
         lambda: int("out of memory"),
         lambda: torch.ones(2) + torch.ones(3),
         lambda: throw(Panic("index out of bounds")),
-        lambda: throw(http(404)),
+        lambda: throw(make_http_error(404)),
         lambda: throw(OrderCancelled()),
         lambda: throw(subprocess.CalledProcessError(1, "ffmpeg")),
         lambda: throw(sqlite3.OperationalError("no such column")),
-        lambda: signalled(signal.SIGALRM),
-        fall_back,
+        lambda: raise_from_signal_handler(signal.SIGALRM),
+        fail_in_fallback_decoder,
     ]:
-        assert verdict(fail) and verdict(lambda: wrapped(fail))  # noqa: B023
+        assert raises_bad_row_error(fail) and raises_bad_row_error(lambda: reraise_as_value_error(fail))  # noqa: B023
 
 
-def test_errors_of_the_surroundings():
+def test_system_errors_do_not_count_as_bad_rows():
     errors = [OSError(number, "") for number in (errno.ENOMEM, errno.ENOSPC, errno.EMFILE, errno.EIO, errno.ESTALE)]
     errors += [
         ConnectionResetError(),
         socket.timeout(),
         subprocess.TimeoutExpired("ffmpeg", 1),
-        http(503),
+        make_http_error(503),
         asyncio.CancelledError(),
     ]
     errors += [KeyboardInterrupt(), SystemExit(), RuntimeError("can't start new thread"), torch.cuda.OutOfMemoryError()]
@@ -113,17 +113,17 @@ def test_errors_of_the_surroundings():
         lambda: numpy.empty(2**60, "u1"),
         lambda: torch.empty(2**60),
         lambda: __import__("no_such_decoder"),
-        signalled,
+        raise_from_signal_handler,
     ]
     for fail in fails:
-        assert not verdict(fail) and not verdict(lambda: wrapped(fail))  # noqa: B023
+        assert not raises_bad_row_error(fail) and not raises_bad_row_error(lambda: reraise_as_value_error(fail))  # noqa: B023
 
 
-def test_a_loop_within_a_handler_still_skips():
+def test_bad_row_is_recognized_inside_unrelated_except_block():
     try:
         raise MemoryError
     except MemoryError:
-        assert verdict(lambda: 1 / 0)
+        assert raises_bad_row_error(lambda: 1 / 0)
 
 
 @pytest.fixture(params=["map-style", "transform", "stream", "batched stream", "write"])
@@ -159,20 +159,20 @@ def read(request, tmp_path):
 
 
 @pytest.mark.parametrize("workers", [0, 1])
-def test_a_lack_of_memory_is_raised(read, workers):
+def test_memory_error_is_not_skipped(read, workers):
     with pytest.raises(MemoryError):
         read(MemoryError(), 10, workers)
 
 
 @pytest.mark.parametrize("workers", [0, 1])
-def test_a_panic_is_a_bad_row(read, workers):
+def test_rust_panic_counts_as_a_bad_row(read, workers):
     with pytest.raises(RuntimeError, match=r"(?s)Panic: no such token.*row 5"):
         read(Panic("no such token"), 0, workers)
     with pytest.warns(UserWarning, match="[Ss]kipping.*row 5.*Panic"):
         assert read(Panic("no such token"), 10, workers) == {0, 1, 2, 3, 4, 6, 7}
 
 
-def test_an_interrupt_passes(read):
+def test_keyboard_interrupt_is_not_skipped(read):
     with pytest.raises(KeyboardInterrupt):
         read(KeyboardInterrupt(), 10, 0)
 
@@ -197,18 +197,18 @@ shardfeed.write("out", shardfeed.Stream("rows.jsonl", skip_bad=10), transform=tr
 @pytest.mark.parametrize(
     "minutes", [60, 5], ids=["preempted", "time limit"]
 )  # submitit attributes a signal in the last ten minutes to the time limit
-def test_submitit_requeues_a_task(tmp_path, minutes):
+def test_submitit_requeues_task_without_losing_rows(tmp_path, minutes):
     pytest.importorskip("submitit")
     subprocess.run([sys.executable, "-c", SUBMITIT, str(minutes)], cwd=tmp_path, check=True, timeout=300)
     assert (tmp_path / "signalled").exists()
     assert Dataset(tmp_path / "out").column("id").tolist() == list(range(40))
 
 
-def archive_without(path, member):
+def write_incomplete_tar(path, member):
     """Write a tar archive of 10 samples, in which sample 7 lacks the file with extension `member`."""
     with tarfile.open(path, "w") as archive:
         for key, (extension, content) in itertools.product(
-            range(10), [("png", png()), ("txt", b"a photo"), ("cls", b"3")]
+            range(10), [("png", make_png()), ("txt", b"a photo"), ("cls", b"3")]
         ):
             if (key, extension) != (7, member):
                 info = tarfile.TarInfo(f"{key}.{extension}")
@@ -219,8 +219,8 @@ def archive_without(path, member):
 
 @pytest.mark.parametrize("member", ["png", "txt", "cls"])
 @pytest.mark.parametrize("kind", [Dataset, Stream])
-def test_a_sample_that_lacks_a_file(tmp_path, kind, member):
-    path = archive_without(tmp_path / "0.tar", member)
+def test_incomplete_tar_sample_is_a_bad_row(tmp_path, kind, member):
+    path = write_incomplete_tar(tmp_path / "0.tar", member)
 
     def keys(**options):
         with Loader(kind(path, image_size=4, **options), 10) as loader:
@@ -234,7 +234,7 @@ def test_a_sample_that_lacks_a_file(tmp_path, kind, member):
         assert keys(skip_bad=1, fill={"txt": "", "cls": 0}) == set(range(10))
 
 
-def test_a_worker_that_is_slow_to_exit_has_no_status():
+def test_no_exit_code_is_reported_for_a_running_worker():
     ours, theirs = socket.socketpair()
     process = multiprocessing.get_context("fork").Process(target=signal.pause)
     process.start()
@@ -249,13 +249,13 @@ def test_a_worker_that_is_slow_to_exit_has_no_status():
     assert "exit code" not in message and "re-imports the main module" in message
 
 
-def test_cuda_in_a_forked_worker(read):
+def test_cuda_error_in_forked_worker_suggests_zero_workers(read):
     with pytest.raises(RuntimeError, match="num_workers=0"):
         read(RuntimeError("Cannot re-initialize CUDA in forked subprocess. Use the 'spawn' start method"), 10, 1)
 
 
 @pytest.mark.parametrize("kind", [Loader, DataLoader])
-def test_a_torch_that_lacks_numpy(kind):
+def test_torch_without_numpy_support_suggests_older_numpy(kind):
     def break_numpy(_):
         torch.Tensor.numpy = lambda *_, **__: throw(RuntimeError("Numpy is not available"))
 

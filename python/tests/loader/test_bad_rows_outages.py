@@ -13,7 +13,7 @@ from shardfeed._data.blame import is_bad_row
 from shardfeed._workers.errors import Failure
 
 
-class Failing(http.server.BaseHTTPRequestHandler):
+class ErrorHandler(http.server.BaseHTTPRequestHandler):
     """Responds to /data/STATUS-CODE with that HTTP status and S3 error code, or disconnects if STATUS is 0."""
 
     def do_GET(self):
@@ -36,13 +36,13 @@ class Failing(http.server.BaseHTTPRequestHandler):
 def url(monkeypatch):
     monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
     monkeypatch.setenv("no_proxy", "127.0.0.1")
-    with http.server.HTTPServer(("127.0.0.1", 0), Failing) as server:
+    with http.server.HTTPServer(("127.0.0.1", 0), ErrorHandler) as server:
         threading.Thread(target=server.serve_forever, args=(0.01,)).start()
         yield f"http://127.0.0.1:{server.server_port}"
         server.shutdown()
 
 
-def by_requests(url):
+def make_requests_fetcher(url):
     requests = pytest.importorskip("requests")
     session = requests.Session()
     retry = requests.adapters.Retry(1, status_forcelist=[404, 429, 503])
@@ -50,7 +50,7 @@ def by_requests(url):
     return lambda key: session.get(f"{url}/data/{key}").raise_for_status()
 
 
-def by_httpx(url):
+def make_httpx_fetcher(url):
     client = pytest.importorskip("httpx2").Client(trust_env=False)
     return lambda key: client.get(f"{url}/data/{key}").raise_for_status()
 
@@ -61,17 +61,17 @@ def s3_client(url):
     return pytest.importorskip("boto3").client("s3", "us-east-1", endpoint_url=url, config=config, **keys)
 
 
-def by_get_object(url):
+def make_boto3_get_fetcher(url):
     client = s3_client(url)
     return lambda key: client.get_object(Bucket="data", Key=key)
 
 
-def by_download(url):
+def make_boto3_download_fetcher(url):
     client = s3_client(url)
     return lambda key: client.download_fileobj("data", key, io.BytesIO())
 
 
-def by_pyarrow(url):
+def make_pyarrow_fetcher(url):
     fs = pytest.importorskip("pyarrow.fs")
     once = fs.AwsStandardS3RetryStrategy(max_attempts=1)
     s3 = fs.S3FileSystem(
@@ -80,7 +80,16 @@ def by_pyarrow(url):
     return lambda key: s3.open_input_file(f"data/{key}")
 
 
-@pytest.mark.parametrize("client", [by_requests, by_httpx, by_get_object, by_download, by_pyarrow])
+@pytest.mark.parametrize(
+    "client",
+    [
+        make_requests_fetcher,
+        make_httpx_fetcher,
+        make_boto3_get_fetcher,
+        make_boto3_download_fetcher,
+        make_pyarrow_fetcher,
+    ],
+)
 def test_only_a_missing_object_is_a_bad_row(client, url):
     get = client(url)
     missing = ["404-NoSuchKey", "403-AccessDenied"]
@@ -90,9 +99,9 @@ def test_only_a_missing_object_is_a_bad_row(client, url):
         assert is_bad_row(raised.value) == (key in missing), raised.value
 
 
-def test_rejected_credentials_are_no_bad_row(url):
+def test_rejected_credentials_do_not_count_as_a_bad_row(url):
     with pytest.raises(Exception, match="401") as raised:
-        by_requests(url)("401-")
+        make_requests_fetcher(url)("401-")
     assert not is_bad_row(raised.value)
 
 
@@ -116,6 +125,6 @@ def test_an_http_error_from_a_worker_can_be_printed(url):
         ("azure.core.exceptions.ResourceNotFoundError", None, True),
     ],
 )
-def test_errors_with_the_names_of_googles_and_azures(name, code, is_bad):
+def test_google_and_azure_errors_are_classified(name, code, is_bad):
     module, _, name = name.rpartition(".")
     assert is_bad_row(type(name, (Exception,), {"__module__": module, "code": code})()) == is_bad

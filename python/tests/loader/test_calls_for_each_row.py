@@ -23,7 +23,7 @@ ONCE = dict.fromkeys(range(ROWS), 1)
 STATISTICS = collections.Counter()
 
 
-def logged(log, row, opener=pa.OSFile):
+def logging_transform(log, row, opener=pa.OSFile):
     """Transform a row and append its ID to the file `log`, which by default is opened in native code."""
     STATISTICS["rows"] += 1
     with opener(str(log), "ab") as file:
@@ -33,7 +33,7 @@ def logged(log, row, opener=pa.OSFile):
     return {"id": row["id"], "input_ids": [1 + row["id"]] * 4}
 
 
-def in_batches(transform, rows):
+def transform_each_row(transform, rows):
     return [transform(row) for row in rows]
 
 
@@ -45,7 +45,7 @@ def raw(tmp_path):
 
 @pytest.fixture
 def transform(tmp_path):
-    return functools.partial(logged, tmp_path / "log")
+    return functools.partial(logging_transform, tmp_path / "log")
 
 
 @pytest.fixture
@@ -63,35 +63,35 @@ def calls(tmp_path):
 @pytest.mark.parametrize("opener", [pa.OSFile, open])
 @pytest.mark.parametrize("workers", [0, 2])
 @pytest.mark.parametrize("batched", [False, True])
-def test_a_fresh_write(tmp_path, raw, transform, calls, opener, workers, batched):
+def test_write_transforms_each_row_once(tmp_path, raw, transform, calls, opener, workers, batched):
     transform = functools.partial(transform, opener=opener)
     if batched:
-        transform = functools.partial(in_batches, transform)
+        transform = functools.partial(transform_each_row, transform)
     write(tmp_path / "out", raw, transform=transform, batched=batched, num_workers=workers)
     assert calls() == ONCE
 
 
-def test_a_write_of_a_stream(tmp_path, raw, transform, calls):
+def test_writing_a_stream_transforms_each_row_once(tmp_path, raw, transform, calls):
     write(tmp_path / "out", Stream(raw, transform), num_workers=2)
     assert calls() == ONCE
 
 
 @pytest.mark.filterwarnings("error:The executor's workers do not all have the same")
-def test_a_write_with_an_executor(tmp_path, transform, calls):
+def test_write_with_executor_transforms_each_row_once(tmp_path, transform, calls):
     with ProcessPoolExecutor(2, multiprocessing.get_context("fork")) as executor:
         write(tmp_path / "out", [{"id": n} for n in range(ROWS)], transform=transform, executor=executor, tasks=4)
     assert calls() == ONCE
 
 
 @pytest.mark.parametrize("workers", [0, 2])
-def test_a_loader_of_a_dataset(raw, transform, calls, workers):
+def test_loader_transforms_each_row_once(raw, transform, calls, workers):
     with Loader(Dataset(raw), 8, transform=transform, num_workers=workers) as loader:
         assert len(list(loader)) == ROWS // 8
     assert calls() == ONCE
 
 
 @pytest.mark.parametrize("workers", [0, 3])
-def test_a_resume_checks_the_first_block_twice(tmp_path, raw, transform, calls, monkeypatch, workers):
+def test_resumed_write_transforms_first_block_twice(tmp_path, raw, transform, calls, monkeypatch, workers):
     monkeypatch.setenv("FAIL_AT", "150")
     STATISTICS.clear()
     with pytest.raises(KeyError):
@@ -103,7 +103,7 @@ def test_a_resume_checks_the_first_block_twice(tmp_path, raw, transform, calls, 
     assert calls() == {**dict.fromkeys(range(64), 2), **dict.fromkeys(range(128, ROWS), 1)}
 
 
-def test_a_part_checks_the_first_block_of_another(tmp_path, raw, transform, calls):
+def test_second_write_part_rechecks_first_block(tmp_path, raw, transform, calls):
     write(tmp_path / "out", raw, transform=transform, num_workers=2, part=(0, 2))
     assert calls() == dict.fromkeys(range(100), 1)
     write(tmp_path / "out", raw, transform=transform, num_workers=2, part=(1, 2))
@@ -111,12 +111,12 @@ def test_a_part_checks_the_first_block_of_another(tmp_path, raw, transform, call
 
 
 @pytest.mark.filterwarnings("ignore:skipping")
-def test_a_batched_call_that_fails(tmp_path, raw, transform, calls, monkeypatch):
+def test_failed_batched_transform_is_retried_per_row(tmp_path, raw, transform, calls, monkeypatch):
     monkeypatch.setenv("FAIL_AT", "127")
     write(
         tmp_path / "out",
         Dataset(raw, skip_bad=1),
-        transform=functools.partial(in_batches, transform),
+        transform=functools.partial(transform_each_row, transform),
         batched=True,
         num_workers=2,
     )
@@ -130,16 +130,16 @@ def long(tmp_path):
     return tmp_path / "long.jsonl"
 
 
-def repeated(counts):
+def filter_repeated_rows(counts):
     return {row: count for row, count in counts.items() if count > 1}
 
 
 @pytest.mark.parametrize("workers", [0, 2])
 @pytest.mark.parametrize("form", ["rows", "batched", "packed", "mixed"])
-def test_only_a_packed_stream_repeats_its_first_16_rows(long, raw, transform, calls, workers, form):
+def test_only_packed_stream_transforms_first_rows_twice(long, raw, transform, calls, workers, form):
     batched = form == "batched"
     stream = Stream(
-        long, functools.partial(in_batches, transform) if batched else transform, batched=batched, window=50
+        long, functools.partial(transform_each_row, transform) if batched else transform, batched=batched, window=50
     )
     if form in ("packed", "mixed"):
         stream = stream.pack(4)
@@ -147,22 +147,22 @@ def test_only_a_packed_stream_repeats_its_first_16_rows(long, raw, transform, ca
         stream = mix([stream, Stream(raw, lambda row: {"input_ids": [1] * 4}).pack(4)], [1, 1])
     with Loader(stream, 10, shuffle=False, num_workers=workers) as loader:
         assert len(list(itertools.islice(loader, 30))) == 30
-    assert repeated(calls()) == (dict.fromkeys(range(16), 2) if form in ("packed", "mixed") else {})
+    assert filter_repeated_rows(calls()) == (dict.fromkeys(range(16), 2) if form in ("packed", "mixed") else {})
 
 
-def test_a_late_draw_repeats_one_window(long, tmp_path, calls):
-    def draws_late(row):
+def test_late_rng_use_recomputes_at_most_one_window(long, tmp_path, calls):
+    def random_from_row_120(row):
         with open(tmp_path / "log", "a") as log:
             print(row["id"], file=log)
         return {"x": random.random() if row["id"] >= 120 else 0.0}
 
-    with Loader(Stream(long, draws_late, window=50), 10, shuffle=False, num_workers=0) as loader:
+    with Loader(Stream(long, random_from_row_120, window=50), 10, shuffle=False, num_workers=0) as loader:
         assert len(list(itertools.islice(loader, 30))) == 30
-    counts = repeated(calls())
+    counts = filter_repeated_rows(calls())
     assert set(counts.values()) == {2} and 120 in counts and len(counts) <= 50
 
 
-def test_a_stream_resumes_within_a_window(long, transform, calls):
+def test_resumed_stream_recomputes_only_current_window(long, transform, calls):
     def loader():
         return Loader(Stream(long, transform, window=50), 10, shuffle=False, num_workers=0)
 
@@ -189,7 +189,7 @@ for _ in range(2):  # only the first imports torch
 """
 
 
-def test_an_import_of_torch_repeats_no_row(long):
+def test_importing_torch_in_transform_causes_no_extra_calls(long):
     pytest.importorskip("torch")
     done = subprocess.run([sys.executable, "-c", IMPORTS_TORCH, long], capture_output=True, text=True, check=True)
     first, second = done.stdout.splitlines()

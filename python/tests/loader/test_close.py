@@ -35,11 +35,11 @@ def data(tmp_path_factory):
     return folder
 
 
-def widen(row):
+def add_wide_column(row):
     return {"id": row["id"], "x": numpy.full(WIDTH, row["id"], "int32")}
 
 
-def photos(data):
+def make_image_folder(data):
     vision = pytest.importorskip("torchvision")
     return vision.datasets.ImageFolder(data / "photos", vision.transforms.ToTensor())
 
@@ -47,21 +47,23 @@ def photos(data):
 KINDS = {
     "files": lambda data: Loader(data / "rows", 4),
     "Dataset": lambda data: Loader(Dataset(data / "rows"), 4, sampler=range(ROWS)),
-    "workers": lambda data: Loader(data / "rows", 4, transform=widen, num_workers=2),
-    "new workers": lambda data: Loader(data / "rows", 4, transform=widen, num_workers=1, persistent_workers=False),
-    "stream": lambda data: Loader(Stream(data / "rows.jsonl", widen), 4, num_workers=1),
-    "stream in the loop": lambda data: Loader(Stream(data / "rows.jsonl", widen), 4, num_workers=0),
+    "workers": lambda data: Loader(data / "rows", 4, transform=add_wide_column, num_workers=2),
+    "new workers": lambda data: Loader(
+        data / "rows", 4, transform=add_wide_column, num_workers=1, persistent_workers=False
+    ),
+    "stream": lambda data: Loader(Stream(data / "rows.jsonl", add_wide_column), 4, num_workers=1),
+    "stream in the loop": lambda data: Loader(Stream(data / "rows.jsonl", add_wide_column), 4, num_workers=0),
     "DataLoader": lambda data: shardfeed.DataLoader(torch.utils.data.Subset(Dataset(data / "rows"), range(ROWS)), 4),
     "DataLoader with workers": lambda data: shardfeed.DataLoader(
-        [widen({"id": i}) for i in range(ROWS)], 4, num_workers=2
+        [add_wide_column({"id": i}) for i in range(ROWS)], 4, num_workers=2
     ),
     "persistent DataLoader": lambda data: shardfeed.DataLoader(
-        [widen({"id": i}) for i in range(ROWS)], 4, num_workers=1, persistent_workers=True
+        [add_wide_column({"id": i}) for i in range(ROWS)], 4, num_workers=1, persistent_workers=True
     ),
 }
 
 
-def ids(batch):
+def verify_and_get_ids(batch):
     assert (numpy.asarray(batch["x"]) == numpy.asarray(batch["id"])[:, None]).all()
     return batch["id"].tolist()
 
@@ -74,15 +76,15 @@ def assert_closed(loader, loop):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_in_mid_loop(kind, data, left):
+def test_close_mid_epoch_frees_resources_and_keeps_state(kind, data, left):
     with KINDS[kind](data) as loader:
         loop = iter(loader)
         kept = [next(loop) for _ in range(3)]
-        rows = list(map(ids, kept))
+        rows = list(map(verify_and_get_ids, kept))
         state = loader.state_dict()
         assert left()
     assert all(each.endswith("(deleted)") for each in left())
-    assert list(map(ids, kept)) == rows
+    assert list(map(verify_and_get_ids, kept)) == rows
     del kept
     assert not left()
     loader.close()
@@ -95,11 +97,11 @@ def test_in_mid_loop(kind, data, left):
     with KINDS[kind](data) as whole, KINDS[kind](data) as resumed:
         resumed.load_state_dict(loader.state_dict())
         loop = iter(whole)
-        assert ids(next(iter(resumed))) == [ids(next(loop)) for _ in range(4)][3]
+        assert verify_and_get_ids(next(iter(resumed))) == [verify_and_get_ids(next(loop)) for _ in range(4)][3]
 
 
 @pytest.mark.parametrize("kind", ["files", "stream", "persistent DataLoader"])
-def test_before_any_use(kind, data, left):
+def test_close_before_first_iteration(kind, data, left):
     loader = KINDS[kind](data)
     state = loader.state_dict()
     loader.close()
@@ -108,17 +110,17 @@ def test_before_any_use(kind, data, left):
         iter(loader)
     assert not left()
     with pickle.loads(pickle.dumps(loader)) as copy:
-        assert len(ids(next(iter(copy)))) == 4
+        assert len(verify_and_get_ids(next(iter(copy)))) == 4
 
 
-def test_native_process_and_pinning_thread(data, left, monkeypatch):
+def test_close_stops_image_process_and_pinning_thread(data, left, monkeypatch):
     from shardfeed._batches import device
 
     monkeypatch.setattr(device, "_pinned_block", lambda leaf: None)
     monkeypatch.setattr(device, "_pin_leaf", lambda leaf: leaf)
     pinning = Loader(data / "rows", 4)
     pinning._mover = device._pin_ahead
-    with pinning, shardfeed.DataLoader(photos(data), 4) as native:
+    with pinning, shardfeed.DataLoader(make_image_folder(data), 4) as native:
         loops = iter(pinning), iter(native)
         for loop in loops:
             next(loop)
@@ -131,7 +133,7 @@ def test_native_process_and_pinning_thread(data, left, monkeypatch):
     assert not left()
 
 
-class Stalls:
+class BlockingDataset:
     """A dataset that, while loading row 2, sends a byte on a socket and blocks until it gets a reply."""
 
     def __init__(self, end):
@@ -158,10 +160,10 @@ STALLING = {
 
 
 @pytest.mark.parametrize("kind", STALLING)
-def test_from_another_thread_while_a_worker_hangs(kind, data, left):
+def test_close_from_another_thread_while_worker_hangs(kind, data, left):
     ours, theirs = socket.socketpair()
     with ours, theirs, ThreadPoolExecutor(1) as thread:
-        loader = STALLING[kind](data, Stalls(theirs))
+        loader = STALLING[kind](data, BlockingDataset(theirs))
         loop = iter(loader)
         closing = thread.submit(lambda: (ours.recv(1), loader.close()))
         got = 0
@@ -175,13 +177,13 @@ def test_from_another_thread_while_a_worker_hangs(kind, data, left):
 
 
 @pytest.mark.parametrize("make", [Loader, shardfeed.DataLoader])
-def test_in_a_signal_handler_within_next(make, left):
-    class Signals(list):
+def test_close_from_signal_handler_during_next(make, left):
+    class SignalingDataset(list):
         def __getitem__(self, index):
             signal.raise_signal(signal.SIGUSR1)
             return index
 
-    loader = make(Signals(range(9)), num_workers=0)
+    loader = make(SignalingDataset(range(9)), num_workers=0)
     loop = iter(loader)
     before = signal.signal(signal.SIGUSR1, lambda *_: loader.close())
     try:
@@ -194,16 +196,16 @@ def test_in_a_signal_handler_within_next(make, left):
 
 
 @pytest.mark.parametrize("kind", ["files", "workers", "stream", "DataLoader", "persistent DataLoader"])
-def test_in_a_fork(kind, data):
+def test_close_in_forked_child_does_not_affect_parent(kind, data):
     with KINDS[kind](data) as loader:
         loop = iter(loader)
         first = next(loop)
         assert "Loader is closed" in in_child(lambda: (loader.close(), next(loop)))
-        rows = [row for _ in range(ROWS // 4 - 1) for row in ids(next(loop))]
-        assert sorted(rows + ids(first)) == list(range(ROWS))
+        rows = [row for _ in range(ROWS // 4 - 1) for row in verify_and_get_ids(next(loop))]
+        assert sorted(rows + verify_and_get_ids(first)) == list(range(ROWS))
 
 
-def test_dataset(data, left):
+def test_closing_a_dataset_does_not_affect_other_datasets(data, left):
     with Dataset(data / "rows") as dataset, Dataset(data / "rows") as other:
         part = dataset.select([5])
         row = dataset[3]
@@ -269,11 +271,11 @@ def test_repr(data, left, monkeypatch):
         ("local/me@home?.csv", "local/me@home?.csv"),
     ],
 )
-def test_repr_has_no_secret(path, shown):
+def test_repr_omits_url_credentials(path, shown):
     assert Files(path, {}).text() == f"Dataset({shown!r})"
 
 
-def test_a_loop_is_a_generator(data):
+def test_iterator_supports_send_and_throw(data):
     batches = iter(Loader(data / "rows", 4))
     assert batches.send(None).index == 0
     with pytest.raises(KeyError):
@@ -281,12 +283,12 @@ def test_a_loop_is_a_generator(data):
     assert list(batches) == []
 
 
-def test_a_read_outlasts_the_closing_of_other_loaders(data):
+def test_dataset_read_survives_closing_of_loaders(data):
     dataset, closes = Dataset(data / "rows"), iter(range(3))
 
-    def interrupted(table):
+    def close_loader_then_read(table):
         if next(closes, None) is not None:
             Loader(dataset, 4).close()
         return table.rows(0, 0, [5])
 
-    assert decode(dataset._ask(interrupted))[0]["id"] == 5
+    assert decode(dataset._ask(close_loader_then_read))[0]["id"] == 5

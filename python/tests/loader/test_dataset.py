@@ -7,7 +7,7 @@ import pytest
 
 from shardfeed import Dataset, Loader
 from test_loader_bad import children, left
-from test_workers import data_utils, same
+from test_workers import data_utils, assert_same
 
 Image = pytest.importorskip("PIL.Image")
 
@@ -21,7 +21,7 @@ def photos(tmp_path):
     return tmp_path
 
 
-def test_rows_and_columns(tmp_path):
+def test_access_by_row_and_by_column(tmp_path):
     (tmp_path / "a.jsonl").write_text(
         '{"a": 1, "b": [1, 2, 3], "c": null, "d": {"e": "x"}}\n{"a": 2, "b": [], "c": 5, "d": {"e": "y"}}\n'
     )
@@ -30,14 +30,14 @@ def test_rows_and_columns(tmp_path):
     rows = [{"a": 1, "b": [1, 2], "c": None, "d": {"e": "x"}}, {"a": 2, "b": [], "c": 5, "d": {"e": "y"}}]
     assert list(data) == data.__getitems__([-2, numpy.int64(1)]) == list(pickle.loads(pickle.dumps(data))) == rows
     assert (len(data), data.columns, data.classes) == (2, list("abcd"), None)
-    same(
+    assert_same(
         [data.column(name) for name in "abcd"], [numpy.array([1, 2]), *([row[name] for row in rows] for name in "bcd")]
     )
     del data
     assert left() == before
 
 
-def test_loader_takes_the_fast_path(photos):
+def test_loader_reads_dataset_without_python_workers(photos):
     data = Dataset(photos, image_size=8)
     assert (data.classes, data.column("label").tolist(), data[0]["image"].size) == (
         ["cat", "dog"],
@@ -45,14 +45,14 @@ def test_loader_takes_the_fast_path(photos):
         (8, 8),
     )
     before, loader = left()[0], Loader(data, 4, image_flip=True)
-    same(list(loader), list(Loader(photos, 4, image_size=8, image_flip=True)))
+    assert_same(list(loader), list(Loader(photos, 4, image_size=8, image_flip=True)))
     assert loader.dataset is data and len(children()) == before + 1
     assert Loader(photos).dataset.classes == data.classes and Loader(photos).dataset[5]["label"] == 1
 
 
-def test_transform_gets_the_pixels_of_the_fast_path(photos):
+def test_python_transform_receives_natively_augmented_images(photos):
     options = dict(image_size=8, image_crop="random", image_flip=True)
-    same(
+    assert_same(
         list(Loader(photos, 4, transform={"image": numpy.array}, **options).epoch(2)),
         list(Loader(photos, 4, **options).epoch(2)),
     )
@@ -60,7 +60,7 @@ def test_transform_gets_the_pixels_of_the_fast_path(photos):
     assert len({data[0]["image"].tobytes() for _ in range(9)}) > 1
 
 
-def test_in_dataloader_and_as_a_base_class(table):
+def test_dataset_subclass_works_in_dataloader_and_loader(table):
     class Labels(Dataset):
         def __getitem__(self, i):
             return super().__getitem__(i)["label"]
@@ -73,7 +73,7 @@ def test_in_dataloader_and_as_a_base_class(table):
     assert data[3] == 3
 
 
-def test_damaged_image(photos):
+def test_truncated_image_raises_unless_skip_bad_is_set(photos):
     file = photos / "cat" / "2.jpg"
     file.write_bytes(file.read_bytes()[:300])
     with pytest.raises(OSError, match="2.jpg"):

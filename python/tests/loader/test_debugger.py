@@ -7,7 +7,7 @@ import pytest
 from shardfeed import DataLoader, Dataset, Loader, Stream
 
 
-def quits(row):
+def quit_debugger(row):
     raise bdb.BdbQuit  # raised by pdb's "q" command, and by breakpoint() in a worker
 
 
@@ -20,11 +20,11 @@ def path(tmp_path):
 @pytest.mark.filterwarnings("error:.*skipping")
 @pytest.mark.parametrize("workers", [0, 1])
 @pytest.mark.parametrize("kind", ["Loader", "Stream", "DataLoader"])
-def test_quitting_ends_the_loop(path, kind, workers):
+def test_quitting_the_debugger_stops_iteration(path, kind, workers):
     make = {
-        "Loader": lambda: Loader(path, 2, transform=quits, skip_bad=100, num_workers=workers),
-        "Stream": lambda: Loader(Stream(path, quits, skip_bad=100), 2, num_workers=workers),
-        "DataLoader": lambda: DataLoader(range(8), 2, collate_fn=quits, num_workers=workers),
+        "Loader": lambda: Loader(path, 2, transform=quit_debugger, skip_bad=100, num_workers=workers),
+        "Stream": lambda: Loader(Stream(path, quit_debugger, skip_bad=100), 2, num_workers=workers),
+        "DataLoader": lambda: DataLoader(range(8), 2, collate_fn=quit_debugger, num_workers=workers),
     }
     with pytest.raises(bdb.BdbQuit) as raised:
         next(iter(make[kind]()))
@@ -32,6 +32,6 @@ def test_quitting_ends_the_loop(path, kind, workers):
 
 
 @pytest.mark.parametrize("index", [slice(3), "x", [0, 1]])
-def test_the_error_for_several_rows_names_select(path, index):
+def test_non_integer_index_error_suggests_select_and_column(path, index):
     with pytest.raises(TypeError, match=r"dataset\.select.*dataset\.column"):
         Dataset(path)[index]

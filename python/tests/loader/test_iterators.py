@@ -44,7 +44,7 @@ def take(batches, count):
     return [batch["n"].tolist() for batch in islice(batches, count)]
 
 
-def after(state, kind, path):
+def resume_and_take_two(state, kind, path):
     """Load `state` into a new loader, and return its next two batches."""
     with KINDS[kind](path) as loader:
         loader.load_state_dict(state)
@@ -52,7 +52,7 @@ def after(state, kind, path):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_an_iterator_refuses_to_go_on_after_a_rollback(kind, path):
+def test_active_iterator_raises_after_rollback(kind, path):
     with KINDS[kind](path) as loader:
         batches = iter(loader)
         take(batches, 2)
@@ -65,7 +65,7 @@ def test_an_iterator_refuses_to_go_on_after_a_rollback(kind, path):
 
 
 @pytest.mark.parametrize("kind", ["files", "list", "stream", "DataLoader"])
-def test_an_iterator_refuses_the_same_batch_of_an_earlier_epoch(kind, path):
+def test_active_iterator_raises_after_rollback_by_one_epoch(kind, path):
     with KINDS[kind](path) as loader:
         batches = iter(loader)
         take(batches, 2)
@@ -79,18 +79,18 @@ def test_an_iterator_refuses_the_same_batch_of_an_earlier_epoch(kind, path):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_an_iterator_goes_on_after_its_own_state_is_loaded(kind, path):
+def test_iterator_continues_after_loading_current_state(kind, path):
     with KINDS[kind](path) as loader, KINDS[kind](path) as whole:
         batches = iter(loader)
         got = take(batches, 2)
         loader.load_state_dict(loader.state_dict())
         got += take(batches, 3)
-        got += after(loader.state_dict(), kind, path)
+        got += resume_and_take_two(loader.state_dict(), kind, path)
         assert got == take(whole, 7)
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_an_iterator_without_a_batch_starts_at_the_loaded_state(kind, path):
+def test_unused_iterator_starts_at_loaded_state(kind, path):
     with KINDS[kind](path) as first, KINDS[kind](path) as second:
         batches = iter(first)
         take(batches, 2)
@@ -100,7 +100,7 @@ def test_an_iterator_without_a_batch_starts_at_the_loaded_state(kind, path):
 
 
 @pytest.mark.parametrize("kind", [kind for kind in KINDS if kind != "endless"])
-def test_a_loop_ends_if_it_loads_at_its_last_batch(kind, path):
+def test_iterator_ends_normally_after_rollback_at_last_batch(kind, path):
     with KINDS[kind](path) as loader:
         batches = iter(loader)
         take(batches, 2)
@@ -115,37 +115,37 @@ def test_a_loop_ends_if_it_loads_at_its_last_batch(kind, path):
 @pytest.mark.parametrize(
     "disturb", [lambda loader: take(loader, 3), lambda loader: loader.set_epoch(3)], ids=["loop", "set_epoch"]
 )
-def test_the_state_returns_to_the_loop(kind, disturb, path):
+def test_state_tracks_most_recently_advanced_iterator(kind, disturb, path):
     with KINDS[kind](path) as loader:
         batches = iter(loader)
         take(batches, 2)
         disturb(loader)
         take(batches, 2)
-        assert after(loader.state_dict(), kind, path) == take(batches, 2)
+        assert resume_and_take_two(loader.state_dict(), kind, path) == take(batches, 2)
 
 
 @pytest.mark.parametrize("kind", ["files", "list", "sampler", "stream"])
-def test_a_peek_within_a_loop_leaves_the_state(kind, path):
+def test_peeking_during_iteration_does_not_change_state(kind, path):
     with KINDS[kind](path) as loader:
         batches = iter(loader)
         take(batches, 3)
         next(iter(loader))
         assert loader.state_dict(back=1)["batch"] == 2
-        assert after(loader.state_dict(), kind, path) == take(batches, 2)
+        assert resume_and_take_two(loader.state_dict(), kind, path) == take(batches, 2)
 
 
 @pytest.mark.parametrize("kind", LOADERS)
-def test_saving_in_a_loop_over_a_named_epoch_warns(kind, path):
+def test_state_dict_warns_while_iterating_epoch_method(kind, path):
     with KINDS[kind](path) as loader:
         batches = loader.epoch(0, skip=5)
         want = take(batches, 2)
         with pytest.warns(UserWarning, match=r"does not track batches from loader.epoch"):
             state = loader.state_dict()
-        assert after({**state, "epoch": 0, "batch": 5}, kind, path) == want
+        assert resume_and_take_two({**state, "epoch": 0, "batch": 5}, kind, path) == want
 
 
 @pytest.mark.filterwarnings("error::UserWarning")
-def test_a_state_from_before_the_first_pass_cannot_rewind_a_dataset():
+def test_rolling_stateful_dataset_back_to_start_warns():
     class Counting(IterableDataset):
         given = 0
 

@@ -19,25 +19,25 @@ from test_loader_bad import children
 SIGNALS = signal.SIGTERM, signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2
 
 
-def descendants(pid):
+def descendant_pids(pid):
     found = []
     for file in Path(f"/proc/{pid}/task").glob("*/children"):
         with suppress(OSError):  # the thread may have exited
             found += map(int, file.read_text().split())
-    return found + [other for child in found for other in descendants(child)]
+    return found + [other for child in found for other in descendant_pids(child)]
 
 
 @pytest.fixture
 def preempt(tmp_path):
     """Install signal handlers, and yield a function that signals this process and all its new descendants."""
-    log, before = tmp_path / "handled", set(descendants(os.getpid()))
+    log, before = tmp_path / "handled", set(descendant_pids(os.getpid()))
 
     def handler(*_):
         with log.open("a") as file:
             print(os.getpid(), file=file)
 
     def send():
-        for pid in [*set(descendants(os.getpid())) - before, os.getpid()]:
+        for pid in [*set(descendant_pids(os.getpid())) - before, os.getpid()]:
             for number in SIGNALS:
                 os.kill(pid, number)
 
@@ -49,7 +49,7 @@ def preempt(tmp_path):
 
 
 @pytest.mark.parametrize("kind", ["Loader", "DataLoader"])
-def test_the_loop_goes_on_after_signals(table, preempt, kind):
+def test_iteration_survives_preemption_signals(table, preempt, kind):
     if kind == "Loader":
         loader = Loader(table(100), 2, as_="numpy", transform={"label": int}, num_workers=2)
     else:
@@ -61,7 +61,7 @@ def test_the_loop_goes_on_after_signals(table, preempt, kind):
     assert sum(1 for _ in batches) == 49
 
 
-def test_write_goes_on_after_signals(tmp_path, preempt):
+def test_write_survives_preemption_signals(tmp_path, preempt):
     def rows():
         for number in range(40_000):
             if number == 30_000:  # the Go process must be running, since this many rows don't fit in its pipe
@@ -72,7 +72,7 @@ def test_write_goes_on_after_signals(tmp_path, preempt):
 
 
 def test_workers_and_their_children_can_be_terminated():
-    def statuses(_):
+    def terminate_children(_):
         program = subprocess.Popen(["sleep", "600"])
         program.terminate()
         pid = os.fork()
@@ -82,7 +82,7 @@ def test_workers_and_their_children_can_be_terminated():
         return program.wait(), os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
 
     before = set(multiprocessing.active_children())
-    loader = Loader([0], collate_fn=statuses, as_="numpy", num_workers=1)
+    loader = Loader([0], collate_fn=terminate_children, as_="numpy", num_workers=1)
     assert list(loader) == [(-signal.SIGTERM, -signal.SIGTERM)]
     [worker] = set(multiprocessing.active_children()) - before
     worker.terminate()  # multiprocessing does this at exit
@@ -114,14 +114,14 @@ if __name__ == "__main__":
 """
 
 
-def test_sigterm_with_a_handler_and_without(tmp_path):
+def test_sigterm_ends_job_only_if_no_handler_is_installed(tmp_path):
     (tmp_path / "main.py").write_text(PREEMPTED)
     with subprocess.Popen(
         [sys.executable, tmp_path / "main.py"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0
     ) as python:
         assert python.stdout.readline() == b"started\n"
-        job = descendants(python.pid)
-        [server] = [pid for pid in job if descendants(pid)]
+        job = descendant_pids(python.pid)
+        [server] = [pid for pid in job if descendant_pids(pid)]
         ended = os.pidfd_open(server)
         for pid in [*job, python.pid]:
             os.kill(pid, signal.SIGTERM)
@@ -187,7 +187,7 @@ except TypeError as error:
     ],
     ids=["-c", "stdin", "unguarded", "guarded"],
 )
-def test_forkserver_as_the_default(tmp_path, how, code, want):
+def test_start_method_when_forkserver_is_the_default(tmp_path, how, code, want):
     code = PYTHON_3_14 + code
     (tmp_path / "main.py").write_text(code)
     arguments = {"-c": ["-c", code], "-": ["-"], "file": [tmp_path / "main.py"]}[how]
@@ -195,7 +195,7 @@ def test_forkserver_as_the_default(tmp_path, how, code, want):
     assert printed.split() == ["imported", *want.split()]
 
 
-def test_the_error_of_an_unguarded_script_names_the_guard(tmp_path):
+def test_error_suggests_adding_a_main_guard(tmp_path):
     (tmp_path / "main.py").write_text(PYTHON_3_14 + 'starter(multiprocessing_context="forkserver")')
     errors = subprocess.run([sys.executable, tmp_path / "main.py"], capture_output=True, text=True).stderr
     assert 'guard the training loop with `if __name__ == "__main__":`' in errors.splitlines()[-1]
@@ -224,14 +224,14 @@ SLURM = {"SLURM_STEP_NUM_TASKS": 8, "SLURM_STEP_TASKS_PER_NODE": 8}
         ({}, 12, 96, 12),
     ],
 )
-def test_bound_ranks_get_their_cores(monkeypatch, variables, mine, of_launcher, workers):
+def test_default_num_workers_respects_cpu_affinity(monkeypatch, variables, mine, of_launcher, workers):
     monkeypatch.setattr(os, "sched_getaffinity", lambda pid: set(range(of_launcher if pid else mine)))
     for name, value in {**variables, "GOMAXPROCS": mine}.items():
         monkeypatch.setenv(name, str(value))
     assert Loader([0], as_="numpy", rank=0, world_size=8).num_workers == workers
 
 
-def test_a_script_between_launcher_and_rank_is_no_launcher(monkeypatch):
+def test_wrapper_script_is_not_mistaken_for_the_launcher(monkeypatch):
     with subprocess.Popen(
         ["sh", "-c", "echo; read line"], env={"LOCAL_SIZE": "8"}, stdin=subprocess.PIPE, stdout=subprocess.PIPE
     ) as script:
@@ -242,7 +242,7 @@ def test_a_script_between_launcher_and_rank_is_no_launcher(monkeypatch):
         assert ranks_on_my_cores(8) == 1
 
 
-def test_write_keeps_to_the_usable_cores(tmp_path, monkeypatch):
+def test_write_uses_only_available_cores(tmp_path, monkeypatch):
     """By default, write() starts one worker per core available to Go, which respects container CPU quotas."""
     monkeypatch.setenv("GOMAXPROCS", "3")
     monkeypatch.setattr(os, "cpu_count", lambda: 8)

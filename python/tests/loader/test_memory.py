@@ -19,8 +19,8 @@ from test_loader_bad import left
 pytest.importorskip("torch")
 
 ROWS, BATCH = 128, 4
-IMAGES = BATCH << 16  # size in bytes of the images in one batch
-FLAT = 16  # upper bound on the batches in shared memory, well below the 96 batches of three epochs
+IMAGE_BATCH_BYTES = BATCH << 16  # size in bytes of the images in one batch
+MAX_SHARED_BATCHES = 16  # upper bound on the batches in shared memory, well below the 96 batches of three epochs
 
 
 def row(number):
@@ -49,13 +49,13 @@ def files(tmp_path_factory):
     return path
 
 
-def load(data, **options):
+def make_loader(data, **options):
     if not isinstance(data, Rows):
         options = {"pad": {"boxes": None}, **options}
     return Loader(data, BATCH, **{"as_": "numpy", "num_workers": 1, "prefetch_factor": 2, **options})
 
 
-def shared_files():
+def shared_memory_file_sizes():
     """Return the size in bytes of each shared memory file that this process has open, keyed by inode."""
     sizes = {}
     for link in Path("/proc/self/fd").iterdir():
@@ -68,8 +68,10 @@ def shared_files():
 def shared():
     """Return a function that measures the test's shared memory usage, in units of one image batch."""
     gc.collect()
-    before = shared_files()
-    return lambda: sum(size for inode, size in shared_files().items() if inode not in before) / IMAGES
+    before = shared_memory_file_sizes()
+    return lambda: (
+        sum(size for inode, size in shared_memory_file_sizes().items() if inode not in before) / IMAGE_BATCH_BYTES
+    )
 
 
 def stack(rows):
@@ -77,24 +79,24 @@ def stack(rows):
 
 
 LOADERS = {
-    "numpy": load,
-    "torch": lambda files: load(files, as_="torch", pad={"boxes": -1}),
-    "mix": lambda files: load(shardfeed.mix([files, files], [1, 1], ROWS)),
-    "transform": lambda files: load(files, transform=dict),
-    "collate_rows": lambda files: load(files, pad=None, collate_rows=stack, persistent_workers=False),
-    "map-style": lambda files: load(Rows(), as_="torch"),
+    "numpy": make_loader,
+    "torch": lambda files: make_loader(files, as_="torch", pad={"boxes": -1}),
+    "mix": lambda files: make_loader(shardfeed.mix([files, files], [1, 1], ROWS)),
+    "transform": lambda files: make_loader(files, transform=dict),
+    "collate_rows": lambda files: make_loader(files, pad=None, collate_rows=stack, persistent_workers=False),
+    "map-style": lambda files: make_loader(Rows(), as_="torch"),
     "DataLoader": lambda files: shardfeed.DataLoader(Rows(), BATCH, num_workers=1),
 }
 
 
 @pytest.mark.parametrize("kind", LOADERS)
-def test_labels_keep_no_images(files, shared, kind):
+def test_retaining_labels_does_not_keep_images_alive(files, shared, kind):
     loader, kept = LOADERS[kind](files), []
     for _ in range(3):
         for batch in loader:
             kept.append({name: value for name, value in batch.items() if name not in ("image", "mask")})
             kept[-1]["sources"] = getattr(batch, "sources", None)
-        assert shared() < FLAT
+        assert shared() < MAX_SHARED_BATCHES
     del loader, batch
     gc.collect()
     assert shared() == 0
@@ -103,38 +105,38 @@ def test_labels_keep_no_images(files, shared, kind):
 
 
 @pytest.mark.parametrize("options", [{}, {"transform": dict, "persistent_workers": False}])
-def test_masks_keep_a_few_images(files, shared, options):
-    loader = load(files, **options)
+def test_retaining_masks_keeps_few_images_alive(files, shared, options):
+    loader = make_loader(files, **options)
     kept = [(batch["mask"], batch["label"]) for _ in range(3) for batch in loader]
     # Masks produced by workers stay in shared memory, so subtract their size.
-    own = sum(mask.nbytes for mask, _ in kept) / IMAGES if options else 0
-    assert shared() - own < 1.5 * FLAT
+    own = sum(mask.nbytes for mask, _ in kept) / IMAGE_BATCH_BYTES if options else 0
+    assert shared() - own < 1.5 * MAX_SHARED_BATCHES
     del loader
     assert shared() - own < 8
     assert all((mask.T == label).all() for mask, label in kept)
 
 
 def test_large_columns_are_not_copied(files):
-    for batch in load(files):
+    for batch in make_loader(files):
         assert not batch["image"].flags.owndata and not batch["mask"].flags.owndata and batch["scores"].flags.owndata
     # without large columns, the labels aren't copied either
-    for batch in load(files, columns=["scores", "label"], pad=None):
+    for batch in make_loader(files, columns=["scores", "label"], pad=None):
         assert not batch["label"].flags.owndata
 
 
 @pytest.mark.parametrize("options", [{}, {"transform": dict}])
-def test_a_kept_batch_keeps_no_others(files, shared, options):
-    [batch] = itertools.islice(load(files, prefetch_factor=8, **options), 9, 10)
+def test_retaining_a_batch_does_not_keep_other_batches_alive(files, shared, options):
+    [batch] = itertools.islice(make_loader(files, prefetch_factor=8, **options), 9, 10)
     assert 1 <= shared() < 2
-    assert is_right(batch)
+    assert images_match_labels(batch)
 
 
-def is_right(batch):
+def images_match_labels(batch):
     return bool((batch["image"].T == batch["label"]).all())
 
 
 @contextmanager
-def child(check):
+def check_in_forked_child(check):
     """Fork a child process, and assert that check() returns true in the child when the with block exits."""
     read, write = os.pipe()
     pid = os.fork()
@@ -154,21 +156,21 @@ def child(check):
 
 
 @pytest.mark.parametrize("options", [{}, {"transform": dict}])
-def test_forks_leave_nothing(files, shared, options):
+def test_forking_does_not_leak(files, shared, options):
     """Forking at every step does not leak shared memory or file descriptors.
 
     Each child lives until the next one has started, as can happen when checkpoints are saved in the background.
     """
     before = left()
-    loader, children, held = load(files, **options), [], []
+    loader, children, held = make_loader(files, **options), [], []
     for batch in loader:
         held[:] = [batch]
-        children.append(child(lambda: is_right(held[0])))
+        children.append(check_in_forked_child(lambda: images_match_labels(held[0])))
         children[-1].__enter__()
         if len(children) > 1:
             children.pop(0).__exit__(None, None, None)
     children.pop().__exit__(None, None, None)
-    assert shared() < FLAT
+    assert shared() < MAX_SHARED_BATCHES
     assert left()[1] < before[1] + 20
     held.clear()
     del loader, batch
@@ -176,54 +178,56 @@ def test_forks_leave_nothing(files, shared, options):
 
 
 @pytest.mark.parametrize("options", [{}, {"transform": dict}])
-def test_a_fork_keeps_its_batch_after_the_loader(files, options):
-    batches = iter(load(files, **options))
+def test_batch_in_forked_child_outlives_the_loader(files, options):
+    batches = iter(make_loader(files, **options))
     held = [next(batches)]
-    with child(lambda: is_right(held[0])):
+    with check_in_forked_child(lambda: images_match_labels(held[0])):
         held.clear()
         assert sum(1 for _ in batches) == 31
         del batches
 
 
 @pytest.mark.parametrize("options", [{}, {"transform": dict}])
-def test_workers_keep_the_batch_that_they_inherit(files, options):
-    batches = iter(load(files, **options))
+def test_batch_inherited_by_forked_workers_stays_valid(files, options):
+    batches = iter(make_loader(files, **options))
     held = [next(batches)]
-    other = Loader([0], collate_fn=lambda _: is_right(held[0]), num_workers=1, multiprocessing_context="fork")
+    other = Loader(
+        [0], collate_fn=lambda _: images_match_labels(held[0]), num_workers=1, multiprocessing_context="fork"
+    )
     assert list(other) == [True]
     held.clear()
     assert sum(1 for _ in batches) == 31
     assert list(other) == [True]
 
 
-def test_validation_with_new_workers(files, shared):
-    validation = load(Rows(), sampler=[0], persistent_workers=False)
-    loader = load(files, columns=["image"], pad=None)
+def test_repeated_worker_startup_does_not_grow_memory(files, shared):
+    validation = make_loader(Rows(), sampler=[0], persistent_workers=False)
+    loader = make_loader(files, columns=["image"], pad=None)
     for _ in itertools.islice(loader, 24):
         assert sum(1 for _ in validation) == 1
-    assert shared() < FLAT
+    assert shared() < MAX_SHARED_BATCHES
 
 
-def test_short_passes(files, shared):
-    loader = load(files, columns=["image"], pad=None, prefetch_factor=8)
+def test_abandoned_iterations_do_not_grow_memory(files, shared):
+    loader = make_loader(files, columns=["image"], pad=None, prefetch_factor=8)
     for _ in range(100):
         next(iter(loader))
-    assert shared() < 3 * FLAT  # abandoned iterations may still be prefetching
+    assert shared() < 3 * MAX_SHARED_BATCHES  # abandoned iterations may still be prefetching
 
 
-def test_gvisor(monkeypatch):
+def test_loader_works_without_madvise(monkeypatch):
     """Loading still works if madvise fails, as MADV_REMOVE does under gVisor.
 
     A worker calls madvise to release a block that only the short last batch has used.
     """
     refused = multiprocessing.Value("i", 0)
 
-    class Map(mmap.mmap):
+    class MmapWithoutMadvise(mmap.mmap):
         def madvise(self, *arguments):
             refused.value += 1
             raise OSError(38, "Function not implemented")
 
-    monkeypatch.setattr(mmap, "mmap", Map)
+    monkeypatch.setattr(mmap, "mmap", MmapWithoutMadvise)
     loader = Loader([numpy.ones(4096, "float32")] * 203, 8, as_="numpy", num_workers=1, multiprocessing_context="fork")
     assert [sum(batch.sum() for batch in loader) for _ in range(3)] == [203 * 4096] * 3
     in_worker = refused.value
@@ -231,7 +235,7 @@ def test_gvisor(monkeypatch):
     assert 0 < in_worker < refused.value
 
 
-def test_freeing_a_segment_leaves_the_other_memory_files_alone():
+def test_freeing_a_segment_does_not_affect_other_files():
     """Freeing a segment must not erase the segment at the same offset in another shared memory file.
 
     Two batches of 20 MiB fill a worker's first file, so the first and the third batch both have offset 0.

@@ -99,11 +99,11 @@ def counting_transform(row):
     return row
 
 
-def plain(value):
+def to_builtin(value):
     return value.tolist() if isinstance(value, (numpy.ndarray, numpy.generic)) else value
 
 
-class Run:
+class CaseRunner:
     """Runs one test case, and records in `seen` the dimension values and events that it actually exercised."""
 
     def __init__(self, case, rng, rows, folder, command, server, monkeypatch, seen):
@@ -122,7 +122,7 @@ class Run:
         held = FORMATS[case.format]
         self.names = {column: held.names.get(column, column) for column in held.columns}
 
-    def note(self, *dimensions):
+    def record_coverage(self, *dimensions):
         for dimension in dimensions:
             self.seen[dimension].add(getattr(self.case, dimension))
 
@@ -138,7 +138,7 @@ class Run:
         mode = "ranges" if self.case.place == "http" else "whole"
         return f"http://127.0.0.1:{self.server.server_port}/{mode}/{folder.relative_to(self.server.folder)}/{name}"
 
-    def indexed(self, folder, name):
+    def index_if_needed(self, folder, name):
         """Return the path or URL to open: a newly built index if the test case uses one, or else the data."""
         if self.case.index == "no":
             return self.path_or_url(folder, name)
@@ -166,10 +166,10 @@ class Run:
             elif how == "write in parts":
                 assert sum(shardfeed.write(out, source, part=(part, 3), **options) for part in parts) == len(self.rows)
             else:
-                self.write_with_a_resume(out, source, options)
+                self.interrupt_and_resume_write(out, source, options)
         return out
 
-    def write_with_a_resume(self, out, source, options):
+    def interrupt_and_resume_write(self, out, source, options):
         self.env.setenv("ROWS_LEFT", str(self.rng.randrange(len(self.rows) * 3 // 4, len(self.rows))))
         with pytest.raises(Interrupted):
             shardfeed.write(out, source, transform=counting_transform, resume=True, **options)
@@ -178,15 +178,15 @@ class Run:
         if int(os.environ["ROWS_LEFT"]) > len(self.rows):
             self.seen["events"].add("a write kept rows")
 
-    def compare(self, sample, row):
+    def assert_row_matches(self, sample, row):
         row = {
             **row,
             **{f"json.{key}": value for key, value in row.get("json", {}).items()},
         }  # rows from a tar file keep their JSON fields nested
-        got = {column: plain(row[name]) for column, name in self.names.items()}
+        got = {column: to_builtin(row[name]) for column, name in self.names.items()}
         assert got == {column: self.rows[sample][column] for column in self.names}, f"row {sample}"
 
-    def watch_cache(self):
+    def record_evictions(self):
         # Path.glob fails if a directory is deleted during the scan.
         shards = set(glob.glob(f"{self.cache}/*/0*/shards*/*.arrow"))
         if self.budget and self.cached - shards:
@@ -197,15 +197,15 @@ class Run:
         dataset = shardfeed.Dataset(path, **options)
         assert len(dataset) == len(self.rows)
         samples = self.rng.sample(range(len(dataset)), len(dataset))
-        self.compare(samples[0], dataset[samples[0]])
+        self.assert_row_matches(samples[0], dataset[samples[0]])
         for first in range(0, len(samples), 50):
             some = samples[first : first + 50]
             rows = dataset.__getitems__(some)
             assert len(rows) == len(some)
             for sample, row in zip(some, rows):
-                self.compare(sample, row)
+                self.assert_row_matches(sample, row)
 
-    def lists(self):
+    def ragged_columns(self):
         """Return the names of the variable-length list columns."""
         ragged = FORMATS[self.case.format].ragged if not self.case.rewrite.startswith("write") else ["tokens"]
         return [self.names[column] for column in ragged if column in self.names]
@@ -224,18 +224,18 @@ class Run:
         if case.reading == "rows":
             options.update(collate_rows=list, num_workers=0)
         else:
-            options.update(pad=dict.fromkeys(self.lists(), PAD if case.reading == "padded batches" else None))
+            options.update(pad=dict.fromkeys(self.ragged_columns(), PAD if case.reading == "padded batches" else None))
         loaders = [shardfeed.Loader(path, GLOBAL_BATCH // ranks, rank=rank, **options) for rank in range(ranks)]
         for loader in loaders:
             if state:
                 loader.load_state_dict(state)
         return loaders
 
-    def rows_of(self, batch):
+    def split_into_rows(self, batch):
         if self.case.reading == "rows":
             return batch
         columns = {name: batch[name] for name in self.names.values()}
-        for name in self.lists():
+        for name in self.ragged_columns():
             if self.case.reading == "padded batches":
                 columns[name] = [row[row != PAD] for row in batch[name]]
             else:
@@ -253,14 +253,14 @@ class Run:
             for loader, batch in zip(loaders, batches):
                 if batch is None:
                     continue
-                rows = self.rows_of(batch)
+                rows = self.split_into_rows(batch)
                 assert len(rows) == len(loader.samples)
                 for sample, row in zip(loader.samples, rows):
-                    self.compare(sample, row)
+                    self.assert_row_matches(sample, row)
                 step += loader.samples[: len(rows) - loader.padded]
             steps.append(sorted(step))
             if self.budget:
-                self.watch_cache()
+                self.record_evictions()
         return steps
 
     def read_epoch(self, path, options):
@@ -281,7 +281,7 @@ class Run:
                 samples, GLOBAL_BATCH, order=case.order, seed=self.order_seed, collate_fn=sorted, num_workers=0
             )
             assert steps == list(alone)
-        self.note("ranks", "order", "tail", "resume")
+        self.record_coverage("ranks", "order", "tail", "resume")
 
     def read(self, path, options):
         self.cached = set()
@@ -290,7 +290,7 @@ class Run:
         else:
             self.read_epoch(path, options)
 
-    def within_budget(self, step, *args):
+    def retry_with_larger_cache(self, step, *args):
         """Call step(*args), and retry with a larger cache size limit whenever the cache is too small."""
         while True:
             self.env.setenv("SHARDFEED_CACHE_SIZE", str(self.budget or ""))
@@ -316,27 +316,29 @@ class Run:
         gets = self.server.gets
         if case.columns == "some":
             self.names = dict(self.rng.sample(sorted(self.names.items()), 2))
-        path = self.indexed(shutil.copytree(folder, self.folder / "data", copy_function=os.link), name)
+        path = self.index_if_needed(shutil.copytree(folder, self.folder / "data", copy_function=os.link), name)
         if case.rewrite != "no":
-            path = self.indexed(self.within_budget(self.rewrite, path), "" if case.place == "local" else "index.json")
+            path = self.index_if_needed(
+                self.retry_with_larger_cache(self.rewrite, path), "" if case.place == "local" else "index.json"
+            )
         options = {"columns": list(self.names.values())} if case.columns == "some" else {}
         if case.cache != "cold":
-            self.within_budget(self.read, path, options)
+            self.retry_with_larger_cache(self.read, path, options)
         if case.cache == "damaged":
             self.damage_cache()
         with warnings.catch_warnings(record=True) as warned:
             warnings.simplefilter("always")
-            self.within_budget(self.read, path, options)
+            self.retry_with_larger_cache(self.read, path, options)
         if any("contains corrupt files" in str(warning.message) for warning in warned):
             assert case.cache == "damaged"
             self.seen["events"].add("a repair")
         assert (self.server.gets > gets) == (case.place != "local")
-        self.note("format", "rewrite", "place", "index", "budget", "cache", "columns", "reading")
+        self.record_coverage("format", "rewrite", "place", "index", "budget", "cache", "columns", "reading")
 
 
 @pytest.mark.filterwarnings("ignore")  # small or corrupt caches cause warnings
 @pytest.mark.parametrize("seed", seeds("SHARDFEED_TEST_METAMORPHIC", "1:2"))
-def test_same_rows(seed, tmp_path, command, server, monkeypatch):
+def test_rows_are_independent_of_storage_and_read_options(seed, tmp_path, command, server, monkeypatch):
     rng = random.Random(seed)
     files = random_files(rng)
     rows = list(itertools.chain(*files))
@@ -348,7 +350,7 @@ def test_same_rows(seed, tmp_path, command, server, monkeypatch):
     for number, case in enumerate(random_cases(rng)):
         folder = tmp_path / f"case-{number}"
         try:
-            run = Run(case, random.Random(f"{seed} {number}"), rows, folder, command, server, monkeypatch, seen)
+            run = CaseRunner(case, random.Random(f"{seed} {number}"), rows, folder, command, server, monkeypatch, seen)
             run.run(tmp_path / case.format, names[case.format])
         except Exception as error:
             raise AssertionError(f"seed {seed}, case {number} in {folder}: {vars(case)}") from error

@@ -18,30 +18,30 @@ def photos(tmp_path_factory):
     return folder
 
 
-def pixels(data, **options):
+def load_pixels(data, **options):
     return np.asarray(next(iter(Loader(data, 16, shuffle=False, as_="numpy", num_workers=0, **options)))["image"])
 
 
 @pytest.mark.parametrize("own", [SHORTHAND, {"images": AUGMENT}, {"images": {"image": AUGMENT}}])
-def test_center_crops(photos, own):
-    data, center = Dataset(photos, **own), pixels(photos, image_size=8)
+def test_center_crop_overrides_dataset_augmentation(photos, own):
+    data, center = Dataset(photos, **own), load_pixels(photos, image_size=8)
     off = {"image_crop": "center", "image_flip": False}
-    assert not np.array_equal(pixels(data), center)
-    assert np.array_equal(pixels(data, **off), center)
-    assert np.array_equal(pixels(concat([data.select(range(16))]), **off), center)
-    assert np.array_equal(pixels(Dataset(data, **off)), center)
-    assert np.array_equal(pixels(data, images=Images(8)), center)
-    assert not np.array_equal(pixels(data, image_flip=False), center)
+    assert not np.array_equal(load_pixels(data), center)
+    assert np.array_equal(load_pixels(data, **off), center)
+    assert np.array_equal(load_pixels(concat([data.select(range(16))]), **off), center)
+    assert np.array_equal(load_pixels(Dataset(data, **off)), center)
+    assert np.array_equal(load_pixels(data, images=Images(8)), center)
+    assert not np.array_equal(load_pixels(data, image_flip=False), center)
 
 
-def test_sizes(photos):
+def test_overriding_image_size(photos):
     data = Dataset(photos, image_size=8)
-    assert pixels(data, image_size=None).shape == (16, 8, 8, 3)
-    assert pixels(Dataset(data, image_size=None)).shape == (16, 20, 30, 3)
-    assert pixels(Dataset(photos, images=AUGMENT), image_size=4).shape == (16, 4, 4, 3)
+    assert load_pixels(data, image_size=None).shape == (16, 8, 8, 3)
+    assert load_pixels(Dataset(data, image_size=None)).shape == (16, 20, 30, 3)
+    assert load_pixels(Dataset(photos, images=AUGMENT), image_size=4).shape == (16, 4, 4, 3)
 
 
-def test_skip_bad_and_documents(tmp_path):
+def test_loader_can_turn_off_skip_bad_and_documents(tmp_path):
     (tmp_path / "a.jsonl").write_text('{"x": 1}\n{broken\n{"x": 2}\n')
     data = Dataset(tmp_path / "a.jsonl", skip_bad=1)
     assert len(Loader(data, as_="numpy")) == 2
@@ -53,7 +53,7 @@ def test_skip_bad_and_documents(tmp_path):
     assert len(Loader(data, documents=False, as_="numpy")) == 2
 
 
-def test_defaults_suit_any_data(photos):
+def test_explicit_default_options_are_accepted(photos):
     defaults = {"image_crop": "center", "image_flip": False, "skip_bad": 0, "documents": False, "columns": None}
     assert len(Loader(range(4), as_="numpy", **defaults)) == 4
-    assert np.array_equal(pixels(photos, images=AUGMENT, **defaults), pixels(photos, images=AUGMENT))
+    assert np.array_equal(load_pixels(photos, images=AUGMENT, **defaults), load_pixels(photos, images=AUGMENT))

@@ -34,7 +34,7 @@ SOURCES = {
 
 @pytest.mark.parametrize("transform", [None, dict])
 @pytest.mark.parametrize("name", SOURCES)
-def test_lengths(path, name, transform):
+def test_padded_length_is_rounded_up_to_multiple(path, name, transform):
     size = 1 if "buckets" in name else 2
     loader = Loader(SOURCES[name](path), size, pad=PAD, pad_multiple=8, transform=transform, as_="numpy", num_workers=0)
     seen = 0
@@ -51,7 +51,7 @@ def test_lengths(path, name, transform):
 
 
 @pytest.mark.parametrize("transform", [None, dict])
-def test_one_length_from_the_options_of_a_dataset(path, transform):
+def test_pad_multiple_with_max_length_gives_fixed_shape(path, transform):
     data = Dataset(path, pad=PAD, pad_multiple=16, max_length=16)
     assert data[2] == ROWS[2]
     assert data.column("n").tolist() == list(range(1, 31))
@@ -60,14 +60,14 @@ def test_one_length_from_the_options_of_a_dataset(path, transform):
     }
 
 
-def test_the_state_stays(path):
+def test_pad_multiple_does_not_affect_state_dict(path):
     assert (
         Loader(path, 2, pad=PAD, pad_multiple=8, as_="numpy").state_dict()
         == Loader(path, 2, pad=PAD, as_="numpy").state_dict()
     )
 
 
-def test_errors(path):
+def test_invalid_pad_multiple_raises(path):
     for data, options in itertools.product([path, ROWS], [{}, {"pad": {"input_ids": None}}, {"collate_rows": list}]):
         with pytest.raises(ValueError, match="pad_multiple (requires .* padded column|cannot be combined)"):
             Loader(data, 2, pad_multiple=8, as_="numpy", **options)

@@ -20,21 +20,21 @@ def setenv(monkeypatch):
     return setenv
 
 
-def rows(loader):
+def read_batches(loader):
     return [numbers(batch) for batch in loader]
 
 
-def share(data, epoch=0):
-    return rows(make(data, 5, rank=1, world_size=2).epoch(epoch))
+def expected_batches_of_rank_1(data, epoch=0):
+    return read_batches(make(data, 5, rank=1, world_size=2).epoch(epoch))
 
 
-def test_rank_comes_late(table, setenv):
+def test_rank_set_after_construction_is_detected(table, setenv):
     loader, other = make(table(100), 5), make(table(100), 5)
-    assert len(rows(loader)) == 20
+    assert len(read_batches(loader)) == 20
     process = loader._feed.process
     setenv(RANK=1, WORLD_SIZE=2)
     assert loader.state_dict()["global_batch"] == 10
-    assert rows(loader) == rows(other.epoch(1)) == share(table(100), 1)
+    assert read_batches(loader) == read_batches(other.epoch(1)) == expected_batches_of_rank_1(table(100), 1)
     assert process.poll() is not None
 
 
@@ -43,69 +43,69 @@ def test_changed_length_warns_once(table, setenv):
     assert len(loader) == 20
     setenv(RANK=1, WORLD_SIZE=2)
     with pytest.warns(UserWarning, match="changed from 20 to 10"):
-        assert len(rows(loader)) == 10
+        assert len(read_batches(loader)) == 10
     assert len(loader) == 10
 
 
-def test_pass_keeps_its_rank(table, setenv):
+def test_rank_does_not_change_during_iteration(table, setenv):
     loader = make(table(100), 5)
     batches = iter(loader)
     first = numbers(next(batches))
     setenv(RANK=1, WORLD_SIZE=2)
     assert len(loader) == 10
     assert loader.state_dict()["global_batch"] == 5
-    assert [first, *rows(batches)] == rows(make(table(100), 5, world_size=1))
-    assert rows(loader) == share(table(100), 1)
+    assert [first, *read_batches(batches)] == read_batches(make(table(100), 5, world_size=1))
+    assert read_batches(loader) == expected_batches_of_rank_1(table(100), 1)
 
 
-def test_arguments_win(table, setenv):
-    want = share(table(100))
+def test_rank_arguments_override_environment(table, setenv):
+    want = expected_batches_of_rank_1(table(100))
     loader = make(table(100), 5, rank=1, world_size=2)
     setenv(RANK=2, WORLD_SIZE=4, OMPI_COMM_WORLD_SIZE=4)
-    assert rows(pickle.loads(pickle.dumps(loader))) == rows(loader) == want
+    assert read_batches(pickle.loads(pickle.dumps(loader))) == read_batches(loader) == want
 
 
-def test_state_is_checked_when_the_pass_starts(table, setenv):
+def test_state_is_validated_when_iteration_starts(table, setenv):
     state = {**make(table(100), 10).state_dict(), "epoch": 3, "batch": 4}
     loader = make(table(100), 5)
     loader.load_state_dict(state)
     loader = pickle.loads(pickle.dumps(loader))
     setenv(RANK=1, WORLD_SIZE=3)
     with pytest.raises(ValueError, match="position 40 .* new global batch size 15"):
-        rows(loader)
+        read_batches(loader)
     assert loader.state_dict() == state
     setenv(WORLD_SIZE=2)
-    assert rows(loader) == share(table(100), 3)[4:]
+    assert read_batches(loader) == expected_batches_of_rank_1(table(100), 3)[4:]
 
 
 @pytest.mark.parametrize("clone", [copy.copy, copy.deepcopy, lambda loader: pickle.loads(pickle.dumps(loader))])
-def test_copy_has_the_position(table, clone):
+def test_copied_loader_keeps_its_position(table, clone):
     loader = make(table(100), 5)
     loader.set_epoch(2)
     batches = iter(loader)
     next(batches)
     again = clone(clone(loader))
     assert again.state_dict() == loader.state_dict()
-    assert rows(again) == rows(batches) == rows(loader.epoch(2, 1))
-    assert rows(again) == rows(loader)
+    assert read_batches(again) == read_batches(batches) == read_batches(loader.epoch(2, 1))
+    assert read_batches(again) == read_batches(loader)
 
 
-def test_look_at_a_batch_before_spawning(table, setenv):
+def test_peeking_before_spawn_warns_and_restarts_epoch(table, setenv):
     loader = make(table(100), 5)
     next(iter(loader))
     loader = pickle.loads(pickle.dumps(loader))
     setenv(RANK=1, WORLD_SIZE=2)
     with pytest.warns(UserWarning, match="will restart epoch 0"):
-        assert rows(loader) == share(table(100))
+        assert read_batches(loader) == expected_batches_of_rank_1(table(100))
 
 
-def test_copy_refuses_other_data(table, tmp_path):
+def test_unpickled_loader_raises_if_data_changed(table, tmp_path):
     (tmp_path / "data").symlink_to(table(100))
     saved = pickle.dumps(make(tmp_path / "data"))
     (tmp_path / "data").unlink()
     (tmp_path / "data").symlink_to(table(10))
     with pytest.raises(ValueError, match="does not match the current run"):
-        rows(pickle.loads(saved))
+        read_batches(pickle.loads(saved))
 
 
 def test_relative_path_survives_chdir(table, setenv, monkeypatch, tmp_path):
@@ -113,7 +113,7 @@ def test_relative_path_survives_chdir(table, setenv, monkeypatch, tmp_path):
     loader = make("../data", 5)
     monkeypatch.chdir(tmp_path)
     setenv(RANK=1, WORLD_SIZE=2)
-    assert rows(loader) == share(table(100))
+    assert read_batches(loader) == expected_batches_of_rank_1(table(100))
 
 
 @pytest.mark.parametrize(
@@ -129,12 +129,12 @@ def test_relative_path_survives_chdir(table, setenv, monkeypatch, tmp_path):
         (dict(PMI_SIZE=2, RANK=0, WORLD_SIZE=1), False),
     ],
 )
-def test_launcher_without_a_group(table, setenv, variables, warns):
+def test_warns_under_slurm_or_mpi_without_process_group(table, setenv, variables, warns):
     setenv(**variables)
     loader = make(table(100), 5)
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always", UserWarning)
-        assert len(rows(loader)) == 20
+        assert len(read_batches(loader)) == 20
     assert sum("each process will read the whole dataset" in str(warning.message) for warning in caught) == warns
 
 
@@ -151,12 +151,12 @@ def test_launcher_without_a_group(table, setenv, variables, warns):
         (dict(LOCAL_WORLD_SIZE=""), 1),
     ],
 )
-def test_local_ranks(table, setenv, variables, want):
+def test_local_world_size_is_read_from_environment(table, setenv, variables, want):
     setenv(**variables)
     assert make(table(100))._reader.request["LocalRanks"] == want
 
 
-def test_global_batch_may_change(table):
+def test_resume_with_different_global_batch_size(table):
     first = make(table(100), 10)
     seen = [row for _, batch in zip(range(3), first) for row in numbers(batch)]
     for rank in range(3):

@@ -6,7 +6,7 @@ from stream_data import load
 
 
 @pytest.mark.parametrize("accumulation, product", [(1, ""), (2, r" \* accumulation")])
-def test_another_global_batch_is_explained(accumulation, product):
+def test_mismatch_error_defines_global_batch_size(accumulation, product):
     with load(range(100), 4) as first, load(range(100), 5, accumulation=accumulation) as second:
         next(iter(first))
         with pytest.raises(
@@ -16,7 +16,7 @@ def test_another_global_batch_is_explained(accumulation, product):
             second.load_state_dict(first.state_dict())
 
 
-def test_the_words_of_an_order_get_no_explanation():
+def test_order_mismatch_error_has_no_batch_size_hint():
     """The hint about batch sizes is not added just because an order's name contains "global batch"."""
     with (
         load(range(100), 4) as loader,

@@ -20,18 +20,18 @@ from test_loader_bad import children, in_child, left
 from test_timeout import store  # noqa: F401
 
 
-def put(folder, number):
+def write_npy(folder, number):
     folder.mkdir(exist_ok=True)
     numpy.save(folder / "x.npy", numpy.arange(5) + 5 * number)
     return folder / "x.npy"
 
 
-def first(data):
+def first_value(data):
     [value] = data[0].values()
     return value
 
 
-def eventually(condition):
+def wait_until(condition):
     """Poll until condition() is true, and fail after two minutes."""
     deadline = time.monotonic() + 120
     while not condition():
@@ -39,14 +39,14 @@ def eventually(condition):
         select.select([], [], [], 0.01)
 
 
-def test_a_hundred_datasets(table):
+def test_many_datasets_share_one_reader_process(table):
     path = table(100)
     before = left()
     with ThreadPoolExecutor(4) as threads:
         sets = list(threads.map(lambda number: Dataset(path, columns=["label"]), range(50)))
         sets += list(threads.map(lambda data, number: data.select([number]), sets, range(50)))
         sets += pickle.loads(pickle.dumps(sets[97:]))
-        assert list(threads.map(first, sets * 3)) == ([0] * 50 + [*range(50), 47, 48, 49]) * 3
+        assert list(threads.map(first_value, sets * 3)) == ([0] * 50 + [*range(50), 47, 48, 49]) * 3
     assert len(mix(sets[:100], [1] * 100)) == 5050
     assert len({data._feed.process.pid for data in sets}) == 1
     assert left()[1] <= before[1] + 5  # a socket for each thread, and one for messages
@@ -55,10 +55,10 @@ def test_a_hundred_datasets(table):
     assert left() == before and not os.path.exists(f"/proc/{pid}")
 
 
-def test_a_dropped_dataset_closes_its_files(table, tmp_path):
-    other = Dataset(put(tmp_path, 1))
+def test_deleted_dataset_closes_its_files(table, tmp_path):
+    other = Dataset(write_npy(tmp_path, 1))
     process = Path(f"/proc/{other._feed.process.pid}")
-    assert first(other) == 5
+    assert first_value(other) == 5
     descriptors = len(os.listdir(process / "fd"))
     for _ in range(20):
         data = Dataset(table(10))
@@ -67,20 +67,20 @@ def test_a_dropped_dataset_closes_its_files(table, tmp_path):
             Dataset(tmp_path / "nothing")
     assert table(10) in (process / "maps").read_text()
     del data
-    eventually(lambda: table(10) not in (process / "maps").read_text())
-    eventually(lambda: len(os.listdir(process / "fd")) <= descriptors + 2)
-    assert first(other) == 5
+    wait_until(lambda: table(10) not in (process / "maps").read_text())
+    wait_until(lambda: len(os.listdir(process / "fd")) <= descriptors + 2)
+    assert first_value(other) == 5
 
 
-def test_each_dataset_has_its_folder_and_environment(tmp_path, monkeypatch):
+def test_dataset_uses_cwd_and_environment_at_creation(tmp_path, monkeypatch):
     sets = []
     for number in range(2):
-        monkeypatch.chdir(put(tmp_path / str(number), number).parent)
+        monkeypatch.chdir(write_npy(tmp_path / str(number), number).parent)
         sets.append(Dataset("x.npy"))
     shutil.rmtree(tmp_path / "1")
-    monkeypatch.chdir(put(tmp_path / "1", 2).parent)
+    monkeypatch.chdir(write_npy(tmp_path / "1", 2).parent)
     sets.append(Dataset("x.npy"))
-    assert list(map(first, sets)) == [0, 5, 10]
+    assert list(map(first_value, sets)) == [0, 5, 10]
     Path("a.jsonl").write_text('{"x": 1}')
     for name in "ab":
         monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path / name))
@@ -88,7 +88,7 @@ def test_each_dataset_has_its_folder_and_environment(tmp_path, monkeypatch):
         assert any((tmp_path / name).rglob("*.arrow"))
 
 
-def test_the_process_dies(table, tmp_path):
+def test_killed_reader_process_is_restarted(table, tmp_path):
     (tmp_path / "a.jsonl").write_text('{"x": [1, 2]}')
     sets = [Dataset(table(10)), Dataset(tmp_path / "a.jsonl").bucket(4)]
     rows = [repr(data[0]) for data in sets]
@@ -100,24 +100,24 @@ def test_the_process_dies(table, tmp_path):
     assert len({data._feed.process.pid for data in sets}) == 1
 
 
-def test_forks(tmp_path):
-    sets = [Dataset(put(tmp_path / str(number), number)) for number in range(3)]
-    assert first(sets[0]) == 0
+def test_datasets_are_readable_in_forked_child(tmp_path):
+    sets = [Dataset(write_npy(tmp_path / str(number), number)) for number in range(3)]
+    assert first_value(sets[0]) == 0
 
     def read_and_drop():
-        values = list(map(first, sets))
+        values = list(map(first_value, sets))
         sets.clear()
         return values, children()
 
     assert in_child(read_and_drop) == "([0, 5, 10], [])"
     table = sets[1]._feed
-    assert first(sets[1]) == 5 and sets[1]._feed is table  # the child did not close the parent's dataset
+    assert first_value(sets[1]) == 5 and sets[1]._feed is table  # the child did not close the parent's dataset
     table.close()  # simulate the parent deleting the Dataset after the fork
-    assert in_child(lambda: (list(map(first, sets)), len(children()))) == "([0, 5, 10], 1)"
+    assert in_child(lambda: (list(map(first_value, sets)), len(children()))) == "([0, 5, 10], 1)"
 
 
-def test_an_interrupted_opening_ends_alone(tmp_path, store):  # noqa: F811
-    data = Dataset(put(tmp_path / "local", 1))
+def test_interrupted_open_does_not_affect_other_datasets(tmp_path, store):  # noqa: F811
+    data = Dataset(write_npy(tmp_path / "local", 1))
     table = data._feed
 
     def interrupt(request):
@@ -131,10 +131,10 @@ def test_an_interrupted_opening_ends_alone(tmp_path, store):  # noqa: F811
         Dataset(store.url + "/0.parquet")
     signal.signal(signal.SIGINT, handler)
     assert hung_up.wait(25)  # shorter than the request's timeout
-    assert first(data) == 5 and data._feed is table
+    assert first_value(data) == 5 and data._feed is table
 
 
-def test_it_ends_with_python_though_a_fork_lives(table):
+def test_reader_exits_with_parent_even_if_a_fork_survives(table):
     program = (
         "import os, sys, shardfeed\ndata = shardfeed.Dataset(sys.argv[1])\n"
         "if os.fork(): print(data._feed.process.pid, flush=True)\nsys.stdin.read()"

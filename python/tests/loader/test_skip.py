@@ -20,7 +20,7 @@ def make(request, tmp_path):
     return lambda: load(data, 2, accumulation=2)
 
 
-def test_skip_after_a_load(make):
+def test_skip_after_load_state_dict(make):
     want, first = take(make(), 32), make()
     take(first, 3)
     for skipped in 1, 7, 24:
@@ -32,7 +32,7 @@ def test_skip_after_a_load(make):
         assert take(second, 5) == take(third, 5) == want[3 + skipped :][:5]
 
 
-def test_skip_in_a_loop(make):
+def test_skip_during_iteration(make):
     want, loader, seen = take(make(), 30), make(), []
     while len(seen) < 12:
         for batch in loader:
@@ -43,7 +43,7 @@ def test_skip_in_a_loop(make):
     assert seen == want[:2] + want[5:7] + want[10:12] + want[24:]
 
 
-def test_skipped_rows_are_not_consumed(tmp_path):
+def test_skipped_rows_are_not_counted_as_consumed(tmp_path):
     write_files(tmp_path)
     loader = load(mix({"web": Stream(tmp_path)}, [1]), 2, accumulation=2)
     batches = iter(loader)
@@ -53,7 +53,7 @@ def test_skipped_rows_are_not_consumed(tmp_path):
     assert consumed([loader.state_dict()])["web"]["rows"] == 6
 
 
-def test_look_at_a_step(make):
+def test_inspecting_a_batch_does_not_change_state(make):
     want, first, second = take(make(), 9), make(), make()
     take(first, 4)
     second.load_state_dict(state := first.state_dict())
@@ -63,7 +63,7 @@ def test_look_at_a_step(make):
     assert take(second, 2) == want[4:6]
 
 
-def test_set_epoch_behind_a_skip_warns():
+def test_set_epoch_to_a_skipped_epoch_warns():
     loader = load(range(8), 2)
     loader.skip(5)
     loader.set_epoch(0)
@@ -71,7 +71,7 @@ def test_set_epoch_behind_a_skip_warns():
         next(iter(loader))
 
 
-def test_own_sampler():
+def test_skip_with_custom_sampler():
     loader = load(range(8), 2, sampler=range(8))
     with pytest.raises(ValueError, match="has only 4 batches left in epoch 0"):
         loader.skip(5)

@@ -19,7 +19,7 @@ parquet = pytest.importorskip("pyarrow.parquet")
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the simulated outages cause warnings
 
 
-class Faulty(Files):
+class FaultInjectingHandler(Files):
     """A file handler that first calls server.fault(request), and serves the file only if that returns false."""
 
     def do_HEAD(self):
@@ -31,7 +31,7 @@ def store(tmp_path, monkeypatch):
     monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path / "cache"))
     for number in range(2):
         parquet.write_table(pyarrow.table({"x": [number] * 8}), tmp_path / f"{number}.parquet")
-    with Server(("127.0.0.1", 0), Faulty) as server:
+    with Server(("127.0.0.1", 0), FaultInjectingHandler) as server:
         server.folder = tmp_path
         server.fault = lambda request: False
         server.url = f"http://127.0.0.1:{server.server_port}/ranges"
@@ -50,12 +50,12 @@ def index(store, command, tmp_path):
     return tmp_path / "a.index"
 
 
-def outage(request):
+def respond_unavailable(request):
     request.send_error(503)
     return True
 
 
-def times_out(load, *texts):
+def assert_times_out(load, *texts):
     """Assert that loading times out with an error message that contains all of `texts`.
 
     Retry with longer timeouts, because a slow machine may time out before it reaches the blocking operation.
@@ -68,29 +68,29 @@ def times_out(load, *texts):
     pytest.fail(f"expected the error to contain all of {texts}, but got: {caught.value}")
 
 
-def test_opening(store):
+def test_loader_open_times_out_during_outage(store):
     before = left()[0]
-    store.fault = outage
-    times_out(partial(Loader, store.url + "/0.parquet"), "opening the dataset", "0.parquet", "503")
+    store.fault = respond_unavailable
+    assert_times_out(partial(Loader, store.url + "/0.parquet"), "opening the dataset", "0.parquet", "503")
     assert left()[0] == before
 
 
 @pytest.mark.parametrize("options", [{}, {"transform": dict, "num_workers": 1}, {"transform": dict, "num_workers": 0}])
-def test_reading(store, index, options):
+def test_loader_read_times_out_during_outage(store, index, options):
     def load(**more):
         store.fault = lambda request: False
         loader = Loader(index, **options, **more)
-        store.fault = outage
+        store.fault = respond_unavailable
         return loader
 
     # With workers, the timeout occurs while waiting for a worker's batch, so the error doesn't say "reading files".
     activity = "waiting for" if options.get("num_workers") else "reading files"
-    times_out(load, activity, ".parquet", "503")
+    assert_times_out(load, activity, ".parquet", "503")
 
 
 @pytest.mark.parametrize("make", [Dataset, lambda url, timeout: mix({"a": url, "b": url}, [1, 1], timeout=timeout)])
-def test_opening_a_dataset(store, make):
-    store.fault = outage
+def test_dataset_open_times_out_during_outage(store, make):
+    store.fault = respond_unavailable
     with pytest.raises(
         RuntimeError,
         match="The Dataset timed out after 0.2 seconds while opening the dataset. It was waiting for .*0.parquet",
@@ -100,17 +100,17 @@ def test_opening_a_dataset(store, make):
     assert make(store.url + "/0.parquet", timeout=60)[0] == {"x": 0}
 
 
-def test_reading_a_dataset(store, index):
+def test_dataset_read_times_out_during_outage(store, index):
     def load(as_, timeout):
         store.fault = lambda request: False
         data = Dataset(index, timeout=timeout).select([0])
-        store.fault = outage
+        store.fault = respond_unavailable
         return data[0]
 
-    times_out(load, "The Dataset", "reading files", ".parquet", "503")
+    assert_times_out(load, "The Dataset", "reading files", ".parquet", "503")
 
 
-def test_a_timeout_is_inherited(store, tmp_path, monkeypatch):
+def test_derived_datasets_and_loaders_inherit_timeout(store, tmp_path, monkeypatch):
     path = tmp_path / "0.parquet"
     data = Dataset(path, timeout=400)
     requests, call = [], Calls.call
@@ -134,7 +134,7 @@ def test_a_timeout_is_inherited(store, tmp_path, monkeypatch):
         Dataset(path, timeout=-1)
 
 
-def test_a_stopped_process_is_named(store, index):
+def test_timeout_error_identifies_suspended_process(store, index):
     asked = threading.Semaphore(0)
 
     def stop(request):
@@ -147,11 +147,11 @@ def test_a_stopped_process_is_named(store, index):
     store.fault = stop
     first._feed.start(0, 0, 1)
     assert asked.acquire(timeout=60)
-    times_out(partial(Loader, index, 16, shuffle=False), f"{pid}", "stopped")
+    assert_times_out(partial(Loader, index, 16, shuffle=False), f"{pid}", "stopped")
 
 
 @pytest.mark.parametrize("timeout, seconds", [(0, None), (60, 300), (3600, 3600)])
-def test_go_outlasts_an_outage_of_the_timeout(monkeypatch, timeout, seconds):
+def test_timeout_is_passed_to_reader_process(monkeypatch, timeout, seconds):
     """The Loader passes its timeout to the reader process as the I/O timeout, raised to at least 300 s.
 
     The Go tests check that the reader process keeps retrying for that long.
@@ -162,22 +162,22 @@ def test_go_outlasts_an_outage_of_the_timeout(monkeypatch, timeout, seconds):
     assert requests[0].get("Timeout") == (seconds and seconds * 10**9)
 
 
-def test_opening_names_a_store_that_never_answers(store):
+def test_open_times_out_if_server_never_responds(store):
     over = threading.Event()
     store.fault = lambda request: over.wait(60)
     try:
-        times_out(partial(Loader, store.url + "/0.parquet"), "opening the dataset", "0.parquet")
+        assert_times_out(partial(Loader, store.url + "/0.parquet"), "opening the dataset", "0.parquet")
     finally:
         over.set()
 
 
-def test_a_stored_listing_ends_the_wait_for_a_store(store):
+def test_cached_listing_is_used_during_outage(store):
     Loader(store.url + "/0.parquet", as_="numpy")
-    store.fault = outage
+    store.fault = respond_unavailable
     assert len(Loader(store.url + "/0.parquet", 1, as_="numpy", timeout=0.001)) == 8
 
 
-def test_work_is_no_wait(store, tmp_path):
+def test_computation_does_not_count_toward_timeout(store, tmp_path):
     """Opening and resuming a local dataset succeed with a 1 µs timeout, because only waiting counts."""
     data = Dataset(tmp_path / "0.parquet").split(0.5)[0]
     state = Loader(data, 1, as_="numpy").state_dict()
@@ -189,7 +189,7 @@ def test_work_is_no_wait(store, tmp_path):
 @pytest.mark.parametrize(
     "status, text", [(403, "cannot access the files"), (404, "no other file of the dataset was found either")]
 )
-def test_an_uploaded_index_names_the_likely_url_of_its_files(store, command, tmp_path, status, text):
+def test_error_for_uploaded_index_shows_expected_data_url(store, command, tmp_path, status, text):
     (tmp_path / "data").mkdir()
     for name in "0.parquet", "1.parquet":
         (tmp_path / name).rename(tmp_path / "data" / name)
@@ -203,7 +203,7 @@ def test_an_uploaded_index_names_the_likely_url_of_its_files(store, command, tmp
     assert ("next to its data files" in str(caught.value)) == (status == 404)
 
 
-def test_close_returns_if_the_process_outlives_its_kill(tmp_path, monkeypatch):
+def test_close_does_not_hang_on_unkillable_process(tmp_path, monkeypatch):
     """close() returns even if the reader process survives SIGKILL, as it does on a hung mount."""
     (tmp_path / "a.csv").write_text("x\n1\n")
     loader, survivors = Loader(tmp_path / "a.csv", as_="numpy"), []

@@ -20,7 +20,7 @@ def make_parquet_dataset(path, **columns):
     return Dataset(path)
 
 
-def epochs(data, **options):
+def read_two_epochs(data, **options):
     loader = Loader(data, 2, as_="numpy", **options)
     return [batch for _ in range(2) for batch in loader]
 
@@ -29,65 +29,65 @@ DOCUMENTS = [list(range(100 * i + 1, 100 * i + 5 + i * 5 % 17)) for i in range(4
 PROMPT = [[int(token % 100 > 3) for token in document] for document in DOCUMENTS]
 
 
-def counted(batches):
+def tokens_in_loss(batches):
     """Return the set of tokens that contribute to the loss, that is, all labels other than -100."""
     return {int(label) for batch in batches for label in batch["labels"].ravel() if label != -100}
 
 
 @pytest.mark.parametrize("name", ["completion_mask", "assistant_masks", "loss_mask"])
-def test_a_mask_that_the_labels_lack(tmp_path, name):
+def test_unused_mask_column_warns(tmp_path, name):
     data = make_parquet_dataset(tmp_path / "a.parquet", input_ids=DOCUMENTS, **{name: PROMPT})
     with warns_once(f'set loss_mask to "{name}"'):
-        assert 2 in counted(epochs(mix([data, data], [1, 1]).pack(32)))
+        assert 2 in tokens_in_loss(read_two_epochs(mix([data, data], [1, 1]).pack(32)))
 
 
 @pytest.mark.parametrize("kind", [pa.int8(), pa.bool_(), pa.uint8(), pa.float32()])
 @pytest.mark.parametrize("length, strategy", [(32, "best_fit"), (7, "best_fit"), (7, "concat")])
-def test_loss_mask(tmp_path, kind, length, strategy):
+def test_masked_tokens_are_excluded_from_labels(tmp_path, kind, length, strategy):
     data = make_parquet_dataset(
         tmp_path / "a.parquet", input_ids=DOCUMENTS, answer=pa.array(PROMPT).cast(pa.list_(kind))
     )
     with warns_once("split a document") if length == 7 else does_not_warn():
-        plain = epochs(data.pack(length, strategy=strategy))
+        plain = read_two_epochs(data.pack(length, strategy=strategy))
         masked = data.pack(length, strategy=strategy, loss_mask="answer")
         for options in {}, {"transform": dict, "num_workers": 0}:
-            for got, whole in zip(epochs(masked, **options), plain, strict=True):
+            for got, whole in zip(read_two_epochs(masked, **options), plain, strict=True):
                 assert np.array_equal(got["labels"], np.where(whole["input_ids"] % 100 > 3, whole["labels"], -100))
                 assert np.array_equal(got["input_ids"], whole["input_ids"]) and np.array_equal(
                     got["answer"], whole["answer"]
                 )
 
 
-def test_loss_mask_of_one_source(tmp_path):
+def test_loss_mask_applies_only_to_its_source(tmp_path):
     chat = make_parquet_dataset(tmp_path / "chat.parquet", input_ids=DOCUMENTS[:20], completion_mask=PROMPT[:20])
     web = make_parquet_dataset(tmp_path / "web.parquet", input_ids=DOCUMENTS[20:])
     with does_not_warn():
-        batches = epochs(concat([web.pack(32), chat.pack(32, loss_mask="completion_mask")]))
+        batches = read_two_epochs(concat([web.pack(32), chat.pack(32, loss_mask="completion_mask")]))
     tokens = {token for document in DOCUMENTS for token in document[1:]}
-    assert counted(batches) == {token for token in tokens if token > 2000 or token % 100 > 3}
+    assert tokens_in_loss(batches) == {token for token in tokens if token > 2000 or token % 100 > 3}
     assert "completion_mask" not in batches[0]
 
 
-def test_wrong_loss_mask(tmp_path):
+def test_invalid_loss_mask_raises(tmp_path):
     data = make_parquet_dataset(tmp_path / "a.parquet", input_ids=DOCUMENTS, n=range(40), short=PROMPT[:39] + [[1]])
     for name in "nope", "n", "input_ids":
         with pytest.raises(ValueError, match=f"loss_mask column.*{name}"):
             data.pack(32, loss_mask=name)
     with pytest.raises(OSError, match='row 39.*"short" has 1 values'):
-        epochs(data.pack(32, loss_mask="short"))
+        read_two_epochs(data.pack(32, loss_mask="short"))
 
 
-def test_masks_that_change_nothing(tmp_path):
+def test_irrelevant_mask_columns_do_not_warn(tmp_path):
     ones = [[1] * len(document) for document in DOCUMENTS]
     labels = [[token if token % 100 > 3 else -100 for token in document] for document in DOCUMENTS]
     repeated = [[7, 7, 7, *document[3:]] for document in DOCUMENTS]
     with does_not_warn():
-        epochs(
+        read_two_epochs(
             make_parquet_dataset(
                 tmp_path / "a.parquet", input_ids=DOCUMENTS, labels=labels, completion_mask=PROMPT
             ).pack(32)
         )
-        epochs(
+        read_two_epochs(
             make_parquet_dataset(
                 tmp_path / "b.parquet",
                 input_ids=repeated,
@@ -97,12 +97,12 @@ def test_masks_that_change_nothing(tmp_path):
             ).pack(32)
         )
         inverse = [[1 - x for x in row] for row in PROMPT]
-        epochs(
+        read_two_epochs(
             make_parquet_dataset(
                 tmp_path / "c.parquet", input_ids=DOCUMENTS, labels=labels, question_mask=inverse
             ).pack(32)
         )
-        epochs(
+        read_two_epochs(
             make_parquet_dataset(
                 tmp_path / "d.parquet", input_ids=DOCUMENTS, prompt_mask=inverse, image_mask=inverse
             ).pack(32)
@@ -111,41 +111,41 @@ def test_masks_that_change_nothing(tmp_path):
 
 @pytest.mark.parametrize("left", [False, True])
 @pytest.mark.parametrize("stored", [False, True])
-def test_padded_rows(tmp_path, left, stored):
-    def padded(values):  # pads only the last two rows
+def test_packing_already_padded_rows_warns(tmp_path, left, stored):
+    def pad_last_rows(values):  # pads only the last two rows
         return [row if i < 38 else [0] * 3 * left + row + [0] * 3 * (not left) for i, row in enumerate(values)]
 
     data = make_parquet_dataset(
         tmp_path / "a.parquet",
-        input_ids=padded(DOCUMENTS),
-        attention_mask=padded([[1] * len(row) for row in DOCUMENTS]),
+        input_ids=pad_last_rows(DOCUMENTS),
+        attention_mask=pad_last_rows([[1] * len(row) for row in DOCUMENTS]),
     )
     if stored:
         write(tmp_path / "shards", data)
         data = Dataset(tmp_path / "shards")
     with warns_once("are padded", "without padding"):
-        assert 0 in counted(epochs(data.pack(32)))
+        assert 0 in tokens_in_loss(read_two_epochs(data.pack(32)))
     with does_not_warn():
-        epochs(Dataset(tmp_path / "a.parquet").select(range(38)).pack(32))
-        batches = epochs(data.pack(32, loss_mask="attention_mask"))
-    assert 0 not in counted(batches) and "attention_mask" not in batches[0]
+        read_two_epochs(Dataset(tmp_path / "a.parquet").select(range(38)).pack(32))
+        batches = read_two_epochs(data.pack(32, loss_mask="attention_mask"))
+    assert 0 not in tokens_in_loss(batches) and "attention_mask" not in batches[0]
 
 
-def test_a_rounded_weight(tmp_path):
+def test_rounding_a_tiny_mixture_weight_warns(tmp_path):
     data = make_parquet_dataset(tmp_path / "a.parquet", n=range(10))
     with warns_once("weight of source 1", "rounded from 1e-06 to 1.53e-05"):
-        epochs(mix([data, data], [1 - 1e-6, 1e-6]))
+        read_two_epochs(mix([data, data], [1 - 1e-6, 1e-6]))
     with does_not_warn():
-        epochs(mix([data, data, data, data], [1 / 3, 0.123456, 0, 0.001]))
-        epochs(mix([data, mix([data, data], [999, 1])], [999, 1]))
+        read_two_epochs(mix([data, data, data, data], [1 / 3, 0.123456, 0, 0.001]))
+        read_two_epochs(mix([data, mix([data, data], [999, 1])], [999, 1]))
 
 
-def test_classes_that_a_split_lacks(tmp_path):
+def test_stratified_split_warns_about_missing_classes(tmp_path):
     data = make_parquet_dataset(tmp_path / "a.parquet", label=np.repeat(range(40), 5))
     with warns_once("second part", "20 of the 40 classes", "class of row 0"):
         train, test = data.split(0.9, stratify="label")
         assert test.column("label").tolist() == list(range(20, 40))
-        epochs(train), epochs(test)
+        read_two_epochs(train), read_two_epochs(test)
     with warns_once("first part"):
         data.split(0.1, stratify="label")
     with does_not_warn():
@@ -156,7 +156,7 @@ def torch_generator():
     return pytest.importorskip("torch").Generator()
 
 
-def draw(generator):
+def random_float(generator):
     if hasattr(generator, "initial_seed"):
         return pytest.importorskip("torch").rand((), generator=generator).item()
     return generator.random()
@@ -173,7 +173,7 @@ GENERATORS = [np.random.default_rng, np.random.RandomState, random.Random, torch
 SHARED = np.random.default_rng(0)
 
 
-class Noise:
+class DatasetWithGenerator:
     def __init__(self, generator, seeded=False):
         self.parts, self.seeded = {"noise": [generator]}, seeded
 
@@ -183,19 +183,19 @@ class Noise:
     def __getitem__(self, i):
         if self.seeded:
             reseed(self.parts["noise"][0], i)
-        return draw(self.parts["noise"][0])
+        return random_float(self.parts["noise"][0])
 
 
 @pytest.mark.parametrize("make", GENERATORS)
 @pytest.mark.parametrize("workers", [0, 2])
-def test_a_generator_of_the_dataset(make, workers):
+def test_dataset_rng_warns_unless_seeded_per_sample(make, workers):
     with warns_once("its own random number generator", "sample_seed"):
-        epochs(Noise(make()), collate_fn=list, num_workers=workers)
+        read_two_epochs(DatasetWithGenerator(make()), collate_fn=list, num_workers=workers)
     with does_not_warn():
-        epochs(Noise(make(), seeded=True), collate_fn=list, num_workers=workers)
+        read_two_epochs(DatasetWithGenerator(make(), seeded=True), collate_fn=list, num_workers=workers)
 
 
-def test_a_generator_of_a_function():
+def test_rng_captured_by_transform_warns():
     own = np.random.RandomState(0)
     for transform in (
         lambda _: SHARED.random(),
@@ -206,7 +206,7 @@ def test_a_generator_of_a_function():
             list(Loader(range(16), 8, transform=transform, collate_rows=list, num_workers=0, as_="numpy"))
 
 
-class Lazy:
+class LazilySeededTransform:
     generator = None
 
     def seed(self, seed):
@@ -218,22 +218,24 @@ class Lazy:
         return self.generator.random()
 
 
-def test_a_generator_that_is_made_or_used_late():
-    for transform in Lazy(), lambda i: i == 9 and SHARED.random():
+def test_lazily_created_or_rarely_used_rng_warns():
+    for transform in LazilySeededTransform(), lambda i: i == 9 and SHARED.random():
         with warns_once("its own random number generator"):
             list(
                 Loader(range(16), 4, shuffle=False, transform=transform, collate_rows=list, num_workers=1, as_="numpy")
             )
     with does_not_warn():
-        lazy = Lazy()
-        epochs(range(16), transform=lazy, collate_rows=list, num_workers=2, worker_init_fn=lazy.seed)
-        epochs(range(16), transform=lambda i: lazy.seed(sample_seed()) or lazy(i), collate_rows=list, num_workers=2)
+        lazy = LazilySeededTransform()
+        read_two_epochs(range(16), transform=lazy, collate_rows=list, num_workers=2, worker_init_fn=lazy.seed)
+        read_two_epochs(
+            range(16), transform=lambda i: lazy.seed(sample_seed()) or lazy(i), collate_rows=list, num_workers=2
+        )
 
 
-def test_generators_that_do_no_harm():
-    data = Noise(np.random.default_rng())
+def test_correctly_seeded_or_unused_rngs_do_not_warn():
+    data = DatasetWithGenerator(np.random.default_rng())
     with does_not_warn():
-        epochs(
+        read_two_epochs(
             data, collate_fn=list, num_workers=2, worker_init_fn=lambda worker: reseed(data.parts["noise"][0], worker)
         )
 
@@ -263,48 +265,48 @@ class Frames:
         return getattr(self.epoch, "value", self.epoch)
 
 
-def epochs_seen(frames, wrap=lambda data: data, calls=True, **options):
+def epochs_seen_by_dataset(frames, wrap=lambda data: data, calls=True, **options):
     """Run three epochs, and return the epoch number that the dataset saw while loading each one."""
     loader = Loader(wrap(frames), 4, collate_fn=max, as_="numpy", **{"num_workers": 1, **options})
     return [frames.set_epoch(epoch * calls) or max(loader) for epoch in range(3)]
 
 
-def test_set_epoch_of_the_dataset():
+def test_dataset_set_epoch_warns_with_persistent_workers():
     subset = functools.partial(pytest.importorskip("torch.utils.data").Subset, indices=range(4))
     for wrap in lambda data: data, subset:
         with warns_once("Frames.set_epoch", "persistent_workers=False"):
-            epochs_seen(Frames(), wrap)
+            epochs_seen_by_dataset(Frames(), wrap)
     with does_not_warn():
-        assert epochs_seen(Frames(), persistent_workers=False) == [0, 1, 2]
-        assert epochs_seen(Frames(), num_workers=0) == [0, 1, 2]
-        assert epochs_seen(Frames(shared=True)) == [0, 1, 2]
-        assert epochs_seen(Frames(), calls=False) == [0, 0, 0]
+        assert epochs_seen_by_dataset(Frames(), persistent_workers=False) == [0, 1, 2]
+        assert epochs_seen_by_dataset(Frames(), num_workers=0) == [0, 1, 2]
+        assert epochs_seen_by_dataset(Frames(shared=True)) == [0, 1, 2]
+        assert epochs_seen_by_dataset(Frames(), calls=False) == [0, 0, 0]
 
 
-def test_set_epoch_that_changes_a_transform_or_the_class():
-    class OfChild(Frames):
+def test_set_epoch_on_nested_or_class_attribute_warns():
+    class EpochInNestedObject(Frames):
         def __init__(self):
             self.epoch = Frames()
 
         def set_epoch(self, epoch):
             self.epoch.value = epoch
 
-    class OfClass(Frames):
+    class EpochInClassAttribute(Frames):
         epoch = 0
 
         def __init__(self):
             pass
 
         def set_epoch(self, epoch):
-            OfClass.epoch = epoch
+            EpochInClassAttribute.epoch = epoch
 
-    for kind in OfChild, OfClass:
+    for kind in EpochInNestedObject, EpochInClassAttribute:
         with warns_once("persistent_workers=False"):
-            epochs_seen(kind())
+            epochs_seen_by_dataset(kind())
 
 
 @pytest.mark.parametrize("collect", [list, iter, set, np.array])
-def test_names_of_files_as_rows(tmp_path, collect):
+def test_writing_file_paths_as_rows_warns(tmp_path, collect):
     (tmp_path / "a.txt").write_text("one\ntwo\n")
     paths = [str(tmp_path / "a.txt")]
     with warns_once("write() is storing file paths", "shardfeed.concat"):
@@ -314,7 +316,7 @@ def test_names_of_files_as_rows(tmp_path, collect):
         assert write(tmp_path / "meant", collect(paths), names=["path"]) == 1
 
 
-def test_tables_and_masked_arrays_as_rows(tmp_path):
+def test_write_rejects_dataframe_rows_and_masked_arrays(tmp_path):
     frame = pytest.importorskip("pandas").DataFrame({"a": range(10)})
     with pytest.raises(ValueError, match="row 0.*Expected a single row, but got a DataFrame"):
         write(tmp_path / "out", iter([frame, frame]))
@@ -324,7 +326,7 @@ def test_tables_and_masked_arrays_as_rows(tmp_path):
             write(tmp_path / "out", data)
 
 
-def test_the_home_directory(tmp_path, monkeypatch):
+def test_tilde_expands_to_home_directory(tmp_path, monkeypatch):
     monkeypatch.setenv("HOME", str(tmp_path))
     (tmp_path / "work").mkdir()
     monkeypatch.chdir(tmp_path / "work")
@@ -334,11 +336,11 @@ def test_the_home_directory(tmp_path, monkeypatch):
 
 @pytest.mark.filterwarnings("ignore:The transform is stateful")
 @pytest.mark.parametrize("workers", [0, 2])
-def test_resuming_a_transform_that_remembers_rows(tmp_path, workers):
+def test_resuming_write_with_stateful_transform_warns(tmp_path, workers):
     def run():
         seen = set()
 
-        def first_of_its_kind(row):
+        def drop_duplicates(row):
             if row["n"] == 300 and not (tmp_path / "mended").exists():
                 raise OSError("the disk went away")
             return None if row["n"] % 350 in seen else seen.add(row["n"] % 350) or row
@@ -346,7 +348,7 @@ def test_resuming_a_transform_that_remembers_rows(tmp_path, workers):
         write(
             tmp_path / "out",
             [{"n": n} for n in range(400)],
-            transform=first_of_its_kind,
+            transform=drop_duplicates,
             resume=True,
             num_workers=workers,
         )
@@ -358,7 +360,7 @@ def test_resuming_a_transform_that_remembers_rows(tmp_path, workers):
         run()
 
 
-class Synthetic:
+class RandomDataset:
     def __len__(self):
         return 100
 
@@ -367,9 +369,9 @@ class Synthetic:
 
 
 @pytest.mark.parametrize("workers", [0, 2])
-def test_two_writes_of_a_random_dataset(tmp_path, workers):
+def test_writing_a_random_dataset_warns_without_a_seed(tmp_path, workers):
     def values(name, **options):
-        write(tmp_path / name, Synthetic(), num_workers=workers, **options)
+        write(tmp_path / name, RandomDataset(), num_workers=workers, **options)
         return set(Dataset(tmp_path / name).column("x"))
 
     with warns_once("pass a different seed"):
@@ -385,8 +387,8 @@ def test_two_writes_of_a_random_dataset(tmp_path, workers):
             values("d", seed=other, resume=True)
 
 
-def test_write_follows_an_own_iter(tmp_path):
-    class Even(Synthetic):
+def test_write_prefers_custom_iter_to_getitem(tmp_path):
+    class Even(RandomDataset):
         def __iter__(self):
             return ({"x": i} for i in range(0, 200, 2))
 
@@ -394,7 +396,7 @@ def test_write_follows_an_own_iter(tmp_path):
     assert Dataset(tmp_path / "a").column("x").tolist() == list(range(0, 200, 2))
 
 
-def test_parts_whose_arguments_have_their_number(tmp_path):
+def test_transform_arguments_may_differ_only_in_part_number(tmp_path):
     def run(name, part, scale):
         args = argparse.Namespace(part=part, scale=scale)
         write(
@@ -411,7 +413,7 @@ def test_parts_whose_arguments_have_their_number(tmp_path):
         run("b", 1, 3)
 
 
-def test_a_sampler_or_a_seed_that_only_looks_like_a_trap():
+def test_sampler_set_epoch_and_reseeded_rng_do_not_warn():
     class Trainer:
         sampler = pytest.importorskip("torch.utils.data").DistributedSampler(range(8), 1, 0)
 
@@ -424,4 +426,6 @@ def test_a_sampler_or_a_seed_that_only_looks_like_a_trap():
         for epoch in range(2):
             trainer.sampler.set_epoch(epoch)
             list(loader)
-        epochs(Noise(np.random.RandomState(0), seeded=True), collate_fn=list, shuffle=False, num_workers=0)
+        read_two_epochs(
+            DatasetWithGenerator(np.random.RandomState(0), seeded=True), collate_fn=list, shuffle=False, num_workers=0
+        )

@@ -36,12 +36,12 @@ class Samples:
         return self.make(i)
 
 
-def draw(i):
+def random_sample(i):
     """Return the index, one random number each from Python, NumPy and PyTorch, and the sample's seed."""
     return i, random.random(), numpy.random.rand(), torch.rand((), dtype=torch.float64).item(), shardfeed.sample_seed()
 
 
-def same(got, want):
+def assert_same(got, want):
     """Assert that two nested structures have exactly the same types and values."""
     assert type(got) is type(want)
     if isinstance(want, torch.Tensor):
@@ -49,16 +49,16 @@ def same(got, want):
     elif isinstance(want, numpy.ndarray):
         numpy.testing.assert_array_equal(got, want, strict=True)
     elif isinstance(want, dict):
-        same(list(got.items()), list(want.items()))
+        assert_same(list(got.items()), list(want.items()))
     elif isinstance(want, (list, tuple)):
         assert len(got) == len(want)
         for pair in zip(got, want):
-            same(*pair)
+            assert_same(*pair)
     else:
         assert got == want
 
 
-def structured(i):
+def make_nested_sample(i):
     large = torch.arange(20000.0).reshape(100, 200) + i
     return {
         "large": (large, large.t(), large.bfloat16(), large.numpy(), large.double() if i % 3 == 1 else large),
@@ -73,18 +73,18 @@ def structured(i):
 @pytest.mark.parametrize(
     "options", [{}, {"collate_fn": list}, {"collate_fn": data_utils.default_collate}, {"batch_size": None}]
 )
-def test_batches_are_those_of_dataloader(workers, options):
-    data, options = Samples(23, structured), {"batch_size": 4, **options}
+def test_batches_match_torch_dataloader(workers, options):
+    data, options = Samples(23, make_nested_sample), {"batch_size": 4, **options}
     sampler = data_utils.DistributedSampler(data, 2, 1, seed=5)
     loader = Loader(data, order="torch", seed=5, rank=1, world_size=2, num_workers=workers, **options)
     for epoch in range(2):
         sampler.set_epoch(epoch)
-        same(list(loader), list(data_utils.DataLoader(data, sampler=sampler, **options)))
+        assert_same(list(loader), list(data_utils.DataLoader(data, sampler=sampler, **options)))
         assert (loader.samples[-1], loader.padded) == (list(sampler)[-1], 1)
     assert loader.dataset is data
 
 
-def test_unusual_values_cross_the_process():
+def test_unusual_values_survive_transfer_from_workers():
     tv = pytest.importorskip("torchvision.tv_tensors")
 
     def make(i):
@@ -100,15 +100,17 @@ def test_unusual_values_cross_the_process():
         )
 
     for i, [got] in enumerate(Loader(Samples(3, make), shuffle=False, collate_fn=list)):
-        same(got, make(i))
+        assert_same(got, make(i))
         assert got[0].canvas_size == (9, 9) and got[1].is_contiguous(memory_format=torch.channels_last)
 
 
-def test_samples_are_the_same_on_any_ranks_and_workers():
+def test_samples_are_independent_of_world_size_and_workers():
     def run(world, size, workers, state=None):
         rows = []
         for rank in range(world):
-            loader = Loader(Samples(48, draw), size, rank=rank, world_size=world, num_workers=workers, collate_fn=list)
+            loader = Loader(
+                Samples(48, random_sample), size, rank=rank, world_size=world, num_workers=workers, collate_fn=list
+            )
             loader.load_state_dict(state or {"epoch": 1, "batch": 0})
             rows += sum(loader, [])
         return rows
@@ -120,13 +122,13 @@ def test_samples_are_the_same_on_any_ranks_and_workers():
     assert len(set(numbers)) == len(numbers)
 
 
-def test_seeds_stay():
+def test_sample_seeds_are_stable_across_releases():
     """Per-sample seeds must not change between releases, so that resumed runs get the same augmentations."""
     want = (0, 0.41683352276030294, 0.27224668726832313, 0.8627168030045167, 3763714829)
-    assert next(iter(Loader(Samples(1, draw), seed=7, num_workers=0, collate_fn=list))) == [want]
+    assert next(iter(Loader(Samples(1, random_sample), seed=7, num_workers=0, collate_fn=list))) == [want]
 
 
-def test_generators_of_the_loop_stay():
+def test_loading_does_not_change_global_rng_state():
     def state():
         return (
             random.getstate(),
@@ -136,33 +138,33 @@ def test_generators_of_the_loop_stay():
         )
 
     before = state()
-    assert all(state() == before for _ in Loader(Samples(9, draw), 2, num_workers=0))
+    assert all(state() == before for _ in Loader(Samples(9, random_sample), 2, num_workers=0))
 
 
-def test_subset_and_datasets_are_seeded_by_sample():
+def test_subset_and_hf_dataset_are_seeded_per_sample():
     datasets = pytest.importorskip("datasets")
     noisy = datasets.Dataset.from_dict({"i": range(12)}).with_transform(
         lambda b: {"i": [i + random.random() for i in b["i"]]}
     )
-    for data in noisy, data_utils.Subset(Samples(20, draw), range(3, 15)):
+    for data in noisy, data_utils.Subset(Samples(20, random_sample), range(3, 15)):
         assert sum(Loader(data, 3, collate_fn=list), []) == sum(Loader(data, 4, collate_fn=list, num_workers=0), [])
 
 
-def test_getitems_and_collators_repeat():
-    class Together(Samples):
+def test_random_getitems_and_collate_fn_are_reproducible():
+    class BatchedSamples(Samples):
         def __getitems__(self, rows):
             return {"rows": rows, "noise": random.random()}
 
     def run(workers):
         return list(
-            Loader(Together(8, None), 2, num_workers=workers, collate_fn=lambda b: (b["noise"], random.random()))
+            Loader(BatchedSamples(8, None), 2, num_workers=workers, collate_fn=lambda b: (b["noise"], random.random()))
         )
 
     assert run(0) == run(2) and len(set(sum(run(0), ()))) == 8
 
 
 @pytest.mark.parametrize("persistent, processes", [(True, 2), (False, 6)])
-def test_workers_look_like_torchs(persistent, processes):
+def test_worker_info_and_persistence_work_as_in_torch(persistent, processes):
     def init(number):
         data_utils.get_worker_info().dataset.make = lambda i: (os.getpid(), number, data_utils.get_worker_info().id)
 
@@ -187,13 +189,13 @@ def test_each_worker_starts_with_its_own_seeds():
     assert run() == [first, second]
 
 
-def test_collator_needs_no_dev_shm():
+def test_default_collate_does_not_use_torch_shared_memory():
     assert list(
         Loader([torch.ones(9)] * 2, 2, collate_fn=lambda rows: data_utils.default_collate(rows).is_shared())
     ) == [False]
 
 
-def test_kept_tensors_stay_and_memory_is_reused():
+def test_retained_tensors_stay_valid_while_memory_is_reused():
     loader = Loader(
         Samples(200, lambda i: torch.full((9000 + i // 2,), i)), 2, shuffle=False, num_workers=2, prefetch_factor=2
     )
@@ -203,7 +205,7 @@ def test_kept_tensors_stay_and_memory_is_reused():
     assert [tensor.unique().item() for tensor in kept] == list(range(1, 200, 2))
 
 
-def test_fork_keeps_its_batch():
+def test_batch_stays_valid_in_forked_child():
     batches = iter(Loader(Samples(40, lambda i: numpy.full(9000, i)), shuffle=False, as_="numpy"))
     batch, (read, write) = next(batches), os.pipe()
     pid = os.fork()
@@ -217,16 +219,16 @@ def test_fork_keeps_its_batch():
     assert os.waitpid(pid, 0)[1] == 0, "the batch was overwritten in the forked child"
 
 
-def test_loops_at_once_with_huge_steps():
-    class Together(Samples):
+def test_concurrent_iterators_with_huge_batches():
+    class BatchedSamples(Samples):
         def __getitems__(self, rows):
             return rows
 
-    loader = Loader(Together(400000, None), 100000, shuffle=False, num_workers=1, collate_fn=sum)
+    loader = Loader(BatchedSamples(400000, None), 100000, shuffle=False, num_workers=1, collate_fn=sum)
     assert list(zip(loader, loader.epoch(0))) == [(sum(range(at, at + 100000)),) * 2 for at in range(0, 400000, 100000)]
 
 
-def test_dataset_that_grows():
+def test_appended_rows_appear_in_next_epoch():
     data = list(range(4))
     loader = Loader(data, 4, shuffle=False, collate_fn=list)
     assert list(loader) == [[0, 1, 2, 3]]
@@ -257,13 +259,13 @@ if __name__ == "__main__":
 """
 
 
-def test_start_methods_without_torch(table, tmp_path):
+def test_all_start_methods_agree_without_torch(table, tmp_path):
     (tmp_path / "main.py").write_text(WITHOUT_TORCH)
     lines = subprocess.check_output([sys.executable, tmp_path / "main.py", table(10)], text=True).splitlines()
     assert len(lines) == 6 and len(set(lines)) == 1
 
 
-def test_transform_gives_a_batch(tmp_path):
+def test_transformed_rows_are_collated_and_padded(tmp_path):
     (tmp_path / "a.jsonl").write_text("".join(json.dumps({"text": "ab" * i, "n": i or None}) + "\n" for i in range(3)))
 
     def transform(row):
@@ -293,32 +295,32 @@ def test_transform_gives_a_batch(tmp_path):
         "big": torch.tensor([1, 2**63 + 1, 2**63 + 1], dtype=torch.uint64),
         "array": torch.ones(3, 2),
     }
-    same(dict(batch), want)
+    assert_same(dict(batch), want)
 
 
-def test_untouched_columns_stay(table):
+def test_column_transform_leaves_other_columns_unchanged(table):
     changed = Loader(
         table(10), 4, transform={"label": lambda label: label + 1000}, collate_fn=lambda batch: (batch, os.getpid())
     )
     for (got, pid), want in zip(changed, Loader(table(10), 4)):
-        same([got["image"], got["label"], pid], [want["image"], want["label"].long() + 1000, os.getpid()])
+        assert_same([got["image"], got["label"], pid], [want["image"], want["label"].long() + 1000, os.getpid()])
 
 
 @pytest.mark.parametrize("workers", [0, 1])
-def test_autocast_of_the_loop_changes_no_sample(workers):
+def test_autocast_in_training_loop_does_not_affect_samples(workers):
     with torch.autocast("cpu"):
         for batch in Loader(Samples(2, lambda i: torch.eye(2) @ torch.eye(2)), num_workers=workers):
             assert (batch.dtype, (batch @ batch).dtype) == (torch.float32, torch.bfloat16)
 
 
-def test_attributes_of_dataloader():
+def test_loader_exposes_dataloader_attributes():
     loader = Loader(range(4), 2, shuffle=False, num_workers=1, collate_fn=sum)
     assert (list(loader), loader.num_workers, loader.pin_memory) == ([1, 5], 1, False)
     loader.collate_fn = max
     assert list(loader) == [1, 3]
 
 
-def test_default_workers_need_no_pickling(monkeypatch):
+def test_unpicklable_code_falls_back_to_main_process(monkeypatch):
     monkeypatch.setattr(multiprocessing, "get_start_method", lambda allow_none=False: "spawn")  # as under mp.spawn
     loader = Loader(range(4), 2, shuffle=False, collate_fn=lambda rows: rows[1])
     with pytest.warns(UserWarning, match="could not start workers.*picklable"):
@@ -327,13 +329,13 @@ def test_default_workers_need_no_pickling(monkeypatch):
         list(Loader(range(4), collate_fn=loader.collate_fn, num_workers=1))
 
 
-def pids():
+def get_caller_and_loading_pids():
     return os.getpid(), *Loader(Samples(1, lambda i: os.getpid()), collate_fn=sum)
 
 
-def test_daemon_needs_no_workers():
+def test_daemon_process_loads_without_workers():
     with multiprocessing.get_context("fork").Pool(1) as pool:
-        loop, reader = pool.apply(pids)
+        loop, reader = pool.apply(get_caller_and_loading_pids)
     assert loop == reader
 
 
@@ -347,7 +349,7 @@ def test_device_moves_dataclasses():
     assert inputs.rows[0].is_meta
 
 
-def test_device_and_jax():
+def test_nested_batches_move_to_device_or_convert_to_jax():
     [[x, more]] = Loader([(torch.ones(2), {"pair": Pair(1, "a")})], device="meta")
     assert x.is_meta and more["pair"].left.is_meta
     jax = pytest.importorskip("jax")
@@ -360,7 +362,7 @@ class Pinnable(list):
         return self[0], threading.current_thread()
 
 
-def test_pinning_is_off_the_thread(monkeypatch):
+def test_pinning_runs_in_a_background_thread(monkeypatch):
     monkeypatch.setattr(torch.cuda, "is_available", lambda: True)
     loader = Loader(range(5), shuffle=False, pin_memory=True, collate_fn=Pinnable)
     got = [

@@ -16,23 +16,23 @@ import pytest
 
 from shardfeed import Loader
 from test_loader_bad import children, left
-from test_workers import Samples, data_utils, draw, torch
+from test_workers import Samples, data_utils, random_sample, torch
 
 
-class Odd(Exception):
+class UnpicklableError(Exception):
     def __init__(self, code, *, lock):
         super().__init__(f"code {code}")
         self.code, self.lock = code, lock
 
 
-def failing(fail, rows=(13,)):
+def make_failing_dataset(fail, rows=(13,)):
     """Return a dataset of 20 samples that calls fail() for the indices in `rows`."""
-    return Samples(20, lambda i: fail() if i in rows else draw(i))
+    return Samples(20, lambda i: fail() if i in rows else random_sample(i))
 
 
 @pytest.mark.parametrize("workers", [0, 2])
 def test_exception_has_type_traceback_and_row(workers):
-    class Local(ValueError):
+    class LocalError(ValueError):
         pass
 
     def throw(error):
@@ -43,10 +43,10 @@ def test_exception_has_type_traceback_and_row(workers):
         (FileNotFoundError, lambda: open("/no/such/file")),
         (json.JSONDecodeError, lambda: json.loads("{")),
         (UnicodeDecodeError, lambda: b"\xff".decode()),
-        (Local, lambda: throw(Local("here"))),
-        (Odd, lambda: throw(Odd(3, lock=threading.Lock()))),
+        (LocalError, lambda: throw(LocalError("here"))),
+        (UnpicklableError, lambda: throw(UnpicklableError(3, lock=threading.Lock()))),
     ]:
-        loader = Loader(failing(fail), 4, shuffle=False, num_workers=workers)
+        loader = Loader(make_failing_dataset(fail), 4, shuffle=False, num_workers=workers)
         with pytest.raises(kind) as caught:
             list(loader)
         text = "".join(traceback.format_exception(kind, caught.value, caught.tb))
@@ -55,8 +55,8 @@ def test_exception_has_type_traceback_and_row(workers):
 
 
 @pytest.mark.parametrize("workers", [0, 2])
-def test_skip_bad(workers):
-    data = failing(lambda: 1 / 0, (2, 3, 19))
+def test_skip_bad_replaces_rows_up_to_the_limit(workers):
+    data = make_failing_dataset(lambda: 1 / 0, (2, 3, 19))
     loader = Loader(data, 4, shuffle=False, num_workers=workers, skip_bad=3)
     with pytest.warns(UserWarning, match="Skipping row .*ZeroDivisionError") as warned:
         for _ in range(2):
@@ -70,13 +70,13 @@ def test_skip_bad(workers):
         list(Loader(data, 4, shuffle=False, num_workers=workers, skip_bad=2))
 
 
-def test_bad_row_of_getitems_and_of_files(table):
-    class Together(Samples):
+def test_bad_row_is_identified_in_getitems_and_transform(table):
+    class BatchedSamples(Samples):
         def __getitems__(self, rows):
             return [1 // (row - 5) for row in rows]
 
     for data, options in (
-        (Together(10, None), {}),
+        (BatchedSamples(10, None), {}),
         (table(10), {"transform": {"label": lambda label: 1 // (label - 5)}}),
     ):
         with pytest.raises(ZeroDivisionError, match="row 5"):
@@ -99,17 +99,17 @@ def crash():
         (lambda: os._exit(3), "exit code 3 while loading row 13"),
     ],
 )
-def test_dead_worker(fail, message):
+def test_worker_crash_reports_cause_and_row(fail, message):
     before = left()
     with pytest.raises(RuntimeError, match=message):
-        list(Loader(failing(fail), 4))
+        list(Loader(make_failing_dataset(fail), 4))
     assert left() == before
 
 
-def test_hang():
+def test_hung_worker_times_out_and_reports_row():
     for timeout in 0.5, 4, 24:  # on a busy machine, the worker takes longer to reach the row
         with pytest.raises(RuntimeError, match=f"after {timeout} s") as caught:
-            list(Loader(failing(signal.pause, [0]), shuffle=False, timeout=timeout, num_workers=1))
+            list(Loader(make_failing_dataset(signal.pause, [0]), shuffle=False, timeout=timeout, num_workers=1))
         if "while loading row 0" in str(caught.value):
             break
     caught.match(rf"after {timeout} s\. Worker 0 .* stuck while loading row 0")
@@ -126,7 +126,7 @@ def test_killed_worker_is_noticed_though_batches_are_ready():
     assert len(list(loader)) == 100
 
 
-def test_nothing_is_left(table):
+def test_breaking_out_of_the_loop_leaks_no_resources(table):
     path, before = table(100), left()
     for data in path, Samples(100, lambda i: {"x": numpy.ones(9000)}):
         for _ in Loader(data, 4, transform=dict, num_workers=2):
@@ -138,15 +138,15 @@ def test_nothing_is_left(table):
         assert len(children()) == before[0] + 1  # only the reader process, and no workers
 
 
-def test_ended_workers_keep_no_lock():
+def test_workers_release_locks_at_shutdown():
     lock, inside = multiprocessing.Lock(), multiprocessing.Semaphore(0)
 
-    def locked(row):
+    def compute_under_lock(row):
         with lock:  # tqdm takes a lock like this inside Hugging Face datasets
             inside.release()
             return sum(range(2_000_000))
 
-    for _ in Loader(range(100), transform=locked, num_workers=1):
+    for _ in Loader(range(100), transform=compute_under_lock, num_workers=1):
         inside.acquire(), inside.acquire()
         break
     assert lock.acquire(block=False)
@@ -163,7 +163,7 @@ list(shardfeed.Loader(range(9), transform=stuck, as_="numpy", num_workers=2))
 """
 
 
-def test_stuck_workers_end_with_python():
+def test_stuck_workers_exit_when_parent_is_killed():
     with subprocess.Popen([sys.executable, "-c", STUCK], stdout=subprocess.PIPE, bufsize=0) as python:
         python.stdout.readline(), python.stdout.readline()
         python.kill()
@@ -172,10 +172,10 @@ def test_stuck_workers_end_with_python():
 
 
 @pytest.mark.parametrize("then", [crash, lambda: 1 / 0])
-def test_children_of_workers_end(then):
+def test_subprocesses_of_a_failed_worker_are_killed(then):
     read, write = os.pipe()
     with pytest.raises((RuntimeError, ZeroDivisionError), match="row 13"):
-        list(Loader(failing(lambda: (subprocess.Popen(["sleep", "60"], stdout=write), then())), 4))
+        list(Loader(make_failing_dataset(lambda: (subprocess.Popen(["sleep", "60"], stdout=write), then())), 4))
     os.close(write)
     assert select.select([read], [], [], 20)[0]  # every process holding the pipe has exited
     os.close(read)
@@ -197,7 +197,7 @@ except KeyboardInterrupt:
 """
 
 
-def test_signals_to_the_group_are_for_the_loop():
+def test_process_group_signals_affect_only_main_process():
     done = subprocess.run(
         [sys.executable, "-c", INTERRUPTED], capture_output=True, text=True, start_new_session=True, timeout=60
     )
@@ -236,6 +236,6 @@ class Stream(data_utils.IterableDataset):
         (None, dict(sampler=[10]), IndexError, "Index 10"),
     ],
 )
-def test_mistakes(table, data, options, error, message):
+def test_misuse_raises_helpful_errors(table, data, options, error, message):
     with pytest.raises(error, match=message):
         list(Loader(data or table(10), num_workers=1, **options))

@@ -27,7 +27,7 @@ import numpy as np
 import pytest
 
 import shardfeed
-from pages import is_shown
+from pages import matches_documented_output
 
 ROOT = Path(__file__).parents[3]
 sys.path.append(str(ROOT / "bench"))
@@ -53,15 +53,15 @@ class Guide:
     def check_output(self, printed, numbers_vary=False):
         """Assert that the printed text matches the page's single block of expected output."""
         (shown,) = self.outputs()
-        assert is_shown(printed, shown, numbers_vary), printed
+        assert matches_documented_output(printed, shown, numbers_vary), printed
 
-    def shell(self, line):
+    def run_shardfeed(self, line):
         """Run a `shardfeed ...` command line, and return its standard output."""
         program, *arguments = shlex.split(line)
         assert program == "shardfeed"
         return subprocess.run([self.command, *arguments], check=True, stdout=subprocess.PIPE, encoding="utf-8").stdout
 
-    def python(self, line, kill_after=None):
+    def run_python(self, line, kill_after=None):
         """Run a python or torchrun command line. If kill_after is set, kill each rank after that many batches.
 
         Return rank 0's output, and the rows that the Loaders yielded, as {(loader, epoch, batch index): rows}.
@@ -114,7 +114,7 @@ def run_rank(argv, rank, env, kill_after):
     loaders = []
     delivered = 0
 
-    class Logged(shardfeed.Loader):
+    class LoggingLoader(shardfeed.Loader):
         def __iter__(self):
             nonlocal delivered
             if self not in loaders:
@@ -126,7 +126,7 @@ def run_rank(argv, rank, env, kill_after):
                 print(json.dumps([(loaders.index(self), batch.epoch, batch.index), rows_of(batch)]), file=log)
                 yield batch
 
-    shardfeed.Loader = Logged
+    shardfeed.Loader = LoggingLoader
     with open(f"rank-{rank}.txt", "w", buffering=1) as output, contextlib.redirect_stdout(output):
         runpy.run_path(argv[0], run_name="__main__")
 
@@ -141,7 +141,7 @@ def samples_of(steps, loader=0, epoch=0):
     return sorted(sample for step, rows in steps.items() if step[:2] == (loader, epoch) for sample, _ in rows)
 
 
-def size_of(folder):
+def directory_size(folder):
     return sum(file.stat().st_size for file in Path(folder).rglob("*") if file.is_file())
 
 
@@ -174,7 +174,7 @@ def write_archives(folder, archives, rows):
                     archive.addfile(member, io.BytesIO(content))
 
 
-def test_object_storage(guide, torch, tmp_path):
+def test_object_storage_guide_resumes_exactly_after_kill(guide, torch, tmp_path):
     from recipes import s3
 
     page = guide("object-storage.md")
@@ -186,50 +186,50 @@ def test_object_storage(guide, torch, tmp_path):
             stack.enter_context(s3.serve(tmp_path / "s3"))
         except s3.Failure as error:
             (pytest.fail if os.environ.get("CI") else pytest.skip)(str(error))
-        page.shell(index)
+        page.run_shardfeed(index)
         before = s3.sent.value
-        printed, whole = page.python(train)
-        assert is_shown(printed, losses, numbers_vary=True), printed
-        assert s3.sent.value - before < 1.2 * size_of("s3/photos")  # total for both machines and both epochs
+        printed, whole = page.run_python(train)
+        assert matches_documented_output(printed, losses, numbers_vary=True), printed
+        assert s3.sent.value - before < 1.2 * directory_size("s3/photos")  # total for both machines and both epochs
         assert samples_of(whole, epoch=0) == samples_of(whole, epoch=1) == list(range(528))
         expected = torch.load("checkpoint.pt")["model"]
         os.remove("checkpoint.pt")
 
-        _, killed = page.python(train, kill_after=12)
-        _, resumed = page.python(train)
+        _, killed = page.run_python(train, kill_after=12)
+        _, resumed = page.run_python(train)
     assert min(resumed) == (0, 0, 10)
     assert {**killed, **resumed} == whole
     torch.testing.assert_close(torch.load("checkpoint.pt")["model"], expected, rtol=0, atol=0)
 
 
-def test_from_pytorch(guide, torch):
+def test_pytorch_guide_resumes_exactly(guide, torch):
     page = guide("../start/pytorch.md")
     first, second = page.lines
-    whole, _ = page.python(first)
+    whole, _ = page.run_python(first)
     assert whole.startswith("step 300: loss")
-    resumed, _ = page.python(second)
+    resumed, _ = page.run_python(second)
     assert resumed == "resuming after step 280\n" + whole
 
 
-def test_from_pytorch_with_a_validation_loop(guide, torch):
+def test_pytorch_guide_resumes_exactly_with_validation_loop(guide, torch):
     page = guide("../start/pytorch.md")
     program, last_line = Path("train.py").read_text().rstrip().rsplit("\n", 1)
     # Checkpoint at the last step of an epoch, so that the resumed run skips one validation loop.
     program = program.replace("step % 40 == 0", "step == 200")
     Path("train.py").write_text(f"{program}\n    list(DataLoader(dataset, 640))\n{last_line}")
-    whole, resumed = (page.python(line)[0] for line in page.lines)
+    whole, resumed = (page.run_python(line)[0] for line in page.lines)
     assert resumed == "resuming after step 200\n" + whole
 
 
-def test_containers(guide, torch):
+def test_containers_guide_prints_documented_output(guide, torch):
     page = guide("containers.md")
-    page.check_output("".join(page.python(line)[0] for line in page.lines))
+    page.check_output("".join(page.run_python(line)[0] for line in page.lines))
 
 
-def test_frameworks(guide, torch):
+def test_frameworks_guide_prints_documented_output(guide, torch):
     pytest.importorskip("accelerate")
     page = guide("frameworks.md")
-    printed, _ = page.python("python resume.py")
+    printed, _ = page.run_python("python resume.py")
     page.check_output(printed)
 
 
@@ -238,35 +238,35 @@ def pretraining(guide, torch):
     """Return the pretraining guide, after running its corpus.py script to generate the training data."""
     pytest.importorskip("transformers.models.llama.modeling_llama")  # import it once, before forking the ranks
     page = guide("pretraining.md")
-    page.python(page.lines[0])
+    page.run_python(page.lines[0])
     return page
 
 
-def without_losses(printed):
+def strip_loss_values(printed):
     return re.sub(r"loss \d+\.\d+", "loss", printed).splitlines()
 
 
-def test_streams(pretraining):
+def test_stream_guide_resumes_on_three_ranks(pretraining):
     page = pretraining
     train, train_on_three = page.lines[1:3]
-    whole, whole_steps = page.python(train)
+    whole, whole_steps = page.run_python(train)
     assert [line.split(":")[0] for line in whole.splitlines()] == [f"step {step}" for step in range(25)]
 
-    resumed, resumed_steps = page.python(train_on_three)
+    resumed, resumed_steps = page.run_python(train_on_three)
     (shown,) = page.outputs()
-    assert without_losses(resumed) == without_losses(shown), resumed
-    assert without_losses(resumed) == without_losses(whole)[20:]
+    assert strip_loss_values(resumed) == strip_loss_values(shown), resumed
+    assert strip_loss_values(resumed) == strip_loss_values(whole)[20:]
     for step in range(20, 25):
         assert len(resumed_steps[0, 0, step]) == 12
         assert resumed_steps[0, 0, step] == whole_steps[0, 0, step]
 
 
-def test_pretraining(pretraining, torch):
+def test_pretraining_guide_tokenizes_and_resumes_on_three_ranks(pretraining, torch):
     page = pretraining
     prepare, train, train_on_three = page.lines[3:]
     tokenizer = pytest.importorskip("tokenizers").Tokenizer.from_file("tokenizer.json")
 
-    page.python(prepare)
+    page.run_python(prepare)
     for name in "web", "code":
         files = sorted(Path("raw", name).iterdir())
         texts = [json.loads(line)["text"] for file in files for line in file.read_text().splitlines()]
@@ -274,7 +274,7 @@ def test_pretraining(pretraining, torch):
         stored = [tokenizer.decode(list(ids), skip_special_tokens=False) for ids in tokens]
         assert stored == [text + "<|endoftext|>" for text in texts if len(text) >= 20]
 
-    printed, whole = page.python("torchrun train.py tokens")
+    printed, whole = page.run_python("torchrun train.py tokens")
     assert re.fullmatch("".join(rf"step {step}: '.+', loss \d\.\d+\n" for step in range(25)), printed), printed
     rows = samples_of(whole)
     assert len(set(rows)) == len(rows) == 25 * 12
@@ -283,8 +283,8 @@ def test_pretraining(pretraining, torch):
     expected = torch.load("tokens.pt")["model"]
     os.remove("tokens.pt")
 
-    _, killed = page.python(train, kill_after=12)
-    _, resumed = page.python(train_on_three)
+    _, killed = page.run_python(train, kill_after=12)
+    _, resumed = page.run_python(train_on_three)
     assert min(resumed) == (0, 0, 10)
     assert {**killed, **resumed} == whole
     torch.testing.assert_close(
@@ -292,7 +292,7 @@ def test_pretraining(pretraining, torch):
     )  # the weighting of tokens depends on the world size
 
 
-def test_tables(guide, torch):
+def test_tables_guide_fits_accurate_model(guide, torch):
     page = guide("tables.md")
     inspect, train = page.lines
     random = np.random.default_rng(0)
@@ -302,8 +302,8 @@ def test_tables(guide, torch):
         lines.append(f"{rooms + area - age + i % 3},{rooms},{area},{age or ''},{['Bern', 'Oslo', 'Rome'][i % 3]}")
     Path("houses.csv").write_text("\n".join(lines))
 
-    assert "Bern" in page.shell(inspect)
-    printed, steps = page.python(train)
+    assert "Bern" in page.run_shardfeed(inspect)
+    printed, steps = page.run_python(train)
     page.check_output(printed, numbers_vary=True)
     # The standard deviation of the prices is 1.4.
     assert float(re.fullmatch(r"RMSE (\S+) on 500 houses\n", printed)[1]) < 0.2
@@ -312,26 +312,26 @@ def test_tables(guide, torch):
     assert len(set(prices)) == len(prices) == 5000  # each house is in exactly one split
 
 
-def test_sizing(guide, monkeypatch):
+def test_cache_sizing_commands(guide, monkeypatch):
     page = guide("object-storage.md")
     local_lines = [line.replace("s3://photos/", "") for line in page.lines[2:]]
     convert, index, report, export, rehearse, cache = local_lines
     Path("train").mkdir()
     np.savez("train/a.npz", id=np.arange(128_000), filler=np.zeros((128_000, 100), "uint8"))
-    page.shell(convert)
-    page.shell(index)
-    printed = page.shell(report)
+    page.run_shardfeed(convert)
+    page.run_shardfeed(index)
+    printed = page.run_shardfeed(report)
     for line in page.outputs()[1].splitlines():
         assert line in printed
 
     for assignment in export.split()[1:]:
         monkeypatch.setenv(*assignment.split("="))
-    printed, steps = page.python(rehearse)
+    printed, steps = page.run_python(rehearse)
     assert printed.startswith("first batch after")
     rows = samples_of(steps)
     assert len(set(rows)) == len(rows) == 128_000 // 8
     assert len({row // 1000 for row in rows}) == 128 // 8
     # The number of shards that must be downloaded before the first step.
     assert len({row // 1000 for row, _ in steps[0, 0, 0]}) == 64 // 8
-    assert math.isclose(size_of("rehearsal"), size_of("shards") / 8, rel_tol=0.25)
-    assert "shards.index" in page.shell(cache)
+    assert math.isclose(directory_size("rehearsal"), directory_size("shards") / 8, rel_tol=0.25)
+    assert "shards.index" in page.run_shardfeed(cache)

@@ -22,7 +22,7 @@ import shardfeed
 
 psutil = pytest.importorskip("psutil")
 
-FILES, PATIENCE = 6, 300
+FILES, TIMEOUT_SECONDS = 6, 300
 
 # The cluster runs in its own process, because other tests fork. Each line of input is a number of workers. The program
 # scales the cluster to that number, and prints the workers' pids.
@@ -58,7 +58,7 @@ class Proxy(ThreadingHTTPServer):
     """An S3 proxy that counts the bytes sent for each source file, and blocks requests for the files in `holds`."""
 
     def __init__(self, store):
-        super().__init__(("127.0.0.1", 0), Forward)
+        super().__init__(("127.0.0.1", 0), ForwardingHandler)
         self.store = store
         self.sent = Counter()
         self.lock = threading.Lock()
@@ -70,7 +70,7 @@ class Proxy(ThreadingHTTPServer):
         """Suppress connection errors, which are expected because the test kills clients."""
 
 
-class Forward(BaseHTTPRequestHandler):
+class ForwardingHandler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
 
     def forward(self):
@@ -97,7 +97,7 @@ class Forward(BaseHTTPRequestHandler):
 
 
 @contextmanager
-def proxy_of(store):
+def start_proxy(store):
     with Proxy(store) as proxy:
         thread = threading.Thread(target=proxy.serve_forever)
         thread.start()
@@ -110,7 +110,7 @@ def proxy_of(store):
 
 
 @contextmanager
-def cluster():
+def start_dask_cluster():
     """Start a Dask cluster, and yield its address and a scale(count) function that returns the worker processes."""
     Path("cluster.py").write_text(CLUSTER)
     with subprocess.Popen(
@@ -124,7 +124,7 @@ def cluster():
         yield process.stdout.readline().strip(), scale
 
 
-def has_ended(process):
+def has_exited(process):
     try:
         return process.status() == psutil.STATUS_ZOMBIE
     except psutil.NoSuchProcess:
@@ -149,7 +149,7 @@ def make_corpus(bucket):
     return sizes
 
 
-def dask_guide(command):
+def write_dask_script(command):
     """Write a Dask version of prepare.py, and return the conversion guide.
 
     The script combines the definitions from the pretraining guide with the main block from the conversion guide.
@@ -162,12 +162,12 @@ def dask_guide(command):
     return guide
 
 
-def tokens_in(path):
+def read_tokens(path):
     data = shardfeed.Dataset(path)
     return data._table["stored"], [list(row["input_ids"]) for row in data.__getitems__(range(len(data)))]
 
 
-def test_dask_goes_on_after_a_dead_worker_and_a_dead_driver(s3, command, tmp_path, monkeypatch):  # noqa: F811
+def test_dask_job_resumes_after_worker_and_driver_are_killed(s3, command, tmp_path, monkeypatch):  # noqa: F811
     pytest.importorskip("torch")
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path / "cache"))
@@ -175,14 +175,14 @@ def test_dask_goes_on_after_a_dead_worker_and_a_dead_driver(s3, command, tmp_pat
     # Dask's profiler and its frequent ticks would use CPU time in idle processes.
     monkeypatch.setenv("DASK_DISTRIBUTED__WORKER__PROFILE__ENABLED", "False")
     monkeypatch.setenv("DASK_DISTRIBUTED__ADMIN__TICK__INTERVAL", "1s")
-    guide, sizes, raw = dask_guide(command), make_corpus(s3), f"{s3.url}/raw"
+    guide, sizes, raw = write_dask_script(command), make_corpus(s3), f"{s3.url}/raw"
     count = shardfeed.write("alone", raw, transform=runpy.run_path("prepare.py")["tokenize"], num_workers=0)
     assert 0 < count < 150 * FILES
 
-    with proxy_of(s3.address) as proxy, monkeypatch.context() as through_proxy:
+    with start_proxy(s3.address) as proxy, monkeypatch.context() as through_proxy:
         through_proxy.setenv("AWS_ENDPOINT_URL", f"http://127.0.0.1:{proxy.server_port}")
         through_proxy.setenv("SHARDFEED_CACHE", str(tmp_path / "cache of the cluster"))
-        with cluster() as (scheduler, scale):
+        with start_dask_cluster() as (scheduler, scale):
             prepare = [sys.executable, "prepare.py", scheduler, raw]
             workers = scale(2)
             assert subprocess.check_output([*prepare, f"{s3.url}/unbroken"], text=True) == f"{count} documents\n"
@@ -195,17 +195,17 @@ def test_dask_goes_on_after_a_dead_worker_and_a_dead_driver(s3, command, tmp_pat
             with subprocess.Popen([*prepare, f"{s3.url}/tokens"]) as driver:
                 try:
                     # Wait until every worker is blocked in the middle of a task.
-                    waiting = {proxy.held.get(timeout=PATIENCE) for _ in workers}
+                    waiting = {proxy.held.get(timeout=TIMEOUT_SECONDS) for _ in workers}
                     children = workers[0].children(recursive=True)
                     workers[0].kill()
-                    waiting.add(proxy.held.get(timeout=PATIENCE))  # a request from the replacement worker
+                    waiting.add(proxy.held.get(timeout=TIMEOUT_SECONDS))  # a request from the replacement worker
                 finally:
                     driver.kill()
             assert children
-            for _ in range(10 * PATIENCE):  # wait_procs alone would also wait for a zombie that nobody reaps
-                if not psutil.wait_procs([child for child in children if not has_ended(child)], 0.1)[1]:
+            for _ in range(10 * TIMEOUT_SECONDS):  # wait_procs alone would also wait for a zombie that nobody reaps
+                if not psutil.wait_procs([child for child in children if not has_exited(child)], 0.1)[1]:
                     break
-            assert all(map(has_ended, children))
+            assert all(map(has_exited, children))
             finished = [name for name in sizes if proxy.sent[name] and name != "0.jsonl.gz"]
             with pytest.raises((OSError, ValueError)):
                 shardfeed.Dataset(f"{s3.url}/tokens")
@@ -219,8 +219,8 @@ def test_dask_goes_on_after_a_dead_worker_and_a_dead_driver(s3, command, tmp_pat
             # A few rows of one finished part are read again for verification.
             assert sum(proxy.sent[name] > 0 for name in finished) <= 1
 
-    assert tokens_in(f"{s3.url}/tokens") == tokens_in(f"{s3.url}/unbroken") == tokens_in("alone")
+    assert read_tokens(f"{s3.url}/tokens") == read_tokens(f"{s3.url}/unbroken") == read_tokens("alone")
     Path("train.py").write_text(TRAIN)
     monkeypatch.setenv("TOKENS", f"{s3.url}/tokens")
-    _, steps = guide.python("torchrun --nproc-per-node=2 train.py")
+    _, steps = guide.run_python("torchrun --nproc-per-node=2 train.py")
     assert samples_of(steps) == list(range(count))

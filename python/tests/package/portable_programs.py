@@ -21,32 +21,32 @@ if os.environ.get("SHARDFEED_PORTABLE") == "1" and sys.platform == "linux":
 import numpy
 
 import shardfeed
-from stream_data import load, on_ranks, take, together, tokenize
+from stream_data import load, make_rank_loaders, take, take_global_batches, tokenize
 
 SEEN = set()
 SETTINGS = {}
 
 
-def unseen(row):
+def drop_duplicates(row):
     """Drop any row whose id this process has already seen."""
     is_new = row["id"] not in SEEN
     SEEN.add(row["id"])
     return {"input_ids": [row["id"]] * 4} if is_new else None
 
 
-def needs_init(row):
-    return SETTINGS["is_ready"] and unseen(row)
+def drop_duplicates_after_worker_init(row):
+    return SETTINGS["is_ready"] and drop_duplicates(row)
 
 
-def init(_):
+def init_worker(_):
     SETTINGS["is_ready"] = True
 
 
-def noisy(row):
+def add_noise(row):
     return {"id": row["id"], "noise": numpy.random.random(3000)}
 
 
-class Squares:
+class SquaresDataset:
     def __len__(self):
         return 30
 
@@ -61,16 +61,16 @@ def everything(folder):
     with load(packed, num_workers=2) as loader:
         result = {"packed": take(loader, 20, "input_ids")}
         state = loader.state_dict()
-    ranks = on_ranks(packed, 2)
+    ranks = make_rank_loaders(packed, 2)
     for rank in ranks:
         rank.load_state_dict(state)
-    result["resumed"] = together(ranks, 10, "input_ids")
+    result["resumed"] = take_global_batches(ranks, 10, "input_ids")
     result["files"] = take(load(folder, columns=["id"]), 60)
     result["row"] = shardfeed.Dataset(folder)[77]
-    with load(Squares(), num_workers=2) as loader:
+    with load(SquaresDataset(), num_workers=2) as loader:
         batches = list(loader)
     result["own"] = [batch["x"].sum(1).tolist() for batch in batches]
-    shardfeed.write(os.path.join(os.environ["SHARDFEED_CACHE"], "written"), folder, transform=noisy, num_workers=2)
+    shardfeed.write(os.path.join(os.environ["SHARDFEED_CACHE"], "written"), folder, transform=add_noise, num_workers=2)
     result["written"] = [
         [row["id"], sum(row["noise"])]
         for row in shardfeed.Dataset(os.path.join(os.environ["SHARDFEED_CACHE"], "written"))
@@ -99,12 +99,12 @@ def remembered(folder, how):
     """Read a Stream with a stateful deduplicating transform, and return the first row ids and the warnings."""
     lock = threading.Lock()  # a lock cannot be pickled
     transform = {
-        "loop": unseen,
-        "worker": needs_init,
-        "lambda": lambda row: unseen(row),
-        "lock": lambda row: lock and unseen(row),
+        "loop": drop_duplicates,
+        "worker": drop_duplicates_after_worker_init,
+        "lambda": lambda row: drop_duplicates(row),
+        "lock": lambda row: lock and drop_duplicates(row),
     }[how]
-    options = {"num_workers": 1, "worker_init_fn": init} if how == "worker" else {}
+    options = {"num_workers": 1, "worker_init_fn": init_worker} if how == "worker" else {}
     data = shardfeed.Stream(os.path.join(folder, "part-1.jsonl.gz"), transform, window=22).pack(4)
     with warnings.catch_warnings(record=True) as caught, load(data, 2, shuffle=False, **options) as loader:
         firsts = [first for batch in islice(loader, 11) for first in batch["input_ids"][:, 0].tolist()]

@@ -46,13 +46,13 @@ assert [batch.tolist() for batch in batches] == [[0, 1], [2, 3]]
 """
 
 
-def image_file(number, format):
+def encode_image(number, format):
     file = io.BytesIO()
     Image.new("RGB", (32, 24), (30 * number, 0, 0)).save(file, format)
     return file.getvalue()
 
 
-def sound_file():
+def encode_silent_wav():
     file = io.BytesIO()
     with wave.open(file, "wb") as sound:
         sound.setparams((1, 2, 8000, 0, "NONE", ""))
@@ -70,17 +70,17 @@ def write_data(folder):
         for k in ROWS:
             photo = folder / "photos" / str(k // 4) / f"{k}.jpg"
             photo.parent.mkdir(parents=True, exist_ok=True)
-            photo.write_bytes(image_file(k, "JPEG"))
-            for name, content in (f"{k}.png", image_file(k, "PNG")), (f"{k}.cls", b"%d" % k):
+            photo.write_bytes(encode_image(k, "JPEG"))
+            for name, content in (f"{k}.png", encode_image(k, "PNG")), (f"{k}.cls", b"%d" % k):
                 member = tarfile.TarInfo(name)
                 member.size = len(content)
                 archive.addfile(member, io.BytesIO(content))
 
-    images = [[{"bytes": image_file(k, format), "path": "image"} for format in ("JPEG", "PNG", "BMP")] for k in ROWS]
+    images = [[{"bytes": encode_image(k, format), "path": "image"} for format in ("JPEG", "PNG", "BMP")] for k in ROWS]
     rows = [{"image": image, "views": views, "label": k} for k, (image, *views) in enumerate(images)]
     write_parquet(folder / "images.parquet", rows, {"image": {"_type": "Image"}, "views": [{"_type": "Image"}]})
 
-    audio = {"bytes": sound_file(), "path": "sound.wav"}
+    audio = {"bytes": encode_silent_wav(), "path": "sound.wav"}
     rows = [{"time": datetime.datetime(2020, 1, k + 1), "price": Decimal(k) / 4, "audio": audio} for k in ROWS]
     write_parquet(folder / "values.parquet", rows, {"audio": {"_type": "Audio"}})
 
@@ -92,9 +92,13 @@ def write_data(folder):
 
 def write_saved_objects(folder):
     photos = shardfeed.Dataset(folder / "photos")
-    stream = shardfeed.Stream(folder / "photos", fresh_programs.measure, length=8)
+    stream = shardfeed.Stream(folder / "photos", fresh_programs.image_to_row_number, length=8)
     with shardfeed.Loader(
-        shardfeed.concat([photos, photos]), 2, shuffle=False, transform=fresh_programs.measure, num_workers=0
+        shardfeed.concat([photos, photos]),
+        2,
+        shuffle=False,
+        transform=fresh_programs.image_to_row_number,
+        num_workers=0,
     ) as loader:
         next(iter(loader))
         (folder / "state.json").write_text(json.dumps(loader.state_dict()))
@@ -126,7 +130,7 @@ def run(tmp_path_factory, command):
 
 
 @pytest.mark.parametrize("name", PROGRAMS)
-def test_program(run, name, tmp_path):
+def test_program_runs_in_fresh_interpreter(run, name, tmp_path):
     try:
         run(fresh_programs.__file__, name, tmp_path / "out")
     except AssertionError:
@@ -135,17 +139,17 @@ def test_program(run, name, tmp_path):
         raise
 
 
-def test_later_import_of_torch_gets_no_seed_of_a_sample(run, tmp_path):
+def test_torch_imported_after_iteration_is_not_seeded(run, tmp_path):
     (tmp_path / "torch.py").touch()  # a stub that imports quickly; seeding it would raise AttributeError
     run("-c", IMPORTS_LATER, tmp_path)
 
 
-def test_launcher(run):
+def test_python_m_shardfeed_replaces_dataloader_iterator(run):
     run("-m", "shardfeed", "-c", LAUNCHED)
 
 
 @pytest.mark.parametrize("name", [*shardfeed.__all__, "DataLoader"])
-def test_public_name_has_a_program(name):
+def test_every_public_name_is_checked_in_fresh_interpreter(name):
     """Every public name must have a check_* program named after it in fresh_programs.py.
 
     Using the name later in another program is not enough, because earlier calls could hide a missing import.

@@ -17,17 +17,17 @@ from shardfeed import _command
 VERSION = shardfeed.__version__
 
 
-def program(path, content):
+def write_executable(path, content):
     path.write_bytes(content)
     path.chmod(0o755)
     return path
 
 
-def script(path, line):
-    return program(path, f"#!/bin/sh\n{line}\n".encode())
+def write_shell_script(path, line):
+    return write_executable(path, f"#!/bin/sh\n{line}\n".encode())
 
 
-def refusal(monkeypatch, path, use=_command.path):
+def assert_executable_rejected(monkeypatch, path, use=_command.path):
     """Assert that `use()` raises OSError when SHARDFEED_COMMAND is `path`, and return the message."""
     monkeypatch.setenv("SHARDFEED_COMMAND", str(path))
     with pytest.raises(OSError) as error:
@@ -37,11 +37,11 @@ def refusal(monkeypatch, path, use=_command.path):
     return message
 
 
-def test_one_version(command):
+def test_executable_version_matches_package_version(command):
     assert subprocess.check_output([command, "--version"], text=True).startswith(f"shardfeed v{VERSION} (")
 
 
-def test_the_right_command_is_asked_once(command, tmp_path, monkeypatch):
+def test_successful_version_check_is_cached(command, tmp_path, monkeypatch):
     (tmp_path / "link").symlink_to(command)
     monkeypatch.setenv("SHARDFEED_COMMAND", str(tmp_path / "link"))
     assert _command.path() == str(tmp_path / "link")
@@ -49,10 +49,10 @@ def test_the_right_command_is_asked_once(command, tmp_path, monkeypatch):
     assert _command.path() == str(tmp_path / "link")
 
 
-def test_a_fork_does_not_wait_for_the_answer(tmp_path, monkeypatch):
+def test_fork_is_not_blocked_by_running_version_check(tmp_path, monkeypatch):
     gate = tmp_path / "gate"
     os.mkfifo(gate)
-    slow = script(tmp_path / "slow", f'read line < "{gate}"; echo shardfeed v{VERSION}')
+    slow = write_shell_script(tmp_path / "slow", f'read line < "{gate}"; echo shardfeed v{VERSION}')
     monkeypatch.setenv("SHARDFEED_COMMAND", str(slow))
     fork = multiprocessing.get_context("fork").Process(target=os._exit, args=[0])
     with ThreadPoolExecutor(2) as threads:
@@ -76,47 +76,51 @@ USES = {
 
 
 @pytest.mark.parametrize("use", USES)
-def test_each_use_refuses_an_older_command(use, table, tmp_path, monkeypatch):
+def test_every_entry_point_rejects_older_executable(use, table, tmp_path, monkeypatch):
     path = table(10)
-    old = script(tmp_path / "old", "echo 'shardfeed v0.1.0 (go1.26.0 linux/amd64)'")
-    assert "a different version, v0.1.0" in refusal(monkeypatch, old, lambda: USES[use](path, tmp_path / "out"))
+    old = write_shell_script(tmp_path / "old", "echo 'shardfeed v0.1.0 (go1.26.0 linux/amd64)'")
+    assert "a different version, v0.1.0" in assert_executable_rejected(
+        monkeypatch, old, lambda: USES[use](path, tmp_path / "out")
+    )
     assert not (tmp_path / "out").exists()
 
 
-def test_other_builds(command, tmp_path, monkeypatch):
+def test_incompatible_builds_are_rejected(command, tmp_path, monkeypatch):
     content = Path(command).read_bytes()
-    copy = program(tmp_path / "copy", content)
+    copy = write_executable(tmp_path / "copy", content)
     monkeypatch.setenv("SHARDFEED_COMMAND", str(copy))
     assert _command.path() == str(copy)
 
     newer = re.sub(r"\d", "9", VERSION)
-    program(copy, content.replace(f'__version__ = "{VERSION}"'.encode(), f'__version__ = "{newer}"'.encode()))
-    assert f"a different version, v{newer}" in refusal(monkeypatch, copy)
+    write_executable(copy, content.replace(f'__version__ = "{VERSION}"'.encode(), f'__version__ = "{newer}"'.encode()))
+    assert f"a different version, v{newer}" in assert_executable_rejected(monkeypatch, copy)
 
-    vax = program(
+    vax = write_executable(
         tmp_path / "vax", content[:18] + struct.pack("<H", 75) + content[20:]
     )  # an architecture that no emulator is registered for
-    assert "built for a different platform" in refusal(monkeypatch, vax)
+    assert "built for a different platform" in assert_executable_rejected(monkeypatch, vax)
 
-    refusal(monkeypatch, program(tmp_path / "short", content[:30]))
-    program(copy, content).chmod(0o644)
-    assert "Permission denied" in refusal(monkeypatch, copy)
-
-
-def test_other_files(tmp_path, monkeypatch):
-    for path in "/bin/true", sys.executable, script(tmp_path / "fails", "exit 3"):
-        assert "is not shardfeed" in refusal(monkeypatch, path)
-    assert "failed to start" in refusal(monkeypatch, tmp_path)
-    assert "corrupt or was built for a different platform" in refusal(monkeypatch, program(tmp_path / "empty", b""))
+    assert_executable_rejected(monkeypatch, write_executable(tmp_path / "short", content[:30]))
+    write_executable(copy, content).chmod(0o644)
+    assert "Permission denied" in assert_executable_rejected(monkeypatch, copy)
 
 
-def test_a_script_may_start_the_command(command, table, tmp_path, monkeypatch):
+def test_files_that_are_not_shardfeed_are_rejected(tmp_path, monkeypatch):
+    for path in "/bin/true", sys.executable, write_shell_script(tmp_path / "fails", "exit 3"):
+        assert "is not shardfeed" in assert_executable_rejected(monkeypatch, path)
+    assert "failed to start" in assert_executable_rejected(monkeypatch, tmp_path)
+    assert "corrupt or was built for a different platform" in assert_executable_rejected(
+        monkeypatch, write_executable(tmp_path / "empty", b"")
+    )
+
+
+def test_wrapper_script_is_accepted_as_executable(command, table, tmp_path, monkeypatch):
     path = table(10)
-    monkeypatch.setenv("SHARDFEED_COMMAND", str(script(tmp_path / "wrapper", f'exec "{command}" "$@"')))
+    monkeypatch.setenv("SHARDFEED_COMMAND", str(write_shell_script(tmp_path / "wrapper", f'exec "{command}" "$@"')))
     assert len(shardfeed.Dataset(path)) == 10
 
 
-def test_the_installed_script_prints_the_error():
+def test_console_script_reports_incompatible_executable():
     main = [sys.executable, "-c", "from shardfeed._command import main; main()"]
     done = subprocess.run(main, env={**os.environ, "SHARDFEED_COMMAND": "/bin/true"}, capture_output=True, text=True)
     assert done.returncode == 1 and done.stderr.startswith(f"shardfeed: The shardfeed v{VERSION} Python package")

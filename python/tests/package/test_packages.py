@@ -70,7 +70,7 @@ def imported_layers(file):
     return [name[0] if name and name[0] in LAYERS else "__init__" for name in imported_names(file)]
 
 
-def test_imports_go_one_way():
+def test_no_module_imports_a_higher_layer():
     files = sorted(ROOT.rglob("*.py"))
     assert {layer_of(file) for file in files} == set(LAYERS)
     upward = [
@@ -82,7 +82,7 @@ def test_imports_go_one_way():
     assert not upward
 
 
-def test_imports_within_dataloader_go_one_way():
+def test_no_dataloader_module_imports_a_higher_layer():
     package = ROOT / "_dataloader"
     assert {file.parent.name for file in package.glob("*/*.py")} == set(DATALOADER_LAYERS)
     upward = [
@@ -95,13 +95,13 @@ def test_imports_within_dataloader_go_one_way():
     assert not upward
 
 
-def test_dataloader_is_independent_of_loader():
+def test_dataloader_does_not_import_loader_modules():
     imported = {layer for file in (ROOT / "_dataloader").rglob("*.py") for layer in imported_layers(file)}
     assert "_workers" in imported
     assert not imported & {"_loading", "_transforms"}
 
 
-def test_each_package_says_what_it_does():
+def test_every_package_has_a_docstring():
     for folder in {file.parent for file in ROOT.rglob("*.py")}:
         assert ast.get_docstring(ast.parse((folder / "__init__.py").read_text(encoding="utf-8"))), folder
 
@@ -113,19 +113,19 @@ def test_import_needs_only_numpy():
     assert not {"torch", "pyarrow", "PIL", "datasets", "jax", "accelerate", "lightning"}.intersection(modules)
 
 
-def test_users_code_is_told_from_ours():
+def test_origin_distinguishes_user_code_from_package_code():
     assert origin(shardfeed.__file__) == origin(inspect.getfile(shardfeed.Loader)) == "package"
     assert origin(__file__) == "user"
 
 
-def test_a_package_may_be_installed_into_any_folder(tmp_path, monkeypatch):
+def test_package_outside_site_packages_is_recognized(tmp_path, monkeypatch):
     (tmp_path / "tokens-1.0.dist-info").mkdir()
     monkeypatch.syspath_prepend(tmp_path)
     assert origin(str(tmp_path / "tokens" / "slow.py")) == "package"
     assert origin(str(tmp_path / "train.py")) == "user"
 
 
-def test_an_open_iterator_is_silent_at_exit():
+def test_unfinished_iterator_prints_no_errors_at_exit():
     program = (
         "import shardfeed\ndef f(): pass\nit = iter(shardfeed.Loader(list(range(12)), 4, num_workers=0))\nnext(it)"
     )

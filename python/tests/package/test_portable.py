@@ -39,7 +39,7 @@ def folder(tmp_path_factory):
     return str(path)
 
 
-def variables(tmp_path, portable="1"):
+def make_environment(tmp_path, portable="1"):
     for name in "temporary", "cache":
         (tmp_path / portable / name).mkdir(parents=True)
     return dict(
@@ -58,9 +58,9 @@ def run(environment, *arguments):
     return json.loads(done.stdout)
 
 
-def test_both_paths_give_the_same_batches(folder, tmp_path):
-    portable = variables(tmp_path)
-    got, want = run(portable, "everything", folder), run(variables(tmp_path, "0"), "everything", folder)
+def test_portable_mode_yields_same_batches_as_linux_mode(folder, tmp_path):
+    portable = make_environment(tmp_path)
+    got, want = run(portable, "everything", folder), run(make_environment(tmp_path, "0"), "everything", folder)
     assert got.pop("how") == "spawn"
     del want["how"]
     assert got == want
@@ -69,7 +69,7 @@ def test_both_paths_give_the_same_batches(folder, tmp_path):
     assert os.listdir(portable["TMPDIR"]) == []
 
 
-def test_native_images_in_a_spawned_worker(tmp_path):
+def test_native_image_decoding_works_in_spawned_worker(tmp_path):
     pytest.importorskip("torchvision")
     from PIL import Image
 
@@ -77,22 +77,26 @@ def test_native_images_in_a_spawned_worker(tmp_path):
     for number in range(12):
         pixels = numpy.random.default_rng(number).integers(0, 256, (90, 120, 3), "uint8")
         Image.fromarray(pixels).save(tmp_path / "photos" / "cat" / f"{number}.jpg")
-    assert run(variables(tmp_path), "photos", tmp_path / "photos") == {"equal": True, "native": 12, "how": "spawn"}
+    assert run(make_environment(tmp_path), "photos", tmp_path / "photos") == {
+        "equal": True,
+        "native": 12,
+        "how": "spawn",
+    }
 
 
 @pytest.mark.parametrize("how", ["loop", "worker", "lambda"])
-def test_a_spawned_process_finds_the_columns(folder, tmp_path, how):
+def test_column_detection_does_not_affect_stateful_transform(folder, tmp_path, how):
     pytest.importorskip("cloudpickle")
-    got = run(variables(tmp_path), "remembered", folder, how)
+    got = run(make_environment(tmp_path), "remembered", folder, how)
     assert sorted(got["firsts"]) == list(range(31, 53))  # the first window
     assert "is stateful" in got["warnings"] and "twice on the first rows" not in got["warnings"]
 
 
-def test_a_transform_that_cannot_be_spawned_and_remembers_rows_gets_a_warning(folder, tmp_path):
-    assert "called twice on the first rows" in run(variables(tmp_path), "remembered", folder, "lock")["warnings"]
+def test_unpicklable_stateful_transform_warns(folder, tmp_path):
+    assert "called twice on the first rows" in run(make_environment(tmp_path), "remembered", folder, "lock")["warnings"]
 
 
-def test_a_script_without_a_guard_runs_once_and_loses_no_row(folder, tmp_path):
+def test_script_without_main_guard_runs_once_with_all_rows(folder, tmp_path):
     pytest.importorskip("cloudpickle")
     (tmp_path / "script.py").write_text(
         "import sys, shardfeed\n"
@@ -105,21 +109,21 @@ def test_a_script_without_a_guard_runs_once_and_loses_no_row(folder, tmp_path):
         "print(sorted(batch['input_ids'][:, 0].tolist()))\n"
     )
     command = [sys.executable, tmp_path / "script.py", f"{folder}/part-1.jsonl.gz", tmp_path / "runs"]
-    assert json.loads(subprocess.check_output(command, env=variables(tmp_path))) == list(range(31, 53))
+    assert json.loads(subprocess.check_output(command, env=make_environment(tmp_path))) == list(range(31, 53))
     assert (tmp_path / "runs").read_text() == "once"
 
 
-def test_workers_of_a_script_without_a_guard_are_refused_before_they_start(tmp_path):
+def test_missing_main_guard_raises_before_workers_start(tmp_path):
     (tmp_path / "script.py").write_text(
         "import shardfeed\nprint('once')\nlist(shardfeed.Loader(range(8), 2, num_workers=2, as_='numpy'))\n"
     )
     done = subprocess.run(
-        [sys.executable, tmp_path / "script.py"], env=variables(tmp_path), capture_output=True, text=True
+        [sys.executable, tmp_path / "script.py"], env=make_environment(tmp_path), capture_output=True, text=True
     )
     assert done.stdout == "once\n" and 'requires an `if __name__ == "__main__":` guard' in done.stderr
 
 
-def test_closing_removes_a_file_that_go_had_no_time_to(folder, monkeypatch):
+def test_closing_loader_removes_leftover_temporary_file(folder, monkeypatch):
     monkeypatch.setenv("SHARDFEED_PORTABLE", "1")
     with load(folder, columns=["id"]) as loader:
         left = Path(loader._feed.temporary)
@@ -146,13 +150,16 @@ if __name__ == "__main__":
 """
 
 
-def test_the_search_sees_the_variables_that_the_program_has_set(folder, tmp_path):
+def test_column_detection_sees_globals_set_at_run_time(folder, tmp_path):
     pytest.importorskip("cloudpickle")
     (tmp_path / "script.py").write_text(SET_UP_LATER)
     (tmp_path / "settings.py").write_text(
         "MASKS = False\ndef labels(): return {'labels': [-100, -100, 3, 3]} if MASKS else {}\n"
     )
-    command, environment = [sys.executable, tmp_path / "script.py", folder, tmp_path / "runs"], variables(tmp_path)
+    command, environment = (
+        [sys.executable, tmp_path / "script.py", folder, tmp_path / "runs"],
+        make_environment(tmp_path),
+    )
     assert json.loads(subprocess.check_output([*command, "30"], env=environment)) == [[[0.5] * 4], [[-100, -100, 3, 3]]]
     assert (tmp_path / "runs").read_text() == "once"
     done = subprocess.run(
@@ -165,7 +172,7 @@ def test_the_search_sees_the_variables_that_the_program_has_set(folder, tmp_path
 
 
 @pytest.mark.parametrize("how", ["files", "workers"])
-def test_a_full_disk_is_an_error_that_names_tmpdir(folder, tmp_path, how):
+def test_disk_full_error_mentions_tmpdir(folder, tmp_path, how):
     small = [
         "unshare",
         "--map-root-user",
@@ -175,7 +182,7 @@ def test_a_full_disk_is_an_error_that_names_tmpdir(folder, tmp_path, how):
         'mount -t tmpfs -o size=1m tmpfs "$TMPDIR"; exec "$@"',
         "sh",
     ]
-    environment = variables(tmp_path)
+    environment = make_environment(tmp_path)
     if not shutil.which("unshare") or subprocess.run([*small, "true"], env=environment).returncode:
         pytest.skip("a small disk needs a mount namespace")
     done = subprocess.run(
@@ -186,7 +193,7 @@ def test_a_full_disk_is_an_error_that_names_tmpdir(folder, tmp_path, how):
     ), done.stderr
 
 
-def test_empty_documents_come_first_in_a_search_without_a_process(folder, monkeypatch):
+def test_in_process_column_detection_handles_empty_documents(folder, monkeypatch):
     monkeypatch.setattr("shardfeed._transforms.trial.TrialProcess.call", lambda *_: None)
     data = shardfeed.Stream(
         f"{folder}/part-0.jsonl.gz", lambda row: {"input_ids": [row["id"]] * 4 * (row["id"] > 2)}
@@ -195,7 +202,7 @@ def test_empty_documents_come_first_in_a_search_without_a_process(folder, monkey
         assert sorted(next(iter(loader))["input_ids"][:, 0].tolist()) == list(range(3, 31))
 
 
-def descendants(root):
+def descendant_pids(root):
     table = subprocess.run(["ps", "-A", "-o", "pid=", "-o", "ppid="], capture_output=True, text=True, check=True).stdout
     pairs = [tuple(map(int, line.split())) for line in table.splitlines()]
     found = [root]
@@ -218,8 +225,8 @@ def await_exit(pid):
 
 
 @pytest.mark.parametrize("how", ["worker", "trial"])
-def test_a_kill_leaves_no_process_and_no_file(folder, tmp_path, how):
-    environment = dict(variables(tmp_path), READY=str(tmp_path / "ready"))
+def test_sigkill_leaks_no_processes_or_files(folder, tmp_path, how):
+    environment = dict(make_environment(tmp_path), READY=str(tmp_path / "ready"))
     os.mkfifo(tmp_path / "ready")
     with (
         open(tmp_path / "ready", "r+b", 0) as ready,
@@ -227,7 +234,7 @@ def test_a_kill_leaves_no_process_and_no_file(folder, tmp_path, how):
     ):
         try:
             assert select.select([ready], [], [], 120)[0]
-            family = descendants(loop.pid)
+            family = descendant_pids(loop.pid)
             assert len(family) >= 5  # two Go processes, the hanging process, its shell and its child
             for pid in family:
                 if b"/bin/sh" in subprocess.check_output(["ps", "-o", "args=", str(pid)]):
@@ -238,12 +245,12 @@ def test_a_kill_leaves_no_process_and_no_file(folder, tmp_path, how):
     assert os.listdir(environment["TMPDIR"]) == []
 
 
-def test_more_files_than_the_soft_limit(folder, tmp_path):
-    assert run(variables(tmp_path), "many_loaders", folder) == [list(range(6))] * 30
+def test_loaders_can_exceed_soft_open_file_limit(folder, tmp_path):
+    assert run(make_environment(tmp_path), "many_loaders", folder) == [list(range(6))] * 30
 
 
 @pytest.mark.parametrize("portable", "01")
-def test_long_messages_and_those_of_forks_and_threads_do_not_interleave(tmp_path, monkeypatch, portable):
+def test_concurrent_messages_do_not_interleave(tmp_path, monkeypatch, portable):
     """Messages from a thread, a forked child and the loader stay intact while the socket is full in both directions.
 
     Each batch needs a long message, and each step needs many messages.
@@ -286,7 +293,7 @@ def test_long_messages_and_those_of_forks_and_threads_do_not_interleave(tmp_path
 
 @pytest.mark.parametrize("portable", "01")
 @pytest.mark.parametrize("buffer", [2048, 10_000, 50_000, 200_000])
-def test_the_longest_frame_is_written_whole_or_not_at_all(monkeypatch, portable, buffer):
+def test_largest_frame_is_sent_atomically(monkeypatch, portable, buffer):
     monkeypatch.setenv("SHARDFEED_PORTABLE", portable)
     ours, theirs = socket.socketpair()
     with ours, theirs:
@@ -300,7 +307,7 @@ def test_the_longest_frame_is_written_whole_or_not_at_all(monkeypatch, portable,
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_frames_arrive_in_any_pieces(seed):
+def test_receiver_reassembles_fragmented_frames(seed):
     rng = random.Random(seed)
     messages = [rng.randbytes(rng.choice([0, 1, 8, 9, 40, 300])) for _ in range(50)]
     data = b"".join(map(frames.frame_of, messages))
@@ -321,7 +328,7 @@ def test_frames_arrive_in_any_pieces(seed):
     assert got == messages
 
 
-def test_a_lost_descriptor_is_an_error():
+def test_receiving_descriptor_over_open_file_limit_raises():
     ours, theirs = frames.socket_pair()
     limits = resource.getrlimit(resource.RLIMIT_NOFILE)
     with ours, theirs:
@@ -335,7 +342,7 @@ def test_a_lost_descriptor_is_an_error():
     assert caught.value.errno in (errno.EMFILE, errno.EMSGSIZE)  # macOS may report either error
 
 
-def test_on_windows_the_error_names_wsl(folder, tmp_path, monkeypatch):
+def test_error_on_windows_recommends_wsl(folder, tmp_path, monkeypatch):
     shardfeed.write(tmp_path / "first", folder)  # triggers the lazy imports before sys.platform is patched
     monkeypatch.setattr(sys, "platform", "win32")
     for use in (

@@ -31,7 +31,7 @@ TAG = f"v{shardfeed.__version__}"
     ],
     ids=["changed", "untracked", "changelog", "other tag", "tag elsewhere", "dist", "failed step"],
 )
-def test_refusals(change, message, tmp_path):
+def test_release_aborts_if_a_check_or_build_step_fails(change, message, tmp_path):
     clone, programs = tmp_path / "clone", tmp_path / "bin"
     shutil.copytree(ROOT / "release", clone / "release")
     (clone / "python" / "shardfeed").mkdir(parents=True)
@@ -50,7 +50,7 @@ def test_refusals(change, message, tmp_path):
     assert list(clone.glob("dist/*")) == before
 
 
-def test_the_package_has_a_copy_of_the_license():
+def test_python_package_contains_copy_of_license():
     copy = ROOT / "python" / "LICENSE"
     assert not copy.is_symlink(), "pip rejects an sdist that links to a file outside it"
     assert copy.read_bytes() == (ROOT / "LICENSE").read_bytes()
@@ -60,7 +60,7 @@ def test_the_package_has_a_copy_of_the_license():
     "kind, state",
     [(kind, state) for kind in ("zip", "gztar") for state in ("copy", "missing", "different")] + [("gztar", "link")],
 )
-def test_the_license_check(kind, state, tmp_path, monkeypatch):
+def test_license_check_accepts_only_an_exact_copy(kind, state, tmp_path, monkeypatch):
     monkeypatch.syspath_prepend(ROOT)
     from release import checks, tools
 
@@ -78,15 +78,20 @@ def test_the_license_check(kind, state, tmp_path, monkeypatch):
         checks.license_file(ROOT, package)
 
 
-def mach_o(cpu=0x100000C, macos=(11, 0), needs=("/usr/lib/libSystem.B.dylib",), rpath="@loader_path/", signed=True):
+def make_mach_o(
+    cpu=0x100000C, macos=(11, 0), needs=("/usr/lib/libSystem.B.dylib",), rpath="@loader_path/", signed=True
+):
     """Return the header and load commands of a fake Mach-O (macOS) library."""
 
-    def with_path(kind, fields, path):
+    def load_command_with_path(kind, fields, path):
         text = path.encode().ljust(64, b"\0")
         return struct.pack("<3I", kind, 12 + fields + len(text), 12 + fields) + bytes(fields) + text
 
-    commands = [struct.pack("<6I", 0x32, 24, 1, macos[0] << 16 | macos[1] << 8, 0, 0), with_path(0x8000001C, 0, rpath)]
-    commands += [with_path(0xC, 12, library) for library in needs]
+    commands = [
+        struct.pack("<6I", 0x32, 24, 1, macos[0] << 16 | macos[1] << 8, 0, 0),
+        load_command_with_path(0x8000001C, 0, rpath),
+    ]
+    commands += [load_command_with_path(0xC, 12, library) for library in needs]
     commands += [struct.pack("<4I", 0x1D, 16, 0, 0)] * signed
     return struct.pack("<8I", 0xFEEDFACF, cpu, 0, 6, len(commands), sum(map(len, commands)), 0, 0) + b"".join(commands)
 
@@ -94,22 +99,22 @@ def mach_o(cpu=0x100000C, macos=(11, 0), needs=("/usr/lib/libSystem.B.dylib",), 
 @pytest.mark.parametrize(
     "binary, problem",
     [
-        (mach_o(needs=["@rpath/other.dylib"], macos=(12, 0)), None),
-        (mach_o(cpu=0x1000007), "a different CPU"),
-        (mach_o(macos=(12, 3)), "needs macOS 12.3"),
-        (mach_o(needs=["/opt/homebrew/lib/libz.dylib"]), "requires /opt/homebrew"),
-        (mach_o(needs=["@rpath/other.dylib"], rpath="/build/lib"), "requires @rpath/other"),
-        (mach_o(signed=False), "no signature"),
+        (make_mach_o(needs=["@rpath/other.dylib"], macos=(12, 0)), None),
+        (make_mach_o(cpu=0x1000007), "a different CPU"),
+        (make_mach_o(macos=(12, 3)), "needs macOS 12.3"),
+        (make_mach_o(needs=["/opt/homebrew/lib/libz.dylib"]), "requires /opt/homebrew"),
+        (make_mach_o(needs=["@rpath/other.dylib"], rpath="/build/lib"), "requires @rpath/other"),
+        (make_mach_o(signed=False), "no signature"),
         (b"\x7fELF" + bytes(60), "not a 64-bit Mach-O binary"),
     ],
     ids=["fits", "cpu", "version", "library", "rpath", "signature", "linux"],
 )
-def test_the_binaries_of_a_wheel_for_macos(binary, problem, tmp_path, monkeypatch):
+def test_macos_wheel_check_rejects_incompatible_binaries(binary, problem, tmp_path, monkeypatch):
     monkeypatch.syspath_prepend(ROOT)
     from release import checks, libraries, tools
 
     with zipfile.ZipFile(tmp_path / "a.whl", "w") as wheel:
         wheel.writestr("shardfeed/bin/library.dylib", binary)
-        wheel.writestr("shardfeed/bin/other.dylib", mach_o())
+        wheel.writestr("shardfeed/bin/other.dylib", make_mach_o())
     with pytest.raises(tools.Failure, match=problem) if problem else nullcontext():
         checks.tag(None, tmp_path, tmp_path / "a.whl", libraries.MACOS_ARM64)

@@ -18,7 +18,7 @@ ROOT = Path(__file__).parents[3]
 HINTS = ast.parse((ROOT / "python/shardfeed/_options/hints.py").read_text(encoding="utf-8"))
 
 
-def declared(name="Options"):
+def declared_annotations(name="Options"):
     """Return the field annotations of the class `name` in _options/hints.py, keyed by field name."""
     classes = [node for node in HINTS.body if getattr(node, "name", "") in (name, "_SharedOptions")]
     return {
@@ -26,13 +26,13 @@ def declared(name="Options"):
     }
 
 
-def words(annotation):
+def string_literals(annotation):
     return [
         node.value for node in ast.walk(annotation) if isinstance(node, ast.Constant) and isinstance(node.value, str)
     ]
 
 
-def test_mypy():
+def test_sample_programs_pass_mypy():
     pytest.importorskip("mypy")
     pytest.importorskip("torch")
     cache = (
@@ -45,20 +45,27 @@ def test_mypy():
     assert result.stdout == "Success: no issues found in 2 source files\n", result.stdout + result.stderr
 
 
-def test_each_option_has_a_type():
-    assert declared().keys() == {*OPTIONS, "timeout"}
+def test_every_option_has_a_type_annotation():
+    assert declared_annotations().keys() == {*OPTIONS, "timeout"}
     without_parameter = OPTIONS.keys() - inspect.signature(Loader).parameters.keys()
-    assert declared("LoaderOptions").keys() == {*without_parameter, "in_order", "generator", "pin_memory_device"}
+    assert declared_annotations("LoaderOptions").keys() == {
+        *without_parameter,
+        "in_order",
+        "generator",
+        "pin_memory_device",
+    }
 
 
-def test_orients_are_those_of_go(tmp_path):
+def test_json_orient_type_hint_matches_accepted_values(tmp_path):
     (tmp_path / "a.json").write_text('[{"a": 1}]')
-    with pytest.raises(ValueError, match=f"must be one of {', '.join(words(declared()['orient']))}$"):
+    with pytest.raises(
+        ValueError, match=f"must be one of {', '.join(string_literals(declared_annotations()['orient']))}$"
+    ):
         Dataset(tmp_path / "a.json", orient="other")
 
 
 @pytest.mark.skipif(sys.version_info < (3, 10), reason="the annotations use |")
-def test_literals_of_images_are_accepted():
+def test_images_accepts_every_literal_in_its_type_hints():
     hints = typing.get_type_hints(Images.__init__)
     for name in "crop", "interpolation", "mode":
         choices = [
@@ -69,7 +76,7 @@ def test_literals_of_images_are_accepted():
             Loader(ROOT / "internal/compat/testdata/462510b/data/images", images={"image": images}, as_="numpy").close()
 
 
-def test_types_are_not_imported():
+def test_typing_only_modules_are_not_imported_at_run_time():
     program = (
         "import sys, shardfeed; print({'torch', 'typing_extensions', 'shardfeed._options.hints'} & set(sys.modules))"
     )

@@ -23,7 +23,7 @@ def own_address(host, port, family):
     return HOST
 
 
-def serve(pipe, folder, scheduler, threads, setup):
+def run_dask_server(pipe, folder, scheduler, threads, setup):
     """Run a Dask worker that connects to `scheduler`, or run the scheduler itself if `scheduler` is None."""
 
     async def run():
@@ -68,7 +68,7 @@ class Cluster:
         with tempfile.TemporaryDirectory() as folder:
             with contextlib.suppress(EOFError):
                 while order := pipe.recv():
-                    FORK.Process(target=serve, args=(pipe, folder, *order), daemon=True).start()
+                    FORK.Process(target=run_dask_server, args=(pipe, folder, *order), daemon=True).start()
             for child in multiprocessing.active_children():
                 child.kill()
                 child.join()

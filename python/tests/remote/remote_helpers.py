@@ -29,39 +29,39 @@ def cluster(monkeypatch):
         yield running
 
 
-def plain(value):
+def snapshot(value):
     """Return a snapshot of a batch that compares equal only if the types and data are identical."""
     if isinstance(value, torch.Tensor):
         data = value.contiguous().flatten().view(torch.uint8).numpy()
         return str(value.dtype), tuple(value.shape), value.stride(), hashlib.sha256(data).hexdigest()[:12]
     if dataclasses.is_dataclass(value):
-        return type(value), plain(vars(value))
+        return type(value), snapshot(vars(value))
     if isinstance(value, dict):
-        return {key: plain(each) for key, each in value.items()}
-    return (type(value), [plain(each) for each in value]) if isinstance(value, (list, tuple)) else value
+        return {key: snapshot(each) for key, each in value.items()}
+    return (type(value), [snapshot(each) for each in value]) if isinstance(value, (list, tuple)) else value
 
 
-def make(dataset, executor=None, **options):
+def make_loader(dataset, executor=None, **options):
     for seed in torch.manual_seed, random.seed, np.random.seed:
         seed(7)
     options = {"batch_size": 4, "shuffle": "sampler" not in options, "num_workers": 2, **options}
     return shardfeed.DataLoader(dataset, executor=executor, **options)
 
 
-def read(loader, epochs=1, at=None):
+def read_batches(loader, epochs=1, at=None):
     """Return snapshots of all batches in `epochs` epochs. If `at` has the key n, call at[n]() after the nth batch."""
     batches = []
     for epoch in range(epochs):
         for each in loader.dataset, loader.sampler:
             getattr(each, "set_epoch", int)(epoch)
         for batch in loader:
-            batches.append(plain(batch))
+            batches.append(snapshot(batch))
             (at or {}).get(len(batches), int)()
     return batches
 
 
 @contextlib.contextmanager
-def our_warnings():
+def capture_warnings():
     texts = []
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
@@ -71,19 +71,21 @@ def our_warnings():
     texts += [message for message in messages if not expected.search(message)]
 
 
-def as_local(dataset, executor, epochs=1, at=None, **options):
+def assert_matches_local(dataset, executor, epochs=1, at=None, **options):
     """Check that `executor` produces the same batches as local workers, without extra warnings. Return its loader."""
-    with our_warnings() as usual:
-        wanted = read(make(dataset, **options), epochs)
-    with our_warnings() as told:
-        loader = make(dataset, executor, **options)
-        got = read(loader, epochs, at)
+    with capture_warnings() as local_warnings:
+        wanted = read_batches(make_loader(dataset, **options), epochs)
+    with capture_warnings() as remote_warnings:
+        loader = make_loader(dataset, executor, **options)
+        got = read_batches(loader, epochs, at)
     assert got == wanted, f"the executor produced {got}, but local workers produced {wanted}"
-    assert set(told) <= set(usual), f"the executor warned {told}, but local workers only warned {usual}"
+    assert set(remote_warnings) <= set(local_warnings), (
+        f"the executor warned {remote_warnings}, but local workers only warned {local_warnings}"
+    )
     return loader
 
 
-def eventually(condition, seconds=120):
+def wait_until(condition, seconds=120):
     """Poll until condition() is true, and fail if that takes longer than `seconds`."""
     end = time.monotonic() + seconds
     while not condition():
@@ -97,17 +99,17 @@ def is_running(pid):
     return False
 
 
-def named(name):
+def machine_name_setup(name):
     """Return setup code that labels a Dask worker by setting its MACHINE environment variable to `name`."""
     return f"import os; os.environ['MACHINE'] = {name!r}\n"
 
 
-def readers(folder, machine="*"):
+def reader_pids(folder, machine="*"):
     """Return the PIDs of the remote processes that read from a RandomDataset whose log directory is `folder`."""
     return [int(path.name.split("-")[2]) for path in folder.glob(f"read-{machine}-*")]
 
 
-class Noisy(td.Dataset):
+class RandomDataset(td.Dataset):
     def __init__(self, rows=32, log=None, megabytes=0):
         self.rows, self.log, self.epoch = rows, log, 0
         self.table = np.random.default_rng(0).random(1 + megabytes * 125_000)
@@ -125,7 +127,7 @@ class Noisy(td.Dataset):
         return row, self.epoch, stored, random.random(), np.random.rand(), torch.randn(3)
 
 
-class Calls(td.Dataset):
+class FunctionDataset(td.Dataset):
     def __init__(self, function, rows=16):
         self.function, self.rows = function, rows
 

@@ -17,28 +17,40 @@ distributed = pytest.importorskip("distributed")
 import remote_helpers
 import shardfeed
 from dask_cluster import HOST
-from remote_helpers import Calls, Noisy, as_local, eventually, make, named, our_warnings, read
+from remote_helpers import (
+    FunctionDataset,
+    RandomDataset,
+    assert_matches_local,
+    wait_until,
+    make_loader,
+    machine_name_setup,
+    capture_warnings,
+    read_batches,
+)
 
 cluster = remote_helpers.cluster
 
 
-def test_the_programs_module_comes_before_an_installed_one(cluster, tmp_path, monkeypatch):
+def test_project_module_shadows_installed_module(cluster, tmp_path, monkeypatch):
     for folder, result in ("installed", "0"), ("project", "row"):
         (tmp_path / folder).mkdir()
         (tmp_path / folder / "shadowed.py").write_text(f"def sample(row): return {result}")
     cluster.add(1, f"import sys; sys.path.append('{tmp_path}/installed')")
     monkeypatch.syspath_prepend(tmp_path / "project")
-    as_local(Calls(importlib.import_module("shadowed").sample), cluster.address)
+    assert_matches_local(FunctionDataset(importlib.import_module("shadowed").sample), cluster.address)
 
 
-def test_dataset_over_a_dask_array(cluster):
+def test_dataset_can_read_dask_array(cluster):
     array = pytest.importorskip("dask.array").arange(16, chunks=4)
     cluster.add()
-    assert torch.cat(list(make(Calls(lambda row: int(array[row])), cluster.address, timeout=120))).sum() == 120
+    assert (
+        torch.cat(list(make_loader(FunctionDataset(lambda row: int(array[row])), cluster.address, timeout=120))).sum()
+        == 120
+    )
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="the nanny's setting is for glibc")
-def test_the_nanny_causes_no_page_faults(cluster, tmp_path):
+def test_dask_nanny_does_not_cause_excess_page_faults(cluster, tmp_path):
     def page_faults(row):
         before = resource.getrusage(resource.RUSAGE_SELF).ru_minflt
         arrays = [np.ones(1 << 20, "uint8") for _ in range(16)]
@@ -52,39 +64,41 @@ def test_the_nanny_causes_no_page_faults(cluster, tmp_path):
     variables = dict(os.environ, PYTHONPATH=os.pathsep.join([str(tmp_path), *sys.path]))
     flags = f"--host {HOST} --no-dashboard --dashboard-address {HOST}:0 --nthreads 1 --local-directory .".split()
     command = [sys.executable, "-m", "dask", "worker", cluster.address, *flags]
-    with subprocess.Popen(command, env=variables, cwd=tmp_path) as nanny, our_warnings():
+    with subprocess.Popen(command, env=variables, cwd=tmp_path) as nanny, capture_warnings():
         try:
-            assert torch.cat(list(make(Calls(page_faults), cluster.address, timeout=240))).median() < 100
+            assert (
+                torch.cat(list(make_loader(FunctionDataset(page_faults), cluster.address, timeout=240))).median() < 100
+            )
         finally:
             nanny.terminate()
 
 
-def test_a_scheduler_in_this_process_draws_no_random_number(cluster):
+def test_in_process_scheduler_leaves_random_state_unchanged(cluster):
     options = {"host": HOST, "protocol": "tcp://", "dashboard_address": f"{HOST}:0"}
     with distributed.LocalCluster(n_workers=0, scheduler_kwargs={"dashboard": False}, **options) as own:
         cluster.address = own.scheduler_address
         cluster.add()
         with cluster.client(direct_to_workers=False) as client:
-            loader = make(range(16), client)
+            loader = make_loader(range(16), client)
             before = random.getstate()
-            assert len(read(loader)) == 4 and random.getstate() == before
+            assert len(read_batches(loader)) == 4 and random.getstate() == before
 
 
-def test_a_bad_machine_is_avoided_in_later_epochs_too(cluster, tmp_path):
+def test_crashing_worker_is_avoided_in_later_epochs(cluster, tmp_path):
     def sample(row):
         if "MACHINE" in os.environ:
             (tmp_path / str(os.getpid())).touch()
             os._exit(1)
         return row, random.random()
 
-    cluster.add(1, named("bad"))
+    cluster.add(1, machine_name_setup("bad"))
     cluster.add()
-    wanted = read(make(Calls(sample)), 2)
-    loader = make(Calls(sample), cluster.address)
+    wanted = read_batches(make_loader(FunctionDataset(sample)), 2)
+    loader = make_loader(FunctionDataset(sample), cluster.address)
     with pytest.warns(UserWarning, match="will avoid the Dask worker"):
-        first = read(loader)
+        first = read_batches(loader)
     crashes = set(tmp_path.iterdir())
-    assert first + read(loader) == wanted
+    assert first + read_batches(loader) == wanted
     assert set(tmp_path.iterdir()) == crashes
 
 
@@ -94,25 +108,25 @@ def test_an_unavailable_worker_is_not_used(cluster, state):
     client = cluster.client()
     if state == "paused":
         client.run(lambda dask_worker: setattr(dask_worker, "status", distributed.core.Status.paused))
-        eventually(lambda: not client.sync(client.scheduler.ncores_running))
+        wait_until(lambda: not client.sync(client.scheduler.ncores_running))
     else:
         distributed.fire_and_forget(client.submit(signal.pause, workers=list(client.nthreads())))
-        eventually(lambda: any(client.processing().values()))
+        wait_until(lambda: any(client.processing().values()))
     cluster.add()
-    as_local(Noisy(), cluster.address, timeout=120)
+    assert_matches_local(RandomDataset(), cluster.address, timeout=120)
 
 
-def test_a_frozen_worker_is_remembered(cluster, monkeypatch):
+def test_frozen_worker_is_avoided_in_next_epoch(cluster, monkeypatch):
     cluster.add()
     victim = cluster.add()
-    loader = make(range(160), cluster.address, timeout=120)
+    loader = make_loader(range(160), cluster.address, timeout=120)
     with monkeypatch.context() as patch:
         patch.setattr("shardfeed._dataloader.remote.dispatch._MIN_OVERDUE_SECONDS", 3)
-        first = read(loader, at={16: lambda: os.kill(victim, signal.SIGSTOP)})
-    assert first + read(loader) == read(make(range(160)), 2)
+        first = read_batches(loader, at={16: lambda: os.kill(victim, signal.SIGSTOP)})
+    assert first + read_batches(loader) == read_batches(make_loader(range(160)), 2)
 
 
-def test_write_seeds_a_stored_random_function(cluster, tmp_path):
+def test_remote_write_seeds_captured_random_function(cluster, tmp_path):
     def noise(row, draw=random.uniform):
         return {"noise": draw(0, 1)}
 

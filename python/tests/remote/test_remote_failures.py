@@ -17,17 +17,17 @@ import faults
 import remote_helpers
 from dask_cluster import FORK
 from remote_helpers import (
-    Calls,
-    Noisy,
-    as_local,
-    eventually,
+    FunctionDataset,
+    RandomDataset,
+    assert_matches_local,
+    wait_until,
     is_running,
-    make,
-    named,
-    our_warnings,
-    plain,
-    read,
-    readers,
+    make_loader,
+    machine_name_setup,
+    capture_warnings,
+    snapshot,
+    read_batches,
+    reader_pids,
 )
 
 
@@ -35,34 +35,36 @@ cluster = remote_helpers.cluster
 REMOTE = "shardfeed._dataloader.remote"
 
 
-def test_worker_is_killed(cluster, tmp_path):
+def test_killed_worker_does_not_change_batches(cluster, tmp_path):
     cluster.add()
-    victim = cluster.add(2, named("victim"))
-    as_local(Noisy(96, tmp_path), cluster.address, at={8: lambda: os.kill(victim, signal.SIGKILL)})
-    assert readers(tmp_path)
-    eventually(lambda: not any(map(is_running, readers(tmp_path))))
+    victim = cluster.add(2, machine_name_setup("victim"))
+    assert_matches_local(RandomDataset(96, tmp_path), cluster.address, at={8: lambda: os.kill(victim, signal.SIGKILL)})
+    assert reader_pids(tmp_path)
+    wait_until(lambda: not any(map(is_running, reader_pids(tmp_path))))
 
 
-def test_worker_freezes(cluster, monkeypatch):
+def test_frozen_worker_does_not_change_batches(cluster, monkeypatch):
     monkeypatch.setattr(f"{REMOTE}.dispatch._MIN_OVERDUE_SECONDS", 1)
     cluster.add()
     victim = cluster.add()
-    as_local(Noisy(160), cluster.address, at={16: lambda: os.kill(victim, signal.SIGSTOP)}, timeout=120)
+    assert_matches_local(
+        RandomDataset(160), cluster.address, at={16: lambda: os.kill(victim, signal.SIGSTOP)}, timeout=120
+    )
 
 
-def test_only_worker_dies_in_its_first_batch(cluster):
+def test_new_worker_takes_over_after_only_worker_dies(cluster):
     def sample(row):
         if "MACHINE" in os.environ:
             os.kill(victim, signal.SIGKILL)
         return row, random.random()
 
-    victim = cluster.add(1, named("victim"))
+    victim = cluster.add(1, machine_name_setup("victim"))
     client = cluster.client()
-    wanted = read(make(Calls(sample)))
-    batches = iter(make(Calls(sample), client, timeout=120))
-    eventually(lambda: not client.nthreads())
+    wanted = read_batches(make_loader(FunctionDataset(sample)))
+    batches = iter(make_loader(FunctionDataset(sample), client, timeout=120))
+    wait_until(lambda: not client.nthreads())
     cluster.add()
-    assert list(map(plain, batches)) == wanted
+    assert list(map(snapshot, batches)) == wanted
 
 
 def test_single_crash_is_retried(cluster, tmp_path):
@@ -72,22 +74,22 @@ def test_single_crash_is_retried(cluster, tmp_path):
             os._exit(1)
         return random.random()
 
-    cluster.add(1, named("a"))
-    as_local(Calls(sample), cluster.address)
+    cluster.add(1, machine_name_setup("a"))
+    assert_matches_local(FunctionDataset(sample), cluster.address)
     assert os.listdir(tmp_path)
 
 
 @pytest.mark.parametrize("in_order", [True, False])
 def test_batch_that_always_crashes_is_not_delivered(cluster, in_order):
-    worker = cluster.add(2, named("a"))
-    dataset = Calls(lambda row: os._exit(1) if row == 37 and "MACHINE" in os.environ else row, 48)
-    loader, got = make(dataset, cluster.address, shuffle=False, in_order=in_order), []
+    worker = cluster.add(2, machine_name_setup("a"))
+    dataset = FunctionDataset(lambda row: os._exit(1) if row == 37 and "MACHINE" in os.environ else row, 48)
+    loader, got = make_loader(dataset, cluster.address, shuffle=False, in_order=in_order), []
     batches = iter(loader)
     with pytest.raises(RuntimeError, match="batch 9.*row 37"):
         got.extend(batches)
     with pytest.raises(RuntimeError):
         next(batches)
-    resumed = make(dataset, shuffle=False, in_order=in_order)
+    resumed = make_loader(dataset, shuffle=False, in_order=in_order)
     resumed.load_state_dict(loader.state_dict())
     assert sorted(torch.cat([*got, *resumed]).tolist()) == list(range(48))
     assert is_running(worker)
@@ -96,17 +98,17 @@ def test_batch_that_always_crashes_is_not_delivered(cluster, in_order):
 @pytest.mark.parametrize("bad", [1, 5, 17])
 def test_accelerate_loses_no_prefetched_batch(cluster, bad):
     prepare = pytest.importorskip("accelerate").Accelerator(cpu=True).prepare
-    cluster.add(1, named("a"))
-    dataset = Calls(lambda row: os._exit(1) if row == bad and "MACHINE" in os.environ else row, 32)
-    loader, got = prepare(make(dataset, cluster.address, shuffle=False)), []
+    cluster.add(1, machine_name_setup("a"))
+    dataset = FunctionDataset(lambda row: os._exit(1) if row == bad and "MACHINE" in os.environ else row, 32)
+    loader, got = prepare(make_loader(dataset, cluster.address, shuffle=False)), []
     with pytest.raises(RuntimeError, match=f"row {bad}"):
         got.extend(loader)
-    resumed = prepare(make(dataset, shuffle=False))
+    resumed = prepare(make_loader(dataset, shuffle=False))
     resumed.load_state_dict(loader.state_dict())
     assert torch.cat([*got, *resumed]).tolist() == list(range(32))
 
 
-def test_compared_batch_hangs_once(cluster, tmp_path, monkeypatch):
+def test_loader_recovers_from_hang_in_first_batch(cluster, tmp_path, monkeypatch):
     def sample(row):
         if "MACHINE" in os.environ and not os.listdir(tmp_path):
             (tmp_path / "hung").touch()
@@ -114,36 +116,36 @@ def test_compared_batch_hangs_once(cluster, tmp_path, monkeypatch):
         return random.random()
 
     monkeypatch.setattr(f"{REMOTE}.onboarding._PROFILE_SECONDS", 1)
-    cluster.add(1, named("a"))
-    as_local(Calls(sample), cluster.address, timeout=120)
+    cluster.add(1, machine_name_setup("a"))
+    assert_matches_local(FunctionDataset(sample), cluster.address, timeout=120)
     assert os.listdir(tmp_path)
 
 
-def test_scheduler_dies(cluster):
+def test_scheduler_death_raises_and_state_is_resumable(cluster):
     cluster.add()
-    wanted = read(make(Noisy(96)))
-    loader = make(Noisy(96), cluster.address)
-    batches = map(plain, loader)
+    wanted = read_batches(make_loader(RandomDataset(96)))
+    loader = make_loader(RandomDataset(96), cluster.address)
+    batches = map(snapshot, loader)
     got = [next(batches) for _ in range(3)]
     os.kill(cluster.scheduler, signal.SIGKILL)
     with pytest.raises(RuntimeError, match="Cannot reach the Dask scheduler"):
         got.extend(batches)
-    resumed = make(Noisy(96))
+    resumed = make_loader(RandomDataset(96))
     resumed.load_state_dict(loader.state_dict())
-    assert got + read(resumed) == wanted
+    assert got + read_batches(resumed) == wanted
 
 
-def test_empty_cluster(cluster, monkeypatch):
+def test_empty_cluster_warns_and_times_out(cluster, monkeypatch):
     monkeypatch.setattr(f"{REMOTE}.pool.EMPTY_SECONDS", 0)
     with pytest.warns(UserWarning, match="has no workers"), pytest.raises(RuntimeError, match="timed out after 1 s"):
-        read(make(Noisy(), cluster.address, timeout=1))
+        read_batches(make_loader(RandomDataset(), cluster.address, timeout=1))
 
 
 def assert_cleaned_up(cluster, log):
     client = cluster.client()
-    eventually(lambda: not client.run_on_scheduler(lambda dask_scheduler: len(dask_scheduler.tasks)))
-    eventually(lambda: not any(map(is_running, readers(log))))
-    assert readers(log) and client.submit(abs, -1).result() == 1
+    wait_until(lambda: not client.run_on_scheduler(lambda dask_scheduler: len(dask_scheduler.tasks)))
+    wait_until(lambda: not any(map(is_running, reader_pids(log))))
+    assert reader_pids(log) and client.submit(abs, -1).result() == 1
 
 
 def test_scheduler_records_do_not_grow(cluster):
@@ -154,44 +156,44 @@ def test_scheduler_records_do_not_grow(cluster):
     cluster.add()
     client, counts = cluster.client(), []
     at = dict.fromkeys([8, 40], lambda: counts.append(client.run_on_scheduler(records)))
-    read(make(Noisy(192), cluster.address, num_workers=1, prefetch_factor=1), at=at)
+    read_batches(make_loader(RandomDataset(192), cluster.address, num_workers=1, prefetch_factor=1), at=at)
     assert counts == [1, 1]
 
 
 def test_idle_dataset_is_dropped_and_sent_again(cluster, tmp_path):
-    cluster.add(2, named("a") + f"from {REMOTE} import host; host.IDLE_SECONDS = 1")
-    at = {2: lambda: eventually(lambda: not any(map(is_running, readers(tmp_path))))}
-    with as_local(Noisy(64, tmp_path), cluster.address, at=at) as loader:
+    cluster.add(2, machine_name_setup("a") + f"from {REMOTE} import host; host.IDLE_SECONDS = 1")
+    at = {2: lambda: wait_until(lambda: not any(map(is_running, reader_pids(tmp_path))))}
+    with assert_matches_local(RandomDataset(64, tmp_path), cluster.address, at=at) as loader:
         for _ in loader:
             break
     assert_cleaned_up(cluster, tmp_path)
 
 
 def test_killed_program_leaves_no_stuck_child(cluster, tmp_path):
-    cluster.add(1, named("a"))
-    logged = Noisy(log=tmp_path)
-    dataset = Calls(lambda row: (logged[row], signal.pause()))
-    program = FORK.Process(target=lambda: read(make(dataset, cluster.address)))
+    cluster.add(1, machine_name_setup("a"))
+    logged = RandomDataset(log=tmp_path)
+    dataset = FunctionDataset(lambda row: (logged[row], signal.pause()))
+    program = FORK.Process(target=lambda: read_batches(make_loader(dataset, cluster.address)))
     program.start()
     try:
-        eventually(lambda: readers(tmp_path))
+        wait_until(lambda: reader_pids(tmp_path))
     finally:
         program.kill()
         program.join()
     assert_cleaned_up(cluster, tmp_path)
 
 
-def test_worker_with_other_results(cluster):
-    cluster.add(1, named("a"))
+def test_worker_with_different_results_warns(cluster):
+    cluster.add(1, machine_name_setup("a"))
     (address,) = cluster.client().nthreads()
     cluster.add()
-    with our_warnings() as told:
-        read(make(Calls(lambda row: "MACHINE" in os.environ), cluster.address), 2)
-    assert len(told) == 1 and address in told[0] and "different values" in told[0]
+    with capture_warnings() as messages:
+        read_batches(make_loader(FunctionDataset(lambda row: "MACHINE" in os.environ), cluster.address), 2)
+    assert len(messages) == 1 and address in messages[0] and "different values" in messages[0]
 
 
 @pytest.mark.parametrize("folder, module, text", [("site-packages", "clips", "version"), ("src", "cuts", "source")])
-def test_worker_with_other_code(cluster, tmp_path, monkeypatch, folder, module, text):
+def test_worker_with_different_code_warns(cluster, tmp_path, monkeypatch, folder, module, text):
     for last in 14, 15:
         path = tmp_path / str(last) / folder
         path.mkdir(parents=True)
@@ -199,7 +201,9 @@ def test_worker_with_other_code(cluster, tmp_path, monkeypatch, folder, module, 
     cluster.add(1, f"import sys; sys.path.insert(0, '{tmp_path}/14/{folder}'); import {module}")
     monkeypatch.syspath_prepend(path)
     with pytest.warns(UserWarning, match=f"{text} of {module}"):
-        read(make(Calls(importlib.import_module(module).sample), cluster.address, shuffle=False))
+        read_batches(
+            make_loader(FunctionDataset(importlib.import_module(module).sample), cluster.address, shuffle=False)
+        )
 
 
 @pytest.mark.parametrize(
@@ -209,27 +213,27 @@ def test_worker_with_other_code(cluster, tmp_path, monkeypatch, folder, module, 
         (f"from {REMOTE} import host; host.RELEASE = 'Python 2'", "has Python 2"),
     ],
 )
-def test_unusable_worker(cluster, setup, text):
+def test_incompatible_worker_raises(cluster, setup, text):
     cluster.add(1, setup)
-    loader = make(Noisy(), cluster.address)
+    loader = make_loader(RandomDataset(), cluster.address)
     with pytest.raises(RuntimeError, match=text):
-        read(loader)
+        read_batches(loader)
     assert "at batch 0" in repr(loader)
 
 
-def test_unsupported_loaders(cluster):
+def test_unsupported_loader_configurations_raise(cluster):
     with pytest.raises(ValueError, match="IterableDataset"):
-        make(torch.utils.data.ChainDataset([]), cluster.address, shuffle=False)
+        make_loader(torch.utils.data.ChainDataset([]), cluster.address, shuffle=False)
     for workers in 0, "auto":
         with pytest.raises(ValueError, match="Set num_workers"):
-            make(Noisy(), cluster.address, num_workers=workers)
+            make_loader(RandomDataset(), cluster.address, num_workers=workers)
     with pytest.raises(TypeError, match="must be a Dask Client"):
-        make(Noisy(), ThreadPoolExecutor())
-    dataset = Noisy()
+        make_loader(RandomDataset(), ThreadPoolExecutor())
+    dataset = RandomDataset()
     for value in threading.Lock(), multiprocessing.Value("i"), torch.zeros(1).share_memory_():
         dataset.value = value
         with pytest.raises(TypeError, match="cannot be sent to other machines"):
-            iter(make(dataset, cluster.address, persistent_workers=True))
+            iter(make_loader(dataset, cluster.address, persistent_workers=True))
 
 
 def test_executor_supports_skip_bad_but_not_restart_workers(cluster):

@@ -42,11 +42,11 @@ class ByEpoch(torch.utils.data.Sampler):
         return iter(random.Random(self.epoch).sample(range(self.count), self.count)[self.rank :: self.num_replicas])
 
 
-def lists(batches):
+def to_lists(batches):
     return [batch.tolist() for batch in batches]
 
 
-def rows_of(batches):
+def row_indices(batches):
     return [int(sample[0]) for batch in batches for sample in batch]
 
 

@@ -13,7 +13,7 @@ import pytest
 
 torch = pytest.importorskip("torch")
 import shardfeed
-from augmented_rows import ByEpoch, Rows, as_rank, lists, rows_of, seed_globals
+from augmented_rows import ByEpoch, Rows, as_rank, to_lists, row_indices, seed_globals
 from shardfeed import DataLoader, Loader, ResumeWarning
 from shardfeed._random.states import get_states
 from torch.utils import data
@@ -23,18 +23,18 @@ pytestmark = pytest.mark.filterwarnings("error::UserWarning:test_.*")
 both_loaders = pytest.mark.parametrize("cls", [DataLoader, Loader])
 
 
-def make(cls, dataset, **options):
+def make_loader(cls, dataset, **options):
     defaults = {} if "batch_sampler" in options else {"batch_size": 3}
     if issubclass(cls, Loader):
         defaults["seed"] = 5
     return cls(dataset, **{"num_workers": 0, **defaults, **options})
 
 
-def numbered(loader, *span):
+def seeded_batches(loader, *span):
     return loader.batches(*span) if isinstance(loader, Loader) else loader.batches(*span, seed=5)
 
 
-def in_thread(function):
+def call_in_thread(function):
     with ThreadPoolExecutor(1) as pool:
         return pool.submit(function).result()
 
@@ -72,7 +72,7 @@ class RandomLength(ByEpoch):
             yield batch
 
 
-def torchdata():
+def torchdata_samplers():
     return pytest.importorskip("torchdata.stateful_dataloader.sampler")
 
 
@@ -82,8 +82,10 @@ SAMPLERS = {
     "distributed": lambda: dict(sampler=data.DistributedSampler(range(11), 2, 1)),
     "weighted": lambda: dict(sampler=data.WeightedRandomSampler(range(11), 11)),
     "subset": lambda: dict(sampler=data.SubsetRandomSampler(range(2, 11), torch.Generator())),
-    "torchdata": lambda: dict(batch_sampler=torchdata().BatchSampler(torchdata().RandomSampler(range(11)), 3, False)),
-    "torchdata distributed": lambda: dict(sampler=torchdata().StatefulDistributedSampler(range(11), 1, 0)),
+    "torchdata": lambda: dict(
+        batch_sampler=torchdata_samplers().BatchSampler(torchdata_samplers().RandomSampler(range(11)), 3, False)
+    ),
+    "torchdata distributed": lambda: dict(sampler=torchdata_samplers().StatefulDistributedSampler(range(11), 1, 0)),
     "by epoch": lambda: dict(sampler=ByEpoch(11)),
     "in place": lambda: dict(sampler=ShufflesInPlace(11)),
     "lazy": lambda: dict(sampler=DrawsLazily(11)),
@@ -93,39 +95,39 @@ SAMPLERS = {
 
 @both_loaders
 @pytest.mark.parametrize("sampler", SAMPLERS)
-def test_resumes_from_every_number(cls, sampler):
-    with make(cls, Rows(11), **SAMPLERS[sampler]()) as loader:
-        whole = lists(numbered(loader, 0, 13))
+def test_resumes_exactly_from_every_batch_number(cls, sampler):
+    with make_loader(cls, Rows(11), **SAMPLERS[sampler]()) as loader:
+        whole = to_lists(seeded_batches(loader, 0, 13))
         length = len(loader)
     assert len(whole) == 13
-    assert rows_of(whole[:length]) != rows_of(whole[length : 2 * length])
-    with make(cls, Rows(11), **SAMPLERS[sampler]()) as loader:
+    assert row_indices(whole[:length]) != row_indices(whole[length : 2 * length])
+    with make_loader(cls, Rows(11), **SAMPLERS[sampler]()) as loader:
         for start in range(15):
             seed_globals(start)
             before = get_states()
             loader.dataset.reads.clear()
-            assert lists(numbered(loader, start, 13)) == whole[start:]
-            assert loader.dataset.reads == rows_of(whole[start:])
+            assert to_lists(seeded_batches(loader, start, 13)) == whole[start:]
+            assert loader.dataset.reads == row_indices(whole[start:])
             assert get_states() == before
-        assert lists(itertools.islice(numbered(loader, 2), 11)) == whole[2:]
+        assert to_lists(itertools.islice(seeded_batches(loader, 2), 11)) == whole[2:]
 
 
 @both_loaders
-def test_equals_the_ordinary_loop_with_set_epoch(cls):
+def test_matches_ordinary_loop_with_set_epoch(cls):
     torch.manual_seed(5)
-    with make(cls, Rows(15), sampler=data.DistributedSampler(range(15), 2, 1, seed=4)) as loader:
+    with make_loader(cls, Rows(15), sampler=data.DistributedSampler(range(15), 2, 1, seed=4)) as loader:
         wanted = []
         for epoch in range(3):
             loader.sampler.set_epoch(epoch)
-            wanted += lists(loader)
+            wanted += to_lists(loader)
         state = loader.state_dict()
-        assert lists(numbered(loader, 1, 9)) == wanted[1:]
-        assert lists(numbered(loader, 0, 1)) == wanted[:1]
+        assert to_lists(seeded_batches(loader, 1, 9)) == wanted[1:]
+        assert to_lists(seeded_batches(loader, 0, 1)) == wanted[:1]
         assert (loader.sampler.epoch, loader.state_dict()) == (2, state)
 
 
 @pytest.mark.parametrize("kind", ["files", "transform", "sampler", "mixture", "accumulation"])
-def test_loader_of_files_equals_its_epochs(table, kind):
+def test_file_loader_matches_epoch_by_epoch_iteration(table, kind):
     options = {
         "transform": dict(transform={"label": lambda label: int(label) + random.randrange(999)}, num_workers=1),
         "sampler": dict(sampler=ByEpoch(11)),
@@ -134,7 +136,7 @@ def test_loader_of_files_equals_its_epochs(table, kind):
     source = shardfeed.Dataset(table(11))
     if kind == "mixture":
         source = shardfeed.mix([source, shardfeed.Dataset(table(7))], [1, 2], length=11)
-    with make(Loader, source, **options) as loader:
+    with make_loader(Loader, source, **options) as loader:
 
         def describe(batches):
             return [(batch.epoch, batch.index, batch["label"].tolist(), loader.samples) for batch in batches]
@@ -148,7 +150,7 @@ def test_loader_of_files_equals_its_epochs(table, kind):
 
 
 def test_epochs_may_differ_in_length():
-    class Growing(ByEpoch):
+    class GrowingBatchSampler(ByEpoch):
         def __len__(self):
             return self.epoch + 1
 
@@ -158,14 +160,14 @@ def test_epochs_may_differ_in_length():
                 batch[:] = self.epoch, number
                 yield batch
 
-    loader = DataLoader(range(9), batch_sampler=Growing(9))
-    assert lists(numbered(loader, 2, 7)) == [[1, 1], [2, 0], [2, 1], [2, 2], [3, 0]]
+    loader = DataLoader(range(9), batch_sampler=GrowingBatchSampler(9))
+    assert to_lists(seeded_batches(loader, 2, 7)) == [[1, 1], [2, 0], [2, 1], [2, 2], [3, 0]]
 
 
-def test_a_long_epoch_continues_the_samplers_random_numbers():
+def test_sampler_rng_state_persists_through_long_epoch():
     def rows(between_batches):
         loader = DataLoader(range(200), None, sampler=DrawsLazily(200))
-        return [(row, between_batches())[0] for row in numbered(loader, 0, 200)]
+        return [(row, between_batches())[0] for row in seeded_batches(loader, 0, 200)]
 
     alone = rows(lambda: None)
     assert rows(random.random) == alone
@@ -176,7 +178,7 @@ def test_seeds_are_derived_as_documented():
     seed = int.from_bytes(hashlib.blake2b(b"sampler 5 2 generator 0", digest_size=4).digest(), "little")
     wanted = torch.randperm(9, generator=torch.Generator().manual_seed(seed)).tolist()
     for cls, generator in itertools.product([DataLoader, shardfeed.StatefulDataLoader], [None, torch.Generator()]):
-        assert rows_of(numbered(make(cls, Rows(9), shuffle=True, generator=generator), 6, 9)) == wanted
+        assert row_indices(seeded_batches(make_loader(cls, Rows(9), shuffle=True, generator=generator), 6, 9)) == wanted
 
 
 # Batch 9 with seed 5. Users' checkpoints depend on these values, so they must never change.
@@ -192,27 +194,27 @@ GOLDEN = {
 
 @pytest.mark.parametrize("cls, sampler", GOLDEN)
 def test_golden_batches(cls, sampler):
-    with make(cls, Rows(11), **SAMPLERS[sampler]()) as loader:
-        assert next(numbered(loader, 9)).tolist() == GOLDEN[cls, sampler]
+    with make_loader(cls, Rows(11), **SAMPLERS[sampler]()) as loader:
+        assert next(seeded_batches(loader, 9)).tolist() == GOLDEN[cls, sampler]
 
 
 @both_loaders
-def test_other_iterators_change_nothing(cls):
+def test_concurrent_iterators_do_not_affect_batches(cls):
     generator = torch.Generator()
-    with make(cls, Rows(11), sampler=data.RandomSampler(range(11), generator=generator)) as loader:
+    with make_loader(cls, Rows(11), sampler=data.RandomSampler(range(11), generator=generator)) as loader:
         before = generator.get_state()
-        wanted = lists(numbered(loader, 0, 12))
+        wanted = to_lists(seeded_batches(loader, 0, 12))
         assert torch.equal(generator.get_state(), before)
-        for number, pair in enumerate(zip(numbered(loader, 0, 9), numbered(loader, 3))):
-            assert lists(pair) == [wanted[number], wanted[number + 3]]
+        for number, pair in enumerate(zip(seeded_batches(loader, 0, 9), seeded_batches(loader, 3))):
+            assert to_lists(pair) == [wanted[number], wanted[number + 3]]
             next(iter(loader))
             list(loader)
 
 
 @both_loaders
-def test_a_late_start_is_computed(cls):
-    with make(cls, Rows(1000), shuffle=True) as loader:
-        assert rows_of([next(numbered(loader, 10**12 + 70))]) == loader.dataset.reads
+def test_large_start_does_not_replay_earlier_batches(cls):
+    with make_loader(cls, Rows(1000), shuffle=True) as loader:
+        assert row_indices([next(seeded_batches(loader, 10**12 + 70))]) == loader.dataset.reads
 
 
 class SeededInWorkers(Rows):
@@ -224,43 +226,43 @@ class SeededInWorkers(Rows):
 
 
 @both_loaders
-def test_workers_change_nothing(cls):
+def test_batches_do_not_depend_on_num_workers(cls):
     def read(start, workers):
         dataset = SeededInWorkers(11)
-        with make(cls, dataset, shuffle=True, num_workers=workers, worker_init_fn=dataset.seed) as loader:
-            batches = lists(numbered(loader, start, 10))
+        with make_loader(cls, dataset, shuffle=True, num_workers=workers, worker_init_fn=dataset.seed) as loader:
+            batches = to_lists(seeded_batches(loader, start, 10))
             assert loader.stats()["batches"] == 10 - start
             return batches
 
     whole = read(0, 1)
     assert read(3, 2) == read(3, "auto") == whole[3:]
-    with make(cls, Rows(11), shuffle=True) as loader:
-        assert lists(numbered(loader, 0, 10)) == [[sample[:4] for sample in batch] for batch in whole]
+    with make_loader(cls, Rows(11), shuffle=True) as loader:
+        assert to_lists(seeded_batches(loader, 0, 10)) == [[sample[:4] for sample in batch] for batch in whole]
 
 
 @both_loaders
-def test_one_call_keeps_its_workers_and_prefetches_across_epochs(cls):
+def test_workers_persist_and_prefetch_across_epochs(cls):
     reads = multiprocessing.Semaphore(0)
 
-    class Reporting(Rows):
+    class WorkerPidRows(Rows):
         def __getitem__(self, row):
             reads.release()
             return os.getpid()
 
-    with make(cls, Reporting(3), num_workers=1, persistent_workers=False) as loader:
-        batches = numbered(loader)
+    with make_loader(cls, WorkerPidRows(3), num_workers=1, persistent_workers=False) as loader:
+        batches = seeded_batches(loader)
         worker = next(batches)[0].item()  # this batch is the entire first epoch
         assert all(reads.acquire(timeout=60) for _ in range(6))
-        assert lists(itertools.islice(batches, 4)) == [[worker] * 3] * 4
+        assert to_lists(itertools.islice(batches, 4)) == [[worker] * 3] * 4
         del batches
         with pytest.raises(ProcessLookupError):
             os.kill(worker, 0)
 
 
 @both_loaders
-def test_closing_the_loader_ends_the_call(cls, left):
-    with make(cls, Rows(11), num_workers=1) as loader:
-        batches = numbered(loader)
+def test_closing_loader_stops_iterator_and_workers(cls, left):
+    with make_loader(cls, Rows(11), num_workers=1) as loader:
+        batches = seeded_batches(loader)
         next(batches)
     with pytest.raises(RuntimeError, match="is closed"):
         next(batches)
@@ -268,8 +270,8 @@ def test_closing_the_loader_ends_the_call(cls, left):
 
 
 @both_loaders
-def test_read_ahead_works(cls):
-    class Marked(Rows):
+def test_read_ahead_yields_same_batches(cls):
+    class ReadAheadRows(Rows):
         @shardfeed.read_ahead
         def read(self, row):
             return row
@@ -277,28 +279,28 @@ def test_read_ahead_works(cls):
         def __getitem__(self, row):
             return super().__getitem__(self.read(row))
 
-    with make(cls, Marked(12), num_workers=1) as loader, make(cls, Rows(12)) as plain:
-        assert lists(numbered(loader, 2, 10)) == lists(numbered(plain, 2, 10))
+    with make_loader(cls, ReadAheadRows(12), num_workers=1) as loader, make_loader(cls, Rows(12)) as plain:
+        assert to_lists(seeded_batches(loader, 2, 10)) == to_lists(seeded_batches(plain, 2, 10))
         assert loader.stats()["read_ahead"]["reads"] == 24
 
 
 @both_loaders
-def test_a_thread_needs_workers(cls):
+def test_use_outside_main_thread_requires_workers(cls):
     class UsesTorch(ByEpoch):
         def __iter__(self):
             return iter(torch.randperm(self.count).tolist())
 
-    with make(cls, Rows(11), sampler=UsesTorch(11)) as loader:
-        wanted = lists(numbered(loader, 0, 9))
-        batches = numbered(loader)
+    with make_loader(cls, Rows(11), sampler=UsesTorch(11)) as loader:
+        wanted = to_lists(seeded_batches(loader, 0, 9))
+        batches = seeded_batches(loader)
         next(batches)
         with pytest.raises(ValueError, match="outside the main thread"):
-            in_thread(lambda: next(batches))
-    with make(cls, Rows(11), sampler=UsesTorch(11), num_workers=1) as loader:
-        assert in_thread(lambda: lists(numbered(loader, 0, 9))) == wanted
-    with make(cls, Rows(11), sampler=DrawsLazily(11), num_workers=1) as loader:
+            call_in_thread(lambda: next(batches))
+    with make_loader(cls, Rows(11), sampler=UsesTorch(11), num_workers=1) as loader:
+        assert call_in_thread(lambda: to_lists(seeded_batches(loader, 0, 9))) == wanted
+    with make_loader(cls, Rows(11), sampler=DrawsLazily(11), num_workers=1) as loader:
         with pytest.warns(ResumeWarning, match="outside the main thread"):
-            in_thread(lambda: next(numbered(loader)))
+            call_in_thread(lambda: next(seeded_batches(loader)))
 
 
 def subclass(base, **attributes):
@@ -327,47 +329,50 @@ def with_lock(sampler):
         (Rows(9), dict(sampler=[1], drop_last=True), "no batches in epoch 0"),
     ],
 )
-def test_refused_samplers_and_datasets(cls, dataset, options, message):
-    with make(cls, dataset, **options) as loader, pytest.raises(ValueError, match=message):
-        list(numbered(loader, 0, 9))
+def test_rejects_unsupported_samplers_and_datasets(cls, dataset, options, message):
+    with make_loader(cls, dataset, **options) as loader, pytest.raises(ValueError, match=message):
+        list(seeded_batches(loader, 0, 9))
 
 
 @both_loaders
-def test_refuses_a_loaded_state_and_an_overridden_iterator(cls):
-    with make(cls, Rows(9)) as loader:
+def test_rejects_loaded_state_and_overridden_iter(cls):
+    with make_loader(cls, Rows(9)) as loader:
         next(iter(loader))
-        running = numbered(loader)
+        running = seeded_batches(loader)
         next(running)
         loader.load_state_dict(loader.state_dict())
-        for call in lambda: numbered(loader), lambda: next(running):
+        for call in lambda: seeded_batches(loader), lambda: next(running):
             with pytest.raises(ValueError, match="load_state_dict.. or skip"):
                 call()
-    with make(subclass(cls, __iter__=iter), Rows(9)) as loader, pytest.raises(ValueError, match="Custom.__iter__"):
-        numbered(loader)
+    with (
+        make_loader(subclass(cls, __iter__=iter), Rows(9)) as loader,
+        pytest.raises(ValueError, match="Custom.__iter__"),
+    ):
+        seeded_batches(loader)
 
 
-def test_refusals_of_dataloader(monkeypatch):
+def test_rejects_unsupported_dataloader_options(monkeypatch):
     with pytest.raises(ValueError, match="IterableDataset"):
-        numbered(DataLoader(data.ChainDataset([])))
+        seeded_batches(DataLoader(data.ChainDataset([])))
     unordered = DataLoader(Rows(9))
     unordered.in_order = False
     with pytest.raises(ValueError, match="in_order=False"):
-        numbered(unordered)
+        seeded_batches(unordered)
     with pytest.raises(ValueError, match="start must be at least 0"):
-        numbered(DataLoader(Rows(9)), -1)
+        seeded_batches(DataLoader(Rows(9)), -1)
     monkeypatch.setenv("SHARDFEED_SEEDS", "pytorch")
     with pytest.raises(ValueError, match="SHARDFEED_SEEDS=pytorch"):
-        numbered(DataLoader(Rows(9)))
+        seeded_batches(DataLoader(Rows(9)))
 
 
-def test_refusals_of_loader(table, tmp_path):
+def test_rejects_unsupported_loader_options(table, tmp_path):
     (tmp_path / "rows.jsonl").write_text('{"id": 1}\n' * 9)
-    skipped = make(Loader, table(11))
+    skipped = make_loader(Loader, table(11))
     skipped.skip(1)
     for loader, message in [
-        (make(Loader, shardfeed.Stream(str(tmp_path), length=9)), "a Stream"),
-        (make(Loader, table(11), allow_changes=True), "allow_changes"),
-        (make(Loader, table(11), batch_size=1, order="streaming:auto"), "streaming:N"),
+        (make_loader(Loader, shardfeed.Stream(str(tmp_path), length=9)), "a Stream"),
+        (make_loader(Loader, table(11), allow_changes=True), "allow_changes"),
+        (make_loader(Loader, table(11), batch_size=1, order="streaming:auto"), "streaming:N"),
         (skipped, "skip"),
     ]:
         with loader, pytest.raises(ValueError, match=message):
@@ -375,28 +380,28 @@ def test_refusals_of_loader(table, tmp_path):
 
 
 @both_loaders
-def test_warns_once_if_no_sampler_shards(cls):
+def test_warns_once_if_data_is_not_sharded_across_ranks(cls):
     with as_rank(1, 2):
         for sampler in data.SequentialSampler(range(40)), data.RandomSampler(range(40), num_samples=20):
-            with make(cls, Rows(40), sampler=sampler) as loader, warns_once("No sampler divides the data"):
-                next(numbered(loader))
-                next(numbered(loader))
+            with make_loader(cls, Rows(40), sampler=sampler) as loader, warns_once("No sampler divides the data"):
+                next(seeded_batches(loader))
+                next(seeded_batches(loader))
         for sampler in data.DistributedSampler(range(40)), data.SubsetRandomSampler(range(1, 40, 2)):
-            with make(cls, Rows(40), sampler=sampler) as loader:
-                next(numbered(loader))
+            with make_loader(cls, Rows(40), sampler=sampler) as loader:
+                next(seeded_batches(loader))
 
 
 @both_loaders
 def test_state_dict_warns_if_only_batches_was_used(cls):
-    with make(cls, Rows(9)) as loader:
+    with make_loader(cls, Rows(9)) as loader:
         loader.state_dict()
-        next(numbered(loader))
+        next(seeded_batches(loader))
         with pytest.warns(ResumeWarning, match="does not track the batches"):
             loader.state_dict()
 
 
-def test_a_collate_fn_for_files_is_seeded(table):
-    with make(Loader, table(11), collate_fn=lambda batch: random.getrandbits(32)) as loader:
+def test_file_loader_seeds_collate_fn(table):
+    with make_loader(Loader, table(11), collate_fn=lambda batch: random.getrandbits(32)) as loader:
         before = get_states()
         got = list(loader.batches(3, 6))
         assert get_states() == before
@@ -404,8 +409,8 @@ def test_a_collate_fn_for_files_is_seeded(table):
     assert got == [random.Random(int.from_bytes(digest[:8], "little")).getrandbits(32) for digest in digests]
 
 
-def test_ranks_with_the_same_rows_augment_alike_unless_there_is_a_worker_init_fn():
+def test_unsharded_ranks_share_seeds_without_worker_init_fn():
     with as_rank(1, 2), pytest.warns(match="No sampler divides"):
-        plain = next(numbered(make(DataLoader, Rows(11), shuffle=True), 9)).tolist()
-        with_init = next(numbered(make(DataLoader, Rows(11), shuffle=True, worker_init_fn=id), 9)).tolist()
+        plain = next(seeded_batches(make_loader(DataLoader, Rows(11), shuffle=True), 9)).tolist()
+        with_init = next(seeded_batches(make_loader(DataLoader, Rows(11), shuffle=True, worker_init_fn=id), 9)).tolist()
     assert plain == GOLDEN[DataLoader, "shuffle"] != with_init

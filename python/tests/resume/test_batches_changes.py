@@ -7,7 +7,7 @@ from itertools import islice
 import pytest
 
 torch = pytest.importorskip("torch")
-from augmented_rows import ByEpoch, lists
+from augmented_rows import ByEpoch, to_lists
 from shardfeed import DataLoader, Loader, ResumeWarning
 from warned import does_not_warn, warns_once
 
@@ -27,7 +27,7 @@ class Scale:
         return torch.tensor(value) * self.factor
 
 
-class Scaled(torch.utils.data.Dataset):
+class ScaledDataset(torch.utils.data.Dataset):
     def __init__(self):
         self.count, self.offset, self.transforms, self.cache, self.note = 12, 0, [Scale()], {}, ""
 
@@ -40,26 +40,26 @@ class Scaled(torch.utils.data.Dataset):
         return self.transforms[0](self.cache[row] + self.offset)
 
 
-def numbered(loader, start=0, stop=3 * STEPS):
+def seeded_batches(loader, start=0, stop=3 * STEPS):
     return loader.batches(start, stop, seed=0) if isinstance(loader, DataLoader) else loader.batches(start, stop)
 
 
 def train(loader, before_epoch, call_per_epoch=False):
     """Run three epochs, calling before_epoch before each, and return the first batch of every epoch."""
-    batches = numbered(loader)
+    batches = seeded_batches(loader)
     firsts = []
     for epoch in range(3):
         before_epoch(epoch)
         if call_per_epoch:
-            batches = numbered(loader, epoch * STEPS, (epoch + 1) * STEPS)
-        firsts.append(lists(islice(batches, STEPS))[0])
+            batches = seeded_batches(loader, epoch * STEPS, (epoch + 1) * STEPS)
+        firsts.append(to_lists(islice(batches, STEPS))[0])
     return firsts
 
 
 @both_loaders
 @pytest.mark.parametrize("part", ["dataset", "transform", "collator"])
-def test_a_change_that_workers_miss_is_reported(cls, part):
-    data, collator = Scaled(), Scale()
+def test_change_invisible_to_workers_is_reported(cls, part):
+    data, collator = ScaledDataset(), Scale()
     owner = {"dataset": data, "transform": data.transforms[0], "collator": collator}[part]
     name = "offset" if part == "dataset" else "factor"
     with cls(data, 4, collate_fn=collator, num_workers=1) as loader:
@@ -69,8 +69,8 @@ def test_a_change_that_workers_miss_is_reported(cls, part):
 
 @both_loaders
 @pytest.mark.parametrize("workers, call_per_epoch", [(0, False), (1, True)])
-def test_changes_take_effect_without_workers_or_with_one_call_per_epoch(cls, workers, call_per_epoch):
-    data = Scaled()
+def test_changes_apply_without_workers_or_with_call_per_epoch(cls, workers, call_per_epoch):
+    data = ScaledDataset()
     with cls(data, 4, shuffle=False, num_workers=workers) as loader, does_not_warn():
         firsts = train(loader, lambda epoch: setattr(data, "offset", 10 * epoch), call_per_epoch)
     assert firsts == [[0, 1, 2, 3], [10, 11, 12, 13], [20, 21, 22, 23]]
@@ -85,15 +85,15 @@ def test_new_sampler_weights_are_reported(cls, in_place, workers):
     def reweight(epoch):
         sampler.weights = sampler.weights.copy_(weights[epoch]) if in_place else weights[epoch]
 
-    loader = cls(Scaled(), 4, sampler=sampler, num_workers=workers)
+    loader = cls(ScaledDataset(), 4, sampler=sampler, num_workers=workers)
     with pytest.raises(ResumeWarning, match="weights"):
         train(loader, reweight)
     assert train(loader, reweight, call_per_epoch=True) == [[0] * 4, [1] * 4, [2] * 4]
 
 
 @both_loaders
-def test_set_epoch_undone_changes_and_caches_are_quiet(cls):
-    data, sampler = Scaled(), ByEpoch(12)
+def test_set_epoch_reverted_changes_and_caches_do_not_warn(cls):
+    data, sampler = ScaledDataset(), ByEpoch(12)
 
     def validate(epoch):
         sampler.set_epoch(epoch)
@@ -102,28 +102,28 @@ def test_set_epoch_undone_changes_and_caches_are_quiet(cls):
         data.offset = 0
 
     with cls(data, 4, sampler=sampler, num_workers=1) as loader, does_not_warn():
-        assert train(loader, validate) == lists(numbered(loader))[::STEPS]
+        assert train(loader, validate) == to_lists(seeded_batches(loader))[::STEPS]
 
 
 @both_loaders
-def test_a_change_that_may_be_harmless_does_not_stop_strict_mode(cls):
-    data = Scaled()
+def test_possibly_harmless_change_only_warns_in_strict_mode(cls):
+    data = ScaledDataset()
     with cls(data, 4, num_workers=1) as loader, warns_once("note", "appears to have changed"):
         train(loader, lambda epoch: setattr(data, "note", str(epoch)))
 
 
 @both_loaders
-def test_a_dataset_that_grows_between_calls_is_reported(cls):
-    data = Scaled()
+def test_dataset_growth_between_calls_is_reported(cls):
+    data = ScaledDataset()
     loader = cls(data, 4, sampler=torch.utils.data.SequentialSampler(data), num_workers=0)
     with pytest.raises(ResumeWarning, match="length has changed.*state_dict"):
         train(loader, lambda epoch: setattr(data, "count", 12 + 4 * epoch), call_per_epoch=True)
 
 
 @both_loaders
-def test_only_an_iterator_that_was_closed_early_warns(cls):
-    loader = cls(Scaled(), 4, num_workers=0)
-    early, finished = numbered(loader), numbered(loader, 0, 1)
+def test_closed_iterator_warns_only_if_unfinished(cls):
+    loader = cls(ScaledDataset(), 4, num_workers=0)
+    early, finished = seeded_batches(loader), seeded_batches(loader, 0, 1)
     for batches in early, finished:
         next(batches)
         batches.close()
@@ -133,18 +133,18 @@ def test_only_an_iterator_that_was_closed_early_warns(cls):
         assert list(finished) == []
 
 
-def test_copies_do_not_share_a_dataset_that_wraps_a_sampler():
+def test_distributed_sampler_wrapper_resumes_exactly():
     wrappers = pytest.importorskip("lightning.fabric.utilities.distributed")
 
     def run(start):
         sampler = torch.utils.data.WeightedRandomSampler([1.0] * 24, 24)
         sampler = wrappers.DistributedSamplerWrapper(sampler, num_replicas=2, rank=0)
-        return lists(numbered(DataLoader(range(24), 4, sampler=sampler), start))
+        return to_lists(seeded_batches(DataLoader(range(24), 4, sampler=sampler), start))
 
     assert run(4) == run(0)[4:]
 
 
-def test_a_dataset_in_place_of_a_sampler_is_accepted():
+def test_batch_sampler_may_wrap_a_dataset():
     class Batches(torch.utils.data.BatchSampler):
         def set_epoch(self, epoch):
             self.epoch = epoch
@@ -153,21 +153,21 @@ def test_a_dataset_in_place_of_a_sampler_is_accepted():
             return iter([[self.epoch]] * STEPS)
 
     data = pytest.importorskip("datasets").Dataset.from_dict({"row": range(12)})
-    assert lists(numbered(DataLoader(range(12), batch_sampler=Batches(data, 4, False)), 2, 4)) == [[0], [1]]
+    assert to_lists(seeded_batches(DataLoader(range(12), batch_sampler=Batches(data, 4, False)), 2, 4)) == [[0], [1]]
 
 
-def test_a_new_run_may_have_another_length():
+def test_dataset_length_may_change_when_restarting_from_zero():
     rows = list(range(12))
     loader = DataLoader(rows, 4)
-    list(numbered(loader))
+    list(seeded_batches(loader))
     rows += range(12, 16)
-    assert lists(numbered(loader))[3] == [12, 13, 14, 15]
+    assert to_lists(seeded_batches(loader))[3] == [12, 13, 14, 15]
 
 
-def test_a_change_is_noticed_behind_a_prefetcher():
-    data = Scaled()
+def test_change_is_detected_from_prefetch_thread():
+    data = ScaledDataset()
     with DataLoader(data, 4, num_workers=1) as loader, ThreadPoolExecutor(1) as thread:
-        batches = numbered(loader)
+        batches = seeded_batches(loader)
         list(islice(batches, STEPS + 1))
         data.offset = 1
         # The warning is tentative, because the main thread might be about to undo the change.
@@ -188,14 +188,14 @@ class Resize(torch.nn.Module):
 
 
 @pytest.mark.parametrize("transform", [Slotted(), Resize()])
-def test_slots_and_private_attributes_are_watched(transform):
-    data = Scaled()
+def test_changed_slots_and_private_attributes_are_detected(transform):
+    data = ScaledDataset()
     data.transforms = [transform]
     with DataLoader(data, 4, num_workers=1) as loader, pytest.raises(ResumeWarning, match="_size"):
         train(loader, lambda epoch: setattr(transform, "_size", epoch))
 
 
-def test_set_epoch_may_shuffle_through_a_variable():
+def test_in_place_shuffle_in_set_epoch_does_not_warn():
     class Buckets(ByEpoch):
         def set_epoch(self, epoch):
             for bucket in self.buckets:
@@ -216,14 +216,14 @@ def test_generators_inside_a_wrapper_do_not_change_the_order():
             return iter(self.generator.sample(range(12), 12))
 
     sampler = Shuffled(12)
-    sampler.wrapper = Scaled()
+    sampler.wrapper = ScaledDataset()
     sampler.wrapper.sampler = torch.utils.data.RandomSampler(range(3), generator=torch.Generator())
     sampler.generator = random.Random()
-    assert next(numbered(DataLoader(range(12), 4, sampler=sampler))).tolist() == [4, 9, 7, 0]
+    assert next(seeded_batches(DataLoader(range(12), 4, sampler=sampler))).tolist() == [4, 9, 7, 0]
 
 
-def test_an_appended_lambda_is_not_taken_for_a_cache():
-    data = Scaled()
+def test_appended_lambda_is_not_mistaken_for_a_cache():
+    data = ScaledDataset()
 
     def extend(epoch):
         data.transforms.append(lambda value: value + 1)

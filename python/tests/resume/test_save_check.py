@@ -7,7 +7,7 @@ import pytest
 
 torch = pytest.importorskip("torch")
 import shardfeed
-from augmented_rows import ByEpoch, Rows, as_rank, lists
+from augmented_rows import ByEpoch, Rows, as_rank, to_lists
 from shardfeed import AllRanks, DataLoader, Loader, ResumeWarning
 from torch.utils import data
 from warned import does_not_warn, warns_once
@@ -16,32 +16,32 @@ pytestmark = pytest.mark.filterwarnings("error::UserWarning")
 both_loaders = pytest.mark.parametrize("cls", [DataLoader, Loader])
 
 
-def shuffled(cls, batches=6, seed=1, **options):
+def shuffled_loader(cls, batches=6, seed=1, **options):
     seeding = dict(seed=seed) if cls is Loader else dict(generator=torch.Generator().manual_seed(seed))
     return cls(Rows(2 * batches), 2, shuffle=True, **{"num_workers": 0, **seeding, **options})
 
 
 def take(batches, count):
-    return lists(itertools.islice(batches, count))
+    return to_lists(itertools.islice(batches, count))
 
 
-def resumed(loader, state):
+def load_state(loader, state):
     loader.load_state_dict(state)
     return loader
 
 
 @both_loaders
 @pytest.mark.parametrize("options", [{}, dict(num_workers=1, persistent_workers=True)], ids=["", "persistent"])
-def test_an_abandoned_iteration_warns_once_even_if_every_step_is_saved(cls, options):
-    with shuffled(cls, **options) as loader, warns_once("left unfinished", "batches(", "end_epoch=True"):
+def test_abandoned_iteration_warns_once_despite_repeated_saves(cls, options):
+    with shuffled_loader(cls, **options) as loader, warns_once("left unfinished", "batches(", "end_epoch=True"):
         for _ in range(3):
             for _ in itertools.islice(loader, 3):
                 loader.state_dict()
 
 
 @both_loaders
-def test_a_peek_between_epochs_warns(cls):
-    loader = shuffled(cls)
+def test_saving_after_peek_between_epochs_warns(cls):
+    loader = shuffled_loader(cls)
     list(loader)
     next(iter(loader))
     loader.state_dict()
@@ -52,8 +52,8 @@ def test_a_peek_between_epochs_warns(cls):
 
 @both_loaders
 @pytest.mark.parametrize("steps, keeps_peek", [(1, False), (3, True)])
-def test_an_older_iteration_that_continues_warns(cls, steps, keeps_peek):
-    loader = shuffled(cls)
+def test_continuing_older_iterator_after_save_warns(cls, steps, keeps_peek):
+    loader = shuffled_loader(cls)
     training = iter(loader)
     take(training, steps)
     peek = iter(loader)
@@ -66,16 +66,16 @@ def test_an_older_iteration_that_continues_warns(cls, steps, keeps_peek):
 
 
 @both_loaders
-def test_one_loader_twice_in_a_zip_warns(cls):
-    loader = shuffled(cls)
+def test_zipping_loader_with_itself_warns(cls):
+    loader = shuffled_loader(cls)
     with warns_once("another iterator"):
         for _ in zip(loader, loader):
             loader.state_dict()
 
 
 @both_loaders
-def test_a_loop_that_continues_its_saved_iteration_is_quiet(cls):
-    loader = shuffled(cls)
+def test_continuing_saved_iteration_does_not_warn(cls):
+    loader = shuffled_loader(cls)
     for step, _ in enumerate(loader):
         if step:
             next(iter(loader))
@@ -83,38 +83,38 @@ def test_a_loop_that_continues_its_saved_iteration_is_quiet(cls):
         list(loader)  # evaluate on the training data
     take(loader, 2)
     state = loader.state_dict()
-    assert len(list(resumed(loader, state))) == 4  # roll back to the saved state
+    assert len(list(load_state(loader, state))) == 4  # roll back to the saved state
 
 
-def test_a_later_epoch_of_the_sampler_is_quiet_until_the_resume():
+def test_advancing_sampler_epoch_warns_only_on_resume():
     loader = DataLoader(Rows(12), 2, sampler=data.DistributedSampler(range(12), 1, 0))
     take(loader, 3)
     marked, unmarked = loader.state_dict(end_epoch=True), loader.state_dict()
     loader.sampler.set_epoch(1)
-    wanted = lists(loader)
-    resumed(loader, marked).sampler.set_epoch(1)
-    assert lists(loader) == wanted
-    resumed(loader, unmarked).sampler.set_epoch(1)
+    wanted = to_lists(loader)
+    load_state(loader, marked).sampler.set_epoch(1)
+    assert to_lists(loader) == wanted
+    load_state(loader, unmarked).sampler.set_epoch(1)
     with warns_once("end_epoch=True"):
-        assert lists(loader) == wanted
+        assert to_lists(loader) == wanted
 
 
 @both_loaders
 @pytest.mark.parametrize("lengths", [(4, 4), (4, 6), (6, 4)])
-def test_end_epoch_resumes_a_zip(cls, lengths):
+def test_end_epoch_resumes_zipped_loaders_exactly(cls, lengths):
     def make():
-        return [shuffled(cls, length, seed) for seed, length in enumerate(lengths)]
+        return [shuffled_loader(cls, length, seed) for seed, length in enumerate(lengths)]
 
     loaders = make()
     list(zip(*loaders))
     states = [AllRanks(loader).state_dict(end_epoch=True) for loader in loaders]
     assert states[0].keys() == make()[0].state_dict().keys()
-    assert list(map(lists, zip(*map(resumed, make(), states)))) == list(map(lists, zip(*loaders)))
+    assert list(map(to_lists, zip(*map(load_state, make(), states)))) == list(map(to_lists, zip(*loaders)))
 
 
 @both_loaders
-def test_end_epoch_changes_nothing_between_epochs(cls):
-    loader = shuffled(cls)
+def test_end_epoch_has_no_effect_between_epochs(cls):
+    loader = shuffled_loader(cls)
     assert loader.state_dict(end_epoch=True) == loader.state_dict()
     iterator = iter(loader)
     assert loader.state_dict(end_epoch=True) == loader.state_dict()
@@ -124,17 +124,17 @@ def test_end_epoch_changes_nothing_between_epochs(cls):
 
 @both_loaders
 def test_end_epoch_applies_to_a_loaded_state(cls):
-    loader = shuffled(cls)
+    loader = shuffled_loader(cls)
     take(loader, 2)
-    restarted = resumed(shuffled(cls), loader.state_dict())
+    restarted = load_state(shuffled_loader(cls), loader.state_dict())
     assert restarted.state_dict(end_epoch=True) == loader.state_dict(end_epoch=True)
     assert len(list(restarted)) == 4
 
 
 @both_loaders
 @pytest.mark.parametrize("saves_again", [False, True])
-def test_an_epoch_that_continues_after_end_epoch_warns(cls, saves_again):
-    loader = shuffled(cls)
+def test_continuing_epoch_after_end_epoch_warns(cls, saves_again):
+    loader = shuffled_loader(cls)
     iterator = iter(loader)
     take(iterator, 2)
     loader.state_dict(end_epoch=True)
@@ -145,7 +145,7 @@ def test_an_epoch_that_continues_after_end_epoch_warns(cls, saves_again):
         next(iterator)
 
 
-def test_end_epoch_with_streams(tmp_path):
+def test_end_epoch_supports_only_finite_streams(tmp_path):
     (tmp_path / "rows.jsonl").write_text("".join(f'{{"id": {row}}}\n' for row in range(99)))
 
     def make(length):
@@ -153,25 +153,25 @@ def test_end_epoch_with_streams(tmp_path):
 
     with make(12) as loader, make(12) as other:
         take(loader, 2)
-        assert lists(resumed(other, loader.state_dict(end_epoch=True))) == lists(loader)
+        assert to_lists(load_state(other, loader.state_dict(end_epoch=True))) == to_lists(loader)
     with make(None) as loader, make(None) as other:
         take(loader, 2)
-        assert take(itertools.cycle(resumed(other, loader.state_dict())), 3) == take(loader, 3)
+        assert take(itertools.cycle(load_state(other, loader.state_dict())), 3) == take(loader, 3)
         with pytest.raises(ValueError, match="endless Stream"):
             loader.state_dict(end_epoch=True)
 
 
 @both_loaders
-def test_a_zip_of_equal_loaders_warns_when_it_is_saved_after_the_epoch(cls):
-    first, second = shuffled(cls), shuffled(Loader)
+def test_equal_length_zip_warns_if_saved_after_epoch(cls):
+    first, second = shuffled_loader(cls), shuffled_loader(Loader)
     list(zip(first, second))
     first.state_dict()
     with warns_once("left unfinished"):
         second.state_dict()
 
 
-def test_a_zip_of_equal_loaders_warns_after_it_is_saved_at_the_last_batch():
-    first, second = shuffled(Loader), shuffled(Loader)
+def test_equal_length_zip_warns_if_saved_at_last_batch():
+    first, second = shuffled_loader(Loader), shuffled_loader(Loader)
     for _ in zip(first, second):
         second.state_dict()
     with warns_once("left unfinished"):
@@ -180,7 +180,7 @@ def test_a_zip_of_equal_loaders_warns_after_it_is_saved_at_the_last_batch():
 
 @pytest.mark.parametrize("end_epoch", [False, True])
 @pytest.mark.parametrize("saves", ["before a break", "after a break", "without a break"])
-def test_a_state_from_the_last_batch_warns_if_and_only_if_later_shuffles_differ(saves, end_epoch):
+def test_save_at_last_batch_warns_iff_next_shuffle_differs(saves, end_epoch):
     def make():
         generator = torch.Generator().manual_seed(1)
         sampler = data.RandomSampler(range(12), replacement, samples, generator)
@@ -201,7 +201,7 @@ def test_a_state_from_the_last_batch_warns_if_and_only_if_later_shuffles_differ(
         with warnings.catch_warnings(record=True) as caught:
             warnings.simplefilter("always", ResumeWarning)
             wanted = [batch.tolist() for batch in loader]
-        differs = [batch.tolist() for batch in resumed(make(), state)] != wanted
+        differs = [batch.tolist() for batch in load_state(make(), state)] != wanted
         assert bool(caught) == differs, (replacement, samples, size, drop_last)
         outcomes.add(differs)
     is_always_exact = saves == "without a break" or (saves == "after a break" and end_epoch)
@@ -211,22 +211,22 @@ def test_a_state_from_the_last_batch_warns_if_and_only_if_later_shuffles_differ(
 @pytest.mark.parametrize(
     "options", [{}, dict(generator=None), dict(num_workers=1)], ids=["reseeded", "global", "worker"]
 )
-def test_leaving_at_the_last_batch_does_not_warn_if_the_resume_is_exact(options):
+def test_break_at_last_batch_does_not_warn_if_resume_is_exact(options):
     def next_epoch(loader):
         (torch if options else loader.generator).manual_seed(5)
-        return lists(loader)
+        return to_lists(loader)
 
     def start():
         torch.manual_seed(0)
-        return shuffled(DataLoader, **options)
+        return shuffled_loader(DataLoader, **options)
 
     loader = start()
     take(loader, 6)
     state = loader.state_dict()
-    assert next_epoch(loader) == next_epoch(resumed(start(), state))
+    assert next_epoch(loader) == next_epoch(load_state(start(), state))
 
 
-def test_leaving_at_the_last_batch_warns_with_an_iterator_in_a_variable_and_a_subclass():
+def test_live_iterator_at_last_batch_warns_with_sampler_subclass():
     sampler = type("Subclass", (data.RandomSampler,), {})(range(12), generator=torch.Generator())
     loader = DataLoader(Rows(12), 2, sampler=sampler)
     kept = iter(loader)
@@ -237,10 +237,10 @@ def test_leaving_at_the_last_batch_warns_with_an_iterator_in_a_variable_and_a_su
         list(kept)
 
 
-def test_an_ordinary_save_does_not_hide_a_peek_after_the_load():
-    loader = shuffled(DataLoader)
+def test_peek_after_load_warns_even_if_state_is_saved():
+    loader = shuffled_loader(DataLoader)
     take(loader, 2)
-    other = resumed(shuffled(DataLoader), loader.state_dict())
+    other = load_state(shuffled_loader(DataLoader), loader.state_dict())
     take(other, 1)
     other.state_dict()
     with warns_once("restarts from the beginning"):
@@ -248,87 +248,87 @@ def test_an_ordinary_save_does_not_hide_a_peek_after_the_load():
 
 
 @both_loaders
-def test_one_resumed_step_before_end_epoch_is_no_peek(cls):
-    loader = shuffled(cls)
+def test_single_step_before_end_epoch_is_not_treated_as_peek(cls):
+    loader = shuffled_loader(cls)
     take(loader, 2)
-    other = resumed(shuffled(cls), loader.state_dict())
+    other = load_state(shuffled_loader(cls), loader.state_dict())
     take(other, 1)
     state = other.state_dict(end_epoch=True)
-    assert lists(other) == lists(resumed(shuffled(cls), state))
+    assert to_lists(other) == to_lists(load_state(shuffled_loader(cls), state))
 
 
-def test_a_zip_of_equal_loaders_with_set_epoch_is_exact():
+def test_equal_length_zip_with_set_epoch_resumes_exactly():
     def epoch(number, loaders):
         for loader in loaders:
             loader.set_epoch(number)
-        return list(map(lists, zip(*loaders)))
+        return list(map(to_lists, zip(*loaders)))
 
-    loaders = shuffled(Loader), shuffled(Loader)
+    loaders = shuffled_loader(Loader), shuffled_loader(Loader)
     epoch(0, loaders)
-    assert epoch(1, [resumed(shuffled(Loader), each.state_dict()) for each in loaders]) == epoch(1, loaders)
+    assert epoch(1, [load_state(shuffled_loader(Loader), each.state_dict()) for each in loaders]) == epoch(1, loaders)
 
 
-def test_a_single_loaders_last_batch_resumes_with_an_empty_iteration():
-    loader = shuffled(Loader)
+def test_state_at_last_batch_resumes_with_empty_iteration():
+    loader = shuffled_loader(Loader)
     take(loader, 6)
-    other = resumed(shuffled(Loader), loader.state_dict())
-    assert lists(other) == []
-    assert lists(other) == lists(loader)
+    other = load_state(shuffled_loader(Loader), loader.state_dict())
+    assert to_lists(other) == []
+    assert to_lists(other) == to_lists(loader)
 
 
 @both_loaders
-def test_a_resumed_cycle_warns(cls, monkeypatch):
-    loader = shuffled(cls)
+def test_itertools_cycle_over_resumed_loader_warns(cls, monkeypatch):
+    loader = shuffled_loader(cls)
     take(itertools.cycle(loader), 4)
-    other = resumed(shuffled(cls), loader.state_dict())
+    other = load_state(shuffled_loader(cls), loader.state_dict())
     with warns_once("itertools.cycle", "batches("):
         take(itertools.cycle(other), 9)
     monkeypatch.delattr("gc.get_objects")  # the heap is scanned only once
     take(itertools.cycle(other), 9)
 
 
-def test_strict_mode_ignores_the_programs_filters(monkeypatch):
+def test_strict_mode_ignores_warning_filters(monkeypatch):
     monkeypatch.setenv("SHARDFEED_STRICT_RESUME", "1")
     warnings.simplefilter("ignore")
-    loader = shuffled(DataLoader)
+    loader = shuffled_loader(DataLoader)
     take(loader, 2)
     loader.state_dict()
     with pytest.raises(ResumeWarning, match="left unfinished"):
         list(loader)
 
 
-def saved_by_rank_0_at_last_batch(make):
+def rank_0_state_at_last_batch(make):
     loader = make(0)
     take(loader, 4)
     return loader.state_dict()
 
 
-def test_rank_0s_state_keeps_ranks_with_a_random_sampler_together():
+def test_rank_0_state_keeps_ranks_in_sync_with_random_sampler():
     def make(rank):
         sampler = data.SubsetRandomSampler(range(rank, 16, 2))
         return Loader(Rows(16), 2, sampler=sampler, rank=rank, world_size=2, num_workers=0)
 
     torch.manual_seed(0)
-    state = saved_by_rank_0_at_last_batch(make)
+    state = rank_0_state_at_last_batch(make)
     with warns_once("Rank 1 has loaded the state that rank 0 saved", "AllRanks"):
         for rank in range(2):
             with as_rank(rank, 2):
-                loader = resumed(make(rank), state)
+                loader = load_state(make(rank), state)
                 loader.set_epoch(state["epoch"])
-                assert lists(loader) == []
+                assert to_lists(loader) == []
 
 
-def test_rank_0s_state_keeps_ranks_together_without_a_process_group():
+def test_rank_0_state_keeps_ranks_in_sync_without_process_group():
     def make(rank):
         sampler = data.DistributedSampler(range(16), 2, rank)
         return Loader(Rows(16), 2, sampler=sampler, rank=rank, world_size=2, num_workers=0)
 
-    state = saved_by_rank_0_at_last_batch(make)
-    assert [lists(resumed(make(rank), state)) for rank in range(2)] == [[], []]
+    state = rank_0_state_at_last_batch(make)
+    assert [to_lists(load_state(make(rank), state)) for rank in range(2)] == [[], []]
 
 
 @pytest.mark.parametrize("workers", [0, 1])
-def test_an_unused_iterator_before_the_load_does_not_change_later_shuffles(workers):
+def test_iterator_created_before_load_does_not_affect_shuffles(workers):
     def start():
         torch.manual_seed(0)
         loader = DataLoader(Rows(12), 2, shuffle=True, num_workers=workers)
@@ -343,7 +343,7 @@ def test_an_unused_iterator_before_the_load_does_not_change_later_shuffles(worke
     assert take(batches, 16) == wanted
 
 
-def test_an_abandoned_iteration_warns_if_the_samplers_epoch_stays_the_same():
+def test_abandoned_iteration_warns_if_sampler_epoch_is_unchanged():
     loader = DataLoader(Rows(12), 2, sampler=ByEpoch(12))
     take(loader, 3)
     loader.state_dict()
@@ -352,7 +352,7 @@ def test_an_abandoned_iteration_warns_if_the_samplers_epoch_stays_the_same():
 
 
 @pytest.mark.parametrize("next_epoch", [0, 1])
-def test_a_zip_of_loaders_with_samplers_warns_unless_their_epoch_advances(next_epoch):
+def test_zipped_loaders_warn_unless_sampler_epoch_advances(next_epoch):
     loaders = [Loader(Rows(8), 2, sampler=ByEpoch(8), num_workers=0) for _ in range(2)]
     list(zip(*loaders))
     for loader in loaders:
@@ -363,44 +363,44 @@ def test_a_zip_of_loaders_with_samplers_warns_unless_their_epoch_advances(next_e
 
 
 @both_loaders
-def test_rewinding_to_the_start_of_an_epoch_is_quiet(cls):
-    iterator = iter(loader := shuffled(cls))
+def test_rewinding_to_epoch_start_does_not_warn(cls):
+    iterator = iter(loader := shuffled_loader(cls))
     first = take(iterator, 1)
-    other = resumed(shuffled(cls), loader.state_dict(back=1))
-    assert first + lists(iterator) == lists(other)
+    other = load_state(shuffled_loader(cls), loader.state_dict(back=1))
+    assert first + to_lists(iterator) == to_lists(other)
 
 
-def test_rank_0s_state_warns_for_a_custom_sampler_with_an_epoch():
+def test_rank_0_state_warns_on_rank_1_with_custom_sampler():
     def make(rank):
         return Loader(Rows(16), 2, sampler=ByEpoch(16, rank, 2), rank=rank, world_size=2, num_workers=0)
 
     with warns_once("Rank 1 has loaded the state that rank 0 saved"):
-        resumed(make(1), saved_by_rank_0_at_last_batch(make))
+        load_state(make(1), rank_0_state_at_last_batch(make))
 
 
-def test_iterator_finished_ends_the_epoch_of_a_state_that_is_already_saved():
-    loader = shuffled(DataLoader)
+def test_iterator_finished_key_is_equivalent_to_end_epoch():
+    loader = shuffled_loader(DataLoader)
     take(loader, 2)
-    other = resumed(shuffled(DataLoader), {**loader.state_dict(), "_iterator_finished": True})
+    other = load_state(shuffled_loader(DataLoader), {**loader.state_dict(), "_iterator_finished": True})
     assert other.state_dict() == loader.state_dict(end_epoch=True)
-    assert lists(other) == lists(loader)
+    assert to_lists(other) == to_lists(loader)
 
 
 @both_loaders
 @pytest.mark.parametrize("wrap", [enumerate, zip, lambda loader: (batch for batch in loader)])
-def test_a_cycle_is_found_behind_wrappers(cls, wrap):
-    loader = shuffled(cls)
+def test_itertools_cycle_is_detected_through_wrappers(cls, wrap):
+    loader = shuffled_loader(cls)
     take(loader, 2)
     state = loader.state_dict()
     with warns_once("itertools.cycle"):
-        next(itertools.cycle(wrap(resumed(shuffled(cls), state))))
+        next(itertools.cycle(wrap(load_state(shuffled_loader(cls), state))))
     with does_not_warn():
-        next(zip(itertools.cycle(wrap(range(3))), wrap(resumed(shuffled(cls), state))))
+        next(zip(itertools.cycle(wrap(range(3))), wrap(load_state(shuffled_loader(cls), state))))
 
 
 @both_loaders
-def test_an_evaluation_does_not_contradict_a_state(cls):
-    loader = shuffled(cls)
+def test_no_grad_evaluation_after_save_does_not_warn(cls):
+    loader = shuffled_loader(cls)
     take(loader, 2)
     loader.state_dict()
     with does_not_warn(), torch.no_grad():
@@ -409,7 +409,7 @@ def test_an_evaluation_does_not_contradict_a_state(cls):
         list(loader)
 
 
-def test_strict_mode_reports_a_step_limit_with_set_epoch_before_any_resume(monkeypatch):
+def test_strict_mode_reports_truncated_epoch_before_resume(monkeypatch):
     monkeypatch.setenv("SHARDFEED_STRICT_RESUME", "1")
     loader = DataLoader(range(12), 2, sampler=torch.utils.data.DistributedSampler(range(12), 1, 0))
     take(loader, 3)

@@ -39,11 +39,11 @@ def many_rows():
     return list(chats(25_000))
 
 
-def values(batches):
+def batches_to_lists(batches):
     return [batch.tolist() for batch in batches]
 
 
-def test_run_can_switch_at_a_resume_but_changed_indices_are_detected():
+def test_resume_accepts_shared_list_but_detects_new_indices():
     def loader(rows, indices):
         return DataLoader(data.Subset(rows, indices), 4, True, generator=torch.Generator().manual_seed(1))
 
@@ -54,33 +54,33 @@ def test_run_can_switch_at_a_resume_but_changed_indices_are_detected():
     state = plain.state_dict()
     resumed, changed = loader(shared(rows), shared(indices)), loader(rows, shared([*indices[:-1], 1]))
     resumed.load_state_dict(state)
-    assert values(resumed) == values(iterator)
+    assert batches_to_lists(resumed) == batches_to_lists(iterator)
     with pytest.raises(ValueError):
         changed.load_state_dict(state)
         list(changed)
 
 
-def test_shared_list_is_a_standard_sampler():
-    assert values(DataLoader(range(9), 2, sampler=shared([5, 3, 1])).batches(1, 3, seed=0)) == [[1], [5, 3]]
+def test_shared_list_can_be_used_as_sampler():
+    assert batches_to_lists(DataLoader(range(9), 2, sampler=shared([5, 3, 1])).batches(1, 3, seed=0)) == [[1], [5, 3]]
 
 
-def test_spawned_automatic_workers_read_shared_rows():
+def test_shared_list_works_with_spawn_and_auto_workers():
     rows = [{"text": f"{row:01000}"} for row in range(1500)]
     options = {"shuffle": False, "num_workers": "auto", "multiprocessing_context": "spawn", "as_": "numpy"}
     assert [{"text": text} for batch in Loader(shared(rows), 500, **options) for text in batch["text"]] == rows
 
 
-def test_image_folder_stays_native(tmp_path):
+def test_image_folder_with_shared_samples_decodes_natively(tmp_path):
     datasets = pytest.importorskip("torchvision.datasets")
-    from image_folders import ROWS, same_as_python, training, write_folder
+    from image_folders import ROWS, same_as_python, training_transform, write_folder
 
-    folder = datasets.ImageFolder(write_folder(tmp_path), training())
+    folder = datasets.ImageFolder(write_folder(tmp_path), training_transform())
     folder.samples = shared(folder.samples)
     assert same_as_python(data.Subset(folder, shared(range(ROWS))))["samples"] == ROWS
 
 
 @pytest.mark.parametrize("as_columns", [False, True])
-def test_write_job_can_switch_but_changed_rows_are_detected(as_columns, tmp_path):
+def test_write_accepts_shared_list_but_detects_changed_rows(as_columns, tmp_path):
     def source(numbers, container):
         return {"n": container(numbers)} if as_columns else container([{"n": number} for number in numbers])
 
@@ -93,30 +93,30 @@ def test_write_job_can_switch_but_changed_rows_are_detected(as_columns, tmp_path
 
 
 @pytest.mark.parametrize("kind", [DataLoader, Loader])
-def test_stats_report_growth_until_the_advice_is_followed(kind, many_rows):
-    def run(rows):
+def test_stats_recommend_shared_when_worker_memory_grows(kind, many_rows):
+    def measure_worker_memory(rows):
         others = set(multiprocessing.active_children())
         with kind(Chats(rows), 100, num_workers=1, persistent_workers=True) as loader:
             list(loader)
             (worker,) = set(multiprocessing.active_children()) - others
             return loader.stats(), private_bytes(worker.pid)
 
-    stats, plain_bytes = run(many_rows)
+    stats, plain_bytes = measure_worker_memory(many_rows)
     assert stats["worker_bytes"] == pytest.approx(plain_bytes, rel=0.25)
     assert "Chats.rows (about" in str(stats) and "shardfeed.shared()" in stats["advice"]
-    stats, shared_bytes = run(shared(many_rows))
+    stats, shared_bytes = measure_worker_memory(shared(many_rows))
     assert shared_bytes < plain_bytes / 2 and 0 < stats["worker_bytes"] < plain_bytes / 2
     assert "shared()" not in str(stats)
 
 
-def test_dataset_is_not_searched_without_growth(many_rows, monkeypatch):
+def test_dataset_is_not_scanned_unless_worker_memory_grows(many_rows, monkeypatch):
     monkeypatch.setattr("shardfeed._workers.diagnostics.describe_largest_containers", pytest.fail)
     loader = DataLoader(Chats(many_rows), sampler=range(9), num_workers=1)
     list(loader)
     assert "shared()" not in str(loader.stats())
 
 
-def test_killed_worker_and_memory_limit_name_the_container(many_rows, monkeypatch):
+def test_out_of_memory_messages_name_largest_container(many_rows, monkeypatch):
     dataset = Chats(many_rows)
     dataset.fatal_row = len(many_rows) - 1
     with pytest.raises(RuntimeError, match=r"SIGKILL.*\n.* Chats\.rows .* shardfeed\.shared"):
@@ -126,7 +126,7 @@ def test_killed_worker_and_memory_limit_name_the_container(many_rows, monkeypatc
         list(DataLoader(Chats(many_rows), len(many_rows), num_workers="auto"))
 
 
-def test_search_finds_nested_containers_and_counts_common_objects_once(many_rows):
+def test_container_scan_handles_nested_and_aliased_objects(many_rows):
     parts = [Chats(many_rows[start::100]) for start in range(100)]
     assert describe_largest_containers(data.ConcatDataset(parts)).startswith("Chats.rows (about")
     nested = Chats(SimpleNamespace(splits={"train": many_rows, "test": many_rows[:100]}))
@@ -136,11 +136,11 @@ def test_search_finds_nested_containers_and_counts_common_objects_once(many_rows
 
 
 @pytest.mark.parametrize("hash_of", [lambda value: DataDigest(value).hash, hash_data])
-def test_write_hashes_a_shared_dict_like_the_plain_one(hash_of):
+def test_write_hashes_shared_dict_like_plain_dict(hash_of):
     assert hash_of(shared({"a": 1})) == hash_of({"a": 1}) != hash_of(shared({"a": 2}))
 
 
-def test_large_batches_count_for_all_workers_but_cause_no_advice(many_rows):
+def test_large_batches_do_not_trigger_shared_recommendation(many_rows):
     """Large batches count toward `worker_bytes` in every worker, but stats() does not recommend shared()."""
     options = {"sampler": range(8), "num_workers": 2, "collate_fn": lambda _: torch.ones(8 << 20)}
     loader = DataLoader(Chats(many_rows), **options)
@@ -149,7 +149,7 @@ def test_large_batches_count_for_all_workers_but_cause_no_advice(many_rows):
     assert "shared()" not in str(loader.stats())
 
 
-def test_plain_list_as_the_dataset_is_named(many_rows):
+def test_memory_advice_mentions_list_used_as_dataset(many_rows):
     loader = DataLoader(many_rows, 100, num_workers=1, collate_fn=lambda rows: len(repr(rows)))
     list(loader)
     assert "dataset (about" in loader.stats()["advice"]

@@ -36,7 +36,7 @@ if __name__ == "__main__":
 
 
 @pytest.mark.parametrize("method, portable", [("spawn", "0"), ("spawn", "1"), ("forkserver", "1")])
-def test_new_process_maps_the_same_file(method, portable, tmp_path):
+def test_spawned_process_maps_same_shared_memory_file(method, portable, tmp_path):
     (tmp_path / "main.py").write_text(PROGRAM)
     variables = dict(os.environ, PYTHONHASHSEED="random", SHARDFEED_PORTABLE=portable)
     subprocess.run([sys.executable, tmp_path / "main.py", method], env=variables, check=True)
@@ -81,7 +81,7 @@ def rows():
     return list(chats(1500, seed=os.getpid()))
 
 
-def test_ranks_keep_one_copy_and_survive_a_stopped_or_killed_owner(start_rank, rows):
+def test_ranks_share_memory_even_if_owner_stops_or_dies(start_rank, rows):
     owner, _ = start_rank(rows)
     os.kill(owner.pid, signal.SIGSTOP)
     second, read = start_rank(rows)
@@ -92,27 +92,27 @@ def test_ranks_keep_one_copy_and_survive_a_stopped_or_killed_owner(start_rank, r
     start_rank(rows)
 
 
-def test_other_bytes_with_the_same_checksum_are_not_used(monkeypatch, rows):
+def test_checksum_collision_does_not_share_wrong_data(monkeypatch, rows):
     one_per_machine = ranks.one_per_machine
     monkeypatch.setattr(ranks, "one_per_machine", lambda block, _: one_per_machine(block, os.getpid()))
     first, second = shared([*rows, "a"]), shared([*rows, "b"])
     assert (first[-1], second[-1]) == ("a", "b")
 
 
-def test_unsealed_file_is_not_used(start_rank, rows):
+def test_unsealed_memfd_is_not_shared_between_ranks(start_rank, rows):
     owner, _ = start_rank(rows, prepare=lambda: setattr(fcntl, "fcntl", lambda *_: 0))
     second, _ = start_rank(rows)
     assert mapped_inodes(second.pid) != mapped_inodes(owner.pid)
 
 
-def test_file_of_another_user_is_not_used(start_rank, rows, monkeypatch):
+def test_memory_owned_by_another_user_is_not_shared(start_rank, rows, monkeypatch):
     other_user = os.geteuid() + 1
     monkeypatch.setattr(os, "geteuid", lambda: other_user)  # the kernel still reports the owner's real user
     (owner, _), (second, _) = start_rank(rows), start_rank(rows)
     assert mapped_inodes(second.pid) != mapped_inodes(owner.pid)
 
 
-def test_container_from_a_pipe_outlives_its_sender(rows):
+def test_shared_list_sent_through_pipe_outlives_sender(rows):
     ours, theirs = FORK.Pipe()
     sender = FORK.Process(target=lambda: theirs.send(shared(rows)[:2]))
     sender.start()

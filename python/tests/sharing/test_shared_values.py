@@ -26,7 +26,7 @@ def random_item(rng, depth=2):
     return rng.choice([parts, tuple(parts), dict(enumerate(parts))])
 
 
-def outcome(function, *arguments):
+def result_or_exception_type(function, *arguments):
     try:
         return repr(function(*arguments))
     except (LookupError, TypeError, ValueError) as error:
@@ -34,7 +34,7 @@ def outcome(function, *arguments):
 
 
 @pytest.mark.parametrize("seed", range(30))
-def test_list_and_its_slices_read_like_a_plain_list(seed):
+def test_shared_list_and_slices_behave_like_plain_list(seed):
     rng = random.Random(seed)
     plain = [random_item(rng) for _ in range(seed)]
     rows = shared(rng.choice([list, tuple, iter, lambda items: dict(enumerate(items)).values()])(plain))
@@ -43,16 +43,20 @@ def test_list_and_its_slices_read_like_a_plain_list(seed):
         assert rows == plain and plain == rows and rows != [*plain, 1] and rows != tuple(plain)
         assert pickle.loads(pickle.dumps(rows)) == copy.deepcopy(rows) == plain
         for index in *range(-len(plain) - 1, len(plain) + 1), numpy.uint8(1), 1.0, "a":
-            assert outcome(operator.getitem, rows, index) == outcome(operator.getitem, plain, index)
+            assert result_or_exception_type(operator.getitem, rows, index) == result_or_exception_type(
+                operator.getitem, plain, index
+            )
         item = random_item(rng)
         for method in "index", "count", "__contains__":
-            assert outcome(getattr(rows, method), item) == outcome(getattr(plain, method), item)
+            assert result_or_exception_type(getattr(rows, method), item) == result_or_exception_type(
+                getattr(plain, method), item
+            )
         span = slice(rng.choice([None, 2, -9]), rng.choice([None, 20, -1]), rng.choice([1, 2, -1]))
         rows, plain = rows[span], plain[span]
 
 
 @pytest.mark.parametrize("seed", range(len(KEYS) + 1))
-def test_dict_reads_like_a_plain_dict(seed):
+def test_shared_dict_behaves_like_plain_dict(seed):
     rng = random.Random(seed)
     plain = {key: random_item(rng) for key in rng.sample(KEYS, seed)}
     for table in shared(plain), pickle.loads(pickle.dumps(shared(plain))):
@@ -60,17 +64,19 @@ def test_dict_reads_like_a_plain_dict(seed):
         assert table == plain and repr(list(reversed(table))) == repr(list(reversed(plain)))
         for key in KEYS + OTHER_LOOKUPS:
             for method in "__getitem__", "get", "__contains__":
-                assert outcome(getattr(table, method), key) == outcome(getattr(plain, method), key)
+                assert result_or_exception_type(getattr(table, method), key) == result_or_exception_type(
+                    getattr(plain, method), key
+                )
 
 
-def test_items_keep_their_types_even_if_their_class_cannot_be_imported():
+def test_item_types_are_preserved_including_local_classes():
     torch = pytest.importorskip("torch")
     plain = [collections.namedtuple("Local", "file")("a.wav"), numpy.float16(2), float("nan"), torch.tensor(3)]
     plain += [numpy.arange(6, dtype="int16").reshape(2, 3).T, torch.ones(2, dtype=torch.bfloat16)]
     assert [(type(item), repr(item)) for item in shared(plain)] == [(type(item), repr(item)) for item in plain]
 
 
-def test_each_read_is_a_writable_copy():
+def test_each_read_returns_a_writable_copy():
     plain = [numpy.zeros(300_000), numpy.frombuffer(bytes(8))]
     rows = shared(plain)
     plain[0] += 5
@@ -80,7 +86,7 @@ def test_each_read_is_a_writable_copy():
     assert [array[-1] for array in copies] == [1, 1, 1, 1]
 
 
-def test_stored_pickles_are_a_call_with_the_plain_container():
+def test_pickle_format_of_shared_containers_is_stable():
     for plain, stored in [
         ([7], b"cshardfeed\nshared\np0\n((lp1\nI7\natp2\nRp3\n."),
         ({1: 7}, b"cshardfeed\nshared\np0\n((dp1\nI1\nI7\nstp2\nRp3\n."),
@@ -100,18 +106,18 @@ def test_stored_pickles_are_a_call_with_the_plain_container():
         ({"fine": 1, "log": sys.stdout}, "item 'log'"),
     ],
 )
-def test_bad_input_is_named_and_leaks_nothing(items, message, left):
+def test_invalid_input_raises_without_leaking_resources(items, message, left):
     with pytest.raises(TypeError, match=message):
         shared(items)
     assert not left()
 
 
-def test_error_of_a_generator_is_raised_unchanged():
+def test_generator_exception_propagates_unchanged():
     with pytest.raises(ZeroDivisionError):
         shared(1 / number for number in (1, 0))
 
 
-def test_generator_is_not_held_in_private_memory_and_the_file_is_freed(left):
+def test_generator_input_is_not_buffered_or_leaked(left):
     def rows():
         before = private_bytes()
         yield from chats(20_000)
@@ -127,11 +133,11 @@ def test_running_out_of_memory_raises(monkeypatch):
         shared([bytes(1 << 20)] * 100)
 
 
-def test_view_of_a_tensor_is_stored_without_the_rest():
+def test_tensor_view_is_stored_without_its_base_storage():
     table = pytest.importorskip("torch").ones(1000, 4)
     assert shared([table[0]])[0].untyped_storage().nbytes() == 16
 
 
-def test_nested_container_is_kept_by_reference():
+def test_nested_shared_container_is_kept_by_reference():
     train = shared([1, 2])
     assert shared({"train": train})["train"] is train

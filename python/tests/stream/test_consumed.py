@@ -31,17 +31,17 @@ def folders(tmp_path_factory):
     return {name: root / name for name in "abc"}
 
 
-def packed(folders, weights, length=None):
+def make_packed_mixture(folders, weights, length=None):
     return mix(
         {name: Stream(folders[name], tokens, window=10).pack(16) for name in weights}, list(weights.values()), length
     )
 
 
-def load(data, size=4, **options):
+def make_loader(data, size=4, **options):
     return Loader(data, size, **{"as_": "numpy", "num_workers": 0, **options})
 
 
-class Counted:
+class DeliveryCounter:
     """Counts the rows, tokens and padding that training loops receive from each source."""
 
     def __init__(self):
@@ -69,8 +69,8 @@ class Counted:
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_counts_go_through_resumes_and_changes(folders, seed):
-    draw, counted, states = random.Random(seed), Counted(), None
+def test_counts_survive_resumes_and_mixture_changes(folders, seed):
+    draw, counted, states = random.Random(seed), DeliveryCounter(), None
     length = [None, 47, 47][seed]
     for _ in range(3):
         weights = {name: draw.randint(1, 3) for name in draw.sample("abc", 2)}
@@ -80,7 +80,9 @@ def test_counts_go_through_resumes_and_changes(folders, seed):
         )
         saved, states, steps = states, [], 2 * draw.randint(1, 9)
         for rank in range(world):
-            with load(packed(folders, weights, length), 4 // world, rank=rank, world_size=world, **options) as loader:
+            with make_loader(
+                make_packed_mixture(folders, weights, length), 4 // world, rank=rank, world_size=world, **options
+            ) as loader:
                 if saved:
                     loader.load_state_dict(saved)
                     counted_before = consumed(loader.state_dict())
@@ -94,7 +96,7 @@ def test_counts_go_through_resumes_and_changes(folders, seed):
 
 
 def test_skips_rollbacks_and_early_ends_are_not_counted(folders):
-    loader, counted = load(packed(folders, {"a": 1, "b": 2}, 80)), Counted()
+    loader, counted = make_loader(make_packed_mixture(folders, {"a": 1, "b": 2}, 80)), DeliveryCounter()
     counted.take(loader, "ab", 5)
     loader.set_epoch(1)
     counted.check(loader.state_dict())
@@ -113,7 +115,7 @@ def test_skips_rollbacks_and_early_ends_are_not_counted(folders):
 
 
 def test_skip_is_not_counted(folders):
-    loader, counted = load(packed(folders, {"a": 1, "b": 2})), Counted()
+    loader, counted = make_loader(make_packed_mixture(folders, {"a": 1, "b": 2})), DeliveryCounter()
     counted.take(loader, "ab", 5)
     loader.skip(3)
     counted.check(loader.state_dict())
@@ -121,8 +123,8 @@ def test_skip_is_not_counted(folders):
     counted.check(loader.state_dict())
 
 
-def test_counts_outlast_the_process(folders):
-    loader, counted = load(packed(folders, {"a": 1, "b": 2})), Counted()
+def test_counts_survive_killed_reader_process(folders):
+    loader, counted = make_loader(make_packed_mixture(folders, {"a": 1, "b": 2})), DeliveryCounter()
     counted.take(loader, "ab", 9)
     loader._feed.process.kill()
     loader._feed.process.wait()
@@ -134,7 +136,7 @@ def test_counts_outlast_the_process(folders):
 @pytest.mark.parametrize("pack", [False, True])
 def test_rows_that_workers_read_are_counted(folders, pack):
     stream = Stream(folders["a"], tokens, window=10, lanes=1)
-    loader = load(stream.pack(16) if pack else stream, collate_rows=list, num_workers=1)
+    loader = make_loader(stream.pack(16) if pack else stream, collate_rows=list, num_workers=1)
     rows = [row["input_ids"] for batch in islice(loader, 20) for row in batch]
     got = consumed(loader.state_dict())[0]
     if pack:
@@ -143,11 +145,11 @@ def test_rows_that_workers_read_are_counted(folders, pack):
         assert got == {"rows": 80, "passes": 1}
 
 
-def test_lost_counts_give_none(folders):
+def test_unknown_token_counts_are_reported_as_none(folders):
     def run(saved):
         states = []
         for rank in range(2):
-            with load(packed(folders, {"a": 1}), 2, rank=rank, world_size=2) as loader:
+            with make_loader(make_packed_mixture(folders, {"a": 1}), 2, rank=rank, world_size=2) as loader:
                 if saved:
                     loader.load_state_dict(saved[rank])
                 list(islice(loader, 3))
@@ -171,10 +173,10 @@ def test_lost_counts_give_none(folders):
 
 
 @pytest.mark.parametrize("order", ["shuffled", "streaming:auto"])
-def test_mixtures_of_datasets_are_computed(folders, order):
-    counted, state = Counted(), None
+def test_dataset_mixture_reports_rows_and_passes(folders, order):
+    counted, state = DeliveryCounter(), None
     for weights, steps in ({"a": 1, "b": 3}, 37), ({"b": 1, "c": 2}, 11):
-        loader = load(
+        loader = make_loader(
             mix({name: Dataset(folders[name]) for name in weights}, list(weights.values()), 50),
             order=order,
             allow_changes=True,
@@ -186,20 +188,20 @@ def test_mixtures_of_datasets_are_computed(folders, order):
         assert all(counts["passes"] == counts["rows"] // ROWS for counts in counted.check(state).values())
 
 
-def test_states_without_names(folders):
-    loader = load(folders["a"], 7, accumulation=2)
+def test_unnamed_sources_are_keyed_by_index(folders):
+    loader = make_loader(folders["a"], 7, accumulation=2)
     assert consumed(loader.state_dict()) == {0: {"rows": 0, "passes": 0}}
     list(loader)
     list(islice(loader, 3))
     assert consumed([loader.state_dict()]) == {0: {"rows": ROWS + 21, "passes": 1}}
-    loader, counted = load(mix([Dataset(folders[name]) for name in "abc"], [2, 0, 1])), Counted()
+    loader, counted = make_loader(mix([Dataset(folders[name]) for name in "abc"], [2, 0, 1])), DeliveryCounter()
     counted.take(loader, range(3), 7)
     counted.check(loader.state_dict())
 
 
-def test_states_that_cannot_tell(folders):
-    state = load(folders["a"]).state_dict()
-    own = load(folders["a"], sampler=range(8)).state_dict()
+def test_unsupported_or_corrupt_state_raises(folders):
+    state = make_loader(folders["a"]).state_dict()
+    own = make_loader(folders["a"], sampler=range(8)).state_dict()
     for bad, message in (
         ([], "empty"),
         (own, "custom sampler"),

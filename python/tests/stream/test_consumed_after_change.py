@@ -9,7 +9,7 @@ from shardfeed import Stream, consumed, mix
 
 
 @pytest.mark.filterwarnings("ignore")
-def test_passes_of_lanes_that_have_given_nothing_since(tmp_path):
+def test_pass_count_is_correct_with_lane_unread_since_change(tmp_path):
     write_files(tmp_path)
     with load(Stream(str(tmp_path), tokenize, window=8, lanes=2).pack(32), 2) as loader:
         take(loader, 4, "input_ids")
@@ -22,7 +22,7 @@ def test_passes_of_lanes_that_have_given_nothing_since(tmp_path):
 
 
 @pytest.mark.parametrize("plan", ["12 123", "12 312", "123 13 13", "12 21", "123 3", "123 31 123"])
-def test_sources_without_names_have_their_present_numbers(tmp_path, plan):
+def test_unnamed_sources_are_keyed_by_current_index(tmp_path, plan):
     """After sources are added, removed or reordered, consumed() uses their new indices.
 
     Each word in `plan` is a mixture, and each digit is a source whose documents contain only that token. Removed

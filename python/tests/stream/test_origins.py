@@ -66,7 +66,7 @@ def write(folder, suffix, first=1, damaged=False):
 
 
 @cache
-def stored(file):
+def read_document_ids(file):
     """Return the document ID in each row of `file`. Corrupt rows also get an entry, which may be None."""
     suffix = file.rsplit(".", 1)[1]
     if suffix in ("parquet", "arrow"):
@@ -83,11 +83,11 @@ def stored(file):
         ]
 
 
-def numbers_at(origins):
-    return [[stored(file)[row] for _, file, row in each] for each in origins]
+def look_up_document_ids(origins):
+    return [[read_document_ids(file)[row] for _, file, row in each] for each in origins]
 
 
-def numbers_in(batch):
+def document_ids_in(batch):
     """Return a list of document IDs for each row of `batch`."""
     if "position_ids" in batch:
         return [
@@ -98,7 +98,7 @@ def numbers_in(batch):
     return [[int(n)] for n in batch[column]]
 
 
-def load(data, batch_size=4, **options):
+def make_loader(data, batch_size=4, **options):
     return Loader(data, batch_size, **{"as_": "numpy", "origins": True, "num_workers": 0, **options})
 
 
@@ -109,7 +109,7 @@ def check(loader, steps=30):
         batches = list(islice(loader, steps))
     assert batches
     for batch in batches:
-        assert numbers_at(batch.origins) == numbers_in(batch)
+        assert look_up_document_ids(batch.origins) == document_ids_in(batch)
         assert all(origin.exact for row in batch.origins for origin in row)
     return batches
 
@@ -143,18 +143,18 @@ def fails_for_some(row):
 
 @pytest.mark.parametrize("kind", [Dataset, Stream])
 @pytest.mark.parametrize("suffix", ["jsonl", "csv", "txt", "tar", "parquet", "arrow"])
-def test_rows_count_from_the_start_of_their_file_with_the_bad_ones(tmp_path, kind, suffix):
+def test_row_numbers_are_per_file_and_include_bad_rows(tmp_path, kind, suffix):
     columns = {"txt": ["text"], "tar": ["cls"]}.get(suffix, ["id"])
     data = kind(write(tmp_path / "data", suffix, damaged=True), columns=columns, skip_bad=20)
-    check(load(data))
+    check(make_loader(data))
 
 
 @pytest.mark.parametrize("kind", [Dataset, Stream])
 @pytest.mark.parametrize("suffix", ["jsonl", "parquet"])
-def test_an_index_leads_to_its_files(tmp_path, command, kind, suffix):
+def test_origins_of_indexed_dataset_point_to_data_files(tmp_path, command, kind, suffix):
     folder, index = write(tmp_path / "data", suffix, damaged=True), str(tmp_path / "data.index")
     subprocess.run([command, "index", "--skip-bad=20", "--out", index, folder], check=True, capture_output=True)
-    check(load(kind(index, columns=["id"], skip_bad=20)))
+    check(make_loader(kind(index, columns=["id"], skip_bad=20)))
 
 
 def crc32c(data):
@@ -167,25 +167,25 @@ def crc32c(data):
 
 
 @pytest.mark.filterwarnings("error:.*cache entry")
-def test_a_cache_entry_of_an_earlier_version_gets_its_layout(tmp_path, monkeypatch):
+def test_missing_layout_is_added_to_old_cache_entry(tmp_path, monkeypatch):
     monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path / "cache"))
     folder = write(tmp_path / "data", "jsonl", damaged=True)
-    check(load(folder, columns=["id"], skip_bad=20))
+    check(make_loader(folder, columns=["id"], skip_bad=20))
     [about] = (tmp_path / "cache").glob("*/about.json")
     rest = about.read_bytes().split(b",", 1)[1].replace(b'"layout"', b'"unknown"')
     about.write_bytes(b'{"crc32c":"%08x",%s' % (crc32c(rest), rest))
-    check(load(folder, columns=["id"], skip_bad=20))
+    check(make_loader(folder, columns=["id"], skip_bad=20))
     assert '"layout"' in about.read_text()
 
 
 @pytest.mark.parametrize("kind", [Dataset, Stream])
-def test_a_url_has_no_signature(tmp_path, kind):
+def test_origin_url_omits_signature(tmp_path, kind):
     write(tmp_path, "jsonl", damaged=True)
     with ThreadingHTTPServer(("127.0.0.1", 0), partial(SimpleHTTPRequestHandler, directory=str(tmp_path))) as server:
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         url = f"http://127.0.0.1:{server.server_port}/0.jsonl"
         try:
-            with load(kind(url + "?sig=secret", columns=["id"], skip_bad=20)) as loader:
+            with make_loader(kind(url + "?sig=secret", columns=["id"], skip_bad=20)) as loader:
                 for batch in islice(loader, 6):
                     assert batch.origins == [[(0, url, n - 1)] for n in batch["id"]]
         finally:
@@ -195,26 +195,26 @@ def test_a_url_has_no_signature(tmp_path, kind):
 def test_written_shards_have_absolute_paths(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     shardfeed.write("out", [{"id": n} for n in range(50)], num_workers=0)
-    for batch in check(load("out")):
+    for batch in check(make_loader("out")):
         assert all(os.path.isabs(file) for [(_, file, _)] in batch.origins)
 
 
 @pytest.mark.parametrize("kind", [Dataset, Stream])
-def test_each_image_of_a_folder_is_row_0_of_its_file(tmp_path, kind):
+def test_image_origin_is_row_0_of_its_file(tmp_path, kind):
     for n in range(12):
         (tmp_path / f"c{n % 2}").mkdir(exist_ok=True)
         Image.new("RGB", (4, 4), (n, 0, 0)).save(tmp_path / f"c{n % 2}" / f"{n}.png")
-    with load(kind(str(tmp_path))) as loader:
+    with make_loader(kind(str(tmp_path))) as loader:
         for batch in islice(loader, 3):
             numbers = [int(image.max()) for image in batch["image"]]
             assert batch.origins == [[(0, str(tmp_path / f"c{n % 2}" / f"{n}.png"), 0)] for n in numbers]
 
 
 @pytest.mark.parametrize("kind", [Dataset, Stream])
-def test_token_files_count_the_rows_that_they_are_cut_into(tmp_path, kind):
+def test_token_file_origin_is_sequence_index(tmp_path, kind):
     for i in range(2):
         numpy.arange(1000 * i, 1000 * i + 80, dtype="uint16").tofile(tmp_path / f"{i}.bin")
-    with load(kind(str(tmp_path), tokens=8, token_type="uint16")) as loader:
+    with make_loader(kind(str(tmp_path), tokens=8, token_type="uint16")) as loader:
         for batch in islice(loader, 5):
             for ids, [(_, file, row)] in zip(batch["tokens"], batch.origins):
                 assert ids.tolist() == numpy.fromfile(file, "uint16")[8 * row : 8 * row + 8].tolist()
@@ -237,47 +237,47 @@ VIEWS = {
 
 @pytest.mark.parametrize("view", VIEWS)
 @pytest.mark.parametrize("transform", [None, same])
-def test_origins_follow_the_operations_of_datasets(tmp_path, view, transform):
+def test_dataset_operations_preserve_origins(tmp_path, view, transform):
     columns = None if "pack" in view or view == "bucket" else ["id"]
     a, b = (
         Dataset(write(tmp_path / "a", "parquet"), columns=columns),
         Dataset(write(tmp_path / "b", "parquet", 1001), columns=columns),
     )
-    for batch in check(load(VIEWS[view](a, b), 1 if view == "bucket" else 4, transform=transform)):
+    for batch in check(make_loader(VIEWS[view](a, b), 1 if view == "bucket" else 4, transform=transform)):
         for source, file, _ in sum(batch.origins, []):
             assert source == file.startswith(str(tmp_path / "b"))
 
 
-def test_padding_rows_have_the_origins_that_they_repeat(tmp_path):
+def test_padding_row_has_origin_of_repeated_row(tmp_path):
     data = Dataset(write(tmp_path, "parquet"), columns=["id"])
-    assert check(load(data, rank=2, world_size=3, tail="pad"))[-1].padded == 1
+    assert check(make_loader(data, rank=2, world_size=3, tail="pad"))[-1].padded == 1
 
 
 @pytest.mark.parametrize("kind", [Dataset, Stream])
 @pytest.mark.parametrize("workers", [0, 1])
-def test_a_replacement_has_its_own_origin(tmp_path, kind, workers):
+def test_replacement_for_bad_row_reports_its_own_origin(tmp_path, kind, workers):
     data = kind(write(tmp_path, "jsonl"), columns=["id"], skip_bad=100)
-    check(load(data, transform=fails_for_some, num_workers=workers))
+    check(make_loader(data, transform=fails_for_some, num_workers=workers))
 
 
 @pytest.mark.parametrize(
     ("transform", "batched", "workers"), [(one_by_one, False, 0), (one_by_one, False, 1), (together_and_named, True, 0)]
 )
-def test_a_named_mixture_of_packed_streams(tmp_path, transform, batched, workers):
+def test_origins_in_packed_mixture_use_source_names(tmp_path, transform, batched, workers):
     sources = {
         "web": Stream(write(tmp_path / "web", "jsonl", damaged=True), transform, batched=batched, skip_bad=20).pack(
             LENGTH
         ),
         "books": Dataset(write(tmp_path / "books", "parquet", 1001)).pack(LENGTH),
     }
-    batches = check(load(shardfeed.mix(sources, {"web": 3, "books": 1}), num_workers=workers), 60)
+    batches = check(make_loader(shardfeed.mix(sources, {"web": 3, "books": 1}), num_workers=workers), 60)
     assert {(source, file.split("/")[-2]) for batch in batches for row in batch.origins for source, file, _ in row} == {
         ("web", "web"),
         ("books", "books"),
     }
 
 
-def test_the_key_of_a_batched_transform_is_no_column(tmp_path):
+def test_input_index_key_is_removed_from_batches(tmp_path):
     def named(rows):
         return [{**fails_for_some(row), "__input__": i} for i, row in enumerate(rows)][::-1]
 
@@ -285,39 +285,45 @@ def test_the_key_of_a_batched_transform_is_no_column(tmp_path):
         return [{"id": rows[i]["id"], "__input__": i} for i in numpy.random.permutation(len(rows))]
 
     for transform in named, shuffled:
-        assert list(check(load(Stream(write(tmp_path, "jsonl"), transform, batched=True, skip_bad=100)))[0]) == ["id"]
+        assert list(check(make_loader(Stream(write(tmp_path, "jsonl"), transform, batched=True, skip_bad=100)))[0]) == [
+            "id"
+        ]
 
 
 @pytest.mark.parametrize("index", [-1, 1000, "0", 0.0])
-def test_a_wrong_index_is_an_error(tmp_path, index):
+def test_bad_input_index_raises(tmp_path, index):
     stream = Stream(write(tmp_path, "jsonl"), lambda rows: [{"id": 1, "__input__": index}], batched=True)
     with (
-        load(stream) as loader,
+        make_loader(stream) as loader,
         pytest.raises((TypeError, ValueError), match="'__input__'.* must be the index of the source row"),
     ):
         next(iter(loader))
 
 
-def test_a_batched_transform_that_does_not_say_gets_candidates(tmp_path):
+def test_batched_origins_are_inexact_without_input_index(tmp_path):
     folder = write(tmp_path, "jsonl")
-    with load(Stream(folder, together, batched=True, lanes=1).pack(LENGTH)) as loader:
+    with make_loader(Stream(folder, together, batched=True, lanes=1).pack(LENGTH)) as loader:
         for batch in islice(loader, 5):
-            for numbers, candidates, origins in zip(numbers_in(batch), numbers_at(batch.origins), batch.origins):
+            for numbers, candidates, origins in zip(
+                document_ids_in(batch), look_up_document_ids(batch.origins), batch.origins
+            ):
                 assert set(numbers) <= set(candidates)
                 assert len(set(origins)) == len(origins)
                 assert not any(origin.exact for origin in origins)
-    with load(Stream(folder, lambda rows: [{"id": row["id"]} for row in rows[::-1]], batched=True, lanes=1)) as loader:
+    with make_loader(
+        Stream(folder, lambda rows: [{"id": row["id"]} for row in rows[::-1]], batched=True, lanes=1)
+    ) as loader:
         assert not next(iter(loader)).origins[0][0].exact  # inexact even with as many outputs as inputs
 
 
 @pytest.mark.parametrize(
     "last", [numpy.array([5, 5], "int64"), [5, 5], numpy.array([5, 0, 5, 0], "int32")[::2], numpy.array([5, 5], ">i4")]
 )
-def test_a_batched_transform_may_return_unlike_arrays(tmp_path, last):
+def test_batched_transform_may_mix_array_types(tmp_path, last):
     def arrays(rows):
         return [{"input_ids": numpy.array([7], "int32")} for _ in range(LENGTH - 2)] + [{"input_ids": last}]
 
-    with load(Stream(write(tmp_path, "jsonl"), arrays, batched=True, lanes=1).pack(LENGTH), 1) as loader:
+    with make_loader(Stream(write(tmp_path, "jsonl"), arrays, batched=True, lanes=1).pack(LENGTH), 1) as loader:
         assert sorted(next(iter(loader))["input_ids"][0]) == [5, 5] + [7] * (LENGTH - 2)
 
 
@@ -334,29 +340,31 @@ def test_origins_can_be_turned_on_after_a_checkpoint(tmp_path):
         for owner in expected[0], loader:
             with pytest.raises(AttributeError, match="origins=True"):
                 owner.origins  # noqa: B018
-    with load(Stream(folder, together_and_named, batched=True, window=9, skip_bad=20).pack(LENGTH)) as loader:
+    with make_loader(Stream(folder, together_and_named, batched=True, window=9, skip_bad=20).pack(LENGTH)) as loader:
         loader.load_state_dict(state)
         for want, batch in zip(expected, loader):
-            assert numbers_at(batch.origins) == numbers_in(batch) == numbers_in(want)
+            assert look_up_document_ids(batch.origins) == document_ids_in(batch) == document_ids_in(want)
         assert loader.state_dict() == end
 
 
-def test_the_loader_has_the_origins_of_any_collated_batch(tmp_path):
-    with load(Dataset(write(tmp_path, "parquet"), columns=["id"]), collate_fn=numbers_in) as loader:
-        steps = [(numbers_at(loader.origins), batch) for batch in loader]
+def test_loader_reports_origins_with_custom_collate_fn(tmp_path):
+    with make_loader(Dataset(write(tmp_path, "parquet"), columns=["id"]), collate_fn=document_ids_in) as loader:
+        steps = [(look_up_document_ids(loader.origins), batch) for batch in loader]
     assert len(steps) == 19  # 76 rows in batches of 4
     for ids_at_origins, batch in steps:
         assert ids_at_origins == batch
 
 
-def test_origins_survive_pickling_and_moving(tmp_path):
-    with load(Dataset(write(tmp_path, "parquet"), columns=["id"]), as_="torch", sampler=[31, 5, 30, 0]) as loader:
+def test_origins_survive_pickling_and_device_transfer(tmp_path):
+    with make_loader(
+        Dataset(write(tmp_path, "parquet"), columns=["id"]), as_="torch", sampler=[31, 5, 30, 0]
+    ) as loader:
         batch = next(iter(loader))
         expected = [[(0, str(tmp_path / f"{file}.parquet"), row)] for file, row in [(2, 0), (0, 5), (1, 0), (0, 0)]]
         assert pickle.loads(pickle.dumps(batch)).origins == batch.to("meta").origins == loader.origins == expected
 
 
-def test_rows_of_an_own_dataset_have_no_file():
-    with load([{"id": n} for n in range(10)]) as loader:
+def test_custom_dataset_origins_have_no_file():
+    with make_loader([{"id": n} for n in range(10)]) as loader:
         for batch in loader:
             assert loader.origins == [[(0, None, n)] for n in batch["id"]]

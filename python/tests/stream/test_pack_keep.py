@@ -25,18 +25,18 @@ pytestmark = pytest.mark.filterwarnings(
 )
 
 
-def text(number):
+def make_text_document(number):
     return {"input_ids": [number] * (3 + number % 7)}
 
 
-def document(number):
+def make_document(number):
     """Return simulated image-text processor output for the document with ID `number`.
 
     A document contains 0 to 2 images of 4 patches each. Documents with IDs above 1,000 contain no images.
     """
     images = number % 3 if number <= 1000 else 0
     return {
-        "input_ids": [IMAGE] * images + text(number)["input_ids"],
+        "input_ids": [IMAGE] * images + make_text_document(number)["input_ids"],
         "pixel_values": np.arange(4 * images * 6, dtype="float32").reshape(-1, 6) + number,
         "image_grid_thw": np.array([[number, 2, 2]] * images, "int64").reshape(-1, 3),
     }
@@ -50,39 +50,43 @@ def made_together(make, rows):
     return [make(row["id"]) for row in rows]
 
 
-def stream(folder, make=document, numbers=range(1, 61), batched=False, **options):
+def make_stream(folder, make=make_document, numbers=range(1, 61), batched=False, **options):
     path = folder / f"{numbers[0]}.jsonl"
     if not path.exists():
         path.write_text("".join(json.dumps({"id": number}) + "\n" for number in numbers))
     return Stream(path, partial(made_together if batched else made, make), batched=batched, **options)
 
 
-def stored(folder, make=document, numbers=range(1, 61), kind=Dataset):
+def write_dataset(folder, make=make_document, numbers=range(1, 61), kind=Dataset):
     path = folder / f"stored-{numbers[0]}"
     if not path.exists():
         shardfeed.write(path, [make(number) for number in numbers], num_workers=0)
     return kind(path)
 
 
-SOURCES = {"stream": stream, "dataset": stored, "stream without a transform": partial(stored, kind=Stream)}
+SOURCES = {
+    "stream": make_stream,
+    "dataset": write_dataset,
+    "stream without a transform": partial(write_dataset, kind=Stream),
+}
 each_source = pytest.mark.parametrize("source", SOURCES.values(), ids=SOURCES)
 
 
-def batches(data, steps=6, size=2, **options):
+def read_batches(data, steps=6, size=2, **options):
     with load(data, size, **options) as loader:
         return list(islice(loader, steps))
 
 
-def numbers_in(batch):
+def document_ids_in(batch):
     ids = np.asarray(batch["input_ids"]).ravel()
     return [int(token) for token, _ in groupby(ids) if 0 < token < IMAGE]
 
 
-def check(batch, make=document, names=KEEP):
+def check_kept_columns(batch, make=make_document, names=KEEP):
     for name in names:
         values = [
             np.atleast_1d(value)
-            for number in numbers_in(batch)
+            for number in document_ids_in(batch)
             if (value := make(number).get(name)) is not None and np.size(value)
         ]
         if values:
@@ -91,24 +95,24 @@ def check(batch, make=document, names=KEEP):
             assert name not in batch
 
 
-def said(data, pattern, **options):
+def collect_warnings(data, pattern, **options):
     """Read batches from the dataset that `data()` creates, and return the warnings that contain `pattern`."""
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
-        batches(data(), **options)
+        read_batches(data(), **options)
     return [str(each.message) for each in caught if pattern in str(each.message)]
 
 
 @each_source
 @pytest.mark.parametrize(("options", "flatten"), [({}, False), ({}, True), ({"transform": dict}, True)])
-def test_a_batch_has_the_images_of_its_documents(tmp_path, source, options, flatten):
+def test_batch_contains_images_of_its_documents(tmp_path, source, options, flatten):
     packed = pickle.loads(pickle.dumps(source(tmp_path).pack(LENGTH, keep=KEEP, flatten=flatten)))
-    read = batches(packed, **options)
+    read = read_batches(packed, **options)
     assert len(read) == 6
     for batch in read:
         assert batch["input_ids"].shape == ((1, 2 * LENGTH) if flatten else (2, LENGTH))
         assert len(batch["pixel_values"]) == 4 * (batch["input_ids"] == IMAGE).sum()
-        check(batch)
+        check_kept_columns(batch)
 
 
 @pytest.mark.parametrize(
@@ -117,39 +121,46 @@ def test_a_batch_has_the_images_of_its_documents(tmp_path, source, options, flat
 def test_the_first_documents_may_have_no_image(tmp_path, nothing, batched):
     def make(number):
         if number > 600:
-            return document(number)
-        return text(number) if isinstance(nothing, str) else {**text(number), **dict.fromkeys(KEEP, nothing)}
+            return make_document(number)
+        return (
+            make_text_document(number)
+            if isinstance(nothing, str)
+            else {**make_text_document(number), **dict.fromkeys(KEEP, nothing)}
+        )
 
-    read = batches(
-        stream(tmp_path, make, range(1, 701), batched, window=100).pack(LENGTH, keep=KEEP), 18, 8, order="sequential"
+    read = read_batches(
+        make_stream(tmp_path, make, range(1, 701), batched, window=100).pack(LENGTH, keep=KEEP),
+        18,
+        8,
+        order="sequential",
     )
     assert "pixel_values" not in read[0] and "pixel_values" in read[-1]
     for batch in read:
-        check(batch, make)
+        check_kept_columns(batch, make)
 
 
 @pytest.mark.parametrize("options", [{}, {"transform": dict}], ids=["batches", "rows"])
-def test_text_is_mixed_with_images(tmp_path, options):
+def test_text_and_image_sources_can_be_combined(tmp_path, options):
     sources = [
-        stream(tmp_path, text, range(2001, 2040)).pack(LENGTH),
-        stream(tmp_path, text, range(3001, 3040)).pack(LENGTH, keep=KEEP),
-        stream(tmp_path).pack(LENGTH, keep=KEEP),
-        stored(tmp_path, numbers=range(101, 140)).pack(LENGTH, keep=KEEP),
+        make_stream(tmp_path, make_text_document, range(2001, 2040)).pack(LENGTH),
+        make_stream(tmp_path, make_text_document, range(3001, 3040)).pack(LENGTH, keep=KEEP),
+        make_stream(tmp_path).pack(LENGTH, keep=KEEP),
+        write_dataset(tmp_path, numbers=range(101, 140)).pack(LENGTH, keep=KEEP),
     ]
-    counted = concat([stored(tmp_path, text, range(4001, 4040)).pack(LENGTH), sources[3]])
+    counted = concat([write_dataset(tmp_path, make_text_document, range(4001, 4040)).pack(LENGTH), sources[3]])
     for data in mix(sources, [2, 2, 1, 1]), counted:
-        read = batches(data, 12, **options)
+        read = read_batches(data, 12, **options)
         assert {"pixel_values" in batch for batch in read} == {False, True}
         for batch in read:
-            check(batch)
+            check_kept_columns(batch)
 
 
-def test_nulls_and_nested_lists_of_parquet(tmp_path):
+def test_keep_supports_null_rows_and_nested_lists(tmp_path):
     pa, pq = pytest.importorskip("pyarrow"), pytest.importorskip("pyarrow.parquet")
 
     def make(number):
         return {
-            **document(number),
+            **make_document(number),
             "size": np.array([number, 2], "int32") if number % 3 else None,
             "weight": np.float32(number),
         }
@@ -167,61 +178,65 @@ def test_nulls_and_nested_lists_of_parquet(tmp_path):
     pq.write_table(table.drop(["size"]), tmp_path / "a.parquet")
     for file, names in ("a.arrow", list(kinds)), ("a.parquet", ["pixel_values", "weight"]):
         for kind in Dataset, Stream:
-            for batch in batches(kind(tmp_path / file).pack(LENGTH, keep=names)):
-                check(batch, make, names)
+            for batch in read_batches(kind(tmp_path / file).pack(LENGTH, keep=names)):
+                check_kept_columns(batch, make, names)
 
 
 @pytest.mark.parametrize("kind", [Dataset, Stream])
-def test_a_null_among_kept_values_is_refused(tmp_path, kind):
+def test_null_inside_kept_list_raises(tmp_path, kind):
     pa, pq = pytest.importorskip("pyarrow"), pytest.importorskip("pyarrow.parquet")
     pq.write_table(pa.table({"input_ids": [[1, 2, 3]], "size": [[7, None]]}), tmp_path / "a.parquet")
     with pytest.raises((ValueError, OSError), match='row 0 of .*column "size" contains a null'):
-        batches(kind(tmp_path / "a.parquet").pack(LENGTH, keep=["size"]), 1, 1)
+        read_batches(kind(tmp_path / "a.parquet").pack(LENGTH, keep=["size"]), 1, 1)
 
 
 @pytest.mark.parametrize("kind", [Dataset, Stream])
-def test_image_files_are_neither_kept_nor_left_out_unannounced(tmp_path, kind):
+def test_image_column_warns_if_omitted_and_raises_if_kept(tmp_path, kind):
     image = pytest.importorskip("PIL.Image").new("RGB", (2, 2))
-    data = stored(tmp_path, lambda number: {**text(number), "image": image}, range(1, 9), kind)
-    assert len(said(lambda: data.pack(LENGTH), 'image column "image"', steps=1)) == 1
+    data = write_dataset(tmp_path, lambda number: {**make_text_document(number), "image": image}, range(1, 9), kind)
+    assert len(collect_warnings(lambda: data.pack(LENGTH), 'image column "image"', steps=1)) == 1
     with pytest.raises(ValueError, match="keep supports only numbers and arrays"):
-        batches(data.pack(LENGTH, keep=["image"]))
+        read_batches(data.pack(LENGTH, keep=["image"]))
 
 
 @pytest.mark.parametrize("options", [{"num_workers": 2}, {"num_workers": 1, "transform": dict}], ids=str)
-def test_tensors_keep_their_types(tmp_path, options):
+def test_kept_tensors_preserve_dtype(tmp_path, options):
     torch = pytest.importorskip("torch")
     types = {str(dtype): dtype for dtype in (torch.float32, torch.float16, torch.bfloat16, torch.uint8)}
 
     def make(number):
         images = torch.arange(number % 3 * 12).reshape(-1, 2, 3, 2).permute(0, 2, 3, 1) + number
-        return {**text(number), "list": list(images), **{name: images.to(dtype) for name, dtype in types.items()}}
+        return {
+            **make_text_document(number),
+            "list": list(images),
+            **{name: images.to(dtype) for name, dtype in types.items()},
+        }
 
-    for batch in batches(
-        stream(tmp_path, make).pack(LENGTH, keep=["list", *types]), as_="torch", device="cpu", **options
+    for batch in read_batches(
+        make_stream(tmp_path, make).pack(LENGTH, keep=["list", *types]), as_="torch", device="cpu", **options
     ):
-        want = torch.cat([make(number)["torch.uint8"] for number in numbers_in(batch)])
+        want = torch.cat([make(number)["torch.uint8"] for number in document_ids_in(batch)])
         for name, dtype in {"list": torch.int64, **types}.items():
             assert batch[name].dtype == dtype and torch.equal(batch[name], want.to(dtype))
 
 
 @each_source
-def test_the_length_of_a_kept_column_means_nothing(tmp_path, source):
+def test_kept_column_is_not_mistaken_for_token_column(tmp_path, source):
     def make(number):
-        return {**text(number), "audio": np.full(3 + number % 7, number, "float32"), "weight": number / 2}
+        return {**make_text_document(number), "audio": np.full(3 + number % 7, number, "float32"), "weight": number / 2}
 
-    for batch in batches(source(tmp_path, make).pack(LENGTH, keep=["audio", "weight"])):
-        check(batch, make, ["audio", "weight"])
+    for batch in read_batches(source(tmp_path, make).pack(LENGTH, keep=["audio", "weight"])):
+        check_kept_columns(batch, make, ["audio", "weight"])
 
 
-def test_a_row_has_its_images_or_none(tmp_path):
-    rows = list(stored(tmp_path).pack(12, keep=KEEP))
+def test_packed_row_contains_its_images_or_none(tmp_path):
+    rows = list(write_dataset(tmp_path).pack(12, keep=KEEP))
     assert {row["pixel_values"] is None for row in rows} == {False, True}
     for row in rows:
-        check({name: value for name, value in row.items() if value is not None})
+        check_kept_columns({name: value for name, value in row.items() if value is not None})
 
 
-def positions_of(number, axes):
+def make_position_ids(number, axes):
     tokens = np.arange(3 + number % 7)
     return np.stack([tokens // (axis + 1) + number for axis in range(axes)])
 
@@ -230,22 +245,23 @@ def positions_of(number, axes):
 @pytest.mark.parametrize(
     ("source", "axes", "form", "flatten"),
     [
-        (stream, 3, lambda positions: positions, False),
-        (stream, 4, lambda positions: positions[:, None], True),
-        (stored, 1, lambda positions: positions[0], True),
-        (stored, 3, lambda positions: positions.T.astype("int32"), False),
+        (make_stream, 3, lambda positions: positions, False),
+        (make_stream, 4, lambda positions: positions[:, None], True),
+        (write_dataset, 1, lambda positions: positions[0], True),
+        (write_dataset, 3, lambda positions: positions.T.astype("int32"), False),
     ],
 )
-def test_positions_stay_with_their_tokens(tmp_path, source, axes, form, flatten, options):
+def test_kept_position_ids_stay_aligned_with_tokens(tmp_path, source, axes, form, flatten, options):
     def make(number):
-        return {**text(number), "position_ids": form(positions_of(number, axes))}
+        return {**make_text_document(number), "position_ids": form(make_position_ids(number, axes))}
 
     own = source(tmp_path, make).pack(LENGTH, keep=["position_ids"], flatten=flatten)
-    plain = source(tmp_path, text, range(2001, 2040)).pack(LENGTH, flatten=flatten)
-    for batch in batches(mix([plain, own], [2, 1]), **options):
+    plain = source(tmp_path, make_text_document, range(2001, 2040)).pack(LENGTH, flatten=flatten)
+    for batch in read_batches(mix([plain, own], [2, 1]), **options):
         runs = [(number, len(list(run))) for row in batch["input_ids"].reshape(2, -1) for number, run in groupby(row)]
         parts = [
-            positions_of(number, axes) if 0 < number < 1000 else np.tile(np.arange(n), (axes, 1)) for number, n in runs
+            make_position_ids(number, axes) if 0 < number < 1000 else np.tile(np.arange(n), (axes, 1))
+            for number, n in runs
         ]
         shape = batch["input_ids"].shape if axes == 1 else (axes, *batch["input_ids"].shape)
         np.testing.assert_array_equal(batch["position_ids"], np.concatenate(parts, 1).reshape(shape), strict=True)
@@ -253,12 +269,12 @@ def test_positions_stay_with_their_tokens(tmp_path, source, axes, form, flatten,
         assert ("seq_idx" in batch) == flatten
 
 
-def with_long_documents(number):
+def make_long_or_short_document(number):
     """Return a document that exceeds the packed length if `number` is a multiple of 10.
 
     The long documents 30 and 60 contain no images.
     """
-    row = document(number)
+    row = make_document(number)
     ids = row["input_ids"] + [number] * LENGTH * (number % 10 == 0)
     return {**row, "input_ids": ids, "answer": [int(token != IMAGE) for token in ids]}
 
@@ -268,8 +284,8 @@ def test_a_document_with_images_is_never_split(tmp_path, source):
     with pytest.raises(
         ValueError, match=r'row (9|19|39|49) of .* exceeds the packed length (of )?32.*too_long to "drop"'
     ):
-        batches(source(tmp_path, with_long_documents).pack(LENGTH, keep=KEEP))
-    read = batches(source(tmp_path, with_long_documents, range(21, 40)).pack(LENGTH, keep=KEEP), 1, 6)
+        read_batches(source(tmp_path, make_long_or_short_document).pack(LENGTH, keep=KEEP))
+    read = read_batches(source(tmp_path, make_long_or_short_document, range(21, 40)).pack(LENGTH, keep=KEEP), 1, 6)
     assert (read[0]["input_ids"] == 30).all(1).any()
 
 
@@ -277,25 +293,26 @@ def test_a_document_with_images_is_never_split(tmp_path, source):
 @pytest.mark.parametrize("keep", [KEEP, []])
 def test_long_documents_are_dropped(tmp_path, source, keep):
     with pytest.warns(UserWarning, match="dropping .*documents|omitted from packed batches") as caught:
-        read = batches(
-            source(tmp_path, with_long_documents).pack(LENGTH, keep=keep, loss_mask="answer", too_long="drop"), 8
+        read = read_batches(
+            source(tmp_path, make_long_or_short_document).pack(LENGTH, keep=keep, loss_mask="answer", too_long="drop"),
+            8,
         )
     [dropped] = [str(each.message) for each in caught if "exceed the packed length" in str(each.message)]
-    assert source is not stored or "6 of 60 documents" in dropped
-    assert {number for batch in read for number in numbers_in(batch)} == {
+    assert source is not write_dataset or "6 of 60 documents" in dropped
+    assert {number for batch in read for number in document_ids_in(batch)} == {
         number for number in range(1, 61) if number % 10
     }
     for batch in read:
-        check(batch, names=keep)
+        check_kept_columns(batch, names=keep)
 
 
 @each_source
-def test_pack_warns_once_of_what_it_changes(tmp_path, source):
+def test_pack_warns_once_about_each_lossy_change(tmp_path, source):
     def make(number):
-        row = with_long_documents(number)
+        row = make_long_or_short_document(number)
         return {**row, "position_ids": np.ones(len(row["input_ids"]), "int64"), "name": "text", "score": 0.5}
 
-    messages = said(lambda: source(tmp_path, make).pack(LENGTH, loss_mask="answer"), " pack", steps=20)
+    messages = collect_warnings(lambda: source(tmp_path, make).pack(LENGTH, loss_mask="answer"), " pack", steps=20)
     assert len(messages) == 4
     for part in (
         'column "pixel_values" is omitted',
@@ -306,43 +323,43 @@ def test_pack_warns_once_of_what_it_changes(tmp_path, source):
         assert sum(part in message for message in messages) == 1
 
 
-def test_an_image_after_much_text_is_not_left_out_unannounced(tmp_path):
+def test_omitted_image_in_late_document_warns(tmp_path):
     def make(number):
-        return {**text(number), "pixel_values": [np.ones((3, 2, 2))] if number == 600 else None}
+        return {**make_text_document(number), "pixel_values": [np.ones((3, 2, 2))] if number == 600 else None}
 
-    assert len(said(lambda: stream(tmp_path, make, range(1, 701)).pack(LENGTH), '"pixel_values"')) == 1
+    assert len(collect_warnings(lambda: make_stream(tmp_path, make, range(1, 701)).pack(LENGTH), '"pixel_values"')) == 1
 
 
-@pytest.mark.parametrize("source", [stream, stored])
-def test_a_resume_notices_dropping(tmp_path, source):
-    with load(source(tmp_path, text).pack(LENGTH), 2) as first:
+@pytest.mark.parametrize("source", [make_stream, write_dataset])
+def test_resume_detects_changed_too_long_option(tmp_path, source):
+    with load(source(tmp_path, make_text_document).pack(LENGTH), 2) as first:
         next(iter(first))
         state = first.state_dict()
     with (
-        load(source(tmp_path, text).pack(LENGTH, too_long="drop"), 2) as second,
+        load(source(tmp_path, make_text_document).pack(LENGTH, too_long="drop"), 2) as second,
         pytest.raises(ValueError, match="too_long setting .* has changed|longer than a row"),
     ):
         second.load_state_dict(state)
 
 
-def test_other_pixels_are_no_change_for_a_resume(tmp_path):
+def test_resume_allows_changed_pixel_values(tmp_path):
     def brighter(number):
-        return {**document(number), "pixel_values": document(number)["pixel_values"].astype("uint8") + 1}
+        return {**make_document(number), "pixel_values": make_document(number)["pixel_values"].astype("uint8") + 1}
 
     with (
-        load(stream(tmp_path).pack(LENGTH, keep=KEEP), 2) as first,
-        load(stream(tmp_path, brighter).pack(LENGTH, keep=KEEP), 2) as second,
+        load(make_stream(tmp_path).pack(LENGTH, keep=KEEP), 2) as first,
+        load(make_stream(tmp_path, brighter).pack(LENGTH, keep=KEEP), 2) as second,
     ):
         loop = iter(first)
         next(loop)
         second.load_state_dict(first.state_dict())
-        assert numbers_in(next(iter(second))) == numbers_in(next(loop))
+        assert document_ids_in(next(iter(second))) == document_ids_in(next(loop))
 
 
 @each_source
-def test_a_name_that_no_document_has_is_refused(tmp_path, source):
+def test_unknown_column_in_keep_raises(tmp_path, source):
     with pytest.raises(ValueError, match='column "pixels" in keep was not found in any document.*"pixel_values"'):
-        batches(source(tmp_path).pack(LENGTH, keep=["pixels"]))
+        read_batches(source(tmp_path).pack(LENGTH, keep=["pixels"]))
 
 
 @pytest.mark.parametrize(
@@ -359,21 +376,25 @@ def test_a_name_that_no_document_has_is_refused(tmp_path, source):
         ({"position_ids": np.zeros((3, 9), "int64")}, "position_ids. has .* in other documents", 1),
     ],
 )
-def test_an_odd_document_is_named(tmp_path, odd, why, window):
+def test_error_identifies_inconsistent_document(tmp_path, odd, why, window):
     def make(number):
-        row = document(number)
+        row = make_document(number)
         return {**row, "position_ids": np.arange(len(row["input_ids"])), **(odd if number == 19 else {})}
 
     with pytest.raises((ValueError, TypeError), match=why) as caught:
-        data = stream(tmp_path, make, range(1, 21), window=window).pack(LENGTH, keep=[*KEEP, "position_ids"])
-        batches(data, 12, order="sequential")
+        data = make_stream(tmp_path, make, range(1, 21), window=window).pack(LENGTH, keep=[*KEEP, "position_ids"])
+        read_batches(data, 12, order="sequential")
     assert "row 18 of" in str(caught.value) + "".join(getattr(caught.value, "__notes__", ()))
 
 
-def test_sources_with_other_axes_are_refused(tmp_path):
-    first = stored(tmp_path, lambda number: {**text(number), "pixel_values": np.ones((1, 6), "float32")})
-    other = stored(
-        tmp_path, lambda number: {**text(number), "pixel_values": np.ones((1, 5), "float32")}, range(101, 110)
+def test_mix_rejects_mismatched_trailing_dimensions(tmp_path):
+    first = write_dataset(
+        tmp_path, lambda number: {**make_text_document(number), "pixel_values": np.ones((1, 6), "float32")}
+    )
+    other = write_dataset(
+        tmp_path,
+        lambda number: {**make_text_document(number), "pixel_values": np.ones((1, 5), "float32")},
+        range(101, 110),
     )
     with pytest.raises(
         ValueError, match=r"source 1 .*pixel_values.* has trailing dimensions \[5\] in this document, but \[6\]"
@@ -391,8 +412,8 @@ def test_sources_with_other_axes_are_refused(tmp_path):
         ({"too_long": "drop", "keep": KEEP}, "increase the packed length"),
     ],
 )
-@pytest.mark.parametrize("source", [stream, stored])
-def test_wrong_options_are_refused(tmp_path, source, options, why):
+@pytest.mark.parametrize("source", [make_stream, write_dataset])
+def test_bad_pack_options_raise(tmp_path, source, options, why):
     warnings.filterwarnings("ignore", ".*(omitted from packed batches|dropping .*documents)")
     with pytest.raises((ValueError, TypeError), match=why):
-        batches(source(tmp_path).pack(2, **options))
+        read_batches(source(tmp_path).pack(2, **options))

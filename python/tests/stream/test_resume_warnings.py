@@ -10,7 +10,7 @@ from warned import does_not_warn
 from shardfeed import ResumeWarning, Stream
 
 
-def write(folder, sizes):
+def write_jsonl_files(folder, sizes):
     """Write one JSONL file for each row count in `sizes`. Every row takes the same number of bytes."""
     folder.mkdir(exist_ok=True)
     ids = count(100_000)
@@ -19,7 +19,7 @@ def write(folder, sizes):
     return str(folder)
 
 
-def state_of(data, **options):
+def state_after_three_steps(data, **options):
     with load(data, **options) as loader:
         take(loader, 3)
         return loader.state_dict()
@@ -34,20 +34,20 @@ def negated(row):
 
 
 def missing_file(folder, options):
-    state = state_of(Stream(str(folder), lanes=2, window=10), **options)
+    state = state_after_three_steps(Stream(str(folder), lanes=2, window=10), **options)
     (folder / "3.jsonl").unlink()
     return load(Stream(str(folder), lanes=2, window=10, skip_bad=1), **options), state, "without some of its files"
 
 
 def changed_transform(folder, options):
-    state = state_of(Stream(str(folder), unchanged, lanes=2, window=10), **options)
+    state = state_after_three_steps(Stream(str(folder), unchanged, lanes=2, window=10), **options)
     data = Stream(str(folder), negated, lanes=2, window=10)
     return load(data, allow_changes=True, **options), state, "produces different rows"
 
 
 def long_replay(folder, options):
     data = Stream(str(folder), lanes=2, window=10)
-    return load(data, **options), {**state_of(data, **options), "batch": 50}, "has to replay"
+    return load(data, **options), {**state_after_three_steps(data, **options), "batch": 50}, "has to replay"
 
 
 @pytest.mark.parametrize("cause", [missing_file, changed_transform, long_replay])
@@ -56,8 +56,8 @@ def long_replay(folder, options):
     [{}, {"transform": unchanged}, {"transform": unchanged, "num_workers": 1}],
     ids=["columns", "rows", "worker"],
 )
-def test_inexact_resume(tmp_path, monkeypatch, cause, options):
-    write(tmp_path, [200] * 4)
+def test_inexact_resume_warns_or_raises_in_strict_mode(tmp_path, monkeypatch, cause, options):
+    write_jsonl_files(tmp_path, [200] * 4)
     loader, state, text = cause(tmp_path, options)
 
     def resume():
@@ -80,9 +80,9 @@ def test_inexact_resume(tmp_path, monkeypatch, cause, options):
 
 def test_moved_data_resumes_in_strict_mode(tmp_path, monkeypatch):
     monkeypatch.setenv("SHARDFEED_STRICT_RESUME", "1")
-    old, new = (Stream(write(tmp_path / name, [200] * 4), lanes=2) for name in ("old", "new"))
+    old, new = (Stream(write_jsonl_files(tmp_path / name, [200] * 4), lanes=2) for name in ("old", "new"))
     with load(old) as whole, load(new) as loader, pytest.warns(UserWarning, match="was moved"):
-        loader.load_state_dict(state_of(old))
+        loader.load_state_dict(state_after_three_steps(old))
         assert take(loader, 1) == take(whole, 4)[3:]
 
 
@@ -91,8 +91,8 @@ def test_moved_data_resumes_in_strict_mode(tmp_path, monkeypatch):
     [[900 + 37 * n % 201 for n in range(32)], [500 + 373 * n % 1001 for n in range(32)]],
     ids=["similar", "threefold"],
 )
-def test_equal_rows_per_byte_resume_without_a_warning(tmp_path, sizes):
-    data = Stream(write(tmp_path, sizes), lanes=8, window=50)
+def test_resume_with_uniform_row_size_does_not_warn(tmp_path, sizes):
+    data = Stream(write_jsonl_files(tmp_path, sizes), lanes=8, window=50)
     with does_not_warn():
         with load(data, 800) as loader:
             whole = [(batch["id"].tolist(), loader.state_dict()) for batch in islice(loader, 37)]
@@ -102,8 +102,8 @@ def test_equal_rows_per_byte_resume_without_a_warning(tmp_path, sizes):
                 assert take(loader, 1) == [whole[step][0]]
 
 
-def test_earlier_passes_count_with_their_own_sizes(tmp_path):
-    data = Stream(write(tmp_path, [300, 900]), lanes=2, window=50)
+def test_resume_in_later_pass_has_no_false_repeat_warning(tmp_path):
+    data = Stream(write_jsonl_files(tmp_path, [300, 900]), lanes=2, window=50)
     with pytest.warns(UserWarning, match="cannot be divided evenly") as caught:
         with load(data, 400) as loader:
             states = [loader.state_dict() for _ in islice(loader, 12)]

@@ -19,10 +19,10 @@ from stream_data import (
     SIZES,
     flat,
     load,
-    on_ranks,
+    make_rank_loaders,
     take,
     text_of,
-    together,
+    take_global_batches,
     tokenize,
     tokens_of,
     write_files,
@@ -45,7 +45,7 @@ def code(tmp_path_factory):
     return folder
 
 
-def test_each_pass_has_all_rows_in_a_new_order(web):
+def test_each_pass_yields_all_rows_in_new_order(web):
     batches = list(islice(load(Stream(web, lanes=1, window=16), 50), 2 * ROWS // 50))
     ids = flat(batch["id"].tolist() for batch in batches)
     first, second = ids[:ROWS], ids[ROWS:]
@@ -56,7 +56,7 @@ def test_each_pass_has_all_rows_in_a_new_order(web):
     assert take(load(Stream(web, lanes=1, window=16), 50, seed=1), 1) != [ids[:50]]
 
 
-def test_without_shuffle_rows_come_in_stored_order(web):
+def test_unshuffled_rows_are_in_file_order(web):
     assert flat(take(load(Stream(web), 100, shuffle=False), 4)) == [*range(ROWS), *range(100)]
 
 
@@ -71,7 +71,7 @@ def copies_of_all(rows):
 
 
 @pytest.mark.parametrize("transform, batched", [(copies, False), (copies_of_all, True)])
-def test_a_transform_drops_and_adds_rows(web, transform, batched):
+def test_transform_can_drop_and_add_rows(web, transform, batched):
     want = [(number, copy) for number in range(ROWS) for copy in range(number % 3)]
     batch = next(iter(load(Stream(web, transform, batched=batched, lanes=1), len(want))))
     assert sorted(zip(batch["id"].tolist(), batch["copy"].tolist(), strict=True)) == want
@@ -82,7 +82,7 @@ def draw(row):
 
 
 @FEW_LANES
-def test_the_loaders_transform_draws_alike_on_any_ranks(web):
+def test_loader_transform_seeds_do_not_depend_on_world_size(web):
     def drawn(world):
         found = {}
         for rank in range(world):
@@ -98,7 +98,7 @@ def test_the_loaders_transform_draws_alike_on_any_ranks(web):
     assert sum(want.values()) == pytest.approx(8.102855759567346)  # resuming requires stable random numbers
 
 
-def test_the_digest_of_rows_stays():
+def test_row_digest_is_stable():
     """The hash of a row must not change between releases, because saved checkpoints depend on it."""
     row = {"text": "é", "bytes": b"x", "ids": numpy.arange(3), "pair": (1, None), "score": 0.5}
     assert digest(row) == 1395167126
@@ -120,7 +120,7 @@ def never(row):
     raise AssertionError("the transform has run")
 
 
-def test_constructors_run_no_transform(web):
+def test_constructors_do_not_run_transform(web):
     packed = Stream(web, never, length=12).pack(16)
     loader = load(mix([packed, packed], [1, 1]))
     loader.load_state_dict(loader.state_dict())
@@ -137,15 +137,15 @@ def noisy(row):
 
 @pytest.mark.parametrize("packed", [False, True])
 @FEW_LANES
-def test_steps_are_the_same_on_any_ranks_and_workers(web, code, packed):
+def test_batches_do_not_depend_on_world_size_or_workers(web, code, packed):
     streams = [Stream(folder, noisy, window=20) for folder in (web, code)]
     data = mix([stream.pack(7) for stream in streams] if packed else streams, [2, 1])
     want = take(load(data), 30, "input_ids")
     for world, workers in (1, 2), (2, 1), (3, 0):
-        assert together(on_ranks(data, world, num_workers=workers), 30, "input_ids") == want
+        assert take_global_batches(make_rank_loaders(data, world, num_workers=workers), 30, "input_ids") == want
 
 
-def documents(batch):
+def unpack_documents(batch):
     """Split a packed batch into its documents, and check that position_ids and labels match them."""
     found = []
     for tokens, positions, labels in zip(
@@ -161,10 +161,10 @@ def documents(batch):
     return found
 
 
-def test_packed_rows_have_each_document_once(web, tmp_path):
+def test_packed_rows_contain_each_document_once(web, tmp_path):
     want = [tokens_of(number) for number in range(ROWS) if number % 5]
     batches = list(islice(load(Stream(web, tokenize, lanes=1, window=64).pack(32, pad=-1), 1), 80))
-    assert sorted(flat(map(documents, batches))[: len(want)]) == want
+    assert sorted(flat(map(unpack_documents, batches))[: len(want)]) == want
     shardfeed.write(tmp_path / "tokens", [{"input_ids": tokens} for tokens in want])
     for flatten in False, True:
         ours, theirs = (
@@ -182,13 +182,13 @@ def with_mask(row):
     return {"tokens": tokens, "mask": tokens % 2, "text": row["text"]}
 
 
-def test_pack_takes_a_column_and_a_loss_mask(web):
+def test_pack_accepts_token_column_and_loss_mask(web):
     batch = next(iter(load(Stream(web, with_mask).pack(32, "tokens", loss_mask="mask"))))
     tokens = batch["input_ids"].astype("int64")
     assert (batch["labels"] == numpy.where((tokens % 2 == 1) & (tokens < 1000), tokens, -100)).all()
 
 
-def test_the_loaders_code_gets_packed_rows(web):
+def test_loader_transform_and_collate_fn_receive_packed_rows(web):
     packed = Stream(web, tokenize).pack(32)
     want = take(load(packed), 3, "input_ids")
     assert take(load(packed, transform=lambda row: {**row, "same": row["input_ids"]}, num_workers=1), 3, "same") == want
@@ -202,14 +202,14 @@ def test_pad_applies_after_the_transform(web):
             assert row == (tokens_of(row[0] - 1000) + [-1] * 5)[:5]
 
 
-def test_reading_options_come_from_the_stream_or_the_loader(web):
+def test_columns_can_be_set_on_stream_or_loader(web):
     assert list(next(iter(load(Stream(web, columns=["id"]))))) == ["id"]
     assert list(next(iter(load(Stream(web, columns=["id"]), columns=["text"])))) == ["text"]
     assert list(next(iter(load(Stream(web, dict), columns=["text"])))) == ["text"]
 
 
 @pytest.mark.parametrize("transform", [None, dict])
-def test_the_loaders_code_comes_after_the_streams(web, transform):
+def test_loader_callbacks_run_after_stream_transform(web, transform):
     stream = Stream(web, transform)
     (want,) = take(load(stream), 1)
     assert next(iter(load(stream, collate_rows=list))) == [{"id": number, "text": text_of(number)} for number in want]
@@ -224,7 +224,7 @@ def test_batches_are_tensors_on_the_device(web):
         assert (tensor.is_meta, tensor.dtype, len(tensor)) == (True, torch.int64, 6)
 
 
-def test_webdataset_with_images(tmp_path):
+def test_webdataset_images_are_decoded(tmp_path):
     image = pytest.importorskip("PIL.Image")
     for shard in range(3):
         with tarfile.open(tmp_path / f"shard-{shard}.tar", "w") as tar:
@@ -250,7 +250,7 @@ def test_webdataset_with_images(tmp_path):
         assert batch["png"].tolist() == [[[[number, 2 * number, 255]] * 4] * 4 for number in batch["cls"].tolist()]
 
 
-def test_an_endless_loader_goes_on_after_the_last_batch(web):
+def test_endless_loader_continues_across_iterations(web):
     stream = Stream(web, dict, window=10)
     want = take(load(stream), 12)
     loader = load(stream)
@@ -267,7 +267,7 @@ def test_an_endless_loader_goes_on_after_the_last_batch(web):
         loader.epoch(1)
 
 
-def test_the_next_epoch_goes_on_where_one_ended(web):
+def test_epoch_starts_where_previous_epoch_ended(web):
     want = take(load(Stream(web, window=10)), 12)
     loader = load(Stream(web, length=24, window=10))
     assert len(loader) == 4
@@ -281,11 +281,11 @@ def test_the_next_epoch_goes_on_where_one_ended(web):
 
 @pytest.mark.parametrize("transform", [None, dict])
 @FEW_LANES
-def test_ranks_take_equally_many_steps(web, transform):
+def test_all_ranks_take_same_number_of_steps(web, transform):
     stream = Stream(web, transform, length=20)
     want = take(load(stream), 8)
     assert list(map(len, want)) == [6, 6, 6, 2] * 2
-    ranks = [[*loader, *loader] for loader in on_ranks(stream, 3)]
+    ranks = [[*loader, *loader] for loader in make_rank_loaders(stream, 3)]
     assert [
         flat(batch["id"][: len(batch["id"]) - batch.padded].tolist() for batch in step)
         for step in zip(*ranks, strict=True)
@@ -293,7 +293,7 @@ def test_ranks_take_equally_many_steps(web, transform):
 
 
 @pytest.mark.parametrize("transform", [None, dict])
-def test_mix_takes_streams_beside_datasets_and_paths(web, code, tmp_path, transform):
+def test_mix_accepts_streams_datasets_and_paths(web, code, tmp_path, transform):
     write_files(tmp_path, 9000, [20])
     data = mix({"web": Stream(web, transform), "code": Dataset(code), "few": tmp_path}, {"few": 1, "web": 3, "code": 2})
     assert isinstance(data, Stream)
@@ -305,7 +305,7 @@ def test_mix_takes_streams_beside_datasets_and_paths(web, code, tmp_path, transf
     assert [Counter(sources)[source] for source in range(3)] == pytest.approx([180, 120, 60], abs=12)
 
 
-def test_each_stream_of_a_mixture_has_its_transform(web, code):
+def test_mixture_applies_transforms_per_stream(web, code):
     data = mix(
         [
             Stream(web, lambda row: {**row, "text": "first"}),
@@ -321,7 +321,7 @@ def test_each_stream_of_a_mixture_has_its_transform(web, code):
     ]
 
 
-def test_the_length_of_a_mixture(web, code):
+def test_mixture_length_defaults_to_sum_of_source_lengths(web, code):
     counted, endless = Stream(web, length=18), Stream(code)
     assert len(load(mix([counted, endless], [1, 1], 30))) == 5
     assert len(load(mix([counted, counted], [1, 1]))) == 6
@@ -331,7 +331,7 @@ def test_the_length_of_a_mixture(web, code):
 
 
 @pytest.mark.filterwarnings("ignore:.*files that were added")
-def test_a_stream_keeps_to_its_files_also_in_a_pickle(tmp_path):
+def test_stream_ignores_new_files_even_after_pickling(tmp_path):
     write_files(tmp_path, 0, [10, 10])
     stream = Stream(tmp_path, copies, lanes=1)
     write_files(tmp_path / "new", 100, [5])

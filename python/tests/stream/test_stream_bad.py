@@ -6,7 +6,7 @@ import pytest
 
 import shardfeed
 from shardfeed import Dataset, Loader, Stream, concat, mix
-from stream_data import flat, load, on_ranks, take, together, tokenize, write_files
+from stream_data import flat, load, make_rank_loaders, take, take_global_batches, tokenize, write_files
 
 
 @pytest.fixture(scope="module")
@@ -35,12 +35,12 @@ def stream(web):
         ({"window": -1}, ValueError, "window must be .*, but got -1"),
     ],
 )
-def test_wrong_arguments_fail_at_once(web, arguments, error, text):
+def test_constructor_rejects_invalid_arguments(web, arguments, error, text):
     with pytest.raises(error, match=text):
         Stream(web, **arguments)
 
 
-def test_wrong_data_fails_at_once(web, stream):
+def test_invalid_sources_raise_before_iteration(web, stream):
     for missing in web / "missing", web / "*.csv":
         with pytest.raises(FileNotFoundError):
             Stream(missing, tokenize)
@@ -75,7 +75,7 @@ def test_wrong_data_fails_at_once(web, stream):
         (lambda stream: load(stream, native=True, transform={"id": int}), "shardfeed.Dataset"),
     ],
 )
-def test_what_needs_counted_rows_names_the_alternative(stream, use, text, tmp_path, monkeypatch):
+def test_unsupported_operation_suggests_alternative(stream, use, text, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     with pytest.raises((TypeError, ValueError), match=text):
         use(stream)
@@ -88,7 +88,7 @@ def test_max_length_is_never_ignored(web):
         load(mix([Stream(web, tokenize, max_length=4), Stream(web, tokenize)], [1, 1]))
 
 
-def test_dataloaders_and_iterable_datasets(stream):
+def test_wrong_loader_class_suggests_alternative(stream):
     data = pytest.importorskip("torch.utils.data")
     for kind in data.DataLoader, shardfeed.DataLoader:
         for shuffle in False, True:
@@ -99,7 +99,7 @@ def test_dataloaders_and_iterable_datasets(stream):
 
 
 @pytest.mark.parametrize("transform", [None, dict])
-def test_a_later_file_with_other_columns(tmp_path, transform):
+def test_error_names_file_with_different_columns(tmp_path, transform):
     write_files(tmp_path, 0, [10, 10])
     (tmp_path / "part-2.jsonl.gz").write_bytes(gzip.compress(b'{"number": 1, "body": "a"}\n' * 10))
     with pytest.raises((ValueError, OSError), match="part-2.jsonl.gz"):
@@ -107,7 +107,7 @@ def test_a_later_file_with_other_columns(tmp_path, transform):
 
 
 @pytest.mark.parametrize("packed", [False, True])
-def test_a_transform_that_gives_other_rows_after_a_resume(web, packed):
+def test_resume_detects_changed_transform_output(web, packed):
     def loader(token):
         def encode(row):
             return {"input_ids": [row["id"], token]}
@@ -127,13 +127,13 @@ def drop_all(row):
 
 
 @pytest.mark.parametrize("packed", [False, True])
-def test_a_filter_that_drops_everything(web, packed):
+def test_filter_that_drops_every_row_raises(web, packed):
     stream = Stream(web, drop_all)
     with pytest.raises((ValueError, OSError), match="drop_all"):
         next(iter(load(stream.pack(8) if packed else stream)))
 
 
-def test_an_exception_of_the_transform_keeps_its_type_and_loses_no_row(web):
+def test_transform_exception_propagates_without_losing_rows(web):
     failing = {17}
 
     def fragile(row):
@@ -149,7 +149,7 @@ def test_an_exception_of_the_transform_keeps_its_type_and_loses_no_row(web):
 
 
 @pytest.mark.filterwarnings("ignore:.*files that were added")
-def test_a_changed_listing(tmp_path):
+def test_added_or_resized_file_is_detected(tmp_path):
     write_files(tmp_path, 0, [10, 10, 10])
     stream = Stream(tmp_path)
     loader = load(stream)
@@ -163,7 +163,7 @@ def test_a_changed_listing(tmp_path):
 
 
 @pytest.mark.parametrize("transform", [None, dict])
-def test_skip_bad_covers_damaged_rows(tmp_path, transform, capfd):
+def test_skip_bad_skips_corrupt_rows(tmp_path, transform, capfd):
     write_files(tmp_path, 0, [10, 10])
     (tmp_path / "part-2.jsonl.gz").write_bytes(
         gzip.compress(b'{"id": 20, "text": "a"}\n{"id": 21, "te\n{"id": 22, "text": "a"}\n')
@@ -176,7 +176,7 @@ def test_skip_bad_covers_damaged_rows(tmp_path, transform, capfd):
     assert sorted(ids) == sorted([*range(21), 22] * 3)
 
 
-def test_skip_bad_covers_a_lost_file(tmp_path):
+def test_skip_bad_skips_missing_file(tmp_path):
     write_files(tmp_path, 0, [10, 10, 10])
     strict, lenient = (load(Stream(tmp_path, lanes=1, skip_bad=limit), 20) for limit in (0, 100))
     (tmp_path / "part-1.jsonl.gz").unlink()
@@ -187,7 +187,7 @@ def test_skip_bad_covers_a_lost_file(tmp_path):
 
 
 @pytest.mark.parametrize("workers", [0, 2])
-def test_rows_for_a_collator_come_with_the_warning_of_a_lost_file(tmp_path, workers):
+def test_missing_file_warns_once_with_collate_rows(tmp_path, workers):
     write_files(tmp_path, 0, [10, 10, 10])
     loader = load(Stream(tmp_path, lanes=1, skip_bad=1), 20, num_workers=workers, collate_rows=list)
     (tmp_path / "part-1.jsonl.gz").unlink()
@@ -197,10 +197,10 @@ def test_rows_for_a_collator_come_with_the_warning_of_a_lost_file(tmp_path, work
     assert sum("part-1" in str(warning.message) for warning in warned) == 1
 
 
-def test_too_few_files_for_the_ranks(tmp_path):
+def test_fewer_files_than_ranks_warns_but_yields_all_rows(tmp_path):
     write_files(tmp_path, 0, [60])
     stream = Stream(tmp_path, dict)
     with pytest.warns(UserWarning, match="3 ranks share"):
-        seen = together(on_ranks(stream, 3), 10)
+        seen = take_global_batches(make_rank_loaders(stream, 3), 10)
     assert sorted(flat(seen)) == list(range(60))
     assert seen == take(load(stream), 10)

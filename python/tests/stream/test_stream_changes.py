@@ -27,7 +27,7 @@ def web(tmp_path_factory):
     return folder
 
 
-def sizes_of(folder):
+def read_document_sizes(folder):
     return {
         row["id"]: row["size"] for file in folder.iterdir() for row in map(json.loads, file.read_text().splitlines())
     }
@@ -41,7 +41,7 @@ def stream(folder, batched=False, every=10**9, length=2048, **options):
     return Stream(folder, transform, batched=batched, **options).pack(length)
 
 
-def run(data, ranks, steps, states=None, skip=0, **options):
+def run_ranks(data, ranks, steps, states=None, skip=0, **options):
     """Read `steps` batches on every rank. Return the token count per document and each rank's final state."""
     counts, after = Counter(), []
     for rank in range(ranks):
@@ -59,19 +59,19 @@ def run(data, ranks, steps, states=None, skip=0, **options):
 
 @pytest.mark.parametrize("batched", [False, True])
 @pytest.mark.parametrize("change, steps", [({"every": 100}, 16), ({"length": 512}, 64), ({"lanes": 8}, 16)])
-def test_a_change_in_a_small_source_repeats_and_loses_nothing(web, batched, change, steps):
+def test_change_mid_pass_neither_repeats_nor_loses_tokens(web, batched, change, steps):
     """Changing the filter, packed length or lane count in the middle of a pass repeats and loses no tokens.
 
     The test checks for repeats after about 90% of the pass, and for losses after the pass ends.
     """
-    sizes = sizes_of(web)
-    before, states = run(stream(web, batched, lanes=2 if "lanes" in change else 8), 2, 17)
+    sizes = read_document_sizes(web)
+    before, states = run_ranks(stream(web, batched, lanes=2 if "lanes" in change else 8), 2, 17)
     changed = stream(web, batched, **change)
-    after, states = run(changed, 1, steps, states, allow_changes=True)
+    after, states = run_ranks(changed, 1, steps, states, allow_changes=True)
     assert all(count <= sizes[document] for document, count in (before + after).items())
     assert consumed(states)[0]["passes"] == 0
 
-    rest, states = run(changed, 2, steps // 2, states)
+    rest, states = run_ranks(changed, 2, steps // 2, states)
     missing = {document for document, size in sizes.items() if (before + after + rest)[document] < size}
     assert all(document % change.get("every", 10**9) == 0 for document in missing)
     counts = consumed(states)[0]
@@ -80,29 +80,29 @@ def test_a_change_in_a_small_source_repeats_and_loses_nothing(web, batched, chan
     assert counts["left_out"] == (len(missing) if batched else 0)
 
 
-def warnings_of(*args, **options):
+def run_and_collect_warnings(*args, **options):
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
-        run(*args, **options)
+        run_ranks(*args, **options)
     return " ".join(str(each.message) for each in caught)
 
 
-def test_missing_states_are_no_dead_end(web):
-    _, states = run(stream(web), 2, 3)
+def test_allow_changes_resumes_from_single_rank_state(web):
+    _, states = run_ranks(stream(web), 2, 3)
     longer = stream(web, length=4096)
     with pytest.raises(ValueError, match="all ranks.*allow_changes"):
-        run(longer, 2, 1, run(longer, 2, 1, states, allow_changes=True)[1][0])
-    assert "may be repeated or skipped" in warnings_of(longer, 2, 1, states[0], allow_changes=True)
-    assert "may be repeated" not in warnings_of(longer, 2, 1, states, allow_changes=True)
+        run_ranks(longer, 2, 1, run_ranks(longer, 2, 1, states, allow_changes=True)[1][0])
+    assert "may be repeated or skipped" in run_and_collect_warnings(longer, 2, 1, states[0], allow_changes=True)
+    assert "may be repeated" not in run_and_collect_warnings(longer, 2, 1, states, allow_changes=True)
 
 
-def test_a_replay_that_may_hide_a_change_warns(web):
-    _, states = run(stream(web, window=20), 2, 10)
-    assert "may be repeated or skipped" in warnings_of(stream(web, window=20), 2, 1, states[0])
+def test_replay_from_single_rank_state_warns(web):
+    _, states = run_ranks(stream(web, window=20), 2, 10)
+    assert "may be repeated or skipped" in run_and_collect_warnings(stream(web, window=20), 2, 1, states[0])
 
 
 @pytest.mark.parametrize("batched", [False, True])
-def test_kept_images_come_once_after_a_change(web, batched):
+def test_kept_images_are_delivered_once_after_change(web, batched):
     """After the packed length changes, every image is still delivered exactly once per pass.
 
     Each shuffle window consists of several sections, and its documents differ only in their images.
@@ -123,13 +123,13 @@ def test_kept_images_come_once_after_a_change(web, batched):
 
 
 def test_a_skip_after_a_change_warns(web):
-    _, states = run(stream(web), 1, 3)
-    assert "skipped steps" in warnings_of(stream(web, every=50), 1, 1, states, skip=2, allow_changes=True)
-    assert "skipped steps" not in warnings_of(stream(web), 1, 1, states, skip=2, allow_changes=True)
+    _, states = run_ranks(stream(web), 1, 3)
+    assert "skipped steps" in run_and_collect_warnings(stream(web, every=50), 1, 1, states, skip=2, allow_changes=True)
+    assert "skipped steps" not in run_and_collect_warnings(stream(web), 1, 1, states, skip=2, allow_changes=True)
 
 
-def test_long_documents_are_counted(tmp_path):
+def test_consumed_counts_dropped_long_documents(tmp_path):
     (tmp_path / "0.jsonl").write_text("".join(json.dumps({"input_ids": [1] * size}) + "\n" for size in range(1, 41)))
     for data in Dataset(tmp_path), Stream(tmp_path):
-        _, states = run(data.pack(32, too_long="drop"), 1, 1)
+        _, states = run_ranks(data.pack(32, too_long="drop"), 1, 1)
         assert consumed(states)[0]["too_long"] == 8

@@ -9,15 +9,15 @@ from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 
 from shardfeed import Stream
-from stream_data import flat, load, on_ranks, take, together, write_files
+from stream_data import flat, load, make_rank_loaders, take, take_global_batches, write_files
 
 
-def write(folder, *files):
+def write_jsonl_files(folder, *files):
     for number, rows in enumerate(files):
         (folder / f"{number}.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
 
 
-def first_rows(stream, count, **options):
+def read_first_rows(stream, count, **options):
     return next(iter(load(stream, count, shuffle=False, collate_rows=list, **options)))
 
 
@@ -30,33 +30,33 @@ def heard():
 
 @pytest.fixture
 def url(tmp_path):
-    class Quiet(SimpleHTTPRequestHandler):
+    class QuietHandler(SimpleHTTPRequestHandler):
         def log_message(self, *arguments):
             pass
 
-    with ThreadingHTTPServer(("127.0.0.1", 0), partial(Quiet, directory=tmp_path)) as server:
+    with ThreadingHTTPServer(("127.0.0.1", 0), partial(QuietHandler, directory=tmp_path)) as server:
         server.handle_error = lambda *_: None  # closing a lane drops its connection, which is expected
         threading.Thread(target=server.serve_forever, args=[0.01]).start()
         yield f"http://127.0.0.1:{server.server_port}"
         server.shutdown()
 
 
-def test_a_file_that_is_lost_before_the_loader(tmp_path, heard, capfd):
+def test_file_deleted_before_loader_creation_needs_skip_bad(tmp_path, heard, capfd):
     write_files(tmp_path, 0, [10] * 8)
     strict, lenient = (Stream(tmp_path, lanes=2, skip_bad=limit) for limit in (0, 1))
-    early = on_ranks(lenient, 2)
+    early = make_rank_loaders(lenient, 2)
     (tmp_path / "part-5.jsonl.gz").unlink()
     with pytest.raises(OSError, match="part-5.jsonl.gz is missing.*Stream.*skip_bad"):
         load(strict)
-    seen = together(on_ranks(lenient, 2), 30)
-    assert seen == together(early, 30)
+    seen = take_global_batches(make_rank_loaders(lenient, 2), 30)
+    assert seen == take_global_batches(early, 30)
     assert set(flat(seen)) == set(range(80)) - set(range(50, 60))
     (warning,) = heard()
     assert "part-5.jsonl.gz" in warning
     assert "skipping" not in capfd.readouterr().err.lower()
 
 
-def test_a_url_that_is_lost(tmp_path, url, heard, capfd):
+def test_missing_url_needs_skip_bad(tmp_path, url, heard, capfd):
     write_files(tmp_path, 0, [10] * 4)
     path = url + "/part-{0..3}.jsonl.gz"
     before = load(Stream(path, lanes=1))
@@ -84,20 +84,20 @@ def test_a_bad_first_row_is_reported_once(tmp_path, heard, capfd):
 
 @pytest.mark.parametrize("transform", [None, dict])
 @pytest.mark.parametrize("value", [{"x": [1, {"y": None}]}, [1, 2], [{"x": "a"}]])
-def test_a_late_object_or_list(tmp_path, heard, transform, value):
+def test_nested_column_in_later_file_needs_json_type(tmp_path, heard, transform, value):
     late = [{"id": 1}, {"id": 2, "rare": value}]
-    write(tmp_path, [{"id": 0}], late, late)
-    assert first_rows(Stream(tmp_path, transform), 5)[2] == {"id": 2}
+    write_jsonl_files(tmp_path, [{"id": 0}], late, late)
+    assert read_first_rows(Stream(tmp_path, transform), 5)[2] == {"id": 2}
     (warning,) = heard()
     assert "json for objects and lists" in warning
     for columns in None, ["id", "rare"]:
-        rows = first_rows(Stream(tmp_path, transform, columns=columns, types={"rare": "json"}), 3)
+        rows = read_first_rows(Stream(tmp_path, transform, columns=columns, types={"rare": "json"}), 3)
         assert [row["rare"] for row in rows] == [None, None, value]
     assert len(heard()) == 1
 
 
-def test_a_late_object_in_batches(tmp_path):
-    write(tmp_path, [{"id": 0}], [{"id": 1}, {"id": 2, "rare": {"x": 1}}])
+def test_batching_optional_json_column_needs_fill(tmp_path):
+    write_jsonl_files(tmp_path, [{"id": 0}], [{"id": 1}, {"id": 2, "rare": {"x": 1}}])
     with pytest.warns(UserWarning, match="json for objects and lists"):
         assert take(load(Stream(tmp_path), 3, shuffle=False), 1) == [[0, 1, 2]]
     with pytest.raises(ValueError, match="a single fill value"):
@@ -109,26 +109,26 @@ def test_a_late_object_in_batches(tmp_path):
 @pytest.mark.parametrize("transform, collate", [(None, None), (None, list), (dict, None)])
 @pytest.mark.parametrize("later, columns", [({"id": 1, "body": 2}, None), ({"id": 1}, ["id", "x"])])
 @pytest.mark.filterwarnings("ignore:.*different tables")
-def test_another_table_or_a_lacking_named_column_is_an_error(tmp_path, transform, collate, later, columns):
-    write(tmp_path, [{"id": 0, "x": 1}] * 3, [later] * 3)
+def test_different_schema_or_missing_selected_column_raises(tmp_path, transform, collate, later, columns):
+    write_jsonl_files(tmp_path, [{"id": 0, "x": 1}] * 3, [later] * 3)
     with pytest.raises(ValueError, match="1.jsonl (has an unexpected|is missing) column"):
         take(load(Stream(tmp_path, transform, columns=columns), collate_rows=collate), 3)
 
 
-def test_an_error_of_the_files_has_no_traceback(tmp_path):
-    write(tmp_path, [{"id": 0}], [{"body": 1}])
+def test_file_error_message_omits_worker_traceback(tmp_path):
+    write_jsonl_files(tmp_path, [{"id": 0}], [{"body": 1}])
     with pytest.raises(ValueError, match="1.jsonl") as caught:
-        first_rows(Stream(tmp_path), 4, num_workers=1)
+        read_first_rows(Stream(tmp_path), 4, num_workers=1)
     assert "traceback" not in str(caught.value).replace(str(tmp_path), "").lower()
 
 
-def test_numbers_in_names_get_no_warning(tmp_path, heard):
-    write(tmp_path, *[[{"id": 0}]] * 12)
+def test_numbered_file_names_do_not_warn(tmp_path, heard):
+    write_jsonl_files(tmp_path, *[[{"id": 0}]] * 12)
     take(load(Stream(tmp_path)), 1)
     assert heard() == []
 
 
-def test_a_folder_of_classes(tmp_path, heard):
+def test_shuffling_image_class_folders_warns(tmp_path, heard):
     image = pytest.importorskip("PIL.Image").new("RGB", (4, 4))
     for name in "cat", "dog":
         (tmp_path / name).mkdir()
@@ -141,10 +141,10 @@ def test_a_folder_of_classes(tmp_path, heard):
     assert "few classes" in warning and "Dataset" in warning
 
 
-def test_errors_about_categories_name_the_option_that_python_has(tmp_path):
-    write(tmp_path, [{"city": "Oslo"}, {"city": "Bern"}])
+def test_category_errors_mention_types_option(tmp_path):
+    write_jsonl_files(tmp_path, [{"city": "Oslo"}, {"city": "Bern"}])
     with pytest.raises(ValueError, match="list them in types"):
-        first_rows(Stream(tmp_path, types={"city": "category"}), 2)
+        read_first_rows(Stream(tmp_path, types={"city": "category"}), 2)
     with pytest.raises(ValueError, match="add the category to types"):
-        first_rows(Stream(tmp_path, types={"city": ["Oslo"]}), 2)
-    assert first_rows(Stream(tmp_path, types={"city": ["Bern", "Oslo"]}), 2) == [{"city": 1}, {"city": 0}]
+        read_first_rows(Stream(tmp_path, types={"city": ["Oslo"]}), 2)
+    assert read_first_rows(Stream(tmp_path, types={"city": ["Bern", "Oslo"]}), 2) == [{"city": 1}, {"city": 0}]

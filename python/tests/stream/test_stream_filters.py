@@ -7,7 +7,7 @@ from collections import Counter
 import pytest
 
 from shardfeed import Stream, consumed
-from stream_data import flat, load, on_ranks, take, together, tokens_of, write_files
+from stream_data import flat, load, make_rank_loaders, take, take_global_batches, tokens_of, write_files
 
 pytestmark = pytest.mark.filterwarnings("ignore:.*produces different rows than when the state was saved, because")
 
@@ -29,20 +29,20 @@ def web(tmp_path_factory):
     return folder
 
 
-def packed(web, blocked=10**9, width=32, **options):
+def make_packed_stream(web, blocked=10**9, width=32, **options):
     return Stream(web, Blocking(blocked), window=40, **options).pack(width)
 
 
-def documents(steps):
+def document_ids_in(steps):
     return [token - 1000 for token in flat(flat(steps)) if token >= 1000]
 
 
-def states_of(loaders):
+def save_states(loaders):
     return json.loads(json.dumps([loader.state_dict() for loader in loaders]))
 
 
-def resumed(data, world, states, **options):
-    loaders = on_ranks(data, world, 4, **options)
+def resume_on_ranks(data, world, states, **options):
+    loaders = make_rank_loaders(data, world, 4, **options)
     for loader in loaders:
         loader.load_state_dict(states)
     return loaders
@@ -50,35 +50,35 @@ def resumed(data, world, states, **options):
 
 @pytest.mark.parametrize("length", [None, 40])
 @pytest.mark.parametrize("change", [{"blocked": 5}, {"width": 64}])
-def test_a_change_repeats_no_document(web, length, change):
-    first = on_ranks(packed(web, length=length), 2, 4)
-    before = together(first, 7, "input_ids")
-    changed = packed(web, length=length, **change)
+def test_changed_stream_does_not_repeat_documents(web, length, change):
+    first = make_rank_loaders(make_packed_stream(web, length=length), 2, 4)
+    before = take_global_batches(first, 7, "input_ids")
+    changed = make_packed_stream(web, length=length, **change)
     with pytest.raises(ValueError, match="allow_changes"):
-        together(resumed(changed, 2, states_of(first)), 1, "input_ids")
+        take_global_batches(resume_on_ranks(changed, 2, save_states(first)), 1, "input_ids")
 
     with pytest.warns(UserWarning, match="input rows that have not been delivered"):
-        want = together(resumed(changed, 1, states_of(first), allow_changes=True), 45, "input_ids")
-    second = resumed(changed, 2, states_of(first), allow_changes=True)
-    after = together(second, 25, "input_ids")
+        want = take_global_batches(resume_on_ranks(changed, 1, save_states(first), allow_changes=True), 45, "input_ids")
+    second = resume_on_ranks(changed, 2, save_states(first), allow_changes=True)
+    after = take_global_batches(second, 25, "input_ids")
     with pytest.raises(ValueError, match="all ranks"):
-        resumed(changed, 2, states_of(second)[0])
-    third = resumed(changed, 4, states_of(second))
-    after += together(third, 20, "input_ids")
+        resume_on_ranks(changed, 2, save_states(second)[0])
+    third = resume_on_ranks(changed, 4, save_states(second))
+    after += take_global_batches(third, 20, "input_ids")
 
     assert after == want
-    assert max(Counter(documents(before + after)).values()) == 1
-    assert "blocked" not in change or all(number % 5 != 1 for number in documents(after))
-    assert consumed(states_of(third))[0]["tokens"] == sum(token > 0 for token in flat(flat(before + after)))
+    assert max(Counter(document_ids_in(before + after)).values()) == 1
+    assert "blocked" not in change or all(number % 5 != 1 for number in document_ids_in(after))
+    assert consumed(save_states(third))[0]["tokens"] == sum(token > 0 for token in flat(flat(before + after)))
 
 
-def test_a_rank_continues_itself_after_a_change(web):
-    first = on_ranks(packed(web), 2, 4)
-    together(first, 7, "input_ids")
-    changed = packed(web, blocked=3)
-    want = take(resumed(changed, 2, states_of(first), allow_changes=True)[1], 40, "input_ids")
+def test_rank_can_break_skip_and_pickle_after_change(web):
+    first = make_rank_loaders(make_packed_stream(web), 2, 4)
+    take_global_batches(first, 7, "input_ids")
+    changed = make_packed_stream(web, blocked=3)
+    want = take(resume_on_ranks(changed, 2, save_states(first), allow_changes=True)[1], 40, "input_ids")
 
-    loader = resumed(changed, 2, states_of(first), allow_changes=True)[1]
+    loader = resume_on_ranks(changed, 2, save_states(first), allow_changes=True)[1]
     assert take(loader, 5, "input_ids") == want[:5]
     assert take(loader, 5, "input_ids") == want[5:10]
     loader.skip(10)
@@ -86,20 +86,20 @@ def test_a_rank_continues_itself_after_a_change(web):
     assert take(pickle.loads(pickle.dumps(loader)), 5, "input_ids") == want[25:30]
 
 
-def test_the_go_process_dies_right_after_a_change(web):
-    first = load(packed(web), 4)
+def test_state_survives_reader_crash_right_after_change(web):
+    first = load(make_packed_stream(web), 4)
     take(first, 7, "input_ids")
-    changed = packed(web, blocked=3)
-    want = take(resumed(changed, 1, states_of([first]), allow_changes=True)[0], 20, "input_ids")
+    changed = make_packed_stream(web, blocked=3)
+    want = take(resume_on_ranks(changed, 1, save_states([first]), allow_changes=True)[0], 20, "input_ids")
 
-    [loader] = resumed(changed, 1, states_of([first]), allow_changes=True)
+    [loader] = resume_on_ranks(changed, 1, save_states([first]), allow_changes=True)
     assert take(loader, 1, "input_ids") == want[:1]
     loader._reader.feed.process.kill()
     loader._reader.feed.process.wait()
-    assert together(resumed(changed, 2, states_of([loader])), 19, "input_ids") == want[1:]
+    assert take_global_batches(resume_on_ranks(changed, 2, save_states([loader])), 19, "input_ids") == want[1:]
 
 
-def test_a_truncated_file_is_copied_again(tmp_path):
+def test_resume_after_repairing_truncated_file_loses_no_rows(tmp_path):
     write_files(tmp_path, 0, [30_000, 30_000])
     file = tmp_path / "part-1.jsonl.gz"
     whole = file.read_bytes()

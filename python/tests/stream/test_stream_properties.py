@@ -104,7 +104,7 @@ RARE = {
 }
 
 
-def token(document, position, seed):
+def encode_token(document, position, seed):
     return (seed % 2**32) << 20 | document << 5 | position
 
 
@@ -125,21 +125,21 @@ def tokenize(blocked, packed, row, keeps=False):
     if not is_kept(row["id"], blocked):
         return None
     seed = shardfeed.sample_seed()
-    tokens = np.array([token(row["id"], i, seed) for i in range(len(row["text"]) if packed else 1)])
-    return {"input_ids": tokens, "pixels": pixels_of(row["id"], len(tokens))} if keeps else {"input_ids": tokens}
+    tokens = np.array([encode_token(row["id"], i, seed) for i in range(len(row["text"]) if packed else 1)])
+    return {"input_ids": tokens, "pixels": make_pixels(row["id"], len(tokens))} if keeps else {"input_ids": tokens}
 
 
-def pixels_of(document, length):
+def make_pixels(document, length):
     """Return up to two fake images for a document, or none if it might be too long for a packed row."""
     return np.full((document % 3 * (length <= min(LENGTHS)), 2), document, "float32")
 
 
-def rows_of(path):
-    return parsed(str(path), os.path.getsize(path))
+def read_rows(path):
+    return parse_jsonl_cached(str(path), os.path.getsize(path))
 
 
 @lru_cache(16)
-def parsed(path, size):
+def parse_jsonl_cached(path, size):
     return [json.loads(line) for line in Path(path).read_text().splitlines()]
 
 
@@ -155,17 +155,17 @@ class Source:
     was_repaired: bool = False
     # Skipped rows whose lane has not delivered a row since, keyed by sample index.
     skipped: dict = field(default_factory=dict)
-    given: list = field(default_factory=list)  # the rows delivered to the training loop
+    delivered: list = field(default_factory=list)  # the rows delivered to the training loop
     always: set = field(default_factory=set)  # the documents that were present in every period
     fresh: set = field(default_factory=set)  # the documents seen since the last change
     counts: Counter = field(default_factory=Counter)  # the numbers of rows, tokens and padding tokens delivered
 
     def documents(self):
         """Return a dict from document ID to length, for the documents that pass the filter."""
-        rows = [row for path in self.folder.iterdir() for row in rows_of(path)]
+        rows = [row for path in self.folder.iterdir() for row in read_rows(path)]
         return {row["id"]: len(row["text"]) for row in rows if is_kept(row["id"], self.blocked)}
 
-    def follow(self, sample: int, values: tuple[int, ...], is_skipped: bool) -> None:
+    def update_skipped(self, sample: int, values: tuple[int, ...], is_skipped: bool) -> None:
         """Record a skipped row in `self.skipped`. A delivered row instead clears the earlier skips in its lane."""
         if is_skipped:
             self.skipped[sample] = values
@@ -178,16 +178,16 @@ class Source:
 class History:
     def __init__(self, seed, scale, folder, is_rare):
         # A separate generator makes the choices that the RARE histories omit, so that their seeds remain valid.
-        self.more = None if is_rare else random.Random(-seed)
-        self.draw = draw = random.Random(seed)
+        self.extra_rng = None if is_rare else random.Random(-seed)
+        self.rng = rng = random.Random(seed)
         self.seed = seed
         self.scale = scale
-        self.shape = draw.choice(scale.shapes)
-        self.length = draw.choice((None, *LENGTHS))
-        self.strategy = draw.choice(({}, {}, {"strategy": "concat"}))
-        self.names = draw.choice(([0], ["web"], ["web", "code"], ["web", "code"]))
+        self.shape = rng.choice(scale.shapes)
+        self.length = rng.choice((None, *LENGTHS))
+        self.strategy = rng.choice(({}, {}, {"strategy": "concat"}))
+        self.names = rng.choice(([0], ["web"], ["web", "code"], ["web", "code"]))
         self.sources = {name: self.write(folder / str(name), 1 + scale.ids * i) for i, name in enumerate(self.names)}
-        self.keeps = bool(self.more and self.length and not self.strategy and self.more.random() < 0.7)
+        self.keeps = bool(self.extra_rng and self.length and not self.strategy and self.extra_rng.random() < 0.7)
         self.states = None
         self.seen = set()  # all tokens so far, including skipped ones
         self.may_return = set()  # skipped tokens that may still be delivered; see record_change
@@ -203,22 +203,22 @@ class History:
             source.always = set(source.documents())
 
     def write(self, folder, first):
-        draw, scale = self.draw, self.scale
+        rng, scale = self.rng, self.scale
         folder.mkdir()
-        files = draw.randint(*scale.files)
-        window = None if self.length and draw.random() < scale.default_windows else draw.randint(*scale.window)
+        files = rng.randint(*scale.files)
+        window = None if self.length and rng.random() < scale.default_windows else rng.randint(*scale.window)
         ballast = "" if window else "." * BALLAST
         source = Source(
             folder,
-            draw.randint(1, min(files, self.global_batch())),
+            rng.randint(1, min(files, self.global_batch())),
             window,
-            draw.choice(scale.filters),
-            draw.randint(1, 3),
+            rng.choice(scale.filters),
+            rng.randint(1, 3),
         )
         for file in range(files):
-            count = draw.randint(*scale.rows)
+            count = rng.randint(*scale.rows)
             lines = [
-                json.dumps({"id": first + i, "text": "x" * draw.randint(1, 20), "notes": ballast}) + "\n"
+                json.dumps({"id": first + i, "text": "x" * rng.randint(1, 20), "notes": ballast}) + "\n"
                 for i in range(count)
             ]
             first += count
@@ -230,7 +230,7 @@ class History:
     def global_batch(self):
         return int(np.prod(self.shape))
 
-    def name_of(self, value: int) -> str | int:
+    def source_name_of(self, value: int) -> str | int:
         """Return the name of the source that the token `value` came from."""
         return self.names[document_of(value) // self.scale.ids]
 
@@ -249,17 +249,17 @@ class History:
             loader.load_state_dict(states)
         return loader
 
-    def change(self):
+    def apply_random_change(self):
         """Randomly change the data configuration or leave it as is. Return whether to resume with allow_changes."""
-        draw = self.draw
-        source = self.sources[draw.choice(self.names)]
-        kind = draw.choice(("nothing", "nothing", "allowed", "filter", "length", "weight", "repair"))
+        rng = self.rng
+        source = self.sources[rng.choice(self.names)]
+        kind = rng.choice(("nothing", "nothing", "allowed", "filter", "length", "weight", "repair"))
         changed = []
         if kind == "filter":
-            source.blocked = draw.choice([other for other in self.scale.filters if other != source.blocked])
+            source.blocked = rng.choice([other for other in self.scale.filters if other != source.blocked])
             changed = [source]
         elif kind == "length" and self.length:
-            self.length = draw.choice([other for other in LENGTHS if other != self.length])
+            self.length = rng.choice([other for other in LENGTHS if other != self.length])
             changed = list(self.sources.values())
         elif kind == "weight":
             source.weight = source.weight % 3 + 1
@@ -270,8 +270,8 @@ class History:
             source.was_repaired = True
             changed = [source]
         for each in changed:
-            self.cut(each)
-        if self.more and kind != "nothing" and self.more.random() < 0.5:
+            self.record_change(each)
+        if self.extra_rng and kind != "nothing" and self.extra_rng.random() < 0.5:
             self.change_lanes(source)
         self.events.append(
             f"change {kind} in {source.folder.name}: length {self.length}, "
@@ -280,17 +280,17 @@ class History:
         return kind != "nothing"
 
     def change_lanes(self, source: Source) -> None:
-        lanes = self.more.randint(1, len(list(source.folder.iterdir())))
+        lanes = self.extra_rng.randint(1, len(list(source.folder.iterdir())))
         if lanes == source.lanes:
             return
-        self.cut(source)
+        self.record_change(source)
         source.lanes = lanes
         source.skipped.clear()
         self.slots = max(self.slots, self.global_batch())
         self.turns += 1
         self.events.append(f"{lanes} lanes in {source.folder.name}")
 
-    def cut(self, source: Source) -> None:
+    def record_change(self, source: Source) -> None:
         """Update the expected results for `source` after its configuration has changed.
 
         A lane that has delivered no row since a skip rewinds to its last delivered row, and redoes the skip. The
@@ -302,11 +302,11 @@ class History:
         source.always &= set(source.documents())
         source.fresh.clear()
 
-    def reshape(self):
+    def choose_new_shape(self):
         alike = [shape for shape in self.scale.shapes if np.prod(shape) == self.global_batch()]
-        self.shape = self.draw.choice(self.draw.choice((alike, self.scale.shapes)))
+        self.shape = self.rng.choice(self.rng.choice((alike, self.scale.shapes)))
 
-    def drift(self) -> None:
+    def update_drift_bound(self) -> None:
         """Raise the bound on how far the slots may drift apart.
 
         The bound grows by one turn when the mixture weights change, and by one when a new configuration's global
@@ -325,20 +325,20 @@ class History:
         for values, origins in zip(batch["input_ids"].tolist(), batch.origins):
             documents = [document for document, _ in groupby(document_of(value) for value in values if value)]
             assert documents, "a row has only padding"
-            name = self.name_of(values[0])
-            assert [(source, rows_of(file)[row]["id"]) for source, file, row in origins] == [
+            name = self.source_name_of(values[0])
+            assert [(source, read_rows(file)[row]["id"]) for source, file, row in origins] == [
                 (name, document) for document in documents
             ]
             assert len(values) == (self.length or 1)
             found.append((name, tuple(values)))
         assert len(found) == len(batch["input_ids"])
         if self.keeps:
-            documents = [rows_of(file)[row] for origins in batch.origins for _, file, row in origins]
-            pixels = np.concatenate([pixels_of(row["id"], len(row["text"])) for row in documents])
+            documents = [read_rows(file)[row] for origins in batch.origins for _, file, row in origins]
+            pixels = np.concatenate([make_pixels(row["id"], len(row["text"])) for row in documents])
             assert np.array_equal(batch.get("pixels", pixels[:0]).reshape(-1, 2), pixels)
         return found
 
-    def note(self, rows):
+    def mark_seen(self, rows):
         """Mark the tokens in `rows` as seen, and check that none is filtered out or unexpectedly repeated."""
         for name, values in rows:
             for value in filter(None, values):
@@ -355,9 +355,9 @@ class History:
     def count(self, rows):
         for name, values in rows:
             self.sources[name].counts.update(rows=1, tokens=len(values) - values.count(0), padding=values.count(0))
-            self.sources[name].given.append(values)
+            self.sources[name].delivered.append(values)
 
-    def save(self, loaders):
+    def save_and_check_states(self, loaders):
         texts = [json.dumps(loader.state_dict()) for loader in loaders]
         assert max(map(len, texts)) <= 64_000
         self.states = [json.loads(text) for text in texts]
@@ -367,16 +367,16 @@ class History:
             assert {key: consumed[name][key] for key in keys} == {key: source.counts[key] for key in keys}
         return consumed
 
-    def period(self, allow_changes):
+    def run_period(self, allow_changes):
         """Run a random number of steps on all ranks, and compare them with an uninterrupted single-rank run."""
-        draw = self.draw
-        self.drift()
+        rng = self.rng
+        self.update_drift_bound()
         ranks, _, accumulation = self.shape
-        steps = draw.choice((1, 2, draw.randint(3, self.scale.steps), draw.randint(3, self.scale.steps)))
-        first = draw.randint(1, steps)
-        skipped = range(first, draw.choice((first, draw.randint(first, steps))))
+        steps = rng.choice((1, 2, rng.randint(3, self.scale.steps), rng.randint(3, self.scale.steps)))
+        first = rng.randint(1, steps)
+        skipped = range(first, rng.choice((first, rng.randint(first, steps))))
         batches = [i for i in range(steps * accumulation) if i // accumulation not in skipped]
-        kill = draw.choice((None, draw.choice(batches)))  # the batch after which the loaders are restarted
+        kill = rng.choice((None, rng.choice(batches)))  # the batch after which the loaders are restarted
         self.events.append(
             f"shape {self.shape}, {steps} steps, skips {skipped}, killed after batch {kill}, "
             f"allow_changes={allow_changes}"
@@ -384,10 +384,10 @@ class History:
 
         with self.loader((1, self.global_batch(), 1), 0, self.states, allow_changes) as alone:
             expected, samples = zip(*[(self.rows(batch), list(alone.samples)) for batch in islice(alone, steps)])
-        self.note([row for rows in expected for row in rows])
+        self.mark_seen([row for rows in expected for row in rows])
         for step in range(steps):
             for (name, values), sample in zip(expected[step], samples[step]):
-                self.sources[name].follow(sample, values, step in skipped)
+                self.sources[name].update_skipped(sample, values, step in skipped)
 
         got = {i // accumulation: [] for i in batches}
         loaders = []
@@ -403,7 +403,7 @@ class History:
                     for loader in loaders:
                         loader.skip(len(skipped) * accumulation)
                 if i in (kill, batches[-1]):
-                    self.save(loaders)
+                    self.save_and_check_states(loaders)
                     allow_changes = False
                     while loaders:
                         loaders.pop().close()
@@ -415,7 +415,7 @@ class History:
                 f"step {step} differs from a single-rank run"
             )
 
-    def try_one_state(self):
+    def check_resume_from_one_state(self):
         """Check that resuming from a single rank's state is exact, or else warns or raises an error."""
         shape = 1, self.global_batch(), 1
         with self.loader(shape, 0, self.states, False) as exact:
@@ -424,7 +424,7 @@ class History:
             with warnings.catch_warnings(record=True) as caught:
                 warnings.simplefilter("always")
                 try:
-                    with self.loader(shape, 0, self.more.choice(self.states), allow_changes) as loader:
+                    with self.loader(shape, 0, self.extra_rng.choice(self.states), allow_changes) as loader:
                         got = [self.rows(batch) for batch in islice(loader, 3)]
                 except ValueError as error:
                     assert not allow_changes and "allow_changes" in str(error)
@@ -432,18 +432,18 @@ class History:
             has_warned = any("may be repeated or skipped" in str(each.message) for each in caught)
             assert got == expected or has_warned
 
-    def finish(self):
+    def read_remaining_documents(self):
         """Read until every document has been seen since the last configuration change, and return consumed()."""
         self.events.append("finish")
         self.shape = 1, 16, 1
-        self.drift()
+        self.update_drift_bound()
         wanted = {name: source.documents().keys() for name, source in self.sources.items()}
         with self.loader(self.shape, 0, self.states, False) as loader:
             batches = islice(loader, 3000)
             for _ in range(self.scale.rounds):
                 for batch in batches:
                     rows = self.rows(batch)
-                    self.note(rows)
+                    self.mark_seen(rows)
                     self.count(rows)
                     if all(source.fresh >= wanted[name] for name, source in self.sources.items()):
                         break
@@ -451,9 +451,9 @@ class History:
                     pytest.fail("some documents were not delivered within 3000 batches")
                 for source in self.sources.values():
                     source.fresh.clear()
-            return self.save([loader])
+            return self.save_and_check_states([loader])
 
-    def passes_of(self, name: str | int) -> dict[int, int]:
+    def map_tokens_to_passes(self, name: str | int) -> dict[int, int]:
         """Return a dict from the first token of each document in source `name` to the pass that produced it.
 
         The reference is an unshuffled run, which reads one pass after another. It uses the same seeds as long as
@@ -463,7 +463,7 @@ class History:
             each: Stream(str(source.folder), partial(tokenize, (), False)) for each, source in self.sources.items()
         }
         data = streams[0] if 0 in streams else mix(streams, [1 if each == name else 1e-12 for each in streams])
-        missing = {first_token(value) for value in self.seen if self.name_of(value) == name}
+        missing = {first_token(value) for value in self.seen if self.source_name_of(value) == name}
         passes, times = {}, Counter()
         with Loader(data, 256, shuffle=False, seed=self.seed, as_="numpy", num_workers=0) as loader:
             for batch in islice(loader, 100):
@@ -475,19 +475,19 @@ class History:
                     return passes
         pytest.fail(f"{len(missing)} documents of {name} were delivered with a seed that matches no pass")
 
-    def pass_begun(self, source: Source, pass_of: dict[int, int]) -> int:
+    def min_started_pass(self, source: Source, pass_of: dict[int, int]) -> int:
         """Return a lower bound on the pass that every slot of `source` has started.
 
         The most recent rows are ignored, because they may have been delivered ahead of the slowest slot.
         """
         ahead = (self.slots - 1) * self.turns
-        file_of = {row["id"]: path for path in source.folder.iterdir() for row in rows_of(path)}
-        given = [(pass_of[first_token(row[0])], file_of[document_of(row[0])]) for row in source.given]
+        file_of = {row["id"]: path for path in source.folder.iterdir() for row in read_rows(path)}
+        delivered = [(pass_of[first_token(row[0])], file_of[document_of(row[0])]) for row in source.delivered]
         if source.lanes == 1:
-            return max((number for number, _ in sorted(given)[: max(0, len(given) - ahead)]), default=0)
+            return max((number for number, _ in sorted(delivered)[: max(0, len(delivered) - ahead)]), default=0)
         # The assignment of files to lanes is unknown. But once every file has delivered a row in a pass, all lanes
         # have started that pass.
-        files = Counter(number for number, _ in set(given[: max(0, len(given) - 2 * ahead)]))
+        files = Counter(number for number, _ in set(delivered[: max(0, len(delivered) - 2 * ahead)]))
         return max((number for number in files if files[number] == len(set(file_of.values()))), default=0)
 
     def check_passes(self, name: str | int, counts: dict) -> None:
@@ -496,13 +496,15 @@ class History:
         Repairing a file may lose the remainder of partly delivered documents, which are counted in "left_out".
         """
         passes = counts["passes"]
-        source, pass_of = self.sources[name], self.passes_of(name)
+        source, pass_of = self.sources[name], self.map_tokens_to_passes(name)
         lengths = {document: length if self.length else 1 for document, length in source.documents().items()}
         whole = Counter(
             {(document, number): lengths[document] for document in source.always for number in range(passes)}
         )
         came = Counter(
-            (document_of(value), pass_of[first_token(value)]) for value in self.seen if self.name_of(value) == name
+            (document_of(value), pass_of[first_token(value)])
+            for value in self.seen
+            if self.source_name_of(value) == name
         )
         lost = whole - came
         left_out = counts.get("left_out", 0)
@@ -514,7 +516,7 @@ class History:
             del lost[document]
         assert sum(lost.values()) <= source.skipped_again, f"{passes} passes of {name} lack {len(lost)} documents"
 
-        begun = self.pass_begun(source, pass_of)
+        begun = self.min_started_pass(source, pass_of)
         assert passes >= begun, f"consumed() reports {passes} passes of {name}, but all lanes started pass {begun}"
         if self.scale is SCALES["large"]:
             assert begun > 0 and sum(whole.values()) > source.skipped_again, (
@@ -522,16 +524,16 @@ class History:
             )
 
 
-def run(seed: int, scale: str, folder: Path, is_rare: bool = False) -> History:
+def run_history(seed: int, scale: str, folder: Path, is_rare: bool = False) -> History:
     history = History(seed, SCALES[scale], folder, is_rare)
     try:
-        history.period(False)
+        history.run_period(False)
         for _ in range(3):
-            history.reshape()
-            history.period(history.change())
-        if history.more:
-            history.try_one_state()
-        for name, counts in history.finish().items():
+            history.choose_new_shape()
+            history.run_period(history.apply_random_change())
+        if history.extra_rng:
+            history.check_resume_from_one_state()
+        for name, counts in history.read_remaining_documents().items():
             history.check_passes(name, counts)
     finally:
         print(*history.events, sep="\n")  # pytest shows this output if the test fails
@@ -540,13 +542,13 @@ def run(seed: int, scale: str, folder: Path, is_rare: bool = False) -> History:
 
 @pytest.mark.parametrize("scale", SCALES)
 @pytest.mark.parametrize("seed", SEEDS)
-def test_history(seed, scale, tmp_path):
-    run(seed, scale, tmp_path)
+def test_random_run_neither_repeats_nor_loses_tokens(seed, scale, tmp_path):
+    run_history(seed, scale, tmp_path)
 
 
 @pytest.mark.parametrize("seed", RARE)
-def test_rare_history(seed: int, tmp_path: Path) -> None:
-    events = "\n".join(run(seed, "small", tmp_path, is_rare=True).events)
+def test_rare_case_neither_repeats_nor_loses_tokens(seed: int, tmp_path: Path) -> None:
+    events = "\n".join(run_history(seed, "small", tmp_path, is_rare=True).events)
     assert zlib.crc32(events.encode()) == RARE[seed], (
         "this seed now generates a different history; do not change the order or ranges of the random choices"
     )

@@ -6,7 +6,7 @@ import pickle
 import pytest
 
 from shardfeed import Loader, Stream, mix
-from stream_data import FEW_LANES, flat, load, on_ranks, take, together, tokenize, write_files
+from stream_data import FEW_LANES, flat, load, make_rank_loaders, take, take_global_batches, tokenize, write_files
 
 WINDOW = 8
 
@@ -25,7 +25,7 @@ def stream(folders):
     return Stream(folders["a"], dict, window=WINDOW)
 
 
-def resumed(loaders, state):
+def restore_state(loaders, state):
     for loader in loaders:
         loader.load_state_dict(json.loads(json.dumps(state)))
     return loaders
@@ -33,19 +33,19 @@ def resumed(loaders, state):
 
 @pytest.mark.parametrize("length", [None, 42])
 @FEW_LANES
-def test_a_run_goes_on_with_any_ranks(folders, length):
+def test_resume_with_different_world_size_is_exact(folders, length):
     data = mix({name: Stream(folders[name], tokenize, window=WINDOW).pack(16) for name in "ab"}, [0.7, 0.3], length)
     want = take(load(data), 34, "input_ids")
-    loaders = on_ranks(data, 2)
-    seen = together(loaders, 14, "input_ids")
+    loaders = make_rank_loaders(data, 2)
+    seen = take_global_batches(loaders, 14, "input_ids")
     for world, kept in (3, slice(None)), (1, 0):
-        loaders = resumed(on_ranks(data, world), [loader.state_dict() for loader in loaders][kept])
-        seen += together(loaders, 10, "input_ids")
+        loaders = restore_state(make_rank_loaders(data, world), [loader.state_dict() for loader in loaders][kept])
+        seen += take_global_batches(loaders, 10, "input_ids")
     assert seen == want
 
 
 @pytest.mark.filterwarnings("ignore:.*has to replay")
-def test_bookmarks_save_the_replay(folders):
+def test_bookmarks_avoid_replaying_earlier_rows(folders):
     calls = []
 
     def noted(row):
@@ -53,20 +53,20 @@ def test_bookmarks_save_the_replay(folders):
         return row
 
     stream = Stream(folders["a"], noted, lanes=2, window=WINDOW)
-    loaders = on_ranks(stream, 2)
-    together(loaders, 100)
+    loaders = make_rank_loaders(stream, 2)
+    take_global_batches(loaders, 100)
     states = [loader.state_dict() for loader in loaders]
-    want = together(loaders, 1)
+    want = take_global_batches(loaders, 1)
     counts = []
     for state in states, states[0]:
-        (loader,) = resumed([load(stream)], state)
+        (loader,) = restore_state([load(stream)], state)
         calls.clear()
         assert take(loader, 1) == want
         counts.append(len(calls))
     assert counts[0] < 200 and counts[1] >= 300  # each lane has delivered 300 rows, and the Loader reads ahead
 
 
-def test_only_the_state_of_a_stream_has_bookmarks(folders, stream):
+def test_only_stream_state_contains_bookmarks(folders, stream):
     plain, loader = load(folders["a"]), load(stream)
     assert set(plain.state_dict()) == {"epoch", "batch", "global_batch", "order", "seed", "tail"}
     assert set(loader.state_dict()) == {*plain.state_dict(), "bookmarks"}
@@ -75,10 +75,10 @@ def test_only_the_state_of_a_stream_has_bookmarks(folders, stream):
     assert (state["epoch"], state["batch"]) == (0, 20) and state["bookmarks"]
     assert len(json.dumps(state)) < 2000
     for size in 6, 12:
-        assert resumed([load(stream, size)], state)[0].state_dict() == state
+        assert restore_state([load(stream, size)], state)[0].state_dict() == state
 
 
-def test_back_and_pickles_have_bookmarks(stream):
+def test_rewound_state_and_pickled_loader_keep_bookmarks(stream):
     want = take(load(stream), 40)
     loader = load(stream)
     take(loader, 20)
@@ -93,7 +93,7 @@ def test_back_and_pickles_have_bookmarks(stream):
     assert take(pickle.loads(pickle.dumps(loader)), 2) == take(loader, 2) == want[20:22]
 
 
-def test_a_pickle_from_before_the_ranks_chooses_its_lanes_anew(folders, monkeypatch):
+def test_unpickled_loader_chooses_lanes_for_new_world_size(folders, monkeypatch):
     data = mix([Stream(folders[name]) for name in "ab"], [1, 1])
     pickled = pickle.dumps(load(data, 1))
     monkeypatch.setenv("RANK", "1")
@@ -103,7 +103,7 @@ def test_a_pickle_from_before_the_ranks_chooses_its_lanes_anew(folders, monkeypa
     assert copy.state_dict() == new.state_dict()
 
 
-def test_the_end_of_an_epoch_has_bookmarks(folders):
+def test_state_at_end_of_epoch_keeps_bookmarks(folders):
     stream = Stream(folders["a"], dict, 120, window=WINDOW)
     loader = load(stream)
     for _ in loader:
@@ -114,30 +114,30 @@ def test_the_end_of_an_epoch_has_bookmarks(folders):
     copy = pickle.loads(pickle.dumps(loader))
     assert copy.state_dict() == after
     want = take(loader, 3)
-    for other in copy, *resumed([load(stream)], last), *resumed([load(stream)], after):
+    for other in copy, *restore_state([load(stream)], last), *restore_state([load(stream)], after):
         assert take(other, 3) == want
 
 
-def test_a_changed_position_needs_no_other_bookmarks(stream):
+def test_edited_batch_index_resumes_without_new_bookmarks(stream):
     loader = load(stream)
     want = take(loader, 20)
     state = loader.state_dict()
     want += take(loader, 20)
     for batch in 3, 37:
         for changed in {**state, "batch": batch}, {"epoch": 0, "batch": batch}:
-            assert take(resumed([loader], changed)[0], 3) == want[batch : batch + 3]
+            assert take(restore_state([loader], changed)[0], 3) == want[batch : batch + 3]
 
 
-def test_the_global_batch_may_grow(stream):
+def test_resume_with_larger_global_batch_yields_same_rows(stream):
     loader = load(stream)
     take(loader, 4)
-    (larger,) = resumed([load(stream, 12)], loader.state_dict())
+    (larger,) = restore_state([load(stream, 12)], loader.state_dict())
     assert sorted(flat(take(larger, 3))) == sorted(flat(take(loader, 6)))
     assert larger.state_dict()["batch"] == 5
 
 
 @FEW_LANES
-def test_allow_changes_goes_on_in_each_source(folders):
+def test_changed_mixture_resumes_each_source_without_repeats(folders):
     def mixture(weights, length):
         return mix({name: Stream(folders[name], dict, lanes=6, window=WINDOW) for name in weights}, weights, length)
 
@@ -151,32 +151,32 @@ def test_allow_changes_goes_on_in_each_source(folders):
     )
     for weights, length in legs:
         data = mixture(weights, length)
-        loaders = on_ranks(data, 2 if state is None else 1, allow_changes=True)
+        loaders = make_rank_loaders(data, 2 if state is None else 1, allow_changes=True)
         if state:
             with pytest.raises(ValueError, match="allow_changes"):
                 load(data).load_state_dict(state)
-            resumed(loaders, state)
-        ids = flat(together(loaders, 6))
+            restore_state(loaders, state)
+        ids = flat(take_global_batches(loaders, 6))
         assert {"abc"[number // 1000] for number in ids} == set(weights)
         seen += ids
         state = [loader.state_dict() for loader in loaders]
     assert len(set(seen)) == len(seen)
 
 
-def test_lists_of_states_for_other_data(folders):
+def test_dataset_loader_accepts_states_of_all_ranks(folders):
     for options in {}, {"sampler": range(50)}:
-        loaders = on_ranks(folders["a"], 2, **options)
+        loaders = make_rank_loaders(folders["a"], 2, **options)
         passes = list(map(iter, loaders))
-        together(passes, 3)
+        take_global_batches(passes, 3)
         states = tuple(loader.state_dict() for loader in loaders)
-        want = together(passes, 3)
+        want = take_global_batches(passes, 3)
         for loader in loaders:
             loader.load_state_dict(states)
         assert tuple(loader.state_dict() for loader in loaders) == states
-        assert together(loaders, 3) == want
+        assert take_global_batches(loaders, 3) == want
 
 
-def test_bad_lists_are_refused(folders, stream):
+def test_invalid_list_of_states_raises(folders, stream):
     for data in stream, folders["a"]:
         loader = load(data)
         take(loader, 3)
@@ -191,7 +191,7 @@ def test_bad_lists_are_refused(folders, stream):
         assert loader.state_dict() == state
 
 
-def test_states_of_other_runs_are_refused(folders, stream):
+def test_incompatible_or_corrupt_state_raises(folders, stream):
     loader = load(stream)
     take(loader, 3)
     state = loader.state_dict()

@@ -20,16 +20,16 @@ REPEATS = "repeated long before"
 
 
 @contextmanager
-def hearing(text):
+def capture_warnings(text):
     """Yield a list that is filled, when the block exits, with the warning messages that contain `text`."""
-    heard = []
+    messages = []
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
-        yield heard
-    heard += [str(each.message) for each in caught if text in str(each.message)]
+        yield messages
+    messages += [str(each.message) for each in caught if text in str(each.message)]
 
 
-def write(path, rows):
+def write_rows(path, rows):
     if path.suffix == ".jsonl":
         path.write_text("".join(json.dumps(row) + "\n" for row in rows))
     elif path.suffix == ".csv":
@@ -38,7 +38,7 @@ def write(path, rows):
         pyarrow.parquet.write_table(pa.Table.from_pylist(rows), path)
 
 
-def run(data, world, steps, states=None, size=8, **options):
+def run_ranks(data, world, steps, states=None, size=8, **options):
     """Read `steps` batches on each of `world` ranks, and return every rank's saved state."""
     saved = []
     for rank in range(world):
@@ -50,10 +50,10 @@ def run(data, world, steps, states=None, size=8, **options):
     return saved
 
 
-def two_files(folder, kept):
+def make_filtered_stream(folder, kept):
     """Return a Stream over two 1,000-row files that randomly keeps the fraction `kept[i]` of the rows in file i."""
     for file in range(2):
-        write(folder / f"{file}.jsonl", [{"id": 10_000 + 1000 * file + i} for i in range(1000)])
+        write_rows(folder / f"{file}.jsonl", [{"id": 10_000 + 1000 * file + i} for i in range(1000)])
     return Stream(str(folder), lambda row: row if random.random() < kept[row["id"] // 11_000] else None, window=100)
 
 
@@ -61,41 +61,41 @@ def two_files(folder, kept):
     ("kept", "steps", "warns"),
     [((0.2, 1), 50, True), ((0.55, 1), 200, True), ((0.2, 0.2), 80, False), ((1, 1), 150, False)],
 )
-def test_early_repeats_with_one_lane_for_each_rank(tmp_path, kept, steps, warns):
-    with hearing(REPEATS) as heard:
-        run(two_files(tmp_path, kept), 2, steps)
-    assert bool(heard) == warns
+def test_unevenly_filtered_lanes_warn_about_early_repeats(tmp_path, kept, steps, warns):
+    with capture_warnings(REPEATS) as messages:
+        run_ranks(make_filtered_stream(tmp_path, kept), 2, steps)
+    assert bool(messages) == warns
 
 
-def test_early_repeats_after_a_resume(tmp_path):
-    data = two_files(tmp_path, (0.2, 1))
-    states = run(data, 2, 10)
-    with hearing(REPEATS) as heard:
-        run(data, 2, 40, states)
-    assert heard
+def test_early_repeats_are_detected_after_resume(tmp_path):
+    data = make_filtered_stream(tmp_path, (0.2, 1))
+    states = run_ranks(data, 2, 10)
+    with capture_warnings(REPEATS) as messages:
+        run_ranks(data, 2, 40, states)
+    assert messages
 
 
-def test_bookmarks_tell_of_early_repeats_at_once(tmp_path):
+def test_resume_warns_immediately_about_unbalanced_lanes(tmp_path):
     for file in range(16):
-        write(tmp_path / f"{file:02}.jsonl", [{"id": 10_000 + 100 * file + i} for i in range(100)])
+        write_rows(tmp_path / f"{file:02}.jsonl", [{"id": 10_000 + 100 * file + i} for i in range(100)])
     with load(Stream(str(tmp_path), lanes=2), 800, rank=0, world_size=2) as loader:
         thinned = set(next(iter(loader))["id"].tolist())  # the IDs in lane 0's first pass
     data = Stream(
         str(tmp_path), lambda row: None if row["id"] in thinned and row["id"] % 4 else row, lanes=2, window=50
     )
-    states = run(data, 2, 20)
-    with hearing(REPEATS) as heard:
-        run(data, 2, 1, states)
-    assert heard
+    states = run_ranks(data, 2, 20)
+    with capture_warnings(REPEATS) as messages:
+        run_ranks(data, 2, 1, states)
+    assert messages
 
 
-def test_bookmarks_of_windows_that_span_files_give_no_warning(tmp_path):
+def test_resume_does_not_warn_when_window_spans_files(tmp_path):
     for file in range(16):
-        write(tmp_path / f"{file:02}.jsonl", [{"id": 10_000 + 100 * file + i} for i in range(100)])
+        write_rows(tmp_path / f"{file:02}.jsonl", [{"id": 10_000 + 100 * file + i} for i in range(100)])
     data = Stream(str(tmp_path), lanes=2)
-    with hearing(REPEATS) as heard:
-        run(data, 2, 1, run(data, 2, 9, size=100), size=100)
-    assert not heard
+    with capture_warnings(REPEATS) as messages:
+        run_ranks(data, 2, 1, run_ranks(data, 2, 9, size=100), size=100)
+    assert not messages
 
 
 SORTED = [number // 2000 for number in range(10_000)]
@@ -115,105 +115,112 @@ SORTED = [number // 2000 for number in range(10_000)]
         ("doc_id", SORTED, {}, False),
     ],
 )
-def test_sorted_files_in_few_lanes(tmp_path, name, values, options, warns):
-    write(tmp_path / "0.parquet", [{name: value} for value in values])
-    with hearing("sorted by") as heard:
-        run(Stream(str(tmp_path), window=1000), 1, 1, **options)
-    assert len(heard) == (1 if warns else 0)
-    for message in heard:
+def test_shuffling_file_sorted_by_class_warns(tmp_path, name, values, options, warns):
+    write_rows(tmp_path / "0.parquet", [{name: value} for value in values])
+    with capture_warnings("sorted by") as messages:
+        run_ranks(Stream(str(tmp_path), window=1000), 1, 1, **options)
+    assert len(messages) == (1 if warns else 0)
+    for message in messages:
         assert name in message
 
 
-def test_sorting_that_the_first_rows_dont_show(tmp_path):
+def test_one_class_per_file_warns_with_too_few_lanes(tmp_path):
     for label in range(2):
-        write(tmp_path / f"{label}.jsonl", [{"label": label}] * 200)
+        write_rows(tmp_path / f"{label}.jsonl", [{"label": label}] * 200)
     for lanes, warns in (1, True), (2, False):
-        with hearing("sorted by") as heard:
-            run(Stream(str(tmp_path), lanes=lanes, window=100), 1, 20, size=32)
-        assert bool(heard) == warns
+        with capture_warnings("sorted by") as messages:
+            run_ranks(Stream(str(tmp_path), lanes=lanes, window=100), 1, 20, size=32)
+        assert bool(messages) == warns
 
 
-def differing(folder, ending, first, later):
+def write_mismatched_files(folder, ending, first, later):
     for file, extra in enumerate((first, later)):
-        write(folder / f"{file}.{ending}", [{"text": f"row {4 * file + i}", **extra} for i in range(4)])
+        write_rows(folder / f"{file}.{ending}", [{"text": f"row {4 * file + i}", **extra} for i in range(4)])
     return str(folder)
 
 
-def rows_of(data):
+def read_rows(data):
     with load(data, 8, shuffle=False, collate_rows=list) as loader:
         return next(iter(loader))
 
 
 @pytest.mark.parametrize("ending", ["jsonl", "csv", "parquet"])
-class TestOtherColumns:
-    def test_one_more_is_left_out(self, tmp_path, ending):
-        data = Stream(differing(tmp_path, ending, {}, {"made": 1}), lambda row: row)
+class TestMismatchedColumns:
+    def test_extra_column_is_ignored_with_warning(self, tmp_path, ending):
+        data = Stream(write_mismatched_files(tmp_path, ending, {}, {"made": 1}), lambda row: row)
         with pytest.warns(UserWarning, match=rf'1\.{ending}: column "made" is ignored'):
-            assert rows_of(data) == [{"text": f"row {i}"} for i in range(8)]
+            assert read_rows(data) == [{"text": f"row {i}"} for i in range(8)]
 
-    def test_one_less_is_missing(self, tmp_path, ending):
-        data = Stream(differing(tmp_path, ending, {"made": 1}, {}), lambda row: {"made": row.get("made", "absent")})
-        with hearing(f'1.{ending} is missing column "made"') as heard:
-            assert [row["made"] for row in rows_of(data)] == [1] * 4 + ["absent"] * 4
-        assert len(heard) == 1
+    def test_missing_column_is_absent_from_transform_input(self, tmp_path, ending):
+        data = Stream(
+            write_mismatched_files(tmp_path, ending, {"made": 1}, {}), lambda row: {"made": row.get("made", "absent")}
+        )
+        with capture_warnings(f'1.{ending} is missing column "made"') as messages:
+            assert [row["made"] for row in read_rows(data)] == [1] * 4 + ["absent"] * 4
+        assert len(messages) == 1
 
-    def test_one_less_without_a_transform(self, tmp_path, ending):
-        with hearing(""):
-            rows = rows_of(Stream(differing(tmp_path, ending, {"made": 1}, {})))
+    def test_missing_column_is_absent_from_rows(self, tmp_path, ending):
+        with capture_warnings(""):
+            rows = read_rows(Stream(write_mismatched_files(tmp_path, ending, {"made": 1}, {})))
         assert len(rows) == 8
         first_file, second_file = rows[:4], rows[4:]
         assert all("made" in row for row in first_file)
         assert not any("made" in row for row in second_file)
 
     @pytest.mark.parametrize("skip_bad", [0, 2])
-    def test_one_less_fails_if_it_is_used(self, tmp_path, ending, skip_bad):
+    def test_accessing_missing_column_raises(self, tmp_path, ending, skip_bad):
         data = Stream(
-            differing(tmp_path, ending, {"made": 1}, {}), lambda row: {"made": f"{row['made']}"}, skip_bad=skip_bad
+            write_mismatched_files(tmp_path, ending, {"made": 1}, {}),
+            lambda row: {"made": f"{row['made']}"},
+            skip_bad=skip_bad,
         )
-        with hearing(""), pytest.raises(Exception, match="made") as caught:
-            rows_of(data)
+        with capture_warnings(""), pytest.raises(Exception, match="made") as caught:
+            read_rows(data)
         assert f"1.{ending}" in "".join(traceback.format_exception_only(caught.type, caught.value))
 
-    def test_a_batch_makes_up_no_value(self, tmp_path, ending):
-        with load(Stream(differing(tmp_path, ending, {"made": 1}, {})), 8, shuffle=False) as loader:
+    def test_batching_missing_column_raises(self, tmp_path, ending):
+        with load(Stream(write_mismatched_files(tmp_path, ending, {"made": 1}, {})), 8, shuffle=False) as loader:
             with pytest.raises(ValueError, match=rf"1\.{ending}"):
                 next(iter(loader))
 
-    def test_another_type_keeps_its_values(self, tmp_path, ending):
-        data = Stream(differing(tmp_path, ending, {"made": 1}, {"made": "today"}), lambda row: {"made": row["made"]})
-        with hearing(""):
-            assert [row["made"] for row in rows_of(data)] == [1] * 4 + ["today"] * 4
+    def test_column_with_different_type_keeps_its_values(self, tmp_path, ending):
+        data = Stream(
+            write_mismatched_files(tmp_path, ending, {"made": 1}, {"made": "today"}), lambda row: {"made": row["made"]}
+        )
+        with capture_warnings(""):
+            assert [row["made"] for row in read_rows(data)] == [1] * 4 + ["today"] * 4
 
 
-def test_a_key_that_some_rows_lack_is_none(tmp_path):
-    write(tmp_path / "0.jsonl", [{"id": 1, "made": 1}] * 4)
-    write(tmp_path / "1.jsonl", [{"id": 1}, {"id": 1, "made": 2}] * 2)
-    assert [row["made"] for row in rows_of(Stream(str(tmp_path), lambda row: row))] == [1] * 4 + [None, 2] * 2
+def test_key_missing_from_json_row_is_none(tmp_path):
+    write_rows(tmp_path / "0.jsonl", [{"id": 1, "made": 1}] * 4)
+    write_rows(tmp_path / "1.jsonl", [{"id": 1}, {"id": 1, "made": 2}] * 2)
+    assert [row["made"] for row in read_rows(Stream(str(tmp_path), lambda row: row))] == [1] * 4 + [None, 2] * 2
 
 
 @pytest.mark.parametrize(
     "values",
     [(datetime(2020, 1, 2), "today"), ("today", datetime(2020, 1, 2)), ("a", [1, 2]), ({"a": 1}, "a"), (1.5, True)],
 )
-def test_other_types_of_parquet(tmp_path, values):
+def test_parquet_column_type_may_differ_between_files(tmp_path, values):
     data = Stream(
-        differing(tmp_path, "parquet", *({"made": value} for value in values)), lambda row: {"made": row["made"]}
+        write_mismatched_files(tmp_path, "parquet", *({"made": value} for value in values)),
+        lambda row: {"made": row["made"]},
     )
-    assert [row["made"] for row in rows_of(data)] == [values[0]] * 4 + [values[1]] * 4
+    assert [row["made"] for row in read_rows(data)] == [values[0]] * 4 + [values[1]] * 4
 
 
 @pytest.mark.parametrize("ending", ["jsonl", "parquet"])
 @pytest.mark.parametrize("later", [{}, {"made": "today"}, {"made": 1, "more": 2}])
-def test_packing_needs_only_its_columns(tmp_path, ending, later):
+def test_packing_ignores_mismatches_in_unused_columns(tmp_path, ending, later):
     for file, extra in enumerate(({"made": 1}, later)):
-        write(tmp_path / f"{file}.{ending}", [{"input_ids": [file + 1] * 4, **extra}] * 3)
-    with hearing(""), load(Stream(str(tmp_path)).pack(4), 6, shuffle=False) as loader:
+        write_rows(tmp_path / f"{file}.{ending}", [{"input_ids": [file + 1] * 4, **extra}] * 3)
+    with capture_warnings(""), load(Stream(str(tmp_path)).pack(4), 6, shuffle=False) as loader:
         assert sorted(next(iter(loader))["input_ids"].tolist()) == [[1] * 4] * 3 + [[2] * 4] * 3
 
 
-def test_packing_names_a_file_without_tokens(tmp_path):
-    write(tmp_path / "0.jsonl", [{"input_ids": [1, 2], "made": 1}])
-    write(tmp_path / "1.jsonl", [{"made": 1}])
+def test_packing_error_names_file_without_tokens(tmp_path):
+    write_rows(tmp_path / "0.jsonl", [{"input_ids": [1, 2], "made": 1}])
+    write_rows(tmp_path / "1.jsonl", [{"made": 1}])
     with (
         pytest.raises(ValueError, match=r'1\.jsonl is missing column "input_ids"'),
         load(Stream(str(tmp_path)).pack(2), 2, shuffle=False) as loader,

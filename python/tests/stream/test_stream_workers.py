@@ -47,14 +47,14 @@ def tokenize(row):
 
 def take(loader, n):
     """Return the next `n` batches from `loader`, with tensors converted to lists."""
-    return [{name: plain(value) for name, value in batch.items()} for batch in itertools.islice(loader, n)]
+    return [{name: to_list(value) for name, value in batch.items()} for batch in itertools.islice(loader, n)]
 
 
-def plain(value):
+def to_list(value):
     return value.tolist() if hasattr(value, "tolist") else value
 
 
-def packed(corpus, transform, workers=0, batched=False, skip_bad=0, **options):
+def make_packed_loader(corpus, transform, workers=0, batched=False, skip_bad=0, **options):
     return Loader(
         Stream(corpus, transform, batched=batched, window=50, skip_bad=skip_bad).pack(16),
         4,
@@ -63,13 +63,13 @@ def packed(corpus, transform, workers=0, batched=False, skip_bad=0, **options):
     )
 
 
-def in_order(corpus, transform, workers=0, batched=False, skip_bad=0, **options):
+def make_sequential_loader(corpus, transform, workers=0, batched=False, skip_bad=0, **options):
     """Return an unshuffled Loader that yields each batch as a list of 10 rows."""
     stream = Stream(corpus, transform, batched=batched, window=50, skip_bad=skip_bad)
     return Loader(stream, 10, shuffle=False, num_workers=workers, collate_rows=list, **options)
 
 
-def rows_of(loader, batches):
+def read_rows(loader, batches):
     return [row for batch in itertools.islice(loader, batches) for row in batch]
 
 
@@ -79,10 +79,10 @@ def transform_pids(loader):
 
 @pytest.fixture(scope="module")
 def expected(corpus):
-    return take(packed(corpus, tokenize), 40)
+    return take(make_packed_loader(corpus, tokenize), 40)
 
 
-def test_packed_rows_have_whole_documents(expected):
+def test_packed_rows_contain_whole_documents(expected):
     for batch in expected:
         for tokens in batch["input_ids"]:
             documents = [(token, len(list(run))) for token, run in itertools.groupby(tokens) if token]
@@ -90,20 +90,20 @@ def test_packed_rows_have_whole_documents(expected):
 
 
 @pytest.mark.parametrize("method", ["fork", "spawn"])
-def test_workers_give_the_same_batches(corpus, expected, tmp_path, monkeypatch, method):
+def test_worker_batches_match_main_process_batches(corpus, expected, tmp_path, monkeypatch, method):
     (tmp_path / "light_tokenizer.py").write_text(
         'def tokenize(row):\n    return {"input_ids": [1 + row["id"]] * len(row["text"])}\n'
     )
     monkeypatch.syspath_prepend(tmp_path)
     from light_tokenizer import tokenize  # a separate module, so that spawned workers need not import torch
 
-    loader = packed(corpus, tokenize, 2, multiprocessing_context=method, as_="numpy")
+    loader = make_packed_loader(corpus, tokenize, 2, multiprocessing_context=method, as_="numpy")
     assert take(loader, 15) + take(loader, 25) == expected
     assert loader.stats()["user_code"] > 0
 
 
 @pytest.mark.filterwarnings("ignore:.*is stateful")
-def test_all_forms_of_a_result_give_the_same_batches(corpus, expected):
+def test_transform_return_type_does_not_affect_batches(corpus, expected):
     buffer, reused = numpy.zeros(8, "int16"), {}
 
     def reusing(row):
@@ -120,28 +120,28 @@ def test_all_forms_of_a_result_give_the_same_batches(corpus, expected):
         return UserDict(input_ids=convert(tokenize(row)["input_ids"]), note="text")
 
     for transform in reusing, generator, mixed, lambda row: [tokenize(row), None]:
-        assert take(packed(corpus, transform), 40) == expected
-    assert take(packed(corpus, lambda rows: map(tokenize, rows), batched=True), 40) == expected
+        assert take(make_packed_loader(corpus, transform), 40) == expected
+    assert take(make_packed_loader(corpus, lambda rows: map(tokenize, rows), batched=True), 40) == expected
 
 
 @pytest.mark.parametrize("workers", [0, 2])
-def test_code_of_the_loader_gets_packed_rows(corpus, expected, workers):
-    loader = packed(
+def test_collate_rows_receives_packed_rows(corpus, expected, workers):
+    loader = make_packed_loader(
         corpus, tokenize, workers, collate_rows=lambda rows: {"input_ids": [list(row["input_ids"]) for row in rows]}
     )
     assert take(loader, 10) == [{"input_ids": batch["input_ids"]} for batch in expected[:10]]
 
 
 @pytest.mark.parametrize("workers", [0, 2])
-def test_rows_of_any_type_and_number(corpus, workers):
+def test_transform_may_return_any_number_of_tuple_rows(corpus, workers):
     def transform(row):
         return [(row["id"], torch.full([2], k)) for k in range(row["id"] % 3)]
 
-    rows = rows_of(in_order(corpus, transform, workers), 12)
+    rows = read_rows(make_sequential_loader(corpus, transform, workers), 12)
     assert [(i, value.tolist()) for i, value in rows] == [(i, [k, k]) for i in range(120) for k in range(i % 3)]
 
 
-def test_a_stream_beside_a_dataset(corpus):
+def test_transformed_stream_can_be_mixed_with_dataset(corpus):
     stream = Stream(corpus, lambda row: {"id": -1 - row["id"], "text": row["text"]})
     batches = take(Loader(shardfeed.mix([stream, shardfeed.Dataset(corpus)], [1, 1]), 8, num_workers=2), 10)
     rows = [(i, text) for batch in batches for i, text in zip(batch["id"], batch["text"])]
@@ -149,16 +149,16 @@ def test_a_stream_beside_a_dataset(corpus):
     assert sum(i < 0 for i, _ in rows) == 40 and len(set(rows)) == 80
 
 
-def test_the_transform_gets_images(tmp_path):
+def test_transform_receives_resized_images(tmp_path):
     shardfeed.write(tmp_path / "data", [{"image": Image.new("RGB", (9, 6), (i, 0, 0)), "id": i} for i in range(10)])
     stream = Stream(
         tmp_path / "data", lambda row: (row["id"], row["image"].size, row["image"].getpixel((0, 0))[0]), image_size=4
     )
-    rows = rows_of(Loader(stream, 10, num_workers=0, collate_rows=list), 1)
+    rows = read_rows(Loader(stream, 10, num_workers=0, collate_rows=list), 1)
     assert sorted(rows) == [(i, (4, 4), i) for i in range(10)]
 
 
-def test_tokens_are_exact():
+def test_token_values_are_preserved_across_integer_dtypes():
     generator = random.Random(0)
     limits = {"int8": 2**7, "uint16": 2**16, "int32": 2**31, "uint32": 2**32, "int64": 2**63, "uint64": 2**63}
     for _ in range(300):
@@ -185,7 +185,7 @@ def test_tokens_are_exact():
             )
 
 
-def test_columns_beside_the_tokens(corpus):
+def test_per_token_columns_are_packed_with_tokens(corpus):
     def transform(row):
         n = len(row["text"])
         return {
@@ -196,14 +196,14 @@ def test_columns_beside_the_tokens(corpus):
             "text": row["text"],
         }
 
-    for batch in take(packed(corpus, transform), 3):
+    for batch in take(make_packed_loader(corpus, transform), 3):
         tokens = numpy.array(batch["input_ids"])
         assert numpy.array_equal(batch["weight"], numpy.maximum(tokens - 1, 0) / 2) and numpy.array_equal(
             batch["mask"], tokens > 0
         )
 
 
-def test_columns_that_change_their_form(corpus):
+def test_packing_handles_columns_whose_type_varies_by_row(corpus):
     def transform(row):
         i = row["id"]
         n = 0 if i == 0 else 2
@@ -214,7 +214,7 @@ def test_columns_that_change_their_form(corpus):
             "spans": [1] if i % 2 else None,
         }
 
-    batches = take(packed(corpus, transform, shuffle=False), 8)
+    batches = take(make_packed_loader(corpus, transform, shuffle=False), 8)
     assert "tags" not in batches[0] and "spans" not in batches[0]
     pairs = {
         pair
@@ -251,15 +251,15 @@ def test_columns_that_change_their_form(corpus):
         (lambda rows: [[1]] * len(rows), True, TypeError, "a row of type list"),
     ],
 )
-def test_unfit_results(corpus, transform, batched, kind, message):
+def test_unpackable_transform_output_raises(corpus, transform, batched, kind, message):
     with pytest.raises(kind, match=message) as caught:
-        take(packed(corpus, transform, batched=batched, skip_bad=1000), 1)
+        take(make_packed_loader(corpus, transform, batched=batched, skip_bad=1000), 1)
     assert "the transform <lambda>" in str(caught.value) and ".jsonl" in str(caught.value)
 
 
-def test_a_row_that_cannot_be_pickled(corpus):
+def test_unpicklable_row_raises(corpus):
     with pytest.raises(TypeError, match="(?s)cannot be pickled.*row 0 of"):
-        rows_of(in_order(corpus, lambda row: threading.Lock()), 1)
+        read_rows(make_sequential_loader(corpus, lambda row: threading.Lock()), 1)
 
 
 def test_digest():
@@ -306,35 +306,35 @@ DRAWS = {
 
 
 @pytest.mark.parametrize("name", DRAWS)
-def test_seeds_are_the_same_if_the_first_rows_draw_nothing(corpus, monkeypatch, name):
+def test_lazy_seeding_matches_seeding_every_row(corpus, monkeypatch, name):
     def transform(row):
         return row["id"], DRAWS[name]() if row["id"] % 50 >= 45 else None
 
     before = random.getstate(), torch.get_rng_state().tolist()
-    rows = rows_of(in_order(corpus, transform), 10)
+    rows = read_rows(make_sequential_loader(corpus, transform), 10)
     assert before == (random.getstate(), torch.get_rng_state().tolist())
     assert len({value for _, value in rows}) == 11
     monkeypatch.setattr(DrawWatch, "can_skip_seeding", lambda self: False)
-    assert rows == rows_of(in_order(corpus, transform, 2 if name == "torch" else 0), 10)
-    assert name != "random" or rows != rows_of(in_order(corpus, transform, seed=1), 10)
+    assert rows == read_rows(make_sequential_loader(corpus, transform, 2 if name == "torch" else 0), 10)
+    assert name != "random" or rows != read_rows(make_sequential_loader(corpus, transform, seed=1), 10)
 
 
 @pytest.mark.filterwarnings("ignore:.*is stateful")
-def test_rows_that_draw_nothing_are_transformed_once(corpus):
+def test_transform_without_randomness_runs_once_per_row(corpus):
     calls = []
-    rows_of(in_order(corpus, lambda row: calls.append(row["id"]) or row), 10)
+    read_rows(make_sequential_loader(corpus, lambda row: calls.append(row["id"]) or row), 10)
     assert [calls.count(i) for i in range(100)] == [1] * 100
 
 
-def test_a_transform_that_restores_the_generator(corpus):
+def test_transform_using_fork_rng_is_seeded_per_row(corpus):
     def transform(row):
         with torch.random.fork_rng([]):
             return torch.rand(1).item()
 
-    assert len(set(rows_of(in_order(corpus, transform), 10))) == 100
+    assert len(set(read_rows(make_sequential_loader(corpus, transform), 10))) == 100
 
 
-def test_seeds_of_a_batched_transform_and_of_the_loader(corpus):
+def test_batched_and_loader_transform_seeds_are_reproducible(corpus):
     def run(rank, world, workers):
         stream = Stream(corpus, lambda rows: [{"id": row["id"], "a": random.random()} for row in rows], batched=True)
         loader = Loader(
@@ -351,20 +351,23 @@ def test_seeds_of_a_batched_transform_and_of_the_loader(corpus):
     assert whole == run(0, 2, 2) | run(1, 2, 0) and len({value for _, *values in whole for value in values}) == 80
 
 
-def test_an_unseeded_generator(corpus):
+def test_transform_with_private_rng_warns(corpus):
     generator = numpy.random.default_rng(0)
     with pytest.warns(UserWarning, match="its own random number generator"):
-        take(packed(corpus, lambda row: tokenize(row) if generator.random() < 2 else None, 1), 2)
+        take(make_packed_loader(corpus, lambda row: tokenize(row) if generator.random() < 2 else None, 1), 2)
 
 
-def test_what_a_worker_sees(corpus, monkeypatch):
+def test_worker_sets_tokenizers_parallelism_and_worker_info(corpus, monkeypatch):
     def transform(row):
         return os.environ["TOKENIZERS_PARALLELISM"], os.environ["NUMBER"] == str(torch.utils.data.get_worker_info().id)
 
     def run():
         return set(
-            rows_of(
-                in_order(corpus, transform, 2, worker_init_fn=lambda number: os.environ.update(NUMBER=str(number))), 3
+            read_rows(
+                make_sequential_loader(
+                    corpus, transform, 2, worker_init_fn=lambda number: os.environ.update(NUMBER=str(number))
+                ),
+                3,
             )
         )
 
@@ -374,7 +377,7 @@ def test_what_a_worker_sees(corpus, monkeypatch):
     assert run() == {("true", True)}
 
 
-def failing(ids, batched, then=lambda row: row["id"]):
+def make_failing_transform(ids, batched, then=lambda row: row["id"]):
     def picky(row):
         if row["id"] in ids:
             raise KeyError("odd " + "long " * 5000)
@@ -388,8 +391,8 @@ def failing(ids, batched, then=lambda row: row["id"]):
 
 @pytest.mark.parametrize("batched", [False, True])
 @pytest.mark.parametrize("workers", [0, 2])
-def test_an_exception_comes_with_the_batch_that_needs_the_row(corpus, workers, batched):
-    loader, rows = in_order(corpus, failing({152}, batched), workers, batched), []
+def test_exception_is_raised_at_batch_that_needs_failed_row(corpus, workers, batched):
+    loader, rows = make_sequential_loader(corpus, make_failing_transform({152}, batched), workers, batched), []
     for _ in range(2):
         with pytest.raises(KeyError, match=r"(?s)odd.*the transform picky\w* on row 52 of \S*part1.jsonl") as caught:
             for batch in loader:
@@ -400,50 +403,54 @@ def test_an_exception_comes_with_the_batch_that_needs_the_row(corpus, workers, b
 
 
 @pytest.mark.parametrize("workers", [0, 2])
-def test_an_exception_of_a_packed_stream(corpus, workers):
+def test_exception_in_packed_stream_names_row_and_file(corpus, workers):
     with pytest.raises(KeyError, match=r"(?s)odd.*row 99 of \S*part3.jsonl"):
-        take(packed(corpus, failing({399}, False, tokenize), workers), 1000)
+        take(make_packed_loader(corpus, make_failing_transform({399}, False, tokenize), workers), 1000)
 
 
-def test_a_batch_that_fails_only_as_a_whole(corpus):
+def test_skip_bad_does_not_hide_whole_batch_failure(corpus):
     with pytest.raises(ValueError, match=r"(?s)too many values.*row 0 of \S*part0.jsonl and \d+ other rows"):
-        rows_of(in_order(corpus, lambda rows: [row for [row] in [rows]], batched=True, skip_bad=5), 1)
+        read_rows(make_sequential_loader(corpus, lambda rows: [row for [row] in [rows]], batched=True, skip_bad=5), 1)
 
 
 @pytest.mark.parametrize("workers, batched", [(0, False), (0, True), (2, False)])
-def test_skip_bad(corpus, workers, batched):
+def test_skip_bad_skips_failed_rows_up_to_limit(corpus, workers, batched):
     bad = {3, 4, 120}
     with pytest.warns(UserWarning) as warned:
-        rows = rows_of(in_order(corpus, failing(bad, batched), workers, batched, skip_bad=3), 50)
+        rows = read_rows(
+            make_sequential_loader(corpus, make_failing_transform(bad, batched), workers, batched, skip_bad=3), 50
+        )
     assert rows == [i % 400 for i in range(600) if i % 400 not in bad][:500]
     assert sum("skipping" in str(each.message) and "KeyError" in str(each.message) for each in warned) == 3
     with warnings.catch_warnings(), pytest.raises(KeyError, match="number of bad rows exceeds skip_bad"):
         warnings.simplefilter("ignore")
-        rows_of(in_order(corpus, failing(bad, batched), workers, batched, skip_bad=2), 50)
+        read_rows(
+            make_sequential_loader(corpus, make_failing_transform(bad, batched), workers, batched, skip_bad=2), 50
+        )
 
 
 @pytest.mark.parametrize("own, passes, where", [(None, 3, r"part0.jsonl"), (lambda row: row, 1, "row")])
-def test_skip_bad_covers_the_transform_of_the_loader(corpus, own, passes, where):
+def test_skip_bad_applies_to_loader_transform(corpus, own, passes, where):
     loader = Loader(
         Stream(corpus, own, skip_bad=1),
         50,
         shuffle=False,
         num_workers=0,
-        transform=failing({99}, False),
+        transform=make_failing_transform({99}, False),
         collate_rows=list,
     )
     with pytest.warns(UserWarning, match=f"Skipping .*{where}"):
-        assert rows_of(loader, 8 * passes) == [*range(99), 100, *range(100, 400)] * passes
+        assert read_rows(loader, 8 * passes) == [*range(99), 100, *range(100, 400)] * passes
 
 
-@pytest.mark.parametrize("make", [packed, in_order])
-def test_a_filter_that_drops_everything(corpus, make):
+@pytest.mark.parametrize("make", [make_packed_loader, make_sequential_loader])
+def test_filter_that_drops_every_row_raises(corpus, make):
     with pytest.raises(ValueError, match="<lambda>.*check (its filter|whether the transform filters)"):
         take(make(corpus, lambda row: None), 1)
 
 
-@pytest.mark.parametrize("make", [packed, in_order])
-def test_a_long_replay_is_announced_before_it_begins(corpus, make):
+@pytest.mark.parametrize("make", [make_packed_loader, make_sequential_loader])
+def test_long_replay_warns_before_starting(corpus, make):
     calls = []
     loader = make(corpus, lambda row: calls.append(row) or tokenize(row))
     loader.load_state_dict({**loader.state_dict(), "batch": 1000})
@@ -453,17 +460,17 @@ def test_a_long_replay_is_announced_before_it_begins(corpus, make):
     assert not calls
 
 
-def test_many_warnings_do_not_block_the_loop(corpus):
+def test_many_warnings_do_not_block_iteration(corpus):
     def transform(row):
         return tokenize(row) if row["id"] % 20 == 0 else 1 / 0
 
     with pytest.warns(UserWarning, match="ZeroDivisionError") as warned:
-        take(packed(corpus, transform, skip_bad=400), 10)
+        take(make_packed_loader(corpus, transform, skip_bad=400), 10)
     assert len(warned) > 300
 
 
 @pytest.mark.parametrize("collate", [False, True])
-def test_a_worker_that_dies_in_a_row(corpus, expected, tmp_path, collate):
+def test_worker_killed_in_transform_raises_and_loses_no_rows(corpus, expected, tmp_path, collate):
     def transform(row):
         if row["id"] == 399 and not (tmp_path / "died").exists():
             (tmp_path / "died").touch()
@@ -473,7 +480,7 @@ def test_a_worker_that_dies_in_a_row(corpus, expected, tmp_path, collate):
         return tokenize(row)
 
     collate_rows = (lambda rows: {"input_ids": numpy.array([row["input_ids"] for row in rows])}) if collate else None
-    loader, tokens = packed(corpus, transform, 2, collate_rows=collate_rows), []
+    loader, tokens = make_packed_loader(corpus, transform, 2, collate_rows=collate_rows), []
     with pytest.raises(
         RuntimeError, match=r"killed by signal 9 .* the transform transform on row \d+ of \S*part3.jsonl"
     ):
@@ -483,8 +490,8 @@ def test_a_worker_that_dies_in_a_row(corpus, expected, tmp_path, collate):
     assert tokens[:40] == [batch["input_ids"] for batch in expected]
 
 
-def test_a_worker_that_dies_between_passes(corpus, expected):
-    loader = packed(corpus, tokenize, 2)
+def test_worker_killed_between_iterations_loses_no_rows(corpus, expected):
+    loader = make_packed_loader(corpus, tokenize, 2)
     batches = take(loader, 5)
     os.kill(transform_pids(loader)[1], signal.SIGKILL)
     with pytest.raises(RuntimeError, match="Worker 1 .* killed by signal 9"):
@@ -500,8 +507,8 @@ def test_a_worker_that_dies_between_passes(corpus, expected):
         (lambda _: 1 / 0, ZeroDivisionError, "worker_init_fn of worker"),
     ],
 )
-def test_a_worker_that_fails_to_start(corpus, init, kind, message):
-    loader = packed(corpus, tokenize, 2, worker_init_fn=init)
+def test_worker_startup_failure_raises(corpus, init, kind, message):
+    loader = make_packed_loader(corpus, tokenize, 2, worker_init_fn=init)
     for _ in range(2):
         with pytest.raises(kind, match=message):
             take(loader, 1)
@@ -516,7 +523,7 @@ def test_timeout_names_the_transform(corpus, expected, tmp_path):
             signal.pause()
         return tokenize(row)
 
-    loader = packed(corpus, stuck, 1, timeout=60)
+    loader = make_packed_loader(corpus, stuck, 1, timeout=60)
     waiting = loader._feed.waiting
     # Wait until the transform has started, because a busy machine could otherwise time out before the first job.
     loader._feed.waiting = lambda: started.wait(60) and waiting()
@@ -530,7 +537,7 @@ def test_timeout_names_the_transform(corpus, expected, tmp_path):
 
 
 @pytest.mark.parametrize("workers", [0, 2])
-def test_ctrl_c(corpus, expected, tmp_path, workers):
+def test_iteration_continues_after_keyboard_interrupt(corpus, expected, tmp_path, workers):
     loop = os.getpid()
 
     def transform(row):
@@ -540,7 +547,7 @@ def test_ctrl_c(corpus, expected, tmp_path, workers):
         return tokenize(row)
 
     gc.collect()  # otherwise, the finalizer of an earlier test's Loader may swallow the interrupt
-    loader = packed(corpus, transform, workers)
+    loader = make_packed_loader(corpus, transform, workers)
     with pytest.raises(KeyboardInterrupt):
         take(loader, 1000)
     done = loader.state_dict()["batch"]
@@ -548,14 +555,14 @@ def test_ctrl_c(corpus, expected, tmp_path, workers):
 
 
 @pytest.mark.filterwarnings("ignore:.*is stateful")
-def test_a_break_repeats_no_work(corpus):
+def test_breaking_out_of_loop_does_not_rerun_transform(corpus):
     calls = []
 
     def transform(row):
         calls.append(shardfeed.sample_seed())
         return tokenize(row)
 
-    loader = packed(corpus, transform)
+    loader = make_packed_loader(corpus, transform)
     take(loader, 1)
     calls.clear()  # discard the calls made to discover the columns
     for _ in range(30):
@@ -564,45 +571,45 @@ def test_a_break_repeats_no_work(corpus):
 
 
 @pytest.mark.filterwarnings("ignore:.*is stateful")
-def test_the_bookmarks_outlast_the_process(corpus):
+def test_bookmarks_survive_killed_reader_process(corpus):
     seeds = []
 
     def transform(row):
         seeds.append(shardfeed.sample_seed())
         return row["id"]
 
-    loader = in_order(corpus, transform)
-    rows_of(loader, 30)
+    loader = make_sequential_loader(corpus, transform)
+    read_rows(loader, 30)
     early, state = set(seeds[50:200]), loader.state_dict()
     loader._feed.process.kill()
     loader._feed.process.wait()
     assert state["bookmarks"] and loader.state_dict() == state
     seeds.clear()
-    assert rows_of(loader, 2) == list(range(300, 320)) and early.isdisjoint(seeds)
+    assert read_rows(loader, 2) == list(range(300, 320)) and early.isdisjoint(seeds)
 
 
-def test_a_copy_goes_on(corpus, expected):
-    loader = packed(corpus, tokenize, 1)
+def test_pickled_loader_continues_from_same_position(corpus, expected):
+    loader = make_packed_loader(corpus, tokenize, 1)
     assert take(loader, 7) + take(pickle.loads(pickle.dumps(loader)), 7) == expected[:14]
 
 
-def test_workers_that_are_not_persistent(corpus, expected):
-    loader = packed(corpus, tokenize, 2, persistent_workers=False)
+def test_non_persistent_workers_restart_each_iteration(corpus, expected):
+    loader = make_packed_loader(corpus, tokenize, 2, persistent_workers=False)
     batches, first = take(loader, 5), transform_pids(loader)
     assert batches + take(loader, 5) == expected[:10]
     assert set(first).isdisjoint(transform_pids(loader)) and not any(os.path.exists(f"/proc/{pid}") for pid in first)
 
 
-def test_a_transform_that_cannot_reach_workers(corpus, expected, monkeypatch):
+def test_unpicklable_transform_raises_or_runs_without_workers(corpus, expected, monkeypatch):
     with pytest.raises(TypeError, match="requires picklable code"):
-        take(packed(corpus, lambda row: tokenize(row), 1, multiprocessing_context="spawn"), 1)
+        take(make_packed_loader(corpus, lambda row: tokenize(row), 1, multiprocessing_context="spawn"), 1)
     monkeypatch.setattr(multiprocessing, "get_start_method", lambda allow_none: "spawn")
     with pytest.warns(UserWarning, match="could not start workers"):
-        assert take(packed(corpus, lambda row: tokenize(row), None), 3) == expected[:3]
+        assert take(make_packed_loader(corpus, lambda row: tokenize(row), None), 3) == expected[:3]
 
 
 @pytest.mark.parametrize("workers", [0, 2])
-def test_nothing_outlives_the_loader(corpus, workers):
+def test_garbage_collected_loader_leaks_no_resources(corpus, workers):
     class Module:
         def tokenize(self, row):
             return tokenize(row)
@@ -610,7 +617,7 @@ def test_nothing_outlives_the_loader(corpus, workers):
     kept = Stream(corpus)  # noqa: F841  # the process that opens Streams is shared
     before = left()
     module = Module()
-    module.loader = packed(corpus, module.tokenize, workers)
+    module.loader = make_packed_loader(corpus, module.tokenize, workers)
     take(module.loader, 2)
     del module
     gc.collect()
@@ -618,7 +625,7 @@ def test_nothing_outlives_the_loader(corpus, workers):
 
 
 @pytest.mark.parametrize("end", ["os.kill(os.getpid(), 9)", "pass"])
-def test_workers_end_with_the_program(corpus, end):
+def test_workers_exit_with_main_process(corpus, end):
     program = f"""
 import os, shardfeed
 stream = shardfeed.Stream({corpus!r}, lambda row: {{"input_ids": [1]}}).pack(8)

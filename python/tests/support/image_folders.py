@@ -21,7 +21,7 @@ ROWS_IN_MEMORY = 12
 NORMALIZE = (0.485, 0.456, 0.406), (0.229, 0.224, 0.225)
 
 
-def picture(number, size):
+def make_random_image(number, size):
     """Return a smooth random RGB image, using `number` as the seed."""
     colors = numpy.random.default_rng(number).integers(0, 256, (9, 9, 3), "uint8")
     return Image.fromarray(colors).resize(size, Image.Resampling.BICUBIC)
@@ -31,7 +31,7 @@ def write_folder(root, size=lambda number: (70 + 3 * number, 90 - number), suffi
     """Write ROWS images into three class directories under `root`, and return `root`."""
     for number in range(ROWS):
         (root / str(number % 3)).mkdir(exist_ok=True, parents=True)
-        picture(number, size(number)).save(root / str(number % 3) / f"{number:02}.{suffix}")
+        make_random_image(number, size(number)).save(root / str(number % 3) / f"{number:02}.{suffix}")
     return root
 
 
@@ -44,28 +44,28 @@ def no_warnings():
         yield
 
 
-def training(*rest, size=40):
+def training_transform(*rest, size=40):
     """Return the standard ImageNet training transform, followed by the transforms in `rest`."""
     return v1.Compose(
         [v1.RandomResizedCrop(size), v1.RandomHorizontalFlip(), v1.ToTensor(), v1.Normalize(*NORMALIZE), *rest]
     )
 
 
-def exact(value):
+def to_bitwise_comparable(value):
     """Convert a batch so that == compares its types, strides and raw bytes."""
     if isinstance(value, torch.Tensor):
         return type(value), value.dtype, value.shape, value.stride(), value.numpy().tobytes()
     if isinstance(value, Image.Image):
         return value.mode, value.size, value.tobytes()
-    return (type(value), [exact(item) for item in value]) if isinstance(value, (list, tuple)) else value
+    return (type(value), [to_bitwise_comparable(item) for item in value]) if isinstance(value, (list, tuple)) else value
 
 
-def make(dataset, batch_size=4, **options):
+def make_shuffled_loader(dataset, batch_size=4, **options):
     """Return a shuffling DataLoader with a fixed seed."""
     return DataLoader(dataset, batch_size, shuffle=True, generator=torch.Generator().manual_seed(5), **options)
 
 
-def in_python(function):
+def call_without_native(function):
     """Call `function` with native (Go) image processing disabled."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("SHARDFEED_NATIVE", "0")
@@ -74,14 +74,14 @@ def in_python(function):
 
 def same_as_python(dataset, passes=1, **options):
     """Assert that native (Go) and Python image loading yield identical batches, and return the native stats."""
-    loader, oracle = make(dataset, **options), make(dataset, **options)
+    loader, oracle = make_shuffled_loader(dataset, **options), make_shuffled_loader(dataset, **options)
     for _ in range(passes):
-        assert exact(list(loader)) == in_python(lambda: exact(list(oracle)))
+        assert to_bitwise_comparable(list(loader)) == call_without_native(lambda: to_bitwise_comparable(list(oracle)))
     assert oracle.stats()["native"]["samples"] == 0
     return loader.stats()["native"]
 
 
-def engines(parent=None):
+def engine_pids(parent=None):
     """Return the PIDs of the Go image processes and zombies that are children of `parent` (default: this process)."""
     found = []
     for stat in Path("/proc").glob("[0-9]*/stat"):
@@ -96,7 +96,7 @@ def engines(parent=None):
     return found
 
 
-def build(name, transform, target_transform=None, members=None):
+def make_in_memory_dataset(name, transform, target_transform=None, members=None):
     """Create the torchvision dataset class `name` with random in-memory data, without reading any files.
 
     The arrays have the same layout as in the real dataset. If `members` is set, the result is an instance of a

@@ -68,7 +68,7 @@ class Launcher:
         for name in libraries:
             if importlib.util.find_spec(name) is None:
                 pytest.importorskip(name)
-        start = partial(self._start, options) if fresh else self._fork
+        start = partial(self._start_interpreter, options) if fresh else self._fork_from_server
         variables = dict(environment(variables), SHARDFEED_TEST_PROGRAM=str(PROGRAMS / program))
         pid, wait = start(str(RUNNER), folder, variables)
         try:
@@ -106,7 +106,7 @@ class Launcher:
         if not passed or len(passed) < int(passed[0].read_text()):
             pytest.fail(f"{program} did not finish {name} on every rank. Failed: {list(failures)}", pytrace=False)
 
-    def _start(self, options, program, folder, variables):
+    def _start_interpreter(self, options, program, folder, variables):
         command = [sys.executable, *options, program]
         with (folder / "log").open("w") as log:
             process = subprocess.Popen(
@@ -114,16 +114,16 @@ class Launcher:
             )
         return process.pid, lambda: process.wait(TIMEOUT)
 
-    def _fork(self, program, folder, variables):
+    def _fork_from_server(self, program, folder, variables):
         if self._server is None:
             command = [sys.executable, PROGRAMS / "server.py"]
             self._server = subprocess.Popen(
                 command, env=environment(), stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0
             )
         self._server.stdin.write(json.dumps([program, str(folder), variables]).encode() + b"\n")
-        return self._answer(), self._answer
+        return self._read_server_reply(), self._read_server_reply
 
-    def _answer(self):
+    def _read_server_reply(self):
         assert select.select([self._server.stdout], [], [], TIMEOUT)[0], f"no answer within {TIMEOUT} s"
         return int(self._server.stdout.readline())
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 
-def resources():
+def open_resources():
     """Return this process's children, file descriptors, shared memory mappings and threads."""
     found = {f"thread {thread.ident}" for thread in threading.enumerate()}
     for task in Path("/proc/self/task").iterdir():
@@ -27,7 +27,7 @@ def left():
     Garbage collection is disabled during the test, so that it cannot hide a leak.
     """
     gc.collect()
-    before = resources()
+    before = open_resources()
     gc.disable()
-    yield lambda: resources() - before
+    yield lambda: open_resources() - before
     gc.enable()

@@ -15,14 +15,14 @@ import sys
 _BUFFER = 4096  # Linux doubles the requested size
 
 
-def _is_of_package(depth):
+def _caller_is_shardfeed(depth):
     return sys._getframe(depth + 1).f_globals.get("__name__", "").startswith("shardfeed")
 
 
-def _refuse_linux(event, arguments):
+def _reject_linux_only_calls(event, arguments):
     """An audit hook that rejects Linux-only calls. It raises SystemExit, which shardfeed does not catch."""
     if event in ("open", "os.listdir", "os.scandir", "glob.glob") and str(arguments[0]).startswith("/proc"):
-        if any(_is_of_package(depth) for depth in (1, 2) if sys._getframe(depth).f_back):
+        if any(_caller_is_shardfeed(depth) for depth in (1, 2) if sys._getframe(depth).f_back):
             raise SystemExit(f"macOS has no {arguments[0]}")
     elif event == "ctypes.dlsym" and arguments[1] == "memfd_create":
         raise SystemExit("macOS has no memfd_create")
@@ -30,12 +30,12 @@ def _refuse_linux(event, arguments):
         raise SystemExit(f"macOS has no fcntl {arguments[1]}")
 
 
-def _hide(module, name):
+def _hide_from_shardfeed(module, name):
     """Make the function `module.name` raise AttributeError when shardfeed calls it."""
     function = getattr(module, name)
 
     def hidden(*arguments):
-        if _is_of_package(1):
+        if _caller_is_shardfeed(1):
             raise AttributeError(f"macOS has no {name}")
         return function(*arguments)
 
@@ -71,7 +71,7 @@ def send(self, data, flags=0):
 
 
 def sendmsg(self, buffers, control=(), *rest):
-    if control and _is_of_package(1) and next(_is_full):
+    if control and _caller_is_shardfeed(1) and next(_is_full):
         raise OSError(errno.EMSGSIZE, "Message too long")
     return _sendmsg(self, buffers, control, *rest)
 
@@ -80,7 +80,7 @@ socket.socketpair = socketpair
 socket.socket.setsockopt, socket.socket.send, socket.socket.sendmsg = setsockopt, send, sendmsg
 for _name in "sched_getaffinity", "memfd_create", "pidfd_open":
     if hasattr(os, _name):
-        _hide(os, _name)
+        _hide_from_shardfeed(os, _name)
 for _module, _name in (fcntl, "F_SETSIG"), (mmap, "MADV_REMOVE"), (mmap, "MADV_HUGEPAGE"), (socket, "MSG_CMSG_CLOEXEC"):
     vars(_module).pop(_name, None)
-sys.addaudithook(_refuse_linux)
+sys.addaudithook(_reject_linux_only_calls)

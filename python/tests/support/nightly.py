@@ -28,24 +28,24 @@ def variants_for_every_change(variants, rule):
     if kind == "first" and argument.isdecimal() and int(argument) > 0:
         return variants[: int(argument)]
     if kind == "each-value":
-        return covering_each_value(variants)
+        return select_covering_variants(variants)
     if kind == "covered-by" and argument:
         return []
     raise pytest.UsageError(f"nightly.txt has the rule {rule!r}. Use 'first N', 'each-value' or 'covered-by TEST'.")
 
 
-def covering_each_value(variants):
+def select_covering_variants(variants):
     """Return a small subset of `variants` that covers every value of every parameter."""
 
-    def values_of(variant):
+    def parameter_values(variant):
         # Compare by id: all variants share the objects in a parametrize list, and those may be unhashable.
         return {(name, id(value)) for name, value in variant.callspec.params.items()}
 
-    missing = set().union(*map(values_of, variants))
+    missing = set().union(*map(parameter_values, variants))
     chosen = []
     while missing:
-        chosen.append(max(variants, key=lambda variant: len(values_of(variant) & missing)))
-        missing -= values_of(chosen[-1])
+        chosen.append(max(variants, key=lambda variant: len(parameter_values(variant) & missing)))
+        missing -= parameter_values(chosen[-1])
     return chosen
 
 

@@ -8,7 +8,7 @@ import torch
 from torch.utils.data import IterableDataset, get_worker_info
 
 
-def draws():
+def draw_from_global_rngs():
     """Return one random number each from Python, NumPy and PyTorch, to simulate data augmentation."""
     return [random.random(), numpy.random.standard_normal(), torch.rand(()).item()]
 
@@ -31,7 +31,7 @@ def set_generators(states):
     torch.set_rng_state(states[2])
 
 
-def lists(batches, most=None):
+def batches_to_lists(batches, most=None):
     """Convert the first `most` batches (by default, all of them) to lists."""
     return [batch.tolist() for batch in itertools.islice(batches, most)]
 
@@ -57,7 +57,7 @@ class Noisy:
 
     def __getitem__(self, row):
         self.read.append(row)
-        return numpy.array([row, *draws()])
+        return numpy.array([row, *draw_from_global_rngs()])
 
 
 class Repeating:
@@ -80,4 +80,4 @@ class Stream(IterableDataset):
     def __iter__(self):
         worker = get_worker_info().id if get_worker_info() else 0
         for row in torch.randperm(self.length + 5 * worker).tolist():
-            yield numpy.array([self.first + 100 * worker + row, *draws()])
+            yield numpy.array([self.first + 100 * worker + row, *draw_from_global_rngs()])

@@ -44,16 +44,16 @@ def examples_of(page):
     return [Example(*match.groups()) for match in EXAMPLE.finditer((ROOT / page).read_text(encoding="utf-8"))]
 
 
-def is_shown(printed, shown, numbers_vary):
+def matches_documented_output(printed, shown, numbers_vary):
     """Report whether an example's printed output matches the output shown in the manual."""
 
-    def lines(text):
+    def normalize_lines(text):
         if numbers_vary:  # units and column widths vary along with the numbers
             text = re.sub(r" +", " ", re.sub(r"\d[\d.,]*(e-\d+)?( ?([nµm]?s|[kKMGT]?i?B)\b)?", "0", text))
         return [line.rstrip() + "\n" for line in text.rstrip().splitlines()]
 
-    pattern = "".join(r"(?:.*\n)*" if line.strip() == "..." else re.escape(line) for line in lines(shown))
-    return re.fullmatch(pattern, "".join(lines(printed))) is not None
+    pattern = "".join(r"(?:.*\n)*" if line.strip() == "..." else re.escape(line) for line in normalize_lines(shown))
+    return re.fullmatch(pattern, "".join(normalize_lines(printed))) is not None
 
 
 def run_examples(examples, names):
@@ -74,7 +74,7 @@ def run_examples(examples, names):
             with contextlib.redirect_stdout(io.StringIO()) as output:
                 exec(code, names)
             printed = output.getvalue()
-        assert shown is None or is_shown(printed, shown, numbers_vary), f"{code}\nprints:\n{printed}"
+        assert shown is None or matches_documented_output(printed, shown, numbers_vary), f"{code}\nprints:\n{printed}"
 
 
 def run_page(page, names):

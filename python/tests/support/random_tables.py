@@ -41,24 +41,24 @@ class Kind:
     member: str = ""  # the extension in a tar file
 
 
-def integer(name):
+def integer_generator(name):
     limits = np.iinfo(name)
     return lambda r: r.choice([limits.min, limits.max, r.randrange(4), r.randint(limits.min, limits.max)])
 
 
-def real(name):
+def float_generator(name):
     return lambda r: float(np.dtype(name).type(r.uniform(-1000, 1000)))
 
 
-def text(r):
+def random_text(r):
     return "t" + "".join(r.choices('ab ,"\\\né語🙂', k=r.randrange(9))) + "."
 
 
-def several(draw, least=0, most=4):
-    return lambda r: [draw(r) for _ in range(r.randint(least, most))]
+def list_generator(draw, min_length=0, max_length=4):
+    return lambda r: [draw(r) for _ in range(r.randint(min_length, max_length))]
 
 
-def record(**fields):
+def dict_generator(**fields):
     return lambda r: {name: draw(r) for name, draw in fields.items()}
 
 
@@ -67,19 +67,19 @@ def or_none(draw):
     return lambda r: None if r.random() < 0.3 else draw(r)
 
 
-def boolean(r):
+def random_bool(r):
     return r.random() < 0.5
 
 
-def moment(r):
+def random_datetime(r):
     return datetime(1950, 1, 1) + timedelta(microseconds=r.randrange(4 * 10**15))
 
 
-def decimal(digits, scale):
+def decimal_generator(digits, scale):
     return lambda r: Decimal(f"{r.randint(1 - 10**digits, 10**digits - 1)}e-{scale}")
 
 
-def photo(encoding, modes):
+def image_generator(encoding, modes):
     def draw(r):
         mode, size, out = r.choice(modes), (r.randint(8, 20), r.randint(8, 20)), io.BytesIO()
         Image.frombytes(mode, size, r.randbytes(size[0] * size[1] * len(mode))).save(
@@ -90,7 +90,7 @@ def photo(encoding, modes):
     return draw
 
 
-def sound(r):
+def random_wav(r):
     out = io.BytesIO()
     with wave.open(out, "wb") as file:
         file.setparams((1, 2, 8000, 0, "NONE", ""))
@@ -102,33 +102,39 @@ TEXTUAL = ("jsonl", "csv")
 MESSAGE = pa.struct({"role": pa.string(), "content": pa.string()})
 KINDS = {
     **{
-        name: Kind(integer(name), pa.type_for_alias(name))
+        name: Kind(integer_generator(name), pa.type_for_alias(name))
         for name in ("int8", "int16", "int32", "uint8", "uint16", "uint32", "uint64")
     },
-    **{name: Kind(real(name), pa.type_for_alias(name)) for name in ("float16", "float32")},
-    "int64": Kind(integer("int64"), pa.int64(), formats=TEXTUAL),
-    "float64": Kind(real("float64"), pa.float64(), formats=TEXTUAL),
-    "bool": Kind(boolean, pa.bool_(), formats=TEXTUAL),
-    "text": Kind(text, pa.string(), formats=TEXTUAL, member="txt"),
+    **{name: Kind(float_generator(name), pa.type_for_alias(name)) for name in ("float16", "float32")},
+    "int64": Kind(integer_generator("int64"), pa.int64(), formats=TEXTUAL),
+    "float64": Kind(float_generator("float64"), pa.float64(), formats=TEXTUAL),
+    "bool": Kind(random_bool, pa.bool_(), formats=TEXTUAL),
+    "text": Kind(random_text, pa.string(), formats=TEXTUAL, member="txt"),
     "bytes": Kind(lambda r: r.randbytes(r.randrange(9)), pa.binary()),
-    "timestamp": Kind(moment, pa.timestamp("us")),
-    "utc": Kind(lambda r: moment(r).replace(microsecond=0, tzinfo=timezone.utc), pa.timestamp("ms", "UTC")),
+    "timestamp": Kind(random_datetime, pa.timestamp("us")),
+    "utc": Kind(lambda r: random_datetime(r).replace(microsecond=0, tzinfo=timezone.utc), pa.timestamp("ms", "UTC")),
     "date": Kind(lambda r: date(1950, 1, 1) + timedelta(r.randrange(40000)), pa.date32()),
     "time": Kind(
         lambda r: time(r.randrange(24), r.randrange(60), r.randrange(60), r.randrange(10**6)), pa.time64("us")
     ),
     "duration": Kind(lambda r: timedelta(microseconds=r.randint(-(10**13), 10**13)), pa.duration("us")),
-    "price": Kind(decimal(7, 2), pa.decimal128(7, 2)),
-    "long_decimal": Kind(decimal(30, 9), pa.decimal128(30, 9)),
-    "tokens": Kind(several(integer("int32")), pa.list_(pa.int32()), formats=("jsonl",)),
-    "scores": Kind(several(real("float32")), pa.list_(pa.float32()), formats=("jsonl",)),
-    "embedding": Kind(several(real("float32"), 3, 3), pa.list_(pa.float32(), 3)),
-    "flags": Kind(several(boolean), pa.list_(pa.bool_()), formats=("jsonl",)),
-    "gaps": Kind(several(or_none(integer("int16"))), pa.list_(pa.int16()), formats=("jsonl",)),
-    "tags": Kind(several(text), pa.list_(pa.string()), formats=("jsonl",)),
-    "spans": Kind(several(several(integer("int16"))), pa.list_(pa.list_(pa.int16())), formats=("jsonl",)),
+    "price": Kind(decimal_generator(7, 2), pa.decimal128(7, 2)),
+    "long_decimal": Kind(decimal_generator(30, 9), pa.decimal128(30, 9)),
+    "tokens": Kind(list_generator(integer_generator("int32")), pa.list_(pa.int32()), formats=("jsonl",)),
+    "scores": Kind(list_generator(float_generator("float32")), pa.list_(pa.float32()), formats=("jsonl",)),
+    "embedding": Kind(list_generator(float_generator("float32"), 3, 3), pa.list_(pa.float32(), 3)),
+    "flags": Kind(list_generator(random_bool), pa.list_(pa.bool_()), formats=("jsonl",)),
+    "gaps": Kind(list_generator(or_none(integer_generator("int16"))), pa.list_(pa.int16()), formats=("jsonl",)),
+    "tags": Kind(list_generator(random_text), pa.list_(pa.string()), formats=("jsonl",)),
+    "spans": Kind(
+        list_generator(list_generator(integer_generator("int16"))), pa.list_(pa.list_(pa.int16())), formats=("jsonl",)
+    ),
     "meta": Kind(
-        record(url=text, score=or_none(real("float64")), inner=record(ok=boolean, tags=several(text))),
+        dict_generator(
+            url=random_text,
+            score=or_none(float_generator("float64")),
+            inner=dict_generator(ok=random_bool, tags=list_generator(random_text)),
+        ),
         pa.struct(
             {
                 "url": pa.string(),
@@ -139,15 +145,21 @@ KINDS = {
         formats=("jsonl",),
         member="json",
     ),
-    "messages": Kind(several(record(role=text, content=or_none(text))), pa.list_(MESSAGE), formats=("jsonl",)),
+    "messages": Kind(
+        list_generator(dict_generator(role=random_text, content=or_none(random_text))),
+        pa.list_(MESSAGE),
+        formats=("jsonl",),
+    ),
     "events": Kind(
-        several(record(at=moment, cost=decimal(7, 2), raw=lambda r: r.randbytes(3))),
+        list_generator(dict_generator(at=random_datetime, cost=decimal_generator(7, 2), raw=lambda r: r.randbytes(3))),
         pa.list_(pa.struct({"at": pa.timestamp("us"), "cost": pa.decimal128(7, 2), "raw": pa.binary()})),
     ),
-    "audio": Kind(record(bytes=sound, path=or_none(text)), FILE, {"_type": "Audio", "decode": False}),
-    "wav": Kind(sound, pa.binary(), member="wav"),
-    "jpeg": Kind(photo("JPEG", ["RGB", "L"]), FILE, {"_type": "Image"}, member="jpg"),
-    "png": Kind(photo("PNG", ["RGB", "RGBA", "L"]), FILE, {"_type": "Image"}, member="png"),
+    "audio": Kind(
+        dict_generator(bytes=random_wav, path=or_none(random_text)), FILE, {"_type": "Audio", "decode": False}
+    ),
+    "wav": Kind(random_wav, pa.binary(), member="wav"),
+    "jpeg": Kind(image_generator("JPEG", ["RGB", "L"]), FILE, {"_type": "Image"}, member="jpg"),
+    "png": Kind(image_generator("PNG", ["RGB", "RGBA", "L"]), FILE, {"_type": "Image"}, member="png"),
     "label": Kind(
         lambda r: r.randrange(len(CLASSES)), pa.int64(), {"_type": "ClassLabel", "names": CLASSES}, member="cls"
     ),
@@ -156,7 +168,7 @@ TYPED = ("parquet", "arrow", "datasets")  # the formats that store Arrow types a
 FORMATS = (*TYPED, "jsonl", "csv", "tar", "generator")
 
 
-def kinds_in(format):
+def supported_kinds(format):
     """Return the column types that `format` supports, keyed by column name."""
     if format == "tar":
         return {kind.member: kind for kind in KINDS.values() if kind.member}

@@ -19,7 +19,7 @@ import pytest
 KEY, SECRET = "test-key", "test-secret-0123456789"
 
 
-def program(name):
+def find_emulator(name):
     """Return the path of an emulator that .ci/run installs. If it is missing, skip the test (or fail, in CI)."""
     path = shutil.which(name)
     if path is None:
@@ -28,7 +28,7 @@ def program(name):
 
 
 @contextmanager
-def serving(command, **environment):
+def run_server(command, **environment):
     """Run the server `command(port)` for the duration of the with block, and yield its loopback address."""
     with socket.socket() as reserved:  # bound but not listening, so that no other program picks the port
         reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -38,7 +38,7 @@ def serving(command, **environment):
             command(address[1]), env={"PATH": os.environ["PATH"], **environment}, stdout=subprocess.DEVNULL
         ) as server:
             try:
-                while not _listens(address):
+                while not _is_listening(address):
                     assert server.poll() is None, f"{server.args} exited before it started listening"
                     time.sleep(0.02)
                 yield "{}:{}".format(*address)
@@ -46,7 +46,7 @@ def serving(command, **environment):
                 server.kill()
 
 
-def _listens(address):
+def _is_listening(address):
     with socket.socket() as client:
         return client.connect_ex(address) == 0
 
@@ -104,8 +104,8 @@ class S3Bucket:
 @contextmanager
 def versitygw(root, *flags):
     """Run the versitygw S3 emulator with the directories in `root` as buckets, and yield its address."""
-    path = program("versitygw")
-    with serving(
+    path = find_emulator("versitygw")
+    with run_server(
         lambda port: [path, "--quiet", *flags, "--port", f"127.0.0.1:{port}", "posix", root],
         ROOT_ACCESS_KEY=KEY,
         ROOT_SECRET_KEY=SECRET,
@@ -133,7 +133,7 @@ def s3(monkeypatch, tmp_path_factory):
 def gs(monkeypatch):
     """Yield the URL of an empty bucket on the Google Cloud Storage emulator, fake-gcs-server."""
     command = [
-        program("fake-gcs-server"),
+        find_emulator("fake-gcs-server"),
         "-scheme",
         "http",
         "-host",
@@ -144,7 +144,7 @@ def gs(monkeypatch):
         "error",
         "-port",
     ]
-    with serving(lambda port: [*command, str(port)]) as address:
+    with run_server(lambda port: [*command, str(port)]) as address:
         request(address, "POST", "/storage/v1/b", json.dumps({"name": "bucket"}), {"Content-Type": "application/json"})
         monkeypatch.setenv("STORAGE_EMULATOR_HOST", f"http://{address}")
         yield "gs://bucket"
@@ -154,7 +154,7 @@ def gs(monkeypatch):
 def az(monkeypatch):
     """Yield the URL of an empty container on the Azure Storage emulator, Azurite."""
     command = [
-        program("azurite-blob"),
+        find_emulator("azurite-blob"),
         "--blobHost",
         "127.0.0.1",
         "--disableTelemetry",
@@ -163,7 +163,7 @@ def az(monkeypatch):
         "--blobPort",
     ]
     key = base64.b64encode(SECRET.encode()).decode()
-    with serving(lambda port: [*command, str(port)], AZURITE_ACCOUNTS=f"tests:{key}") as address:
+    with run_server(lambda port: [*command, str(port)], AZURITE_ACCOUNTS=f"tests:{key}") as address:
         token = {
             "sp": "c",
             "ss": "b",

@@ -46,7 +46,7 @@ def load(data, batch_size=6, **options):
     return Loader(data, batch_size, **{"as_": "numpy", "num_workers": 0, **options})
 
 
-def on_ranks(data, world, global_batch=6, **options):
+def make_rank_loaders(data, world, global_batch=6, **options):
     """Return one Loader per rank for the world size `world`."""
     return [load(data, global_batch // world, rank=rank, world_size=world, **options) for rank in range(world)]
 
@@ -56,7 +56,7 @@ def take(loader, steps, column="id"):
     return [batch[column].tolist() for batch in islice(chain.from_iterable(repeat(loader)), steps)]
 
 
-def together(loaders, steps, column="id"):
+def take_global_batches(loaders, steps, column="id"):
     """Return `column` from the next `steps` global batches, each concatenated across the per-rank loaders."""
     return [flat(parts) for parts in zip(*(take(loader, steps, column) for loader in loaders), strict=True)]
 

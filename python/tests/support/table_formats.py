@@ -35,13 +35,13 @@ def array(rows, column):
     return numpy.array([row[column] for row in rows], SCHEMA.field(column).type.to_pandas_dtype())
 
 
-def npy(values):
+def encode_npy(values):
     out = io.BytesIO()
     numpy.save(out, values)
     return out.getvalue()
 
 
-def arrow(rows, new=pyarrow.ipc.new_file, compression=None):
+def encode_arrow(rows, new=pyarrow.ipc.new_file, compression=None):
     out = io.BytesIO()
     with new(out, SCHEMA, options=pyarrow.ipc.IpcWriteOptions(compression=compression)) as writer:
         writer.write_table(pyarrow.Table.from_pylist(rows, SCHEMA), max_chunksize=17)
@@ -55,7 +55,7 @@ def parquet(rows, **options):
     return out.getvalue()
 
 
-def delimited(rows, **dialect):
+def encode_csv(rows, **dialect):
     out = io.StringIO()
     writer = csv.DictWriter(out, SCALARS, extrasaction="ignore", **dialect)
     writer.writeheader()
@@ -63,15 +63,15 @@ def delimited(rows, **dialect):
     return out.getvalue().encode()
 
 
-def json_lines(rows):
+def encode_json_lines(rows):
     return "".join(json.dumps(row, ensure_ascii=False) + "\n" for row in rows).encode()
 
 
-def json_list(rows):
+def encode_json_array(rows):
     return json.dumps(rows, indent=1).encode()
 
 
-def npz(rows, save=numpy.savez):
+def encode_npz(rows, save=numpy.savez):
     out = io.BytesIO()
     save(out, **{column: array(rows, column) for column in ARRAYS})
     return out.getvalue()
@@ -87,7 +87,7 @@ MEMBERS = {
 }
 
 
-def tar(rows):
+def encode_tar(rows):
     out = io.BytesIO()
     with tarfile.open(fileobj=out, mode="w", format=tarfile.USTAR_FORMAT) as archive:
         for row in rows:
@@ -95,8 +95,8 @@ def tar(rows):
                 "json": json.dumps({"id": row["id"], "score": row["score"]}).encode(),
                 "cls": str(row["small"]).encode(),
                 "txt": row["text"].encode(),
-                "point.npy": npy(numpy.array(row["point"], "float32")),
-                "tokens.npy": npy(numpy.array(row["tokens"], "int32")),
+                "point.npy": encode_npy(numpy.array(row["point"], "float32")),
+                "tokens.npy": encode_npy(numpy.array(row["tokens"], "int32")),
             }
             for extension, content in members.items():
                 member = tarfile.TarInfo(f"{row['id']}.{extension}")
@@ -105,14 +105,14 @@ def tar(rows):
     return out.getvalue()
 
 
-def varint(n):
+def encode_varint(n):
     n %= 2**64
-    return bytes([n]) if n < 128 else bytes([n % 128 + 128]) + varint(n // 128)
+    return bytes([n]) if n < 128 else bytes([n % 128 + 128]) + encode_varint(n // 128)
 
 
-def message(number, content):
+def proto_field(number, content):
     """Encode a length-delimited protobuf field with the given field number."""
-    return varint(8 * number + 2) + varint(len(content)) + content
+    return encode_varint(8 * number + 2) + encode_varint(len(content)) + content
 
 
 def crc32c_of_byte(crc):
@@ -124,7 +124,7 @@ def crc32c_of_byte(crc):
 CRC32C = [crc32c_of_byte(byte) for byte in range(256)]
 
 
-def with_masked_crc(content):
+def append_masked_crc(content):
     crc = 0xFFFFFFFF
     for byte in content:
         crc = CRC32C[(crc ^ byte) & 255] ^ crc >> 8
@@ -132,23 +132,27 @@ def with_masked_crc(content):
     return content + struct.pack("<I", ((crc >> 15 | crc << 17) + 0xA282EAD8) % 2**32)
 
 
-def tfrecord(rows):
-    def integers(values):
-        return message(3, message(1, b"".join(map(varint, values))))
+def encode_tfrecord(rows):
+    def encode_int64_list(values):
+        return proto_field(3, proto_field(1, b"".join(map(encode_varint, values))))
 
     out = b""
     for row in rows:
         features = {
-            "id": integers([row["id"]]),
-            "small": integers([row["small"]]),
-            "text": message(1, message(1, row["text"].encode())),
-            "point": message(2, message(1, struct.pack("<3f", *row["point"]))),
-            "tokens": integers(row["tokens"]),
+            "id": encode_int64_list([row["id"]]),
+            "small": encode_int64_list([row["small"]]),
+            "text": proto_field(1, proto_field(1, row["text"].encode())),
+            "point": proto_field(2, proto_field(1, struct.pack("<3f", *row["point"]))),
+            "tokens": encode_int64_list(row["tokens"]),
         }
-        example = message(
-            1, b"".join(message(1, message(1, name.encode()) + message(2, value)) for name, value in features.items())
+        example = proto_field(
+            1,
+            b"".join(
+                proto_field(1, proto_field(1, name.encode()) + proto_field(2, value))
+                for name, value in features.items()
+            ),
         )
-        out += with_masked_crc(struct.pack("<Q", len(example))) + with_masked_crc(example)
+        out += append_masked_crc(struct.pack("<Q", len(example))) + append_masked_crc(example)
     return out
 
 
@@ -183,11 +187,11 @@ def write_mds(folder, files):
 def write_npy(folder, files):
     for number, rows in enumerate(files):
         for column in ARRAYS:
-            (folder / f"{column}_{number:02}.npy").write_bytes(npy(array(rows, column)))
+            (folder / f"{column}_{number:02}.npy").write_bytes(encode_npy(array(rows, column)))
     return f"{{{','.join(ARRAYS)}}}_{{00..{len(files) - 1:02}}}.npy"
 
 
-def each_file(extension, encode):
+def make_file_writer(extension, encode):
     """Return a function that writes each list of rows to a separate file, using `encode`."""
 
     def write(folder, files):
@@ -216,24 +220,24 @@ class Format:
 ALL_LISTS = ("point", "tokens")
 TFRECORD_COLUMNS = ("id", "small", "text", "point", "tokens")
 FORMATS = {
-    "arrow": Format(each_file("arrow", arrow)),
-    "arrow stream": Format(each_file("arrow", partial(arrow, new=pyarrow.ipc.new_stream))),
-    "feather with lz4": Format(each_file("feather", partial(arrow, compression="lz4"))),
-    "parquet": Format(each_file("parquet", parquet)),
+    "arrow": Format(make_file_writer("arrow", encode_arrow)),
+    "arrow stream": Format(make_file_writer("arrow", partial(encode_arrow, new=pyarrow.ipc.new_stream))),
+    "feather with lz4": Format(make_file_writer("feather", partial(encode_arrow, compression="lz4"))),
+    "parquet": Format(make_file_writer("parquet", parquet)),
     "parquet in row groups": Format(
-        each_file("parquet", partial(parquet, row_group_size=23, compression="zstd", data_page_version="2.0"))
+        make_file_writer("parquet", partial(parquet, row_group_size=23, compression="zstd", data_page_version="2.0"))
     ),
-    "csv": Format(each_file("csv", delimited), SCALARS),
-    "tsv.gz": Format(each_file("tsv.gz", partial(delimited, delimiter="\t")), SCALARS),
-    "jsonl": Format(each_file("jsonl", json_lines), ragged=ALL_LISTS),
-    "jsonl.zst": Format(each_file("jsonl.zst", json_lines), ragged=ALL_LISTS),
-    "json": Format(each_file("json", json_list), ragged=ALL_LISTS),
-    "tar": Format(each_file("tar", tar), names=MEMBERS),
-    "tar.gz": Format(each_file("tar.gz", tar), names=MEMBERS),
+    "csv": Format(make_file_writer("csv", encode_csv), SCALARS),
+    "tsv.gz": Format(make_file_writer("tsv.gz", partial(encode_csv, delimiter="\t")), SCALARS),
+    "jsonl": Format(make_file_writer("jsonl", encode_json_lines), ragged=ALL_LISTS),
+    "jsonl.zst": Format(make_file_writer("jsonl.zst", encode_json_lines), ragged=ALL_LISTS),
+    "json": Format(make_file_writer("json", encode_json_array), ragged=ALL_LISTS),
+    "tar": Format(make_file_writer("tar", encode_tar), names=MEMBERS),
+    "tar.gz": Format(make_file_writer("tar.gz", encode_tar), names=MEMBERS),
     "npy": Format(write_npy, ARRAYS),
-    "npz": Format(each_file("npz", npz), ARRAYS),
-    "compressed npz": Format(each_file("npz", partial(npz, save=numpy.savez_compressed)), ARRAYS),
-    "tfrecord": Format(each_file("tfrecord", tfrecord), TFRECORD_COLUMNS, ragged=ALL_LISTS),
-    "tfrecord.gz": Format(each_file("tfrecord.gz", tfrecord), TFRECORD_COLUMNS, ragged=ALL_LISTS),
+    "npz": Format(make_file_writer("npz", encode_npz), ARRAYS),
+    "compressed npz": Format(make_file_writer("npz", partial(encode_npz, save=numpy.savez_compressed)), ARRAYS),
+    "tfrecord": Format(make_file_writer("tfrecord", encode_tfrecord), TFRECORD_COLUMNS, ragged=ALL_LISTS),
+    "tfrecord.gz": Format(make_file_writer("tfrecord.gz", encode_tfrecord), TFRECORD_COLUMNS, ragged=ALL_LISTS),
     "mds": Format(write_mds),
 }

@@ -10,18 +10,18 @@ from PIL import Image
 import shardfeed
 
 
-def written(path, data, **options):
+def write_and_open(path, data, **options):
     shardfeed.write(path, data, num_workers=0, **options)
     return shardfeed.Dataset(path)
 
 
-def png(image):
+def encode_png(image):
     file = io.BytesIO()
     image.save(file, "PNG")
     return file
 
 
-def test_a_new_palette_is_stored(tmp_path):
+def test_modified_image_palette_is_stored(tmp_path):
     image = Image.new("P", (2, 2))
     image.putpalette([255, 0, 0])
 
@@ -29,19 +29,19 @@ def test_a_new_palette_is_stored(tmp_path):
         row["image"].putpalette([0, 0, 255])
         return row
 
-    data = written(tmp_path / "out", written(tmp_path / "source", [{"image": image}]), transform=recolor)
+    data = write_and_open(tmp_path / "out", write_and_open(tmp_path / "source", [{"image": image}]), transform=recolor)
     assert data[0]["image"].convert("RGB").getpixel((0, 0)) == (0, 0, 255)
 
 
-def test_an_opened_image_that_was_painted_is_stored_with_the_paint(tmp_path):
+def test_pixel_edits_to_opened_image_are_stored(tmp_path):
     png_file = tmp_path / "black.png"
-    png_file.write_bytes(png(Image.new("RGB", (2, 2))).getvalue())
+    png_file.write_bytes(encode_png(Image.new("RGB", (2, 2))).getvalue())
     with Image.open(png_file) as image:
         image.putpixel((0, 0), (1, 2, 3))
-        assert written(tmp_path / "out", [{"image": image}])[0]["image"].getpixel((0, 0)) == (1, 2, 3)
+        assert write_and_open(tmp_path / "out", [{"image": image}])[0]["image"].getpixel((0, 0)) == (1, 2, 3)
 
 
-def test_a_list_that_only_begins_alike_loses_its_type(tmp_path):
+def test_partly_modified_list_is_not_cast_back_to_float32(tmp_path):
     column = pyarrow.array([[1.0, 2.0]], pyarrow.list_(pyarrow.float32(), 2))
     pyarrow.parquet.write_table(pyarrow.table({"v": column}), tmp_path / "a.parquet")
     loader = shardfeed.Loader(
@@ -50,12 +50,12 @@ def test_a_list_that_only_begins_alike_loses_its_type(tmp_path):
     assert next(iter(loader))["v"].tolist() == [[1.0, 0.1]]
 
 
-def test_an_untouched_column_keeps_values_that_its_stored_type_lacks(tmp_path):
+def test_restore_dtype_preserves_out_of_range_values(tmp_path):
     from shardfeed._writing.released.column_types import PreservedTypes
 
     assert PreservedTypes({"n": "uint8"}, {}).restore_dtype("n", numpy.array([1, -1])).tolist() == [1, -1]
 
 
-def test_keys_that_look_like_tags_are_data(tmp_path):
+def test_dict_keys_resembling_type_tags_round_trip(tmp_path):
     row = {"object": {"$$decimal": ["1"]}, "list": [{"$$bytes": ["AA=="]}]}
-    assert written(tmp_path / "out", [row])[0] == row
+    assert write_and_open(tmp_path / "out", [row])[0] == row

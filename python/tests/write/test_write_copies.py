@@ -80,26 +80,26 @@ def save_table(table, path, format):
     return path, table
 
 
-def comparable(value):
+def to_comparable(value):
     """Convert a value so that == compares its type as well as its contents."""
     if isinstance(value, Image.Image):
         return value.mode, value.size, value.tobytes()
     if isinstance(value, np.ndarray):
         return value.dtype.name, value.shape, repr(value.tolist())
     if isinstance(value, (list, tuple)):
-        return type(value).__name__, [comparable(item) for item in value]
+        return type(value).__name__, [to_comparable(item) for item in value]
     if isinstance(value, dict):
-        return [(name, comparable(item)) for name, item in value.items()]
+        return [(name, to_comparable(item)) for name, item in value.items()]
     return type(value).__name__, value.isoformat() if isinstance(value, datetime) else repr(value)
 
 
-def comparable_columns(rows):
-    return {name: [comparable(row[name]) for row in rows] for name in rows[0]}
+def to_comparable_columns(rows):
+    return {name: [to_comparable(row[name]) for row in rows] for name in rows[0]}
 
 
 def read_with_dataset(path):
     data = Dataset(path)
-    return {**comparable_columns(data.__getitems__(range(len(data)))), "the classes": data.categories}
+    return {**to_comparable_columns(data.__getitems__(range(len(data)))), "the classes": data.categories}
 
 
 def needs_padding(column):
@@ -129,7 +129,7 @@ def read_with_loader(path, format, command):
     for name, values in sorted(batch.items()):
         if format == "jsonl" and type(values) is list:  # nested JSON values may have 1 instead of 1.0
             values = json.loads(json.dumps(values), parse_int=float)
-        columns[name] = comparable(values)
+        columns[name] = to_comparable(values)
     return columns
 
 
@@ -148,7 +148,7 @@ def without_encodings(kind):
 
 def read_with_pyarrow(table, with_types):
     return {
-        name: (comparable(table[name].to_pylist()), with_types and without_encodings(table[name].type))
+        name: (to_comparable(table[name].to_pylist()), with_types and without_encodings(table[name].type))
         for name in table.column_names
     }
 
@@ -160,7 +160,7 @@ def drop_columns_of_types(table, type_names):
 
 
 def read_with_datasets(table):
-    return comparable_columns(list(datasets.Dataset(drop_columns_of_types(table, UNSUPPORTED_BY_DATASETS))))
+    return to_comparable_columns(list(datasets.Dataset(drop_columns_of_types(table, UNSUPPORTED_BY_DATASETS))))
 
 
 def concat_shards(out):
@@ -176,7 +176,7 @@ def first_difference(got, want):
     return got, want
 
 
-def differences(operation, out, expected, format, command):
+def find_differences(operation, out, expected, format, command):
     """Compare the shards in `out` with `expected` using each reader, and yield a message per mismatch."""
     path, expected = save_table(expected, out.with_name(f"expected-{out.name}"), format)
     written = concat_shards(out)
@@ -212,7 +212,7 @@ def source_for_write(rng, table, path, format):
 
 @pytest.mark.parametrize("format", FORMATS)
 @pytest.mark.parametrize("seed", seeds("SHARDFEED_TEST_COPIES", "0:2"))
-def test_the_output_is_the_source(seed, format, tmp_path, command):
+def test_write_and_convert_preserve_random_tables(seed, format, tmp_path, command):
     rng = random.Random(f"{seed} {format}")
     table = random_table(rng, is_json=format == "jsonl")
     if format == "datasets":
@@ -235,11 +235,11 @@ def test_the_output_is_the_source(seed, format, tmp_path, command):
         out = tmp_path / f"out-{name}"
         shardfeed.write(out, source, transform=transform, **options)
         operation = f"write({type(source).__name__}, transform={name}, **{options})"
-        failures += differences(operation, out, expected_table(transform, table), format, command)
+        failures += find_differences(operation, out, expected_table(transform, table), format, command)
 
     if format in FILE_FORMATS:
         out = tmp_path / "converted"
         subprocess.run([command, "convert", path, "--out", out, "--rows", "70"], check=True, capture_output=True)
-        failures += differences("shardfeed convert", out, table, format, command)
+        failures += find_differences("shardfeed convert", out, table, format, command)
 
     assert not failures, "\n".join([*failures[:8], f"Column types: {table.schema.types}"])

@@ -37,12 +37,12 @@ ROWS = [
 ]
 
 
-def rows(path, **options):
+def read_rows(path, **options):
     data = Dataset(path, **options)
     return [data[i] for i in range(len(data))]
 
 
-def convert(source, *flags):
+def run_convert(source, *flags):
     out = source.with_name("converted")
     subprocess.run([_command.path(), "convert", source, "--out", out, *flags], check=True)
     return out
@@ -69,25 +69,25 @@ def source(tmp_path):
         ("--fill=7", {"fill": 7}),
     ],
 )
-def test_convert_changes_only_what_its_options_name(source, flags, options):
-    assert rows(convert(source, flags)) == rows(source, **options)
+def test_convert_fill_flag_matches_dataset_fill_option(source, flags, options):
+    assert read_rows(run_convert(source, flags)) == read_rows(source, **options)
 
 
 @pytest.mark.parametrize("fill", [7, {"meta.a": 5}, {"time": 0}])
-def test_fill_means_the_same_in_copies(source, tmp_path, fill):
-    want = rows(source, fill=fill)
-    assert rows(convert(source), fill=fill) == want
-    assert rows(write(tmp_path / "written", source), fill=fill) == want
+def test_null_filling_is_unchanged_by_write_and_convert(source, tmp_path, fill):
+    want = read_rows(source, fill=fill)
+    assert read_rows(run_convert(source), fill=fill) == want
+    assert read_rows(write(tmp_path / "written", source), fill=fill) == want
 
 
 @pytest.mark.parametrize("flags", [[], ["--fill=7"]])
-def test_fill_means_the_same_in_converted_json(tmp_path, flags):
+def test_null_filling_is_unchanged_by_converting_json(tmp_path, flags):
     source = tmp_path / "source.jsonl"
     source.write_text("".join(json.dumps({"meta": {"a": a}, "tags": a and ["x"]}) + "\n" for a in (1, None)))
-    assert rows(convert(source, *flags), fill=7) == rows(source, fill=7)
+    assert read_rows(run_convert(source, *flags), fill=7) == read_rows(source, fill=7)
 
 
-def test_a_replaced_column_outdates_its_exact_column(tmp_path):
+def test_stale_exact_column_is_ignored(tmp_path):
     """If pyarrow replaces `price`, readers ignore the old values in the auxiliary `price.__exact__` column."""
     given = [{"price": Decimal(text), "cost": Decimal(text), "time": NOON} for text in ("1.50", "2.5")]
     table = pa.ipc.open_file(next(write(tmp_path / "shards", given).glob("*.arrow"))).read_all()
@@ -95,11 +95,11 @@ def test_a_replaced_column_outdates_its_exact_column(tmp_path):
     table = table.set_column(0, "price", pc.multiply(table["price"].cast("float64"), 100))
     pq.write_table(table, tmp_path / "edited.parquet")
     want = [{**row, "price": float(row["price"]) * 100} for row in given]
-    assert repr(rows(write(tmp_path / "edited", table))) == repr(want)
-    assert rows(tmp_path / "edited.parquet") == want
+    assert repr(read_rows(write(tmp_path / "edited", table))) == repr(want)
+    assert read_rows(tmp_path / "edited.parquet") == want
 
 
-def test_a_replaced_field_outdates_the_exact_column_of_a_release(tmp_path):
+def test_stale_exact_column_from_older_release_is_ignored(tmp_path):
     """If pyarrow replaces a nested field in a shard from an older release, readers return the new values."""
     path = Path(__file__).parents[3] / "internal/compat/testdata/39bebf54/columns/object-rows/part-00000.arrow"
     table = pa.ipc.open_file(path).read_all()
@@ -107,4 +107,4 @@ def test_a_replaced_field_outdates_the_exact_column_of_a_release(tmp_path):
     table = table.set_column(table.column_names.index(name), name, pa.array([100] * len(table)))
     pq.write_table(table, tmp_path / "edited.parquet")
     for edited in write(tmp_path / "edited", table), tmp_path / "edited.parquet":
-        assert [row[name] for row in rows(edited)] == [100] * len(table)
+        assert [row[name] for row in read_rows(edited)] == [100] * len(table)

@@ -33,7 +33,7 @@ def folder(tmp_path, monkeypatch):
     monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path / "cache"))
 
 
-class Serial:
+class SerialExecutor:
     """A fake executor that pickles each task and runs it synchronously.
 
     The write task numbered `dies_at` fails as if its worker had died. `before` is called before each task runs.
@@ -57,11 +57,11 @@ class Serial:
         return future
 
 
-def pool(method="fork"):
+def make_process_pool(method="fork"):
     return ProcessPoolExecutor(2, multiprocessing.get_context(method))
 
 
-def content(path):
+def read_output(path):
     """Return the stored column types, the categories and the rows of the dataset at `path`."""
     data = shardfeed.Dataset(path)
     rows = [
@@ -70,15 +70,15 @@ def content(path):
     return data._table["stored"], data.categories, rows
 
 
-def written(data, **options):
+def write_and_read(data, **options):
     path = f"out-{next(numbers)}"
     count = shardfeed.write(path, data, **{"num_workers": 0, **options})
-    result = content(path)
+    result = read_output(path)
     assert count == len(result[2])
     return result
 
 
-def files(*texts, suffix="jsonl"):
+def make_input_files(*texts, suffix="jsonl"):
     """Create a directory with one file per argument (a string or a list of rows), and return its path."""
     path = Path(f"in-{next(numbers)}")
     path.mkdir()
@@ -88,81 +88,81 @@ def files(*texts, suffix="jsonl"):
     return str(path)
 
 
-def corpus(count=4, rows=70):
-    return files(*([{"n": file * rows + n} for n in range(rows)] for file in range(count)))
+def make_jsonl_corpus(count=4, rows=70):
+    return make_input_files(*([{"n": file * rows + n} for n in range(rows)] for file in range(count)))
 
 
-def shown(row):
+def row_to_repr(row):
     """Replace a row with its repr, which captures the key order and the value types."""
     return {"row": repr(row)}
 
 
-def drawing(row):
+def randomly_drop_and_augment(row):
     if random.random() < 0.2:
         return None
     return {"row": repr(row), "draws": [random.random(), np.random.random(), shardfeed.sample_seed()]}
 
 
-def seeded(row):
+def record_sample_seed(row):
     return {"seed": shardfeed.sample_seed()}
 
 
 FACTOR = 1
 
 
-def multiplied(row):
+def multiply_by_factor(row):
     return {"n": row["n"] * FACTOR}
 
 
-def multiplied_late(row):
+def multiply_every_70th_row(row):
     return {"n": row["n"] * (FACTOR if row["n"] % 70 == 69 else 1)}
 
 
 BAD_ROW = None
 
 
-def multiplied_unless_bad(row):
+def multiply_or_fail(row):
     """Multiply every 140th row by FACTOR, and raise KeyError on the row numbered BAD_ROW."""
     if row["n"] == BAD_ROW:
         raise KeyError(BAD_ROW)
     return {"n": row["n"] * (FACTOR if row["n"] % 140 == 139 else 1)}
 
 
-def multiplied_until_bad(row):
+def multiply_or_fail_from_env(row):
     """Multiply every 70th row by FACTOR, and raise KeyError on the row that $BAD_ROW specifies."""
     if str(row["n"]) == os.environ["BAD_ROW"]:  # the code hash does not cover environment variables
         raise KeyError(row["n"])
-    return multiplied_late(row)
+    return multiply_every_70th_row(row)
 
 
 CACHE = {}
 
 
-def multiplied_lazily(row):
+def multiply_by_cached_factor(row):
     return {"n": row["n"] * CACHE.setdefault("factor", FACTOR)}
 
 
 SEEN = set()
 
 
-def unseen(row):
+def drop_duplicates(row):
     if row["n"] in SEEN:
         return None
     SEEN.add(row["n"])
     return row
 
 
-def unique(row):
-    if unseen(row) is None:
+def raise_on_duplicate(row):
+    if drop_duplicates(row) is None:
         raise KeyError(row["n"])
     return row
 
 
-def scaled(row):
+def scale_by_env_variable(row):
     return {"n": row["n"] * int(os.environ.get("SCALE", 1))}
 
 
-def changed_late(row):
+def increment_row_135(row):
     return {"n": row["n"] + (row["n"] == 135)}
 
 
@@ -171,19 +171,19 @@ def failing(row):
     return {"n": 1 // (row["n"] % 100 - 75)}
 
 
-def dying(row):
+def crash_once_at_row_200(row):
     if row["n"] == 200 and not os.path.exists("died"):
         Path("died").touch()
         os._exit(9)
     return row
 
 
-def warning(row):
+def emit_runtime_warning(row):
     warnings.warn("a doubtful row", RuntimeWarning, stacklevel=1)
     return row
 
 
-class Squares:
+class SquaresDataset:
     def __len__(self):
         return 150
 
@@ -191,12 +191,12 @@ class Squares:
         return {"n": index**2, "noise": random.random()}
 
 
-class Noise(list):
+class RandomItemList(list):
     def __getitem__(self, index):
         return {"noise": random.random()}
 
 
-def parquet():
+def make_parquet_file():
     pyarrow = pytest.importorskip("pyarrow")
     pytest.importorskip("pyarrow.parquet").write_table(
         pyarrow.table({"n": np.arange(150, dtype="int16")}), "a.parquet", row_group_size=40
@@ -204,38 +204,38 @@ def parquet():
     return "a.parquet"
 
 
-COUNTED = {
+SIZED_SOURCES = {
     "list": lambda: [{"n": n if n < 140 else n / 2, "items": list(range(n % 3))} for n in range(150)],
     "columns": lambda: {"n": np.arange(150, dtype="uint8"), "text": [str(n) for n in range(150)]},
     "tuple": lambda: (np.arange(300.0).reshape(150, 2), np.arange(150)),
     "table": lambda: pytest.importorskip("pyarrow").table({"n": range(150)}),
-    "map-style": Squares,
-    "subclass of list": lambda: Noise(range(150)),
-    "parquet": parquet,
-    "selection": lambda: shardfeed.Dataset(corpus()).select(range(279, 0, -2)),
+    "map-style": SquaresDataset,
+    "subclass of list": lambda: RandomItemList(range(150)),
+    "parquet": make_parquet_file,
+    "selection": lambda: shardfeed.Dataset(make_jsonl_corpus()).select(range(279, 0, -2)),
 }
 
 
-@pytest.mark.parametrize("kind", COUNTED)
-def test_counted_data_has_the_rows_and_draws_of_one_process(kind):
-    data = COUNTED[kind]()
+@pytest.mark.parametrize("kind", SIZED_SOURCES)
+def test_executor_matches_single_process_for_sized_data(kind):
+    data = SIZED_SOURCES[kind]()
     if kind in ("list", "columns", "parquet"):  # these sources use a different code path without a transform
-        assert written(data, executor=Serial(), tasks=2) == written(data)
-    assert written(data, transform=drawing, seed=3, executor=Serial(), tasks=2) == written(
-        data, transform=drawing, seed=3
-    )
+        assert write_and_read(data, executor=SerialExecutor(), tasks=2) == write_and_read(data)
+    assert write_and_read(
+        data, transform=randomly_drop_and_augment, seed=3, executor=SerialExecutor(), tasks=2
+    ) == write_and_read(data, transform=randomly_drop_and_augment, seed=3)
 
 
-def test_a_task_gets_only_its_own_rows():
+def test_pickled_task_contains_only_its_slice_of_the_data():
     rows = np.arange(100_000.0).reshape(100, -1)
     for data in {"x": rows}, [{"x": row} for row in rows]:
-        executor = Serial()
+        executor = SerialExecutor()
         shardfeed.write(f"out-{next(numbers)}", data, executor=executor, tasks=2)
         assert max(executor.sizes) < 0.6 * rows.nbytes
 
 
-def tars():
-    path = Path(files())
+def make_tar_files():
+    path = Path(make_input_files())
     for n in range(3):
         with tarfile.open(path / f"{n}.tar", "w") as archive:
             for name, value in [
@@ -250,165 +250,202 @@ def tars():
 
 
 # Sources whose later files are compatible with the types inferred from the first rows.
-FITTING = {
-    "narrower": lambda: files([{"x": 0.5, "k": "a"}], [{"k": "b", "x": 1}], [{"x": None}], suffix="jsonl.gz"),
-    "empty files": lambda: files("", [{"x": 1}], "", [{"x": 2}]),
-    "mixed": lambda: files([{"x": 1}, {"x": "a"}, {"x": {"y": 1}}], [{"x": 2.5}], [{"x": [1, 2]}]),
-    "repeated key": lambda: files([{"x": 1}], '{"x": 2, "x": 3}\n'),
-    "csv": lambda: files("a,b\nx,1.5\n", "b,a\n2,007\n", "a,b\n", "a\ny\n", suffix="csv"),
-    "text": lambda: files("one\ntwo\n", "three\n", suffix="txt"),
-    "tar": tars,
+COMPATIBLE_SOURCES = {
+    "narrower": lambda: make_input_files(
+        [{"x": 0.5, "k": "a"}], [{"k": "b", "x": 1}], [{"x": None}], suffix="jsonl.gz"
+    ),
+    "empty files": lambda: make_input_files("", [{"x": 1}], "", [{"x": 2}]),
+    "mixed": lambda: make_input_files([{"x": 1}, {"x": "a"}, {"x": {"y": 1}}], [{"x": 2.5}], [{"x": [1, 2]}]),
+    "repeated key": lambda: make_input_files([{"x": 1}], '{"x": 2, "x": 3}\n'),
+    "csv": lambda: make_input_files("a,b\nx,1.5\n", "b,a\n2,007\n", "a,b\n", "a\ny\n", suffix="csv"),
+    "text": lambda: make_input_files("one\ntwo\n", "three\n", suffix="txt"),
+    "tar": make_tar_files,
 }
 
 # Sources in which a later file changes the types or columns of earlier rows.
-WIDENING = {
-    "float": lambda: files([{"x": 1}], [{"x": 1.5}]),
-    "text": lambda: files([{"x": 1.5}, {"x": 1}], [{"x": "a"}]),
-    "null": lambda: files([{"x": None, "k": 1}], [{"x": 1, "k": 1}], [{"x": 1.5, "k": 1}]),
-    "late key": lambda: files([{"x": 1}], [{"x": 1}, {"x": 2, "z": "a", "k": 1}]),
-    "late null": lambda: files([{"x": 1}], [{"x": 1, "k": None}]),
-    "large integer": lambda: files([{"x": 0.5}], [{"x": 2**53 + 1}]),
-    "csv text": lambda: files("a,b\n007,x\n", "a,b\nseven,y\n", suffix="csv"),
-    "csv column": lambda: files("a,b\n1,x\n", "a,b,c\n1,y,2\n", suffix="csv"),
+WIDENING_SOURCES = {
+    "float": lambda: make_input_files([{"x": 1}], [{"x": 1.5}]),
+    "text": lambda: make_input_files([{"x": 1.5}, {"x": 1}], [{"x": "a"}]),
+    "null": lambda: make_input_files([{"x": None, "k": 1}], [{"x": 1, "k": 1}], [{"x": 1.5, "k": 1}]),
+    "late key": lambda: make_input_files([{"x": 1}], [{"x": 1}, {"x": 2, "z": "a", "k": 1}]),
+    "late null": lambda: make_input_files([{"x": 1}], [{"x": 1, "k": None}]),
+    "large integer": lambda: make_input_files([{"x": 0.5}], [{"x": 2**53 + 1}]),
+    "csv text": lambda: make_input_files("a,b\n007,x\n", "a,b\nseven,y\n", suffix="csv"),
+    "csv column": lambda: make_input_files("a,b\n1,x\n", "a,b,c\n1,y,2\n", suffix="csv"),
 }
 
 
 @pytest.mark.filterwarnings("ignore::UserWarning")
-@pytest.mark.parametrize("kind", FITTING)
-def test_uncounted_files_have_the_rows_of_one_process(kind):
-    path = FITTING[kind]()
-    assert written(path, transform=shown, executor=Serial(), tasks=2) == written(path, transform=shown)
+@pytest.mark.parametrize("kind", COMPATIBLE_SOURCES)
+def test_executor_matches_single_process_for_streamed_files(kind):
+    path = COMPATIBLE_SOURCES[kind]()
+    assert write_and_read(path, transform=row_to_repr, executor=SerialExecutor(), tasks=2) == write_and_read(
+        path, transform=row_to_repr
+    )
 
 
 @pytest.mark.filterwarnings("ignore::UserWarning")
-@pytest.mark.parametrize("kind", WIDENING)
-def test_a_later_type_is_an_error_unless_a_dataset_knows_it(kind):
+@pytest.mark.parametrize("kind", WIDENING_SOURCES)
+def test_schema_change_in_later_file_raises(kind):
     """Passing a Dataset instead of a path avoids the error, because it infers the schema from all files."""
-    path = WIDENING[kind]()
+    path = WIDENING_SOURCES[kind]()
     with pytest.raises((ValueError, OSError), match=r"(?s)1\.(jsonl|csv).*types.*shardfeed\.Stream.*index"):
-        written(path, transform=shown, executor=Serial(), tasks=1)
+        write_and_read(path, transform=row_to_repr, executor=SerialExecutor(), tasks=1)
     if kind in ("text", "null", "late key", "csv text", "csv column"):
         data = shardfeed.Dataset(path)
-        assert written(data, transform=shown, executor=Serial(), tasks=1) == written(data, transform=shown)
+        assert write_and_read(data, transform=row_to_repr, executor=SerialExecutor(), tasks=1) == write_and_read(
+            data, transform=row_to_repr
+        )
 
 
 @pytest.mark.filterwarnings("ignore:.*read as text to preserve the values")
-def test_options_of_datasets_and_streams():
-    path = files("c,n,other\nb,1,1\n", "c,n,other\na,,x\n", suffix="csv")
+def test_executor_honors_dataset_and_stream_options():
+    path = make_input_files("c,n,other\nb,1,1\n", "c,n,other\na,,x\n", suffix="csv")
     options = {"columns": ["n", "c"], "fill": {"n": 7}}
-    expected = written(shardfeed.Dataset(path, types={"c": "category"}, **options))
+    expected = write_and_read(shardfeed.Dataset(path, types={"c": "category"}, **options))
     assert expected[1] == {"c": ["a", "b"]}
-    assert written(shardfeed.Dataset(path, types={"c": "category"}, **options), executor=Serial()) == expected
-    assert written(shardfeed.Stream(path, types={"c": ["a", "b"]}, **options), executor=Serial()) == expected
-    assert written(shardfeed.Stream(parquet()))[2] == [{"n": n} for n in range(150)]
-    with pytest.raises(TypeError, match="a Stream with a fixed length"):
-        written(shardfeed.Stream(path, shown, length=5), executor=Serial())
-
-
-def test_a_list_of_paths():
-    first, others = (
-        files([{"a": 1, "b": "x"}]),
-        files([{"b": "y", "a": 2}], [{"b": "z", "a": 3}], [{"a": 0.5, "b": ""}]),
+    assert (
+        write_and_read(shardfeed.Dataset(path, types={"c": "category"}, **options), executor=SerialExecutor())
+        == expected
     )
-    paths, executor = [f"{first}/0.jsonl", f"{others}/[01].jsonl", f"{others}/0.jsonl"], Serial()
-    assert written(paths, executor=executor) == written(paths)
+    assert (
+        write_and_read(shardfeed.Stream(path, types={"c": ["a", "b"]}, **options), executor=SerialExecutor())
+        == expected
+    )
+    assert write_and_read(shardfeed.Stream(make_parquet_file()))[2] == [{"n": n} for n in range(150)]
+    with pytest.raises(TypeError, match="a Stream with a fixed length"):
+        write_and_read(shardfeed.Stream(path, row_to_repr, length=5), executor=SerialExecutor())
+
+
+def test_executor_accepts_list_of_paths():
+    first, others = (
+        make_input_files([{"a": 1, "b": "x"}]),
+        make_input_files([{"b": "y", "a": 2}], [{"b": "z", "a": 3}], [{"a": 0.5, "b": ""}]),
+    )
+    paths, executor = [f"{first}/0.jsonl", f"{others}/[01].jsonl", f"{others}/0.jsonl"], SerialExecutor()
+    assert write_and_read(paths, executor=executor) == write_and_read(paths)
     assert executor.written_tasks == [0, 1, 2, 3]
-    assert len({row["seed"] for row in written(shardfeed.concat(paths), transform=seeded, executor=Serial())[2]}) == 4
+    assert (
+        len(
+            {
+                row["seed"]
+                for row in write_and_read(
+                    shardfeed.concat(paths), transform=record_sample_seed, executor=SerialExecutor()
+                )[2]
+            }
+        )
+        == 4
+    )
     with pytest.raises(ValueError, match=r"'a' is float64 in the first rows of .*2\.jsonl, but int64"):
-        written([*paths, f"{others}/2.jsonl"], executor=Serial())
+        write_and_read([*paths, f"{others}/2.jsonl"], executor=SerialExecutor())
 
 
-def test_each_row_of_a_long_uncounted_file_has_its_own_seed():
-    rows = written(shardfeed.Stream(corpus(1, 300)), transform=seeded)[2]  # Go sends 256 rows at a time
+def test_each_row_of_long_streamed_file_has_unique_seed():
+    rows = write_and_read(shardfeed.Stream(make_jsonl_corpus(1, 300)), transform=record_sample_seed)[
+        2
+    ]  # Go sends 256 rows at a time
     assert len({row["seed"] for row in rows}) == 300
 
 
-def test_draws_in_uncounted_files_depend_on_neither_tasks_nor_threads():
-    path, interval = corpus(), sys.getswitchinterval()
-    expected = written(shardfeed.Stream(path), transform=drawing, num_workers=2)
+def test_random_numbers_do_not_depend_on_tasks_or_threads():
+    path, interval = make_jsonl_corpus(), sys.getswitchinterval()
+    expected = write_and_read(shardfeed.Stream(path), transform=randomly_drop_and_augment, num_workers=2)
     assert len({row["draws"][0] for row in expected[2]}) == len(expected[2])
-    assert written(path, transform=drawing, executor=Serial(), tasks=3) == expected
+    assert write_and_read(path, transform=randomly_drop_and_augment, executor=SerialExecutor(), tasks=3) == expected
     sys.setswitchinterval(1e-5)
     try:
         with ThreadPoolExecutor(4) as threads:
-            assert written(path, transform=drawing, executor=threads) == expected
+            assert write_and_read(path, transform=randomly_drop_and_augment, executor=threads) == expected
     finally:
         sys.setswitchinterval(interval)
     assert not list(Path("cache").rglob("*.arrow"))
 
 
-def test_the_heartbeats_of_dask_leave_the_draws_alone():
+def test_dask_heartbeats_do_not_disturb_transform_rng():
     ioloop = pytest.importorskip("tornado.ioloop")
     sizeof = pytest.importorskip("dask.sizeof").sizeof
 
-    def interrupted(row):
+    def augment_during_heartbeat(row):
         ioloop.random.random()  # the worker's event loop does both at any time
         sizeof(list(range(100)))
-        return drawing(row)
+        return randomly_drop_and_augment(row)
 
     with ThreadPoolExecutor(1) as thread:
-        assert written(range(9), transform=interrupted, executor=thread) == written(range(9), transform=drawing)
+        assert write_and_read(range(9), transform=augment_during_heartbeat, executor=thread) == write_and_read(
+            range(9), transform=randomly_drop_and_augment
+        )
 
 
-def test_skip_bad_is_for_all_tasks_together():
-    path = files(*(f'{{"n": {n}}}\n{{"n": \n{{"n": 75}}\n' for n in range(3)))
+def test_skip_bad_limit_is_shared_by_all_tasks():
+    path = make_input_files(*(f'{{"n": {n}}}\n{{"n": \n{{"n": 75}}\n' for n in range(3)))
     with pytest.warns(UserWarning, match="(?i)skipping"):
         data = shardfeed.Dataset(path, skip_bad=3)
-        assert written(data, transform=failing, executor=Serial()) == written(data, transform=failing)
+        assert write_and_read(data, transform=failing, executor=SerialExecutor()) == write_and_read(
+            data, transform=failing
+        )
     with pytest.warns(UserWarning, match="(?i)skipping"), pytest.raises(OSError, match="exceeds skip_bad=2"):
-        written(shardfeed.Stream(path, skip_bad=2), executor=Serial())
+        write_and_read(shardfeed.Stream(path, skip_bad=2), executor=SerialExecutor())
 
 
-def test_files_that_change_meanwhile():
-    path = corpus(2)
+def test_input_file_changes_during_write_are_detected():
+    path = make_jsonl_corpus(2)
     with pytest.warns(UserWarning, match=r"added.*new\.jsonl"):
-        rows = written(path, executor=Serial(before=lambda task: Path(path, "new.jsonl").write_text('{"n": 0}\n')))[2]
+        rows = write_and_read(
+            path, executor=SerialExecutor(before=lambda task: Path(path, "new.jsonl").write_text('{"n": 0}\n'))
+        )[2]
     assert len(rows) == 140
     with pytest.raises(OSError, match=r"0\.jsonl has changed"):
-        written(
+        write_and_read(
             path,
-            executor=Serial(before=lambda task: task.number == 1 and Path(path, "0.jsonl").write_text('{"n": 0}\n')),
+            executor=SerialExecutor(
+                before=lambda task: task.number == 1 and Path(path, "0.jsonl").write_text('{"n": 0}\n')
+            ),
         )
 
 
 @pytest.mark.parametrize("counted", [False, True])
-def test_resume(counted, monkeypatch):
-    data = [{"n": n} for n in range(280)] if counted else corpus()
+def test_resume_runs_only_unfinished_tasks(counted, monkeypatch):
+    data = [{"n": n} for n in range(280)] if counted else make_jsonl_corpus()
     with pytest.raises(RuntimeError, match="failed to complete task 2.*the worker is gone.*resume=True"):
-        shardfeed.write("out", data, transform=scaled, executor=Serial(dies_at=2), tasks=4)
-    executor = Serial()
+        shardfeed.write("out", data, transform=scale_by_env_variable, executor=SerialExecutor(dies_at=2), tasks=4)
+    executor = SerialExecutor()
     for source, options in (
-        (data[1:] if counted else corpus(), {}),
+        (data[1:] if counted else make_jsonl_corpus(), {}),
         (data, {"seed": 1}),
-        (data, {"transform": changed_late}),
+        (data, {"transform": increment_row_135}),
     ):
         message = "a different write" if "transform" in options else "written with different settings"
         with pytest.raises(ValueError, match=message):
-            shardfeed.write("out", source, **{"transform": scaled, **options}, executor=executor, resume=True)
+            shardfeed.write(
+                "out", source, **{"transform": scale_by_env_variable, **options}, executor=executor, resume=True
+            )
     with monkeypatch.context() as patch, pytest.raises(ValueError, match="have different values"):
         patch.setenv("SCALE", "2")
-        shardfeed.write("out", data, transform=scaled, executor=executor, resume=True)
+        shardfeed.write("out", data, transform=scale_by_env_variable, executor=executor, resume=True)
     for _ in range(2):
-        assert shardfeed.write("out", data, transform=scaled, executor=executor, tasks=3, resume=True) == 280
+        assert (
+            shardfeed.write("out", data, transform=scale_by_env_variable, executor=executor, tasks=3, resume=True)
+            == 280
+        )
     assert executor.written_tasks == [2, 3]
-    assert content("out")[2] == [{"n": n} for n in range(280)]
+    assert read_output("out")[2] == [{"n": n} for n in range(280)]
 
 
-def test_workers_with_different_settings(monkeypatch):
+def test_workers_with_different_globals_are_detected(monkeypatch):
     def move_to_worker(task):  # each task gets a new worker; the worker of part 1 has a different FACTOR
         monkeypatch.setattr(tasks, "_code_hashes", {})
         monkeypatch.setitem(globals(), "FACTOR", 2 if type(task) is tasks.WriteTask and task.number == 1 else 1)
 
-    path = corpus(3)
-    for executor in Serial(before=move_to_worker), Serial():
+    path = make_jsonl_corpus(3)
+    for executor in SerialExecutor(before=move_to_worker), SerialExecutor():
         with pytest.raises(ValueError, match="workers do not all have the same code.*have different values"):
-            shardfeed.write("out", path, transform=multiplied, executor=executor, resume=True)
+            shardfeed.write("out", path, transform=multiply_by_factor, executor=executor, resume=True)
     with pytest.raises(ValueError, match="without an executor, .* started with one; pass an executor to write"):
-        shardfeed.write("out", path, transform=multiplied, resume=True)
+        shardfeed.write("out", path, transform=multiply_by_factor, resume=True)
 
 
 @pytest.mark.parametrize("odd", [0, 1])
-def test_workers_that_differ_only_in_a_late_row(monkeypatch, odd):
+def test_worker_mismatch_in_last_row_is_detected(monkeypatch, odd):
     def move_to_worker(task):
         monkeypatch.setattr(tasks, "_code_hashes", {})
         monkeypatch.setitem(globals(), "FACTOR", 2 if type(task) is tasks.WriteTask and task.number == odd else 1)
@@ -417,11 +454,16 @@ def test_workers_that_differ_only_in_a_late_row(monkeypatch, odd):
     for _ in "the write", "its resume":
         with pytest.raises(ValueError, match="workers do not all have the same code.*have different values"):
             shardfeed.write(
-                "out", data, transform=multiplied_late, executor=Serial(before=move_to_worker), tasks=2, resume=True
+                "out",
+                data,
+                transform=multiply_every_70th_row,
+                executor=SerialExecutor(before=move_to_worker),
+                tasks=2,
+                resume=True,
             )
 
 
-def test_different_workers_that_fill_a_cache(monkeypatch):
+def test_worker_mismatch_in_cached_value_is_detected(monkeypatch):
     workers = [({}, {}, 1), ({}, {}, 2)]
 
     def move_to_worker(task):
@@ -431,12 +473,14 @@ def test_different_workers_that_fill_a_cache(monkeypatch):
         monkeypatch.setitem(globals(), "FACTOR", factor)
 
     with pytest.raises(ValueError, match="workers do not all have the same code.*have different values"):
-        written(corpus(2), transform=multiplied_lazily, executor=Serial(before=move_to_worker))
+        write_and_read(
+            make_jsonl_corpus(2), transform=multiply_by_cached_factor, executor=SerialExecutor(before=move_to_worker)
+        )
 
 
 @pytest.mark.filterwarnings("ignore:the transform or the source may have changed")
 @pytest.mark.parametrize("bad_row", [90, 140])  # the first run fails within part 0, or just after it
-def test_different_workers_resume_after_a_changed_setting(monkeypatch, bad_row):
+def test_worker_mismatch_is_detected_on_resume(monkeypatch, bad_row):
     def move_to_worker(task):
         monkeypatch.setattr(tasks, "_code_hashes", {})
         monkeypatch.setitem(
@@ -447,7 +491,7 @@ def test_different_workers_resume_after_a_changed_setting(monkeypatch, bad_row):
         shardfeed.write(
             "out",
             [{"n": n} for n in range(280)],
-            transform=multiplied_unless_bad,
+            transform=multiply_or_fail,
             executor=executor,
             tasks=2,
             resume=True,
@@ -455,13 +499,13 @@ def test_different_workers_resume_after_a_changed_setting(monkeypatch, bad_row):
 
     monkeypatch.setitem(globals(), "BAD_ROW", bad_row)
     with pytest.raises(KeyError):
-        write(Serial())
+        write(SerialExecutor())
     monkeypatch.setitem(globals(), "BAD_ROW", None)
     with pytest.raises(ValueError, match="workers do not all have the same code.*have different values"):
-        write(Serial(before=move_to_worker))
+        write(SerialExecutor(before=move_to_worker))
 
 
-class Retrying(Serial):
+class RetryingExecutor(SerialExecutor):
     """A fake executor that runs each write task once per attempt, each time on a new simulated worker.
 
     An attempt is a pair: the worker's value of FACTOR, and the row at which the worker fails.
@@ -482,11 +526,16 @@ class Retrying(Serial):
 
 
 @pytest.mark.parametrize("factor", [1, 2])
-def test_other_workers_resume_a_part(monkeypatch, factor):
+def test_new_worker_can_resume_only_with_same_globals(monkeypatch, factor):
     def write(*attempts):
         rows = [{"n": n} for n in range(280)]
         return shardfeed.write(
-            "out", rows, transform=multiplied_until_bad, executor=Retrying(monkeypatch, *attempts), tasks=1, resume=True
+            "out",
+            rows,
+            transform=multiply_or_fail_from_env,
+            executor=RetryingExecutor(monkeypatch, *attempts),
+            tasks=1,
+            resume=True,
         )
 
     with pytest.raises(KeyError):
@@ -506,7 +555,7 @@ def test_other_workers_resume_a_part(monkeypatch, factor):
         [(1, 520), (2, 600), (1, None)],  # no probe covers the rows that the second worker writes
     ],
 )
-def test_other_workers_retry_a_part(monkeypatch, attempts):
+def test_retry_on_worker_with_different_globals_is_detected(monkeypatch, attempts):
     monkeypatch.setattr(probes, "_MOST", 2)  # as in a large part, most rows are not covered by a probe
     rows = [{"n": n} for n in range(700)]
     with (
@@ -514,10 +563,12 @@ def test_other_workers_retry_a_part(monkeypatch, attempts):
         warnings.catch_warnings(),
     ):
         warnings.simplefilter("error")
-        shardfeed.write("out", rows, transform=multiplied_until_bad, executor=Retrying(monkeypatch, *attempts), tasks=1)
+        shardfeed.write(
+            "out", rows, transform=multiply_or_fail_from_env, executor=RetryingExecutor(monkeypatch, *attempts), tasks=1
+        )
 
 
-def test_workers_whose_settings_differ_since_an_earlier_write(monkeypatch):
+def test_worker_globals_are_rechecked_for_each_write(monkeypatch):
     hashes, factors = [{}, {}], [1, 1]
 
     def move_to_worker(task):
@@ -525,36 +576,36 @@ def test_workers_whose_settings_differ_since_an_earlier_write(monkeypatch):
         monkeypatch.setattr(tasks, "_code_hashes", hashes[worker])
         monkeypatch.setitem(globals(), "FACTOR", factors[worker])
 
-    path = corpus(2)
-    written(path, transform=multiplied, executor=Serial(before=move_to_worker))
+    path = make_jsonl_corpus(2)
+    write_and_read(path, transform=multiply_by_factor, executor=SerialExecutor(before=move_to_worker))
     factors[1] = 2
     with pytest.raises(ValueError, match="workers do not all have the same code.*have different values"):
-        written(path, transform=multiplied, executor=Serial(before=move_to_worker))
+        write_and_read(path, transform=multiply_by_factor, executor=SerialExecutor(before=move_to_worker))
 
 
-def test_changed_code_that_fails_on_stored_rows(monkeypatch):
+def test_resume_raises_if_new_code_fails_on_stored_rows(monkeypatch):
     def write(executor):
         shardfeed.write(
             "out",
             [{"n": n} for n in range(280)],
-            transform=multiplied_unless_bad,
+            transform=multiply_or_fail,
             executor=executor,
             tasks=2,
             resume=True,
         )
 
     with pytest.raises(RuntimeError, match="failed to complete task 1"):
-        write(Serial(dies_at=1))
+        write(SerialExecutor(dies_at=1))
     monkeypatch.setattr(tasks, "_code_hashes", {})
     monkeypatch.setitem(globals(), "FACTOR", 2)
     monkeypatch.setitem(globals(), "BAD_ROW", 0)  # verification fails before it reaches the changed row, 139
     with pytest.raises(KeyError):
-        write(Serial())
+        write(SerialExecutor())
 
 
 @pytest.mark.filterwarnings("ignore:The transform is stateful")
-@pytest.mark.parametrize("transform", [unseen, unique])
-def test_workers_that_remember_other_rows(monkeypatch, transform):
+@pytest.mark.parametrize("transform", [drop_duplicates, raise_on_duplicate])
+def test_workers_with_different_transform_state_warn(monkeypatch, transform):
     def move_to_worker(task):  # each part gets a new worker, which has already seen the earlier rows
         if type(task) is tasks.WriteTask:
             monkeypatch.setattr(tasks, "_code_hashes", {})
@@ -564,106 +615,124 @@ def test_workers_that_remember_other_rows(monkeypatch, transform):
         UserWarning,
         match="not all have the same code.*transform state, so .* inconsistent. The rows .* could not be compared",
     ):
-        assert len(written(corpus(2), transform=transform, executor=Serial(before=move_to_worker))[2]) == 140
+        assert (
+            len(
+                write_and_read(
+                    make_jsonl_corpus(2), transform=transform, executor=SerialExecutor(before=move_to_worker)
+                )[2]
+            )
+            == 140
+        )
 
 
 @pytest.mark.filterwarnings("ignore:the transform or the source may have changed")
-def test_a_task_of_the_earlier_driver_has_other_code():
+def test_stale_task_running_old_transform_is_detected():
     data, old = [{"n": n} for n in range(280)], []
     with pytest.raises(RuntimeError):
-        shardfeed.write("out", data, transform=changed_late, executor=Serial(dies_at=1, before=old.append), tasks=4)
+        shardfeed.write(
+            "out", data, transform=increment_row_135, executor=SerialExecutor(dies_at=1, before=old.append), tasks=4
+        )
 
-    def finish_old(task):
+    def run_stale_task(task):
         if type(task) is tasks.WriteTask and task.number == 1:
             assert tasks.run(old[-1]).failure is None
 
     with pytest.raises(ValueError, match="have different values"):
-        shardfeed.write("out", data, transform=scaled, executor=Serial(before=finish_old), resume=True)
+        shardfeed.write(
+            "out", data, transform=scale_by_env_variable, executor=SerialExecutor(before=run_stale_task), resume=True
+        )
 
 
-def test_a_dataset_with_other_rows_than_its_files(monkeypatch):
-    data = shardfeed.Dataset(corpus(2))
+def test_row_count_mismatch_between_dataset_and_files_raises(monkeypatch):
+    data = shardfeed.Dataset(make_jsonl_corpus(2))
     monkeypatch.setitem(data._table, "rows", 139)
     with pytest.raises(ValueError, match="The Dataset has 139 rows, but the executor's workers read 140 rows"):
-        written(data, executor=Serial())
+        write_and_read(data, executor=SerialExecutor())
 
 
-def test_a_task_of_an_abandoned_write_stores_nothing():
-    path, old = corpus(2), []
+def test_task_from_abandoned_write_stores_nothing():
+    path, old = make_jsonl_corpus(2), []
     with pytest.raises(RuntimeError):
-        shardfeed.write("out", path, transform=failing, executor=Serial(dies_at=0, before=old.append))
+        shardfeed.write("out", path, transform=failing, executor=SerialExecutor(dies_at=0, before=old.append))
     outcomes = []
     shardfeed.write(
-        "out", path, transform=scaled, executor=Serial(before=lambda task: outcomes.append(tasks.run(old[-1])))
+        "out",
+        path,
+        transform=scale_by_env_variable,
+        executor=SerialExecutor(before=lambda task: outcomes.append(tasks.run(old[-1]))),
     )
     assert all("in use by a more recent call to write()" in str(outcome.failure) for outcome in outcomes)
-    assert content("out")[2] == [{"n": n} for n in range(140)]
+    assert read_output("out")[2] == [{"n": n} for n in range(140)]
 
 
-def test_a_pool_with_a_dead_worker():
-    path = corpus()
-    with pool() as workers, pytest.raises(RuntimeError, match="BrokenProcessPool.*resume=True"):
-        shardfeed.write("out", path, transform=dying, executor=workers)
-    with pool() as workers:
-        shardfeed.write("out", path, transform=dying, executor=workers, resume=True)
-    assert content("out")[2] == [{"n": n} for n in range(280)]
+def test_write_resumes_after_pool_worker_dies():
+    path = make_jsonl_corpus()
+    with make_process_pool() as workers, pytest.raises(RuntimeError, match="BrokenProcessPool.*resume=True"):
+        shardfeed.write("out", path, transform=crash_once_at_row_200, executor=workers)
+    with make_process_pool() as workers:
+        shardfeed.write("out", path, transform=crash_once_at_row_200, executor=workers, resume=True)
+    assert read_output("out")[2] == [{"n": n} for n in range(280)]
 
 
-def test_errors_and_warnings_of_other_processes():
-    path = corpus(2)
-    with pool() as workers:
+def test_worker_errors_and_warnings_reach_the_caller():
+    path = make_jsonl_corpus(2)
+    with make_process_pool() as workers:
         with pytest.raises(ZeroDivisionError, match=r"(?s)row 5 of \S*1\.jsonl.*in failing"):
-            written(path, transform=failing, executor=workers)
+            write_and_read(path, transform=failing, executor=workers)
         with pytest.raises(TypeError, match="failed to pickle or unpickle the transform .*<lambda>.*top level"):
             shardfeed.write("lambda", path, transform=lambda row: row, executor=workers)
         assert not list(Path().glob("*lambda*"))
         for _ in range(2):
             with pytest.warns(RuntimeWarning, match="a doubtful row") as caught:
-                written(path, transform=warning, executor=workers)
+                write_and_read(path, transform=emit_runtime_warning, executor=workers)
             assert [each.category for each in caught].count(RuntimeWarning) == 1
 
 
-def test_the_cause_in_a_quoted_traceback_is_named():
-    def refuse(task):
+def test_error_reports_cause_from_remote_traceback():
+    def raise_with_remote_traceback(task):
         raise RuntimeError(
             "the job has failed:\nTraceback:\n  pickle.load(file)\n"
             "AttributeError: Can't get attribute 'load'\nSee its log."
         )
 
     with pytest.raises(TypeError, match="Can't get attribute 'load'.*functools.cache"):
-        written([1], transform=seeded, executor=Serial(before=refuse))
+        write_and_read([1], transform=record_sample_seed, executor=SerialExecutor(before=raise_with_remote_traceback))
 
 
 @pytest.mark.parametrize("error", [KeyboardInterrupt, ZeroDivisionError])
-def test_waiting_tasks_are_cancelled(error):
-    class Interrupted(Future):
+def test_pending_tasks_are_cancelled_on_error(error):
+    class InterruptingFuture(Future):
         def done(self):
             if len(futures) == 4:
                 raise KeyboardInterrupt
             return False
 
-    class Stuck(Serial):
+    class StalledExecutor(SerialExecutor):
         def submit(self, function, task):
             runs = type(task) is tasks.Check or (task.number == 3 and error is ZeroDivisionError)
             future = (
-                super().submit(function, task) if runs else Interrupted() if error is KeyboardInterrupt else Future()
+                super().submit(function, task)
+                if runs
+                else InterruptingFuture()
+                if error is KeyboardInterrupt
+                else Future()
             )
             futures.extend([future] * (type(task) is tasks.WriteTask))
             return future
 
     futures = []
     with pytest.raises(error):
-        written(corpus(), transform=failing, executor=Stuck())
+        write_and_read(make_jsonl_corpus(), transform=failing, executor=StalledExecutor())
     assert all(future.cancelled() for future in futures[:3])
 
 
-def test_an_executor_with_nothing_but_results_shows_progress(capsys, monkeypatch):
-    class Lazy:
+def test_progress_is_shown_with_minimal_executor(capsys, monkeypatch):
+    class MinimalExecutor:
         def submit(self, function, task):
             return type("Result", (), {"result": lambda self: function(task)})()
 
     monkeypatch.setattr(job.ProgressLine, "is_due", lambda self, now: True)
-    written(range(100), executor=Lazy(), tasks=2)
+    write_and_read(range(100), executor=MinimalExecutor(), tasks=2)
     assert "shardfeed.write: 1 / 2 tasks, 50 / 100 rows" in capsys.readouterr().err
 
 
@@ -674,26 +743,31 @@ def test_an_executor_with_nothing_but_results_shows_progress(capsys, monkeypatch
         ({"version": "0.0.1"}, "the driver has 0.0.1"),
     ],
 )
-def test_a_worker_that_does_not_fit(change, message):
-    def move(task):
+def test_worker_with_wrong_path_or_version_raises(change, message):
+    def override_task_settings(task):
         task.settings = task.settings._replace(**change)
 
     with pytest.raises((OSError, RuntimeError), match=message):
-        shardfeed.write("out", range(10), executor=Serial(before=move))
+        shardfeed.write("out", range(10), executor=SerialExecutor(before=override_task_settings))
     assert os.listdir() == []
 
 
-def test_bad_arguments():
+def test_invalid_executor_arguments_raise():
     rows = iter(range(3))
     for data, options, kind, message in [
-        (rows, {"executor": Serial()}, TypeError, "can only be read sequentially"),
-        ({1, 2}, {"executor": Serial()}, TypeError, "can only be read sequentially"),
-        ([], {"executor": Serial()}, ValueError, "empty dataset"),
-        ([1], {"executor": Serial(), "part": (0, 2)}, ValueError, "Omit `part`"),
-        ([1], {"executor": Serial(), "tasks": 0}, ValueError, "tasks"),
+        (rows, {"executor": SerialExecutor()}, TypeError, "can only be read sequentially"),
+        ({1, 2}, {"executor": SerialExecutor()}, TypeError, "can only be read sequentially"),
+        ([], {"executor": SerialExecutor()}, ValueError, "empty dataset"),
+        ([1], {"executor": SerialExecutor(), "part": (0, 2)}, ValueError, "Omit `part`"),
+        ([1], {"executor": SerialExecutor(), "tasks": 0}, ValueError, "tasks"),
         ([1], {"executor": ThreadPoolExecutor}, TypeError, r"submit\(\) method"),
         ([1], {"tasks": 2}, ValueError, "requires an executor"),
-        ([threading.Lock()], {"executor": Serial()}, TypeError, "failed to pickle or unpickle the rows of the list"),
+        (
+            [threading.Lock()],
+            {"executor": SerialExecutor()},
+            TypeError,
+            "failed to pickle or unpickle the rows of the list",
+        ),
     ]:
         with pytest.raises(kind, match=message):
             shardfeed.write("out", data, **options)
@@ -716,21 +790,21 @@ if __name__ == "__main__":
 """
 
 
-def test_spawned_workers_in_another_folder_and_submitit():
+def test_write_works_with_spawn_and_submitit_executors():
     pytest.importorskip("submitit")
     Path("program.py").write_text(PROGRAM)
-    subprocess.run([sys.executable, "program.py", corpus(2, 3)], check=True)
-    assert content("spawn")[2] == content("submitit")[2] == [{"n": 2 * n} for n in range(6)]
+    subprocess.run([sys.executable, "program.py", make_jsonl_corpus(2, 3)], check=True)
+    assert read_output("spawn")[2] == read_output("submitit")[2] == [{"n": 2 * n} for n in range(6)]
 
 
-def noise_from(draw, row):
+def sample_noise(draw, row):
     return {"noise": draw(0, 1)}
 
 
 @pytest.mark.parametrize("draw", [random.uniform, np.random.normal])
-def test_a_stored_function_of_a_global_generator_is_seeded_in_tasks(draw):
-    rows, transform = [{"id": row} for row in range(40)], partial(noise_from, draw)
+def test_bound_method_of_global_rng_is_seeded_in_tasks(draw):
+    rows, transform = [{"id": row} for row in range(40)], partial(sample_noise, draw)
     shardfeed.write("local", rows, transform=transform, num_workers=0)
-    with pool() as workers:
+    with make_process_pool() as workers:
         shardfeed.write("tasks", rows, transform=transform, executor=workers, tasks=4)
     assert list(shardfeed.Dataset("tasks")) == list(shardfeed.Dataset("local"))

@@ -40,7 +40,7 @@ def block_rows(monkeypatch):
     The function returns a list that records the row counts reported to BlockSizer.
     """
 
-    def choose(sizes):
+    def set_block_sizes(sizes):
         seen = []
 
         def note(self, rows, workers):
@@ -50,26 +50,26 @@ def block_rows(monkeypatch):
         monkeypatch.setattr(pace.BlockSizer, "note", note)
         return seen
 
-    return choose
+    return set_block_sizes
 
 
-def drawn(row):
+def filter_and_add_noise(row):
     return None if row["n"] % 5 == 0 else {**row, "drawn": random.random()}
 
 
-def calls(rows):
+def add_batch_info(rows):
     """Repeat each row 0 to 2 times, adding the batch's first row number, its size and a random number."""
     about = {"first": rows[0]["n"], "size": len(rows), "drawn": random.random()}
     return [{**row, **about} for row in rows for _ in range(row["n"] % 3)]
 
 
-def files_of(out):
+def read_shard_bytes(out):
     return {path.name: path.read_bytes() for path in out.glob("*.arrow")}
 
 
-@pytest.mark.parametrize("transform", [drawn, calls])
+@pytest.mark.parametrize("transform", [filter_and_add_noise, add_batch_info])
 @pytest.mark.parametrize("open_", [Dataset, Stream])
-def test_the_size_of_blocks_changes_nothing(tmp_path, source, block_rows, open_, transform):
+def test_output_does_not_depend_on_block_size(tmp_path, source, block_rows, open_, transform):
     outputs = []
     for sizes, workers in ([64], 0), ([1024, 192, 448], 0), ([1024], 2):
         seen = block_rows(sizes)
@@ -78,17 +78,17 @@ def test_the_size_of_blocks_changes_nothing(tmp_path, source, block_rows, open_,
             out,
             open_(source),
             transform=transform,
-            batched=transform is calls,
+            batched=transform is add_batch_info,
             num_workers=workers,
             rows_per_shard=1000,
         )
         assert (max(seen) > 64) == (sizes != [64])
-        outputs.append(files_of(out))
+        outputs.append(read_shard_bytes(out))
     assert outputs[0] == outputs[1] == outputs[2]
 
 
 @pytest.mark.parametrize("open_", [Dataset, Stream])
-def test_calls_have_64_rows(tmp_path, source, block_rows, open_):
+def test_batched_transform_receives_64_rows_per_call(tmp_path, source, block_rows, open_):
     block_rows([1024, 320])
     write(tmp_path / "out", open_(source), transform=lambda rows: [{"size": len(rows)}], batched=True, num_workers=0)
     runs = SIZES if open_ is Stream else [sum(SIZES)]
@@ -97,10 +97,10 @@ def test_calls_have_64_rows(tmp_path, source, block_rows, open_):
     ]
 
 
-@pytest.mark.parametrize("transform", [drawn, calls])
+@pytest.mark.parametrize("transform", [filter_and_add_noise, add_batch_info])
 @pytest.mark.parametrize("open_", [Dataset, Stream])
-def test_a_resume_checks_large_blocks(tmp_path, source, block_rows, open_, transform):
-    batched = transform is calls
+def test_resume_detects_changed_row_in_large_block(tmp_path, source, block_rows, open_, transform):
+    batched = transform is add_batch_info
 
     def run(out, fails_at=None, changes=None):
         def function(given):
@@ -121,34 +121,34 @@ def test_a_resume_checks_large_blocks(tmp_path, source, block_rows, open_, trans
     with pytest.raises(ValueError, match="rows from a different write"):
         run(tmp_path / "out", changes=1501)
     run(tmp_path / "out")
-    assert files_of(tmp_path / "out") == files_of(tmp_path / "whole")
+    assert read_shard_bytes(tmp_path / "out") == read_shard_bytes(tmp_path / "whole")
 
 
-def test_errors_name_the_rows_of_their_call(tmp_path, source, block_rows):
+def test_error_in_large_block_reports_source_row_numbers(tmp_path, source, block_rows):
     block_rows([1024])
 
-    def bad_value(rows):
+    def make_row_700_unstorable(rows):
         return [{"n": object() if row["n"] == 700 else 1} for row in rows]
 
     with pytest.raises(ValueError, match="rows 640 to 703: item 60 of the transform's result"):
-        write(tmp_path / "out", source, transform=bad_value, batched=True, num_workers=0)
+        write(tmp_path / "out", source, transform=make_row_700_unstorable, batched=True, num_workers=0)
     with pytest.raises(ValueError, match="row 700: column"):
         write(
             tmp_path / "out",
             source,
-            transform=lambda row: None if row["n"] % 3 == 0 else bad_value([row])[0],
+            transform=lambda row: None if row["n"] % 3 == 0 else make_row_700_unstorable([row])[0],
             num_workers=0,
         )
 
 
-def test_dropped_rows_dont_make_blocks_larger(tmp_path, source, block_rows):
+def test_dropped_rows_do_not_increase_block_size(tmp_path, source, block_rows):
     seen = block_rows([64])
     write(tmp_path / "out", source, transform=lambda row: row if row["n"] >= 3600 else None, num_workers=0)
     assert sum(seen) == 30
 
 
-def test_only_quick_rows_come_in_large_blocks(monkeypatch):
-    def sizes(seconds_a_row, workers):
+def test_block_size_grows_only_for_fast_transforms(monkeypatch):
+    def simulate_block_sizes(seconds_a_row, workers):
         now, watch, found = [0.0], pace.BlockSizer(), []
         monkeypatch.setattr(pace, "perf_counter", lambda: now[0])
         for _ in range(400):
@@ -157,10 +157,10 @@ def test_only_quick_rows_come_in_large_blocks(monkeypatch):
             watch.note(watch.rows, workers)
         return found
 
-    quick = sizes(1e-6, 2)
+    quick = simulate_block_sizes(1e-6, 2)
     assert quick[:32] == [64] * 32
     assert quick[-1] == pace.MAX_BLOCK_ROWS
-    assert set(sizes(1e-3, 1)) == set(sizes(1e-3, 32)) == {64}
+    assert set(simulate_block_sizes(1e-3, 1)) == set(simulate_block_sizes(1e-3, 32)) == {64}
 
 
 @pytest.fixture
@@ -182,31 +182,31 @@ def photos(tmp_path):
 
 
 @pytest.mark.parametrize("open_", [Dataset, Stream])
-def test_an_image_outlives_its_block(tmp_path, photos, open_):
+def test_image_stays_readable_after_its_block_is_written(tmp_path, photos, open_):
     kept = []
 
-    def later(row):
+    def return_earlier_image(row):
         kept.append(row["image"])
         return {"image": kept[max(0, len(kept) - 71)]}
 
-    write(tmp_path / "out", open_(photos), transform=later, num_workers=0)
+    write(tmp_path / "out", open_(photos), transform=return_earlier_image, num_workers=0)
     assert [row["image"].getpixel((0, 0)) for row in Dataset(tmp_path / "out")] == [max(0, n - 70) for n in range(200)]
     assert [image.getpixel((0, 0)) for image in kept] == list(range(200))
 
 
-def test_a_fork_has_the_files(tmp_path, photos):
-    def in_child(row):
+def test_process_forked_in_transform_can_read_images(tmp_path, photos):
+    def read_pixel_in_child(row):
         if row["n"] != 70:
             return row
         if not (child := os.fork()):
             os._exit(row["image"].getpixel((0, 0)))
         return {**row, "n": -os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])}
 
-    write(tmp_path / "out", photos, transform=in_child, num_workers=1)
+    write(tmp_path / "out", photos, transform=read_pixel_in_child, num_workers=1)
     assert Dataset(tmp_path / "out")[70]["n"] == -70
 
 
-def test_unopened_images_stay_in_go(tmp_path, photos, monkeypatch):
+def test_image_bytes_are_fetched_only_when_accessed(tmp_path, photos, monkeypatch):
     from shardfeed._feed.held import HeldFiles
 
     fetches = []

@@ -20,44 +20,44 @@ import shardfeed
 pa = pytest.importorskip("pyarrow")
 Image = pytest.importorskip("PIL.Image")
 
-from random_tables import CLASSES, FORMATS, TYPED, WRITERS, Photo, arrow_table, draw_files, kinds_in
+from random_tables import CLASSES, FORMATS, TYPED, WRITERS, Photo, arrow_table, draw_files, supported_kinds
 
 pytestmark = pytest.mark.filterwarnings("error::UserWarning")
 
 SEEDS = seeds("SHARDFEED_TEST_WRITES", "0:1")
-PLACES = ("alone", "workers", "executor")
+EXECUTION_MODES = ("alone", "workers", "executor")
 
 
 def identity(row):
     return row
 
 
-def some(row):
+def drop_every_third(row):
     return row if row["id"] % 3 else None
 
 
-def pieces(row):
+def split_row(row):
     return [{**row, "piece": k} for k in range(row["id"] % 3)]
 
 
-def yielded_pieces(row):
-    yield from pieces(row)
+def split_row_lazily(row):
+    yield from split_row(row)
 
 
-def batched_pieces(rows):
-    return [piece for row in rows for piece in pieces(row)]
+def split_rows_batched(rows):
+    return [piece for row in rows for piece in split_row(row)]
 
 
-SPLITTING = (pieces, yielded_pieces, batched_pieces)
+SPLITTING = (split_row, split_row_lazily, split_rows_batched)
 
 
-def in_plain_python(transform, rows):
+def expected_rows(transform, rows):
     if transform in SPLITTING:
-        return batched_pieces(rows)
+        return split_rows_batched(rows)
     return [row for row in map(transform or identity, rows) if row is not None]
 
 
-def described(value):
+def to_comparable(value):
     """Convert a value so that == also compares types.
 
     Arrays are treated as lists, because a written list may be read back as an array.
@@ -69,9 +69,9 @@ def described(value):
     if isinstance(value, np.ndarray):
         value = value.tolist()
     if type(value) is list:
-        return [described(item) for item in value]
+        return [to_comparable(item) for item in value]
     if type(value) is dict:
-        return {name: described(item) for name, item in value.items()}
+        return {name: to_comparable(item) for name, item in value.items()}
     return type(value).__name__, value.isoformat() if isinstance(value, datetime) else repr(value)
 
 
@@ -83,7 +83,7 @@ def number_type(kind):
     return number_type(kind.value_type) if hasattr(kind, "value_field") else None
 
 
-def faults(out, expected, kinds, format):
+def find_mismatches(out, expected, kinds, format):
     """Compare the shards in `out` with the expected rows, and yield messages that describe the mismatches."""
     dataset = shardfeed.Dataset(out)
     rows = dataset.__getitems__(range(len(dataset)))
@@ -99,7 +99,7 @@ def faults(out, expected, kinds, format):
     for name in expected[0]:
         values = [row[name] for row in expected]
         for k, (row, value) in enumerate(zip(rows, values)):
-            if described(row[name]) != described(value):
+            if to_comparable(row[name]) != to_comparable(value):
                 yield f"{name} in row {k} is {row[name]!r:.200}, not {value!r:.200}"
                 break
         if any(isinstance(value, Photo) for value in values):
@@ -127,58 +127,60 @@ def faults(out, expected, kinds, format):
         yield f"the classes are {dataset.categories}"
 
 
-def source(folder, files, kinds, format):
+def make_source_factory(folder, files, kinds, format):
     """Return a function that builds the input for write(), given an execution mode such as "executor"."""
     rows = [row for file in files for row in file]
     if format == "datasets":
         data = pytest.importorskip("datasets").Dataset(arrow_table(rows, kinds))
-        return lambda place: data
+        return lambda execution_mode: data
     if format == "generator":
-        return lambda place: (
-            list(opened(rows)) if place == "executor" else opened(rows)
+        return lambda execution_mode: (
+            list(open_images_in_rows(rows)) if execution_mode == "executor" else open_images_in_rows(rows)
         )  # an executor cannot split a generator into tasks
     folder.mkdir()
     for number, file in enumerate(files):
         WRITERS[format](folder / f"{number}.{format}", file, kinds)
-    return lambda place: folder
+    return lambda execution_mode: folder
 
 
-def opened(rows):
+def open_images_in_rows(rows):
     for row in rows:
         yield {name: value.open() if isinstance(value, Photo) else value for name, value in row.items()}
 
 
-def write(out, data, transform, place, r):
+def write(out, data, transform, execution_mode, r):
     """Call shardfeed.write in this process, in workers or on an executor, and return the row count."""
     with ExitStack() as stack:
-        options = {"num_workers": 2 * (place == "workers"), "rows_per_shard": r.choice([None, 60])}
-        if place == "executor":
+        options = {"num_workers": 2 * (execution_mode == "workers"), "rows_per_shard": r.choice([None, 60])}
+        if execution_mode == "executor":
             options.update(
                 executor=stack.enter_context(ProcessPoolExecutor(2, multiprocessing.get_context("fork"))),
                 tasks=r.randint(2, 3),
             )
-        return shardfeed.write(out, data, transform=transform, batched=transform is batched_pieces, **options)
+        return shardfeed.write(out, data, transform=transform, batched=transform is split_rows_batched, **options)
 
 
 @pytest.mark.parametrize("format", FORMATS)
 @pytest.mark.parametrize("seed", SEEDS)
-def test_the_rows_are_those_of_plain_python(seed, format, tmp_path, command):
-    r, kinds = random.Random(f"{seed} {format}"), kinds_in(format)
+def test_written_rows_match_pure_python_reference(seed, format, tmp_path, command):
+    r, kinds = random.Random(f"{seed} {format}"), supported_kinds(format)
     files = draw_files(r, kinds, format)
     rows = [row for file in files for row in file]
-    data = source(tmp_path / "source", files, kinds, format)
+    data = make_source_factory(tmp_path / "source", files, kinds, format)
     found = []
-    for number, transform in enumerate([None, identity, some, r.choice(SPLITTING)]):
-        place = PLACES[(seed + FORMATS.index(format) + number) % len(PLACES)]  # three seeds cover all combinations
-        out, expected = tmp_path / f"out-{number}", in_plain_python(transform, rows)
-        assert write(out, data(place), transform, place, r) == len(expected)
+    for number, transform in enumerate([None, identity, drop_every_third, r.choice(SPLITTING)]):
+        execution_mode = EXECUTION_MODES[
+            (seed + FORMATS.index(format) + number) % len(EXECUTION_MODES)
+        ]  # three seeds cover all combinations
+        out, expected = tmp_path / f"out-{number}", expected_rows(transform, rows)
+        assert write(out, data(execution_mode), transform, execution_mode, r) == len(expected)
         found += [
-            f"{getattr(transform, '__name__', 'no transform')}, {place}: {fault}"
-            for fault in faults(out, expected, kinds, format)
+            f"{getattr(transform, '__name__', 'no transform')}, {execution_mode}: {fault}"
+            for fault in find_mismatches(out, expected, kinds, format)
         ]
     if format in WRITERS:
         subprocess.run(
             [command, "convert", tmp_path / "source", "--out", tmp_path / "converted", "--rows", "60"], check=True
         )
-        found += [f"convert: {fault}" for fault in faults(tmp_path / "converted", rows, kinds, format)]
+        found += [f"convert: {fault}" for fault in find_mismatches(tmp_path / "converted", rows, kinds, format)]
     assert not found, "\n".join(found)

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.filterwarnings("error::UserWarning")
 CHANGED = "The transform or the source has changed"
 
 
-def read(path):
+def read_columns(path):
     return pa.concat_tables(pa.ipc.open_file(str(name)).read_all() for name in sorted(path.glob("*.arrow"))).to_pydict()
 
 
@@ -30,7 +30,7 @@ def fail_at(n):
         raise OSError("the disk went away")
 
 
-def class_attribute():
+def setting_in_class_attribute():
     """Return functions that read and modify a setting stored in an inherited class attribute."""
 
     class Base:
@@ -42,38 +42,38 @@ def class_attribute():
     return lambda: Config.end, lambda: setattr(Base, "end", 2)
 
 
-def module_attribute():
+def setting_in_module_attribute():
     """Return functions that read and modify a setting stored in a module attribute."""
     config = types.ModuleType("config")
     config.MAX = 1
     return lambda: config.MAX, lambda: setattr(config, "MAX", 2)
 
 
-def long_template():
+def setting_in_long_string():
     """Return functions that read and modify a setting stored at the end of a long string."""
     chat = types.SimpleNamespace(template="a" * 5000 + "1")
     return lambda: int(chat.template[-1]), lambda: setattr(chat, "template", "a" * 5000 + "2")
 
 
-def large_vocabulary():
+def setting_in_large_dict():
     """Return functions that read and modify one entry of a large dict."""
     words = {f"w{n}": 1 for n in range(20_000)}
     return lambda: words["w15001"], lambda: words.update(w15001=2)
 
 
-def large_array():
+def setting_in_large_array():
     """Return functions that read and modify one element of a large array."""
     table = np.ones(100_000, np.int64)
     return lambda: int(table[777]), lambda: table.put(777, 2)
 
 
-def data_frame():
+def setting_in_data_frame():
     """Return functions that read and modify a setting stored in a pandas DataFrame."""
     frame = pytest.importorskip("pandas").DataFrame({"end": ["1"]})
     return lambda: int(frame.end[0]), lambda: frame.update({"end": ["2"]})
 
 
-def slots():
+def setting_in_slots():
     """Return functions that read and modify an attribute of an object that uses __slots__."""
 
     class Config:
@@ -84,34 +84,34 @@ def slots():
     return lambda: config.end, lambda: setattr(config, "end", 2)
 
 
-def tokenizer():
+def setting_in_tokenizer():
     """Return functions that read and modify a token ID in a Hugging Face tokenizer."""
     tokenizers = pytest.importorskip("tokenizers")
 
-    def make(first, second):
+    def make_tokenizer(first, second):
         return tokenizers.Tokenizer(
             tokenizers.models.WordLevel({**{f"w{n}": n for n in range(900)}, first: 900, second: 901}, "w0")
         )
 
-    made = [make("a", "b")]
-    return lambda: made[0].token_to_id("a") - 899, lambda: made.__setitem__(0, make("b", "a"))
+    made = [make_tokenizer("a", "b")]
+    return lambda: made[0].token_to_id("a") - 899, lambda: made.__setitem__(0, make_tokenizer("b", "a"))
 
 
 # Each entry returns two functions: one reads a setting, and the other changes it from 1 to 2.
 SETTINGS = [
-    class_attribute,
-    module_attribute,
-    long_template,
-    large_vocabulary,
-    large_array,
-    data_frame,
-    slots,
-    tokenizer,
+    setting_in_class_attribute,
+    setting_in_module_attribute,
+    setting_in_long_string,
+    setting_in_large_dict,
+    setting_in_large_array,
+    setting_in_data_frame,
+    setting_in_slots,
+    setting_in_tokenizer,
 ]
 
 
 @pytest.mark.parametrize("setting", SETTINGS)
-def test_a_setting_that_changes_one_late_row(tmp_path, monkeypatch, setting):
+def test_resume_detects_setting_that_affects_a_single_row(tmp_path, monkeypatch, setting):
     get, change = setting()
 
     def write(name, **options):
@@ -133,7 +133,7 @@ def test_a_setting_that_changes_one_late_row(tmp_path, monkeypatch, setting):
             write(name, **options)
 
 
-def test_a_setting_that_no_hash_sees(tmp_path, monkeypatch):
+def test_resume_detects_changed_environment_variable(tmp_path, monkeypatch):
     def write():
         return shardfeed.write(
             tmp_path / "a", range(100), transform=lambda n: os.environ["END"], num_workers=0, resume=True
@@ -148,7 +148,7 @@ def test_a_setting_that_no_hash_sees(tmp_path, monkeypatch):
 
 @pytest.mark.parametrize("kind", [list, iter])
 @pytest.mark.parametrize("probes, warns", [(128, False), (2, True)])
-def test_a_setting_that_changes_no_row(tmp_path, monkeypatch, kind, probes, warns):
+def test_resume_accepts_harmless_setting_change(tmp_path, monkeypatch, kind, probes, warns):
     """If a changed setting affects no stored row, write() resumes, and warns only if it cannot verify all rows."""
     monkeypatch.setattr("shardfeed._writing.probes._MOST", probes)
     bad = [350]
@@ -161,17 +161,17 @@ def test_a_setting_that_changes_no_row(tmp_path, monkeypatch, kind, probes, warn
     with pytest.raises(ZeroDivisionError):
         write()
     bad.clear()
-    with warnings.catch_warnings(record=True) as said:
+    with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always", UserWarning)
         write()
-    warning_locations = [w.filename for w in said if "write() keeps the 320 rows" in str(w.message)]
+    warning_locations = [w.filename for w in caught if "write() keeps the 320 rows" in str(w.message)]
     assert warning_locations == ([__file__] if warns else [])
-    assert read(tmp_path / "a") == {"0": list(range(400))}
+    assert read_columns(tmp_path / "a") == {"0": list(range(400))}
 
 
 @pytest.mark.parametrize("kind", [list, iter])
 @pytest.mark.parametrize("workers", [0, 2])
-def test_a_transform_with_its_own_generator(tmp_path, kind, workers):
+def test_transform_with_unseeded_rng_warns(tmp_path, kind, workers):
     for _ in range(2):
         generator = np.random.default_rng()
         noise = lambda n: generator.random()  # noqa: B023, E731
@@ -182,7 +182,7 @@ def test_a_transform_with_its_own_generator(tmp_path, kind, workers):
             )
 
 
-def test_an_iterable_that_has_lost_a_row(tmp_path, monkeypatch):
+def test_resume_detects_row_missing_from_iterable(tmp_path, monkeypatch):
     def rows():
         for n in map(int, (tmp_path / "lines").read_text().split()):
             fail_at(n)
@@ -201,7 +201,7 @@ def test_an_iterable_that_has_lost_a_row(tmp_path, monkeypatch):
 @pytest.mark.parametrize(
     "kind", [np.array, list, lambda values: pa.table({"x": values}), lambda values: [{"x": str(v)} for v in values]]
 )
-def test_parts_of_data_that_differs_in_one_row(tmp_path, kind):
+def test_multi_part_write_detects_single_changed_row(tmp_path, kind):
     values = list(range(20_000))
     shardfeed.write(tmp_path / "a", kind(values), part=(0, 2))
     with pytest.raises(ValueError, match="the source's data has changed"):
@@ -209,7 +209,7 @@ def test_parts_of_data_that_differs_in_one_row(tmp_path, kind):
     assert shardfeed.write(tmp_path / "a", kind(values), part=(1, 2)) == 10_000
 
 
-def test_parts_that_begin_together(tmp_path):
+def test_concurrent_parts_with_different_transforms_raise(tmp_path):
     """Two parts of a write use different transforms, and both start before either has stored any rows."""
     first = (
         "import shardfeed, sys; "
@@ -226,7 +226,7 @@ def test_parts_that_begin_together(tmp_path):
     assert not (tmp_path / "a").exists()
 
 
-def test_a_file_with_the_same_size_and_time(tmp_path):
+def test_modified_file_with_same_size_and_mtime_is_detected(tmp_path):
     def part(number, last):
         with pa.ipc.new_file(str(tmp_path / "a.arrow"), pa.schema({"n": pa.int64()})) as file:
             file.write_table(pa.table({"n": [*range(299), last]}))
@@ -236,9 +236,9 @@ def test_a_file_with_the_same_size_and_time(tmp_path):
     part(1, 0)
     with pytest.raises(ValueError, match=CHANGED):
         part(0, 1)
-    with pytest.warns(UserWarning, match="replaced or touched") as said:
+    with pytest.warns(UserWarning, match="replaced or touched") as caught:
         part(0, 0)
-    assert len(said) == 1
+    assert len(caught) == 1
 
 
 PROGRAM = """
@@ -269,7 +269,7 @@ shardfeed.write(sys.argv[1], range(1000), transform=transform, num_workers=2, re
 """
 
 
-def test_an_unchanged_program_resumes(tmp_path):
+def test_unchanged_program_resumes_without_warnings(tmp_path):
     pytest.importorskip("tokenizers")
     program = "import shardfeed._writing.probes" + PROGRAM
 
@@ -282,4 +282,4 @@ def test_an_unchanged_program_resumes(tmp_path):
 
     assert "OSError" in run("a", "fail").stderr
     assert [run(name, "go").stderr for name in ("a", "a", "whole")] == ["", "", ""]
-    assert read(tmp_path / "a") == read(tmp_path / "whole")
+    assert read_columns(tmp_path / "a") == read_columns(tmp_path / "whole")

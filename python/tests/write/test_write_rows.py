@@ -22,7 +22,7 @@ pytestmark = pytest.mark.filterwarnings("error::UserWarning")
 MODES = ["once", "resume", "transform", "parts"]
 
 
-def read(path):
+def read_table(path):
     return pa.concat_tables(pa.ipc.open_file(str(name)).read_all() for name in sorted(path.glob("*.arrow")))
 
 
@@ -36,13 +36,13 @@ def write(path, data, mode, **options):
         shardfeed.write(
             path, data, resume=mode == "resume", transform=(lambda row: row) if mode == "transform" else None, **options
         )
-    return read(path)
+    return read_table(path)
 
 
 @pytest.mark.parametrize(
     "path", ["GS://bucket", Path("s3://bucket/x"), b"hf://datasets/a/b", "file:///x", "new+store://x"]
 )
-def test_urls_are_refused(tmp_path, monkeypatch, path):
+def test_unsupported_output_urls_are_rejected(tmp_path, monkeypatch, path):
     monkeypatch.chdir(tmp_path)
     rows = iter([{"n": 1}])
     for options in {}, {"resume": True}:
@@ -56,7 +56,7 @@ def test_urls_are_refused(tmp_path, monkeypatch, path):
     assert os.listdir() == []
 
 
-def test_a_colon_makes_no_url(tmp_path, monkeypatch):
+def test_path_with_colon_is_not_treated_as_url(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     assert shardfeed.write("-run:1/out", [1, 2]) == 2
     with pytest.raises(ValueError, match="to URL s3://bucket"):
@@ -64,7 +64,7 @@ def test_a_colon_makes_no_url(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("mode", ["once", "resume"])
-def test_paths_are_read(tmp_path, monkeypatch, mode):
+def test_write_accepts_file_paths_as_source(tmp_path, monkeypatch, mode):
     monkeypatch.chdir(tmp_path)
     Path("a.csv").write_text("n\n1\n2\n")
     Path("b.csv").write_text("n\n3\n")
@@ -107,7 +107,7 @@ MIXED = {
 }
 
 
-def both_orders(change, rows):
+def rows_with_type_change(change, rows):
     """Return `rows` rows whose columns switch to a different type at row index `change`.
 
     Each pair of values in MIXED appears in both orders.
@@ -125,8 +125,8 @@ def both_orders(change, rows):
 
 @pytest.mark.parametrize("mode", MODES)
 @pytest.mark.parametrize("change", [1, 128, 200, 399])
-def test_types_are_widened(tmp_path, mode, change):
-    rows = both_orders(change, 400)
+def test_mixed_numeric_types_are_widened(tmp_path, mode, change):
+    rows = rows_with_type_change(change, 400)
     table = write(tmp_path / "a", rows, mode, rows_per_shard=100)
     assert table.to_pylist() == [{name: np.asarray(value).tolist() for name, value in row.items()} for row in rows]
     for field in table.schema:
@@ -137,17 +137,17 @@ def test_types_are_widened(tmp_path, mode, change):
     assert shardfeed.Dataset(tmp_path / "a")[399]["scalars"] == 0.5
 
 
-def test_a_transform_gives_ints_and_floats(tmp_path):
+def test_transform_may_mix_ints_and_floats(tmp_path):
     shardfeed.write(tmp_path / "raw", {"x": [0.5, -1.5, 2.25]})
     shardfeed.write(tmp_path / "a", tmp_path / "raw", transform={"x": lambda x: max(0, x)}, num_workers=0)
-    assert read(tmp_path / "a").to_pydict() == {"x": [0.5, 0, 2.25]}
+    assert read_table(tmp_path / "a").to_pydict() == {"x": [0.5, 0, 2.25]}
 
 
 @pytest.mark.parametrize("mode", ["once", "resume", "parts"])
 @pytest.mark.parametrize(
     "values", [[2**53 + 1, 0.5], [0.5] * 128 + [2**53 + 1] * 128, [2**53 + 1] + [0] * 127 + [0.5] * 128]
 )
-def test_no_integer_is_rounded(tmp_path, mode, values):
+def test_widening_that_would_round_an_integer_raises(tmp_path, mode, values):
     with pytest.raises(ValueError, match="column .x.*integer 9007199254740993"):
         write(tmp_path / "a", {"x": values}, mode)
     assert not (tmp_path / "a").exists()
@@ -165,13 +165,13 @@ def test_no_integer_is_rounded(tmp_path, mode, values):
         ([[], 1], "row 1: column .x. is int64, but was a list in earlier rows"),
     ],
 )
-def test_values_without_a_common_type(tmp_path, values, problem):
+def test_values_without_common_type_raise(tmp_path, values, problem):
     with pytest.raises(ValueError, match=problem):
         shardfeed.write(tmp_path / "a", {"x": values})
     assert os.listdir(tmp_path) == []
 
 
-class Noise:
+class NoiseDataset:
     def __len__(self):
         return 150
 
@@ -179,21 +179,21 @@ class Noise:
         return {"noise": random.random() + np.random.random() + sys.modules["torch"].rand(()).item()}
 
 
-def test_a_random_dataset_is_seeded_by_row(tmp_path, monkeypatch):
+def test_random_dataset_is_seeded_per_row(tmp_path, monkeypatch):
     pytest.importorskip("torch")
-    want = write(tmp_path / "want", Noise(), "resume")
+    want = write(tmp_path / "want", NoiseDataset(), "resume")
     assert len(set(want["noise"].to_pylist())) == 150
     for mode in MODES:
-        assert write(tmp_path / mode, Noise(), mode, num_workers=2, seed=0) == want
+        assert write(tmp_path / mode, NoiseDataset(), mode, num_workers=2, seed=0) == want
     monkeypatch.setattr("shardfeed._writing.rows._HAS_LOADER", False)
     for workers in 0, 2:
-        assert write(tmp_path / str(workers), Noise(), "once", num_workers=workers) == want
+        assert write(tmp_path / str(workers), NoiseDataset(), "once", num_workers=workers) == want
     monkeypatch.setattr("shardfeed._writing.rows.Loader.__init__", None)
     for mode in "resume", "parts":
-        assert write(tmp_path / f"portable {mode}", Noise(), mode) == want
+        assert write(tmp_path / f"portable {mode}", NoiseDataset(), mode) == want
 
 
-class Failing:
+class FailingDataset:
     """A base class for 200-row datasets that raise `error` at row 150."""
 
     def __init__(self, error):
@@ -208,29 +208,29 @@ class Failing:
         return {"n": i}
 
 
-class ByRow(Failing):
-    __getitem__ = Failing.row
+class FailingGetitemDataset(FailingDataset):
+    __getitem__ = FailingDataset.row
 
 
-class ByBatch(Failing):
+class FailingBatchedDataset(FailingDataset):
     def __getitems__(self, rows):
         return list(map(self.row, rows))
 
 
-class Sequence(ByRow, collections.abc.Sequence):
+class Sequence(FailingGetitemDataset, collections.abc.Sequence):
     """A Sequence whose inherited __iter__ stops silently when __getitem__ raises IndexError."""
 
 
 @pytest.mark.parametrize("error", [StopIteration, IndexError])
 @pytest.mark.parametrize("workers", [0, 2])
 @pytest.mark.parametrize("system", ["linux", "other", "other without torch"])
-def test_errors_that_end_loops(tmp_path, monkeypatch, error, workers, system):
+def test_stop_iteration_and_index_error_are_not_swallowed(tmp_path, monkeypatch, error, workers, system):
     pytest.importorskip("torch")
-    calls = [(kind(error), {}) for kind in (ByRow, ByBatch, Sequence)]
+    calls = [(kind(error), {}) for kind in (FailingGetitemDataset, FailingBatchedDataset, Sequence)]
     if system == "linux":
         calls += [
-            (ByRow(error), {"resume": False, "part": (0, 1)}),
-            (iter(range(200)), {"transform": Failing(error).row}),
+            (FailingGetitemDataset(error), {"resume": False, "part": (0, 1)}),
+            (iter(range(200)), {"transform": FailingDataset(error).row}),
         ]
     else:
         monkeypatch.setattr("shardfeed._writing.rows._HAS_LOADER", False)
@@ -242,7 +242,7 @@ def test_errors_that_end_loops(tmp_path, monkeypatch, error, workers, system):
         assert os.listdir(tmp_path) == []
 
 
-def test_a_batched_transform_raises_stop_iteration(tmp_path):
+def test_stop_iteration_in_hf_transform_is_reported(tmp_path):
     datasets = pytest.importorskip("datasets")
     data = datasets.Dataset.from_dict({"n": range(200)}).with_transform(
         lambda rows: {"n": [next(n for n in rows["n"] if n != 150)]}
@@ -252,17 +252,17 @@ def test_a_batched_transform_raises_stop_iteration(tmp_path):
     assert os.listdir(tmp_path) == []
 
 
-def test_iterables_that_end_early(tmp_path):
+def test_iterable_that_ends_early_raises_or_warns(tmp_path):
     with pytest.raises(RuntimeError, match="after 150 rows.*StopIteration"):
-        shardfeed.write(tmp_path / "a", map(Failing(StopIteration).row, range(200)))
+        shardfeed.write(tmp_path / "a", map(FailingDataset(StopIteration).row, range(200)))
 
-    class Rows(Failing):
+    class Rows(FailingDataset):
         def __iter__(self):
-            return iter(ByRow(self.error))
+            return iter(FailingGetitemDataset(self.error))
 
     with pytest.warns(UserWarning, match=r"only 150 rows, but len\(\) reports 200"):
         shardfeed.write(tmp_path / "a", Rows(IndexError))
-    assert shardfeed.write(tmp_path / "b", map(Failing(StopIteration).row, range(100))) == 100
+    assert shardfeed.write(tmp_path / "b", map(FailingDataset(StopIteration).row, range(100))) == 100
 
 
 class Reusing:
@@ -284,14 +284,14 @@ class Reusing:
 
 
 @pytest.mark.parametrize("workers", [0, 2])
-def test_reused_objects(tmp_path, workers):
+def test_objects_reused_across_rows_are_copied(tmp_path, workers):
     warnings.filterwarnings("ignore", "The transform is stateful.*Reusing")
     source = Reusing()
     calls = [(source, {}), (range(100), {"transform": source.__getitem__})]
     calls += [((source[n] for n in range(100)), options) for options in ({}, {"resume": True}, {"transform": dict})]
     for k, (data, options) in enumerate(calls):
         shardfeed.write(tmp_path / str(k), data, num_workers=workers, **options)
-        rows = read(tmp_path / str(k)).to_pylist()
+        rows = read_table(tmp_path / str(k)).to_pylist()
         pixels = [sys.modules["PIL.Image"].open(io.BytesIO(row.pop("image")["bytes"])).getpixel((0, 0)) for row in rows]
         assert pixels == list(range(100))
         assert rows == [
@@ -299,7 +299,7 @@ def test_reused_objects(tmp_path, workers):
         ]
 
 
-def test_a_reused_dataclass(tmp_path):
+def test_dataclass_reused_across_rows_is_copied(tmp_path):
     row = dataclasses.make_dataclass("Row", ["n"])(0)
 
     def rows():
@@ -307,20 +307,22 @@ def test_a_reused_dataclass(tmp_path):
             yield row
 
     shardfeed.write(tmp_path / "a", rows(), transform=dataclasses.asdict, num_workers=0)
-    assert read(tmp_path / "a").to_pydict() == {"n": list(range(70))}
+    assert read_table(tmp_path / "a").to_pydict() == {"n": list(range(70))}
 
 
-def test_an_iterable_keeps_the_files_of_images(tmp_path):
+def test_images_from_iterator_are_not_reencoded(tmp_path):
     image = pytest.importorskip("PIL.Image")
     image.new("RGB", (8, 8), "red").save(tmp_path / "a.jpg")
     loaded = image.open(tmp_path / "a.jpg")
     loaded.load()
     with image.open(tmp_path / "a.jpg") as unread:
         shardfeed.write(tmp_path / "a", iter([loaded, unread]))
-    assert [file["bytes"] for file in read(tmp_path / "a")["0"].to_pylist()] == [(tmp_path / "a.jpg").read_bytes()] * 2
+    assert [file["bytes"] for file in read_table(tmp_path / "a")["0"].to_pylist()] == [
+        (tmp_path / "a.jpg").read_bytes()
+    ] * 2
 
 
-def test_a_failure_ends_the_iterator(tmp_path):
+def test_failed_write_closes_source_iterator(tmp_path):
     ended = []
 
     class Rows:
@@ -336,7 +338,7 @@ def test_a_failure_ends_the_iterator(tmp_path):
 
 
 @pytest.mark.parametrize("mode", ["once", "resume"])
-def test_a_failure_does_not_wait_for_forks_of_the_source(tmp_path, mode):
+def test_failed_write_does_not_wait_for_forked_children(tmp_path, mode):
     """A failed write returns even if the source has forked a live child, such as a persistent DataLoader worker."""
     context = multiprocessing.get_context("fork")
     over = context.Event()

@@ -19,24 +19,24 @@ def pets(tmp_path):
     return Dataset(tmp_path / "a.csv", types={"label": "category"})
 
 
-def is_no_cat(row):
+def is_not_cat(row):
     return row["label"] > 0
 
 
-def are_no_cats(rows):
+def is_not_cat_batched(rows):
     return list(np.array([row["label"] for row in rows]) > 0)
 
 
 @pytest.mark.parametrize("kind", ["workers", "batched", "executor"])
-def test_a_predicate_gets_one_warning(tmp_path, pets, kind):
+def test_predicate_used_as_transform_warns_once(tmp_path, pets, kind):
     with (
         ThreadPoolExecutor(1) as executor,
         pytest.warns(UserWarning, match="return the row to keep it, or None to drop it") as caught,
     ):
         options = {
-            "workers": {"transform": is_no_cat, "num_workers": 2},
-            "batched": {"transform": are_no_cats, "batched": True, "num_workers": 0},
-            "executor": {"transform": is_no_cat, "executor": executor, "tasks": 2},
+            "workers": {"transform": is_not_cat, "num_workers": 2},
+            "batched": {"transform": is_not_cat_batched, "batched": True, "num_workers": 0},
+            "executor": {"transform": is_not_cat, "executor": executor, "tasks": 2},
         }
         assert shardfeed.write(tmp_path / "out", pets, **options[kind]) == 150
     assert sum("True or False" in str(warning.message) for warning in caught) == 1
@@ -44,15 +44,15 @@ def test_a_predicate_gets_one_warning(tmp_path, pets, kind):
 
 @pytest.mark.parametrize(
     "transform, names",
-    [(is_no_cat, ["keep"]), (lambda row: {"keep": is_no_cat(row)}, None), (lambda row: [True, False], None)],
+    [(is_not_cat, ["keep"]), (lambda row: {"keep": is_not_cat(row)}, None), (lambda row: [True, False], None)],
 )
-def test_booleans_on_purpose_get_no_warning(tmp_path, pets, transform, names):
+def test_intentional_boolean_output_does_not_warn(tmp_path, pets, transform, names):
     with warnings.catch_warnings():
         warnings.simplefilter("error", UserWarning)
         assert shardfeed.write(tmp_path / "out", pets, transform=transform, names=names, num_workers=0) == 150
 
 
-def test_labels_without_names_take_none_from_another_column(tmp_path, pets):
+def test_remapped_label_does_not_inherit_class_names(tmp_path, pets):
     shardfeed.write(
         tmp_path / "out", pets, transform=lambda row: {"label": 2 - row["label"], "old": row["label"]}, num_workers=0
     )
@@ -62,16 +62,16 @@ def test_labels_without_names_take_none_from_another_column(tmp_path, pets):
 
 
 @pytest.mark.parametrize("kind, dtype", [("int64", "int64"), ("uint8", "uint8"), ("tensor", "int64")])
-def test_a_converted_label_keeps_its_names_and_its_new_type(tmp_path, pets, kind, dtype):
+def test_casting_label_dtype_preserves_class_names(tmp_path, pets, kind, dtype):
     convert = pytest.importorskip("torch").tensor if kind == "tensor" else getattr(np, kind)
 
     def transform(row):
         return {"label": convert(row["label"])}
 
-    def reverse(row):
+    def reverse_label(row):
         return {"label": convert(2 - row["label"])}
 
-    for function, classes, labels in (transform, NAMES, [0, 1, 2]), (reverse, None, [2, 1, 0]):
+    for function, classes, labels in (transform, NAMES, [0, 1, 2]), (reverse_label, None, [2, 1, 0]):
         shardfeed.write(tmp_path / function.__name__, pets, transform=function, num_workers=0)
         data = Dataset(tmp_path / function.__name__)
         assert (data.classes, data.column("label").dtype, data.column("label").tolist()) == (
@@ -82,7 +82,7 @@ def test_a_converted_label_keeps_its_names_and_its_new_type(tmp_path, pets, kind
 
 
 @pytest.mark.parametrize("value", [["a"], [{"a": 1}]])
-def test_lists_beside_text(tmp_path, value):
+def test_mixing_lists_and_strings_in_a_column_raises(tmp_path, value):
     with pytest.raises(ValueError, match="row 1: column .v. is a list, but was text in earlier rows"):
         shardfeed.write(tmp_path / "out", [{"v": "a"}, {"v": value}])
     with pytest.raises(ValueError, match="row 1: column .v. is text, but was a list in earlier rows"):

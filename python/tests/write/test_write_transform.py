@@ -18,15 +18,15 @@ pa = pytest.importorskip("pyarrow")
 ROWS = 300
 
 
-def read(path):
+def read_table(path):
     return pa.concat_tables(pa.ipc.open_file(str(name)).read_all() for name in sorted(path.glob("*.arrow")))
 
 
-def files(path):
+def read_output_files(path):
     return {name.name: name.read_bytes() for name in path.iterdir() if name.name != ".written"}
 
 
-def dicts(rows=ROWS):
+def make_rows(rows=ROWS):
     return [{"n": n} for n in range(rows)]
 
 
@@ -41,43 +41,48 @@ def tokenize(row):
     return {"n": n, "ids": [n] * (0 if n < 64 else 3 if n < 280 else n % 5), "text": "ä" * (n % 3)}
 
 
-WANT = [row for row in map(tokenize, dicts()) if row]
+WANT = [row for row in map(tokenize, make_rows()) if row]
 
 
-def shards_of(path):
-    shardfeed.write(path / "raw", dicts(), rows_per_shard=70)
+def make_sharded_dataset(path):
+    shardfeed.write(path / "raw", make_rows(), rows_per_shard=70)
     return shardfeed.Dataset(path / "raw")
 
 
 SOURCES = {
-    "shards": shards_of,
-    "list": lambda _: dicts(),
-    "generator": lambda _: iter(dicts()),
+    "shards": make_sharded_dataset,
+    "list": lambda _: make_rows(),
+    "generator": lambda _: iter(make_rows()),
     "arrays": lambda _: {"n": np.arange(ROWS)},
-    "table": lambda _: pa.Table.from_pylist(dicts()),
-    "datasets": lambda _: pytest.importorskip("datasets").Dataset.from_list(dicts()[::-1]).select(range(ROWS)[::-1]),
+    "table": lambda _: pa.Table.from_pylist(make_rows()),
+    "datasets": lambda _: (
+        pytest.importorskip("datasets").Dataset.from_list(make_rows()[::-1]).select(range(ROWS)[::-1])
+    ),
 }
 
 
 @pytest.mark.parametrize("source", SOURCES)
-def test_sources(tmp_path, source):
+def test_transform_is_applied_to_every_source_type(tmp_path, source):
     assert shardfeed.write(
         tmp_path / "a", SOURCES[source](tmp_path), transform=tokenize, rows_per_shard=50, num_workers=2
     ) == len(WANT)
-    assert read(tmp_path / "a").to_pylist() == WANT
-    assert read(tmp_path / "a")["ids"].type.value_type == pa.int64()
+    assert read_table(tmp_path / "a").to_pylist() == WANT
+    assert read_table(tmp_path / "a")["ids"].type.value_type == pa.int64()
 
 
-def test_parts_are_seeded_by_row(tmp_path):
-    def noisy(row):
+def test_random_transform_is_reproducible_in_multi_part_write(tmp_path):
+    def tokenize_with_noise(row):
         return tokenize(row) and {**tokenize(row), "noise": random.random() + np.random.random()}
 
-    shardfeed.write(tmp_path / "whole", dicts(), transform=noisy, num_workers=2)
-    assert len(set(read(tmp_path / "whole")["noise"].to_pylist())) == len(WANT)
+    shardfeed.write(tmp_path / "whole", make_rows(), transform=tokenize_with_noise, num_workers=2)
+    assert len(set(read_table(tmp_path / "whole")["noise"].to_pylist())) == len(WANT)
     for part, rows, done in (2, 86, False), (2, 86, False), (0, 86, False), (1, 0, True), (0, 86, True):
-        assert shardfeed.write(tmp_path / "a", dicts(), transform=noisy, part=(part, 3), num_workers=0) == rows
+        assert (
+            shardfeed.write(tmp_path / "a", make_rows(), transform=tokenize_with_noise, part=(part, 3), num_workers=0)
+            == rows
+        )
         assert (tmp_path / "a").exists() == done
-    assert read(tmp_path / "a") == read(tmp_path / "whole")
+    assert read_table(tmp_path / "a") == read_table(tmp_path / "whole")
     assert sorted(os.listdir(tmp_path)) == ["a", "whole"]
 
 
@@ -90,10 +95,10 @@ def test_parts_are_seeded_by_row(tmp_path):
         dict.fromkeys("abcde").keys(),
     ],
 )
-def test_parts_without_a_transform(tmp_path, data):
+def test_multi_part_write_matches_single_write(tmp_path, data):
     shardfeed.write(tmp_path / "whole", data, rows_per_shard=2)
     assert [shardfeed.write(tmp_path / "a", data, rows_per_shard=2, part=(i, 2)) for i in (1, 0)] == [3, 2]
-    assert files(tmp_path / "a") == files(tmp_path / "whole")
+    assert read_output_files(tmp_path / "a") == read_output_files(tmp_path / "whole")
 
 
 def test_untouched_columns_keep_their_types(tmp_path):
@@ -102,13 +107,13 @@ def test_untouched_columns_keep_their_types(tmp_path):
     )
     raw = shardfeed.Dataset(tmp_path / "raw", types={"kind": "category"})
     shardfeed.write(tmp_path / "a", raw, transform={"n": lambda n: n / 2}, num_workers=0)
-    assert read(tmp_path / "a").to_pylist()[1] == {"x": [1], "kind": 1, "n": 0.5}
-    assert read(tmp_path / "a")["x"].type.value_type == pa.float32()
+    assert read_table(tmp_path / "a").to_pylist()[1] == {"x": [1], "kind": 1, "n": 0.5}
+    assert read_table(tmp_path / "a")["x"].type.value_type == pa.float32()
     assert shardfeed.Dataset(tmp_path / "a").categories == {"kind": ["a", "b"]}
 
 
 def test_bad_rows_are_dropped_and_not_replaced(tmp_path):
-    shardfeed.write(tmp_path / "raw", dicts(3))
+    shardfeed.write(tmp_path / "raw", make_rows(3))
     with pytest.warns(UserWarning, match="Skipping row 1"):
         shardfeed.write(
             tmp_path / "a",
@@ -116,7 +121,7 @@ def test_bad_rows_are_dropped_and_not_replaced(tmp_path):
             transform=lambda row: 1 // (row["n"] - 1),
             num_workers=0,
         )
-    assert read(tmp_path / "a").to_pydict() == {"0": [-1, 1]}
+    assert read_table(tmp_path / "a").to_pydict() == {"0": [-1, 1]}
 
 
 KILLED = """
@@ -133,7 +138,7 @@ print(shardfeed.write(sys.argv[1], range(2000), transform=transform, rows_per_sh
 """
 
 
-def test_resume_after_a_kill(tmp_path):
+def test_resume_after_sigkill_matches_uninterrupted_write(tmp_path):
     def run(name, mode):
         return subprocess.run(
             [sys.executable, "-Werror", "-c", KILLED, tmp_path / name, mode], stdout=subprocess.PIPE, check=False
@@ -142,32 +147,32 @@ def test_resume_after_a_kill(tmp_path):
     assert run("a", "kill").returncode == -signal.SIGKILL
     assert not (tmp_path / "a").exists()
     assert json.loads(run("a", "resume").stdout) == json.loads(run("whole", "once").stdout) == 1333
-    assert files(tmp_path / "a") == files(tmp_path / "whole")
+    assert read_output_files(tmp_path / "a") == read_output_files(tmp_path / "whole")
     assert sorted(os.listdir(tmp_path)) == ["a", "whole"]
 
 
 @pytest.mark.parametrize("kind", [list, iter])
 @pytest.mark.filterwarnings("ignore:the transform or the source")
-def test_resume_says_what_has_changed(tmp_path, kind):
+def test_resume_error_reports_which_argument_changed(tmp_path, kind):
     def write(data=None, transform=tokenize, **options):
         return shardfeed.write(
-            tmp_path / "a", kind(data or dicts()), transform=transform, resume=True, num_workers=0, **options
+            tmp_path / "a", kind(data or make_rows()), transform=transform, resume=True, num_workers=0, **options
         )
 
     with pytest.raises(KeyError, match="row 250"):
         write(transform=lambda row: tokenize({} if row["n"] == 250 else row))
-    for change, said in [
+    for change, message in [
         ({"rows_per_shard": 5}, "rows_per_shard changed from None to 5"),
-        ({"data": dicts()[::-1]}, "the source's data changed from"),
-        ({"data": dicts(100)}, "rows changed from 300 to 100|source has only 100 rows, but .* from row"),
+        ({"data": make_rows()[::-1]}, "the source's data changed from"),
+        ({"data": make_rows(100)}, "rows changed from 300 to 100|source has only 100 rows, but .* from row"),
         ({"transform": dict}, "The transform or the source has changed"),
         ({"part": (1, 2)}, "parts changed from 1 to 2|part argument requires data that supports len"),
     ]:
-        with pytest.raises(ValueError, match=said):
+        with pytest.raises(ValueError, match=message):
             write(**change)
     with pytest.warns(UserWarning, match="keeps the 86 rows"):
         assert write() == len(WANT)
-    assert read(tmp_path / "a").to_pylist() == WANT
+    assert read_table(tmp_path / "a").to_pylist() == WANT
 
 
 @pytest.mark.parametrize(
@@ -186,40 +191,40 @@ def test_resume_says_what_has_changed(tmp_path, kind):
         ({"part": (2, 2)}, r"part\[0\] must be between 0 and 1, but got 2"),
     ],
 )
-def test_a_failure_leaves_nothing(tmp_path, options, problem):
+def test_failed_write_leaves_no_files(tmp_path, options, problem):
     with pytest.raises(ValueError, match=problem):
         shardfeed.write(tmp_path / "a", range(100), num_workers=0, **options)
     assert os.listdir(tmp_path) == []
 
 
-def test_parts_need_the_same_files(tmp_path):
-    shardfeed.write(tmp_path / "a", shards_of(tmp_path), part=(0, 2), num_workers=0)
+def test_multi_part_write_detects_changed_source_files(tmp_path):
+    shardfeed.write(tmp_path / "a", make_sharded_dataset(tmp_path), part=(0, 2), num_workers=0)
     os.utime(tmp_path / "raw/part-00003.arrow", (1, 1))
     with pytest.raises(ValueError, match="the source's files and selection changed from"):
         shardfeed.write(tmp_path / "a", tmp_path / "raw", part=(1, 2), num_workers=0)
     assert os.listdir(tmp_path / ".a.writing") == ["0"]
 
 
-def test_mixture(tmp_path):
-    raw = shards_of(tmp_path)
+def test_dataset_mixture_is_written_in_loader_order(tmp_path):
+    raw = make_sharded_dataset(tmp_path)
     sets = [raw.select([7, 5, 6]), shardfeed.concat([raw.select(range(250, 300)), raw])]
     mixed = shardfeed.mix(sets, [0.3, 0.7], length=150)
     shardfeed.write(tmp_path / "a", mixed, part=(1, 2), num_workers=0)
     with pytest.raises(ValueError, match="selection changed from"):
         shardfeed.write(tmp_path / "a", shardfeed.mix(sets, [0.4, 0.6], length=150), part=(0, 2))
     shardfeed.write(tmp_path / "a", mixed, part=(0, 2), num_workers=0)
-    assert read(tmp_path / "a")["n"].to_pylist() == [
+    assert read_table(tmp_path / "a")["n"].to_pylist() == [
         n for batch in shardfeed.Loader(mixed, 9, shuffle=False, as_="numpy") for n in batch["n"]
     ]
 
 
-def test_buckets_are_refused(tmp_path):
+def test_write_rejects_bucketed_dataset(tmp_path):
     shardfeed.write(tmp_path / "raw", [[1], [2, 3]])
     with pytest.raises(ValueError, match="before calling bucket"):
         shardfeed.write(tmp_path / "a", shardfeed.Dataset(tmp_path / "raw").bucket(4))
 
 
-def test_progress_in_a_log(tmp_path, monkeypatch, capsys):
+def test_progress_is_logged_to_stderr(tmp_path, monkeypatch, capsys):
     monkeypatch.setattr("shardfeed._writing.job.time", SimpleNamespace(monotonic=count(0, 8).__next__))
     shardfeed.write(tmp_path / "a", range(192), transform=lambda n: n or None, num_workers=0)
     assert capsys.readouterr().err == "shardfeed.write: 128 / 192 rows, 1 dropped, 8 rows/s, 0:00:08 left\n"

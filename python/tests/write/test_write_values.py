@@ -67,11 +67,11 @@ VALUES = {
 }
 
 
-def rows(names=VALUES):
+def make_rows(names=VALUES):
     return [{name: VALUES[name](i) for name in names} for i in range(ROWS)]
 
 
-def assert_same(got, want):
+def assert_rows_equal(got, want):
     """Assert that the rows are equal. Values are compared by repr, so types must match and NaN equals NaN."""
     got = list(got)
     assert len(got) == len(want)
@@ -81,7 +81,7 @@ def assert_same(got, want):
             assert (i, name, repr(row[name])) == (i, name, repr(value))
 
 
-def same(row):
+def identity(row):
     return row
 
 
@@ -91,24 +91,24 @@ def first_batch(path, **options):
 
 
 @pytest.mark.parametrize("rows_per_shard", [None, 50])
-def test_rows_come_back(tmp_path, rows_per_shard):
-    shardfeed.write(tmp_path / "a", iter(rows()), rows_per_shard=rows_per_shard)
-    assert_same(Dataset(tmp_path / "a"), rows())
+def test_all_value_types_round_trip(tmp_path, rows_per_shard):
+    shardfeed.write(tmp_path / "a", iter(make_rows()), rows_per_shard=rows_per_shard)
+    assert_rows_equal(Dataset(tmp_path / "a"), make_rows())
     assert json.loads((tmp_path / "a/index.json").read_text())["version"] == 2
 
 
-def test_parts_and_copies(tmp_path):
+def test_values_survive_multi_part_write_and_rewrite(tmp_path):
     for part in 2, 0, 1:
-        shardfeed.write(tmp_path / "a", rows(), part=(part, 3))
-    assert_same(Dataset(tmp_path / "a"), rows())
-    shardfeed.write(tmp_path / "b", Stream(tmp_path / "a"), transform=same, num_workers=2)
-    assert_same(Dataset(tmp_path / "b"), rows())
-    convert(tmp_path / "a", tmp_path / "c")
-    assert_same(Dataset(tmp_path / "c"), rows())
-    assert_same(Dataset(tmp_path / "a", columns=["price", "meta"]), rows(["price", "meta"]))
+        shardfeed.write(tmp_path / "a", make_rows(), part=(part, 3))
+    assert_rows_equal(Dataset(tmp_path / "a"), make_rows())
+    shardfeed.write(tmp_path / "b", Stream(tmp_path / "a"), transform=identity, num_workers=2)
+    assert_rows_equal(Dataset(tmp_path / "b"), make_rows())
+    run_convert(tmp_path / "a", tmp_path / "c")
+    assert_rows_equal(Dataset(tmp_path / "c"), make_rows())
+    assert_rows_equal(Dataset(tmp_path / "a", columns=["price", "meta"]), make_rows(["price", "meta"]))
 
 
-def test_batches_are_flat(tmp_path):
+def test_nested_fields_are_flattened_in_batches(tmp_path):
     shardfeed.write(
         tmp_path / "a",
         [
@@ -134,12 +134,12 @@ def test_batches_are_flat(tmp_path):
     assert Dataset(tmp_path / "a", columns=["meta.n"])[0] == {"meta.n": 1}
 
 
-def test_files_are_stored_once(tmp_path):
-    shardfeed.write(tmp_path / "a", rows(["audio"]))
+def test_audio_bytes_are_not_duplicated_in_shard(tmp_path):
+    shardfeed.write(tmp_path / "a", make_rows(["audio"]))
     assert (tmp_path / "a/part-00000.arrow").stat().st_size < ROWS * len(SOUND)
 
 
-def test_arrays_and_images(tmp_path):
+def test_arrays_and_images_round_trip(tmp_path):
     image = pytest.importorskip("PIL.Image").new("L", (3, 2), 7)
     data = [
         {
@@ -157,7 +157,7 @@ def test_arrays_and_images(tmp_path):
     assert got[79]["image"].tobytes() == got[0]["more"]["frames"][0].tobytes() == image.tobytes()
 
 
-def convert(source, out):
+def run_convert(source, out):
     subprocess.run([_command.path(), "convert", source, "--out", out, "--rows", "64"], check=True)
 
 
@@ -188,37 +188,37 @@ def table():
     return pa.table(columns)
 
 
-def test_typed_files(tmp_path):
+def test_parquet_values_survive_write_and_convert(tmp_path):
     source = tmp_path / "a.parquet"
     pq.write_table(table(), source)
     want = list(Dataset(source))
-    convert(source, tmp_path / "converted")
-    assert_same(Dataset(tmp_path / "converted"), want)
+    run_convert(source, tmp_path / "converted")
+    assert_rows_equal(Dataset(tmp_path / "converted"), want)
     options = {"columns": ["flag", "naive", "day", "zoned", "struct.sound", "tags"], "fill": 0}
     assert first_batch(tmp_path / "converted", **options) == first_batch(source, **options)
     shardfeed.write(tmp_path / "written", source, num_workers=0)
-    assert_same(Dataset(tmp_path / "written"), want)
+    assert_rows_equal(Dataset(tmp_path / "written"), want)
     shardfeed.write(tmp_path / "table", table(), rows_per_shard=64)
-    assert_same(Dataset(tmp_path / "table"), want)
+    assert_rows_equal(Dataset(tmp_path / "table"), want)
 
 
-def test_irregular_json(tmp_path):
+def test_mixed_type_json_survives_write_and_convert(tmp_path):
     want = [
         {"any": [i, "a", 1.5, [1], {"a": 1}][i // 45], "meta": {"a": 1} if i % 2 else {"b": {"c": None}}}
         for i in range(ROWS)
     ]
     source = tmp_path / "a.jsonl"
     source.write_text("".join(json.dumps(row) + "\n" for row in want))
-    shardfeed.write(tmp_path / "written", source, transform=same, num_workers=0)
-    convert(source, tmp_path / "converted")
+    shardfeed.write(tmp_path / "written", source, transform=identity, num_workers=0)
+    run_convert(source, tmp_path / "converted")
     for name in "written", "converted":
-        assert_same(Dataset(tmp_path / name), want)
+        assert_rows_equal(Dataset(tmp_path / name), want)
 
 
-def test_datasets_reads_the_shards(tmp_path):
+def test_hf_datasets_can_load_written_shards(tmp_path):
     datasets = pytest.importorskip("datasets")
     shardfeed.write(
-        tmp_path / "a", rows([name for name in VALUES if name != "huge"]), rows_per_shard=100
+        tmp_path / "a", make_rows([name for name in VALUES if name != "huge"]), rows_per_shard=100
     )  # the JSON parser of datasets only supports integers of up to 64 bits
     loaded = datasets.load_dataset(
         "arrow", data_files=str(tmp_path / "a/*.arrow"), cache_dir=str(tmp_path / "cache"), split="train"
@@ -236,11 +236,11 @@ def test_datasets_reads_the_shards(tmp_path):
     ],
 )
 @pytest.mark.parametrize("row", [128, 131])
-def test_bad_value_and_resume(tmp_path, good, bad, problem, row):
+def test_invalid_value_raises_and_write_can_resume(tmp_path, good, bad, problem, row):
     def data(last):
         return ({"x": value} for value in itertools.chain([good] * 128, [None] * (row - 128), [last]))
 
     with pytest.raises(ValueError, match=f"row {row}: column 'x'.*{problem}".replace("'", ".")):
         shardfeed.write(tmp_path / "a", data(bad), resume=True)
     assert shardfeed.write(tmp_path / "a", data(good), resume=True) == row + 1
-    assert_same(Dataset(tmp_path / "a"), list(data(good)))
+    assert_rows_equal(Dataset(tmp_path / "a"), list(data(good)))

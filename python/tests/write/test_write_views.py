@@ -11,7 +11,7 @@ Subset = torch.utils.data.Subset
 pytestmark = pytest.mark.filterwarnings("error::UserWarning")
 
 
-def labelled():
+def make_labeled_dataset():
     features = datasets.Features(
         x=datasets.Value("float32"), done=datasets.Value("bool"), label=datasets.ClassLabel(names=["no", "yes"])
     )
@@ -20,7 +20,7 @@ def labelled():
     )
 
 
-def check(path, values):
+def assert_values_and_types(path, values):
     (batch,) = Loader(path, 8, shuffle=False)
     assert batch["x"].tolist() == values
     assert (batch["x"].dtype, batch["done"].dtype, Dataset(path).categories) == (
@@ -32,34 +32,34 @@ def check(path, values):
 
 @pytest.mark.parametrize("transform", [None, lambda row: row])
 @pytest.mark.parametrize("of_files", [False, True])
-def test_a_subset(tmp_path, of_files, transform):
-    write(tmp_path / "all", labelled())
-    inner = Subset(Dataset(tmp_path / "all") if of_files else labelled(), [-1, 0, 2])
+def test_writing_subset_preserves_column_types(tmp_path, of_files, transform):
+    write(tmp_path / "all", make_labeled_dataset())
+    inner = Subset(Dataset(tmp_path / "all") if of_files else make_labeled_dataset(), [-1, 0, 2])
     write(tmp_path / "out", Subset(inner, torch.tensor([2, 0, 0])), transform=transform, num_workers=0)
-    check(tmp_path / "out", [2.5, 3.5, 3.5])
+    assert_values_and_types(tmp_path / "out", [2.5, 3.5, 3.5])
 
 
-def test_an_index_out_of_range_stays_an_error(tmp_path):
+def test_out_of_range_subset_index_raises(tmp_path):
     with pytest.raises(IndexError), pytest.warns(UserWarning):
-        write(tmp_path / "out", Subset(labelled(), [0, 4]), num_workers=0)
+        write(tmp_path / "out", Subset(make_labeled_dataset(), [0, 4]), num_workers=0)
 
 
 @pytest.mark.parametrize("kind", ["torch", "numpy"])
-def test_a_formatted_stream(tmp_path, kind):
-    stream = labelled().to_iterable_dataset().with_format(kind)
+def test_formatted_hf_stream_preserves_types_or_warns(tmp_path, kind):
+    stream = make_labeled_dataset().to_iterable_dataset().with_format(kind)
     write(tmp_path / "out", stream, num_workers=0)
-    check(tmp_path / "out", [0.5, 1.5, 2.5, 3.5])
+    assert_values_and_types(tmp_path / "out", [0.5, 1.5, 2.5, 3.5])
     with pytest.warns(UserWarning, match="types of this formatted stream"):
         write(tmp_path / "changed", stream, transform=lambda row: {"x": row["x"].item()}, num_workers=0)
 
 
-def test_a_concatenation_warns(tmp_path):
+def test_concat_dataset_warns_about_column_types(tmp_path):
     with pytest.warns(UserWarning, match="types of this ConcatDataset"):
-        assert write(tmp_path / "out", torch.utils.data.ConcatDataset([labelled()] * 2), num_workers=0) == 8
+        assert write(tmp_path / "out", torch.utils.data.ConcatDataset([make_labeled_dataset()] * 2), num_workers=0) == 8
 
 
-def test_a_job_of_an_earlier_release_goes_on_with_its_types(tmp_path, monkeypatch):
-    subset = Subset(labelled(), [3, 1])
+def test_write_started_by_older_release_can_be_finished(tmp_path, monkeypatch):
+    subset = Subset(make_labeled_dataset(), [3, 1])
     with monkeypatch.context() as patch:
         patch.setattr(target, "check", lambda path, *_: (path, target.UNTYPED_VIEWS_VERSION))
         write(tmp_path / "out", subset, part=(0, 2), num_workers=0)
@@ -67,7 +67,7 @@ def test_a_job_of_an_earlier_release_goes_on_with_its_types(tmp_path, monkeypatc
     assert Dataset(tmp_path / "out").column("x").tolist() == [3.5, 1.5]
 
 
-def test_a_subclass_of_subset_gives_its_own_rows(tmp_path):
+def test_overridden_getitem_of_subset_subclass_is_used(tmp_path):
     class Doubled(Subset):
         def __getitem__(self, index):
             return {"x": 2 * super().__getitem__(index)["x"]}
@@ -76,12 +76,12 @@ def test_a_subclass_of_subset_gives_its_own_rows(tmp_path):
             return [self[index] for index in indices]
 
     with pytest.warns(UserWarning, match="types of this Doubled"):
-        write(tmp_path / "out", Doubled(labelled(), [3, 1]), num_workers=0)
+        write(tmp_path / "out", Doubled(make_labeled_dataset(), [3, 1]), num_workers=0)
     assert Dataset(tmp_path / "out").column("x").tolist() == [7, 3]
 
 
 @pytest.mark.parametrize("is_stream", [False, True])
-def test_formatted_images_stay_arrays(tmp_path, is_stream):
+def test_torch_formatted_images_are_stored_as_arrays(tmp_path, is_stream):
     photos = datasets.Dataset.from_dict({"image": [pytest.importorskip("PIL.Image").new("RGB", (5, 4))]})
     data = photos.to_iterable_dataset().with_format("torch") if is_stream else Subset(photos.with_format("torch"), [0])
     with pytest.warns(UserWarning, match="types of this"):

@@ -6,17 +6,17 @@ import socket
 from shardfeed import Loader
 
 
-def rows(batches):
+def row_indices(batches):
     return [batch.samples.tolist() for batch in batches]
 
 
-def share(rank, world, seed=0):
+def expected_batches(rank, world, seed=0):
     """Return the row indices of each batch that rank should receive in two epochs of data/train.
 
     Each batch has 64 rows, and is a slice of the global batch that a single process loads.
     """
     whole = Loader("data/train", 64 * world, seed=seed, rank=0, world_size=1, as_="numpy")
-    return [batch[rank::world] for batch in rows(whole) + rows(whole)]
+    return [batch[rank::world] for batch in row_indices(whole) + row_indices(whole)]
 
 
 def free_port():
@@ -25,11 +25,11 @@ def free_port():
         return listener.getsockname()[1]
 
 
-def passed(rank):
+def report_passed(rank):
     print(f"rank {rank} passed", flush=True)
 
 
-def fork(check, world):
+def fork_ranks(check, world):
     """Call check(rank, world) in one forked process per rank, with torchrun's environment variables.
 
     Forking avoids importing the frameworks again.
@@ -49,6 +49,6 @@ def fork(check, world):
         check(rank, world)
         if torch.distributed.is_initialized():
             torch.distributed.barrier()
-        passed(rank)
+        report_passed(rank)
 
     torch.multiprocessing.start_processes(start, nprocs=world, start_method="fork")

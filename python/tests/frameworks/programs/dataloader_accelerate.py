@@ -12,8 +12,8 @@ import torch
 # skip_first_batches is deliberately imported before shardfeed wraps it.
 from accelerate import Accelerator, DataLoaderConfiguration, skip_first_batches
 
-from common import fork
-from drop_in import SAVE_AT, Model, Rows, Stream, compare, only_our_iterator
+from common import fork_ranks
+from drop_in import SAVE_AT, Model, Rows, Stream, check_drop_in_replacement, forbid_pytorch_iterator
 from shardfeed import DataLoader
 
 
@@ -39,7 +39,7 @@ def train(run):
             optimizer.step()
             schedule.step()
             step += 1
-            run.note(loss.item(), schedule.get_last_lr()[0])
+            run.record_step(loss.item(), schedule.get_last_lr()[0])
             if step == SAVE_AT:
                 accelerator.save_state(run.folder)
 
@@ -49,15 +49,15 @@ class Subclass(DataLoader):
         return super()._get_iterator()
 
 
-def values(batches):
+def feature_lists(batches):
     return [batch["x"].tolist() for batch in batches]
 
 
-def of_rank_0(value):
+def broadcast_from_rank_0(value):
     return accelerate.utils.broadcast_object_list([value])[0]
 
 
-def resumes(make, **options):
+def check_resume(make, **options):
     """Check that the loader resumes exactly after each batch of the second epoch, and at its end."""
 
     def prepare():
@@ -66,16 +66,16 @@ def resumes(make, **options):
         return original, Accelerator(dataloader_config=DataLoaderConfiguration(**options)).prepare(original)
 
     original, loader = prepare()
-    values(loader)
+    feature_lists(loader)
     second, saved = [], []
     for batch in loader:
-        second += values([batch])
+        second += feature_lists([batch])
         assert original.state_dict() == loader.state_dict()
-        saved.append((of_rank_0(loader.state_dict()), torch.get_rng_state()))
-    saved.append((of_rank_0(loader.state_dict()), torch.get_rng_state()))
-    third = values(loader)
+        saved.append((broadcast_from_rank_0(loader.state_dict()), torch.get_rng_state()))
+    saved.append((broadcast_from_rank_0(loader.state_dict()), torch.get_rng_state()))
+    third = feature_lists(loader)
     assert second != third
-    assert of_rank_0(loader.stats()["batches"]) >= 3 * len(second)
+    assert broadcast_from_rank_0(loader.stats()["batches"]) >= 3 * len(second)
 
     for (place, (state, generator)), skips in itertools.product(enumerate(saved, 1), (False, True)):
         steps = min(place, len(second))
@@ -84,41 +84,41 @@ def resumes(make, **options):
         torch.set_rng_state(generator)
         label = options, place, skips
         if skips:
-            assert values(skip_first_batches(loader, steps)) == second[steps:], label
+            assert feature_lists(skip_first_batches(loader, steps)) == second[steps:], label
         elif steps < len(second):
-            assert values(loader) == second[steps:], label
-        assert values(loader) == third, label
+            assert feature_lists(loader) == second[steps:], label
+        assert feature_lists(loader) == third, label
 
     # A state saved while iterating over the result of skip_first_batches also resumes correctly.
     _, loader = prepare()
     loader.load_state_dict(saved[0][0])
     next(iter(skip_first_batches(loader, 1)))
     _, again = prepare()
-    again.load_state_dict(of_rank_0(loader.state_dict()))
-    assert values(again) == second[2:], options
+    again.load_state_dict(broadcast_from_rank_0(loader.state_dict()))
+    assert feature_lists(again) == second[2:], options
 
 
-def resumes_without_registering():
+def check_resume_without_registering():
     def prepare(rows=24):
         torch.manual_seed(1)
         accelerator = Accelerator()
         return accelerator, *accelerator.prepare(DataLoader(Rows(rows=rows), 3, True), DataLoader(Rows(noisy=False), 3))
 
     accelerator, loader, validation = prepare()
-    whole_validation = values(validation)
+    whole_validation = feature_lists(validation)
     next(iter(validation))
-    values(loader)
+    feature_lists(loader)
     second = []
     for batch in loader:
-        second += values([batch])
+        second += feature_lists([batch])
         accelerator.save_state(f"step-{len(second)}")
-    third = values(loader)
+    third = feature_lists(loader)
     for saved, steps in (1, 1), (len(second), len(second)), (2, 1), (2, 3):
         accelerator, loader, validation = prepare()
         accelerator.load_state(f"step-{saved}")
-        assert values(skip_first_batches(loader, steps)) == second[steps:]
-        assert values(loader) == third
-        assert values(validation) == whole_validation
+        assert feature_lists(skip_first_batches(loader, steps)) == second[steps:]
+        assert feature_lists(loader) == third
+        assert feature_lists(validation) == whole_validation
 
     accelerator, loader, _ = prepare()
     accelerator.load_state(f"step-{len(second)}")
@@ -128,92 +128,92 @@ def resumes_without_registering():
     accelerator, loader, _ = prepare(rows=30)
     accelerator.load_state("step-1")
     with pytest.warns(UserWarning, match="cannot restore the order of this epoch"):
-        assert len(values(skip_first_batches(loader, 1))) == len(loader) - 1
+        assert len(feature_lists(skip_first_batches(loader, 1))) == len(loader) - 1
     for _ in loader:  # roll back to a checkpoint in the middle of an iteration
         accelerator.load_state(f"step-{len(second)}")
         assert loader._position().loaded is None
 
 
-def skips_without_a_state():
+def check_skip_without_saved_state():
     loader = Accelerator(dataloader_config=DataLoaderConfiguration(use_seedable_sampler=True)).prepare(
         DataLoader(Rows(), 3, True)
     )
-    first, second = values(loader), values(loader)
+    first, second = feature_lists(loader), feature_lists(loader)
     loader = Accelerator(dataloader_config=DataLoaderConfiguration(use_seedable_sampler=True)).prepare(
         DataLoader(Rows(), 3, True)
     )
-    assert values(skip_first_batches(loader, 2)) == first[2:]
-    assert values(loader) == second
+    assert feature_lists(skip_first_batches(loader, 2)) == first[2:]
+    assert feature_lists(loader) == second
 
 
-def skips_in_a_loader_that_is_not_prepared(data):
+def check_skip_on_unprepared_loader(data):
     loader = DataLoader(data, 3)
-    want = values(loader)
+    want = feature_lists(loader)
     next(iter(loader))
     state = loader.state_dict()
     loader = DataLoader(data, 3)
     loader.load_state_dict(state)
-    assert values(skip_first_batches(loader, 2)) == want[2:]
-    assert values(loader) == want
+    assert feature_lists(skip_first_batches(loader, 2)) == want[2:]
+    assert feature_lists(loader) == want
 
 
-def ignores_a_peek_within_a_loop(**options):
+def check_peek_does_not_change_position(**options):
     def prepare():
         accelerator = Accelerator(dataloader_config=DataLoaderConfiguration(**options))
         return accelerator.prepare(DataLoader(Rows(noisy=False), 2))
 
     loader, epoch = prepare(), []
     for batch in loader:
-        epoch += values([batch])
+        epoch += feature_lists([batch])
         if len(epoch) == 3:
             next(iter(loader))
             state = loader.state_dict()
     resumed = prepare()
     resumed.load_state_dict(state)
-    assert values(resumed) == epoch[3:]
+    assert feature_lists(resumed) == epoch[3:]
 
 
-def leaves_other_loaders_alone():
+def check_pytorch_loader_is_unaffected():
     loader = Accelerator().prepare(torch.utils.data.DataLoader(Rows(), 3))
     for adapter in loader, skip_first_batches(loader, 1):
         assert type(adapter.base_dataloader) is torch.utils.data.DataLoader
-        assert len(values(adapter)) == len(adapter)
+        assert len(feature_lists(adapter)) == len(adapter)
 
 
-def warns_of_another_class():
+def check_unexpected_loader_class_warns():
     module = accelerate.data_loader
     other = type("Other", (torch.utils.data.DataLoader,), {})
     with mock.patch.object(module, "DataLoader", other), pytest.warns(UserWarning, match="unexpected type Other"):
-        assert len(values(Accelerator().prepare(DataLoader(Rows(), 3)))) == 8
+        assert len(feature_lists(Accelerator().prepare(DataLoader(Rows(), 3)))) == 8
 
 
 def check(rank, world):
     warnings.filterwarnings("error", module="shardfeed")
-    with only_our_iterator():
-        resumes(lambda: DataLoader(Rows(rows=20), 3, shuffle=True))
-        resumes(lambda: Subclass(Rows(), 4, shuffle=True), use_seedable_sampler=True)
-        resumes(lambda: DataLoader(Rows(), 4, shuffle=True), dispatch_batches=True)
-        resumes(lambda: DataLoader(Stream(), 4))
-        resumes(lambda: DataLoader(Stream(20), 4))
-        resumes(lambda: DataLoader(Stream(), 8), split_batches=True)
-        resumes(lambda: DataLoader(Stream(), 4), dispatch_batches=False)
-        resumes_without_registering()
-        ignores_a_peek_within_a_loop()
-        ignores_a_peek_within_a_loop(dispatch_batches=True)
-        skips_without_a_state()
-        skips_in_a_loader_that_is_not_prepared(Rows(noisy=False))
-        skips_in_a_loader_that_is_not_prepared(Stream())
+    with forbid_pytorch_iterator():
+        check_resume(lambda: DataLoader(Rows(rows=20), 3, shuffle=True))
+        check_resume(lambda: Subclass(Rows(), 4, shuffle=True), use_seedable_sampler=True)
+        check_resume(lambda: DataLoader(Rows(), 4, shuffle=True), dispatch_batches=True)
+        check_resume(lambda: DataLoader(Stream(), 4))
+        check_resume(lambda: DataLoader(Stream(20), 4))
+        check_resume(lambda: DataLoader(Stream(), 8), split_batches=True)
+        check_resume(lambda: DataLoader(Stream(), 4), dispatch_batches=False)
+        check_resume_without_registering()
+        check_peek_does_not_change_position()
+        check_peek_does_not_change_position(dispatch_batches=True)
+        check_skip_without_saved_state()
+        check_skip_on_unprepared_loader(Rows(noisy=False))
+        check_skip_on_unprepared_loader(Stream())
         # ChainDataset has no set_epoch method.
-        skips_in_a_loader_that_is_not_prepared(torch.utils.data.ChainDataset([Stream()]))
+        check_skip_on_unprepared_loader(torch.utils.data.ChainDataset([Stream()]))
         # Older PyTorch versions cannot copy the Generators that Accelerate holds.
         if hasattr(torch.Generator, "__setstate__"):
-            assert len(values(copy.deepcopy(Accelerator().prepare(DataLoader(Rows(), 3))))) == 8 // world
-    leaves_other_loaders_alone()
+            assert len(feature_lists(copy.deepcopy(Accelerator().prepare(DataLoader(Rows(), 3))))) == 8 // world
+    check_pytorch_loader_is_unaffected()
     if world == 1:
-        warns_of_another_class()
+        check_unexpected_loader_class_warns()
 
 
-compare(train)
-compare(train, launcher=True)
+check_drop_in_replacement(train)
+check_drop_in_replacement(train, launcher=True)
 for world in 1, 2:
-    fork(check, world)
+    fork_ranks(check, world)

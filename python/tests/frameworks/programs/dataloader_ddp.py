@@ -2,7 +2,7 @@
 
 import torch
 
-from drop_in import SAVE_AT, Model, Rows, compare
+from drop_in import SAVE_AT, Model, Rows, check_drop_in_replacement
 
 
 def train(run):
@@ -27,9 +27,9 @@ def train(run):
             loss.backward()
             optimizer.step()
             schedule.step()
-            run.note(loss.item(), schedule.get_last_lr()[0])
+            run.record_step(loss.item(), schedule.get_last_lr()[0])
             if run.kill_after and schedule.last_epoch == SAVE_AT:
                 torch.save({name: part.state_dict() for name, part in parts.items()}, file)
 
 
-compare(train)
+check_drop_in_replacement(train)

@@ -22,7 +22,7 @@ from lightning.pytorch.callbacks import ModelCheckpoint
 from torch.utils.data import BatchSampler, DistributedSampler
 from transformers import Trainer, TrainingArguments
 
-from common import passed
+from common import report_passed
 from drop_in import Model, Rows, start_launcher
 from shardfeed import DataLoader
 
@@ -51,7 +51,7 @@ def batch_size():
     return 12 // dist.get_world_size()
 
 
-def with_ddp(folder, note, step):
+def train_with_ddp(folder, record_loss, step):
     sampler = DistributedSampler(ROWS, seed=42)
     loader = DataLoader(ROWS, batch_sampler=BatchSampler(sampler, batch_size(), False))
     model = torch.nn.parallel.DistributedDataParallel(Model())
@@ -64,31 +64,31 @@ def with_ddp(folder, note, step):
         sampler.set_epoch(epoch)
         for batch in loader:
             optimizer.zero_grad()
-            note(model(**batch)["loss"]).backward()
+            record_loss(model(**batch)["loss"]).backward()
             optimizer.step()
             step += 1
             if dist.get_rank() == 0:
                 torch.save({"model": model.state_dict(), "loader": loader.state_dict()}, f"{folder}-{step}.pt")
 
 
-def with_trainer(folder, note, step, sampler=None, accumulates=False):
-    class Noting(Trainer):
+def train_with_trainer(folder, record_loss, step, sampler=None, accumulates=False):
+    class RecordingTrainer(Trainer):
         def _get_train_sampler(self, *args):
             return sampler or super()._get_train_sampler(*args)
 
         def training_step(self, *args):
-            return note(super().training_step(*args), self.accelerator.sync_gradients)
+            return record_loss(super().training_step(*args), self.accelerator.sync_gradients)
 
     size = 2 if accumulates else batch_size()
     shape = dict(per_device_train_batch_size=size, gradient_accumulation_steps=batch_size() // size)
     quiet = dict(use_cpu=True, report_to="none", disable_tqdm=True)
     args = TrainingArguments(folder, learning_rate=0.1, save_steps=100 if step else 2, **shape, **quiet)
     if step:  # otherwise, transformers 4 takes the batch size from the checkpoint
-        Noting._train_batch_size = property(lambda self: size, lambda self, saved: None)
-    Noting(Model(), args, None, ROWS).train(f"{folder}/checkpoint-{step}" if step else None)
+        RecordingTrainer._train_batch_size = property(lambda self: size, lambda self, saved: None)
+    RecordingTrainer(Model(), args, None, ROWS).train(f"{folder}/checkpoint-{step}" if step else None)
 
 
-def with_accelerate(folder, note, step, hides=False, registers=False):
+def train_with_accelerate(folder, record_loss, step, hides=False, registers=False):
     accelerator = Accelerator()
     model = Model()
     loader = accelerator.prepare(DataLoader(ROWS, batch_size(), not hides, HiddenEpoch() if hides else None))
@@ -99,20 +99,20 @@ def with_accelerate(folder, note, step, hides=False, registers=False):
         accelerator.load_state(f"{folder}-{step}")
     for _ in range(step // 4, 3):
         for batch in accelerator.skip_first_batches(loader, step % 4) if step % 4 and not registers else loader:
-            note(model(**batch)["loss"])
+            record_loss(model(**batch)["loss"])
             step += 1
             if saves:
                 accelerator.save_state(f"{folder}-{step}")
 
 
-def with_lightning(folder, note, step):
+def train_with_lightning(folder, record_loss, step):
     class Module(lightning.LightningModule):
         def __init__(self):
             super().__init__()
             self.model = Model()
 
         def training_step(self, batch):
-            return note(self.model(**batch)["loss"])
+            return record_loss(self.model(**batch)["loss"])
 
         def configure_optimizers(self):
             return torch.optim.SGD(self.parameters(), 0.1)
@@ -127,7 +127,7 @@ def with_lightning(folder, note, step):
     )
 
 
-def with_fabric(folder, note, step):
+def train_with_fabric(folder, record_loss, step):
     fabric = lightning.Fabric(accelerator="cpu", devices=dist.get_world_size(), strategy="ddp")
     fabric.launch()
     model = Model()
@@ -136,29 +136,29 @@ def with_fabric(folder, note, step):
         fabric.load(f"{folder}-{step}.ckpt", {"loader": loader})
     for _ in range(step // 4, 3):
         for batch in loader:
-            note(model(**batch)["loss"])
+            record_loss(model(**batch)["loss"])
             step += 1
             fabric.save(f"{folder}-{step}.ckpt", {"loader": loader})
 
 
 PROGRAMS = {
-    "ddp": with_ddp,
-    "trainer": with_trainer,
-    "accumulating": partial(with_trainer, accumulates=True),
-    "global": partial(with_trainer, sampler=GlobalShuffle(ROWS)),
-    "accelerate": with_accelerate,
-    "hidden": partial(with_accelerate, hides=True),
-    "registered": partial(with_accelerate, hides=True, registers=True),
-    "lightning": with_lightning,
-    "fabric": with_fabric,
+    "ddp": train_with_ddp,
+    "trainer": train_with_trainer,
+    "accumulating": partial(train_with_trainer, accumulates=True),
+    "global": partial(train_with_trainer, sampler=GlobalShuffle(ROWS)),
+    "accelerate": train_with_accelerate,
+    "hidden": partial(train_with_accelerate, hides=True),
+    "registered": partial(train_with_accelerate, hides=True, registers=True),
+    "lightning": train_with_lightning,
+    "fabric": train_with_fabric,
 }
 
 
-def losses(name, step=0, folder=None, at_step_7=lambda: None):
+def train_and_get_losses(name, step=0, folder=None, at_step_7=lambda: None):
     """Run the named training function and return the loss of each step, averaged over all ranks."""
     seen = [0.0]
 
-    def note(loss, ends_step=True):
+    def record_loss(loss, ends_step=True):
         torch.rand(1)  # consume a random number, as dropout does
         if len(seen) == 7:
             at_step_7()
@@ -168,7 +168,7 @@ def losses(name, step=0, folder=None, at_step_7=lambda: None):
         return loss
 
     torch.manual_seed(1)
-    PROGRAMS[name](folder or name, note, step)
+    PROGRAMS[name](folder or name, record_loss, step)
     total = torch.tensor(seen[:-1])
     dist.all_reduce(total)
     return (total / dist.get_world_size()).tolist()
@@ -180,20 +180,23 @@ def kill():
     os.kill(os.getpid(), signal.SIGKILL)
 
 
-def until_killed():
-    whole = {name: losses(name, folder=f"whole-{name}" if name in ("ddp", "trainer") else name) for name in PROGRAMS}
+def train_until_killed():
+    whole = {
+        name: train_and_get_losses(name, folder=f"whole-{name}" if name in ("ddp", "trainer") else name)
+        for name in PROGRAMS
+    }
     if dist.get_rank() == 0:
         Path("whole.json").write_text(json.dumps(whole))
     # The Trainer runs inside a step of the DDP loop, so that one signal kills both in the middle of an epoch.
-    losses("ddp", at_step_7=partial(losses, "trainer", at_step_7=kill))
+    train_and_get_losses("ddp", at_step_7=partial(train_and_get_losses, "trainer", at_step_7=kill))
 
 
-def resumed():
+def check_resumed_losses():
     for name, whole in json.loads(Path("whole.json").read_text()).items():
         assert len(whole) == 12
         for step in 6, 4:  # step 6 comes first, because resuming from step 4 may overwrite its checkpoint
-            assert losses(name, step) == pytest.approx(whole[step:], rel=1e-4), (name, step)
-    passed(dist.get_rank())
+            assert train_and_get_losses(name, step) == pytest.approx(whole[step:], rel=1e-4), (name, step)
+    report_passed(dist.get_rank())
 
 
 def torchrun(ranks):
@@ -225,8 +228,8 @@ if "RANK" in os.environ:
     start_launcher()
     dist.init_process_group("gloo")
     if dist.get_world_size() == 2:
-        until_killed()
-    resumed()
+        train_until_killed()
+    check_resumed_losses()
 else:
     assert torchrun(2) != 0 and Path("killed").exists()
     assert torchrun(3) == 0

@@ -15,14 +15,14 @@ from torch.utils.data import DataLoader as TorchLoader
 from torchvision import datasets, transforms
 
 import shardfeed
-from common import fork
-from drop_in import only_our_iterator, start_launcher
+from common import fork_ranks
+from drop_in import forbid_pytorch_iterator, start_launcher
 
 logging.getLogger("lightning.pytorch").setLevel(logging.ERROR)
 SETTINGS = [(0, False), (2, False), (1, True)]  # (num_workers, persistent_workers)
 
 
-def photos():
+def make_dataset():
     augment = transforms.Compose([transforms.RandomResizedCrop(4), transforms.ColorJitter(0.4), transforms.ToTensor()])
     return datasets.ImageFolder("photos", augment, lambda label: label + random.random() + numpy.random.rand())
 
@@ -61,7 +61,7 @@ class Module(lightning.LightningModule):
         return torch.optim.SGD(self.parameters(), 0.01)
 
 
-def with_lightning(kind, workers, persistent):
+def train_with_lightning(kind, workers, persistent):
     seen = []
     lightning.seed_everything(1, workers=persistent)
     options = dict(num_workers=workers, persistent_workers=persistent, collate_fn=collate)
@@ -69,11 +69,11 @@ def with_lightning(kind, workers, persistent):
     trainer = lightning.Trainer(
         accelerator="cpu", devices=2, strategy="ddp", plugins=TorchElasticEnvironment(), max_epochs=2, **quiet
     )
-    trainer.fit(Module(seen), kind(photos(), 3, shuffle=True, **options), kind(photos(), 6, **options))
+    trainer.fit(Module(seen), kind(make_dataset(), 3, shuffle=True, **options), kind(make_dataset(), 6, **options))
     return seen
 
 
-def with_trainer(workers, persistent):
+def train_with_trainer(workers, persistent):
     seen = []
     transformers.set_seed(1)
     arguments = transformers.TrainingArguments(
@@ -89,29 +89,29 @@ def with_trainer(workers, persistent):
         report_to="none",
         disable_tqdm=True,
     )
-    trainer = transformers.Trainer(Model(seen), arguments, collate, photos(), photos())
+    trainer = transformers.Trainer(Model(seen), arguments, collate, make_dataset(), make_dataset())
     trainer.train()
     trainer.accelerator.wait_for_everyone()
     return seen
 
 
 def check_lightning(rank, world):
-    want = [with_lightning(TorchLoader, *each) for each in SETTINGS]
+    want = [train_with_lightning(TorchLoader, *each) for each in SETTINGS]
     assert len(want[0]) > 8 and want[0] != want[1]
-    with only_our_iterator():
-        assert with_lightning(shardfeed.DataLoader, *SETTINGS[0]) != want[0]
+    with forbid_pytorch_iterator():
+        assert train_with_lightning(shardfeed.DataLoader, *SETTINGS[0]) != want[0]
         os.environ["SHARDFEED_SEEDS"] = "pytorch"
-        assert [with_lightning(shardfeed.DataLoader, *each) for each in SETTINGS] == want
+        assert [train_with_lightning(shardfeed.DataLoader, *each) for each in SETTINGS] == want
 
 
 def check_trainer(rank, world):
-    want = [with_trainer(*each) for each in SETTINGS]
+    want = [train_with_trainer(*each) for each in SETTINGS]
     assert len(want[0]) > 8 and want[0] != want[1]
     start_launcher()
-    with only_our_iterator():
-        assert with_trainer(*SETTINGS[0]) != want[0]
+    with forbid_pytorch_iterator():
+        assert train_with_trainer(*SETTINGS[0]) != want[0]
         os.environ["SHARDFEED_SEEDS"] = "pytorch"
-        assert [with_trainer(*each) for each in SETTINGS] == want
+        assert [train_with_trainer(*each) for each in SETTINGS] == want
 
 
 for number in range(24):
@@ -119,5 +119,5 @@ for number in range(24):
     Image.fromarray(numpy.random.default_rng(number).integers(0, 256, (20, 20, 3), "uint8")).save(
         f"photos/{number % 2}/{number}.jpg"
     )
-fork(check_lightning, 2)
-fork(check_trainer, 2)
+fork_ranks(check_lightning, 2)
+fork_ranks(check_trainer, 2)

@@ -9,9 +9,9 @@ from accelerate import Accelerator, DataLoaderConfiguration
 from lightning.pytorch.callbacks import ModelCheckpoint
 from lightning.pytorch.plugins.environments import TorchElasticEnvironment
 from torch.utils.data import DistributedSampler, RandomSampler
-from torchdata.stateful_dataloader import StatefulDataLoader as Theirs
+from torchdata.stateful_dataloader import StatefulDataLoader as TorchdataLoader
 
-from common import fork
+from common import fork_ranks
 from shardfeed import DataLoader, StatefulDataLoader
 
 ROWS = range(24)
@@ -43,7 +43,7 @@ def fit(loaders, folder=None, resume=None):
     return seen
 
 
-def on_lightning(rank, world):
+def check_lightning(rank, world):
     warnings.filterwarnings("error", ".*(shardfeed|the sampler)")
     kinds = {
         "shuffled": lambda cls: [cls(ROWS, 6, shuffle=True)],
@@ -51,7 +51,7 @@ def on_lightning(rank, world):
         "mixed": lambda cls: [DataLoader(ROWS, 6, shuffle=True), cls(ROWS, 6, shuffle=True)],
     }
     for name, make in kinds.items():
-        whole = fit(make(Theirs), name)
+        whole = fit(make(TorchdataLoader), name)
         for point, done in {"step=2": 2, "step=4": 4, "epoch=0": 4, "step=6": 6}.items():
             rest = fit(make(StatefulDataLoader), resume=f"{name}/{point}.ckpt")
             assert rest == whole[done:], (name, point, rest, whole)
@@ -60,10 +60,10 @@ def on_lightning(rank, world):
             fit([StatefulDataLoader(ROWS, size, sampler=RandomSampler(ROWS))], resume=f"{name}/step=6.ckpt")
 
 
-def on_fabric(rank, world):
+def check_fabric(rank, world):
     fabric = lightning.Fabric(accelerator="cpu", devices=world, strategy="ddp", plugins=TorchElasticEnvironment())
     fabric.launch()
-    theirs = Theirs(ROWS, 3, sampler=DistributedSampler(ROWS, shuffle=False))
+    theirs = TorchdataLoader(ROWS, 3, sampler=DistributedSampler(ROWS, shuffle=False))
     batches = iter(theirs)
     next(batches)
     loader = StatefulDataLoader(ROWS, 3)
@@ -71,7 +71,7 @@ def on_fabric(rank, world):
     assert [batch.tolist() for batch in fabric.setup_dataloaders(loader)] == [batch.tolist() for batch in batches]
 
 
-def on_accelerate(rank, world):
+def check_accelerate(rank, world):
     accelerator = Accelerator(dataloader_config=DataLoaderConfiguration(use_stateful_dataloader=True))
     next(iter(accelerator.prepare(torch.utils.data.DataLoader(ROWS, 3))))
     accelerator.save_state("accelerate")
@@ -81,6 +81,6 @@ def on_accelerate(rank, world):
         accelerator.load_state("accelerate")
 
 
-fork(on_fabric, 2)
-fork(on_accelerate, 1)
-fork(on_lightning, 1)
+fork_ranks(check_fabric, 2)
+fork_ranks(check_accelerate, 1)
+fork_ranks(check_lightning, 1)

@@ -16,7 +16,7 @@ import torch
 from torch.utils.data import dataloader as stock
 
 import shardfeed
-from common import fork
+from common import fork_ranks
 
 
 class Rows(torch.utils.data.Dataset):
@@ -67,20 +67,20 @@ def start_launcher():
 
 
 @contextmanager
-def only_our_iterator():
+def forbid_pytorch_iterator():
     """Fail if PyTorch's DataLoader iterator is created inside the with block.
 
     This patches the base class, because shardfeed falls back to PyTorch's iterator if a subclass is patched.
     """
     construct = stock._BaseDataLoaderIter.__init__
 
-    def checked(self, loader):
+    def checked_init(self, loader):
         assert not isinstance(self, (stock._SingleProcessDataLoaderIter, stock._MultiProcessingDataLoaderIter)), (
             "PyTorch's iterator ran"
         )
         construct(self, loader)
 
-    with mock.patch.object(stock._BaseDataLoaderIter, "__init__", checked):
+    with mock.patch.object(stock._BaseDataLoaderIter, "__init__", checked_init):
         yield
 
 
@@ -95,7 +95,7 @@ class Run:
     kill_after: int = 0
     steps: list = field(default_factory=list)
 
-    def note(self, loss, rate):
+    def record_step(self, loss, rate):
         self.steps.append([float(loss), float(rate)])
         if len(self.steps) == self.kill_after:
             torch.distributed.barrier()
@@ -105,7 +105,7 @@ class Run:
 SAVE_AT = 6  # the step after which a checkpoint is saved; a run has three epochs of four steps on two ranks
 
 
-def compare(train, launcher=False):
+def check_drop_in_replacement(train, launcher=False):
     """Check that training on two ranks matches PyTorch's DataLoader and resumes exactly after SIGKILL."""
     loader_class = stock.DataLoader if launcher else shardfeed.DataLoader
 
@@ -115,25 +115,25 @@ def compare(train, launcher=False):
         train(run)
         return run.steps
 
-    def until_killed(rank, world):
+    def train_until_killed(rank, world):
         want = steps(stock.DataLoader, "stock", noisy=False)
         assert len(want) == 12 and len({rate for loss, rate in want}) > 6
         if launcher:
             start_launcher()
-        with only_our_iterator():
+        with forbid_pytorch_iterator():
             assert steps(loader_class, "plain", noisy=False) == want
             whole = steps(loader_class, "whole")
             assert whole != want
             Path(f"whole-{rank}.json").write_text(json.dumps(whole))
             steps(loader_class, "killed", kill_after=SAVE_AT + 1)
 
-    def resumed(rank, world):
+    def check_resume(rank, world):
         if launcher:
             start_launcher()
-        with only_our_iterator():
+        with forbid_pytorch_iterator():
             rest = steps(loader_class, "killed", resume=True)
         assert rest == json.loads(Path(f"whole-{rank}.json").read_text())[SAVE_AT:]
 
     with pytest.raises(torch.multiprocessing.ProcessExitedException, match="SIGKILL"):
-        fork(until_killed, 2)
-    fork(resumed, 2)
+        fork_ranks(train_until_killed, 2)
+    fork_ranks(check_resume, 2)

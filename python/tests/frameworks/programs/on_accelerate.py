@@ -9,11 +9,11 @@ import runpy
 import torch
 from accelerate import Accelerator, skip_first_batches
 
-from common import fork, rows, share
+from common import fork_ranks, row_indices, expected_batches
 from shardfeed import Dataset, Loader
 
 
-def evaluates(accelerator, world):
+def check_evaluation(accelerator, world):
     for count, size, tail, drop_last in itertools.product(
         (1, 7, 11, 12), (2, 4), ("pad", "drop", "uneven"), (False, True)
     ):
@@ -43,18 +43,18 @@ def evaluates(accelerator, world):
         assert torch.equal(torch.cat(list(accelerator.skip_first_batches(theirs, 1))), torch.cat(list(theirs)[1:]))
 
 
-def resumes(accelerator, loader, want):
+def check_resume(accelerator, loader, want):
     accelerator.register_for_checkpointing(loader)
-    assert rows(itertools.islice(loader, 3)) == want[:3]
+    assert row_indices(itertools.islice(loader, 3)) == want[:3]
     accelerator.save_state("state")
     accelerator.wait_for_everyone()
     loader.set_epoch(1)
-    assert rows(accelerator.skip_first_batches(loader, 2)) == want[len(loader) + 2 :]
+    assert row_indices(accelerator.skip_first_batches(loader, 2)) == want[len(loader) + 2 :]
     accelerator.load_state("state")
-    assert rows(loader) + rows(loader) == want[3:]
+    assert row_indices(loader) + row_indices(loader) == want[3:]
 
 
-def skips_with_user_code(accelerator):
+def check_skip_with_map_style_dataset(accelerator):
     for options in {"batch_size": 2}, {"batch_size": 2, "sampler": range(9)}, {"batch_sampler": [[3], [1, 2], [0]]}:
         loader = Loader(range(13), transform=lambda i: i + torch.rand(()).item(), collate_fn=list, **options)
         assert list(skip_first_batches(loader, num_batches=1)) == list(loader.epoch(0))[1:]
@@ -68,11 +68,11 @@ def check(rank, world):
     runpy.run_module("with_accelerate")
     accelerator = Accelerator()
     assert accelerator.num_processes == world
-    evaluates(accelerator, world)
+    check_evaluation(accelerator, world)
     if world == 2:
-        skips_with_user_code(accelerator)
-        resumes(accelerator, accelerator.prepare(loader), share(rank, world))
+        check_skip_with_map_style_dataset(accelerator)
+        check_resume(accelerator, accelerator.prepare(loader), expected_batches(rank, world))
 
 
 for world in 1, 2, 3:
-    fork(check, world)
+    fork_ranks(check, world)

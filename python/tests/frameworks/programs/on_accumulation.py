@@ -15,9 +15,9 @@ import transformers
 from accelerate import Accelerator
 from lightning.pytorch.callbacks import ModelCheckpoint
 
-from common import fork
+from common import fork_ranks
 from shardfeed import Dataset, Loader, Stream
-from trainer_run import by_trainer
+from trainer_run import train_with_trainer
 
 logging.getLogger("lightning.pytorch").setLevel(logging.ERROR)
 
@@ -25,20 +25,20 @@ logging.getLogger("lightning.pytorch").setLevel(logging.ERROR)
 STOP, END = 3, 7
 
 
-def load(length, accumulation, size=2):
+def make_loader(length, accumulation, size=2):
     return Loader(
         Stream("data", length=length, window=4, columns=["id"]), size, accumulation=accumulation, num_workers=0
     )
 
 
-def ids(loader, count):
+def take_ids(loader, count):
     return [
         batch["id"].tolist()
         for batch in itertools.islice(itertools.chain.from_iterable(itertools.repeat(loader)), count)
     ]
 
 
-def by_accelerate(name, loader, accumulation, start, end):
+def train_with_accelerate(name, loader, accumulation, start, end):
     accelerator = Accelerator(gradient_accumulation_steps=accumulation)
     accelerator.prepare(loader)
     if start:
@@ -56,7 +56,7 @@ def by_accelerate(name, loader, accumulation, start, end):
     return steps
 
 
-def by_lightning(name, loader, accumulation, start, end):
+def train_with_lightning(name, loader, accumulation, start, end):
     steps = {}
 
     class Model(lightning.LightningModule):
@@ -78,64 +78,66 @@ def by_lightning(name, loader, accumulation, start, end):
     return list(steps.values())
 
 
-def part(rank, world, start, end):
+def check_accelerate_steps(rank, world, start, end):
     """Train with Accelerate from optimizer step start to end, and check the rows that this rank receives."""
     accumulation, share = 6 // world, 12 // world
     for length in None, 60:
-        got = by_accelerate(f"accelerate-{length}", load(length, accumulation), accumulation, start, end)
+        got = train_with_accelerate(f"accelerate-{length}", make_loader(length, accumulation), accumulation, start, end)
         assert got == [step[rank * share :][:share] for step in WANT[start:end]], length
 
 
-def alone(rank, world):
+def check_one_rank(rank, world):
     for length in None, 41:
-        first = by_lightning(f"lightning-{length}", load(length, 3, 4), 3, 0, STOP)
-        assert first + by_lightning(f"lightning-{length}", load(length, 2, 6), 2, STOP, END) == ids(
-            load(length, None, 12), END
+        first = train_with_lightning(f"lightning-{length}", make_loader(length, 3, 4), 3, 0, STOP)
+        assert first + train_with_lightning(f"lightning-{length}", make_loader(length, 2, 6), 2, STOP, END) == take_ids(
+            make_loader(length, None, 12), END
         ), length
     with pytest.raises(
         ValueError, match="accumulation=3 does not match Lightning's accumulate_grad_batches, which is 2"
     ):
-        by_lightning("wrong", load(None, 3), 2, 0, 1)
+        train_with_lightning("wrong", make_loader(None, 3), 2, 0, 1)
     with pytest.raises(
         ValueError, match="accumulation=3 does not match the Accelerator's gradient_accumulation_steps, which is 2"
     ):
-        by_accelerate("wrong", load(None, 3), 2, 0, 1)
+        train_with_accelerate("wrong", make_loader(None, 3), 2, 0, 1)
     for given in 1, 3:
         with pytest.raises(
             ValueError, match=f"accumulation={given} does not match Trainer's gradient_accumulation_steps, which is 2"
         ):
-            by_trainer(load(None, given), 0, 1, accumulation=2)
-    over_epochs()
+            train_with_trainer(make_loader(None, given), 0, 1, accumulation=2)
+    check_trainer_across_epochs()
 
 
-def over_epochs():
+def check_trainer_across_epochs():
     """Check that Trainer resumes correctly across epochs after a change of accumulation or Loader.skip.
 
     In the first case, each epoch ends with an incomplete optimizer step.
     """
 
-    def rows(size, accumulation):
+    def make_uneven_loader(size, accumulation):
         return Loader(Dataset("data", columns=["id"]).select(range(41)), size, accumulation=accumulation)
 
-    def flat(batches):
+    def flatten(batches):
         return list(itertools.chain.from_iterable(batches))
 
-    assert flat(by_trainer(rows(4, 3), 0, 5, 3) + by_trainer(rows(2, 6), 5, 10, 6)) == flat(ids(rows(12, 1), 10))
+    assert flatten(
+        train_with_trainer(make_uneven_loader(4, 3), 0, 5, 3) + train_with_trainer(make_uneven_loader(2, 6), 5, 10, 6)
+    ) == flatten(take_ids(make_uneven_loader(12, 1), 10))
 
     class Skip(transformers.TrainerCallback):
         def on_train_begin(self, args, state, control, train_dataloader, **others):
             train_dataloader.skip(3)
 
-    def even():
+    def make_even_loader():
         return Loader(Dataset("data", columns=["id"]).select(range(48)), 4, accumulation=3)
 
-    for make in even, lambda: load(48, 3, 4), lambda: load(None, 3, 4):
-        want = ids(make(), 27)
+    for make in make_even_loader, lambda: make_loader(48, 3, 4), lambda: make_loader(None, 3, 4):
+        want = take_ids(make(), 27)
         got = (
-            by_trainer(make(), 0, 1, 3, [Skip])
-            + by_trainer(make(), 1, 2, 3)
-            + by_trainer(make(), 2, 4, 3, [Skip])
-            + by_trainer(make(), 4, 7, 3)
+            train_with_trainer(make(), 0, 1, 3, [Skip])
+            + train_with_trainer(make(), 1, 2, 3)
+            + train_with_trainer(make(), 2, 4, 3, [Skip])
+            + train_with_trainer(make(), 4, 7, 3)
         )
         assert got == want[3:9] + want[12:]
 
@@ -143,7 +145,7 @@ def over_epochs():
 Path("data").mkdir()
 for file in range(12):
     Path("data", f"{file}.jsonl").write_text("".join(f'{{"id": {100 + 40 * file + row}}}\n' for row in range(40)))
-WANT = ids(load(None, None, 12), END)
-fork(alone, 1)
-fork(lambda rank, world: part(rank, world, 0, STOP), 2)
-fork(lambda rank, world: part(rank, world, STOP, END), 3)
+WANT = take_ids(make_loader(None, None, 12), END)
+fork_ranks(check_one_rank, 1)
+fork_ranks(lambda rank, world: check_accelerate_steps(rank, world, 0, STOP), 2)
+fork_ranks(lambda rank, world: check_accelerate_steps(rank, world, STOP, END), 3)

@@ -36,23 +36,23 @@ seen = []  # the batches that this process has trained on
 unpickled = []
 
 
-def run(program, *arguments, **options):
+def run_in_fork(program, *arguments, **options):
     """Call program in a forked process. Return the batches it trained on and shardfeed's warnings."""
 
     def child():
-        said, warn = [], warnings.warn
+        messages, warn = [], warnings.warn
 
-        def note(message, *args, **kwargs):
+        def record_warning(message, *args, **kwargs):
             if sys._getframe(1).f_globals["__name__"].startswith("shardfeed."):
-                said.append(str(message))
+                messages.append(str(message))
             else:
                 warn(message, *args, **kwargs)
 
         warnings.simplefilter("ignore")
-        warnings.warn = note
+        warnings.warn = record_warning
         torch.manual_seed(1)
         program(*arguments, **options)
-        theirs.send((seen, said))
+        theirs.send((seen, messages))
 
     fork = multiprocessing.get_context("fork")
     ours, theirs = fork.Pipe()
@@ -64,14 +64,14 @@ def run(program, *arguments, **options):
     return result
 
 
-def unbroken(program, **options):
+def run_uninterrupted(program, **options):
     """Run program from the beginning, saving checkpoints, and return the batches it trained on."""
     for folder in filter(
         Path.is_dir, Path().glob("step-*")
     ):  # otherwise, Accelerate would load files left by an earlier run
         shutil.rmtree(folder)
-    batches, said = run(program, 0, **options)
-    assert batches and not said, (options, said)
+    batches, messages = run_in_fork(program, 0, **options)
+    assert batches and not messages, (options, messages)
     return batches
 
 
@@ -80,8 +80,8 @@ def assert_exact(program, step, whole=None, **options):
 
     whole contains the batches of the uninterrupted run. If it is None, that run is performed first.
     """
-    whole = whole or unbroken(program, **options)
-    result = run(program, step, **options)
+    whole = whole or run_uninterrupted(program, **options)
+    result = run_in_fork(program, step, **options)
     assert result == (whole[step:], []), (step, options, result, whole[step:])
 
 
@@ -90,9 +90,9 @@ def assert_warns(phrases, program, step, whole=None, **options):
 
     Return the batches of the uninterrupted run.
     """
-    whole = whole or unbroken(program, **options)
-    batches, said = run(program, step, **options)
-    assert len(said) == 1 and all(phrase in said[0] for phrase in phrases), (step, options, said)
+    whole = whole or run_uninterrupted(program, **options)
+    batches, messages = run_in_fork(program, step, **options)
+    assert len(messages) == 1 and all(phrase in messages[0] for phrase in phrases), (step, options, messages)
     assert batches != whole[step:], (step, options, "warned although the resume was exact")
     return whole
 
@@ -116,7 +116,7 @@ def by_epoch(rows=ROWS, batch_size=2, kind=None):
     return (kind or ours().DataLoader)(rows, batch_size, sampler=DistributedSampler(rows, 1, 0))
 
 
-def own_generator():
+def with_private_generator():
     return ours().DataLoader(ROWS, 2, shuffle=True, generator=torch.Generator().manual_seed(5))
 
 
@@ -152,14 +152,14 @@ class StatefulWrapper(Wrapper):
 # Training programs. The first argument is the step to resume from, or 0 to start a new run that saves checkpoints.
 
 
-def own_loop(start, batches_of, backward, save, continues, saves_in_loop=False):
+def run_training_loop(start, loader_for_epoch, backward, save, continues, saves_in_loop=False):
     """Train from step start. If continues is set, the loop itself skips the batches before that step.
 
     The checkpoint at the end of an epoch is saved after the epoch's loop, unless saves_in_loop is set.
     """
     step, saves = start, not start
     for epoch in range(start // STEPS, EPOCHS):
-        for number, batch in enumerate(batches_of(epoch)):
+        for number, batch in enumerate(loader_for_epoch(epoch)):
             if continues and epoch * STEPS + number < start:
                 continue
             seen.append(batch.tolist())
@@ -171,7 +171,7 @@ def own_loop(start, batches_of, backward, save, continues, saves_in_loop=False):
             save(f"step-{step}")
 
 
-def in_accelerate(
+def train_accelerate(
     start,
     make,
     prepares=True,
@@ -193,26 +193,26 @@ def in_accelerate(
     model = torch.nn.Linear(1, 1)
     accelerator.prepare(model, torch.optim.SGD(model.parameters(), 1))
 
-    def new():
+    def new_loader():
         return accelerator.prepare(make()) if prepares else make()
 
-    kept = None if renews else new()
+    kept = None if renews else new_loader()
     if registers:
         accelerator.register_for_checkpointing(kept)
     if start:
         accelerator.load_state(f"step-{start}")
 
-    def batches_of(epoch):
-        batches = new() if renews else kept
+    def loader_for_epoch(epoch):
+        batches = new_loader() if renews else kept
         if sets_epoch:
             set_epoch(batches, epoch)
         is_resumed_epoch = start and epoch == start // STEPS
         return accelerator.skip_first_batches(batches, skips) if skips is not None and is_resumed_epoch else batches
 
-    own_loop(start, batches_of, accelerator.backward, accelerator.save_state, continues, saves_in_loop)
+    run_training_loop(start, loader_for_epoch, accelerator.backward, accelerator.save_state, continues, saves_in_loop)
 
 
-def in_fabric(start, make, in_state=False, continues=False, sets_epoch=False, sets_up=True):
+def train_fabric(start, make, in_state=False, continues=False, sets_epoch=False, sets_up=True):
     import lightning
 
     fabric = lightning.Fabric(accelerator="cpu")
@@ -225,15 +225,15 @@ def in_fabric(start, make, in_state=False, continues=False, sets_epoch=False, se
     if start:
         assert fabric.load(f"step-{start}", state) == {}
 
-    def batches_of(epoch):
+    def loader_for_epoch(epoch):
         if sets_epoch:
             set_epoch(batches, epoch)
         return batches
 
-    own_loop(start, batches_of, fabric.backward, lambda path: fabric.save(path, state), continues)
+    run_training_loop(start, loader_for_epoch, fabric.backward, lambda path: fabric.save(path, state), continues)
 
 
-def in_trainer(start, make, prepares=False):
+def train_hf_trainer(start, make, prepares=False):
     import transformers
 
     class Trainer(transformers.Trainer):
@@ -262,7 +262,7 @@ class Notes:
         unpickled.append(state)
 
 
-def module_of(make, has_notes=False, sizes_schedule=False):
+def make_module(make, has_notes=False, sizes_schedule=False):
     import lightning
 
     class Module(lightning.LightningModule):
@@ -288,7 +288,7 @@ def module_of(make, has_notes=False, sizes_schedule=False):
     return Module()
 
 
-def lightning_trainer(saves=False, **options):
+def make_lightning_trainer(saves=False, **options):
     """Return a Lightning Trainer that optionally saves checkpoints.
 
     If saves is True, it saves every MIDDLE steps and at the end of each epoch, including an epoch that max_steps
@@ -304,11 +304,11 @@ def lightning_trainer(saves=False, **options):
     return lightning.Trainer(accelerator="cpu", callbacks=savers, **quiet, **options or dict(max_epochs=EPOCHS))
 
 
-def in_lightning(start, make, has_notes=False, imports_first=False, **fit_options):
+def train_lightning(start, make, has_notes=False, imports_first=False, **fit_options):
     if imports_first:
         ours()
-    lightning_trainer(saves=not start).fit(
-        module_of(make, has_notes), ckpt_path=f"step={start}.ckpt" if start else None, **fit_options
+    make_lightning_trainer(saves=not start).fit(
+        make_module(make, has_notes), ckpt_path=f"step={start}.ckpt" if start else None, **fit_options
     )
     assert len(unpickled) == (has_notes and start > 0), "only Lightning may unpickle the checkpoint"
 
@@ -325,84 +325,84 @@ def has_weights_only():
 
 
 @scenario
-def check_unpickling_of_a_rejected_checkpoint():
-    def refused(start, sets_path, starts_afresh):
+def check_unpickling_respects_weights_only():
+    def fit_with_rejected_checkpoint(start, sets_path, starts_afresh):
         ours()
-        trainer, path = lightning_trainer(), f"step={start}.ckpt"
+        trainer, path = make_lightning_trainer(), f"step={start}.ckpt"
         if sets_path:
             trainer.ckpt_path = path
         with pytest.raises(pickle.UnpicklingError):
             trainer.fit(
-                module_of(shuffled, sizes_schedule=True), ckpt_path=None if sets_path else path, weights_only=True
+                make_module(shuffled, sizes_schedule=True), ckpt_path=None if sets_path else path, weights_only=True
             )
         if starts_afresh:
             torch.manual_seed(1)
-            trainer.fit(module_of(by_epoch, sizes_schedule=True))
+            trainer.fit(make_module(by_epoch, sizes_schedule=True))
             assert trainer.global_step == EPOCHS * STEPS
         assert not unpickled
 
     if not has_weights_only():
         return
-    unbroken(in_lightning, make=shuffled, has_notes=True)
-    assert run(refused, MIDDLE, sets_path=True, starts_afresh=False) == ([], [])
-    batches, said = run(refused, MIDDLE, sets_path=False, starts_afresh=True)
-    assert sorted(sum(batches, [])) == sorted(list(ROWS) * EPOCHS) and not said, (batches, said)
+    run_uninterrupted(train_lightning, make=shuffled, has_notes=True)
+    assert run_in_fork(fit_with_rejected_checkpoint, MIDDLE, sets_path=True, starts_afresh=False) == ([], [])
+    batches, messages = run_in_fork(fit_with_rejected_checkpoint, MIDDLE, sets_path=False, starts_afresh=True)
+    assert sorted(sum(batches, [])) == sorted(list(ROWS) * EPOCHS) and not messages, (batches, messages)
 
 
 @scenario
 def check_unpickling_after_a_late_import():
     assert "shardfeed" not in sys.modules
-    assert_exact(in_lightning, MIDDLE, make=shuffled)
+    assert_exact(train_lightning, MIDDLE, make=shuffled)
     options = dict(make=shuffled, has_notes=True, **dict(weights_only=False) if has_weights_only() else {})
     whole = assert_warns(
-        ["position was not restored", "Import shardfeed before you call fit"], in_lightning, MIDDLE, **options
+        ["position was not restored", "Import shardfeed before you call fit"], train_lightning, MIDDLE, **options
     )
-    assert_exact(in_lightning, MIDDLE, whole, imports_first=True, **options)
+    assert_exact(train_lightning, MIDDLE, whole, imports_first=True, **options)
 
 
 # Accelerate
 
 
 @scenario
-def check_accelerate_without_a_position():
+def check_accelerate_warns_if_position_is_not_restored():
     advice = [NO_POSITION, "Prepare the loader", "register_for_checkpointing", "remove any code that skips batches"]
-    assert_warns(advice, in_accelerate, MIDDLE, make=shuffled, prepares=False)
-    assert_warns(advice, in_accelerate, MIDDLE, make=shuffled, continues=True)
-    assert_warns(advice, in_accelerate, MIDDLE, make=loader)
+    assert_warns(advice, train_accelerate, MIDDLE, make=shuffled, prepares=False)
+    assert_warns(advice, train_accelerate, MIDDLE, make=shuffled, continues=True)
+    assert_warns(advice, train_accelerate, MIDDLE, make=loader)
     for make in shuffled, loader:
-        assert_exact(in_accelerate, MIDDLE, make=make, registers=True)
+        assert_exact(train_accelerate, MIDDLE, make=make, registers=True)
 
 
 @scenario
-def check_accelerate_registered_and_still_skipping():
+def check_accelerate_warns_if_batches_are_skipped_twice():
     for make in shuffled, loader:
-        whole = unbroken(in_accelerate, make=make, registers=True)
+        whole = run_uninterrupted(train_accelerate, make=make, registers=True)
         for step in STEPS + 1, MIDDLE, 2 * STEPS - 1:  # the last case skips more batches than remain
-            assert_warns([SKIPS_TWICE], in_accelerate, step, whole, make=make, registers=True, continues=True)
-            assert_exact(in_accelerate, step, whole, make=make, registers=True)
+            assert_warns([SKIPS_TWICE], train_accelerate, step, whole, make=make, registers=True, continues=True)
+            assert_exact(train_accelerate, step, whole, make=make, registers=True)
 
 
 @scenario
-def check_accelerate_skipping_the_same_shuffle():
+def check_accelerate_manual_skip_in_same_order_is_exact():
     for options in (
         dict(make=in_order),
         dict(make=by_epoch),
         dict(make=by_epoch, prepares=False),
         dict(make=loader, prepares=False),
     ):
-        whole = unbroken(in_accelerate, sets_epoch=True, **options)
+        whole = run_uninterrupted(train_accelerate, sets_epoch=True, **options)
         for step in MIDDLE, 2 * STEPS - 1:  # in the second case, Accelerate has prefetched the epoch's last batch
-            assert_exact(in_accelerate, step, whole, sets_epoch=True, continues=True, **options)
+            assert_exact(train_accelerate, step, whole, sets_epoch=True, continues=True, **options)
 
 
 @scenario
-def check_accelerate_skipping_the_batches_of_a_prepared_loader():
-    whole = unbroken(in_accelerate, make=loader, sets_epoch=True)
+def check_accelerate_manual_skip_on_prepared_loader():
+    whole = run_uninterrupted(train_accelerate, make=loader, sets_epoch=True)
     for step in MIDDLE, 2 * STEPS - 1:
-        assert_exact(in_accelerate, step, whole, make=loader, sets_epoch=True, continues=True)
+        assert_exact(train_accelerate, step, whole, make=loader, sets_epoch=True, continues=True)
     assert_warns(
         ["Some rows will be repeated, because training resumes", "Pass the number of batches"],
-        in_accelerate,
+        train_accelerate,
         2 * STEPS - 1,
         whole,
         make=loader,
@@ -411,17 +411,19 @@ def check_accelerate_skipping_the_batches_of_a_prepared_loader():
 
 
 @scenario
-def check_accelerate_between_epochs():
-    assert_exact(in_accelerate, BETWEEN, make=shuffled, renews=True)
-    assert_exact(in_accelerate, BETWEEN, make=shuffled, renews=True, saves_in_loop=True)
-    assert_exact(in_accelerate, BETWEEN, make=by_epoch, renews=True, prepares=False, sets_epoch=True)
+def check_accelerate_resume_between_epochs():
+    assert_exact(train_accelerate, BETWEEN, make=shuffled, renews=True)
+    assert_exact(train_accelerate, BETWEEN, make=shuffled, renews=True, saves_in_loop=True)
+    assert_exact(train_accelerate, BETWEEN, make=by_epoch, renews=True, prepares=False, sets_epoch=True)
     for prepares in True, False:
-        assert_exact(in_accelerate, BETWEEN, make=loader, prepares=prepares, sets_epoch=True)
+        assert_exact(train_accelerate, BETWEEN, make=loader, prepares=prepares, sets_epoch=True)
     for make in by_epoch, loader:
-        assert_exact(in_accelerate, BETWEEN, make=make, prepares=False, sets_epoch=True, saves_in_loop=True)
-    for make in own_generator, loader:
-        assert_warns([EARLIER_ORDER, "register_for_checkpointing"], in_accelerate, BETWEEN, make=make, prepares=False)
-        assert_exact(in_accelerate, BETWEEN, make=make, registers=True)
+        assert_exact(train_accelerate, BETWEEN, make=make, prepares=False, sets_epoch=True, saves_in_loop=True)
+    for make in with_private_generator, loader:
+        assert_warns(
+            [EARLIER_ORDER, "register_for_checkpointing"], train_accelerate, BETWEEN, make=make, prepares=False
+        )
+        assert_exact(train_accelerate, BETWEEN, make=make, registers=True)
 
 
 def remove_progress(folder):
@@ -432,181 +434,186 @@ def remove_progress(folder):
 
 
 @scenario
-def check_accelerate_checkpoint_of_another_world_size():
-    whole = unbroken(in_accelerate, make=by_epoch, prepares=False, sets_epoch=True)
+def check_accelerate_resume_with_different_world_size():
+    whole = run_uninterrupted(train_accelerate, make=by_epoch, prepares=False, sets_epoch=True)
     for step in MIDDLE, BETWEEN:
         file = Path(f"step-{step}", "shardfeed_loaders_0.json")
         content = json.loads(file.read_text())
         content["world_size"] = content["progress"]["world_size"] = 2
         file.write_text(json.dumps(content))
-    assert_warns([NO_POSITION], in_accelerate, MIDDLE, whole, make=by_epoch, prepares=False, continues=True)
-    assert_warns([EARLIER_ORDER], in_accelerate, BETWEEN, whole, make=by_epoch, prepares=False)
-    assert_exact(in_accelerate, BETWEEN, whole, make=by_epoch, prepares=False, sets_epoch=True)
+    assert_warns([NO_POSITION], train_accelerate, MIDDLE, whole, make=by_epoch, prepares=False, continues=True)
+    assert_warns([EARLIER_ORDER], train_accelerate, BETWEEN, whole, make=by_epoch, prepares=False)
+    assert_exact(train_accelerate, BETWEEN, whole, make=by_epoch, prepares=False, sets_epoch=True)
 
 
 @scenario
 def check_accelerate_checkpoint_without_progress():
     for make in shuffled, loader:
-        whole = unbroken(in_accelerate, make=make, sets_epoch=True)
+        whole = run_uninterrupted(train_accelerate, make=make, sets_epoch=True)
         for step in BETWEEN, MIDDLE:
             remove_progress(f"step-{step}")
-            assert_exact(in_accelerate, step, whole, make=make, sets_epoch=True, skips=step % STEPS)
+            assert_exact(train_accelerate, step, whole, make=make, sets_epoch=True, skips=step % STEPS)
 
 
 @scenario
-def check_accelerate_skipping_after_the_end_of_an_epoch():
+def check_accelerate_warns_about_skip_after_epoch_end():
     whole = assert_warns(
-        ["first 1 batches of the next epoch", "Pass num_batches=0"], in_accelerate, BETWEEN, make=shuffled, skips=1
+        ["first 1 batches of the next epoch", "Pass num_batches=0"], train_accelerate, BETWEEN, make=shuffled, skips=1
     )
-    assert_exact(in_accelerate, BETWEEN, whole, make=shuffled, skips=0)
+    assert_exact(train_accelerate, BETWEEN, whole, make=shuffled, skips=0)
 
 
 @scenario
-def check_accelerate_with_other_data():
-    whole = unbroken(in_accelerate, make=shuffled)
+def check_accelerate_warns_if_dataset_changed():
+    whole = run_uninterrupted(train_accelerate, make=shuffled)
     advice = ["cannot restore the order of this epoch", "same dataset, sampler and global batch size"]
-    assert_warns(advice, in_accelerate, MIDDLE, whole, make=partial(shuffled, range(20)), skips=MIDDLE - STEPS)
-    assert_exact(in_accelerate, MIDDLE, whole, make=shuffled, skips=MIDDLE - STEPS)
+    assert_warns(advice, train_accelerate, MIDDLE, whole, make=partial(shuffled, range(20)), skips=MIDDLE - STEPS)
+    assert_exact(train_accelerate, MIDDLE, whole, make=shuffled, skips=MIDDLE - STEPS)
 
 
 # Switching from torchdata
 
 
 @scenario
-def check_torchdata_under_accelerate():
+def check_torchdata_checkpoint_in_accelerate():
     stock = torch.utils.data.DataLoader
     for theirs, make in (partial(stock, ROWS, 2, shuffle=True), shuffled), (partial(by_epoch, kind=stock), by_epoch):
-        whole = unbroken(in_accelerate, make=theirs, sets_epoch=True, use_stateful_dataloader=True)
+        whole = run_uninterrupted(train_accelerate, make=theirs, sets_epoch=True, use_stateful_dataloader=True)
         assert_warns(
             ["position cannot be restored", "saved at the end of an epoch"],
-            in_accelerate,
+            train_accelerate,
             MIDDLE,
             whole,
             make=make,
             sets_epoch=True,
         )
-        assert_exact(in_accelerate, BETWEEN, whole, make=make, sets_epoch=True)
+        assert_exact(train_accelerate, BETWEEN, whole, make=make, sets_epoch=True)
 
 
 @scenario
-def check_torchdata_under_lightning():
+def check_torchdata_checkpoint_in_lightning():
     from torchdata.stateful_dataloader import StatefulDataLoader
 
     def make(**options):
         return partial(ours().StatefulDataLoader, ROWS, 2, **options)
 
-    whole = unbroken(in_lightning, make=partial(StatefulDataLoader, ROWS, 2, shuffle=True))
+    whole = run_uninterrupted(train_lightning, make=partial(StatefulDataLoader, ROWS, 2, shuffle=True))
     advice = ["starting this epoch without the loader's saved state", "with the same dataset, world size and arguments"]
-    assert_warns(advice, in_lightning, BETWEEN, whole, make=make(sampler=RandomSampler(ROWS)))
-    assert_exact(in_lightning, BETWEEN, whole, make=make(shuffle=True))
+    assert_warns(advice, train_lightning, BETWEEN, whole, make=make(sampler=RandomSampler(ROWS)))
+    assert_exact(train_lightning, BETWEEN, whole, make=make(shuffle=True))
 
 
 # Trainer
 
 
 @scenario
-def check_trainer_without_a_position():
+def check_trainer_warns_if_position_is_not_restored():
     def with_generator(rows):
         return ours().DataLoader(rows, 2, shuffle=True, generator=torch.Generator().manual_seed(5))
 
     advice = "return either a Loader or a map-style DataLoader prepared with accelerator.prepare"
-    whole = assert_warns([NO_POSITION, advice], in_trainer, MIDDLE, make=with_generator)
-    assert_warns([EARLIER_ORDER, advice], in_trainer, BETWEEN, whole, make=with_generator)
+    whole = assert_warns([NO_POSITION, advice], train_hf_trainer, MIDDLE, make=with_generator)
+    assert_warns([EARLIER_ORDER, advice], train_hf_trainer, BETWEEN, whole, make=with_generator)
     for options in dict(make=with_generator, prepares=True), dict(make=loader):
-        whole = unbroken(in_trainer, **options)
-        assert_exact(in_trainer, BETWEEN, whole, **options)
+        whole = run_uninterrupted(train_hf_trainer, **options)
+        assert_exact(train_hf_trainer, BETWEEN, whole, **options)
         remove_progress(f"checkpoint-{MIDDLE}")
-        assert_exact(in_trainer, MIDDLE, whole, **options)
+        assert_exact(train_hf_trainer, MIDDLE, whole, **options)
 
 
 @scenario
-def check_trainer_between_epochs():
-    assert_exact(in_trainer, BETWEEN, make=shuffled)  # Trainer restores the RNG used for shuffling
+def check_trainer_resume_between_epochs_is_exact():
+    assert_exact(train_hf_trainer, BETWEEN, make=shuffled)  # Trainer restores the RNG used for shuffling
 
 
 # Fabric
 
 
 @scenario
-def check_fabric_without_a_position():
+def check_fabric_warns_if_position_is_not_restored():
     advice = ["into the state that you pass to fabric.save and fabric.load", "remove any code that skips batches"]
-    for make in own_generator, by_epoch, loader:
-        whole = assert_warns([NO_POSITION, *advice], in_fabric, MIDDLE, make=make, continues=True)
-        assert_warns([EARLIER_ORDER, *advice], in_fabric, BETWEEN, whole, make=make)
-        whole = unbroken(in_fabric, make=make, in_state=True)
+    for make in with_private_generator, by_epoch, loader:
+        whole = assert_warns([NO_POSITION, *advice], train_fabric, MIDDLE, make=make, continues=True)
+        assert_warns([EARLIER_ORDER, *advice], train_fabric, BETWEEN, whole, make=make)
+        whole = run_uninterrupted(train_fabric, make=make, in_state=True)
         for step in STEPS + 1, MIDDLE:
-            assert_warns([SKIPS_TWICE], in_fabric, step, whole, make=make, in_state=True, continues=True)
+            assert_warns([SKIPS_TWICE], train_fabric, step, whole, make=make, in_state=True, continues=True)
         for step in BETWEEN, STEPS + 1, MIDDLE:
-            assert_exact(in_fabric, step, whole, make=make, in_state=True)
+            assert_exact(train_fabric, step, whole, make=make, in_state=True)
 
 
 @scenario
-def check_fabric_exact_without_a_position():
+def check_fabric_manual_skip_in_same_order_is_exact():
     for options in dict(make=in_order), dict(make=by_epoch, sets_up=False), dict(make=loader):
-        whole = unbroken(in_fabric, sets_epoch=True, **options)
+        whole = run_uninterrupted(train_fabric, sets_epoch=True, **options)
         for step in BETWEEN, MIDDLE:
-            assert_exact(in_fabric, step, whole, sets_epoch=True, continues=True, **options)
+            assert_exact(train_fabric, step, whole, sets_epoch=True, continues=True, **options)
 
 
 @scenario
 def check_fabric_checkpoint_without_progress():
-    whole = unbroken(in_fabric, make=loader)
+    whole = run_uninterrupted(train_fabric, make=loader)
     checkpoint = torch.load(f"step-{MIDDLE}")
     del checkpoint["shardfeed_progress"]
     torch.save(checkpoint, f"step-{MIDDLE}")
-    assert_warns([NO_POSITION], in_fabric, MIDDLE, whole, make=loader)
+    assert_warns([NO_POSITION], train_fabric, MIDDLE, whole, make=loader)
 
 
 # Lightning
 
 
 @scenario
-def check_lightning_with_a_wrapper():
+def check_lightning_warns_about_wrapped_loader():
     for make in shuffled, loader:
-        assert_warns([NO_POSITION, "without a wrapper"], in_lightning, MIDDLE, make=lambda make=make: Wrapper(make()))
         assert_warns(
-            [EARLIER_ORDER, "without a wrapper"], in_lightning, BETWEEN, make=lambda make=make: StatefulWrapper(make())
+            [NO_POSITION, "without a wrapper"], train_lightning, MIDDLE, make=lambda make=make: Wrapper(make())
         )
-        whole = unbroken(in_lightning, make=make)
+        assert_warns(
+            [EARLIER_ORDER, "without a wrapper"],
+            train_lightning,
+            BETWEEN,
+            make=lambda make=make: StatefulWrapper(make()),
+        )
+        whole = run_uninterrupted(train_lightning, make=make)
         for step in MIDDLE, BETWEEN:
-            assert_exact(in_lightning, step, whole, make=make)
+            assert_exact(train_lightning, step, whole, make=make)
 
 
 @scenario
-def check_lightning_in_the_middle_of_an_epoch():
+def check_lightning_warns_about_inexact_mid_epoch_resume():
     advice = ["cannot resume in the middle of this epoch", "resume from the end of an epoch"]
-    whole = unbroken(in_lightning, make=partial(by_epoch, kind=torch.utils.data.DataLoader))
-    assert_warns([*advice, "does not contain the DataLoader's state"], in_lightning, MIDDLE, whole, make=by_epoch)
-    assert_exact(in_lightning, BETWEEN, whole, make=by_epoch)
+    whole = run_uninterrupted(train_lightning, make=partial(by_epoch, kind=torch.utils.data.DataLoader))
+    assert_warns([*advice, "does not contain the DataLoader's state"], train_lightning, MIDDLE, whole, make=by_epoch)
+    assert_exact(train_lightning, BETWEEN, whole, make=by_epoch)
 
-    unbroken(in_lightning, make=by_epoch)
+    run_uninterrupted(train_lightning, make=by_epoch)
     larger = partial(by_epoch, batch_size=3)
-    assert_warns(advice, in_lightning, MIDDLE, whole, make=larger)
-    batches, said = run(in_lightning, BETWEEN, make=larger)
-    assert (sum(batches, []), said) == (sum(whole[BETWEEN:], []), [])
+    assert_warns(advice, train_lightning, MIDDLE, whole, make=larger)
+    batches, messages = run_in_fork(train_lightning, BETWEEN, make=larger)
+    assert (sum(batches, []), messages) == (sum(whole[BETWEEN:], []), [])
 
 
 @scenario
-def check_lightning_with_another_loader():
-    whole = unbroken(in_lightning, make=loader)
+def check_lightning_warns_if_seed_changed():
+    whole = run_uninterrupted(train_lightning, make=loader)
     advice = ["next epoch may use a different sample order", "same data and arguments"]
-    assert_warns(advice, in_lightning, BETWEEN, whole, make=partial(loader, seed=1))
-    assert_exact(in_lightning, BETWEEN, whole, make=loader)
+    assert_warns(advice, train_lightning, BETWEEN, whole, make=partial(loader, seed=1))
+    assert_exact(train_lightning, BETWEEN, whole, make=loader)
 
 
 @scenario
-def check_lightning_after_max_steps_in_a_stream():
+def check_lightning_warns_if_max_steps_ended_stream_epoch():
     def fit(start, steps=STEPS, length=2 * STEPS, every=None):
-        module = module_of(lambda: loader(ours().Stream("rows.jsonl", dict, length, window=4)))
-        trainer = lightning_trainer(saves=dict(every_n_train_steps=every), max_steps=steps)
+        module = make_module(lambda: loader(ours().Stream("rows.jsonl", dict, length, window=4)))
+        trainer = make_lightning_trainer(saves=dict(every_n_train_steps=every), max_steps=steps)
         trainer.fit(module, ckpt_path=f"step={start}.ckpt" if start else None)
 
     Path("rows.jsonl").write_text("".join(f'{{"id": {row}}}\n' for row in range(40)))
-    whole = unbroken(fit)
-    unbroken(fit, steps=2)
+    whole = run_uninterrupted(fit)
+    run_uninterrupted(fit, steps=2)
     assert_warns(["ended epoch 0 after 2 of 6 batches", "every_n_train_steps", "without a length"], fit, 2, whole)
     for change in dict(every=2), dict(length=None):
-        unbroken(fit, steps=2, **change)
+        run_uninterrupted(fit, steps=2, **change)
         assert_exact(fit, 2, whole, **change)
 
 

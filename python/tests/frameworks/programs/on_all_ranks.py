@@ -18,14 +18,14 @@ from lightning.pytorch.plugins.environments import LightningEnvironment
 from torch.utils.data import DistributedSampler, RandomSampler
 
 import shardfeed
-from common import fork
+from common import fork_ranks
 from shardfeed import AllRanks, Loader, Stream, consumed
 from shardfeed._frameworks import lightning_gathering
 
 logging.getLogger("lightning.pytorch").setLevel(logging.ERROR)
 
 
-class Launched(LightningEnvironment):
+class ExternalLaunchEnvironment(LightningEnvironment):
     creates_processes_externally = True
 
     def global_rank(self):
@@ -41,34 +41,34 @@ def load(batch_size=2, **options):
     return Loader(Stream("data", dict, window=4), batch_size, num_workers=0, **options)
 
 
-def ids(batches, steps):
+def take_ids(batches, steps):
     return [batch["id"].tolist() for batch in islice(batches, steps)]
 
 
-def words(*states):
+def bookmark_fields(*states):
     return {word for state in states for word in state["bookmarks"].split()}
 
 
-def of_each(state):
+def gather_states(state):
     states = [None, None]
     dist.all_gather_object(states, state)
     return states
 
 
-def check_bad_input(rank):
+def check_mismatched_ranks_and_timeouts(rank):
     with load(timeout=60) as loader:
         share = [batch[2 * rank :][:2] for batch in WANT]
         batches = iter(loader)
-        assert ids(batches, 1 + rank) == share[: 1 + rank]
+        assert take_ids(batches, 1 + rank) == share[: 1 + rank]
         with pytest.raises(ValueError, match="rank 1 has batch=2, but rank 0 has batch=1"):
             AllRanks(loader).state_dict()
-        ids(batches, 1 - rank)
+        take_ids(batches, 1 - rank)
 
         dist.barrier()
-        hasty = dist.new_group(timeout=timedelta(seconds=2))
+        short_timeout_group = dist.new_group(timeout=timedelta(seconds=2))
         if rank == 1:
             with pytest.raises(RuntimeError, match="Timed out after 2 s waiting for rank 0 of 2"):
-                AllRanks(loader, hasty).state_dict()
+                AllRanks(loader, short_timeout_group).state_dict()
         dist.barrier()
         if rank == 0:
             with pytest.raises(RuntimeError, match="Timed out after 0.1 s waiting for rank 1 of 2"):
@@ -76,13 +76,17 @@ def check_bad_input(rank):
         dist.barrier()
 
         state = AllRanks(loader).state_dict()
-        assert of_each(state) == [state, state] and state.keys() == loader.state_dict().keys()
-        assert words(state) == words(*of_each(loader.state_dict())) != words(loader.state_dict())
+        assert gather_states(state) == [state, state] and state.keys() == loader.state_dict().keys()
+        assert (
+            bookmark_fields(state)
+            == bookmark_fields(*gather_states(loader.state_dict()))
+            != bookmark_fields(loader.state_dict())
+        )
         assert consumed(state)[0]["rows"] == 8
-        assert ids(batches, 2) == share[2:4]
+        assert take_ids(batches, 2) == share[2:4]
 
 
-def check_own_sampler(rank):
+def check_custom_sampler(rank):
     def make(seed):
         return Loader(
             range(40), 2, sampler=RandomSampler(range(40), generator=torch.Generator().manual_seed(seed)), num_workers=0
@@ -108,7 +112,7 @@ def check_dataloader(rank):
     first = make()
     batches = iter(first)
     next(batches)
-    states = AllRanks(first).state_dict(), of_each(first.state_dict())
+    states = AllRanks(first).state_dict(), gather_states(first.state_dict())
     rest = [batch.tolist() for batch in batches]
     for state in states:
         second = make()
@@ -140,7 +144,7 @@ def fit(loader, steps, callback, path=None, fails=False):
 
     model = Model()
     model.weight = torch.nn.Parameter(torch.ones(1))
-    ranks = dict(devices=2, strategy="ddp", plugins=Launched()) if dist.is_initialized() else {}
+    ranks = dict(devices=2, strategy="ddp", plugins=ExternalLaunchEnvironment()) if dist.is_initialized() else {}
     quiet = dict(
         logger=False,
         enable_progress_bar=False,
@@ -152,19 +156,21 @@ def fit(loader, steps, callback, path=None, fails=False):
     return seen
 
 
-def state_in(path):
+def read_loader_state(path):
     return torch.load(path)["loops"]["fit_loop"]["state_dict"]["combined_loader"][0]
 
 
 def check_lightning(rank):
     with load() as loader:
         fit(loader, 5, ModelCheckpoint("lightning", "{step}", every_n_train_steps=5))
-        assert words(state_in("lightning/step=5.ckpt")) == words(*of_each(loader.state_dict()))
+        assert bookmark_fields(read_loader_state("lightning/step=5.ckpt")) == bookmark_fields(
+            *gather_states(loader.state_dict())
+        )
 
-        fabric = lightning.Fabric(accelerator="cpu", devices=2, strategy="ddp", plugins=Launched())
+        fabric = lightning.Fabric(accelerator="cpu", devices=2, strategy="ddp", plugins=ExternalLaunchEnvironment())
         fabric.launch()
         fabric.save("fabric.ckpt", {"loader": loader})
-        assert torch.load("fabric.ckpt", weights_only=True)["loader"] == state_in("lightning/step=5.ckpt")
+        assert torch.load("fabric.ckpt", weights_only=True)["loader"] == read_loader_state("lightning/step=5.ckpt")
 
     wrapped = fabric.setup_dataloaders(shardfeed.DataLoader(range(40), 2))
     next(iter(wrapped))
@@ -177,18 +183,18 @@ def check_lightning(rank):
             pytest.warns(UserWarning, match="only one rank.*an exception interrupted") if rank == 0 else nullcontext(),
         ):
             fit(loader, 1, SaveOnException() if rank == 0 else None, fails=True)
-        assert rank == 1 or state_in("failed.ckpt") == loader.state_dict()
+        assert rank == 1 or read_loader_state("failed.ckpt") == loader.state_dict()
 
 
-def on_two_ranks(rank, world):
+def check_two_ranks(rank, world):
     dist.init_process_group("gloo")
-    check_bad_input(rank)
-    check_own_sampler(rank)
+    check_mismatched_ranks_and_timeouts(rank)
+    check_custom_sampler(rank)
     check_dataloader(rank)
     check_lightning(rank)
 
 
-def alone(rank, world):
+def check_resume_on_one_rank(rank, world):
     """Check that a two-rank checkpoint from ModelCheckpoint resumes on one rank without a warning.
 
     shardfeed recommends this checkpoint when it warns that only one rank's state was saved.
@@ -203,6 +209,6 @@ def alone(rank, world):
 Path("data").mkdir()
 for file in range(8):
     Path("data", f"{file}.jsonl").write_text("".join(f'{{"id": {100 + 10 * file + row}}}\n' for row in range(10)))
-WANT = ids(load(4), 8)
-fork(on_two_ranks, 2)
-fork(alone, 1)
+WANT = take_ids(load(4), 8)
+fork_ranks(check_two_ranks, 2)
+fork_ranks(check_resume_on_one_rank, 1)

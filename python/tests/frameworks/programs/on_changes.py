@@ -19,10 +19,10 @@ import torch
 from accelerate import Accelerator, skip_first_batches
 from lightning.pytorch.callbacks import ModelCheckpoint
 
-from common import fork
+from common import fork_ranks
 from scenarios import scenario
 from shardfeed import Dataset, Loader, mix, write
-from trainer_run import by_trainer
+from trainer_run import train_with_trainer
 
 logging.getLogger("lightning.pytorch").setLevel(logging.ERROR)
 warnings.filterwarnings(
@@ -35,7 +35,7 @@ LONGER = {"b": 3, "a": 1, "c": 1}, 52
 SHORTER = {"b": 3, "a": 1, "c": 1}, 12
 
 
-def load(mixture, batch_size=4, **options):
+def make_loader(mixture, batch_size=4, **options):
     weights, length = mixture
     data = mix({name: Dataset(name) for name in weights}, list(weights.values()), length)
     return Loader(data, batch_size, **{"allow_changes": True, **options})
@@ -46,11 +46,11 @@ def take(loader, steps):
     return [batch["id"].tolist() for batch in itertools.islice(batches, steps)]
 
 
-def plain(legs, **options):
+def expected_batches(stages, **options):
     """Return the batches that a plain training loop reads, given a list of (mixture, last step) stages."""
     seen, state = [], None
-    for mixture, end in legs:
-        loader = load(mixture, **options)
+    for mixture, end in stages:
+        loader = make_loader(mixture, **options)
         if state:
             loader.load_state_dict(state)
         seen += take(loader, end - len(seen))
@@ -58,7 +58,7 @@ def plain(legs, **options):
     return seen
 
 
-def by_accelerate(loader, start, end, ahead=0):
+def train_with_accelerate(loader, start, end, ahead=0):
     accelerator = Accelerator()
     accelerator.prepare(loader)
     if start:
@@ -77,7 +77,7 @@ def by_accelerate(loader, start, end, ahead=0):
                 return seen
 
 
-def by_lightning(loader, start, end, at_epoch_end=False, estimates=False, **options):
+def train_with_lightning(loader, start, end, at_epoch_end=False, estimates=False, **options):
     seen = []
 
     class Model(lightning.LightningModule):
@@ -108,116 +108,120 @@ def by_lightning(loader, start, end, at_epoch_end=False, estimates=False, **opti
     return seen
 
 
-def follows_changes(train):
-    for legs in (
+def check_mixture_changes(train):
+    for stages in (
         [(FIRST, 3), (OTHER, 8), (OTHER, 16), (OTHER, 19), (OTHER, 26)],
         [(FIRST, 11), (LONGER, 17), (LONGER, 26), (LONGER, 42)],
         [(FIRST, 8), (LONGER, 21), (FIRST, 24), (FIRST, 29), (LONGER, 44)],  # resumes at an epoch's last batch
         [(FIRST, 13), (SHORTER, 17), (LONGER, 32)],  # resumes beyond the new epoch length
     ):
         seen = []
-        for mixture, end in legs:
-            seen += train(load(mixture), len(seen), end)
-        assert seen == plain(legs), (train.__name__, legs)
+        for mixture, end in stages:
+            seen += train(make_loader(mixture), len(seen), end)
+        assert seen == expected_batches(stages), (train.__name__, stages)
     with pytest.raises(ValueError, match="(?i)allow_?changes"):
-        train(load(OTHER, allow_changes=False), 13, 15)
-    if train is not by_lightning:  # with Lightning, a different dataset in mid-epoch has always been an error
+        train(make_loader(OTHER, allow_changes=False), 13, 15)
+    if train is not train_with_lightning:  # with Lightning, a different dataset in mid-epoch has always been an error
         with pytest.warns(UserWarning, match="cannot resume from the exact"):
             assert train(Loader("c", 4), 13, 15) == take(Loader("c", 4), 15)[13:]
 
 
 @scenario
-def trainer_follows_changes():
-    follows_changes(by_trainer)
+def trainer_resumes_with_changed_mixture():
+    check_mixture_changes(train_with_trainer)
 
 
 @scenario
-def accelerate_follows_changes():
-    follows_changes(by_accelerate)
+def accelerate_resumes_with_changed_mixture():
+    check_mixture_changes(train_with_accelerate)
 
 
 @scenario
-def lightning_follows_changes():
-    follows_changes(by_lightning)
+def lightning_resumes_with_changed_mixture():
+    check_mixture_changes(train_with_lightning)
 
 
 @scenario
-def follows_lightning_from_the_end_of_an_epoch():
+def lightning_resumes_changed_mixture_at_epoch_end():
     for then in FIRST, LONGER, SHORTER:
-        seen = by_lightning(load(FIRST), 0, 8, at_epoch_end=True) + by_lightning(load(then), 8, 23, at_epoch_end=True)
-        assert seen == plain([(FIRST, 8), (then, 23)]), then
+        seen = train_with_lightning(make_loader(FIRST), 0, 8, at_epoch_end=True) + train_with_lightning(
+            make_loader(then), 8, 23, at_epoch_end=True
+        )
+        assert seen == expected_batches([(FIRST, 8), (then, 23)]), then
 
 
 @scenario
-def loads_the_default_checkpoint_of_lightning():
+def lightning_default_checkpoint_restores_loader():
     seen = []
     for epochs, (mixture, end) in enumerate([(FIRST, 8), (LONGER, 21), (LONGER, 34)], 1):
-        seen += by_lightning(
-            load(mixture, allow_changes=epochs == 2), len(seen), end, at_epoch_end=True, max_epochs=epochs
+        seen += train_with_lightning(
+            make_loader(mixture, allow_changes=epochs == 2), len(seen), end, at_epoch_end=True, max_epochs=epochs
         )
-    assert seen == plain([(FIRST, 8), (LONGER, 34)])
+    assert seen == expected_batches([(FIRST, 8), (LONGER, 34)])
     second = dict(start=8, end=16, at_epoch_end=True, max_epochs=2)
     with pytest.raises(ValueError, match="allow_changes"):
-        by_lightning(load(OTHER, allow_changes=False), **second)
+        train_with_lightning(make_loader(OTHER, allow_changes=False), **second)
     assert (
-        by_lightning(load(OTHER, allow_changes=False), **second, reload_dataloaders_every_n_epochs=1)
-        == plain([(OTHER, 16)])[8:]
+        train_with_lightning(make_loader(OTHER, allow_changes=False), **second, reload_dataloaders_every_n_epochs=1)
+        == expected_batches([(OTHER, 16)])[8:]
     )
     with pytest.warns(UserWarning, match="next epoch may use a different sample order"):
-        assert by_lightning(Loader("c", 4), **second) == take(Loader("c", 4), 30)[15:]
+        assert train_with_lightning(Loader("c", 4), **second) == take(Loader("c", 4), 30)[15:]
 
 
 @scenario
-def resumes_without_the_file():
-    want = plain([(FIRST, 20)])
-    for train, folder in (by_trainer, "trainer/checkpoint-{}"), (by_accelerate, "accelerate/{}"):
+def resume_works_without_loader_state_file():
+    want = expected_batches([(FIRST, 20)])
+    for train, folder in (train_with_trainer, "trainer/checkpoint-{}"), (train_with_accelerate, "accelerate/{}"):
         for start in 8, 13:
             Path(folder.format(start), "shardfeed_loaders_0.json").unlink()
             with pytest.warns(UserWarning, match="without its saved state") as caught:
-                assert train(load(FIRST), start, 20) == want[start:]
+                assert train(make_loader(FIRST), start, 20) == want[start:]
             assert sum("without its saved state" in str(warning.message) for warning in caught) == 1
-        assert train(load(FIRST, allow_changes=False), 13, 20) == want[13:]
+        assert train(make_loader(FIRST, allow_changes=False), 13, 20) == want[13:]
 
 
 @scenario
-def follows_the_count_of_a_loop_that_reads_ahead():
+def prefetching_loop_resumes_at_its_step_count():
     for then in FIRST, OTHER:
-        assert by_accelerate(load(FIRST), 0, 11, ahead=1) + by_accelerate(load(then), 11, 18) == plain(
-            [(FIRST, 11), (then, 18)]
+        assert train_with_accelerate(make_loader(FIRST), 0, 11, ahead=1) + train_with_accelerate(
+            make_loader(then), 11, 18
+        ) == expected_batches([(FIRST, 11), (then, 18)])
+
+
+@scenario
+def load_state_does_not_affect_fresh_iteration():
+    accelerator = Accelerator()
+    loader = accelerator.prepare(make_loader(OTHER, allow_changes=False))
+    accelerator.load_state("accelerate/11")
+    assert take(loader, 10) == expected_batches([(OTHER, 10)])
+
+
+@scenario
+def skip_first_batches_uses_saved_epoch():
+    train_with_accelerate(make_loader(FIRST), 0, 11)
+    accelerator = Accelerator()
+    loader = accelerator.prepare(make_loader(OTHER))
+    accelerator.load_state("accelerate/11")
+    rest = [batch["id"].tolist() for batch in accelerator.skip_first_batches(loader, 3)]
+    assert rest + take(loader, 2) == expected_batches([(FIRST, 11), (OTHER, 18)])[11:]
+
+
+@scenario
+def trainer_resumes_with_different_global_batch_size():
+    want = expected_batches([(FIRST, 10)])
+    train_with_trainer(make_loader(FIRST, allow_changes=False), 0, 2)
+    assert train_with_trainer(make_loader(FIRST), 2, 6, accumulation=2) == want[2:]
+    assert sum(train_with_trainer(make_loader(FIRST, 8), 2, 6), []) == sum(want[2:], [])
+    with pytest.warns(UserWarning, match="cannot resume from the exact"):
+        assert (
+            train_with_trainer(make_loader(FIRST, 3, allow_changes=False), 2, 4) == take(make_loader(FIRST, 3), 4)[2:]
         )
 
 
 @scenario
-def leaves_a_new_pass_alone():
-    accelerator = Accelerator()
-    loader = accelerator.prepare(load(OTHER, allow_changes=False))
-    accelerator.load_state("accelerate/11")
-    assert take(loader, 10) == plain([(OTHER, 10)])
-
-
-@scenario
-def takes_the_epoch_from_the_state():
-    by_accelerate(load(FIRST), 0, 11)
-    accelerator = Accelerator()
-    loader = accelerator.prepare(load(OTHER))
-    accelerator.load_state("accelerate/11")
-    rest = [batch["id"].tolist() for batch in accelerator.skip_first_batches(loader, 3)]
-    assert rest + take(loader, 2) == plain([(FIRST, 11), (OTHER, 18)])[11:]
-
-
-@scenario
-def follows_another_size_of_step():
-    want = plain([(FIRST, 10)])
-    by_trainer(load(FIRST, allow_changes=False), 0, 2)
-    assert by_trainer(load(FIRST), 2, 6, accumulation=2) == want[2:]
-    assert sum(by_trainer(load(FIRST, 8), 2, 6), []) == sum(want[2:], [])
-    with pytest.warns(UserWarning, match="cannot resume from the exact"):
-        assert by_trainer(load(FIRST, 3, allow_changes=False), 2, 4) == take(load(FIRST, 3), 4)[2:]
-
-
-@scenario
-def warns_if_set_epoch_leaves_the_state():
-    first, second = load(FIRST), load(LONGER)
+def warns_if_set_epoch_conflicts_with_loaded_state():
+    first, second = make_loader(FIRST), make_loader(LONGER)
     take(first, 11)
     for batches in second, skip_first_batches(second, 11):
         second.load_state_dict(first.state_dict())
@@ -227,90 +231,90 @@ def warns_if_set_epoch_leaves_the_state():
 
 
 @scenario
-def loads_a_state_after_lightning_has_estimated_the_steps():
+def lightning_resumes_after_estimating_step_count():
     for end, at_epoch_end in (8, True), (5, False):
-        seen = by_lightning(load(FIRST), 0, end, at_epoch_end, estimates=True) + by_lightning(
-            load(OTHER), end, 12, at_epoch_end, estimates=True
+        seen = train_with_lightning(make_loader(FIRST), 0, end, at_epoch_end, estimates=True) + train_with_lightning(
+            make_loader(OTHER), end, 12, at_epoch_end, estimates=True
         )
-        assert seen == plain([(FIRST, end), (OTHER, 12)])
+        assert seen == expected_batches([(FIRST, end), (OTHER, 12)])
 
 
-def prepared(loader):
+def make_accelerator(loader):
     accelerator = Accelerator()
     accelerator.prepare(loader)
     return accelerator
 
 
 @scenario
-def leaves_an_evaluation_alone():
+def load_state_does_not_affect_evaluation_loader():
     stopped = Loader("c", 4, shuffle=False)
     take(stopped, 2)
-    prepared(stopped).save_state("evaluation")
+    make_accelerator(stopped).save_state("evaluation")
     loader = Loader("c", 12, shuffle=False)
-    accelerator = prepared(loader)
+    accelerator = make_accelerator(loader)
     for _ in range(3):
         accelerator.load_state("evaluation")
         assert [i for batch in loader for i in batch["id"].tolist()] == list(range(200, 260))
 
 
 @scenario
-def skips_no_batch_without_set_epoch():
+def skipping_zero_batches_starts_next_epoch():
     for steps in 8, 16:
-        first, second = load(FIRST), load(FIRST)
+        first, second = make_loader(FIRST), make_loader(FIRST)
         seen = take(first, steps)
-        prepared(first).save_state("ended")
-        prepared(second).load_state("ended")
+        make_accelerator(first).save_state("ended")
+        make_accelerator(second).load_state("ended")
         seen += [batch["id"].tolist() for batch in skip_first_batches(second, 0)]
-        assert seen == plain([(FIRST, steps + 8)])
+        assert seen == expected_batches([(FIRST, steps + 8)])
 
 
 @scenario
-def loads_a_state_within_a_resumed_pass():
+def load_state_dict_invalidates_resumed_iterator():
     first, second = Loader("a", 4), Loader("a", 4)
     take(first, 3)
-    prepared(first).save_state("third")
-    prepared(second).load_state("third")
+    make_accelerator(first).save_state("third")
+    make_accelerator(second).load_state("third")
     with pytest.raises(RuntimeError, match="was started before load_state_dict"):
         for _ in skip_first_batches(second, 3):
             second.load_state_dict(first.state_dict())
     assert second.state_dict() == first.state_dict()
 
 
-def on_one_rank(rank, world):
-    trainer_follows_changes()
-    accelerate_follows_changes()
-    lightning_follows_changes()
-    loads_a_state_after_lightning_has_estimated_the_steps()
-    leaves_an_evaluation_alone()
-    skips_no_batch_without_set_epoch()
-    loads_a_state_within_a_resumed_pass()
-    resumes_without_the_file()
-    loads_the_default_checkpoint_of_lightning()
-    follows_lightning_from_the_end_of_an_epoch()
-    follows_the_count_of_a_loop_that_reads_ahead()
-    leaves_a_new_pass_alone()
-    takes_the_epoch_from_the_state()
-    follows_another_size_of_step()
-    warns_if_set_epoch_leaves_the_state()
+def check_one_rank(rank, world):
+    trainer_resumes_with_changed_mixture()
+    accelerate_resumes_with_changed_mixture()
+    lightning_resumes_with_changed_mixture()
+    lightning_resumes_after_estimating_step_count()
+    load_state_does_not_affect_evaluation_loader()
+    skipping_zero_batches_starts_next_epoch()
+    load_state_dict_invalidates_resumed_iterator()
+    resume_works_without_loader_state_file()
+    lightning_default_checkpoint_restores_loader()
+    lightning_resumes_changed_mixture_at_epoch_end()
+    prefetching_loop_resumes_at_its_step_count()
+    load_state_does_not_affect_fresh_iteration()
+    skip_first_batches_uses_saved_epoch()
+    trainer_resumes_with_different_global_batch_size()
+    warns_if_set_epoch_conflicts_with_loaded_state()
     shutil.rmtree("trainer")
-    by_trainer(load(FIRST, order="streaming:auto"), 0, 2)
-    by_accelerate(load(FIRST, order="streaming:auto"), 0, 2)
+    train_with_trainer(make_loader(FIRST, order="streaming:auto"), 0, 2)
+    train_with_accelerate(make_loader(FIRST, order="streaming:auto"), 0, 2)
 
 
 @scenario
 def resumes_on_two_ranks(rank, world):
     Accelerator()  # initializes the process group
-    alone = load(FIRST, order="streaming:auto", rank=0, world_size=1)
+    alone = make_loader(FIRST, order="streaming:auto", rank=0, world_size=1)
     take(alone, 2)
     for mixture in FIRST, OTHER:
-        loader = load(mixture, 2, order="streaming:auto")
+        loader = make_loader(mixture, 2, order="streaming:auto")
         loader.load_state_dict(alone.state_dict())
         want = take(loader, 8)
-        for train in by_trainer, by_accelerate:
-            assert train(load(mixture, 2, order="streaming:auto"), 2, 10) == want
+        for train in train_with_trainer, train_with_accelerate:
+            assert train(make_loader(mixture, 2, order="streaming:auto"), 2, 10) == want
 
 
 for number, name in enumerate("abc"):
     write(name, {"id": numpy.arange(60) + 100 * number})
-fork(on_one_rank, 1)
-fork(resumes_on_two_ranks, 2)
+fork_ranks(check_one_rank, 1)
+fork_ranks(resumes_on_two_ranks, 2)

@@ -11,12 +11,12 @@ from lightning.pytorch.plugins.environments import TorchElasticEnvironment
 
 import drop_in
 import shardfeed
-from common import fork
+from common import fork_ranks
 
 REPLACED = torch.tensor([0, 1, 2, 4, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 15, 15])
 
 
-class Faulty:
+class FaultyDataset:
     def __len__(self):
         return 16
 
@@ -35,7 +35,7 @@ class KilledOnce(drop_in.Rows):
 
 
 def new_loader():
-    return shardfeed.DataLoader(Faulty(), 4, num_workers=1, restart_workers=True, skip_bad=1)
+    return shardfeed.DataLoader(FaultyDataset(), 4, num_workers=1, restart_workers=True, skip_bad=1)
 
 
 def check_accelerate(rank):
@@ -57,7 +57,7 @@ def check_lightning(rank):
     assert loader.stats()["skipped_rows"] == 1
 
 
-def check_unchanged_trainer():
+def check_unmodified_trainer():
     drop_in.start_launcher()
     os.environ["SHARDFEED_RESTART_WORKERS"] = "1"
     arguments = transformers.TrainingArguments(
@@ -70,7 +70,7 @@ def check_unchanged_trainer():
 def check(rank, world):
     check_accelerate(rank)
     check_lightning(rank)
-    check_unchanged_trainer()
+    check_unmodified_trainer()
 
 
-fork(check, 2)
+fork_ranks(check, 2)

@@ -7,7 +7,7 @@ from pathlib import Path
 import lightning
 import torch
 
-from common import fork
+from common import fork_ranks
 from shardfeed import Loader
 
 
@@ -35,4 +35,4 @@ def train(rank, world):
     trainer.fit(Model(), Loader("hf://datasets/user/set", batch_size=40))
 
 
-fork(train, 2)
+fork_ranks(train, 2)

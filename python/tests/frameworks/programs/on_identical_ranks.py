@@ -7,7 +7,7 @@ import numpy
 import torch.distributed as dist
 from torch.utils.data import DistributedSampler, WeightedRandomSampler
 
-from common import fork
+from common import fork_ranks
 from shardfeed import DataLoader, Loader
 
 
@@ -30,7 +30,7 @@ class SeededByRank:
         return iter(self.generator.integers(96, size=48).tolist())
 
 
-def compare(cls, sampler, seed=0, data=range(96)):
+def compare_ranks(cls, sampler, seed=0, data=range(96)):
     """Return whether both ranks load the same rows, and whether either rank warns about the duplication."""
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
@@ -50,14 +50,14 @@ def check(rank, world):
         dist.init_process_group("gloo")
     weighted = WeightedRandomSampler([1.0] * 96, 96)
     for cls in DataLoader, Loader:
-        assert compare(cls, SeededByRank(rank)) == Outcome(same_rows=True, warned=True)
-        assert compare(cls, weighted) == Outcome(same_rows=True, warned=True)
-        assert compare(cls, weighted, seed=1 + rank) == Outcome(same_rows=False, warned=False)
-        assert compare(cls, weighted, data=list(range(rank, 192, 2))) == Outcome(same_rows=False, warned=False)
-        assert compare(cls, DistributedSampler(range(96))) == Outcome(same_rows=False, warned=False)
-        assert compare(cls, DistributedSampler(range(96), num_replicas=1, rank=0)) == Outcome(
+        assert compare_ranks(cls, SeededByRank(rank)) == Outcome(same_rows=True, warned=True)
+        assert compare_ranks(cls, weighted) == Outcome(same_rows=True, warned=True)
+        assert compare_ranks(cls, weighted, seed=1 + rank) == Outcome(same_rows=False, warned=False)
+        assert compare_ranks(cls, weighted, data=list(range(rank, 192, 2))) == Outcome(same_rows=False, warned=False)
+        assert compare_ranks(cls, DistributedSampler(range(96))) == Outcome(same_rows=False, warned=False)
+        assert compare_ranks(cls, DistributedSampler(range(96), num_replicas=1, rank=0)) == Outcome(
             same_rows=True, warned=False
         )
 
 
-fork(check, 2)
+fork_ranks(check, 2)

@@ -5,7 +5,7 @@ import runpy
 
 import jax
 
-from common import free_port, passed, rows, share
+from common import free_port, report_passed, row_indices, expected_batches
 from shardfeed import Loader
 
 
@@ -19,14 +19,14 @@ def check(rank, address):
     )
     assert len(Loader("data/train", 64, as_="jax")) == len(train) == 8
     assert not jax._src.xla_bridge.backends_are_initialized()
-    assert rows(train) + rows(train) == share(rank, 2)
+    assert row_indices(train) + row_indices(train) == expected_batches(rank, 2)
     assert jax.process_index() == rank
     assert train._reader.request["LocalRanks"] == 2
-    assert rows(resumed) == share(rank, 2)[11:]
+    assert row_indices(resumed) == expected_batches(rank, 2)[11:]
     seen = [row for batch in test for row in batch["image"][: len(batch.samples) - batch.padded, 27, 27].tolist()]
     assert seen == list(range(rank, 151, 2))
     assert len(runpy.run_module("with_jax")["loader"]) == 7
-    passed(rank)
+    report_passed(rank)
     jax.distributed.shutdown()
 
 

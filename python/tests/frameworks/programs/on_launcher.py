@@ -7,13 +7,13 @@ import sys
 assert not {"torch", "numpy", "shardfeed"}.intersection(sys.modules) or __name__ != "__main__"
 
 
-def iterator_of(loader):
+def iterator_package(loader):
     return type(iter(loader)).__module__.partition(".")[0]
 
 
-def rank_1(pickled):
+def check_spawned_process(pickled):
     loader = pickle.loads(pickled)
-    assert iterator_of(loader) == "shardfeed"
+    assert iterator_package(loader) == "shardfeed"
     assert [batch.tolist() for batch in loader] == [[0, 1], [2]]
     print("rank 1 passed", flush=True)
 
@@ -35,14 +35,14 @@ def main():
     loader = DataLoader(range(3), 2)
     before = pickle.dumps(loader)
     assert "shardfeed" not in sys.modules
-    assert iterator_of(loader) == iterator_of(WithState(range(3))) == "shardfeed"
-    assert iterator_of(WithIterator(range(3))) == "builtins"
+    assert iterator_package(loader) == iterator_package(WithState(range(3))) == "shardfeed"
+    assert iterator_package(WithIterator(range(3))) == "builtins"
     assert WithState(range(3)).state_dict() == "mine"
     assert not any(hasattr(loader, name) for name in ("state_dict", "load_state_dict", "stats"))
     assert pickle.dumps(loader) == before and b"shardfeed" not in before
     assert type(sys.modules["torch.utils.data.dataloader"].__loader__).__name__ == "SourceFileLoader"
 
-    child = multiprocessing.get_context("spawn").Process(target=rank_1, args=(before,))
+    child = multiprocessing.get_context("spawn").Process(target=check_spawned_process, args=(before,))
     child.start()
     child.join()
     assert child.exitcode == 0

@@ -11,12 +11,12 @@ from lightning.pytorch.callbacks import ModelCheckpoint
 from lightning.pytorch.strategies import DDPStrategy
 from torch.utils.data import BatchSampler, DistributedSampler
 
-from common import passed, share
+from common import report_passed, expected_batches
 from shardfeed import Loader
 from with_lightning import Model
 
 
-class Checked(Model):
+class RowCheckingModel(Model):
     """A model that asserts that each rank receives the expected training and validation rows."""
 
     def __init__(self, first=0):
@@ -27,7 +27,7 @@ class Checked(Model):
         self.trained.append(batch.samples.tolist())
 
     def on_train_end(self):
-        assert self.trained == share(self.global_rank, self.trainer.world_size)[self.first :]
+        assert self.trained == expected_batches(self.global_rank, self.trainer.world_size)[self.first :]
 
     def on_validation_start(self):
         self.validated = []
@@ -43,13 +43,13 @@ class Checked(Model):
         return batch.samples.tolist()
 
 
-def validation():
+def make_validation_loader():
     return Loader("data/test", 25, shuffle=False, tail="uneven")  # rank 0 gets one extra batch
 
 
 def fit(strategy, folder, resume=None, first=0):
     torch.manual_seed(1)
-    model = Checked(first)
+    model = RowCheckingModel(first)
     points = [
         ModelCheckpoint(folder, "{step}", every_n_train_steps=4, save_top_k=-1),
         ModelCheckpoint(folder, "{epoch}", save_top_k=-1),
@@ -62,11 +62,13 @@ def fit(strategy, folder, resume=None, first=0):
         logger=False,
         enable_progress_bar=False,
     )
-    trainer.fit(model, Loader("data/train", 64), validation(), ckpt_path=resume and f"{folder}/{resume}.ckpt")
+    trainer.fit(
+        model, Loader("data/train", 64), make_validation_loader(), ckpt_path=resume and f"{folder}/{resume}.ckpt"
+    )
     return trainer, model
 
 
-def resumes(strategy, steps):
+def check_resume(strategy, steps):
     """Check that resuming in the middle or at the end of an epoch produces the same final weights."""
     trainer, model = fit(strategy, strategy)
     for name, first in ("step=4", 4), (f"step={steps}", steps), ("epoch=0", steps), (f"step={steps + 4}", steps + 4):
@@ -74,7 +76,7 @@ def resumes(strategy, steps):
     return trainer, model
 
 
-class Augmented(lightning.LightningModule):
+class AugmentingModule(lightning.LightningModule):
     """A module that records randomly augmented batches. options() returns the arguments for its Loaders."""
 
     def __init__(self, options):
@@ -97,11 +99,11 @@ class Augmented(lightning.LightningModule):
         return torch.optim.SGD(self.parameters(), 0.001)
 
 
-def with_user_code(folder, options):
+def check_map_style_dataset(folder, options):
     """Check resuming and overfit_batches with a map-style dataset, on two ranks with four batches per epoch."""
 
     def seen(resume=None, **more):
-        model = Augmented(options)
+        model = AugmentingModule(options)
         quiet = dict(
             logger=False,
             enable_progress_bar=False,
@@ -124,24 +126,27 @@ if __name__ == "__main__":
     gc.freeze()  # otherwise, rank 1 spends seconds in garbage collection, scanning the imported libraries
     if "LOCAL_RANK" not in os.environ:  # the ddp strategy runs this file again for rank 1
         runpy.run_module("with_lightning", run_name="__main__")
-        resumes("auto", 16)
+        check_resume("auto", 16)
         # Save a checkpoint on one rank with batch size 128, to be resumed on two ranks with batch size 64.
         point = ModelCheckpoint("ddp_spawn", "{step}", every_n_train_steps=4)
         lightning.Trainer(max_steps=4, callbacks=point, logger=False).fit(Model(), Loader("data/train", 128))
         # As with ddp_spawn, the ranks receive pickled Loaders. The fork server imports Lightning only once.
         multiprocessing.set_forkserver_preload(["lightning"])
         fit(DDPStrategy(start_method="forkserver"), "ddp_spawn", "step=4", 4)
-    trainer, model = resumes("ddp", 8)
+    trainer, model = check_resume("ddp", 8)
     (whole,) = Loader("data/test", 151, world_size=1)
     with torch.no_grad():
         model.layer.bias[0] = 1000  # always predict class 0, so that the expected accuracy is known
-    assert abs(trainer.validate(model, validation())[0]["accuracy"] - (whole["label"] == 0).float().mean()) < 1e-6
-    assert sum(trainer.predict(model, validation()), []) == list(range(trainer.global_rank, 151, 2))
-    with_user_code("ours", lambda: {"batch_size": 2})
-    with_user_code("fixed", lambda: {"batch_size": 2, "sampler": range(8)})
-    with_user_code("shuffled", lambda: {"batch_size": 2, "sampler": DistributedSampler(range(16))})
-    with_user_code(
+    assert (
+        abs(trainer.validate(model, make_validation_loader())[0]["accuracy"] - (whole["label"] == 0).float().mean())
+        < 1e-6
+    )
+    assert sum(trainer.predict(model, make_validation_loader()), []) == list(range(trainer.global_rank, 151, 2))
+    check_map_style_dataset("ours", lambda: {"batch_size": 2})
+    check_map_style_dataset("fixed", lambda: {"batch_size": 2, "sampler": range(8)})
+    check_map_style_dataset("shuffled", lambda: {"batch_size": 2, "sampler": DistributedSampler(range(16))})
+    check_map_style_dataset(
         "batches", lambda: {"batch_sampler": BatchSampler(DistributedSampler(range(16), shuffle=False), 2, False)}
     )
-    passed(trainer.global_rank)
+    report_passed(trainer.global_rank)
     trainer.strategy.barrier()

@@ -11,7 +11,7 @@ import transformers
 
 import long_run
 import trainer_run  # noqa: F401  (it lets transformers 4.57 resume on several CPU ranks)
-from common import fork
+from common import fork_ranks
 from shardfeed import Loader
 
 
@@ -19,18 +19,18 @@ GUIDE = Path(__file__).parents[4] / "docs/guides/trainer.md"
 SKIP, CHANGE, VALIDATE = re.findall("```python\n(.*?)```", GUIDE.read_text(encoding="utf-8"), re.S)[-3:]
 
 
-def run(snippet):
+def run_snippet(snippet):
     names = dict(vars(long_run))
     exec(snippet, names)
     return names
 
 
-def text_of(origin):
+def read_source_text(origin):
     _, file, row = origin
     return json.loads(Path(file).read_text().splitlines()[row])["text"]
 
 
-def unbroken(steps):
+def uninterrupted_batches(steps):
     return [
         batch["input_ids"].tolist()
         for batch in islice(Loader(long_run.mixture(), 12, rank=0, world_size=1, num_workers=0), steps)
@@ -38,18 +38,18 @@ def unbroken(steps):
 
 
 def check_origins():
-    want = unbroken(9)
+    want = uninterrupted_batches(9)
     for step, saved in (4, 3), (5, 3), (9, 6):
         batch = long_run.batch_of(step, f"run/checkpoint-{saved}")
         assert batch["input_ids"].tolist() == want[step - 1]
         for tokens, origins in zip(want[step - 1], batch.origins):
             pieces = bytes(tokens).rstrip(b"\0\1").decode().split("\1")
             assert len(pieces) == len(origins)
-            assert all(piece in text_of(origin) for piece, origin in zip(pieces, origins))
+            assert all(piece in read_source_text(origin) for piece, origin in zip(pieces, origins))
 
 
-def check_change():
-    changed = run(CHANGE)["changed"]
+def check_changed_mixture():
+    changed = run_snippet(CHANGE)["changed"]
     with pytest.warns(UserWarning, match="input rows that have not been delivered"):
         batches = [batch["input_ids"].tolist() for batch in islice(changed, 3)]
     rows = [bytes(row) for batch in batches for row in batch]
@@ -59,7 +59,7 @@ def check_change():
 
 def check_validation():
     long_run.write_corpus(Path("held-out"), "some other words that no step has seen")
-    names = run(VALIDATE)
+    names = run_snippet(VALIDATE)
     model = transformers.LlamaForCausalLM(transformers.LlamaConfig.from_json_file("run/checkpoint-9/config.json"))
     assert names["validation_loss"](model) == names["validation_loss"](model) > 0
 
@@ -72,13 +72,13 @@ def check_validation():
     assert rows(names["validation"].epoch(0)) == fixed
 
 
-def check_skip(rank):
+def check_skip_spike_callback(rank):
     """Check that SkipSpike skips two steps of data on resuming from step 3, and none on resuming from step 6."""
     seen = []
 
     class Trainer(long_run.StreamTrainer):
         def __init__(self, model, arguments):
-            super().__init__(model, arguments, callbacks=[run(SKIP)["SkipSpike"]])
+            super().__init__(model, arguments, callbacks=[run_snippet(SKIP)["SkipSpike"]])
 
         def training_step(self, model, inputs, *others):
             seen.extend(inputs["input_ids"].tolist())
@@ -88,19 +88,19 @@ def check_skip(rank):
     long_run.train("skipped", 2, 3, 6, "run/checkpoint-3")
     torch.distributed.barrier()
     long_run.train("skipped", 2, 3, 7, "skipped/checkpoint-6")
-    assert seen == [row for step in unbroken(9)[5:] for row in step[6 * rank :][:6]]
+    assert seen == [row for step in uninterrupted_batches(9)[5:] for row in step[6 * rank :][:6]]
 
 
-def alone(rank, world):
+def check_one_rank(rank, world):
     losses = long_run.losses_of("run/checkpoint-9")
     assert losses[0] - losses[-1] > 0.5
     check_origins()
-    check_change()
+    check_changed_mixture()
     check_validation()
 
 
 if not hasattr(torch.cpu, "set_device"):  # see common.fork_ranks
     torch.cpu.set_device = lambda device: None
 long_run.main()
-fork(alone, 1)
-fork(lambda rank, world: check_skip(rank), 2)
+fork_ranks(check_one_rank, 1)
+fork_ranks(lambda rank, world: check_skip_spike_callback(rank), 2)

@@ -8,13 +8,13 @@ from pathlib import Path
 import torch
 
 import shardfeed
-from common import fork
+from common import fork_ranks
 from drop_in import start_launcher
 
 DOCS = Path(__file__).parents[4] / "docs"
 
 
-def block(page, phrase):
+def find_code_block(page, phrase):
     """Return the code block in a documentation page that contains phrase. There must be exactly one."""
     blocks = re.findall(r"```\w+\n(.*?)```", (DOCS / page).read_text(encoding="utf-8"), re.S)
     (found,) = [code for code in blocks if phrase in code]
@@ -23,22 +23,22 @@ def block(page, phrase):
 
 def check(rank, world):
     start_launcher()
-    sys.argv = re.search(f"={world} -m shardfeed (.*)", block("guides/trainer.md", "torchrun"))[1].split()
+    sys.argv = re.search(f"={world} -m shardfeed (.*)", find_code_block("guides/trainer.md", "torchrun"))[1].split()
     with open(f"printed-{rank}", "a") as output, redirect_stdout(output):
-        exec(block("guides/trainer.md", "# finetune.py"), {"__name__": "__main__"})
+        exec(find_code_block("guides/trainer.md", "# finetune.py"), {"__name__": "__main__"})
 
     with shardfeed.Loader(range(24), 6 // world, num_workers=0) as loader:
         names = {"torch": torch, "shardfeed": shardfeed, "model": torch.nn.Linear(1, 1), "loader": loader}
         if world == 2:
             batches = iter(loader)
             next(batches)
-            exec(block("concepts/resuming.md", "torch.save("), names)
+            exec(find_code_block("concepts/resuming.md", "torch.save("), names)
         else:
-            exec(block("concepts/resuming.md", "torch.load("), names)
+            exec(find_code_block("concepts/resuming.md", "torch.load("), names)
             assert [batch.tolist() for batch in loader] == [batch.tolist() for batch in loader.epoch(0)][1:]
 
 
-fork(check, 2)
-fork(check, 3)
+fork_ranks(check, 2)
+fork_ranks(check, 3)
 printed = re.findall("world size .*", Path("printed-0").read_text())
-assert printed == block("guides/trainer.md", "step 1:").splitlines(), printed
+assert printed == find_code_block("guides/trainer.md", "step 1:").splitlines(), printed

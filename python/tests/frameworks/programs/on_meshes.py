@@ -15,7 +15,7 @@ from torch.distributed.device_mesh import init_device_mesh
 from torch.distributed.fsdp import fully_shard
 from torch.utils.data import RandomSampler
 
-from common import fork
+from common import fork_ranks
 from shardfeed import AllRanks, DataLoader, Loader, Stream, consumed
 
 STEPS = 40
@@ -31,15 +31,15 @@ def load(world, **options):
     return Loader(Stream("data", tokenize, window=4, lanes=4).pack(4), 12 // world, num_workers=0, **options)
 
 
-def ids(batches, steps):
+def take_ids(batches, steps):
     return [batch["input_ids"][:, 0].tolist() for batch in islice(batches, steps)]
 
 
-def share(rank, world):
+def expected_batches(rank, world):
     return [batch[12 // world * rank :][: 12 // world] for batch in WANT]
 
 
-class App:
+class AppState:
     """Application state that wraps a loader, as in PyTorch's distributed checkpoint recipe."""
 
     def __init__(self, loader):
@@ -52,7 +52,7 @@ class App:
         self.loader.load_state_dict(state["data"])
 
 
-def warnings_of_mesh(**options):
+def count_mesh_warnings(**options):
     with warnings.catch_warnings(record=True) as caught, Loader(range(8), num_workers=0, **options) as loader:
         warnings.simplefilter("always")
         list(loader)
@@ -60,15 +60,15 @@ def warnings_of_mesh(**options):
     return sum("device mesh" in str(warning.message) for warning in caught)
 
 
-def on_four_ranks(rank, world):
+def check_four_ranks(rank, world):
     dist.init_process_group("gloo")
     init_device_mesh("cpu", (2, 2), mesh_dim_names=("dp_replicate", "dp_shard"))
     hsdp = init_device_mesh("cpu", (2, 2), mesh_dim_names=("across", "within"))
     model = fully_shard(torch.nn.Linear(2, 2), mesh=hsdp)
-    assert warnings_of_mesh() == 0 and model.weight.device_mesh == hsdp
+    assert count_mesh_warnings() == 0 and model.weight.device_mesh == hsdp
 
     mesh = init_device_mesh("cpu", (2, 1, 2), mesh_dim_names=("replicate", "shard", "tp"))
-    assert warnings_of_mesh() == 1
+    assert count_mesh_warnings() == 1
     assert f"rank {rank} of 4" in repr(Loader(range(8), mesh=hsdp))
     for options, error, message in [
         ({"mesh": mesh}, ValueError, "dimension 'tp'"),
@@ -79,12 +79,12 @@ def on_four_ranks(rank, world):
             Loader(range(8), **options)
 
     with load(2, mesh=mesh["replicate", "shard"]) as loader:
-        assert ids(loader, STEPS) == share(rank // 2, 2)[:STEPS]
-        dcp.async_save({"app": App(loader)}, checkpoint_id="of-four").result()
+        assert take_ids(loader, STEPS) == expected_batches(rank // 2, 2)[:STEPS]
+        dcp.async_save({"app": AppState(loader)}, checkpoint_id="of-four").result()
         with pytest.warns(UserWarning, match="Save shardfeed.AllRanks"):
             dcp.save({"loader": loader}, checkpoint_id="bare")
         with copy.copy(loader) as other:
-            assert ids(other, 1) == share(rank // 2, 2)[STEPS:][:1]
+            assert take_ids(other, 1) == expected_batches(rank // 2, 2)[STEPS:][:1]
         pickles = [pickle.dumps(loader)]
     dist.broadcast_object_list(pickles)
     if rank > 0:
@@ -92,14 +92,14 @@ def on_four_ranks(rank, world):
             pickle.loads(pickles[0]).state_dict()
 
 
-def check_other_loaders(rank):
-    def shuffled():
+def check_map_style_loaders(rank):
+    def make_sampler():
         return RandomSampler(range(40), generator=torch.Generator().manual_seed(rank))
 
     makers = {
         "counted": lambda: Loader(range(40), 2, num_workers=0),
-        "sampler": lambda: Loader(range(40), 2, sampler=shuffled(), num_workers=0),
-        "dataloader": lambda: DataLoader(range(40), 2, sampler=shuffled()),
+        "sampler": lambda: Loader(range(40), 2, sampler=make_sampler(), num_workers=0),
+        "dataloader": lambda: DataLoader(range(40), 2, sampler=make_sampler()),
     }
     for name, make in makers.items():
         with make() as first, make() as second:
@@ -110,26 +110,26 @@ def check_other_loaders(rank):
             assert [batch.tolist() for batch in second] == [batch.tolist() for batch in batches], name
 
 
-def on_two_ranks(rank, world):
+def check_two_ranks(rank, world):
     dist.init_process_group("gloo")
     with load(2) as loader:
         transformed.clear()
-        dcp.load({"app": App(loader)}, checkpoint_id="of-four")
+        dcp.load({"app": AppState(loader)}, checkpoint_id="of-four")
         assert consumed(AllRanks(loader).state_dict())[0]["tokens"] == STEPS * 12 * 4
-        assert ids(loader, 2) == share(rank, 2)[STEPS:][:2]
+        assert take_ids(loader, 2) == expected_batches(rank, 2)[STEPS:][:2]
         # Resuming must not replay the earlier rows.
         assert set(transformed).isdisjoint(row for batch in WANT[: STEPS // 2] for row in batch)
         dcp.save({"loader": AllRanks(loader)}, checkpoint_id="of-two")
-    check_other_loaders(rank)
+    check_map_style_loaders(rank)
     mesh = init_device_mesh("cpu", (1, 2), mesh_dim_names=("dp", "tp"))
-    assert (warnings_of_mesh(), warnings_of_mesh(mesh=mesh["dp"])) == (1, 0)
+    assert (count_mesh_warnings(), count_mesh_warnings(mesh=mesh["dp"])) == (1, 0)
 
 
-def alone(rank, world):
+def check_one_rank(rank, world):
     for path, step in ("of-two", STEPS + 2), ("bare", STEPS):
         with load(1) as loader:
             dcp.load({"loader": AllRanks(loader)}, checkpoint_id=path)
-            assert ids(loader, 1) == WANT[step:][:1]
+            assert take_ids(loader, 1) == WANT[step:][:1]
 
 
 Path("data").mkdir()
@@ -137,7 +137,7 @@ for file in range(4):
     Path("data", f"{file}.jsonl").write_text(
         "".join(json.dumps({"id": 1 + 1000 * file + row}) + "\n" for row in range(1000))
     )
-WANT = ids(load(1), STEPS + 3)
-fork(on_four_ranks, 4)
-fork(on_two_ranks, 2)
-fork(alone, 1)
+WANT = take_ids(load(1), STEPS + 3)
+fork_ranks(check_four_ranks, 4)
+fork_ranks(check_two_ranks, 2)
+fork_ranks(check_one_rank, 1)

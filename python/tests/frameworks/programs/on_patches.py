@@ -16,7 +16,7 @@ import pytest
 import torch
 
 import shardfeed
-from common import fork
+from common import fork_ranks
 from shardfeed._frameworks import hook_dataloaders, installing, patches, versions
 from shardfeed._frameworks.wrapping import has_wrapper
 from shardfeed._base.oldest import OLDEST, is_before
@@ -36,7 +36,7 @@ def use_dataloader():
     hook_dataloaders()  # normally called only on the first import
 
 
-def entries(features):
+def applicable_patches(features):
     """Yield (package, feature, patch) for each patch that applies to the installed library versions."""
     for feature in features:
         package = feature.packages[0]
@@ -45,7 +45,7 @@ def entries(features):
                 yield package, feature, patch
 
 
-def functions():
+def snapshot_functions():
     """Map (module or class, name) to (function, code object) for every loaded function in LIBRARIES."""
     modules = [
         module
@@ -57,34 +57,34 @@ def functions():
         (owner, name): (value, value.__code__)
         for owner in [*modules, *classes]
         for name, value in vars(owner).items()
-        if type(value) is type(functions)
+        if type(value) is type(snapshot_functions)
     }
 
 
-def changes_only_what_the_table_has(use, features):
-    before = functions()
+def check_only_listed_functions_are_patched(use, features):
+    before = snapshot_functions()
     use()
-    changed = {now[0] for place, now in functions().items() if place in before and now != before[place]}
+    changed = {now[0] for place, now in snapshot_functions().items() if place in before and now != before[place]}
     listed = {
         getattr(versions.find_owner(package, patch.owner), patch.name)
-        for package, _, patch in entries(features)
+        for package, _, patch in applicable_patches(features)
         if patch.wrapper
     }
     at_import = {
         getattr(versions.find_owner(package, patch.owner), patch.name)
-        for package, _, patch in entries(patches.AT_IMPORT)
+        for package, _, patch in applicable_patches(patches.AT_IMPORT)
         if patch.wrapper
     }
     assert changed | at_import == listed | at_import, changed ^ listed
     assert all(
         has_wrapper(getattr(versions.find_owner(package, patch.owner), patch.name), patch.wrapper)
-        for package, _, patch in entries(features)
+        for package, _, patch in applicable_patches(features)
         if patch.wrapper
     )
 
 
 @contextmanager
-def warning_of(feature, reason):
+def expect_warning(feature, reason):
     installing._applied.clear()
     versions._warned.clear()
     with pytest.warns(UserWarning) as caught:
@@ -93,8 +93,8 @@ def warning_of(feature, reason):
     assert len(messages) == 1 and f"{reason}. {feature.impact}. " in messages[0], (reason, messages)
 
 
-def notices_each_change(use, features):
-    for package, feature, patch in entries(features):
+def check_incompatible_functions_warn(use, features):
+    for package, feature, patch in applicable_patches(features):
         owner = versions.find_owner(package, patch.owner)
         parameters = patch.parameters.split()
         renamed = eval(f"lambda {', '.join([*parameters[:-1], 'other'])}: None")
@@ -104,12 +104,12 @@ def notices_each_change(use, features):
             (renamed, "has an unexpected signature"),
             (longer, "has an unexpected signature"),
         ):
-            with mock.patch.object(owner, patch.name, function), warning_of(feature, f"{patch.name} {problem}"):
+            with mock.patch.object(owner, patch.name, function), expect_warning(feature, f"{patch.name} {problem}"):
                 use()
                 use()
 
 
-def advises_by_the_version(use, features):
+def check_upgrade_advice_depends_on_version(use, features):
     for feature in features:
         package, patch = feature.packages[0], feature.patches[0]
         if not package.startswith(LIBRARIES):
@@ -130,7 +130,7 @@ def advises_by_the_version(use, features):
                     use()
 
 
-def fits_without_a_missing_function():
+def check_fit_with_missing_lightning_method():
     """Check that shardfeed's setup_data wrapper does not call a method that is missing in Lightning 2.1."""
 
     class Model(lightning.LightningModule):
@@ -158,10 +158,10 @@ def check(rank, world):
     use, features = [(use_loader, patches.FOR_LOADER), (use_dataloader, patches.FOR_DATALOADER)][rank]
     features = [feature for feature in features if feature.module != BACKENDS or BACKENDS in sys.modules]
     warnings.filterwarnings("error", "shardfeed")
-    changes_only_what_the_table_has(use, features)
-    notices_each_change(use, features)
-    advises_by_the_version(use, features)
+    check_only_listed_functions_are_patched(use, features)
+    check_incompatible_functions_warn(use, features)
+    check_upgrade_advice_depends_on_version(use, features)
 
 
-fork(lambda rank, world: fits_without_a_missing_function(), 1)
-fork(check, 2)
+fork_ranks(lambda rank, world: check_fit_with_missing_lightning_method(), 1)
+fork_ranks(check, 2)

@@ -20,14 +20,14 @@ from torch.distributed.device_mesh import init_device_mesh
 from torch.optim import lr_scheduler
 from torch.utils.data import BatchSampler, DataLoader, DistributedSampler, RandomSampler
 
-from common import fork
+from common import fork_ranks
 from scenarios import scenario
 from shardfeed import Dataset, Loader, write
 from with_transformers import ShardTrainer
 
 
 @contextlib.contextmanager
-def loader_warnings():
+def capture_loader_warnings():
     """Yield a list that is filled with the Loader's warning messages when the with block exits."""
     phrases = "a Loader", "A Loader", "without its saved state", "The Loader's length", "Documents packed"
     messages = []
@@ -39,19 +39,19 @@ def loader_warnings():
 
 @contextlib.contextmanager
 def warns_once(words):
-    with loader_warnings() as messages:
+    with capture_loader_warnings() as messages:
         yield
     assert len(messages) == 1 and words in messages[0], messages
 
 
 @contextlib.contextmanager
 def does_not_warn():
-    with loader_warnings() as messages:
+    with capture_loader_warnings() as messages:
         yield
     assert messages == []
 
 
-def make(rows=16, size=2, **options):
+def make_loader(rows=16, size=2, **options):
     return Loader(range(rows), size, num_workers=0, **options)
 
 
@@ -59,7 +59,7 @@ def rows(batches):
     return [batch.tolist() for batch in batches]
 
 
-def gathered(value):
+def gather_from_ranks(value):
     values = [None, None]
     dist.all_gather_object(values, value)
     return values
@@ -73,8 +73,8 @@ SCHEDULES = [
 
 
 @scenario
-def schedules():
-    accelerator, loader = Accelerator(), make()
+def warns_if_lr_schedule_is_too_short():
+    accelerator, loader = Accelerator(), make_loader()
     for schedule_of, epochs, factor in itertools.product(SCHEDULES, (2, 3), (1, 2)):
         optimizer = torch.optim.SGD([torch.zeros(1, requires_grad=True)], 1.0)
         schedule = schedule_of(optimizer, epochs * len(loader) * factor)
@@ -89,7 +89,7 @@ def schedules():
 
 
 @scenario
-def samplers(rank):
+def warns_about_unsharded_sampler_and_split_batches(rank):
     accelerator = Accelerator()
     same = {"sampler": range(16)}, {"size": 1, "batch_sampler": BatchSampler(RandomSampler(range(16)), 3, False)}
     shards = (
@@ -98,18 +98,18 @@ def samplers(rank):
         {"size": 1, "batch_sampler": [[rank]] * 8},
     )
     for options in *same, *shards:
-        loader = accelerator.prepare(make(**options))
+        loader = accelerator.prepare(make_loader(**options))
         with warns_once("DistributedSampler") if options in same else does_not_warn():
             rows(loader)
             rows(loader)
     with does_not_warn():
-        rows(make(sampler=range(16)))  # each rank evaluates all rows
+        rows(make_loader(sampler=range(16)))  # each rank evaluates all rows
     with warns_once("split_batches"):
-        Accelerator(dataloader_config=DataLoaderConfiguration(split_batches=True)).prepare(make())
+        Accelerator(dataloader_config=DataLoaderConfiguration(split_batches=True)).prepare(make_loader())
 
 
 @scenario
-def deepspeed():
+def deepspeed_receives_batch_size():
     """Accelerator.prepare passes the Loader's batch size to DeepSpeed, which is mocked as it isn't installed."""
     accelerator = Accelerator()
     plugin = mock.Mock(DeepSpeedPlugin, deepspeed_config={}, is_train_batch_min=True)
@@ -119,18 +119,18 @@ def deepspeed():
         mock.patch.object(AcceleratorState, "deepspeed_plugin", plugin),
         mock.patch.object(Accelerator, "_prepare_deepspeed", lambda self, *loaders: [dict(plugin.deepspeed_config)]),
     ):
-        assert accelerator.prepare(make(size=4), make(size=8)) == {"train_micro_batch_size_per_gpu": 4}
+        assert accelerator.prepare(make_loader(size=4), make_loader(size=8)) == {"train_micro_batch_size_per_gpu": 4}
 
 
 @scenario
-def checkpoints(rank):
+def distributed_checkpoint_verifies_sampler(rank):
     """A distributed checkpoint resumes exactly, and a changed sampler seed is detected.
 
     Adding a key to the state changes which rank's Loader values the checkpoint stores, so both cases are checked.
     """
 
     def start(seed):
-        return make(sampler=DistributedSampler(range(16), seed=seed))
+        return make_loader(sampler=DistributedSampler(range(16), seed=seed))
 
     first, same, other = start(1), start(1), start(2)
     batches = iter(first)
@@ -150,12 +150,12 @@ def checkpoints(rank):
             rows(other)
         except ValueError as error:
             refused = "differ from the saved run" in str(error)
-        checkers.append(gathered(refused).index(True))
+        checkers.append(gather_from_ranks(refused).index(True))
         other = start(2)
     assert sorted(checkers) == [0, 1]
 
 
-def arguments(**options):
+def training_arguments(**options):
     quiet = dict(report_to="none", disable_tqdm=True, save_strategy="no")
     return transformers.TrainingArguments(
         "run", per_device_train_batch_size=2, max_steps=1, use_cpu=True, **quiet, **options
@@ -168,41 +168,41 @@ class Model(torch.nn.Linear):
 
 
 def train(loader, model=None, kind=transformers.Trainer, **options):
-    class Returning(kind):
+    class FixedLoaderTrainer(kind):
         def get_train_dataloader(self):
             return loader
 
-    Returning(model or Model(1, 1), arguments(**options)).train()
+    FixedLoaderTrainer(model or Model(1, 1), training_arguments(**options)).train()
 
 
 @scenario
-def trainers():
-    class Grouping(transformers.Trainer):
+def warns_about_ignored_trainer_options():
+    class GroupingTrainer(transformers.Trainer):
         def _get_train_sampler(self, dataset=None):
             return [i // 4 for i in range(16)]
 
     data = [{"input_ids": torch.tensor([i])} for i in range(16)]
     by_length = {"train_sampling_strategy": "group_by_length"}
-    for words, options, of_trainer in [
+    for words, options, trainer_options in [
         ("DistributedSampler", {"sampler": range(16)}, {}),
         ("group_by_length", {}, by_length),
-        ("python -m shardfeed", {}, {"kind": Grouping}),
+        ("python -m shardfeed", {}, {"kind": GroupingTrainer}),
         ("split_batches", {}, {"accelerator_config": {"split_batches": True}}),
         ("", {"sampler": DistributedSampler(data)}, by_length),
         ("", {}, {}),
     ]:
         with warns_once(words) if words else does_not_warn():
-            train(Loader(data, 2, num_workers=0, **options), **of_trainer)
+            train(Loader(data, 2, num_workers=0, **options), **trainer_options)
 
-    class Documented(ShardTrainer, Grouping):
+    class GroupingShardTrainer(ShardTrainer, GroupingTrainer):
         pass
 
-    for batch in Documented(Model(1, 1), arguments(), train_dataset=data).get_train_dataloader():
+    for batch in GroupingShardTrainer(Model(1, 1), training_arguments(), train_dataset=data).get_train_dataloader():
         assert batch["input_ids"][0] == batch["input_ids"][1]
 
 
 @scenario
-def packed_documents():
+def warns_if_model_mixes_packed_documents():
     sizes = dict(
         vocab_size=8,
         hidden_size=8,
@@ -223,8 +223,8 @@ def packed_documents():
 
 
 @scenario
-def mesh_of_accelerate(rank):
-    accelerator, loader, own = Accelerator(), make(shuffle=False), make(sampler=range(16))
+def loader_uses_accelerate_device_mesh(rank):
+    accelerator, loader, own = Accelerator(), make_loader(shuffle=False), make_loader(sampler=range(16))
     released = {"epoch": 0, "batch": 7, "order": "sampler", "seed": 0, "rank": rank, "world_size": 2}
     for shape in (1, 2), (2, 1):
         mesh = init_device_mesh("cpu", shape, mesh_dim_names=("dp_shard", "tp"))
@@ -238,25 +238,25 @@ def mesh_of_accelerate(rank):
 
 
 @scenario
-def mesh_of_lightning():
+def lightning_tensor_parallel_ranks_get_all_rows():
     class TensorParallel(DDPStrategy):
         distributed_sampler_kwargs = {"num_replicas": 1, "rank": 0}  # the same values as in ModelParallelStrategy
 
-    class Predicting(lightning.LightningModule):
+    class PredictionModule(lightning.LightningModule):
         def predict_step(self, batch):
             return batch.tolist()
 
     trainer = lightning.Trainer(strategy=TensorParallel(), devices=2, logger=False, enable_progress_bar=False)
-    assert sum(trainer.predict(Predicting(), make(shuffle=False)), []) == list(range(16))
+    assert sum(trainer.predict(PredictionModule(), make_loader(shuffle=False)), []) == list(range(16))
 
 
 @scenario
-def mesh_of_fabric():
+def fabric_tensor_parallel_ranks_get_all_rows():
     fabric = lightning.Fabric(
         accelerator="cpu", devices=2, strategy=ModelParallelStrategy(lambda model, mesh: model, 1, 2)
     )
     fabric.launch()
-    assert sum(rows(make(shuffle=False)), []) == list(range(16))
+    assert sum(rows(make_loader(shuffle=False)), []) == list(range(16))
 
 
 @scenario
@@ -265,10 +265,10 @@ def prepare_moves_batches_to_device():
     os.environ["ACCELERATE_TORCH_DEVICE"] = "meta"
     del os.environ["ACCELERATE_USE_CPU"]
     accelerator = Accelerator()
-    assert next(iter(accelerator.prepare(make()))).is_meta
-    assert next(iter(accelerator.prepare_data_loader(make()))).is_meta
-    assert not next(iter(accelerator.prepare(make(device="cpu")))).is_meta
-    assert not next(iter(accelerator.prepare(make(), device_placement=[False]))).is_meta
+    assert next(iter(accelerator.prepare(make_loader()))).is_meta
+    assert next(iter(accelerator.prepare_data_loader(make_loader()))).is_meta
+    assert not next(iter(accelerator.prepare(make_loader(device="cpu")))).is_meta
+    assert not next(iter(accelerator.prepare(make_loader(), device_placement=[False]))).is_meta
     on_cpu = Loader(
         "documents", pad={"input_ids": 0}, collate_fn=lambda batch: torch.tensor(batch["input_ids"].numpy())
     )
@@ -279,17 +279,17 @@ def check(rank, world):
     if world == 1:
         prepare_moves_batches_to_device()
         return
-    schedules()
-    samplers(rank)
-    deepspeed()
-    checkpoints(rank)
-    mesh_of_accelerate(rank)
-    trainers()
-    packed_documents()
-    mesh_of_lightning()
+    warns_if_lr_schedule_is_too_short()
+    warns_about_unsharded_sampler_and_split_batches(rank)
+    deepspeed_receives_batch_size()
+    distributed_checkpoint_verifies_sampler(rank)
+    loader_uses_accelerate_device_mesh(rank)
+    warns_about_ignored_trainer_options()
+    warns_if_model_mixes_packed_documents()
+    lightning_tensor_parallel_ranks_get_all_rows()
 
 
 write("documents", [{"input_ids": list(range(1, n))} for n in (4, 5, 3, 6, 4, 3)])
 for world in 1, 2:
-    fork(check, world)
-fork(lambda rank, world: mesh_of_fabric(), 2)
+    fork_ranks(check, world)
+fork_ranks(lambda rank, world: fabric_tensor_parallel_ranks_get_all_rows(), 2)

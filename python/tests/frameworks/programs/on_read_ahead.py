@@ -8,7 +8,7 @@ import torch
 from lightning.pytorch.plugins.environments import TorchElasticEnvironment
 
 import shardfeed
-from common import fork
+from common import fork_ranks
 from drop_in import start_launcher
 
 
@@ -32,9 +32,9 @@ def check_batches(batches):
     """Check that each rank gets half of the rows, and that background threads read every row but the first."""
     indices, in_thread = (torch.cat(column) for column in zip(*batches))
     assert in_thread.tolist() == [False] + [True] * 15, "only the first row should be read in the main thread"
-    of_ranks = [torch.empty_like(indices) for _ in range(2)]
-    torch.distributed.all_gather(of_ranks, indices)
-    assert sorted(torch.cat(of_ranks).tolist()) == list(range(32))
+    indices_by_rank = [torch.empty_like(indices) for _ in range(2)]
+    torch.distributed.all_gather(indices_by_rank, indices)
+    assert sorted(torch.cat(indices_by_rank).tolist()) == list(range(32))
 
 
 def check(rank, world):
@@ -52,4 +52,4 @@ def check(rank, world):
 
 
 start_launcher()
-fork(check, 2)
+fork_ranks(check, 2)

@@ -29,7 +29,7 @@ GPT2 = transformers.GPT2LMHeadModel
 seen = []
 
 
-def note(batch):
+def record_batch(batch):
     seen.append(batch["input_ids"][:, 0].tolist())
 
 
@@ -44,7 +44,7 @@ class Wrapper:
         return len(self.loader)
 
 
-def in_lightning(make, place, resumes):
+def train_with_lightning(make, place, resumes):
     class Model(lightning.LightningModule):
         def setup(self, stage):
             self.weight = torch.nn.Parameter(torch.ones(1))
@@ -56,7 +56,7 @@ def in_lightning(make, place, resumes):
             return Wrapper(make()) if place == "wrapped" else self.loader or make()
 
         def training_step(self, batch):
-            note(batch)
+            record_batch(batch)
             return self.weight.sum()
 
         def configure_optimizers(self):
@@ -71,20 +71,22 @@ def in_lightning(make, place, resumes):
     trainer.fit(Model(), make() if place == "fit" else None, ckpt_path=f"step={STOP}.ckpt" if resumes else None)
 
 
-def in_trainer(make, place, resumes, base=transformers.Trainer, config=transformers.TrainingArguments, **options):
-    class Own(base):
+def train_with_trainer(
+    make, place, resumes, base=transformers.Trainer, config=transformers.TrainingArguments, **options
+):
+    class CustomTrainer(base):
         def get_train_dataloader(self):
             return self.accelerator.prepare(make()) if place == "prepared" else make()
 
         def compute_loss(self, model, inputs, *args, **kwargs):
-            note(inputs)
+            record_batch(inputs)
             return next(model.parameters()).sum()
 
     model = GPT2(transformers.GPT2Config(vocab_size=8, n_positions=4, n_embd=2, n_layer=1, n_head=1))
     arguments = config(
         ".", num_train_epochs=3, save_steps=STOP, use_cpu=True, bf16=False, report_to=[], disable_tqdm=True
     )
-    Own(model, arguments, **options).train(f"checkpoint-{STOP}" if resumes else None)
+    CustomTrainer(model, arguments, **options).train(f"checkpoint-{STOP}" if resumes else None)
 
 
 def tokenizer():
@@ -93,8 +95,8 @@ def tokenizer():
     return transformers.PreTrainedTokenizerFast(tokenizer_object=words, eos_token="0", pad_token="0")
 
 
-def in_trl(*arguments):
-    in_trainer(
+def train_with_trl(*arguments):
+    train_with_trainer(
         *arguments,
         SFTTrainer,
         SFTConfig,
@@ -103,7 +105,7 @@ def in_trl(*arguments):
     )
 
 
-def in_manual(make, place, resumes):
+def run_docs_example(make, place, resumes):
     """Run the SFTTrainer example from docs/guides/trainer.md."""
     with open(os.path.join(os.path.dirname(__file__), "../../../../docs/guides/trainer.md"), encoding="utf-8") as page:
         (code,) = [block.partition("```")[0] for block in page.read().split("```py\n") if "(SFTTrainer)" in block]
@@ -112,7 +114,7 @@ def in_manual(make, place, resumes):
         with open("data/train/a.jsonl", "w") as file:
             file.writelines(f'{{"text": "{row} 1 2"}}\n' for row in range(8))
     model = GPT2(transformers.GPT2Config(vocab_size=8, n_positions=4, n_embd=2, n_layer=1, n_head=1))
-    model.transformer.wte.register_forward_pre_hook(lambda _, given: note({"input_ids": given[0]}))
+    model.transformer.wte.register_forward_pre_hook(lambda _, given: record_batch({"input_ids": given[0]}))
     arguments = SFTConfig(
         ".", per_device_train_batch_size=2, save_steps=STOP, use_cpu=True, bf16=False, report_to=[], disable_tqdm=True
     )
@@ -127,16 +129,16 @@ def in_manual(make, place, resumes):
     names["trainer"].train(f"checkpoint-{STOP}" if resumes else None)
 
 
-def own_loop(epochs, step, backward, save):
+def run_training_loop(epochs, step, backward, save):
     for batch in itertools.chain.from_iterable(epochs):
-        note(batch)
+        record_batch(batch)
         backward(torch.ones((), requires_grad=True))
         step += 1
         if step == STOP:
             save()
 
 
-def in_accelerate(make, place, resumes):
+def train_with_accelerate(make, place, resumes):
     accelerator = accelerate.Accelerator()
     model = torch.nn.Linear(1, 1)
     accelerator.prepare(model, *[] if resumes and place == "weights" else [torch.optim.SGD(model.parameters(), 1)])
@@ -155,10 +157,10 @@ def in_accelerate(make, place, resumes):
             skips = resumes and epoch == 1 and place in ("skipping", "after load")
             yield accelerator.skip_first_batches(loader, STOP - STEPS) if skips else loader
 
-    own_loop(epochs(), STOP * resumes, accelerator.backward, lambda: accelerator.save_state("saved"))
+    run_training_loop(epochs(), STOP * resumes, accelerator.backward, lambda: accelerator.save_state("saved"))
 
 
-def in_fabric(make, place, resumes):
+def train_with_fabric(make, place, resumes):
     fabric = lightning.Fabric(accelerator="cpu")
     model, loader = torch.nn.Linear(1, 1), make()
     if isinstance(loader, torch.utils.data.DataLoader):
@@ -170,37 +172,37 @@ def in_fabric(make, place, resumes):
         state["loader"] = loader
     if resumes:
         fabric.load("saved", state)
-    own_loop([loader] * (3 - resumes), STOP * resumes, fabric.backward, lambda: fabric.save("saved", state))
+    run_training_loop([loader] * (3 - resumes), STOP * resumes, fabric.backward, lambda: fabric.save("saved", state))
 
 
 # Each row lists the training function, how the loader is set up, and the expected result of resuming with a
 # DataLoader and with a Loader.
 TABLE = [
-    (in_lightning, "fit", "exact", "exact"),
-    (in_lightning, "setup", "exact", "exact"),
-    (in_lightning, "train_dataloader", "exact", "exact"),
-    (in_lightning, "schedule", "exact", "exact"),
-    (in_lightning, "wrapped", "warns", "warns"),
-    (in_lightning, "was PyTorch's", "warns", "warns"),
-    (in_trainer, "prepared", "exact", "exact"),
-    (in_trainer, "unprepared", "warns", "exact"),
-    (in_trl, "prepared", "exact", "exact"),
-    (in_trl, "unprepared", "warns", "exact"),
-    (in_accelerate, "registered", "exact", "exact"),
-    (in_accelerate, "skipping", "exact", "exact"),
-    (in_accelerate, "only prepared", "warns", "warns"),
-    (in_accelerate, "after load", "warns", "exact"),
-    (in_accelerate, "weights", "silent", "silent"),
-    (in_fabric, "in state", "exact", "exact"),
-    (in_fabric, "left out", "warns", "warns"),
-    (in_fabric, "weights", "silent", "silent"),
+    (train_with_lightning, "fit", "exact", "exact"),
+    (train_with_lightning, "setup", "exact", "exact"),
+    (train_with_lightning, "train_dataloader", "exact", "exact"),
+    (train_with_lightning, "schedule", "exact", "exact"),
+    (train_with_lightning, "wrapped", "warns", "warns"),
+    (train_with_lightning, "was PyTorch's", "warns", "warns"),
+    (train_with_trainer, "prepared", "exact", "exact"),
+    (train_with_trainer, "unprepared", "warns", "exact"),
+    (train_with_trl, "prepared", "exact", "exact"),
+    (train_with_trl, "unprepared", "warns", "exact"),
+    (train_with_accelerate, "registered", "exact", "exact"),
+    (train_with_accelerate, "skipping", "exact", "exact"),
+    (train_with_accelerate, "only prepared", "warns", "warns"),
+    (train_with_accelerate, "after load", "warns", "exact"),
+    (train_with_accelerate, "weights", "silent", "silent"),
+    (train_with_fabric, "in state", "exact", "exact"),
+    (train_with_fabric, "left out", "warns", "warns"),
+    (train_with_fabric, "weights", "silent", "silent"),
 ]
 
 
-def run(framework, place, name, moment, resumes):
+def run(framework, place, name, import_style, resumes):
     def make():
         options = dict(batch_size=2, shuffle=True, num_workers=0)
-        if moment == "hydra":
+        if import_style == "hydra":
             return hydra.utils.instantiate({"_target_": f"shardfeed.{name}", **options}, _partial_=True)(ROWS)
         return getattr(shardfeed, name)(ROWS, **options)
 
@@ -208,9 +210,9 @@ def run(framework, place, name, moment, resumes):
     folder = f"{framework.__name__} {place} {name}"
     os.makedirs(folder, exist_ok=True)
     os.chdir(folder)
-    if moment != "hydra":
+    if import_style != "hydra":
         import shardfeed
-    if moment == "from":
+    if import_style == "from":
         getattr(shardfeed, name)
     torch.manual_seed(1)
     with warnings.catch_warnings(record=True) as caught:
@@ -221,7 +223,7 @@ def run(framework, place, name, moment, resumes):
     return seen, [text for text in messages if any(phrase in text for phrase in phrases)]
 
 
-def in_fork(*arguments):
+def run_in_fork(*arguments):
     fork = multiprocessing.get_context("fork")
     ours, theirs = fork.Pipe()
     process = fork.Process(target=lambda: theirs.send(run(*arguments)))
@@ -232,26 +234,26 @@ def in_fork(*arguments):
     return result
 
 
-def check(framework, place, name, outcome, moments):
-    right, said = in_fork(framework, place, name, moments[0], False)
-    assert len(right) == 3 * STEPS and not said, (framework, place, name, said)
-    for moment in moments:
-        got, said = in_fork(framework, place, name, moment, True)
-        if len(said) != (outcome == "warns") or (outcome == "exact" and got != right[STOP:]):
-            failures.append((framework.__name__, place, name, moment, got, right[STOP:], said))
+def check(framework, place, name, outcome, import_styles):
+    want, messages = run_in_fork(framework, place, name, import_styles[0], False)
+    assert len(want) == 3 * STEPS and not messages, (framework, place, name, messages)
+    for import_style in import_styles:
+        got, messages = run_in_fork(framework, place, name, import_style, True)
+        if len(messages) != (outcome == "warns") or (outcome == "exact" and got != want[STOP:]):
+            failures.append((framework.__name__, place, name, import_style, got, want[STOP:], messages))
 
 
 logging.disable(logging.WARNING)
 failures = []
 rotation = int(os.environ["ROTATION"])  # together, the three rotations test every setup with every class
-for number, (framework, place, of_dataloader, of_loader) in enumerate(TABLE):
+for number, (framework, place, dataloader_outcome, loader_outcome) in enumerate(TABLE):
     class_number = (number + rotation) % len(CLASSES)
     name = CLASSES[class_number]
     # Each setup is tested with every class and every import style. All combinations of the two are needed only if
     # the checkpoint is loaded before the loader is created.
-    moments = IMPORTS if place in ("train_dataloader", "after load") else [IMPORTS[(number + class_number) % 3]]
-    check(framework, place, name, of_loader if name == "Loader" else of_dataloader, moments)
+    import_styles = IMPORTS if place in ("train_dataloader", "after load") else [IMPORTS[(number + class_number) % 3]]
+    check(framework, place, name, loader_outcome if name == "Loader" else dataloader_outcome, import_styles)
 if rotation == 0:
-    check(in_manual, "", "Loader", "exact", ["plain"])
+    check(run_docs_example, "", "Loader", "exact", ["plain"])
 assert not failures, "\n".join(map(str, failures))
 print("rank 0 passed")

@@ -5,7 +5,7 @@ import warnings
 import torch
 from transformers import Trainer, TrainingArguments
 
-from common import fork
+from common import fork_ranks
 from drop_in import start_launcher
 
 
@@ -57,4 +57,4 @@ def check(rank, world):
     assert rows == second_epoch and "resume at epoch 1 and repeat" in warning
 
 
-fork(check, 1)
+fork_ranks(check, 1)

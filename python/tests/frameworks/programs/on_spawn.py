@@ -5,7 +5,7 @@ from pathlib import Path
 
 import torch
 
-from common import passed, rows, share
+from common import report_passed, row_indices, expected_batches
 from shardfeed import Loader
 
 gc.freeze()  # otherwise, each process spends a second at exit in garbage collection, scanning PyTorch's objects
@@ -16,8 +16,8 @@ def check(rank, resumed):
     torch.distributed.init_process_group("gloo", Path("store").resolve().as_uri(), rank=rank, world_size=2)
     assert len(train) == 8
     assert train._reader.request["LocalRanks"] == 2
-    assert rows(train) + rows(train) == share(rank, 2)
-    assert rows(resumed) + rows(resumed) == share(rank, 2)[1:]
+    assert row_indices(train) + row_indices(train) == expected_batches(rank, 2)
+    assert row_indices(resumed) + row_indices(resumed) == expected_batches(rank, 2)[1:]
 
     counts = torch.zeros(151)
     for batch in test:
@@ -27,8 +27,8 @@ def check(rank, resumed):
 
     torch.distributed.destroy_process_group()
     assert train.state_dict()["global_batch"] == 128
-    assert sum(rows(test), []) == list(range(151))
-    passed(rank)
+    assert sum(row_indices(test), []) == list(range(151))
+    report_passed(rank)
 
 
 if __name__ == "__main__":

@@ -11,24 +11,24 @@ import torch
 from accelerate import Accelerator
 from lightning.pytorch.callbacks import ModelCheckpoint
 
-from common import fork
+from common import fork_ranks
 from shardfeed import Loader, Stream
-from trainer_run import by_trainer
+from trainer_run import train_with_trainer
 
 logging.getLogger("lightning.pytorch").setLevel(logging.ERROR)
 
 LENGTH = 20  # 5 batches
 
 
-def load(length=None, batch_size=4, **options):
+def make_loader(length=None, batch_size=4, **options):
     return Loader(Stream("data", dict, length, window=4), batch_size, num_workers=0, **options)
 
 
-def ids(batches, steps):
+def take_ids(batches, steps):
     return [batch["id"].tolist() for batch in itertools.islice(batches, steps)]
 
 
-def by_accelerate(loader, start, end, skips=False, registers=False):
+def train_with_accelerate(loader, start, end, skips=False, registers=False):
     """Train from step start to end without calling set_epoch, save a checkpoint, and return the row IDs."""
     accelerator = Accelerator()
     accelerator.prepare(loader)
@@ -37,12 +37,12 @@ def by_accelerate(loader, start, end, skips=False, registers=False):
     if start:
         accelerator.load_state(f"accelerate/{start}")
     passes = itertools.chain([accelerator.skip_first_batches(loader, start)] if skips else [], itertools.repeat(loader))
-    seen = ids(itertools.chain.from_iterable(passes), end - start)
+    seen = take_ids(itertools.chain.from_iterable(passes), end - start)
     accelerator.save_state(f"accelerate/{end}")
     return seen
 
 
-def by_lightning(loader, start, end, at_epoch_end=False, as_list=False, **options):
+def train_with_lightning(loader, start, end, at_epoch_end=False, as_list=False, **options):
     seen = []
 
     class Model(lightning.LightningModule):
@@ -74,54 +74,54 @@ def by_lightning(loader, start, end, at_epoch_end=False, as_list=False, **option
     return seen
 
 
-def resumes(train, length, stops, **options):
+def check_resume(train, length, stops, **options):
     seen = []
     for end in stops:
-        seen += train(load(length), len(seen), end, **options)
+        seen += train(make_loader(length), len(seen), end, **options)
     assert seen == WANT[: stops[-1]], (train.__name__, length, options)
 
 
-def before_two_ranks(rank, world):
-    for train in by_trainer, by_accelerate, by_lightning:
-        resumes(train, None, [7, 12])
-        resumes(train, LENGTH, [7, 12])
-    resumes(by_accelerate, LENGTH, [10, 12])
-    resumes(by_lightning, None, [3, 6], at_epoch_end=True, as_list=True, limit_train_batches=3)
-    by_lightning(load(LENGTH), 0, 3, at_epoch_end=True)
+def check_one_rank(rank, world):
+    for train in train_with_trainer, train_with_accelerate, train_with_lightning:
+        check_resume(train, None, [7, 12])
+        check_resume(train, LENGTH, [7, 12])
+    check_resume(train_with_accelerate, LENGTH, [10, 12])
+    check_resume(train_with_lightning, None, [3, 6], at_epoch_end=True, as_list=True, limit_train_batches=3)
+    train_with_lightning(make_loader(LENGTH), 0, 3, at_epoch_end=True)
     with pytest.warns(UserWarning, match="ended epoch 0 after 3 of 5 batches"):
-        assert by_lightning(load(LENGTH), 3, 5) == WANT[5:7]
-    resumes(by_accelerate, None, [7, 12], skips=True)
+        assert train_with_lightning(make_loader(LENGTH), 3, 5) == WANT[5:7]
+    check_resume(train_with_accelerate, None, [7, 12], skips=True)
     with pytest.warns(UserWarning, match="skip 3 batches, because its saved state says to resume after 12"):
-        accelerator, loader = Accelerator(), load()
+        accelerator, loader = Accelerator(), make_loader()
         accelerator.prepare(loader)
         accelerator.load_state("accelerate/7")
         accelerator.load_state("accelerate/12")
-        assert ids(accelerator.skip_first_batches(loader, 3), 2) == WANT[12:14]
+        assert take_ids(accelerator.skip_first_batches(loader, 3), 2) == WANT[12:14]
     with pytest.raises(ValueError, match="shardfeed_loaders_0.json.*seed"):
-        by_accelerate(load(seed=1), 7, 8)
-    by_trainer(load(), 0, 2)
+        train_with_accelerate(make_loader(seed=1), 7, 8)
+    train_with_trainer(make_loader(), 0, 2)
     with pytest.warns(UserWarning, match="skip 4 batches, because its saved state says to resume after 2"):
-        assert by_trainer(load(), 2, 4, accumulation=2) == WANT[2:6]
-    by_trainer(load(), 0, 2)
+        assert train_with_trainer(make_loader(), 2, 4, accumulation=2) == WANT[2:6]
+    train_with_trainer(make_loader(), 0, 2)
 
 
-def on_two_ranks(rank, world):
+def check_two_ranks(rank, world):
     accelerator = Accelerator()  # initializes the process group
     share = [batch[2 * rank : 2 * rank + 2] for batch in WANT]
-    assert by_trainer(load(None, 2), 2, 9) == share[2:9]
-    assert by_accelerate(load(None, 2), 0, 9, registers=True) == share[:9]
-    gathered = [accelerator.gather_for_metrics(batch["id"]).tolist() for batch in load(7, 2)]
-    assert gathered == [batch["id"].tolist() for batch in load(7, rank=0, world_size=1)]
+    assert train_with_trainer(make_loader(None, 2), 2, 9) == share[2:9]
+    assert train_with_accelerate(make_loader(None, 2), 0, 9, registers=True) == share[:9]
+    gathered = [accelerator.gather_for_metrics(batch["id"]).tolist() for batch in make_loader(7, 2)]
+    assert gathered == [batch["id"].tolist() for batch in make_loader(7, rank=0, world_size=1)]
 
 
-def after_two_ranks(rank, world):
+def check_two_rank_checkpoint_on_one_rank(rank, world):
     for train, folder, options in (
-        (by_trainer, "trainer/checkpoint-9", {}),
-        (by_accelerate, "accelerate/9", {"registers": True}),
+        (train_with_trainer, "trainer/checkpoint-9", {}),
+        (train_with_accelerate, "accelerate/9", {"registers": True}),
     ):
         files = [json.loads(file.read_text()) for file in Path(folder).glob("shardfeed_loaders_*.json")]
         saved = {word for file in files for word in file["loaders"][0]["state"]["bookmarks"].split()}
-        loader, loaded = load(), []
+        loader, loaded = make_loader(), []
         resume = loader._reader.resume
         loader._reader.resume = lambda cursor, resume=resume, loaded=loaded: (
             loaded.append(cursor["bookmarks"]) or resume(cursor)
@@ -133,7 +133,7 @@ def after_two_ranks(rank, world):
 Path("data").mkdir()
 for file in range(8):
     Path("data", f"{file}.jsonl").write_text("".join(f'{{"id": {100 + 10 * file + row}}}\n' for row in range(10)))
-WANT = ids(load(), 14)
-fork(before_two_ranks, 1)
-fork(on_two_ranks, 2)
-fork(after_two_ranks, 1)
+WANT = take_ids(make_loader(), 14)
+fork_ranks(check_one_rank, 1)
+fork_ranks(check_two_ranks, 2)
+fork_ranks(check_two_rank_checkpoint_on_one_rank, 1)

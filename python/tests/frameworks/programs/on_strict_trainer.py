@@ -6,7 +6,7 @@ import pytest
 import torch
 from transformers import Trainer, TrainingArguments
 
-from common import fork
+from common import fork_ranks
 from drop_in import start_launcher
 from shardfeed import ResumeWarning
 from shardfeed._base.oldest import is_before
@@ -63,4 +63,4 @@ def check(rank, world):
             train("32", 32, resume=1, accumulation=accumulation)
 
 
-fork(check, 1)
+fork_ranks(check, 1)

@@ -10,12 +10,12 @@ import torch
 import torch.distributed as dist
 
 import with_timm
-from common import fork
+from common import fork_ranks
 from shardfeed import Loader
 
 
 def run(name, checkpoint, world, workers, killed_at=None):
-    class Noted(Loader):
+    class RecordingLoader(Loader):
         def __iter__(self):
             for batch in super().__iter__():
                 if (batch.epoch, batch.index) == killed_at:
@@ -30,8 +30,8 @@ def run(name, checkpoint, world, workers, killed_at=None):
         dist.init_process_group("gloo", Path(name + ".rendezvous").absolute().as_uri(), rank=rank, world_size=world)
         with_timm.train("photos", Path(checkpoint), "test_resnet", 32, workers)
 
-    with_timm.Loader = Noted
-    fork(train, world)
+    with_timm.Loader = RecordingLoader
+    fork_ranks(train, world)
 
 
 def samples(name):

@@ -5,7 +5,7 @@ import runpy
 import torch
 from transformers import TrainingArguments
 
-from common import fork, share
+from common import fork_ranks, expected_batches
 from shardfeed import Loader
 from with_transformers import Model, ShardTrainer, metrics
 
@@ -13,7 +13,7 @@ from with_transformers import Model, ShardTrainer, metrics
 torch.serialization.register_package(0, lambda storage: None, lambda storage, to: storage if to == "cpu:0" else None)
 
 
-class Noted(ShardTrainer):
+class RecordingTrainer(ShardTrainer):
     def get_train_dataloader(self):
         self.seen = []
         loader = super().get_train_dataloader()
@@ -21,23 +21,23 @@ class Noted(ShardTrainer):
         return loader
 
 
-class WithHook(Noted):
+class ResumeHookTrainer(RecordingTrainer):
     def get_resumed_dataloader(self, loader, batches):
         loader.load_state_dict({"epoch": int(self.state.epoch), "batch": batches})
         return loader
 
 
-class Augmented(ShardTrainer):
-    own_sampler = False
+class AugmentingTrainer(ShardTrainer):
+    custom_sampler = False
 
     def get_train_dataloader(self):
         data = [{"label": i % 10} for i in range(20)]
         ranks = self.args.world_size, self.args.process_index
-        sampler = torch.utils.data.DistributedSampler(data, *ranks) if self.own_sampler else None
+        sampler = torch.utils.data.DistributedSampler(data, *ranks) if self.custom_sampler else None
         return Loader(data, 3, sampler=sampler, transform=lambda row: {**row, "image": torch.rand(784)})
 
 
-def make(kind=Noted, **options):
+def make_trainer(kind=RecordingTrainer, **options):
     torch.manual_seed(1)
     arguments = TrainingArguments(
         "run",
@@ -51,8 +51,8 @@ def make(kind=Noted, **options):
     return kind(Model(784, 10), arguments, eval_dataset="data/11", compute_metrics=metrics)
 
 
-def evaluates(world):
-    trainer = make(per_device_eval_batch_size=4)  # created before any Loader exists
+def check_evaluation(world):
+    trainer = make_trainer(per_device_eval_batch_size=4)  # created before any Loader exists
     for name in "7", "1", "11", "12", "test":
         got = trainer.predict(f"data/{name}")
         (whole,) = Loader(f"data/{name}", 1000, shuffle=False, world_size=1)
@@ -64,41 +64,46 @@ def evaluates(world):
             assert abs(result["eval_loss"] - want["loss"]) < 1e-5
 
 
-def resumes(want):
+def check_resume(want):
     options = dict(gradient_accumulation_steps=2, save_steps=2, eval_strategy="steps", eval_steps=3)
-    whole = make(**options)
+    whole = make_trainer(**options)
     whole.train()
     assert whole.seen == want
     epoch = len(want) // 4
-    for kind, step in (Noted, 2), (Noted, epoch), (Noted, epoch + 2), (WithHook, epoch + 2):
+    for kind, step in (
+        (RecordingTrainer, 2),
+        (RecordingTrainer, epoch),
+        (RecordingTrainer, epoch + 2),
+        (ResumeHookTrainer, epoch + 2),
+    ):
         whole.accelerator.wait_for_everyone()
-        rest = make(kind, save_strategy="no", **options)
+        rest = make_trainer(kind, save_strategy="no", **options)
         rest.train(resume_from_checkpoint=f"run/checkpoint-{step}")
         assert rest.seen == want[2 * step :], step
         assert torch.equal(rest.model.weight, whole.model.weight), step
 
 
-def resumes_with_user_code(own_sampler):
-    Augmented.own_sampler = own_sampler
-    whole = make(Augmented, save_steps=2)
+def check_resume_with_random_transform(custom_sampler):
+    AugmentingTrainer.custom_sampler = custom_sampler
+    whole = make_trainer(AugmentingTrainer, save_steps=2)
     whole.train()
     for step in 4, 6:  # an epoch has 4 steps
         whole.accelerator.wait_for_everyone()
-        rest = make(Augmented, save_strategy="no")
+        rest = make_trainer(AugmentingTrainer, save_strategy="no")
         rest.train(resume_from_checkpoint=f"run/checkpoint-{step}")
         assert torch.equal(rest.model.weight, whole.model.weight), step
 
 
 def check(rank, world):
-    evaluates(world)
+    check_evaluation(world)
     if world < 3:
-        resumes(share(rank, world, seed=42))
+        check_resume(expected_batches(rank, world, seed=42))
     if world == 2:
-        resumes_with_user_code(own_sampler=False)
-        resumes_with_user_code(own_sampler=True)
+        check_resume_with_random_transform(custom_sampler=False)
+        check_resume_with_random_transform(custom_sampler=True)
     if world == 1:
         runpy.run_module("with_transformers", run_name="__main__")
 
 
 for world in 1, 2, 3:
-    fork(check, world)
+    fork_ranks(check, world)

@@ -5,11 +5,11 @@ from pathlib import Path
 import torch
 
 import ddp_tutorial
-from common import fork
+from common import fork_ranks
 from shardfeed import Loader
 
 
-class Compared:
+class ComparingLoader:
     def __init__(self, *args, **options):
         self.ours = Loader(*args, **options)
         self.theirs = torch.utils.data.DataLoader(*args, **options)
@@ -23,8 +23,8 @@ class Compared:
 
 def train(rank, world):
     torch.manual_seed(1)
-    ddp_tutorial.Loader = Compared
+    ddp_tutorial.Loader = ComparingLoader
     ddp_tutorial.train(rank, world, Path("rendezvous").absolute().as_uri())
 
 
-fork(train, 2)
+fork_ranks(train, 2)

@@ -7,7 +7,7 @@ import transformers
 torch.serialization.register_package(0, lambda storage: None, lambda storage, to: storage if to == "cpu:0" else None)
 
 
-def by_trainer(loader, start, end, accumulation=1, callbacks=None):
+def train_with_trainer(loader, start, end, accumulation=1, callbacks=None):
     seen = []
 
     class Model(torch.nn.Linear):
