@@ -17,7 +17,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// counter is an Allocator that counts the slabs in use.
+// countingAllocator is an Allocator that counts the slabs in use.
 type counter struct {
 	out atomic.Int64
 	put []byte // the last slab passed to Put
@@ -89,7 +89,7 @@ func TestReleaseTooOften(t *testing.T) {
 	}
 }
 
-// The slab is freed once, with the last Release on any goroutine.
+// When many goroutines release a batch concurrently, its memory is freed exactly once.
 func TestReleaseFromManyGoroutines(t *testing.T) {
 	slabs := &counter{}
 	b, err := batch.New(batch.Step{Samples: []int{0}}, layout(t, 1), slabs)
@@ -135,8 +135,8 @@ func samples(n int) []int {
 	return all
 }
 
-// join gets the results in the order of the step, however long the reads take.
-// 64 samples are read at once.
+// Collate reads up to 64 samples concurrently by default, and returns them in the requested order regardless of which
+// read finishes first.
 func TestCollate(t *testing.T) {
 	for _, n := range []int{0, 1, 63, 64, 65, 200} {
 		synctest.Test(t, func(t *testing.T) {
@@ -184,7 +184,7 @@ func TestCollateErrors(t *testing.T) {
 					begun.Add(1)
 					defer ended.Add(1)
 					if sample == 103 {
-						time.Sleep(time.Second / 2) // until 64 reads are under way
+						time.Sleep(time.Second / 2) // wait until 64 reads are in progress
 						return 0, tt.fail()
 					}
 					time.Sleep(time.Second) // ignores ctx
@@ -214,7 +214,7 @@ func TestCollateErrors(t *testing.T) {
 	}
 }
 
-// The error of a panic includes the stack.
+// If the read function panics, Collate returns an error that includes the stack trace.
 func TestCollateStack(t *testing.T) {
 	fetch := batch.Collate(func(context.Context, int, int) (int, error) { panic("boom") }, func(batch.Step, []int) (int, error) { return 0, nil }, 0)
 	if _, err := fetch(t.Context(), batch.Step{Samples: samples(1)}); !strings.Contains(err.Error(), "TestCollateStack.func1") {
@@ -231,7 +231,7 @@ func TestCollateJoin(t *testing.T) {
 	}
 }
 
-// If the context is cancelled, the error is its cause, not a SampleError.
+// If the context is canceled, Collate returns the cancellation cause instead of a SampleError.
 func TestCollateCancel(t *testing.T) {
 	stop := errors.New("enough")
 	ctx, cancel := context.WithCancelCause(t.Context())
@@ -243,7 +243,8 @@ func TestCollateCancel(t *testing.T) {
 	}
 }
 
-// join gets the step, which tells the padding, and limit applies.
+// Collate passes the Step to the join function, so that it can exclude padding rows. The number of concurrent reads
+// never exceeds the given limit.
 func TestCollateStep(t *testing.T) {
 	var reading, most atomic.Int32
 	get := func(_ context.Context, _, sample int) (int, error) {
@@ -295,7 +296,7 @@ func TestFromChecksHandMadeColumns(t *testing.T) {
 	ragged := []int{-1}
 	for _, tt := range []struct {
 		column batch.Column
-		want   string // in the error
+		want   string // expected error substring, or "" for success
 	}{
 		{column(12, []int{3}), ""},
 		{column(0, []int{0}), ""},

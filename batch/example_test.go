@@ -11,7 +11,8 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// Most programs get their plan from sampler.Distributed.Batches.
+// This example builds a Plan manually and iterates over one epoch. Most programs get their Plan from
+// sampler.Distributed.Batches instead.
 func ExamplePlan() {
 	p := batch.Plan{
 		Size:   4,
@@ -28,7 +29,7 @@ func ExamplePlan() {
 	// step 2 reads [35 3] with 1 padding
 }
 
-// A batch can hold the program's own data.
+// This example builds a batch from ordinary Go slices.
 func ExampleFrom() {
 	step := batch.Step{Samples: []int{17, 4}}
 	b, err := batch.From(step,
@@ -44,7 +45,7 @@ func ExampleFrom() {
 	for _, f := range b.Layout.Fields() {
 		fmt.Println(f)
 	}
-	labels := batch.Append([]int(nil), b.Column("label")) // converts any type of number
+	labels := batch.Append([]int(nil), b.Column("label")) // converts from any numeric type
 	fmt.Println(labels, batch.View[int32](b.Column("tokens").Row(1)))
 	// Output:
 	// image uint8[28 28]
@@ -63,7 +64,7 @@ func ExampleCollate() {
 	// Output: nine+seven <nil>
 }
 
-// The rows of a ragged column, such as tokens, have different lengths.
+// This example reads the rows of a ragged column, in which each row can have a different length.
 func ExampleColumn_Row() {
 	tokens := batch.Field{Name: "tokens", Type: batch.Int32, Shape: []int{-1}}
 	layout, err := batch.NewLayout([]batch.Field{tokens}, 3, 6) // 3 rows, 6 tokens in total
@@ -83,7 +84,8 @@ func ExampleColumn_Row() {
 	// [59 26 53 58]
 }
 
-// Structs become a batch, and come back. The example Structs of package pipeline does that with files.
+// This example converts structs to a batch and scans them back. To read structs from files, see the Structs example
+// in package pipeline.
 func ExampleScan() {
 	type Review struct {
 		Text  string `json:"text"`

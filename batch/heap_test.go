@@ -2,7 +2,8 @@ package batch
 
 import "testing"
 
-// The Go heap already aligns some sizes, so the test tries many.
+// The default allocator returns memory aligned to Align bytes. The test tries many sizes, because Go's allocator
+// happens to align certain sizes anyway.
 func TestHeap(t *testing.T) {
 	for n := range 2000 {
 		slab, err := heap{}.Get(n)
@@ -24,7 +25,7 @@ func TestHeapReuses(t *testing.T) {
 			heap{}.Put(slab)
 		}
 	}).AllocedBytesPerOp()
-	if allocated > n/2 { // the race detector drops some
+	if allocated > n/2 { // sync.Pool randomly drops items under the race detector
 		t.Errorf("%d bytes are allocated for each slab of %d", allocated, n)
 	}
 }

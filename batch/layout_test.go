@@ -55,7 +55,7 @@ func TestLayout(t *testing.T) {
 	}
 }
 
-// A ragged column consists of offsets, then the items of all rows.
+// A ragged column is laid out as an array of row offsets, followed by the concatenated values of all rows.
 func TestRaggedLayout(t *testing.T) {
 	fields := []batch.Field{{"tokens", batch.Int32, []int{-1}}, {"id", batch.Int64, nil}, {"boxes", batch.Float32, []int{-1, 2, 2}}, {"none", batch.Uint8, []int{-1}}}
 	l, err := batch.NewLayout(fields, 17, 40, 3)
@@ -169,7 +169,8 @@ func TestLayoutErrors(t *testing.T) {
 	}
 }
 
-// The columns of a valid layout are aligned, inside the slab and don't overlap.
+// FuzzLayout checks that the columns of any valid layout fit in the buffer without overlapping, and that the buffer
+// size is a multiple of Align.
 func FuzzLayout(f *testing.F) {
 	f.Add(3, uint8(batch.Uint8), 28, 28, uint8(batch.Int64), 1, 1)
 	f.Add(math.MaxInt, uint8(batch.Int8), 1, 1, uint8(batch.Int8), 1, 1)
@@ -285,7 +286,8 @@ func TestView(t *testing.T) {
 	view[float64](t, batch.Float64, 1e300, 2)
 }
 
-// view encodes values with encoding/binary and reads them with View.
+// checkView encodes values with encoding/binary and checks that View returns them without copying, and panics on a
+// type mismatch.
 func view[T batch.Element](t *testing.T, typ batch.Type, values ...T) {
 	data := make([]byte, 64)
 	n, err := binary.Encode(data, binary.NativeEndian, values)
@@ -320,7 +322,7 @@ func TestViewPanics(t *testing.T) {
 	panics(t, "batch: cannot view column x uint8 as type float32", func() { batch.View[float32](column(batch.Uint8, data)) })
 	panics(t, "batch: cannot view column x float16 as type int16", func() { batch.View[int16](column(batch.Float16, data)) })
 	panics(t, "batch: cannot view column x uint16 as type uint8", func() { batch.View[uint8](column(batch.Uint16, data)) })
-	odd := data[1:9] // data is aligned
+	odd := data[1:9] // misaligned, because data is aligned
 	panics(t, "batch: column x uint64 is not aligned to 8 bytes", func() { batch.View[uint64](column(batch.Uint64, odd)) })
 	if got := batch.View[uint8](column(batch.Uint8, odd)); len(got) != 8 {
 		t.Errorf("unaligned bytes: %v", got)

@@ -4,7 +4,7 @@ import "testing"
 
 func TestPlaceFindsThePadding(t *testing.T) {
 	for _, c := range []struct {
-		step, samples []int // the last of the step is padding
+		step, samples []int // the last sample in step is padding
 		padded        int
 		ok            bool
 	}{

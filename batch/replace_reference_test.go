@@ -14,7 +14,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/rows/skipping"
 )
 
-// replaceOneByOne is the slow reference for ReplaceBad. It reads the whole step again after each bad sample.
+// referenceReplaceBad is a simple but slow reference implementation of ReplaceBad. It rereads the whole batch after
+// each bad sample.
 func replaceOneByOne(ctx context.Context, read func(context.Context, Step) (Step, error), n int, original Step) (_ Step, reported []int, _ error) {
 	r := &replacer{
 		others: func(_, sample int) iter.Seq[int] { return skipping.Below(n).After(sample) },

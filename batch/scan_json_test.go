@@ -12,7 +12,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
 )
 
-// scansAsJSON compares Scan with encoding/json, for a type that takes any null.
+// checkScanMatchesUnmarshal checks that Scan and json.Unmarshal agree when they decode text into a T. T must be
+// nullable at every level, because Scan rejects nulls that it cannot represent.
 func scansAsJSON[T any](t *testing.T, text string) {
 	b, err := batch.From(batch.Step{Samples: []int{0}}, batch.Strings("x", []string{text}))
 	if err != nil {
@@ -37,13 +38,14 @@ func FuzzScanJSON(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		scansAsJSON[[]*string](t, text)
 		scansAsJSON[[][]*float32](t, text)
-		if strings.Count(strings.ToLower(text), `"name"`) < 2 { // of two keys, Scan prefers the exact one
+		if strings.Count(strings.ToLower(text), `"name"`) < 2 { // if two keys match, Scan prefers the exact match
 			scansAsJSON[[]*struct{ Name *string }](t, text)
 		}
 	})
 }
 
-// withFields records the argument of UnmarshalJSON, but can also be filled in field by field.
+// exportedFieldUnmarshaler records the argument of UnmarshalJSON. Its field is exported, so Scan can also set it
+// directly.
 type withFields struct{ Text string }
 
 func (w *withFields) UnmarshalJSON(text []byte) error {
@@ -51,7 +53,8 @@ func (w *withFields) UnmarshalJSON(text []byte) error {
 	return nil
 }
 
-// withoutFields records the argument of UnmarshalJSON, which is the only way to set it.
+// opaqueUnmarshaler records the argument of UnmarshalJSON. It has no exported fields, so Scan can only set it through
+// that method.
 type withoutFields struct{ text string }
 
 func (w *withoutFields) UnmarshalJSON(text []byte) error {
@@ -59,7 +62,8 @@ func (w *withoutFields) UnmarshalJSON(text []byte) error {
 	return nil
 }
 
-// checkNestedParquetValue scans a nested Parquet value, given as the JSON that the reader converts it to.
+// checkNestedParquetValue checks that scanning a nested Parquet value returns want. text is the value's JSON
+// encoding, as produced by the Parquet reader.
 func checkNestedParquetValue[T any](t *testing.T, text string, want T) {
 	t.Helper()
 	b, err := batch.From(batch.Step{Samples: []int{0}}, batch.Strings("x", []string{text}))

@@ -12,7 +12,8 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// scanned returns the one row of a column named x as JSON, after it went through a field of the type T, or the error.
+// scanAs scans a single-row column named "x" into a struct field of type T. It returns the field's value encoded as
+// JSON, or the error message if Scan fails.
 func scanned[T any](c batch.Column, nulls ...batch.Null) string {
 	b, err := batch.From(batch.Step{Samples: []int{7}}, c)
 	if err != nil {
@@ -148,6 +149,7 @@ func TestColumnsHaveTheNamesOfJSON(t *testing.T) {
 	}
 }
 
+// tryFromStructs calls FromStructs on a struct whose only field contains value, and returns the error.
 func refusal[T any](value T) error {
 	_, err := batch.FromStructs(batch.Step{}, []struct{ X T }{{value}})
 	return err

@@ -15,7 +15,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/testsupport/stagetest"
 )
 
-// order returns an epoch of n samples that tell their epoch and position.
+// sequentialSamples returns a Plan.Samples function with n samples per epoch. The sample at position k has the value
+// 1000*epoch + k.
 func order(n int) func(epoch, skip int) iter.Seq[int] {
 	return func(epoch, skip int) iter.Seq[int] {
 		return func(yield func(int) bool) {
@@ -25,8 +26,8 @@ func order(n int) func(epoch, skip int) iter.Seq[int] {
 	}
 }
 
-// plain is a slow reference for Plan.Epoch: it lists the epoch, cuts it and
-// drops the first skip steps.
+// referenceEpoch is a simple reference implementation of Plan.Epoch. It collects all samples of the epoch, splits
+// them into batches, and drops the first skip batches.
 func plain(s batch.Plan, epoch, skip int) []batch.Step {
 	samples := slices.Collect(s.Samples(epoch, 0))
 	var steps []batch.Step
@@ -75,8 +76,8 @@ func TestPlan(t *testing.T) {
 	}
 }
 
-// The file holds what PyTorch 2.6.0's torch.utils.data.BatchSampler yields for
-// SequentialSampler(range(n)).
+// Plan yields the same batches as PyTorch 2.6.0's BatchSampler over SequentialSampler(range(n)), as recorded in
+// testdata/batch_sampler.json.
 func TestPlanAsPyTorch(t *testing.T) {
 	text, err := os.ReadFile("testdata/batch_sampler.json")
 	if err != nil {
@@ -150,7 +151,7 @@ func TestPlanSeek(t *testing.T) {
 	}
 }
 
-// A plan of groups yields the samples of each group. Group g of epoch e has g
+// When Plan.Group is set, each index is expanded into the samples of that group. In this test, group g contains g
 // samples.
 func TestPlanOfGroups(t *testing.T) {
 	members := func(epoch int) func(group int) []int {
@@ -187,8 +188,8 @@ func FuzzPlan(f *testing.F) {
 	})
 }
 
-// Epoch yields a step as soon as it can't contain padding, without reading
-// further.
+// Epoch consumes its samples lazily. It reads only Plan.Padded samples beyond the current batch, which is enough to
+// determine whether the batch contains padding.
 func TestPlanReadsNoFurther(t *testing.T) {
 	for _, padded := range []int{0, 1, 4} {
 		read := 0
@@ -252,8 +253,7 @@ func TestRows(t *testing.T) {
 	}
 }
 
-// BenchmarkPlan compares a step of 128 samples with copying 128 samples from a
-// slice.
+// BenchmarkPlan measures the cost of producing one step of 128 samples, with a plain slice copy as the baseline.
 func BenchmarkPlan(b *testing.B) {
 	const size = 128
 	endless := func(epoch, skip int) iter.Seq[int] {

@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// This is what makes the gate fail if someone adds a test that no step selects, for example
-// in a new module or folder, or behind a new build tag. It reads the commands of .ci/run --all.
+// Every test in the repository must be run by at least one step of ".ci/run --all". This catches tests that are added
+// in a new module or directory, or behind a new build tag.
 func TestEveryTestIsInSomeStep(t *testing.T) {
 	t.Chdir("../..")
 	files, err := takeSnapshot()
@@ -83,7 +83,8 @@ var (
 	goTestCommand  = regexp.MustCompile(`\bgo (?:-C (\S+) )?test (.*)`)
 )
 
-// testsInNoStep returns Go's test functions and Python's test files that none of the steps selects.
+// findUnselectedTests returns the Go test functions and Python test files that none of the CI steps run, and the
+// files that skip a test unconditionally.
 func testsInNoStep(t *testing.T, files snapshot, steps []step) (tests []string) {
 	var selections []goSelection
 	var pythonFiles []string
@@ -125,11 +126,11 @@ func testsInNoStep(t *testing.T, files snapshot, steps []step) (tests []string) 
 	return tests
 }
 
-// A goSelection describes the tests that one command of go test runs.
+// A goSelection describes the set of tests that a "go test" command runs.
 type goSelection struct {
-	module   string // the folder of go.mod
+	module   string // directory that contains go.mod
 	packages []string
-	run      *regexp.Regexp // for the names of top-level tests
+	run      *regexp.Regexp // matches the names of top-level tests
 	build    build.Context
 }
 
@@ -160,7 +161,7 @@ func parseGoTest(command string) (s goSelection, ok bool) {
 	return s, true
 }
 
-// selects reports whether the command runs a test function of a file.
+// selects reports whether the "go test" command runs the named test function in file.
 func (s goSelection) selects(files snapshot, file, test string) bool {
 	dir := path.Dir(file)
 	if moduleOf(files, dir) != s.module || !s.run.MatchString(test) {
@@ -183,7 +184,7 @@ func (s goSelection) selects(files snapshot, file, test string) bool {
 	return isCompiled
 }
 
-// moduleOf returns the nearest folder at or above dir that has a go.mod.
+// findModuleRoot returns the nearest directory at or above dir that contains a go.mod file.
 func moduleOf(files snapshot, dir string) string {
 	for ; dir != "."; dir = path.Dir(dir) {
 		if _, ok := files[path.Join(dir, "go.mod")]; ok {

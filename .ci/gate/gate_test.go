@@ -12,10 +12,11 @@ import (
 	"time"
 )
 
-// A clone is a small repository in the current folder. Its steps note each run in the file $TRACE.
+// A testRepo is a temporary Git repository in which a test runs CI steps. The steps append their names to the file
+// $TRACE, so that the test can check which of them ran.
 type clone struct {
 	*testing.T
-	outside string // a folder for what isn't an input
+	outside string // directory outside the repository, for files that are not step inputs
 	ci      bool
 	ctx     context.Context
 }
@@ -44,7 +45,8 @@ func (c *clone) write(name, text string) {
 	}
 }
 
-// check runs a gate, and compares its result and the words of the trace. It returns what the gate has printed.
+// checkSteps runs the CI steps in order and returns the output. It fails the test unless the overall result equals
+// wantPassed and the names written to $TRACE, sorted and joined by spaces, equal wantTrace.
 func (c *clone) check(wantPassed bool, wantTrace string, steps ...step) string {
 	c.Helper()
 	return c.checkRun(wantPassed, wantTrace, func(g *gate) {
@@ -54,7 +56,7 @@ func (c *clone) check(wantPassed bool, wantTrace string, steps ...step) string {
 	})
 }
 
-// checkRun is check for a function that runs the steps.
+// checkRun is like checkSteps, but takes a function that runs the steps.
 func (c *clone) checkRun(wantPassed bool, wantTrace string, run func(*gate)) string {
 	c.Helper()
 	c.write(os.Getenv("TRACE"), "")
@@ -89,7 +91,8 @@ func (c *clone) contains(text string, parts ...string) {
 	}
 }
 
-// traced returns a step that may read the files with its name.
+// newTracedStep returns a CI step that appends its name to $TRACE and then runs command. Its inputs are the files
+// that match "<name>.*".
 func traced(name, command string, needs ...string) step {
 	inputs := func(file string) bool { return strings.HasPrefix(file, name+".") }
 	return step{name: name, command: "echo " + name + ` >>"$TRACE"; ` + command, needs: needs, inputs: inputs}
@@ -155,7 +158,7 @@ func TestAnEditDuringAStepLeavesNoRecord(t *testing.T) {
 	c.check(true, "a", undone)
 	c.check(true, "a", undone)
 
-	// The earlier step stands for an editor.
+	// The first step simulates a user who edits the file during the run.
 	c.check(true, "a", step{name: "editor", command: "echo 2 >a.txt"}, traced("a", "grep 2 a.txt"))
 	c.write("a.txt", "1\n")
 	c.check(false, "a", traced("a", "grep 2 a.txt"))
@@ -204,7 +207,7 @@ func TestAnInterruptLeavesNoProcess(t *testing.T) {
 	var interrupt func()
 	c.ctx, interrupt = context.WithCancel(t.Context())
 	defer interrupt()
-	// All processes of the step hold the pipe, so it ends with the last of them.
+	// Every process of the step holds the pipe open, so EOF means that all of them have exited.
 	ended := make(chan error, 1)
 	go func() {
 		f, err := os.Open(pipe)

@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// goTestFile returns a test that adds its package to the trace, which is outside the module, and then runs some code.
+// goTestSource returns the source of a Go test that appends its package name to the file $TRACE and then executes
+// code. The trace file is outside the module, so it does not affect Go's test cache.
 func goTestFile(name, imports, code string) string {
 	return fmt.Sprintf(`package %s
 import ("os"; "testing"; %s)
@@ -37,7 +38,7 @@ func TestGoRunsOnlyPackagesThatAreNotGreen(t *testing.T) {
 	c.write("README.md", "no test reads this")
 	c.contains(c.check(true, "", s), "(cached)", "a Test: a_test.go:6: no tool")
 
-	c.write("script.sh", "false") // which Go's cache doesn't notice
+	c.write("script.sh", "false") // Go's test cache does not notice this change
 	c.contains(c.check(false, "b", s), "the script fails")
 	c.check(false, "b", s)
 

@@ -37,7 +37,7 @@ func TestWhatANewcomerLacksIsTestedAgain(t *testing.T) {
 	run := func(g *gate) {
 		g.pass("build", notes{})
 		p := &plan{gate: g, packages: packages, asNewcomer: "env NEWCOMER=1 "}
-		p.rerunSkippedTests() // added first, so that only the phases give the right order
+		p.rerunSkippedTests() // added first, to check that phases determine the order
 		p.testREADME()
 		p.runSteps()
 	}
@@ -48,7 +48,8 @@ func TestWhatANewcomerLacksIsTestedAgain(t *testing.T) {
 	c.contains(c.checkRun(false, "nn nn", run), "FAILED go:", "go-skipped: ok")
 }
 
-// A library that the gate installs but doesn't hide would again make it test a machine that no newcomer has.
+// The as-newcomer script simulates a new user's machine. It must drop root privileges and hide every library that
+// install.sh installs, or CI could pass on code that fails for new users.
 func TestANewcomerHasNothingThatTheGateInstalls(t *testing.T) {
 	if _, err := commandOutput("../as-newcomer", "true"); err != nil {
 		t.Skip(err)
@@ -109,7 +110,7 @@ func TestContainerRootMatchesDockerDefaults(t *testing.T) {
 }
 
 func TestEntriesInTheUsersCacheFailAStep(t *testing.T) {
-	t.Setenv("GOCACHE", t.TempDir()) // a failure clears Go's test results
+	t.Setenv("GOCACHE", t.TempDir()) // on failure, the script clears Go's test cache
 	for command, want := range map[string]bool{
 		"true":  true,
 		"false": false,

@@ -6,6 +6,7 @@ import (
 	"testing"
 )
 
+// Each part of the CI suite can be selected by name with .ci/run, and is listed in the GitHub Actions job matrix.
 func TestEveryPartRunsHereAndInTheWorkflow(t *testing.T) {
 	var names []string
 	for _, each := range parts {

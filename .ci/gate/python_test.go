@@ -11,7 +11,8 @@ import (
 	"testing"
 )
 
-// pythonTestFile returns a test that adds a name to the trace, and then runs a statement.
+// pythonTestSource returns the source of a pytest test that appends name to the file $TRACE and then executes
+// statement.
 func pythonTestFile(name, statement string) string {
 	return "import os, pytest\ndef test():\n    print('" + name + "', file=open(os.environ['TRACE'], 'a'))\n    " + statement + "\n"
 }

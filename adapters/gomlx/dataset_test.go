@@ -24,7 +24,7 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// numbered returns a Dataset whose column id has the numbers of the samples.
+// newIndexDataset returns a Dataset whose "id" column contains the index of each sample.
 func numbered(share sampler.Distributed) *gomlx.Dataset {
 	read := func(_ context.Context, step batch.Step) (*batch.Batch, error) {
 		var ids []float32
@@ -41,7 +41,7 @@ func numbered(share sampler.Distributed) *gomlx.Dataset {
 	return &gomlx.Dataset{Epoch: loader.New(share.Batches(), read, loader.Config{}).Epoch, Inputs: []string{"id"}, Labels: []string{"id"}}
 }
 
-// take returns the inputs of up to n batches from one call of Iter.
+// readInputs calls d.Iter once and returns the concatenated inputs of at most n batches.
 func take(t *testing.T, d *gomlx.Dataset, n int) (ids []float32) {
 	t.Helper()
 	for b, err := range d.Iter() {
@@ -58,7 +58,7 @@ func take(t *testing.T, d *gomlx.Dataset, n int) (ids []float32) {
 
 var threeSteps = sampler.Distributed{Order: sampler.Shuffled(12), Global: 4}
 
-// epochs returns the inputs of the first n epochs of threeSteps.
+// expectedIDs returns the sample indices that threeStepSampler yields in its first numEpochs epochs.
 func epochs(n int) (ids []float32) {
 	for epoch := range n {
 		for sample := range threeSteps.Epoch(epoch, 0) {
@@ -173,7 +173,8 @@ func TestMaskCountsEachSampleOnce(t *testing.T) {
 	}
 }
 
-// Rank 1 has the samples 1 and 3, and 0 as padding.
+// The mask excludes padding rows from each GoMLX loss function. In this test, rank 1 reads samples 1 and 3, followed
+// by sample 0 as padding.
 func TestLossesLeaveOutPadding(t *testing.T) {
 	zero := func(_ *model.Scope, _ any, inputs []*Node) []*Node {
 		return []*Node{ZerosLike(InsertAxes(inputs[0], -1))}
@@ -212,7 +213,8 @@ func TestLossesLeaveOutPadding(t *testing.T) {
 	}
 }
 
-// Rank 1 has the samples 1 and 3, and then a batch with only 0, as padding.
+// When Mask is set, a batch that contains only padding is skipped. In this test, rank 1 reads samples 1 and 3, and
+// then a batch with only sample 0 as padding.
 func TestBatchOfOnlyPaddingIsLeftOut(t *testing.T) {
 	d := numbered(sampler.Distributed{Order: sampler.Sequential(5), Global: 4, Rank: 1, World: 2})
 	if got := take(t, d, 9); !slices.Equal(got, []float32{1, 3, 0}) {
@@ -247,7 +249,7 @@ func TestErrors(t *testing.T) {
 		"Epoch is nil":                                  func(d *gomlx.Dataset) { d.Epoch = nil },
 		"Skip -1":                                       func(d *gomlx.Dataset) { d.Skip = -1 },
 		"require at least one column in Dataset.Labels": func(d *gomlx.Dataset) { d.Labels, d.Mask = nil, true },
-		"is empty or has too few": func(d *gomlx.Dataset) { // only padding
+		"is empty or has too few": func(d *gomlx.Dataset) { // this rank receives only padding
 			d.Epoch = numbered(sampler.Distributed{Order: sampler.Sequential(1), Global: 2, Rank: 1, World: 2}).Epoch
 			d.Endless, d.Mask = true, true
 		},

@@ -20,7 +20,7 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// read makes rows of two numbers, with their sum as the label.
+// readPairs returns a batch in which each row is a pair of numbers, labeled with their sum.
 func read(_ context.Context, step batch.Step) (*batch.Batch, error) {
 	var pairs, sums []float32
 	for _, n := range step.Samples {
@@ -30,7 +30,7 @@ func read(_ context.Context, step batch.Step) (*batch.Batch, error) {
 	return batch.From(step, batch.Values("pair", pairs, 2), batch.Values("sum", sums, 1))
 }
 
-// Train a linear model of GoMLX on batches of a loader.
+// This example trains a linear GoMLX model on batches from a loader.
 func Example() {
 	plan := sampler.Distributed{Order: sampler.Shuffled(100), Global: 8}.Batches()
 	plan.DropLast = true

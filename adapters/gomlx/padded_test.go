@@ -21,7 +21,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// reviews has texts of 1 to 128 tokens. The token 1 lowers a text's score, and the token 2 raises it.
+// reviewDataset is a synthetic dataset of texts that are 1 to 128 tokens long. Each occurrence of token 1 lowers the
+// text's score, and each occurrence of token 2 raises it.
 type reviews struct{}
 
 func (reviews) Len() int { return 128 }
@@ -36,7 +37,8 @@ func (reviews) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
 	return batch.From(step, batch.Ragged("tokens", texts), batch.Values("score", scores, 1))
 }
 
-// trainOnReviews returns the loss of step 500.
+// trainOnReviews trains a bag-of-words model for 500 steps with the given Options.PadMultiple, and returns the final
+// loss.
 func trainOnReviews(t *testing.T, multiple int) (float32, error) {
 	padding := shards.Options{Pad: map[string]float64{"tokens": 0}, PadMultiple: multiple}
 	p, err := pipeline.Own("reviews", reviews{}).Open(t.Context(), pipeline.Config{BatchSize: 4, Options: padding})

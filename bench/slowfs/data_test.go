@@ -23,21 +23,22 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Mapped files are larger than the kernel's read-ahead, so opening them doesn't read all rows.
+// These sizes make each memory-mapped file larger than the kernel's read-ahead window, so that opening it does not
+// read all rows.
 const (
 	tableFiles = 48
 	fileRows   = 512
 	rowBytes   = 1024
 )
 
-// A dataset is a kind of files.
+// A dataset describes how to generate and open test data in one file format.
 type dataset struct {
 	name    string
 	write   func(t *testing.T, dir string)
-	pattern string // selects the files; empty for the whole folder
+	pattern string // glob for the files to open, or "" for the whole directory
 	options shards.Options
-	late    string // a file that the sequential order reads late
-	eager   bool   // opening decodes all rows, since the files are small
+	late    string // a file that is read near the end of a sequential epoch
+	eager   bool   // whether opening decodes all rows, as it does for small files
 }
 
 var (
@@ -53,7 +54,8 @@ func (d dataset) create(t *testing.T) string {
 	dir := filepath.Join(t.TempDir(), "data")
 	d.write(t, dir)
 	files, _ := filepath.Glob(dir + "/*")
-	for _, file := range files { // opening waits for new files: see disk.Version.TimeUntilStable
+	// Backdate the files, because opening a recently modified file blocks. See disk.Version.TimeUntilStable.
+	for _, file := range files {
 		must(t, os.Chtimes(file, time.Time{}, time.Now().Add(-time.Hour)))
 	}
 	return dir
@@ -93,7 +95,7 @@ func writeShards(t *testing.T, dir string) {
 	must(t, w.Close())
 }
 
-// writeArrow writes streams with rows of variable length, as Hugging Face's datasets does.
+// writeArrow writes Arrow IPC stream files with variable-length rows, like those of Hugging Face datasets.
 func writeArrow(t *testing.T, dir string) {
 	schema := arrow.NewSchema([]arrow.Field{{Name: "x", Type: arrow.BinaryTypes.Binary}}, nil)
 	builder := array.NewRecordBuilder(memory.DefaultAllocator, schema)
@@ -109,7 +111,8 @@ func writeArrow(t *testing.T, dir string) {
 	}
 }
 
-// writeIndexed writes Parquet files with an index. They are decoded on demand, as large files are.
+// writeIndexedParquet writes Parquet files and an index for them. The index makes shardfeed decode the files on
+// demand, as it does for large files.
 func writeIndexed(t *testing.T, dir string) {
 	files := filepath.Join(dir, "*.parquet")
 	writeParquet(t, dir)

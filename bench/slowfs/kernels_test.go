@@ -14,8 +14,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// In Linux 6.1, MADV_POPULATE_READ counts no page fault, and before 5.14 it is refused. A filter of system calls imitates
-// each in a new process, since it can't be taken back.
+// Shuffled rows are still read concurrently on older kernels: Linux 6.1 does not count page faults for
+// MADV_POPULATE_READ, and versions before 5.14 reject it. The test simulates each case with a seccomp filter, in a
+// subprocess because the filter cannot be removed.
 func TestOlderKernels(t *testing.T) {
 	const variable = "SLOWFS_TEST_ERRNO"
 	v := mount(t, sparseTokens.create(t), 50*time.Millisecond)

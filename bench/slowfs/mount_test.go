@@ -15,10 +15,11 @@ import (
 	"time"
 )
 
-// role is the variable that tells a new process of the test binary what to do.
+// roleEnv is the environment variable that selects whether a subprocess of the test binary serves the file system or
+// runs the tests.
 const role = "SLOWFS_TEST_ROLE"
 
-// noNamespace says why the tests don't have their own mount namespace.
+// namespaceErr is the error from creating a private mount namespace, or nil if that succeeded.
 var noNamespace error
 
 // TestMain runs the tests in a mount namespace, so that a crash leaves nothing mounted.
@@ -44,7 +45,8 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// self returns a command for the test binary. It gets 2 cores, so that one request for each core never counts as many.
+// testBinaryCommand returns a command that reruns the test binary in the given role. It sets GOMAXPROCS=2, so that
+// code that issues only one request per core fails the concurrency checks on any machine.
 func self(as string, args ...string) *exec.Cmd {
 	cmd := exec.Command(os.Args[0], args...)
 	cmd.Env = append(os.Environ(), role+"="+as, "GOMAXPROCS=2", "SHARDFEED_MAX_REQUESTS=")
@@ -58,15 +60,17 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// A view is a cold mount of a folder.
+// A testMount is a FUSE mount that starts with a cold cache. The test controls its server process through a pair of
+// JSON pipes.
 type view struct {
 	dir     string
 	input   *json.Encoder
 	answers *json.Decoder
 }
 
-// mount serves a folder from another process. In this one, a page fault would block the
-// garbage collector, and with it the goroutine that must answer the fault.
+// mount exposes folder through a FUSE file system with the given latency. The server runs in a subprocess to avoid a
+// deadlock: a page fault would block the garbage collector, which would in turn block the goroutine that serves the
+// fault.
 func mount(t *testing.T, folder string, latency time.Duration, flags ...string) view {
 	t.Helper()
 	if noNamespace != nil {
@@ -98,6 +102,7 @@ func mount(t *testing.T, folder string, latency time.Duration, flags ...string) 
 	return v
 }
 
+// injectFailure asks the file system server to simulate f, and returns the request counts in the server's response.
 func (v view) send(t *testing.T, f failure) (c counts) {
 	t.Helper()
 	must(t, v.input.Encode(f))
@@ -105,6 +110,7 @@ func (v view) send(t *testing.T, f failure) (c counts) {
 	return c
 }
 
+// readAndResetCounts returns the server's request counters and resets them to zero.
 func (v view) counts(t *testing.T) counts {
 	t.Helper()
 	c := v.send(t, failure{})

@@ -20,15 +20,15 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// A job is one use of a data set.
+// A readJob specifies which dataset to read, how many batches to read, and the hooks to call along the way.
 type job struct {
 	path     string
 	config   pipeline.Config
-	onDemand bool   // whether no batch is read ahead
-	batches  int    // the most to read; 0 means an epoch
-	indexed  func() // is called after an index is written; it may be nil
-	first    func() // is called after the first batch; it may be nil
-	opened   func() // is called between opening and reading
+	onDemand bool   // disables prefetching
+	batches  int    // maximum number of batches to read, or 0 for a whole epoch
+	indexed  func() // called after an index is written; may be nil
+	first    func() // called after the first batch; may be nil
+	opened   func() // called after opening the dataset, before reading it
 }
 
 func (d dataset) job(t *testing.T, dir string) job {
@@ -39,7 +39,7 @@ func (d dataset) job(t *testing.T, dir string) job {
 	return j
 }
 
-// A reader does a job, and returns a checksum for each batch that it got.
+// A readFunc reads the dataset specified by j and returns a checksum for each batch.
 type reader func(j job, t *testing.T) ([]uint32, error)
 
 func (j job) read(t *testing.T, data pipeline.Dataset) (sums []uint32, err error) {
@@ -80,7 +80,8 @@ func (j job) stream(t *testing.T) ([]uint32, error) {
 	return j.read(t, pipeline.Stream(j.path, pipeline.Streaming{Length: tableFiles * fileRows}))
 }
 
-// index counts the whole of WriteIndex as opening.
+// indexAndRead writes an index for the dataset and then reads the dataset through that index. The requests that
+// WriteIndex makes are counted as part of opening the dataset.
 func (j job) index(t *testing.T) ([]uint32, error) {
 	file := filepath.Join(t.TempDir(), "data.index")
 	if _, err := shards.WriteIndex(j.path, file, shards.IndexOptions{Options: j.config.Options}); err != nil {
@@ -107,12 +108,12 @@ func (j job) convert(t *testing.T) ([]uint32, error) {
 	return dataset{}.job(t, out).table(t)
 }
 
-// A use is a reader on a kind of files.
+// A readerCase is a test case that pairs a read method with a file format.
 type use struct {
 	name string
 	read reader
 	data dataset
-	// opensAll says that opening reads from all files. Otherwise, it needs at most their stats.
+	// opensAll reports whether opening the dataset reads from every file. If false, opening needs only file metadata.
 	opensAll bool
 }
 
@@ -132,7 +133,7 @@ var uses = []use{
 }
 
 func TestReaders(t *testing.T) {
-	mount(t, t.TempDir(), 0) // skips before any data is written
+	mount(t, t.TempDir(), 0) // skip early if mounting is not possible
 	folders := map[string]string{}
 	for _, u := range uses {
 		if folders[u.data.name] == "" {
@@ -149,7 +150,8 @@ func TestReaders(t *testing.T) {
 	}
 }
 
-// requests compares the rows on a mount with want, and returns the requests for opening and for the rows.
+// countRequests reads the dataset through a slow mount and checks that the batch checksums equal want. It returns
+// separate request counts for opening the dataset and for reading its rows.
 func (u use) requests(t *testing.T, folder string, want []uint32, latency time.Duration, flags ...string) (opening, rows counts) {
 	v := mount(t, folder, latency, flags...)
 	j := u.data.job(t, v.dir)
@@ -163,7 +165,7 @@ func (u use) requests(t *testing.T, folder string, want []uint32, latency time.D
 }
 
 func (u use) testMany(t *testing.T, folder string, want []uint32) {
-	const many = 12 // well above what 2 cores and their read-ahead send
+	const many = 12 // well above what 2 cores and kernel read-ahead would issue
 	// With this latency, requests overlap even on a busy machine.
 	opening, rows := u.requests(t, folder, want, 15*time.Millisecond)
 	if got := opening.Metadata.MostInFlight; got < many && u.data.name != indexed.name {
@@ -181,19 +183,20 @@ func (u use) testMany(t *testing.T, folder string, want []uint32) {
 func (u use) testFew(t *testing.T, folder string, want []uint32) {
 	const bound = 4
 	t.Setenv("SHARDFEED_MAX_REQUESTS", fmt.Sprint(bound))
-	// Read-ahead goes on after a request has returned, in each open file. Less than a page turns it off,
-	// but then the kernel reads one page at a time, so the latency is short.
+	// Disable kernel read-ahead, which continues in each open file after a request returns, by setting it to less
+	// than a page. The kernel then reads one page at a time, so use a short latency.
 	opening, rows := u.requests(t, folder, want, 500*time.Microsecond, "-readahead=1")
 	if got := max(opening.Metadata.MostInFlight, rows.Metadata.MostInFlight); got > bound {
 		t.Errorf("%d stats and opens were in flight, want at most %d", got, bound)
 	}
-	// The kernel splits a request around the pages that it has already.
+	// Allow extra reads, because the kernel splits a request around pages that are already cached.
 	if got := max(opening.Reads.MostInFlight, rows.Reads.MostInFlight); got > 3*bound {
 		t.Errorf("%d reads were in flight, want at most %d", got, 3*bound)
 	}
 }
 
-// testErrors makes the middle of a late file unreadable. So the error comes in mid-run, however far a reader works ahead.
+// testIOErrors checks that an I/O error is reported with the file name, even if SkipBad is set. The error is injected
+// into one of the last files, so that it occurs mid-epoch despite prefetching.
 func (u use) testErrors(t *testing.T, folder string) {
 	info, err := os.Stat(filepath.Join(folder, u.data.late))
 	must(t, err)

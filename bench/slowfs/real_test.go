@@ -30,7 +30,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/checkpoint"
 )
 
-// These tests use real clients. Their oracles are the same files on a local disk, and counts of requests and bytes.
+// These tests use real FUSE clients, such as sshfs and rclone. They compare the results with reading the same files
+// from local disk, and check the numbers of requests and bytes.
 
 var (
 	withS3FS    = flag.Bool("s3fs", false, "also test on s3fs")
@@ -53,7 +54,7 @@ func mountWith(t *testing.T, client, folder string) view {
 	return mount(t, folder, time.Millisecond, "-client", client)
 }
 
-// A large data set has three files that are longer than a bucket mount reads ahead.
+// A large dataset consists of three files, each larger than the read-ahead window of an object storage mount.
 const (
 	largeRows  = 3 << 10
 	largeRow   = 8 << 10
@@ -111,14 +112,15 @@ var (
 	mappedData = []dataset{largeTokens, largeArrow, largeTar, largeShards}
 )
 
-// eachOf runs a subtest for each data set, with its folder.
+// forEachDataset runs test as a subtest for each dataset, after writing that dataset to a temporary directory.
 func eachOf(t *testing.T, all []dataset, test func(t *testing.T, d dataset, folder string)) {
 	for _, d := range all {
 		t.Run(d.name, func(t *testing.T) { test(t, d, d.create(t)) })
 	}
 }
 
-// sameAsLocal does a job on a mount, and compares its batches with those from the folder.
+// checkMatchesLocalDisk checks that reading a dataset through the mount returns the same batches as reading it
+// directly from folder.
 func sameAsLocal(t *testing.T, read reader, j job, v view, folder string) {
 	t.Helper()
 	got, err := read(j, t)
@@ -142,10 +144,10 @@ func TestABucketMountFetchesAFileAboutOnce(t *testing.T) {
 					j := d.job(t, v.dir)
 					j.batches = 40
 					if u.name != "stream" {
-						j.config.Order = "interleaved" // which depends on the shards
+						j.config.Order = "interleaved" // this order depends on the shard boundaries
 					}
 					var moved []int
-					if u.name == "index" { // making the index is one use, and reading it another
+					if u.name == "index" { // count the bytes for indexing and for reading separately
 						j.indexed = func() { moved = append(moved, v.counts(t).Bytes) }
 					}
 					sameAsLocal(t, u.read, j, v, folder)
@@ -202,7 +204,7 @@ func TestMappingMuchDataFromBlobfuseWarns(t *testing.T) {
 			_, err := j.table(t)
 			must(t, err)
 			var want int32
-			if program == "blobfuse2" && d.name != tokens.name { // those files are small
+			if program == "blobfuse2" && d.name != tokens.name { // the tokens dataset is too small for a warning
 				want = 1
 			}
 			if got := warnings.Load(); got != want {
@@ -234,7 +236,7 @@ func TestALaterStartReadsNoContent(t *testing.T) {
 		v.send(t, failure{Remount: true})
 		v.counts(t)
 		j.opened = func() {
-			if c := v.counts(t); c.Reads.Total > 0 && (d.name != "shards" || c.Bytes > 4096) { // index.json is read
+			if c := v.counts(t); c.Reads.Total > 0 && (d.name != "shards" || c.Bytes > 4096) { // allow for reading index.json
 				t.Errorf("opening made %d reads", c.Reads.Total)
 			}
 		}
@@ -262,7 +264,8 @@ func TestALaterStartSeesAChangedFile(t *testing.T) {
 	}
 }
 
-// With --no-modtime, an upload of the same size changes nothing that stat shows.
+// On an rclone mount with --no-modtime, stat cannot detect that a file was replaced by another of the same size.
+// shardfeed must still read the new contents, and warn each time it opens the dataset.
 func TestAnUploadOnAMountWithoutTimes(t *testing.T) {
 	for name, content := range map[string]func(version int) []byte{
 		"a.bin":   func(version int) []byte { return noise(version, 1<<20) },
@@ -312,7 +315,8 @@ func TestStoredHeadersStayWithinTheSizeOfTheCache(t *testing.T) {
 	}
 }
 
-// Rows of other lengths need another plan for packing, even if their file has the same size.
+// On a mount without modification times, the cached packing plan must not be reused after a file is replaced by one
+// with the same size but different row lengths.
 func TestPackingAfterAnUploadOnAMountWithoutTimes(t *testing.T) {
 	folder := filepath.Join(t.TempDir(), "data")
 	upload := func(lengths ...int) {
@@ -353,7 +357,7 @@ func TestARunSurvivesItsMount(t *testing.T) {
 			t.Run(name, func(t *testing.T) {
 				v := mountWith(t, "sshfs", folder)
 				j := d.job(t, v.dir)
-				j.onDemand = true // so that no read meets the missing mount
+				j.onDemand = true // so that no read is in flight while the mount is down
 				j.first = func() { v.send(t, event) }
 				sameAsLocal(t, job.table, j, v, folder)
 			})
@@ -385,13 +389,14 @@ func TestAFileThatChangesDuringARemountIsAnError(t *testing.T) {
 	})
 }
 
-// sparseTokens is so large that few rows of a short run are neighbours.
+// sparseTokens is a sparse 1 GiB token file, large enough that randomly sampled rows are rarely adjacent.
 var sparseTokens = dataset{pattern: "*.bin", options: tokens.options, write: func(t *testing.T, dir string) {
 	writeFile(t, dir+"/0.bin", noise(0, 4096))
 	must(t, os.Truncate(dir+"/0.bin", 1<<30))
 }}
 
-// readsOfRows returns the reads for 8 batches of 64 rows.
+// measureRowReads reads 8 batches of 64 rows from the mount in the given order, and returns statistics about the
+// resulting read requests.
 func readsOfRows(t *testing.T, v view, order string) requests {
 	j := sparseTokens.job(t, v.dir)
 	j.batches = 8
@@ -419,7 +424,8 @@ func TestTheDefaultQueueOfFUSE(t *testing.T) {
 	}
 }
 
-// arrowStream returns the numbers from 0 on, in record batches of some sizes.
+// makeArrowStream returns an Arrow IPC stream that contains the integers 0, 1, 2, ..., split into record batches of
+// the given sizes.
 func arrowStream(t *testing.T, sizes ...int) []byte {
 	var file bytes.Buffer
 	schema := arrow.NewSchema([]arrow.Field{{Name: "x", Type: arrow.PrimitiveTypes.Int64}}, nil)
@@ -437,6 +443,8 @@ func arrowStream(t *testing.T, sizes ...int) []byte {
 	return file.Bytes()
 }
 
+// The cache distinguishes two Arrow files that have the same size and modification time. If a file is replaced
+// without changing either attribute, reading fails with an error that suggests running touch.
 func TestArrowFilesOfOneSizeAndTime(t *testing.T) {
 	folder := filepath.Join(t.TempDir(), "data")
 	write := func(name string, sizes ...int) {
@@ -456,7 +464,8 @@ func TestArrowFilesOfOneSizeAndTime(t *testing.T) {
 	}
 }
 
-// sshfs shows only whole seconds.
+// A file that is rewritten immediately after being read is detected as changed, even though sshfs reports
+// modification times only in whole seconds.
 func TestAFileThatIsWrittenAgainRightAfterAStart(t *testing.T) {
 	folder := t.TempDir()
 	v := mountWith(t, "sshfs", folder)

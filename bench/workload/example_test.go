@@ -9,7 +9,7 @@ import (
 	"github.com/shardfeed/shardfeed/bench/workload"
 )
 
-// Write a small copy of a workload, and open its shards.
+// This example generates a 100-row version of a benchmark workload and opens the resulting shards.
 func Example() {
 	dir, err := os.MkdirTemp("", "workload")
 	if err != nil {

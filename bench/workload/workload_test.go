@@ -12,7 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// small makes the data of a workload with few samples.
+// makeSmallDataset generates a 50-row version of workload w in dir.
 func small(t *testing.T, w Workload, dir string, seed uint64) *Data {
 	t.Helper()
 	w.Rows = 50
@@ -27,7 +27,7 @@ func TestSamplesAreFunctionsOfSeedAndIndex(t *testing.T) {
 	for _, w := range All() {
 		t.Run(w.Name, func(t *testing.T) {
 			d := small(t, w, t.TempDir(), 3)
-			// Generate them in reverse order, to see that samples don't depend on each other.
+			// Generate the samples in reverse order, to check that they do not depend on each other.
 			again, other := w.newGenerator(3), w.newGenerator(4)
 			for i := d.Rows - 1; i >= 0; i-- {
 				if !bytes.Equal(again(i, nil), d.Row(i)) {

@@ -17,7 +17,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/checkpoint"
 )
 
-// writeNPZ writes arrays of zeros with the given row counts.
+// writeNPZ writes a .npz file of zero-filled arrays and returns its path. rows maps each array name to its row count.
 func writeNPZ(t *testing.T, path string, rows map[string]int) string {
 	t.Helper()
 	var file bytes.Buffer
@@ -40,7 +40,8 @@ func writeNPZ(t *testing.T, path string, rows map[string]int) string {
 	return path
 }
 
-// A first attempt either works, or its error names a fix that the command offers.
+// Each command line that a new user is likely to try either succeeds or fails with an error that suggests a fix. The
+// output must not mention Go options, which a command-line user cannot set.
 func TestAdvice(t *testing.T) {
 	t.Parallel()
 	photos, arrays, badFirst := t.TempDir(), t.TempDir(), testimages.WriteImageDir(t)

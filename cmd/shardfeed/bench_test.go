@@ -12,7 +12,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
 )
 
-// The server never sends the rows of the second file, so the loop waits until the time is up.
+// The server stalls on the second file, so the benchmark waits for data until its time limit expires. It must report
+// downloading as the bottleneck, whether or not it received any batches.
 func TestBenchDataNamesDownload(t *testing.T) {
 	t.Parallel()
 	env := []string{"SHARDFEED_CACHE=" + t.TempDir()}

@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// Several processes write the same files as one, even if one was killed, and some run
-// twice.
+// Splitting a conversion across processes with --part produces the same files as a single process, even if an earlier
+// attempt was killed and each part is run twice concurrently.
 func TestConvertParts(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -32,7 +32,7 @@ func TestConvertParts(t *testing.T) {
 		mustRun(t, append(args, "--out", one)...)
 
 		mustRun(t, append(args, "--out", many, "--part", "2/5")...)
-		// This is what part 2 leaves if it is killed while it writes its last shard.
+		// Simulate part 2 being killed while it writes its last shard.
 		part := filepath.Join(dir, "."+name+"-many.parts", "2")
 		killed := filepath.Join(part, "0", ".table.tmp-0000abcd")
 		err := errors.Join(
@@ -71,7 +71,7 @@ func TestConvertParts(t *testing.T) {
 	}
 }
 
-// filesOf lists the files of a directory with their content, but not hidden ones.
+// listFileHashes returns one line for each non-hidden file under dir, with the file's relative path and SHA-256 hash.
 func filesOf(t *testing.T, dir string) (list string) {
 	t.Helper()
 	err := filepath.WalkDir(dir, func(path string, e os.DirEntry, err error) error {

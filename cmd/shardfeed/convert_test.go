@@ -15,11 +15,12 @@ import (
 	"testing"
 )
 
-// A data set has the same digests before and after, in every format.
+// For every input format, inspect reports the same column digests for the converted shards as for the original
+// dataset.
 func TestConvertDigests(t *testing.T) {
 	t.Parallel()
 	flags := map[string][]string{
-		"../../shards/testdata/huggingface/nulls":        {"--fill", "list=0,pair=0,image=0"}, // it has nulls in lists
+		"../../shards/testdata/huggingface/nulls":        {"--fill", "list=0,pair=0,image=0"}, // its lists contain nulls
 		"../../shards/testdata/huggingface/splits/train": nil,
 	}
 	for _, file := range []string{"../../shards/internal/format/testdata/expected.json", "../../shards/testdata/huggingface/expected.json"} {
@@ -45,7 +46,7 @@ func TestConvertDigests(t *testing.T) {
 			mustRun(t, append([]string{"convert", source, "--out", out, "--rows", "7"}, flags...)...)
 			want := mustRun(t, append([]string{"inspect", "--json", "--digest", source}, flags...)...)
 			got := mustRun(t, "inspect", "--json", "--digest", out)
-			want = want[strings.Index(want, `{"`):] // after warnings about the source
+			want = want[strings.Index(want, `{"`):] // skip warnings about the source
 			counts := regexp.MustCompile(`"rows":(\d+),"shards":(\d+),`)
 			n := counts.FindStringSubmatch(got)
 			if rows, _ := strconv.Atoi(n[1]); n[2] != strconv.Itoa((rows+6)/7) {
@@ -58,7 +59,7 @@ func TestConvertDigests(t *testing.T) {
 	}
 }
 
-// Python's pyarrow reads what convert writes, and datasets finds classes and images.
+// pyarrow can read the converted shards, and Hugging Face datasets recognizes their class label and image columns.
 func TestConvertForPython(t *testing.T) {
 	t.Parallel()
 	python := cmp.Or(os.Getenv("SHARDFEED_PYTHON"), "python3")

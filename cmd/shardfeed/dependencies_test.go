@@ -10,14 +10,15 @@ import (
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 )
 
-// The command includes the benchmarks, which could easily bring test helpers into the user's binary.
+// The shardfeed binary must not depend on test-only packages. It includes the benchmarks, which could easily import
+// one by accident.
 func TestNoTestCodeInTheCommand(t *testing.T) {
 	long.Test(t)
 	t.Parallel()
 	forbidden := []string{"testing", "net/http/httptest", "github.com/shardfeed/shardfeed/internal/testsupport/testserver"}
 	for _, build := range []struct{ tags, cgo string }{{"", "0"}, {"cuda,mpi", "1"}} {
 		list := exec.Command("go", "list", "-buildvcs=false", "-deps", "-tags", build.tags, "-f", `{{.ImportPath}} {{join .Imports " "}}`, ".")
-		list.Env = append(os.Environ(), "CGO_ENABLED="+build.cgo) // listing needs no C compiler
+		list.Env = append(os.Environ(), "CGO_ENABLED="+build.cgo) // go list does not need a C compiler
 		list.Stderr = os.Stderr
 		out, err := list.Output()
 		if err != nil || !strings.Contains(string(out), "shardfeed/bench ") {

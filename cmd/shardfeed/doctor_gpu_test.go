@@ -19,7 +19,8 @@ const (
 	kernelsPTX      = "../../trainer/cuda/internal/kernels/kernels.ptx"
 )
 
-// editedCopy copies a file to dir, replaces pairs of texts in it, and returns its path.
+// copyWithReplacements copies file into dir, applying the old, new string pairs to its contents, and returns the path
+// of the copy.
 func editedCopy(t *testing.T, dir, file string, pairs ...string) string {
 	t.Helper()
 	text, err := os.ReadFile(file)
@@ -38,8 +39,8 @@ func editedCopy(t *testing.T, dir, file string, pairs ...string) string {
 	return path
 }
 
-// faultyMachine builds a driver and an NCCL with faults that variables turn on. It returns the
-// environment that selects them.
+// buildFaultyGPULibraries builds simulated CUDA driver and NCCL libraries in which environment variables can inject
+// faults. It returns the environment settings that make a process load these libraries.
 func faultyMachine(t *testing.T) []string {
 	t.Helper()
 	dir := t.TempDir()
@@ -119,7 +120,7 @@ func TestDoctorOnGPUs(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		// The first addition is in gemm, which training doesn't even use if there is a cuBLAS.
+		// The first add instruction is in the gemm kernel, which training does not use when cuBLAS is available.
 		before, _, _ := strings.Cut(string(ptx), "add.f32")
 		cmd := exec.Command("../../internal/cudasim/run", "shardfeed", "doctor", "--gpus")
 		cmd.Env = append(os.Environ(), "SIM_DEVICES=1", "SIM_PTX="+editedCopy(t, t.TempDir(), kernelsPTX, before+"add.f32", before+"sub.f32"))

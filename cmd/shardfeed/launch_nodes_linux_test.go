@@ -14,8 +14,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/testsupport/freeport"
 )
 
-// node is a launcher of a run on several machines. In these tests, all of them run
-// on this machine.
+// A node is a shardfeed process that simulates one machine of a multi-node job. It records the process's output and
+// exit status.
 type node struct {
 	args, env []string
 	command   *exec.Cmd
@@ -23,13 +23,13 @@ type node struct {
 	status    int
 }
 
-// runNodes runs launchers until all have ended, for at most 30 seconds.
+// runNodes starts the nodes and waits up to 30 seconds for all of them to exit.
 func runNodes(t *testing.T, nodes ...*node) {
 	t.Helper()
 	runNodesAnd(t, func() {}, nodes...)
 }
 
-// runNodesAnd is like runNodes, and calls do after the launchers have started.
+// runNodesWithHook is like runNodes, but calls afterStart once all nodes have started.
 func runNodesAnd(t *testing.T, do func(), nodes ...*node) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
@@ -55,7 +55,8 @@ func runNodesAnd(t *testing.T, do func(), nodes ...*node) {
 	}
 }
 
-// launchNode returns a launcher with these options and this program.
+// newLaunchNode returns an unstarted node that runs program under "shardfeed launch", using addr as the rendezvous
+// address.
 func launchNode(rank, of int, at string, options []string, program ...string) *node {
 	args := append([]string{"launch", "--nnodes", fmt.Sprint(of), "--node-rank", fmt.Sprint(rank), "--rdzv", at, "--prefix=false"}, options...)
 	return &node{args: append(append(args, "--"), program...)}
@@ -73,7 +74,8 @@ func (n *node) says(t *testing.T, status int, words ...string) {
 	}
 }
 
-// Machines may have different numbers of ranks.
+// Global and local ranks are numbered correctly when the nodes run different numbers of processes. All ranks receive
+// the same token, port and run ID.
 func TestNodes(t *testing.T) {
 	t.Parallel()
 	at := freeport.Addr(t)
@@ -101,7 +103,8 @@ func TestNodes(t *testing.T) {
 	}
 }
 
-// If a rank fails, the ranks on all machines end, and each launcher reports why.
+// When one rank fails, the ranks on all nodes are stopped, and every node reports the failed rank and its exit
+// status.
 func TestNodesFailTogether(t *testing.T) {
 	t.Parallel()
 	for failing, at := range []string{freeport.Addr(t), freeport.Addr(t), freeport.Addr(t)} {
@@ -123,7 +126,7 @@ func TestNodesFailTogether(t *testing.T) {
 	}
 }
 
-// If a launcher is killed, the ranks on all machines end.
+// When the launcher on one node is killed, the other node reports the lost connection and exits with an error.
 func TestNodesKilled(t *testing.T) {
 	t.Parallel()
 	for _, victim := range []int{0, 1} {
@@ -141,7 +144,8 @@ func TestNodesKilled(t *testing.T) {
 	}
 }
 
-// Launchers report why they can't connect.
+// The launch command reports a specific error for a missing node, a duplicate node rank, mismatched secrets and
+// invalid multi-node flags.
 func TestNodesDoNotMeet(t *testing.T) {
 	t.Parallel()
 	soon := []string{"--rdzv-timeout", "1500ms"}

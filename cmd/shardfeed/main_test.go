@@ -20,10 +20,10 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/launch"
 )
 
-// TestMain makes the test binary the program shardfeed, which the tests start.
+// TestMain lets the test binary act as the shardfeed command, so that tests can run it as a subprocess.
 //
-// Starting it is most of their cost, above all with the race detector. So files have the
-// constraint !race if their tests only repeat the concurrent code that other tests run.
+// Process startup dominates the test time, especially under the race detector. Test files are therefore tagged !race
+// if other tests already cover the concurrent code that they run.
 func TestMain(m *testing.M) {
 	launch.Init()
 	testscript.Main(suite{m}, map[string]func(){
@@ -33,19 +33,19 @@ func TestMain(m *testing.M) {
 	})
 }
 
-// suite runs the tests in the environment that their processes need.
+// suite wraps testing.M to set up the environment for subprocesses before the tests run.
 type suite struct{ *testing.M }
 
 func (s suite) Run() int {
 	// By default, a process built with -race sleeps for a second before it exits.
 	os.Setenv("GORACE", "atexit_sleep_ms=10 "+os.Getenv("GORACE"))
-	os.Setenv("GOGC", "400")                                         // saves a garbage collection while each process starts
-	flag.Set("test.parallel", strconv.Itoa(2*runtime.GOMAXPROCS(0))) // most tests wait for ranks
+	os.Setenv("GOGC", "400")                                         // avoids a garbage collection during process startup
+	flag.Set("test.parallel", strconv.Itoa(2*runtime.GOMAXPROCS(0))) // most tests just wait for subprocesses
 	return testcache.Run(s.M)
 }
 
-// rank is a program to launch. It prints its rank, and exits with status 3 if the
-// rank is among its arguments.
+// rankMain is the entry point of a helper program for the launch tests. It prints its rank, and exits with status 3
+// if that rank is listed in its arguments.
 func rank() {
 	fmt.Printf("rank %s of %s, arguments %q\n", os.Getenv("RANK"), os.Getenv("WORLD_SIZE"), os.Args[1:])
 	for _, failing := range os.Args[1:] {
@@ -55,7 +55,7 @@ func rank() {
 	}
 }
 
-// Control characters in file names are escaped.
+// Control characters in file names are escaped in error messages.
 func TestEscaped(t *testing.T) {
 	t.Parallel()
 	name := filepath.Join(t.TempDir(), "\x1b[2J\u202egood")
@@ -75,7 +75,8 @@ func TestEscaped(t *testing.T) {
 	}
 }
 
-// shardfeed runs the command.
+// runShardfeed runs the shardfeed command with args and the extra environment variables in env. It returns the output
+// and exit status.
 func shardfeed(t *testing.T, env []string, args ...string) (stdout, stderr string, status int) {
 	t.Helper()
 	cmd := exec.Command("shardfeed", args...)
@@ -88,7 +89,7 @@ func shardfeed(t *testing.T, env []string, args ...string) (stdout, stderr strin
 	return out.String(), errs.String(), cmd.ProcessState.ExitCode()
 }
 
-// lines returns a scanner for the standard output of a command.
+// stdoutScanner returns a line scanner for the standard output of cmd.
 func lines(t *testing.T, cmd *exec.Cmd) *bufio.Scanner {
 	t.Helper()
 	out, err := cmd.StdoutPipe()
@@ -98,7 +99,7 @@ func lines(t *testing.T, cmd *exec.Cmd) *bufio.Scanner {
 	return bufio.NewScanner(out)
 }
 
-// mustRun runs the command and returns what it prints.
+// mustRun runs the shardfeed command and returns its combined output. It fails the test if the command fails.
 func mustRun(t *testing.T, args ...string) string {
 	t.Helper()
 	out, err := exec.Command("shardfeed", args...).CombinedOutput()

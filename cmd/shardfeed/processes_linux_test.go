@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// process describes a process, as in /proc.
+// process holds the ID, parent ID and environment of a running process, read from /proc.
 type process struct {
 	pid, parent int
 	env         map[string]string
@@ -29,7 +29,7 @@ func processes(t *testing.T) (all []process) {
 		p.pid, _ = strconv.Atoi(filepath.Base(dir))
 		stat, err := os.ReadFile(filepath.Join(dir, "stat"))
 		if err != nil {
-			continue // it has ended
+			continue // the process has exited
 		}
 		fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
 		if fields[0] == "Z" {
@@ -46,7 +46,7 @@ func processes(t *testing.T) (all []process) {
 	return all
 }
 
-// descendants returns the processes started by a process, directly or not.
+// descendants returns the direct and indirect children of process pid in the given process list.
 func descendants(all []process, pid int) (found []process) {
 	for _, p := range all {
 		if p.parent == pid {
@@ -56,11 +56,11 @@ func descendants(all []process, pid int) (found []process) {
 	return found
 }
 
-// children returns the child processes of a process.
+// childPIDs returns the IDs of the direct children of process pid.
 func children(pid int) (pids []int) {
 	tasks, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid))
 	for _, name := range tasks {
-		text, _ := os.ReadFile(name) // the thread may have ended
+		text, _ := os.ReadFile(name) // the thread may have exited
 		for field := range strings.FieldsSeq(string(text)) {
 			var child int
 			if _, err := fmt.Sscan(field, &child); err == nil {
@@ -71,7 +71,7 @@ func children(pid int) (pids []int) {
 	return pids
 }
 
-// eventually reports whether done becomes true within a time limit.
+// eventually polls done and reports whether it returns true before the timeout.
 func eventually(limit time.Duration, done func() bool) bool {
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
@@ -85,8 +85,8 @@ func eventually(limit time.Duration, done func() bool) bool {
 	return true
 }
 
-// leftAfter waits until no process matches, for at most a time limit. It returns the IDs of
-// those that still do.
+// waitForExit waits up to timeout for all matching processes to exit. It returns the IDs of those that are still
+// running.
 func leftAfter(t *testing.T, limit time.Duration, match func(process) bool) (left []int) {
 	t.Helper()
 	eventually(limit, func() bool {
@@ -101,7 +101,7 @@ func leftAfter(t *testing.T, limit time.Duration, match func(process) bool) (lef
 	return left
 }
 
-// among returns a function that matches the processes in a list.
+// inProcessList returns a predicate that reports whether a process is in list.
 func among(list []process) func(process) bool {
 	return func(p process) bool {
 		return slices.ContainsFunc(list, func(q process) bool { return q.pid == p.pid })

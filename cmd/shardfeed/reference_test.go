@@ -14,7 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 )
 
-// userCommands returns the commands that the help lists, in its order, without those that Cobra adds.
+// userCommands returns the subcommands in the order shown by --help, excluding Cobra's built-in commands.
 func userCommands() []*cobra.Command {
 	return slices.DeleteFunc(newRootCommand(noFailpoint).Commands(), func(c *cobra.Command) bool { return !c.IsAvailableCommand() })
 }
@@ -42,7 +42,8 @@ func TestReferenceListsEveryCommand(t *testing.T) {
 	}
 }
 
-// The help is the only reference for the commands.
+// Every command must have a description that fits the screen width, an example, and usage text for each visible flag,
+// because --help is the only full command reference.
 func TestHelpIsComplete(t *testing.T) {
 	t.Parallel()
 	for _, c := range userCommands() {

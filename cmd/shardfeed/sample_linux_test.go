@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// The order of 10^9 samples is computed, not stored. The test reads /proc, since
-// the rusage of an ended process includes memory of its parent.
+// Shuffling a billion samples takes at most 50 MiB, because the permutation is computed on demand. The test reads
+// peak memory from /proc, since the rusage of an exited process includes its parent's memory.
 func TestSampleMemory(t *testing.T) {
 	t.Parallel()
 	cmd := exec.Command("shardfeed", "sample", "--n", "1000000000", "--world", "8", "--rank", "3", "--skip", "100000000")

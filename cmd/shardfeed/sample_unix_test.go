@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// It is no error if the reader of the output closes the pipe.
+// The sample command exits successfully and without an error message when its output pipe is closed early.
 func TestClosedPipe(t *testing.T) {
 	t.Parallel()
 	cmd := exec.Command("shardfeed", "sample", "--n", "1000000000")

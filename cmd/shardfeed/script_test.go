@@ -13,11 +13,11 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 )
 
-// Scripts in testdata/script have three more commands than testscript:
+// TestScripts runs the scripts in testdata/script. In addition to testscript's built-in commands, they can use:
 //
-//	digests NAME                  compare the digests of a data set with expected.json
+//	digests NAME                  compare the digests of a dataset with expected.json
 //	exits N PROGRAM ARGUMENT…     run a program that must exit with status N
-//	idx FILE BYTES DIM…           write an IDX file with this number of uint8 values
+//	idx FILE BYTES DIM…           write an IDX file that contains BYTES uint8 values
 func TestScripts(t *testing.T) {
 	t.Parallel()
 	files, err := filepath.Glob("testdata/script/*.txtar")
@@ -34,7 +34,7 @@ func TestScripts(t *testing.T) {
 			dir, err := filepath.Abs("../../shards/testdata/huggingface")
 			env.Setenv("GORACE", os.Getenv("GORACE"))
 			env.Setenv("GOGC", os.Getenv("GOGC"))
-			env.Setenv("SHARDFEED_CACHE", filepath.Join(env.WorkDir, ".cache")) // a script has no home
+			env.Setenv("SHARDFEED_CACHE", filepath.Join(env.WorkDir, ".cache")) // scripts have no home directory
 			env.Setenv("DATASETS", dir)
 			env.Setenv("IMAGES", filepath.Join(filepath.Dir(dir), "..", "internal", "format", "testdata", "images"))
 			return err
@@ -42,7 +42,8 @@ func TestScripts(t *testing.T) {
 	})
 }
 
-// digestsOf compares the output of inspect with what Python's datasets has read.
+// checkDigests implements the "digests" script command. It compares the column digests printed by "shardfeed inspect"
+// with reference digests computed using Hugging Face datasets.
 func digestsOf(ts *testscript.TestScript, _ bool, args []string) {
 	dir := ts.Getenv("DATASETS")
 	ts.Check(ts.Exec("shardfeed", "inspect", "--json", "--digest", filepath.Join(dir, args[0])))
@@ -67,6 +68,7 @@ func digestsOf(ts *testscript.TestScript, _ bool, args []string) {
 	}
 }
 
+// runAndCheckExitStatus implements the "exits" script command, which runs a program and checks its exit status.
 func exits(ts *testscript.TestScript, not bool, args []string) {
 	if not || len(args) < 2 {
 		ts.Fatalf("usage: exits N PROGRAM ARGUMENT…")
@@ -84,6 +86,7 @@ func exits(ts *testscript.TestScript, not bool, args []string) {
 	}
 }
 
+// writeIDX implements the "idx" script command, which writes a file in MNIST's IDX format.
 func writeIDX(ts *testscript.TestScript, not bool, args []string) {
 	if not || len(args) < 3 {
 		ts.Fatalf("usage: idx FILE BYTES DIM…")

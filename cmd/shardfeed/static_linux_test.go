@@ -11,8 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 )
 
-// With the tag static the command is a static binary, which needs no C
-// library.
+// Building with -tags static produces a statically linked binary that does not need a C library.
 func TestStatic(t *testing.T) {
 	long.Test(t)
 	t.Parallel()
@@ -40,7 +39,7 @@ func TestStatic(t *testing.T) {
 	}
 }
 
-// The tag noopenblas is the released name of the tag static.
+// The noopenblas build tag, which earlier releases used, must select the same files as the static tag.
 func TestNoOpenBLASIsStatic(t *testing.T) {
 	long.Test(t)
 	t.Parallel()

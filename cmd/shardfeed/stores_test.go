@@ -14,7 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
 )
 
-// Rows that are converted and indexed into an object store come back as they were.
+// A dataset that is converted and indexed directly into S3, GCS or Azure storage reads back unchanged.
 func TestObjectStores(t *testing.T) {
 	const rows = 300
 	var text []byte
@@ -42,13 +42,13 @@ func TestObjectStores(t *testing.T) {
 			folder := start(t) + "/a b%41+&#é"
 			table, index := folder+"/table", folder+"/table.index"
 			got := summaryOf(t, source, table)
-			longerNames := got.Bytes - local.Bytes // in index.json
+			longerNames := got.Bytes - local.Bytes // index.json lists longer file names
 			if got.Rows != rows || got.Shards != 3 || got.Dir != table || longerNames < 0 || longerNames > 100 {
 				t.Errorf("the store has %+v, and a folder %+v", got, local)
 			}
 			mustRun(t, "index", table, "--out", index)
 			for _, url := range []string{table, index} {
-				t.Setenv("SHARDFEED_CACHE", t.TempDir()) // so that the rows come from the store
+				t.Setenv("SHARDFEED_CACHE", t.TempDir()) // an empty cache forces a download
 				if got := digestsAt(t, url); !reflect.DeepEqual(got, want) {
 					t.Errorf("%s has %+v, want %+v", url, got, want)
 				}
@@ -63,7 +63,7 @@ type convertSummary struct {
 	Dir                 string
 }
 
-// summaryOf converts source to shards of 100 rows, and returns what --json prints.
+// convertToShards converts source to shards of 100 rows in out, and returns the command's parsed JSON summary.
 func summaryOf(t *testing.T, source, out string) (s convertSummary) {
 	t.Helper()
 	if err := json.Unmarshal([]byte(mustRun(t, "convert", source, "--rows", "100", "--out", out, "--json")), &s); err != nil {

@@ -14,8 +14,8 @@ import (
 
 const internalPath = "github.com/shardfeed/shardfeed/cmd/shardfeed/internal/"
 
-// parsePackages parses the command's packages, without tests but with all build tags. It
-// returns the files of each folder.
+// parsePackages parses all non-test Go files under the current directory, ignoring build constraints. It returns the
+// files grouped by directory.
 func parsePackages(t *testing.T, fset *token.FileSet) map[string][]*ast.File {
 	packages := map[string][]*ast.File{}
 	err := filepath.WalkDir(".", func(name string, _ fs.DirEntry, err error) error {
@@ -33,7 +33,8 @@ func parsePackages(t *testing.T, fset *token.FileSet) map[string][]*ast.File {
 	return packages
 }
 
-// importedFolders returns the top folders in internal from which files import.
+// importedInternalDirs returns the set of directories directly under cmd/shardfeed/internal that contain a package
+// imported by files.
 func importedFolders(files []*ast.File) map[string]bool {
 	folders := map[string]bool{}
 	for _, file := range files {
@@ -47,8 +48,7 @@ func importedFolders(files []*ast.File) map[string]bool {
 	return folders
 }
 
-// Only main imports the packages of commands. The exception is train, which starts ranks as
-// launch does.
+// Subcommand packages must not import each other. The one exception is train, which uses launch to start its ranks.
 func TestCommandsAreIndependent(t *testing.T) {
 	t.Parallel()
 	packages := parsePackages(t, token.NewFileSet())
@@ -104,10 +104,10 @@ func TestGlobalState(t *testing.T) {
 	}
 }
 
-// globalState finds init functions, package-level variables without a value, and code that
-// changes a package-level variable or takes its address.
+// findGlobalState returns the positions of init functions, package-level variables without an initializer, and code
+// that modifies a package-level variable or takes its address.
 func globalState(fset *token.FileSet, files []*ast.File) (found []token.Pos) {
-	// Names are resolved even though the imports fail.
+	// The type checker resolves names even though it cannot load the imports.
 	info := &types.Info{Uses: map[*ast.Ident]types.Object{}, Defs: map[*ast.Ident]types.Object{}}
 	pkg, _ := (&types.Config{Error: func(error) {}}).Check("", fset, files, info)
 	isGlobal := func(object types.Object) bool {

@@ -14,8 +14,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/cudasim"
 )
 
-// The tag changes only the binding, so a build with Go alone gives exactly the
-// losses of this one.
+// A pure Go build produces exactly the same training losses as a build with -tags cuda, because the tag only changes
+// how the CUDA libraries are called.
 func TestGPUBindingsAgree(t *testing.T) {
 	if !cudasim.Present() {
 		t.Skip("it needs the simulated driver")

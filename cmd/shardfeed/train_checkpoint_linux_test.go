@@ -18,8 +18,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A second run in the same directories fails, and names the process that has
-// locked them. If the first run is killed, they are unlocked at once.
+// A second run that uses the same checkpoint or log directory fails with an error that identifies the process holding
+// the lock. If the first run is killed, training can be resumed immediately.
 func TestTrainTwoRuns(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
@@ -74,8 +74,8 @@ func TestTrainTwoRuns(t *testing.T) {
 	resumeAfterKill(t, data, dir, all)
 }
 
-// An epoch is saved before it is evaluated. If the evaluation fails, a resumed run
-// starts with it.
+// The end-of-epoch checkpoint is saved before evaluation. If the process crashes during evaluation, the resumed run
+// starts by evaluating that epoch.
 func TestTrainSavesBeforeEvaluation(t *testing.T) {
 	t.Parallel()
 	data := smallData(t)
@@ -101,14 +101,13 @@ func TestTrainSavesBeforeEvaluation(t *testing.T) {
 	}
 }
 
-// A resumed run checks that the checkpoint directory is writable before its first
-// step.
+// Resuming from a read-only checkpoint directory fails before the first training step.
 func TestTrainReadOnly(t *testing.T) {
 	t.Parallel()
 	data, dir := smallData(t), t.TempDir()
 	mustTrain(t, data, "--checkpoint", dir, "--steps", "3")
 	cmd := exec.Cmd{Path: "/proc/self/exe", Args: append([]string{"shardfeed"}, small(data, "--checkpoint", dir, "--resume", "--nproc", "1")...)}
-	if os.Geteuid() == 0 { // who can write anywhere
+	if os.Geteuid() == 0 { // root ignores file permissions
 		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65534, Gid: 65534}}
 		for _, d := range []string{data, dir} {
 			if err := os.Chmod(filepath.Dir(d), 0o755); err != nil {
@@ -131,7 +130,7 @@ func TestTrainReadOnly(t *testing.T) {
 	}
 }
 
-// If the file system has no locks, the run warns and continues.
+// If the file system does not support locking, training logs one warning and continues.
 func TestTrainWithoutLocks(t *testing.T) {
 	t.Parallel()
 	data, dir := smallData(t), t.TempDir()
@@ -157,11 +156,11 @@ func TestTrainWithoutLocks(t *testing.T) {
 	}
 }
 
-// denyLocks makes flock fail in this thread and its child processes, as on some
-// network file systems.
+// denyLocks makes flock fail in the calling thread and its child processes, to simulate a network file system without
+// lock support.
 func denyLocks() error {
 	program := []unix.SockFilter{
-		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS, K: 0}, // the number of the system call
+		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS, K: 0}, // load the system call number
 		{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: unix.SYS_FLOCK, Jt: 0, Jf: 1},
 		{Code: unix.BPF_RET | unix.BPF_K, K: unix.SECCOMP_RET_ERRNO | uint32(unix.ENOLCK)},
 		{Code: unix.BPF_RET | unix.BPF_K, K: unix.SECCOMP_RET_ALLOW},

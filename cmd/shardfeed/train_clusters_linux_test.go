@@ -22,18 +22,18 @@ import (
 	"github.com/shardfeed/shardfeed/internal/testsupport/netns"
 )
 
-// clusterOptions are options for the examples in examples/cluster, as variables.
-// They are the options of small.
+// clusterEnv contains environment variables that configure the scripts in examples/cluster with the same batch size,
+// seed and learning rate as trainArgs.
 var clusterOptions = []string{
 	"SHARDFEED_JSON=true", "SHARDFEED_EPOCHS=20", fmt.Sprint("SHARDFEED_GLOBAL_BATCH=", globalBatch), "SHARDFEED_SEED=11", "SHARDFEED_LR=0.05",
 	"SHARDFEED_CHECKPOINT_EVERY=3",
 }
 
-// openMPIOptions let root start mpirun of OpenMPI, and let it use loopback, which it leaves out by default.
+// openMPIEnv allows Open MPI's mpirun to run as root and to use the loopback interface, which it ignores by default.
 var openMPIOptions = []string{"OMPI_ALLOW_RUN_AS_ROOT=1", "OMPI_ALLOW_RUN_AS_ROOT_CONFIRM=1", "OMPI_MCA_oob_tcp_if_include=lo", "OMPI_MCA_btl_tcp_if_include=lo"}
 
-// clusterFolder returns a folder in which the examples can run. They train on
-// shards, which are those in data.
+// makeClusterWorkDir creates a working directory for the cluster examples, in which "shards" is a symbolic link to
+// dataDir.
 func clusterFolder(t *testing.T, data string) string {
 	dir := t.TempDir()
 	if err := os.Symlink(data, filepath.Join(dir, "shards")); err != nil {
@@ -42,8 +42,8 @@ func clusterFolder(t *testing.T, data string) string {
 	return dir
 }
 
-// clusterExample returns the text of an example after replacements, which fit it
-// to this machine. Each must have an effect.
+// readClusterExample reads a file from examples/cluster and adapts it to this machine by applying the old, new string
+// pairs in replace. It fails the test if an old string is not found.
 func clusterExample(t *testing.T, name string, replace ...string) string {
 	text, err := os.ReadFile(filepath.Join("..", "..", "examples", "cluster", name))
 	if err != nil {
@@ -59,8 +59,8 @@ func clusterExample(t *testing.T, name string, replace ...string) string {
 	return strings.NewReplacer(" --device cuda", "", " --device, cuda,", "").Replace(string(text))
 }
 
-// Under each launcher, train needs no options of its own. If a rank is killed, the
-// others end and name it. The resumed run has the losses of shardfeed launch.
+// The train command runs under torchrun, Open MPI, MPICH and Slurm without launcher-specific flags. When one rank is
+// killed, the other exits and reports it. After resuming, the losses match those of an uninterrupted run.
 //
 // The test isn't parallel: mpirun creates files in /dev/shm, and other tests would report them as leaks.
 func TestLaunchers(t *testing.T) {
@@ -75,12 +75,13 @@ func TestLaunchers(t *testing.T) {
 	const program = " shardfeed train --data shards --checkpoint runs/a --resume"
 	for _, c := range []struct {
 		name string
-		rank string // the variable that has the rank
+		rank string // environment variable that contains the rank
 		// start returns a shell script that starts two ranks, and its environment.
 		start func(t *testing.T) (script string, env []string)
 	}{
 		{"torchrun", "RANK", func(t *testing.T) (script string, env []string) {
-			// If torchrun looks just after the kill, it ends rank 0 before that has named rank 1. So it looks rarely.
+			// Use a long monitor interval. If torchrun polled just after the kill, it would stop rank 0 before rank 0
+			// could report that rank 1 died.
 			const options = " --nnodes 1 --nproc-per-node 2 --local-addr 127.0.0.1 --monitor-interval 3"
 			return clusterExample(t, "torchrun.sh", "torchrun --nnodes 2 --nproc-per-node 8", torchrun(t)+options, "node0:29400", freeport.Addr(t)), nil
 		}},
@@ -92,7 +93,7 @@ func TestLaunchers(t *testing.T) {
 				t.Skip("it needs -tags mpi")
 			}
 			host, _ := hostOnLoopback(t)
-			// Each rank takes itself for the only one on its machine.
+			// Make each rank believe that it is alone on its machine.
 			return clusterExample(t, "mpirun.sh", "node0:8,node1:8", "localhost:2", "node0", host, "shardfeed train", "env OMPI_COMM_WORLD_LOCAL_RANK=0 OMPI_COMM_WORLD_LOCAL_SIZE=1 shardfeed train"), openMPIOptions
 		}},
 		{"MPICH", "PMI_RANK", func(t *testing.T) (script string, env []string) {
@@ -141,12 +142,12 @@ func TestLaunchers(t *testing.T) {
 			}
 			took := time.Since(killed)
 			err := <-ended
-			// MPICH kills the others before they can say which rank has died. It reports a
-			// process itself, but not always the right one.
+			// MPICH kills the surviving ranks before they can report which rank died. Its own report does not always
+			// identify the right process.
 			if !strings.Contains(out.errors.String(), "rank 1 (") && c.name != "MPICH" {
 				t.Errorf("nobody names rank 1: %s", &out.errors)
 			}
-			steps, _, _ := strings.Cut(out.text.String(), "\n\n") // MPICH adds its own text
+			steps, _, _ := strings.Cut(out.text.String(), "\n\n") // strip the message that MPICH appends
 			got := parse(t, steps)
 			if restarted := c.name == "torchrun"; restarted != (err == nil) {
 				t.Fatalf("%v: %s", err, &out.errors)
@@ -165,8 +166,8 @@ func TestLaunchers(t *testing.T) {
 	}
 }
 
-// A job whose time is up goes back to the queue, and ends with the samples and
-// losses of one that nobody disturbed.
+// A Slurm job that is about to reach its time limit saves a checkpoint and is requeued. Its samples and losses match
+// those of an uninterrupted run.
 func TestRequeue(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
@@ -195,11 +196,12 @@ func TestRequeue(t *testing.T) {
 		t.Errorf("the ranks don't meet: %s", out)
 	}
 	job := slurm("sbatch", "--parsable", "--output=out", "job")
-	// wait waits until the output or the state of the job has a text.
+	// wait polls until the job's output or state contains text, and returns the output.
 	wait := func(text string) string {
 		began := time.Now()
 		for {
-			state := slurm("scontrol", "show", "job", job) // first, so that a completed job's output is whole
+			// Read the state before the output, so that the output of a completed job is not truncated.
+			state := slurm("scontrol", "show", "job", job)
 			out, _ := os.ReadFile(filepath.Join(dir, "out"))
 			if strings.Contains(string(out)+state, text) {
 				return string(out)
@@ -211,10 +213,10 @@ func TestRequeue(t *testing.T) {
 		}
 	}
 	wait(`"epoch":0,"step":9`)
-	slurm("scancel", "--batch", "--signal=USR1", job) // as Slurm does before the time is up
+	slurm("scancel", "--batch", "--signal=USR1", job) // as Slurm does shortly before the time limit
 	wait("JobState=PENDING")
-	// Slurm would wait for 2 minutes. A job that starts in the second in which it was
-	// requeued fails, because its credential counts as revoked.
+	// Shorten Slurm's 2-minute requeue delay. A short delay is still needed: a job that starts in the same second in
+	// which it was requeued fails, because Slurm treats its credential as revoked.
 	slurm("scontrol", "update", "job="+job, "StartTime=now+2")
 	out := wait("JobState=COMPLETED")
 	if !strings.Contains(out, "training was stopped on request after update") || !strings.Contains(out, "resumed") {
@@ -240,12 +242,13 @@ func TestRequeue(t *testing.T) {
 	}
 }
 
-// markVariable identifies the ranks of a run, since not all descend from the
-// launcher.
+// markVariable is an environment variable that tags the processes of one run. The process tree is not enough to find
+// the ranks, because they are not always descendants of the launcher.
 const markVariable = "SHARDFEED_TEST_MARK"
 
-// holdVariable names the variable that has the rank. If it is set, rank 1 waits after the
-// first epoch, so that the run can't end before the test disturbs it. Restarted ranks don't wait.
+// holdVariable is an environment variable that makes rank 1 pause after the first epoch, so that the run cannot
+// finish before the test interrupts it. Its value is the name of the launcher's rank variable, such as SLURM_PROCID.
+// Restarted ranks do not pause.
 const holdVariable = "SHARDFEED_TEST_HOLD"
 
 func isHeld() bool {
@@ -254,7 +257,7 @@ func isHeld() bool {
 	return os.Getenv(os.Getenv(holdVariable)) == "1" && torchRestarts+slurmRestarts == 0
 }
 
-// hold returns a failpoint that waits for SIGUSR1 in the first evaluation.
+// newPauseFailpoint returns a failpoint that blocks the first evaluation until the process receives SIGUSR1.
 func hold() func(string) {
 	told := make(chan os.Signal, 1)
 	signal.Notify(told, syscall.SIGUSR1)
@@ -266,7 +269,7 @@ func hold() func(string) {
 	}
 }
 
-// begun is the output of a run. It closes steps after some lines.
+// outputWatcher captures the output of a training run, and closes its steps channel once it has received 10 lines.
 type begun struct {
 	text, errors bytes.Buffer
 	steps        chan struct{}
@@ -281,7 +284,7 @@ func (b *begun) Write(text []byte) (int, error) {
 	return len(text), nil
 }
 
-// installed returns the path of a program, or skips the test.
+// lookPathOrSkip returns the path of the named program, or skips the test if the program is not installed.
 func installed(t *testing.T, name string) string {
 	t.Helper()
 	path, err := exec.LookPath(name)
@@ -291,13 +294,14 @@ func installed(t *testing.T, name string) string {
 	return path
 }
 
-// torchrun returns the path of torchrun, which is beside $SHARDFEED_PYTHON.
+// findTorchrun returns the path of torchrun in the same directory as $SHARDFEED_PYTHON, or skips the test if it is
+// not installed.
 func torchrun(t *testing.T) string {
 	return installed(t, filepath.Join(filepath.Dir(os.Getenv("SHARDFEED_PYTHON")), "torchrun"))
 }
 
-// hostOnLoopback returns the host name and its address. It skips the test unless that is
-// loopback, the only network that the test has.
+// requireLoopbackHostname returns this machine's host name and IP address. It skips the test unless the name resolves
+// to a loopback address, because the test runs without any other network interface.
 func hostOnLoopback(t *testing.T) (string, *net.IPAddr) {
 	host, err := os.Hostname()
 	if err != nil {
@@ -310,9 +314,8 @@ func hostOnLoopback(t *testing.T) (string, *net.IPAddr) {
 	return host, address
 }
 
-// startSlurm starts a Slurm with two nodes on this machine, which ends with the
-// test. It returns the environment of its commands. Slurm listens on all interfaces, so the
-// test must have called netns.Private.
+// startSlurm runs a two-node Slurm cluster on this machine until the test finishes, and returns the environment
+// variables that Slurm commands need. Slurm listens on all interfaces, so the test must first call netns.Private.
 func startSlurm(t *testing.T) (env []string) {
 	controller, daemon := installed(t, "slurmctld"), installed(t, "slurmd")
 	who, err := user.Current()
@@ -322,8 +325,8 @@ func startSlurm(t *testing.T) (env []string) {
 	host, address := hostOnLoopback(t)
 	host, _, _ = strings.Cut(host, ".")
 	dir := t.TempDir()
-	// The nodes have addresses as names, which tell the ranks that they are on one
-	// machine. There is no authentication, since munge would need a user of its own.
+	// The nodes are named by loopback addresses, so that the ranks detect that they share a machine. Authentication
+	// is disabled, because munge would need a dedicated user.
 	file := filepath.Join(dir, "slurm.conf")
 	text := fmt.Sprintf(`ClusterName=test
 SlurmctldHost=%[1]s(%[7]s)

@@ -13,11 +13,12 @@ import (
 	"time"
 )
 
-// Each entry of --compare trains like train with the same options.
+// "train --compare 1,2" trains once with each world size. The losses of both runs match those of a standalone run
+// with the same options.
 func TestCompare(t *testing.T) {
 	t.Parallel()
 	data, out := smallData(t), filepath.Join(t.TempDir(), "out")
-	// The runs must ignore SHARDFEED_COMPARE.
+	// The child runs must ignore SHARDFEED_COMPARE.
 	stdout, stderr, status := shardfeed(t, []string{"SHARDFEED_COMPARE=3"}, small(data, "--compare", "1,2", "--out", out)...)
 	if status != 0 {
 		t.Fatal(stderr)
@@ -64,14 +65,14 @@ func TestCompare(t *testing.T) {
 	}
 }
 
-// A killed comparison leaves neither processes nor pictures.
+// Killing "train --compare" leaves no child processes or output files behind.
 func TestCompareKilled(t *testing.T) {
 	t.Parallel()
 	data := smallData(t)
 	for _, signal := range []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL} {
 		out := t.TempDir()
 		cmd := exec.Command("shardfeed", small(data, "--compare", "2", "--out", out, "--epochs", "100000")...)
-		stderr, err := cmd.StderrPipe() // all processes of the run have it open
+		stderr, err := cmd.StderrPipe() // inherited by every process of the run
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -90,7 +91,7 @@ func TestCompareKilled(t *testing.T) {
 			t.Fatal("no ranks after a minute")
 		}
 		if signal == syscall.SIGKILL {
-			// A stopped child can't notice anything, so only the kernel can end it.
+			// A stopped child cannot react to its parent's death, so the kernel must kill it.
 			if err := syscall.Kill(child, syscall.SIGSTOP); err != nil {
 				t.Fatal(err)
 			}
@@ -102,7 +103,7 @@ func TestCompareKilled(t *testing.T) {
 		if err := cmd.Process.Signal(signal); err != nil {
 			t.Fatal(err)
 		}
-		said, err := io.ReadAll(stderr) // until all processes have ended
+		said, err := io.ReadAll(stderr) // blocks until all processes have exited
 		if err != nil {
 			t.Error(err)
 		}

@@ -15,7 +15,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// A shard whose images were lost, and whose labels are right, ends the run.
+// Training fails with a corruption error if image data in a shard has been zeroed, even though the labels are intact.
 func TestTrainDamaged(t *testing.T) {
 	t.Parallel()
 	for _, damaged := range []string{"train", "test"} {
@@ -50,7 +50,7 @@ func TestTrainDamaged(t *testing.T) {
 	}
 }
 
-// Images can be PNG files, as in the data sets of Hugging Face.
+// Training accepts shards that store PNG-encoded images, as Hugging Face datasets do.
 func TestTrainImageFiles(t *testing.T) {
 	t.Parallel()
 	data := t.TempDir()
@@ -84,7 +84,7 @@ func TestTrainImageFiles(t *testing.T) {
 	}
 }
 
-// --skip-bad limits the bad images that all ranks find together.
+// The --skip-bad limit applies to the total number of unreadable images across all ranks.
 func TestSkipBadOnRanks(t *testing.T) {
 	t.Parallel()
 	data := testimages.WriteImageDir(t, 3, 7, 20, 31, 40, 50)
@@ -98,7 +98,8 @@ func TestSkipBadOnRanks(t *testing.T) {
 	}
 }
 
-// Images of several sizes can be scaled. The error names one.
+// If the images differ in size, training fails with an error that identifies the mismatched file. With --image-size,
+// the images are resized and training succeeds.
 func TestImageSizes(t *testing.T) {
 	t.Parallel()
 	data := testimages.WriteImageDir(t)

@@ -17,7 +17,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Errors say what is wrong and what to do.
+// Invalid flags, environment variables, datasets and checkpoints each cause the expected exit status and an error
+// message that identifies the problem.
 func TestTrainRefuses(t *testing.T) {
 	t.Parallel()
 	data, other, temp := smallData(t), t.TempDir(), t.TempDir()
@@ -93,7 +94,8 @@ func TestTrainRefuses(t *testing.T) {
 	}
 }
 
-// Errors name the wrong option.
+// An invalid flag value or an incompatible combination of flags causes an error that mentions the offending flag or
+// value.
 func TestTrainRefusesMore(t *testing.T) {
 	t.Parallel()
 	data, temp := smallData(t), t.TempDir()
@@ -146,7 +148,7 @@ func TestTrainRefusesMore(t *testing.T) {
 	}
 }
 
-// writeFlat writes images with a single dimension.
+// writeFlattenedImages writes train and test splits in which each image is a one-dimensional array of 64 pixels.
 func writeFlat(t *testing.T, dir string) {
 	t.Helper()
 	for name, rows := range map[string]int{"train": 50, "test": 20} {
@@ -154,7 +156,7 @@ func writeFlat(t *testing.T, dir string) {
 	}
 }
 
-// Arrays with the channels last are refused, unless there is only one channel.
+// The convolutional models reject images in channels-last layout, unless the images have only one channel.
 func TestTrainWithChannelsLast(t *testing.T) {
 	t.Parallel()
 	gray, color := t.TempDir(), t.TempDir()
@@ -169,15 +171,15 @@ func TestTrainWithChannelsLast(t *testing.T) {
 	}
 }
 
-// Ranks started by hand find each other. If their options differ, an error says so
-// before the first step.
+// Ranks that are started manually with --init-method can train together. If their options or checkpoints differ, both
+// ranks fail with an error that describes the mismatch.
 func TestTrainRanksByHand(t *testing.T) {
 	t.Parallel()
 	data, logs, used := smallData(t), t.TempDir(), t.TempDir()
 	mustTrain(t, data, "--checkpoint", used, "--steps", "3")
 	for _, c := range []struct {
-		second []string // more options for rank 1
-		says   string   // "" means no error
+		second []string // extra flags for rank 1
+		says   string   // expected error, or "" for success
 	}{
 		{nil, ""},
 		{[]string{"--steps", "4"}, "rank 1 has --steps 4, but rank 0 has --steps 5"},
@@ -202,8 +204,7 @@ func TestTrainRanksByHand(t *testing.T) {
 	}
 }
 
-// A label outside of the classes, in the training or the test set, is reported
-// before the first step.
+// An out-of-range label in the training or test set is reported before the first training step.
 func TestTrainChecksLabels(t *testing.T) {
 	t.Parallel()
 	right := slices.Repeat([]int8{0, 1, 2, 9}, 10)

@@ -18,8 +18,8 @@ import (
 	"time"
 )
 
-// Faults of a rank, and the failpoints at which they happen. A slow rank takes
-// less than the timeout of the others.
+// The faults to inject into a rank, and the failpoints at which to inject them. The "slow" fault is a delay shorter
+// than faultTimeout.
 var (
 	faults = []string{"kill", "stop", "exit 0", "exit 3", "panic", "slow"}
 	places = []string{"rendezvous", "first step", "mid-epoch", "evaluation", "checkpoint"}
@@ -31,12 +31,12 @@ const (
 	faultSlow    = time.Second
 )
 
-// faultVariable describes the fault of a rank, as in "stop at evaluation on rank 1
-// noted in FILE". It also identifies the processes of a run. Restarted ranks have
-// no fault.
+// faultVariable is the environment variable that specifies a fault to inject, for example "stop at evaluation on rank
+// 1 noted in FILE". Its value also identifies the processes of a run. Restarted ranks ignore it.
 const faultVariable = "SHARDFEED_TEST_FAULT"
 
-// plannedFault returns the failpoint that causes the fault in faultVariable.
+// failpointFromEnv returns a failpoint that injects the fault or pause requested by the environment, or a no-op if
+// none applies to this rank.
 func plannedFault() func(string) {
 	if isHeld() {
 		return hold()
@@ -48,7 +48,7 @@ func plannedFault() func(string) {
 	if victim == "" || os.Getenv("RANK") != victim || attempt > 0 {
 		return noFailpoint
 	}
-	// The rank leaves a process behind, in its own session.
+	// Start a process in a separate session, which the rank will leave behind.
 	if err := (&exec.Cmd{Path: "/proc/self/exe", Args: []string{"lasting"}, SysProcAttr: &syscall.SysProcAttr{Setsid: true}}).Start(); err != nil {
 		panic(err)
 	}
@@ -79,8 +79,8 @@ func plannedFault() func(string) {
 	}
 }
 
-// A fault of a rank ends the run. The other ranks and the launcher name the rank,
-// and no process is left. A slow rank does no harm.
+// When a rank crashes, exits early or hangs, the run fails, the launcher and the surviving ranks identify that rank,
+// and no process is left running. A rank that is only slow does not fail the run.
 func TestFaults(t *testing.T) {
 	t.Parallel()
 	data := smallData(t)
@@ -89,7 +89,7 @@ func TestFaults(t *testing.T) {
 		for k, where := range places {
 			for victim := range 2 {
 				if raceEnabled && (n+k+victim)%4 != 0 {
-					continue // test only some under the race detector
+					continue // run a quarter of the cases under the race detector
 				}
 				t.Run(fmt.Sprintf("%s at %s on rank %d", what, where, victim), func(t *testing.T) {
 					t.Parallel()
@@ -101,12 +101,13 @@ func TestFaults(t *testing.T) {
 	t.Cleanup(func() { detected.log(t) })
 }
 
-// durations collects, by fault, how long the other ranks took to name the rank.
+// detectionTimes records how long it took to detect a failed rank, grouped by the kind of fault.
 type durations struct {
 	mu sync.Mutex
 	by map[string][]time.Duration
 }
 
+// add records how long it took to detect one fault.
 func (d *durations) add(what string, took time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -116,6 +117,7 @@ func (d *durations) add(what string, took time.Duration) {
 	d.by[what] = append(d.by[what], took)
 }
 
+// log prints the median and maximum detection time for each kind of fault.
 func (d *durations) log(t *testing.T) {
 	for what, all := range d.by {
 		slices.Sort(all)
@@ -123,15 +125,18 @@ func (d *durations) log(t *testing.T) {
 	}
 }
 
-// rankMessage matches the error of a rank.
+// rankMessage matches an error line printed by a rank, and captures the rank number and the message.
 var rankMessage = regexp.MustCompile(`shardfeed: rank (\d+): (.*)`)
 
+// testInjectedFault runs a training job in which victimRank suffers a fault at the named failpoint, and checks how
+// the launcher and the other ranks respond. It records the time that they took to report the fault in detected.
 func fault(t *testing.T, data, what, where string, victim int, detected *durations) {
 	file, dir := t.TempDir()+"/noted", t.TempDir()
 	mark := fmt.Sprintf("%s at %s on rank %d noted in %s", what, where, victim, file)
 	cmd := exec.Command("shardfeed", small(data, "--nproc", fmt.Sprint(faultRanks), "--timeout", faultTimeout.String(), "--grace", "1s",
 		"--checkpoint", dir, "--checkpoint-every", "5")...)
-	cmd.Env = append(os.Environ(), faultVariable+"="+mark, "SHARDFEED_BLAS=vek") // loading OpenBLAS is a fifth of the cost
+	// loading OpenBLAS would take a fifth of the test time
+	cmd.Env = append(os.Environ(), faultVariable+"="+mark, "SHARDFEED_BLAS=vek")
 	var stdout bytes.Buffer
 	cmd.Stdout = &stdout
 	stderr, err := cmd.StderrPipe()
@@ -142,10 +147,10 @@ func fault(t *testing.T, data, what, where string, victim int, detected *duratio
 		t.Fatal(err)
 	}
 	var said strings.Builder
-	named := map[int]time.Time{} // time at which a rank named the victim
+	named := map[int]time.Time{} // when each rank reported the failed rank
 	for lines := bufio.NewScanner(stderr); lines.Scan(); {
 		fmt.Fprintln(&said, lines.Text())
-		// The message may start in the middle of a line of another rank.
+		// The output of the ranks is interleaved, so the message may start in the middle of a line.
 		if found := rankMessage.FindStringSubmatch(lines.Text()); found != nil && strings.Contains(found[2], fmt.Sprintf("rank %d", victim)) {
 			rank, _ := strconv.Atoi(found[1])
 			named[rank] = time.Now()
@@ -177,12 +182,12 @@ func fault(t *testing.T, data, what, where string, victim int, detected *duratio
 	if first, _, _ := strings.Cut(strings.TrimPrefix(lines[len(lines)-1], "shardfeed: launch: the first to fail was "), " ("); !strings.HasSuffix(first, fmt.Sprintf("rank %d", victim)) {
 		t.Errorf("the launcher does not name rank %d first:\n%s", victim, said.String())
 	}
-	// If a rank ends before the rendezvous, only the launcher knows it.
+	// If a rank exits before the rendezvous, only the launcher can detect it.
 	if where == "rendezvous" && what != "stop" {
 		detected.add(what+", by the launcher", ended.Sub(began))
 		return
 	}
-	limit := 10 * time.Second // generous, to find only ranks that hang
+	limit := 10 * time.Second // generous, so that only a hang exceeds it
 	if what == "stop" || where == "rendezvous" {
 		limit += faultTimeout
 	}
@@ -200,7 +205,8 @@ func fault(t *testing.T, data, what, where string, victim int, detected *duratio
 	}
 }
 
-// nothingLeft waits until all processes with this mark have ended.
+// checkNoLeakedProcesses fails the test if any process started with SHARDFEED_TEST_FAULT=faultSpec is still running
+// after 5 seconds.
 func nothingLeft(t *testing.T, mark string) {
 	t.Helper()
 	if left := leftAfter(t, 5*time.Second, func(p process) bool { return p.env[faultVariable] == mark }); left != nil {
@@ -208,15 +214,14 @@ func nothingLeft(t *testing.T, mark string) {
 	}
 }
 
-// If the launcher is killed, its ranks end. If it is stopped for a while, they
-// continue.
+// The ranks exit if the launcher is killed, but keep training if it is only suspended with SIGSTOP.
 func TestLauncherFaults(t *testing.T) {
 	t.Parallel()
 	data := smallData(t)
 	for _, what := range []string{"kill", "stop"} {
 		t.Run(what, func(t *testing.T) {
 			t.Parallel()
-			// A slow rank makes sure that the run is still going on.
+			// Delay one rank so that the run is still in progress when the signal arrives.
 			mark := fmt.Sprintf("slow at mid-epoch on rank 1 noted in %s", t.TempDir()+"/noted")
 			cmd := exec.Command("shardfeed", small(data, "--nproc", fmt.Sprint(faultRanks), "--timeout", faultTimeout.String())...)
 			cmd.Env = append(os.Environ(), faultVariable+"="+mark)
@@ -238,7 +243,7 @@ func TestLauncherFaults(t *testing.T) {
 				t.Fatal(err)
 			}
 			if what == "stop" {
-				for steps < epochs*(perEpoch+1)+1 && stdout.Scan() { // until the run ends without the launcher
+				for steps < epochs*(perEpoch+1)+1 && stdout.Scan() { // the ranks finish while the launcher is suspended
 					steps++
 				}
 				if err := syscall.Kill(cmd.Process.Pid, syscall.SIGCONT); err != nil {
@@ -257,8 +262,8 @@ func TestLauncherFaults(t *testing.T) {
 	}
 }
 
-// Restarted ranks can lock the directory again, even if a killed rank has left a
-// process behind.
+// With --max-restarts, training recovers from a killed rank and matches an uninterrupted run. The restarted ranks
+// must be able to lock the checkpoint directory even though the killed rank left a child process behind.
 func TestTrainRestarts(t *testing.T) {
 	t.Parallel()
 	data, dir := smallData(t), t.TempDir()

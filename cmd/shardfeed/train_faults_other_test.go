@@ -2,4 +2,5 @@
 
 package main
 
+// failpointFromEnv returns a no-op failpoint, because the fault injection tests run only on Linux.
 func plannedFault() func(string) { return noFailpoint }

@@ -21,7 +21,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/backend"
 )
 
-// onGPUs runs the command with a number of simulated GPUs.
+// runOnSimulatedGPUs runs the shardfeed command with the given number of simulated GPUs. It skips the test if the
+// CUDA simulator is not available.
 func onGPUs(t *testing.T, gpus int, env []string, args ...string) (stdout, stderr string, status int) {
 	t.Helper()
 	if !cudasim.Present() {
@@ -38,7 +39,7 @@ func onGPUs(t *testing.T, gpus int, env []string, args ...string) (stdout, stder
 	return out.String(), err.String(), cmd.ProcessState.ExitCode()
 }
 
-// lossesOf returns the losses of a run, and its summary.
+// parseLosses extracts the per-step losses and the final summary from the output of "train --json".
 func lossesOf(t *testing.T, out string) (losses []float64, s summary) {
 	t.Helper()
 	for line := range strings.Lines(out) {
@@ -60,9 +61,8 @@ func lossesOf(t *testing.T, out string) (losses []float64, s summary) {
 	return losses, s
 }
 
-// GPUs and processors train alike, on any number of ranks and with all models
-// and optimizers: the samples of each step are the same, and so are the losses
-// but for rounding.
+// For several world sizes, models and optimizers, GPU training reads the same samples as CPU training and produces
+// the same losses, up to rounding error.
 func TestGPUs(t *testing.T) {
 	t.Parallel()
 	data := t.TempDir()
@@ -123,7 +123,7 @@ func TestGPUs(t *testing.T) {
 	}
 }
 
-// A run can resume on the other kind of device.
+// A checkpoint saved on GPUs can be resumed on CPUs, and vice versa.
 func TestGPUResumes(t *testing.T) {
 	t.Parallel()
 	data := smallData(t)
@@ -148,8 +148,8 @@ func TestGPUResumes(t *testing.T) {
 	}
 }
 
-// With the tag cuda, auto takes GPUs if there is one for each rank. The summary says what it took,
-// and why.
+// For each combination of GPUs, driver and flags, train selects the expected device or explains why it cannot. In a
+// build with -tags cuda, "--device auto" selects GPUs if there is one for each rank.
 func TestGPUIsChosen(t *testing.T) {
 	t.Parallel()
 	data := smallData(t)
@@ -159,7 +159,7 @@ func TestGPUIsChosen(t *testing.T) {
 		env    []string
 		args   []string
 		status int
-		want   []string // on either output
+		want   []string // substrings of stdout or stderr
 		world  int
 	}{
 		{"auto with GPUs: a rank for each", 3, nil, nil, 0, []string{`"device":"cudasim device 0"`, "GPUs visible to this process: 3"}, 3},
@@ -188,7 +188,7 @@ func TestGPUIsChosen(t *testing.T) {
 		{"several machines without GPUs", 0, nil, []string{"--nnodes", "2", "--rdzv", "127.0.0.1:1"}, 1, []string{"on 2 machines requires GPUs, but the CPU was selected"}, 0},
 	} {
 		if strings.HasPrefix(c.name, "auto ") && !backend.DefaultGPU {
-			continue // see TestGPUHint
+			continue // covered by TestDefaultBuildSuggestsGPUFlag
 		}
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -210,11 +210,13 @@ func TestGPUIsChosen(t *testing.T) {
 	}
 }
 
-// Unasked, the default build stays on CPUs. If there is a driver, it names the flag once.
+// Without --device, the default build trains on CPUs. If a CUDA driver is installed, it suggests "--device cuda"
+// exactly once.
 func TestGPUHint(t *testing.T) {
 	t.Parallel()
 	noDriver := t.TempDir()
-	if err := os.WriteFile(filepath.Join(noDriver, "libcuda.so.1"), nil, 0o600); err != nil { // it hides a real one
+	// An empty file shadows any real driver.
+	if err := os.WriteFile(filepath.Join(noDriver, "libcuda.so.1"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	data := smallData(t)
@@ -245,7 +247,7 @@ func TestGPUHint(t *testing.T) {
 	}
 }
 
-// An infinite loss and a wrong label give the same errors as on processors.
+// A non-finite loss or an out-of-range label causes the same error on GPUs as on CPUs.
 func TestGPUErrors(t *testing.T) {
 	t.Parallel()
 	data := smallData(t)
@@ -259,7 +261,7 @@ func TestGPUErrors(t *testing.T) {
 	}
 }
 
-// Two launchers, each with a GPU of its own, train together like two machines.
+// Two simulated nodes with one GPU each produce the same losses as a single GPU, up to rounding error.
 func TestGPUsOfTwoMachines(t *testing.T) {
 	t.Parallel()
 	if !cudasim.Present() {
@@ -290,7 +292,8 @@ func TestGPUsOfTwoMachines(t *testing.T) {
 	}
 }
 
-// A scheduler may show each rank only some GPUs. All ranks choose the same device.
+// A scheduler such as Slurm may set a different CUDA_VISIBLE_DEVICES for each rank. Training uses GPUs only if every
+// rank gets a separate one. Otherwise all ranks fall back to the CPU, or fail if "--device cuda" was set.
 func TestGPUOfEachTask(t *testing.T) {
 	t.Parallel()
 	if !cudasim.Present() {
@@ -299,7 +302,7 @@ func TestGPUOfEachTask(t *testing.T) {
 	data := smallData(t)
 	for i, c := range []struct {
 		device  string
-		visible []string // for each rank
+		visible []string // CUDA_VISIBLE_DEVICES for each rank
 		status  int
 		want    []string
 	}{
@@ -310,7 +313,7 @@ func TestGPUOfEachTask(t *testing.T) {
 		{"auto", []string{"0", ""}, 0, []string{`"device":"cpu"`, "no GPU found", "rank 1 on"}},
 	} {
 		if c.device == "auto" && !backend.DefaultGPU {
-			continue // see TestGPUHint
+			continue // covered by TestDefaultBuildSuggestsGPUFlag
 		}
 		t.Run(fmt.Sprint(c.device, c.visible), func(t *testing.T) {
 			t.Parallel()

@@ -19,9 +19,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 )
 
-// If a rank or the launcher is killed, all processes of the run end within 5
-// seconds. The others name the killed rank. A resumed run has the same losses as
-// an undisturbed one.
+// If a rank or the launcher is killed, all processes of the run exit within 5 seconds, and the error output
+// identifies any killed rank. After resuming, the losses match those of an uninterrupted run.
 func TestTrainKilled(t *testing.T) {
 	t.Parallel()
 	data := smallData(t)
@@ -61,7 +60,7 @@ func TestTrainKilled(t *testing.T) {
 		if err := syscall.Kill(target, syscall.SIGKILL); err != nil {
 			t.Fatal(err)
 		}
-		for stdout.Scan() { // until all processes of the run have ended
+		for stdout.Scan() { // until all processes of the run have exited
 			all = append(all, stdout.Text())
 		}
 		waited := cmd.Wait()
@@ -89,8 +88,8 @@ func TestTrainKilled(t *testing.T) {
 	}
 }
 
-// resumeAfterKill resumes from the checkpoint in dir and compares the losses with
-// those of an undisturbed run. before is the output of the killed run.
+// checkResumeAfterKill resumes from the checkpoint in dir and compares the losses with those of an uninterrupted run.
+// killedOutput contains the lines that the killed run printed.
 func resumeAfterKill(t *testing.T, data, dir string, before []string) {
 	t.Helper()
 	latest, err := os.ReadFile(filepath.Join(dir, "latest"))

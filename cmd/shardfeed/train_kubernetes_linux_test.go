@@ -21,7 +21,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/testsupport/freeport"
 )
 
-// These types are the parts of manifests that matter here.
+// These types declare the Kubernetes manifest fields that the test reads.
 type (
 	manifest struct {
 		Kind     string
@@ -56,7 +56,7 @@ type (
 	}
 )
 
-// manifests returns the manifests in an example by their kind.
+// readManifests parses a YAML file in examples/cluster and returns its Kubernetes manifests, keyed by kind.
 func manifests(t *testing.T, name string) map[string]manifest {
 	all := map[string]manifest{}
 	for d := yaml.NewDecoder(strings.NewReader(clusterExample(t, name))); ; {
@@ -70,7 +70,8 @@ func manifests(t *testing.T, name string) map[string]manifest {
 	}
 }
 
-// The pods of the examples train together, here as processes.
+// TestKubernetesExamples runs each pod of the example manifests as a local process. The Job and JobSet examples must
+// produce the same losses as an ordinary two-rank run.
 func TestPods(t *testing.T) {
 	t.Parallel()
 	files, err := filepath.Glob(filepath.Join("..", "..", "examples", "cluster", "*.yaml"))
@@ -88,7 +89,7 @@ func TestPods(t *testing.T) {
 	}
 	set := manifests(t, "jobset.yaml")["JobSet"]
 	for _, c := range []struct {
-		zero string // the name of the first pod
+		zero string // DNS name of pod 0
 		spec jobSpec
 	}{
 		{job.Metadata.Name + "-0." + pods.Subdomain, job.Spec.jobSpec},
@@ -124,8 +125,8 @@ func TestPods(t *testing.T) {
 		}
 	}
 
-	// Kubeflow sets these variables. Ranks on several machines need GPUs, which the
-	// simulated driver has: see TestGPUsOfTwoMachines.
+	// Kubeflow sets these variables. Multi-node training requires GPUs, so expect an error here.
+	// TestMultiNodeGPUTraining covers the successful case with simulated GPUs.
 	trainer := manifests(t, "trainjob.yaml")["TrainJob"].Spec.Trainer
 	env := []string{
 		fmt.Sprint("PET_NNODES=", trainer.NumNodes), fmt.Sprint("PET_NPROC_PER_NODE=", trainer.NumProcPerNode), "PET_NODE_RANK=1", "JOB_COMPLETION_INDEX=1",

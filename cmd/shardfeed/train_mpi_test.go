@@ -15,7 +15,8 @@ import (
 
 const withMPI = true
 
-// Two simulated machines with 2 ranks each have the losses of 4 ranks on one.
+// Training over MPI on two simulated machines with two ranks each produces the same losses as four ranks on one
+// machine.
 func TestMPI(t *testing.T) {
 	mpirun, err := exec.LookPath("mpirun")
 	if err != nil {

@@ -9,7 +9,7 @@ import (
 
 const withMPI = false
 
-// Without MPI, ranks on the CPUs of several machines say how to build with it.
+// In a build without MPI, multi-node CPU training fails with an error that explains how to build with MPI support.
 func TestWithoutMPI(t *testing.T) {
 	t.Parallel()
 	env := []string{"RANK=0", "WORLD_SIZE=2", "LOCAL_RANK=0", "LOCAL_WORLD_SIZE=1", "MASTER_ADDR=127.0.0.1", "MASTER_PORT=1"}

@@ -16,8 +16,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 )
 
-// With pad and uneven, each sample counts once in an epoch, on any number of ranks.
-// With drop, the samples that can't be shared equally are left out.
+// With "--tail pad" or "--tail uneven", every sample is used exactly once per epoch, regardless of the world size.
+// "--tail drop" omits the final samples that do not divide evenly among the ranks.
 func TestTrainTails(t *testing.T) {
 	t.Parallel()
 	data := smallData(t)
@@ -61,7 +61,8 @@ func TestTrainTails(t *testing.T) {
 	}
 }
 
-// Accumulating over two steps is like training with twice the batch.
+// Accumulating gradients over two steps produces the same losses as doubling the batch size. A run with accumulation
+// also resumes exactly.
 func TestTrainAccumulates(t *testing.T) {
 	t.Parallel()
 	data := smallData(t)
@@ -75,8 +76,8 @@ func TestTrainAccumulates(t *testing.T) {
 			t.Errorf("the loss at %v is %v, %v with twice the batch", at, got, loss)
 		}
 	}
-	// An epoch has 16 steps, so its last update has one step. The run is also
-	// stopped and resumed.
+	// An epoch has 16 steps, so its last update accumulates only one step. Also check that the run can be stopped and
+	// resumed.
 	want := mustTrain(t, data, "--accumulate", "5")
 	if want.summary.Steps != epochs*4 {
 		t.Errorf("%d updates of 5 steps, want %d", want.summary.Steps, epochs*4)
@@ -90,8 +91,8 @@ func TestTrainAccumulates(t *testing.T) {
 	}
 }
 
-// Runs with all kinds of options learn. If they are stopped and resumed, they have
-// exactly the same losses.
+// With each combination of model, optimizer and schedule flags, training reaches at least 50% accuracy, and a resumed
+// run produces exactly the same losses as an uninterrupted one.
 func TestTrainOptionsTrain(t *testing.T) {
 	t.Parallel()
 	data := largerData(t)
@@ -131,7 +132,7 @@ func TestTrainOptionsTrain(t *testing.T) {
 	}
 }
 
-// With --non-finite skip, updates that aren't finite are skipped and counted.
+// With "--non-finite skip", updates that contain NaN or infinity are skipped and counted in the summary.
 func TestTrainSkipsNonFinite(t *testing.T) {
 	t.Parallel()
 	data := smallData(t)
@@ -142,13 +143,13 @@ func TestTrainSkipsNonFinite(t *testing.T) {
 	if r := parse(t, stdout); r.summary.Skipped < 2 || r.summary.Steps != 4 {
 		t.Errorf("%d of %d updates are skipped", r.summary.Skipped, r.summary.Steps)
 	}
-	// Only rank 0 logs it.
+	// Only rank 0 logs the skipped updates.
 	if !strings.Contains(stderr, "update skipped") || !strings.Contains(stderr, "is not finite at step 1") || strings.Contains(stderr, "rank=1") {
 		t.Errorf("on standard error:\n%s", stderr)
 	}
 }
 
-// A small run of --compare.
+// "train --compare" prints a table with one row per configuration, and writes the results as PNG, SVG and JSON files.
 func TestTrainCompares(t *testing.T) {
 	t.Parallel()
 	data, out := largerData(t), filepath.Join(t.TempDir(), "new")
@@ -166,8 +167,8 @@ func TestTrainCompares(t *testing.T) {
 	}
 }
 
-// The command line takes precedence over variables, and those over a file.
-// Checkpoints store the result.
+// Command-line flags override environment variables, which override the config file. The checkpoint records the
+// resulting values.
 func TestTrainOptions(t *testing.T) {
 	t.Parallel()
 	data, dir := smallData(t), t.TempDir()
@@ -191,7 +192,8 @@ func TestTrainOptions(t *testing.T) {
 	}
 }
 
-// Another launcher may have started the rank.
+// When an external launcher has set RANK and WORLD_SIZE, train runs as that rank instead of starting more processes.
+// It accepts both --local-rank and --local_rank.
 func TestTrainAsARank(t *testing.T) {
 	t.Parallel()
 	data := smallData(t)
@@ -215,7 +217,8 @@ func TestTrainGivesTheSameLossesTwice(t *testing.T) {
 	}
 }
 
-// The accuracy of a class without test rows is null, and not the lowest.
+// A class with no test samples has a null accuracy in the JSON summary, and is not reported as the least accurate
+// class.
 func TestTrainClassWithoutRows(t *testing.T) {
 	t.Parallel()
 	data := t.TempDir()
@@ -232,7 +235,7 @@ func TestTrainClassWithoutRows(t *testing.T) {
 	}
 }
 
-// Durations are positive even if the clock was set back after the command started.
+// The reported durations are positive even if the system clock is set back after the command starts.
 func TestTrainClockSetBack(t *testing.T) {
 	t.Parallel()
 	later := fmt.Sprint(time.Now().Add(time.Hour).UnixNano())

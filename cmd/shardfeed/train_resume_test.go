@@ -15,7 +15,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 )
 
-// If a run is stopped and resumed, even twice, it has exactly the same losses.
+// A run that is stopped and resumed one or more times produces exactly the same losses and accuracies as an
+// uninterrupted run.
 func TestTrainResumes(t *testing.T) {
 	t.Parallel()
 	data := smallData(t)
@@ -44,7 +45,7 @@ func TestTrainResumes(t *testing.T) {
 					stop, r.summary.Steps, r.summary.Epochs, max(1, stop), max(1, stop)/perEpoch)
 			}
 			collect(r)
-			if stop == 0 { // as if the run was killed before it saved the first step
+			if stop == 0 { // simulate a kill before the first step was saved
 				if err := os.RemoveAll(filepath.Join(dir, "step-1")); err != nil {
 					t.Fatal(err)
 				}
@@ -66,7 +67,7 @@ func TestTrainResumes(t *testing.T) {
 	}
 }
 
-// With an empty directory, --resume starts a new run.
+// If the checkpoint directory does not exist yet, --resume starts a new run.
 func TestTrainResumesFromNothing(t *testing.T) {
 	t.Parallel()
 	data, dir := smallData(t), filepath.Join(t.TempDir(), "new", "dir")
@@ -75,14 +76,14 @@ func TestTrainResumesFromNothing(t *testing.T) {
 	}
 }
 
-// A run can resume on another number of ranks. It visits the remaining samples, and
-// removes later steps from the logs.
+// A run that resumes with a different world size reads exactly the remaining samples. Steps that were logged after
+// the checkpoint are removed from the sample logs.
 func TestTrainResumesOnAnotherWorld(t *testing.T) {
 	t.Parallel()
 	data, dir, logs, whole := smallData(t), t.TempDir(), t.TempDir(), t.TempDir()
 	mustTrain(t, data, "--nproc", "1", "--samples-log", whole)
 	mustTrain(t, data, "--nproc", "4", "--samples-log", logs, "--checkpoint", dir, "--steps", "9")
-	// A killed run may have logged steps after the checkpoint, and half a line.
+	// Simulate a killed run that logged steps after its checkpoint and left an incomplete line.
 	for _, rank := range []int{1, 3} {
 		f, err := os.OpenFile(filepath.Join(logs, fmt.Sprintf("rank-%d.txt", rank)), os.O_APPEND|os.O_WRONLY, 0)
 		if err != nil {
@@ -98,8 +99,7 @@ func TestTrainResumesOnAnotherWorld(t *testing.T) {
 	sameSteps(t, "4, 2 and 3 ranks", logged(t, logs), logged(t, whole))
 }
 
-// A run resumed from any step, on any number of ranks, has the same global batches
-// as the uninterrupted run.
+// A run that resumes from any step, with any world size, reads the same global batches as an uninterrupted run.
 func TestTrainResumesFromEveryStep(t *testing.T) {
 	t.Parallel()
 	data, whole, dir := smallData(t), t.TempDir(), t.TempDir()
@@ -108,7 +108,7 @@ func TestTrainResumesFromEveryStep(t *testing.T) {
 	want := logged(t, whole)
 	for world := 1; world <= 4; world++ {
 		for at := range perEpoch + 1 {
-			// The numbers of ranks take turns, except at the ends of the epoch.
+			// Test every world size at the start and end of the epoch, and rotate through the sizes in between.
 			if at > 0 && at < perEpoch-1 && at%4 != world-1 {
 				continue
 			}
@@ -131,8 +131,8 @@ func TestTrainResumesFromEveryStep(t *testing.T) {
 	}
 }
 
-// A run can resume with another global batch if the checkpoint lies between two of
-// the new batches. Otherwise the error lists checkpoints that do.
+// A run can resume with a different global batch size if the number of samples already consumed is a multiple of the
+// new size. Otherwise it fails with an error that includes both numbers.
 func TestTrainResumesOnAnotherGlobalBatch(t *testing.T) {
 	t.Parallel()
 	data, dir, logs := smallData(t), t.TempDir(), t.TempDir()
@@ -159,7 +159,7 @@ func TestTrainResumesOnAnotherGlobalBatch(t *testing.T) {
 	}
 }
 
-// If a resumed run is already complete, there is no training loss.
+// Resuming a run that has already finished prints only the summary, with a null training loss.
 func TestTrainWithoutSteps(t *testing.T) {
 	t.Parallel()
 	data, dir := smallData(t), t.TempDir()
@@ -171,7 +171,7 @@ func TestTrainWithoutSteps(t *testing.T) {
 	}
 }
 
-// The best checkpoint isn't removed.
+// With --keep 1, the checkpoint with the best accuracy is kept in addition to the latest one.
 func TestTrainKeepsTheBest(t *testing.T) {
 	t.Parallel()
 	data, dir := smallData(t), t.TempDir()
@@ -193,8 +193,8 @@ func TestTrainKeepsTheBest(t *testing.T) {
 	}
 }
 
-// If the latest checkpoint is damaged, the error says how to resume from an earlier
-// one, and that works.
+// If the latest checkpoint is corrupt, the error explains how to resume from an earlier one. Following those
+// instructions reproduces the losses of an uninterrupted run.
 func TestTrainDamagedLatest(t *testing.T) {
 	t.Parallel()
 	data := smallData(t)

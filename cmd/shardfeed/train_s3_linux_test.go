@@ -20,7 +20,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
 )
 
-// writeDigits writes n images of 8×8 pixels and their labels, in the format of MNIST.
+// writeMNISTFiles writes n synthetic 8×8 images and their labels to dir in MNIST's IDX format.
 func writeDigits(t *testing.T, dir, split string, n int) {
 	t.Helper()
 	r := rand.New(rand.NewPCG(1, uint64(n)))
@@ -41,9 +41,8 @@ func writeDigits(t *testing.T, dir, split string, n int) {
 	}
 }
 
-// Two ranks train on data from a real server of S3, of whose answers every third is
-// spoiled. A run that is killed while it downloads is started again. All have the losses
-// of a run on local files.
+// Two ranks train from an S3 server behind a proxy that fails or truncates every third response. The losses must
+// match those of a run on local files, including after an earlier run was killed in the middle of a download.
 func TestTrainS3(t *testing.T) {
 	t.Parallel()
 	program, err := exec.LookPath("versitygw")
@@ -70,7 +69,7 @@ func TestTrainS3(t *testing.T) {
 	target := &url.URL{Scheme: "http", Host: addr}
 	proxy := &httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) {
 		r.SetURL(target)
-		r.Out.Host = r.In.Host // which is signed
+		r.Out.Host = r.In.Host // the request signature covers the Host header
 	}}
 	front := testserver.Start(t, proxy)
 	front.SetFault(func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {

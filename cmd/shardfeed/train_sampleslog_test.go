@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// The log of a rank has a line even for a step without samples.
+// Each rank logs one line per step, even for a step in which it received no samples.
 func TestSamplesLogOfIdleRanks(t *testing.T) {
 	t.Parallel()
 	logs := t.TempDir()
@@ -32,8 +32,7 @@ func TestSamplesLogOfIdleRanks(t *testing.T) {
 	}
 }
 
-// The run only changes its own logs, even if the name of the directory looks like
-// a pattern.
+// --samples-log does not modify unrelated files, even if the directory name contains glob characters.
 func TestSamplesLogTouchesItsOwn(t *testing.T) {
 	t.Parallel()
 	parent := t.TempDir()

@@ -19,11 +19,11 @@ import (
 func TestTrainSplits(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
-		folders []string // of white images
+		folders []string // directories to fill with white images
 		turned  bool
 		want    []string
 	}{
-		{[]string{"val/white"}, false, []string{"100.00 % of 10 images"}}, // class 0 here, and 1 in train
+		{[]string{"val/white"}, false, []string{"100.00 % of 10 images"}}, // "white" is class 0 in val, but class 1 in train
 		{[]string{"valid/white"}, false, []string{"100.00 % of 10 images"}},
 		{[]string{"dev/white", "test"}, false, []string{"100.00 % of 10 images", "test is not used for testing"}},
 		{[]string{"val/images"}, false, []string{"of 2 images", `class "images" does not appear in the training data`}},
@@ -44,12 +44,15 @@ func TestTrainSplits(t *testing.T) {
 	}
 }
 
-// A run of data version 1 keeps its holdout beside a folder val, however often it resumes.
+// Data version 1 did not recognize a "val" directory as an evaluation split. A checkpoint saved with that version
+// must keep holding out the same training samples every time it is resumed.
 func TestResumeVersion1(t *testing.T) {
 	t.Parallel()
 	testKeepsHoldout(t, "val", func(state map[string]json.RawMessage) { delete(state, "options") })
 }
 
+// Data version 2 did not recognize a "testing" directory as an evaluation split. A checkpoint saved with that version
+// must keep holding out the same training samples every time it is resumed.
 func TestResumeVersion2(t *testing.T) {
 	t.Parallel()
 	testKeepsHoldout(t, "testing", func(state map[string]json.RawMessage) {
@@ -57,7 +60,8 @@ func TestResumeVersion2(t *testing.T) {
 	})
 }
 
-// testKeepsHoldout resumes a run beside a new folder. age gives its state an earlier data version.
+// testResumeKeepsHoldout checks that a run resumed from an old checkpoint keeps its train/holdout split after
+// splitDir is added to the dataset. downgrade rewrites the saved state to an earlier data version.
 func testKeepsHoldout(t *testing.T, folder string, age func(state map[string]json.RawMessage)) {
 	data, first, second := t.TempDir(), t.TempDir(), t.TempDir()
 	writeImages(t, filepath.Join(data, "train"), trainRows, batch.Int32)
@@ -86,7 +90,8 @@ func testKeepsHoldout(t *testing.T, folder string, age func(state map[string]jso
 	}
 }
 
-// A run that has trained on joined splits is refused, with the flag that joins them.
+// If a checkpoint was trained on all splits combined, resuming it without --split "*" fails with an error that
+// suggests that flag.
 func TestResumeJoinedSplits(t *testing.T) {
 	t.Parallel()
 	data, dir := t.TempDir(), t.TempDir()

@@ -16,9 +16,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 )
 
-// Foreign connections to the port of rank 0 don't disturb a run: neither 2,000
-// silent ones, although the run may only open 1,024 files, nor messages recorded
-// from another run.
+// Unrelated connections to rank 0's port do not affect training. The test opens 2,000 connections, which exceeds the
+// run's limit of 1,024 open files. Most stay idle, and the rest replay a handshake from another run.
 func TestStrangers(t *testing.T) {
 	long.Test(t)
 	t.Parallel()
@@ -55,7 +54,8 @@ func TestStrangers(t *testing.T) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	// The run prints more than the pipe and the scanner hold, so it can't end before the test reads.
+	// The run prints more than the pipe and the scanner can buffer, so it cannot finish until the test reads its
+	// output.
 	if !stdout.Scan() {
 		t.Fatalf("%v: %s", cmd.Wait(), stderr.String())
 	}

@@ -17,8 +17,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// The tests train on a small data set. Its size is a prime, so the last of the 16
-// steps of an epoch is always incomplete.
+// The tests train on a small dataset. Its size is prime, so the last of the 16 batches in an epoch is always
+// incomplete.
 const (
 	trainRows, testRows = 509, 101
 	globalBatch         = 32
@@ -26,8 +26,8 @@ const (
 	epochs              = 2
 )
 
-// smallData writes shards with 8×8 images and returns their directory. Each of the
-// 10 classes has its own pattern, with noise.
+// writeSmallDataset writes train and test splits of 8×8 images and returns their parent directory. Each of the 10
+// classes is a distinct pattern with added noise.
 func smallData(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -41,20 +41,20 @@ func writeImages(t *testing.T, dir string, rows int, label batch.Type) {
 	testimages.WriteShards(t, dir, rows, label, 8, 8)
 }
 
-// small returns the arguments of a short run.
+// trainArgs returns the command-line arguments for a short training run on dataDir, followed by extraArgs.
 func small(data string, more ...string) []string {
 	return append([]string{"train", "--json", "--data", data, "--epochs", fmt.Sprint(epochs),
 		"--global-batch", fmt.Sprint(globalBatch), "--seed", "11", "--lr", "0.05"}, more...)
 }
 
-// trained is the output of a run.
+// trainResult is the parsed output of "train --json".
 type trained struct {
-	losses   map[[2]int]float64 // by epoch and step
-	accuracy map[int]float64    // by epoch
+	losses   map[[2]int]float64 // keyed by epoch and step
+	accuracy map[int]float64    // keyed by epoch
 	summary  summary
 }
 
-// summary is the last line of train --json.
+// summary holds the final statistics that "train --json" prints on its last line.
 type summary struct {
 	Accuracy  float64   `json:"test_accuracy"`
 	Loss      float64   `json:"test_loss"`
@@ -107,7 +107,8 @@ func parse(t *testing.T, stdout string) trained {
 	return r
 }
 
-// mustTrain makes a short run that must succeed.
+// mustTrain runs a short training job on dataDir and returns its parsed output. It fails the test if the command
+// fails.
 func mustTrain(t *testing.T, data string, more ...string) trained {
 	t.Helper()
 	stdout, stderr, status := shardfeed(t, nil, small(data, more...)...)
@@ -117,8 +118,8 @@ func mustTrain(t *testing.T, data string, more ...string) trained {
 	return parse(t, stdout)
 }
 
-// logged reads a directory of --samples-log. It returns the samples of each global
-// step, sorted.
+// readSamplesLog reads the per-rank files that --samples-log wrote to dir. It returns the sorted sample indices of
+// each global batch, keyed by epoch and step.
 func logged(t *testing.T, dir string) map[[2]int][]int {
 	t.Helper()
 	files, err := filepath.Glob(filepath.Join(dir, "rank-*.txt"))
@@ -172,8 +173,7 @@ func sameSteps(t *testing.T, what string, got, want map[[2]int][]int) {
 	}
 }
 
-// On any number of ranks, global steps have the same samples and nearly the same
-// losses.
+// With 1 to 4 ranks, each global batch contains the same samples and produces nearly the same loss.
 func TestTrainOnAnyWorld(t *testing.T) {
 	t.Parallel()
 	data := smallData(t)
@@ -219,7 +219,7 @@ func TestTrainOnAnyWorld(t *testing.T) {
 	}
 }
 
-// With SyncBatchNorm, any number of ranks trains like one.
+// With SyncBatchNorm, training on several ranks produces nearly the same losses as training on one.
 func TestTrainSyncBatchNorm(t *testing.T) {
 	t.Parallel()
 	data := largerData(t)
@@ -235,7 +235,7 @@ func TestTrainSyncBatchNorm(t *testing.T) {
 	}
 }
 
-// largerData is like smallData, with images large enough for the CNN.
+// writeCNNDataset is like writeSmallDataset, but writes 16×16 images, which are large enough for the CNN.
 func largerData(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -244,7 +244,7 @@ func largerData(t *testing.T) string {
 	return dir
 }
 
-// writeLabelled writes an image with each label.
+// writeLabeledImages writes a dataset to dir that contains one 8×8 image for each of the given labels.
 func writeLabelled(t *testing.T, dir string, labels ...int8) {
 	t.Helper()
 	w, err := shards.Create(dir, shards.WriterConfig{})
