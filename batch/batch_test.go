@@ -59,7 +59,7 @@ func TestBatch(t *testing.T) {
 	labels := batch.View[int64](b.Column("label"))
 	copy(labels, []int64{1, 2, 3})
 	if got := batch.View[int64](b.Column("label")); !reflect.DeepEqual(got, []int64{1, 2, 3}) || len(b.Column("image").Data) != 48 {
-		t.Errorf("labels %v", got)
+		t.Errorf("got labels %v and %d image bytes, want [1 2 3] and 48", got, len(b.Column("image").Data))
 	}
 
 	slab := b.Slab
@@ -156,10 +156,10 @@ func TestCollate(t *testing.T) {
 				want[k] = fmt.Sprint(5, "/", 100+k)
 			}
 			if err != nil || !reflect.DeepEqual(got, want) {
-				t.Errorf("%v, error %v", got, err)
+				t.Errorf("fetch = %v, %v; want %v", got, err, want)
 			}
 			if most := int(most.Load()); most != min(n, 64) {
-				t.Errorf("%d of %d reads at once", most, n)
+				t.Errorf("%d samples: got %d concurrent reads, want %d", n, most, min(n, 64))
 			}
 		})
 	}
@@ -227,7 +227,7 @@ func TestCollateJoin(t *testing.T) {
 	get := func(_ context.Context, _, sample int) (int, error) { return sample, nil }
 	fetch := batch.Collate(get, func(batch.Step, []int) (*int, error) { return nil, cause }, 0)
 	if got, err := fetch(t.Context(), batch.Step{Samples: samples(2)}); got != nil || !errors.Is(err, cause) {
-		t.Errorf("%v, error %v", got, err)
+		t.Errorf("fetch = %v, %v; want nil, %v", got, err, cause)
 	}
 }
 
@@ -236,7 +236,10 @@ func TestCollateCancel(t *testing.T) {
 	stop := errors.New("enough")
 	ctx, cancel := context.WithCancelCause(t.Context())
 	cancel(stop)
-	get := func(context.Context, int, int) (int, error) { t.Error("a read begins"); return 0, nil }
+	get := func(context.Context, int, int) (int, error) {
+		t.Error("a sample was read after the context was canceled")
+		return 0, nil
+	}
 	_, err := batch.Collate(get, func(batch.Step, []int) (int, error) { return 0, nil }, 0)(ctx, batch.Step{Samples: samples(3)})
 	if err != stop {
 		t.Errorf("the error is %v, want %v", err, stop)
@@ -281,10 +284,10 @@ func TestFrom(t *testing.T) {
 	defer b.Release()
 	if x, y, z := batch.View[float32](b.Column("x")), b.Column("y"), b.Column("z"); x[5] != 6 || !slices.Equal(batch.Append([]float64{7}, y), []float64{7, -1, 0, 1}) ||
 		!slices.Equal(z.Offsets, []int32{0, 1, 1, 3}) || !slices.Equal(z.Data, []byte{1, 2, 3}) {
-		t.Errorf("%v, %v, %+v", x, y, z)
+		t.Errorf("the batch differs from the columns passed to From: x = %v, y = %v, z = %+v", x, y, z)
 	}
 	if _, err := batch.From(step, batch.Values("x", []int8{1, 2})); err == nil || !strings.Contains(err.Error(), "column x int8 has 2 rows, but the step has 3 samples") {
-		t.Error(err)
+		t.Errorf("got error %v, want a row count mismatch", err)
 	}
 	panics(t, "cannot split 5 values evenly into rows of column x int8[2]", func() { batch.Values("x", make([]int8, 5), 2) })
 }
@@ -335,13 +338,13 @@ func TestFromWithoutRows(t *testing.T) {
 	}
 	defer b.Release()
 	if offsets := b.Column("x").Offsets; !slices.Equal(offsets, []int32{0}) {
-		t.Errorf("the offsets are %v", offsets)
+		t.Errorf("Offsets = %v, want [0]", offsets)
 	}
 }
 
 func TestAppend(t *testing.T) {
 	if got := batch.Append([]int(nil), batch.Values("x", []int8{-1})); got[0] != -1 {
-		t.Error(got)
+		t.Errorf("Append = %v, want [-1]", got)
 	}
 	for _, c := range []batch.Column{
 		batch.Values("", []int8{7}), batch.Values("", []int16{7}), batch.Values("", []int32{7}), batch.Values("", []int64{7}),
@@ -349,7 +352,7 @@ func TestAppend(t *testing.T) {
 		batch.Values("", []float32{7}), batch.Values("", []float64{7}),
 	} {
 		if got := batch.Append([]int{1}, c); !slices.Equal(got, []int{1, 7}) {
-			t.Errorf("%v: %v", c.Type, got)
+			t.Errorf("Append(%v column) = %v, want [1 7]", c.Type, got)
 		}
 	}
 	panics(t, "use View[uint16]", func() { batch.Append([]int(nil), batch.Column{Field: batch.Field{Type: batch.Float16}}) })

@@ -62,8 +62,8 @@ func TestRaggedLayout(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if l.Size() != 128+192+192+128+64+128 {
-		t.Errorf("%d bytes", l.Size())
+	if want := 128 + 192 + 192 + 128 + 64 + 128; l.Size() != want {
+		t.Errorf("Size() = %d, want %d", l.Size(), want)
 	}
 	slab := make([]byte, l.Size())
 	for i, want := range []struct{ offsets, items, begin, bytes int }{{0, 40, 128, 160}, {-1, 0, 320, 136}, {512, 3, 640, 48}, {704, 0, 832, 0}} {
@@ -333,6 +333,6 @@ func TestAppendReadsUnalignedValues(t *testing.T) {
 	c := batch.Values("x", []float32{1.5, 2})
 	c.Data = append(make([]byte, 1, 64), c.Data...)[1:]
 	if got := batch.Append[float64](nil, c); !slices.Equal(got, []float64{1.5, 2}) {
-		t.Errorf("got %v", got)
+		t.Errorf("Append = %v, want [1.5 2]", got)
 	}
 }

@@ -20,7 +20,7 @@ func TestPlaceFindsThePadding(t *testing.T) {
 		b := &Batch{Step: Step{Samples: c.samples, Padded: 1}}
 		ok := b.Place(Step{Samples: c.step, Padded: 1})
 		if b.Padded != c.padded || ok != c.ok {
-			t.Errorf("%v of %v: %d rows are padding, and ok is %v", c.samples, c.step, b.Padded, ok)
+			t.Errorf("samples %v in step %v: Padded = %d, ok = %v; want %d, %v", c.samples, c.step, b.Padded, ok, c.padded, c.ok)
 		}
 	}
 }

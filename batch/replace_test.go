@@ -41,19 +41,19 @@ func TestReplaceBad(t *testing.T) {
 		samples := []int{9, 2, 3, 4, 5}
 		got, err := fetch(t.Context(), batch.Step{Samples: samples})
 		if err != nil || !slices.Equal(got, []int{0, 2, 5, 5, 5}) {
-			t.Errorf("read %v, %v", got, err)
+			t.Errorf("got samples %v and error %v, want [0 2 5 5 5]", got, err)
 		}
 		if !slices.Equal(samples, []int{9, 2, 3, 4, 5}) {
 			t.Errorf("the step has changed: %v", samples)
 		}
 	}
 	if !slices.Equal(reported, []int{9, 3, 4}) {
-		t.Errorf("reported %v", reported)
+		t.Errorf("reported samples %v, want [9 3 4]", reported)
 	}
 	bad[7] = true
 	for range 2 {
 		if _, err := fetch(t.Context(), batch.Step{Samples: []int{7}}); err != full {
-			t.Errorf("the error of report: %v", err)
+			t.Errorf("got error %v, want %v", err, full)
 		}
 	}
 	all := func(_ context.Context, step batch.Step) (int, error) {
@@ -108,7 +108,7 @@ func TestEvaluationsLeaveOutBadSamples(t *testing.T) {
 		{batch.Step{Samples: []int{7, 9}}, batch.Step{Samples: []int{8}, Padded: 1}},
 	} {
 		if got, err := fetch(skipping.WithEachOnce(t.Context()), c.asked); err != nil || !reflect.DeepEqual(got, c.want) {
-			t.Errorf("%+v: read %+v, %v", c.asked, got, err)
+			t.Errorf("fetch(%+v) = %+v, %v; want %+v", c.asked, got, err, c.want)
 		}
 	}
 }

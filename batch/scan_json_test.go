@@ -44,7 +44,7 @@ func FuzzScanJSON(f *testing.F) {
 	})
 }
 
-// exportedFieldUnmarshaler records the argument of UnmarshalJSON. Its field is exported, so Scan can also set it
+// withFields records the argument of UnmarshalJSON. Its field is exported, so Scan can also set it
 // directly.
 type withFields struct{ Text string }
 
@@ -53,7 +53,7 @@ func (w *withFields) UnmarshalJSON(text []byte) error {
 	return nil
 }
 
-// opaqueUnmarshaler records the argument of UnmarshalJSON. It has no exported fields, so Scan can only set it through
+// withoutFields records the argument of UnmarshalJSON. It has no exported fields, so Scan can only set it through
 // that method.
 type withoutFields struct{ text string }
 
@@ -91,6 +91,6 @@ func TestScanReadsWordsWithFewAllocations(t *testing.T) {
 		t.Fatal(err)
 	}
 	if n := testing.AllocsPerRun(5, func() { _, err = batch.Scan[sentence](b) }); err != nil || n > 64*15 {
-		t.Errorf("%v allocations, %v", n, err)
+		t.Errorf("got %v allocations for 64 rows and error %v, want at most 15 per row", n, err)
 	}
 }

@@ -141,7 +141,7 @@ func TestColumnsHaveTheNamesOfJSON(t *testing.T) {
 		Number int `json:"Id"`
 	}
 	if _, err := batch.Scan[unclear](b); err == nil {
-		t.Error("a field has chosen between two columns")
+		t.Error("Scan accepted a field name that matches two columns")
 	}
 	b.Release()
 	if _, err := batch.Scan[row](b); err == nil {
@@ -164,7 +164,7 @@ func TestFromStructsRefusesWhatWouldNotComeBack(t *testing.T) {
 		refusal(struct{ private int }{1}),
 	} {
 		if err == nil || !strings.Contains(err.Error(), "struct.X") {
-			t.Errorf("%d: %v", i, err)
+			t.Errorf("case %d: got %v, want an error that mentions struct.X", i, err)
 		}
 	}
 	if err := refusal([]string{`\ufffd`, "\ufffd"}); err != nil {
@@ -183,7 +183,7 @@ func TestScanDoesNotTakeTheColumnOfAnotherField(t *testing.T) {
 	}
 	defer b.Release()
 	if rows, err := batch.Scan[reading](b); err == nil || !strings.Contains(err.Error(), `reading.Temperature: column "T" not found`) {
-		t.Errorf("got %v, %v", rows, err)
+		t.Errorf("Scan = %v, %v; want an error that column T was not found", rows, err)
 	}
 }
 
@@ -195,7 +195,7 @@ func TestScanRefusesUnequalListsOfOneStruct(t *testing.T) {
 			t.Fatal(err)
 		}
 		if rows, err := batch.Scan[row](b); err == nil || !strings.Contains(err.Error(), "row.Points.Y") {
-			t.Errorf("%v: got %v, %v", lists, rows, err)
+			t.Errorf("%v: Scan = %v, %v; want an error that mentions row.Points.Y", lists, rows, err)
 		}
 		b.Release()
 	}

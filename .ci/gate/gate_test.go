@@ -227,6 +227,6 @@ func TestAnInterruptLeavesNoProcess(t *testing.T) {
 			t.Fatal(err)
 		}
 	case <-time.After(30 * time.Second):
-		t.Fatal("a process is left")
+		t.Fatal("a process is still running 30s after the interrupt")
 	}
 }

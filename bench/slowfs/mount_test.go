@@ -141,6 +141,6 @@ func TestHardLinksAreReadOnceEach(t *testing.T) {
 		t.Errorf("want %d reads of a page", files)
 	}
 	if v.counts(t) != (counts{}) {
-		t.Error("the counts didn't start again")
+		t.Error("the counters were not reset")
 	}
 }

@@ -291,7 +291,7 @@ func TestAnUploadOnAMountWithoutTimes(t *testing.T) {
 			v.send(t, failure{Remount: true})
 			sameAsLocal(t, job.table, j, v, folder)
 			if got := warnings.Load(); got != 2 {
-				t.Errorf("two starts gave %d warnings", got)
+				t.Errorf("got %d warnings after opening the dataset twice, want 2", got)
 			}
 		})
 	}
@@ -417,7 +417,7 @@ func TestARowCostsOneRequestOnSSHFS(t *testing.T) {
 func TestTheDefaultQueueOfFUSE(t *testing.T) {
 	v := mount(t, sparseTokens.create(t), 50*time.Millisecond, "-queue=12")
 	if got := readsOfRows(t, v, "sequential").Total; got > 32 {
-		t.Errorf("a MiB in order took %d reads", got)
+		t.Errorf("reading 1 MiB sequentially took %d requests, want at most 32", got)
 	}
 	if got := readsOfRows(t, v, "shuffled").MostInFlight; got < 2*12 {
 		t.Errorf("shuffled rows had at most %d reads in flight", got)
@@ -460,7 +460,7 @@ func TestArrowFilesOfOneSizeAndTime(t *testing.T) {
 	write("/a.arrow", 128, 64)
 	v.send(t, failure{Remount: true})
 	if _, err := j.table(t); err == nil || !strings.Contains(err.Error(), "a.arrow") || !strings.Contains(err.Error(), "run touch on the file") {
-		t.Errorf("a file that was replaced with its old time gives %v", err)
+		t.Errorf("after replacing a.arrow without changing its modification time: got error %v, want advice to run touch", err)
 	}
 }
 

@@ -49,7 +49,7 @@ func TestBenchDataNamesDownload(t *testing.T) {
 			t.Fatalf("status %d: %v: %s", status, err, stderr)
 		}
 		if r.Bottleneck != "download" || r.FirstPass.Samples != 100 || !strings.Contains(r.Best.Advice, `--order is "streaming:auto"`) || !strings.Contains(r.Note, "increase --time") {
-			t.Error(stdout)
+			t.Errorf("got %s, want a download bottleneck after 100 samples, with advice about --order and --time", stdout)
 		}
 	})
 	t.Run("no batch", func(t *testing.T) {

@@ -63,10 +63,10 @@ func TestConvertParts(t *testing.T) {
 			t.Fatal(err)
 		}
 		if a, b := filesOf(t, one), filesOf(t, many); a != b {
-			t.Errorf("one process has written\n%s\nand several\n%s", a, b)
+			t.Errorf("a single process wrote\n%s\nbut the --part processes wrote\n%s", a, b)
 		}
 		if left, _ := filepath.Glob(filepath.Join(dir, ".*")); len(left) > 0 {
-			t.Errorf("%v are left", left)
+			t.Errorf("temporary files were left behind: %v", left)
 		}
 	}
 }

@@ -86,7 +86,7 @@ func TestFillFlag(t *testing.T) {
 		t.Fatal(stderr)
 	}
 	if got, _, _ := shardfeed(t, env, "inspect", out); !strings.Contains(strings.Join(strings.Fields(got), " "), "age int64 1 7 city string none Rome") {
-		t.Error(got)
+		t.Errorf("inspect printed\n%s\nwant the missing age filled with 7 and the missing city with none", got)
 	}
 	if _, stderr, status := shardfeed(t, env, "inspect", in, "--fill", "age=9007199254740993"); status == 0 || !strings.Contains(stderr, "cannot be represented exactly") {
 		t.Errorf("status %d: %s", status, stderr)
@@ -106,6 +106,6 @@ func TestIndexCommand(t *testing.T) {
 		}
 	}
 	if out, stderr, _ := shardfeed(t, env, "inspect", file); !strings.Contains(strings.Join(strings.Fields(out), " "), "zip string 1 2") {
-		t.Error(out, stderr)
+		t.Errorf("inspect printed\n%s%s\nwant a string column zip with the values 1 and 2", out, stderr)
 	}
 }

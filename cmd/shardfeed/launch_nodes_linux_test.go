@@ -121,7 +121,7 @@ func TestNodesFailTogether(t *testing.T) {
 			}
 		}
 		if d := time.Since(began); d > 10*time.Second {
-			t.Errorf("it took %v", d)
+			t.Errorf("stopping all nodes took %v, want at most 10s", d)
 		}
 	}
 }
@@ -159,7 +159,7 @@ func TestNodesDoNotMeet(t *testing.T) {
 	zero := launchNode(0, 3, at, soon, "true")
 	runNodes(t, zero, first, second)
 	if !strings.Contains(first.out+second.out, "rank 1") || first.status != 1 || second.status != 1 {
-		t.Errorf("twice the same node: %s%s", first.out, second.out)
+		t.Errorf("two nodes with the same --node-rank must both fail, and one must mention rank 1; output:\n%s%s", first.out, second.out)
 	}
 
 	at = freeport.Addr(t)

@@ -70,7 +70,7 @@ func TestEscaped(t *testing.T) {
 	} {
 		out, err := exec.Command("shardfeed", args...).CombinedOutput()
 		if err == nil || !strings.Contains(string(out), `\x1b[2J\u202egood`) || strings.ContainsAny(string(out), "\x1b\u202e") {
-			t.Errorf("%q: %v, %q", args, err, out)
+			t.Errorf("shardfeed %q: error %v, output %q; want a failure with the file name escaped", args, err, out)
 		}
 	}
 }

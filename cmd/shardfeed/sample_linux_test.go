@@ -22,7 +22,7 @@ func TestSampleMemory(t *testing.T) {
 	defer cmd.Wait()
 	defer cmd.Process.Kill()
 	if !stdout.Scan() {
-		t.Fatal("it prints nothing")
+		t.Fatal("sample printed no output")
 	}
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", cmd.Process.Pid))
 	if err != nil {

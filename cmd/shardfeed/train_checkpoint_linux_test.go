@@ -152,7 +152,7 @@ func TestTrainWithoutLocks(t *testing.T) {
 		t.Fatalf("exit status %d: %s", status, stderr)
 	}
 	if got := parse(t, stdout); len(got.losses) != epochs*perEpoch {
-		t.Errorf("%d steps", len(got.losses))
+		t.Errorf("got %d steps, want %d", len(got.losses), epochs*perEpoch)
 	}
 }
 

@@ -145,7 +145,7 @@ func TestLaunchers(t *testing.T) {
 			// MPICH kills the surviving ranks before they can report which rank died. Its own report does not always
 			// identify the right process.
 			if !strings.Contains(out.errors.String(), "rank 1 (") && c.name != "MPICH" {
-				t.Errorf("nobody names rank 1: %s", &out.errors)
+				t.Errorf("the error output does not mention rank 1: %s", &out.errors)
 			}
 			steps, _, _ := strings.Cut(out.text.String(), "\n\n") // strip the message that MPICH appends
 			got := parse(t, steps)
@@ -159,7 +159,7 @@ func TestLaunchers(t *testing.T) {
 				maps.Copy(got.losses, parse(t, out.text.String()).losses)
 			}
 			if !maps.Equal(got.losses, want.losses) {
-				t.Errorf("%d losses, which are not the %d of shardfeed launch", len(got.losses), len(want.losses))
+				t.Errorf("the losses differ from those under shardfeed launch (got %d steps, want %d)", len(got.losses), len(want.losses))
 			}
 			t.Logf("all ranks had ended %v after rank 1 was killed", took.Round(time.Millisecond))
 		})
@@ -193,7 +193,7 @@ func TestRequeue(t *testing.T) {
 		t.Fatal(err)
 	}
 	if out := slurm("srun", "-N2", "shardfeed", "doctor", "--ranks"); !strings.Contains(out, "connected   all 2, on ") {
-		t.Errorf("the ranks don't meet: %s", out)
+		t.Errorf("the ranks failed to connect: %s", out)
 	}
 	job := slurm("sbatch", "--parsable", "--output=out", "job")
 	// wait polls until the job's output or state contains text, and returns the output.
@@ -230,7 +230,7 @@ func TestRequeue(t *testing.T) {
 	}
 	want := mustTrain(t, data, "--nproc", "2", "--epochs", "20", "--samples-log", wantLogs)
 	if !maps.Equal(got, want.losses) {
-		t.Errorf("%d losses, which are not the %d of an undisturbed run", len(got), len(want.losses))
+		t.Errorf("the losses differ from those of an uninterrupted run (got %d steps, want %d)", len(got), len(want.losses))
 	}
 	for rank := range 2 {
 		name := fmt.Sprintf("rank-%d.txt", rank)

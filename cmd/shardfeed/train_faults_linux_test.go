@@ -169,7 +169,7 @@ func fault(t *testing.T, data, what, where string, victim int, detected *duratio
 			t.Fatalf("%v\n%s", waited, said.String())
 		}
 		if r := parse(t, stdout.String()); len(r.losses) != epochs*perEpoch {
-			t.Errorf("%d steps", len(r.losses))
+			t.Errorf("got %d steps, want %d", len(r.losses), epochs*perEpoch)
 		}
 		return
 	}

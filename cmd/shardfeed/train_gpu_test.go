@@ -104,16 +104,16 @@ func TestGPUs(t *testing.T) {
 			got, s, samples := run("cuda", c.args...)
 			want, _, wantSamples := run("cpu", host...)
 			if len(got) != 12 || len(want) != 12 {
-				t.Fatalf("%d and %d losses", len(got), len(want))
+				t.Fatalf("got %d losses on GPUs and %d on CPUs, want 12 each", len(got), len(want))
 			}
 			for i := range got {
 				if !(math.Abs(got[i]-want[i]) <= c.tolerance) {
-					t.Errorf("step %d: loss %v, on processors %v", i, got[i], want[i])
+					t.Errorf("step %d: loss %v on GPUs, but %v on CPUs", i, got[i], want[i])
 				}
 			}
 			for rank, text := range samples {
 				if text != wantSamples[rank] || text == "" {
-					t.Errorf("rank %s has read other samples", rank)
+					t.Errorf("the sample log of rank %s is empty or differs between GPUs and CPUs", rank)
 				}
 			}
 			if s.Device != "cudasim device 0" || s.Why == "" || s.World != c.nproc || !strings.HasPrefix(s.BLAS, "cuBLAS") {

@@ -57,7 +57,7 @@ func TestTrainTails(t *testing.T) {
 	// The last step has one sample, so 3 of 4 ranks have none.
 	got := mustTrain(t, data, "--tail", "uneven", "--nproc", "4", "--global-batch", "127")
 	if got.summary.Steps != epochs*5 {
-		t.Errorf("%d steps", got.summary.Steps)
+		t.Errorf("got %d steps, want %d", got.summary.Steps, epochs*5)
 	}
 }
 
@@ -145,7 +145,7 @@ func TestTrainSkipsNonFinite(t *testing.T) {
 	}
 	// Only rank 0 logs the skipped updates.
 	if !strings.Contains(stderr, "update skipped") || !strings.Contains(stderr, "is not finite at step 1") || strings.Contains(stderr, "rank=1") {
-		t.Errorf("on standard error:\n%s", stderr)
+		t.Errorf("want only rank 0 to report the skipped update at step 1; stderr:\n%s", stderr)
 	}
 }
 
@@ -203,7 +203,7 @@ func TestTrainAsARank(t *testing.T) {
 			t.Fatal(stderr)
 		}
 		if r := parse(t, stdout); r.summary.World != 1 || len(r.losses) != 2 {
-			t.Errorf("%+v", r.summary)
+			t.Errorf("%s: got world size %d and %d steps, want 1 and 2", option, r.summary.World, len(r.losses))
 		}
 	}
 }

@@ -85,6 +85,6 @@ func TestStrangers(t *testing.T) {
 	}
 	want := parse(t, string(alone))
 	if had := parse(t, strings.Join(got, "\n")); fmt.Sprint(had.losses) != fmt.Sprint(want.losses) {
-		t.Error("the losses are not those of a run alone")
+		t.Error("the unrelated connections changed the losses")
 	}
 }

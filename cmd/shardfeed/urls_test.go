@@ -59,11 +59,11 @@ func TestURLsAreNoOutputs(t *testing.T) {
 			"bench":      bench.Config{Dir: name}.Validate(),
 		} {
 			if err == nil || !strings.Contains(err.Error(), want) {
-				t.Errorf("%s(%s): %v", function, name, err)
+				t.Errorf("%s(%s): got error %v, want %q", function, name, err, want)
 			}
 		}
 	}
 	if left, _ := os.ReadDir("."); len(left) > 0 {
-		t.Errorf("%v are left", left)
+		t.Errorf("files were created in the working directory: %v", left)
 	}
 }

@@ -6,7 +6,7 @@ func TestCheckApart(t *testing.T) {
 	const raw = "s3://bucket/raw"
 	for _, end := range []string{"", "/", "/*", "/*/", "/**", "/**/*", "/*/**", "/*/*"} {
 		if CheckOutputOutsideSources([]string{raw + end}, raw+"/out") == nil {
-			t.Errorf("the source %s takes an output inside it", raw+end)
+			t.Errorf("an output inside the source %s was accepted", raw+end)
 		}
 		for _, out := range []string{raw + "-out", raw + "/.out", raw + "/_out"} {
 			if err := CheckOutputOutsideSources([]string{raw + end}, out); err != nil {

@@ -33,6 +33,6 @@ func TestProgressInLog(t *testing.T) {
 	const want = "shardfeed: waiting for data: 20 MB of 200 MB, 2 MB/s, 1m30s left, s3://b/x\n" +
 		"shardfeed: waiting for data: 80 MB of 200 MB, 2 MB/s, 1m0s left, s3://b/x\n"
 	if got, _ := os.ReadFile(log.Name()); string(got) != want {
-		t.Errorf("the log has %q", got)
+		t.Errorf("log = %q, want %q", got, want)
 	}
 }
