@@ -18,7 +18,8 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// A fetch lasts for 20 steps on average, so about as many workers feed the loop.
+// Fetch times vary randomly, with a mean of 20 training steps. AutoWorkers must still scale up to nearly the 20
+// workers that are needed to keep up.
 func TestAutoWorkersGetThereIfFetchesVary(t *testing.T) {
 	for seed := range uint64(long.PickNightly(t, 40, 4)) {
 		synctest.Test(t, func(t *testing.T) {
@@ -61,12 +62,13 @@ func TestAutoWorkersStayFewBehindASlowSource(t *testing.T) {
 	})
 }
 
-// A fetch takes longer for each other one that runs beyond 8, as on sshfs.
+// Fetches slow down when more than 8 run concurrently, as on sshfs. AutoWorkers tries 16 workers, finds no
+// improvement, and returns to 8.
 func TestAutoWorkersThatHaveNotHelpedEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const steps, best = 2000, 8
 		var running atomic.Int64
-		concurrent := make([]int, steps) // the fetches that ran when each step's began
+		concurrent := make([]int, steps) // number of running fetches when each step's fetch started
 		fetch := func(_ context.Context, s batch.Step) (*batch.Batch, error) {
 			concurrent[s.Index] = int(running.Add(1))
 			defer running.Add(-1)

@@ -13,7 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// A service exports a Loader's statistics at /metrics, in the text format of Prometheus.
+// This example exports a Loader's statistics at /metrics, in the Prometheus text format.
 func ExampleLoader_prometheus() {
 	rows := make([]int, 32)
 	share := sampler.Distributed{Order: sampler.Shuffled(len(rows)), World: 1, Global: 8}

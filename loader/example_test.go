@@ -15,7 +15,7 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// A loader shuffles a slice of the program's own values, and deals it to the ranks.
+// This example iterates over an in-memory slice in shuffled batches for two epochs.
 func Example() {
 	words := strings.Fields("the quick brown fox jumps over the lazy dog again")
 	share := sampler.Distributed{Order: sampler.Shuffled(len(words)), Seed: 7, Global: 4}
@@ -35,7 +35,7 @@ func Example() {
 	// 1 2 [over dog]
 }
 
-// This run stops after one step on 2 ranks, of which it shows rank 0, and goes on with 1 rank.
+// This example runs one step as rank 0 of 2, and then resumes from the saved cursor with a world size of 1.
 func Example_resume() {
 	words := strings.Fields("the quick brown fox jumps over the lazy dog again and again")
 	share := sampler.Distributed{Order: sampler.Shuffled(len(words)), Seed: 7, Global: 4}
@@ -64,7 +64,7 @@ func Example_resume() {
 	// step 2 on 1: [quick again the jumps]
 }
 
-// messages stands for a queue.
+// messages returns a closed channel with five words, which stands in for a message queue.
 func messages() <-chan string {
 	queue := make(chan string, 5)
 	for word := range strings.FieldsSeq("the quick brown fox jumps") {
@@ -74,7 +74,7 @@ func messages() <-chan string {
 	return queue
 }
 
-// Workers prepare the messages of a channel, two at a time.
+// This example groups the messages from a channel into pairs, and processes the pairs in parallel.
 func ExampleMap() {
 	pairs := batch.Chunk(loader.Channel(messages()), 2)
 	join := func(_ context.Context, words []string) (string, error) { return strings.Join(words, "+"), nil }
@@ -90,7 +90,8 @@ func ExampleMap() {
 	// jumps
 }
 
-// Workers prepare the rows of a query, two at a time. db is any *sql.DB.
+// This example groups the rows of a SQL query into pairs, and processes the pairs in parallel. It works with any
+// *sql.DB.
 func ExampleRows() {
 	db := openWords("the quick brown fox jumps", io.EOF)
 	defer db.Close()
@@ -110,7 +111,8 @@ func ExampleRows() {
 	// jumps
 }
 
-// A break closes the reader, which would otherwise wait for more lines.
+// This example reads lines with a bufio.Scanner. Breaking out of the loop cancels the context, which closes the
+// reader and unblocks the scanner.
 func ExampleMap_scanner() {
 	input, output := io.Pipe()
 	go fmt.Fprintln(output, "ash")

@@ -9,7 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// meeting is a plan whose first two steps can only be computed at the same time.
+// rendezvousPlan is a plan whose steps 1 and 2 of epoch 0 block until both are being computed concurrently. Step 2 of
+// epoch 1 panics.
 type meeting struct {
 	Plan
 	meet chan bool

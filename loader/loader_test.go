@@ -21,7 +21,7 @@ import (
 	"github.com/shardfeed/shardfeed/loader"
 )
 
-// item is a batch that notices if it is released twice.
+// fakeBatch is a test batch that panics if it is released twice.
 type item struct {
 	batch.Step
 	of       *maker
@@ -37,8 +37,8 @@ func (i *item) Release() {
 	i.of.exist.Add(-1)
 }
 
-// maker fetches items and counts those that exist, from the start of their
-// fetch. Each fetch calls do, if it is set, which may sleep, fail or panic.
+// fakeFetcher creates fake batches, and counts each batch as live from the start of its fetch until its release.
+// Every fetch calls the optional onFetch hook, which may sleep, fail or panic.
 type maker struct {
 	do            func(ctx context.Context, step batch.Step) error
 	exist, begun  atomic.Int64
@@ -75,7 +75,7 @@ func raise(most *atomic.Int64, n int64) {
 	}
 }
 
-// left returns "" if all items have been released.
+// describeLeaks describes the batches that have not been released, or returns "" if there are none.
 func (m *maker) left() string {
 	if n := m.exist.Load(); n != 0 {
 		return fmt.Sprintf("%d batches", n)
@@ -83,12 +83,12 @@ func (m *maker) left() string {
 	return ""
 }
 
-// planFunc makes a function a loader.Plan.
+// planFunc adapts a function to the loader.Plan interface.
 type planFunc func(epoch, skip int) iter.Seq[batch.Step]
 
 func (p planFunc) Epoch(epoch, skip int) iter.Seq[batch.Step] { return p(epoch, skip) }
 
-// steps returns a plan with n steps of one sample in each epoch.
+// planWithSteps returns a plan with n single-sample steps per epoch.
 func steps(n int) planFunc {
 	return func(epoch, skip int) iter.Seq[batch.Step] {
 		return func(yield func(batch.Step) bool) {
@@ -98,8 +98,7 @@ func steps(n int) planFunc {
 	}
 }
 
-// drain returns the indices of the steps that the loop got, and the error at
-// the end.
+// drain consumes seq, and returns the step indices of its batches and the final error, if any.
 func drain(t *testing.T, seq iter.Seq2[*item, error]) (indices []int, last error) {
 	t.Helper()
 	for b, err := range seq {
@@ -138,7 +137,8 @@ func TestEndings(t *testing.T) {
 	}
 }
 
-// As TestEndings, but the plan fails.
+// The loader shuts down without leaking batches or goroutines when the failure comes from the plan's iterator rather
+// than from a fetch.
 func TestEndingsOfPlan(t *testing.T) {
 	stagetest.Endings(t, 6, func(t *testing.T, fail func(int) error) stagetest.Stage[*item] {
 		m := &maker{}
@@ -184,8 +184,8 @@ func TestSeek(t *testing.T) {
 	}, 0, 1, 2)
 }
 
-// Batches come in order although fetches take different times, and Workers
-// fetches run at once.
+// Batches are yielded in order even if fetches finish out of order. The number of concurrent fetches reaches the
+// limit set by Workers and Prefetch.
 func TestOrder(t *testing.T) {
 	for _, workers := range []int{1, 2, 3, 8, 33} {
 		for _, prefetch := range []int{-1, 1, 2, 7, 64} {
@@ -207,8 +207,8 @@ func TestOrder(t *testing.T) {
 	}
 }
 
-// While the body runs, exactly Prefetch other batches exist or are being
-// fetched.
+// While the loop body processes a batch, exactly Prefetch further batches are ready or being fetched, except near the
+// end of the epoch.
 func TestBound(t *testing.T) {
 	const n = 20
 	for _, tt := range []struct{ workers, prefetch, ahead int }{
@@ -233,7 +233,7 @@ func TestBound(t *testing.T) {
 	}
 }
 
-// The loop gets a batch when it is there, also if the workers keep all cores busy.
+// The consumer receives the first batch promptly, even if the workers keep all cores busy.
 func TestBusyCores(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	m := &maker{do: func(context.Context, batch.Step) error {
@@ -249,8 +249,8 @@ func TestBusyCores(t *testing.T) {
 	}
 }
 
-// By default, Prefetch is twice Workers. It grows if fetches are quick and the
-// loop waits for them.
+// The default prefetch depth is twice the number of workers. It grows if the consumer has to wait even though fetches
+// are fast.
 func TestDefaultPrefetch(t *testing.T) {
 	const workers, waits = 3, 100
 	for fetching, ahead := range map[time.Duration]int{0: 16 * workers, time.Millisecond: 2 * workers} {
@@ -286,8 +286,8 @@ func TestDefaultPrefetch(t *testing.T) {
 	}
 }
 
-// Fetches may wait for one of Prefetch+1 slabs without a deadlock: later steps
-// never hold the slab that the oldest step needs.
+// Fetches that block on a pool of Prefetch+1 buffers do not deadlock, because later steps can never hold the buffer
+// that the oldest step needs.
 func TestBoundedPool(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		slabs := make(chan struct{}, 4)
@@ -339,7 +339,7 @@ func TestErrors(t *testing.T) {
 							if step.Index == late {
 								time.Sleep(time.Hour)
 							}
-							if step.Index >= 5 { // the loop gets only the first error
+							if step.Index >= 5 { // only the first error is yielded
 								return tt.at()
 							}
 							return nil
@@ -368,7 +368,7 @@ func TestErrors(t *testing.T) {
 	}
 }
 
-// The error of a panic includes the stack.
+// If a fetch panics, the returned error includes the stack trace.
 func TestPanicStack(t *testing.T) {
 	fetch := func(context.Context, batch.Step) (*item, error) { panic("boom") }
 	_, err := drain(t, loader.New(steps(1), fetch, loader.Config{}).Epoch(t.Context(), 0, 0))
@@ -377,7 +377,8 @@ func TestPanicStack(t *testing.T) {
 	}
 }
 
-// An error of the plan names the step after the last planned one.
+// If the plan's iterator panics or calls runtime.Goexit, the error reports the first step that the plan failed to
+// produce.
 func TestPlanErrors(t *testing.T) {
 	after := func(n int, do func()) planFunc {
 		return func(epoch, skip int) iter.Seq[batch.Step] {
@@ -415,8 +416,8 @@ func TestPlanErrors(t *testing.T) {
 	}
 }
 
-// If the context is cancelled, the body gets the error at once, although
-// running fetches ignore the context. The loop ends when they have returned.
+// When the context is canceled, the error is yielded immediately, even if the running fetches ignore the context. The
+// iterator returns only after those fetches have finished.
 func TestCancelIsPrompt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &maker{do: func(_ context.Context, step batch.Step) error {
@@ -474,8 +475,8 @@ func TestCancel(t *testing.T) {
 			t.Errorf("steps %v and the error %v, want neither", got, err)
 		}
 	})
-	// The body cancels while the plan still looks for another step. If there
-	// is none, the loop got everything, which is no error.
+	// The loop body cancels the context while the plan is still computing the next step. If there is no next step,
+	// all batches were delivered, so no error is expected.
 	for _, more := range []bool{false, true} {
 		t.Run(fmt.Sprintf("in the last body/more=%v", more), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -501,8 +502,8 @@ func TestCancel(t *testing.T) {
 			})
 		})
 	}
-	// Contexts of other types cancel their children later. The loop must still
-	// end at the next item.
+	// A custom Context type propagates cancellation to its children asynchronously. The loop must still end at the
+	// next item.
 	t.Run("foreign context", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
@@ -523,11 +524,12 @@ func TestCancel(t *testing.T) {
 	})
 }
 
+// customContext hides the wrapped context's values, so that package context treats it as a third-party implementation.
 type foreign struct{ context.Context }
 
 func (f foreign) Value(key any) any { return nil }
 
-// When the loop ends, running fetches are cancelled and no new ones start.
+// Breaking out of the loop cancels the running fetches, and no new fetches start.
 func TestBreakStopsFetches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &maker{do: func(ctx context.Context, step batch.Step) error {
@@ -547,7 +549,7 @@ func TestBreakStopsFetches(t *testing.T) {
 	})
 }
 
-// Running fetches are cancelled before the body gets the error.
+// When one fetch fails, the other running fetches are canceled before the error is yielded.
 func TestErrorStopsFetches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &maker{do: func(ctx context.Context, step batch.Step) error {
@@ -566,7 +568,7 @@ func TestErrorStopsFetches(t *testing.T) {
 	})
 }
 
-// Several loops can use a loader at once.
+// Interleaved and nested iterations over the same Loader do not interfere with each other.
 func TestLoopsAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &maker{do: func(context.Context, batch.Step) error { time.Sleep(rand.N(time.Second)); return nil }}
@@ -596,7 +598,7 @@ func TestLoopsAtOnce(t *testing.T) {
 	})
 }
 
-// The sequence of an epoch can be used again.
+// The iterator returned by Epoch yields the same steps each time it is ranged over.
 func TestEpochTwice(t *testing.T) {
 	m := &maker{}
 	seq := loader.New(steps(5), m.fetch, loader.Config{}).Epoch(t.Context(), 0, 1)
@@ -607,7 +609,7 @@ func TestEpochTwice(t *testing.T) {
 	}
 }
 
-// Nil batches are passed on and not released.
+// The loader yields nil batches, including typed nil pointers, without calling Release on them.
 func TestNil(t *testing.T) {
 	pointers := loader.New(steps(3), func(context.Context, batch.Step) (*item, error) { return nil, nil }, loader.Config{})
 	wrapped := loader.New(steps(3), func(context.Context, batch.Step) (interface{ Release() }, error) { return (*item)(nil), nil }, loader.Config{})
@@ -673,7 +675,7 @@ func TestReleasePanics(t *testing.T) {
 	})
 }
 
-// The expected times were worked out by hand.
+// Stats reports the exact counts and durations for workloads with fixed fetch and processing times.
 func TestStats(t *testing.T) {
 	for _, tt := range []struct {
 		name           string
@@ -729,7 +731,7 @@ func TestStats(t *testing.T) {
 	}
 }
 
-// Stats counts a body that panics, and may be called during a loop.
+// Stats includes a step whose loop body panicked, and is safe to call concurrently with an iteration.
 func TestStatsOfBrokenBody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &maker{}
@@ -755,8 +757,8 @@ func TestStatsOfBrokenBody(t *testing.T) {
 	})
 }
 
-// plain is a slow reference for two epochs: it fetches and yields one step at a
-// time.
+// sequentialEpochs is a reference implementation of Loader.Epochs for epochs 0 and 1. It fetches and yields one step
+// at a time.
 func plain(ctx context.Context, plan loader.Plan, fetch loader.Fetch[*item], skip int) iter.Seq2[*item, error] {
 	steps := slices.Collect(plan.Epoch(0, 0))
 	if len(steps) > 0 {
@@ -777,8 +779,8 @@ func plain(ctx context.Context, plan loader.Plan, fetch loader.Fetch[*item], ski
 	}
 }
 
-// The loader yields what a plain loop over plan and fetch yields, with all
-// kinds of delays, bounds, failures and breaks.
+// FuzzPlainLoop checks that the loader yields the same batches and errors as a sequential loop, with arbitrary
+// delays, worker counts, prefetch depths, failures and early exits.
 func FuzzPlainLoop(f *testing.F) {
 	f.Add(uint8(2), int8(3), uint8(0), uint8(255), []byte{1, 9, 0, 4, 200, 7})
 	f.Add(uint8(1), int8(-1), uint8(2), uint8(255), []byte{1, 9, 0, 4, 200, 7})
@@ -827,7 +829,7 @@ func FuzzPlainLoop(f *testing.F) {
 	})
 }
 
-// Epochs yields the steps of several epochs in a row.
+// Epochs yields the steps of consecutive epochs, starting at the given epoch and step.
 func TestEpochs(t *testing.T) {
 	var all [][2]int
 	for epoch := range 4 {
@@ -859,7 +861,7 @@ func TestEpochs(t *testing.T) {
 			t.Errorf("Epochs(%d, %d, %d): %v, want %v", tt.first, tt.skip, tt.end, got, tt.want)
 		}
 	}
-	// If epochs have no steps, the loop ends instead of trying all of them.
+	// With an empty plan, the iteration ends immediately instead of trying every epoch.
 	for range loader.New(steps(0), new(maker).fetch, loader.Config{}).Epochs(t.Context(), 0, 0, math.MaxInt) {
 		t.Error("the loop got a step of an empty plan")
 	}

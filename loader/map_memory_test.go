@@ -21,7 +21,8 @@ type small int
 
 func (small) Bytes() int { return 8 }
 
-// Slow items deepen the queue of the small results.
+// Map retains only a few input items, even after occasional slow items have made it prefetch many more of the small
+// results.
 func TestMapHoldsFewLargeItems(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var items [400]weak.Pointer[[64]int]

@@ -16,7 +16,8 @@ import (
 	"github.com/shardfeed/shardfeed/loader"
 )
 
-// counting yields the numbers below n, and then the error of end, if there is one.
+// rangeSource returns a source that yields the integers 0 to n-1. The source then calls end, and yields the resulting
+// error if it is not nil.
 func counting(n int, end func(context.Context) error) func(context.Context) iter.Seq2[int, error] {
 	return func(ctx context.Context) iter.Seq2[int, error] {
 		return func(yield func(int, error) bool) {
@@ -86,7 +87,7 @@ func TestMapTakesNoMoreThanPrefetch(t *testing.T) {
 					t.Fatalf("%d items are left at item %d, want %d", len(queue), i, want)
 				}
 				if i == 19 {
-					break // it must wake the source, since the channel stays open
+					break // the channel stays open, so the break must unblock the source
 				}
 			}
 		})

@@ -15,14 +15,15 @@ type references struct{ atomic.Int64 }
 func (r *references) Retain()  { r.Add(1) }
 func (r *references) Release() { r.Add(-1) }
 
-// annotated gets its methods from an embedded field, as a struct around a batch does.
+// annotatedItem gets Retain and Release from an embedded field, like a user-defined struct that wraps a batch.
 type annotated struct {
 	*references
 	words []string
 	score float64
 }
 
-// selfCounting has a field of each kind that == can't compare.
+// incomparableItem is a reference-counted item with fields that == cannot compare reliably: a slice, a map, an
+// interface, and a float that may be NaN.
 type selfCounting struct {
 	count *atomic.Int64
 	words []string

@@ -13,7 +13,8 @@ import (
 	"github.com/shardfeed/shardfeed/loader"
 )
 
-// wordTable is a driver of database/sql. It answers every query with its words, and then with end.
+// fakeSQLDriver is a database/sql driver that returns one row per word for every query. After the last row, it
+// returns the error in the end field.
 type wordTable struct {
 	driver.Conn
 	words []string

@@ -12,8 +12,7 @@ import (
 
 var sizes = []int{64, 100 << 10, 9 << 20} // an empty step, 128 images of 784 bytes, 64 images of 147 KiB
 
-// BenchmarkFeeder compares a step through a Feeder with a plain copy of the
-// batch. The difference is the overhead of the Feeder.
+// BenchmarkFeeder measures the overhead of a Feeder by comparing one step with a plain memory copy of the same size.
 func BenchmarkFeeder(b *testing.B) {
 	for _, n := range sizes {
 		b.Run(fmt.Sprintf("memcpy/%d", n), func(b *testing.B) {
@@ -47,7 +46,7 @@ func BenchmarkFeeder(b *testing.B) {
 	}
 }
 
-// endless is a source that yields the same batch for ever.
+// infiniteSource returns a source that yields the same n-byte batch forever.
 func endless(b *testing.B, p *pinned.Pool, n int) pinned.Source {
 	layout, err := batch.NewLayout([]batch.Field{{Name: "x", Type: batch.Uint8}}, n)
 	if err != nil {
@@ -82,7 +81,7 @@ func BenchmarkPool(b *testing.B) {
 	}
 }
 
-// BenchmarkRun measures the shortest round trip to the compute stream.
+// BenchmarkRun measures the round-trip latency of running an empty function on the compute stream.
 func BenchmarkRun(b *testing.B) {
 	h := pinned.NewHost()
 	b.ReportAllocs()

@@ -11,7 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/pinned"
 )
 
-// slowCopies is a Host on which a copy takes a second.
+// slowCopyDevice is a Host on which every copy takes one second.
 type slowCopies struct{ *pinned.Host }
 
 func (d slowCopies) Copy(dst pinned.Mem, src []byte) (pinned.Fence, error) {
@@ -19,7 +19,8 @@ func (d slowCopies) Copy(dst pinned.Mem, src []byte) (pinned.Fence, error) {
 	return d.Host.Copy(dst, src)
 }
 
-// The body reads its batch directly, and later batches are copied meanwhile.
+// On a device with host-readable memory, each batch is fully copied before it is yielded, so the caller can read it
+// directly. With a Depth above 1, later copies overlap with the caller's work.
 func TestBodyReadsDirectly(t *testing.T) {
 	const steps = 6
 	for depth, want := range map[int]time.Duration{1: steps * time.Second, 2: time.Second, 4: time.Second} {
@@ -42,7 +43,8 @@ func TestBodyReadsDirectly(t *testing.T) {
 	}
 }
 
-// Queued compute may wait for the body that reuses its slot.
+// The Feeder does not deadlock if queued compute work blocks until a later step, which needs the same device buffer,
+// has been yielded.
 func TestComputeWaitsForALaterBody(t *testing.T) {
 	const steps = 8
 	for _, depth := range []int{1, 2, 3} {

@@ -49,8 +49,7 @@ func Example() {
 	// step 2 sum 6
 }
 
-// A device copies faster from page-locked memory. Pass the pool to the function
-// that allocates batches.
+// Copies to a device are faster from page-locked memory. To allocate batches there, pass a Pool to batch.New.
 func ExamplePool() {
 	dev := pinned.NewHost()
 	pool := pinned.NewPool(dev, pinned.PoolConfig{})

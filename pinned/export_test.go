@@ -5,10 +5,10 @@ import "fmt"
 // QueueCopy queues f on the copy stream.
 func (h *Host) QueueCopy(f func()) { h.copies.push(f) }
 
-// SetLock replaces the function that locks memory.
+// SetLock replaces the function that page-locks memory, so that tests can make it fail.
 func (h *Host) SetLock(lock func([]byte) error) { h.lock = lock }
 
-// InUse returns the amount of allocated memory, or "" if there is none.
+// InUse describes the allocations that have not been freed, or returns "" if there are none.
 func (h *Host) InUse() string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -18,5 +18,5 @@ func (h *Host) InUse() string {
 	return fmt.Sprintf("%d pieces of memory", len(h.allocations))
 }
 
-// SizeClass exports sizeClass.
+// SizeClass exports sizeClass for tests.
 func SizeClass(n int) int { return sizeClass(n) }

@@ -16,7 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/pinned"
 )
 
-// rows returns the number of rows of a step. The last step is short.
+// batchSizeAt returns the number of rows in the batch at the given step index. The last batch of an epoch is partial.
 func rows(index, steps int) int {
 	if index == steps-1 {
 		return 3
@@ -24,8 +24,8 @@ func rows(index, steps int) int {
 	return 8
 }
 
-// source yields batches as a loader does. They have a column x of 128 bytes a
-// row, which repeat the sample's number.
+// newTestSource returns a Source that yields the given number of batches, and releases each one after use, as a
+// Loader does. Every row of column "x" contains 16 copies of the sample index.
 func source(alloc batch.Allocator, steps int) pinned.Source {
 	return func(ctx context.Context, epoch, skip, _ int) iter.Seq2[*batch.Batch, error] {
 		return func(yield func(*batch.Batch, error) bool) {
@@ -43,7 +43,7 @@ func source(alloc batch.Allocator, steps int) pinned.Source {
 	}
 }
 
-// lend releases the batch, even if the body panics.
+// yieldAndRelease yields b and then releases it, even if yield panics.
 func lend(b *batch.Batch, yield func(*batch.Batch, error) bool) bool {
 	defer b.Release()
 	return yield(b, nil)
@@ -68,7 +68,7 @@ func makeBatch(alloc batch.Allocator, epoch, index, rows int) (*batch.Batch, err
 	return b, nil
 }
 
-// verify checks a batch of makeBatch. It runs on the device.
+// checkBatch checks that b still contains the values that makeBatch wrote. It may be called from the compute stream.
 func verify(t testing.TB, b *batch.Batch) {
 	x := batch.View[uint64](b.Column("x"))
 	if len(x) != 16*len(b.Samples) || b.Bytes() != 8*len(x) {
@@ -83,7 +83,7 @@ func verify(t testing.TB, b *batch.Batch) {
 	}
 }
 
-// rig is a feeder with a Host and a pool.
+// feederFixture bundles a Feeder with the Host and Pool that it uses.
 type rig struct {
 	host   *pinned.Host
 	pool   *pinned.Pool
@@ -168,7 +168,8 @@ func TestFeederEndings(t *testing.T) {
 	}
 }
 
-// failing returns a source that calls fail before each batch.
+// injectFailures wraps src so that fail is called before each batch. If fail returns an error, the source yields that
+// error and stops.
 func failing(src pinned.Source, fail func(int) error) pinned.Source {
 	return func(ctx context.Context, epoch, skip, end int) iter.Seq2[*batch.Batch, error] {
 		return func(yield func(*batch.Batch, error) bool) {
@@ -191,7 +192,7 @@ func failing(src pinned.Source, fail func(int) error) pinned.Source {
 	}
 }
 
-// slow returns the rig's Epoch with slow copies and slow compute.
+// epochWithSlowDevice wraps the fixture's Feeder.Epoch method to add delays to the device's copy and compute streams.
 func slow(r *rig) func(ctx context.Context, epoch, skip int) iter.Seq2[*batch.Batch, error] {
 	return func(ctx context.Context, epoch, skip int) iter.Seq2[*batch.Batch, error] {
 		return func(yield func(*batch.Batch, error) bool) {
@@ -206,8 +207,8 @@ func slow(r *rig) func(ctx context.Context, epoch, skip int) iter.Seq2[*batch.Ba
 	}
 }
 
-// A Feeder calls a GPU in this order, and never waits before a body. The package
-// comment explains why.
+// A Feeder issues GPU calls in the expected order, however the loop ends, and never blocks on a batch's copy before
+// yielding that batch. The package comment explains why the order matters.
 func TestFeederOrder(t *testing.T) {
 	for _, c := range []struct{ name, want string }{
 		{"end", `
@@ -281,7 +282,8 @@ func TestFeederOrder(t *testing.T) {
 	}
 }
 
-// loop ranges over epoch 0 and ends it in the body of step 1, in the given way.
+// runEpoch iterates over epoch 0, logs every step and error, and returns the last error. If exitMode is "break",
+// "panic" or "cancel", it interrupts the loop in that way at step 1.
 func loop(t *testing.T, f *pinned.Feeder, how string, log func(string, ...any)) (last error) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -311,12 +313,12 @@ func loop(t *testing.T, f *pinned.Feeder, how string, log func(string, ...any)) 
 	return last
 }
 
-// trace is a Host that logs calls, and the allocator of its source. It
-// identifies a step by its first sample. Like a GPU, it hides its memory.
+// tracingDevice is a Host that logs copy and synchronization calls. It also serves as the batch allocator, so that it
+// can log releases. It derives the step from a batch's first sample. As on a GPU, the host cannot read its memory.
 type trace struct {
 	*pinned.Host
 	log []string
-	mem []pinned.Mem // by Addr-1
+	mem []pinned.Mem // indexed by Addr-1
 }
 
 func (tr *trace) Alloc(n int) (pinned.Mem, error) {
@@ -336,7 +338,7 @@ func (tr *trace) DelayCopies() error { tr.add("delay copies"); return tr.Host.De
 func (tr *trace) Copy(dst pinned.Mem, src []byte) (pinned.Fence, error) {
 	f, err := tr.Host.Copy(tr.mem[dst.Addr-1], src)
 	if len(src) == 0 {
-		return f, err // from Close
+		return f, err // Close issues an empty copy
 	}
 	step := int(binary.NativeEndian.Uint64(src)) / 8
 	tr.add("copy %d", step)
@@ -363,9 +365,8 @@ func (f tracedFence) Wait(ctx context.Context) error {
 	return f.Fence.Wait(ctx)
 }
 
-// Each call of the device fails once, in loops that end in different ways. The
-// error must name the step, nothing may be left allocated, and the feeder must
-// work afterwards.
+// The test makes each device call fail in turn, in loops that finish, break or panic. The error must identify the
+// step, no memory may leak, and the Feeder must remain usable.
 func TestFeederDeviceFails(t *testing.T) {
 	for _, method := range []string{"AllocHost", "FreeHost", "Alloc", "Free", "Copy", "DelayCopies", "DelayCompute", "Wait"} {
 		for _, how := range []string{"end", "break", "panic"} {
@@ -388,6 +389,8 @@ func TestFeederDeviceFails(t *testing.T) {
 	}
 }
 
+// checkDeviceFailure makes the k-th call to a device method fail, and checks that the Feeder reports the error and
+// recovers. It returns false if the method was called fewer than k times.
 func deviceFails(t *testing.T, method, how string, k int) (reached bool) {
 	dev := &faulty{Host: pinned.NewHost(), method: method, at: k}
 	pool := pinned.NewPool(dev, pinned.PoolConfig{Poison: true})
@@ -439,8 +442,8 @@ func deviceFails(t *testing.T, method, how string, k int) (reached bool) {
 	return reached
 }
 
-// faulty is a Host on which one call of a method fails. A failing Wait waits
-// first; other failing calls do nothing.
+// faultyDevice is a Host that fails one selected call to a method. A failing Wait still waits before it returns the
+// error; other failing calls have no effect.
 type faulty struct {
 	*pinned.Host
 	method string
@@ -515,7 +518,8 @@ func (f faultyFence) Wait(ctx context.Context) error {
 	return errors.Join(f.Fence.Wait(ctx), f.dev.fail("Wait"))
 }
 
-// Device memory grows with the batches, even if copies and compute are slow.
+// A Feeder enlarges its device buffers for larger batches without corrupting data that slow copies or compute work
+// are still using.
 func TestFeederGrows(t *testing.T) {
 	for _, depth := range []int{1, 2, 3} {
 		synctest.Test(t, func(t *testing.T) {
@@ -549,7 +553,8 @@ func TestFeederGrows(t *testing.T) {
 	}
 }
 
-// Two loops at once, a loop after Close and a Close inside a loop are errors.
+// A Feeder returns an error for overlapping iterations, for Close during an iteration, and for an iteration after
+// Close.
 func TestFeederMisuse(t *testing.T) {
 	r := newRig(t, 4, 0, nil)
 	only := func(seq iter.Seq2[*batch.Batch, error]) error {
@@ -588,7 +593,7 @@ func TestFeederMisuse(t *testing.T) {
 	}
 }
 
-// If the source panics after a break, Close returns the error.
+// If the source panics during cleanup after the caller breaks out of the loop, Close returns the panic as an error.
 func TestFeederSourcePanicsAfterBreak(t *testing.T) {
 	r := newRig(t, 4, 0, func(src pinned.Source) pinned.Source {
 		return func(ctx context.Context, epoch, skip, end int) iter.Seq2[*batch.Batch, error] {
@@ -607,7 +612,7 @@ func TestFeederSourcePanicsAfterBreak(t *testing.T) {
 	closeAll(t, r)
 }
 
-// The body may panic with the error that it gets.
+// If the loop body panics while handling a yielded error, the panic reaches the caller unchanged.
 func TestFeederBodyPanicsOnError(t *testing.T) {
 	r := newRig(t, 4, 0, func(src pinned.Source) pinned.Source {
 		return failing(src, func(item int) error {

@@ -17,8 +17,8 @@ import (
 	"github.com/shardfeed/shardfeed/pinned/devicetest"
 )
 
-// harness is busy by time.Sleep. In a bubble of synctest, everything that
-// doesn't wait for it runs before it.
+// hostHarness adapts a Host to devicetest.Device. It simulates device work with time.Sleep, so under synctest, every
+// operation that does not wait for that work runs first.
 type harness struct{ *pinned.Host }
 
 func (h harness) Compute(dst, src pinned.Mem, busy time.Duration) error {
@@ -46,8 +46,8 @@ var host = devicetest.Suite{
 
 func TestHost(t *testing.T) { host.Run(t) }
 
-// With -race, the race detector must report each fault, so a child process runs
-// it.
+// The devicetest suite detects a Host that skips synchronization calls. With -race, each case runs in a subprocess
+// and must trigger the race detector.
 func TestHostSelfTest(t *testing.T) {
 	if raceEnabled {
 		checkRace(t, "DelayCompute")
@@ -58,8 +58,8 @@ func TestHostSelfTest(t *testing.T) {
 	host.SelfTest(t)
 }
 
-// A missing DelayCopies is a data race even if the compute ends long before the
-// copy.
+// The race detector reports a missing call to DelayCopies even if the compute work finishes long before the copy
+// starts.
 func TestRaceWithoutOverlap(t *testing.T) {
 	if raceEnabled {
 		checkRace(t, "late")
@@ -82,11 +82,10 @@ func TestRaceWithoutOverlap(t *testing.T) {
 
 const inChild = "SHARDFEED_TEST_RACE"
 
-// raceEnabled reports whether data races must be left to a child process.
+// raceEnabled is true in the parent process of a -race build, where intentional data races must run in a subprocess.
 var raceEnabled = raceBuild && os.Getenv(inChild) == ""
 
-// checkRace runs a subtest of t in a child process, which must report a data
-// race.
+// expectDataRace runs the named subtest of t in a subprocess, and checks that the race detector reports a data race.
 func checkRace(t *testing.T, name string) {
 	t.Run(name, func(t *testing.T) {
 		child := exec.Command(os.Args[0], "-test.run", "^"+strings.ReplaceAll(t.Name(), "/", "$/^")+"$")
@@ -111,7 +110,7 @@ func TestHostQueueIsInOrder(t *testing.T) {
 	if err := h.Sync(); err != nil {
 		t.Fatal(err)
 	}
-	h.Run(func() {}) // wait for what the queued functions queued
+	h.Run(func() {}) // wait for the nested calls to Queue
 	got = slices.DeleteFunc(got, func(k int) bool { return k < 0 })
 	if len(got) != 1000 || !slices.IsSorted(got) {
 		t.Errorf("the order is %v", got)
@@ -155,7 +154,7 @@ func TestHostPanics(t *testing.T) {
 		h.Queue(runtime.Goexit)
 		h.Queue(count)
 		err := h.Sync()
-		for range 2 { // first the error of Sync, then of Close
+		for range 2 { // first the error from Sync, then the one from Close
 			for _, want := range []string{"compute stream panicked: planted", "planted()"} {
 				if err == nil || !strings.Contains(err.Error(), want) {
 					t.Errorf("the error is %v, want %q in it", err, want)
@@ -169,6 +168,8 @@ func TestHostPanics(t *testing.T) {
 	})
 }
 
+// planted panics. It is not inlined, so that a test can find its name in the stack trace.
+//
 //go:noinline
 func planted() { panic("planted") }
 
@@ -199,7 +200,7 @@ func TestHostClosed(t *testing.T) {
 	}
 }
 
-// If locking fails, memory is ordinary and locking isn't tried again.
+// If page-locking fails, the Host falls back to pageable memory and does not try to lock again.
 func TestHostLocked(t *testing.T) {
 	h := pinned.NewHost()
 	tries, refused := 0, errors.New("refused")
@@ -231,7 +232,7 @@ func TestHostLocked(t *testing.T) {
 	}
 }
 
-// Host and device memory can't be mixed up.
+// A Host returns an error if host memory is passed where device memory is expected, or vice versa.
 func TestHostMemoryKinds(t *testing.T) {
 	h := pinned.NewHost()
 	b, _ := h.AllocHost(64)

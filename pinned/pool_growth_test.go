@@ -7,7 +7,7 @@ import (
 	"github.com/shardfeed/shardfeed/pinned"
 )
 
-// hookedAllocation calls during while it allocates a large slab.
+// allocHookDevice is a Device that calls onLargeAlloc before each host allocation of more than 4096 bytes.
 type hookedAllocation struct {
 	pinned.Device
 	during func()
@@ -55,7 +55,8 @@ func TestOnlyAPoolWithoutALimitPrefersASlabOfTwiceTheSize(t *testing.T) {
 	}
 }
 
-// countedAllocations counts the calls of AllocHost, and calls beforeFree in FreeHost.
+// allocCountingDevice is a Device that counts calls to AllocHost. Its optional beforeFree hook can make FreeHost
+// fail.
 type countedAllocations struct {
 	pinned.Device
 	count      int

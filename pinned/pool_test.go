@@ -82,7 +82,7 @@ func TestPoolLimit(t *testing.T) {
 			t.Errorf("the error is %v, want %s in it", err, want)
 		}
 	}
-	// At the limit, a shorter batch gets a larger slab.
+	// At the limit, a small request is served from a larger free slab.
 	c := get(t, p, 700)
 	p.Put(a)
 	p.Put(c)
@@ -167,7 +167,8 @@ func TestPoolClose(t *testing.T) {
 	}
 }
 
-// Poison shows that a batch is used after its release.
+// With Poison set, the pool overwrites released buffers with a marker byte, and Get panics if a buffer was modified
+// after its release.
 func TestPoolPoison(t *testing.T) {
 	h := pinned.NewHost()
 	p := pinned.NewPool(h, pinned.PoolConfig{Poison: true})
@@ -221,8 +222,8 @@ func TestPoolConcurrently(t *testing.T) {
 	all.Wait()
 }
 
-// FuzzPool calls Put for each odd byte of ops and Get for each even one, and
-// keeps its own count of the slabs.
+// FuzzPool runs arbitrary sequences of Get and Put calls. It checks that buffers in use are never overwritten, that
+// Stats is consistent, and that the pool stays within its limit.
 func FuzzPool(f *testing.F) {
 	f.Add([]byte{2, 4, 6, 1, 8, 3, 250, 250, 1, 1, 250}, 0)
 	f.Add([]byte("any text at all is a program"), 5000)

@@ -10,7 +10,7 @@ import (
 
 func TestFeederInATrace(t *testing.T) {
 	const copying = "+copy -copy "
-	// A copy is started and awaited before its body, and its batch is released after the body.
+	// Each step starts a copy, waits for it, runs the loop body, and then releases the batch.
 	const first = "+wait " + copying + copying + "-wait +body -body +wait " + copying
 	const second = copying + copying + "-wait +body -body +wait " + copying
 	for end, want := range map[string]string{"exhausted": first + second, "break": first, "panic": first} {

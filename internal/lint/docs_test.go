@@ -16,8 +16,8 @@ import (
 
 var repository = os.DirFS(filepath.Join("..", ".."))
 
-// readFiles returns the text of the repository's files with these extensions, by path.
-// It leaves out test data, virtual environments and hidden folders, except .github.
+// readFiles returns the contents of the repository's files with the given extensions, keyed by path. It skips test
+// data, virtual environments, and hidden directories other than .github.
 func readFiles(t *testing.T, extensions ...string) map[string]string {
 	t.Helper()
 	texts := map[string]string{}
@@ -42,7 +42,8 @@ func readFiles(t *testing.T, extensions ...string) map[string]string {
 	return texts
 }
 
-// Every Go program in a page is a part of a compiled file, which a comment above it names.
+// Every Go snippet in a Markdown page must be an excerpt from a compiled source file. An HTML comment above the
+// snippet specifies the file.
 func TestGoInDocs(t *testing.T) {
 	program := regexp.MustCompile("(?s)(?:<!-- ([^ ]*) -->\n)?```go\n(.*?)```")
 	for page, text := range readFiles(t, ".md") {
@@ -65,7 +66,7 @@ var (
 	punctuation = regexp.MustCompile(`[^\pL\pN _-]`)
 )
 
-// link is a link within the repository. anchor may be empty.
+// link is the target of a Markdown link within the repository. The anchor may be empty.
 type link struct{ file, anchor string }
 
 func linksOf(page, text string) (links []link) {
@@ -83,7 +84,7 @@ func linksOf(page, text string) (links []link) {
 	return links
 }
 
-// anchorsOf returns the anchors that GitHub gives the headings of a page.
+// headingAnchors returns the anchors that GitHub generates for the headings in a Markdown page.
 func anchorsOf(text string) (anchors []string) {
 	for _, match := range heading.FindAllStringSubmatch(fencedCode.ReplaceAllString(text, ""), -1) {
 		words := punctuation.ReplaceAllString(strings.ToLower(match[1]), "")
@@ -122,7 +123,7 @@ func TestContentsListEveryPage(t *testing.T) {
 	}
 }
 
-// Messages and comments name only pages that exist.
+// Every docs/ page that is mentioned in a Go, Python or Markdown file must exist.
 func TestPagesNamedInCode(t *testing.T) {
 	named := regexp.MustCompile(`\bdocs/[\w/-]+\.md`)
 	for file, text := range readFiles(t, ".go", ".py", ".md") {
@@ -134,7 +135,7 @@ func TestPagesNamedInCode(t *testing.T) {
 	}
 }
 
-// unindent removes the space around each line.
+// unindent removes leading and trailing whitespace from each line.
 func unindent(text string) string {
 	var b strings.Builder
 	for line := range strings.Lines(text) {
@@ -143,7 +144,7 @@ func unindent(text string) string {
 	return b.String()
 }
 
-// The examples stay short. Blocks that only return an error don't count.
+// The embed and ddp examples must stay within their line limits. Error-handling blocks are not counted.
 func TestShortExamples(t *testing.T) {
 	for name, limit := range map[string]int{"embed": 12, "ddp": 30} {
 		f, err := parser.ParseFile(fset, filepath.Join("..", "..", "examples", name, "main.go"), nil, parser.SkipObjectResolution)

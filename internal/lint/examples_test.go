@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// plumbingMark begins the paragraph that folds a name away. .ci/staticcheck looks for the same words.
+// plumbingMark starts the deprecation notice that makes pkg.go.dev collapse an API meant only for internal use.
+// .ci/staticcheck searches for the same text.
 const plumbingMark = "\n\nDeprecated: This is shardfeed's own plumbing."
 
 func TestPublicPackagesHaveAnExample(t *testing.T) {

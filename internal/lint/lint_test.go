@@ -1,5 +1,5 @@
-// Package lint has tests for the rules of this repository. Each failure says
-// what to do.
+// Package lint contains tests that enforce this repository's conventions. Each failure message explains how to fix
+// the violation.
 package lint
 
 import (
@@ -24,13 +24,11 @@ import (
 
 const module = "github.com/shardfeed/shardfeed/"
 
-// policy lists the rooms of the house, and what their packages may import
-// besides the standard library, golang.org/x, their own room, batch and the
-// helpers in internal. The rule of the smallest folder holds.
+// policy lists, for each directory, what its packages may import in addition to the standard library, golang.org/x,
+// their top-level directory, batch and internal. The rule for the most specific directory applies.
 //
-// Data flows shards, sampler, batch, loader, pinned, pipeline, trainer. Don't change the
-// policy to make a build pass: if the test fails, the code is likely in the
-// wrong place.
+// Data flows through shards, sampler, batch, loader, pinned, pipeline and trainer, in that order. Don't change the
+// policy to make a build pass: if the test fails, the code is likely in the wrong place.
 const policy = `
 internal < github.com/ebitengine/purego
 internal/value < batch github.com/apache/arrow/go/v15
@@ -64,15 +62,15 @@ var (
 		"trainer/ranks/mpi/internal/comm",
 	}
 	mayC = []string{"pinned/cuda/internal/driver", "trainer/ranks/mpi/internal/comm"}
-	// Exported names don't use types of these modules, so that users can have
-	// another version of them.
+	// Exported APIs must not expose types from these modules, so that users can depend on different versions of the
+	// modules.
 	hidden = []string{"github.com/apache/arrow/", "gorgonia.org/cu", module + "pinned/cuda/internal/cu/", "github.com/NVIDIA/go-nvml"}
 )
 
-// source is one Go file.
+// sourceFile is a parsed Go source file.
 type source struct {
 	path string // relative to the module, with slashes
-	pkg  string // its folder
+	pkg  string // the package directory
 	test bool
 	text []byte
 	*ast.File
@@ -86,19 +84,19 @@ func (s source) imports() (paths []string) {
 	return paths
 }
 
-// tagged returns whether the file has a build constraint.
+// hasBuildConstraint reports whether the file has a //go:build line.
 func (s source) tagged() bool {
 	return slices.ContainsFunc(s.Comments, func(c *ast.CommentGroup) bool { return constraint.IsGoBuild(c.List[0].Text) })
 }
 
-// program returns whether the file belongs to a program, not to a library.
+// isProgram reports whether the file belongs to a command, benchmark or example rather than a library.
 func (s source) program() bool {
 	return s.pkg == "bench" || strings.HasPrefix(s.pkg, "bench/") || strings.HasPrefix(s.pkg, "cmd/") || strings.HasPrefix(s.pkg, "examples/")
 }
 
 var fset = token.NewFileSet()
 
-// parsed has the result of sources, which the tests share.
+// cachedSources caches the result of parseSources across tests.
 var parsed []source
 
 func sources(t *testing.T) (all []source) {
@@ -114,7 +112,7 @@ func sources(t *testing.T) (all []source) {
 		rel, _ := filepath.Rel(root, name)
 		rel = filepath.ToSlash(rel)
 		if d.IsDir() {
-			_, module := os.Stat(filepath.Join(name, "go.mod")) // nil for another module
+			_, module := os.Stat(filepath.Join(name, "go.mod")) // nil if the directory is a nested module
 			if base := d.Name(); rel != "." && (base[0] == '.' || base[0] == '_' || base == "testdata" || module == nil) {
 				return fs.SkipDir
 			}
@@ -187,7 +185,8 @@ func TestImports(t *testing.T) {
 	}
 }
 
-// Another module would break the builds of programs that use only these packages.
+// The sampler, batch and loader packages may depend on no module other than golang.org/x/sync. A new dependency would
+// break the builds of programs that import only these packages.
 func TestCoreModules(t *testing.T) {
 	out, err := exec.Command("go", "list", "-deps", "-f", "{{with .Module}}{{if not .Main}}{{.Path}}{{end}}{{end}}", module+"sampler", module+"batch", module+"loader").Output()
 	if err != nil {
@@ -200,7 +199,7 @@ func TestCoreModules(t *testing.T) {
 	}
 }
 
-// layers lists the packages in shards/internal, and which of the others each may import.
+// layers lists the packages in shards/internal, and the sibling packages that each may import.
 const layers = `
 source    <
 schema    <
@@ -296,7 +295,8 @@ func TestComments(t *testing.T) {
 	}
 }
 
-// go doc knows no build tags, and shows the comments of all files that it reads.
+// Each public package must have exactly one package comment, in a file without build tags. go doc has no option to
+// set build tags, and concatenates the comments of all files that it reads.
 func TestPublicPackagesHaveOneCommentWithoutTags(t *testing.T) {
 	comments := map[string][]source{".": nil}
 	for _, s := range sources(t) {
@@ -331,17 +331,18 @@ func TestHiddenTypes(t *testing.T) {
 				names[name] = p
 			}
 		}
-		if s.test || len(names) == 0 || s.pkg == "shards/internal/format/arrow" { // parquet passes it arrays
+		// The parquet package passes Arrow arrays to this one.
+		if s.test || len(names) == 0 || s.pkg == "shards/internal/format/arrow" {
 			continue
 		}
-		if s.pkg == "shards/records" { // it is for programs that have Arrow's records
+		if s.pkg == "shards/records" { // its purpose is to exchange Arrow records
 			continue
 		}
-		if s.pkg == "pinned/cuda/internal/cu" { // it stands for gorgonia.org/cu, and is hidden itself
+		if s.pkg == "pinned/cuda/internal/cu" { // it stands in for gorgonia.org/cu, and is itself in the hidden list
 			continue
 		}
 		for _, d := range exported(s.File) {
-			if s.pkg == "shards/internal/ipcfile" && d.name == "Typed" { // typed passes it arrays
+			if s.pkg == "shards/internal/ipcfile" && d.name == "Typed" { // Typed receives Arrow arrays from another package
 				continue
 			}
 			ast.Inspect(d.signature, func(n ast.Node) bool {
@@ -356,8 +357,8 @@ func TestHiddenTypes(t *testing.T) {
 	}
 }
 
-// Libraries don't print: they return errors, have Stats or call hooks. Only
-// slog.Warn is allowed, for what puts the user at risk.
+// Library packages must not print or log. They return errors, expose Stats or call hooks instead. The one exception
+// is slog.Warn, for conditions that put the user at risk.
 func TestQuiet(t *testing.T) {
 	prints := regexp.MustCompile(`^(fmt\.(Print|Printf|Println|Fprint.*)|log\..*|slog\.(Debug|Info|Error|Log)|print|println)$`)
 	toStd := regexp.MustCompile(`os\.(Stdout|Stderr)`)
@@ -375,7 +376,7 @@ func TestQuiet(t *testing.T) {
 				return true
 			}
 			if strings.HasPrefix(name, "fmt.Fprint") && !toStd.MatchString(render(call.Args[0])) {
-				return true // to a writer that the caller gave
+				return true // writes to a caller-supplied writer
 			}
 			t.Errorf("%v: a library calls %s <- return an error, count it in Stats, or call a hook", fset.Position(call.Pos()), name)
 			return true
@@ -383,7 +384,8 @@ func TestQuiet(t *testing.T) {
 	}
 }
 
-// Sleeping makes tests slow, and makes them fail on a busy machine.
+// Tests may call time.Sleep only in files that use testing/synctest, because real sleeps make tests slow, and flaky
+// on a busy machine.
 func TestNoSleeps(t *testing.T) {
 	for _, s := range sources(t) {
 		if !s.test || slices.Contains(s.imports(), "testing/synctest") || s.pkg == "internal/lint" {
@@ -398,12 +400,12 @@ func TestNoSleeps(t *testing.T) {
 	}
 }
 
-// declaration is an exported name.
+// declaration describes an exported function, method, type, constant or variable.
 type declaration struct {
 	name       string
 	documented bool
 	pos        token.Pos
-	signature  ast.Node // what a user sees of it
+	signature  ast.Node // the part that is visible to importers
 }
 
 func exported(f *ast.File) (all []declaration) {
@@ -441,7 +443,7 @@ func exported(f *ast.File) (all []declaration) {
 	return all
 }
 
-// visible returns a type without the unexported fields of a struct.
+// stripUnexportedFields returns typ without its unexported fields if it is a struct type, and unchanged otherwise.
 func visible(typ ast.Expr) ast.Node {
 	s, ok := typ.(*ast.StructType)
 	if !ok {
@@ -482,7 +484,8 @@ func render(n ast.Node) string {
 	return b.String()
 }
 
-// Python chooses its exception by the kind of an error.
+// An error whose message mentions an option must be created with fault.Optionf, because the Python package chooses
+// the exception type from the error's kind.
 func TestErrorsThatNameAnOptionCarryIt(t *testing.T) {
 	namesOption := regexp.MustCompile(`\b(Options|Config|Images|Packing)\.[A-Z]|the csv option`)
 	for _, s := range sources(t) {

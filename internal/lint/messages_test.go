@@ -96,7 +96,8 @@ func quotedMessages(page string) (quotes []string) {
 	return quotes
 }
 
-// isProduct reports whether users can see the messages of a source file.
+// isUserFacing reports whether the messages in the named source file can be shown to users. It is false for tests,
+// test helpers and developer tools.
 func isProduct(name string) bool {
 	if strings.HasSuffix(name, "_test.go") || developerTools.MatchString(name) {
 		return false
@@ -105,7 +106,8 @@ func isProduct(name string) bool {
 	return isPartOfDoctor || !testHelpers.MatchString(name)
 }
 
-// staleQuotes returns the quotes that no template of the product contains. files maps paths to source code.
+// staleQuotes returns the quoted messages that no longer appear in any user-facing source file. files maps paths to
+// source code.
 func staleQuotes(t *testing.T, quotes []string, files map[string]string) (stale []string) {
 	t.Helper()
 	var templates []string

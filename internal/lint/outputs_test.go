@@ -7,11 +7,12 @@ import (
 	"testing"
 )
 
-// codeBlock matches a fenced block: the comment above it, its language and its text.
+// codeBlock matches a fenced code block, and captures the HTML comment above it, its language and its contents.
 var codeBlock = regexp.MustCompile("(?sm)^(?:<!-- ([^\n]*) -->\n)?```(\\w*)\n(.*?)^```\\s*")
 
-// Each text block must be a diagram or tested output. Output of Go code must match an Example in the source's folder.
-// python/tests/manual/test_doc_outputs.py checks the output of Python and the shell.
+// Every "text" code block in the manual must be either a diagram or output that a test verifies. The output of a Go
+// snippet must match an Example in the snippet's package. Python and shell output is verified by
+// python/tests/manual/test_doc_outputs.py.
 func TestOutputInDocs(t *testing.T) {
 	files := readFiles(t, ".go", ".py")
 	needsOutput := regexp.MustCompile(`^docs/(start|guides|concepts)/`)
@@ -47,7 +48,7 @@ func TestOutputInDocs(t *testing.T) {
 	}
 }
 
-// hasExample reports whether an Example in a folder has exactly this output.
+// hasExampleWithOutput reports whether an Example function in folder expects exactly the given output.
 func hasExample(files map[string]string, folder, output string) bool {
 	want := "\t// Output:\n"
 	for line := range strings.Lines(output) {

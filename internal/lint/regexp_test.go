@@ -9,7 +9,8 @@ import (
 	"testing"
 )
 
-// Each process runs the initializers of all packages.
+// Package-level variables must use lazy.Regexp instead of regexp.MustCompile, which would slow down the startup of
+// every process.
 func TestRegexpsAreLazy(t *testing.T) {
 	for _, s := range sources(t) {
 		for _, d := range s.Decls {
@@ -22,14 +23,15 @@ func TestRegexpsAreLazy(t *testing.T) {
 	}
 }
 
-// A malformed expression would panic only in the rare case that needs it.
+// Every literal pattern passed to lazy.Regexp must compile. An invalid pattern would otherwise panic only on first
+// use, possibly in a rare code path.
 func TestLazyRegexpsCompile(t *testing.T) {
 	compiled := 0
 	for _, s := range sources(t) {
 		for _, call := range callsOf(s.File, "lazy.Regexp") {
 			expr, err := types.Eval(fset, nil, token.NoPos, render(call.Args[0]))
 			if err != nil {
-				continue // it is built from other names, and only its package can test it
+				continue // the pattern refers to identifiers, so only its package can test it
 			}
 			if _, err := regexp.Compile(constant.StringVal(expr.Value)); err != nil {
 				t.Errorf("%v: %v", fset.Position(call.Pos()), err)
@@ -42,7 +44,7 @@ func TestLazyRegexpsCompile(t *testing.T) {
 	}
 }
 
-// callsOf returns the calls of a function below a node.
+// findCalls returns all calls within node to the given package-qualified function.
 func callsOf(node ast.Node, function string) (calls []*ast.CallExpr) {
 	for n := range ast.Preorder(node) {
 		if call, ok := n.(*ast.CallExpr); ok {

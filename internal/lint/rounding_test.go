@@ -13,21 +13,22 @@ import (
 	"testing"
 )
 
-// The same seed gives the same rows and values on every processor. Two things in Go can break that
-// without a word. On arm64, the compiler fuses a product with a sum, even across statements and
-// inlined calls, and the result is then rounded once instead of twice. And functions such as
-// math.Exp give other last bits on each processor. The tests in this file find both.
+// A seed must produce the same rows and values on every architecture. Two features of Go can silently break that. On
+// arm64, the compiler fuses a multiplication with an addition, even across statements and inlined calls, so the
+// result is rounded once instead of twice. And the low bits returned by functions such as math.Exp depend on the
+// architecture. The tests in this file detect both.
 
 var fused = flag.Bool("fused", false, "compile the module for arm64, and look for fused arithmetic")
 
-// mayDiffer lists the folders whose last bits may depend on the processor. They have measurements,
-// drawings, reports, made-up data, and the arithmetic of models.
+// mayDiffer lists the directories whose floating-point results may depend on the architecture. They contain
+// measurements, charts, reports, synthetic data and model arithmetic.
 var mayDiffer = []string{
 	"bench", "examples", "internal/waiting/pace", "trainer",
 	"cmd/shardfeed/internal/bench", "cmd/shardfeed/internal/chart", "cmd/shardfeed/internal/sample", "cmd/shardfeed/internal/train",
 }
 
-// exceptions lists functions in other folders as folder:name, and says why their last bits don't matter.
+// allowlist maps functions, written as "directory:name", to the reason why architecture-dependent rounding is
+// harmless in them.
 type exceptions map[string]string
 
 var mayFuse = exceptions{
@@ -53,7 +54,7 @@ func mustRoundAlike(s source) bool {
 	return !s.test && !slices.ContainsFunc(mayDiffer, func(folder string) bool { return strings.HasPrefix(s.pkg+"/", folder+"/") })
 }
 
-// cover reports whether a line of a file is in one of the functions.
+// coversLine reports whether the given line of s is inside an allowlisted function.
 func (e exceptions) cover(s source, line int) bool {
 	for _, declaration := range s.Decls {
 		function, ok := declaration.(*ast.FuncDecl)
@@ -67,7 +68,7 @@ func (e exceptions) cover(s source, line int) bool {
 var (
 	// inexactMath matches the functions of package math whose results aren't correctly rounded.
 	inexactMath = regexp.MustCompile(`^(A?(?i:sin|cos|tan)h?|Atan2|Cbrt|Erf.*|Exp.*|Gamma|Hypot|[JY][01n]|Lgamma|Log(10|1p|2)?|Pow|Sincos)$`)
-	// inexactDraws are the functions and methods of math/rand that call those.
+	// inexactDraws lists the math/rand functions and methods that call inexact math functions.
 	inexactDraws = []string{"ExpFloat64", "NewZipf", "NormFloat64"}
 )
 
@@ -100,8 +101,8 @@ func TestNoMathThatDependsOnTheProcessor(t *testing.T) {
 	}
 }
 
-// fusion matches what the compiler prints for each product that it fuses. After inlining, it names
-// several places, of which the last has the sum.
+// fusion matches the line that the compiler prints for each fused multiply-add. For inlined code, the line lists
+// several positions, and the last one is the addition.
 var fusion = regexp.MustCompile(`(?m)^fmahash triggered (?:.* )?` + regexp.QuoteMeta(module) + `(\S+\.go):(\d+):\d+ [01]+$`)
 
 func TestNoFusedArithmetic(t *testing.T) {
@@ -125,7 +126,7 @@ func TestNoFusedArithmetic(t *testing.T) {
 	seen := map[string]bool{}
 	for _, match := range fusion.FindAllStringSubmatch(string(output), -1) {
 		place := match[1] + ":" + match[2]
-		line, _ := strconv.Atoi(match[2]) // it has only digits
+		line, _ := strconv.Atoi(match[2]) // the group matches only digits
 		if s := byPath[match[1]]; !seen[place] && mustRoundAlike(s) && !mayFuse.cover(s, line) {
 			t.Errorf("%s: arm64 fuses a product with this sum: round the product first, as in float64(x*y) + z", place)
 		}

@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// All tests share one server, so that its counters and faults exist once.
+// Tests must start HTTP servers through package testserver rather than httptest, so that request counting and fault
+// injection are implemented only once.
 func TestOneTestServer(t *testing.T) {
 	starts := regexp.MustCompile(`httptest\.New\w*Server\(`)
 	for _, s := range sources(t) {

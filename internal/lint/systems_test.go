@@ -15,8 +15,8 @@ import (
 
 var systems = flag.String("systems", "", "operating systems for which to type-check the module, tests included: darwin,windows")
 
-// The default build compiles on other systems. This only checks types, since
-// compiling all libraries again takes minutes.
+// The module must type-check for each operating system in the -systems flag. The test does not run a full build,
+// because recompiling all dependencies takes minutes.
 func TestOtherSystems(t *testing.T) {
 	if *systems == "" {
 		t.Skip("it is slow: go test ./internal/lint -systems darwin,windows")
@@ -49,8 +49,8 @@ func TestOtherSystems(t *testing.T) {
 	}
 }
 
-// parseForTypes returns a parser that empties the functions of libraries, since checking those takes
-// most of the time. That causes errors only in the libraries, and leaves their types as they are.
+// parseForTypes returns a parser that strips function bodies from dependencies, because type-checking those bodies
+// would take most of the time. The resulting errors are confined to the dependencies, and do not affect their types.
 func parseForTypes(root string) func(*token.FileSet, string, []byte) (*ast.File, error) {
 	return func(files *token.FileSet, name string, text []byte) (*ast.File, error) {
 		file, err := parser.ParseFile(files, name, text, parser.SkipObjectResolution)
@@ -58,7 +58,7 @@ func parseForTypes(root string) func(*token.FileSet, string, []byte) (*ast.File,
 			return file, err
 		}
 		isOurs := strings.HasPrefix(name, root+string(filepath.Separator))
-		if isOurs || file.Name.Name == "main" { // the main file of a test is in Go's cache
+		if isOurs || file.Name.Name == "main" { // a test's generated main file is in the build cache
 			return file, nil
 		}
 		for _, declaration := range file.Decls {

@@ -8,7 +8,7 @@ import (
 )
 
 func TestFMARoundsOnce(t *testing.T) {
-	// In the first case, the sum in float64 is exactly between two values of float32.
+	// In the first case, the float64 sum is exactly halfway between two float32 values.
 	cases := [][3]float32{{1 + 0x1p-12, 1 + 0x1p-12, 0x1p-80}, {1 + 0x1p-12, 1 + 0x1p-12, -0x1p-80}}
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 1000 {

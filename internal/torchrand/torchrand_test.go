@@ -16,7 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 )
 
-// golden is the content of testdata/torch.json, which PyTorch 2.6.0 printed.
+// golden contains the reference values from testdata/torch.json, which were generated with PyTorch 2.6.0.
 var golden struct {
 	MT []struct {
 		Seed  uint64   `json:"seed_u64"`
@@ -33,6 +33,7 @@ var golden struct {
 	} `json:"randperm_consecutive"`
 }
 
+// perm is a golden result of torch.randperm for one length and seed.
 type perm struct {
 	N      int
 	Seed   uint64
@@ -53,7 +54,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// sum returns the SHA-256 of the numbers as little-endian int64.
+// hashAsInt64 returns the hex SHA-256 digest of the numbers, encoded as little-endian int64 values.
 func sum[T uint32 | int32 | int64](numbers []T) string {
 	h := sha256.New()
 	var buf []byte
@@ -101,8 +102,7 @@ func TestPerm(t *testing.T) {
 	}
 }
 
-// TestHugePerm checks both sides of the length at which PyTorch changes its
-// algorithm.
+// Perm matches torch.randperm on both sides of the length threshold at which PyTorch switches algorithms.
 func TestHugePerm(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it takes a minute and 2 GB")
@@ -125,7 +125,7 @@ func checkPerm(t *testing.T, g perm) {
 	}
 }
 
-// read returns a permutation as a slice.
+// permToSlice returns the values at(0) through at(n-1) as a slice.
 func read[T int32 | int64](at func(pos int) int, n int) []T {
 	p := make([]T, n)
 	for pos := range p {
@@ -145,8 +145,8 @@ func TestConsecutivePerms(t *testing.T) {
 	}
 }
 
-// TestInsideOut checks the algorithm for n ≥ 214748364 at a small length. The
-// numbers come from a C++ program with PyTorch's loop and std::mt19937.
+// The inside-out shuffle, which is normally used for n ≥ 214748364, matches PyTorch's algorithm on a short input. The
+// expected values come from a C++ program that runs PyTorch's loop with std::mt19937.
 func TestInsideOut(t *testing.T) {
 	p := read[int64](shuffleInsideOut(New(42), make([]int32, 10)), 10)
 	if want := []int64{6, 0, 5, 8, 7, 2, 3, 1, 9, 4}; !slices.Equal(p, want) {
@@ -154,7 +154,8 @@ func TestInsideOut(t *testing.T) {
 	}
 }
 
-// A permutation doesn't depend on the order in which it is read.
+// A lazily computed permutation is the same regardless of the order in which its elements are accessed, including by
+// concurrent readers.
 func TestPermInAnyOrder(t *testing.T) {
 	for _, n := range []int{1, 2, words, words + 1, words + 2, 5000} {
 		want := read[int64](Perm(New(7), n), n)
@@ -182,7 +183,7 @@ func TestPermInAnyOrder(t *testing.T) {
 	}
 }
 
-// A position outside is a programmer's mistake, and not the last one's number.
+// Accessing a permutation out of range is a programming error, so it panics instead of returning the last element.
 func TestPermPanics(t *testing.T) {
 	for _, pos := range []int{-1, 3} {
 		func() {
@@ -196,7 +197,7 @@ func TestPermPanics(t *testing.T) {
 	}
 }
 
-// twin is a slow reference: mt19937 as its authors wrote it, word by word.
+// referenceMT is a straightforward scalar implementation of MT19937, used to check the optimized generator.
 type twin struct {
 	state [words]uint32
 	next  int
@@ -243,7 +244,7 @@ func identity(n int) []int64 {
 	return p
 }
 
-// swap and insideOut are the two loops of PyTorch's randperm_cpu.
+// shuffleBySwapping shuffles p with the Fisher-Yates loop from PyTorch's randperm_cpu.
 func (w *twin) swap(p []int64) {
 	for i := 0; i < len(p)-1; i++ {
 		z := int(w.uint32()) % (len(p) - i)
@@ -259,8 +260,8 @@ func (w *twin) insideOut(p []int64) {
 	}
 }
 
-// The vector code gives the same results as the plain loops. Quotients are most
-// easily wrong for draws next to a multiple of the divisor.
+// The SIMD versions of renew and remainders match the generic ones. The dividends are adjacent to multiples of the
+// divisor, where a quotient is most likely to be wrong.
 func TestVectors(t *testing.T) {
 	m := New(3)
 	m.expandSeed()
@@ -317,8 +318,7 @@ func FuzzPerm(f *testing.F) {
 	})
 }
 
-// BenchmarkPerm compares Perm with PyTorch's algorithm: eight bytes a position,
-// one position at a time.
+// BenchmarkPerm compares Perm with PyTorch's algorithm, which shuffles an int64 slice one element at a time.
 func BenchmarkPerm(b *testing.B) {
 	for _, n := range []int{10_000, 1_000_000, 10_000_000} {
 		for _, way := range []struct {
@@ -345,6 +345,7 @@ func BenchmarkPerm(b *testing.B) {
 	}
 }
 
+// BenchmarkWords measures how fast the generator produces blocks of 32-bit random values.
 func BenchmarkWords(b *testing.B) {
 	m := New(1)
 	b.SetBytes(4 * words)

@@ -14,7 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/pinned/devicetest"
 )
 
-// open opens GPU 0, or skips the test.
+// openGPUOrSkip opens GPU 0, or skips the test if it is unavailable.
 func open(t testing.TB) *cuda.Device {
 	t.Helper()
 	d, err := cuda.Open(0)
@@ -28,7 +28,8 @@ func TestDevice(t *testing.T) {
 	devicetest.Suite{New: func(t *testing.T) devicetest.Device { return harness{open(t)} }}.Run(t)
 }
 
-// harness makes work for a GPU without kernels: copies and pauses.
+// gpuHarness adapts a cuda.Device to devicetest.Device. It simulates compute work with copies and pauses, so it needs
+// no kernels.
 type harness struct{ *cuda.Device }
 
 func (h harness) Compute(dst, src pinned.Mem, busy time.Duration) error {
@@ -58,13 +59,13 @@ func (h harness) Read(m pinned.Mem) ([]byte, error) {
 	return append([]byte(nil), b...), errors.Join(err, h.FreeHost(b))
 }
 
-// The suite finds faults by wrong batches, or by reports of the simulated
-// driver.
+// The devicetest suite detects skipped synchronization calls on the simulated CUDA driver, either from corrupted
+// batches or from the driver's race reports.
 func TestSelfTest(t *testing.T) {
 	if !cudasim.Present() {
 		t.Skip("a real GPU may hide the mistake")
 	}
-	defer cudasim.Detector("guard", false)() // which would end the program
+	defer cudasim.Detector("guard", false)() // the guard detector would terminate the process
 	defer cudasim.Reset()
 	races := 0
 	reported := func() bool {
@@ -83,7 +84,7 @@ func TestSelfTest(t *testing.T) {
 	}
 }
 
-// Copies from ordinary memory share one staging buffer, also if they differ a little in size.
+// Consecutive copies from pageable memory reuse one staging buffer, even if their sizes differ slightly.
 func TestStagingIsReused(t *testing.T) {
 	if !cudasim.Present() {
 		t.Skip("only the simulated driver counts memory")

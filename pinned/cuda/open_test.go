@@ -12,8 +12,8 @@ import (
 	"github.com/shardfeed/shardfeed/pinned/cuda"
 )
 
-// A process has one driver. A test that needs another one starts this test
-// binary again with asVariable set, which makes it the program below.
+// openSubprocessEnv is the environment variable that makes the test binary run printOpenResults instead of the tests.
+// A process loads the driver only once, so each driver configuration needs a subprocess.
 const asVariable = "SHARDFEED_CUDA_TEST_OPENS"
 
 func TestMain(m *testing.M) {
@@ -23,7 +23,8 @@ func TestMain(m *testing.M) {
 	os.Exit(cudasim.Main(m))
 }
 
-// opens prints the results of Count and Open.
+// printOpenResults runs in a subprocess. It counts the GPUs, opens the given one and allocates memory on it, printing
+// each result. It returns the exit code.
 func opens(ordinal string) int {
 	n, err := cuda.Count()
 	fmt.Println("count:", n, err)
@@ -45,7 +46,7 @@ func opens(ordinal string) int {
 	return 0
 }
 
-// Errors of Count and Open say why there is no GPU, and what to do.
+// The errors from Count and Open explain why no GPU is available, and how to fix the problem.
 func TestOpenSays(t *testing.T) {
 	if !cudasim.Present() {
 		t.Skip("not on the simulated driver")

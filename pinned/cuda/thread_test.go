@@ -12,8 +12,8 @@ import (
 	"github.com/shardfeed/shardfeed/pinned/cuda"
 )
 
-// If a function panics or ends its goroutine, so does the caller of Do. The
-// Device goes on.
+// Do propagates an error, a panic or runtime.Goexit from the callback to its caller. The Device remains usable
+// afterwards.
 func TestDo(t *testing.T) {
 	d := open(t)
 	if err := errors.New("enough"); d.Do(func(*cuda.Thread) error { return err }) != err {
@@ -35,7 +35,7 @@ func TestDo(t *testing.T) {
 		})
 	}
 	all.Wait()
-	// Another thread has taken over, with the context.
+	// A new thread has taken over the CUDA context.
 	if err := d.Sync(t.Context()); err != nil {
 		t.Error(err)
 	}
@@ -47,7 +47,7 @@ func TestDo(t *testing.T) {
 	}
 }
 
-// Join orders two streams by an event.
+// Join makes one CUDA stream wait for an event that was recorded on another stream.
 func TestStreams(t *testing.T) {
 	d := open(t)
 	const n = 1 << 16
@@ -116,7 +116,8 @@ const addPTX = `
 .visible .entry nothing(.param .u64 p) { ret; }
 `
 
-// Close reports a module that is still loaded. Wrong PTX is an error.
+// Loading invalid PTX, looking up an unknown kernel, and closing the device while a module is loaded all return
+// errors.
 func TestModules(t *testing.T) {
 	d := open(t)
 	if err := d.Do(func(th *cuda.Thread) error {

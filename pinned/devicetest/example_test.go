@@ -21,8 +21,8 @@ func (h host) Compute(dst, src pinned.Mem, busy time.Duration) error {
 	return nil
 }
 
-// Stall lets copies wait for compute that sleeps. A device that can pause its
-// copy stream alone finds more faults.
+// Stall delays the copy stream by making it wait for a sleep on the compute stream. The suite can detect more bugs if
+// a device pauses only its copy stream.
 func (h host) Stall(busy time.Duration) error {
 	h.Queue(func() { time.Sleep(busy) })
 	return h.DelayCopies()

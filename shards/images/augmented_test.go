@@ -32,7 +32,8 @@ func floatAt(values []byte, i int) float32 {
 	return math.Float32frombits(binary.NativeEndian.Uint32(values[4*i:]))
 }
 
-// A Decoder gives what a Recipe makes of the file, in each layout and type.
+// A Decoder with Augment set produces the same pixels as the equivalent Recipe, for planar float32, interleaved
+// float16 and uint8 output.
 func TestAugmentAsRecipe(t *testing.T) {
 	file := read(t, "good/rgb8.png")
 	const height, width = 11, 29
@@ -71,7 +72,8 @@ func TestAugmentAsRecipe(t *testing.T) {
 	}
 }
 
-// Augment leaves the crop and the flip alone, and its choices don't depend on them or on another column's.
+// Setting Augment does not change the random crop or flip. The random choices of the augmentations are independent of
+// the flip, and of the choices made for another column.
 func TestAugmentSeeds(t *testing.T) {
 	file := read(t, "good/q50.420.jpeg")
 	plain := Decoder{Height: 8, Width: 8, Crop: Random(bySample), Flip: bySample, Type: batch.BFloat16, AugmentRand: bySample}

@@ -17,8 +17,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/internal/baseline"
 )
 
-// baselineFiles returns files that the fast path must accept. SHARDFEED_PHOTOS can name others,
-// with a pattern.
+// baselineFiles returns JPEG files that the baseline decoder must accept, keyed by name. If SHARDFEED_PHOTOS is set
+// to a glob pattern, the matching files replace those in testdata/baseline.
 func baselineFiles(t testing.TB) map[string][]byte {
 	if !FastBaseline() {
 		t.Skip("needs AVX2")
@@ -40,9 +40,10 @@ func baselineFiles(t testing.TB) map[string][]byte {
 	return files
 }
 
-// quirks returns files as some cameras and editors write them.
+// nonstandardJPEGs returns JPEG files with irregularities that real cameras and image editors produce, keyed by
+// description.
 func quirks(t testing.TB) map[string][]byte {
-	file := read(t, "baseline/420.q90.jpeg") // it has 20 units, and a restart marker after every two
+	file := read(t, "baseline/420.q90.jpeg") // 20 MCUs, with a restart marker after every two
 	gray := read(t, "baseline/gray.q90.jpeg")
 	frame := bytes.Index(file, []byte{0xff, 0xc0})
 	tables := bytes.Index(file, []byte{0xff, 0xc4})
@@ -81,14 +82,15 @@ func reducedSize(size image.Point, reduced int) image.Point {
 	return size.Add(image.Pt(reduced-1, reduced-1)).Div(reduced)
 }
 
-// Any part has exactly the pixels of libjpeg-turbo, in each resolution.
+// The baseline decoder produces exactly the same pixels as libjpeg-turbo for random regions at every reduction
+// factor. It rejects truncated files.
 func TestBaseline(t *testing.T) {
 	library := needTurbo(t)
 	var fast baseline.Decoder
 	for name, file := range baselineFiles(t) {
 		full, _, _ := library.header(file)
 		for _, reduced := range []int{1, 2, 4, 8} {
-			if reduced > 1 && min(full.X, full.Y) < 16 { // the library finds the factor from the size
+			if reduced > 1 && min(full.X, full.Y) < 16 { // libjpeg-turbo infers the factor from the output size
 				continue
 			}
 			size := reducedSize(full, reduced)
@@ -113,7 +115,7 @@ func TestBaseline(t *testing.T) {
 	}
 }
 
-// Each recipe gives the same pixels with and without libjpeg-turbo.
+// Common Decoder configurations produce the same pixels from baseline JPEG files with and without libjpeg-turbo.
 func TestSameWithoutLibrary(t *testing.T) {
 	needTurbo(t)
 	random := func(_, sample int) *rand.Rand { return rand.New(rand.NewPCG(1, uint64(sample))) }
@@ -149,7 +151,8 @@ func TestSameWithoutLibrary(t *testing.T) {
 	}
 }
 
-// Without libjpeg-turbo, a photo has exactly Pillow's pixels. The standard library's would differ.
+// Even without libjpeg-turbo, a baseline JPEG file decodes to exactly the same pixels as in Pillow. Falling back to
+// image/jpeg would produce different pixels.
 func TestPillowWithoutLibrary(t *testing.T) {
 	if !FastBaseline() {
 		t.Skip("needs AVX2")
@@ -169,12 +172,13 @@ func TestPillowWithoutLibrary(t *testing.T) {
 	}
 }
 
-// Damage that is an error with libjpeg-turbo is declined, also if it lies outside the part.
+// The baseline decoder rejects every corrupt file that libjpeg-turbo rejects, even if the corruption is outside the
+// requested region.
 func TestBaselineDamaged(t *testing.T) {
 	library := needTurbo(t)
 	var c codec
 	for name, good := range baselineFiles(t) {
-		if name == "no Huffman tables" { // after a warning of the library, only the fast path can read it
+		if name == "no Huffman tables" { // If this file triggers a libjpeg-turbo warning, only the baseline decoder can read it.
 			continue
 		}
 		for what, file := range mutate.Copies(good, 1, 150) {
@@ -189,12 +193,13 @@ func TestBaselineDamaged(t *testing.T) {
 	}
 }
 
-// A part has the pixels of the whole. If libjpeg-turbo is installed, it decodes each accepted file.
+// FuzzBaseline checks that decoding a region produces the same pixels as cropping the fully decoded image. If
+// libjpeg-turbo is installed, it must decode every file that the baseline decoder accepts.
 func FuzzBaseline(f *testing.F) {
 	for _, file := range baselineFiles(f) {
 		f.Add(file, byte(len(file)), byte(9), byte(len(file)/2))
 	}
-	var used baseline.Decoder // it has the memory of earlier files
+	var used baseline.Decoder // reuses its buffers across inputs
 	f.Fuzz(func(t *testing.T, file []byte, x, y, scale byte) {
 		var fresh baseline.Decoder
 		reduced := 1 << (scale % 4)
@@ -208,7 +213,7 @@ func FuzzBaseline(f *testing.F) {
 		if err != nil && s.turbo != nil {
 			t.Fatal("accepted, but libjpeg-turbo fails:", err)
 		}
-		if err != nil { // the standard library refuses a few rare headers
+		if err != nil { // image/jpeg rejects a few rare headers
 			return
 		}
 		size := reducedSize(s.size, reduced)

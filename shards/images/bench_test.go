@@ -12,8 +12,8 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// photo returns a JPEG file like those of ImageNet: 500×375 pixels, 4:2:0, about
-// 110 KB. SHARDFEED_PHOTO can name another file.
+// typicalJPEG returns a JPEG file that resembles an ImageNet sample: 500×375 pixels, 4:2:0 subsampling, about 110 KB.
+// Set SHARDFEED_PHOTO to the path of a file to use that file instead.
 func photo(b *testing.B) []byte {
 	b.Helper()
 	if name := os.Getenv("SHARDFEED_PHOTO"); name != "" {
@@ -38,7 +38,7 @@ func photo(b *testing.B) []byte {
 	}, small.Bounds(), 1, target{width: 500, height: 375})
 	r := rand.New(rand.NewPCG(1, 1))
 	for i, v := range pix {
-		large.Pix[i/3*4+i%3] = byte(min(max(int(v)+r.IntN(17)-8, 0), 255)) // grain
+		large.Pix[i/3*4+i%3] = byte(min(max(int(v)+r.IntN(17)-8, 0), 255)) // add noise
 	}
 	var file bytes.Buffer
 	for quality := 70; file.Len() < 105_000 && quality <= 100; quality++ {

@@ -18,7 +18,7 @@ func TestCenter(t *testing.T) {
 		{256, image.Pt(256, 256), image.Pt(224, 224), image.Rect(16, 16, 240, 240)},
 		{256, image.Pt(512, 1024), image.Pt(224, 224), image.Rect(32, 288, 480, 736)},
 		{0, image.Pt(500, 375), image.Pt(224, 224), image.Rect(62, 0, 437, 375)},
-		{100, image.Pt(500, 375), image.Pt(224, 224), image.Rect(62, 0, 437, 375)}, // smaller than the result
+		{100, image.Pt(500, 375), image.Pt(224, 224), image.Rect(62, 0, 437, 375)}, // shorter < output size
 		{0, image.Pt(500, 375), image.Pt(100, 50), image.Rect(0, 62, 500, 312)},
 		{256, image.Pt(1, 1000), image.Pt(224, 224), image.Rect(0, 499, 1, 500)},
 		{256, image.Pt(1, 1), image.Pt(224, 112), image.Rect(0, 0, 1, 1)},
@@ -29,8 +29,8 @@ func TestCenter(t *testing.T) {
 	}
 }
 
-// Parts depend only on epoch and sample. Their areas and aspect ratios are those that
-// torchvision documents.
+// A random crop depends only on the epoch and the sample index. The areas and aspect ratios of the crops are in the
+// ranges that torchvision documents.
 func TestRandom(t *testing.T) {
 	crop := Random(func(epoch, sample int) *rand.Rand { return rand.New(rand.NewPCG(uint64(epoch), uint64(sample))) })
 	from := image.Pt(500, 375)
@@ -55,7 +55,7 @@ func TestRandom(t *testing.T) {
 		}
 		seen[part] = true
 	}
-	// The mean would be 0.54 if parts never were too wide or too high for the image.
+	// The mean area would be 0.54 if no crop were rejected for being wider or taller than the image.
 	if area < 0.4 || area > 0.48 || math.Abs(float64(wide)/n-0.5) > 0.1 || len(seen) < n*9/10 {
 		t.Errorf("%.3f of the area in the mean, %d of %d are wide, %d differ", area, wide, n, len(seen))
 	}

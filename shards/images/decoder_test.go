@@ -29,19 +29,19 @@ func read(tb testing.TB, name string) []byte {
 	return file
 }
 
-// only returns a Crop that always chooses the same part.
+// fixedCrop returns a Crop that always selects the given rectangle.
 func only(part image.Rectangle) Crop {
 	return func(_, _ int, _, _ image.Point) image.Rectangle { return part }
 }
 
-// withoutTurbo hides libjpeg-turbo.
+// disableLibjpegTurbo makes libjpeg-turbo unavailable until the test ends.
 func withoutTurbo(tb testing.TB) {
 	found := findTurbo
 	tb.Cleanup(func() { findTurbo = found })
 	findTurbo = func() (*turbo, error) { return nil, errors.New("not for this test") }
 }
 
-// withoutLibraries hides libjpeg-turbo, libdeflate and libwebp.
+// disableLibraries makes libjpeg-turbo, libdeflate and libwebp unavailable until the test ends.
 func withoutLibraries(tb testing.TB) {
 	withoutTurbo(tb)
 	deflate, webp := findDeflate, findWebP
@@ -50,7 +50,8 @@ func withoutLibraries(tb testing.TB) {
 	findWebP = func() (*libwebp, error) { return nil, errors.New("not for this test") }
 }
 
-// both runs a test with the libraries that are installed, and without any.
+// runWithAndWithoutLibraries runs test in two subtests: one with the installed C decoding libraries, and one with all
+// of them disabled.
 func both(t *testing.T, test func(*testing.T)) {
 	t.Run("libraries", test)
 	t.Run("standard", func(t *testing.T) {
@@ -64,7 +65,8 @@ func both(t *testing.T, test func(*testing.T)) {
 	})
 }
 
-// Images of all kinds match Pillow's, which testdata/pillow.py wrote.
+// Decoded, cropped and resized images match the golden files that testdata/pillow.py generated with Pillow. Only JPEG
+// images may have small rounding differences.
 func TestPillow(t *testing.T) { both(t, testPillow) }
 
 func testPillow(t *testing.T) {
@@ -115,7 +117,8 @@ func testPillow(t *testing.T) {
 	}
 }
 
-// Flip mirrors half of the images. It is independent of a Crop with the same source.
+// Flip mirrors about half of the images. The decision is independent of the crop size, even if Flip and Crop use the
+// same random source.
 func TestFlip(t *testing.T) {
 	file := read(t, "good/q50.420.jpeg")
 	source := func(epoch, sample int) *rand.Rand { return rand.New(rand.NewPCG(uint64(epoch), uint64(sample))) }
@@ -160,7 +163,7 @@ func TestFlip(t *testing.T) {
 	}
 }
 
-// The pixels don't depend on Planar, nor on whether a Crop chooses the whole image.
+// Neither the planar layout nor a Crop that selects the whole image changes the decoded pixel values.
 func TestSamePixels(t *testing.T) {
 	file := read(t, "good/q50.420.jpeg")
 	decode := func(d Decoder) []byte {
@@ -236,7 +239,6 @@ func testRefuses(t *testing.T) {
 	}
 }
 
-// Files that are truncated are errors.
 func TestShort(t *testing.T) {
 	for _, name := range []string{"lossy.webp", "lossless.webp", "palette.gif", "inside.gif", "rgb.bmp", "palette.bmp", "rgb.tiff", "fax0.tiff", "rgb.ppm", "gray.pgm"} {
 		file := read(t, "good/"+name)
@@ -249,7 +251,8 @@ func TestShort(t *testing.T) {
 	}
 }
 
-// Small files that claim to have 8192×8192 pixels take no memory.
+// A small file whose header claims 8192×8192 pixels is reported as truncated before memory is allocated for the
+// image.
 func TestClaims(t *testing.T) {
 	for name, c := range map[string]struct{ size, claim string }{
 		"rgb.bmp":     {"\x1d\x00\x00\x00\x0b\x00", "\x00\x20\x00\x00\x00\x20"},
@@ -269,7 +272,8 @@ func TestClaims(t *testing.T) {
 	}
 }
 
-// blank returns a progressive JPEG of one color, with a few bytes for each scan.
+// solidProgressiveJPEG returns a single-color progressive JPEG file with the given number of scans. Each scan after
+// the first takes only a few bytes.
 func blank(width, height, scans int) []byte {
 	file := []byte{0xff, 0xd8}
 	segment := func(marker byte, content ...byte) {
@@ -279,8 +283,8 @@ func blank(width, height, scans int) []byte {
 	segment(0xdb, append([]byte{0}, bytes.Repeat([]byte{1}, 64)...)...) // quantization
 	size := binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16([]byte{8}, uint16(height)), uint16(width))
 	segment(0xc2, append(size, 3, 1, 0x11, 0, 2, 0x11, 0, 3, 0x11, 0)...)
-	// Two Huffman tables have one code each, of one bit. In the first, 0 is a block
-	// like the one before. In the second, 0 and 14 bits of 1 are 32,767 empty blocks.
+	// Each of the two Huffman tables has a single one-bit code. In the first table, 0 repeats the previous block. In
+	// the second, a 0 followed by 14 one bits encodes 32,767 empty blocks.
 	codes := [16]byte{1}
 	segment(0xc4, append(append([]byte{0x00}, codes[:]...), 0)...)
 	segment(0xc4, append(append([]byte{0x10}, codes[:]...), 0xe0)...)
@@ -304,7 +308,8 @@ func blank(width, height, scans int) []byte {
 	return append(file, 0xff, 0xd9)
 }
 
-// A small file with many scans is an error.
+// A large progressive JPEG image with hundreds of scans is rejected before it is decoded. Small images and typical
+// scan counts are accepted.
 func TestScans(t *testing.T) { both(t, testScans) }
 
 func testScans(t *testing.T) {
@@ -332,7 +337,8 @@ func testScans(t *testing.T) {
 	}
 }
 
-// Scans in previews and in appended videos don't count.
+// Scan markers inside a metadata segment (as in a thumbnail) or after the end of the image (as in an appended video)
+// do not count toward the JPEG scan limit.
 func TestOtherScans(t *testing.T) {
 	file := read(t, "good/q50.420.progressive.jpeg")
 	marks := bytes.Repeat([]byte{0xff, 0xda, 0, 2}, 10_000)
@@ -346,7 +352,8 @@ func TestOtherScans(t *testing.T) {
 	}
 }
 
-// odd decodes a file, and checks that Decode writes only to dst.
+// decodeWithGuardBytes decodes file and returns the error from Decode. It fails the test if Decode writes outside the
+// output buffer.
 func odd(t *testing.T, d Decoder, file []byte) error {
 	t.Helper()
 	n := 3 * d.Width * d.Height
@@ -358,8 +365,8 @@ func odd(t *testing.T, d Decoder, file []byte) error {
 	return err
 }
 
-// Thousands of files in ImageNet have a few extra bytes before the end. They are
-// decoded. Files without the end aren't.
+// A JPEG file with a few extra bytes before the end marker is accepted, because ImageNet contains thousands of them.
+// A file that lacks half of its image data is rejected.
 func TestWarnings(t *testing.T) { both(t, testWarnings) }
 
 func testWarnings(t *testing.T) {
@@ -374,14 +381,14 @@ func testWarnings(t *testing.T) {
 	}
 }
 
-// scale matches a simple version in floating point.
+// The scaler matches a naive floating-point implementation of bilinear resizing, up to rounding.
 func TestScale(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 60 {
 		from, to := image.Pt(1+r.IntN(50), 1+r.IntN(50)), image.Pt(1+r.IntN(50), 1+r.IntN(50))
 		pix := make([]byte, 3*from.X*from.Y)
 		for i := range pix {
-			pix[i] = byte(r.IntN(2) * 255) // the hardest case: only edges
+			pix[i] = byte(r.IntN(2) * 255) // worst case: maximum contrast
 		}
 		weights := func(from, to, i int) []float64 {
 			w, scale := make([]float64, from), float64(from)/float64(to)
@@ -441,7 +448,7 @@ func FuzzDecode(f *testing.F) {
 }
 
 func ExampleCenter() {
-	// The part of 500×375 pixels that Resize(256) and CenterCrop(224) choose.
+	// The region that Resize(256) followed by CenterCrop(224) selects in a 500×375 image.
 	fmt.Println(Center(256)(0, 0, image.Pt(500, 375), image.Pt(224, 224)))
 	// Output: (86,23)-(414,351)
 }

@@ -20,13 +20,14 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images"
 )
 
-// slabs is an Allocator that counts the slabs in use.
+// countingAllocator is a batch.Allocator that counts the buffers that have not been released.
 type slabs struct{ out atomic.Int64 }
 
 func (s *slabs) Get(n int) ([]byte, error) { s.out.Add(1); return bytes.Repeat([]byte{0xa5}, n), nil }
 func (s *slabs) Put([]byte)                { s.out.Add(-1) }
 
-// files returns a fetch of batches whose sample i has file i%len(files).
+// fetchFromFiles returns a fetch function that builds batches with text, image and label columns. The image of sample
+// i is files[i%len(files)].
 func files(alloc batch.Allocator, files ...[]byte) func(context.Context, batch.Step) (*batch.Batch, error) {
 	return func(_ context.Context, step batch.Step) (*batch.Batch, error) {
 		fields := []batch.Field{
@@ -75,8 +76,8 @@ var plan = batch.Plan{Size: 5, Samples: func(epoch, skip int) iter.Seq[int] {
 	}
 }}
 
-// Fetch decodes images as Decode does and doesn't change the other columns. It
-// decodes at most GOMAXPROCS images at once, and releases all slabs.
+// Fetch produces the same pixels as Decode and leaves the other columns unchanged. It decodes at most GOMAXPROCS
+// images concurrently, and releases all buffers.
 func TestFetch(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(3))
 	kinds := [][]byte{good(t, "q50.420"), good(t, "gray"), good(t, "rgb")}
@@ -126,7 +127,7 @@ func TestFetch(t *testing.T) {
 	}
 }
 
-// If an image can't be decoded, the error names its sample, and no slab is left.
+// If an image cannot be decoded, the error includes the sample index, and no buffer is leaked.
 func TestFetchFails(t *testing.T) {
 	ok := good(t, "q50.420")
 	boom := errors.New("boom")
@@ -162,7 +163,7 @@ func TestFetchFails(t *testing.T) {
 			all[7] = c.bad
 			fetch := d.Fetch(files(in, all...))
 			step := batch.Step{Samples: []int{7}}
-			for range 2*runtime.GOMAXPROCS(0) + 2 { // more than there are decoders
+			for range 2*runtime.GOMAXPROCS(0) + 2 { // more calls than there are decoders
 				b, err := fetch(t.Context(), step)
 				var sample *batch.SampleError
 				if b != nil || !errors.As(err, &sample) || sample.Sample != 7 || !strings.Contains(err.Error(), c.want) {
@@ -198,7 +199,8 @@ func TestFetchRefuses(t *testing.T) {
 	}
 }
 
-// A cancelled fetch returns, both while it waits and while it decodes.
+// A canceled fetch returns the cancellation cause and releases its buffers, whether it was decoding or waiting for a
+// free decoder.
 func TestFetchCancelled(t *testing.T) {
 	in, out := &slabs{}, &slabs{}
 	ctx, cancel := context.WithCancelCause(t.Context())
@@ -208,7 +210,7 @@ func TestFetchCancelled(t *testing.T) {
 		if sample == 3 {
 			cancel(enough)
 		}
-		<-ctx.Done() // until then all decoders are in use
+		<-ctx.Done() // keep all decoders busy until cancellation
 		return image.Rectangle{Max: from}
 	}
 	fetch := d.Fetch(files(in, good(t, "q50.420")))

@@ -15,10 +15,10 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// With a Frame, each pixel comes from the place that it has in the frame's crop, to a fraction of a
-// pixel. That holds in each orientation, and with 8 and 16 bits.
+// When Decoder.Frame is set, the crop is chosen in an image of that size and mapped onto the actual image with
+// subpixel accuracy. The test covers every EXIF orientation, with 8-bit and 16-bit images.
 func TestFrame(t *testing.T) {
-	const step, side = 10, 8 // the values rise by step from pixel to pixel
+	const step, side = 10, 8 // adjacent pixel values differ by step
 	stored := image.Pt(24, 18)
 	shallow, deep := image.NewRGBA(image.Rectangle{Max: stored}), image.NewRGBA64(image.Rectangle{Max: stored})
 	for y := range stored.Y {
@@ -71,7 +71,8 @@ func TestFrame(t *testing.T) {
 	}
 }
 
-// Any frame gives a part inside the image, also if it is less than a pixel or decoded in a lower resolution.
+// Decoding succeeds for arbitrary values of Decoder.Frame, even if the crop maps to less than one source pixel or the
+// image is decoded at a reduced resolution.
 func TestAnyFrame(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	random := func(_, _ int) *rand.Rand { return r }

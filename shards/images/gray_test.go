@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// Vector instructions give the same gray values as plain Go, also in place.
+// The SIMD grayscale conversion, run in place, produces the same values as the pure Go implementation.
 func TestGraySlowly(t *testing.T) {
 	random := rand.NewChaCha8([32]byte{})
 	for n := range 200 {

@@ -9,13 +9,14 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 )
 
-// A good file decodes with libjpeg-turbo, and blames its absence otherwise. Half a file is always bad.
+// JPEG files that use rare features decode with libjpeg-turbo. Without the library, the error says that it is
+// required. The error for a truncated file never blames the missing library.
 func TestRareJPEG(t *testing.T) { both(t, testRareJPEG) }
 
 func testRareJPEG(t *testing.T) {
 	files := map[string][]byte{
 		"no Adobe segment": bytes.Replace(read(t, "good/cmyk.jpeg"), []byte("Adobe"), []byte("Other"), 1),
-		// The file has the standard tables, and they become comments.
+		// The file uses the standard Huffman tables. Turn them into comment segments.
 		"no Huffman tables": bytes.ReplaceAll(read(t, "good/rgb.jpeg"), []byte{0xff, huffmanTables}, []byte{0xff, commentMarker}),
 	}
 	for _, name := range []string{"restarts", "arithmetic", "arithmetic.progressive", "subsampling"} {

@@ -9,8 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
 )
 
-// BenchmarkKernel calls each kernel for 224×32 pixels of the result. That is few enough to count the
-// instructions in an emulator. The source has 375 pixels on each side.
+// BenchmarkKernel measures each resize and normalization kernel on 224×32 output pixels from a 375×375 source. The
+// workload is small enough to count instructions in an emulator.
 func BenchmarkKernel(b *testing.B) {
 	const from, width, height = 375, 224, 32
 	src := kerneltest.HighContrastPixels(rand.New(rand.NewPCG(1, 2)), width*height)

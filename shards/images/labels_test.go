@@ -18,7 +18,7 @@ func TestLabels(t *testing.T) {
 	for _, c := range []struct {
 		d    Decoder
 		mask batch.Column
-		want string // of the second pixel in each line
+		want string // the type and the second pixel of each row, or the error
 	}{
 		{Decoder{}, cube, "int16[2 1 2] [3 4 7 -8]"},
 		{Decoder{Planar: true, Type: batch.Int64}, cube, "int64[2 2 1] [2 4 6 -8]"},
@@ -53,7 +53,8 @@ func TestLabels(t *testing.T) {
 	}
 }
 
-// With any options, a good file fills all of dst, and a damaged one gives pixels or an error.
+// With random Decoder options, decoding a valid file overwrites the whole output buffer, and decoding a corrupt file
+// either succeeds or returns an error.
 func TestAnyOptions(t *testing.T) {
 	names, _ := filepath.Glob("testdata/good/*")
 	r := rand.New(rand.NewPCG(5, 6))

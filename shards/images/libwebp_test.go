@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// Any part that libwebp decodes has the pixels of the decoder in Go, with and without alpha.
+// libwebp and the pure Go decoder produce the same pixels for random regions, with and without alpha.
 func TestLibwebp(t *testing.T) {
 	if _, err := WebPLibrary(); err != nil {
 		t.Skip(err)
@@ -57,7 +57,7 @@ func TestLibwebp(t *testing.T) {
 	}
 }
 
-// A file that is truncated is an error, even if the part is complete.
+// A truncated WebP file is rejected even if it contains all the data for the requested region.
 func TestShortWebP(t *testing.T) {
 	both(t, func(t *testing.T) {
 		d := Decoder{Width: 1, Height: 1, Crop: only(image.Rect(0, 0, 1, 1))}

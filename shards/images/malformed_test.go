@@ -11,7 +11,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/testsupport/mutate"
 )
 
-// Both libraries accept and refuse the same unusual JPEG files.
+// JPEG files with harmless irregularities are accepted, and structurally invalid files are rejected, both with and
+// without libjpeg-turbo.
 func TestOdd(t *testing.T) { both(t, testOdd) }
 
 func testOdd(t *testing.T) {
@@ -61,7 +62,7 @@ func testOdd(t *testing.T) {
 	}
 }
 
-// Decoding a damaged file of any format fails or gives an image, and writes only to dst.
+// Decoding a randomly corrupted file of any format never panics or writes outside the output buffer.
 func TestMalformed(t *testing.T) { both(t, testMalformed) }
 
 func testMalformed(t *testing.T) {

@@ -30,14 +30,14 @@ func deflated(data []byte) []byte {
 	return b.Bytes()
 }
 
-// pngOf returns a file with 8 bits a channel, and these chunks between its first and last.
+// buildPNG returns a PNG file with 8 bits per channel that contains the given chunks between IHDR and IEND.
 func pngOf(size image.Point, colorType byte, chunks ...[]byte) []byte {
 	header := binary.BigEndian.AppendUint64(nil, uint64(size.X)<<32|uint64(size.Y))
 	header = append(header, 8, colorType, 0, 0, 0)
 	return slices.Concat([]byte(fastpng.Signature), pngChunk("IHDR", header), slices.Concat(chunks...), pngChunk("IEND", nil))
 }
 
-// randomPNG returns a common file with random values and filters.
+// randomPNG returns a non-interlaced 8-bit PNG file with a random size, color type, pixel data and row filters.
 func randomPNG(r *rand.Rand) (file []byte, size image.Point) {
 	noise := func(n int) []byte {
 		b := make([]byte, n)
@@ -69,7 +69,7 @@ func randomPart(r *rand.Rand, size image.Point) image.Rectangle {
 	return part
 }
 
-// samePNG checks that image/png decodes a file to the same part as m has.
+// checkMatchesStdlibPNG decodes file with image/png, and checks that the result equals m within the given region.
 func samePNG(t *testing.T, m image.Image, file []byte, part image.Rectangle) {
 	t.Helper()
 	want, err := png.Decode(bytes.NewReader(file))
@@ -85,7 +85,8 @@ func samePNG(t *testing.T, m image.Image, file []byte, part image.Rectangle) {
 	}
 }
 
-// Any part of a common file takes the fast path, and has the pixels of image/png.
+// The fast PNG decoder accepts non-interlaced 8-bit files, and produces the same pixels as image/png for random
+// regions.
 func TestFastPNG(t *testing.T) {
 	both(t, func(t *testing.T) {
 		r, c := rand.New(rand.NewPCG(1, 2)), new(codec)
@@ -101,7 +102,8 @@ func TestFastPNG(t *testing.T) {
 	})
 }
 
-// A damaged file gives image/png's error, even if the damage lies below the part.
+// A corrupt PNG file causes the same error as in image/png, even if the corruption is in rows below the requested
+// region.
 func TestDamagedPNG(t *testing.T) {
 	size, rows := image.Pt(2, 3), []byte{0, 1, 2, 4, 3, 4, 3, 5, 6}
 	stream := deflated(rows)
@@ -136,8 +138,8 @@ func TestDamagedPNG(t *testing.T) {
 	})
 }
 
-// If the fast path accepts a file, image/png does too, and has the same pixels. The checksums of the
-// chunks are mended first, so that changes reach the parser.
+// FuzzPNG checks that any file accepted by the fast decoder is also accepted by image/png, with identical pixels.
+// Chunk checksums are recomputed first, so that mutations reach the parser.
 func FuzzPNG(f *testing.F) {
 	r := rand.New(rand.NewPCG(3, 4))
 	for seed := range uint64(12) {

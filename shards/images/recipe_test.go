@@ -15,7 +15,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/internal/kerneltest"
 )
 
-// runRecipe returns the image that a recipe makes.
+// runRecipe runs r on an image file and returns the output pixels in a new buffer.
 func runRecipe(r Recipe, file []byte, seed uint64) (pix []byte, result augment.Result, err error) {
 	result, err = r.Run(file, seed, func(s augment.Shape) []byte {
 		pix = make([]byte, s.Len())
@@ -24,13 +24,15 @@ func runRecipe(r Recipe, file []byte, seed uint64) (pix []byte, result augment.R
 	return pix, result, err
 }
 
-// hasOtherNoise reports whether an operation draws noise whose last bits aren't PyTorch's on this processor.
+// noiseDiffersFromPyTorch reports whether op generates random noise whose low bits differ from PyTorch's on this
+// architecture.
 func hasOtherNoise(op augment.Op) bool {
 	erasing, ok := op.(augment.RandomErasing)
 	return ok && erasing.Noise && runtime.GOARCH == "arm64"
 }
 
-// TestRecipesAsTorchvision compares with the results of testdata/recipes.py.
+// Recipes produce the same pixels and consume as many random numbers as torchvision. The golden results come from
+// testdata/recipes.py.
 func TestRecipesAsTorchvision(t *testing.T) {
 	var golden struct {
 		Files []string
@@ -62,7 +64,7 @@ func TestRecipesAsTorchvision(t *testing.T) {
 				generator.Uint32()
 			}
 			got := fmt.Sprintf("%08x%04x", crc32.ChecksumIEEE(pix), generator.IntN(1<<16))
-			if slices.ContainsFunc(c.Ops, hasOtherNoise) { // only the draws are promised
+			if slices.ContainsFunc(c.Ops, hasOtherNoise) { // only the RNG state must match
 				got, want = got[8:], want[8:]
 			}
 			if got != want {
@@ -82,11 +84,12 @@ func TestRecipesAsTorchvision(t *testing.T) {
 	}
 }
 
-// A strict recipe gives up on few boxes, and otherwise gives the same result.
+// With Strict set, a Recipe returns an error when its output might differ from torchvision's. In all other cases,
+// Strict does not change the output.
 func TestStrictRecipe(t *testing.T) {
 	file := read(t, "good/rgb8.png")
 	noise := augment.List{augment.CenterCrop{Height: 3, Width: 3}, augment.ToFloats{}, augment.RandomErasing{P: new(1.0), Noise: true}}
-	// The box has a height of 12.5, if the ratio is exactly 2.
+	// With a ratio of exactly 2, the crop height is 12.5, which is a rounding tie.
 	tie := augment.List{
 		augment.CenterCrop{Height: 25, Width: 25},
 		augment.RandomResizedCrop{Height: 4, Width: 4, Scale: &augment.Range{0.5, 0.5}, Ratio: &augment.Range{2, 2}},

@@ -9,7 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
 )
 
-// randomAxis returns an axis with the weights of a Decoder, of PyTorch or of Pillow.
+// randomAxis returns the resampling weights for resizing an axis between the given lengths. It randomly picks the
+// filter and the algorithm (Decoder's, PyTorch's or Pillow's).
 func randomAxis(r *rand.Rand, from, to int) *axis {
 	a := new(axis)
 	flip := r.IntN(2) == 0
@@ -24,7 +25,7 @@ func randomAxis(r *rand.Rand, from, to int) *axis {
 	return a
 }
 
-// placeAxis returns a copy of an axis whose slices lie in m.
+// placeAxis returns a copy of a whose slices are allocated in m.
 func placeAxis(m *kerneltest.Memory, a *axis) *axis {
 	placed := *a
 	placed.first = kerneltest.Place(m, a.first)
@@ -33,7 +34,7 @@ func placeAxis(m *kerneltest.Memory, a *axis) *axis {
 	return &placed
 }
 
-// The pixels of a line have from 1 to 300 sources each.
+// The SIMD scaleLine kernel matches the scalar implementation for source rows of 1 to 300 pixels.
 func TestScaleLineKernel(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 4))
 	m := kerneltest.NewMemory(t)

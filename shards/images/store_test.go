@@ -17,11 +17,11 @@ func TestNormalizeKernel(t *testing.T) {
 		values := make([]byte, count)
 		_, _ = source.Read(values)
 		var n norm
-		for i := range normPeriod { // with ties, subnormal numbers and overflows
+		for i := range normPeriod { // covers ties, subnormal numbers and overflow
 			scale := math.Ldexp(1, r.IntN(44)-36)
 			n.factor[i] = float32(scale * float64(r.IntN(99)))
 			n.addend[i] = float32(scale * float64(-r.IntN(9999)))
-			if count%2 == 1 { // with products that round
+			if count%2 == 1 { // make the products inexact
 				n.factor[i] *= r.Float32()
 			}
 		}

@@ -10,7 +10,7 @@ import (
 )
 
 func TestStrictOrientation(t *testing.T) {
-	const firstEntry, secondEntry = 22, 34 // in the result of exif
+	const firstEntry, secondEntry = 22, 34 // offsets in the result of addEXIFOrientation
 	photo := read(t, "good/q50.420.jpeg")
 	turned := exif(photo, binary.BigEndian, 6)
 	with := func(at int, values ...byte) []byte {
@@ -46,6 +46,8 @@ func TestStrictOrientation(t *testing.T) {
 	}
 }
 
+// FuzzPlainOrientation checks that parseOrientation returns the default orientation for well-formed EXIF data
+// without an orientation tag.
 func FuzzPlainOrientation(f *testing.F) {
 	f.Add(jpegEXIF(exif([]byte("\xff\xd8\xff\xda"), binary.BigEndian, 6)))
 	f.Fuzz(func(t *testing.T, data []byte) {
@@ -55,7 +57,8 @@ func FuzzPlainOrientation(f *testing.F) {
 	})
 }
 
-// Pillow stops at the end of a PNG file, and pngEXIF reads on.
+// Pillow ignores an eXIf chunk that follows the IEND chunk, but pngEXIF reads it. Strict mode must therefore report
+// that the orientation may differ from Pillow's.
 func TestStrictOrientationAfterTheEnd(t *testing.T) {
 	chunk := pngChunk("eXIf", jpegEXIF(exif(read(t, "good/q50.420.jpeg"), binary.BigEndian, 6)))
 	file := read(t, "good/rgb8.png")

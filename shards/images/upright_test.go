@@ -11,8 +11,8 @@ import (
 	"testing"
 )
 
-// upright has what ImageOps.exif_transpose in Pillow makes of the pixels 0 1 2 and
-// 3 4 5 with each orientation.
+// exifTransposeResults lists, for each EXIF orientation, the result of Pillow's ImageOps.exif_transpose on an image
+// with the rows {0, 1, 2} and {3, 4, 5}.
 var upright = [][][]int{
 	1: {{0, 1, 2}, {3, 4, 5}},
 	2: {{2, 1, 0}, {5, 4, 3}},
@@ -36,14 +36,14 @@ func TestStored(t *testing.T) {
 	}
 }
 
-// exif returns a JPEG file with an orientation.
+// addEXIFOrientation returns a copy of a JPEG file with an EXIF segment that specifies orientation o.
 func exif(file []byte, order binary.AppendByteOrder, o int) []byte {
 	tiff := order.AppendUint32([]byte("II*\x00"), 8)
 	if order.String() == "BigEndian" {
 		tiff = order.AppendUint32([]byte("MM\x00*"), 8)
 	}
 	tiff = order.AppendUint16(tiff, 2)
-	for _, tag := range [][2]int{{0x103, 6}, {0x112, o}} { // the kind of compression, and the orientation
+	for _, tag := range [][2]int{{0x103, 6}, {0x112, o}} { // the Compression and Orientation tags
 		tiff = order.AppendUint16(order.AppendUint16(tiff, uint16(tag[0])), 3)
 		tiff = order.AppendUint16(order.AppendUint16(order.AppendUint32(tiff, 1), uint16(tag[1])), 0)
 	}
@@ -51,7 +51,8 @@ func exif(file []byte, order binary.AppendByteOrder, o int) []byte {
 	return slices.Concat(file[:2], head, tiff, file[2:])
 }
 
-// A photo that is turned while it is decoded is like a file with the turned pixels.
+// With Upright set, a JPEG file with an EXIF orientation decodes to the same image as a file whose pixels were
+// rotated or flipped beforehand.
 func TestUpright(t *testing.T) { both(t, testUpright) }
 
 func testUpright(t *testing.T) {
@@ -91,7 +92,7 @@ func testUpright(t *testing.T) {
 		for sample := range 20 {
 			d, most := whole, 0
 			if sample > 0 {
-				d, most = small, 2 // lines and columns are scaled in another order
+				d, most = small, 2 // rows and columns are resized in a different order
 			}
 			d.Planar = sample%2 == 1
 			got, want := make([]byte, 3*d.Width*d.Height), make([]byte, 3*d.Width*d.Height)
@@ -110,7 +111,7 @@ func testUpright(t *testing.T) {
 	}
 }
 
-// PNG, WebP and TIFF files also have an orientation.
+// Upright also applies the EXIF orientation of PNG, WebP and TIFF files.
 func TestUprightFormats(t *testing.T) {
 	d := Decoder{Width: 11, Height: 29, Upright: true}
 	want, got := make([]byte, 3*11*29), make([]byte, 3*11*29)

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// Ports are free even while other goroutines start processes.
+// The address returned by Addr can be bound even while other goroutines are starting subprocesses.
 func TestPort(t *testing.T) {
 	program, err := exec.LookPath("true")
 	if err != nil {

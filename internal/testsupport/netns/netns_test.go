@@ -10,6 +10,7 @@ import (
 
 const failVariable = "SHARDFEED_TEST_FAIL"
 
+// Private reruns the test in a network namespace that has only loopback addresses.
 func TestPrivate(t *testing.T) {
 	if !Private(t) {
 		return

@@ -17,7 +17,7 @@ import (
 
 const items = 4
 
-// toy is a small stage that works one item ahead, with an optional fault.
+// fakeStage is a minimal pipeline stage that prefetches one item. The fault field selects a bug to simulate.
 type toy struct {
 	fault string
 	fail  func(item int) error
@@ -147,8 +147,8 @@ func TestGoodStage(t *testing.T) {
 	stagetest.Seek(t, counting(""), 0, 1, 7)
 }
 
-// Endings and Seek find each fault. The test runs in a child process, because a
-// goroutine left in a synctest bubble ends the process.
+// The Endings and Seek conformance checks detect each simulated bug. Every case runs in a subprocess, because a
+// goroutine leaked in a synctest bubble terminates the process.
 func TestBadStages(t *testing.T) {
 	for fault, want := range map[string]string{
 		"leaks a goroutine":            "blocked goroutines remain",
@@ -175,7 +175,8 @@ func TestBadStages(t *testing.T) {
 	}
 }
 
-// TestFault is the test in the child process of TestBadStages.
+// TestFault is the subprocess helper for TestFaultyStagesAreDetected. It runs the conformance checks on a stage with
+// the bug specified in STAGETEST_FAULT.
 func TestFault(t *testing.T) {
 	if fault := os.Getenv("STAGETEST_FAULT"); fault != "" {
 		stagetest.Seek(t, counting(fault), 0)

@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// Tests of recovery pass with a fault that does nothing, so each fault is checked here.
+// Each injected fault changes the response as intended, and the server logs the request. Error-recovery tests
+// elsewhere would still pass if a fault had no effect.
 func TestFaultsAndRecords(t *testing.T) {
 	b := &Bucket{Name: "b"}
 	b.Put("x", []byte("0123456789"))

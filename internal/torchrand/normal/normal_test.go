@@ -9,7 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/torchrand"
 )
 
-// The numbers are from PyTorch 2.15 on x86-64:
+// Fill produces the same values as Tensor.normal_, and leaves the generator in the same state. The expected values
+// come from PyTorch 2.15 on x86-64:
 //
 //	torch.manual_seed(n)
 //	zlib.crc32(torch.empty(n).normal_().numpy().tobytes()), torch.randint(1 << 16, ())
@@ -48,7 +49,7 @@ func TestFillAsPyTorch(t *testing.T) {
 func TestVectorsAsPlain(t *testing.T) {
 	words := make([]uint32, 1<<17+5)
 	torchrand.New(1).Fill(words)
-	// Each pair of these is the words of a radius and an angle.
+	// Use every pair of these edge cases as the random inputs for the radius and the angle.
 	edges := []uint32{0, 1, 1 << 21, 1 << 22, 3 << 21, 1 << 23, 3 << 22, 0x4afb0c, 0x4afb0d, 0x4afb0e, 1<<24 - 1}
 	for i := range len(edges) * len(edges) {
 		words[i*block] = edges[i/len(edges)]

@@ -12,7 +12,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/value/coltype"
 )
 
-// keyOf returns the type of a key with some values that Python has made, which are given as tagged JSON.
+// inferColumnType infers the type of a column named "x" from Python values that are encoded as tagged JSON, and sets
+// the given facts on it.
 func keyOf(facts coltype.Facts, texts ...string) []coltype.Type {
 	key := coltype.Type{Base: coltype.Base{Name: "x"}}
 	for _, text := range texts {
@@ -24,7 +25,8 @@ func keyOf(facts coltype.Facts, texts ...string) []coltype.Type {
 	return []coltype.Type{key}
 }
 
-// describe names a stored type. It sorts the fields of structs, and marks the optional ones.
+// formatFieldType formats the storage type of f for comparison. Struct fields are sorted by name, and optional fields
+// are marked with "?".
 func describe(f coltype.Field) string {
 	text := string(f.Kind)
 	switch f.Kind {
@@ -59,7 +61,7 @@ const (
 	vector = `{"$$tensor":["int8",{"$$bytes":["AQI="]},2]}`
 )
 
-// examples has values, the type that stores them, and the one that v0.4.0 chose if it differs.
+// examples lists column values, their expected storage type, and the type that v0.4.0 chose, if it was different.
 var examples = []struct{ values, want, before string }{
 	{`1 null 2`, "int64", ""},
 	{`1 2.5`, "float64", ""},

@@ -33,8 +33,8 @@ func TestBetweenProcesses(t *testing.T) {
 	}
 }
 
-// In a synctest bubble the clock shows the year 2000, as if it had been set
-// back. The time must still be in the recent past.
+// Parse returns a time in the recent past even if the wall clock was set back after the timestamp was created. The
+// test simulates this with synctest, whose clock starts in the year 2000.
 func TestClockSetBack(t *testing.T) {
 	began := time.Now()
 	text := Text(began)

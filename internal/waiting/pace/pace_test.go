@@ -10,7 +10,8 @@ import (
 	"time"
 )
 
-// Python's test_pace_rule.py reads the same file.
+// Diagnose returns the expected explanation of data stalls for each report in testdata/causes.json. test_pace_rule.py
+// checks the Python implementation against the same file.
 func TestDiagnose(t *testing.T) {
 	text, err := os.ReadFile("testdata/causes.json")
 	if err != nil {
@@ -44,8 +45,11 @@ func TestWorkersThatComputeStopAtTheCores(t *testing.T) {
 	}
 }
 
-// Python's test_pace_rule.py replays the same file. A batch takes Took seconds, and Each for every worker beyond
-// the first Served. The loop works for 50 ms, waits at least Source, and has 4 cores and room for 32 workers.
+// The automatic worker count follows the expected sequence for each simulated workload in testdata/traces.json.
+// test_pace_rule.py checks the Python implementation against the same file.
+//
+// Loading a batch takes Took + Each*max(0, workers-Served) seconds. Every training step computes for 50 ms and waits
+// at least Source seconds for data. There are 4 cores and at most 32 workers.
 func TestTraces(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(4))
 	text, err := os.ReadFile("testdata/traces.json")

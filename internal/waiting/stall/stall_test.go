@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// The test uses synctest's clock, so no real time passes.
+// Watch reports a stall only when a wait makes no progress for longer than the limit. Slow computation, repeated
+// short waits and slow but steady transfers are not stalls.
 func TestWatch(t *testing.T) {
 	const limit = 3 * time.Second
 	pass := func(d time.Duration) { <-time.After(d) }

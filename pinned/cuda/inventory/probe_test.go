@@ -18,8 +18,8 @@ import (
 	"github.com/shardfeed/shardfeed/pinned/cuda"
 )
 
-// TestProbe probes a machine with eight GPUs: NVIDIA's own mock, with the
-// functions that the mock lacks.
+// Probing reports the properties and utilization of the GPUs in NVIDIA's mock of an eight-GPU server. The test stubs
+// the NVML functions that the mock does not implement.
 func TestProbe(t *testing.T) {
 	machine, sys := dgxh200.New(), t.TempDir()
 	for i := range 8 {
@@ -69,8 +69,8 @@ func TestProbe(t *testing.T) {
 	}
 }
 
-// An answer that is missing or not allowed is left out, and the reason is
-// given. No function is called that the library lacks.
+// If an NVML query is unsupported or not permitted, the probe omits that property and records the reason in Missing.
+// It never calls a function that the library does not export.
 func TestProbeDegrades(t *testing.T) {
 	d := &mock.Device{
 		GetNameFunc:       func() (string, nvml.Return) { return "old", nvml.SUCCESS },
@@ -104,7 +104,7 @@ func TestProbeDegrades(t *testing.T) {
 	}
 }
 
-// NVML and the driver describe the same GPUs.
+// A GPU opened through the CUDA driver appears in the NVML inventory with the same UUID and name.
 func TestProbeIsOfTheDriver(t *testing.T) {
 	n, err := cuda.Count()
 	if err != nil {

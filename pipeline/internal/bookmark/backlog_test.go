@@ -2,7 +2,8 @@ package bookmark
 
 import "testing"
 
-// A range may begin inside a file. A lane that began at row 0 instead would repeat delivered rows.
+// Backlog.Start preserves the row offset of a range that begins in the middle of a file. Resuming at row 0 instead
+// would repeat rows that were already delivered.
 func TestBacklogStart(t *testing.T) {
 	backlog := Backlog{
 		Ranges: []FileRange{

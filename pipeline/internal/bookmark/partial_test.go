@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// A document is never taken for another, and few stay unidentified unless their values have changed.
+// Identify never matches a saved fingerprint to the wrong document when documents are added, removed or replaced.
+// With truncated fingerprints, it may leave a few documents unmatched.
 func TestIdentifyDocuments(t *testing.T) {
 	for seed := range uint64(200) {
 		random := rand.New(rand.NewPCG(seed, 0))
@@ -39,7 +40,8 @@ func TestIdentifyDocuments(t *testing.T) {
 	}
 }
 
-// Documents may differ only in floats, which have no fingerprint. If one of them is dropped, nobody knows which.
+// Documents that differ only in floating-point values have the same fingerprint. Identify matches them by position if
+// the list is unchanged, and reports them as ambiguous if one was removed.
 func TestEqualFingerprintsAreIdentifiedOnlyByTheirPlaces(t *testing.T) {
 	u := PartialInput{Fingerprints: []uint32{7, 5, 5, 9}, Bits: FullFingerprintBits}
 	if got := u.Identify(u.Fingerprints); !slices.Equal(got, []int{0, 1, 2, 3}) {

@@ -32,12 +32,14 @@ func TestParseBookmark(t *testing.T) {
 	}
 }
 
-// markOfRows10To19 returns a bookmark that was saved when its lane had passed so many rows.
+// bookmarkForRows10To19 returns a bookmark that covers rows 10 to 19 of a lane, saved after training had consumed
+// rowsConsumed rows.
 func markOfRows10To19(lane, passed int) Bookmark {
 	return Bookmark{Lane: lane, FirstRow: 10, Rows: 10, WindowEnd: FileRow{Row: 20}, Passed: passed}
 }
 
-// The rank reads lane 0 of two.
+// Resuming a stream with a changed configuration (CanChange) requires complete, up-to-date bookmarks. Resuming
+// without a new change (CanGoOn) also accepts stale ones. In all cases, the rank reads the first of two lanes.
 func TestBookmarksThatAChangeNeeds(t *testing.T) {
 	own := []Bookmark{markOfRows10To19(0, 15)}
 	both := []Bookmark{markOfRows10To19(0, 15), markOfRows10To19(1, 15)}
@@ -70,7 +72,8 @@ func TestBookmarksThatAChangeNeeds(t *testing.T) {
 	}
 }
 
-// The cursor's step has passed 50 rows of the lane and reached 52.
+// If training skipped steps, the cursor (rows 50 to 52) is ahead of the saved bookmark (rows 10 to 19). The restart
+// position moves back to the bookmark only if the rows in between are known to have been skipped.
 func TestRestartBeginsBeforeSkippedRows(t *testing.T) {
 	for _, c := range []struct {
 		name            string
@@ -91,7 +94,7 @@ func TestRestartBeginsBeforeSkippedRows(t *testing.T) {
 	}
 }
 
-// exampleBookmark returns a bookmark with a record and a backlog.
+// exampleBookmark returns a Bookmark whose optional Record and Backlog fields are populated.
 func exampleBookmark() Bookmark {
 	windows := []Selection{{
 		Spans:     []shards.Span{{File: 2, Row: 7, Rows: 5}, {File: 4, Rows: 300}},
@@ -106,7 +109,7 @@ func exampleBookmark() Bookmark {
 	return b
 }
 
-// exampleWord is its stored form, on which saved positions rely.
+// encodedExample is the serialized form of exampleBookmark. Existing checkpoints depend on this format.
 const exampleWord = "3.2.0.0.0.a.7.0.0.0.0.0.1.1.1.2.3.4.5" +
 	"/Y2kmxBnAJaSzQF8BpSKgqSAAFAATQAABaYAEAEaKPTYgzgEtJZoC-A0pFQVJAACgAJoAAAtMACACNCHJEj8" +
 	"/QkzYg4AAAAEAAAAEUBBTYgzgEtJZoC-A0pFQVJAACgAJoAAAtMACACNImhmE0jK4"
@@ -126,7 +129,8 @@ func TestRecordsAndBacklogsAreAStoredFormat(t *testing.T) {
 	}
 }
 
-// The checksum would stop nearly all inputs, so the fuzzer gives the bits.
+// FuzzRecordsAndBacklogs checks that every Record or Backlog that decodes successfully survives an encoding round
+// trip. A valid checksum is added to the fuzzed payload, because nearly all inputs would otherwise be rejected.
 func FuzzRecordsAndBacklogs(f *testing.F) {
 	for _, text := range strings.Split(exampleWord, "/")[1:] {
 		data, _ := base64.RawURLEncoding.DecodeString(text)

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// The advice names only the libraries that are missing.
+// libraryAdvice suggests installing only the image libraries that are missing.
 func TestLibraryAdvice(t *testing.T) {
 	found := imageLibrary{"libwebp", "WebP", func() (string, error) { return "libwebp.so.7", nil }}
 	missing := imageLibrary{"libdeflate", "PNG", func() (string, error) { return "", errors.New("not found") }}
