@@ -34,7 +34,7 @@ func TestAutoWorkersGetThereIfFetchesVary(t *testing.T) {
 				time.Sleep(time.Minute)
 			}
 			if got := l.Pace().Workers; got < 17 {
-				t.Errorf("seed %d: %d workers", seed, got)
+				t.Errorf("seed %d: %d workers, want at least 17", seed, got)
 			}
 		})
 	}

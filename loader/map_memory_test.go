@@ -87,12 +87,12 @@ func TestPrepareMayMoveItsBatch(t *testing.T) {
 		}
 		for b, err := range loader.Map(t.Context(), source, pin, loader.Config{}) {
 			if err != nil || batch.View[int64](b.Column("x"))[0] != int64(b.Samples[0]) || pool.Stats().InUse == 0 {
-				t.Error(owner, b, err)
+				t.Errorf("owner %q: got batch %v and error %v, want an intact batch in pool memory", owner, b, err)
 			}
 		}
 		kept := slices.ContainsFunc(made, func(b *batch.Batch) bool { return b.Slab != nil })
 		if err := errors.Join(pool.Close(), host.Close()); err != nil || kept {
-			t.Error(owner, err, kept)
+			t.Errorf("owner %q: Close returned %v; source batch leaked: %t", owner, err, kept)
 		}
 	}
 }

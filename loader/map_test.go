@@ -107,7 +107,7 @@ func TestMapReportsACancellationThatItsSourceHides(t *testing.T) {
 				synctest.Wait()
 			}
 			if !errors.Is(last, context.Canceled) {
-				t.Fatal(last)
+				t.Fatalf("got error %v, want context.Canceled", last)
 			}
 		})
 	}
@@ -121,7 +121,7 @@ func TestMapReportsADeadlineWhileItsSourceBlocks(t *testing.T) {
 		deaf := counting(0, func(context.Context) error { return <-unblock })
 		for _, err := range loader.Map(ctx, deaf, unchanged, loader.Config{}) {
 			if !errors.Is(err, context.DeadlineExceeded) {
-				t.Error(err)
+				t.Errorf("got error %v, want context.DeadlineExceeded", err)
 			}
 			close(unblock)
 		}
@@ -149,7 +149,7 @@ func TestMapRetainsTheBatchesOfAnotherLoader(t *testing.T) {
 	want := int64(0)
 	for x, err := range loader.Map(t.Context(), source, view, loader.Config{}) {
 		if want < 50 && (err != nil || x[0] != want) {
-			t.Fatal(want, x, err)
+			t.Fatalf("got %v and error %v, want [%d]", x, err, want)
 		}
 		want++
 	}

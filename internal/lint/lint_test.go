@@ -155,7 +155,7 @@ func TestImports(t *testing.T) {
 		}
 		if s.pkg == "." {
 			if len(s.Decls) > 0 {
-				t.Errorf("%s has code <- the root of the module has only its comment: move the code into a room", s.path)
+				t.Errorf("%s has code <- the root of the module has only its comment: move the code into a subdirectory", s.path)
 			}
 			continue
 		}
@@ -164,7 +164,7 @@ func TestImports(t *testing.T) {
 			folder = path.Dir(folder)
 		}
 		if folder == "." {
-			t.Errorf("%s: no room for package %s <- move it into a room, or add one to the policy in internal/lint", s.path, s.pkg)
+			t.Errorf("%s: no import rule for package %s <- move it into a listed directory, or add a rule to the policy in internal/lint", s.path, s.pkg)
 			continue
 		}
 		room, _, _ := strings.Cut(folder, "/")

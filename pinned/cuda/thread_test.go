@@ -124,7 +124,7 @@ func TestModules(t *testing.T) {
 		_, err := th.Load([]byte("no PTX"))
 		return err
 	}); err == nil {
-		t.Error("a text that is no PTX is loaded")
+		t.Error("Load accepted invalid PTX")
 	}
 	var m *cuda.Module
 	err := d.Do(func(th *cuda.Thread) (err error) {
@@ -152,7 +152,7 @@ func TestInfo(t *testing.T) {
 	d := open(t)
 	i := d.Info()
 	if i.Ordinal != 0 || i.Name == "" || !strings.HasPrefix(i.UUID, "GPU-") || i.Memory < 1<<20 || i.Major < 7 || i.Driver < 11080 {
-		t.Errorf("%+v", i)
+		t.Errorf("Info() has missing or implausible fields: %+v", i)
 	}
 	if err := d.Close(); err != nil {
 		t.Error(err)

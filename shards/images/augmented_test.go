@@ -118,7 +118,7 @@ func TestAugmentRefuses(t *testing.T) {
 		change(&d)
 		dst := make([]byte, 11*29*d.Mode.channels()*d.valueType().Size())
 		if err := d.Decode(dst, read(t, "good/gray16.png"), 0, 0); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%v, want %s", err, want)
+			t.Errorf("got error %v, want one containing %q", err, want)
 		}
 	}
 }

@@ -39,10 +39,10 @@ func TestRandom(t *testing.T) {
 	for sample := range n {
 		part := crop(3, sample, from, image.Pt(224, 224))
 		if part.Empty() || !part.In(image.Rectangle{Max: from}) {
-			t.Fatalf("sample %d: %v", sample, part)
+			t.Fatalf("sample %d: crop %v is empty or out of bounds", sample, part)
 		}
 		if part != crop(3, sample, from, image.Pt(224, 224)) {
-			t.Fatalf("sample %d: another part the second time", sample)
+			t.Fatalf("sample %d: the crop is not deterministic", sample)
 		}
 		share := float64(part.Dx()*part.Dy()) / float64(from.X*from.Y)
 		shape := float64(part.Dx()) / float64(part.Dy())

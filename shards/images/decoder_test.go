@@ -76,7 +76,7 @@ func testPillow(t *testing.T) {
 	}
 	names, err := filepath.Glob("testdata/pillow/*.png")
 	if err != nil || len(names) < 10 {
-		t.Fatal(names, err)
+		t.Fatalf("found %d golden files, want at least 10 (error: %v)", len(names), err)
 	}
 	for _, name := range names {
 		m, err := png.Decode(bytes.NewReader(read(t, filepath.Join("pillow", filepath.Base(name)))))
@@ -360,7 +360,7 @@ func odd(t *testing.T, d Decoder, file []byte) error {
 	guarded := bytes.Repeat([]byte{0xa5}, n+200)
 	err := d.Decode(guarded[100:100+n:100+n], file, 0, 0)
 	if v := append(bytes.Clone(guarded[:100]), guarded[100+n:]...); !bytes.Equal(v, bytes.Repeat([]byte{0xa5}, 200)) {
-		t.Error("bytes beside the image were written")
+		t.Error("Decode wrote outside the output buffer")
 	}
 	return err
 }
@@ -434,7 +434,7 @@ func TestScale(t *testing.T) {
 func FuzzDecode(f *testing.F) {
 	names, err := filepath.Glob("testdata/good/*.*")
 	if err != nil || len(names) == 0 {
-		f.Fatal(names, err)
+		f.Fatalf("found no seed files (error: %v)", err)
 	}
 	for i, name := range names {
 		f.Add(read(f, "good/"+filepath.Base(name)), byte(20+i), byte(30-i), i%2 == 0)

@@ -167,7 +167,7 @@ func TestFetchFails(t *testing.T) {
 				b, err := fetch(t.Context(), step)
 				var sample *batch.SampleError
 				if b != nil || !errors.As(err, &sample) || sample.Sample != 7 || !strings.Contains(err.Error(), c.want) {
-					t.Fatalf("%v, %v, want %q", b, err, c.want)
+					t.Fatalf("fetch = %v, %v, want a SampleError containing %q", b, err, c.want)
 				}
 			}
 			if in.out.Load() != 0 || out.out.Load() != 0 {
@@ -220,7 +220,7 @@ func TestFetchCancelled(t *testing.T) {
 			samples := slices.Repeat([]int{i}, 2*runtime.GOMAXPROCS(0))
 			samples[0] = 3
 			if b, err := fetch(ctx, batch.Step{Samples: samples}); b != nil || !errors.Is(err, enough) {
-				t.Errorf("%v, %v", b, err)
+				t.Errorf("canceled fetch = %v, %v, want nil, %v", b, err, enough)
 			}
 		})
 	}

@@ -96,6 +96,6 @@ func TestFramesForOtherRows(t *testing.T) {
 	}
 	_, err = Decoder{Column: "image"}.FramedBatches(1)(t.Context(), in, slices.Repeat([]image.Point{{4, 4}}, 2))
 	if err == nil || !strings.Contains(err.Error(), "2 frame sizes for 1 rows") {
-		t.Error(err)
+		t.Errorf("got error %v, want one about the number of frame sizes", err)
 	}
 }

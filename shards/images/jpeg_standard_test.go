@@ -42,7 +42,7 @@ func TestLacksLibrary(t *testing.T) {
 	withoutTurbo(t)
 	for name, want := range map[string]bool{"q50.420.progressive.jpeg": true, "cmyk.jpeg": true, "q50.420.jpeg": !FastBaseline(), "rgb8.png": false} {
 		if got := LacksLibrary(read(t, "good/"+name)); got != want {
-			t.Errorf("%s: got %v", name, got)
+			t.Errorf("LacksLibrary(%s) = %v, want %v", name, got, want)
 		}
 	}
 }

@@ -68,7 +68,7 @@ func TestMalformed(t *testing.T) { both(t, testMalformed) }
 func testMalformed(t *testing.T) {
 	names, err := filepath.Glob("testdata/good/*.*")
 	if err != nil || len(names) < 40 {
-		t.Fatal(names, err)
+		t.Fatalf("found %d test images, want at least 40 (error: %v)", len(names), err)
 	}
 	d := Decoder{Width: 9, Height: 7, Crop: Center(0), MaxPixels: 1 << 20, Upright: true}
 	for _, name := range names {

@@ -131,7 +131,7 @@ func TestRecipeRefuses(t *testing.T) {
 		"MaxPixels":                            {MaxPixels: 100},
 	} {
 		if pix, _, err := runRecipe(r, file, 0); pix != nil || err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%v, want %s", err, want)
+			t.Errorf("got error %v, want one containing %q", err, want)
 		}
 	}
 	if _, _, err := runRecipe(Recipe{OnlyRGB: true}, read(t, "good/gray8.png"), 0); err == nil || !strings.Contains(err.Error(), "not in RGB mode") {

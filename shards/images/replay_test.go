@@ -98,7 +98,7 @@ func TestReplayGivesPillowsPixels(t *testing.T) {
 	}
 	t.Logf("%d of %d results were refused", doubts, results)
 	if doubts > results/50 {
-		t.Fail()
+		t.Errorf("%d results were rejected, want at most %d", doubts, results/50)
 	}
 }
 

@@ -25,7 +25,8 @@ func randomAxis(r *rand.Rand, from, to int) *axis {
 	return a
 }
 
-// placeAxis returns a copy of a whose slices are allocated in m.
+// copyAxisToGuardedMemory returns a copy of the axis whose slices are allocated from m, so that out-of-bounds
+// accesses by a kernel are detected.
 func placeAxis(m *kerneltest.Memory, a *axis) *axis {
 	placed := *a
 	placed.first = kerneltest.Place(m, a.first)

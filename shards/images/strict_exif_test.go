@@ -37,7 +37,7 @@ func TestStrictOrientation(t *testing.T) {
 	} {
 		s, err := openSource(test.file)
 		if err != nil || s.orientationMatchesPillow() != test.plain {
-			t.Errorf("%s: want plain %v; the error is %v", name, test.plain, err)
+			t.Errorf("%s: want orientationMatchesPillow() = %v (error: %v)", name, test.plain, err)
 		}
 		_, err = Recipe{Upright: true, Strict: true}.Run(test.file, 0, func(s augment.Shape) []byte { return make([]byte, s.Len()) })
 		if !test.plain && !errors.Is(err, ErrNotAsPillow) {
@@ -65,7 +65,7 @@ func TestStrictOrientationAfterTheEnd(t *testing.T) {
 	end := len(file) - len(pngChunk("IEND", nil))
 	for plain, file := range map[bool][]byte{true: slices.Concat(file[:end], chunk, file[end:]), false: slices.Concat(file, chunk)} {
 		if s, err := openSource(file); err != nil || s.orientationMatchesPillow() != plain {
-			t.Errorf("want plain %v; the error is %v", plain, err)
+			t.Errorf("want orientationMatchesPillow() = %v (error: %v)", plain, err)
 		}
 	}
 }

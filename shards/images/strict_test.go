@@ -143,6 +143,6 @@ func TestStrictRefuses(t *testing.T) {
 		t.Error("a lower resolution is not refused:", err)
 	}
 	if s.size = image.Pt(pillowMaxPixels+1, 1); s.isPillowCompatible() {
-		t.Error("an image that Pillow takes for a bomb is plain")
+		t.Error("isPillowCompatible accepts an image above Pillow's decompression bomb limit")
 	}
 }

@@ -49,7 +49,7 @@ func TestClockSetBack(t *testing.T) {
 func TestParseFails(t *testing.T) {
 	for _, text := range []string{"", "now", Text(time.Now().Add(time.Hour))} {
 		if at, err := Parse(text); err == nil || !strings.HasPrefix(err.Error(), "clock: ") {
-			t.Errorf("%q: %v, %v", text, at, err)
+			t.Errorf("Parse(%q) = %v, %v, want an error from package clock", text, at, err)
 		}
 	}
 }

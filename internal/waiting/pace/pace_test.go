@@ -22,12 +22,12 @@ func TestDiagnose(t *testing.T) {
 		Text                                           string
 	}
 	if err := json.Unmarshal(text, &cases); err != nil || len(cases) == 0 {
-		t.Fatal(len(cases), err)
+		t.Fatalf("loaded %d cases (error: %v)", len(cases), err)
 	}
 	for _, c := range cases {
 		r := Report{Start: time.Duration(c.Start * 1e9), Gaps: c.Gaps, Wait: c.Wait, Shortfall: c.Shortfall, Fetch: time.Duration(c.Fetch * 1e9), Computing: c.Computing}
 		if _, got := Diagnose(r); got != c.Text {
-			t.Errorf("%+v: %s", c, got)
+			t.Errorf("Diagnose(%+v) = %q, want %q", r, got, c.Text)
 		}
 	}
 }
@@ -66,7 +66,7 @@ func TestTraces(t *testing.T) {
 		Workers []int
 	}
 	if err := json.Unmarshal(text, &traces); err != nil || len(traces) == 0 {
-		t.Fatal(len(traces), err)
+		t.Fatalf("loaded %d traces (error: %v)", len(traces), err)
 	}
 	for _, trace := range traces {
 		p := New(Settings{Workers: 2, Depth: 32, Auto: true})

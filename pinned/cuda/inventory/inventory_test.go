@@ -12,6 +12,6 @@ func TestString(t *testing.T) {
 		t.Errorf("%s\nwant %s", got, want)
 	}
 	if s := (GPU{NUMA: -1}).String(); strings.Contains(s, "NUMA") || strings.Contains(s, "PCI") {
-		t.Error(s)
+		t.Errorf("String() = %q, want the unknown NUMA and PCI fields omitted", s)
 	}
 }

@@ -41,14 +41,14 @@ func TestProbe(t *testing.T) {
 	l := library{machine, func(f string) bool { return true }, sys}
 	inv, err := l.probe()
 	if err != nil || len(inv.GPUs) != 8 || inv.Driver == "" || inv.CUDA == 0 {
-		t.Fatalf("%+v, %v", inv, err)
+		t.Fatalf("probe() = %+v, %v, want 8 GPUs and the driver and CUDA versions", inv, err)
 	}
 	g := inv.GPUs[3]
 	if g.Index != 3 || !strings.Contains(g.Name, "H200") || !strings.HasPrefix(g.UUID, "GPU-") || g.Memory < 100<<30 || g.Link != (Link{1, 16}) || g.Widest != (Link{5, 16}) || !g.Exclusive || g.NUMA != -1 {
-		t.Errorf("%+v", g)
+		t.Errorf("GPU 3 does not match the mock: %+v", g)
 	}
 	if len(g.Processes) != 1 || g.Processes[0].PID != os.Getpid() || g.Processes[0].Name == "" || len(g.Missing) > 0 {
-		t.Errorf("%+v", g)
+		t.Errorf("GPU 3 = %+v, want only this process and no missing properties", g)
 	}
 	place := filepath.Join(sys, "bus/pci/devices", g.PCI)
 	if err := os.MkdirAll(place, 0o777); err != nil {
@@ -62,7 +62,7 @@ func TestProbe(t *testing.T) {
 	}
 	u, err := l.now(g.UUID)
 	if err != nil || u != (Usage{90, 40, 7000, 5000}) {
-		t.Errorf("%+v, %v", u, err)
+		t.Errorf("now() = %+v, %v, want the mock's usage", u, err)
 	}
 	if _, err := l.now("GPU-nobody"); err == nil {
 		t.Error("the load of an unknown GPU is no error")
@@ -86,7 +86,7 @@ func TestProbeDegrades(t *testing.T) {
 	}, func(f string) bool { return false }, t.TempDir()}
 	inv, err := l.probe()
 	if err != nil || len(inv.GPUs) != 1 {
-		t.Fatal(inv, err)
+		t.Fatalf("probe() = %+v, %v, want 1 GPU", inv, err)
 	}
 	want := []string{"memory: ", "PCI: ", "link: ", "widest link: ", "compute mode: ", "processes: "}
 	if missing := inv.GPUs[0].Missing; len(missing) != len(want) || slices.ContainsFunc(want, func(w string) bool {
@@ -124,6 +124,6 @@ func TestProbeIsOfTheDriver(t *testing.T) {
 		t.Errorf("the driver describes %+v, NVML %+v", d.Info(), inv.GPUs)
 	}
 	if u, err := Now(d.Info().UUID); cudasim.Present() && (err != nil || u != (Usage{37, 12, 1000000000, 2000000})) {
-		t.Errorf("%+v, %v", u, err)
+		t.Errorf("Now() = %+v, %v, want the simulated driver's usage", u, err)
 	}
 }

@@ -10,7 +10,7 @@ func TestFillOfFloat16(t *testing.T) {
 	for v, rounded := range map[float64]bool{7: false, 2049: true} {
 		f, err := Selection{Fill: map[string]float64{Wildcard: v}}.NullFill(Column{Field: batch.Field{Name: "x", Type: batch.Float16}, Kind: "number"})
 		if err != nil || len(f.Value) != 2 || (f.Warning != "") != rounded {
-			t.Errorf("%v: %+v, %v", v, f, err)
+			t.Errorf("fill value %v: NullFill = %+v, %v, want 2 bytes and warning=%t", v, f, err, rounded)
 		}
 	}
 }
