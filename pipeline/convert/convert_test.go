@@ -14,7 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// numbers returns a table whose row i has the value i.
+// newSequenceTable returns a table of n rows in which row i contains the integer i, and a slice of the same integers.
 func numbers(t *testing.T, n int) (*shards.Table, []int64) {
 	t.Helper()
 	values := make([]int64, n)
@@ -42,6 +42,7 @@ func open(t *testing.T, dir string) *shards.Table {
 	return table
 }
 
+// readValues returns the values of column "i" from the datasets in dirs, in order.
 func valuesIn(t *testing.T, dirs ...string) (values []int64) {
 	t.Helper()
 	for _, dir := range dirs {
@@ -68,7 +69,8 @@ func TestZeroOptions(t *testing.T) {
 	}
 }
 
-// Each row is in one split, in the same place for any number of parts.
+// TestSplitsDoNotDependOnPartCount checks that every row is written to exactly one split, and that the output is the
+// same whether the conversion runs as one job or is divided into three parts.
 func TestSplitsAndParts(t *testing.T) {
 	table, all := numbers(t, 100)
 	for _, shuffle := range []bool{false, true} {
@@ -104,7 +106,6 @@ func TestSplitsAndParts(t *testing.T) {
 	}
 }
 
-// An interrupted conversion leaves no shards behind.
 func TestInterrupted(t *testing.T) {
 	table, _ := numbers(t, 20_000)
 	for parts, want := range map[int][]string{1: nil, 2: {"job.json"}} {

@@ -11,7 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Convert a CSV file to shuffled shards, and keep a quarter of the rows for testing.
+// This example converts a CSV file to shuffled shards, and holds out a quarter of the rows as a test split.
 func Example() {
 	temp, err := os.MkdirTemp("", "example")
 	if err != nil {

@@ -13,8 +13,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// writeLines writes 1,000 rows of equal size and returns their values. Rows 100 and 900, which
-// measure doesn't read, get the value changed. Every version has the same modification time.
+// writeSourceFile writes 1,000 rows of equal size to dir/a.jsonl and returns their values. Row i contains i, except
+// that rows 100 and 900 contain marker (or null, if marker is -999). The file's modification time is fixed, and
+// conversion.measure does not sample those two rows, so only a full read can detect a different marker.
 func writeLines(t *testing.T, dir string, changed int64) (values []int64) {
 	t.Helper()
 	text := ""
@@ -35,7 +36,8 @@ func writeLines(t *testing.T, dir string, changed int64) (values []int64) {
 	return values
 }
 
-// convertPart converts a part on a machine with an empty cache.
+// convertPart runs one part of a multi-part conversion from source to out. It uses an empty cache to simulate a
+// separate machine.
 func convertPart(t *testing.T, source, out string, reading shards.Options, opts Options) error {
 	reading.Cache = t.TempDir()
 	table, err := shards.Open(source, reading)
@@ -55,6 +57,8 @@ func wantError(t *testing.T, err error, want string) {
 	}
 }
 
+// TestSourceChangeBetweenPartsIsDetected checks that the second part of a conversion fails if the source file was
+// modified after the first part, but succeeds with an unmodified copy of the file.
 func TestPartsOfAChangedFile(t *testing.T) {
 	defer func(n int64) { pieceBytes = n }(pieceBytes)
 	for _, pieceBytes = range []int64{1 << 20, 1000} {
@@ -70,7 +74,7 @@ func TestPartsOfAChangedFile(t *testing.T) {
 			t.Fatal("the parts were joined")
 		}
 
-		// Another machine has a copy of the first version, with a time and a path of its own.
+		// Simulate another machine that has a copy of the original file, with a different path and modification time.
 		t.Chdir(t.TempDir())
 		writeLines(t, ".", -1)
 		if err := os.Chtimes("a.jsonl", time.Now(), time.Now()); err != nil {
@@ -91,6 +95,8 @@ func TestPartsOfAChangedFile(t *testing.T) {
 	}
 }
 
+// TestPartsMustUseSameOptions checks that the second part of a conversion fails if its options differ from those of
+// the first part, or if an earlier version of shardfeed wrote the plan.
 func TestPartsWithOtherOptions(t *testing.T) {
 	source, out := t.TempDir(), filepath.Join(t.TempDir(), "out")
 	writeLines(t, source, -999)
@@ -110,7 +116,8 @@ func TestPartsWithOtherOptions(t *testing.T) {
 	wantError(t, convertPart(t, source, out, fill(-1), last), "an earlier version of shardfeed")
 }
 
-// Of parts that start together, only those with equal options may write.
+// TestConcurrentPartsMustUseSameOptions starts the four parts of a conversion concurrently. With identical options,
+// all parts must succeed. With two different fill values, two parts must fail and no output may be created.
 func TestPartsThatStartTogether(t *testing.T) {
 	defer func(n int64) { pieceBytes = n }(pieceBytes)
 	pieceBytes = 1000
@@ -134,7 +141,8 @@ func TestPartsThatStartTogether(t *testing.T) {
 	}
 }
 
-// The path names only the images, and their labels lie beside them.
+// TestLabelChangeBetweenPartsIsDetected checks that a multi-part conversion of an IDX dataset fails if the label file
+// changes between parts, even though the source path refers only to the image file.
 func TestPartsWithChangedLabels(t *testing.T) {
 	dir, out := t.TempDir(), filepath.Join(t.TempDir(), "out")
 	images := filepath.Join(dir, "images-idx3-ubyte")

@@ -8,7 +8,9 @@ import (
 	"testing"
 )
 
-// Earlier versions kept the plan and the tables of unfinished parts under other names.
+// TestUnfinishedLegacyConversionIsRejected checks that Write neither continues nor deletes an unfinished conversion
+// from an earlier version of shardfeed, which used different names for its temporary files. Write must succeed once
+// those files are removed.
 func TestUnfinishedPartsOfAnEarlierVersion(t *testing.T) {
 	table, want := numbers(t, 10)
 	parent := t.TempDir()

@@ -20,7 +20,8 @@ import (
 
 const typedRows, textBytes = 12, 20000
 
-// typedTable returns an Arrow file with plain and typed columns, and its copy in three shards.
+// writeTypedDataset writes an Arrow file with a variety of column types, including decimals, lists and structs, and
+// converts it to three shards. It returns the paths of the file and the shard directory.
 func typedTable(t *testing.T) (source, dir string) {
 	t.Setenv("SHARDFEED_CACHE", t.TempDir())
 	field := func(name string, typ arrow.DataType) arrow.Field {
@@ -76,7 +77,7 @@ func openWith(t *testing.T, path string, opts shards.Options) *shards.Table {
 	return table
 }
 
-// printBatch describes the columns of a table, and a batch of it.
+// formatBatch reads a fixed batch from table, and formats the schema and the batch as a string for comparison.
 func printBatch(t *testing.T, table *shards.Table) string {
 	t.Helper()
 	b, err := table.Read(t.Context(), batch.Step{Samples: []int{11, 5, 6, 0}})
@@ -122,6 +123,8 @@ func TestCopyHasTheBatchesOfItsSource(t *testing.T) {
 	}
 }
 
+// TestMaxLengthOnFixedShapeColumn checks that MaxLength truncates a fixed-shape column only if the column is
+// explicitly listed in Pad.
 func TestFixedShapesAreListsOnlyByName(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "out")
 	w, err := shards.Create(dir, shards.WriterConfig{})
@@ -137,6 +140,7 @@ func TestFixedShapesAreListsOnlyByName(t *testing.T) {
 	}
 }
 
+// totalArrowFileSize returns the total size in bytes of the .arrow files under dir.
 func bytesBelow(t *testing.T, dir string) (size int64) {
 	must(t, filepath.WalkDir(dir, func(name string, entry fs.DirEntry, err error) error {
 		if err != nil || filepath.Ext(name) != ".arrow" {
@@ -151,6 +155,8 @@ func bytesBelow(t *testing.T, dir string) (size int64) {
 	return size
 }
 
+// TestOnlyDecodedColumnsAreCached checks that columns that can be memory-mapped from the shards use no cache space,
+// even when they are read together with columns that must be decoded.
 func TestPlainColumnsStayMapped(t *testing.T) {
 	_, dir := typedTable(t)
 	cache := t.TempDir()

@@ -16,6 +16,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
+// startFakeS3 starts a fake S3 server with an empty bucket. It returns the bucket, the server and an output URL in
+// the bucket.
 func startBucket(t *testing.T) (*testserver.Bucket, *testserver.Server, string) {
 	t.Setenv("SHARDFEED_CACHE", t.TempDir())
 	bucket := &testserver.Bucket{}
@@ -23,7 +25,7 @@ func startBucket(t *testing.T) (*testserver.Bucket, *testserver.Server, string) 
 	return bucket, server, "s3://" + bucket.Name + "/out"
 }
 
-// mixed returns a table with lists, text and a few nulls.
+// newMixedTypeTable returns a 40-row table with a nullable integer column, a text column and a list column.
 func mixed(t *testing.T) *shards.Table {
 	var text strings.Builder
 	for i := range 40 {
@@ -45,7 +47,8 @@ func mixed(t *testing.T) *shards.Table {
 	return table
 }
 
-// compareWithLocal checks that the bucket has the files of a local conversion, and no others.
+// checkBucketMatchesDir checks that bucket contains the same files as the local directory dir. It does not compare
+// the contents of index.json.
 func compareWithLocal(t *testing.T, bucket *testserver.Bucket, dir string) {
 	t.Helper()
 	var files []string
@@ -110,8 +113,8 @@ func TestUploadEqualsLocal(t *testing.T) {
 	}
 }
 
-// Whichever write is the last of a conversion with splits, readers refuse it or get all rows, and the same
-// command completes it.
+// TestInterruptedUploadCanBeRetried interrupts the upload of a dataset with two splits at each write request in turn.
+// Opening the output must either fail or return all rows, and rerunning the conversion must complete the upload.
 func TestKilledUpload(t *testing.T) {
 	bucket, server, url := startBucket(t)
 	table, _ := numbers(t, 4)
@@ -153,7 +156,8 @@ func TestKilledUpload(t *testing.T) {
 	}
 }
 
-// One of two parts is killed after its first shard. The next run uploads only the others.
+// TestResumeSkipsUploadedShards interrupts a two-part conversion after its first shard is uploaded, and checks that
+// the next run completes the output without uploading that shard again.
 func TestResumedPart(t *testing.T) {
 	bucket, server, url := startBucket(t)
 	table, dir := mixed(t), filepath.Join(t.TempDir(), "out")

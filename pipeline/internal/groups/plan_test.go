@@ -17,8 +17,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// testConfig describes 6 documents of 4 tokens, which make 6 groups. onRead is called before
-// their lengths are read.
+// testConfig returns a Config that packs 6 documents of 4 tokens each into 6 groups. onRead is called whenever the
+// document lengths are read.
 func testConfig(cache string, onRead func() error) Config {
 	return Config{
 		Strategy: BestFit,
@@ -33,6 +33,7 @@ func testConfig(cache string, onRead func() error) Config {
 	}
 }
 
+// checkPlan opens the packing plan for cfg, which must come from testConfig, and checks that it has 6 groups.
 func checkPlan(t *testing.T, cfg Config) {
 	t.Helper()
 	p, err := Open(t.Context(), cfg)
@@ -45,7 +46,8 @@ func checkPlan(t *testing.T, cfg Config) {
 	}
 }
 
-// One process makes the plan, and another waits for it. If the first is killed, the second takes over.
+// TestPlanIsMadeOnce checks that when two processes share a cache, the second waits for the first to compute the
+// packing plan and then reuses it. If the first process is killed, the second must compute the plan itself.
 func TestPlanIsMadeOnce(t *testing.T) {
 	if cache := os.Getenv("GROUPS_TEST_CACHE"); cache != "" {
 		checkPlan(t, testConfig(cache, func() error {
@@ -93,7 +95,8 @@ func TestPlanIsMadeOnce(t *testing.T) {
 	}
 }
 
-// If the cache can't be written, the plan stays in memory.
+// TestPlanWithUnwritableCache checks that Open keeps the packing plan in memory if the cache directory cannot be
+// created.
 func TestPlanWithoutCache(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(file, nil, 0o666); err != nil {

@@ -10,7 +10,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// The plans of a mixture share one bound on open files, and one file for their accounts.
+// TestPlansShareOpenFileLimit opens 20 packing plans, as a mixture of 20 datasets would. Together they may keep at
+// most maxOpen files open, plus one shared file that tracks cache usage.
 func TestPlansShareDescriptors(t *testing.T) {
 	defer func(n int64) { maxOpen = n }(maxOpen)
 	maxOpen = 10

@@ -13,7 +13,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// inReverse returns an open for Each that calls f for the last source first.
+// runInReverseOrder wraps f in a callback for Each. The callback blocks as needed so that f runs for index n-1 first
+// and for index 0 last.
 func inReverse(n int, f func(ctx context.Context, i int) error) func(context.Context, int) error {
 	ready := make([]chan struct{}, n+1)
 	for i := range ready {
@@ -68,7 +69,7 @@ func TestTheFirstSourceWithAnErrorWins(t *testing.T) {
 		return fmt.Errorf("source %d", i)
 	})
 	err := orderedopen.Each(t.Context(), 4, func(ctx context.Context, i int) error {
-		if i == 3 { // a long download
+		if i == 3 { // simulate a long download
 			<-ctx.Done()
 			return ctx.Err()
 		}

@@ -25,7 +25,7 @@ func TestContinue(t *testing.T) {
 		then, now Data
 		at        EpochPosition
 		stages    int    // 0 if Continue fails
-		want      string // a part of the changes or of the error
+		want      string // substring of the reported changes or the error
 	}{
 		{"no change", named, named, midway, 1, ""},
 		{"the same ratio", named, mixture(t, 8, weighted(web, 5), weighted(code, 5)), midway, 1, ""},
@@ -59,6 +59,8 @@ func TestContinue(t *testing.T) {
 	}
 }
 
+// TestResumeKeepsNestedMixtureLaneCounts resumes a mixture with different weights. A source that is itself a mixture
+// must keep its lane counts, while a plain source gets the same lane count as in a new run.
 func TestNestedMixtureKeepsItsLanes(t *testing.T) {
 	text := view.Source{Set: mixture(t, 16, files(t, "web", 96), files(t, "books", 96)).Set, Name: "text"}
 	code := files(t, "code", 96)
@@ -83,7 +85,8 @@ func TestNestedMixtureKeepsItsLanes(t *testing.T) {
 	}
 }
 
-// However the mixture changes, each source gives its rows in their order, again and again.
+// TestMixtureChangesPreserveRowOrder repeatedly resumes a mixture with random sources and weights, and checks that
+// each source still cycles through its rows in order, without skipping or repeating any.
 func TestSourcesGoOnThroughRandomStages(t *testing.T) {
 	const length = 12
 	sources := []view.Source{files(t, "a", 6), files(t, "b", 4), files(t, "c", 9)}

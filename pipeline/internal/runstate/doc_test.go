@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// These tests follow the examples of the package comment.
+// The tests in this file verify the examples in the package documentation.
 
 func TestStagesOfAMixture(t *testing.T) {
 	web, code, math := files(t, "web", 6), files(t, "code", 4), files(t, "math", 2)
@@ -57,7 +57,8 @@ func TestResumeOnOtherRanksKeepsTheLanes(t *testing.T) {
 	}
 }
 
-// Both forms of a cursor give the state from which they were made.
+// TestCursorEmbedsJSONOnlyWhenNeeded checks that a cursor embeds the run's state as JSON for named sources and for an
+// automatically chosen order, but not in simpler cases. Parse must restore the original stages either way.
 func TestJSONIsStoredOnlyIfNecessary(t *testing.T) {
 	web, code := files(t, "web", 6), files(t, "code", 4)
 	auto := alone(web)

@@ -13,8 +13,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// files returns a source with two rows in each file. One with the same name and more rows is the
-// same source with appended files.
+// newSource writes a dataset with two rows per file and returns it as a source of weight 1. Calling it again with the
+// same name and more rows simulates appending files to the dataset.
 func files(t *testing.T, name string, rows int) view.Source {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), name)
@@ -47,8 +47,8 @@ func unnamed(source view.Source) view.Source {
 	return source
 }
 
-// mixture returns a mixture with an epoch length, for one rank with a global batch of 4. Each source
-// is read in its stored order.
+// mixtureData returns the Data for a mixture of sources with the given epoch length. The sources are read
+// sequentially by one rank, with a global batch size of 4.
 func mixture(t *testing.T, length int, sources ...view.Source) Data {
 	t.Helper()
 	var sets []*view.Set
@@ -68,12 +68,12 @@ func mixture(t *testing.T, length int, sources ...view.Source) Data {
 	return alone(view.Source{Set: set})
 }
 
-// alone is like mixture, for one source that isn't mixed.
+// singleSourceData returns the Data for reading source sequentially on one rank, with a global batch size of 4.
 func alone(source view.Source) Data {
 	return Data{Set: source.Set, Order: "sequential", Global: 4, World: 1}
 }
 
-// run is what a pipeline makes from a State.
+// testRun simulates a training run. It holds the run's state, its dataset and the sampler built from them.
 type run struct {
 	Next
 	data    Data
@@ -94,7 +94,7 @@ func build(t *testing.T, next Next, data Data) run {
 	return run{next, data, sampler.Distributed{Order: order, Global: data.Global, Data: next.Text(data.Set)}}
 }
 
-// saved returns the state as a resume finds it in a cursor.
+// savedState saves the run's state in a cursor and parses it back, as resuming from a checkpoint would.
 func (r run) saved(t *testing.T) State {
 	t.Helper()
 	state, err := Parse(r.sampler.Cursor(0, 0).Order)
@@ -104,7 +104,7 @@ func (r run) saved(t *testing.T) State {
 	return state
 }
 
-// resume returns the run that goes on from a position with some data.
+// resume returns a new run that continues r from the given position, using data as its dataset.
 func (r run) resume(t *testing.T, data Data, at EpochPosition) run {
 	t.Helper()
 	next, err := r.saved(t).Continue(data, at)
@@ -114,7 +114,8 @@ func (r run) resume(t *testing.T, data Data, at EpochPosition) run {
 	return build(t, next, data)
 }
 
-// rows names the samples of an epoch from the position first to end-1. Row 2 of web is "web2".
+// sampleNames returns the space-separated names of the samples at positions [first, end) of an epoch. For example,
+// row 2 of the source "web" is named "web2".
 func (r run) rows(epoch, first, end int) string {
 	var all, names []string
 	for _, source := range r.data.Sources() {

@@ -12,15 +12,16 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// These tests follow the example of the package comment.
+// The tests in this file verify the example in the package documentation.
 
-// exampleRank is one rank of the example.
+// exampleRank holds the stream and the sampler of one rank in the package documentation's example.
 type exampleRank struct {
 	*Stream
 	steps *sampler.EndlessRank
 }
 
-// openExample opens the example on some ranks. rename is its transform, or nil.
+// openExample opens the package documentation's example stream once for each rank. If rename is not nil, the stream's
+// transform applies it to the name of each row.
 func openExample(t *testing.T, world int, rename func(string) string) (ranks []exampleRank) {
 	cfg := Config{Path: writeFiles(t, 6, 3, 2), Window: 4}
 	if rename != nil {
@@ -39,7 +40,7 @@ func openExample(t *testing.T, world int, rename func(string) string) (ranks []e
 	return ranks
 }
 
-// readStep returns the rows of a step, with a bar between the ranks.
+// readStep reads the given step on every rank, and returns the row names with " | " between the ranks' batches.
 func readStep(t *testing.T, ranks []exampleRank, step int) string {
 	t.Helper()
 	var batches []string
@@ -49,14 +50,15 @@ func readStep(t *testing.T, ranks []exampleRank, step int) string {
 	return strings.Join(batches, " | ")
 }
 
-// startAt returns the Start of the rank before a step, without bookmarks.
+// startAt returns the bookmark.Start for resuming this rank at the given step. It leaves the Marks field empty.
 func (r exampleRank) startAt(step int) bookmark.Start {
 	st := bookmark.Start{Passed: r.steps.Passed(0, step)[0], Reached: r.steps.Reached(0, step)[0]}
 	st.FirstLane, st.EndLane = r.steps.Lanes(2)
 	return st
 }
 
-// save returns the bookmarks that all ranks save before a step.
+// saveBookmarks returns the bookmarks of all ranks, as a checkpoint taken just before the given step would store
+// them.
 func save(ranks []exampleRank, step int) (marks []bookmark.Bookmark) {
 	for _, r := range ranks {
 		st := r.startAt(step)
@@ -79,7 +81,7 @@ func resume(ranks []exampleRank, step int, marks []bookmark.Bookmark, allowChang
 	}
 }
 
-// afterStep2 returns the bookmarks of two ranks that have read the steps 0 to 2.
+// bookmarksAfterStep2 reads steps 0 through 2 of the example stream on two ranks, and returns the ranks' bookmarks.
 func afterStep2(t *testing.T, rename func(string) string) []bookmark.Bookmark {
 	ranks := openExample(t, 2, rename)
 	for step := range 3 {
@@ -133,10 +135,12 @@ func TestBookmarksNameTheCurrentSections(t *testing.T) {
 	}
 }
 
+// TestResumeWithAndWithoutBookmarks checks that a resumed stream returns the same rows with or without bookmarks.
+// Without them, it must replay its input from the beginning.
 func TestBookmarksOnlySaveWork(t *testing.T) {
 	for _, c := range []struct {
 		marks []bookmark.Bookmark
-		first string // that the transform gets on the last rank
+		first string // first row passed to the last rank's transform
 	}{
 		{afterStep2(t, unchanged), "a0"},
 		{nil, "b0"},
@@ -158,6 +162,8 @@ func TestBookmarksOnlySaveWork(t *testing.T) {
 	}
 }
 
+// TestResumeWithChangedTransform checks that a stream resumed with a different transform continues at the next
+// undelivered row, and reports a change only if the transform affects a bookmarked window.
 func TestOnlyLanesThatDifferRestart(t *testing.T) {
 	replacing := func(old string) func(string) string { return strings.NewReplacer(old, "x").Replace }
 	for _, c := range []struct {
@@ -189,6 +195,8 @@ func TestOnlyLanesThatDifferRestart(t *testing.T) {
 	}
 }
 
+// TestResumeWithoutRecordsSkipsRestOfWindow resumes a stream with a different transform, from bookmarks that do not
+// record which input rows are pending. The stream must skip the rest of the current shuffle window.
 func TestLanesWithoutRecordsLeaveOutTheirWindow(t *testing.T) {
 	marks := afterStep2(t, unchanged)
 	for i := range marks {
@@ -209,7 +217,7 @@ func TestRefusedChanges(t *testing.T) {
 		rename       func(string) string
 		marks        []bookmark.Bookmark
 		allowChanges bool
-		row          int // of lane 1
+		row          int // row to request from lane 1
 		want         string
 	}{
 		{strings.ToUpper, marks, false, 6, "has changed for the shuffle window"},

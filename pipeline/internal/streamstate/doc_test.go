@@ -14,7 +14,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// This is the example of the package comment.
+// TestResumeWithDifferentGlobalBatchSize verifies the example in the package documentation: a stream resumes at the
+// same row position after the global batch size or the world size changes.
 func TestOtherGlobalBatch(t *testing.T) {
 	dir := t.TempDir()
 	for i := range 4 {

@@ -9,7 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// A listing nearly always names the files that are gone, and never names others.
+// TestListingIdentifiesRemovedFiles removes random files from a dataset. If only a few are removed, the saved listing
+// must identify them in most trials. It must never report the wrong files.
 func TestListingNamesRemovedFiles(t *testing.T) {
 	var all []shards.StreamFile
 	for i := range 300 {

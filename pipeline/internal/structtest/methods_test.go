@@ -24,9 +24,11 @@ import (
 	"github.com/shardfeed/shardfeed/shards/records"
 )
 
-// Each of these types is written differently in each format, so that a wrong method gives a wrong value.
+// The encodings of the following types depend on the file format, so calling the wrong unmarshal method produces a
+// wrong value.
 
-// label is a word in JSON. Like many enums, it reads anything unknown as zero.
+// label is an enum that is encoded in JSON as a string such as "class 2". Like many enums, it decodes unrecognized
+// input as zero.
 type label int32
 
 func (l label) MarshalJSON() ([]byte, error) { return fmt.Appendf(nil, `"class %d"`, l), nil }
@@ -36,7 +38,7 @@ func (l *label) UnmarshalJSON(text []byte) error {
 	return nil
 }
 
-// cents are dollars in JSON.
+// cents is an amount of money that is encoded in JSON as dollars: 1250 becomes 12.50.
 type cents int32
 
 func (c cents) MarshalJSON() ([]byte, error) { return fmt.Appendf(nil, "%.2f", float64(c)/100), nil }
@@ -47,7 +49,7 @@ func (c *cents) UnmarshalJSON(text []byte) error {
 	return err
 }
 
-// grams are kilograms in CSV, and have a unit in other text.
+// grams is a mass that MarshalCSV encodes in kilograms ("2.000"), and MarshalText with a unit ("2000 g").
 type grams int32
 
 func (g grams) MarshalCSV() (string, error)  { return fmt.Sprintf("%.3f", float64(g)/1000), nil }
@@ -64,7 +66,7 @@ func (g *grams) UnmarshalText(text []byte) error {
 	return err
 }
 
-// ordinal counts from 1 in text.
+// ordinal is a zero-based index whose text encoding is one-based.
 type ordinal int32
 
 func (o ordinal) MarshalText() ([]byte, error) { return fmt.Append(nil, int64(o)+1), nil }
@@ -75,7 +77,7 @@ func (o *ordinal) UnmarshalText(text []byte) error {
 	return err
 }
 
-// marked has one more letter in text, and two more in JSON.
+// marked is a string that MarshalText prefixes with "t", and MarshalJSON with "js".
 type marked string
 
 func (m marked) MarshalText() ([]byte, error) { return []byte("t" + m), nil }
@@ -92,7 +94,7 @@ func (m *marked) UnmarshalJSON(text []byte) error {
 	return err
 }
 
-// toggle is inverted in JSON.
+// toggle is a bool whose JSON encoding is negated.
 type toggle bool
 
 func (b toggle) MarshalJSON() ([]byte, error) { return json.Marshal(!bool(b)) }
@@ -102,7 +104,7 @@ func (b *toggle) UnmarshalJSON(text []byte) error {
 	return nil
 }
 
-// span has other keys in JSON.
+// span is a range whose JSON encoding differs from its fields: the JSON has an end index instead of the length.
 type span struct{ Start, Length int32 }
 
 type spanInJSON struct {
@@ -123,7 +125,7 @@ func (s *span) UnmarshalJSON(text []byte) error {
 	return err
 }
 
-// stack is reversed in JSON.
+// stack is a slice whose JSON encoding lists the elements in reverse order.
 type stack []int32
 
 func (s stack) MarshalJSON() ([]byte, error) {
@@ -140,7 +142,8 @@ func (s *stack) UnmarshalJSON(text []byte) error {
 
 var leavesWithMethods = []any{label(0), cents(0), grams(0), ordinal(0), marked(""), toggle(false), span{}, stack{}, slog.Level(0), 0}
 
-// written returns the name of a file that a format's library has written.
+// writeRowsToFile writes rows to a temporary file, using the Go library for the file extension ext, and returns the
+// file's path.
 func written[T any](t *testing.T, ending string, rows ...T) string {
 	var file bytes.Buffer
 	back := make([]T, len(rows))
@@ -150,7 +153,7 @@ func written[T any](t *testing.T, ending string, rows ...T) string {
 	return name
 }
 
-// converted returns the shards that package convert makes of a file.
+// convertToShards converts the named file with convert.Write, and returns the resulting shards as a dataset.
 func converted(t *testing.T, name string) pipeline.Dataset {
 	table, err := shards.Open(name, shards.Options{Nulls: true, Cache: t.TempDir()})
 	check(t, err)
@@ -161,6 +164,8 @@ func converted(t *testing.T, name string) pipeline.Dataset {
 	return pipeline.Files(dir, shards.Options{})
 }
 
+// TestScanUsesUnmarshalerOfSourceFormat checks that Scan selects unmarshal methods by the format of the original
+// file, even after the rows have been converted to shards or transformed.
 func TestMethodsFollowTheFormatThroughShardsAndTransforms(t *testing.T) {
 	type row struct {
 		Label   label
@@ -205,9 +210,11 @@ func TestAnUnknownFormatPassesNumbersToUnmarshalJSON(t *testing.T) {
 	expect(t, pipeline.Concat(dollars, textFile(t, "a.jsonl", `{"X": 1.50}`)), plain, one[cents]{1250}, one[cents]{150})
 }
 
+// TestArrowFilesAreDistinguishedFromLegacyShards checks that Scan calls UnmarshalJSON for shards that do not record
+// their source format, but not for a standalone Arrow file with the same contents.
 func TestArrowFilesAreToldFromShardsWithoutAFormat(t *testing.T) {
 	old := filepath.Join(t.TempDir(), "old")
-	w, err := shards.Create(old, shards.WriterConfig{}) // Write records no format, like v0.6.0
+	w, err := shards.Create(old, shards.WriterConfig{}) // as in v0.6.0, Write records no source format
 	check(t, err)
 	check(t, w.Write(batch.Values("X", []int32{12})))
 	check(t, w.Close())
@@ -253,7 +260,7 @@ func TestARecordKeepsTheFormatOfItsBatch(t *testing.T) {
 	for name, b := range batches {
 		record, err := records.FromBatch(b, nil)
 		check(t, err)
-		for range 2 { // the second call uses the plan of the first
+		for range 2 { // the second call reuses the cached conversion plan
 			back, err := records.ToBatch(record, shards.Options{})
 			check(t, err)
 			if got, err := batch.Scan[row](back); err != nil || !slices.Equal(got, rows) {
@@ -268,7 +275,8 @@ func TestFormatsThatDisagreeAreAnError(t *testing.T) {
 	refuse[one[cents]](t, pipeline.Concat(pipeline.Concat(lines, binary), lines), plain)
 	refuse[one[cents]](t, stored(t, pipeline.Concat(lines, binary), plain), plain)
 	expect(t, pipeline.Concat(lines, binary), plain, one[int]{12}, one[int]{1200})
-	for _, rowsPerBatch := range []int{0, 1} { // with 1, the first shard is on disk when the second format comes
+	// With one row per batch, the first shard is already on disk when the Parquet rows are written.
+	for _, rowsPerBatch := range []int{0, 1} {
 		dir := filepath.Join(t.TempDir(), "shards")
 		w, err := shards.Create(dir, shards.WriterConfig{RowsPerBatch: rowsPerBatch})
 		check(t, err)
@@ -281,7 +289,7 @@ func TestFormatsThatDisagreeAreAnError(t *testing.T) {
 	}
 }
 
-// received keeps what its methods get.
+// received records the input of its UnmarshalJSON or UnmarshalCSV method.
 type received struct{ text string }
 
 func (r *received) UnmarshalJSON(text []byte) error { r.text = string(text); return nil }
@@ -310,7 +318,8 @@ func TestBytesFromParquetAreCopied(t *testing.T) {
 	expect(t, parquetFile(t, want), plain, want)
 }
 
-// date has the UnmarshalText of time.Time, which no library calls for it.
+// date is a time.Time that is decoded from YYYY-MM-DD in JSON and CSV. It also inherits UnmarshalText from time.Time,
+// but the JSON and CSV libraries prefer the format-specific methods.
 type date struct{ time.Time }
 
 func (d *date) UnmarshalJSON(text []byte) error {

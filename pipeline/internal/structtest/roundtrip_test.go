@@ -13,12 +13,12 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// These types have no Marshal methods.
+// These types have an unmarshal method, but no matching marshal method.
 type (
-	price    int32  // reads dollars as cents
-	spam     bool   // reads the label "spam" as true
-	stars    int64  // only validates
-	prefixed string // gains a letter
+	price    int32  // decodes a dollar amount into cents
+	spam     bool   // decodes the label "spam" as true
+	stars    int64  // decodes a rating unchanged, but rejects one above 5
+	prefixed string // prepends "x" to the decoded text
 )
 
 func (p *price) UnmarshalJSON(text []byte) error    { return (*cents)(p).UnmarshalJSON(text) }
@@ -34,6 +34,8 @@ func (s *stars) UnmarshalJSON(text []byte) error {
 	return nil
 }
 
+// checkRoundTrip checks that values are unchanged by FromStructs followed by Scan, both directly and after being
+// written to shards.
 func roundTrip[T any](t *testing.T, values ...T) {
 	t.Helper()
 	var rows table[one[T]]
@@ -44,6 +46,7 @@ func roundTrip[T any](t *testing.T, values ...T) {
 	expect(t, stored(t, pipeline.Own("rows", rows), plain), plain, rows...)
 }
 
+// checkFromStructsFails checks that FromStructs rejects value with an error that contains advice.
 func refuseToStore[T any](t *testing.T, value T, advice string) {
 	t.Helper()
 	if _, err := batch.FromStructs(batch.Step{}, []one[T]{{value}}); err == nil || !strings.Contains(err.Error(), advice) {
@@ -66,6 +69,7 @@ func TestFromStructsRejectsOnlyValuesThatScanWouldChange(t *testing.T) {
 	roundTrip(t, []*stars{new(stars(4)), nil}, nil)
 }
 
+// optional is a nullable value. It is encoded as JSON null unless Valid is set.
 type optional[T any] struct {
 	Value T
 	Valid bool
@@ -83,7 +87,8 @@ func (o *optional[T]) UnmarshalJSON(text []byte) error {
 	return json.Unmarshal(text, &o.Value)
 }
 
-// nullID cannot parse the text of its own null, like uuid.NullUUID.
+// nullID is a nullable integer. As with uuid.NullUUID, its UnmarshalText cannot parse the text that MarshalText
+// returns for null.
 type nullID struct{ optional[int] }
 
 func (n nullID) MarshalText() ([]byte, error) { return n.MarshalJSON() }
@@ -94,7 +99,8 @@ func (n *nullID) UnmarshalText(text []byte) (err error) {
 	return err
 }
 
-// nullName reads the text of its null as a valid value.
+// nullName is a nullable string. A round trip through MarshalText and UnmarshalText turns null into a valid empty
+// string.
 type nullName struct{ optional[string] }
 
 func (n nullName) MarshalText() ([]byte, error) { return []byte(n.Value), nil }
@@ -104,7 +110,7 @@ func (n *nullName) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// nullWord reads a valid empty string as null.
+// nullWord is a nullable string whose UnmarshalText decodes the empty string as null.
 type nullWord struct{ nullName }
 
 func (n *nullWord) UnmarshalText(text []byte) error {
@@ -121,7 +127,7 @@ func TestNullableTypesRoundTrip(t *testing.T) {
 	roundTrip(t, empty, nullName{})
 	roundTrip(t, nullWord{})
 	refuseToStore(t, nullWord{empty}, "use a pointer")
-	refuse[one[label]](t, pipeline.Own("rows", table[one[optional[int]]]{{}}), plain) // label would make the null a 0
+	refuse[one[label]](t, pipeline.Own("rows", table[one[optional[int]]]{{}}), plain) // label would decode null as 0
 }
 
 func TestEachRowHasTheFormatOfItsSource(t *testing.T) {

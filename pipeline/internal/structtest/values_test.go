@@ -40,6 +40,7 @@ func parquetFile[T any](t *testing.T, rows ...T) pipeline.Dataset {
 	return pipeline.Files(name, shards.Options{})
 }
 
+// table is an in-memory dataset backed by a slice of structs.
 type table[T any] []T
 
 func (s table[T]) Len() int { return len(s) }
@@ -49,6 +50,7 @@ func (s table[T]) Read(ctx context.Context, step batch.Step) (*batch.Batch, erro
 	return batch.FromStructs(step, rows.Items)
 }
 
+// forEachBatch reads one epoch of d sequentially and calls fn for each batch. It stops at the first error.
 func eachBatch(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, use func(*batch.Batch) error) error {
 	cfg.Order, cfg.BatchSize, cfg.Nulls, cfg.Cache = "sequential", 3, true, t.TempDir()
 	p, err := d.Open(t.Context(), cfg)
@@ -78,6 +80,7 @@ func scanAll[T any](t *testing.T, d pipeline.Dataset, cfg pipeline.Config) (all 
 	return all, err
 }
 
+// copyToShards reads d with cfg, writes the batches to shards, and returns those shards as a dataset.
 func stored(t *testing.T, d pipeline.Dataset, cfg pipeline.Config) pipeline.Dataset {
 	dir := filepath.Join(t.TempDir(), "shards")
 	w, err := shards.Create(dir, shards.WriterConfig{})
@@ -89,6 +92,7 @@ func stored(t *testing.T, d pipeline.Dataset, cfg pipeline.Config) pipeline.Data
 
 var plain pipeline.Config
 
+// copyConfig has a transform that builds a new batch from the columns of its input.
 var copying = pipeline.Config{Transform: func(_ context.Context, b *batch.Batch) (*batch.Batch, error) {
 	var columns []batch.Column
 	for _, f := range b.Layout.Fields() {
@@ -97,6 +101,7 @@ var copying = pipeline.Config{Transform: func(_ context.Context, b *batch.Batch)
 	return batch.From(b.Step, columns...)
 }}
 
+// checkScan checks that scanning all rows of d into values of type T returns want.
 func expect[T any](t *testing.T, d pipeline.Dataset, cfg pipeline.Config, want ...T) {
 	t.Helper()
 	if got, err := scanAll[T](t, d, cfg); err != nil || !reflect.DeepEqual(got, want) {
@@ -104,7 +109,7 @@ func expect[T any](t *testing.T, d pipeline.Dataset, cfg pipeline.Config, want .
 	}
 }
 
-// refuse expects an error for the field X.
+// checkScanFails checks that scanning d into values of type T fails with an error that mentions the field X.
 func refuse[T any](t *testing.T, d pipeline.Dataset, cfg pipeline.Config) {
 	t.Helper()
 	if got, err := scanAll[T](t, d, cfg); err == nil || !strings.Contains(err.Error(), ".X") {
@@ -112,8 +117,11 @@ func refuse[T any](t *testing.T, d pipeline.Dataset, cfg pipeline.Config) {
 	}
 }
 
+// one is a row type with a single column, X.
 type one[T any] struct{ X T }
 
+// structTransformConfig returns a Config whose transform scans each batch into structs, passes them to change, and
+// builds a new batch from the result.
 func throughStructs[T any](change func([]T) []T) pipeline.Config {
 	return pipeline.Config{Transform: func(_ context.Context, b *batch.Batch) (*batch.Batch, error) {
 		rows, err := batch.Scan[T](b)
@@ -132,6 +140,8 @@ func TestAValueThatATransformFillsStays(t *testing.T) {
 	expect(t, stored(t, ages, fill), plain, want...)
 }
 
+// TestTransformWithoutSampleIndicesWarns checks that a transform that returns batches without sample indices causes a
+// warning. If the transform keeps the number of rows, padding rows must still be marked as padding.
 func TestRowsWithoutSamplesKeepTheirPaddingAndWarn(t *testing.T) {
 	for _, copies := range []int{1, 2} {
 		cfg := throughStructs(func(rows []one[int]) []one[int] { return slices.Repeat(rows, copies) })
@@ -228,6 +238,8 @@ func TestListsOfBytesAreReadAsStrings(t *testing.T) {
 	refuse[one[[]string]](t, pipeline.Concat(bytes, parquetFile(t, words)), plain)
 }
 
+// TestScanNullHandling checks that Scan turns a null into a zero value for nullable types, omitempty fields and empty
+// CSV strings, and returns an error for other fields.
 func TestNullsBecomeZeroOnlyWhereTheWriterMeantThat(t *testing.T) {
 	type sparse struct {
 		X int    `json:"x,omitempty"`
@@ -253,6 +265,8 @@ func TestNullsBecomeZeroOnlyWhereTheWriterMeantThat(t *testing.T) {
 	}
 }
 
+// TestCSVTextColumnKeepsNullMarkers checks that "NA" and "null" are read as ordinary strings in a CSV column that
+// contains other text. Scan must fail if the column contains only null markers.
 func TestWordsForNullStayTextInCSV(t *testing.T) {
 	refuse[one[string]](t, textFile(t, "a.csv", "id,x", "1,null", "2,"), plain)
 	expect(t, textFile(t, "a.csv", "id,x", "1,DE", "2,NA", "3,null"), plain, one[string]{"DE"}, one[string]{"NA"}, one[string]{"null"})
@@ -268,7 +282,7 @@ func TestTheTagOfTheFormatComesFirst(t *testing.T) {
 	expect(t, textFile(t, "a.jsonl", `{"a": 1, "b": 2}`), plain, swapped{1, 2, 0})
 }
 
-// id is like a UUID.
+// id imitates a UUID type: it is a byte array that implements sql.Scanner. Its UnmarshalText method always fails.
 type id [4]byte
 
 func (*id) UnmarshalText(text []byte) error { return fmt.Errorf("%q is no id", text) }

@@ -1,5 +1,5 @@
-// Package structtest tests structs on their way through files and pipelines. It stands apart from package batch,
-// whose tests need no file formats.
+// Package structtest tests that Go structs round-trip through files and pipelines. It is separate from package batch
+// so that the tests of batch do not depend on the file formats.
 package structtest
 
 import (
@@ -27,12 +27,13 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// scanRows is batch.Scan for a type that is made at run time.
+// scanRows is like batch.Scan, but accepts a type that is constructed at run time.
 //
 //go:linkname scanRows github.com/shardfeed/shardfeed/batch.scanRows
 func scanRows(*batch.Batch, reflect.Type) (reflect.Value, error)
 
-// writers write a slice of structs, and read it into back, which has its length.
+// writers maps a file extension to a function that writes rows, a slice of structs, with that format's Go library.
+// The function then decodes the file into back, which must have the same length as rows.
 var writers = map[string]func(file *bytes.Buffer, rows, back reflect.Value) error{
 	"jsonl": func(file *bytes.Buffer, rows, back reflect.Value) error {
 		for i := range rows.Len() {
@@ -109,7 +110,8 @@ func randomStruct(r *rand.Rand, leaves []any, least, depth int) reflect.Type {
 	return reflect.StructOf(fields)
 }
 
-// setRandom leaves a quarter of the values zero, but no time and no pointer in a map.
+// setRandom fills v recursively with random data. If mayBeZero is set, v is left zero with probability 1/4. Times,
+// and pointers stored in maps, are never left zero.
 func setRandom(r *rand.Rand, v reflect.Value, mayBeZero bool) {
 	switch t := v.Type(); {
 	case t == reflect.TypeFor[time.Time]():
@@ -148,7 +150,8 @@ func setRandom(r *rand.Rand, v reflect.Value, mayBeZero bool) {
 	}
 }
 
-// hasNoValues reports whether JSON has only nulls and objects for a value.
+// isEmptyInJSON reports whether the JSON encoding of v consists only of nulls and objects, with no other values at
+// any depth.
 func hasNoValues(v reflect.Value) bool {
 	text, _ := json.Marshal(v.Interface())
 	var isEmpty func(any) bool
@@ -163,7 +166,8 @@ func hasNoValues(v reflect.Value) bool {
 	return json.Unmarshal(text, &value) == nil && isEmpty(value)
 }
 
-// same compares a value with the written one. Nil equals empty. With asDocumented, objects without values may be lost.
+// equalValues reports whether got and want are deeply equal, treating nil and empty slices and maps as equal. If
+// ignoreEmpty is set, got may omit objects that contain only nulls, which is a documented limitation for JSON.
 func same(got, want reflect.Value, asDocumented bool) bool {
 	if !got.IsValid() || !want.IsValid() {
 		return !got.IsValid() && (!want.IsValid() || asDocumented && hasNoValues(want))
@@ -224,7 +228,9 @@ func TestRandomTypesWithMethodsComeBackFromTheirWriters(t *testing.T) {
 	testRandomTypes(t, leavesWithMethods)
 }
 
-// testRandomTypes draws types that are made of leaves. Only those count that the writer itself reads back.
+// testRandomTypes builds random struct types from the types in leaves, writes random rows in each file format, and
+// checks that Scan reads at least 95% of the types back unchanged. It skips types that the format's library cannot
+// round-trip itself.
 func testRandomTypes(t *testing.T, leaves []any) {
 	for ending, write := range writers {
 		t.Run(ending, func(t *testing.T) {

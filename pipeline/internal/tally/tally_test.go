@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// newHistory returns a history whose epochs have 100 steps of 2 rows.
+// newHistory returns a History for a run with 100 steps per epoch and 2 rows per step.
 func newHistory() *History {
 	return New(Plan{Steps: 100, Accumulation: 1, Ahead: 8, Taken: func(at Position) []int { return []int{2 * (100*at.Epoch + at.Step)} }})
 }
@@ -22,7 +22,7 @@ func TestHistoryStaysSmallAndExact(t *testing.T) {
 		h.Record(ahead, step)
 		h.Record(at, step)
 		ahead = h.After(ahead)
-		if delivered%4000 == 0 { // skips a step that was read
+		if delivered%4000 == 0 { // skip a step that has already been read
 			h.Record(ahead, step)
 			at, ahead = h.After(at), h.After(ahead)
 		}
@@ -44,7 +44,9 @@ func TestStepsThatWereNotReadLoseTheShare(t *testing.T) {
 	}
 }
 
-// The saved counts are a stored format.
+// TestSavedCountsAreRedistributedAcrossRanks restores the counts of three ranks on two ranks, and checks that each
+// saved count is assigned exactly once. It also covers missing and malformed counts. Checkpoints store this encoding,
+// so the strings must not change.
 func TestEachShareIsTakenOverOnce(t *testing.T) {
 	saved, err := Parse("0:0.0 #0/3:10.c.2s.4,3.1 #2/3:10.c.2s.4,3.1 #1/3:10.c.2s.4,3 #0/3:10.c.2s.4,3.1", 3)
 	if err != nil {

@@ -9,8 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// Each table sees its own rows of each step, from any step on. All tables together compute a step
-// about once.
+// TestForecast checks that the forecast of upcoming steps yields only the rows that belong to each table, from any
+// starting step. The tables must share the work, so that each step is computed about once.
 func TestForecast(t *testing.T) {
 	const sources, rows = 20, 100
 	r := &Reader{set: &Set{n: sources * rows, childStarts: prefixSums(slices.Repeat([]int{rows}, sources))}}

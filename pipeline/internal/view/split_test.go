@@ -10,7 +10,9 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// A split by one class walks the whole shuffle, and so is the slow twin of one without classes.
+// TestSplitMatchesFullShuffle checks both subsets of a random split against a full shuffle. It also compares them
+// with a stratified split with a single class, which iterates over the whole shuffle and so serves as a reference
+// implementation.
 func TestSplitStoresOneSideAndGivesBoth(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for seed := range uint64(200) {

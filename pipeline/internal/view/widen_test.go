@@ -8,6 +8,8 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
+// TestCopyAsMatchesBatchAppend checks that copyAs converts every integer type to int64 in the same way as
+// batch.Append.
 func TestConvertIsAppend(t *testing.T) {
 	values := batch.Values("", make([]int64, 40)).Data
 	rand.NewChaCha8([32]byte{}).Read(values)

@@ -10,7 +10,7 @@ import (
 
 func TestSupported(t *testing.T) {
 	crop := CenterCrop{Height: 4, Width: 4}
-	// The last operation of each list is wrong.
+	// In each list, only the last operation is invalid.
 	for want, l := range map[string]List{
 		"invalid operation type <nil>":                               {nil},
 		"operation is only supported on Pillow images":               {ToBytes{}, ColorJitter{}},
@@ -109,7 +109,7 @@ func TestJSON(t *testing.T) {
 	}
 }
 
-// A list that was read can be checked, and is the same after writing and reading it again.
+// FuzzJSON checks that any List decoded from JSON can be validated, and is unchanged by another JSON round trip.
 func FuzzJSON(f *testing.F) {
 	f.Add(someJSON)
 	f.Add(`[{"Op":"RandomCrop","Height":4,"Width":9,"Padding":[1,2,3,4]},{"Op":"Resize","Shorter":2,"MaxSize":3}]`)

@@ -14,7 +14,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// A warm cache gives the warnings of a cold one, also if parts are decoded on demand.
+// TestWarmCacheReplaysWarnings checks that a dataset produces the same warnings with a warm cache as with a cold one,
+// whether it is decoded eagerly or on demand.
 func TestWarnings(t *testing.T) {
 	defer func(n int64) { MaxEagerBytes = n }(MaxEagerBytes)
 	for _, MaxEagerBytes = range []int64{0, 1 << 20} {

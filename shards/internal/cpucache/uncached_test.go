@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// CopyUncached copies any number of bytes between any addresses, and changes no others.
+// TestCopyUncached checks that CopyUncached matches the built-in copy for a range of lengths and alignments, and does
+// not write outside the destination.
 func TestCopyUncached(t *testing.T) {
 	src := make([]byte, 1000)
 	for i := range src {

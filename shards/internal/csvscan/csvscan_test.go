@@ -29,7 +29,7 @@ func TestMarks(t *testing.T) {
 	}
 }
 
-// All that encoding/csv writes is regular.
+// TestScan checks that Scanner accepts random rows written by encoding/csv, and finds their row and field boundaries.
 func TestScan(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	var text strings.Builder
@@ -57,8 +57,8 @@ func TestScan(t *testing.T) {
 	}
 }
 
-// checkNumber compares the parsers with strconv, with and without vector instructions. It reports
-// whether the portable ones have accepted the text.
+// checkNumber parses text with Column.Ints and Column.Floats, with and without SIMD, and compares the results with
+// strconv. suffix follows text in the input buffer. It reports whether either portable parser accepted the text.
 func checkNumber(t *testing.T, text, behind string) (accepted bool) {
 	if strings.ContainsAny(text, "\"\r") {
 		return false

@@ -10,11 +10,12 @@ import (
 	"testing"
 )
 
-// quotedField matches a field in quotes. A carriage return may follow it at the end of a row.
+// quotedField matches a quoted field, including the CRLF that may follow it at the end of a row.
 var quotedField = regexp.MustCompile(`^"([^"]|"")*"(\r\n)?`)
 
-// splitRow is the slow twin of Scanner. It returns the start of each field in the row at an offset,
-// and the end of the row. It returns nil if the row is incomplete or has a stray quote.
+// splitRow is a simple reference implementation of Scanner. It parses the row that starts at text[at], and returns
+// the start offset of each field followed by the row's end offset. It returns nil if the row is incomplete or
+// contains a stray quote.
 func splitRow(text []byte, at int, separator byte) (starts []uint32) {
 	for {
 		starts = append(starts, uint32(at))
@@ -36,7 +37,7 @@ func splitRow(text []byte, at int, separator byte) (starts []uint32) {
 	}
 }
 
-// unquote returns the value of a field, which ends with its delimiter.
+// unquote returns the value of a raw CSV field, without its quoting and its trailing separator or line ending.
 func unquote(field []byte) string {
 	value, crlf := strings.CutSuffix(string(field), "\r\n")
 	if !crlf {
@@ -48,7 +49,8 @@ func unquote(field []byte) string {
 	return value
 }
 
-// checkColumn compares the values that a column accepts with its fields.
+// checkColumn checks that the integers, floats and strings that c parses match the results of strconv and unquote for
+// the same fields.
 func checkColumn(t *testing.T, c Column, rows int) {
 	field := func(row int) string { return unquote(c.Text[c.Starts[row*c.Stride]:c.Starts[row*c.Stride+1]]) }
 	numbers := make([]uint64, rows)
@@ -77,8 +79,8 @@ func checkColumn(t *testing.T, c Column, rows int) {
 	}
 }
 
-// The rows, fields and values that are found in any text are those of a plain parser, with and
-// without vector instructions.
+// FuzzScan checks that Scanner finds the same rows, fields and values as a simple reference parser, with and without
+// SIMD.
 func FuzzScan(f *testing.F) {
 	for _, rows := range []string{
 		"1,-2.5,a\n", "12345678901234567,1e-7,\"b,\"\"c\"\"\"\r\n", "\"7\",\"0.25\",\"two\nlines\"\n", ",,\n", "-0,1E+22,c:\\d\r\n",
@@ -111,7 +113,7 @@ func FuzzScan(f *testing.F) {
 				begin = end
 			}
 			padded := slices.Concat(text, bytes.Repeat([]byte("1"), Window))
-			for i := range len(starts) - 1 { // a column stops at the first field that it refuses
+			for i := range len(starts) - 1 { // start at every field, since parsing stops at the first rejected one
 				checkColumn(t, Column{padded, starts[i:], s.Fields}, min(3, len(s.Ends)-i/s.Fields))
 			}
 		}

@@ -9,7 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// Among images, only a compressed file can be a copy, however many others come before it.
+// TestDuplicateImageWarning checks that two images are reported as duplicates only if one is a compressed version of
+// the other, such as b.jpg and b.jpg.gz, even when other files precede them.
 func TestCopiesOfImages(t *testing.T) {
 	for names, want := range map[string]string{
 		"a.jpg a.png b.jpg b.txt":     "",

@@ -13,7 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// FuzzDescriptions feeds the parsers of cards, patterns, Delta commits and the names of splits.
+// FuzzDescriptions fuzzes the parsers for dataset cards, file patterns, Delta Lake commits and split names.
 func FuzzDescriptions(f *testing.F) {
 	f.Add("---\nconfigs:\n- config_name: a\n  data_dir: x\n  data_files:\n  - split: s\n    path: ['**/[!b]*']\n---\n", "x/a.csv x/y/b.csv")
 	f.Add(`{"add": {"path": "a%20b", "deletionVector": {}}}{"remove": {"path": "c"}}`, "train/cat/1.png val/dog/10.png data/a-00000-of-00001.csv")
@@ -43,7 +43,8 @@ func FuzzDescriptions(f *testing.F) {
 	})
 }
 
-// Ten times the files should cost ten times the time and memory.
+// BenchmarkFind measures Find on 2,000 and 20,000 files. Time and memory should grow linearly with the number of
+// files.
 func BenchmarkFind(b *testing.B) {
 	for _, c := range []struct{ name, head string }{{"%s/%06d/0.arrow", "ARROW1"}, {"%s/%06d/0.png", "\x89PNG\r\n"}, {"%s-%06d.parquet", "PAR1"}} {
 		for _, n := range []int{2000, 20000} {

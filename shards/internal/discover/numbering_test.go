@@ -8,7 +8,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// In a folder of images, only archives are shards.
+// TestShardNumberingCheckIgnoresImages checks that, in an image folder, a gap in names like "a-0-of-3" causes a
+// warning for zip archives, but not for individual images.
 func TestNumberedImages(t *testing.T) {
 	for names, want := range map[string]int{
 		"page-1-of-3.png page-1-of-4.png": 0,

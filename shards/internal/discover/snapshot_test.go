@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// A Dataset is pickled for other machines, whose copies of the files have other times.
+// TestSnapshotOnAnotherMachine checks that a snapshot from another host ignores modification times, but still detects
+// a changed file size. A pickled Dataset may be sent to machines whose copies of the files have different timestamps.
 func TestSnapshotOnAnotherMachine(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "a.jsonl")
 	find := func(content string, modified int64, snapshot []byte) ([]byte, error) {

@@ -11,7 +11,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// mayHaveKeyword has its own list of letters.
+// TestEverySplitKeywordIsRecognized checks that splitsInName maps each keyword to its split. It guards against the
+// hard-coded substrings in mayHaveKeyword getting out of sync with the keyword list.
 func TestEveryKeywordNamesItsSplit(t *testing.T) {
 	for word, split := range keywords {
 		for _, name := range []string{word, "é_" + strings.ToUpper(word) + "2017.jpg"} {
@@ -22,7 +23,8 @@ func TestEveryKeywordNamesItsSplit(t *testing.T) {
 	}
 }
 
-// A saved DatasetDict may give its splits any names.
+// TestDatasetDictWithCustomSplitNames checks that Find recognizes the splits of a saved Hugging Face DatasetDict even
+// if they have nonstandard names.
 func TestSavedSplitsNeedNoKeyword(t *testing.T) {
 	dir := t.TempDir()
 	for name, content := range map[string]string{

@@ -15,7 +15,8 @@ const (
 	cacheLimit = fileSize * 3 / 2
 )
 
-// writeFile fills a file with one letter, and returns its entry in a cache that has room for one such file.
+// writeFile writes a file that consists of fileSize copies of letter, and returns a cache entry for it along with the
+// file. The cache size limit allows only one file of this size.
 func writeFile(t *testing.T, cache, name, letter string) (*Entry, source.File) {
 	t.Helper()
 	if err := os.WriteFile(name, []byte(strings.Repeat(letter, fileSize)), 0o666); err != nil {
@@ -28,7 +29,7 @@ func writeFile(t *testing.T, cache, name, letter string) (*Entry, source.File) {
 	return New(name, files, cache, cacheLimit), files[0]
 }
 
-// firstLetter returns the first byte of a copy, or "no copy".
+// readFirstLetter returns the first byte of the cached copy of f, or "no copy" if there is none.
 func firstLetter(t *testing.T, open source.CopyOpener, f source.File) string {
 	t.Helper()
 	if open == nil {

@@ -9,7 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// Errors compare two types, so these must not print alike.
+// TestColumnString checks that similar column types are formatted differently, so that a type mismatch error never
+// shows the same name for both types.
 func TestNamesOfTypes(t *testing.T) {
 	times := func(unit time.Duration, shape ...int) format.Column {
 		c := format.NumberColumn("", batch.Int64, shape...)

@@ -37,7 +37,8 @@ func TestFormat(t *testing.T) {
 	}
 }
 
-// The checksum is right, so that the input reaches the parser.
+// FuzzParse checks that any histogram that parses can be encoded and parsed again. It appends a valid checksum to
+// each input, so that the input is not rejected before parsing.
 func FuzzParse(f *testing.F) {
 	f.Add(example, 1)
 	f.Add(example+example, 2)

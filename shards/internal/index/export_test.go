@@ -7,8 +7,8 @@ import (
 	"hash/crc32"
 )
 
-// Forge returns an index file with correct checksums, even if its JSON or lengths are invalid. lengths
-// is empty, or lacks only the checksum at its end.
+// Forge builds an index file with valid checksums from the JSON in text and the length histograms in lengths, without
+// validating either. lengths may be empty, and must not include its trailing checksum.
 func Forge(text, lengths []byte) []byte {
 	content := compressWithHeader(text)
 	if len(lengths) == 0 {

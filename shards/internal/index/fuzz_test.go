@@ -18,7 +18,8 @@ func parseFile(content []byte) (*Index, error) {
 	return decode("a.index", front)
 }
 
-// The files of a remote index are in its own bucket, and its lengths add up to the rows of its shards.
+// FuzzIndex checks two invariants of any index that parses: a remote index refers only to files in the same bucket,
+// and each shard's length histogram adds up to the shard's row count.
 func FuzzIndex(f *testing.F) {
 	var shards []histogram.Shard
 	for _, rows := range []int{500, 500, 400} {
@@ -33,7 +34,7 @@ func FuzzIndex(f *testing.F) {
 	}
 	f.Add(Forge([]byte(documented(f)), lengths), []byte{})
 	f.Fuzz(func(t *testing.T, text, lengths []byte) {
-		_, _ = parseFile(text) // it must not panic
+		_, _ = parseFile(text) // must not panic
 		content := Forge(text, lengths)
 		x, err := parseFile(content)
 		if err != nil {
@@ -60,6 +61,8 @@ func checkBucket(t *testing.T, x *Index) {
 	}
 }
 
+// checkHistogramTotals checks that the length histograms in data add up to the row count of each shard in x. It
+// ignores histograms that fail to parse.
 func checkLengths(t *testing.T, x *Index, data []byte) {
 	stored, err := parseLengths("a.index", data, len(x.Flat.Shards))
 	if err != nil {

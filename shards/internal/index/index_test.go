@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// documented returns the JSON of the example in the manual.
+// exampleIndexJSON returns the JSON of the example index in docs/reference/stored-formats.md.
 func documented(tb testing.TB) string {
 	page, err := os.ReadFile("../../../docs/reference/stored-formats.md")
 	if err != nil {
@@ -38,6 +38,7 @@ func TestDamageIsRefused(t *testing.T) {
 	}
 }
 
+// invalidEdits lists {old, new} string replacements that each make the example index invalid.
 var contradictions = [][2]string{
 	{`"shards":`, `"units": [1401], "shards":`},
 	{`"0.parquet"`, `"../0.parquet"`}, {`"0.parquet"`, `"/0.parquet"`}, {`"0.parquet"`, `"s3://other/0.parquet"`},

@@ -12,10 +12,12 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/index"
 )
 
-// moved is the directory that the seeds claim to come from. Their files are found by the relative path.
+// missingBaseDir is the base directory recorded in the seed indexes. It does not exist, so their data files are
+// located by relative path.
 const moved = "/no/such/directory/"
 
-// addSeed indexes a data set in dir, and adds the JSON and the lengths of the index.
+// addSeed builds an index for the dataset dir/name, and adds the index's JSON and length histograms to the seed
+// corpus. lengths lists the columns that get a histogram.
 func addSeed(f *testing.F, dir, name string, lengths ...string) {
 	file := filepath.Join(dir, "seed.index")
 	opts := shards.IndexOptions{Options: shards.Options{Cache: f.TempDir(), Warn: func(string) {}}, Lengths: lengths}
@@ -45,8 +47,8 @@ func addSeed(f *testing.F, dir, name string, lengths ...string) {
 	f.Add(text, tail, true)
 }
 
-// read opens an index in dir, and reads its stored lengths and its first and last row. It follows
-// no index out of dir.
+// readThroughIndex writes content to an index file in dir, opens it as a table, and reads the length histograms and
+// the first and last rows. It skips an index that refers to files outside dir.
 func read(tb testing.TB, dir string, content []byte, whole bool) error {
 	file := filepath.Join(dir, "forged.index")
 	if err := os.WriteFile(file, content, 0o666); err != nil {
@@ -63,7 +65,7 @@ func read(tb testing.TB, dir string, content []byte, whole bool) error {
 	defer table.Close()
 	for _, c := range table.Columns() {
 		if counts, _ := table.StoredLengths(tb.Context(), c.Name); counts != nil {
-			_, _ = counts(0) // it must not panic
+			_, _ = counts(0) // must not panic
 		}
 	}
 	if table.Len() == 0 {
@@ -76,7 +78,7 @@ func read(tb testing.TB, dir string, content []byte, whole bool) error {
 	return err
 }
 
-// An index with right checksums and any content gives rows or an error.
+// FuzzOpen checks that opening and reading an index with valid checksums but arbitrary content does not panic.
 func FuzzOpen(f *testing.F) {
 	dir := f.TempDir()
 	if err := os.CopyFS(dir, os.DirFS("../format/testdata")); err != nil {

@@ -12,8 +12,8 @@ import (
 	"testing"
 )
 
-// Readers ignore unknown fields, so a renamed one would be lost without an error. Each field of a
-// released index must be read.
+// TestFieldsFromEarlierReleasesAreDecoded checks that decoding preserves every JSON field in the index files of
+// earlier releases. The decoder ignores unknown fields, so renaming a field would silently drop its value.
 func TestReleasedFields(t *testing.T) {
 	files, _ := filepath.Glob("../../../internal/compat/testdata/*/indexes/*.index")
 	if len(files) == 0 {
@@ -33,7 +33,8 @@ func TestReleasedFields(t *testing.T) {
 	checkRead(t, "rare fields", []byte(rareFields), &x)
 }
 
-// rareFields has the released fields that those indexes lack. Some need the Hub, or large files.
+// rareFields contains the fields that earlier releases can write, but that the index fixtures lack, for example
+// because they require the Hugging Face Hub or large files.
 const rareFields = `{
 	"options": {"refs": true, "every_index": true},
 	"files": {"commit": "0a1b"},
@@ -41,7 +42,7 @@ const rareFields = `{
 	"flat": {"columns": [{"type": "uint8", "fault": "a", "note": "b"}], "units": [3], "plan": {"only": {"a": true}, "nulls": true}}
 }`
 
-// checkRead reports the values of an index's JSON that x lacks.
+// checkAllFieldsDecoded checks that the decoded index x contains every value in text, its original JSON.
 func checkRead(t *testing.T, name string, text []byte, x *Index) {
 	again, err := json.Marshal(x)
 	if err != nil {
@@ -54,6 +55,7 @@ func checkRead(t *testing.T, name string, text []byte, x *Index) {
 	checkKept(t, name, stored, read)
 }
 
+// readIndexJSON returns the decompressed JSON body of an index file.
 func storedJSON(t *testing.T, file string) []byte {
 	content, err := os.ReadFile(file)
 	if err != nil {
@@ -64,7 +66,7 @@ func storedJSON(t *testing.T, file string) []byte {
 	if err != nil {
 		t.Fatal(err)
 	}
-	z.Multistream(false) // the lengths follow
+	z.Multistream(false) // the length histograms follow the gzip stream
 	text, err := io.ReadAll(z)
 	if err != nil {
 		t.Fatal(err)
@@ -72,7 +74,8 @@ func storedJSON(t *testing.T, file string) []byte {
 	return text
 }
 
-// checkKept reports the values of stored that read lacks. read may have more fields.
+// checkJSONSubset checks recursively that every value in the decoded JSON want also appears in got. got may have
+// additional fields.
 func checkKept(t *testing.T, path string, stored, read any) {
 	switch stored := stored.(type) {
 	case map[string]any:

@@ -24,7 +24,7 @@ func sample() *Manifest {
 	}
 }
 
-// Other programs read this format. It must not change.
+// exampleJSON is the encoding of exampleManifest. Other programs read this format, so it must not change.
 const text = `{
  "version": 1,
  "schema": [
@@ -161,7 +161,8 @@ func TestTooLong(t *testing.T) {
 	}
 }
 
-// Invalid entries take no memory.
+// TestInvalidManifestUsesBoundedMemory checks that parse rejects 10 MiB of empty entries without allocating more than
+// 1 MiB.
 func TestMemory(t *testing.T) {
 	nothing := strings.TrimSuffix(strings.Repeat("{},", 10<<20/3), ",")
 	for _, list := range []string{"schema", "shards"} {
@@ -182,7 +183,7 @@ func TestManyShards(t *testing.T) {
 	dir := t.TempDir()
 	want := &Manifest{Schema: []batch.Field{{Name: "x", Type: batch.Int8}}}
 	long := strings.Repeat("x", 3000)
-	for i := range 25_000 { // as long as a manifest of 700,000 shards with short names
+	for i := range 25_000 { // as large as a manifest of 700,000 shards with short names
 		want.Shards = append(want.Shards, Shard{fmt.Sprintf("%s-%d.arrow", long, i), 1, 500, "00c0ffee"})
 	}
 	if err := want.Write(dir, true); err != nil {
@@ -194,7 +195,8 @@ func TestManyShards(t *testing.T) {
 	}
 }
 
-// A manifest that parses has what Open relies on. If it is written, it parses again.
+// FuzzParse checks that any manifest that parse accepts has a valid schema and valid shard entries, which Open relies
+// on, and that it can be marshaled and parsed again.
 func FuzzParse(f *testing.F) {
 	f.Add([]byte(text))
 	f.Add([]byte(`{"version":1,"schema":[],"shards":[]}`))

@@ -13,7 +13,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// Bytes are reported within one file, for the table and then for a read that waits.
+// TestMonitorReportsProgressWithinFile checks that the number of bytes read from a slow file is reported
+// periodically, both while a table is being opened and while a later read is waiting for data.
 func TestMonitor(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "a")
 	if err := os.WriteFile(name, make([]byte, 4000), 0o666); err != nil {
@@ -32,7 +33,7 @@ func TestMonitor(t *testing.T) {
 		return in.Close()
 	}
 	synctest.Test(t, func(t *testing.T) {
-		var opening, reading []int64 // the bytes that are left
+		var opening, reading []int64 // remaining bytes in each report
 		ends := 0
 		ctx, m := NewMonitor(t.Context(), name, func(p Report) { opening = append(opening, p.TotalBytes-p.Bytes) }, func(p Report, over bool) {
 			if over {
@@ -45,7 +46,7 @@ func TestMonitor(t *testing.T) {
 			t.Fatal(err)
 		}
 		m.MarkOpened()
-		StartWait(ctx)() // too short
+		StartWait(ctx)() // this wait is too short to be reported
 		endWait := StartWait(ctx)
 		ctx, end := StartTask(ctx, 4000)
 		slowly(ctx, 0)

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// Vector instructions give the same rows as plain Go.
+// TestUnfilterMatchesGeneric checks that the SIMD and pure Go implementations agree for every PNG filter.
 func TestUnfilterSlowly(t *testing.T) {
 	random := rand.NewChaCha8([32]byte{})
 	row := func(n int, mask byte) []byte {
@@ -20,7 +20,7 @@ func TestUnfilterSlowly(t *testing.T) {
 	for filter := range byte(paeth + 1) {
 		for step := 1; step <= 4; step++ {
 			for n := step; n < 70*step; n += step {
-				for _, mask := range []byte{255, 3} { // small values make ties
+				for _, mask := range []byte{255, 3} { // small values cause ties in the Paeth predictor
 					src, above := row(n, mask), row(n, mask)
 					got, want := row(n, 255), row(n, 255)
 					unfilter(got, src, above, filter, step)
@@ -34,7 +34,8 @@ func TestUnfilterSlowly(t *testing.T) {
 	}
 }
 
-// predict agrees with the definition for all values: the nearest wins, and the first of equals.
+// TestPaethPredict compares paethPredict with the PNG specification for all inputs. The predictor must select the
+// neighbor closest to left+above-corner, and break ties in that order.
 func TestPredict(t *testing.T) {
 	for i := range 1 << 24 {
 		left, above, corner := i&255, i>>8&255, i>>16

@@ -11,8 +11,9 @@ import (
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 )
 
-// Each macro encodes the instruction in its comment. The test assembles the macros, and reads them
-// back with Go's disassembler, which knows all of NEON. It runs on any processor.
+// TestMacroEncodings checks that each macro in instructions.h encodes the instruction named in its comment. It
+// assembles the macros and decodes them with Go's disassembler, which supports all NEON instructions. The test runs
+// on any architecture.
 func TestEncodings(t *testing.T) {
 	long.Test(t)
 	header, err := os.ReadFile("instructions.h")
@@ -26,7 +27,7 @@ func TestEncodings(t *testing.T) {
 	source := "#include \"instructions.h\"\nTEXT ·all(SB), $0\n"
 	var want []string
 	for _, macro := range macros {
-		// Together, the two sets of operands have each bit of a register's number and of a lane.
+		// Together, the two sets of operands exercise every bit of the register numbers and the lane index.
 		for _, o := range []struct{ d, n, m, i, s string }{{"21", "10", "7", "1", "3"}, {"10", "21", "24", "2", "8"}} {
 			source += strings.NewReplacer("d", o.d, "n", o.n, "m", o.m, "i", o.i, "s", o.s).Replace(macro[1]) + "\n"
 			operands := strings.NewReplacer("Vd", "v"+o.d, "Vn", "v"+o.n, "Vm", "v"+o.m, "[i]", "["+o.i+"]", "#s", "#"+o.s)

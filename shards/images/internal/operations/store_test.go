@@ -11,10 +11,10 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
 )
 
-// guard is the number of bytes on each side of an output that must stay as they are.
+// guardSize is the number of guard bytes on each side of an output buffer. Store must not modify them.
 const guard = 64
 
-// unwritten is each byte of an output and its guards before Store.
+// canaryByte fills an output buffer and its guard bytes before Store is called.
 const unwritten = 0xa5
 
 func fillRandomly(r *rand.Rand, data []byte) {
@@ -30,8 +30,9 @@ func randomImage(r *rand.Rand, width, height int) *pixels.Image {
 	return m
 }
 
-// guarded gives a result an output of size bytes, and returns that with its guards. The output's
-// capacity includes the second guard, because a slice of shared memory can have spare capacity too.
+// allocGuardedOutput sets result.Output to a buffer of size bytes surrounded by guard bytes, and returns the whole
+// allocation. The buffer's capacity includes the trailing guard, because a slice of shared memory can also have spare
+// capacity.
 func guarded(result *deferred.Result, size int) []byte {
 	memory := bytes.Repeat([]byte{unwritten}, size+2*guard)
 	result.Output = memory[guard : guard+size]
@@ -40,9 +41,9 @@ func guarded(result *deferred.Result, size int) []byte {
 
 func isUnwritten(memory []byte) bool { return bytes.Count(memory, []byte{unwritten}) == len(memory) }
 
-// randomView returns a strided result without an output, and the number of values that this needs. It
-// slices, flips, repeats and permutes the dimensions of an image, cuts them into patches, and leaves
-// gaps in the output.
+// randomView returns a random strided view of m with no output buffer, and the number of values that the buffer must
+// hold. The view may slice, flip, repeat and permute the image's dimensions, split them into patches, and leave gaps
+// in the output.
 func randomView(r *rand.Rand, m *pixels.Image) (result deferred.Result, values int) {
 	result = deferred.Result{Form: deferred.Strided, Channels: 1 + 2*r.IntN(2)}
 	if r.IntN(5) > 0 {
@@ -86,8 +87,8 @@ func randomView(r *rand.Rand, m *pixels.Image) (result deferred.Result, values i
 	return result, values
 }
 
-// storeSlowly is Store for a strided result, value by value. It returns false if a step leaves
-// the channels of the image, or the output.
+// referenceStore is a reference implementation of Store for strided results that copies one value at a time. It
+// returns false if an index is out of bounds for the image, its channels or the output.
 func storeSlowly(r *deferred.Result, m *pixels.Image) bool {
 	steps, size := 1, r.ValueSize()
 	for _, a := range r.Axes {
@@ -112,8 +113,8 @@ func storeSlowly(r *deferred.Result, m *pixels.Image) bool {
 	return true
 }
 
-// storeBothWays returns the error of Store. It fails the test unless Store writes nothing after an error,
-// and otherwise the same as storeSlowly.
+// checkStore calls Store and returns its error. It fails the test if a successful call disagrees with referenceStore,
+// or if a failed call modifies the output.
 func storeBothWays(t *testing.T, result deferred.Result, size int, m *pixels.Image) error {
 	t.Helper()
 	got, prepared := guarded(&result, size), false
@@ -148,7 +149,8 @@ func TestStoreStrided(t *testing.T) {
 	}
 }
 
-// A view with one changed number is refused, or it is another view.
+// TestStoreWithMutatedViews changes the origin, a length or a stride of a valid view at random. Store must either
+// reject the mutated view or store it correctly.
 func TestStoreChangedViews(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 4))
 	const cases = 10000
@@ -177,8 +179,8 @@ func TestStoreRefusesAxes(t *testing.T) {
 	m := randomImage(rand.New(rand.NewPCG(5, 6)), 5, 2)
 	for name, c := range map[string]struct {
 		origin int
-		axes   [][3]int // length, source and target
-		size   int      // of the output, whose values have 2 bytes
+		axes   [][3]int // length, source stride and target stride
+		size   int      // output size in bytes, at 2 bytes per value
 	}{
 		"before the image":          {-4, nil, 2},
 		"behind the image":          {40, nil, 2},
@@ -212,7 +214,8 @@ func TestStoreRefusesAxes(t *testing.T) {
 	}
 }
 
-// Planes and interleaved pixels are the same as their axes.
+// TestStorePlanarAndInterleaved checks that the planar and interleaved layouts match the equivalent strided views,
+// and that an output buffer of the wrong size is rejected.
 func TestStoreWholeImages(t *testing.T) {
 	r := rand.New(rand.NewPCG(7, 8))
 	for range 300 {

@@ -48,7 +48,8 @@ func TestBlurAsTorchvision(t *testing.T) {
 	})
 }
 
-// The image is large enough to have values whose rounding depends on the last bits of a sum.
+// TestBlurIsIdenticalOnAllCPUs compares a blurred image with a fixed checksum. The image is large enough that a
+// difference in the last bits of the floating-point sums would change the result.
 func TestBlurIsTheSameOnEveryProcessor(t *testing.T) {
 	const want = 3334806754
 	onBothPaths(t, func(t *testing.T) {

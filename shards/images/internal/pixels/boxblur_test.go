@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// twins returns two images with the same random pixels. Many values are 0 or 255.
+// randomImagePair returns two identical images with random pixels. Many channel values are saturated at 0 or 255.
 func twins(r *rand.Rand) (a, b *Image) {
 	a, b = new(Image), new(Image)
 	a.Reset(1+r.IntN(40), 1+r.IntN(20))

@@ -10,7 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/internal/kerneltest"
 )
 
-// weighSlowly is the definition of weigh.
+// referenceConvolve is a scalar reference implementation of boxFilter.convolve.
 func (b boxFilter) weighSlowly(dst, src []byte, step int) {
 	for i := range dst {
 		sum := b.outer * (uint32(src[i]) + uint32(src[i+2*(b.radius+1)*step]))
@@ -27,7 +27,7 @@ func TestBoxKernel(t *testing.T) {
 	for radius := range maxVectorRadius + 1 {
 		for _, step := range []int{4, 4 * (2 + r.IntN(20))} {
 			b := boxFilter{radius: radius, inner: 1 << 24 / uint32(2*radius+1)}
-			if step == 4 { // otherwise the weights are the largest
+			if step == 4 { // the other case keeps the largest possible weights
 				b.inner -= r.Uint32N(b.inner / uint32(radius+2))
 			}
 			b.outer = (1<<24 - uint32(2*radius+1)*b.inner) / 2

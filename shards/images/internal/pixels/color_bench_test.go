@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// photoLike returns gradients with a little noise. As in a photo, neighbors are often equal,
-// which slows histograms down.
+// syntheticPhoto returns a square image of gradients with a little noise. As in a real photo, neighboring pixels are
+// often equal, which makes computing a histogram slower.
 func photoLike(side int) *Image {
 	r := rand.New(rand.NewPCG(1, 2))
 	m := new(Image)
@@ -19,7 +19,7 @@ func photoLike(side int) *Image {
 	return m
 }
 
-// colorCalls has a typical call of each operation. dst starts as a copy of src.
+// colorCalls lists a call with typical arguments for each color operation. dst must start as a copy of src.
 var colorCalls = []struct {
 	name string
 	call func(dst, src *Image)
@@ -39,7 +39,7 @@ var colorCalls = []struct {
 	{"Blur23Sigma2", func(dst, src *Image) { Blur(dst, src, 23, 23, 2, 2) }},
 }
 
-// BenchmarkColor works on 224×224 pixels. The times include a copy of the image.
+// BenchmarkColor measures each color operation on a 224×224 image. The times include copying the image.
 func BenchmarkColor(b *testing.B) {
 	src, dst := photoLike(224), photoLike(224)
 	for _, op := range colorCalls {

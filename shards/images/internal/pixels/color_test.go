@@ -13,7 +13,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/internal/kerneltest"
 )
 
-// colorOps calls each operation with one argument. dst starts as a copy of src.
+// colorOps maps the name of each color operation to a wrapper with a common signature. dst must start as a copy of
+// src.
 var colorOps = map[string]func(dst, src *Image, argument float64){
 	"Brightness":   func(dst, _ *Image, factor float64) { Brightness(dst, factor) },
 	"Contrast":     func(dst, _ *Image, factor float64) { Contrast(dst, factor) },
@@ -27,7 +28,8 @@ var colorOps = map[string]func(dst, src *Image, argument float64){
 	"Grayscale":    func(dst, _ *Image, _ float64) { Grayscale(dst) },
 }
 
-// colorNoise returns pixels with count different values from low on, like noise in testdata/color.py.
+// noiseImage returns an image of deterministic noise with values in [low, low+count). It matches the function noise
+// in testdata/color.py.
 func colorNoise(width, height int, low, count uint32, isGray bool) *Image {
 	m := new(Image)
 	m.Reset(width, height)
@@ -41,19 +43,19 @@ func colorNoise(width, height int, low, count uint32, isGray bool) *Image {
 		m.Pix[i] = byte(low + v%count)
 	}
 	for i := 3; i < len(m.Pix); i += 4 {
-		m.Pix[i] = byte(i * 37) // must have no effect
+		m.Pix[i] = byte(i * 37) // the fourth byte of a pixel must not affect the result
 	}
 	return m
 }
 
-// colorsOf returns the pixels without their fourth bytes.
+// rgbBytes returns the pixels of m as packed RGB, dropping the fourth byte of each pixel.
 func colorsOf(m *Image) []byte {
 	colors := make([]byte, 3*m.Width*m.Height)
 	Interleave(colors, m, 3)
 	return colors
 }
 
-// colorsAfter returns the result of an operation. It doesn't change src.
+// applyColorOp applies op to a copy of src, and returns the result as packed RGB.
 func colorsAfter(op func(dst, src *Image, argument float64), src *Image, argument float64) []byte {
 	var dst Image
 	dst.Reset(src.Width, src.Height)
@@ -62,7 +64,8 @@ func colorsAfter(op func(dst, src *Image, argument float64), src *Image, argumen
 	return colorsOf(&dst)
 }
 
-// onBothPaths runs a test with this processor's code, and with the portable code.
+// runWithAndWithoutSIMD runs test as two subtests: one with the default implementation for this CPU, and one with the
+// portable implementation.
 func onBothPaths(t *testing.T, test func(t *testing.T)) {
 	t.Run("default", test)
 	kerneltest.WithoutSIMD(func() { t.Run("portable", test) })
@@ -125,7 +128,8 @@ func TestHueOfAllColors(t *testing.T) {
 	})
 }
 
-// The vector code converts each H, S and V that can occur as the portable code does.
+// TestHueMatchesGenericForAllShifts checks that the SIMD and portable implementations of Hue agree for every HSV
+// value that can occur.
 func TestHueOfAllShifts(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it takes long with the race detector")
@@ -173,7 +177,7 @@ func TestColorsDoNotAllocate(t *testing.T) {
 	src, dst := photoLike(33), photoLike(33)
 	for _, op := range colorCalls {
 		least := math.Inf(1)
-		for range 20 { // the race detector empties pools at random
+		for range 20 { // under the race detector, sync.Pool drops items at random
 			least = min(least, testing.AllocsPerRun(1, func() { op.call(dst, src) }))
 		}
 		if least > 0 {

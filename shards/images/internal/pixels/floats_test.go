@@ -7,14 +7,15 @@ import (
 	"testing"
 )
 
-// ToFloats rounds after each operation, with and without vector instructions, and writes no other bytes.
+// TestToFloats checks that ToFloats rounds to float32 after each arithmetic operation, with and without SIMD, and
+// does not write past the end of its output.
 func TestToFloats(t *testing.T) {
 	r := rand.New(rand.NewPCG(9, 10))
 	var m Image
 	for width := 1; width < 300; width++ {
 		m.Reset(width, 1)
 		for i := range m.Pix {
-			m.Pix[i] = byte(i/4 + i%4*50) // wide images have all values
+			m.Pix[i] = byte(i/4 + i%4*50) // the wider images cover all 256 values
 		}
 		multiply, channels := width%2 == 0, 1+2*r.IntN(2)
 		norms := make([]Norm, width%3)

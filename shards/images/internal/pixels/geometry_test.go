@@ -13,8 +13,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/internal/kerneltest"
 )
 
-// pattern returns the image of testdata/geometry.py. Green has few levels, so interpolated values
-// often lie within a rounding error of a whole number.
+// patternImage returns the same test image as testdata/geometry.py. Its green channel has only four levels, so
+// interpolated values are often within rounding error of an integer.
 func pattern(width, height int) *Image {
 	m := new(Image)
 	m.Reset(width, height)
@@ -69,7 +69,8 @@ func TestGeometryAsPillow(t *testing.T) {
 	}
 }
 
-// At this angle, the last bit of math.Sincos would change a pixel. The checksum is from Pillow.
+// TestRotateMatchesPillowRounding compares Rotate with a checksum from Pillow, at an angle where a difference in the
+// last bit of the sine or cosine would change a pixel.
 func TestRotateRoundsAsPython(t *testing.T) {
 	var got Image
 	Rotate(&got, pattern(11, 11), 74.1652350594344, Bilinear, Color{9, 120, 250})
@@ -78,14 +79,15 @@ func TestRotateRoundsAsPython(t *testing.T) {
 	}
 }
 
-// Vector instructions give the same colors as plain Go.
+// TestGeometricOpsMatchGeneric checks that the SIMD and pure Go implementations of interpolation, nearest-neighbor
+// sampling and mirroring produce the same pixels.
 func TestGeometrySlowly(t *testing.T) {
 	r := rand.New(rand.NewPCG(7, 8))
 	number := func(most float64) float64 {
 		if r.IntN(100) == 0 {
 			return []float64{math.NaN(), math.Inf(1), -1e300, 1 << 32}[r.IntN(4)]
 		}
-		return math.Round((2*r.Float64()-1)*most*60) / 60 // with many ties
+		return math.Round((2*r.Float64()-1)*most*60) / 60 // multiples of 1/60 cause many rounding ties
 	}
 	fill := Color{1, 2, 3}
 	var got, want Image
@@ -115,7 +117,8 @@ func TestGeometrySlowly(t *testing.T) {
 	}
 }
 
-// geometryCalls returns calls as augmentation makes them, for an image of 224×224 pixels.
+// geometryCalls returns functions that each apply one operation to a 224×224 image, with arguments typical of data
+// augmentation. names[i] is the name of calls[i].
 func geometryCalls() (names []string, calls []func()) {
 	src, dst, out := pattern(224, 224), new(Image), make([]byte, 12*224*224)
 	add := func(name string, call func()) {

@@ -7,8 +7,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/internal/kerneltest"
 )
 
-// BenchmarkKernel calls each kernel for 224×32 pixels. That is few enough to count the instructions
-// in an emulator.
+// BenchmarkKernel measures each kernel on a 224×32 image, which is small enough to count the executed instructions in
+// an emulator.
 func BenchmarkKernel(b *testing.B) {
 	const width, height = 224, 32
 	const n = width * height

@@ -10,8 +10,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/internal/kerneltest"
 )
 
-// compareKernel tests a kernel with every number of pixels up to a few vectors. callFor returns a
-// call for some pixels, with random arguments.
+// compareKernel compares a SIMD kernel with its portable implementation on inputs of 0 to 139 pixels. newCall must
+// return a function that runs the kernel on pix with random arguments.
 func compareKernel(t *testing.T, name string, callFor func(m *kerneltest.Memory, r *rand.Rand, pix []byte) kerneltest.Call) {
 	t.Run(name, func(t *testing.T) {
 		m := kerneltest.NewMemory(t)
@@ -24,7 +24,7 @@ func compareKernel(t *testing.T, name string, callFor func(m *kerneltest.Memory,
 }
 
 func TestStoreKernels(t *testing.T) {
-	// Each store writes size bytes for a pixel. choice is a random number.
+	// Each store function writes size bytes per pixel. choice is a random number that selects its arguments.
 	for _, c := range []struct {
 		name  string
 		size  int
@@ -50,21 +50,21 @@ func TestStoreKernels(t *testing.T) {
 	}
 }
 
-// colorsIn returns pixels without their fourth bytes, which kernels may set to any value.
+// stripAlpha returns a copy of pix without the fourth byte of each pixel, which kernels may set to any value.
 func colorsIn(pix []byte) []byte {
 	colors := make([]byte, len(pix)/4*3)
 	dropAlphaGeneric(colors, pix)
 	return colors
 }
 
-// randomFactor returns a factor for blend. Tenths give sums that lie close to whole numbers, so the
-// rounding of the product matters.
+// randomFactor returns a random blend factor. It often picks a multiple of 0.1, because the blended values are then
+// close to integers, which exposes rounding differences.
 func randomFactor(r *rand.Rand) float32 {
 	return []float32{0, 256, -256, 3 * r.Float32(), float32(r.IntN(40)-10) / 10, float32(r.IntN(20)) / 10}[r.IntN(6)]
 }
 
 func TestKernelsInPlace(t *testing.T) {
-	// Each operation draws its arguments, and returns a function that changes pixels.
+	// Each entry picks random arguments, and returns a function that modifies pixels in place.
 	for name, operation := range map[string]func(r *rand.Rand) func(pix []byte){
 		"reverse": func(*rand.Rand) func([]byte) { return reverse },
 		"blendLevel": func(r *rand.Rand) func([]byte) {
@@ -116,14 +116,15 @@ func TestBlendSmoothKernel(t *testing.T) {
 	})
 }
 
-// The paths cross the edges of small images, often exactly at a pixel's edge or center.
+// TestBicubicKernel compares the SIMD and portable implementations of bicubic interpolation. It samples along lines
+// that cross the borders of small images, often exactly at the edge or center of a pixel.
 func TestBicubicKernel(t *testing.T) {
 	spare := 0
 	if runtime.GOARCH == "amd64" { // AVX2 writes whole vectors
 		spare = 12
 	}
 	compareKernel(t, "interpolate", func(m *kerneltest.Memory, r *rand.Rand, pix []byte) kerneltest.Call {
-		if len(pix) == 0 { // lines are never empty
+		if len(pix) == 0 { // interpolate is never called with an empty line
 			pix = kerneltest.HighContrastPixels(r, 1)
 		}
 		width, height := 1+r.IntN(9), 1+r.IntN(9)
@@ -155,7 +156,7 @@ func TestBlurKernels(t *testing.T) {
 	compareKernel(t, "narrow", func(m *kerneltest.Memory, r *rand.Rand, pix []byte) kerneltest.Call {
 		src := make([]float32, len(pix)/4*3)
 		for i := range src {
-			src[i] = float32(r.IntN(4*255+2)) / 4 // with ties
+			src[i] = float32(r.IntN(4*255+2)) / 4 // multiples of 1/4 include rounding ties
 		}
 		return func() []byte {
 			dst := kerneltest.Place(m, pix)
@@ -190,12 +191,13 @@ func TestConvolveKernel(t *testing.T) {
 	}
 }
 
-// The kernels divide by 13 with a multiplication, which must be right for every sum.
+// TestBlendSmoothKernelWithAllSums checks blendSmooth for every possible weighted sum of a 3×3 neighborhood, because
+// the SIMD kernels replace the division by 13 with a multiplication.
 func TestBlendSmoothKernelWithAllSums(t *testing.T) {
 	const count, stride = 16, 4 * (16 + 2)
 	m := kerneltest.NewMemory(t)
 	for sum := range 13*255 + 1 {
-		// Spread the sum over the 3×3 pixels around the first pixel. Its center counts 5 times.
+		// Distribute the sum over the 3×3 neighborhood of the first pixel. The center has a weight of 5.
 		src := make([]byte, 3*stride)
 		center := min(sum/5, 255)
 		src[stride+4] = byte(center)

@@ -10,10 +10,10 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/internal/kerneltest"
 )
 
-// lookUpCall returns a call of LookUp for the planes of n random pixels.
+// newLookUpCall returns a function that maps n random pixels through the lookup table, and returns the planar output.
 func lookUpCall(m *kerneltest.Memory, r *rand.Rand, n int, table []byte) kerneltest.Call {
 	channels := len(table) / (4 * 256)
-	pix := kerneltest.HighContrastPixels(r, n+1)[:4*n+channels-1] // with the slack that the last channel needs
+	pix := kerneltest.HighContrastPixels(r, n+1)[:4*n+channels-1] // includes padding for reading the last channel
 	return func() []byte {
 		dst := kerneltest.Place(m, make([]int32, channels*n))
 		image := Image{Pix: kerneltest.Place(m, pix)[:4*n], Width: n, Height: 1}

@@ -47,7 +47,7 @@ func TestSpreadGray(t *testing.T) {
 
 var imageNet = []Norm{{Mean: [3]float32{0.485, 0.456, 0.406}, Std: [3]float32{0.229, 0.224, 0.225}}}
 
-// floatTable returns the table with which LookUp does the work of ToFloats.
+// floatTable returns a lookup table that makes LookUp produce the same output as ToFloats.
 func floatTable(channels int, multiply bool, norms []Norm) (table []byte) {
 	for i := range 256 * channels {
 		table = binary.NativeEndian.AppendUint32(table, math.Float32bits(normalizeByte(byte(i), i/256, multiply, norms)))

@@ -5,13 +5,14 @@ import (
 	"testing"
 )
 
-// The square of 1+e is 1+2e+e², and rounding the product loses e².
+// TestMulAddIsFusedOnlyOnARM64 detects a fused multiply-add by computing (1+e)² - (1+2e) for a tiny e. The result is
+// e² if the operation is fused, and 0 if the product is rounded first.
 func TestMulAddIsFusedOnlyOnARM64(t *testing.T) {
 	want64, want32 := 0.0, float32(0)
 	if runtime.GOARCH == "arm64" {
 		want64, want32 = 0x1p-60, 0x1p-30
 	}
-	factors := []float64{1 + 0x1p-30, 1 + 0x1p-15} // not constants, which the compiler would multiply itself
+	factors := []float64{1 + 0x1p-30, 1 + 0x1p-15} // a slice prevents constant folding
 	if got := MulAdd(factors[0], factors[0], -1-0x1p-29); got != want64 {
 		t.Errorf("MulAdd returns %v, want %v", got, want64)
 	}

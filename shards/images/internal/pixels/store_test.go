@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// The stores write the right bytes and no others, with and without vector instructions.
+// TestInterleaveAndStorePlanar checks the interleaved and planar output of the SIMD and portable implementations, and
+// that they do not write past the end of the destination.
 func TestStores(t *testing.T) {
 	source := rand.NewChaCha8([32]byte{})
 	var m Image

@@ -11,7 +11,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format/internal/parttest"
 )
 
-// firstFault returns the error that a user gets who asks for all columns.
+// firstColumnError returns the error of the first unreadable column, or nil. A user who selects all columns would see
+// this error.
 func firstFault(columns []format.Column) error {
 	for _, c := range columns {
 		if c.Fault != "" {
@@ -21,13 +22,14 @@ func firstFault(columns []format.Column) error {
 	return nil
 }
 
-// The formats' public test files are read to their end. See CONTRIBUTING.md.
+// TestCorpus reads the public test files of each format from $SHARDFEED_CORPUS, and checks that only the expected
+// files fail. See CONTRIBUTING.md.
 func TestCorpus(t *testing.T) {
 	dir := os.Getenv("SHARDFEED_CORPUS")
 	if dir == "" {
 		t.Skip("SHARDFEED_CORPUS is not set")
 	}
-	// refused has a part of a file's name, and a part of its error.
+	// wantErrors maps a substring of a file name to a substring of the expected error.
 	refused := map[string]string{
 		"corrupt-checksum":       "checksum mismatch",
 		"duplicate_fieldnames":   "duplicate column name",

@@ -14,8 +14,8 @@ import (
 
 func TestFind(t *testing.T) {
 	for _, c := range []struct {
-		files map[string]string // their names and texts
-		want  string            // the format and the names of its files, or a part of the error
+		files map[string]string // file contents by name
+		want  string            // the format and the selected files, or a substring of the error
 	}{
 		{map[string]string{"README.md": "# Data", "dataset_infos.json": `{"a":1}`, "train.json": `{"a":1}`}, "jsonl train.json"},
 		{map[string]string{"train.jsonl": `{"a":1}`, "tokenizer.json": `{"b":1}`}, "jsonl train.jsonl"},
@@ -44,7 +44,7 @@ func TestFind(t *testing.T) {
 		{map[string]string{"empty.csv": "", "a.jsonl": `{"a":1}`}, "jsonl a.jsonl"},
 		{map[string]string{"cache-1f.arrow": "ARROW1", "data.arrow": "ARROW1"}, "arrow data.arrow"},
 
-		// Rows would be left out.
+		// Mixed formats are an error, because choosing one would silently drop rows.
 		{map[string]string{"a.jsonl": `{"a":1}`, "b.csv": "a\n1\n"}, "different formats together: DIR/b.csv (csv) and DIR/a.jsonl (jsonl); select the files with a pattern such as 'DIR/*.jsonl'"},
 		{map[string]string{"a.json": `[{"a":1}]`, "b.csv": "a\n1\n"}, "different formats together: DIR/b.csv (csv) and DIR/a.json (jsonl)"},
 		{map[string]string{"a.parquet": "PAR1", "b.csv": "a\n1\n"}, "different formats together: DIR/a.parquet (parquet) and DIR/b.csv (csv)"},
@@ -77,7 +77,7 @@ func TestFind(t *testing.T) {
 	}
 }
 
-// open returns the parts at a path, in the format that Find returns.
+// detectAndOpen detects the format of the files at path, opens them, and returns their parts.
 func open(path string, opts format.Options) ([]format.Part, error) {
 	files, err := source.List(context.Background(), path)
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format/internal/parttest"
 )
 
-// Directories such as label=cat become columns.
+// TestHivePartitionsBecomeColumns checks that key=value directory names, such as year=2025, are read as columns.
 func TestHive(t *testing.T) {
 	root := t.TempDir()
 	for name, text := range map[string]string{
@@ -43,7 +43,7 @@ func TestHive(t *testing.T) {
 		t.Errorf("column %s is %q", kind.Name, kind.Data)
 	}
 
-	// The same directories have the same columns, however they are named.
+	// The partition columns are the same whether the path is a subdirectory, a glob pattern or a single file.
 	for path, want := range map[string]string{"year=2025": "a year kind", "year=*": "a year kind", "*/*/*.csv": "a year kind", "year=2026/kind=7/0.csv": "a year kind"} {
 		parts, err := open(filepath.Join(root, path), format.Options{})
 		if err != nil {

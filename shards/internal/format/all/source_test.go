@@ -17,7 +17,8 @@ import (
 
 const formatPackage = "github.com/shardfeed/shardfeed/shards/internal/format"
 
-// parse returns the Go files that match a pattern, with or without tests.
+// parseGoFiles parses the Go files that match pattern, and returns them keyed by path. It selects only test files if
+// tests is true, and only non-test files otherwise.
 func parse(t *testing.T, pattern string, tests bool) map[string]*ast.File {
 	t.Helper()
 	names, _ := filepath.Glob(pattern)
@@ -35,7 +36,7 @@ func parse(t *testing.T, pattern string, tests bool) map[string]*ast.File {
 	return files
 }
 
-// formatImports returns the directories of the packages below format that a file imports, by their names there.
+// formatImports returns the subpackages of package format that f imports, as a map from import name to directory.
 func formatImports(f *ast.File) map[string]string {
 	dirs := map[string]string{}
 	for _, i := range f.Imports {
@@ -50,10 +51,11 @@ func formatImports(f *ast.File) map[string]string {
 	return dirs
 }
 
-// variable is a format in the source.
+// formatRef identifies the declaration of a file format, such as csv.Format, by its package directory and name.
 type variable struct{ dir, name string }
 
-// variableOf returns what an expression such as csv.Format refers to, or the zero value.
+// resolveFormatRef resolves an expression in f, such as csv.Format, to a formatRef. It returns the zero value if e
+// does not refer to a subpackage of package format.
 func variableOf(f *ast.File, e ast.Expr) variable {
 	pkg, name, _ := strings.Cut(strings.Trim(types.ExprString(e), "&()"), ".")
 	if dir := formatImports(f)[pkg]; dir != "" {
@@ -62,7 +64,7 @@ func variableOf(f *ast.File, e ast.Expr) variable {
 	return variable{}
 }
 
-// listed returns the formats that all.go names.
+// registeredFormats parses all.go and returns the formats that are registered there.
 func listed(t *testing.T) (all []variable) {
 	f := parse(t, "all.go", false)["all.go"]
 	for n := range ast.Preorder(f) {
@@ -97,7 +99,8 @@ func TestEachFormatRunsTheSuite(t *testing.T) {
 	}
 }
 
-// A fix in one format must reach the cache entries of those that call it.
+// TestVersionsIncludeImportedFormats checks that a format that imports another format also uses that format's
+// Version. Otherwise, a fix in the imported format would not invalidate the importer's cache entries.
 func TestVersionsIncludeImportedFormats(t *testing.T) {
 	dirs := map[string]bool{}
 	for _, v := range listed(t) {
@@ -123,10 +126,11 @@ func TestVersionsIncludeImportedFormats(t *testing.T) {
 	}
 }
 
-// nameLike matches the expressions that may be the name of a format.
+// nameLike matches expressions that may evaluate to a format name.
 var nameLike = regexp.MustCompile(`(?i)(\.name|format|kind)$`)
 
-// identityTests returns the expressions in a file that tell one of some formats from others.
+// findFormatComparisons returns the expressions in f that compare a value with a specific file format or its name,
+// such as x == csv.Format.
 func identityTests(f *ast.File, formats []variable) (found []string) {
 	isName := func(e ast.Expr) bool {
 		name, err := strconv.Unquote(types.ExprString(e))
@@ -172,7 +176,9 @@ func identityTests(f *ast.File, formats []variable) (found []string) {
 	return found
 }
 
-// Only packages in shards can see formats.
+// TestNoPackageSpecialCasesAFormat checks that no code compares a format with a specific one, such as csv.Format,
+// instead of using the fields of format.Format. It scans only packages under shards, since no other package can
+// import the formats.
 func TestNoPackageKnowsAnotherFormat(t *testing.T) {
 	formats, files := listed(t), 0
 	for _, pattern := range []string{"../../../*.go", "../../*/*.go", "../*/*.go"} {

@@ -16,7 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// idxFile returns an IDX file of uint8 with these dimensions, or of another type.
+// idxFile returns an IDX header with the given type code and dimensions, followed by dataSize zero bytes.
 func idxFile(typ byte, values int, dims ...uint32) []byte {
 	b := []byte{0, 0, typ, byte(len(dims))}
 	for _, d := range dims {
@@ -68,7 +68,8 @@ func TestBadIDX(t *testing.T) {
 	}
 }
 
-// Images and labels must belong together.
+// TestIDXLabelsMustMatchImages checks that reading IDX images fails if the label file is missing, is truncated, has a
+// different row count, or is swapped with the image file.
 func TestBadLabels(t *testing.T) {
 	for _, c := range []struct {
 		images, labels []byte
@@ -95,7 +96,7 @@ func TestBadLabels(t *testing.T) {
 	}
 }
 
-// readIDX reads all rows of a file that must be IDX.
+// readIDX reads all rows of the named file as IDX, bypassing format detection, and returns any error.
 func readIDX(name string) error {
 	files, err := source.List(context.Background(), name)
 	if err != nil {

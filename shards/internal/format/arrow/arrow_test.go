@@ -10,7 +10,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format/internal/parttest"
 )
 
-// Polars writes schemas without their length. It has made the file with
+// TestReadPolarsFile reads an Arrow file written by Polars, which omits the schema's length prefix. The file was
+// generated with:
 //
 //	pl.DataFrame({"text": ["x", None, "a longer text than 12 bytes"], "number": [1, 2, 3],
 //	  "list": [[1.5], [], [2.5, 3.5]]}).write_ipc("polars.arrow", compression="zstd")
@@ -39,18 +40,19 @@ func TestMalformed(t *testing.T) {
 	parttest.CheckMalformed(t, Format,
 		"../testdata/views.arrow", "../testdata/polars.arrow",
 		"../../../testdata/valid/maps.arrow", "../../../testdata/valid/deep.arrow", "../../../testdata/valid/dictionaries.arrow",
-		"../../../testdata/huggingface/nulls/data-00000-of-00002.arrow", // a stream
+		"../../../testdata/huggingface/nulls/data-00000-of-00002.arrow", // Arrow IPC stream format
 	)
 }
 
-// Each column alone has the values that it has among all, in the files of other libraries.
+// TestColumnProjectionMatchesFullRead checks that reading a single column returns the same values as reading the
+// whole file. It uses Arrow files written by other libraries.
 func TestWanted(t *testing.T) {
 	names, _ := filepath.Glob("../../../testdata/valid/*.arrow")
 	compared := 0
 	for _, name := range append(names, "../testdata/polars.arrow") {
 		columns, err := parttest.Read(Format, name, format.Options{})
 		if err != nil {
-			continue // some have types that no column holds
+			continue // a few files contain unsupported column types
 		}
 		parttest.CheckWanted(t, columns, func(wanted format.Wanted) ([]format.Part, error) {
 			return parttest.Open(Format, name, format.Options{Wanted: wanted})

@@ -23,6 +23,7 @@ func FuzzWriteText(f *testing.F) {
 	f.Fuzz(checkText)
 }
 
+// checkWriteText checks that writeText produces the same JSON string as the general-purpose writeValue.
 func checkText(t *testing.T, text string) {
 	var got, want bytes.Buffer
 	if writeText(&got, text) != nil || writeValue(&want, text) != nil || got.String() != want.String() {

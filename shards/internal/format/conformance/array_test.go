@@ -26,7 +26,7 @@ func TestArrayConformance(t *testing.T) {
 	})
 }
 
-// structured has a dtype with nested fields and padding.
+// structuredDtypeCase is an NPY file whose dtype has nested fields and padding.
 var structured = formattest.Case{
 	Files: []string{"a.npy", parttest.NPY("[('a', '>U1', (2,)), ('', '|V1'), ('b', [('c', '<c8')])]", "(1,)", strings.Repeat("\x00", 17))},
 	Want:  `a=["",""] b.c=0 0`,
@@ -79,7 +79,8 @@ func TestTokenFiles(t *testing.T) {
 	})
 }
 
-// A file that is read in place gives its bytes as they are, so 9 in the other byte order would read as 2304.
+// TestTokensInEitherByteOrder checks that little-endian and big-endian NPY files yield the same tokens. If a file
+// with non-native byte order were read in place, token 9 would become 2304.
 func TestTokensInEitherByteOrder(t *testing.T) {
 	for descr, data := range map[string]string{"'<u2'": "\x09\x00\x01\x00", "'>u2'": "\x00\x09\x00\x01"} {
 		dir := t.TempDir()

@@ -7,7 +7,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format/formattest"
 )
 
-// warningOf returns the warnings about a column with these values.
+// priceColumnWarnings reads a CSV file whose "price" column contains values, and returns the resulting warnings.
 func warningOf(t *testing.T, values ...string) string {
 	text := "n,price\n1,\"" + strings.Join(values, "\"\n1,\"") + "\"\n"
 	_, said := formattest.Case{Files: []string{"a.csv", text}}.Read(t)

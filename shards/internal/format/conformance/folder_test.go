@@ -20,7 +20,7 @@ var zipped = formattest.Case{Files: []string{"a.zip", parttest.Zip("a/0.wav", "W
 
 func FuzzZip(f *testing.F) { formattest.Fuzz(f, folder.Zips, zipped) }
 
-// FuzzMetadata reads metadata with any content, which gives rows or a message.
+// FuzzMetadata checks that reading an audio folder with an arbitrary metadata.jsonl does not panic.
 func FuzzMetadata(f *testing.F) {
 	const seed = `{"file_name":"0.wav","b_file_names":["0.wav"],"c":[{"file_name":"0.wav"}]}`
 	f.Add(seed)
@@ -65,7 +65,8 @@ func TestMediaFolders(t *testing.T) {
 	})
 }
 
-// Images beside the directories of the classes belong to none.
+// TestImagesWithoutClass checks that an image outside the class directories gets a null label, and that a metadata
+// path that leads out of the folder is reported.
 func TestImagesWithoutClass(t *testing.T) {
 	images := []string{"a.png", parttest.PNG + "A", "b/a.png", parttest.PNG + "B"}
 	formattest.Check(t, map[string]formattest.Case{

@@ -14,7 +14,8 @@ func TestMDSConformance(t *testing.T) {
 	formattest.Run(t, mds.Format, formattest.RecordedCases(t, "mds/*")...)
 }
 
-// mdsOf returns the files of an MDS set with the column x.
+// mdsFiles returns alternating file names and contents for an MDS dataset whose only column, "x", has the given
+// encoding and values.
 func mdsOf(encoding string, values ...string) []string {
 	offsets, rows := []uint32{uint32(len(values)), uint32(4*len(values) + 8)}, []byte{}
 	for _, v := range values {
@@ -37,7 +38,7 @@ func TestEncodings(t *testing.T) {
 	})
 }
 
-// FuzzImageLists reads a shard with any content, which gives rows or a message.
+// FuzzImageLists checks that reading an arbitrary MDS shard with a list[pil] column does not panic.
 func FuzzImageLists(f *testing.F) {
 	files := mdsOf("list[pil]", parttest.LittleEndian[uint32](0, 1, 14, 1, 1, 1)+"1\x80")
 	f.Add(files[3])

@@ -13,7 +13,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// FuzzLists reads the lists that parquet-go has written. Each byte of the recipe ends a row, or adds a run of equal numbers.
+// FuzzLists checks that list columns written by parquet-go are read back unchanged. Each input byte n appends a run
+// of n equal values to the current row, after starting a new row if n is a multiple of 8.
 func FuzzLists(f *testing.F) {
 	f.Add([]byte{1, 2, 200, 0, 0, 255, 255, 3, 0, 5, 0, 99, 1, 98}, uint8(0))
 	f.Add(slices.Repeat([]byte{250, 250, 250, 250, 250, 7, 0}, 5), uint8(201))

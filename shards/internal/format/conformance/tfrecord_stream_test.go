@@ -9,13 +9,14 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/scan/streamtest"
 )
 
-// The first file of a stream has the text x. Another file follows.
+// TestTFRecordStreamWithChangingFeatures streams two files, the first of which has only the text feature "x". The
+// second file may add features, but reading fails if it lacks a selected column or if "x" is no longer valid UTF-8.
 func TestLaterFeatures(t *testing.T) {
 	onlyX := []string{"x"}
 	for _, c := range []struct {
 		later   string
 		columns []string
-		want    string // in the error
+		want    string // substring of the error, or "" for success
 	}{
 		{recordOf("x", "b") + recordOf("y", "c"), nil, ""},
 		{recordOf("x", "b") + recordOf("y", "c"), onlyX, ""},

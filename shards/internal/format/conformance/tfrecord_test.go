@@ -23,7 +23,7 @@ func FuzzTFRecord(f *testing.F) {
 	formattest.Fuzz(f, tfrecord.Format, formattest.RecordedCases(f, "tfrecord*")...)
 }
 
-// recordOf returns a TFRecord with one feature of bytes.
+// encodeTFRecord returns a TFRecord that contains one tf.Example with a single bytes feature.
 func recordOf(name, content string) string {
 	field := func(number byte, body string) string {
 		return string(binary.AppendUvarint([]byte{number<<3 | 2}, uint64(len(body)))) + body
@@ -45,7 +45,7 @@ func TestRecords(t *testing.T) {
 		"zlib":              {Files: []string{"a.tfrecord", parttest.Compress(zlib.NewWriter, recordOf("x", "a"))}, Want: "x=a"},
 		"ever new features": {Files: []string{"a.tfrecord", keys.String()}, WantMessage: "too many distinct feature names"},
 	}
-	for _, size := range []uint16{35615, 0xfeff} { // the first bytes of gzip and of UTF-16
+	for _, size := range []uint16{35615, 0xfeff} { // lengths that look like the gzip magic number and a UTF-16 BOM
 		text := strings.Repeat("a", int(size)-23)
 		record := recordOf("x", text)
 		if record[:2] != parttest.LittleEndian(size) {

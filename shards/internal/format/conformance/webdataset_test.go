@@ -11,7 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format/webdataset"
 )
 
-// mixed has images whose extensions vary, and an array.
+// mixedExtensionsCase is a tar archive with a .jpg image, a .png image and a NumPy array.
 var mixed = formattest.Case{
 	Files:       []string{"a.tar", parttest.Tar("0.jpg", "A", "0.npy", parttest.NPY("'|S1'", "(1, 2)", "ab"), "1.png", "B")},
 	Want:        `__key__=0|1 jpg=<A>|<B> npy=[["a","b"]]|null`,
@@ -20,7 +20,7 @@ var mixed = formattest.Case{
 
 func cases(t testing.TB) []formattest.Case {
 	all := formattest.RecordedCases(t, "webdataset", "webdataset/*")
-	all[0].StreamTypes = map[string]string{"txt.gz": "string"} // only the first archive has it
+	all[0].StreamTypes = map[string]string{"txt.gz": "string"} // only the first archive has this column
 	return append(all, mixed)
 }
 

@@ -13,7 +13,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// A column that looks like numbers for long becomes text, and keeps its text.
+// TestCSVLateTextValueChangesColumnType checks that a column is read as strings if its first non-numeric value comes
+// after 300,000 numbers. Earlier values such as "007" must keep their original spelling.
 func TestCSVLateText(t *testing.T) {
 	text := "zip,n\n007,1\n" + strings.Repeat("12,2\n", 300_000) + "K1A,2.5\n"
 	columns, err := parttest.ReadText(t, Format, "a.csv", text)
@@ -31,7 +32,7 @@ func TestCSVLateText(t *testing.T) {
 func TestCSV(t *testing.T) {
 	for _, c := range []struct {
 		text string
-		want string // the names and types, or an error
+		want string // column names and types, or a substring of the error
 	}{
 		{"a,b\n1,x\n", "a int64 b string"},
 		{"5.1,3\n4.9,4\n", "f0 float64 f1 int64"},
@@ -69,7 +70,8 @@ func TestCSV(t *testing.T) {
 	}
 }
 
-// An open quote makes one row of all lines after it. They are not skipped as one.
+// TestCSVSkipBadRows checks that malformed single-line rows can be skipped, but that an unterminated quote that spans
+// several lines is an error. Skipping it would drop the rest of the file as one bad row.
 func TestSkipCSV(t *testing.T) {
 	for text, want := range map[string]int{"a,b\n1,2\n3\n\"4": 1, "a,b\n1,2\n\"3\n4,5\n": -1} {
 		name := filepath.Join(t.TempDir(), "a.csv")
@@ -95,7 +97,8 @@ func TestSkipCSV(t *testing.T) {
 	}
 }
 
-// Numbers are the names of columns only if all files begin with the same ones.
+// TestNumericHeaderDetection checks that an all-numeric first line is treated as a header only if it is the same in
+// every file.
 func TestNumbersInFirstLines(t *testing.T) {
 	for _, c := range []struct {
 		files []string

@@ -6,6 +6,8 @@ import (
 	"testing"
 )
 
+// TestHeadRowsMatchesSplitHeadRows checks that the sampled start of a CSV file yields the same rows as a direct call
+// to splitHeadRows, when one sample is parsed with many random dialects.
 func TestCSVHeadEqualsRowsOf(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for range 2000 {

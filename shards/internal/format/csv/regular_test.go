@@ -17,7 +17,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// traceCSV describes all that reading a file does: each call of write, the warnings and the errors.
+// traceCSV reads a CSV file and returns a log for comparison: a summary of each decoded block, followed by either the
+// error, or the skipped rows and warnings.
 func traceCSV(t *testing.T, set *format.Set, skipBad bool) (trace []string) {
 	ctx, warnings := format.CollectWarnings(t.Context())
 	var mu sync.Mutex
@@ -52,9 +53,10 @@ func traceCSV(t *testing.T, set *format.Set, skipBad bool) (trace []string) {
 	return slices.Concat(trace, skipped, warnings())
 }
 
-// loadOrCompareFiles checks that package csvscan changes nothing.
+// compareCSV writes text to the named file, and checks that reading it gives the same results with and without the
+// csvscan fast path.
 func compareCSV(t *testing.T, name, text, settings string, skipBad bool) {
-	defer os.Remove(name) // truncating it would wait for the disk
+	defer os.Remove(name) // overwriting an existing file would block on disk I/O
 	written := os.WriteFile(name, []byte(text), 0o666)
 	files, err := source.List(t.Context(), name)
 	if written != nil || err != nil {
@@ -76,7 +78,8 @@ func compareCSV(t *testing.T, name, text, settings string, skipBad bool) {
 	}
 }
 
-// randomCSV returns a table with a few odd fields and lines after its first clean bytes.
+// randomCSV returns about size bytes of random CSV, and random reader settings. After the first cleanBytes bytes, it
+// occasionally inserts unusual or malformed fields.
 func randomCSV(seed uint64, clean, size int) (text, settings string) {
 	random := rand.New(rand.NewPCG(seed, 1))
 	pick := func(list string) string {
@@ -109,9 +112,9 @@ func TestCSVRunsEqualRows(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "a.csv")
 	for seed := range uint64(150) {
 		clean, size := 100, 1500
-		if seed == 0 { // several passages, and other types after the first MiB
+		if seed == 0 { // several segments, with type changes after the first MiB
 			clean, size = format.BlockBytes+1000, format.BlockBytes+9000
-		} else if seed%20 == 0 { // another quoting after the head
+		} else if seed%20 == 0 { // the quoting style changes after the sampled start of the file
 			clean, size = 66_000, 70_000
 		}
 		text, settings := randomCSV(seed, clean, size)
@@ -119,6 +122,7 @@ func TestCSVRunsEqualRows(t *testing.T) {
 	}
 }
 
+// FuzzCSVRuns checks that the csvscan fast path gives the same results as the row-by-row parser.
 func FuzzCSVRuns(f *testing.F) {
 	for i, c := range csvCases {
 		f.Add(c.text, c.settings, i%2 == 0)

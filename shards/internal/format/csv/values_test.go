@@ -18,7 +18,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// csvCases are files with their columns and values, and a part of their warning or error.
+// csvCases lists CSV inputs and reader settings, each with the expected columns and a substring of the expected
+// warning or error.
 var csvCases = []struct{ text, settings, want, said string }{
 	// Numbers.
 	{"id;mass\r\n1;12,5\r\n2;-0,25\r\n", "", `id[1 2] mass[12.5 -0.25]`, ""},
@@ -46,7 +47,7 @@ var csvCases = []struct{ text, settings, want, said string }{
 	{"a\n1\n?\n2", "", `a["1" "?" "2"]`, "na_values"},
 	{"a,b\n1,-\n?,x", "na_values=['?','-']", `a[1 null] b[null "x"]`, ""},
 
-	// What is above and below the table.
+	// Titles, headers and footers.
 	{"Harvest 2025,,\n,,\nid,mass,kind\n1,2.5,oat\n,,\n", "", `id[1] mass[2.5] kind["oat"]`, "reading the table from line 3"},
 	{"Harvest,\n,\na,b\n", "header=0 skip_blank_lines=false", `Harvest[null "a"] f1[null "b"]`, ""},
 	{"Oats, by field\n\na;b\n1;2,5\n", "", `a[1] b[2.5]`, "skiprows=2"},
@@ -95,7 +96,8 @@ var csvCases = []struct{ text, settings, want, said string }{
 	{"a\n1", "skiprows=-1", "", "must be a non-negative integer"},
 }
 
-// readCSVText returns the columns of a file, and its warnings or its error.
+// readCSVText reads text as a CSV file with the given space-separated key=value settings. It returns the columns and
+// any warnings, or nil and the error message.
 func readCSVText(t *testing.T, text, settings string) ([]format.Column, string) {
 	t.Helper()
 	name := filepath.Join(t.TempDir(), "a.csv")
@@ -128,7 +130,7 @@ func readCSVText(t *testing.T, text, settings string) ([]format.Column, string) 
 	return columns, strings.Join(warnings(), "\n")
 }
 
-// csvValues returns the names of columns, and their values from a row on.
+// formatColumns formats the name and values of each column, starting at firstRow, as in "a[1 2] b[3 null]".
 func csvValues(columns []format.Column, from int) string {
 	var all []string
 	for _, c := range columns {
@@ -161,7 +163,8 @@ func TestCSVValues(t *testing.T) {
 	}
 }
 
-// Rows after the first MiB count like the first ones.
+// TestCSVInferenceUsesAllRows checks that rows after the first MiB still affect the inferred types, the quoting style
+// and the warnings.
 func TestCSVLateRows(t *testing.T) {
 	const rows = 1100
 	head := "n\tx\tt\n" + strings.Repeat("1\t0.5\t"+strings.Repeat("a", 1000)+"\n", rows)
@@ -196,7 +199,7 @@ func FuzzCSVLayouts(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text, settings string) { readCSVText(t, text, settings) })
 }
 
-// The fast path for numbers agrees with the slow one, and with strconv.
+// FuzzCSVNumbers checks that the fast number parser agrees with parseSlow and with strconv.
 func FuzzCSVNumbers(f *testing.F) {
 	for _, text := range strings.Fields("0 -0 - . 007 -1.5 2,25 .5 5. 1e999 +3 0.30000000000000004 9007199254740993 -9223372036854775808 18446744073709551616") {
 		f.Add(text)

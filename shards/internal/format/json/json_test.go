@@ -45,7 +45,6 @@ func TestJSONLErrors(t *testing.T) {
 	}
 }
 
-// Objects may have several lines.
 func TestLongObjects(t *testing.T) {
 	for _, text := range []string{
 		"{\n  \"a\": 1,\n  \"b\": {\n\"c\": \"} {\\\"\"\n}\n}\n{\n\"a\":2}{\"a\":3}\n",
@@ -62,7 +61,8 @@ func TestLongObjects(t *testing.T) {
 
 func nested(open string, n int) string { return strings.Repeat(open, n) + "}" }
 
-// encoding/json reads the same values.
+// FuzzJSON checks that the decoder agrees with encoding/json on which inputs are valid, and on the decoded values.
+// NaN and Infinity are allowed as extensions.
 func FuzzJSON(f *testing.F) {
 	f.Add(`{"a":[1,-2.5e3,"x\n\u00e4\ud83d\ude00",null,true,{"b":[[],{}]}]}`)
 	f.Add(strings.Repeat("7", 309))
@@ -87,7 +87,7 @@ func FuzzJSON(f *testing.F) {
 			return
 		}
 		var want, value any
-		if json.Unmarshal([]byte(text), &want) != nil { // a number is beyond float64
+		if json.Unmarshal([]byte(text), &want) != nil { // a number overflows float64
 			if strings.Trim(text, "-0123456789") == "" && string(got) != text {
 				t.Errorf("the integer %q became %q", text, got)
 			}

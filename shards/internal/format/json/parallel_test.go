@@ -15,7 +15,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// long returns n lines with objects. Some columns begin late, or change their type.
+// generateJSONLines returns n lines with one JSON object each. One column is always null, and another appears only in
+// the second half of the lines.
 func long(n int) []string {
 	all := make([]string, n)
 	for i := range all {
@@ -28,7 +29,7 @@ func long(n int) []string {
 	return all
 }
 
-// valuesOf returns the values of a file of JSON, row by row, or the error.
+// readRows reads the JSON file f, and formats the non-null values of each row as sorted name=value pairs.
 func valuesOf(t *testing.T, f *file) (rows []string, err error) {
 	err = f.read(t.Context(), func(columns []format.Column) error {
 		for row := range columns[0].Rows {
@@ -46,8 +47,8 @@ func valuesOf(t *testing.T, f *file) (rows []string, err error) {
 	return rows, err
 }
 
-// Files that are read in parallel have the same rows and errors as those that are read from
-// first to last.
+// TestParallelReadMatchesSequentialRead checks that decoding a JSON file in parallel produces the same rows and
+// errors as decoding it sequentially.
 func TestInParallel(t *testing.T) {
 	const n = 20_000
 	for name, change := range map[string]func(lines []string){
@@ -56,7 +57,7 @@ func TestInParallel(t *testing.T) {
 		"other type": func(lines []string) { lines[n-5] = `{"text":1}` },
 		"an object":  func(lines []string) { lines[n-5] = `{"id":{"x":1}}` },
 		"a value":    func(lines []string) { lines[n-5] = `{"late":1}` },
-		"no value":   func(lines []string) { lines[0] = "{}"; clear(lines[1 : n/2]) }, // and blank lines
+		"no value":   func(lines []string) { lines[0] = "{}"; clear(lines[1 : n/2]) }, // followed by blank lines
 	} {
 		if testing.Short() && name != "malformed" && name != "a value" {
 			continue
@@ -92,7 +93,8 @@ func TestInParallel(t *testing.T) {
 	}
 }
 
-// A bad row doesn't make those after it bad, wherever a passage begins.
+// TestBadRowDoesNotAffectLaterRows checks that only the invalid row is skipped, even if it is the first row of a
+// segment that is decoded in parallel.
 func TestOneBadRow(t *testing.T) {
 	large := `{"text":"` + strings.Repeat("x", format.BlockBytes/2) + `"}`
 	for bad, lines := range map[int][]string{

@@ -11,7 +11,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// With a plan, no JSON is irregular, in any layout.
+// FuzzJSONPlan checks that, once NewPlan has inferred a schema for a JSON file in any layout, the file can be decoded
+// with that plan without errors.
 func FuzzJSONPlan(f *testing.F) {
 	for _, text := range []string{
 		`[{"a":1,"b":{"c":[1]},"b.c":2}, {"a":"\ud800","b":{},"":null,"a":1e999}]`,

@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// checkString compares the fast reader of strings with the slow one, and with package encoding/json.
+// checkString checks that readStringFast agrees with readStringSlow and with encoding/json. body is the input that
+// follows the opening quote.
 func checkString(t *testing.T, body string) {
 	text := []byte(`"` + body)
 	fast, slow := scanner{text: text}, scanner{text: text}
@@ -34,7 +35,7 @@ func TestStrings(t *testing.T) {
 	for i := range 20_000 {
 		body := ""
 		for range random.IntN(9) {
-			body += pieces[random.IntN(15+i%2*(len(pieces)-15))] // every other string is valid
+			body += pieces[random.IntN(15+i%2*(len(pieces)-15))] // even iterations use only the 15 valid pieces
 		}
 		checkString(t, body)
 		checkString(t, body+`", "next": 1}`)

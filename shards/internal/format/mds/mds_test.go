@@ -11,7 +11,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format/internal/parttest"
 )
 
-// readMDS reads a data set with one shard.
+// readMDS writes an MDS dataset with the given index and shard, reads it, and returns any error. It fails the test if
+// the error does not include the dataset's path.
 func readMDS(t *testing.T, index, shard []byte) error {
 	t.Helper()
 	dir := t.TempDir()
@@ -37,7 +38,8 @@ func plainMDS(t testing.TB) (index, shard []byte) {
 	return index, shard
 }
 
-// The hash finds each bit that has changed.
+// TestCorruptMDSShardIsDetected checks that reading fails if a shard is truncated or has a flipped bit, which changes
+// its hash.
 func TestDamagedMDS(t *testing.T) {
 	index, shard := plainMDS(t)
 	if err := readMDS(t, index, shard); err != nil {

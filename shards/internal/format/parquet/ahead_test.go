@@ -2,7 +2,8 @@ package parquet
 
 import "testing"
 
-// ahead yields all values in order. If the loop stops early, nothing is read afterwards.
+// TestPrefetch checks that prefetch yields all values in order, and stops the underlying iterator if the caller
+// breaks out of the loop.
 func TestAhead(t *testing.T) {
 	for _, most := range []int{0, 1, 5, 10, 11} {
 		reading, got := false, 0

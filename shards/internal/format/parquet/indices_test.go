@@ -8,12 +8,13 @@ import (
 	"github.com/parquet-go/parquet-go/encoding/rle"
 )
 
-// Indices are the same as package rle decodes, however many are read at once.
+// TestIndexDecoder checks that dictionary indices encoded by package rle are decoded correctly, for every bit width
+// and with random read sizes.
 func TestIndices(t *testing.T) {
 	var x indexDecoder
 	for width := range 33 {
 		var want []int32
-		for range 20 { // runs
+		for range 20 { // 20 runs of repeated or random values
 			value := int32(rand.Uint64() & (1<<width - 1))
 			same := rand.IntN(2) == 0
 			for range 1 + rand.IntN(3000) {

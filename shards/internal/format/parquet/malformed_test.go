@@ -15,7 +15,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format/internal/parttest"
 )
 
-// The levels of a Parquet page are runs, which may claim too few values or billions.
+// TestMalformedLevels checks that a Parquet page is rejected if its run-length encoded repetition and definition
+// levels are truncated, or declare too few or too many values.
 func TestMalformedLevels(t *testing.T) {
 	type row struct {
 		Tokens []int32 `parquet:",list"`
@@ -44,7 +45,7 @@ func TestMalformedLevels(t *testing.T) {
 			t.Fatal(err)
 		}
 		content := bytes.Clone(file.Bytes())
-		copy(content[start:], slices.Concat(page, levels, levels)) // of repetition and of definition
+		copy(content[start:], slices.Concat(page, levels, levels)) // repetition levels, then definition levels
 		err = parttest.ReadMalformed(t, Format, filepath.Join(t.TempDir(), "levels.parquet"), want, content)
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("% x: %v, want %q", runs, err, want)

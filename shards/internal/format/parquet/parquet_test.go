@@ -26,8 +26,8 @@ type parquetRow struct {
 	Words  []string `parquet:",list"`
 }
 
-// Rows that are on many pages, and are read in several blocks, are those that parquet-go
-// reads one by one.
+// TestParquetRoundTrip writes rows that span many pages and two row groups with parquet-go, and checks that they are
+// read back unchanged with both data page versions.
 func TestParquetRows(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	rows := make([]parquetRow, 5000)
@@ -117,7 +117,8 @@ func TestParquetRows(t *testing.T) {
 	}
 }
 
-// Reading one part doesn't change rows of another that are still in use.
+// TestParquetReadsDoNotShareBuffers checks that the rows passed to a Read callback are not overwritten if other row
+// groups are read before the callback returns.
 func TestParquetPartsApart(t *testing.T) {
 	type row struct{ N int64 }
 	name := filepath.Join(t.TempDir(), "rows.parquet")
@@ -154,7 +155,8 @@ func TestParquetPartsApart(t *testing.T) {
 	}
 }
 
-// DuckDB stores numbers of 32 bits with differences of 33. It has made the file with
+// TestParquet33BitDeltas reads a file written by DuckDB, which delta-encodes 32-bit integers with 33-bit deltas. The
+// file was generated with:
 //
 //	copy (select (i*2654435761 % 4294967296 - 2147483648)::int a,
 //	             (i*2654435761 % 4294967296)::uinteger b from range(300) t(i))

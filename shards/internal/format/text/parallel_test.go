@@ -11,8 +11,11 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// Each passage has two records of one byte. A record is its own value, except that s is skipped, f
-// is a fault, j is JSON, and e is an error. A passage that begins with E can't be read.
+// TestParallelDecoderMergesOnlyCleanSegments checks that consecutive segments are merged into one block only if they
+// contain no skipped rows, unreadable columns, JSON values or errors.
+//
+// Each test segment holds two one-byte records. A digit is an ordinary value, 's' is skipped, 'f' makes the column
+// unreadable, 'j' is a JSON value, 'e' causes a decoding error, and 'E' causes a read error.
 func TestParallelJoinsOnlyPassagesWithoutDefects(t *testing.T) {
 	failure := errors.New("failure")
 	type written struct {

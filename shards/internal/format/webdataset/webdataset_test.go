@@ -16,7 +16,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format/internal/parttest"
 )
 
-// An archive that ends after a file looks whole, but lacks the mark of its end.
+// TestTruncatedWebDataset checks that a tar archive that is cut off between two files is reported as truncated. Only
+// the missing end-of-archive marker reveals the damage.
 func TestTruncatedWebDataset(t *testing.T) {
 	whole, err := os.ReadFile("../testdata/webdataset/train-0.tar")
 	if err != nil {
@@ -27,7 +28,8 @@ func TestTruncatedWebDataset(t *testing.T) {
 	}
 }
 
-// A file is the same if it stays in the archive.
+// TestRefsMatchCopiedValues checks that the byte ranges returned with Options.Refs point to the same data that a
+// normal read copies out of the tar archive. Sparse files must be copied instead of referenced.
 func TestRefs(t *testing.T) {
 	defer func(size int64) { minRefSize = size }(minRefSize)
 	minRefSize = 0
@@ -42,7 +44,7 @@ func TestRefs(t *testing.T) {
 	if err := w.Close(); err != nil {
 		t.Fatal(err)
 	}
-	name := filepath.Join(t.TempDir(), "sparse.tar") // Go writes no sparse files
+	name := filepath.Join(t.TempDir(), "sparse.tar") // archive/tar cannot write sparse files, so the PAX keys are patched below.
 	if err := os.WriteFile(name, bytes.ReplaceAll(sparse.Bytes(), []byte("GNU_sparse"), []byte("GNU.sparse")), 0o666); err != nil {
 		t.Fatal(err)
 	}

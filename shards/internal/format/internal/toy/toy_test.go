@@ -9,7 +9,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format/internal/toy"
 )
 
-// A real format has this line in package all.
+// init registers the toy format for these tests. A real format is listed in package all instead.
 func init() {
 	formats := append(all.Formats(), toy.Format)
 	all.Formats = func() []*format.Format { return formats }

@@ -15,7 +15,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// changed returns a Format.Open that passes the toy's parts of each file through change.
+// openWithModifiedParts returns a Format.Open function that opens each file with the toy format, and applies change
+// to the resulting parts.
 func changed(change func([]format.Part) []format.Part) func(context.Context, *format.Set) ([]format.Part, error) {
 	open := toy.Format.Open
 	return format.EachFile(func(ctx context.Context, in *format.File, _ *format.Set) ([]format.Part, error) {
@@ -24,7 +25,8 @@ func changed(change func([]format.Part) []format.Part) func(context.Context, *fo
 	})
 }
 
-// withoutEachFile is a Format.Open that reads the files from last to first, and sets no optional field.
+// openInReverse wraps open to simulate a format that opens all files together instead of using format.EachFile. The
+// wrapper visits the files in reverse order, and sets only the required fields of each Part.
 func withoutEachFile(open func(context.Context, *format.Set) ([]format.Part, error)) func(context.Context, *format.Set) ([]format.Part, error) {
 	return func(ctx context.Context, set *format.Set) (parts []format.Part, err error) {
 		for _, file := range slices.Backward(set.Files) {
@@ -40,7 +42,8 @@ func withoutEachFile(open func(context.Context, *format.Set) ([]format.Part, err
 	}
 }
 
-// Each optional field may be zero, however the parts relate to the files.
+// TestConformanceWithOptionalFieldsUnset runs the conformance suite on variants of the toy format that omit different
+// optional fields of Format and Part, and that open their files either separately or together.
 func TestVariants(t *testing.T) {
 	uncounted := changed(func(parts []format.Part) []format.Part {
 		for i := range parts {
@@ -77,13 +80,14 @@ func TestVariants(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			defer func(f format.Format) { *toy.Format = f }(*toy.Format)
 			c.change(toy.Format)
-			files := slices.Concat(example.Files, []string{"a0.twopart", "2PRT\x00\x00", "0.twopart", "2PRT\x00\x00"}) // these have no rows
+			// two files with no rows
+			files := slices.Concat(example.Files, []string{"a0.twopart", "2PRT\x00\x00", "0.twopart", "2PRT\x00\x00"})
 			formattest.Run(t, toy.Format, formattest.Case{Files: files, Want: c.want})
 		})
 	}
 }
 
-// values returns the first column of a table.
+// readValues opens the table at path, and returns the values of column "n" and the table's version.
 func values(t *testing.T, path, cache string) (n []int64, version string) {
 	t.Helper()
 	table, err := shards.Open(path, shards.Options{Cache: cache})
@@ -102,7 +106,8 @@ func values(t *testing.T, path, cache string) (n []int64, version string) {
 	return n, table.Version()
 }
 
-// If files are opened together, a change in any of them changes the rows, regardless of the parts' names.
+// TestModifiedFileInvalidatesCache checks that modifying one file invalidates the cached rows, even if the format
+// opens all files together and does not record which file each part came from.
 func TestChangedFile(t *testing.T) {
 	defer func(f format.Format) { *toy.Format = f }(*toy.Format)
 	toy.Format.Open = withoutEachFile(toy.Format.Open)
@@ -115,7 +120,8 @@ func TestChangedFile(t *testing.T) {
 	}
 }
 
-// A new version of a format replaces its own cache entries. Those of other formats and indexes stay.
+// TestFormatVersionInvalidatesCache checks that incrementing a format's Version replaces its cache entries, but
+// affects neither index files nor the cache entries of other formats.
 func TestVersion(t *testing.T) {
 	dir, cache := t.TempDir(), t.TempDir()
 	toys, table := filepath.Join(dir, "toys"), filepath.Join(dir, "a.csv")
@@ -139,7 +145,7 @@ func TestVersion(t *testing.T) {
 		for i, p := range parts {
 			parts[i].Read = func(ctx context.Context, write func([]format.Column) error) error {
 				return p.Read(ctx, func(block []format.Column) error {
-					batch.View[int64](block[0].Column)[0] = 0 // the fix
+					batch.View[int64](block[0].Column)[0] = 0 // simulate a decoder fix that changes the values
 					return write(block)
 				})
 			}
@@ -163,7 +169,8 @@ func TestVersion(t *testing.T) {
 	}
 }
 
-// New checks of a format apply to cached files too. The table keeps its version, which unfinished writes store.
+// TestChecksVersionInvalidatesCache checks that incrementing a format's ChecksVersion replaces its cache entry, so
+// that cached files are validated again. Table.Version must not change, because unfinished writes store it.
 func TestChecksVersion(t *testing.T) {
 	dir, cache := t.TempDir(), t.TempDir()
 	parttest.Write(t, dir, example.Files...)

@@ -8,7 +8,7 @@ import (
 func TestPattern(t *testing.T) {
 	for _, c := range []struct {
 		pattern, base   string
-		selects, leaves string // below base
+		selects, leaves string // paths that must and must not match, relative to base
 	}{
 		{"a/*.x", "a/", "1.x", "b/1.x 1.y .x"},
 		{"*/[ab]?", "", "d/a1 d/b1 d/a1/x d/a1/_x.jpg", "d/c1 a1 d/a1/_x d/a1/_x.d/y d/a1/._x.jpg d// d/a1/"},
