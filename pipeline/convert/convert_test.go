@@ -86,7 +86,7 @@ func TestSplitsAndParts(t *testing.T) {
 					Progress: func(done, _ int) { last = done },
 				})
 				if complete := part == parts-1; err != nil || (len(dirs) == 3) != complete || exists(out) != complete {
-					t.Fatalf("part %d/%d: %v, %v", part, parts, dirs, err)
+					t.Fatalf("part %d/%d: Write = %v, %v; want three directories after the last part, and no output before", part, parts, dirs, err)
 				}
 				written += last
 			}
@@ -96,7 +96,7 @@ func TestSplitsAndParts(t *testing.T) {
 				}
 			}
 			if written != len(all) {
-				t.Errorf("Progress counted %d rows", written)
+				t.Errorf("Progress counted %d rows, want %d", written, len(all))
 			}
 			results = append(results, valuesIn(t, dirs...))
 		}
@@ -118,7 +118,7 @@ func TestInterrupted(t *testing.T) {
 			}
 		}})
 		if dirs != nil || !errors.Is(err, context.Canceled) {
-			t.Errorf("%d parts: %v, %v", parts, dirs, err)
+			t.Errorf("%d parts: Write = %v, %v; want nil, context.Canceled", parts, dirs, err)
 		}
 		var left []string
 		err = filepath.WalkDir(dir, func(_ string, e os.DirEntry, err error) error {

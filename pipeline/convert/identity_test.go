@@ -90,7 +90,7 @@ func TestPartsOfAChangedFile(t *testing.T) {
 		}
 		wantError(t, convertPart(t, source, out, shards.Options{}, last), "already exists")
 		if left, _ := os.ReadDir(filepath.Dir(out)); len(left) != 1 {
-			t.Errorf("%v are left", left)
+			t.Errorf("the parent directory contains %v, want only the output", left)
 		}
 	}
 }

@@ -206,7 +206,7 @@ func TestDamagedTypedShards(t *testing.T) {
 		return all
 	}
 	if got := problems(); got != nil {
-		t.Fatal(got)
+		t.Fatalf("Verify reported problems in intact shards: %q", got)
 	}
 	name := filepath.Join(dir, "part-00001.arrow")
 	content, err := os.ReadFile(name)

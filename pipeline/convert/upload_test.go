@@ -82,7 +82,7 @@ func TestUploadEqualsLocal(t *testing.T) {
 			var err error
 			dirs, err = Write(t.Context(), table, url+"/", opts)
 			if local != nil || err != nil {
-				t.Fatal(local, err)
+				t.Fatalf("local Write: %v; remote Write: %v", local, err)
 			}
 			if opts.Parts == 1 {
 				continue
@@ -90,7 +90,7 @@ func TestUploadEqualsLocal(t *testing.T) {
 			other := opts
 			other.Rows = 8
 			if _, err := Write(t.Context(), table, url, other); err == nil || !strings.Contains(err.Error(), "different conversion") {
-				t.Errorf("another plan: %v", err)
+				t.Errorf("Write with a different shard size returned %v, want an error about a different conversion", err)
 			}
 		}
 		want := []string{url}
@@ -98,7 +98,7 @@ func TestUploadEqualsLocal(t *testing.T) {
 			want = []string{url + "/val", url + "/train"}
 		}
 		if !slices.Equal(dirs, want) {
-			t.Errorf("the directories are %q", dirs)
+			t.Errorf("the directories are %q, want %q", dirs, want)
 		}
 		before := bucket.Keys()
 		opts.Part = 0
@@ -172,7 +172,7 @@ func TestResumedPart(t *testing.T) {
 		_, local := Write(t.Context(), table, dir, opts)
 		_, remote := Write(t.Context(), table, url, opts)
 		if local != nil || remote != nil {
-			t.Fatal(local, remote)
+			t.Fatalf("local Write: %v; remote Write: %v", local, remote)
 		}
 	}
 	for _, r := range server.Requests(".arrow") {

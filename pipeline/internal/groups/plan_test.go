@@ -117,6 +117,6 @@ func TestFailedPlanIsNotRepeated(t *testing.T) {
 		return errRead
 	}))
 	if !errors.Is(err, errRead) || reads != 1 {
-		t.Errorf("after %d reads: %v", reads, err)
+		t.Errorf("Open returned %v after %d reads, want %v after 1 read", err, reads, errRead)
 	}
 }

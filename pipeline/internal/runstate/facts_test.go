@@ -38,7 +38,7 @@ func TestSplitFacts(t *testing.T) {
 		"a stream, not shuffled":                                 false,
 	} {
 		if got := packed.EqualExceptPacking(SplitFacts(text)); got != want {
-			t.Errorf("%s: got %v", text, got)
+			t.Errorf("EqualExceptPacking(%q) = %v, want %v", text, got, want)
 		}
 	}
 }

@@ -113,7 +113,7 @@ func expect[T any](t *testing.T, d pipeline.Dataset, cfg pipeline.Config, want .
 func refuse[T any](t *testing.T, d pipeline.Dataset, cfg pipeline.Config) {
 	t.Helper()
 	if got, err := scanAll[T](t, d, cfg); err == nil || !strings.Contains(err.Error(), ".X") {
-		t.Errorf("got %+v, %v", got, err)
+		t.Errorf("got %+v, %v, want an error that mentions field X", got, err)
 	}
 }
 
@@ -199,7 +199,7 @@ func TestTimesHaveTheirUnits(t *testing.T) {
 	defer w.Close()
 	check(t, eachBatch(t, millis, plain, w.WriteBatch))
 	if eachBatch(t, parquetFile(t, one[time.Time]{late}), plain, w.WriteBatch) == nil {
-		t.Error("a column has got two units")
+		t.Error("WriteBatch accepted two different time units for one column")
 	}
 	mixed := pipeline.Concat(millis, parquetFile(t, one[int64]{1}))
 	refuse[coarse](t, mixed, plain)
@@ -312,6 +312,6 @@ func TestSamplesThatAreSetLaterStay(t *testing.T) {
 	check(t, err)
 	b.Samples = []int{8, 7}
 	if b.Place(batch.Step{Samples: []int{7, 8}}); b.Samples[0] != 8 {
-		t.Error(b.Samples)
+		t.Errorf("Samples after Place = %v, want [8 7]", b.Samples)
 	}
 }

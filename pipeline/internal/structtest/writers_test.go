@@ -260,7 +260,7 @@ func testRandomTypes(t *testing.T, leaves []any) {
 				}
 			}
 			if t.Logf("%d of %d types are equal", equal, types); 100*equal < 95*types {
-				t.Fail()
+				t.Error("fewer than 95 percent of the types were read back unchanged")
 			}
 		})
 	}

@@ -34,7 +34,7 @@ func TestHistoryStaysSmallAndExact(t *testing.T) {
 		}
 	}
 	if len(h.records) > 3*keptRecords {
-		t.Errorf("it keeps %d records", len(h.records))
+		t.Errorf("the history keeps %d records, want at most %d", len(h.records), 3*keptRecords)
 	}
 }
 

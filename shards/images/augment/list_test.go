@@ -76,7 +76,7 @@ func TestShape(t *testing.T) {
 func TestGeometric(t *testing.T) {
 	colors := List{ColorJitter{}, GaussianBlur{}, RandomErasing{}}
 	if name := colors.Geometric(); name != "" {
-		t.Errorf("%s moves no pixels", name)
+		t.Errorf("Geometric() = %q for a list without geometric operations, want an empty string", name)
 	}
 	if name := append(colors, RandomApply{Then: List{RandomVerticalFlip{}}}, RandAugment{}).Geometric(); name != "RandomVerticalFlip" {
 		t.Errorf("the first geometric operation is %q", name)

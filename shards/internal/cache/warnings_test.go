@@ -45,7 +45,7 @@ func TestWarnings(t *testing.T) {
 			_, err = table.Read(t.Context(), batch.Step{Samples: []int{0}})
 			table.Close()
 			if err != nil || reads != 2 || !slices.Equal(got, []string{"file", "header", "row"}) {
-				t.Errorf("%q after %d reads: %v", got, reads, err)
+				t.Errorf("got warnings %q after %d reads, error %v; want file, header and row after 2 reads", got, reads, err)
 			}
 		}
 	}
@@ -59,7 +59,7 @@ func TestSimilarWarnings(t *testing.T) {
 	}
 	warn([]string{"z.csv: another cause"})
 	if len(got) != maxSimilar+1 || !strings.Contains(got[maxSimilar-1], "verify to list them all") {
-		t.Errorf("%q", got)
+		t.Errorf("got warnings %q, want %d, with advice to run verify in the last similar one", got, maxSimilar+1)
 	}
 }
 

@@ -75,7 +75,7 @@ func checkColumn(t *testing.T, c Column, rows int) {
 		}
 	}
 	if len(bytes.Trim(memory[room:], "\x00")) > 0 {
-		t.Fatal("Texts writes beyond the capacity")
+		t.Fatal("AppendStrings wrote beyond the capacity of its buffer")
 	}
 }
 

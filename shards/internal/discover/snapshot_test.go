@@ -35,10 +35,10 @@ func TestSnapshotOnAnotherMachine(t *testing.T) {
 		t.Errorf("a copy on another machine: %v", err)
 	}
 	if _, err := find(`{"a": 1}`, 2, here); !errors.Is(err, ErrChanged) {
-		t.Errorf("another time on this machine: %v", err)
+		t.Errorf("different modification time on this machine: got %v, want ErrChanged", err)
 	}
 	if _, err := find(`{"a": 10}`, 1, other.encode()); !errors.Is(err, ErrChanged) {
-		t.Errorf("another size on another machine: %v", err)
+		t.Errorf("different size on another machine: got %v, want ErrChanged", err)
 	}
 	if _, err := find(`{"a": 1}`, 1, here[:len(here)-1]); err == nil {
 		t.Error("a truncated snapshot is accepted")

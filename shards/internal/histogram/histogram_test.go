@@ -28,12 +28,12 @@ func TestFormat(t *testing.T) {
 		flipped[i] ^= 2
 		for _, bad := range [][]byte{data[:i], flipped} {
 			if _, err := Parse(bad, 1); !errors.Is(err, ErrDamaged) {
-				t.Errorf("%q: got %v", bad, err)
+				t.Errorf("Parse(%q) returned %v, want ErrDamaged", bad, err)
 			}
 		}
 	}
 	if _, err := Parse(sealed(magicPrefix+"2\n"), 1); !errors.Is(err, ErrNewer) {
-		t.Errorf("version 2: got %v", err)
+		t.Errorf("version 2: got %v, want ErrNewer", err)
 	}
 }
 

@@ -55,7 +55,7 @@ func checkBucket(t *testing.T, x *Index) {
 	for _, group := range x.Flat.Parts.Groups {
 		for _, i := range x.Groups.FileIndices(group, x.NumListed()) {
 			if name := files.Dir() + x.Files.Names[i]; !strings.HasPrefix(name, "s3://bucket/") || strings.Contains(name, "/../") {
-				t.Fatalf("it reads %s", name)
+				t.Fatalf("the index refers to %s, outside its bucket", name)
 			}
 		}
 	}

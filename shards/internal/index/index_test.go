@@ -25,7 +25,7 @@ func TestDamageIsRefused(t *testing.T) {
 	for i := range good {
 		flipped := bytes.Clone(good)
 		if flipped[i] ^= 1 << (i % 8); !HasHeader(flipped) {
-			t.Errorf("with another byte %d, it is taken for data", i)
+			t.Errorf("HasHeader = false after flipping a bit in byte %d, want true", i)
 		}
 		for _, bad := range [][]byte{flipped, good[:i], append(bytes.Clone(good), good[i])} {
 			if _, err := decode("a.index", bad); err == nil || !strings.HasPrefix(err.Error(), "a.index: the index") {
@@ -50,7 +50,7 @@ var contradictions = [][2]string{
 func TestContradictionsAreRefused(t *testing.T) {
 	for _, c := range contradictions {
 		if _, err := decode("a.index", compressWithHeader([]byte(strings.Replace(documented(t), c[0], c[1], 1)))); err == nil {
-			t.Errorf("it accepts %s in place of %s", c[1], c[0])
+			t.Errorf("decode accepted %s in place of %s", c[1], c[0])
 		}
 	}
 }

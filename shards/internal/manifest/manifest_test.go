@@ -64,7 +64,7 @@ func TestWriteAndRead(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, err := os.ReadFile(filepath.Join(dir, Name)); string(got) != text {
-		t.Errorf("%s, %v", got, err)
+		t.Errorf("the manifest file contains %s (error %v), want %s", got, err, text)
 	}
 	m, err := Read(dir)
 	if err != nil {
@@ -74,14 +74,14 @@ func TestWriteAndRead(t *testing.T) {
 		t.Errorf("%+v, want %+v", m, want)
 	}
 	if s := m.Find("elsewhere/part-00001.arrow"); s == nil || s.Rows != 3 || s.CRC32C != FormatChecksum(0xdeadbeef) {
-		t.Errorf("%+v", s)
+		t.Errorf("Find = %+v, want the entry for part-00001.arrow", s)
 	}
 	if m.Find("part-00002.arrow") != nil || (*Manifest)(nil).Find("part-00000.arrow") != nil {
 		t.Error("Find returned an entry for a shard that isn't listed")
 	}
 	files := []string{filepath.Join(dir, "part-00001.arrow"), filepath.Join(dir, "more.arrow")}
 	if got := m.Missing(files); len(got) != 1 || got[0] != filepath.Join(dir, "part-00000.arrow") {
-		t.Errorf("%q is missing", got)
+		t.Errorf("Missing = %q, want only part-00000.arrow", got)
 	}
 	if got := (*Manifest)(nil).Missing(files); got != nil {
 		t.Errorf("a nil manifest misses %q", got)
@@ -90,7 +90,7 @@ func TestWriteAndRead(t *testing.T) {
 
 func TestChecksum(t *testing.T) {
 	if got := FormatChecksum(0xff); got != "000000ff" {
-		t.Error(got)
+		t.Errorf("FormatChecksum(0xff) = %s, want 000000ff", got)
 	}
 }
 
@@ -136,7 +136,7 @@ func TestRead(t *testing.T) {
 
 func TestReadNone(t *testing.T) {
 	if _, err := Read(t.TempDir()); !errors.Is(err, fs.ErrNotExist) {
-		t.Error(err)
+		t.Errorf("Read of an empty directory returned %v, want fs.ErrNotExist", err)
 	}
 	dir := t.TempDir()
 	if err := os.Mkdir(filepath.Join(dir, Name), 0o777); err != nil {
@@ -157,7 +157,7 @@ func TestTooLong(t *testing.T) {
 		t.Skipf("this file system can't store a sparse file of 1 TiB: %v", err)
 	}
 	if _, err := Read(dir); err == nil || !strings.Contains(err.Error(), "too large: 1099511627776 bytes (the limit is 268435456)") {
-		t.Error(err)
+		t.Errorf("Read returned %v, want an error about the size limit", err)
 	}
 }
 
@@ -208,7 +208,7 @@ func FuzzParse(f *testing.F) {
 		}
 		for _, s := range m.Shards {
 			if filepath.Base(s.Name) != s.Name || s.Rows < 0 || s.Bytes < 0 || m.Find(s.Name) == nil {
-				t.Errorf("%+v", s)
+				t.Errorf("parse accepted the invalid shard entry %+v", s)
 			}
 		}
 		if _, err := batch.NewLayout(m.Schema, 1); err != nil {

@@ -55,7 +55,8 @@ func TestMonitor(t *testing.T) {
 		time.Sleep(time.Minute)
 		opening, reading = slices.Compact(opening), slices.Compact(reading)
 		if want := []int64{3000, 2000, 1000, 0}; !slices.Equal(opening, want) || !slices.Equal(reading, want) || ends != 1 {
-			t.Errorf("opening %v, reading %v, and %d ends", opening, reading, ends)
+			t.Errorf("remaining bytes = %v while opening and %v while reading, with %d final reports; want %v for both, with 1",
+				opening, reading, ends, want)
 		}
 	})
 }

@@ -48,7 +48,7 @@ func TestPredict(t *testing.T) {
 			want = corner
 		}
 		if got := paethPredict(left, above, corner); got != want {
-			t.Fatalf("predict(%d, %d, %d) = %d, want %d", left, above, corner, got, want)
+			t.Fatalf("paethPredict(%d, %d, %d) = %d, want %d", left, above, corner, got, want)
 		}
 	}
 }

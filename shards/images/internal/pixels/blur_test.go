@@ -64,7 +64,7 @@ func TestBlurIsTheSameOnEveryProcessor(t *testing.T) {
 func TestBell(t *testing.T) {
 	for x := 0.0; x <= 5; x += 0.125 {
 		if got, want := unitGaussian(x), math.Exp(-x*x/2); math.Abs(got/want-1) > 1e-6 {
-			t.Errorf("bell(%v) = %v, want %v", x, got, want)
+			t.Errorf("unitGaussian(%v) = %v, want %v", x, got, want)
 		}
 	}
 }

@@ -40,7 +40,7 @@ func TestSpreadGray(t *testing.T) {
 		SpreadGray(got, m.Pix[:n])
 		spreadGrayGeneric(want, m.Pix[:n])
 		if !bytes.Equal(got, want) {
-			t.Fatalf("%v becomes %v", m.Pix[:n], got)
+			t.Fatalf("SpreadGray(%v) = %v, want %v", m.Pix[:n], got, want)
 		}
 	}
 }

@@ -21,7 +21,7 @@ func TestSpellingsOfPrices(t *testing.T) {
 		"(5%)", "-5 %", "$ -",
 	} {
 		if said := warningOf(t, price, price); !strings.Contains(said, `column "price"`) || !strings.Contains(said, "plain digits") {
-			t.Errorf("%s: got %q", price, said)
+			t.Errorf("%s: got %q, want a warning that recommends plain digits", price, said)
 		}
 	}
 	if said := warningOf(t, "free", "$12.5", "$17.25", "$0.75"); !strings.Contains(said, `line 3: column "price": value "$12.5"`) {
@@ -29,7 +29,7 @@ func TestSpellingsOfPrices(t *testing.T) {
 	}
 	for _, words := range [][]string{{"$5", "five", "six"}, {"2024-01-02", "2024-01-03"}, {"USD", "EUR"}, {"$", "$$"}, {"A-1", "B-2"}, {"18-24", "65+"}} {
 		if said := warningOf(t, words...); said != "" {
-			t.Errorf("%q: got %q", words, said)
+			t.Errorf("%q: got %q, want no warning", words, said)
 		}
 	}
 }

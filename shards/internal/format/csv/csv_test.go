@@ -92,7 +92,7 @@ func TestSkipCSV(t *testing.T) {
 			return nil
 		})
 		if (err != nil) != (want < 0) || err == nil && rows != want {
-			t.Errorf("%q: %d rows, %v", text, rows, err)
+			t.Errorf("%q: got %d rows and error %v, want %d rows (-1 means an error)", text, rows, err, want)
 		}
 	}
 }

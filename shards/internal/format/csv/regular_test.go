@@ -60,7 +60,7 @@ func compareCSV(t *testing.T, name, text, settings string, skipBad bool) {
 	written := os.WriteFile(name, []byte(text), 0o666)
 	files, err := source.List(t.Context(), name)
 	if written != nil || err != nil {
-		t.Fatal(written, err)
+		t.Fatalf("WriteFile: %v; List: %v", written, err)
 	}
 	set := &format.Set{Files: files, Options: format.Options{CSV: map[string]string{}, Types: map[string]string{}}}
 	for _, setting := range strings.Fields(settings) {
@@ -144,7 +144,7 @@ func TestBoolOf(t *testing.T) {
 			for _, text := range []string{word, word + "e", word[:bit/8], string(flipped)} {
 				want, is := words[text]
 				if got, ok := parseBool([]byte(text)); got != want || ok != is {
-					t.Errorf("%q: got %d, %v", text, got, ok)
+					t.Errorf("parseBool(%q) = %d, %v, want %d, %v", text, got, ok, want, is)
 				}
 			}
 		}

@@ -113,7 +113,7 @@ func TestOneBadRow(t *testing.T) {
 		f := &file{File: &format.File{File: files[0]}}
 		f.mode.Skip = func(err *format.RowError) error {
 			if err.Row != bad {
-				t.Errorf("row %d is bad: %v", bad, err)
+				t.Errorf("only row %d should be skipped, but got: %v", bad, err)
 			}
 			return nil
 		}
@@ -122,7 +122,7 @@ func TestOneBadRow(t *testing.T) {
 			rows, err = valuesOf(t, f)
 		}
 		if err != nil || len(rows) != len(lines)-1 {
-			t.Errorf("%d of %d rows, %v", len(rows), len(lines), err)
+			t.Errorf("read %d of %d rows with error %v, want all but one", len(rows), len(lines), err)
 		}
 	}
 }

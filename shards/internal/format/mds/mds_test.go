@@ -50,10 +50,10 @@ func TestDamagedMDS(t *testing.T) {
 		flipped := bytes.Clone(shard)
 		flipped[at] ^= 1 << (i % 8)
 		if err := readMDS(t, index, flipped); err == nil {
-			t.Errorf("byte %d is wrong, and nothing says so", at)
+			t.Errorf("no error for a flipped bit in byte %d", at)
 		}
 		if err := readMDS(t, index, shard[:at]); err == nil {
-			t.Errorf("the shard ends at byte %d, and nothing says so", at)
+			t.Errorf("no error for a shard truncated to %d bytes", at)
 		}
 	}
 }

@@ -24,7 +24,7 @@ func TestTruncatedWebDataset(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := parttest.ReadText(t, Format, "a.tar", string(whole[:1024])); err == nil || !strings.Contains(err.Error(), "a.tar: row 0: the file is truncated; copy it again") {
-		t.Errorf("the error is %v", err)
+		t.Errorf("got error %v, want one that reports a truncated file", err)
 	}
 }
 
