@@ -11,8 +11,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/loop"
 )
 
-// A run has the same updates however its ranks and its accumulation share them, also over the
-// short steps at the ends of epochs.
+// A run that resumes with a different world size and number of gradient accumulation steps, but the same global batch
+// size, produces the same losses as an uninterrupted run. This includes the partial batch at the end of each epoch.
 func TestResumesWithAnotherAccumulation(t *testing.T) {
 	path := stored(t, samples)
 	for name, data := range map[string]pipeline.Dataset{

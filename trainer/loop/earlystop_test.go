@@ -28,7 +28,8 @@ func (ramp) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
 	return batch.From(step, batch.Values("input", step.Samples, 1), batch.Values("target", targets, 1))
 }
 
-// improvingRun has 3 updates per epoch, and each epoch has a lower validation loss than the last.
+// newImprovingRun returns a Run whose validation loss decreases in every epoch. It makes 3 updates per epoch and
+// saves checkpoints in dir.
 func improvingRun(dir string) loop.Run {
 	return loop.Run{Data: ramp{}, Test: ramp{}, Order: sampler.Distributed{Global: 4}, Epochs: 4,
 		Model: &nn.Regressor{Net: nn.MLP(1, 1)}, Optimizer: &optim.SGD{LR: optim.Constant(1e-4)},
@@ -40,9 +41,9 @@ func TestEarlyStoppingKeepsTheLastEvaluation(t *testing.T) {
 	for name, c := range map[string]struct {
 		ranks         int
 		stoppingRanks []int
-		returned      error // by OnEpoch; if nil, it closes Run.Stop
+		returned      error // the error that OnEpoch returns; if nil, OnEpoch closes Run.Stop instead
 		want          error
-		resumedEpochs []int // the calls of OnEpoch after a resume
+		resumedEpochs []int // the epochs passed to OnEpoch after resuming
 	}{
 		"custom error":       {1, []int{0}, errGoodEnough, errGoodEnough, []int{1, 2, 3}},
 		"ErrStopped":         {2, []int{0, 1}, loop.ErrStopped, loop.ErrStopped, []int{1, 2, 3}},

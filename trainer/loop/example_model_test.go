@@ -16,7 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 )
 
-// doubles is a data set of numbers x and y, with y = 2x.
+// doubles is a dataset of pairs (x, y) with y = 2x.
 type doubles struct{}
 
 func (doubles) Len() int { return 10 }
@@ -41,7 +41,7 @@ func (m *slope) Init(seed uint64) error { return m.w.Value.Write([]float32{0}) }
 func (m *slope) sums(b *batch.Batch) (loss, gradient float64) {
 	x := batch.View[float32](b.Column("x"))
 	y := batch.View[float32](b.Column("y"))
-	for i := range b.Rows() { // without padding
+	for i := range b.Rows() { // Rows excludes padding
 		miss := m.w.Value.Host[0]*x[i] - y[i]
 		loss += float64(miss * miss)
 		gradient += float64(2 * miss * x[i])
@@ -64,8 +64,7 @@ func (m *slope) Evaluate(_ context.Context, b *batch.Batch, score *nn.Score) err
 	return nil
 }
 
-// Two ranks train a model of the program's own, and keep the checkpoint with the
-// lowest root mean squared error.
+// This example trains a custom model on two ranks, and keeps the checkpoint with the lowest root mean squared error.
 func ExampleRun_ownModel() {
 	dir, err := os.MkdirTemp("", "checkpoints")
 	if err != nil {

@@ -12,8 +12,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 )
 
-// numbers is a data set of the numbers from 0 to 15 in binary. The label says
-// whether a number is above 7.
+// numbers is a dataset of the integers from 0 to 15, encoded as four bits. The label is 1 if the number is greater
+// than 7, and 0 otherwise.
 type numbers struct{}
 
 func (numbers) Len() int { return 16 }
@@ -28,7 +28,7 @@ func (numbers) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
 	return batch.From(step, batch.Values("image", bits, 4), batch.Values("label", labels))
 }
 
-// Two ranks train a classifier together.
+// This example trains a classifier on two ranks.
 func ExampleRun() {
 	train := func(ctx context.Context, group *local.Group) error {
 		result, err := loop.Run{

@@ -15,7 +15,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/loop"
 )
 
-// reading is a data set that a function reads.
+// readFunc adapts a function to the loop.Data interface.
 type reading func(context.Context, batch.Step) (*batch.Batch, error)
 
 func (reading) Len() int { return samples }
@@ -24,9 +24,10 @@ func (r reading) Read(ctx context.Context, step batch.Step) (*batch.Batch, error
 	return r(ctx, step)
 }
 
-// A Read that makes a new Step loses neither the position nor the padding.
+// A dataset's Read method may return a batch with a newly constructed batch.Step, for example to filter samples.
+// Train must still count epochs correctly, and produce the same losses on one rank as on three.
 func TestReadWithANewStep(t *testing.T) {
-	for _, dropped := range []int{0, 20} { // samples below it are left out
+	for _, dropped := range []int{0, 20} { // samples with a lower index are filtered out
 		var data reading = func(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 			kept := slices.DeleteFunc(step.Samples, func(sample int) bool { return sample < dropped })
 			return points(samples).Read(ctx, batch.Step{Samples: kept})
@@ -39,7 +40,8 @@ func TestReadWithANewStep(t *testing.T) {
 	}
 }
 
-// On a rank with padding, only the real rows count.
+// Padding rows must not count as training rows, even if the dataset's Read method returns a new batch.Step that does
+// not mark them as padding.
 func TestNewStepKeepsThePadding(t *testing.T) {
 	var data reading = func(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 		return points(samples).Read(ctx, batch.Step{Samples: step.Samples})
@@ -82,7 +84,7 @@ func TestReadWithoutABatch(t *testing.T) {
 	}
 }
 
-// slowly embeds a pipeline and overrides its Read.
+// slowPipeline wraps a pipeline and delays each Read by 3 seconds.
 type slowly struct{ *pipeline.Pipeline }
 
 func (p slowly) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
@@ -118,7 +120,7 @@ func TestStatsOfPipelines(t *testing.T) {
 	}
 }
 
-// shallow embeds a pipeline and overrides its Prefetch.
+// singleWorkerPipeline overrides a pipeline's Prefetch method to request one worker and one prefetched batch.
 type shallow struct{ slowly }
 
 func (shallow) Prefetch() loader.Config { return loader.Config{Workers: 1, Prefetch: 1} }

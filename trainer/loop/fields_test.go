@@ -35,7 +35,7 @@ func TestEitherStop(t *testing.T) {
 	}
 }
 
-// spy records what DDP passes to a model.
+// spyModel wraps a model and records the seed passed to Init and the scale passed to Step.
 type spy struct {
 	loop.Model
 	seed  uint64

@@ -23,7 +23,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 )
 
-// points is a data set of random points. The label of a point is its quadrant.
+// points is a dataset of random 2D points, each labeled with its quadrant. Its value is the number of samples.
 type points int
 
 func (n points) Len() int { return int(n) }
@@ -46,15 +46,15 @@ func (n points) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
 	return batch.From(step, batch.Values("image", xy, 2), batch.Values("label", quadrants))
 }
 
-// The global batch doesn't divide the number of samples, nor do 2 and 3 ranks
-// divide the global batch. The last step of an epoch has a single sample.
+// These sizes divide unevenly on purpose. The global batch cannot be split evenly among 3 ranks, and the last step of
+// an epoch has a single sample.
 const (
 	samples = 101
 	global  = 10
-	perRun  = 3 * 11 // updates
+	perRun  = 3 * 11 // 3 epochs of 11 updates
 )
 
-// newRun returns a run of three epochs.
+// newRun returns a Run that trains a small classifier for three epochs.
 func newRun() loop.Run {
 	return loop.Run{
 		Data: points(samples), Test: points(37), Epochs: 3,
@@ -65,14 +65,14 @@ func newRun() loop.Run {
 	}
 }
 
-// outcome is what rank 0 saw of a run.
+// trainOutcome holds the losses and the Result of a training run, as observed on rank 0.
 type outcome struct {
-	losses []float64 // of each update
+	losses []float64 // one loss per update
 	loop.Result
 }
 
-// train makes the run on some ranks. change, if not nil, changes the run of
-// each rank.
+// train runs the default training configuration from newRun on the given number of ranks. If change is not nil, each
+// rank calls it first to modify its Run.
 func train(ctx context.Context, ranks int, change func(rank int, r *loop.Run)) (o outcome, err error) {
 	err = local.Spawn(ctx, ranks, func(ctx context.Context, g *local.Group) error {
 		r := newRun()
@@ -107,12 +107,12 @@ func mustTrain(t *testing.T, ranks int, change func(rank int, r *loop.Run)) outc
 	return o
 }
 
-// near reports whether losses are equal except for rounding.
+// approxEqual reports whether a and b are elementwise equal within a relative tolerance of 1e-4.
 func near(a, b []float64) bool {
 	return slices.EqualFunc(a, b, func(a, b float64) bool { return math.Abs(a-b) <= 1e-4*math.Abs(b) })
 }
 
-// recording records the samples that are evaluated.
+// recordingModel is a classifier that records the indices of the samples it evaluates.
 type recording struct {
 	*nn.Classifier
 	mu      *sync.Mutex
@@ -126,8 +126,7 @@ func (m recording) Evaluate(ctx context.Context, b *batch.Batch, score *nn.Score
 	return m.Classifier.Evaluate(ctx, b, score)
 }
 
-// The losses don't depend on the number of ranks, and each test sample is
-// evaluated once.
+// The losses do not depend on the number of ranks, and each test sample is evaluated exactly once per epoch.
 func TestRanks(t *testing.T) {
 	for _, accumulate := range []int{1, 4} {
 		var want outcome
@@ -163,7 +162,7 @@ func TestRanks(t *testing.T) {
 	}
 }
 
-// A run that is canceled and resumed has the same losses as one that isn't.
+// A run that is canceled and then resumed produces the same losses as an uninterrupted run.
 func TestResume(t *testing.T) {
 	want := mustTrain(t, 2, nil)
 	if len(want.losses) != perRun {
@@ -171,7 +170,7 @@ func TestResume(t *testing.T) {
 	}
 	for _, c := range []struct {
 		name        string
-		step, epoch int // number of calls of OnStep or OnEpoch before the run is canceled
+		step, epoch int // the number of OnStep or OnEpoch calls before the run is canceled
 		saved       int // updates in the newest checkpoint
 	}{
 		{"in the first epoch", 6, 0, 4},
@@ -214,7 +213,8 @@ func TestResume(t *testing.T) {
 	}
 }
 
-// A run can be resumed on another number of ranks, and after MaxUpdates.
+// A run that ends at MaxUpdates and resumes with a different world size produces the same losses as an uninterrupted
+// run.
 func TestResumeOnOtherRanks(t *testing.T) {
 	want := mustTrain(t, 1, nil)
 	dir := t.TempDir()
@@ -231,13 +231,13 @@ func TestResumeOnOtherRanks(t *testing.T) {
 	}
 }
 
-// A run that is told to stop on one rank ends on all of them after the same
-// update, and goes on from there on other ranks.
+// Closing Run.Stop on one rank stops all ranks after the same update. The run can then resume from that update with a
+// different world size.
 func TestStop(t *testing.T) {
 	want := mustTrain(t, 1, nil)
 	for _, c := range []struct {
 		name       string
-		after      int // updates
+		after      int // the number of updates before the run stops
 		accumulate int
 		evaluation bool
 	}{{"mid-epoch", 4, 1, false}, {"at the end of an epoch", 11, 1, false}, {"at the end of the run", perRun, 1, false}, {"while steps are pending", 2, 4, false}, {"in the evaluation", 11, 1, true}} {
@@ -285,7 +285,8 @@ func TestStop(t *testing.T) {
 	}
 }
 
-// stopping is test data that closes stop when it is read.
+// stopOnReadDataset is a dataset whose Read method closes the stop channel and then blocks until its context is
+// canceled.
 type stopping struct {
 	points
 	stop chan struct{}
@@ -297,8 +298,8 @@ func (d stopping) Read(ctx context.Context, step batch.Step) (*batch.Batch, erro
 	return nil, context.Cause(ctx)
 }
 
-// With a device, the losses are the same. The race detector finds compute that
-// doesn't wait for a copy, and copies that don't wait for compute.
+// Setting Run.Device does not change the losses. Under the race detector, this test also catches missing
+// synchronization between device copies and computation.
 func TestDevice(t *testing.T) {
 	want := mustTrain(t, 2, nil)
 	hosts := []*pinned.Host{pinned.NewHost(), pinned.NewHost()}
@@ -307,7 +308,7 @@ func TestDevice(t *testing.T) {
 		t.Errorf("losses %v and score %+v\nwant %v and %+v", got.losses, got.Score, want.losses, want.Score)
 	}
 	for _, h := range hosts {
-		if err := h.Close(); err != nil { // it reports memory that is still allocated
+		if err := h.Close(); err != nil { // Close reports leaked memory
 			t.Error(err)
 		}
 	}
@@ -324,7 +325,8 @@ func TestErrors(t *testing.T) {
 		{"Run.Data, Run.Model and Run.Optimizer must all be set", func(_ int, r *loop.Run) { r.Model = nil }},
 		{"invalid Run.Epochs 0", func(_ int, r *loop.Run) { r.Epochs = 0 }},
 		{"Run.Order.Global is 0", func(_ int, r *loop.Run) { r.Order.Global = 0 }},
-		{"global batch size 1 is smaller than world size 2", func(_ int, r *loop.Run) { r.Order.Global = 1 }}, // fewer than ranks
+		// less than the world size
+		{"global batch size 1 is smaller than world size 2", func(_ int, r *loop.Run) { r.Order.Global = 1 }},
 		{"set Run.Resume to resume", func(_ int, r *loop.Run) { r.Checkpoint = dir }},
 		{"Run.Checkpoint: cannot write to URL s3://b/run", func(_ int, r *loop.Run) { r.Checkpoint = "s3://b/run" }},
 		{"seed changed from 5 to 6", func(_ int, r *loop.Run) { r.Checkpoint, r.Resume, r.Order.Seed = dir, true, 6 }},
@@ -349,7 +351,7 @@ func TestErrors(t *testing.T) {
 	}
 }
 
-// unlabeled is a data set whose labels are not numbers of classes.
+// floatLabelDataset is a dataset with float labels instead of class indices, so evaluating a classifier on it fails.
 type unlabeled struct{}
 
 func (unlabeled) Len() int { return 1 }
@@ -358,7 +360,8 @@ func (unlabeled) Read(_ context.Context, step batch.Step) (*batch.Batch, error) 
 	return batch.From(step, batch.Values("image", make([]float32, 2*len(step.Samples)), 2), batch.Values("label", make([]float32, len(step.Samples))))
 }
 
-// TotalUpdates is the number of updates that a run makes.
+// TotalUpdates returns the number of updates in the whole run, regardless of the checkpoint that the run resumes
+// from.
 func TestTotalUpdates(t *testing.T) {
 	dir := t.TempDir()
 	r := newRun()

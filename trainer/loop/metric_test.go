@@ -16,7 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/nn"
 )
 
-// scoring trains a classifier, but evaluates with a function.
+// stubEvalModel wraps a model and replaces its Evaluate method with the evaluate function.
 type scoring struct {
 	trainer.Model[*batch.Batch]
 	evaluate func(*batch.Batch, *nn.Score)
@@ -27,8 +27,8 @@ func (m scoring) Evaluate(_ context.Context, b *batch.Batch, score *nn.Score) er
 	return nil
 }
 
-// scripted trains to the end of an epoch, with the given score after each epoch
-// since the resume. It returns the warnings.
+// trainWithScores starts or resumes the run in dir, with Run.Epochs set to epochs. Each evaluation reports the next
+// element of scores. It returns the logged warnings.
 func scripted(t *testing.T, dir string, epochs int, best loop.Metric, scores ...nn.Score) string {
 	t.Helper()
 	var log strings.Builder
@@ -45,6 +45,8 @@ func warnings(to *strings.Builder) *slog.Logger {
 	return slog.New(slog.NewTextHandler(to, &slog.HandlerOptions{Level: slog.LevelWarn}))
 }
 
+// checkBestCheckpoint checks that the best checkpoint in dir was saved after the given number of
+// epochs, and has the given metric.
 func wantBest(t *testing.T, dir string, epochs int, metric float64) {
 	t.Helper()
 	c, err := checkpoint.Peek(dir, checkpoint.Best, nil)
@@ -56,6 +58,8 @@ func wantBest(t *testing.T, dir string, epochs int, metric float64) {
 	}
 }
 
+// classificationScore returns a Score for 10 rows, with the given total loss and number of
+// correct predictions.
 func tallied(loss float64, correct int) nn.Score {
 	return nn.Score{Loss: loss, Classes: []nn.Tally{{Rows: 10, Correct: correct}}}
 }
@@ -66,7 +70,7 @@ func TestBest(t *testing.T) {
 	for name, c := range map[string]struct {
 		best   loop.Metric
 		scores []nn.Score
-		want   float64 // after the second epoch
+		want   float64 // the metric of the best checkpoint, which is always from the second epoch
 	}{
 		"classifier":      {scores: []nn.Score{tallied(1, 2), tallied(3, 5), tallied(2, 4)}, want: 0.5},
 		"no correct rows": {scores: []nn.Score{tallied(1, 0), tallied(3, 5), tallied(0, 0)}, want: 0.5},
@@ -107,7 +111,8 @@ func TestResumeWithAnotherMetric(t *testing.T) {
 	}
 }
 
-// Old checkpoints of a regression have an accuracy of 0, which is above any negated loss.
+// Older releases saved regression checkpoints with an accuracy of 0, which ranks above any negated loss. After
+// resuming from one, the best checkpoint must be selected by loss, without a warning.
 func TestResumeOfAnOldRegression(t *testing.T) {
 	dir := t.TempDir()
 	scripted(t, dir, 1, loop.Accuracy, tallied(30, 0))
@@ -118,7 +123,7 @@ func TestResumeOfAnOldRegression(t *testing.T) {
 	}
 }
 
-// The mean loss is true for a model that counts no rows and knows nothing of padding.
+// The mean evaluation loss is correct even if the model does not count rows or skip padding itself.
 func TestEachSampleCountsOnce(t *testing.T) {
 	for _, cfg := range []pipeline.Config{{}, {BatchSize: 1}, {BatchSize: 4}, {BatchSize: 5}} {
 		got := mustTrain(t, 3, func(rank int, r *loop.Run) {

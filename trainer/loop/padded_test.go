@@ -9,7 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/loop"
 )
 
-// Padding fills the last step, so DropLast keeps it, also after a resume just before it.
+// If padding completes the last batch of an epoch, DropLast keeps that batch, even when the run resumes immediately
+// before it.
 func TestResumeBeforeAPaddedStep(t *testing.T) {
 	files := pipeline.Files(stored(t, 29), shards.Options{})
 	mixture := pipeline.MixNamed([]pipeline.Source{{Name: "a", Data: files, Weight: 1}, {Name: "b", Data: files, Weight: 1}}, 29)

@@ -25,7 +25,8 @@ func newPipeline(t *testing.T, data loop.Data, cfg pipeline.Config) *pipeline.Pi
 	return p
 }
 
-// Pipelines train like plain data, also through a device. The padding of Test doesn't count.
+// Training on a Pipeline produces the same losses and score as training directly on its dataset, with or without
+// Run.Device. Padding rows in the test pipeline are excluded from the score.
 func TestPipelines(t *testing.T) {
 	const ranks = 3
 	want, err := train(t.Context(), ranks, nil)
@@ -61,7 +62,8 @@ func TestPipelineMistakes(t *testing.T) {
 	}
 }
 
-// A run takes the lanes of its checkpoint, even if the new number of ranks would choose others.
+// A resumed run keeps the checkpoint's number of lanes (shard sequences that are read in parallel), even if the
+// default for the new world size differs. Its losses therefore match an uninterrupted run.
 func TestResumeKeepsLanes(t *testing.T) {
 	data := stored(t, samples)
 	run := func(ranks, updates int, dir string) []float64 {
@@ -90,7 +92,7 @@ func TestResumeKeepsLanes(t *testing.T) {
 
 func TestBadSamplesCountNoOtherTwice(t *testing.T) {
 	const ranks = 2
-	isBad := func(sample int) bool { return sample < 8 || sample == 11 } // the first step has nothing else
+	isBad := func(sample int) bool { return sample < 8 || sample == 11 } // the whole first step is bad
 	want := newRun().Test.Len() - 9
 	got := mustTrain(t, ranks, func(rank int, r *loop.Run) {
 		cfg := pipeline.Config{BatchSize: 4, Order: "sequential", Rank: rank, World: ranks}
@@ -108,7 +110,7 @@ func TestBadSamplesCountNoOtherTwice(t *testing.T) {
 	}
 }
 
-// named is data whose labels have names.
+// datasetWithClasses wraps a dataset and adds class names for its "label" column.
 type named struct {
 	loop.Data
 	names []string

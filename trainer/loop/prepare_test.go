@@ -11,7 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/loop"
 )
 
-// onlyIn returns points whose Read leaves out all samples of the other steps.
+// filterSteps returns a dataset that yields an empty batch for every step for which keep returns false.
 func onlyIn(keep func(batch.Step) bool) loop.Data {
 	return reading(func(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 		if !keep(step) {
@@ -55,7 +55,8 @@ func TestRunsWithoutTheirRows(t *testing.T) {
 	}
 }
 
-// The rows before a resume count, and so does their absence.
+// A resumed run fails with a "no rows" error only if no rows were used for training either before or after the
+// checkpoint.
 func TestNoRowsOverAResume(t *testing.T) {
 	for name, c := range map[string]struct {
 		data  loop.Data

@@ -18,6 +18,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/nn"
 )
 
+// checkSavedCheckpoints checks that dir contains checkpoints for exactly the steps in want.
 func wantSteps(t *testing.T, dir string, want ...int) {
 	t.Helper()
 	if steps, err := checkpoint.Steps(dir); err != nil || !slices.Equal(steps, want) {
@@ -25,7 +26,8 @@ func wantSteps(t *testing.T, dir string, want ...int) {
 	}
 }
 
-// Rank 1 changes a weight after an update that the trainer doesn't compare soon.
+// Rank 1 modifies a weight between two of the trainer's periodic consistency checks. Train must report that the ranks
+// have diverged, and must not save the diverged weights in a checkpoint.
 func TestDriftIsNeverSaved(t *testing.T) {
 	for name, c := range map[string]struct {
 		after, every int
@@ -79,7 +81,8 @@ func TestRank0DecidesOnCheckpoints(t *testing.T) {
 	wantSteps(t, dir, 25, 30, 33)
 }
 
-// A second Train warns on Run.Log that it drops the weights, unless it keeps them or resumes.
+// Training the same model a second time reinitializes its weights and logs a warning, unless KeepWeights or Resume is
+// set.
 func TestSecondTrainOfAModel(t *testing.T) {
 	for name, warns := range map[string]bool{"anew": true, "KeepWeights": false, "Resume": false} {
 		model, dir := newRun().Model, t.TempDir()
@@ -97,13 +100,14 @@ func TestSecondTrainOfAModel(t *testing.T) {
 	}
 }
 
-// The model after 15 updates is the best, however the run that ends there is cut short.
+// A run reaches its lowest validation loss when MaxUpdates ends it in the middle of an epoch. That checkpoint must be
+// selected as the best, even if its evaluation fails and is only repeated after resuming.
 func TestBestWithinAnEpoch(t *testing.T) {
 	want := mustTrain(t, 1, nil).losses
 	for _, c := range []struct {
 		name string
 		cut  func(*loop.Run)
-		then []int // MaxUpdates of the resumes
+		then []int // the MaxUpdates of each resumed run
 	}{
 		{"complete", func(*loop.Run) {}, []int{15, 0}},
 		{"killed, and ended again", failsAfter(15), []int{15, 0}},
@@ -140,14 +144,14 @@ func TestBestWithinAnEpoch(t *testing.T) {
 	}
 }
 
-// failsAfter makes the evaluation of a new run fail after an update.
+// failEvaluationAfter returns a function that modifies a Run so that the evaluation after the given update fails.
 func failsAfter(update int) func(*loop.Run) {
 	return func(r *loop.Run) {
 		r.Model = &failing{Model: r.Model, left: update}
 	}
 }
 
-// failing is a model that can't evaluate once it has no steps left.
+// failingEvalModel wraps a model and makes Evaluate fail after exactly stepsLeft calls to Step.
 type failing struct {
 	loop.Model
 	left int
@@ -177,8 +181,8 @@ func TestBestOfAnEndlessStream(t *testing.T) {
 	}
 }
 
-// The epoch gets shorter than the position in it. OnEpoch then fails, and succeeds, and
-// the run is resumed after each.
+// A run resumes with a shorter epoch length, so its saved position is already past the end of the epoch. OnEpoch must
+// still complete exactly once for that epoch, even if its first call fails and the run is resumed again.
 func TestOnEpochAfterAShorterEpoch(t *testing.T) {
 	files := stored(t, 40)
 	part := pipeline.Files(files, shards.Options{})

@@ -19,7 +19,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 )
 
-// However a run ends after its first epoch, OnEpoch gets each epoch once, with its loss.
+// A run is interrupted in various ways after its first epoch, and then resumed. OnEpoch must receive each epoch
+// exactly once, with the same loss as in an uninterrupted run.
 func TestOnEpochOnce(t *testing.T) {
 	record := func(to *[]string) func(loop.Epoch) error {
 		return func(e loop.Epoch) error {
@@ -50,7 +51,7 @@ func TestOnEpochOnce(t *testing.T) {
 			}
 			first, _ := train(t.Context(), 1, func(rank int, r *loop.Run) { resume(rank, r); end(r) })
 			mustTrain(t, 1, resume)
-			last := mustTrain(t, 1, resume) // nothing is left to do
+			last := mustTrain(t, 1, resume) // the run is already complete
 			if len(first.losses) != 11 || !slices.Equal(got, want) || last.Epoch.Epoch != 2 {
 				t.Errorf("%s, Test %v: ended after %d updates, last epoch %d, OnEpoch got %q, want %q", name, test, len(first.losses), last.Epoch.Epoch, got, want)
 			}
@@ -58,7 +59,8 @@ func TestOnEpochOnce(t *testing.T) {
 	}
 }
 
-// stopAfter returns a channel that is closed just before an update of the first epoch.
+// stopAfter sets r.OnStep and returns a channel that, when used as Run.Stop, stops the run after the given update of
+// the first epoch.
 func stopAfter(r *loop.Run, update int) <-chan struct{} {
 	stop := make(chan struct{})
 	r.OnStep = func(s loop.Step) error {
@@ -70,7 +72,8 @@ func stopAfter(r *loop.Run, update int) <-chan struct{} {
 	return stop
 }
 
-// An old checkpoint has no notes. Without a metric, it needs an evaluation if there is a Test.
+// Checkpoints from older releases do not record whether OnEpoch was called. When a run resumes from one that has no
+// metric, it calls OnEpoch for the saved epoch only if Run.Test is set, because that epoch must then be evaluated.
 func TestOnEpochAfterAnOldCheckpoint(t *testing.T) {
 	for test, want := range map[loop.Data][]int{nil: {1, 2}, points(37): {0, 1, 2}} {
 		dir := t.TempDir()
@@ -89,7 +92,8 @@ func TestOnEpochAfterAnOldCheckpoint(t *testing.T) {
 	}
 }
 
-// Programs read the options of a checkpoint with a struct of their own.
+// User programs decode a checkpoint's state into structs that they declare themselves, so the state must remain
+// decodable into the fields Cursor, World and Options.
 func TestStateKeepsItsFields(t *testing.T) {
 	dir := t.TempDir()
 	mustTrain(t, 1, func(_ int, r *loop.Run) { r.Checkpoint, r.Test = dir, nil })
@@ -103,7 +107,8 @@ func TestStateKeepsItsFields(t *testing.T) {
 	}
 }
 
-// A group can resume at once: the other ranks wait until rank 0 has ended the run before.
+// A process group can resume immediately after Train returns, because all ranks wait until rank 0 has finished the
+// previous run.
 func TestTwoRunsOfOneGroup(t *testing.T) {
 	dir := t.TempDir()
 	err := local.Spawn(t.Context(), 3, func(ctx context.Context, g *local.Group) error {
@@ -145,7 +150,8 @@ func TestOneRunInADirectory(t *testing.T) {
 	mustTrain(t, 1, func(_ int, r *loop.Run) { r.Checkpoint, r.Resume = link, true })
 }
 
-// Train leaves the lock as it found it, also after an error.
+// Train releases the checkpoint directory's lock when it returns, even after an error, unless the caller already held
+// the lock.
 func TestLockIsReleased(t *testing.T) {
 	dir := t.TempDir()
 	open := func() (n int) {

@@ -17,7 +17,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 )
 
-// stored writes n points to shards, and returns their folder.
+// writePointShards writes a dataset of n random points as shard files, and returns their directory.
 func stored(t *testing.T, n int) string {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "data")
@@ -35,19 +35,19 @@ func stored(t *testing.T, n int) string {
 	return dir
 }
 
-// opened opens a data set until the end of the test.
+// mustOpen opens data as a pipeline with warnings disabled, and closes it when the test ends.
 func opened(t *testing.T, data pipeline.Dataset, cfg pipeline.Config) *pipeline.Pipeline {
 	cfg.Warn = func(string) {}
 	p, err := data.Open(t.Context(), cfg)
 	if err != nil {
-		panic(err) // a rank can't call t.Fatal
+		panic(err) // t.Fatal must not be called from a rank's goroutine
 	}
 	t.Cleanup(func() { p.Close() })
 	return p
 }
 
-// torchBatches returns what DataLoader(drop_last=True) gives a rank over a DistributedSampler
-// without shuffling. Uneven, which PyTorch lacks, loses the same steps as Drop.
+// torchBatches returns the batches of sample indices that PyTorch's DataLoader(drop_last=True) yields on a rank with
+// an unshuffled DistributedSampler. PyTorch has no equivalent of sampler.Uneven, which is treated like sampler.Drop.
 func torchBatches(n, size, rank, world int, tail sampler.Tail) [][]int {
 	share := n / world
 	if tail == sampler.Pad {
@@ -102,7 +102,8 @@ func TestDropLastAsInPyTorch(t *testing.T) {
 	}
 }
 
-// The last step has 3 samples for 2 ranks, and a BatchNorm needs 2 rows on each.
+// BatchNorm needs at least 2 rows per rank, but the last batch has only 3 samples for 2 ranks. DropLast discards that
+// batch, so training succeeds.
 func TestDropLastForBatchNorm(t *testing.T) {
 	got := mustTrain(t, 2, func(_ int, r *loop.Run) {
 		r.Data, r.Order.Global, r.DropLast = points(67), 32, true
@@ -113,9 +114,10 @@ func TestDropLastForBatchNorm(t *testing.T) {
 	}
 }
 
-// A run with DropLast goes on from any update, also on other ranks.
+// A run with DropLast that is resumed several times with different world sizes produces the same losses as an
+// uninterrupted run.
 func TestDropLastResumes(t *testing.T) {
-	const n = 27 // 4 steps and half a step
+	const n = 27 // 4.5 global batches
 	files := stored(t, n)
 	for name, data := range map[string]func(pipeline.Config) loop.Data{
 		"own data": nil,
@@ -148,7 +150,7 @@ func TestDropLastResumes(t *testing.T) {
 func TestDropLastChangesAtAResume(t *testing.T) {
 	for _, c := range []struct {
 		dropFirst   bool
-		pause, want int // updates
+		pause, want int // the number of updates before the resume, and in total
 	}{{false, 9, 30}, {false, 10, 30}, {false, 11, 31}, {true, 9, 33}, {true, 10, 32}} {
 		dir := t.TempDir()
 		var ended []int
@@ -178,7 +180,8 @@ func TestDropLastChangesAtAResume(t *testing.T) {
 	}
 }
 
-// Rank 1 has no sample in the last step, so its Steps don't show DropLast.
+// TotalUpdates must account for the pipeline's DropLast on every rank. This includes rank 1, which has no sample in
+// the dropped batch, and so has the same number of batches with or without DropLast.
 func TestTotalUpdatesOfAPipelineWithDropLast(t *testing.T) {
 	for rank := range 2 {
 		data := newPipeline(t, points(samples), pipeline.Config{GlobalBatch: global, Tail: sampler.Uneven, DropLast: true, Rank: rank, World: 2})

@@ -11,7 +11,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/loop"
 )
 
-// A checkpoint has the bookmarks of all ranks, so other ranks go on without a replay.
+// A checkpoint stores the stream positions of all ranks, so a run can resume with a different world size without
+// replaying the stream. The test also checks that an infinite stream is rejected as Run.Test.
 func TestResumesAStream(t *testing.T) {
 	data := stored(t, samples)
 	open := func(rank, ranks int) *pipeline.Pipeline {

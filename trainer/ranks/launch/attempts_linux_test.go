@@ -20,8 +20,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/testsupport/netns"
 )
 
-// count prints the variables that differ between attempts. Rank 1 fails in all
-// attempts before the one in the argument.
+// printRestartEnv runs in a rank's process and prints the environment variables related to restarts. Rank 1 then
+// exits with status 3 if the restart count is less than os.Args[1].
 func count() {
 	attempt := os.Getenv("TORCHELASTIC_RESTART_COUNT")
 	say("count", rank, attempt, os.Getenv("TORCHELASTIC_MAX_RESTARTS"), os.Getenv("TORCHELASTIC_RUN_ID"),
@@ -31,7 +31,7 @@ func count() {
 	}
 }
 
-// withoutPIDs replaces pids by N.
+// withoutPIDs returns the text of err with every process ID replaced by "N".
 func withoutPIDs(err error) string {
 	return regexp.MustCompile(`pid \d+`).ReplaceAllString(fmt.Sprint(err), "pid N")
 }
@@ -39,7 +39,7 @@ func withoutPIDs(err error) string {
 func TestRestart(t *testing.T) {
 	for _, c := range []struct {
 		restarts     int
-		well         string // the first attempt without a failure
+		well         string // the first attempt that succeeds
 		attempts     int
 		want, hooked string
 	}{
@@ -81,7 +81,7 @@ func TestRestart(t *testing.T) {
 	}
 }
 
-// When its context ends, Run starts no further attempt.
+// Run does not restart the ranks once its context is canceled.
 func TestRestartCancelled(t *testing.T) {
 	cause := errors.New("enough")
 	cfg := config("hold", 2)
@@ -103,8 +103,8 @@ func TestRestartCancelled(t *testing.T) {
 	}
 }
 
-// If Run cannot start the ranks, it does not try again. The error contains
-// earlier failures.
+// If Run cannot start the ranks, it returns an error without retrying. The error includes the failures of earlier
+// attempts.
 func TestRestartImpossible(t *testing.T) {
 	cfg := config("count", 2, "9")
 	cfg.Stdout = cfg.Stderr
@@ -130,7 +130,8 @@ func TestRestartImpossible(t *testing.T) {
 	}
 }
 
-// late is polite on rank 0, and the role in the argument on others.
+// waitForSignalByRank blocks until the process is signaled. Rank 0 handles the signal and exits successfully. The
+// other ranks do so only if os.Args[1] is "polite", and are otherwise killed by the signal.
 func late() {
 	if rank == "0" || os.Args[1] == "polite" {
 		polite()
@@ -139,7 +140,8 @@ func late() {
 	}
 }
 
-// After a rank has succeeded, the others must end within Timeout.
+// Once one rank has exited successfully, Run terminates any rank that is still running after Config.Timeout, and
+// reports it as failed.
 func TestLate(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -167,8 +169,7 @@ func TestLate(t *testing.T) {
 			t.Errorf("\n got %s\nwant %s", got, want)
 		}
 	}
-	// Timeout has no effect before a rank has succeeded, or if the others end
-	// in time.
+	// Timeout has no effect until a rank has succeeded, or if the other ranks exit in time.
 	cfg := config("hold", 2)
 	cfg.Timeout = 50 * time.Millisecond
 	s := start(t, cfg)
@@ -176,7 +177,7 @@ func TestLate(t *testing.T) {
 	if failed := s.failures(); failed.Failures[0].Rank != 1 || failed.Failures[0].Late != 0 || failed.Failures[1].Late != 0 {
 		t.Error(failed)
 	}
-	// After a failure, the others have a second to end, regardless of Timeout.
+	// After a failure, the other ranks have one second to exit, regardless of Timeout.
 	cfg = config("late", 3, "hold")
 	cfg.Timeout = time.Second
 	s = start(t, cfg)
@@ -198,8 +199,8 @@ func TestLate(t *testing.T) {
 	}
 }
 
-// signalled prints the signal that it receives, and whether its child is
-// running.
+// printReceivedSignals starts a child process and waits for two SIGUSR1 or SIGUSR2 signals. It prints each signal and
+// whether the child is still running.
 func signalled() {
 	got := make(chan os.Signal, 1)
 	signal.Notify(got, syscall.SIGUSR1, syscall.SIGUSR2)
@@ -238,7 +239,7 @@ func TestSignals(t *testing.T) {
 	}
 }
 
-// The ranks get the signal that has ended the context.
+// If a signal cancels the launcher's context, Run sends the same signal to the ranks.
 func TestInterrupted(t *testing.T) {
 	for _, sent := range []syscall.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP} {
 		out, cmd := launcher(t, "polite")
@@ -256,8 +257,8 @@ func TestInterrupted(t *testing.T) {
 	}
 }
 
-// If a signal kills a rank and ends the context, it is the Cause. It doesn't
-// matter which of the two Run notices first.
+// If a signal both kills the ranks and cancels the context, the signal is reported as the cause, regardless of which
+// event Run notices first.
 func TestInterruptedTogether(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(t.Context())
 	cancel(errors.New("interrupt signal received")) // like signal.NotifyContext
@@ -271,7 +272,8 @@ func TestInterruptedTogether(t *testing.T) {
 	}
 }
 
-// A launcher that was stopped for a while still gets all results.
+// If the ranks exit while the launcher is suspended by SIGSTOP, the launcher still collects their exit statuses after
+// SIGCONT.
 func TestLauncherStopped(t *testing.T) {
 	out, cmd := launcher(t, "polite")
 	pids := out.ranks(2)
@@ -295,8 +297,8 @@ func TestLauncherStopped(t *testing.T) {
 	out.end()
 }
 
-// bind opens MASTER_PORT on rank 0, like programs that don't use package
-// rendezvous.
+// listenOnMasterPort makes rank 0 listen on MASTER_PORT, as programs that do not use package rendezvous do, and
+// prints the addresses from its environment.
 func bind() {
 	if rank != "0" {
 		return
@@ -309,8 +311,8 @@ func bind() {
 	l.Close()
 }
 
-// MASTER_PORT is free for the program. SHARDFEED_ADDR has another port, which
-// the launcher keeps open, so no other process can take it.
+// The launched program can listen on MASTER_PORT. SHARDFEED_ADDR uses a different port, which the launcher keeps open
+// so that no other process can take it.
 func TestPort(t *testing.T) {
 	for _, host := range []string{"", "localhost"} {
 		cfg := config("bind", 2)
@@ -383,7 +385,7 @@ func TestPortTaken(t *testing.T) {
 }
 
 func TestCPUs(t *testing.T) {
-	// The variable GOMAXPROCS may ask for more processors than there are.
+	// GOMAXPROCS may exceed the number of CPUs.
 	more := runtime.NumCPU() + 3
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(more))
 	if n := CPUs(); n != more {

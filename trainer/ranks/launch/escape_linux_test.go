@@ -13,8 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/launch/internal/process"
 )
 
-// escape starts a daemon: a process in its own session and process group, whose
-// parent has ended.
+// startDaemon starts an orphaned process in a new session and process group, and prints its pid.
 func escape() {
 	sh := exec.Command("sh", "-c", "sleep 1000 & echo child $RANK $!")
 	sh.Stdout = os.Stdout
@@ -24,7 +23,7 @@ func escape() {
 	}
 }
 
-// Run kills processes that have left the group of their rank.
+// Run kills daemons that a rank has started, even though they have left the rank's process group.
 func TestEscaped(t *testing.T) {
 	for _, c := range []struct {
 		role, want string
@@ -47,8 +46,8 @@ func TestEscaped(t *testing.T) {
 	}
 }
 
-// The keeper kills them if the launcher is killed, also for a launcher that is
-// a rank of another one.
+// If the launcher is killed, its watchdog process kills the ranks and any daemons that they started. This also
+// applies to nested launchers.
 func TestEscapedLauncherKilled(t *testing.T) {
 	for _, c := range []struct {
 		role  string
@@ -64,7 +63,7 @@ func TestEscapedLauncherKilled(t *testing.T) {
 			_, pid := out.pid("rank")
 			keepers = append(keepers, children(t, parentOf(t, pid), "shardfeed-keeper")...)
 		}
-		if len(keepers) != c.ranks { // one for the launcher on each rank
+		if len(keepers) != c.ranks { // each rank's launcher has one watchdog
 			t.Errorf("keepers: %v", keepers)
 		}
 		syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)
@@ -84,7 +83,7 @@ func parentOf(t *testing.T, pid int) (parent int) {
 	return parent
 }
 
-// Signals reach the ranks of a launcher that is a rank itself.
+// If each rank is itself a launcher, interrupting the outer launcher also terminates the ranks of the inner ones.
 func TestNestedInterrupted(t *testing.T) {
 	out, cmd := launcher(t, "launcher", "escape that holds")
 	out.ranks(4)
@@ -97,8 +96,8 @@ func TestNestedInterrupted(t *testing.T) {
 	out.end()
 }
 
-// An empty mark matches no process. The keeper has none if the launcher dies
-// before its first attempt.
+// HasMarker must not match any process if the environment marker is empty. The watchdog's marker is empty if the
+// launcher dies before it starts any ranks.
 func TestUnmarked(t *testing.T) {
 	for _, dir := range []string{"/proc/self", "/proc/" + strconv.Itoa(os.Getppid())} {
 		if found, unsure := process.HasMarker(dir, ""); found || unsure {
@@ -107,7 +106,7 @@ func TestUnmarked(t *testing.T) {
 	}
 }
 
-// KillMarked kills only processes with the mark.
+// KillMarked kills a process only if its environment contains exactly the given NAME=value entry.
 func TestSweep(t *testing.T) {
 	const mark = tokenVariable + "=ABC"
 	for _, c := range []struct {
@@ -140,7 +139,7 @@ func TestSweep(t *testing.T) {
 				}
 				cmd.Process.Kill()
 			}
-			// If it was not killed, the test times out here.
+			// If the process was not killed, the test times out here.
 			if err := cmd.Wait(); err == nil || err.Error() != "signal: killed" {
 				t.Errorf("%q: %v", c.env, err)
 			}

@@ -10,7 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/launch"
 )
 
-// The program fails on one of two ranks.
+// This example launches two ranks, one of which fails, and prints the failed rank's exit status.
 func Example() {
 	err := launch.Run(context.Background(), launch.Config{Nproc: 2, Args: []string{"sh", "-c", "exit $RANK"}})
 	if failed, ok := errors.AsType[*launch.Error](err); ok {

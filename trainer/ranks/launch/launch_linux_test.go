@@ -21,33 +21,35 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
-// The test binary is also the program of the ranks. ROLE selects what it does.
+// TestMain lets the test binary act as a helper process. If the ROLE environment variable is set, it runs that entry
+// of the roles map instead of the tests.
 func TestMain(m *testing.M) {
 	Init()
 	if role := os.Getenv("ROLE"); role != "" {
 		roles[role]()
 		os.Exit(0)
 	}
-	// By default, a process built with -race sleeps a second before it exits.
+	// By default, a process built with -race sleeps for one second before it exits.
 	os.Setenv("GORACE", "atexit_sleep_ms=10 "+os.Getenv("GORACE"))
 	os.Exit(m.Run())
 }
 
 var rank = os.Getenv("RANK")
 
-// say prints a line for the test in a single write.
+// printLine prints words to standard output in a single write, so that lines from different processes do not
+// interleave.
 func say(words ...any) { os.Stdout.WriteString(fmt.Sprintln(words...)) }
 
 var roles = map[string]func(){
-	// exit exits with the status in the argument of its rank.
+	// "exit" takes one exit status per rank as arguments, and exits with the status for this rank.
 	"exit": func() {
 		n, _ := strconv.Atoi(rank)
 		status, _ := strconv.Atoi(os.Args[1+n])
 		os.Exit(status)
 	},
-	// hold runs until it is killed.
+	// "hold" runs until it is killed.
 	"hold": hold,
-	// stubborn ignores SIGTERM.
+	// "stubborn" ignores SIGTERM.
 	"stubborn": func() {
 		signal.Ignore(syscall.SIGTERM)
 		hold()
@@ -56,8 +58,7 @@ var roles = map[string]func(){
 	"parent":            parent,
 	"parent that holds": func() { parent(); hold() },
 	"trainer":           trainer,
-	// panic and forget are trainers whose rank 1 panics, or exits without
-	// Close.
+	// "panic" and "forget" are like "trainer", but rank 1 panics or exits without calling Close, respectively.
 	"panic": func() {
 		if rank == "1" {
 			joined()
@@ -65,7 +66,7 @@ var roles = map[string]func(){
 		}
 		trainer()
 	},
-	// fail is a trainer whose rank 1 calls Fail and exits some time later.
+	// "fail" is like "trainer", but rank 1 calls Fail and exits only when it is signaled.
 	"fail": func() {
 		if rank == "1" {
 			store := joined()
@@ -82,8 +83,8 @@ var roles = map[string]func(){
 		}
 		trainer()
 	},
-	// absent exits on the rank in the first argument, with the status in the
-	// second, while the others wait for it to join.
+	// "absent" takes a rank and an exit status as arguments. That rank exits while the other ranks wait for it to
+	// join.
 	"absent": func() {
 		if os.Args[1] == rank {
 			status, _ := strconv.Atoi(os.Args[2])
@@ -91,8 +92,7 @@ var roles = map[string]func(){
 		}
 		joined()
 	},
-	// absent politely is like absent, but the other rank succeeds when it gets
-	// SIGTERM.
+	// "absent politely" is like "absent", but the waiting rank exits successfully on SIGTERM.
 	"absent politely": func() {
 		if rank == "1" {
 			return
@@ -102,11 +102,11 @@ var roles = map[string]func(){
 		go joined()
 		<-told
 	},
-	// babble writes garbage to ReportFD, more than fits into a pipe.
+	// "babble" writes more garbage to ReportFD than a pipe can buffer.
 	"babble": func() {
 		syscall.Write(reportFD(), []byte(strings.Repeat("z", 300_000)))
 	},
-	// well joins and closes.
+	// "well" joins the rendezvous and closes the store.
 	"well": func() {
 		if err := joined().Close(); err != nil {
 			panic(err)
@@ -120,7 +120,7 @@ var roles = map[string]func(){
 			say("stdin", rank, stdin, err)
 		}
 	},
-	// launcher runs the role in its argument.
+	// "launcher" launches two ranks with the role given as its first argument.
 	"launcher": func() {
 		ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 		defer stop()
@@ -153,10 +153,10 @@ func reportFD() int {
 
 func hold() {
 	say("rank", rank, os.Getpid())
-	<-time.After(time.Hour) // select {} would be a deadlock
+	<-time.After(time.Hour) // select {} would trigger the deadlock detector
 }
 
-// polite succeeds when it gets SIGTERM.
+// waitForTerminationSignal prints the process ID, waits for SIGTERM, SIGINT or SIGHUP, and prints the signal.
 func polite() {
 	told := make(chan os.Signal, 1)
 	signal.Notify(told, syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP)
@@ -164,7 +164,7 @@ func polite() {
 	say("told", rank, <-told)
 }
 
-// parent exits while its child is running.
+// startSleepingChild starts a long-running child process and prints its pid, without waiting for it.
 func parent() {
 	child := exec.Command("sleep", "1000")
 	child.Stdout = os.Stdout
@@ -174,7 +174,8 @@ func parent() {
 	say("child", rank, child.Process.Pid)
 }
 
-// trainer joins the others and waits until one fails.
+// joinAndWaitForFailure joins the rendezvous and waits until another rank fails. It then prints the error and exits
+// with status 1.
 func trainer() {
 	store := joined()
 	<-store.Failed()
@@ -191,8 +192,8 @@ func joined() *rendezvous.Store {
 	if err != nil {
 		panic(err)
 	}
-	// The test kills a rank as soon as all have printed their pid, so all must
-	// do that first.
+	// The test kills a rank once it has read every pid, so all ranks must print their pid before any of them
+	// continues.
 	say("rank", rank, os.Getpid())
 	err = store.Set(context.Background(), rank, nil)
 	for other := 0; err == nil && other < world.Size; other++ {
@@ -201,7 +202,8 @@ func joined() *rendezvous.Store {
 	return store
 }
 
-// config returns a Config that runs a role.
+// helperConfig returns a Config that launches nproc copies of the test binary, each of which runs the function
+// roles[role].
 func config(role string, nproc int, args ...string) Config {
 	env := slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "ROLE=") })
 	null, err := os.OpenFile(os.DevNull, os.O_WRONLY, 0)
@@ -211,8 +213,8 @@ func config(role string, nproc int, args ...string) Config {
 	return Config{Nproc: nproc, Args: append([]string{"/proc/self/exe"}, args...), Env: append(env, "ROLE="+role), Stderr: null}
 }
 
-// output is the output of all processes of a test. It ends when the last one
-// has ended.
+// outputReader reads the combined standard output of a test's subprocesses. It reaches EOF when the last of them has
+// exited.
 type output struct {
 	t     testing.TB
 	read  *os.File
@@ -231,7 +233,7 @@ func listen(t testing.TB) (*output, *os.File) {
 	return &output{t: t, read: read, lines: bufio.NewScanner(read)}, write
 }
 
-// next returns the words of the next line that begins with what.
+// nextLine skips to the next output line of the form "<tag> <sender> <text>", and returns the sender and the text.
 func (o *output) next(what string) (who, words string) {
 	o.t.Helper()
 	for o.lines.Scan() {
@@ -251,7 +253,7 @@ func (o *output) next(what string) (who, words string) {
 	return "", ""
 }
 
-// pid returns the pid of the next process that prints what.
+// nextPID skips to the next output line of the form "<tag> <sender> <pid>", and returns the sender and the pid.
 func (o *output) pid(what string) (who string, pid int) {
 	o.t.Helper()
 	who, words := o.next(what)
@@ -262,7 +264,7 @@ func (o *output) pid(what string) (who string, pid int) {
 	return who, pid
 }
 
-// ranks returns the pids that n ranks print.
+// readRankPIDs waits until n ranks have printed their process IDs, and returns the IDs keyed by rank.
 func (o *output) ranks(n int) map[string]int {
 	o.t.Helper()
 	all := map[string]int{}
@@ -273,7 +275,7 @@ func (o *output) ranks(n int) map[string]int {
 	return all
 }
 
-// end checks that no process is left.
+// checkAllExited reads the output to EOF, and fails the test if any subprocess is still running.
 func (o *output) end() {
 	o.t.Helper()
 	for o.lines.Scan() {
@@ -289,7 +291,7 @@ func (o *output) end() {
 	}
 }
 
-// gone reports whether a process has ended. It may still be a zombie.
+// waitForExit waits up to 5 seconds for a process to exit, and reports whether it did. A zombie counts as exited.
 func gone(pid int) bool {
 	for deadline := time.Now().Add(5 * time.Second); time.Now().Before(deadline); {
 		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
@@ -300,7 +302,7 @@ func gone(pid int) bool {
 	return false
 }
 
-// started is a running call of Run.
+// backgroundRun is a call to Run that executes in a separate goroutine.
 type started struct {
 	*output
 	cancel context.CancelCauseFunc
@@ -321,7 +323,8 @@ func start(t testing.TB, cfg Config) *started {
 	return s
 }
 
-// failures returns the error of Run, after all processes have ended.
+// waitForError waits for all processes to exit, and returns Run's error. It fails the test unless the error is an
+// *Error.
 func (s *started) failures() *Error {
 	s.t.Helper()
 	s.end()
@@ -336,7 +339,7 @@ func (s *started) failures() *Error {
 func TestExits(t *testing.T) {
 	for _, c := range []struct {
 		statuses string
-		want     string // of the first failure
+		want     string // the text of the first failure
 	}{
 		{"0", ""},
 		{"3", "rank 0 (pid N): exit status 3"},
@@ -364,7 +367,7 @@ func TestExits(t *testing.T) {
 			t.Errorf("%s: %s, want %s", c.statuses, got, c.want)
 		}
 		for _, f := range failed.Failures[1:] {
-			if !f.Told { // or it took more than a second on a busy machine
+			if !f.Told { // on a busy machine, a healthy rank may take over a second and be terminated
 				t.Errorf("%s: %v", c.statuses, f)
 			}
 		}
@@ -391,7 +394,7 @@ func TestWell(t *testing.T) {
 			t.Errorf("a child is left: %d, %v", pid, err)
 		}
 		if n := descriptors(); before == 0 {
-			before = n // the first run may open descriptors of the runtime
+			before = n // the Go runtime may open descriptors during the first run
 		} else if n > before {
 			t.Errorf("%d descriptors after a run, %d before", n, before)
 		}
@@ -408,7 +411,7 @@ func TestWell(t *testing.T) {
 	}
 }
 
-// If a rank dies, the others print which one, and it is the first Failure.
+// If a rank dies, the surviving ranks receive an error that identifies it, and Run lists it first in Error.Failures.
 func TestDeath(t *testing.T) {
 	for _, c := range []struct {
 		role, victim string
@@ -446,7 +449,8 @@ func TestDeath(t *testing.T) {
 	}
 }
 
-// A rank that succeeds too early makes the others fail.
+// If a rank exits with status 0 without closing its rendezvous store, the other rank fails, and Run reports the early
+// exit as the first failure.
 func TestForgottenClose(t *testing.T) {
 	s := start(t, config("forget", 2))
 	pids := s.ranks(2)
@@ -459,8 +463,7 @@ func TestForgottenClose(t *testing.T) {
 	}
 }
 
-// If a rank ends before it has joined, even with status 0, the run fails at
-// once and its error names this rank.
+// If a rank exits before joining the rendezvous, even with status 0, Run fails promptly and reports that rank first.
 func TestAbsent(t *testing.T) {
 	for _, absent := range []string{"0", "1"} {
 		for _, status := range []int{0, 3} {
@@ -473,14 +476,14 @@ func TestAbsent(t *testing.T) {
 			if strconv.Itoa(first.Rank) != absent || first.Exit != status || first.Told || len(failed.Failures) != 3 {
 				t.Errorf("rank %s with status %d: %v", absent, status, failed)
 			}
-			if took := time.Since(began); took > 20*time.Second { // the others would wait for 60 s
+			if took := time.Since(began); took > 20*time.Second { // the other ranks' join timeout is 60 s
 				t.Errorf("rank %s with status %d: it took %v", absent, status, took)
 			}
 		}
 	}
 }
 
-// The run also fails if the other rank then succeeds.
+// If a rank exits before joining the rendezvous, Run fails even though every rank exits with status 0.
 func TestAbsentPolitely(t *testing.T) {
 	err := Run(t.Context(), config("absent politely", 2))
 	if want := "launch: rank 1 (pid N): exit status 0 (exited before the other ranks had finished)"; withoutPIDs(err) != want {
@@ -488,7 +491,7 @@ func TestAbsentPolitely(t *testing.T) {
 	}
 }
 
-// Garbage on ReportFD does no harm.
+// Run succeeds even if the ranks write a large amount of garbage to the status pipe, SHARDFEED_REPORT_FD.
 func TestBabble(t *testing.T) {
 	s := start(t, config("babble", 2))
 	s.end()
@@ -497,8 +500,7 @@ func TestBabble(t *testing.T) {
 	}
 }
 
-// The rank that called Fail is the first Failure, although the others exit
-// earlier.
+// A rank that calls Store.Fail is listed first in Error.Failures, even if the other ranks exit before it does.
 func TestLastWords(t *testing.T) {
 	t.Parallel()
 	s := start(t, config("fail", 3))
@@ -539,7 +541,7 @@ func TestVerdict(t *testing.T) {
 	}
 }
 
-// Run tells ranks to end if they don't notice that another one has failed.
+// After one rank fails, Run sends SIGTERM to the ranks that do not exit by themselves.
 func TestTold(t *testing.T) {
 	t.Parallel()
 	s := start(t, config("hold", 2))
@@ -604,7 +606,8 @@ func TestCancel(t *testing.T) {
 	}
 }
 
-// Run starts nothing if the context has ended. It also ends stopped ranks.
+// Run returns the cancellation cause if its context is already canceled. Canceling the context later terminates all
+// ranks, including one that is suspended by SIGSTOP.
 func TestCancelled(t *testing.T) {
 	t.Parallel()
 	cause := errors.New("too late")
@@ -621,7 +624,7 @@ func TestCancelled(t *testing.T) {
 	}
 }
 
-// When a rank ends, Run kills its children.
+// When a rank exits, Run kills the rank's child processes.
 func TestGrandchildren(t *testing.T) {
 	s := start(t, config("parent", 2))
 	s.pid("child")
@@ -637,7 +640,7 @@ func TestGrandchildren(t *testing.T) {
 	s.failures()
 }
 
-// launcher starts a process that runs a role.
+// startLauncher starts a subprocess that calls Run with two ranks, each of which runs the function roles[role].
 func launcher(t testing.TB, role string, args ...string) (*output, *exec.Cmd) {
 	t.Helper()
 	out, write := listen(t)
@@ -653,8 +656,7 @@ func launcher(t testing.TB, role string, args ...string) (*output, *exec.Cmd) {
 	return out, cmd
 }
 
-// If the launcher is killed, no rank, no child of a rank, no open port and no
-// keeper is left.
+// If the launcher is killed, the ranks, their child processes and the watchdog process all exit.
 func TestLauncherKilled(t *testing.T) {
 	for _, role := range []string{"trainer", "stubborn", "parent that holds"} {
 		t.Run(role, func(t *testing.T) {
@@ -665,7 +667,7 @@ func TestLauncherKilled(t *testing.T) {
 				t.Errorf("keepers: %v", keepers)
 			}
 			out.pids = append(out.pids, keepers...)
-			syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // its whole group
+			syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // the launcher's whole process group
 			out.end()
 		})
 	}
@@ -681,8 +683,7 @@ func killKeeper(t *testing.T, launcher int) {
 	}
 }
 
-// If the keeper is killed first, the kernel still kills the ranks with the
-// launcher.
+// Even if the watchdog process has been killed, the kernel kills the ranks when the launcher dies.
 func TestLauncherKilledWithoutKeeper(t *testing.T) {
 	out, cmd := launcher(t, "stubborn")
 	out.ranks(2)
@@ -691,7 +692,7 @@ func TestLauncherKilledWithoutKeeper(t *testing.T) {
 	out.end()
 }
 
-// The run goes on if only the keeper is killed.
+// If only the watchdog process is killed, the launcher keeps running and still shuts down normally on an interrupt.
 func TestKeeperKilled(t *testing.T) {
 	out, cmd := launcher(t, "polite")
 	out.ranks(2)
@@ -703,13 +704,14 @@ func TestKeeperKilled(t *testing.T) {
 	out.end()
 }
 
-// The keeper ignores all signals but SIGKILL.
+// The watchdog process ignores SIGINT, SIGTERM, SIGHUP and SIGQUIT, so it can still clean up when the launcher is
+// killed afterwards.
 func TestKeeperStays(t *testing.T) {
 	out, cmd := launcher(t, "parent that holds")
 	out.ranks(2)
 	keepers := children(t, cmd.Process.Pid, "shardfeed-keeper")
 	for _, keeper := range keepers {
-		ignores(t, keeper, syscall.SIGTERM) // it has started
+		ignores(t, keeper, syscall.SIGTERM) // wait for the watchdog to initialize
 	}
 	for _, s := range []syscall.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT} {
 		for _, keeper := range keepers {
@@ -721,7 +723,7 @@ func TestKeeperStays(t *testing.T) {
 	out.end()
 }
 
-// ignores waits until a process ignores a signal.
+// waitUntilSignalIgnored polls /proc until the process with the given pid ignores the signal s.
 func ignores(t *testing.T, pid int, s syscall.Signal) {
 	t.Helper()
 	for deadline := time.Now().Add(20 * time.Second); time.Now().Before(deadline); {
@@ -735,7 +737,7 @@ func ignores(t *testing.T, pid int, s syscall.Signal) {
 	t.Fatalf("process %d does not ignore %v", pid, s)
 }
 
-// children returns the pids of the children with this name.
+// findChildren returns the pids of parent's child processes whose argv[0] is name.
 func children(t *testing.T, parent int, name string) (pids []int) {
 	t.Helper()
 	all, err := filepath.Glob("/proc/[0-9]*")
@@ -754,7 +756,7 @@ func children(t *testing.T, parent int, name string) (pids []int) {
 	return pids
 }
 
-// Two runs can go on at the same time in one process.
+// When one process calls Run twice concurrently, a failure in one run does not affect the other.
 func TestTwoRuns(t *testing.T) {
 	a, b := start(t, config("trainer", 2)), start(t, config("trainer", 2))
 	pids, others := a.ranks(2), b.ranks(2)
@@ -836,7 +838,7 @@ func TestNothingStarted(t *testing.T) {
 			t.Errorf("%v: %v, want %q", c.cfg.Args, err, c.want)
 		}
 	}
-	// The file exists but is not executable code.
+	// The file exists but is not a valid executable.
 	if err := os.WriteFile(missing, []byte("\x7fELF is not enough"), 0o777); err != nil {
 		t.Fatal(err)
 	}
@@ -864,7 +866,7 @@ func TestReadGroups(t *testing.T) {
 	}
 }
 
-// BenchmarkRun measures a run in which two ranks join and close.
+// BenchmarkRun measures the time to launch two ranks that join the rendezvous and exit.
 func BenchmarkRun(b *testing.B) {
 	for b.Loop() {
 		s := start(b, config("well", 2))
@@ -875,8 +877,7 @@ func BenchmarkRun(b *testing.B) {
 	}
 }
 
-// BenchmarkDeath measures the time from the death of a rank to the return of
-// Run.
+// BenchmarkDeath measures how long Run takes to return after a rank is killed.
 func BenchmarkDeath(b *testing.B) {
 	var lasted time.Duration
 	for b.Loop() {
@@ -892,8 +893,7 @@ func BenchmarkDeath(b *testing.B) {
 	b.ReportMetric(float64(lasted.Microseconds())/1000/float64(b.N), "ms/death")
 }
 
-// BenchmarkLauncherKilled measures the time from the death of the launcher
-// until no process is left.
+// BenchmarkLauncherKilled measures how long it takes for all subprocesses to exit after the launcher is killed.
 func BenchmarkLauncherKilled(b *testing.B) {
 	var lasted time.Duration
 	for b.Loop() {

@@ -12,7 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
-// joinCluster rejects an invalid number of ranks from another node.
+// joinCluster returns an error if another node announces an invalid number of ranks.
 func TestInvalidNode(t *testing.T) {
 	for _, text := range []string{`{"Nproc":-1}`, `{"Nproc":0}`, `{"Nproc":9223372036854775807}`} {
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)

@@ -19,7 +19,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// write prints the text in the argument, and then kills itself on rank 1.
+// printSampleOutput prints the sample text named by os.Args[1] to stdout, and a short message to stderr. Rank 1 then
+// kills itself to simulate a crash.
 func write() {
 	os.Stdout.WriteString(strings.ReplaceAll(texts()[os.Args[1]], "RANK", rank))
 	os.Stderr.WriteString("error " + rank)
@@ -28,7 +29,8 @@ func write() {
 	}
 }
 
-// texts is a function because every process of a test would create them.
+// sampleOutputs returns the texts that the ranks print, keyed by test case name. It is a function rather than a
+// variable so that subprocesses do not all build these large strings at startup.
 func texts() map[string]string {
 	return map[string]string{
 		"nothing":  "",
@@ -36,14 +38,14 @@ func texts() map[string]string {
 		"no end":   "one\ntwo",
 		"empty":    "\n\n",
 		"binary":   "\x00\xff\xfe\r\x1b[0m\n\x80",
-		"long":     strings.Repeat("x", 300_000) + "\ny\n", // more than several pipes hold
+		"long":     strings.Repeat("x", 300_000) + "\ny\n", // several times the size of a pipe buffer
 		"no line":  strings.Repeat("z", 100_000),
 		"too long": strings.Repeat("w", 3<<20),
 	}
 }
 
-// Every line has a prefix and an end, and output before a crash is complete.
-// The log files contain the original output.
+// Run forwards all of a rank's output, even if the rank then crashes. Each line ends with a newline, and starts with
+// the rank if Config.Prefix is set. The log files contain the unmodified output.
 func TestOutput(t *testing.T) {
 	t.Parallel()
 	for name, text := range texts() {
@@ -75,7 +77,7 @@ func TestOutput(t *testing.T) {
 			}
 			for stream, c := range map[string][2]string{"stdout": {content(t, cfg.Stdout), wantOut}, "stderr": {content(t, cfg.Stderr), wantErr}} {
 				got, want := sortedLines(c[0]), sortedLines(c[1])
-				if name == "too long" && stream == "stdout" { // the relay splits it
+				if name == "too long" && stream == "stdout" { // Run splits overlong lines
 					for rank := range 2 {
 						got = strings.ReplaceAll(got, fmt.Sprintf("[%d] ", rank), "")
 						want = strings.ReplaceAll(want, fmt.Sprintf("[%d] ", rank), "")
@@ -118,8 +120,8 @@ func sortedLines(text string) string {
 	return strings.Join(lines, "")
 }
 
-// flood prints numbered lines of many lengths, alternately to standard output
-// and standard error. It ends after the number in the argument, or on a signal.
+// printManyLines prints numbered lines of varying length, alternating between stdout and stderr. It stops on SIGTERM
+// or after os.Args[1] lines, where 0 means no limit.
 func flood() {
 	told := make(chan os.Signal, 1)
 	signal.Notify(told, syscall.SIGTERM)
@@ -138,8 +140,8 @@ func flood() {
 	out[1].Flush()
 }
 
-// Lines of different ranks don't mix and keep their order, also if standard
-// output and standard error are the same file.
+// When several ranks print concurrently, each line stays intact and each stream's lines stay in order, even if stdout
+// and stderr are the same file.
 func TestFlood(t *testing.T) {
 	t.Parallel()
 	const ranks, lines = 3, 5000
@@ -180,7 +182,7 @@ func TestFlood(t *testing.T) {
 	}
 }
 
-// Each attempt has its own log files. A second run appends to them.
+// Each restart attempt writes separate log files under LogDir. A second call to Run appends to those files.
 func TestLogDir(t *testing.T) {
 	cfg := config("count", 2, "1")
 	cfg.LogDir = filepath.Join(t.TempDir(), "new", "logs")
@@ -202,7 +204,8 @@ func TestLogDir(t *testing.T) {
 	}
 }
 
-// deaf starts a process that Run cannot find and that keeps the pipes open.
+// startUntrackedDaemon starts a process that keeps the rank's stdout and stderr open. It has a new session and an
+// empty environment, so Run cannot find and kill it.
 func deaf() {
 	child := exec.Command("sleep", "1000")
 	child.Env = []string{}
@@ -215,8 +218,8 @@ func deaf() {
 	os.Stdout.WriteString("last words")
 }
 
-// Run does not wait for a process that keeps a pipe open, but copies what is in
-// the pipe.
+// If a leftover process keeps a rank's output pipe open, Run forwards the buffered output and returns without waiting
+// for that process.
 func TestPipeHeld(t *testing.T) {
 	t.Parallel()
 	cfg := config("deaf", 1)
@@ -233,13 +236,13 @@ func TestPipeHeld(t *testing.T) {
 	if _, err := fmt.Sscanf(text, "[0] deaf 0 %d\n[0] last words\n", &pid); err != nil {
 		t.Fatalf("%q: %v", text, err)
 	}
-	if err := syscall.Kill(pid, syscall.SIGKILL); err != nil { // Run can't, as the package comment says
+	if err := syscall.Kill(pid, syscall.SIGKILL); err != nil { // Run cannot kill it; see the package comment
 		t.Errorf("the process was found: %v", err)
 	}
 }
 
-// pipedLauncher runs flood. It exits with status 42 if Run fails because
-// standard output is closed.
+// launchUntilStdoutCloses launches two ranks that print endlessly. It exits with status 42 if Run fails with EPIPE,
+// and panics otherwise.
 func pipedLauncher() {
 	cfg := config("flood", 2, "0")
 	cfg.Prefix = true
@@ -250,8 +253,8 @@ func pipedLauncher() {
 	panic(err)
 }
 
-// linger prints a line without an end. Run copies it when the last process that
-// has the pipe ends, which is a daemon.
+// printUnterminatedLine starts a daemon that inherits stdout, and prints text without a trailing newline. Run
+// therefore forwards the text only after both the rank and the daemon have exited.
 func linger() {
 	sh := exec.Command("sh", "-c", "sleep 1000 &")
 	sh.Stdout = os.Stdout
@@ -262,7 +265,7 @@ func linger() {
 	os.Stdout.WriteString("last words")
 }
 
-// If the reader of the launcher's output closes it, the ranks are told to end.
+// If the read end of the launcher's stdout is closed, Run terminates the ranks and returns EPIPE.
 func TestReaderGone(t *testing.T) {
 	cmd := exec.Command("/proc/self/exe")
 	cmd.Env = append(os.Environ(), "ROLE=piped launcher")
@@ -283,7 +286,7 @@ func TestReaderGone(t *testing.T) {
 	if err := cmd.Wait(); err == nil || err.Error() != "exit status 42" {
 		t.Errorf("%v: %s", err, errs.String())
 	}
-	// The same if the ranks have ended before.
+	// Run also returns EPIPE if the ranks have already exited.
 	read, write, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
@@ -297,8 +300,7 @@ func TestReaderGone(t *testing.T) {
 	}
 }
 
-// If the reader of the launcher's output is stuck, the end of the context still
-// ends the ranks.
+// Canceling the context makes Run return even if it is blocked writing to a full stdout pipe.
 func TestReaderSlow(t *testing.T) {
 	t.Parallel()
 	cause := errors.New("enough")
@@ -328,15 +330,14 @@ func TestReaderSlow(t *testing.T) {
 	}
 }
 
-// long prints its pid to standard error, and then a line that is longer than a
-// pipe.
+// printLongLine prints the process ID to stderr, and then a line that exceeds the pipe buffer to stdout.
 func long() {
 	fmt.Fprintln(os.Stderr, os.Getpid())
 	os.Stdout.WriteString(strings.Repeat("z", 100_000) + "\n")
 }
 
-// It also ends a run whose ranks have succeeded. Then the lost output is an
-// error.
+// All ranks have succeeded, but Run is blocked writing their output to a pipe that is never read. Canceling the
+// context must make Run return an error, because output was lost.
 func TestReaderAsleep(t *testing.T) {
 	t.Parallel()
 	cause := errors.New("enough")
@@ -361,7 +362,7 @@ func TestReaderAsleep(t *testing.T) {
 	if _, err := fmt.Fscan(read, &pid); err != nil || !gone(pid) {
 		t.Fatalf("rank 0, pid %d, is left: %v", pid, err)
 	}
-	<-time.After(100 * time.Millisecond) // until Run has noticed
+	<-time.After(100 * time.Millisecond) // give Run time to notice the exit
 	cancel(cause)
 	select {
 	case err := <-result:
@@ -373,7 +374,8 @@ func TestReaderAsleep(t *testing.T) {
 	}
 }
 
-// Python doesn't buffer what it prints to a pipe.
+// When Run pipes the ranks' output to add prefixes, it sets PYTHONUNBUFFERED=1 so that Python's output is not
+// delayed. An existing value is preserved.
 func TestUnbuffered(t *testing.T) {
 	for _, c := range []struct {
 		prefix    bool

@@ -9,7 +9,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 )
 
-// work is a call that a benchmark repeats on all ranks.
+// workload is a collective operation that a benchmark repeats on all ranks.
 type work struct {
 	name  string
 	bytes int
@@ -25,7 +25,7 @@ var works = func() (all []work) {
 			v, err := g.Alloc(size.bytes / 4)
 			fill(v.Host)
 			return func() error {
-				wait, err := g.AllReduce(ctx, v) // the sums grow to infinity, which costs no time
+				wait, err := g.AllReduce(ctx, v) // the sums overflow to infinity, which does not affect the timing
 				if err != nil {
 					return err
 				}
@@ -48,10 +48,10 @@ func fill(v []float32) {
 	}
 }
 
-// onProcesses is nil if the system doesn't support processes as ranks.
+// benchmarkProcesses benchmarks w with one process per rank. It is nil on platforms where ranks cannot be processes.
 var onProcesses func(b *testing.B, ranks int, w work)
 
-// on runs w on goroutines and on processes.
+// benchmarkWorkload benchmarks w with goroutines as ranks and, where supported, with processes as ranks.
 func on(b *testing.B, name string, ranks int, w work) {
 	b.Run(name+"/goroutines", func(b *testing.B) {
 		err := local.Spawn(b.Context(), ranks, func(ctx context.Context, g *local.Group) error {
@@ -69,8 +69,8 @@ func on(b *testing.B, name string, ranks int, w work) {
 	}
 }
 
-// BenchmarkRanks measures 2 to 16 ranks, perhaps more than there are
-// processors. Each has 4 MiB, so the traffic grows with their number.
+// BenchmarkRanks measures how all-reduce and all-gather scale from 2 to 16 ranks, which may exceed the number of
+// CPUs. Each rank reduces 4 MiB, so memory traffic grows with the number of ranks.
 func BenchmarkRanks(b *testing.B) {
 	for _, w := range works {
 		if w.name != "4 MiB" && w.name != "all-gather of 8 bytes" {
@@ -82,9 +82,8 @@ func BenchmarkRanks(b *testing.B) {
 	}
 }
 
-// BenchmarkAllReduce compares an all-reduce on two ranks with copying as many
-// bytes. Each rank reads and writes half of both vectors, so the memory traffic
-// equals two copies.
+// BenchmarkAllReduce compares an all-reduce on two ranks with a memory copy of the same size. Each rank reads and
+// writes half of both vectors, so the memory traffic equals that of two copies.
 func BenchmarkAllReduce(b *testing.B) {
 	for _, w := range works {
 		on(b, w.name, 2, w)
@@ -101,8 +100,8 @@ func BenchmarkAllReduce(b *testing.B) {
 	}
 }
 
-// lead runs the work b.N times on rank 0, and follow on the others. They must
-// know the number in advance, so b.Loop doesn't work.
+// runBenchmarkLeader times b.N iterations of w on rank 0, while the other ranks call runBenchmarkFollower. It cannot
+// use b.Loop, because all ranks must know the iteration count in advance.
 func lead(ctx context.Context, b *testing.B, g *local.Group, w work) error {
 	do, err := w.make(ctx, g)
 	if err == nil {
@@ -124,6 +123,7 @@ func lead(ctx context.Context, b *testing.B, g *local.Group, w work) error {
 	return err
 }
 
+// runBenchmarkFollower runs w on a rank other than 0, for the number of iterations that rank 0 sends.
 func follow(ctx context.Context, g *local.Group, w work) error {
 	do, err := w.make(ctx, g)
 	if err == nil {

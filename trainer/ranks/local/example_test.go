@@ -10,7 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
-// Three ranks add up their vectors.
+// This example sums a vector across three ranks with AllReduce.
 func ExampleSpawn() {
 	err := local.Spawn(context.Background(), 3, func(ctx context.Context, g *local.Group) error {
 		v, err := g.Alloc(2)
@@ -22,7 +22,7 @@ func ExampleSpawn() {
 		if err != nil {
 			return err
 		}
-		// To compute meanwhile, call wait in a goroutine.
+		// To overlap the all-reduce with computation, call wait in a goroutine.
 		if err := wait(); err != nil {
 			return err
 		}
@@ -37,8 +37,8 @@ func ExampleSpawn() {
 	// <nil>
 }
 
-// Each rank is a process, started by shardfeed launch or torchrun. If it fails,
-// it tells the others why.
+// In this example, each rank is a process started by shardfeed launch or torchrun. A rank that encounters an error
+// calls Fail to report it to the other ranks.
 func ExampleJoin() {
 	work := func(ctx context.Context, g *local.Group) error {
 		all, err := g.AllGather(ctx, []byte("hello"))

@@ -19,16 +19,18 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
-// fault says what happens to some ranks, the victims, and when.
+// fault describes a failure to inject: its kind, its timing and the affected ranks.
 type fault struct {
-	How     string // kill, stop, exit 0, exit 3, panic, close, late
-	When    string // connect: before rank 0's first reply; join: while the others join; between: between two calls; inside: in an all-reduce; end: while the others close
+	How string // "kill", "stop", "exit 0", "exit 3", "panic", "close" or "late"
+	// When is "connect" (before rank 0's first reply), "join" (while the other ranks join), "between" (between two
+	// collective operations), "inside" (during an all-reduce) or "end" (while the other ranks close the group).
+	When    string
 	Victims []int
 	Timeout time.Duration
 }
 
-// finding is the result of a rank. A victim first sends one with the time of
-// the fault.
+// rankReport is the result that a rank's process prints as JSON. A rank with an injected fault first prints an extra
+// report that records the time of the fault.
 type finding struct {
 	At    time.Time
 	Error string
@@ -36,7 +38,8 @@ type finding struct {
 	Late  *local.TimeoutError   `json:",omitempty"`
 }
 
-// faultMain runs a rank in a test with a fault.
+// faultMain is the main function of a rank's process in the fault injection tests. faultJSON is the JSON-encoded
+// fault to inject.
 func faultMain(name string) {
 	var f fault
 	err := json.Unmarshal([]byte(name), &f)
@@ -90,6 +93,8 @@ func report(err error) {
 	json.NewEncoder(os.Stdout).Encode(found)
 }
 
+// runCollectives runs a sequence of collective operations on g. If victim is true, it injects
+// the fault at the point that f.When specifies.
 func (f fault) calls(ctx context.Context, g *local.Group, victim bool) error {
 	v, err := g.Alloc(1000)
 	if err != nil {
@@ -133,7 +138,7 @@ func (f fault) happen(g *local.Group) {
 		os.Exit(0)
 	case "exit 3":
 		os.Exit(3)
-	case "panic": // in another goroutine, so that no deferred Close runs
+	case "panic": // panic in another goroutine, so that no deferred Close runs
 		go panic("on purpose")
 		<-time.After(time.Hour)
 	case "close":
@@ -157,13 +162,13 @@ func (p process) finding(t *testing.T) (found finding) {
 	return found
 }
 
-// reported checks which rank is reported to the launcher as the first to fail.
+// checkFirstReportedFailure checks that victim is the first rank that is reported to the launcher as failed.
 func reported(t *testing.T, ranks []process, victim int) {
 	t.Helper()
 	for {
 		line, err := ranks[0].reports.ReadString('\n')
 		if err == nil && !strings.HasPrefix(line, "failed ") {
-			continue // a report of Join
+			continue // a progress report from Join
 		}
 		if line != fmt.Sprintln("failed", victim) {
 			t.Errorf("reported as the first to fail is %q, %v", line, err)
@@ -182,15 +187,15 @@ func startFault(t *testing.T, f fault) []process {
 	return ranks
 }
 
-// If a rank ends early, the errors of the others name it soon, without a
-// timeout.
+// If a rank crashes, exits or leaves the group early, the other ranks promptly get an error that identifies it,
+// without waiting for the timeout.
 func TestEarlyEnd(t *testing.T) {
 	t.Parallel()
 	for _, when := range []string{"connect", "join", "between", "inside"} {
 		for _, how := range []string{"kill", "exit 0", "exit 3", "panic", "close"} {
 			for victim := range 2 {
 				if how == "close" && when != "between" {
-					continue // package grouptest tests this
+					continue // covered by package grouptest
 				}
 				if when == "connect" && victim != 0 {
 					continue // only rank 0 accepts connections
@@ -228,8 +233,7 @@ func TestEarlyEnd(t *testing.T) {
 	}
 }
 
-// If the shared memory is gone because rank 0 has failed, Join returns the
-// error of rank 0.
+// If the shared memory cannot be opened because rank 0 has failed, Join returns rank 0's error.
 func TestMemoryGone(t *testing.T) {
 	_, w := start(t, 1, 1, "", "")
 	w.Size, w.LocalSize = 2, 2
@@ -248,7 +252,7 @@ func TestMemoryGone(t *testing.T) {
 	if err := store.Set(t.Context(), "local/memory", fmt.Appendf(nil, `{"PID": %d, "FD": 1000000}`, os.Getpid())); err != nil {
 		t.Fatal(err)
 	}
-	<-time.After(50 * time.Millisecond) // rank 1 reads the ticket first
+	<-time.After(50 * time.Millisecond) // give rank 1 time to read the ticket
 	store.Fail(errors.New("no space left"))
 	var dead *rendezvous.RankError
 	if err := <-joined; !errors.As(err, &dead) || dead.Rank != 0 || !strings.Contains(err.Error(), "no space left") {
@@ -256,9 +260,8 @@ func TestMemoryGone(t *testing.T) {
 	}
 }
 
-// After the timeout, the errors of the others name the stopped ranks, even if
-// rank 0, which serves the rendezvous, is one of them. A stopped rank gets the
-// error when it continues.
+// If ranks are suspended by SIGSTOP, the remaining ranks time out with an error that lists them. This holds even if
+// rank 0, which hosts the rendezvous, is suspended. A suspended rank gets the timeout error after SIGCONT.
 func TestStopped(t *testing.T) {
 	t.Parallel()
 	const timeout = 2 * time.Second
@@ -272,7 +275,7 @@ func TestStopped(t *testing.T) {
 		{Victims: []int{0, 2}, When: "between"},
 		{Victims: []int{1, 2}, When: "inside"},
 	}
-	var runs [][]process // all run at the same time
+	var runs [][]process // all cases run concurrently
 	for i := range tests {
 		tests[i].How, tests[i].Timeout = "stop", timeout
 		runs = append(runs, startFault(t, tests[i]))
@@ -293,7 +296,7 @@ func TestStopped(t *testing.T) {
 				d := found.At.Sub(at)
 				t.Logf("rank %d after %v: %s", rank, d, found.Error)
 				if f.When == "join" && strings.Contains(found.Error, "rank 0") {
-					continue // rank 0 may have been stopped before it told this rank that all have joined
+					continue // rank 0 may have been suspended before it announced that all ranks had joined
 				}
 				if found.Late == nil || !slices.Equal(found.Late.Ranks, f.Victims) || found.Late.After != timeout {
 					t.Errorf("rank %d does not name exactly %v: %s", rank, f.Victims, found.Error)
@@ -326,7 +329,7 @@ func TestStopped(t *testing.T) {
 	}
 }
 
-// A rank may be late by less than the timeout.
+// If a rank is delayed by less than the timeout, the other ranks wait for it and no error occurs.
 func TestLate(t *testing.T) {
 	t.Parallel()
 	for _, when := range []string{"between", "inside", "end"} {
@@ -346,8 +349,7 @@ func TestLate(t *testing.T) {
 	}
 }
 
-// Close on rank 0 returns after the timeout, with an error that names the rank
-// that has not left.
+// If a rank never closes the group, Close on rank 0 times out with an error that identifies that rank.
 func TestCloseWithoutOthers(t *testing.T) {
 	t.Parallel()
 	const timeout = 2 * time.Second
@@ -370,7 +372,7 @@ func TestCloseWithoutOthers(t *testing.T) {
 	}
 }
 
-// The time in which all ranks are stopped doesn't count for the timeout.
+// Time during which all ranks are suspended by SIGSTOP does not count toward the timeout.
 func TestSuspended(t *testing.T) {
 	t.Parallel()
 	const timeout = 2 * time.Second

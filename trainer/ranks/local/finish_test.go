@@ -14,8 +14,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/local/internal/arena"
 )
 
-// hookedArena calls before when an all-reduce reads the arena, after all ranks
-// have arrived.
+// hookedArena wraps an Arena and calls a hook before each access. In an all-reduce, the hook runs after all ranks
+// have entered the operation.
 type hookedArena struct {
 	arena.Arena
 	before func()
@@ -26,7 +26,7 @@ func (h hookedArena) At(offset, n uint64) []float32 {
 	return h.Arena.At(offset, n)
 }
 
-// InReduce makes this rank call f in the middle of its next all-reduces.
+// SetReduceHook makes this rank call f in the middle of every subsequent all-reduce.
 func (g *Group) InReduce(f func()) {
 	g.arenas = slices.Clone(g.arenas)
 	g.arenas[0] = hookedArena{g.arenas[0], f}
@@ -35,8 +35,8 @@ func (g *Group) InReduce(f func()) {
 // SetTimeout changes Config.Timeout after Join.
 func (g *Group) SetTimeout(d time.Duration) { g.timeout = d }
 
-// A rank gets no error while another one still uses its memory, neither after
-// Fail nor after a timeout.
+// AllReduce must not return on a rank while another rank is still accessing its buffer, even after a timeout or a
+// call to Fail.
 func TestFailureWaitsForOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newSharedState(2, time.Second)
@@ -81,8 +81,8 @@ func TestFailureWaitsForOthers(t *testing.T) {
 	})
 }
 
-// If a context ends while the ranks arrive, the call succeeds on all ranks or
-// on none.
+// If the context is canceled while the ranks are entering AllGather, the call either succeeds on all ranks or fails
+// on all ranks.
 func TestAllOrNone(t *testing.T) {
 	enough := errors.New("enough")
 	for trial := range 300 {

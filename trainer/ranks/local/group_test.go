@@ -17,7 +17,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
-// synctest also checks that no goroutine is left.
+// This test runs the process group conformance suite with goroutines as ranks. It uses synctest, which also detects
+// leaked goroutines.
 func TestGoroutines(t *testing.T) {
 	grouptest.TestGroup(t, []int{1, 2, 3, 4}, func(t *testing.T, size int, c grouptest.Case) []error {
 		errs := make([]error, size)
@@ -31,7 +32,7 @@ func TestGoroutines(t *testing.T) {
 	})
 }
 
-// Spawn returns the first error, which names its rank.
+// If a rank started by Spawn fails, panics or leaves early, Wait returns the first error, which identifies that rank.
 func TestSpawn(t *testing.T) {
 	boom := errors.New("boom")
 	gather := func(ctx context.Context, g *local.Group) error {
@@ -163,7 +164,7 @@ func TestInvalidSizes(t *testing.T) {
 	}
 }
 
-// A single rank needs no rendezvous.
+// With a world size of 1, Join returns a working group without a rendezvous address.
 func TestJoinAlone(t *testing.T) {
 	g, err := local.Join(t.Context(), rendezvous.World{Size: 1, LocalSize: 1})
 	if err != nil {
@@ -184,7 +185,8 @@ func TestJoinAlone(t *testing.T) {
 	}
 }
 
-// Memory that is not from Alloc gives an error and does not end the group.
+// AllReduce and Broadcast reject a buffer that was not allocated by the calling rank's Alloc. The group remains
+// usable afterwards.
 func TestForeignMemory(t *testing.T) {
 	vectors := make([]trainer.Floats, 2)
 	err := local.Spawn(t.Context(), 2, func(ctx context.Context, g *local.Group) error {
@@ -215,8 +217,8 @@ func TestForeignMemory(t *testing.T) {
 	}
 }
 
-// AllReduce returns at once, and completes in the background if another
-// goroutine calls wait.
+// AllReduce returns immediately, and the operation completes in the background if another goroutine calls the
+// returned wait function.
 func TestOverlap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		err := local.Spawn(t.Context(), 2, func(ctx context.Context, g *local.Group) error {
@@ -237,7 +239,7 @@ func TestOverlap(t *testing.T) {
 			}
 			done := make(chan error, 1)
 			go func() { done <- wait() }()
-			time.Sleep(3 * time.Second) // stands for a computation
+			time.Sleep(3 * time.Second) // simulate computation
 			select {
 			case err := <-done:
 				return err
@@ -274,7 +276,7 @@ func TestConcurrentCallers(t *testing.T) {
 	}
 }
 
-// An all-reduce allocates only its wait function.
+// AllReduce makes only one heap allocation per call, for the wait function that it returns.
 func TestAllocations(t *testing.T) {
 	if testing.CoverMode() != "" {
 		t.Skip("coverage counts allocate")
@@ -314,13 +316,14 @@ func TestAllocations(t *testing.T) {
 	}
 }
 
-// Two groups of different sizes add up their vectors by ReduceAcross.
+// With ReduceAcross, AllReduce sums the vectors of all ranks in two groups of different sizes. An error from the
+// ReduceAcross callback is propagated.
 func TestReduceAcross(t *testing.T) {
 	const parts, n = 2, 1000
 	boom := errors.New("boom")
 	for _, broken := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			var lanes [parts]*local.Ranks // between the groups
+			var lanes [parts]*local.Ranks // one link between the two groups for each part
 			var between [parts][2]*local.Group
 			for p := range lanes {
 				var joined sync.WaitGroup

@@ -10,7 +10,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/local/internal/shm"
 )
 
-// Each rank can read what the other one has allocated, at the same offset.
+// Two ranks that make the same allocations get the same offsets in their shared memory arenas, and can read each
+// other's buffers.
 func TestSharedMemory(t *testing.T) {
 	mem, err := shm.Create(firstArenaOffset(2) + 2<<20)
 	if err != nil {
@@ -58,7 +59,7 @@ func TestSharedMemory(t *testing.T) {
 	}
 }
 
-// Alloc returns memory with physical pages behind it.
+// The memory that Alloc returns is already backed by physical pages.
 func TestAllocReserves(t *testing.T) {
 	mem, err := shm.Create(firstArenaOffset(2) + 64<<20)
 	if err != nil {
@@ -76,7 +77,7 @@ func TestAllocReserves(t *testing.T) {
 			t.Fatal(errno)
 		}
 		for page, x := range resident {
-			if x&1 == 0 && unix.Madvise(mem.Bytes[:1], unix.MADV_POPULATE_WRITE) != unix.EINVAL { // EINVAL: before Linux 5.14
+			if x&1 == 0 && unix.Madvise(mem.Bytes[:1], unix.MADV_POPULATE_WRITE) != unix.EINVAL { // Linux before 5.14 returns EINVAL
 				t.Fatalf("rank %d: page %d of %d is not resident", rank, page, len(resident))
 			}
 		}

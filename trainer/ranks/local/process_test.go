@@ -27,8 +27,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
-// The test binary is also the program of the ranks. These variables select what
-// a rank does.
+// The tests re-execute the test binary to start ranks. These environment variables select the function that a rank
+// runs, and its argument.
 const (
 	roleVar = "LOCAL_TEST_ROLE"
 	nameVar = "LOCAL_TEST_NAME"
@@ -43,7 +43,7 @@ func TestMain(m *testing.M) {
 		return
 	}
 	flag.Parse()
-	flag.Set("test.parallel", "8") // most tests wait for processes
+	flag.Set("test.parallel", "8") // most tests spend their time waiting for subprocesses
 	os.Exit(m.Run())
 }
 
@@ -55,8 +55,8 @@ var roles = map[string]func(ctx context.Context, g *local.Group, name string) er
 	"waiting": waiting,
 }
 
-// rankMain runs a role. The last line that it prints is the text of its error
-// as JSON.
+// rankMain is the main function of a rank's process. It calls role, and then prints the error text as a JSON string,
+// which is empty on success.
 func rankMain(role func(context.Context, *local.Group, string) error, name string) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
@@ -67,6 +67,8 @@ func rankMain(role func(context.Context, *local.Group, string) error, name strin
 	json.NewEncoder(os.Stdout).Encode(words)
 }
 
+// joinAndRunRank joins the process group and calls role with the group and name. It then closes
+// the group and checks for leaks.
 func rank(ctx context.Context, role func(context.Context, *local.Group, string) error, name string) error {
 	if os.Getenv(roleVar) == "limited" {
 		if err := limitMemory(); err != nil {
@@ -98,8 +100,7 @@ func rank(ctx context.Context, role func(context.Context, *local.Group, string) 
 	return err
 }
 
-// limitMemory limits the address space, so that arenas of the full size don't
-// fit.
+// limitAddressSpace lowers RLIMIT_AS so that shared memory arenas of the default size cannot be mapped.
 func limitMemory() error {
 	text, err := os.ReadFile("/proc/self/statm")
 	if err != nil {
@@ -113,7 +114,8 @@ func limitMemory() error {
 	return unix.Setrlimit(unix.RLIMIT_AS, &unix.Rlimit{Cur: limit, Max: limit})
 }
 
-// leftovers returns what a closed group has left in this process, or "".
+// findLeak describes a memory mapping, file descriptor or goroutine that a closed Group has leaked. It returns "" if
+// there is no leak.
 func leftovers() string {
 	maps, err := os.ReadFile("/proc/self/maps")
 	if err != nil || strings.Contains(string(maps), "memfd:shardfeed") {
@@ -134,7 +136,8 @@ func leftovers() string {
 	}
 }
 
-// openFile returns the file of the shared memory if it is open, or "".
+// findOpenMemfd returns a description of an open file descriptor that refers to the shared memory, or "" if there is
+// none.
 func openFile() string {
 	files, _ := filepath.Glob("/proc/self/fd/*")
 	for _, f := range files {
@@ -163,15 +166,15 @@ func followBenchmark(ctx context.Context, g *local.Group, name string) error {
 	return fmt.Errorf("there is no benchmark %q", name)
 }
 
-// process is a rank started by a test.
+// rankProcess is a subprocess that runs one rank of a test.
 type process struct {
 	*exec.Cmd
 	out     *bufio.Reader
-	reports *bufio.Reader // what all ranks write to ReportFD
+	reports *bufio.Reader // reads the ReportFD pipe, which all ranks share
 }
 
-// start starts the ranks from to size-1. If from is 1, the test is rank 0, and
-// the World that start returns contains its listener.
+// startRanks starts a subprocess for each rank in [firstRank, size). If firstRank is 1, the test process acts as rank
+// 0, and the returned World contains its listening socket.
 func start(t testing.TB, from, size int, role, name string) ([]process, rendezvous.World) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -229,7 +232,7 @@ func start(t testing.TB, from, size int, role, name string) ([]process, rendezvo
 	return ranks, w
 }
 
-// result returns the error of a rank.
+// waitForResult waits for the process to exit, and returns the error that it reported, if any.
 func (p process) result(t *testing.T) error {
 	t.Helper()
 	line, err := p.out.ReadString('\n')
@@ -262,7 +265,7 @@ func TestProcesses(t *testing.T) {
 	grouptest.TestGroup(t, []int{1, 2, 3}, runProcesses("case"))
 }
 
-// If the address space is limited, Join creates smaller arenas.
+// If RLIMIT_AS limits the address space, Join falls back to smaller shared memory arenas, and AllReduce still works.
 func TestLimitedAddressSpace(t *testing.T) {
 	for _, c := range grouptest.Cases() {
 		if c.Name == "all-reduce" {
@@ -275,7 +278,7 @@ func TestLimitedAddressSpace(t *testing.T) {
 	}
 }
 
-// busy makes all-reduces until one fails.
+// allReduceUntilError calls AllReduce in a loop until it fails.
 func busy(ctx context.Context, g *local.Group, _ string) error {
 	v, err := g.Alloc(1 << 20)
 	if err != nil {
@@ -296,7 +299,8 @@ func busy(ctx context.Context, g *local.Group, _ string) error {
 	}
 }
 
-// waiting makes all ranks but the victim wait in an all-reduce.
+// blockInAllReduce blocks in an all-reduce that cannot complete, because the rank named by victim sleeps instead of
+// participating.
 func waiting(ctx context.Context, g *local.Group, victim string) error {
 	v, err := g.Alloc(100)
 	if err != nil {
@@ -307,7 +311,7 @@ func waiting(ctx context.Context, g *local.Group, victim string) error {
 	}
 	if strconv.Itoa(g.Rank()) == victim {
 		fmt.Println("ready")
-		<-time.After(time.Hour) // select {} would be a deadlock
+		<-time.After(time.Hour) // select {} would trigger the deadlock detector
 	}
 	wait, err := g.AllReduce(ctx, v)
 	if err != nil {
@@ -317,8 +321,8 @@ func waiting(ctx context.Context, g *local.Group, victim string) error {
 	return dead(g, wait())
 }
 
-// dead checks that err names a dead rank, and that the next call returns the
-// same error.
+// checkDeadRankError checks that err is a RankError for another rank, and that the next operation on g returns the
+// same error. It returns err wrapped with the prefix "found" if so, and with a description of the problem otherwise.
 func dead(g *local.Group, err error) error {
 	var rank *rendezvous.RankError
 	if !errors.As(err, &rank) || rank.Rank == g.Rank() || rank.PID == 0 {
@@ -330,8 +334,8 @@ func dead(g *local.Group, err error) error {
 	return fmt.Errorf("found: %w", err)
 }
 
-// If a rank is killed, the calls of the others return an error that names it,
-// and no shared memory is left.
+// If a rank is killed, AllReduce fails on the other ranks with an error that contains the killed rank's number and
+// pid.
 func TestKill(t *testing.T) {
 	t.Parallel()
 	const size = 3
@@ -376,8 +380,8 @@ func init() {
 	}
 }
 
-// Without a token, an attacker can pretend to be rank 0. The other ranks don't
-// write to a file that he names.
+// Without a token, an attacker can impersonate rank 0 and advertise an ordinary file as the shared memory. Join must
+// fail without modifying that file.
 func TestImpostor(t *testing.T) {
 	victim := filepath.Join(t.TempDir(), "victim")
 	const size = 1 << 20

@@ -14,7 +14,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 )
 
-// Spawn returns at once. Several goroutines may call Wait, and more than once.
+// Spawn returns immediately, and Wait blocks until all ranks have finished. Wait may be called repeatedly and
+// concurrently, and always returns the same error.
 func TestRanks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		boom, on := errors.New("boom"), make(chan struct{})
@@ -57,7 +58,7 @@ func TestRanks(t *testing.T) {
 	})
 }
 
-// Stop ends the calls and the contexts of all ranks.
+// Stop aborts pending collective operations and cancels the context of every rank.
 func TestStop(t *testing.T) {
 	enough := errors.New("enough")
 	for _, cause := range []error{enough, nil} {
@@ -85,7 +86,7 @@ func TestStop(t *testing.T) {
 			}
 		})
 	}
-	for range 100 { // Stop may come when the ranks are ending
+	for range 100 { // Stop may race with the ranks' return
 		ranks := local.Spawn(t.Context(), 2, func(context.Context, *local.Group) error { return nil })
 		go ranks.Stop(enough)
 		first := ranks.Wait()
@@ -96,8 +97,8 @@ func TestStop(t *testing.T) {
 	}
 }
 
-// After the timeout, all ranks get an error with the late ranks, the call and
-// the timeout.
+// If ranks do not enter an all-reduce within the timeout, every rank gets a TimeoutError that contains the late
+// ranks, the operation and the timeout.
 func TestTimeout(t *testing.T) {
 	const timeout = 10 * time.Second
 	for _, test := range []struct {
@@ -134,7 +135,7 @@ func TestTimeout(t *testing.T) {
 						t.Errorf("rank %d: the error is %v", g.Rank(), err)
 					}
 					if test.expire {
-						<-ctx.Done() // which follows the errors of the collectives
+						<-ctx.Done() // the context is canceled only after the operation has failed
 					}
 					if ended := context.Cause(ctx); test.expire && !errors.As(ended, &late) {
 						t.Errorf("rank %d: its context ended for %v", g.Rank(), ended)

@@ -15,8 +15,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
-// bench/mpi.sh runs this program. It prints the median time of an all-reduce
-// beside the median of MPI_Allreduce, calling the two alternately.
+// init registers the benchmark program that bench/mpi.sh runs. The program calls Group.AllReduce and MPI_Allreduce
+// alternately, and prints the median time of each.
 func init() {
 	programs["bench"] = func(ctx context.Context, w rendezvous.World) map[string]error {
 		if err := onGroup(ctx, w, "bench", bench); err != nil {
@@ -55,7 +55,7 @@ func bench(ctx context.Context, g *mpi.Group) error {
 			if err != nil {
 				return err
 			}
-			if i > 1 { // the first ones touch the memory
+			if i > 1 { // the first two calls are a warm-up that faults in the memory
 				took[i%2] = append(took[i%2], time.Since(began))
 			}
 		}

@@ -11,7 +11,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
-// Build with -tags mpi, and start the ranks with the launcher of your MPI.
+// This example joins an MPI process group. Build it with -tags mpi, and start the ranks with an MPI launcher such as
+// mpirun.
 func Example() {
 	world, err := rendezvous.FromEnv()
 	if err != nil {

@@ -29,8 +29,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
-// mpirun starts this test binary, with the name of a program, the directory for
-// its results, and the number of ranks on a machine.
+// The tests re-execute the test binary under mpirun. These environment variables specify the program to run, the
+// directory for its results, and the number of ranks per machine.
 const (
 	programVar = "MPI_TEST_PROGRAM"
 	dirVar     = "MPI_TEST_DIR"
@@ -44,7 +44,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// rankMain runs a program and writes the texts of its errors to a file.
+// rankMain is the main function of a rank's process. It runs the named test program, writes the program's error
+// messages to a JSON file, and returns the exit status.
 func rankMain(name string) int {
 	ctx, cancel := context.WithTimeout(context.Background(), 50*time.Second)
 	defer cancel()
@@ -70,8 +71,8 @@ func rankMain(name string) int {
 	return 0
 }
 
-// run runs a program on size ranks, local of them on each simulated machine. It
-// returns the errors by name and rank, and the output of mpirun.
+// runUnderMPI uses mpirun to run the named test program on size ranks, with ranksPerNode ranks on each simulated
+// machine. It returns the errors, indexed by case name and rank, and mpirun's output.
 func run(t *testing.T, program string, size, local int, env ...string) (errs map[string][]error, out string) {
 	t.Helper()
 	mpirun, err := exec.LookPath("mpirun")
@@ -82,7 +83,7 @@ func run(t *testing.T, program string, size, local int, env ...string) (errs map
 	defer cancel()
 	dir := t.TempDir()
 	cmd := exec.CommandContext(ctx, mpirun, "-n", strconv.Itoa(size), os.Args[0])
-	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // so that it ends the ranks
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // SIGTERM lets mpirun terminate the ranks
 	cmd.WaitDelay = 5 * time.Second
 	cmd.Env = append(os.Environ(), programVar+"="+program, dirVar+"="+dir, localVar+"="+strconv.Itoa(local),
 		"OMPI_ALLOW_RUN_AS_ROOT=1", "OMPI_ALLOW_RUN_AS_ROOT_CONFIRM=1", "OMPI_MCA_rmaps_base_oversubscribe=1", "OMPI_MCA_hwloc_base_binding_policy=none",
@@ -116,7 +117,7 @@ func run(t *testing.T, program string, size, local int, env ...string) (errs map
 	return errs, string(text)
 }
 
-// TestGroup runs the tests for all groups, with 1 and with 2 ranks on a machine.
+// TestGroupConformance runs the process group conformance suite with one and with two ranks per machine.
 func TestGroup(t *testing.T) {
 	if !netns.Private(t) {
 		return
@@ -132,7 +133,7 @@ func TestGroup(t *testing.T) {
 	}
 }
 
-// onGroup calls f with a group of its own.
+// withNewGroup joins a new process group, calls f with it, and closes it.
 func onGroup(ctx context.Context, w rendezvous.World, name string, f func(ctx context.Context, g *mpi.Group) error) error {
 	w.File = filepath.Join(os.Getenv(dirVar), strings.ReplaceAll(name, " ", "-")+".address")
 	g, err := mpi.Config{Timeout: 20 * time.Second}.Join(ctx, w)
@@ -148,8 +149,7 @@ func onGroup(ctx context.Context, w rendezvous.World, name string, f func(ctx co
 }
 
 var programs = map[string]func(ctx context.Context, w rendezvous.World) map[string]error{
-	// All cases run in one job, which is faster. So MPI must run from the
-	// beginning to the end.
+	// For speed, all cases run in one job, so MPI must stay initialized between them.
 	"cases": func(ctx context.Context, w rendezvous.World) map[string]error {
 		if _, err := comm.Init(); err != nil {
 			return map[string]error{"": err}
@@ -177,10 +177,10 @@ var programs = map[string]func(ctx context.Context, w rendezvous.World) map[stri
 	},
 }
 
-// sums adds up values whose sum depends on the order of addition. All ranks must get the same
-// bits.
+// checkAllReduceSums all-reduces random floats, whose sum depends on the order of addition. It checks that the result
+// is accurate and bit-identical on all ranks.
 func sums(ctx context.Context, g *mpi.Group) error {
-	const n = 5 << 20 // more than MPI gets in one piece
+	const n = 5 << 20 // large enough to be split into several MPI calls
 	v, err := g.Alloc(n)
 	if err != nil {
 		return err
@@ -226,7 +226,7 @@ func broadcasts(ctx context.Context, g *mpi.Group) error {
 	return err
 }
 
-// killed kills rank 1 during all-reduces.
+// killRank1DuringAllReduce calls AllReduce in a loop until it fails. Rank 1 kills itself 10 ms after its first call.
 func killed(ctx context.Context, g *mpi.Group) error {
 	v, err := g.Alloc(4 << 20)
 	if err != nil {
@@ -246,7 +246,8 @@ func killed(ctx context.Context, g *mpi.Group) error {
 	}
 }
 
-// Join starts MPI and Close ends it. It can't start again.
+// Join initializes MPI and Close finalizes it. MPI cannot be initialized twice, so a second Join fails with
+// ErrFinalized.
 func TestJoin(t *testing.T) {
 	if !netns.Private(t) {
 		return
@@ -265,8 +266,8 @@ func TestJoin(t *testing.T) {
 	}
 }
 
-// No rank waits for data that MPI still keeps on a rank whose call has ended. With
-// small buffers that happens often.
+// Broadcast must not hang when MPI still has unsent data on a rank whose call has already returned. Small TCP buffers
+// make that situation frequent.
 func TestBuffers(t *testing.T) {
 	if !netns.Private(t) {
 		return
@@ -279,7 +280,7 @@ func TestBuffers(t *testing.T) {
 	}
 }
 
-// If a rank dies, the others soon return an error that names it.
+// If a rank is killed, AllReduce promptly fails on the other ranks with an error that identifies the killed rank.
 func TestKilled(t *testing.T) {
 	if !netns.Private(t) {
 		return
@@ -289,7 +290,8 @@ func TestKilled(t *testing.T) {
 	}
 	for _, local := range []int{1, 2} {
 		began := time.Now()
-		errs, out := run(t, "killed", 4, local, "OMPI_MCA_orte_enable_recovery=1") // so that mpirun doesn't end the others
+		// keep mpirun from terminating the surviving ranks
+		errs, out := run(t, "killed", 4, local, "OMPI_MCA_orte_enable_recovery=1")
 		for _, rank := range []int{0, 2, 3} {
 			if err := errs["killed"][rank]; err == nil || !strings.Contains(err.Error(), "rank 1 (") || !strings.Contains(err.Error(), "died") {
 				t.Errorf("%d ranks on a machine: rank %d returns %v\n%s", local, rank, err, out)
@@ -301,7 +303,7 @@ func TestKilled(t *testing.T) {
 	}
 }
 
-// Without mpirun, Join says what to do.
+// If the ranks are started without mpirun, Join reports that MPI's process count does not match the world size.
 func TestWithoutMPIRun(t *testing.T) {
 	if !netns.Private(t) {
 		return

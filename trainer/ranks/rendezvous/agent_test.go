@@ -14,8 +14,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous/internal/tcpstore/tcpstoretest"
 )
 
-// Ranks connect through torchrun's agent, again after a restart, and two runs at
-// the same time. An address from before is stale.
+// Ranks discover rank 0's address through the torchrun agent's store. This works across restarts, for different jobs
+// that share the agent, and when the store contains a stale address.
 func TestAgent(t *testing.T) {
 	agent := tcpstoretest.Serve(t)
 	for _, job := range []string{"a/0", "a/1", "b/0", "a/1"} {
@@ -53,8 +53,8 @@ func TestNoAgent(t *testing.T) {
 	}
 }
 
-// A job is enough for ranks on one machine, also for two at the same time. It
-// leaves no file.
+// Ranks on one machine can join using only a job ID, even while other jobs are running. No temporary files remain
+// after they have joined.
 func TestJob(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
 	var stores [][]*Store
@@ -63,7 +63,7 @@ func TestJob(t *testing.T) {
 		for rank := range 2 {
 			all = append(all, World{Rank: rank, Size: 2, LocalRank: rank, LocalSize: 2, Job: job})
 		}
-		if job == "srun-1.1" { // as a killed run has left it
+		if job == "srun-1.1" { // simulate a file left behind by a killed run
 			leave(t, World{File: jobFile(job)}, "127.0.0.1:1")
 		}
 		stores = append(stores, met(t, join(soon(t), all...)))
@@ -76,7 +76,7 @@ func TestJob(t *testing.T) {
 	}
 }
 
-// Ranks of another job can't join, even if both jobs have the same port.
+// Rank 0 rejects a rank with a different job ID, even if both jobs use the same port.
 func TestOtherJob(t *testing.T) {
 	all := worlds(t, 2)
 	all[0].Job, all[1].Job = "srun-1.0", "srun-2.0"

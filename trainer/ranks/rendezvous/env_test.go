@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// vars returns a getenv function for an environment such as "A=1 B=2".
+// fakeGetenv returns a replacement for os.Getenv that looks up variables in text, which has the form "A=1 B=2".
 func vars(text string) func(string) string {
 	values := map[string]string{}
 	for _, field := range strings.Fields(text) {
@@ -71,9 +71,9 @@ func TestFromEnv(t *testing.T) {
 	}
 }
 
-// The variables in testdata/env are those of a rank under each launcher, except
-// for Kubernetes, whose are from the source of Kubeflow. The nodes of Slurm have the
-// names 127.0.0.1 and 127.0.0.2, so all ranks are on one machine.
+// parseEnv must derive the correct World from the environment of each supported launcher. The files in testdata/env
+// were captured from real runs, except for the Kubernetes ones, which are based on Kubeflow's source. The Slurm nodes
+// are named 127.0.0.1 and 127.0.0.2, so their ranks count as being on one machine.
 func TestLaunchers(t *testing.T) {
 	second := World{Rank: 1, Size: 2, LocalRank: 1, LocalSize: 2}
 	third := World{Rank: 1, Size: 3, LocalRank: 1, LocalSize: 2}
@@ -89,7 +89,7 @@ func TestLaunchers(t *testing.T) {
 		{"torchrun", "", "RANK=1", with(second, "", "localhost:42191", "1186a4b3-ef56-460e-8fe5-73cd1edfa9df/0")},
 		{"launch", "", "RANK=1", World{Rank: 1, Size: 2, LocalRank: 1, LocalSize: 2, Addr: "127.0.0.1:46087", Token: "TPWJZTWSYY76HZFND64ZNT5O2Y", ReportFD: 3}},
 		{"mpirun-openmpi", "", "OMPI_COMM_WORLD_RANK=1", with(second, "", "", "mpirun-NAMESPACE")},
-		{"mpirun-mpich", "", "PMI_RANK=1", second}, // own adds the job
+		{"mpirun-mpich", "", "PMI_RANK=1", second}, // the job ID is added after parseEnv
 		{"mpirun-mpich", "MASTER_ADDR=localhost", "PMI_RANK=1", with(second, "localhost:29500", "", "")},
 		{"srun-one-node", "", "SLURM_PROCID=1", with(second, "", "", "srun-JOB.0")},
 		{"srun-one-node", "MASTER_ADDR=node0", "SLURM_PROCID=1", with(second, "", "", "srun-JOB.0")},
@@ -125,7 +125,8 @@ func TestLaunchers(t *testing.T) {
 	}
 }
 
-// The hosts are those that scontrol show hostnames prints.
+// firstHost and tasksOnNode parse Slurm's compressed list syntax. The expected host names come from "scontrol show
+// hostnames".
 func TestHostList(t *testing.T) {
 	for list, want := range map[string]string{
 		"n[01-03,07],m1": "n01", "rack[1-2]node[3-4],z": "rack1node3", "tux[008-010]": "tux008", "a-b[9,10]": "a-b9", "login": "login", "": "", "n[": "n",
@@ -187,7 +188,7 @@ func TestFromEnvErrors(t *testing.T) {
 	}
 }
 
-// For any environment, FromEnv returns an error or a consistent World.
+// FuzzFromEnv checks that parsing any environment returns either an error or a consistent World.
 func FuzzFromEnv(f *testing.F) {
 	f.Add("0", "1", "", "", "", "", "", "")
 	f.Add("3", "4", "1", "2", "node0", "29500", "", "--local-rank=1")

@@ -11,7 +11,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
-// Rank 0 sends a value to all ranks. Without a launcher there is only rank 0.
+// In this example, rank 0 shares a value with all ranks through the store. If the program is started without a
+// launcher, rank 0 is the only rank.
 func Example() {
 	ctx := context.Background()
 	world, err := rendezvous.FromEnv()
@@ -31,7 +32,7 @@ func Example() {
 	}
 	greeting, err := store.Get(ctx, "greeting")
 	if err != nil {
-		log.Fatal(err) // says which rank has failed
+		log.Fatal(err) // the error identifies the failed rank
 	}
 	fmt.Printf("rank %d of %d: %s\n", world.Rank, world.Size, greeting)
 	// Output: rank 0 of 1: hello
@@ -58,8 +59,7 @@ func ExampleFromURL() {
 	// rendezvous: invalid URL "tcp://node0?rank=2&world_size=2": address "node0" has no port; RANK (2) must be less than WORLD_SIZE (2); use env://, tcp://host:port or file:///path (with ?rank=R&world_size=W if RANK and WORLD_SIZE are not set)
 }
 
-// Ranks that only share a folder can connect through a file. Here the ranks are
-// goroutines.
+// Ranks that share a directory can find each other through a file in it. This example runs the ranks as goroutines.
 func ExampleJoin_file() {
 	dir, err := os.MkdirTemp("", "")
 	if err != nil {

@@ -15,8 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// handedDown returns a listener as a descriptor that is not close-on-exec, like
-// one from a launcher.
+// newInheritableListener returns the file descriptor and address of a new listening socket. Like a socket inherited
+// from a launcher, it is not close-on-exec.
 func handedDown(t *testing.T) (fd int, addr string) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -45,14 +45,14 @@ func TestListenerHandedDown(t *testing.T) {
 		all = append(all, j.Store)
 	}
 	closeAll(t, all)
-	// The port is open until the last descriptor is closed.
+	// A leaked descriptor would keep the port open.
 	if c, err := net.Dial("tcp", addr); err == nil {
 		c.Close()
 		t.Errorf("%s is still open", addr)
 	}
 }
 
-// A program that is started after FromEnv does not inherit the listener.
+// FromEnv marks the inherited listening socket close-on-exec, so that it does not leak into child processes.
 func TestEnvMarksTheListener(t *testing.T) {
 	fd, addr := handedDown(t)
 	defer unix.Close(fd)
@@ -81,7 +81,7 @@ func TestNoListenerHandedDown(t *testing.T) {
 	}
 }
 
-// The launcher learns which rank has failed first.
+// When several ranks fail, rank 0 reports only the first failure to the launcher through ReportFD.
 func TestReport(t *testing.T) {
 	read, write, err := os.Pipe()
 	if err != nil {
@@ -103,8 +103,8 @@ func TestReport(t *testing.T) {
 	}
 }
 
-// If ReportFD is a file, because its number was reused, nothing is written to
-// it.
+// If ReportFD refers to a regular file, as can happen when the descriptor number is reused, the Store must not write
+// to it.
 func TestReportIntoAFile(t *testing.T) {
 	f, err := os.Create(filepath.Join(t.TempDir(), "data"))
 	if err != nil {
@@ -121,8 +121,8 @@ func TestReportIntoAFile(t *testing.T) {
 	}
 }
 
-// If a rank doesn't answer, the launcher learns of that rank, and not of the
-// one that has waited.
+// If a rank does not respond, the failure reported to the launcher identifies that rank, not the rank that timed out
+// waiting for it.
 func TestReportOfTheLate(t *testing.T) {
 	soonOver := func() context.Context {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)

@@ -19,7 +19,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous/internal/wire"
 )
 
-// fileWorlds returns n ranks that use a file, which doesn't exist yet.
+// fileWorlds returns a World for each of n ranks. They share the path of a rendezvous file that does not exist yet.
 func fileWorlds(t *testing.T, n int) []World {
 	all := make([]World, n)
 	file := filepath.Join(t.TempDir(), "run")
@@ -29,14 +29,14 @@ func fileWorlds(t *testing.T, n int) []World {
 	return all
 }
 
-// brief returns a context with a short deadline.
+// shortContext returns a context with a 2-second timeout, for operations that are expected to time out.
 func brief(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 	t.Cleanup(cancel)
 	return ctx
 }
 
-// leave writes a file like one that a killed rank 0 has left.
+// writeStaleFile writes a rendezvous file that points to addr, as if a killed rank 0 had left it behind.
 func leave(t *testing.T, w World, addr string) addrfile.File {
 	t.Helper()
 	n := addrfile.New("node7", 4711)
@@ -47,7 +47,7 @@ func leave(t *testing.T, w World, addr string) addrfile.File {
 	return n
 }
 
-// written waits until rank 0 has written its file.
+// waitForFile waits until rank 0 has written the rendezvous file, and returns its contents.
 func written(t *testing.T, w World) addrfile.File {
 	t.Helper()
 	for ctx := soon(t); ctx.Err() == nil; {
@@ -59,7 +59,8 @@ func written(t *testing.T, w World) addrfile.File {
 	return addrfile.File{}
 }
 
-// knock connects like a rank that has read the file.
+// dialFromFile connects to rank 0 as rank w.Rank, using the address and secret from the rendezvous file n. It returns
+// the connection and rank 0's reply.
 func knock(t *testing.T, n addrfile.File, w World) (*wire.Link, wire.Message, error) {
 	l, m, err := wire.Dial(soon(t), n.Addr, w.helloMessage(), wire.Secrets{Run: n.Secret, Token: w.Token})
 	if err == nil {
@@ -68,7 +69,7 @@ func knock(t *testing.T, n addrfile.File, w World) (*wire.Link, wire.Message, er
 	return l, m, err
 }
 
-// gone checks that the folder of the file is empty.
+// checkFileRemoved checks that the rendezvous file's directory is empty.
 func gone(t *testing.T, w World) {
 	t.Helper()
 	if left, err := os.ReadDir(filepath.Dir(w.File)); err != nil || len(left) > 0 {
@@ -76,6 +77,7 @@ func gone(t *testing.T, w World) {
 	}
 }
 
+// requireAllJoined fails the test if any Join returned an error. It returns the Stores indexed by rank.
 func met(t *testing.T, all []joined) []*Store {
 	t.Helper()
 	stores := make([]*Store, len(all))
@@ -88,7 +90,8 @@ func met(t *testing.T, all []joined) []*Store {
 	return stores
 }
 
-// The ranks may start in any order, and Close removes the file.
+// Ranks can join through a rendezvous file whether rank 0 starts first or last. The file no longer exists after
+// Close.
 func TestFile(t *testing.T) {
 	for _, late := range []bool{false, true} {
 		world := fileWorlds(t, 3)
@@ -119,7 +122,7 @@ func TestFile(t *testing.T) {
 	}
 }
 
-// An empty file, as mktemp creates it, counts as none.
+// An empty rendezvous file, such as one created by mktemp, is treated as if it did not exist.
 func TestEmptyFile(t *testing.T) {
 	world := fileWorlds(t, 2)
 	if err := os.WriteFile(world[0].File, nil, 0o600); err != nil {
@@ -129,7 +132,7 @@ func TestEmptyFile(t *testing.T) {
 	gone(t, world[0])
 }
 
-// If there are several machines, rank 0 listens on all interfaces.
+// In a multi-node run, rank 0 listens on all interfaces and writes its host name to the rendezvous file.
 func TestFileOfSeveralMachines(t *testing.T) {
 	if !netns.Private(t) {
 		return
@@ -142,7 +145,7 @@ func TestFileOfSeveralMachines(t *testing.T) {
 	if host, _, _ := net.SplitHostPort(n.Addr); host != hostname() {
 		t.Errorf("%s, want the machine's name %s", n.Addr, hostname())
 	}
-	// Not with Join, since a machine may not resolve its own name.
+	// Dial the loopback address instead of calling Join, because the host name may not resolve.
 	_, port, _ := net.SplitHostPort(n.Addr)
 	n.Addr = net.JoinHostPort("127.0.0.1", port)
 	l, m, err := knock(t, n, world[1])
@@ -154,7 +157,8 @@ func TestFileOfSeveralMachines(t *testing.T) {
 	gone(t, world[0])
 }
 
-// stale returns addresses in a file of a killed run, by what answers there now.
+// staleAddressCases returns addresses that a stale rendezvous file might contain, such as a closed port or an HTTP
+// server, each with the expected error text. The map is keyed by test case name.
 func stale(t *testing.T) map[string]struct{ addr, want string } {
 	answer := func(serve func(net.Conn)) string {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -188,8 +192,8 @@ func stale(t *testing.T) map[string]struct{ addr, want string } {
 	}
 }
 
-// Rank 0 replaces the file of a killed run. A rank that starts earlier ignores
-// that file.
+// Rank 0 replaces a rendezvous file left behind by a killed run. Ranks that start before rank 0 retry until the file
+// is replaced.
 func TestStaleFile(t *testing.T) {
 	t.Parallel()
 	for name, c := range stale(t) {
@@ -206,7 +210,8 @@ func TestStaleFile(t *testing.T) {
 	}
 }
 
-// If rank 0 doesn't start, the error describes the stale file.
+// If a rank finds only a stale rendezvous file, its error identifies the process that wrote the file, and the file is
+// left unchanged.
 func TestStaleFileFound(t *testing.T) {
 	t.Parallel()
 	for name, c := range stale(t) {
@@ -234,7 +239,7 @@ func TestStaleFileFound(t *testing.T) {
 	}
 }
 
-// Without a deadline, Join waits for a minute.
+// If the rendezvous file never appears and the context has no deadline, Join times out after one minute.
 func TestNoFile(t *testing.T) {
 	world := fileWorlds(t, 2)
 	synctest.Test(t, func(t *testing.T) {
@@ -249,7 +254,7 @@ func TestNoFile(t *testing.T) {
 	})
 }
 
-// A single rank neither needs nor changes the file.
+// With a world size of 1, Join ignores the rendezvous file and leaves it unchanged.
 func TestFileOfOne(t *testing.T) {
 	w := fileWorlds(t, 1)[0]
 	if err := os.WriteFile(w.File, []byte("import torch\n"), 0o600); err != nil {
@@ -261,8 +266,7 @@ func TestFileOfOne(t *testing.T) {
 	}
 }
 
-// Join fails on every rank if the path is another kind of file, and doesn't
-// change it.
+// If the rendezvous path refers to an unrelated file, Join fails on every rank and leaves the file unchanged.
 func TestForeignFile(t *testing.T) {
 	world := fileWorlds(t, 2)
 	if err := os.WriteFile(world[0].File, []byte("import torch\n"), 0o600); err != nil {
@@ -286,8 +290,8 @@ func TestFileCannotBeWritten(t *testing.T) {
 	}
 }
 
-// A second rank 0 fails at once, and its error names the first one. The first
-// run goes on, whether or not all its ranks have joined.
+// If the rendezvous file belongs to an active run, a second rank 0 fails with an error that identifies the first. The
+// active run is unaffected, whether or not all of its ranks have joined.
 func TestFileOfALiveRun(t *testing.T) {
 	world := fileWorlds(t, 2)
 	first := make(chan []joined)
@@ -313,8 +317,8 @@ func TestFileOfALiveRun(t *testing.T) {
 	gone(t, world[0])
 }
 
-// If two runs start at the same time, both may write the file. The run whose
-// file was replaced fails on all its ranks.
+// Two runs that start simultaneously may both write the same rendezvous file. The run whose file was overwritten must
+// fail on all of its ranks.
 func TestFileReplaced(t *testing.T) {
 	t.Parallel()
 	world := fileWorlds(t, 3)
@@ -338,8 +342,8 @@ func TestFileReplaced(t *testing.T) {
 	}
 }
 
-// PyTorch users remove the file before a run. If rank 0 has started, it writes
-// the file again.
+// PyTorch users often delete the rendezvous file before a run. If rank 0 has already written the file by then, it
+// recreates it.
 func TestFileRemoved(t *testing.T) {
 	t.Parallel()
 	world := fileWorlds(t, 2)
@@ -354,8 +358,8 @@ func TestFileRemoved(t *testing.T) {
 	gone(t, world[0])
 }
 
-// A rejected rank gets the reason. Rank 0, which misses the rank, gets it as
-// well.
+// When rank 0 rejects a rank that joins through a rendezvous file, the reason appears both in that rank's error and
+// in rank 0's timeout error.
 func TestTurnedAwayByFile(t *testing.T) {
 	for _, c := range []struct {
 		name   string
@@ -394,7 +398,8 @@ func TestTurnedAwayByFile(t *testing.T) {
 	}
 }
 
-// A rank needs the secret in the file to join.
+// Knowing rank 0's address is not enough to join. A rank needs both the secret from the rendezvous file and the
+// correct token.
 func TestFileSecret(t *testing.T) {
 	world := fileWorlds(t, 2)
 	first := make(chan []joined)
@@ -412,7 +417,8 @@ func TestFileSecret(t *testing.T) {
 	closeAll(t, met(t, append(join(soon(t), world[1]), <-first...)))
 }
 
-// The error names the missing ranks on every rank, and rank 0 removes the file.
+// If one rank never joins, Join fails on all other ranks with an error that identifies it, and rank 0 removes the
+// rendezvous file.
 func TestMissingByFile(t *testing.T) {
 	t.Parallel()
 	world := fileWorlds(t, 4)
@@ -420,7 +426,7 @@ func TestMissingByFile(t *testing.T) {
 		return j.err == nil || !strings.Contains(j.err.Error(), "rank 3 (world size 4) did not join within ")
 	}
 	all := join(brief(t), world[:3]...)
-	if slices.ContainsFunc(all, wrong) { // on a busy machine, the three need longer to connect
+	if slices.ContainsFunc(all, wrong) { // on a busy machine, retry with a longer timeout
 		world = fileWorlds(t, 4)
 		all = join(soon(t), world[:3]...)
 	}

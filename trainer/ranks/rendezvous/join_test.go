@@ -18,12 +18,12 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous/internal/wire"
 )
 
-// hello returns the first message of a rank.
+// newHello returns the handshake message that rank w.Rank sends to rank 0.
 func hello(w World) wire.Message {
 	return wire.Message{Kind: "hello", Version: wire.Version, Size: w.Size, Rank: w.Rank, Host: "host", PID: 4711}
 }
 
-// reach connects to rank 0 once it listens.
+// dialWhenListening retries until rank 0 accepts a TCP connection at w.Addr, and returns the connection.
 func reach(t *testing.T, w World) net.Conn {
 	t.Helper()
 	for ctx := soon(t); ctx.Err() == nil; {
@@ -36,7 +36,8 @@ func reach(t *testing.T, w World) net.Conn {
 	return nil
 }
 
-// ask sends hello without Join and returns the answer.
+// sendHello connects to rank 0 without calling Join, and sends the handshake message hello. It returns the connection
+// and rank 0's reply.
 func ask(t *testing.T, w World, hello wire.Message) (*wire.Link, wire.Message) {
 	t.Helper()
 	reach(t, w).Close()
@@ -48,7 +49,7 @@ func ask(t *testing.T, w World, hello wire.Message) (*wire.Link, wire.Message) {
 	return l, m
 }
 
-// expect returns the next message.
+// mustReadMessage reads the next message from l, and fails the test if none arrives within 20 seconds.
 func expect(t *testing.T, l *wire.Link) wire.Message {
 	t.Helper()
 	l.SetReadDeadline(time.Now().Add(20 * time.Second))
@@ -59,7 +60,8 @@ func expect(t *testing.T, l *wire.Link) wire.Message {
 	return m
 }
 
-// Rank 0 tells rejected ranks why, and the run goes on.
+// Rank 0 rejects a process with a wrong token, a wrong world size or a duplicate rank, and sends it the reason. The
+// valid ranks can still join.
 func TestTurnedAway(t *testing.T) {
 	world := worlds(t, 3)
 	first := make(chan []joined)
@@ -99,7 +101,7 @@ func TestTurnedAway(t *testing.T) {
 	if m := expect(t, l); m.Kind != "start" {
 		t.Errorf("rank 1: %+v", m)
 	}
-	// All ranks have joined, but a further one still gets a reason.
+	// A duplicate rank receives the reason even after all ranks have joined.
 	if _, err := Join(soon(t), world[2]); err == nil || !strings.Contains(err.Error(), "rank 2 has already joined") {
 		t.Errorf("a late duplicate: %v", err)
 	}
@@ -138,7 +140,7 @@ func TestHello(t *testing.T) {
 	closeAll(t, []*Store{all[0].Store, all[1].Store})
 }
 
-// Rank 0 closes connections of other protocols, and the run goes on.
+// Rank 0 closes connections that use the wrong protocol, such as HTTP, and the ranks can still join afterwards.
 func TestGarbage(t *testing.T) {
 	world := worlds(t, 2)
 	first := make(chan []joined)
@@ -169,8 +171,7 @@ func TestGarbage(t *testing.T) {
 			t.Fatalf("rank %d: %v", rank, j.err)
 		}
 	}
-	// A rank that sends garbage counts as dead. Other connections don't delay
-	// Close.
+	// A rank that sends garbage is treated as dead. Idle connections do not delay Close.
 	all[1].link.Write([]byte("GET / HTTP/1.1\r\n\r\n"))
 	told(t, []*Store{all[0].Store}, 1, "")
 	all[0].Close()
@@ -182,7 +183,8 @@ func TestGarbage(t *testing.T) {
 	}
 }
 
-// expiring is a context whose deadline is 30 s away until done is closed.
+// manualDeadlineContext is a context that expires when the test closes done. Its Deadline method always returns a
+// time 30 seconds in the future.
 type expiring struct {
 	context.Context
 	done chan struct{}
@@ -199,8 +201,7 @@ func (e expiring) Err() error {
 	}
 }
 
-// If the deadline of one rank passes, the errors of all ranks name the missing
-// ones.
+// If rank 0's deadline expires during Join, every connected rank gets an error that lists the missing ranks.
 func TestMissingRanks(t *testing.T) {
 	for _, c := range []struct {
 		size    int
@@ -236,7 +237,7 @@ func TestMissingRanks(t *testing.T) {
 	}
 }
 
-// This also works if it is not the deadline of rank 0.
+// If rank 1's deadline expires during Join, both rank 0 and rank 1 get an error that lists the missing ranks.
 func TestMissingRanksToldByRank1(t *testing.T) {
 	world := worlds(t, 3)
 	first := make(chan []joined)
@@ -252,7 +253,8 @@ func TestMissingRanksToldByRank1(t *testing.T) {
 	}
 }
 
-// If a rank dies or fails before all have joined, Join fails on all ranks.
+// If a rank disconnects or reports an error before all ranks have joined, the waiting ranks get an error that
+// identifies it.
 func TestJoinEnds(t *testing.T) {
 	for _, words := range []string{"", "disk full"} {
 		t.Run(words, func(t *testing.T) {
@@ -280,7 +282,7 @@ func TestJoinEnds(t *testing.T) {
 	}
 }
 
-// Join also fails on all ranks if the context of one is cancelled.
+// Canceling rank 0's context during Join makes all ranks fail with the cancellation cause.
 func TestJoinCancelled(t *testing.T) {
 	world := worlds(t, 3)
 	ctx, cancel := context.WithCancelCause(t.Context())
@@ -295,7 +297,7 @@ func TestJoinCancelled(t *testing.T) {
 	if err := (<-first)[0].err; err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("rank 0: %v", err)
 	}
-	// The port is closed.
+	// Rank 0 is no longer listening.
 	if _, err := Join(ctx, world[2]); err == nil || !strings.Contains(err.Error(), "rank 2 gave up connecting to rank 0 at "+world[2].Addr+": interrupt signal received") {
 		t.Errorf("rank 2: %v", err)
 	}
@@ -307,7 +309,8 @@ func TestUnreachable(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
 	_, err := Join(ctx, world[1])
-	// The error has the time that was left when Join began, which is less on a busy machine.
+	// The timeout in the message is not checked. It is the time that remained when Join started, which varies with
+	// machine load.
 	for _, want := range []string{"rank 1 could not connect to rank 0 at " + world[1].Addr + " within ", "refused", "MASTER_ADDR and MASTER_PORT, or the URL, are the same"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)
@@ -315,7 +318,6 @@ func TestUnreachable(t *testing.T) {
 	}
 }
 
-// Rank 0 may start last.
 func TestLateRank0(t *testing.T) {
 	world := worlds(t, 2)
 	first := make(chan []joined)
@@ -330,7 +332,8 @@ func TestLateRank0(t *testing.T) {
 	closeAll(t, []*Store{all[0].Store, all[1].Store})
 }
 
-// If another program listens at the address, the error says so.
+// If an unrelated server listens at rank 0's address, Join's error reports either the wrong protocol or the lack of a
+// response.
 func TestAnotherProgram(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -401,7 +404,7 @@ func TestWrongWorld(t *testing.T) {
 	}
 }
 
-// The port is closed after Close, and after a Join that failed.
+// Rank 0 stops listening after Close, and after a failed Join.
 func TestPortIsFree(t *testing.T) {
 	all := stores(t, 2)
 	closeAll(t, all)
@@ -419,7 +422,7 @@ func TestPortIsFree(t *testing.T) {
 	}
 }
 
-// Join logs a warning if anyone can reach the port and there is no token.
+// Join logs a warning if rank 0 listens on a non-loopback address without an authentication token.
 func TestOpenToAll(t *testing.T) {
 	if !netns.Private(t) {
 		return

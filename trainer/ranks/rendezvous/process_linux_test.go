@@ -22,8 +22,8 @@ import (
 
 const urlVariable = "RENDEZVOUS_TEST_URL"
 
-// The test binary is also the program of the ranks. It calls Join after the
-// first line on its standard input, and Close after the next one.
+// TestMain makes the test binary act as a rank if RENDEZVOUS_TEST_URL is set. The rank calls Join after reading one
+// line from stdin, and Close after reading a second line.
 func TestMain(m *testing.M) {
 	url := os.Getenv(urlVariable)
 	if url == "" {
@@ -51,14 +51,14 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// process is a rank in its own process.
+// rankProcess is a subprocess that runs one rank, controlled through its stdin and stdout.
 type process struct {
 	*exec.Cmd
 	in  io.Writer
 	out *bufio.Scanner
 }
 
-// start starts the process of a rank, which doesn't call Join yet.
+// startRank starts a subprocess for rank w.Rank. The subprocess waits for a line on stdin before it calls Join.
 func start(t *testing.T, w World) process {
 	t.Helper()
 	place := "tcp://" + w.Addr
@@ -95,9 +95,10 @@ func (p process) says(t *testing.T, want string) {
 	}
 }
 
+// sendNewline tells the subprocess to proceed: first to call Join, and then to call Close.
 func (p process) next() { fmt.Fprintln(p.in) }
 
-// stop stops the process with SIGSTOP and waits until it has stopped.
+// suspend sends SIGSTOP to the process and waits until it has stopped.
 func (p process) stop(t *testing.T) {
 	t.Helper()
 	if err := p.Process.Signal(syscall.SIGSTOP); err != nil {
@@ -109,10 +110,10 @@ func (p process) stop(t *testing.T) {
 	}
 }
 
-// places are the ways to reach rank 0.
+// rendezvousMethods maps each URL scheme to a function that creates the ranks' Worlds for it.
 var places = map[string]func(*testing.T, int) []World{"tcp": worlds, "file": fileWorlds}
 
-// Processes join by a URL, and close.
+// Ranks in separate processes can join through a tcp:// or file:// URL, and then exit cleanly.
 func TestProcesses(t *testing.T) {
 	t.Parallel()
 	for name, place := range places {
@@ -143,7 +144,7 @@ func TestProcesses(t *testing.T) {
 	}
 }
 
-// If a rank is stopped before it joins, the errors of the others name it.
+// If a rank is suspended by SIGSTOP before it joins, Join fails on the other ranks with an error that identifies it.
 func TestStoppedBeforeJoin(t *testing.T) {
 	t.Parallel()
 	for name, place := range places {
@@ -160,7 +161,8 @@ func TestStoppedBeforeJoin(t *testing.T) {
 	}
 }
 
-// If rank 0 is stopped while it listens, the errors of the others say so.
+// If rank 0 is suspended by SIGSTOP while listening, the other ranks report that they could not connect to it. They
+// must not describe its rendezvous file as stale.
 func TestStoppedRank0(t *testing.T) {
 	t.Parallel()
 	for name, place := range places {
@@ -186,7 +188,8 @@ func TestStoppedRank0(t *testing.T) {
 	}
 }
 
-// This also works if the others have joined and wait for the rest.
+// Rank 0 accepts rank 1 and is then suspended by SIGSTOP. Rank 1, which is waiting for the remaining rank, must
+// report that rank 0 has stopped responding.
 func TestStoppedRank0LetIn(t *testing.T) {
 	t.Parallel()
 	world := worlds(t, 3)
@@ -210,7 +213,7 @@ func TestStoppedRank0LetIn(t *testing.T) {
 	s.link.Close()
 }
 
-// The others wait for a stopped rank 0, so the run goes on when it continues.
+// Join waits while rank 0 is suspended by SIGSTOP, and succeeds once rank 0 receives SIGCONT.
 func TestContinuedRank0(t *testing.T) {
 	t.Parallel()
 	for name, place := range places {
@@ -248,6 +251,8 @@ func TestContinuedRank0(t *testing.T) {
 	}
 }
 
+// requireFirstJoined returns the Store of the first result, and fails the test if that Join
+// returned an error.
 func alone(t *testing.T, all []joined) *Store {
 	t.Helper()
 	if all[0].err != nil {
@@ -256,8 +261,8 @@ func alone(t *testing.T, all []joined) *Store {
 	return all[0].Store
 }
 
-// A stopped process doesn't count as a dead machine, since the kernel answers.
-// The test waits three times as long as a machine may take.
+// A process that is suspended by SIGSTOP must not be mistaken for a dead machine, because its kernel still answers
+// TCP keepalives. The test waits for three times the connection's timeout.
 func TestStoppedIsNotDead(t *testing.T) {
 	t.Parallel()
 	world := worlds(t, 2)
@@ -299,7 +304,7 @@ func TestStoppedIsNotDead(t *testing.T) {
 	}
 }
 
-// A stopped rank delays Close by 5 s on rank 0, and not at all on the others.
+// If a rank is suspended by SIGSTOP, Close on rank 0 times out after 5 seconds. Close on any other rank succeeds.
 func TestStoppedInClose(t *testing.T) {
 	t.Parallel()
 	for _, stopped := range []int{0, 1} {
@@ -312,7 +317,7 @@ func TestStoppedInClose(t *testing.T) {
 			all := join(soon(t), world...)
 			p.says(t, "joined")
 			p.stop(t)
-			for _, s := range []*Store{all[1].Store, all[0].Store} { // rank 0 last, if it is here
+			for _, s := range []*Store{all[1].Store, all[0].Store} { // close rank 0 last, if it runs in this process
 				began := time.Now()
 				err := s.Close()
 				if s.world.Rank == 0 {
@@ -330,8 +335,8 @@ func TestStoppedInClose(t *testing.T) {
 	}
 }
 
-// The file of a killed rank 0 says which process it was. The next run replaces
-// it.
+// A killed rank 0 leaves its rendezvous file behind. A rank that finds the file reports the host and pid that wrote
+// it, and the next run replaces the file.
 func TestKilledRank0(t *testing.T) {
 	t.Parallel()
 	world := fileWorlds(t, 2)

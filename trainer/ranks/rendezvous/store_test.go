@@ -20,15 +20,15 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous/internal/wire"
 )
 
-// soon returns a context with a deadline for operations that should be fast.
+// testContext returns a context with a generous 20-second timeout, for operations that should finish quickly.
 func soon(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	t.Cleanup(cancel)
 	return ctx
 }
 
-// worlds returns n ranks with a free port, from a range that the system doesn't
-// use for other connections.
+// tcpWorlds returns a World for each of n ranks. They share a free TCP port outside the ephemeral range, so that no
+// outgoing connection can take it.
 func worlds(t *testing.T, n int) []World {
 	addr := freeport.Addr(t)
 	all := make([]World, n)
@@ -38,13 +38,13 @@ func worlds(t *testing.T, n int) []World {
 	return all
 }
 
-// joined is the result of Join on a rank.
+// joinResult holds the Store and the error that Join returned on one rank.
 type joined struct {
 	*Store
 	err error
 }
 
-// join calls Join for all ranks at the same time.
+// joinAll calls Join concurrently for each World, and returns the results in the same order.
 func join(ctx context.Context, worlds ...World) []joined {
 	all := make([]joined, len(worlds))
 	var joining sync.WaitGroup
@@ -55,8 +55,7 @@ func join(ctx context.Context, worlds ...World) []joined {
 	return all
 }
 
-// stores returns the stores of n ranks that have joined. At the end of the
-// test, the connections of open ones are cut.
+// newStores joins n ranks over TCP and returns their Stores. They are disconnected and closed when the test ends.
 func stores(t *testing.T, n int) []*Store {
 	t.Helper()
 	all := make([]*Store, n)
@@ -85,7 +84,8 @@ func closeAll(t *testing.T, all []*Store) {
 	closing.Wait()
 }
 
-// told waits until all ranks have failed, and checks the error.
+// checkRankFailure waits until every Store in all has failed, and checks that each reports a RankError with the given
+// rank and message.
 func told(t *testing.T, all []*Store, rank int, words string) {
 	t.Helper()
 	for _, s := range all {
@@ -110,7 +110,7 @@ func TestSetGet(t *testing.T) {
 			all := stores(t, size)
 			got := make([][]byte, 2*size)
 			var getting sync.WaitGroup
-			for i := range got { // two calls at a time, before and after Set
+			for i := range got { // two Gets per rank, which race with Set
 				getting.Go(func() {
 					var err error
 					if got[i], err = all[i/2].Get(soon(t), "key"); err != nil {
@@ -136,12 +136,11 @@ func TestSetGet(t *testing.T) {
 func TestValues(t *testing.T) {
 	all := stores(t, 2)
 	for _, value := range [][]byte{nil, {0}, bytes.Repeat([]byte{0xff}, wire.MaxValue)} {
-		key := strings.Repeat("\x00", wire.MaxKey) // the longest key in JSON
+		key := strings.Repeat("\x00", wire.MaxKey) // the key with the longest JSON encoding
 		if err := all[1].Set(soon(t), key, value); err != nil {
 			t.Fatal(err)
 		}
-		// Rank 1 sees its own Set at once. Rank 0 sees it once it sees a later
-		// one.
+		// Rank 1 sees its write immediately. Rank 0 is only sure to see it after seeing a later write.
 		if err := all[1].Set(soon(t), fmt.Sprint(len(value)), nil); err != nil {
 			t.Fatal(err)
 		}
@@ -190,8 +189,7 @@ func TestValues(t *testing.T) {
 	}
 }
 
-// A Get that gives up uses no memory afterwards, and the next one gets the
-// value.
+// Get returns the context's cause if it times out waiting for a key. A later Get succeeds once the key is set.
 func TestGetGivesUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		all := fake(t, 2)
@@ -212,7 +210,7 @@ func TestGetGivesUp(t *testing.T) {
 	})
 }
 
-// A waiting Get fails when the run fails.
+// A Get that is waiting for a key returns an error if another rank dies or fails, or if the Store is closed.
 func TestGetEnds(t *testing.T) {
 	for _, how := range []string{"rank 2 dies", "rank 2 fails", "rank 0 dies", "Close"} {
 		t.Run(how, func(t *testing.T) {
@@ -244,8 +242,8 @@ func TestGetEnds(t *testing.T) {
 	}
 }
 
-// Rank 0 learns of a failure last. If it ended before the others knew, they
-// would think that rank 0 had failed.
+// Rank 0 must be the last to be notified of a failure. If it exited before the other ranks were notified, they would
+// blame rank 0 instead of the rank that failed.
 func TestRank0ToldLast(t *testing.T) {
 	for range 50 {
 		all := stores(t, 4)
@@ -258,7 +256,7 @@ func TestRank0ToldLast(t *testing.T) {
 	}
 }
 
-// die closes all connections of rank 0, as if its process had died.
+// simulateCrash closes all of rank 0's connections, as if its process had died.
 func die(zero *Store) { zero.server.Abort() }
 
 func TestDeath(t *testing.T) {
@@ -280,7 +278,7 @@ func TestDeathOfRank0(t *testing.T) {
 	told(t, all[1:], 0, "")
 }
 
-// All ranks keep the first failure.
+// All ranks keep reporting the first failure, even after more ranks fail or disconnect.
 func TestFirstFailure(t *testing.T) {
 	all := stores(t, 4)
 	all[2].Fail(nil)
@@ -324,8 +322,8 @@ func TestLongLastWords(t *testing.T) {
 	told(t, all, 1, strings.Repeat("\n", wire.MaxErrorText)+" …")
 }
 
-// fake returns the stores of n ranks that are connected by pipes, for a
-// synctest bubble. The ranks in stopped read nothing after they have joined.
+// newInMemoryStores returns the Stores of n ranks that are connected by in-memory pipes, for use with synctest. The
+// ranks listed in stopped read no messages after joining.
 func fake(t *testing.T, n int, stopped ...int) []*Store {
 	server := server.New(wire.Message{Kind: "hello", Version: wire.Version, Size: n, Host: "host", PID: 1}, wire.Secrets{})
 	all := make([]*Store, n)
@@ -338,7 +336,7 @@ func fake(t *testing.T, n int, stopped ...int) []*Store {
 		}
 		all[rank] = s
 		if slices.Contains(stopped, rank) {
-			go wire.Read(s.link, wire.MaxMessage) // start
+			go wire.Read(s.link, wire.MaxMessage) // consume the "start" message
 			close(s.started)
 			continue
 		}
@@ -394,7 +392,7 @@ func TestRank0DoesNotWaitForEver(t *testing.T) {
 	})
 }
 
-// After a failure, Close returns at once.
+// After a rank has failed, Close immediately returns that rank's error on every rank.
 func TestCloseAfterFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		all := fake(t, 4)
@@ -412,8 +410,8 @@ func TestCloseAfterFailure(t *testing.T) {
 	})
 }
 
-// The others learn of a failure although one rank doesn't read. Rank 0 learns
-// of it last, after a timeout.
+// A rank that has stopped reading its connection must not keep the other ranks from being notified of a failure. Only
+// rank 0, which is notified last, is delayed, by at most MessageTimeout.
 func TestStoppedRank(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		all := fake(t, 4, 1)
@@ -438,7 +436,7 @@ func TestStoppedRank(t *testing.T) {
 	})
 }
 
-// The others learn who has failed although rank 0 closes at the same time.
+// If a rank dies while rank 0 is closing its Store, the remaining rank is still notified of which rank died.
 func TestFailureWhileRank0Closes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		all := fake(t, 3, 1)
@@ -454,7 +452,7 @@ func TestFailureWhileRank0Closes(t *testing.T) {
 	})
 }
 
-// A rank reads its own Set while many others read the same key.
+// Get returns the value that the same rank has just set, even while other goroutines are reading the same key.
 func TestGetAfterSet(t *testing.T) {
 	all := stores(t, 2)
 	for _, s := range all {
@@ -485,7 +483,8 @@ func TestGetAfterSet(t *testing.T) {
 	closeAll(t, all)
 }
 
-// Only ranks that have joined can open further connections to rank 0.
+// Store.Connect opens an additional connection to rank 0, but only for ranks that have joined. Closing the Stores
+// closes these connections.
 func TestConnect(t *testing.T) {
 	all := stores(t, 3)
 	echoed := make(chan error, len(all))
@@ -527,7 +526,7 @@ func TestConnect(t *testing.T) {
 	}
 }
 
-// Silent connections don't prevent ranks from joining.
+// Hundreds of idle connections to rank 0 neither prevent a rank from joining nor delay Close.
 func TestSilentConnections(t *testing.T) {
 	world := worlds(t, 2)
 	first := make(chan []joined)

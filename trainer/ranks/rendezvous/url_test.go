@@ -49,7 +49,7 @@ func TestFromURL(t *testing.T) {
 	}
 }
 
-// The error contains the URL and everything that is wrong with it.
+// The error for an invalid rendezvous URL quotes the URL and lists all of its problems.
 func TestFromURLErrors(t *testing.T) {
 	for _, c := range []struct{ url, env, want string }{
 		{"node0:29500", "", "the URL has no scheme; use env://, tcp://host:port or file:///path"},
@@ -95,8 +95,7 @@ func TestFromURLErrors(t *testing.T) {
 	}
 }
 
-// For any URL, FromURL returns an error that contains it, or a consistent
-// World.
+// FuzzFromURL checks that parsing any URL returns either an "invalid URL" error or a consistent World.
 func FuzzFromURL(f *testing.F) {
 	for _, url := range []string{"", "env://", "tcp://[::1]:29500?rank=1&world_size=2", "file:///tmp/a%20b?world_size=2", "file://x", "tcp://a:0#?rank=;"} {
 		f.Add(url, "")

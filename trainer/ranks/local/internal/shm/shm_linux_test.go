@@ -24,7 +24,8 @@ func create(t *testing.T, size int) *Memory {
 	return m
 }
 
-// Two mappings show the same memory, also after the file is closed.
+// A write through one mapping is visible through another, even after the file descriptor is closed. The shared memory
+// cannot be resized.
 func TestShared(t *testing.T) {
 	m := create(t, 1<<40)
 	other, err := Open(m.Ticket())
@@ -58,7 +59,7 @@ func TestShared(t *testing.T) {
 	}
 }
 
-// Errors of Open say what to do.
+// If Open cannot find or verify the shared memory, its error explains the cause and suggests a fix.
 func TestOpenErrors(t *testing.T) {
 	m, strange := create(t, 1<<20), create(t, 1<<20)
 	file, err := os.CreateTemp(t.TempDir(), "")
@@ -91,8 +92,8 @@ func TestOpenErrors(t *testing.T) {
 	}
 }
 
-// Open rejects a forged ticket for another file of this user. It neither
-// changes the file nor blocks.
+// A ticket identifies shared memory by pid and file descriptor. Open must reject, without blocking, a forged ticket
+// that refers to a regular file, a pipe or an unsealed memfd.
 func TestForgedTicket(t *testing.T) {
 	const size = 1 << 20
 	secret := filepath.Join(t.TempDir(), "secret")
@@ -110,7 +111,7 @@ func TestForgedTicket(t *testing.T) {
 	}
 	defer read.Close()
 	defer write.Close()
-	// Like our memory, but without seals: its owner could truncate it.
+	// This memfd looks like one from Create, but is unsealed, so its owner could truncate it.
 	open, err := unix.MemfdCreate(memfdName, unix.MFD_CLOEXEC|unix.MFD_ALLOW_SEALING)
 	if err != nil {
 		t.Fatal(err)
@@ -145,7 +146,7 @@ func TestMemoryOfAnotherUser(t *testing.T) {
 	}
 }
 
-// The bytes that Close keeps have their content, and are private.
+// After Close(from, to), the bytes in that range keep their contents but are no longer shared with other mappings.
 func TestCloseKeeps(t *testing.T) {
 	const size, from, to = 64 << 20, 12345, 40<<20 + 5
 	m := create(t, size)

@@ -10,8 +10,8 @@ import (
 	"github.com/viterin/vek/vek32"
 )
 
-// The parts of all ranks cover each value once, begin at cache lines and have
-// about the same size.
+// FuzzPart checks that the ranges that Partition assigns to the ranks cover each element exactly once, start on cache
+// line boundaries and have nearly equal sizes.
 func FuzzPart(f *testing.F) {
 	f.Add(uint32(0), uint16(1))
 	f.Add(uint32(1), uint16(2))
@@ -38,7 +38,7 @@ func FuzzPart(f *testing.F) {
 	})
 }
 
-// The assembly gives the same bits as the loop, for any values and length.
+// FuzzAdd checks that SIMD addition is bit-identical to the scalar loop for any values and length.
 func FuzzAdd(f *testing.F) {
 	f.Add([]byte("0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"))
 	f.Add([]byte{0, 0, 0, 128, 0, 0, 0, 128, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 128, 127, 0, 0, 128, 255})
@@ -60,8 +60,8 @@ func FuzzAdd(f *testing.F) {
 	})
 }
 
-// sameBits treats all NaNs as equal: which operand's NaN an addition returns
-// depends on the processor.
+// sameBits reports whether a and b are bit-identical or both NaN. NaN payloads are ignored because their propagation
+// depends on the CPU.
 func sameBits(a, b float32) bool {
 	return math.Float32bits(a) == math.Float32bits(b) || a != a && b != b
 }
@@ -79,7 +79,7 @@ func TestSpecialValues(t *testing.T) {
 	}
 }
 
-// AllReduce and Reduce give the same bits as adding one value at a time.
+// The results of AllReduce and Reduce are bit-identical to a sequential sum in rank order.
 func TestAllReduce(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for _, n := range []int{0, 1, 7, 8, 9, blockLen - 1, blockLen, blockLen + 1, 3*blockLen + 5} {

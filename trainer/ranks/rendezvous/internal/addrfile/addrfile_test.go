@@ -42,7 +42,7 @@ func TestPostReadRemove(t *testing.T) {
 	if info, err := os.Stat(path); err != nil || runtime.GOOS != "windows" && info.Mode() != 0o600 {
 		t.Errorf("%v, %v", info.Mode(), err)
 	}
-	// Remove keeps the file of another run.
+	// Remove does not delete a file that another run wrote.
 	if err := first.Remove(path); err != nil {
 		t.Error(err)
 	}
@@ -58,7 +58,7 @@ func TestPostReadRemove(t *testing.T) {
 	if err := first.Write(filepath.Join(dir, "none", "run")); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("without a folder: %v", err)
 	}
-	// If the path is a folder, Write leaves no temporary file.
+	// If the path is a directory, Write fails and leaves no temporary file.
 	if err := os.MkdirAll(filepath.Join(dir, "folder", "full"), 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -109,7 +109,6 @@ func TestReadErrors(t *testing.T) {
 	}
 }
 
-// Read rejects files of other users, and doesn't block on a pipe.
 func TestOthersFile(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("only root can give a file to another user")
@@ -124,7 +123,7 @@ func TestOthersFile(t *testing.T) {
 	}
 }
 
-// Read never returns a partly written file.
+// Read never sees a partially written file, even while two goroutines keep replacing the file.
 func TestWhole(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "run")
 	post(t, fresh("node7:1"), path)
@@ -175,7 +174,7 @@ func TestWatch(t *testing.T) {
 	if n := <-watched; n != other {
 		t.Errorf("%+v, want %+v", n, other)
 	}
-	// Without restore, Watch writes nothing.
+	// If restore is false, Watch does not recreate the file.
 	if err := other.Remove(path); err != nil {
 		t.Fatal(err)
 	}

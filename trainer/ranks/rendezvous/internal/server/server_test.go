@@ -12,10 +12,11 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous/internal/wire"
 )
 
-// zero is the hello of rank 0 in a world of three.
+// rank0Hello is rank 0's handshake message for a world size of 3.
 var zero = wire.Message{Kind: "hello", Version: wire.Version, Size: 3, Host: "host", PID: 1}
 
-// newcomer connects a rank through a pipe, sends hello and returns the answer.
+// connectRank connects to s through an in-memory pipe and sends the handshake message hello. It returns the
+// connection and the server's reply.
 func newcomer(t *testing.T, s *Server, hello wire.Message, secrets wire.Secrets) (*wire.Link, wire.Message) {
 	t.Helper()
 	l := s.Pipe()
@@ -27,14 +28,14 @@ func newcomer(t *testing.T, s *Server, hello wire.Message, secrets wire.Secrets)
 	return l, m
 }
 
-// as returns the hello of another rank.
+// helloForRank returns the handshake message for the given rank.
 func as(rank int) wire.Message {
 	m := zero
 	m.Rank, m.PID = rank, rank+1
 	return m
 }
 
-// The server closes connections that send no hello.
+// The server closes a connection that sends no handshake message within MessageTimeout.
 func TestSilentStranger(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New(zero, wire.Secrets{})
@@ -47,7 +48,7 @@ func TestSilentStranger(t *testing.T) {
 	})
 }
 
-// A rank that connects after a failure gets the failure.
+// A rank that connects after another rank has failed receives that failure as the reply to its handshake.
 func TestJoinAfterFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New(zero, wire.Secrets{})
@@ -64,7 +65,7 @@ func TestJoinAfterFailure(t *testing.T) {
 	})
 }
 
-// Repeated gets of a missing key use no more memory than one.
+// If a rank requests the same missing key repeatedly, the server stores only one pending request.
 func TestAskedTwice(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New(zero, wire.Secrets{})
@@ -80,7 +81,8 @@ func TestAskedTwice(t *testing.T) {
 	})
 }
 
-// A rank of another run gets this answer before anything else is checked.
+// The server checks the run's secret before the token, so a client with neither is rejected as belonging to a
+// different run.
 func TestStranger(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New(zero, wire.Secrets{Run: "one", Token: "token"})
@@ -94,7 +96,7 @@ func TestStranger(t *testing.T) {
 	})
 }
 
-// If a rank is missing because it was rejected, the error says why.
+// If joining times out because a rank was rejected, the timeout error includes the reason for the rejection.
 func TestMissingAndTurnedAway(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New(zero, wire.Secrets{})
@@ -111,7 +113,8 @@ func TestMissingAndTurnedAway(t *testing.T) {
 	})
 }
 
-// The number of silent connections is limited, and a rank can still join.
+// The server limits the number of idle, unauthenticated connections, and still answers new handshakes when it has
+// reached the limit.
 func TestPlaces(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -146,7 +149,8 @@ func TestPlaces(t *testing.T) {
 	}
 }
 
-// slowListener ends Accept before its Close is done, as a listener of package net does.
+// slowListener is a net.Listener whose Accept is unblocked before Close has finished, as can happen with a real
+// listener.
 type slowListener struct {
 	net.Listener
 	closing chan struct{}
@@ -160,12 +164,12 @@ func (l *slowListener) Accept() (net.Conn, error) {
 
 func (l *slowListener) Close() error {
 	close(l.closing)
-	synctest.Wait() // until the server has nothing else to do
+	synctest.Wait() // wait until the server's goroutines are blocked
 	l.closed.Store(true)
 	return nil
 }
 
-// The port is free once the server has ended.
+// Stop and Abort return only after the listener is closed, so that the port can be reused immediately.
 func TestEndWaitsForListener(t *testing.T) {
 	for name, end := range map[string]func(*Server){"Stop": func(s *Server) { s.Stop() }, "Abort": (*Server).Abort} {
 		synctest.Test(t, func(t *testing.T) {

@@ -35,13 +35,14 @@ func TestStore(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
 	defer cancel()
-	// On a busy machine the deadline can end the dial, whose timer may fire before the context's timer.
+	// On a busy machine, the deadline can expire while dialing, and the dialer's timer may fire before the context's.
 	if value, err := Get(ctx, addr, "missing"); !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("a missing value: %q, %v", value, err)
 	}
 }
 
-// Other programs give errors, and too long values don't take memory.
+// Get returns an error if the server's response is empty, truncated or in a different protocol. It rejects an
+// oversized value without allocating memory for it.
 func TestOtherPrograms(t *testing.T) {
 	for answer, want := range map[string]string{
 		"":                                     "closed the connection",

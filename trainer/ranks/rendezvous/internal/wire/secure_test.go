@@ -10,7 +10,8 @@ import (
 	"time"
 )
 
-// listen serves connections until the test ends.
+// startServer listens on a loopback port until the test ends, and calls serve for each connection. It returns the
+// server's address.
 func listen(t *testing.T, serve func(net.Conn)) (addr string) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -28,7 +29,8 @@ func listen(t *testing.T, serve func(net.Conn)) (addr string) {
 	return l.Addr().String()
 }
 
-// zeroOf answers like rank 0. It calls see with each hello.
+// fakeRank0Handler returns a connection handler that performs rank 0's side of the handshake with the secrets s. It
+// calls onHello with each handshake message that it receives.
 func zeroOf(t *testing.T, s Secrets, see func(Message)) func(net.Conn) {
 	cert, err := Certificate()
 	if err != nil {
@@ -64,8 +66,8 @@ var (
 	hello   = Message{Kind: "hello", Rank: 1}
 )
 
-// Dial fails if the other side uses another protocol, or doesn't answer before
-// the context ends.
+// Dial returns an error and closes the connection if the server uses a different protocol, or does not respond before
+// the context is canceled.
 func TestKnock(t *testing.T) {
 	for _, c := range []struct {
 		answer string
@@ -97,8 +99,8 @@ func TestKnock(t *testing.T) {
 	}
 }
 
-// Both sides must know both secrets. A rank ignores an answer without valid
-// proofs.
+// The handshake succeeds only if the client and the server prove that they know the same secrets. Dial does not trust
+// an "accepted" reply without valid proofs.
 func TestSecrets(t *testing.T) {
 	addr := listen(t, zeroOf(t, secrets, func(Message) {}))
 	if _, m, err := Dial(soon(t), addr, hello, secrets); err != nil || m.Kind != "accepted" || m.Words != "welcome" {
@@ -115,7 +117,7 @@ func TestSecrets(t *testing.T) {
 			theirs, _ := Read(l, MaxHello)
 			answer := Message{Kind: "accepted", Words: "come in", Run: proof.Run, Token: proof.Token}
 			if answer.Run == nil {
-				answer.Run, answer.Token = theirs.Run, theirs.Token // the rank's own proofs
+				answer.Run, answer.Token = theirs.Run, theirs.Token // echo the client's proofs
 			}
 			l.Send(answer)
 			io.Copy(io.Discard, l)
@@ -138,8 +140,8 @@ func TestSecrets(t *testing.T) {
 	}
 }
 
-// The proofs in a hello are useless on another connection, also for a man in
-// the middle.
+// The authentication proofs in a handshake are bound to one TLS connection, so they can be neither replayed nor
+// relayed by a man in the middle.
 func TestReplay(t *testing.T) {
 	seen := make(chan Message, 10)
 	addr := listen(t, zeroOf(t, secrets, func(m Message) { seen <- m }))

@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// With unacknowledged data, a connection fails after DeadTimeout, and not after
-// 15 minutes, the default of TCP.
+// EnableKeepAlive sets TCP_USER_TIMEOUT as well as the keepalive options, so that a connection with unacknowledged
+// data fails after DeadTimeout instead of TCP's default of 15 minutes.
 func TestUserTimeout(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -20,7 +20,7 @@ func encode(t testing.TB, m Message) []byte {
 	return b.Bytes()
 }
 
-// buffer is a connection that stores what is written to it.
+// bufferConn is a net.Conn that reads from and writes to an in-memory buffer.
 type buffer struct {
 	bytes.Buffer
 	net.Conn
@@ -49,7 +49,7 @@ func TestMessages(t *testing.T) {
 	}
 }
 
-// Send has a time limit, later writes to the connection don't.
+// The write deadline that Send sets must not affect later writes to the connection.
 func TestSendDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ours, theirs := net.Pipe()
